@@ -13,6 +13,7 @@ export { effectiveReplicas, initialPlacement, systemReplicas } from './rules/ini
 export { pairDiversity, parseLocality } from './rules/locality.js'
 export { countMachines, machineOf } from './rules/machines.js'
 export { JoinerIds } from './tables/joiner-ids.js'
+export { type ConfigCalls, ConfigRows, configCalls } from './tables/config-rows.js'
 export { type ClusterMembers, NodeRegistry, type RegisteredNode } from './tables/node-registry.js'
 export { RowMonitor } from './tables/row-monitor.js'
 export { upgradeProgressSchema } from './upgrades/upgrade-info.js'

@@ -12,6 +12,9 @@ import {
 } from '@cordillera/base'
 import {
   AccessTable,
+  type ConfigCalls,
+  ConfigRows,
+  configCalls,
   DriverCommands,
   type HeartbeatAnswer,
   Heartbeats,
@@ -27,7 +30,7 @@ import {
   UtilizationMeter,
 } from '@cordillera/cluster'
 import { RangeOperations } from '@cordillera/range-operations'
-import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { SYSTEM_RANGE_ID, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { Replicas, SyncReads } from '@cordillera/replicas'
 import { IdAllocator, Router, SystemTable } from '@cordillera/router'
 import {
@@ -118,6 +121,7 @@ export class CordilleraNode {
   readonly #links: PeerLinks
   readonly #calls: Calls
   readonly #rows: RowMonitor
+  readonly #configRows: ConfigRows
   readonly #members: NodeMembership
   readonly #oracle: Oracle
   #closing: Promise<void> | undefined
@@ -323,14 +327,10 @@ export class CordilleraNode {
     new Presplitting({ ...cluster, placement: this.placement })
     this.#rows = new RowMonitor(core)
     this.access = new AccessTable({ table, rows: this.#rows, authenticator: ports.authenticator })
-    this.upgrades = new Upgrades({
-      ...cluster,
-      protocol,
-      rows: this.#rows,
-      placement: this.placement,
-      finalizeAfterMs: config.finalizeAfterMs,
-      isStandalone: config.peerAddress === '',
-    })
+    const { finalizeAfterMs } = config
+    const rowUsers = { ...cluster, rows: this.#rows, isStandalone: config.peerAddress === '' }
+    this.#configRows = new ConfigRows({ ...rowUsers, access: this.access })
+    this.upgrades = new Upgrades({ ...rowUsers, protocol, placement: this.placement, finalizeAfterMs })
     this.#heartbeats = new Heartbeats({
       ...cluster,
       loop: this.#utilization,
@@ -379,6 +379,17 @@ export class CordilleraNode {
 
   hasNode(node: NodeId): boolean {
     return this.#members.nodeIds().includes(node)
+  }
+
+  /** The time of the newest backup of everything, by the oracle's clock. Null if there is none. */
+  get lastBackupMs(): number | null {
+    return Math.floor(this.#configRows.lastBackup / TIMESTAMPS_PER_MS) || null
+  }
+
+  get config(): ConfigCalls {
+    const { clusterId, nodeId } = this.identity
+    const nodeCount = (): number => this.#members.nodeIds().length
+    return configCalls(clusterId, (call, request) => this.#calls.ask(nodeId, call, request), nodeCount)
   }
 
   get durableBatch(): number {

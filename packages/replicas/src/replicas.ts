@@ -1,4 +1,4 @@
-import { everyTick, type RangeId, type ReplicaId, sleep, type Timer } from '@cordillera/base'
+import { everyTick, type RangeId, type ReplicaId, sleep, type Timer, TokenBucket } from '@cordillera/base'
 import {
   checkWriteBlock,
   type Descriptor,
@@ -26,7 +26,6 @@ import { ReplicasCounts, type ReplicasOptions } from './replicas-options.js'
 import { Reservations } from './reservations.js'
 import { SnapshotReceiver } from './snapshots/snapshot-receiver.js'
 import { SnapshotSender } from './snapshots/snapshot-sender.js'
-import { TokenBucket } from './snapshots/token-bucket.js'
 import { IntentBudget } from './store/intent-budget.js'
 import { LogRetention } from './store/log-retention.js'
 import { shrinkDedupTables } from './store/session-budget.js'

@@ -29,6 +29,8 @@ export interface PeerHandlers {
   onNodeGone(node: NodeId): void
   /** A peer has seen a later state of this node, which must stop. See `PeerHistory`. */
   onOutdated(by: NodeId, detail: string): void
+  /** The peer has lost durable state, so its link never comes up. See `PeerHistory`. */
+  onPeerOutdated?(node: NodeId): void
   /** A request from a process that has not joined yet. Coded errors reach the caller. */
   onGuest(body: Uint8Array): Promise<Uint8Array>
   /** A handler hit a bug, or this release is too old for the cluster. The store must stop. */

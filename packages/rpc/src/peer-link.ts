@@ -381,6 +381,7 @@ export class PeerLink implements RecordSink {
     this.frames.out.u8(RecordKind.outdated).varint(0).text(detail)
     this.#endRecord(true)
     this.#state = 'refused'
+    this.#deps.handlers.onPeerOutdated?.(this.node)
   }
 
   onOutdated(detail: string): void {

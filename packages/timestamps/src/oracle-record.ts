@@ -1,10 +1,11 @@
 import { ByteReader, ByteWriter, CordilleraError, type NodeId, type Version } from '@cordillera/base'
 
 /**
- * Layout: `u8 format, u53 bound, u53 safePoint, u53 bound, u53 safePoint, varint holders…`.
+ * Layout: `u8 format, u53 bound, u53 safePoint, u53 bound, u53 safePoint, u8 count,
+ * count × (u53 after, u53 before), varint holders…`.
  *
  * The second copies detect corruption, which could make the oracle issue a timestamp twice. A
- * corrupt holder only makes a snapshot expire early or late.
+ * corrupt holder only makes a snapshot expire early or late, and a corrupt interval resets watches.
  */
 export interface OracleRecord {
   /** No issued timestamp is above the bound. */
@@ -14,14 +15,18 @@ export interface OracleRecord {
   readonly hasClients: boolean
   /** The nodes with open snapshots. */
   readonly holders: readonly NodeId[]
+  /** The latest intervals in which no timestamp was issued, because no oracle ran. Oldest first. */
+  readonly skipped: readonly { readonly after: Version; readonly before: Version }[]
 }
 
 const FORMAT = 1
 const FORMAT_WITH_CLIENTS = 2
 
-export function encodeOracleRecord({ bound, safePoint, hasClients, holders }: OracleRecord): Uint8Array {
+export function encodeOracleRecord({ bound, safePoint, hasClients, holders, skipped }: OracleRecord): Uint8Array {
   const format = hasClients ? FORMAT_WITH_CLIENTS : FORMAT
   const out = new ByteWriter(40).u8(format).u53(bound).u53(safePoint).u53(bound).u53(safePoint)
+  out.u8(skipped.length)
+  for (const { after, before } of skipped) out.u53(after).u53(before)
   for (const nodeId of holders) out.varint(nodeId)
   return out.take()
 }
@@ -32,9 +37,10 @@ export function decodeOracleRecord(bytes: Uint8Array): OracleRecord {
   if (format !== FORMAT && format !== FORMAT_WITH_CLIENTS) throw corrupt()
   const [bound, safePoint] = [reader.u53(), reader.u53()]
   if (reader.u53() !== bound || reader.u53() !== safePoint) throw corrupt()
+  const skipped = Array.from({ length: reader.u8() }, () => ({ after: reader.u53(), before: reader.u53() }))
   const holders: NodeId[] = []
   while (reader.remaining > 0) holders.push(reader.varint())
-  return { bound, safePoint, hasClients: format === FORMAT_WITH_CLIENTS, holders }
+  return { bound, safePoint, hasClients: format === FORMAT_WITH_CLIENTS, holders, skipped }
 }
 
 function corrupt(): CordilleraError {

@@ -180,7 +180,7 @@ describe('the oracle', () => {
 
   it('rejects a record that is corrupt or not within its own bound', () => {
     const range = new FakeRange()
-    const record = { bound: 50, safePoint: 3, hasClients: true, holders: [] }
+    const record = { bound: 50, safePoint: 3, hasClients: true, holders: [], skipped: [] }
     const bytes = encodeOracleRecord(record)
     expect(decodeOracleRecord(bytes)).toEqual(record)
     for (let at = 0; at < bytes.length; at++) {

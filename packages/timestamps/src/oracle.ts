@@ -11,7 +11,7 @@ import {
 } from '@cordillera/base'
 import { systemKey, TIMESTAMPS_PER_MS, type VersionedValue } from '@cordillera/ranges'
 import type { TimestampsReply, TimestampsRequest } from '@cordillera/rpc'
-import { decodeOracleRecord, encodeOracleRecord } from './oracle-record.js'
+import { decodeOracleRecord, encodeOracleRecord, type OracleRecord } from './oracle-record.js'
 import { SafePointKeeper } from './safe-point-keeper.js'
 
 export interface SystemRange {
@@ -66,6 +66,9 @@ export const CLIENT_TIMESTAMPS_MAX = 2_048
 const RETRY_MS = 50
 /** How often the safe point moves, unless it is hurried. */
 const SAFE_POINT_MS = 500
+/** The record lists the last intervals without an oracle that are long enough to hide a restart. */
+const SKIPPED_MAX = 32
+const SKIPPED_MIN = 20 * TIMESTAMPS_PER_MS
 
 /**
  * Issues unique, increasing timestamps on the leader of the system range.
@@ -97,7 +100,7 @@ export class Oracle {
   onLeading(range: SystemRange): void {
     this.onLeadingEnded()
     const stored = range.get(ORACLE_KEY)
-    const none = { bound: 0, safePoint: 0, hasClients: false, holders: [] }
+    const none = { bound: 0, safePoint: 0, hasClients: false, holders: [], skipped: [] }
     const record = stored === undefined ? none : decodeOracleRecord(stored.value)
     assert(record.bound >= (stored?.version ?? 0), "the oracle's record is within its own bound")
     this.#state = {
@@ -119,12 +122,18 @@ export class Oracle {
         returnMs: this.#deps.returnMs ?? 0,
       }),
       holders: record.holders,
+      skipped: record.skipped,
       clients: 'none',
       clientsUntilMs: 0,
       writing: 0,
       timer: undefined,
     }
     this.#deps.logger.debug('oracle-leading', { term: range.term, first: record.bound + 1 })
+    this.#advanceToClock(this.#state)
+    const gap = { after: record.bound + 1, before: this.#state.next }
+    if (stored !== undefined && gap.before - gap.after >= SKIPPED_MIN) {
+      this.#state.skipped = [...record.skipped, gap].slice(-SKIPPED_MAX)
+    }
     this.#persist(this.#state)
     this.#scheduleTick(this.#state)
   }
@@ -302,7 +311,7 @@ export class Oracle {
     const hasClients = state.clients === 'met' || state.keeper.hasClients(this.#deps.clock.now())
     if (!hasClients) state.clients = 'none'
     const holders = state.keeper.holders()
-    const record = encodeOracleRecord({ bound, safePoint, hasClients, holders })
+    const record = encodeOracleRecord({ bound, safePoint, hasClients, holders, skipped: state.skipped })
     state.range.propose(version, ORACLE_KEY, record, (isApplied) => {
       if (this.#state !== state || state.writing !== version) return onEnd?.(false)
       state.writing = 0
@@ -359,6 +368,7 @@ interface LeaderState {
   safePoint: Version
   readonly keeper: SafePointKeeper
   holders: readonly NodeId[]
+  skipped: OracleRecord['skipped']
   /** `met` means that a client has asked, but the record does not mention clients yet. */
   clients: 'none' | 'met' | 'recorded'
   /** Clients have used up their budget until this time. */

@@ -5,6 +5,7 @@ import { NoticeListener } from './notice-listener.js'
 import { OUTAGE, type Page, type PageRequest, type PageSource, type Watched, withoutRenewals } from './page.js'
 import type { Questioner } from './questioner.js'
 import { ItemMemory } from './recent-items.js'
+import { SkippedVersions } from './skipped-versions.js'
 import { type FeedContext, SpanFeed } from './span-feed.js'
 import { tryTimestamp } from './waiting.js'
 import type { Notice } from './watch-calls.js'
@@ -20,6 +21,7 @@ const SLOW_ROUNDS = { callsMax: 8, requestsPerCallMax: 1 }
 export class ChangeFeed implements PageSource {
   readonly #context: FeedContext
   readonly #listener: NoticeListener
+  readonly #skipped: SkippedVersions
   readonly #feeds = new Map<string, SpanFeed>()
   /** Saves a local watch from building its feed's name for every page. */
   readonly #names = new WeakMap<Watched['spans'], string>()
@@ -33,6 +35,7 @@ export class ChangeFeed implements PageSource {
       Promise.all(rounds.map((round) => round())),
     )
     this.#context = { questioner, slowRounds, memory: new ItemMemory(context.memoryBytesMax), ...context }
+    this.#skipped = new SkippedVersions(context)
     this.#listener = new NoticeListener(context, (notice) => this.#onNotice(notice))
   }
 
@@ -53,6 +56,10 @@ export class ChangeFeed implements PageSource {
     // A range that is closed at a future timestamp would accept no write until then.
     if (wanted > this.#context.timestamps.newestKnown && (await tryTimestamp(this.#context, wanted)) === 0) {
       return { items: [], through: 0, heldBy: OUTAGE }
+    }
+    if (since !== null) {
+      if (!this.#skipped.isLoaded && !(await this.#skipped.tryLoad())) return { items: [], through: 0, heldBy: OUTAGE }
+      this.#skipped.check(since)
     }
     const feed = this.#feedOf(request)
     feed.advanceTo(wanted)

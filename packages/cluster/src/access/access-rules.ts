@@ -23,6 +23,18 @@ export function changeAccess(record: AccessRecord, change: AccessChange): Access
   throw conflict('users, tokens and grants must fit in 1 MiB together; remove some first')
 }
 
+/** For a record from a backup. Throws CORRUPT if it breaks a rule of {@link changeAccess}. */
+export function checkAccess(record: AccessRecord): void {
+  const { users, roles } = record
+  const isValid =
+    users.length <= USERS_MAX &&
+    JSON.stringify(record).length <= RECORD_CHARS_MAX &&
+    users.every(({ name, tokens }) => NAME.test(name) && tokens.length <= TOKENS_PER_USER_MAX) &&
+    roles.every(({ name }) => NAME.test(name) && !isBuiltIn(name)) &&
+    roles.every(({ grants }) => grants.every(({ keyspace }) => isKeyspaceName(keyspace)))
+  if (!isValid) throw new CordilleraError('CORRUPT', { detail: 'the access record is not valid' })
+}
+
 function changeUser(record: AccessRecord, change: Extract<AccessChange, { user: string }>): AccessRecord {
   const name = checkName(change.user)
   const withUser = (user: User | undefined): AccessRecord => ({ ...record, users: replace(record.users, name, user) })

@@ -11,7 +11,7 @@ import { parse } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { retryOnConflict } from '../tables/retry-on-conflict.js'
 import type { RowMonitor } from '../tables/row-monitor.js'
-import { changeAccess } from './access-rules.js'
+import { changeAccess, checkAccess } from './access-rules.js'
 
 export interface AccessTableDeps {
   readonly table: SystemTable
@@ -19,7 +19,7 @@ export interface AccessTableDeps {
   readonly authenticator: Authenticator | undefined
 }
 
-const KEY = systemKey('access')
+export const ACCESS_KEY = systemKey('access')
 const TOPIC = 'access'
 
 const token = v.object({ hash: v.string(), createdMs: v.number(), expiresMs: v.nullable(v.number()) })
@@ -43,18 +43,24 @@ export class AccessTable implements AccessStore {
   }
 
   async read(): Promise<AccessRecord> {
-    return recordIn(await this.#deps.table.get(KEY))
+    return recordIn(await this.#deps.table.get(ACCESS_KEY))
   }
 
   async change(change: AccessChange): Promise<readonly NodeId[]> {
-    const { table, rows, authenticator } = this.#deps
+    const { table } = this.#deps
     const write = async (): Promise<void> => {
-      const row = await table.get(KEY)
-      await table.put(KEY, changeAccess(recordIn(row), change), row?.version ?? 0)
+      const row = await table.get(ACCESS_KEY)
+      await table.put(ACCESS_KEY, changeAccess(recordIn(row), change), row?.version ?? 0)
     }
     const written = this.#lastWrite.then(() => retryOnConflict(write))
     this.#lastWrite = written.catch(() => {})
     await written
+    return this.announce()
+  }
+
+  /** Puts a written record into force. Resolves to the nodes that have not confirmed it. */
+  async announce(): Promise<readonly NodeId[]> {
+    const { rows, authenticator } = this.#deps
     return authenticator === undefined ? [] : rows.announce(TOPIC)
   }
 
@@ -64,11 +70,18 @@ export class AccessTable implements AccessStore {
   }
 
   async #load(authenticator: Authenticator): Promise<void> {
-    const row = await this.#deps.table.get(KEY)
+    const row = await this.#deps.table.get(ACCESS_KEY)
     const version = row?.version ?? 0
     if (version !== this.#loadedVersion) authenticator.load(recordIn(row))
     this.#loadedVersion = version
   }
+}
+
+/** Throws `CORRUPT` unless the commands could have built the record. */
+export function checkAccessRecord(value: unknown): AccessRecord {
+  const record = parse(recordSchema, value, 'CORRUPT', 'access record')
+  checkAccess(record)
+  return record
 }
 
 function recordIn(row: TableRow | undefined): AccessRecord {

@@ -1,27 +1,43 @@
 import { CordilleraError } from '@cordillera/base'
-import { type ClusterSettings, DEFAULT_SETTINGS, systemKey } from '@cordillera/ranges'
+import { CLUSTER_SETTINGS, type ClusterSettings, DEFAULT_SETTINGS, systemKey } from '@cordillera/ranges'
 import type { SystemTable } from '@cordillera/router'
 import { retryOnConflict } from './retry-on-conflict.js'
 
-const KEY = systemKey('settings')
+export const SETTINGS_KEY = systemKey('settings')
 
 export async function readSettings(table: SystemTable): Promise<ClusterSettings> {
-  return withDefaults((await table.get(KEY))?.value)
+  return withDefaults((await table.get(SETTINGS_KEY))?.value)
 }
 
 /** Rejects with `BAD_REQUEST` if the new settings contradict each other. */
 export function changeSettings(table: SystemTable, patch: Partial<ClusterSettings>): Promise<ClusterSettings> {
   return retryOnConflict(async () => {
-    const row = await table.get(KEY)
+    const row = await table.get(SETTINGS_KEY)
     const next = { ...withDefaults(row?.value), ...patch }
-    if (next.rangeMergeBytes > 0 && next.rangeMergeBytes * 2 > next.rangeSplitBytes) {
+    if (wouldSplitAgain(next)) {
       const detail = 'rangeMergeBytes must be at most half of rangeSplitBytes, or merged ranges would split again'
       throw new CordilleraError('BAD_REQUEST', { detail })
     }
     // Keep the settings that only a later release knows.
-    await table.put(KEY, { ...asRecord(row?.value), ...next }, row?.version ?? 0)
+    await table.put(SETTINGS_KEY, { ...asRecord(row?.value), ...next }, row?.version ?? 0)
     return next
   })
+}
+
+/** For a row from a backup. Throws `CORRUPT` if the cluster could not run with it. */
+export function checkSettings(stored: unknown): object {
+  const settings = withDefaults(stored)
+  const areInBounds = Object.entries(CLUSTER_SETTINGS).every(([name, setting]) => {
+    const value = settings[name as keyof ClusterSettings] as number
+    if (setting.type === 'boolean') return true
+    return value >= setting.minimum && value <= setting.maximum && (setting.type === 'number' || Number.isInteger(value))
+  })
+  if (areInBounds && !wouldSplitAgain(settings)) return asRecord(stored)
+  throw new CordilleraError('CORRUPT', { detail: 'the settings are not valid' })
+}
+
+function wouldSplitAgain({ rangeMergeBytes, rangeSplitBytes }: ClusterSettings): boolean {
+  return rangeMergeBytes > 0 && rangeMergeBytes * 2 > rangeSplitBytes
 }
 
 function asRecord(stored: unknown): Record<string, unknown> {

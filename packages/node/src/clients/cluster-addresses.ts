@@ -11,6 +11,8 @@ export interface ClusterAddressesDeps {
   readonly links: Pick<PeerLinks, 'isUp' | 'setPeers'>
   readonly clock: Clock
   readonly logger: Logger
+  /** The cluster that the client knew is gone for good. */
+  onReplaced(error: CordilleraError): void
 }
 
 const GREETING_MS = 2_000
@@ -26,6 +28,8 @@ export class ClusterAddresses {
   readonly #deps: ClusterAddressesDeps
   #clusterId = ''
   #members: readonly NodeAddress[] = []
+  /** Nodes that came back with older data than this client has seen. */
+  readonly #outdated = new Set<NodeId>()
   #askedAtMs = Number.NEGATIVE_INFINITY
   #turn = 0
   #timer: Timer | undefined
@@ -71,6 +75,17 @@ export class ClusterAddresses {
     return up[this.#turn++ % Math.max(1, up.length)]
   }
 
+  /** The other nodes stop a single outdated one. If a majority went back, nobody can. */
+  onOutdated(node: NodeId): void {
+    this.#outdated.add(node)
+    if (2 * this.#outdated.size <= this.#members.length) return
+    this.#deps.onReplaced(replaced('the database went back in time: an older copy has replaced its data'))
+  }
+
+  onUp(node: NodeId): void {
+    this.#outdated.delete(node)
+  }
+
   refreshSoon(): void {
     this.#askedAtMs = Number.NEGATIVE_INFINITY
   }
@@ -84,9 +99,11 @@ export class ClusterAddresses {
   async #greet(): Promise<unknown> {
     const { addresses, transport } = this.#deps
     const known = new Set([...addresses, ...this.#members.map(({ peerAddress }) => peerAddress)])
+    const foreign = new Set<string>()
     const asked = Array.from(known, async (address) => {
       const welcome = decodeWelcome(await transport.ask(address, GREETING, GREETING_MS))
       if (this.#clusterId !== '' && welcome.clusterId !== this.#clusterId) {
+        foreign.add(address)
         throw new CordilleraError('UNAVAILABLE', { detail: `${address} now belongs to another cluster` })
       }
       return welcome
@@ -97,6 +114,10 @@ export class ClusterAddresses {
       this.#members = members
       return undefined
     } catch (error) {
+      // One address may have been reused while the cluster is down.
+      if (addresses.every((address) => foreign.has(address)) || 2 * foreign.size > known.size) {
+        this.#deps.onReplaced(replaced(`another cluster now answers at ${[...foreign].join(', ')}`))
+      }
       const errors: unknown[] = error instanceof AggregateError ? error.errors : [error]
       return errors.find(isPermanent) ?? errors[0]
     }
@@ -126,6 +147,11 @@ export class ClusterAddresses {
     }
     this.dial()
   }
+}
+
+function replaced(what: string): CordilleraError {
+  const detail = `${what}. Close this client and connect again, or restart the application`
+  return new CordilleraError('CLOSED', { detail, details: { replaced: true } })
 }
 
 function isPermanent(error: unknown): boolean {

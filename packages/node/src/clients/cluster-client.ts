@@ -13,6 +13,7 @@ import {
   sleep,
   type Version,
 } from '@cordillera/base'
+import { type ConfigCalls, configCalls } from '@cordillera/cluster'
 import { StoredSpans } from '@cordillera/range-operations'
 import type { Span } from '@cordillera/ranges'
 import { Router } from '@cordillera/router'
@@ -59,6 +60,8 @@ const RELEASE_MS = 500
 export class ClusterClient {
   readonly snapshots: Snapshots
   readonly spans: StoredSpans
+  /** Set once the client is connected. */
+  config!: ConfigCalls
   readonly #ports: ClientPorts
   /** Follows the cluster's protocol, up to the newest that this release has. */
   readonly #protocol: OwnProtocol
@@ -98,9 +101,12 @@ export class ClusterClient {
     this.#id = token === undefined ? clientId(random) : clientIdOf(token.sessionSecret)
     const onLinkUp = (node: NodeId): void => {
       logger.debug('node-connected', { node })
+      this.#addresses.onUp(node)
       this.#onUp()
     }
-    const handlers = { ...refusingHandlers, onLinkUp, onFatal: (error: unknown) => this.fail(error) }
+    const fail = (error: unknown): void => this.fail(error)
+    const onPeerOutdated = (node: NodeId): void => this.#addresses.onOutdated(node)
+    const handlers = { ...refusingHandlers, onLinkUp, onPeerOutdated, onFatal: fail }
     this.#links = new PeerLinks({
       transport,
       clock,
@@ -113,7 +119,15 @@ export class ClusterClient {
     const links = token === undefined ? this.#links : renewingLinks(this.#id, this.#links, token)
     const calls = new Calls(this.#id, links, this.#links.protocolFor)
     this.#calls = calls
-    this.#addresses = new ClusterAddresses({ addresses, transport, links: this.#links, calls, clock, logger })
+    this.#addresses = new ClusterAddresses({
+      addresses,
+      transport,
+      links: this.#links,
+      calls,
+      clock,
+      logger,
+      onReplaced: fail,
+    })
     this.spans = new StoredSpans({ calls, clock, nodes: () => this.#addresses.up() })
     this.#feed = new RemoteFeed({ calls, clock, nodes: () => this.#addresses.up() })
     this.#ranges = new RangeDirectory({
@@ -190,6 +204,7 @@ export class ClusterClient {
     const { random, clock } = this.#ports
     await this.#links.start()
     const clusterId = await this.#addresses.find(deadlineMs)
+    this.config = configCalls(clusterId, this.#ask.bind(this), () => this.#addresses.up().length)
     const identity = { clusterId, nodeId: this.#id, incarnation: INCARNATION }
     this.#links.identify(identity, { recoveredBatch: 0, nonce: random.u32() })
     this.#addresses.dial()

@@ -9,7 +9,7 @@ const recoveryOf = (version: number, nodeId = 2): RangeRecovery => {
   return { rangeId: 1, start: '', end: 'a', from: 1, version, survivor: 11, nodeId, successor: 900 }
 }
 const oracle = (bound: number): Uint8Array =>
-  encodeOracleRecord({ bound, safePoint: 5, hasClients: true, holders: [3] })
+  encodeOracleRecord({ bound, safePoint: 5, hasClients: true, holders: [3], skipped: [] })
 const here: SeenByStore = { timestamp: 1_000, rangeId: 20, replicaId: 60, nodeId: 5, recoveries: [] }
 
 function recovered(stored: Readonly<Record<string, readonly Uint8Array[]>>, seen: readonly SeenByStore[], nodeId = 2) {

@@ -90,4 +90,4 @@ function text(value: string): Uint8Array {
   return new TextEncoder().encode(value)
 }
 
-const NO_RECORD: OracleRecord = { bound: 0, safePoint: 0, hasClients: false, holders: [] }
+const NO_RECORD: OracleRecord = { bound: 0, safePoint: 0, hasClients: false, holders: [], skipped: [] }

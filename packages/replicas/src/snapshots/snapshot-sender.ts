@@ -1,9 +1,9 @@
+import type { TokenBucket } from '@cordillera/base'
 import { CordilleraError, type LogIndex, type NodeId, type ReplicaId, sleep } from '@cordillera/base'
 import type { SnapshotCredit, SnapshotEnded, SnapshotMessage } from '@cordillera/rpc'
 import { isReadFailure, type OutgoingSnapshot } from '@cordillera/storage'
 import type { StoreContext } from '../context.js'
 import type { Replica } from '../replica.js'
-import type { TokenBucket } from './token-bucket.js'
 
 interface Stream {
   readonly id: number

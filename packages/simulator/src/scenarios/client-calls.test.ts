@@ -29,8 +29,11 @@ test('a client can make only a few of the calls that a node handles', async () =
     'parcel-slice',
     'presplit',
     'ranges',
+    'read-config',
     'readable-spans',
+    'record-backup',
     'timestamp',
     'watch',
+    'write-config',
   ])
 })

@@ -365,3 +365,34 @@ it('finds the middle of a large range without a flush or a scan', async () => {
   expect(await fixture.clock.run(fixture.store.middleKey(descriptor))).toBe('15')
   expect(fixture.store.stats.flushes).toBe(1)
 })
+
+it.each([false, true])('a scan seeks past the old versions of a hot key (reverse: %s)', async (reverse) => {
+  const fixture = await Fixture.start()
+  const keys = ['a', 'hot', 'hot\x00', 'z']
+  for (const [i, key] of keys.entries()) fixture.write(1 + i, key, 'old')
+  for (let version = 5; version < 5_000; version++) fixture.write(version, 'hot', `${version}`)
+  for (const [i, key] of keys.entries()) fixture.write(5_000 + i, key, 'new')
+  await fixture.flush()
+  let rowsRead = 0
+  const takeSnapshot = fixture.engine.snapshot.bind(fixture.engine)
+  vi.spyOn(fixture.engine, 'snapshot').mockImplementation(() => {
+    const snapshot = takeSnapshot()
+    const iterate = snapshot.iterate.bind(snapshot)
+    snapshot.iterate = (span) => {
+      const iterator = iterate(span)
+      const next = async (count: number) => {
+        const rows = await iterator.next(count)
+        rowsRead += rows.length
+        return rows
+      }
+      return { next, close: () => iterator.close() }
+    }
+    return snapshot
+  })
+  for (const at of [4, 300, 2_500, 4_700, 4_999]) {
+    rowsRead = 0
+    const expected = ['a@1=old', at === 4 ? 'hot@2=old' : `hot@${at}=${at}`, 'hot\x00@3=old', 'z@4=old']
+    expect(await fixture.scan(at, reverse)).toEqual(reverse ? expected.reverse() : expected)
+    expect(rowsRead).toBeLessThan(600)
+  }
+})

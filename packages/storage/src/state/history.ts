@@ -68,12 +68,6 @@ export class History {
     if (this.#sweep.start !== HISTORY.start) this.#sweep.hasKept = true
   }
 
-  async find(snapshot: EngineSnapshot, key: Key, at: Version): Promise<VersionedValue | undefined> {
-    const { end } = historySpan({ start: key, end: keyAfter(key) })
-    const [row] = await firstRowsIn(snapshot, { start: historyKey(key, at), end }, 1)
-    return row && decodeHistoryAt(...row, at)
-  }
-
   /**
    * Marks a value that was unreadable when it was replaced, so that reads fail instead of finding
    * nothing. Its version is unknown, but higher than that of the key's other records.
@@ -134,6 +128,13 @@ export class History {
     }
     return false
   }
+}
+
+/** The record of the key that is visible at `at`. It takes one seek. */
+export async function findHistory(snapshot: EngineSnapshot, key: Key, at: Version): Promise<HistoryRecord | undefined> {
+  const { end } = historySpan({ start: key, end: keyAfter(key) })
+  const [row] = await firstRowsIn(snapshot, { start: historyKey(key, at), end }, 1)
+  return row && decodeHistoryAt(...row, at)
 }
 
 export function putHistory(batch: EngineBatch, record: HistoryRecord): void {

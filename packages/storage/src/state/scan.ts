@@ -1,20 +1,24 @@
-import type { Key, Version } from '@cordillera/base'
+import { type Key, keyAfter, type Version } from '@cordillera/base'
 import {
   decodeStoredValue,
   isExpired,
   type ScanEntry,
   type ScanPage,
   type ScanPlan,
+  type Span,
   withExpiry,
 } from '@cordillera/ranges'
 import { dataSpan, historySpan, keyOfData, keyOfHistory } from './engine/engine-keys.js'
-import type { EngineIterator, StateEngine } from './engine/state-engine.js'
-import { decodeHistoryAt } from './history.js'
+import type { EngineIterator, EngineSnapshot, StateEngine } from './engine/state-engine.js'
+import { decodeHistoryAt, findHistory } from './history.js'
 import type { Memtables, UnflushedEntry } from './memtable/memtables.js'
 import { Page } from './page.js'
 
 /** LevelDB's binding reserves room for a chunk, and keeps it until a full garbage collection. */
 const CHUNK_ROWS_MAX = 256
+
+/** After this many old versions of one key, a seek is cheaper than reading on. */
+const VERSIONS_BEFORE_SEEK = 256
 
 const SCANS_MIN = 8
 const BYTES_PER_SCAN = 4 << 20
@@ -52,7 +56,7 @@ export async function scanPage(
   hasHistory: boolean,
   slots: ScanSlots,
 ): Promise<ScanPage> {
-  const { at, reverse, limit, bytesMax, values } = plan
+  const { at, limit, bytesMax, values } = plan
   const page = new Page({ limit, bytesMax, values })
   const { entries, span } = memtables.collect(plan)
   const snapshot = engine.snapshot()
@@ -61,10 +65,8 @@ export async function scanPage(
   const turn = slots.take()
   if (turn !== undefined) await turn
   try {
-    newest = new ColumnCursor(snapshot.iterate({ reverse, ...dataSpan(span) }), 'data', plan)
-    if (at > 0 && hasHistory) {
-      older = new ColumnCursor(snapshot.iterate({ reverse, ...historySpan(span) }), 'history', plan)
-    }
+    newest = new ColumnCursor(snapshot, span, 'data', plan)
+    if (at > 0 && hasHistory) older = new ColumnCursor(snapshot, span, 'history', plan)
     await fillPage(page, entries, newest, older, plan)
   } finally {
     try {
@@ -127,17 +129,25 @@ async function nextMerged(a: ColumnCursor, b: ColumnCursor, count: number, rever
 
 /** Buffers the rows of one column that are visible to a scan. */
 class ColumnCursor {
-  readonly iterator: EngineIterator
+  iterator: EngineIterator
+  readonly #snapshot: EngineSnapshot
+  readonly #span: Span
   readonly #column: 'data' | 'history'
   readonly #plan: ScanPlan
   #rows: ScanEntry[] = []
   #position = 0
   /** The last key read, visible or not. More versions of it may follow. */
   #reached: Key | undefined
+  /** The rows in the latest chunks that had no other key than `#reached`. */
+  #repeats = 0
+  /** The key of the last visible row. */
+  #found: Key | undefined
   isAtEnd = false
 
-  constructor(iterator: EngineIterator, column: 'data' | 'history', plan: ScanPlan) {
-    this.iterator = iterator
+  constructor(snapshot: EngineSnapshot, span: Span, column: 'data' | 'history', plan: ScanPlan) {
+    this.iterator = snapshot.iterate({ reverse: plan.reverse, ...(column === 'data' ? dataSpan : historySpan)(span) })
+    this.#snapshot = snapshot
+    this.#span = span
     this.#column = column
     this.#plan = plan
   }
@@ -171,8 +181,24 @@ class ColumnCursor {
       if (row !== undefined) this.#rows.push(row)
     }
     const last = chunk.at(-1)
-    this.#reached = last && (isData ? keyOfData(last[0]) : keyOfHistory(last[0]))
+    const reached = last && (isData ? keyOfData(last[0]) : keyOfHistory(last[0]))
+    this.#repeats = reached === this.#reached ? this.#repeats + chunk.length : 0
+    this.#reached = reached
+    this.#found = this.#rows.at(-1)?.key ?? this.#found
     this.isAtEnd = last === undefined
+    if (reached !== undefined && this.#repeats >= VERSIONS_BEFORE_SEEK) await this.#seekPast(reached)
+  }
+
+  /** A key may have been overwritten millions of times while a long scan holds its snapshot. */
+  async #seekPast(key: Key): Promise<void> {
+    const { at, reverse } = this.#plan
+    const row = this.#found === key ? undefined : await findHistory(this.#snapshot, key, at)
+    if (row !== undefined) this.#rows.push(row)
+    const { start, end } = this.#span
+    const rest = reverse ? { start, end: key } : { start: keyAfter(key), end }
+    const passed = this.iterator
+    this.iterator = this.#snapshot.iterate({ reverse, ...historySpan(rest) })
+    await passed.close()
   }
 
   /** For a scan of this column alone. Returns no rows only at the end. */

@@ -38,7 +38,7 @@ import type { StateEngine } from './engine/state-engine.js'
 import { type DueExpiries, ExpiryIndex } from './expiry-index.js'
 import { Flusher, type StoreDeps } from './flush/flusher.js'
 import { PendingFlush } from './flush/pending-flush.js'
-import { History } from './history.js'
+import { findHistory, History } from './history.js'
 import { IdempotencyRecords } from './idempotency-records.js'
 import { Memtables, valueOfWrite } from './memtable/memtables.js'
 import { estimateMiddleKey, scanForMiddleKey } from './middle-key.js'
@@ -421,7 +421,7 @@ export class StateStore {
     try {
       const newest = await reading
       if (isAtOrBelow(newest, at)) return isExpired(newest, at) ? undefined : newest
-      return snapshot && (await history.find(snapshot, key, at))
+      return snapshot && (await findHistory(snapshot, key, at))
     } finally {
       await snapshot?.close()
     }
