@@ -15,11 +15,12 @@ const buildsOn = {
   node: ['cluster', 'watch'],
   server: ['api'],
   database: ['router'],
+  backup: ['database'],
   console: ['api'],
   runtime: ['node', 'server', 'console'],
-  simulator: ['node'],
+  simulator: ['node', 'backup'],
   'consensus-lab': ['simulator'],
-  cordillera: ['database', 'runtime'],
+  cordillera: ['backup', 'runtime'],
 }
 
 const below = (name) => buildsOn[name].flatMap((other) => [other, ...below(other)])

@@ -1,3 +1,5 @@
+import type { Clock } from './clock.js'
+
 /**
  * A rate limiter. Chunks leave in order, each as soon as all earlier ones are paid for. The bytes
  * sent in any period exceed the rate by at most one burst ({@link BURST_MS}) and one chunk.
@@ -21,3 +23,29 @@ export class TokenBucket {
 
 /** Unused time is credited up to this limit, so that late timers cost no throughput. */
 export const BURST_MS = 100
+
+/** A request that arrives during a step waits for it, so the steps are as short as a request. */
+const STEP_BYTES_MAX = 16 << 10
+const STEPS_PER_SEC_MIN = 20
+/** Above this many steps a second, their overhead would keep a copy below its rate. */
+const STEPS_PER_SEC_MAX = 1_000
+
+/** Slows a bulk copy down to a rate. Without a rate, it never delays and allows any step. */
+export class Brake {
+  /** How much the copy should read or write at once. */
+  readonly stepBytes: number
+  readonly #clock: Pick<Clock, 'now'>
+  readonly #bucket: TokenBucket
+
+  constructor(clock: Pick<Clock, 'now'>, bytesPerSec = Number.POSITIVE_INFINITY) {
+    this.#clock = clock
+    this.#bucket = new TokenBucket(bytesPerSec)
+    const bytes = Math.min(STEP_BYTES_MAX, bytesPerSec / STEPS_PER_SEC_MIN)
+    this.stepBytes = Math.ceil(Math.max(bytes, bytesPerSec / STEPS_PER_SEC_MAX))
+  }
+
+  /** How long to wait before a step of this size. */
+  delayMs(bytes: number): number {
+    return this.#bucket.claim(bytes, this.#clock.now())
+  }
+}

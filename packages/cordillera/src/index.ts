@@ -1,7 +1,10 @@
 /** The public API. `exports.test.ts` pins this list. The command starts in `cli/main.ts`. */
+export type { RestoreResult } from '@cordillera/backup'
 export { CordilleraError, type ErrorCode } from '@cordillera/base'
 export {
   type AddOptions,
+  type BackupInfo,
+  type BackupOptions,
   type CallOptions,
   type Change,
   type Changes,
@@ -55,3 +58,5 @@ export { type ImportOptions, type ImportResult, importLevel } from './library/im
 export { destroy, repair } from './library/maintenance.js'
 export type { MemberOptions } from './library/member-node.js'
 export { type OpenOptions, open } from './library/open.js'
+export { restore } from './library/restore.js'
+export type { RestoreOptions } from './library/restore-options.js'

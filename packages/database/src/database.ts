@@ -59,6 +59,7 @@ import { badRequest, LevelError } from './level-error.js'
 import { Mirror } from './mirror.js'
 import { noteWrite } from './outer-writes.js'
 import { checkWholeNumber, type DatabaseEntry, type Staleness } from './read-options.js'
+import { type BackupInfo, type BackupOptions, type BackUp, RUN_JOB, runStoreJob, type StoreJob } from './store-job.js'
 import { ORIGIN, Sublevel } from './sublevel.js'
 import { checkTransaction, type TransactionDeps, transact } from './transaction.js'
 import type { TransactionOptions, TransactionScope } from './transaction-scope.js'
@@ -96,6 +97,8 @@ export interface DatabaseDeps {
   readonly keyspace: string
   readonly location?: string
   readonly openStore: OpenStore
+  /** Without it, `backup()` fails with `LEVEL_NOT_SUPPORTED`. */
+  readonly backUp?: BackUp
   /** The options that are accepted besides those of Level. */
   readonly optionNames?: readonly string[]
   /** For a transaction: the parent database, whose sublevels it accepts. */
@@ -315,6 +318,23 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     const encoding = this.keyEncoding(options?.keyEncoding as Transcoder.MixedEncoding<K, Formatted, K>)
     const starts = keys.map((key) => this.#keyOf(encoding.encode(key)))
     return untilAborted(options?.signal, () => this.#storedSpans().presplit(starts))
+  }
+
+  /**
+   * Writes all keyspaces, users and settings at one version into a new folder in `location`, while
+   * writes go on. A backup is whole or absent. With TLS, it needs the role `admin`, or for a part
+   * the right to read it. See `docs/backup.md`, and `restore()`.
+   *
+   * Rejects with `CONFIG_INVALID`, `DISK_FULL` or `DISK_FAILED` for the location, with
+   * `SNAPSHOT_EXPIRED` after a long pause of this process, or with `LEVEL_ABORTED` on `close()`.
+   */
+  backup(location: string, options?: BackupOptions | null): Promise<BackupInfo> {
+    return this[RUN_JOB]((store, closing) => this.#deps.backUp!(store, location, options, { keyspace: this.keyspace, closing }))
+  }
+
+  async [RUN_JOB]<Result>(job: StoreJob<Result>): Promise<Result> {
+    if (this.#deps.backUp !== undefined) return runStoreJob(this, () => this.#opened(), job)
+    throw new LevelError('LEVEL_NOT_SUPPORTED', 'Backups are not supported in a transaction or a simulation')
   }
 
   /**

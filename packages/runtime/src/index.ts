@@ -13,6 +13,7 @@ export {
   serverMemoryMiB,
 } from './config/memory-plan.js'
 export {
+  backupSettings,
   certSettings,
   clientSettings,
   demoSettings,

@@ -7,15 +7,13 @@ import type { CommandFlags, CommandIo } from './command-context.js'
 type Settings = SettingValues<typeof importSettings>
 
 export async function runImport(source: string, settings: Settings, flags: CommandFlags, io: CommandIo): Promise<void> {
-  const { entries, bytes } = await copy(source, settings, flags).catch((error) => {
-    throw error.code === 'LEVEL_LOCKED' ? new CordilleraError('DIRECTORY_IN_USE', { detail: error.message }) : error
-  })
+  const { entries, bytes } = await copy(source, settings, flags).catch((error) => Promise.reject(asCommandError(error)))
   const target = settings.connect === undefined ? dataPath(source, settings) : 'the cluster'
   io.out(`Imported ${entries} entries (${bytes} bytes) into ${target}. ${source} is unchanged.\n`)
 }
 
 async function copy(source: string, settings: Settings, flags: CommandFlags): Promise<ImportResult> {
-  const options = { keyspace: flags.keyspace as string | undefined, overwrite: flags.overwrite === true }
+  const options = { keyspace: flags.keyspace as string | undefined, overwrite: flags.overwrite === true, bytesPerSecMax: settings.bytesPerSecMax }
   if (settings.connect === undefined) return importLevel(source, dataPath(source, settings), options)
   if (flags.data !== undefined) throw invalidConfig('give either --data or --connect')
   const { tlsDir, tokenFile, clusterSecretFile } = settings
@@ -25,15 +23,17 @@ async function copy(source: string, settings: Settings, flags: CommandFlags): Pr
     tokenFile,
     clusterSecretFile,
   })
-  return importLevel(source, db, options)
-    .catch((error) => Promise.reject(withConnectRemedy(error)))
-    .finally(() => db.close())
+  return importLevel(source, db, options).finally(() => db.close())
 }
 
-/** The default remedy names `--endpoint`, which this command does not have. */
-function withConnectRemedy(cause: unknown): unknown {
+/** For commands that use the library. Its codes are Level's, and the usual remedy names `--endpoint`. */
+export function asCommandError(cause: unknown): unknown {
+  const { code, message } = cause as { code?: string; message: string }
+  if (code === 'LEVEL_LOCKED') return new CordilleraError('DIRECTORY_IN_USE', { detail: message })
+  if (code === 'LEVEL_MISSING') return new CordilleraError('NOT_FOUND', { detail: message.replace(/ does not exist.*/, ' holds no database') })
   if (!(cause instanceof CordilleraError) || cause.retry !== 'other-node') return cause
-  const details = { remedy: 'try again, or give --connect the peer address of a running node', ...cause.details }
+  const remedy = code === 'UNAVAILABLE' ? 'try again, or give --connect the peer address of a running node' : 'remove the cause, and try again'
+  const details = { remedy, ...cause.details }
   return new CordilleraError(cause.code, { detail: cause.message, details, cause })
 }
 

@@ -18,6 +18,7 @@ import {
 } from '@cordillera/runtime'
 import { Command, CommanderError } from 'commander'
 import { ApiClient } from './api-client.js'
+import { addBackupCommands } from './backup-program.js'
 import { addCertCommands } from './cert-commands.js'
 import { certShow } from './cert-show.js'
 import { addClusterCommands } from './cluster-program.js'
@@ -26,7 +27,7 @@ import { errorLine } from './print-error.js'
 
 /**
  * Runs one command and returns its exit status. A failure prints one line to standard error: a
- * code, what happened and what to do. Only `start` and `import` load the code of a node.
+ * code, what happened and what to do. Only `start`, `import` and `backup` load a node's code.
  */
 export async function runProgram(args: readonly string[], io: CommandIo): Promise<number> {
   try {
@@ -47,6 +48,11 @@ function buildProgram(io: CommandIo): Command {
     .exitOverride()
     .configureOutput({ writeOut: (text) => io.out(text), writeErr: () => {} })
   addNodeCommands(program, io)
+  const withSettings = (command: Command, table: SettingTable) => {
+    addOptions(command, table)
+    return (flags: CommandFlags) => readSettings(table, flags, io)
+  }
+  addBackupCommands(program, withSettings, io)
   addClusterCommands(program, (command, run) => onCluster(command, run, io))
   const cert = program.command('cert').description('create, renew and show TLS certificates')
   addCertCommands(cert, io)

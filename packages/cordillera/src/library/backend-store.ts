@@ -65,6 +65,21 @@ export class BackendStore implements DatabaseStore {
     this.#release = release
   }
 
+  get isStandalone(): boolean {
+    return this.#backend.isStandalone === true
+  }
+
+  /** The calls that only backups need. */
+  get config(): Backend['node']['config'] {
+    const config = () => this.#backend.node.config
+    return {
+      ...config(),
+      readConfig: (at) => this.#run(0, () => config().readConfig(at)),
+      writeConfig: (write) => this.#run(0, () => config().writeConfig(write)),
+      recordBackup: (at) => this.#run(0, () => config().recordBackup(at)),
+    }
+  }
+
   get(key: Key, at: Version, done: ReadDone): void {
     if (at > 0) {
       this.#getAt(key, at).then(

@@ -5,7 +5,7 @@ import { OperationWindow } from './operation-window.js'
 
 /** A node in this process, or a client of a cluster. Several databases can share one. */
 export interface Backend {
-  readonly node: Pick<CordilleraNode, 'router' | 'snapshots'>
+  readonly node: Pick<CordilleraNode, 'router' | 'snapshots' | 'config'>
   /** Only a standalone node in this thread has these. */
   readonly syncReads?: CordilleraNode['syncReads'] | undefined
   readonly spans: Pick<StoredSpans, 'approximateBytes' | 'compact' | 'presplit'>

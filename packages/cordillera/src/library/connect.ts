@@ -18,6 +18,7 @@ import { BackendPool } from './backend-pool.js'
 import { BackendStore } from './backend-store.js'
 import { checkKeyspace } from './open-keyspace.js'
 import { OperationWindow } from './operation-window.js'
+import { backUp } from './restore.js'
 
 export interface ConnectOptions<K, V> extends Omit<DatabaseOptions<K, V>, 'createIfMissing' | 'errorIfExists'> {
   /** The keyspace to use; see `open()`. The first write creates it. Defaults to `'default'`. */
@@ -66,7 +67,7 @@ export function connect<KDefault = string, VDefault = string>(
     const { backend, release } = await clients.use(name, () => startClient(known, paths))
     return new BackendStore(backend, release)
   }
-  return new Cordillera({ keyspace, openStore, optionNames: CONNECT_OPTIONS, isRemote: true }, rest)
+  return new Cordillera({ keyspace, openStore, backUp, optionNames: CONNECT_OPTIONS, isRemote: true }, rest)
 }
 
 /** Only databases with the same credentials may share connections. */

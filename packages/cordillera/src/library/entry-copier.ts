@@ -1,8 +1,8 @@
 import { Buffer } from 'node:buffer'
-import { CordilleraError, hasCode } from '@cordillera/base'
-import type { Cordillera } from '@cordillera/database'
+import { Brake, CordilleraError, hasCode } from '@cordillera/base'
+import { badRequest, type Cordillera } from '@cordillera/database'
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '@cordillera/ranges'
-import type { ForeignSpan, ReadPages } from '@cordillera/runtime'
+import { delay, type ForeignSpan, type ReadPages, SystemClock } from '@cordillera/runtime'
 
 export const BYTES = { keyEncoding: 'buffer', valueEncoding: 'buffer' } as const
 
@@ -28,12 +28,14 @@ export class EntryCopier {
   readonly #read: ReadPages
   readonly #target: Target
   readonly #limits: typeof COPY_LIMITS
+  readonly #brake: Brake
   #failure: unknown
 
-  constructor(read: ReadPages, target: Target, limits = COPY_LIMITS) {
+  constructor(read: ReadPages, target: Target, limits: Partial<typeof COPY_LIMITS> & { bytesPerSecMax?: number | undefined } = {}) {
     this.#read = read
     this.#target = target
-    this.#limits = limits
+    this.#limits = { ...COPY_LIMITS, ...limits }
+    this.#brake = new Brake(new SystemClock(), limits.bytesPerSecMax)
   }
 
   /** For a lone node, which has nowhere to spread ranges to. */
@@ -78,7 +80,7 @@ export class EntryCopier {
     const waiting = [...spans]
     await inParallel(this.#limits.lanes, async () => {
       while (waiting.length > 0 && this.#failure === undefined) {
-        const pages = this.#read(waiting.shift()!)
+        const pages = this.#read(waiting.shift()!, this.#brake.stepBytes)
         await inParallel(BATCHES_PER_LANE, () => this.#write(pages))
       }
     })
@@ -90,15 +92,23 @@ export class EntryCopier {
       for await (const page of pages) {
         if (this.#failure !== undefined) return
         for (const [key, value] of page) checkEntry(key, value)
+        const bytes = page.reduce((sum, [key, value]) => sum + key.length + value.length, 0)
+        const delayMs = this.#brake.delayMs(bytes)
+        if (delayMs > 0) await delay(delayMs)
         const puts = page.map(([key, value]) => ({ type: 'put' as const, key, value }))
         await this.#target.batch<Buffer, Buffer>(puts, BYTES)
         this.copied.entries += page.length
-        for (const [key, value] of page) this.copied.bytes += key.length + value.length
+        this.copied.bytes += bytes
       }
     } catch (error) {
       this.#failure ??= error
     }
   }
+}
+
+export function checkBytesPerSec(bytesPerSecMax: number | undefined): void {
+  if (bytesPerSecMax === undefined || (typeof bytesPerSecMax === 'number' && bytesPerSecMax >= 1)) return
+  throw badRequest('bytesPerSecMax must be a number of at least 1')
 }
 
 /** The database would refuse the entry too, but would not say which one it is. */

@@ -1,11 +1,10 @@
-import { lstat, rename } from 'node:fs/promises'
-import { dirname, join, resolve, sep } from 'node:path'
+import { join, resolve, sep } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
 import { badRequest, type Cordillera, checkOnlyOptions } from '@cordillera/database'
-import { invalidConfig, isLevelDb, listEntries, syncDirectory, withForeignDatabase } from '@cordillera/runtime'
-import { BYTES, EntryCopier } from './entry-copier.js'
+import { invalidConfig, isLevelDb, listEntries, withForeignDatabase } from '@cordillera/runtime'
+import { BYTES, checkBytesPerSec, EntryCopier } from './entry-copier.js'
 import { checkLocation, realPath } from './local-nodes.js'
-import { destroy } from './maintenance.js'
+import { fillNewDirectory, pathExists } from './new-directory.js'
 import { open } from './open.js'
 
 export interface ImportOptions {
@@ -13,6 +12,8 @@ export interface ImportOptions {
   readonly keyspace?: string | undefined
   /** Import even if the keyspace has entries, and replace those with the same keys. */
   readonly overwrite?: boolean | undefined
+  /** Writes at most this many bytes of keys and values a second, in small batches. No limit by default. */
+  readonly bytesPerSecMax?: number | undefined
 }
 
 export interface ImportResult {
@@ -37,7 +38,8 @@ export async function importLevel<K, V>(
 ): Promise<ImportResult> {
   checkLocation(source)
   if (!target) throw new TypeError("The second argument 'target' must be a path or a database")
-  checkOnlyOptions('importLevel()', ['keyspace', 'overwrite'], options)
+  checkOnlyOptions('importLevel()', ['keyspace', 'overwrite', 'bytesPerSecMax'], options)
+  checkBytesPerSec(options.bytesPerSecMax)
   if (typeof (options.overwrite ?? false) !== 'boolean') throw badRequest('overwrite must be true or false')
   if (typeof target !== 'string' && (options.keyspace ?? target.keyspace) !== target.keyspace)
     throw badRequest('keyspace applies only if the target is a path; open the target with that keyspace')
@@ -49,27 +51,14 @@ export async function importLevel<K, V>(
   if (typeof target !== 'string') return copyEntries(from, target, options, { presplits: 'presplit' in target })
   const to = realPath(resolve(target))
   if (join(to, sep).startsWith(join(from, sep))) throw invalidConfig(`choose a target outside of ${source}`)
-  // A link to a missing directory exists too, and a rename could not replace it.
-  if ((await lstat(to).catch(() => undefined)) === undefined) return copyIntoNew(from, to, options)
+  if (!(await pathExists(to))) {
+    return fillNewDirectory(to, 'importing', (staging) => {
+      const db = open(staging, { keyspace: options.keyspace, exclusive: true })
+      return copyEntries(from, db, options, { isStaged: true }).finally(() => db.close())
+    })
+  }
   const db = open(to, { keyspace: options.keyspace })
   return copyEntries(from, db, options).finally(() => db.close())
-}
-
-async function copyIntoNew(from: string, to: string, options: ImportOptions): Promise<ImportResult> {
-  const staging = `${to}.importing`
-  await destroy(staging)
-  try {
-    const db = open(staging, { keyspace: options.keyspace, exclusive: true })
-    const result = await copyEntries(from, db, options, { isStaged: true }).finally(() => db.close())
-    await rename(staging, to).catch((cause) => {
-      throw new CordilleraError('CONFLICT', { detail: `${to} was created during the import; try again`, cause })
-    })
-    await syncDirectory(dirname(to))
-    return result
-  } catch (error) {
-    await destroy(staging).catch(() => {})
-    throw error
-  }
 }
 
 async function copyEntries<K, V>(
@@ -84,7 +73,7 @@ async function copyEntries<K, V>(
     throw new CordilleraError('CONFLICT', { detail })
   }
   return withForeignDatabase(from, async (read) => {
-    const copier = new EntryCopier(read, db as Cordillera<unknown, unknown>)
+    const copier = new EntryCopier(read, db as Cordillera<unknown, unknown>, { bytesPerSecMax: options.bytesPerSecMax })
     await (presplits ? copier.copyInWaves() : copier.copyInOrder()).catch((error) => {
       throw isStaged ? error : partlyImported(error, copier.copied.entries)
     })

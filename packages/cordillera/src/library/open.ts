@@ -14,6 +14,7 @@ import { checkLocation, useNode } from './local-nodes.js'
 import { MEMBER_OPTIONS, type MemberOptions, splitMemberOptions, startMemberNode } from './member-node.js'
 import { memoryMiBOf } from './memory-options.js'
 import { checkKeyspace, openKeyspace } from './open-keyspace.js'
+import { backUp } from './restore.js'
 import { startStandaloneNode } from './standalone-node.js'
 
 export interface OpenOptions<K, V> extends Omit<DatabaseOptions<K, V>, keyof MemberOptions>, MemberOptions {
@@ -83,5 +84,5 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
       throw error
     }
   }
-  return [{ keyspace, location, openStore, optionNames: OPEN_OPTIONS, isStandalone: member === undefined }, database]
+  return [{ keyspace, location, openStore, backUp, optionNames: OPEN_OPTIONS, isStandalone: member === undefined }, database]
 }

@@ -59,6 +59,14 @@ export const importSettings = {
   tlsDir: clientTlsDir,
   tokenFile,
   clusterSecretFile: startSettings.clusterSecretFile,
+  bytesPerSecMax: optional('SIZE', 'copy at most this much a second, like 5MiB', parseSize),
+} as const
+
+export const backupSettings = {
+  ...importSettings,
+  data: optional('DIR', 'data directory of the database', parsePath),
+  connect: optional('H:P,…', 'peer addresses of the cluster', listOf(parseAddress)),
+  output: withDefault('FORMAT', 'table or json', oneOf(['table', 'json']), 'table'),
 } as const
 
 export const clientSettings = {
@@ -110,6 +118,13 @@ function parseProcesses(value: string): number | 'auto' {
   if (value === 'auto') return value
   if (/^[1-9]\d*$/.test(value) && Number(value) <= PROCESSES_MAX) return Number(value)
   throw new Error(`auto, or a whole number from 1 to ${PROCESSES_MAX}`)
+}
+
+function parseSize(value: string): number {
+  const [, amount, prefix = '', binary] = /^(\d{1,12}(?:\.\d+)?)(?:([kKMG])(i)?B)?$/.exec(value) ?? []
+  const bytes = Number(amount) * (binary ? 1_024 : 1_000) ** ['', 'K', 'M', 'G'].indexOf(prefix.toUpperCase())
+  if (bytes >= 1) return Math.round(bytes)
+  throw new Error('a number of bytes, like 500000, 500kB or 5MiB')
 }
 
 function parsePath(value: string): string {

@@ -15,7 +15,8 @@ const PAGE_BYTES = 512 << 10
 
 type Database = ClassicLevel<Buffer, Buffer>
 export type ForeignSpan = { readonly gte: Buffer; readonly lt?: Buffer }
-export type ReadPages = (span: ForeignSpan) => AsyncGenerator<[key: Buffer, value: Buffer][]>
+/** A page ends with the entry that exceeds `pageBytesMax`, or earlier. */
+export type ReadPages = (span: ForeignSpan, pageBytesMax?: number) => AsyncGenerator<[key: Buffer, value: Buffer][]>
 
 /**
  * Lets `use` read another program's closed LevelDB database. LevelDB rewrites files whenever it
@@ -41,7 +42,7 @@ export async function withForeignDatabase<T>(source: string, use: (read: ReadPag
   try {
     lock = await tryLock(source, join(scratch, 'lock')).catch(fail)
     copy = await openCopy(source, scratch).catch(fail)
-    return await use((span) => pagesOf(copy!, span, fail))
+    return await use((span, bytesMax = PAGE_BYTES) => pagesOf(copy!, span, Math.min(bytesMax, PAGE_BYTES), fail))
   } finally {
     await Promise.allSettled([copy?.close(), lock?.close()])
     await rm(scratch, { recursive: true, force: true })
@@ -80,8 +81,8 @@ async function openCopy(source: string, scratch: string): Promise<Database> {
   return copy
 }
 
-async function* pagesOf(db: Database, span: ForeignSpan, fail: (cause: unknown) => never): ReturnType<ReadPages> {
-  const iterator = db.iterator({ highWaterMarkBytes: PAGE_BYTES, ...span })
+async function* pagesOf(db: Database, span: ForeignSpan, pageBytes: number, fail: (cause: unknown) => never): ReturnType<ReadPages> {
+  const iterator = db.iterator({ highWaterMarkBytes: pageBytes, ...span })
   const next = () => iterator.nextv(PAGE_ENTRIES).catch(fail)
   try {
     for (let page = await next(); page.length > 0; page = await next()) yield page

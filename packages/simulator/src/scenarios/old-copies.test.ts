@@ -5,7 +5,7 @@ async function restartAll(world: WatchWorld, restart: (index: number) => void): 
   for (const machine of world.cluster.machines) machine.crash('killed')
   await world.pass(5_000)
   for (const index of world.cluster.machines.keys()) restart(index)
-  await world.until(() => world.cluster.isReady())
+  await world.until(() => world.cluster.machines.every(({ node }) => node?.isReady()))
 }
 
 it.each([1, 3])('notices that old copies have replaced all %i data directories', async (nodes) => {
@@ -24,7 +24,7 @@ it.each([1, 3])('notices that old copies have replaced all %i data directories',
   expect(mirror.error).toMatchObject({ code: 'CLOSED', message: expect.stringMatching(/back in time.*connect again/) })
   // The evidence outlives another restart.
   await world.put('b', 'new')
-  await restartAll(world, (i) => machines[i]!.start())
+  await restartAll(world, (i) => machines[i]!.restore(machines[i]!.image()))
   const gateway = await world.connect()
   expect(await world.synced(await world.watch({ since: before }, gateway))).toEqual(['put b=new'])
   await expect(world.open({ since: lost }, gateway)).rejects.toMatchObject({ code: 'COMPACTED' })

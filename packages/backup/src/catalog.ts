@@ -1,0 +1,174 @@
+import { CordilleraError, type Version } from '@cordillera/base'
+import { FOLDER_NAME, MANIFEST, type Manifest, timeOf } from './format.js'
+import { Job, type JobOptions } from './job.js'
+import { checkChunk, damaged, isProblem, type Problem, tryFile, tryReadManifest } from './location.js'
+import { holesIn, type Log, type LogFile, listLog, readLogFile, unbrokenFrom } from './log.js'
+import { covers, describePart, isSamePart, type Part } from './part.js'
+import type { Host } from './ports.js'
+
+/** One folder of a location, and the versions that it restores. */
+export interface Backup {
+  readonly path: string
+  readonly name: string
+  /** Undefined if the manifest cannot be read. */
+  readonly summary: Summary | undefined
+  readonly log: Log | undefined
+  /** It restores every version from `first` to `last`, which is none if `last` is lower. */
+  readonly first: Version
+  readonly last: Version
+  /** What `last` would be without the problems. */
+  readonly promised: Version
+  /** Only those that a listing shows. A check of the contents may find more. */
+  readonly problems: readonly Problem[]
+}
+
+/** A listing keeps no chunks, so that its memory does not grow with the data. */
+export interface Summary extends Omit<Manifest, 'chunks' | 'config'> {
+  readonly entries: number
+  readonly bytes: number
+}
+
+const NAMED_TIMES_MAX = 8
+
+/** Lists the finished backups, oldest first. The location may also be the folder of one backup. */
+export async function listBackups(job: Job, location: string): Promise<Backup[]> {
+  const names = await job.files.list(location)
+  const [, parent = '', own = ''] = /^(.*)[\\/]([^\\/]+)$/.exec(location) ?? []
+  const isOne = names.some((name) => name === MANIFEST || /^[0-9a-f]{64}\.gz$/.test(name))
+  const isFinished = (name: string): boolean => FOLDER_NAME.test(name) && !name.includes('.')
+  const root = isOne || (isFinished(own) && (await job.files.list(parent)).includes(own)) ? parent : location
+  const logs = new Map<string, Log>()
+  const backups: Backup[] = []
+  for (const name of root === location ? names.filter(isFinished) : [own]) {
+    const path = `${root}/${name}`
+    const manifest = await tryReadManifest(job, path)
+    if (isProblem(manifest)) {
+      // `keep` in another process may have deleted it just now.
+      if (!(await job.files.list(root)).includes(name)) continue
+      const first = Number(FOLDER_NAME.exec(name)?.[1] ?? 1)
+      backups.push({ path, name, summary: undefined, log: undefined, first, last: 0, promised: first, problems: [manifest] })
+      continue
+    }
+    if (manifest.log !== null && !logs.has(manifest.log)) {
+      logs.set(manifest.log, await listLog(job, `${root}/log/${manifest.log}`))
+    }
+    const log = logs.get(manifest.log ?? '')
+    backups.push({ path, name, summary: summarize(manifest), log, first: manifest.to, ...reachOf(manifest, log) })
+  }
+  return backups.sort((a, b) => a.first - b.first)
+}
+
+function summarize({ chunks, config: _, ...rest }: Manifest): Summary {
+  const sum = (field: 'entries' | 'bytes'): number => chunks.reduce((total, chunk) => total + chunk[field], 0)
+  return { ...rest, entries: sum('entries'), bytes: sum('bytes') }
+}
+
+function reachOf({ from, to }: Manifest, log: Log | undefined): Pick<Backup, 'last' | 'promised' | 'problems'> {
+  if (log === undefined) return { last: to, promised: to, problems: [] }
+  const { end } = log
+  const last = unbrokenFrom(log, from).reached
+  const known = log.segments.reduce((highest, { upTo }) => Math.max(highest, upTo), Math.max(to, isProblem(end) ? 0 : end))
+  const holes = holesIn(log, from, known)
+  // Without its end, nobody knows whether the log went further.
+  return isProblem(end) ? { last, promised: known + 1, problems: [...holes, end] } : { last, promised: known, problems: holes }
+}
+
+/** Backups of one cluster and one part form a series. Retention and links stay within it. */
+export function inSeries(backups: readonly Backup[], clusterId: string, part: Part): Backup[] {
+  return backups.filter(({ summary }) => summary?.clusterId === clusterId && isSamePart(summary.part, part))
+}
+
+/** The versions that a caller accepts. A time stands for a thousand of them. */
+export interface Moment {
+  readonly earliest: Version
+  readonly latest: Version
+}
+
+/** Chooses what to restore. It never falls back to another moment without being told to. */
+export function chooseBackup(backups: readonly Backup[], location: string, wanted: Part, moment: Moment | undefined) {
+  if (backups.length === 0) throw noBackups(location)
+  const parts = backups.flatMap(({ summary }) => (summary === undefined ? [] : [summary.part]))
+  // A location with backups of only one part needs no selection.
+  const isOnlyPart = parts.length > 0 && parts.every((one) => isSamePart(one, parts[0]!))
+  const part = isOnlyPart && covers(wanted, parts[0]!) ? parts[0]! : wanted
+  const fitting = backups.filter(({ summary }) => summary === undefined || covers(summary.part, part))
+  if (fitting.length === 0) {
+    const held = [...new Set(parts.map(describePart))].slice(0, NAMED_TIMES_MAX).join('; ')
+    throw notFound(`${location} has no backup of ${describePart(part)}. It has backups of ${held}`)
+  }
+  const newest = fitting.reduce((highest, { promised }) => Math.max(highest, promised), 0)
+  const { earliest, latest } = moment ?? { earliest: newest, latest: newest }
+  const begun = fitting.filter(({ first }) => first <= latest)
+  const backup = begun.findLast(({ first, last }) => last >= Math.max(first, earliest))
+  // The version just before the millisecond excludes every write that began in it.
+  const at = backup && Math.max(backup.first, earliest === latest ? earliest : earliest - 1)
+  if (backup !== undefined) return { backup, part, at: at! }
+  const others = `These times can be restored: ${describeTimes(fitting)}`
+  const broken = begun.findLast(({ promised }) => promised >= earliest)
+  if (broken !== undefined) throw damaged(broken.problems, others)
+  throw notFound(`no backup in ${location} reaches ${timeOf(earliest)}. ${others}`)
+}
+
+/** The periods that can be restored, oldest first. A plain backup is a period of one version. */
+export function periodsOf(backups: readonly Backup[]): { first: Version; last: Version }[] {
+  const periods: { first: Version; last: Version }[] = []
+  for (const { first, last } of backups.filter((backup) => backup.last >= backup.first)) {
+    const before = periods.at(-1)
+    if (before === undefined || before.last < first) periods.push({ first, last })
+    else before.last = Math.max(before.last, last)
+  }
+  return periods
+}
+
+function describeTimes(backups: readonly Backup[]): string {
+  const times = periodsOf(backups).map(({ first, last }) =>
+    first === last ? timeOf(first) : `${timeOf(first)} to ${timeOf(last)}`,
+  )
+  const older = times.length > NAMED_TIMES_MAX ? [`${times.length - NAMED_TIMES_MAX} older ones`] : []
+  return [...older, ...times.slice(-NAMED_TIMES_MAX)].join(', ') || 'none'
+}
+
+export function noBackups(location: string): CordilleraError {
+  return notFound(`there is no backup in ${location}`)
+}
+
+function notFound(detail: string): CordilleraError {
+  return new CordilleraError('NOT_FOUND', { detail })
+}
+
+/** Reads every file of every backup and log in full. Rejects only if there is no backup. */
+export function verifyBackups(host: Host, location: string, options: JobOptions) {
+  return Job.run(host, options, async (job) => {
+    const backups = await listBackups(job, location)
+    if (backups.length === 0) throw noBackups(location)
+    job.totalBytes = backups.reduce((sum, { summary }) => sum + (summary?.bytes ?? 0), 0)
+    const problems = backups.flatMap((backup) => backup.problems)
+    const logFiles = new Map<LogFile, Part>()
+    let files = 0
+    for (const { path, summary, log } of backups) {
+      if (summary === undefined) continue
+      const manifest = await tryReadManifest(job, path)
+      if (isProblem(manifest)) problems.push(manifest)
+      else {
+        files += 1 + manifest.chunks.length
+        await job.inLanes(2, manifest.chunks, async (chunk) => {
+          await job.brake(chunk.bytes)
+          const problem = await checkChunk(job, path, manifest, chunk)
+          if (problem !== undefined) problems.push(problem)
+          job.advance(chunk.entries, chunk.bytes)
+        })
+      }
+      for (const segment of log?.segments ?? []) {
+        if (segment.upTo > summary.from) for (const file of segment.files) logFiles.set(file, summary.part)
+      }
+    }
+    for (const [file, part] of logFiles) {
+      const problem = await tryFile(job, file.path, async () => {
+        for await (const _ of readLogFile(job, file, part));
+      })
+      if (problem !== undefined) problems.push(problem)
+    }
+    const distinct = [...new Map(problems.map((problem) => [problem.path, problem])).values()]
+    return { backups: backups.length, files: files + logFiles.size, problems: distinct }
+  })
+}

@@ -1,0 +1,270 @@
+import { Buffer } from 'node:buffer'
+import { crc32 } from 'node:zlib'
+import { ByteWriter, CordilleraError, hasCode, ignoreCoded, type Key, type Version } from '@cordillera/base'
+import type { BackupInfo, KeySpan } from '@cordillera/database'
+import { type ScanEntry, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
+import { inSeries, listBackups } from './catalog.js'
+import { bytesOf, type Chunk, encodeManifest, FILE_BYTES, FOLDER_NAME, folderName, MANIFEST, writeRow } from './format.js'
+import { freshVersion, inBackground, Job, type JobOptions, scanSpan } from './job.js'
+import { chunkPath, deleteFolder, isProblem, readChunkFile, requireSpace, tryFile, tryReadManifest } from './location.js'
+import { cutAt, type Part, spansOf } from './part.js'
+import type { Host, Store } from './ports.js'
+
+export interface CreateOptions extends JobOptions {
+  readonly part: Part
+  /** How many backups of this series remain. Bases do not count, and are never deleted. */
+  readonly keep?: number | undefined
+  /** Makes it a base: each page has its own snapshot, and a log makes up for the differences. */
+  readonly base?: {
+    readonly log: string
+    /** The log has every change after this version. */
+    readonly from: Version
+    /** Resolves once the log is durable up to the version. */
+    logged(version: Version): Promise<void>
+  }
+}
+
+export type Created = Omit<BackupInfo, 'time'>
+
+const LANES = 4
+/** A span that outgrows a file is cut into chunks of this size, which leaves them room to grow. */
+const CHUNK_BYTES = FILE_BYTES / 2
+/** The bounds of smaller chunks are dropped, so that neighbours merge. */
+const KEPT_CHUNK_BYTES_MIN = 1 << 20
+const PARTIAL_AGE_MAX = 86_400_000 * TIMESTAMPS_PER_MS
+const CLEAN_UP_MS = 5_000
+
+/** Writes one backup into a new folder. After a failure, the location has no new backup. */
+export function createBackup(host: Host, store: Store, location: string, options: CreateOptions): Promise<Created> {
+  return Job.run(host, options, async (job) => {
+    const { part, keep, base } = options
+    const { clusterId } = store.config
+    await job.files.makeFolder(location)
+    const now = await freshVersion(job, store)
+    await deleteLeftovers(job, location, now)
+    await requireSpace(job, location)
+    const last = inSeries(await listBackups(job, location), clusterId, part).at(-1)
+    const manifest = last && (await tryReadManifest(job, last.path))
+    const previous = { folder: last?.path ?? '', chunks: manifest === undefined || isProblem(manifest) ? [] : manifest.chunks }
+    const partial = `${location}/${folderName(now)}.partial`
+    let created: Created
+    try {
+      await job.files.makeFolder(partial)
+      const writer = new ChunkWriter(job, store, partial, previous)
+      const { config, to } = await writer.copy(part, base !== undefined)
+      const { chunks } = writer
+      const bytes = encodeManifest({ clusterId, part, from: base?.from ?? to, to, log: base?.log ?? null, config, chunks })
+      if (base !== undefined) await job.wait(base.logged(to))
+      await job.files.write(`${partial}/${MANIFEST}`, bytes)
+      await job.files.syncFolder(partial)
+      const sum = (field: 'entries' | 'bytes'): number => chunks.reduce((total, chunk) => total + chunk[field], 0)
+      const path = `${location}/${folderName(to)}`
+      created = { path, at: to, entries: sum('entries'), bytes: sum('bytes'), writtenBytes: writer.writtenBytes + bytes.length }
+      await job.files.rename(partial, path)
+    } catch (error) {
+      job.fail(error)
+      await job.cleanUp(partial, CLEAN_UP_MS)
+      throw hasCode(error, 'SNAPSHOT_EXPIRED') ? overtaken(error) : error
+    }
+    await job.files.syncFolder(location)
+    // A cluster with full disks cannot record it, and still needs its backups.
+    if (part === null) await store.config.recordBackup(created.at).catch(ignoreCoded)
+    if (keep !== undefined) await applyKeep(job, location, { clusterId, part, keep, own: created.path })
+    return created
+  })
+}
+
+async function deleteLeftovers(job: Job, location: string, now: Version): Promise<void> {
+  const names = await job.files.list(location)
+  if (names.includes(MANIFEST)) {
+    throw new CordilleraError('CONFIG_INVALID', { detail: `${location} is a backup; choose the folder that holds it` })
+  }
+  for (const name of names) {
+    const [, version, suffix] = FOLDER_NAME.exec(name) ?? []
+    const isLeftover = suffix === '.deleting' || (suffix === '.partial' && now - Number(version) > PARTIAL_AGE_MAX)
+    if (isLeftover) await deleteFolder(job, location, name)
+  }
+}
+
+async function applyKeep(job: Job, location: string, rule: { clusterId: string; part: Part; keep: number; own: string }) {
+  const series = inSeries(await listBackups(job, location), rule.clusterId, rule.part)
+  const others = series.filter(({ log, path }) => log === undefined && path !== rule.own)
+  for (const { name } of others.reverse().slice(rule.keep - 1)) await deleteFolder(job, location, name)
+}
+
+function overtaken(cause: unknown): CordilleraError {
+  const detail = 'this process was paused or cut off for too long, and its snapshot has expired. No backup was made; try again'
+  return new CordilleraError('SNAPSHOT_EXPIRED', { detail, cause })
+}
+
+/** One page of a scan, as rows. */
+interface Page {
+  readonly rows: Buffer
+  readonly first: Key
+  readonly last: Key
+  readonly entries: number
+  readonly bytes: number
+}
+
+/** Scans a part, and puts its chunks into a folder. */
+class ChunkWriter {
+  readonly chunks: Chunk[] = []
+  writtenBytes = 0
+  readonly #job: Job
+  readonly #store: Store
+  readonly #folder: string
+  readonly #previous: { readonly folder: string; readonly chunks: readonly Chunk[] }
+  readonly #previousByHash: ReadonlyMap<string, Chunk>
+  readonly #rows = new ByteWriter()
+  readonly #estimate: SizeEstimate
+
+  constructor(job: Job, store: Store, folder: string, previous: { folder: string; chunks: readonly Chunk[] }) {
+    this.#job = job
+    this.#store = store
+    this.#folder = folder
+    this.#previous = previous
+    this.#previousByHash = new Map(previous.chunks.map((chunk) => [chunk.sha256, chunk]))
+    this.#estimate = new SizeEstimate(job, store)
+  }
+
+  /** Resolves to the configuration, and to the newest snapshot that was read. */
+  async copy(part: Part, isBase: boolean): Promise<{ config: string | null; to: Version }> {
+    const [job, store] = [this.#job, this.#store]
+    let snapshot = await job.retry(() => store.openSnapshot())
+    const { version } = snapshot
+    let to = version
+    const onSnapshot = (read: Version): void => {
+      to = Math.max(to, read)
+    }
+    try {
+      const config = part === null ? await job.retry(() => store.config.readConfig(version), 'OUTCOME_UNKNOWN') : null
+      if (isBase) {
+        snapshot.close()
+        snapshot = { version, close: () => {} }
+      }
+      this.#estimate.begin(spansOf(part))
+      const scan = { at: isBase ? undefined : version, values: true, onSnapshot }
+      await job.inLanes(store.isStandalone ? 1 : LANES, this.#plan(part), (span) =>
+        this.#copySpan(span, scanSpan(job, store, span, scan)),
+      )
+      this.chunks.sort((a, b) => (a.start < b.start ? -1 : 1))
+      return { config, to }
+    } finally {
+      snapshot.close()
+    }
+  }
+
+  /** Keeps the bounds of the last backup, so that unchanged spans give the same files again. */
+  #plan(part: Part): KeySpan[] {
+    const large = this.#previous.chunks.filter(({ rowsBytes }) => rowsBytes >= KEPT_CHUNK_BYTES_MIN)
+    const bounds = large.flatMap(({ start, end }) => [start, end])
+    const starts = new Set(large.map(({ start }) => start))
+    const spans = spansOf(part).flatMap((span) => cutAt(span, bounds))
+    return spans.flatMap((span) => (starts.has(span.start) ? [span] : this.#store.splitByRange(span)))
+  }
+
+  async #copySpan(span: KeySpan, scan: AsyncIterable<readonly ScanEntry[]>): Promise<void> {
+    const pages: Page[] = []
+    let { start } = span
+    let buffered = 0
+    let writing: Promise<void> | undefined
+    for await (const entries of scan) {
+      const page = this.#encode(entries)
+      pages.push(page)
+      buffered += page.rows.length
+      this.#job.advance(page.entries, page.bytes)
+      await this.#job.brake(page.bytes)
+      while (buffered > FILE_BYTES && pages.length > 1) {
+        const taken: Page[] = []
+        for (const before = buffered; before - buffered < CHUNK_BYTES && pages.length > 1; ) {
+          buffered -= pages[0]!.rows.length
+          taken.push(pages.shift()!)
+        }
+        const end = shortestBetween(taken.at(-1)!.last, pages[0]!.first)
+        await writing
+        writing = inBackground(this.#write({ start, end }, taken))
+        start = end
+      }
+    }
+    await writing
+    if (pages.length > 0) await this.#write({ start, end: span.end }, pages)
+  }
+
+  #encode(entries: readonly ScanEntry[]): Page {
+    let bytes = 0
+    for (const entry of entries) {
+      writeRow(this.#rows, entry)
+      bytes += bytesOf(entry)
+    }
+    return { rows: this.#rows.take(), first: entries[0]!.key, last: entries.at(-1)!.key, entries: entries.length, bytes }
+  }
+
+  async #write(span: KeySpan, pages: readonly Page[]): Promise<void> {
+    const { host, files } = this.#job
+    const rows = Buffer.concat(pages.map((page) => page.rows))
+    const sum = (field: 'entries' | 'bytes'): number => pages.reduce((total, page) => total + page[field], 0)
+    const sha256 = await host.codec.sha256(rows)
+    let checksum = await this.#tryLink(sha256)
+    if (checksum === undefined) {
+      const compressed = await host.codec.gzip(rows)
+      await requireSpace(this.#job, this.#folder)
+      await files.write(chunkPath(this.#folder, { sha256 }), compressed)
+      this.writtenBytes += compressed.length
+      checksum = crc32(compressed)
+    }
+    const chunk = { ...span, sha256, rowsBytes: rows.length, crc32: checksum, entries: sum('entries'), bytes: sum('bytes') }
+    this.chunks.push(chunk)
+    this.#estimate.onChunk(chunk)
+  }
+
+  /** Links the same file of the last backup, unless it is damaged. Resolves to its checksum. */
+  async #tryLink(sha256: string): Promise<number | undefined> {
+    const [job, { folder }] = [this.#job, this.#previous]
+    const same = this.#previousByHash.get(sha256)
+    if (same === undefined) return undefined
+    const path = chunkPath(folder, same)
+    if (isProblem(await tryFile(job, path, () => readChunkFile(job, folder, same)))) return undefined
+    return (await job.files.tryLink(path, chunkPath(this.#folder, same))) ? same.crc32 : undefined
+  }
+}
+
+/** The shortest key that is above `a` and not above `b`. It keeps the manifest small. */
+function shortestBetween(a: Key, b: Key): Key {
+  let length = 0
+  while (a[length] === b[length]) length++
+  return b.slice(0, length + 1)
+}
+
+/** Stores know only compressed sizes, so finished chunks show how these relate to the data. */
+class SizeEstimate {
+  readonly #job: Job
+  readonly #store: Store
+  #total: Promise<number[]> | undefined
+  readonly #sampled = { stored: 0, bytes: 0 }
+
+  constructor(job: Job, store: Store) {
+    this.#job = job
+    this.#store = store
+  }
+
+  begin(spans: readonly KeySpan[]): void {
+    if (!this.#job.reportsProgress) return
+    this.#total = inBackground(Promise.all(spans.map((span) => this.#store.spans.approximateBytes(span))))
+  }
+
+  /** Samples one chunk at a time. The first failure ends the estimates, and not the backup. */
+  onChunk({ start, end, bytes }: Chunk): void {
+    const total = this.#total
+    if (total === undefined) return
+    this.#total = undefined
+    const sample = async (): Promise<void> => {
+      const stored = (await total).reduce((sum, size) => sum + size, 0)
+      this.#job.check()
+      this.#sampled.stored += await this.#store.spans.approximateBytes({ start, end })
+      this.#sampled.bytes += bytes
+      if (this.#sampled.stored > 0) this.#job.totalBytes = Math.round((stored * this.#sampled.bytes) / this.#sampled.stored)
+      this.#total = total
+    }
+    inBackground(sample())
+  }
+}

@@ -1,0 +1,250 @@
+import { CordilleraError, hasCode, type Version } from '@cordillera/base'
+import type { StoreWatch } from '@cordillera/database'
+import { TIMESTAMPS_PER_MS } from '@cordillera/ranges'
+import type { HeldBy, WatchItem } from '@cordillera/router'
+import { type Backup, inSeries, listBackups } from './catalog.js'
+import { type Created, createBackup } from './create.js'
+import { LOG_NAME } from './format.js'
+import { inBackground, Job, type JobOptions } from './job.js'
+import { deleteFolder } from './location.js'
+import { LogWriter, trimLog } from './log.js'
+import { isWithin, type Part, spanOfKeyspace, spansOf, USER_KEYS } from './part.js'
+import type { Host, Store } from './ports.js'
+
+/** `bytesPerSecMax` and `onProgress` apply to bases. `signal` ends it after a last log file. */
+export interface FollowOptions extends JobOptions {
+  /** By default all. */
+  readonly keyspace?: string | undefined
+  /** Every moment of this period stays restorable. By default nothing is deleted. */
+  readonly keepMs?: number | undefined
+  /** The longest time that a change waits for its log file. */
+  readonly intervalMs: number
+  readonly baseEveryMs: number
+  readonly onEvent: (event: FollowEvent) => void
+}
+
+export type FollowEvent =
+  /** The log is durable up to `upTo`. It can be restored only once there is a base. */
+  | { readonly kind: 'log'; readonly upTo: Version; readonly changes: number; readonly hasBase: boolean }
+  | { readonly kind: 'base'; readonly backup: Created }
+  /** The changes after `after` are lost, so a new log and base begin. */
+  | { readonly kind: 'gap'; readonly after: Version; readonly detail: string }
+  | { readonly kind: 'held'; readonly upTo: Version; readonly heldBy: HeldBy }
+
+/** A log without changes gets an empty file after this many intervals. */
+const QUIET_INTERVALS = 6
+const TICK_MS_MAX = 1_000
+/** How long a stop waits for the last changes. */
+const STOP_MS = 5_000
+
+/** Writes every change to a log, and takes bases. Resolves once the signal has stopped it. */
+export function followChanges(host: Host, store: Store, location: string, options: FollowOptions): Promise<void> {
+  return Job.run(host, {}, async (job) => {
+    const part = options.keyspace === undefined ? null : { keyspace: options.keyspace, prefix: '' }
+    const { clusterId } = store.config
+    const series = (await host.codec.sha256(new TextEncoder().encode(JSON.stringify([clusterId, part])))).slice(0, 16)
+    await job.files.makeFolder(location)
+    let base = inSeries(await listBackups(job, location), clusterId, part).findLast(({ log }) => log !== undefined)
+    if (base?.problems[0] !== undefined) {
+      const { path, detail } = base.problems[0]
+      options.onEvent({ kind: 'gap', after: base.last, detail: `${path}: ${detail}` })
+      base = undefined
+    }
+    for (; !options.signal?.aborted; base = undefined) {
+      const follower = new Follower({ job, store, location, part, series, options }, base)
+      try {
+        await follower.run()
+      } catch (error) {
+        // A log that is ahead of the database comes from a history that was undone.
+        const isGap = hasCode(error, 'COMPACTED') || (base !== undefined && hasCode(error, 'BAD_REQUEST'))
+        if (!isGap) throw error
+        options.onEvent({ kind: 'gap', after: follower.reached, detail: 'the database no longer has the next changes' })
+      }
+    }
+  })
+}
+
+interface FollowerDeps {
+  readonly job: Job
+  readonly store: Store
+  readonly location: string
+  readonly part: Part
+  /** Begins the names of this cluster's logs of this part. */
+  readonly series: string
+  readonly options: FollowOptions
+}
+
+/** One unbroken watch and its log. */
+class Follower {
+  /** The watch has delivered every change up to here. */
+  reached: Version
+  readonly #deps: FollowerDeps
+  readonly #watch: StoreWatch
+  readonly #endBase = new AbortController()
+  #logName: string | undefined
+  #log!: LogWriter
+  /** The version of the newest base of this log, or 0. */
+  #baseAt: Version
+  #takingBase: Promise<void> | undefined
+  #baseFailure: unknown
+  /** The base waits for the log to reach its version. */
+  #waiting: { readonly version: Version; resolve(): void } | undefined
+  #stopAt: Version = Number.POSITIVE_INFINITY
+  #stopByMs = Number.POSITIVE_INFINITY
+  #isSyncing = false
+  readonly #lastMs = { sync: 0, flush: 0, held: 0, record: 0 }
+
+  constructor(deps: FollowerDeps, base: Backup | undefined) {
+    const { store, part, options } = deps
+    this.#deps = deps
+    this.reached = base?.last ?? 0
+    this.#logName = base?.summary?.log ?? undefined
+    this.#baseAt = base?.first ?? 0
+    const span = part === null ? USER_KEYS : spanOfKeyspace(part.keyspace)
+    const progressMs = Math.min(options.intervalMs, TICK_MS_MAX)
+    const plan = { prefixes: [''], ...span, values: true, renewals: true, since: base?.last, progressMs }
+    this.#watch = store.watch(plan)
+  }
+
+  async run(): Promise<void> {
+    const { job, location, series, options } = this.#deps
+    const onStop = (): void => this.#stop()
+    options.signal?.addEventListener('abort', onStop)
+    try {
+      this.reached = await this.#watch.started
+      this.#logName ??= `${series}-${this.reached}`
+      this.#log = new LogWriter(job, `${location}/log/${this.#logName}`, this.reached)
+      this.#lastMs.flush = job.host.clock.now()
+      await job.files.makeFolder(this.#log.folder)
+      while (this.reached < this.#stopAt && job.host.clock.now() < this.#stopByMs) await this.#step()
+      await this.#flush()
+    } catch (error) {
+      if (this.#log === undefined && options.signal?.aborted) return
+      throw error
+    } finally {
+      options.signal?.removeEventListener('abort', onStop)
+      this.#watch.close()
+      this.#endBase.abort()
+      await this.#takingBase
+    }
+  }
+
+  #stop(): void {
+    this.#endBase.abort()
+    this.#stopByMs = this.#deps.job.host.clock.now() + STOP_MS
+    if (this.#log === undefined) this.#watch.close()
+    const onSynced = (version: Version): void => {
+      this.#stopAt = version
+    }
+    inBackground(this.#watch.sync().then(onSynced))
+  }
+
+  async #step(): Promise<void> {
+    const { job, options } = this.#deps
+    const { intervalMs, baseEveryMs } = options
+    if (this.#baseFailure !== undefined) throw this.#baseFailure
+    const isBaseDue = this.#baseAt === 0 || this.reached - this.#baseAt >= baseEveryMs * TIMESTAMPS_PER_MS
+    if (isBaseDue && !this.#endBase.signal.aborted) this.#takingBase ??= this.#takeBase()
+    const items = await this.#watch.next().catch(async (error) => {
+      // The changes that did arrive are still good.
+      await this.#flush()
+      throw error
+    })
+    if (items === undefined) throw new CordilleraError('CLOSED')
+    for (const item of items) this.#add(item)
+    const nowMs = job.host.clock.now()
+    // An idle database announces no new versions, so the log would not grow.
+    if (!this.#isSyncing && this.#isDue('sync', intervalMs)) this.#sync()
+    const waitedMs = nowMs - this.#lastMs.flush
+    const isAwaited = this.#waiting !== undefined && this.reached >= this.#waiting.version
+    if (isAwaited || this.#log.isFull || waitedMs >= intervalMs * (this.#log.changes > 0 ? 1 : QUIET_INTERVALS)) {
+      await this.#flush()
+    }
+  }
+
+  #add({ version, events, heldBy }: WatchItem): void {
+    const { part, options } = this.#deps
+    const spans = spansOf(part)
+    for (const { type, key, value, expiresAt } of events) {
+      const isGone = type === 'del' || type === 'expire'
+      if (isWithin(spans, key)) this.#log.add({ key, version, expiresAt, value: isGone ? undefined : value })
+    }
+    this.reached = version
+    if (heldBy && this.#isDue('held', options.intervalMs)) options.onEvent({ kind: 'held', upTo: version, heldBy })
+  }
+
+  #sync(): void {
+    this.#isSyncing = true
+    inBackground(this.#watch.sync()).then(
+      () => {
+        this.#isSyncing = false
+      },
+      () => {},
+    )
+  }
+
+  #isDue(what: 'sync' | 'held' | 'record', periodMs: number): boolean {
+    const nowMs = this.#deps.job.host.clock.now()
+    if (nowMs - this.#lastMs[what] < periodMs) return false
+    this.#lastMs[what] = nowMs
+    return true
+  }
+
+  async #flush(): Promise<void> {
+    const { job, store, part, options } = this.#deps
+    const [upTo, { changes }] = [this.reached, this.#log]
+    if (upTo > this.#log.upTo) {
+      this.#lastMs.flush = job.host.clock.now()
+      await this.#log.flush(upTo)
+      const hasBase = this.#baseAt > 0
+      options.onEvent({ kind: 'log', upTo, changes, hasBase })
+      if (hasBase && part === null && this.#isDue('record', QUIET_INTERVALS * options.intervalMs)) {
+        inBackground(store.config.recordBackup(upTo))
+      }
+    }
+    if (this.#waiting === undefined || upTo < this.#waiting.version) return
+    this.#waiting.resolve()
+    this.#waiting = undefined
+  }
+
+  async #takeBase(): Promise<void> {
+    const { job, store, location, part, options } = this.#deps
+    const logged = (version: Version): Promise<void> =>
+      new Promise((resolve) => {
+        this.#waiting = { version, resolve }
+        this.#sync()
+      })
+    // It begins at a file, so that a missing file can be named.
+    const base = { log: this.#logName!, from: this.#log.upTo, logged }
+    const { bytesPerSecMax, onProgress } = options
+    const { signal } = this.#endBase
+    try {
+      const backup = await createBackup(job.host, store, location, { part, base, bytesPerSecMax, onProgress, signal })
+      this.#baseAt = backup.at
+      options.onEvent({ kind: 'base', backup })
+      await this.#prune(backup.at)
+    } catch (error) {
+      // The log goes on through a long outage, and the next step tries again.
+      if (!signal.aborted && !hasCode(error, 'UNAVAILABLE')) this.#baseFailure = error
+    }
+    this.#takingBase = undefined
+  }
+
+  /** Deletes the bases before the one that reaches the start of the window, and then their logs. */
+  async #prune(now: Version): Promise<void> {
+    const { job, store, location, part, series, options } = this.#deps
+    const windowStart = now - (options.keepMs ?? Number.POSITIVE_INFINITY) * TIMESTAMPS_PER_MS
+    const all = await listBackups(job, location)
+    const bases = inSeries(all, store.config.clusterId, part).filter(({ log }) => log !== undefined)
+    const oldest = bases.findLastIndex(({ first, problems }) => first <= windowStart && problems.length === 0)
+    for (const { name } of bases.splice(0, Math.max(0, oldest))) await deleteFolder(job, location, name)
+    // A manifest that cannot be read now may need any log.
+    if (all.some(({ summary, first }) => summary === undefined && first > windowStart)) return
+    for (const name of await job.files.list(`${location}/log`)) {
+      if (!LOG_NAME.test(name) || !name.startsWith(series)) continue
+      const froms = bases.flatMap(({ summary }) => (summary!.log === name ? [summary!.from] : []))
+      if (froms.length > 0) await trimLog(job, `${location}/log/${name}`, Math.min(...froms))
+      else if (name !== this.#logName) await job.files.remove(`${location}/log/${name}`)
+    }
+  }
+}

@@ -1,0 +1,10 @@
+/** Backups, restores and change logs, without I/O. See the README. */
+export { type Backup, listBackups, type Moment, noBackups, periodsOf, verifyBackups } from './catalog.js'
+export { type Created, createBackup } from './create.js'
+export { type FollowEvent, followChanges } from './follow.js'
+export { timeOf } from './format.js'
+export { Job, type Progress } from './job.js'
+export { MemoryHost } from './memory-host.js'
+export { describePart, LEFT_OUT_KEYSPACE, type Part } from './part.js'
+export type { Codec, Files, Host, Scratch, Store } from './ports.js'
+export { type RestoreRequest, type RestoreResult, restoreBackup, type Target } from './restore.js'

@@ -1,0 +1,212 @@
+import { Brake, CordilleraError, keyAfter, type Version } from '@cordillera/base'
+import { AbortError, type KeySpan } from '@cordillera/database'
+import type { ScanEntry, ScanPage } from '@cordillera/ranges'
+import type { Files, Host, Store } from './ports.js'
+
+export interface Progress {
+  readonly entries: number
+  /** The size of their keys and values. */
+  readonly bytes: number
+  /** An estimate of `bytes` at the end. Undefined until there is one. */
+  readonly totalBytes: number | undefined
+}
+
+export interface JobOptions {
+  readonly signal?: AbortSignal | undefined
+  readonly bytesPerSecMax?: number | undefined
+  readonly onProgress?: ((progress: Progress) => void) | undefined
+}
+
+/** A job gives up when one step has not succeeded for this long. */
+export const STALL_MS = 300_000
+const RETRY_MS = 200
+const PAGE_BYTES = 256 << 10
+const PAGE_ENTRIES = 4_096
+
+/**
+ * One backup, restore or check. Its first failure ends all its waits for files and timers. Calls of
+ * the store are always awaited, so that nothing reads or writes the database after the job ends.
+ */
+export class Job {
+  readonly host: Host
+  /** The host's files. Each call rejects if it hangs, or once the job fails. */
+  readonly files: Files
+  /** How much to read or write at once. */
+  readonly pageBytes: number
+  totalBytes: number | undefined
+  readonly #options: JobOptions
+  readonly #brake: Brake
+  readonly #waits = new Set<(error: unknown) => void>()
+  readonly #fileCalls = new Set<Promise<unknown>>()
+  #failure: { readonly error: unknown } | undefined
+  #entries = 0
+  #bytes = 0
+
+  static async run<T>(host: Host, options: JobOptions, work: (job: Job) => Promise<T>): Promise<T> {
+    const { signal } = options
+    const job = new Job(host, options)
+    const onAbort = (): void => job.fail(new AbortError(signal?.reason))
+    if (signal?.aborted) onAbort()
+    signal?.addEventListener('abort', onAbort)
+    try {
+      job.check()
+      return await work(job)
+    } finally {
+      signal?.removeEventListener('abort', onAbort)
+      job.fail(new CordilleraError('CLOSED'))
+    }
+  }
+
+  private constructor(host: Host, options: JobOptions) {
+    this.host = host
+    this.#options = options
+    this.#brake = new Brake(host.clock, options.bytesPerSecMax)
+    this.pageBytes = Math.min(PAGE_BYTES, this.#brake.stepBytes)
+    const guarded = Object.entries(host.files).map(([name, call]) => {
+      return [name, (path: string, ...rest: unknown[]) => this.#guard(path, () => call(path, ...rest))]
+    })
+    this.files = Object.fromEntries(guarded)
+  }
+
+  get reportsProgress(): boolean {
+    return this.#options.onProgress !== undefined
+  }
+
+  fail(error: unknown): void {
+    this.#failure ??= { error }
+    for (const reject of this.#waits) reject(this.#failure.error)
+  }
+
+  /** Throws the first failure. */
+  check(): void {
+    if (this.#failure !== undefined) throw this.#failure.error
+  }
+
+  advance(entries: number, bytes: number): void {
+    this.#entries += entries
+    this.#bytes += bytes
+    const totalBytes = this.totalBytes === undefined ? undefined : Math.max(this.totalBytes, this.#bytes)
+    this.#options.onProgress?.({ entries: this.#entries, bytes: this.#bytes, totalBytes })
+  }
+
+  /** Waits until the rate allows these bytes. */
+  async brake(bytes: number): Promise<void> {
+    const delayMs = this.#brake.delayMs(bytes)
+    if (delayMs > 0) await this.sleep(delayMs)
+    this.check()
+  }
+
+  sleep(ms: number): Promise<void> {
+    return this.wait(new Promise<never>(() => {}), ms, () => {})
+  }
+
+  /** Waits for the work until the job fails. After `timeoutMs`, `onTimeout` gives the outcome. */
+  wait<T>(work: Promise<T>, timeoutMs = 0, onTimeout?: () => T): Promise<T> {
+    let end = (): void => {}
+    return new Promise<T>((resolve, reject) => {
+      work.then(resolve, reject)
+      this.check()
+      const timer = onTimeout && this.host.clock.after(timeoutMs, () => resolve(Promise.resolve().then(onTimeout)))
+      this.#waits.add(reject)
+      end = () => {
+        timer?.cancel()
+        this.#waits.delete(reject)
+      }
+    }).finally(() => end())
+  }
+
+  /** Repeats a call of the store through outages. Writes must not pass `OUTCOME_UNKNOWN`. */
+  async retry<T>(call: () => Promise<T>, ...moreCodes: string[]): Promise<T> {
+    const deadlineMs = this.host.clock.now() + STALL_MS
+    for (;;) {
+      this.check()
+      try {
+        return await call()
+      } catch (error) {
+        const isPassing = ['UNAVAILABLE', 'OVERLOADED', ...moreCodes].includes((error as CordilleraError).code)
+        if (!isPassing || this.host.clock.now() >= deadlineMs) throw error
+      }
+      await this.sleep(RETRY_MS)
+    }
+  }
+
+  /** Works through the items in order, some at once. Settles only when all lanes have ended. */
+  async inLanes<Item>(lanes: number, items: readonly Item[], work: (item: Item) => Promise<void>): Promise<void> {
+    let next = 0
+    const lane = async (): Promise<void> => {
+      while (next < items.length && this.#failure === undefined) await work(items[next++]!)
+    }
+    await Promise.all(Array.from({ length: lanes }, () => lane().catch((error) => this.fail(error))))
+    this.check()
+  }
+
+  /** After a failure: removes a path once the job's file calls have ended, unless they hang. */
+  cleanUp(path: string, patienceMs: number): Promise<void> {
+    return new Promise((resolve) => {
+      const timer = this.host.clock.after(patienceMs, resolve)
+      void Promise.allSettled(this.#fileCalls)
+        .then(() => this.host.files.remove(path))
+        .catch(() => {})
+        .then(() => timer.cancel())
+        .then(resolve)
+    })
+  }
+
+  async #guard<T>(path: string, start: () => Promise<T>): Promise<T> {
+    this.check()
+    const call = start()
+    const forget = (): boolean => this.#fileCalls.delete(call)
+    this.#fileCalls.add(call)
+    call.then(forget, forget)
+    return this.wait(call, STALL_MS, () => {
+      const detail = `${path} has not responded for 5 minutes; check its disk or mount`
+      this.fail(new CordilleraError('DISK_FAILED', { detail }))
+      throw this.#failure!.error
+    })
+  }
+}
+
+/** A version above every acknowledged write. */
+export async function freshVersion(job: Job, store: Store): Promise<Version> {
+  const snapshot = await job.retry(() => store.openSnapshot())
+  snapshot.close()
+  return snapshot.version
+}
+
+export interface ScanOptions {
+  /** An open snapshot. Without one, each page has its own, which holds back no garbage collection. */
+  readonly at?: Version | undefined
+  readonly values: boolean
+  onSnapshot?(version: Version): void
+}
+
+/** Yields the entries of a span in pages that are not empty. It reads one page ahead. */
+export async function* scanSpan(job: Job, store: Store, span: KeySpan, options: ScanOptions) {
+  const { at, values } = options
+  const scan = async (start: string): Promise<ScanPage> => {
+    const plan = { start, end: span.end, reverse: false, limit: PAGE_ENTRIES, bytesMax: job.pageBytes, values }
+    if (at !== undefined) return store.scan({ at, ...plan })
+    const snapshot = await store.openSnapshot()
+    options.onSnapshot?.(snapshot.version)
+    return store.scan({ at: snapshot.version, ...plan }).finally(() => snapshot.close())
+  }
+  const read = (start: string) => inBackground(job.retry(() => scan(start), at === undefined ? 'SNAPSHOT_EXPIRED' : ''))
+  let next: Promise<ScanPage> | undefined = read(span.start)
+  try {
+    while (next !== undefined) {
+      const { entries, more }: ScanPage = await next
+      const rest = more ? keyAfter(entries.at(-1)!.key) : span.end
+      next = rest < span.end ? read(rest) : undefined
+      if (entries.length > 0) yield entries as readonly ScanEntry[]
+    }
+  } finally {
+    // A page that ends after its snapshot was closed would hold it open for five more minutes.
+    await next?.catch(() => {})
+  }
+}
+
+/** For a promise that is awaited later, or never if something else fails first. */
+export function inBackground<T>(work: Promise<T>): Promise<T> {
+  work.catch(() => {})
+  return work
+}

@@ -1,0 +1,118 @@
+import type { Buffer } from 'node:buffer'
+import { crc32 } from 'node:zlib'
+import { CordilleraError, mebibytes } from '@cordillera/base'
+import {
+  bytesOf,
+  type Chunk,
+  corrupt,
+  decodeManifest,
+  FILE_BYTES_MAX,
+  MANIFEST,
+  MANIFEST_BYTES_MAX,
+  type Manifest,
+  pagesOf,
+  userKeyCheck,
+} from './format.js'
+import type { Job } from './job.js'
+
+/** A file that is missing, unreadable or not what was written. */
+export interface Problem {
+  readonly path: string
+  readonly detail: string
+}
+
+/** The location may share its disk with the database, which needs 256 MiB to accept writes. */
+const FREE_BYTES_MIN = 512 << 20
+const NAMED_PROBLEMS_MAX = 10
+const CHECK_PAGE_BYTES = 256 << 10
+
+export function isProblem(outcome: unknown): outcome is Problem {
+  return typeof outcome === 'object' && outcome !== null && 'detail' in outcome
+}
+
+/** Turns any failure of `read` into a problem of that file, unless the whole job has failed. */
+export async function tryFile<T>(job: Job, path: string, read: (path: string) => Promise<T>): Promise<T | Problem> {
+  try {
+    return await read(path)
+  } catch (error) {
+    job.check()
+    return { path, detail: (error as Error).message }
+  }
+}
+
+export function damaged(problems: readonly Problem[], remedy: string): CordilleraError {
+  const named = problems.slice(0, NAMED_PROBLEMS_MAX).map(({ path, detail }) => `${path}: ${detail}`)
+  if (problems.length > named.length) named.push(`and ${problems.length - named.length} more files`)
+  const details = { files: problems.map(({ path }) => path) }
+  return new CordilleraError('CORRUPT', { detail: `${named.join('; ')}. ${remedy}`, details })
+}
+
+export async function readFile(job: Job, path: string, bytesMax: number): Promise<Buffer> {
+  const bytes = await job.files.read(path, bytesMax)
+  if (bytes === undefined) throw corrupt('it is missing')
+  return bytes
+}
+
+export function tryReadManifest(job: Job, folder: string): Promise<Manifest | Problem> {
+  return tryFile(job, `${folder}/${MANIFEST}`, async (path) => decodeManifest(await readFile(job, path, MANIFEST_BYTES_MAX)))
+}
+
+export function chunkPath(folder: string, { sha256 }: Pick<Chunk, 'sha256'>): string {
+  return `${folder}/${sha256}.gz`
+}
+
+/** Returns the compressed bytes. Throws if they are not those that were written. */
+export async function readChunkFile(job: Job, folder: string, chunk: Chunk): Promise<Buffer> {
+  const compressed = await readFile(job, chunkPath(folder, chunk), FILE_BYTES_MAX)
+  if (crc32(compressed) !== chunk.crc32) throw corrupt('its checksum does not match')
+  return compressed
+}
+
+/** Returns the rows that the manifest names. */
+export async function readChunk(job: Job, folder: string, chunk: Chunk): Promise<Buffer> {
+  const { codec } = job.host
+  const rows = await codec.gunzip(await readChunkFile(job, folder, chunk), chunk.rowsBytes)
+  if (rows.length === chunk.rowsBytes && (await codec.sha256(rows)) === chunk.sha256) return rows
+  throw corrupt('its rows do not match the manifest')
+}
+
+/** Also checks each row, because anybody can give a crafted file the right checksums. */
+export function checkChunk(job: Job, folder: string, { to }: Manifest, chunk: Chunk): Promise<Problem | undefined> {
+  return tryFile(job, chunkPath(folder, chunk), async () => {
+    const isUserKey = userKeyCheck()
+    let [last, entries, bytes] = ['', 0, 0]
+    for (const page of pagesOf(await readChunk(job, folder, chunk), CHECK_PAGE_BYTES)) {
+      for (const row of page) {
+        const { key } = row
+        if (key <= last || key < chunk.start || key >= chunk.end) throw corrupt('a key is out of order')
+        if (!isUserKey(key) || row.value === undefined || row.version > to) throw corrupt('a row is not valid')
+        last = key
+        bytes += bytesOf(row)
+      }
+      entries += page.length
+      await new Promise<void>((resolve) => job.host.clock.defer(resolve))
+    }
+    if (entries !== chunk.entries || bytes !== chunk.bytes) throw corrupt('its rows do not match the manifest')
+    return undefined
+  })
+}
+
+export async function requireSpace(job: Job, folder: string): Promise<void> {
+  const freeBytes = await job.files.freeBytes(folder)
+  if (freeBytes >= FREE_BYTES_MIN) return
+  const detail = `${folder} has only ${mebibytes(freeBytes)} free, and a backup leaves ${mebibytes(FREE_BYTES_MIN)}. Free some space, or choose another disk`
+  throw new CordilleraError('DISK_FULL', { detail })
+}
+
+/** The folder loses its name first, so that a kill cannot leave half a backup. */
+export async function deleteFolder(job: Job, location: string, name: string): Promise<void> {
+  const doomed = `${location}/${name.replace(/\.\w+$/, '')}.deleting`
+  try {
+    if (!name.endsWith('.deleting')) await job.files.rename(`${location}/${name}`, doomed)
+  } catch (error) {
+    // Another process may have been faster.
+    if ((await job.files.list(location)).includes(name)) throw error
+  }
+  await job.files.syncFolder(location)
+  await job.files.remove(doomed)
+}

@@ -1,0 +1,165 @@
+import type { Buffer } from 'node:buffer'
+import { ByteReader, ByteWriter, type Version } from '@cordillera/base'
+import { corrupt, FILE_BYTES, FILE_BYTES_MAX, pagesOf, ROWS_BYTES_MAX, type Row, userKeyCheck, writeRow } from './format.js'
+import type { Job } from './job.js'
+import { type Problem, readFile, requireSpace, tryFile } from './location.js'
+import { isWithin, type Part, spansOf } from './part.js'
+
+/** All changes after one version and up to another. A large batch makes it take several files. */
+export interface Segment {
+  readonly after: Version
+  readonly upTo: Version
+  readonly files: readonly LogFile[]
+}
+
+export interface LogFile {
+  readonly path: string
+  readonly after: Version
+  readonly upTo: Version
+  /** From 1. */
+  readonly index: number
+  /** Of the compressed file. */
+  readonly sha256: string
+}
+
+/** The changes of one unbroken watch. */
+export interface Log {
+  readonly folder: string
+  /** Sorted by `after`. A segment that lacks one of its files is left out. */
+  readonly segments: readonly Segment[]
+  /** How far the log was written, so that the loss of its last files shows. */
+  readonly end: Version | Problem
+}
+
+const FILE_NAME = /^(\d{1,16})-(\d{1,16})-([1-9]\d?)of([1-9]\d?)-([0-9a-f]{64})\.gz$/
+const END = 'end'
+const NEXT = 'next.partial'
+
+export async function listLog(job: Job, folder: string): Promise<Log> {
+  // A running `follow` writes the end after the files, so it is read before them.
+  const end = await tryFile(job, `${folder}/${END}`, async (path) => {
+    const [, version] = /^(\d{1,16}) \1\n$/.exec((await readFile(job, path, 64)).toString('latin1')) ?? []
+    if (version === undefined) throw corrupt('it is damaged')
+    return Number(version)
+  })
+  const groups = new Map<string, { count: number; files: Map<number, LogFile> }>()
+  for (const name of await job.files.list(folder)) {
+    const [, after, upTo, index, count, sha256] = FILE_NAME.exec(name) ?? []
+    if (sha256 === undefined || Number(index) > Number(count) || !Number.isSafeInteger(Number(upTo))) continue
+    const group = groups.get(`${after}-${upTo}-${count}`) ?? { count: Number(count), files: new Map() }
+    groups.set(`${after}-${upTo}-${count}`, group)
+    const file = { path: `${folder}/${name}`, after: Number(after), upTo: Number(upTo), index: Number(index), sha256 }
+    group.files.set(file.index, file)
+  }
+  const whole = [...groups.values()].filter(({ count, files }) => files.size === count)
+  const segments = whole.map(({ files }) => {
+    const { after, upTo } = files.get(1)!
+    return { after, upTo, files: [...files.values()].sort((a, b) => a.index - b.index) }
+  })
+  return { folder, segments: segments.sort((a, b) => a.after - b.after), end }
+}
+
+/** The segments that continue `from` without a hole, and the version that they reach. */
+export function unbrokenFrom({ segments }: Log, from: Version): { segments: Segment[]; reached: Version } {
+  const chain = { segments: [] as Segment[], reached: from }
+  for (const segment of segments) {
+    if (segment.after > chain.reached) break
+    if (segment.upTo <= chain.reached) continue
+    chain.segments.push(segment)
+    chain.reached = segment.upTo
+  }
+  return chain
+}
+
+/** Names each hole between `from` and the version that the log should reach. */
+export function holesIn(log: Log, from: Version, wanted: Version): Problem[] {
+  const holes: Problem[] = []
+  let reached = from
+  for (const { after, upTo } of [...log.segments, { after: wanted, upTo: wanted }]) {
+    if (after > reached) holes.push({ path: `${log.folder}/${reached}-*.gz`, detail: `it is missing, up to version ${after}` })
+    reached = Math.max(reached, upTo)
+  }
+  return holes
+}
+
+/** Yields the changes of a file in order. Throws if anything about the file is wrong. */
+export async function* readLogFile(job: Job, file: LogFile, part: Part): AsyncGenerator<Row[]> {
+  const { codec } = job.host
+  const compressed = await readFile(job, file.path, FILE_BYTES_MAX)
+  if ((await codec.sha256(compressed)) !== file.sha256) throw corrupt('its checksum does not match')
+  const reader = new ByteReader(await codec.gunzip(compressed, ROWS_BYTES_MAX))
+  const isOwnName = reader.varint() === file.after && reader.varint() === file.upTo && reader.varint() === file.index
+  if (!isOwnName) throw corrupt('it was written under another name')
+  const [spans, isUserKey] = [spansOf(part), userKeyCheck()]
+  let last = file.after + 1
+  for (const page of pagesOf(reader.raw(reader.remaining), FILE_BYTES / 16)) {
+    for (const { key, version } of page) {
+      if (version < last || version > file.upTo) throw corrupt('a change is out of order')
+      if (!isWithin(spans, key) || !isUserKey(key)) throw corrupt('a key does not belong into it')
+      last = version
+    }
+    yield page
+  }
+}
+
+/** Collects changes, and writes them as the next segment of a log. */
+export class LogWriter {
+  readonly folder: string
+  /** The log is durable up to here. */
+  upTo: Version
+  changes = 0
+  readonly #job: Job
+  readonly #rows = new ByteWriter()
+  #full: Buffer[] = []
+
+  constructor(job: Job, folder: string, upTo: Version) {
+    this.#job = job
+    this.folder = folder
+    this.upTo = upTo
+  }
+
+  get isFull(): boolean {
+    return this.#full.length > 0 || this.#rows.length >= FILE_BYTES / 2
+  }
+
+  add(row: Row): void {
+    if (this.#rows.length >= FILE_BYTES) this.#full.push(this.#rows.take())
+    writeRow(this.#rows, row)
+    this.changes++
+  }
+
+  /** All changes up to `upTo` must have been added, and no later ones. */
+  async flush(upTo: Version): Promise<void> {
+    const { files, host } = this.#job
+    const contents = [...this.#full, this.#rows.take()]
+    this.#full = []
+    this.changes = 0
+    await requireSpace(this.#job, this.folder)
+    for (const [i, rows] of contents.entries()) {
+      const file = new ByteWriter(32 + rows.length).varint(this.upTo).varint(upTo).varint(i + 1)
+      const compressed = await host.codec.gzip(file.raw(rows).view())
+      const sha256 = await host.codec.sha256(compressed)
+      await this.#publish(`${this.upTo}-${upTo}-${i + 1}of${contents.length}-${sha256}.gz`, compressed)
+    }
+    await files.syncFolder(this.folder)
+    await this.#publish(END, new TextEncoder().encode(`${upTo} ${upTo}\n`))
+    await files.syncFolder(this.folder)
+    this.upTo = upTo
+  }
+
+  async #publish(name: string, bytes: Uint8Array): Promise<void> {
+    // Two processes that follow by mistake must not publish each other's bytes.
+    const next = `${this.folder}/${this.upTo}-${name}.${NEXT}`
+    await this.#job.files.write(next, bytes)
+    await this.#job.files.rename(next, `${this.folder}/${name}`)
+  }
+}
+
+/** Deletes the files with nothing after `version`, also those that a kill left unfinished. */
+export async function trimLog(job: Job, folder: string, version: Version): Promise<void> {
+  for (const name of await job.files.list(folder)) {
+    const upTo = FILE_NAME.exec(name)?.[2]
+    const isOld = name.endsWith(NEXT) ? Number.parseInt(name, 10) < version : Number(upTo) <= version
+    if (isOld) await job.files.remove(`${folder}/${name}`)
+  }
+}

@@ -1,0 +1,56 @@
+import { type Key, prefixEnd } from '@cordillera/base'
+import type { KeySpan } from '@cordillera/database'
+import { bucketPrefixes, keyspacePrefix } from '@cordillera/ranges'
+
+/** The keys with a prefix in the plain and the spread keyspace of a name. Null is everything. */
+export type Part = { readonly keyspace: string; readonly prefix: Key } | null
+
+/** A restored lock would belong to a process that no longer holds it. */
+export const LEFT_OUT_KEYSPACE = 'cordillera.locks'
+
+/** Names of keyspaces are ASCII, and system keys begin with `\x00`. */
+export const USER_KEYS: KeySpan = { start: '\x01', end: '\xff' }
+
+/** The plain and the spread keyspace of a name are adjacent. */
+export function spanOfKeyspace(name: string): KeySpan {
+  return { start: keyspacePrefix(name), end: prefixEnd(keyspacePrefix(name, true))! }
+}
+
+/** The stored keys of a part, in order. */
+export function spansOf(part: Part): KeySpan[] {
+  if (part === null) {
+    const { start, end } = spanOfKeyspace(LEFT_OUT_KEYSPACE)
+    return [
+      { start: USER_KEYS.start, end: start },
+      { start: end, end: USER_KEYS.end },
+    ]
+  }
+  const { keyspace, prefix } = part
+  if (prefix === '') return [spanOfKeyspace(keyspace)]
+  const starts = [keyspacePrefix(keyspace), ...bucketPrefixes(keyspace)].map((start) => start + prefix)
+  return starts.map((start) => ({ start, end: prefixEnd(start)! }))
+}
+
+export function isWithin(spans: readonly KeySpan[], key: Key): boolean {
+  for (const { start, end } of spans) if (key >= start && key < end) return true
+  return false
+}
+
+export function covers(outer: Part, inner: Part): boolean {
+  return outer === null || (inner?.keyspace === outer.keyspace && inner.prefix.startsWith(outer.prefix))
+}
+
+export function isSamePart(a: Part, b: Part): boolean {
+  return covers(a, b) && covers(b, a)
+}
+
+/** Cuts a span at those of the sorted keys that lie inside it. */
+export function cutAt({ start, end }: KeySpan, keys: readonly Key[]): KeySpan[] {
+  const starts = [start, ...new Set(keys.filter((key) => key > start && key < end))]
+  return starts.map((from, i) => ({ start: from, end: starts[i + 1] ?? end }))
+}
+
+export function describePart(part: Part): string {
+  if (part === null) return 'everything'
+  return `keyspace ${part.keyspace}${part.prefix === '' ? '' : `, prefix ${JSON.stringify(part.prefix)}`}`
+}

@@ -1,0 +1,68 @@
+import type { Buffer } from 'node:buffer'
+import type { Clock, Key, Version } from '@cordillera/base'
+import type { DatabaseStore, KeySpan, StoredSpans } from '@cordillera/database'
+
+/** The database that is backed up or restored. */
+export interface Store
+  extends Pick<DatabaseStore, 'checkWritable' | 'openSnapshot' | 'scan' | 'splitByRange' | 'watch' | 'write'> {
+  readonly spans: Pick<StoredSpans, 'approximateBytes' | 'presplit'>
+  /** A standalone node has nowhere to spread ranges to, and shares its thread with the caller. */
+  readonly isStandalone: boolean
+  readonly config: ClusterConfig
+}
+
+/** With TLS, the calls need the role `admin`. Each makes one attempt. */
+export interface ClusterConfig {
+  readonly clusterId: string
+  nodeCount(): number
+  /** Settings, users, roles and keyspaces at an open snapshot, as JSON. */
+  readConfig(at: Version): Promise<string>
+  /** Resolves to the names of the things that it wrote, or would have written. */
+  writeConfig(write: { config: string; replaces: boolean; isDryRun: boolean }): Promise<readonly string[]>
+  recordBackup(at: Version): Promise<unknown>
+}
+
+/** The machine that holds the backups. */
+export interface Host {
+  readonly clock: Clock
+  readonly files: Files
+  readonly codec: Codec
+  openScratch(): Promise<Scratch>
+}
+
+/** All calls reject with coded errors. Changed names are durable only after `syncFolder`. */
+export interface Files {
+  /** Empty if the folder is missing. */
+  list(folder: string): Promise<string[]>
+  /** Undefined if the file is missing. Refuses a larger file, and anything but a regular one. */
+  read(path: string, bytesMax: number): Promise<Buffer | undefined>
+  /** Creates or replaces a file, and syncs its contents. */
+  write(path: string, bytes: Uint8Array): Promise<void>
+  /** Resolves to false if a hard link is not possible. */
+  tryLink(from: string, to: string): Promise<boolean>
+  /** Also creates its parents, and makes the new names durable. */
+  makeFolder(path: string): Promise<void>
+  rename(from: string, to: string): Promise<void>
+  /** Removes a file, or a folder with its contents. It may be missing. */
+  remove(path: string): Promise<void>
+  syncFolder(path: string): Promise<void>
+  freeBytes(folder: string): Promise<number>
+}
+
+/** These are asynchronous, so that a backup does not block the application's thread. */
+export interface Codec {
+  gzip(bytes: Uint8Array): Promise<Buffer>
+  /** Rejects as soon as the output exceeds `bytesMax`. */
+  gunzip(bytes: Uint8Array, bytesMax: number): Promise<Buffer>
+  /** 64 hex digits. */
+  sha256(bytes: Uint8Array): Promise<string>
+}
+
+/** A temporary sorted map on disk. */
+export interface Scratch {
+  write(entries: readonly (readonly [Key, Uint8Array])[]): Promise<void>
+  /** Yields the values of a span in key order, in pages of about `pageBytes`. */
+  read(span: KeySpan, pageBytes: number): AsyncIterable<readonly Uint8Array[]>
+  /** Deletes everything. */
+  close(): Promise<void>
+}

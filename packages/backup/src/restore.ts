@@ -1,0 +1,441 @@
+import { Buffer } from 'node:buffer'
+import { ByteReader, ByteWriter, CordilleraError, hasCode, type Key, keyAfter, roughDuration, type Version } from '@cordillera/base'
+import type { KeySpan, WriteOperation } from '@cordillera/database'
+import { isExpired, spansOverlap, splitKeyspace, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
+import { type Backup, chooseBackup, listBackups, type Moment } from './catalog.js'
+import { bytesOf, type Chunk, MANIFEST, type Manifest, pagesOf, type Row, readRow, writeRow } from './format.js'
+import { freshVersion, inBackground, Job, type JobOptions, type Progress, scanSpan } from './job.js'
+import { checkChunk, chunkPath, damaged, isProblem, type Problem, readChunk, tryFile, tryReadManifest } from './location.js'
+import { readLogFile, unbrokenFrom } from './log.js'
+import { cutAt, describePart, isWithin, type Part, spansOf } from './part.js'
+import type { Host, Scratch, Store } from './ports.js'
+
+export interface RestoreRequest extends JobOptions {
+  readonly part: Part
+  /** By default the newest moment. */
+  readonly moment?: Moment | undefined
+  /** Needs a `part`. */
+  readonly toKeyspace?: string | undefined
+  readonly existing: 'refuse' | 'keep' | 'replace'
+  /** By default `missing`, or `skip` for a part. */
+  readonly config?: 'missing' | 'replace' | 'skip' | undefined
+  readonly isDryRun: boolean
+  /** Reports on the check of all files, which comes before the first write. */
+  readonly onVerifyProgress?: ((progress: Progress) => void) | undefined
+  /** For tests. */
+  readonly limits?: typeof LIMITS
+}
+
+export interface RestoreResult {
+  /** The version of the backed-up database that was restored. */
+  readonly at: Version
+  /** The entries that were written. A dry run counts what it would have done. */
+  readonly written: number
+  /** The entries that `replace` deleted, because the backup does not have them. */
+  readonly deleted: number
+  /** The backup's entries that were not written: `keep` found the key, or `replace` the same entry. */
+  readonly kept: number
+  /** The configuration that was written: `settings`, `keyspace NAME`, `role NAME` and `user NAME`. */
+  readonly config: readonly string[]
+}
+
+/** A store that is already open is checked early. A function opens it only after the files passed. */
+export type Target = Store | ((use: (store: Store) => Promise<RestoreResult>) => Promise<RestoreResult>)
+
+const LIMITS = {
+  /** By default, ranges merge below 16 MiB and split above 64 MiB. */
+  rangeBytes: 48 << 20,
+  /** Empty ranges merge after five minutes, so only this many are prepared at a time. */
+  rangesPerWave: 48,
+}
+const LANES_MIN = 4
+const BATCHES_PER_LANE = 2
+const CLOCK_BEHIND_MS_MAX = 60_000
+const UNTOUCHED = 'Nothing was restored; choose another backup'
+
+/** Checks every file that it needs, and only then writes to the target. */
+export function restoreBackup(host: Host, location: string, target: Target, request: RestoreRequest) {
+  return Job.run(host, request, async (job): Promise<RestoreResult> => {
+    const chosen = chooseBackup(await listBackups(job, location), location, request.part, request.moment)
+    const manifest = await tryReadManifest(job, chosen.backup.path)
+    if (isProblem(manifest)) throw damaged([manifest], UNTOUCHED)
+    const source = new Source(job, { ...chosen, manifest }, request.toKeyspace)
+    try {
+      if (typeof target !== 'function') await new Copy(job, source, target, request).checkTarget()
+      await source.prepare(request.onVerifyProgress)
+      const copy = (store: Store) => new Copy(job, source, store, request).run()
+      return await (typeof target === 'function' ? target(copy) : copy(target))
+    } finally {
+      await source.close()
+    }
+  })
+}
+
+interface Chosen {
+  readonly backup: Backup
+  readonly manifest: Manifest
+  readonly part: Part
+  readonly at: Version
+}
+
+/** A span of the backup's keys, and the one chunk that has rows in it, if any. */
+interface Piece extends KeySpan {
+  readonly chunk: Chunk | undefined
+}
+
+type Pages<T> = AsyncIterable<readonly T[]> | Iterable<readonly T[]>
+
+/** The entries at the chosen version: those of the chunks, and the log's last changes over them. */
+class Source {
+  readonly chosen: Chosen
+  /** They cover the part, in order. */
+  readonly pieces: readonly Piece[]
+  /** Maps a key or a bound of the backup to the target. */
+  readonly toTarget: (key: Key) => Key
+  readonly #job: Job
+  #changes: Scratch | undefined
+
+  constructor(job: Job, chosen: Chosen, toKeyspace: string | undefined) {
+    const { manifest, part } = chosen
+    this.#job = job
+    this.chosen = chosen
+    this.toTarget = toKeyspace === undefined ? (key) => key : (key) => toKeyspace + key.slice(part!.keyspace.length)
+    this.pieces = spansOf(part).flatMap((span) => {
+      const chunks = manifest.chunks.filter((chunk) => spansOverlap(chunk, span))
+      const starts = chunks.slice(1).map(({ start }) => start)
+      return cutAt(span, starts).map((piece, i) => ({ ...piece, chunk: chunks[i] }))
+    })
+  }
+
+  /** Rejects with `CORRUPT`, and names all files that are wrong. */
+  async prepare(onProgress: RestoreRequest['onVerifyProgress']): Promise<void> {
+    const [job, { backup, manifest }] = [this.#job, this.chosen]
+    const chunks = [...new Set(this.pieces.flatMap(({ chunk }) => chunk ?? []))]
+    const problems: Problem[] = []
+    const totalBytes = chunks.reduce((sum, { bytes }) => sum + bytes, 0)
+    let [entries, bytes] = [0, 0]
+    job.totalBytes = totalBytes
+    await job.inLanes(2, chunks, async (chunk) => {
+      const problem = await checkChunk(job, backup.path, manifest, chunk)
+      if (problem !== undefined) problems.push(problem)
+      entries += chunk.entries
+      bytes += chunk.bytes
+      onProgress?.({ entries, bytes, totalBytes })
+    })
+    problems.push(...(await this.#foldLog()))
+    if (problems.length > 0) throw damaged(problems, UNTOUCHED)
+  }
+
+  /** Keeps the last change of each key on disk, because a log can be larger than the memory. */
+  async #foldLog(): Promise<Problem[]> {
+    const [job, { backup, manifest, part, at }] = [this.#job, this.chosen]
+    if (backup.log === undefined) return []
+    const changes = await job.host.openScratch()
+    this.#changes = changes
+    const [spans, writer] = [spansOf(part), new ByteWriter()]
+    const encode = (row: Row): [Key, Uint8Array] => {
+      writeRow(writer, row)
+      return [row.key, writer.take()]
+    }
+    const problems: Problem[] = []
+    const segments = unbrokenFrom(backup.log, manifest.from).segments.filter(({ after }) => after < at)
+    for (const file of segments.flatMap(({ files }) => files)) {
+      const problem = await tryFile(job, file.path, async () => {
+        for await (const page of readLogFile(job, file, manifest.part)) {
+          const rows = page.filter(({ key, version }) => version <= at && isWithin(spans, key))
+          // A full temporary disk is not the fault of the file.
+          await changes.write(rows.map(encode)).catch((error) => job.fail(error))
+          job.check()
+        }
+      })
+      if (problem !== undefined) problems.push(problem)
+    }
+    return problems
+  }
+
+  /** The rows of the piece's chunk. The file may have changed since it was checked. */
+  async load({ chunk }: Piece): Promise<Uint8Array> {
+    if (chunk === undefined) return Buffer.alloc(0)
+    const [job, { path }] = [this.#job, this.chosen.backup]
+    const rows = await tryFile(job, chunkPath(path, chunk), () => readChunk(job, path, chunk))
+    if (isProblem(rows)) throw damaged([rows], 'The file changed during the restore')
+    return rows
+  }
+
+  /** Yields the piece's entries that are alive at `now`, with the keys of the target. */
+  async *entries(piece: Piece, rows: Uint8Array, now: Version): AsyncGenerator<Row[]> {
+    for await (const pairs of zip(pagesOf(rows, this.#job.pageBytes), this.#changed(piece))) {
+      const page: Row[] = []
+      for (const [stored, changed] of pairs) {
+        const row = (changed ?? stored)!
+        const { key, version, expiresAt, value } = row
+        if (key < piece.start || key >= piece.end || value === undefined || isExpired(row, now)) continue
+        page.push({ key: this.toTarget(key), version, expiresAt, value })
+      }
+      yield page
+    }
+  }
+
+  async *#changed(piece: Piece): AsyncGenerator<Row[]> {
+    for await (const page of this.#changes?.read(piece, this.#job.pageBytes) ?? []) {
+      yield page.map((bytes) => readRow(new ByteReader(bytes)))
+    }
+  }
+
+  async close(): Promise<void> {
+    await this.#changes?.close()
+  }
+}
+
+/** Writes a source into one store, as ordinary batches. */
+class Copy {
+  readonly #job: Job
+  readonly #source: Source
+  readonly #store: Store
+  readonly #request: RestoreRequest
+  readonly #counts = { written: 0, deleted: 0, kept: 0 }
+  #hasWritten = false
+  #now: Version = 0
+
+  constructor(job: Job, source: Source, store: Store, request: RestoreRequest) {
+    this.#job = job
+    this.#source = source
+    this.#store = store
+    this.#request = request
+  }
+
+  /** Rejects if the restore cannot succeed. Resolves to the time until the target's clock suffices. */
+  async checkTarget(): Promise<number> {
+    const [job, store, { part, backup }] = [this.#job, this.#store, this.#source.chosen]
+    await this.#writeConfig(true)
+    for (const span of spansOf(part).map((span) => this.#inTarget(span))) {
+      await job.retry(async () => store.checkWritable?.(span))
+      const key = this.#request.existing === 'refuse' ? await this.#firstKey(span) : undefined
+      if (key === undefined) continue
+      const detail = `the target already has entries in keyspace ${splitKeyspace(key)?.keyspace}. Choose an empty target, or set "existing" to keep or replace`
+      throw new CordilleraError('CONFLICT', { detail })
+    }
+    this.#now = await freshVersion(job, store)
+    const behindMs = (backup.last + 1 - this.#now) / TIMESTAMPS_PER_MS
+    if (behindMs <= CLOCK_BEHIND_MS_MAX) return behindMs
+    const detail = `the target's clock is ${roughDuration(behindMs)} behind the backup, so versions would go back. Correct the clock, or wait`
+    throw new CordilleraError('CONFLICT', { detail })
+  }
+
+  async run(): Promise<RestoreResult> {
+    const [job, store, { isDryRun, limits = LIMITS }] = [this.#job, this.#store, this.#request]
+    // A version from before the restore must never match a restored entry, or come after it.
+    for (let behindMs = await this.checkTarget(); behindMs > 0 && !isDryRun; behindMs = await this.checkTarget()) {
+      await job.sleep(behindMs)
+    }
+    const { pieces } = this.#source
+    const ranges = store.isStandalone ? [pieces] : groupPieces(pieces, limits.rangeBytes)
+    try {
+      for (let from = 0; from < ranges.length; from += limits.rangesPerWave) {
+        const wave = ranges.slice(from, from + limits.rangesPerWave)
+        // The next wave's first bound ends this wave's last range.
+        if (!isDryRun) await this.#presplit(ranges.slice(from + 1, from + 1 + limits.rangesPerWave))
+        await job.inLanes(Math.max(LANES_MIN, store.config.nodeCount()), wave, (range) => this.#fill(range))
+      }
+      return { at: this.#source.chosen.at, ...this.#counts, config: await this.#writeConfig(isDryRun) }
+    } catch (error) {
+      throw this.#hasWritten && error instanceof CordilleraError ? this.#stopped(error) : error
+    }
+  }
+
+  /** The error describes one batch, and may claim that nothing was written. */
+  #stopped(cause: CordilleraError): CordilleraError {
+    const { written } = this.#counts
+    const again = this.#request.existing === 'keep' ? 'keep' : 'replace'
+    const detail = `the restore stopped after ${written} entries: ${cause.message}`
+    const remedy = `remove the cause, then restore again with --existing ${again}`
+    return new CordilleraError(cause.code, { detail, details: { ...cause.details, written, remedy }, cause })
+  }
+
+  /** Splits only where the target is empty. Elsewhere its ranges already fit its data. */
+  async #presplit(ranges: readonly (readonly Piece[])[]): Promise<void> {
+    const keys: Key[] = []
+    for (const range of ranges) {
+      const span = this.#inTarget(range[0]!)
+      if (splitKeyspace(span.start) !== undefined && (await this.#firstKey(span)) === undefined) keys.push(span.start)
+    }
+    if (keys.length === 0) return
+    await this.#store.spans.presplit(keys).catch((error) => {
+      // The ranges will then split as they grow.
+      if (!hasCode(error, 'PERMISSION_DENIED') && !hasCode(error, 'UNAVAILABLE')) throw error
+    })
+  }
+
+  async #fill(pieces: readonly Piece[]): Promise<void> {
+    const [job, source, { existing }] = [this.#job, this.#source, this.#request]
+    const writes: Promise<void>[] = []
+    let loading = inBackground(source.load(pieces[0]!))
+    try {
+      for (const [i, piece] of pieces.entries()) {
+        const wanted = source.entries(piece, await loading, this.#now)
+        if (i + 1 < pieces.length) loading = inBackground(source.load(pieces[i + 1]!))
+        // The scan stays ahead of the writes, so it never sees them.
+        const found = existing === 'refuse' ? [] : scanSpan(job, this.#store, this.#inTarget(piece), { values: existing === 'replace' })
+        for await (const pairs of zip<Row, Row>(wanted, found)) {
+          await job.brake(pairs.reduce((sum, [row, stored]) => sum + bytesOf((row ?? stored)!), 0))
+          writes.push(this.#apply(pairs).catch((error) => job.fail(error)))
+          if (writes.length >= BATCHES_PER_LANE) await writes.shift()
+        }
+      }
+    } finally {
+      await Promise.all(writes)
+    }
+  }
+
+  async #apply(pairs: readonly Pair<Row, Row>[]): Promise<void> {
+    const { existing } = this.#request
+    const ifVersion = existing === 'keep' ? 0 : undefined
+    const operations: WriteOperation[] = []
+    let [entries, bytes] = [0, 0]
+    for (const [row, stored] of pairs) {
+      if (row === undefined) {
+        if (existing === 'replace') operations.push({ key: stored!.key, value: undefined })
+        continue
+      }
+      entries++
+      bytes += bytesOf(row)
+      if (stored !== undefined && (existing === 'keep' || isSameEntry(row, stored))) continue
+      operations.push({ key: row.key, value: row.value, expiresAt: row.expiresAt, ifVersion })
+    }
+    const done = this.#request.isDryRun ? operations : await this.#write(operations)
+    const written = done.reduce((sum, { value }) => sum + Number(value !== undefined), 0)
+    this.#counts.written += written
+    this.#counts.deleted += done.length - written
+    this.#counts.kept += entries - written
+    this.#job.advance(entries, bytes)
+  }
+
+  /** Resolves to the operations that were written. `keep` drops keys that have appeared meanwhile. */
+  async #write(operations: readonly WriteOperation[]): Promise<readonly WriteOperation[]> {
+    if (operations.length === 0) return operations
+    try {
+      await this.#job.retry(() => this.#store.write(operations))
+      this.#hasWritten = true
+      return operations
+    } catch (error) {
+      this.#hasWritten ||= hasCode(error, 'OUTCOME_UNKNOWN')
+      if (!hasCode(error, 'VERSION_MISMATCH')) throw error
+    }
+    const missing = new Map(operations.map((operation) => [operation.key, operation]))
+    const span = { start: operations[0]!.key, end: keyAfter(operations.at(-1)!.key) }
+    for await (const page of scanSpan(this.#job, this.#store, span, { values: false })) {
+      for (const { key } of page) missing.delete(key)
+    }
+    return this.#write([...missing.values()])
+  }
+
+  async #writeConfig(isDryRun: boolean): Promise<readonly string[]> {
+    const { manifest, part, backup } = this.#source.chosen
+    const { config: mode = part === null ? 'missing' : 'skip' } = this.#request
+    const { config } = manifest
+    if (mode === 'skip') return []
+    if (config === null) {
+      const detail = `the backup holds ${describePart(manifest.part)}, and no users or settings`
+      throw new CordilleraError('NOT_FOUND', { detail })
+    }
+    const write = (isDryRun: boolean) =>
+      this.#job.retry(() => this.#store.config.writeConfig({ config, replaces: mode === 'replace', isDryRun }), 'OUTCOME_UNKNOWN')
+    const planned = await write(true).catch((error) => {
+      throw hasCode(error, 'CORRUPT') ? damaged([{ path: `${backup.path}/${MANIFEST}`, detail: error.message }], UNTOUCHED) : error
+    })
+    // The plan is the result, because a repeated call does not list what the first one wrote.
+    if (!isDryRun) await write(false)
+    return planned
+  }
+
+  async #firstKey(span: KeySpan): Promise<Key | undefined> {
+    const scan = async () => {
+      const snapshot = await this.#store.openSnapshot()
+      const plan = { ...span, reverse: false, limit: 1, bytesMax: 1, values: false, at: snapshot.version }
+      return this.#store.scan(plan).finally(() => snapshot.close())
+    }
+    return (await this.#job.retry(scan, 'SNAPSHOT_EXPIRED')).entries[0]?.key
+  }
+
+  #inTarget({ start, end }: KeySpan): KeySpan {
+    return { start: this.#source.toTarget(start), end: this.#source.toTarget(end) }
+  }
+}
+
+function isSameEntry(a: Row, b: Row): boolean {
+  return a.expiresAt === b.expiresAt && Buffer.compare(a.value!, b.value!) === 0
+}
+
+/** Each group becomes one range. */
+function groupPieces(pieces: readonly Piece[], rangeBytes: number): Piece[][] {
+  const groups: Piece[][] = [[]]
+  let bytes = 0
+  for (const piece of pieces) {
+    const size = piece.chunk?.rowsBytes ?? 0
+    if (bytes > 0 && size > 0 && bytes + size > rangeBytes) {
+      groups.push([])
+      bytes = 0
+    }
+    groups.at(-1)!.push(piece)
+    bytes += size
+  }
+  return groups
+}
+
+type Pair<A, B> = readonly [A | undefined, B | undefined]
+
+/** Pairs two sorted streams by key. Each result ends where a page of either stream does. */
+async function* zip<A extends { key: Key }, B extends { key: Key }>(a: Pages<A>, b: Pages<B>) {
+  const [left, right] = [new Cursor(a), new Cursor(b)]
+  try {
+    for (;;) {
+      await left.fill()
+      await right.fill()
+      if (left.isDone && right.isDone) return
+      const pairs: Pair<A, B>[] = []
+      do {
+        const [x, y] = [left.head, right.head]
+        const isLeft = x !== undefined && (y === undefined || x.key <= y.key)
+        const isRight = y !== undefined && (x === undefined || y.key <= x.key)
+        pairs.push([isLeft ? left.take() : undefined, isRight ? right.take() : undefined])
+      } while ((left.head ?? right.head) && (left.head || left.isDone) && (right.head || right.isDone))
+      yield pairs
+    }
+  } finally {
+    await Promise.all([left.close(), right.close()])
+  }
+}
+
+class Cursor<T> {
+  isDone = false
+  readonly #pages: AsyncGenerator<readonly T[]>
+  #page: readonly T[] = []
+  #at = 0
+
+  constructor(pages: Pages<T>) {
+    this.#pages = (async function* () {
+      yield* pages
+    })()
+  }
+
+  get head(): T | undefined {
+    return this.#page[this.#at]
+  }
+
+  take(): T {
+    return this.#page[this.#at++]!
+  }
+
+  async fill(): Promise<void> {
+    while (this.head === undefined && !this.isDone) {
+      const { done = false, value } = await this.#pages.next()
+      this.isDone = done
+      this.#page = value ?? []
+      this.#at = 0
+    }
+  }
+
+  close(): Promise<unknown> {
+    return this.#pages.return(undefined)
+  }
+}

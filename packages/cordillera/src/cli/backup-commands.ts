@@ -1,0 +1,261 @@
+import { once } from 'node:events'
+import { resolve } from 'node:path'
+import { createInterface } from 'node:readline'
+import { Readable } from 'node:stream'
+import {
+  describePart,
+  type FollowEvent,
+  followChanges,
+  Job,
+  listBackups,
+  noBackups,
+  periodsOf,
+  timeOf,
+  verifyBackups,
+} from '@cordillera/backup'
+import { CordilleraError, keyToText, mebibytes, roughDuration } from '@cordillera/base'
+import { type BackupInfo, type Cordillera, RUN_JOB } from '@cordillera/database'
+import { DEFAULT_KEYSPACE, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
+import { type backupSettings, formatAddress, invalidConfig, parseDurationMs, type SettingValues } from '@cordillera/runtime'
+import { keepingAlive } from '../library/backend.js'
+import type { BackendStore } from '../library/backend-store.js'
+import {
+  backUp,
+  checkBackedUpKeyspace,
+  infoOf,
+  restoreInto,
+  withLocalStore,
+  writableLocation,
+} from '../library/backup/jobs.js'
+import { nodeHost } from '../library/backup/node-host.js'
+import { connect } from '../library/connect.js'
+import { realPath } from '../library/local-nodes.js'
+import type { RestoreOptions } from '../library/restore-options.js'
+import { type CommandFlags, type CommandIo, ExitStatus, parseId } from './command-context.js'
+import { asCommandError } from './import-command.js'
+import { progressLines } from './progress-lines.js'
+import { cellText, formatTable } from './table.js'
+
+interface BackupContext {
+  readonly location: string
+  readonly settings: Partial<SettingValues<typeof backupSettings>>
+  readonly flags: CommandFlags
+  readonly io: CommandIo
+}
+
+interface Context extends BackupContext {
+  readonly isJson: boolean
+  /** Aborted by Ctrl-C or SIGTERM. */
+  readonly signal: AbortSignal
+  /** Prints one result to standard output. */
+  print(json: object, text: string): void
+}
+
+const ACTIONS = { create, list, verify, restore, follow }
+
+/** The first signal ends the command in order, and a second one at once. */
+export async function runBackupCommand(action: keyof typeof ACTIONS, context: BackupContext): Promise<void> {
+  const { flags, settings, io } = context
+  const isJson = flags.json === true || settings.output === 'json'
+  const print = (json: object, text: string): void => io.out(isJson ? `${JSON.stringify(json)}\n` : text)
+  const stop = new AbortController()
+  const onSignal = (): void => {
+    stop.abort()
+    process.off('SIGINT', onSignal).off('SIGTERM', onSignal)
+  }
+  process.on('SIGINT', onSignal).on('SIGTERM', onSignal)
+  try {
+    await keepingAlive(ACTIONS[action]({ ...context, isJson, print, signal: stop.signal }))
+  } catch (error) {
+    if ((error as { code?: string }).code !== 'LEVEL_ABORTED') throw asCommandError(error)
+    io.err(`cordillera: backup ${action} was interrupted, and is not complete\n`)
+    throw new ExitStatus(130)
+  } finally {
+    onSignal()
+  }
+}
+
+async function create(context: Context): Promise<void> {
+  const { location, flags, io, isJson, signal } = context
+  const keep = flags.keep === undefined ? undefined : parseId('--keep', flags.keep)
+  const options = { ...copyOptions(context), keep, onProgress: progressLines(io, 'backing up', isJson) }
+  const startedMs = performance.now()
+  const info = await withStore(context, (store) => backUp(store, location, options, { keyspace: DEFAULT_KEYSPACE, closing: signal }))
+  context.print(info, `${describeBackup(info)}, in ${roughDuration(performance.now() - startedMs)}.\n`)
+}
+
+function describeBackup({ entries, bytes, path, writtenBytes }: BackupInfo): string {
+  return `Backed up ${entries} entries (${mebibytes(bytes)}) to ${path}. It wrote ${mebibytes(writtenBytes)}`
+}
+
+async function list({ location, print }: Context): Promise<void> {
+  const found = await Job.run(nodeHost(), {}, (job) => listBackups(job, realPath(resolve(location))))
+  if (found.length === 0) throw noBackups(location)
+  const backups = found.map(({ path, name, summary, log, first, last, problems }) => ({
+    path,
+    name,
+    kind: summary === undefined ? null : log === undefined ? 'backup' : 'base',
+    at: first,
+    time: timeOf(first),
+    until: last < first ? null : timeOf(last),
+    clusterId: summary?.clusterId ?? null,
+    keyspace: summary?.part?.keyspace ?? null,
+    prefix: summary?.part ? (keyToText(summary.part.prefix) ?? summary.part.prefix) : null,
+    entries: summary?.entries ?? null,
+    bytes: summary?.bytes ?? null,
+    problems,
+  }))
+  const followed = periodsOf(found.filter(({ log }) => log !== undefined))
+  const periods = followed.map(({ first, last }) => ({ from: timeOf(first), to: timeOf(last) }))
+  const gaps = periods.slice(1).map(({ from }, i) => ({ from: periods[i]!.to, to: from }))
+  const rows = backups.map(({ name, kind, time, until, clusterId, entries, bytes }, i) => {
+    const keys = found[i]!.summary === undefined ? null : describePart(found[i]!.summary.part)
+    const restores = until === null ? 'nothing' : kind === 'base' ? `${time} to ${until}` : time
+    return [name, kind, restores, clusterId?.slice(0, 8) ?? null, keys, entries, bytes]
+  })
+  const notes = [
+    ...gaps.map(({ from, to }) => `Gap in the log from ${from} to ${to}.`),
+    ...new Set(found.flatMap(({ problems }) => problems.map(describeProblem))),
+  ]
+  const table = formatTable(['FOLDER', 'KIND', 'RESTORES', 'CLUSTER', 'KEYS', 'ENTRIES', 'BYTES'], rows)
+  print({ backups, periods, gaps }, table + notes.map((note) => `${note}\n`).join(''))
+}
+
+function describeProblem({ path, detail }: { path: string; detail: string }): string {
+  return cellText(`${path}: ${detail}`)
+}
+
+async function verify({ location, io, isJson, signal, print }: Context): Promise<void> {
+  const onProgress = progressLines(io, 'verifying', isJson)
+  const result = await verifyBackups(nodeHost(), realPath(resolve(location)), { signal, onProgress })
+  const { backups, files, problems } = result
+  const lines = problems.map((problem) => `${describeProblem(problem)}\n`)
+  print(result, lines.join('') || `All ${files} files of ${backups} ${backups === 1 ? 'backup' : 'backups'} are intact.\n`)
+  if (problems.length === 0) return
+  const detail = `${problems.length} of the files in ${location} cannot be used; take a new backup`
+  throw new CordilleraError('CORRUPT', { detail })
+}
+
+async function restore(context: Context): Promise<void> {
+  const { location, flags, io, isJson } = context
+  const dryRun = flags.dryRun === true
+  const options = {
+    ...copyOptions(context),
+    at: parseMoment(flags.at as string | undefined),
+    toKeyspace: flags.toKeyspace,
+    existing: flags.existing,
+    config: flags.clusterConfig,
+    dryRun,
+    onProgress: progressLines(io, dryRun ? 'comparing' : 'restoring', isJson),
+  } as RestoreOptions
+  const path = dataPath(context)
+  if ([options.existing, options.config].includes('replace') && !dryRun && !flags.yes) await confirm(context)
+  const run = (target: string | Cordillera) => restoreInto(location, target, options, progressLines(io, 'verifying', isJson))
+  const startedMs = performance.now()
+  const result = await (path === undefined ? withClient(context, run) : run(path))
+  const { at, written, deleted, kept, config } = result
+  const took = roughDuration(performance.now() - startedMs)
+  const [did, wrote] = dryRun ? ['Would restore', 'Would write'] : ['Restored', 'Wrote']
+  const lines = [`${did} the state of ${timeOf(at)}: ${written} entries written, ${deleted} deleted, ${kept} kept (${took}).`]
+  if (config.length > 0) lines.push(`${wrote} the configuration: ${config.join(', ')}.`)
+  if (config.some((name) => name.startsWith('user '))) {
+    lines.push('Tokens that were revoked after the backup work again. Check them with cordillera user ls.')
+  }
+  context.print({ time: timeOf(at), ...result, dryRun }, lines.map((line) => `${cellText(line)}\n`).join(''))
+}
+
+async function confirm({ io, signal }: Context): Promise<void> {
+  const warning = 'replace overwrites and deletes what the target has, and writes of running clients may be lost'
+  if (!io.isTerminal) throw invalidConfig(`${warning}. Try --dry-run first, and add --yes to go on`)
+  io.err(`Careful: ${warning}. Type "yes" to go on: `)
+  const input = Readable.from(io.stdin)
+  const lines = createInterface({ input, signal })
+  const [answer] = await Promise.race([once(lines, 'line'), once(lines, 'close')])
+  lines.close()
+  // An open terminal would keep the process alive.
+  ;(io.stdin as Partial<Readable>).destroy?.()
+  if (answer?.trim() !== 'yes') throw invalidConfig('nothing was restored, because the answer was not "yes"')
+}
+
+/** A time must name its zone. A guess could restore the wrong hour. */
+function parseMoment(text: string | undefined): Date | number | undefined {
+  if (text === undefined) return undefined
+  if (/^\d{1,16}$/.test(text)) return Number(text)
+  const [, day] = /^(\d{4}-\d\d-\d\d)T\d\d:\d\d(?::\d\d(?:\.\d{1,3})?)?(?:Z|[+-]\d\d:\d\d)$/.exec(text) ?? []
+  // `Date` turns February 30 into a day in March.
+  if (day !== undefined && Date.parse(text) > 0 && new Date(day).toISOString().startsWith(day)) return new Date(text)
+  throw invalidConfig(`--at must be a time with its zone, like 2026-12-22T03:09:30Z, or a version, not "${text}"`)
+}
+
+async function follow(context: Context): Promise<void> {
+  const { flags, settings, io, isJson, signal } = context
+  const duration = (flag: string, text: string | boolean): number => {
+    const ms = parseDurationMs(flag, String(text))
+    // `--keep 7` counts backups for `create`, and must not mean seven seconds here.
+    if (ms >= 10 && /[a-z]$/.test(String(text))) return ms
+    throw invalidConfig(`${flag} must be a duration with a unit, like 10s or 14d, not "${text}"`)
+  }
+  let onProgress = progressLines(io, 'base', isJson)
+  const options = {
+    keyspace: flags.keyspace === undefined ? undefined : checkBackedUpKeyspace(String(flags.keyspace)),
+    keepMs: flags.keep === undefined ? undefined : duration('--keep', flags.keep),
+    intervalMs: duration('--interval', flags.interval ?? '10s'),
+    baseEveryMs: duration('--base-every', flags.baseEvery ?? '24h'),
+    bytesPerSecMax: settings.bytesPerSecMax,
+    signal,
+    onProgress: (progress: Parameters<typeof onProgress>[0]) => onProgress(progress),
+    onEvent: (event: FollowEvent) => {
+      if (event.kind === 'base' || event.kind === 'gap') onProgress = progressLines(io, 'base', isJson)
+      printEvent(context, event)
+    },
+  }
+  const location = await writableLocation(context.location)
+  await withStore(context, (store) => followChanges(nodeHost(), store, location, options))
+}
+
+function printEvent({ print }: Context, event: FollowEvent): void {
+  if (event.kind === 'base') {
+    const info = infoOf(event.backup)
+    print({ kind: 'base', ...info }, `${describeBackup(info)}. It restores ${timeOf(info.at)} and later.\n`)
+  } else if (event.kind === 'gap') {
+    const time = timeOf(event.after)
+    print({ ...event, time }, `Gap after ${time}: ${cellText(event.detail)}. Beginning again with a new base.\n`)
+  } else {
+    const time = timeOf(event.upTo)
+    const lagMs = Math.max(0, Math.round(Date.now() - event.upTo / TIMESTAMPS_PER_MS))
+    const what =
+      event.kind === 'log'
+        ? `Saved ${event.changes} changes up to ${time}${event.hasBase ? '' : ' (no base yet)'}`
+        : `Waiting at ${time} for ${event.heldBy.reason === 'transaction' ? 'a transaction' : 'an outage to end'}`
+    print({ ...event, time, lagMs }, `${what}, ${roughDuration(lagMs)} behind.\n`)
+  }
+}
+
+function copyOptions({ flags, settings, signal }: Context) {
+  const { keyspace, prefix } = flags as Record<string, string | undefined>
+  return { keyspace, prefix, bytesPerSecMax: settings.bytesPerSecMax, signal }
+}
+
+/** Undefined for a cluster. A flag wins over a variable or a file that names the other kind. */
+function dataPath({ settings: { data, connect }, flags }: Context): string | undefined {
+  const isConnect = connect !== undefined && flags.data === undefined
+  const isData = data !== undefined && flags.connect === undefined
+  if (isConnect === isData) throw invalidConfig('give either --data DIR or --connect HOST:PORT')
+  const stray = isData && ['tlsDir', 'tokenFile', 'clusterSecretFile'].some((name) => flags[name] !== undefined)
+  if (stray) throw invalidConfig('--tls-dir, --token-file and --cluster-secret-file need --connect')
+  return isData ? data : undefined
+}
+
+async function withClient<T>({ settings }: Context, use: (db: Cordillera) => Promise<T>): Promise<T> {
+  const { tlsDir, tokenFile, clusterSecretFile } = settings
+  const db = connect(settings.connect!.map(formatAddress), { tlsDir, tokenFile, clusterSecretFile })
+  await db.open().catch((error) => Promise.reject(error.cause ?? error))
+  return use(db).finally(() => db.close())
+}
+
+/** Never creates a database, so that a typo in `--data` cannot produce empty backups. */
+function withStore<T>(context: Context, use: (store: BackendStore) => Promise<T>): Promise<T> {
+  const path = dataPath(context)
+  if (path !== undefined) return withLocalStore(path, 'existing', use)
+  return withClient(context, (db) => db[RUN_JOB]((store) => use(store as BackendStore)))
+}

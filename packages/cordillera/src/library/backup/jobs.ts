@@ -1,0 +1,175 @@
+import { rm } from 'node:fs/promises'
+import { dirname, join, resolve } from 'node:path'
+import {
+  type Created,
+  createBackup,
+  LEFT_OUT_KEYSPACE,
+  type Moment,
+  type Part,
+  type RestoreRequest,
+  type RestoreResult,
+  restoreBackup,
+  type Target,
+} from '@cordillera/backup'
+import { keyFromBytes, keyFromText } from '@cordillera/base'
+import {
+  type BackupInfo,
+  type BackupOptions,
+  badRequest,
+  type CopyOptions,
+  Cordillera,
+  checkOnlyOptions,
+  type DatabaseStore,
+  type PartOptions,
+  RUN_JOB,
+} from '@cordillera/database'
+import { IDENTITY_FILE } from '@cordillera/node'
+import { DEFAULT_KEYSPACE, KEY_BYTES_MAX, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
+import { holdsDatabase, invalidConfig, listEntries, RUN } from '@cordillera/runtime'
+import { keepingAlive } from '../backend.js'
+import { BackendStore } from '../backend-store.js'
+import { checkBytesPerSec } from '../entry-copier.js'
+import { checkLocation, realPath, useNode } from '../local-nodes.js'
+import { fillNewDirectory, pathExists } from '../new-directory.js'
+import { checkKeyspace } from '../open-keyspace.js'
+import type { RestoreOptions } from '../restore-options.js'
+import { startStandaloneNode } from '../standalone-node.js'
+import { makeTemporaryFolder, nodeHost } from './node-host.js'
+
+const COPY_OPTIONS = ['keyspace', 'prefix', 'signal', 'bytesPerSecMax', 'onProgress']
+const RESTORE_OPTIONS = [...COPY_OPTIONS, 'at', 'toKeyspace', 'existing', 'config', 'dryRun']
+
+/** The work of `db.backup()`. `keyspace` is the database's own. */
+export async function backUp(
+  store: DatabaseStore,
+  location: string,
+  given: BackupOptions | null | undefined,
+  { keyspace, closing }: { keyspace: string; closing: AbortSignal },
+): Promise<BackupInfo> {
+  checkLocation(location)
+  checkOnlyOptions('backup()', [...COPY_OPTIONS, 'keep'], given)
+  const options = given ?? {}
+  const { keep } = options
+  if (keep !== undefined && !(Number.isSafeInteger(keep) && keep >= 1)) throw badRequest('keep must be a whole number of at least 1')
+  const request = { ...checkCopyOptions(options), part: partOf(options, keyspace), keep }
+  const folder = await writableLocation(location)
+  const create = (signal: AbortSignal) => createBackup(nodeHost(), store as BackendStore, folder, { ...request, signal })
+  return infoOf(await keepingAlive(withEither(options.signal, closing, create)))
+}
+
+export function infoOf({ path, at, ...sizes }: Created): BackupInfo {
+  return { path: join(path), at, time: new Date(Math.floor(at / TIMESTAMPS_PER_MS)), ...sizes }
+}
+
+/** The work of `restore()`. */
+export async function restoreInto(
+  location: string,
+  target: string | Cordillera,
+  given: RestoreOptions | null | undefined,
+  onVerifyProgress?: RestoreRequest['onVerifyProgress'],
+): Promise<RestoreResult> {
+  checkLocation(location)
+  if (typeof target === 'string' ? target === '' : !(target instanceof Cordillera)) {
+    throw new TypeError("The second argument 'target' must be a path or a database, and not a sublevel")
+  }
+  checkOnlyOptions('restore()', RESTORE_OPTIONS, given)
+  const request = { ...requestOf(given ?? {}, typeof target === 'string' ? DEFAULT_KEYSPACE : target.keyspace), onVerifyProgress }
+  const run = (into: Target, signal: AbortSignal | undefined) =>
+    keepingAlive(restoreBackup(nodeHost(), realPath(resolve(location)), into, { ...request, signal }))
+  if (typeof target === 'string') return run((use) => withDirectory(realPath(resolve(target)), request.isDryRun, use), request.signal)
+  return target[RUN_JOB]((store, closing) => withEither(request.signal, closing, (signal) => run(store as BackendStore, signal)))
+}
+
+async function withDirectory<T>(path: string, isDryRun: boolean, use: (store: BackendStore) => Promise<T>): Promise<T> {
+  const fill = (staging: string) => withLocalStore(staging, 'new', use)
+  if (isDryRun && !(await holdsDatabase(path))) {
+    const folder = await makeTemporaryFolder()
+    return fill(folder).finally(() => rm(folder, { recursive: true, force: true }))
+  }
+  return (await pathExists(path)) ? withLocalStore(path, 'any', use) : fillNewDirectory(path, 'restoring', fill)
+}
+
+/** Unlike `open()`, this creates no keyspace. Only a `new` directory is not shared. */
+export async function withLocalStore<T>(
+  path: string,
+  kind: 'new' | 'existing' | 'any',
+  use: (store: BackendStore) => Promise<T>,
+): Promise<T> {
+  const { backend, release } = await useNode(path, {
+    createIfMissing: kind !== 'existing',
+    sharedWith: kind === 'new' ? 'nobody' : 'processes',
+    start: (real) => startStandaloneNode(real, { isShared: kind !== 'new' }),
+  })
+  const store = new BackendStore(backend, release)
+  return use(store).finally(() => store.close())
+}
+
+/** A backup inside a data directory would be lost together with it. */
+export async function writableLocation(location: string): Promise<string> {
+  const folder = realPath(resolve(location))
+  for (let above = folder; above !== dirname(above); above = dirname(above)) {
+    const names = await listEntries(above).catch((): string[] => [])
+    if (names.includes(IDENTITY_FILE) && names.includes(RUN)) {
+      throw invalidConfig(`${location} is inside the data directory ${above}; choose a folder outside of it`)
+    }
+  }
+  return folder
+}
+
+function requestOf(options: RestoreOptions, ownKeyspace: string): RestoreRequest {
+  const { toKeyspace, existing = 'refuse', config, dryRun = false } = options
+  if (!['refuse', 'keep', 'replace'].includes(existing)) throw badRequest('existing must be refuse, keep or replace')
+  if (![undefined, 'missing', 'replace', 'skip'].includes(config)) throw badRequest('config must be missing, replace or skip')
+  if (typeof dryRun !== 'boolean') throw badRequest('dryRun must be true or false')
+  const part = partOf(options, ownKeyspace)
+  if (toKeyspace !== undefined) {
+    checkBackedUpKeyspace(toKeyspace)
+    if (part === null) throw badRequest('toKeyspace needs the keyspace that it renames')
+  }
+  return { ...checkCopyOptions(options), part, toKeyspace, existing, config, isDryRun: dryRun, moment: momentOf(options.at) }
+}
+
+function momentOf(at: unknown): Moment | undefined {
+  if (at === undefined) return undefined
+  // Test frameworks may replace the class `Date`.
+  const isDate = typeof (at as Date | null)?.getTime === 'function'
+  const earliest = isDate ? (at as Date).getTime() * TIMESTAMPS_PER_MS : (at as number)
+  if (!Number.isSafeInteger(earliest) || earliest < 1) throw badRequest('at must be a valid Date, or a version')
+  return { earliest, latest: isDate ? earliest + TIMESTAMPS_PER_MS - 1 : earliest }
+}
+
+function checkCopyOptions({ signal, bytesPerSecMax, onProgress }: CopyOptions): CopyOptions {
+  if (onProgress !== undefined && typeof onProgress !== 'function') throw badRequest('onProgress must be a function')
+  if (signal && typeof signal.addEventListener !== 'function') throw badRequest('signal must be an AbortSignal')
+  checkBytesPerSec(bytesPerSecMax)
+  return { signal: signal ?? undefined, bytesPerSecMax, onProgress }
+}
+
+function partOf({ keyspace, prefix }: PartOptions, ownKeyspace: string): Part {
+  if (keyspace === undefined && prefix === undefined) return null
+  if (prefix !== undefined && typeof prefix !== 'string' && !ArrayBuffer.isView(prefix)) {
+    throw badRequest('prefix must be a string or bytes')
+  }
+  const bytes = typeof prefix === 'string' ? keyFromText(prefix) : prefix === undefined ? '' : keyFromBytes(prefix)
+  if (bytes.length > KEY_BYTES_MAX) throw badRequest(`prefix must have at most ${KEY_BYTES_MAX} bytes`)
+  return { keyspace: checkBackedUpKeyspace(keyspace === undefined ? ownKeyspace : keyspace), prefix: bytes }
+}
+
+export function checkBackedUpKeyspace(name: string): string {
+  checkKeyspace(typeof name === 'string' ? name : '')
+  if (name === LEFT_OUT_KEYSPACE) throw badRequest(`backups leave out ${name}, because locks belong to running processes`)
+  return name
+}
+
+/** Runs `work` with a signal that follows both others. */
+async function withEither<T>(a: AbortSignal | undefined, b: AbortSignal, work: (signal: AbortSignal) => Promise<T>) {
+  const either = new AbortController()
+  const onAbort = (): void => either.abort(a?.aborted ? a.reason : b.reason)
+  if (a?.aborted || b.aborted) onAbort()
+  for (const signal of [a, b]) signal?.addEventListener('abort', onAbort)
+  try {
+    return await work(either.signal)
+  } finally {
+    for (const signal of [a, b]) signal?.removeEventListener('abort', onAbort)
+  }
+}

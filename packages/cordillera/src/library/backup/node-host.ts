@@ -1,0 +1,143 @@
+import { Buffer } from 'node:buffer'
+import { webcrypto } from 'node:crypto'
+import { constants } from 'node:fs'
+import { link, mkdir, mkdtemp, open, readdir, rename, rm, statfs } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { dirname, join } from 'node:path'
+import { promisify } from 'node:util'
+import * as zlib from 'node:zlib'
+import type { Codec, Files, Host, Scratch } from '@cordillera/backup'
+import { CordilleraError } from '@cordillera/base'
+import { messageOf, RunningClock, syncDirectory } from '@cordillera/runtime'
+import { ClassicLevel } from 'classic-level'
+
+const { O_CREAT, O_NOFOLLOW = 0, O_NONBLOCK = 0, O_RDONLY, O_TRUNC, O_WRONLY } = constants
+/** Each step frees its thread, which the database may need for its own reads and syncs. */
+const ZLIB_STEP = { chunkSize: 64 << 10 }
+const SAMPLE_BYTES = 8 << 10
+const SAMPLES = 4
+
+/** The real disk. Its clock keeps the process alive while a job waits. */
+export function nodeHost(): Host {
+  return { clock: new RunningClock(), files, codec, openScratch }
+}
+
+const plainFiles: Files = {
+  list: (folder) => readdir(folder).catch(ifMissing([])),
+
+  async read(path, bytesMax) {
+    // A link or a pipe in a crafted backup must not be followed or waited for.
+    const file = await open(path, O_RDONLY | O_NOFOLLOW | O_NONBLOCK).catch(ifMissing(undefined))
+    if (file === undefined) return undefined
+    try {
+      const stats = await file.stat()
+      if (!stats.isFile()) throw new CordilleraError('CORRUPT', { detail: 'it is not a regular file' })
+      if (stats.size > bytesMax) throw new CordilleraError('CORRUPT', { detail: 'it is too large' })
+      const bytes = Buffer.allocUnsafeSlow(stats.size)
+      for (let length = 0; ; ) {
+        const { bytesRead } = await file.read(bytes, length, bytes.length - length, length)
+        length += bytesRead
+        if (bytesRead === 0 || length === bytes.length) return bytes.subarray(0, length)
+      }
+    } finally {
+      await file.close()
+    }
+  },
+
+  async write(path, bytes) {
+    const file = await open(path, O_WRONLY | O_CREAT | O_TRUNC | O_NOFOLLOW, 0o600)
+    try {
+      await file.writeFile(bytes)
+      await file.sync()
+    } finally {
+      await file.close()
+    }
+  },
+
+  tryLink: (from, to) =>
+    link(from, to).then(
+      () => true,
+      () => false,
+    ),
+
+  async makeFolder(path) {
+    const first = await mkdir(path, { recursive: true, mode: 0o700 })
+    for (let made = join(path); first !== undefined && made.length >= first.length; made = dirname(made)) {
+      await syncDirectory(dirname(made))
+    }
+  },
+
+  rename,
+  remove: (path) => rm(path, { recursive: true, force: true }),
+  syncFolder: syncDirectory,
+
+  async freeBytes(folder) {
+    const { bavail, blocks, bsize } = await statfs(folder)
+    // Some network file systems report no size at all.
+    return blocks === 0 ? Number.POSITIVE_INFINITY : bavail * bsize
+  },
+}
+
+const files = Object.fromEntries(
+  Object.entries(plainFiles).map(([name, call]) => [
+    name,
+    (path: string, ...rest: unknown[]) => call(path, ...rest).catch(failAt(path)),
+  ]),
+) as unknown as Files
+
+const [gzip, gunzip] = [promisify(zlib.gzip), promisify(zlib.gunzip)]
+
+const codec: Codec = {
+  async gzip(bytes) {
+    // Compressing encrypted or compressed values would cost more than the scan, and save nothing.
+    const starts = Array.from({ length: SAMPLES }, (_, i) => Math.floor((i * bytes.length) / SAMPLES))
+    const sample = Buffer.concat(starts.map((start) => bytes.subarray(start, start + SAMPLE_BYTES)))
+    const level = (await gzip(sample, { level: 1 })).length > 0.9 * sample.length ? 0 : 1
+    return gzip(bytes, { level, ...ZLIB_STEP })
+  },
+  gunzip: (bytes, maxOutputLength) => gunzip(bytes, { maxOutputLength, ...ZLIB_STEP }),
+  sha256: async (bytes) => Buffer.from(await webcrypto.subtle.digest('SHA-256', bytes as Buffer<ArrayBuffer>)).toString('hex'),
+}
+
+export function makeTemporaryFolder(): Promise<string> {
+  return mkdtemp(join(tmpdir(), 'cordillera-restore-')).catch(failAt(`${tmpdir()} (TMPDIR)`))
+}
+
+async function openScratch(): Promise<Scratch> {
+  const folder = await makeTemporaryFolder()
+  const fail = failAt(`${folder} (TMPDIR)`)
+  const db = new ClassicLevel<Buffer, Uint8Array>(folder, { keyEncoding: 'buffer', valueEncoding: 'view' })
+  const bytesOf = (key: string): Buffer => Buffer.from(key, 'latin1')
+  return {
+    write: (entries) => db.batch(entries.map(([key, value]) => ({ type: 'put', key: bytesOf(key), value }))).catch(fail),
+    async *read({ start, end }, pageBytes) {
+      const values = db.values({ gte: bytesOf(start), lt: bytesOf(end), highWaterMarkBytes: pageBytes })
+      const next = () => values.nextv(1_000).catch(fail)
+      try {
+        for (let page = await next(); page.length > 0; page = await next()) yield page
+      } finally {
+        await values.close()
+      }
+    },
+    close: () => db.close().finally(() => rm(folder, { recursive: true, force: true })),
+  }
+}
+
+function ifMissing<T>(fallback: T): (error: NodeJS.ErrnoException) => T {
+  return (error) => {
+    if (error.code !== 'ENOENT') throw error
+    return fallback
+  }
+}
+
+const UNUSABLE = ['EACCES', 'EEXIST', 'EISDIR', 'ELOOP', 'ENAMETOOLONG', 'ENOENT', 'ENOTDIR', 'EPERM', 'EROFS', 'ERR_INVALID_ARG_VALUE']
+
+function failAt(path: string): (cause: NodeJS.ErrnoException) => never {
+  return (cause) => {
+    if (cause instanceof CordilleraError) throw cause
+    // LevelDB reports only the system's message.
+    const isFull = /ENOSPC|EDQUOT|No space left|quota exceeded/i.test(messageOf(cause))
+    const code = isFull ? 'DISK_FULL' : UNUSABLE.includes(cause.code ?? '') ? 'CONFIG_INVALID' : 'DISK_FAILED'
+    throw new CordilleraError(code, { detail: `cannot use ${path}: ${messageOf(cause)}`, cause })
+  }
+}

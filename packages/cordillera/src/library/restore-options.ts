@@ -1,0 +1,20 @@
+import type { CopyOptions, PartOptions } from '@cordillera/database'
+
+export interface RestoreOptions extends PartOptions, CopyOptions {
+  /** A time, or a version such as `at` of a backup. Defaults to the newest moment that was saved. */
+  readonly at?: Date | number | undefined
+  /** Write the selected keyspace under this name. */
+  readonly toKeyspace?: string | undefined
+  /**
+   * If the target has keys among the selected ones: `refuse` (the default) fails with `CONFLICT`,
+   * `keep` writes only the missing keys, and `replace` also overwrites and deletes.
+   */
+  readonly existing?: 'refuse' | 'keep' | 'replace' | undefined
+  /**
+   * Settings, users and roles. `missing` writes the settings if the target never changed any, and
+   * the users and roles if it has none. It is the default, except for a part, which has `skip`.
+   */
+  readonly config?: 'missing' | 'replace' | 'skip' | undefined
+  /** Check the files and compare them with the target, but write nothing. */
+  readonly dryRun?: boolean | undefined
+}

@@ -1,0 +1,68 @@
+import type { AbstractLevel } from 'abstract-level'
+import type { DatabaseStore } from './database-store.js'
+
+/** Selects keys by the rules of a grant: in both the plain and the spread keyspace of the name. */
+export interface PartOptions {
+  /** Only this keyspace. With `prefix`, it defaults to that of the database. Otherwise to all. */
+  readonly keyspace?: string | undefined
+  /** Only keys that begin with these bytes, or with this text in UTF-8. No key encoding applies. */
+  readonly prefix?: string | Uint8Array | undefined
+}
+
+export interface CopyOptions {
+  /** Ends the call with `LEVEL_ABORTED`. */
+  readonly signal?: AbortSignal | undefined
+  /** Copies at most this many bytes of keys and values a second, in small steps. No limit by default. */
+  readonly bytesPerSecMax?: number | undefined
+  /** Gets the entries and bytes so far. `totalBytes` is an estimate, and undefined at first. */
+  readonly onProgress?: ((progress: { entries: number; bytes: number; totalBytes: number | undefined }) => void) | undefined
+}
+
+export interface BackupOptions extends PartOptions, CopyOptions {
+  /** Afterwards, delete all but the newest `keep` backups of this cluster and these keys. */
+  readonly keep?: number | undefined
+}
+
+export interface BackupInfo {
+  /** The backup's own folder. */
+  readonly path: string
+  /** The version of its snapshot. */
+  readonly at: number
+  /** The same moment, by the cluster's clock. */
+  readonly time: Date
+  readonly entries: number
+  /** The size of the keys and values. */
+  readonly bytes: number
+  /** The size of the new files. Those that the last backup already had are only linked. */
+  readonly writtenBytes: number
+}
+
+/** The work of `backup()`, which needs files. `keyspace` is the database's own. */
+export type BackUp = (
+  store: DatabaseStore,
+  location: string,
+  options: BackupOptions | null | undefined,
+  database: { readonly keyspace: string; readonly closing: AbortSignal },
+) => Promise<BackupInfo>
+
+/** Long work on a database's store. `closing` is aborted when the database begins to close. */
+export type StoreJob<Result> = (store: DatabaseStore, closing: AbortSignal) => Promise<Result>
+
+/** The method of a database that runs a {@link StoreJob}. */
+export const RUN_JOB = Symbol('runJob')
+
+type Database = Pick<AbstractLevel<unknown>, 'status' | 'deferAsync' | 'attachResource' | 'detachResource'>
+
+/** Waits for the database to open. Its `close()` then aborts the job, and waits for it to end. */
+export async function runStoreJob<Result>(db: Database, opened: () => DatabaseStore, job: StoreJob<Result>): Promise<Result> {
+  if (db.status === 'opening') return db.deferAsync(() => runStoreJob(db, opened, job))
+  const closing = new AbortController()
+  const result = job(opened(), closing.signal)
+  const close = async (): Promise<void> => {
+    closing.abort(new Error('the database was closed'))
+    await result.catch(() => {})
+  }
+  const resource = { close, [Symbol.asyncDispose]: close }
+  db.attachResource(resource)
+  return result.finally(() => db.detachResource(resource))
+}
