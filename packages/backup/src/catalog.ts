@@ -46,7 +46,16 @@ export async function listBackups(job: Job, location: string): Promise<Backup[]>
       // `keep` in another process may have deleted it just now.
       if (!(await job.files.list(root)).includes(name)) continue
       const first = Number(FOLDER_NAME.exec(name)?.[1] ?? 1)
-      backups.push({ path, name, summary: undefined, log: undefined, first, last: 0, promised: first, problems: [manifest] })
+      backups.push({
+        path,
+        name,
+        summary: undefined,
+        log: undefined,
+        first,
+        last: 0,
+        promised: first,
+        problems: [manifest],
+      })
       continue
     }
     if (manifest.log !== null && !logs.has(manifest.log)) {
@@ -67,10 +76,15 @@ function reachOf({ from, to }: Manifest, log: Log | undefined): Pick<Backup, 'la
   if (log === undefined) return { last: to, promised: to, problems: [] }
   const { end } = log
   const last = unbrokenFrom(log, from).reached
-  const known = log.segments.reduce((highest, { upTo }) => Math.max(highest, upTo), Math.max(to, isProblem(end) ? 0 : end))
+  const known = log.segments.reduce(
+    (highest, { upTo }) => Math.max(highest, upTo),
+    Math.max(to, isProblem(end) ? 0 : end),
+  )
   const holes = holesIn(log, from, known)
   // Without its end, nobody knows whether the log went further.
-  return isProblem(end) ? { last, promised: known + 1, problems: [...holes, end] } : { last, promised: known, problems: holes }
+  return isProblem(end)
+    ? { last, promised: known + 1, problems: [...holes, end] }
+    : { last, promised: known, problems: holes }
 }
 
 /** Backups of one cluster and one part form a series. Retention and links stay within it. */

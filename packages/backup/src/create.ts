@@ -4,9 +4,26 @@ import { ByteWriter, CordilleraError, hasCode, ignoreCoded, type Key, type Versi
 import type { BackupInfo, KeySpan } from '@cordillera/database'
 import { type ScanEntry, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { inSeries, listBackups } from './catalog.js'
-import { bytesOf, type Chunk, encodeManifest, FILE_BYTES, FOLDER_NAME, folderName, MANIFEST, writeRow } from './format.js'
+import {
+  bytesOf,
+  type Chunk,
+  encodeManifest,
+  FILE_BYTES,
+  FOLDER_NAME,
+  folderName,
+  MANIFEST,
+  writeRow,
+} from './format.js'
 import { freshVersion, inBackground, Job, type JobOptions, scanSpan } from './job.js'
-import { chunkPath, deleteFolder, isProblem, readChunkFile, requireSpace, tryFile, tryReadManifest } from './location.js'
+import {
+  chunkPath,
+  deleteFolder,
+  isProblem,
+  readChunkFile,
+  requireSpace,
+  tryFile,
+  tryReadManifest,
+} from './location.js'
 import { cutAt, type Part, spansOf } from './part.js'
 import type { Host, Store } from './ports.js'
 
@@ -45,7 +62,10 @@ export function createBackup(host: Host, store: Store, location: string, options
     await requireSpace(job, location)
     const last = inSeries(await listBackups(job, location), clusterId, part).at(-1)
     const manifest = last && (await tryReadManifest(job, last.path))
-    const previous = { folder: last?.path ?? '', chunks: manifest === undefined || isProblem(manifest) ? [] : manifest.chunks }
+    const previous = {
+      folder: last?.path ?? '',
+      chunks: manifest === undefined || isProblem(manifest) ? [] : manifest.chunks,
+    }
     const partial = `${location}/${folderName(now)}.partial`
     let created: Created
     try {
@@ -53,13 +73,27 @@ export function createBackup(host: Host, store: Store, location: string, options
       const writer = new ChunkWriter(job, store, partial, previous)
       const { config, to } = await writer.copy(part, base !== undefined)
       const { chunks } = writer
-      const bytes = encodeManifest({ clusterId, part, from: base?.from ?? to, to, log: base?.log ?? null, config, chunks })
+      const bytes = encodeManifest({
+        clusterId,
+        part,
+        from: base?.from ?? to,
+        to,
+        log: base?.log ?? null,
+        config,
+        chunks,
+      })
       if (base !== undefined) await job.wait(base.logged(to))
       await job.files.write(`${partial}/${MANIFEST}`, bytes)
       await job.files.syncFolder(partial)
       const sum = (field: 'entries' | 'bytes'): number => chunks.reduce((total, chunk) => total + chunk[field], 0)
       const path = `${location}/${folderName(to)}`
-      created = { path, at: to, entries: sum('entries'), bytes: sum('bytes'), writtenBytes: writer.writtenBytes + bytes.length }
+      created = {
+        path,
+        at: to,
+        entries: sum('entries'),
+        bytes: sum('bytes'),
+        writtenBytes: writer.writtenBytes + bytes.length,
+      }
       await job.files.rename(partial, path)
     } catch (error) {
       job.fail(error)
@@ -86,14 +120,19 @@ async function deleteLeftovers(job: Job, location: string, now: Version): Promis
   }
 }
 
-async function applyKeep(job: Job, location: string, rule: { clusterId: string; part: Part; keep: number; own: string }) {
+async function applyKeep(
+  job: Job,
+  location: string,
+  rule: { clusterId: string; part: Part; keep: number; own: string },
+) {
   const series = inSeries(await listBackups(job, location), rule.clusterId, rule.part)
   const others = series.filter(({ log, path }) => log === undefined && path !== rule.own)
   for (const { name } of others.reverse().slice(rule.keep - 1)) await deleteFolder(job, location, name)
 }
 
 function overtaken(cause: unknown): CordilleraError {
-  const detail = 'this process was paused or cut off for too long, and its snapshot has expired. No backup was made; try again'
+  const detail =
+    'this process was paused or cut off for too long, and its snapshot has expired. No backup was made; try again'
   return new CordilleraError('SNAPSHOT_EXPIRED', { detail, cause })
 }
 
@@ -196,7 +235,13 @@ class ChunkWriter {
       writeRow(this.#rows, entry)
       bytes += bytesOf(entry)
     }
-    return { rows: this.#rows.take(), first: entries[0]!.key, last: entries.at(-1)!.key, entries: entries.length, bytes }
+    return {
+      rows: this.#rows.take(),
+      first: entries[0]!.key,
+      last: entries.at(-1)!.key,
+      entries: entries.length,
+      bytes,
+    }
   }
 
   async #write(span: KeySpan, pages: readonly Page[]): Promise<void> {
@@ -212,7 +257,14 @@ class ChunkWriter {
       this.writtenBytes += compressed.length
       checksum = crc32(compressed)
     }
-    const chunk = { ...span, sha256, rowsBytes: rows.length, crc32: checksum, entries: sum('entries'), bytes: sum('bytes') }
+    const chunk = {
+      ...span,
+      sha256,
+      rowsBytes: rows.length,
+      crc32: checksum,
+      entries: sum('entries'),
+      bytes: sum('bytes'),
+    }
     this.chunks.push(chunk)
     this.#estimate.onChunk(chunk)
   }
@@ -262,7 +314,8 @@ class SizeEstimate {
       this.#job.check()
       this.#sampled.stored += await this.#store.spans.approximateBytes({ start, end })
       this.#sampled.bytes += bytes
-      if (this.#sampled.stored > 0) this.#job.totalBytes = Math.round((stored * this.#sampled.bytes) / this.#sampled.stored)
+      if (this.#sampled.stored > 0)
+        this.#job.totalBytes = Math.round((stored * this.#sampled.bytes) / this.#sampled.stored)
       this.#total = total
     }
     inBackground(sample())

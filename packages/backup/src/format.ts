@@ -6,6 +6,7 @@ import {
   bucketOf,
   isKeyspaceName,
   KEY_BYTES_MAX,
+  LOCKS_KEYSPACE,
   PREFIXED_KEY_BYTES_MAX,
   splitKeyspace,
   TIMESTAMPS_PER_MS,
@@ -14,7 +15,7 @@ import {
 } from '@cordillera/ranges'
 import { type Infer, parse, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
-import { LEFT_OUT_KEYSPACE, spansOf } from './part.js'
+import { spansOf } from './part.js'
 
 /**
  * The files of a backup; the README shows where they lie. The format ignores the protocol, so an
@@ -79,7 +80,8 @@ export function bytesOf({ key, value }: Row): number {
 export function userKeyCheck(): (key: Key) => boolean {
   let plainPrefix: Key | undefined
   return (key) => {
-    if (plainPrefix !== undefined && key.startsWith(plainPrefix)) return key.length - plainPrefix.length <= KEY_BYTES_MAX
+    if (plainPrefix !== undefined && key.startsWith(plainPrefix))
+      return key.length - plainPrefix.length <= KEY_BYTES_MAX
     const found = splitKeyspace(key)
     if (found === undefined || userKeyBytes(key) > KEY_BYTES_MAX) return false
     if (!found.spread) plainPrefix = key.slice(0, found.keyspace.length + 1)
@@ -112,7 +114,7 @@ const manifest = v.pipe(
     clusterId: v.pipe(v.string(), v.regex(/^[0-9a-f]{32}$/)),
     part: v.nullable(
       v.object({
-        keyspace: v.pipe(v.string(), v.check(isKeyspaceName), v.notValue(LEFT_OUT_KEYSPACE)),
+        keyspace: v.pipe(v.string(), v.check(isKeyspaceName), v.notValue(LOCKS_KEYSPACE)),
         prefix: bytesUpTo(KEY_BYTES_MAX),
       }),
     ),
@@ -128,7 +130,9 @@ const manifest = v.pipe(
   v.check(({ from, to, log }) => (log === null ? from === to : from <= to)),
   v.check(({ part, chunks }) => {
     const spans = spansOf(part)
-    return areInOrder(chunks) && chunks.every((one) => spans.some((span) => span.start <= one.start && one.end <= span.end))
+    return (
+      areInOrder(chunks) && chunks.every((one) => spans.some((span) => span.start <= one.start && one.end <= span.end))
+    )
   }),
 )
 

@@ -195,7 +195,7 @@ export async function* scanSpan(job: Job, store: Store, span: KeySpan, options: 
   try {
     while (next !== undefined) {
       const { entries, more }: ScanPage = await next
-      const rest = more ? keyAfter(entries.at(-1)!.key) : span.end
+      const rest: string = more ? keyAfter(entries.at(-1)!.key) : span.end
       next = rest < span.end ? read(rest) : undefined
       if (entries.length > 0) yield entries as readonly ScanEntry[]
     }

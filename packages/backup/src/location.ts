@@ -54,7 +54,9 @@ export async function readFile(job: Job, path: string, bytesMax: number): Promis
 }
 
 export function tryReadManifest(job: Job, folder: string): Promise<Manifest | Problem> {
-  return tryFile(job, `${folder}/${MANIFEST}`, async (path) => decodeManifest(await readFile(job, path, MANIFEST_BYTES_MAX)))
+  return tryFile(job, `${folder}/${MANIFEST}`, async (path) =>
+    decodeManifest(await readFile(job, path, MANIFEST_BYTES_MAX)),
+  )
 }
 
 export function chunkPath(folder: string, { sha256 }: Pick<Chunk, 'sha256'>): string {

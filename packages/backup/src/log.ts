@@ -1,6 +1,15 @@
 import type { Buffer } from 'node:buffer'
 import { ByteReader, ByteWriter, type Version } from '@cordillera/base'
-import { corrupt, FILE_BYTES, FILE_BYTES_MAX, pagesOf, ROWS_BYTES_MAX, type Row, userKeyCheck, writeRow } from './format.js'
+import {
+  corrupt,
+  FILE_BYTES,
+  FILE_BYTES_MAX,
+  pagesOf,
+  ROWS_BYTES_MAX,
+  type Row,
+  userKeyCheck,
+  writeRow,
+} from './format.js'
 import type { Job } from './job.js'
 import { type Problem, readFile, requireSpace, tryFile } from './location.js'
 import { isWithin, type Part, spansOf } from './part.js'
@@ -76,7 +85,8 @@ export function holesIn(log: Log, from: Version, wanted: Version): Problem[] {
   const holes: Problem[] = []
   let reached = from
   for (const { after, upTo } of [...log.segments, { after: wanted, upTo: wanted }]) {
-    if (after > reached) holes.push({ path: `${log.folder}/${reached}-*.gz`, detail: `it is missing, up to version ${after}` })
+    if (after > reached)
+      holes.push({ path: `${log.folder}/${reached}-*.gz`, detail: `it is missing, up to version ${after}` })
     reached = Math.max(reached, upTo)
   }
   return holes
@@ -136,7 +146,10 @@ export class LogWriter {
     this.changes = 0
     await requireSpace(this.#job, this.folder)
     for (const [i, rows] of contents.entries()) {
-      const file = new ByteWriter(32 + rows.length).varint(this.upTo).varint(upTo).varint(i + 1)
+      const file = new ByteWriter(32 + rows.length)
+        .varint(this.upTo)
+        .varint(upTo)
+        .varint(i + 1)
       const compressed = await host.codec.gzip(file.raw(rows).view())
       const sha256 = await host.codec.sha256(compressed)
       await this.#publish(`${this.upTo}-${upTo}-${i + 1}of${contents.length}-${sha256}.gz`, compressed)

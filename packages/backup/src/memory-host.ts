@@ -57,7 +57,8 @@ export class MemoryHost implements Host {
     }
     const parentOf = (path: string): string => path.slice(0, path.lastIndexOf('/'))
     return {
-      list: async (folder) => [...paths.keys()].filter((path) => parentOf(path) === folder).map((path) => path.slice(folder.length + 1)),
+      list: async (folder) =>
+        [...paths.keys()].filter((path) => parentOf(path) === folder).map((path) => path.slice(folder.length + 1)),
       read: async (path, bytesMax) => {
         const bytes = paths.get(path)
         if (bytes === null || (bytes?.length ?? 0) > bytesMax) throw new CordilleraError('CORRUPT')

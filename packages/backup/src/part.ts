@@ -1,12 +1,9 @@
 import { type Key, prefixEnd } from '@cordillera/base'
 import type { KeySpan } from '@cordillera/database'
-import { bucketPrefixes, keyspacePrefix } from '@cordillera/ranges'
+import { bucketPrefixes, keyspacePrefix, LOCKS_KEYSPACE } from '@cordillera/ranges'
 
 /** The keys with a prefix in the plain and the spread keyspace of a name. Null is everything. */
 export type Part = { readonly keyspace: string; readonly prefix: Key } | null
-
-/** A restored lock would belong to a process that no longer holds it. */
-export const LEFT_OUT_KEYSPACE = 'cordillera.locks'
 
 /** Names of keyspaces are ASCII, and system keys begin with `\x00`. */
 export const USER_KEYS: KeySpan = { start: '\x01', end: '\xff' }
@@ -19,7 +16,8 @@ export function spanOfKeyspace(name: string): KeySpan {
 /** The stored keys of a part, in order. */
 export function spansOf(part: Part): KeySpan[] {
   if (part === null) {
-    const { start, end } = spanOfKeyspace(LEFT_OUT_KEYSPACE)
+    // A restored lock would belong to a process that no longer holds it.
+    const { start, end } = spanOfKeyspace(LOCKS_KEYSPACE)
     return [
       { start: USER_KEYS.start, end: start },
       { start: end, end: USER_KEYS.end },

@@ -1,11 +1,29 @@
 import { Buffer } from 'node:buffer'
-import { ByteReader, ByteWriter, CordilleraError, hasCode, type Key, keyAfter, roughDuration, type Version } from '@cordillera/base'
-import type { KeySpan, WriteOperation } from '@cordillera/database'
+import {
+  ByteReader,
+  ByteWriter,
+  CordilleraError,
+  hasCode,
+  type Key,
+  keyAfter,
+  roughDuration,
+  type Version,
+} from '@cordillera/base'
+import type { KeySpan, RestoreResult, WriteOperation } from '@cordillera/database'
 import { isExpired, spansOverlap, splitKeyspace, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { type Backup, chooseBackup, listBackups, type Moment } from './catalog.js'
 import { bytesOf, type Chunk, MANIFEST, type Manifest, pagesOf, type Row, readRow, writeRow } from './format.js'
 import { freshVersion, inBackground, Job, type JobOptions, type Progress, scanSpan } from './job.js'
-import { checkChunk, chunkPath, damaged, isProblem, type Problem, readChunk, tryFile, tryReadManifest } from './location.js'
+import {
+  checkChunk,
+  chunkPath,
+  damaged,
+  isProblem,
+  type Problem,
+  readChunk,
+  tryFile,
+  tryReadManifest,
+} from './location.js'
 import { readLogFile, unbrokenFrom } from './log.js'
 import { cutAt, describePart, isWithin, type Part, spansOf } from './part.js'
 import type { Host, Scratch, Store } from './ports.js'
@@ -24,19 +42,6 @@ export interface RestoreRequest extends JobOptions {
   readonly onVerifyProgress?: ((progress: Progress) => void) | undefined
   /** For tests. */
   readonly limits?: typeof LIMITS
-}
-
-export interface RestoreResult {
-  /** The version of the backed-up database that was restored. */
-  readonly at: Version
-  /** The entries that were written. A dry run counts what it would have done. */
-  readonly written: number
-  /** The entries that `replace` deleted, because the backup does not have them. */
-  readonly deleted: number
-  /** The backup's entries that were not written: `keep` found the key, or `replace` the same entry. */
-  readonly kept: number
-  /** The configuration that was written: `settings`, `keyspace NAME`, `role NAME` and `user NAME`. */
-  readonly config: readonly string[]
 }
 
 /** A store that is already open is checked early. A function opens it only after the files passed. */
@@ -275,7 +280,10 @@ class Copy {
         const wanted = source.entries(piece, await loading, this.#now)
         if (i + 1 < pieces.length) loading = inBackground(source.load(pieces[i + 1]!))
         // The scan stays ahead of the writes, so it never sees them.
-        const found = existing === 'refuse' ? [] : scanSpan(job, this.#store, this.#inTarget(piece), { values: existing === 'replace' })
+        const found =
+          existing === 'refuse'
+            ? []
+            : scanSpan(job, this.#store, this.#inTarget(piece), { values: existing === 'replace' })
         for await (const pairs of zip<Row, Row>(wanted, found)) {
           await job.brake(pairs.reduce((sum, [row, stored]) => sum + bytesOf((row ?? stored)!), 0))
           writes.push(this.#apply(pairs).catch((error) => job.fail(error)))
@@ -339,9 +347,14 @@ class Copy {
       throw new CordilleraError('NOT_FOUND', { detail })
     }
     const write = (isDryRun: boolean) =>
-      this.#job.retry(() => this.#store.config.writeConfig({ config, replaces: mode === 'replace', isDryRun }), 'OUTCOME_UNKNOWN')
+      this.#job.retry(
+        () => this.#store.config.writeConfig({ config, replaces: mode === 'replace', isDryRun }),
+        'OUTCOME_UNKNOWN',
+      )
     const planned = await write(true).catch((error) => {
-      throw hasCode(error, 'CORRUPT') ? damaged([{ path: `${backup.path}/${MANIFEST}`, detail: error.message }], UNTOUCHED) : error
+      throw hasCode(error, 'CORRUPT')
+        ? damaged([{ path: `${backup.path}/${MANIFEST}`, detail: error.message }], UNTOUCHED)
+        : error
     })
     // The plan is the result, because a repeated call does not list what the first one wrote.
     if (!isDryRun) await write(false)

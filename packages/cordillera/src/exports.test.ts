@@ -12,6 +12,7 @@ it('exports only the reviewed values', () => {
     'importLevel',
     'open',
     'repair',
+    'restore',
   ])
 })
 

@@ -1,5 +1,4 @@
 /** The public API. `exports.test.ts` pins this list. The command starts in `cli/main.ts`. */
-export type { RestoreResult } from '@cordillera/backup'
 export { CordilleraError, type ErrorCode } from '@cordillera/base'
 export {
   type AddOptions,
@@ -19,6 +18,7 @@ export {
   type KeyPrefix,
   type Mirror,
   type MirrorOptions,
+  type RestoreResult,
   type Staleness,
   type Sublevel,
   type TimeToLive,

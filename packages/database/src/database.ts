@@ -59,7 +59,7 @@ import { badRequest, LevelError } from './level-error.js'
 import { Mirror } from './mirror.js'
 import { noteWrite } from './outer-writes.js'
 import { checkWholeNumber, type DatabaseEntry, type Staleness } from './read-options.js'
-import { type BackupInfo, type BackupOptions, type BackUp, RUN_JOB, runStoreJob, type StoreJob } from './store-job.js'
+import { type BackUp, type BackupInfo, type BackupOptions, RUN_JOB, runStoreJob, type StoreJob } from './store-job.js'
 import { ORIGIN, Sublevel } from './sublevel.js'
 import { checkTransaction, type TransactionDeps, transact } from './transaction.js'
 import type { TransactionOptions, TransactionScope } from './transaction-scope.js'
@@ -329,9 +329,12 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
    * `SNAPSHOT_EXPIRED` after a long pause of this process, or with `LEVEL_ABORTED` on `close()`.
    */
   backup(location: string, options?: BackupOptions | null): Promise<BackupInfo> {
-    return this[RUN_JOB]((store, closing) => this.#deps.backUp!(store, location, options, { keyspace: this.keyspace, closing }))
+    return this[RUN_JOB]((store, closing) =>
+      this.#deps.backUp!(store, location, options, { keyspace: this.keyspace, closing }),
+    )
   }
 
+  /** Internal. Runs a backup or a restore on this database's store. */
   async [RUN_JOB]<Result>(job: StoreJob<Result>): Promise<Result> {
     if (this.#deps.backUp !== undefined) return runStoreJob(this, () => this.#opened(), job)
     throw new LevelError('LEVEL_NOT_SUPPORTED', 'Backups are not supported in a transaction or a simulation')

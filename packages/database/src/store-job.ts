@@ -15,7 +15,9 @@ export interface CopyOptions {
   /** Copies at most this many bytes of keys and values a second, in small steps. No limit by default. */
   readonly bytesPerSecMax?: number | undefined
   /** Gets the entries and bytes so far. `totalBytes` is an estimate, and undefined at first. */
-  readonly onProgress?: ((progress: { entries: number; bytes: number; totalBytes: number | undefined }) => void) | undefined
+  readonly onProgress?:
+    | ((progress: { entries: number; bytes: number; totalBytes: number | undefined }) => void)
+    | undefined
 }
 
 export interface BackupOptions extends PartOptions, CopyOptions {
@@ -29,12 +31,25 @@ export interface BackupInfo {
   /** The version of its snapshot. */
   readonly at: number
   /** The same moment, by the cluster's clock. */
-  readonly time: Date
+  readonly time: InstanceType<DateConstructor>
   readonly entries: number
   /** The size of the keys and values. */
   readonly bytes: number
   /** The size of the new files. Those that the last backup already had are only linked. */
   readonly writtenBytes: number
+}
+
+export interface RestoreResult {
+  /** The version of the backed-up database that was restored. */
+  readonly at: number
+  /** The entries that were written. A dry run counts what it would have done. */
+  readonly written: number
+  /** The entries that `replace` deleted, because the backup does not have them. */
+  readonly deleted: number
+  /** The backup's entries that were not written: `keep` found the key, or `replace` the same entry. */
+  readonly kept: number
+  /** The configuration that was written: `settings`, `keyspace NAME`, `role NAME` and `user NAME`. */
+  readonly config: readonly string[]
 }
 
 /** The work of `backup()`, which needs files. `keyspace` is the database's own. */
@@ -54,7 +69,11 @@ export const RUN_JOB = Symbol('runJob')
 type Database = Pick<AbstractLevel<unknown>, 'status' | 'deferAsync' | 'attachResource' | 'detachResource'>
 
 /** Waits for the database to open. Its `close()` then aborts the job, and waits for it to end. */
-export async function runStoreJob<Result>(db: Database, opened: () => DatabaseStore, job: StoreJob<Result>): Promise<Result> {
+export async function runStoreJob<Result>(
+  db: Database,
+  opened: () => DatabaseStore,
+  job: StoreJob<Result>,
+): Promise<Result> {
   if (db.status === 'opening') return db.deferAsync(() => runStoreJob(db, opened, job))
   const closing = new AbortController()
   const result = job(opened(), closing.signal)

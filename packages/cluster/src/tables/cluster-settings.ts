@@ -30,7 +30,9 @@ export function checkSettings(stored: unknown): object {
   const areInBounds = Object.entries(CLUSTER_SETTINGS).every(([name, setting]) => {
     const value = settings[name as keyof ClusterSettings] as number
     if (setting.type === 'boolean') return true
-    return value >= setting.minimum && value <= setting.maximum && (setting.type === 'number' || Number.isInteger(value))
+    return (
+      value >= setting.minimum && value <= setting.maximum && (setting.type === 'number' || Number.isInteger(value))
+    )
   })
   if (areInBounds && !wouldSplitAgain(settings)) return asRecord(stored)
   throw new CordilleraError('CORRUPT', { detail: 'the settings are not valid' })

@@ -16,7 +16,13 @@ import {
 import { CordilleraError, keyToText, mebibytes, roughDuration } from '@cordillera/base'
 import { type BackupInfo, type Cordillera, RUN_JOB } from '@cordillera/database'
 import { DEFAULT_KEYSPACE, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
-import { type backupSettings, formatAddress, invalidConfig, parseDurationMs, type SettingValues } from '@cordillera/runtime'
+import {
+  type backupSettings,
+  formatAddress,
+  invalidConfig,
+  parseDurationMs,
+  type SettingValues,
+} from '@cordillera/runtime'
 import { keepingAlive } from '../library/backend.js'
 import type { BackendStore } from '../library/backend-store.js'
 import {
@@ -80,7 +86,9 @@ async function create(context: Context): Promise<void> {
   const keep = flags.keep === undefined ? undefined : parseId('--keep', flags.keep)
   const options = { ...copyOptions(context), keep, onProgress: progressLines(io, 'backing up', isJson) }
   const startedMs = performance.now()
-  const info = await withStore(context, (store) => backUp(store, location, options, { keyspace: DEFAULT_KEYSPACE, closing: signal }))
+  const info = await withStore(context, (store) =>
+    backUp(store, location, options, { keyspace: DEFAULT_KEYSPACE, closing: signal }),
+  )
   context.print(info, `${describeBackup(info)}, in ${roughDuration(performance.now() - startedMs)}.\n`)
 }
 
@@ -130,7 +138,10 @@ async function verify({ location, io, isJson, signal, print }: Context): Promise
   const result = await verifyBackups(nodeHost(), realPath(resolve(location)), { signal, onProgress })
   const { backups, files, problems } = result
   const lines = problems.map((problem) => `${describeProblem(problem)}\n`)
-  print(result, lines.join('') || `All ${files} files of ${backups} ${backups === 1 ? 'backup' : 'backups'} are intact.\n`)
+  print(
+    result,
+    lines.join('') || `All ${files} files of ${backups} ${backups === 1 ? 'backup' : 'backups'} are intact.\n`,
+  )
   if (problems.length === 0) return
   const detail = `${problems.length} of the files in ${location} cannot be used; take a new backup`
   throw new CordilleraError('CORRUPT', { detail })
@@ -150,13 +161,16 @@ async function restore(context: Context): Promise<void> {
   } as RestoreOptions
   const path = dataPath(context)
   if ([options.existing, options.config].includes('replace') && !dryRun && !flags.yes) await confirm(context)
-  const run = (target: string | Cordillera) => restoreInto(location, target, options, progressLines(io, 'verifying', isJson))
+  const run = (target: string | Cordillera) =>
+    restoreInto(location, target, options, progressLines(io, 'verifying', isJson))
   const startedMs = performance.now()
   const result = await (path === undefined ? withClient(context, run) : run(path))
   const { at, written, deleted, kept, config } = result
   const took = roughDuration(performance.now() - startedMs)
   const [did, wrote] = dryRun ? ['Would restore', 'Would write'] : ['Restored', 'Wrote']
-  const lines = [`${did} the state of ${timeOf(at)}: ${written} entries written, ${deleted} deleted, ${kept} kept (${took}).`]
+  const lines = [
+    `${did} the state of ${timeOf(at)}: ${written} entries written, ${deleted} deleted, ${kept} kept (${took}).`,
+  ]
   if (config.length > 0) lines.push(`${wrote} the configuration: ${config.join(', ')}.`)
   if (config.some((name) => name.startsWith('user '))) {
     lines.push('Tokens that were revoked after the backup work again. Check them with cordillera user ls.')

@@ -17,7 +17,9 @@ export function addBackupCommands(program: Command, withSettings: WithSettings, 
     })
   }
   const withPart = (command: Command): Command =>
-    command.option('--keyspace <NAME>', 'only this keyspace').option('--prefix <TEXT>', 'only keys that begin with this')
+    command
+      .option('--keyspace <NAME>', 'only this keyspace')
+      .option('--prefix <TEXT>', 'only keys that begin with this')
 
   withPart(add('create', 'write a backup while the database runs', 'create')).option(
     '--keep <N>',

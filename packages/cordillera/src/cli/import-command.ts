@@ -13,7 +13,11 @@ export async function runImport(source: string, settings: Settings, flags: Comma
 }
 
 async function copy(source: string, settings: Settings, flags: CommandFlags): Promise<ImportResult> {
-  const options = { keyspace: flags.keyspace as string | undefined, overwrite: flags.overwrite === true, bytesPerSecMax: settings.bytesPerSecMax }
+  const options = {
+    keyspace: flags.keyspace as string | undefined,
+    overwrite: flags.overwrite === true,
+    bytesPerSecMax: settings.bytesPerSecMax,
+  }
   if (settings.connect === undefined) return importLevel(source, dataPath(source, settings), options)
   if (flags.data !== undefined) throw invalidConfig('give either --data or --connect')
   const { tlsDir, tokenFile, clusterSecretFile } = settings
@@ -30,9 +34,13 @@ async function copy(source: string, settings: Settings, flags: CommandFlags): Pr
 export function asCommandError(cause: unknown): unknown {
   const { code, message } = cause as { code?: string; message: string }
   if (code === 'LEVEL_LOCKED') return new CordilleraError('DIRECTORY_IN_USE', { detail: message })
-  if (code === 'LEVEL_MISSING') return new CordilleraError('NOT_FOUND', { detail: message.replace(/ does not exist.*/, ' holds no database') })
+  if (code === 'LEVEL_MISSING')
+    return new CordilleraError('NOT_FOUND', { detail: message.replace(/ does not exist.*/, ' holds no database') })
   if (!(cause instanceof CordilleraError) || cause.retry !== 'other-node') return cause
-  const remedy = code === 'UNAVAILABLE' ? 'try again, or give --connect the peer address of a running node' : 'remove the cause, and try again'
+  const remedy =
+    code === 'UNAVAILABLE'
+      ? 'try again, or give --connect the peer address of a running node'
+      : 'remove the cause, and try again'
   const details = { remedy, ...cause.details }
   return new CordilleraError(cause.code, { detail: cause.message, details, cause })
 }

@@ -25,7 +25,8 @@ export function progressLines(io: CommandIo, step: string, isJson: boolean, now 
     const elapsedMs = nowMs - first.atMs
     dueMs = nowMs + Math.min(PAUSE_MS_MAX, Math.max(FIRST_LINE_MS, elapsedMs / 5))
     const bytesPerSec = Math.round((1_000 * (bytes - first.bytes)) / elapsedMs)
-    const leftMs = totalBytes === undefined || bytesPerSec === 0 ? null : Math.round((1_000 * (totalBytes - bytes)) / bytesPerSec)
+    const leftMs =
+      totalBytes === undefined || bytesPerSec === 0 ? null : Math.round((1_000 * (totalBytes - bytes)) / bytesPerSec)
     const left = leftMs === null ? 'time left not known yet' : `about ${roughDuration(leftMs)} left`
     const text = `${step}: ${entries} entries, ${mebibytes(bytes)}, ${mebibytes(bytesPerSec)}/s, ${left}`
     io.err(`${isJson ? JSON.stringify({ step, entries, bytes, bytesPerSec, leftMs }) : text}\n`)

@@ -31,7 +31,11 @@ export class EntryCopier {
   readonly #brake: Brake
   #failure: unknown
 
-  constructor(read: ReadPages, target: Target, limits: Partial<typeof COPY_LIMITS> & { bytesPerSecMax?: number | undefined } = {}) {
+  constructor(
+    read: ReadPages,
+    target: Target,
+    limits: Partial<typeof COPY_LIMITS> & { bytesPerSecMax?: number | undefined } = {},
+  ) {
     this.#read = read
     this.#target = target
     this.#limits = { ...COPY_LIMITS, ...limits }

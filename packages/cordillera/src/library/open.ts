@@ -84,5 +84,8 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
       throw error
     }
   }
-  return [{ keyspace, location, openStore, backUp, optionNames: OPEN_OPTIONS, isStandalone: member === undefined }, database]
+  return [
+    { keyspace, location, openStore, backUp, optionNames: OPEN_OPTIONS, isStandalone: member === undefined },
+    database,
+  ]
 }

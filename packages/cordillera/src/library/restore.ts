@@ -1,5 +1,4 @@
-import type { RestoreResult } from '@cordillera/backup'
-import type { Cordillera, DatabaseDeps } from '@cordillera/database'
+import type { Cordillera, DatabaseDeps, RestoreResult } from '@cordillera/database'
 import type { RestoreOptions } from './restore-options.js'
 
 /** A plain `open()` loads none of this code. */

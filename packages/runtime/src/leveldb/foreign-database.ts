@@ -81,7 +81,12 @@ async function openCopy(source: string, scratch: string): Promise<Database> {
   return copy
 }
 
-async function* pagesOf(db: Database, span: ForeignSpan, pageBytes: number, fail: (cause: unknown) => never): ReturnType<ReadPages> {
+async function* pagesOf(
+  db: Database,
+  span: ForeignSpan,
+  pageBytes: number,
+  fail: (cause: unknown) => never,
+): ReturnType<ReadPages> {
   const iterator = db.iterator({ highWaterMarkBytes: pageBytes, ...span })
   const next = () => iterator.nextv(PAGE_ENTRIES).catch(fail)
   try {

@@ -3,11 +3,9 @@ import { dirname, join, resolve } from 'node:path'
 import {
   type Created,
   createBackup,
-  LEFT_OUT_KEYSPACE,
   type Moment,
   type Part,
   type RestoreRequest,
-  type RestoreResult,
   restoreBackup,
   type Target,
 } from '@cordillera/backup'
@@ -21,10 +19,11 @@ import {
   checkOnlyOptions,
   type DatabaseStore,
   type PartOptions,
+  type RestoreResult,
   RUN_JOB,
 } from '@cordillera/database'
 import { IDENTITY_FILE } from '@cordillera/node'
-import { DEFAULT_KEYSPACE, KEY_BYTES_MAX, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
+import { DEFAULT_KEYSPACE, KEY_BYTES_MAX, LOCKS_KEYSPACE, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { holdsDatabase, invalidConfig, listEntries, RUN } from '@cordillera/runtime'
 import { keepingAlive } from '../backend.js'
 import { BackendStore } from '../backend-store.js'
@@ -50,10 +49,12 @@ export async function backUp(
   checkOnlyOptions('backup()', [...COPY_OPTIONS, 'keep'], given)
   const options = given ?? {}
   const { keep } = options
-  if (keep !== undefined && !(Number.isSafeInteger(keep) && keep >= 1)) throw badRequest('keep must be a whole number of at least 1')
+  if (keep !== undefined && !(Number.isSafeInteger(keep) && keep >= 1))
+    throw badRequest('keep must be a whole number of at least 1')
   const request = { ...checkCopyOptions(options), part: partOf(options, keyspace), keep }
   const folder = await writableLocation(location)
-  const create = (signal: AbortSignal) => createBackup(nodeHost(), store as BackendStore, folder, { ...request, signal })
+  const create = (signal: AbortSignal) =>
+    createBackup(nodeHost(), store as BackendStore, folder, { ...request, signal })
   return infoOf(await keepingAlive(withEither(options.signal, closing, create)))
 }
 
@@ -73,11 +74,17 @@ export async function restoreInto(
     throw new TypeError("The second argument 'target' must be a path or a database, and not a sublevel")
   }
   checkOnlyOptions('restore()', RESTORE_OPTIONS, given)
-  const request = { ...requestOf(given ?? {}, typeof target === 'string' ? DEFAULT_KEYSPACE : target.keyspace), onVerifyProgress }
+  const request = {
+    ...requestOf(given ?? {}, typeof target === 'string' ? DEFAULT_KEYSPACE : target.keyspace),
+    onVerifyProgress,
+  }
   const run = (into: Target, signal: AbortSignal | undefined) =>
     keepingAlive(restoreBackup(nodeHost(), realPath(resolve(location)), into, { ...request, signal }))
-  if (typeof target === 'string') return run((use) => withDirectory(realPath(resolve(target)), request.isDryRun, use), request.signal)
-  return target[RUN_JOB]((store, closing) => withEither(request.signal, closing, (signal) => run(store as BackendStore, signal)))
+  if (typeof target === 'string')
+    return run((use) => withDirectory(realPath(resolve(target)), request.isDryRun, use), request.signal)
+  return target[RUN_JOB]((store, closing) =>
+    withEither(request.signal, closing, (signal) => run(store as BackendStore, signal)),
+  )
 }
 
 async function withDirectory<T>(path: string, isDryRun: boolean, use: (store: BackendStore) => Promise<T>): Promise<T> {
@@ -119,14 +126,23 @@ export async function writableLocation(location: string): Promise<string> {
 function requestOf(options: RestoreOptions, ownKeyspace: string): RestoreRequest {
   const { toKeyspace, existing = 'refuse', config, dryRun = false } = options
   if (!['refuse', 'keep', 'replace'].includes(existing)) throw badRequest('existing must be refuse, keep or replace')
-  if (![undefined, 'missing', 'replace', 'skip'].includes(config)) throw badRequest('config must be missing, replace or skip')
+  if (![undefined, 'missing', 'replace', 'skip'].includes(config))
+    throw badRequest('config must be missing, replace or skip')
   if (typeof dryRun !== 'boolean') throw badRequest('dryRun must be true or false')
   const part = partOf(options, ownKeyspace)
   if (toKeyspace !== undefined) {
     checkBackedUpKeyspace(toKeyspace)
     if (part === null) throw badRequest('toKeyspace needs the keyspace that it renames')
   }
-  return { ...checkCopyOptions(options), part, toKeyspace, existing, config, isDryRun: dryRun, moment: momentOf(options.at) }
+  return {
+    ...checkCopyOptions(options),
+    part,
+    toKeyspace,
+    existing,
+    config,
+    isDryRun: dryRun,
+    moment: momentOf(options.at),
+  }
 }
 
 function momentOf(at: unknown): Moment | undefined {
@@ -157,7 +173,8 @@ function partOf({ keyspace, prefix }: PartOptions, ownKeyspace: string): Part {
 
 export function checkBackedUpKeyspace(name: string): string {
   checkKeyspace(typeof name === 'string' ? name : '')
-  if (name === LEFT_OUT_KEYSPACE) throw badRequest(`backups leave out ${name}, because locks belong to running processes`)
+  if (name === LOCKS_KEYSPACE)
+    throw badRequest(`backups leave out ${name}, because locks belong to running processes`)
   return name
 }
 

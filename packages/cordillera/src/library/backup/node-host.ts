@@ -96,7 +96,8 @@ const codec: Codec = {
     return gzip(bytes, { level, ...ZLIB_STEP })
   },
   gunzip: (bytes, maxOutputLength) => gunzip(bytes, { maxOutputLength, ...ZLIB_STEP }),
-  sha256: async (bytes) => Buffer.from(await webcrypto.subtle.digest('SHA-256', bytes as Buffer<ArrayBuffer>)).toString('hex'),
+  sha256: async (bytes) =>
+    Buffer.from(await webcrypto.subtle.digest('SHA-256', bytes as Buffer<ArrayBuffer>)).toString('hex'),
 }
 
 export function makeTemporaryFolder(): Promise<string> {
@@ -109,7 +110,8 @@ async function openScratch(): Promise<Scratch> {
   const db = new ClassicLevel<Buffer, Uint8Array>(folder, { keyEncoding: 'buffer', valueEncoding: 'view' })
   const bytesOf = (key: string): Buffer => Buffer.from(key, 'latin1')
   return {
-    write: (entries) => db.batch(entries.map(([key, value]) => ({ type: 'put', key: bytesOf(key), value }))).catch(fail),
+    write: (entries) =>
+      db.batch(entries.map(([key, value]) => ({ type: 'put', key: bytesOf(key), value }))).catch(fail),
     async *read({ start, end }, pageBytes) {
       const values = db.values({ gte: bytesOf(start), lt: bytesOf(end), highWaterMarkBytes: pageBytes })
       const next = () => values.nextv(1_000).catch(fail)
@@ -130,7 +132,18 @@ function ifMissing<T>(fallback: T): (error: NodeJS.ErrnoException) => T {
   }
 }
 
-const UNUSABLE = ['EACCES', 'EEXIST', 'EISDIR', 'ELOOP', 'ENAMETOOLONG', 'ENOENT', 'ENOTDIR', 'EPERM', 'EROFS', 'ERR_INVALID_ARG_VALUE']
+const UNUSABLE = [
+  'EACCES',
+  'EEXIST',
+  'EISDIR',
+  'ELOOP',
+  'ENAMETOOLONG',
+  'ENOENT',
+  'ENOTDIR',
+  'EPERM',
+  'EROFS',
+  'ERR_INVALID_ARG_VALUE',
+]
 
 function failAt(path: string): (cause: NodeJS.ErrnoException) => never {
   return (cause) => {

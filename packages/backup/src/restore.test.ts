@@ -1,0 +1,168 @@
+import { Buffer } from 'node:buffer'
+import { crc32, gzipSync } from 'node:zlib'
+import { ByteWriter, CordilleraError } from '@cordillera/base'
+import { spreadKey } from '@cordillera/ranges'
+import { describe, expect, it } from 'vitest'
+import { verifyBackups } from './catalog.js'
+import { bytesOf, type Row, writeRow } from './format.js'
+import { LOCATION, Rig } from './testing/model-store.js'
+
+const SPREAD = spreadKey('k\x01', 'user:1')
+
+async function backedUp(): Promise<Rig> {
+  const rig = new Rig()
+  rig.source.set({ 'k\0other': 'o', 'k\0user:1': '1', 'k\0user:2': '2', 'k\0user:3': '3', [SPREAD]: 's', 'z\0user:1': 'z' })
+  await rig.backUp()
+  return rig
+}
+
+describe('a target with keys', () => {
+  const part = { keyspace: 'k', prefix: 'user:' }
+  const changed = async (): Promise<Rig> => {
+    const rig = await backedUp()
+    rig.source.set({ 'k\0other': 'live', 'k\0user:1': null, 'k\0user:2': 'new', 'k\0user:4': 'new', [SPREAD]: null })
+    return rig
+  }
+
+  it('is refused before anything is written', async () => {
+    const rig = await changed()
+    const before = rig.source.items.length
+    await expect(rig.restore(rig.source, { part })).rejects.toMatchObject({ code: 'CONFLICT' })
+    expect(await rig.restore(rig.source, { part, existing: 'replace', isDryRun: true })).toMatchObject({ written: 3, deleted: 1, kept: 1 })
+    expect([rig.source.items.length, rig.source.configWrites]).toEqual([before, []])
+  })
+
+  it('becomes exactly what it was with replace, but only within the part', async () => {
+    const rig = await changed()
+    rig.source.set({ 'k\0user:3': '3' }, rig.source.now() + 1e9)
+    expect(await rig.restore(rig.source, { part, existing: 'replace' })).toMatchObject({ written: 4, deleted: 1, kept: 0, config: [] })
+    expect(rig.source.dump()).toEqual(['k\0other=live', 'k\0user:1=1', 'k\0user:2=2', 'k\0user:3=3', `${SPREAD}=s`, 'z\0user:1=z'])
+    expect(await rig.restore(rig.source, { part, existing: 'replace' })).toMatchObject({ written: 0, kept: 4 })
+  })
+
+  it('keeps its keys with keep, even one that appears during the restore', async () => {
+    const rig = await changed()
+    rig.source.onCall = (name) => name === 'write' && rig.source.set({ 'k\0user:1': 'just now' })
+    expect(await rig.restore(rig.source, { part, existing: 'keep' })).toMatchObject({ written: 1, deleted: 0, kept: 3 })
+    expect(rig.source.dump().slice(1, 6)).toEqual(['k\0user:1=just now', 'k\0user:2=new', 'k\0user:3=3', 'k\0user:4=new', `${SPREAD}=s`])
+  })
+
+  it('loses nothing outside a backup that has only a part', async () => {
+    const rig = new Rig()
+    rig.source.set({ 'k\0other': 'o', 'k\0user:1': '1' })
+    await rig.backUp({ part })
+    expect(await rig.restore(rig.source, { existing: 'replace' })).toMatchObject({ deleted: 0, kept: 1 })
+    await expect(rig.restore(rig.source, { part: { keyspace: 'z', prefix: '' } })).rejects.toMatchObject({ code: 'NOT_FOUND' })
+    await expect(rig.restore(rig.newStore(), { config: 'missing' })).rejects.toMatchObject({ code: 'NOT_FOUND' })
+    await rig.backUp({ part: { keyspace: 'k', prefix: 'other' } })
+    await expect(rig.restore(rig.newStore())).rejects.toMatchObject({ code: 'NOT_FOUND', message: expect.stringMatching(/prefix "user:"/) })
+  })
+})
+
+it('renames a keyspace, with its spread keys', async () => {
+  const rig = await backedUp()
+  const target = rig.newStore()
+  await rig.restore(target, { part: { keyspace: 'k', prefix: 'user:1' }, toKeyspace: 'old' })
+  expect(target.dump()).toEqual(['old\0user:1=1', `${spreadKey('old\x01', 'user:1')}=s`])
+})
+
+it('keeps each expiry, and leaves out the entries that have ended', async () => {
+  const rig = new Rig()
+  const now = rig.source.now()
+  rig.source.set({ 'k\0soon': '' }, now + 1_000_000)
+  rig.source.set({ 'k\0later': '' }, now + 9_000_001)
+  await rig.backUp()
+  await rig.pass(2_000)
+  const target = rig.newStore()
+  expect(await rig.restore(target)).toMatchObject({ written: 1 })
+  expect(target.dump()).toEqual([`k\0later=@${now + 9_000_001}`])
+})
+
+it('waits until versions rise, and refuses a clock that is far behind', async () => {
+  const rig = await backedUp()
+  const [near, far] = [rig.newStore(), rig.newStore()]
+  near.clockOffsetMs = -50_000
+  far.clockOffsetMs = -70_000
+  await expect(rig.restore(far)).rejects.toMatchObject({ code: 'CONFLICT', message: expect.stringMatching(/clock/) })
+  const { at } = await rig.restore(near)
+  expect(near.items[0]!.version).toBeGreaterThan(at)
+})
+
+it('presplits wave by wave, writes the configuration last, and says how to go on after a failure', async () => {
+  const rig = new Rig()
+  rig.source.boundaries = [...'bcde'].map((key) => `k\0${key}`)
+  for (const key of 'abcde') rig.source.set({ [`k\0${key}`]: key.repeat(100) })
+  await rig.backUp()
+  const target = rig.newStore()
+  const limits = { rangeBytes: 150, rangesPerWave: 2 }
+  target.onCall = (name) => name === 'write' && target.items.length === 4 && Promise.reject(new CordilleraError('OUTCOME_UNKNOWN'))
+  const remedy = expect.stringContaining('--existing replace')
+  await expect(rig.restore(target, { limits })).rejects.toMatchObject({ code: 'OUTCOME_UNKNOWN', details: { written: 4, remedy } })
+  expect([target.presplits, target.configWrites]).toEqual([[['k\0b', 'k\0c'], ['k\0d', 'k\0e']], []])
+  target.onCall = () => {}
+  expect(await rig.restore(target, { limits, existing: 'replace' })).toMatchObject({ written: 1, kept: 4, config: ['settings'] })
+  expect([target.dump(), target.configWrites]).toEqual([rig.source.dump(), ['config of a']])
+})
+
+it('restores the moment that was asked for, or names those that it has', async () => {
+  const rig = new Rig()
+  rig.source.set({ 'k\0a': 'first' })
+  const first = await rig.backUp()
+  await rig.pass(1_000)
+  rig.source.set({ 'k\0a': 'second' })
+  await rig.backUp()
+  expect([await rig.restored(), await rig.restored(first.at)]).toEqual([['k\0a=second'], ['k\0a=first']])
+  expect(await rig.restored(undefined, first.path)).toEqual(['k\0a=first'])
+  const message = expect.stringMatching(/can be restored: 2027-01-15T08:00:00.000Z, 2027-01-15T08:00:01/)
+  await expect(rig.restored(first.at + 5_000)).rejects.toMatchObject({ code: 'NOT_FOUND', message })
+  await expect(rig.restored(undefined, '/nowhere')).rejects.toMatchObject({ code: 'NOT_FOUND' })
+})
+
+describe('a crafted backup', () => {
+  const row = (key: string, version = 5): Row => ({ key, version, value: Buffer.from('v') })
+
+  /** Writes files with the right checksums, and expects that they change nothing. */
+  async function problemOf(rows: readonly Row[] | Buffer, inChunk: object = {}, inManifest: object = {}) {
+    const rig = new Rig()
+    const writer = new ByteWriter()
+    const list = Buffer.isBuffer(rows) ? [row('')] : rows
+    for (const one of list) writeRow(writer, one)
+    const bytes = Buffer.isBuffer(rows) ? rows : writer.view()
+    const [file, sha256] = [gzipSync(bytes), await rig.host.codec.sha256(bytes)]
+    const sizes = { rowsBytes: bytes.length, entries: list.length, bytes: list.reduce((sum, one) => sum + bytesOf(one), 0) }
+    const chunks = [{ start: 'k', end: 'l', sha256, crc32: crc32(file), ...sizes, ...inChunk }]
+    const text = JSON.stringify({ clusterId: 'a'.repeat(32), part: null, from: 9, to: 9, log: null, config: '', chunks, ...inManifest })
+    await rig.host.files.makeFolder(LOCATION)
+    rig.host.paths.set(`${LOCATION}/${sha256}.gz`, file)
+    rig.host.paths.set(`${LOCATION}/manifest.json`, Buffer.from(`{"format":1,"crc32":${crc32(text)},"backup":${text}}\n`))
+    const target = rig.newStore()
+    const error = await rig.restore(target).then(() => undefined, (failure) => failure)
+    const { problems } = await rig.settle(verifyBackups(rig.host, LOCATION, {}))
+    if (error !== undefined) expect([error.code, error.details.files, target.items]).toEqual(['CORRUPT', [problems[0]!.path], []])
+    return problems[0]?.detail
+  }
+
+  it('restores if nothing is wrong with it', async () => {
+    expect(await problemOf([row('k\0a'), row(SPREAD)])).toBeUndefined()
+  })
+
+  it.each<[string, Parameters<typeof problemOf>, RegExp]>([
+    ['a path as the name of a chunk', [[row('k\0a')], { sha256: '../../etc/passwd' }], /sha256/],
+    ['a path as the name of a log', [[row('k\0a')], {}, { log: '../../etc' }], /at log/],
+    ['a system key', [[row('\0access')], { start: '' }], /malformed manifest/],
+    ['a lock', [[row('cordillera.locks\0a')], { start: 'a' }], /malformed manifest/],
+    ['a key outside its part', [[row('k\0a')], {}, { part: { keyspace: 'z', prefix: '' } }], /malformed manifest/],
+    ['a key outside its chunk', [[row('k\0a'), row('z\0a')]], /out of order/],
+    ['a repeated key', [[row('k\0a'), row('k\0a')]], /out of order/],
+    ['a key without a keyspace', [[row('k a')]], /not valid/],
+    ['a key in the wrong bucket', [[row('k\x01guser:1')]], /not valid/],
+    ['a key that is too long', [[row('k\0a'), row(`k\0${'b'.repeat(4_097)}`)]], /not valid/],
+    ['a version after its own', [[row('k\0a', 10)]], /not valid/],
+    ['a value that is too large', [[{ ...row('k\0a'), value: Buffer.alloc(13 << 20) }]], /length/],
+    ['a compression bomb', [Buffer.alloc(30 << 20), { rowsBytes: 100 }], /larger than/],
+    ['a declared bomb', [Buffer.alloc(100), { rowsBytes: 2 ** 32 }], /rowsBytes/],
+    ['millions of objects', [[], {}, { more: Array(800_000).fill([]) }], /too many items/],
+  ])('is refused for %s', async (_, args, detail) => {
+    expect(await problemOf(...args)).toMatch(detail)
+  })
+})

@@ -1,0 +1,151 @@
+import { Buffer } from 'node:buffer'
+import { createBackup, followChanges, MemoryHost, restoreBackup, type Store } from '@cordillera/backup'
+import { ignoreCoded, sleep, type Version } from '@cordillera/base'
+import type { ClusterClient } from '@cordillera/node'
+import { guardedBy, type Mutation, spreadKey } from '@cordillera/ranges'
+import { expect, it } from 'vitest'
+import { WatchWorld } from '../testing/watch-world.js'
+import { PREFIX } from '../workloads/requests.js'
+
+const ACCOUNTS = [...'0123456789xyz'].map((name) => PREFIX + name)
+const RESTORE = { part: null, existing: 'refuse', isDryRun: false } as const
+
+function storeOf(world: WatchWorld, { router, snapshots, spans, config }: ClusterClient): Store {
+  const toMutation = ({ key, value, ...guard }: Parameters<Store['write']>[0][number]): Mutation =>
+    value === undefined ? { kind: 'delete', key } : { kind: 'put', key, value, ...guardedBy(guard) }
+  return {
+    isStandalone: false,
+    config,
+    spans: { approximateBytes: (span) => spans.approximateBytes(span, world.deadlineMs), presplit: (keys) => spans.presplit(keys) },
+    splitByRange: (span) => [span],
+    scan: (plan) => router.scan(plan, world.deadlineMs),
+    write: (operations) => router.transactions.write(operations.map(toMutation), world.deadlineMs),
+    watch: (plan) => router.watch(plan),
+    openSnapshot: () =>
+      new Promise((resolve, reject) =>
+        snapshots.open(0, world.deadlineMs, (error, version) =>
+          error ? reject(error) : resolve({ version, close: () => snapshots.close(version, false) }),
+        ),
+      ),
+  }
+}
+
+async function dump(world: WatchWorld, at: Version = 0): Promise<string[]> {
+  const plan = { start: '\x01', end: null, reverse: false, limit: 100_000, bytesMax: 1 << 24, values: true, at }
+  const { entries } = await world.settle(world.node.router.scan(plan, world.deadlineMs))
+  return entries.map(({ key, value, expiresAt }) => `${key}=${Buffer.from(value)}@${expiresAt}`)
+}
+
+/** Restores into a new cluster of another size, whose clock has passed that of the old one. */
+async function restoreElsewhere(from: MemoryHost, nodes: number, at?: Version) {
+  const world = await WatchWorld.start({ nodes, seed: 9 })
+  await world.pass(Math.max(0, from.clock.now() - world.cluster.clock.now()))
+  const host = new MemoryHost(world.cluster.clock)
+  for (const [path, bytes] of from.paths) host.paths.set(path, bytes)
+  const store = storeOf(world, await world.connect())
+  const moment = at === undefined ? undefined : { earliest: at, latest: at }
+  return { world, host, store, result: await world.settle(restoreBackup(host, '/b', store, { ...RESTORE, moment }), 90_000) }
+}
+
+it('a backup and a log restore exactly, through transfers, a large batch, a split, a move and kills', async () => {
+  const world = await WatchWorld.start({ nodes: 4 })
+  const { clock, machines } = world.cluster
+  const [store, writer] = [storeOf(world, await world.connect()), storeOf(world, await world.connect())]
+  const put = (key: string, value: unknown, ttlMs?: number) => ({ key, value: Buffer.from(`${value}`), ttlMs })
+  const others = [put('other\0!sub!a', 1, 3_600_000), put(spreadKey('other\x01', 'a'), 2)]
+  await world.settle(writer.write([...ACCOUNTS.map((key) => put(key, 100)), ...others]))
+  // This snapshot lets the test read the past.
+  await world.settle(writer.openSnapshot())
+  const host = new MemoryHost(clock)
+  const stop = new AbortController()
+  let bases = 0
+  const onEvent = ({ kind }: { kind: string }) => (bases += Number(kind === 'base'))
+  const options = { intervalMs: 1_000, baseEveryMs: 1e9, bytesPerSecMax: 20, signal: stop.signal, onEvent }
+  const following = followChanges(host, store, '/b', options)
+  const random = world.cluster.fork()
+  const transfers = (async () => {
+    for (let round = 1; !stop.signal.aborted; round++) {
+      const from = random.below(ACCOUNTS.length)
+      const balances = ACCOUNTS.map((key, i) => put(key, i === from ? 100 - round : i === (from + 5) % 13 ? 100 + round : 100))
+      await writer.write(balances).catch(ignoreCoded)
+      await sleep(clock, 150)
+    }
+  })()
+  await world.pass(500)
+  const backup = createBackup(host, store, '/b', { part: null, bytesPerSecMax: 6 })
+  let isBackedUp = false
+  backup.then(() => (isBackedUp = true))
+  await world.pass(300)
+  const rangeId = world.rangeOf('1')
+  await world.operate({ kind: 'split', rangeId, key: `${PREFIX}5` })
+  const from = world.leaderOf('1').node!.identity.nodeId
+  const to = machines.find((machine) => world.replicaOf(machine, '1') === undefined)!.node!.identity.nodeId
+  await world.operate({ kind: 'move', rangeId, from, to })
+  const large = writer.write([...'379z'].map((key) => put(`${PREFIX}${key}-large`, key.repeat(1_100_000))))
+  for (const key of ['7', 'z']) {
+    const victim = world.leaderOf(key)
+    victim.crash('killed')
+    await world.pass(2_000)
+    victim.start()
+    await world.until(() => world.cluster.isReady())
+  }
+  expect(isBackedUp, 'the faults came during the backup').toBe(false)
+  await world.settle(large)
+  await world.settle(writer.write([...'379z'].map((key) => ({ key: `${PREFIX}${key}-large`, value: undefined }))))
+  const { at, path } = await world.settle(backup, 60_000)
+  await world.until(() => bases > 0, 60_000)
+  const later = await world.settle(writer.write([put(`${PREFIX}last`, 'word')]))
+  await world.pass(500)
+  stop.abort()
+  await world.settle(Promise.all([following, transfers]))
+  expect(world.cluster.failures).toEqual([])
+  expect(path).toContain(String(at))
+
+  for (const [version, nodes] of [[at, 1], [later, 3]] as const) {
+    const restored = await dump((await restoreElsewhere(host, nodes, version)).world)
+    expect(restored).toEqual(await dump(world, version))
+    const balances = restored.flatMap((entry) => /^default\0.=(-?\d+)@/.exec(entry)?.[1] ?? [])
+    expect(balances.reduce((sum, balance) => sum + Number(balance), 0)).toBe(1_300)
+  }
+})
+
+it('a backup that garbage collection overtakes fails, and leaves nothing', async () => {
+  const world = await WatchWorld.start({ nodes: 1 })
+  await world.settle(world.batch([...'123456'], 'old'))
+  const host = new MemoryHost(world.cluster.clock)
+  const store = storeOf(world, await world.connect())
+  // The oracle forgets the snapshot of a process that it no longer hears.
+  const forgotten = () => store.openSnapshot().then(({ version, close }) => (close(), { version, close: () => {} }))
+  const pausing = { ...store, openSnapshot: forgotten, scan: (plan) => sleep(host.clock, 20_000).then(() => store.scan(plan)) } satisfies Store
+  const backup = createBackup(host, pausing, '/b', { part: { keyspace: 'default', prefix: '' } })
+  backup.catch(() => {})
+  for (let i = 0; i < 10; i++) await world.pass(1_000).then(() => world.put('6', 'new'))
+  await expect(world.settle(backup)).rejects.toMatchObject({ code: 'SNAPSHOT_EXPIRED' })
+  expect([...host.paths.keys()]).toEqual(['/b'])
+})
+
+it('carries settings and users, merges nothing, and tells every node when it was taken', async () => {
+  const world = await WatchWorld.start({}, { watchHistoryMs: 3_600_000 })
+  await world.settle(world.node.access.change({ action: 'grant', role: 'r', access: 'read', keyspace: 'k', prefix: '\xe9' }))
+  await world.settle(world.node.access.change({ action: 'set-user', user: 'ada', roles: ['r'] }))
+  const host = new MemoryHost(world.cluster.clock)
+  expect(world.node.lastBackupMs).toBeNull()
+  const { at } = await world.settle(createBackup(host, storeOf(world, await world.connect()), '/b', { part: null }))
+  expect(world.cluster.nodes().map((node) => node.lastBackupMs)).toEqual(Array(3).fill(Math.floor(at / 1_000)))
+
+  // The new cluster has changed a setting, so it keeps them all.
+  const { world: next, store, result, host: nextHost } = await restoreElsewhere(host, 1)
+  expect(result.config).toEqual(['role r', 'user ada'])
+  expect(await next.settle(next.node.access.read())).toEqual(await world.settle(world.node.access.read()))
+  const again = (config: 'missing' | 'replace') => next.settle(restoreBackup(nextHost, '/b', store, { ...RESTORE, config }))
+  expect((await again('missing')).config).toEqual([])
+  expect((await again('replace')).config).toEqual(['settings', 'role r', 'user ada'])
+  expect(await next.settle(next.node.placement.settings())).toMatchObject({ watchHistoryMs: 3_600_000 })
+
+  const valid = { settings: null, access: null, keyspaces: [] }
+  const admin = { users: [], roles: [{ name: 'admin', grants: [] }] }
+  for (const crafted of [{ settings: { replicas: 0 } }, { access: admin }, { access: 1 }, { keyspaces: ['../\0oracle'] }]) {
+    const write = { config: JSON.stringify({ ...valid, ...crafted }), replaces: true, isDryRun: false }
+    await expect(next.settle(store.config.writeConfig(write))).rejects.toMatchObject({ code: 'CORRUPT' })
+  }
+})
