@@ -65,7 +65,10 @@ it('counts only backups of the same cluster and part for keep', async () => {
 })
 
 it.each([
-  ['SNAPSHOT_EXPIRED', (rig: Rig) => (rig.source.onCall = () => Promise.reject(new CordilleraError('SNAPSHOT_EXPIRED')))],
+  [
+    'SNAPSHOT_EXPIRED',
+    (rig: Rig) => (rig.source.onCall = () => Promise.reject(new CordilleraError('SNAPSHOT_EXPIRED'))),
+  ],
   ['STATE_DAMAGED', (rig: Rig) => (rig.source.onCall = () => Promise.reject(new CordilleraError('STATE_DAMAGED')))],
   ['UNAVAILABLE', (rig: Rig) => (rig.source.onCall = () => Promise.reject(new CordilleraError('UNAVAILABLE')))],
   ['DISK_FULL', (rig: Rig) => (rig.source.onCall = () => (rig.host.freeBytes = 500 << 20))],
@@ -111,7 +114,10 @@ it('leaves only whole backups if the process dies at any file operation', async 
     rig.source.set({ 'k\0b': 'third' })
     let calls = 0
     rig.host.onCall = () => ++calls >= dieAt && Promise.reject(new Error('killed'))
-    isDone = await rig.backUp({ keep: 2 }).then(() => calls < dieAt, () => false)
+    isDone = await rig.backUp({ keep: 2 }).then(
+      () => calls < dieAt,
+      () => false,
+    )
     rig.host.onCall = () => {}
     const { backups, problems } = await rig.settle(verifyBackups(rig.host, LOCATION, {}))
     expect([backups >= 2, problems], `operation ${dieAt}`).toEqual([true, []])

@@ -44,7 +44,11 @@ it.each([1, 2, 3, 4])('a base and its log equal the model at every version (seed
     const alive = source.dump().filter((entry) => entry.includes('@'))
     const [touched, value] = alive[random.below(Math.max(1, alive.length))]?.split(/[=@]/) ?? []
     if (kind < 3 && touched !== undefined) source.set({ [touched]: value! }, end, 'renew')
-    else source.set({ [key()]: kind < 5 ? null : `v${kind}`, [key()]: `${source.items.length}` }, kind % 2 ? end : undefined)
+    else
+      source.set(
+        { [key()]: kind < 5 ? null : `v${kind}`, [key()]: `${source.items.length}` },
+        kind % 2 ? end : undefined,
+      )
   }
   for (let i = 0; i < 30; i++) change()
   // The base reads one entry at a time, and keys change between its pages.
@@ -55,7 +59,9 @@ it.each([1, 2, 3, 4])('a base and its log equal the model at every version (seed
   await rig.pass(1_000)
   const [{ first, last }, ...others] = periodsOf(await list(rig)) as [{ first: Version; last: Version }]
   expect([others, last > source.items.at(-1)!.version, source.openSnapshots]).toEqual([[], true, 0])
-  for (const at of source.items.flatMap(({ version }) => [version - 1, version]).filter((version) => version >= first)) {
+  for (const at of source.items
+    .flatMap(({ version }) => [version - 1, version])
+    .filter((version) => version >= first)) {
     const expected = source.dump(at, source.now()).filter((entry) => !entry.startsWith('cordillera.locks'))
     expect(await rig.restored(at)).toEqual(expected)
   }
@@ -81,7 +87,10 @@ it('goes on at its last file, and after a gap with a new base', async () => {
   expect(periodsOf(await list(rig))).toHaveLength(2)
   expect((await verify(rig)).problems).toEqual([])
   expect(await rig.restored(whileDown)).toEqual(rig.source.dump(whileDown))
-  await expect(rig.restored(lost)).rejects.toMatchObject({ code: 'NOT_FOUND', message: expect.stringMatching(/restored: \S+ to \S+, \S+ to/) })
+  await expect(rig.restored(lost)).rejects.toMatchObject({
+    code: 'NOT_FOUND',
+    message: expect.stringMatching(/restored: \S+ to \S+, \S+ to/),
+  })
   expect(await rig.restored()).toEqual(rig.source.dump())
 })
 
@@ -135,8 +144,16 @@ it('names every file that is damaged or missing, and writes nothing', async () =
   for (const path of rig.files()) {
     const location = path.startsWith(LOCATION) ? LOCATION : '/elsewhere'
     const intact = paths.get(path)!
-    const flipped = [0, 4, intact.length >> 1, intact.length - 1].map((at) => Buffer.from(intact).fill(intact[at]! ^ 1, at, at + 1))
-    for (const bytes of [undefined, Buffer.alloc(0), intact.subarray(0, -1), Buffer.concat([intact, Buffer.alloc(1)]), ...flipped]) {
+    const flipped = [0, 4, intact.length >> 1, intact.length - 1].map((at) =>
+      Buffer.from(intact).fill(intact[at]! ^ 1, at, at + 1),
+    )
+    for (const bytes of [
+      undefined,
+      Buffer.alloc(0),
+      intact.subarray(0, -1),
+      Buffer.concat([intact, Buffer.alloc(1)]),
+      ...flipped,
+    ]) {
       if (bytes === undefined) paths.delete(path)
       else paths.set(path, bytes)
       // Only the beginning of a missing log file's name is known.
@@ -144,7 +161,10 @@ it('names every file that is damaged or missing, and writes nothing', async () =
       const { problems } = await rig.settle(verifyBackups(rig.host, location, {}))
       expect(problems.map((problem) => problem.path)).toEqual([named])
       const target = rig.newStore()
-      await expect(rig.restore(target, {}, location), path).rejects.toMatchObject({ code: 'CORRUPT', details: { files: [named] } })
+      await expect(rig.restore(target, {}, location), path).rejects.toMatchObject({
+        code: 'CORRUPT',
+        details: { files: [named] },
+      })
       expect([target.items, target.configWrites]).toEqual([[], []])
     }
     paths.set(path, intact)
@@ -156,7 +176,12 @@ it('begins anew if its log has a hole, and leaves the moments before the hole', 
   let following = follow(rig)
   const versions = await count(rig, 12)
   await following.stop()
-  rig.host.paths.delete(rig.files().filter((path) => path.includes('1of1')).at(-2)!)
+  rig.host.paths.delete(
+    rig
+      .files()
+      .filter((path) => path.includes('1of1'))
+      .at(-2)!,
+  )
   following = follow(rig)
   await count(rig, 3)
   await following.stop()
@@ -169,7 +194,9 @@ it.each(['once', 'for good'])('promises only what it has if a file operation fai
   for (let failAt = 1, calls = 1; calls >= failAt - 1; failAt += how === 'once' ? 3 : 1) {
     const rig = new Rig()
     calls = 0
-    rig.host.onCall = () => (++calls === failAt || (how !== 'once' && calls > failAt)) && Promise.reject(new CordilleraError('CONFIG_INVALID'))
+    rig.host.onCall = () =>
+      (++calls === failAt || (how !== 'once' && calls > failAt)) &&
+      Promise.reject(new CordilleraError('CONFIG_INVALID'))
     const options = { baseEveryMs: 120, keepMs: 10 }
     const killed = follow(rig, options)
     const versions = await count(rig, 6)
@@ -180,6 +207,7 @@ it.each(['once', 'for good'])('promises only what it has if a file operation fai
     await following.stop()
     expect((await verify(rig)).problems, `operation ${failAt}`).toEqual([])
     const [{ first }] = periodsOf(await list(rig)) as [{ first: Version; last: Version }]
-    for (const at of versions.filter((version) => version >= first)) expect(await rig.restored(at)).toEqual(rig.source.dump(at))
+    for (const at of versions.filter((version) => version >= first))
+      expect(await rig.restored(at)).toEqual(rig.source.dump(at))
   }
 })

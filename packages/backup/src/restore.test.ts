@@ -11,7 +11,14 @@ const SPREAD = spreadKey('k\x01', 'user:1')
 
 async function backedUp(): Promise<Rig> {
   const rig = new Rig()
-  rig.source.set({ 'k\0other': 'o', 'k\0user:1': '1', 'k\0user:2': '2', 'k\0user:3': '3', [SPREAD]: 's', 'z\0user:1': 'z' })
+  rig.source.set({
+    'k\0other': 'o',
+    'k\0user:1': '1',
+    'k\0user:2': '2',
+    'k\0user:3': '3',
+    [SPREAD]: 's',
+    'z\0user:1': 'z',
+  })
   await rig.backUp()
   return rig
 }
@@ -28,15 +35,31 @@ describe('a target with keys', () => {
     const rig = await changed()
     const before = rig.source.items.length
     await expect(rig.restore(rig.source, { part })).rejects.toMatchObject({ code: 'CONFLICT' })
-    expect(await rig.restore(rig.source, { part, existing: 'replace', isDryRun: true })).toMatchObject({ written: 3, deleted: 1, kept: 1 })
+    expect(await rig.restore(rig.source, { part, existing: 'replace', isDryRun: true })).toMatchObject({
+      written: 3,
+      deleted: 1,
+      kept: 1,
+    })
     expect([rig.source.items.length, rig.source.configWrites]).toEqual([before, []])
   })
 
   it('becomes exactly what it was with replace, but only within the part', async () => {
     const rig = await changed()
     rig.source.set({ 'k\0user:3': '3' }, rig.source.now() + 1e9)
-    expect(await rig.restore(rig.source, { part, existing: 'replace' })).toMatchObject({ written: 4, deleted: 1, kept: 0, config: [] })
-    expect(rig.source.dump()).toEqual(['k\0other=live', 'k\0user:1=1', 'k\0user:2=2', 'k\0user:3=3', `${SPREAD}=s`, 'z\0user:1=z'])
+    expect(await rig.restore(rig.source, { part, existing: 'replace' })).toMatchObject({
+      written: 4,
+      deleted: 1,
+      kept: 0,
+      config: [],
+    })
+    expect(rig.source.dump()).toEqual([
+      'k\0other=live',
+      'k\0user:1=1',
+      'k\0user:2=2',
+      'k\0user:3=3',
+      `${SPREAD}=s`,
+      'z\0user:1=z',
+    ])
     expect(await rig.restore(rig.source, { part, existing: 'replace' })).toMatchObject({ written: 0, kept: 4 })
   })
 
@@ -44,7 +67,13 @@ describe('a target with keys', () => {
     const rig = await changed()
     rig.source.onCall = (name) => name === 'write' && rig.source.set({ 'k\0user:1': 'just now' })
     expect(await rig.restore(rig.source, { part, existing: 'keep' })).toMatchObject({ written: 1, deleted: 0, kept: 3 })
-    expect(rig.source.dump().slice(1, 6)).toEqual(['k\0user:1=just now', 'k\0user:2=new', 'k\0user:3=3', 'k\0user:4=new', `${SPREAD}=s`])
+    expect(rig.source.dump().slice(1, 6)).toEqual([
+      'k\0user:1=just now',
+      'k\0user:2=new',
+      'k\0user:3=3',
+      'k\0user:4=new',
+      `${SPREAD}=s`,
+    ])
   })
 
   it('loses nothing outside a backup that has only a part', async () => {
@@ -52,10 +81,15 @@ describe('a target with keys', () => {
     rig.source.set({ 'k\0other': 'o', 'k\0user:1': '1' })
     await rig.backUp({ part })
     expect(await rig.restore(rig.source, { existing: 'replace' })).toMatchObject({ deleted: 0, kept: 1 })
-    await expect(rig.restore(rig.source, { part: { keyspace: 'z', prefix: '' } })).rejects.toMatchObject({ code: 'NOT_FOUND' })
+    await expect(rig.restore(rig.source, { part: { keyspace: 'z', prefix: '' } })).rejects.toMatchObject({
+      code: 'NOT_FOUND',
+    })
     await expect(rig.restore(rig.newStore(), { config: 'missing' })).rejects.toMatchObject({ code: 'NOT_FOUND' })
     await rig.backUp({ part: { keyspace: 'k', prefix: 'other' } })
-    await expect(rig.restore(rig.newStore())).rejects.toMatchObject({ code: 'NOT_FOUND', message: expect.stringMatching(/prefix "user:"/) })
+    await expect(rig.restore(rig.newStore())).rejects.toMatchObject({
+      code: 'NOT_FOUND',
+      message: expect.stringMatching(/prefix "user:"/),
+    })
   })
 })
 
@@ -95,12 +129,26 @@ it('presplits wave by wave, writes the configuration last, and says how to go on
   await rig.backUp()
   const target = rig.newStore()
   const limits = { rangeBytes: 150, rangesPerWave: 2 }
-  target.onCall = (name) => name === 'write' && target.items.length === 4 && Promise.reject(new CordilleraError('OUTCOME_UNKNOWN'))
+  target.onCall = (name) =>
+    name === 'write' && target.items.length === 4 && Promise.reject(new CordilleraError('OUTCOME_UNKNOWN'))
   const remedy = expect.stringContaining('--existing replace')
-  await expect(rig.restore(target, { limits })).rejects.toMatchObject({ code: 'OUTCOME_UNKNOWN', details: { written: 4, remedy } })
-  expect([target.presplits, target.configWrites]).toEqual([[['k\0b', 'k\0c'], ['k\0d', 'k\0e']], []])
+  await expect(rig.restore(target, { limits })).rejects.toMatchObject({
+    code: 'OUTCOME_UNKNOWN',
+    details: { written: 4, remedy },
+  })
+  expect([target.presplits, target.configWrites]).toEqual([
+    [
+      ['k\0b', 'k\0c'],
+      ['k\0d', 'k\0e'],
+    ],
+    [],
+  ])
   target.onCall = () => {}
-  expect(await rig.restore(target, { limits, existing: 'replace' })).toMatchObject({ written: 1, kept: 4, config: ['settings'] })
+  expect(await rig.restore(target, { limits, existing: 'replace' })).toMatchObject({
+    written: 1,
+    kept: 4,
+    config: ['settings'],
+  })
   expect([target.dump(), target.configWrites]).toEqual([rig.source.dump(), ['config of a']])
 })
 
@@ -129,16 +177,36 @@ describe('a crafted backup', () => {
     for (const one of list) writeRow(writer, one)
     const bytes = Buffer.isBuffer(rows) ? rows : writer.view()
     const [file, sha256] = [gzipSync(bytes), await rig.host.codec.sha256(bytes)]
-    const sizes = { rowsBytes: bytes.length, entries: list.length, bytes: list.reduce((sum, one) => sum + bytesOf(one), 0) }
+    const sizes = {
+      rowsBytes: bytes.length,
+      entries: list.length,
+      bytes: list.reduce((sum, one) => sum + bytesOf(one), 0),
+    }
     const chunks = [{ start: 'k', end: 'l', sha256, crc32: crc32(file), ...sizes, ...inChunk }]
-    const text = JSON.stringify({ clusterId: 'a'.repeat(32), part: null, from: 9, to: 9, log: null, config: '', chunks, ...inManifest })
+    const text = JSON.stringify({
+      clusterId: 'a'.repeat(32),
+      part: null,
+      from: 9,
+      to: 9,
+      log: null,
+      config: '',
+      chunks,
+      ...inManifest,
+    })
     await rig.host.files.makeFolder(LOCATION)
     rig.host.paths.set(`${LOCATION}/${sha256}.gz`, file)
-    rig.host.paths.set(`${LOCATION}/manifest.json`, Buffer.from(`{"format":1,"crc32":${crc32(text)},"backup":${text}}\n`))
+    rig.host.paths.set(
+      `${LOCATION}/manifest.json`,
+      Buffer.from(`{"format":1,"crc32":${crc32(text)},"backup":${text}}\n`),
+    )
     const target = rig.newStore()
-    const error = await rig.restore(target).then(() => undefined, (failure) => failure)
+    const error = await rig.restore(target).then(
+      () => undefined,
+      (failure) => failure,
+    )
     const { problems } = await rig.settle(verifyBackups(rig.host, LOCATION, {}))
-    if (error !== undefined) expect([error.code, error.details.files, target.items]).toEqual(['CORRUPT', [problems[0]!.path], []])
+    if (error !== undefined)
+      expect([error.code, error.details.files, target.items]).toEqual(['CORRUPT', [problems[0]!.path], []])
     return problems[0]?.detail
   }
 

@@ -29,7 +29,14 @@ export { asBadRequest, refuseMisspeltOptions, refuseUnknownOptions } from './kno
 export { AbortError, badRequest, LevelError, noSyncRead } from './level-error.js'
 export { Mirror } from './mirror.js'
 export type { CallOptions, DatabaseEntry, KeyPrefix, Staleness } from './read-options.js'
-export { type BackupInfo, type BackupOptions, type CopyOptions, type PartOptions, type RestoreResult, RUN_JOB } from './store-job.js'
+export {
+  type BackupInfo,
+  type BackupOptions,
+  type CopyOptions,
+  type PartOptions,
+  type RestoreResult,
+  RUN_JOB,
+} from './store-job.js'
 export { Sublevel } from './sublevel.js'
 export type { TransactionOptions } from './transaction-scope.js'
 export { type Change, type Changes, DatabaseWatch } from './watch.js'

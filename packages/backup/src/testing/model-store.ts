@@ -28,7 +28,8 @@ export class ModelStore implements Store {
   readonly configWrites: string[] = []
   readonly recorded: Version[] = []
   readonly spans = {
-    approximateBytes: async (span: KeySpan) => this.#entries(span).reduce((sum, { value }) => sum + value.length / 2, 0),
+    approximateBytes: async (span: KeySpan) =>
+      this.#entries(span).reduce((sum, { value }) => sum + value.length / 2, 0),
     presplit: async (keys: readonly Key[]) => void this.presplits.push(keys),
   }
   readonly config: Store['config']
@@ -58,7 +59,9 @@ export class ModelStore implements Store {
   /** Writes at once. Null deletes. */
   set(values: Record<Key, string | Buffer | null>, expiresAt?: Version, type: 'put' | 'renew' = 'put'): Version {
     const events = Object.entries(values).map(([key, value]) =>
-      value === null ? { type: 'del' as const, key, value: Buffer.alloc(0) } : { type, key, value: Buffer.from(value), expiresAt },
+      value === null
+        ? { type: 'del' as const, key, value: Buffer.alloc(0) }
+        : { type, key, value: Buffer.from(value), expiresAt },
     )
     return this.#commit(events)
   }
@@ -67,7 +70,10 @@ export class ModelStore implements Store {
   dump(at = this.now(), aliveAt = at): string[] {
     return this.#entries({ start: '', end: '\xff' }, at)
       .filter((entry) => !isExpired(entry, aliveAt))
-      .map(({ key, value, expiresAt }) => `${key}=${Buffer.from(value).toString('latin1')}${expiresAt ? `@${expiresAt}` : ''}`)
+      .map(
+        ({ key, value, expiresAt }) =>
+          `${key}=${Buffer.from(value).toString('latin1')}${expiresAt ? `@${expiresAt}` : ''}`,
+      )
   }
 
   async openSnapshot() {
@@ -94,9 +100,17 @@ export class ModelStore implements Store {
   async write(operations: readonly WriteOperation[]): Promise<Version> {
     await sleep(this.#clock, 1)
     await this.onCall('write')
-    const isTaken = ({ key, ifVersion }: WriteOperation) => ifVersion === 0 && this.#entries({ start: key, end: `${key}\0` }).length > 0
+    const isTaken = ({ key, ifVersion }: WriteOperation) =>
+      ifVersion === 0 && this.#entries({ start: key, end: `${key}\0` }).length > 0
     if (operations.some(isTaken)) throw new CordilleraError('VERSION_MISMATCH')
-    return this.#commit(operations.map(({ key, value, expiresAt }) => ({ type: value ? 'put' : 'del', key, value: value ?? Buffer.alloc(0), expiresAt })))
+    return this.#commit(
+      operations.map(({ key, value, expiresAt }) => ({
+        type: value ? 'put' : 'del',
+        key,
+        value: value ?? Buffer.alloc(0),
+        expiresAt,
+      })),
+    )
   }
 
   watch({ since = this.now(), start, end, renewals }: WatchPlan): StoreWatch {
@@ -106,7 +120,9 @@ export class ModelStore implements Store {
     }
     const isWanted = ({ type, key }: WatchEvent) => key >= start && key < end! && (type !== 'renew' || renewals)
     return {
-      started: Promise.resolve().then(check).then(() => since),
+      started: Promise.resolve()
+        .then(check)
+        .then(() => since),
       sync: async () => this.now(),
       close: () => {},
       next: async () => {
@@ -123,7 +139,8 @@ export class ModelStore implements Store {
   #commit(events: readonly WatchEvent[]): Version {
     const version = this.now()
     this.items.push({ version, events })
-    for (const event of events) this.#versions.set(event.key, [...(this.#versions.get(event.key) ?? []), { ...event, version }])
+    for (const event of events)
+      this.#versions.set(event.key, [...(this.#versions.get(event.key) ?? []), { ...event, version }])
     return version
   }
 
@@ -168,7 +185,9 @@ export class Rig {
   }
 
   restore(target: ModelStore, request: Partial<RestoreRequest> = {}, location = LOCATION) {
-    return this.settle(restoreBackup(this.host, location, target, { part: null, existing: 'refuse', isDryRun: false, ...request }))
+    return this.settle(
+      restoreBackup(this.host, location, target, { part: null, existing: 'refuse', isDryRun: false, ...request }),
+    )
   }
 
   /** The contents of a new database after a restore. */

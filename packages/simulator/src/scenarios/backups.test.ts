@@ -16,7 +16,10 @@ function storeOf(world: WatchWorld, { router, snapshots, spans, config }: Cluste
   return {
     isStandalone: false,
     config,
-    spans: { approximateBytes: (span) => spans.approximateBytes(span, world.deadlineMs), presplit: (keys) => spans.presplit(keys) },
+    spans: {
+      approximateBytes: (span) => spans.approximateBytes(span, world.deadlineMs),
+      presplit: (keys) => spans.presplit(keys),
+    },
     splitByRange: (span) => [span],
     scan: (plan) => router.scan(plan, world.deadlineMs),
     write: (operations) => router.transactions.write(operations.map(toMutation), world.deadlineMs),
@@ -44,7 +47,12 @@ async function restoreElsewhere(from: MemoryHost, nodes: number, at?: Version) {
   for (const [path, bytes] of from.paths) host.paths.set(path, bytes)
   const store = storeOf(world, await world.connect())
   const moment = at === undefined ? undefined : { earliest: at, latest: at }
-  return { world, host, store, result: await world.settle(restoreBackup(host, '/b', store, { ...RESTORE, moment }), 90_000) }
+  return {
+    world,
+    host,
+    store,
+    result: await world.settle(restoreBackup(host, '/b', store, { ...RESTORE, moment }), 90_000),
+  }
 }
 
 it('a backup and a log restore exactly, through transfers, a large batch, a split, a move and kills', async () => {
@@ -66,7 +74,9 @@ it('a backup and a log restore exactly, through transfers, a large batch, a spli
   const transfers = (async () => {
     for (let round = 1; !stop.signal.aborted; round++) {
       const from = random.below(ACCOUNTS.length)
-      const balances = ACCOUNTS.map((key, i) => put(key, i === from ? 100 - round : i === (from + 5) % 13 ? 100 + round : 100))
+      const balances = ACCOUNTS.map((key, i) =>
+        put(key, i === from ? 100 - round : i === (from + 5) % 13 ? 100 + round : 100),
+      )
       await writer.write(balances).catch(ignoreCoded)
       await sleep(clock, 150)
     }
@@ -80,7 +90,7 @@ it('a backup and a log restore exactly, through transfers, a large batch, a spli
   await world.operate({ kind: 'split', rangeId, key: `${PREFIX}5` })
   const from = world.leaderOf('1').node!.identity.nodeId
   const to = machines.find((machine) => world.replicaOf(machine, '1') === undefined)!.node!.identity.nodeId
-  await world.operate({ kind: 'move', rangeId, from, to })
+  await world.operate({ kind: 'change-replicas', rangeId, add: to, remove: from })
   const large = writer.write([...'379z'].map((key) => put(`${PREFIX}${key}-large`, key.repeat(1_100_000))))
   for (const key of ['7', 'z']) {
     const victim = world.leaderOf(key)
@@ -101,7 +111,10 @@ it('a backup and a log restore exactly, through transfers, a large batch, a spli
   expect(world.cluster.failures).toEqual([])
   expect(path).toContain(String(at))
 
-  for (const [version, nodes] of [[at, 1], [later, 3]] as const) {
+  for (const [version, nodes] of [
+    [at, 1],
+    [later, 3],
+  ] as const) {
     const restored = await dump((await restoreElsewhere(host, nodes, version)).world)
     expect(restored).toEqual(await dump(world, version))
     const balances = restored.flatMap((entry) => /^default\0.=(-?\d+)@/.exec(entry)?.[1] ?? [])
@@ -116,7 +129,11 @@ it('a backup that garbage collection overtakes fails, and leaves nothing', async
   const store = storeOf(world, await world.connect())
   // The oracle forgets the snapshot of a process that it no longer hears.
   const forgotten = () => store.openSnapshot().then(({ version, close }) => (close(), { version, close: () => {} }))
-  const pausing = { ...store, openSnapshot: forgotten, scan: (plan) => sleep(host.clock, 20_000).then(() => store.scan(plan)) } satisfies Store
+  const pausing = {
+    ...store,
+    openSnapshot: forgotten,
+    scan: (plan) => sleep(host.clock, 20_000).then(() => store.scan(plan)),
+  } satisfies Store
   const backup = createBackup(host, pausing, '/b', { part: { keyspace: 'default', prefix: '' } })
   backup.catch(() => {})
   for (let i = 0; i < 10; i++) await world.pass(1_000).then(() => world.put('6', 'new'))
@@ -126,7 +143,9 @@ it('a backup that garbage collection overtakes fails, and leaves nothing', async
 
 it('carries settings and users, merges nothing, and tells every node when it was taken', async () => {
   const world = await WatchWorld.start({}, { watchHistoryMs: 3_600_000 })
-  await world.settle(world.node.access.change({ action: 'grant', role: 'r', access: 'read', keyspace: 'k', prefix: '\xe9' }))
+  await world.settle(
+    world.node.access.change({ action: 'grant', role: 'r', access: 'read', keyspace: 'k', prefix: '\xe9' }),
+  )
   await world.settle(world.node.access.change({ action: 'set-user', user: 'ada', roles: ['r'] }))
   const host = new MemoryHost(world.cluster.clock)
   expect(world.node.lastBackupMs).toBeNull()
@@ -137,14 +156,20 @@ it('carries settings and users, merges nothing, and tells every node when it was
   const { world: next, store, result, host: nextHost } = await restoreElsewhere(host, 1)
   expect(result.config).toEqual(['role r', 'user ada'])
   expect(await next.settle(next.node.access.read())).toEqual(await world.settle(world.node.access.read()))
-  const again = (config: 'missing' | 'replace') => next.settle(restoreBackup(nextHost, '/b', store, { ...RESTORE, config }))
+  const again = (config: 'missing' | 'replace') =>
+    next.settle(restoreBackup(nextHost, '/b', store, { ...RESTORE, config }))
   expect((await again('missing')).config).toEqual([])
   expect((await again('replace')).config).toEqual(['settings', 'role r', 'user ada'])
   expect(await next.settle(next.node.placement.settings())).toMatchObject({ watchHistoryMs: 3_600_000 })
 
   const valid = { settings: null, access: null, keyspaces: [] }
   const admin = { users: [], roles: [{ name: 'admin', grants: [] }] }
-  for (const crafted of [{ settings: { replicas: 0 } }, { access: admin }, { access: 1 }, { keyspaces: ['../\0oracle'] }]) {
+  for (const crafted of [
+    { settings: { replicas: 0 } },
+    { access: admin },
+    { access: 1 },
+    { keyspaces: ['../\0oracle'] },
+  ]) {
     const write = { config: JSON.stringify({ ...valid, ...crafted }), replaces: true, isDryRun: false }
     await expect(next.settle(store.config.writeConfig(write))).rejects.toMatchObject({ code: 'CORRUPT' })
   }

@@ -173,8 +173,7 @@ function partOf({ keyspace, prefix }: PartOptions, ownKeyspace: string): Part {
 
 export function checkBackedUpKeyspace(name: string): string {
   checkKeyspace(typeof name === 'string' ? name : '')
-  if (name === LOCKS_KEYSPACE)
-    throw badRequest(`backups leave out ${name}, because locks belong to running processes`)
+  if (name === LOCKS_KEYSPACE) throw badRequest(`backups leave out ${name}, because locks belong to running processes`)
   return name
 }
 
