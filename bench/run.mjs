@@ -1,5 +1,6 @@
 /** `npm run bench -- [NAME] [options]` runs one benchmark. `--list` shows them all. */
 const BENCHMARKS = {
+  backup: 'backup and restore against a plain scan and load',
   balance: 'rebalancing under a skewed load',
   builds: 'this build against other checkouts',
   ceiling: 'PUTs against a minimal replicated store',

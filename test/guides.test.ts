@@ -50,6 +50,11 @@ test('"Coming from classic-level" moves the data', async () => {
   expect((await follow('classic-level.md')).at(-1)).toBe('{ born: 1815 }\n')
 })
 
+test('"Backup and restore" undoes a mistake, and restores into a new directory', async () => {
+  const printed = await follow('backup.md')
+  expect([printed[0], printed.at(-1)]).toEqual(['Ada\n', expect.stringContaining('1 entries written')])
+})
+
 test('"From one process to a cluster" survives the first node', async () => {
   const [throughClient, throughSurvivor] = (await follow('cluster.md')).slice(-2)
   expect(throughClient).toBe('from one process\n')

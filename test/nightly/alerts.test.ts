@@ -38,6 +38,12 @@ const EXAMPLES: Record<string, { metric: string; firing: string[]; quiet: string
     firing: ['0x10 9x20'],
     quiet: ['9x30'],
   },
+  CordilleraBackupOld: {
+    metric: 'cordillera_last_backup_timestamp_seconds',
+    firing: ['1x1700'],
+    quiet: ['0x1700', '1x1440 86400x260'],
+    minutes: 1_700,
+  },
   CordilleraCertificateExpires: {
     metric: 'cordillera_certificate_expiry_timestamp_seconds',
     firing: ['2500000x30', '1x30'],

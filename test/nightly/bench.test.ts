@@ -23,3 +23,15 @@ test('the laggard benchmark runs', { timeout: 120_000 }, async () => {
   for (const claim of ['writes', 'returns']) expect(stdout).toMatch(RegExp(`^holds +${claim}:`, 'm'))
   expect(stdout).not.toContain('NaN')
 })
+
+test('the backup benchmark runs', { timeout: 120_000 }, async () => {
+  const { stdout } = await promisify(execFile)(process.execPath, [
+    bench,
+    'backup',
+    '--quick',
+    '--data',
+    scratchDirectory(),
+  ])
+  expect(stdout).toMatch(/^restorePerSec +\d/m)
+  expect(stdout).not.toContain('NaN')
+})

@@ -1,5 +1,6 @@
 // @ts-check
 import { accessMutants } from './access.mjs'
+import { backupMutants } from './backup.mjs'
 import { containmentMutants } from './containment.mjs'
 import { dedupMutants } from './dedup.mjs'
 import { placementMutants } from './placement.mjs'
@@ -42,6 +43,7 @@ export const mutants = [
   ...upgradeMutants,
   ...accessMutants,
   ...watchMutants,
+  ...backupMutants,
   {
     name: 'read-without-confirmation',
     row: '11: a deposed leader serves reads',

@@ -1,7 +1,7 @@
 import type { Key, NodeId, RangeId } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 import { type Static, Type } from 'typebox'
-import { FindingsSchema } from './doctor.js'
+import { FindingsSchema, LastBackupSchema } from './doctor.js'
 import {
   Count,
   CursorSchema,
@@ -24,6 +24,7 @@ export const ClusterSchema = Type.Object({
   healthy: Type.Boolean({ description: 'false if there is a warning or a critical finding.' }),
   health: Type.String({ description: 'The health in one sentence.' }),
   findings: FindingsSchema,
+  lastBackupAt: LastBackupSchema,
 })
 export type ClusterInfo = Info<typeof ClusterSchema>
 

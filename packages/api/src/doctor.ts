@@ -19,6 +19,12 @@ export const FindingsSchema = Type.Array(
   { description: 'Worst first.' },
 )
 
+export const LastBackupSchema = Type.Optional(
+  Type.String({
+    description: 'The newest moment that a backup of everything has saved (ISO 8601). Absent if there is none.',
+  }),
+)
+
 export const DiagnosisSchema = Type.Object({
   checkedAt: Type.String(),
   checkedBy: Type.Union([Type.Object({ clusterId: Type.String(), nodeId: Count }), Type.Null()], {
@@ -27,6 +33,7 @@ export const DiagnosisSchema = Type.Object({
   silent: Type.Array(Count, { description: 'The nodes that did not report.' }),
   silentAddresses: Type.Array(Type.String(), { description: 'Their HTTP addresses, in the same order.' }),
   findings: FindingsSchema,
+  lastBackupAt: LastBackupSchema,
   leaderChanges: Type.Array(
     Type.Object({ at: Type.String(), rangeId: Count, leader: Count, kind: Type.Enum(['election', 'transfer']) }),
     { description: 'The last ten within 15 minutes, newest first. They explain "not leader" errors.' },

@@ -1,7 +1,8 @@
 import { Buffer } from 'node:buffer'
 import { crc32 } from 'node:zlib'
 import { ByteWriter, CordilleraError, hasCode, ignoreCoded, type Key, type Version } from '@cordillera/base'
-import type { BackupInfo, KeySpan } from '@cordillera/database'
+import type { BackupInfo } from '@cordillera/database'
+import type { KeySpan } from '@cordillera/ranges'
 import { type ScanEntry, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { inSeries, listBackups } from './catalog.js'
 import {

@@ -1,6 +1,6 @@
 import { Brake, CordilleraError, keyAfter, type Version } from '@cordillera/base'
-import { AbortError, type KeySpan } from '@cordillera/database'
-import type { ScanEntry, ScanPage } from '@cordillera/ranges'
+import { AbortError } from '@cordillera/database'
+import type { KeySpan, ScanEntry, ScanPage } from '@cordillera/ranges'
 import type { Files, Host, Store } from './ports.js'
 
 export interface Progress {

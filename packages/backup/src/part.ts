@@ -1,5 +1,5 @@
 import { type Key, prefixEnd } from '@cordillera/base'
-import type { KeySpan } from '@cordillera/database'
+import type { KeySpan } from '@cordillera/ranges'
 import { bucketPrefixes, keyspacePrefix, LOCKS_KEYSPACE } from '@cordillera/ranges'
 
 /** The keys with a prefix in the plain and the spread keyspace of a name. Null is everything. */

@@ -1,6 +1,7 @@
 import type { Buffer } from 'node:buffer'
 import type { Clock, Key, Version } from '@cordillera/base'
-import type { DatabaseStore, KeySpan, StoredSpans } from '@cordillera/database'
+import type { DatabaseStore, StoredSpans } from '@cordillera/database'
+import type { KeySpan } from '@cordillera/ranges'
 
 /** The database that is backed up or restored. */
 export interface Store

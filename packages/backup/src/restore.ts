@@ -9,7 +9,8 @@ import {
   roughDuration,
   type Version,
 } from '@cordillera/base'
-import type { KeySpan, RestoreResult, WriteOperation } from '@cordillera/database'
+import type { RestoreResult, WriteOperation } from '@cordillera/database'
+import type { KeySpan } from '@cordillera/ranges'
 import { isExpired, spansOverlap, splitKeyspace, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { type Backup, chooseBackup, listBackups, type Moment } from './catalog.js'
 import { bytesOf, type Chunk, MANIFEST, type Manifest, pagesOf, type Row, readRow, writeRow } from './format.js'

@@ -31,6 +31,7 @@ export const FINDING_CODES = [
   'PLACEMENT_OFF',
   'INSECURE',
   'UPGRADE_WAITING',
+  'BACKUP_OLD',
 ] as const
 
 /** `critical`: requests fail. `warning`: they may fail soon. `info` leaves a cluster healthy. */
@@ -63,6 +64,8 @@ export interface Diagnosis {
   readonly findings: readonly Finding[]
   /** Newest first. These explain "not leader" errors and redirects, and are harmless alone. */
   readonly leaderChanges: readonly LeaderChange[]
+  /** The moment of the newest backup of everything, in ISO 8601. Absent if there is none. */
+  readonly lastBackupAt?: string
 }
 
 export interface LeaderChange {

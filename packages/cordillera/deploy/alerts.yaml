@@ -185,6 +185,16 @@ groups:
           summary: "An upgrade began two days ago and is not finalized"
           runbook_url: runbook.md#upgrade_waiting
 
+      # It stays silent until the cluster has had its first backup.
+      - alert: CordilleraBackupOld
+        expr: time() - (max by (job) (cordillera_last_backup_timestamp_seconds) > 0) > 26 * 3600
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The last backup is more than 26 hours old"
+          runbook_url: runbook.md#backup_old
+
       - alert: CordilleraCertificateExpires
         expr: (cordillera_certificate_expiry_timestamp_seconds > 0) - time() < 30 * 86400
         for: 5m

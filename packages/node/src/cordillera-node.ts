@@ -30,7 +30,7 @@ import {
   UtilizationMeter,
 } from '@cordillera/cluster'
 import { RangeOperations } from '@cordillera/range-operations'
-import { SYSTEM_RANGE_ID, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
+import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { Replicas, SyncReads } from '@cordillera/replicas'
 import { IdAllocator, Router, SystemTable } from '@cordillera/router'
 import {
@@ -121,7 +121,6 @@ export class CordilleraNode {
   readonly #links: PeerLinks
   readonly #calls: Calls
   readonly #rows: RowMonitor
-  readonly #configRows: ConfigRows
   readonly #members: NodeMembership
   readonly #oracle: Oracle
   #closing: Promise<void> | undefined
@@ -329,7 +328,7 @@ export class CordilleraNode {
     this.access = new AccessTable({ table, rows: this.#rows, authenticator: ports.authenticator })
     const { finalizeAfterMs } = config
     const rowUsers = { ...cluster, rows: this.#rows, isStandalone: config.peerAddress === '' }
-    this.#configRows = new ConfigRows({ ...rowUsers, access: this.access })
+    const backups = new ConfigRows({ ...rowUsers, access: this.access })
     this.upgrades = new Upgrades({ ...rowUsers, protocol, placement: this.placement, finalizeAfterMs })
     this.#heartbeats = new Heartbeats({
       ...cluster,
@@ -352,6 +351,7 @@ export class CordilleraNode {
       upgrades: this.upgrades,
       scrub: operations.scrub,
       watches: this.#watches,
+      backups,
       membership: () => (this.#phase === 'draining' ? 'draining' : this.#membership),
     })
     calls.handle(DRAINING, (_, from) => void replicas.leaderships.drainingNodes.add(from))
@@ -379,11 +379,6 @@ export class CordilleraNode {
 
   hasNode(node: NodeId): boolean {
     return this.#members.nodeIds().includes(node)
-  }
-
-  /** The time of the newest backup of everything, by the oracle's clock. Null if there is none. */
-  get lastBackupMs(): number | null {
-    return Math.floor(this.#configRows.lastBackup / TIMESTAMPS_PER_MS) || null
   }
 
   get config(): ConfigCalls {

@@ -151,7 +151,7 @@ export function unreadable({ reason }: RefusedReply, { route, node }: AnyBatch):
   const { rangeId } = route
   const details = { rangeId, node }
   if (reason === 'damaged') {
-    const detail = `data of range ${rangeId} is damaged on node ${node}, and there is no other replica. Write or delete the key to repair it, or restore a backup`
+    const detail = `data of range ${rangeId} is damaged on node ${node}, and there is no other replica. Write or delete the key to repair it, or restore a backup (see docs/backup.md)`
     return new CordilleraError('STATE_DAMAGED', { detail, details })
   }
   const detail = `node ${node} cannot read its disk right now; it may have no file descriptors left. Try again later`

@@ -1,5 +1,5 @@
 import { type Clock, CordilleraError, type Key, prefixEnd, type Version } from '@cordillera/base'
-import { type AccessRecord, isKeyspaceName, systemKey } from '@cordillera/ranges'
+import { type AccessRecord, isKeyspaceName, systemKey, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { type Router, type SystemTable, tryParseJson } from '@cordillera/router'
 import { type Call, type Calls, defineCall, type Infer, parse, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
@@ -74,8 +74,8 @@ export interface ConfigRowsDeps {
 
 /** The system rows that a backup carries, and the row that says when the last one was taken. */
 export class ConfigRows {
-  /** The version of the newest backup of everything, or 0. It may be ten seconds out of date. */
-  lastBackup: Version = 0
+  /** The time of the newest backup of everything, by the oracle's clock, or 0. */
+  lastBackupMs = 0
   readonly #deps: ConfigRowsDeps
 
   constructor(deps: ConfigRowsDeps) {
@@ -97,7 +97,7 @@ export class ConfigRows {
     })
     if (deps.isStandalone) return
     rows.watch(TOPIC, async () => {
-      this.lastBackup = versionIn((await table.get(BACKUP_KEY))?.value)
+      this.lastBackupMs = Math.floor(versionIn((await table.get(BACKUP_KEY))?.value) / TIMESTAMPS_PER_MS)
     })
   }
 

@@ -16,7 +16,7 @@ export function OverviewPage({ cluster }: { cluster: Cluster }) {
   const tone = healthTone(cluster)
   const title = { good: 'The cluster is healthy', critical: 'The cluster needs help now' }[tone as string]
   const findings = <Findings findings={cluster.cluster.findings} atMs={atMs} />
-  const { lastBackupAt } = cluster.cluster as { lastBackupAt?: string | null }
+  const { lastBackupAt } = cluster.cluster
   // In the demo, findings come and go while people watch the map, so they must not push it down.
   const isMapFirst = isDemo.use()
   return (

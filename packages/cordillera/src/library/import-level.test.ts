@@ -65,6 +65,17 @@ it('splits each wave before it fills it, and carries on if it may not split', as
   await expect(presplit([null])).rejects.toMatchObject({ code: 'LEVEL_INVALID_KEY' })
 })
 
+it('writes small batches at bytesPerSecMax', async () => {
+  const db = open(scratchPath(), HEX)
+  onTestFinished(() => db.close())
+  const source = await classicWith(Array.from({ length: 100 }, (_, i) => (0xe000 + i).toString(16)))
+  await expect(importLevel(source, db, { bytesPerSecMax: 0 })).rejects.toMatchObject({ code: 'BAD_REQUEST' })
+  const [batch, startedMs] = [vi.spyOn(db, 'batch'), performance.now()]
+  expect(await importLevel(source, db, { bytesPerSecMax: 800 })).toEqual({ entries: 100, bytes: 400 })
+  expect(batch.mock.calls.length).toBeGreaterThanOrEqual(9)
+  expect(performance.now() - startedMs, 'a brake can only make it slower').toBeGreaterThan(300)
+})
+
 it('copies into a sublevel', async () => {
   const db = open(scratchPath())
   onTestFinished(() => db.close())

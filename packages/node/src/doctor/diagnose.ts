@@ -1,5 +1,7 @@
 import { type Diagnosis, type Finding, type LeaderChange, type NodeId, worstFirst } from '@cordillera/base'
 import { ELECTIONS_WINDOW_MS } from '@cordillera/replicas'
+import { lastBackupOf } from '../status/cluster-view.js'
+import { checkBackup } from './backup-check.js'
 import { checkDiskSpace, checkDiskSpeed, checkLastExits } from './disk-checks.js'
 import type { Facts } from './facts.js'
 import { checkMajorities } from './majority-check.js'
@@ -31,6 +33,7 @@ const CHECKS: readonly ((facts: Facts) => Iterable<Finding>)[] = [
   checkCertificates,
   checkInsecure,
   checkUpgrade,
+  checkBackup,
 ]
 
 const LEADER_CHANGES_MAX = 10
@@ -43,6 +46,7 @@ export function diagnose(facts: Facts): Diagnosis {
     silentAddresses: facts.silent.map((nodeId) => httpAddressOf(facts, nodeId)),
     findings: mergeSiblings(facts, worstFirst(CHECKS.flatMap((check) => [...check(facts)]))),
     leaderChanges: leaderChanges(facts),
+    ...lastBackupOf(facts.view),
   }
 }
 

@@ -1,5 +1,5 @@
 import type { OwnProtocol } from '@cordillera/base'
-import { isOnHold, type Upgrades } from '@cordillera/cluster'
+import { type ConfigRows, isOnHold, type Upgrades } from '@cordillera/cluster'
 import type { RangeOperations } from '@cordillera/range-operations'
 import { TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import type { Replicas, SpaceLevel, StoreCondition } from '@cordillera/replicas'
@@ -28,6 +28,7 @@ export interface MetricSources {
   readonly protocol: OwnProtocol
   readonly upgrades: Upgrades
   readonly watches: NodeWatches
+  readonly backups: ConfigRows
 }
 
 interface Metric<Name extends string> {
@@ -329,6 +330,12 @@ export const NODE_METRICS = [
     'watch_questions_total',
     'Requests for changes that this node made',
     ({ watches }) => watches.questioner.questions,
+  ),
+
+  gauge(
+    'last_backup_timestamp_seconds',
+    'The newest moment that a backup of everything has saved, or 0',
+    ({ backups }) => backups.lastBackupMs / 1_000,
   ),
 
   gauge('protocol', 'The protocol that this node writes', ({ protocol }) => protocol.current),

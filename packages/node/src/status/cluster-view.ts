@@ -1,5 +1,5 @@
 import type { ClusterInfo, NodeInfo, NodeState, RangeFilter, RangeInfo, RangeReplicaInfo } from '@cordillera/api'
-import { type Finding, type NodeId, problemSummary, type RangeId, type ReplicaId } from '@cordillera/base'
+import { type Finding, isoTime, type NodeId, problemSummary, type RangeId, type ReplicaId } from '@cordillera/base'
 import { countMachines, type RegisteredNode } from '@cordillera/cluster'
 import { type Descriptor, spanContains, spansOverlap, splitKeyspace } from '@cordillera/ranges'
 import { locationOf } from '../joining/founding-document.js'
@@ -10,11 +10,17 @@ import type { NodeRangeReport, NodeReport } from './admin.js'
 export interface ClusterView {
   readonly clusterId: string
   readonly version: string
+  /** The time of the newest backup of everything. Undefined or 0 if there is none. */
+  readonly lastBackupMs?: number
   readonly registered: readonly RegisteredNode[]
   readonly descriptors: readonly Descriptor[]
   /** Nodes that did not answer are absent. */
   readonly reports: ReadonlyMap<NodeId, NodeReport>
   readonly reportOf: (nodeId: NodeId, rangeId: RangeId) => NodeRangeReport | undefined
+}
+
+export function lastBackupOf({ lastBackupMs }: ClusterView): { lastBackupAt?: string } {
+  return lastBackupMs ? { lastBackupAt: isoTime(lastBackupMs) } : {}
 }
 
 export function describeCluster(view: ClusterView, findings: readonly Finding[]): ClusterInfo {
@@ -31,6 +37,7 @@ export function describeCluster(view: ClusterView, findings: readonly Finding[])
     healthy: problems === undefined,
     health: problems ?? [...nodesByState(view), leaders].join(', '),
     findings,
+    ...lastBackupOf(view),
   }
 }
 

@@ -1,5 +1,5 @@
 import type { Clock, Logger, NodeId, RangeId } from '@cordillera/base'
-import type { ClusterMembers, Heartbeats, LoadMeter, PlacementDriver, Upgrades } from '@cordillera/cluster'
+import type { ClusterMembers, ConfigRows, Heartbeats, LoadMeter, PlacementDriver, Upgrades } from '@cordillera/cluster'
 import type { RangeFinder } from '@cordillera/range-operations'
 import { compareEpochs } from '@cordillera/ranges'
 import { type Replicas, reportRange } from '@cordillera/replicas'
@@ -33,6 +33,7 @@ export interface NodeReportsDeps {
   readonly census: ReplicaCensus
   readonly vitals: NodeVitals
   readonly upgrades: Pick<Upgrades, 'progress'>
+  readonly backups: Pick<ConfigRows, 'lastBackupMs'>
   readonly clock: Clock
   membership(): string
 }
@@ -168,7 +169,16 @@ export class NodeReports {
   #viewOf(reports: ReadonlyMap<NodeId, NodeReport>): ClusterView {
     const { identity, router, members, version } = this.#deps
     const [registered, descriptors] = [members.registered(), [...router.descriptors()]]
-    return { clusterId: identity.clusterId, version, registered, descriptors, reports, reportOf: indexReports(reports) }
+    const { lastBackupMs } = this.#deps.backups
+    return {
+      clusterId: identity.clusterId,
+      version,
+      lastBackupMs,
+      registered,
+      descriptors,
+      reports,
+      reportOf: indexReports(reports),
+    }
   }
 
   async #learnNewer(reports: ReadonlyMap<NodeId, NodeReport>): Promise<void> {

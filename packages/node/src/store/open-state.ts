@@ -29,7 +29,7 @@ export async function openState(
     if (!state.isEmpty && (await readIdentity(identityDisk)) === undefined) {
       await state.close()
       throw new CordilleraError('DIRECTORY_INVALID', {
-        detail: `the directory has data, but its file "${IDENTITY_FILE}" is missing. Restore the file or a whole backup`,
+        detail: `the directory has data, but its file "${IDENTITY_FILE}" is missing. Restore the file, or restore a backup (see docs/backup.md)`,
       })
     }
     if (!state.isEmpty && hasLostReplicas(state, roster)) {
@@ -127,7 +127,7 @@ function unrepairable(alone: Roster['replicas'], cause: CordilleraError): Cordil
   const rangeIds = alone.map(({ descriptor }) => descriptor.rangeId)
   const ranges = rangeIds.length === 1 ? `range ${rangeIds[0]}` : `ranges ${rangeIds.join(', ')}`
   const detail =
-    `${cause.message}. There is no other replica to repair ${ranges} from: restore a backup, or open what is left with ` +
+    `${cause.message}. There is no other replica to repair ${ranges} from: restore a backup (see docs/backup.md), or open what is left with ` +
     '--accept-damage (acceptDamage: true in the library)'
   const remedy = 'see "Damaged data" in docs/operating.md in the cordillera package'
   return new CordilleraError(cause.code, { detail, details: { ...cause.details, rangeIds, remedy }, cause })

@@ -3,7 +3,7 @@ import { createBackup, followChanges, MemoryHost, restoreBackup, type Store } fr
 import { ignoreCoded, sleep, type Version } from '@cordillera/base'
 import type { ClusterClient } from '@cordillera/node'
 import { guardedBy, type Mutation, spreadKey } from '@cordillera/ranges'
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { WatchWorld } from '../testing/watch-world.js'
 import { PREFIX } from '../workloads/requests.js'
 
@@ -128,7 +128,11 @@ it('a backup that garbage collection overtakes fails, and leaves nothing', async
   const host = new MemoryHost(world.cluster.clock)
   const store = storeOf(world, await world.connect())
   // The oracle forgets the snapshot of a process that it no longer hears.
-  const forgotten = () => store.openSnapshot().then(({ version, close }) => (close(), { version, close: () => {} }))
+  const forgotten = async () => {
+    const { version, close } = await store.openSnapshot()
+    close()
+    return { version, close: () => {} }
+  }
   const pausing = {
     ...store,
     openSnapshot: forgotten,
@@ -148,9 +152,20 @@ it('carries settings and users, merges nothing, and tells every node when it was
   )
   await world.settle(world.node.access.change({ action: 'set-user', user: 'ada', roles: ['r'] }))
   const host = new MemoryHost(world.cluster.clock)
-  expect(world.node.lastBackupMs).toBeNull()
+  expect(await world.settle(world.node.doctor())).not.toHaveProperty('lastBackupAt')
   const { at } = await world.settle(createBackup(host, storeOf(world, await world.connect()), '/b', { part: null }))
-  expect(world.cluster.nodes().map((node) => node.lastBackupMs)).toEqual(Array(3).fill(Math.floor(at / 1_000)))
+  const atMs = Math.floor(at / 1_000)
+  expect(world.sum('last_backup_timestamp_seconds')).toBeCloseTo((3 * atMs) / 1_000)
+  const lastBackupAt = new Date(atMs).toISOString()
+  expect(await world.settle(world.node.cluster())).toMatchObject({ lastBackupAt, findings: [] })
+  const { clock } = world.cluster.machines[0]!
+  const late = vi.spyOn(clock, 'wallMs').mockReturnValue(atMs + 27 * 3_600_000)
+  const finding = expect.objectContaining({ code: 'BACKUP_OLD', title: 'The last backup is 27 h old' })
+  expect(await world.settle(world.node.doctor())).toMatchObject({
+    lastBackupAt,
+    findings: expect.arrayContaining([finding]),
+  })
+  late.mockRestore()
 
   // The new cluster has changed a setting, so it keeps them all.
   const { world: next, store, result, host: nextHost } = await restoreElsewhere(host, 1)

@@ -30,7 +30,7 @@ import type { ApiClient } from '../api-client.js'
 import { examineCluster } from './examine-cluster.js'
 
 const ACCEPT_DAMAGE =
-  'if other nodes have a majority of every range, replace this node. Otherwise restore a backup. Only if you have no backup and accept the loss: start once with --accept-damage'
+  'if other nodes have a majority of every range, replace this node. Otherwise restore a backup (see docs/backup.md). Only if you have no backup and accept the loss: start once with --accept-damage'
 const RESTART = 'check the disk (dmesg), then start the node again. It repairs itself from other replicas if it can'
 const REPLACE = 'if the other nodes are healthy, move this directory aside and start an empty node with --join'
 const REMEDIES: Partial<Record<ErrorCode, string>> = {

@@ -1,10 +1,14 @@
-import type { Diagnosis, Finding } from '@cordillera/base'
+import { type Diagnosis, type Finding, roughDuration } from '@cordillera/base'
 import { cellText, formatTable } from '../table.js'
 
 const INDENT = ' '.repeat(10)
 
-export function formatDiagnosis({ findings, leaderChanges }: Diagnosis): string {
-  const found = findings.length === 0 ? 'No problems found.\n' : formatFindings(findings)
+export function formatDiagnosis({ findings, leaderChanges, checkedAt, lastBackupAt }: Diagnosis): string {
+  let found = findings.length === 0 ? 'No problems found.\n' : formatFindings(findings)
+  if (lastBackupAt !== undefined) {
+    const ageMs = Math.max(0, Date.parse(checkedAt) - Date.parse(lastBackupAt))
+    found += `Last backup: ${roughDuration(ageMs)} ago (${cellText(toSeconds(lastBackupAt))})\n`
+  }
   if (leaderChanges.length === 0) return found
   const rows = leaderChanges.map(({ at, rangeId, leader, kind }) => [toSeconds(at), rangeId, leader, kind])
   const heading = 'Recent leader changes. Each can briefly cause "not leader", which is harmless:'

@@ -1,0 +1,205 @@
+import { execFileSync } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
+import {
+  existsSync,
+  readdirSync,
+  renameSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  truncateSync,
+  writeFileSync,
+} from 'node:fs'
+import { dirname, join } from 'node:path'
+import { Readable } from 'node:stream'
+import { expect, it, onTestFinished } from 'vitest'
+import type { CommandIo } from '../../cli/command-context.js'
+import { runProgram } from '../../cli/program.js'
+import { progressLines } from '../../cli/progress-lines.js'
+import { open, restore } from '../../index.js'
+import { scratchPath } from '../../testing/scratch-path.js'
+
+function opened(path = scratchPath(), options = {}) {
+  const db = open(path, options)
+  onTestFinished(() => db.close())
+  return db
+}
+
+async function cli(line: string, answer?: string) {
+  const printed = { out: '', err: '' }
+  const stream = (name: 'out' | 'err') => (text: unknown) => {
+    printed[name] += text
+  }
+  const io = {
+    environment: {},
+    stdin: Readable.from([answer ?? '']),
+    isTerminal: answer !== undefined,
+    out: stream('out'),
+    err: stream('err'),
+  }
+  return { status: await runProgram(['backup', ...line.split(' ')], io as unknown as CommandIo), ...printed }
+}
+
+it('restores keyspaces, sublevels, binary keys and expiries into a new directory', async () => {
+  const [db, backups, target] = [opened(), scratchPath('backups'), scratchPath()]
+  await opened(db.location, { keyspace: 'empty' }).open()
+  await opened(db.location, { keyspace: 'other' }).put('', '')
+  await db.sublevel('users').put('ada', 'é', { ttl: 3_600_000 })
+  await db.put(Buffer.from([0xff, 0, 0xff]), randomBytes(100_000), { keyEncoding: 'buffer', valueEncoding: 'buffer' })
+  const info = await db.backup(backups)
+  expect(info).toMatchObject({ entries: 3, bytes: 100_015 })
+  for (const name of readdirSync(info.path)) expect(statSync(join(info.path, name)).mode & 0o777).toBe(0o600)
+  expect((await db.backup(backups)).writtenBytes).toBeLessThan(2_000)
+
+  expect(await restore(backups, target, { at: info.time, dryRun: true })).toMatchObject({ written: 3 })
+  expect(readdirSync(dirname(target))).toEqual([])
+  const config = ['keyspace default', 'keyspace empty', 'keyspace other']
+  expect(await restore(backups, target, { at: info.time })).toEqual({
+    at: info.at,
+    written: 3,
+    deleted: 0,
+    kept: 0,
+    config,
+  })
+  const HEX = { keyEncoding: 'hex', valueEncoding: 'hex' }
+  const expected = (await db.entries(HEX).all()).map((entry) => ({
+    ...entry,
+    version: expect.toSatisfy((version) => version > info.at),
+  }))
+  expect(await opened(target).entries(HEX).all()).toEqual(expected)
+  await opened(target, { keyspace: 'empty', createIfMissing: false }).open()
+  expect(await opened(target, { keyspace: 'other' }).get('')).toBe('')
+})
+
+it('restores a sublevel into an open database, where a mirror sees it', async () => {
+  const [db, backups] = [opened(scratchPath(), { keyspace: 'app' }), scratchPath('backups')]
+  const users = db.sublevel('users')
+  await Promise.all([users.put('ada', '1'), db.put('other', 'old')])
+  await db.backup(backups)
+  await db.clear()
+  const mirror = await db.mirror()
+  expect(await restore(backups, db, { prefix: users.prefix })).toMatchObject({ written: 1, config: [] })
+  await mirror.sync()
+  expect([...mirror]).toEqual([['!users!ada', '1']])
+})
+
+it('is aborted by close(), and cleans up', async () => {
+  const [db, backups] = [opened(), scratchPath('backups')]
+  await db.put('a', 'x'.repeat(1_000))
+  let closed: Promise<void> | undefined
+  const onProgress = (): void => {
+    closed ??= db.close()
+  }
+  await expect(db.backup(backups, { bytesPerSecMax: 1, onProgress })).rejects.toMatchObject({ code: 'LEVEL_ABORTED' })
+  await closed
+  expect(readdirSync(backups)).toEqual([])
+  await expect(db.backup(backups)).rejects.toMatchObject({ code: 'LEVEL_DATABASE_NOT_OPEN' })
+})
+
+it('refuses bad options and places', async () => {
+  const [db, backups] = [opened(), scratchPath('backups')]
+  const bad = [
+    { keep: 0 },
+    { keep: '7' },
+    { kep: 1 },
+    { prefix: 1 },
+    { prefix: null },
+    { keyspace: 'a b' },
+    { keyspace: 'cordillera.locks' },
+  ]
+  for (const options of [
+    ...bad,
+    { bytesPerSecMax: 0 },
+    { bytesPerSecMax: Number.NaN },
+    { signal: 1 },
+    { onProgress: 1 },
+  ]) {
+    await expect(db.backup(backups, options as never), JSON.stringify(options)).rejects.toMatchObject({
+      code: 'BAD_REQUEST',
+    })
+  }
+  for (const options of [
+    { at: '2026' },
+    { at: new Date('') },
+    { existing: 'merge' },
+    { toKeyspace: 'a' },
+    { dryRun: 1 },
+    { config: true },
+  ]) {
+    await expect(restore(backups, db, options as never), JSON.stringify(options)).rejects.toMatchObject({
+      code: 'BAD_REQUEST',
+    })
+  }
+  await expect(restore(backups, db.sublevel('a') as never)).rejects.toThrow(TypeError)
+  await expect(restore(backups, db)).rejects.toMatchObject({ code: 'NOT_FOUND' })
+  await expect(db.transaction((tx) => tx.backup(backups))).rejects.toMatchObject({ code: 'LEVEL_NOT_SUPPORTED' })
+  expect(existsSync(backups)).toBe(false)
+  const [file, link] = [scratchPath('file'), scratchPath('link')]
+  writeFileSync(file, '')
+  symlinkSync(db.location, link)
+  for (const location of [db.location, join(link, 'a/b'), file, (await db.backup(backups)).path]) {
+    await expect(db.backup(location), location).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
+  }
+})
+
+it('does not read a link, a pipe or a huge file in the place of a chunk', async () => {
+  const [db, backups, target] = [opened(), scratchPath('backups'), scratchPath()]
+  await db.put('a', '1')
+  const { path } = await db.backup(backups)
+  const chunk = join(path, readdirSync(path).find((name) => name.endsWith('.gz'))!)
+  renameSync(chunk, `${chunk}.moved`)
+  const huge = (): void => {
+    writeFileSync(chunk, '')
+    truncateSync(chunk, 2 ** 33)
+  }
+  for (const craft of [() => symlinkSync(`${chunk}.moved`, chunk), () => execFileSync('mkfifo', [chunk]), huge]) {
+    craft()
+    await expect(restore(backups, target)).rejects.toMatchObject({ code: 'CORRUPT', details: { files: [chunk] } })
+    expect(await cli(`verify ${backups}`)).toMatchObject({ status: 1, out: expect.stringContaining(chunk) })
+    rmSync(chunk)
+  }
+  expect(readdirSync(dirname(target))).toEqual([])
+})
+
+it('the commands create, list and restore, and ask before they replace', async () => {
+  const [db, backups, missing] = [opened(), scratchPath('backups'), scratchPath()]
+  const failure = (code: string) => ({ status: 1, err: expect.stringContaining(`cordillera: ${code}: `) })
+  await db.put('a', 'old')
+  expect(await cli(`create ${backups} --data ${missing}`)).toMatchObject(failure('NOT_FOUND'))
+  expect(existsSync(missing)).toBe(false)
+  const data = `${backups} --data ${db.location}`
+  for (const line of [
+    `create ${backups}`,
+    `create ${data} --connect a:1`,
+    `follow ${data} --keep 7`,
+    `restore ${data} --at 2026-12-22T03:09`,
+  ]) {
+    expect(await cli(line), line).toMatchObject(failure('CONFIG_INVALID'))
+  }
+  const { time } = JSON.parse((await cli(`create ${data} --json --bytes-per-sec-max 5MiB`)).out)
+  expect(JSON.parse((await cli(`ls ${backups} --json`)).out)).toMatchObject({
+    backups: [{ kind: 'backup', time, entries: 1 }],
+    gaps: [],
+  })
+  await db.put('a', 'new')
+  expect(await cli(`restore ${data}`)).toMatchObject(failure('CONFLICT'))
+  for (const answer of [undefined, '', 'no\n']) {
+    expect(await cli(`restore ${data} --existing replace`, answer)).toMatchObject(failure('CONFIG_INVALID'))
+  }
+  expect(await db.get('a')).toBe('new')
+  expect(await cli(`restore ${data} --existing replace --at ${time}`, 'yes\n')).toMatchObject({ status: 0 })
+  expect(await db.get('a')).toBe('old')
+})
+
+it('shows progress with a rate and the time left', () => {
+  const lines: string[] = []
+  let nowMs = 0
+  const show = progressLines(
+    { err: (text: string) => void lines.push(text) } as CommandIo,
+    'restoring',
+    false,
+    () => nowMs,
+  )
+  for (; nowMs <= 1_500; nowMs += 500) show({ entries: nowMs, bytes: (nowMs * 2 ** 20) / 500, totalBytes: 62 << 20 })
+  expect(lines).toEqual(['restoring: 1000 entries, 2 MiB, 2 MiB/s, about 30 s left\n'])
+})
