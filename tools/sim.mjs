@@ -125,6 +125,7 @@ function resultOf(report) {
     verdict: violations.length === 0 ? 'pass' : 'fail',
     violations,
     ...(bank === undefined ? {} : { bank }),
+    ...(report.locks === undefined ? {} : { locks: report.locks }),
     ...(watches === undefined ? {} : { watches }),
     ...(transactions === undefined ? {} : { transactions }),
   }

@@ -14,6 +14,7 @@ const pure = [
   'base',
   'raft-core',
   'ranges',
+  'coordination',
   'storage',
   'rpc',
   'timestamps',

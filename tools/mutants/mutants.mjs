@@ -2,6 +2,7 @@
 import { accessMutants } from './access.mjs'
 import { backupMutants } from './backup.mjs'
 import { containmentMutants } from './containment.mjs'
+import { coordinationMutants } from './coordination.mjs'
 import { dedupMutants } from './dedup.mjs'
 import { placementMutants } from './placement.mjs'
 import { raftCoreMutants } from './raft-core.mjs'
@@ -44,6 +45,7 @@ export const mutants = [
   ...accessMutants,
   ...watchMutants,
   ...backupMutants,
+  ...coordinationMutants,
   {
     name: 'read-without-confirmation',
     row: '11: a deposed leader serves reads',

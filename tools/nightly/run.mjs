@@ -6,6 +6,7 @@ const PARTS = {
   seeds: 'npm run sim -- --seeds 1..5000',
   'upgrade-seeds': 'npm run sim -- --profile upgrade --seeds 1..2000',
   'watch-seeds': 'npm run sim -- --watches --seeds 1..3000',
+  'lock-seeds': 'npm run sim -- --profile locks --seeds 1..2000',
   lab: 'npm run lab -- --seeds 1..1000',
   properties: 'CORDILLERA_SEED=random npm run unit',
   'api-model': 'CORDILLERA_SEED=random npm run process -- test/api-model.test.ts',

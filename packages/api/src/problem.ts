@@ -33,6 +33,10 @@ export const ProblemSchema = Type.Object(
         { description: 'The operation of a batch whose condition failed.' },
       ),
     ),
+    holder: Type.Optional(
+      Type.Object({ id: Type.String(), token: Type.Integer() }, { description: 'With `LOCK_HELD`: the holder.' }),
+    ),
+    token: Type.Optional(Type.Integer({ description: 'With `LOCK_HELD`: the token of your place in the queue.' })),
     operator: Type.Optional(OperatorSchema),
   },
   { description: 'RFC 9457. `operator` is present if the request waited for an operator that failed.' },

@@ -85,7 +85,9 @@ export function checkOnlyOptions(method: string, allowed: readonly string[], opt
   if (options === undefined || options === null) return
   if (typeof options !== 'object') throw badRequest(`the options of ${method} must be an object`)
   for (const [name, value] of Object.entries(options)) {
-    if (value !== undefined && !allowed.includes(name)) throw refusal(method, name, allowed)
+    if (value === undefined) continue
+    if (!allowed.includes(name)) throw refusal(method, name, allowed)
+    if (name === 'signal') checkValue(name, value)
   }
 }
 

@@ -1,4 +1,5 @@
 import type { Clock, CordilleraError, Key, Version } from '@cordillera/base'
+import type { Coordinator } from '@cordillera/coordination'
 import type { Fence, KeySpan, Keyspace, ModifyStep, ScanPage, ScanPlan, VersionedValue } from '@cordillera/ranges'
 import type { TransactionHost, Watch, WatchPlan } from '@cordillera/router'
 
@@ -16,6 +17,10 @@ export interface DatabaseStore {
   readonly source: object
   /** Undefined inside a transaction. */
   readonly spans: StoredSpans | undefined
+  /** Undefined inside a transaction. */
+  readonly coordinator: Coordinator | undefined
+  /** Keeps the process alive during a wait that involves no operation. */
+  keepAlive<Result>(wait: Promise<Result>): Promise<Result>
   /** Reads at an open snapshot, or linearizably if `at` is 0. The value's memory may be shared. */
   get(key: Key, at: Version, done: ReadDone): void
   /** Like `get` without a snapshot, but may miss the writes of the last `staleMs` milliseconds. */

@@ -1,6 +1,5 @@
-import type { Key, Timer, Version } from '@cordillera/base'
+import type { Key } from '@cordillera/base'
 import {
-  type Fence,
   type KeySpan,
   type Keyspace,
   keyspaceSpan,
@@ -8,7 +7,6 @@ import {
   type VersionedValue,
   withExpiryMs,
 } from '@cordillera/ranges'
-import type { WatchPlan } from '@cordillera/router'
 import {
   type AbstractBatchOperation,
   type AbstractBatchOptions,
@@ -27,8 +25,6 @@ import type { OpenOptions as ClassicOptions, StartEndOptions } from 'classic-lev
 import { untilAborted } from './abort.js'
 import { AttachedWatch } from './attached-watch.js'
 import { checkOptions } from './call-options.js'
-import { CallOrder, type ClearHold } from './call-order.js'
-import { clearSpan } from './clear-span.js'
 import { DatabaseIterator, EntryIterator, type IteratorOptions, ON_FOUND } from './database-iterator.js'
 import {
   borrowSnapshot,
@@ -38,27 +34,18 @@ import {
   type SnapshotOption,
   versionSoFar,
 } from './database-snapshot.js'
-import {
-  type DatabaseStore,
-  getAt,
-  type OpenSnapshot,
-  type ReadDone,
-  type ResultOf,
-  type StoredSpans,
-  type StoreWatch,
-  type WriteOperation,
-  type WriteOptions,
-  writeKey,
-} from './database-store.js'
-import { type Fencing, fencingOf, type WhileLocked } from './fencing.js'
+import type { DatabaseStore, ResultOf, StoredSpans, WriteOperation } from './database-store.js'
+import type { WhileLocked } from './fencing.js'
 import { encodePrefix, type Format, type Formatted, formatValue, keyOf, ownBytesOf } from './formats.js'
 import { guardMethods, RESOLVE, SCOPE } from './guarded-methods.js'
-import { coveringSpan, isEmptySpan, type RangeBounds, spanOf } from './key-span.js'
+import { isEmptySpan, type RangeBounds, spanOf } from './key-span.js'
 import { refuseUnknownOptions } from './known-options.js'
 import { badRequest, LevelError } from './level-error.js'
 import { Mirror } from './mirror.js'
+import { type ClearOptions, OrderedCalls } from './ordered-calls.js'
 import { noteWrite } from './outer-writes.js'
-import { checkWholeNumber, type DatabaseEntry, type Staleness } from './read-options.js'
+import { checkWholeNumber, type DatabaseEntry } from './read-options.js'
+import { type ObserveOptions, Observer, Session, type SessionHost, type SessionOptions } from './session.js'
 import { type BackUp, type BackupInfo, type BackupOptions, RUN_JOB, runStoreJob, type StoreJob } from './store-job.js'
 import { ORIGIN, Sublevel } from './sublevel.js'
 import { checkTransaction, type TransactionDeps, transact } from './transaction.js'
@@ -139,9 +126,6 @@ const TRANSACTION_MANIFEST = { ...MANIFEST, additionalMethods: {} } as const
 const REMOTE_MANIFEST = { ...MANIFEST, createIfMissing: false, errorIfExists: false } as const
 const STANDALONE_MANIFEST = { ...MANIFEST, getSync: true } as const
 
-/** A watch that an outage keeps from starting holds back later writes for at most this long. */
-const WATCH_START_MS = 10_000
-
 function manifestOf(deps: DatabaseDeps) {
   if (typeof deps !== 'object') throw new TypeError('Use open(location) or new ClassicLevel(location)')
   if (deps.parent) return TRANSACTION_MANIFEST
@@ -171,9 +155,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
   readonly [ORIGIN]: object | undefined
   readonly #deps: DatabaseDeps
   readonly #span: KeySpan
-  readonly #order = new CallOrder()
-  /** Queued and multi-step operations, which `close` must wait for. */
-  readonly #calls = new Set<Promise<unknown>>()
+  readonly #calls: OrderedCalls
   #store: DatabaseStore | undefined
   #openFailure: unknown
 
@@ -184,6 +166,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     this[SCOPE] = deps.scope
     this[ORIGIN] = deps.parent
     this.#span = keyspaceSpan(deps.keyspace)
+    this.#calls = new OrderedCalls(() => this.#opened(), this.#span, deps.scope !== undefined)
   }
 
   /** The directory, as it was given to `open()`. Empty for `connect()` and in a transaction. */
@@ -240,7 +223,34 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     const stored = this.#storedKeyOf(key, options)
     const ifVersion = parseWriteOptions({ ifVersion: options.ifVersion })?.ifVersion
     if (this[SCOPE] === undefined) noteWrite(stored)
-    return this.#send([{ key: stored }], options, (fence) => store.modify(stored, step, { ifVersion, fence }))
+    return this.#calls.send([{ key: stored }], options, (fence) => store.modify(stored, step, { ifVersion, fence }))
+  }
+
+  /**
+   * Starts a session, which keeps keys and locks alive until it closes or its process ends. It does
+   * not keep the process alive. See `docs/coordination.md`. Not supported inside a transaction.
+   */
+  session<K = KDefault, V = VDefault>(options?: SessionOptions<K, V> | null): Session<K, V> {
+    return new Session(this.#sessionHost(), options)
+  }
+
+  /**
+   * Yields the holder of a lock, or undefined while it has none, and then each change. It waits
+   * through outages. A slow reader skips to the present. It ends with `close()` or the database.
+   */
+  observe<V = VDefault>(name: string, options?: ObserveOptions<V> | null): Observer<V> {
+    return new Observer(this.#sessionHost(), name, options)
+  }
+
+  #sessionHost(): SessionHost {
+    return {
+      db: this,
+      keyspace: this.keyspace,
+      opened: () => this.#opened(),
+      levelOf: (sublevel) => this.#levelOf(sublevel),
+      storedKeyOf: (key, options) => this.#storedKeyOf(key, options),
+      afterEarlierReads: (key, write) => this.#calls.whenFree([key], write),
+    }
   }
 
   /** Like `iterator`, but yields what `getEntry` returns, together with the key. */
@@ -257,7 +267,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     checkOptions('keyspaces()', 'keyspaces', options)
     if (options?.signal) return untilAborted(options.signal, () => this.keyspaces())
     if (this.status === 'opening') return this.deferAsync(() => this.keyspaces())
-    return this.#track(this.#opened().keyspaces())
+    return this.#calls.track(this.#opened().keyspaces())
   }
 
   /**
@@ -444,7 +454,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
   }
 
   async _close(): Promise<void> {
-    await Promise.allSettled(this.#calls)
+    await this.#calls.settled()
     const store = this.#store
     this.#store = undefined
     await store?.close()
@@ -454,14 +464,14 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     if (options.onVersion !== undefined || options.while !== undefined)
       return this._batch([{ ...options, type: 'put', key, value, keyEncoding: 'utf8', sublevel: null }], options)
     const bytes = ownBytesOf(value)
-    return this.#write(this.#keyOf(key), bytes, parseWriteOptions(options))
+    return this.#calls.write(this.#keyOf(key), bytes, parseWriteOptions(options))
   }
 
   _del(key: Formatted, options: WriteCondition & BatchOptions): Promise<void> {
     const { ifVersion } = options
     if (options.onVersion !== undefined || options.while !== undefined)
       return this._batch([{ type: 'del', key, keyEncoding: 'utf8', ifVersion }], options)
-    return this.#write(
+    return this.#calls.write(
       this.#keyOf(key),
       undefined,
       ifVersion === undefined ? undefined : parseWriteOptions({ ifVersion }),
@@ -481,12 +491,12 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     const store = this.#opened()
     if (this[SCOPE] === undefined) for (const { key } of writes) noteWrite(key)
     const all = checks === undefined ? writes : writes.concat(checks)
-    const version = await this.#send(all, options, (fence) => store.write(all, fence))
+    const version = await this.#calls.send(all, options, (fence) => store.write(all, fence))
     onVersion?.(version)
   }
 
   _get(key: Formatted, options: ReadOptions): Promise<Formatted | undefined> {
-    return this.#read(this.#keyOf(key), options, valueIn(options.valueEncoding, options[ON_FOUND]))
+    return this.#calls.read(this.#keyOf(key), options, valueIn(options.valueEncoding, options[ON_FOUND]))
   }
 
   _getSync(key: Formatted, options: ReadOptions): Formatted | undefined {
@@ -496,22 +506,23 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
   }
 
   _has(key: Formatted, options: ReadOptions): Promise<boolean> {
-    return this.#read(this.#keyOf(key), options, isFound)
+    return this.#calls.read(this.#keyOf(key), options, isFound)
   }
 
   _getMany(keys: readonly Formatted[], options: ReadOptions): Promise<(Formatted | undefined)[]> {
-    return this.#track(this.#readMany(keys, options, valueIn(options.valueEncoding)))
+    return this.#calls.track(this.#calls.readMany(keys, options, valueIn(options.valueEncoding)))
   }
 
   _hasMany(keys: readonly Formatted[], options: ReadOptions): Promise<boolean[]> {
-    return this.#track(this.#readMany(keys, options, isFound))
+    return this.#calls.track(this.#calls.readMany(keys, options, isFound))
   }
 
   _iterator(options: RangeBounds & IteratorOptions & SnapshotOption): DatabaseIterator {
     const store = this.#opened()
     const span = spanOf(this.#span, options)
     const isEmpty = isEmptySpan(span) || options.limit === 0
-    const snapshot = borrowSnapshot(options, store) ?? (isEmpty ? NO_SNAPSHOT : ownSnapshot(this.#openSnapshot(span)))
+    const snapshot =
+      borrowSnapshot(options, store) ?? (isEmpty ? NO_SNAPSHOT : ownSnapshot(this.#calls.openSnapshot(span)))
     const scope = this[SCOPE]
     const pages: Pick<DatabaseStore, 'scan'> = scope ? { scan: (plan) => scope.wait(store.scan(plan)) } : store
     const deps = { store: pages, prefix: this.#span.start, span, snapshot }
@@ -519,32 +530,11 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
   }
 
   _snapshot(options: object): DatabaseSnapshot {
-    return new DatabaseSnapshot(options, this.#opened().source, this.#openSnapshot(this.#span))
+    return new DatabaseSnapshot(options, this.#opened().source, this.#calls.openSnapshot(this.#span))
   }
 
   _clear(options: RangeBounds & SnapshotOption & ClearOptions): Promise<void> {
-    return this.#track(this.#clear(options))
-  }
-
-  /** Later writes to the span wait, so that `clear` does not delete them. */
-  async #clear(options: RangeBounds & SnapshotOption & ClearOptions): Promise<void> {
-    const store = this.#opened()
-    const span = spanOf(this.#span, options)
-    if (isEmptySpan(span)) return
-    let hold!: ClearHold
-    const free = new Promise<void>((resolve) => {
-      hold = this.#order.beginClear(span.start, span.end, resolve)
-    })
-    // An earlier snapshot would show the keys that earlier calls of `clear` are deleting.
-    await free
-    const snapshot = borrowSnapshot(options, store) ?? ownSnapshot(store.openSnapshot())
-    try {
-      const { reverse, limit, signal } = options
-      await clearSpan(store, { span, reverse, limit, signal, version: () => snapshot.version() })
-    } finally {
-      this.#order.endClear(hold)
-      await snapshot.close()
-    }
+    return this.#calls.track(this.#calls.clear(options))
   }
 
   /**
@@ -583,8 +573,8 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
           { keyspace: this.keyspace, openStore: async () => store, parent: this, scope },
           { keyEncoding: this.keyEncoding(), valueEncoding: this.valueEncoding() },
         ),
-      afterEarlierReads: (writes, write) => this.#afterEarlierReads(writes, write),
-      track: (call) => this.#track(call),
+      afterEarlierReads: (writes, write) => this.#calls.afterEarlierReads(writes, write),
+      track: (call) => this.#calls.track(call),
     }
     return transact(deps, run, options ?? {})
   }
@@ -644,144 +634,10 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     return keyOf(this.#span.start, key)
   }
 
-  #write(key: Key, value: Uint8Array | undefined, options: WriteOptions | undefined): Promise<void> {
-    const store = this.#opened()
-    if (this[SCOPE] === undefined) noteWrite(key)
-    if (this.#order.isFree(key)) return writeKey(store, key, value, options)
-    return this.#whenFree([key], () => writeKey(store, key, value, options))
-  }
-
-  /** Sends a write after the earlier reads of its keys, and under its `while`. */
-  #send(
-    writes: readonly { readonly key: Key }[],
-    options: WhileLocked | undefined,
-    write: (fence?: Fence) => Promise<Version>,
-  ): Promise<Version> {
-    if (options?.while === undefined) return this.#afterEarlierReads(writes, write)
-    return this.#track(this.#fencing(options).write((fence) => this.#afterEarlierReads(writes, () => write(fence))))
-  }
-
-  #fencing(options: WhileLocked & SnapshotOption & Staleness): Fencing {
-    if (this[SCOPE] !== undefined) throw badRequest('inside a transaction, pass while to transaction() instead')
-    if (options.snapshot || options.maxStalenessMs)
-      throw badRequest('while reads the present, so it cannot be combined with snapshot or maxStalenessMs')
-    return fencingOf(options, this.#opened().source)!
-  }
-
-  #afterEarlierReads(writes: readonly { readonly key: Key }[], write: () => Promise<Version>): Promise<Version> {
-    if (writes.every(({ key }) => this.#order.isFree(key))) return write()
-    return this.#whenFree(
-      writes.map(({ key }) => key),
-      write,
-    )
-  }
-
-  #whenFree<Result>(keys: readonly Key[], write: () => Promise<Result>): Promise<Result> {
-    const written = new Promise<Result>((resolve, reject) => {
-      this.#order.whenFree(keys, () => write().then(resolve, reject))
-    })
-    return this.#track(written)
-  }
-
-  #track<Result>(call: Promise<Result>): Promise<Result> {
-    this.#calls.add(call)
-    const onEnd = (): boolean => this.#calls.delete(call)
-    call.then(onEnd, onEnd)
-    return call
-  }
-
-  #read<Result>(
-    key: Key,
-    options: SnapshotOption & Staleness & WhileLocked,
-    resultOf: ResultOf<Result>,
-  ): Promise<Result> {
-    if (options.while !== undefined) return this.#readFresh(key, options, resultOf)
-    const staleMs = checkWholeNumber('maxStalenessMs', options.maxStalenessMs, 0)
-    const store = this.#opened()
-    const snapshot = borrowSnapshot(options, store)
-    if (snapshot !== undefined) return snapshot.version().then((at) => getAt(store, key, at, resultOf))
-    // A transaction reads its own writes at once. A hold would hide the next write from later reads.
-    if (this[SCOPE] !== undefined) return getAt(store, key, 0, resultOf)
-    return new Promise((resolve, reject) => {
-      const hold = this.#order.beginRead(key)
-      const done: ReadDone = (error, found) => {
-        this.#order.endRead(hold)
-        if (error === undefined) resolve(resultOf(found))
-        else reject(error)
-      }
-      if (staleMs) store.getStale(key, staleMs, done)
-      else store.get(key, 0, done)
-    })
-  }
-
-  /** Unlike a plain read, one at a fresh snapshot waits for the writes in flight. */
-  async #readFresh<Result>(key: Key, options: WhileLocked, resultOf: ResultOf<Result>): Promise<Result> {
-    return (await this.#track(this.#readAtSnapshot([key], options, resultOf)))[0]!
-  }
-
-  async #readMany<Result>(
-    keys: readonly Formatted[],
-    options: SnapshotOption & WhileLocked,
-    resultOf: ResultOf<Result>,
-  ): Promise<Result[]> {
-    const fullKeys = keys.map((key) => this.#keyOf(key))
-    if (fullKeys.length === 1) return [await this.#read(fullKeys[0]!, options, resultOf)]
-    return this.#readAtSnapshot(fullKeys, options, resultOf)
-  }
-
-  async #readAtSnapshot<Result>(
-    fullKeys: readonly Key[],
-    options: SnapshotOption & WhileLocked,
-    resultOf: ResultOf<Result>,
-  ): Promise<Result[]> {
-    const store = this.#opened()
-    const open = () => this.#openSnapshot(coveringSpan(fullKeys))
-    const snapshot =
-      options.while === undefined
-        ? (borrowSnapshot(options, store) ?? ownSnapshot(open()))
-        : ownSnapshot(this.#fencing(options).openSnapshot(open))
-    try {
-      const at = await snapshot.version()
-      return await Promise.all(fullKeys.map((key) => getAt(store, key, at, resultOf)))
-    } finally {
-      await snapshot.close()
-    }
-  }
-
   #attachWatch<K, V>(options: WatchOptions<K, V>): [AttachedWatch, WatchCodec<K, V>] {
     if (options.sublevel && options.sublevel.db !== (this.#deps.parent ?? this)) throw foreignSublevel()
     const codec = new WatchCodec(this, this.#span.start, options)
-    return [new AttachedWatch(this, () => this.#openWatch(codec.plan), options.signal), codec]
-  }
-
-  /** Later writes to the span wait until the watch has started, so that it sees them. */
-  #openWatch(plan: WatchPlan): StoreWatch {
-    const store = this.#opened()
-    const watch = store.watch(plan)
-    if (plan.since !== undefined) return watch
-    const { start: prefix, end } = this.#span
-    const hold = this.#order.beginSpan(prefix + plan.start, plan.end === null ? end : prefix + plan.end)
-    let timer: Timer
-    void new Promise<unknown>((resolve) => {
-      timer = store.clock.after(WATCH_START_MS, () => resolve(undefined))
-      watch.started.then(resolve, resolve)
-    }).then(() => {
-      timer.cancel()
-      this.#order.endSpan(hold)
-    })
-    return watch
-  }
-
-  /** Later writes to the span wait until the snapshot has its version. */
-  #openSnapshot({ start, end }: KeySpan): Promise<OpenSnapshot> {
-    const store = this.#opened()
-    // A transaction's snapshot exists at once. A hold would only add a check to each later write.
-    if (this.#deps.scope !== undefined) return store.openSnapshot()
-    const hold = this.#order.beginSpan(start, end)
-    const release = (): void => this.#order.endSpan(hold)
-    const opening = store.openSnapshot()
-    opening.then(release, release)
-    return opening
+    return [new AttachedWatch(this, () => this.#calls.openWatch(codec.plan), options.signal), codec]
   }
 }
 
@@ -801,12 +657,6 @@ const CHECKS = Symbol('checks')
 
 interface BatchOptions extends VersionListener, WhileLocked {
   readonly [CHECKS]?: readonly WriteOperation[]
-}
-
-interface ClearOptions {
-  readonly reverse: boolean
-  readonly limit: number
-  readonly signal?: AbortSignal | null
 }
 
 type BatchOperation = BatchKey &

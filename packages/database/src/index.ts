@@ -27,8 +27,18 @@ export {
 export type { WhileLocked } from './fencing.js'
 export { asBadRequest, refuseMisspeltOptions, refuseUnknownOptions } from './known-options.js'
 export { AbortError, badRequest, LevelError, noSyncRead } from './level-error.js'
+export { Lock } from './lock.js'
 export { Mirror } from './mirror.js'
 export type { CallOptions, DatabaseEntry, KeyPrefix, Staleness } from './read-options.js'
+export {
+  type Leader,
+  type LockOptions,
+  type ObserveOptions,
+  Observer,
+  Session,
+  type SessionOptions,
+  type SessionPutOptions,
+} from './session.js'
 export {
   type BackupInfo,
   type BackupOptions,

@@ -16,6 +16,7 @@ import { guardMethods, RESOLVE, SCOPE } from './guarded-methods.js'
 import { badRequest } from './level-error.js'
 import type { Mirror } from './mirror.js'
 import type { DatabaseEntry } from './read-options.js'
+import type { ObserveOptions, Observer, Session, SessionOptions } from './session.js'
 import type { TransactionOptions, TransactionScope } from './transaction-scope.js'
 import type { DatabaseWatch } from './watch.js'
 import type { MirrorOptions, WatchOptions } from './watch-options.js'
@@ -30,6 +31,8 @@ interface Root {
   getEntry<K, V>(key: K, options: never): Promise<DatabaseEntry<V> | undefined>
   add(key: unknown, by: number | undefined, options: never): Promise<number>
   touch(key: unknown, ttl: number, options: never): Promise<number>
+  session<K, V>(options: never): Session<K, V>
+  observe<V>(name: string, options: never): Observer<V>
   entries<K, V>(options: never): EntryIterator<K, V>
   watch<K, V>(options: never): DatabaseWatch<K, V>
   mirror<K, V>(options: never): Promise<Mirror<K, V>>
@@ -114,6 +117,16 @@ export class Sublevel<KDefault = string, VDefault = string> extends AbstractSubl
   /** See `Cordillera.touch`. */
   touch<K = KDefault>(key: K, ttl: number, options?: TouchOptions<K> | null): Promise<number> {
     return this.#root.touch(key, ttl, this.#within(options))
+  }
+
+  /** See `Cordillera.session`. The session has this sublevel's keys, lock names and encodings. */
+  session<K = KDefault, V = VDefault>(options?: SessionOptions<K, V> | null): Session<K, V> {
+    return this.#root.session<K, V>(this.#within(options))
+  }
+
+  /** See `Cordillera.observe`. */
+  observe<V = VDefault>(name: string, options?: ObserveOptions<V> | null): Observer<V> {
+    return this.#root.observe<V>(name, this.#within(options))
   }
 
   /** See `Cordillera.entries`. */

@@ -18,6 +18,7 @@ import { LevelError, noSyncRead } from './level-error.js'
 export class TransactionStore implements DatabaseStore {
   readonly transactions = undefined
   readonly spans = undefined
+  readonly coordinator = undefined
   readonly source = this
   readonly clock: Clock
   readonly #view: TransactionView
@@ -71,6 +72,10 @@ export class TransactionStore implements DatabaseStore {
     const version = --this.#lastVersion
     this.#snapshots.set(version, this.#view.written)
     return { version, close: () => this.#snapshots.delete(version) }
+  }
+
+  keepAlive<Result>(wait: Promise<Result>): Promise<Result> {
+    return wait
   }
 
   modify(): never {

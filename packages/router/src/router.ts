@@ -4,6 +4,7 @@ import {
   type Incarnation,
   type Key,
   type NodeId,
+  type Random,
   type RangeId,
   type Version,
 } from '@cordillera/base'
@@ -100,6 +101,10 @@ export class Router {
       send,
     })
     this.reserver = new Reserver({ clock, random, numbering, send, endOfRange: (key) => ranges.cache.find(key)?.end })
+  }
+
+  get random(): Random {
+    return this.#options.random
   }
 
   /** The known ranges, in key order. */

@@ -93,6 +93,11 @@ export class Gate {
     return this.#logins === undefined ? router : new GuardedRouter(router, this.#logins.of(caller))
   }
 
+  /** Only for work that several callers share. Check the grants of each of them. */
+  unguardedRouter(): ServedRouter {
+    return this.#node().router
+  }
+
   /** Admits a read or write. Throws UNAVAILABLE or OVERLOADED. */
   admit(nowMs: number, caller: Caller): ServedRouter {
     const router = this.router(caller)

@@ -109,6 +109,7 @@ export class HttpServer {
     await closed
     timer.cancel()
     this.metrics.close()
+    this.#deps.locks.close()
     await this.#app.close()
   }
 

@@ -9,6 +9,7 @@ import { Gate } from './gate.js'
 import { defaultHttpLimits, type HttpLimits } from './limits.js'
 import { MemoryBudget } from './load/memory-budget.js'
 import { TimeSlices } from './load/time-slices.js'
+import { ServedLocks } from './locks/served-locks.js'
 import { RequestMeter } from './metrics/request-meter.js'
 import type { MetricInfo } from './served-node.js'
 import { WatchStreams } from './watch/watch-streams.js'
@@ -69,6 +70,7 @@ export function createServerDeps(options: HttpServerOptions) {
     loadConsole: options.loadConsole,
     balancers: new BalancerMonitor(clock),
     streams: new WatchStreams(clock, limits, logins),
+    locks: new ServedLocks(clock, gate, logins),
     slices: new TimeSlices(clock),
     machine: options.machine,
     tls: options.tls,

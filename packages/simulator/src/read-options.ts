@@ -40,6 +40,7 @@ const SeedOptionsSchema = Type.Object(
     bank: Type.Optional(accounts),
     transactions: Type.Optional(accounts),
     watches: Type.Optional(Type.Object({ clients: count(1, 100) }, closed)),
+    locks: Type.Optional(Type.Object({ clients: count(1, 100), mishapEvery: count(1, 1_000_000) }, closed)),
     sleepers: Type.Optional(Type.Array(Type.Union(FIRST_REQUESTS.map((name) => Type.Literal(name))))),
     upgrade: Type.Optional(Type.Object({ finalizeAfterMs: ms(0) }, closed)),
     slowReadMsMax: Type.Optional(count(1, 10_000)),

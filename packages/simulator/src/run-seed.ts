@@ -8,6 +8,7 @@ import { finishUpgrade, installEverywhere } from './faults/rollout.js'
 import type { SeedOptions } from './seed-options.js'
 import { Bank } from './workloads/bank.js'
 import { InvariantClients } from './workloads/invariant-clients.js'
+import { LockClients } from './workloads/lock-clients.js'
 import { SleepingClients } from './workloads/sleeping-clients.js'
 import { TransactionClients } from './workloads/transaction-clients.js'
 import { WatchClients } from './workloads/watch-clients.js'
@@ -26,6 +27,7 @@ export interface SeedReport {
   readonly bank: Bank['counts'] | undefined
   readonly transactions: TransactionClients['counts'] | undefined
   readonly watches: WatchClients['counts'] | undefined
+  readonly locks: LockClients['counts'] | undefined
   /** Number of answered operations, not counting interactive transactions. */
   readonly operations: number
   readonly faults: ReadonlyMap<string, number>
@@ -42,6 +44,8 @@ export interface SeedReport {
 const FOUNDING_TIMEOUT_MS = 30_000
 /** A watch waits 20 seconds for a replica that may have its history. */
 const WATCHES_MS = 60_000
+/** A holder may be paused for 15 seconds, and its entry then lasts another ten. */
+const LOCKS_MS = 60_000
 const SLEEPERS_MS = 4 * LIVENESS_MS
 /** Default for saved regressions that predate the option. */
 const LAGGARD_ENTRIES_MAX = 10_000
@@ -79,7 +83,9 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
   const faults = new FaultSchedule(cluster, options.faults)
   const transactions = options.transactions && new TransactionClients(cluster, options.transactions)
   const watches = options.watches && new WatchClients(cluster, options.watches)
-  const groups = [workload, invariants, bank, transactions, watches].filter((group) => group !== undefined)
+  const trustsTime = !(['clock-jump', 'pause', 'stall'] as const).some((kind) => kind in options.faults.shares)
+  const locks = options.locks && new LockClients(cluster, options.locks, trustsTime)
+  const groups = [workload, locks ?? invariants, bank, transactions, watches].filter((group) => group !== undefined)
   const sleepers = new SleepingClients(cluster)
   const violations: string[] = []
   /** These arrays grow during the run. */
@@ -109,8 +115,8 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
     checkSpans(cluster)
     stopClients()
     const isIdle = (): boolean => groups.every((group) => group.isIdle)
-    if (!(await clock.runUntil(isIdle, 10_000))) violations.push('an operation was never answered')
-    await cluster.settle(invariants.check(), 10_000)
+    if (!(await clock.runUntil(isIdle, locks ? LOCKS_MS : 10_000))) violations.push('an operation was never answered')
+    await cluster.settle((locks ?? invariants).check(), locks ? LOCKS_MS : 10_000)
     bank?.check()
     if (transactions !== undefined) await cluster.settle(transactions.check(LIVENESS_MS), LIVENESS_MS + 1_000)
     workload.check()
@@ -123,6 +129,7 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
     cluster.startAll()
     if (!(await clock.runUntil(() => cluster.isReady(), FOUNDING_TIMEOUT_MS))) violations.push('no cluster was founded')
     if (options.sleepers !== undefined) await cluster.settle(sleepers.connect(options.sleepers), SLEEPERS_MS)
+    if (locks !== undefined) await cluster.settle(locks.connect(), LOCKS_MS)
     for (const group of groups) group.start()
     faults.start()
     for (const machine of cluster.machines.slice(nodes)) {
@@ -133,7 +140,7 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
   } catch (error) {
     violations.push(error instanceof Error ? (error.stack ?? error.message) : String(error))
   }
-  const answered = workload.operations + invariants.operations + (bank?.operations ?? 0)
+  const answered = workload.operations + invariants.operations + (bank?.operations ?? 0) + (locks?.counts.holds ?? 0)
   const perSecond = answered / (clock.now() / 1_000)
   if (!isBroken() && options.workload.clients > 0 && perSecond < OPERATIONS_PER_SECOND_MIN)
     violations.push(`only ${perSecond.toFixed(1)} operations per virtual second were answered`)
@@ -144,6 +151,7 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
     bank: bank?.counts,
     transactions: transactions?.counts,
     watches: watches?.counts,
+    locks: locks?.counts,
     operations: answered,
     faults: faults.counts,
     faultsDrawn: faults.faultsDrawn,

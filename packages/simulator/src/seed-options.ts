@@ -2,6 +2,7 @@ import { SeededRandom } from '@cordillera/base'
 import type { Delays } from './environment/virtual-network.js'
 import { oneOf } from './random-choice.js'
 import type { BankOptions } from './workloads/bank.js'
+import type { LockOptions } from './workloads/lock-clients.js'
 import { FIRST_REQUESTS } from './workloads/sleeping-clients.js'
 import type { WorkloadOptions } from './workloads/workload.js'
 
@@ -21,6 +22,7 @@ export interface SeedOptions {
   readonly bank?: BankOptions
   readonly transactions?: BankOptions
   readonly watches?: { readonly clients: number }
+  readonly locks?: LockOptions
   /** The first request of each client that sleeps through the faults. */
   readonly sleepers?: readonly (typeof FIRST_REQUESTS)[number][]
   /** If set, the run ends with a finalized upgrade. */
@@ -79,16 +81,17 @@ const FAULTS_BY_PROFILE = {
   crash: [...PROCESS_FAULTS, 'power-loss', 'power-loss-all'],
 } as const satisfies Record<string, readonly FaultKind[]>
 
-export type Profile = keyof typeof FAULTS_BY_PROFILE | 'swarm' | 'upgrade'
-export const PROFILES: readonly Profile[] = ['calm', 'network', 'disk', 'crash', 'swarm', 'upgrade']
+export type Profile = keyof typeof FAULTS_BY_PROFILE | 'swarm' | 'upgrade' | 'locks'
+export const PROFILES: readonly Profile[] = ['calm', 'network', 'disk', 'crash', 'swarm', 'upgrade', 'locks']
 
 /**
  * Derives options from a seed. The `swarm` profile enables a random half of all fault kinds (Groce
- * et al., "Swarm Testing", ISSTA 2012). `upgrade` adds a rolling upgrade to that. The other
- * profiles enable one family each.
+ * et al., "Swarm Testing", ISSTA 2012). `upgrade` adds a rolling upgrade to that. `locks` has
+ * only the lock clients. The other profiles enable one family each.
  */
 export function drawOptions(seed: number, profile: Profile): SeedOptions {
   if (profile === 'upgrade') return withUpgrade(drawOptions(seed, 'swarm'))
+  if (profile === 'locks') return withLocks(drawOptions(seed, 'calm'))
   // This source is separate from the run's, so drawing a new option does not disturb the run.
   const random = new SeededRandom(seed + 2 ** 40)
   const between = (min: number, max: number): number => min + random.below(max - min + 1)
@@ -167,6 +170,28 @@ function withUpgrade(swarm: SeedOptions): SeedOptions {
     faults: { ...swarm.faults, shares, pauseMsMax: swarm.faults.pauseMsMax / 2 },
     late: swarm.late || Number(random.below(4) === 0),
     upgrade: { finalizeAfterMs: oneOf(random, [0, 2_000]) },
+  }
+}
+
+/** A lock takes ten seconds to end, so these runs are long. Few clients keep them cheap. */
+function withLocks({ seed, delays, log, workload }: SeedOptions): SeedOptions {
+  const random = new SeededRandom(seed + 2 ** 38)
+  const kinds = [...NETWORK_FAULTS, ...PROCESS_FAULTS, 'stall', 'power-loss', 'move', 'split', 'merge', 'transfer']
+  const shares = Object.fromEntries(
+    kinds.filter(() => random.below(2) === 0).map((kind) => [kind, 1 + random.below(3)]),
+  )
+  return {
+    seed,
+    profile: 'locks',
+    nodes: 'move' in shares ? 4 : 3,
+    ranges: 2,
+    faultsMs: 20_000,
+    faults: { shares, pauseMsMax: oneOf(random, [2_000, 4_000]), durationMsMax: oneOf(random, [1_500, 4_000]) },
+    workload: { ...workload, clients: 0 },
+    locks: { clients: 3, mishapEvery: oneOf(random, [3, 10, 100]) },
+    delays,
+    log,
+    state: { flushBytes: 32 << 10, flushMs: 3_000 },
   }
 }
 

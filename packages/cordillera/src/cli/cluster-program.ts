@@ -5,6 +5,7 @@ import type { OnCluster } from './command-context.js'
 import { compact } from './compact-command.js'
 import { runDoctor, showStatus } from './health-commands.js'
 import { kvAdd, kvClear, kvDel, kvGet, kvKeyspaces, kvPut, kvScan, kvTouch } from './kv-commands.js'
+import { addLockCommands } from './lock-commands.js'
 import { nodeCommand, nodeList, nodeShow } from './node-commands.js'
 import { operatorCancel, operatorList, operatorShow } from './operator-commands.js'
 import {
@@ -45,6 +46,7 @@ export function addClusterCommands(program: Command, onCluster: OnCluster): void
   addUserCommands(program.command('user').description('manage users and their tokens'), onCluster)
   addRoleCommands(program.command('role').description('grant and revoke access to keys'), onCluster)
   addKv(program.command('kv').description('read and write keys'), onCluster)
+  addLockCommands(program.command('lock').description('run a command under a lock; show and break locks'), onCluster)
   addMaintenance(program, onCluster)
 }
 

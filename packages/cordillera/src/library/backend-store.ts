@@ -1,4 +1,5 @@
 import { type Clock, CordilleraError, type Key, keyToText, type Version } from '@cordillera/base'
+import { Coordinator } from '@cordillera/coordination'
 import {
   type DatabaseStore,
   type ModifyOptions,
@@ -31,6 +32,8 @@ import { type Backend, keepingAlive } from './backend.js'
 
 /** Excludes the time that an operation waits in the window's queue. */
 const TIMEOUT_MS = 30_000
+/** Sessions repeat their calls, and `close` waits for them. */
+const COORDINATION_TIMEOUT_MS = 10_000
 
 /** Sends a database's operations through the backend's window to its router. */
 export class BackendStore implements DatabaseStore {
@@ -52,6 +55,8 @@ export class BackendStore implements DatabaseStore {
     reserve: (plan) => this.#whileBusy(this.#backend.node.router.reserver.reserve(plan)),
     now: () => this.#backend.clock.now(),
   }
+  readonly coordinator: Coordinator
+  readonly keepAlive = keepingAlive
   readonly #backend: Backend
   readonly #release: () => Promise<void>
   #pending = 0
@@ -63,6 +68,15 @@ export class BackendStore implements DatabaseStore {
     this.clock = backend.clock
     this.source = backend
     this.#release = release
+    this.coordinator = new Coordinator(
+      {
+        clock: backend.clock,
+        send: (call, isUrgent) =>
+          this.#run(0, () => call(backend.node.router, this.#deadlineMs(COORDINATION_TIMEOUT_MS)), isUrgent),
+        watch: (plan) => backend.node.router.watch(plan),
+      },
+      backend.node.router.random,
+    )
   }
 
   get isStandalone(): boolean {
@@ -204,6 +218,7 @@ export class BackendStore implements DatabaseStore {
   }
 
   async close(): Promise<void> {
+    this.coordinator.close()
     // An operation that completes may start another one.
     while (this.#pending > 0) {
       await new Promise<void>((resolve) => {
@@ -254,32 +269,39 @@ export class BackendStore implements DatabaseStore {
     return this.#run(key.length, () => this.#backend.node.router.getAt(key, at, this.#deadlineMs()))
   }
 
-  #run<Result>(bytes: number, action: () => Promise<Result>): Promise<Result> {
+  #run<Result>(bytes: number, action: () => Promise<Result>, isUrgent = false): Promise<Result> {
     const failure = this.#backend.failure()
     if (failure !== undefined) return Promise.reject(stopped(failure))
     return new Promise((resolve, reject) => {
-      this.#begin(bytes, (end) => {
-        action()
-          .then(resolve, (error) => reject(this.#withReason(error)))
-          .finally(end)
-      })
+      this.#begin(
+        bytes,
+        (end) => {
+          action()
+            .then(resolve, (error) => reject(this.#withReason(error)))
+            .finally(end)
+        },
+        isUrgent,
+      )
     })
   }
 
-  #begin(bytes: number, start: (end: () => void) => void): void {
+  #begin(bytes: number, start: (end: () => void) => void, isUrgent = false): void {
     const { window } = this.#backend
     this.#pending++
-    window.enter(bytes, () =>
-      start(() => {
-        this.#pending--
-        window.leave(bytes)
-        if (this.#pending === 0) this.#onIdle?.()
-      }),
+    window.enter(
+      bytes,
+      () =>
+        start(() => {
+          this.#pending--
+          window.leave(bytes)
+          if (this.#pending === 0) this.#onIdle?.()
+        }),
+      isUrgent,
     )
   }
 
-  #deadlineMs(): number {
-    return this.#backend.isStandalone ? Number.POSITIVE_INFINITY : this.#backend.clock.now() + TIMEOUT_MS
+  #deadlineMs(timeoutMs = TIMEOUT_MS): number {
+    return this.#backend.isStandalone ? Number.POSITIVE_INFINITY : this.#backend.clock.now() + timeoutMs
   }
 
   /** If the backend has failed, adds the reason to the errors that this causes. */

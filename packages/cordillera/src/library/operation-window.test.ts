@@ -55,3 +55,13 @@ it('does not overflow the stack when a stopped node refuses a long queue synchro
   window.leave(1)
   expect(seen).toEqual(['busy', 'idle'])
 })
+
+it('urgent operations have room of their own, and overtake the others beyond it', () => {
+  const window = new OperationWindow({ operationsMax: 1, urgentMax: 1, bytesMax: 100 })
+  const started: string[] = []
+  for (const name of ['stuck', 'waiting', 'urgent 1', 'urgent 2'])
+    window.enter(0, () => started.push(name), name.startsWith('urgent'))
+  expect(started).toEqual(['stuck', 'urgent 1'])
+  for (let i = 0; i < 3; i++) window.leave(0)
+  expect(started).toEqual(['stuck', 'urgent 1', 'urgent 2', 'waiting'])
+})

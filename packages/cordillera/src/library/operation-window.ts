@@ -1,6 +1,8 @@
 export interface WindowLimits {
   readonly operationsMax: number
   readonly bytesMax: number
+  /** Urgent operations may exceed `operationsMax` by this many. */
+  readonly urgentMax?: number
   readonly onBusy?: () => void
   readonly onIdle?: () => void
 }
@@ -11,9 +13,8 @@ export interface WindowLimits {
  */
 export class OperationWindow {
   readonly #limits: WindowLimits
-  readonly #waiting: { readonly bytes: number; readonly start: () => void }[] = []
-  /** Index of the first entry of `#waiting` that has not started. */
-  #started = 0
+  readonly #waiting = new Line()
+  readonly #urgent = new Line()
   #operations = 0
   #bytes = 0
   #isStarting = false
@@ -22,11 +23,16 @@ export class OperationWindow {
     this.#limits = limits
   }
 
-  /** Starts the operation as soon as there is room. Every operation must call {@link leave}. */
-  enter(bytes: number, start: () => void): void {
+  /**
+   * Starts the operation as soon as there is room. Every operation must call {@link leave}.
+   *
+   * An urgent one overtakes the others, and has room even if they are all stuck. It must be small.
+   */
+  enter(bytes: number, start: () => void, isUrgent = false): void {
     if (this.#operations === 0) this.#limits.onBusy?.()
-    if (this.#waiting.length === 0 && this.#hasRoom(bytes)) this.#start(bytes, start)
-    else this.#waiting.push({ bytes, start })
+    const line = isUrgent ? this.#urgent : this.#waiting
+    if (line.first === undefined && (isUrgent ? this.#hasUrgentRoom() : this.#hasRoom(bytes))) this.#start(bytes, start)
+    else line.push({ bytes, start })
   }
 
   leave(bytes: number): void {
@@ -34,24 +40,27 @@ export class OperationWindow {
     this.#bytes -= bytes
     // A refused operation leaves from within its `start`. Recursion would overflow the stack.
     if (this.#isStarting) return
-    if (this.#waiting.length > 0) this.#startWaiting()
+    if ((this.#waiting.first ?? this.#urgent.first) !== undefined) this.#startWaiting()
     if (this.#operations === 0) this.#limits.onIdle?.()
   }
 
   #startWaiting(): void {
-    const waiting = this.#waiting
     this.#isStarting = true
     try {
-      while (this.#started < waiting.length && this.#hasRoom(waiting[this.#started]!.bytes)) {
-        const { bytes, start } = waiting[this.#started++]!
-        this.#start(bytes, start)
-      }
+      for (let next = this.#takeNext(); next !== undefined; next = this.#takeNext()) this.#start(next.bytes, next.start)
     } finally {
       this.#isStarting = false
     }
-    if (this.#started < Math.min(waiting.length, TRIM_ENTRIES_MIN)) return
-    waiting.splice(0, this.#started)
-    this.#started = 0
+  }
+
+  #takeNext(): Waiting | undefined {
+    if (this.#urgent.first !== undefined) return this.#hasUrgentRoom() ? this.#urgent.take() : undefined
+    const { first } = this.#waiting
+    return first !== undefined && this.#hasRoom(first.bytes) ? this.#waiting.take() : undefined
+  }
+
+  #hasUrgentRoom(): boolean {
+    return this.#operations < this.#limits.operationsMax + (this.#limits.urgentMax ?? 0)
   }
 
   #start(bytes: number, start: () => void): void {
@@ -68,3 +77,30 @@ export class OperationWindow {
 
 /** Started entries are removed in bulk, because each removal shifts the whole queue. */
 const TRIM_ENTRIES_MIN = 4096
+
+interface Waiting {
+  readonly bytes: number
+  readonly start: () => void
+}
+
+class Line {
+  readonly #entries: Waiting[] = []
+  #taken = 0
+
+  get first(): Waiting | undefined {
+    return this.#taken < this.#entries.length ? this.#entries[this.#taken] : undefined
+  }
+
+  push(entry: Waiting): void {
+    this.#entries.push(entry)
+  }
+
+  take(): Waiting {
+    const entry = this.#entries[this.#taken++]!
+    if (this.#taken >= Math.min(this.#entries.length, TRIM_ENTRIES_MIN)) {
+      this.#entries.splice(0, this.#taken)
+      this.#taken = 0
+    }
+    return entry
+  }
+}

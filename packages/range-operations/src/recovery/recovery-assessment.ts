@@ -1,5 +1,5 @@
 import type { NodeId, RangeId } from '@cordillera/base'
-import { type Descriptor, spansOverlap } from '@cordillera/ranges'
+import { type Descriptor, LOCKS_SPAN, spansOverlap } from '@cordillera/ranges'
 import { isQuorumOf, newestOf } from '@cordillera/replicas'
 import { type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
@@ -118,6 +118,7 @@ function describeLoss(
     `range ${newest.rangeId} would continue from ${base}.`,
     ...(survivor.isDiverged ? ['That replica differs from the others, so its data may be wrong.'] : []),
     'Writes that were acknowledged without it are lost, even if clients have read them.',
+    ...(spansOverlap(newest, LOCKS_SPAN) ? ['A lock may have two holders until its time to live is over.'] : []),
     ...(unapplied > 0
       ? [`Its last ${counted(unapplied, 'entry', 'entries')} may never have been acknowledged, but will take effect.`]
       : []),

@@ -18,7 +18,7 @@ export interface ApiRoute<Query extends TObject = TObject, Body extends TObject 
   /** In OpenAPI syntax. It can have one numeric parameter, which {@link idOf} returns. */
   readonly path: string
   readonly operationId: string
-  readonly tag: 'keys' | 'cluster' | 'nodes' | 'ranges' | 'operators' | 'settings' | 'access' | 'health'
+  readonly tag: 'keys' | 'locks' | 'cluster' | 'nodes' | 'ranges' | 'operators' | 'settings' | 'access' | 'health'
   /** The allowed callers, if clients must log in. Access to keys also needs a grant. */
   readonly audience: Audience
   readonly summary: string
@@ -29,6 +29,8 @@ export interface ApiRoute<Query extends TObject = TObject, Body extends TObject 
   readonly body?: RouteBody<Body>
   /** `handle` reads and checks the body itself. */
   readonly readsBody?: true
+  /** Describes an optional body that is not JSON. */
+  readonly rawBody?: string
   readonly takesIdempotencyKey?: true
   readonly answers: Readonly<Record<number, ApiAnswer>>
   /** Error codes in addition to those that every route can return. */

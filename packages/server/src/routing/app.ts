@@ -16,6 +16,7 @@ import { badEncoding } from '../keys/key-codec.js'
 import { keyspaceRoutes } from '../keys/keyspace-routes.js'
 import { scanRoute } from '../keys/scan-route.js'
 import { overloaded } from '../load/memory-budget.js'
+import { lockRoutes } from '../locks/lock-routes.js'
 import type { RequestKind } from '../metrics/request-meter.js'
 import type { ServerMetrics } from '../metrics/server-metrics.js'
 import { badRequest, clientError, problemOf, sendProblem } from '../problem.js'
@@ -68,6 +69,7 @@ export function addApiRoutes(app: FastifyInstance, deps: ServerDeps, metrics: Se
     batchRoute(deps),
     ...keyspaceRoutes(deps),
     watchRoute(deps),
+    ...lockRoutes(deps),
     doctorRoute(deps),
     ...clusterRoutes(deps.gate),
     ...overviewRoutes(deps),

@@ -31,6 +31,7 @@ export function openApiDocument(routes: readonly ApiRoute[]): object {
 
 const TAGS: Readonly<Record<ApiRoute['tag'], string>> = {
   keys: 'Keys, scans and batches.',
+  locks: 'Locks and elections.',
   cluster: 'The cluster as a whole.',
   nodes: 'Processes, each with its own disk.',
   ranges: 'Contiguous spans of keys. Each is a Raft group.',
@@ -51,7 +52,7 @@ const COMPONENTS: Readonly<Record<string, TSchema>> = {
 const COMMON_ERRORS = ['BAD_REQUEST', 'INTERNAL', 'OVERLOADED', 'UNAVAILABLE'] as const satisfies readonly ErrorCode[]
 
 function operationOf(route: ApiRoute): object {
-  const { operationId, tag, audience, summary, description, body, refusals = [] } = route
+  const { operationId, tag, audience, summary, description, body, rawBody, refusals = [] } = route
   const answers = Object.entries(route.answers).map(([status, answer]) => [status, answerOf(answer)] as const)
   return {
     operationId,
@@ -60,7 +61,7 @@ function operationOf(route: ApiRoute): object {
     description,
     security: securityOf(audience),
     parameters: parametersOf(route),
-    requestBody: body && requestBodyOf(body),
+    requestBody: body ? requestBodyOf(body) : rawBody && { description: rawBody, content: { '*/*': {} } },
     responses: merged(
       refusalsOf(audience === 'anybody' ? refusals : [...LOGIN_ERRORS, ...refusals]),
       Object.fromEntries(answers),

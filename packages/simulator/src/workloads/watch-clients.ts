@@ -9,6 +9,7 @@ import { FULL_SCAN, PREFIX, put } from './requests.js'
 
 const TTL_MS = 700
 const EXPIRING_KEYS = [0.1, 0.6].map((fraction) => `${PREFIX}${keyAtFraction(fraction)}expiring`)
+const TOUCH = { step: 'touch', ttlMs: TTL_MS } as const
 const POLL_MS = 200
 
 interface Watcher {
@@ -111,6 +112,11 @@ export class WatchClients extends ClientGroup {
     for (let round = 0; !this.isStopped; round++) {
       const key = EXPIRING_KEYS[this.random.below(EXPIRING_KEYS.length)]!
       await this.#attempt((node, deadlineMs) => put(node, key, `${round}`, deadlineMs, { ttlMs: TTL_MS }))
+      // A touch raises the version and the expiry without an event.
+      if (round % 4 === 3)
+        await this.#attempt(
+          ({ router }, deadlineMs) => new Promise((done) => router.modify(key, TOUCH, deadlineMs, done)),
+        )
       await this.#tryScan()
       await this.sleep(this.random.below(1_000))
     }

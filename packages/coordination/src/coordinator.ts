@@ -1,0 +1,173 @@
+import { Buffer } from 'node:buffer'
+import { CordilleraError, type Key, type Random, sleep } from '@cordillera/base'
+import { MODIFIED_BYTES_MAX } from '@cordillera/ranges'
+import { KeyLease } from './key-lease.js'
+import { LeaseKeeper } from './lease.js'
+import { SESSION_KEYS_MAX } from './limits.js'
+import { holderOf, type LockEntry, lockHeld, tooManyWaiters } from './lock-entry.js'
+import { LockLease } from './lock-lease.js'
+import { LockQueues, type Turn } from './lock-queues.js'
+import { type CoordinationDeps, CoordinationStore, isTransient, retryMs } from './store.js'
+
+const LINGER_MS = 1_000
+
+/** The sessions and observers of one database. They share one timer and their watches. */
+export class Coordinator {
+  readonly store: CoordinationStore
+  readonly keeper: LeaseKeeper
+  readonly queues: LockQueues
+
+  constructor(
+    deps: CoordinationDeps,
+    readonly random: Random,
+  ) {
+    this.store = new CoordinationStore(deps)
+    this.keeper = new LeaseKeeper(this.store, random)
+    this.queues = new LockQueues(this.store, LINGER_MS)
+  }
+
+  /**
+   * Yields the holder of a lock, and then each other holder or value, until `signal` aborts. It
+   * waits through outages. A slow reader skips to the present.
+   */
+  async *observe(prefix: Key, signal: AbortSignal): AsyncGenerator<LockEntry | undefined, undefined> {
+    const {
+      store: { clock },
+      random,
+    } = this
+    let isKnown = (_: LockEntry | undefined): boolean => false
+    while (!signal.aborted) {
+      try {
+        const { entries } = await this.queues.awaitOtherHolder(prefix, isKnown, Number.POSITIVE_INFINITY, signal)
+        if (signal.aborted) return
+        const known = holderOf(entries[0])
+        isKnown = (holder) =>
+          holder?.ticket === known?.ticket && (!holder || Buffer.compare(holder.value, known!.value) === 0)
+        yield known
+      } catch (error) {
+        if (signal.aborted) return
+        if (!isTransient(error)) throw error
+        await sleep(clock, retryMs(random))
+      }
+    }
+  }
+
+  /** Call after closing the sessions. */
+  close(): void {
+    this.queues.close()
+    this.keeper.stop()
+  }
+}
+
+export interface LockRequest {
+  readonly value: Uint8Array
+  /** May be 0 or infinite. */
+  readonly waitMs: number
+  readonly signal?: AbortSignal | undefined
+}
+
+/** The keys and locks that live as long as their process renews them. No server knows of it. */
+export class LeaseSession {
+  readonly #coordinator: Coordinator
+  readonly #ttlMs: number
+  readonly #keys = new Map<Key, KeyLease>()
+  readonly #locks = new Set<LockLease>()
+  /** The running calls of {@link lock}. */
+  readonly #waits = new Map<AbortController, Promise<unknown>>()
+  #closing: Promise<void> | undefined
+
+  constructor(coordinator: Coordinator, ttlMs: number) {
+    this.#coordinator = coordinator
+    this.#ttlMs = ttlMs
+  }
+
+  async put(key: Key, value: Uint8Array): Promise<void> {
+    if (this.#closing !== undefined) throw sessionClosed()
+    if (value.length > MODIFIED_BYTES_MAX) {
+      const detail = `a session keeps values of up to ${MODIFIED_BYTES_MAX} bytes; this one has ${value.length}`
+      throw new CordilleraError('VALUE_TOO_LARGE', { detail })
+    }
+    if (!this.#keys.has(key)) {
+      if (this.#keys.size >= SESSION_KEYS_MAX) {
+        const detail = `a session keeps at most ${SESSION_KEYS_MAX} keys; open another one`
+        throw new CordilleraError('BAD_REQUEST', { detail })
+      }
+      this.#keys.set(key, new KeyLease(this.#coordinator.keeper, this.#ttlMs, key, () => this.#keys.delete(key)))
+    }
+    return this.#keys.get(key)!.put(value)
+  }
+
+  /** Waits through outages until `waitMs` is over. Rejects with CLOSED after an abort. */
+  async lock(prefix: Key, request: LockRequest): Promise<LockLease> {
+    if (this.#closing !== undefined || request.signal?.aborted) throw sessionClosed()
+    const stop = new AbortController()
+    const abort = (): void => stop.abort()
+    request.signal?.addEventListener('abort', abort)
+    const acquiring = this.#acquire(prefix, request, stop.signal)
+    this.#waits.set(stop, acquiring)
+    return acquiring.finally(() => {
+      this.#waits.delete(stop)
+      request.signal?.removeEventListener('abort', abort)
+    })
+  }
+
+  /** Ends all waits, and deletes all entries that it can reach. Idempotent. */
+  close(): Promise<void> {
+    this.#closing ??= this.#close()
+    return this.#closing
+  }
+
+  async #close(): Promise<void> {
+    for (const stop of this.#waits.keys()) stop.abort()
+    const released = [...this.#keys.values(), ...this.#locks].map((lease) => lease.release())
+    await Promise.allSettled([...this.#waits.values(), ...released])
+  }
+
+  async #acquire(prefix: Key, { value, waitMs }: LockRequest, signal: AbortSignal): Promise<LockLease> {
+    const { store, queues, random } = this.#coordinator
+    const endMs = store.clock.now() + waitMs
+    let lease = this.#newLock(prefix, value)
+    while (!signal.aborted) {
+      let turn: Turn
+      try {
+        await lease.enqueue()
+        turn = await queues.awaitTurn(prefix, lease, endMs, signal)
+        if (turn.kind === 'first' && (await lease.tryHold()) && !signal.aborted) return lease
+      } catch (error) {
+        if (signal.aborted) break
+        if (isTransient(error) && store.clock.now() < endMs) {
+          await sleep(store.clock, retryMs(random))
+          continue
+        }
+        void lease.release()
+        throw isTransient(error) && error.code !== 'OVERLOADED' ? notObtained(error) : error
+      }
+      if (signal.aborted) break
+      await lease.release()
+      if (turn.kind === 'crowded') throw tooManyWaiters()
+      if (turn.kind === 'waiting') throw lockHeld(turn.first)
+      // The entry ended during an outage or a pause, so the waiter goes to the back.
+      if (!signal.aborted) lease = this.#newLock(prefix, value)
+    }
+    await lease.release()
+    throw sessionClosed()
+  }
+
+  #newLock(prefix: Key, value: Uint8Array): LockLease {
+    const { keeper, random } = this.#coordinator
+    const id = [0, 1, 2].map(() => random.u32().toString(16).padStart(8, '0')).join('')
+    const lease: LockLease = new LockLease(keeper, { key: prefix + id, ttlMs: this.#ttlMs, value }, () =>
+      this.#locks.delete(lease),
+    )
+    this.#locks.add(lease)
+    return lease
+  }
+}
+
+function sessionClosed(): CordilleraError {
+  return new CordilleraError('CLOSED', { detail: 'the session is closed' })
+}
+
+function notObtained(cause: CordilleraError): CordilleraError {
+  return new CordilleraError('UNAVAILABLE', { detail: `the lock was not obtained: ${cause.message}`, cause })
+}

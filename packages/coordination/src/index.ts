@@ -1,0 +1,23 @@
+/** Sessions, locks and elections. See the README. */
+export { Coordinator, LeaseSession } from './coordinator.js'
+export * from './limits.js'
+export {
+  breakLock,
+  createEntry,
+  holderOf,
+  idOf,
+  type LockEntry,
+  lockHeld,
+  lockLost,
+  type Queue,
+  queuePrefix,
+  readEntries,
+  readEntry,
+  readQueue,
+  removeEntry,
+  renewEntry,
+  tooManyWaiters,
+} from './lock-entry.js'
+export { LockLease } from './lock-lease.js'
+export { LockQueues } from './lock-queues.js'
+export { type CoordinationDeps, type CoordinationRouter, CoordinationStore, isTransient } from './store.js'

@@ -1,0 +1,95 @@
+import { every, ignoreCoded, type Random, type Timer } from '@cordillera/base'
+import { renewalMs } from './limits.js'
+import { type CoordinationStore, retryMs } from './store.js'
+
+const TICK_MS = 100
+
+/**
+ * One timer for all leases, so that their renewals share requests. It polls `upMs`, which counts
+ * pauses and sleep. A long timer would skip them and be late.
+ */
+export class LeaseKeeper {
+  readonly #leases = new Set<Lease>()
+  #timer: Timer | undefined
+
+  constructor(
+    readonly store: CoordinationStore,
+    readonly random: Random,
+  ) {}
+
+  add(lease: Lease): void {
+    const { clock } = this.store
+    this.#leases.add(lease)
+    this.#timer ??= every(clock, TICK_MS, () => {
+      const nowMs = clock.upMs()
+      for (const each of this.#leases) each.onTick(nowMs)
+      if (this.#leases.size === 0) this.stop()
+    })
+  }
+
+  delete(lease: Lease): void {
+    this.#leases.delete(lease)
+  }
+
+  stop(): void {
+    this.#timer?.cancel()
+    this.#timer = undefined
+  }
+}
+
+/** An entry with a time to live that this process keeps renewing. */
+export abstract class Lease {
+  protected readonly store: CoordinationStore
+  /** When the last successful write was sent, by `upMs`. */
+  protected sentAtMs = 0
+  /** The running write, and those that wait for it. It never rejects. */
+  protected writing: Promise<void> | undefined
+  readonly #keeper: LeaseKeeper
+  #dueMs = 0
+
+  constructor(
+    keeper: LeaseKeeper,
+    readonly ttlMs: number,
+  ) {
+    this.store = keeper.store
+    this.#keeper = keeper
+  }
+
+  onTick(nowMs: number): void {
+    if (nowMs < this.#dueMs || this.writing !== undefined) return
+    this.inTurn(() => this.renew()).catch((error) => {
+      this.#dueMs = this.store.clock.upMs() + retryMs(this.#keeper.random)
+      ignoreCoded(error)
+    })
+  }
+
+  /** Deletes the entry. If that fails, the entry ends by itself, so this never rejects. */
+  abstract release(): Promise<void>
+
+  /** Calls {@link onWritten} or {@link stopRenewing}, or rejects. */
+  protected abstract renew(): Promise<void>
+
+  protected onWritten(sentAtMs: number): void {
+    this.sentAtMs = sentAtMs
+    this.#dueMs = sentAtMs + renewalMs(this.ttlMs)
+  }
+
+  protected startRenewing(): void {
+    this.#keeper.add(this)
+  }
+
+  protected stopRenewing(): void {
+    this.#keeper.delete(this)
+  }
+
+  /** Runs one write at a time, because each needs the version of the one before. */
+  protected inTurn(write: () => Promise<void>): Promise<void> {
+    const written = this.writing === undefined ? write() : this.writing.then(write)
+    const onEnd = (): void => {
+      if (this.writing === writing) this.writing = undefined
+    }
+    const writing = written.then(onEnd, onEnd)
+    this.writing = writing
+    return written
+  }
+}

@@ -1,0 +1,186 @@
+import { Buffer } from 'node:buffer'
+import { asBuffer, CordilleraError, type Key, keyToText, NO_BYTES, prefixEnd, type Version } from '@cordillera/base'
+import { expiryOf, locksPrefix, type ScanEntry, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
+import { LOCK_NAME_BYTES_MAX, LOCK_VALUE_BYTES_MAX, WAITERS_MAX } from './limits.js'
+import { type CoordinationStore, ignoreMismatch } from './store.js'
+
+/**
+ * A place in the queue of a lock. Its key is the queue's prefix and an id. Its value is a header,
+ * such as `{"ttlMs":15000,"ticket":17,"broken":false}`, a line feed, and the user's value.
+ *
+ * Every change of an entry has `ifVersion`, so nobody can revive one that has ended.
+ */
+export interface LockEntry {
+  readonly key: Key
+  readonly version: Version
+  /** The version that created the entry. It orders the queue, and is the holder's token. */
+  readonly ticket: Version
+  readonly ttlMs: number
+  /** The timestamp at which the entry ends. */
+  readonly until: Version
+  /** A broken entry has no holder, but blocks the queue until it ends. */
+  readonly isBroken: boolean
+  readonly value: Uint8Array
+}
+
+/** All entries of a lock at the snapshot `at`, by ticket. */
+export interface Queue {
+  readonly at: Version
+  readonly entries: readonly LockEntry[]
+}
+
+const HEADER = /^\{"ttlMs":(\d{1,7}),"ticket":(\d{1,16}),"broken":(true|false)\}\n/
+const HEADER_BYTES_MAX = 64
+
+/** The stored prefix of the lock's entries. Throws BAD_REQUEST. */
+export function queuePrefix(keyspace: string, name: Key): Key {
+  if (name !== '' && name.length <= LOCK_NAME_BYTES_MAX && !name.includes('\x00'))
+    return `${locksPrefix(keyspace)}${name}\x00`
+  const detail = `the name of a lock must have 1 to ${LOCK_NAME_BYTES_MAX} bytes, and none of them may be zero`
+  throw new CordilleraError('BAD_REQUEST', { detail })
+}
+
+export function idOf({ key }: Pick<LockEntry, 'key'>): string {
+  const id = key.slice(key.lastIndexOf('\x00') + 1)
+  return keyToText(id) ?? id
+}
+
+/** Returns undefined for anything else that was written to the keyspace of locks. */
+export function tryDecodeEntry({ key, value, expiresAt }: Omit<ScanEntry, 'version'>): LockEntry | undefined {
+  const header = HEADER.exec(asBuffer(value).toString('latin1', 0, HEADER_BYTES_MAX))
+  if (header === null || expiresAt === undefined) return undefined
+  const ttlMs = Number(header[1])
+  // The existing entries of a watch come without their versions.
+  const version = expiresAt - ttlMs * TIMESTAMPS_PER_MS
+  // A put does not know its own version, so a new entry stores the ticket 0.
+  const ticket = Number(header[2]) || version
+  // A view would keep a whole page in memory while its reader waits.
+  const rest = value.length === header[0].length ? NO_BYTES : Buffer.from(value.subarray(header[0].length))
+  return { key, version, ticket, ttlMs, until: expiresAt, isBroken: header[3] === 'true', value: rest }
+}
+
+function encodeEntry({ ttlMs, ticket, isBroken, value }: Omit<LockEntry, 'key' | 'version' | 'until'>): Uint8Array {
+  if (value.length > LOCK_VALUE_BYTES_MAX) {
+    const detail = `the value of a lock has ${value.length} bytes; the limit is ${LOCK_VALUE_BYTES_MAX}`
+    throw new CordilleraError('VALUE_TOO_LARGE', { detail })
+  }
+  return Buffer.concat([Buffer.from(`${JSON.stringify({ ttlMs, ticket, broken: isBroken })}\n`), value])
+}
+
+export function byTicket(a: LockEntry, b: LockEntry): number {
+  return a.ticket - b.ticket
+}
+
+export function holderOf(first: LockEntry | undefined): LockEntry | undefined {
+  return first?.isBroken ? undefined : first
+}
+
+export async function readEntry(store: CoordinationStore, key: Key): Promise<LockEntry | undefined> {
+  const { found } = await store.get(key)
+  return found && tryDecodeStored(found)
+}
+
+/** A copy of an entry has another version than its header implies, and nobody could change it. */
+function tryDecodeStored(stored: ScanEntry): LockEntry | undefined {
+  const entry = tryDecodeEntry(stored)
+  return entry?.version === stored.version ? entry : undefined
+}
+
+/** Reads the entries under a stored prefix in key order, until it has at least `enough`. */
+export async function readEntries(store: CoordinationStore, prefix: Key, enough = Number.POSITIVE_INFINITY) {
+  const { at, entries, more } = await store.scan(prefix, prefixEnd(prefix)!, enough)
+  return { at, entries: entries.flatMap((entry) => tryDecodeStored(entry) ?? []), more }
+}
+
+export async function readQueue(store: CoordinationStore, prefix: Key): Promise<Queue> {
+  const { at, entries } = await readEntries(store, prefix)
+  return { at, entries: entries.sort(byTicket) }
+}
+
+/** Joins the queue. Returns undefined if the key already has an entry. */
+export async function createEntry(
+  store: CoordinationStore,
+  { key, ttlMs, value }: Pick<LockEntry, 'key' | 'ttlMs' | 'value'>,
+): Promise<LockEntry | undefined> {
+  const stored = encodeEntry({ ttlMs, ticket: 0, isBroken: false, value })
+  const version = await store.put(key, stored, { ifVersion: 0, ttlMs }).catch(ignoreMismatch)
+  if (version === undefined) return undefined
+  return { key, version, ticket: version, ttlMs, until: expiryOf(version, ttlMs), isBroken: false, value }
+}
+
+/**
+ * Renews an entry with its own time to live, so that its end never goes back. It may get a new
+ * value. Returns undefined if the entry has ended or was broken.
+ */
+export function renewEntry(store: CoordinationStore, known: LockEntry, value?: Uint8Array) {
+  return changeOwn(store, known, async (entry) => {
+    if (entry.version === entry.ticket || value !== undefined)
+      return rewrite(store, { ...entry, value: value ?? entry.value })
+    return writtenAt(entry, await store.touch(entry.key, entry.ttlMs, entry.version))
+  })
+}
+
+/** Leaves the queue. It never removes a later entry with the same key. */
+export async function removeEntry(store: CoordinationStore, known: LockEntry): Promise<void> {
+  await changeOwn(store, known, ({ key, version }) => store.delete(key, version))
+}
+
+/**
+ * Takes a lock from its holder, and returns the broken entry, or undefined if the lock is free.
+ * The holder may still write until its last renewal ends. The broken entry follows that renewal
+ * and has the same time to live, so it ends later.
+ */
+export async function breakLock(store: CoordinationStore, prefix: Key): Promise<LockEntry | undefined> {
+  const [first] = (await readQueue(store, prefix)).entries
+  if (first === undefined || first.isBroken) return first
+  const broken = await changeOwn(store, first, (entry) => rewrite(store, { ...entry, isBroken: true }))
+  if (broken !== undefined) return broken
+  // The holder has left, or another caller has broken it. The next holder was not meant.
+  const found = await readEntry(store, first.key)
+  return found?.ticket === first.ticket ? found : undefined
+}
+
+async function rewrite(store: CoordinationStore, entry: LockEntry): Promise<LockEntry> {
+  const guard = { ifVersion: entry.version, ttlMs: entry.ttlMs }
+  return writtenAt(entry, await store.put(entry.key, encodeEntry(entry), guard))
+}
+
+function writtenAt(entry: LockEntry, version: Version): LockEntry {
+  return { ...entry, version, until: expiryOf(version, entry.ttlMs) }
+}
+
+/** A mismatch may come from an own write whose answer was lost. Only the ticket can tell. */
+async function changeOwn<Result>(
+  store: CoordinationStore,
+  known: LockEntry,
+  change: (entry: LockEntry) => Promise<Result>,
+): Promise<Result | undefined> {
+  let entry: LockEntry | undefined = known
+  while (entry?.ticket === known.ticket && !entry.isBroken) {
+    const result = await change(entry).catch(ignoreMismatch)
+    if (result !== undefined) return result
+    entry = await readEntry(store, known.key)
+  }
+  return undefined
+}
+
+/** `details.holder` is missing while a broken entry blocks the queue. */
+export function lockHeld(first: LockEntry | undefined, details: object = {}): CordilleraError {
+  const holder = holderOf(first)
+  if (holder === undefined)
+    return new CordilleraError('LOCK_HELD', { detail: 'the lock is not free yet; ask again', details: { ...details } })
+  return new CordilleraError('LOCK_HELD', {
+    detail: `the lock is held by ${idOf(holder)}; wait longer, or ask again`,
+    details: { holder: { id: idOf(holder), token: holder.ticket }, ...details },
+  })
+}
+
+export function lockLost(reason: string): CordilleraError {
+  return new CordilleraError('LOCK_LOST', { detail: `the lock ${reason}` })
+}
+
+export function tooManyWaiters(): CordilleraError {
+  return new CordilleraError('OVERLOADED', {
+    detail: `${WAITERS_MAX} clients already wait for this lock; try again later`,
+  })
+}

@@ -1,0 +1,156 @@
+import { CordilleraError, hasCode, ignoreCoded, type Key, type Version } from '@cordillera/base'
+import type { Fence } from '@cordillera/ranges'
+import { Lease, type LeaseKeeper } from './lease.js'
+import { safeMs } from './limits.js'
+import { createEntry, type LockEntry, lockLost, readEntry, removeEntry, renewEntry } from './lock-entry.js'
+
+/** An entry in the queue of a lock: first a waiter, and then the holder. */
+export class LockLease extends Lease implements Fence {
+  readonly key: Key
+  /** Runs when the lock is lost or released. */
+  onEnd: (() => void) | undefined
+  readonly #value: Uint8Array
+  readonly #onReleased: () => void
+  #entry: LockEntry | undefined
+  /** When the first attempt to create the entry was sent. */
+  #begunAtMs: number | undefined
+  #isHeld = false
+  /** Why the lock has ended. */
+  #end: string | undefined
+  #controller: AbortController | undefined
+  readonly #writes = new Set<Promise<unknown>>()
+  /** A fenced write with an unknown outcome may still take effect below this timestamp. */
+  #doubtUntil: Version = 0
+  #releasing: Promise<void> | undefined
+
+  constructor(
+    keeper: LeaseKeeper,
+    { key, ttlMs, value }: Pick<LockEntry, 'key' | 'ttlMs' | 'value'>,
+    onReleased: () => void,
+  ) {
+    super(keeper, ttlMs)
+    this.key = key
+    this.#value = value
+    this.#onReleased = onReleased
+  }
+
+  get ticket(): Version {
+    return this.#entry!.ticket
+  }
+
+  get until(): Version {
+    return this.#entry!.until
+  }
+
+  get hasEnded(): boolean {
+    return this.#end !== undefined
+  }
+
+  get signal(): AbortSignal {
+    this.#controller ??= new AbortController()
+    if (this.#end !== undefined && !this.#controller.signal.aborted) this.#controller.abort(lockLost(this.#end))
+    return this.#controller.signal
+  }
+
+  /** Joins the queue, unless it already has. Safe to repeat after an error. */
+  enqueue(): Promise<void> {
+    return this.inTurn(async () => {
+      const { store, key, ttlMs } = this
+      this.#begunAtMs ??= store.clock.upMs()
+      while (this.#entry === undefined) {
+        // The id is unique, so an existing entry comes from an attempt whose answer was lost.
+        this.#entry = (await createEntry(store, { key, ttlMs, value: this.#value })) ?? (await readEntry(store, key))
+        this.onWritten(this.#begunAtMs)
+      }
+      if (this.#end === undefined) this.startRenewing()
+    })
+  }
+
+  /** Call once the entry is first in its queue. Returns false if it has ended meanwhile. */
+  async tryHold(): Promise<boolean> {
+    const isOverdue = (): boolean => this.store.clock.upMs() - this.sentAtMs > this.ttlMs / 3
+    if (isOverdue()) await this.inTurn(() => this.renew())
+    if (this.#end !== undefined) return false
+    if (isOverdue())
+      throw new CordilleraError('UNAVAILABLE', { detail: 'the cluster is too slow to renew a lock in time' })
+    this.#isHeld = true
+    return true
+  }
+
+  override onTick(nowMs: number): void {
+    if (this.#isSafeAt(nowMs)) super.onTick(nowMs)
+  }
+
+  /** Throws LOCK_LOST unless the lock is certainly held now. */
+  check(): void {
+    this.#isSafeAt(this.store.clock.upMs())
+    if (this.#end !== undefined) throw lockLost(this.#end)
+  }
+
+  /** Runs a write that carries the fence. `release` waits for it. */
+  async fenced<Result>(send: (fence: Fence) => Promise<Result>): Promise<Result> {
+    this.check()
+    const write = this.#sendFenced(send)
+    this.#writes.add(write)
+    return write.finally(() => this.#writes.delete(write))
+  }
+
+  release(): Promise<void> {
+    this.#releasing ??= this.#release().catch(ignoreCoded).finally(this.#onReleased)
+    return this.#releasing
+  }
+
+  protected async renew(): Promise<void> {
+    const sentAtMs = this.store.clock.upMs()
+    const renewed = await renewEntry(this.store, this.#entry!)
+    if (renewed === undefined) return this.#lose('has ended or was broken')
+    this.#entry = renewed
+    this.onWritten(sentAtMs)
+  }
+
+  async #sendFenced<Result>(send: (fence: Fence) => Promise<Result>): Promise<Result> {
+    for (;;) {
+      const { until } = this
+      try {
+        return await send(this)
+      } catch (error) {
+        if (hasCode(error, 'OUTCOME_UNKNOWN')) this.#doubtUntil = this.until
+        if (!hasCode(error, 'LOCK_LOST')) throw error
+        // A slow write may have been overtaken by a renewal.
+        if (this.until === until) await this.writing
+        if (this.until === until) this.#lose('has ended')
+        if (this.#end !== undefined) throw error
+      }
+    }
+  }
+
+  async #release(): Promise<void> {
+    this.#endWith('was released')
+    // The entry is still renewed meanwhile, because a large batch can take long.
+    await Promise.allSettled(this.#writes)
+    this.stopRenewing()
+    if (this.#entry === undefined) await this.writing
+    const entry = this.#entry ?? (this.#begunAtMs === undefined ? undefined : await readEntry(this.store, this.key))
+    // Only the end of the entry keeps the next holder from missing a write that is still in flight.
+    if (entry !== undefined && entry.version >= this.#doubtUntil) await removeEntry(this.store, entry)
+  }
+
+  #isSafeAt(nowMs: number): boolean {
+    if (!this.#isHeld || nowMs - this.sentAtMs < safeMs(this.ttlMs)) return true
+    this.#lose('could not be renewed in time')
+    return false
+  }
+
+  /** The entry stays until `release`, because another process may still write with its `until`. */
+  #lose(reason: string): void {
+    this.stopRenewing()
+    this.#endWith(reason)
+  }
+
+  #endWith(reason: string): void {
+    if (this.#end !== undefined) return
+    this.#end = reason
+    this.onEnd?.()
+    this.#controller?.abort(lockLost(reason))
+  }
+}

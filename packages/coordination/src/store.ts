@@ -1,0 +1,112 @@
+import { type Clock, CordilleraError, type Key, keyAfter, type Random, type Version } from '@cordillera/base'
+import type { ModifyStep, ScanEntry, ScanPlan, ScanResult, WriteGuard } from '@cordillera/ranges'
+
+type Done = (error: CordilleraError | undefined, version: Version) => void
+
+/** The part of a router that this package uses. */
+export interface CoordinationRouter {
+  put(key: Key, value: Uint8Array, deadlineMs: number, done: Done, guard?: WriteGuard): void
+  delete(key: Key, deadlineMs: number, done: Done, guard?: WriteGuard): void
+  modify(key: Key, step: ModifyStep, deadlineMs: number, done: Done, guard?: WriteGuard): void
+  scan(plan: ScanPlan, deadlineMs: number): Promise<ScanResult>
+}
+
+/** See `WatchPlan` and `Watch` in the router. */
+export interface QueueWatchPlan {
+  readonly prefixes: readonly Key[]
+  readonly start: Key
+  readonly end: Key
+  readonly values: true
+  readonly initial: true
+}
+
+export interface QueueWatch {
+  next(): Promise<readonly QueueWatchItem[] | undefined>
+  close(): void
+}
+
+export interface QueueWatchItem {
+  readonly version: Version
+  readonly events: readonly (Omit<ScanEntry, 'version'> & { readonly type: string })[]
+  readonly reset?: true
+  readonly more?: true
+}
+
+export interface CoordinationDeps {
+  readonly clock: Clock
+  /** Makes one call. If the call `isUrgent`, it must not wait for the application's other calls. */
+  send<Result>(
+    call: (router: CoordinationRouter, deadlineMs: number) => Promise<Result>,
+    isUrgent: boolean,
+  ): Promise<Result>
+  watch(plan: QueueWatchPlan): QueueWatch
+}
+
+const PAGE = { reverse: false, limit: 2_000, bytesMax: 1 << 20, values: true }
+
+/** The router's calls as promises. Every read uses a fresh snapshot. */
+export class CoordinationStore {
+  readonly clock: Clock
+  readonly watch: CoordinationDeps['watch']
+  readonly #deps: CoordinationDeps
+
+  constructor(deps: CoordinationDeps) {
+    this.clock = deps.clock
+    this.watch = (plan) => deps.watch(plan)
+    this.#deps = deps
+  }
+
+  put(key: Key, value: Uint8Array, guard: WriteGuard, isUrgent = true): Promise<Version> {
+    return this.#write((router, deadlineMs, done) => router.put(key, value, deadlineMs, done, guard), isUrgent)
+  }
+
+  touch(key: Key, ttlMs: number, ifVersion: Version): Promise<Version> {
+    const step = { step: 'touch', ttlMs } as const
+    return this.#write((router, deadlineMs, done) => router.modify(key, step, deadlineMs, done, { ifVersion }), true)
+  }
+
+  delete(key: Key, ifVersion: Version): Promise<Version> {
+    return this.#write((router, deadlineMs, done) => router.delete(key, deadlineMs, done, { ifVersion }), true)
+  }
+
+  async get(key: Key): Promise<{ readonly at: Version; readonly found: ScanEntry | undefined }> {
+    const { at, entries } = await this.scan(key, keyAfter(key), 1)
+    return { at, found: entries[0] }
+  }
+
+  /** Reads at one snapshot, and stops once it has at least `enough` entries. */
+  async scan(start: Key, end: Key, enough: number): Promise<ScanResult> {
+    const entries: ScanEntry[] = []
+    for (let plan: ScanPlan = { start, end, at: 0, ...PAGE }; ; ) {
+      const { at, more, ...page } = await this.#deps.send((router, deadlineMs) => router.scan(plan, deadlineMs), true)
+      entries.push(...page.entries)
+      if (!more || entries.length >= enough) return { at, entries, more }
+      plan = { ...plan, start: keyAfter(entries.at(-1)!.key), at }
+    }
+  }
+
+  #write(write: (router: CoordinationRouter, deadlineMs: number, done: Done) => void, isUrgent: boolean) {
+    const call = (router: CoordinationRouter, deadlineMs: number) =>
+      new Promise<Version>((resolve, reject) => {
+        write(router, deadlineMs, (error, version) => (error === undefined ? resolve(version) : reject(error)))
+      })
+    return this.#deps.send(call, isUrgent)
+  }
+}
+
+/** A `catch` handler that turns a failed condition into undefined. */
+export function ignoreMismatch(error: unknown): undefined {
+  if (!(error instanceof CordilleraError) || error.code !== 'VERSION_MISMATCH') throw error
+}
+
+const TRANSIENT = ['UNAVAILABLE', 'OUTCOME_UNKNOWN', 'OVERLOADED', 'SNAPSHOT_EXPIRED']
+
+/** True for the errors of an outage or an overload. */
+export function isTransient(error: unknown): error is CordilleraError {
+  return error instanceof CordilleraError && TRANSIENT.includes(error.code)
+}
+
+/** Clients that an outage has hit together must not all return at the same moment. */
+export function retryMs(random: Random): number {
+  return 100 + random.below(400)
+}

@@ -1,0 +1,198 @@
+import { spawn } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
+import { constants, hostname } from 'node:os'
+import type { GrantedLock } from '@cordillera/api'
+import { CordilleraError, every, hasCode } from '@cordillera/base'
+import { isTransient, renewalMs, safeMs } from '@cordillera/coordination'
+import { delay, invalidConfig, messageOf, SystemClock } from '@cordillera/runtime'
+import { queryOf } from './api-client.js'
+import { type CommandContext, ExitStatus } from './command-context.js'
+import { Failover } from './failover.js'
+import { errorLine } from './print-error.js'
+
+/** `EX_TEMPFAIL` of sysexits.h. */
+const TRY_AGAIN = 75
+const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT'] as const
+const TICK_MS = 100
+const RETRY_MS = 200
+/** Leaves time to try another node before the command is stopped. */
+const SILENCE_MS = 1_500
+
+export async function lockRun(context: CommandContext): Promise<void> {
+  const lock = new HttpLock(context)
+  const interrupt = new AbortController()
+  let onSignal = (signal: NodeJS.Signals): void => interrupt.abort(signal)
+  const listener = (signal: NodeJS.Signals): void => onSignal(signal)
+  for (const signal of SIGNALS) process.on(signal, listener)
+  try {
+    const granted = await lock.acquire(parseMs('--wait-ms', context.flags.waitMs), interrupt.signal)
+    const running = start(context, granted)
+    onSignal = running.kill
+    throw new ExitStatus(await supervise(lock, running, context))
+  } catch (error) {
+    if (interrupt.signal.aborted) throw new ExitStatus(statusOf(interrupt.signal.reason))
+    if (!hasCode(error, 'LOCK_HELD') && !hasCode(error, 'LOCK_LOST')) throw error
+    context.io.err(`cordillera: ${errorLine(error)}\n`)
+    throw new ExitStatus(TRY_AGAIN)
+  } finally {
+    await lock.release()
+    for (const signal of SIGNALS) process.off(signal, listener)
+  }
+}
+
+interface Running {
+  /** Resolves to the exit status. */
+  readonly exited: Promise<number>
+  kill(signal: NodeJS.Signals): void
+}
+
+/**
+ * A script's children must stop with it, so the command gets a process group. On a terminal it
+ * stays in this one, or it would lose the terminal.
+ */
+function start({ args, io }: CommandContext, { token, until }: GrantedLock): Running {
+  const [command, ...rest] = args.slice(1) as string[]
+  const detached = !io.isTerminal && process.platform !== 'win32'
+  const env = { ...io.environment, LOCK_TOKEN: String(token), LOCK_UNTIL: String(until) }
+  const child = spawn(command!, rest, { stdio: 'inherit', env, detached })
+  const exited = new Promise<number>((resolve, reject) => {
+    child.on('exit', (status, signal) => resolve(status ?? statusOf(signal!)))
+    child.on('error', (cause) => reject(invalidConfig(`cannot run ${command}: ${messageOf(cause)}`, cause)))
+  })
+  const kill = (signal: NodeJS.Signals): void => {
+    try {
+      if (detached) process.kill(-child.pid!, signal)
+      else child.kill(signal)
+    } catch {
+      // The command has already ended.
+    }
+  }
+  return { exited, kill }
+}
+
+/** Renews the lock until the command exits, and stops the command before the lock can pass on. */
+async function supervise(lock: HttpLock, { exited, kill }: Running, { io }: CommandContext): Promise<number> {
+  let loss: unknown
+  const stop = (error: unknown): void => {
+    if (loss !== undefined) return
+    loss = error
+    io.err('cordillera: stopping the command, because the lock is not renewed\n')
+    kill('SIGTERM')
+  }
+  const done = new AbortController()
+  lock.keepRenewing(done.signal).catch((error) => done.signal.aborted || stop(error))
+  const look = (): void => {
+    const usedShare = lock.ageMs / safeMs(lock.ttlMs)
+    if (usedShare >= 2 / 3) stop(new CordilleraError('LOCK_LOST', { detail: 'the lock could not be renewed in time' }))
+    if (usedShare >= 1) kill('SIGKILL')
+  }
+  const timer = every(lock.clock, TICK_MS, look)
+  const status = await exited.finally(() => {
+    timer.cancel()
+    done.abort()
+  })
+  if (loss === undefined) return status
+  // Children of the command may have ignored SIGTERM.
+  kill('SIGKILL')
+  throw loss
+}
+
+/** A place in the queue of a lock, through the HTTP API. */
+class HttpLock {
+  readonly clock = new SystemClock()
+  readonly ttlMs: number
+  readonly #failover: Failover
+  readonly #query: Readonly<Record<string, string | boolean | undefined>>
+  readonly #value: Uint8Array
+  #token: number | undefined
+  /** When the last successful request was sent. */
+  #sentAtMs = 0
+
+  constructor({ client, args: [name], flags }: CommandContext) {
+    this.ttlMs = parseMs('--ttl-ms', flags.ttlMs)
+    this.#failover = new Failover(client)
+    const id = `${hostname()
+      .replace(/[^!-~]/g, '')
+      .slice(0, 64)}:${process.pid}:${randomBytes(4).toString('hex')}`
+    this.#query = { name, keyspace: flags.keyspace, id }
+    this.#value = Buffer.from(String(flags.value ?? ''))
+  }
+
+  get ageMs(): number {
+    return this.clock.upMs() - this.#sentAtMs
+  }
+
+  async acquire(waitMs: number, signal: AbortSignal): Promise<GrantedLock> {
+    const endMs = this.clock.now() + waitMs
+    // The first request does not wait, so an interrupted waiter knows the token of its place.
+    for (let nextWaitMs = 0; ; nextWaitMs = Math.min(endMs - this.clock.now(), renewalMs(this.ttlMs), 60_000)) {
+      try {
+        const granted = await this.#post({ waitMs: Math.max(0, Math.floor(nextWaitMs)) }, signal)
+        // A long wait has used up some of the safe time.
+        if (this.ageMs < SILENCE_MS / 3 || nextWaitMs <= 0) return granted
+        return await this.#post({}, signal)
+      } catch (error) {
+        const isHeld = hasCode(error, 'LOCK_HELD')
+        if (isHeld) this.#token = (error as CordilleraError).details?.token as number | undefined
+        const mayRetry = isHeld || (isTransient(error) && this.#sentAtMs > 0)
+        if (!mayRetry || signal.aborted || this.clock.now() >= endMs) throw error
+        if (isHeld) this.#sentAtMs = this.clock.upMs()
+        else await this.#moveOn()
+      }
+    }
+  }
+
+  async keepRenewing(signal: AbortSignal): Promise<void> {
+    // With the shortest time to live, a quarter of it would leave too little time for a retry.
+    const periodMs = Math.min(renewalMs(this.ttlMs), safeMs(this.ttlMs) / 4)
+    while (!signal.aborted) {
+      if (this.ageMs < periodMs) await delay(TICK_MS)
+      else {
+        await this.#post({ token: this.#token! }, signal).catch((error) => {
+          if (!isTransient(error)) throw error
+          return signal.aborted ? undefined : this.#moveOn()
+        })
+      }
+    }
+  }
+
+  /** If this fails, the lock ends by itself. */
+  async release(): Promise<void> {
+    this.#failover.close()
+    if (this.#token === undefined) return
+    const target = `/v1/locks${queryOf({ ...this.#query, token: String(this.#token) })}`
+    await this.#failover.client.request(target, { method: 'DELETE', silenceMs: 2 * SILENCE_MS }).catch(() => {})
+  }
+
+  async #post({ waitMs = 0, token }: { waitMs?: number; token?: number }, signal: AbortSignal): Promise<GrantedLock> {
+    if (this.#sentAtMs === 0) void this.#failover.learn()
+    const sentAtMs = this.clock.upMs()
+    const query = queryOf({
+      ...this.#query,
+      ttlMs: String(this.ttlMs),
+      waitMs: String(waitMs),
+      token: token?.toString(),
+    })
+    const silenceMs = token === undefined ? waitMs + 10_000 : Math.max(SILENCE_MS, this.ttlMs / 10)
+    const request = { method: 'POST', body: this.#value, signal, silenceMs }
+    const { value } = await this.#failover.client.json<GrantedLock>(`/v1/locks${query}`, request)
+    this.#token = value.token
+    this.#sentAtMs = sentAtMs
+    return value
+  }
+
+  async #moveOn(): Promise<void> {
+    await delay(RETRY_MS)
+    await this.#failover.moveOn()
+  }
+}
+
+function parseMs(flag: string, text: string | boolean | undefined): number {
+  if (text === undefined) return Number.POSITIVE_INFINITY
+  if (/^\d{1,15}$/.test(String(text))) return Number(text)
+  throw invalidConfig(`${flag} must be a whole number of milliseconds, not "${text}"`)
+}
+
+function statusOf(signal: NodeJS.Signals): number {
+  return 128 + constants.signals[signal]
+}

@@ -1,0 +1,217 @@
+import { Buffer, isUtf8 } from 'node:buffer'
+import {
+  AcquireQuery,
+  BrokenLockSchema,
+  type GrantedLock,
+  GrantedLockSchema,
+  type LockInfo,
+  type LockList,
+  LockListQuery,
+  LockListSchema,
+  LockQuery,
+  LockSchema,
+  ReleaseQuery,
+} from '@cordillera/api'
+import { asBuffer, CordilleraError, type Key, keyToText } from '@cordillera/base'
+import {
+  breakLock,
+  type CoordinationStore,
+  createEntry,
+  holderOf,
+  idOf,
+  LOCK_VALUE_BYTES_MAX,
+  type LockEntry,
+  lockHeld,
+  lockLost,
+  queuePrefix,
+  readEntries,
+  readEntry,
+  removeEntry,
+  renewEntry,
+  SESSION_TTL_MS,
+  tooManyWaiters,
+} from '@cordillera/coordination'
+import { DEFAULT_KEYSPACE, expiryMs, locksPrefix } from '@cordillera/ranges'
+import type { FastifyReply } from 'fastify'
+import { type BodyLimit, readBody } from '../connections/request-body.js'
+import { refuseTrailers } from '../keys/conditions.js'
+import { checkKeyspace } from '../keys/keyspace-parameter.js'
+import { badRequest } from '../problem.js'
+import { type ApiRequest, type ApiRoute, route } from '../routing/api-route.js'
+import type { ServerDeps } from '../server-deps.js'
+
+const VALUE_LIMIT: BodyLimit = { bytesMax: LOCK_VALUE_BYTES_MAX, code: 'VALUE_TOO_LARGE' }
+const LISTED_ENTRIES_MAX = 2_000
+
+export function lockRoutes(deps: ServerDeps): ApiRoute[] {
+  const common = { path: '/v1/locks', tag: 'locks', audience: 'user' } as const
+  return [
+    route({
+      ...common,
+      method: 'POST',
+      operationId: 'acquireLock',
+      summary: 'Take a lock, wait for it, or renew it',
+      description:
+        'Each request renews your place in the queue, so it is safe to repeat. A holder repeats it with `token` every quarter of `ttlMs`. It must stop working if no request that it sent in the last 0.9 × `ttlMs` − 4,000 ms has succeeded.',
+      query: AcquireQuery,
+      readsBody: true,
+      rawBody: 'The value for elections, of up to 4,000 bytes. An empty body keeps the value.',
+      answers: { 200: { description: 'You hold the lock.', schema: GrantedLockSchema } },
+      refusals: ['LOCK_HELD', 'LOCK_LOST', 'VALUE_TOO_LARGE', 'OUTCOME_UNKNOWN', 'DISK_FULL'],
+      handle: (request, reply) => acquire(request, reply, deps),
+    }),
+    route({
+      ...common,
+      method: 'GET',
+      operationId: 'getLock',
+      summary: 'Show the holder and the waiters, or wait for another holder',
+      query: LockQuery,
+      answers: { 200: { description: 'The lock, also if `waitMs` passed without a change.', schema: LockSchema } },
+      handle: async ({ raw, query }, reply) => {
+        const { not, waitMs = 0 } = query
+        if (not === undefined && query.waitMs !== undefined) throw badRequest('waitMs requires not')
+        const prefix = prefixOf(query)
+        const isKnown = (holder: LockEntry | undefined): boolean => (holder?.ticket ?? 0) === not
+        const { entries } = await deps.locks.wait(raw, reply.raw, prefix, (queues, signal) =>
+          queues.awaitOtherHolder(prefix, isKnown, deps.clock.now() + waitMs, signal),
+        )
+        return infoOf(query.name, entries)
+      },
+    }),
+    route({
+      ...common,
+      method: 'DELETE',
+      operationId: 'releaseLock',
+      summary: 'Release a lock, leave its queue, or break it',
+      description:
+        'Release a lock only after every write with its `while` has been answered. After a 504 for such a write, let the lock end by itself instead.',
+      query: ReleaseQuery,
+      answers: {
+        202: { description: 'The lock is broken, and passes on at `freeAt`.', schema: BrokenLockSchema },
+        204: { description: 'The place with this token is gone, or was broken.' },
+      },
+      refusals: ['NOT_FOUND', 'OUTCOME_UNKNOWN', 'DISK_FULL'],
+      handle: (request, reply) => release(request, reply, deps),
+    }),
+    route({
+      ...common,
+      method: 'GET',
+      path: '/v1/locks/all',
+      operationId: 'listLocks',
+      summary: 'List the locks of a keyspace',
+      query: LockListQuery,
+      answers: { 200: { description: 'The locks that have a holder or a waiter, by name.', schema: LockListSchema } },
+      handle: (request) => list(request, deps),
+    }),
+  ]
+}
+
+async function acquire(
+  { raw, query }: ApiRequest<typeof AcquireQuery>,
+  reply: FastifyReply,
+  { locks, budget, clock }: ServerDeps,
+): Promise<GrantedLock> {
+  const prefix = prefixOf(query)
+  const value = await readBody(raw, budget, VALUE_LIMIT)
+  refuseTrailers(raw)
+  const endMs = clock.now() + (query.waitMs ?? 0)
+  const store = locks.storeOf(raw)
+  const own = await takePlace(store, prefix + query.id, query, value)
+  const turn = await locks.wait(raw, reply.raw, prefix, (queues, signal) =>
+    queues.awaitTurn(prefix, own, endMs, signal),
+  )
+  if (turn.kind === 'first') return { token: own.ticket, until: own.until, ttlMs: own.ttlMs }
+  if (turn.kind === 'waiting') throw lockHeld(turn.first, { token: own.ticket })
+  if (turn.kind === 'gone') throw query.token === undefined ? lockHeld(undefined) : lockLost('has ended or was broken')
+  await removeEntry(store, own)
+  throw tooManyWaiters()
+}
+
+/** Renews the client's entry, or creates it. */
+async function takePlace(
+  store: CoordinationStore,
+  key: Key,
+  { ttlMs = SESSION_TTL_MS.default, waitMs = 0, token }: ApiRequest<typeof AcquireQuery>['query'],
+  value: Uint8Array,
+): Promise<LockEntry> {
+  for (;;) {
+    const known = await readEntry(store, key)
+    if (known?.isBroken) throw lockLost('was broken; use another id to wait for it again')
+    if (token !== undefined && known?.ticket !== token) throw lockLost('has ended')
+    const waitMsMax = Math.floor((known?.ttlMs ?? ttlMs) / 3)
+    // The entry is not renewed during the wait, and a new holder needs time for its work.
+    if (waitMs > waitMsMax) throw badRequest(`waitMs must be at most ${waitMsMax}, a third of the time to live`)
+    const isSame = known === undefined || value.length === 0 || Buffer.compare(value, known.value) === 0
+    const own = await (known
+      ? renewEntry(store, known, isSame ? undefined : value)
+      : createEntry(store, { key, ttlMs, value }))
+    if (own !== undefined) return own
+  }
+}
+
+async function release({ raw, query }: ApiRequest<typeof ReleaseQuery>, reply: FastifyReply, { locks }: ServerDeps) {
+  const prefix = prefixOf(query)
+  const { id, token } = query
+  const store = locks.storeOf(raw)
+  if (query.break ? (id ?? token) !== undefined : id === undefined || token === undefined)
+    throw badRequest('give either id and token, or break=true')
+  locks.requireAccess(raw, 'write', prefix)
+  if (query.break) {
+    const broken = await breakLock(store, prefix)
+    if (broken === undefined) throw new CordilleraError('NOT_FOUND', { detail: 'nobody holds this lock' })
+    return reply.code(202).send({ id: idOf(broken), token: broken.ticket, freeAt: expiryMs(broken.until) })
+  }
+  const own = await readEntry(store, prefix + id)
+  if (own !== undefined && own.ticket === token) await removeEntry(store, own)
+  return reply.code(204).send()
+}
+
+async function list(
+  { raw, query }: ApiRequest<typeof LockListQuery>,
+  { gate, locks, clock }: ServerDeps,
+): Promise<LockList> {
+  const { keyspace = DEFAULT_KEYSPACE, prefix = '' } = query
+  checkKeyspace(keyspace, false)
+  if (prefix !== '') prefixOf({ keyspace, name: prefix })
+  gate.admit(clock.now(), raw)
+  const start = locksPrefix(keyspace)
+  const { entries, more } = await readEntries(locks.storeOf(raw), start + prefix, LISTED_ENTRIES_MAX)
+  const queues = new Map<Key, LockEntry[]>()
+  for (const entry of entries) {
+    const name = entry.key.slice(start.length, entry.key.lastIndexOf('\x00'))
+    if (queues.get(name)?.push(entry) === undefined) queues.set(name, [entry])
+  }
+  // The last queue may be incomplete, and would then show the wrong holder.
+  const complete = [...queues].slice(0, more ? -1 : undefined)
+  return {
+    locks: complete.map(([name, queue]) =>
+      infoOf(
+        name,
+        queue.sort((a, b) => a.ticket - b.ticket),
+      ),
+    ),
+    more,
+  }
+}
+
+function prefixOf({ keyspace = DEFAULT_KEYSPACE, name }: { keyspace?: string; name: Key }): Key {
+  checkKeyspace(keyspace, false)
+  return queuePrefix(keyspace, name)
+}
+
+function infoOf(name: Key, entries: readonly LockEntry[]): LockInfo {
+  const holder = holderOf(entries[0])
+  const queue = entries.map((entry) => ({
+    id: idOf(entry),
+    token: entry.ticket,
+    expiresAt: expiryMs(entry.until),
+    ...(entry.isBroken && { broken: true as const }),
+  }))
+  const shown = holder && { id: idOf(holder), token: holder.ticket, ...textOf(holder.value) }
+  return { name: keyToText(name) ?? name, holder: shown ?? null, queue }
+}
+
+function textOf(value: Uint8Array): { value: string; encoding?: 'base64url' } {
+  if (isUtf8(value)) return { value: asBuffer(value).toString() }
+  return { value: asBuffer(value).toString('base64url'), encoding: 'base64url' }
+}

@@ -1,0 +1,77 @@
+import type { IncomingMessage, ServerResponse } from 'node:http'
+import { type Clock, type Key, prefixEnd } from '@cordillera/base'
+import { CoordinationStore, LockQueues } from '@cordillera/coordination'
+import type { Access } from '@cordillera/ranges'
+import type { Logins } from '../access/logins.js'
+import type { Gate } from '../gate.js'
+import { DEFAULT_TIMEOUT_MS } from '../limits.js'
+import type { ServedRouter } from '../served-node.js'
+
+const LINGER_MS = 1_000
+const WATCH = { since: undefined, progressMs: 60_000, stallMs: 60_000 }
+
+/**
+ * Gives requests access to locks. They pass the load limit, because a refused renewal ends a lock.
+ * All waiting requests share their watches and scans, so their grants are checked here.
+ */
+export class ServedLocks {
+  readonly #clock: Clock
+  readonly #gate: Gate
+  readonly #logins: Logins | undefined
+  readonly #queues: LockQueues
+
+  constructor(clock: Clock, gate: Gate, logins: Logins | undefined) {
+    this.#clock = clock
+    this.#gate = gate
+    this.#logins = logins
+    this.#queues = new LockQueues(
+      this.#storeOver(() => gate.unguardedRouter()),
+      LINGER_MS,
+    )
+  }
+
+  /** The store, limited to the caller's grants. */
+  storeOf(req: IncomingMessage): CoordinationStore {
+    return this.#storeOver(() => this.#gate.router(req))
+  }
+
+  requireAccess(req: IncomingMessage, access: Access, prefix: Key): void {
+    this.#logins?.of(req).requireAccess(access, prefix, prefixEnd(prefix)!)
+  }
+
+  /** Runs a wait on the queue at `prefix`. Its signal aborts if the client leaves or the server closes. */
+  async wait<Result>(
+    req: IncomingMessage,
+    res: ServerResponse,
+    prefix: Key,
+    run: (queues: LockQueues, signal: AbortSignal) => Promise<Result>,
+  ): Promise<Result> {
+    this.requireAccess(req, 'read', prefix)
+    const stop = new AbortController()
+    const abort = (): void => stop.abort()
+    const unsubscribe = this.#gate.onClosing(abort)
+    res.once('close', abort)
+    try {
+      const result = await run(this.#queues, stop.signal)
+      // A wait can outlast a grant or a token.
+      this.requireAccess(req, 'read', prefix)
+      return result
+    } finally {
+      unsubscribe()
+      res.off('close', abort)
+    }
+  }
+
+  close(): void {
+    this.#queues.close()
+  }
+
+  #storeOver(router: () => ServedRouter): CoordinationStore {
+    const clock = this.#clock
+    return new CoordinationStore({
+      clock,
+      send: async (call) => call(router(), clock.now() + DEFAULT_TIMEOUT_MS),
+      watch: (plan) => router().watch({ ...WATCH, ...plan }),
+    })
+  }
+}
