@@ -62,7 +62,7 @@ export interface NodePorts {
   readonly logLinesDropped?: () => number
   readonly clock: Clock
   readonly random: Random
-  /** The total time that the event loop has spent working rather than waiting. */
+  /** The total time that the event loop has worked, or that the process has used its CPU limit. */
   readonly busyMs: () => number
   /** Holds the identity and other small files. */
   readonly identityDisk: Disk

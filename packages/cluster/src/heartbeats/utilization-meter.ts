@@ -1,6 +1,6 @@
 import type { Clock } from '@cordillera/base'
 
-/** Tracks the share of time that the event loop works, averaged over the last few seconds. */
+/** Tracks the share of time that the process is busy, averaged over the last few seconds. */
 export class UtilizationMeter {
   utilization = 0
   readonly #clock: Clock

@@ -1,18 +1,18 @@
 import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import type { Logger } from '@cordillera/base'
-import { availableBytes } from '@cordillera/runtime'
+import { availableBytes, busyMeter } from '@cordillera/runtime'
 import { type Allocator, tuneAllocator } from './glibc-allocator.js'
 
 const TARGET_BYTES = 256 << 20
 const MEMORY_SHARE = 1 / 8
 /** Larger heaps, as with thousands of Raft groups, keep V8's default. */
 const SMALL_BYTES = 80 << 20
-const SAMPLE_MS = 10_000
-/** Share of one core. A less busy node has time to collect garbage. */
+const SAMPLE_MS = 3_000
+/** A less busy node has time to collect garbage. */
 const BUSY_SHARE = 0.2
-/** Consecutive busy samples. By then, startup is over and the heap size has settled. */
-const BUSY_SAMPLES = 3
+/** The heap's size is judged by this many samples, and one busy sample among them is enough. */
+const SAMPLES = 5
 /** V8 starts a slow, incremental collection only after buffers have grown by this much. */
 const V8_BUFFER_BYTES = 64 << 20
 const BUFFER_SHARE = 1 / 24
@@ -26,15 +26,14 @@ const COLLECTING_SHARE = 0.1
  */
 export function tuneHeapGrowth(processes = 1): void {
   const targetBytes = Math.min(TARGET_BYTES, (availableBytes() / processes) * MEMORY_SHARE)
-  let before = process.cpuUsage()
-  let sizes: number[] = []
+  const busyMs = busyMeter()
+  let samples: { busyMs: number; bytes: number }[] = []
   const sample = (): void => {
-    const { user, system } = process.cpuUsage(before)
-    before = process.cpuUsage()
-    const isBusy = user + system >= BUSY_SHARE * SAMPLE_MS * 1_000
-    sizes = isBusy ? [getHeapStatistics().used_heap_size, ...sizes].slice(0, BUSY_SAMPLES) : []
+    samples = [{ busyMs: busyMs(), bytes: getHeapStatistics().used_heap_size }, ...samples].slice(0, SAMPLES)
+    const isBusy = samples.slice(1).some((older, i) => samples[i]!.busyMs - older.busyMs >= BUSY_SHARE * SAMPLE_MS)
     // The smallest sample includes the least garbage.
-    const percent = sizes.length < BUSY_SAMPLES ? 0 : growingPercent(Math.min(...sizes), targetBytes)
+    const leastBytes = Math.min(...samples.map(({ bytes }) => bytes))
+    const percent = isBusy && samples.length === SAMPLES ? growingPercent(leastBytes, targetBytes) : 0
     setFlagsFromString(`--heap-growing-percent=${percent}`)
   }
   setInterval(sample, SAMPLE_MS).unref()

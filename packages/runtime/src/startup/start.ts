@@ -1,3 +1,4 @@
+import { busyMeter } from '../platform/available-cores.js'
 import { performance } from 'node:perf_hooks'
 import { CordilleraError, everyTick, type Logger, sleep } from '@cordillera/base'
 import { CordilleraNode, isGreeting, NODE_METRICS, type NodeConfig, type NodePorts } from '@cordillera/node'
@@ -250,7 +251,7 @@ export async function startInDirectory(
     ports.observer?.onLogSync?.(sample)
   }
   const observer = { ...ports.observer, onLogSync }
-  const busyMs = (): number => performance.eventLoopUtilization().active
+  const busyMs = busyMeter()
   const node = await CordilleraNode.start(
     {
       ...config,
