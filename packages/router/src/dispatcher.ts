@@ -37,7 +37,7 @@ import {
   WriteBatch,
 } from './batch.js'
 import type { RouterLimits } from './limits.js'
-import { INTENT_PAUSE_MS, LOOKUP_MS } from './limits.js'
+import { INTENT_PAUSE_MS, joiningCountMin, LOOKUP_MS } from './limits.js'
 import type { Numbering } from './numbering.js'
 import { denied, diskFull, outcomeError, scattered, snapshotExpired, timedOut, unreadable } from './refusals.js'
 import { Route } from './route.js'
@@ -255,10 +255,12 @@ export class Dispatcher {
 
   /** Returns false if it sent nothing. */
   #sendWaiting(route: BatchRoute, extra: number): boolean {
+    const { limits, stats } = this.#deps
+    const countMin = extra === 0 ? joiningCountMin(stats.operationsWaiting, limits) : 0
     let hasSent = false
     while (!route.isEmpty) {
       const node = route.leader.target(route.descriptor!.replicas)
-      const batch = node === 0 ? undefined : route.tryTakeNext(this.#deps.limits, extra)
+      const batch = node === 0 ? undefined : route.tryTakeNext(limits, extra, countMin)
       if (batch === undefined) break
       this.#send(batch, node)
       hasSent = true

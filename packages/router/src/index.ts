@@ -1,6 +1,6 @@
 export type { Done } from './batch.js'
 export { IdAllocator } from './id-allocator.js'
-export { defaultRouterLimits, type RouterLimits } from './limits.js'
+export { defaultRouterLimits, joiningCountMin, type RouterLimits } from './limits.js'
 export type { MergedScanPlan } from './merged-scan.js'
 export { Router } from './router.js'
 export type { RouterStats } from './router-stats.js'

@@ -27,6 +27,17 @@ export const defaultRouterLimits: RouterLimits = {
   pastRequestsInFlightMax: 32,
 }
 
+const CROWDED_OPERATIONS = 128
+const CROWDED_SHARE = 0.25
+
+/**
+ * The operations that a batch needs to join another one in flight to its range. Without this
+ * minimum, batches would shrink as ranges multiply. See decision 0001.
+ */
+export function joiningCountMin(unanswered: number, { requestOperationsMax }: RouterLimits): number {
+  return unanswered > CROWDED_OPERATIONS ? Math.min(unanswered * CROWDED_SHARE, requestOperationsMax) : 0
+}
+
 /** A write that meets an intent is retried after a random pause of up to this length. */
 export const INTENT_PAUSE_MS = 10
 /** Timeout for fetching a transaction's record or a fresh timestamp. */

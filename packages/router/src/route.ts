@@ -11,6 +11,7 @@ interface Queued {
   /** Newer batches have higher ids. */
   readonly id: number
   readonly epochVersion: number
+  readonly count: number
 }
 
 const KEPT_BUILDER_BYTES_MAX = 64 * 1024
@@ -96,16 +97,19 @@ export class Route<Batch extends Queued> {
     this.#close(batch)
   }
 
-  /** Takes the next batch from a lane that is below its limit plus `extra`. */
-  tryTakeNext(limits: RouterLimits, extra: number): Batch | undefined {
+  /**
+   * Takes the next batch from a lane that is below its limit plus `extra`. An open batch with fewer
+   * than `countMin` operations waits until its lane is idle.
+   */
+  tryTakeNext(limits: RouterLimits, extra: number, countMin: number): Batch | undefined {
     const requestsInFlightMax = limits.requestsInFlightMax + extra
     const pastRequestsInFlightMax = limits.pastRequestsInFlightMax + extra
     const { outcome, write, read, past } = this.#waiting
     const inFlight = this.#currentInFlight()
     return (
       this.#tryTake(outcome, inFlight.outcome < pastRequestsInFlightMax) ??
-      this.#tryTake(write, inFlight.write < requestsInFlightMax) ??
-      this.#tryTake(read, inFlight.read < requestsInFlightMax) ??
+      this.#tryTake(write, inFlight.write < (isSmall(this.open.write, write, countMin) ? 1 : requestsInFlightMax)) ??
+      this.#tryTake(read, inFlight.read < (isSmall(this.open.read, read, countMin) ? 1 : requestsInFlightMax)) ??
       this.#tryTake(past, inFlight.past < pastRequestsInFlightMax)
     )
   }
@@ -142,6 +146,10 @@ export class Route<Batch extends Queued> {
     }
     return this.#inFlight
   }
+}
+
+function isSmall(open: Queued | undefined, queue: readonly Queued[], countMin: number): boolean {
+  return open !== undefined && open === queue[0] && open.count < countMin
 }
 
 function perLane<T>(create: () => T): Record<Lane, T> {

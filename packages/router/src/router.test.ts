@@ -110,6 +110,22 @@ describe('batching', () => {
     ])
   })
 
+  test('in a crowded router, only a large batch joins another one in flight', () => {
+    const s = setUp({ requestsInFlightMax: 2 })
+    settle(s, 'a')
+    const put = (count: number): number[] => {
+      for (let i = 0; i < count; i++) s.put(`${i}`)
+      s.clock.turn()
+      return s.calls.sent.map(({ request }) => keysOf(request).length)
+    }
+    expect(put(300)).toEqual([300])
+    expect(put(50)).toEqual([300])
+    expect(put(50)).toEqual([300, 100])
+    expect(put(1)).toEqual([300, 100])
+    for (const { request, reply } of [...s.calls.sent]) reply(written(request))
+    expect(put(0)).toEqual([300, 100, 1])
+  })
+
   test('operations share the next request while all slots are in use', () => {
     const s = setUp({ requestsInFlightMax: 2 })
     settle(s, 'a')
