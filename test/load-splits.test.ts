@@ -19,7 +19,7 @@ const THROTTLE = `process.on('SIGUSR2', function block() {
   setImmediate(block)
 })`
 
-test('a busy range splits near the middle of its load, unless it has one hot key', async () => {
+test('a busy range splits within its load, unless it has one hot key', async () => {
   const runtimeFlags = ['--import', `data:text/javascript,${encodeURIComponent(THROTTLE)}`]
   const cluster = await LocalCluster.create({ directory: scratchDirectory(), runtimeFlags })
   afterTest(() => cluster.close())
@@ -44,7 +44,7 @@ test('a busy range splits near the middle of its load, unless it has one hot key
     while (hasHotKey && !isStopped) await ask('/v1/kv/a-hot-key')
     for (let i = 0; !isStopped; i++) {
       const key = `user${String((id * 37 + i * 101) % KEYS).padStart(8, '0')}-${id}`
-      if (i % 2 === 0) {
+      if (i % 10 === 0) {
         await ask(`/v1/kv/${key}`, `${i}`)
         written.set(key, `${i}`)
       } else await ask(`/v1/kv/${key}`)

@@ -45,7 +45,7 @@ export const CLUSTER_SETTINGS = {
     minimum: 0,
     maximum: 10_000_000,
     description:
-      'Split ranges with more reads and writes per second than this, if their leader is busy and another machine or core has room; 0: never.',
+      'Split ranges with more reads and writes per second than this, if their leader is busy, another machine or core has room, and the split pays; 0: never.',
   },
   deadNodeAfterMs: {
     type: 'integer',

@@ -60,7 +60,7 @@ const STARTING_MS = 30_000
 const REPORT_DELAY_MS = 4_000
 /** How long the rules leave a range alone after its operator failed or was cancelled. */
 const BACK_OFF_MS = 30_000
-/** After a split for load, the halves move and throughput rises within this time. */
+/** After a split or a replica move for load, throughput rises within this time. */
 const SHIFTING_MS = 15_000
 
 /**
@@ -151,7 +151,7 @@ export class DriverTerm {
     if (picture === undefined) return
     const decisions = decide(picture)
     for (const decision of decisions) void this.#startOperator(decision)
-    if (decisions.some(({ kind, code }) => kind === 'split' && code === 'load'))
+    if (decisions.some(({ operator, code }) => code === 'load' && operator.kind !== 'transfer-leader'))
       this.#shiftingUntilMs = nowMs + SHIFTING_MS
     if (decisions.length > 0 || picture.underWay.length > 0) return
     // Keep pauses short while a node may soon leave its grace period or be declared dead.

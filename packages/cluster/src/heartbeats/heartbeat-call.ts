@@ -31,7 +31,7 @@ export interface Heartbeat {
    * but they add up when the whole cluster gets busier.
    */
   readonly loadDrift: number
-  /** The share of time that the node's event loop works. */
+  /** See `NodePicture.utilization`. */
   readonly utilization: number
 }
 
@@ -44,7 +44,7 @@ const rangeReport = v.pipe(
     v.tuple([amount, amount, amount, amount, amount, amount]),
     v.boolean(),
     v.array(schema.id),
-    v.nullish(v.object({ kind: v.picklist(['key', 'one-hot-key', 'moving-keys']), key: v.string() })),
+    v.nullish(v.object({ kind: v.picklist(['key', 'one-hot-key', 'moving-keys']), key: v.string(), third: v.optional(v.string()) })),
   ]),
   v.transform(([descriptor, figures, isLoadKnown, behind, loadSplit]): RangeReport => {
     const [term, bytes, readsPerSec, writesPerSec, loadMaxPerSec, unchangedMs] = figures
@@ -61,7 +61,8 @@ function encodeRangeReport(beat: RangeReport, protocol: number): unknown {
 
 function hasValidSplit({ descriptor, loadSplit }: RangeReport): boolean {
   if (loadSplit === undefined) return true
-  return spanContains(descriptor, loadSplit.key) && (loadSplit.kind !== 'key' || loadSplit.key !== descriptor.start)
+  const { kind, key, third = key } = loadSplit
+  return [key, third].every((one) => spanContains(descriptor, one) && (kind !== 'key' || one !== descriptor.start))
 }
 
 /** A node reports to the placement driver, and learns its membership and settings in return. */
@@ -87,7 +88,7 @@ export const HEARTBEAT = defineCall({
     decommissioned: v.optional(v.array(schema.nodeId)),
     /** The node is busy and another could relieve it, so it should sample its requests. */
     wantsSplitKeys: v.optional(v.boolean()),
-    /** A range has just split for load, so the rates of all ranges are changing. */
+    /** A range has just split or moved for load, so the rates of all ranges are changing. */
     isLoadShifting: v.optional(v.boolean()),
     /** Missing until the driver has read them. The node then keeps its current settings. */
     settings: v.optional(

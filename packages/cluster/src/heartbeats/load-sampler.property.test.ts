@@ -85,7 +85,7 @@ describe('the split key', () => {
     const draw = zipf(5_000)
     fc.assert(
       fc.property(seeds, (seed) => {
-        const verdict = sample(400, (_, random) => read(draw(random)), seed).verdict(users)
+        const verdict = sample(600, (_, random) => read(draw(random)), seed).verdict(users)
         expect(verdict?.kind).toBe('key')
         const share = shareBelow(verdict!.key, draw, 5_000)
         expect(Math.min(share, 1 - share)).toBeGreaterThan(0.25)
@@ -102,20 +102,20 @@ describe('the split key', () => {
         .tuple(key, key)
         .map(([one, other]) => [one < other ? one : other, `${one < other ? other : one}\x00`] as const),
     )
-    const many = fc.array(request, { minLength: 256, maxLength: 300 })
+    const many = fc.array(request, { minLength: 512, maxLength: 560 })
     fc.assert(
       fc.property(many, (requests) => {
         const verdict = sample(requests.length, (i) => scan(...requests[i]!)).verdict(all)
-        const last = requests.slice(-256)
+        const last = requests.slice(-512)
         const lesser = (key: Key, part: typeof last): number =>
           Math.min(part.filter(([, end]) => end <= key).length, part.filter(([start]) => start >= key).length)
         const best = Math.max(
-          ...last.map(([start]) => Math.min(lesser(start, last.slice(0, 128)), lesser(start, last.slice(128)))),
+          ...last.map(([start]) => Math.min(lesser(start, last.slice(0, 256)), lesser(start, last.slice(256)))),
         )
-        if (best > 0.35 * 128) {
+        if (best > 0.35 * 256) {
           expect(verdict?.kind).toBe('key')
           const { key } = verdict!
-          expect(Math.min(lesser(key, last.slice(0, 128)), lesser(key, last.slice(128)))).toBe(best)
+          expect(Math.min(lesser(key, last.slice(0, 256)), lesser(key, last.slice(256)))).toBe(best)
         } else expect(verdict?.kind).not.toBe('key')
       }),
       runs,

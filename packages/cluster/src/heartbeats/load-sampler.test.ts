@@ -26,11 +26,18 @@ function sampled(count: number, request: (i: number, random: SeededRandom) => Ra
   return sampler
 }
 
-it('needs 256 samples, and ignores requests without a key', () => {
-  expect(sampled(255, (_, random) => read(user(random.below(100)))).verdict(span)).toBeUndefined()
-  expect(sampled(256, (_, random) => read(user(random.below(100)))).verdict(span)).toMatchObject({ kind: 'key' })
+it('needs 512 samples, and ignores requests without a key', () => {
+  expect(sampled(511, (_, random) => read(user(random.below(100)))).verdict(span)).toBeUndefined()
+  expect(sampled(512, (_, random) => read(user(random.below(100)))).verdict(span)).toMatchObject({ kind: 'key' })
   const ofNoKey = { kind: 'index', rangeId: 2, at: 0 } as const
   expect(sampled(1_000, () => ofNoKey).verdict(span)).toBeUndefined()
+})
+
+it('offers a key after a third of the load, unless a hot key is in the way', () => {
+  const { third } = sampled(512, (i) => read(user((i * 37) % 128))).verdict(span)!
+  expect(third).toBe(user(42))
+  const hot = (i: number): RangeRequest => read(user(i % 2 === 0 ? 5 : 6 + (i % 100)))
+  expect(sampled(512, hot).verdict(span)).toEqual({ kind: 'key', key: user(7) })
 })
 
 it('reports a hot key, unless a split next to it halves the load', () => {
@@ -60,19 +67,19 @@ it('does not split a moving load', () => {
   // The load jumps to 20 other keys. There is no split key while the samples mix both sets.
   const moving = (i: number, random: SeededRandom): RangeRequest => read(user((i < 1_000 ? 0 : 500) + random.below(20)))
   expect(sampled(1_000, moving).verdict(span)?.key).toMatch(/user0000/)
-  expect(sampled(1_128, moving).verdict(span)?.kind).toBe('moving-keys')
-  expect(sampled(1_256, moving).verdict(span)?.key).toMatch(/user0005/)
+  expect(sampled(1_256, moving).verdict(span)?.kind).toBe('moving-keys')
+  expect(sampled(1_512, moving).verdict(span)?.key).toMatch(/user0005/)
 })
 
 it('counts a scan only if it lies entirely on one side', () => {
   const sides = (i: number): RangeRequest => (i % 2 === 0 ? scan(user(0), user(50)) : scan(user(50), user(90)))
-  expect(sampled(256, sides).verdict(span)).toEqual({ kind: 'key', key: user(50) })
+  expect(sampled(512, sides).verdict(span)).toEqual({ kind: 'key', key: user(50) })
   const whole = (i: number): RangeRequest => (i % 2 === 0 ? scan(user(0), span.end) : read(user(i % 100)))
-  expect(sampled(256, whole).verdict(span)).toBeUndefined()
-  expect(sampled(256, () => scan(user(0), null)).verdict({ start: '', end: null })).toBeUndefined()
+  expect(sampled(512, whole).verdict(span)).toBeUndefined()
+  expect(sampled(512, () => scan(user(0), null)).verdict({ start: '', end: null })).toBeUndefined()
 })
 
-it('samples about 40 keys a second, evenly across large requests', () => {
+it('samples about 80 keys a second, evenly across large requests', () => {
   const keys = Array.from({ length: 1_000 }, (_, i) => user(i))
   const block = new WriteBlockBuilder(1)
   for (const [i, key] of keys.entries()) block.put(i + 1, key, new Uint8Array(100))
@@ -80,7 +87,7 @@ it('samples about 40 keys a second, evenly across large requests', () => {
   for (const request of [write, read(...keys)]) {
     const sampler = new LoadSampler(new SeededRandom(5))
     sampler.loadPerSec = 10_000
-    // Ten seconds of load yield about 400 samples.
+    // Ten seconds of load yield about 800 samples.
     for (let i = 0; i < 100; i++) sampler.onRequest(request)
     const verdict = sampler.verdict(span)
     expect(verdict?.kind).toBe('key')
@@ -96,11 +103,11 @@ it('samples about 40 keys a second, evenly across large requests', () => {
 
 it('never picks a bound that is too long for a split command', () => {
   const verdictFor = (length: number) =>
-    sampled(256, (i) => (i % 2 === 0 ? read(user(3)) : scan(user(9).padEnd(length), span.end))).verdict(span)
+    sampled(512, (i) => (i % 2 === 0 ? read(user(3)) : scan(user(9).padEnd(length), span.end))).verdict(span)
   expect(verdictFor(PREFIXED_KEY_BYTES_MAX)?.kind).toBe('key')
   expect(verdictFor(PREFIXED_KEY_BYTES_MAX + 1)).toBeUndefined()
 })
 
 it('reports no hot key outside the range, which would make the heartbeat invalid', () => {
-  expect(sampled(256, () => read('other\x00k')).verdict(span)).toBeUndefined()
+  expect(sampled(512, () => read('other\x00k')).verdict(span)).toBeUndefined()
 })

@@ -4,15 +4,16 @@ import type { RequestSampler } from '@cordillera/replicas'
 import type { RangeRequest } from '@cordillera/rpc'
 import type { LoadSplit } from '../rules/cluster-picture.js'
 
-const SAMPLES = 256
+const SAMPLES = 512
 const HALF = SAMPLES / 2
-export const SAMPLES_PER_SEC = 40
+export const SAMPLES_PER_SEC = 80
 const SIDE_SHARE_MIN = 0.35
+const THIRD_SHARE_MIN = 0.25
 const HOT_SHARE_MIN = 0.5
 
 /**
- * Finds a key that halves a range's load, from a uniform sample of recent requests. A request that
- * is not sampled costs one subtraction.
+ * Finds keys that halve a range's load or cut off a third, from a uniform sample of recent
+ * requests. A request that is not sampled costs one subtraction.
  *
  * Each side must get over `SIDE_SHARE_MIN` of both the older and the newer half of the samples.
  * This avoids useless splits under a moving load, such as ascending keys. A scan that crosses the
@@ -67,15 +68,18 @@ export class LoadSampler implements RequestSampler {
     const newer = smallerSide(starts.slice(HALF), ends.slice(HALF))
     let best = { key: '', least: SIDE_SHARE_MIN * HALF }
     // Keys nearer to either end leave too little load on that side.
-    const middle = [...starts].sort().slice(SIDE_SHARE_MIN * SAMPLES, SAMPLES - SIDE_SHARE_MIN * SAMPLES + 1)
+    const sorted = [...starts].sort()
+    const middle = sorted.slice(SIDE_SHARE_MIN * SAMPLES, SAMPLES - SIDE_SHARE_MIN * SAMPLES + 1)
     for (const key of new Set(middle)) {
-      if (key === span.start || !spanContains(span, key)) continue
-      // A scan's bound may be longer than any key.
-      if (key.length > PREFIXED_KEY_BYTES_MAX) continue
+      if (!maySplit(span, key)) continue
       const least = Math.min(older(key), newer(key))
       if (least > best.least) best = { key, least }
     }
-    if (best.key !== '') return { kind: 'key', key: best.key }
+    if (best.key !== '') {
+      const third = sorted[Math.floor(SAMPLES / 3)]!
+      const isThird = maySplit(span, third) && Math.min(older(third), newer(third)) > THIRD_SHARE_MIN * HALF
+      return isThird ? { kind: 'key', key: best.key, third } : { kind: 'key', key: best.key }
+    }
     const hot = hotKey(starts, ends)
     if (hot !== undefined && spanContains(span, hot)) return { kind: 'one-hot-key', key: hot }
     const latest = starts.at(-1)!
@@ -95,6 +99,11 @@ export class LoadSampler implements RequestSampler {
     this.#ends[this.#oldest] = end
     this.#oldest = (this.#oldest + 1) % SAMPLES
   }
+}
+
+/** A scan's bound may be longer than any key. */
+function maySplit(span: Span, key: Key): boolean {
+  return key !== span.start && spanContains(span, key) && key.length <= PREFIXED_KEY_BYTES_MAX
 }
 
 /** Returns a function that counts the samples on the less busy side of a key. */

@@ -42,7 +42,7 @@ export function costOf(band: Band, value: number): number {
 export interface LoadBand extends Band {
   /** Ranges that exceed an even share on their own. */
   readonly hotRanges: ReadonlySet<ProjectedRange>
-  /** Requests per second per node, leaving out hot ranges and their leaders. */
+  /** The load per node, leaving out hot ranges and their leaders. */
   readonly share: number
 }
 
@@ -54,7 +54,7 @@ export function loadBand(
 ): LoadBand {
   const hotRanges = new Set<ProjectedRange>()
   let rest = 0
-  for (const { load } of ranges) rest += load
+  for (const { load, followerLoad, members } of ranges) rest += load + (members.length - 1) * followerLoad
   let others = nodes
   // Setting a hot range aside only lowers the share, so it stays hot in later passes.
   for (let isStable = nodes === 0; !isStable; ) {
@@ -113,8 +113,12 @@ export function gainOfMove(band: Band, from: number, to: number): number {
   return costOf(band, from) + costOf(band, to) - costOf(band, from - 1) - costOf(band, to + 1)
 }
 
+/** With fewer replicas per node, one replica too many would outweigh an overloaded node. */
+const REPLICAS_UNIT_MIN = 8
+
 export function replicaBand({ receivers, picture }: Projection): Band {
   let total = 0
   for (const { replicas } of receivers) total += replicas
-  return countBand(total, receivers.length, picture.settings.balanceTolerance)
+  const band = countBand(total, receivers.length, picture.settings.balanceTolerance)
+  return { ...band, mean: Math.max(band.mean, REPLICAS_UNIT_MIN) }
 }

@@ -28,7 +28,7 @@ export interface NodePicture extends OnMachine {
   readonly contact: { readonly kind: 'up' | 'down'; readonly sinceMs: number }
   /** The disk is slow, stalled or nearly full, so the node gets no replicas or leaderships. */
   readonly isUnhealthy: boolean
-  /** The share of time that its event loop works, from 0 to 1. */
+  /** The share of time that its event loop works, or of its CPU limit if that is more. */
   readonly utilization: number
 }
 
@@ -51,8 +51,13 @@ export interface RangePicture {
   readonly startIsPinned?: boolean
 }
 
-/** A key that halves the load, one that gets most of it, or one that the load is passing. */
-export type LoadSplit = { readonly kind: 'key' | 'one-hot-key' | 'moving-keys'; readonly key: Key }
+export interface LoadSplit {
+  /** `key` halves the load, gets most of it, or is one that the load is passing. */
+  readonly kind: 'key' | 'one-hot-key' | 'moving-keys'
+  readonly key: Key
+  /** With the kind `key`: a key that has a third of the load before it, if there is one. */
+  readonly third?: Key | undefined
+}
 
 export interface PlacementSettings {
   readonly placementEnabled: boolean
@@ -72,7 +77,7 @@ export interface PlacementSettings {
   readonly leaderGraceMs: number
   /** How far a node's replicas, leaders and load may be from the mean, as a fraction of it. */
   readonly balanceTolerance: number
-  /** Smaller differences in load are not worth a move. */
+  /** Smaller differences in load are not worth a move. The unit is one read. */
   readonly balanceLoadMinPerSec: number
   /** Concurrent snapshots. Limits per node apply to each direction separately. */
   readonly movesPerNodeMax: number

@@ -3,11 +3,12 @@ import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { whyBlocked } from './candidates.js'
 import type { ClusterPicture } from './cluster-picture.js'
 import { describeAction, describeMissing, describeRefusal } from './describe.js'
+import { balanceFollowers, hasBusyFollowers } from './follower-balance.js'
 import { chooseDrain, chooseRepair, repairUrgency } from './keep-replicas.js'
 import { LeaderBalance } from './leader-balance.js'
-import { chooseLoadSplit } from './load-splits.js'
+import { chooseEarlyLoadSplit, chooseLoadSplit } from './load-splits.js'
 import type { Action, Choice, Decision, DecisionKind, Explanation } from './operator.js'
-import { type ProjectedRange, Projection } from './projection.js'
+import { type ProjectedNode, type ProjectedRange, Projection } from './projection.js'
 import { REASONS, type RefusalCode, verdictOf } from './reasons.js'
 import { ReplicaBalance } from './replica-balance.js'
 import { chooseMerge, chooseSizeSplit, pairForMerges } from './split-and-merge.js'
@@ -47,12 +48,14 @@ class DecisionRound {
     this.#ask('drain-leaders', chooseDrain)
     this.#ask('split', chooseSizeSplit)
     this.#ask('spread-replicas', chooseSpread)
+    this.#ask('split', chooseEarlyLoadSplit)
     const leaders = new LeaderBalance(this.#cluster)
     const mayMoveReplicas = !this.#isRepairing && !this.#isNodeSilent()
     if (mayMoveReplicas) {
       new ReplicaBalance(this.#cluster, leaders).decide((action) => this.#take('balance-replicas', action))
     }
     leaders.decide((action) => this.#take('balance-leaders', action), mayMoveReplicas)
+    if (mayMoveReplicas) balanceFollowers(this.#cluster, leaders, (action) => this.#take('balance-replicas', action))
     this.#ask('split', chooseLoadSplit)
     this.#ask('merge', chooseMerge)
   }
@@ -110,12 +113,16 @@ class DecisionRound {
   #whyReplicasStay(range: ProjectedRange): RefusalCode {
     const blocked = whyBlocked(range)
     if (blocked !== undefined) return blocked
-    const balance = new ReplicaBalance(this.#cluster, new LeaderBalance(this.#cluster))
-    if (!this.#cluster.receivers.some((node) => balance.isOutside(node))) return 'balanced'
+    const loads = new LeaderBalance(this.#cluster)
+    const counts = new ReplicaBalance(this.#cluster, loads)
+    const isUneven = (node: ProjectedNode): boolean =>
+      counts.isOutside(node) || (hasBusyFollowers(range) && node !== range.leader && loads.isOverloaded(node))
+    if (!this.#cluster.receivers.some(isUneven)) return 'balanced'
     if (this.#isRepairing) return 'repairs-first'
     if (this.#isNodeSilent()) return 'node-down'
     if (range.partner !== undefined) return 'may-merge'
-    return range.members.some((node) => balance.isOutside(node)) ? 'no-better-node' : 'balanced'
+    if (loads.isUnsettled(range)) return 'load-unknown'
+    return range.members.some(isUneven) ? 'no-better-node' : 'balanced'
   }
 
   #whyLeaderStays(range: ProjectedRange): RefusalCode {

@@ -1,6 +1,6 @@
 import { mebibytes, roughDuration } from '@cordillera/base'
 import { liveCount } from './candidates.js'
-import { BUSY_UTILIZATION } from './load-splits.js'
+import { BUSY_UTILIZATION, splitOutlook } from './load-splits.js'
 import { countMachines } from './machines.js'
 import type { Action, ActionCode, DecisionKind } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
@@ -15,7 +15,7 @@ export function describeAction(cluster: Projection, { code, operator }: Action):
   switch (operator.kind) {
     case 'split':
       if (code !== 'size')
-        return `serves ${rate(range.load)} on a node that is ${percent(range.leader!.utilization)} busy, and another node has room`
+        return `serves ${rate(range.requests)} on a node that is ${percent(range.leader!.utilization)} busy; ${describeOutlook(cluster, range)}`
       return `holds ${mebibytes(range.picture.bytes)}, more than the limit of ${mebibytes(rangeSplitBytes)}`
     case 'merge':
       return `range ${operator.rangeId} and range ${operator.rightId} are small and cold`
@@ -32,7 +32,12 @@ export function describeAction(cluster: Projection, { code, operator }: Action):
   }
 }
 
-function whyMoved({ picture }: Projection, code: ActionCode, from: ProjectedNode, to: ProjectedNode): string {
+function describeOutlook(cluster: Projection, range: ProjectedRange): string {
+  const { gain, cost } = splitOutlook(cluster, range, range.leader!.load)
+  return `an even load would allow ${percent(gain)} more requests, and smaller batches would cost ${percent(cost)}`
+}
+
+function whyMoved({ picture, meanLoad }: Projection, code: ActionCode, from: ProjectedNode, to: ProjectedNode): string {
   const reasons: Partial<Record<ActionCode, string>> = {
     'dead-node': `node ${from.nodeId} has been unreachable for more than ${picture.settings.deadAfterMs / 1000} s`,
     decommission: `node ${from.nodeId} is being decommissioned`,
@@ -41,7 +46,7 @@ function whyMoved({ picture }: Projection, code: ActionCode, from: ProjectedNode
     'align-for-merge': 'a merge needs the replicas on the same nodes as the left neighbour',
     'replica-count': `node ${from.nodeId} holds ${from.replicas} replicas and node ${to.nodeId} holds ${to.replicas}`,
     'leader-count': `node ${from.nodeId} leads ${from.leaders} ranges and node ${to.nodeId} leads ${to.leaders}`,
-    load: `node ${from.nodeId} serves ${rate(from.load)} and node ${to.nodeId} serves ${rate(to.load)}`,
+    load: `the replicas on node ${from.nodeId} take ${percent(from.load / meanLoad)} of the mean CPU time, and those on node ${to.nodeId} take ${percent(to.load / meanLoad)}`,
   }
   return reasons[code] ?? code
 }
@@ -70,15 +75,17 @@ export function describeRefusal(
     case 'enough-replicas':
       return describeReplicas(cluster, range)
     case 'hot-range':
-      return `serves ${rate(range.load)}, more than any node's fair share: only a split would help`
+      return `serves ${rate(range.requests)}, more than any node's fair share: moving it would not help`
     case 'below-limits': {
       const [size, limit] = [mebibytes(range.picture.bytes), mebibytes(settings.rangeSplitBytes)]
       return settings.splitLoadPerSec === Number.POSITIVE_INFINITY
         ? `${size} is below the limit of ${limit}; splitting by load is off because rangeSplitLoadPerSec is 0`
-        : `${size} and ${rate(range.load)} are below the limits of ${limit} and ${rate(settings.splitLoadPerSec)}`
+        : `${size} and ${rate(range.requests)} are below the limits of ${limit} and ${rate(settings.splitLoadPerSec)}`
     }
     case 'leader-not-busy':
-      return `serves ${rate(range.load)}, but its leader is only ${percent(range.leader!.utilization)} busy; splits for load start at ${percent(BUSY_UTILIZATION)}`
+      return `serves ${rate(range.requests)}, but its leader is only ${percent(range.leader!.utilization)} busy; splits for load start at ${percent(BUSY_UTILIZATION)}`
+    case 'would-not-pay':
+      return `a split would not pay: ${describeOutlook(cluster, range)}; followers do much of the work of a write, so add nodes`
     case 'cooldown': {
       const changedMs = Math.max(range.picture.lastChangedMs, ranges[range.at + 1]?.picture.lastChangedMs ?? 0)
       const agoSec = Math.round((nowMs - changedMs) / 1000)
@@ -118,7 +125,7 @@ export function describeMissing(cluster: Projection, range: ProjectedRange): str
 }
 
 function percent(share: number): string {
-  return `${Math.floor(share * 100)} %`
+  return `${Math.max(0, Math.floor(share * 100 + 1e-9))} %`
 }
 
 function rate(perSec: number): string {

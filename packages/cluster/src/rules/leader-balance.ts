@@ -16,11 +16,13 @@ import {
   replicaBand,
 } from './bands.js'
 import { canReceive, canSend, canTakeOver, canTransfer, mayHold, replacement, transfer } from './candidates.js'
+import { SETTLING_MS } from './load-splits.js'
 import type { Action, ActionCode } from './operator.js'
-import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
+import { leadershipLoad, type ProjectedNode, type ProjectedRange, type Projection } from './projection.js'
 
 /**
- * Balances leader counts and load together, by one sum of costs. See decision 0004.
+ * Balances leader counts and load together, by one sum of costs. See decision 0004. The rules that
+ * move replicas ask this class what a move does to the load.
  *
  * The system range's leader is never transferred. It runs these rules, and its successor would have
  * to rebuild the picture and might then move it back.
@@ -65,7 +67,7 @@ export class LeaderBalance {
     for (const node of isLoadUneven ? this.#worstFirst() : []) this.#exchangeFor(node, take)
     if (!mayMoveReplicas || leading.some(({ transfersFrom }) => transfersFrom > 0)) return
     for (const node of this.#worstFirst()) {
-      if (this.#loadOf(node) <= this.#loads.high) continue
+      if (!this.isOverloaded(node)) continue
       const choice = this.#bestMoveFrom(node)
       if (choice === undefined) continue
       take(choice)
@@ -77,12 +79,37 @@ export class LeaderBalance {
     return isOutside(this.#countsOf(node), node.leaders) || isOutside(this.#loads, this.#loadOf(node))
   }
 
+  isOverloaded(node: ProjectedNode): boolean {
+    return this.#loadOf(node) > this.#loads.high
+  }
+
+  /**
+   * A snapshot costs more than a transfer, so it needs twice the margin. Measurements of a large
+   * range are off by more, so it needs more still. `difference` is as in {@link Gain}.
+   */
+  isWorthSnapshot(load: number, difference: number): boolean {
+    return load >= this.#marginPerSec / 2 && difference >= 2 * this.#marginPerSec + load * NOISE
+  }
+
+  /** The cost saved by moving this much load. A hot range counts in full, so nothing joins it. */
+  gainOfShift(load: number, from: ProjectedNode, to: ProjectedNode, added = load): number {
+    const before = costOf(this.#loads, from.load) + costOf(this.#loads, to.load)
+    return LOAD_WEIGHT * (before - costOf(this.#loads, from.load - load) - costOf(this.#loads, to.load + added))
+  }
+
+  /** A large range that has just split has only an estimated load, and may soon split again. */
+  isUnsettled(range: ProjectedRange): boolean {
+    return this.#large.has(range) && this.#cluster.picture.nowMs - range.picture.lastChangedMs < SETTLING_MS
+  }
+
   isHot(range: ProjectedRange): boolean {
     return this.#loads.hotRanges.has(range)
   }
 
   isLargest(range: ProjectedRange, node: ProjectedNode): boolean {
-    return this.#largestAt[node.at] === range
+    const system = this.#cluster.range(SYSTEM_RANGE_ID)
+    // The oracle stays in any case, so a range beside a busy oracle must be free to go.
+    return this.#largestAt[node.at] === range && !(system?.leader === node && system.load > this.#marginPerSec)
   }
 
   #isOutsideInner(node: ProjectedNode): boolean {
@@ -155,7 +182,7 @@ export class LeaderBalance {
     if (best === undefined) return
     const { given, taken, other } = best
     const transfers = [transfer(given, node, other), transfer(taken, other, node)]
-    for (const operator of given.load > taken.load ? transfers : transfers.reverse()) {
+    for (const operator of leadershipLoad(given) > leadershipLoad(taken) ? transfers : transfers.reverse()) {
       take({ code: 'load', operator })
     }
   }
@@ -167,16 +194,16 @@ export class LeaderBalance {
   #bestExchange(node: ProjectedNode, other: ProjectedNode, held: readonly ProjectedRange[]): Exchange | undefined {
     const takeable = held.filter((range) => range.leader === other && canTakeOver(range, node))
     if (takeable.length === 0) return undefined
-    takeable.sort((a, b) => a.load - b.load)
-    const apart = this.#loadOf(node) - this.#loadOf(other)
+    takeable.sort((a, b) => leadershipLoad(a) - leadershipLoad(b))
+    const apart = node.load - other.load
     // Close half the gap, or less if the margin requires it.
     const wanted = Math.sign(apart) * Math.min(Math.abs(apart) / 2, Math.abs(apart) - this.#marginPerSec)
     let best: Exchange | undefined
     for (const given of held) {
       if (given.leader !== node || !canTakeOver(given, other)) continue
-      const above = countWhile(takeable, ({ load }) => load < given.load - wanted)
+      const above = countWhile(takeable, (range) => leadershipLoad(range) < leadershipLoad(given) - wanted)
       for (const taken of takeable.slice(Math.max(0, above - 1), above + 1)) {
-        const gain = this.#gainOfExchange(node, other, given.load - taken.load)
+        const gain = this.#gainOfExchange(node, other, leadershipLoad(given) - leadershipLoad(taken))
         if (gain > (best?.gain ?? 0)) best = { given, taken, gain }
       }
     }
@@ -194,7 +221,7 @@ export class LeaderBalance {
 
   /** Returns 0 unless the exchange halves the cost and keeps the margin. */
   #gainOfExchange(node: ProjectedNode, other: ProjectedNode, difference: number): number {
-    const [load, otherLoad] = [this.#loadOf(node), this.#loadOf(other)]
+    const [load, otherLoad] = [node.load, other.load]
     const left = difference > 0 ? load - (otherLoad + difference) : otherLoad - (load - difference)
     if (left < this.#marginPerSec || Math.abs(difference) < this.#marginPerSec / 2) return 0
     const before = costOf(this.#loads, load) + costOf(this.#loads, otherLoad)
@@ -222,23 +249,35 @@ export class LeaderBalance {
   #gainOf(range: ProjectedRange, from: ProjectedNode, to: ProjectedNode): Gain | undefined {
     if (range.rangeId === SYSTEM_RANGE_ID || this.isLargest(range, from)) return undefined
     const counts = this.#gainOfCount(range, from, to)
-    const { gain: loads, difference } = this.#gainOfLoad(range, from, to)
+    // A sole voter leaves nothing behind.
+    const load = range.voters.length === 1 ? range.load : leadershipLoad(range)
+    const added = range.members.includes(to) ? load : range.load
+    const loads = this.gainOfShift(load, from, to, added)
+    const difference = from.load - to.load - added
     if (!isWorthwhile(counts, loads)) return undefined
-    const isForLoad = loads > 0 && range.load >= this.#loadMinPerSec && difference >= this.#marginPerSec
+    const isForLoad = loads > 0 && load >= this.#loadMinPerSec && difference >= this.#marginPerSec + (load * NOISE) / 2
     // Do not pass leaderships through a node that already has too many.
     const hasRoom = to.leaders < this.#countsOf(to).innerHigh
     // Even counts are not worth overloading a node. That would undo a split for load.
     const overloads =
-      loads < 0 && range.load >= this.#marginPerSec && this.#loadOf(from) - difference > this.#loads.high
+      loads < 0 && load >= this.#marginPerSec && to.load + added > this.#loads.high
     const isForCount = hasRoom && !overloads && counts >= this.#countGainMin && from.leaders - to.leaders >= 2
     if (!isForLoad && !isForCount) return undefined
     return { total: counts + loads, difference, code: isForLoad && loads >= counts ? 'load' : 'leader-count' }
   }
 
-  /** True if a replica move with this `gain` still pays when the leadership moves with it. */
-  mayMoveWithReplica(range: ProjectedRange, from: ProjectedNode, to: ProjectedNode, gain: number): boolean {
+  /** True if a replica move that evens out counts by `gain` still pays with the load that it moves. */
+  mayMoveReplica(range: ProjectedRange, from: ProjectedNode, to: ProjectedNode, gain: number): boolean {
+    const { followerLoad } = range
+    if (range.leader !== from) {
+      // Copying a large range slows down a busy cluster, so it must not be for the counts alone.
+      const relieves = to.mayLead && from.load - to.load > followerLoad + this.#marginPerSec
+      if (this.#large.has(range) && followerLoad > 0 && (!relieves || this.isUnsettled(range))) return false
+      return isWorthwhile(gain, this.gainOfShift(followerLoad, from, to))
+    }
+    if (!to.mayLead) return true
     if (this.isLargest(range, from)) return false
-    return isWorthwhile(gain, this.#gainOfCount(range, from, to), this.#gainOfLoad(range, from, to).gain)
+    return isWorthwhile(gain, this.#gainOfCount(range, from, to), this.gainOfShift(range.load, from, to))
   }
 
   #gainOfCount(range: ProjectedRange, from: ProjectedNode, to: ProjectedNode): number {
@@ -251,46 +290,43 @@ export class LeaderBalance {
     )
   }
 
-  #gainOfLoad(range: ProjectedRange, from: ProjectedNode, to: ProjectedNode): { gain: number; difference: number } {
-    const before = this.#loadOf(from)
-    const after = movableLoad(this.#loads, to.load + range.load, this.#largestLoadWith(range, to))
-    const costBefore = costOf(this.#loads, before) + costOf(this.#loads, this.#loadOf(to))
-    const costAfter = costOf(this.#loads, before - range.load) + costOf(this.#loads, after)
-    return { gain: LOAD_WEIGHT * (costBefore - costAfter), difference: before - after }
-  }
-
   /** Sheds load to a node without a replica, which replaces a follower and then leads. */
   #bestMoveFrom(node: ProjectedNode): Action | undefined {
     let best: { range: ProjectedRange; follower: ProjectedNode; to: ProjectedNode; total: number } | undefined
     const targets = this.#cluster.leading.filter((to) => this.#loadOf(to) <= this.#loads.share)
     for (const range of node.held) {
       if (range.leader !== node || range.state !== 'free' || range.partner !== undefined) continue
-      if (range.load < this.#marginPerSec / 2 || !canSend(this.#cluster, range)) continue
+      if (range.load < this.#marginPerSec / 2 || !canSend(this.#cluster, range) || this.isUnsettled(range)) continue
       if (!range.voters.every(({ isUp, at }) => isUp && at >= 0)) continue
       for (const to of targets) {
         if (range.members.includes(to) || !canReceive(this.#cluster, to, range)) continue
         const gain = this.#gainOf(range, node, to)
-        // A snapshot costs more than a transfer, so it needs twice the margin.
-        if (gain?.code !== 'load' || gain.difference < 2 * this.#marginPerSec) continue
-        if (best !== undefined && gain.total <= best.total) continue
+        if (gain?.code !== 'load' || !this.isWorthSnapshot(range.load, gain.difference)) continue
         const follower = this.#followerToReplace(range, to)
         if (follower === undefined) continue
         const replicas = gainOfMove(this.#replicas, follower.replicas, to.replicas)
-        const total = gain.total + replicas
-        if (isWorthwhile(gain.total, replicas) && (best === undefined || total > best.total))
+        const relief = follower === node ? 0 : this.#reliefOf(follower, range.followerLoad)
+        const total = gain.total + replicas + relief
+        if (isWorthwhile(gain.total + relief, replicas) && (best === undefined || total > best.total))
           best = { range, follower, to, total }
       }
     }
     return best && { code: 'load', operator: replacement(best.range, best.follower, best.to, true) }
   }
 
+  #reliefOf({ load }: ProjectedNode, by: number): number {
+    return LOAD_WEIGHT * (costOf(this.#loads, load) - costOf(this.#loads, load - by))
+  }
+
   /** The follower on the fullest node that can go without losing diversity, or the only voter. */
   #followerToReplace(range: ProjectedRange, to: ProjectedNode): ProjectedNode | undefined {
+    const isFuller = (a: ProjectedNode, b: ProjectedNode): boolean =>
+      range.followerLoad >= this.#marginPerSec ? a.load > b.load : a.replicas > b.replicas
     let best: ProjectedNode | undefined
     for (const follower of range.voters) {
       if (follower === range.leader && range.voters.length > 1) continue
       if (!mayHold(range, to, follower) || this.#cluster.diversityGain(range, follower, to) < 0) continue
-      if (best === undefined || follower.replicas > best.replicas) best = follower
+      if (best === undefined || isFuller(follower, best)) best = follower
     }
     return best
   }
@@ -298,6 +334,8 @@ export class LeaderBalance {
 
 /** Load weighs more than leader counts, which only predict future load. */
 const LOAD_WEIGHT = 4
+/** How far the loads of two equal ranges may seem apart, as a share. */
+const NOISE = 0.25
 
 interface Transfer {
   readonly range: ProjectedRange

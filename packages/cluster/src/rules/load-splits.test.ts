@@ -28,15 +28,31 @@ it.each<[string, Partial<SmallPicture>]>([
   ['no no-room', { nodes: ['host=a', 'host=a', 'host=b'], utilizations: [0.95, 0.1, 0.9] }],
   ['no no-room', { states: { 2: 'down', 3: 'draining' } }],
   ['no load-is-even', { ranges: [ledBy(1, 9_000), ledBy(2, 8_000), ledBy(3, 8_000)] }],
+  ['no would-not-pay', { ranges: [ledBy(1, 0, { writesPerSec: 9_000 })] }],
   ['no movable-whole', { ranges: [1, 2, 3].map(() => ledBy(1, 3_000, { behind: [2, 3] })) }],
   ['no one-hot-key', { ranges: [ledBy(1, 9_000, { loadSplit: { kind: 'one-hot-key', key } })] }],
   ['no moving-keys', { ranges: [ledBy(1, 9_000, { loadSplit: { kind: 'moving-keys', key } })] }],
   ['wait no-sample', { ranges: [{ on: [1, 2, 3], readsPerSec: 9_000 }] }],
-  ['wait leader-shedding', { ranges: [ledBy(1, 9_000), ledBy(1, 8_000)] }],
+  ['wait leader-shedding', { ranges: [ledBy(1, 9_000), ledBy(1, 8_000)], underWay: [{ kind: 'transfer-leader', rangeId: 3, from: 1, to: 2 }] }],
 ])('explains why it does not split: %s', (expected, changes) => {
   expect(operatorsOf(changes).filter(({ kind }) => kind === 'split')).toEqual([])
   const { verdict, code } = explainRange(pictureOf(changes), 2).find(({ kind }) => kind === 'split')!
   expect(`${verdict} ${code}`).toBe(expected)
+})
+
+it('says what a split would gain and cost', () => {
+  const ranges = [ledBy(1, 0, { writesPerSec: 9_000 })]
+  const detailWith = (nodes: string[]) =>
+    explainRange(pictureOf({ nodes, ranges }), 2).find(({ kind }) => kind === 'split')!.detail
+  expect(detailWith(['', '', ''])).toMatch(/^a split would not pay: .* 20 % more requests, .* cost 30 %; .* add nodes$/)
+  expect(detailWith(['', '', '', '', '', ''])).toMatch(/^serves 9000 requests\/s .* 140 % more requests/)
+})
+
+it('cuts off a third if the range has three shares of the load, and a half if it has two', () => {
+  const third = 'default\x00h'
+  const ranges = [ledBy(1, 9_000, { loadSplit: { kind: 'key', key, third } })]
+  expect(operatorsOf({ ranges })).toEqual([{ kind: 'split', rangeId: 2, key: third }])
+  expect(operatorsOf({ ranges, states: { 3: 'draining' } })).toEqual([{ kind: 'split', rangeId: 2, key }])
 })
 
 it('splits one range of a node at a time', () => {
@@ -46,7 +62,7 @@ it('splits one range of a node at a time', () => {
 
 it('hands a half to another machine rather than to a node on the same one', () => {
   const changes = { nodes: ['host=a', 'host=a', 'host=b'], ranges: [ledBy(1, 5_000), ledBy(1, 4_000)] }
-  expect(operatorsOf(changes)).toEqual([{ kind: 'transfer-leader', rangeId: 3, from: 1, to: 3 }])
+  expect(operatorsOf({ ...changes, utilizations: [] })).toEqual([{ kind: 'transfer-leader', rangeId: 3, from: 1, to: 3 }])
 })
 
 it('does not give up an even load for even leader counts', () => {

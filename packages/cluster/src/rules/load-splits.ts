@@ -4,48 +4,89 @@ import type { Choice } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
 import type { RefusalCode } from './reasons.js'
 
-/** A node is busy once its event loop reaches this utilization. */
+/** A node is busy at this utilization. */
 export const BUSY_UTILIZATION = 0.8
 /** Sampling starts earlier, so that a brief dip does not discard the samples. */
 export const SAMPLING_UTILIZATION = 0.7
+/** A leader measures the load of a new range and samples its keys within this time. */
+export const SETTLING_MS = 9_000
 /** A node has room if its utilization is this far below the busy node's. */
 const ROOM_MIN = 0.15
-/** It must also serve fewer requests, by this share of the busy node's. */
-const GAP_SHARE_MIN = 0.4
+/** Halves have smaller batches, so each operation takes more CPU time. This is the share. */
+const SPLIT_COST = { read: 0.1, write: 0.3 }
+/** A split must promise this much more throughput after its cost, because balance is never exact. */
+const GAIN_MIN = 0.15
+/** A range that has stayed whole this long needs more, or noise would split it sooner or later. */
+const CALM_MS = 60_000
+const CALM_GAIN_MIN = 0.25
 
 /**
- * Splits a range if another host, or a sibling with a free core, could then relieve its leader. Ask
- * after balancing leaders, because moving an existing range is cheaper. See decision 0006.
+ * Splits a range if that pays, and another host or a sibling with a free core can take a part. Ask
+ * after balancing, because moving an existing range is cheaper. See decisions 0006 and 0008.
  */
 export function chooseLoadSplit(cluster: Projection, range: ProjectedRange): Choice {
   const { rangeId, leader, picture } = range
   const { splitLoadPerSec, splitsMax } = cluster.picture.settings
   if (rangeId === SYSTEM_RANGE_ID) return 'system-range'
-  if (range.load <= splitLoadPerSec) return 'below-limits'
+  if (range.requests <= splitLoadPerSec) return 'below-limits'
   if (leader === undefined) return 'no-leader'
-  const reason = whyBlocked(range) ?? whyNoRelief(cluster, range, leader)
+  const reason = whyBlocked(range) ?? whyNoRoom(cluster, leader) ?? whyNoGain(cluster, range, leader)
   if (reason !== undefined) return reason
   if (picture.loadSplit?.kind !== 'key') return picture.loadSplit?.kind ?? 'no-sample'
   if (leader.isShedding) return 'leader-shedding'
   if (cluster.splits >= splitsMax) return 'enough-under-way'
-  return { code: 'load', operator: { kind: 'split', rangeId, key: picture.loadSplit.key } }
+  const { key, third = key } = picture.loadSplit
+  return { code: 'load', operator: { kind: 'split', rangeId, key: wantsThirds(cluster, range) ? third : key } }
 }
 
-function whyNoRelief(cluster: Projection, range: ProjectedRange, leader: ProjectedNode): RefusalCode | undefined {
+/** Splits before balancing if no move could make the range fit. Only the parts are then copied. */
+export function chooseEarlyLoadSplit(cluster: Projection, range: ProjectedRange): Choice {
+  const isTooBusy = range.load > cluster.meanLoad && splitOutlook(cluster, range, range.load).pays
+  return isTooBusy ? chooseLoadSplit(cluster, range) : 'below-limits'
+}
+
+/**
+ * What splitting can achieve, as shares. `gain` is the extra throughput if `load`, the bottleneck,
+ * fell to the mean. `cost` is the extra CPU time of smaller batches.
+ */
+export function splitOutlook(cluster: Projection, range: ProjectedRange, load: number) {
+  const { readsPerSec } = range.picture
+  const writes = range.load - readsPerSec + (range.voters.length - 1) * range.followerLoad
+  const cost = (readsPerSec * SPLIT_COST.read + writes * SPLIT_COST.write) / (readsPerSec + writes)
+  const gain = load / cluster.meanLoad - 1
+  const isCalm = cluster.picture.nowMs - Math.max(range.picture.lastChangedMs, cluster.lastUpMs) >= CALM_MS
+  return { gain, cost, pays: 1 + gain >= (1 + cost) * (1 + (isCalm ? CALM_GAIN_MIN : GAIN_MIN)) }
+}
+
+function whyNoRoom(cluster: Projection, leader: ProjectedNode): RefusalCode | undefined {
   const isElsewhere = (node: ProjectedNode): boolean => !node.isLeaving && !cluster.shareHost(node, leader)
   const isSibling = (node: ProjectedNode): boolean =>
     !node.isLeaving && node !== leader && node.machine === leader.machine
   if (!cluster.nodes.some((node) => isElsewhere(node) || isSibling(node))) return 'one-machine'
   if (leader.utilization < BUSY_UTILIZATION) return 'leader-not-busy'
   const siblingsHelp = hasFreeCore(cluster, leader)
-  const withRoom = cluster.leading.filter(
-    (node) =>
-      node.utilization <= leader.utilization - ROOM_MIN && (isElsewhere(node) || (siblingsHelp && isSibling(node))),
-  )
-  if (withRoom.length === 0) return 'no-room'
-  const gap = leader.load - Math.min(...withRoom.map(({ load }) => load))
-  if (gap < leader.load * GAP_SHARE_MIN) return 'load-is-even'
-  return range.load <= gap / 2 ? 'movable-whole' : undefined
+  const hasRoom = (node: ProjectedNode): boolean =>
+    node.utilization <= leader.utilization - ROOM_MIN && (isElsewhere(node) || (siblingsHelp && isSibling(node)))
+  return cluster.leading.some(hasRoom) ? undefined : 'no-room'
+}
+
+function whyNoGain(cluster: Projection, range: ProjectedRange, leader: ProjectedNode): RefusalCode | undefined {
+  // No move can bring the leader of this range near the mean.
+  if (splitOutlook(cluster, range, range.load).pays) return undefined
+  const { gain, pays } = splitOutlook(cluster, range, leader.load)
+  if (!pays) return gain < GAIN_MIN ? 'load-is-even' : 'would-not-pay'
+  const gap = leader.load - Math.min(...cluster.leading.map(({ load }) => load))
+  if (range.load <= gap / 2) return 'movable-whole'
+  // A range takes one step at a time, so the projection may not show the end of a move yet.
+  const isMoving = ({ state, load, picture }: ProjectedRange): boolean =>
+    load > cluster.meanLoad / 4 && (state !== 'free' || cluster.picture.nowMs - picture.lastChangedMs < SETTLING_MS)
+  return cluster.ranges.some(isMoving) ? 'load-is-moving' : undefined
+}
+
+/** Parts of about one node's share need the fewest ranges. Halving alone cannot make three. */
+function wantsThirds({ meanLoad }: Projection, { load }: ProjectedRange): boolean {
+  const shares = load / meanLoad
+  return shares < 1.7 || Math.round(shares) % 3 === 0
 }
 
 /** Each busy node on the leader's host takes one core. */

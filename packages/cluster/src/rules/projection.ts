@@ -1,6 +1,7 @@
 import { assert, type NodeId, type RangeId } from '@cordillera/base'
 import { type ReplicaPlace, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { ClusterPicture, NodePicture, RangePicture } from './cluster-picture.js'
+import { followerLoad, leaderLoad, oracleLoad } from './cpu-cost.js'
 import { effectiveReplicas, systemReplicas } from './initial-placement.js'
 import { pairDiversity } from './locality.js'
 import { countMachines, isSameHost, machineOf, type OnMachine } from './machines.js'
@@ -22,7 +23,7 @@ export interface ProjectedNode {
   isShedding: boolean
   replicas: number
   leaders: number
-  /** Requests per second to the ranges that it leads. */
+  /** The CPU time of its leaders and followers; see `cpu-cost.ts`. */
   load: number
   /** Includes ranges that are moving away. Check `range.members`. */
   readonly held: ProjectedRange[]
@@ -46,7 +47,11 @@ export interface ProjectedRange {
   readonly rangeId: RangeId
   /** The index in `ranges`. */
   readonly at: number
+  /** Reads and writes per second. */
+  readonly requests: number
+  /** The load of its leader, and of each other replica. */
   readonly load: number
+  readonly followerLoad: number
   state: RangeState
   voters: readonly ProjectedNode[]
   /** Nodes with any replica, learners included. */
@@ -70,6 +75,10 @@ export class Projection {
   readonly replicas: number
   /** Counts nodes that are still decommissioning, so that ranges do not shrink as they leave. */
   readonly replicasMax: number
+  /** The load of each node that may lead, if all load were spread evenly over them. */
+  readonly meanLoad: number
+  /** When a node last joined or came back. */
+  readonly lastUpMs: number
   readonly #systemReplicas: number
   splits = 0
   readonly #nodeById = new Map<NodeId, ProjectedNode>()
@@ -94,6 +103,8 @@ export class Projection {
     this.#systemReplicas = Math.max(this.replicas, systemReplicas(replicas, { staying, living }))
     this.ranges = picture.ranges.map((range, at) => this.#place(range, at))
     for (const operator of picture.underWay) this.apply(operator, 'under-way')
+    this.lastUpMs = Math.max(0, ...picture.nodes.map(({ contact }) => (contact.kind === 'up' ? contact.sinceMs : 0)))
+    this.meanLoad = nodes.reduce((sum, { load }) => sum + load, 0) / Math.max(1, this.leading.length)
   }
 
   replicasOf(range: ProjectedRange): number {
@@ -165,7 +176,9 @@ export class Projection {
       picture,
       rangeId,
       at,
-      load: readsPerSec + writesPerSec,
+      requests: readsPerSec + writesPerSec,
+      load: leaderLoad(picture) + (rangeId === SYSTEM_RANGE_ID ? oracleLoad(this.picture.ranges, members.length) : 0),
+      followerLoad: followerLoad(picture),
       state,
       voters: isPlain ? members : this.#nodesOf(replicas.filter(({ type }) => type === 'voter' || type === 'incoming')),
       members,
@@ -176,6 +189,7 @@ export class Projection {
     this.#rangeById.set(rangeId, range)
     for (const member of range.members) {
       member.replicas++
+      member.load += range.followerLoad
       member.held.push(range)
     }
     if (range.leader !== undefined) this.#lead(range.leader, range, 1)
@@ -203,7 +217,7 @@ export class Projection {
 
   #lead(node: ProjectedNode, range: ProjectedRange, sign: 1 | -1): void {
     node.leaders += sign
-    node.load += sign * range.load
+    node.load += sign * leadershipLoad(range)
   }
 
   apply(operator: Operator, state: 'under-way' | 'decided'): void {
@@ -254,6 +268,7 @@ export class Projection {
     if (range.members.includes(node)) return
     range.members = [...range.members, node]
     node.replicas++
+    node.load += range.followerLoad
     node.held.push(range)
   }
 
@@ -263,10 +278,11 @@ export class Projection {
     if (!range.members.includes(node)) return
     range.members = range.members.filter((member) => member !== node)
     node.replicas--
+    node.load -= range.followerLoad
   }
 
-  #shed({ leader, load }: ProjectedRange): void {
-    if (leader !== undefined && load >= this.picture.settings.balanceLoadMinPerSec) leader.isShedding = true
+  #shed({ leader, requests }: ProjectedRange): void {
+    if (leader !== undefined && requests >= this.picture.settings.balanceLoadMinPerSec) leader.isShedding = true
   }
 
   #transfer(range: ProjectedRange, to: NodeId): void {
@@ -275,6 +291,11 @@ export class Projection {
     range.leader = this.#nodeOrUnknown(to)
     this.#lead(range.leader, range, 1)
   }
+}
+
+/** The load that a transfer moves. Both nodes keep their replicas. */
+export function leadershipLoad({ load, followerLoad }: ProjectedRange): number {
+  return load - followerLoad
 }
 
 function projectNode(picture: ClusterPicture, node: NodePicture, at: number): ProjectedNode {

@@ -11,6 +11,8 @@ const WAIT_REASONS = {
   'may-merge': 'the range is about to merge with a neighbour',
   'no-sample': 'no split key found yet: samples are too few, or no key divides the requests evenly',
   'leader-shedding': 'the leader is already splitting or handing over another busy range',
+  'load-unknown': 'the range has just split, and its leader is still measuring its load',
+  'load-is-moving': 'busy ranges are still moving, which may relieve the leader without a split',
   'paired-elsewhere': 'this range or its right neighbour is already part of another merge',
 }
 
@@ -30,7 +32,7 @@ export const REASONS = {
     'all nodes share one machine, so a split for load would not help; if they do not, set --locality host=NAME',
   'no-room': 'the leader is busy, but no node with a core of its own has room; add a node',
   'load-is-even':
-    'the leader is busy, but the nodes with room serve nearly as many requests; spread the clients over all nodes',
+    'the leader is busy, but its ranges cost no more than those of the other nodes; spread the clients over all nodes',
   'movable-whole': 'the load of this range is small enough to move to another node without a split',
   'system-range': 'this rule does not apply to the system range',
   'no-right-neighbour': 'this is the last range',
@@ -53,6 +55,7 @@ export type RefusalCode =
   | 'hot-range'
   | 'below-limits'
   | 'leader-not-busy'
+  | 'would-not-pay'
   | 'few-ranges'
 
 export function verdictOf(code: RefusalCode): 'wait' | 'no' {

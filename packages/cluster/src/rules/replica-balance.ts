@@ -97,7 +97,7 @@ export class ReplicaBalance {
     return range.leader === node && system?.leader === node && (range === system || node.replicas === 2)
   }
 
-  /** A sole voter takes its leadership and load along, so their costs count too. */
+  /** A replica takes its load along, and a sole voter its leadership, so their costs count too. */
   #mayMove(range: ProjectedRange, from: ProjectedNode, to: ProjectedNode): boolean {
     if (from.machine === to.machine && this.#staysWithOracle(range, from)) return false
     return (
@@ -106,7 +106,7 @@ export class ReplicaBalance {
       mayHold(range, to, from) &&
       canReceive(this.#cluster, to, range) &&
       this.#cluster.diversityGain(range, from, to) >= 0 &&
-      (range.leader !== from || !to.mayLead || this.#leaders.mayMoveWithReplica(range, from, to, this.#gain(from, to)))
+      this.#leaders.mayMoveReplica(range, from, to, this.#gain(from, to))
     )
   }
 }

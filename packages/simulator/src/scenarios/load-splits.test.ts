@@ -7,7 +7,7 @@ let cluster: SimulatedCluster
 let clients: CpuBoundClients
 
 const KINDS = ['order', 'product', 'session', 'user']
-/** Cycles through the keys in a scattered order. Random bursts would exaggerate the noise. */
+/** Cycles through the keys in a scattered order. */
 function ordinaryKey(turn: number): string {
   const index = (turn * 377) % 987
   return `${KINDS[Math.floor(index / 250)]}:${1_000 + index}`
@@ -23,7 +23,7 @@ async function start(options: Partial<SimulatedClusterOptions>, load: Partial<Cp
   cluster.startAll()
   expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
   await cluster.clock.run(15_000)
-  clients = new CpuBoundClients(cluster, { clients: 24, pauseMs: 0, nextKey: ordinaryKey, ...load })
+  clients = new CpuBoundClients(cluster, { inFlight: 1_200, writeShare: 0, pauseMs: 0, nextKey: ordinaryKey, ...load })
 }
 
 async function rateOver(seconds: number): Promise<number> {
@@ -68,7 +68,8 @@ test('the halves merge once the load has long gone', { timeout: 60_000 }, async 
 
 test.each([
   { code: 'ONE_MACHINE', samples: false, options: { isOneHost: true }, load: {} },
-  { code: 'LEADER_NOT_BUSY', samples: false, options: {}, load: { clients: 1, pauseMs: 50 } },
+  { code: 'LEADER_NOT_BUSY', samples: false, options: {}, load: { inFlight: 100, pauseMs: 50 } },
+  { code: 'WOULD_NOT_PAY', samples: true, options: {}, load: { writeShare: 1 } },
   { code: 'ONE_HOT_KEY', samples: true, options: {}, load: { nextKey: () => 'counter' } },
   { code: 'MOVING_KEYS', samples: true, options: {}, load: { nextKey: (turn: number) => `event:${1_000_000 + turn}` } },
 ])(

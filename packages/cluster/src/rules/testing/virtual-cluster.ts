@@ -18,6 +18,7 @@ export interface VirtualNode {
   membership: Membership
   isUp: boolean
   sinceMs: number
+  utilization?: number
 }
 
 export interface VirtualRange {
@@ -36,6 +37,8 @@ export interface Running {
 
 export const STEP_MS = 1000
 const LATENCY_MS = 200
+const SAMPLING_MS = 7_000
+const LOAD_SPLIT = { kind: 'key', key: 'half', third: 'third' } as const
 
 /** A model in virtual time. Operators take time, and fail if their nodes go down meanwhile. */
 export class VirtualCluster {
@@ -46,6 +49,8 @@ export class VirtualCluster {
   bytesPerSec = 32 << 20
   /** Maps true load to reported load, so that tests can add noise. */
   observed: (load: number, rangeId: RangeId) => number = (load) => load
+  /** The share of all requests that are writes. */
+  writeShare = 0
   nowMs = 1_000_000
   running: Running[] = []
   readonly done = new Map<Operator['kind'], number>()
@@ -88,7 +93,7 @@ export class VirtualCluster {
     return {
       nowMs: this.nowMs,
       settings: this.settings,
-      nodes: this.nodes.map(({ nodeId, machine, locality, membership, isUp, sinceMs }) => ({
+      nodes: this.nodes.map(({ nodeId, machine, locality, membership, isUp, sinceMs, utilization = 0 }) => ({
         nodeId,
         machine,
         locality: parseLocality(locality)!,
@@ -96,7 +101,7 @@ export class VirtualCluster {
         contact: { kind: isUp ? 'up' : 'down', sinceMs },
         isUnhealthy: false,
         peerAddress: `node-${nodeId}:7100`,
-        utilization: 0,
+        utilization,
       })),
       ranges: this.ranges.map((range) => this.#pictureOf(range)),
       underWay: this.running.map(({ operator }) => operator),
@@ -148,7 +153,11 @@ export class VirtualCluster {
   #pictureOf(range: VirtualRange): RangePicture {
     const load = this.observed(range.load, range.descriptor.rangeId)
     const { descriptor, leader, bytes, loadMaxPerSec, lastChangedMs } = range
-    return { descriptor, leader, bytes, readsPerSec: load, writesPerSec: 0, loadMaxPerSec, lastChangedMs }
+    const writesPerSec = load * this.writeShare
+    const readsPerSec = load - writesPerSec
+    const loadSplit = this.nowMs - lastChangedMs < SAMPLING_MS ? undefined : LOAD_SPLIT
+    const picture = { descriptor, leader, bytes, readsPerSec, writesPerSec, loadMaxPerSec, lastChangedMs }
+    return loadSplit === undefined ? picture : { loadSplit, ...picture }
   }
 
   #elect(): void {
@@ -216,10 +225,11 @@ export class VirtualCluster {
   #split(range: VirtualRange, key: string | undefined): void {
     const at = this.ranges.indexOf(range)
     const rangeId = this.#newId()
-    const start = key ?? `${range.descriptor.start}m`
-    const right = { ...range, bytes: range.bytes / 2, load: range.load / 2, lastChangedMs: this.nowMs }
-    right.descriptor = { ...range.descriptor, rangeId, start }
-    Object.assign(range, { bytes: range.bytes / 2, load: range.load / 2, lastChangedMs: this.nowMs })
+    const start = `${range.descriptor.start}m`
+    const part = (share: number) => ({ bytes: range.bytes * share, load: range.load * share, lastChangedMs: this.nowMs })
+    const leftShare = key === LOAD_SPLIT.third ? 1 / 3 : 1 / 2
+    const right = { ...range, ...part(1 - leftShare), descriptor: { ...range.descriptor, rangeId, start } }
+    Object.assign(range, part(leftShare))
     range.descriptor = { ...range.descriptor, end: start }
     this.ranges.splice(at + 1, 0, right)
   }

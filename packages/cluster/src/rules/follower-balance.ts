@@ -1,0 +1,46 @@
+import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { type Band, gainOfMove, isWorthwhile, replicaBand } from './bands.js'
+import { canReceive, canSend, mayHold, replacement, whyBlocked } from './candidates.js'
+import type { LeaderBalance } from './leader-balance.js'
+import type { Action } from './operator.js'
+import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
+
+/**
+ * Moves followers off overloaded nodes. Every replica does most of the work of a write, so writes
+ * gain from more nodes only if the followers spread out too. See decision 0008.
+ */
+export function balanceFollowers(cluster: Projection, loads: LeaderBalance, take: (action: Action) => void): void {
+  const counts = replicaBand(cluster)
+  for (const node of cluster.leading.filter((one) => loads.isOverloaded(one)).sort((a, b) => b.load - a.load)) {
+    const action = bestMoveFrom(cluster, loads, counts, node)
+    if (action !== undefined) take(action)
+  }
+}
+
+function bestMoveFrom(cluster: Projection, loads: LeaderBalance, counts: Band, from: ProjectedNode): Action | undefined {
+  let best: { range: ProjectedRange; to: ProjectedNode; gain: number } | undefined
+  for (const range of from.held) {
+    if (!isMovable(cluster, range, from) || loads.isUnsettled(range)) continue
+    for (const to of cluster.leading) {
+      if (!loads.isWorthSnapshot(range.followerLoad, from.load - to.load - range.followerLoad)) continue
+      const forLoad = loads.gainOfShift(range.followerLoad, from, to)
+      const forCount = gainOfMove(counts, from.replicas, to.replicas)
+      const gain = forLoad + forCount
+      if (forLoad <= 0 || !isWorthwhile(forLoad, forCount) || gain <= (best?.gain ?? 0)) continue
+      if (!mayHold(range, to, from) || !canReceive(cluster, to, range)) continue
+      if (cluster.diversityGain(range, from, to) >= 0) best = { range, to, gain }
+    }
+  }
+  return best && { code: 'load', operator: replacement(best.range, from, best.to) }
+}
+
+/** The followers of a range that is mostly read do too little to be worth a snapshot. */
+export function hasBusyFollowers({ load, followerLoad }: ProjectedRange): boolean {
+  return followerLoad > load / 4
+}
+
+function isMovable(cluster: Projection, range: ProjectedRange, from: ProjectedNode): boolean {
+  const { rangeId, leader, partner, voters } = range
+  if (!hasBusyFollowers(range) || leader === from || partner !== undefined || rangeId === SYSTEM_RANGE_ID) return false
+  return whyBlocked(range) === undefined && voters.every(({ isUp }) => isUp) && canSend(cluster, range)
+}

@@ -1,0 +1,108 @@
+import { SeededRandom } from '@cordillera/base'
+import { expect, test } from 'vitest'
+import type { Decision } from './operator.js'
+import { Projection } from './projection.js'
+import { VirtualCluster } from './testing/virtual-cluster.js'
+
+/** The load that saturates a node. */
+const CAPACITY = 30_000
+
+/** Three nodes with one range. Node 1 runs the oracle. */
+function founded(writeShare: number, zones = 1): VirtualCluster {
+  const cluster = new VirtualCluster([0, 1, 2].map((i) => `zone=${i % zones}`))
+  const system = cluster.addRange([1, 2, 3], { bytes: 1 << 10 })
+  system.descriptor = { ...system.descriptor, rangeId: 1, start: '' }
+  cluster.addRange([2, 1, 3], { load: 1_000, bytes: 16 << 20 })
+  cluster.writeShare = writeShare
+  return cluster
+}
+
+/** Clients in a closed loop raise the rate until one node is saturated. Returns that rate. */
+function saturate(cluster: VirtualCluster): number {
+  const { observed } = cluster
+  cluster.observed = (load) => load
+  const loads = new Projection({ ...cluster.picture(), underWay: [] }).nodes.map(({ load }) => load)
+  cluster.observed = observed
+  const most = Math.max(...loads)
+  for (const [i, node] of cluster.nodes.entries()) node.utilization = loads[i]! / most
+  for (const range of cluster.ranges) range.load *= CAPACITY / most
+  return cluster.ranges.reduce((sum, { load }) => sum + load, 0)
+}
+
+function run(cluster: VirtualCluster, seconds: number) {
+  const decisions: Decision[] = []
+  const rates = [saturate(cluster)]
+  for (let second = 0; second < seconds; second++) {
+    decisions.push(...cluster.step())
+    rates.push(saturate(cluster))
+  }
+  return { decisions, rate: rates.at(-1)!, lowest: Math.min(...rates) }
+}
+
+function grow(cluster: VirtualCluster, size: number, zones = 1): void {
+  while (cluster.nodes.length < size) cluster.addNode(`zone=${cluster.nodes.length % zones}`)
+}
+
+test('three nodes keep one range for writes, and make three for reads', () => {
+  expect(run(founded(1), 60).decisions).toEqual([])
+  const reads = founded(0)
+  expect(run(reads, 60).rate).toBeCloseTo(3 * CAPACITY)
+  expect(reads.ranges).toHaveLength(1 + 3)
+})
+
+const WORKLOADS = [1, 0.5, 0.05].flatMap((writeShare) => [1, 3].map((zones) => ({ writeShare, zones })))
+const GROWTHS = [[6, 9], [9], [4, 5, 6, 7, 8, 9, 12], [24], [48]]
+
+test.each(WORKLOADS.flatMap((workload) => GROWTHS.map((sizes) => ({ sizes, ...workload }))))(
+  'growing to $sizes nodes in $zones zones pays at a write share of $writeShare, and then nothing moves',
+  ({ sizes, writeShare, zones }) => {
+    const cluster = founded(writeShare, zones)
+    const first = run(cluster, 60).rate
+    let before = first
+    for (const size of sizes) {
+      grow(cluster, size, zones)
+      const { rate, lowest } = run(cluster, 120)
+      expect(lowest / before).toBeGreaterThan(0.7)
+      expect(rate / before).toBeGreaterThan(0.9)
+      before = rate
+    }
+    const { length } = cluster.nodes
+    // The oracle takes more than a node's share from about 15 nodes on, and then sets the limit.
+    expect(before / first).toBeGreaterThan(Math.min((length === 9 ? 0.7 : 0.6) * (length / 3), writeShare > 0.1 ? 3 : 8))
+    expect(cluster.ranges.length).toBeLessThanOrEqual(2 * length + 1)
+    const random = new SeededRandom(1)
+    cluster.observed = (load) => load * (0.98 + random.below(41) / 1_000)
+    // Noise can set off a move that was just short of its margin, but nothing moves back.
+    expect(run(cluster, 60).decisions.length).toBeLessThanOrEqual(length / 3)
+    expect(run(cluster, 60).decisions).toEqual([])
+  },
+)
+
+test('a busy range splits before it is copied, and each part is copied as rarely as possible', () => {
+  const cluster = founded(1)
+  run(cluster, 10)
+  grow(cluster, 6)
+  const kinds = run(cluster, 120).decisions.flatMap(({ operator: { kind, rangeId } }) =>
+    rangeId === 1 || kind === 'transfer-leader' ? [] : kind,
+  )
+  expect(kinds).toEqual(['split', 'replace-replica', 'replace-replica', 'replace-replica'])
+})
+
+test('splits stop when the only nodes of two zones limit the writes', () => {
+  const cluster = founded(1, 3)
+  for (let i = 0; i < 6; i++) cluster.addNode('zone=0')
+  run(cluster, 120)
+  expect(run(cluster, 60).decisions).toEqual([])
+  expect(cluster.ranges.length).toBeLessThanOrEqual(1 + 4)
+})
+
+test('followers of busy ranges spread out, although leaders and replica counts are even', () => {
+  const cluster = new VirtualCluster(Array.from({ length: 6 }, () => ''))
+  cluster.writeShare = 1
+  // Nodes 1 and 2 follow all busy ranges, and the others make up for it with idle ones.
+  for (let i = 0; i < 24; i++) cluster.addRange([3 + (i % 4), 1, 2], { load: 500 })
+  for (let i = 0; i < 24; i++) cluster.addRange([0, 1, 2].map((at) => 3 + ((i + at) % 4)))
+  cluster.settle()
+  const { nodes, meanLoad } = new Projection(cluster.picture())
+  for (const { load } of nodes) expect(load / meanLoad).toBeLessThan(1.15)
+})

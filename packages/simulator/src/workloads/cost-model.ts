@@ -1,0 +1,22 @@
+/**
+ * The CPU time of a node's work, in milliseconds of a whole core. The figures are fitted to the
+ * recorded runs of `npm run bench -- scale`, and include garbage collection and flushes. A node
+ * there shares its caches with eight others, so batches cost more than on a machine of its own.
+ */
+export const COSTS = {
+  /** Timers and heartbeats, per second. */
+  idle: 16,
+  /** Pings, per second and other node. */
+  peer: 1.2,
+  write: { leaderBatch: 2.2, leader: 0.008, followerBatch: 1.3, follower: 0.0075 },
+  read: { leaderBatch: 0.9, leader: 0.005 },
+  /** One request and its reply at the receiver: for timestamps, or to confirm a leadership. */
+  exchange: 0.4,
+}
+
+/** The benchmark's limit for each node. */
+export const CORES = 0.15
+/** A rested node runs at full speed until it has used the quota of one scheduler period. */
+export const BURST_MS = 15
+/** From a write to the log until it is durable. */
+export const SYNC_MS = 2
