@@ -21,6 +21,8 @@ const BENCHMARKS = {
   processes: 'puts with --processes against one process',
   profile: 'CPU profile of the nodes under load',
   ranges: 'throughput with 1, 16 and 256 ranges',
+  scale: 'throughput with 3, 6 and 9 throttled nodes, against etcd',
+  'scale-model': 'the same in the simulator, for up to 50 nodes',
   tls: 'PUT and GET with and without TLS',
   watch: 'the delay of watches against etcd, and their cost for writes',
   ycsb: 'the core workloads of YCSB, over HTTP and through connect()',
@@ -28,8 +30,8 @@ const BENCHMARKS = {
 
 const [name] = process.argv.slice(2)
 if (name === '--list') {
-  console.log('(no name)  PUT and GET over HTTP against a bare server')
-  for (const [each, what] of Object.entries(BENCHMARKS)) console.log(`${each.padEnd(9)}  ${what}`)
+  console.log('(no name)    PUT and GET over HTTP against a bare server')
+  for (const [each, what] of Object.entries(BENCHMARKS)) console.log(`${each.padEnd(11)}  ${what}`)
 } else if (name === undefined || name.startsWith('-')) {
   await import('./against-bare.mjs')
 } else if (Object.hasOwn(BENCHMARKS, name)) {

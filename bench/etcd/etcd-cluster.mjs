@@ -15,7 +15,7 @@ export function etcdVersion() {
 
 const START_TIMEOUT_MS = 30_000
 
-/** Three etcd nodes on loopback, with default settings. */
+/** etcd nodes on loopback, with default settings. */
 export class EtcdCluster {
   constructor(nodes) {
     /** After {@link start}, the first node is the leader. */
@@ -96,6 +96,10 @@ class EtcdProcess {
     } catch {
       return undefined
     }
+  }
+
+  get pid() {
+    return this.#child.pid
   }
 
   cpuSeconds() {

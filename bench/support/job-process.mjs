@@ -10,6 +10,10 @@ export class JobProcess {
     this.#child = fork(fileURLToPath(script))
   }
 
+  get pid() {
+    return this.#child.pid
+  }
+
   /** Resolves to the job's result. Rejects if the job throws or the process exits. */
   do(job) {
     return new Promise((resolve, reject) => {
