@@ -85,7 +85,15 @@ function report() {
   const printable = rows.map((row) => ({ ...row, utilizations: row.utilizations.join(' ') }))
   console.log(`\n${formatRows(printable, COLUMNS)}`)
   if (flags.quick || flags.endpoints !== undefined) return
-  const { cores: coresPerNode, 'in-flight': inFlight, 'head-start': headStart, connections, keys, warm, seconds } = flags
+  const {
+    cores: coresPerNode,
+    'in-flight': inFlight,
+    'head-start': headStart,
+    connections,
+    keys,
+    warm,
+    seconds,
+  } = flags
   const options = { coresPerNode, inFlight, connections, keys, warm, headStart, seconds, layout: flags.layout }
   recordRun({ ...run, benchmark: 'scale', ...options, rows })
   writeFileSync(CHART_URL, drawChart([...latestRows().values()]))
@@ -268,9 +276,10 @@ async function measure({ system, nodes, cores = 1 }, workload, via) {
   return row
 }
 
-/** Adds up counts by error code. Returns undefined if there are none. */
+/** Adds up counts by error code. Returns undefined if nothing failed. */
 function sumErrors(all) {
   const sum = {}
-  for (const [code, count] of all.flatMap((errors) => Object.entries(errors ?? {}))) sum[code] = (sum[code] ?? 0) + count
+  for (const [code, count] of all.flatMap((errors) => Object.entries(errors ?? {})))
+    sum[code] = (sum[code] ?? 0) + count
   return Object.keys(sum).length === 0 ? undefined : sum
 }

@@ -21,7 +21,10 @@ export function drawChart(rows) {
     `<rect width="${width}" height="${HEIGHT}" fill="#fff"/>`,
     ...panels.flatMap((workload, i) => [
       `<g transform="translate(${i * PANEL.width})">`,
-      ...drawPanel(PANELS[workload], rows.filter((row) => row.workload === workload)),
+      ...drawPanel(
+        PANELS[workload],
+        rows.filter((row) => row.workload === workload),
+      ),
       '</g>',
     ]),
     ...shown.flatMap((series, i) => [
@@ -51,7 +54,9 @@ function drawPanel(title, rows) {
       if (points.length === 0) return []
       return [
         line(series, points.map(({ nodes, perSec }) => `${x(nodes)},${y(perSec)}`).join(' ')),
-        ...points.map(({ nodes, perSec }) => `<circle cx="${x(nodes)}" cy="${y(perSec)}" r="3" fill="${series.color}"/>`),
+        ...points.map(
+          ({ nodes, perSec }) => `<circle cx="${x(nodes)}" cy="${y(perSec)}" r="3" fill="${series.color}"/>`,
+        ),
       ]
     }),
   ]

@@ -60,7 +60,8 @@ const REQUESTS = {
   etcd: {
     get: (key) => post('/v3/kv/range', { key: btoa(key) }),
     put: (key, value) => post('/v3/kv/put', etcdEntry(key, value)),
-    swap: (...both) => post('/v3/kv/txn', { success: both.map((key) => ({ requestPut: etcdEntry(key, anyOf(VALUES)) })) }),
+    swap: (...both) =>
+      post('/v3/kv/txn', { success: both.map((key) => ({ requestPut: etcdEntry(key, anyOf(VALUES)) })) }),
   },
 }
 
@@ -146,7 +147,9 @@ function startRequests({ system, urls, workload, inFlight }) {
     timeout: 30,
     setupClient: (client) => client.setRequests(Array.from({ length: REQUESTS_PER_CONNECTION }, next)),
   })
-  load.on('response', (_client, status, _bytes, ms) => (status < 300 ? window.latencies.record(ms) : countError(status)))
+  load.on('response', (_client, status, _bytes, ms) =>
+    status < 300 ? window.latencies.record(ms) : countError(status),
+  )
   load.on('reqError', (error) => countError(error.code ?? error.message))
   const done = Promise.resolve(load)
   return async () => {

@@ -44,7 +44,13 @@ const rangeReport = v.pipe(
     v.tuple([amount, amount, amount, amount, amount, amount]),
     v.boolean(),
     v.array(schema.id),
-    v.nullish(v.object({ kind: v.picklist(['key', 'one-hot-key', 'moving-keys']), key: v.string(), third: v.optional(v.string()) })),
+    v.nullish(
+      v.object({
+        kind: v.picklist(['key', 'one-hot-key', 'moving-keys']),
+        key: v.string(),
+        third: v.optional(v.string()),
+      }),
+    ),
   ]),
   v.transform(([descriptor, figures, isLoadKnown, behind, loadSplit]): RangeReport => {
     const [term, bytes, readsPerSec, writesPerSec, loadMaxPerSec, unchangedMs] = figures

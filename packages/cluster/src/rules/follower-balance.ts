@@ -17,7 +17,12 @@ export function balanceFollowers(cluster: Projection, loads: LeaderBalance, take
   }
 }
 
-function bestMoveFrom(cluster: Projection, loads: LeaderBalance, counts: Band, from: ProjectedNode): Action | undefined {
+function bestMoveFrom(
+  cluster: Projection,
+  loads: LeaderBalance,
+  counts: Band,
+  from: ProjectedNode,
+): Action | undefined {
   let best: { range: ProjectedRange; to: ProjectedNode; gain: number } | undefined
   for (const range of from.held) {
     if (!isMovable(cluster, range, from) || loads.isUnsettled(range)) continue

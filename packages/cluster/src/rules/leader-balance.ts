@@ -259,8 +259,7 @@ export class LeaderBalance {
     // Do not pass leaderships through a node that already has too many.
     const hasRoom = to.leaders < this.#countsOf(to).innerHigh
     // Even counts are not worth overloading a node. That would undo a split for load.
-    const overloads =
-      loads < 0 && load >= this.#marginPerSec && to.load + added > this.#loads.high
+    const overloads = loads < 0 && load >= this.#marginPerSec && to.load + added > this.#loads.high
     const isForCount = hasRoom && !overloads && counts >= this.#countGainMin && from.leaders - to.leaders >= 2
     if (!isForLoad && !isForCount) return undefined
     return { total: counts + loads, difference, code: isForLoad && loads >= counts ? 'load' : 'leader-count' }

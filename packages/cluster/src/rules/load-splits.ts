@@ -46,7 +46,7 @@ export function chooseEarlyLoadSplit(cluster: Projection, range: ProjectedRange)
 }
 
 /**
- * What splitting can achieve, as shares. `gain` is the extra throughput if `load`, the bottleneck,
+ * The gain and cost of splitting, as shares. `gain` is the extra throughput if `load`, the bottleneck,
  * fell to the mean. `cost` is the extra CPU time of smaller batches.
  */
 export function splitOutlook(cluster: Projection, range: ProjectedRange, load: number) {

@@ -68,7 +68,9 @@ test.each(WORKLOADS.flatMap((workload) => GROWTHS.map((sizes) => ({ sizes, ...wo
     }
     const { length } = cluster.nodes
     // The oracle takes more than a node's share from about 15 nodes on, and then sets the limit.
-    expect(before / first).toBeGreaterThan(Math.min((length === 9 ? 0.7 : 0.6) * (length / 3), writeShare > 0.1 ? 3 : 8))
+    expect(before / first).toBeGreaterThan(
+      Math.min((length === 9 ? 0.7 : 0.6) * (length / 3), writeShare > 0.1 ? 3 : 8),
+    )
     expect(cluster.ranges.length).toBeLessThanOrEqual(2 * length + 1)
     const random = new SeededRandom(1)
     cluster.observed = (load) => load * (0.98 + random.below(41) / 1_000)

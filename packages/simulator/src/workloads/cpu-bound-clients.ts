@@ -151,7 +151,11 @@ export class CpuBoundClients {
     const { write } = COSTS
     const halfMs = (write.leaderBatch + write.leader * count) / 2
     await this.#work(leader, halfMs)
-    if (!this.#timestamps.has(leader)) this.#timestamps.set(leader, shared(() => this.#askOracle(leader)))
+    if (!this.#timestamps.has(leader))
+      this.#timestamps.set(
+        leader,
+        shared(() => this.#askOracle(leader)),
+      )
     await this.#timestamps.get(leader)!()
     const waits = followers.map((follower) => waitOf(follower, write.followerBatch + write.follower * count))
     const quorumMs = waits.sort((a, b) => a - b)[Math.ceil(followers.length / 2) - 1] ?? 0

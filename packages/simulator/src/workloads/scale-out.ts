@@ -37,7 +37,13 @@ const KEYS = Array.from({ length: 4_096 }, (_, i) => i.toString(16).padStart(3, 
 export async function* simulateScaleOut(options: ScaleOutOptions): AsyncGenerator<ScaleOutResult> {
   const { seed, runTurns, steps, writeShare } = options
   const founders = steps[0]!.nodes
-  const cluster = new SimulatedCluster({ seed, runTurns, ranges: 1, nodes: founders, late: steps.at(-1)!.nodes - founders })
+  const cluster = new SimulatedCluster({
+    seed,
+    runTurns,
+    ranges: 1,
+    nodes: founders,
+    late: steps.at(-1)!.nodes - founders,
+  })
   const random = cluster.fork()
   const nextKey = (): string => KEYS[random.below(KEYS.length)]!
   const settle = <T>(promise: Promise<T>): Promise<T> => cluster.settle(promise, 60_000)

@@ -226,7 +226,11 @@ export class VirtualCluster {
     const at = this.ranges.indexOf(range)
     const rangeId = this.#newId()
     const start = `${range.descriptor.start}m`
-    const part = (share: number) => ({ bytes: range.bytes * share, load: range.load * share, lastChangedMs: this.nowMs })
+    const part = (share: number) => ({
+      bytes: range.bytes * share,
+      load: range.load * share,
+      lastChangedMs: this.nowMs,
+    })
     const leftShare = key === LOAD_SPLIT.third ? 1 / 3 : 1 / 2
     const right = { ...range, ...part(1 - leftShare), descriptor: { ...range.descriptor, rangeId, start } }
     Object.assign(range, part(leftShare))
