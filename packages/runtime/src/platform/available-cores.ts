@@ -1,6 +1,7 @@
 import { readFileSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
 import { dirname, join } from 'node:path'
+import { performance } from 'node:perf_hooks'
 
 /** The cores that this process may use. Node.js 20 ignores the CPU limit of a container. */
 export function availableCores(): number {

@@ -1,4 +1,3 @@
-import { performance } from 'node:perf_hooks'
 import { CordilleraError, everyTick, type Logger, sleep } from '@cordillera/base'
 import { CordilleraNode, isGreeting, NODE_METRICS, type NodeConfig, type NodePorts } from '@cordillera/node'
 import { Authenticator } from '@cordillera/ranges'

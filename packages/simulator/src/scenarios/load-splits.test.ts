@@ -2,16 +2,15 @@ import { afterEach, expect, test } from 'vitest'
 import { SimulatedCluster, type SimulatedClusterOptions } from '../environment/simulated-cluster.js'
 import { turnsOfNode } from '../testing/turns-of-node.js'
 import { CpuBoundClients, type CpuBoundOptions } from '../workloads/cpu-bound-clients.js'
+import { PREFIX } from '../workloads/requests.js'
 
 let cluster: SimulatedCluster
 let clients: CpuBoundClients
 
 const KINDS = ['order', 'product', 'session', 'user']
+const KEYS = Array.from({ length: 987 }, (_, i) => `${PREFIX}${KINDS[Math.floor(i / 250)]}:${1_000 + i}`)
 /** Cycles through the keys in a scattered order. */
-function ordinaryKey(turn: number): string {
-  const index = (turn * 377) % 987
-  return `${KINDS[Math.floor(index / 250)]}:${1_000 + index}`
-}
+const ordinaryKey = (turn: number): string => KEYS[(turn * 377) % KEYS.length]!
 
 const settle = <T>(promise: Promise<T>) => cluster.settle(promise, 20_000)
 const operators = () => settle(cluster.nodes()[0]!.placement.operators())
@@ -70,8 +69,13 @@ test.each([
   { code: 'ONE_MACHINE', samples: false, options: { isOneHost: true }, load: {} },
   { code: 'LEADER_NOT_BUSY', samples: false, options: {}, load: { inFlight: 100, pauseMs: 50 } },
   { code: 'WOULD_NOT_PAY', samples: true, options: {}, load: { writeShare: 1 } },
-  { code: 'ONE_HOT_KEY', samples: true, options: {}, load: { nextKey: () => 'counter' } },
-  { code: 'MOVING_KEYS', samples: true, options: {}, load: { nextKey: (turn: number) => `event:${1_000_000 + turn}` } },
+  { code: 'ONE_HOT_KEY', samples: true, options: {}, load: { nextKey: () => KEYS[0]! } },
+  {
+    code: 'MOVING_KEYS',
+    samples: true,
+    options: {},
+    load: { nextKey: (turn: number) => `${PREFIX}${1_000_000 + (turn >> 6)}` },
+  },
 ])(
   'a busy range stays whole, and explain says $code',
   { timeout: 60_000 },

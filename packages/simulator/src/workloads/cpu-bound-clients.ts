@@ -5,7 +5,7 @@ import { defaultRouterLimits, joiningCountMin } from '@cordillera/router'
 import type { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
 import { BURST_MS, CORES, COSTS, SYNC_MS } from './cost-model.js'
-import { get, PREFIX, put } from './requests.js'
+import { get, put } from './requests.js'
 
 export interface CpuBoundOptions {
   /** Operations in flight. */
@@ -14,7 +14,8 @@ export interface CpuBoundOptions {
   readonly writeShare: number
   /** Between the answer to a batch and the operations that follow it. */
   readonly pauseMs: number
-  readonly nextKey: (turn: number) => string
+  /** Includes the keyspace's prefix. */
+  readonly nextKey: (turn: number) => Key
 }
 
 interface Group {
@@ -54,7 +55,7 @@ export class CpuBoundClients {
   readonly #timestamps = new Map<SimulatedNode, () => Promise<void>>()
   readonly #oracleRound = shared(() => this.#confirmOracle())
   #unrouted: Key[] = []
-  #failure: unknown
+  readonly #failures: unknown[] = []
   #turn = 0
   #isStopped = false
 
@@ -71,7 +72,7 @@ export class CpuBoundClients {
     this.#isStopped = true
     this.#ticks.cancel()
     await Promise.all(this.#running)
-    if (this.#failure !== undefined) throw this.#failure
+    if (this.#failures.length > 0) throw this.#failures[0]
   }
 
   #tick(): void {
@@ -96,7 +97,7 @@ export class CpuBoundClients {
   }
 
   #issue(count: number): void {
-    for (let i = 0; i < count; i++) this.#route(PREFIX + this.#options.nextKey(this.#turn++))
+    for (let i = 0; i < count; i++) this.#route(this.#options.nextKey(this.#turn++))
     this.#flush()
   }
 
@@ -120,7 +121,7 @@ export class CpuBoundClients {
       while (!this.#isStopped && lane.inFlight < requestsInFlightMax) {
         if (waiting.length < (lane.inFlight === 0 ? 1 : countMin)) break
         const running = this.#send(lane, waiting.splice(0, requestOperationsMax))
-          .catch((error) => void (this.#failure ??= error))
+          .catch((error) => void this.#failures.push(error))
           .finally(() => this.#running.delete(running))
         this.#running.add(running)
       }

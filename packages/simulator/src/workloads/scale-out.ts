@@ -1,6 +1,7 @@
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { RunTurns } from '../environment/virtual-clock.js'
 import { CpuBoundClients } from './cpu-bound-clients.js'
+import { PREFIX } from './requests.js'
 
 export interface ScaleOutOptions {
   readonly seed: number
@@ -31,7 +32,7 @@ const SAMPLE_SEC = 5
 const CALM_SEC = 20
 const SETTLE_SEC_MAX = 180
 const MEASURE_SEC = 15
-const KEYS = Array.from({ length: 4_096 }, (_, i) => i.toString(16).padStart(3, '0'))
+const KEYS = Array.from({ length: 4_096 }, (_, i) => PREFIX + i.toString(16).padStart(3, '0'))
 
 /** The twin of `npm run bench -- scale`: real placement, with CPU time from the cost model. */
 export async function* simulateScaleOut(options: ScaleOutOptions): AsyncGenerator<ScaleOutResult> {
