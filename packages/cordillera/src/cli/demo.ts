@@ -109,8 +109,9 @@ function openBrowser(url: string, { environment }: CommandIo): void {
 
 function welcome(nodes: readonly DemoNode[], root: string, consoleUrl: string): string {
   const [first, second = first, third = second] = nodes.map((node) => `http://${node.http}`)
-  const list = nodes.map(
-    (node) => `  node ${node.number}  http://${node.http}  pid ${node.pid}  ${displayPath(node.logPath)}`,
+  const byId = [...nodes].sort((a, b) => a.nodeId! - b.nodeId!)
+  const list = byId.map(
+    (node) => `  node ${node.nodeId}  http://${node.http}  pid ${node.pid}  ${displayPath(node.logPath)}`,
   )
   return `
 Ready. ${nodes.length} nodes, with data in ${displayPath(root)}:

@@ -54,9 +54,13 @@ export class DemoLoad {
   }
 
   start(): void {
+    let lastMs = performance.now()
     this.#timer ??= setInterval(() => {
+      // Late ticks must not lower the rate.
+      const due = Math.round((OPS_PER_SEC * (performance.now() - lastMs)) / 1_000)
+      lastMs = performance.now()
       this.#successesMs = this.#lastSecond()
-      const count = Math.min((OPS_PER_SEC * TICK_MS) / 1_000, PENDING_MAX - this.#pending)
+      const count = Math.min(due, PENDING_MAX - this.#pending)
       for (let i = 0; i < count; i++) void this.#operate()
     }, TICK_MS)
   }

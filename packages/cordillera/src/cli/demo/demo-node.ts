@@ -122,10 +122,10 @@ export class DemoNode {
     if (wasKilledByUs) {
       this.start()
     } else if (this.#wasReady && performance.now() - this.startedMs > STARTED_AFTER_MS) {
-      this.#options.print(`node ${this.number} ended (${reason}); starting it again`)
+      this.#options.print(`node ${this.nodeId} ended (${reason}); starting it again`)
       setTimeout(() => this.#wanted === 'up' && this.start(), RESTART_DELAY_MS)
     } else {
-      this.failure = failureOf(this.number, this.logPath, reason)
+      this.failure = failureOf(this.nodeId ?? this.number, this.logPath, reason)
       this.#options.onFailure(this.failure)
     }
   }
