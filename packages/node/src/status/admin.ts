@@ -3,25 +3,9 @@ import { type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { storeReportSchema } from '../store/store-gossip.js'
 import { vitalsReportSchema } from '../vitals/vitals-report.js'
+import { decodeRangeReport, isRangeRow } from './range-reports.js'
 
 const usage = { bytes: v.number(), readsPerSec: v.number(), writesPerSec: v.number() }
-
-export type NodeRangeReport = Infer<typeof rangeReport>
-const rangeReport = v.object({
-  rangeId: schema.rangeId,
-  epoch: v.object({ version: schema.count, confVersion: schema.count }),
-  replicaId: schema.replicaId,
-  isLeader: v.boolean(),
-  leader: schema.count,
-  leaderlessMs: schema.amount,
-  term: schema.count,
-  commitIndex: schema.count,
-  appliedIndex: schema.count,
-  lastIndex: schema.count,
-  ...usage,
-  /** Null in a report on health, unless this is the leader and has measured it. */
-  bytes: v.nullable(v.number()),
-})
 
 /** A node's description of itself and its replicas. */
 export type NodeReport = Infer<typeof nodeReportSchema>
@@ -36,7 +20,10 @@ export const nodeReportSchema = v.object({
   ...usage,
   fsyncP50Ms: v.number(),
   fsyncP99Ms: v.number(),
-  ranges: v.array(rangeReport),
+  ranges: v.pipe(
+    v.array(v.custom<number[]>(isRangeRow)),
+    v.transform((rows) => rows.map(decodeRangeReport)),
+  ),
   quarantined: v.array(v.object({ rangeId: schema.rangeId, replicaId: schema.replicaId, reason: v.string() })),
   vitals: vitalsReportSchema,
   upgrade: v.optional(upgradeProgressSchema),

@@ -3,7 +3,8 @@ import { type Finding, isoTime, type NodeId, problemSummary, type RangeId, type 
 import { countMachines, type RegisteredNode } from '@cordillera/cluster'
 import { type Descriptor, spanContains, spansOverlap, splitKeyspace } from '@cordillera/ranges'
 import { locationOf } from '../joining/founding-document.js'
-import type { NodeRangeReport, NodeReport } from './admin.js'
+import type { NodeReport } from './admin.js'
+import type { NodeRangeReport } from './range-reports.js'
 
 /** The input from which this file's pure functions build the replies of the admin API. */
 

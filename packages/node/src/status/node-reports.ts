@@ -11,9 +11,10 @@ import * as v from 'valibot'
 import type { FoundedIdentity } from '../joining/founding.js'
 import type { ReplicaCensus } from '../metrics/replica-census.js'
 import type { NodeVitals } from '../vitals/node-vitals.js'
-import { type NodeRangeReport, type NodeReport, nodeReportSchema } from './admin.js'
+import { type NodeReport, nodeReportSchema } from './admin.js'
 import { type ClusterView, indexReports } from './cluster-view.js'
 import type { LatencyWindow } from './latency-window.js'
+import { encodeRangeReport, type NodeRangeReport } from './range-reports.js'
 
 export interface NodeReportsDeps {
   readonly identity: FoundedIdentity
@@ -48,6 +49,7 @@ const REPORT = defineCall({
   name: 'report',
   request: v.union([v.picklist(['usage', 'health']), schema.id]),
   reply: nodeReportSchema,
+  encodeReply: (report) => ({ ...report, ranges: report.ranges.map(encodeRangeReport) }),
 })
 
 const CONCURRENT_LOOKUPS_MAX = 32

@@ -4,9 +4,9 @@ import { SeededRandom } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { Facts } from '../doctor/facts.js'
-import type { NodeRangeReport } from './admin.js'
 import type { ClusterView } from './cluster-view.js'
 import { describeOverview } from './overview.js'
+import type { NodeRangeReport } from './range-reports.js'
 
 test('5,000 busy ranges on nine nodes, with random keys, fit into 150 KB', () => {
   const random = new SeededRandom(1)

@@ -4,9 +4,9 @@ import type { RegisteredNode } from '@cordillera/cluster'
 import type { Descriptor } from '@cordillera/ranges'
 import type { Facts } from '../doctor/facts.js'
 import { isMajority } from '../doctor/majority-check.js'
-import type { NodeRangeReport } from './admin.js'
 import { type ClusterView, describeNode, selectDescriptors } from './cluster-view.js'
 import { roughly } from './heat.js'
+import type { NodeRangeReport } from './range-reports.js'
 
 const REFRESH_MS_MIN = 1_000
 /** Keeps the share of a core that overviews take independent of the number of ranges. */
