@@ -10,9 +10,9 @@ import { describeRun, makeRunDirectory, recordRun } from './support/run-record.m
 import { roundAll } from './support/summary.mjs'
 
 /**
- * Loads, scans and backs up a cluster, and restores the backup into a new one. Each of these runs in
- * a new process, and another process measures the gets and puts beside it. Exits with 1 if it misses
- * a goal.
+ * Loads, scans and backs up a cluster, and restores the backup into a new one. Each of these runs
+ * in a new process, and another process measures the gets and puts beside it. Exits with 1 if it
+ * misses a goal.
  */
 const flags = readFlags('backup', {
   millions: { help: 'size, in millions of entries', default: 5, quick: 0.02 },

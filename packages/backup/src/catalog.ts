@@ -13,7 +13,7 @@ export interface Backup {
   /** Undefined if the manifest cannot be read. */
   readonly summary: Summary | undefined
   readonly log: Log | undefined
-  /** It restores every version from `first` to `last`, which is none if `last` is lower. */
+  /** It restores every version from `first` to `last`, and nothing if `last` is lower. */
   readonly first: Version
   readonly last: Version
   /** What `last` would be without the problems. */

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { CordilleraError } from '@cordillera/base'
+import { CordilleraError, sleep } from '@cordillera/base'
 import { expect, it } from 'vitest'
 import { verifyBackups } from './catalog.js'
 import type { Progress } from './job.js'
@@ -92,6 +92,17 @@ it('ends and frees its snapshot if the location hangs, or if it is aborted', asy
   rig.clock.stall(25 * 3_600_000)
   await rig.backUp()
   expect(await rig.folders()).toEqual([expect.stringMatching(/\d$/)])
+})
+
+it('ends if the database never answers, and frees its snapshot once it does', async () => {
+  const rig = smallRig()
+  const answer = sleep(rig.clock, 3_600_000)
+  rig.source.onCall = () => answer
+  await expect(rig.backUp({ signal: AbortSignal.abort() })).rejects.toMatchObject({ code: 'LEVEL_ABORTED' })
+  await expect(rig.backUp()).rejects.toMatchObject({ code: 'UNAVAILABLE' })
+  expect(rig.clock.now()).toBeLessThan(310_000)
+  await rig.pass(3_600_000)
+  expect([await rig.folders(), rig.source.openSnapshots]).toEqual([[], 0])
 })
 
 it('keeps to bytesPerSecMax, and so does a restore', async () => {

@@ -50,7 +50,6 @@ const CHUNK_BYTES = FILE_BYTES / 2
 /** The bounds of smaller chunks are dropped, so that neighbours merge. */
 const KEPT_CHUNK_BYTES_MIN = 1 << 20
 const PARTIAL_AGE_MAX = 86_400_000 * TIMESTAMPS_PER_MS
-const CLEAN_UP_MS = 5_000
 
 /** Writes one backup into a new folder. After a failure, the location has no new backup. */
 export function createBackup(host: Host, store: Store, location: string, options: CreateOptions): Promise<Created> {
@@ -98,7 +97,7 @@ export function createBackup(host: Host, store: Store, location: string, options
       await job.files.rename(partial, path)
     } catch (error) {
       job.fail(error)
-      await job.cleanUp(partial, CLEAN_UP_MS)
+      await job.cleanUp(partial)
       throw hasCode(error, 'SNAPSHOT_EXPIRED') ? overtaken(error) : error
     }
     await job.files.syncFolder(location)
@@ -292,7 +291,7 @@ function shortestBetween(a: Key, b: Key): Key {
 class SizeEstimate {
   readonly #job: Job
   readonly #store: Store
-  #total: Promise<number[]> | undefined
+  #total: Promise<number> | undefined
   readonly #sampled = { stored: 0, bytes: 0 }
 
   constructor(job: Job, store: Store) {
@@ -302,7 +301,13 @@ class SizeEstimate {
 
   begin(spans: readonly KeySpan[]): void {
     if (!this.#job.reportsProgress) return
-    this.#total = inBackground(Promise.all(spans.map((span) => this.#store.spans.approximateBytes(span))))
+    const measure = async (): Promise<number> => {
+      const sizes = await Promise.all(spans.map((span) => this.#store.spans.approximateBytes(span)))
+      const stored = sizes.reduce((sum, size) => sum + size, 0)
+      this.#job.totalBytes = stored
+      return stored
+    }
+    this.#total = inBackground(measure())
   }
 
   /** Samples one chunk at a time. The first failure ends the estimates, and not the backup. */
@@ -311,7 +316,7 @@ class SizeEstimate {
     if (total === undefined) return
     this.#total = undefined
     const sample = async (): Promise<void> => {
-      const stored = (await total).reduce((sum, size) => sum + size, 0)
+      const stored = await total
       this.#job.check()
       this.#sampled.stored += await this.#store.spans.approximateBytes({ start, end })
       this.#sampled.bytes += bytes

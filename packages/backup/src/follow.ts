@@ -225,7 +225,8 @@ class Follower {
       await this.#prune(backup.at)
     } catch (error) {
       // The log goes on through a long outage, and the next step tries again.
-      if (!signal.aborted && !hasCode(error, 'UNAVAILABLE')) this.#baseFailure = error
+      const isPassing = hasCode(error, 'UNAVAILABLE') || hasCode(error, 'SNAPSHOT_EXPIRED')
+      if (!signal.aborted && !isPassing) this.#baseFailure = error
     }
     this.#takingBase = undefined
   }

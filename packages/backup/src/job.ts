@@ -1,4 +1,4 @@
-import { Brake, CordilleraError, keyAfter, type Version } from '@cordillera/base'
+import { Brake, CordilleraError, keyAfter, type Timer, type Version } from '@cordillera/base'
 import { AbortError } from '@cordillera/database'
 import type { KeySpan, ScanEntry, ScanPage } from '@cordillera/ranges'
 import type { Files, Host, Store } from './ports.js'
@@ -19,13 +19,15 @@ export interface JobOptions {
 
 /** A job gives up when one step has not succeeded for this long. */
 export const STALL_MS = 300_000
+/** After a failure, the caller waits at most this long for calls that hang. They end unobserved. */
+const WIND_DOWN_MS = 5_000
 const RETRY_MS = 200
 const PAGE_BYTES = 256 << 10
 const PAGE_ENTRIES = 4_096
 
 /**
- * One backup, restore or check. Its first failure ends all its waits for files and timers. Calls of
- * the store are always awaited, so that nothing reads or writes the database after the job ends.
+ * One backup, restore or check. Its first failure ends all its waits for files and timers. It
+ * awaits the calls of the store, so that it can close its snapshots and clean up.
  */
 export class Job {
   readonly host: Host
@@ -39,6 +41,7 @@ export class Job {
   readonly #waits = new Set<(error: unknown) => void>()
   readonly #fileCalls = new Set<Promise<unknown>>()
   #failure: { readonly error: unknown } | undefined
+  #onFailure: ((error: unknown) => void) | undefined
   #entries = 0
   #bytes = 0
 
@@ -46,13 +49,21 @@ export class Job {
     const { signal } = options
     const job = new Job(host, options)
     const onAbort = (): void => job.fail(new AbortError(signal?.reason))
+    let windDown: Timer | undefined
     if (signal?.aborted) onAbort()
     signal?.addEventListener('abort', onAbort)
     try {
       job.check()
-      return await work(job)
+      return await new Promise<T>((resolve, reject) => {
+        job.#onFailure = (error) => {
+          windDown = host.clock.after(WIND_DOWN_MS, () => reject(error))
+        }
+        work(job).then(resolve, reject)
+      })
     } finally {
       signal?.removeEventListener('abort', onAbort)
+      windDown?.cancel()
+      job.#onFailure = undefined
       job.fail(new CordilleraError('CLOSED'))
     }
   }
@@ -73,8 +84,10 @@ export class Job {
   }
 
   fail(error: unknown): void {
-    this.#failure ??= { error }
-    for (const reject of this.#waits) reject(this.#failure.error)
+    if (this.#failure !== undefined) return
+    this.#failure = { error }
+    this.#onFailure?.(error)
+    for (const reject of this.#waits) reject(error)
   }
 
   /** Throws the first failure. */
@@ -85,7 +98,9 @@ export class Job {
   advance(entries: number, bytes: number): void {
     this.#entries += entries
     this.#bytes += bytes
-    const totalBytes = this.totalBytes === undefined ? undefined : Math.max(this.totalBytes, this.#bytes)
+    // An estimate that the copy has left far behind is worthless.
+    const isUsable = this.totalBytes !== undefined && this.#bytes <= 1.1 * this.totalBytes
+    const totalBytes = isUsable ? Math.max(this.totalBytes!, this.#bytes) : undefined
     this.#options.onProgress?.({ entries: this.#entries, bytes: this.#bytes, totalBytes })
   }
 
@@ -117,16 +132,24 @@ export class Job {
 
   /** Repeats a call of the store through outages. Writes must not pass `OUTCOME_UNKNOWN`. */
   async retry<T>(call: () => Promise<T>, ...moreCodes: string[]): Promise<T> {
-    const deadlineMs = this.host.clock.now() + STALL_MS
-    for (;;) {
-      this.check()
-      try {
-        return await call()
-      } catch (error) {
-        const isPassing = ['UNAVAILABLE', 'OVERLOADED', ...moreCodes].includes((error as CordilleraError).code)
-        if (!isPassing || this.host.clock.now() >= deadlineMs) throw error
+    let cause: Error | undefined
+    const stall = this.host.clock.after(STALL_MS, () => {
+      const detail = `the database has made no progress for 5 minutes${cause ? `: ${cause.message}` : ''}`
+      this.fail(new CordilleraError('UNAVAILABLE', { detail, cause }))
+    })
+    try {
+      for (;;) {
+        this.check()
+        try {
+          return await call()
+        } catch (error) {
+          if (!['UNAVAILABLE', 'OVERLOADED', ...moreCodes].includes((error as CordilleraError).code)) throw error
+          cause = error as Error
+        }
+        await this.sleep(RETRY_MS)
       }
-      await this.sleep(RETRY_MS)
+    } finally {
+      stall.cancel()
     }
   }
 
@@ -140,16 +163,10 @@ export class Job {
     this.check()
   }
 
-  /** After a failure: removes a path once the job's file calls have ended, unless they hang. */
-  cleanUp(path: string, patienceMs: number): Promise<void> {
-    return new Promise((resolve) => {
-      const timer = this.host.clock.after(patienceMs, resolve)
-      void Promise.allSettled(this.#fileCalls)
-        .then(() => this.host.files.remove(path))
-        .catch(() => {})
-        .then(() => timer.cancel())
-        .then(resolve)
-    })
+  /** After a failure: removes a path once the job's file calls have ended. Never rejects. */
+  async cleanUp(path: string): Promise<void> {
+    await Promise.allSettled(this.#fileCalls)
+    await this.host.files.remove(path).catch(() => {})
   }
 
   async #guard<T>(path: string, start: () => Promise<T>): Promise<T> {
@@ -174,7 +191,7 @@ export async function freshVersion(job: Job, store: Store): Promise<Version> {
 }
 
 export interface ScanOptions {
-  /** An open snapshot. Without one, each page has its own, which holds back no garbage collection. */
+  /** An open snapshot. Without one, each page has its own, so garbage collection goes on. */
   readonly at?: Version | undefined
   readonly values: boolean
   onSnapshot?(version: Version): void

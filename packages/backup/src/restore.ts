@@ -45,7 +45,7 @@ export interface RestoreRequest extends JobOptions {
   readonly limits?: typeof LIMITS
 }
 
-/** A store that is already open is checked early. A function opens it only after the files passed. */
+/** An open store is checked first. A function opens its store only after the files have passed. */
 export type Target = Store | ((use: (store: Store) => Promise<RestoreResult>) => Promise<RestoreResult>)
 
 const LIMITS = {
@@ -210,7 +210,7 @@ class Copy {
     this.#request = request
   }
 
-  /** Rejects if the restore cannot succeed. Resolves to the time until the target's clock suffices. */
+  /** Rejects if the restore cannot succeed. Resolves to how far the target's clock is behind. */
   async checkTarget(): Promise<number> {
     const [job, store, { part, backup }] = [this.#job, this.#store, this.#source.chosen]
     await this.#writeConfig(true)
@@ -319,11 +319,11 @@ class Copy {
     this.#job.advance(entries, bytes)
   }
 
-  /** Resolves to the operations that were written. `keep` drops keys that have appeared meanwhile. */
+  /** Resolves to the operations that were written. `keep` drops keys that have just appeared. */
   async #write(operations: readonly WriteOperation[]): Promise<readonly WriteOperation[]> {
     if (operations.length === 0) return operations
     try {
-      await this.#job.retry(() => this.#store.write(operations))
+      await this.#job.retry(() => this.#store.write(operations), 'TRANSACTION_CONFLICT')
       this.#hasWritten = true
       return operations
     } catch (error) {

@@ -12,7 +12,7 @@ export interface PartOptions {
 export interface CopyOptions {
   /** Ends the call with `LEVEL_ABORTED`. */
   readonly signal?: AbortSignal | undefined
-  /** Copies at most this many bytes of keys and values a second, in small steps. No limit by default. */
+  /** Copies at most this many bytes of keys and values a second. No limit by default. */
   readonly bytesPerSecMax?: number | undefined
   /** Gets the entries and bytes so far. `totalBytes` is an estimate, and undefined at first. */
   readonly onProgress?:
@@ -46,9 +46,9 @@ export interface RestoreResult {
   readonly written: number
   /** The entries that `replace` deleted, because the backup does not have them. */
   readonly deleted: number
-  /** The backup's entries that were not written: `keep` found the key, or `replace` the same entry. */
+  /** The entries that were skipped: `keep` found their key, or `replace` the same entry. */
   readonly kept: number
-  /** The configuration that was written: `settings`, `keyspace NAME`, `role NAME` and `user NAME`. */
+  /** What else was written: `settings`, `keyspace NAME`, `role NAME` and `user NAME`. */
   readonly config: readonly string[]
 }
 

@@ -30,7 +30,7 @@ async function copy(source: string, settings: Settings, flags: CommandFlags): Pr
   return importLevel(source, db, options).finally(() => db.close())
 }
 
-/** For commands that use the library. Its codes are Level's, and the usual remedy names `--endpoint`. */
+/** The library has Level's codes, and the usual remedy names `--endpoint`, which is absent here. */
 export function asCommandError(cause: unknown): unknown {
   const { code, message } = cause as { code?: string; message: string }
   if (code === 'LEVEL_LOCKED') return new CordilleraError('DIRECTORY_IN_USE', { detail: message })

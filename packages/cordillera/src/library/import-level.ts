@@ -12,7 +12,7 @@ export interface ImportOptions {
   readonly keyspace?: string | undefined
   /** Import even if the keyspace has entries, and replace those with the same keys. */
   readonly overwrite?: boolean | undefined
-  /** Writes at most this many bytes of keys and values a second, in small batches. No limit by default. */
+  /** Writes at most this many bytes of keys and values a second. No limit by default. */
   readonly bytesPerSecMax?: number | undefined
 }
 

@@ -1,7 +1,7 @@
 import type { CopyOptions, PartOptions } from '@cordillera/database'
 
 export interface RestoreOptions extends PartOptions, CopyOptions {
-  /** A time, or a version such as `at` of a backup. Defaults to the newest moment that was saved. */
+  /** A time, or a version such as `at` of a backup. Defaults to the newest saved moment. */
   readonly at?: Date | number | undefined
   /** Write the selected keyspace under this name. */
   readonly toKeyspace?: string | undefined

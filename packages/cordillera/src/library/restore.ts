@@ -9,9 +9,9 @@ const load = () => import('./backup/jobs.js')
  * It checks every file before it writes anything. See `docs/backup.md`.
  *
  * `target` is a path, or a database from `open()` or `connect()`. Without `keyspace` or `prefix`,
- * all keyspaces are restored. A path that does not exist yet appears only when it is complete. Other
- * targets keep what an interrupted restore wrote. Entries get new versions, and keep their expiry.
- * Watches see the writes, but hooks and events do not.
+ * all keyspaces are restored. A path that does not exist yet appears only when it is complete.
+ * Other targets keep what an interrupted restore wrote. Entries get new versions, and keep their
+ * expiry. Watches see the writes, but hooks and events do not.
  *
  * Rejects with `NOT_FOUND` if no backup reaches `at`, with `CORRUPT` and the names of the damaged
  * files in `details.files`, or with `CONFLICT` if the target has keys or its clock is behind.

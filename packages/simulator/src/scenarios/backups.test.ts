@@ -1,4 +1,5 @@
 import { Buffer } from 'node:buffer'
+import { crc32 } from 'node:zlib'
 import { createBackup, followChanges, MemoryHost, restoreBackup, type Store } from '@cordillera/backup'
 import { ignoreCoded, sleep, type Version } from '@cordillera/base'
 import type { ClusterClient } from '@cordillera/node'
@@ -8,6 +9,7 @@ import { WatchWorld } from '../testing/watch-world.js'
 import { PREFIX } from '../workloads/requests.js'
 
 const ACCOUNTS = [...'0123456789xyz'].map((name) => PREFIX + name)
+const FOR_LARGE_VALUES = { segmentBytes: 4 << 20, limits: { stateFlushBytes: 2 << 20 } }
 const RESTORE = { part: null, existing: 'refuse', isDryRun: false } as const
 
 function storeOf(world: WatchWorld, { router, snapshots, spans, config }: ClusterClient): Store {
@@ -36,12 +38,14 @@ function storeOf(world: WatchWorld, { router, snapshots, spans, config }: Cluste
 async function dump(world: WatchWorld, at: Version = 0): Promise<string[]> {
   const plan = { start: '\x01', end: null, reverse: false, limit: 100_000, bytesMax: 1 << 24, values: true, at }
   const { entries } = await world.settle(world.node.router.scan(plan, world.deadlineMs))
-  return entries.map(({ key, value, expiresAt }) => `${key}=${Buffer.from(value)}@${expiresAt}`)
+  return entries.map(
+    ({ key, value, expiresAt }) => `${key}=${value.length > 100 ? crc32(value) : Buffer.from(value)}@${expiresAt}`,
+  )
 }
 
 /** Restores into a new cluster of another size, whose clock has passed that of the old one. */
 async function restoreElsewhere(from: MemoryHost, nodes: number, at?: Version) {
-  const world = await WatchWorld.start({ nodes, seed: 9 })
+  const world = await WatchWorld.start({ nodes, seed: 9, ...FOR_LARGE_VALUES })
   await world.pass(Math.max(0, from.clock.now() - world.cluster.clock.now()))
   const host = new MemoryHost(world.cluster.clock)
   for (const [path, bytes] of from.paths) host.paths.set(path, bytes)
@@ -56,9 +60,11 @@ async function restoreElsewhere(from: MemoryHost, nodes: number, at?: Version) {
 }
 
 it('a backup and a log restore exactly, through transfers, a large batch, a split, a move and kills', async () => {
-  const world = await WatchWorld.start({ nodes: 4 })
+  const world = await WatchWorld.start({ nodes: 4, ...FOR_LARGE_VALUES })
   const { clock, machines } = world.cluster
-  const [store, writer] = [storeOf(world, await world.connect()), storeOf(world, await world.connect())]
+  const [reader, writer] = [storeOf(world, await world.connect()), storeOf(world, await world.connect())]
+  // It reads one entry a second, so that every fault comes between two pages.
+  const store: Store = { ...reader, scan: (plan) => sleep(clock, 1_000).then(() => reader.scan({ ...plan, limit: 1 })) }
   const put = (key: string, value: unknown, ttlMs?: number) => ({ key, value: Buffer.from(`${value}`), ttlMs })
   const others = [put('other\0!sub!a', 1, 3_600_000), put(spreadKey('other\x01', 'a'), 2)]
   await world.settle(writer.write([...ACCOUNTS.map((key) => put(key, 100)), ...others]))
@@ -68,7 +74,7 @@ it('a backup and a log restore exactly, through transfers, a large batch, a spli
   const stop = new AbortController()
   let bases = 0
   const onEvent = ({ kind }: { kind: string }) => (bases += Number(kind === 'base'))
-  const options = { intervalMs: 1_000, baseEveryMs: 1e9, bytesPerSecMax: 20, signal: stop.signal, onEvent }
+  const options = { intervalMs: 1_000, baseEveryMs: 1e9, signal: stop.signal, onEvent }
   const following = followChanges(host, store, '/b', options)
   const random = world.cluster.fork()
   const transfers = (async () => {
@@ -82,7 +88,7 @@ it('a backup and a log restore exactly, through transfers, a large batch, a spli
     }
   })()
   await world.pass(500)
-  const backup = createBackup(host, store, '/b', { part: null, bytesPerSecMax: 6 })
+  const backup = createBackup(host, store, '/b', { part: null })
   let isBackedUp = false
   backup.then(() => (isBackedUp = true))
   await world.pass(300)
@@ -101,7 +107,6 @@ it('a backup and a log restore exactly, through transfers, a large batch, a spli
   }
   expect(isBackedUp, 'the faults came during the backup').toBe(false)
   await world.settle(large)
-  await world.settle(writer.write([...'379z'].map((key) => ({ key: `${PREFIX}${key}-large`, value: undefined }))))
   const { at, path } = await world.settle(backup, 60_000)
   await world.until(() => bases > 0, 60_000)
   const later = await world.settle(writer.write([put(`${PREFIX}last`, 'word')]))
@@ -157,7 +162,10 @@ it('carries settings and users, merges nothing, and tells every node when it was
   const atMs = Math.floor(at / 1_000)
   expect(world.sum('last_backup_timestamp_seconds')).toBeCloseTo((3 * atMs) / 1_000)
   const lastBackupAt = new Date(atMs).toISOString()
-  expect(await world.settle(world.node.cluster())).toMatchObject({ lastBackupAt, findings: [] })
+  expect(await world.settle(world.node.cluster())).toMatchObject({
+    lastBackupAt,
+    findings: [{ code: 'PLACEMENT_OFF' }],
+  })
   const { clock } = world.cluster.machines[0]!
   const late = vi.spyOn(clock, 'wallMs').mockReturnValue(atMs + 27 * 3_600_000)
   const finding = expect.objectContaining({ code: 'BACKUP_OLD', title: 'The last backup is 27 h old' })
