@@ -1,6 +1,6 @@
 import { CordilleraError, hasCode, type Version } from '@cordillera/base'
 import type { StoreWatch } from '@cordillera/database'
-import { TIMESTAMPS_PER_MS } from '@cordillera/ranges'
+import { type KeySpan, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import type { HeldBy, WatchItem } from '@cordillera/router'
 import { type Backup, inSeries, listBackups } from './catalog.js'
 import { type Created, createBackup } from './create.js'
@@ -79,6 +79,7 @@ class Follower {
   /** The watch has delivered every change up to here. */
   reached: Version
   readonly #deps: FollowerDeps
+  readonly #spans: readonly KeySpan[]
   readonly #watch: StoreWatch
   readonly #endBase = new AbortController()
   #logName: string | undefined
@@ -97,6 +98,7 @@ class Follower {
   constructor(deps: FollowerDeps, base: Backup | undefined) {
     const { store, part, options } = deps
     this.#deps = deps
+    this.#spans = spansOf(part)
     this.reached = base?.last ?? 0
     this.#logName = base?.summary?.log ?? undefined
     this.#baseAt = base?.first ?? 0
@@ -163,11 +165,10 @@ class Follower {
   }
 
   #add({ version, events, heldBy }: WatchItem): void {
-    const { part, options } = this.#deps
-    const spans = spansOf(part)
+    const { options } = this.#deps
     for (const { type, key, value, expiresAt } of events) {
       const isGone = type === 'del' || type === 'expire'
-      if (isWithin(spans, key)) this.#log.add({ key, version, expiresAt, value: isGone ? undefined : value })
+      if (isWithin(this.#spans, key)) this.#log.add({ key, version, expiresAt, value: isGone ? undefined : value })
     }
     this.reached = version
     if (heldBy && this.#isDue('held', options.intervalMs)) options.onEvent({ kind: 'held', upTo: version, heldBy })

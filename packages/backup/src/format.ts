@@ -3,12 +3,10 @@ import { crc32 } from 'node:zlib'
 import { ByteReader, type ByteWriter, CordilleraError, isoTime, type Key, type Version } from '@cordillera/base'
 import {
   areInOrder,
-  bucketOf,
   isKeyspaceName,
   KEY_BYTES_MAX,
   LOCKS_KEYSPACE,
   PREFIXED_KEY_BYTES_MAX,
-  splitKeyspace,
   TIMESTAMPS_PER_MS,
   userKeyBytes,
   VALUE_BYTES_MAX,
@@ -34,7 +32,10 @@ export const MANIFEST_BYTES_MAX = 32 << 20
 /** Limits the objects that parsing creates. A chunk takes nine items. */
 const MANIFEST_ITEMS_MAX = 1_500_000
 
-/** An entry, or in a log also a deletion. */
+/**
+ * An entry, or in a log also a deletion. It may have any key that a node accepts, even one that the
+ * library cannot write. Otherwise one crafted write would make every later backup useless.
+ */
 export interface Row {
   readonly key: Key
   readonly version: Version
@@ -46,7 +47,7 @@ export interface Row {
 export function writeRow(writer: ByteWriter, { key, version, expiresAt = 0, value }: Row): void {
   writer.key(key).varint(version)
   if (value === undefined) writer.varint(0)
-  else writer.varint(1 + expiresAt).bytes(value)
+  else writer.varint(Math.min(1 + expiresAt, Number.MAX_SAFE_INTEGER)).bytes(value)
 }
 
 /** The value is a view of the reader's bytes. */
@@ -73,20 +74,7 @@ export function* pagesOf(rows: Uint8Array, pageBytes: number): Generator<Row[]> 
 
 /** The size that users know: their key and value. */
 export function bytesOf({ key, value }: Row): number {
-  return userKeyBytes(key) + (value?.length ?? 0)
-}
-
-/** Returns a check for keys that an application could have written. It is fast for sorted keys. */
-export function userKeyCheck(): (key: Key) => boolean {
-  let plainPrefix: Key | undefined
-  return (key) => {
-    if (plainPrefix !== undefined && key.startsWith(plainPrefix))
-      return key.length - plainPrefix.length <= KEY_BYTES_MAX
-    const found = splitKeyspace(key)
-    if (found === undefined || userKeyBytes(key) > KEY_BYTES_MAX) return false
-    if (!found.spread) plainPrefix = key.slice(0, found.keyspace.length + 1)
-    return !found.spread || found.key[0] === bucketOf(found.key.slice(1))
-  }
+  return Math.max(0, userKeyBytes(key)) + (value?.length ?? 0)
 }
 
 const bytesUpTo = (length: number) => v.pipe(v.string(), v.maxLength(length), v.regex(/^[^\u0100-\uffff]*$/))

@@ -11,7 +11,6 @@ import {
   MANIFEST_BYTES_MAX,
   type Manifest,
   pagesOf,
-  userKeyCheck,
 } from './format.js'
 import type { Job } from './job.js'
 
@@ -81,13 +80,12 @@ export async function readChunk(job: Job, folder: string, chunk: Chunk): Promise
 /** Also checks each row, because anybody can give a crafted file the right checksums. */
 export function checkChunk(job: Job, folder: string, { to }: Manifest, chunk: Chunk): Promise<Problem | undefined> {
   return tryFile(job, chunkPath(folder, chunk), async () => {
-    const isUserKey = userKeyCheck()
     let [last, entries, bytes] = ['', 0, 0]
     for (const page of pagesOf(await readChunk(job, folder, chunk), CHECK_PAGE_BYTES)) {
       for (const row of page) {
         const { key } = row
         if (key <= last || key < chunk.start || key >= chunk.end) throw corrupt('a key is out of order')
-        if (!isUserKey(key) || row.value === undefined || row.version > to) throw corrupt('a row is not valid')
+        if (row.value === undefined || row.version > to) throw corrupt('a row is not valid')
         last = key
         bytes += bytesOf(row)
       }

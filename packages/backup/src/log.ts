@@ -1,15 +1,6 @@
 import type { Buffer } from 'node:buffer'
 import { ByteReader, ByteWriter, type Version } from '@cordillera/base'
-import {
-  corrupt,
-  FILE_BYTES,
-  FILE_BYTES_MAX,
-  pagesOf,
-  ROWS_BYTES_MAX,
-  type Row,
-  userKeyCheck,
-  writeRow,
-} from './format.js'
+import { corrupt, FILE_BYTES, FILE_BYTES_MAX, pagesOf, ROWS_BYTES_MAX, type Row, writeRow } from './format.js'
 import type { Job } from './job.js'
 import { type Problem, readFile, requireSpace, tryFile } from './location.js'
 import { isWithin, type Part, spansOf } from './part.js'
@@ -100,12 +91,12 @@ export async function* readLogFile(job: Job, file: LogFile, part: Part): AsyncGe
   const reader = new ByteReader(await codec.gunzip(compressed, ROWS_BYTES_MAX))
   const isOwnName = reader.varint() === file.after && reader.varint() === file.upTo && reader.varint() === file.index
   if (!isOwnName) throw corrupt('it was written under another name')
-  const [spans, isUserKey] = [spansOf(part), userKeyCheck()]
+  const spans = spansOf(part)
   let last = file.after + 1
   for (const page of pagesOf(reader.raw(reader.remaining), FILE_BYTES / 16)) {
     for (const { key, version } of page) {
       if (version < last || version > file.upTo) throw corrupt('a change is out of order')
-      if (!isWithin(spans, key) || !isUserKey(key)) throw corrupt('a key does not belong into it')
+      if (!isWithin(spans, key)) throw corrupt('a key does not belong into it')
       last = version
     }
     yield page

@@ -100,6 +100,16 @@ it('renames a keyspace, with its spread keys', async () => {
   expect(target.dump()).toEqual(['old\0user:1=1', `${spreadKey('old\x01', 'user:1')}=s`])
 })
 
+it('restores the odd keys and expiries that only a crafted client can write', async () => {
+  const rig = new Rig()
+  rig.source.set({ 'k\x01': '' }, Number.MAX_SAFE_INTEGER)
+  await rig.backUp()
+  expect(await rig.restore(rig.newStore())).toMatchObject({ written: 1 })
+  rig.source.set({ 'k\x01': null, 'k\x01gwrong bucket': '', 'no keyspace': '' })
+  await rig.backUp()
+  expect(await rig.restored()).toEqual(rig.source.dump())
+})
+
 it('keeps each expiry, and leaves out the entries that have ended', async () => {
   const rig = new Rig()
   const now = rig.source.now()
@@ -222,9 +232,7 @@ describe('a crafted backup', () => {
     ['a key outside its part', [[row('k\0a')], {}, { part: { keyspace: 'z', prefix: '' } }], /malformed manifest/],
     ['a key outside its chunk', [[row('k\0a'), row('z\0a')]], /out of order/],
     ['a repeated key', [[row('k\0a'), row('k\0a')]], /out of order/],
-    ['a key without a keyspace', [[row('k a')]], /not valid/],
-    ['a key in the wrong bucket', [[row('k\x01guser:1')]], /not valid/],
-    ['a key that is too long', [[row('k\0a'), row(`k\0${'b'.repeat(4_097)}`)]], /not valid/],
+    ['a key that is too long', [[row('k\0a'), row(`k\0${'b'.repeat(5_000)}`)]], /length/],
     ['a version after its own', [[row('k\0a', 10)]], /not valid/],
     ['a value that is too large', [[{ ...row('k\0a'), value: Buffer.alloc(13 << 20) }]], /length/],
     ['a compression bomb', [Buffer.alloc(30 << 20), { rowsBytes: 100 }], /larger than/],

@@ -354,7 +354,10 @@ class Copy {
       )
     const planned = await write(true).catch((error) => {
       throw hasCode(error, 'CORRUPT')
-        ? damaged([{ path: `${backup.path}/${MANIFEST}`, detail: error.message }], UNTOUCHED)
+        ? damaged(
+            [{ path: `${backup.path}/${MANIFEST}`, detail: error.message }],
+            'Set "config" to skip to restore only the data',
+          )
         : error
     })
     // The plan is the result, because a repeated call does not list what the first one wrote.

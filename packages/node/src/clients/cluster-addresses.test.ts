@@ -1,0 +1,37 @@
+import { CordilleraError, ManualClock, silentLogger, sleep } from '@cordillera/base'
+import type { Calls } from '@cordillera/rpc'
+import { expect, it } from 'vitest'
+import { encodeWelcome } from './client-messages.js'
+import { ClusterAddresses } from './cluster-addresses.js'
+
+const members = [1, 2, 3].map((nodeId) => ({ nodeId, peerAddress: `node-${nodeId}:7100`, incarnation: 1 }))
+
+it.each([
+  ['the only seed', [1], [1], true],
+  ['most nodes', [1, 2, 3], [1, 2], true],
+  ['one of several seeds', [1, 2], [1], false],
+  ['no node', [1], [], false],
+])('a client whose cluster is down meets another cluster at %s', async (_, seeds, foreign, isGivenUp) => {
+  const clock = new ManualClock()
+  const addressesOf = (ids: readonly number[]) => ids.map((id) => `node-${id}:7100`)
+  let isDown = false
+  const ask = async (address: string): Promise<Uint8Array> => {
+    if (isDown && !addressesOf(foreign).includes(address)) throw new CordilleraError('UNAVAILABLE')
+    return encodeWelcome({ clusterId: (isDown ? 'b' : 'a').repeat(32), members })
+  }
+  const messages: string[] = []
+  const addresses = new ClusterAddresses({
+    addresses: addressesOf(seeds),
+    transport: { ask },
+    calls: {} as Calls,
+    links: { isUp: () => false, setPeers: () => {} },
+    clock,
+    logger: silentLogger,
+    onReplaced: ({ message }) => messages.push(message),
+  })
+  await clock.run(addresses.find(1_000))
+  isDown = true
+  await clock.run(sleep(clock, 1_500))
+  addresses.close()
+  expect(messages).toEqual(isGivenUp ? [expect.stringMatching(/another cluster .* connect again/)] : [])
+})
