@@ -18,6 +18,7 @@ const flags = readFlags('grow', {
   millions: { help: 'sizes, in millions of entries', default: '1,3,6,10,20', quick: '0.01,0.02' },
   order: { help: 'order of the keys: ascending or random', default: 'ascending' },
   stores: { help: 'any of cluster, open and classic-level', default: 'cluster,classic-level' },
+  ranges: { help: 'spread random keys over this many ranges, without placement', default: 0 },
   seconds: { help: 'length of each measurement', default: 5, quick: 0.2 },
   rate: { help: 'limit the load to this many entries a second', default: 0 },
   rest: { help: 'most seconds to wait for the disk to come to rest', default: 240, quick: 0 },
@@ -48,11 +49,12 @@ const COLUMNS = [
   ['of raw', 'diskRatio', 2],
 ]
 
-const { order, seconds, rate, rest } = flags
+const { order, ranges, seconds, rate, rest } = flags
 const sizes = flags.millions.split(',').map((millions) => Math.round(millions * 1e6))
 const stores = flags.stores.split(',')
 if (!sizes.every((size, i) => size > (sizes[i - 1] ?? 1))) throw new Error('--millions must be rising numbers')
 if (!Object.hasOwn(KEY_ORDERS, order)) throw new Error('--order must be ascending or random')
+if (ranges > 0 && order !== 'random') throw new Error('--ranges needs --order random')
 if (!stores.every((store) => STORES.includes(store))) throw new Error(`--stores must be among ${STORES.join(', ')}`)
 
 async function main() {
@@ -63,15 +65,18 @@ async function main() {
   const claims = rows.cluster?.length > 1 ? claimsOf(rows.cluster[0], rows.cluster.at(-1)) : []
   console.log()
   printClaims(claims)
-  recordRun({ ...describeRun(), benchmark: 'grow', order, seconds, rate, rest, rows, claims: verdictsOf(claims) })
+  recordRun({ ...describeRun(), benchmark: 'grow', order, ranges, seconds, rate, rest, rows, claims: verdictsOf(claims) })
   return exitCodeOf(claims)
 }
 
 async function grow(store, path) {
-  const cluster = store === 'cluster' ? await LocalCluster.create({ directory: path }) : undefined
+  // Hexadecimal keys fall into the first half of the initial ranges.
+  const initialRanges = 2 * ranges || undefined
+  const cluster = store === 'cluster' ? await LocalCluster.create({ directory: path, initialRanges }) : undefined
   const client = new JobProcess(new URL('grow/client.mjs', import.meta.url))
   try {
     await cluster?.start()
+    if (cluster !== undefined && ranges > 0) await stopPlacement(cluster.nodes[0])
     const addresses = cluster?.nodes.map((node) => node.peerAddress)
     const clientPid = await client.do({ kind: 'open', store, order, addresses, path })
     // Each of these processes holds one copy of the data.
@@ -92,6 +97,12 @@ async function grow(store, path) {
     await cluster?.close()
     rmSync(path, { recursive: true, force: true, maxRetries: 5 })
   }
+}
+
+async function stopPlacement(node) {
+  const headers = { 'content-type': 'application/json' }
+  const response = await node.fetch('/v1/admin/settings', { method: 'PUT', headers, body: '{"placementEnabled":false}' })
+  if (!response.ok) throw new Error(`placement is still on: ${await response.text()}`)
 }
 
 async function measureLoad(client, pids, from, entries) {

@@ -269,6 +269,13 @@ describe('spare timestamps', () => {
     expect(s.core.proposed[0]![0]).toBe(20)
   })
 
+  it('serve no other write, which must be above all that was acknowledged before it', () => {
+    const s = withRecord()
+    s.spare.grant(10)
+    s.add('a')
+    expect([s.core.proposed, s.asks.length]).toEqual([[], 2])
+  })
+
   it('leave no commit waiting if their request fails, or the leadership ends', () => {
     const s = withRecord()
     s.commit(9)

@@ -64,9 +64,9 @@ export class PendingFlush {
   apply(live: LiveReplica, index: LogIndex, term: Term, writes: readonly Write[], descriptor: Descriptor): void {
     assertNext(live, index, term)
     if (writes.length > 0) {
-      for (const { key, value } of writes) {
+      for (const { key, isDeletion } of writes) {
         assert(spanContains(live.descriptor, key), 'a replica writes within its span')
-        if (value === undefined) live.deletes++
+        if (isDeletion) live.deletes++
       }
       this.#memtables.write(live.descriptor, writes, this.#catalog.safePoint)
     }
