@@ -65,7 +65,17 @@ async function main() {
   const claims = rows.cluster?.length > 1 ? claimsOf(rows.cluster[0], rows.cluster.at(-1)) : []
   console.log()
   printClaims(claims)
-  recordRun({ ...describeRun(), benchmark: 'grow', order, ranges, seconds, rate, rest, rows, claims: verdictsOf(claims) })
+  recordRun({
+    ...describeRun(),
+    benchmark: 'grow',
+    order,
+    ranges,
+    seconds,
+    rate,
+    rest,
+    rows,
+    claims: verdictsOf(claims),
+  })
   return exitCodeOf(claims)
 }
 
@@ -101,7 +111,11 @@ async function grow(store, path) {
 
 async function stopPlacement(node) {
   const headers = { 'content-type': 'application/json' }
-  const response = await node.fetch('/v1/admin/settings', { method: 'PUT', headers, body: '{"placementEnabled":false}' })
+  const response = await node.fetch('/v1/admin/settings', {
+    method: 'PUT',
+    headers,
+    body: '{"placementEnabled":false}',
+  })
   if (!response.ok) throw new Error(`placement is still on: ${await response.text()}`)
 }
 
