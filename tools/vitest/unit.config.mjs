@@ -7,6 +7,7 @@ const ALL = ['packages/*/src/**/*.test.{ts,tsx}', '{tools,bench}/**/*.test.mjs']
 const SLOW = [
   'packages/simulator/src/{run-seed.test.ts,scenarios/**/*.test.ts}',
   'packages/cordillera/src/library/damaged-directory.test.ts',
+  'packages/cordillera/src/adapters/adapters.test.ts',
 ]
 /** These mock modules or change the state of the process, so each file needs a process of its own. */
 const ISOLATED = ['packages/*/src/**/{backend,foreign-database,held-files,heap-growth,pauses}.test.ts']

@@ -31,6 +31,7 @@ export {
   type Sublevel,
   type TimeToLive,
   type TouchOptions,
+  type TracedOperation,
   type TransactionOptions,
   type VersionListener,
   type WatchOptions,

@@ -48,6 +48,7 @@ import { checkWholeNumber, type DatabaseEntry } from './read-options.js'
 import { type ObserveOptions, Observer, Session, type SessionHost, type SessionOptions } from './session.js'
 import { type BackUp, type BackupInfo, type BackupOptions, RUN_JOB, runStoreJob, type StoreJob } from './store-job.js'
 import { ORIGIN, Sublevel } from './sublevel.js'
+import { isTraced, trace } from './tracing.js'
 import { checkTransaction, type TransactionDeps, transact } from './transaction.js'
 import type { TransactionOptions, TransactionScope } from './transaction-scope.js'
 import { DatabaseWatch } from './watch.js'
@@ -524,8 +525,11 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     const snapshot =
       borrowSnapshot(options, store) ?? (isEmpty ? NO_SNAPSHOT : ownSnapshot(this.#calls.openSnapshot(span)))
     const scope = this[SCOPE]
-    const pages: Pick<DatabaseStore, 'scan'> = scope ? { scan: (plan) => scope.wait(store.scan(plan)) } : store
-    const deps = { store: pages, prefix: this.#span.start, span, snapshot }
+    const scan: DatabaseStore['scan'] = (plan) => {
+      const start = () => (scope ? scope.wait(store.scan(plan)) : store.scan(plan))
+      return isTraced() ? trace({ operation: 'scan', keyspace: this.keyspace }, start) : start()
+    }
+    const deps = { store: { scan }, prefix: this.#span.start, span, snapshot }
     return new DatabaseIterator(this as unknown as AbstractLevel<Formatted, unknown, unknown>, options, deps)
   }
 
@@ -576,7 +580,8 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
       afterEarlierReads: (writes, write) => this.#calls.afterEarlierReads(writes, write),
       track: (call) => this.#calls.track(call),
     }
-    return transact(deps, run, options ?? {})
+    const start = () => transact(deps, run, options ?? {})
+    return isTraced() ? trace({ operation: 'transaction', keyspace: this.keyspace }, start) : start()
   }
 
   #onDisk<K, Result>(

@@ -3,6 +3,7 @@ import { untilAborted } from './abort.js'
 import { type CallKind, checkOptions } from './call-options.js'
 import { encodePrefix, type KeyEncoder } from './formats.js'
 import { badRequest } from './level-error.js'
+import { isTraced, trace } from './tracing.js'
 import type { TransactionScope } from './transaction-scope.js'
 
 /** The transaction that a database or sublevel belongs to, if any. */
@@ -15,8 +16,11 @@ interface Level {
   readonly [SCOPE]: TransactionScope | undefined
   [RESOLVE](sublevel: unknown): Level
   readonly parent: Level | null
+  readonly status: string
   readonly hooks: { readonly prewrite: { readonly noop: boolean } }
   readonly prefix?: string
+  /** Only on a database. */
+  readonly keyspace?: string
   keyEncoding(encoding: unknown): KeyEncoder<unknown>
   _batch(operations: object[], options: object): Promise<void>
 }
@@ -75,6 +79,7 @@ function guard(name: string, method: Method): Method {
   const label = `${name}()`
   // A sublevel has none of these methods to delegate to: it calls those of the database.
   const delegates = name !== 'getEntry' && name !== 'add' && name !== 'touch'
+  const hasOneKey = position > 0 && !name.endsWith('Many')
 
   function callWith(level: Level, args: [unknown, unknown, unknown], options: Options): unknown {
     const { sublevel, signal, ...rest } = options
@@ -88,7 +93,9 @@ function guard(name: string, method: Method): Method {
     args[position] = position === 0 ? withEncodedPrefix(level, options) : delegates && !sublevel ? rest : options
     if (effect === 'sync') return method.apply(level, args)
     const start = () => method.apply(level, args) as Promise<unknown>
-    return untilAborted(signal, start, effect === 'write' ? always : undefined)
+    const call = () => untilAborted(signal, start, effect === 'write' ? always : undefined)
+    // `getEntry` calls `get`.
+    return name === 'getEntry' ? call() : traced(level, name, hasOneKey ? args[0] : undefined, call)
   }
 
   return function (first, second, third) {
@@ -97,7 +104,8 @@ function guard(name: string, method: Method): Method {
     try {
       checkOptions(label, kind, options)
       const isPlain = !options || (!options.sublevel && !options.signal && options.prefix === undefined)
-      result = isPlain ? method.call(this, first, second, third) : callWith(this, [first, second, third], options)
+      if (isPlain && !isTraced()) result = method.call(this, first, second, third)
+      else result = callWith(this, [first, second, third], options ?? {})
     } catch (error) {
       if (effect === 'sync') throw error
       result = Promise.reject(error)
@@ -143,11 +151,14 @@ function guardBatch(batch: Method): Method {
       const options = args[1] as Options | null | undefined
       checkOptions('batch()', 'put', options)
       const operations = Array.isArray(args[0]) ? checkOperations(this, args[0], options) : args[0]
-      if (!options?.signal && !options?.sublevel)
+      if (!options?.signal && !options?.sublevel && !isTraced())
         return tracked(this, batch.call(this, operations, options) as Promise<void>)
-      const { signal, ...rest } = resolved(this, options)
+      const { signal, ...rest } = resolved(this, options ?? {})
       const start = () => batch.call(this, operations, rest) as Promise<void>
-      return tracked(this, untilAborted(signal, start, always))
+      return tracked(
+        this,
+        traced(this, 'batch', undefined, () => untilAborted(signal, start, always)),
+      )
     } catch (error) {
       return tracked(this, Promise.reject(error))
     }
@@ -175,6 +186,14 @@ function resolved(level: Level, options: Options): Options {
   if (!options.sublevel) return options
   const sublevel = level[RESOLVE](options.sublevel)
   return sublevel === options.sublevel ? options : { ...options, sublevel }
+}
+
+/** Sublevels pass their calls on to the database, so only the database reports them. */
+function traced<Result>(level: Level, operation: string, key: unknown, run: () => Promise<Result>): Promise<Result> {
+  const { keyspace } = level
+  // `abstract-level` repeats its own calls once the database is open.
+  const isRepeated = level.status === 'opening' && operation !== 'add' && operation !== 'touch'
+  return keyspace !== undefined && !isRepeated && isTraced() ? trace({ operation, keyspace, key }, run) : run()
 }
 
 function tracked<Result>(level: Level, call: Promise<Result>): Promise<Result> {
@@ -238,7 +257,7 @@ class ChainedBatch extends BaseBatch {
   }
 
   async _write(options: object): Promise<void> {
-    return this.#level._batch(this.#operations, options)
+    return traced(this.#level, 'batch', undefined, () => this.#level._batch(this.#operations, options))
   }
 
   async _close(): Promise<void> {

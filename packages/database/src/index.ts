@@ -48,6 +48,7 @@ export {
   RUN_JOB,
 } from './store-job.js'
 export { Sublevel } from './sublevel.js'
+export type { TracedOperation } from './tracing.js'
 export type { TransactionOptions } from './transaction-scope.js'
 export { type Change, type Changes, DatabaseWatch } from './watch.js'
 export type { MirrorOptions, WatchOptions } from './watch-options.js'

@@ -1,0 +1,111 @@
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { promisify } from 'node:util'
+import keyvTestSuite, { keyvIteratorTests } from '@keyv/test-suite'
+import type { Options } from 'express-rate-limit'
+import type { SessionData } from 'express-session'
+import Keyv from 'keyv'
+import { createStorage } from 'unstorage'
+import * as vitest from 'vitest'
+import { afterAll, describe, expect, it } from 'vitest'
+import { RateLimitStore } from '../express-rate-limit.js'
+import { SessionStore } from '../express-session.js'
+import { connect, open } from '../index.js'
+import { KeyvCordillera } from '../keyv.js'
+import { freeAddress } from '../testing/free-address.js'
+import { cordilleraDriver } from '../unstorage.js'
+
+const HOUR_MS = 3_600_000
+const root = mkdtempSync(join(tmpdir(), 'cordillera-adapters-'))
+const peer = await freeAddress()
+const node = open(root, { peer, http: '127.0.0.1:0', init: true, valueEncoding: 'json' })
+await node.open()
+const client = connect(peer, { keyspace: 'remote' })
+await client.open()
+
+afterAll(async () => {
+  await client.close()
+  await node.close()
+  rmSync(root, { recursive: true })
+})
+
+describe.each([
+  ['open()', node],
+  ['connect()', client],
+])('on %s', (_, db) => {
+  const leftMs = async (sublevel: string, key: string) =>
+    (await db.sublevel(sublevel).getEntry(key))!.expiresAt! - Date.now()
+
+  describe("Keyv's own suite", () => {
+    keyvTestSuite(vitest, Keyv, () => new KeyvCordillera(db))
+    keyvIteratorTests(vitest, Keyv, () => new KeyvCordillera(db))
+  })
+
+  it("no adapter's clear reaches other data", async () => {
+    await db.put('own', 'data')
+    await new KeyvCordillera(db).clear()
+    await createStorage({ driver: cordilleraDriver(db) }).clear()
+    await new RateLimitStore(db).resetAll()
+    await new Promise((resolve) => new SessionStore(db).clear(resolve))
+    expect(await db.get('own')).toBe('data')
+    expect(() => new KeyvCordillera(db, { ttl: 1 } as never)).toThrow('unknown option "ttl"')
+  })
+
+  it('unstorage stores items, bytes and TTLs', async () => {
+    const storage = createStorage({ driver: cordilleraDriver(db, { sublevel: 'items', ttl: 3_600 }) })
+    await storage.setItems([
+      { key: 'a:1', value: { n: 1 } },
+      { key: 'a:2', value: { n: 2 }, options: { ttl: 7_200 } },
+    ])
+    await storage.setItemRaw('b', new Uint8Array([0, 255]))
+    expect(await storage.getItem('a:1')).toEqual({ n: 1 })
+    expect([...(await storage.getItemRaw('b'))]).toEqual([0, 255])
+    expect(await storage.getKeys('a')).toEqual(['a:1', 'a:2'])
+    expect(Math.round((await leftMs('items', 'a:1')) / HOUR_MS)).toBe(1)
+    expect(Math.round((await leftMs('items', 'a:2')) / HOUR_MS)).toBe(2)
+    await storage.removeItem('b')
+    expect([await storage.hasItem('b'), await storage.getItem('b')]).toEqual([false, null])
+  })
+
+  it('unstorage reports the changes of others, and expiry', async () => {
+    const [one, other] = [1, 2].map(() => createStorage({ driver: cordilleraDriver(db, { sublevel: 'watched' }) }))
+    const seen: string[] = []
+    await one!.watch((event, key) => seen.push(`${event} ${key}`))
+    await other!.setItem('a', 1, { ttl: 0.05 })
+    await expect.poll(() => seen).toEqual(['update a', 'remove a'])
+    await one!.dispose()
+  })
+
+  it.each([10, 5_000])('touching a session of %i bytes prolongs it, and undoes nothing', async (bytes) => {
+    const store = new SessionStore(db)
+    const [get, set, touch, destroy] = [store.get, store.set, store.touch, store.destroy].map((method) =>
+      promisify<unknown>(method.bind(store) as never),
+    ) as ((...args: unknown[]) => Promise<SessionData | null>)[]
+    const session = (hours: number, text: string) => ({
+      cookie: { expires: new Date(Date.now() + hours * HOUR_MS) },
+      text,
+    })
+    await set!('id', session(1, 'x'.repeat(bytes)))
+    await touch!('id', session(3, 'stale'))
+    expect(await get!('id')).toMatchObject({ text: 'x'.repeat(bytes) })
+    expect(Math.round((await leftMs('sessions', 'id')) / HOUR_MS)).toBe(3)
+    await destroy!('id')
+    await touch!('id', session(3, 'stale'))
+    expect(await get!('id')).toBeNull()
+  })
+
+  it('the rate limiter counts each concurrent hit once', async () => {
+    const store = new RateLimitStore(db)
+    store.init({ windowMs: HOUR_MS } as Options)
+    const hits = await Promise.all(Array.from({ length: 50 }, () => store.increment('ip')))
+    expect(new Set(hits.map(({ totalHits }) => totalHits))).toEqual(
+      new Set(Array.from({ length: 50 }, (_, i) => i + 1)),
+    )
+    await store.decrement('ip')
+    await store.decrement('absent')
+    expect(await store.get('ip')).toMatchObject({ totalHits: 49 })
+    expect(await store.get('absent')).toBeUndefined()
+    expect(Math.round((await leftMs('rate-limits', 'ip')) / HOUR_MS)).toBe(1)
+  })
+})

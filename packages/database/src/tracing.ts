@@ -1,0 +1,21 @@
+import { tracingChannel } from 'node:diagnostics_channel'
+
+/** The message of the tracing channel `cordillera`. Node.js adds `result` or `error` at the end. */
+export interface TracedOperation {
+  /** The method, such as `get` or `transaction`. Each page that an iterator reads is a `scan`. */
+  readonly operation: string
+  readonly keyspace: string
+  /** Only for calls on one key. On a sublevel, it may be encoded and have the sublevel's prefix. */
+  readonly key?: unknown
+}
+
+const channel = tracingChannel<unknown, TracedOperation>('cordillera')
+
+/** Check this before `trace`, so that a call allocates nothing while nobody listens. */
+export function isTraced(): boolean {
+  return (channel as { hasSubscribers?: boolean }).hasSubscribers === true
+}
+
+export function trace<Result>(operation: TracedOperation, run: () => Promise<Result>): Promise<Result> {
+  return channel.tracePromise(run, operation) as unknown as Promise<Result>
+}
