@@ -27,7 +27,7 @@ const flags = readFlags('scale', {
   'in-flight': { help: 'calls in flight; a quarter as many transactions', default: 1_200, quick: 200 },
   connections: { help: 'HTTP connections', default: 288, quick: 24 },
   keys: { help: 'number of keys', default: 50_000, quick: 2_000 },
-  warm: { help: 'seconds of warm-up without limits, per node', default: 2, quick: 0.3 },
+  warm: { help: 'seconds of warm-up without limits', default: 20, quick: 1 },
   'head-start': { help: 'CPU seconds that a joining node may use without limits', default: 10, quick: 2 },
   calm: { help: 'seconds without an operator that count as settled', default: 20, quick: 2 },
   seconds: { help: 'length of each measurement', default: 30, quick: 2 },
@@ -240,7 +240,7 @@ async function warmUp(target, workload, via) {
   if (target.system === 'cordillera') {
     for (const { pid } of target.nodes) groups.limit(pid, Number.POSITIVE_INFINITY)
     await startLoad(target, workload, via, WARM_UP_IN_FLIGHT)
-    await pause(flags.warm * target.nodes.length * 1_000)
+    await pause(flags.warm * 1_000)
   }
   for (const { pid } of target.nodes) groups.limit(pid, flags.cores)
   await startLoad(target, workload, via)
