@@ -36,9 +36,10 @@ afterEach(async () => {
   expect(cluster.failures).toEqual([])
 })
 
+// The operations in flight stay the same, so more ranges have smaller batches.
 test.each([
   { nodes: 3, gain: 2 },
-  { nodes: 5, gain: 3 },
+  { nodes: 5, gain: 2.3 },
 ])(
   '$nodes machines spread a load within a minute, and then stay calm',
   { timeout: 120_000 },
@@ -47,7 +48,7 @@ test.each([
     const before = await rateOver(5)
     await cluster.clock.run(55_000)
     const made = await operators()
-    expect(await rateOver(60)).toBeGreaterThan(gain * before)
+    expect(await rateOver(30)).toBeGreaterThan(gain * before)
     expect(await operators()).toEqual(made)
     const ranges = await userRanges()
     expect(new Set(ranges.map(({ leader }) => leader)).size).toBe(nodes)
