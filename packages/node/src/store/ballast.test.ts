@@ -39,6 +39,12 @@ it('grows to what a compaction needs, and only while there is plenty of room', a
   expect(await w.measure('ample', 30)).toBe(20)
 })
 
+it('stays small for a small database', async () => {
+  const w = new World()
+  w.state.compactionBytes = 0.6 * MIB
+  expect(await w.measure('ample', 10)).toBe(0.75)
+})
+
 it('is removed when deletes need the room, and returns later', async () => {
   const w = new World()
   await w.measure('ample', 10)

@@ -12,6 +12,8 @@ export interface BallastDeps {
 const NAME = 'reserved-space'
 const BYTES_MAX = 256 << 20
 const STEP_BYTES = 4 << 20
+/** The step for a database that needs less than one full step. */
+const SMALL_STEP_BYTES = 256 << 10
 /** The ballast only grows while the free space exceeds this multiple of its target size. */
 const PLENTY_FACTOR = 2
 
@@ -75,9 +77,10 @@ export class Ballast {
     try {
       this.#bytes = await file.size()
       if (this.#bytes >= wantedBytes) return
-      await file.write([new Uint8Array(STEP_BYTES)], this.#bytes)
+      const stepBytes = wantedBytes < STEP_BYTES ? SMALL_STEP_BYTES : STEP_BYTES
+      await file.write([new Uint8Array(stepBytes)], this.#bytes)
       await file.sync()
-      this.#bytes += STEP_BYTES
+      this.#bytes += stepBytes
     } finally {
       await file.close()
     }

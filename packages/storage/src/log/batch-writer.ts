@@ -43,6 +43,8 @@ export interface BatchWriterOptions {
 const BATCH_GROUPS_MAX = 4096
 /** The buffer shrinks back to this size after a larger batch. */
 const KEPT_BUFFER_BYTES_MAX = 16 * 1024 * 1024
+/** A log that fills a small segment this quickly is busy, and gets segments of the full size. */
+const BUSY_FILL_MS = 10_000
 
 /**
  * Writes batches. A batch starts only after the previous one is durable.
@@ -57,6 +59,9 @@ export class BatchWriter {
   #number: number
   #previous: BatchSummary | undefined
   #declaredHead = 0
+  /** The bytes written since `#windowStartMs`. Only counted while segments are small. */
+  #windowBytes = 0
+  #windowStartMs = 0
   /** Start time of the current write, or of the wait for its segment. */
   writingSince: number | undefined
 
@@ -101,7 +106,7 @@ export class BatchWriter {
   /** Appends an empty batch, so that damage to the previous one cannot pass for a torn write. */
   async seal(): Promise<void> {
     const bytes = emptyBatchBytes(this.#previous?.groups.length ?? 0) + emptyBatchBytes(0)
-    if (bytes > this.#room) await this.#rollOver()
+    if (bytes > this.#room || this.#isSmallAndFull()) await this.#rollOver()
     else await this.#write(BatchKind.seal, [], bytes, 0, () => {})
   }
 
@@ -109,12 +114,31 @@ export class BatchWriter {
     return this.#options.segmentBytes - this.#position
   }
 
-  /** The log leaves a partly zeroed segment as soon as a fully zeroed one is ready. */
+  /**
+   * The log leaves a partly zeroed segment, or a small one that is full, as soon as the next one is
+   * ready. Until then the file grows, up to `segmentBytes`.
+   */
   #shouldRollOver(): boolean {
-    const { segments, pool, segmentBytes } = this.#options
+    const { segments, pool } = this.#options
     const { active } = segments
-    const isPartial = active.allocatedBytes < segmentBytes && this.#position > SEGMENT_HEADER_BYTES
-    return isPartial && pool.isReady(active.sequence + 1)
+    const isPartial = active.allocatedBytes < pool.targetBytes && this.#position > SEGMENT_HEADER_BYTES
+    return (isPartial && pool.isReady(active.sequence + 1)) || this.#isSmallAndFull()
+  }
+
+  #isSmallAndFull(): boolean {
+    const { segments, pool } = this.#options
+    return this.#position >= pool.targetBytes && pool.isReady(segments.active.sequence + 1)
+  }
+
+  #growIfBusy(byteLength: number): void {
+    const { pool, clock } = this.#options
+    const nowMs = clock.now()
+    if (nowMs - this.#windowStartMs > BUSY_FILL_MS) {
+      this.#windowStartMs = nowMs
+      this.#windowBytes = 0
+    }
+    this.#windowBytes += byteLength
+    if (this.#windowBytes >= pool.targetBytes) pool.grow()
   }
 
   /** Selects the records of the next batch, leaving room for the segment's end mark. */
@@ -169,6 +193,7 @@ export class BatchWriter {
     this.writingSince = undefined
     this.#position += byteLength
     active.allocatedBytes = Math.max(active.allocatedBytes, this.#position)
+    if (this.#options.pool.targetBytes < this.#options.segmentBytes) this.#growIfBusy(byteLength)
     this.#number++
     this.#previous = summary
     for (const segment of segments.takeBefore(this.#declaredHead)) this.#options.pool.offer(segment)

@@ -21,6 +21,8 @@ export interface RaftLogOptions {
   readonly logger: Logger
   /** Segment file size (64 MiB). Every entry must fit in one segment. */
   readonly segmentBytes?: number
+  /** Segments end at about this size until the log first gets busy; see decision 0006 (none). */
+  readonly smallSegmentBytes?: number
   /** Cache for durable entries (16 MiB). A larger one burdens the garbage collector. */
   readonly cacheBytesMax?: number
   /** Size limit of a batch with several records (8 MiB). */
@@ -306,6 +308,8 @@ export class RaftLog {
 
 function newPool(settings: Settings, recovered: Recovered, onFailure: (error: unknown) => void): SegmentPool {
   const pool = new SegmentPool({ ...settings, onFailure })
+  const sizes = [...Array.from(recovered.segments, (s) => s.allocatedBytes), ...recovered.spares.map((s) => s.bytes)]
+  if (sizes.some((bytes) => bytes >= settings.segmentBytes)) pool.grow()
   for (const { slot } of recovered.segments) pool.claimSlot(slot)
   for (const { slot } of recovered.spares) pool.claimSlot(slot)
   const newestLast = [...recovered.spares].sort((a, b) => (a.sequence ?? 0) - (b.sequence ?? 0))

@@ -10,6 +10,7 @@ export interface SegmentPoolOptions {
   readonly clock: Clock
   readonly logger: Logger
   readonly segmentBytes: number
+  readonly smallSegmentBytes?: number
   readonly zeroChunkBytes: number
   readonly sparesMax: number
   readonly freeBytesMin: () => number
@@ -47,6 +48,8 @@ export class SegmentPool {
   #preparation: (Preparation & { readonly done: Promise<Segment | undefined> }) | undefined
   #closed = false
   #removals: Promise<void> = Promise.resolve()
+  /** The size to which new segments are zeroed. It only grows, and is at most `segmentBytes`. */
+  targetBytes: number
   recycled = 0
   unpreparedBytes = 0
   spaceShort = false
@@ -54,6 +57,12 @@ export class SegmentPool {
 
   constructor(options: SegmentPoolOptions) {
     this.#options = options
+    this.targetBytes = Math.min(options.smallSegmentBytes ?? options.segmentBytes, options.segmentBytes)
+  }
+
+  /** From now on, prepares segments of the full size. */
+  grow(): void {
+    this.targetBytes = this.#options.segmentBytes
   }
 
   claimSlot(slot: number): void {
@@ -119,7 +128,7 @@ export class SegmentPool {
     const { slot, file, allocatedBytes: from } = taken
     const allocatedBytes = await this.#zero(file, from, preparation)
     // Also covers a recycled file, which needed no new space.
-    if (allocatedBytes >= this.#options.segmentBytes) this.spaceShort = false
+    if (allocatedBytes >= this.targetBytes) this.spaceShort = false
     if (this.#closed) {
       await file.close()
       return undefined
@@ -165,17 +174,17 @@ export class SegmentPool {
 
   /** Returns how far the file is allocated. */
   async #zero(file: DiskFile, from: number, preparation: Preparation): Promise<number> {
-    const { segmentBytes, zeroChunkBytes, freeBytesMin, disk, clock } = this.#options
-    const zeros = Buffer.alloc(Math.min(zeroChunkBytes, segmentBytes))
+    const { zeroChunkBytes, freeBytesMin, disk, clock } = this.#options
+    const zeros = Buffer.alloc(Math.min(zeroChunkBytes, this.targetBytes))
     let at = from
-    while (at < segmentBytes && !preparation.isUrgent && !this.#closed) {
-      this.unpreparedBytes = segmentBytes - at
+    while (at < this.targetBytes && !preparation.isUrgent && !this.#closed) {
+      this.unpreparedBytes = this.targetBytes - at
       if ((await disk.freeBytes()) < freeBytesMin()) {
         await this.#pause(preparation, SPACE_RETRY_MS)
         continue
       }
       try {
-        const chunk = zeros.subarray(0, Math.min(zeros.length, segmentBytes - at))
+        const chunk = zeros.subarray(0, Math.min(zeros.length, this.targetBytes - at))
         await file.write([chunk], at)
         await file.sync()
         at += chunk.length
