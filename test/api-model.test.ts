@@ -28,6 +28,10 @@ test('open() agrees with the model', { timeout: TIMEOUT_MS }, async () => {
   await compare({ db: closedAfterTest(open(scratchDirectory(), { keyspace: 'model' })) }, 100)
 })
 
+test('a database in memory agrees with the model', { timeout: TIMEOUT_MS }, async () => {
+  await compare({ db: closedAfterTest(open(':memory:')) }, 30)
+})
+
 test('a sharer agrees with the model', { timeout: TIMEOUT_MS }, async () => {
   const location = scratchDirectory()
   const owner = fork(new URL('support/sharing-process.mjs', import.meta.url), [location], { execArgv: [] })

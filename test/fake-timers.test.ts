@@ -6,8 +6,14 @@ import { scratchDirectory } from './support/scratch.js'
 
 const script = fileURLToPath(new URL('support/fake-timers.mjs', import.meta.url))
 
-test.each(['sinon', 'sinon before the import', 'node:test'])('a database ignores fake timers: %s', async (fake) => {
-  const { stdout } = await promisify(execFile)(process.execPath, [script, scratchDirectory(), fake], {
+test.each([
+  ['sinon', 'on disk'],
+  ['sinon before the import', 'on disk'],
+  ['node:test', 'on disk'],
+  ['sinon before the import', 'in memory'],
+])('a database ignores fake timers: %s, %s', async (fake, where) => {
+  const location = where === 'on disk' ? scratchDirectory() : ':memory:'
+  const { stdout } = await promisify(execFile)(process.execPath, [script, location, fake], {
     timeout: 30_000,
   })
   expect(stdout).toContain('done')

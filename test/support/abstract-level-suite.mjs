@@ -9,7 +9,7 @@ import { freePorts, LocalCluster } from '../../tools/local-cluster.mjs'
 /**
  * Runs the unmodified `abstract-level` test suite. Prints failed assertions, then a summary line.
  *
- * Usage: `node test/support/abstract-level-suite.mjs embedded|members|connect`
+ * Usage: `node test/support/abstract-level-suite.mjs embedded|memory|members|connect`
  *
  * One cluster serves the whole run. Each database that the suite opens gets its own keyspace.
  */
@@ -22,6 +22,7 @@ let keyspaces = 0
 /** The suite uses the openers round-robin. */
 const kinds = {
   embedded: async () => ({ openers: [(options) => open(directory, options)], stop: () => {} }),
+  memory: async () => ({ openers: [(options) => open(':memory:', options)], stop: () => {} }),
   members: async () => {
     const addresses = (await freePorts(6)).map((port) => `127.0.0.1:${port}`)
     const peers = addresses.slice(3)

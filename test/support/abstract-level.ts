@@ -5,7 +5,7 @@ import { expect } from 'vitest'
 
 const SUITE = fileURLToPath(new URL('abstract-level-suite.mjs', import.meta.url))
 
-export async function expectSuiteToPass(kind: 'embedded' | 'members' | 'connect'): Promise<void> {
+export async function expectSuiteToPass(kind: 'embedded' | 'memory' | 'members' | 'connect'): Promise<void> {
   const { stdout } = await promisify(execFile)(process.execPath, [SUITE, kind], { maxBuffer: 64 << 20 })
   const [last] = stdout.trimEnd().split('\n').slice(-1)
   const [, tests, assertions, failed] = /^(\d+) tests, (\d+) assertions, (\d+) failed/.exec(last!)!.map(Number)

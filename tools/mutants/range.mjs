@@ -178,7 +178,7 @@ export const rangeMutants = [
     name: 'full-for-good',
     row: '24: a disk still counts as full after space was freed',
     file: 'packages/storage/src/log/segment-pool.ts',
-    find: 'if (allocatedBytes >= this.#options.segmentBytes) this.spaceShort = false',
+    find: 'if (allocatedBytes >= this.targetBytes) this.spaceShort = false',
     put: 'if (allocatedBytes > from) this.spaceShort = false',
     test: 'packages/storage/src/log',
   },

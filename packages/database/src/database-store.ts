@@ -37,6 +37,8 @@ export interface DatabaseStore {
   write(operations: readonly WriteOperation[], fence?: Fence): Promise<Version>
   /** Resolves to the sum of an `add`, or to the version of a `touch`. */
   modify(key: Key, step: ModifyStep, options: ModifyOptions): Promise<number>
+  /** Only a read-only store has this. It throws `LEVEL_READONLY`. */
+  assertWritable?(): void
   /** Rejects if the user lacks write access to a part of the span. */
   checkWritable?(span: KeySpan): Promise<void>
   /** Lists the keyspaces in which the user can read an entry. */

@@ -248,7 +248,9 @@ function whenOpen<Result>(host: SessionHost, use: (store: DatabaseStore) => Prom
   return host.db.status === 'opening' ? host.db.deferAsync(run) : run()
 }
 
-function coordinatorOf({ coordinator }: DatabaseStore): Coordinator {
+function coordinatorOf(store: DatabaseStore): Coordinator {
+  store.assertWritable?.()
+  const { coordinator } = store
   if (coordinator === undefined) throw new LevelError('LEVEL_NOT_SUPPORTED', 'Not supported inside a transaction')
   return coordinator
 }

@@ -23,7 +23,12 @@ export interface NodeConfig {
   readonly replicas: ReplicasLimits
   /** The approximate interval between two scrubs of a range. */
   readonly scrubMs: number
-  readonly log: { readonly segmentBytes: number; readonly smallSegmentBytes?: number; readonly cacheBytesMax?: number; readonly prepareAfterMs?: number }
+  readonly log: {
+    readonly segmentBytes: number
+    readonly smallSegmentBytes?: number
+    readonly cacheBytesMax?: number
+    readonly prepareAfterMs?: number
+  }
   /** A batch of the log that was durable before this start. */
   readonly knownBatch?: number
   /** For `doctor`. */

@@ -18,6 +18,8 @@ export interface Backend {
   /** Returns the fault that stopped the backend, if any. */
   failure(): Error | undefined
   isDirectoryGone?(): boolean
+  /** Looks at the directory now. Returns an error if the node can no longer rely on it. */
+  checkDirectory?(): Error | undefined
   /** Idempotent. */
   stop(): Promise<void>
 }
@@ -62,6 +64,7 @@ export async function embedNode(
     // A deleted directory may first show as a failed write.
     failure: () => (node.failure && pin.isGone() ? pin.goneError() : node.failure),
     isDirectoryGone: () => pin.isGone(),
+    checkDirectory: () => (pin.isGone() ? pin.goneError() : undefined),
     stop,
   }
 }

@@ -3,7 +3,7 @@ import { CordilleraError } from '@cordillera/base'
 import { badRequest, type Cordillera, checkOnlyOptions } from '@cordillera/database'
 import { invalidConfig, isLevelDb, listEntries, withForeignDatabase } from '@cordillera/runtime'
 import { BYTES, checkBytesPerSec, EntryCopier } from './entry-copier.js'
-import { checkLocation, realPath } from './local-nodes.js'
+import { checkLocation, realPath, refuseInMemory } from './local-nodes.js'
 import { fillNewDirectory, pathExists } from './new-directory.js'
 import { open } from './open.js'
 
@@ -37,6 +37,7 @@ export async function importLevel<K, V>(
   options: ImportOptions = {},
 ): Promise<ImportResult> {
   checkLocation(source)
+  refuseInMemory(target)
   if (!target) throw new TypeError("The second argument 'target' must be a path or a database")
   checkOnlyOptions('importLevel()', ['keyspace', 'overwrite', 'bytesPerSecMax'], options)
   checkBytesPerSec(options.bytesPerSecMax)

@@ -1,7 +1,7 @@
 import { realpathSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
 import { CordilleraError, hasCode } from '@cordillera/base'
-import { LevelError } from '@cordillera/database'
+import { badRequest, LevelError } from '@cordillera/database'
 import {
   delay,
   describeOwner,
@@ -23,6 +23,9 @@ export interface NodeRequest {
   /** Must reject with `DIRECTORY_IN_USE` while the directory has an owner. */
   start(path: string): Promise<Backend>
 }
+
+/** The location of a database without files. SQLite has the same name for it. */
+export const IN_MEMORY = ':memory:'
 
 /** How long to wait for an owner that is starting, stopping or blocked. */
 const OWNER_WAIT_MS = 30_000
@@ -97,7 +100,13 @@ export function realPath(path: string): string {
   }
 }
 
+/** Keeps a call from using a directory by that name. */
+export function refuseInMemory(location: unknown): void {
+  if (location === IN_MEMORY) throw badRequest(`'${IN_MEMORY}' is not a directory, and only open() accepts it`)
+}
+
 export function checkLocation(location: string): void {
+  refuseInMemory(location)
   if (typeof location === 'string' && location !== '') return
   throw new TypeError("The first argument 'location' must be a non-empty string")
 }

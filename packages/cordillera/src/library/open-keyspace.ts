@@ -10,6 +10,7 @@ import { missing } from './local-nodes.js'
 export async function openKeyspace(
   store: DatabaseStore,
   { keyspace, createIfMissing, errorIfExists }: StoreOptions,
+  isReadOnly = false,
 ): Promise<void> {
   const recordKey = systemKey('keyspace', keyspace)
   const isRecorded = await getAt(store, recordKey, 0, (found) => found !== undefined)
@@ -21,7 +22,7 @@ export async function openKeyspace(
     }
     if (!exists && !createIfMissing) throw missing(`keyspace ${keyspace}`)
   }
-  await writeKey(store, recordKey, new TextEncoder().encode(JSON.stringify({ keyspace })))
+  if (!isReadOnly) await writeKey(store, recordKey, new TextEncoder().encode(JSON.stringify({ keyspace })))
 }
 
 export function checkKeyspace(name: string): void {

@@ -8,14 +8,17 @@ import {
   refuseMisspeltOptions,
 } from '@cordillera/database'
 import { DEFAULT_KEYSPACE } from '@cordillera/ranges'
+import { MemoryDirectory } from '@cordillera/runtime'
 import type { Backend } from './backend.js'
+import type { BackendHandle } from './backend-pool.js'
 import { BackendStore } from './backend-store.js'
-import { checkLocation, useNode } from './local-nodes.js'
+import { checkLocation, IN_MEMORY, useNode } from './local-nodes.js'
 import { MEMBER_OPTIONS, type MemberOptions, splitMemberOptions, startMemberNode } from './member-node.js'
 import { memoryMiBOf } from './memory-options.js'
 import { checkKeyspace, openKeyspace } from './open-keyspace.js'
+import { ReadOnlyStore } from './read-only-store.js'
 import { backUp } from './restore.js'
-import { startStandaloneNode } from './standalone-node.js'
+import { startMemoryNode, startReadOnlyNode, startStandaloneNode } from './standalone-node.js'
 
 export interface OpenOptions<K, V> extends Omit<DatabaseOptions<K, V>, keyof MemberOptions>, MemberOptions {
   /**
@@ -28,8 +31,18 @@ export interface OpenOptions<K, V> extends Omit<DatabaseOptions<K, V>, keyof Mem
    * already open, and so does every other `open()` until this database closes.
    */
   readonly exclusive?: boolean | undefined
+  /**
+   * Read the directory without changing it, even on a read-only mount. Defaults to false.
+   *
+   * Writes fail with `LEVEL_READONLY`. Opening fails with `LEVEL_MISSING` if the keyspace does not
+   * exist, and with `LEVEL_LOCKED` while the directory is open for writing. A later writer is not
+   * kept out: from then on, reads fail with `CLOSED` until you close and open this database.
+   * It cannot be combined with `exclusive`, `createIfMissing`, `acceptDamage` or a cluster.
+   */
+  readonly readOnly?: boolean | undefined
 }
 
+/** Without `readOnly`, so that `db.open({ readOnly })` is refused and not ignored. */
 const OPEN_OPTIONS = ['keyspace', 'exclusive', ...MEMBER_OPTIONS]
 
 /**
@@ -41,6 +54,9 @@ const OPEN_OPTIONS = ['keyspace', 'exclusive', ...MEMBER_OPTIONS]
  *
  * Databases at the same location share one node, even across threads and processes. The first one
  * runs it and sets its options. When that one is gone, another takes over.
+ *
+ * The location `':memory:'` opens a new, private database without files. It keeps its data through
+ * `close()` and `open()`, for as long as the object lives. It cannot join a cluster.
  *
  * `createIfMissing` and `errorIfExists` apply to the keyspace, which exists if it was opened before
  * or has an entry.
@@ -57,27 +73,36 @@ export function open<KDefault = string, VDefault = string>(
 
 /** Checks the arguments of {@link open}, and returns those of the database's constructor. */
 export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>): [DatabaseDeps, DatabaseOptions<K, V>] {
-  checkLocation(location)
-  refuseMisspeltOptions(options, OPEN_OPTIONS)
+  const isInMemory = location === IN_MEMORY
+  if (!isInMemory) checkLocation(location)
+  refuseMisspeltOptions(options, [...OPEN_OPTIONS, 'readOnly'])
   const memoryMiB = asBadRequest(() => memoryMiBOf(options))
   const { member, rest } = asBadRequest(() => splitMemberOptions(location, { ...options, memoryMiB }))
-  const { keyspace = DEFAULT_KEYSPACE, exclusive = false, ...database } = rest
+  const { keyspace = DEFAULT_KEYSPACE, exclusive = false, readOnly = false, ...database } = rest
   checkKeyspace(keyspace)
-  if (typeof exclusive !== 'boolean') throw badRequest('the option "exclusive" must be true or false')
-  const sharedWith = exclusive ? 'nobody' : member === undefined ? 'processes' : 'thread'
-  const start = (path: string): Promise<Backend> =>
-    member === undefined
-      ? startStandaloneNode(path, { acceptsDamage: options.acceptDamage, isShared: !exclusive, memoryMiB })
-      : startMemberNode(member)
+  for (const [name, value] of Object.entries({ exclusive, readOnly })) {
+    if (typeof value !== 'boolean') throw badRequest(`the option "${name}" must be true or false`)
+  }
+  if (isInMemory) refuseConflicts(`'${IN_MEMORY}'`, options, ['readOnly'])
+  if (readOnly) refuseConflicts('readOnly', options, ['exclusive', 'createIfMissing'])
+  const sharedWith = exclusive || readOnly ? 'nobody' : member === undefined ? 'processes' : 'thread'
+  const start = (path: string): Promise<Backend> => {
+    if (readOnly) return startReadOnlyNode(path, memoryMiB)
+    if (member !== undefined) return startMemberNode(member)
+    return startStandaloneNode(path, { acceptsDamage: options.acceptDamage, isShared: !exclusive, memoryMiB })
+  }
+  const inMemory = isInMemory ? new MemoryDirectory() : undefined
+  const use = async (createIfMissing: boolean): Promise<BackendHandle> => {
+    if (inMemory === undefined) return useNode(location, { createIfMissing, sharedWith, start })
+    const backend = await startMemoryNode(inMemory, memoryMiB)
+    return { backend, release: () => backend.stop() }
+  }
   const openStore: OpenStore = async (storeOptions) => {
-    const { backend, release } = await useNode(location, {
-      createIfMissing: storeOptions.createIfMissing,
-      sharedWith,
-      start,
-    })
-    const store = new BackendStore(backend, release)
+    const createIfMissing = storeOptions.createIfMissing && !readOnly
+    const { backend, release } = await use(createIfMissing)
+    const store = readOnly ? new ReadOnlyStore(backend, release) : new BackendStore(backend, release)
     try {
-      await openKeyspace(store, storeOptions)
+      await openKeyspace(store, { ...storeOptions, createIfMissing }, readOnly)
       return store
     } catch (error) {
       await store.close()
@@ -88,4 +113,13 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
     { keyspace, location, openStore, backUp, optionNames: OPEN_OPTIONS, isStandalone: member === undefined },
     database,
   ]
+}
+
+/** Refuses the `others` unless they are false, and all options of a node that runs on a disk. */
+function refuseConflicts(mode: string, options: object, others: readonly string[]): void {
+  for (const [name, value] of Object.entries(options)) {
+    const isRefused = others.includes(name) || name === 'acceptDamage' ? value : MEMBER_OPTIONS.includes(name)
+    if (isRefused && value !== undefined && name !== 'memoryMiB')
+      throw badRequest(`the option "${name}" cannot be combined with ${mode}`)
+  }
 }

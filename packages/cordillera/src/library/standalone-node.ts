@@ -3,8 +3,12 @@ import { defaultReplicasLimits } from '@cordillera/replicas'
 import {
   ClassicLevelEngine,
   DataDirectory,
+  directoryError,
   EMBEDDED_MEMORY_MIB,
   intentBytesMax,
+  type MemoryDirectory,
+  type NodeDirectory,
+  openReadOnlyDirectory,
   planMemory,
   type RunningNode,
   type SystemClock,
@@ -13,9 +17,10 @@ import {
   systemRandom,
 } from '@cordillera/runtime'
 import { type Backend, embedNode, keepingAlive, STANDALONE_PATIENCE } from './backend.js'
+import { IN_MEMORY } from './local-nodes.js'
 import { OwnerTransport } from './sharing/owner-transport.js'
 
-const LOG = { segmentBytes: 16 << 20, prepareAfterMs: 250 }
+const LOG = { segmentBytes: 16 << 20, smallSegmentBytes: 256 << 10, prepareAfterMs: 250 }
 
 export interface StandaloneOptions {
   readonly acceptsDamage?: boolean | undefined
@@ -29,23 +34,58 @@ export interface StandaloneOptions {
  * process exit, which is safe because all acknowledged writes are durable.
  */
 export async function startStandaloneNode(path: string, options: StandaloneOptions = {}): Promise<Backend> {
-  const { acceptsDamage = false } = options
-  const backend = await embedNode((clock) =>
-    startWithRepair({ path, acceptsDamage, log: LOG }, silentLogger, () => startOnce(path, clock, options)),
+  const { acceptsDamage = false, isShared = false } = options
+  const memory = planMemory(options.memoryMiB ?? EMBEDDED_MEMORY_MIB)
+  const take = (): Promise<NodeDirectory> =>
+    DataDirectory.take(path, { http: '', peer: '', isShared }, (state, { mayCreate }) =>
+      // There is no other copy, so open what is left. Reads of lost keys fail.
+      ClassicLevelEngine.open(state, { mayCreate, toleratesLoss: !acceptsDamage, memory: memory.engine }),
+    )
+  const start = async (clock: SystemClock) => startOnce(await take(), clock, { path, memory, isShared })
+  return embedStandalone((clock) =>
+    startWithRepair({ path, acceptsDamage, log: LOG }, silentLogger, () => start(clock)),
   )
+}
+
+/**
+ * Starts a node that recovers the directory as its owner would, but keeps all writes in memory.
+ * Throws `DIRECTORY_IN_USE` if the directory has an owner, or gets one meanwhile.
+ */
+export async function startReadOnlyNode(path: string, memoryMiB: number): Promise<Backend> {
+  const memory = planMemory(memoryMiB)
+  const directory = await openReadOnlyDirectory(path, memory.engine)
+  try {
+    const backend = await embedStandalone((clock) => startOnce(directory, clock, { path, memory, isShared: false }))
+    if (!directory.pin.isGone()) return backend
+    await backend.stop()
+    throw directory.pin.goneError()
+  } catch (error) {
+    // Files that change while they are read look damaged.
+    throw directory.pin.isGone() ? await directoryError(path, directory.pin.goneError()) : error
+  }
+}
+
+export function startMemoryNode(directory: MemoryDirectory, memoryMiB: number): Promise<Backend> {
+  const memory = planMemory(memoryMiB)
+  return embedStandalone((clock) => startOnce(directory, clock, { path: IN_MEMORY, memory, isShared: false }))
+}
+
+async function embedStandalone(start: (clock: SystemClock) => Promise<RunningNode>): Promise<Backend> {
+  const backend = await embedNode(start)
   const { syncReads } = backend.node
   await keepingAlive(syncReads.awaitReplay())
   return { isStandalone: true, syncReads, ...backend }
 }
 
-async function startOnce(path: string, clock: SystemClock, options: StandaloneOptions): Promise<RunningNode> {
-  const { acceptsDamage, isShared = false } = options
-  const memory = planMemory(options.memoryMiB ?? EMBEDDED_MEMORY_MIB)
-  const addresses = { http: '', peer: '', isShared }
-  // There is no other copy, so open what is left. Reads of lost keys fail.
-  const directory = await DataDirectory.take(path, addresses, (state, { mayCreate }) =>
-    ClassicLevelEngine.open(state, { mayCreate, toleratesLoss: !acceptsDamage, memory: memory.engine }),
-  )
+interface StartPlan {
+  readonly path: string
+  readonly memory: ReturnType<typeof planMemory>
+  readonly isShared: boolean
+}
+
+/** Closes the directory if it fails. */
+async function startOnce(directory: NodeDirectory, clock: SystemClock, plan: StartPlan): Promise<RunningNode> {
+  const { path, memory, isShared } = plan
   const transport = new OwnerTransport(clock, memory.clientBytes)
   let running: RunningNode | undefined
   // There is no other copy, so a write into a deleted file must not be acknowledged.

@@ -27,6 +27,10 @@ const HARMLESS = [
   /^(?:\.(?:git)?keep|\.(?:git|docker|npm)ignore|\.nobackup|CACHEDIR\.TAG)$/,
 ]
 
+export function isOwnEntry(name: string): boolean {
+  return OWN.test(name)
+}
+
 /** Deletes what one node has created. The directory itself stays, as it may be a mount point. */
 export async function deleteOwnEntries(path: string, { except = '' } = {}): Promise<void> {
   const names = (await listEntries(path)).filter((name) => OWN.test(name) && name !== except)

@@ -186,7 +186,7 @@ interface Batch {
   close(): Promise<void>
 }
 
-interface EngineOptions {
+export interface EngineOptions {
   readonly mayCreate: boolean
   readonly toleratesLoss?: boolean
   /** Defaults to the sizes of `classic-level`. */
@@ -240,7 +240,7 @@ export async function assertUnlocked(directory: string): Promise<void> {
 function levelBytes(stats: string): number[] {
   const levels = [0, 0, 0, 0, 0, 0, 0]
   for (const [, level, files, size] of stats.matchAll(/^ +(\d) +(\d+) +(\d+) /gm)) {
-    if (files !== '0') levels[Number(level)] = (Number(size) + 1) * MIB
+    if (files !== '0') levels[Number(level)] = (Number(size) + 0.5) * MIB
   }
   return levels
 }

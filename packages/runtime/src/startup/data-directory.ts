@@ -2,7 +2,7 @@ import { rename } from 'node:fs/promises'
 import { join } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
 import { IDENTITY_FILE, makeRoomToOpen, readProtocol } from '@cordillera/node'
-import type { StateEngine } from '@cordillera/storage'
+import type { Disk, StateEngine } from '@cordillera/storage'
 import { claimDirectory, directoryError } from '../directory/claim-directory.js'
 import { LOG, protectOwnDirectories, RUN, refuseSiblingStores, STATE } from '../directory/directory-contents.js'
 import type { Unlock } from '../directory/directory-lock.js'
@@ -12,8 +12,19 @@ import { backupPath } from '../leveldb/copy-database.js'
 import { NodeDisk } from '../platform/node-disk.js'
 import { release } from '../version.js'
 
+/** The storage of a node: a {@link DataDirectory}, a read-only view of one, or memory. */
+export interface NodeDirectory {
+  readonly identityDisk: Disk
+  readonly logDisk: Disk
+  /** The node must stop once this is gone. */
+  readonly pin: Pick<DirectoryPin, 'isGone' | 'goneError'>
+  openEngine(how: { readonly replace: boolean }): Promise<StateEngine>
+  /** Idempotent. */
+  close(): Promise<void>
+}
+
 /** A node's locked data directory: the identity files, `state/` (LevelDB) and `log/` (Raft). */
-export class DataDirectory {
+export class DataDirectory implements NodeDirectory {
   readonly identityDisk: NodeDisk
   readonly logDisk: NodeDisk
   readonly pin: DirectoryPin

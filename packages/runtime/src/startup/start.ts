@@ -27,7 +27,7 @@ import { systemRandom } from '../platform/system-random.js'
 import { loadTls } from '../tls/load-tls.js'
 import { release, version } from '../version.js'
 import { startWithRepair } from './accept-damage.js'
-import { DataDirectory } from './data-directory.js'
+import { DataDirectory, type NodeDirectory } from './data-directory.js'
 import { LastExitFile } from './last-exit.js'
 import { MemoryMonitor } from './memory-monitor.js'
 import { restoreProgress, trackProgress } from './progress-file.js'
@@ -238,7 +238,7 @@ function peerPortLimits(connectionsMax: number, clientBytesMax: number): Partial
 
 /** The part of startup that servers and standalone nodes share. */
 export async function startInDirectory(
-  directory: DataDirectory,
+  directory: NodeDirectory,
   config: Omit<NodeConfig, 'scrubMs' | 'release'>,
   ports: Omit<NodePorts, 'busyMs' | 'identityDisk' | 'logDisk' | 'openEngine'>,
 ): Promise<RunningNode> {

@@ -278,7 +278,9 @@ it('recovers each group to its last flushed state or a later one after any crash
   await fc.assert(
     fc.asyncProperty(fc.array(action, { minLength: 10, maxLength: 120 }), async (actions) => {
       const smallSegmentBytes = (actions.length % 2 === 0 ? 8 : 32) * 1024
-      const run = new Run(await openFixture({ segmentBytes: 32 * 1024, smallSegmentBytes, cacheBytesMax: 8 * 1024, sealAfterMs: 5 }))
+      const run = new Run(
+        await openFixture({ segmentBytes: 32 * 1024, smallSegmentBytes, cacheBytesMax: 8 * 1024, sealAfterMs: 5 }),
+      )
       for (const each of actions) await run.apply(each)
       await run.apply({ kind: 'crash', seed: 0, keep: 'all', openings: [] })
       recoveries += run.recoveries

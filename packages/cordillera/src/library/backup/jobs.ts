@@ -28,7 +28,7 @@ import { holdsDatabase, invalidConfig, listEntries, RUN } from '@cordillera/runt
 import { keepingAlive } from '../backend.js'
 import { BackendStore } from '../backend-store.js'
 import { checkBytesPerSec } from '../entry-copier.js'
-import { checkLocation, realPath, useNode } from '../local-nodes.js'
+import { checkLocation, realPath, refuseInMemory, useNode } from '../local-nodes.js'
 import { fillNewDirectory, pathExists } from '../new-directory.js'
 import { checkKeyspace } from '../open-keyspace.js'
 import type { RestoreOptions } from '../restore-options.js'
@@ -70,6 +70,7 @@ export async function restoreInto(
   onVerifyProgress?: RestoreRequest['onVerifyProgress'],
 ): Promise<RestoreResult> {
   checkLocation(location)
+  refuseInMemory(target)
   if (typeof target === 'string' ? target === '' : !(target instanceof Cordillera)) {
     throw new TypeError("The second argument 'target' must be a path or a database, and not a sublevel")
   }

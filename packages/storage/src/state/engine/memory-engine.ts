@@ -13,7 +13,7 @@ import type {
 } from './state-engine.js'
 
 /**
- * A deterministic in-memory engine that can crash, for tests and the simulator.
+ * A deterministic in-memory engine that can crash, for the simulator and databases in memory.
  *
  * A batch is visible one turn after `write()`. It becomes durable after `writeDelayMs`.
  * After a crash, the old engine rejects reads and never completes its writes.
