@@ -23,6 +23,7 @@ const BENCHMARKS = {
   ranges: 'throughput with 1, 16 and 256 ranges',
   scale: 'throughput with 3, 6 and 9 throttled nodes, against etcd',
   'scale-model': 'the same in the simulator, for up to 50 nodes',
+  simulate: 'virtual seconds per real second in cordillera/simulate',
   tls: 'PUT and GET with and without TLS',
   watch: 'the delay of watches against etcd, and their cost for writes',
   ycsb: 'the core workloads of YCSB, over HTTP and through connect()',

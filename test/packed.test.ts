@@ -1,5 +1,5 @@
 import { execFile, spawn } from 'node:child_process'
-import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { cpSync, readdirSync, readFileSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
@@ -34,7 +34,45 @@ function bytesIn(folder: string): number {
   return required.reduce((sum, file) => sum + statSync(join(file.parentPath, file.name)).size, 0)
 }
 
-test('the packed file is sound and small, starts a node and runs the README examples', {
+/** The runner must time this out on real time, and then exit although a watch is pending. */
+const HANGING_TEST = `
+  import { simulate } from 'cordillera/simulate'
+  import { test } from 'vitest'
+  test('hangs', { timeout: 2_000 }, () => simulate(async (sim) => {
+    const watch = sim.connect().watch()
+    await watch.started
+    void watch.next()
+    await sim.outside(() => new Promise(() => setTimeout(() => {}, 2_500)))
+  }))`
+
+/** Runs the bank example, and the tests of `docs/simulate.md` under vitest and `node:test`. */
+async function checkSimulations(app: string): Promise<void> {
+  const installed = join(app, 'node_modules/cordillera')
+  const outputOf = (args: string[], seeds: string): Promise<string> =>
+    run(process.execPath, args, { cwd: app, env: { ...process.env, NO_COLOR: '1', CORDILLERA_SEEDS: seeds } })
+      .catch((error) => error)
+      .then(({ stdout, stderr }) => stdout + stderr)
+  const bank = ['--test-reporter=tap', join(installed, 'examples/bank/bank.test.js')]
+  const failure = /Seed (\d+) failed.*kill +client-2.*A second run ended the same way/s
+  const [report, seed] = failure.exec(await outputOf([...bank, '--bug'], '')) ?? []
+  expect(seed, 'the planted bug is found within ten seeds').toBeDefined()
+  expect(await outputOf([...bank, '--bug'], seed!)).toContain(report)
+  expect(await outputOf(bank, seed!)).toContain('# pass 1')
+
+  const guide = readFileSync(join(installed, 'docs/simulate.md'), 'utf8')
+  const tests = [...Array.from(guide.matchAll(/^```js\n([\s\S]*?)^```$/gm), ([, block]) => block!), HANGING_TEST]
+  cpSync(join(installed, 'examples/bank/bank.js'), join(app, 'bank.js'))
+  symlinkSync(join(repository, 'node_modules/vitest'), join(app, 'node_modules/vitest'))
+  for (const [i, code] of tests.entries()) writeFileSync(join(app, `${i}.test.mjs`), code)
+  const underVitest = await outputOf(['node_modules/vitest/vitest.mjs', 'run'], '1..2')
+  expect(underVitest).toMatch(/timed out in 2000ms.*Tests +1 failed \| 3 passed/s)
+  for (const [i, code] of tests.entries()) {
+    writeFileSync(join(app, `${i}.test.mjs`), code.replace("'vitest'", "'node:test'"))
+  }
+  expect(await outputOf(['--test', '--test-reporter=tap'], '1..2')).toMatch(/timed out after 2000ms.*# pass 3/s)
+}
+
+test('the packed file is sound and small, starts a node and runs the examples', {
   timeout: 300_000,
 }, async () => {
   const app = scratchDirectory()
@@ -57,6 +95,8 @@ test('the packed file is sound and small, starts a node and runs the README exam
     'written through one\n',
     'order:2 2\norder:1 1\n',
   ])
+
+  await checkSimulations(app)
 
   const [http, peer] = (await freePorts(2)).map((port) => `127.0.0.1:${port}`)
   const command = join(app, 'node_modules', '.bin', 'cordillera')

@@ -1,4 +1,4 @@
-import { statSync } from 'node:fs'
+import { readFileSync, statSync } from 'node:fs'
 import { expect, test } from 'vitest'
 import { runScript } from './support/run-script.js'
 import { scratchDirectory } from './support/scratch.js'
@@ -19,6 +19,8 @@ test('open() loads only the core of the bundle', async () => {
   expect(isSame, 'import and require share one copy').toBe(true)
   expect(files.filter((file) => !/cordillera.dist.*\.cjs$/.test(file))).toEqual([])
   expect(files.reduce((bytes, file) => bytes + statSync(file).size, 0)).toBeLessThan(1_700_000)
+  // `connect()` is in the same files.
+  expect(files.filter((file) => /VirtualClock|replaceGlobals/.test(readFileSync(file, 'utf8')))).toEqual([])
   expect(builtIn).toContain('NativeModule fs')
   expect(builtIn.filter((name) => /^NativeModule (?:crypto|https?|tls)$/.test(name))).toEqual([])
 })

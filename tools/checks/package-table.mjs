@@ -21,7 +21,7 @@ const buildsOn = {
   runtime: ['node', 'server', 'console'],
   simulator: ['node', 'backup'],
   'consensus-lab': ['simulator'],
-  cordillera: ['backup', 'runtime'],
+  cordillera: ['backup', 'runtime', 'simulator'],
 }
 
 const below = (name) => buildsOn[name].flatMap((other) => [other, ...below(other)])

@@ -8,6 +8,7 @@ const PARTS = {
   'watch-seeds': 'npm run sim -- --watches --seeds 1..3000',
   'lock-seeds': 'npm run sim -- --profile locks --seeds 1..2000',
   lab: 'npm run lab -- --seeds 1..1000',
+  'bank-example': 'CORDILLERA_SEEDS=1..1000 node packages/cordillera/examples/bank/bank.test.js',
   properties: 'CORDILLERA_SEED=random npm run unit',
   'api-model': 'CORDILLERA_SEED=random npm run process -- test/api-model.test.ts',
   'raft-schedules': 'CORDILLERA_RUNS=10000 npm run unit -- packages/raft-core/src/cluster',

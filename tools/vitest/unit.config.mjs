@@ -10,7 +10,7 @@ const SLOW = [
   'packages/cordillera/src/adapters/adapters.test.ts',
 ]
 /** These mock modules or change the state of the process, so each file needs a process of its own. */
-const ISOLATED = ['packages/*/src/**/{backend,foreign-database,held-files,heap-growth,pauses}.test.ts']
+const ISOLATED = ['packages/*/src/**/{backend,foreign-database,held-files,heap-growth,pauses,simulate}.test.ts']
 
 /** Unit tests run against the sources, so they need no build. */
 export default defineConfig({

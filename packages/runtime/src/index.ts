@@ -39,7 +39,7 @@ export {
 export { lockDirectory } from './directory/directory-lock.js'
 export { DirectoryPin } from './directory/directory-pin.js'
 export { describeOwner, type Owner, SHARING, tryReadOwner, writeOwner } from './directory/owner-file.js'
-export { invalidConfig, messageOf } from './errors.js'
+export { invalidConfig, isError, messageOf } from './errors.js'
 export { ClassicLevelEngine } from './leveldb/classic-level-engine.js'
 export { type ForeignSpan, type ReadPages, withForeignDatabase } from './leveldb/foreign-database.js'
 export { type MachineSettings, planMachine } from './machine/machine-plan.js'

@@ -56,7 +56,6 @@ export class BackendStore implements DatabaseStore {
     now: () => this.#backend.clock.now(),
   }
   readonly coordinator: Coordinator
-  readonly keepAlive = keepingAlive
   readonly #backend: Backend
   readonly #release: () => Promise<void>
   #pending = 0
@@ -208,13 +207,17 @@ export class BackendStore implements DatabaseStore {
   watch(plan: WatchPlan): StoreWatch {
     const watch = this.#backend.node.router.watch(plan)
     const awaited = <T>(work: Promise<T>): Promise<T> =>
-      keepingAlive(work.catch((error) => Promise.reject(this.#withReason(error))))
+      this.keepAlive(work.catch((error) => Promise.reject(this.#withReason(error))))
     return {
       started: awaited(watch.started),
       next: () => awaited(watch.next()),
       sync: () => awaited(watch.sync()),
       close: () => watch.close(),
     }
+  }
+
+  keepAlive<T>(wait: Promise<T>): Promise<T> {
+    return this.#backend.isSimulated ? wait : keepingAlive(wait)
   }
 
   async close(): Promise<void> {

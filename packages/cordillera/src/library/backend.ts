@@ -1,3 +1,4 @@
+import type { Clock } from '@cordillera/base'
 import type { ClusterClient, CordilleraNode } from '@cordillera/node'
 import type { StoredSpans } from '@cordillera/range-operations'
 import { clearInterval, RunningClock, type RunningNode, type SystemClock, setInterval } from '@cordillera/runtime'
@@ -11,10 +12,12 @@ export interface Backend {
   readonly spans: Pick<StoredSpans, 'approximateBytes' | 'compact' | 'presplit'>
   /** Only a client with a token has these. */
   readonly grants?: Pick<ClusterClient, 'checkWritable' | 'readableSpans'> | undefined
-  readonly clock: SystemClock
+  readonly clock: Clock
   readonly window: OperationWindow
   /** True if there is only one node. Operations then have no deadline: it answers or it stops. */
   readonly isStandalone?: boolean
+  /** True in `cordillera/simulate`, where no wait may keep the real process alive. */
+  readonly isSimulated?: boolean
   /** Returns the fault that stopped the backend, if any. */
   failure(): Error | undefined
   isDirectoryGone?(): boolean

@@ -5,7 +5,7 @@ import { RaftChecker } from '../checkers/raft-checker.js'
 import { UpgradeChecker } from '../checkers/upgrade-checker.js'
 import { Processor } from './processor.js'
 import { THIS_RELEASE } from './releases.js'
-import { SimulatedNode } from './simulated-node.js'
+import { type NodeChecks, SimulatedNode } from './simulated-node.js'
 import { Trace } from './trace.js'
 import { type RunTurns, VirtualClock } from './virtual-clock.js'
 import { type Delays, VirtualNetwork } from './virtual-network.js'
@@ -31,6 +31,10 @@ export interface SimulatedClusterOptions {
   readonly onEvent?: ((text: string) => void) | undefined
 }
 
+interface Checks extends NodeChecks {
+  readonly trace: Trace
+}
+
 /** Small enough that a short run sees flushes, compactions and changes of disk health. */
 const smallLimits = {
   stateFlushBytes: 8 << 10,
@@ -49,32 +53,36 @@ const TOO_OLD_ERRORS = /^error (?:store-stopped|process-failed) .*(?:Start|Insta
 
 const DAY_MS = 24 * 3_600_000
 
-/** Machines, network and time, all driven by one seed. The first machine founds the cluster. */
-export class SimulatedCluster {
+/**
+ * Machines, network and time, all driven by one seed. The first machine founds the cluster.
+ *
+ * Without `checks`, it serves the tests of applications. Nodes then have the limits of production,
+ * and only their errors are reported.
+ */
+export class VirtualCluster {
   readonly clock: VirtualClock
   readonly network: VirtualNetwork
-  readonly trace = new Trace()
-  readonly checker = new RaftChecker()
-  readonly upgradeChecker = new UpgradeChecker()
   readonly machines: readonly SimulatedNode[]
   readonly #random: SeededRandom
   readonly #founders: number
+  readonly #trace: Trace | undefined
   readonly #onEvent: SimulatedClusterOptions['onEvent']
   /** Unexpected errors. Each one is a bug. */
   readonly failures: string[] = []
 
-  constructor(options: SimulatedClusterOptions) {
+  constructor(options: SimulatedClusterOptions, checks?: Checks) {
     const { seed, nodes = 3, late = 0, ranges = 4, segmentBytes = 32 << 10, delays, scrubMs = DAY_MS } = options
     this.#random = new SeededRandom(seed)
     this.#onEvent = options.onEvent
     this.#founders = nodes
+    this.#trace = checks?.trace
     this.clock = new VirtualClock({ runTurns: options.runTurns })
-    this.network = new VirtualNetwork({ clock: this.clock, random: this.fork(), trace: this.trace, delays })
+    this.network = new VirtualNetwork({ clock: this.clock, random: this.fork(), trace: this.#trace, delays })
     const addresses = Array.from({ length: nodes + late }, (_, i) =>
       options.isOneHost ? `machine:${7000 + i}` : `machine-${i + 1}:7000`,
     )
     const sharedProcessor = options.isOneHost ? new Processor(this.clock) : undefined
-    const limits = { ...defaultReplicasLimits, ...smallLimits, ...options.limits }
+    const limits = { ...defaultReplicasLimits, ...(checks && smallLimits), ...options.limits }
     this.machines = addresses.map((address, i) => {
       const founding: FoundingConfig =
         i === 0
@@ -83,10 +91,11 @@ export class SimulatedCluster {
       const others = addresses.slice(0, nodes).filter((one) => one !== address)
       const refounding: FoundingConfig = i === 0 ? { kind: 'join', addresses: others } : founding
       const onEvent = (level: string, event: string, fields?: LogFields): void => {
+        if (checks === undefined && level !== 'error') return
         const text = `${level} ${event}${fields === undefined ? '' : ` ${JSON.stringify(fields)}`}`
-        this.upgradeChecker.onEvent(address, machine.release, event, fields)
+        checks?.upgradeChecker.onEvent(address, machine.release, event, fields)
         const isExpected =
-          (this.upgradeChecker.isFinalizing && machine.release === THIS_RELEASE && TOO_OLD_ERRORS.test(text)) ||
+          (checks?.upgradeChecker.isFinalizing && machine.release === THIS_RELEASE && TOO_OLD_ERRORS.test(text)) ||
           (machine.hasBadDisk && BAD_DISK_ERRORS.test(text)) ||
           (machine.isOutdated && ROLLBACK_ERRORS.test(text)) ||
           (event === 'peer-outdated' && this.machines.some(({ isOutdated }) => isOutdated))
@@ -106,8 +115,7 @@ export class SimulatedCluster {
         scrubMs,
         finalizeAfterMs: options.finalizeAfterMs,
         slowReadMsMax: options.slowReadMsMax,
-        checker: this.checker,
-        upgradeChecker: this.upgradeChecker,
+        checks,
         onEvent,
       })
       return machine
@@ -121,7 +129,7 @@ export class SimulatedCluster {
 
   /** Reports `text` to `onEvent` and adds `traced` to the trace hash. */
   note(text: string, traced = text): void {
-    this.trace.noteText(`${this.clock.now()} ${traced}`)
+    this.#trace?.noteText(`${this.clock.now()} ${traced}`)
     this.#onEvent?.(`${this.clock.now().toFixed(3)} ${text}`)
   }
 
@@ -155,5 +163,20 @@ export class SimulatedCluster {
     promise.then(onSettled, onSettled)
     if (await this.clock.runUntil(() => isSettled, timeoutMs)) return promise
     throw new Error(`the promise did not settle within ${timeoutMs} virtual ms`)
+  }
+}
+
+/** A cluster that tests the engine: its limits are small, and every step is checked and traced. */
+export class SimulatedCluster extends VirtualCluster {
+  readonly trace: Trace
+  readonly checker: RaftChecker
+  readonly upgradeChecker: UpgradeChecker
+
+  constructor(options: SimulatedClusterOptions) {
+    const checks = { trace: new Trace(), checker: new RaftChecker(), upgradeChecker: new UpgradeChecker() }
+    super(options, checks)
+    this.trace = checks.trace
+    this.checker = checks.checker
+    this.upgradeChecker = checks.upgradeChecker
   }
 }

@@ -38,9 +38,14 @@ interface SimulatedNodeOptions {
   readonly scrubMs: number
   readonly finalizeAfterMs: number | undefined
   readonly slowReadMsMax: number | undefined
+  /** Without them, the log and the state database have the sizes of production. */
+  readonly checks: NodeChecks | undefined
+  readonly onEvent: (level: string, event: string, fields?: LogFields) => void
+}
+
+export interface NodeChecks {
   readonly checker: RaftChecker
   readonly upgradeChecker: UpgradeChecker
-  readonly onEvent: (level: string, event: string, fields?: LogFields) => void
 }
 
 export interface DiskImage {
@@ -52,6 +57,8 @@ export interface DiskImage {
 const LOG_CACHE_BYTES_MAX = 16 << 10
 /** Small, so that nodes often crash in the middle of a flush. */
 const FLUSH_PART_BYTES_MAX = 1 << 10
+/** Zeroing a large segment in advance would cost more real time than most runs take. */
+const PREPARE_AFTER_MS = 2 ** 31
 const ENGINE_WRITE_MS = 3
 const DRAIN_TIMEOUT_MS = 2_000
 
@@ -109,6 +116,11 @@ export class SimulatedNode {
     return this.#status.kind === 'up' ? this.#status.node : undefined
   }
 
+  /** The clock of the latest process. */
+  get process(): ProcessClock {
+    return this.#process
+  }
+
   /** The open replicas of the latest process. */
   get replicas(): readonly Replica[] {
     return this.#replicas.filter(({ isClosed }) => !isClosed)
@@ -131,7 +143,7 @@ export class SimulatedNode {
   }
 
   #launch(founding: FoundingConfig): void {
-    const { host, limits, random, segmentBytes, scrubMs, checker } = this.#options
+    const { host, limits, random, segmentBytes, scrubMs, checks } = this.#options
     host.powerOn()
     this.release = this.installed
     const process = new ProcessClock(this.clock)
@@ -145,9 +157,9 @@ export class SimulatedNode {
         locality: '',
         replicas: limits,
         scrubMs,
-        log: { segmentBytes, cacheBytesMax: LOG_CACHE_BYTES_MAX },
+        log: { segmentBytes, ...(checks ? { cacheBytesMax: LOG_CACHE_BYTES_MAX } : { prepareAfterMs: PREPARE_AFTER_MS }) },
         state: {
-          flushPartBytesMax: FLUSH_PART_BYTES_MAX,
+          ...(checks && { flushPartBytesMax: FLUSH_PART_BYTES_MAX }),
           ...(this.#options.slowReadMsMax && { cachedMemtablesMax: 0 }),
         },
         release: this.release,
@@ -169,7 +181,7 @@ export class SimulatedNode {
         transport: new VirtualTransport({ host, clock: process }),
         logger: this.#logger(process),
         // Rolled-back replicas have lost durable data by design, so the checker skips them.
-        ...(this.isOutdated ? {} : { observer: { replicas: this.#observer(checker) } }),
+        ...(this.isOutdated ? {} : { observer: { replicas: this.#observer(checks) } }),
       },
     ).then(
       (node) => this.#onStarted(process, node),
@@ -391,7 +403,8 @@ export class SimulatedNode {
   }
 
   /** After the store's ranges change, the next `onReady` checks that they do not overlap. */
-  #observer(checker: RaftChecker): ReplicaObserver {
+  #observer(checks: NodeChecks | undefined): ReplicaObserver {
+    const checker = checks?.checker
     const replicas: Replica[] = []
     this.#replicas = replicas
     let isChanged = false
@@ -399,29 +412,29 @@ export class SimulatedNode {
       onOpened: (replica) => {
         replicas.push(replica)
         isChanged = true
-        checker.onOpened(replica)
+        checker?.onOpened(replica)
       },
       onReady: (replica, ready) => {
-        if (isChanged) checker.checkSpans(this.descriptors, false)
+        if (isChanged) checker?.checkSpans(this.descriptors, false)
         isChanged = false
-        checker.onReady(replica, ready)
-        this.#options.upgradeChecker.onEntries(this.address, ready.entries, () =>
+        checker?.onReady(replica, ready)
+        checks?.upgradeChecker.onEntries(this.address, ready.entries, () =>
           this.identityDisk.contents(IDENTITY_FILE),
         )
       },
-      onSynced: (replica, ready) => checker.onSynced(replica, ready),
-      onConfiguration: (replica) => checker.onConfiguration(replica),
+      onSynced: (replica, ready) => checker?.onSynced(replica, ready),
+      onConfiguration: (replica) => checker?.onConfiguration(replica),
       onRestored: (replica) => {
         isChanged = true
-        checker.onRestored(replica)
+        checker?.onRestored(replica)
       },
       onSplit: (replica, right) => {
         isChanged = true
-        checker.onSplit(replica, right)
+        checker?.onSplit(replica, right)
       },
       onMerged: (replica, right) => {
         isChanged = true
-        checker.onMerged(replica, right)
+        checker?.onMerged(replica, right)
       },
     }
   }

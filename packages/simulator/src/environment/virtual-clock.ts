@@ -2,9 +2,41 @@ import { assert, type Clock, type Timer } from '@cordillera/base'
 
 /**
  * Calls `turn` until it returns false, and drains all promise jobs between calls. Only the
- * platform's event loop can do that: see `turnsOfNode`.
+ * platform's event loop can do that: see {@link turnsBy}.
  */
 export type RunTurns = (turn: () => boolean) => Promise<void>
+
+/** Turns are batched, because each pass of the event loop costs a system call. */
+const TURNS_PER_PASS = 64
+
+/**
+ * Runs turns on Node's event loop, which drains all promise jobs before each `setImmediate`
+ * callback. This is the simulator's only use of the real event loop. Real I/O and real timers can
+ * run only between a call of `onPassEnd` and the next turn.
+ */
+export function turnsBy(setImmediate: (callback: () => void) => unknown, onPassEnd?: () => void): RunTurns {
+  return (turn) =>
+    new Promise((resolve, reject) => {
+      let isOver = false
+      const run = (): void => {
+        if (isOver) return
+        try {
+          if (turn()) return
+          resolve()
+        } catch (error) {
+          reject(error)
+        }
+        isOver = true
+      }
+      const pass = (): void => {
+        if (isOver) return
+        onPassEnd?.()
+        for (let i = 0; i < TURNS_PER_PASS; i++) setImmediate(run)
+        setImmediate(pass)
+      }
+      pass()
+    })
+}
 
 /** More turns than this without time advancing count as a livelock. */
 const TURNS_AT_ONE_MOMENT_MAX = 1_000_000

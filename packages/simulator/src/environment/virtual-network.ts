@@ -5,7 +5,7 @@ import type { Trace } from './trace.js'
 interface VirtualNetworkOptions {
   readonly clock: Clock
   readonly random: Random
-  readonly trace: Trace
+  readonly trace: Trace | undefined
   readonly delays?: Delays | undefined
 }
 
@@ -38,7 +38,7 @@ interface Link {
 export class VirtualNetwork {
   readonly clock: Clock
   readonly #random: Random
-  readonly #trace: Trace
+  readonly #trace: Trace | undefined
   readonly #delays: Delays
   readonly #hosts = new Map<string, VirtualHost>()
   readonly #links = new Map<string, Link>()
@@ -99,18 +99,18 @@ export class VirtualNetwork {
   }
 
   isBlocked(from: string, to: string): boolean {
-    return (this.#links.get(`${from}>${to}`)?.blocked ?? false) || this.#hosts.get(to)?.isPaused === true
+    return (this.#tryLink(from, to)?.blocked ?? false) || this.#hosts.get(to)?.isPaused === true
   }
 
   delayMs(from: string, to: string): number {
     const { minMs, maxMs, rareEvery, rareMs } = this.#delays
     const jitterMs = (this.#random.below(4096) / 4096) * (maxMs - minMs)
     const rare = this.#random.below(rareEvery) === 0 ? rareMs : 0
-    return minMs + jitterMs + rare + (this.#links.get(`${from}>${to}`)?.extraMs ?? 0)
+    return minMs + jitterMs + rare + (this.#tryLink(from, to)?.extraMs ?? 0)
   }
 
   transmissionMs(from: string, to: string, bytes: number): number {
-    return bytes / (this.#links.get(`${from}>${to}`)?.bytesPerMs ?? Number.POSITIVE_INFINITY)
+    return bytes / (this.#tryLink(from, to)?.bytesPerMs ?? Number.POSITIVE_INFINITY)
   }
 
   flipCoin(): boolean {
@@ -128,8 +128,13 @@ export class VirtualNetwork {
   }
 
   note(from: string, to: string, what: string, payload?: Payload): void {
+    if (this.#trace === undefined) return
     this.#trace.noteText(`${this.clock.now()} ${from}>${to} ${what}`)
     if (payload instanceof Uint8Array) this.#trace.noteBytes(payload)
+  }
+
+  #tryLink(from: string, to: string): Link | undefined {
+    return this.#links.size === 0 ? undefined : this.#links.get(`${from}>${to}`)
   }
 
   #link(from: string, to: string): Link {

@@ -1,7 +1,7 @@
 import { CordilleraError, type NodeId, type Random, type RangeId } from '@cordillera/base'
 import type { CordilleraNode } from '@cordillera/node'
 import { type Descriptor, keyAtFraction, keyspacePrefix, SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import type { SimulatedCluster } from '../environment/simulated-cluster.js'
+import type { VirtualCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
 import { oneOf } from '../random-choice.js'
 import type { COMMANDS } from '../seed-options.js'
@@ -25,12 +25,12 @@ const RANGES_MAX = 16
  * node until it succeeds or becomes impossible, even after the faults are healed.
  */
 export class Commands {
-  readonly #cluster: SimulatedCluster
+  readonly #cluster: VirtualCluster
   /** This machine's disks may be damaged, so no replica moves to or from it. */
   readonly #victim: SimulatedNode
   readonly #running = new Map<string, Attempt>()
 
-  constructor(cluster: SimulatedCluster, victim: SimulatedNode) {
+  constructor(cluster: VirtualCluster, victim: SimulatedNode) {
     this.#cluster = cluster
     this.#victim = victim
   }

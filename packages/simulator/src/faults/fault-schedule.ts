@@ -1,5 +1,5 @@
 import { type Random, SeededRandom } from '@cordillera/base'
-import type { SimulatedCluster } from '../environment/simulated-cluster.js'
+import type { VirtualCluster } from '../environment/simulated-cluster.js'
 import type { Crash, DiskImage, SimulatedNode } from '../environment/simulated-node.js'
 import { oneOf } from '../random-choice.js'
 import {
@@ -21,6 +21,9 @@ const IMAGE_WAIT_MS = 6_000
 const GOSSIP_MS = 1_500
 const DETECTION_MS = 3_000
 
+/** `durationMs` is undefined for a fault that is not undone. */
+export type OnFault = (kind: FaultKind, where: string, durationMs: number | undefined) => void
+
 /**
  * Injects random faults and undoes each after a while. Faults may overlap. Each has its own random
  * source, so the shrinker can leave one out without changing the others.
@@ -29,7 +32,7 @@ const DETECTION_MS = 3_000
  * durable data.
  */
 export class FaultSchedule {
-  readonly #cluster: SimulatedCluster
+  readonly #cluster: VirtualCluster
   readonly #random: Random
   readonly #mix: FaultMix
   readonly #deck: readonly FaultKind[]
@@ -41,8 +44,10 @@ export class FaultSchedule {
   #activeFaults = 0
   readonly counts = new Map<string, number>()
   readonly #commands: Commands
+  readonly #onFault: OnFault | undefined
 
-  constructor(cluster: SimulatedCluster, mix: FaultMix) {
+  constructor(cluster: VirtualCluster, mix: FaultMix, onFault?: OnFault) {
+    this.#onFault = onFault
     this.#cluster = cluster
     this.#random = cluster.fork()
     this.#mix = mix
@@ -53,9 +58,10 @@ export class FaultSchedule {
     this.#commands = new Commands(cluster, this.#victim)
   }
 
-  start(): void {
+  /** The first fault comes within `pauseMsMax`. */
+  start(pauseMsMax = this.#mix.pauseMsMax): void {
     if (this.#deck.length === 0) return
-    this.#cluster.clock.after(this.#random.below(this.#mix.pauseMsMax), () => {
+    this.#cluster.clock.after(this.#random.below(pauseMsMax), () => {
       if (this.#isStopped) return
       if (this.#isSuspended) return this.start()
       const kind = oneOf(this.#random, this.#deck)
@@ -98,7 +104,8 @@ export class FaultSchedule {
     if (kind !== 'up' && !isRefused) this.#cluster.clock.after(100, () => this.#restart(machine))
   }
 
-  #note(kind: FaultKind, where: string): void {
+  #note(kind: FaultKind, where: string, durationMs?: number): void {
+    this.#onFault?.(kind, where, durationMs)
     this.counts.set(kind, (this.counts.get(kind) ?? 0) + 1)
     this.#cluster.note(`fault ${this.faultsDrawn - 1} ${kind} ${where}`)
   }
@@ -324,9 +331,10 @@ export class FaultSchedule {
 
   /** Records a fault and undoes it after a random time, unless `heal` comes first. */
   #until(random: Random, kind: FaultKind, where: string, undo: () => void): void {
-    this.#note(kind, where)
+    const durationMs = 50 + random.below(this.#mix.durationMsMax)
+    this.#note(kind, where, durationMs)
     this.#activeFaults++
-    this.#cluster.clock.after(50 + random.below(this.#mix.durationMsMax), () => {
+    this.#cluster.clock.after(durationMs, () => {
       this.#activeFaults--
       if (!this.#isStopped) undo()
     })

@@ -1,6 +1,6 @@
 import { ignoreCoded, type Random, type Release } from '@cordillera/base'
 import { NEXT_RELEASE, THIS_RELEASE } from '../environment/releases.js'
-import type { SimulatedCluster } from '../environment/simulated-cluster.js'
+import type { VirtualCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
 import { oneOf } from '../random-choice.js'
 import type { UPGRADE_STEPS } from '../seed-options.js'
@@ -12,7 +12,7 @@ const FINISH_MS = 30_000
  * Returns the machine that the step concerns, if any. The caller restarts it if it has stopped.
  */
 export function takeUpgradeStep(
-  { machines }: SimulatedCluster,
+  { machines }: VirtualCluster,
   step: (typeof UPGRADE_STEPS)[number],
   random: Random,
 ): SimulatedNode | undefined {
@@ -41,7 +41,7 @@ function install(machines: readonly SimulatedNode[], release: Release, random: R
 }
 
 /** Gives every machine the next release. Healing restarts those that this stops. */
-export function installEverywhere({ machines }: SimulatedCluster): void {
+export function installEverywhere({ machines }: VirtualCluster): void {
   for (const machine of machines) {
     machine.installed = NEXT_RELEASE
     if (machine.release !== NEXT_RELEASE && !machine.isOutdated) machine.crash('killed')
@@ -49,7 +49,7 @@ export function installEverywhere({ machines }: SimulatedCluster): void {
 }
 
 /** Finalizes in a healed cluster. Returns a violation unless every node follows. */
-export async function finishUpgrade(cluster: SimulatedCluster): Promise<string[]> {
+export async function finishUpgrade(cluster: VirtualCluster): Promise<string[]> {
   const { clock } = cluster
   const isDone = (): boolean => cluster.nodes().every(({ protocol }) => protocol.current === NEXT_RELEASE.newest)
   for (const endMs = clock.now() + FINISH_MS; !isDone() && clock.now() < endMs; ) {

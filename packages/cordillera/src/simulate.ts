@@ -1,0 +1,3 @@
+/** `cordillera/simulate` tests an application against a simulated cluster. See `docs/simulate.md`. */
+export { simulate } from './simulate/run-seeds.js'
+export type { FaultGroup, Scenario, SimulatedMachine, SimulateOptions, Simulation } from './simulate/simulation.js'

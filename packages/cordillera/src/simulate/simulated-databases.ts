@@ -1,0 +1,114 @@
+import { silentLogger, sleep } from '@cordillera/base'
+import { Cordillera, type DatabaseDeps, refuseMisspeltOptions } from '@cordillera/database'
+import { ClusterClient } from '@cordillera/node'
+import { DEFAULT_KEYSPACE } from '@cordillera/ranges'
+import { ProcessClock, type SimulatedNode, type VirtualCluster, VirtualTransport } from '@cordillera/simulator'
+import { type Backend, WINDOW_LIMITS } from '../library/backend.js'
+import { BackendStore } from '../library/backend-store.js'
+import { checkKeyspace, openKeyspace } from '../library/open-keyspace.js'
+import { OperationWindow } from '../library/operation-window.js'
+import type { SimulatedOptions } from './simulation.js'
+
+type Options<K, V> = SimulatedOptions<K, V> | undefined
+
+const OPTION_NAMES = ['keyspace']
+/** As long as a call retries. With the real ten seconds, early faults could fail a scenario's setup. */
+const CONNECT_MS = 30_000
+const NODE_POLL_MS = 50
+
+interface ClientProcess {
+  readonly address: string
+  readonly clock: ProcessClock
+}
+
+/** Creates the databases of one run, on clients and on members of its cluster. */
+export class SimulatedDatabases {
+  readonly #cluster: VirtualCluster
+  readonly #onCall: () => void
+  readonly #clients = new Map<object, ClientProcess>()
+  /** The databases of one process share a backend. */
+  readonly #members = new WeakMap<ProcessClock, Backend>()
+
+  /** `onCall` is told of every operation of a live database. */
+  constructor(cluster: VirtualCluster, onCall: () => void) {
+    this.#cluster = cluster
+    this.#onCall = onCall
+  }
+
+  liveClients(): string[] {
+    return [...this.#clients.values()].flatMap(({ address, clock }) => (clock.isAlive ? address : []))
+  }
+
+  connect<K, V>(options: Options<K, V>): Cordillera<K, V> {
+    const cluster = this.#cluster
+    const address = `client-${this.#clients.size + 1}`
+    const clock = new ProcessClock(cluster.clock)
+    const openStore = async (): Promise<BackendStore> => {
+      this.#onCall()
+      const transport = new VirtualTransport({ host: cluster.network.host(address), clock })
+      const addresses = cluster.machines.map((machine) => machine.address)
+      const ports = { transport, clock, random: cluster.fork(), logger: silentLogger }
+      const client = await ClusterClient.connect(addresses, CONNECT_MS, ports)
+      return new BackendStore(this.#backend(client, client.spans, clock), () => client.close())
+    }
+    const db = newDatabase({ openStore, isRemote: true }, options)
+    this.#clients.set(db, { address, clock })
+    return db
+  }
+
+  /** Returns the client's address, or undefined if `db` is not from {@link connect}. */
+  tryKill(db: object): string | undefined {
+    const client = this.#clients.get(db)
+    if (client === undefined) return undefined
+    const host = this.#cluster.network.host(client.address)
+    client.clock.kill()
+    host.killProcess()
+    // A client that is still opening dials without a timer. It must never get an answer.
+    host.pause()
+    return client.address
+  }
+
+  open<K, V>(machine: SimulatedNode, options: Options<K, V>): Cordillera<K, V> {
+    const openStore: DatabaseDeps['openStore'] = async (storeOptions) => {
+      while (machine.node === undefined || !machine.process.isAlive) await sleep(this.#cluster.clock, NODE_POLL_MS)
+      const { node, process } = machine
+      const backend = this.#members.get(process) ?? this.#backend(node, node.operations.spans, process)
+      this.#members.set(process, backend)
+      const store = new BackendStore(backend, backend.stop)
+      await openKeyspace(store, storeOptions)
+      return store
+    }
+    return newDatabase({ openStore, location: machine.address }, options)
+  }
+
+  #backend(node: Backend['node'] & Pick<ClusterClient, 'failure'>, spans: Backend['spans'], clock: ProcessClock): Backend {
+    const window = new ProcessWindow(clock, this.#onCall)
+    const failure = () => (clock.isAlive ? node.failure : undefined)
+    return { node, spans, clock, window, isSimulated: true, failure, stop: async () => {} }
+  }
+}
+
+function newDatabase<K, V>(deps: Omit<DatabaseDeps, 'keyspace'>, options: Options<K, V> = {}): Cordillera<K, V> {
+  refuseMisspeltOptions(options, OPTION_NAMES)
+  const { keyspace = DEFAULT_KEYSPACE, ...rest } = options
+  checkKeyspace(keyspace)
+  return new Cordillera({ ...deps, keyspace, optionNames: OPTION_NAMES }, rest)
+}
+
+/** Starts no operation once its process is dead. The application's own code cannot be stopped. */
+class ProcessWindow extends OperationWindow {
+  readonly #process: ProcessClock
+  readonly #onCall: () => void
+
+  constructor(process: ProcessClock, onCall: () => void) {
+    super(WINDOW_LIMITS)
+    this.#process = process
+    this.#onCall = onCall
+  }
+
+  override enter(bytes: number, start: () => void, isUrgent?: boolean): void {
+    if (!this.#process.isAlive) return
+    this.#onCall()
+    super.enter(bytes, start, isUrgent)
+  }
+}
