@@ -8,9 +8,10 @@ const SLOW = [
   'packages/simulator/src/{run-seed.test.ts,scenarios/**/*.test.ts}',
   'packages/cordillera/src/library/damaged-directory.test.ts',
   'packages/cordillera/src/adapters/adapters.test.ts',
+  'packages/cordillera/src/simulate/simulate.test.ts',
 ]
 /** These mock modules or change the state of the process, so each file needs a process of its own. */
-const ISOLATED = ['packages/*/src/**/{backend,foreign-database,held-files,heap-growth,pauses,simulate}.test.ts']
+const ISOLATED = ['packages/*/src/**/{backend,foreign-database,held-files,heap-growth,pauses}.test.ts']
 
 /** Unit tests run against the sources, so they need no build. */
 export default defineConfig({

@@ -8,6 +8,16 @@ export { VirtualTransport } from './environment/virtual-transport.js'
 export { FaultSchedule } from './faults/fault-schedule.js'
 export { oneOf, sample } from './random-choice.js'
 export { runSeed, type SeedReport } from './run-seed.js'
-export { COMMANDS, drawOptions, FAULT_KINDS, type FaultKind, NETWORK_FAULTS, PROCESS_FAULTS, PROFILES, type SeedOptions, UPGRADE_STEPS } from './seed-options.js'
+export {
+  COMMANDS,
+  drawOptions,
+  FAULT_KINDS,
+  type FaultKind,
+  NETWORK_FAULTS,
+  PROCESS_FAULTS,
+  PROFILES,
+  type SeedOptions,
+  UPGRADE_STEPS,
+} from './seed-options.js'
 export { shrink } from './shrink.js'
 export { simulateScaleOut } from './workloads/scale-out.js'

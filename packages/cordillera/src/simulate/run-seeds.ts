@@ -64,7 +64,13 @@ function parseOptions(options: SimulateOptions | null | undefined) {
     throw badRequest(`with nodes: ${nodes}, the option "faults" must be a list out of ${possible.join(', ')}`)
   const own = parseSeeds('the option "seeds"', seeds)
   const { CORDILLERA_SEEDS } = process.env
-  return { nodes, ranges, faults, timeoutMs, ...(CORDILLERA_SEEDS ? parseSeeds('CORDILLERA_SEEDS', CORDILLERA_SEEDS) : own) }
+  return {
+    nodes,
+    ranges,
+    faults,
+    timeoutMs,
+    ...(CORDILLERA_SEEDS ? parseSeeds('CORDILLERA_SEEDS', CORDILLERA_SEEDS) : own),
+  }
 }
 
 function checkWholeNumber(name: string, value: number, max: number): void {

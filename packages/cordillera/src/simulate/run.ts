@@ -184,7 +184,9 @@ export class Run {
     await new Promise<void>((resolve) => clock.defer(resolve))
     for (const endMs = clock.now() + READY_MS; clock.now() < endMs; ) {
       await sleep(clock, READY_POLL_MS)
-      if (cluster.machines.every(({ node }) => node?.isReady())) return
+      // The cluster may refuse a wiped machine for good.
+      const members = cluster.machines.filter(({ isWiped, status }) => !isWiped || status.kind !== 'failed')
+      if (members.length > 0 && members.every(({ node }) => node?.isReady())) return
     }
     const detail = 'the cluster did not recover; it cannot if most replicas of a range have lost their disks'
     throw new CordilleraError('UNAVAILABLE', { detail })

@@ -9,7 +9,16 @@ import { CordilleraError } from '../index.js'
 import { type Scenario, type SimulateOptions, type Simulation, simulate } from '../simulate.js'
 
 const CALM = { seeds: '1', faults: [] } as const
-const globalsNow = () => [setTimeout, setTimeoutOfModule, sleep, Date, Date.now, performance.now, Math.random, randomUUID]
+const globalsNow = () => [
+  setTimeout,
+  setTimeoutOfModule,
+  sleep,
+  Date,
+  Date.now,
+  performance.now,
+  Math.random,
+  randomUUID,
+]
 const listenersNow = () => [process.listeners('unhandledRejection'), process.listeners('uncaughtException')]
 const real = { globals: globalsNow(), setTimeout }
 
@@ -278,13 +287,26 @@ describe('failures', () => {
 
   it.each<[string, (sim: Simulation) => unknown]>([
     ['The scenario did not end', (sim) => sim.connect().watch().next()],
-    ['in a timer', () => sleep(9, setTimeout(() => expect.unreachable('in a timer')))],
+    [
+      'in a timer',
+      () =>
+        sleep(
+          9,
+          setTimeout(() => expect.unreachable('in a timer')),
+        ),
+    ],
     ['in a tick', () => sleep(9, void process.nextTick(() => expect.unreachable('in a tick')))],
     ['unhandled', () => void Promise.reject(new Error('unhandled'))],
     ["The scenario threw 'text'", () => Promise.reject('text')],
     ['frozen', () => Promise.reject(Object.freeze(new Error('frozen')))],
     ['due to timeout', () => sleep(9, AbortSignal.timeout(1)).then((signal) => signal.throwIfAborted())],
-    ['cannot answer while', (sim) => sim.nodes[0]!.open().open().then(() => sim.outside(() => sim.connect().get('a')))],
+    [
+      'cannot answer while',
+      (sim) =>
+        sim.nodes[0]!.open()
+          .open()
+          .then(() => sim.outside(() => sim.connect().get('a'))),
+    ],
   ])('names the seed of the failure "%s"', async (text, act) => {
     const listeners = listenersNow()
     const { message } = await failureOf({ ...CALM, timeoutMs: 2_000 }, async (sim) => void (await act(sim)))

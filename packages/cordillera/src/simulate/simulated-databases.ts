@@ -81,7 +81,11 @@ export class SimulatedDatabases {
     return newDatabase({ openStore, location: machine.address }, options)
   }
 
-  #backend(node: Backend['node'] & Pick<ClusterClient, 'failure'>, spans: Backend['spans'], clock: ProcessClock): Backend {
+  #backend(
+    node: Backend['node'] & Pick<ClusterClient, 'failure'>,
+    spans: Backend['spans'],
+    clock: ProcessClock,
+  ): Backend {
     const window = new ProcessWindow(clock, this.#onCall)
     const failure = () => (clock.isAlive ? node.failure : undefined)
     return { node, spans, clock, window, isSimulated: true, failure, stop: async () => {} }

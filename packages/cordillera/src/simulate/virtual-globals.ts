@@ -30,7 +30,7 @@ let nextTimerId = FIRST_TIMER_ID
 /**
  * Replaces the timers, clocks and randomness of Node.js, and returns the function that restores
  * them. A module that loads during a run may keep a replacement. So each one uses the world of the
- * moment, and the real function if there is none.
+ * moment, or the real function between runs.
  */
 export function replaceGlobals(given: World): () => void {
   const undo: (() => void)[] = []
@@ -228,7 +228,11 @@ function random(): number {
 }
 
 /** `offset` and `size` count elements of the view. */
-function randomFillSync<Target extends ArrayBuffer | ArrayBufferView>(target: Target, offset = 0, size?: number): Target {
+function randomFillSync<Target extends ArrayBuffer | ArrayBufferView>(
+  target: Target,
+  offset = 0,
+  size?: number,
+): Target {
   const view = ArrayBuffer.isView(target) ? target : new Uint8Array(target)
   const width = (view as Partial<Uint8Array>).BYTES_PER_ELEMENT ?? 1
   const bytes = new Uint8Array(view.buffer, view.byteOffset, view.byteLength)

@@ -157,7 +157,10 @@ export class SimulatedNode {
         locality: '',
         replicas: limits,
         scrubMs,
-        log: { segmentBytes, ...(checks ? { cacheBytesMax: LOG_CACHE_BYTES_MAX } : { prepareAfterMs: PREPARE_AFTER_MS }) },
+        log: {
+          segmentBytes,
+          ...(checks ? { cacheBytesMax: LOG_CACHE_BYTES_MAX } : { prepareAfterMs: PREPARE_AFTER_MS }),
+        },
         state: {
           ...(checks && { flushPartBytesMax: FLUSH_PART_BYTES_MAX }),
           ...(this.#options.slowReadMsMax && { cachedMemtablesMax: 0 }),
@@ -418,9 +421,7 @@ export class SimulatedNode {
         if (isChanged) checker?.checkSpans(this.descriptors, false)
         isChanged = false
         checker?.onReady(replica, ready)
-        checks?.upgradeChecker.onEntries(this.address, ready.entries, () =>
-          this.identityDisk.contents(IDENTITY_FILE),
-        )
+        checks?.upgradeChecker.onEntries(this.address, ready.entries, () => this.identityDisk.contents(IDENTITY_FILE))
       },
       onSynced: (replica, ready) => checker?.onSynced(replica, ready),
       onConfiguration: (replica) => checker?.onConfiguration(replica),
