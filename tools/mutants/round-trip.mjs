@@ -16,9 +16,17 @@ export const roundTripMutants = [
   {
     name: 'spare-below-a-lock-step',
     row: 'rule: a spare timestamp is above all lock steps of its transaction',
-    find: 'first <= bounds.lockedAt || ',
+    find: 'first <= bounds.above || ',
     put: '',
     ...spares,
+  },
+  {
+    name: 'spare-below-sent-after',
+    row: 'rule: a spare timestamp is above the sentAfter of its block',
+    file: 'packages/ranges/src/commands/write-block.ts',
+    find: 'let above = sentAfter',
+    put: 'let above = 0',
+    test: spares.test,
   },
   {
     name: 'spare-from-before-a-merge',

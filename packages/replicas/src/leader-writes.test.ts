@@ -178,6 +178,16 @@ describe('LeaderWrites', () => {
     ])
   })
 
+  it('limits the commands of an entry, because a tiny one may make every replica load a value', () => {
+    const s = setUp()
+    for (const name of 'abcde') s.add(name, 512)
+    s.claim().grant(10)
+    expect(s.core.proposed.map((versions) => [versions[0], versions.length])).toEqual([
+      [10, 2_048],
+      [2_058, 512],
+    ])
+  })
+
   it('refuses writes when leadership is lost or Raft refuses the proposal', () => {
     const s = setUp()
     s.add('a')
@@ -241,6 +251,13 @@ describe('spare timestamps', () => {
   type World = ReturnType<typeof withRecord>
   it.each<[string, (s: World) => void]>([
     ['whose lock step is as new', (s) => s.commit(10)],
+    [
+      'that was sent after they were issued, because its session may be evicted before a retry',
+      (s) => {
+        const builder = new WriteBlockBuilder(1).transact(0, 'k', { step: 'commit', transaction, lockedAt: 9 })
+        s.addBlock('commit', builder.take(0, 11), 1)
+      },
+    ],
     ['after a merge', (s) => s.commit(9, new WriteBlockBuilder(2))],
     [
       'that shares its block with a put',

@@ -8,13 +8,18 @@ import type { PendingBlock } from './proposals.js'
 
 /** A claim takes one spare timestamp for each transaction record, up to this many. */
 const SPARES_MAX = 64
+/**
+ * A `touch` of a few bytes makes every replica load and write up to 4 KiB. So the size of an entry
+ * does not bound the memory that applying it takes.
+ */
+const ENTRY_COMMANDS_MAX = 2_048
 
 /**
  * Gets timestamps for a leader's writes and proposes them.
  *
  * Blocks queue up until the next request to the oracle claims them. The blocks of one claim become
- * one entry, up to `entryBytesMax`. If `TimestampOrder` rejects their timestamps, they return to
- * the front of the queue, and so do those of later claims. Every block is proposed or refused.
+ * one entry if they fit. If `TimestampOrder` rejects their timestamps, they return to the front of
+ * the queue, and so do those of later claims. Every block is proposed or refused.
  *
  * While the range has transaction records, each claim ends with *spare* timestamps. A commit that
  * arrives later can use one, and so needs no round trip to the oracle (decision 0011).
@@ -175,7 +180,7 @@ export class LeaderWrites implements TimestampWaiter {
     const claim = this.#granted
     if (claim === undefined || claim.spares < block.count) return false
     const first = claim.end - claim.spares
-    if (first <= bounds.lockedAt || claim.epochVersion !== bounds.epochVersion) return false
+    if (first <= bounds.above || claim.epochVersion !== bounds.epochVersion) return false
     if (!order.admits(first, claim.term, core.term)) return false
     claim.spares -= block.count
     this.propose(first, block.count, [block])
@@ -197,9 +202,11 @@ export class LeaderWrites implements TimestampWaiter {
       let to = from
       let bytes = 0
       let count = 0
-      while (to < blocks.length && (to === from || bytes + blocks[to]!.block.length <= entryBytesMax)) {
-        count += blocks[to]!.count
-        bytes += blocks[to++]!.block.length
+      for (; to < blocks.length; to++) {
+        const next = blocks[to]!
+        if (to > from && (bytes + next.block.length > entryBytesMax || count + next.count > ENTRY_COMMANDS_MAX)) break
+        count += next.count
+        bytes += next.block.length
       }
       this.propose(first, count, from === 0 && to === blocks.length ? blocks : blocks.slice(from, to))
       first += count

@@ -62,8 +62,8 @@ import { assert, type Term, type Version } from '@cordillera/base'
  * ## Spare timestamps
  *
  * A commit may use a timestamp C that its leader requested before the commit arrived. The proof
- * uses only the second half of rule 1, and `admits` still checks that. The first half has three
- * other purposes, which `LeaderWrites` serves by two more checks:
+ * uses only the second half of rule 1, and `admits` still checks that. The first half has four
+ * other purposes, which `LeaderWrites` serves by three more checks:
  *
  * - *The commit is above reads that missed its intents.* C must be above the versions of all lock
  *   steps (`lockedAt`). A read at S that missed an intent is below that step, by the proof.
@@ -71,6 +71,9 @@ import { assert, type Term, type Version } from '@cordillera/base'
  *   steps, and C is above them.
  * - *The commit is above reads that another range served before a merge.* C must have been
  *   requested in the epoch of the commit, which has no effect in any other epoch.
+ * - *A retry does not run twice.* `DedupTable` assumes that an entry is above the `sentAfter` of
+ *   its blocks, so C must be. Otherwise a retry could miss both its evicted session and the removed
+ *   record, and report a committed transaction as aborted.
  */
 export class TimestampOrder {
   #floor: Version = 0

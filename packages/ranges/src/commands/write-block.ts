@@ -305,23 +305,23 @@ function skipCommand(reader: ByteReader): number {
 /** The conditions for the timestamps of a block that has only `commit` and `stage` steps. */
 export interface CommitBounds {
   readonly epochVersion: number
-  /** The newest version of the lock steps of all its transactions. */
-  readonly lockedAt: Version
+  /** The newest of the block's `sentAfter` and the lock steps of all its transactions. */
+  readonly above: Version
 }
 
 /** Undefined if the block holds anything else. */
 export function commitBoundsOf(block: Uint8Array): CommitBounds | undefined {
   const reader = new ByteReader(block)
-  const { count, epochVersion } = readWriteBlockHeader(reader)
-  let lockedAt = 0
+  const { count, epochVersion, sentAfter } = readWriteBlockHeader(reader)
+  let above = sentAfter
   for (let i = 0; i < count; i++) {
     const start = skipCommand(reader)
     if (start === NO_STEP || !isCommitTag(block[start]!)) return undefined
     const step = decodeTransactionStep(new ByteReader(block, start, reader.offset, reader.protocol))
     if (!('lockedAt' in step)) return undefined
-    lockedAt = Math.max(lockedAt, step.lockedAt)
+    above = Math.max(above, step.lockedAt)
   }
-  return { epochVersion, lockedAt }
+  return { epochVersion, above }
 }
 
 export function entryHoldsPut(entry: Uint8Array, start: number): boolean {
