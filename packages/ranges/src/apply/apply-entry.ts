@@ -279,7 +279,8 @@ class EntryApplication {
     kept: number,
   ): OutcomeCode {
     const remembered = session?.find(sequence, this.#sentAfter)
-    if (remembered !== undefined) return remembered
+    // Callers keep the write if its outcome is its version. A client can forge that with an `add`.
+    if (remembered !== undefined) return remembered === write.version ? OUTCOME_REUSED : remembered
     if (this.#view.metadata.transactions.closeIfLocked(write.key)) return OUTCOME_LOCKED
     const outcome = guard === undefined ? write.version : this.#applyGuarded(write, guard, kept)
     if (outcome === write.version) {

@@ -129,6 +129,25 @@ describe('add', () => {
   })
 })
 
+describe('a client that reuses the sequence number of an add', () => {
+  /** The sum whose outcome looks like the version 300. */
+  const forged = add(300 - 2 ** 52)
+
+  it('cannot write past an intent, which would make the versions of the key go back', () => {
+    const range = new TestRange()
+    range.applyBlock(100, blockOf([forged], 500))
+    range.apply(200, lock)
+    const outcomes = range.applyBlock(300, blockOf([put('x')], 500))
+    expect([range.stored?.version, outcomes]).toEqual([100, ['reused']])
+  })
+
+  it('cannot pass a future version to the node that ends its transaction', () => {
+    const range = new TestRange()
+    range.applyBlock(100, blockOf([forged], transaction.sequence))
+    expect(range.apply(200, step({ step: 'abort', transaction, begunAfter: 0 }))).toEqual(['aborted'])
+  })
+})
+
 describe('touch', () => {
   it('writes the same value with a new version and expiry, and is recorded as a renewal', () => {
     const range = new TestRange()

@@ -34,10 +34,15 @@ const put = (key: Key, value: string, guard?: Mutation['guard']): Mutation => ({
 class TestRange {
   metadata = new RangeMetadata()
   readonly data = new Map<Key, { version: Version; value: string }>()
-  #timestamp = 100
+  #timestamp: Version
   #sequence = 1
 
-  constructor(readonly descriptor = whole) {}
+  constructor(
+    readonly descriptor = whole,
+    begunAt = 100,
+  ) {
+    this.#timestamp = begunAt
+  }
 
   versionOf(key: Key): Version {
     return this.data.get(key)?.version ?? 0
@@ -425,7 +430,7 @@ describe('intents and records', () => {
         const half = halves[primaryKey === 'b' ? 0 : 1]
         const outcome = half.step(primaryKey, { step, begunAfter: 0, transaction: one }, 2000)
         half.step(primaryKey, { step: 'forget', transaction: one }, 2001)
-        const again = new TestRange()
+        const again = new TestRange(whole, 200)
         again.metadata = halves[0].metadata.unite(halves[1].metadata)
         expect(again.step(primaryKey, { step: 'abort', begunAfter: 0, transaction: one }, 2002)).toBe(outcome)
       }

@@ -249,7 +249,9 @@ function abort(view: TransactionView, transaction: TransactionId, begunAfter: Ve
   }
   // The transaction has not begun here, or it has ended. Make sure that it cannot begin later.
   const outcome = metadata.dedupTable.preventOperation(transaction, begunAfter, version)
-  return outcome > 0 || outcome === OUTCOME_EXPIRED ? outcome : OUTCOME_ABORTED
+  // The outcome may be the sum of a forged `add`. Intents cannot be resolved at a future version.
+  const isCommitted = outcome > 0 && outcome < version
+  return isCommitted || outcome === OUTCOME_EXPIRED ? outcome : OUTCOME_ABORTED
 }
 
 /** Records the commit or abort, and resolves up to one part of the intents in this range. */
