@@ -6,6 +6,7 @@ const BENCHMARKS = {
   ceiling: 'PUTs against a minimal replicated store',
   cold: 'gets from four times as much data as memory',
   consoles: 'the CPU that ten open consoles cost a node',
+  coordination: 'counters, locks and sessions against etcd',
   embedded: 'open() against classic-level',
   etcd: 'three nodes against three etcd nodes, over JSON and gRPC',
   failover: 'how long writes wait when a node is killed or stops',

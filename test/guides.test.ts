@@ -60,3 +60,9 @@ test('"From one process to a cluster" survives the first node', async () => {
   expect(throughClient).toBe('from one process\n')
   expect(throughSurvivor?.trim()).toBe('from a cluster')
 })
+
+test('"Counters, locks and elections" prints what it says', async () => {
+  const [limit, balance, election, , sum, , job] = await follow('coordination.md')
+  expect([limit, balance, sum, job]).toEqual(['ok\nok\nok\ntoo many requests\n', '42\n', '5\n', 'working\n'])
+  expect(election).toBe('10.0.0.5\nno longer leading\nnobody leads\n')
+})

@@ -35,3 +35,10 @@ test('the backup benchmark runs', { timeout: 120_000 }, async () => {
   expect(stdout).toMatch(/^restorePerSec +\d/m)
   expect(stdout).not.toContain('NaN')
 })
+
+test('the coordination benchmark runs', { timeout: 120_000 }, async () => {
+  const options = ['coordination', '--quick', '--data', scratchDirectory()]
+  const { stdout } = await promisify(execFile)(process.execPath, [bench, ...options])
+  expect(stdout).toMatch(/^etcdHandOversPerSec +\d/m)
+  expect(stdout).not.toContain('NaN')
+})

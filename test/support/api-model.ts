@@ -1,4 +1,4 @@
-import type { Changes, Cordillera } from 'cordillera'
+import type { Changes, Cordillera, Lock } from 'cordillera'
 import fc from 'fast-check'
 import { expect } from 'vitest'
 
@@ -49,7 +49,14 @@ const EXPIRIES = {
   past: { options: { expiresAt: START_MS - 30 * DAY_MS }, days: 0 },
 } as const
 
-const daysOf = (expiresAt: number | undefined) => expiresAt && Math.round((expiresAt - START_MS) / DAY_MS)
+/** Stands for the hour that the key of a session lasts. */
+const SESSION_DAYS = 0.5
+
+function daysOf(expiresAt: number | undefined): number | undefined {
+  if (expiresAt === undefined) return undefined
+  const days = Math.round((expiresAt - START_MS) / DAY_MS)
+  return days === 0 && expiresAt > Date.now() + 60_000 ? SESSION_DAYS : days
+}
 
 const maybe = <T>(drawn: fc.Arbitrary<T>) => fc.oneof({ arbitrary: fc.constant(undefined), weight: 2 }, drawn)
 const kind = <const T extends string>(...names: T[]) => fc.constantFrom(...names)
@@ -106,8 +113,27 @@ const transaction = fc.record({
 const snapshot = fc.record({ kind: kind('snapshot') })
 const reshape = fc.record({ kind: kind('split', 'merge'), level, key })
 
+const modify = fc.record({
+  kind: kind('add', 'add', 'touch'),
+  ...place,
+  key,
+  by: fc.integer({ min: -9, max: 9 }),
+  hasTtl: fc.boolean(),
+})
+/** Tries or releases one of two locks. Writes use the lock that was taken last, even after its release. */
+const lock = fc.record({ kind: kind('lock', 'lock', 'release'), level: kind<LevelName>('root', 'users') })
+const sessionPut = fc.record({ kind: kind('sessionPut'), operation })
+
 const calls = fc.array(
-  fc.oneof({ arbitrary: simple, weight: 12 }, { arbitrary: transaction, weight: 4 }, snapshot, reshape),
+  fc.oneof(
+    { arbitrary: simple, weight: 12 },
+    { arbitrary: transaction, weight: 4 },
+    { arbitrary: modify, weight: 3 },
+    { arbitrary: lock, weight: 2 },
+    sessionPut,
+    snapshot,
+    reshape,
+  ),
   { maxLength: 40, size: 'max' },
 )
 export const programs = fc.record({ watched: fc.record({ level, prefix: maybe(key) }), calls })
@@ -158,6 +184,10 @@ class Run {
   readonly #resources: { close(): Promise<void> }[]
   #snapshot: { readonly real: ReturnType<Database['snapshot']>; readonly data: View['data'] } | undefined
   #version = 0
+  /** Its first renewal comes after a quarter of an hour, so it changes no version. */
+  readonly #session: ReturnType<Database['session']>
+  readonly #held = new Map<LevelName, Lock>()
+  #lastLock: Lock | undefined
 
   constructor(target: Target) {
     const root = target.db as Database
@@ -173,7 +203,8 @@ class Run {
     )
     this.#target = target
     this.#main = { levels: { root, users, index, bytes, nested: sublevelOf(bytes, 'nested') }, data: new Map() }
-    this.#resources = [users, index, bytes]
+    this.#session = root.session({ ttl: 3_600_000 })
+    this.#resources = [users, index, bytes, this.#session]
   }
 
   async compare({ watched, calls }: Drawn<typeof programs>): Promise<void> {
@@ -258,6 +289,14 @@ class Run {
       }
       case 'transaction':
         return this.#transact(call)
+      case 'add':
+      case 'touch':
+        return this.#modify(call)
+      case 'lock':
+      case 'release':
+        return this.#lock(call)
+      case 'sessionPut':
+        return this.#sessionPut(call.operation)
       case 'snapshot':
         this.#snapshot = { real: view.levels.root.snapshot(), data: new Map(view.data) }
         this.#resources.push(this.#snapshot.real)
@@ -268,6 +307,61 @@ class Run {
       default:
         return call satisfies never
     }
+  }
+
+  /** Neither runs a hook. A touch changes the version and the expiry, and watches hear nothing. */
+  async #modify(call: Drawn<typeof modify>): Promise<void> {
+    const [db, options] = receiverOf(this.#main, call)
+    const [own, stored] = [keyOf(call.level, call.key), storedKeyOf(call.level, call.key)]
+    const old = this.#main.data.get(stored)
+    const { ttl } = EXPIRIES.ttl.options
+    if (call.kind === 'touch') {
+      const touched = db.touch(own, 3 * ttl, options)
+      if (old === undefined) return expect(touched).rejects.toMatchObject({ code: 'KEY_NOT_FOUND' })
+      this.#version = await touched
+      this.#main.data.set(stored, { value: old.value, version: this.#version, days: 3 * EXPIRIES.ttl.days })
+      return
+    }
+    const added = db.add(own, call.by, { ...options, ...(call.hasTtl && { ttl }) })
+    const sum = Number(old?.value ?? 0) + call.by
+    if (Number.isNaN(sum)) return expect(added).rejects.toMatchObject({ code: 'NOT_AN_INTEGER' })
+    expect(await added).toBe(sum)
+    const days = old === undefined && call.hasTtl ? EXPIRIES.ttl.days : old?.days
+    await this.#applyWritten(call, { value: String(sum), version: undefined, days })
+  }
+
+  async #sessionPut(operation: Operation): Promise<void> {
+    const { key, value } = argumentsOf(this.#main, operation)
+    await this.#session.put(key, value, receiverOf(this.#main, { level: operation.level, byOption: true })[1])
+    await this.#applyWritten(operation, { value: storedValueOf(operation), version: undefined, days: SESSION_DAYS })
+  }
+
+  /** For the calls that do not report their version. */
+  async #applyWritten({ level, key }: { level: LevelName; key: number }, entry: Entry): Promise<void> {
+    const { version } = (await this.#main.levels[level].getEntry(keyOf(level, key)))!
+    expect(version).toBeGreaterThan(this.#version)
+    this.#apply(this.#main, new Map([[storedKeyOf(level, key), entry]]), version)
+  }
+
+  async #lock({ kind, level }: Drawn<typeof lock>): Promise<void> {
+    const held = this.#held.get(level)
+    const [, options] = receiverOf(this.#main, { level, byOption: true })
+    if (kind === 'release') {
+      await held?.release()
+      this.#held.delete(level)
+    } else if (held === undefined) {
+      const taken = await this.#session.campaign('lock', level, { wait: 0, ...options })
+      expect(taken.token).toBeGreaterThan(this.#lastLock?.token ?? 0)
+      this.#held.set(level, taken)
+      this.#lastLock = taken
+    } else {
+      const refusal = { code: 'LOCK_HELD', details: { holder: { token: held.token } } }
+      await expect(this.#session.lock('lock', { wait: 0, ...options })).rejects.toMatchObject(refusal)
+    }
+    const leaders = this.#main.levels[level].observe('lock')
+    this.#resources.push(leaders)
+    const token = this.#held.get(level)?.token
+    expect((await leaders.next()).value).toEqual(token && { value: level, token })
   }
 
   #writeOne(view: View, { operation, byOption }: Drawn<typeof write>): Promise<void> {
@@ -319,7 +413,13 @@ class Run {
     start: (listener: object) => Promise<void>,
   ): Promise<void> {
     let version: number | undefined
-    const written = start(view.attempt ? {} : { onVersion: (given: number) => (version = given) })
+    const lock = view.attempt ? undefined : this.#lastLock
+    const written = start(view.attempt ? {} : { onVersion: (given: number) => (version = given), while: lock })
+    if (lock !== undefined && ![...this.#held.values()].includes(lock)) {
+      await expect(written).rejects.toMatchObject({ code: 'LOCK_LOST' })
+      this.#lastLock = undefined
+      return this.#write(view, writes, conditions, start)
+    }
     const failing = view.attempt ? [] : conditions.filter(({ condition }) => condition === 'fails')
     if (failing.length === 0) {
       await written

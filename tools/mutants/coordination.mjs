@@ -11,8 +11,7 @@ export const coordinationMutants = [
     file: 'packages/ranges/src/commands/write-guard.ts',
     find: 'version >= guard.before',
     put: 'version >= guard.before + 2 ** 50',
-    profile: 'locks',
-    seed: 1,
+    test: MODIFY,
   },
   {
     name: 'commit-without-fence',

@@ -94,6 +94,7 @@ async function supervise(lock: HttpLock, { exited, kill }: Running, { io }: Comm
   if (loss === undefined) return status
   // Children of the command may have ignored SIGTERM.
   kill('SIGKILL')
+  lock.abandon()
   throw loss
 }
 
@@ -128,9 +129,8 @@ class HttpLock {
     for (let nextWaitMs = 0; ; nextWaitMs = Math.min(endMs - this.clock.now(), renewalMs(this.ttlMs), 60_000)) {
       try {
         const granted = await this.#post({ waitMs: Math.max(0, Math.floor(nextWaitMs)) }, signal)
-        // A long wait has used up some of the safe time.
-        if (this.ageMs < SILENCE_MS / 3 || nextWaitMs <= 0) return granted
-        return await this.#post({}, signal)
+        // A long wait has used up some of the safe time, so the lock is renewed first.
+        if (this.ageMs < safeMs(this.ttlMs) / 4) return granted
       } catch (error) {
         const isHeld = hasCode(error, 'LOCK_HELD')
         if (isHeld) this.#token = (error as CordilleraError).details?.token as number | undefined
@@ -154,6 +154,11 @@ class HttpLock {
         })
       }
     }
+  }
+
+  /** A command that was stopped may have left a write in flight, so the lock must end by itself. */
+  abandon(): void {
+    this.#token = undefined
   }
 
   /** If this fails, the lock ends by itself. */

@@ -180,3 +180,21 @@ it("charges a deletion by prefix to its user, not to the outsiders' share", asyn
   expect((await small.send({ method: 'DELETE', path: '/v1/kv?prefix=eu/', headers })).status).toBe(200)
   await small.close()
 })
+
+it('lets a grant cover the counters and locks with its prefix, and no others', async () => {
+  const requests = (name: string) => [
+    ['POST', `/v1/kv/${name}?add=1`],
+    ['POST', `/v1/kv/${name}?touch=1000`],
+    ['GET', `/v1/locks?name=${name}`],
+    ['GET', `/v1/locks/all?prefix=${name}`],
+    ['POST', `/v1/locks?name=${name}&id=x&token=1`],
+    ['DELETE', `/v1/locks?name=${name}&break=true`],
+  ]
+  const statuses = async (name: string) => {
+    const all = []
+    for (const [method, path] of requests(name)) all.push((await as('eu', path!, { method: method! })).status)
+    return all
+  }
+  expect(await statuses('eu/n')).toEqual([200, 204, 200, 200, 412, 404])
+  expect(await statuses('us/n')).toEqual(new Array(6).fill(403))
+})

@@ -109,6 +109,9 @@ it('a backup and a log restore exactly, through transfers, a large batch, a spli
   await world.settle(large)
   const { at, path } = await world.settle(backup, 60_000)
   await world.until(() => bases > 0, 60_000)
+  const touch = { step: 'touch', ttlMs: 7_200_000 } as const
+  const touched = new Promise((done) => world.node.router.modify(others[0]!.key, touch, world.deadlineMs, done))
+  expect(await world.settle(touched)).toBeUndefined()
   const later = await world.settle(writer.write([put(`${PREFIX}last`, 'word')]))
   await world.pass(500)
   stop.abort()

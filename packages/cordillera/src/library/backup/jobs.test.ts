@@ -203,3 +203,16 @@ it('shows progress with a rate and the time left', () => {
   for (; nowMs <= 1_500; nowMs += 500) show({ entries: nowMs, bytes: (nowMs * 2 ** 20) / 500, totalBytes: 62 << 20 })
   expect(lines).toEqual(['restoring: 1000 entries, 2 MiB, 2 MiB/s, about 30 s left\n'])
 })
+
+it('restores counters and touched entries, but no locks, and tokens go on rising', async () => {
+  const [db, backups, target] = [opened(), scratchPath('backups'), scratchPath()]
+  const { token } = await db.session().lock('job')
+  await db.add('n', 41, { ttl: 60_000 })
+  await db.touch('n', 3_600_000)
+  await db.backup(backups)
+  await restore(backups, target)
+  const copy = opened(target)
+  expect((await copy.getEntry('n'))?.expiresAt).toBe((await db.getEntry('n'))?.expiresAt)
+  expect(await copy.add('n')).toBe(42)
+  expect((await copy.session().lock('job', { wait: 0 })).token).toBeGreaterThan(token)
+})

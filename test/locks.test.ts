@@ -1,0 +1,49 @@
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { connect, open } from 'cordillera'
+import { expect, test } from 'vitest'
+import { bin } from '../tools/local-cluster.mjs'
+import { eventually } from './support/eventually.js'
+import { runScript } from './support/run-script.js'
+import { afterTest, scratchDirectory, startCluster } from './support/scratch.js'
+import { outliveStoppedHolder } from './support/stopped-holder.js'
+
+test('a sharer that is stopped loses its lock, and cannot write afterwards', async () => {
+  const directory = scratchDirectory()
+  await outliveStoppedHolder(open(directory), ['open', directory])
+})
+
+test('the command and connect() share locks, within the grants of their user', async () => {
+  const node = (await startCluster({ nodes: 1, tls: true })).nodes[0]!
+  const tlsDir = join(node.certs!, 'client')
+  const change = async (command: object) =>
+    (await node.fetch('/v1/admin/access', { method: 'POST', body: JSON.stringify(command) })).json()
+  await change({ action: 'grant', role: 'jobs', access: 'write', keyspace: 'default', prefix: 'jobs/' })
+  await change({ action: 'grant', role: 'jobs', access: 'read', keyspace: 'default', prefix: 'seen/' })
+  await change({ action: 'set-user', user: 'app', roles: ['jobs'] })
+  const { token: secret } = (await change({ action: 'create-token', user: 'app' })) as { token: string }
+  const tokenFile = join(scratchDirectory(), 'token')
+  writeFileSync(tokenFile, secret)
+  const db = connect(node.peerAddress, { tlsDir, tokenFile })
+  afterTest(() => db.close())
+  const session = db.session()
+  const lock = await session.campaign('jobs/a', 'library')
+  expect((await db.observe('jobs/a').next()).value).toEqual({ value: 'library', token: lock.token })
+
+  const env = { CORDILLERA_ENDPOINT: node.url, CORDILLERA_TLS_DIR: tlsDir, CORDILLERA_TOKEN_FILE: tokenFile }
+  const script = `"${process.execPath}" "${bin}" kv add jobs/n 2 --while $LOCK_UNTIL`
+  const command = runScript(bin, ['lock', 'run', 'jobs/a', '--ttl-ms', '60000', '--', 'sh', '-c', script], env)
+  await eventually('the command waits', async () => (await node.json('/v1/locks?name=jobs/a')).queue.length === 2)
+  await db.add('jobs/n', 40, { while: lock })
+  await lock.release()
+  expect(await command).toMatchObject({ code: 0, out: '42\n' })
+
+  expect(await db.observe('seen/a').next()).toEqual({ done: false, value: undefined })
+  for (const call of [
+    () => session.lock('seen/a'),
+    () => db.observe('x').next(),
+    () => db.add('seen/n'),
+    () => db.touch('seen/n', 1),
+  ])
+    await expect(call()).rejects.toMatchObject({ code: 'PERMISSION_DENIED' })
+})
