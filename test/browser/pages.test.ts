@@ -1,0 +1,163 @@
+import { expect, test } from 'vitest'
+import { manyRanges, overviewOf } from '../../packages/console/src/testing/overviews.js'
+import { startCluster } from '../support/scratch.js'
+import { ConsolePage } from './console-page.js'
+
+const SCRIPT = '<img src=x onerror=alert(1)><script>alert(2)</script>'
+const encoded = (key: string): string => Buffer.from(key).toString('base64url')
+
+async function startNode(options: { tls?: boolean } = {}) {
+  const [node] = (await startCluster({ nodes: 1, initialRanges: 4, ...options })).nodes
+  return node!
+}
+
+test('every page is accessible in both themes and fits a phone, and a dead node shows', async () => {
+  const node = await startNode()
+  const tab = await ConsolePage.open(node.url)
+  const { page } = tab
+  const pages = {
+    '': 'Ranges on nodes',
+    ranges: 'Leader, replicas',
+    'ranges/2': 'Commit index',
+    nodes: 'Sync p99',
+    'activity?view=log': 'Details',
+    settings: 'rangeSplitBytes',
+    'nodes/1': 'Mean latency',
+  }
+  for (const [address, text] of Object.entries(pages)) {
+    await tab.visit(address, text)
+    await tab.expectAccessible()
+  }
+  await page.setViewportSize({ width: 360, height: 740 })
+  for (const [address, text] of Object.entries({ ...pages, keys: 'Choose a key' })) {
+    await tab.visit(address, text)
+    expect(await page.evaluate(() => document.documentElement.scrollWidth), address).toBe(360)
+  }
+
+  await page.keyboard.press('Control+k')
+  await page.keyboard.type('range 3')
+  await tab.expectAccessible()
+  await page.keyboard.press('Enter')
+  await page.getByRole('heading', { name: 'Range 3' }).waitFor()
+  await tab.visit('', 'Ranges on nodes')
+  for (const key of ['ArrowRight', 'Enter']) await page.getByRole('application').press(key)
+  await page.getByRole('heading', { name: 'Range 1' }).waitFor()
+
+  await node.kill()
+  await tab.sees(/What you see is \d+ s old/)
+  await tab.sees('Commit index')
+  tab.expectNoFaults()
+})
+
+test('keys and values stay text, and an edit keeps the expiry and overwrites nothing newer', async () => {
+  const node = await startNode()
+  const key = `a/../${SCRIPT}`
+  const path = `/v1/kv/${encoded(key)}?encoding=base64url`
+  await node.fetch(`${path}&ttlMs=3600000`, { method: 'PUT', body: SCRIPT })
+  await node.fetch('/v1/kv/script.js', { method: 'PUT', body: 'alert(3)' })
+  const expiresAt = (await node.fetch(path)).headers.get('expires-at')
+  const tab = await ConsolePage.open(node.url)
+  const { page, dialog } = tab
+  const value = page.getByRole('region', { name: 'Content' })
+
+  await tab.visit('keys', 'Choose a key')
+  await tab.press('a/')
+  await tab.press(SCRIPT)
+  await tab.sees(SCRIPT, value)
+  await tab.expectAccessible()
+  await tab.press('Edit')
+  await node.fetch(`${path}&expiresAt=${expiresAt}`, { method: 'PUT', body: 'newer' })
+  await dialog.getByRole('textbox', { name: 'Value' }).fill('mine')
+  await tab.expectAccessible()
+  await tab.confirm('Save', 'VERSION_MISMATCH')
+  await tab.sees('newer', value)
+  await tab.press('Edit')
+  await dialog.getByRole('textbox', { name: 'Value' }).fill('{"mine":1}')
+  await tab.press('Save', dialog)
+  await tab.sees('"mine":', value)
+  const saved = await node.fetch(path)
+  expect([await saved.text(), saved.headers.get('expires-at')]).toEqual(['{"mine":1}', expiresAt])
+  await tab.press('Delete')
+  await tab.press('Delete', dialog)
+  await tab.sees('This key does not exist')
+
+  await tab.press('New key')
+  await dialog.getByRole('textbox', { name: 'Key' }).fill('script.js')
+  await tab.press('Save', dialog)
+  await tab.sees('VERSION_MISMATCH', dialog)
+  await dialog.getByRole('textbox', { name: 'Key' }).fill('b\\xff')
+  await tab.press('Save', dialog)
+  await tab.sees('The value is empty')
+  expect((await node.fetch('/v1/kv/62ff?encoding=hex')).status).toBe(200)
+  await tab.press('Live')
+  await node.fetch('/v1/kv/arrival', { method: 'PUT', body: '' })
+  await tab.sees('arrival')
+  tab.expectNoFaults()
+
+  // Even injected markup could not run a stored value.
+  const violated = await page.evaluate(() => {
+    document.body.append(Object.assign(document.createElement('script'), { src: '/v1/kv/script.js' }))
+    return new Promise((resolve) => addEventListener('securitypolicyviolation', (event) => resolve(event.blockedURI)))
+  })
+  expect(violated).toContain('/v1/kv/script.js')
+})
+
+test('each user sees only what the roles allow, and a revoked token leads back to the login', async () => {
+  const node = await startNode({ tls: true })
+  const access = async (command: object) => (await node.fetch('/v1/admin/access', { method: 'POST', body: JSON.stringify(command) })).json()
+  await access({ action: 'grant', role: 'eu', access: 'read', prefix: 'eu/' })
+  for (const key of ['eu/1', 'us/1']) await node.fetch(`/v1/kv/${key}`, { method: 'PUT', body: `secret of ${key}` })
+  const tab = await ConsolePage.open(node.url, { ignoreHTTPSErrors: true })
+  const { page } = tab
+  async function logIn(user: string, role: string): Promise<void> {
+    await access({ action: 'set-user', user, roles: [role] })
+    await page.getByLabel('Token').fill((await access({ action: 'create-token', user })).token)
+    await tab.press('Log in')
+    await page.getByRole('navigation', { name: 'Pages' }).waitFor()
+  }
+  const buttons = () => page.getByRole('main').getByRole('button', { name: /Split|Merge|Move|Transfer|Drain|Decommission|Edit|Delete|New key|Log$/ }).count()
+
+  await logIn('ada', 'viewer')
+  for (const [address, text] of Object.entries({ 'ranges/2': 'Commit index', nodes: 'Sync p99', 'activity?view=log': 'Finished' })) {
+    await tab.visit(address, text)
+    expect(await buttons(), address).toBe(0)
+  }
+  await tab.visit('settings', 'rangeSplitBytes')
+  expect(await page.locator('main input:enabled').count()).toBe(0)
+  await tab.visit(`keys?key=${encoded('eu/1')}`, 'You may not read any keys')
+  await access({ action: 'revoke-tokens', user: 'ada' })
+  await tab.sees('does not accept the token')
+  await tab.expectAccessible()
+
+  await logIn('bob', 'eu')
+  await tab.sees('secret of eu/1')
+  expect(await buttons()).toBe(0)
+  expect(await page.getByRole('navigation', { name: 'Pages' }).getByRole('link').allInnerTexts()).toEqual(['Keys'])
+  await tab.visit(`keys?key=${encoded('us/1')}`, 'PERMISSION_DENIED')
+  tab.expectNoFaults()
+})
+
+test('with 5,000 ranges, the pages stay small, and one broken range can be found', async () => {
+  const node = await startNode()
+  const tab = await ConsolePage.open(node.url)
+  const { page } = tab
+  const [first] = (await node.json('/v1/admin/overview')).nodes
+  const broken = { state: 'no-majority', leader: null, silent: [1, 2] } as const
+  const ranges = manyRanges(5_000, (i) => (i === 4_999 ? broken : { leader: 1 + (i % 3), load: i % 700 }))
+  const json = overviewOf(ranges, [1, 2, 3].map((nodeId) => ({ ...first, nodeId })))
+  await page.route('**/v1/admin/overview', (route) => route.fulfill({ json }))
+  const elements = () => page.locator('*').count()
+
+  await tab.sees('5,001')
+  expect(await elements()).toBeLessThan(2_000)
+  const map = page.getByRole('application')
+  await map.press('End')
+  await tab.sees('No majority', map)
+  for (const key of ['Enter', 'End', 'Enter']) await map.press(key)
+  await page.getByRole('heading', { name: 'Range 5001' }).waitFor()
+  await tab.visit('ranges?sort=key', 'Leader, replicas')
+  await page.getByRole('region', { name: 'Table of ranges' }).evaluate((table) => table.scrollTo(0, table.scrollHeight))
+  await tab.sees('No majority')
+  expect(await elements()).toBeLessThan(2_000)
+  tab.expectNoFaults()
+})
