@@ -11,6 +11,7 @@ const FLAGS = ['--disable-gpu', '--disable-quic', '--disable-background-networki
 export function launchChromium() {
   const onPath = (process.env.PATH ?? '').split(delimiter).flatMap((folder) => NAMES.map((name) => join(folder, name)))
   const executablePath = process.env.CHROMIUM ?? onPath.find((path) => existsSync(path))
-  if (executablePath === undefined) throw new Error('no browser was found; install chromium, or set CHROMIUM to its path')
+  if (executablePath === undefined)
+    throw new Error('no browser was found; install chromium, or set CHROMIUM to its path')
   return chromium.launch({ executablePath, args: FLAGS })
 }

@@ -31,10 +31,10 @@ try {
   const page = await browser.newPage({ viewport, deviceScaleFactor: 2, colorScheme: 'dark', reducedMotion: 'reduce' })
   page.setDefaultTimeout(180_000)
   await page.goto(url)
-  await page.locator('.map:not(:has(.leaderless))', { hasText: /Down for [3-9]/ }).waitFor()
+  await page.locator('.map', { hasText: 'Node 4' }).waitFor()
   const map = await page.locator('.card:has(.map)').boundingBox()
-  const height = Math.ceil((map?.y ?? 0) + (map?.height ?? 0)) + 15
-  await page.setViewportSize({ ...viewport, height })
+  await page.setViewportSize({ ...viewport, height: Math.ceil((map?.y ?? 0) + (map?.height ?? 0)) + 15 })
+  await page.locator('.map:not(:has(.leaderless))', { hasText: 'Down' }).waitFor()
   await page.screenshot({ path })
   console.log(`Wrote ${path}`)
 } finally {

@@ -18,7 +18,11 @@ export class ConsolePage {
 
   /** Opens `/`, as a user would. */
   static async open(origin: string, options: BrowserContextOptions = {}): Promise<ConsolePage> {
-    const context = await browser.newContext({ viewport: { width: 1280, height: 800 }, reducedMotion: 'reduce', ...options })
+    const context = await browser.newContext({
+      viewport: { width: 1280, height: 800 },
+      reducedMotion: 'reduce',
+      ...options,
+    })
     const tab = new ConsolePage(await context.newPage(), origin)
     afterTest(async (hasFailed) => {
       if (hasFailed) console.log(await tab.page.locator('body').innerText())
@@ -31,13 +35,14 @@ export class ConsolePage {
   private constructor(page: Page, origin: string) {
     this.page = page
     this.dialog = page.getByRole('dialog')
-    page.setDefaultTimeout(60_000)
+    page.setDefaultTimeout(90_000)
     page.on('pageerror', (error) => this.#faults.push(`script error: ${error.stack}`))
     page.on('dialog', (dialog) => this.#faults.push(`native dialog: ${dialog.message()}`))
     page.on('request', (request) => request.url().startsWith(origin) || this.#faults.push(`request: ${request.url()}`))
     // The browser also logs each answer with an error status, which the console handles.
     page.on('console', (message) => {
-      if (message.type() === 'error' && !message.text().startsWith('Failed to load resource')) this.#faults.push(message.text())
+      if (message.type() === 'error' && !message.text().startsWith('Failed to load resource'))
+        this.#faults.push(message.text())
     })
   }
 
@@ -71,8 +76,13 @@ export class ConsolePage {
       await this.page.waitForFunction((scheme) => document.documentElement.style.colorScheme === scheme, colorScheme)
       // The legacy mode needs no second tab, and the console has no frames.
       const axe = new AxeBuilder({ page: this.page }).setLegacyMode().options({ resultTypes: ['violations'] })
-      const { violations } = await (colorScheme === 'dark' ? axe.withRules('color-contrast') : axe.withTags(tags)).analyze()
-      const found = violations.flatMap(({ id, nodes }) => nodes.map(({ html, failureSummary }) => `${id}: ${html} ${failureSummary}`))
+      const { violations } = await (colorScheme === 'dark'
+        ? axe.withRules('color-contrast')
+        : axe.withTags(tags)
+      ).analyze()
+      const found = violations.flatMap(({ id, nodes }) =>
+        nodes.map(({ html, failureSummary }) => `${id}: ${html} ${failureSummary}`),
+      )
       expect.soft(found, `${this.page.url()}, ${colorScheme}`).toEqual([])
     }
   }

@@ -104,7 +104,8 @@ test('keys and values stay text, and an edit keeps the expiry and overwrites not
 
 test('each user sees only what the roles allow, and a revoked token leads back to the login', async () => {
   const node = await startNode({ tls: true })
-  const access = async (command: object) => (await node.fetch('/v1/admin/access', { method: 'POST', body: JSON.stringify(command) })).json()
+  const access = async (command: object) =>
+    (await node.fetch('/v1/admin/access', { method: 'POST', body: JSON.stringify(command) })).json()
   await access({ action: 'grant', role: 'eu', access: 'read', prefix: 'eu/' })
   for (const key of ['eu/1', 'us/1']) await node.fetch(`/v1/kv/${key}`, { method: 'PUT', body: `secret of ${key}` })
   const tab = await ConsolePage.open(node.url, { ignoreHTTPSErrors: true })
@@ -115,10 +116,18 @@ test('each user sees only what the roles allow, and a revoked token leads back t
     await tab.press('Log in')
     await page.getByRole('navigation', { name: 'Pages' }).waitFor()
   }
-  const buttons = () => page.getByRole('main').getByRole('button', { name: /Split|Merge|Move|Transfer|Drain|Decommission|Edit|Delete|New key|Log$/ }).count()
+  const buttons = () =>
+    page
+      .getByRole('main')
+      .getByRole('button', { name: /Split|Merge|Move|Transfer|Drain|Decommission|Edit|Delete|New key|Log$/ })
+      .count()
 
   await logIn('ada', 'viewer')
-  for (const [address, text] of Object.entries({ 'ranges/2': 'Commit index', nodes: 'Sync p99', 'activity?view=log': 'Finished' })) {
+  for (const [address, text] of Object.entries({
+    'ranges/2': 'Commit index',
+    nodes: 'Sync p99',
+    'activity?view=log': 'Finished',
+  })) {
     await tab.visit(address, text)
     expect(await buttons(), address).toBe(0)
   }
@@ -144,7 +153,10 @@ test('with 5,000 ranges, the pages stay small, and one broken range can be found
   const [first] = (await node.json('/v1/admin/overview')).nodes
   const broken = { state: 'no-majority', leader: null, silent: [1, 2] } as const
   const ranges = manyRanges(5_000, (i) => (i === 4_999 ? broken : { leader: 1 + (i % 3), load: i % 700 }))
-  const json = overviewOf(ranges, [1, 2, 3].map((nodeId) => ({ ...first, nodeId })))
+  const json = overviewOf(
+    ranges,
+    [1, 2, 3].map((nodeId) => ({ ...first, nodeId })),
+  )
   await page.route('**/v1/admin/overview', (route) => route.fulfill({ json }))
   const elements = () => page.locator('*').count()
 

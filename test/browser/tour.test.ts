@@ -43,6 +43,7 @@ test('the tour loses no write, every action works, and an outage is explained', 
   })
   const rangeId = ranges.rangeId[3]
   await tab.visit(`ranges/${rangeId}`, 'Commit index')
+  await tab.sees(/^[\d,]+$/, page.getByRole('row', { name: 'Commit index' }))
   const versionShown = page.locator('dt:text("Epoch: bounds") + dd')
   const version = Number(await versionShown.innerText())
   await tab.press('Split')
@@ -92,7 +93,10 @@ test('the tour loses no write, every action works, and an outage is explained', 
   await page.reload()
   await tab.sees('SYSTEM_RANGE_DOWN')
   for (const nodeId of [1, 2, 3]) await page.getByRole('link', { name: `Node ${nodeId} Down` }).waitFor()
-  await page.getByRole('button', { name: /^cordillera / }).first().waitFor()
+  await page
+    .getByRole('button', { name: /^cordillera / })
+    .first()
+    .waitFor()
   await tab.expectAccessible()
   tab.expectNoFaults()
 })

@@ -1,46 +1,57 @@
 import { colorsOf } from '../data/browser.js'
 import { heatColor, heatOf } from '../model/load-scale.js'
 import type { Column, Tile } from '../model/map-layout.js'
+import { isSystem } from '../model/spans.js'
 
 /** Above the rows are a bar for each column's load, and then the ids of the ranges. */
 const BARS_HEIGHT = 36
 export const HEAD_HEIGHT = BARS_HEIGHT + 24
 /** In a narrower tile, the height shows the role instead of a mark. */
-const MARKED_WIDTH_MIN = 14
+const MARKED_WIDTH_MIN = 12
 
-export const mapColors = () => colorsOf('muted', 'faint', 'line-strong', 'surface', 'critical', 'warning', 'idle')
+export const mapColors = () => colorsOf('muted', 'line-strong', 'critical', 'warning', 'idle')
 
 export interface Look {
   readonly colors: ReturnType<typeof mapColors>
   readonly rowHeight: number
   /** The load that has the brightest colour. */
   readonly top: number
+  /** Columns differ by a pixel, but all must look alike. */
+  readonly narrowest: number
 }
 
 const gapOf = (width: number): number => (width >= 24 ? 4 : width >= 9 ? 2 : width >= 5 ? 1 : 0)
 
-export function paintHead(context: CanvasRenderingContext2D, columns: readonly Column[], { colors, top }: Look): void {
+export function paintHead(
+  context: CanvasRenderingContext2D,
+  columns: readonly Column[],
+  { colors, top, narrowest }: Look,
+): void {
   const peak = Math.max(top / 10, ...columns.map(({ load }) => load))
   context.font = `500 11px ${getComputedStyle(document.body).fontFamily}`
   context.textAlign = 'center'
   const labelWidth = 6 + 7 * `${Math.max(...columns.map(({ ranges }) => ranges[0]!.rangeId))}`.length
   for (const { x, width, load, ranges, state } of columns) {
-    const [gap, height] = [gapOf(width), Math.max(2, Math.round(((BARS_HEIGHT - 4) * load) / peak))]
+    const [gap, height] = [gapOf(narrowest), Math.max(2, Math.round(((BARS_HEIGHT - 4) * load) / peak))]
     const radius = Math.min(3, gap)
     context.fillStyle = load > 0 ? heatColor(heatOf(load, top)) : colors['line-strong']
     context.beginPath()
     context.roundRect(x + gap / 2, BARS_HEIGHT - height, width - gap, height, [radius, radius, 0, 0])
     context.fill()
     context.fillStyle = state === 'no-majority' ? colors.critical : colors.muted
-    if (ranges.length === 1 && width >= labelWidth)
+    if (ranges.length === 1 && narrowest >= labelWidth)
       context.fillText(`${ranges[0]!.rangeId}`, x + width / 2, BARS_HEIGHT + 16)
   }
 }
 
-export function paintTile(context: CanvasRenderingContext2D, tile: Tile, { colors, rowHeight, top }: Look): void {
+export function paintTile(
+  context: CanvasRenderingContext2D,
+  tile: Tile,
+  { colors, rowHeight, top, narrowest }: Look,
+): void {
   const { role, state, load } = tile
-  const gap = gapOf(tile.width)
-  const isMarked = tile.width >= MARKED_WIDTH_MIN
+  const gap = gapOf(narrowest)
+  const isMarked = narrowest >= MARKED_WIDTH_MIN || isSystem(tile.range)
   const width = Math.max(0, tile.width - gap)
   const height = (rowHeight - 4) * (isMarked ? 1 : { leader: 1, follower: 0.5, learner: 0.25, silent: 0.1 }[role])
   const [x, y] = [tile.x + tile.width / 2, HEAD_HEIGHT + (tile.row + 0.5) * rowHeight]
@@ -51,7 +62,7 @@ export function paintTile(context: CanvasRenderingContext2D, tile: Tile, { color
   if (role === 'leader') context.globalAlpha = 1
   else if (isMarked) context.globalAlpha = { follower: load > 0 ? 0.22 : 0.15, learner: 0.07, silent: 0.12 }[role]
   else context.globalAlpha = trouble === undefined ? 0.35 : 1
-  if (gap < 2) context.fillRect(x - width / 2, y - height / 2, width, height)
+  if (gap < 2 && !isMarked) context.fillRect(x - width / 2, y - height / 2, width, height)
   else {
     context.beginPath()
     context.roundRect(x - width / 2, y - height / 2, width, height, Math.min(6, width / 4))
@@ -60,7 +71,7 @@ export function paintTile(context: CanvasRenderingContext2D, tile: Tile, { color
   context.globalAlpha = 1
   if (!isMarked) return
 
-  const radius = Math.min(role === 'learner' ? 6 : 4.25, width / 4, height / 4)
+  const radius = Math.min(role === 'learner' ? 6 : 4.25, width / 3.5, height / 4)
   context.beginPath()
   if (role === 'silent') {
     for (const side of [-radius, radius]) {

@@ -79,7 +79,7 @@ export function RangeMap({ cluster }: { cluster: Cluster }) {
           <div className="map-groups">
             {runsOf(columns, (column) => column.ranges[0]!.group).map(({ label, x, width }) => (
               <span key={x} className="clip" title={label} style={{ left: x, width }}>
-                {width >= 28 && label}
+                {width >= 44 && label}
               </span>
             ))}
           </div>
@@ -130,7 +130,8 @@ function Tiles({
     const isMoving = origins.some(
       ({ x, width, row }, i) => x !== tiles[i]!.x || width !== tiles[i]!.width || row !== tiles[i]!.row,
     )
-    const [look, startMs] = [{ colors, rowHeight, top }, performance.now()]
+    const look = { colors, rowHeight, top, narrowest: Math.min(...columns.map((column) => column.width)) }
+    const startMs = performance.now()
     let frame = 0
     function paint(): void {
       const share = isMoving ? 1 - (1 - Math.min(1, (performance.now() - startMs) / MOTION_MS)) ** 3 : 1

@@ -103,7 +103,7 @@ export function nodeStatus(node: OverviewNode, atMs: number): { label: string; t
   return { label: 'Live', tone: 'good' }
 }
 
-export function healthTone({ cluster }: Cluster): Tone {
+export function healthTone({ cluster }: Cluster): Exclude<Tone, 'neutral'> {
   if (cluster.healthy) return 'good'
   return cluster.findings.some(({ severity }) => severity === 'critical') ? 'critical' : 'warning'
 }

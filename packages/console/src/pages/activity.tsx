@@ -9,7 +9,7 @@ import type { Cluster, Tone } from '../model/cluster.js'
 import { capitalize, formatClock, formatDate, formatMs } from '../model/format.js'
 import { Badge, Button, Card, Choice, Empty, Loaded, PageHead, Scroll } from '../parts/basics.js'
 import { CancelDialog, dialog } from '../parts/dialog.js'
-import { OPERATOR_TONES, OperatorEmblem, OperatorTitle } from '../parts/operators.js'
+import { OPERATOR_TONES, OperatorEmblem, OperatorTitle, reasonOf } from '../parts/operators.js'
 
 const EVENTS_SHOWN = 300
 const LEVEL_TONES: Readonly<Record<string, Tone>> = { warn: 'warning', error: 'critical' }
@@ -65,7 +65,7 @@ function OperatorRows({ operators, atMs }: { operators: readonly OperatorInfo[];
   return (
     <ul className="list operators">
       {operators.map((operator) => {
-        const { operatorId, state, reason, step, error, endedAt } = operator
+        const { operatorId, state, step, error, endedAt } = operator
         const startedMs = Date.parse(operator.startedAt)
         return (
           <li key={operatorId}>
@@ -73,7 +73,7 @@ function OperatorRows({ operators, atMs }: { operators: readonly OperatorInfo[];
             <div className="grow">
               <OperatorTitle operator={operator} />
               <p className="muted">
-                {capitalize(reason)}
+                {reasonOf(operator)}
                 {state !== 'done' && ` · ${step}`}
               </p>
               {error && (

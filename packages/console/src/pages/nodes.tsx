@@ -119,8 +119,7 @@ function Facts({ node, atMs }: { node: OverviewNode; atMs: number }) {
     'Sync p99': formatMs(isSilent ? null : node.fsyncP99Ms),
     Uptime: formatAge(node.startedAt === null ? null : atMs - Date.parse(node.startedAt)),
     Release: node.release ?? UNKNOWN,
-    Certificate:
-      expiresInMs === undefined ? UNKNOWN : expiresInMs > 0 ? `Expires in ${formatAge(expiresInMs)}` : 'Expired',
+    Certificate: expiresInMs === undefined ? '' : expiresInMs > 0 ? `Expires in ${formatAge(expiresInMs)}` : 'Expired',
   }
   return (
     <dl className="pairs">

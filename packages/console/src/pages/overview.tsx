@@ -10,11 +10,16 @@ import { Findings } from '../parts/cluster-parts.js'
 import { OperatorList } from '../parts/operators.js'
 
 const OPERATORS_SHOWN = 4
+const TITLES = {
+  good: 'The cluster is healthy',
+  warning: 'The cluster needs attention',
+  critical: 'The cluster needs help now',
+}
 
 export function OverviewPage({ cluster }: { cluster: Cluster }) {
   const { ranges, members, atMs } = cluster
   const tone = healthTone(cluster)
-  const title = { good: 'The cluster is healthy', critical: 'The cluster needs help now' }[tone as string]
+  const size = total(ranges, 'bytes')
   const findings = <Findings findings={cluster.cluster.findings} atMs={atMs} />
   const { lastBackupAt } = cluster.cluster
   // In the demo, findings come and go while people watch the map, so they must not push it down.
@@ -22,8 +27,8 @@ export function OverviewPage({ cluster }: { cluster: Cluster }) {
   return (
     <>
       <PageHead
-        title={title ?? 'The cluster needs attention'}
-        lead={capitalize(cluster.cluster.health)}
+        title={TITLES[tone]}
+        lead={<span className="sentence">{capitalize(cluster.cluster.health)}</span>}
         emblem={<Emblem icon={TONE_ICONS[tone]} tone={tone} isLarge />}
       />
       {!isMapFirst && findings}
@@ -32,14 +37,16 @@ export function OverviewPage({ cluster }: { cluster: Cluster }) {
           {members.filter(({ isSilent }) => !isSilent).length}
         </Stat>
         <Stat label="Ranges">{formatCount(ranges.length)}</Stat>
-        <Stat label="Data">{formatBytes(total(ranges, 'bytes'))}</Stat>
+        <Stat label="Data" note={size !== null && ranges.some(({ bytes }) => bytes === null) ? 'or more' : undefined}>
+          {formatBytes(size)}
+        </Stat>
         <Stat label="Reads" note="/s">
           {formatRate(total(ranges, 'reads'))}
         </Stat>
         <Stat label="Writes" note="/s">
           {formatRate(total(ranges, 'writes'))}
         </Stat>
-        <Stat label="Last backup" note={lastBackupAt ? 'ago' : 'none known'}>
+        <Stat label="Last backup" note={lastBackupAt ? 'ago' : undefined}>
           {lastBackupAt ? formatAge(atMs - Date.parse(lastBackupAt)) : UNKNOWN}
         </Stat>
       </dl>

@@ -5,7 +5,6 @@ import type { Cluster, Range } from '../model/cluster.js'
 import { formatBytes } from '../model/format.js'
 import { DEFAULT_KEYSPACE, tryKeyspaceOf } from '../model/spans.js'
 import { Field } from '../parts/basics.js'
-import { Bounds } from '../parts/cluster-parts.js'
 import { ActionDialog } from '../parts/dialog.js'
 
 const pathOf = ({ rangeId }: Range, action: string): string => `/v1/admin/ranges/${rangeId}/${action}`
@@ -20,11 +19,7 @@ export function SplitDialog({ range }: { range: Range }) {
   return (
     <ActionDialog
       title={`Split range ${rangeId}`}
-      effect={
-        <>
-          The range <Bounds span={range} /> becomes two Raft groups on the same nodes. No data is copied.
-        </>
-      }
+      effect="The range becomes two Raft groups on the same nodes. No data is copied."
       command={`range split ${rangeId}${flags} --at-version ${version}`}
       verb="Split"
       run={() =>

@@ -1,13 +1,13 @@
-import type { RangeExplanation, RangeInfo, RangeReplicaInfo } from '@cordillera/api'
-import { Activity, ArrowRightLeft, Check, Crown, KeyRound, Merge, Minus, Scale, SearchX, Split } from 'lucide-react'
+import type { RangeExplanation, RangeReplicaInfo, RangesPage } from '@cordillera/api'
+import { Activity, ArrowRightLeft, Crown, KeyRound, Merge, Scale, SearchX, Split } from 'lucide-react'
 import type { ReactNode } from 'react'
 import { keysHref } from '../data/keys.js'
 import { useMe, useOperators, usePoll } from '../data/queries.js'
 import { type Cluster, RANGE_STATES, type Range, type Replica } from '../model/cluster.js'
-import { capitalize, formatAge, formatBytes, formatCount, formatRate } from '../model/format.js'
+import { capitalize, formatBytes, formatCount, formatRate } from '../model/format.js'
 import { mayReadKeys } from '../model/rights.js'
 import { isSystem, tryKeyspaceOf, tryLocate } from '../model/spans.js'
-import { Badge, Button, Card, Command, Emblem, Empty, Loaded, Notice, PageHead, Scroll, Stat } from '../parts/basics.js'
+import { Badge, Button, Card, Command, Empty, Loaded, Notice, PageHead, Scroll, Stat } from '../parts/basics.js'
 import { Bounds, Findings, IdLink } from '../parts/cluster-parts.js'
 import { dialog } from '../parts/dialog.js'
 import { OperatorList } from '../parts/operators.js'
@@ -70,7 +70,7 @@ export function RangePage({ cluster, id }: { cluster: Cluster; id: number }) {
       </dl>
       <Replicas range={range} />
       <div className="columns">
-        <Verdicts id={id} atMs={cluster.atMs} />
+        <Verdicts id={id} />
         <History id={id} atMs={cluster.atMs} />
       </div>
     </>
@@ -117,8 +117,8 @@ function Actions({ cluster, range }: { cluster: Cluster; range: Range }) {
 }
 
 function Replicas({ range }: { range: Range }) {
-  const { data, error } = usePoll<RangeInfo>(`/v1/admin/ranges/${range.rangeId}`, { everyMs: DETAILS_POLL_MS })
-  const details = error === undefined ? data?.replicas : undefined
+  const { data, error } = usePoll<RangesPage>(`/v1/admin/ranges/${range.rangeId}`, { everyMs: DETAILS_POLL_MS })
+  const details = error === undefined ? data?.ranges[0]?.replicas : undefined
   const row = (label: string, cell: (replica: Replica, detail: RangeReplicaInfo | undefined) => ReactNode) => (
     <tr>
       <th scope="row" className="muted">
@@ -166,33 +166,40 @@ function Replicas({ range }: { range: Range }) {
   )
 }
 
-function Verdicts({ id, atMs }: { id: number; atMs: number }) {
+/** The explanation also lists finished operators, which the card beside it shows. */
+const FINISHED = ['DONE', 'FAILED', 'CANCELLED']
+
+function Verdicts({ id }: { id: number }) {
   const query = usePoll<RangeExplanation>(`/v1/admin/ranges/${id}/explain`, { everyMs: DETAILS_POLL_MS })
   return (
     <Card title="Why it stays or moves">
       <Loaded query={query}>
-        {({ decisions }) =>
-          decisions.length === 0 ? (
-            <Empty icon={Scale} title="No verdict yet">
-              Placement looks at each range every few seconds.
-            </Empty>
-          ) : (
+        {({ decisions }) => {
+          const verdicts = decisions.filter(({ code }) => !FINISHED.includes(code))
+          if (verdicts.length === 0)
+            return (
+              <Empty icon={Scale} title="No verdict yet">
+                Placement looks at each range every few seconds.
+              </Empty>
+            )
+          return (
             <ul className="list">
-              {decisions.map(({ at, kind, verdict, code, detail }) => (
-                <li key={`${verdict === 'yes' && at} ${kind} ${code} ${detail}`}>
-                  <Emblem icon={verdict === 'yes' ? Check : Minus} tone={verdict === 'yes' ? 'good' : 'neutral'} />
+              {verdicts.map(({ kind, verdict, code, detail }) => (
+                <li key={`${kind} ${code}`}>
                   <div className="grow">
-                    {capitalize(detail)}
-                    <p className="muted">
-                      {capitalize(kind.replaceAll('-', ' '))}: {verdict} · <code>{code}</code>
-                    </p>
+                    {capitalize(kind.replaceAll('-', ' '))}
+                    <p className="muted">{capitalize(detail)}</p>
                   </div>
-                  {verdict === 'yes' && <time>{formatAge(atMs - Date.parse(at))} ago</time>}
+                  <code className="muted code">{code}</code>
+                  <Badge
+                    tone={verdict === 'yes' ? 'good' : 'neutral'}
+                    label={verdict === 'yes' ? 'Acts' : 'No change'}
+                  />
                 </li>
               ))}
             </ul>
           )
-        }
+        }}
       </Loaded>
     </Card>
   )
@@ -203,7 +210,7 @@ function History({ id, atMs }: { id: number; atMs: number }) {
     <Card title="Operators">
       <Loaded query={useOperators()}>
         {(all) => {
-          const operators = all.filter(({ rangeId, goal }) => rangeId === id || goal?.right === id).slice(0, 8)
+          const operators = all.filter(({ rangeId, goal }) => rangeId === id || goal?.right === id).slice(0, 7)
           if (operators.length > 0) return <OperatorList operators={operators} atMs={atMs} />
           return (
             <Empty icon={Activity} title="No recent changes">

@@ -16,12 +16,12 @@ const COLUMNS: readonly { label: string; order?: Order; width?: number; isNumber
   { label: 'Range', order: 'id', width: 76 },
   { label: 'Keys', order: 'key' },
   { label: 'State', order: 'state', width: 112 },
-  { label: 'Leader, replicas', order: 'leader', width: 138 },
+  { label: 'Leader, replicas', order: 'leader', width: 126 },
   { label: 'Size', order: 'bytes', width: 90, isNumber: true },
-  { label: 'Lag', order: 'lag', width: 68, isNumber: true },
+  { label: 'Lag', order: 'lag', width: 56, isNumber: true },
   { label: 'Reads/s', order: 'reads', width: 88, isNumber: true },
   { label: 'Writes/s', order: 'writes', width: 92, isNumber: true },
-  { label: 'Load', order: 'load', width: 116 },
+  { label: 'Load', order: 'load', width: 96 },
 ]
 
 export function RangesPage({ cluster }: { cluster: Cluster }) {

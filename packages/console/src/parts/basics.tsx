@@ -145,7 +145,8 @@ export function Notice({ tone, children }: { tone: Tone } & Children) {
 export function Failure({ error, tone = 'critical' }: { error: Error; tone?: Tone }) {
   return (
     <Notice tone={tone}>
-      {capitalize(error.message)} {error instanceof RequestError && <code className="toned">{error.code}</code>}
+      {capitalize(error.message).replace(/\.?$/, '.')}{' '}
+      {error instanceof RequestError && <code className="toned">{error.code}</code>}
     </Notice>
   )
 }

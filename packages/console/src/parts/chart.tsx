@@ -1,7 +1,7 @@
-import { useEffect, useRef, useState } from 'react'
+import { useLayoutEffect, useRef, useState } from 'react'
 import uPlot from 'uplot'
 import { colorsOf, isDark, useWidth } from '../data/browser.js'
-import { formatBytes, formatClock } from '../model/format.js'
+import { formatBytes, formatClock, formatPercent, formatRate } from '../model/format.js'
 import type { Values } from '../model/series.js'
 import { Card } from './basics.js'
 
@@ -24,14 +24,15 @@ export function Chart({ title, timesMs, lines, format, height = 170 }: ChartProp
   const [pointed, setPointed] = useState<number | null | undefined>()
   const [width, dark, lineCount] = [useWidth(box), isDark.use(), lines.length]
 
-  useEffect(() => {
-    if (width === 0) return undefined
+  useLayoutEffect(() => {
     const hooks = { setCursor: [({ cursor }: uPlot) => setPointed(cursor.idx)] }
-    const created = new uPlot({ width, height, hooks, ...optionsOf(lineCount, format, dark) }, [[]], box.current!)
+    const size = { width: box.current!.clientWidth, height }
+    const created = new uPlot({ ...size, hooks, ...optionsOf(lineCount, format, dark) }, [[]], box.current!)
     setPlot(created)
     return () => created.destroy()
-  }, [width, height, lineCount, format, dark])
-  useEffect(() => {
+  }, [height, lineCount, format, dark])
+  useLayoutEffect(() => plot?.setSize({ width, height }), [plot, width, height])
+  useLayoutEffect(() => {
     plot?.setData([timesMs.map((ms) => ms / 1_000), ...lines.map(({ values }) => [...values])])
   }, [plot, timesMs, lines])
 
@@ -49,6 +50,8 @@ export function Chart({ title, timesMs, lines, format, height = 170 }: ChartProp
     </Card>
   )
 }
+
+const spanOf = (first: number, last: number): [number, number] => [Math.min(first, last - SPAN_MIN_SECONDS), last]
 
 function optionsOf(lineCount: number, format: ChartProps['format'], dark: boolean) {
   const { accent, second, muted, line } = colorsOf('accent', 'second', 'muted', 'line')
@@ -68,20 +71,22 @@ function optionsOf(lineCount: number, format: ChartProps['format'], dark: boolea
     padding: [8, 24, 0, 0],
     cursor: { y: false, drag: { x: false } },
     scales: {
-      x: { range: (_, min, max) => [Math.min(min, max - SPAN_MIN_SECONDS), max] },
-      y: { range: (_, __, max) => [0, 1.15 * (max || 1)] },
+      // uPlot's own bounds would stretch a single sample over a day.
+      x: { range: ({ data: [times] }) => spanOf(times[0] ?? 0, times[times.length - 1] ?? 0) },
+      y: { range: (_, __, max) => [0, 1.15 * (max || (format === formatPercent ? 1 : 10))] },
     },
     axes: [
       {
         ...axis,
-        size: 24,
+        size: 26,
+        gap: 9,
         space: 96,
         grid: { show: false },
         values: (_, ticks) => ticks.map((s) => formatClock(1_000 * s)),
       },
       {
         ...axis,
-        size: 58,
+        size: format === formatRate ? 44 : 58,
         space: 36,
         grid: { stroke: line, width: 1 },
         values: (_, ticks) => ticks.map(format),

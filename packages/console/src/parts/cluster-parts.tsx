@@ -6,12 +6,12 @@ import { heatColor } from '../model/load-scale.js'
 import { isSystem, type Span, showBounds } from '../model/spans.js'
 import { CopyButton, Emblem, TONE_ICONS } from './basics.js'
 
-const LINKS_MAX = 6
+const LINKS_MAX = 3
 
 /** `#/ranges/7` for "range 7". */
 export function IdLink({ kind, id, label }: { kind: 'range' | 'node'; id: number; label?: string }) {
   return (
-    <a className="link" href={`#/${kind}s/${id}`}>
+    <a className="link whole" href={`#/${kind}s/${id}`}>
       {label ?? `${kind} ${id}`}
     </a>
   )

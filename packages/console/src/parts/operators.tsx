@@ -28,6 +28,10 @@ const KIND_ICONS: Partial<Record<OperatorInfo['kind'], LucideIcon>> = {
 }
 const STATE_ICONS = { running: LoaderCircle, done: undefined, failed: CircleAlert, cancelled: Ban }
 
+/** Leaves out the rule's code at the start, and the move at the end, which the title shows. */
+export const reasonOf = ({ reason }: OperatorInfo): string =>
+  capitalize(reason.replace(/^[a-z-]+: /, '').replace(/: moving from node \d+ to node \d+$/, ''))
+
 export function OperatorEmblem({ operator: { kind, state } }: { operator: OperatorInfo }) {
   const tone: Tone = OPERATOR_TONES[state]
   return <Emblem icon={STATE_ICONS[state] ?? KIND_ICONS[kind] ?? Server} tone={tone} />
@@ -85,15 +89,15 @@ export function OperatorList({ operators, atMs }: { operators: readonly Operator
   return (
     <ul className="list">
       {operators.map((operator) => {
-        const { operatorId, state, error, reason, step, startedAt } = operator
-        const detail = error?.detail ?? (state === 'running' ? `${reason}. ${capitalize(step)}` : reason)
+        const { operatorId, state, error, startedAt } = operator
+        const detail = `${state === 'done' ? '' : `${capitalize(state)} · `}${error?.detail ?? reasonOf(operator)}`
         return (
           <li key={operatorId}>
             <OperatorEmblem operator={operator} />
             <div className="grow">
               <OperatorTitle operator={operator} />
               <p className="muted clip" title={detail}>
-                {state === 'done' ? capitalize(detail) : `${capitalize(state)}: ${detail}`}
+                {detail}
               </p>
             </div>
             <time title={formatDate(Date.parse(startedAt))}>{formatAge(atMs - Date.parse(startedAt))} ago</time>
