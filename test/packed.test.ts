@@ -119,6 +119,7 @@ test('the packed file is sound and small, starts a node and runs the examples', 
   expect(node.exitCode, output).toBeNull()
   await put(url, 'a', 'from a package')
   expect(await get(url, 'a')).toBe('from a package')
+  expect(await (await fetch(`${url}/console/`)).text()).toContain('<title>Cordillera</title>')
   node.kill('SIGTERM')
   expect(await ended).toBe(0)
 })

@@ -4,6 +4,8 @@ import { afterAll, beforeAll, expect } from 'vitest'
 import { launchChromium } from '../../tools/chromium.mjs'
 import { afterTest } from '../support/scratch.js'
 
+export const WAIT_MS = 45_000
+
 let browser: Browser
 beforeAll(async () => {
   browser = await launchChromium()
@@ -35,7 +37,7 @@ export class ConsolePage {
   private constructor(page: Page, origin: string) {
     this.page = page
     this.dialog = page.getByRole('dialog')
-    page.setDefaultTimeout(90_000)
+    page.setDefaultTimeout(WAIT_MS)
     page.on('pageerror', (error) => this.#faults.push(`script error: ${error.stack}`))
     page.on('dialog', (dialog) => this.#faults.push(`native dialog: ${dialog.message()}`))
     page.on('request', (request) => request.url().startsWith(origin) || this.#faults.push(`request: ${request.url()}`))

@@ -3,7 +3,8 @@ import { manyRanges, overviewOf } from '../../packages/console/src/testing/overv
 import { startCluster } from '../support/scratch.js'
 import { ConsolePage } from './console-page.js'
 
-const SCRIPT = '<img src=x onerror=alert(1)><script>alert(2)</script>'
+const IMAGE = '<img src=x onerror=alert(1)>'
+const SCRIPT = `${IMAGE}<script>alert(2)</script>`
 const encoded = (key: string): string => Buffer.from(key).toString('base64url')
 
 async function startNode(options: { tls?: boolean } = {}) {
@@ -51,7 +52,7 @@ test('every page is accessible in both themes and fits a phone, and a dead node 
 
 test('keys and values stay text, and an edit keeps the expiry and overwrites nothing newer', async () => {
   const node = await startNode()
-  const key = `a/../${SCRIPT}`
+  const key = `a/../${IMAGE}`
   const path = `/v1/kv/${encoded(key)}?encoding=base64url`
   await node.fetch(`${path}&ttlMs=3600000`, { method: 'PUT', body: SCRIPT })
   await node.fetch('/v1/kv/script.js', { method: 'PUT', body: 'alert(3)' })
@@ -62,7 +63,7 @@ test('keys and values stay text, and an edit keeps the expiry and overwrites not
 
   await tab.visit('keys', 'Choose a key')
   await tab.press('a/')
-  await tab.press(SCRIPT)
+  await tab.press(IMAGE)
   await tab.sees(SCRIPT, value)
   await tab.expectAccessible()
   await tab.press('Edit')

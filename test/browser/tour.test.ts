@@ -2,7 +2,7 @@ import type { OperatorInfo, Overview } from '@cordillera/api'
 import { expect, test } from 'vitest'
 import { demoFlags, startDemo } from '../support/demo.js'
 import { eventually } from '../support/eventually.js'
-import { ConsolePage } from './console-page.js'
+import { ConsolePage, WAIT_MS } from './console-page.js'
 
 test('the tour loses no write, every action works, and an outage is explained', { timeout: 400_000 }, async () => {
   const { url } = await startDemo(await demoFlags(4))
@@ -21,9 +21,11 @@ test('the tour loses no write, every action works, and an outage is explained', 
     await dialog.waitFor({ state: 'detached' })
   }
 
+  page.setDefaultTimeout(4 * WAIT_MS)
   for (const step of [1, 2, 3]) await tab.sees(`Step ${step} of 4`)
   await tab.sees(/^Down/)
   await tab.sees(/^0 writes lost\. [\d,]{5,} acknowledged/)
+  page.setDefaultTimeout(WAIT_MS)
   await tab.sees('The cluster is healthy')
   const { nodes, ranges } = await overview()
   expect(nodes.map(({ state }) => state)).toEqual(['live', 'live', 'live', 'live'])

@@ -65,7 +65,7 @@ export function tryEditableText(value: Bytes): string | undefined {
   return text === undefined || /[^\P{Cc}\n\t]/u.test(text) ? undefined : text
 }
 
-/** The first key after all keys with this prefix, or undefined if there is none. */
+/** The first key after all keys with this prefix, or undefined if no such key exists. */
 export function prefixEnd(prefix: Bytes): Bytes | undefined {
   const kept = prefix.replace(/\xff+$/, '')
   return kept === '' ? undefined : kept.slice(0, -1) + String.fromCharCode(kept.charCodeAt(kept.length - 1) + 1)

@@ -36,7 +36,9 @@ export function keyspacesOf(ranges: readonly Range[]): Keyspace[] {
 export function selectRanges(ranges: readonly Range[], params: URLSearchParams): Range[] {
   const [name, key, node] = [params.get('keyspace'), params.get('key'), params.get('node')]
   const known = [...keyspacesOf(ranges), DEFAULT_KEYSPACE]
-  const keyspaces = name === null ? known : [known.find((one) => showKeyspace(one) === name) ?? { name, spread: false }]
+  // The range of a spread key depends on its hash. In a chosen keyspace, `key` begins with a bucket.
+  const plain = known.filter(({ spread }) => !spread)
+  const keyspaces = name === null ? plain : [known.find((one) => showKeyspace(one) === name) ?? { name, spread: false }]
   const keys = keyspaces.map((keyspace) => storedKey(keyspace, parseKey(key ?? '')))
   const span = keyspaceSpan(keyspaces[0]!)
   const selected = ranges.filter(
