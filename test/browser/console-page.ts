@@ -1,4 +1,4 @@
-import { AxeBuilder } from '@axe-core/playwright'
+import axe from 'axe-core'
 import type { Browser, BrowserContextOptions, Locator, Page } from 'playwright-core'
 import { afterAll, beforeAll, expect } from 'vitest'
 import { launchChromium } from '../../tools/chromium.mjs'
@@ -73,18 +73,16 @@ export class ConsolePage {
   /** Checks WCAG 2.2 AA and axe's best practices. The dark theme changes only the contrast. */
   async expectAccessible(): Promise<void> {
     const tags = ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa', 'best-practice']
+    // Loading axe takes longer than a check, so each document gets it only once.
+    if (!(await this.page.evaluate(() => 'axe' in window))) await this.page.evaluate(`${axe.source}; true`)
     for (const colorScheme of ['dark', 'light'] as const) {
       await this.page.emulateMedia({ colorScheme })
       await this.page.waitForFunction((scheme) => document.documentElement.style.colorScheme === scheme, colorScheme)
-      // The legacy mode needs no second tab, and the console has no frames.
-      const axe = new AxeBuilder({ page: this.page }).setLegacyMode().options({ resultTypes: ['violations'] })
-      const { violations } = await (colorScheme === 'dark'
-        ? axe.withRules('color-contrast')
-        : axe.withTags(tags)
-      ).analyze()
-      const found = violations.flatMap(({ id, nodes }) =>
-        nodes.map(({ html, failureSummary }) => `${id}: ${html} ${failureSummary}`),
-      )
+      const found = await this.page.evaluate(async (runOnly) => {
+        const { run } = (window as unknown as { axe: typeof axe }).axe
+        const { violations } = await run({ runOnly, resultTypes: ['violations'], preload: false })
+        return violations.flatMap(({ id, nodes }) => nodes.map((node) => `${id}: ${node.html} ${node.failureSummary}`))
+      }, colorScheme === 'dark' ? ['color-contrast'] : tags)
       expect.soft(found, `${this.page.url()}, ${colorScheme}`).toEqual([])
     }
   }

@@ -37,6 +37,12 @@ test('the tour loses no write, every action works, and an outage is explained', 
   await page.getByRole('img', { name: 'Heatmap' }).click()
   await tab.sees('Why it stays or moves')
 
+  await tab.visit('nodes/4', 'Sync p99')
+  for (const verb of ['Drain', 'Undrain']) {
+    await tab.press(verb)
+    await tab.confirm(verb)
+  }
+
   // Placement would compete for the same ranges.
   await set({ placementEnabled: false })
   await eventually('placement is at rest', async () => {
@@ -64,11 +70,6 @@ test('the tour loses no write, every action works, and an outage is explained', 
   await tab.press('Move')
   await tab.confirm('Move')
 
-  await tab.visit('nodes/4', 'Sync p99')
-  for (const verb of ['Drain', 'Undrain']) {
-    await tab.press(verb)
-    await tab.confirm(verb)
-  }
   // Slow copies keep the next operators running until they are undone.
   await set({ snapshotBytesPerSecMax: '64 KiB' })
   expect(await admin('settings')).toMatchObject({ placementEnabled: false, snapshotBytesPerSecMax: 65_536 })
@@ -79,6 +80,7 @@ test('the tour loses no write, every action works, and an outage is explained', 
   await tab.press('Cancel')
   await tab.confirm('Cancel operator', /^Cancelled$/)
   await tab.expectAccessible()
+  await set({ placementEnabled: true })
   await tab.visit('nodes/4', 'Sync p99')
   await tab.press('Decommission')
   expect(await dialog.getByRole('button', { name: 'Decommission' }).isDisabled()).toBe(true)
