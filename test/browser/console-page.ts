@@ -78,11 +78,16 @@ export class ConsolePage {
     for (const colorScheme of ['dark', 'light'] as const) {
       await this.page.emulateMedia({ colorScheme })
       await this.page.waitForFunction((scheme) => document.documentElement.style.colorScheme === scheme, colorScheme)
-      const found = await this.page.evaluate(async (runOnly) => {
-        const { run } = (window as unknown as { axe: typeof axe }).axe
-        const { violations } = await run({ runOnly, resultTypes: ['violations'], preload: false })
-        return violations.flatMap(({ id, nodes }) => nodes.map((node) => `${id}: ${node.html} ${node.failureSummary}`))
-      }, colorScheme === 'dark' ? ['color-contrast'] : tags)
+      const found = await this.page.evaluate(
+        async (runOnly) => {
+          const { run } = (window as unknown as { axe: typeof axe }).axe
+          const { violations } = await run({ runOnly, resultTypes: ['violations'], preload: false })
+          return violations.flatMap(({ id, nodes }) =>
+            nodes.map((node) => `${id}: ${node.html} ${node.failureSummary}`),
+          )
+        },
+        colorScheme === 'dark' ? ['color-contrast'] : tags,
+      )
       expect.soft(found, `${this.page.url()}, ${colorScheme}`).toEqual([])
     }
   }

@@ -42,7 +42,9 @@ export function RangesPage({ cluster }: { cluster: Cluster }) {
           className="input mono filter"
           type="search"
           aria-label="Key"
-          placeholder={params.get('keyspace')?.endsWith('(spread)') ? 'Bucket (0–f), then a key' : 'Find the range of a key'}
+          placeholder={
+            params.get('keyspace')?.endsWith('(spread)') ? 'Bucket (0–f), then a key' : 'Find the range of a key'
+          }
           {...bind('key')}
         />
         <select className="input" aria-label="Keyspace" {...bind('keyspace')}>

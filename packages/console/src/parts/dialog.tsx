@@ -116,7 +116,8 @@ function Progress({ started }: { started: OperatorInfo }) {
           <div className="grow">
             <OperatorTitle operator={operator} />
             <p className="muted">
-              Operator {operator.operatorId} · {operator.error?.detail ?? operator.step} <code>{operator.error?.code}</code>
+              Operator {operator.operatorId} · {operator.error?.detail ?? operator.step}{' '}
+              <code>{operator.error?.code}</code>
             </p>
           </div>
           <Badge
