@@ -27,7 +27,7 @@ export function overviewOf(userRanges: readonly SampleRange[], nodes: readonly O
     at: '2026-01-01T00:00:00.000Z',
     nodeId: 1,
     refreshMs: 1_000,
-    cluster: { ...summary, healthy: true, health: 'healthy', findings: [], lastBackupAt: null },
+    cluster: { ...summary, healthy: true, health: 'healthy', findings: [] },
     nodes,
     ranges: {
       rangeId: ranges.map(({ id }) => id),
