@@ -8,10 +8,10 @@ export const COSTS = {
   idle: 16,
   /** Pings, per second and other node. */
   peer: 1.2,
-  write: { leaderBatch: 2.2, leader: 0.008, followerBatch: 1.3, follower: 0.0075 },
+  write: { leaderBatch: 1.8, leader: 0.0095, followerBatch: 1.2, follower: 0.008 },
   read: { leaderBatch: 0.9, leader: 0.005 },
   /** One request and its reply at the receiver: for timestamps, or to confirm a leadership. */
-  exchange: 0.4,
+  exchange: 0.33,
 }
 
 /** The benchmark's limit for each node. */
