@@ -69,7 +69,7 @@ const groups = new CpuGroups()
 const rows = []
 const run = describeRun()
 // An interrupted run keeps its rows. Other exit handlers remove nodes, control groups and data.
-process.on('exit', report)
+process.setMaxListeners(0).on('exit', report)
 for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => process.exit(1))
 
 try {

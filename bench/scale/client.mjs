@@ -40,11 +40,20 @@ const STORES = {
     return {
       get: (key) => client.kv.range({ key: Buffer.from(key) }),
       put: (key, value) => client.kv.put({ key: Buffer.from(key), value }),
-      swap: (a, b) =>
-        client.stm({ retries: 20 }).transact(async (tx) => {
-          const [first, second] = await Promise.all([tx.get(a).buffer(), tx.get(b).buffer()])
-          await Promise.all([tx.put(a).value(second ?? VALUES[0]), tx.put(b).value(first ?? VALUES[0])])
-        }),
+      async swap(...both) {
+        for (let isDone = false; !isDone; ) {
+          const answers = await Promise.all(both.map((key) => client.kv.range({ key: Buffer.from(key) })))
+          const entries = answers.map(({ kvs }) => kvs[0])
+          const compare = entries.map(({ key, mod_revision }) => ({
+            key,
+            mod_revision,
+            target: 'Mod',
+            result: 'Equal',
+          }))
+          const success = entries.map(({ key }, i) => ({ request_put: { key, value: entries[1 - i].value } }))
+          isDone = (await client.kv.txn({ compare, success })).succeeded
+        }
+      },
       close: () => client.close(),
     }
   },
@@ -68,7 +77,10 @@ const REQUESTS = {
 const WORKLOADS = {
   put: (calls) => calls.put(anyOf(keys), anyOf(VALUES)),
   read: (calls) => (Math.random() < READ_SHARE ? calls.get(anyOf(keys)) : WORKLOADS.put(calls)),
-  transaction: (calls) => calls.swap(anyOf(keys), anyOf(keys)),
+  transaction: (calls) => {
+    const [a, b] = [anyOf(keys), anyOf(keys)]
+    return a === b ? WORKLOADS.transaction(calls) : calls.swap(a, b)
+  },
 }
 
 serveJobs({

@@ -8,10 +8,10 @@ export const COSTS = {
   idle: 16,
   /** Pings, per second and other node. */
   peer: 1.2,
-  write: { leaderBatch: 1.8, leader: 0.0095, followerBatch: 1.2, follower: 0.008 },
-  read: { leaderBatch: 0.9, leader: 0.005 },
+  write: { leaderBatch: 1.3, leader: 0.014, followerBatch: 0.8, follower: 0.0115 },
+  read: { leaderBatch: 1, leader: 0.016 },
   /** One request and its reply at the receiver: for timestamps, or to confirm a leadership. */
-  exchange: 0.33,
+  exchange: 0.3,
 }
 
 /** The benchmark's limit for each node. */
