@@ -53,7 +53,10 @@ async function main() {
   }
 }
 
-/** Repeats each call in a loop of its own. Returns the calls per second, and the number of all calls. */
+/**
+ * Repeats each call in a loop of its own. Returns the calls per second, and the number of all
+ * calls.
+ */
 async function repeat(calls, seconds = flags.seconds) {
   let [count, isOver] = [0, false]
   const loops = calls.map(async (call) => {
@@ -117,7 +120,9 @@ function ownLock(db) {
   }
 }
 
-/** etcd's own lock service, which queues inside the server. The package `etcd3` has no stub for it. */
+/**
+ * etcd's own lock service, which queues inside the server. The package `etcd3` has no stub for it.
+ */
 async function etcdLock(etcd) {
   const { ID } = await etcd.leaseClient.leaseGrant({ TTL: 600 })
   const client = await etcd.pool.withConnection('KV', ({ client }) => client)

@@ -120,7 +120,10 @@ const modify = fc.record({
   by: fc.integer({ min: -9, max: 9 }),
   hasTtl: fc.boolean(),
 })
-/** Tries or releases one of two locks. Writes use the lock that was taken last, even after its release. */
+/**
+ * Tries or releases one of two locks. Writes use the lock that was taken last, even after its
+ * release.
+ */
 const lock = fc.record({ kind: kind('lock', 'lock', 'release'), level: kind<LevelName>('root', 'users') })
 const sessionPut = fc.record({ kind: kind('sessionPut'), operation })
 

@@ -11,6 +11,8 @@ const { signal, until, token } = lock
 await db.put('report', 'old', { while: lock })
 process.send({ token })
 
+// A session does not keep its process alive, but this listener does.
+process.on('message', () => {})
 await once(process, 'message')
 const codeOf = async (act) => {
   try {

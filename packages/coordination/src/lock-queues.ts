@@ -37,7 +37,9 @@ interface SharedView {
   linger: Timer | undefined
 }
 
-/** Waits for changes in the queues of locks. Waiters in one process share their watches and scans. */
+/**
+ * Waits for changes in the queues of locks. Waiters in one process share their watches and scans.
+ */
 export class LockQueues {
   readonly #store: CoordinationStore
   readonly #lingerMs: number
@@ -45,7 +47,10 @@ export class LockQueues {
   readonly #views = new Map<Key, SharedView>()
   readonly #nextScans = new Map<Key, Promise<Queue>>()
 
-  /** A queue is followed for `lingerMs` after its last waiter, because the next one often comes soon. */
+  /**
+   * A queue is followed for `lingerMs` after its last waiter, because the next one often comes
+   * soon.
+   */
   constructor(store: CoordinationStore, lingerMs: number) {
     this.#store = store
     this.#lingerMs = lingerMs
@@ -122,7 +127,10 @@ export class LockQueues {
     })
   }
 
-  /** Returns false once `isFree`, or once the entry `ahead` is gone. Returns true if the wait ends first. */
+  /**
+   * Returns false once `isFree`, or once the entry `ahead` is gone. Returns true if the wait ends
+   * first.
+   */
   async #isBlocked(
     view: QueueView,
     isFree: () => boolean,

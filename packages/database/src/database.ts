@@ -208,8 +208,8 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
   }
 
   /**
-   * Makes an entry expire `ttl` milliseconds from now, and returns its new version. The value stays,
-   * so watches report nothing. Fails with `KEY_NOT_FOUND` for an absent key, and with
+   * Makes an entry expire `ttl` milliseconds from now, and returns its new version. The value
+   * stays, so watches report nothing. Fails with `KEY_NOT_FOUND` for an absent key, and with
    * `VALUE_TOO_LARGE` for a value above 4 KiB.
    *
    * It runs no hooks and emits no `write` event. Not supported inside a transaction.

@@ -53,14 +53,16 @@ export class Lock {
     return this[LEASE].signal
   }
 
-  /** Throws `LOCK_LOST` unless the lock is held. It reads the clock, so it is right after a pause. */
+  /**
+   * Throws `LOCK_LOST` unless the lock is held. It reads the clock, so it is right after a pause.
+   */
   check(): void {
     this[LEASE].check()
   }
 
   /**
-   * Refuses further use as `while`, waits for such writes, and passes the lock on. It never rejects:
-   * after an outage or an unknown outcome, the lock ends with its time to live instead.
+   * Refuses further use as `while`, waits for such writes, and passes the lock on. It never
+   * rejects: after an outage or an unknown outcome, the lock ends with its time to live instead.
    */
   release(): Promise<void> {
     return this[LEASE].release()

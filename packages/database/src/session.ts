@@ -34,7 +34,9 @@ export interface SessionPutOptions<K, V> extends InLevel<K, V> {
 }
 
 export interface LockOptions<V> extends ObserveOptions<V> {
-  /** Fail with `LOCK_HELD` after this many milliseconds. 0 only tries. By default there is no limit. */
+  /**
+   * Fail with `LOCK_HELD` after this many milliseconds. 0 only tries. By default there is no limit.
+   */
   readonly wait?: number | undefined
   /** The value that `observe` reports, of up to 4,000 bytes. */
   readonly value?: V | undefined
@@ -164,7 +166,9 @@ export class Session<KDefault = string, VDefault = string> {
     return this.lock<V>(name, { ...options, value: value ?? (null as V) })
   }
 
-  /** Deletes the session's keys, releases its locks and ends its waits. `db.close()` does so too. */
+  /**
+   * Deletes the session's keys, releases its locks and ends its waits. `db.close()` does so too.
+   */
   async close(): Promise<void> {
     this.#isClosed = true
     await this.#leases?.close()

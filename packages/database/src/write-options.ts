@@ -36,7 +36,9 @@ export interface VersionListener {
 }
 
 export interface AddOptions<K> extends KeyCallOptions<K>, WhileLocked {
-  /** If this call creates the counter, it expires after this many milliseconds. By default never. */
+  /**
+   * If this call creates the counter, it expires after this many milliseconds. By default never.
+   */
   readonly ttl?: number | undefined
   readonly keyEncoding?: unknown
 }

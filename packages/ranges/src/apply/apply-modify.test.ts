@@ -50,7 +50,9 @@ class TestRange {
   modifiedOf = () => this.stored
   idempotencyRecordOf = (key: Key, id: string) => this.records.get(id + key)
 
-  /** Applies one entry at `timestamp`. Returns sums for adds, versions, and the names of failures. */
+  /**
+   * Applies one entry at `timestamp`. Returns sums for adds, versions, and the names of failures.
+   */
   apply(timestamp: number, ...commands: Command[]): (number | string)[] {
     this.#sequence += commands.length
     return this.applyBlock(timestamp, blockOf(commands, this.#sequence - commands.length))

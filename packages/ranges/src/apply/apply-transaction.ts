@@ -48,7 +48,9 @@ export function isStepWithin(span: Span, step: TransactionStep): boolean {
   return keysOfStep(step).every((key) => spanContains(span, key))
 }
 
-/** True if the step would give a write its version. A staged or committed record has one already. */
+/**
+ * True if the step would give a write its version. A staged or committed record has one already.
+ */
 export function fixesVersion({ transactions }: RangeMetadata, step: TransactionStep): boolean {
   if (step.step === 'stage' || step.step === 'commit')
     return transactions.recordOf(step.transaction)?.state === 'pending'

@@ -39,7 +39,10 @@ export class ServedLocks {
     this.#logins?.of(req).requireAccess(access, prefix, prefixEnd(prefix)!)
   }
 
-  /** Runs a wait on the queue at `prefix`. Its signal aborts if the client leaves or the server closes. */
+  /**
+   * Runs a wait on the queue at `prefix`. Its signal aborts if the client leaves or the server
+   * closes.
+   */
   async wait<Result>(
     req: IncomingMessage,
     res: ServerResponse,

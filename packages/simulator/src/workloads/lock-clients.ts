@@ -29,7 +29,10 @@ import { PREFIX, put, seenOf } from './requests.js'
 
 export interface LockOptions {
   readonly clients: number
-  /** One in this many holders is paused or cut off for about its time to live, or has its lock broken. */
+  /**
+   * One in this many holders is paused or cut off for about its time to live, or has its lock
+   * broken.
+   */
   readonly mishapEvery: number
 }
 
