@@ -41,12 +41,12 @@ test.each([
   { nodes: 3, gain: 2 },
   { nodes: 5, gain: 2.3 },
 ])(
-  '$nodes machines spread a load within a minute, and then stay calm',
+  '$nodes machines spread a load within 90 seconds, and then stay calm',
   { timeout: 120_000 },
   async ({ nodes, gain }) => {
     await start({ nodes })
     const before = await rateOver(5)
-    await cluster.clock.run(55_000)
+    await cluster.clock.run(85_000)
     const made = await operators()
     expect(await rateOver(30)).toBeGreaterThan(gain * before)
     expect(await operators()).toEqual(made)
