@@ -11,7 +11,9 @@ export class CallQueue<Request, Reply> {
   readonly #clock: Clock
   readonly #limits: QueueLimits
   readonly #call: (requests: Request[]) => Promise<readonly Reply[] | undefined>
+  /** The calls that have not begun, oldest first. Only the last one takes more requests. */
   readonly #queued: { requests: Request[]; replies: Deferred<readonly Reply[] | undefined> }[] = []
+  /** The calls in flight. Invariant: `0 <= #calls <= callsMax`. */
   #calls = 0
 
   constructor(clock: Clock, limits: QueueLimits, call: (requests: Request[]) => Promise<readonly Reply[] | undefined>) {

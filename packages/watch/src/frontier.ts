@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { countWhile, type NodeId, type RangeId, type Version } from '@cordillera/base'
+import { assert, countWhile, type NodeId, type RangeId, type Version } from '@cordillera/base'
 import {
   byStart,
   byVersionAndKey,
@@ -39,10 +39,13 @@ export interface Piece extends SpanSince {
 export class Frontier {
   /** No replica has the next changes of some piece. */
   isCompacted = false
+  /** Sorted, disjoint, and together exactly the watched spans. A key's `since` never falls. */
   #pieces: readonly Piece[]
+  /** All changes up to here have been released. Invariant: `#position <= since` of every piece. */
   #position: Version
   /** The changes above the position, sorted. */
   readonly #pending: Change[] = []
+  /** The sum of `changeBytes` over `#pending`. */
   #pendingBytes = 0
 
   constructor(spans: readonly KeySpan[], since: Version) {
@@ -101,10 +104,12 @@ export class Frontier {
   tryTake(target: Version): Page | undefined {
     const through = this.reached(target)
     if (through <= this.#position) return undefined
+    assert((this.#pending[0]?.version ?? through) > this.#position, 'no change arrives after its version was released')
     this.#position = through
     const count = countWhile(this.#pending, ({ version }) => version <= through)
     const changes = this.#pending.splice(0, count)
     this.#pendingBytes -= bytesOf(changes)
+    assert(this.#pending.length > 0 || this.#pendingBytes === 0, 'the pending bytes match the pending changes')
     return { items: itemsOf(copyValues(changes)), through }
   }
 

@@ -17,6 +17,7 @@ const QUEUE_LIMITS = { callsMax: 2, requestsPerCallMax: 16_384 }
  */
 export class RangeCloser {
   readonly #context: WatchContext
+  /** It only rises within an epoch. It is void in the next, because a merge adds open keys. */
   readonly #closed = new WeakMap<Replica, { readonly epoch: number; readonly at: Version }>()
   readonly #queues = new Map<NodeId, CallQueue<RangeId, readonly [ReplicaId, Term]>>()
 

@@ -1,4 +1,4 @@
-import { countWhile, type Version } from '@cordillera/base'
+import { assert, countWhile, type Version } from '@cordillera/base'
 import { bytesOf, type Item, type Page } from './page.js'
 import { PAGE_BYTES } from './watch-calls.js'
 
@@ -7,6 +7,7 @@ const SPAN_BYTES_MAX = 4 * PAGE_BYTES
 
 /** The memory that the recent items of all spans share. */
 export class ItemMemory {
+  /** The sum of the bytes of all `users`. */
   bytes = 0
   readonly users = new Set<RecentItems>()
   readonly #bytesMax: number
@@ -28,10 +29,14 @@ export class ItemMemory {
 
 /** All items of a span after `since`, up to `through`. */
 export class RecentItems {
+  /** Invariant: `since <= through`. Trimming raises it, and a page from the history lowers it. */
   since: Version
+  /** It only rises. */
   through: Version
+  /** The size of all events in `#items`. */
   bytes = 0
   readonly #memory: ItemMemory
+  /** One item per version, ascending. Invariant: `since < version <= through`. */
   #items: Item[] = []
 
   constructor(memory: ItemMemory, since: Version) {
@@ -42,6 +47,8 @@ export class RecentItems {
   }
 
   append({ items, through }: Page): void {
+    assert((items[0]?.version ?? through) > this.through, 'a page continues the recent items')
+    assert((items.at(-1)?.version ?? through) <= through, 'a page has no item beyond its end')
     for (const item of items) this.#items.push(item)
     this.through = through
     this.#count(items, 1)
@@ -51,6 +58,7 @@ export class RecentItems {
   tryPrepend(since: Version, { items, through }: Page): void {
     if (since >= this.since || through < this.since) return
     const older = items.filter(({ version }) => version <= this.since)
+    assert(older.length === 0 || older[0]!.version > since, 'a page has no item before its start')
     this.#items = older.concat(this.#items)
     this.since = since
     this.#count(older, 1)
@@ -82,5 +90,6 @@ export class RecentItems {
     const bytes = sign * items.reduce((sum, { events }) => sum + bytesOf(events), 0)
     this.bytes += bytes
     this.#memory.bytes += bytes
+    assert(this.bytes >= 0 && this.bytes <= this.#memory.bytes, 'the shared memory counts the items of every span')
   }
 }

@@ -1,4 +1,4 @@
-import { CordilleraError, type NodeId, sleep, type Version } from '@cordillera/base'
+import { assert, CordilleraError, type NodeId, sleep, type Version } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { HeldBy } from '@cordillera/router'
 import type { CallQueue } from './call-queue.js'
@@ -20,12 +20,25 @@ export interface FeedContext extends WatchContext {
 
 /** A feed that gets no further for this long tells its readers why. */
 const HELD_MS = 1_000
+/** A dropped answer costs only a question, because the frontier then asks for those changes. */
 const EARLY_ANSWERS_MAX = 4
+/** The first start of a new span is expected to fail, so the second follows without a pause. */
+const STARTS_WITHOUT_PAUSE = 2
+/** After this many rounds in a row without progress, a notice no longer ends the pause. */
+const EAGER_ROUNDS_MAX = 4
 const NO_ORACLE: HeldBy = { rangeId: SYSTEM_RANGE_ID, reason: 'unavailable' }
 
 /**
  * Follows the changes of one span list for all its watches on this node. It never waits for a
  * reader. Readers that are behind its recent items get pages of their own from the history.
+ *
+ * Invariants:
+ * - `#recent.since <= #recent.through <= #target`, and `#recent` has no gap.
+ * - Only `#follow` extends `#recent`, so `#recent.through` is the position of `#frontier`.
+ * - Each reader is answered once. Until the feed closes, that takes at most about `PARKED_MS`.
+ *
+ * Neither retry loop decides what a reader sees. They only repeat questions, and `Frontier` ignores
+ * what it knows already. So their pauses affect latency and load, but not correctness.
  */
 export class SpanFeed {
   readonly watched: Watched
@@ -34,14 +47,18 @@ export class SpanFeed {
   #frontier: Frontier | undefined
   /** Undefined until all ranges record the spans. */
   #recent: RecentItems | undefined
+  /** The newest version that this feed knows to be issued. It never falls. */
   #target: Version = 0
   /** Answers to standing questions. They may continue the running round, so they wait for it. */
   readonly #earlyAnswers: { readonly node: NodeId; readonly answer: Answer }[] = []
+  /** Replaced before a round reads `#target`, so that no later advance is missed. */
   #wakeUp = new Deferred<void>()
+  /** The start of the current wait for a page. Undefined while there is nothing to wait for. */
   #behindSinceMs: number | undefined
   #readAtMs = 0
   /** All readers at one version share a page. */
   readonly #readers = new Map<Version | null, { readonly page: Deferred<Page>; readonly sinceMs: number }>()
+  /** At most one loop of `#catchUp` runs for each version. It adds and removes its own entry. */
   readonly #catchingUp = new Map<Version, { readonly frontier: Frontier; readAtMs: number }>()
 
   constructor(context: FeedContext, watched: Watched) {
@@ -113,9 +130,9 @@ export class SpanFeed {
    */
   async #run(): Promise<void> {
     const { clock } = this.#context
-    for (let attempts = 0; !this.isClosed; attempts++) {
+    for (let starts = 0; !this.isClosed; starts++) {
       this.#behindSinceMs ??= clock.now()
-      if (attempts > 1) await sleep(clock, backoffMs(attempts))
+      if (starts >= STARTS_WITHOUT_PAUSE) await sleep(clock, backoffMs(starts))
       const start = await tryTimestamp(this.#context)
       if (start === 0) continue
       this.advanceTo(start)
@@ -124,16 +141,18 @@ export class SpanFeed {
     }
   }
 
+  /** Publishes pages without a gap, until the feed closes or the history has one. */
   async #follow(since: Version): Promise<void> {
     const { clock, questioner, memory } = this.#context
     const { spans, values } = this.watched
     const frontier = new Frontier(spans, since)
     this.#frontier = frontier
-    let attempts = 0
+    let fruitlessRounds = 0
     while (!this.isClosed && !frontier.isCompacted) {
       this.#wakeUp = new Deferred()
       for (const { node, answer } of this.#earlyAnswers.splice(0)) frontier.add(node, answer, clock.now())
       const target = this.#target
+      assert((this.#recent?.through ?? since) <= target, 'a feed never passes its target')
       if (this.#recent?.through === target) {
         await this.#wakeUp.promise
         continue
@@ -142,17 +161,18 @@ export class SpanFeed {
       if (frontier.reached(target) < target)
         await questioner.ask({ frontier, target, values, bytesMax: memory.fairShare })
       const page = frontier.tryTake(target)
-      attempts = page === undefined ? attempts + 1 : 0
+      fruitlessRounds = page === undefined ? fruitlessRounds + 1 : 0
       if (page !== undefined) this.#publish(since, page)
-      else if (!frontier.isCompacted) await this.#pause(attempts)
+      else if (!frontier.isCompacted) await this.#pause(fruitlessRounds)
     }
   }
 
   /** A notice may mean that an intent is resolved. In a long wait, most are about other ranges. */
-  #pause(attempts: number): Promise<unknown> {
+  #pause(fruitlessRounds: number): Promise<unknown> {
     const { clock } = this.#context
-    if (attempts > 4) return sleep(clock, backoffMs(attempts - 3))
-    return waitAtMost(clock, backoffMs(attempts), this.#wakeUp.promise)
+    if (fruitlessRounds <= EAGER_ROUNDS_MAX) return waitAtMost(clock, backoffMs(fruitlessRounds), this.#wakeUp.promise)
+    // Notices may have ended the earlier pauses at once, so the backoff starts again.
+    return sleep(clock, backoffMs(1 + fruitlessRounds - EAGER_ROUNDS_MAX))
   }
 
   #publish(start: Version, page: Page): void {
@@ -180,7 +200,7 @@ export class SpanFeed {
       this.#catchUp(since, recent.since).catch((error) => this.close(error))
   }
 
-  /** Reads one page from the history. */
+  /** Reads one page from the history. Gives up once no reader has asked for `FORGOTTEN_MS`. */
   async #catchUp(since: Version, target: Version): Promise<void> {
     const { clock, questioner, slowRounds, memory } = this.#context
     const running = this.#catchingUp.get(since)

@@ -28,6 +28,7 @@ const RESTART_SPREAD_MS = 1_000
 
 /** One watch. A loop reads a page whenever the consumer asks for one, and hands it over. */
 export class WatchCursor implements Watch {
+  /** The consumer has all changes up to here. It falls, to 0, only if `initial` starts over. */
   version: Version = 0
   readonly #deps: CursorDeps
   readonly #plan: WatchPlan
@@ -43,6 +44,7 @@ export class WatchCursor implements Watch {
   #syncs: Version[] = []
   #entries: ExistingEntries | undefined
   #held: { readonly by: HeldBy; readonly sinceMs: number } | undefined
+  /** Set once. From then on, the cursor is not in `cursors` and no call of `next()` is pending. */
   #end: { readonly error: unknown; readonly isClosed: boolean } | undefined
 
   constructor(deps: CursorDeps, plan: WatchPlan) {
