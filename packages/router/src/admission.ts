@@ -1,4 +1,4 @@
-import type { CordilleraError, Key } from '@cordillera/base'
+import { assert, type CordilleraError, type Key } from '@cordillera/base'
 import type { Done } from './batch.js'
 import type { RouterLimits } from './limits.js'
 import { refuseKey, refuseLoad, routerClosed } from './refusals.js'
@@ -8,9 +8,11 @@ import type { RouterStats } from './router-stats.js'
 export class Admission {
   readonly #limits: RouterLimits
   readonly #stats: RouterStats
-  /** Operations and transaction steps together. */
+  /** Operations and transaction steps together. Each is added once and removed once. */
   #waiting = 0
+  /** The steps whose callback has not run yet. */
   #steps = 0
+  /** It only moves forward. */
   #phase: 'open' | 'draining' | 'closed' = 'open'
   #onDrained: (() => void)[] = []
 
@@ -53,6 +55,8 @@ export class Admission {
 
   onAnswered(operations: number): void {
     this.#count(-operations, 0)
+    // A callback may close the router, which then also counts the rest of that callback's batch.
+    assert(this.#waiting >= 0 || this.isClosed, 'only admitted operations are answered')
     if (this.#waiting > 0 || this.#onDrained.length === 0) return
     const waiters = this.#onDrained
     this.#onDrained = []

@@ -1,4 +1,4 @@
-import { CordilleraError, type Key, type NodeId, type Version } from '@cordillera/base'
+import { assert, CordilleraError, type Key, type NodeId, type Version } from '@cordillera/base'
 import {
   needsDiskSpace,
   OUTCOME_FORGOTTEN,
@@ -29,10 +29,11 @@ export type BatchRoute = Route<AnyBatch>
 abstract class Batch<Item, Result> {
   /** A `parked` batch is in no queue. It pauses before a retry, usually because of an intent. */
   state: 'waiting' | 'in-flight' | 'parked' | 'finished' = 'waiting'
+  /** The epoch in which all keys were in the route's range. The batch is sent in no other. */
   readonly epochVersion: number
   /** Size of all keys and values ever added. */
   bytes = 0
-  /** Number of unanswered operations. */
+  /** Number of unanswered operations: the defined `dones`. Invariant: `0 <= live <= count`. */
   live = 0
   /** A lower bound on the deadlines of the unanswered operations. */
   deadlineMinMs = Number.POSITIVE_INFINITY
@@ -40,6 +41,7 @@ abstract class Batch<Item, Result> {
   node: NodeId = 0
   tenure = 0
   sentAtMs = 0
+  /** Only the reply to the latest attempt counts, and only while the batch is in flight. */
   attempts = 0
   /** The attempts that got no reply in time. */
   silences = 0
@@ -107,6 +109,7 @@ abstract class Batch<Item, Result> {
     this.items = this.unanswered(this.items)
     this.#deadlinesMs = this.unanswered(this.#deadlinesMs)
     this.dones = this.unanswered(this.dones)
+    assert(this.dones.length === this.live, 'live counts the unanswered rows')
   }
 
   protected unanswered<T>(column: readonly T[]): T[] {

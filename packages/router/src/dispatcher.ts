@@ -1,4 +1,14 @@
-import type { Clock, Key, Logger, NodeId, Random, RangeId, Timer, Version } from '@cordillera/base'
+import {
+  assert,
+  type Clock,
+  type Key,
+  type Logger,
+  type NodeId,
+  type Random,
+  type RangeId,
+  type Timer,
+  type Version,
+} from '@cordillera/base'
 import {
   type Descriptor,
   keysOfStep,
@@ -67,13 +77,17 @@ export interface DispatcherDeps {
  * batch until all of its operations have an answer or have timed out.
  */
 export class Dispatcher {
+  /** Only current routes. A route that is removed has no waiting batch. */
   readonly routes = new Map<RangeId, BatchRoute>()
   readonly #deps: DispatcherDeps
   /** Operations wait here while their range is unknown. */
   readonly #unrouted: BatchRoute
+  /** Every batch that is not `finished`. Their bytes add up to `stats.operationBytesWaiting`. */
   readonly #unfinished = new Set<AnyBatch>()
+  /** The routes with `isAwake`, each once. A flush is scheduled whenever this is not empty. */
   #awake: BatchRoute[] = []
   #nextBatchId = 1
+  /** Set while a batch is unfinished, so that every deadline is checked. */
   #sweepTimer: Timer | undefined
   /** The latest key without a known range. At most one is reported per sweep. */
   #missingKey: Key = ''
@@ -283,6 +297,8 @@ export class Dispatcher {
   #send(batch: AnyBatch, node: NodeId): void {
     const { clock, ranges, stats } = this.#deps
     const { route } = batch
+    assert(batch.state === 'waiting' && batch.live > 0, 'a queued batch is waiting, and has an unanswered operation')
+    assert(!route.isStale(batch), 'a batch is sent in the epoch in which it was routed')
     const nowMs = clock.now()
     if (batch.deadlineMinMs <= nowMs && this.#failOverdue(batch, nowMs)) return
     if (batch.live < batch.count) batch.dropAnswered()
@@ -440,6 +456,7 @@ export class Dispatcher {
     this.#isMissingReported = false
     if (!this.#unrouted.isEmpty) this.#reportMissing(this.#missingKey)
     if (this.#unfinished.size > 0) this.#scheduleSweep()
+    else assert(this.#deps.stats.operationBytesWaiting === 0, 'an idle router holds no bytes')
   }
 
   #expire(batch: AnyBatch, nowMs: number): void {

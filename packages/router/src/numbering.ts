@@ -9,7 +9,7 @@ export class Numbering {
   readonly session: Session
   /** The protocol of the session's write blocks. */
   readonly protocol: CurrentProtocol
-  /** The newest timestamp known to have been issued. */
+  /** The newest timestamp known to have been issued. It never falls. */
   latestSeen: Version
 
   constructor(session: Session, latestSeen: Version = 0, protocol = FIRST_PROTOCOL) {

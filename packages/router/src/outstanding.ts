@@ -5,6 +5,10 @@
 export class OutstandingSequences {
   /** A ring buffer with one byte per number. Its length is a power of two. */
   #isAnswered = new Uint8Array(1024)
+  /**
+   * Invariants: `#lowest <= #next <= #lowest + #isAnswered.length`. All numbers below `#lowest` are
+   * answered, and `#lowest` itself is not. Neither number ever falls.
+   */
   #lowest = 1
   #next = 1
 

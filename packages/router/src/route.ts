@@ -31,9 +31,11 @@ export class Route<Batch extends Queued> {
   lastError = ''
   /** Puts fail with DISK_FULL until this time. */
   fullUntilMs = 0
-  /** The batch of each lane that still accepts operations. */
+  /** The batch of each lane that still accepts operations. It is queued, and was never sent. */
   readonly open = perLane<Batch | undefined>(() => undefined)
+  /** Each queue is sorted by id. All its batches belong to the current epoch. */
   readonly #waiting = perLane<Batch[]>(() => [])
+  /** Counts only the requests that were sent in the leader's tenure `#inFlightTenure`. */
   #inFlight = perLane(() => 0)
   #inFlightTenure = 0
   #builder: WriteBlockBuilder | undefined
@@ -85,6 +87,7 @@ export class Route<Batch extends Queued> {
     const queue = this.#waiting[batch.lane]
     let at = queue.length
     while (at > 0 && queue[at - 1]!.id > batch.id) at--
+    assert(at === 0 || queue[at - 1] !== batch, 'a batch is queued once')
     if (at === queue.length) queue.push(batch)
     else queue.splice(at, 0, batch)
   }

@@ -8,6 +8,7 @@ export interface CountedSpan extends Span {
 
 /** An immutable set of spans. It joins spans that overlap or touch, and adds up their counts. */
 export class SpanSet {
+  /** No span is empty, and no two overlap or touch. */
   readonly #byStart: SortedMap<CountedSpan>
 
   constructor(byStart = new SortedMap<CountedSpan>()) {
