@@ -1,4 +1,4 @@
-import type { CordilleraError } from '@cordillera/base'
+import { assert, type CordilleraError } from '@cordillera/base'
 import type { Entry } from '@cordillera/raft-core'
 import type { ReplicaContext } from './context.js'
 import { EntryApplier } from './entry-applier.js'
@@ -19,7 +19,9 @@ const NONE: readonly Entry[] = []
 export class CommittedEntries {
   readonly #replica: ReplicaContext
   readonly #applier: EntryApplier
+  /** Delivered but not applied, in log order. Empty in the phase `free`. */
   #waiting: readonly Entry[] = NONE
+  /** In `waiting`, exactly one timer or promise will move it on to `ready`, or fail the replica. */
   #phase: 'free' | 'waiting' | 'ready' = 'free'
   #isBlocked = false
 
@@ -41,6 +43,7 @@ export class CommittedEntries {
   apply(committed: readonly Entry[]): void {
     if (committed.length === 0) return
     if (this.#phase !== 'free') {
+      assert(committed[0]!.index > (this.#waiting.at(-1)?.index ?? 0), 'entries are delivered once, in order')
       this.#waiting = [...this.#waiting, ...committed]
       return
     }
@@ -104,6 +107,7 @@ export class CommittedEntries {
   }
 
   #release(): void {
+    assert(this.#phase === 'waiting', 'each pause ends once')
     this.#phase = 'ready'
     this.#replica.markDirty()
   }

@@ -1,4 +1,4 @@
-import type { Term, Version } from '@cordillera/base'
+import { assert, type Term, type Version } from '@cordillera/base'
 import { ENTRY_HEADER_BYTES } from '@cordillera/raft-core'
 import { type CommitBounds, commitBoundsOf, joinBlocks } from '@cordillera/ranges'
 import type { RefusedReply } from '@cordillera/rpc'
@@ -26,11 +26,15 @@ const ENTRY_COMMANDS_MAX = 2_048
  */
 export class LeaderWrites implements TimestampWaiter {
   readonly #replica: ReplicaContext
+  /** A waiting block is in exactly one of `#queued`, `#claims` and `#commits`. */
   #queued: PendingBlock[] = []
+  /** The claims that wait for the oracle, oldest first. */
   #claims: Claim[] = []
+  /** The size of all waiting blocks. */
   #bytes = 0
   /** The last waiting block whose piggybacked timestamps went unused. No block may overtake it. */
   #late: PendingBlock | undefined
+  /** True from a request to the gate until the next {@link claim}. */
   #isAsking = false
   /** The claim that was granted last. It holds the newest spares. */
   #granted: Claim | undefined
@@ -114,6 +118,8 @@ export class LeaderWrites implements TimestampWaiter {
       this.#granted = claim
     } else this.#requeueFrom(at)
     if (claim.spares > 0) this.#serveCommits()
+    const isIdle = this.#queued.length + this.#claims.length + this.#commits.length === 0
+    assert(isIdle ? this.#bytes === 0 : this.#bytes >= 0, 'the byte count matches the waiting blocks')
     this.#ask()
   }
 

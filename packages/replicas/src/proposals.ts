@@ -1,4 +1,4 @@
-import type { LogIndex, Term } from '@cordillera/base'
+import { assert, type LogIndex, type Term } from '@cordillera/base'
 import type { RangeReply } from '@cordillera/rpc'
 
 export type ReplyTo = (reply: RangeReply) => void
@@ -28,7 +28,9 @@ const ANSWERED: Proposed = { index: 0, term: 0, blocks: [] }
  * leadership proves nothing, so the block keeps waiting.
  */
 export class Proposals {
+  /** From `#head` on, the open proposals, sorted by index and then by term. */
   readonly #proposed: Proposed[] = []
+  /** Invariant: `0 <= #head <= #proposed.length`. All proposals before it are answered. */
   #head = 0
   /** A lower bound on the terms of the open proposals. */
   #termMin: Term = 0
@@ -47,6 +49,8 @@ export class Proposals {
       this.#proposed[at] = this.#proposed[at - 1]!
       this.#proposed[--at] = { index, term, blocks }
     }
+    const before = at > this.#head ? this.#proposed[at - 1] : undefined
+    assert(before?.index !== index || before.term < term, 'only a later term proposes at the same index again')
   }
 
   /**

@@ -14,6 +14,7 @@ const TURN_REPLICAS_MAX = 512
 export class ReadyLoop {
   readonly awake: AwakeGroups
   readonly #shared: StoreContext
+  /** The replicas with `dirty`, each once. A turn is scheduled whenever this is not empty. */
   #dirty: Replica[] = []
   /** Alternating replicas and readies that wait for this turn's sync. */
   #syncing: (Replica | Ready)[] = []

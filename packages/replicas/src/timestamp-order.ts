@@ -76,7 +76,9 @@ import { assert, type Term, type Version } from '@cordillera/base'
  *   record, and report a committed transaction as aborted.
  */
 export class TimestampOrder {
+  /** The newest read. Like the other fields, it never falls. */
   #floor: Version = 0
+  /** The newest write that was proposed or applied here. Invariant: `#lastApplied <= #last`. */
   #last: Version = 0
   /** The term of the last local proposal. A term's first proposal always follows rule 1. */
   #term: Term = 0

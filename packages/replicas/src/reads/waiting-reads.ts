@@ -1,4 +1,4 @@
-import type { LogIndex } from '@cordillera/base'
+import { assert, type LogIndex } from '@cordillera/base'
 import type { IndexRequest, OutcomeRequest, ReadRequest, ScanRequest } from '@cordillera/rpc'
 import type { ReplyTo } from '../proposals.js'
 import type { IntentDecisions } from './intent-decisions.js'
@@ -28,12 +28,16 @@ interface Confirmed {
  * before it began. Rounds are confirmed in order.
  */
 export class WaitingReads {
+  /** Reads without a round. A read is in exactly one of the four queues. */
   #queued: WaitingRead[] = []
+  /** At least the `indexMin` of every queued read. */
   #indexMin: LogIndex = 0
+  /** Unconfirmed rounds, in the order in which they began. */
   readonly #rounds: Round[] = []
   readonly #confirmed: Confirmed[] = []
   /** Confirmed reads that wait for more than their round's index. */
   readonly #later: Confirmed[] = []
+  /** The number of reads in all queues. */
   #size = 0
 
   get size(): number {
@@ -85,6 +89,7 @@ export class WaitingReads {
     if (next === undefined || next.index > appliedIndex) return undefined
     queue.shift()
     this.#size -= next.reads.length
+    assert(this.#size >= this.#queued.length, 'a read leaves its queue once')
     return next.reads
   }
 

@@ -45,7 +45,9 @@ export class IntentBudget {
   readonly peers = new Map<NodeId, IntentReport>()
   readonly #deps: IntentBudgetDeps
   readonly #inFlight = new Set<InFlight>()
+  /** The sum of the bytes in `#inFlight`. */
   #inFlightBytes = 0
+  /** The last count, plus all steps answered since. It falls only at the next count. */
   #heldBytes = 0
   #countedAtMs = Number.NEGATIVE_INFINITY
   /** The memory that each coordinator held or had in flight at the last count. */

@@ -21,8 +21,10 @@ export class LogRetention {
   readonly #replicated = new Map<RangeId, LogIndex>()
   /** The indexes that each node has acknowledged since its link came up. */
   readonly #reported = new Map<NodeId, Map<RangeId, LogIndex>>()
+  /** Each replica's applied index on disk. This class never compacts a log beyond it. */
   #flushed: ReadonlyMap<ReplicaId, LogIndex> = new Map()
   readonly #reclaimer: SpaceReclaimer
+  /** This class runs at most one flush at a time. */
   #flushing = false
   #lastFlushAt: number
   #overfull: ReadonlySet<ReplicaId> = new Set()
