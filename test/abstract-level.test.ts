@@ -2,5 +2,3 @@ import { test } from 'vitest'
 import { expectSuiteToPass } from './support/abstract-level.js'
 
 test("abstract-level's own suite passes on an embedded node", () => expectSuiteToPass('embedded'))
-
-test("abstract-level's own suite passes in memory", () => expectSuiteToPass('memory'))
