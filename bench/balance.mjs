@@ -36,10 +36,7 @@ async function main() {
     await cluster.start()
     load.start()
     const phases = []
-    for (const [name, salt] of [
-      ['zipf', 0],
-      ['hotspot', 1],
-    ]) {
+    for (const [name, salt] of Object.entries({ zipf: 0, hotspot: 1 })) {
       load.salt = salt
       await pause(flags.seconds * 1_000)
       const before = await movesOf(cluster.nodes[0])

@@ -36,7 +36,7 @@ async function measure(nodes) {
   const [{ url }] = nodes
   const closing = new AbortController()
   const first = await fetchBytes(`${url}/v1/admin/overview`)
-  const { refreshMs } = JSON.parse(gunzipSync(first))
+  const { refreshMs } = JSON.parse(gunzipSync(first).toString())
   const charts = nodes.map((_, i) => `metrics?node=${i + 1}&names=${CHARTED}`)
   const polls = Array.from({ length: consoles }, (_, i) => [
     poll(url, ['overview', 'operators'], { everyMs: refreshMs, phase: i / consoles, signal: closing.signal }),

@@ -3,7 +3,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { bin, LocalCluster } from '../tools/local-cluster.mjs'
 import { countSnapshots, decideClaims, summariseNodes } from './laggard/claims.mjs'
 import { countLeaders, lagOf, Observer, readSnapshots } from './laggard/observer.mjs'
-import { HELP, readOptions } from './laggard/options.mjs'
+import { readOptions } from './laggard/options.mjs'
 import { printReport } from './laggard/report.mjs'
 import { describeRun, makeRunDirectory, recordRun } from './support/run-record.mjs'
 import { SteadyLoad } from './support/steady/steady-load.mjs'
@@ -19,9 +19,7 @@ const SAMPLE_SECONDS_MAX = 30
 /** The `down` phase times out after this multiple of its planned duration. */
 const DOWN_TIMEOUT_FACTOR = 3
 
-const options = readOptions()
-if (options === undefined) console.log(HELP)
-else process.exitCode = await main(options)
+process.exitCode = await main(readOptions())
 
 async function main({ bounds, isQuick, dataPath, ...load }) {
   if (!existsSync(bin)) {

@@ -91,10 +91,8 @@ async function measureAll(nodes) {
     await pause(ms)
   }
   const figures = await open.finish()
-  return new Map([
-    ['best', best],
-    ...phases.map(([name, share]) => [name, { due: share * perSec, ...figures.get(name) }]),
-  ])
+  const measured = phases.map(([name, share]) => [name, { due: share * perSec, ...figures.get(name) }])
+  return new Map(Object.entries({ best, ...Object.fromEntries(measured) }))
 }
 
 function rowOf(name, { due, seconds, writes, p50Ms, p99Ms, maxMs, failures }) {

@@ -3,7 +3,6 @@ const BENCHMARKS = {
   backup: 'backup and restore against a plain scan and load',
   balance: 'rebalancing under a skewed load',
   builds: 'this build against other checkouts',
-  ceiling: 'PUTs against a minimal replicated store',
   cold: 'gets from four times as much data as memory',
   consoles: 'the CPU that ten open consoles cost a node',
   coordination: 'counters, locks and sessions against etcd',

@@ -207,7 +207,7 @@ async function loadEndpoints(urls) {
     return metrics.get('process_cpu_seconds_total')
   }
   const target = { system: 'cordillera', nodes: urls.map((url) => ({ url, cpuSeconds: () => cpuSecondsAt(url) })) }
-  const { nodes } = await (await fetch(`${urls[0]}/v1/admin/nodes`)).json()
+  const { nodes } = JSON.parse(await (await fetch(`${urls[0]}/v1/admin/nodes`)).text())
   const addresses = nodes.map(({ peerAddress }) => peerAddress)
   await open(target, addresses, 'bench/')
   for (const workload of workloads) {

@@ -15,6 +15,7 @@ async function putEverySecond(db) {
     await db.put('key', 'value').catch(() => {}) // Long outages fail calls.
   }
 }
+/** @type {[name: string, options: object, run: (db: any) => Promise<unknown>][]} */
 const ROWS = [
   ['calm, idle client', { faults: [] }, idle],
   ['calm, a put per second', { faults: [] }, putEverySecond],

@@ -8,7 +8,8 @@ import { existsSync, readFileSync } from 'node:fs'
  * Without entries, it prints the milliseconds from the import to the first durable put. Otherwise
  * it writes and iterates that many, and prints the peak memory in MiB.
  */
-const [name, directory, entries] = process.argv.slice(2)
+const [name, directory, count] = process.argv.slice(2)
+const entries = count === undefined ? undefined : Number(count)
 const BATCH = 10_000
 
 const startedAt = performance.now()
@@ -44,5 +45,5 @@ async function peakMib() {
 /** On Linux, leaves out LevelDB's mapped files, which the kernel can drop at any time. */
 function usedMib() {
   if (!existsSync('/proc/self/status')) return process.memoryUsage.rss() / 2 ** 20
-  return /RssAnon:\s+(\d+)/.exec(readFileSync('/proc/self/status', 'utf8'))[1] / 1024
+  return Number(/RssAnon:\s+(\d+)/.exec(readFileSync('/proc/self/status', 'utf8'))[1]) / 1024
 }

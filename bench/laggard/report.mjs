@@ -32,7 +32,7 @@ export function printReport({ phases, claims, ...run }) {
   )
   console.log(formatRows(rows, PHASE_COLUMNS))
   console.log(`\n${formatRows(run.nodes, NODE_COLUMNS)}`)
-  console.log(`\n${describeReturn(run, phases, ratios).join('\n')}\n`)
+  console.log(`\n${describeReturn(/** @type {any} */ (run), phases, ratios).join('\n')}\n`)
   printClaims(claims)
   return {
     ...run,

@@ -19,7 +19,7 @@ export class DelayedLinks {
     })
     this.#servers.push(server)
     await once(server.listen(0, '127.0.0.1'), 'listening')
-    return server.address().port
+    return /** @type {import('node:net').AddressInfo} */ (server.address()).port
   }
 
   /** Timers of the same length fire in order, so the bytes keep theirs. */

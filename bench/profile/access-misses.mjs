@@ -31,6 +31,7 @@ export function accessMisses(log, fromMicros) {
 /**
  * Returns the files that mention the property at this position.
  *
+ * @param {{ line: number, column: number, property: string }} miss
  * @param {ReadonlyMap<string, readonly string[]>} sources the lines of each file
  */
 export function filesWith({ line, column, property }, sources) {

@@ -104,7 +104,7 @@ serveJobs({
 
   async start({ via, ...load }) {
     await stopLoad()
-    stopLoad = via === 'http' ? startRequests(load) : startCalls(load)
+    stopLoad = (via === 'http' ? startRequests : startCalls)(/** @type {any} */ (load))
   },
 
   stop: () => stopLoad(),

@@ -14,6 +14,7 @@ export function readFlags(usage, options, args = process.argv.slice(2)) {
   }
   const types = all.map(([name, option]) => [name, { type: option.default === false ? 'boolean' : 'string' }])
   const allowPositionals = usage.endsWith('…')
+  /** @type {{ values: Record<string, unknown>, positionals: string[] }} */
   const { values, positionals } = parseArgs({
     args,
     allowPositionals,

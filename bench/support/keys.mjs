@@ -20,7 +20,7 @@ const VALUES = 1024
  * Builds one request per key, shuffles them, and divides them among the connections. This happens
  * up front so that it does not affect the measurement.
  */
-export function dealRequests({ method, kind, keys, connections, keyspace, api = 'kv' }) {
+export function dealRequests({ method, kind, keys, connections, keyspace = undefined, api = 'kv' }) {
   const values = method === 'PUT' ? Array.from({ length: VALUES }, () => randomBytes(VALUE_BYTES)) : []
   const requests = Array.from({ length: keys }, (_, i) =>
     APIS[api](method, KEY_KINDS[kind](i), values[i % VALUES], keyspace),

@@ -9,7 +9,7 @@ import { Latencies } from './latencies.mjs'
  * It receives one job, sends `opened` and `closed` around the measurement window, and replies with
  * the results. Errors are counted during the warm-up too.
  */
-process.once('message', async (job) => {
+process.once('message', async (/** @type {any} */ job) => {
   try {
     process.send({ kind: 'done', result: await (job.once ? requestEachOnce(job) : measure(job)) })
   } catch (error) {
@@ -62,7 +62,7 @@ function untilConnected(load, connections) {
     load.once('reqError', resolve).on('response', function onResponse(client) {
       if (answered.add(client).size < connections) return
       load.off('response', onResponse)
-      resolve()
+      resolve(undefined)
     })
   })
 }

@@ -11,7 +11,7 @@ const LOAD = fileURLToPath(new URL('load.mjs', import.meta.url))
  * @param servers objects with `cpuSeconds()` and, optionally, `metrics()`
  * @param onWindow called with `opened`, then with `closed`
  */
-export async function measure(job, servers, onWindow = () => {}) {
+export async function measure(job, servers, onWindow = (_kind) => {}) {
   let before
   let after
   const result = await runLoad(job, (kind) => {
@@ -33,7 +33,7 @@ export async function fill(job) {
 function runLoad(job, onWindow) {
   return new Promise((resolve, reject) => {
     const child = fork(LOAD)
-    child.on('message', ({ kind, result, detail }) => {
+    child.on('message', (/** @type {any} */ { kind, result, detail }) => {
       if (kind === 'done') resolve(result)
       else if (kind === 'failed') reject(new Error(detail))
       else onWindow(kind)

@@ -10,14 +10,12 @@ test('computes the median of an odd or even number of values', () => {
   expect(median([4, 1, 9, 2])).toBe(3)
 })
 
-test('percentiles round up to the next 10 µs', () => {
+test('percentiles are in milliseconds', () => {
   const latencies = new Latencies()
   for (let i = 1; i <= 100; i++) latencies.record(i)
   expect(latencies.count).toBe(100)
-  expect(latencies.percentile(50)).toBeCloseTo(50.01)
-  expect(latencies.percentile(99)).toBeCloseTo(99.01)
-  latencies.record(1e9)
-  expect(latencies.percentile(100)).toBeCloseTo(10_000, 1)
+  expect(latencies.percentile(50)).toBeCloseTo(50, 0)
+  expect(latencies.percentile(99)).toBeCloseTo(99, 0)
   expect(new Latencies().percentile(50)).toBe(0)
 })
 

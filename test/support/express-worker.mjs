@@ -15,8 +15,9 @@ app.get('/limited', rateLimit({ windowMs: 3_600_000, limit: 100, store: new Rate
 })
 app.use(session({ secret: 'test', resave: false, saveUninitialized: false, store: new SessionStore(db) }))
 app.get('/visit', (request, response) => {
-  request.session.visits = (request.session.visits ?? 0) + 1
-  response.send(`${request.session.visits}`)
+  const state = /** @type {{ visits?: number }} */ (request.session)
+  state.visits = (state.visits ?? 0) + 1
+  response.send(`${state.visits}`)
 })
-const server = app.listen(0, '127.0.0.1', () => process.send(server.address().port))
+const server = app.listen(0, '127.0.0.1', () => process.send(/** @type {import('node:net').AddressInfo} */ (server.address()).port))
 process.on('disconnect', () => process.exit())

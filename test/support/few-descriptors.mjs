@@ -3,7 +3,9 @@ import { devNull } from 'node:os'
 import { setTimeout as pause } from 'node:timers/promises'
 import { open } from '../../packages/cordillera/dist/index.js'
 
-/** Runs out of file descriptors while writing. Usage: `node few-descriptors.mjs DIRECTORY` */
+// Runs out of file descriptors while writing. Usage: `node few-descriptors.mjs DIRECTORY`
+
+/** @type {import('cordillera').Cordillera<string, any>} */
 const db = open(process.argv[2], { valueEncoding: 'buffer' })
 const value = Buffer.alloc(1 << 20, 7)
 // Let the log prepare a spare segment, so that the state database hits the limit first.

@@ -3,8 +3,9 @@ import { PROTOCOL_REHEARSAL } from '@cordillera/base'
 
 // With `node --import`, this makes the bundle play its successor, which has a later protocol.
 const RELEASE = /^const release = \{[^}]*\}/m
-const compile = Module.prototype._compile
-Module.prototype._compile = function (code, file, ...rest) {
+const loader = /** @type {any} */ (Module.prototype)
+const compile = loader._compile
+loader._compile = function (code, file, ...rest) {
   const next = `const release = { name: '99.0.0', newest: ${PROTOCOL_REHEARSAL} }`
   return compile.call(this, file.includes('bundle') ? code.replace(RELEASE, next) : code, file, ...rest)
 }

@@ -3,7 +3,9 @@ import { open as openFile, stat } from 'node:fs/promises'
 import { parentPort } from 'node:worker_threads'
 import { open } from 'cordillera'
 
-/** Opens a directory in a process or a worker thread, and runs the commands that it is sent. */
+// Opens a directory in a process or a worker thread, and runs the commands that it is sent.
+
+/** @type {import('cordillera').Cordillera<string, any>} */
 const db = open(process.argv[2], { valueEncoding: 'json' })
 const reply = (message) => (parentPort ? parentPort.postMessage(message) : process.send(message))
 const increment = () => db.transaction(async (tx) => tx.put('count', ((await tx.get('count')) ?? 0) + 1))

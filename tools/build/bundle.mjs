@@ -123,9 +123,10 @@ await build({
   output: { dir: join(dist, 'types') },
 })
 
+const chunks = output.filter((file) => file.type === 'chunk')
 const write = (name, text) => writeFileSync(join(dist, name), text)
 for (const name of libraries) {
-  const names = output.find(({ fileName }) => fileName === `${name}.cjs`).exports
+  const names = chunks.find(({ fileName }) => fileName === `${name}.cjs`).exports
   // The variable keeps Node.js from scanning the whole bundle for the names of its exports.
   write(`${name}.cjs`, `const library = require('./bundle/${name}.cjs')\nmodule.exports = library\n`)
   write(`${name}.js`, `import library from './${name}.cjs'\nexport const { ${names.join(', ')} } = library\n`)
@@ -133,4 +134,4 @@ for (const name of libraries) {
   write(`types/${name}.d.cts`, `// ${'@ts-ignore'}\nexport * from './${name}.js'\n`)
 }
 for (const name of Object.keys(programs)) write(`${name}.js`, `import './bundle/${name}.cjs'\n`)
-write('bundle/LICENSES.txt', licensesOf(output.flatMap(({ moduleIds = [] }) => moduleIds)))
+write('bundle/LICENSES.txt', licensesOf(chunks.flatMap(({ moduleIds }) => moduleIds)))

@@ -12,7 +12,7 @@ import { parseArgs, stripVTControlCharacters } from 'node:util'
  * counts as failed, and so does a suite without tests.
  */
 const QUICK = ['lint', 'typecheck', 'build', 'check:unit', 'check:process']
-const FULL = [...QUICK, 'check:slow-unit', 'check:slow-process']
+const FULL = [...QUICK, 'check:slow-unit', 'check:slow-process', 'check:browser']
 
 const QUICK_PLAN = `Running the quick checks. They take under five minutes on two cores.
 
@@ -24,8 +24,9 @@ const FULL_PLAN = `Running all checks. They take about 20 minutes on two cores.
 
   1. The checks of npm test, unless they have passed on these files
   2. The simulator's scenarios
-  3. All other tests with real processes`
-const LEFT_OUT = `Left out: the simulator's scenarios, and most tests with real processes.
+  3. All other tests with real processes
+  4. The console in a browser, which needs chromium on the PATH`
+const LEFT_OUT = `Left out: the simulator's scenarios, most tests with real processes, and the browser tests.
 Run them with: npm run test:full`
 
 const { values: flags } = parseArgs({ options: { full: { type: 'boolean' }, force: { type: 'boolean' } } })

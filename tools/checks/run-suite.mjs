@@ -6,6 +6,7 @@ const SUITES = {
   process: { config: 'process', project: ['quick'] },
   'slow-unit': { config: 'unit', project: ['slow'] },
   'slow-process': { config: 'process', project: ['slow'] },
+  browser: { config: 'browser', project: [] },
 }
 
 const [name] = process.argv.slice(2)

@@ -32,10 +32,12 @@ const ROUND_MS = 20_000
 const ROUND_MS_MAX = 90_000
 const ATTACKERS = 3
 const BIN = fileURLToPath(new URL('../../packages/cordillera/dist/bin.js', import.meta.url))
-const text = { type: 'string' }
+const text = /** @type {const} */ ({ type: 'string' })
+/** @type {{ values: Record<string, any> }} */
 const { values: flags } = parseArgs({ options: { seconds: text, only: text, attack: text, directory: text } })
 const directory = flags.directory ?? mkdtempSync(join(tmpdir(), 'cordillera-hostile-'))
 const at = (...parts) => join(directory, ...parts)
+/** @type {any[]} Each node also gets its process and control group once it has started. */
 const NODES = [0, 1, 2].map((i) => ({ http: 23_410 + 10 * i, peer: `127.0.0.1:${23_415 + 10 * i}` }))
 const NODE_IDS = [1, 2, 3]
 const anyNode = () => NODES[Math.floor(Math.random() * NODES.length)]
@@ -95,7 +97,7 @@ async function rawClient(user) {
   }
   const login = { tlsPath: at('certs/client'), tokenPath: at(user) }
   let node
-  while (node === undefined) node = (await startClient([anyNode().peer], login).catch(() => pause(100)))?.node
+  while (node === undefined) node = (await startClient([anyNode().peer], login).catch(() => pause(100, undefined)))?.node
   PeerLinks.prototype.identify = identify
   const holds = ({ start, end }) => start <= 'default\0x' && (end === null || end > 'default\0x')
   while (![...node.router.descriptors()].some(holds)) await pause(20)
@@ -198,6 +200,7 @@ const ATTACKS = {
       const primaryKey = mutations[0].key
       const transaction = { ...session, sequence: n + 1 }
       const now = Date.now() * 1000
+      /** @type {any} */
       const step = { step: 'lock', transaction, begunAfter: now, primaryKey, mutations, secondaryKeys: [] }
       const block = new WriteBlockBuilder(range.epochVersion, session).transact(n + 1, primaryKey, step).take(0, now)
       await toAll(`locks of ${length} keys`, { kind: 'write', rangeId: range.rangeId, count: 1, block })
@@ -400,7 +403,7 @@ async function run(attackers) {
       if (NODES.some(hasEnded)) break
       for (const node of NODES) {
         const kib = /RssAnon:\s+(\d+)/.exec(readFileSync(`/proc/${node.child.pid}/status`, 'utf8'))?.[1] ?? 0
-        node.peakMib = Math.max(node.peakMib, Math.round(kib / 1024))
+        node.peakMib = Math.max(node.peakMib, Math.round(Number(kib) / 1024))
       }
       for (const user of users) user.longestGapMs = Math.max(user.longestGapMs, Date.now() - user.servedAtMs)
     }

@@ -19,6 +19,7 @@ const millions = Number(process.argv[2] ?? 10)
 setFlagsFromString('--expose-gc')
 const collect = runInNewContext('gc')
 const directory = mkdtempSync(join(tmpdir(), 'cordillera-memory-'))
+/** @type {import('cordillera').Cordillera<string, any>} */
 const db = open(join(directory, 'data'), { valueEncoding: 'buffer' })
 const value = Buffer.alloc(256, 'x')
 let written = 0

@@ -148,7 +148,7 @@ let generator
 process.on('message', async ({ kind, ...message }) => {
   switch (kind) {
     case 'open':
-      generator = new Generator(message, () => process.send({ kind: 'opened' }))
+      generator = new Generator(/** @type {any} */ (message), () => process.send({ kind: 'opened' }))
       setInterval(() => generator.pump(), 1)
       setInterval(() => process.send({ kind: 'progress', acknowledged: generator.acknowledged }), PROGRESS_MS)
       break

@@ -35,7 +35,7 @@ export class PutConnection {
     this.#isBusy = true
     const head = `PUT ${path}${this.#requestTail}`
     const request = Buffer.allocUnsafe(head.length + value.length)
-    request.latin1Write(head, 0)
+    request.write(head, 'latin1')
     value.copy(request, head.length)
     this.#socket.write(request)
   }
@@ -69,8 +69,8 @@ export class PutConnection {
     this.#received = this.#received.length === 0 ? chunk : Buffer.concat([this.#received, chunk])
     const headBytes = this.#received.indexOf(HEAD_END) + HEAD_END.length
     if (headBytes < HEAD_END.length) return
-    const status = Number(this.#received.latin1Slice(STATUS_AT, STATUS_AT + 3))
-    const head = status === 204 ? undefined : this.#received.latin1Slice(0, headBytes)
+    const status = Number(this.#received.toString('latin1', STATUS_AT, STATUS_AT + 3))
+    const head = status === 204 ? undefined : this.#received.toString('latin1', 0, headBytes)
     if (this.#received.length < headBytes + (head === undefined ? 0 : contentLength(head))) return
     this.#received = NOTHING
     if (this.#isBusy) this.#answer(status, head)

@@ -58,8 +58,8 @@ export class SteadyLoad {
     this.#child = child
     return new Promise((resolve, reject) => {
       this.#finished = new Promise((done, failed) => {
-        child.on('message', ({ kind, acknowledged, figures }) => {
-          if (kind === 'opened') resolve()
+        child.on('message', (/** @type {any} */ { kind, acknowledged, figures }) => {
+          if (kind === 'opened') resolve(undefined)
           else if (kind === 'progress') this.#acknowledged = acknowledged
           else done(figures)
         })

@@ -50,10 +50,7 @@ test('writes belong to the phase in which they were due, and keep its rate', asy
   await load.untilAcknowledged(500, 20)
   const figures = await load.finish()
   expect([...figures.keys()]).toEqual(['slow', 'fast', 'closed'])
-  for (const [phase, perSec] of [
-    ['slow', 100],
-    ['fast', 400],
-  ]) {
+  for (const [phase, perSec] of Object.entries({ slow: 100, fast: 400 })) {
     const { writes, seconds } = figures.get(phase)
     expect(Math.abs(writes - seconds * perSec)).toBeLessThanOrEqual(2)
   }
@@ -71,10 +68,7 @@ test('a backlog is sent in the next phase but counts for the phase that stalled'
   for (const response of stalled) written(response)
   await load.untilAcknowledged(50, 20)
   const figures = await load.finish()
-  for (const [phase, perSec] of [
-    ['stall', 100],
-    ['after', 400],
-  ]) {
+  for (const [phase, perSec] of Object.entries({ stall: 100, after: 400 })) {
     const { writes, seconds, failures } = figures.get(phase)
     expect(failures).toEqual({})
     expect(Math.abs(writes - seconds * perSec)).toBeLessThanOrEqual(2)
