@@ -19,5 +19,7 @@ app.get('/visit', (request, response) => {
   state.visits = (state.visits ?? 0) + 1
   response.send(`${state.visits}`)
 })
-const server = app.listen(0, '127.0.0.1', () => process.send(/** @type {import('node:net').AddressInfo} */ (server.address()).port))
+const server = app.listen(0, '127.0.0.1', () =>
+  process.send(/** @type {import('node:net').AddressInfo} */ (server.address()).port),
+)
 process.on('disconnect', () => process.exit())

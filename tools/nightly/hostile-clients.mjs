@@ -97,7 +97,8 @@ async function rawClient(user) {
   }
   const login = { tlsPath: at('certs/client'), tokenPath: at(user) }
   let node
-  while (node === undefined) node = (await startClient([anyNode().peer], login).catch(() => pause(100, undefined)))?.node
+  while (node === undefined)
+    node = (await startClient([anyNode().peer], login).catch(() => pause(100, undefined)))?.node
   PeerLinks.prototype.identify = identify
   const holds = ({ start, end }) => start <= 'default\0x' && (end === null || end > 'default\0x')
   while (![...node.router.descriptors()].some(holds)) await pause(20)
