@@ -91,6 +91,7 @@ test('the packed file is sound and small, starts a node and runs the examples', 
   expect(printed).toEqual([
     'user:2 Grace\n',
     "{ name: 'Grace', seen: true }\n",
+    '',
     '[ 70, 30 ]\n',
     'written through one\n',
     'order:2 2\norder:1 1\n',

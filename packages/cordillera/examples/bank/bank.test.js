@@ -14,7 +14,7 @@ async function runWorker(db) {
   }
 }
 
-test('no money is lost when a worker dies', () =>
+test('no money is lost when workers die', () =>
   simulate(async (sim) => {
     const db = sim.connect({ valueEncoding: 'json' })
     await db.batch([
@@ -22,10 +22,13 @@ test('no money is lost when a worker dies', () =>
       { type: 'put', key: 'grace', value: 100 },
     ])
 
-    const worker = sim.connect({ valueEncoding: 'json' })
-    void runWorker(worker)
-    await setTimeout(Math.random() * 500) // virtual, and drawn from the seed
-    sim.kill(worker)
+    for (let deaths = 0; deaths < 3; deaths++) {
+      const worker = sim.connect({ valueEncoding: 'json' })
+      await worker.open()
+      void runWorker(worker)
+      await setTimeout(Math.random() * 100) // virtual, and drawn from the seed
+      sim.kill(worker)
+    }
 
     await sim.heal()
     const [ada, grace] = await db.getMany(['ada', 'grace'])
