@@ -65,7 +65,7 @@ async function checkSimulations(app: string): Promise<void> {
   symlinkSync(join(repository, 'node_modules/vitest'), join(app, 'node_modules/vitest'))
   for (const [i, code] of tests.entries()) writeFileSync(join(app, `${i}.test.mjs`), code)
   const underVitest = await outputOf(['node_modules/vitest/vitest.mjs', 'run'], '1..2')
-  expect(underVitest).toMatch(/timed out in 2000ms.*Tests +1 failed \| 3 passed/s)
+  expect(underVitest).toMatch(/Tests +1 failed \| 3 passed.*timed out in 2000ms/s)
   for (const [i, code] of tests.entries()) {
     writeFileSync(join(app, `${i}.test.mjs`), code.replace("'vitest'", "'node:test'"))
   }
