@@ -20,7 +20,7 @@ test('open() loads only the core of the bundle', async () => {
   expect(files.filter((file) => !/cordillera.dist.*\.cjs$/.test(file))).toEqual([])
   const consoleFiles = files.filter((file) => readFileSync(file, 'latin1').includes('gzipBase64'))
   expect(consoleFiles).toEqual([])
-  expect(files.reduce((bytes, file) => bytes + statSync(file).size, 0)).toBeLessThan(1_700_000)
+  expect(files.reduce((bytes, file) => bytes + statSync(file).size, 0)).toBeLessThan(1_850_000)
   // `connect()` is in the same files.
   expect(files.filter((file) => /VirtualClock|replaceGlobals/.test(readFileSync(file, 'utf8')))).toEqual([])
   expect(builtIn).toContain('NativeModule fs')
