@@ -2,6 +2,7 @@ import { Buffer } from 'node:buffer'
 import { CordilleraError, sleep } from '@cordillera/base'
 import { expect, it } from 'vitest'
 import { verifyBackups } from './catalog.js'
+import { createBackup } from './create.js'
 import type { Progress } from './job.js'
 import { LOCATION, ModelStore, Rig } from './testing/model-store.js'
 
@@ -62,6 +63,26 @@ it('counts only backups of the same cluster and part for keep', async () => {
   await rig.backUp({ keep: 1 }, new ModelStore(rig.clock, 'c')).then((empty) => kept.push(empty))
   expect((await rig.folders()).map((name) => `${LOCATION}/${name}`).sort()).toEqual(kept.map(({ path }) => path).sort())
   expect(rig.source.recorded).toHaveLength(3)
+})
+
+it('keeps the newer of two backups that run at once', async () => {
+  const rig = smallRig()
+  // Both have their final names before either applies `keep`.
+  rig.host.onCall = (name, path) => name === 'syncFolder' && path === LOCATION && sleep(rig.clock, 100)
+  const start = () => createBackup(rig.host, rig.source, LOCATION, { part: null, keep: 1 })
+  const both = await rig.settle(Promise.all([start(), start()]))
+  const newer = both.reduce((a, b) => (a.at > b.at ? a : b))
+  expect(await rig.restored(newer.at)).toEqual(rig.source.dump())
+})
+
+it('never lets a slow backup delete a newer one', async () => {
+  const rig = smallRig()
+  const slow = createBackup(rig.host, rig.source, LOCATION, { part: null, keep: 1, bytesPerSecMax: 1 })
+  await rig.pass(100)
+  rig.source.set({ 'k\0b': 'newer' })
+  await rig.backUp({ keep: 1 })
+  await rig.settle(slow)
+  expect(await rig.restored()).toEqual(rig.source.dump())
 })
 
 it.each([

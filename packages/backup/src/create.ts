@@ -103,7 +103,7 @@ export function createBackup(host: Host, store: Store, location: string, options
     await job.files.syncFolder(location)
     // A cluster with full disks cannot record it, and still needs its backups.
     if (part === null) await store.config.recordBackup(created.at).catch(ignoreCoded)
-    if (keep !== undefined) await applyKeep(job, location, { clusterId, part, keep, own: created.path })
+    if (keep !== undefined) await applyKeep(job, location, { clusterId, part, keep, at: created.at })
     return created
   })
 }
@@ -120,14 +120,15 @@ async function deleteLeftovers(job: Job, location: string, now: Version): Promis
   }
 }
 
+/** Deletes only older backups. Two that end together would otherwise delete each other. */
 async function applyKeep(
   job: Job,
   location: string,
-  rule: { clusterId: string; part: Part; keep: number; own: string },
+  rule: { clusterId: string; part: Part; keep: number; at: Version },
 ) {
   const series = inSeries(await listBackups(job, location), rule.clusterId, rule.part)
-  const others = series.filter(({ log, path }) => log === undefined && path !== rule.own)
-  for (const { name } of others.reverse().slice(rule.keep - 1)) await deleteFolder(job, location, name)
+  const older = series.filter(({ log, first }) => log === undefined && first < rule.at)
+  for (const { name } of older.reverse().slice(rule.keep - 1)) await deleteFolder(job, location, name)
 }
 
 function overtaken(cause: unknown): CordilleraError {
