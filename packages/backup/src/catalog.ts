@@ -113,14 +113,25 @@ export function chooseBackup(backups: readonly Backup[], location: string, wante
   const newest = fitting.reduce((highest, { promised }) => Math.max(highest, promised), 0)
   const { earliest, latest } = moment ?? { earliest: newest, latest: newest }
   const begun = fitting.filter(({ first }) => first <= latest)
-  const backup = begun.findLast(({ first, last }) => last >= Math.max(first, earliest))
+  const reaching = begun.filter(({ first, last }) => last >= Math.max(first, earliest))
+  if (clusterIdsOf(reaching).size > 1) throw ambiguous(`${location} has backups of several databases for that moment`)
+  const backup = reaching.at(-1)
   // The version just before the millisecond excludes every write that began in it.
   const at = backup && Math.max(backup.first, earliest === latest ? earliest : earliest - 1)
-  if (backup !== undefined) return { backup, part, at: at! }
+  if (backup !== undefined) return { backup, part, at: at!, clusterIds: clusterIdsOf(begun) }
   const others = `These times can be restored: ${describeTimes(fitting)}`
   const broken = begun.findLast(({ promised }) => promised >= earliest)
   if (broken !== undefined) throw damaged(broken.problems, others)
   throw notFound(`no backup in ${location} reaches ${timeOf(earliest)}. ${others}`)
+}
+
+function clusterIdsOf(backups: readonly Backup[]): Set<string> {
+  return new Set(backups.flatMap(({ summary }) => summary?.clusterId ?? []))
+}
+
+export function ambiguous(reason: string): CordilleraError {
+  const detail = `${reason}. Choose a backup with "cordillera backup ls", and give its folder as the location`
+  return new CordilleraError('CONFLICT', { detail })
 }
 
 /** The periods that can be restored, oldest first. A plain backup is a period of one version. */

@@ -106,6 +106,18 @@ it('takes a time as the moment before its millisecond', async () => {
   expect(target.dump()).toEqual(before)
 })
 
+it('refuses a moment that the backups of two databases reach', async () => {
+  const rig = new Rig()
+  const following = follow(rig)
+  await count(rig, 3)
+  const { at } = await rig.backUp({}, rig.newStore())
+  await count(rig, 1)
+  await following.stop()
+  await expect(rig.restored(at)).rejects.toMatchObject({ code: 'CONFLICT' })
+  const [base] = await list(rig)
+  expect(await rig.restored(at, base!.path)).toEqual(rig.source.dump(at))
+})
+
 it('spreads a large batch over several files', async () => {
   const rig = new Rig()
   const following = follow(rig)

@@ -93,6 +93,25 @@ describe('a target with keys', () => {
   })
 })
 
+it('does not take the backup of another database that shares the location, unless it is named', async () => {
+  const rig = await backedUp()
+  const [before, other] = [rig.source.dump(), rig.newStore()]
+  other.set({ 'k\0a': 'of the other' })
+  const { path } = await rig.backUp({}, other)
+  await expect(rig.restore(rig.source, { existing: 'replace' })).rejects.toMatchObject({ code: 'CONFLICT' })
+  expect(rig.source.dump()).toEqual(before)
+  await rig.restore(rig.source, { existing: 'replace' }, path)
+  expect(rig.source.dump()).toEqual(other.dump())
+})
+
+it('restores a lost cluster into a new one that has already saved itself, given the moment', async () => {
+  const rig = await backedUp()
+  const [{ at }, next] = [await rig.backUp(), rig.newStore()]
+  await rig.backUp({}, next)
+  await rig.restore(next, { moment: { earliest: at, latest: at } })
+  expect(next.dump()).toEqual(rig.source.dump())
+})
+
 it('renames a keyspace, with its spread keys', async () => {
   const rig = await backedUp()
   const target = rig.newStore()

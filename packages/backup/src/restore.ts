@@ -12,7 +12,7 @@ import {
 import type { RestoreResult, WriteOperation } from '@cordillera/database'
 import type { KeySpan } from '@cordillera/ranges'
 import { isExpired, spansOverlap, splitKeyspace, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
-import { type Backup, chooseBackup, listBackups, type Moment } from './catalog.js'
+import { ambiguous, type Backup, chooseBackup, listBackups, type Moment } from './catalog.js'
 import { bytesOf, type Chunk, MANIFEST, type Manifest, pagesOf, type Row, readRow, writeRow } from './format.js'
 import { freshVersion, inBackground, Job, type JobOptions, type Progress, scanSpan } from './job.js'
 import {
@@ -82,6 +82,8 @@ interface Chosen {
   readonly manifest: Manifest
   readonly part: Part
   readonly at: Version
+  /** The clusters that had written backups to the location by then. */
+  readonly clusterIds: ReadonlySet<string>
 }
 
 /** A span of the backup's keys, and the one chunk that has rows in it, if any. */
@@ -212,7 +214,12 @@ class Copy {
 
   /** Rejects if the restore cannot succeed. Resolves to how far the target's clock is behind. */
   async checkTarget(): Promise<number> {
-    const [job, store, { part, backup }] = [this.#job, this.#store, this.#source.chosen]
+    const [job, store, { part, backup, manifest, clusterIds }] = [this.#job, this.#store, this.#source.chosen]
+    const { clusterId } = store.config
+    // If two databases share a location, `replace` would give one of them the data of the other.
+    if (manifest.clusterId !== clusterId && clusterIds.has(clusterId)) {
+      throw ambiguous(`${backup.path} is from another database, and the target has its own backups beside it`)
+    }
     await this.#writeConfig(true)
     for (const span of spansOf(part).map((span) => this.#inTarget(span))) {
       await job.retry(async () => store.checkWritable?.(span))

@@ -14,7 +14,8 @@ const load = () => import('./backup/jobs.js')
  * expiry. Watches see the writes, but hooks and events do not.
  *
  * Rejects with `NOT_FOUND` if no backup reaches `at`, with `CORRUPT` and the names of the damaged
- * files in `details.files`, or with `CONFLICT` if the target has keys or its clock is behind.
+ * files in `details.files`, or with `CONFLICT` if the target has keys, its clock is behind, or it
+ * is unclear which database's backup is meant.
  */
 export async function restore<K, V>(
   location: string,
