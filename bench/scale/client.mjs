@@ -47,8 +47,8 @@ const STORES = {
           const compare = entries.map(({ key, mod_revision }) => ({
             key,
             mod_revision,
-            target: 'Mod',
-            result: 'Equal',
+            target: /** @type {const} */ ('Mod'),
+            result: /** @type {const} */ ('Equal'),
           }))
           const success = entries.map(({ key }, i) => ({ request_put: { key, value: entries[1 - i].value } }))
           isDone = (await client.kv.txn({ compare, success })).succeeded

@@ -120,6 +120,7 @@ await build({
   platform: 'node',
   external,
   plugins: [withoutInternals, dts({ dtsInput: true, emitDtsOnly: true, sideEffects: true, tsconfig: false })],
+  checks: { pluginTimings: false },
   output: { dir: join(dist, 'types') },
 })
 

@@ -23,10 +23,10 @@ const QUICK_PLAN = `Running the quick checks. They take under five minutes on tw
 const FULL_PLAN = `Running all checks. They take about 20 minutes on two cores.
 
   1. The checks of npm test, unless they have passed on these files
-  2. The simulator's scenarios
+  2. The slow unit tests, such as the simulator's scenarios
   3. All other tests with real processes
   4. The console in a browser, which needs chromium on the PATH`
-const LEFT_OUT = `Left out: the simulator's scenarios, most tests with real processes, and the browser tests.
+const LEFT_OUT = `Left out: the slow unit tests, most tests with real processes, and the browser tests.
 Run them with: npm run test:full`
 
 const { values: flags } = parseArgs({ options: { full: { type: 'boolean' }, force: { type: 'boolean' } } })
@@ -39,9 +39,9 @@ for (const folder of [runs, reports]) rmSync(folder, { recursive: true, force: t
 const tasks = runTasks()
 process.exitCode = summarise(names.map(outcomeOf))
 
-/** Returns turbo's summary of each task. They run one at a time, because each uses all cores. */
+/** Returns turbo's summary of each task. The suites form a chain, because each uses all cores. */
 function runTasks() {
-  const options = ['--concurrency=1', '--continue=always', '--summarize', '--ui=stream', '--log-order=stream']
+  const options = ['--concurrency=2', '--continue=always', '--summarize', '--ui=stream', '--log-order=stream']
   const output = ['--log-prefix=none', '--output-logs=new-only', ...(flags.force ? ['--force'] : [])]
   spawnSync('npx', ['--no-install', 'turbo', 'run', ...names, ...options, ...output], {
     cwd: root,

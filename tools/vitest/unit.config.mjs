@@ -5,13 +5,17 @@ import { sourceAliases } from './source-aliases.mjs'
 const ALL = ['packages/*/src/**/*.test.{ts,tsx}', '{tools,bench}/**/*.test.mjs']
 /** `npm test` leaves these to `npm run test:full`. */
 const SLOW = [
+  'packages/{cluster,router,server}/src/**/*.property.test.ts',
+  'packages/storage/src/state/{history,state-store.property}.test.ts',
+  'packages/server/src/{hostile-clients,http-server}.test.ts',
+  'packages/node/src/joining/founding.test.ts',
   'packages/simulator/src/{run-seed.test.ts,scenarios/**/*.test.ts}',
   'packages/cordillera/src/library/damaged-directory.test.ts',
   'packages/cordillera/src/adapters/adapters.test.ts',
   'packages/cordillera/src/simulate/simulate.test.ts',
 ]
 /** These mock modules or change the state of the process, so each file needs a process of its own. */
-const ISOLATED = ['packages/*/src/**/{backend,foreign-database,held-files,heap-growth,pauses}.test.ts']
+const ISOLATED = ['packages/*/src/**/{backend,foreign-database,glibc-allocator,held-files,heap-growth,pauses}.test.ts']
 
 /** Unit tests run against the sources, so they need no build. */
 export default defineConfig({

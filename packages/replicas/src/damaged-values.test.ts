@@ -114,7 +114,7 @@ it('a defect in one replica stops that replica, not its store', async () => {
   const replica = replicas.replica(broken!.rangeId)!
   const { flushedIndex } = replica.state
   await stores.execute(writeOf(broken!, key, 'not flushed'))
-  Object.defineProperty(replica.state.metadata, 'advance', {
+  Object.defineProperty(replica.state.metadata.dedupTable, 'advance', {
     value: () => {
       throw new Error('a defect')
     },

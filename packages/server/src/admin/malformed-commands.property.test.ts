@@ -62,11 +62,14 @@ const query = fc.constantFrom(
 const contentType = fc.constantFrom(undefined, 'application/json', 'text/plain', 'x', ';', 'multipart/form-data')
 
 it('every route refuses an unknown parameter, and every admin command an unknown member', async () => {
-  const { paths } = (await served.get('/v1/openapi.json')).json<{ paths: Record<string, object> }>()
+  type Item = Record<string, { parameters?: { name: string; in: string; required?: boolean }[] }>
+  const { paths } = (await served.get('/v1/openapi.json')).json<{ paths: Record<string, Item> }>()
   for (const [template, item] of Object.entries(paths)) {
     const path = template.replace(/\{\w+\}/, '2')
     for (const method of ['GET', 'PUT', 'POST', 'DELETE'].filter((name) => name.toLowerCase() in item)) {
-      const { detail } = (await served.send({ method, path: `${path}?dryRun=true` })).json()
+      const required = item[method.toLowerCase()]!.parameters?.filter((one) => one.required && one.in === 'query') ?? []
+      const query = [...required.map(({ name }) => `${name}=1`), 'dryRun=true'].join('&')
+      const { detail } = (await served.send({ method, path: `${path}?${query}` })).json()
       expect(detail, `${method} ${path}`).toContain('unknown parameter "dryRun"')
       if (!path.startsWith('/v1/admin')) continue
       const answer = await served.send({ method, path, body: '{"dryRun":true}', headers: { 'content-length': '15' } })

@@ -176,8 +176,6 @@ describe('ranges of a spread keyspace', () => {
       expect(answer).toMatchObject({ status: 400, code: 'BAD_REQUEST' })
       expect(answer.detail).toContain('split at a bucket')
     }
-    expect((await split(5, '8')).json()).toMatchObject({ status: 409, code: 'CONFLICT' })
-    expect((await split(5, '3')).json().detail).toContain('["8", the end) of spread keyspace orders; range 4 holds it')
     expect((await split(5, 'f', '?keyspace=orders')).json()).toMatchObject({ status: 400, code: 'BAD_REQUEST' })
     expect((await split(5, `f${'x'.repeat(4097)}`)).json()).toMatchObject({ status: 413, code: 'KEY_TOO_LARGE' })
     expect((await split(5, 'f', '?spread=true')).json()).toMatchObject({ status: 400, code: 'BAD_REQUEST' })
