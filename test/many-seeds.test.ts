@@ -34,3 +34,25 @@ test('60 seeds pass, and 10 of them give identical results in two processes', {
     console.log(summary)
   }
 })
+
+test('the printed options replay the same run', async () => {
+  const seed = await sim('--seed', '7', '--json')
+  const { options, traceHash } = JSON.parse(seed.out)
+  const again = await sim('--options', JSON.stringify(options), '--json')
+  expect(JSON.parse(again.out).traceHash).toBe(traceHash)
+})
+
+test.each([
+  ['--seed', 'x'],
+  ['--seeds', '5..1'],
+  ['--seed', '1..2'],
+  ['--profile', 'storm'],
+  ['--options', '{'],
+  ['--options', '{"seed":1}'],
+  ['--options', 'null'],
+  ['--unknown'],
+])('refuses %s %s', async (...args) => {
+  const { code, out, err } = await sim(...args)
+  expect([code, out]).toEqual([2, ''])
+  expect(err).toContain('npm run sim')
+})

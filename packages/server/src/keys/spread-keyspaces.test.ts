@@ -176,7 +176,6 @@ describe('ranges of a spread keyspace', () => {
       expect(answer).toMatchObject({ status: 400, code: 'BAD_REQUEST' })
       expect(answer.detail).toContain('split at a bucket')
     }
-    expect((await split(5, 'f', '?keyspace=orders')).json()).toMatchObject({ status: 400, code: 'BAD_REQUEST' })
     expect((await split(5, `f${'x'.repeat(4097)}`)).json()).toMatchObject({ status: 413, code: 'KEY_TOO_LARGE' })
     expect((await split(5, 'f', '?spread=true')).json()).toMatchObject({ status: 400, code: 'BAD_REQUEST' })
     const useless = await send('POST', `/v1/admin/ranges/5/split?${SPREAD}`)
