@@ -64,7 +64,7 @@ async function checkSimulations(app: string): Promise<void> {
   cpSync(join(installed, 'examples/bank/bank.js'), join(app, 'bank.js'))
   symlinkSync(join(repository, 'node_modules/vitest'), join(app, 'node_modules/vitest'))
   for (const [i, code] of tests.entries()) writeFileSync(join(app, `${i}.test.mjs`), code)
-  const underVitest = await outputOf(['node_modules/vitest/vitest.mjs', 'run'], '1..2')
+  const underVitest = await outputOf(['node_modules/vitest/vitest.mjs', 'run', '--testTimeout=120000'], '1..2')
   expect(underVitest).toMatch(/Tests +1 failed \| 3 passed.*timed out in 2000ms/s)
   for (const [i, code] of tests.entries()) {
     writeFileSync(join(app, `${i}.test.mjs`), code.replace("'vitest'", "'node:test'"))

@@ -64,7 +64,7 @@ export interface Diagnosis {
   readonly findings: readonly Finding[]
   /** Newest first. These explain "not leader" errors and redirects, and are harmless alone. */
   readonly leaderChanges: readonly LeaderChange[]
-  /** The moment of the newest backup of everything, in ISO 8601. Absent if there is none. */
+  /** The moment of the newest backup of everything, in ISO 8601. Absent without a backup. */
   readonly lastBackupAt?: string
 }
 

@@ -48,7 +48,7 @@ export interface RestoreResult {
   readonly deleted: number
   /** The entries that were skipped: `keep` found their key, or `replace` the same entry. */
   readonly kept: number
-  /** What else was written: `settings`, `keyspace NAME`, `role NAME` and `user NAME`. */
+  /** The configuration that was written: `settings`, `keyspace NAME`, `role NAME` and `user NAME`. */
   readonly config: readonly string[]
 }
 

@@ -11,7 +11,7 @@ import type { NodeRangeReport } from './range-reports.js'
 export interface ClusterView {
   readonly clusterId: string
   readonly version: string
-  /** The time of the newest backup of everything. Undefined or 0 if there is none. */
+  /** The time of the newest backup of everything. Undefined or 0 without a backup. */
   readonly lastBackupMs?: number
   readonly registered: readonly RegisteredNode[]
   readonly descriptors: readonly Descriptor[]
