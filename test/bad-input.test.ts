@@ -35,7 +35,7 @@ const refused: readonly Row[] = [
     413,
     'VALUE_TOO_LARGE',
   ],
-  ['a wrong method on a key', '/v1/kv/a', { method: 'POST', body: 'x' }, 405, 'METHOD_NOT_ALLOWED'],
+  ['a wrong method on a key', '/v1/kv/a', { method: 'PATCH', body: 'x' }, 405, 'METHOD_NOT_ALLOWED'],
   ['a wrong method on an endpoint', '/v1/admin/cluster', { method: 'DELETE' }, 405, 'METHOD_NOT_ALLOWED'],
   ['an unknown path', '/v1/keys', {}, 404, 'NOT_FOUND'],
   ['a write to an unknown path', '/v2/kv/a', write(), 404, 'NOT_FOUND'],
@@ -64,7 +64,7 @@ describe('bad HTTP input', () => {
   })
 
   test('a 405 lists the allowed methods', async () => {
-    const { headers } = await send(node.url, '/v1/kv/a', { method: 'POST', body: 'x' })
+    const { headers } = await send(node.url, '/v1/kv/a', { method: 'PATCH', body: 'x' })
     expect(headers.allow).toContain('PUT')
   })
 
