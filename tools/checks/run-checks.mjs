@@ -8,8 +8,8 @@ import { parseArgs, stripVTControlCharacters } from 'node:util'
  * `npm test` and `npm run test:full` run their checks, and end with the line `N passed, N failed`.
  *
  * turbo orders the tasks, and skips those that have already passed on the same files. `--force`
- * runs them again. Lint, type checks and the build are counted only if they fail. A skipped test
- * counts as failed, and so does a suite without tests.
+ * runs them again. Lint, type checks and the build are counted only if they fail. A suite without
+ * tests counts as failed. A test is skipped only if it needs root or Linux; lint forbids the rest.
  */
 const QUICK = ['lint', 'typecheck', 'build', 'check:unit', 'check:process']
 const FULL = [...QUICK, 'check:slow-unit', 'check:slow-process', 'check:browser']
@@ -20,7 +20,7 @@ const QUICK_PLAN = `Running the quick checks. They take under five minutes on tw
   2. Unit tests
   3. Real processes on loopback: a cluster whose nodes are killed, the suite of
      abstract-level, the demo, and four seeds of the simulator`
-const FULL_PLAN = `Running all checks. They take about 20 minutes on two cores.
+const FULL_PLAN = `Running all checks. They take about 25 minutes on two cores.
 
   1. The checks of npm test, unless they have passed on these files
   2. The slow unit tests, such as the simulator's scenarios
@@ -57,13 +57,19 @@ function outcomeOf(name) {
   const isOk = own.length > 0 && own.every(({ execution }) => execution?.exitCode === 0)
   const ms = own.reduce((sum, { execution }) => sum + (execution ? execution.endTime - execution.startTime : 0), 0)
   const isCached = isOk && own.every(({ cache }) => cache.status === 'HIT')
-  const outcome = { name, ms, isCached, passed: 0, failed: isOk ? 0 : 1, files: [] }
+  const outcome = { name, ms, isCached, passed: 0, skipped: 0, failed: isOk ? 0 : 1, files: [] }
   if (!name.startsWith('check:')) return outcome
 
   const report = tryRead(() => JSON.parse(readFileSync(join(reports, `${name.slice('check:'.length)}.json`), 'utf8')))
   if (report === undefined || report.numTotalTests === 0) return { ...outcome, failed: 1 }
-  const failed = Math.max(outcome.failed, report.numTotalTests - report.numPassedTests)
-  return { ...outcome, passed: report.numPassedTests, failed, files: report.testResults }
+  const failed = Math.max(outcome.failed, report.numFailedTests)
+  return {
+    ...outcome,
+    passed: report.numPassedTests,
+    skipped: report.numPendingTests,
+    failed,
+    files: report.testResults,
+  }
 }
 
 function tryRead(read) {
@@ -104,7 +110,8 @@ function summarise(outcomes) {
   if (!flags.full) console.log(`\n${LEFT_OUT}`)
   // Repeat the failures, because CI may show only the end of the log.
   for (const failure of files.flatMap(failuresOf).slice(0, 10)) console.log(`\n${failure}`)
-  const [passed, failed] = ['passed', 'failed'].map((key) => outcomes.reduce((sum, outcome) => sum + outcome[key], 0))
-  console.log(`\n${passed} passed, ${failed} failed`)
+  const total = (key) => outcomes.reduce((sum, outcome) => sum + outcome[key], 0)
+  const [passed, failed, skipped] = ['passed', 'failed', 'skipped'].map(total)
+  console.log(`\n${passed} passed, ${failed} failed${skipped > 0 ? `, ${skipped} skipped` : ''}`)
   return failed === 0 && passed > 0 ? 0 : 1
 }
