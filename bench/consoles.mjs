@@ -1,3 +1,4 @@
+import { setMaxListeners } from 'node:events'
 import { get } from 'node:http'
 import { buffer } from 'node:stream/consumers'
 import { setTimeout as pause } from 'node:timers/promises'
@@ -35,6 +36,7 @@ async function main() {
 async function measure(nodes) {
   const [{ url }] = nodes
   const closing = new AbortController()
+  setMaxListeners(2 * consoles, closing.signal)
   const first = await fetchBytes(`${url}/v1/admin/overview`)
   const { refreshMs } = JSON.parse(gunzipSync(first).toString())
   const charts = nodes.map((_, i) => `metrics?node=${i + 1}&names=${CHARTED}`)

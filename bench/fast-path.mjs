@@ -57,6 +57,6 @@ async function compare(job) {
     ratio: median(ratios),
     ratioMin: Math.min(...ratios),
     ratioMax: Math.max(...ratios),
-    errors,
+    errors: errors.length > 0 ? errors : undefined,
   })
 }
