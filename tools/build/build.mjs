@@ -3,7 +3,6 @@ import { fileURLToPath } from 'node:url'
 
 /** `npm run build` compiles the changed packages in dependency order. It prints only errors. */
 const args = ['--no-install', 'turbo', 'run', 'build', '--ui=stream', '--output-logs=errors-only']
-if (process.argv.includes('--announce')) console.log('Building Cordillera. The first build takes about a minute.')
 const { status, stdout, stderr, error } = spawnSync('npx', args, {
   cwd: fileURLToPath(new URL('../..', import.meta.url)),
   env: { ...process.env, TURBO_TELEMETRY_DISABLED: '1' },

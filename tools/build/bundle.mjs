@@ -6,8 +6,8 @@ import { dts } from 'rolldown-plugin-dts'
 import { licensesOf } from './licenses.mjs'
 
 /**
- * Bundles the `cordillera` package and its declarations, and writes its entry points. It runs after
- * `tsc`.
+ * Bundles the `cordillera` package, and writes its entry points. Only the declarations need `tsc`,
+ * which takes most of a build's time. `npm start` leaves them out with `--no-types`.
  * See `packages/cordillera/decisions/0013-the-library-is-bundled.md`.
  */
 const root = fileURLToPath(new URL('../../packages/cordillera', import.meta.url))
@@ -84,6 +84,15 @@ const withoutInternals = {
   },
 }
 
+/** The console is the exception, because `console.mjs` generates its module. */
+const fromSources = {
+  name: 'from-sources',
+  resolveId: {
+    filter: { id: /^@cordillera\/(?!console$)/ },
+    handler: (id) => join(root, '..', id.slice('@cordillera/'.length), 'src/index.ts'),
+  },
+}
+
 /** `cordillera` and its subpaths, such as `cordillera/keyv`, by the name of their file in `dist`. */
 const libraries = Object.keys(manifest.exports)
   .filter((path) => path !== './package.json')
@@ -92,7 +101,7 @@ const programs = { bin: 'src/cli/main.ts', 'process-main': 'src/cli/process-main
 const packageOf = (id) => /^(?:@[^/]+\/)?[^/]*/.exec(id)[0]
 const external = (id) => packageOf(id) in { ...manifest.dependencies, ...manifest.peerDependencies }
 
-for (const folder of ['bundle', 'types']) rmSync(join(dist, folder), { recursive: true, force: true })
+rmSync(join(dist, 'bundle'), { recursive: true, force: true })
 // One build, so that all entry points share one copy of each class.
 const { output } = await build({
   cwd: root,
@@ -101,7 +110,7 @@ const { output } = await build({
   external,
   // This entry point leaves out the optional native addon.
   resolve: { alias: { msgpackr: fileURLToPath(new URL('index.js', import.meta.resolve('msgpackr'))) } },
-  plugins: [lazyRequires, plainExports, asciiOnly],
+  plugins: [fromSources, lazyRequires, plainExports, asciiOnly],
   output: {
     dir: join(dist, 'bundle'),
     format: 'cjs',
@@ -114,15 +123,6 @@ const { output } = await build({
     dynamicImportInCjs: false,
   },
 })
-await build({
-  cwd: root,
-  input: Object.fromEntries(libraries.map((name) => [`${name}.d`, `dist/${name}.d.ts`])),
-  platform: 'node',
-  external,
-  plugins: [withoutInternals, dts({ dtsInput: true, emitDtsOnly: true, sideEffects: true, tsconfig: false })],
-  checks: { pluginTimings: false },
-  output: { dir: join(dist, 'types') },
-})
 
 const chunks = output.filter((file) => file.type === 'chunk')
 const write = (name, text) => writeFileSync(join(dist, name), text)
@@ -131,8 +131,21 @@ for (const name of libraries) {
   // The variable keeps Node.js from scanning the whole bundle for the names of its exports.
   write(`${name}.cjs`, `const library = require('./bundle/${name}.cjs')\nmodule.exports = library\n`)
   write(`${name}.js`, `import library from './${name}.cjs'\nexport const { ${names.join(', ')} } = library\n`)
-  // TypeScript would object that CommonJS cannot load an ES module, but only types are loaded.
-  write(`types/${name}.d.cts`, `// ${'@ts-ignore'}\nexport * from './${name}.js'\n`)
 }
 for (const name of Object.keys(programs)) write(`${name}.js`, `import './bundle/${name}.cjs'\n`)
 write('bundle/LICENSES.txt', licensesOf(chunks.flatMap(({ moduleIds }) => moduleIds)))
+
+if (!process.argv.includes('--no-types')) {
+  rmSync(join(dist, 'types'), { recursive: true, force: true })
+  await build({
+    cwd: root,
+    input: Object.fromEntries(libraries.map((name) => [`${name}.d`, `dist/${name}.d.ts`])),
+    platform: 'node',
+    external,
+    plugins: [withoutInternals, dts({ dtsInput: true, emitDtsOnly: true, sideEffects: true, tsconfig: false })],
+    checks: { pluginTimings: false },
+    output: { dir: join(dist, 'types') },
+  })
+  // TypeScript would object that CommonJS cannot load an ES module, but only types are loaded.
+  for (const name of libraries) write(`types/${name}.d.cts`, `// ${'@ts-ignore'}\nexport * from './${name}.js'\n`)
+}

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto'
-import { readFileSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { extname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { gzipSync } from 'node:zlib'
@@ -66,4 +66,5 @@ const policy = [
 const exported = Object.entries({ policy, files }).map(
   ([name, value]) => `export const ${name} = ${JSON.stringify(value)}\n`,
 )
+mkdirSync(join(root, 'dist'), { recursive: true })
 writeFileSync(join(root, 'dist/index.js'), exported.join(''))
