@@ -57,6 +57,7 @@ const kinds = {
   CLOSED: { status: 503, retry: 'other-node', title: 'The node is closing' },
 } as const satisfies Record<string, ErrorKind>
 
+/** `docs/reference/errors.md` explains each code. */
 export type ErrorCode = keyof typeof kinds
 
 export const errorKinds: Readonly<Record<ErrorCode, ErrorKind>> = kinds
@@ -69,11 +70,16 @@ interface ErrorOptions {
   readonly cause?: unknown
 }
 
-/** The only error class that callers see. Compare its `code`, never its message. */
+/**
+ * An error of the engine. Compare its `code`, never its message. As in Level, errors with a code
+ * `LEVEL_*` are not of this class.
+ */
 export class CordilleraError extends Error {
   override readonly name = 'CordilleraError'
   readonly code: ErrorCode
+  /** Whether, and where, the same request may be sent again. */
   readonly retry: Retry
+  /** Depends on the code. For example, `VERSION_MISMATCH` has the current `version`. */
   readonly details: Readonly<Record<string, unknown>> | undefined
 
   constructor(code: ErrorCode, options: ErrorOptions = {}) {

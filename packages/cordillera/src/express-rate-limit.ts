@@ -21,6 +21,7 @@ export class RateLimitStore implements Store {
     this.#windowMs = Math.ceil(windowMs)
   }
 
+  /** Returns undefined if the client has no request in a current window. */
   async get(key: string): Promise<ClientRateLimitInfo | undefined> {
     const entry = await this.#level.getEntry(key)
     return entry && { totalHits: Number(entry.value), resetTime: new Date(entry.expiresAt!) }

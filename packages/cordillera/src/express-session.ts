@@ -21,6 +21,7 @@ export class SessionStore extends Store {
     this.#ttl = options.ttl ?? 86_400_000
   }
 
+  /** Passes null for a session that is absent or has expired. */
   get(id: string, done: Callback<SessionData | null>): void {
     call(done, async () => JSON.parse((await this.#level.get(id)) ?? 'null'))
   }
@@ -56,6 +57,7 @@ export class SessionStore extends Store {
     )
   }
 
+  /** Reads all keys to count them. */
   override length(done: Callback<number>): void {
     call(done, async () => (await this.#level.keys().all()).length)
   }

@@ -10,6 +10,7 @@ import { type AdapterOptions, type AnyLevel, adapterLevel, ttlOf } from './adapt
 export class KeyvCordillera extends EventEmitter {
   /** Keyv 5 iterates only over the dialects that it knows, and this is the closest one. */
   readonly opts = { dialect: 'etcd', url: '' }
+  /** Keyv sets this. `clear` and `iterator` cover only this namespace. */
   namespace: string | undefined = undefined
   readonly #level: Sublevel
 
@@ -34,11 +35,12 @@ export class KeyvCordillera extends EventEmitter {
     return this.#level.has(this.#prefix + key)
   }
 
-  /** `ttl` is in milliseconds. */
+  /** `ttl` is in milliseconds. Without it, or with 0, the entry never expires. */
   async set(key: string, value: string, ttl?: number): Promise<void> {
     await this.#level.put(this.#prefix + key, value, ttlOf(ttl))
   }
 
+  /** Resolves to true if the key existed. */
   async delete(key: string): Promise<boolean> {
     return this.deleteMany([key])
   }
@@ -57,6 +59,7 @@ export class KeyvCordillera extends EventEmitter {
     await this.#level.clear({ prefix: this.#prefix })
   }
 
+  /** Yields `[key, value]` in the order of the keys. */
   async *iterator(): AsyncGenerator<any[], void> {
     const prefix = this.#prefix
     for await (const [key, value] of this.#level.iterator({ prefix })) yield [key.slice(prefix.length), value]

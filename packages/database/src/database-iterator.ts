@@ -135,6 +135,7 @@ export class DatabaseIterator extends AbstractIterator<Database, unknown, unknow
   }
 }
 
+/** An item of `entries()`: `{ key, value, version, expiresAt }`. */
 export type KeyedEntry<K, V> = DatabaseEntry<V> & { readonly key: K }
 
 /** The result of `entries()`. Its methods are those of an iterator of `abstract-level`. */
@@ -148,23 +149,28 @@ export class EntryIterator<K, V> {
     this.#iterator = open({ [ON_FOUND]: (found: VersionedValue) => this.#found.push(found) })
   }
 
+  /** Returns undefined at the end. */
   async next(): Promise<KeyedEntry<K, V> | undefined> {
     const pair = await this.#iterator.next()
     return pair && this.#entriesOf([pair])[0]
   }
 
+  /** Returns up to `size` entries, and an empty array at the end. */
   async nextv(size: number, options: object = {}): Promise<KeyedEntry<K, V>[]> {
     return this.#entriesOf(await this.#iterator.nextv(size, options))
   }
 
+  /** Returns the remaining entries, and closes the iterator. */
   async all(options: object = {}): Promise<KeyedEntry<K, V>[]> {
     return this.#entriesOf(await this.#iterator.all(options))
   }
 
+  /** Continues at `target`, or at the next key in the direction of the iteration. */
   seek<Target = K>(target: Target, options: AbstractSeekOptions<Target> = {}): void {
     this.#iterator.seek(target, options)
   }
 
+  /** Releases the snapshot. A `for await` loop does this when it ends. */
   close(): Promise<void> {
     return this.#iterator.close()
   }

@@ -98,6 +98,7 @@ export interface DatabaseDeps {
   readonly isStandalone?: boolean
 }
 
+/** The options of `getEntry`, which are those of `get`. */
 export type EntryOptions<K, V> = AbstractGetOptions<K, V>
 
 export interface SpanOptions<K> extends StartEndOptions<K> {
@@ -110,7 +111,21 @@ export interface PrefixOptions<K> extends SpanOptions<K> {
   readonly prefix: K
 }
 
-export interface DatabaseOptions<K, V> extends AbstractDatabaseOptions<K, V>, Omit<ClassicOptions, 'passive'> {}
+/** The options of Level. `keyEncoding` and `valueEncoding` default to `'utf8'`. */
+export interface DatabaseOptions<K, V> extends AbstractDatabaseOptions<K, V>, Omit<ClassicOptions, 'passive'> {
+  /** Cordillera ignores this, and stores data uncompressed. */
+  compression?: boolean | undefined
+  /** Cordillera ignores this. */
+  blockSize?: number | undefined
+  /** Cordillera ignores this. */
+  blockRestartInterval?: number | undefined
+  /** Cordillera ignores this. */
+  maxFileSize?: number | undefined
+  /** Cordillera ignores this. */
+  maxOpenFiles?: number | undefined
+  /** Cordillera ignores this. Threads share a directory unless `exclusive` is set. */
+  multithreading?: boolean | undefined
+}
 
 /** The features of `classic-level`, except `getSync`. */
 const MANIFEST = {
@@ -141,13 +156,22 @@ function manifestOf(deps: DatabaseDeps) {
  *   called later on this database. It may or may not see other concurrent writes.
  * - `get` is linearizable. `getMany`, `hasMany` and iterators each read from one snapshot.
  * - Writes accept a {@link WriteCondition} and a {@link TimeToLive}.
- * - Keys may be empty. Keys, values and batches have size limits; see the README.
- * - After `UNAVAILABLE`, nothing was written. After `OUTCOME_UNKNOWN`, the write may have happened.
+ * - A key has up to 4 KiB, and may be empty. A value has up to 12 MiB. See `docs/limits.md`.
  * - Once the database is open, you may reuse a buffer as soon as the call returns. You own the
  *   buffers that reads return.
  * - `close` waits for pending operations and transactions, and closes all iterators.
+ *
+ * In a cluster, calls are retried for 30 seconds. These errors come on top of Level's:
+ *
+ * - `BAD_REQUEST` for an invalid option;
+ * - `KEY_TOO_LARGE`, `VALUE_TOO_LARGE` or `BATCH_TOO_LARGE`;
+ * - `UNAVAILABLE`, `OVERLOADED` or `DISK_FULL`, after which nothing was written;
+ * - `OUTCOME_UNKNOWN`, after which the write may have happened;
+ * - `UNAUTHENTICATED` or `PERMISSION_DENIED`, with `connect()` and TLS;
+ * - `STATE_DAMAGED` for damaged data, or `CLOSED` once a fault has stopped the store.
  */
 export class Cordillera<KDefault = string, VDefault = string> extends AbstractLevel<Formatted, KDefault, VDefault> {
+  /** The hooks of `abstract-level`. A transaction shares `prewrite` and `newsub`. */
   // biome-ignore lint/suspicious/noExplicitAny: keeps this class assignable to `AbstractLevel`.
   declare hooks: AbstractDatabaseHooks<any>
   /** Internal. */
@@ -175,11 +199,15 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     return this.#deps.location ?? ''
   }
 
+  /** The option `keyspace` of `open()` or `connect()`, or `'default'`. */
   get keyspace(): string {
     return this.#deps.keyspace
   }
 
-  /** Like `get`, but also returns the version, for use as `ifVersion` in a later write. */
+  /**
+   * Like `get`, but also returns the version, for use as `ifVersion` in a later write. Returns
+   * undefined for an absent key.
+   */
   async getEntry<K = KDefault, V = VDefault>(
     key: K,
     options?: EntryOptions<K, V> | null,
@@ -197,11 +225,13 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
   }
 
   /**
-   * Adds `by` to a counter, and returns the sum. An absent key counts as 0. The call takes effect
-   * once, and never conflicts with another. A counter is stored as decimal text, whatever the value
-   * encoding, and lies strictly between -2^52 and 2^52. Otherwise this fails with `NOT_AN_INTEGER`.
+   * Adds the integer `by` (default 1) to a counter, and returns the sum. An absent key counts as 0.
+   * The call takes effect once, and never conflicts with another. A counter is stored as decimal
+   * text, whatever the value encoding, and lies strictly between -2^52 and 2^52. Otherwise this
+   * fails with `NOT_AN_INTEGER`.
    *
-   * It runs no hooks and emits no `write` event. Not supported inside a transaction.
+   * It runs no hooks and emits no `write` event. Inside a transaction, it fails with
+   * `LEVEL_NOT_SUPPORTED`.
    */
   async add<K = KDefault>(key: K, by = 1, options?: AddOptions<K> | null): Promise<number> {
     return this.#modify(key, addStep(by, options?.ttl), options ?? {})
@@ -212,7 +242,8 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
    * stays, so watches report nothing. Fails with `KEY_NOT_FOUND` for an absent key, and with
    * `VALUE_TOO_LARGE` for a value above 4 KiB.
    *
-   * It runs no hooks and emits no `write` event. Not supported inside a transaction.
+   * It runs no hooks and emits no `write` event. Inside a transaction, it fails with
+   * `LEVEL_NOT_SUPPORTED`.
    */
   async touch<K = KDefault>(key: K, ttl: number, options?: TouchOptions<K> | null): Promise<number> {
     return this.#modify(key, touchStep(ttl), options ?? {})
@@ -229,7 +260,8 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
 
   /**
    * Starts a session, which keeps keys and locks alive until it closes or its process ends. It does
-   * not keep the process alive. See `docs/coordination.md`. Not supported inside a transaction.
+   * not keep the process alive. See `docs/coordination.md`. Inside a transaction, its calls fail
+   * with `LEVEL_NOT_SUPPORTED`.
    */
   session<K = KDefault, V = VDefault>(options?: SessionOptions<K, V> | null): Session<K, V> {
     return new Session(this.#sessionHost(), options)
@@ -237,7 +269,8 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
 
   /**
    * Yields the holder of a lock, or undefined while it has none, and then each change. It waits
-   * through outages. A slow reader skips to the present. It ends with `close()` or the database.
+   * through outages. A slow reader skips to the present. It ends with `close()` or the database. It
+   * fails with `LEVEL_DECODE_ERROR` if the holder's value does not fit the encoding.
    */
   observe<V = VDefault>(name: string, options?: ObserveOptions<V> | null): Observer<V> {
     return new Observer(this.#sessionHost(), name, options)
@@ -262,7 +295,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
 
   /**
    * Lists the keyspaces that have an entry, in order. A client with a token gets only those in
-   * which it can read an entry. Not supported inside a transaction.
+   * which it can read an entry. Inside a transaction, it fails with `LEVEL_NOT_SUPPORTED`.
    */
   async keyspaces(options?: { readonly signal?: AbortSignal | undefined } | null): Promise<Keyspace[]> {
     checkOptions('keyspaces()', 'keyspaces', options)
@@ -273,15 +306,22 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
 
   /**
    * Yields every change of the selected keys once, in version order. A transaction arrives as one
-   * item. The watch waits through outages, and ends with `close()` or with the database. Without
-   * `initial`, it fails with `COMPACTED` if it falls behind the history. See `docs/watch.md`.
+   * item. The watch waits through outages, and ends with `close()` or with the database. See
+   * `docs/watch.md`.
+   *
+   * Without `initial`, it fails with `COMPACTED` if it falls behind the history, and with
+   * `BAD_REQUEST` if `since` is newer than the database. It also fails with `LEVEL_ABORTED` or
+   * `LEVEL_DECODE_ERROR`. Inside a transaction, it throws `LEVEL_NOT_SUPPORTED`.
    */
   watch<K = KDefault, V = VDefault>(options?: WatchOptions<K, V> | null): DatabaseWatch<K, V> {
     checkOptionNames(options ?? {}, WATCH_OPTIONS)
     return new DatabaseWatch(...this.#attachWatch<K, V>(options ?? {}))
   }
 
-  /** Loads the selected entries into a map that keeps itself current until it is closed. */
+  /**
+   * Loads the selected entries into a map that keeps itself current until it is closed. Rejects
+   * with `OVERLOADED` if they exceed `maxBytes`, or with the errors of {@link watch}.
+   */
   async mirror<K = KDefault, V = VDefault>(options?: MirrorOptions<K, V> | null): Promise<Mirror<K, V>> {
     checkOptionNames(options ?? {}, MIRROR_OPTIONS)
     const bytesMax = checkWholeNumber('maxBytes', options?.maxBytes, 1)
@@ -289,8 +329,9 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
   }
 
   /**
-   * Estimates the bytes on disk of one copy of the keys in `[start, end)`. Recent writes may not be
-   * counted. Not supported inside a transaction.
+   * Estimates the bytes on disk of one copy of the keys with a prefix, or in `[start, end)`. Recent
+   * writes may not be counted. Fails with `UNAVAILABLE` if a range has no leader for 30 seconds,
+   * and with `LEVEL_NOT_SUPPORTED` inside a transaction.
    */
   approximateSize<K = KDefault>(options: PrefixOptions<K>): Promise<number>
   approximateSize(start: KDefault, end: KDefault): Promise<number>
@@ -302,9 +343,10 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
   }
 
   /**
-   * Frees the disk space of deleted and overwritten values in `[start, end)` on all reachable
-   * nodes. Keeps values that an open snapshot can see, or that were current about a second ago. Not
-   * supported inside a transaction.
+   * Frees the disk space of deleted and overwritten values on all reachable nodes, for the keys
+   * with a prefix or in `[start, end)`. Keeps values that an open snapshot can see, or that were
+   * current about a second ago. Fails with `UNAVAILABLE` if no node could compact, and with
+   * `LEVEL_NOT_SUPPORTED` inside a transaction.
    */
   compactRange<K = KDefault>(options: PrefixOptions<K>): Promise<void>
   compactRange(start: KDefault, end: KDefault): Promise<void>
@@ -318,6 +360,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
   /**
    * Prepares a bulk load. Starts a range at each key, and waits up to 30 seconds for the ranges to
    * spread over the nodes. Ranges that stay small merge again. With TLS, it needs the role `admin`.
+   * Fails with `UNAVAILABLE` if a split does not finish in time; it is safe to call again.
    */
   async presplit<K = KDefault>(keys: readonly K[], options?: SpanOptions<K>): Promise<void> {
     if (!Array.isArray(keys)) throw new TypeError("The first argument 'keys' must be an array")
@@ -337,7 +380,8 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
    * the right to read it. See `docs/backup.md`, and `restore()`.
    *
    * Rejects with `CONFIG_INVALID`, `DISK_FULL` or `DISK_FAILED` for the location, with
-   * `SNAPSHOT_EXPIRED` after a long pause of this process, or with `LEVEL_ABORTED` on `close()`.
+   * `SNAPSHOT_EXPIRED` after a long pause of this process, or with `LEVEL_ABORTED` on `close()`. In
+   * a transaction or a simulation, it rejects with `LEVEL_NOT_SUPPORTED`.
    */
   backup(location: string, options?: BackupOptions | null): Promise<BackupInfo> {
     return this[RUN_JOB]((store, closing) =>
@@ -375,6 +419,14 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     return Sublevel.resolve(this as never, sublevel)
   }
 
+  /**
+   * Writes all operations atomically, also across ranges. Besides `put` and `del`, an operation may
+   * be a {@link CheckOperation}. Without arguments, this returns a chained batch.
+   *
+   * Fails with `VERSION_MISMATCH` if an `ifVersion` does not hold. Fails with `BATCH_TOO_LARGE`
+   * above 500,000 operations or 40 MiB. A node without peers takes 1,000,000 operations or 128 MiB,
+   * and nodes with little memory take less.
+   */
   override batch(operations: Operation<KDefault, VDefault>[]): Promise<void>
   override batch<K = KDefault, V = VDefault>(
     operations: Operation<K, V>[],
@@ -556,11 +608,11 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
    *
    * After a conflict, `run` is called again with a new snapshot, so its side effects must be safe
    * to repeat. After 10 s of conflicts, the call rejects with `TRANSACTION_CONFLICT` and has
-   * written nothing. `OUTCOME_UNKNOWN` is never retried. If `run` writes one of its keys
-   * through the database instead of `tx`, the call rejects after the second attempt.
+   * written nothing. `OUTCOME_UNKNOWN` is never retried. If `run` writes one of its keys through
+   * the database instead of `tx`, the call rejects after the second attempt.
    *
-   * A transaction has the limits of a batch, and cannot be nested. `run` must not wait for
-   * `db.close()`, because `close` waits for `run`.
+   * A transaction has the limits of a batch. A nested one fails with `LEVEL_NOT_SUPPORTED`. `run`
+   * must not wait for `db.close()`, because `close` waits for `run`.
    */
   async transaction<Result>(
     run: (tx: Cordillera<KDefault, VDefault>) => Result | Promise<Result>,

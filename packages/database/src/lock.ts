@@ -41,8 +41,9 @@ export class Lock {
   }
 
   /**
-   * The timestamp at which the lock ends, unless it is renewed first. It has the unit of versions.
-   * Another process may use it as `while`, but must finish before {@link release}.
+   * The timestamp at which the lock ends, unless it is renewed first. It has the unit of versions:
+   * microseconds since 1970 on the cluster's clock. Another process may use it as `while`, but must
+   * finish before {@link release}.
    */
   get until(): number {
     return this[LEASE].until

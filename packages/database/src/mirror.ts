@@ -31,6 +31,10 @@ interface Waiter {
 /**
  * A copy of some entries that keeps itself current. It changes by whole transactions, and iterates
  * in no particular order. After a failure, every read throws, so that old data cannot go unnoticed.
+ *
+ * - The event `change` has `(key, value, previous)`. `value` is undefined after a deletion, and
+ *   `previous` for a new key.
+ * - The event `error` has the failure. Without a listener, it becomes a process warning.
  */
 export class Mirror<K, V>
   extends EventEmitter<{ change: Difference<K, V>; error: [error: Error] }>
@@ -103,7 +107,10 @@ export class Mirror<K, V>
     for (const [key, value] of this) callback.call(thisArg, value, key, this)
   }
 
-  /** Resolves once the mirror shows every write that was acknowledged before the call. */
+  /**
+   * Resolves once the mirror shows every write that was acknowledged before the call. It waits
+   * through outages. Rejects with `CLOSED` after `close()`, or with the failure of the mirror.
+   */
   async sync(): Promise<void> {
     const version = await this.#watch.sync().catch((error) => Promise.reject(this.#failure ?? error))
     if (this.#watch.isClosed) throw this.#whyEnded()

@@ -4,7 +4,8 @@ import { CordilleraError } from '@cordillera/base'
 export interface Staleness {
   /**
    * Read from the nearest replica. The result includes every write that was acknowledged more than
-   * this many milliseconds before the call. A snapshot or a transaction takes precedence.
+   * this many milliseconds before the call. Defaults to 0, which reads the latest value. A snapshot
+   * or a transaction takes precedence.
    */
   readonly maxStalenessMs?: number | undefined
 }
@@ -12,6 +13,7 @@ export interface Staleness {
 /** A value, and the version of the write that stored it. */
 export interface DatabaseEntry<V> {
   readonly value: V
+  /** A positive integer that rises with each write of the key. Pass it as `ifVersion`. */
   readonly version: number
   /** Only if the entry expires. Milliseconds since 1970 on the clock of the cluster. */
   readonly expiresAt?: number | undefined

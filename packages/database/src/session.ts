@@ -23,13 +23,16 @@ export interface SessionOptions<K, V> extends InLevel<K, V> {
 }
 
 export interface ObserveOptions<V> extends InLevel<unknown, V> {
+  /** Encodes the holder's value. Defaults to the value encoding of the database or sublevel. */
   readonly valueEncoding?: unknown
   /** Stop waiting once this is aborted, with `LEVEL_ABORTED`. */
   readonly signal?: AbortSignal | undefined
 }
 
 export interface SessionPutOptions<K, V> extends InLevel<K, V> {
+  /** Defaults to the key encoding of the database or sublevel. */
   readonly keyEncoding?: unknown
+  /** Defaults to the value encoding of the database or sublevel. */
   readonly valueEncoding?: unknown
 }
 
@@ -38,7 +41,7 @@ export interface LockOptions<V> extends ObserveOptions<V> {
    * Fail with `LOCK_HELD` after this many milliseconds. 0 only tries. By default there is no limit.
    */
   readonly wait?: number | undefined
-  /** The value that `observe` reports, of up to 4,000 bytes. */
+  /** The value that `observe` reports. Above 4,000 bytes, the call fails with `VALUE_TOO_LARGE`. */
   readonly value?: V | undefined
 }
 
@@ -46,6 +49,7 @@ export interface LockOptions<V> extends ObserveOptions<V> {
 export interface Leader<V> {
   /** Undefined if the holder gave no value, or an empty one. */
   readonly value: V | undefined
+  /** The `token` of the holder's lock. */
   readonly token: number
 }
 
@@ -75,7 +79,7 @@ const OBSERVE_OPTIONS = ['sublevel', 'valueEncoding', 'signal']
 
 /** Keeps keys and locks alive while this process runs. See `Cordillera.session`. */
 export class Session<KDefault = string, VDefault = string> {
-  /** In milliseconds. */
+  /** How long its keys and locks outlive the process, in milliseconds. */
   readonly ttl: number
   readonly #host: SessionHost
   readonly #sublevel: SessionOptions<KDefault, VDefault>['sublevel']
@@ -100,8 +104,8 @@ export class Session<KDefault = string, VDefault = string> {
    * Writes an entry that ends with the session. If an outage ends it earlier, the session puts it
    * again. If anybody else writes or deletes the key, the session lets it go.
    *
-   * A session keeps up to 10,000 keys, with values of up to 4 KiB. This runs no hooks and emits no
-   * `write` event.
+   * It fails with `BAD_REQUEST` beyond 10,000 keys, with `VALUE_TOO_LARGE` above 4 KiB, and with
+   * `CLOSED` once the session is closed. It runs no hooks and emits no `write` event.
    */
   async put<K = KDefault, V = VDefault>(key: K, value: V, options?: SessionPutOptions<K, V> | null): Promise<void> {
     checkOnlyOptions('put() of a session', ['sublevel', 'keyEncoding', 'valueEncoding'], options)
@@ -117,11 +121,13 @@ export class Session<KDefault = string, VDefault = string> {
 
   /**
    * Waits until this call holds the lock. Waiters get it in the order in which they came, even
-   * within one session. A name has 1 to 1,024 bytes and is separate from the keys.
+   * within one session. A name has 1 to 1,024 bytes, none of them zero, and is separate from the
+   * keys.
    *
    * It waits through outages. When `wait` is over, it fails with `LOCK_HELD` and the holder's `id`
    * and `token` in `details.holder`, or with `UNAVAILABLE`. It fails with `OVERLOADED` if 1,000
-   * others already wait, and with `CLOSED` if the session closes.
+   * others already wait, and with `CLOSED` if the session closes. `details.holder` is missing while
+   * a lock that was broken runs out.
    */
   async lock<V = VDefault>(name: string, options?: LockOptions<V> | null): Promise<Lock> {
     checkOnlyOptions('lock()', [...OBSERVE_OPTIONS, 'wait', 'value'], options)
@@ -145,7 +151,10 @@ export class Session<KDefault = string, VDefault = string> {
     }
   }
 
-  /** Runs `run` with the lock, releases it, and returns the result. See {@link lock}. */
+  /**
+   * Runs `run` with the lock, releases it, and returns the result. It fails like {@link lock}.
+   * Losing the lock does not stop `run`, so pass the lock as `while` to your writes.
+   */
   async withLock<Result, V = VDefault>(
     name: string,
     run: (lock: Lock) => Result | Promise<Result>,
@@ -189,7 +198,9 @@ export class Session<KDefault = string, VDefault = string> {
   }
 }
 
-/** See `Cordillera.observe`. */
+/**
+ * The result of `db.observe()`. It yields a {@link Leader}, or undefined while the lock is free.
+ */
 export class Observer<V> implements AsyncIterableIterator<Leader<V> | undefined> {
   readonly #host: SessionHost
   readonly #signal: AbortSignal | undefined

@@ -21,19 +21,23 @@ export interface CopyOptions {
 }
 
 export interface BackupOptions extends PartOptions, CopyOptions {
-  /** Afterwards, delete all but the newest `keep` backups of this cluster and these keys. */
+  /**
+   * Afterwards, delete all but the newest `keep` backups of this cluster and these keys. At least
+   * 1. By default nothing is deleted.
+   */
   readonly keep?: number | undefined
 }
 
 export interface BackupInfo {
   /** The backup's own folder. */
   readonly path: string
-  /** The version of its snapshot. */
+  /** The version of its snapshot. `restore()` takes it as `at`. */
   readonly at: number
   /** The same moment, by the cluster's clock. */
   readonly time: InstanceType<DateConstructor>
+  /** The number of keys. */
   readonly entries: number
-  /** The size of the keys and values. */
+  /** The total size of the keys and values. */
   readonly bytes: number
   /** The size of the new files. Those that the last backup already had are only linked. */
   readonly writtenBytes: number

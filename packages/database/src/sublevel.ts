@@ -74,8 +74,8 @@ export class Sublevel<KDefault = string, VDefault = string> extends AbstractSubl
 > {
   /** Exists only for the compiler, which infers the types of a call from the option `sublevel`. */
   declare readonly entryType?: readonly [KDefault, VDefault]
-  /** `any` keeps this class assignable to `AbstractSublevel`. */
-  declare hooks: AbstractDatabaseHooks<any>
+  /** The hooks of `abstract-level`. */
+  declare hooks: AbstractDatabaseHooks<any> // `any` keeps this class assignable to `AbstractSublevel`.
   /** Internal. */
   readonly [SCOPE]: TransactionScope | undefined
   readonly #root: Root
@@ -172,6 +172,7 @@ export class Sublevel<KDefault = string, VDefault = string> extends AbstractSubl
     return new Sublevel(this, name, options)
   }
 
+  /** See `Cordillera.batch`. */
   override batch(operations: Operation<KDefault, VDefault>[]): Promise<void>
   override batch<K = KDefault, V = VDefault>(
     operations: Operation<K, V>[],

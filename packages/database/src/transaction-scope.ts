@@ -5,6 +5,7 @@ import type { WhileLocked } from './fencing.js'
 import { badRequest } from './level-error.js'
 import type { VersionListener } from './write-options.js'
 
+/** These apply to the whole transaction. Calls on `tx` refuse `while` and `onVersion`. */
 export interface TransactionOptions extends VersionListener, WhileLocked {
   /**
    * - `snapshot` (default): commits only if no one else has changed the keys that it writes.

@@ -11,8 +11,9 @@ const FROM_ITERATORS = [...BOUNDS, 'values', 'signal', 'keyEncoding', 'valueEnco
 
 /** Selects one key, a prefix or a range. By default, all keys. */
 interface Selection<K, V> extends Pick<AbstractIteratorOptions<K, V>, (typeof FROM_ITERATORS)[number]> {
+  /** Only this key. With `prefix` or a bound, the call fails with `BAD_REQUEST`. */
   readonly key?: K | undefined
-  /** Compared after encoding. */
+  /** Only the keys that start with this, compared after encoding. The bounds narrow it further. */
   readonly prefix?: K | undefined
   /** Use the keys and encodings of this sublevel. */
   readonly sublevel?: SublevelOf<K, V> | null | undefined
@@ -28,12 +29,18 @@ interface Selection<K, V> extends Pick<AbstractIteratorOptions<K, V>, (typeof FR
 export interface WatchOptions<K, V> extends Selection<K, V> {
   /** Yield the changes after this version. By default, those from now on. */
   readonly since?: number | undefined
-  /** Begin with the existing entries. With `since`, only if that is too old to resume from. */
+  /**
+   * Begin with the existing entries. With `since`, only if the watch cannot resume from that
+   * version. Defaults to false.
+   */
   readonly initial?: boolean | undefined
 }
 
 export interface MirrorOptions<K, V> extends Selection<K, V> {
-  /** The mirror fails with `OVERLOADED` if its keys and values exceed this. Default: 256 MiB. */
+  /**
+   * The mirror fails with `OVERLOADED` if its encoded keys and values exceed this many bytes.
+   * Defaults to 256 MiB.
+   */
   readonly maxBytes?: number | undefined
 }
 

@@ -3,6 +3,7 @@ import type { HeldBy, WatchEvent } from '@cordillera/router'
 import type { AttachedWatch } from './attached-watch.js'
 import type { WatchCodec } from './watch-options.js'
 
+/** The change of one key. */
 export interface Change<K, V> {
   /** `expire` deletes an entry whose TTL has ended. A `del` may name a key that was absent. */
   readonly type: 'put' | 'del' | 'expire'
@@ -15,7 +16,9 @@ export interface Change<K, V> {
 
 /** Everything that changed at one version, or a page of the existing entries. */
 export interface Changes<K, V> {
+  /** Pass it as `since` to resume after this item, unless `more` is set. */
   readonly version: number
+  /** One for each key. Empty in an item that only reports progress. */
   readonly events: Change<K, V>[]
   /** The existing entries begin here. Forget everything that came before. */
   readonly reset?: true
@@ -25,9 +28,12 @@ export interface Changes<K, V> {
   readonly heldBy?: HeldBy
 }
 
-/** See `Cordillera.watch`. */
+/** The result of `db.watch()`. Read its {@link Changes} with `for await`. */
 export class DatabaseWatch<K, V> implements AsyncIterableIterator<Changes<K, V>> {
-  /** Resolves with the version after which the watch sees every change. */
+  /**
+   * Resolves with the version after which the watch sees every change. Rejects if the watch fails
+   * or is closed before that.
+   */
   readonly started: Promise<number>
   readonly #watch: AttachedWatch
   readonly #codec: WatchCodec<K, V>

@@ -15,8 +15,12 @@ export interface WriteCondition {
   readonly ifVersion?: number | undefined
 }
 
+/** Options of `put` and of the `put` operations of a batch. */
 export interface TimeToLive {
-  /** The entry expires this many milliseconds after the write. By default it never expires. */
+  /**
+   * The entry expires this many milliseconds after the write: an integer from 1 up to 100 years. By
+   * default it never expires, even if the entry that it replaces would have.
+   */
   readonly ttl?: number | undefined
   /**
    * Instead of `ttl`: when the entry expires, in milliseconds since 1970 on the cluster's clock.
@@ -40,10 +44,12 @@ export interface AddOptions<K> extends KeyCallOptions<K>, WhileLocked {
    * If this call creates the counter, it expires after this many milliseconds. By default never.
    */
   readonly ttl?: number | undefined
+  /** Defaults to the key encoding of the database or sublevel. */
   readonly keyEncoding?: unknown
 }
 
 export interface TouchOptions<K> extends KeyCallOptions<K>, WriteCondition, WhileLocked {
+  /** Defaults to the key encoding of the database or sublevel. */
   readonly keyEncoding?: unknown
 }
 
@@ -51,9 +57,11 @@ export interface TouchOptions<K> extends KeyCallOptions<K>, WriteCondition, Whil
 export interface CheckOperation<K> {
   readonly type: 'check'
   readonly key: K
-  /** 0 requires that the key is absent. */
+  /** A version from `getEntry`, or 0 for an absent key. Otherwise `VERSION_MISMATCH`. */
   readonly ifVersion: number
+  /** Defaults to the key encoding of the database or sublevel. */
   readonly keyEncoding?: unknown
+  /** Check the key in this sublevel. */
   readonly sublevel?: object | null | undefined
 }
 

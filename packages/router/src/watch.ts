@@ -52,6 +52,7 @@ export interface WatchItem {
 /** The reason why a watch waits. `rangeId` is 0 if the range is unknown. */
 export interface HeldBy {
   readonly rangeId: RangeId
+  /** Either a commit to the watched keys has not finished, or the range does not answer. */
   readonly reason: 'transaction' | 'unavailable'
 }
 

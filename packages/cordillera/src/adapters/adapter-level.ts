@@ -4,8 +4,11 @@ import { badRequest, type Cordillera, type Sublevel } from '@cordillera/database
 // biome-ignore lint/suspicious/noExplicitAny: an adapter sets its own encodings
 export type AnyLevel = Cordillera<any, any> | Sublevel<any, any>
 
+/**
+ * An adapter throws `BAD_REQUEST` for an unknown option. Its calls fail as those of the database.
+ */
 export interface AdapterOptions {
-  /** The name of the sublevel that holds the adapter's entries. Defaults to the adapter's name. */
+  /** The name of the sublevel that holds the entries. Each adapter names its default. */
   readonly sublevel?: string | undefined
 }
 

@@ -25,7 +25,10 @@ export interface ConnectOptions<K, V> extends Omit<DatabaseOptions<K, V>, 'creat
   readonly keyspace?: string | undefined
   /** Use TLS. The directory holds `ca.crt`, and may hold `tls.crt` and `tls.key`. */
   readonly tlsDir?: string | undefined
-  /** Log in with the token in this file. It is read again when the token stops working. */
+  /**
+   * Log in with the token in this file. It is read again when the token stops working. Needs
+   * `tlsDir`.
+   */
   readonly tokenFile?: string | undefined
   /** Path of the file with the cluster's secret, if the cluster has one. */
   readonly clusterSecretFile?: string | undefined

@@ -10,13 +10,14 @@ import { open } from './open.js'
 export interface ImportOptions {
   /** The keyspace to fill if the target is a path. Defaults to `'default'`. */
   readonly keyspace?: string | undefined
-  /** Import even if the keyspace has entries, and replace those with the same keys. */
+  /** Also import into a keyspace with entries, and replace equal keys. Defaults to false. */
   readonly overwrite?: boolean | undefined
   /** Writes at most this many bytes of keys and values a second. No limit by default. */
   readonly bytesPerSecMax?: number | undefined
 }
 
 export interface ImportResult {
+  /** The number of keys that were copied. */
   readonly entries: number
   /** The total size of the keys and values. */
   readonly bytes: number
@@ -29,7 +30,8 @@ export interface ImportResult {
  * appears only when the import is complete. Other targets keep what an interrupted import wrote.
  *
  * Rejects with `CONFLICT` if the target has entries, with `DIRECTORY_IN_USE` if the source is open,
- * or with `DIRECTORY_INVALID` if it is damaged or cannot be read.
+ * or with `DIRECTORY_INVALID` if it is damaged or cannot be read. An entry above the limits stops
+ * it with `KEY_TOO_LARGE` or `VALUE_TOO_LARGE`.
  */
 export async function importLevel<K, V>(
   source: string,

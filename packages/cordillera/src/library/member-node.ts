@@ -14,7 +14,8 @@ import type { MemoryOptions } from './memory-options.js'
 
 /**
  * Any of these options, except `acceptDamage` and those for memory, makes the node listen as a
- * member of a cluster. They match the flags of `cordillera start`. Addresses are `host:port`.
+ * member of a cluster. They match the flags of `cordillera start`. Addresses are `host:port`, and
+ * all switches default to false.
  */
 export interface MemberOptions extends MemoryOptions {
   /** Address to listen on for other nodes and clients. Defaults to `127.0.0.1:7100`. */
@@ -27,9 +28,9 @@ export interface MemberOptions extends MemoryOptions {
   readonly httpHost?: string | readonly string[] | undefined
   /** Found a new cluster. Ignored if the directory already has data. */
   readonly init?: boolean | undefined
-  /** With `init`: the number of nodes to wait for. Defaults to 1. */
+  /** With `init`: the number of nodes to wait for, up to 100. Defaults to 1. */
   readonly initialNodes?: number | undefined
-  /** Number of ranges in a new cluster. Defaults to 1. Ranges split as they need to. */
+  /** Number of ranges in a new cluster, up to 10,000. Defaults to 1. Ranges split as needed. */
   readonly initialRanges?: number | undefined
   /** Peer addresses of the cluster to join. To found one, give every node the list of all nodes. */
   readonly join?: readonly string[] | undefined
@@ -41,7 +42,7 @@ export interface MemberOptions extends MemoryOptions {
   readonly insecure?: boolean | undefined
   /** Path of a file with a secret that all nodes share. It guards a peer port that has no TLS. */
   readonly clusterSecretFile?: string | undefined
-  /** Failure domains of this node, outermost first: `region=a,zone=b`. */
+  /** Failure domains of this node, outermost first: `region=a,zone=b`. None by default. */
   readonly locality?: string | undefined
   /** Refuse puts when less disk space than this is free. Defaults to 256. */
   readonly diskReserveMiB?: number | undefined

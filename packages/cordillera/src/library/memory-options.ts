@@ -1,11 +1,14 @@
 import { EMBEDDED_MEMORY_MIB, invalidConfig, MEMORY_MIB_MAX, MEMORY_MIB_MIN } from '@cordillera/runtime'
 
 export interface MemoryOptions {
-  /** Memory for all caches and write buffers together. Defaults to the minimum of 16. */
+  /** Memory for all caches and write buffers together, from 16 to 16,384. Defaults to 16. */
   readonly memoryMiB?: number | undefined
-  /** Bytes, as in `classic-level`. Raises the default of `memoryMiB` to what LevelDB would use. */
+  /**
+   * Bytes, as in `classic-level`. Raises the default of `memoryMiB` to what LevelDB would use.
+   * Defaults to 8 MiB.
+   */
   readonly cacheSize?: number | undefined
-  /** Like `cacheSize`. It counts twice, because LevelDB holds up to two write buffers. */
+  /** Like `cacheSize`, but it counts twice, as in LevelDB. Defaults to 4 MiB. */
   readonly writeBufferSize?: number | undefined
 }
 

@@ -28,7 +28,7 @@ export interface OpenOptions<K, V> extends Omit<DatabaseOptions<K, V>, keyof Mem
   readonly keyspace?: string | undefined
   /**
    * Do not share the directory. As in `classic-level`, opening fails with `LEVEL_LOCKED` if it is
-   * already open, and so does every other `open()` until this database closes.
+   * already open, and so does every other `open()` until this database closes. Defaults to false.
    */
   readonly exclusive?: boolean | undefined
   /**
@@ -50,7 +50,8 @@ const OPEN_OPTIONS = ['keyspace', 'exclusive', ...MEMBER_OPTIONS]
  * ports unless you pass {@link MemberOptions}.
  *
  * The database opens in the background, and operations wait for it. If opening fails, the error is
- * `LEVEL_DATABASE_NOT_OPEN` with a `cause`, such as `LEVEL_LOCKED` or `STATE_DAMAGED`.
+ * `LEVEL_DATABASE_NOT_OPEN` with a `cause`, such as `LEVEL_LOCKED`, `LEVEL_MISSING`,
+ * `LEVEL_EXISTS`, `DIRECTORY_INVALID` or `STATE_DAMAGED`.
  *
  * Databases at the same location share one node, even across threads and processes. The first one
  * runs it and sets its options. When that one is gone, another takes over.
@@ -61,8 +62,8 @@ const OPEN_OPTIONS = ['keyspace', 'exclusive', ...MEMBER_OPTIONS]
  * `createIfMissing` and `errorIfExists` apply to the keyspace, which exists if it was opened before
  * or has an entry.
  *
- * @throws Only for invalid arguments: `TypeError` for the location, `BAD_REQUEST` for an unknown
- * or invalid option.
+ * @throws Only for invalid arguments: `TypeError` for the location, `BAD_REQUEST` for an invalid or
+ * misspelt option. Any other unknown option makes opening fail.
  */
 export function open<KDefault = string, VDefault = string>(
   location: string,

@@ -3,7 +3,7 @@ import type { CopyOptions, PartOptions } from '@cordillera/database'
 export interface RestoreOptions extends PartOptions, CopyOptions {
   /** A time, or a version such as `at` of a backup. Defaults to the newest saved moment. */
   readonly at?: Date | number | undefined
-  /** Write the selected keyspace under this name. */
+  /** Write the selected keyspace under this name. Needs `keyspace` or `prefix`. */
   readonly toKeyspace?: string | undefined
   /**
    * If the target has keys among the selected ones: `refuse` (the default) fails with `CONFLICT`,
@@ -15,6 +15,6 @@ export interface RestoreOptions extends PartOptions, CopyOptions {
    * the users and roles if it has none. It is the default, except for a part, which has `skip`.
    */
   readonly config?: 'missing' | 'replace' | 'skip' | undefined
-  /** Check the files and compare them with the target, but write nothing. */
+  /** Check the files and compare them with the target, but write nothing. Defaults to false. */
   readonly dryRun?: boolean | undefined
 }

@@ -13,13 +13,16 @@ export type Scenario = (sim: Simulation) => Promise<void>
 export type FaultGroup = 'network' | 'crash' | 'disk' | 'loss' | 'ranges'
 
 export interface SimulateOptions {
-  /** One seed (`'17'`), or several. Defaults to `'1..10'`. `CORDILLERA_SEEDS` overrides it. */
+  /** One seed (`'17'`), or a range. Defaults to `'1..10'`. `CORDILLERA_SEEDS` overrides it. */
   readonly seeds?: string | undefined
   /** From 1 to 15. Defaults to 3. */
   readonly nodes?: number | undefined
   /** The number of ranges at the start, from 1 to 256. Defaults to 4. */
   readonly ranges?: number | undefined
-  /** The faults that strike at random. Defaults to all of them. `[]` gives a calm cluster. */
+  /**
+   * The faults that strike at random. Defaults to all of them, but without `loss` below three
+   * nodes. `[]` gives a calm cluster.
+   */
   readonly faults?: readonly FaultGroup[] | undefined
   /** A seed fails after this many virtual milliseconds. Defaults to 600,000. */
   readonly timeoutMs?: number | undefined
@@ -32,13 +35,15 @@ export interface SimulatedOptions<K, V> extends DatabaseOptions<K, V> {
 
 /** A new cluster that is ready for requests. It ends with the scenario, so close nothing. */
 export interface Simulation {
+  /** The seed of this run. `CORDILLERA_SEEDS` replays it. */
   readonly seed: number
   readonly nodes: readonly SimulatedMachine[]
   /** Returns the database that `connect()` would. Each one is a process of its own. */
   connect<K = string, V = string>(options?: SimulatedOptions<K, V>): Cordillera<K, V>
   /**
    * Kills the process of a database from {@link connect}. Its pending calls never settle, and
-   * nothing that it calls later reaches the cluster. A write that it has sent may still take effect.
+   * nothing that it calls later reaches the cluster. A write that it has sent may still take
+   * effect. Throws `BAD_REQUEST` for any other database.
    */
   // biome-ignore lint/suspicious/noExplicitAny: accepts a database with any encodings.
   kill(client: Cordillera<any, any>): void
@@ -63,7 +68,7 @@ export interface SimulatedMachine {
   open: Simulation['connect']
   /** Kills the process. Unsynced writes survive, and connections are reset. */
   kill(): void
-  /** Some unsynced writes are lost, and connections go silent. */
+  /** Stops the machine. Some unsynced writes are lost, and connections go silent. */
   losePower(): void
   /** Kills the process and empties the disks. After {@link start}, it joins as a new node. */
   loseDisks(): void
@@ -71,9 +76,13 @@ export interface SimulatedMachine {
   start(): void
   /** Freezes the machine. Its messages and timers wait for {@link resume}. */
   pause(): void
+  /** Undoes {@link pause}. */
   resume(): void
   /** Every sync takes this many milliseconds longer. 0 undoes it. */
   slowDisk(extraMs: number): void
-  /** Blocks the links to these machines in both directions. Clients still reach all of them. */
+  /**
+   * Blocks the links to these machines in both directions. Clients still reach all of them. Throws
+   * `BAD_REQUEST` unless it gets at least one of `sim.nodes`.
+   */
   cutFrom(...others: SimulatedMachine[]): void
 }
