@@ -1,11 +1,10 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import { connect } from 'cordillera'
 import { Etcd3 } from 'etcd3'
-import { LocalCluster } from '../tools/local-cluster.mjs'
-import { EtcdCluster, etcdVersion } from './etcd/etcd-cluster.mjs'
+import { besideEtcd } from './etcd/etcd-cluster.mjs'
 import { atLeast, atMost, exitCodeOf, printClaims, verdictsOf } from './support/claims.mjs'
 import { readFlags } from './support/flags.mjs'
-import { describeRun, makeRunDirectory, recordRun } from './support/run-record.mjs'
+import { describeRun, recordRun } from './support/run-record.mjs'
 
 /**
  * Counters, locks and sessions through `connect()`, beside three etcd nodes through gRPC. Each
@@ -22,18 +21,9 @@ const WARMUP_SECONDS = flags.quick ? 0.2 : 3
 /** Five times as many as a client sends at once. */
 const OVERLOAD_CALLS = flags.quick ? 5_000 : 20_000
 
-process.exitCode = await main()
+process.exitCode = await besideEtcd({ data: flags.data }, compare)
 
-async function main() {
-  const version = etcdVersion()
-  if (version === undefined) {
-    console.error('etcd is not installed. On Debian, run `apt-get install etcd-server`.')
-    return 1
-  }
-  const directory = makeRunDirectory(flags.data)
-  const cluster = await LocalCluster.create({ directory })
-  const etcdCluster = await EtcdCluster.create({ directory })
-  await Promise.all([cluster.start(), etcdCluster.start()])
+async function compare({ cluster, etcd: etcdCluster, version }) {
   const db = connect(cluster.nodes.map((node) => node.peerAddress))
   const etcd = new Etcd3({ hosts: etcdCluster.nodes[0].url })
   try {
@@ -49,7 +39,6 @@ async function main() {
   } finally {
     etcd.close()
     await db.close()
-    await Promise.all([cluster.close(), etcdCluster.close()])
   }
 }
 

@@ -1,10 +1,9 @@
-import { LocalCluster } from '../tools/local-cluster.mjs'
-import { EtcdCluster, etcdVersion } from './etcd/etcd-cluster.mjs'
+import { besideEtcd } from './etcd/etcd-cluster.mjs'
 import { NativeClient } from './native/native-client.mjs'
 import { readFlags } from './support/flags.mjs'
 import { VALUE_BYTES } from './support/keys.mjs'
 import { fill, measure } from './support/measure.mjs'
-import { describeRun, makeRunDirectory, recordRun } from './support/run-record.mjs'
+import { describeRun, recordRun } from './support/run-record.mjs'
 import { formatRows, median, reportErrors, rounded, summariseRatios } from './support/summary.mjs'
 
 /**
@@ -44,20 +43,11 @@ const COLUMNS = [
 ]
 const FIGURES = ['requestsPerSec', 'p50Ms', 'p99Ms', 'cpuMicrosPerRequest', 'clientCpuMicrosPerRequest']
 
-process.exitCode = await main()
+process.exitCode = await besideEtcd({ data: flags.data }, compare)
 
-async function main() {
-  const version = etcdVersion()
-  if (version === undefined) {
-    console.error('etcd is not installed. On Debian, run `apt-get install etcd-server`.')
-    return 1
-  }
-  const directory = makeRunDirectory(flags.data)
-  const cluster = await LocalCluster.create({ directory })
-  const etcd = await EtcdCluster.create({ directory })
+async function compare({ cluster, etcd, version }) {
   const clients = { etcd: new NativeClient(), cluster: new NativeClient() }
   try {
-    await Promise.all([cluster.start(), etcd.start()])
     const scenarios = []
     if (flags.only !== 'grpc') scenarios.push(...(await prepareHttp(cluster, etcd)))
     if (flags.only !== 'json') scenarios.push(...(await prepareClients(cluster, etcd, clients)))
@@ -66,7 +56,6 @@ async function main() {
     return report(version, scenarios, rounds)
   } finally {
     for (const client of Object.values(clients)) client.stop()
-    await Promise.all([cluster.close(), etcd.close()])
   }
 }
 

@@ -2,8 +2,8 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { keyAtFraction } from '@cordillera/ranges'
 import { LocalCluster } from '../tools/local-cluster.mjs'
 import { readFlags } from './support/flags.mjs'
+import { httpSender } from './support/http-sender.mjs'
 import { describeRun, makeRunDirectory, recordRun } from './support/run-record.mjs'
-import { STORES } from './support/stores.mjs'
 import { formatRows, median, rounded } from './support/summary.mjs'
 
 /**
@@ -28,7 +28,7 @@ class Writers {
   /** For each range, the start time of the latest acknowledged write. */
   #begunAt = new Array(RANGES).fill(0)
   #slowestMs = 0
-  #store
+  #http
   #isStopped = false
   #running
 
@@ -39,7 +39,7 @@ class Writers {
   }
 
   useGateways(nodes) {
-    this.#store = STORES.http({ urls: nodes.map(({ url }) => url) })
+    this.#http = httpSender(nodes.map(({ url }) => url))
   }
 
   takeSlowestMs() {
@@ -61,7 +61,8 @@ class Writers {
     for (let n = 0; !this.#isStopped; n++) {
       const begunAt = performance.now()
       // Only acknowledged writes count.
-      const isWritten = await this.#store.write(`${keyAtFraction(range / RANGES)}-${chain}-${n % 100}`, VALUE).then(
+      const path = `/v1/kv/${keyAtFraction(range / RANGES)}-${chain}-${n % 100}`
+      const isWritten = await this.#http.send('PUT', path, VALUE).then(
         () => true,
         () => false,
       )

@@ -1,38 +1,30 @@
 /** `npm run bench -- [NAME] [options]` runs one benchmark. `--list` shows them all. */
 const BENCHMARKS = {
   backup: 'backup and restore against a plain scan and load',
-  balance: 'rebalancing under a skewed load',
   builds: 'this build against other checkouts',
-  cold: 'gets from four times as much data as memory',
   consoles: 'the CPU that ten open consoles cost a node',
   coordination: 'counters, locks and sessions against etcd',
   embedded: 'open() against classic-level',
   etcd: 'three nodes against three etcd nodes, over JSON and gRPC',
   failover: 'how long writes wait when a node is killed or stops',
-  'fast-path': 'CPU time per request with and without the HTTP fast path',
   groups: 'the cost of 10,000 idle Raft groups',
   grow: 'speed, memory and disk as the data grows to 20 million entries',
   laggard: 'a node catches up after missing 200,000 writes',
   latency: 'round trips per operation on a slow network, against etcd',
-  memory: 'memory use over ten million puts',
-  misses: 'inline cache misses in V8',
-  native: 'puts, gets and batches through connect()',
   overload: 'more writes than the cluster can handle',
   processes: 'puts with --processes against one process',
   profile: 'CPU profile of the nodes under load',
-  ranges: 'throughput with 1, 16 and 256 ranges',
   scale: 'throughput with 3, 6 and 9 throttled nodes, against etcd',
   'scale-model': 'the same in the simulator, for up to 50 nodes',
   simulate: 'virtual seconds per real second in cordillera/simulate',
-  tls: 'PUT and GET with and without TLS',
   watch: 'the delay of watches against etcd, and their cost for writes',
-  ycsb: 'the core workloads of YCSB, over HTTP and through connect()',
+  ycsb: 'the core workloads of YCSB, against etcd',
 }
 
 const [name] = process.argv.slice(2)
 if (name === '--list') {
-  console.log('(no name)    PUT and GET over HTTP against a bare server')
-  for (const [each, what] of Object.entries(BENCHMARKS)) console.log(`${each.padEnd(11)}  ${what}`)
+  console.log('(no name)     PUT and GET over HTTP against a bare server')
+  for (const [each, what] of Object.entries(BENCHMARKS)) console.log(`${each.padEnd(12)}  ${what}`)
 } else if (name === undefined || name.startsWith('-')) {
   await import('./against-bare.mjs')
 } else if (Object.hasOwn(BENCHMARKS, name)) {

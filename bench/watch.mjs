@@ -1,12 +1,11 @@
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import { setTimeout as pause } from 'node:timers/promises'
-import { LocalCluster } from '../tools/local-cluster.mjs'
-import { EtcdCluster, etcdVersion } from './etcd/etcd-cluster.mjs'
+import { besideEtcd } from './etcd/etcd-cluster.mjs'
 import { readFlags } from './support/flags.mjs'
 import { KEY_KINDS, VALUE_BYTES } from './support/keys.mjs'
 import { measure } from './support/measure.mjs'
-import { describeRun, makeRunDirectory, recordRun } from './support/run-record.mjs'
+import { describeRun, recordRun } from './support/run-record.mjs'
 import { formatRows, median, reportErrors, rounded } from './support/summary.mjs'
 import { CLIENTS } from './watch/clients.mjs'
 
@@ -39,30 +38,17 @@ const WRITE_COLUMNS = [
   ['of unwatched', 'ratio', 2],
 ]
 
-process.exitCode = await main()
+process.exitCode = await besideEtcd({ data: flags.data, initialRanges: flags.ranges }, compare)
 
-async function main() {
-  const version = etcdVersion()
-  if (version === undefined) {
-    console.error('etcd is not installed. On Debian, run `apt-get install etcd-server`.')
-    return 1
-  }
-  const directory = makeRunDirectory(flags.data)
-  const cluster = await LocalCluster.create({ directory, initialRanges: flags.ranges })
-  const etcd = await EtcdCluster.create({ directory })
-  try {
-    await Promise.all([cluster.start(), etcd.start()])
-    const delays = await compareDelays(cluster, etcd)
-    console.log(`${formatRows(delays, DELAY_COLUMNS)}\n`)
-    const writes = await compareWrites(cluster)
-    console.log(formatRows(writes, WRITE_COLUMNS))
-    const { rounds, ranges, pause: pauseMs } = flags
-    if (!flags.quick)
-      recordRun({ ...describeRun(), benchmark: 'watch', etcd: version, rounds, ranges, pauseMs, delays, writes })
-    return reportErrors(writes)
-  } finally {
-    await Promise.all([cluster.close(), etcd.close()])
-  }
+async function compare({ cluster, etcd, version }) {
+  const delays = await compareDelays(cluster, etcd)
+  console.log(`${formatRows(delays, DELAY_COLUMNS)}\n`)
+  const writes = await compareWrites(cluster)
+  console.log(formatRows(writes, WRITE_COLUMNS))
+  const { rounds, ranges, pause: pauseMs } = flags
+  if (!flags.quick)
+    recordRun({ ...describeRun(), benchmark: 'watch', etcd: version, rounds, ranges, pauseMs, delays, writes })
+  return reportErrors(writes)
 }
 
 /** Watches at each node in turn. The scenarios alternate, so that all see the same machine. */

@@ -1,8 +1,10 @@
 import { execFileSync, spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { closeSync, openSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
-import { cpuSecondsOf, freePorts } from '../../tools/local-cluster.mjs'
+import { cpuSecondsOf, freePorts, LocalCluster } from '../../tools/local-cluster.mjs'
+import { makeRunDirectory } from '../support/run-record.mjs'
 
 /** Returns undefined if etcd is not installed. */
 export function etcdVersion() {
@@ -10,6 +12,27 @@ export function etcdVersion() {
     return /etcd Version: (\S+)/.exec(execFileSync('etcd', ['--version']).toString())?.[1]
   } catch {
     return undefined
+  }
+}
+
+/**
+ * Runs `compare` while three Cordillera nodes and three etcd nodes are up on the same disk. Returns
+ * its result as the exit code.
+ */
+export async function besideEtcd({ data, initialRanges = undefined }, compare) {
+  const version = etcdVersion()
+  if (version === undefined) {
+    console.error('etcd is not installed. On Debian, run `apt-get install etcd-server`.')
+    return 1
+  }
+  const directory = makeRunDirectory(data)
+  const cluster = await LocalCluster.create({ directory, initialRanges })
+  const etcd = await EtcdCluster.create({ directory })
+  try {
+    await Promise.all([cluster.start(), etcd.start()])
+    return await compare({ cluster, etcd, version })
+  } finally {
+    await Promise.all([cluster.close(), etcd.close()])
   }
 }
 
@@ -63,6 +86,7 @@ function leads({ header, leader }) {
 
 class EtcdProcess {
   #child
+  #exited
 
   constructor({ name, url, listenUrl, peerUrl }, directory, initialCluster) {
     this.name = name
@@ -85,6 +109,7 @@ class EtcdProcess {
     const flags = Object.entries(this.flags).flatMap(([flag, value]) => [`--${flag}`, value])
     this.#child = spawn('etcd', flags, { stdio: ['ignore', output, output] })
     closeSync(output)
+    this.#exited = once(this.#child, 'exit')
     process.once('exit', () => this.#child.kill('SIGKILL'))
   }
 
@@ -111,9 +136,7 @@ class EtcdProcess {
   }
 
   kill() {
-    return new Promise((resolve) => {
-      this.#child.once('exit', resolve)
-      this.#child.kill('SIGKILL')
-    })
+    this.#child.kill('SIGKILL')
+    return this.#exited
   }
 }

@@ -33,7 +33,6 @@ async function measure(job) {
     if (isOpen) latencies.record(ms)
   })
   await new Promise((resolve) => load.on('start', resolve))
-  if (job.tlsOptions !== undefined) await untilConnected(load, job.connections)
   await pause(job.warmupSeconds)
   process.send({ kind: 'opened' })
   isOpen = true
@@ -55,25 +54,11 @@ async function measure(job) {
   }
 }
 
-/** Keeps TLS handshakes out of the measurement. Gives up at the first error. */
-function untilConnected(load, connections) {
-  const answered = new Set()
-  return new Promise((resolve) => {
-    load.once('reqError', resolve).on('response', function onResponse(client) {
-      if (answered.add(client).size < connections) return
-      load.off('response', onResponse)
-      resolve(undefined)
-    })
-  })
-}
-
-function options({ urls, method, kind, keys, connections, keyspace, api, tlsOptions, headers }) {
+function options({ urls, method, kind, keys, connections, keyspace, api }) {
   const shares = dealRequests({ method, kind, keys, connections, keyspace, api })
   return {
     url: urls,
     connections,
-    tlsOptions,
-    headers,
     timeout: 10,
     setupClient: (client) => client.setRequests(shares.shift()),
   }

@@ -1,44 +1,38 @@
-import { createHash } from 'node:crypto'
+import { createHash, randomBytes } from 'node:crypto'
 import { serveJobs } from '../support/job-process.mjs'
 import { Latencies } from '../support/latencies.mjs'
-import { STORES } from '../support/stores.mjs'
+import { STORES } from './stores.mjs'
 import { Chooser } from './workloads.mjs'
 
 /** The YCSB load generator, controlled by `ycsb.mjs`. A failed operation ends the run. */
 const VALUE_BYTES = 1024
-const VALUES = Array.from({ length: 256 }, (_, i) => Buffer.alloc(VALUE_BYTES, `${i} `))
+/** Random text, which hardly compresses. */
+const VALUES = Array.from({ length: 256 }, () => Buffer.from(randomBytes((VALUE_BYTES * 3) / 4).toString('base64')))
 
-let store
+/** The stores of one system, by API. They hold the same records. */
+let stores
 let count = 0
 
 const keyOf = (record) => `user${createHash('sha1').update(`${record}`).digest('hex').slice(0, 20)}`
 const anyValue = () => VALUES[Math.floor(Math.random() * VALUES.length)]
 
 serveJobs({
-  open({ via, addresses, urls }) {
-    store = STORES[via]({ addresses, urls })
+  open({ system, addresses, urls }) {
+    const { client, http } = STORES[system]
+    stores = { client: client(addresses), http: http(urls) }
   },
 
-  async load({ records, chains }) {
-    const startedAt = performance.now()
-    const latencies = new Latencies()
-    await inChains(
-      chains,
-      () => count < records,
-      latencies,
-      () => store.write(keyOf(count++), anyValue()),
-    )
-    return { ...figuresOf(latencies), perSecond: (records * 1_000) / (performance.now() - startedAt) }
+  load({ records, chains }) {
+    const insert = () => stores.client.write(keyOf(count++), anyValue())
+    return measure(chains, () => count < records, insert)
   },
 
-  async run({ workload, chains, seconds }) {
+  run({ workload, via, chains, seconds }) {
+    const store = stores[via]
     const chooser = new Chooser(workload, count)
     const inserting = new Set()
     const operations = {
-      read: async () => {
-        const value = await store.read(keyOf(chooser.record()))
-        if (value?.length !== VALUE_BYTES) throw new Error('a record is missing or truncated')
-      },
+      read: async () => checkValue(await store.read(keyOf(chooser.record()))),
       update: () => store.write(keyOf(chooser.record()), anyValue()),
       insert: async () => {
         const record = count++
@@ -47,38 +41,44 @@ serveJobs({
         inserting.delete(record)
         chooser.count = Math.min(count, ...inserting)
       },
-      scan: () => store.scan(keyOf(chooser.record()), chooser.scanRecords()),
+      scan: async () => {
+        const limit = chooser.scanRecords()
+        const values = await store.scan(keyOf(chooser.record()), limit)
+        if (values.length === 0 || values.length > limit) throw new Error(`${values.length} of ${limit} were scanned`)
+        for (const value of values) checkValue(value)
+      },
       modify: async () => {
         const key = keyOf(chooser.record())
-        await store.read(key)
+        checkValue(await store.read(key))
         await store.write(key, anyValue())
       },
     }
-    const latencies = new Latencies()
     const endsAt = performance.now() + seconds * 1_000
-    await inChains(
-      chains,
-      () => performance.now() < endsAt,
-      latencies,
-      () => operations[chooser.operation()](),
-    )
-    return { ...figuresOf(latencies), perSecond: latencies.count / seconds }
+    const operate = () => operations[chooser.operation()]()
+    return measure(chains, () => performance.now() < endsAt, operate)
   },
-
-  close: () => store.close(),
 })
 
-async function inChains(chains, shouldContinue, latencies, run) {
+function checkValue(value) {
+  if (value?.length !== VALUE_BYTES) throw new Error('a record is missing or truncated')
+}
+
+/** Keeps `chains` operations in flight. The time runs until the last of them has ended. */
+async function measure(chains, shouldContinue, operate) {
+  const latencies = new Latencies()
+  const openedAt = performance.now()
   const chain = async () => {
     while (shouldContinue()) {
       const startedAt = performance.now()
-      await run()
+      await operate()
       latencies.record(performance.now() - startedAt)
     }
   }
   await Promise.all(Array.from({ length: chains }, chain))
-}
-
-function figuresOf(latencies) {
-  return { p50Ms: latencies.percentile(50), p99Ms: latencies.percentile(99) }
+  return {
+    operations: latencies.count,
+    perSecond: (latencies.count * 1_000) / (performance.now() - openedAt),
+    p50Ms: latencies.percentile(50),
+    p99Ms: latencies.percentile(99),
+  }
 }

@@ -1,4 +1,4 @@
-import { Zipf } from '../support/zipf.mjs'
+import { Zipf } from './zipf.mjs'
 
 /**
  * The core workloads from Cooper et al., "Benchmarking Cloud Serving Systems with YCSB", SoCC 2010.

@@ -36,6 +36,13 @@ test('the backup benchmark runs', { timeout: 120_000 }, async () => {
   expect(stdout).not.toContain('NaN')
 })
 
+test('the YCSB benchmark runs', { timeout: 120_000 }, async () => {
+  const options = ['ycsb', '--quick', '--data', scratchDirectory()]
+  const { stdout } = await promisify(execFile)(process.execPath, [bench, ...options])
+  expect(stdout.match(/^[A-F] (client|http) +\d/gm)).toHaveLength(12)
+  expect(stdout).not.toContain('NaN')
+})
+
 test('the coordination benchmark runs', { timeout: 120_000 }, async () => {
   const options = ['coordination', '--quick', '--data', scratchDirectory()]
   const { stdout } = await promisify(execFile)(process.execPath, [bench, ...options])

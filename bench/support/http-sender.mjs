@@ -1,0 +1,25 @@
+import { Agent, request } from 'node:http'
+
+/** Sends requests to each of `urls` in turn. `send` resolves to the body, or rejects on failure. */
+export function httpSender(urls) {
+  const agent = new Agent({ keepAlive: true })
+  const bases = urls.map((url) => new URL(url))
+  let next = 0
+  const send = (method, path, body) => {
+    const { hostname, port } = bases[next++ % bases.length]
+    return new Promise((resolve, reject) => {
+      const sent = request({ hostname, port, path, method, agent }, (answer) => {
+        const chunks = []
+        answer.on('data', (chunk) => chunks.push(chunk))
+        answer.on('error', reject)
+        answer.on('end', () => {
+          if (answer.statusCode < 300) resolve(Buffer.concat(chunks))
+          else reject(new Error(`${method} ${path}: ${answer.statusCode} ${Buffer.concat(chunks)}`))
+        })
+      })
+      sent.on('error', reject)
+      sent.end(body)
+    })
+  }
+  return { send, close: () => agent.destroy() }
+}
