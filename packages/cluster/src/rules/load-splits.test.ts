@@ -35,7 +35,7 @@ it.each<[string, Partial<SmallPicture>]>([
   ['wait no-sample', { ranges: [{ on: [1, 2, 3], readsPerSec: 9_000 }] }],
   [
     'wait leader-shedding',
-    { ranges: [ledBy(1, 9_000), ledBy(1, 8_000)], underWay: [{ kind: 'transfer-leader', rangeId: 3, from: 1, to: 2 }] },
+    { ranges: [ledBy(1, 9_000), ledBy(1, 6_000)], underWay: [{ kind: 'transfer-leader', rangeId: 3, from: 1, to: 2 }] },
   ],
 ])('explains why it does not split: %s', (expected, changes) => {
   expect(operatorsOf(changes).filter(({ kind }) => kind === 'split')).toEqual([])
@@ -59,7 +59,7 @@ it('cuts off a third if the range has three shares of the load, and a half if it
 })
 
 it('splits one range of a node at a time', () => {
-  const ranges = [1, 1, 2, 3].map((leader) => ledBy(leader, 4_000))
+  const ranges = [ledBy(1, 4_000), ledBy(1, 4_000), ledBy(2, 3_350), ledBy(3, 3_350)]
   expect(operatorsOf({ ranges })).toEqual([{ kind: 'split', rangeId: 2, key }])
 })
 

@@ -13,7 +13,7 @@ export const SETTLING_MS = 9_000
 /** A node has room if its utilization is this far below the busy node's. */
 const ROOM_MIN = 0.15
 /** Halves have smaller batches, so each operation takes more CPU time. This is the share. */
-const SPLIT_COST = { read: 0.1, write: 0.3 }
+export const SPLIT_COST = 0.3
 /** A split must promise this much more throughput after its cost, because balance is never exact. */
 const GAIN_MIN = 0.15
 /** A range that has stayed whole this long needs more, or noise would split it sooner or later. */
@@ -45,17 +45,11 @@ export function chooseEarlyLoadSplit(cluster: Projection, range: ProjectedRange)
   return isTooBusy ? chooseLoadSplit(cluster, range) : 'below-limits'
 }
 
-/**
- * The gain and cost of splitting, as shares. `gain` is the extra throughput if `load`, the bottleneck,
- * fell to the mean. `cost` is the extra CPU time of smaller batches.
- */
+/** `gain` is the share by which throughput would grow if `load`, the bottleneck, fell to the mean. */
 export function splitOutlook(cluster: Projection, range: ProjectedRange, load: number) {
-  const { readsPerSec } = range.picture
-  const writes = range.load - readsPerSec + (range.voters.length - 1) * range.followerLoad
-  const cost = (readsPerSec * SPLIT_COST.read + writes * SPLIT_COST.write) / (readsPerSec + writes)
   const gain = load / cluster.meanLoad - 1
   const isCalm = cluster.picture.nowMs - Math.max(range.picture.lastChangedMs, cluster.lastUpMs) >= CALM_MS
-  return { gain, cost, pays: 1 + gain >= (1 + cost) * (1 + (isCalm ? CALM_GAIN_MIN : GAIN_MIN)) }
+  return { gain, pays: 1 + gain >= (1 + SPLIT_COST) * (1 + (isCalm ? CALM_GAIN_MIN : GAIN_MIN)) }
 }
 
 function whyNoRoom(cluster: Projection, leader: ProjectedNode): RefusalCode | undefined {
