@@ -3,6 +3,7 @@ import { once } from 'node:events'
 import { connect } from 'cordillera'
 import { expect, test } from 'vitest'
 import { bin } from '../../tools/local-cluster.mjs'
+import { runScript } from '../support/run-script.js'
 import { afterTest, startCluster } from '../support/scratch.js'
 import { outliveStoppedHolder } from '../support/stopped-holder.js'
 
@@ -21,4 +22,11 @@ test('lock run kills a command and its children that ignore SIGTERM, once the no
   node.child!.kill('SIGSTOP')
   // The pipe closes only when `sleep` has ended too.
   expect(await once(run, 'close')).toEqual([75, null])
+})
+
+test('lock run releases the lock of a command that fails after its fence has passed', async () => {
+  const node = (await startCluster({ nodes: 1 })).nodes[0]!
+  const args = ['lock', 'run', 'job', '--ttl-ms', '10000', '--endpoint', node.url, '--', 'sh', '-c', 'sleep 14; exit 3']
+  expect(await runScript(bin, args)).toMatchObject({ code: 3 })
+  expect((await node.json('/v1/locks?name=job')).queue).toEqual([])
 })

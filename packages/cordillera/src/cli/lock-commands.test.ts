@@ -1,4 +1,4 @@
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
@@ -97,24 +97,32 @@ it.each([
   expect(await http(method, `/v1/locks?${query}`)).toMatchObject({ status })
 })
 
-it('lock run waits its turn, exits with the status of its command, and releases the lock', async () => {
+it('lock run waits its turn, and releases the lock', async () => {
   const lock = await db.session().lock('job')
   expect(await cli('lock run job --wait-ms 0', 'true')).toMatchObject({
     status: 75,
     err: expect.stringContaining('LOCK_HELD'),
   })
-  const waiting = cli(
-    'lock run job',
-    `test "$LOCK_UNTIL" -gt "$LOCK_TOKEN" -a "$LOCK_TOKEN" -gt ${lock.token} && exit 3`,
-  )
+  const waiting = cli('lock run job', `test "$LOCK_UNTIL" -gt "$LOCK_TOKEN" -a "$LOCK_TOKEN" -gt ${lock.token}`)
   await untilQueued('job', 2)
   await lock.release()
-  expect(await waiting).toMatchObject({ status: 3, err: '' })
+  expect(await waiting).toMatchObject({ status: 0, err: '' })
   expect(await cli('lock run job -- /no/such/command')).toMatchObject({
     status: 1,
     err: expect.stringContaining('cannot run'),
   })
   await untilQueued('job', 0)
+})
+
+it('lock run exits with the status of a failed command, whose writes may still be in flight', async () => {
+  const printed = `${path}/until`
+  expect(await cli('lock run failing', `echo $LOCK_UNTIL > ${printed}; exit 3`)).toMatchObject({
+    status: 3,
+    err: expect.stringContaining('the lock stays'),
+  })
+  const { queue } = await http('GET', '/v1/locks?name=failing')
+  expect(queue).toHaveLength(1)
+  expect(queue[0].expiresAt * 1_000).toBeGreaterThanOrEqual(Number(readFileSync(printed, 'utf8')))
 })
 
 it('lock break stops the command at its next renewal', async () => {

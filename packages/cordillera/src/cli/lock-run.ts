@@ -2,8 +2,9 @@ import { spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { constants, hostname } from 'node:os'
 import type { GrantedLock } from '@cordillera/api'
-import { CordilleraError, every, hasCode } from '@cordillera/base'
+import { CordilleraError, every, hasCode, roughDuration } from '@cordillera/base'
 import { isTransient, renewalMs, safeMs } from '@cordillera/coordination'
+import { TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { delay, invalidConfig, messageOf, SystemClock } from '@cordillera/runtime'
 import { queryOf } from './api-client.js'
 import { type CommandContext, ExitStatus } from './command-context.js'
@@ -28,7 +29,13 @@ export async function lockRun(context: CommandContext): Promise<void> {
     const granted = await lock.acquire(parseMs('--wait-ms', context.flags.waitMs), interrupt.signal)
     const running = start(context, granted)
     onSignal = running.kill
-    throw new ExitStatus(await supervise(lock, running, context))
+    const status = await supervise(lock, running, context)
+    // The command may have failed because a write with `LOCK_UNTIL` got no answer.
+    if (status !== 0 && !lock.hasPassed(granted.until)) {
+      lock.abandon()
+      context.io.err(`cordillera: the command failed, so the lock stays for up to ${roughDuration(lock.ttlMs)}\n`)
+    }
+    throw new ExitStatus(status)
   } catch (error) {
     if (interrupt.signal.aborted) throw new ExitStatus(statusOf(interrupt.signal.reason))
     if (!hasCode(error, 'LOCK_HELD') && !hasCode(error, 'LOCK_LOST')) throw error
@@ -108,6 +115,8 @@ class HttpLock {
   #token: number | undefined
   /** When the last successful request was sent. */
   #sentAtMs = 0
+  /** The version of the last successful renewal. */
+  #renewedAt = 0
 
   constructor({ client, args: [name], flags }: CommandContext) {
     this.ttlMs = parseMs('--ttl-ms', flags.ttlMs)
@@ -156,7 +165,12 @@ class HttpLock {
     }
   }
 
-  /** A command that was stopped may have left a write in flight, so the lock must end by itself. */
+  /** True if the next holder's reads certainly come after this timestamp. */
+  hasPassed(timestamp: number): boolean {
+    return this.#renewedAt >= timestamp
+  }
+
+  /** Lets the lock end by itself. Only that protects the next holder from a write in flight. */
   abandon(): void {
     this.#token = undefined
   }
@@ -182,6 +196,7 @@ class HttpLock {
     const request = { method: 'POST', body: this.#value, signal, silenceMs }
     const { value } = await this.#failover.client.json<GrantedLock>(`/v1/locks${query}`, request)
     this.#token = value.token
+    this.#renewedAt = value.until - value.ttlMs * TIMESTAMPS_PER_MS
     this.#sentAtMs = sentAtMs
     return value
   }
