@@ -35,9 +35,9 @@ export class KeyvCordillera extends EventEmitter {
     return this.#level.has(this.#prefix + key)
   }
 
-  /** `ttl` is in milliseconds. Without it, or with 0, the entry never expires. */
+  /** `ttl` is in milliseconds. By default or with 0, it never ends. A negative one ends at once. */
   async set(key: string, value: string, ttl?: number): Promise<void> {
-    await this.#level.put(this.#prefix + key, value, ttlOf(ttl))
+    await this.#level.put(this.#prefix + key, value, ttlOf(typeof ttl === 'number' && ttl < 0 ? 1 : ttl))
   }
 
   /** Resolves to true if the key existed. */

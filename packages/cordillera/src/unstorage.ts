@@ -12,7 +12,9 @@ export interface DriverOptions extends AdapterOptions {
  */
 export function cordilleraDriver(db: AnyLevel, options: DriverOptions = {}): Driver<DriverOptions> {
   const level = adapterLevel(db, 'unstorage', options, ['ttl'])
-  const expiry = (call: TransactionOptions = {}) => ttlOf((call.ttl ?? options.ttl ?? 0) * 1000)
+  const byDefault = ttlOf(options.ttl, 1_000)
+  const expiry = ({ ttl }: TransactionOptions = {}) =>
+    ttl === undefined || ttl === null ? byDefault : ttlOf(ttl, 1_000)
   return {
     name: 'cordillera',
     options,

@@ -20,7 +20,9 @@ export function adapterLevel(db: AnyLevel, name: string, options: AdapterOptions
   return (db as Cordillera).sublevel(options.sublevel ?? name)
 }
 
-/** Other libraries use fractions, and 0 or less for entries that never expire. */
-export function ttlOf(ms: number | undefined): { ttl?: number } {
-  return ms !== undefined && ms > 0 && Number.isFinite(ms) ? { ttl: Math.ceil(ms) } : {}
+/** Other libraries use fractions, and 0 for entries that never expire. Throws BAD_REQUEST. */
+export function ttlOf(ttl: unknown, unitMs = 1): { ttl?: number } {
+  if (ttl === undefined || ttl === null || ttl === 0 || ttl === Number.POSITIVE_INFINITY) return {}
+  if (typeof ttl === 'number' && ttl > 0) return { ttl: Math.ceil(ttl * unitMs) }
+  throw badRequest('ttl must be a positive number, or 0 for an entry that never expires')
 }

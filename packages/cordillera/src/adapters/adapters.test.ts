@@ -68,6 +68,20 @@ describe.each([
     expect([await storage.hasItem('b'), await storage.getItem('b')]).toEqual([false, null])
   })
 
+  it.each([Number.NaN, '60', true])('a ttl of %o is refused', async (ttl) => {
+    const refusal = expect.objectContaining({ code: 'BAD_REQUEST' })
+    await expect(new KeyvCordillera(db).set('a', '1', ttl as number)).rejects.toEqual(refusal)
+    await expect(createStorage({ driver: cordilleraDriver(db) }).setItem('a', 1, { ttl })).rejects.toEqual(refusal)
+    expect(() => cordilleraDriver(db, { ttl: ttl as number })).toThrow(refusal)
+  })
+
+  it('a negative ttl has ended for Keyv, and is refused for unstorage', async () => {
+    const store = new KeyvCordillera(db)
+    await store.set('ended', '1', -1)
+    await expect.poll(() => store.has('ended')).toBe(false)
+    expect(() => cordilleraDriver(db, { ttl: -1 })).toThrow('ttl must be a positive number')
+  })
+
   it('unstorage reports the changes of others, and expiry', async () => {
     const [one, other] = [1, 2].map(() => createStorage({ driver: cordilleraDriver(db, { sublevel: 'watched' }) }))
     const seen: string[] = []
