@@ -42,6 +42,7 @@ export { describeOwner, type Owner, SHARING, tryReadOwner, writeOwner } from './
 export { invalidConfig, isError, messageOf } from './errors.js'
 export { ClassicLevelEngine } from './leveldb/classic-level-engine.js'
 export { type ForeignSpan, type ReadPages, withForeignDatabase } from './leveldb/foreign-database.js'
+export { createTemporaryFolder, type TemporaryFolder } from './leveldb/temporary-folder.js'
 export { type MachineSettings, planMachine } from './machine/machine-plan.js'
 export { PLAN_VARIABLE } from './machine/messages.js'
 export { Siblings } from './machine/siblings.js'

@@ -1,12 +1,13 @@
 import type { Buffer } from 'node:buffer'
 import { constants } from 'node:fs'
-import { copyFile, mkdir, mkdtemp, readdir, rm, symlink } from 'node:fs/promises'
+import { copyFile, mkdir, readdir, symlink } from 'node:fs/promises'
 import { constants as osConstants, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
 import { ClassicLevel } from 'classic-level'
 import { isOpenInThisProcess } from '../directory/directory-lock.js'
 import { causeChain, invalidConfig, messageOf } from '../errors.js'
+import { createTemporaryFolder } from './temporary-folder.js'
 import { verifyForeignFiles } from './verify-foreign-files.js'
 
 const DATA_FILE = /^(?:CURRENT|MANIFEST-\d+|\d+\.(?:ldb|sst|log))$/
@@ -26,7 +27,7 @@ export type ReadPages = (span: ForeignSpan, pageBytesMax?: number) => AsyncGener
  * `DISK_FULL` for the temporary directory.
  */
 export async function withForeignDatabase<T>(source: string, use: (read: ReadPages) => Promise<T>): Promise<T> {
-  const scratch = await mkdtemp(join(tmpdir(), 'cordillera-import-')).catch((cause) => {
+  const scratch = await createTemporaryFolder('import').catch((cause) => {
     if (isOutOfSpace(cause)) throw noRoomFor(source, cause)
     const problem = `the temporary directory ${tmpdir()} cannot be used (${cause.code})`
     throw invalidConfig(`${problem}. Set TMPDIR to a writable directory with room for a copy of ${source}`, cause)
@@ -40,12 +41,12 @@ export async function withForeignDatabase<T>(source: string, use: (read: ReadPag
   let lock: ClassicLevel | undefined
   let copy: Database | undefined
   try {
-    lock = await tryLock(source, join(scratch, 'lock')).catch(fail)
-    copy = await openCopy(source, scratch).catch(fail)
+    lock = await tryLock(source, join(scratch.path, 'source-lock')).catch(fail)
+    copy = await openCopy(source, scratch.path).catch(fail)
     return await use((span, bytesMax = PAGE_BYTES) => pagesOf(copy!, span, Math.min(bytesMax, PAGE_BYTES), fail))
   } finally {
     await Promise.allSettled([copy?.close(), lock?.close()])
-    await rm(scratch, { recursive: true, force: true })
+    await scratch.remove()
   }
 }
 

@@ -1,4 +1,3 @@
-import { rm } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
 import {
   type Created,
@@ -92,7 +91,7 @@ async function withDirectory<T>(path: string, isDryRun: boolean, use: (store: Ba
   const fill = (staging: string) => withLocalStore(staging, 'new', use)
   if (isDryRun && !(await holdsDatabase(path))) {
     const folder = await makeTemporaryFolder()
-    return fill(folder).finally(() => rm(folder, { recursive: true, force: true }))
+    return fill(folder.path).finally(folder.remove)
   }
   return (await pathExists(path)) ? withLocalStore(path, 'any', use) : fillNewDirectory(path, 'restoring', fill)
 }

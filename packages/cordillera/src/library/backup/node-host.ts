@@ -1,14 +1,20 @@
 import { Buffer } from 'node:buffer'
 import { webcrypto } from 'node:crypto'
 import { constants } from 'node:fs'
-import { link, mkdir, mkdtemp, open, readdir, rename, rm, statfs } from 'node:fs/promises'
+import { link, mkdir, open, readdir, rename, rm, statfs } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
 import * as zlib from 'node:zlib'
 import type { Codec, Files, Host, Scratch } from '@cordillera/backup'
 import { CordilleraError } from '@cordillera/base'
-import { messageOf, RunningClock, syncDirectory } from '@cordillera/runtime'
+import {
+  createTemporaryFolder,
+  messageOf,
+  RunningClock,
+  syncDirectory,
+  type TemporaryFolder,
+} from '@cordillera/runtime'
 import { ClassicLevel } from 'classic-level'
 
 const { O_CREAT, O_NOFOLLOW = 0, O_NONBLOCK = 0, O_RDONLY, O_TRUNC, O_WRONLY } = constants
@@ -100,12 +106,12 @@ const codec: Codec = {
     Buffer.from(await webcrypto.subtle.digest('SHA-256', bytes as Buffer<ArrayBuffer>)).toString('hex'),
 }
 
-export function makeTemporaryFolder(): Promise<string> {
-  return mkdtemp(join(tmpdir(), 'cordillera-restore-')).catch(failAt(`${tmpdir()} (TMPDIR)`))
+export function makeTemporaryFolder(): Promise<TemporaryFolder> {
+  return createTemporaryFolder('restore').catch(failAt(`${tmpdir()} (TMPDIR)`))
 }
 
 async function openScratch(): Promise<Scratch> {
-  const folder = await makeTemporaryFolder()
+  const { path: folder, remove } = await makeTemporaryFolder()
   const fail = failAt(`${folder} (TMPDIR)`)
   const db = new ClassicLevel<Buffer, Uint8Array>(folder, { keyEncoding: 'buffer', valueEncoding: 'view' })
   const bytesOf = (key: string): Buffer => Buffer.from(key, 'latin1')
@@ -121,7 +127,7 @@ async function openScratch(): Promise<Scratch> {
         await values.close()
       }
     },
-    close: () => db.close().finally(() => rm(folder, { recursive: true, force: true })),
+    close: () => db.close().finally(remove),
   }
 }
 
