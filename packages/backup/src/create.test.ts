@@ -65,6 +65,17 @@ it('counts only backups of the same cluster and part for keep', async () => {
   expect(rig.source.recorded).toHaveLength(3)
 })
 
+it('refuses a part without entries, unless it has had some', async () => {
+  const rig = smallRig()
+  await expect(rig.backUp({ part: { keyspace: 'typo', prefix: '' } })).rejects.toMatchObject({ code: 'NOT_FOUND' })
+  expect([await rig.folders(), rig.source.openSnapshots]).toEqual([[], 0])
+  const part = { keyspace: 'k', prefix: 'a' }
+  await rig.backUp({ part })
+  rig.source.set({ 'k\0a': null })
+  expect(await rig.backUp({ part })).toMatchObject({ entries: 0 })
+  expect(await rig.restored()).toEqual([])
+})
+
 it('keeps the newer of two backups that run at once', async () => {
   const rig = smallRig()
   // Both have their final names before either applies `keep`.

@@ -25,7 +25,7 @@ import {
   tryFile,
   tryReadManifest,
 } from './location.js'
-import { cutAt, type Part, spansOf } from './part.js'
+import { cutAt, emptyPart, type Part, spansOf } from './part.js'
 import type { Host, Store } from './ports.js'
 
 export interface CreateOptions extends JobOptions {
@@ -73,6 +73,8 @@ export function createBackup(host: Host, store: Store, location: string, options
       const writer = new ChunkWriter(job, store, partial, previous)
       const { config, to } = await writer.copy(part, base !== undefined)
       const { chunks } = writer
+      // A part that has had entries may become empty. Otherwise its name is probably mistyped.
+      if (part !== null && chunks.length === 0 && last === undefined) throw emptyPart('the database', part)
       const bytes = encodeManifest({
         clusterId,
         part,

@@ -106,6 +106,22 @@ it('takes a time as the moment before its millisecond', async () => {
   expect(target.dump()).toEqual(before)
 })
 
+it('says that the configuration is that of the base', async () => {
+  const rig = new Rig()
+  const following = follow(rig)
+  const versions = await count(rig, 3)
+  await following.stop()
+  expect((await rig.restore(rig.newStore())).configAt).toBeLessThan(versions[1]!)
+  expect(await rig.restore(rig.newStore(), { config: 'skip' })).not.toHaveProperty('configAt')
+})
+
+it('ends if its keyspace is mistyped', async () => {
+  const rig = new Rig()
+  const following = follow(rig, { keyspace: 'typo' })
+  await count(rig, 3)
+  await expect(following.stop()).rejects.toMatchObject({ code: 'NOT_FOUND' })
+})
+
 it('refuses a moment that the backups of two databases reach', async () => {
   const rig = new Rig()
   const following = follow(rig)

@@ -1,4 +1,4 @@
-import { type Key, prefixEnd } from '@cordillera/base'
+import { CordilleraError, type Key, prefixEnd } from '@cordillera/base'
 import type { KeySpan } from '@cordillera/ranges'
 import { bucketPrefixes, keyspacePrefix, LOCKS_KEYSPACE } from '@cordillera/ranges'
 
@@ -51,4 +51,10 @@ export function cutAt({ start, end }: KeySpan, keys: readonly Key[]): KeySpan[] 
 export function describePart(part: Part): string {
   if (part === null) return 'everything'
   return `keyspace ${part.keyspace}${part.prefix === '' ? '' : `, prefix ${JSON.stringify(part.prefix)}`}`
+}
+
+export function emptyPart(holder: string, part: Part): CordilleraError {
+  return new CordilleraError('NOT_FOUND', {
+    detail: `${holder} has no entries in ${describePart(part)}; check the spelling`,
+  })
 }

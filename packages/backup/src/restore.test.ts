@@ -76,6 +76,17 @@ describe('a target with keys', () => {
     ])
   })
 
+  it('is not emptied by a mistyped part', async () => {
+    const rig = await changed()
+    const [before, typo] = [rig.source.dump(), { keyspace: 'm', prefix: '' }]
+    for (const request of [{}, { existing: 'replace', toKeyspace: 'k' }] as const) {
+      await expect(rig.restore(rig.source, { part: typo, ...request })).rejects.toMatchObject({ code: 'NOT_FOUND' })
+    }
+    expect(rig.source.dump()).toEqual(before)
+    const added = { keyspace: 'k', prefix: 'user:4' }
+    expect(await rig.restore(rig.source, { part: added, existing: 'replace' })).toMatchObject({ deleted: 1 })
+  })
+
   it('loses nothing outside a backup that has only a part', async () => {
     const rig = new Rig()
     rig.source.set({ 'k\0other': 'o', 'k\0user:1': '1' })

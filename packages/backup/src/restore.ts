@@ -13,7 +13,7 @@ import type { RestoreResult, WriteOperation } from '@cordillera/database'
 import type { KeySpan } from '@cordillera/ranges'
 import { isExpired, spansOverlap, splitKeyspace, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { ambiguous, type Backup, chooseBackup, listBackups, type Moment } from './catalog.js'
-import { bytesOf, type Chunk, MANIFEST, type Manifest, pagesOf, type Row, readRow, writeRow } from './format.js'
+import { bytesOf, type Chunk, MANIFEST, type Manifest, pagesOf, type Row, readRow, timeOf, writeRow } from './format.js'
 import { freshVersion, inBackground, Job, type JobOptions, type Progress, scanSpan } from './job.js'
 import {
   checkChunk,
@@ -26,7 +26,7 @@ import {
   tryReadManifest,
 } from './location.js'
 import { readLogFile, unbrokenFrom } from './log.js'
-import { cutAt, describePart, isWithin, type Part, spansOf } from './part.js'
+import { cutAt, describePart, emptyPart, isSamePart, isWithin, type Part, spansOf } from './part.js'
 import type { Host, Scratch, Store } from './ports.js'
 
 export interface RestoreRequest extends JobOptions {
@@ -69,6 +69,11 @@ export function restoreBackup(host: Host, location: string, target: Target, requ
     try {
       if (typeof target !== 'function') await new Copy(job, source, target, request).checkTarget()
       await source.prepare(request.onVerifyProgress)
+      // Only a `replace` in place has a use for an empty part. Otherwise its name is mistyped.
+      const mayBeEmpty = request.existing === 'replace' && request.toKeyspace === undefined
+      if (!mayBeEmpty && !isSamePart(chosen.part, manifest.part) && (await source.isEmpty())) {
+        throw emptyPart(`the backup of ${timeOf(chosen.at)}`, chosen.part)
+      }
       const copy = (store: Store) => new Copy(job, source, store, request).run()
       return await (typeof target === 'function' ? target(copy) : copy(target))
     } finally {
@@ -184,6 +189,13 @@ class Source {
     }
   }
 
+  async isEmpty(): Promise<boolean> {
+    for (const piece of this.pieces) {
+      for await (const page of this.entries(piece, await this.load(piece), 0)) if (page.length > 0) return false
+    }
+    return true
+  }
+
   async *#changed(piece: Piece): AsyncGenerator<Row[]> {
     for await (const page of this.#changes?.read(piece, this.#job.pageBytes) ?? []) {
       yield page.map((bytes) => readRow(new ByteReader(bytes)))
@@ -250,7 +262,11 @@ class Copy {
         if (!isDryRun) await this.#presplit(ranges.slice(from + 1, from + 1 + limits.rangesPerWave))
         await job.inLanes(Math.max(LANES_MIN, store.config.nodeCount()), wave, (range) => this.#fill(range))
       }
-      return { at: this.#source.chosen.at, ...this.#counts, config: await this.#writeConfig(isDryRun) }
+      const { at, manifest } = this.#source.chosen
+      const config = await this.#writeConfig(isDryRun)
+      // A log holds only entries, so the configuration is that of its base.
+      const isConfigOlder = config.length > 0 && manifest.from < at
+      return { at, ...this.#counts, config, ...(isConfigOlder && { configAt: manifest.from }) }
     } catch (error) {
       throw this.#hasWritten && error instanceof CordilleraError ? this.#stopped(error) : error
     }

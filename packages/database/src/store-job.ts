@@ -54,6 +54,11 @@ export interface RestoreResult {
   readonly kept: number
   /** The configuration that was written: `settings`, `keyspace NAME`, `role NAME` and `user NAME`. */
   readonly config: readonly string[]
+  /**
+   * Set if `config` is older than `at`. The log of `backup follow` holds only entries, so changes
+   * to users, roles and settings after this version may be missing.
+   */
+  readonly configAt?: number
 }
 
 /** The work of `backup()`, which needs files. `keyspace` is the database's own. */

@@ -165,15 +165,22 @@ async function restore(context: Context): Promise<void> {
     restoreInto(location, target, options, progressLines(io, 'verifying', isJson))
   const startedMs = performance.now()
   const result = await (path === undefined ? withClient(context, run) : run(path))
-  const { at, written, deleted, kept, config } = result
+  const { at, written, deleted, kept, config, configAt } = result
   const took = roughDuration(performance.now() - startedMs)
   const [did, wrote] = dryRun ? ['Would restore', 'Would write'] : ['Restored', 'Wrote']
   const lines = [
     `${did} the state of ${timeOf(at)}: ${written} entries written, ${deleted} deleted, ${kept} kept (${took}).`,
   ]
   if (config.length > 0) lines.push(`${wrote} the configuration: ${config.join(', ')}.`)
+  if (configAt !== undefined) {
+    lines.push(
+      `The configuration is that of the base. Repeat your changes to users, roles and settings since ${timeOf(configAt)}.`,
+    )
+  }
   if (config.some((name) => name.startsWith('user '))) {
-    lines.push('Tokens that were revoked after the backup work again. Check them with cordillera user ls.')
+    lines.push(
+      `Tokens that were revoked after ${timeOf(configAt ?? at)} work again. Check them with cordillera user ls.`,
+    )
   }
   context.print({ time: timeOf(at), ...result, dryRun }, lines.map((line) => `${cellText(line)}\n`).join(''))
 }

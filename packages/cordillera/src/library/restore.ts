@@ -13,9 +13,9 @@ const load = () => import('./backup/jobs.js')
  * Other targets keep what an interrupted restore wrote. Entries get new versions, and keep their
  * expiry. Watches see the writes, but hooks and events do not.
  *
- * Rejects with `NOT_FOUND` if no backup reaches `at`, with `CORRUPT` and the names of the damaged
- * files in `details.files`, or with `CONFLICT` if the target has keys, its clock is behind, or it
- * is unclear which database's backup is meant.
+ * Rejects with `NOT_FOUND` if no backup reaches `at` or has entries in the part, with `CORRUPT` and
+ * the names of the damaged files in `details.files`, or with `CONFLICT` if the target has keys, its
+ * clock is behind, or it is unclear which database's backup is meant.
  */
 export async function restore<K, V>(
   location: string,
