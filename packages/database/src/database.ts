@@ -283,7 +283,10 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
       opened: () => this.#opened(),
       levelOf: (sublevel) => this.#levelOf(sublevel),
       storedKeyOf: (key, options) => this.#storedKeyOf(key, options),
-      afterEarlierReads: (key, write) => this.#calls.whenFree([key], write),
+      afterEarlierReads: (key, write) => {
+        noteWrite(key)
+        return this.#calls.whenFree([key], write)
+      },
     }
   }
 
@@ -382,6 +385,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
    * Rejects with `CONFIG_INVALID`, `DISK_FULL` or `DISK_FAILED` for the location, with
    * `SNAPSHOT_EXPIRED` after a long pause of this process, or with `LEVEL_ABORTED` on `close()`. In
    * a transaction or a simulation, it rejects with `LEVEL_NOT_SUPPORTED`.
+   * The first backup of a part rejects with `NOT_FOUND` if the part has no entries.
    */
   backup(location: string, options?: BackupOptions | null): Promise<BackupInfo> {
     return this[RUN_JOB]((store, closing) =>

@@ -156,15 +156,19 @@ it('a transaction commits all the writes that it did not await, or none', async 
   expect(await db.values().all()).toEqual(['1', '2'])
 })
 
-it('a transaction that conflicts with its own write through db ends with a hint', async () => {
-  let attempts = 0
-  const outcome = db.transaction(async (tx) => {
-    await db.put('k', `${++attempts}`)
-    await tx.put('k', 'inner')
-  })
-  await expect(outcome).rejects.toEqual(coded('TRANSACTION_CONFLICT', 'write through tx'))
-  expect(attempts).toBe(2)
-})
+it.each(['db', 'a session'])(
+  'a transaction that conflicts with its own write through %s ends with a hint',
+  async (way) => {
+    const outer: { put(key: string, value: string): Promise<void> } = way === 'db' ? db : db.session()
+    let attempts = 0
+    const outcome = db.transaction(async (tx) => {
+      await outer.put('k', `${++attempts}`)
+      await tx.put('k', 'inner')
+    })
+    await expect(outcome).rejects.toEqual(coded('TRANSACTION_CONFLICT', 'write through tx'))
+    expect(attempts).toBe(2)
+  },
+)
 
 it('a transaction that conflicts with its own inner transaction ends with a hint', async () => {
   const outcome = db.transaction(async (tx) => {
