@@ -9,7 +9,7 @@ import {
   removeEntry,
   renewEntry,
 } from '@cordillera/coordination'
-import { LOCKS_SPAN } from '@cordillera/ranges'
+import { LOCKS_SPAN, type ModifyStep } from '@cordillera/ranges'
 import { afterEach, beforeAll, expect, it, vi } from 'vitest'
 import { WatchWorld } from '../testing/watch-world.js'
 import { LockProcess } from '../workloads/lock-clients.js'
@@ -23,13 +23,15 @@ let b: LockProcess
 let queue = ''
 let locks = 0
 
-beforeAll(async () => {
-  world = await WatchWorld.start({ segmentBytes: 1 << 20 })
+async function start(options: Parameters<typeof WatchWorld.start>[0]): Promise<void> {
+  world = await WatchWorld.start(options)
   ;[a, b] = await world.settle(
     Promise.all([LockProcess.start(world.cluster, 'a:1'), LockProcess.start(world.cluster, 'b:1')]),
   )
   queue = queuePrefix('default', 'first')
-})
+}
+
+beforeAll(() => start({ segmentBytes: 1 << 20 }))
 afterEach(() => {
   vi.restoreAllMocks()
   expect(world.cluster.failures).toEqual([])
@@ -258,4 +260,35 @@ it('a key outlives lost answers, comes back after an outage, and yields to other
   await world.pass(100)
   await world.settle(a.session.close())
   expect([await textOf('s/kept'), await textOf('s/written'), await textOf('s/deleted')]).toEqual([null, 'other', null])
+})
+
+it('nearly full disks renew and release locks, and touches stop when deletes do', async () => {
+  // A large log segment would not fit into the reserve.
+  await start({})
+  const { machines } = world.cluster
+  const modify = (step: ModifyStep) =>
+    world.settle(
+      new Promise((resolve) =>
+        a.client.router.modify(`${PREFIX}n`, step, a.deadlineMs, (error) => resolve(error?.code ?? 'resolved')),
+      ),
+    )
+  const [add, touch] = [() => modify({ step: 'add', by: 1 }), () => modify({ step: 'touch', ttlMs: 60_000 })]
+  await add()
+  const lock = await take(a)
+  await world.settle(a.session.put(`${PREFIX}s`, Buffer.from('own')))
+  // The first renewal of a lock is a put.
+  await world.pass(3_000)
+  for (const machine of machines) machine.fillDisk(56 << 10)
+  await world.pass(12_000)
+  expect([lock.hasEnded, await textOf('s')]).toEqual([false, 'own'])
+  expect([await touch(), await add(), await codeOf(waitFor(b))]).toEqual(['resolved', 'DISK_FULL', 'DISK_FULL'])
+  await world.settle(lock.release())
+  expect(await entries()).toEqual([])
+
+  for (const machine of machines) machine.fillDisk(8 << 10)
+  await world.pass(2_000)
+  expect(await touch()).toBe('DISK_FULL')
+  for (const machine of machines) machine.emptyDisk()
+  await world.pass(2_000)
+  expect([await touch(), await add(), await codeOf(waitFor(b))]).toEqual(['resolved', 'resolved', 'resolved'])
 })
