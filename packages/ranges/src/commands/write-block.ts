@@ -421,7 +421,7 @@ export function readStep(reader: ByteReader): TransactionStep {
 
 /**
  * True if the step needs new disk space. Commits do not: their values arrived as intents. A `touch`
- * replaces a value with the same one, and keeps locks alive. So it goes on for as long as deletes do.
+ * replaces a value with the same one, and keeps locks alive. So it goes on while deletes do.
  */
 export function needsDiskSpace(step: TransactionStep): boolean {
   if (step.step === 'add') return true
