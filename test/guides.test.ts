@@ -6,6 +6,8 @@ import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
 import { bin, freePorts } from '../tools/local-cluster.mjs'
+import { demoFlags, startDemo } from './support/demo.js'
+import { eventually } from './support/eventually.js'
 import { afterTest, scratchDirectory } from './support/scratch.js'
 
 const repository = fileURLToPath(new URL('..', import.meta.url))
@@ -65,4 +67,32 @@ test('"Counters, locks and elections" prints what it says', async () => {
   const [limit, balance, election, , sum, , job] = await follow('coordination.md')
   expect([limit, balance, sum, job]).toEqual(['ok\nok\nok\ntoo many requests\n', '42\n', '5\n', 'working\n'])
   expect(election).toBe('10.0.0.5\nno longer leading\nnobody leads\n')
+})
+
+test("the README's example runs, and its commands work beside the demo", async () => {
+  const cwd = scratchDirectory()
+  symlinkSync(join(repository, 'node_modules'), join(cwd, 'node_modules'))
+  const readme = readFileSync(join(repository, 'README.md'), 'utf8')
+  const [, example] = /^```js\n([\s\S]*?)^```$/m.exec(readme)!
+  expect((await run(process.execPath, ['--input-type=module', '-e', example!], { cwd })).stdout).toBe('[ 70, 30 ]\n')
+
+  const flags = await demoFlags(3)
+  await startDemo(flags)
+  const [http, peer] = ['--http-port', '--peer-port'].map((flag) => Number(flags[flags.indexOf(flag) + 1]))
+  const [extraHttp, extraPeer] = await freePorts(2)
+  const ports: Record<string, unknown> = { 7070: http, 7071: http! + 1, 7079: extraHttp, 7100: peer, 7109: extraPeer }
+  const options = { cwd, env: { ...process.env, CORDILLERA_ENDPOINT: `127.0.0.1:${http}` } }
+  const shell = (line: string) => run('sh', ['-c', line.replace('npx cordillera', `node "${bin}"`)], options)
+  const lines = readme.replace(/\b7[01]\d\d\b/g, (port) => String(ports[port])).match(/^(?:curl|npx) .*/gm)!
+  const joining = lines.pop()!
+  await shell('npx cordillera range split 2 --keyspace tour --key 5') // as the tour leaves it
+  for (const line of lines) {
+    const { stdout } = await shell(line.replace('-c 64 -d 10', '-c 4 -a 40 --json'))
+    if (line.includes('autocannon')) expect(JSON.parse(stdout)).toMatchObject({ '2xx': 40 })
+  }
+  expect(JSON.parse((await shell('npx cordillera kv scan -o json')).stdout).entries).toHaveLength(41)
+
+  const node = spawn(process.execPath, [bin, ...joining.split(' ').slice(2)], { ...options, stdio: 'ignore' })
+  afterTest(() => stop(node, 'SIGKILL'))
+  await eventually('the new node is ready', async () => (await fetch(`http://127.0.0.1:${extraHttp}/readyz`)).ok)
 })
