@@ -33,18 +33,15 @@ export class MachineClock implements Clock {
   }
 
   after(delayMs: number, callback: () => void): Timer {
-    let isCancelled = false
-    const timer = this.#clock.after(delayMs / this.#rate, () =>
-      this.#run(() => {
-        if (!isCancelled) callback()
+    const timer: MachineTimer = new MachineTimer(
+      this.#clock.after(delayMs / this.#rate, () => {
+        if (!this.#isPaused) return callback()
+        this.#held.push(() => {
+          if (!timer.isCancelled) callback()
+        })
       }),
     )
-    return {
-      cancel: () => {
-        isCancelled = true
-        timer.cancel()
-      },
-    }
+    return timer
   }
 
   defer(callback: () => void): void {
@@ -76,5 +73,20 @@ export class MachineClock implements Clock {
   #run(callback: () => void): void {
     if (this.#isPaused) this.#held.push(callback)
     else callback()
+  }
+}
+
+/** A timer that a pause holds back can still be cancelled. */
+class MachineTimer implements Timer {
+  readonly #timer: Timer
+  isCancelled = false
+
+  constructor(timer: Timer) {
+    this.#timer = timer
+  }
+
+  cancel(): void {
+    this.isCancelled = true
+    this.#timer.cancel()
   }
 }

@@ -112,19 +112,18 @@ export class VirtualClock implements Clock {
   /** Runs one callback. Returns false if none is due by `endMs`. */
   #turn(endMs: number): boolean {
     const atMs = this.#events.nextAtMs()
-    if (this.#roundAt === this.#round.length && (atMs === undefined || atMs > this.#nowMs)) {
+    if (this.#roundAt === this.#round.length && this.#deferred.length > 0 && atMs > this.#nowMs) {
       this.#round = this.#deferred
       this.#roundAt = 0
       this.#deferred = []
     }
-    const deferred = this.#round[this.#roundAt]
-    if (deferred !== undefined) {
-      this.#roundAt++
+    if (this.#roundAt < this.#round.length) {
+      const deferred = this.#round[this.#roundAt++]!
       this.#count()
       deferred()
       return true
     }
-    if (atMs === undefined || atMs > endMs) return false
+    if (this.#events.isEmpty || atMs > endMs) return false
     if (atMs > this.#nowMs) {
       this.#nowMs = atMs
       this.#turnsAtMoment = 0
@@ -223,9 +222,14 @@ class EventQueue {
     return event
   }
 
-  nextAtMs(): number | undefined {
+  get isEmpty(): boolean {
+    return this.#heap.length === 0
+  }
+
+  /** Infinity if there is no event. */
+  nextAtMs(): number {
     while (this.#heap.length > 0 && this.#heap[0]!.callback === undefined) this.#removeFirst()
-    return this.#heap[0]?.atMs
+    return this.isEmpty ? Number.POSITIVE_INFINITY : this.#heap[0]!.atMs
   }
 
   /** Removes the first event, which must exist, and returns its callback. */

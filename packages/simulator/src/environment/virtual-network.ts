@@ -25,11 +25,17 @@ export type Payload = Uint8Array | object
 
 type Accept = (socket: VirtualSocket) => void
 
+/** The route from one host to another, which all their connections share. */
 interface Link {
+  readonly name: string
+  readonly from: string
+  readonly to: string
   blocked: boolean
   extraMs: number
   bytesPerMs: number
 }
+
+const HEALTHY = { blocked: false, extraMs: 0, bytesPerMs: Number.POSITIVE_INFINITY }
 
 /**
  * Connects hosts as TCP does: messages arrive in order and at most once. A blocked link delays
@@ -88,29 +94,25 @@ export class VirtualNetwork {
   /** Resets all connections between two hosts. Messages in flight are lost. */
   reset(a: string, b: string): void {
     for (const pipe of [...this.#pipes]) {
-      const { from, to } = pipe
+      const { from, to } = pipe.link
       if ((from === a && to === b) || (from === b && to === a)) pipe.reset()
     }
   }
 
   heal(): void {
-    this.#links.clear()
+    for (const link of this.#links.values()) Object.assign(link, HEALTHY)
     this.resume()
   }
 
-  isBlocked(from: string, to: string): boolean {
-    return (this.#tryLink(from, to)?.blocked ?? false) || this.#hosts.get(to)?.isPaused === true
+  isBlocked(link: Link): boolean {
+    return link.blocked || this.#hosts.get(link.to)?.isPaused === true
   }
 
-  delayMs(from: string, to: string): number {
+  delayMs(link: Link): number {
     const { minMs, maxMs, rareEvery, rareMs } = this.#delays
     const jitterMs = (this.#random.below(4096) / 4096) * (maxMs - minMs)
     const rare = this.#random.below(rareEvery) === 0 ? rareMs : 0
-    return minMs + jitterMs + rare + (this.#tryLink(from, to)?.extraMs ?? 0)
-  }
-
-  transmissionMs(from: string, to: string, bytes: number): number {
-    return bytes / (this.#tryLink(from, to)?.bytesPerMs ?? Number.POSITIVE_INFINITY)
+    return minMs + jitterMs + rare + link.extraMs
   }
 
   flipCoin(): boolean {
@@ -118,7 +120,7 @@ export class VirtualNetwork {
   }
 
   pipe(from: string, to: string): Pipe {
-    const pipe = new Pipe(this, from, to)
+    const pipe = new Pipe(this, this.#link(from, to))
     this.#pipes.add(pipe)
     return pipe
   }
@@ -127,21 +129,19 @@ export class VirtualNetwork {
     this.#pipes.delete(pipe)
   }
 
-  note(from: string, to: string, what: string, payload?: Payload): void {
+  note(link: Link, item: Item): void {
     if (this.#trace === undefined) return
-    this.#trace.noteText(`${this.clock.now()} ${from}>${to} ${what}`)
-    if (payload instanceof Uint8Array) this.#trace.noteBytes(payload)
-  }
-
-  #tryLink(from: string, to: string): Link | undefined {
-    return this.#links.size === 0 ? undefined : this.#links.get(`${from}>${to}`)
+    this.#trace.noteTime(this.clock.now())
+    this.#trace.noteText(link.name)
+    if (item.kind === 'parcel' && item.payload instanceof Uint8Array) this.#trace.noteBytes(item.payload)
+    else this.#trace.noteText(item.kind)
   }
 
   #link(from: string, to: string): Link {
     const name = `${from}>${to}`
     let link = this.#links.get(name)
     if (link === undefined) {
-      link = { blocked: false, extraMs: 0, bytesPerMs: Number.POSITIVE_INFINITY }
+      link = { name, from, to, ...HEALTHY }
       this.#links.set(name, link)
     }
     return link
@@ -307,8 +307,7 @@ type Item =
 
 /** One direction of one connection. */
 class Pipe {
-  readonly from: string
-  readonly to: string
+  readonly link: Link
   onArrival: (item: Item) => void = () => {}
   readonly #network: VirtualNetwork
   #queue: { readonly item: Item; readonly atMs: number }[] = []
@@ -319,17 +318,16 @@ class Pipe {
   /** Bytes in flight. */
   bytes = 0
 
-  constructor(network: VirtualNetwork, from: string, to: string) {
+  constructor(network: VirtualNetwork, link: Link) {
     this.#network = network
-    this.from = from
-    this.to = to
+    this.link = link
   }
 
   push(item: Item): void {
     const bytes = item.kind === 'parcel' ? sizeOf(item.payload) : 0
     const { clock } = this.#network
-    this.#freeAtMs = Math.max(this.#freeAtMs, clock.now()) + this.#network.transmissionMs(this.from, this.to, bytes)
-    this.#lastAtMs = Math.max(this.#lastAtMs, this.#freeAtMs + this.#network.delayMs(this.from, this.to))
+    this.#freeAtMs = Math.max(this.#freeAtMs, clock.now()) + bytes / this.link.bytesPerMs
+    this.#lastAtMs = Math.max(this.#lastAtMs, this.#freeAtMs + this.#network.delayMs(this.link))
     this.#queue.push({ item, atMs: this.#lastAtMs })
     this.bytes += bytes
     this.resume()
@@ -349,18 +347,16 @@ class Pipe {
 
   resume(): void {
     const first = this.#queue[0]
-    if (first === undefined || this.#isScheduled || this.#network.isBlocked(this.from, this.to)) return
+    if (first === undefined || this.#isScheduled || this.#network.isBlocked(this.link)) return
     this.#isScheduled = true
     const clock = this.#network.clock
-    clock.after(first.atMs - clock.now(), () => {
-      this.#isScheduled = false
-      this.#deliver()
-    })
+    clock.after(first.atMs - clock.now(), this.#deliver)
   }
 
-  #deliver(): void {
+  readonly #deliver = (): void => {
+    this.#isScheduled = false
     const first = this.#queue[0]
-    if (first === undefined || this.#network.isBlocked(this.from, this.to)) return
+    if (first === undefined || this.#network.isBlocked(this.link)) return
     if (first.atMs <= this.#network.clock.now()) {
       this.#queue.shift()
       const { item } = first
@@ -370,7 +366,7 @@ class Pipe {
         const isUnchanged = sent === undefined || Buffer.compare(sent, payload as Uint8Array) === 0
         assert(isUnchanged, 'a frame is not modified after it is sent')
       }
-      this.#network.note(this.from, this.to, item.kind, item.kind === 'parcel' ? item.payload : undefined)
+      this.#network.note(this.link, item)
       this.onArrival(item)
       if (item.kind === 'close') this.#network.forget(this)
     }

@@ -140,10 +140,10 @@ export class MemoryFile {
   }
 
   #sector(sector: number): Buffer {
-    const bytes = Buffer.alloc(SECTOR_BYTES)
-    const page = this.#current.get(Math.floor(sector / SECTORS_PER_PAGE))
+    const bytes = Buffer.allocUnsafe(SECTOR_BYTES)
+    const page = this.#current.get(Math.floor(sector / SECTORS_PER_PAGE)) ?? ZEROS
     const at = (sector % SECTORS_PER_PAGE) * SECTOR_BYTES
-    if (page) page.copy(bytes, 0, at, at + SECTOR_BYTES)
+    page.copy(bytes, 0, at, at + SECTOR_BYTES)
     return bytes
   }
 }

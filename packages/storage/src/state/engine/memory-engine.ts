@@ -166,7 +166,8 @@ export class MemoryEngine implements StateEngine {
   async approximateBytes({ start, end }: BoundedSpan): Promise<number> {
     const { keys, values } = this.#visible
     let bytes = 0
-    for (const [i, key] of keys.entries()) if (key >= start && key < end) bytes += key.length + values[i]!.length
+    for (let i = lowerBound(keys, start), to = lowerBound(keys, end); i < to; i++)
+      bytes += keys[i]!.length + values[i]!.length
     return bytes
   }
 
@@ -273,20 +274,20 @@ function merged(table: Table, writes: ReadonlyMap<Key, Uint8Array | undefined>):
   const keys: Key[] = []
   const values: Uint8Array[] = []
   let at = 0
-  const copyBelow = (limit: Key | undefined): void => {
-    for (; at < table.keys.length && (limit === undefined || table.keys[at]! < limit); at++) {
+  const copyUpTo = (end: number): void => {
+    for (; at < end; at++) {
       keys.push(table.keys[at]!)
       values.push(table.values[at]!)
     }
   }
   for (const key of [...writes.keys()].sort()) {
-    copyBelow(key)
+    copyUpTo(lowerBound(table.keys, key))
     if (table.keys[at] === key) at++
     const value = writes.get(key)
     if (value === undefined) continue
     keys.push(key)
     values.push(value)
   }
-  copyBelow(undefined)
+  copyUpTo(table.keys.length)
   return { keys, values }
 }
