@@ -4,7 +4,7 @@ import { defineConfig } from 'vitest/config'
 import { sourceAliases } from './source-aliases.mjs'
 
 /** `npm test` runs these, and leaves the other files to `npm run test:full`. */
-const QUICK = ['test/{abstract-level,demo,kills,sim,start-up}.test.ts']
+const QUICK = ['test/{abstract-level,demo,kills,reference,sim,start-up}.test.ts']
 
 /** Process tests start the built command, but their own imports resolve to the sources. */
 export default defineConfig({

@@ -21,7 +21,7 @@ import {
   type AbstractSublevelOptions,
   type Transcoder,
 } from 'abstract-level'
-import type { OpenOptions as ClassicOptions, StartEndOptions } from 'classic-level'
+import type { StartEndOptions } from 'classic-level'
 import { untilAborted } from './abort.js'
 import { AttachedWatch } from './attached-watch.js'
 import { checkOptions } from './call-options.js'
@@ -111,8 +111,12 @@ export interface PrefixOptions<K> extends SpanOptions<K> {
   readonly prefix: K
 }
 
-/** The options of Level. `keyEncoding` and `valueEncoding` default to `'utf8'`. */
-export interface DatabaseOptions<K, V> extends AbstractDatabaseOptions<K, V>, Omit<ClassicOptions, 'passive'> {
+/** The options of `classic-level`. `keyEncoding` and `valueEncoding` default to `'utf8'`. */
+export interface DatabaseOptions<K, V> extends AbstractDatabaseOptions<K, V> {
+  /** Bytes. Only `open()` uses this; see `memoryMiB`. */
+  cacheSize?: number | undefined
+  /** Bytes. Only `open()` uses this; see `memoryMiB`. */
+  writeBufferSize?: number | undefined
   /** Cordillera ignores this, and stores data uncompressed. */
   compression?: boolean | undefined
   /** Cordillera ignores this. */
@@ -479,7 +483,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     throw badRequest('onVersion must be a function; in a transaction, pass it to transaction() instead')
   }
 
-  /** Tells the operations that waited why the database did not open. */
+  /** Internal. Tells the operations that waited why the database did not open. */
   override deferAsync<T>(run: () => Promise<T>, options?: AbstractDeferOptions): Promise<T> {
     const runOrExplain = (): Promise<T> =>
       this.#openFailure === undefined

@@ -22,8 +22,8 @@ export interface CopyOptions {
 
 export interface BackupOptions extends PartOptions, CopyOptions {
   /**
-   * Afterwards, delete all but the newest `keep` backups of this cluster and these keys. At least
-   * 1. By default nothing is deleted.
+   * Afterwards, delete all but the newest `keep` (1 or more) backups of this cluster and these
+   * keys. By default nothing is deleted.
    */
   readonly keep?: number | undefined
 }

@@ -8,8 +8,9 @@ import type { VersionListener } from './write-options.js'
 /** These apply to the whole transaction. Calls on `tx` refuse `while` and `onVersion`. */
 export interface TransactionOptions extends VersionListener, WhileLocked {
   /**
-   * - `snapshot` (default): commits only if no one else has changed the keys that it writes.
-   * - `serializable`: also checks the keys and ranges that it has read, including absent keys.
+   * Defaults to `'snapshot'`, which commits only if no one else has changed the keys that it
+   * writes. `'serializable'` also checks the keys and ranges that it has read, including absent
+   * keys.
    */
   readonly isolation?: Isolation | undefined
   /**

@@ -9,7 +9,10 @@ import { checkWholeNumber, type SublevelOf } from './read-options.js'
 const BOUNDS = ['gt', 'gte', 'lt', 'lte'] as const
 const FROM_ITERATORS = [...BOUNDS, 'values', 'signal', 'keyEncoding', 'valueEncoding'] as const
 
-/** Selects one key, a prefix or a range. By default, all keys. */
+/**
+ * Selects one key, a prefix or a range. By default, all keys. `gt`, `gte`, `lt`, `lte`, `values`,
+ * `signal` and the encodings work as for iterators.
+ */
 interface Selection<K, V> extends Pick<AbstractIteratorOptions<K, V>, (typeof FROM_ITERATORS)[number]> {
   /** Only this key. With `prefix` or a bound, the call fails with `BAD_REQUEST`. */
   readonly key?: K | undefined

@@ -41,7 +41,7 @@ export async function runProgram(args: readonly string[], io: CommandIo): Promis
   }
 }
 
-function buildProgram(io: CommandIo): Command {
+export function buildProgram(io: CommandIo): Command {
   const program = new Command('cordillera')
     .description('A sharded, replicated key-value storage engine')
     .version(version)

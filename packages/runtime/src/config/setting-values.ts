@@ -37,8 +37,8 @@ export const startSettings = {
 export const demoSettings = {
   nodes: optional('N', 'number of nodes (3, or as many as before)', integer(1, 9)),
   data: optional('DIR', 'data directory of all nodes (./data/demo)', parsePath),
-  httpPort: withDefault('PORT', 'HTTP port of the first node; the others follow', integer(1, 65_535), '7070'),
-  peerPort: withDefault('PORT', 'peer port of the first node; the others follow', integer(1, 65_535), '7100'),
+  httpPort: withDefault('PORT', 'HTTP port of the first node; others follow (7070)', integer(1, 65_535), '7070'),
+  peerPort: withDefault('PORT', 'peer port of the first node; others follow (7100)', integer(1, 65_535), '7100'),
   consolePort: optional('PORT', 'port of the console (the first HTTP port + 10)', integer(1, 65_535)),
   open: toggle('open the console in a browser'),
   logLevel: startSettings.logLevel,
