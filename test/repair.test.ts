@@ -127,7 +127,7 @@ test('comparing hashes detects a replica that lost a key, and it is replaced', a
   const before = await untilHealthy(first)
   const { rangeId } = (await rangeOf(first, `${prefixInRange(7)}-key`))!
   const hashes = async (): Promise<Set<string | null>> => {
-    const { ranges } = (await first.json(`/v1/admin/hash?range=${rangeId}`)) as Hashes
+    const { ranges } = (await first.json(`/v1/admin/hash?range=${rangeId}`, { method: 'POST' })) as Hashes
     return new Set(ranges[0]!.replicas.map(({ hash }) => hash))
   }
   // Hashing also makes every replica apply all writes so far.

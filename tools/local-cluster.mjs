@@ -180,8 +180,8 @@ export class NodeProcess {
   }
 
   /** The parsed body of an admin endpoint. @param {string} path @returns {Promise<any>} */
-  async json(path) {
-    const response = await this.fetch(path, { signal: AbortSignal.timeout(10_000) })
+  async json(path, init = {}) {
+    const response = await this.fetch(path, { signal: AbortSignal.timeout(10_000), ...init })
     if (!response.ok) throw new Error(`${path} of ${this.name}: ${response.status} ${await response.text()}`)
     return response.json()
   }

@@ -61,7 +61,8 @@ export function closeWithProblem(socket: Socket, error: CordilleraError): void {
 }
 
 function headersOf({ status }: Problem, body: Buffer): string[] {
-  const headers = ['Content-Type', PROBLEM_TYPE, 'Content-Length', String(body.length)]
+  const headers = ['Content-Type', PROBLEM_TYPE, 'X-Content-Type-Options', 'nosniff']
+  headers.push('Content-Length', String(body.length))
   if (status === 429 || status === 503) headers.push('Retry-After', String(RETRY_AFTER_MS / 1_000))
   // `Basic` makes a browser ask for the token as a password.
   if (status === 401)

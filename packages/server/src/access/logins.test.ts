@@ -31,7 +31,7 @@ it('opens each route to its audience and to nobody else', async () => {
     // Without a name, these requests are refused before the grants are checked.
     if (path === '/v1/locks') return [401, 'in', 'in', 'in']
     if (['/v1/openapi.json', '/v1/batch', '/v1/keyspaces'].includes(path)) return [401, 'in', 'in', 'in']
-    const isForViewers = method === 'get' && !/kv|locks|watch|hash|history|access/.test(path)
+    const isForViewers = method === 'get' && !/kv|locks|watch|history|access/.test(path)
     return [401, 403, isForViewers ? 'in' : 403, 'in']
   }
   for (const [template, item] of Object.entries(paths)) {

@@ -88,7 +88,7 @@ export function clusterRoutes(gate: Gate): ApiRoute[] {
       handle: (request) => gate.node().placement.explain(idOf(request)),
     },
     route({
-      method: 'GET',
+      method: 'POST',
       path: '/v1/admin/hash',
       audience: 'admin',
       operationId: 'hashRanges',

@@ -311,14 +311,14 @@ describe('explanations and hashes', () => {
     const explained = await served.get('/v1/admin/ranges/2/explain')
     expect(explained.json()).toEqual(await served.node.placement.explain(2))
     expect((await served.get('/v1/admin/ranges/9/explain')).status).toBe(404)
-    const all = (await served.get('/v1/admin/hash')).json<{ ranges: object[] }>()
+    const all = (await post('/hash')).json<{ ranges: object[] }>()
     expect(all).toEqual({ ranges: await served.node.placement.hashes(undefined) })
-    expect((await served.get('/v1/admin/hash?range=2')).json()).toEqual({ ranges: [all.ranges[1]] })
+    expect((await post('/hash?range=2')).json()).toEqual({ ranges: [all.ranges[1]] })
     expect((await post('/ranges/1/scrub')).json()).toMatchObject({ result: 'incomplete' })
     expect((await post('/ranges/2/scrub')).json()).toMatchObject({ result: 'consistent' })
-    expect((await served.get('/v1/admin/hash?range=9')).status).toBe(404)
+    expect((await post('/hash?range=9')).status).toBe(404)
     for (const query of ['range=x', 'range=0', 'range=', 'key=a']) {
-      expect((await served.get(`/v1/admin/hash?${query}`)).json()).toMatchObject({ code: 'BAD_REQUEST' })
+      expect((await post(`/hash?${query}`)).json()).toMatchObject({ code: 'BAD_REQUEST' })
     }
   })
 })
@@ -355,6 +355,7 @@ describe('settings', () => {
 describe('other methods', () => {
   it.each([
     ['/v1/admin/nodes/1/drain', 'POST'],
+    ['/v1/admin/hash', 'POST'],
     ['/v1/admin/ranges/2/split', 'POST'],
     ['/v1/admin/ranges/2/explain', 'GET, HEAD'],
     ['/v1/admin/operators', 'GET, HEAD'],

@@ -27,7 +27,7 @@ describe('a page of another site', () => {
 
   const routes = [
     ...['GET /v1/kv/secret', 'HEAD /v1/kv/secret', 'PUT /v1/kv/secret', 'DELETE /v1/kv/secret', 'GET /v1/kv'],
-    ...['POST /v1/batch', 'GET /v1/kv/secret?encoding=hex', 'GET /v1/admin/hash', 'PUT /v1/admin/settings'],
+    ...['POST /v1/batch', 'GET /v1/kv/secret?encoding=hex', 'POST /v1/admin/hash', 'PUT /v1/admin/settings'],
     ...['POST /v1/admin/nodes/1/drain', 'POST /v1/admin/ranges/2/split', 'DELETE /v1/admin/operators/1'],
     ...['GET /metrics', 'GET /livez', 'GET /readyz', 'GET /v1/openapi.json', 'GET /nothing', 'OPTIONS /v1/kv/secret'],
   ]
@@ -56,6 +56,16 @@ describe('a page of another site', () => {
     expect(await statusOf(`${method} http://evil.example${path}`, '1.1', own)).toBe('400')
     expect([...served.node.data.keys()]).toEqual(['default\x00secret'])
     expect(served.node.placement.requests).toEqual([])
+  })
+
+  it.each([
+    ...['GET /v1/kv/secret', 'GET /v1/kv/secret?spread=false', 'GET /v1/kv/missing', 'GET /v1/kv', 'GET /v1/watch'],
+    ...['GET /v1/admin/nodes', 'GET /metrics', 'GET /nothing'],
+  ])('cannot run the answer to %s as a script', async (route) => {
+    const connection = new RawConnection(served.port).write(`${route} HTTP/1.1\r\nHost: 10.0.0.7\r\n\r\n`)
+    await connection.until(({ received }) => received.includes('\r\n\r\n'))
+    connection.destroy()
+    expect(connection.received).toMatch(/\r\nx-content-type-options: nosniff\r\n/i)
   })
 
   it('is distinguished from our own pages, the address bar and other programs', async () => {

@@ -11,6 +11,9 @@ import { badRequest, shown } from '../problem.js'
  * attacker points a DNS name at the node (DNS rebinding), because the page then talks to its "own"
  * server. So the node only accepts hosts that no attacker can own: IP addresses, names without a
  * dot, and configured names. With TLS any name will do, because the browser checks the certificate.
+ *
+ * Without TLS, browsers send `Sec-Fetch-Site` only to loopback, and a GET may lack `Origin` too. So
+ * no GET may change anything, and every body has `nosniff`, lest a page load it as a script.
  */
 export class AllowedHosts {
   readonly #names: ReadonlySet<string> | 'any'

@@ -193,7 +193,7 @@ class FastConnection implements Caller {
   }
 
   #answerValue({ value, version, expiresAt }: VersionedValue): void {
-    const type = `HTTP/1.1 200 OK\r\nContent-Type: application/octet-stream\r\nContent-Length: ${value.length}\r\n`
+    const type = `HTTP/1.1 200 OK\r\nContent-Type: application/octet-stream\r\nX-Content-Type-Options: nosniff\r\nContent-Length: ${value.length}\r\n`
     const expiry = expiresAt === undefined ? '' : `Expires-At: ${expiryMs(expiresAt)}\r\n`
     const head = `${type}ETag: ${etagOf(version)}\r\n${expiry}${this.#headEnd()}`
     const bytes = asBuffer(value)

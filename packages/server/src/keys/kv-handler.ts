@@ -27,6 +27,8 @@ import { checkKeyspace, storedKey } from './keyspace-parameter.js'
 
 export const KV_PATH = '/v1/kv/'
 const ALLOWED_METHODS = 'GET, HEAD, PUT, DELETE, POST'
+const VALUE_TYPE = ['Content-Type', 'application/octet-stream', 'X-Content-Type-Options', 'nosniff']
+const SUM_TYPE = ['Content-Type', 'text/plain', 'X-Content-Type-Options', 'nosniff']
 const VALUE_LIMIT: BodyLimit = { bytesMax: VALUE_BYTES_MAX, code: 'VALUE_TOO_LARGE' }
 
 interface KvOptions {
@@ -99,7 +101,7 @@ export class KvHandler {
       const body = res.req.method === 'HEAD' ? undefined : value
       if (!this.#deps.budget.tryHoldAnswer(res, body?.length ?? 0)) return this.#refuse(res, overloaded(), startMs)
       const length = String(value.length)
-      const headers = ['Content-Type', 'application/octet-stream', 'Content-Length', length, 'ETag', etagOf(version)]
+      const headers = [...VALUE_TYPE, 'Content-Length', length, 'ETag', etagOf(version)]
       if (expiresAt !== undefined) headers.push('Expires-At', String(expiryMs(expiresAt)))
       this.#answer(res, 200, headers, startMs, body)
     }
@@ -169,7 +171,7 @@ export class KvHandler {
         return this.#refuse(res, new CordilleraError('KEY_NOT_FOUND'), startMs)
       if (error !== undefined || step.step === 'touch') return this.#written(res, startMs)(error, result)
       const sum = Buffer.from(String(result), 'latin1')
-      this.#answer(res, 200, ['Content-Type', 'text/plain', 'Content-Length', String(sum.length)], startMs, sum)
+      this.#answer(res, 200, [...SUM_TYPE, 'Content-Length', String(sum.length)], startMs, sum)
     }
     router.modify(key, step, startMs + timeoutMs, done, guard)
   }

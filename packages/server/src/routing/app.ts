@@ -44,6 +44,7 @@ export function createApp(server: Server, { logger, meter, budget }: ServerDeps)
   app.setErrorHandler(onError)
   app.addHook('onSend', async (_, reply, payload) => {
     if (typeof payload === 'string' && !budget.tryHoldAnswer(reply.raw, payload.length)) throw overloaded()
+    reply.header('X-Content-Type-Options', 'nosniff')
     return payload
   })
   app.addHook('onResponse', async (request, reply) => {

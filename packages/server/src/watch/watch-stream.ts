@@ -88,6 +88,7 @@ export class WatchStream {
     // Proxies must pass each item on at once.
     this.#res.writeHead(200, {
       'Content-Type': type,
+      'X-Content-Type-Options': 'nosniff',
       'Cache-Control': 'no-store, no-transform',
       'X-Accel-Buffering': 'no',
     })

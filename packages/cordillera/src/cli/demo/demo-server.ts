@@ -53,7 +53,7 @@ export class DemoServer {
   }
 
   async #serve(req: IncomingMessage, res: ServerResponse): Promise<void> {
-    res.setHeader('Cordillera-Demo', '1')
+    res.setHeader('Cordillera-Demo', '1').setHeader('X-Content-Type-Options', 'nosniff')
     try {
       const refusal = crossSiteRefusal(req, HOSTS)
       if (refusal !== undefined) throw refusal
