@@ -9,7 +9,7 @@ export const CLUSTER_SETTINGS = {
   placementEnabled: {
     type: 'boolean',
     default: true,
-    description: 'Split, merge and move ranges automatically. Commands on ranges work either way.',
+    description: 'Split, merge and move ranges automatically. Drains and commands on ranges work either way.',
   },
   replicas: {
     type: 'integer',

@@ -330,7 +330,7 @@ export class DriverTerm {
     this.#planning.set(rangeId, operator)
     try {
       const task = await this.#plans.planDecided(operator)
-      const isStillWanted = !this.#isClosed && this.#settings?.placementEnabled === true
+      const isStillWanted = !this.#isClosed && (this.#settings?.placementEnabled === true || code === 'drain')
       if (isStillWanted) await this.operators.start(task, `${code}: ${detail}`, OPERATOR_MS)
     } catch (error) {
       this.#deps.logger.debug('operator-not-started', { ...operator, error: String(error) })

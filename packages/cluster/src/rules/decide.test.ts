@@ -127,6 +127,20 @@ describe('placement leaves alone', () => {
     })
   })
 
+  it('everything but a drain, when placement is off', () => {
+    const small: SmallPicture = {
+      nodes: flat(4),
+      states: { 1: 'draining', 4: 'decommissioning' },
+      ranges: [
+        [1, 2, 3],
+        [4, 2, 3],
+      ],
+      settings: { placementEnabled: false },
+    }
+    expect(decided(small)).toEqual(['drain: transfer 2 from 1 to 2'])
+    expect(explainRange(smallPicture(small), 2)).toMatchObject([{ code: 'placement-off' }, { verdict: 'do' }])
+  })
+
   it('everything, when placement is off', () => {
     const small: SmallPicture = {
       nodes: flat(4),

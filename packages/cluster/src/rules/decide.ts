@@ -16,7 +16,9 @@ import { chooseSpread } from './spread-replicas.js'
 
 /** Returns the next operators, most urgent first, for ranges that have none running. */
 export function decide(picture: ClusterPicture): Decision[] {
-  return picture.settings.placementEnabled ? new DecisionRound(picture).decisions : []
+  const { settings, nodes } = picture
+  const hasWork = settings.placementEnabled || nodes.some(({ membership }) => membership === 'draining')
+  return hasWork ? new DecisionRound(picture).decisions : []
 }
 
 /** Runs the same round as {@link decide}, and reports what each rule says about one range. */
@@ -28,12 +30,18 @@ export function explainRange(picture: ClusterPicture, rangeId: RangeId): Explana
   const answers: Explanation[] =
     range !== undefined && picture.settings.placementEnabled
       ? new DecisionRound(picture).explain(rangeId)
-      : [{ kind: 'keep-replicas', verdict: 'no', code, detail: REASONS[code] }]
+      : [{ kind: 'keep-replicas', verdict: 'no', code, detail: REASONS[code] }, ...explainDrain(picture, rangeId)]
   const missing = range && describeMissing(present, range)
   if (missing === undefined) return answers
   return answers.map((one) =>
     one.kind === 'keep-replicas' && one.verdict !== 'do' ? { ...one, detail: `${missing}; ${one.detail}` } : one,
   )
+}
+
+function explainDrain(picture: ClusterPicture, rangeId: RangeId): Explanation[] {
+  return decide(picture)
+    .filter(({ operator }) => operator.rangeId === rangeId)
+    .map(({ kind, code, detail }) => ({ kind, verdict: 'do', code, detail }))
 }
 
 class DecisionRound {
@@ -43,6 +51,13 @@ class DecisionRound {
 
   constructor(picture: ClusterPicture) {
     this.#cluster = new Projection(picture)
+    if (!picture.settings.placementEnabled) {
+      // A drain is an administrator's command, so it still works. A decommission waits.
+      this.#ask('drain-leaders', (cluster, range) =>
+        range.leader?.isLeaving ? 'placement-off' : chooseDrain(cluster, range),
+      )
+      return
+    }
     pairForMerges(this.#cluster)
     this.#repair()
     this.#ask('drain-leaders', chooseDrain)

@@ -137,8 +137,7 @@ function Facts({ node, atMs }: { node: OverviewNode; atMs: number }) {
 }
 
 const EFFECTS: Record<NodeCommand, string> = {
-  drain:
-    'Placement, which must be switched on, moves its leaderships to other nodes. It keeps its replicas, and leads again after an undrain or a restart.',
+  drain: 'Its leaderships move to other nodes. It keeps its replicas, and leads again after an undrain or a restart.',
   undrain: 'The node may lead ranges again.',
   decommission: 'All of its replicas move to other nodes, and it leaves the cluster for good.',
   recommission: 'The decommissioning stops, and the node may receive replicas again.',

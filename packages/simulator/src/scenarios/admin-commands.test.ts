@@ -87,6 +87,15 @@ describe('a repeated decommission', () => {
 })
 
 describe('a drain', () => {
+  it('moves the leaders even if placement is off', async () => {
+    await settle(placement().setSettings({ placementEnabled: false }))
+    const leaders = async () => (await settle(cluster.machines[0]!.node!.ranges({}))).ranges.map(({ leader }) => leader)
+    const nodeId = (await leaders())[0]!
+    const { operatorId } = await settle(placement().startOperator({ kind: 'drain', nodeId }))
+    expect(await settle(outcomeOf(placement().awaitOperator(operatorId, 15_000)))).toBe('done')
+    expect(await leaders()).not.toContain(nodeId)
+  })
+
   it('is refused if no other node could take over as leader', async () => {
     await settle(placement(3).setSettings({ placementEnabled: false }))
     const { ranges } = await settle(cluster.machines[0]!.node!.ranges({}))
