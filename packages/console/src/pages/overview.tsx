@@ -20,6 +20,8 @@ export function OverviewPage({ cluster }: { cluster: Cluster }) {
   const { ranges, members, atMs } = cluster
   const tone = healthTone(cluster)
   const size = total(ranges, 'bytes')
+  // The system range is so small that its size is often unknown.
+  const isSizePartial = size !== null && ranges.slice(1).some(({ bytes }) => bytes === null)
   const findings = <Findings findings={cluster.cluster.findings} atMs={atMs} />
   const { lastBackupAt } = cluster.cluster
   // In the demo, findings come and go while people watch the map, so they must not push it down.
@@ -37,7 +39,7 @@ export function OverviewPage({ cluster }: { cluster: Cluster }) {
           {members.filter(({ isSilent }) => !isSilent).length}
         </Stat>
         <Stat label="Ranges">{formatCount(ranges.length)}</Stat>
-        <Stat label="Data" note={size !== null && ranges.some(({ bytes }) => bytes === null) ? 'or more' : undefined}>
+        <Stat label="Data" note={isSizePartial ? 'or more' : undefined}>
           {formatBytes(size)}
         </Stat>
         <Stat label="Reads" note="/s">

@@ -12,6 +12,7 @@ import {
   indexReports,
   selectDescriptors,
 } from './cluster-view.js'
+import { describeOverview } from './overview.js'
 
 const nodes = [1, 2, 3].map((nodeId) => ({ nodeId, peerAddress: `h:${nodeId}`, httpAddress: '', locality: '' }))
 const { descriptors } = foundingDocument('0'.repeat(32), nodes, 4)
@@ -109,6 +110,13 @@ describe('the cluster view', () => {
       ] as [number, unknown[]][]),
     )
     expect(describeRange(view, descriptors[4]!)).toMatchObject({ leader: null, start: 'q', end: null })
+  })
+
+  it('does not show 0 bytes for a range whose leader has just received it', () => {
+    const leader = reportOf(1, [2])
+    const view = viewOf({ ...leader, ranges: leader.ranges.map((range) => ({ ...range, bytes: 0 })) }, reportOf(2, []))
+    expect(describeRange(view, descriptors[1]!).bytes).toBe(5)
+    expect(describeOverview(new Facts(view, 1, 0), clusterOf(view)).ranges.bytes[1]).toBeNull()
   })
 
   it('stays healthy when a decommissioned node is switched off', () => {

@@ -115,7 +115,8 @@ export function describeRange(view: ClusterView, descriptor: Descriptor): RangeI
     epoch: descriptor.epoch,
     leader: leader?.nodeId ?? null,
     term: leader?.report.term ?? 0,
-    bytes: leader?.report.bytes ?? 0,
+    // A leader that has just arrived may have all its data in LevelDB's write buffer, which counts as 0.
+    bytes: leader?.report.bytes || Math.max(0, ...Array.from(reported.values(), ({ bytes }) => bytes ?? 0)),
     readsPerSec: rounded(leader?.report.readsPerSec),
     writesPerSec: rounded(leader?.report.writesPerSec),
     replicas,

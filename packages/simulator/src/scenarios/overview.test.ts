@@ -25,7 +25,7 @@ test('the overview follows splits and merges, and a merged range is not found', 
   expect(before.ranges).toMatchObject({
     rangeId: [1, 2],
     state: ['ok', 'ok'],
-    bytes: [expect.any(Number), expect.any(Number)],
+    bytes: [expect.any(Number), null],
   })
   await command({ kind: 'split', rangeId: 2, key: `${PREFIX}m` })
   const { ranges } = await overview()
