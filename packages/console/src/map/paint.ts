@@ -28,19 +28,26 @@ export function paintHead(
   { colors, top, narrowest }: Look,
 ): void {
   const peak = Math.max(top / 10, ...columns.map(({ load }) => load))
+  const gap = gapOf(narrowest)
+  const radius = Math.min(3, gap)
+  for (const { x, width, load } of columns) {
+    const height = Math.max(2, Math.round(((BARS_HEIGHT - 4) * load) / peak))
+    context.fillStyle = load > 0 ? heatColor(heatOf(load, top)) : colors['line-strong']
+    if (radius === 0) context.fillRect(x, BARS_HEIGHT - height, width, height)
+    else {
+      context.beginPath()
+      context.roundRect(x + gap / 2, BARS_HEIGHT - height, width - gap, height, [radius, radius, 0, 0])
+      context.fill()
+    }
+  }
+
+  const labelWidth = 6 + 7 * `${Math.max(...columns.map(({ ranges }) => ranges[0]!.rangeId))}`.length
+  if (narrowest < labelWidth) return
   context.font = `500 11px ${getComputedStyle(document.body).fontFamily}`
   context.textAlign = 'center'
-  const labelWidth = 6 + 7 * `${Math.max(...columns.map(({ ranges }) => ranges[0]!.rangeId))}`.length
-  for (const { x, width, load, ranges, state } of columns) {
-    const [gap, height] = [gapOf(narrowest), Math.max(2, Math.round(((BARS_HEIGHT - 4) * load) / peak))]
-    const radius = Math.min(3, gap)
-    context.fillStyle = load > 0 ? heatColor(heatOf(load, top)) : colors['line-strong']
-    context.beginPath()
-    context.roundRect(x + gap / 2, BARS_HEIGHT - height, width - gap, height, [radius, radius, 0, 0])
-    context.fill()
+  for (const { x, width, ranges, state } of columns) {
     context.fillStyle = state === 'no-majority' ? colors.critical : colors.muted
-    if (ranges.length === 1 && narrowest >= labelWidth)
-      context.fillText(`${ranges[0]!.rangeId}`, x + width / 2, BARS_HEIGHT + 16)
+    if (ranges.length === 1) context.fillText(`${ranges[0]!.rangeId}`, x + width / 2, BARS_HEIGHT + 16)
   }
 }
 
@@ -62,8 +69,10 @@ export function paintTile(
   if (role === 'leader') context.globalAlpha = 1
   else if (isMarked) context.globalAlpha = { follower: load > 0 ? 0.22 : 0.15, learner: 0.07, silent: 0.12 }[role]
   else context.globalAlpha = trouble === undefined ? 0.35 : 1
-  if (gap < 2 && !isMarked) context.fillRect(x - width / 2, y - height / 2, width, height)
-  else {
+  if (gap < 2 && !isMarked) {
+    // Whole pixels need no antialiasing, which would take most of the time.
+    context.fillRect(tile.x, Math.round(y - height / 2), width, Math.round(height))
+  } else {
     context.beginPath()
     context.roundRect(x - width / 2, y - height / 2, width, height, Math.min(6, width / 4))
     context.fill()

@@ -27,7 +27,7 @@ describe('columns', () => {
   it('let one silent replica show among joined leaders', () => {
     const ranges = rangesOf(manyRanges(5_000, (i) => (i === 1 ? { leader: 2, silent: [1] } : {})))
     const tiles = layOutTiles([layOutColumns(ranges, 1_000)[1]!], [1, 2, 3])
-    expect(tiles.map(({ row, role }) => `${row} ${role}`)).toEqual(['0 silent', '1 follower', '2 follower', '1 leader'])
+    expect(tiles.map(({ row, role }) => `${row} ${role}`)).toEqual(['0 silent', '1 leader', '2 follower'])
   })
 
   it('are grouped by keyspace', () => {

@@ -67,9 +67,9 @@ export function runsOf<Label>(columns: readonly Column[], labelOf: (column: Colu
 }
 
 /** In a joined column, a node's tile shows the role that comes last here. */
-const ROLES: readonly Role[] = ['follower', 'leader', 'learner', 'silent']
+const ROLE_RANKS = { follower: 0, leader: 1, learner: 2, silent: 3 } satisfies Record<Role, number>
 
-/** A leader has a follower's tile under its own, which stays behind when the leadership moves. */
+/** A single range's leader has a follower's tile under its own, which stays when it moves. */
 export function layOutTiles(columns: readonly Column[], nodeIds: readonly number[]): Tile[] {
   const replicas: Tile[] = []
   const leaders: Tile[] = []
@@ -79,7 +79,7 @@ export function layOutTiles(columns: readonly Column[], nodeIds: readonly number
     for (const { load, replicas } of ranges) {
       for (const { nodeId, role } of replicas) {
         const known = byNode.get(nodeId)
-        const order = known === undefined ? 1 : ROLES.indexOf(role) - ROLES.indexOf(known.role) || load - known.load
+        const order = known === undefined ? 1 : ROLE_RANKS[role] - ROLE_RANKS[known.role] || load - known.load
         if (order > 0) byNode.set(nodeId, { role, load })
       }
     }
@@ -87,9 +87,9 @@ export function layOutTiles(columns: readonly Column[], nodeIds: readonly number
       const row = nodeIds.indexOf(nodeId)
       if (row < 0) continue
       const id = `${range.rangeId}:${nodeId}`
-      replicas.push({ id, role: role === 'leader' ? 'follower' : role, range, state, load, x, width, row })
-      const leaderId = ranges.length === 1 ? `${range.rangeId}:leader` : `${id}:leader`
-      if (role === 'leader') leaders.push({ id: leaderId, role, range, state, load, x, width, row })
+      const mayMove = role === 'leader' && ranges.length === 1
+      replicas.push({ id, role: mayMove ? 'follower' : role, range, state, load, x, width, row })
+      if (mayMove) leaders.push({ id: `${range.rangeId}:leader`, role, range, state, load, x, width, row })
     }
   }
   return [...replicas, ...leaders]
