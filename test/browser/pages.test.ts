@@ -1,3 +1,4 @@
+import { connect } from 'cordillera'
 import { expect, test } from 'vitest'
 import { manyRanges, overviewOf } from '../../packages/console/src/testing/overviews.js'
 import { startCluster } from '../support/scratch.js'
@@ -93,6 +94,10 @@ test('keys and values stay text, and an edit keeps the expiry and overwrites not
   await tab.press('Live')
   await node.fetch('/v1/kv/arrival', { method: 'PUT', body: '' })
   await tab.sees('arrival')
+  const db = connect(node.peerAddress)
+  await db.put('', 'value of the empty key').finally(() => db.close())
+  await tab.press('The empty key')
+  await tab.sees('value of the empty key', value)
   tab.expectNoFaults()
 
   // Even injected markup could not run a stored value.

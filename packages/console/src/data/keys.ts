@@ -1,3 +1,4 @@
+import type { ScanAnswer } from '@cordillera/api'
 import { useEffect, useState } from 'react'
 import { type Bytes, fromArray, fromBase64url, toArray, toBase64url } from '../model/bytes.js'
 import { KEYS_PER_SCAN, type Listing, listFolder } from '../model/key-tree.js'
@@ -30,6 +31,9 @@ export function keysHref({ name, spread }: Keyspace, shown: { prefix?: Bytes; ke
   return withParams('#/keys', { keyspace: name, spread, ...Object.fromEntries(encoded) })
 }
 
+/** An address drops empty parameters, so the empty key is written as bare padding. */
+export const keyParam = (key: Bytes): string => toBase64url(key) || '='
+
 export function listKeys(keyspace: Keyspace, prefix: Bytes, from: Bytes): Promise<Listing> {
   return listFolder({ keyspace: keyspace.name, prefix, start: from }, async (start, end) => {
     const span = { start: toBase64url(start), end: end && toBase64url(end) }
@@ -43,6 +47,7 @@ export function listKeys(keyspace: Keyspace, prefix: Bytes, from: Bytes): Promis
 
 /** Resolves to null if the key does not exist. */
 export async function readEntry(keyspace: Keyspace, key: Bytes, wantsLarge: boolean): Promise<Entry | null> {
+  if (key === '') return readEmptyKey(keyspace)
   try {
     const patience = wantsLarge && { signal: AbortSignal.timeout(LARGE_VALUE_TIMEOUT_MS) }
     const response = await send(pathOf(key), { params: paramsOf(keyspace), ...patience })
@@ -57,6 +62,15 @@ export async function readEntry(keyspace: Keyspace, key: Bytes, wantsLarge: bool
     if (error instanceof RequestError && error.code === 'KEY_NOT_FOUND') return null
     throw error
   }
+}
+
+/** The library can write the empty key. It has no path in the HTTP API, but a scan finds it. */
+async function readEmptyKey(keyspace: Keyspace): Promise<Entry | null> {
+  const params = { ...paramsOf(keyspace), end: toBase64url('\x00'), limit: 1, resumable: 'false' }
+  const [entry] = (await getJson<ScanAnswer>('/v1/kv', params)).entries
+  if (entry === undefined) return null
+  const value = fromBase64url(entry.value!)
+  return { version: `${entry.version}`, expiresAt: entry.expiresAt, size: value.length, value }
 }
 
 /** Writes only if the key still has `version`, or, without one, only if it does not exist. */

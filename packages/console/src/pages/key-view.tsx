@@ -47,15 +47,15 @@ export function KeyView({ keyspace, entryKey }: KeyProps) {
     gcTime: 0,
   })
   const entry = query.data
-  // Changing a lock by hand would let two holders work at once.
-  const isEditable = mayWrite(useMe(), keyspace.name, entryKey) && keyspace.name !== LOCKS_KEYSPACE
+  // Changing a lock by hand would let two holders work at once. HTTP cannot write the empty key.
+  const isEditable = mayWrite(useMe(), keyspace.name, entryKey) && keyspace.name !== LOCKS_KEYSPACE && entryKey !== ''
   const lock =
     keyspace.name === LOCKS_KEYSPACE && entry?.value ? tryReadLock(entryKey, entry.value, entry.version) : undefined
   const props = { keyspace, entryKey }
   return (
     <section className="key-view" aria-label="Value">
       <header className="row">
-        <h2 className="mono grow">{lock ? `Lock ${showKey(lock.name)}` : showKey(entryKey)}</h2>
+        <h2 className="mono grow">{lock ? `Lock ${showKey(lock.name)}` : showKey(entryKey) || 'The empty key'}</h2>
         <CopyButton text={showKey(entryKey)} title="Copy the key" />
         {isEditable && entry && (
           <>

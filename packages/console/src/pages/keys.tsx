@@ -4,7 +4,7 @@ import { ChevronDown, ChevronRight, Ellipsis, Folder, KeyRound, Lock, Plus, Radi
 import { useEffect, useState } from 'react'
 import { route, setParams } from '../data/browser.js'
 import { getJson } from '../data/http.js'
-import { keysHref, listKeys, useLiveKeys } from '../data/keys.js'
+import { keyParam, keysHref, listKeys, useLiveKeys } from '../data/keys.js'
 import { useMe } from '../data/queries.js'
 import { type Bytes, fromBase64url, parseKey, showKey, toBase64url } from '../model/bytes.js'
 import { LOCKS_KEYSPACE, type TreeItem } from '../model/key-tree.js'
@@ -89,7 +89,8 @@ export function KeysPage() {
 }
 
 function Browser({ keyspace, params }: { keyspace: Keyspace; params: URLSearchParams }) {
-  const [prefix, selected, from] = [bytesOf(params, 'prefix'), bytesOf(params, 'key'), bytesOf(params, 'from')]
+  const [prefix, from] = [bytesOf(params, 'prefix'), bytesOf(params, 'from')]
+  const selected = params.has('key') ? bytesOf(params, 'key') : undefined
   const [typed, setTyped] = useState(showKey(prefix))
   useEffect(() => setTyped((typed) => (parseKey(typed) === prefix ? typed : showKey(prefix))), [prefix])
   // A scan must lie within a grant, so a user with narrower grants starts from those.
@@ -97,7 +98,7 @@ function Browser({ keyspace, params }: { keyspace: Keyspace; params: URLSearchPa
   const narrower = grants.filter((granted) => granted !== prefix && granted.startsWith(prefix))
   const liveFailure = useLiveKeys(
     keyspace,
-    narrower.find((granted) => selected.startsWith(granted)) ?? narrower[0] ?? prefix,
+    narrower.find((granted) => selected?.startsWith(granted)) ?? narrower[0] ?? prefix,
     params.has('live'),
   )
   const tree = { keyspace, selected, from, nameAt: 0 }
@@ -137,7 +138,7 @@ function Browser({ keyspace, params }: { keyspace: Keyspace; params: URLSearchPa
             )}
           </div>
         </nav>
-        {selected === '' ? (
+        {selected === undefined ? (
           <Empty icon={KeyRound} title="Choose a key">
             Its value appears here, with its version and expiry.
           </Empty>
@@ -151,7 +152,7 @@ function Browser({ keyspace, params }: { keyspace: Keyspace; params: URLSearchPa
 
 interface TreeProps {
   readonly keyspace: Keyspace
-  readonly selected: Bytes
+  readonly selected: Bytes | undefined
   /** Keys before this one are left out. */
   readonly from: Bytes
   /** The length of the parent folder, which an item's name omits. */
@@ -207,22 +208,21 @@ const OPENED_BYTES_MAX = 100
 
 function Item({ item: { key, isFolder }, isAlone, ...tree }: TreeProps & { item: TreeItem; isAlone?: boolean }) {
   const [isToggled, setToggled] = useState<boolean>()
-  const isOnPath = isAlone === true || tree.selected.startsWith(key) || tree.from.startsWith(key)
+  const isOnPath = isAlone === true || tree.selected?.startsWith(key) || tree.from.startsWith(key)
   const isOpen = isToggled ?? (isOnPath && key.length <= OPENED_BYTES_MAX)
   // A folder stays open when the selection leaves it.
   if (isFolder && isOpen && isToggled === undefined) setToggled(true)
   const isLock = tree.keyspace.name === LOCKS_KEYSPACE
   const own = key.slice(tree.nameAt) || key
-  const name = <code className="clip">{showKey(isLock ? own.split('\x00').filter(Boolean).join(' › ') : own)}</code>
+  const shown = showKey(isLock ? own.split('\x00').filter(Boolean).join(' › ') : own)
+  const name = key === '' ? <span className="muted">The empty key</span> : <code className="clip">{shown}</code>
   if (!isFolder) {
     return (
       <li>
         <button
           type="button"
           aria-current={key === tree.selected}
-          onClick={() =>
-            setParams({ keyspace: tree.keyspace.name, spread: tree.keyspace.spread, key: toBase64url(key) })
-          }
+          onClick={() => setParams({ keyspace: tree.keyspace.name, spread: tree.keyspace.spread, key: keyParam(key) })}
         >
           {isLock ? <Lock className="leaf" /> : <KeyRound className="leaf" />} {name}
         </button>
