@@ -18,6 +18,7 @@ import {
   type Membership,
   type NodePicture,
   type PlacementSettings,
+  type RangePicture,
 } from '../rules/cluster-picture.js'
 import { decide, explainRange } from '../rules/decide.js'
 import { type DecommissionAnswer, decideDecommission } from '../rules/decommission.js'
@@ -236,11 +237,22 @@ export class DriverTerm {
     const { clock, members, stores, founded } = this.#deps
     const nowMs = clock.now()
     if (this.#settings === undefined || !this.#hasAllReports(nowMs)) return undefined
-    const ranges = this.#index.ranges().map((range, i, all) => {
+    const ranges = this.#index.ranges().map((range, i, all): RangePicture => {
       const { start } = range.descriptor
       const followsGap = all[i - 1]?.descriptor.end !== start
-      const startIsPinned = this.#initialStarts.has(start) || this.#pins.has(start) || followsGap
-      return { startIsPinned, ...range, leader: this.#isLive(range.leader, nowMs) ? range.leader : 0 }
+      // Spreading would take most of the time of a picture with thousands of ranges.
+      return {
+        descriptor: range.descriptor,
+        leader: this.#isLive(range.leader, nowMs) ? range.leader : 0,
+        bytes: range.bytes,
+        readsPerSec: range.readsPerSec,
+        writesPerSec: range.writesPerSec,
+        loadMaxPerSec: range.loadMaxPerSec,
+        lastChangedMs: range.lastChangedMs,
+        loadSplit: range.loadSplit,
+        behind: range.behind,
+        startIsPinned: this.#initialStarts.has(start) || this.#pins.has(start) || followsGap,
+      }
     })
     const nodes = members.registered().map(({ nodeId, machine, cores, peerAddress, locality }) => ({
       nodeId,

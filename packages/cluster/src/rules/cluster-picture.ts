@@ -44,7 +44,7 @@ export interface RangePicture {
   /** When the range was last created, split or merged. */
   readonly lastChangedMs: number
   /** Absent until the leader has sampled enough requests since the last change. */
-  readonly loadSplit?: LoadSplit
+  readonly loadSplit?: LoadSplit | undefined
   /** Nodes whose replica lags too far to become leader. */
   readonly behind?: readonly NodeId[]
   /** The start key was set by hand or when the cluster was created. Merges leave it in place. */

@@ -1,4 +1,5 @@
 import type { RangeId } from '@cordillera/base'
+import type { Descriptor } from '@cordillera/ranges'
 import { hasQuorum, liveCount } from './candidates.js'
 import type { ClusterPicture } from './cluster-picture.js'
 import { explainRange } from './decide.js'
@@ -14,10 +15,24 @@ export interface PlacementHealth {
 }
 
 export function placementHealth(picture: ClusterPicture): PlacementHealth {
-  const { ranges, replicas } = new Projection({ ...picture, underWay: [] })
+  const cluster = new Projection({ ...picture, ranges: [], underWay: [] })
+  // Every overview asks for this, so only the ranges that may be short are projected.
+  const suspects = picture.ranges.filter(({ descriptor }) => !isComplete(cluster, descriptor))
+  const { ranges, replicas } = new Projection({ ...picture, ranges: suspects, underWay: [] })
   const isEnabled = picture.settings.placementEnabled
   const short = ranges.find(({ voters }) => hasQuorum(voters) && liveCount(voters) < Math.max(replicas, voters.length))
   if (short === undefined) return { isEnabled, replicas, shortage: null }
   const { code, detail } = explainRange(picture, short.rangeId).find(({ kind }) => kind === 'keep-replicas')!
   return { isEnabled, replicas, shortage: { rangeId: short.rangeId, code, detail } }
+}
+
+/** True if the range has enough replicas, and each is a voter on a live node of its own. */
+function isComplete(cluster: Projection, { replicas }: Descriptor): boolean {
+  return (
+    replicas.length >= cluster.replicas &&
+    replicas.every(({ nodeId, type }, at) => {
+      const isFirstOnNode = replicas.findIndex((other) => other.nodeId === nodeId) === at
+      return type === 'voter' && isFirstOnNode && cluster.node(nodeId)?.isUp === true
+    })
+  )
 }

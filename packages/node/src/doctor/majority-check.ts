@@ -13,9 +13,10 @@ type Faults = Record<'down' | 'damaged' | 'stalled', NodeId[]>
 export function* checkMajorities(facts: Facts): Iterable<Finding> {
   const stopped = new Map<string, { faults: Faults; ranges: RangeId[] }>()
   const leaderless: Descriptor[] = []
+  const isAnyLeaderless = facts.reports.some(({ ranges }) => ranges.some((one) => one.leaderlessMs >= LEADERLESS_MS))
   for (const descriptor of facts.view.descriptors) {
     if (hasMajority(facts, descriptor)) {
-      if (leaderlessMs(facts, descriptor) >= LEADERLESS_MS) leaderless.push(descriptor)
+      if (isAnyLeaderless && leaderlessMs(facts, descriptor) >= LEADERLESS_MS) leaderless.push(descriptor)
       continue
     }
     const faults = faultsOf(facts, descriptor)
@@ -28,7 +29,8 @@ export function* checkMajorities(facts: Facts): Iterable<Finding> {
 }
 
 export function hasMajority(facts: Facts, descriptor: Descriptor): boolean {
-  return isMajority(descriptor, (place) => faultOf(facts, place) === undefined)
+  const isSound = (place: ReplicaPlace): boolean => faultOf(facts, place) === undefined
+  return descriptor.replicas.every(isSound) || isMajority(descriptor, isSound)
 }
 
 export function isMajority(descriptor: Descriptor, counts: (place: ReplicaPlace) => boolean): boolean {

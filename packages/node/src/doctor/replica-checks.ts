@@ -45,6 +45,7 @@ const QUARANTINE_REASONS: Readonly<Record<string, string>> = {
 }
 
 export function* checkQuarantines({ reports, view }: Facts): Iterable<Finding> {
+  if (reports.every(({ quarantined }) => quarantined.length === 0)) return
   const listed = new Set(view.descriptors.flatMap(({ replicas }) => replicas.map(({ replicaId }) => replicaId)))
   for (const { nodeId, quarantined } of reports) {
     const replicas = quarantined.filter(({ replicaId }) => listed.has(replicaId))

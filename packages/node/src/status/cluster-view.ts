@@ -115,7 +115,7 @@ export function describeRange(view: ClusterView, descriptor: Descriptor): RangeI
     epoch: descriptor.epoch,
     leader: leader?.nodeId ?? null,
     term: leader?.report.term ?? 0,
-    // A leader that has just arrived may have all its data in LevelDB's write buffer, which counts as 0.
+    // A new replica may have all its data in LevelDB's write buffer, which counts as 0.
     bytes: leader?.report.bytes || Math.max(0, ...Array.from(reported.values(), ({ bytes }) => bytes ?? 0)),
     readsPerSec: rounded(leader?.report.readsPerSec),
     writesPerSec: rounded(leader?.report.writesPerSec),
@@ -150,7 +150,11 @@ function displayBounds(descriptor: Descriptor): Pick<RangeInfo, 'keyspace' | 'sp
 
 export function indexReports(reports: ReadonlyMap<NodeId, NodeReport>): ClusterView['reportOf'] {
   const byNode = new Map<NodeId, Map<RangeId, NodeRangeReport>>()
-  for (const [nodeId, { ranges }] of reports) byNode.set(nodeId, new Map(ranges.map((range) => [range.rangeId, range])))
+  for (const [nodeId, { ranges }] of reports) {
+    const byRange = new Map<RangeId, NodeRangeReport>()
+    for (const range of ranges) byRange.set(range.rangeId, range)
+    byNode.set(nodeId, byRange)
+  }
   return (nodeId, rangeId) => byNode.get(nodeId)?.get(rangeId)
 }
 

@@ -17,9 +17,9 @@ export function describeOverview(facts: Facts, cluster: ClusterInfo): Overview {
   const ranges = describeRanges(view)
   // Only leaders measure sizes.
   const bytesOf = new Map<NodeId, number>()
-  for (const [i, nodes] of ranges.replicaNodes.entries()) {
-    for (const nodeId of nodes) bytesOf.set(nodeId, (bytesOf.get(nodeId) ?? 0) + (ranges.bytes[i] ?? 0))
-  }
+  ranges.bytes.forEach((bytes, i) => {
+    if (bytes !== null) for (const id of ranges.replicaNodes[i]!) bytesOf.set(id, (bytesOf.get(id) ?? 0) + bytes)
+  })
   return {
     at: facts.timeAgo(0),
     nodeId: facts.self,
@@ -75,9 +75,11 @@ function describeRanges(view: ClusterView): OverviewRanges {
 
 function rowOf(view: ClusterView, descriptor: Descriptor): Row {
   const { rangeId, start, end, epoch } = descriptor
-  const places = [...descriptor.replicas].sort((a, b) => a.nodeId - b.nodeId)
+  const places = descriptor.replicas.toSorted((a, b) => a.nodeId - b.nodeId)
   let leader: { nodeId: NodeId; report: NodeRangeReport } | undefined
-  let [term, commitIndex, isComplete] = [-1, 0, true]
+  let term = -1
+  let commitIndex = 0
+  let isComplete = true
   const reports = places.map(({ nodeId, replicaId, type }) => {
     const report = view.reportOf(nodeId, rangeId)
     if (report?.replicaId !== replicaId) {

@@ -149,7 +149,11 @@ function operators(deps: ServerDeps): ApiRoute[] {
       tag: 'operators',
       summary: 'List running and recent operators, newest first',
       answers: { 200: { description: 'The operators.', schema: OperatorsSchema } },
-      handle: async () => ({ operators: (await deps.gate.node().placement.operators()).map(viewOperator) }),
+      // Consoles poll this, and the schema's serializer is slow at members that can be null.
+      handle: async (_, reply) => {
+        const operators = (await deps.gate.node().placement.operators()).map(viewOperator)
+        return reply.type('application/json; charset=utf-8').send(JSON.stringify({ operators }))
+      },
     },
     route({
       ...one,
