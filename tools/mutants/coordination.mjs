@@ -11,7 +11,8 @@ export const coordinationMutants = [
     file: 'packages/ranges/src/commands/write-guard.ts',
     find: 'version >= guard.before',
     put: 'version >= guard.before + 2 ** 50',
-    test: MODIFY,
+    profile: 'locks',
+    seed: 1,
   },
   {
     name: 'commit-without-fence',
