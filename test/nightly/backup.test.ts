@@ -3,6 +3,7 @@ import { once } from 'node:events'
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
+import { setTimeout as pause } from 'node:timers/promises'
 import { connect, open, restore } from 'cordillera'
 import { expect, test } from 'vitest'
 import { bin } from '../../tools/local-cluster.mjs'
@@ -70,7 +71,7 @@ test('a backup that is stopped for over a minute fails, and leaves nothing', LON
   await once(child.stderr, 'readable')
   child.kill('SIGSTOP')
   const safePointAge = async () =>
-    (await transfer().then(() => node.metrics())).get('cordillera_safe_point_age_seconds')!
+    (await Promise.all([transfer(), pause(250)]).then(() => node.metrics())).get('cordillera_safe_point_age_seconds')!
   await eventually('the snapshot to hold the safe point', async () => (await safePointAge()) > 30, 60_000)
   await eventually('the oracle to give up', async () => (await safePointAge()) < 10, 90_000)
   child.kill('SIGCONT')
