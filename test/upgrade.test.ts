@@ -1,31 +1,15 @@
-import { execFile, fork } from 'node:child_process'
+import { execFile } from 'node:child_process'
 import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
 import { bin, type NodeProcess } from '../tools/local-cluster.mjs'
 import { eventually } from './support/eventually.js'
-import { afterTest, startCluster } from './support/scratch.js'
+import { startCluster } from './support/scratch.js'
+import { startClient } from './support/upgrade-load.js'
 
 const THIS_RELEASE: string[] = []
 const NEXT_RELEASE = ['--import', new URL('support/next-release.mjs', import.meta.url).href]
-
-/** Returns a function that waits for more rounds, and fails if any request has failed. */
-function startClient(nodes: readonly NodeProcess[], execArgv: string[]): () => Promise<void> {
-  const child = fork(
-    new URL('support/upgrade-client.mjs', import.meta.url),
-    nodes.map((node) => node.peerAddress),
-    { execArgv },
-  )
-  afterTest(() => void child.kill('SIGKILL'))
-  let rounds = 0
-  child.on('message', () => rounds++)
-  return async () => {
-    const wanted = rounds + 10
-    await eventually('more rounds of the client', () => rounds >= wanted || child.exitCode !== null)
-    expect(child.exitCode).toBeNull()
-  }
-}
 
 /** Leaves out `run/`, where a refused start notes its error for `doctor`. */
 function changeTimes(path: string): string[] {

@@ -13,8 +13,8 @@ export async function demoFlags(nodes: number): Promise<string[]> {
 }
 
 /** Runs `cordillera demo` until it has printed its welcome. */
-export async function startDemo(flags: readonly string[], env: Record<string, string> = {}) {
-  const demo = spawn(process.execPath, [bin, 'demo', ...flags], {
+export async function startDemo(flags: readonly string[], env: Record<string, string> = {}, command = bin) {
+  const demo = spawn(process.execPath, [command, 'demo', ...flags], {
     stdio: ['ignore', 'pipe', 'pipe'],
     env: { ...process.env, ...env },
   })
