@@ -14,7 +14,7 @@ export const WORKLOADS = {
 }
 
 /** Scan lengths are uniform from 1 to this limit. */
-export const SCAN_RECORDS_MAX = 100
+const SCAN_RECORDS_MAX = 100
 const EXPONENT = 0.99
 
 /** Draws the operations and records of a workload. */

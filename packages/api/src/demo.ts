@@ -20,7 +20,6 @@
 import { Type } from 'typebox'
 import { Count, type Info, Nullable } from './parameters.js'
 
-export type DemoNodeInfo = Info<typeof DemoNodeSchema>
 const DemoNodeSchema = Type.Object({
   nodeId: Nullable(Count, 'Null until the node has joined.'),
   httpAddress: Type.String(),

@@ -44,8 +44,6 @@ export const EntrySchema = Type.Object({
   encoding: Type.Optional(Type.String()),
 })
 
-export type EntryInfo = Info<typeof EntrySchema>
-
 export const ScanSchema = Type.Object({
   entries: Type.Array(EntrySchema),
   cursor: Type.Optional(CursorSchema),
@@ -91,7 +89,6 @@ export type WatchQuery = Static<typeof WatchQuery>
 
 const { version: _, ...entry } = EntrySchema.properties
 
-export type WatchLine = Info<typeof WatchLineSchema>
 export const WatchLineSchema = Type.Union(
   [
     Type.Object({

@@ -48,7 +48,7 @@ export function formatKey(key: Key, prefixLength: number, format: Format): Forma
 }
 
 /** The result may share memory with `value`. */
-export function bytesOf(value: Formatted): Uint8Array {
+function bytesOf(value: Formatted): Uint8Array {
   const bytes = typeof value === 'string' ? Buffer.from(value, 'utf8') : value
   if (bytes.length > VALUE_BYTES_MAX) {
     const detail = `the value has ${bytes.length} bytes; the limit is ${VALUE_BYTES_MAX}`

@@ -49,6 +49,9 @@ export const ORIGIN = Symbol('origin')
 /** `abstract-level` knows no checks, so they travel to the parent in the options of their batch. */
 const CHECKS = Symbol('checks')
 
+/** The types of `abstract-level` leave out its private methods, so `super` cannot name them. */
+const INHERITED = AbstractSublevel.prototype as unknown as Pick<AnySublevel, '_open' | '_close'>
+
 const STAY_OPEN = new Error('the view stays open')
 
 const ENCODINGS = ['keyEncoding', 'valueEncoding'] as const
@@ -203,14 +206,14 @@ export class Sublevel<KDefault = string, VDefault = string> extends AbstractSubl
   }
 
   async _open(options: object): Promise<void> {
-    await (AbstractSublevel.prototype as any)._open.call(this, options)
+    await INHERITED._open.call(this, options)
     if (this[SCOPE] === undefined) this.#declare()
   }
 
   async _close(): Promise<void> {
     if (this.#declared !== undefined && --this.#declared.open === 0) declarations.get(this.#root)!.delete(this.prefix)
     this.#declared = undefined
-    await (AbstractSublevel.prototype as any)._close.call(this)
+    await INHERITED._close.call(this)
   }
 
   /** Internal. */

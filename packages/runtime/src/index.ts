@@ -2,7 +2,7 @@
 export { type Address, formatAddress, tryParseAddress } from '@cordillera/rpc'
 export { readClusterSecret } from './config/cluster-secret.js'
 export { parseDurationMs } from './config/duration.js'
-export { LOG_LEVELS, type LogLevel } from './config/log-level.js'
+export type { LogLevel } from './config/log-level.js'
 export {
   availableBytes,
   EMBEDDED_MEMORY_MIB,

@@ -1,6 +1,5 @@
 export { hashToken } from './access/token-secrets.js'
 export { AllowedHosts, crossSiteRefusal } from './connections/cross-site.js'
-export { isConsoleVisit } from './console-files.js'
 export { HttpServer } from './http-server.js'
 export { problemOf, sendProblem } from './problem.js'
 export type { ServedNode } from './served-node.js'

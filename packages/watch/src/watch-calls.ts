@@ -10,7 +10,7 @@ export const FORGOTTEN_MS = 3 * PARKED_MS
 export const PAGE_BYTES = 1 << 20
 export const READS_PER_CALL_MAX = 32
 export const WATCHES_PER_CLIENT_MAX = 16_384
-export const SPANS_PER_WATCH_MAX = 16
+const SPANS_PER_WATCH_MAX = 16
 
 const version = schema.count
 const bound = v.pipe(v.string(), v.maxLength(BOUND_BYTES_MAX), v.regex(/^[^\u0100-\uffff]*$/))

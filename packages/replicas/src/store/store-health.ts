@@ -32,7 +32,7 @@ export const defaultStoreHealthLimits: StoreHealthLimits = {
 }
 
 /** Caps the time counted between two checks, so that a paused process does not report a stall. */
-export const STEP_MS_MAX = 500
+const STEP_MS_MAX = 500
 const LEAK = 0.5
 /** Caps the level, in multiples of `slowLevelMs`, so that old trouble drains quickly. */
 const LEVELS_MAX = 2

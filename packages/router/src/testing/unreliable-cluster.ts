@@ -4,7 +4,6 @@ import {
   type Descriptor,
   joinBlocks,
   RangeMetadata,
-  type ReplicaPlace,
   type ScanEntry,
   spanContains,
 } from '@cordillera/ranges'
@@ -169,8 +168,4 @@ export class UnreliableCluster implements RangeCall {
   #happens(fault: keyof Faults): boolean {
     return this.#random.below(100) < this.faults[fault]
   }
-}
-
-export function threeReplicas(): ReplicaPlace[] {
-  return [1, 2, 3].map((nodeId) => ({ replicaId: nodeId, nodeId, type: 'voter' }))
 }

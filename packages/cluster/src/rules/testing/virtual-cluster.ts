@@ -35,7 +35,7 @@ export interface Running {
   readonly doneAtMs: number
 }
 
-export const STEP_MS = 1000
+const STEP_MS = 1000
 const LATENCY_MS = 200
 const SAMPLING_MS = 7_000
 const LOAD_SPLIT = { kind: 'key', key: 'half', third: 'third' } as const
