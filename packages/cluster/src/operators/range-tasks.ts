@@ -1,4 +1,4 @@
-import { CordilleraError, hasCode } from '@cordillera/base'
+import { CordilleraError, hasCode, type NodeId } from '@cordillera/base'
 import type { RangeOperations } from '@cordillera/range-operations'
 import { areAligned, type Descriptor } from '@cordillera/ranges'
 import type { BoundaryPins } from '../tables/boundary-pins.js'
@@ -87,15 +87,33 @@ async function merge(deps: RangeTaskDeps, task: Task<'merge'>, timeoutMs: number
   await merging.merge({ leftId: task.rangeId, ...task }, timeoutMs)
 }
 
-function nextAlignment(members: ClusterMembers, left: Descriptor, right: Descriptor): Task<'change-replicas'> {
-  const missing = left.replicas.find(({ nodeId }) => right.replicas.every((other) => other.nodeId !== nodeId))
-  const strays = right.replicas.filter(({ nodeId }) => left.replicas.every((other) => other.nodeId !== nodeId))
+/**
+ * An attempt that timed out leaves a learner, and the next one must go on with the same move. So
+ * only voters count as being in place. An empty change waits for a joint configuration or a repair.
+ */
+export function nextAlignment(
+  members: Pick<ClusterMembers, 'machineOf'>,
+  left: Descriptor,
+  right: Descriptor,
+): Task<'change-replicas'> {
+  const isJoint = [...left.replicas, ...right.replicas].some(({ type }) => type === 'incoming' || type === 'outgoing')
+  if (isJoint) return { rangeId: right.rangeId }
+  for (const range of [left, right]) {
+    const useless = range.replicas.find(({ nodeId }) => !votesOn(left, nodeId) && !votesOn(range, nodeId))
+    if (useless !== undefined) return { rangeId: range.rangeId, remove: useless.replicaId }
+  }
+  const missing = left.replicas.find(({ nodeId }) => !votesOn(right, nodeId))
+  const strays = right.replicas.filter(({ nodeId, type }) => type === 'voter' && !votesOn(left, nodeId))
   const machine = missing && members.machineOf(missing.nodeId)
   const stray = strays.find(({ nodeId }) => members.machineOf(nodeId) === machine) ?? strays[0]
   return {
     rangeId: right.rangeId,
-    votersLeft: left.replicas.length,
+    votersLeft: left.replicas.filter(({ type }) => type === 'voter').length,
     ...(missing && { add: missing.nodeId }),
     ...(stray && { remove: stray.replicaId }),
   }
+}
+
+function votesOn({ replicas }: Descriptor, node: NodeId): boolean {
+  return replicas.some(({ nodeId, type }) => nodeId === node && type === 'voter')
 }
