@@ -1,5 +1,13 @@
 import type { ClusterSettings } from '@cordillera/api'
-import { type Clock, CordilleraError, type Key, type Logger, type NodeId, type RangeId } from '@cordillera/base'
+import {
+  type Clock,
+  CordilleraError,
+  ignoreCoded,
+  type Key,
+  type Logger,
+  type NodeId,
+  type RangeId,
+} from '@cordillera/base'
 import type { RangeOperations } from '@cordillera/range-operations'
 import type { Descriptor, Span } from '@cordillera/ranges'
 import type { Replicas } from '@cordillera/replicas'
@@ -8,7 +16,7 @@ import type { Calls } from '@cordillera/rpc'
 import { ClusterIndex } from '../heartbeats/cluster-index.js'
 import type { Heartbeat, HeartbeatAnswer } from '../heartbeats/heartbeat-call.js'
 import { NodeTasks } from '../operators/node-tasks.js'
-import { isNodeTask, OPERATOR_MS } from '../operators/operator.js'
+import { isNodeTask, OPERATOR_MS, type OperatorTask } from '../operators/operator.js'
 import type { OperatorPlans } from '../operators/operator-plans.js'
 import { type OperatorActions, Operators } from '../operators/operators.js'
 import { abandonRangeTask, performRangeTask } from '../operators/range-tasks.js'
@@ -150,6 +158,7 @@ export class DriverTerm {
     this.#survey(nowMs)
     const picture = this.#tryPicture()
     if (picture === undefined) return
+    this.#cancelHopeless(picture)
     const decisions = decide(picture)
     for (const decision of decisions) void this.#startOperator(decision)
     if (decisions.some(({ operator, code }) => code === 'load' && operator.kind !== 'transfer-leader'))
@@ -161,6 +170,35 @@ export class DriverTerm {
       return mayLead || membership === 'decommissioned'
     })
     this.#pace.pause(nowMs, picture.ranges.length, isStable ? this.#fingerprint(nowMs) : undefined)
+  }
+
+  /**
+   * Cancels the operators that wait for a lost node: one that is dead, or down and decommissioned.
+   * They would keep the rules from repairing their ranges until the deadline.
+   */
+  #cancelHopeless({ nowMs, settings, nodes }: ClusterPicture): void {
+    const lost = nodes.filter(({ contact, membership }) => {
+      const isLeaving = membership === 'decommissioning' || membership === 'decommissioned'
+      return contact.kind === 'down' && (isLeaving || nowMs - contact.sinceMs >= settings.deadAfterMs)
+    })
+    if (lost.length === 0) return
+    for (const { operatorId, task, state, isCancelled } of this.operators.list()) {
+      if (state !== 'running' || isCancelled) continue
+      const needed = this.#nodesNeededBy(task)
+      const node = lost.find(({ nodeId }) => needed.includes(nodeId))
+      if (node === undefined) continue
+      this.#deps.logger.info('operator-needs-lost-node', { operatorId, nodeId: node.nodeId })
+      this.operators.cancel(operatorId).catch(ignoreCoded)
+    }
+  }
+
+  #nodesNeededBy(task: OperatorTask): readonly (NodeId | undefined)[] {
+    if (task.kind === 'transfer-leader') return [task.nodeId]
+    if (task.kind === 'change-replicas') return [task.add]
+    if (task.kind !== 'merge') return []
+    const descriptors = this.#index.ranges().map(({ descriptor }) => descriptor)
+    const both = descriptors.filter(({ rangeId }) => rangeId === task.rangeId || rangeId === task.rightId)
+    return both.flatMap(({ replicas }) => replicas.map(({ nodeId }) => nodeId))
   }
 
   /** Once this resolves, decisions follow the stored settings and memberships. */

@@ -64,6 +64,30 @@ describe('a decommission', () => {
   })
 })
 
+describe('an operator that waits for a lost node', () => {
+  it.each(['transfer-leader', 'change-replicas', 'merge'] as const)(
+    'does not hold up a decommission: %s',
+    async (kind) => {
+      const { ranges } = await settle(cluster.machines[0]!.node!.ranges({}))
+      const { rangeId, replicas } = ranges.find((range) => range.rangeId === 2)!
+      const holders = replicas.map(({ nodeId }) => nodeId)
+      const lost = cluster.machines.findLast(
+        ({ node }) => holders.includes(node!.identity.nodeId) !== (kind === 'change-replicas'),
+      )!
+      const { nodeId } = lost.node!.identity
+      const survivor = placement(cluster.machines.findIndex((machine) => machine !== lost))
+      lost.crash('killed')
+      await cluster.clock.run(10_000)
+      const request = kind === 'change-replicas' ? { kind, rangeId, add: nodeId } : { kind, rangeId, nodeId }
+      const stuck = await settle(survivor.startOperator(request))
+      await cluster.clock.run(10_000)
+      const leaving = await settle(survivor.startOperator({ kind: 'decommission', nodeId }))
+      const ends = [stuck, leaving].map(({ operatorId }) => survivor.awaitOperator(operatorId, 60_000))
+      expect((await cluster.settle(Promise.all(ends), 61_000)).map(({ state }) => state)).toEqual(['cancelled', 'done'])
+    },
+  )
+})
+
 describe('a repeated decommission', () => {
   it('succeeds without emptying the node again', async () => {
     const { nodeId } = cluster.machines[1]!.node!.identity
