@@ -70,6 +70,8 @@ export class NodeProcess {
     this.url = `${certs === undefined ? 'http' : 'https'}://${this.httpAddress}`
     this.flags = flags
     this.runtimeFlags = runtimeFlags
+    /** A command that prepares the process, and then executes its arguments. @type {string[]} */
+    this.launcher = []
     /** @type {import('node:child_process').ChildProcess | undefined} */
     this.child = undefined
     /** Resolves when the latest process exits. @type {Promise<Exit>} */
@@ -98,7 +100,7 @@ export class NodeProcess {
     const program = [process.execPath, ...this.runtimeFlags, ...command]
     const limit =
       this.openFilesMax === undefined ? [] : ['bash', '-c', `ulimit -n ${this.openFilesMax}; exec "$0" "$@"`]
-    const [file = '', ...rest] = [...limit, ...program]
+    const [file = '', ...rest] = [...this.launcher, ...limit, ...program]
     const child = spawn(file, rest, {
       stdio: ['ignore', output, output, 'ipc'],
       env: nodeEnvironment(),

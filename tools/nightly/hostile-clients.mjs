@@ -1,6 +1,6 @@
 import { execFileSync, fork, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync, mkdirSync, mkdtempSync, openSync, readFileSync, rmdirSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, openSync, readFileSync, rmdirSync, rmSync, writeFileSync } from 'node:fs'
 import https from 'node:https'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -13,6 +13,7 @@ import { startClient } from '../../packages/cordillera/dist/library/connect.js'
 import { WHOLE_BATCH_LIMITS, WriteBlockBuilder } from '../../packages/ranges/dist/index.js'
 import { PeerLinks } from '../../packages/rpc/dist/index.js'
 import { PeerLink } from '../../packages/rpc/dist/peer-link.js'
+import { createMemoryGroup } from '../memory-group.mjs'
 
 /**
  * Runs three nodes in control groups of 512 MiB, and sends them the worst that clients can send.
@@ -273,20 +274,9 @@ const ATTACKS = {
   },
 }
 
-/** Control groups of version 1 nest in our own. Those of version 2 cannot, as ours has processes. */
-function createGroup(name) {
-  const own = /:memory:(.*)/.exec(readFileSync('/proc/self/cgroup', 'utf8'))?.[1]
-  const parent = own === undefined ? '/sys/fs/cgroup' : join('/sys/fs/cgroup/memory', own)
-  const path = join(existsSync(parent) ? parent : '/sys/fs/cgroup/memory', name)
-  mkdirSync(path)
-  writeFileSync(join(path, own === undefined ? 'memory.max' : 'memory.limit_in_bytes'), `${LIMIT_BYTES}`)
-  const swap = join(path, own === undefined ? 'memory.swap.max' : 'memory.swappiness')
-  if (existsSync(swap)) writeFileSync(swap, '0')
-  return path
-}
-
 function startNode(node, i) {
-  node.group = createGroup(`cordillera-hostile-${process.pid}-${i}`)
+  const { path, launcher } = createMemoryGroup(`cordillera-hostile-${process.pid}-${i}`, LIMIT_BYTES)
+  node.group = path
   const role = i === 0 ? ['--init', '--initial-nodes', '3'] : ['--join', NODES[0].peer]
   const addresses = ['--http', `127.0.0.1:${node.http}`, '--peer', node.peer]
   const command = [
@@ -301,8 +291,7 @@ function startNode(node, i) {
     ...role,
   ]
   const log = openSync(at(`n${i}.log`), 'a')
-  const script = 'echo $$ > "$0/cgroup.procs" && exec "$@"'
-  node.child = spawn('sh', ['-c', script, node.group, ...command], { stdio: ['ignore', log, log] })
+  node.child = spawn(launcher[0], [...launcher.slice(1), ...command], { stdio: ['ignore', log, log] })
   node.ended = once(node.child, 'exit')
   node.peakMib = 0
 }
