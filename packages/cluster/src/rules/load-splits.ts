@@ -77,10 +77,14 @@ function whyNoGain(cluster: Projection, range: ProjectedRange, leader: Projected
   return cluster.ranges.some(isMoving) ? 'load-is-moving' : undefined
 }
 
-/** Parts of about one node's share need the fewest ranges. Halving alone cannot make three. */
-function wantsThirds({ meanLoad }: Projection, { load }: ProjectedRange): boolean {
-  const shares = load / meanLoad
-  return shares < 1.7 || Math.round(shares) % 3 === 0
+/**
+ * The fewest ranges suffice if each fills one node, or all of its nodes if it is mostly written.
+ * Halving alone cannot make three such parts.
+ */
+function wantsThirds({ meanLoad }: Projection, { load, followerLoad, voters }: ProjectedRange): boolean {
+  const nodesFilled = (load + (voters.length - 1) * followerLoad) / meanLoad
+  const parts = nodesFilled / (followerLoad > load / 2 ? voters.length : 1)
+  return parts < 1.7 || Math.round(parts) % 3 === 0
 }
 
 /** Each busy node on the leader's host takes one core. */

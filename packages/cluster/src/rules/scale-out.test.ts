@@ -50,6 +50,19 @@ test('three nodes keep one range for writes, and make three for reads', () => {
   expect(reads.ranges).toHaveLength(1 + 3)
 })
 
+test('a few writes among the reads do not lead to uneven parts', () => {
+  const cluster = founded(0.05)
+  const sharesOfSix = () => {
+    const loads = cluster.ranges.slice(1).map(({ load }) => load)
+    return loads.map((load) => Math.round((6 * load) / loads.reduce((a, b) => a + b)))
+  }
+  run(cluster, 60)
+  expect(sharesOfSix()).toEqual([2, 2, 2])
+  grow(cluster, 6)
+  run(cluster, 120)
+  expect(sharesOfSix()).toEqual([1, 1, 1, 1, 1, 1])
+})
+
 const WORKLOADS = [1, 0.5, 0.05].flatMap((writeShare) => [1, 3].map((zones) => ({ writeShare, zones })))
 const GROWTHS = [[6, 9], [9], [4, 5, 6, 7, 8, 9, 12], [24], [48]]
 
@@ -68,9 +81,9 @@ test.each(WORKLOADS.flatMap((workload) => GROWTHS.map((sizes) => ({ sizes, ...wo
     }
     const { length } = cluster.nodes
     // The oracle takes more than a node's share from about 15 nodes on, and then sets the limit.
-    expect(before / first).toBeGreaterThan(
-      Math.min((length === 9 ? 0.7 : 0.6) * (length / 3), writeShare > 0.1 ? 3 : 8),
-    )
+    // Six ranges of reads stay whole on nine nodes, because a split would cost more than it gains.
+    const [efficiency, limit] = writeShare > 0.1 ? [length === 9 ? 0.7 : 0.6, 3] : [0.6, 8]
+    expect(before / first).toBeGreaterThan(Math.min(efficiency * (length / 3), limit))
     expect(cluster.ranges.length).toBeLessThanOrEqual(2 * length + 1)
     const random = new SeededRandom(1)
     cluster.observed = (load) => load * (0.98 + random.below(41) / 1_000)
