@@ -1,6 +1,7 @@
 import { availableParallelism } from 'node:os'
 import { fileURLToPath } from 'node:url'
 import { defineConfig } from 'vitest/config'
+import { SlowestFirst } from './slowest-first.mjs'
 import { sourceAliases } from './source-aliases.mjs'
 
 /** `npm test` runs these, and leaves the other files to `npm run test:full`. */
@@ -14,6 +15,7 @@ export default defineConfig({
     setupFiles: ['tools/vitest/setup.mjs'],
     // A test keeps about one core busy. `freePorts` has ports for four workers.
     maxWorkers: Math.min(4, availableParallelism()),
+    sequence: { sequencer: SlowestFirst },
     experimental: { fsModuleCache: true },
     testTimeout: 180_000,
     hookTimeout: 60_000,

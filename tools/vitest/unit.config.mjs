@@ -1,5 +1,6 @@
 import { fileURLToPath } from 'node:url'
 import { defineConfig } from 'vitest/config'
+import { SlowestFirst } from './slowest-first.mjs'
 import { sourceAliases } from './source-aliases.mjs'
 
 const ALL = ['packages/*/src/**/*.test.{ts,tsx}', '{tools,bench}/**/*.test.mjs']
@@ -25,6 +26,7 @@ export default defineConfig({
     setupFiles: ['tools/vitest/setup.mjs'],
     // The default leaves one core idle, which doubles the time on two cores.
     maxWorkers: '100%',
+    sequence: { sequencer: SlowestFirst },
     experimental: { fsModuleCache: true },
     testTimeout: 120_000,
     hookTimeout: 60_000,

@@ -1,0 +1,29 @@
+import { BaseSequencer } from 'vitest/node'
+
+/**
+ * The longest files of the slow suites. `many-seeds` keeps two cores busy, so a file that mostly
+ * waits comes next. `npm run test:full` prints the current times.
+ */
+const FIRST = [
+  'test/many-seeds.test.ts',
+  'test/directory.test.ts',
+  'test/abstract-level-cluster.test.ts',
+  'test/batches.test.ts',
+  'test/snapshots.test.ts',
+  'test/join.test.ts',
+  'packages/simulator/src/run-seed.test.ts',
+  'packages/simulator/src/scenarios/load-splits.test.ts',
+]
+
+/**
+ * Starts long files first, so that no worker idles at the end. In a fresh clone, vitest knows no
+ * times and starts the largest files first, but several long files are small.
+ */
+export class SlowestFirst extends BaseSequencer {
+  /** @param {import('vitest/node').TestSpecification[]} files */
+  async sort(files) {
+    const sorted = await super.sort(files)
+    const first = FIRST.flatMap((path) => sorted.filter(({ moduleId }) => moduleId.endsWith(`/${path}`)))
+    return [...first, ...sorted.filter((file) => !first.includes(file))]
+  }
+}
