@@ -1,12 +1,15 @@
 import { expect, test } from 'vitest'
 import type { NodeProcess } from '../tools/local-cluster.mjs'
 import { eventually } from './support/eventually.js'
-import { get, put, send } from './support/http-client.js'
+import { expectValues } from './support/expect-values.js'
+import { put, send } from './support/http-client.js'
 import { prefixInRange } from './support/range-keys.js'
 import { startCluster } from './support/scratch.js'
 
 /** On SIGTERM or SIGINT, a node transfers its leaderships and exits with 0. */
 const CLEAN_EXIT = { code: 0, signal: null }
+
+const asOwnValues = (keys: readonly string[]) => keys.map((key) => [key, key] as const)
 
 test('a draining node transfers its leaderships without failing writes', async () => {
   const cluster = await startCluster()
@@ -45,7 +48,7 @@ test('a draining node transfers its leaderships without failing writes', async (
 
   leaving!.start()
   await leaving!.waitUntilReady()
-  for (const key of acknowledged) expect(await get(leaving!.url, key)).toBe(key)
+  await expectValues([leaving!.url], asOwnValues(acknowledged))
 })
 
 test.each(['SIGTERM', 'SIGINT'] as const)('%s to all nodes at once loses nothing', async (signal) => {
@@ -54,7 +57,7 @@ test.each(['SIGTERM', 'SIGINT'] as const)('%s to all nodes at once loses nothing
   await Promise.all(keys.map((key, i) => put(cluster.nodes[i % 3]!.url, key, key)))
   expect(await Promise.all(cluster.nodes.map((node) => node.end(signal)))).toEqual([CLEAN_EXIT, CLEAN_EXIT, CLEAN_EXIT])
   await cluster.start()
-  for (const key of keys) expect(await get(cluster.nodes[0]!.url, key)).toBe(key)
+  await expectValues([cluster.nodes[0]!.url], asOwnValues(keys))
 })
 
 test('a single node under load exits with 0 and keeps all acknowledged writes', async () => {
@@ -73,7 +76,7 @@ test('a single node under load exits with 0 and keeps all acknowledged writes', 
   expect(await node!.stop()).toEqual(CLEAN_EXIT)
   await Promise.all(writers)
   await cluster.start()
-  for (const key of acknowledged) expect(await get(node!.url, key)).toBe(key)
+  await expectValues([node!.url], asOwnValues(acknowledged))
 })
 
 async function leadersOf(node: NodeProcess): Promise<(number | null)[]> {

@@ -2,7 +2,7 @@ import { checkLinearizable } from '@cordillera/simulator'
 import { expect, test } from 'vitest'
 import type { LocalCluster, NodeProcess } from '../tools/local-cluster.mjs'
 import { eventually } from './support/eventually.js'
-import { get } from './support/http-client.js'
+import { expectValues } from './support/expect-values.js'
 import { RecordedClients } from './support/recorded-clients.js'
 import { afterTest, newNode, startCluster } from './support/scratch.js'
 
@@ -80,14 +80,8 @@ test('a cluster grows from one node to four, and outlives its founder', {
   await Promise.all(survivors.map((node) => node.kill()))
   for (const node of survivors) node.start(['--join', first.peerAddress])
   for (const node of survivors) await node.waitUntilReady()
-  const kept = [...clients.kept]
-  const readers = Array.from({ length: READERS }, async (_, reader) => {
-    for (let i = reader; i < kept.length; i += READERS) {
-      const [key, value] = kept[i]!
-      expect(await get(survivors[i % 3]!.url, key)).toBe(value)
-    }
-  })
-  await Promise.all(readers)
+  const urls = survivors.map(({ url }) => url)
+  await expectValues(urls, clients.kept)
   expect(checkLinearizable(clients.history)).toEqual({ ok: true })
 })
 
@@ -122,5 +116,3 @@ test('a node that joins through a system-range follower is registered and serves
     return true
   })
 })
-
-const READERS = 32

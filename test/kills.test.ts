@@ -2,7 +2,8 @@ import { checkLinearizable } from '@cordillera/simulator'
 import { expect, test } from 'vitest'
 import type { LocalCluster, NodeProcess } from '../tools/local-cluster.mjs'
 import { eventually } from './support/eventually.js'
-import { get, send } from './support/http-client.js'
+import { expectValues } from './support/expect-values.js'
+import { send } from './support/http-client.js'
 import { prefixInRange } from './support/range-keys.js'
 import { RecordedClients } from './support/recorded-clients.js'
 import { afterTest, startCluster } from './support/scratch.js'
@@ -40,7 +41,7 @@ test('the history stays linearizable through kill -9 of each node, then of all',
   await clients.stop()
 
   for (const { url } of cluster.nodes) for (const key of clients.keys) await clients.readBack(url, key)
-  for (const [key, value] of clients.kept) expect(await get(cluster.nodes[0]!.url, key)).toBe(value)
+  await expectValues([cluster.nodes[0]!.url], clients.kept)
   const { history, unknownWrites } = clients
   console.log(`${history.length} operations, ${clients.kept.size} keys kept, ${unknownWrites} unknown outcomes`)
   expect(checkLinearizable(history)).toEqual({ ok: true })

@@ -3,7 +3,7 @@ import { checkLinearizable } from '@cordillera/simulator'
 import { expect, test } from 'vitest'
 import type { LocalCluster, NodeProcess } from '../tools/local-cluster.mjs'
 import { eventually } from './support/eventually.js'
-import { get } from './support/http-client.js'
+import { expectValues } from './support/expect-values.js'
 import { RecordedClients } from './support/recorded-clients.js'
 import { afterTest, startCluster } from './support/scratch.js'
 
@@ -69,7 +69,7 @@ test('no request fails while ranges split, change leaders and merge', async () =
   await clients.stop()
   expect([clients.unknownWrites, clients.unserved]).toEqual([0, []])
   for (const { url } of cluster.nodes) for (const key of clients.keys) await clients.readBack(url, key)
-  for (const [key, value] of clients.kept) expect(await get(urls[0]!, key)).toBe(value)
+  await expectValues([urls[0]!], clients.kept)
   console.log(`${clients.history.length} operations, ${clients.kept.size} keys kept`)
   expect(checkLinearizable(clients.history)).toEqual({ ok: true })
 })
@@ -107,7 +107,7 @@ test('running operators end after kill -9 of the placement driver, and new ones 
   await merge(one.url, 'f4')
   await clients.stop()
   for (const { url } of cluster.nodes) for (const key of clients.keys) await clients.readBack(url, key)
-  for (const [key, value] of clients.kept) expect(await get(one.url, key)).toBe(value)
+  await expectValues([one.url], clients.kept)
   expect(checkLinearizable(clients.history)).toEqual({ ok: true })
 })
 
