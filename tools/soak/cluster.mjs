@@ -119,7 +119,7 @@ export class SoakCluster {
   async audit() {
     const [gateway] = this.nodes
     await until('a scrub of all replicas', async () => {
-      const { ranges } = await this.admin(gateway, 'hash')
+      const { ranges } = await this.admin(gateway, 'hash', undefined, 'POST')
       const hashes = ranges.map(({ replicas }) => new Set(replicas.map(({ hash }) => hash)))
       if (hashes.some((found) => found.has(null))) return false
       if (hashes.some(({ size }) => size > 1)) this.#onViolation(`Replicas differ: ${JSON.stringify(ranges)}`)
