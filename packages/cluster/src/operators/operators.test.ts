@@ -56,8 +56,8 @@ function world() {
   const table = new FakeTable(clock)
   const performed: OperatorTask[] = []
   const abandoned: OperatorTask[] = []
-  /** The next attempts fail with these codes. */
-  const outcomes: ErrorCode[] = []
+  /** The next attempts fail with these codes or errors. */
+  const outcomes: (ErrorCode | Error)[] = []
   let lastId = 0
   const driver = (): Operators =>
     new Operators({
@@ -69,8 +69,8 @@ function world() {
         perform: async (task) => {
           await sleep(clock, 100)
           performed.push(task)
-          const code = outcomes.shift()
-          if (code !== undefined) throw new CordilleraError(code)
+          const outcome = outcomes.shift()
+          if (outcome !== undefined) throw typeof outcome === 'string' ? new CordilleraError(outcome) : outcome
           return undefined
         },
         abandon: async (task) => {
@@ -135,6 +135,15 @@ describe('operators', () => {
     const ended = await clock.run(operators.await(operatorId, DEADLINE_MS))
     expect(ended).toMatchObject({ state: 'failed', error: { code: 'CONFLICT' } })
     expect(performed.length).toBe(3)
+  })
+
+  it('fail and free their range if an attempt meets a bug', async () => {
+    const { clock, outcomes, operators } = world()
+    outcomes.push(new TypeError('a bug'))
+    const { operatorId } = await clock.run(start(operators, transfer(5)))
+    const ended = await clock.run(operators.await(operatorId, DEADLINE_MS))
+    expect(ended).toMatchObject({ state: 'failed', error: { code: 'INTERNAL' } })
+    expect(operators.of('range 5')).toBeUndefined()
   })
 
   it('fail at their deadline and undo partial work', async () => {

@@ -30,6 +30,7 @@ const ATTEMPT_MS = 5_000
 const PAUSE_MS = 300
 const FINISHED_MAX = 200
 const FINAL_CODES: readonly string[] = ['CONFLICT', 'BAD_REQUEST', 'NOT_FOUND']
+const BUG = { code: 'INTERNAL', detail: 'internal error; look for operator-failed in the logs of the nodes' }
 
 /**
  * Stores and runs operators. Each is durable before its first attempt, and is retried until it
@@ -209,9 +210,13 @@ export class Operators {
       if (isCancelled || clock.wallMs() >= deadlineMs) return this.#giveUp(running)
       try {
         const result = await actions.perform(task, ATTEMPT_MS)
-        return await this.#end(running, { state: 'done', step: 'done', ...(result && { result }) })
+        return this.#end(running, { state: 'done', step: 'done', ...(result && { result }) })
       } catch (error) {
-        if (!(error instanceof CordilleraError)) throw error
+        if (!(error instanceof CordilleraError)) {
+          // Even after a bug the operator must end, or nothing could change its subjects again.
+          await this.#end(running, { state: 'failed', error: BUG })
+          throw error
+        }
         const failure = { code: error.code, detail: error.message }
         if (FINAL_CODES.includes(error.code)) return this.#end(running, { state: 'failed', error: failure })
         running.record = { ...running.record, step: error.message }
