@@ -1,6 +1,6 @@
 import { mebibytes, roughDuration } from '@cordillera/base'
 import { liveCount } from './candidates.js'
-import { BUSY_UTILIZATION, SPLIT_COST, splitOutlook } from './load-splits.js'
+import { BUSY_UTILIZATION, ledLoad, SPLIT_COST, splitOutlook } from './load-splits.js'
 import { countMachines } from './machines.js'
 import type { Action, ActionCode, DecisionKind } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
@@ -33,7 +33,7 @@ export function describeAction(cluster: Projection, { code, operator }: Action):
 }
 
 function describeOutlook(cluster: Projection, range: ProjectedRange): string {
-  const { gain } = splitOutlook(cluster, range, range.leader!.load)
+  const { gain } = splitOutlook(cluster, range, ledLoad(cluster, range.leader!))
   return `an even load would allow ${percent(gain)} more requests, and smaller batches would cost ${percent(SPLIT_COST)}`
 }
 

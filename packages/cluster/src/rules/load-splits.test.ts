@@ -43,6 +43,12 @@ it.each<[string, Partial<SmallPicture>]>([
   expect(`${verdict} ${code}`).toBe(expected)
 })
 
+it('does not split a range because its leader also follows a busy one', () => {
+  const ranges = [ledBy(1, 4_000), ledBy(4, 0, { on: [4, 1, 5], writesPerSec: 2_000 })]
+  const answers = explainRange(pictureOf({ nodes: ['', '', '', '', '', ''], ranges }), 2)
+  expect(answers.find(({ kind }) => kind === 'split')!.code).toBe('would-not-pay')
+})
+
 it('says what a split would gain and cost', () => {
   const ranges = [ledBy(1, 0, { writesPerSec: 9_000 })]
   const detailWith = (nodes: string[]) =>

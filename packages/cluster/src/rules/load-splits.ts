@@ -52,6 +52,11 @@ export function splitOutlook(cluster: Projection, range: ProjectedRange, load: n
   return { gain, pays: 1 + gain >= (1 + SPLIT_COST) * (1 + (isCalm ? CALM_GAIN_MIN : GAIN_MIN)) }
 }
 
+/** The load that only a split can divide. The node's followers can move away without one. */
+export function ledLoad({ ranges }: Projection, node: ProjectedNode): number {
+  return ranges.reduce((sum, { leader, load }) => (leader === node ? sum + load : sum), 0)
+}
+
 function whyNoRoom(cluster: Projection, leader: ProjectedNode): RefusalCode | undefined {
   const isElsewhere = (node: ProjectedNode): boolean => !node.isLeaving && !cluster.shareHost(node, leader)
   const isSibling = (node: ProjectedNode): boolean =>
@@ -67,7 +72,7 @@ function whyNoRoom(cluster: Projection, leader: ProjectedNode): RefusalCode | un
 function whyNoGain(cluster: Projection, range: ProjectedRange, leader: ProjectedNode): RefusalCode | undefined {
   // No move can bring the leader of this range near the mean.
   if (splitOutlook(cluster, range, range.load).pays) return undefined
-  const { gain, pays } = splitOutlook(cluster, range, leader.load)
+  const { gain, pays } = splitOutlook(cluster, range, ledLoad(cluster, leader))
   if (!pays) return gain < GAIN_MIN ? 'load-is-even' : 'would-not-pay'
   const gap = leader.load - Math.min(...cluster.leading.map(({ load }) => load))
   if (range.load <= gap / 2) return 'movable-whole'
