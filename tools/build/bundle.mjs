@@ -101,6 +101,7 @@ const programs = { bin: 'src/cli/main.ts', 'process-main': 'src/cli/process-main
 const packageOf = (id) => /^(?:@[^/]+\/)?[^/]*/.exec(id)[0]
 const external = (id) => packageOf(id) in { ...manifest.dependencies, ...manifest.peerDependencies }
 
+// turbo restores its cache over the chunks of other builds, so `npm run release` runs this again.
 rmSync(join(dist, 'bundle'), { recursive: true, force: true })
 // One build, so that all entry points share one copy of each class.
 const { output } = await build({
