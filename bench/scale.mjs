@@ -25,7 +25,7 @@ const flags = readFlags('scale', {
   systems: { help: 'cordillera or etcd', default: 'cordillera,etcd', quick: 'cordillera' },
   cores: { help: 'cores per node', default: 0.15, quick: 0.3 },
   'in-flight': { help: 'calls in flight; a quarter as many transactions', default: 1_200, quick: 200 },
-  connections: { help: 'HTTP connections', default: 288, quick: 24 },
+  connections: { help: 'HTTP connections', default: 1_200, quick: 24 },
   keys: { help: 'number of keys', default: 50_000, quick: 2_000 },
   warm: { help: 'seconds of warm-up without limits', default: 20, quick: 1 },
   'head-start': { help: 'CPU seconds that a joining node may use without limits', default: 10, quick: 2 },

@@ -9,5 +9,8 @@ export function latestRows() {
   const usual = runs.filter(
     ({ layout, coresPerNode, inFlight }) => !layout && coresPerNode === 0.15 && inFlight === 1_200,
   )
-  return new Map(usual.flatMap(({ rows }) => rows).map((row) => [row.name, row]))
+  const rows = usual.flatMap(({ rows, connections }) =>
+    rows.filter(({ via }) => via !== 'http' || connections === 1_200),
+  )
+  return new Map(rows.map((row) => [row.name, row]))
 }
