@@ -1,3 +1,4 @@
+import { randomBytes } from 'node:crypto'
 import type { OperatorInfo, Overview } from '@cordillera/api'
 import { expect, test } from 'vitest'
 import { demoFlags, startDemo } from '../support/demo.js'
@@ -49,6 +50,9 @@ test('the tour loses no write, every action works, and an outage is explained', 
     const { operators } = await admin<{ operators: OperatorInfo[] }>('operators')
     return operators.every(({ state }) => state !== 'running')
   })
+  // Nodes learn of a setting by heartbeat, so this comes long before the steps that rely on it.
+  await set({ snapshotBytesPerSecMax: '64 KiB' })
+  expect(await admin('settings')).toMatchObject({ placementEnabled: false, snapshotBytesPerSecMax: 65_536 })
   const rangeId = ranges.rangeId[3]
   await tab.visit(`ranges/${rangeId}`, 'Commit index')
   await tab.sees(/^[\d,]+$/, page.getByRole('row', { name: 'Commit index' }))
@@ -70,10 +74,13 @@ test('the tour loses no write, every action works, and an outage is explained', 
   await tab.press('Move')
   await tab.confirm('Move')
 
-  // Slow copies keep the next operators running until they are undone.
-  await set({ snapshotBytesPerSecMax: '64 KiB' })
-  expect(await admin('settings')).toMatchObject({ placementEnabled: false, snapshotBytesPerSecMax: 65_536 })
-  await tab.visit(`ranges/${ranges.rangeId[6]}`, 'Commit index')
+  // These 8 MiB take two minutes to copy, so the next operators run until they are undone.
+  for (let i = 0; i < 32; i++) {
+    const answer = await fetch(`${url}/v1/kv/${i}?keyspace=zzz`, { method: 'PUT', body: randomBytes(256 << 10) })
+    expect(answer.ok).toBe(true)
+  }
+  const lastRangeId = (await overview()).ranges.rangeId.at(-1)
+  await tab.visit(`ranges/${lastRangeId}`, 'Commit index')
   await tab.press('Move')
   await tab.confirm('Move', /^Running$/)
   await tab.visit('activity', 'Finished')
