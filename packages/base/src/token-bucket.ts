@@ -24,8 +24,8 @@ export class TokenBucket {
 /** Unused time is credited up to this limit, so that late timers cost no throughput. */
 export const BURST_MS = 100
 
-/** A request that arrives during a step waits for it, so the steps are as short as a request. */
-const STEP_BYTES_MAX = 16 << 10
+/** A request that arrives during a step waits for it. Smaller steps only cost more CPU time. */
+const STEP_BYTES_MAX = 64 << 10
 const STEPS_PER_SEC_MIN = 20
 /** Above this many steps a second, their overhead would keep a copy below its rate. */
 const STEPS_PER_SEC_MAX = 1_000
