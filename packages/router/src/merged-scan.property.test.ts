@@ -1,9 +1,9 @@
 import { CordilleraError, type Key, keyFromBytes, prefixEnd } from '@cordillera/base'
 import type { ScanEntry, ScanResult } from '@cordillera/ranges'
 import fc from 'fast-check'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { MergedScan, type MergedScanPlan } from './merged-scan.js'
-import type { AskPage } from './scan-walk.js'
+import { type AskPage, ScanWalk } from './scan-walk.js'
 
 /**
  * Compares merged scans with a sorted list, for any page sizes, reply order and range boundaries.
@@ -174,6 +174,16 @@ describe('a merged scan', () => {
     const outcome = run({ ...whole, limit: 1_000, bytesMax: 100_000 }, pages) as ScanResult
     expect([outcome.entries.length, outcome.more]).toEqual([99, true])
     expect(pages.entriesRead).toBeLessThan(99 * 2.5)
+  })
+
+  it('asks once for a page that its byte limit ends', () => {
+    const pages = new Pages(numbered(400, () => PREFIXES[0]!, 1_000))
+    const plan = { ...whole, start: PREFIXES[0]!, limit: 1_000, bytesMax: 100_000 }
+    const onEnd = vi.fn()
+    new ScanWalk({ plan, at: 77, deadlineMs: 5, askPage: pages.ask, onEnd }).begin()
+    pages.held.pop()!()
+    expect(onEnd).toHaveBeenCalledWith({ at: 77, entries: expect.objectContaining({ length: 99 }), more: true })
+    expect(pages.asked).toBe(1)
   })
 
   it('reports the first error once no request is in flight', () => {

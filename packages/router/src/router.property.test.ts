@@ -134,7 +134,7 @@ test('a scan over ranges agrees with a sorted map', async () => {
         reverse: fc.boolean(),
         values: fc.boolean(),
         limit: fc.integer({ min: 1, max: 40 }),
-        bytesMax: fc.integer({ min: 1, max: 200 }),
+        bytesMax: fc.oneof(fc.integer({ min: 1, max: 200 }), fc.constant(8 << 20)),
       }),
       async ({ seed, chosen, start, end, ...rest }) => {
         // No silent replicas: a scan is retried only when its connection is lost.

@@ -1,5 +1,12 @@
 import { CordilleraError, type Key, type Version } from '@cordillera/base'
-import { type Descriptor, type ScanEntry, type ScanPlan, type ScanResult, shortenBound } from '@cordillera/ranges'
+import {
+  CLIENT_PAGE_BYTES_MAX,
+  type Descriptor,
+  type ScanEntry,
+  type ScanPlan,
+  type ScanResult,
+  shortenBound,
+} from '@cordillera/ranges'
 import type { Done, PageResult } from './batch.js'
 
 /** Reads a page from the first range of the span, or from the last one in a reverse scan. */
@@ -63,7 +70,8 @@ export class ScanWalk {
     const isRefused = entries.some((entry) => !this.#tryAdd(entry))
     const { limit, bytesMax } = this.#options.plan
     this.#isFull = this.#entries.length >= limit || this.#bytes >= bytesMax
-    if (isRefused || (this.#isFull && more)) {
+    const mayHaveRoom = !this.#isFull && covered.bytesMax > CLIENT_PAGE_BYTES_MAX
+    if (isRefused || (more && !mayHaveRoom)) {
       this.#finish(true)
       return
     }

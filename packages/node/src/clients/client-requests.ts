@@ -8,6 +8,7 @@ import {
 } from '@cordillera/base'
 import {
   blockProtocol,
+  CLIENT_PAGE_BYTES_MAX,
   checkWriteBlock,
   grantedEnd,
   keysOfStep,
@@ -54,8 +55,6 @@ type Reply = (reply: RangeReply) => void
 
 const OPERATIONS_MAX = defaultRouterLimits.requestOperationsMax
 const SCAN_BYTES_MAX = 16 * 1024 * 1024
-/** A page takes memory before it is charged. The client asks again for the rest. */
-const PAGE_BYTES_MAX = 1024 * 1024
 const TIMESTAMP_MS = 5_000
 const EXPIRED: RangeReply = { kind: 'refused', reason: 'snapshot-expired', leader: 0, descriptors: [] }
 const NOT_READY: RangeReply = { ...EXPIRED, reason: 'not-ready' }
@@ -115,8 +114,8 @@ export class ClientRequests implements ClientHandlers {
       return
     }
     if (request.kind === 'write') checkWrite(client, request)
-    const isLargePage = request.kind === 'scan' && request.bytesMax > PAGE_BYTES_MAX
-    this.#execute(client, isLargePage ? { ...request, bytesMax: PAGE_BYTES_MAX } : request, reply)
+    const isLargePage = request.kind === 'scan' && request.bytesMax > CLIENT_PAGE_BYTES_MAX
+    this.#execute(client, isLargePage ? { ...request, bytesMax: CLIENT_PAGE_BYTES_MAX } : request, reply)
   }
 
   #execute(client: NodeId, sent: RangeRequest, reply: Reply): void {

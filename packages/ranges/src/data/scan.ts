@@ -2,6 +2,12 @@ import type { Key, Version } from '@cordillera/base'
 import type { Span } from '../descriptors/descriptor.js'
 import type { VersionedValue } from './stored-value.js'
 
+/**
+ * A page takes memory before it is charged to its client, so a node may end it at this size even if
+ * `bytesMax` is larger. Any other page ends only when the next entry does not fit.
+ */
+export const CLIENT_PAGE_BYTES_MAX = 1 << 20
+
 /** The span, direction and size of one page of a scan. */
 export interface ScanBounds extends Span {
   readonly reverse: boolean

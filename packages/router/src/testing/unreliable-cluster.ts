@@ -1,6 +1,7 @@
 import type { Clock, Key, NodeId, Random, RangeId } from '@cordillera/base'
 import {
   applyEntry,
+  CLIENT_PAGE_BYTES_MAX,
   type Descriptor,
   joinBlocks,
   RangeMetadata,
@@ -139,7 +140,8 @@ export class UnreliableCluster implements RangeCall {
     if (reverse) keys.reverse()
     const entries: ScanEntry[] = []
     let bytes = 0
-    const whim = this.#random.below(4) === 0 ? 1 + this.#random.below(3) : limit
+    const isCut = bytesMax > CLIENT_PAGE_BYTES_MAX && this.#random.below(2) === 0
+    const whim = isCut ? 1 + this.#random.below(3) : limit
     for (const key of keys) {
       const { version, value } = this.data.get(key)!
       const shown = values ? value : new Uint8Array(0)

@@ -3,6 +3,11 @@ import { type ScanEntry, type ScanPlan, withExpiry } from '@cordillera/ranges'
 
 type PageLimits = Pick<ScanPlan, 'limit' | 'bytesMax' | 'values'>
 
+/** The guess until the page has an entry. */
+const ENTRY_BYTES = 256
+/** Many rows may be invisible, so a low estimate must not make the scan read them one by one. */
+const ESTIMATE_MIN = 16
+
 /** Collects scan results up to the limits. The first entry always fits. */
 export class Page {
   readonly entries: ScanEntry[] = []
@@ -17,6 +22,14 @@ export class Page {
   /** True once an entry did not fit, which means that the scan has more. */
   get full(): boolean {
     return this.#full
+  }
+
+  /** An estimate of how many more entries will fit. */
+  get room(): number {
+    const { limit, bytesMax } = this.#limits
+    const { length } = this.entries
+    const entryBytes = this.#bytes === 0 ? ENTRY_BYTES : this.#bytes / length
+    return Math.min(limit - length, Math.max(ESTIMATE_MIN, Math.ceil((bytesMax - this.#bytes) / entryBytes)))
   }
 
   tryAdd(key: Key, version: Version, value: Uint8Array, expiresAt?: Version): boolean {

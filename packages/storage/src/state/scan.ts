@@ -86,12 +86,12 @@ async function fillPage(
   unflushed: readonly UnflushedEntry[],
   newest: ColumnCursor,
   older: ColumnCursor | undefined,
-  { reverse, limit }: ScanPlan,
+  { reverse }: ScanPlan,
 ): Promise<void> {
   let at = 0
   for (;;) {
     // One extra row shows whether there is more.
-    const count = Math.min(Math.max(1, limit - page.entries.length + 1), CHUNK_ROWS_MAX)
+    const count = Math.min(Math.max(1, page.room + 1), CHUNK_ROWS_MAX)
     const rows = await (older === undefined ? newest.next(count) : nextMerged(newest, older, count, reverse))
     if (rows.length === 0) break
     for (const { key, version, value, expiresAt } of rows) {

@@ -119,3 +119,17 @@ it('opens only a few iterators at once, and a scan that waits still answers as o
   const pages = await clock.run(Promise.all(scans))
   expect(pages.map(({ entries }) => entries[0]?.version)).toEqual(new Array(30).fill(10))
 })
+
+it('reads few more rows than the byte limit of a page allows', async () => {
+  const { clock, engine, store, write } = await open()
+  const keys = Array.from({ length: 1_000 }, (_, i) => `d${i}`.padEnd(195, '.'))
+  await clock.run(write(keys, 20))
+  const snapshot = engine.snapshot()
+  const iterator = snapshot.iterate({ start: dataKey('d'), end: null, reverse: false })
+  const next = vi.spyOn(iterator, 'next')
+  vi.spyOn(engine, 'snapshot').mockReturnValueOnce({ ...snapshot, iterate: () => iterator })
+  const plan = { start: 'd', end: null, reverse: false, limit: 1_000, bytesMax: 10_000, values: true, at: 0 }
+  const { entries, more } = await clock.run(store.scan(plan))
+  expect([entries.length, more]).toEqual([50, true])
+  expect(next.mock.calls.reduce((sum, [count]) => sum + count, 0)).toBeLessThan(60)
+})
