@@ -74,7 +74,9 @@ export function createBackup(host: Host, store: Store, location: string, options
       const { config, to } = await writer.copy(part, base !== undefined)
       const { chunks } = writer
       // A part that has had entries may become empty. Otherwise its name is probably mistyped.
-      if (part !== null && chunks.length === 0 && last === undefined) throw emptyPart('the database', part)
+      if (part !== null && chunks.length === 0 && last === undefined) {
+        throw emptyPart('the database', part, 'check the spelling, or write an entry before the first backup')
+      }
       const bytes = encodeManifest({
         clusterId,
         part,

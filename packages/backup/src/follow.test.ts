@@ -119,7 +119,10 @@ it('ends if its keyspace is mistyped', async () => {
   const rig = new Rig()
   const following = follow(rig, { keyspace: 'typo' })
   await count(rig, 3)
-  await expect(following.stop()).rejects.toMatchObject({ code: 'NOT_FOUND' })
+  await expect(following.stop()).rejects.toMatchObject({
+    code: 'NOT_FOUND',
+    message: expect.stringContaining('check the spelling, or write an entry'),
+  })
 })
 
 it('refuses a moment that the backups of two databases reach', async () => {

@@ -53,8 +53,8 @@ export function describePart(part: Part): string {
   return `keyspace ${part.keyspace}${part.prefix === '' ? '' : `, prefix ${JSON.stringify(part.prefix)}`}`
 }
 
-export function emptyPart(holder: string, part: Part): CordilleraError {
+export function emptyPart(holder: string, part: Part, remedy = 'check the spelling'): CordilleraError {
   return new CordilleraError('NOT_FOUND', {
-    detail: `${holder} has no entries in ${describePart(part)}; check the spelling`,
+    detail: `${holder} has no entries in ${describePart(part)}; ${remedy}`,
   })
 }
