@@ -113,6 +113,22 @@ describe('a right range that runs its own merge', () => {
   })
 })
 
+describe('a merge whose right range looks misaligned to the left leader', () => {
+  const { merge: _, ...aligned } = frozen
+  const misaligned = { ...aligned, replicas: [...places, { replicaId: 104, nodeId: 4, type: 'learner' }] }
+
+  it.each([
+    ['waits if only the local replica lags', aligned, 'running'],
+    ['is impossible if the other nodes agree', misaligned, 'impossible'],
+  ])('%s', async (_name, newest, outcome) => {
+    const descriptor = { ...aligned, rangeId: 60, start: 'a', end: 'm' }
+    const replicas = { replica: () => ({ descriptor, core: { role: 'leader' }, isUsable: true }) }
+    const calls = new Calls(1, { isUp: () => true, ask: () => expect.unreachable() })
+    mergingOf({ replicas, calls, finder: { find: async () => misaligned, newest: async () => newest } })
+    expect(await calls.onAsk(2, 'merge', { ...ATTEMPT, key: 'm' })).toBe(outcome)
+  })
+})
+
 describe('a merge attempt that the left range lost in a recovery', () => {
   const left: Descriptor = { ...frozen, rangeId: 60, start: 'a', end: 'm', epoch: { version: 7, confVersion: 1 } }
 

@@ -143,8 +143,11 @@ export class RangeMerging {
     const { descriptor } = left
     if (descriptor.end !== key) return this.#deps.leaders.confirmed(left, 'impossible')
     const right = await finder.find(rightId)
-    if (right === undefined || right.start !== key || right.merge !== undefined) return 'impossible'
-    if (!areAligned(descriptor, right)) return 'impossible'
+    const fits = (one: Descriptor | undefined): boolean =>
+      one?.start === key && one.merge === undefined && areAligned(descriptor, one)
+    if (right === undefined) return 'impossible'
+    // The local replica may not have applied the move that aligned the ranges yet.
+    if (!fits(right)) return fits(await finder.newest(rightId)) ? 'running' : 'impossible'
     if (!this.#areReachable(right)) return 'unreachable'
     // Flush all stores now to keep the freeze short.
     const others = right.replicas.filter(({ nodeId }) => nodeId !== calls.self)
