@@ -1,6 +1,6 @@
 import type { Descriptor, ReplicaType } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
-import { decideAddition, decideRemoval, decideReplacement } from './change-steps.js'
+import { decideAddition, decideRemoval, decideReplacement, isSuperseded } from './change-steps.js'
 
 /** Replicas as `id@node type`. */
 function range(...places: readonly string[]): Descriptor {
@@ -109,4 +109,11 @@ describe('removing a replica', () => {
     expect(decideRemoval(three, 4, 1, 3)).toMatchObject({ kind: 'change' })
     expect(decideRemoval(range('1@1 outgoing', '2@2 voter'), 1, 2)).toMatchObject({ reason: 'joint' })
   })
+})
+
+it('tells a replica that was repaired in place from one that has left its node', () => {
+  expect(isSuperseded(range('1@1 voter', '9@2 voter'), 2, 2)).toBe(true)
+  expect(isSuperseded(range('1@1 voter', '2@2 voter', '9@2 learner'), 2, 2)).toBe(false)
+  expect(isSuperseded(range('1@1 voter', '8@4 voter', '9@2 learner'), 2, 2)).toBe(false)
+  expect(isSuperseded(range('1@1 voter', '2@2 voter'), 9, 2)).toBe(false)
 })

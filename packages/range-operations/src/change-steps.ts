@@ -5,6 +5,8 @@ import type { Descriptor, ReplicaChange } from '@cordillera/ranges'
 export type ChangeStep =
   /** `unsafe` means that the remaining voters would have no reachable majority. */
   | { readonly kind: 'done' | 'impossible' | 'unsafe' }
+  /** See {@link isSuperseded}. */
+  | { readonly kind: 'superseded' }
   | { readonly kind: 'wait'; readonly reason: 'joint' | 'behind' }
   /** The leader must transfer its leadership before it can be removed. */
   | { readonly kind: 'hand-over' }
@@ -84,6 +86,12 @@ export function decideReplacement(
   if (newest === 0) return { kind: 'add', nodeId }
   if (!isCaughtUp(newest)) return BEHIND
   return { kind: 'swap', changes: [{ kind: 'promote', replicaId: newest, nodeId }, removal] }
+}
+
+/** True if the replica should leave `from`, but a repair has replaced it with a new voter there. */
+export function isSuperseded({ replicas }: Descriptor, replicaId: ReplicaId, from: NodeId | undefined): boolean {
+  if (replicas.some((place) => place.replicaId === replicaId)) return false
+  return replicas.some((place) => place.nodeId === from && place.type === 'voter' && place.replicaId > replicaId)
 }
 
 function isJoint(replicas: Descriptor['replicas']): boolean {

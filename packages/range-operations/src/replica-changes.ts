@@ -8,18 +8,20 @@ import {
   decideAddition,
   decideRemoval,
   decideReplacement,
+  isSuperseded,
   type ReplacementGoal,
 } from './change-steps.js'
 import { InFlight } from './in-flight.js'
 import { defineStep, type OperationDeps } from './leader-calls.js'
 
-const outcomes = ['done', 'impossible', 'unsafe'] as const
+const outcomes = ['done', 'impossible', 'unsafe', 'superseded'] as const
 type Progress = (typeof outcomes)[number] | 'running'
 
 const rangeOf = ({ rangeId }: { readonly rangeId: RangeId }): RangeId => rangeId
 const rangeAndNode = v.object({ rangeId: schema.rangeId, nodeId: schema.nodeId })
-const removal = v.object({ rangeId: schema.rangeId, replicaId: schema.replicaId, votersLeft: schema.id })
-const replacement = v.object({ ...rangeAndNode.entries, replicaId: schema.replicaId })
+const leaving = { replicaId: schema.replicaId, from: v.exactOptional(schema.nodeId) }
+const removal = v.object({ rangeId: schema.rangeId, ...leaving, votersLeft: schema.id })
+const replacement = v.object({ ...rangeAndNode.entries, ...leaving })
 const ADD = defineStep({ name: 'add-replica', request: rangeAndNode, outcomes, rangeOf })
 const REMOVE = defineStep({ name: 'remove-replica', request: removal, outcomes, rangeOf })
 const REPLACE = defineStep({ name: 'replace', request: replacement, outcomes, rangeOf })
@@ -27,10 +29,14 @@ const TRANSFER = defineStep({ name: 'transfer', request: rangeAndNode, outcomes,
 
 /** A learner within this distance of the leader may be promoted. */
 const LAG_ENTRIES_MAX = 1_024
+const SUPERSEDED: ChangeStep = { kind: 'superseded' }
 
 /**
  * Adds, removes and replaces replicas, and transfers leaderships. If the caller stops asking, a
  * change stops halfway, which does the range no harm. Impossible changes reject with `CONFLICT`.
+ *
+ * A caller that wants a replica off its node names that node as `from`. The change then fails if a
+ * repair replaces the replica in place first.
  */
 export class ReplicaChanges {
   readonly #deps: OperationDeps
@@ -43,12 +49,19 @@ export class ReplicaChanges {
     leaders.handle(ADD, (leader, { nodeId }) =>
       this.#step(leader, () => decideAddition(leader.descriptor, nodeId, (peer) => isCaughtUp(leader, peer))),
     )
-    leaders.handle(REMOVE, (leader, { replicaId, votersLeft }) =>
-      this.#step(leader, () => decideRemoval(leader.descriptor, replicaId, leader.replicaId, votersLeft, canReach)),
+    leaders.handle(REMOVE, (leader, { replicaId, from, votersLeft }) =>
+      this.#step(leader, () =>
+        isSuperseded(leader.descriptor, replicaId, from)
+          ? SUPERSEDED
+          : decideRemoval(leader.descriptor, replicaId, leader.replicaId, votersLeft, canReach),
+      ),
     )
     leaders.handle(REPLACE, async (leader, goal) => {
       if (isActiveOnTarget(leader, goal)) return 'impossible'
-      const decide = () => decideReplacement(leader.descriptor, goal, (peer) => isCaughtUp(leader, peer))
+      const decide = () =>
+        isSuperseded(leader.descriptor, goal.replicaId, goal.from)
+          ? SUPERSEDED
+          : decideReplacement(leader.descriptor, goal, (peer) => isCaughtUp(leader, peer))
       return this.#step(leader, decide, 'replica-added')
     })
     leaders.handle(TRANSFER, (leader, { nodeId }) => this.#transfer(leader, nodeId))
@@ -60,9 +73,17 @@ export class ReplicaChanges {
   }
 
   /** Removes the replica if at least `votersLeft` voters remain, and most of them are reachable. */
-  async remove(rangeId: RangeId, replicaId: ReplicaId, votersLeft: number, timeoutMs: number): Promise<void> {
-    const outcome = await this.#deps.leaders.run(REMOVE, { rangeId, replicaId, votersLeft }, timeoutMs)
+  async remove(
+    rangeId: RangeId,
+    replicaId: ReplicaId,
+    votersLeft: number,
+    timeoutMs: number,
+    from?: NodeId,
+  ): Promise<void> {
+    const request = { rangeId, replicaId, votersLeft, ...(from !== undefined && { from }) }
+    const outcome = await this.#deps.leaders.run(REMOVE, request, timeoutMs)
     if (outcome === 'done') return
+    if (outcome === 'superseded') throw superseded(rangeId, replicaId)
     const problem =
       outcome === 'unsafe'
         ? 'no reachable majority; bring its nodes back, or add a replica first'
@@ -71,8 +92,16 @@ export class ReplicaChanges {
   }
 
   /** Replaces the replica with a new one on the node. Resolves once the old one is removed. */
-  async replace(rangeId: RangeId, replicaId: ReplicaId, nodeId: NodeId, timeoutMs: number): Promise<void> {
-    const outcome = await this.#deps.leaders.run(REPLACE, { rangeId, replicaId, nodeId }, timeoutMs)
+  async replace(
+    rangeId: RangeId,
+    replicaId: ReplicaId,
+    nodeId: NodeId,
+    timeoutMs: number,
+    from?: NodeId,
+  ): Promise<void> {
+    const request = { rangeId, replicaId, nodeId, ...(from !== undefined && { from }) }
+    const outcome = await this.#deps.leaders.run(REPLACE, request, timeoutMs)
+    if (outcome === 'superseded') throw superseded(rangeId, replicaId)
     if (outcome !== 'done') throw conflict(`node ${nodeId} already has a voter of range ${rangeId}`)
   }
 
@@ -90,6 +119,7 @@ export class ReplicaChanges {
       case 'done':
       case 'impossible':
       case 'unsafe':
+      case 'superseded':
         // A deposed leader may have a stale descriptor.
         return (await replicas.confirm(rangeId)) && decide().kind === step.kind ? step.kind : 'running'
       case 'add':
@@ -147,6 +177,10 @@ function isCaughtUp({ core, replicaId }: Replica, peer: ReplicaId): boolean {
   if (peer === replicaId) return true
   const progress = core.progressOf(peer)
   return progress?.state === 'replicate' && core.lastIndex - progress.matchIndex <= LAG_ENTRIES_MAX
+}
+
+function superseded(rangeId: RangeId, replicaId: ReplicaId): CordilleraError {
+  return conflict(`a repair has replaced replica ${replicaId} of range ${rangeId} on the same node; try again`)
 }
 
 function conflict(detail: string): CordilleraError {

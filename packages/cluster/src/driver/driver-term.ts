@@ -16,7 +16,7 @@ import type { Calls } from '@cordillera/rpc'
 import { ClusterIndex } from '../heartbeats/cluster-index.js'
 import type { Heartbeat, HeartbeatAnswer } from '../heartbeats/heartbeat-call.js'
 import { NodeTasks } from '../operators/node-tasks.js'
-import { isNodeTask, OPERATOR_MS, type OperatorTask } from '../operators/operator.js'
+import { isNodeTask, OPERATOR_MS, type OperatorTask, type Subject, subjectsOf } from '../operators/operator.js'
 import type { OperatorPlans } from '../operators/operator-plans.js'
 import { type OperatorActions, Operators } from '../operators/operators.js'
 import { abandonRangeTask, performRangeTask } from '../operators/range-tasks.js'
@@ -174,18 +174,25 @@ export class DriverTerm {
 
   /**
    * Cancels the operators that wait for a lost node: one that is dead, or down and decommissioned.
-   * They would keep the rules from repairing their ranges until the deadline.
+   * They would keep the rules from repairing their ranges until the deadline. A drain times out
+   * long before a node is dead, so on its ranges no operator may wait for a node that is down.
    */
-  #cancelHopeless({ nowMs, settings, nodes }: ClusterPicture): void {
-    const lost = nodes.filter(({ contact, membership }) => {
+  #cancelHopeless({ nowMs, settings, nodes, ranges }: ClusterPicture): void {
+    const down = nodes.filter(({ contact }) => contact.kind === 'down')
+    if (down.length === 0) return
+    const lost = down.filter(({ contact, membership }) => {
       const isLeaving = membership === 'decommissioning' || membership === 'decommissioned'
-      return contact.kind === 'down' && (isLeaving || nowMs - contact.sinceMs >= settings.deadAfterMs)
+      return isLeaving || nowMs - contact.sinceMs >= settings.deadAfterMs
     })
-    if (lost.length === 0) return
+    const draining = nodes.filter(({ membership }) => membership === 'draining').map(({ nodeId }) => nodeId)
+    const toDrain = new Set<Subject>()
+    for (const { leader, descriptor } of ranges)
+      if (draining.includes(leader)) toDrain.add(`range ${descriptor.rangeId}`)
     for (const { operatorId, task, state, isCancelled } of this.operators.list()) {
       if (state !== 'running' || isCancelled) continue
       const needed = this.#nodesNeededBy(task)
-      const node = lost.find(({ nodeId }) => needed.includes(nodeId))
+      const blocksDrain = subjectsOf(task).some((subject) => toDrain.has(subject))
+      const node = (blocksDrain ? down : lost).find(({ nodeId }) => needed.includes(nodeId))
       if (node === undefined) continue
       this.#deps.logger.info('operator-needs-lost-node', { operatorId, nodeId: node.nodeId })
       this.operators.cancel(operatorId).catch(ignoreCoded)

@@ -24,7 +24,7 @@ const task = v.variant('kind', [
     rangeId,
     /** The node that gets a replica. */
     add: v.exactOptional(nodeId),
-    /** The replica to remove. `from` is its node, for display only. */
+    /** The replica to remove. `from` is its node. */
     remove: v.exactOptional(schema.replicaId),
     from: v.exactOptional(nodeId),
     /** The new replica also becomes the leader. */

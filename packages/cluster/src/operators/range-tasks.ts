@@ -56,7 +56,7 @@ export async function abandonRangeTask({ merging }: RangeOperations, task: Range
 
 async function changeReplicas(
   { operations: { replicaChanges, finder }, members }: RangeTaskDeps,
-  { rangeId, add, remove, leads, votersLeft = 1 }: Task<'change-replicas'>,
+  { rangeId, add, remove, from, leads, votersLeft = 1 }: Task<'change-replicas'>,
   timeoutMs: number,
 ): Promise<void> {
   // The rules may have decided on an outdated picture.
@@ -69,9 +69,9 @@ async function changeReplicas(
       range.replicas.find(({ replicaId }) => replicaId === remove),
     )
   }
-  if (add !== undefined && remove !== undefined) await replicaChanges.replace(rangeId, remove, add, timeoutMs)
+  if (add !== undefined && remove !== undefined) await replicaChanges.replace(rangeId, remove, add, timeoutMs, from)
   else if (add !== undefined) await replicaChanges.add(rangeId, add, timeoutMs)
-  else if (remove !== undefined) await replicaChanges.remove(rangeId, remove, votersLeft, timeoutMs)
+  else if (remove !== undefined) await replicaChanges.remove(rangeId, remove, votersLeft, timeoutMs, from)
   if (leads && add !== undefined) await replicaChanges.transfer(rangeId, add, timeoutMs)
 }
 

@@ -1,4 +1,5 @@
-import { beforeEach, describe, expect, it } from 'vitest'
+import { Calls } from '@cordillera/rpc'
+import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import { turnsOfNode } from '../testing/turns-of-node.js'
 
@@ -86,6 +87,55 @@ describe('an operator that waits for a lost node', () => {
       expect((await cluster.settle(Promise.all(ends), 61_000)).map(({ state }) => state)).toEqual(['cancelled', 'done'])
     },
   )
+})
+
+describe('an operator that waits for a node that is down', () => {
+  it.each(['transfer-leader', 'change-replicas', 'merge'] as const)(
+    'keeps waiting, until it holds up the drain of another node: %s',
+    async (kind) => {
+      await settle(placement().setSettings({ placementEnabled: false }))
+      const { ranges } = await settle(cluster.machines[0]!.node!.ranges({}))
+      const { rangeId, replicas, leader } = ranges.find((range) => range.rangeId === 2)!
+      const holders = replicas.map(({ nodeId }) => nodeId)
+      const down = cluster.machines.findLast(({ node }) => {
+        const { nodeId } = node!.identity
+        return nodeId !== leader && holders.includes(nodeId) !== (kind === 'change-replicas')
+      })!
+      const { nodeId } = down.node!.identity
+      const survivor = placement(cluster.machines.findIndex((machine) => machine !== down))
+      down.crash('killed')
+      await cluster.clock.run(10_000)
+      const request = kind === 'change-replicas' ? { kind, rangeId, add: nodeId } : { kind, rangeId, nodeId }
+      const stuck = await settle(survivor.startOperator(request))
+      expect(await settle(outcomeOf(survivor.awaitOperator(stuck.operatorId, 10_000)))).toBe('running')
+      const drain = await settle(survivor.startOperator({ kind: 'drain', nodeId: leader! }))
+      const ends = [stuck, drain].map(({ operatorId }) => outcomeOf(survivor.awaitOperator(operatorId, 60_000)))
+      expect(await cluster.settle(Promise.all(ends), 61_000)).toEqual(['cancelled', 'done'])
+    },
+  )
+})
+
+describe('a move', () => {
+  it('fails if a repair replaces its source meanwhile', async () => {
+    await settle(placement().setSettings({ placementEnabled: false }))
+    const { ranges } = await settle(cluster.machines[0]!.node!.ranges({}))
+    const { rangeId, replicas, leader } = ranges.find((range) => range.rangeId === 2)!
+    const { replicaId, nodeId: remove } = replicas.find(({ nodeId }) => nodeId !== leader)!
+    const source = cluster.nodes().find(({ identity }) => identity.nodeId === remove)!
+    const target = cluster.machines.find(({ descriptors }) => descriptors.every((one) => one.rangeId !== rangeId))!
+    const add = target.node!.identity.nodeId
+    const canReach = vi.spyOn(Calls.prototype, 'canReach')
+    onTestFinished(() => canReach.mockRestore())
+    target.crash('killed')
+    await cluster.clock.run(10_000)
+    const { operatorId } = await settle(
+      source.placement.startOperator({ kind: 'change-replicas', rangeId, add, remove }),
+    )
+    const calls = (canReach.mock.contexts as Calls[]).find(({ self }) => self === remove)!
+    await settle(calls.onAsk(leader!, 'quarantine', { rangeId, replicaId }))
+    const { state, error } = await settle(source.placement.awaitOperator(operatorId, 15_000))
+    expect([state, error?.detail]).toEqual(['failed', expect.stringContaining('a repair has replaced')])
+  })
 })
 
 describe('a repeated decommission', () => {
