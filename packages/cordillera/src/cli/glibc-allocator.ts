@@ -13,7 +13,8 @@ export interface Allocator {
 
 /**
  * Makes glibc return each large buffer to the kernel as soon as it is freed. By default, glibc raises
- * its thresholds to the largest buffer that it has seen, and keeps the smaller ones. See decision 0016.
+ * its thresholds to the largest buffer that it has seen, and keeps the smaller ones.
+ * See decision 0016 of `runtime`.
  *
  * Returns undefined on other C libraries, and throws if the optional package `koffi` does not load.
  */
