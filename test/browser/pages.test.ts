@@ -152,6 +152,47 @@ test('each user sees only what the roles allow, and a revoked token leads back t
   tab.expectNoFaults()
 })
 
+test('the keyboard zooms the heatmap, the address keeps the zoom, and charts fetch only new samples', async () => {
+  const node = await startNode()
+  const tab = await ConsolePage.open(node.url)
+  const { page } = tab
+  const timesMs = [1, 2, 3, 4].map((step) => step * 10_000)
+  const rows = ['', ...[...'abcdefg'].map((letter) => `default\x00key-${letter}`)]
+  const rates = timesMs.map((_, column) => rows.map((_, row) => 10 * row + column))
+  const idle = rates.map((column) => column.map(() => 0))
+  const json = { stepMs: 10_000, timesMs, rows, readsPerSec: rates, writesPerSec: idle, silent: [] }
+  await page.route('**/v1/admin/heat', (route) => route.fulfill({ json }))
+  const heatmap = page.getByRole('application')
+  const rowLabels = page.locator('.heat-keys code')
+  const shownRows = () => rowLabels.allTextContents()
+
+  await tab.visit('heatmap', 'Hottest keys')
+  for (const key of ['ArrowDown', 'ArrowDown', 'ArrowLeft', '+']) await heatmap.press(key)
+  await tab.sees('12 requests/s', heatmap)
+  await expect.poll(shownRows).toEqual(['', 'key-a', 'key-b', 'key-c'])
+  expect(page.url()).toContain('from=20000&to=40000')
+  await tab.expectAccessible()
+  await page.reload()
+  await tab.sees('Hottest keys')
+  expect(await shownRows()).toEqual(['', 'key-a', 'key-b', 'key-c'])
+  await heatmap.press('-')
+  await expect.poll(shownRows).toHaveLength(rows.length)
+  expect(new URL(page.url()).hash).toBe('#/heatmap')
+  await page.getByRole('img', { name: 'Heatmap' }).click()
+  await tab.sees('Commit index')
+
+  await page.route('**/v1/admin/metrics?*', (route) => route.fulfill({ json: { timesMs, series: [] } }))
+  await tab.visit('nodes/1', 'Mean latency')
+  const update = page.waitForRequest(/metrics\?.*sinceMs=39999/)
+  await tab.visit('heatmap', 'Hottest keys')
+  await tab.visit('nodes/1', 'Mean latency')
+  await update
+  await tab.visit('heatmap', 'Hottest keys')
+  await heatmap.press('Enter')
+  await page.getByRole('heading', { name: 'Range 1' }).waitFor()
+  tab.expectNoFaults()
+})
+
 test('with 5,000 ranges, the pages stay small, and one broken range can be found', async () => {
   const node = await startNode()
   const tab = await ConsolePage.open(node.url)
@@ -171,7 +212,11 @@ test('with 5,000 ranges, the pages stay small, and one broken range can be found
   const map = page.getByRole('application')
   await map.press('End')
   await tab.sees('No majority', map)
-  for (const key of ['Enter', 'End', 'Enter']) await map.press(key)
+  await map.press('Enter')
+  // The last column is a single range only if the address has kept the zoom.
+  await page.reload()
+  await tab.sees('Show all')
+  for (const key of ['End', 'Enter']) await map.press(key)
   await page.getByRole('heading', { name: 'Range 5001' }).waitFor()
   await tab.visit('ranges?sort=key', 'Leader, replicas')
   await page.getByRole('region', { name: 'Table of ranges' }).evaluate((table) => table.scrollTo(0, table.scrollHeight))

@@ -31,13 +31,24 @@ const THROUGHPUT_KEPT_MS = 300_000
 export const MeContext = createContext<Whoami | undefined>(undefined)
 export const useMe = (): Whoami => useContext(MeContext)!
 
+interface PollOptions<T> {
+  readonly params?: Params
+  readonly everyMs?: number
+  readonly enabled?: boolean
+  /** Replaces the plain request after the first answer, to fetch only what is new. */
+  readonly update?: (last: T, get: (more: Params) => Promise<T>) => Promise<T>
+}
+
 /** Polls a route, by default as often as the overview. */
-export function usePoll<T>(path: string, options: { params?: Params; everyMs?: number; enabled?: boolean } = {}) {
-  const { params = {}, everyMs, enabled = true } = options
+export function usePoll<T>(path: string, { params = {}, everyMs, enabled = true, update }: PollOptions<T> = {}) {
+  const get = (more: Params = {}): Promise<T> => getJson<T>(path, { ...params, ...more })
   const refreshMs = (): number => queryClient.getQueryData<Cluster>(['overview'])?.refreshMs ?? FAST_POLL_MS
   const query = useQuery({
     queryKey: [path, params],
-    queryFn: () => getJson<T>(path, params),
+    queryFn: ({ queryKey }) => {
+      const last = queryClient.getQueryData<T>(queryKey)
+      return update === undefined || last === undefined ? get() : update(last, get)
+    },
     refetchInterval: isPaused.use() ? false : (everyMs ?? refreshMs),
     enabled,
   })

@@ -8,12 +8,12 @@ import {
   useRef,
   useState,
 } from 'react'
-import { clearCanvas, isDark, prefersStillness, useWidth } from '../data/browser.js'
+import { clearCanvas, isDark, prefersStillness, route, setParams, useWidth } from '../data/browser.js'
 import { type Cluster, nodeStatus, RANGE_STATES } from '../model/cluster.js'
 import { formatBytes, formatRate, plural } from '../model/format.js'
 import { scaleTop } from '../model/load-scale.js'
 import { between, type Column, layOutColumns, layOutTiles, originsOf, runsOf, type Tile } from '../model/map-layout.js'
-import type { Span } from '../model/spans.js'
+import { type Span, spanParam, tryParseSpan } from '../model/spans.js'
 import { Badge, Button, Card } from '../parts/basics.js'
 import { Bounds, LoadScale } from '../parts/cluster-parts.js'
 import { HEAD_HEIGHT, mapColors, paintHead, paintTile } from './paint.js'
@@ -23,13 +23,16 @@ const MOTION_MS = 300
 const MOVING_TILES_MAX = 1_000
 const TIP_WIDTH = 250
 
+/** The zoom has keys and not columns, so that it keeps its place through splits. */
+const setZoom = (zoom: Span | undefined): void => setParams({ zoom: zoom && spanParam(zoom) })
+
 /** A row for each node and a column for each range, on one canvas. */
 export function RangeMap({ cluster }: { cluster: Cluster }) {
   const { ranges, members } = cluster
   const box = useRef<HTMLDivElement>(null)
   const width = useWidth(box)
-  /** Keys and not columns, so that it keeps its place through splits. */
-  const [zoom, setZoom] = useState<Span>()
+  const zoomParam = route.use().params.get('zoom')
+  const zoom = useMemo(() => tryParseSpan(zoomParam), [zoomParam])
   const columns = useMemo(() => layOutColumns(ranges, width, zoom), [ranges, width, zoom])
   const top = scaleTop(ranges.reduce((peak, { load }) => Math.max(peak, load), 0))
   const rowHeight = members.length <= 6 ? 46 : members.length <= 12 ? 38 : 24

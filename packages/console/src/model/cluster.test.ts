@@ -6,8 +6,33 @@ import { gridOf, hottestRows } from './heat-grid.js'
 import { LOCKS_KEYSPACE } from './key-tree.js'
 import { selectRanges } from './range-list.js'
 import { grantedPrefixes, mayWrite } from './rights.js'
-import { meanMsOf, rateOf } from './series.js'
-import { showBounds } from './spans.js'
+import { meanMsOf, rateOf, updateHistory } from './series.js'
+import { showBounds, spanParam, tryParseSpan } from './spans.js'
+
+it('reads a span back from an address, and ignores a damaged one', () => {
+  for (const span of [
+    { start: '', end: null },
+    { start: 'a\x00.', end: 'b\xff' },
+  ]) {
+    expect(tryParseSpan(spanParam(span))).toEqual(span)
+  }
+  expect([null, '', 'YQ', '%.%'].map(tryParseSpan)).toEqual(Array(4).fill(undefined))
+})
+
+it('appends new samples to a history of six hours, and starts again after a restart', async () => {
+  const hours = (...counts: number[]): number[] => counts.map((count) => count * 3_600_000)
+  const known = { timesMs: hours(1, 2, 3), series: [{ name: 'a', values: [1, 2, 3] }] }
+  const series = ['a', 'new'].map((name) => ({ name, values: [3, 7] }))
+  expect(await updateHistory(known, async () => ({ timesMs: hours(3, 7), series }))).toEqual({
+    timesMs: hours(2, 3, 7),
+    series: [
+      { name: 'a', values: [2, 3, 7] },
+      { name: 'new', values: [null, 3, 7] },
+    ],
+  })
+  const restarted = { timesMs: hours(4, 5), series }
+  expect(await updateHistory(known, async () => restarted)).toEqual(restarted)
+})
 
 it('keeps the figures of a range without a leader unknown', () => {
   const [, range] = clusterOf(overviewOf([{ id: 2, start: '\x01', leader: null, silent: [1, 2] }])).ranges

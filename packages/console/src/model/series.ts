@@ -2,6 +2,31 @@ import type { MetricHistory } from '@cordillera/api'
 
 export type Values = readonly (number | null)[]
 
+/** As long as a node keeps its samples. */
+const KEPT_MS = 6 * 3_600_000
+
+/**
+ * Fetches the samples that `known` lacks, and appends them. It asks for the last known one again.
+ * If that is gone, the node has restarted, and its answer is all that it has.
+ */
+export async function updateHistory(
+  known: MetricHistory,
+  get: (params: { sinceMs: number }) => Promise<MetricHistory>,
+): Promise<MetricHistory> {
+  const lastMs = known.timesMs.at(-1)
+  const recent = await get({ sinceMs: lastMs === undefined ? 0 : lastMs - 1 })
+  if (lastMs === undefined || recent.timesMs[0] !== lastMs) return recent
+  const first = known.timesMs.findIndex((ms) => ms > recent.timesMs.at(-1)! - KEPT_MS)
+  const timesMs = known.timesMs.slice(first, -1)
+  return {
+    timesMs: [...timesMs, ...recent.timesMs],
+    series: recent.series.map(({ name, values }) => {
+      const before = known.series.find((one) => one.name === name)?.values
+      return { name, values: [...timesMs.map((_, i) => before?.[first + i] ?? null), ...values] }
+    }),
+  }
+}
+
 /** Adds up all series of a metric, whatever their labels. */
 export function sumOf({ timesMs, series }: MetricHistory, metric: string): Values {
   const parts = series.filter(({ name }) => name.split('{')[0] === metric)

@@ -1,4 +1,4 @@
-import { type Bytes, showKey } from './bytes.js'
+import { type Bytes, fromBase64url, showKey, toBase64url } from './bytes.js'
 
 export interface Keyspace {
   readonly name: string
@@ -28,6 +28,18 @@ export const keyspaceSpan = (keyspace: Keyspace): Span => ({
 export const contains = ({ start, end }: Span, key: Bytes): boolean => start <= key && (end === null || key < end)
 
 export const overlaps = (a: Span, b: Span): boolean => contains(a, b.start) || contains(b, a.start)
+
+/** A span as the parameter of an address. No span ends at the empty key, so that means no end. */
+export const spanParam = ({ start, end }: Span): string => `${toBase64url(start)}.${toBase64url(end ?? '')}`
+
+export function tryParseSpan(param: string | null): Span | undefined {
+  try {
+    const [start, end] = param?.split('.').map(fromBase64url) ?? []
+    return start === undefined || end === undefined ? undefined : { start, end: end || null }
+  } catch {
+    return undefined
+  }
+}
 
 /** Returns undefined for a bound that lies between keyspaces, or in the system range. */
 export function tryLocate(stored: Bytes): { keyspace: Keyspace; key: Bytes } | undefined {

@@ -1,13 +1,13 @@
 import type { Heat } from '@cordillera/api'
 import { Flame, Maximize2 } from 'lucide-react'
-import { type PointerEvent, useLayoutEffect, useMemo, useRef, useState } from 'react'
+import { type KeyboardEvent, type PointerEvent, useLayoutEffect, useMemo, useRef, useState } from 'react'
 import { clearCanvas, colorsOf, isDark, route, setParams, useWidth } from '../data/browser.js'
 import { SLOW_POLL_MS, usePoll } from '../data/queries.js'
 import type { Cluster, Range } from '../model/cluster.js'
 import { formatClock, formatRate } from '../model/format.js'
 import { gridOf, type HeatGrid, type HeatZoom, hottestRows, type Measure } from '../model/heat-grid.js'
 import { heatColor, heatOf, scaleTop } from '../model/load-scale.js'
-import { groupOf, indexOfKey, type Span, showBounds } from '../model/spans.js'
+import { groupOf, indexOfKey, type Span, showBounds, spanParam, tryParseSpan } from '../model/spans.js'
 import { Badge, Button, Card, Choice, Empty, Loaded, Notice, PageHead, Scroll } from '../parts/basics.js'
 import { Bounds, IdLink, LoadScale } from '../parts/cluster-parts.js'
 
@@ -17,14 +17,28 @@ const KEY_LABELS_MAX = 18
 const TIME_LABEL_WIDTH = 110
 const HOTTEST_SHOWN = 8
 const TIP_WIDTH = 250
+const ARROW_STEPS: Readonly<Record<string, readonly [across: number, down: number]>> = {
+  ArrowLeft: [-1, 0],
+  ArrowRight: [1, 0],
+  ArrowUp: [0, -1],
+  ArrowDown: [0, 1],
+}
 
 /** The range that holds the first key of a row now. */
 const rangeAt = ({ ranges }: Cluster, { start }: Span): Range | undefined => ranges[indexOfKey(ranges, start)]
 
+function zoomOf(params: URLSearchParams): HeatZoom | undefined {
+  const span = tryParseSpan(params.get('zoom'))
+  return span && { ...span, fromMs: Number(params.get('from')) || 0, toMs: Number(params.get('to')) || Infinity }
+}
+
+const setZoom = (zoom: HeatZoom | undefined): void =>
+  setParams({ zoom: zoom && spanParam(zoom), from: zoom?.fromMs, to: zoom?.toMs })
+
 export function HeatmapPage({ cluster }: { cluster: Cluster }) {
   const { params } = route.use()
   const measure = MEASURES.find((one) => one === params.get('measure')) ?? 'all'
-  const [zoom, setZoom] = useState<HeatZoom>()
+  const zoom = useMemo(() => zoomOf(params), [params])
   const { data: heat, error } = usePoll<Heat>('/v1/admin/heat', { everyMs: SLOW_POLL_MS })
   const grid = useMemo(() => heat && gridOf(heat, measure, zoom), [heat, measure, zoom])
   const unit = measure === 'all' ? 'requests' : measure
@@ -45,16 +59,18 @@ export function HeatmapPage({ cluster }: { cluster: Cluster }) {
         {(grid) =>
           grid.rows.length === 0 || grid.columns.length === 0 ? (
             <div className="card">
-              <Empty icon={Flame} title="No load has been measured yet">
-                Every ten seconds, each node notes the busiest ranges that it leads.
+              <Empty icon={Flame} title={zoom ? 'No samples are left of that time' : 'No load has been measured yet'}>
+                Every ten seconds, each node notes the busiest ranges that it leads. It keeps them for an hour.
               </Empty>
             </div>
           ) : (
             <>
               <div className="card">
-                <Picture cluster={cluster} grid={grid} unit={unit} onZoom={setZoom} />
+                <Picture cluster={cluster} grid={grid} unit={unit} />
                 <footer className="card-foot">
-                  <span className="grow">Drag to zoom. Click to open the range. Hatched times have no sample.</span>
+                  <span className="grow">
+                    Drag to zoom, or use the arrow keys, + and −. Click to open the range. Hatched times have no sample.
+                  </span>
                   <LoadScale top={scaleTop(grid.peak)} unit={unit} />
                 </footer>
               </div>
@@ -72,17 +88,7 @@ interface Cell {
   readonly row: number
 }
 
-function Picture({
-  cluster,
-  grid,
-  unit,
-  onZoom,
-}: {
-  cluster: Cluster
-  grid: HeatGrid
-  unit: string
-  onZoom(zoom: HeatZoom): void
-}) {
+function Picture({ cluster, grid, unit }: { cluster: Cluster; grid: HeatGrid; unit: string }) {
   const { rows, columns, timesMs } = grid
   const canvas = useRef<HTMLCanvasElement>(null)
   const box = useRef<HTMLDivElement>(null)
@@ -93,24 +99,50 @@ function Picture({
   useLayoutEffect(() => paint(clearCanvas(canvas.current!, width, HEIGHT), grid, width), [grid, width, dark])
 
   const [cellWidth, cellHeight] = [width / columns.length, HEIGHT / rows.length]
+  const nearest = (column: number, row: number): Cell => ({
+    column: Math.max(0, Math.min(columns.length - 1, Math.floor(column))),
+    row: Math.max(0, Math.min(rows.length - 1, Math.floor(row))),
+  })
   const cellAt = ({ clientX, clientY, currentTarget }: PointerEvent): Cell => {
     const { left, top } = currentTarget.getBoundingClientRect()
-    const index = (offset: number, count: number): number => Math.max(0, Math.min(count - 1, Math.floor(offset)))
-    return {
-      column: index((clientX - left) / cellWidth, columns.length),
-      row: index((clientY - top) / cellHeight, rows.length),
-    }
+    return nearest((clientX - left) / cellWidth, (clientY - top) / cellHeight)
   }
   const extent = (axis: keyof Cell, cell: Cell) =>
     [cell[axis], (anchor ?? cell)[axis]].sort((a, b) => a - b) as [number, number]
+  const zoomTo = (first: Cell, last: Cell): void => {
+    const [fromMs, toMs] = [timesMs[first.column]!, timesMs[last.column]!]
+    setZoom({ fromMs, toMs, start: rows[first.row]!.start, end: rows[last.row]!.end })
+  }
+  const open = ({ row }: Cell): void => {
+    const range = rangeAt(cluster, rows[row]!)
+    if (range !== undefined) location.hash = `#/ranges/${range.rangeId}`
+  }
   const onPointerUp = (event: PointerEvent): void => {
     const cell = cellAt(event)
     const [[from, to], [first, last]] = [extent('column', cell), extent('row', cell)]
-    const range = rangeAt(cluster, rows[first]!)
-    if (from < to || first < last)
-      onZoom({ fromMs: timesMs[from]!, toMs: timesMs[to]!, start: rows[first]!.start, end: rows[last]!.end })
-    else if (anchor !== undefined && range !== undefined) location.hash = `#/ranges/${range.rangeId}`
+    if (from < to || first < last) zoomTo(nearest(from, first), nearest(to, last))
+    else if (anchor !== undefined) open(cell)
     leave()
+  }
+  const onKeyDown = (event: KeyboardEvent): void => {
+    // Ctrl and + is the browser's own zoom.
+    if (event.ctrlKey || event.metaKey || event.altKey) return
+    const cell = nearest(pointed?.column ?? columns.length, pointed?.row ?? 0)
+    const moved = (across: number, down: number): Cell => nearest(cell.column + across, cell.row + down)
+    const step = ARROW_STEPS[event.key]
+    if (step !== undefined) setPointed(pointed ? moved(...step) : cell)
+    else if (event.key === '+') {
+      const [across, down] = [columns.length >> 2, rows.length >> 2]
+      const first = moved(-across, -down)
+      zoomTo(first, moved(across, down))
+      setPointed({ column: cell.column - first.column, row: cell.row - first.row })
+    } else if (event.key === '-') {
+      setZoom(undefined)
+      leave()
+    } else if (event.key === 'Enter') open(cell)
+    else if (event.key === 'Escape') leave()
+    else return
+    event.preventDefault()
   }
   const leave = (): void => {
     setPointed(undefined)
@@ -155,15 +187,24 @@ function Picture({
         ref={box}
         className="canvas-box"
         style={{ height: HEIGHT }}
-        role="img"
-        aria-label="Heatmap of the load. The table below lists the hottest keys."
+        role="application"
+        aria-label="Keys and times. Arrows choose a cell, Enter opens its range, plus zooms in, minus shows all."
+        // biome-ignore lint/a11y/noNoninteractiveTabindex: it handles keys itself
+        tabIndex={0}
+        onKeyDown={onKeyDown}
+        onBlur={leave}
         onPointerMove={(event) => setPointed(cellAt(event))}
         onPointerDown={(event) => event.button === 0 && setAnchor(cellAt(event))}
         onPointerUp={onPointerUp}
         onPointerLeave={leave}
       >
-        <canvas ref={canvas} style={{ width, height: HEIGHT }} />
-        {pointed && rows[pointed.row] && marker(pointed, rows[pointed.row]!)}
+        <canvas
+          ref={canvas}
+          role="img"
+          aria-label="Heatmap of the load. The table below lists the hottest keys."
+          style={{ width, height: HEIGHT }}
+        />
+        <div aria-live="polite">{pointed && rows[pointed.row] && marker(pointed, rows[pointed.row]!)}</div>
       </div>
       <div className="heat-times" aria-hidden>
         {timesMs.map(

@@ -15,7 +15,7 @@ import {
   formatRate,
   UNKNOWN,
 } from '../model/format.js'
-import { meanMsOf, rateOf, sumOf, type Values } from '../model/series.js'
+import { meanMsOf, rateOf, sumOf, updateHistory, type Values } from '../model/series.js'
 import { Badge, Button, Choice, Emblem, Empty, Field, Loaded, PageHead, Stat } from '../parts/basics.js'
 import { Chart } from '../parts/chart.js'
 import { ConsoleLink, Findings } from '../parts/cluster-parts.js'
@@ -280,6 +280,7 @@ function Charts({ id }: { id: number }) {
   const query = usePoll<MetricHistory>('/v1/admin/metrics', {
     params: { node: id, names: METRIC_NAMES },
     everyMs: SLOW_POLL_MS,
+    update: updateHistory,
   })
   const history = query.data
   const charts = useMemo(() => {
