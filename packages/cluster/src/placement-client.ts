@@ -33,6 +33,7 @@ const AWAIT_ROUND_MS = 5_000
 /** The admin commands of any node. Most go to the driver, on the leader of the system range. */
 export class PlacementClient {
   readonly #deps: PlacementClientDeps
+  #lastList: { readonly fingerprint: string; readonly operators: readonly OperatorInfo[] } | undefined
 
   constructor(deps: PlacementClientDeps) {
     this.#deps = deps
@@ -42,8 +43,13 @@ export class PlacementClient {
     return describeOperator(await this.#ask(commands.start, request))
   }
 
+  /** Always asks the driver, but returns the same array for as long as nothing has changed. */
   async operators(): Promise<readonly OperatorInfo[]> {
-    return (await this.#ask(commands.list, null)).map(describeOperator)
+    const known = this.#lastList
+    const changed = await this.#ask(commands.list, known?.fingerprint ?? null)
+    if (changed === null) return known?.operators ?? []
+    this.#lastList = { fingerprint: changed.fingerprint, operators: changed.records.map(describeOperator) }
+    return this.#lastList.operators
   }
 
   async awaitOperator(operatorId: number, timeoutMs: number): Promise<OperatorInfo> {

@@ -13,6 +13,7 @@ import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { type Call, type Calls, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import {
+  fingerprintOf,
   isNodeTask,
   type NodeTask,
   OPERATOR_MS,
@@ -42,6 +43,7 @@ function command<Request, Reply>(
 }
 
 const operator: v.GenericSchema<unknown, OperatorRecord> = operatorSchema
+const operatorList = v.object({ fingerprint: v.string(), records: v.array(operator) })
 const explanation = v.object({ kind: v.string(), verdict: v.string(), code: v.string(), detail: v.string() })
 const recovery = v.object({ rangeId: v.number(), acceptDataLoss: v.boolean() })
 const ids = v.pipe(v.array(schema.id), v.readonly())
@@ -58,7 +60,8 @@ const stopCheck = v.object({
 /** The calls that `PlacementClient` sends to the driver. */
 export const commands = {
   start: command('start-operator', operatorRequestSchema, operator),
-  list: command('list-operators', v.null(), v.array(operator)),
+  /** Takes the fingerprint of the caller's last list. The reply is null if that is still current. */
+  list: command('list-operators', v.nullable(v.string()), v.nullable(operatorList)),
   await: command('await-operator', v.object({ operatorId: v.number(), timeoutMs: schema.amount }), operator),
   cancel: command('cancel-operator', v.number(), operator),
   explain: command('explain-range', schema.id, v.array(explanation)),
@@ -95,7 +98,11 @@ export class DriverCommands {
     this.#deps = deps
     const { calls, driver } = deps
     calls.handle(commands.start, (request) => this.#start(request))
-    calls.handle(commands.list, () => driver.term.operators.list())
+    calls.handle(commands.list, (known) => {
+      const records = driver.term.operators.list()
+      const fingerprint = fingerprintOf(records)
+      return fingerprint === known ? null : { fingerprint, records }
+    })
     calls.handle(commands.await, ({ operatorId, timeoutMs }) => driver.term.operators.await(operatorId, timeoutMs))
     calls.handle(commands.cancel, (operatorId) => driver.term.operators.cancel(operatorId))
     calls.handle(commands.explain, (rangeId) => driver.term.explain(rangeId))

@@ -77,6 +77,11 @@ export function subjectsOf(task: OperatorTask): readonly Subject[] {
   return task.kind === 'merge' ? [`range ${task.rangeId}`, `range ${task.rightId}`] : [`range ${task.rangeId}`]
 }
 
+/** Changes whenever a list of operators does. One that has ended never changes again. */
+export function fingerprintOf(records: readonly OperatorRecord[]): string {
+  return JSON.stringify(records.map((one) => (one.state === 'running' ? one : [one.operatorId, one.state])))
+}
+
 /** Returns undefined for a record that this release does not understand. */
 export function tryReadOperator(value: unknown): OperatorRecord | undefined {
   return v.is(operatorSchema, value) ? value : undefined

@@ -140,6 +140,7 @@ async function startSplit(
 
 function operators(deps: ServerDeps): ApiRoute[] {
   const one = { path: '/v1/admin/operators/{operatorId}', tag: 'operators', query: WaitQuery } as const
+  const texts = new WeakMap<readonly OperatorInfo[], string>()
   return [
     {
       method: 'GET',
@@ -149,10 +150,11 @@ function operators(deps: ServerDeps): ApiRoute[] {
       tag: 'operators',
       summary: 'List running and recent operators, newest first',
       answers: { 200: { description: 'The operators.', schema: OperatorsSchema } },
-      // Consoles poll this, and the schema's serializer is slow at members that can be null.
+      // Consoles poll this, so an unchanged list is serialized only once.
       handle: async (_, reply) => {
-        const operators = (await deps.gate.node().placement.operators()).map(viewOperator)
-        return reply.type('application/json; charset=utf-8').send(JSON.stringify({ operators }))
+        const list = await deps.gate.node().placement.operators()
+        if (!texts.has(list)) texts.set(list, JSON.stringify({ operators: list.map(viewOperator) }))
+        return reply.type('application/json; charset=utf-8').send(texts.get(list))
       },
     },
     route({

@@ -21,7 +21,7 @@ export class FakePlacement implements ServedPlacement {
   }
 
   async operators(): Promise<OperatorInfo[]> {
-    return this.list
+    return [...this.list]
   }
 
   async stopObstacle(): Promise<string | undefined> {

@@ -25,7 +25,12 @@ test('a balanced cluster makes no move in five minutes', async () => {
   expect(before.length).toBeGreaterThan(0)
   expect(before.filter(({ state }) => state !== 'done')).toEqual([])
   await cluster.clock.run(300_000)
-  expect(await operators()).toEqual(before)
+  expect(await operators()).toBe(before)
+  // The list is kept only while it is current.
+  const { operatorId } = await settle(placement().startOperator({ kind: 'drain', nodeId: 2 }))
+  expect((await operators())[0]).toMatchObject({ operatorId, state: 'running' })
+  await settle(placement().awaitOperator(operatorId, 15_000))
+  expect(await operators()).toContainEqual(expect.objectContaining({ operatorId, state: 'done' }))
   expect(cluster.failures).toEqual([])
 })
 
