@@ -8,8 +8,6 @@ const SinceSchema = Type.Integer({
 })
 const TimesSchema = Type.Array(Type.Number(), { description: 'In milliseconds since 1970, oldest first.' })
 
-export const HeatQuery = StrictObject({ sinceMs: Type.Optional(SinceSchema) })
-
 const HeatColumnsSchema = Type.Array(Nullable(Type.Array(Type.Number()), 'Null if no node has a sample.'), {
   description: 'A column for each of `timesMs`. Each cell has the highest rate among the ranges that overlap its row.',
 })

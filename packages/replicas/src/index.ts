@@ -12,7 +12,6 @@ export {
   type ReplicaLinks,
   type ReplicasLimits,
 } from './replicas-options.js'
-export { type RangeReport, reportRange } from './report.js'
 export type { IntentReport } from './store/intent-budget.js'
 export type { StoreCondition } from './store/store-health.js'
 export { defaultStoreLimits, type StoreLimits, type StoreReport } from './store/store-monitor.js'

@@ -112,6 +112,10 @@ export class Router {
     return this.#options.ranges.cache.all()
   }
 
+  descriptorOf(rangeId: RangeId): Descriptor | undefined {
+    return this.#options.ranges.cache.get(rangeId)
+  }
+
   leaderOf(rangeId: RangeId): NodeId {
     return this.#options.ranges.leaderOf(rangeId)
   }

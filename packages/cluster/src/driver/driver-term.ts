@@ -220,8 +220,8 @@ export class DriverTerm {
 
   /** Undefined while the driver is still collecting heartbeats. */
   health(): PlacementHealth | undefined {
-    const picture = this.#tryPicture()
-    return picture && placementHealth(picture)
+    const nodesOnly = this.#tryPicture({ hasRanges: false })
+    return nodesOnly && placementHealth(nodesOnly, this.#index.descriptors(), () => this.#picture())
   }
 
   /** A drain or decommission counts as soon as it is accepted, so concurrent commands see it. */
@@ -278,11 +278,11 @@ export class DriverTerm {
     throw new CordilleraError('UNAVAILABLE', { detail: 'the placement driver is still collecting heartbeats' })
   }
 
-  #tryPicture(): ClusterPicture | undefined {
+  #tryPicture({ hasRanges } = { hasRanges: true }): ClusterPicture | undefined {
     const { clock, members, stores, founded } = this.#deps
     const nowMs = clock.now()
     if (this.#settings === undefined || !this.#hasAllReports(nowMs)) return undefined
-    const ranges = this.#index.ranges().map((range, i, all): RangePicture => {
+    const ranges = (hasRanges ? this.#index.ranges() : []).map((range, i, all): RangePicture => {
       const { start } = range.descriptor
       const followsGap = all[i - 1]?.descriptor.end !== start
       // Spreading would take most of the time of a picture with thousands of ranges.

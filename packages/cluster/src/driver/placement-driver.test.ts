@@ -82,6 +82,17 @@ function startDriver(): {
   return { driver, rows, counts, store, roundsIn }
 }
 
+it('tells the health of complete ranges without a picture of them', async () => {
+  const { driver, counts, roundsIn } = startDriver()
+  await roundsIn(
+    3,
+    Array.from({ length: RANGES }, (_, at) => beat(at)),
+  )
+  const before = counts.pictures
+  expect(driver.health()).toEqual({ isEnabled: true, replicas: 1, shortage: null })
+  expect(counts.pictures).toBe(before)
+})
+
 it('pauses in proportion to the number of ranges, and longer while nothing changes', async () => {
   const { rows, store, roundsIn } = startDriver()
   await roundsIn(

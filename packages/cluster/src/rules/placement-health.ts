@@ -14,12 +14,19 @@ export interface PlacementHealth {
   readonly shortage: { readonly rangeId: RangeId; readonly code: string; readonly detail: string } | null
 }
 
-export function placementHealth(picture: ClusterPicture): PlacementHealth {
-  const cluster = new Projection({ ...picture, ranges: [], underWay: [] })
-  // Every overview asks for this, so only the ranges that may be short are projected.
+/** Every overview asks for this, so it calls `fullPicture` only if a range may be short. */
+export function placementHealth(
+  nodesOnly: ClusterPicture,
+  descriptors: Iterable<Descriptor>,
+  fullPicture: () => ClusterPicture,
+): PlacementHealth {
+  const cluster = new Projection({ ...nodesOnly, underWay: [] })
+  const { replicas } = cluster
+  const isEnabled = nodesOnly.settings.placementEnabled
+  if ([...descriptors].every((one) => isComplete(cluster, one))) return { isEnabled, replicas, shortage: null }
+  const picture = fullPicture()
   const suspects = picture.ranges.filter(({ descriptor }) => !isComplete(cluster, descriptor))
-  const { ranges, replicas } = new Projection({ ...picture, ranges: suspects, underWay: [] })
-  const isEnabled = picture.settings.placementEnabled
+  const { ranges } = new Projection({ ...picture, ranges: suspects, underWay: [] })
   const short = ranges.find(({ voters }) => hasQuorum(voters) && liveCount(voters) < Math.max(replicas, voters.length))
   if (short === undefined) return { isEnabled, replicas, shortage: null }
   const { code, detail } = explainRange(picture, short.rangeId).find(({ kind }) => kind === 'keep-replicas')!

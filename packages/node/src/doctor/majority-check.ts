@@ -13,7 +13,7 @@ type Faults = Record<'down' | 'damaged' | 'stalled', NodeId[]>
 export function* checkMajorities(facts: Facts): Iterable<Finding> {
   const stopped = new Map<string, { faults: Faults; ranges: RangeId[] }>()
   const leaderless: Descriptor[] = []
-  const isAnyLeaderless = facts.reports.some(({ ranges }) => ranges.some((one) => one.leaderlessMs >= LEADERLESS_MS))
+  const isAnyLeaderless = facts.reports.some(({ ranges }) => ranges.leaderlessMs.some((ms) => ms >= LEADERLESS_MS))
   for (const descriptor of facts.view.descriptors) {
     if (hasMajority(facts, descriptor)) {
       if (isAnyLeaderless && leaderlessMs(facts, descriptor) >= LEADERLESS_MS) leaderless.push(descriptor)

@@ -1,4 +1,5 @@
 import { type Finding, finding, listIds, type NodeId, type RangeId } from '@cordillera/base'
+import type { ReplicaPlace } from '@cordillera/ranges'
 import { DAMAGE_ALERT_MS } from '../vitals/vitals-report.js'
 import type { Facts } from './facts.js'
 import { hasMajority } from './majority-check.js'
@@ -8,7 +9,10 @@ export function* checkReplication(facts: Facts): Iterable<Finding> {
   const { placement, view } = facts
   const ranges: RangeId[] = []
   const down = new Set<NodeId>()
+  const isLiveVoter = ({ type, nodeId }: ReplicaPlace): boolean => type === 'voter' && !facts.isDown(nodeId)
   for (const descriptor of view.descriptors) {
+    // Every overview runs this check, so a complete range must allocate nothing.
+    if (descriptor.replicas.length >= (placement?.replicas ?? 0) && descriptor.replicas.every(isLiveVoter)) continue
     const voters = descriptor.replicas.filter(({ type }) => type === 'voter' || type === 'incoming')
     const missing = voters.filter(({ nodeId }) => facts.isDown(nodeId))
     const isShort = missing.length > 0 || voters.length < (placement?.replicas ?? 0)

@@ -46,8 +46,8 @@ export class ReplicaCensus {
 
   /** 0 if the replica knows a leader. */
   leaderlessMs(replica: Replica): number {
-    const sinceMs = replica.leaderNode === 0 ? this.#leaderlessSinceMs.get(replica) : undefined
-    return sinceMs === undefined ? 0 : this.#deps.clock.now() - sinceMs
+    const sinceMs = this.#leaderlessSinceMs.get(replica)
+    return sinceMs === undefined || replica.leaderNode !== 0 ? 0 : this.#deps.clock.now() - sinceMs
   }
 
   count(): ReplicaCounts {

@@ -3,7 +3,7 @@ import { type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { storeReportSchema } from '../store/store-gossip.js'
 import { vitalsReportSchema } from '../vitals/vitals-report.js'
-import { decodeRangeReport, isRangeRow } from './range-reports.js'
+import { rangeReportsSchema } from './range-reports.js'
 
 const usage = { bytes: v.number(), readsPerSec: v.number(), writesPerSec: v.number() }
 
@@ -20,10 +20,7 @@ export const nodeReportSchema = v.object({
   ...usage,
   fsyncP50Ms: v.number(),
   fsyncP99Ms: v.number(),
-  ranges: v.pipe(
-    v.array(v.custom<number[]>(isRangeRow)),
-    v.transform((rows) => rows.map(decodeRangeReport)),
-  ),
+  ranges: rangeReportsSchema,
   quarantined: v.array(v.object({ rangeId: schema.rangeId, replicaId: schema.replicaId, reason: v.string() })),
   vitals: vitalsReportSchema,
   upgrade: v.optional(upgradeProgressSchema),

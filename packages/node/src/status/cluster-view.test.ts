@@ -1,4 +1,5 @@
 import { keyspaceSpan } from '@cordillera/ranges'
+import * as v from 'valibot'
 import { describe, expect, it } from 'vitest'
 import { diagnose } from '../doctor/diagnose.js'
 import { Facts } from '../doctor/facts.js'
@@ -13,27 +14,28 @@ import {
   selectDescriptors,
 } from './cluster-view.js'
 import { describeOverview } from './overview.js'
+import { rangeReportsSchema } from './range-reports.js'
 
 const nodes = [1, 2, 3].map((nodeId) => ({ nodeId, peerAddress: `h:${nodeId}`, httpAddress: '', locality: '' }))
 const { descriptors } = foundingDocument('0'.repeat(32), nodes, 4)
 
 function reportOf(nodeId: number, leads: readonly number[]): NodeReport {
-  const ranges = descriptors.map(({ rangeId, epoch, replicas }) => ({
-    rangeId,
-    epoch,
-    replicaId: replicas.find((place) => place.nodeId === nodeId)!.replicaId,
-    isLeader: leads.includes(rangeId),
-    leader: 0,
-    leaderlessMs: 0,
-    term: 3,
-    commitIndex: 10,
-    appliedIndex: 10 - nodeId,
-    lastIndex: 10,
-    quiescent: false,
-    bytes: 5,
-    readsPerSec: 1.234,
-    writesPerSec: 0,
-  }))
+  const all = (value: number): number[] => descriptors.map(() => value)
+  const ranges = {
+    rangeId: descriptors.map(({ rangeId }) => rangeId),
+    version: descriptors.map(({ epoch }) => epoch.version),
+    confVersion: descriptors.map(({ epoch }) => epoch.confVersion),
+    replicaId: descriptors.map(({ replicas }) => replicas.find((place) => place.nodeId === nodeId)!.replicaId),
+    isLeader: descriptors.map(({ rangeId }) => Number(leads.includes(rangeId))),
+    leaderlessMs: all(0),
+    term: all(3),
+    commitIndex: all(10),
+    appliedIndex: all(10 - nodeId),
+    lastIndex: all(10),
+    bytes: all(5),
+    readsPerSec: all(1.234),
+    writesPerSec: all(0),
+  }
   return {
     nodeId,
     release: '0.1.0',
@@ -114,9 +116,29 @@ describe('the cluster view', () => {
 
   it('does not show 0 bytes for a range whose leader has just received it', () => {
     const leader = reportOf(1, [2])
-    const view = viewOf({ ...leader, ranges: leader.ranges.map((range) => ({ ...range, bytes: 0 })) }, reportOf(2, []))
+    const view = viewOf({ ...leader, ranges: { ...leader.ranges, bytes: descriptors.map(() => 0) } }, reportOf(2, []))
     expect(describeRange(view, descriptors[1]!).bytes).toBe(5)
     expect(describeOverview(new Facts(view, 1, 0), clusterOf(view)).ranges.bytes[1]).toBeNull()
+  })
+
+  it('gives each range of the overview its own leader and lags', () => {
+    const third = reportOf(3, [])
+    const view = viewOf(reportOf(1, [1, 2]), reportOf(2, [3, 4]), {
+      ...third,
+      ranges: { ...third.ranges, appliedIndex: [7, 7, 10, 7, 7] },
+    })
+    expect(describeOverview(new Facts(view, 1, 0), clusterOf(view)).ranges).toMatchObject({
+      leader: [1, 1, 2, 2, null],
+      state: ['ok', 'ok', 'ok', 'ok', 'no-leader'],
+      replicaNodes: Array(5).fill([1, 2, 3]),
+      replicaLags: [3, 3, 0, 3, 3].map((lag) => [1, 2, lag]),
+    })
+  })
+
+  it('refuses a report with a column that is short or has no numbers', () => {
+    const { ranges } = reportOf(1, [])
+    const terms = [ranges.term, ranges.term.slice(1), ranges.term.map(String), null]
+    expect(terms.map((term) => v.is(rangeReportsSchema, { ...ranges, term }))).toEqual([true, false, false, false])
   })
 
   it('stays healthy when a decommissioned node is switched off', () => {

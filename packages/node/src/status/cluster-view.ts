@@ -4,7 +4,7 @@ import { countMachines, type RegisteredNode } from '@cordillera/cluster'
 import { type Descriptor, spanContains, spansOverlap, splitKeyspace } from '@cordillera/ranges'
 import { locationOf } from '../joining/founding-document.js'
 import type { NodeReport } from './admin.js'
-import type { NodeRangeReport } from './range-reports.js'
+import { type NodeRangeReport, type RangeReports, rangeReportAt } from './range-reports.js'
 
 /** The input from which this file's pure functions build the replies of the admin API. */
 
@@ -67,8 +67,8 @@ export function describeNode(view: ClusterView, node: RegisteredNode): NodeInfo 
     ...(node.machine !== undefined && { machine: node.machine }),
     ...locationOf(node),
     state: stateOf(view, node.nodeId),
-    replicas: report?.ranges.length ?? placed().length,
-    leaders: report?.ranges.filter((range) => range.isLeader).length ?? 0,
+    replicas: report?.ranges.rangeId.length ?? placed().length,
+    leaders: report?.ranges.isLeader.reduce((sum, one) => sum + one, 0) ?? 0,
     bytes: report?.bytes ?? 0,
     readsPerSec: rounded(report?.readsPerSec),
     writesPerSec: rounded(report?.writesPerSec),
@@ -149,13 +149,17 @@ function displayBounds(descriptor: Descriptor): Pick<RangeInfo, 'keyspace' | 'sp
 }
 
 export function indexReports(reports: ReadonlyMap<NodeId, NodeReport>): ClusterView['reportOf'] {
-  const byNode = new Map<NodeId, Map<RangeId, NodeRangeReport>>()
-  for (const [nodeId, { ranges }] of reports) {
-    const byRange = new Map<RangeId, NodeRangeReport>()
-    for (const range of ranges) byRange.set(range.rangeId, range)
-    byNode.set(nodeId, byRange)
+  const finders = new Map(Array.from(reports, ([nodeId, { ranges }]) => [nodeId, finderOf(ranges)]))
+  return (nodeId, rangeId) => finders.get(nodeId)?.(rangeId)
+}
+
+function finderOf(ranges: RangeReports): (rangeId: RangeId) => NodeRangeReport | undefined {
+  const positions = new Map<RangeId, number>()
+  for (let at = 0; at < ranges.rangeId.length; at++) positions.set(ranges.rangeId[at]!, at)
+  return (rangeId) => {
+    const at = positions.get(rangeId)
+    return at === undefined ? undefined : rangeReportAt(ranges, at)
   }
-  return (nodeId, rangeId) => byNode.get(nodeId)?.get(rangeId)
 }
 
 function rounded(value: number | undefined): number {

@@ -2,7 +2,7 @@ import type { Clock, Logger, NodeId, RangeId } from '@cordillera/base'
 import type { ClusterMembers, ConfigRows, Heartbeats, LoadMeter, PlacementDriver, Upgrades } from '@cordillera/cluster'
 import type { RangeFinder } from '@cordillera/range-operations'
 import { compareEpochs } from '@cordillera/ranges'
-import { type Replicas, reportRange } from '@cordillera/replicas'
+import type { Replica, Replicas } from '@cordillera/replicas'
 import type { Router } from '@cordillera/router'
 import { type Calls, defineCall, schema } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
@@ -14,7 +14,7 @@ import type { NodeVitals } from '../vitals/node-vitals.js'
 import { type NodeReport, nodeReportSchema } from './admin.js'
 import { type ClusterView, indexReports } from './cluster-view.js'
 import type { LatencyWindow } from './latency-window.js'
-import { encodeRangeReport, type NodeRangeReport } from './range-reports.js'
+import type { RangeReports } from './range-reports.js'
 
 export interface NodeReportsDeps {
   readonly identity: FoundedIdentity
@@ -49,7 +49,6 @@ const REPORT = defineCall({
   name: 'report',
   request: v.union([v.picklist(['usage', 'health']), schema.id]),
   reply: nodeReportSchema,
-  encodeReply: (report) => ({ ...report, ranges: report.ranges.map(encodeRangeReport) }),
 })
 
 const CONCURRENT_LOOKUPS_MAX = 32
@@ -66,44 +65,16 @@ export class NodeReports {
   }
 
   async #own(purpose: Purpose): Promise<NodeReport> {
-    const { identity, replicas, state, load, fsyncs, membership, driver, oracle, census, vitals } = this.#deps
+    const { identity, replicas, load, fsyncs, membership, driver, oracle, vitals } = this.#deps
     const { readsPerSec, writesPerSec } = load.total
-    let bytes = 0
-    const ranges: NodeRangeReport[] = []
-    for (const replica of typeof purpose === 'number' ? [replicas.replica(purpose)] : [...replicas.replicas()]) {
-      if (replica === undefined) continue
-      const { descriptor } = replica
-      const rangeBytes =
-        purpose === 'health' ? this.#deps.heartbeats.bytesOf(descriptor) : await state.approximateBytes(descriptor)
-      if (replica.isClosed) continue
-      bytes += rangeBytes ?? 0
-      const { rangeId, epoch, replicaId, isLeader, leader, term, commitIndex, appliedIndex, lastIndex } =
-        reportRange(replica)
-      const rates = load.of(rangeId)
-      // Spreading would take most of the time of a report on thousands of replicas.
-      ranges.push({
-        rangeId,
-        epoch,
-        replicaId,
-        isLeader,
-        leader,
-        term,
-        commitIndex,
-        appliedIndex,
-        lastIndex,
-        readsPerSec: rates.readsPerSec,
-        writesPerSec: rates.writesPerSec,
-        bytes: rangeBytes ?? null,
-        leaderlessMs: census.leaderlessMs(replica),
-      })
-    }
+    const ranges = await this.#ownRanges(purpose)
     return {
       nodeId: identity.nodeId,
       release: this.#deps.version,
       membership: membership(),
       decommissioned: [...new Set([...driver.decommissioned(), ...vitals.decommissioned])],
       store: replicas.stores.report,
-      bytes,
+      bytes: ranges.bytes.reduce((sum, bytes) => sum + Math.max(0, bytes), 0),
       readsPerSec,
       writesPerSec,
       fsyncP50Ms: fsyncs.percentile(0.5),
@@ -119,12 +90,41 @@ export class NodeReports {
     }
   }
 
+  async #ownRanges(purpose: Purpose): Promise<RangeReports> {
+    const { replicas, state, heartbeats, load, census } = this.#deps
+    const asked = typeof purpose === 'number' ? [replicas.replica(purpose)] : [...replicas.replicas()]
+    const isOpen = (replica: Replica | undefined): replica is Replica => replica?.isClosed === false
+    const measured = new Map<Replica, number>()
+    if (purpose !== 'health') {
+      for (const replica of asked) {
+        if (isOpen(replica)) measured.set(replica, await state.approximateBytes(replica.descriptor))
+      }
+    }
+    const open = asked.filter(isOpen)
+    const loads = open.map(({ descriptor }) => load.of(descriptor.rangeId))
+    return {
+      rangeId: open.map(({ descriptor }) => descriptor.rangeId),
+      version: open.map(({ descriptor }) => descriptor.epoch.version),
+      confVersion: open.map(({ descriptor }) => descriptor.epoch.confVersion),
+      replicaId: open.map(({ replicaId }) => replicaId),
+      isLeader: open.map(({ core }) => (core.role === 'leader' ? 1 : 0)),
+      leaderlessMs: open.map((replica) => census.leaderlessMs(replica)),
+      term: open.map(({ core }) => core.term),
+      commitIndex: open.map(({ core }) => core.commitIndex),
+      appliedIndex: open.map(({ core }) => core.appliedIndex),
+      lastIndex: open.map(({ core }) => core.lastIndex),
+      readsPerSec: loads.map(({ readsPerSec }) => readsPerSec),
+      writesPerSec: loads.map(({ writesPerSec }) => writesPerSec),
+      bytes: open.map((replica) => measured.get(replica) ?? heartbeats.bytesOf(replica.descriptor) ?? -1),
+    }
+  }
+
   /** With `rangeId`, the reports may cover only that range. */
   async view(rangeId?: RangeId): Promise<ClusterView> {
     const reports = new Map<NodeId, NodeReport>()
     await this.#collect(rangeId ?? 'usage', reports)
     // Only the reports on its neighbours can show that a range was merged away.
-    const hasLeader = [...reports.values()].some(({ ranges }) => ranges[0]?.isLeader)
+    const hasLeader = [...reports.values()].some(({ ranges }) => ranges.isLeader[0] === 1)
     if (rangeId !== undefined && !hasLeader) return this.view()
     await this.#learnNewer(reports)
     return this.#viewOf(reports)
@@ -192,14 +192,14 @@ export class NodeReports {
 
   /** The ranges whose leaders report a newer epoch than the router has cached. */
   #newerRanges(reports: ReadonlyMap<NodeId, NodeReport>): RangeId[] {
-    const known = new Map([...this.#deps.router.descriptors()].map(({ rangeId, epoch }) => [rangeId, epoch]))
     const newer = new Set<RangeId>()
     for (const { ranges } of reports.values()) {
-      for (const { rangeId, epoch, isLeader } of ranges) {
-        if (!isLeader) continue
-        const own = known.get(rangeId)
-        if (own === undefined || compareEpochs(epoch, own) > 0) newer.add(rangeId)
-      }
+      ranges.rangeId.forEach((rangeId, at) => {
+        if (ranges.isLeader[at] !== 1) return
+        const known = this.#deps.router.descriptorOf(rangeId)
+        const epoch = { version: ranges.version[at]!, confVersion: ranges.confVersion[at]! }
+        if (known === undefined || compareEpochs(epoch, known.epoch) > 0) newer.add(rangeId)
+      })
     }
     return [...newer]
   }

@@ -21,8 +21,8 @@ test('5,000 busy ranges on nine nodes, with random keys, fit into 150 KB', () =>
     const replicas = [0, 1, 2].map((zone) => ({ replicaId: zone + 1, nodeId: 3 * zone + below(3) + 1, type: 'voter' }))
     for (const [zone, { nodeId, replicaId }] of replicas.entries()) {
       const log = { commitIndex: 99, appliedIndex: 99 - below(2), lastIndex: 99 }
-      const role = { isLeader: zone === leader, leader: 0, leaderlessMs: 0, term }
-      reports.set(`${nodeId}/${rangeId}`, { rangeId, epoch, replicaId, ...role, ...log, ...usage })
+      const role = { isLeader: zone === leader, leaderlessMs: 0, term }
+      reports.set(`${nodeId}/${rangeId}`, { replicaId, ...role, ...log, ...usage })
     }
     return { rangeId, start, end: starts[i + 1] ?? null, epoch, replicas } as Descriptor
   })

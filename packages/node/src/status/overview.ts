@@ -53,29 +53,52 @@ function overviewOf(facts: Facts, node: RegisteredNode, bytes: number): Overview
 
 type Row = { readonly [Name in keyof OverviewRanges]: OverviewRanges[Name][number] }
 
+/** Keeps few objects per range, for the reason that `RangeReports` gives. */
 function describeRanges(view: ClusterView): OverviewRanges {
-  const rows = selectDescriptors(view.descriptors, {}).map((descriptor) => rowOf(view, descriptor))
-  const column = <Name extends keyof Row>(name: Name): Row[Name][] => rows.map((row) => row[name])
-  return {
-    rangeId: column('rangeId'),
-    bounds: column('bounds'),
-    state: column('state'),
-    version: column('version'),
-    confVersion: column('confVersion'),
-    leader: column('leader'),
-    term: column('term'),
-    bytes: column('bytes'),
-    readsPerSec: column('readsPerSec'),
-    writesPerSec: column('writesPerSec'),
-    replicaNodes: column('replicaNodes'),
-    replicaTypes: column('replicaTypes'),
-    replicaLags: column('replicaLags'),
+  const ranges: { [Name in keyof Row]: Row[Name][] } = {
+    rangeId: [],
+    bounds: [],
+    state: [],
+    version: [],
+    confVersion: [],
+    leader: [],
+    term: [],
+    bytes: [],
+    readsPerSec: [],
+    writesPerSec: [],
+    replicaNodes: [],
+    replicaTypes: [],
+    replicaLags: [],
   }
+  for (const descriptor of selectDescriptors(view.descriptors, {})) {
+    const row = rowOf(view, descriptor)
+    ranges.rangeId.push(row.rangeId)
+    ranges.bounds.push(row.bounds)
+    ranges.state.push(row.state)
+    ranges.version.push(row.version)
+    ranges.confVersion.push(row.confVersion)
+    ranges.leader.push(row.leader)
+    ranges.term.push(row.term)
+    ranges.bytes.push(row.bytes)
+    ranges.readsPerSec.push(row.readsPerSec)
+    ranges.writesPerSec.push(row.writesPerSec)
+    pushShared(ranges.replicaNodes, row.replicaNodes)
+    pushShared(ranges.replicaTypes, row.replicaTypes)
+    pushShared(ranges.replicaLags, row.replicaLags)
+  }
+  return ranges
+}
+
+/** Neighbours with equal lists share one array. */
+function pushShared<Item>(column: (readonly Item[])[], list: readonly Item[]): void {
+  const last = column.at(-1)
+  column.push(last?.length === list.length && last.every((item, i) => item === list[i]) ? last : list)
 }
 
 function rowOf(view: ClusterView, descriptor: Descriptor): Row {
-  const { rangeId, start, end, epoch } = descriptor
-  const places = descriptor.replicas.toSorted((a, b) => a.nodeId - b.nodeId)
+  const { rangeId, start, end, epoch, replicas } = descriptor
+  const isSorted = replicas.every(({ nodeId }, i) => i === 0 || replicas[i - 1]!.nodeId <= nodeId)
+  const places = isSorted ? replicas : replicas.toSorted((a, b) => a.nodeId - b.nodeId)
   let leader: { nodeId: NodeId; report: NodeRangeReport } | undefined
   let term = -1
   let commitIndex = 0

@@ -1,14 +1,39 @@
-import type { NodeId, RangeId, ReplicaId } from '@cordillera/base'
-import type { Epoch } from '@cordillera/ranges'
+import type { ReplicaId } from '@cordillera/base'
+import type { Infer } from '@cordillera/rpc'
+import * as v from 'valibot'
+
+const column = v.custom<number[]>((value) => Array.isArray(value) && value.every(Number.isFinite))
+
+/**
+ * A node's replicas as parallel arrays. Thousands of small objects would be slow to decode. They
+ * would also live long enough to reach the old generation, and cause full garbage collections.
+ */
+export type RangeReports = Infer<typeof rangeReportsSchema>
+export const rangeReportsSchema = v.pipe(
+  v.object({
+    rangeId: column,
+    version: column,
+    confVersion: column,
+    replicaId: column,
+    /** 1 or 0. */
+    isLeader: column,
+    leaderlessMs: column,
+    term: column,
+    commitIndex: column,
+    appliedIndex: column,
+    lastIndex: column,
+    readsPerSec: column,
+    writesPerSec: column,
+    /** -1 if it is unknown. */
+    bytes: column,
+  }),
+  v.check((columns) => Object.values(columns).every(({ length }) => length === columns.rangeId.length)),
+)
 
 /** One replica's view of its range. */
 export interface NodeRangeReport {
-  readonly rangeId: RangeId
-  readonly epoch: Epoch
   readonly replicaId: ReplicaId
   readonly isLeader: boolean
-  /** 0 if no leader is known. */
-  readonly leader: NodeId
   readonly leaderlessMs: number
   readonly term: number
   readonly commitIndex: number
@@ -20,51 +45,18 @@ export interface NodeRangeReport {
   readonly bytes: number | null
 }
 
-/**
- * Reports travel as rows of numbers. Thousands of objects with named members would take far longer
- * to decode and validate. A later release may append numbers to a row.
- */
-export function encodeRangeReport(report: NodeRangeReport): number[] {
-  const { rangeId, epoch, replicaId, isLeader, leader, leaderlessMs, term } = report
-  const { commitIndex, appliedIndex, lastIndex, readsPerSec, writesPerSec, bytes } = report
-  return [
-    rangeId,
-    epoch.version,
-    epoch.confVersion,
-    replicaId,
-    Number(isLeader),
-    leader,
-    leaderlessMs,
-    term,
-    commitIndex,
-    appliedIndex,
-    lastIndex,
-    readsPerSec,
-    writesPerSec,
-    bytes ?? -1,
-  ]
-}
-
-const ROW_LENGTH = 14
-
-export function isRangeRow(row: unknown): row is number[] {
-  return Array.isArray(row) && row.length >= ROW_LENGTH && row.every(Number.isFinite)
-}
-
-export function decodeRangeReport(row: readonly number[]): NodeRangeReport {
+export function rangeReportAt(reports: RangeReports, at: number): NodeRangeReport {
+  const bytes = reports.bytes[at]!
   return {
-    rangeId: row[0]!,
-    epoch: { version: row[1]!, confVersion: row[2]! },
-    replicaId: row[3]!,
-    isLeader: row[4] === 1,
-    leader: row[5]!,
-    leaderlessMs: row[6]!,
-    term: row[7]!,
-    commitIndex: row[8]!,
-    appliedIndex: row[9]!,
-    lastIndex: row[10]!,
-    readsPerSec: row[11]!,
-    writesPerSec: row[12]!,
-    bytes: row[13]! < 0 ? null : row[13]!,
+    replicaId: reports.replicaId[at]!,
+    isLeader: reports.isLeader[at] === 1,
+    leaderlessMs: reports.leaderlessMs[at]!,
+    term: reports.term[at]!,
+    commitIndex: reports.commitIndex[at]!,
+    appliedIndex: reports.appliedIndex[at]!,
+    lastIndex: reports.lastIndex[at]!,
+    readsPerSec: reports.readsPerSec[at]!,
+    writesPerSec: reports.writesPerSec[at]!,
+    bytes: bytes < 0 ? null : bytes,
   }
 }

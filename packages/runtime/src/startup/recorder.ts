@@ -26,6 +26,8 @@ export class Recorder implements Diagnostics {
   /** Serialized at once, so that an event keeps no other object alive. */
   readonly #events: string[] = []
   readonly #columns = new Map<string, number>()
+  /** The series of each metric, which differ in their labels. */
+  readonly #families = new Map<string, string[]>()
   readonly #samples: Float64Array[] = []
   #readSeries: () => readonly Series[] = () => []
   #isProfiling = false
@@ -68,17 +70,19 @@ export class Recorder implements Diagnostics {
   }
 
   metrics(names: readonly string[] | null, sinceMs: number): string {
-    const familyOf = (series: string): string => series.split('{')[0]!
     // The first column is the time in seconds.
     const timeOf = (sample: Float64Array): number => Math.round(sample[0]! * 1_000)
     const samples = names === null ? [] : this.#samples.filter((sample) => timeOf(sample) > sinceMs)
     if (this.#columns.size === 0) this.#measure()
     const history: MetricHistory = {
       timesMs: samples.map(timeOf),
-      series: [...this.#columns]
-        .filter(([name]) => names?.includes(familyOf(name)))
-        .map(([name, column]) => ({ name, values: samples.map((sample) => sample[column] ?? null) })),
-      ...(names === null && { names: [...new Set(Array.from(this.#columns.keys(), familyOf))] }),
+      series: [...new Set(names)]
+        .flatMap((family) => this.#families.get(family) ?? [])
+        .map((name) => {
+          const column = this.#columns.get(name)!
+          return { name, values: samples.map((sample) => sample[column] ?? null) }
+        }),
+      ...(names === null && { names: [...this.#families.keys()] }),
     }
     return JSON.stringify(history)
   }
@@ -108,7 +112,12 @@ export class Recorder implements Diagnostics {
       ...this.#readSeries(),
     ]
     const columns = this.#columns
-    for (const [name] of series) if (!columns.has(name)) columns.set(name, columns.size)
+    for (const [name] of series) {
+      if (columns.has(name)) continue
+      columns.set(name, columns.size)
+      const family = name.split('{')[0]!
+      this.#families.set(family, [...(this.#families.get(family) ?? []), name])
+    }
     const sample = new Float64Array(columns.size)
     for (const [name, value] of series) sample[columns.get(name)!] = value
     return sample

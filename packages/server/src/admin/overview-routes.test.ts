@@ -35,10 +35,8 @@ it('compresses the overview only for callers that accept it', async () => {
   for (const codings of ['br', 'gzip;q=0', 'gzip; q=0.0, br']) expect((await get(codings)).text).toBe(plain.text)
 })
 
-it('cuts the heat at sinceMs', async () => {
+it('serves the heat', async () => {
   expect((await served.get('/v1/admin/heat')).json()).toMatchObject({ timesMs: [10_000, 20_000] })
-  const since = (await served.get('/v1/admin/heat?sinceMs=10000')).json()
-  expect(since).toMatchObject({ timesMs: [20_000], readsPerSec: [null], writesPerSec: [null] })
 })
 
 it('passes the parameters of metrics to the node', async () => {
@@ -52,7 +50,7 @@ it('passes the parameters of metrics to the node', async () => {
 })
 
 it('refuses bad parameters and other sites', async () => {
-  const bad = ['overview?x=1', 'heat?sinceMs=-1', 'heat?sinceMs=1e99', 'heat?sinceMs=a', 'metrics?node=0']
+  const bad = ['overview?x=1', 'heat?x=1', 'metrics?sinceMs=-1', 'metrics?sinceMs=1e99', 'metrics?node=0']
   for (const target of [...bad, `metrics?names=${'a'.repeat(2_001)}`]) {
     expect((await served.get(`/v1/admin/${target}`)).status, target).toBe(400)
   }

@@ -1,8 +1,7 @@
-import { type Heat, HeatQuery, HeatSchema, OverviewSchema } from '@cordillera/api'
-import { countWhile } from '@cordillera/base'
-import { type ApiRoute, route } from '../routing/api-route.js'
+import { HeatSchema, OverviewSchema } from '@cordillera/api'
+import type { ApiRoute } from '../routing/api-route.js'
 import type { ServerDeps } from '../server-deps.js'
-import { cachedAnswer, JsonAnswer } from './cached-answer.js'
+import { cachedAnswer } from './cached-answer.js'
 
 /** The routes that consoles poll. Neither needs a quorum. */
 export function overviewRoutes(deps: ServerDeps): ApiRoute[] {
@@ -28,9 +27,9 @@ export function overviewRoutes(deps: ServerDeps): ApiRoute[] {
       description:
         'Works without a majority. All callers share one answer for `refreshMs`. Send `Accept-Encoding: gzip`.',
       answers: { 200: { description: 'The cluster, as this node sees it.', schema: OverviewSchema } },
-      handle: async (_, reply) => (await overview()).send(reply),
+      handle: overview,
     },
-    route({
+    {
       method: 'GET',
       path: '/v1/admin/heat',
       audience: 'viewer',
@@ -39,23 +38,8 @@ export function overviewRoutes(deps: ServerDeps): ApiRoute[] {
       summary: 'Show the load on the keys in the last hour',
       description:
         'Every ten seconds, each node notes the 256 busiest ranges that it leads. It forgets them when it restarts. All callers share one answer for `stepMs`.',
-      query: HeatQuery,
       answers: { 200: { description: 'A grid of keys and times.', schema: HeatSchema } },
-      handle: async ({ query: { sinceMs } }, reply) => {
-        const hour = await heat()
-        return (sinceMs === undefined ? hour : new JsonAnswer(heatSince(hour.value, sinceMs))).send(reply)
-      },
-    }),
+      handle: heat,
+    },
   ]
-}
-
-function heatSince(heat: Heat, sinceMs: number): Heat {
-  const { timesMs, readsPerSec, writesPerSec } = heat
-  const from = countWhile(timesMs, (timeMs) => timeMs <= sinceMs)
-  return {
-    ...heat,
-    timesMs: timesMs.slice(from),
-    readsPerSec: readsPerSec.slice(from),
-    writesPerSec: writesPerSec.slice(from),
-  }
 }
