@@ -28,15 +28,17 @@ test('latency counts from the time a write was due', async () => {
   let answer = (response) => stalled.push(response)
   await open((_request, response) => answer(response))
   load.begin('stall', 200)
+  await expect.poll(() => stalled.length).toBe(2)
   await pause(600)
+  // End the phase first, or the fast writes after the stall would lower its median.
+  load.begin('after', 200)
   answer = written
   for (const response of stalled) written(response)
-  await load.untilAcknowledged(200, 20)
   const { writes, p50Ms, maxMs, failures } = (await load.finish()).get('stall')
   expect(failures).toEqual({})
-  expect(writes).toBeGreaterThanOrEqual(200)
+  expect(writes).toBeGreaterThanOrEqual(115)
   // Only two writes were actually sent during the stall.
-  expect(p50Ms).toBeGreaterThan(50)
+  expect(p50Ms).toBeGreaterThan(200)
   expect(maxMs).toBeGreaterThan(500)
 })
 

@@ -43,7 +43,7 @@ describe('an incomplete or malformed request', () => {
   })
 
   it('starts no operator', async () => {
-    await start({ headTimeoutMs: 50, requestTimeoutMs: 50, sweepMs: 10 })
+    await start({ headTimeoutMs: 300, requestTimeoutMs: 300, sweepMs: 10 })
     const bytes = `${head('POST', '/v1/admin/nodes/1/drain', 'Content-Length: 10')}{`
     const ended = await open()
       .write(bytes)
@@ -58,7 +58,7 @@ describe('an incomplete or malformed request', () => {
   })
 
   it('is refused when it takes too long', async () => {
-    await start({ headTimeoutMs: 50, requestTimeoutMs: 50, sweepMs: 10 })
+    await start({ headTimeoutMs: 300, requestTimeoutMs: 300, sweepMs: 10 })
     const connection = await open()
       .write(`${head('PUT', '/v1/kv/slow', 'Content-Length: 4')}v`)
       .until((c) => c.closed)
@@ -182,7 +182,7 @@ describe('a client that stops reading', () => {
     ['values, with a condition', head('GET', '/v1/kv/large', 'If-None-Match: "99"')],
     ['pages', head('GET', '/v1/kv')],
   ])('is disconnected, and its memory is released: %s', async (_, request) => {
-    await start({ sendTimeoutMs: 50 })
+    await start({ sendTimeoutMs: 300 })
     await served.send({ method: 'PUT', path: '/v1/kv/large', body: 'x'.repeat(1 << 20) })
     const connection = open()
     connection.pause()

@@ -15,7 +15,7 @@ async function opened(create: typeof open, location: string, options?: OpenOptio
   return db
 }
 
-it('keeps snapshots, iterators and transactions through a takeover', { timeout: 30_000 }, async () => {
+it('keeps snapshots, iterators and transactions through a takeover', async () => {
   const location = scratchPath('a long path '.repeat(20))
   const owner = await opened(open, location)
   const db = await opened(openInCopy, location)
@@ -48,7 +48,7 @@ it('compacts and measures through a takeover', async () => {
   expect(await db.approximateSize('x', 'z')).toBe(0)
 })
 
-it('answers although the application blocks every turn', { timeout: 30_000 }, async () => {
+it('answers although the application blocks every turn', async () => {
   const owner = await opened(open, scratchPath())
   const db = await opened(openInCopy, owner.location)
   await db.put('a', '1')
@@ -90,11 +90,22 @@ it.each([true, false])('refuses to share if one side is exclusive (the owner: %s
   }
 })
 
+/** The open database may create a file meanwhile, and the retries of `rmSync` would not see it. */
+function removeTree(path: string): void {
+  while (existsSync(path)) {
+    try {
+      rmSync(path, { recursive: true, force: true })
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code !== 'ENOTEMPTY') throw error
+    }
+  }
+}
+
 const removals = {
-  deleted: (path: string) => rmSync(path, { recursive: true, maxRetries: 3 }),
+  deleted: removeTree,
   moved: (path: string) => renameSync(path, `${path}-moved`),
   emptied: (path: string) => {
-    for (const name of readdirSync(path)) rmSync(join(path, name), { recursive: true })
+    for (const name of readdirSync(path)) removeTree(join(path, name))
   },
 }
 

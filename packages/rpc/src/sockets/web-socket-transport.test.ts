@@ -1,5 +1,5 @@
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
-import { CordilleraError, silentLogger } from '@cordillera/base'
+import { CordilleraError, ManualClock, silentLogger } from '@cordillera/base'
 import { Authenticator } from '@cordillera/ranges'
 import { afterEach, describe, expect, it } from 'vitest'
 import { WebSocket } from 'ws'
@@ -417,12 +417,14 @@ describe('the transport', () => {
   })
 
   it('times out silent handshakes and limits their number', async () => {
-    const a = (await member(1, { limits: { handshakeMs: 200, handshakesMax: 3 } })).identify()
+    const clock = new ManualClock()
+    const a = (await member(1, { clock, limits: { handshakeMs: 200, handshakesMax: 3 } })).identify()
     const silent = Array.from({ length: 3 }, () => websocket(a))
     await Promise.all(silent.map((ws) => new Promise((resolve) => ws.on('open', resolve))))
     const ends = silent.map(ended)
     await ended(websocket(a))
     expect(silent.every(({ readyState }) => readyState === WebSocket.OPEN)).toBe(true)
+    clock.advance(200)
     await Promise.all(ends)
   })
 

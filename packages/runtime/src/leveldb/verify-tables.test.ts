@@ -82,7 +82,7 @@ it('corrects any single flipped bit of a block', async () => {
   }
 })
 
-it('finds a damaged key in the oldest table of a large database before it opens', { timeout: 60_000 }, async () => {
+it('finds a damaged key in the oldest table of a large database before it opens', async () => {
   const oldest = await writeTable()
   const engine = await ClassicLevelEngine.open(directory)
   const value = Buffer.alloc(8 << 20)

@@ -3,6 +3,11 @@ import { SystemClock } from './system-clock.js'
 
 const clock = new SystemClock()
 
+/** After a pause of the process, a timer can run before callbacks that were deferred earlier. */
+function afterTimersAndDeferred(ms: number): Promise<void> {
+  return new Promise((resolve) => clock.after(ms, () => clock.defer(resolve)))
+}
+
 describe('SystemClock', () => {
   it('never runs a timer early', async () => {
     const early = await Promise.all(
@@ -22,7 +27,7 @@ describe('SystemClock', () => {
     }
     clock.defer(fail)
     clock.after(1, fail)
-    await new Promise<void>((resolve) => clock.after(5, resolve))
+    await afterTimersAndDeferred(5)
     expect(errors).toHaveLength(2)
   })
 
@@ -33,7 +38,7 @@ describe('SystemClock', () => {
     timer.cancel()
     clock.defer(() => ran.push('first'))
     clock.defer(() => ran.push('second'))
-    await new Promise<void>((resolve) => clock.after(2, resolve))
+    await afterTimersAndDeferred(2)
     expect(ran).toEqual(['first', 'second'])
   })
 })

@@ -42,7 +42,7 @@ async function start(given: StartConfig): Promise<string> {
   const node = await startNode(given, silentLogger)
   started.push(node)
   const url = `http://127.0.0.1:${node.httpAddress.port}`
-  while ((await fetch(`${url}/readyz`)).status !== 200) await new Promise((resolve) => setImmediate(resolve))
+  while ((await fetch(`${url}/readyz?ranges=all`)).status !== 200) await new Promise((resolve) => setImmediate(resolve))
   return url
 }
 

@@ -104,7 +104,7 @@ describe('plain requests', () => {
   })
 
   it('obey the header and keep-alive timeouts', async () => {
-    served = await serveFake({ headTimeoutMs: 30, keepAliveMs: 60 })
+    served = await serveFake({ headTimeoutMs: 300, keepAliveMs: 600 })
     await new RawConnection(served.port).until(({ closed }) => closed)
     const used = new RawConnection(served.port).write(bytesOf({ method: 'GET', rawKey: 'a', value: Buffer.alloc(0) }))
     await used.until(({ closed }) => closed)

@@ -123,9 +123,7 @@ it('leaves connections for other requests, and closes the watch of a client that
   await vi.waitUntil(() => watches.every(({ isClosed }) => isClosed), 30_000)
 })
 
-it('stops reading for stalled clients, limits their memory, and does not wait for them', {
-  timeout: 30_000,
-}, async () => {
+it('stops reading for stalled clients, limits their memory, and does not wait for them', async () => {
   const watches = await serve((n) => ({ version: n, events: [put('a', 'x'.repeat(1 << 20))] }), {
     heldBytesMax: 20 << 20,
   })

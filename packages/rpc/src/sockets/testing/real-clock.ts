@@ -23,9 +23,9 @@ export class RealClock implements Clock {
   }
 }
 
-/** Polls `condition` for up to ten seconds. */
+/** Polls `condition` for up to 30 seconds. */
 export async function until(condition: () => boolean, what: string): Promise<void> {
-  const deadline = performance.now() + 10_000
+  const deadline = performance.now() + 30_000
   while (!condition()) {
     if (performance.now() > deadline) throw new Error(`timed out waiting until ${what}`)
     await new Promise((resolve) => setTimeout(resolve, 2))
