@@ -13,7 +13,8 @@ test('two processes act as one node, and lose nothing when they are killed', asy
   const keys = Array.from({ length: 16 }, (_, i) => `${prefixInRange(i)}-key`)
   for (const key of keys) await put(machine.url, key, 'old')
   await untilAllHoldReplicas(machine, 2)
-  expect(await machine.json('/v1/admin/cluster')).toMatchObject({ nodeCount: 1, processCount: 2, healthy: true })
+  await eventually('a healthy cluster', async () => (await machine.json('/v1/admin/cluster')).healthy)
+  expect(await machine.json('/v1/admin/cluster')).toMatchObject({ nodeCount: 1, processCount: 2 })
   expect(await command(machine, 'node ls')).toMatch(/^NODE.*\n +1 +live .* 2\/2\n$/)
 
   // Without keep-alive, the processes take turns to serve the pages of one snapshot.

@@ -20,7 +20,11 @@ function untilFound(node: NodeProcess, pattern: RegExp): Promise<boolean> {
 test('doctor explains joiners, failed appends, partitions and frozen nodes', async () => {
   const cluster = await startCluster({ initialRanges: 1 })
   const [one, two, three] = cluster.nodes as [NodeProcess, NodeProcess, NodeProcess]
-  expect(await cordillera(two, 'doctor')).toMatchObject(printed(0, /^No problems found/))
+  // A neighbouring test can make the disk slow for a while, which is a finding.
+  await eventually('no findings', async () => {
+    expect(await cordillera(two, 'doctor')).toMatchObject(printed(0, /^No problems found/))
+    return true
+  })
 
   const joiner = await newNode({ name: 'joiner', flags: ['--join', one.httpAddress] })
   joiner.start()

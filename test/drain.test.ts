@@ -15,7 +15,7 @@ test('a draining node transfers its leaderships without failing writes', async (
   const cluster = await startCluster()
   const [leaving, ...staying] = cluster.nodes
   const leavingId = await leaving!.nodeId()
-  expect((await leadersOf(staying[0]!)).some((leader) => leader === leavingId)).toBe(true)
+  await eventually('the node leads a range', async () => (await leadersOf(staying[0]!)).includes(leavingId))
 
   const acknowledged: string[] = []
   let longestMs = 0

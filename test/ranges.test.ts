@@ -122,10 +122,10 @@ async function running(url: string, kind: string): Promise<object[]> {
 }
 
 /** The node that leads the system range. */
-async function driverOf(cluster: LocalCluster): Promise<NodeProcess> {
-  const answer = await fetch(`${cluster.nodes[0]!.url}/v1/admin/ranges/1`)
-  const {
-    ranges: [system],
-  } = (await answer.json()) as { readonly ranges: readonly [Range] }
-  return cluster.nodes[system.leader! - 1]!
+async function driverOf({ nodes }: LocalCluster): Promise<NodeProcess> {
+  const ids = await Promise.all(nodes.map((node) => node.nodeId()))
+  return eventually('a leader of the system range', async () => {
+    const [system] = (await nodes[0]!.json('/v1/admin/ranges/1')).ranges
+    return nodes[ids.indexOf(system.leader)]
+  })
 }

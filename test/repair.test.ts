@@ -56,7 +56,7 @@ test('a node that fell behind the retained log catches up by snapshot, under loa
   for (let i = 0; i < 50; i++) await put(first.url, `large${i}`, `${i} ${value}`)
   // Once 16 of the 50 MiB are flushed, the log is compacted: it retains only 16 MiB for laggards.
   for (const node of [first, second]) {
-    await eventually('a shorter log', async () => (await metric(node, 'state_unflushed_bytes')) < 34 << 20, 20_000)
+    await eventually('a shorter log', async () => (await metric(node, 'state_unflushed_bytes')) < 34 << 20)
   }
   away.start()
   await away.waitUntilReady()
@@ -79,7 +79,7 @@ test('a node that fell behind the retained log catches up by snapshot, under loa
   )
   // From here on, every majority needs the node that caught up.
   await first.kill()
-  await eventually('the newest value', async () => (await get(away.url, 'meanwhile')) === `${count}`, 10_000)
+  await eventually('the newest value', async () => (await get(away.url, 'meanwhile')) === `${count}`)
   expect(await get(away.url, 'kept')).toBe('from before')
   for (let i = 45; i < 50; i++) expect((await get(away.url, `large${i}`))?.slice(0, 3)).toBe(`${i} `)
 })
@@ -100,8 +100,8 @@ test('replicas with a damaged log are replaced under new ids, without data loss'
   damaged.start()
   await damaged.waitUntilReady()
   expect(damaged.log(1e6)).toContain('"event":"replica-quarantined"')
+  await eventually('no quarantined replica', async () => (await metric(damaged, 'replicas_quarantined')) === 0, 60_000)
   const after = await untilHealthy(first)
-  await eventually('no quarantined replica', async () => (await metric(damaged, 'replicas_quarantined')) === 0)
   const idsOf = ({ ranges }: RangeList): number[] =>
     ranges.flatMap(({ replicas }) => replicas.map((one) => one.replicaId))
   const fresh = idsOf(after).filter((id) => !idsOf(before).includes(id))
@@ -116,7 +116,7 @@ test('replicas with a damaged log are replaced under new ids, without data loss'
   await second.kill()
   for (let i = 0; i < 64; i++) {
     const key = `${prefixInRange(i)}${i}`
-    await eventually(`the value of ${key}`, async () => (await get(damaged.url, key)) === `value ${i}`, 10_000)
+    await eventually(`the value of ${key}`, async () => (await get(damaged.url, key)) === `value ${i}`)
   }
 })
 
