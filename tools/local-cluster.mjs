@@ -29,6 +29,8 @@ process.on('exit', () => {
 /** `getconf CLK_TCK`, which is 100 on every Linux that Node.js supports. */
 const PROC_TICKS_PER_SECOND = 100
 const START_TIMEOUT_MS = 30_000
+/** Faster polling takes CPU time from the nodes that are starting. */
+const READY_POLL_MS = 100
 
 /**
  * @typedef {{ code: number | null, signal: NodeJS.Signals | null }} Exit
@@ -144,7 +146,7 @@ export class NodeProcess {
       if (!this.isRunning) throw new Error(`${this.name} exited during start-up\n${this.log()}`)
       if (performance.now() > deadlineMs)
         throw new Error(`${this.name} is not ready after ${timeoutMs} ms\n${this.log()}`)
-      await pause(20)
+      await pause(READY_POLL_MS)
     }
   }
 

@@ -1,4 +1,5 @@
 import { Agent } from 'node:http'
+import { setTimeout as pause } from 'node:timers/promises'
 import type { Operation } from '@cordillera/simulator'
 import type { LocalCluster } from '../../tools/local-cluster.mjs'
 import { type Answer, NotSent, send } from './http-client.js'
@@ -140,12 +141,10 @@ export class RecordedClients {
       answer = await send(url, `/v1/kv/${key}${this.#query}`, { ...sending, agent: this.#agent })
     } catch (error) {
       if (!(error instanceof NotSent)) return { kind: 'unknown' }
-      this.#onUnserved(key, String(error))
-      return { kind: 'nothing' }
+      return this.#onUnserved(key, String(error))
     }
     if (answer.status === 503 || answer.status === 429) {
-      this.#onUnserved(key, answer.body.toString('utf8'))
-      return { kind: 'nothing' }
+      return this.#onUnserved(key, answer.body.toString('utf8'))
     }
     if (answer.status === 504 && answer.code === 'OUTCOME_UNKNOWN') return { kind: 'unknown' }
     const isExpected = sending.method === 'GET' ? [200, 404].includes(answer.status) : answer.status === 204
@@ -154,8 +153,11 @@ export class RecordedClients {
     return { kind: 'done', answer }
   }
 
-  #onUnserved(key: string, why: string): void {
+  async #onUnserved(key: string, why: string): Promise<Outcome> {
     this.unserved.push(`${new Date().toISOString()} ${key}: ${why}`)
+    // Without a pause, the clients would take a whole core from the nodes that are restarting.
+    await pause(20)
+    return { kind: 'nothing' }
   }
 
   #nextValue(): string {

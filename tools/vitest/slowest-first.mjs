@@ -1,8 +1,8 @@
 import { BaseSequencer } from 'vitest/node'
 
 /**
- * The longest files of the slow suites. `many-seeds` keeps two cores busy, so a file that mostly
- * waits comes next. `npm run test:full` prints the current times.
+ * The longest files of the slow suites. `npm run test:full` prints the current times. `many-seeds`
+ * keeps two cores busy, so the file beside it takes much longer than it would alone.
  */
 const FIRST = [
   'test/many-seeds.test.ts',
@@ -11,8 +11,10 @@ const FIRST = [
   'test/batches.test.ts',
   'test/snapshots.test.ts',
   'test/join.test.ts',
+  'test/abstract-level-memory.test.ts',
   'packages/simulator/src/run-seed.test.ts',
   'packages/simulator/src/scenarios/load-splits.test.ts',
+  'packages/simulator/src/scenarios/idempotent-requests.test.ts',
 ]
 
 /**
