@@ -1,4 +1,4 @@
-import { readFileSync, statSync } from 'node:fs'
+import { readFileSync, statfsSync, statSync } from 'node:fs'
 import { expect, test } from 'vitest'
 import { runScript } from './support/run-script.js'
 import { scratchDirectory } from './support/scratch.js'
@@ -25,4 +25,26 @@ test('open() loads only the core of the bundle', async () => {
   expect(files.filter((file) => /VirtualClock|replaceGlobals/.test(readFileSync(file, 'utf8')))).toEqual([])
   expect(builtIn).toContain('NativeModule fs')
   expect(builtIn.filter((name) => /^NativeModule (?:crypto|https?|tls)$/.test(name))).toEqual([])
+})
+
+const OPTIONS_PROGRAM = `
+  import('cordillera').then(async ({ open }) => {
+    const db = open(process.argv[1], JSON.parse(process.argv[2]))
+    await db.open()
+    const outcome = await db.put('a', '1').then(() => 'written', (error) => error.code)
+    await db.close()
+    console.error(outcome)
+  })`
+
+test('a standalone database takes logLevel and diskReserveMiB, and opens no port for them', async () => {
+  const directory = scratchDirectory()
+  const run = (options: object) => runScript('--eval', [OPTIONS_PROGRAM, directory, JSON.stringify(options)])
+  const logged = await run({ logLevel: 'info' })
+  expect(logged.err).toBe('written\n')
+  expect(logged.out).toContain('"event":"node-started"')
+  expect(logged.out).not.toContain('listening')
+  // The largest reserve is 1 TiB, and some disks have more free.
+  const { bavail, bsize } = statfsSync(directory)
+  const outcome = bavail * bsize < 2 ** 40 ? 'DISK_FULL' : 'written'
+  expect(await run({ diskReserveMiB: 2 ** 20 })).toMatchObject({ out: '', err: `${outcome}\n` })
 })

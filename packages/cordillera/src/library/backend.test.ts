@@ -13,7 +13,7 @@ const options = { init: true, initialRanges: 1, peer: '127.0.0.1:0', http: '127.
 
 it.each([
   ['standalone', (path: string) => startStandaloneNode(path)],
-  ['member', (path: string) => startMemberNode(splitMemberOptions(path, options).member!)],
+  ['member', (path: string) => startMemberNode(splitMemberOptions(path, options).config)],
 ])('an error in a timer stops a %s node, and the application can reopen it', async (_, start) => {
   const path = await mkdtemp(join(tmpdir(), 'cordillera-backend-'))
   const backend = await start(path)

@@ -1,4 +1,4 @@
-import { silentLogger } from '@cordillera/base'
+import { type Logger, silentLogger } from '@cordillera/base'
 import {
   createPinoLogger,
   type LogLevel,
@@ -13,9 +13,9 @@ import { type Backend, embedNode } from './backend.js'
 import type { MemoryOptions } from './memory-options.js'
 
 /**
- * Any of these options, except `acceptDamage` and those for memory, makes the node listen as a
- * member of a cluster. They match the flags of `cordillera start`. Addresses are `host:port`, and
- * all switches default to false.
+ * `acceptDamage`, `diskReserveMiB`, `logLevel` and the options for memory also apply to a standalone
+ * node. Any other one makes the node listen as a member of a cluster. The options match the flags of
+ * `cordillera start`. Addresses are `host:port`, and all switches default to false.
  */
 export interface MemberOptions extends MemoryOptions {
   /** Address to listen on for other nodes and clients. Defaults to `127.0.0.1:7100`. */
@@ -59,11 +59,13 @@ export interface MemberOptions extends MemoryOptions {
 
 export const MEMBER_OPTIONS = Object.keys(startSettings).filter((name) => name !== 'data' && name !== 'processes')
 
-/** Separates node options from database options. `member` is undefined for a standalone node. */
+const STANDALONE_OPTIONS = ['acceptDamage', 'diskReserveMiB', 'logLevel', 'memoryMiB']
+
+/** Separates node options from database options. A standalone node uses only a part of `config`. */
 export function splitMemberOptions<Options extends MemberOptions>(
   location: string,
   options: Options,
-): { readonly member: StartConfig | undefined; readonly rest: Omit<Options, keyof MemberOptions> } {
+): { readonly config: StartConfig; readonly isMember: boolean; readonly rest: Omit<Options, keyof MemberOptions> } {
   const settings: Record<string, unknown> = {}
   const rest: Record<string, unknown> = {}
   for (const [name, value] of Object.entries(options)) {
@@ -71,14 +73,17 @@ export function splitMemberOptions<Options extends MemberOptions>(
     else if (value !== undefined) settings[name] = value
   }
   const sources = { flags: {}, environment: {}, file: { logLevel: 'silent', ...settings, data: location } }
-  const member = Object.keys(settings).every((name) => name === 'acceptDamage' || name === 'memoryMiB')
-    ? undefined
-    : startConfigOf(resolveSettings(startSettings, { ...sources, fileName: 'the options' }, settingNames))
-  return { member, rest: rest as Omit<Options, keyof MemberOptions> }
+  const config = startConfigOf(resolveSettings(startSettings, { ...sources, fileName: 'the options' }, settingNames))
+  const isMember = Object.keys(settings).some((name) => !STANDALONE_OPTIONS.includes(name))
+  return { config, isMember, rest: rest as Omit<Options, keyof MemberOptions> }
+}
+
+/** A silent node does not load pino. */
+export function loggerOf(level: LogLevel): Logger {
+  return level === 'silent' ? silentLogger : createPinoLogger(level)
 }
 
 /** In a new cluster, resolves only after the other founding nodes have joined. */
 export function startMemberNode(config: StartConfig): Promise<Backend> {
-  const logger = config.logLevel === 'silent' ? silentLogger : createPinoLogger(config.logLevel)
-  return embedNode((clock) => startNode(config, logger, clock))
+  return embedNode((clock) => startNode(config, loggerOf(config.logLevel), clock))
 }

@@ -19,8 +19,11 @@ test('the sizes of classic-level raise the default, and memoryMiB overrides them
 })
 
 test('memoryMiB alone opens no ports, and reaches a member', () => {
-  expect(splitMemberOptions('data', { memoryMiB: 64 }).member).toBeUndefined()
-  expect(splitMemberOptions('data', { memoryMiB: 64, init: true }).member?.memoryMiB).toBe(64)
+  expect(splitMemberOptions('data', { memoryMiB: 64 }).isMember).toBe(false)
+  expect(splitMemberOptions('data', { memoryMiB: 64, init: true })).toMatchObject({
+    isMember: true,
+    config: { memoryMiB: 64 },
+  })
 })
 
 test('a server takes the setting from a flag, a variable, a file or its container', () => {

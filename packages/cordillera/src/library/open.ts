@@ -47,7 +47,7 @@ const OPEN_OPTIONS = ['keyspace', 'exclusive', ...MEMBER_OPTIONS]
 
 /**
  * Opens a database in the directory `location`, with a node inside this process. The node opens no
- * ports unless you pass {@link MemberOptions}.
+ * ports unless {@link MemberOptions} make it a member of a cluster.
  *
  * The database opens in the background, and operations wait for it. If opening fails, the error is
  * `LEVEL_DATABASE_NOT_OPEN` with a `cause`, such as `LEVEL_LOCKED`, `LEVEL_MISSING`,
@@ -78,7 +78,7 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
   if (!isInMemory) checkLocation(location)
   refuseMisspeltOptions(options, [...OPEN_OPTIONS, 'readOnly'])
   const memoryMiB = asBadRequest(() => memoryMiBOf(options))
-  const { member, rest } = asBadRequest(() => splitMemberOptions(location, { ...options, memoryMiB }))
+  const { config, isMember, rest } = asBadRequest(() => splitMemberOptions(location, { ...options, memoryMiB }))
   const { keyspace = DEFAULT_KEYSPACE, exclusive = false, readOnly = false, ...database } = rest
   checkKeyspace(keyspace)
   for (const [name, value] of Object.entries({ exclusive, readOnly })) {
@@ -86,11 +86,11 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
   }
   if (isInMemory) refuseConflicts(`'${IN_MEMORY}'`, options, ['readOnly'])
   if (readOnly) refuseConflicts('readOnly', options, ['exclusive', 'createIfMissing'])
-  const sharedWith = exclusive || readOnly ? 'nobody' : member === undefined ? 'processes' : 'thread'
+  const sharedWith = exclusive || readOnly ? 'nobody' : isMember ? 'thread' : 'processes'
   const start = (path: string): Promise<Backend> => {
     if (readOnly) return startReadOnlyNode(path, memoryMiB)
-    if (member !== undefined) return startMemberNode(member)
-    return startStandaloneNode(path, { acceptsDamage: options.acceptDamage, isShared: !exclusive, memoryMiB })
+    if (isMember) return startMemberNode(config)
+    return startStandaloneNode(path, { ...config, isShared: !exclusive })
   }
   const inMemory = isInMemory ? new MemoryDirectory() : undefined
   const use = async (createIfMissing: boolean): Promise<BackendHandle> => {
@@ -110,10 +110,7 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
       throw error
     }
   }
-  return [
-    { keyspace, location, openStore, backUp, optionNames: OPEN_OPTIONS, isStandalone: member === undefined },
-    database,
-  ]
+  return [{ keyspace, location, openStore, backUp, optionNames: OPEN_OPTIONS, isStandalone: !isMember }, database]
 }
 
 /** Refuses the `others` unless they are false, and all options of a node that runs on a disk. */

@@ -1,4 +1,4 @@
-import { CordilleraError, silentLogger } from '@cordillera/base'
+import { CordilleraError, type Logger, silentLogger } from '@cordillera/base'
 import { defaultReplicasLimits } from '@cordillera/replicas'
 import {
   ClassicLevelEngine,
@@ -6,6 +6,7 @@ import {
   directoryError,
   EMBEDDED_MEMORY_MIB,
   intentBytesMax,
+  type LogLevel,
   type MemoryDirectory,
   type NodeDirectory,
   openReadOnlyDirectory,
@@ -18,33 +19,36 @@ import {
 } from '@cordillera/runtime'
 import { type Backend, embedNode, keepingAlive, STANDALONE_PATIENCE } from './backend.js'
 import { IN_MEMORY } from './local-nodes.js'
+import { loggerOf } from './member-node.js'
 import { OwnerTransport } from './sharing/owner-transport.js'
 
 const LOG = { segmentBytes: 16 << 20, smallSegmentBytes: 256 << 10, prepareAfterMs: 250 }
 
 export interface StandaloneOptions {
   readonly acceptsDamage?: boolean | undefined
+  readonly diskReserveBytes?: number
+  readonly logLevel?: LogLevel
   /** Serve the other processes that open the directory. */
   readonly isShared?: boolean
   readonly memoryMiB?: number
 }
 
 /**
- * Starts a single-node cluster that opens no ports and logs nothing. An idle node lets the
- * process exit, which is safe because all acknowledged writes are durable.
+ * Starts a single-node cluster that opens no ports. An idle node lets the process exit, which is
+ * safe because all acknowledged writes are durable.
  */
 export async function startStandaloneNode(path: string, options: StandaloneOptions = {}): Promise<Backend> {
-  const { acceptsDamage = false, isShared = false } = options
+  const { acceptsDamage = false, isShared = false, diskReserveBytes, logLevel = 'silent' } = options
+  const logger = loggerOf(logLevel)
   const memory = planMemory(options.memoryMiB ?? EMBEDDED_MEMORY_MIB)
   const take = (): Promise<NodeDirectory> =>
     DataDirectory.take(path, { http: '', peer: '', isShared }, (state, { mayCreate }) =>
       // There is no other copy, so open what is left. Reads of lost keys fail.
       ClassicLevelEngine.open(state, { mayCreate, toleratesLoss: !acceptsDamage, memory: memory.engine }),
     )
-  const start = async (clock: SystemClock) => startOnce(await take(), clock, { path, memory, isShared })
-  return embedStandalone((clock) =>
-    startWithRepair({ path, acceptsDamage, log: LOG }, silentLogger, () => start(clock)),
-  )
+  const start = async (clock: SystemClock) =>
+    startOnce(await take(), clock, { path, memory, isShared, diskReserveBytes, logger })
+  return embedStandalone((clock) => startWithRepair({ path, acceptsDamage, log: LOG }, logger, () => start(clock)))
 }
 
 /**
@@ -81,11 +85,14 @@ interface StartPlan {
   readonly path: string
   readonly memory: ReturnType<typeof planMemory>
   readonly isShared: boolean
+  readonly diskReserveBytes?: number | undefined
+  readonly logger?: Logger
 }
 
 /** Closes the directory if it fails. */
 async function startOnce(directory: NodeDirectory, clock: SystemClock, plan: StartPlan): Promise<RunningNode> {
-  const { path, memory, isShared } = plan
+  const { store } = defaultReplicasLimits
+  const { path, memory, isShared, diskReserveBytes = store.diskReserveBytes, logger = silentLogger } = plan
   const transport = new OwnerTransport(clock, memory.clientBytes)
   let running: RunningNode | undefined
   // There is no other copy, so a write into a deleted file must not be acknowledged.
@@ -102,11 +109,16 @@ async function startOnce(directory: NodeDirectory, clock: SystemClock, plan: Sta
         locality: '',
         trustsClients: true,
         patience: STANDALONE_PATIENCE,
-        replicas: { ...defaultReplicasLimits, stateFlushBytes: memory.flushBytes, intentBytesMax: intentBytesMax() },
+        replicas: {
+          ...defaultReplicasLimits,
+          stateFlushBytes: memory.flushBytes,
+          intentBytesMax: intentBytesMax(),
+          store: { ...store, diskReserveBytes },
+        },
         log: { ...LOG, cacheBytesMax: memory.logCacheBytes },
         state: memory.state,
       },
-      { clock, random: systemRandom(), transport, logger: silentLogger, observer: { onLogSync } },
+      { clock, random: systemRandom(), transport, logger, observer: { onLogSync } },
     )
     if ([...running.node.router.descriptors()].every(({ replicas }) => replicas.length <= 1)) {
       if (isShared) transport.share(path)
