@@ -54,7 +54,7 @@ test('"Coming from classic-level" moves the data', async () => {
 
 test('"Backup and restore" undoes a mistake, and restores into a new directory', async () => {
   const printed = await follow('backup.md')
-  expect([printed[0], printed.at(-1)]).toEqual(['Ada\n', expect.stringContaining('1 entries written')])
+  expect([printed[0], printed.at(-1)]).toEqual(['Ada\n', expect.stringContaining('1 entry written')])
 })
 
 test('"From one process to a cluster" survives the first node', async () => {

@@ -90,5 +90,8 @@ export function problemError(status: number, body: Uint8Array): CordilleraError 
   } catch {
     // The body is not a problem document.
   }
+  // The peer port answers anything but a WebSocket with "Upgrade Required".
+  if (status === 426)
+    return invalidConfig('this looks like a peer port; give --endpoint the HTTP port (7070 by default)')
   return new CordilleraError('INTERNAL', { detail: `status ${status} without a code; is this a Cordillera node?` })
 }

@@ -40,7 +40,7 @@ import type { RestoreOptions } from '../library/restore-options.js'
 import { type CommandFlags, type CommandIo, ExitStatus, parseId } from './command-context.js'
 import { asCommandError } from './import-command.js'
 import { progressLines } from './progress-lines.js'
-import { cellText, formatTable } from './table.js'
+import { cellText, entriesText, formatTable } from './table.js'
 
 interface BackupContext {
   readonly location: string
@@ -93,7 +93,7 @@ async function create(context: Context): Promise<void> {
 }
 
 function describeBackup({ entries, bytes, path, writtenBytes }: BackupInfo): string {
-  return `Backed up ${entries} entries (${mebibytes(bytes)}) to ${path}. It wrote ${mebibytes(writtenBytes)}`
+  return `Backed up ${entriesText(entries)} (${mebibytes(bytes)}) to ${path}. It wrote ${mebibytes(writtenBytes)}`
 }
 
 async function list({ location, print }: Context): Promise<void> {
@@ -169,7 +169,7 @@ async function restore(context: Context): Promise<void> {
   const took = roughDuration(performance.now() - startedMs)
   const [did, wrote] = dryRun ? ['Would restore', 'Would write'] : ['Restored', 'Wrote']
   const lines = [
-    `${did} the state of ${timeOf(at)}: ${written} entries written, ${deleted} deleted, ${kept} kept (${took}).`,
+    `${did} the state of ${timeOf(at)}: ${entriesText(written)} written, ${deleted} deleted, ${kept} kept (${took}).`,
   ]
   if (config.length > 0) lines.push(`${wrote} the configuration: ${config.join(', ')}.`)
   if (configAt !== undefined) {

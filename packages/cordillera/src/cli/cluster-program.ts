@@ -29,7 +29,7 @@ const EXIT_HELP = '\nExit status: 0 nothing serious, 2 warnings, 3 critical, 1 t
 
 export function addClusterCommands(program: Command, onCluster: OnCluster): void {
   onCluster(
-    program.command('status').description('show nodes, ranges and health').addHelpText('after', EXIT_HELP),
+    program.command('status').description('show health, and count nodes and ranges').addHelpText('after', EXIT_HELP),
     showStatus,
   )
   const doctor = program

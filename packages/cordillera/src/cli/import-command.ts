@@ -3,13 +3,14 @@ import { formatAddress, type importSettings, invalidConfig, type SettingValues }
 import { connect } from '../library/connect.js'
 import { type ImportResult, importLevel } from '../library/import-level.js'
 import type { CommandFlags, CommandIo } from './command-context.js'
+import { entriesText } from './table.js'
 
 type Settings = SettingValues<typeof importSettings>
 
 export async function runImport(source: string, settings: Settings, flags: CommandFlags, io: CommandIo): Promise<void> {
   const { entries, bytes } = await copy(source, settings, flags).catch((error) => Promise.reject(asCommandError(error)))
   const target = settings.connect === undefined ? dataPath(source, settings) : 'the cluster'
-  io.out(`Imported ${entries} entries (${bytes} bytes) into ${target}. ${source} is unchanged.\n`)
+  io.out(`Imported ${entriesText(entries)} (${bytes} bytes) into ${target}. ${source} is unchanged.\n`)
 }
 
 async function copy(source: string, settings: Settings, flags: CommandFlags): Promise<ImportResult> {

@@ -1,6 +1,14 @@
 import { CordilleraError } from '@cordillera/base'
 import { logOutputTo, messageOf } from '@cordillera/runtime'
 
+/** Advice that the library gives to programs, and the same advice for the command line. */
+const ADVICE: readonly (readonly [RegExp, string])[] = [
+  [/set "existing" to keep or replace/, 'add --existing keep or --existing replace'],
+  [/use the option "overwrite"/, 'add --overwrite'],
+  [/start over with "initial"/, 'start over with --initial'],
+  [/call connect\('([^']+)'\)/, 'replace --data with --connect $1'],
+]
+
 export function printError(error: unknown): void {
   logOutputTo(2).write(`cordillera: ${errorLine(error)}\n`)
 }
@@ -8,7 +16,7 @@ export function printError(error: unknown): void {
 export function errorLine(error: unknown): string {
   const isKnown = error instanceof CordilleraError
   const text = isKnown ? `${error.code}: ${error.message}${remedy(error)}` : `INTERNAL: ${messageOf(error)}`
-  return text.replaceAll(/\s*\n\s*/g, ' ')
+  return ADVICE.reduce((line, [library, command]) => line.replace(library, command), text).replaceAll(/\s*\n\s*/g, ' ')
 }
 
 function remedy(error: CordilleraError): string {

@@ -3,8 +3,12 @@ import { createServer, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { CordilleraError } from '@cordillera/base'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
+import { locked } from '../library/local-nodes.js'
 import { FakeNode, json, problem } from '../testing/fake-node.js'
+import { asCommandError } from './import-command.js'
+import { errorLine } from './print-error.js'
 
 const node = new FakeNode()
 beforeAll(() => node.listen())
@@ -207,6 +211,18 @@ describe('errors', () => {
     expect((await node.run(['status'])).err).toContain('INTERNAL')
   })
 
+  it('say so if the endpoint is a peer port', async () => {
+    node.answer = (res) => res.writeHead(426).end()
+    expect((await node.run(['status'])).err).toMatch(/CONFIG_INVALID: .*peer port.*--endpoint/)
+  })
+
+  it("name flags instead of the library's options and calls", async () => {
+    node.answer = problem(410, 'COMPACTED', 'too old; start over with "initial"')
+    expect((await node.run(['kv', 'watch', '--since', '7'])).err).toContain('start over with --initial')
+    const inUse = new CordilleraError('DIRECTORY_IN_USE', { details: { peer: 'a:1' } })
+    expect(errorLine(asCommandError(locked(inUse)))).toMatch(/replace --data with --connect a:1$/)
+  })
+
   it('distinguish an unreachable node from an unknown outcome', async () => {
     for (const address of [await closedEndpoint(), 'http://127.0.0.1:1']) {
       const gone = { environment: { CORDILLERA_ENDPOINT: address } }
@@ -219,6 +235,7 @@ describe('errors', () => {
 
   it.each([
     [['strat'], 'start'],
+    [['get', 'a'], 'kv get'],
     [['start', '--dtaa', 'x'], '--data'],
     [['kv', 'get'], 'key'],
     [['kv', 'get', 'a', 'b'], 'arguments'],

@@ -36,7 +36,7 @@ export async function runProgram(args: readonly string[], io: CommandIo): Promis
   } catch (error) {
     if (error instanceof ExitStatus) return error.status
     if (error instanceof CommanderError && error.exitCode === 0) return 0
-    io.err(`cordillera: ${errorLine(error instanceof CommanderError ? usageError(error) : error)}\n`)
+    io.err(`cordillera: ${errorLine(error instanceof CommanderError ? usageError(error, args) : error)}\n`)
     return 1
   }
 }
@@ -132,8 +132,11 @@ function readConfigFile(path: string): Record<string, unknown> {
   throw invalidConfig(`the configuration file ${path} is not a JSON object`)
 }
 
-/** commander's messages about unknown commands and flags already suggest the right one. */
-function usageError(error: CommanderError): CordilleraError {
+/** commander suggests the nearest command or flag, but does not look into `kv`. */
+function usageError(error: CommanderError, [first = '']: readonly string[]): CordilleraError {
+  if (['get', 'put', 'del', 'scan', 'watch'].includes(first)) {
+    return invalidConfig(`unknown command '${first}' (Did you mean kv ${first}?)`)
+  }
   const detail = error.code === 'commander.help' ? 'a command is missing; see --help' : error.message
   return invalidConfig(detail.replace(/^error: /, ''))
 }

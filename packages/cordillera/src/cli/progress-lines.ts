@@ -1,5 +1,6 @@
 import { mebibytes, roughDuration } from '@cordillera/base'
 import type { CommandIo } from './command-context.js'
+import { entriesText } from './table.js'
 
 interface Progress {
   readonly entries: number
@@ -28,7 +29,7 @@ export function progressLines(io: CommandIo, step: string, isJson: boolean, now 
     const leftMs =
       totalBytes === undefined || bytesPerSec === 0 ? null : Math.round((1_000 * (totalBytes - bytes)) / bytesPerSec)
     const left = leftMs === null ? 'time left not known yet' : `about ${roughDuration(leftMs)} left`
-    const text = `${step}: ${entries} entries, ${mebibytes(bytes)}, ${mebibytes(bytesPerSec)}/s, ${left}`
+    const text = `${step}: ${entriesText(entries)}, ${mebibytes(bytes)}, ${mebibytes(bytesPerSec)}/s, ${left}`
     io.err(`${isJson ? JSON.stringify({ step, entries, bytes, bytesPerSec, leftMs }) : text}\n`)
   }
 }

@@ -35,3 +35,7 @@ const CONTROL = /[\p{Cc}\u202a-\u202e\u2066-\u2069]/gu
 function width(text: string): number {
   return [...text].length
 }
+
+export function entriesText(count: number): string {
+  return count === 1 ? '1 entry' : `${count} entries`
+}

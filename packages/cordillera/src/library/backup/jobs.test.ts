@@ -182,12 +182,18 @@ it('the commands create, list and restore, and ask before they replace', async (
     gaps: [],
   })
   await db.put('a', 'new')
-  expect(await cli(`restore ${data}`)).toMatchObject(failure('CONFLICT'))
+  expect(await cli(`restore ${data}`)).toMatchObject({
+    status: 1,
+    err: expect.stringMatching(/CONFLICT: .*--existing/),
+  })
   for (const answer of [undefined, '', 'no\n']) {
     expect(await cli(`restore ${data} --existing replace`, answer)).toMatchObject(failure('CONFIG_INVALID'))
   }
   expect(await db.get('a')).toBe('new')
-  expect(await cli(`restore ${data} --existing replace --at ${time}`, 'yes\n')).toMatchObject({ status: 0 })
+  expect(await cli(`restore ${data} --existing replace --at ${time}`, 'yes\n')).toMatchObject({
+    status: 0,
+    out: expect.stringContaining('1 entry written'),
+  })
   expect(await db.get('a')).toBe('old')
 })
 
