@@ -9,7 +9,6 @@ export {
   type LockEntry,
   lockHeld,
   lockLost,
-  type Queue,
   queuePrefix,
   readEntries,
   readEntry,
@@ -20,4 +19,4 @@ export {
 } from './lock-entry.js'
 export { LockLease } from './lock-lease.js'
 export { LockQueues } from './lock-queues.js'
-export { type CoordinationDeps, type CoordinationRouter, CoordinationStore, isTransient } from './store.js'
+export { CoordinationStore, isTransient } from './store.js'

@@ -173,7 +173,7 @@ export class CordilleraNode {
         replicas?.stores.onSync(sample.durationMs)
         ports.observer?.onLogSync?.(sample)
       },
-      onLogBytesMax: ({ groups }) => replicas?.retention.onLogBytesMax(groups),
+      onLogBytesMax: (groups) => replicas?.retention.onLogBytesMax(groups),
     })
     await restoreReplicas(opened, log, config.knownBatch)
     // Until the node has an identity, it has no links and only answers other joining nodes.

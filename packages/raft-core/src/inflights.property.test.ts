@@ -25,8 +25,9 @@ describe('Inflights', () => {
             twin = twin.filter(({ index }) => index > freed)
           }
           const total = twin.reduce((sum, each) => sum + each.bytes, 0)
-          expect([inflights.count, inflights.bytes]).toEqual([twin.length, total])
-          expect(inflights.isFull(5, 200)).toBe(twin.length >= 5 || total >= 200)
+          expect(inflights.isFull(twin.length, total + 1)).toBe(true)
+          expect(inflights.isFull(twin.length + 1, total)).toBe(true)
+          expect(inflights.isFull(twin.length + 1, total + 1)).toBe(false)
         }
       }),
       { numRuns: 200 },

@@ -13,14 +13,6 @@ export class Inflights {
   #count = 0
   #bytes = 0
 
-  get count(): number {
-    return this.#count
-  }
-
-  get bytes(): number {
-    return this.#bytes
-  }
-
   isFull(messagesMax: number, bytesMax: number): boolean {
     return this.#count >= messagesMax || this.#bytes >= bytesMax
   }

@@ -53,7 +53,6 @@ export {
   needsDiskSpace,
   type WriteBlock,
   WriteBlockBuilder,
-  type WriteBlockHeader,
 } from './commands/write-block.js'
 export {
   type Fence,

@@ -5,12 +5,11 @@ import { describe, expect, it } from 'vitest'
 import { isOutdated, openRaftGroup } from './open-raft-group.js'
 import { defaultReplicasLimits } from './replicas-options.js'
 
-/** A log that ends at `end` and has recorded a flush up to `flushed`. */
-function logWith(end: readonly [index: number, term: number], flushed = 0): GroupLog {
+/** A log that ends at `end`. */
+function logWith(end: readonly [index: number, term: number]): GroupLog {
   let [index, term] = end
   const log = {
     damaged: false,
-    recoveredFlushedIndex: flushed,
     hardState: { term, vote: 0, commitIndex: 0 },
     compactedIndex: 0,
     get lastIndex() {
@@ -58,7 +57,7 @@ describe('opening a group', () => {
   })
 
   it('treats a state as outdated only if the log cannot replay its lost flushes', () => {
-    const log = { ...logWith([9, 2], 8), compactedIndex: 5 } as GroupLog
+    const log = { ...logWith([9, 2]), compactedIndex: 5 } as GroupLog
     expect(isOutdated(stateAt(5, 2), log)).toBe(false)
     expect(isOutdated(stateAt(4, 2), log)).toBe(true)
   })

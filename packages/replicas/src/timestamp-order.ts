@@ -76,18 +76,13 @@ import { assert, type Term, type Version } from '@cordillera/base'
  *   record, and report a committed transaction as aborted.
  */
 export class TimestampOrder {
-  /** The newest read. Like the other fields, it never falls. */
+  /** The newest read. No write may be proposed at or below it. Like all fields, it never falls. */
   #floor: Version = 0
   /** The newest write that was proposed or applied here. Invariant: `#lastApplied <= #last`. */
   #last: Version = 0
   /** The term of the last local proposal. A term's first proposal always follows rule 1. */
   #term: Term = 0
   #lastApplied: Version = 0
-
-  /** No write may be proposed at or below this timestamp. */
-  get floor(): Version {
-    return this.#floor
-  }
 
   /** The newest timestamp that this replica has used, for a read or a write. */
   get newest(): Version {

@@ -1,7 +1,7 @@
 export type { SyncSample } from './log/batch-writer.js'
 export type { Disk, DiskFile } from './log/disk.js'
 export type { GroupLog } from './log/group-log.js'
-export { type CrashKeeps, type DiskOperation, MemoryDisk, type WrittenAt } from './log/memory-disk.js'
+export { type CrashKeeps, MemoryDisk, type WrittenAt } from './log/memory-disk.js'
 export { OverlayDisk } from './log/overlay-disk.js'
 export { RaftLog } from './log/raft-log.js'
 export { stateEngineContract } from './state/engine/engine-contract.js'

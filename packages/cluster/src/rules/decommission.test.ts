@@ -20,7 +20,6 @@ describe('a decommission', () => {
       verdict: 'possible',
       code: 'can-be-emptied',
       detail: '1 range has a replica on node 1; all of them can move',
-      rangesLeft: 1,
     })
     expect(ask({ nodes: nodes(2), ranges: [[1]] }).verdict).toBe('possible')
     expect(ask({ nodes: nodes(3), ranges: [[1]], settings: { replicas: 1 } }).verdict).toBe('possible')
@@ -79,8 +78,8 @@ describe('a decommission', () => {
           [2, 1, 3],
           [1, 2, 3],
         ],
-      }).rangesLeft,
-    ).toBe(2)
+      }).detail,
+    ).toBe('2 ranges have a replica on node 1; all of them can move')
     expect(ask({ nodes: nodes(4), states: { ...states, 4: 'down' }, ranges: [[2, 1, 3]] }).code).toBe(
       'too-few-live-nodes',
     )

@@ -11,7 +11,6 @@ export interface DecommissionAnswer {
   readonly verdict: 'possible' | 'blocked' | 'done'
   readonly code: DecommissionCode
   readonly detail: string
-  readonly rangesLeft: number
 }
 
 export type DecommissionCode =
@@ -33,11 +32,10 @@ export function decideDecommission(picture: ClusterPicture, nodeId: NodeId): Dec
   const node = cluster.nodes.find((known) => known.nodeId === nodeId)
   const held = cluster.ranges.filter(({ members }) => members.some((member) => isNamedBy(member, nodeId)))
   const rangesLeft = held.length
-  const blocked = (code: DecommissionCode, detail: string) =>
-    ({ verdict: 'blocked', code, detail, rangesLeft }) as const
+  const blocked = (code: DecommissionCode, detail: string) => ({ verdict: 'blocked', code, detail }) as const
   if (node === undefined) return blocked('unknown-node', `there is no node ${nodeId}`)
   if (rangesLeft === 0 && node.isLeaving) {
-    return { verdict: 'done', code: 'empty', detail: `node ${nodeId} has no replicas left`, rangesLeft }
+    return { verdict: 'done', code: 'empty', detail: `node ${nodeId} has no replicas left` }
   }
 
   const { settings } = picture
@@ -63,5 +61,5 @@ export function decideDecommission(picture: ClusterPicture, nodeId: NodeId): Dec
   }
   const subject = rangesLeft === 1 ? '1 range has' : `${rangesLeft} ranges have`
   const detail = `${subject} a replica on node ${nodeId}; all of them can move`
-  return { verdict: 'possible', code: 'can-be-emptied', detail, rangesLeft }
+  return { verdict: 'possible', code: 'can-be-emptied', detail }
 }

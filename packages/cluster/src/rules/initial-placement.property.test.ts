@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { effectiveReplicas, initialPlacement } from './initial-placement.js'
-import { rendezvousRank } from './rendezvous.js'
+import { rendezvousScore } from './rendezvous.js'
 
 const request = fc
   .record({
@@ -70,7 +70,8 @@ test('replicas are spread almost evenly too', () => {
 test('17 ranges spread evenly over 3 nodes, unlike with plain rendezvous hashing', () => {
   const rangeIds = Array.from({ length: 17 }, (_, i) => i + 1)
   const nodes = [1, 2, 3]
-  const plain = new Map(rangeIds.map((rangeId) => [rangeId, rendezvousRank(rangeId, nodes)]))
+  const byScore = (id: number) => nodes.toSorted((a, b) => rendezvousScore(id, b) - rendezvousScore(id, a))
+  const plain = new Map(rangeIds.map((rangeId) => [rangeId, byScore(rangeId)]))
   expect(countAt(plain, 0, nodes)).toEqual([7, 8, 2])
   expect(countAt(initialPlacement({ rangeIds, nodes, replicas: 3 }), 0, nodes)).toEqual([6, 6, 5])
 })

@@ -41,7 +41,7 @@ test('a process may not stop or drain while its sibling is needed', () => {
 
 test('a process can be decommissioned even if its machine cannot', () => {
   const three = smallPicture({ ...THREE_MACHINES, ranges: [[4, 2, 3]] })
-  expect(decideDecommission(three, 1)).toMatchObject({ code: 'too-few-nodes', rangesLeft: 1 })
+  expect(decideDecommission(three, 1).code).toBe('too-few-nodes')
   expect(decideDecommission(three, 4).verdict).toBe('possible')
   const one = smallPicture({ ...ONE_MACHINE, ranges: [[2]] })
   expect(decideDecommission(one, 1).code).toBe('last-node')

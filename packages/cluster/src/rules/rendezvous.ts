@@ -5,11 +5,3 @@ import murmurhash from 'murmurhash'
 export function rendezvousScore(rangeId: RangeId, nodeId: NodeId): number {
   return murmurhash.v3(`${rangeId}/${nodeId}`, 0)
 }
-
-/** Sorts nodes by descending score. Adding or removing a node does not reorder the others. */
-export function rendezvousRank(rangeId: RangeId, nodes: Iterable<NodeId>): NodeId[] {
-  return [...nodes]
-    .map((nodeId) => ({ nodeId, score: rendezvousScore(rangeId, nodeId) }))
-    .sort((a, b) => b.score - a.score || a.nodeId - b.nodeId)
-    .map(({ nodeId }) => nodeId)
-}

@@ -81,7 +81,6 @@ describe('a write block', () => {
     const idempotency = Buffer.alloc(32, 7)
     builder.put(2 ** 40, 'b\xff', Buffer.from('x')).delete(3, 'c', { ifPresent: true })
     builder.put(9, 'c', Buffer.alloc(0), { ifVersion: 0, idempotency })
-    expect(builder.count).toBe(3)
     const bytes = builder.take(2, 301)
     const header = { epochVersion: 300, count: 3, needsState: true, session, lowestOutstanding: 2, sentAfter: 301 }
     expect(decodeWriteBlock(bytes)).toEqual({
@@ -93,7 +92,6 @@ describe('a write block', () => {
       ],
     })
     expect(checkWriteBlock(bytes)).toMatchObject(header)
-    expect(builder.count).toBe(0)
     expect(decodeWriteBlock(builder.take())).toMatchObject({ epochVersion: 300, count: 0, commands: [] })
   })
 

@@ -121,15 +121,6 @@ export class WriteBlockBuilder {
     return this.#commands.protocol
   }
 
-  get count(): number {
-    return this.#count
-  }
-
-  /** Excludes the header, which {@link take} adds. */
-  get byteLength(): number {
-    return this.#commands.length
-  }
-
   /** Returns the block in a new buffer and resets the builder. */
   take(lowestOutstanding = this.#firstSequence, sentAfter: Version = 0): Uint8Array {
     const { nodeId, incarnation } = this.#session

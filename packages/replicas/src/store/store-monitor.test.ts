@@ -1,6 +1,6 @@
 import { type CordilleraError, ManualClock, silentLogger } from '@cordillera/base'
 import { ENTRY_HEADER_BYTES, EntryType, sealEntry } from '@cordillera/raft-core'
-import { type Descriptor, joinBlocks, WriteBlockBuilder } from '@cordillera/ranges'
+import { checkWriteBlock, type Descriptor, joinBlocks, WriteBlockBuilder } from '@cordillera/ranges'
 import type { RangeRequest } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
 import type { Replica } from '../replica.js'
@@ -19,7 +19,8 @@ const descriptorOf = (rangeId: number, nodes: readonly number[]): Descriptor => 
 const on = (rangeId: number): Replica => ({ descriptor: descriptorOf(rangeId, [1, 2, 3]) }) as unknown as Replica
 
 const writeOf = (builder: WriteBlockBuilder): RangeRequest => {
-  return { kind: 'write', rangeId: 2, count: builder.count, block: builder.take() }
+  const block = builder.take()
+  return { kind: 'write', rangeId: 2, count: checkWriteBlock(block).count, block }
 }
 const PUT = writeOf(new WriteBlockBuilder(1).delete(1, 'k').put(2, 'k', Buffer.from('v')))
 const DELETE = writeOf(new WriteBlockBuilder(1).delete(1, 'k', { ifVersion: 3 }).delete(2, 'l'))

@@ -71,5 +71,5 @@ test('tryLearn returns the replaced descriptors', () => {
   expect(cache.find('x')?.rangeId).toBe(2)
   expect(cache.tryLearn(parent)).toBeUndefined()
   expect(cache.tryLearn(make(1, '', null, 3))?.map(({ rangeId }) => rangeId)).toEqual([1, 2])
-  expect(cache.size).toBe(1)
+  expect([...cache.all()]).toHaveLength(1)
 })

@@ -12,10 +12,6 @@ export class DescriptorCache {
   readonly #sorted: Descriptor[] = []
   readonly #byRange = new Map<RangeId, Descriptor>()
 
-  get size(): number {
-    return this.#sorted.length
-  }
-
   find(key: Key): Descriptor | undefined {
     const found = this.#sorted[this.#startingAbove(key) - 1]
     return found === undefined || (found.end !== null && key >= found.end) ? undefined : found

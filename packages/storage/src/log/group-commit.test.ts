@@ -64,12 +64,13 @@ describe('group commit', () => {
     const before = disk.counts.sync
     await log.flush()
     expect(disk.counts.sync).toBe(before)
+    disk.stallSyncs()
     log.createGroup(1).append([entry(1, 1)], undefined)
     const flush = log.flush()
-    await undefined
-    await undefined
-    expect(log.stats.pendingBytes).toBe(0)
+    await clock.drain(40)
+    expect(disk.counts.sync).toBe(before + 1)
     expect(log.flush()).toBe(flush)
+    disk.releaseSyncs()
     await clock.run(flush)
   })
 

@@ -1,6 +1,6 @@
 import { type Clock, CordilleraError, type Timer } from '@cordillera/base'
 import type { BatchWriter } from './batch-writer.js'
-import { type PendingRecord, pendingBytes, type RecordOwner } from './pending-record.js'
+import type { PendingRecord, RecordOwner } from './pending-record.js'
 
 export interface GroupCommitOptions {
   readonly clock: Clock
@@ -41,7 +41,6 @@ export class GroupCommit {
   /** Forces a seal even if the log is already sealed. */
   #isProbeDue = false
   #commits = 0
-  pendingBytes = 0
 
   constructor(options: GroupCommitOptions) {
     this.#options = options
@@ -53,7 +52,6 @@ export class GroupCommit {
 
   enqueue(record: PendingRecord): void {
     this.#pending.push(record)
-    this.pendingBytes += pendingBytes(record)
   }
 
   flush(): Promise<void> {
@@ -120,7 +118,6 @@ export class GroupCommit {
     this.#next = undefined
     const records = this.#pending
     this.#pending = []
-    this.pendingBytes = 0
     this.#commits++
     let done = 0
     while (done < records.length) {

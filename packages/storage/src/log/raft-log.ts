@@ -42,12 +42,7 @@ export interface RaftLogOptions {
   /** Called after every batch, even an empty one. */
   readonly syncObserver?: (sample: SyncSample) => void
   /** Reports the groups that pin the oldest segment, once per segment. */
-  readonly onLogBytesMax?: (report: LogBytesReport) => void
-}
-
-export interface LogBytesReport {
-  readonly logBytes: number
-  readonly groups: readonly ReplicaId[]
+  readonly onLogBytesMax?: (groups: readonly ReplicaId[]) => void
 }
 
 /** The fields up to `loads` are totals since the log was opened. The rest are current values. */
@@ -62,8 +57,6 @@ export interface RaftLogStats {
   readonly segments: number
   readonly logBytes: number
   readonly cacheBytes: number
-  /** Enqueued and not yet in a batch. */
-  readonly pendingBytes: number
   /** Age of the current write, or of the wait for a segment. 0 when idle. */
   readonly writingForMs: number
   /** The disk has no room for the next segment. */
@@ -242,7 +235,6 @@ export class RaftLog {
       segments: this.#segments.count,
       logBytes: this.#segments.allocatedBytes,
       cacheBytes: this.#cache.bytes,
-      pendingBytes: this.#commit.pendingBytes,
       writingForMs: writingSince === undefined ? 0 : this.#settings.clock.now() - writingSince,
       spaceShort: this.#pool.spaceShort,
       descriptorsShort: this.#pool.descriptorsShort,
@@ -297,7 +289,7 @@ export class RaftLog {
     for (const { replicaId, image } of this.#groups.values()) {
       if (image.needsStateIn(headSequence) || image.runsIn(headSequence).length > 0) groups.push(replicaId)
     }
-    this.#settings.onLogBytesMax?.({ logBytes: this.#segments.allocatedBytes, groups })
+    this.#settings.onLogBytesMax?.(groups)
   }
 
   #assertOpen(): void {

@@ -1,7 +1,6 @@
 import { ManualClock } from '@cordillera/base'
 import { describe, expect, it } from 'vitest'
 import { MemoryDisk } from './memory-disk.js'
-import type { LogBytesReport } from './raft-log.js'
 import { entries, type Fixture, openCopy, openFixture, readAll, terms } from './testing/log-fixture.js'
 
 /** Appends and compacts, so that the log moves through many segments. */
@@ -133,7 +132,7 @@ describe('space', () => {
   })
 
   it('keeps a segment with uncompacted entries, and reports the groups that pin it', async () => {
-    const reports: LogBytesReport[] = []
+    const reports: (readonly number[])[] = []
     const fixture = await openFixture({ logBytesMax: 256 * 1024, onLogBytesMax: (report) => reports.push(report) })
     const slow = fixture.log.createGroup(7)
     for (let round = 0; round < 20; round++) {
@@ -141,8 +140,7 @@ describe('space', () => {
       await fixture.clock.run(fixture.log.flush())
     }
     expect(fixture.log.stats.logBytes).toBeGreaterThan(512 * 1024)
-    expect(reports.length).toBe(1)
-    expect(reports[0]!.groups).toEqual([7])
+    expect(reports).toEqual([[7]])
     slow.compactTo(195)
     await keepBusy(fixture, 8, 8)
     expect(fixture.log.stats.logBytes).toBeLessThan(256 * 1024)
