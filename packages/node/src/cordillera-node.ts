@@ -175,38 +175,52 @@ export class CordilleraNode {
       },
       onLogBytesMax: (groups) => replicas?.retention.onLogBytesMax(groups),
     })
-    await restoreReplicas(opened, log, config.knownBatch)
-    // Until the node has an identity, it has no links and only answers other joining nodes.
-    const onGuest = async (body: Uint8Array): Promise<Uint8Array> => {
-      if (!isGreeting(body)) return founding.onGuest(body)
-      throw new CordilleraError('UNAVAILABLE', { detail: 'the node does not belong to a cluster yet' })
+    try {
+      await restoreReplicas(opened, log, config.knownBatch)
+      // Until the node has an identity, it has no links and only answers other joining nodes.
+      const onGuest = async (body: Uint8Array): Promise<Uint8Array> => {
+        if (!isGreeting(body)) return founding.onGuest(body)
+        throw new CordilleraError('UNAVAILABLE', { detail: 'the node does not belong to a cluster yet' })
+      }
+      const handlers = { ...refusingHandlers, onGuest, onFatal: () => {} }
+      const durableBatch = () => log.durableBatch
+      const links = new PeerLinks({
+        transport,
+        clock,
+        logger,
+        handlers,
+        protocol,
+        durableBatch,
+        limits: config.patience,
+      })
+      await links.start()
+      const identity = await founding.found()
+      await protocol.raise(founding.protocol)
+      await createFoundingReplicas({ state, log, founding }, identity)
+      const peerFile = new PeerFile(ports.identityDisk, logger)
+      const remembered = await peerFile.read()
+      const node = new CordilleraNode({
+        config,
+        ports,
+        identity,
+        protocol,
+        state,
+        log,
+        links,
+        fsyncs,
+        peerFile,
+        remembered,
+        damage,
+      })
+      replicas = node.#replicas
+      node.#attach(founding, config)
+      node.#begin()
+      return node
+    } catch (error) {
+      // The log prepares a segment in the background, and would take its closed files for a bad disk.
+      await log.close().catch(() => {})
+      throw error
     }
-    const handlers = { ...refusingHandlers, onGuest, onFatal: () => {} }
-    const durableBatch = () => log.durableBatch
-    const links = new PeerLinks({ transport, clock, logger, handlers, protocol, durableBatch, limits: config.patience })
-    await links.start()
-    const identity = await founding.found()
-    await protocol.raise(founding.protocol)
-    await createFoundingReplicas({ state, log, founding }, identity)
-    const peerFile = new PeerFile(ports.identityDisk, logger)
-    const remembered = await peerFile.read()
-    const node = new CordilleraNode({
-      config,
-      ports,
-      identity,
-      protocol,
-      state,
-      log,
-      links,
-      fsyncs,
-      peerFile,
-      remembered,
-      damage,
-    })
-    replicas = node.#replicas
-    node.#attach(founding, config)
-    node.#begin()
-    return node
   }
 
   private constructor(deps: OpenedParts) {

@@ -26,13 +26,13 @@ export interface MemberOptions extends MemoryOptions {
   readonly http?: string | undefined
   /** DNS names that HTTP clients may use. IP addresses and names without a dot always work. */
   readonly httpHost?: string | readonly string[] | undefined
-  /** Found a new cluster. Ignored if the directory already has data. */
+  /** Create a new cluster. Ignored if the directory already has data. */
   readonly init?: boolean | undefined
   /** With `init`: the number of nodes to wait for, up to 100. Defaults to 1. */
   readonly initialNodes?: number | undefined
   /** Number of ranges in a new cluster, up to 10,000. Defaults to 1. Ranges split as needed. */
   readonly initialRanges?: number | undefined
-  /** Peer addresses of the cluster to join. To found one, give every node the list of all nodes. */
+  /** Peer addresses of the cluster to join. To create one, give every node the list of all nodes. */
   readonly join?: readonly string[] | undefined
   /** The directory `node` from `cordillera cert create`. Required beyond loopback. */
   readonly tlsDir?: string | undefined

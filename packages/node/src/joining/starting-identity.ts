@@ -13,7 +13,7 @@ export function startingIdentity(former: Identity | undefined, flags: FoundingCo
   if (former !== undefined && !followsFlags(former, flags)) return { ...former, incarnation }
   if (flags.kind === 'none') {
     throw new CordilleraError('CONFIG_INVALID', {
-      detail: 'the data directory is empty; found a cluster with --init, or join one with --join',
+      detail: 'the data directory is empty; pass --init to create a cluster, or --join to join one',
     })
   }
   const token = (former && tokenOf(former)) ?? randomHex(random)

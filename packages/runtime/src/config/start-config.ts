@@ -87,7 +87,7 @@ function isUnspecified(host: string): boolean {
 
 function foundingOf(settings: SettingValues<typeof startSettings>, advertise: Address): FoundingConfig {
   const { init, join, initialNodes, initialRanges } = settings
-  if (init && join !== undefined) throw invalidConfig('use --init to found a cluster or --join to join one, not both')
+  if (init && join !== undefined) throw invalidConfig('use --init to create a cluster or --join to join one, not both')
   if (!init && initialNodes !== undefined) throw invalidConfig('--initial-nodes needs --init')
   const own = formatAddress(advertise)
   const named = new Set(join?.map(formatAddress))

@@ -4,7 +4,7 @@ import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { silentLogger } from '@cordillera/base'
-import { afterEach, beforeEach, expect, it } from 'vitest'
+import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import type { StartConfig } from '../config/start-config.js'
 import { type StartedNode, startNode } from './start.js'
 
@@ -76,7 +76,8 @@ it('keeps its data across a restart, and ignores the founding flags then', async
   }
 })
 
-it('releases the directory and ports if it cannot start', async () => {
+it('releases the directory and ports if it cannot start, and reports no disk failure', async () => {
+  const logger = { ...silentLogger, error: vi.fn() }
   const given = await config()
   const url = await start(given)
   const { port } = new URL(url)
@@ -85,10 +86,11 @@ it('releases the directory and ports if it cannot start', async () => {
   const httpTaken = await config({ dataPath: other, http: { host: '127.0.0.1', port: Number(port) } })
   await expect(startNode(httpTaken, silentLogger)).rejects.toThrow('choose another --http')
   const peerTaken = await config({ dataPath: other, peer: given.peer })
-  await expect(startNode(peerTaken, silentLogger)).rejects.toThrow('choose another --peer')
+  await expect(startNode(peerTaken, logger)).rejects.toThrow('choose another --peer')
   const neither = await config({ dataPath: other, founding: { kind: 'none' } })
-  await expect(startNode(neither, silentLogger)).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
+  await expect(startNode(neither, logger)).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
   expect((await fetch(`${await start(await config({ dataPath: other }))}/v1/kv/a`)).status).toBe(404)
+  expect(logger.error).not.toHaveBeenCalled()
 })
 
 it.runIf(process.platform === 'linux')('leaves no file open after a failed start', async () => {
