@@ -2,7 +2,7 @@
 import { execFileSync, spawnSync } from 'node:child_process'
 import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { join, relative } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
 import { mutants } from './mutants.mjs'
@@ -43,10 +43,9 @@ let survivors = 0
 const catching = new Map()
 let bySeeds = 0
 copyRepository()
-for (const test of new Set(chosen.flatMap((mutant) => mutant.test ?? []))) {
-  const failure = runTests(test)
-  if (failure !== undefined) throw new Error(`tests fail even without a mutant: ${failure}`)
-}
+const tests = new Set(chosen.flatMap((mutant) => mutant.test ?? []))
+const failure = tests.size === 0 ? undefined : runTests(...tests)
+if (failure !== undefined) throw new Error(`tests fail even without a mutant: ${failure}`)
 for (const mutant of chosen) {
   const caught = tryMutant(mutant)
   if (caught === undefined) survivors++
@@ -105,15 +104,22 @@ function tryMutant({ file, find, put, profile = 'swarm', seed, test }) {
   }
 }
 
-/** @param {string} path */
-function runTests(path) {
-  const args = ['vitest', 'run', '--config', 'tools/vitest/unit.config.mjs', '--reporter=json', '--bail=1', path]
+/**
+ * Returns the first failure with its message, which shows if the test merely ran out of time.
+ *
+ * @param {string[]} paths
+ */
+function runTests(...paths) {
+  const args = ['vitest', 'run', '--config', 'tools/vitest/unit.config.mjs', '--reporter=json', '--bail=1', ...paths]
   const { stdout } = spawnSync('npx', ['--no-install', ...args], { cwd: copy, encoding: 'utf8', maxBuffer: 1 << 28 })
   const report = JSON.parse(stdout.slice(stdout.indexOf('{')))
-  const failed = report.testResults.flatMap((/** @type {any} */ { assertionResults }) =>
-    assertionResults.filter((/** @type {any} */ { status }) => status === 'failed'),
-  )
-  return failed.length === 0 ? undefined : `tests of ${path}; ${failed[0].fullName}`
+  for (const { name, assertionResults } of report.testResults) {
+    const failed = assertionResults.find((/** @type {any} */ { status }) => status === 'failed')
+    if (failed === undefined) continue
+    const message = failed.failureMessages[0]?.split('\n')[0].slice(0, 100)
+    return `${relative(copy, name)}; ${failed.fullName}; ${message} (${Math.round(failed.duration)} ms)`
+  }
+  return undefined
 }
 
 /**
