@@ -110,8 +110,14 @@ function tryMutant({ file, find, put, profile = 'swarm', seed, test }) {
  * @param {string[]} paths
  */
 function runTests(...paths) {
-  const args = ['vitest', 'run', '--config', 'tools/vitest/unit.config.mjs', '--reporter=json', '--bail=1', ...paths]
-  const { stdout } = spawnSync('npx', ['--no-install', ...args], { cwd: copy, encoding: 'utf8', maxBuffer: 1 << 28 })
+  const args = ['run', '--config', 'tools/vitest/unit.config.mjs', '--reporter=json', '--bail=1', ...paths]
+  const env = { ...process.env, CORDILLERA_SHRINK: 'false' }
+  const { stdout } = spawnSync(join(root, 'node_modules/.bin/vitest'), args, {
+    cwd: copy,
+    env,
+    encoding: 'utf8',
+    maxBuffer: 1 << 28,
+  })
   const report = JSON.parse(stdout.slice(stdout.indexOf('{')))
   for (const { name, assertionResults } of report.testResults) {
     const failed = assertionResults.find((/** @type {any} */ { status }) => status === 'failed')

@@ -6,7 +6,9 @@ import { afterAll, vi } from 'vitest'
  * `npm run nightly` sets `CORDILLERA_SEED=random` to look for new cases. A failure prints its seed.
  */
 const seed = process.env.CORDILLERA_SEED ?? '20'
-if (seed !== 'random') fc.configureGlobal({ seed: Number(seed) })
+// The bug bank needs only the verdict, and shrinking a failure can take minutes.
+const endOnFailure = process.env.CORDILLERA_SHRINK === 'false'
+fc.configureGlobal({ endOnFailure, ...(seed !== 'random' && { seed: Number(seed) }) })
 
 // Most test files share a process with others.
 afterAll(() => {
