@@ -307,7 +307,8 @@ export class CordilleraNode {
     const { stores } = replicas
     this.syncReads = new SyncReads(replicas, this.#oracle, clock)
     const core = { nodeId, identity, clock, random, logger, links, calls, router, replicas, stores, state, nodes }
-    this.#members = new NodeMembership({ ...core, config, transport, peerFile, remembered })
+    const decommissioned = () => this.health.vitals.decommissioned
+    this.#members = new NodeMembership({ ...core, config, transport, peerFile, remembered, decommissioned })
     this.#watches = new NodeWatches({
       ...core,
       snapshots,
@@ -538,7 +539,7 @@ export class CordilleraNode {
     const loginOf = authenticator && ((client: NodeId) => transport.loginOf?.(client))
     const replicas = this.#replicas
     const calls = this.#calls
-    const memberAddresses = () => this.#members.memberAddresses()
+    const memberAddresses = () => this.#members.servingAddresses()
     const handlers: PeerHandlers = {
       onGuest: async (body) =>
         isGreeting(body)

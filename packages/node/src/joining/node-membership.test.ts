@@ -20,6 +20,7 @@ class Network {
   readonly up = new Set<string>()
   readonly probes: object[] = []
   asks = 0
+  decommissioned: readonly number[] = []
   isRegistryWritten = false
   /** Undefined while the registry is unavailable. */
   registry: readonly object[] | undefined
@@ -75,6 +76,7 @@ class Network {
       logger: silentLogger,
       peerFile: { save: () => {} },
       remembered: [],
+      decommissioned: () => this.decommissioned,
     })
     this.nodes.set(nodeId, node)
     return node
@@ -151,4 +153,32 @@ it('sends its location, but no other configuration, when it probes for a missing
   network.add(1).start()
   const location = { peerAddress: 'new-1:1', httpAddress: '', locality: '' }
   expect(network.probes[0]).toEqual({ join: 1, token: '0'.repeat(32), clusterId, seeks: 2, ...location })
+})
+
+it.each([
+  ['vacant', 'kept-3:1', true],
+  ['taken by its successor', 'kept-2:1', false],
+])('stops dialling a decommissioned node that is down, and whose address is %s', async (_, address, isProbed) => {
+  const network = new Network()
+  network.isRegistryWritten = true
+  network.registry = ['new-1:1', 'kept-2:1', address].map((peerAddress, i) => {
+    return { nodeId: i + 1, incarnation: 2, peerAddress, httpAddress: '', locality: '' }
+  })
+  const node = network.add(1)
+  network.add(2).onGossip = () => []
+  node.start()
+  network.up.add('1 2')
+  const view = async () => {
+    await network.pass(11_000)
+    network.probes.length = 0
+    await network.pass(11_000)
+    const serving = node.servingAddresses().map(({ nodeId }) => nodeId)
+    return { dialled: [...network.addresses.get(1)!.keys()], serving, isProbed: network.probes.length > 0 }
+  }
+  expect(await view()).toEqual({ dialled: [2, 3], serving: [1, 2, 3], isProbed: true })
+  network.decommissioned = [1, 3]
+  expect(await view()).toEqual({ dialled: [2], serving: [1, 2], isProbed })
+  network.up.add('1 3')
+  expect(await view()).toEqual({ dialled: [2, 3], serving: [1, 2, 3], isProbed: false })
+  node.close()
 })

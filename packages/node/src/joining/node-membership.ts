@@ -19,6 +19,8 @@ export interface NodeMembershipDeps {
   readonly peerFile: Pick<PeerFile, 'save'>
   /** The contents of the peer file at startup. */
   readonly remembered: readonly NodeAddress[]
+  /** From the placement driver. It is empty until the first heartbeat is answered. */
+  readonly decommissioned: () => readonly NodeId[]
   readonly clock: Clock
   readonly logger: Logger
 }
@@ -129,6 +131,11 @@ export class NodeMembership {
     return this.#finder.memberAddresses(this.#registry.known())
   }
 
+  /** The nodes that clients should connect to. */
+  servingAddresses(): NodeAddress[] {
+    return this.memberAddresses().filter(({ nodeId }) => !this.#hasLeft(nodeId))
+  }
+
   close(): void {
     this.#isClosed = true
     this.#registry.close()
@@ -145,7 +152,10 @@ export class NodeMembership {
 
   #find(): void {
     const addresses = [...this.#peerAddresses()]
-    const missing = new Map(addresses.filter(([nodeId]) => !this.#deps.links.isUp(nodeId)))
+    const down = new Map(addresses.filter(([nodeId]) => !this.#deps.links.isUp(nodeId)))
+    const taken = new Set(this.servingAddresses().map(({ peerAddress }) => peerAddress))
+    // An empty node may yet start where one has left, and must hear that the cluster exists.
+    const missing = new Map([...down].filter(([nodeId, address]) => !this.#hasLeft(nodeId) || !taken.has(address)))
     const registered = new Set(this.registered().map(({ nodeId }) => nodeId))
     if (this.nodeIds().some((nodeId) => !registered.has(nodeId))) this.#refresh()
     const hasVacancy = this.#finder.hasVacantAddress(addresses.map(([, address]) => address))
@@ -153,7 +163,7 @@ export class NodeMembership {
     if (missing.size === 0 && !hasVacancy && this.#isRegistered) return
     this.#warnOfFailedSearch()
     void this.#finder.probe(missing, () => this.#setPeers())
-    const peers = addresses.map(([nodeId]) => nodeId).filter((nodeId) => !missing.has(nodeId))
+    const peers = addresses.map(([nodeId]) => nodeId).filter((nodeId) => !down.has(nodeId))
     if (peers.length > 0) this.#exchange(peers[this.#nextPeer++ % peers.length]!)
   }
 
@@ -179,7 +189,14 @@ export class NodeMembership {
     this.#distances = new Map(
       this.registered().map(({ nodeId, locality }) => [nodeId, pairDiversity(own, parseLocality(locality) ?? [])]),
     )
-    if (!this.#isClosed) this.#deps.links.setPeers(this.#peerAddresses())
+    const dialled = [...this.#peerAddresses()].filter(([nodeId]) => !this.#hasLeft(nodeId))
+    if (!this.#isClosed) this.#deps.links.setPeers(new Map(dialled))
+  }
+
+  /** Nobody dials a node that is decommissioned and down. If it returns, it dials the others. */
+  #hasLeft(node: NodeId): boolean {
+    const { identity, links, decommissioned } = this.#deps
+    return node !== identity.nodeId && !links.isUp(node) && decommissioned().includes(node)
   }
 
   #peerAddresses(): Map<NodeId, string> {

@@ -69,6 +69,7 @@ export class VirtualTransport implements Transport {
   }
 
   setPeers(addresses: ReadonlyMap<NodeId, string>): void {
+    for (const [nodeId, peer] of this.#peers) if (!addresses.has(nodeId)) peer.address = undefined
     for (const [nodeId, address] of addresses) {
       const peer = this.#peer(nodeId)
       if (peer.address === address) continue
