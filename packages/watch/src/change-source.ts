@@ -5,7 +5,7 @@ import { oldestIntent } from './oldest-intent.js'
 import { bytesOf } from './page.js'
 import { RangeCloser } from './range-closer.js'
 import type { ReplicaIndex } from './replica-index.js'
-import type { SpanRecorder } from './span-recorder.js'
+import { type SpanRecorder, withAllLocks } from './span-recorder.js'
 import { waitAtMost } from './waiting.js'
 import {
   type Answer,
@@ -81,7 +81,7 @@ export class ChangeSource {
         if (replica.isUsable) targets.set(replica, Math.max(through, targets.get(replica) ?? 0))
       }
     }
-    const asked = joinSpans(questions.flatMap(({ spans }) => spans))
+    const asked = withAllLocks(joinSpans(questions.flatMap(({ spans }) => spans)))
     const callers = new Map(terms.map((term) => [term[0], term]))
     const work: Promise<void>[] = []
     for (const [leader, through] of targets) {

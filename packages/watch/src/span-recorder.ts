@@ -35,11 +35,14 @@ export class SpanRecorder {
     if (fresh.length > 0) this.#watched = joinSpans([...this.#watched, ...fresh], WATCHED_SPANS_MAX)
   }
 
-  /** Tries to record a span list. Returns undefined if there is nothing to wait for. */
+  /**
+   * Tries to record a span list from {@link withAllLocks}. Returns undefined if there is nothing to
+   * wait for. It runs for each range, so it must not go through the whole list.
+   */
   record(leader: Replica, spans: readonly KeySpan[]): Promise<void> | undefined {
     if (this.#steps.has(leader)) return this.#steps.get(leader)
     const recorded = leader.state.metadata.recording?.spans ?? []
-    const added = subtractSpans(clipSpans(withAllLocks(spans), leader.descriptor), recorded)
+    const added = subtractSpans(clipSpans(spans, leader.descriptor), recorded)
     if (added.length === 0 || this.#steps.size >= STEPS_MAX) return undefined
     if (recorded.length + added.length <= SPANS_MAX) return this.#propose(leader, added, [])
     return this.#propose(leader, clipSpans([ALL_KEYSPACES], leader.descriptor), [])
@@ -76,7 +79,7 @@ export class SpanRecorder {
 }
 
 /** Locks come and go. As spans of their own, they would soon make a range record all its keys. */
-function withAllLocks(spans: readonly KeySpan[]): readonly KeySpan[] {
+export function withAllLocks(spans: readonly KeySpan[]): readonly KeySpan[] {
   const hasLocks = spans.some(({ start, end }) => start < LOCKS_SPAN.end && LOCKS_SPAN.start < end)
   return hasLocks ? joinSpans([...spans, LOCKS_SPAN]) : spans
 }
