@@ -53,7 +53,7 @@ export const mutants = [
     find: 'reads.rounds[0]!.round <= confirmed',
     put: 'reads.rounds[0]!.round <= Math.max(confirmed, reads.round)',
     profile: 'network',
-    seed: 8,
+    seed: 24,
   },
   {
     name: 'vote-without-comparing-logs',
@@ -95,7 +95,7 @@ export const mutants = [
     find: 'if (log.termAt(prevIndex) !== prevTerm) {',
     put: 'if (log.termAt(prevIndex) === undefined) {',
     profile: 'swarm',
-    seed: 51,
+    seed: 25,
   },
   {
     name: 'log-without-fsync',
@@ -283,7 +283,7 @@ export const mutants = [
     find: 'if (sequences[at] === sequence) return this.outcomes[at]',
     put: 'if (sequences[at] === sequence && at < 0) return this.outcomes[at]',
     profile: 'swarm',
-    seed: 3,
+    seed: 15,
   },
   {
     name: 'idempotency-ids-forgotten',

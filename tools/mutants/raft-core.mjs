@@ -254,7 +254,7 @@ export const raftCoreMutants = [
     find: 'return outbox.writtenTerm !== term || outbox.writtenVote !== vote',
     put: 'return outbox.writtenTerm !== term',
     profile: 'swarm',
-    seed: 4,
+    seed: 11,
   },
   {
     name: 'own-vote-by-an-earlier-sync',

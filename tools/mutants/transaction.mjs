@@ -13,7 +13,7 @@ export const transactionMutants = [
     find: 'if (this.#view.metadata.transactions.closeIfLocked(write.key)) return OUTCOME_LOCKED',
     put: "if (write.key === '') return OUTCOME_LOCKED",
     profile: 'swarm',
-    seed: 12,
+    seed: 13,
   },
   {
     name: 'read-ignores-intents',
@@ -30,6 +30,7 @@ export const transactionMutants = [
     find: 'if (isChanging(transactions, request.keys)) this.#decideNow',
     put: 'if (request.keys.length === 0) this.#decideNow',
     profile: 'swarm',
+    seed: 2,
   },
   {
     name: 'latest-read-without-timestamp',
@@ -38,7 +39,7 @@ export const transactionMutants = [
     find: 'shared.askOutcome(intent, decisions.at)',
     put: 'shared.askOutcome(intent, request.at)',
     profile: 'swarm',
-    seed: 131,
+    seed: 307,
   },
   {
     name: 'change-before-an-older-one',
@@ -55,6 +56,7 @@ export const transactionMutants = [
     find: 'if (version <= (versions.get(key) ?? 0)) continue',
     put: 'if (version === 0) continue',
     profile: 'swarm',
+    seed: 6,
   },
   {
     name: 'shared-intents-starve-a-writer',
@@ -87,7 +89,7 @@ export const transactionMutants = [
     find: 'await this.resolve(decided, secondaryKeys, deadlineMs)\n',
     put: 'void this.resolve(decided, secondaryKeys, deadlineMs).catch(() => {})\n',
     profile: 'swarm',
-    seed: 16,
+    seed: 5,
   },
   {
     name: 'committed-before-all-is-locked',
@@ -145,6 +147,7 @@ export const transactionMutants = [
     find: 'if (nowMs - sinceMs < patienceMs ||',
     put: 'if (nowMs - sinceMs < 1_000 * patienceMs ||',
     profile: 'swarm',
+    seed: 2,
   },
   {
     name: 'late-intent-takes-effect',

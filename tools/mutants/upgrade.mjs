@@ -18,6 +18,7 @@ export const upgradeMutants = [
     find: "if (isAhead) return 'raise-first'",
     put: "if (isAhead) return 'read'",
     profile: 'upgrade',
+    seed: 4,
   },
   {
     name: 'finalized-too-early',
@@ -26,6 +27,7 @@ export const upgradeMutants = [
     find: 'const next = Math.min(',
     put: 'const next = Math.max(',
     profile: 'upgrade',
+    seed: 5,
   },
   {
     name: 'block-read-by-the-wrong-number',
