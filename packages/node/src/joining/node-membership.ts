@@ -154,7 +154,7 @@ export class NodeMembership {
     const addresses = [...this.#peerAddresses()]
     const down = new Map(addresses.filter(([nodeId]) => !this.#deps.links.isUp(nodeId)))
     const taken = new Set(this.servingAddresses().map(({ peerAddress }) => peerAddress))
-    // An empty node may yet start where one has left, and must hear that the cluster exists.
+    // Probe the vacant address of a node that has left, or an empty node there may create a cluster.
     const missing = new Map([...down].filter(([nodeId, address]) => !this.#hasLeft(nodeId) || !taken.has(address)))
     const registered = new Set(this.registered().map(({ nodeId }) => nodeId))
     if (this.nodeIds().some((nodeId) => !registered.has(nodeId))) this.#refresh()
