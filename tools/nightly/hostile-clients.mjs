@@ -165,6 +165,7 @@ const PROOFS = {
   objectGraphs: { 'calls of 8 MB': /disconnected|OVERLOADED/ },
   largestBatches: { 'batches of 500000': /ok|BATCH_TOO_LARGE|OVERLOADED/ },
   deafHttpReaders: { gets: /200|429/, scans: /200|429/, watches: /200|429/ },
+  deafWatchers: { 'same span': /200/, 'own spans': /200/, 'existing entries': /200/, puts: /204/ },
   largeValues: { 'puts of 12 MiB': /VALUE_TOO_LARGE/, 'puts of 4 MiB': /ok/ },
   parkedWatches: { 'calls of 32 reads': /ok|OVERLOADED/ },
   removedUser: { 'calls of 8 MB': /UNAUTHENTICATED/ },
@@ -240,6 +241,18 @@ const ATTACKS = {
         Buffer.alloc(11 * MIB),
       ),
     ])
+  },
+  async deafWatchers() {
+    // JSON takes six bytes for each zero.
+    const put = () => request(NODES[0], 'PUT', '/v1/kv/xd', 'writer', Buffer.alloc(LIMIT_BYTES / 128))
+    await put()
+    await hold('same span', 100, head('GET /v1/watch?prefix=xd'))
+    for (let i = 0; i < 100; i++) await hold('own spans', 1, head(`GET /v1/watch?start=xd&end=xe${i}`))
+    void hold('existing entries', 100, head('GET /v1/watch?prefix=xd&initial=true'))
+    await forever(async () => {
+      count('puts')
+      count('puts', (await put()).status)
+    })
   },
   async largeValues() {
     const value = Buffer.alloc(12 * MIB)

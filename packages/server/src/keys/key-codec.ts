@@ -64,6 +64,12 @@ export function encodeEntry(key: Key, value: Uint8Array | undefined, encoding: E
   return value === undefined ? { key: encoded } : { key: encoded, value: asBuffer(value).toString(encoding) }
 }
 
+/** Like {@link encodeEntry}, but leaves out the value, for a caller that encodes it in slices. */
+export function encodeKeyOf(key: Key, value: Uint8Array, encoding: Encoding): EncodedEntry {
+  if (encoding !== 'text' || isUtf8(value)) return encodeEntry(key, undefined, encoding)
+  return { ...encodeEntry(key, undefined, 'base64url'), encoding: 'base64url' }
+}
+
 function decodeBytes(text: Key, encoding: Encoding): Key {
   switch (encoding) {
     case 'text':

@@ -6,6 +6,7 @@ import type { HttpLimits } from '../limits.js'
 import type { ServedWatchItem, ServedWatchPlan } from '../served-node.js'
 import { RawConnection, type Served, serveFake, testClock } from '../testing/http-client.js'
 import { ItemEncoder } from './item-encoder.js'
+import { WatchStreams } from './watch-streams.js'
 
 const SSE = { accept: 'text/event-stream' }
 const PREFIX = keyspacePrefix('default')
@@ -124,16 +125,33 @@ it('leaves connections for other requests, and closes the watch of a client that
 })
 
 it('stops reading for stalled clients, limits their memory, and does not wait for them', async () => {
-  const watches = await serve((n) => ({ version: n, events: [put('a', 'x'.repeat(1 << 20))] }), {
-    heldBytesMax: 20 << 20,
-  })
+  // An item is larger than what the kernel buffers for a client that does not read.
+  const item = (version: number) => ({ version, events: [put('a', 'x'.repeat(16 << 20))] })
+  const watches = await serve(item, { heldBytesMax: 40 << 20 })
   const connections = [connect(), connect(), connect()]
   for (const connection of connections) connection.pause()
   await vi.waitUntil(() => watches.some(({ isClosed }) => isClosed), 30_000)
   expect(watches.filter(({ isClosed }) => isClosed)).toHaveLength(1)
-  for (const { asked } of watches) expect(asked).toBeLessThan(40)
+  expect(watches.map(({ asked }) => asked)).toEqual([1, 1, 1])
   await served.server.close(600_000)
   for (const connection of connections) connection.destroy()
+})
+
+it('tells a client where to resume if there is no memory for its events', async () => {
+  const item = (version: number) => ({ version: 6 + version, events: [put('a', 'x'.repeat(16 << 20))] })
+  const watches = await serve(item, { heldBytesMax: 1 << 20 })
+  // No stream stalls, so none is disconnected in favour of the new one.
+  const onStalled = vi.spyOn(WatchStreams.prototype, 'onStalled').mockReturnValue()
+  const deaf = connect()
+  deaf.pause()
+  await vi.waitUntil(() => watches[0]?.asked === 1, 30_000)
+  const lines = (await served.get('/v1/watch')).text.trimEnd().split('\n')
+  onStalled.mockRestore()
+  deaf.destroy()
+  expect(lines.map((line) => JSON.parse(line))).toMatchObject([
+    { version: 5, events: [] },
+    { error: { code: 'OVERLOADED', details: { version: 5 } } },
+  ])
 })
 
 it('encodes an item once per format', async () => {

@@ -47,7 +47,10 @@ export class WatchStream {
       if (this.#res.req.method === 'HEAD') return void this.#res.end()
       // A client that loses its connection before the first change needs a version to resume from.
       if (plan.since === undefined && !plan.initial) await this.#send([{ version, events: [] }])
-      for (;;) await this.#send(await watch.next())
+      const sendNext = async () => this.#send(await watch.next())
+      for (let isListing = plan.since === undefined && plan.initial; ; ) {
+        isListing = await (isListing ? this.#deps.streams.list(this.#socket, sendNext) : sendNext())
+      }
     } catch (error) {
       this.#end(clientError(error, this.#deps.logger))
     } finally {
@@ -96,22 +99,26 @@ export class WatchStream {
     this.#deps.meter.record('watch', this.#res.req.method, 200, this.#deps.clock.now() - this.#startMs)
   }
 
-  async #send(items: readonly ServedWatchItem[] | undefined): Promise<void> {
+  /** Resolves to true if more of the existing entries follow. */
+  async #send(items: readonly ServedWatchItem[] | undefined): Promise<boolean> {
     if (items === undefined) throw new CordilleraError('CLOSED')
     const { streams, clock } = this.#deps
+    streams.hold(this.#socket, items)
     for (const chunk of streams.encoder.chunksOf(items, this.#format)) {
       await streams.turn()
       if (this.#socket.destroyed) throw new CordilleraError('CLOSED')
       if (this.#res.write(chunk)) continue
-      const timer = clock.after(STALLED_MS, () => streams.onStalled(this.#socket, items))
+      const timer = clock.after(STALLED_MS, () => streams.onStalled(this.#socket))
       await new Promise<void>((resolve) => {
         this.#onWritable = resolve
       })
       timer.cancel()
       streams.onUnstalled(this.#socket)
     }
+    streams.release(this.#socket)
     const last = items.at(-1)!
     this.#version = last.more ? undefined : last.version
+    return last.more === true
   }
 
   #end(cause: CordilleraError): void {
