@@ -55,7 +55,7 @@ function request(node, method, path, user, body) {
   const target = { host: '127.0.0.1', port: node.http, method, path, rejectUnauthorized: false }
   return new Promise((resolve) => {
     const fail = () => resolve({ status: 0 })
-    const sent = https.request({ ...target, ...login, signal: AbortSignal.timeout(15_000) }, (answer) => {
+    const sent = https.request({ ...target, ...login, signal: AbortSignal.timeout(UNSERVED_MS_MAX) }, (answer) => {
       let text = ''
       answer.on('data', (chunk) => (text += chunk)).on('error', fail)
       answer.on('end', () => resolve({ status: answer.statusCode, text }))
@@ -347,9 +347,11 @@ async function setUp() {
 function startModestUser() {
   const value = 'm'.repeat(200 * 1024)
   const db = connect(NODES[0].peer, loginOf('modest'))
+  // As patient as `connect()`. Under attack, many calls need more than the default of 5 seconds.
+  const path = `/v1/kv/m1?timeoutMs=${UNSERVED_MS_MAX}`
   const overHttp = async (method, body) => {
     const node = anyNode()
-    const { status, text = 'no answer' } = await request(node, method, '/v1/kv/m1', 'modest', body)
+    const { status, text = 'no answer' } = await request(node, method, path, 'modest', body)
     if (status === 200 || status === 204) return text
     throw new Error(`${method} on node ${NODES.indexOf(node) + 1}: ${status} ${text}`)
   }
