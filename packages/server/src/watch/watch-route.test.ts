@@ -154,6 +154,26 @@ it('tells a client where to resume if there is no memory for its events', async 
   ])
 })
 
+it('takes a turn for each page of existing entries, and releases each page once it is sent', async () => {
+  const items: ServedWatchItem[] = [
+    { version: 5, reset: true, more: true, events: [put('a')] },
+    { version: 5, events: [put('b')] },
+    { version: 6, events: [put('c')] },
+  ]
+  const list = vi.spyOn(WatchStreams.prototype, 'list')
+  const release = vi.spyOn(WatchStreams.prototype, 'release')
+  let releasedAtEnd = 0
+  await serve((n) => {
+    releasedAtEnd = release.mock.calls.length
+    return items[n]
+  })
+  await served.get('/v1/watch?initial=true')
+  const turns = list.mock.calls.length
+  vi.restoreAllMocks()
+  expect(turns).toBe(2)
+  expect(releasedAtEnd).toBeGreaterThanOrEqual(items.length)
+})
+
 it('encodes an item once per format', async () => {
   await serve(() => undefined)
   const encoder = new ItemEncoder()
