@@ -1,12 +1,10 @@
 import { execFileSync } from 'node:child_process'
-import { writeFileSync } from 'node:fs'
-import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { bin, type NodeProcess } from '../tools/local-cluster.mjs'
+import { bin, freePorts, type NodeProcess } from '../tools/local-cluster.mjs'
 import { eventually } from './support/eventually.js'
 import { put } from './support/http-client.js'
 import { runScript } from './support/run-script.js'
-import { newNode, scratchDirectory, startCluster } from './support/scratch.js'
+import { newNode, startCluster } from './support/scratch.js'
 
 /** The incidents that need real processes. The simulator's `doctor.test.ts` has all others. */
 const cordillera = ({ url }: NodeProcess, ...args: string[]) => runScript(bin, args, { CORDILLERA_ENDPOINT: url })
@@ -42,10 +40,11 @@ test('doctor explains joiners, failed appends, partitions and frozen nodes', asy
   expect(await examine(three)).toMatchObject(printed(3, /STORE_STOPPED.*DISK_FAILED.*EFBIG/s))
   expect(await cordillera(one, 'status')).toMatchObject(printed(2, /healthy +false.*NODE_DOWN/s))
 
-  // A different secret cuts the node off from its peers, but not from HTTP clients.
-  const secret = join(scratchDirectory(), 'secret')
-  writeFileSync(secret, 'a-secret-that-no-other-node-has-0123456789', { mode: 0o600 })
-  three.start([...three.flags, '--cluster-secret-file', secret])
+  // Like a firewall, this cuts the node off from its peers, but not from HTTP clients. It listens
+  // where they do not look, and its own connections never open.
+  const neverConnect = 'import { Socket } from "node:net"; Socket.prototype.connect = function () { return this }'
+  three.runtimeFlags = ['--import', `data:text/javascript,${neverConnect}`]
+  three.start([...three.flags, '--peer', `127.0.0.1:${await freePorts(1)}`, '--advertise', three.peerAddress])
   await untilFound(three, /STORE_STOPPED.*running again.*EFBIG/)
   for (const [node, command] of [
     [one, 'status'],

@@ -1,23 +1,20 @@
-import { writeFileSync } from 'node:fs'
-import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { freePorts } from '../tools/local-cluster.mjs'
 import { eventually } from './support/eventually.js'
 import { send } from './support/http-client.js'
-import { newNode, scratchDirectory, startCluster } from './support/scratch.js'
+import { newNode, startCluster } from './support/scratch.js'
 
 test('a node that cannot join names each address and its answer', async () => {
   const member = (await startCluster({ nodes: 1, initialRanges: 1 })).nodes[0]!
-  const secret = join(scratchDirectory(), 'secret')
-  writeFileSync(secret, 'a-secret-that-the-member-lacks')
+  const secure = (await startCluster({ nodes: 1, initialRanges: 1, tls: true })).nodes[0]!
   const answers = {
     [`127.0.0.1:${await freePorts(1)}`]: 'refused the connection',
     [member.httpAddress]: 'is not a peer port',
-    [member.peerAddress]: 'does not share our secret',
+    [secure.peerAddress]: 'uses TLS',
     // The resolver rejects an empty label without asking a name server.
     'no..host.invalid:7100': 'has a name that does not resolve',
   }
-  const flags = ['--join', Object.keys(answers).join(), '--cluster-secret-file', secret]
+  const flags = ['--join', Object.keys(answers).join()]
   const joiner = await newNode({ name: 'joiner', flags })
   joiner.start()
   await eventually('/readyz and the log show all answers', async () => {

@@ -1,6 +1,5 @@
 /** The parts that run a node on a real machine. See the README. */
 export { type Address, formatAddress, tryParseAddress } from '@cordillera/rpc'
-export { readClusterSecret } from './config/cluster-secret.js'
 export { parseDurationMs } from './config/duration.js'
 export type { LogLevel } from './config/log-level.js'
 export {

@@ -262,14 +262,14 @@ function dataPath({ settings: { data, connect }, flags }: Context): string | und
   const isConnect = connect !== undefined && flags.data === undefined
   const isData = data !== undefined && flags.connect === undefined
   if (isConnect === isData) throw invalidConfig('give either --data DIR or --connect HOST:PORT')
-  const stray = isData && ['tlsDir', 'tokenFile', 'clusterSecretFile'].some((name) => flags[name] !== undefined)
-  if (stray) throw invalidConfig('--tls-dir, --token-file and --cluster-secret-file need --connect')
+  const stray = isData && ['tlsDir', 'tokenFile'].some((name) => flags[name] !== undefined)
+  if (stray) throw invalidConfig('--tls-dir and --token-file need --connect')
   return isData ? data : undefined
 }
 
 async function withClient<T>({ settings }: Context, use: (db: Cordillera) => Promise<T>): Promise<T> {
-  const { tlsDir, tokenFile, clusterSecretFile } = settings
-  const db = connect(settings.connect!.map(formatAddress), { tlsDir, tokenFile, clusterSecretFile })
+  const { tlsDir, tokenFile } = settings
+  const db = connect(settings.connect!.map(formatAddress), { tlsDir, tokenFile })
   await db.open().catch((error) => Promise.reject(error.cause ?? error))
   return use(db).finally(() => db.close())
 }

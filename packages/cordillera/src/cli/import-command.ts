@@ -21,13 +21,8 @@ async function copy(source: string, settings: Settings, flags: CommandFlags): Pr
   }
   if (settings.connect === undefined) return importLevel(source, dataPath(source, settings), options)
   if (flags.data !== undefined) throw invalidConfig('give either --data or --connect')
-  const { tlsDir, tokenFile, clusterSecretFile } = settings
-  const db = connect(settings.connect.map(formatAddress), {
-    keyspace: options.keyspace,
-    tlsDir,
-    tokenFile,
-    clusterSecretFile,
-  })
+  const { tlsDir, tokenFile } = settings
+  const db = connect(settings.connect.map(formatAddress), { keyspace: options.keyspace, tlsDir, tokenFile })
   return importLevel(source, db, options).finally(() => db.close())
 }
 

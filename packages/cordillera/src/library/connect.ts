@@ -4,15 +4,7 @@ import { badRequest, Cordillera, type DatabaseOptions, refuseMisspeltOptions } f
 import { ClusterClient } from '@cordillera/node'
 import { DEFAULT_KEYSPACE } from '@cordillera/ranges'
 import { WebSocketTransport } from '@cordillera/rpc'
-import {
-  loadTls,
-  RunningClock,
-  readClusterSecret,
-  release,
-  systemRandom,
-  TokenFile,
-  tryParseAddress,
-} from '@cordillera/runtime'
+import { loadTls, RunningClock, release, systemRandom, TokenFile, tryParseAddress } from '@cordillera/runtime'
 import { type Backend, WINDOW_LIMITS } from './backend.js'
 import { BackendPool } from './backend-pool.js'
 import { BackendStore } from './backend-store.js'
@@ -30,11 +22,9 @@ export interface ConnectOptions<K, V> extends Omit<DatabaseOptions<K, V>, 'creat
    * `tlsDir`.
    */
   readonly tokenFile?: string | undefined
-  /** Path of the file with the cluster's secret, if the cluster has one. */
-  readonly clusterSecretFile?: string | undefined
 }
 
-const CONNECT_OPTIONS = ['keyspace', 'tlsDir', 'tokenFile', 'clusterSecretFile']
+const CONNECT_OPTIONS = ['keyspace', 'tlsDir', 'tokenFile']
 
 /** How long to wait for the first answer from any node. */
 const TIMEOUT_MS = 10_000
@@ -56,15 +46,11 @@ export function connect<KDefault = string, VDefault = string>(
   options: ConnectOptions<KDefault, VDefault> = {},
 ): Cordillera<KDefault, VDefault> {
   refuseMisspeltOptions(options, CONNECT_OPTIONS)
-  const { keyspace = DEFAULT_KEYSPACE, tlsDir, tokenFile, clusterSecretFile, ...rest } = options
+  const { keyspace = DEFAULT_KEYSPACE, tlsDir, tokenFile, ...rest } = options
   const known = checkAddresses(typeof addresses === 'string' ? [addresses] : addresses)
   checkKeyspace(keyspace)
   if (tokenFile !== undefined && tlsDir === undefined) throw badRequest('the option "tokenFile" needs "tlsDir"')
-  const paths = {
-    tokenPath: checkPath('tokenFile', tokenFile),
-    tlsPath: checkPath('tlsDir', tlsDir),
-    secretPath: checkPath('clusterSecretFile', clusterSecretFile),
-  }
+  const paths = { tokenPath: checkPath('tokenFile', tokenFile), tlsPath: checkPath('tlsDir', tlsDir) }
   const openStore = async (): Promise<BackendStore> => {
     const name = JSON.stringify([paths, ...known])
     const { backend, release } = await clients.use(name, () => startClient(known, paths))
@@ -77,23 +63,21 @@ export function connect<KDefault = string, VDefault = string>(
 interface CredentialPaths {
   readonly tlsPath?: string | undefined
   readonly tokenPath?: string | undefined
-  readonly secretPath?: string | undefined
 }
 
 const clients = new BackendPool()
 
 export async function startClient(
   addresses: readonly string[],
-  { tlsPath, tokenPath, secretPath }: CredentialPaths = {},
+  { tlsPath, tokenPath }: CredentialPaths = {},
 ): Promise<Backend> {
-  const secret = secretPath === undefined ? {} : { secret: await readClusterSecret(secretPath) }
   const token = tokenPath === undefined ? undefined : new TokenFile(tokenPath)
   const onError = (error: unknown): void => void connecting.then((node) => node.fail(error)).catch(() => {})
   const clock = new RunningClock({ onError })
   const random = systemRandom()
   const logger = silentLogger
   const tls = await loadTls(tlsPath, { role: 'client', clock, logger })
-  const transport = new WebSocketTransport({ ...secret, tls, token, clock, random, logger })
+  const transport = new WebSocketTransport({ tls, token, clock, random, logger })
   const connecting = ClusterClient.connect(addresses, TIMEOUT_MS, { transport, token, clock, random, logger, release })
   const node = await connecting
   tls?.start()

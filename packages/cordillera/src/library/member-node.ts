@@ -40,8 +40,6 @@ export interface MemberOptions extends MemoryOptions {
   readonly auditWrites?: boolean | undefined
   /** Listen beyond loopback without TLS. Anybody who can reach the node may then do anything. */
   readonly insecure?: boolean | undefined
-  /** Path of a file with a secret that all nodes share. It guards a peer port that has no TLS. */
-  readonly clusterSecretFile?: string | undefined
   /** Failure domains of this node, outermost first: `region=a,zone=b`. None by default. */
   readonly locality?: string | undefined
   /** Refuse puts when less disk space than this is free. Defaults to 256. */

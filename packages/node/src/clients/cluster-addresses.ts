@@ -41,7 +41,7 @@ export class ClusterAddresses {
 
   /**
    * Resolves to the cluster id once a node answers. Rejects with `HANDSHAKE_REFUSED` for a wrong
-   * secret or TLS setting, with `UNAUTHENTICATED`, or with `UNAVAILABLE` at the deadline.
+   * certificate or TLS setting, with `UNAUTHENTICATED`, or with `UNAVAILABLE` at the deadline.
    */
   async find(deadlineMs: number): Promise<string> {
     const { clock, addresses } = this.#deps
@@ -158,7 +158,7 @@ function isPermanent(error: unknown): boolean {
   if (hasCode(error, 'UNAUTHENTICATED')) return true
   if (!(error instanceof CordilleraError) || error.code !== 'HANDSHAKE_REFUSED') return false
   const { reason } = error.details ?? {}
-  return ['secret', 'certificate', 'needs-tls', 'no-tls'].includes(String(reason))
+  return ['certificate', 'needs-tls', 'no-tls'].includes(String(reason))
 }
 
 function messageOf(error: unknown): string {

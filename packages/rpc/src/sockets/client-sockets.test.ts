@@ -40,14 +40,12 @@ describe('a client', () => {
     expect(node.transport.send(CLIENT, frameOf('to nobody'))).toBe(false)
   })
 
-  it('is refused above the client limit or without the secret', async () => {
+  it('is refused above the client limit', async () => {
     const full = await member(1, { limits: { clientsMax: 0 } })
-    const secretive = await member(2, { secret: 'known to few' })
     const client = await member(CLIENT)
-    client.knows(full, secretive)
-    await until(() => client.warned('handshake-refused').length === 2, 'both refuse')
-    const reasons = client.warned('handshake-refused').map(({ reason }) => reason)
-    expect(reasons.sort()).toEqual(['overloaded', 'secret'])
+    client.knows(full)
+    await until(() => client.warned('handshake-refused').length > 0, 'the node refuses')
+    expect(client.warned('handshake-refused')[0]).toMatchObject({ reason: 'overloaded' })
     expect(client.events).toEqual([])
   })
 

@@ -9,7 +9,6 @@ interface GuestQuestion extends DialDeps {
   readonly address: string
   readonly body: Uint8Array
   readonly timeoutMs: number
-  readonly secret: string | undefined
   /** The transport calls these when it closes. The request adds itself while it is running. */
   readonly aborts: Set<() => void>
 }
@@ -25,7 +24,6 @@ export function askAsGuest({
   clock,
   tls,
   token,
-  secret,
   aborts,
 }: GuestQuestion): Promise<Uint8Array> {
   return new Promise((resolve, reject) => {
@@ -44,7 +42,6 @@ export function askAsGuest({
     function shakeHands(socket: MessageSocket): void {
       const handshake = new Handshake('dialler', socket, {
         clock,
-        secret,
         handshakeMs: timeoutMs,
         ownHello: () => GUEST,
         decideHello: () => undefined,

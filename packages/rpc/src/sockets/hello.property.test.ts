@@ -3,13 +3,12 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
   decodeAnswer,
+  decodeConfirm,
   decodeHello,
-  decodeProof,
   decodeQuestion,
   encodeAnswer,
   encodeFailure,
   encodeHello,
-  encodeProof,
   encodeQuestion,
   encodeRefusal,
   HANDSHAKE_BYTES_MAX,
@@ -19,8 +18,6 @@ import {
 
 const hellos: fc.Arbitrary<Hello> = fc.record({
   role: fc.constantFrom('node', 'guest', 'client'),
-  hasSecret: fc.boolean(),
-  nonce: fc.uint8Array({ minLength: 16, maxLength: 16 }).map((bytes) => Buffer.from(bytes)),
   clusterId: fc.string({ maxLength: 64 }),
   nodeId: fc.maxSafeNat(),
   incarnation: fc.maxSafeNat(),
@@ -42,10 +39,9 @@ describe('the handshake codec', () => {
       }),
     )
     expect(encodeRefusal({ reason: 'cluster', detail: '€'.repeat(5000) }).length).toBeLessThan(HANDSHAKE_BYTES_MAX)
-    const mac = Buffer.alloc(32, 7)
-    expect(Buffer.compare(decodeProof(encodeProof('welcome', mac), 'welcome'), mac)).toBe(0)
-    expect(Buffer.compare(decodeQuestion(encodeQuestion(mac)), mac)).toBe(0)
-    expect(Buffer.compare(decodeAnswer(encodeAnswer(mac)), mac)).toBe(0)
+    const body = Buffer.alloc(32, 7)
+    expect(Buffer.compare(decodeQuestion(encodeQuestion(body)), body)).toBe(0)
+    expect(Buffer.compare(decodeAnswer(encodeAnswer(body)), body)).toBe(0)
     const failure = encodeFailure(new CordilleraError('CLOSED', { detail: 'gone' }))
     expect(() => decodeAnswer(failure)).toThrow(expect.objectContaining({ code: 'CLOSED', message: 'gone' }))
     expect(() => decodeAnswer(encodeFailure(new TypeError('secret')))).toThrow(
@@ -56,7 +52,7 @@ describe('the handshake codec', () => {
   it('throws only CORRUPT on random and mutated bytes', () => {
     const decoders: ((bytes: Uint8Array) => unknown)[] = [
       (bytes) => decodeHello(bytes),
-      (bytes) => decodeProof(bytes, 'proof'),
+      decodeConfirm,
       tryDecodeRefusal,
       decodeQuestion,
     ]

@@ -6,16 +6,15 @@ import { readError, writeError } from '../codec/ask-codec.js'
  * Handshake messages. Each is one WebSocket message that starts with `u8 type`.
  *
  * - hello: `u32 magic`, then the fields of {@link Hello}
- * - proof, welcome: a 32-byte HMAC, or nothing if the cluster has no secret
+ * - confirm: no fields
  * - refusal: `u32 magic, text reason, text detail`
  *
  * Any two releases can shake hands, because new fields go to the end and readers ignore them.
  * After the handshake, a guest sends one question and gets an answer or a failure.
  */
-const MessageType = { hello: 1, proof: 2, welcome: 3, refusal: 4, question: 5, answer: 6, failure: 7 } as const
+const MessageType = { hello: 1, confirm: 2, refusal: 3, question: 4, answer: 5, failure: 6 } as const
 
 const MAGIC = 0x4c_44_52_43
-export const NONCE_BYTES = 16
 export const HANDSHAKE_BYTES_MAX = 1024
 const CLUSTER_ID_BYTES_MAX = 64
 const DETAIL_CHARS_MAX = 200
@@ -25,8 +24,6 @@ const roles = ['node', 'guest', 'client'] as const
 
 export interface Hello {
   readonly role: (typeof roles)[number]
-  readonly hasSecret: boolean
-  readonly nonce: Uint8Array
   /** Empty for a guest and for a node that has not joined yet. Their ids are 0. */
   readonly clusterId: string
   readonly nodeId: NodeId
@@ -40,7 +37,7 @@ export interface Hello {
 export const GUEST = { role: 'guest', clusterId: '', nodeId: 0, incarnation: 0, expectedNodeId: 0, losses: 0 } as const
 
 export interface Refusal {
-  /** A short code such as `secret` or `duplicate`. Other releases may send unknown ones. */
+  /** A short code such as `certificate` or `duplicate`. Other releases may send unknown ones. */
   readonly reason: string
   readonly detail: string
 }
@@ -50,8 +47,6 @@ export function encodeHello(hello: Hello): Buffer {
     .u8(MessageType.hello)
     .u32(MAGIC)
     .u8(roles.indexOf(hello.role))
-    .u8(hello.hasSecret ? 1 : 0)
-    .raw(hello.nonce)
     .text(hello.clusterId)
     .varint(hello.nodeId)
     .varint(hello.incarnation)
@@ -64,12 +59,9 @@ export function decodeHello(bytes: Uint8Array): Hello {
   const reader = begin(bytes, MessageType.hello)
   if (reader.u32() !== MAGIC) throw malformed('wrong magic number')
   const role = roles[reader.u8()]
-  const hasSecret = reader.u8()
-  if (role === undefined || hasSecret > 1) throw malformed('unknown role or flag')
+  if (role === undefined) throw malformed('unknown role')
   return {
     role,
-    hasSecret: hasSecret === 1,
-    nonce: Buffer.from(reader.raw(NONCE_BYTES)),
     clusterId: reader.text(CLUSTER_ID_BYTES_MAX),
     nodeId: reader.varint(),
     incarnation: reader.varint(),
@@ -78,12 +70,12 @@ export function decodeHello(bytes: Uint8Array): Hello {
   }
 }
 
-export function encodeProof(type: 'proof' | 'welcome', mac: Uint8Array): Buffer {
-  return new ByteWriter(64).u8(MessageType[type]).raw(mac).take()
+export function encodeConfirm(): Buffer {
+  return Buffer.of(MessageType.confirm)
 }
 
-export function decodeProof(bytes: Uint8Array, type: 'proof' | 'welcome'): Uint8Array {
-  return begin(bytes, MessageType[type]).raw(bytes.length - 1)
+export function decodeConfirm(bytes: Uint8Array): void {
+  begin(bytes, MessageType.confirm)
 }
 
 export function encodeRefusal({ reason, detail }: Refusal): Buffer {

@@ -5,8 +5,6 @@ import { decideAdmission, decideHello, MeshPeer } from './mesh-peer.js'
 const own = { clusterId: 'c', nodeId: 2, incarnation: 7 }
 const hello = (more: Partial<Hello> = {}): Hello => ({
   role: 'node',
-  hasSecret: false,
-  nonce: Buffer.alloc(16),
   clusterId: 'c',
   nodeId: 1,
   incarnation: 3,
@@ -53,9 +51,9 @@ describe('decideAdmission', () => {
     expect(reasonOf(peer, { incarnation: 2, losses: 9 }, 'acceptor')).toBe('stale-incarnation')
   })
 
-  it('prefers the dial of the higher node id when proofs cross', () => {
-    const shaking = (isProofSent: boolean, incarnation = 3): MeshPeer =>
-      peerWith({ handshake: { isProofSent, peer: hello({ incarnation }) } as never })
+  it('prefers the dial of the higher node id when confirmations cross', () => {
+    const shaking = (hasConfirmed: boolean, incarnation = 3): MeshPeer =>
+      peerWith({ handshake: { hasConfirmed, peer: hello({ incarnation }) } as never })
     expect(reasonOf(shaking(true), {}, 'acceptor')).toBe('duplicate')
     expect(reasonOf(shaking(false), {}, 'acceptor')).toBeUndefined()
     expect(reasonOf(shaking(true, 2), {}, 'acceptor')).toBeUndefined()

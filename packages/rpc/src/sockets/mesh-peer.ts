@@ -57,8 +57,8 @@ export function decideHello(own: NodeIdentity, hello: Hello, expected: NodeId): 
 /**
  * Both nodes dial, so two connections can race. These rules make both keep the same one:
  *
- * 1. A node abandons its dial when it accepts a connection, and sends no proof while it has one.
- * 2. If two proofs cross, the connection dialled by the higher node id wins.
+ * 1. A node abandons its dial when it accepts a connection, and confirms no dial while it has one.
+ * 2. If two confirmations cross, the connection dialled by the higher node id wins.
  * 3. A connection is replaced only if the peer has restarted, or has counted a loss since.
  *
  * An older incarnation is refused only while a newer one is connected. Otherwise `PeerHistory`
@@ -78,7 +78,7 @@ export function decideAdmission(
     const isLostThere = side === 'acceptor' && hello.losses > connection.peerLosses
     if (!isLostThere) return { reason: 'duplicate', detail: 'already connected' }
   }
-  if (side === 'acceptor' && handshake?.isProofSent === true && ownNodeId > hello.nodeId) {
+  if (side === 'acceptor' && handshake?.hasConfirmed === true && ownNodeId > hello.nodeId) {
     const isSame = handshake.peer?.incarnation === hello.incarnation
     if (isSame) return { reason: 'duplicate', detail: 'the dial from the higher node id wins' }
   }

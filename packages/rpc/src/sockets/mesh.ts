@@ -4,7 +4,7 @@ import type { NodeIdentity } from '../transport-port.js'
 import { parseAddress } from './address.js'
 import { CLIENT_PATH, type DialDeps, type DialEvents, dial, PEER_PATH } from './dial.js'
 import { checkFrame } from './frame-checksum.js'
-import { Handshake, type HandshakeFailure, type OwnHello } from './handshake.js'
+import { Handshake, type HandshakeFailure } from './handshake.js'
 import type { Hello, Refusal } from './hello.js'
 import { type Connection, decideAdmission, decideHello, MeshPeer } from './mesh-peer.js'
 import type { MessageSocket } from './message-socket.js'
@@ -14,7 +14,6 @@ import type { ThrottledLog } from './throttled-log.js'
 interface MeshDeps extends SocketDeps, DialDeps {
   readonly identity: NodeIdentity
   readonly random: Random
-  readonly secret: string | undefined
 }
 
 /** Losing a connection that has lasted this long resets the backoff. */
@@ -88,7 +87,7 @@ export class Mesh {
     timer.cancel()
   }
 
-  ownHello(peerId: NodeId): OwnHello {
+  ownHello(peerId: NodeId): Hello {
     const { clusterId, nodeId, incarnation } = this.#deps.identity
     const losses = this.#peers.get(peerId)?.losses ?? 0
     const role = isClientId(nodeId) ? 'client' : 'node'
@@ -214,10 +213,9 @@ export class Mesh {
   }
 
   #handshake(peer: MeshPeer, socket: MessageSocket, beganMs: number): Handshake {
-    const { clock, secret, limits } = this.#deps
+    const { clock, limits } = this.#deps
     return new Handshake('dialler', socket, {
       clock,
-      secret,
       handshakeMs: limits.handshakeMs,
       ownHello: () => this.ownHello(peer.nodeId),
       decideHello: (hello) => this.decideHello(hello, peer.nodeId),
@@ -226,7 +224,7 @@ export class Mesh {
       onFailed: (failure) => {
         peer.handshake = undefined
         // The peer may have accepted the connection, so the next hello must report it as lost.
-        if ('proofSent' in failure && failure.proofSent) peer.losses++
+        if ('hasConfirmed' in failure && failure.hasConfirmed) peer.losses++
         logFailure(this.#deps.log, failure, { node: peer.nodeId, address: peer.address })
         this.#dialLater(peer, beganMs)
       },

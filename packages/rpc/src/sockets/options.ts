@@ -1,8 +1,8 @@
 import type { Socket } from 'node:net'
-import { type Clock, CordilleraError, type Logger, type Random, type Tls } from '@cordillera/base'
+import type { Clock, Logger, Random, Tls } from '@cordillera/base'
 import type { Authenticator } from '@cordillera/ranges'
 import type { TransportHandlers } from '../transport-port.js'
-import { type Address, parseAddress } from './address.js'
+import type { Address } from './address.js'
 import type { ClientToken } from './client-login.js'
 import type { ThrottledLog } from './throttled-log.js'
 
@@ -48,8 +48,6 @@ export interface WebSocketTransportOptions {
   readonly logger: Logger
   /** The `host:port` that other nodes dial, if it differs from `listen`. */
   readonly advertise?: string
-  /** Both ends of every connection must prove that they know this. It is never sent. */
-  readonly secret?: string
   /** Encrypts all connections. Nodes must then show a `node` certificate. */
   readonly tls?: Tls<Socket> | undefined
   /** With TLS, a guest without a `node` certificate may ask only these questions. */
@@ -67,12 +65,4 @@ export interface SocketDeps {
   readonly log: ThrottledLog
   readonly logger: Logger
   readonly handlers: TransportHandlers
-}
-
-export function checkOptions(options: WebSocketTransportOptions): void {
-  const { advertise, secret } = options
-  if (secret !== undefined && secret.length === 0) {
-    throw new CordilleraError('CONFIG_INVALID', { detail: 'the cluster secret is empty' })
-  }
-  if (advertise !== undefined) parseAddress(advertise)
 }

@@ -280,21 +280,6 @@ describe('a handshake', () => {
     await until(() => a.up.has(2) && b.up.has(1), 'both are up')
     expect([...a.warned('handshake-refused'), ...b.warned('handshake-refused')]).toEqual([])
   })
-
-  it('needs the same secret on both sides', async () => {
-    const a = (await member(1, { secret: 'open sesame' })).identify()
-    const same = (await member(2, { secret: 'open sesame' })).identify()
-    const other = (await member(3, { secret: 'open barley' })).identify()
-    const none = (await member(4)).identify()
-    for (const one of [same, other, none]) one.knows(a)
-    await until(() => same.up.has(1), 'the one that knows it is up')
-    for (const one of [other, none]) {
-      await until(() => one.warned('handshake-refused').length > 0, 'the others are refused')
-      expect(one.warned('handshake-refused')[0]).toMatchObject({ reason: 'secret', by: 'peer' })
-    }
-    expect(a.events).toEqual(['up 2/1'])
-    expect(JSON.stringify([a, same, other, none].map(({ lines }) => lines))).not.toContain('open ')
-  })
 })
 
 describe('a guest', () => {
@@ -310,9 +295,14 @@ describe('a guest', () => {
   })
 
   it('gets a coded error on failure', async () => {
-    const [a, b] = [await member(1), await member(2, { secret: 'x' })]
+    const [a, b] = [await member(1), await member(2, { limits: { handshakesMax: 1 } })]
+    const asked = new Promise<void>((resolve) => {
+      b.onGuest = () => new Promise(() => resolve())
+    })
+    a.transport.ask(b.address, Buffer.alloc(0), 5_000).catch(() => {})
+    await asked
     const refused = a.transport.ask(b.address, Buffer.alloc(0), 5_000)
-    await expect(refused).rejects.toMatchObject({ code: 'HANDSHAKE_REFUSED', details: { reason: 'secret' } })
+    await expect(refused).rejects.toMatchObject({ code: 'HANDSHAKE_REFUSED', details: { reason: 'overloaded' } })
     const c = await member(3)
     c.onGuest = async () => {
       throw new CordilleraError('JOIN_REFUSED', { detail: 'the cluster is founded' })
@@ -472,9 +462,8 @@ describe('startup', () => {
   })
   const invalid = expect.objectContaining({ code: 'CONFIG_INVALID' })
 
-  it('rejects an invalid address and an empty secret', () => {
+  it('rejects an invalid address', () => {
     expect(() => new WebSocketTransport(options({ advertise: 'nonsense' }))).toThrow(invalid)
-    expect(() => new WebSocketTransport(options({ secret: '' }))).toThrow(invalid)
   })
 
   it('reports a port that is in use', async () => {

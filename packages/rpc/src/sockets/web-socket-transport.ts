@@ -15,7 +15,6 @@ import { Listener } from './listener.js'
 import { logFailure, Mesh } from './mesh.js'
 import type { MessageSocket } from './message-socket.js'
 import {
-  checkOptions,
   defaultTransportLimits,
   type SocketDeps,
   type TransportLimits,
@@ -40,9 +39,9 @@ export class WebSocketTransport implements Transport {
   #closed: Promise<void> | undefined
   #guests = 0
 
-  /** Throws `CONFIG_INVALID` for an invalid address or an empty secret. */
+  /** Throws `CONFIG_INVALID` for an invalid address. */
   constructor(options: WebSocketTransportOptions) {
-    checkOptions(options)
+    if (options.advertise !== undefined) parseAddress(options.advertise)
     this.#options = options
     this.#limits = { ...defaultTransportLimits, ...options.limits }
     this.clientBudget = new ClientBudget(this.#limits.clientBytesMax, (run) => options.clock.defer(run))
@@ -65,8 +64,8 @@ export class WebSocketTransport implements Transport {
 
   identify(identity: NodeIdentity): void {
     assert(this.#deps !== undefined && this.#mesh === undefined, 'a transport is identified once, after its start')
-    const { secret, tls, token, random = new SeededRandom(randomInt(2 ** 47)) } = this.#options
-    this.#mesh = new Mesh({ ...this.#deps, identity, random, secret, tls, token })
+    const { tls, token, random = new SeededRandom(randomInt(2 ** 47)) } = this.#options
+    this.#mesh = new Mesh({ ...this.#deps, identity, random, tls, token })
     this.#clients = new ClientSockets(this.#deps, this.clientBudget)
     this.setPeers(this.#peers)
   }
@@ -89,8 +88,8 @@ export class WebSocketTransport implements Transport {
   async ask(address: string, body: Uint8Array, timeoutMs: number): Promise<Uint8Array> {
     if (this.#closed !== undefined) throw new CordilleraError('CLOSED')
     parseAddress(address)
-    const { clock, secret, tls, token } = this.#options
-    return askAsGuest({ address, body, timeoutMs, clock, tls, token, secret, aborts: this.#guestAborts })
+    const { clock, tls, token } = this.#options
+    return askAsGuest({ address, body, timeoutMs, clock, tls, token, aborts: this.#guestAborts })
   }
 
   loginOf(client: NodeId): Login | undefined {
@@ -113,7 +112,7 @@ export class WebSocketTransport implements Transport {
   }
 
   #onAccept(socket: MessageSocket, isClient: boolean, headers: IncomingHttpHeaders): void {
-    const { clock, secret, authenticator } = this.#options
+    const { clock, authenticator } = this.#options
     const address = socket.remote.replace(/:\d+$/, '')
     const credentials = { address, authorization: headers.authorization, certificate: socket.certificateName }
     const login = authenticator && new Login(authenticator, credentials)
@@ -124,7 +123,6 @@ export class WebSocketTransport implements Transport {
     }
     const handshake: Handshake = new Handshake('acceptor', socket, {
       clock,
-      secret,
       handshakeMs: this.#limits.handshakeMs,
       ownHello: (peer) => this.#mesh?.ownHello(peer?.nodeId ?? 0) ?? GUEST,
       decideHello: (hello) =>

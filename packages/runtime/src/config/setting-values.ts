@@ -16,7 +16,6 @@ export const startSettings = {
   tlsDir: optional('DIR', 'directory with the node certificate; see cert create', parsePath),
   auditWrites: toggle('with --tls-dir: log the key of every write'),
   insecure: toggle('listen beyond loopback without TLS'),
-  clusterSecretFile: optional('FILE', 'file with a shared secret for the peer port', parsePath),
   init: toggle('create a cluster; ignored if the directory has data'),
   initialNodes: optional('N', 'with --init: size of the new cluster (1)', integer(1, 100)),
   initialRanges: optional('N', 'number of ranges of a new cluster (1)', integer(1, 10_000)),
@@ -58,7 +57,6 @@ export const importSettings = {
   connect: optional('H:P,…', 'import into the cluster at these peer addresses', listOf(parseAddress)),
   tlsDir: clientTlsDir,
   tokenFile,
-  clusterSecretFile: startSettings.clusterSecretFile,
   bytesPerSecMax: optional('SIZE', 'copy at most this much a second, like 5MiB', parseSize),
 } as const
 

@@ -40,7 +40,6 @@ describe('precedence', () => {
       tlsDir: ['/certs', '/certs'],
       auditWrites: ['true', true],
       insecure: ['true', true],
-      clusterSecretFile: ['/secret', '/secret'],
       init: ['true', true],
       initialNodes: ['3', 3],
       initialRanges: ['1000', 1000],
@@ -213,17 +212,10 @@ describe('start', () => {
     ['not both', { data: '/d', tlsDir: '/s', insecure: true }],
     ['--tls-dir', { data: '/d', http: '0.0.0.0:7070' }],
     ['--tls-dir', { data: '/d', http: '[::]:7070' }],
-    ['--tls-dir', { data: '/d', peer: '127.evil.example:7100', clusterSecretFile: '/s' }],
+    ['--tls-dir', { data: '/d', peer: '127.evil.example:7100' }],
     ['start --tls-dir certs/node', { data: '/d', peer: '0.0.0.0:7100', advertise: '127.0.0.1:7100' }],
     ['cert create certs --host 10.0.0.1', { data: '/d', advertise: '10.0.0.1:7100' }],
   ])('mentions %s if the settings are incomplete or contradictory', (word, flags) => {
     expect(refusal(() => config(flags))).toContain(word)
-  })
-
-  it('needs no TLS behind a tunnel, if it has a secret and listens only on loopback', () => {
-    const flags = { data: '/d', advertise: 'db-1.example:7100', clusterSecretFile: '/s' }
-    expect(config(flags).advertise.host).toBe('db-1.example')
-    for (const port of ['http', 'peer'])
-      expect(refusal(() => config({ ...flags, [port]: '0.0.0.0:1' }))).toContain('TLS')
   })
 })

@@ -19,7 +19,6 @@ export interface StartConfig {
   readonly auditsWrites?: boolean
   /** True if other machines can reach the node without TLS. */
   readonly isInsecure?: boolean
-  readonly clusterSecretPath: string | undefined
   readonly founding: FoundingConfig
   readonly locality: string
   readonly sibling?: NodeConfig['sibling']
@@ -37,16 +36,14 @@ const INITIAL_RANGES = 1
 
 /** Throws `CONFIG_INVALID` if settings contradict each other. */
 export function startConfigOf(settings: SettingValues<typeof startSettings>): StartConfig {
-  const { data, http, httpHost = [], peer, advertise = peer, tlsDir, insecure, clusterSecretFile } = settings
+  const { data, http, httpHost = [], peer, advertise = peer, tlsDir, insecure } = settings
   if (data === undefined) throw invalidConfig('--data is missing; name a directory for the data')
   if (isUnspecified(advertise.host)) {
     throw invalidConfig(`other nodes cannot connect to ${advertise.host}; set a reachable address with --advertise`)
   }
   if (insecure && tlsDir !== undefined) throw invalidConfig('use --tls-dir or --insecure, not both')
   if (settings.auditWrites && tlsDir === undefined) throw invalidConfig('--audit-writes needs --tls-dir')
-  // Only a tunnel or proxy can reach a port on loopback. There, a secret is protection enough.
-  const isTunnelled = isLoopback(peer.host) && clusterSecretFile !== undefined
-  const exposed = (isTunnelled ? [http] : [advertise, http, peer]).find(({ host }) => !isLoopback(host))
+  const exposed = [advertise, http, peer].find(({ host }) => !isLoopback(host))
   if (exposed !== undefined && tlsDir === undefined && !insecure) throw tlsRequired(exposed)
   return {
     dataPath: resolve(data),
@@ -57,7 +54,6 @@ export function startConfigOf(settings: SettingValues<typeof startSettings>): St
     tlsPath: tlsDir === undefined ? undefined : resolve(tlsDir),
     ...(settings.auditWrites && { auditsWrites: true }),
     isInsecure: insecure && exposed !== undefined,
-    clusterSecretPath: clusterSecretFile === undefined ? undefined : resolve(clusterSecretFile),
     founding: foundingOf(settings, advertise),
     locality: settings.locality,
     diskReserveBytes: settings.diskReserveMiB * 2 ** 20,

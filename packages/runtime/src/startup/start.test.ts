@@ -27,7 +27,6 @@ async function config(changes: Partial<StartConfig> = {}): Promise<StartConfig> 
     httpHostNames: [],
     peer,
     advertise: peer,
-    clusterSecretPath: undefined,
     founding: { kind: 'init', nodes: 1, ranges: 4, evidence: 'none', listenMs: 0, addresses: [] },
     locality: '',
     diskReserveBytes: 0,

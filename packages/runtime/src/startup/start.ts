@@ -11,7 +11,6 @@ import {
 } from '@cordillera/rpc'
 import type { HttpServer } from '@cordillera/server'
 import type { SyncSample } from '@cordillera/storage'
-import { readClusterSecret } from '../config/cluster-secret.js'
 import { availableBytes, intentBytesMax, planMemory, valueBytesMax } from '../config/memory-plan.js'
 import { advertisedHttp, type StartConfig } from '../config/start-config.js'
 import type { DirectoryPin } from '../directory/directory-pin.js'
@@ -93,8 +92,6 @@ async function startOnce(
   const random = systemRandom()
   const advertise = formatAddress(config.advertise)
   const addresses = { http: formatAddress(config.http), peer: advertise, supervisorPid: siblings?.supervisorPid }
-  const secret =
-    config.clusterSecretPath === undefined ? {} : { secret: await readClusterSecret(config.clusterSecretPath) }
   const tls = await loadTls(config.tlsPath, { role: 'node', clock, logger })
   const authenticator = tls && new Authenticator({ clock, logger, hashToken, auditsWrites: config.auditsWrites })
   if (config.isInsecure)
@@ -132,7 +129,6 @@ async function startOnce(
     tls,
     authenticator,
     isClientQuestion: isGreeting,
-    ...secret,
     clock,
     random,
     logger,

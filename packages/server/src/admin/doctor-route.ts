@@ -20,7 +20,6 @@ export function doctorRoute({ gate, clock }: ServerDeps): ApiRoute {
 
 /** By the kind of an address's answer. The most specific advice comes first. */
 const JOIN_STEPS = Object.entries({
-  'wrong-secret': 'restart this node with the same --cluster-secret-file as',
   'needs-tls': 'restart this node with a copy of the --tls-dir of',
   'no-tls': 'use --tls-dir on all nodes or on none; it is missing at',
   'wrong-certificate': "fill this node's --tls-dir with valid certificates from the same CA as",
