@@ -497,7 +497,7 @@ export class CordilleraNode {
       this.#timers.push(everyTick(clock, INTENT_GOSSIP_MS, () => this.#intentGossip.broadcast()))
     this.#members.start()
     this.#timestamps.start()
-    this.#leaderPlacement.onStart()
+    this.#leaderPlacement.onNodeUp()
     logger.info('node-started', {
       clusterId,
       nodeId,
@@ -606,7 +606,7 @@ export class CordilleraNode {
     this.#replicas.stores.forgetPeer(node)
     this.#storeGossip.onLinkUp(node)
     this.#intentGossip.onLinkUp(node)
-    if (this.#phase === 'running') this.#leaderPlacement.onLinkUp(node)
+    if (this.#phase === 'running') this.#leaderPlacement.onNodeUp()
     else this.#announceDraining(node)
   }
 
@@ -632,7 +632,6 @@ export class CordilleraNode {
       this.#replicas.snapshotRate.bytesPerSec = settings.snapshotBytesPerSecMax
       this.#state.changes.limits = settings
     }
-    this.#leaderPlacement.onDriverHeard()
   }
 
   /** The oracle and the placement driver run on the leader of the system range. */

@@ -35,7 +35,7 @@ it('moves a leadership to the named node, if that is another voter', async () =>
 
 it('lets a stronger reason redirect a transfer, but not a weaker one', async () => {
   const { mover, replica, target } = await ledByFirst()
-  const reasons = ['balance', 'operator', 'leaving', 'draining', 'unhealthy'] as const
+  const reasons = ['operator', 'leaving', 'draining', 'unhealthy'] as const
   for (const [i, reason] of reasons.entries()) {
     const [node, other] = i % 2 === 0 ? [2, 3] : [3, 2]
     mover.move(replica, reason, node)

@@ -10,9 +10,8 @@ import type { Replica } from './replica.js'
  * - `draining`: the node is shutting down.
  * - `leaving`: the replica is about to be removed from its range.
  * - `operator`: an operator names the next leader.
- * - `balance`: this node leads more than its share.
  */
-const REASONS = ['unhealthy', 'draining', 'leaving', 'operator', 'balance'] as const
+const REASONS = ['unhealthy', 'draining', 'leaving', 'operator'] as const
 type MoveReason = (typeof REASONS)[number]
 
 interface Attempt {
