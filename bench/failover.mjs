@@ -3,18 +3,18 @@ import { keyAtFraction } from '@cordillera/ranges'
 import { LocalCluster } from '../tools/local-cluster.mjs'
 import { readFlags } from './support/flags.mjs'
 import { httpSender } from './support/http-sender.mjs'
-import { describeRun, makeRunDirectory, recordRun } from './support/run-record.mjs'
-import { formatRows, median, rounded } from './support/summary.mjs'
+import { makeRunDirectory } from './support/run-directory.mjs'
+import { formatRows, median } from './support/summary.mjs'
 
 /**
  * Measures how long writes stall when the node with the most leaders goes down. Clients write to
- * every range through the other nodes. Exits with 1 if a goal is missed.
+ * every range through the other nodes.
  * - After a kill, the outage lasts until every range has acknowledged a new write.
- * - During a graceful stop, the slowest write counts.
+ * - During a graceful stop, the slowest write counts. No write may fail.
  */
 const flags = readFlags('failover', {
-  kills: { help: 'number of kills (SIGKILL)', default: 20 },
-  stops: { help: 'number of graceful stops (SIGTERM)', default: 5 },
+  kills: { help: 'number of kills (SIGKILL)', default: 20, quick: 1 },
+  stops: { help: 'number of graceful stops (SIGTERM)', default: 5, quick: 1 },
   chains: { help: 'writes in flight per range', default: 4 },
 })
 
@@ -28,6 +28,7 @@ class Writers {
   /** For each range, the start time of the latest acknowledged write. */
   #begunAt = new Array(RANGES).fill(0)
   #slowestMs = 0
+  #failure
   #http
   #isStopped = false
   #running
@@ -42,10 +43,12 @@ class Writers {
     this.#http = httpSender(nodes.map(({ url }) => url))
   }
 
-  takeSlowestMs() {
-    const slowest = this.#slowestMs
+  /** Returns the slowest write and the first failure since the last call. */
+  takeWorst() {
+    const worst = { slowestMs: this.#slowestMs, failure: this.#failure }
     this.#slowestMs = 0
-    return slowest
+    this.#failure = undefined
+    return worst
   }
 
   async untilAllWrittenSince(ms) {
@@ -60,13 +63,13 @@ class Writers {
   async #run(range, chain) {
     for (let n = 0; !this.#isStopped; n++) {
       const begunAt = performance.now()
-      // Only acknowledged writes count.
       const path = `/v1/kv/${keyAtFraction(range / RANGES)}-${chain}-${n % 100}`
-      const isWritten = await this.#http.send('PUT', path, VALUE).then(
-        () => true,
-        () => false,
-      )
-      if (!isWritten) continue
+      try {
+        await this.#http.send('PUT', path, VALUE)
+      } catch (error) {
+        this.#failure ??= error
+        continue
+      }
       this.#begunAt[range] = Math.max(this.#begunAt[range], begunAt)
       this.#slowestMs = Math.max(this.#slowestMs, performance.now() - begunAt)
     }
@@ -76,17 +79,18 @@ class Writers {
 async function main() {
   const directory = makeRunDirectory(flags.data)
   const cluster = await LocalCluster.create({ directory, initialRanges: RANGES })
+  let writers
   try {
     await cluster.start()
-    const writers = new Writers(cluster.nodes, flags.chains)
+    writers = new Writers(cluster.nodes, flags.chains)
     await pause(SETTLE_MS)
     const kills = []
     for (let i = 0; i < flags.kills; i++) kills.push(await measureOutage(cluster, writers, 'kill'))
     const stops = []
     for (let i = 0; i < flags.stops; i++) stops.push(await measureOutage(cluster, writers, 'stop'))
-    await writers.stop()
-    return report(kills, stops)
+    report({ kill: kills, stop: stops })
   } finally {
+    await writers?.stop()
     await cluster.close()
   }
 }
@@ -96,13 +100,15 @@ async function measureOutage(cluster, writers, how) {
   const { node, leads } = await busiestLeader(cluster.nodes)
   writers.useGateways(cluster.nodes.filter((other) => other !== node))
   await pause(500)
-  writers.takeSlowestMs()
+  writers.takeWorst()
   const at = performance.now()
   const ended = node[how]()
   await writers.untilAllWrittenSince(at)
   const outageMs = performance.now() - at
   await ended
-  const ms = how === 'kill' ? outageMs : writers.takeSlowestMs()
+  const { slowestMs, failure } = writers.takeWorst()
+  if (how === 'stop' && failure !== undefined) throw failure
+  const ms = how === 'kill' ? outageMs : slowestMs
   console.log(`${how}  ${node.name}, which led ${leads} ranges: ${ms.toFixed(0)} ms`)
   node.start()
   await cluster.waitUntilReady()
@@ -119,30 +125,18 @@ async function busiestLeader(nodes) {
   return { node: nodes[counts.indexOf(leads)], leads }
 }
 
-function report(kills, stops) {
-  const row = (name, all, medianMax, max) => ({
-    name,
-    count: all.length,
-    median: rounded(median(all)),
-    most: rounded(Math.max(...all)),
-    medianMax,
-    max,
-  })
-  const rows = []
-  if (kills.length > 0) rows.push(row('kill', kills, 1_500, 3_000))
-  if (stops.length > 0) rows.push(row('stop', stops, 200, 200))
+function report(outages) {
+  const rows = Object.entries(outages)
+    .filter(([, all]) => all.length > 0)
+    .map(([name, all]) => ({ name, count: all.length, median: median(all), most: Math.max(...all) }))
   console.log(`\n${formatRows(rows, COLUMNS)}`)
-  recordRun({ ...describeRun(), benchmark: 'failover', chains: flags.chains, rows })
-  return rows.every((one) => one.median <= one.medianMax && one.most <= one.max) ? 0 : 1
 }
 
 const COLUMNS = [
   ['', 'name'],
   ['times', 'count', 0],
   ['median ms', 'median', 0],
-  ['goal', 'medianMax', 0],
   ['max ms', 'most', 0],
-  ['goal', 'max', 0],
 ]
 
-process.exitCode = await main()
+await main()

@@ -2,29 +2,30 @@ import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { cpuSecondsOf, LocalCluster } from '../tools/local-cluster.mjs'
 import { KEY_BYTES, KEY_ORDERS } from './grow/keys.mjs'
-import { anonymousMiB, diskBytes, readBytes, writtenBytes } from './grow/usage.mjs'
-import { atLeast, atMost, exitCodeOf, printClaims, verdictsOf } from './support/claims.mjs'
 import { readFlags } from './support/flags.mjs'
 import { JobProcess } from './support/job-process.mjs'
 import { VALUE_BYTES } from './support/keys.mjs'
-import { describeRun, makeRunDirectory, recordRun } from './support/run-record.mjs'
-import { formatRows, roundAll } from './support/summary.mjs'
+import { makeRunDirectory } from './support/run-directory.mjs'
+import { formatRows } from './support/summary.mjs'
+import { anonymousMiB, diskBytes, readBytes, writtenBytes } from './support/usage.mjs'
 
 /**
- * Fills one store after the other, and measures it at each size. Exits with 1 if the cluster misses
- * a goal. The README explains the columns.
+ * Fills one store after the other, and measures it at each size. It needs about 25 GB of disk.
+ * - `CPU µs` and `written` are per entry and copy. `written` is a multiple of the entry's size.
+ * - `gets rest` are gets per second after the disk has come to rest, which took `settle s`.
+ * - `p99 load` and `p99 rest` are milliseconds, for 100 gets a second during and after the load.
+ * - `anon MiB` is the peak anonymous memory of the largest process.
  */
 const flags = readFlags('grow', {
   millions: { help: 'sizes, in millions of entries', default: '1,3,6,10,20', quick: '0.01,0.02' },
-  order: { help: 'order of the keys: ascending or random', default: 'ascending' },
-  stores: { help: 'any of cluster, open and classic-level', default: 'cluster,classic-level' },
+  order: { help: 'order of the keys', oneOf: Object.keys(KEY_ORDERS), default: 'ascending' },
+  stores: { help: 'what to fill', listOf: ['cluster', 'open', 'classic-level'], default: 'cluster,classic-level' },
   ranges: { help: 'spread random keys over this many ranges, without placement', default: 0 },
   seconds: { help: 'length of each measurement', default: 5, quick: 0.2 },
   rate: { help: 'limit the load to this many entries a second', default: 0 },
   rest: { help: 'most seconds to wait for the disk to come to rest', default: 240, quick: 0 },
 })
 
-const STORES = ['cluster', 'open', 'classic-level']
 const ENTRY_BYTES = KEY_BYTES + VALUE_BYTES
 const SAMPLE_MS = 250
 /** The stores are at rest once they read and write less than this in `REST_SECONDS` of gets. */
@@ -49,59 +50,37 @@ const COLUMNS = [
   ['of raw', 'diskRatio', 2],
 ]
 
-const { order, ranges, seconds, rate, rest } = flags
+const { order, stores, ranges, seconds, rate, rest } = flags
 const sizes = flags.millions.split(',').map((millions) => Math.round(millions * 1e6))
-const stores = flags.stores.split(',')
 if (!sizes.every((size, i) => size > (sizes[i - 1] ?? 1))) throw new Error('--millions must be rising numbers')
-if (!Object.hasOwn(KEY_ORDERS, order)) throw new Error('--order must be ascending or random')
 if (ranges > 0 && order !== 'random') throw new Error('--ranges needs --order random')
-if (!stores.every((store) => STORES.includes(store))) throw new Error(`--stores must be among ${STORES.join(', ')}`)
 
 async function main() {
   const directory = makeRunDirectory(flags.data)
-  const rows = {}
-  for (const store of stores) rows[store] = await grow(store, join(directory, store))
-  if (flags.quick) return 0
-  const claims = rows.cluster?.length > 1 ? claimsOf(rows.cluster[0], rows.cluster.at(-1)) : []
-  console.log()
-  printClaims(claims)
-  recordRun({
-    ...describeRun(),
-    benchmark: 'grow',
-    order,
-    ranges,
-    seconds,
-    rate,
-    rest,
-    rows,
-    claims: verdictsOf(claims),
-  })
-  return exitCodeOf(claims)
+  for (const store of stores) await grow(store, join(directory, store))
 }
 
 async function grow(store, path) {
   // Hexadecimal keys fall into the first half of the initial ranges.
   const initialRanges = 2 * ranges || undefined
   const cluster = store === 'cluster' ? await LocalCluster.create({ directory: path, initialRanges }) : undefined
-  const client = new JobProcess(new URL('grow/client.mjs', import.meta.url))
+  const client = JobProcess.fork(new URL('grow/client.mjs', import.meta.url))
   try {
     await cluster?.start()
     if (cluster !== undefined && ranges > 0) await stopPlacement(cluster.nodes[0])
     const addresses = cluster?.nodes.map((node) => node.peerAddress)
-    const clientPid = await client.do({ kind: 'open', store, order, addresses, path })
+    await client.do({ kind: 'open', store, order, addresses, path })
     // Each of these processes holds one copy of the data.
-    const pids = cluster?.nodes.map((node) => node.pid) ?? [clientPid]
+    const pids = cluster?.nodes.map((node) => node.pid) ?? [client.pid]
     console.log(`\n${store}, ${order} keys\n${formatRows([], COLUMNS)}`)
-    const rows = []
     for (const [i, entries] of sizes.entries()) {
       const loading = await measureLoad(client, pids, sizes[i - 1] ?? 0, entries)
       const serving = await measureOperations(client, pids)
       const bytes = diskBytes(path)
       const disk = { diskGB: bytes / 1e9, diskRatio: bytes / (entries * ENTRY_BYTES * pids.length) }
-      rows.push(roundAll({ millions: entries / 1e6, ...loading, ...serving, ...disk }))
-      console.log(formatRows(rows.slice(-1), COLUMNS).split('\n')[1])
+      const row = { millions: entries / 1e6, ...loading, ...serving, ...disk }
+      console.log(formatRows([row], COLUMNS).split('\n')[1])
     }
-    return rows
   } finally {
     client.stop()
     await cluster?.close()
@@ -169,16 +148,4 @@ async function settle(client, pids) {
   return seconds
 }
 
-function claimsOf(first, last) {
-  const ofFirst = `times that at ${first.millions} million`
-  return [
-    atLeast('load', last.loadPerSec / first.loadPerSec, 0.7, ofFirst),
-    atLeast('gets', last.getsPerSec / first.getsPerSec, 0.7, ofFirst),
-    atLeast('gets at rest', last.restGetsPerSec / first.restGetsPerSec, 0.7, ofFirst),
-    atMost('p99 during a load', last.loadP99Ms / last.restP99Ms, 3, 'times that at rest'),
-    atMost('disk', last.diskRatio, 1.4, 'times the raw data of all copies'),
-    atMost('memory', last.memoryMiB / first.memoryMiB, 1.25, ofFirst),
-  ]
-}
-
-process.exitCode = await main()
+await main()

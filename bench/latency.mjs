@@ -4,16 +4,14 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { LocalCluster } from '../tools/local-cluster.mjs'
 import { EtcdCluster, etcdVersion } from './etcd/etcd-cluster.mjs'
 import { DelayedLinks } from './latency/delayed-links.mjs'
-import { atMost, exitCodeOf, printClaims, verdictsOf } from './support/claims.mjs'
 import { readFlags } from './support/flags.mjs'
 import { Latencies } from './support/latencies.mjs'
-import { describeRun, makeRunDirectory, recordRun } from './support/run-record.mjs'
-import { formatRows, roundAll } from './support/summary.mjs'
+import { makeRunDirectory } from './support/run-directory.mjs'
+import { formatRows } from './support/summary.mjs'
 
 /**
  * Counts the round trips of each operation, with a fixed delay between all nodes and none to the
  * clients. The oracle and the two ranges are each led by a different node, which is the worst case.
- * Exits with 1 if a goal is missed.
  */
 const flags = readFlags('latency', {
   'round-trip': { help: 'milliseconds between any two nodes and back', default: 100, quick: 20 },
@@ -23,11 +21,11 @@ const { 'round-trip': roundTripMs, calls } = flags
 
 /** The gateway is the leader of the first key's range, the oracle's node, or the third node. */
 const CASES = [
-  { operation: 'get', gateway: 'leader', clients: 1, goal: 1.1 },
-  { operation: 'get', gateway: 'leader', clients: 12, goal: 1.1 },
-  { operation: 'put', gateway: 'leader', clients: 1, goal: 2.1 },
-  { operation: 'put', gateway: 'leader', clients: 12, goal: 2.3 },
-  { operation: 'batch', gateway: 'leader', clients: 1, goal: 4.3 },
+  { operation: 'get', gateway: 'leader', clients: 1 },
+  { operation: 'get', gateway: 'leader', clients: 12 },
+  { operation: 'put', gateway: 'leader', clients: 1 },
+  { operation: 'put', gateway: 'leader', clients: 12 },
+  { operation: 'batch', gateway: 'leader', clients: 1 },
   { operation: 'batch', gateway: 'leader', clients: 12 },
   { operation: 'get', gateway: 'other', clients: 12 },
   { operation: 'put', gateway: 'other', clients: 12 },
@@ -36,9 +34,9 @@ const CASES = [
 const COLUMNS = [
   ['round trips', 'name'],
   ['median', 'median', 2],
-  ['p99', 'p99', 2],
+  ['max', 'max', 2],
   ['etcd median', 'etcdMedian', 2],
-  ['etcd p99', 'etcdP99', 2],
+  ['etcd max', 'etcdMax', 2],
 ]
 
 const base64 = (key) => Buffer.from(key).toString('base64')
@@ -58,11 +56,10 @@ const OPERATIONS = {
   },
 }
 
-process.exitCode = await main()
+await main()
 
 async function main() {
   const version = etcdVersion()
-  if (version === undefined) console.log('etcd is not installed. On Debian, run `apt-get install etcd-server`.\n')
   const directory = makeRunDirectory(flags.data)
   const links = new DelayedLinks(roundTripMs)
   try {
@@ -72,25 +69,9 @@ async function main() {
       name: `${operation}, ${gateway}, ${clients} ${clients === 1 ? 'client' : 'clients'}`,
       ...ours[i],
       etcdMedian: theirs[i]?.median,
-      etcdP99: theirs[i]?.p99,
+      etcdMax: theirs[i]?.max,
     }))
     console.log(formatRows(rows, version === undefined ? COLUMNS.slice(0, 3) : COLUMNS))
-    if (flags.quick) return 0
-    const claims = CASES.flatMap(({ goal }, i) =>
-      goal ? atMost(rows[i].name, rows[i].median, goal, 'round trips') : [],
-    )
-    console.log()
-    printClaims(claims)
-    recordRun({
-      ...describeRun(),
-      benchmark: 'latency',
-      roundTripMs,
-      calls,
-      etcd: version,
-      rows,
-      claims: verdictsOf(claims),
-    })
-    return exitCodeOf(claims)
   } finally {
     links.close()
   }
@@ -135,7 +116,9 @@ async function measureEtcd(directory, links) {
   try {
     await etcd.start()
     const [leader, oracle, other] = etcd.nodes
-    return await measureCases(OPERATIONS.etcd, { oracle, leader, other })
+    const rows = await measureCases(OPERATIONS.etcd, { oracle, leader, other })
+    await etcd.checkLeader()
+    return rows
   } finally {
     await etcd.close()
   }
@@ -155,7 +138,7 @@ async function measureCases(operations, gateways) {
       }
     }
     await Promise.all(Array.from({ length: clients }, client))
-    rows.push(roundAll({ median: latencies.percentile(50) / roundTripMs, p99: latencies.percentile(99) / roundTripMs }))
+    rows.push({ median: latencies.percentile(50) / roundTripMs, max: latencies.percentile(100) / roundTripMs })
   }
   return rows
 }

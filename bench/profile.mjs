@@ -1,90 +1,63 @@
 import { LocalCluster, unbundledBin } from '../tools/local-cluster.mjs'
-import { NativeClient } from './native/native-client.mjs'
 import { Profiler } from './profile/profiler.mjs'
 import { selfTimes } from './profile/self-times.mjs'
 import { readFlags } from './support/flags.mjs'
-import { fill, measure } from './support/measure.mjs'
-import { makeRunDirectory } from './support/run-record.mjs'
+import { clientLoad, dataSet, fillOverHttp, httpLoad, openConnectClient } from './support/loads.mjs'
+import { makeRunDirectory } from './support/run-directory.mjs'
 
 /**
  * Records a CPU profile of each node under load. Prints the combined self times by package and by
  * function, in microseconds per request.
+ * - Samples use wall-clock time, so on busy cores a system call includes other processes' time.
+ * - The profile omits V8's helper threads, and understates garbage collection. Use `perf` for them.
+ * - Most costs are per batch, so they depend on the number of operations in flight.
  */
 const flags = readFlags('profile', {
-  method: { help: 'put or get; with --native also scan, batch, spread', default: 'put' },
+  method: { help: 'the operation', oneOf: ['put', 'get', 'scan', 'batch', 'spread'], default: 'put' },
+  connect: { help: 'use connect() instead of HTTP, which has only put and get', default: false },
   connections: { help: 'operations in flight', default: 64 },
-  target: { help: 'send to "one" node or to "all"', default: 'one' },
-  native: { help: 'use connect() instead of HTTP', default: false },
-  seconds: { help: 'length of the profile', default: 6 },
-  keys: { help: 'number of keys', default: 20_000 },
+  target: { help: 'nodes that get HTTP requests', oneOf: ['one', 'all'], default: 'one' },
+  seconds: { help: 'length of the profile', default: 6, quick: 1 },
+  warmup: { help: 'seconds of load before the profile', default: 20, quick: 0.5 },
+  keys: { help: 'number of keys', default: 20_000, quick: 1_000 },
   top: { help: 'number of functions to print', default: 40 },
-  node: { help: 'profile only this node (0 is the target)' },
+  node: { help: 'profile only this node', oneOf: ['0', '1', '2'] },
 })
-
-const WARMUP_SECONDS = 4
+const { method, connections, target, seconds } = flags
+if (!flags.connect && !['put', 'get'].includes(method)) throw new Error(`--method ${method} needs --connect`)
 
 async function main() {
   const directory = makeRunDirectory(flags.data)
   const cluster = await LocalCluster.create({ directory, bin: unbundledBin, runtimeFlags: ['--inspect=127.0.0.1:0'] })
+  const { nodes } = cluster
+  const data = dataSet(flags.keys)
+  const load = flags.connect
+    ? clientLoad({ operation: method, inFlight: connections })
+    : httpLoad({ method: method.toUpperCase(), connections, target, data })
+  let client
   try {
     await cluster.start()
-    const nodes = flags.node === undefined ? cluster.nodes : cluster.nodes.slice(Number(flags.node)).slice(0, 1)
-    const load = await (flags.native ? nativeLoad(cluster) : httpLoad(cluster))
-    const profilers = await Promise.all(nodes.map(Profiler.of))
-    /** @type {Promise<unknown[]> | undefined} */
+    if (flags.connect) client = await openConnectClient(nodes, data)
+    else await fillOverHttp(cluster, data)
+    const profilers = await Promise.all((flags.node === undefined ? nodes : [nodes[flags.node]]).map(Profiler.of))
     let profiles
-    const figures = await load((/** @type {string} */ kind) => {
-      if (kind === 'opened') for (const one of profilers) one.start()
-      else profiles = Promise.all(profilers.map((one) => one.stop()))
-    })
+    const onWindow = (edge) => {
+      profiles = Promise.all(profilers.map((one) => (edge === 'opened' ? one.start() : one.stop())))
+    }
+    const figures = await load.run({ nodes, client }, { leadInSeconds: flags.warmup, seconds, onWindow })
     report(figures, await profiles)
     for (const one of profilers) one.close()
   } finally {
+    client?.stop()
     await cluster.close()
   }
 }
 
-/** Writes all keys and returns a function that runs the measurement. */
-async function httpLoad(cluster) {
-  const job = {
-    method: flags.method.toUpperCase(),
-    connections: flags.connections,
-    keys: flags.keys,
-    kind: 'hex',
-    seconds: flags.seconds,
-    warmupSeconds: WARMUP_SECONDS,
-    urls: (flags.target === 'one' ? cluster.nodes.slice(0, 1) : cluster.nodes).map(({ url }) => url),
-  }
-  await fill({ ...job, urls: cluster.nodes.map(({ url }) => url), connections: 64 })
-  return async (onWindow) => {
-    const { requestsPerSec, cpuMicrosPerRequest } = await measure(job, cluster.nodes, onWindow)
-    return { perSecond: requestsPerSec, cpuMicros: cpuMicrosPerRequest }
-  }
-}
-
-async function nativeLoad(cluster) {
-  const client = new NativeClient()
-  await client.do({
-    kind: 'open',
-    addresses: cluster.nodes.map((node) => node.peerAddress),
-    count: flags.keys,
-  })
-  const job = { kind: 'measure', operation: flags.method, chains: flags.connections, warmupSeconds: 0 }
-  await client.do({ ...job, seconds: WARMUP_SECONDS })
-  return async (onWindow) => {
-    onWindow('opened')
-    const { perSecond, cpuMicros } = await client.measure({ ...job, seconds: flags.seconds }, cluster.nodes)
-    onWindow('closed')
-    client.stop()
-    return { perSecond, cpuMicros }
-  }
-}
-
-function report({ perSecond, cpuMicros }, profiles) {
-  const requests = perSecond * flags.seconds
+function report({ perSec, cpuMicros }, profiles) {
+  const requests = perSec * seconds
   const { byPackage, byFunction, byCaller } = selfTimes(profiles)
   const perRequest = (micros) => (micros / requests).toFixed(2).padStart(8)
-  console.log(`${perSecond.toFixed(0)} req/s, ${cpuMicros.toFixed(0)} µs of CPU per request\n`)
+  console.log(`${perSec.toFixed(0)} req/s, ${cpuMicros.toFixed(0)} µs of CPU per request\n`)
   console.log('µs/req   package')
   for (const [name, micros] of byPackage) console.log(`${perRequest(micros)} ${name}`)
   console.log('\nµs/req   function')

@@ -1,28 +1,30 @@
-import { writeFileSync } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
 import { parseMetrics } from '../tools/local-cluster.mjs'
-import { EtcdCluster, etcdVersion } from './etcd/etcd-cluster.mjs'
-import { CHART_URL, drawChart } from './scale/chart.mjs'
 import { CpuGroups } from './scale/cpu-groups.mjs'
 import { GrowingCluster } from './scale/growing-cluster.mjs'
-import { latestRows } from './scale/results.mjs'
 import { readFlags } from './support/flags.mjs'
 import { JobProcess } from './support/job-process.mjs'
-import { describeRun, makeRunDirectory, recordRun } from './support/run-record.mjs'
-import { formatRows, reportErrors, roundAll } from './support/summary.mjs'
+import { makeRunDirectory } from './support/run-directory.mjs'
+import { formatRows } from './support/summary.mjs'
 
 /**
  * Measures how throughput grows with machines. Each node gets a fraction of a core, so that nine of
  * them fit on one host. For each workload, a new cluster with default settings grows through the
  * sizes under load. The requests in flight are the same at every size, because larger batches would
- * look like scaling. A recorded run also redraws the chart of the guide. Exits with 1 if a request
- * fails.
+ * look like scaling.
+ *
+ * The gains mean little: under such quotas, even independent clusters do not scale. Use
+ * `--endpoints` to measure real machines. Exits with 1, and without a table, if a request fails.
  */
 const flags = readFlags('scale', {
   sizes: { help: 'numbers of nodes', default: '3,6,9', quick: '3,4' },
-  workloads: { help: 'put, read (95 % gets) or transaction', default: 'put,read,transaction', quick: 'put' },
-  via: { help: 'connect (for etcd: gRPC) or http', default: 'connect,http' },
-  systems: { help: 'cordillera or etcd', default: 'cordillera,etcd', quick: 'cordillera' },
+  workloads: {
+    help: 'read is 95 % gets',
+    listOf: ['put', 'read', 'transaction'],
+    default: 'put,read,transaction',
+    quick: 'put',
+  },
+  via: { help: 'how to send', listOf: ['connect', 'http'], default: 'connect,http' },
   cores: { help: 'cores per node', default: 0.15, quick: 0.3 },
   'in-flight': { help: 'calls in flight; a quarter as many transactions', default: 1_200, quick: 200 },
   connections: { help: 'HTTP connections', default: 1_200, quick: 24 },
@@ -54,9 +56,7 @@ const COLUMNS = [
   ['% of each quota', 'utilizations'],
 ]
 
-const workloads = choices('workloads', ['put', 'read', 'transaction'])
-const transports = choices('via', ['connect', 'http'])
-const systems = choices('systems', ['cordillera', 'etcd'])
+const { workloads, via: transports } = flags
 const layout = flags.layout?.split('/').map((set) => [...set].map(Number))
 const sizes = layout === undefined ? flags.sizes.split(',').map(Number) : [Math.max(...layout.flat())]
 if (!sizes.every((size, i) => Number.isInteger(size) && size > (sizes[i - 1] ?? 0))) {
@@ -64,13 +64,9 @@ if (!sizes.every((size, i) => Number.isInteger(size) && size > (sizes[i - 1] ?? 
 }
 if (layout !== undefined && flags.endpoints !== undefined) throw new Error('--layout cannot be used with --endpoints')
 
-const client = new JobProcess(new URL('scale/client.mjs', import.meta.url))
+const client = JobProcess.fork(new URL('scale/client.mjs', import.meta.url))
 const groups = new CpuGroups()
 const rows = []
-const run = describeRun()
-// An interrupted run keeps its rows. Other exit handlers remove nodes, control groups and data.
-process.setMaxListeners(0).on('exit', report)
-for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => process.exit(1))
 
 try {
   if (flags.endpoints !== undefined) await loadEndpoints(flags.endpoints.split(','))
@@ -78,50 +74,23 @@ try {
 } finally {
   client.stop()
 }
-process.exitCode = reportErrors(rows)
-
-function report() {
-  if (rows.length === 0) return
-  const printable = rows.map((row) => ({ ...row, utilizations: row.utilizations.join(' ') }))
-  console.log(`\n${formatRows(printable, COLUMNS)}`)
-  if (flags.quick || flags.endpoints !== undefined) return
-  const {
-    cores: coresPerNode,
-    'in-flight': inFlight,
-    'head-start': headStart,
-    connections,
-    keys,
-    warm,
-    seconds,
-  } = flags
-  const options = { coresPerNode, inFlight, connections, keys, warm, headStart, seconds, layout: flags.layout }
-  recordRun({ ...run, benchmark: 'scale', ...options, rows })
-  writeFileSync(CHART_URL, drawChart([...latestRows().values()]))
-}
-
-function choices(name, allowed) {
-  const chosen = flags[name].split(',')
-  if (chosen.every((one) => allowed.includes(one))) return chosen
-  throw new Error(`--${name} must be a list of ${allowed.join(', ')}`)
-}
+const failed = rows.filter(({ errors }) => errors !== undefined)
+for (const { name, errors } of failed) console.log(`FAILED  ${name}: ${JSON.stringify(errors)}`)
+if (failed.length > 0) process.exitCode = 1
+else console.log(`\n${formatRows(rows, COLUMNS)}`)
 
 async function loadLocalNodes() {
-  const hasEtcd = systems.includes('etcd') && layout === undefined
-  if (hasEtcd && etcdVersion() === undefined) {
-    throw new Error('etcd is not installed. Run `apt-get install etcd-server`, or use --systems cordillera.')
-  }
   groups.limit(client.pid, Number.POSITIVE_INFINITY)
-  if (systems.includes('cordillera')) for (const workload of workloads) await growCordillera(workload)
-  if (hasEtcd) for (const size of sizes) await loadEtcd(size)
+  for (const workload of workloads) await grow(workload)
 }
 
-async function growCordillera(workload) {
+async function grow(workload) {
   const cluster = new GrowingCluster(makeRunDirectory(flags.data))
-  const target = { system: 'cordillera', nodes: cluster.nodes, cores: flags.cores }
+  const target = { nodes: cluster.nodes, cores: flags.cores }
   try {
     await cluster.growTo(sizes[0])
     if (layout !== undefined) await cluster.arrange(layout)
-    await open(target, [cluster.nodes[0].peerAddress])
+    await open([cluster.nodes[0].peerAddress])
     await warmUp(target, workload, transports[0])
     let former
     for (const size of sizes) {
@@ -135,7 +104,7 @@ async function growCordillera(workload) {
         row.ranges = row.layout.length - 1
         if (via !== transports[0]) continue
         const lowest = former && lowestPerSec / former.perSec
-        Object.assign(row, roundAll({ settledSec, lowest, errors: sumErrors([row.errors, errors]) }))
+        Object.assign(row, { settledSec, lowest, errors: sumErrors([row.errors, errors]) })
       }
       former = rows.at(-transports.length)
       if (transports.length > 1) await startLoad(target, workload, transports[0])
@@ -181,35 +150,16 @@ async function growAndSettle(cluster, size) {
   return { lowestPerSec, settledSec, errors: sumErrors(samples.map(({ errors }) => errors)) }
 }
 
-/** Every member of etcd is a voter, so there is nothing to settle. */
-async function loadEtcd(size) {
-  const etcd = await EtcdCluster.create({ directory: makeRunDirectory(flags.data), nodes: size })
-  try {
-    await etcd.start()
-    const target = { system: 'etcd', nodes: etcd.nodes, cores: flags.cores }
-    await open(target, [etcd.nodes[0].url])
-    for (const workload of workloads) {
-      for (const via of transports) {
-        await warmUp(target, workload, via)
-        await measure(target, workload, via)
-      }
-    }
-    await client.do({ kind: 'close' })
-  } finally {
-    await etcd.close()
-  }
-}
-
 /** Writes `--keys` keys that start with `bench/`, and leaves them behind. */
 async function loadEndpoints(urls) {
   const cpuSecondsAt = async (url) => {
     const metrics = parseMetrics(await (await fetch(`${url}/metrics`)).text())
     return metrics.get('process_cpu_seconds_total')
   }
-  const target = { system: 'cordillera', nodes: urls.map((url) => ({ url, cpuSeconds: () => cpuSecondsAt(url) })) }
+  const target = { nodes: urls.map((url) => ({ url, cpuSeconds: () => cpuSecondsAt(url) })) }
   const { nodes } = JSON.parse(await (await fetch(`${urls[0]}/v1/admin/nodes`)).text())
   const addresses = nodes.map(({ peerAddress }) => peerAddress)
-  await open(target, addresses, 'bench/')
+  await open(addresses, 'bench/')
   for (const workload of workloads) {
     for (const via of transports) {
       await startLoad(target, workload, via)
@@ -220,13 +170,13 @@ async function loadEndpoints(urls) {
   await client.do({ kind: 'close' })
 }
 
-async function open({ system }, addresses, prefix = '') {
-  await client.do({ kind: 'open', system, addresses })
+async function open(addresses, prefix = '') {
+  await client.do({ kind: 'open', addresses })
   await client.do({ kind: 'fill', prefix, count: flags.keys })
 }
 
-function startLoad({ system, nodes }, workload, via, inFlight = inFlightOf(workload, via)) {
-  return client.do({ kind: 'start', system, urls: nodes.map(({ url }) => url), workload, via, inFlight })
+function startLoad({ nodes }, workload, via, inFlight = inFlightOf(workload, via)) {
+  return client.do({ kind: 'start', urls: nodes.map(({ url }) => url), workload, via, inFlight })
 }
 
 function inFlightOf(workload, via) {
@@ -237,18 +187,16 @@ function inFlightOf(workload, via) {
 
 /** Lifts the limits until V8 has compiled the hot paths, and leaves the full load running. */
 async function warmUp(target, workload, via) {
-  if (target.system === 'cordillera') {
-    for (const { pid } of target.nodes) groups.limit(pid, Number.POSITIVE_INFINITY)
-    await startLoad(target, workload, via, WARM_UP_IN_FLIGHT)
-    await pause(flags.warm * 1_000)
-  }
+  for (const { pid } of target.nodes) groups.limit(pid, Number.POSITIVE_INFINITY)
+  await startLoad(target, workload, via, WARM_UP_IN_FLIGHT)
+  await pause(flags.warm * 1_000)
   for (const { pid } of target.nodes) groups.limit(pid, flags.cores)
   await startLoad(target, workload, via)
   await pause(SAMPLE_SECONDS * 1_000)
 }
 
 /** Adds a row for the running load. Without a limit, utilizations are shares of one core. */
-async function measure({ system, nodes, cores = 1 }, workload, via) {
+async function measure({ nodes, cores = 1 }, workload, via) {
   const readCpu = () => Promise.all(nodes.map((node) => node.cpuSeconds()))
   const [before] = await Promise.all([readCpu(), client.do({ kind: 'sample' })])
   await pause(flags.seconds * 1_000)
@@ -256,10 +204,9 @@ async function measure({ system, nodes, cores = 1 }, workload, via) {
   const { operations, seconds, p99Ms, clientCores, errors } = sample
   const used = after.map((total, i) => total - before[i])
   const perSec = operations / seconds
-  const smallest = rows.find((row) => row.system === system && row.workload === workload && row.via === via)
-  const row = roundAll({
-    name: `${system} ${workload} ${via} ${nodes.length}`,
-    system,
+  const smallest = rows.find((row) => row.workload === workload && row.via === via)
+  const row = {
+    name: `${workload} ${via} ${nodes.length}`,
     workload,
     via,
     nodes: nodes.length,
@@ -268,11 +215,11 @@ async function measure({ system, nodes, cores = 1 }, workload, via) {
     p99Ms,
     cpuMicros: (used.reduce((a, b) => a + b) / operations) * 1e6,
     clientCores,
-    utilizations: used.map((cpu) => Math.round((100 * cpu) / seconds / cores)),
+    utilizations: used.map((cpu) => Math.round((100 * cpu) / seconds / cores)).join(' '),
     errors: sumErrors([errors]),
-  })
+  }
   rows.push(row)
-  console.log(`${row.name}: ${row.perSec} ops/s, p99 ${row.p99Ms} ms, ${row.utilizations.join(' ')} %`)
+  console.log(`measured ${row.name}`)
   return row
 }
 

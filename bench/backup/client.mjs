@@ -26,7 +26,6 @@ serveJobs({
     noise = job.values === 'hex' ? Buffer.from(random.toString('hex')) : random
     db = connect(job.addresses, { valueEncoding: 'buffer' })
     await db.open()
-    return process.pid
   },
 
   async load({ from, to }) {

@@ -3,42 +3,21 @@ import { once } from 'node:events'
 import { closeSync, openSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
-import { cpuSecondsOf, freePorts, LocalCluster } from '../../tools/local-cluster.mjs'
-import { makeRunDirectory } from '../support/run-record.mjs'
+import { cpuSecondsOf, freePorts } from '../../tools/local-cluster.mjs'
 
-/** Returns undefined if etcd is not installed. */
+/** If etcd is not installed, says so and returns undefined. */
 export function etcdVersion() {
   try {
     return /etcd Version: (\S+)/.exec(execFileSync('etcd', ['--version']).toString())?.[1]
   } catch {
+    console.log('etcd is not installed, so Cordillera runs alone. See bench/README.md.\n')
     return undefined
-  }
-}
-
-/**
- * Runs `compare` while three Cordillera nodes and three etcd nodes are up on the same disk. Returns
- * its result as the exit code.
- */
-export async function besideEtcd({ data, initialRanges = undefined }, compare) {
-  const version = etcdVersion()
-  if (version === undefined) {
-    console.error('etcd is not installed. On Debian, run `apt-get install etcd-server`.')
-    return 1
-  }
-  const directory = makeRunDirectory(data)
-  const cluster = await LocalCluster.create({ directory, initialRanges })
-  const etcd = await EtcdCluster.create({ directory })
-  try {
-    await Promise.all([cluster.start(), etcd.start()])
-    return await compare({ cluster, etcd, version })
-  } finally {
-    await Promise.all([cluster.close(), etcd.close()])
   }
 }
 
 const START_TIMEOUT_MS = 30_000
 
-/** etcd nodes on loopback, with default settings. */
+/** Three etcd nodes on loopback, with default settings. */
 export class EtcdCluster {
   constructor(nodes) {
     /** After {@link start}, the first node is the leader. */
@@ -46,7 +25,8 @@ export class EtcdCluster {
   }
 
   /** `advertisedPort` can put a proxy in front of a node's peer port. */
-  static async create({ directory, nodes: count = 3, advertisedPort = (port) => port }) {
+  static async create({ directory, advertisedPort = (port) => port }) {
+    const count = 3
     const ports = await freePorts(2 * count)
     const advertised = await Promise.all(Array.from({ length: count }, (_, i) => advertisedPort(ports[2 * i + 1])))
     const place = (i) => ({
@@ -73,6 +53,12 @@ export class EtcdCluster {
       if (performance.now() > deadlineMs) throw new Error(`etcd did not start\n${this.nodes[0].log()}`)
       await pause(100)
     }
+  }
+
+  /** Throws if the first node no longer leads, because etcd would have been at a disadvantage. */
+  async checkLeader() {
+    const status = await this.nodes[0].status()
+    if (status === undefined || !leads(status)) throw new Error('etcd changed its leader. Repeat on a quieter machine.')
   }
 
   close() {
@@ -110,7 +96,8 @@ class EtcdProcess {
     this.#child = spawn('etcd', flags, { stdio: ['ignore', output, output] })
     closeSync(output)
     this.#exited = once(this.#child, 'exit')
-    process.once('exit', () => this.#child.kill('SIGKILL'))
+    // This must run before the handler that deletes the data.
+    process.prependOnceListener('exit', () => this.#child.kill('SIGKILL'))
   }
 
   async status() {
@@ -123,10 +110,6 @@ class EtcdProcess {
     }
   }
 
-  get pid() {
-    return this.#child.pid
-  }
-
   cpuSeconds() {
     return cpuSecondsOf(this.#child.pid)
   }
@@ -136,7 +119,7 @@ class EtcdProcess {
   }
 
   kill() {
-    this.#child.kill('SIGKILL')
+    this.#child?.kill('SIGKILL')
     return this.#exited
   }
 }

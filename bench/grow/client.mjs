@@ -35,7 +35,6 @@ serveJobs({
     await db.open()
     await writeBatch(0, 1)
     loaded = 1
-    return process.pid
   },
 
   async load({ entries, rate }) {

@@ -1,7 +1,8 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import autocannon from 'autocannon'
+import { connect } from 'cordillera'
 import { serveJobs } from '../support/job-process.mjs'
-import { KEY_KINDS, VALUE_BYTES } from '../support/keys.mjs'
+import { anyOf, KEY_KINDS, VALUE_BYTES } from '../support/keys.mjs'
 import { Latencies } from '../support/latencies.mjs'
 
 /**
@@ -18,60 +19,25 @@ let keys
 let stopLoad = async () => {}
 let window = newWindow()
 
-const STORES = {
-  async cordillera(addresses) {
-    const { connect } = await import('cordillera')
-    const db = connect(addresses, { valueEncoding: 'buffer' })
-    return {
-      get: (key) => db.get(key),
-      put: (key, value) => db.put(key, value),
-      swap: (a, b) =>
-        db.transaction(async (tx) => {
-          const [first, second] = await tx.getMany([a, b])
-          await Promise.all([tx.put(a, second), tx.put(b, first)])
-        }),
-      close: () => db.close(),
-    }
-  },
-
-  async etcd(hosts) {
-    const { Etcd3 } = await import('etcd3')
-    const client = new Etcd3({ hosts })
-    return {
-      get: (key) => client.kv.range({ key: Buffer.from(key) }),
-      put: (key, value) => client.kv.put({ key: Buffer.from(key), value }),
-      async swap(...both) {
-        for (let isDone = false; !isDone; ) {
-          const answers = await Promise.all(both.map((key) => client.kv.range({ key: Buffer.from(key) })))
-          const entries = answers.map(({ kvs }) => kvs[0])
-          const compare = entries.map(({ key, mod_revision }) => ({
-            key,
-            mod_revision,
-            target: /** @type {const} */ ('Mod'),
-            result: /** @type {const} */ ('Equal'),
-          }))
-          const success = entries.map(({ key }, i) => ({ request_put: { key, value: entries[1 - i].value } }))
-          isDone = (await client.kv.txn({ compare, success })).succeeded
-        }
-      },
-      close: () => client.close(),
-    }
-  },
+function openStore(addresses) {
+  const db = connect(addresses, { valueEncoding: 'buffer' })
+  return {
+    get: (key) => db.get(key),
+    put: (key, value) => db.put(key, value),
+    swap: (a, b) =>
+      db.transaction(async (tx) => {
+        const [first, second] = await tx.getMany([a, b])
+        await Promise.all([tx.put(a, second), tx.put(b, first)])
+      }),
+    close: () => db.close(),
+  }
 }
 
 /** The same calls as HTTP requests. Autocannon cannot use an answer, so `swap` only writes. */
 const REQUESTS = {
-  cordillera: {
-    get: (key) => ({ method: 'GET', path: `/v1/kv/${key}` }),
-    put: (key, body) => ({ method: 'PUT', path: `/v1/kv/${key}`, body }),
-    swap: (...both) => post('/v1/batch', { ops: both.map((key) => ({ op: 'put', key, value: `${anyOf(VALUES)}` })) }),
-  },
-  etcd: {
-    get: (key) => post('/v3/kv/range', { key: btoa(key) }),
-    put: (key, value) => post('/v3/kv/put', etcdEntry(key, value)),
-    swap: (...both) =>
-      post('/v3/kv/txn', { success: both.map((key) => ({ requestPut: etcdEntry(key, anyOf(VALUES)) })) }),
-  },
+  get: (key) => ({ method: 'GET', path: `/v1/kv/${key}` }),
+  put: (key, body) => ({ method: 'PUT', path: `/v1/kv/${key}`, body }),
+  swap: (...both) => post('/v1/batch', { ops: both.map((key) => ({ op: 'put', key, value: `${anyOf(VALUES)}` })) }),
 }
 
 const WORKLOADS = {
@@ -84,8 +50,8 @@ const WORKLOADS = {
 }
 
 serveJobs({
-  async open({ system, addresses }) {
-    store = await STORES[system](addresses)
+  open({ addresses }) {
+    store = openStore(addresses)
   },
 
   async close() {
@@ -149,8 +115,8 @@ function startCalls({ workload, inFlight }) {
   }
 }
 
-function startRequests({ system, urls, workload, inFlight }) {
-  const next = () => WORKLOADS[workload](REQUESTS[system])
+function startRequests({ urls, workload, inFlight }) {
+  const next = () => WORKLOADS[workload](REQUESTS)
   const load = autocannon({
     url: urls,
     connections: inFlight,
@@ -172,12 +138,4 @@ function startRequests({ system, urls, workload, inFlight }) {
 
 function post(path, body) {
   return { method: 'POST', path, headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) }
-}
-
-function etcdEntry(key, value) {
-  return { key: btoa(key), value: value.toString('base64') }
-}
-
-function anyOf(items) {
-  return items[Math.floor(Math.random() * items.length)]
 }

@@ -1,16 +1,18 @@
 import { parseArgs } from 'node:util'
-import { DATA_PATH } from './run-record.mjs'
+import { DATA_PATH } from './run-directory.mjs'
 
 /**
  * Parses a benchmark's command line. `--help` prints the options and exits.
  *
  * Each option is `{ help, default, quick }`, and has the type of its default. `--quick` switches to
- * the `quick` defaults. Positional arguments are allowed, and required, if `usage` ends with "…".
+ * the `quick` defaults. An option with `oneOf` takes one of those words, and one with `listOf`
+ * becomes an array of them. Positional arguments are allowed, and required, if `usage` ends
+ * with "…".
  */
 export function readFlags(usage, options, args = process.argv.slice(2)) {
   const all = Object.entries({ ...options, data: { help: 'data directory, on a real disk', default: DATA_PATH } })
   if (all.some(([, { quick }]) => quick !== undefined)) {
-    all.push(['quick', { help: 'run a smoke test and record nothing', default: false }])
+    all.push(['quick', { help: 'run a smoke test, whose figures mean nothing', default: false }])
   }
   const types = all.map(([name, option]) => [name, { type: option.default === false ? 'boolean' : 'string' }])
   const allowPositionals = usage.endsWith('…')
@@ -27,12 +29,24 @@ export function readFlags(usage, options, args = process.argv.slice(2)) {
   const flags = { positionals }
   for (const [name, option] of all) {
     const value = values[name] ?? (values.quick ? option.quick : undefined) ?? option.default
-    flags[name] = typeof option.default === 'number' ? Number(value) : value
-    if (Number.isNaN(flags[name])) throw new Error(`--${name} must be a number, not "${value}"`)
+    flags[name] = parseValue(name, option, value)
   }
   return flags
 }
 
-function helpLine([name, { help, default: value = false }]) {
-  return `  --${name.padEnd(15)}${help}${value === false ? '' : ` (default: ${value})`}`
+function parseValue(name, { default: usual, oneOf, listOf }, value) {
+  if (typeof usual === 'number') {
+    if (!(Number(value) >= 0)) throw new Error(`--${name} must be a number, not "${value}"`)
+    return Number(value)
+  }
+  const allowed = oneOf ?? listOf
+  if (allowed === undefined || value === undefined) return value
+  const words = listOf === undefined ? [value] : value.split(',').filter((word) => word !== '')
+  if (!words.every((word) => allowed.includes(word))) throw new Error(`--${name} takes only ${allowed.join(', ')}`)
+  return listOf === undefined ? value : words
+}
+
+function helpLine([name, { help, default: value, oneOf, listOf }]) {
+  const choices = oneOf ? `: ${oneOf.join(' or ')}` : listOf ? `: any of ${listOf.join(',')}` : ''
+  return `  --${name.padEnd(15)}${help}${choices}${value ? ` (default: ${value})` : ''}`
 }

@@ -19,3 +19,11 @@ test('accepts positional arguments only if the usage has them', () => {
   expect(readFlags('name DIR…', options, ['a', 'b']).positionals).toEqual(['a', 'b'])
   expect(() => read('a')).toThrow()
 })
+
+test('refuses a word that is not among the choices', () => {
+  const choices = { via: { listOf: ['a', 'b'], default: '' }, order: { oneOf: ['up', 'down'], default: 'up' } }
+  expect(readFlags('name', choices, [])).toMatchObject({ via: [], order: 'up' })
+  expect(readFlags('name', choices, ['--via', 'b,a']).via).toEqual(['b', 'a'])
+  expect(() => readFlags('name', choices, ['--via', 'a,c'])).toThrow('--via takes only a, b')
+  expect(() => readFlags('name', choices, ['--order', 'up,down'])).toThrow('--order takes only')
+})

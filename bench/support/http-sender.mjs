@@ -21,5 +21,5 @@ export function httpSender(urls) {
       sent.end(body)
     })
   }
-  return { send, close: () => agent.destroy() }
+  return { send }
 }

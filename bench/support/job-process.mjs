@@ -1,31 +1,53 @@
-import { fork } from 'node:child_process'
+import { spawn } from 'node:child_process'
+import { writeSync } from 'node:fs'
+import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
+import { cpuSecondsOf } from '../../tools/local-cluster.mjs'
 
-/** A child process that runs one job at a time and exits with its parent. */
+const ANSWERS_FD = 3
+
+/**
+ * A child process that runs one job at a time, and exits when its input ends.
+ *
+ * A job is a line of JSON on its standard input. It answers on file descriptor 3, with any number
+ * of `{ event }` lines, and then `{ result }` or `{ failed }`.
+ */
 export class JobProcess {
   #child
+  #lines
 
   /** `script` must call {@link serveJobs}. */
-  constructor(script) {
-    this.#child = fork(fileURLToPath(script))
+  static fork(script) {
+    return new JobProcess(process.execPath, [fileURLToPath(script)])
+  }
+
+  constructor(command, args = []) {
+    this.#child = spawn(command, args, { stdio: ['pipe', 'inherit', 'inherit', 'pipe'] })
+    // `do` reports a child that has exited.
+    this.#child.stdin.on('error', () => {})
+    const input = /** @type {import('node:stream').Readable} */ (this.#child.stdio[ANSWERS_FD])
+    this.#lines = createInterface({ input })[Symbol.asyncIterator]()
   }
 
   get pid() {
     return this.#child.pid
   }
 
+  cpuSeconds() {
+    return cpuSecondsOf(this.#child.pid)
+  }
+
   /** Resolves to the job's result. Rejects if the job throws or the process exits. */
-  do(job) {
-    return new Promise((resolve, reject) => {
-      const onExit = (code) => reject(new Error(`the client exited with ${code}`))
-      this.#child.once('exit', onExit)
-      this.#child.once('message', ({ result, failed }) => {
-        this.#child.off('exit', onExit)
-        if (failed === undefined) resolve(result)
-        else reject(new Error(failed))
-      })
-      this.#child.send(job)
-    })
+  async do(job, onEvent = (_event) => {}) {
+    this.#child.stdin.write(`${JSON.stringify(job)}\n`)
+    for (;;) {
+      const { done, value } = await this.#lines.next()
+      if (done) throw new Error(`The client exited during the job "${job.kind}".`)
+      const { event, result, failed } = JSON.parse(value)
+      if (failed !== undefined) throw new Error(failed)
+      if (event === undefined) return result
+      onEvent(event)
+    }
   }
 
   stop() {
@@ -33,14 +55,17 @@ export class JobProcess {
   }
 }
 
-/** Runs in the child. `jobs` maps each kind of job to its function. */
+/** Runs in the child. `jobs` maps each kind of job to a function of the job and `sendEvent`. */
 export function serveJobs(jobs) {
-  process.on('message', async ({ kind, ...job }) => {
-    try {
-      process.send({ result: await jobs[kind](job) })
-    } catch (error) {
-      process.send({ failed: error.stack })
-    }
-  })
-  process.on('disconnect', () => process.exit(0))
+  const send = (message) => writeSync(ANSWERS_FD, `${JSON.stringify(message)}\n`)
+  createInterface({ input: process.stdin })
+    .on('close', () => process.exit(0))
+    .on('line', async (line) => {
+      const { kind, ...job } = JSON.parse(line)
+      try {
+        send({ result: await jobs[kind](job, (event) => send({ event })) })
+      } catch (error) {
+        send({ failed: error.stack })
+      }
+    })
 }

@@ -14,25 +14,30 @@ export const KEY_KINDS = {
 }
 
 export const VALUE_BYTES = 256
-const VALUES = 1024
+
+/** The values do not compress. */
+export function randomValues() {
+  return Array.from({ length: 1_024 }, () => randomBytes(VALUE_BYTES))
+}
+
+export function anyOf(items) {
+  return items[Math.floor(Math.random() * items.length)]
+}
 
 /**
- * Builds one request per key, shuffles them, and divides them among the connections. This happens
- * up front so that it does not affect the measurement.
+ * Builds one request per key, and divides them among the connections. This happens up front so that
+ * it does not affect the measurement.
  */
-export function dealRequests({ method, kind, keys, connections, keyspace = undefined, api = 'kv' }) {
-  const values = method === 'PUT' ? Array.from({ length: VALUES }, () => randomBytes(VALUE_BYTES)) : []
-  const requests = Array.from({ length: keys }, (_, i) =>
-    APIS[api](method, KEY_KINDS[kind](i), values[i % VALUES], keyspace),
-  )
-  shuffle(requests)
+export function dealRequests({ method, keys, values, connections, api = 'cordillera' }) {
+  if (keys.length < connections) throw new Error('Use at least as many --keys as connections.')
+  const requests = keys.map((key, i) => APIS[api](method, key, values[i % values.length]))
   return Array.from({ length: connections }, (_, n) => requests.filter((_, i) => i % connections === n))
 }
 
-/** Request builders for Cordillera and for the JSON gateway of etcd 3.4. */
+/** Request builders for Cordillera and for the JSON gateway of etcd. */
 const APIS = {
-  kv: (method, key, value, keyspace) => {
-    const path = `/v1/kv/${key}${keyspace === undefined ? '' : `?keyspace=${keyspace}`}`
+  cordillera: (method, key, value) => {
+    const path = `/v1/kv/${key}`
     return method === 'PUT' ? { method, path, body: value } : { method, path }
   },
   etcd: (method, key, value) => {
@@ -40,13 +45,4 @@ const APIS = {
     const body = method === 'PUT' ? { key: base64, value: value.toString('base64') } : { key: base64 }
     return { method: 'POST', path: `/v3/kv/${method === 'PUT' ? 'put' : 'range'}`, body: JSON.stringify(body) }
   },
-}
-
-function shuffle(items) {
-  for (let i = items.length - 1; i > 0; i--) {
-    const j = Math.floor(Math.random() * (i + 1))
-    const item = items[i]
-    items[i] = items[j]
-    items[j] = item
-  }
 }

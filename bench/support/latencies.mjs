@@ -1,4 +1,5 @@
 import { createHistogram } from 'node:perf_hooks'
+import { setTimeout as pause } from 'node:timers/promises'
 
 /** A histogram with three significant digits. Autocannon's own has whole milliseconds. */
 export class Latencies {
@@ -15,5 +16,28 @@ export class Latencies {
   /** Returns milliseconds, or 0 if there are no samples. */
   percentile(percent) {
     return this.#micros.percentile(percent) / 1000
+  }
+}
+
+/** Counts the operations that end after a lead-in, and within the given time. */
+export class MeasuringWindow {
+  hasClosed = false
+  #latencies = new Latencies()
+  #endsAt = 0
+
+  /** Goes by the clock, because a busy client's timer is late and would lengthen the window. */
+  record(ms) {
+    if (performance.now() < this.#endsAt) this.#latencies.record(ms)
+  }
+
+  async run({ leadInSeconds, seconds }, sendEvent) {
+    await pause(leadInSeconds * 1_000)
+    sendEvent('opened')
+    this.#endsAt = performance.now() + seconds * 1_000
+    await pause(seconds * 1_000)
+    sendEvent('closed')
+    this.hasClosed = true
+    const latencies = this.#latencies
+    return { operations: latencies.count, p50Ms: latencies.percentile(50), p99Ms: latencies.percentile(99) }
   }
 }

@@ -20,7 +20,7 @@ import { watchMutants } from './watch.mjs'
  *
  * @typedef {object} Mutant
  * @property {string} name
- * @property {string} row the failure it causes, numbered as in test/README.md, or the broken rule
+ * @property {string} row the failure it causes, as numbered in test/CATALOGUE.md, or a broken rule
  * @property {string} file
  * @property {string} find text that occurs exactly once in `file`
  * @property {string} put its replacement

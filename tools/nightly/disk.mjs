@@ -10,7 +10,7 @@ import { LocalCluster } from '../local-cluster.mjs'
 import { injectIntoLog, SmallDisk, whyNoTracing } from './disk-faults.mjs'
 
 /**
- * Tests the disk failures of test/README.md (22 to 26) on real processes.
+ * Tests the disk failures of test/CATALOGUE.md (22 to 26) on real processes.
  *
  * Usage, after a build: `node tools/nightly/disk.mjs [NUMBER…] [--strict]`
  *

@@ -17,7 +17,7 @@ import { History, kindOf, textOf } from './history.mjs'
 import { Backup, HttpWatch, OpenConsole } from './observers.mjs'
 import { dataWorkloads, OUTAGE, placementWorkloads } from './workloads.mjs'
 
-/** `npm run soak -- [--minutes 60] [--seed N]`. See "The soak" in `test/README.md`. */
+/** `npm run soak -- [--minutes 60] [--seed N]`. See "The soak" in `test/CATALOGUE.md`. */
 const { values: flags } = parseArgs({ options: { minutes: { type: 'string' }, seed: { type: 'string' } } })
 const [minutes, seed] = [Number(flags.minutes ?? 60), Number(flags.seed ?? randomInt(1e6))]
 if (!(minutes > 0) || !Number.isSafeInteger(seed) || process.getuid?.() !== 0) {

@@ -18,7 +18,7 @@ function openingOf(name: string): string {
     .join(' ')
 }
 
-/** Each of these must be cited by a script. Failures are numbered as in test/README.md. */
+/** Each of these must be cited by a script. Failures are numbered as in test/CATALOGUE.md. */
 const subjects = [
   ...[7, 8].map((figure) => `Figure ${figure} of the paper`),
   ...['5.2', '5.3', '5.4.1', '5.4.2', '6'].map((section) => `paper ${section}`),

@@ -20,4 +20,3 @@ export {
   UPGRADE_STEPS,
 } from './seed-options.js'
 export { shrink } from './shrink.js'
-export { simulateScaleOut } from './workloads/scale-out.js'

@@ -7,7 +7,7 @@ import { turnsOfNode } from '../testing/turns-of-node.js'
 
 /**
  * Partial partitions in which all nodes stay connected through others (failures 7 and 41 in
- * test/README.md). Every range must accept writes through every node.
+ * test/CATALOGUE.md). Every range must accept writes through every node.
  */
 const RANGES = 6
 const KEYS = Array.from({ length: RANGES }, (_, i) => `${keyspacePrefix('default')}${keyAtFraction(i / RANGES)}key`)

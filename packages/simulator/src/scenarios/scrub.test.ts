@@ -7,7 +7,7 @@ import type { SimulatedNode } from '../environment/simulated-node.js'
 import { turnsOfNode } from '../testing/turns-of-node.js'
 
 /**
- * A state database silently loses rows (failure 28 in test/README.md). The scrub quarantines the
+ * A state database silently loses rows (failure 28 in test/CATALOGUE.md). The scrub quarantines the
  * replica that differs from the majority, and the cluster replaces it.
  */
 const RANGES = 3

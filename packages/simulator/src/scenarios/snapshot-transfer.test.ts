@@ -4,7 +4,7 @@ import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import { turnsOfNode } from '../testing/turns-of-node.js'
 
-/** Heartbeats must never wait for a whole snapshot (failure 31 in test/README.md). */
+/** Heartbeats must never wait for a whole snapshot (failure 31 in test/CATALOGUE.md). */
 const RANGES = 4
 const VALUE_BYTES = 100 << 10
 const VALUES = 80

@@ -6,7 +6,7 @@ import type { SimulatedNode } from '../environment/simulated-node.js'
 import { turnsOfNode } from '../testing/turns-of-node.js'
 
 /**
- * Slow, stalled and full disks (failures 23 and 24 in test/README.md). Writes continue while a
+ * Slow, stalled and full disks (failures 23 and 24 in test/CATALOGUE.md). Writes continue while a
  * quorum is healthy. Leaderships leave a bad store and return when it recovers, without flapping.
  */
 const RANGES = 6

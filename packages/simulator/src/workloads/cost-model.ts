@@ -1,7 +1,7 @@
 /**
- * The CPU time of a node's work, in milliseconds of a whole core. The figures are fitted to the
- * recorded runs of `npm run bench -- scale`, and include garbage collection and flushes. A node
- * there shares its caches with eight others, so batches cost more than on a machine of its own.
+ * The CPU time of a node's work, in milliseconds of a whole core, including garbage collection and
+ * flushes. The figures are rough ones from small, crowded nodes. They give placement a plausible
+ * load to act on, and predict no throughput.
  */
 export const COSTS = {
   /** Timers and heartbeats, per second. */
@@ -14,7 +14,7 @@ export const COSTS = {
   exchange: 0.3,
 }
 
-/** The benchmark's limit for each node. */
+/** Each node's share of a core. */
 export const CORES = 0.15
 /** A rested node runs at full speed until it has used the quota of one scheduler period. */
 export const BURST_MS = 15

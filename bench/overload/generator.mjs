@@ -1,5 +1,5 @@
-import { randomBytes } from 'node:crypto'
-import { Latencies } from '../latencies.mjs'
+import { anyOf, randomValues, VALUE_BYTES } from '../support/keys.mjs'
+import { Latencies } from '../support/latencies.mjs'
 import { PutConnection } from './put-connection.mjs'
 
 /**
@@ -20,24 +20,19 @@ class Generator {
   #dueMs = 0
   #busy = 0
 
-  constructor({ addresses, connections, keys, valueBytes }, onConnected) {
+  constructor({ addresses, connections, keys }, onConnected) {
     let missing = connections
     this.#paths = keys.map((key) => `/v1/kv/${key}`)
-    this.#values = Array.from({ length: VALUES }, () => randomBytes(valueBytes))
+    this.#values = randomValues()
     this.#connections = Array.from({ length: connections }, (_, i) => {
       return new PutConnection({
         ...addresses[i % addresses.length],
-        valueBytes,
+        valueBytes: VALUE_BYTES,
         onConnected: () => --missing === 0 && onConnected(),
         onAnswer: (connection, status, head) => this.#onAnswer(connection, status, head),
       })
     })
     this.#idle.push(...this.#connections)
-  }
-
-  /** The number of acknowledged writes in each phase. */
-  get acknowledged() {
-    return this.#phases.map(({ latencies }) => latencies.count)
   }
 
   /** Starts a phase. Without `perSec`, it runs as a closed loop. */
@@ -58,7 +53,7 @@ class Generator {
       if (phase === undefined || this.#dueMs > nowMs) return
       const connection = this.#idle.shift()
       connection.tag = { phase, dueMs: this.#dueMs }
-      connection.put(oneOf(this.#paths), oneOf(this.#values))
+      connection.put(anyOf(this.#paths), anyOf(this.#values))
       this.#busy++
       this.#dueMs += phase.periodMs
     }
@@ -113,10 +108,8 @@ class Generator {
   }
 }
 
-const VALUES = 1024
 /** Longer than a node's default request timeout. */
 const FINISH_MS = 15_000
-const PROGRESS_MS = 100
 
 function count({ failures }, kind) {
   failures[kind] = (failures[kind] ?? 0) + 1
@@ -126,10 +119,6 @@ function count({ failures }, kind) {
 function describe(status, head) {
   const lacksRetryAfter = (status === 429 || status === 503) && !/^retry-after:/im.test(head)
   return lacksRetryAfter ? `${status} without Retry-After` : `${status}`
-}
-
-function oneOf(items) {
-  return items[Math.floor(Math.random() * items.length)]
 }
 
 function figuresOf({ beginMs, endMs, latencies, maxMs, failures }) {
@@ -150,7 +139,6 @@ process.on('message', async ({ kind, ...message }) => {
     case 'open':
       generator = new Generator(/** @type {any} */ (message), () => process.send({ kind: 'opened' }))
       setInterval(() => generator.pump(), 1)
-      setInterval(() => process.send({ kind: 'progress', acknowledged: generator.acknowledged }), PROGRESS_MS)
       break
     case 'begin':
       generator.begin(message)

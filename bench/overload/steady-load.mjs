@@ -1,19 +1,16 @@
 import { fork } from 'node:child_process'
-import { setTimeout as pause } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
-import { KEY_KINDS } from '../keys.mjs'
+import { KEY_KINDS } from '../support/keys.mjs'
 
-/** Runs `generator.mjs` in a child process, while the caller operates on the cluster. */
+/** Runs `generator.mjs` in a child process. */
 const GENERATOR = fileURLToPath(new URL('generator.mjs', import.meta.url))
 
 export class SteadyLoad {
   #child
   #phases = []
-  #acknowledged = []
-  #failure
   #finished
 
-  /** @param options `addresses` of the gateways, `connections`, `keys`, `valueBytes` */
+  /** @param options `addresses` of the gateways, `connections`, `keys` */
   static async open(options) {
     const load = new SteadyLoad()
     await load.#open(options)
@@ -24,22 +21,6 @@ export class SteadyLoad {
   begin(phase, perSec) {
     this.#phases.push(phase)
     this.#child.send({ kind: 'begin', perSec })
-  }
-
-  /** The number of acknowledged writes in the current phase. */
-  get acknowledged() {
-    return this.#acknowledged[this.#phases.length - 1] ?? 0
-  }
-
-  async untilAcknowledged(writes, timeoutSeconds) {
-    const deadlineMs = performance.now() + timeoutSeconds * 1000
-    while (this.acknowledged < writes) {
-      if (this.#failure !== undefined) throw this.#failure
-      if (performance.now() > deadlineMs) {
-        throw new Error(`${this.acknowledged} of ${writes} writes are acknowledged after ${timeoutSeconds} s`)
-      }
-      await pause(20)
-    }
   }
 
   /** Stops the load and returns the results by phase name. */
@@ -58,15 +39,14 @@ export class SteadyLoad {
     this.#child = child
     return new Promise((resolve, reject) => {
       this.#finished = new Promise((done, failed) => {
-        child.on('message', (/** @type {any} */ { kind, acknowledged, figures }) => {
+        child.on('message', (/** @type {any} */ { kind, figures }) => {
           if (kind === 'opened') resolve(undefined)
-          else if (kind === 'progress') this.#acknowledged = acknowledged
           else done(figures)
         })
         child.once('exit', (code) => {
-          this.#failure = new Error(`the load generator exited with ${code}`)
-          reject(this.#failure)
-          failed(this.#failure)
+          const failure = new Error(`the load generator exited with ${code}`)
+          reject(failure)
+          failed(failure)
         })
       })
       this.#finished.catch(() => {}) // finish() reports the error.

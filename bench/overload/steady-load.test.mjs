@@ -5,6 +5,7 @@ import { SteadyLoad } from './steady-load.mjs'
 
 let server
 let load
+let received = 0
 afterEach(() => {
   load?.kill()
   server?.closeAllConnections()
@@ -13,12 +14,18 @@ afterEach(() => {
 
 async function open(onRequest, connections = 2) {
   server = createServer((request, response) => {
+    received++
     request.resume()
     request.on('end', () => onRequest(request, response))
   })
   await new Promise((done) => server.listen(0, '127.0.0.1', done))
   const addresses = [{ host: '127.0.0.1', port: server.address().port }]
-  load = await SteadyLoad.open({ addresses, connections, keys: 100, valueBytes: 1024 })
+  load = await SteadyLoad.open({ addresses, connections, keys: 100 })
+}
+
+function untilMoreRequests(count) {
+  const total = received + count
+  return expect.poll(() => received, { timeout: 20_000 }).toBeGreaterThanOrEqual(total)
 }
 
 const written = (response) => response.writeHead(204, { etag: '"1"' }).end()
@@ -45,11 +52,11 @@ test('latency counts from the time a write was due', async () => {
 test('writes belong to the phase in which they were due, and keep its rate', async () => {
   await open((_request, response) => written(response))
   load.begin('slow', 100)
-  await load.untilAcknowledged(20, 20)
+  await untilMoreRequests(20)
   load.begin('fast', 400)
-  await load.untilAcknowledged(100, 20)
+  await untilMoreRequests(100)
   load.begin('closed')
-  await load.untilAcknowledged(500, 20)
+  await untilMoreRequests(500)
   const figures = await load.finish()
   expect([...figures.keys()]).toEqual(['slow', 'fast', 'closed'])
   for (const [phase, perSec] of Object.entries({ slow: 100, fast: 400 })) {
@@ -68,7 +75,7 @@ test('a backlog is sent in the next phase but counts for the phase that stalled'
   await pause(300)
   answer = written
   for (const response of stalled) written(response)
-  await load.untilAcknowledged(50, 20)
+  await untilMoreRequests(50)
   const figures = await load.finish()
   for (const [phase, perSec] of Object.entries({ stall: 100, after: 400 })) {
     const { writes, seconds, failures } = figures.get(phase)
@@ -87,9 +94,9 @@ test('refusals and broken connections count as failures, and the load continues'
     else written(response)
   })
   load.begin('bad', 200)
-  await load.untilAcknowledged(20, 20)
+  await untilMoreRequests(20)
   load.begin('good', 200)
-  await load.untilAcknowledged(20, 20)
+  await untilMoreRequests(20)
   const figures = await load.finish()
   expect(figures.get('bad').failures).toEqual({ 503: 1, '429 without Retry-After': 1, broken: 1 })
   expect(figures.get('good').failures).toEqual({})
@@ -102,10 +109,10 @@ test('sends well-formed requests', async () => {
     written(response)
   })
   load.begin('one', 100)
-  await load.untilAcknowledged(3, 20)
+  await untilMoreRequests(3)
   await load.finish()
   expect(seen[0].method).toBe('PUT')
   expect(seen[0].url).toMatch(/^\/v1\/kv\/[0-9a-z]{32}$/)
-  expect(seen[0].headers['content-length']).toBe('1024')
+  expect(seen[0].headers['content-length']).toBe('256')
   expect(seen[0].headers.host).toBe(`127.0.0.1:${server.address().port}`)
 })
