@@ -4,13 +4,15 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { CLIENT_IDS_FROM, type Clock, type LogFields, type Logger } from '@cordillera/base'
 import type { NodeIdentity } from '@cordillera/rpc'
-import { WebSocketTransport } from '@cordillera/rpc'
+import { loadWebSocketTransport } from '@cordillera/rpc'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { WebSocket } from 'ws'
 import { eventually } from './support/eventually.js'
 import { exchange } from './support/http-client.js'
 import { afterTest } from './support/scratch.js'
 import { UnharmedNode } from './support/unharmed-node.js'
+
+const WebSocketTransport = await loadWebSocketTransport()
 
 /** Bad input on the peer port closes the connection, writes nothing, and does not harm the node. */
 const node = new UnharmedNode()

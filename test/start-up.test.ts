@@ -17,7 +17,8 @@ test('open() loads only the core of the bundle', async () => {
   expect(err).toBe('')
   const { files, builtIn, isSame }: { files: string[]; builtIn: string[]; isSame: boolean } = JSON.parse(out)
   expect(isSame, 'import and require share one copy').toBe(true)
-  expect(files.filter((file) => !/cordillera.dist.*\.cjs$/.test(file))).toEqual([])
+  const expected = /cordillera.dist.*\.cjs$|node_modules.(?:msgpackr|murmurhash|fastest-levenshtein)[\\/]/
+  expect(files.filter((file) => !expected.test(file))).toEqual([])
   const consoleFiles = files.filter((file) => readFileSync(file, 'latin1').includes('gzipBase64'))
   expect(consoleFiles).toEqual([])
   expect(files.reduce((bytes, file) => bytes + statSync(file).size, 0)).toBeLessThan(1_850_000)

@@ -1,8 +1,10 @@
 import { readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { isBuiltin } from 'node:module'
+import { isAbsolute, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { build } from 'rolldown'
 import { dts } from 'rolldown-plugin-dts'
+import { packageOf } from '../checks/source-text.mjs'
 import { licensesOf } from './licenses.mjs'
 
 /**
@@ -14,52 +16,17 @@ const root = fileURLToPath(new URL('../../packages/cordillera', import.meta.url)
 const dist = join(root, 'dist')
 const manifest = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
 
-/** These take milliseconds to load, and a plain `open()` needs none of them. */
-const LAZY = ['pino', 'ws', 'node:child_process', 'node:crypto', 'node:http', 'node:https', 'node:tls']
+/** The only foreign packages in the bundle. Users install all others, and can update them. */
+const COPIED = ['@noble/hashes', 'typebox', 'valibot']
 
-/**
- * Bun answers `require('ws')` with an imitation that hides the socket, so it must load the package
- * by its path. `createRequire` keeps an application's bundler from following that path.
- */
-const LOAD_WS = `process.versions.bun
-  ? ((load) => load(load.resolve('ws/package.json').replace(/package.json$/, 'index.js')))(
-      process.getBuiltinModule('node:module').createRequire(__filename))
-  : require('ws')`
-
-/** The first use of a lazy module loads it and replaces the proxy, so later uses cost nothing. */
-const lazyRequires = {
-  name: 'lazy-requires',
-  renderChunk: (code) =>
-    code.replace(/^let ([\w$]+) = (require\("([^"]+)"\));$/gm, (line, name, load, id) =>
-      // A default import is converted at once, so it cannot wait.
-      LAZY.includes(id) && !code.includes(`__toESM(${name}`)
-        ? `let ${name} = new Proxy({}, { get: (_, key) => (${name} = ${id === 'ws' ? LOAD_WS : load})[key] });`
-        : line,
-    ),
-}
-
-/** The hot path crosses files of the bundle, so their constant exports must not be getters. */
-const plainExports = {
-  name: 'plain-exports',
-  generateBundle(_, chunks) {
-    const getters = /^Object\.defineProperty\(exports, "([\w$]+)", \{[^{]+\{\s+return ([\w$]+);\s+\}\s+\}\);$/gm
-    for (const chunk of Object.values(chunks)) {
-      const { code } = chunk
-      const variables = new Set(Array.from(code.matchAll(/^let ([\w$]+)/gm), ([, name]) => name))
-      chunk.code = code.replace(getters, (getter, name, local) =>
-        variables.has(local) ? getter : `exports.${name} = ${local};`,
-      )
-    }
-  },
-}
-
-/** One character beyond ASCII makes Node.js decode and parse a whole file more slowly. */
-const asciiOnly = {
-  name: 'ascii-only',
-  generateBundle(_, chunks) {
-    const escaped = (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`
-    for (const chunk of Object.values(chunks)) chunk.code = chunk.code.replace(/[\u0080-\uffff]/g, escaped)
-  },
+/** Throws for a package that users would not have. */
+function external(id) {
+  if (isBuiltin(id)) return true
+  const name = packageOf(id)
+  if (id.startsWith('.') || isAbsolute(id) || id.startsWith('\0')) return false
+  if (name.startsWith('@cordillera/') || COPIED.includes(name)) return false
+  if (name in { ...manifest.dependencies, ...manifest.peerDependencies }) return true
+  throw new Error(`The bundle imports ${name}. Add it to the dependencies in packages/cordillera/package.json.`)
 }
 
 /** A member of a class in the compiler's declarations, with its docstring. */
@@ -98,10 +65,7 @@ const libraries = Object.keys(manifest.exports)
   .filter((path) => path !== './package.json')
   .map((path) => (path === '.' ? 'index' : path.slice('./'.length)))
 const programs = { bin: 'src/cli/main.ts', 'process-main': 'src/cli/process-main.ts' }
-const packageOf = (id) => /^(?:@[^/]+\/)?[^/]*/.exec(id)[0]
-const external = (id) => packageOf(id) in { ...manifest.dependencies, ...manifest.peerDependencies }
 
-// turbo restores its cache over the chunks of other builds, so `npm run release` runs this again.
 rmSync(join(dist, 'bundle'), { recursive: true, force: true })
 // One build, so that all entry points share one copy of each class.
 const { output } = await build({
@@ -109,15 +73,17 @@ const { output } = await build({
   input: { ...Object.fromEntries(libraries.map((name) => [name, `src/${name}.ts`])), ...programs },
   platform: 'node',
   external,
-  // This entry point leaves out the optional native addon.
-  resolve: { alias: { msgpackr: fileURLToPath(new URL('index.js', import.meta.resolve('msgpackr'))) } },
-  plugins: [fromSources, lazyRequires, plainExports, asciiOnly],
+  plugins: [fromSources],
   output: {
     dir: join(dist, 'bundle'),
     format: 'cjs',
     strict: true,
     exports: 'named',
     comments: false,
+    // Every entry point needs these two packages, which would otherwise form a dozen small files.
+    codeSplitting: { groups: [{ name: 'core', test: /packages.(base|ranges).src/ }] },
+    // This only escapes characters beyond ASCII, which make Node.js decode a whole file more slowly.
+    minify: { compress: false, mangle: false, codegen: { removeWhitespace: false, asciiOnly: true } },
     entryFileNames: '[name].cjs',
     chunkFileNames: '[name]-[hash].cjs',
     // Jest cannot run `import()` by default.

@@ -1,7 +1,7 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 
-/** Collects the licenses of the foreign packages that a bundle contains. */
+/** Collects the versions and licenses of the foreign packages that a bundle contains. */
 export function licensesOf(paths) {
   const folders = new Map()
   for (const path of paths) {
@@ -10,6 +10,7 @@ export function licensesOf(paths) {
   }
   return Array.from(folders, ([name, folder]) => {
     const file = readdirSync(folder).find((one) => /^licen[cs]e/i.test(one)) ?? 'README.md'
-    return `==== ${name}\n\n${readFileSync(join(folder, file), 'utf8')}\n`
+    const { version } = JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8'))
+    return `==== ${name} ${version}\n\n${readFileSync(join(folder, file), 'utf8')}\n`
   }).join('')
 }

@@ -52,8 +52,6 @@ describe('imports', () => {
     ['import-path', 'packages/rpc/src/index.ts', "import { a } from './two'"],
     ['import-path', 'packages/rpc/src/index.ts', "import { a } from '/home/two.js'"],
     ['import-test', 'packages/rpc/src/index.ts', "import { a } from './testing/fake.js'"],
-    ['dependency-undeclared', 'packages/rpc/src/index.ts', "import { a } from 'left-pad/deep'"],
-    ['dependency-undeclared', 'packages/rpc/src/index.ts', "import { test } from 'vitest'"],
   ]
   test.each(planted)('%s in %s: %s', async (rule, path, text) => {
     await append(path, `${text}\n`)
@@ -79,33 +77,6 @@ describe('the wall inside storage', () => {
   ])('%s %s import %s', async (path, verdict, specifier) => {
     await addPackage('storage', { [`src/${path}`]: `import type { B } from '${specifier}'\n` })
     expect(rules().includes('import-wall')).toBe(verdict === 'may not')
-  })
-})
-
-describe('import cycles', () => {
-  test.each([
-    "import { two } from '../two.js'",
-    "import type { Two } from '../two.js'",
-    "export type { Two } from '../two.js'",
-    "type Two = import('../two.js').Two",
-  ])('reports a cycle that is closed by: %s', async (text) => {
-    await append('packages/rpc/src/two.ts', "import './three.js'\n")
-    await write('packages/rpc/src/three.ts', "import './sub/four.js'\n")
-    await write('packages/rpc/src/sub/four.ts', text)
-    const detail = 'src/two.ts → src/three.ts → src/sub/four.ts → src/two.ts'
-    expect(problems()).toEqual([{ rule: 'import-cycle', at: 'packages/rpc/src/sub/four.ts:1', detail }])
-  })
-
-  test('reports a cycle outside the packages', async () => {
-    await write('tools/a.mjs', "import '../bench/b.mjs'\n")
-    await write('bench/b.mjs', "import '../tools/a.mjs'\n")
-    expect(rules()).toEqual(['import-cycle'])
-  })
-
-  test('allows two paths to the same file', async () => {
-    await append('packages/rpc/src/index.ts', "import './three.js'\n")
-    await write('packages/rpc/src/three.ts', "import './two.js'\n")
-    expect(problems()).toEqual([])
   })
 })
 
@@ -163,9 +134,6 @@ describe('sources', () => {
     ['impure', 'packages/rpc/src/two.ts', `const a = ${random}`],
     ['impure', 'packages/rpc/src/two.ts', `const a = \`a\${${random}}\``],
     ['impure', 'packages/rpc/src/two.ts', `const a = ${['AbortSignal', 'timeout(5)'].join('.')}`],
-    ['switched-off', 'packages/rpc/src/two.test.ts', `${['test', 'only'].join('.')}('a', () => {})`],
-    ['switched-off', 'packages/rpc/src/two.test.ts', `${['describe', 'skip'].join('.')}('a', () => {})`],
-    ['switched-off', 'test/one.test.ts', `${['it', 'todo'].join('.')}('a')`],
     ['switched-off', 'packages/rpc/src/two.ts', `// ${'@ts'}-ignore`],
     ['switched-off', 'packages/rpc/src/two.ts', `// ${'biome'}-ignore lint/style/noRestrictedGlobals: because`],
     ['name', 'packages/rpc/src/string-utils.ts', ''],

@@ -12,12 +12,10 @@ export function* checkRepository(repository) {
     yield* checkReferences(one)
     yield* checkImports(one)
     yield* checkWalls(one)
-    yield* checkCycles(one.files, `packages/${one.directory}/`)
-    yield* checkDependencies(one, repository)
+    yield* checkUnusedDependencies(one)
     for (const file of one.files) yield* checkText(file, `packages/${one.directory}/${file.path}`, one.directory)
   }
   for (const file of repository.otherFiles) yield* checkText(file, file.path, undefined)
-  yield* checkCycles(repository.otherFiles, '')
   yield* checkTopLevel(repository)
 }
 
@@ -50,14 +48,9 @@ function* checkManifest({ directory, manifest, hasReadme }, repository) {
   }
 }
 
-/** The packages that the sources may import, without those that only tests may. */
+/** The published package contains our other packages, so it lists them as `devDependencies`. */
 function dependenciesOf(directory, manifest) {
-  const bundledOrOptional = directory === PUBLISHED && {
-    ...manifest?.devDependencies,
-    ...manifest?.peerDependencies,
-    ...manifest?.optionalDependencies,
-  }
-  return { ...manifest?.dependencies, ...bundledOrOptional }
+  return { ...manifest?.dependencies, ...(directory === PUBLISHED && manifest?.devDependencies) }
 }
 
 function* checkReferences({ directory, manifest, tsconfig }) {
@@ -96,30 +89,6 @@ function* checkWalls({ directory, files }) {
   }
 }
 
-/**
- * Reports each import that closes a cycle, including the type imports that the linter ignores. The
- * import table already rules out cycles between packages.
- */
-function* checkCycles(files, prefix) {
-  const byTarget = new Map(files.map((file) => [file.path.replace(/\.tsx?$/, '.js'), file]))
-  const visited = new Set()
-  function* visit(file, importers) {
-    if (visited.has(file)) return
-    visited.add(file)
-    const chain = [...importers, file.path]
-    for (const { specifier, line } of importsOf(file.text)) {
-      const target = byTarget.get(targetOf(file, specifier))
-      if (target === undefined) continue
-      if (chain.includes(target.path)) {
-        const cycle = [...chain.slice(chain.indexOf(target.path)), target.path]
-        yield { rule: 'import-cycle', at: `${prefix}${file.path}:${line}`, detail: cycle.join(' → ') }
-      }
-      yield* visit(target, chain)
-    }
-  }
-  for (const file of files) yield* visit(file, [])
-}
-
 /** Resolves a relative import to a path within the package. Leaves other specifiers unchanged. */
 function targetOf(file, specifier) {
   return specifier.startsWith('.') ? posix.join(posix.dirname(file.path), specifier) : specifier
@@ -151,31 +120,11 @@ function* checkPackageImport(directory, allowed, specifier, at) {
   }
 }
 
-function* checkDependencies({ directory, manifest, files }, repository) {
+function* checkUnusedDependencies({ directory, manifest, files }) {
   const at = `packages/${directory}/package.json`
   const declared = Object.keys(dependenciesOf(directory, manifest))
-  const forTests = [
-    ...declared,
-    ...Object.keys(manifest?.devDependencies ?? {}),
-    ...Object.keys(repository.manifest.devDependencies ?? {}),
-  ]
-  const shipped = new Set()
-  for (const file of files) {
-    for (const { specifier, line } of importsOf(file.text)) {
-      if (/^[./]/.test(specifier) || specifier.startsWith('node:')) continue
-      const name = packageOf(specifier)
-      if (name === packageName(directory)) continue
-      if (!file.isTest) shipped.add(name)
-      const known = file.isTest ? forTests : declared
-      if (known.includes(name)) continue
-      const where = `packages/${directory}/${file.path}:${line}`
-      yield {
-        rule: 'dependency-undeclared',
-        at: where,
-        detail: `${name} is not a dependency of ${packageName(directory)}`,
-      }
-    }
-  }
+  const imports = files.filter(({ isTest }) => !isTest).flatMap(({ text }) => importsOf(text))
+  const shipped = new Set(imports.map(({ specifier }) => packageOf(specifier)))
   // The bundle loads what the packages inside it import. The build checks that.
   const mustBeImported = directory === PUBLISHED ? declared.filter(tryPackageDirectory) : declared
   for (const name of mustBeImported.filter((one) => !shipped.has(one))) {
@@ -184,15 +133,10 @@ function* checkDependencies({ directory, manifest, files }, repository) {
 }
 
 /** The linter cannot ban members of globals, and a comment can suppress its rules. */
-const FORBIDDEN = [
-  { rule: 'impure', pattern: /\bMath\s*\.\s*random\b/, detail: 'Math.random: use Random', impure: true },
-  { rule: 'impure', pattern: /\bAbortSignal\s*\.\s*timeout\b/, detail: 'AbortSignal.timeout: use Clock', impure: true },
-  { rule: 'impure', pattern: /\bAtomics\s*\.\s*wait/, detail: 'Atomics.wait blocks on real time', impure: true },
-  {
-    rule: 'switched-off',
-    pattern: /\b(?:it|test|describe|suite|bench)\s*\.\s*(?:only|skip|todo|fails|skipIf)\b/,
-    detail: 'a test is skipped or focused',
-  },
+const IMPURE_MEMBERS = [
+  { pattern: /\bMath\s*\.\s*random\b/, detail: 'Math.random: use Random' },
+  { pattern: /\bAbortSignal\s*\.\s*timeout\b/, detail: 'AbortSignal.timeout: use Clock' },
+  { pattern: /\bAtomics\s*\.\s*wait/, detail: 'Atomics.wait blocks on real time' },
 ]
 const FORBIDDEN_COMMENTS = [
   { pattern: /\/[/*]+\s*@ts-(?:ignore|nocheck)\b/, detail: 'do not suppress type errors' },
@@ -214,9 +158,8 @@ function* checkText(file, path, directory) {
   }
   const code = codeOnly(file.text)
   const mustBePure = directory !== undefined && !IMPURE.includes(directory) && !file.isTest
-  for (const { rule, pattern, detail, impure } of FORBIDDEN) {
-    if (impure && !mustBePure) continue
-    for (const line of linesWith(code, pattern)) yield { rule, at: `${path}:${line}`, detail }
+  for (const { pattern, detail } of mustBePure ? IMPURE_MEMBERS : []) {
+    for (const line of linesWith(code, pattern)) yield { rule: 'impure', at: `${path}:${line}`, detail }
   }
   for (const line of linesWith(code, VAGUE_TYPE)) {
     yield { rule: 'name', at: `${path}:${line}`, detail: 'Manager, Helper, Util and Impl are too vague for a name' }

@@ -77,7 +77,10 @@ function copyRepository() {
 }
 
 function build() {
-  execFileSync(join(root, 'node_modules/.bin/tsc'), ['-b', 'packages/simulator'], { cwd: copy, stdio: 'inherit' })
+  execFileSync(join(root, 'node_modules/.bin/tsc'), ['-b', '--noCheck', 'packages/simulator'], {
+    cwd: copy,
+    stdio: 'inherit',
+  })
 }
 
 /**

@@ -25,7 +25,7 @@ export async function runMachine(config: StartConfig, settings: MachineSettings)
       '--processes cannot run in a worker of node:cluster; turn off the cluster mode of your process manager',
     )
 
-  const logger = createPinoLogger(config.logLevel)
+  const logger = await createPinoLogger(config.logLevel)
   logger.info('supervising', { processes: plan.count, retiring: plan.surplus.length, cores: plan.cores })
   const supervisor = new Supervisor(plan, fileURLToPath(new URL('../process-main.js', import.meta.url)), logger)
   for (const signal of ['SIGINT', 'SIGTERM']) {

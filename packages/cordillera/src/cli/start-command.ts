@@ -20,7 +20,7 @@ import { printError } from './print-error.js'
  * siblings leaves the signals to its supervisor.
  */
 export async function runStart(config: StartConfig, siblings?: Siblings): Promise<void> {
-  const logger = createPinoLogger(config.logLevel)
+  const logger = await createPinoLogger(config.logLevel)
   const lastExit = new LastExitFile(config.dataPath)
   let started: StartedNode | undefined
   let isStopping = false

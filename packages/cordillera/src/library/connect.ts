@@ -3,7 +3,7 @@ import { silentLogger } from '@cordillera/base'
 import { badRequest, Cordillera, type DatabaseOptions, refuseMisspeltOptions } from '@cordillera/database'
 import { ClusterClient } from '@cordillera/node'
 import { DEFAULT_KEYSPACE } from '@cordillera/ranges'
-import { WebSocketTransport } from '@cordillera/rpc'
+import { loadWebSocketTransport } from '@cordillera/rpc'
 import { loadTls, RunningClock, release, systemRandom, TokenFile, tryParseAddress } from '@cordillera/runtime'
 import { type Backend, WINDOW_LIMITS } from './backend.js'
 import { BackendPool } from './backend-pool.js'
@@ -77,6 +77,7 @@ export async function startClient(
   const random = systemRandom()
   const logger = silentLogger
   const tls = await loadTls(tlsPath, { role: 'client', clock, logger })
+  const WebSocketTransport = await loadWebSocketTransport()
   const transport = new WebSocketTransport({ tls, token, clock, random, logger })
   const connecting = ClusterClient.connect(addresses, TIMEOUT_MS, { transport, token, clock, random, logger, release })
   const node = await connecting

@@ -77,11 +77,11 @@ export function splitMemberOptions<Options extends MemberOptions>(
 }
 
 /** A silent node does not load pino. */
-export function loggerOf(level: LogLevel): Logger {
+export async function loggerOf(level: LogLevel): Promise<Logger> {
   return level === 'silent' ? silentLogger : createPinoLogger(level)
 }
 
 /** In a new cluster, resolves only after the other founding nodes have joined. */
 export function startMemberNode(config: StartConfig): Promise<Backend> {
-  return embedNode((clock) => startNode(config, loggerOf(config.logLevel), clock))
+  return embedNode(async (clock) => startNode(config, await loggerOf(config.logLevel), clock))
 }

@@ -39,7 +39,7 @@ export interface StandaloneOptions {
  */
 export async function startStandaloneNode(path: string, options: StandaloneOptions = {}): Promise<Backend> {
   const { acceptsDamage = false, isShared = false, diskReserveBytes, logLevel = 'silent' } = options
-  const logger = loggerOf(logLevel)
+  const logger = await loggerOf(logLevel)
   const memory = planMemory(options.memoryMiB ?? EMBEDDED_MEMORY_MIB)
   const take = (): Promise<NodeDirectory> =>
     DataDirectory.take(path, { http: '', peer: '', isShared }, (state, { mayCreate }) =>

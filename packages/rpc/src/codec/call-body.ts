@@ -1,5 +1,5 @@
 import { asBuffer, CordilleraError } from '@cordillera/base'
-import { type Options, Packr, Unpackr } from 'msgpackr'
+import { type Options, Packr, Unpackr } from 'msgpackr/index-no-eval'
 import { malformed } from './record.js'
 
 /**

@@ -1,4 +1,3 @@
-import { pbkdf2Sync } from 'node:crypto'
 import type { IncomingHttpHeaders } from 'node:http'
 import { CLIENT_IDS_FROM, type CordilleraError, type NodeId } from '@cordillera/base'
 import type { Login } from '@cordillera/ranges'
@@ -35,6 +34,8 @@ export function decideLogin(login: Login, client: NodeId, headers: IncomingHttpH
  * has only 52 bits.
  */
 export function clientIdOf(sessionSecret: string): NodeId {
+  // An import would add milliseconds to every `open()`.
+  const { pbkdf2Sync } = process.getBuiltinModule('node:crypto')
   const hash = pbkdf2Sync(sessionSecret, 'cordillera session', 1_024, 8, 'sha256')
   return CLIENT_IDS_FROM + Number(hash.readBigUInt64BE() >> 12n)
 }

@@ -1,11 +1,11 @@
 import type { Socket } from 'node:net'
 import { type Clock, type Timer, TLS_UPGRADE, type Tls, tlsMistake } from '@cordillera/base'
-import { WebSocket } from 'ws'
 import { FRAME_BYTES_MAX } from '../codec/record.js'
 import { parseAddress } from './address.js'
 import { type ClientToken, loginHeaders } from './client-login.js'
 import { HANDSHAKE_BYTES_MAX, type Refusal } from './hello.js'
 import { MessageSocket } from './message-socket.js'
+import { WebSocket } from './ws.js'
 
 /** The most that a peer may send during a handshake, including WebSocket framing. */
 export const UNAUTHENTICATED_BYTES_MAX = 4 * HANDSHAKE_BYTES_MAX

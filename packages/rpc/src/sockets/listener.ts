@@ -3,12 +3,12 @@ import { createServer, type IncomingHttpHeaders, type IncomingMessage, type Serv
 import type { AddressInfo, Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { type Clock, CordilleraError, type Tls, type TlsAcceptor } from '@cordillera/base'
-import { WebSocketServer } from 'ws'
 import { CLIENT_FRAME_BYTES_MAX } from '../codec/record.js'
 import { type Address, formatAddress } from './address.js'
 import { CLIENT_PATH, PEER_PATH, SOCKET_OPTIONS, UNAUTHENTICATED_BYTES_MAX } from './dial.js'
 import { MessageSocket } from './message-socket.js'
 import type { ThrottledLog } from './throttled-log.js'
+import { WebSocketServer } from './ws.js'
 
 /** `isClient` is true if the connection used the client path. */
 type OnAccept = (socket: MessageSocket, isClient: boolean, headers: IncomingHttpHeaders) => void

@@ -1,4 +1,3 @@
-import { randomBytes } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { TOKEN_PATTERN } from '@cordillera/ranges'
 import type { ClientToken } from '@cordillera/rpc'
@@ -6,7 +5,8 @@ import { invalidConfig } from '../errors.js'
 
 /** A token lives in a file, so that it never shows in a process list and can be replaced. */
 export class TokenFile implements ClientToken {
-  readonly sessionSecret = randomBytes(16).toString('hex')
+  // An import would add milliseconds to every `open()`.
+  readonly sessionSecret = process.getBuiltinModule('node:crypto').randomBytes(16).toString('hex')
   readonly #path: string
   #token: string
 

@@ -8,7 +8,7 @@ import { createPinoLogger } from './pino-logger.js'
 it('writes a line of JSON per event at or above its level, with the event and the error', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'cordillera-log-'))
   const path = join(directory, 'log')
-  const logger = createPinoLogger('info', path)
+  const logger = await createPinoLogger('info', path)
   logger.debug('unseen')
   logger.info('node-started', { nodeId: 3 })
   logger.error('store-failed', { error: new CordilleraError('DISK_FAILED', { detail: 'EIO' }) })

@@ -1,6 +1,5 @@
 import { openSync } from 'node:fs'
 import type { Logger } from '@cordillera/base'
-import { pino, stdSerializers, stdTimeFunctions } from 'pino'
 import type { LogLevel } from '../config/log-level.js'
 import { logOutputTo } from './log-output.js'
 
@@ -8,7 +7,9 @@ import { logOutputTo } from './log-output.js'
  * Logs one line of JSON per event to a file or descriptor. It never waits for the reader of a
  * pipe: up to 1 MiB of lines wait in memory, and the event `log-lines-dropped` counts the others.
  */
-export function createPinoLogger(level: LogLevel, target: number | string = 1): Logger {
+export async function createPinoLogger(level: LogLevel, target: number | string = 1): Promise<Logger> {
+  // Most users of the library log nothing, and should not wait for pino to load.
+  const { pino, stdSerializers, stdTimeFunctions } = (await import('pino')).default
   const sink = logOutputTo(typeof target === 'number' ? target : openSync(target, 'a', 0o600))
   const log = pino(
     {

@@ -1,12 +1,12 @@
 import { Buffer } from 'node:buffer'
-import { randomBytes } from 'node:crypto'
 import { closeSync, openSync, readSync } from 'node:fs'
 import { SeededRandom } from '@cordillera/base'
 
 const SEED_BYTES = 6
 
 export function systemRandom(): SeededRandom {
-  return new SeededRandom((tryReadDevice() ?? randomBytes(SEED_BYTES)).readUIntLE(0, SEED_BYTES))
+  const seed = tryReadDevice() ?? process.getBuiltinModule('node:crypto').randomBytes(SEED_BYTES)
+  return new SeededRandom(seed.readUIntLE(0, SEED_BYTES))
 }
 
 /** Saves `open()` the milliseconds that `node:crypto` takes to load. */

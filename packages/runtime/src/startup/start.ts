@@ -6,8 +6,8 @@ import {
   type Address,
   defaultTransportLimits,
   formatAddress,
+  loadWebSocketTransport,
   type TransportLimits,
-  WebSocketTransport,
 } from '@cordillera/rpc'
 import type { HttpServer } from '@cordillera/server'
 import type { SyncSample } from '@cordillera/storage'
@@ -87,6 +87,7 @@ async function startOnce(
 ): Promise<StartedNode> {
   // The server takes as long to load as everything else, and most library users never need it.
   const { HttpServer, hashToken } = await import('@cordillera/server')
+  const WebSocketTransport = await loadWebSocketTransport()
   logger.info('starting', { version, data: config.dataPath, node: process.version, memoryMiB: config.memoryMiB })
   const memory = planMemory(config.memoryMiB)
   const random = systemRandom()

@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type ConnectionOptions, connect } from 'node:tls'
 import { certificateName, ManualClock, silentLogger } from '@cordillera/base'
-import { WebSocketTransport } from '@cordillera/rpc'
+import { loadWebSocketTransport } from '@cordillera/rpc'
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { SystemClock } from '../platform/system-clock.js'
 import { createCa, issue } from './authority.js'
@@ -13,6 +13,8 @@ import { createCertificates, renewCertificates, replaceCa, retireCa } from './ca
 import { hostsOf } from './certificates.js'
 import { ReloadingTls } from './reloading-tls.js'
 import { checkTlsFiles, dialOptions, readCertificates, readTlsFiles } from './tls-directory.js'
+
+const WebSocketTransport = await loadWebSocketTransport()
 
 const host = '127.0.0.1'
 const days = 800

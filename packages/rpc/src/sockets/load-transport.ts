@@ -1,0 +1,2 @@
+/** Loads `ws` and `node:http` only now, because a standalone database needs neither. */
+export const loadWebSocketTransport = async () => (await import('./web-socket-transport.js')).WebSocketTransport
