@@ -95,6 +95,10 @@ describe('recovery is refused', () => {
 
   it('if no replica is left', () => expect(assess([])).toMatchObject({ code: 'NOT_FOUND' }))
 
+  it('if only a removed replica is left', () => {
+    expect(assess([replicaOn(4, { isActive: false })])).toMatchObject({ code: 'NOT_FOUND' })
+  })
+
   it('if any replica claims to lead', () => {
     expect(assess([replicaOn(1, { leads: true })])).toEqual(refused('has a leader on node 1'))
   })

@@ -45,11 +45,12 @@ export type RecoveryAssessment =
 export function assessRecovery(rangeId: RangeId, survey: RecoverySurvey): RecoveryAssessment {
   const { replicas } = survey
   const newest = newestOf(replicas)
-  if (newest === undefined) {
+  // A replica that was removed may be reported until it is destroyed.
+  const members = replicas.filter(({ replicaId }) => newest?.replicas.some((place) => place.replicaId === replicaId))
+  if (newest === undefined || members.length === 0) {
     const detail = `no reachable node has a replica of range ${rangeId}`
     return { kind: 'refused', code: 'NOT_FOUND', detail }
   }
-  const members = replicas.filter(({ replicaId }) => newest.replicas.some((place) => place.replicaId === replicaId))
   const survivor = mostUpToDate(members)
   const refusal = refusalOf(newest, members, survivor, survey)
   if (refusal !== undefined) return { kind: 'refused', code: 'CONFLICT', detail: `range ${rangeId} ${refusal}` }
