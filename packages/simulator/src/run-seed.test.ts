@@ -1,4 +1,5 @@
 import { readFileSync } from 'node:fs'
+import { assert } from '@cordillera/base'
 import { expect, test } from 'vitest'
 import type { RunTurns } from './environment/virtual-clock.js'
 import { runSeed } from './run-seed.js'
@@ -39,6 +40,12 @@ test('equal seeds give identical runs, and different seeds do not', async ({ sig
   expect(again.traceHash).toBe(first.traceHash)
   expect(again.history).toEqual(first.history)
   expect(other.traceHash).not.toBe(first.traceHash)
+})
+
+test('a failed assertion fails the run, even if it is caught', async () => {
+  const report = runSeed({ options: drawOptions(1, 'calm'), runTurns: turnsOfNode })
+  expect(() => assert(false, 'planted')).toThrow()
+  expect((await report).violations).toEqual([expect.stringContaining('planted')])
 })
 
 test('a run with slow reads reaches the engine asynchronously', async ({ signal }) => {

@@ -1,3 +1,4 @@
+import { InvariantViolation } from '@cordillera/base'
 import { checkSpans, compareReplicas, endBalancing, LIVENESS_MS, probe, repair } from './checkers/after-healing.js'
 import { REPLICAS } from './checkers/invariants.js'
 import type { Operation } from './checkers/operation.js'
@@ -125,6 +126,8 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
     violations.push(...(await compareReplicas(cluster)))
   }
 
+  const onViolation = ({ stack }: Error) => violations.push(`${clock.now()} ${stack}`)
+  InvariantViolation.observers.add(onViolation)
   try {
     cluster.startAll()
     if (!(await clock.runUntil(() => cluster.isReady(), FOUNDING_TIMEOUT_MS))) violations.push('no cluster was founded')
@@ -139,6 +142,8 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
     if (!(await clock.runUntil(isBroken, faultsMs))) await healAndCheck()
   } catch (error) {
     violations.push(error instanceof Error ? (error.stack ?? error.message) : String(error))
+  } finally {
+    InvariantViolation.observers.delete(onViolation)
   }
   const answered = workload.operations + invariants.operations + (bank?.operations ?? 0) + (locks?.counts.holds ?? 0)
   const perSecond = answered / (clock.now() / 1_000)
