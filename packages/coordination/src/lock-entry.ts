@@ -1,5 +1,14 @@
 import { Buffer } from 'node:buffer'
-import { asBuffer, CordilleraError, type Key, keyToText, NO_BYTES, prefixEnd, type Version } from '@cordillera/base'
+import {
+  asBuffer,
+  assert,
+  CordilleraError,
+  type Key,
+  keyToText,
+  NO_BYTES,
+  prefixEnd,
+  type Version,
+} from '@cordillera/base'
 import { expiryOf, locksPrefix, type ScanEntry, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { LOCK_NAME_BYTES_MAX, LOCK_VALUE_BYTES_MAX, WAITERS_MAX } from './limits.js'
 import { type CoordinationStore, ignoreMismatch } from './store.js'
@@ -54,6 +63,7 @@ export function tryDecodeEntry({ key, value, expiresAt }: Omit<ScanEntry, 'versi
   const version = expiresAt - ttlMs * TIMESTAMPS_PER_MS
   // A put does not know its own version, so a new entry stores the ticket 0.
   const ticket = Number(header[2]) || version
+  if (ticket > version) return undefined
   // A view would keep a whole page in memory while its reader waits.
   const rest = value.length === header[0].length ? NO_BYTES : Buffer.from(value.subarray(header[0].length))
   return { key, version, ticket, ttlMs, until: expiresAt, isBroken: header[3] === 'true', value: rest }
@@ -146,7 +156,10 @@ async function rewrite(store: CoordinationStore, entry: LockEntry): Promise<Lock
 }
 
 function writtenAt(entry: LockEntry, version: Version): LockEntry {
-  return { ...entry, version, until: expiryOf(version, entry.ttlMs) }
+  const until = expiryOf(version, entry.ttlMs)
+  // Writes with the old end as their fence may be in flight, so the entry must not end sooner.
+  assert(until > entry.until, 'the end of an entry only rises')
+  return { ...entry, version, until }
 }
 
 /** A mismatch may come from an own write whose answer was lost. Only the ticket can tell. */

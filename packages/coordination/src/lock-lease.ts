@@ -1,4 +1,12 @@
-import { CordilleraError, hasCode, ignoreCoded, type Key, type Version } from '@cordillera/base'
+import {
+  assert,
+  CordilleraError,
+  hasCode,
+  InvariantViolation,
+  ignoreCoded,
+  type Key,
+  type Version,
+} from '@cordillera/base'
 import type { Fence } from '@cordillera/ranges'
 import { Lease, type LeaseKeeper } from './lease.js'
 import { safeMs } from './limits.js'
@@ -83,6 +91,7 @@ export class LockLease extends Lease implements Fence {
 
   /** Throws LOCK_LOST unless the lock is certainly held now. */
   check(): void {
+    assert(this.#isHeld, 'a waiter does not act as the holder')
     this.#isSafeAt(this.store.clock.upMs())
     if (this.#end !== undefined) throw lockLost(this.#end)
   }
@@ -102,7 +111,11 @@ export class LockLease extends Lease implements Fence {
 
   protected async renew(): Promise<void> {
     const sentAtMs = this.store.clock.upMs()
-    const renewed = await renewEntry(this.store, this.#entry!)
+    const renewed = await renewEntry(this.store, this.#entry!).catch((error) => {
+      // The timer has no caller to reject, and only this lock is in doubt.
+      if (error instanceof InvariantViolation) return void this.#lose(`broke an invariant: ${error.message}`)
+      throw error
+    })
     if (renewed === undefined) return this.#lose('has ended or was broken')
     this.#entry = renewed
     this.onWritten(sentAtMs)
@@ -131,6 +144,7 @@ export class LockLease extends Lease implements Fence {
     this.stopRenewing()
     if (this.#entry === undefined) await this.writing
     const entry = this.#entry ?? (this.#begunAtMs === undefined ? undefined : await readEntry(this.store, this.key))
+    assert(this.#writes.size === 0, 'no fenced write begins after a release')
     // Only the end of the entry keeps the next holder from missing a write that is still in flight.
     if (entry !== undefined && entry.version >= this.#doubtUntil) await removeEntry(this.store, entry)
   }

@@ -1,4 +1,4 @@
-import { type Key, keyAfter, prefixEnd, type Timer } from '@cordillera/base'
+import { assert, type Key, keyAfter, prefixEnd, type Timer } from '@cordillera/base'
 import { WAITERS_MAX } from './limits.js'
 import { holderOf, type LockEntry, type Queue, readEntry, readQueue } from './lock-entry.js'
 import { QueueView } from './queue-view.js'
@@ -102,7 +102,8 @@ export class LockQueues {
 
   /** Returns only what a waiter needs, so that it does not keep the whole queue in memory. */
   async #locate(prefix: Key, own: Place) {
-    const { entries } = await this.#scan(prefix)
+    const { at, entries } = await this.#scan(prefix)
+    assert(at >= own.ticket, 'a waiter decides on a snapshot from after it joined the queue')
     const position = entries.findIndex((entry) => isSame(entry, own) && !entry.isBroken)
     return { position, first: entries[0], ahead: entries[position - FRONT / 2] }
   }

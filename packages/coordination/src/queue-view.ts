@@ -1,4 +1,4 @@
-import { CordilleraError, type Key, type Timer, type Version } from '@cordillera/base'
+import { assert, CordilleraError, type Key, type Timer, type Version } from '@cordillera/base'
 import { byTicket, type LockEntry, tryDecodeEntry } from './lock-entry.js'
 import type { CoordinationStore, QueueWatch, QueueWatchItem } from './store.js'
 
@@ -77,6 +77,8 @@ export class QueueView {
       if (entry !== undefined) this.entries.set(key, entry)
     }
     if (more) return
+    // The order of `entries` is that of their arrival.
+    assert(version >= this.version, 'a view gets the changes in the order of their versions')
     if (this.version === 0) this.entries = new Map([...this.entries].sort(([, a], [, b]) => byTicket(a, b)))
     this.version = version
   }

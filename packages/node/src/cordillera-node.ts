@@ -246,7 +246,7 @@ export class CordilleraNode {
 
     // Without HTTP there are no cursors that could outlive this process.
     const returnMs = config.httpAddress === '' ? 0 : CURSORS_RETURN_MS
-    this.#oracle = new Oracle({ clock, logger, knownNodes: nodes, returnMs })
+    this.#oracle = new Oracle({ clock, logger, onFatal: (error) => this.fail(error), knownNodes: nodes, returnMs })
     const ranges = new RangeDirectory({
       rangeCall: nodeRangeCall(nodeId, () => this.#replicas, links),
       silentMs: config.patience?.silentMs,

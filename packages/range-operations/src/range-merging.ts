@@ -1,4 +1,4 @@
-import { CordilleraError, ignoreCoded, type RangeId } from '@cordillera/base'
+import { assert, CordilleraError, type RangeId } from '@cordillera/base'
 import {
   type AdminCommand,
   areAligned,
@@ -114,14 +114,19 @@ export class RangeMerging {
       this.#rounds.set(rangeId, rounds)
       rounds.count++
       if (merge.kind === 'aborted') {
-        this.#busy.run(rangeId, () => this.#finishAbort(replica)).catch(ignoreCoded)
+        this.#busy.run(rangeId, () => this.#finishAbort(replica)).catch(this.#onError)
       } else if (merge.kind === 'absorbing' && rounds.count > ROUNDS_MAX) {
-        this.#abort(replica, merge.attempt).catch(ignoreCoded)
+        this.#abort(replica, merge.attempt).catch(this.#onError)
       } else if (merge.kind === 'frozen' && rounds.count > FROZEN_ROUNDS_MAX) {
         const request = { leftId: merge.leftId, rightId: rangeId, attempt: merge.attempt }
-        this.#deps.leaders.run(REFUSE, request, STEP_MS).catch(ignoreCoded)
+        this.#deps.leaders.run(REFUSE, request, STEP_MS).catch(this.#onError)
       }
     }
+  }
+
+  /** Coded errors are retried in a later round. */
+  readonly #onError = (error: unknown): void => {
+    if (!(error instanceof CordilleraError)) this.#deps.replicas.onFatal(error)
   }
 
   async #step(left: Replica, goal: MergeGoal): Promise<MergeOutcome | Undecided> {
@@ -166,6 +171,8 @@ export class RangeMerging {
     }
     const right = await this.#frozenEverywhere(rightId, leftId, attempt)
     if (right === undefined) return
+    if (stateOf(left.descriptor, attempt) === 'absorbing')
+      assert(left.descriptor.end === right.start, 'ranges stay neighbours while they merge')
     if (areAligned(left.descriptor, right)) {
       await propose(left, { kind: 'merge', epoch: left.descriptor.epoch, attempt, right })
     } else {
@@ -264,8 +271,11 @@ function propose(leader: Replica, command: AdminCommand): Promise<boolean> {
   return new Promise((resolve) => leader.proposeAdmin(command, ({ kind }) => resolve(kind === 'written')))
 }
 
-function stateOf({ merge }: Descriptor, attempt: number): AttemptState {
-  return merge === undefined || merge.kind === 'frozen' || merge.attempt !== attempt ? 'ended' : merge.kind
+function stateOf({ merge, lastMerged = 0 }: Descriptor, attempt: number): AttemptState {
+  if (merge === undefined || merge.kind === 'frozen' || merge.attempt !== attempt) return 'ended'
+  // The answer `aborted` lets the right range thaw, and serve keys that the left one has taken.
+  assert(lastMerged < attempt, 'an attempt that has merged never runs again')
+  return merge.kind
 }
 
 function finalOutcome(left: Descriptor, { key, attempt }: MergeGoal): 'done' | 'aborted' {

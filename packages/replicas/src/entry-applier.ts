@@ -6,6 +6,7 @@ import {
   applyEntry,
   type BlockResult,
   beginMerge,
+  compareEpochs,
   conditionsOf,
   type Descriptor,
   decodeAdminCommand,
@@ -151,8 +152,12 @@ export class EntryApplier {
     // Only the proposer needs results.
     const wantResults = proposals.size > 0
     const { recording } = state.metadata
+    const frozenAt = isFrozen(state.descriptor) ? state.metadata.changes : undefined
     const applied = applyEntry(view, entry.bytes, ENTRY_HEADER_BYTES, wantResults)
     const { timestamp, commandCount, writes, idempotencyRecords, changes, results } = applied
+    // Each store merges its own copy of a frozen range, however much of the log it has applied.
+    if (frozenAt !== undefined)
+      assert(writes.length === 0 && state.metadata.changes === frozenAt, 'a frozen range does not change')
     order.onApplied(timestamp, timestamp + commandCount - 1)
     this.#store.apply(state, entry.index, entry.term, writes, state.descriptor, idempotencyRecords)
     if (changes !== undefined) {
@@ -196,6 +201,8 @@ export class EntryApplier {
     const plan = this.#planMerge(command)
     if (plan === undefined) return false
     assert(plan.frozen !== undefined, 'the right range of a merge is frozen on every store')
+    const isSameFreeze = compareEpochs(plan.frozen.descriptor.epoch, command.right.epoch) === 0
+    assert(isSameFreeze, 'a merge takes the right range as its proposer saw it')
     this.#store.applyMerge(this.#replica.state, entry.index, entry.term, plan.whole, plan.frozen)
     this.#replica.onRangeChanged({ kind: 'merge', right: plan.frozen })
     return true

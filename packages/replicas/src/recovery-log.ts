@@ -1,4 +1,4 @@
-import { CordilleraError, type CurrentProtocol, type Key, type LogIndex, type Version } from '@cordillera/base'
+import { assert, CordilleraError, type CurrentProtocol, type Key, type LogIndex, type Version } from '@cordillera/base'
 import { ENTRY_HEADER_BYTES, type Entry, EntryType, entryProtocol, sealEntry } from '@cordillera/raft-core'
 import { decodeCommands, encodeAdminCommand, joinBlocks, type RangeRecovery } from '@cordillera/ranges'
 import type { GroupLog, RaftLog, ReplicaState } from '@cordillera/storage'
@@ -37,7 +37,9 @@ export async function writeRecoveryLog(
 ): Promise<number> {
   const former = log.groups.get(replicaId)
   const tail = former === undefined || former.damaged ? [] : await tailOf(former, appliedIndex)
-  const firstWrite = chooseFirstWrite?.(writtenIn(tail))
+  const written = chooseFirstWrite && writtenIn(tail)
+  const firstWrite = written && chooseFirstWrite(written)
+  if (firstWrite !== undefined) assert(firstWrite.timestamp > written!.newest, 'a recovery writes above the old log')
   const group = log.groups.get(successor) ?? log.createGroup(successor)
   const term = 1 + Math.max(appliedTerm, former?.hardState.term ?? 0, group.hardState.term)
   const protocol = own.current

@@ -1,4 +1,4 @@
-import type { RangeId, ReplicaId } from '@cordillera/base'
+import { assert, type RangeId, type ReplicaId } from '@cordillera/base'
 import { isSurvivor, type RangeRecovery, SYSTEM_RANGE_ID, succeededDescriptor } from '@cordillera/ranges'
 import type { ReplicaState } from '@cordillera/storage'
 import type { RangeChange, StoreContext } from './context.js'
@@ -121,8 +121,10 @@ export class ReplicaLifecycle {
       if (replica.isRestoring || replica.core.commitIndex > former.appliedIndex) return false
       this.#close(replica)
     }
+    const { appliedIndex } = former
     const entries = await writeRecoveryLog(log, former, recovery, this.#shared.protocol, firstWrite)
     if (store.replicas.get(replicaId) !== former) return false
+    assert(former.appliedIndex === appliedIndex, "the new log begins where the survivor's state ends")
     const next = { replicaId: successor, descriptor: succeededDescriptor(descriptor, recovery) }
     const state = await store.reassignReplica(former, next)
     log.removeGroup(replicaId)

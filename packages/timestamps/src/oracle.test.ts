@@ -19,7 +19,15 @@ class FakeRange {
   nodes = [1]
 
   oracle(span = 100, returnMs = 0): Oracle {
-    return new Oracle({ clock: this.clock, logger: silentLogger, knownNodes: () => this.nodes, span, returnMs })
+    const onFatal = (error: unknown) => expect.unreachable(String(error))
+    return new Oracle({
+      clock: this.clock,
+      logger: silentLogger,
+      onFatal,
+      knownNodes: () => this.nodes,
+      span,
+      returnMs,
+    })
   }
 
   leadership(term: number): SystemRange {

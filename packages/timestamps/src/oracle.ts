@@ -34,6 +34,8 @@ type TimestampsIssued = Omit<TimestampsReply, 'kind'>
 export interface OracleDeps {
   readonly clock: Clock
   readonly logger: Logger
+  /** Gets the errors of timers, which have no caller. It must stop the node. */
+  readonly onFatal: (error: unknown) => void
   /** A new oracle waits for reports from these nodes before it moves the safe point. */
   readonly knownNodes: () => Iterable<NodeId>
   /** See `SafePointKeeperOptions.returnMs`. Defaults to 0. */
@@ -259,6 +261,7 @@ export class Oracle {
     if (state.next + count - 1 > state.bound) return 0
     state.missedBounds = 0
     const first = state.next
+    assert(first > state.lastIssued, 'no timestamp is issued twice')
     state.next += count
     state.lastIssued = state.next - 1
     if (state.next > state.renewAt) this.#persist(state)
@@ -304,6 +307,10 @@ export class Oracle {
 
   /** Supersedes a write in flight. That one is earlier in the log, so its bound must not be used. */
   #write(state: LeaderState, version: Version, bound: Version, onEnd?: (isApplied: boolean) => void): void {
+    assert(version > state.lastIssued, "the oracle's record is newer than every issued timestamp")
+    assert(version <= bound, "the oracle's record is within its own bound")
+    // The record may commit without this node's knowledge, and the next oracle starts from it.
+    assert(state.bound <= bound, 'the bound in use is not above the one being stored')
     state.writing = version
     const startedMs = state.atMs
     const candidate = state.keeper.candidate(this.#deps.knownNodes(), this.#deps.clock.now())
@@ -325,19 +332,27 @@ export class Oracle {
       } else {
         // A bound that was never stored has not expired, so the next one need not reach further.
         state.missedBounds = 0
-        this.#deps.clock.after(RETRY_MS, () => {
-          if (this.#state === state) this.#persist(state)
-        })
+        this.#after(RETRY_MS, state, () => this.#persist(state))
       }
       onEnd?.(isApplied)
     })
   }
 
   #scheduleTick(state: LeaderState): void {
-    state.timer = this.#deps.clock.after(SAFE_POINT_MS, () => {
-      if (this.#state !== state) return
+    state.timer = this.#after(SAFE_POINT_MS, state, () => {
       this.advanceSafePoint()
       this.#scheduleTick(state)
+    })
+  }
+
+  /** Runs `action` only if the oracle still leads in the same term. */
+  #after(delayMs: number, state: LeaderState, action: () => void): Timer {
+    return this.#deps.clock.after(delayMs, () => {
+      try {
+        if (this.#state === state) action()
+      } catch (error) {
+        this.#deps.onFatal(error)
+      }
     })
   }
 }

@@ -4,7 +4,7 @@ import { newestOf } from '@cordillera/replicas'
 import { defineCall, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { OperationDeps } from '../leader-calls.js'
-import type { KnownRecoveries, RecoveriesTable } from './recoveries.js'
+import { decideRecovery, type KnownRecoveries, type RecoveriesTable } from './recoveries.js'
 import {
   assessRecovery,
   type RecoveryAssessment,
@@ -156,16 +156,15 @@ export class RangeRecovering {
   /** Builds the decision if a second survey picks the same survivor. */
   async #decide(rangeId: RangeId, known: KnownRecoveries, survivor: SurveyedReplica): Promise<RangeRecovery> {
     const { clock, replicaIds } = this.#deps
-    const { replicaId, nodeId, descriptor } = survivor
+    const { replicaId, descriptor } = survivor
     const successor = await replicaIds.allocate(1)
     await sleep(clock, GRACE_MS)
     const again = (await this.survivorOf(rangeId)).survivor
     if (again.replicaId !== replicaId || again.descriptor.epoch.version !== descriptor.epoch.version) {
       throw new CordilleraError('UNAVAILABLE', { detail: `the survivor of range ${rangeId} has changed; try again` })
     }
-    const { start, end, epoch } = descriptor
-    const version = recoveredVersion(epoch.version, known.recoveries)
-    return { rangeId, start, end, from: epoch.version, version, survivor: replicaId, nodeId, successor }
+    const version = recoveredVersion(descriptor.epoch.version, known.recoveries)
+    return decideRecovery(survivor, { successor, version }, known.recoveries)
   }
 }
 

@@ -1,8 +1,9 @@
-import type { Version } from '@cordillera/base'
-import { type RangeRecovery, systemKey } from '@cordillera/ranges'
+import { assert, type ReplicaId, type Version } from '@cordillera/base'
+import { isAbandoned, type RangeRecovery, systemKey } from '@cordillera/ranges'
 import { type SystemTable, tryParseJson } from '@cordillera/router'
 import { parse, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
+import type { SurveyedReplica } from './recovery-assessment.js'
 
 /** One row lists all recoveries. They are kept forever, because `abandonedBy` needs them all. */
 export const RECOVERIES_KEY = systemKey('recoveries')
@@ -23,6 +24,23 @@ export const recoveriesSchema = v.array(
     v.check(({ start, end }) => end === null || end > start),
   ),
 )
+
+/** Builds the decision to continue a range from `survivor`. `known` lists the earlier recoveries. */
+export function decideRecovery(
+  { replicaId: survivor, nodeId, descriptor }: SurveyedReplica,
+  { successor, version }: { readonly successor: ReplicaId; readonly version: number },
+  known: readonly RangeRecovery[],
+): RangeRecovery {
+  const { rangeId, start, end, epoch, replicas } = descriptor
+  const decided = { rangeId, start, end, from: epoch.version, version, survivor, nodeId, successor }
+  // A replica that is spared could form a second group with others that return.
+  const spared = replicas.filter(({ replicaId }) => !isAbandoned(replicaId, descriptor, decided))
+  assert(spared.length === 1 && spared[0]!.replicaId === survivor, 'a recovery spares only its survivor')
+  // A node ignores a list of recoveries unless its last version is new.
+  const isLatest = known.every((earlier) => earlier.version < version)
+  assert(isLatest, 'a recovery has a higher version than all earlier ones')
+  return decided
+}
 
 export interface KnownRecoveries {
   readonly recoveries: readonly RangeRecovery[]

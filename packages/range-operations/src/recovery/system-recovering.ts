@@ -12,7 +12,7 @@ import type { StateStore } from '@cordillera/storage'
 import * as v from 'valibot'
 import type { NodeContext } from '../node-context.js'
 import type { RangeRecovering } from './range-recovering.js'
-import { recoveriesSchema } from './recoveries.js'
+import { decideRecovery, recoveriesSchema } from './recoveries.js'
 import type { SurveyedReplica } from './recovery-assessment.js'
 import type { RecoveryMonitor } from './recovery-monitor.js'
 import { idMargin, rowsAfterRecovery, type SeenByStore, type SystemRows } from './system-rows.js'
@@ -102,19 +102,9 @@ export class SystemRecovering {
       throw unavailable('the survivor of the system range has changed; try again')
     }
     const known = seen.flatMap((one) => one.recoveries)
-    const { start, end, epoch } = descriptor
-    const version = Math.max(recoveredVersion(epoch.version, known), versionOfNow(clock))
+    const version = Math.max(recoveredVersion(descriptor.epoch.version, known), versionOfNow(clock))
     const successor = highest(seen.map((one) => one.replicaId)) + idMargin(self)
-    const recovery: RangeRecovery = {
-      rangeId: SYSTEM_RANGE_ID,
-      start,
-      end,
-      from: epoch.version,
-      version,
-      survivor: replicaId,
-      nodeId: self,
-      successor,
-    }
+    const recovery = decideRecovery(survivor, { successor, version }, known)
     let recoveries: readonly RangeRecovery[] = []
     logger.warn('system-range-recovering', { replicaId, successor, version })
     const write = (tail: LogTail): FirstWrite => {
