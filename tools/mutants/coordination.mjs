@@ -1,6 +1,6 @@
 // @ts-check
 
-const SCENARIOS = 'packages/simulator/src/scenarios/locks'
+const UNIT = 'packages/coordination/'
 const MODIFY = 'packages/ranges/src/apply/apply-modify'
 
 /** @type {readonly import('./mutants.mjs').Mutant[]} */
@@ -52,7 +52,7 @@ export const coordinationMutants = [
     file: 'packages/coordination/src/lock-queues.ts',
     find: "if (position < 0 || own.hasEnded) return { kind: 'gone' }",
     put: "if (position < 0 || own.hasEnded) return { kind: first === undefined ? 'first' : 'gone' }",
-    test: SCENARIOS,
+    test: UNIT,
   },
   {
     name: 'watch-grants-an-ended-entry',
@@ -60,7 +60,7 @@ export const coordinationMutants = [
     file: 'packages/coordination/src/lock-queues.ts',
     find: 'view.version < own.until',
     put: 'own.until > 0',
-    test: SCENARIOS,
+    test: UNIT,
   },
   {
     name: 'late-release-frees-a-newer-lock',
@@ -68,7 +68,7 @@ export const coordinationMutants = [
     file: 'packages/coordination/src/lock-entry.ts',
     find: 'while (entry?.ticket === known.ticket &&',
     put: 'while (entry !== undefined &&',
-    test: SCENARIOS,
+    test: UNIT,
   },
   {
     name: 'break-keeps-the-end-that-it-read',
@@ -76,7 +76,7 @@ export const coordinationMutants = [
     file: 'packages/coordination/src/lock-entry.ts',
     find: 'const guard = { ifVersion: entry.version, ttlMs: entry.ttlMs }',
     put: 'const guard = entry.isBroken ? { expiresAt: entry.until } : { ifVersion: entry.version, ttlMs: entry.ttlMs }',
-    test: SCENARIOS,
+    test: UNIT,
   },
   {
     name: 'release-after-an-unknown-outcome',
@@ -84,7 +84,7 @@ export const coordinationMutants = [
     file: 'packages/coordination/src/lock-lease.ts',
     find: 'entry.version >= this.#doubtUntil',
     put: 'this.#doubtUntil >= 0',
-    test: SCENARIOS,
+    test: UNIT,
   },
   {
     name: 'holder-reads-without-a-timestamp',

@@ -1,14 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { CordilleraError, NO_BYTES } from '@cordillera/base'
-import {
-  breakLock,
-  createEntry,
-  type LockLease,
-  queuePrefix,
-  readQueue,
-  removeEntry,
-  renewEntry,
-} from '@cordillera/coordination'
+import { type LockLease, queuePrefix, readQueue } from '@cordillera/coordination'
 import { LOCKS_SPAN, type ModifyStep } from '@cordillera/ranges'
 import { afterEach, beforeAll, expect, it, vi } from 'vitest'
 import { WatchWorld } from '../testing/watch-world.js'
@@ -134,45 +126,6 @@ it.each(['a scan', 'a watch'])('%s does not grant a lock whose own entry has end
   const lock = await world.settle(taking)
   expect([lock.ticket > dead, await codeOf(write(lock, a))]).toEqual([true, 'resolved'])
   await world.settle(lock.release())
-})
-
-it('a late release or renewal does not touch a newer entry with the same id', async () => {
-  const { store } = a.coordinator
-  const place = { key: `${queue}id`, ttlMs: 10_000, value: NO_BYTES }
-  const old = (await world.settle(createEntry(store, place)))!
-  await world.settle(removeEntry(store, old))
-  const newer = await world.settle(createEntry(store, place))
-  await world.settle(removeEntry(store, old))
-  expect([await world.settle(renewEntry(store, old)), await entries()]).toEqual([undefined, [newer]])
-})
-
-it('a broken entry outlasts a renewal that came while it was being broken', async () => {
-  const { store } = b.coordinator
-  const place = { key: `${queue}id`, ttlMs: 60_000, value: NO_BYTES }
-  let held = (await world.settle(createEntry(store, place)))!
-  const real = store.put.bind(store)
-  vi.spyOn(store, 'put').mockImplementationOnce(async (...args) => {
-    held = (await renewEntry(a.coordinator.store, held))!
-    return real(...args)
-  })
-  const broken = (await world.settle(breakLock(store, queue)))!
-  expect([broken.until > held.until, await entries()]).toEqual([true, [broken]])
-  expect([await world.settle(renewEntry(store, held)), await codeOf(waitFor(a, 0))]).toEqual([undefined, 'LOCK_HELD'])
-})
-
-it('a release waits for a write in flight, and lets the entry end after an unknown outcome', async () => {
-  const lock = await take(a)
-  let fail!: (error: Error) => void
-  const slow = lock.fenced(() => new Promise((_, reject) => (fail = reject)))
-  const released = lock.release()
-  await world.pass(1_000)
-  expect([await codeOf(lock.fenced(() => write(lock, a))), await entries()]).toMatchObject(['LOCK_LOST', [{}]])
-  fail(new CordilleraError('OUTCOME_UNKNOWN'))
-  expect([await codeOf(slow), await codeOf(released), await entries()]).toMatchObject([
-    'OUTCOME_UNKNOWN',
-    'resolved',
-    [{}],
-  ])
 })
 
 it('a write that is slower than the time to live succeeds while its lock is renewed', async () => {
