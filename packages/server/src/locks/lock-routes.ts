@@ -57,7 +57,7 @@ export function lockRoutes(deps: ServerDeps): ApiRoute[] {
       readsBody: true,
       rawBody: 'The value for elections, of up to 4,000 bytes. An empty body keeps the value.',
       answers: { 200: { description: 'You hold the lock.', schema: GrantedLockSchema } },
-      refusals: ['LOCK_HELD', 'LOCK_LOST', 'VALUE_TOO_LARGE', 'OUTCOME_UNKNOWN', 'DISK_FULL'],
+      refusals: ['LOCK_HELD', 'LOCK_LOST', 'CONFLICT', 'VALUE_TOO_LARGE', 'OUTCOME_UNKNOWN', 'DISK_FULL'],
       handle: (request, reply) => acquire(request, reply, deps),
     }),
     route({
@@ -127,6 +127,8 @@ async function acquire(
   throw tooManyWaiters()
 }
 
+const CREATES_MAX = 3
+
 /** Renews the client's entry, or creates it. */
 async function takePlace(
   store: CoordinationStore,
@@ -134,7 +136,8 @@ async function takePlace(
   { ttlMs = SESSION_TTL_MS.default, waitMs = 0, token }: ApiRequest<typeof AcquireQuery>['query'],
   value: Uint8Array,
 ): Promise<LockEntry> {
-  for (;;) {
+  // A race with the same id costs one attempt. A value that is not an entry makes all of them fail.
+  for (let failedCreates = 0; failedCreates < CREATES_MAX; ) {
     const known = await readEntry(store, key)
     if (known?.isBroken) throw lockLost('was broken; use another id to wait for it again')
     if (token !== undefined && known?.ticket !== token) throw lockLost('has ended')
@@ -146,7 +149,9 @@ async function takePlace(
       ? renewEntry(store, known, isSame ? undefined : value)
       : createEntry(store, { key, ttlMs, value }))
     if (own !== undefined) return own
+    if (known === undefined) failedCreates++
   }
+  throw new CordilleraError('CONFLICT', { detail: 'another value occupies the key of this id; use another id' })
 }
 
 async function release({ raw, query }: ApiRequest<typeof ReleaseQuery>, reply: FastifyReply, { locks }: ServerDeps) {

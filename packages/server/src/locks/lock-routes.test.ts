@@ -1,0 +1,10 @@
+import { expect, it, onTestFinished } from 'vitest'
+import { serveFake } from '../testing/http-client.js'
+
+it('refuses an id whose key holds another value, instead of retrying forever', async () => {
+  const served = await serveFake()
+  onTestFinished(() => served.close())
+  await served.send({ method: 'PUT', path: '/v1/kv/default%00a%00me?keyspace=cordillera.locks', body: 'other' })
+  const answer = await served.send({ method: 'POST', path: '/v1/locks?name=a&id=me' })
+  expect(answer.json()).toMatchObject({ code: 'CONFLICT' })
+})
