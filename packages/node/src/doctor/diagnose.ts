@@ -14,7 +14,7 @@ import { checkStability } from './stability-check.js'
 import { checkUpgrade } from './upgrade-check.js'
 
 /** A new finding needs a check here, a code in `FINDING_CODES`, and a section in the runbook. */
-const CHECKS: readonly ((facts: Facts) => Iterable<Finding>)[] = [
+export const CHECKS: readonly ((facts: Facts) => Iterable<Finding>)[] = [
   checkMajorities,
   checkStability,
   checkReplication,

@@ -4,6 +4,7 @@ import { describe, expect, it } from 'vitest'
 import { diagnose } from '../doctor/diagnose.js'
 import { Facts } from '../doctor/facts.js'
 import { foundingDocument } from '../joining/founding-document.js'
+import { vitalsReportSchema } from '../vitals/vitals-report.js'
 import type { NodeReport } from './admin.js'
 import {
   type ClusterView,
@@ -51,17 +52,13 @@ function reportOf(nodeId: number, leads: readonly number[]): NodeReport {
     quarantined: [],
     oldestSnapshot: null,
     placement: null,
-    vitals: {
+    vitals: v.parse(vitalsReportSchema, {
       uptimeMs: 0,
       security: { isInsecure: false, certificate: null },
       lastFailure: null,
-      memory: null,
-      damage: [],
-      failedSearch: null,
       hears: [],
       unlinked: [],
       linkLosses: [],
-      suddenLosses: [],
       clockOffsetMs: 0,
       clockJump: null,
       loopLateMs: 0,
@@ -69,7 +66,7 @@ function reportOf(nodeId: number, leads: readonly number[]): NodeReport {
       disk: { freeBytes: 1, neededBytes: 2, fillBytesPerSec: 0, syncMs: 1, unhealthyForMs: null, slowAgoMs: null },
       unstable: [],
       leadershipsWon: [],
-    },
+    }),
   }
 }
 
