@@ -21,7 +21,7 @@ test('the history stays linearizable through kill -9 of each node, then of all',
 
   for (const node of cluster.nodes) {
     await writes(clients, WRITES_BETWEEN_KILLS)
-    await untilLeadsAndFollows(node)
+    await untilLeadsAndFollows(cluster, node)
     const killedAt = performance.now()
     await node.kill()
     const outageMs = await untilEveryRangeServes(others(cluster, node), killedAt)
@@ -55,16 +55,23 @@ async function writes(clients: RecordedClients, count: number): Promise<void> {
 
 /**
  * Makes sure that the kill hits both leaders and followers. After an earlier kill, one node may
- * lead every range until placement rebalances.
+ * lead every range, and placement waits before it trusts a restarted node with leaderships.
  */
-async function untilLeadsAndFollows(node: NodeProcess): Promise<void> {
-  const nodeId = await node.nodeId()
+async function untilLeadsAndFollows(cluster: LocalCluster, node: NodeProcess): Promise<void> {
+  const [nodeId, otherId] = await Promise.all([node.nodeId(), others(cluster, node)[0]!.nodeId()])
   await eventually(`${node.name} leads some ranges and follows in others`, async () => {
     const { ranges } = await node.json('/v1/admin/ranges?limit=1000')
     const led = ranges.filter(({ leader }: { leader: number | null }) => leader === nodeId).length
-    if (led === 0 || led === ranges.length) return false
-    console.log(`${node.name} leads ${led} of ${ranges.length} ranges`)
-    return true
+    if (led > 0 && led < ranges.length) {
+      console.log(`${node.name} leads ${led} of ${ranges.length} ranges`)
+      return true
+    }
+    const body = JSON.stringify({ node: led === 0 ? nodeId : otherId })
+    await send(node.url, `/v1/admin/ranges/${ranges.at(-1).rangeId}/transfer-leader?wait=true`, {
+      method: 'POST',
+      body,
+    })
+    return false
   })
 }
 

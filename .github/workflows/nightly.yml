@@ -36,3 +36,6 @@ jobs:
       - run: sudo env "PATH=$PATH" npm run nightly -- "$PART"
         env:
           PART: ${{ matrix.part }}
+      - if: matrix.part == 'coverage'
+        uses: actions/upload-artifact@v4
+        with: { name: coverage, path: coverage }

@@ -9,12 +9,12 @@ import { parseArgs, stripVTControlCharacters } from 'node:util'
  *
  * turbo orders the tasks, and skips those that have already passed on the same files. `--force`
  * runs them again. Lint, type checks and the build are counted only if they fail. A suite without
- * tests counts as failed. A test is skipped only if it needs root or Linux; lint forbids the rest.
+ * tests counts as failed. A test is skipped only if it needs root or Linux.
  */
 const QUICK = ['lint', 'typecheck', 'build', 'check:unit', 'check:process']
 const FULL = [...QUICK, 'check:slow-unit', 'check:slow-process', 'check:browser']
 
-const QUICK_PLAN = `Running the quick checks. They take under five minutes on two cores.
+const QUICK_PLAN = `Running the quick checks. They take two to three minutes on two cores.
 
   1. Lint, package rules, types and build
   2. Unit tests
@@ -23,7 +23,7 @@ const QUICK_PLAN = `Running the quick checks. They take under five minutes on tw
 const FULL_PLAN = `Running all checks. They take about 20 minutes on two cores.
 
   1. The checks of npm test, unless they have passed on these files
-  2. The slow unit tests, such as the simulator's scenarios
+  2. The slow unit tests, such as properties and the simulator's scenarios
   3. All other tests with real processes
   4. The console in a browser, which needs chromium on the PATH`
 const LEFT_OUT = `Left out: the slow unit tests, most tests with real processes, and the browser tests.

@@ -10,6 +10,7 @@ const PARTS = {
   lab: 'npm run lab -- --seeds 1..1000',
   'bank-example': 'CORDILLERA_SEEDS=1..1000 node packages/cordillera/examples/bank/bank.test.js',
   properties: 'CORDILLERA_SEED=random npm run unit',
+  coverage: 'npm run unit -- --coverage',
   'api-model': 'CORDILLERA_SEED=random npm run process -- test/api-model.test.ts',
   'raft-schedules': 'CORDILLERA_RUNS=10000 npm run unit -- packages/raft-core/src/cluster',
   processes: 'npm run process:nightly',

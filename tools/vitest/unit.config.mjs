@@ -4,16 +4,21 @@ import { SlowestFirst } from './slowest-first.mjs'
 import { sourceAliases } from './source-aliases.mjs'
 
 const ALL = ['packages/*/src/**/*.test.{ts,tsx}', '{tools,bench}/**/*.test.mjs']
-/** `npm test` leaves these to `npm run test:full`. */
+/** `npm test` leaves these to `npm run test:full`. A file that takes over three seconds belongs here. */
 const SLOW = [
-  'packages/{cluster,router,server}/src/**/*.property.test.ts',
-  'packages/storage/src/state/{history,state-store.property}.test.ts',
-  'packages/server/src/{hostile-clients,http-server}.test.ts',
-  'packages/node/src/joining/founding.test.ts',
-  'packages/simulator/src/{run-seed.test.ts,scenarios/**/*.test.ts}',
-  'packages/cordillera/src/library/damaged-directory.test.ts',
+  'packages/*/src/**/*.property.test.ts',
+  'packages/cluster/src/rules/scale-out.test.ts',
+  'packages/consensus-lab/src/**/*.test.ts',
   'packages/cordillera/src/adapters/adapters.test.ts',
+  'packages/cordillera/src/library/{damaged-directory,import-level,read-only,sharer}.test.ts',
   'packages/cordillera/src/simulate/simulate.test.ts',
+  'packages/node/src/joining/founding.test.ts',
+  'packages/rpc/src/sockets/web-socket-transport.test.ts',
+  'packages/runtime/src/{leveldb/verify-tables,startup/start,tls/tls}.test.ts',
+  'packages/server/src/{hostile-clients,http-server,keys/batch-route,watch/watch-route}.test.ts',
+  'packages/simulator/src/{run-seed.test.ts,scenarios/**/*.test.ts}',
+  'packages/storage/src/state/history.test.ts',
+  'bench/**/*.test.mjs',
 ]
 /** These mock modules or change the state of the process, so each file needs a process of its own. */
 const ISOLATED = ['packages/*/src/**/{backend,foreign-database,glibc-allocator,held-files,heap-growth,pauses}.test.ts']
@@ -33,6 +38,13 @@ export default defineConfig({
     slowTestThreshold: 5_000,
     // A busy machine must not fail a test that waits for a condition.
     expect: { poll: { timeout: 30_000 } },
+    // `npm run nightly -- coverage` turns this on. Code that only runs in child processes is not counted.
+    coverage: {
+      include: ['packages/*/src/**/*.ts'],
+      exclude: ['packages/{console,consensus-lab}/**', '**/testing/**', '**/*.{bench,d}.ts'],
+      reporter: ['text-summary', 'html', 'json'],
+      reportOnFailure: true,
+    },
     // Loading the engine for every file would take longer than its tests.
     projects: [
       { extends: true, test: { name: 'quick', include: ALL, exclude: [...SLOW, ...ISOLATED], isolate: false } },
