@@ -1,22 +1,30 @@
 import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
+import { ClassicLevel } from 'classic-level'
+import { open } from 'cordillera'
+import { cpuSecondsOf } from '../tools/local-cluster.mjs'
+import { compare } from './support/compare.mjs'
 import { readFlags } from './support/flags.mjs'
 import { anyOf, KEY_KINDS, randomValues } from './support/keys.mjs'
 import { makeRunDirectory } from './support/run-directory.mjs'
-import { formatRows, median, summariseRatios } from './support/summary.mjs'
+import { formatRows, median } from './support/summary.mjs'
 
 /**
  * Compares an embedded database with `classic-level` (`sync: true`) on the same disk and the same
- * keys.
+ * keys and values.
  */
 const flags = readFlags('embedded', {
   rounds: { help: 'number of rounds', default: 3, quick: 1 },
   seconds: { help: 'length of each measurement', default: 1, quick: 0.2 },
   keys: { help: 'number of keys', default: 100_000, quick: 2_000 },
   entries: { help: 'number of entries for measuring memory', default: 3_000_000, quick: 10_000 },
-  only: { help: 'filter scenarios by name, such as put,get' },
-  profile: { help: 'run only this scenario on Cordillera, for --cpu-prof' },
+  only: {
+    help: 'what to measure',
+    listOf: ['put', 'batch', 'get', 'iterate', 'start', 'memory'],
+    default: 'put,batch,get,iterate,start,memory',
+  },
+  alone: { help: 'measure no rates of classic-level, for --cpu-prof', default: false },
 })
 
 const VALUES = randomValues()
@@ -41,27 +49,55 @@ const COSTS = [
   { name: 'memory (MiB)', rounds: 1, folder: () => 'memory', args: [`${flags.entries}`] },
 ]
 
+const RATE_COLUMNS = [
+  ['', 'name'],
+  ['per second', 'perSec', 0],
+  ['of classic-level', 'ratio', 2],
+  ['min', 'ratioMin', 2],
+  ['max', 'ratioMax', 2],
+]
+const COST_COLUMNS = [
+  ['', 'name'],
+  ['Cordillera', 'ours', 0],
+  ['classic-level', 'theirs', 0],
+  ['ratio', 'ratio', 2],
+]
+
 async function main() {
-  const [{ open }, { ClassicLevel }] = await Promise.all([import('cordillera'), import('classic-level')])
   const directory = makeRunDirectory(flags.data)
-  const costs = flags.profile === undefined ? measureCosts(directory) : []
-  const encodings = { keyEncoding: 'utf8', valueEncoding: 'buffer' }
-  const ours = open(join(directory, 'ours'), encodings)
-  const theirs = new ClassicLevel(join(directory, 'theirs'), encodings)
-  const keys = Array.from({ length: flags.keys }, (_, i) => KEY_KINDS.hex(i))
-  try {
-    if (flags.profile !== undefined) return await profile(ours, keys)
-    for (const db of [ours, theirs]) await fill(db, keys)
-    const scenarios = SCENARIOS.filter(isSelected)
-    const rows = await measure(scenarios, { ours, theirs }, keys)
-    report(scenarios, rows, costs)
-  } finally {
-    await Promise.all([ours.close(), theirs.close()])
-  }
+  const costs = measureCosts(directory)
+  const rates = SCENARIOS.some(isSelected) ? await measureRates(directory) : []
+  if (rates.length > 0) console.log(`\n${formatRows(rates, RATE_COLUMNS)}`)
+  if (costs.length > 0) console.log(`\n${formatRows(costs, COST_COLUMNS)}`)
 }
 
 function isSelected({ name }) {
-  return flags.only?.split(',').some((part) => name.includes(part)) ?? true
+  return flags.only.some((word) => name.startsWith(word))
+}
+
+async function measureRates(directory) {
+  const encodings = { keyEncoding: 'utf8', valueEncoding: 'buffer' }
+  const nodes = [{ cpuSeconds: () => cpuSecondsOf(process.pid) }]
+  const subjects = [{ name: 'cordillera', nodes, db: /** @type {any} */ (open(join(directory, 'ours'), encodings)) }]
+  if (!flags.alone)
+    subjects.unshift({ name: 'classic-level', nodes: [], db: new ClassicLevel(join(directory, 'theirs'), encodings) })
+  const keys = Array.from({ length: flags.keys }, (_, i) => KEY_KINDS.hex(i))
+  const loads = SCENARIOS.filter(isSelected).map((scenario) => ({
+    name: `${scenario.name} (${scenario.unit})`,
+    run: async ({ db }, { seconds }) => ({ perSec: await rateOf(scenario, db, keys, seconds) }),
+  }))
+  try {
+    for (const { db } of subjects) await fill(db, keys)
+    return await compare({
+      subjects,
+      loads,
+      rounds: flags.rounds,
+      seconds: flags.seconds,
+      warmupSeconds: flags.seconds,
+    })
+  } finally {
+    await Promise.all(subjects.map(({ db }) => db.close()))
+  }
 }
 
 /** Lower is better. Each figure comes from a new process. */
@@ -79,63 +115,11 @@ function measureCosts(directory) {
   })
 }
 
-async function profile(db, keys) {
-  await fill(db, keys)
-  const scenario = SCENARIOS.find(({ name }) => name === flags.profile)
-  if (scenario === undefined) throw new Error(`there is no scenario "${flags.profile}"`)
-  console.log(`${Math.round(await rateOf(scenario, db, keys, flags.seconds))} ${scenario.unit}/s`)
-}
-
 async function fill(db, keys) {
   for (let at = 0; at < keys.length; at += 1_000) {
     await db.batch(keys.slice(at, at + 1_000).map((key) => ({ type: 'put', key, value: anyOf(VALUES) })))
   }
 }
-
-async function measure(scenarios, { ours, theirs }, keys) {
-  const { rounds, seconds } = flags
-  const rows = new Map(scenarios.map(({ name }) => [name, []]))
-  // Warm up both databases.
-  for (const scenario of scenarios) for (const db of [ours, theirs]) await rateOf(scenario, db, keys, seconds / 2)
-  for (let round = 0; round < rounds; round++) {
-    for (const scenario of scenarios) {
-      const rates = {}
-      const order = round % 2 === 0 ? ['ours', 'theirs'] : ['theirs', 'ours']
-      for (const name of order) rates[name] = await rateOf(scenario, name === 'ours' ? ours : theirs, keys, seconds)
-      rows.get(scenario.name).push(rates)
-    }
-  }
-  return rows
-}
-
-function report(scenarios, rates, costs) {
-  const rows = scenarios.map(({ name, unit }) => {
-    const ratios = rates.get(name).map(({ ours, theirs }) => ours / theirs)
-    return {
-      name: `${name} (${unit})`,
-      ours: median(rates.get(name).map(({ ours }) => ours)),
-      theirs: median(rates.get(name).map(({ theirs }) => theirs)),
-      ...summariseRatios(ratios),
-    }
-  })
-  console.log(`${formatRows(rows, COLUMNS)}\n\n${formatRows(costs, COST_COLUMNS)}`)
-}
-
-const COLUMNS = [
-  ['', 'name'],
-  ['Cordillera/s', 'ours', 0],
-  ['classic-level/s', 'theirs', 0],
-  ['ratio', 'ratio', 2],
-  ['min', 'ratioMin', 2],
-  ['max', 'ratioMax', 2],
-]
-
-const COST_COLUMNS = [
-  ['', 'name'],
-  ['Cordillera', 'ours', 0],
-  ['classic-level', 'theirs', 0],
-  ['ratio', 'ratio', 2],
-]
 
 /** Returns units per second. */
 async function rateOf({ run, chains }, db, keys, seconds) {

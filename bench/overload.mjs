@@ -8,7 +8,8 @@ import { formatRows } from './support/summary.mjs'
 
 /**
  * Offers more writes than the cluster can handle. A closed loop first finds a base rate. An open
- * loop then runs at half that rate, at a multiple of it, and at half again.
+ * loop then runs at half that rate, at a multiple of it, and at half again. A write counts for the
+ * phase in which it was due, however late it ends. So read `succeeded/s` together with the latency.
  *
  * Every write must succeed, or get a 429 or 503 with `Retry-After`. Otherwise it exits with 1.
  */
@@ -24,7 +25,7 @@ const CALM_MS = flags.quick ? 500 : 10_000
 const COLUMNS = [
   ['', 'name'],
   ['due/s', 'due', 0],
-  ['done/s', 'perSec', 0],
+  ['succeeded/s', 'perSec', 0],
   ['p50 ms', 'p50Ms', 1],
   ['p99 ms', 'p99Ms', 1],
   ['max ms', 'maxMs', 0],

@@ -10,7 +10,7 @@ const checkout = fileURLToPath(new URL('../..', import.meta.url))
 
 test.each([
   { args: ['etcd'], row: /^get-64-client etcd +\d[\s\S]*^get-64-all cordillera +\d/m },
-  { args: ['embedded'], row: /^iterate-all \(entries\) +\d/m },
+  { args: ['embedded'], row: /^iterate-all \(entries\) cordillera +\d/m },
   { args: ['latency'], row: /^put, oracle, 12 clients +\d/m },
   { args: ['failover'], row: /^stop +1 +\d/m },
   { args: ['overload'], row: /^after +\d/m },
