@@ -29,9 +29,7 @@ async function examples(): Promise<string[]> {
 
 function bytesIn(folder: string): number {
   const files = readdirSync(folder, { recursive: true, withFileTypes: true }).filter((entry) => entry.isFile())
-  // `koffi` is optional, and only `cordillera start` in a small container loads it.
-  const required = files.filter((file) => !file.parentPath.includes('koffi'))
-  return required.reduce((sum, file) => sum + statSync(join(file.parentPath, file.name)).size, 0)
+  return files.reduce((sum, file) => sum + statSync(join(file.parentPath, file.name)).size, 0)
 }
 
 /** The runner must time this out on real time, and then exit although a watch is pending. */

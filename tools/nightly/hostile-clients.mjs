@@ -1,6 +1,6 @@
 import { execFileSync, fork, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtempSync, openSync, readFileSync, rmdirSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import https from 'node:https'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -13,7 +13,7 @@ import { startClient } from '../../packages/cordillera/dist/library/connect.js'
 import { WHOLE_BATCH_LIMITS, WriteBlockBuilder } from '../../packages/ranges/dist/index.js'
 import { PeerLinks } from '../../packages/rpc/dist/index.js'
 import { PeerLink } from '../../packages/rpc/dist/peer-link.js'
-import { createMemoryGroup } from '../memory-group.mjs'
+import { anonymousBytes, createMemoryGroup, removeMemoryGroup } from '../memory-group.mjs'
 
 /**
  * Runs three nodes in control groups of 512 MiB, and sends them the worst that clients can send.
@@ -406,10 +406,7 @@ async function run(attackers) {
     const roundMs = () => (chosen.every(hasReached) ? runMs / rounds : ROUND_MS_MAX)
     for (const startMs = Date.now(); Date.now() - startMs < roundMs(); await pause(100)) {
       if (NODES.some(hasEnded)) break
-      for (const node of NODES) {
-        const kib = /RssAnon:\s+(\d+)/.exec(readFileSync(`/proc/${node.child.pid}/status`, 'utf8'))?.[1] ?? 0
-        node.peakMib = Math.max(node.peakMib, Math.round(Number(kib) / 1024))
-      }
+      for (const node of NODES) node.peakMib = Math.max(node.peakMib, Math.round(anonymousBytes(node.group) / MIB))
       for (const user of users) user.longestGapMs = Math.max(user.longestGapMs, Date.now() - user.servedAtMs)
     }
     for (const child of attackers.splice(0)) child.kill('SIGKILL')
@@ -453,7 +450,7 @@ if (flags.attack !== undefined) {
   const hasPassed = await Promise.race([run(attackers), interrupted]).catch(console.error)
   for (const child of [...attackers, ...NODES.map(({ child }) => child)]) child?.kill('SIGKILL')
   await Promise.all(NODES.map(({ ended }) => ended))
-  for (const { group } of NODES) if (group !== undefined) rmdirSync(group)
+  for (const { group } of NODES) if (group !== undefined) await removeMemoryGroup(group)
   rmSync(directory, { recursive: true })
   process.exit(hasPassed ? 0 : 1)
 }

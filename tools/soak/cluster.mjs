@@ -58,7 +58,9 @@ export class SoakCluster {
     for (const [i, node] of this.nodes.entries()) {
       const { path, launcher } = createMemoryGroup(`cordillera-soak-${process.pid}-${i}`, LIMIT_BYTES)
       this.#groups.push(path)
-      node.launcher = [...launcher, 'setpriv', '--clear-groups', '--regid', `${gidOf(i)}`]
+      // Without these, the node would run in a child process, where SIGSTOP would miss it.
+      const allocator = ['env', 'MALLOC_MMAP_THRESHOLD_=65536', 'MALLOC_ARENA_MAX=2']
+      node.launcher = [...launcher, ...allocator, 'setpriv', '--clear-groups', '--regid', `${gidOf(i)}`]
       node.flags = ['--join', this.peers.join(), '--initial-ranges', '6', '--drain-wait-ms', '500']
     }
     await this.revive()

@@ -1,8 +1,6 @@
 import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import type { Logger } from '@cordillera/base'
 import { availableBytes, busyMeter } from '@cordillera/runtime'
-import { type Allocator, tuneAllocator } from './glibc-allocator.js'
 
 const TARGET_BYTES = 256 << 20
 const MEMORY_SHARE = 1 / 8
@@ -46,19 +44,18 @@ export function growingPercent(usedBytes: number, targetBytes: number): number {
   return percent >= 100 ? percent : 0
 }
 
+/** True if each process has less than 1.5 GiB. V8 would then leave too many dead buffers around. */
+export function isMemoryTight(processes: number): boolean {
+  return (availableBytes() / processes) * BUFFER_SHARE < V8_BUFFER_BYTES
+}
+
 /**
- * In a small container, collects garbage as soon as buffers pile up, and returns their memory to
- * the kernel. A large value leaves a dozen dead copies behind. This affects the whole process.
+ * In a small container, collects garbage as soon as buffers pile up. A large value leaves a dozen
+ * dead copies behind. This affects the whole process.
  */
-export function releaseBuffersEarly(logger: Logger, processes = 1): void {
+export function releaseBuffersEarly(processes = 1): void {
+  if (!isMemoryTight(processes)) return
   const bytesMax = availableBytes() / processes
-  if (bytesMax * BUFFER_SHARE >= V8_BUFFER_BYTES) return
-  let allocator: Allocator | undefined
-  try {
-    allocator = tuneAllocator()
-  } catch (error) {
-    logger.warn('allocator-not-tuned', { error, hint: 'install koffi, or set MALLOC_MMAP_THRESHOLD_=65536' })
-  }
   setFlagsFromString('--expose-gc')
   const collect: () => void = runInNewContext('gc')
   let leastBytes = Number.POSITIVE_INFINITY
@@ -70,7 +67,6 @@ export function releaseBuffersEarly(logger: Logger, processes = 1): void {
     if (bytes - leastBytes < bytesMax * BUFFER_SHARE || startMs < notBeforeMs) return
     if (process.memoryUsage.rss() < bytesMax / 3) return
     collect()
-    allocator?.trim()
     leastBytes = Number.POSITIVE_INFINITY
     notBeforeMs = startMs + (performance.now() - startMs) / COLLECTING_SHARE
   }

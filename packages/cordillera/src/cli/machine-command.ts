@@ -13,6 +13,7 @@ import {
   Supervisor,
 } from '@cordillera/runtime'
 import { printError } from './print-error.js'
+import { allocatorVariables } from './relaunch.js'
 
 /** Runs `start --processes`. Signals and exit statuses mean the same as for a single node. */
 export async function runMachine(config: StartConfig, settings: MachineSettings): Promise<void> {
@@ -27,6 +28,8 @@ export async function runMachine(config: StartConfig, settings: MachineSettings)
 
   const logger = await createPinoLogger(config.logLevel)
   logger.info('supervising', { processes: plan.count, retiring: plan.surplus.length, cores: plan.cores })
+  // The processes inherit these.
+  Object.assign(process.env, allocatorVariables(plan.count))
   const supervisor = new Supervisor(plan, fileURLToPath(new URL('../process-main.js', import.meta.url)), logger)
   for (const signal of ['SIGINT', 'SIGTERM']) {
     process.on(signal, () => (supervisor.isStopping ? supervisor.kill('stopped-by-force') : supervisor.stop(signal)))

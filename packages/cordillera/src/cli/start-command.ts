@@ -11,6 +11,7 @@ import {
 } from '@cordillera/runtime'
 import { releaseBuffersEarly, tuneHeapGrowth } from './heap-growth.js'
 import { printError } from './print-error.js'
+import { allocatorVariables, onStopRequest, relaunch } from './relaunch.js'
 
 /**
  * Runs a node until the process exits.
@@ -20,6 +21,9 @@ import { printError } from './print-error.js'
  * siblings leaves the signals to its supervisor.
  */
 export async function runStart(config: StartConfig, siblings?: Siblings): Promise<void> {
+  const variables = siblings === undefined ? allocatorVariables() : undefined
+  if (variables !== undefined) return relaunch(variables)
+
   const logger = await createPinoLogger(config.logLevel)
   const lastExit = new LastExitFile(config.dataPath)
   let started: StartedNode | undefined
@@ -56,12 +60,12 @@ export async function runStart(config: StartConfig, siblings?: Siblings): Promis
   }
 
   if (siblings !== undefined) void siblings.stopRequested.then(stop)
-  else for (const cause of ['SIGINT', 'SIGTERM', 'disconnect']) process.on(cause, () => stop(cause))
+  else onStopRequest(stop)
   process.on('uncaughtException', (error) => fail('uncaught-exception', error))
   process.on('unhandledRejection', (error) => fail('unhandled-rejection', error))
   reportFatalErrors(config.dataPath)
   tuneHeapGrowth(siblings?.plan.count)
-  releaseBuffersEarly(logger, siblings?.plan.count)
+  releaseBuffersEarly(siblings?.plan.count)
   try {
     started = await startNode(config, logger, new SystemClock(), siblings)
     await lastExit.onStarted()

@@ -3,6 +3,7 @@ import { closeSync, openSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { CordilleraError, type Diagnosis, type ErrorCode, errorKinds, ignoreCoded } from '@cordillera/base'
+import { allocatorVariables } from '../relaunch.js'
 import { sendRequest } from '../send-request.js'
 
 export interface DemoNodeOptions {
@@ -69,11 +70,12 @@ export class DemoNode {
     const data = join(root, `node-${this.number}`)
     this.startedMs = performance.now()
     this.failure = undefined
+    // The demo's own settings must not leak into its nodes.
+    const inherited = Object.entries(environment).filter(([name]) => !name.startsWith('CORDILLERA_'))
     const child = spawn(process.execPath, [bin, 'start', '--data', data, '--http', this.http, ...args], {
       detached: true,
       stdio: ['ignore', log, log, 'ipc'],
-      // The demo's own settings must not leak into its nodes.
-      env: Object.fromEntries(Object.entries(environment).filter(([name]) => !name.startsWith('CORDILLERA_'))),
+      env: { ...Object.fromEntries(inherited), ...allocatorVariables() },
     })
     closeSync(log)
     this.#child = child
