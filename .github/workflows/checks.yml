@@ -44,3 +44,10 @@ jobs:
           cache: npm
       - run: npm ci
       - run: npm test
+      # These cover our uses of Node.js beyond its documented API, which CONTRIBUTING.md lists.
+      # The job "full" runs them on Node.js 20.
+      - if: runner.os == 'Linux'
+        run: |
+          npm test -w packages/server
+          npm run unit -- packages/cordillera/src/simulate
+          npm run process -- test/all-cores.test.ts test/small-container.test.ts test/tls.test.ts
