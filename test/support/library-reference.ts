@@ -84,8 +84,10 @@ function readDeclarations(file: string, declarations: Map<string, Declaration>):
   }
   for (const node of statements) {
     const hasMembers = node.type === 'ClassDeclaration' || node.type === 'TSInterfaceDeclaration'
-    if (!hasMembers && node.type !== 'TSDeclareFunction' && node.type !== 'TSTypeAliasDeclaration') continue
-    const name = tidy(node.id!.name)
+    const isNamed = hasMembers || node.type === 'TSDeclareFunction' || node.type === 'TSTypeAliasDeclaration'
+    const id = isNamed ? node.id : node.type === 'VariableDeclaration' ? node.declarations[0]!.id : undefined
+    if (id?.type !== 'Identifier') continue
+    const name = tidy(id.name)
     const head = tidy(text.slice(node.start, hasMembers ? node.body.start : node.end))
     const earlier = declarations.get(name)
     if (earlier !== undefined) {

@@ -29,28 +29,6 @@ function external(id) {
   throw new Error(`The bundle imports ${name}. Add it to the dependencies in packages/cordillera/package.json.`)
 }
 
-/** A member of a class in the compiler's declarations, with its docstring. */
-const MEMBER =
-  /^ {4}(?:\/\*\*(?:(?!\*\/)[\s\S])*\*\/\n {4})?(?:readonly |static )*([^\s/*}]).*(?:\n(?: {5}| {4}\}).*)*\n/gm
-
-/**
- * Keeps the engine's types out of the published declarations. It drops the members that implement
- * `abstract-level` (`_put`), and those whose docstring starts with "Internal". Our own packages
- * need them, so the compiler's `stripInternal` cannot do this.
- */
-const withoutInternals = {
-  name: 'without-internals',
-  transform: {
-    order: 'pre',
-    filter: { id: /database.dist.*\.d\.ts$/ },
-    handler: (code) =>
-      code.replace(MEMBER, (member, first) => {
-        if (first !== '_' && !/^ {4}\/\*\*[\s*]*Internal\b/.test(member)) return member
-        return /^ {4}constructor\(/m.test(member) ? '    protected constructor();\n' : ''
-      }),
-  },
-}
-
 /** The console is the exception, because `console.mjs` generates its module. */
 const fromSources = {
   name: 'from-sources',
@@ -109,7 +87,7 @@ if (!process.argv.includes('--no-types')) {
     input: Object.fromEntries(libraries.map((name) => [`${name}.d`, `dist/${name}.d.ts`])),
     platform: 'node',
     external,
-    plugins: [withoutInternals, dts({ dtsInput: true, emitDtsOnly: true, sideEffects: true, tsconfig: false })],
+    plugins: [dts({ dtsInput: true, emitDtsOnly: true, sideEffects: true, tsconfig: false })],
     checks: { pluginTimings: false },
     output: { dir: join(dist, 'types') },
   })

@@ -24,10 +24,14 @@ export function mebibytes(bytes: number): string {
   return `${Math.round((bytes / 2 ** 20) * 10) / 10} MiB`
 }
 
-/** The known word with the smallest edit distance, if it is close enough. */
-export function nearest(word: string, known: Iterable<string>): string | undefined {
+/** The known word with the smallest edit distance, if that is at most `editsMax`. */
+export function nearest(
+  word: string,
+  known: Iterable<string>,
+  editsMax = Math.max(2, Math.floor(word.length / 3)),
+): string | undefined {
   let best: string | undefined
-  let bestDistance = Math.max(2, Math.floor(word.length / 3)) + 1
+  let bestDistance = editsMax + 1
   for (const candidate of known) {
     const distance = editDistance(word.toLowerCase(), candidate.toLowerCase())
     if (distance < bestDistance) {

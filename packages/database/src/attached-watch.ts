@@ -1,16 +1,14 @@
 import { CordilleraError, type Version } from '@cordillera/base'
 import type { WatchItem } from '@cordillera/router'
-import type { AbstractLevel } from 'abstract-level'
 import type { StoreWatch } from './database-store.js'
 import { AbortError } from './level-error.js'
-
-type Database = Pick<AbstractLevel<unknown>, 'status' | 'deferAsync' | 'attachResource' | 'detachResource'>
+import type { Lifecycle } from './waiting.js'
 
 /** A store's watch that waits for its database to open, and ends with the database or a signal. */
 export class AttachedWatch {
   readonly started: Promise<Version>
   isClosed = false
-  readonly #db: Database
+  readonly #db: Lifecycle
   readonly #signal: AbortSignal | undefined
   readonly #opening: Promise<StoreWatch>
   #watch: StoreWatch | undefined
@@ -18,7 +16,7 @@ export class AttachedWatch {
   #stopWaiting = (): void => {}
   #failStart = (_: Error): void => {}
 
-  constructor(db: Database, open: () => StoreWatch, signal: AbortSignal | undefined) {
+  constructor(db: Lifecycle, open: () => StoreWatch, signal: AbortSignal | undefined) {
     this.#db = db
     this.#signal = signal
     const begin = (): StoreWatch => {
@@ -47,7 +45,7 @@ export class AttachedWatch {
       })
     }
     const items = this.isClosed ? undefined : await this.#watch!.next()
-    if (this.#isAborted) throw new AbortError()
+    if (this.#isAborted) throw new AbortError(this.#signal?.reason)
     return this.isClosed ? undefined : items
   }
 
@@ -70,7 +68,7 @@ export class AttachedWatch {
 
   readonly #onAbort = (): void => {
     this.#isAborted = true
-    this.#failStart(new AbortError())
+    this.#failStart(new AbortError(this.#signal?.reason))
     void this.close()
   }
 }

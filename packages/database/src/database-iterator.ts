@@ -1,12 +1,11 @@
-import type { Version } from '@cordillera/base'
+import { keyAfter, type Version } from '@cordillera/base'
 import { type KeySpan, type ScanEntry, type VersionedValue, withExpiryMs } from '@cordillera/ranges'
-import { AbstractIterator, type AbstractLevel, type AbstractSeekOptions } from 'abstract-level'
+import { AbstractIterator, type AbstractSeekOptions } from 'abstract-level'
 import type { DatabaseStore } from './database-store.js'
 import { boundOf, type Format, type Formatted, formatKey, formatValue } from './formats.js'
-import { keyAfter } from './key-span.js'
-import { AbortError } from './level-error.js'
 import { PageReader } from './page-reader.js'
 import type { DatabaseEntry } from './read-options.js'
+import { untilAborted } from './waiting.js'
 
 /** An internal option of reads, which gives `getEntry` and `entries` the version and the expiry. */
 // Not a symbol, because `abstract-level` drops those from the options of an iterator.
@@ -23,7 +22,7 @@ export interface IteratorOptions {
   readonly values: boolean
   readonly keyEncoding: Format
   readonly valueEncoding: Format
-  readonly signal?: AbortSignal | null
+  readonly signal?: AbortSignal
 }
 
 export interface IteratorDeps {
@@ -40,29 +39,23 @@ export interface IteratorSnapshot {
 }
 
 type Entry = [Formatted | undefined, Formatted | undefined]
-type Database = AbstractLevel<Formatted, unknown, unknown>
 
 /** Iterates over a span at one snapshot. An `AbortSignal` interrupts the wait for a page. */
-export class DatabaseIterator extends AbstractIterator<Database, unknown, unknown> {
+export class DatabaseIterator extends AbstractIterator<object, unknown, unknown> {
   readonly #deps: IteratorDeps
   readonly #options: IteratorOptions
   readonly #reader: PageReader
   #page: readonly ScanEntry[] = []
   #position = 0
-  #signal: AbortSignal | undefined
-  #abort: ((error: AbortError) => void) | undefined
-  readonly #onAbort = (): void => this.#abort?.(new AbortError())
 
-  constructor(db: Database, options: IteratorOptions, deps: IteratorDeps) {
-    super(db, options as ConstructorParameters<typeof AbstractIterator<Database, unknown, unknown>>[1])
+  constructor(db: object, options: IteratorOptions, deps: IteratorDeps) {
+    super(db, options)
     this.#deps = deps
     this.#options = options
     const { store, span, snapshot } = deps
     const { reverse, values } = options
     const version = (): Promise<Version> => snapshot.version()
     this.#reader = new PageReader({ store, span, reverse, values, limit: this.limit, version })
-    this.#signal = options.signal ?? undefined
-    this.#signal?.addEventListener('abort', this.#onAbort, { once: true })
   }
 
   /** Avoids a promise if the entry is already buffered. */
@@ -96,8 +89,6 @@ export class DatabaseIterator extends AbstractIterator<Database, unknown, unknow
   async _close(): Promise<void> {
     this.#page = []
     this.#position = 0
-    this.#signal?.removeEventListener('abort', this.#onAbort)
-    this.#signal = undefined
     await this.#reader.close()
     await this.#deps.snapshot.close()
   }
@@ -109,19 +100,9 @@ export class DatabaseIterator extends AbstractIterator<Database, unknown, unknow
 
   /** Returns false at the end of the span. */
   async #loadPage(wanted: number): Promise<boolean> {
-    const page = this.#reader.next(wanted)
-    this.#page = await (this.#signal === undefined ? page : this.#untilAborted(page))
+    this.#page = await untilAborted(this.#options.signal, () => this.#reader.next(wanted))
     this.#position = 0
     return this.#page.length > 0
-  }
-
-  #untilAborted<Result>(result: Promise<Result>): Promise<Result> {
-    const aborted = new Promise<never>((_, reject) => {
-      this.#abort = reject
-    })
-    return Promise.race([result, aborted]).finally(() => {
-      this.#abort = undefined
-    })
   }
 
   #format(entry: ScanEntry): Entry {
@@ -144,7 +125,7 @@ export class EntryIterator<K, V> {
   /** The stored entries that the current read has returned. */
   readonly #found: VersionedValue[] = []
 
-  /** Internal. `open` must add `hook` to the options of its iterator. */
+  /** @internal `open` must add `hook` to the options of its iterator. */
   constructor(open: (hook: object) => AbstractIterator<unknown, K, V>) {
     this.#iterator = open({ [ON_FOUND]: (found: VersionedValue) => this.#found.push(found) })
   }

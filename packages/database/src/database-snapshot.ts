@@ -5,7 +5,7 @@ import type { DatabaseStore, OpenSnapshot } from './database-store.js'
 import { badRequest } from './level-error.js'
 
 /** The published types of `abstract-level` omit the constructor. */
-const Snapshot = AbstractSnapshot as unknown as new (options: object) => AbstractSnapshot
+const Snapshot: new (options: object) => AbstractSnapshot = AbstractSnapshot
 
 /**
  * The result of `db.snapshot()`. It sees all writes acknowledged before the call, and no later

@@ -8,7 +8,6 @@ import {
   withExpiryMs,
 } from '@cordillera/ranges'
 import {
-  type AbstractBatchOperation,
   type AbstractBatchOptions,
   type AbstractChainedBatch,
   type AbstractDatabaseHooks,
@@ -19,12 +18,10 @@ import {
   AbstractLevel,
   type AbstractOpenOptions,
   type AbstractSublevelOptions,
-  type Transcoder,
 } from 'abstract-level'
 import type { StartEndOptions } from 'classic-level'
-import { untilAborted } from './abort.js'
 import { AttachedWatch } from './attached-watch.js'
-import { checkOptions } from './call-options.js'
+import { checkOnlyOptions, checkOptions, OPTIONS } from './call-options.js'
 import { DatabaseIterator, EntryIterator, type IteratorOptions, ON_FOUND } from './database-iterator.js'
 import {
   borrowSnapshot,
@@ -36,35 +33,37 @@ import {
 } from './database-snapshot.js'
 import type { DatabaseStore, ResultOf, StoredSpans, WriteOperation } from './database-store.js'
 import type { WhileLocked } from './fencing.js'
-import { encodePrefix, type Format, type Formatted, formatValue, keyOf, ownBytesOf } from './formats.js'
-import { guardMethods, RESOLVE, SCOPE } from './guarded-methods.js'
+import { encodePrefix, type Format, type Formatted, formatValue, keyOf, ownBytesOf, requireKey } from './formats.js'
+import {
+  CHECKS,
+  guarded,
+  hasFunctions,
+  type Level,
+  RESOLVE,
+  reported,
+  SCOPE,
+  startWrite,
+  traced,
+} from './guarded-level.js'
 import { isEmptySpan, type RangeBounds, spanOf } from './key-span.js'
-import { refuseUnknownOptions } from './known-options.js'
-import { badRequest, LevelError } from './level-error.js'
+import { checkOpenOptions } from './known-options.js'
+import { badRequest, LevelError, notInTransaction } from './level-error.js'
 import { Mirror } from './mirror.js'
 import { type ClearOptions, OrderedCalls } from './ordered-calls.js'
 import { noteWrite } from './outer-writes.js'
 import { checkWholeNumber, type DatabaseEntry } from './read-options.js'
 import { type ObserveOptions, Observer, Session, type SessionHost, type SessionOptions } from './session.js'
-import { type BackUp, type BackupInfo, type BackupOptions, RUN_JOB, runStoreJob, type StoreJob } from './store-job.js'
-import { ORIGIN, Sublevel } from './sublevel.js'
-import { isTraced, trace } from './tracing.js'
+import { type BackUp, type BackupInfo, type BackupOptions, runStoreJob, type StoreJob } from './store-job.js'
+import { type Operation, Sublevel } from './sublevel.js'
 import { checkTransaction, type TransactionDeps, transact } from './transaction.js'
 import type { TransactionOptions, TransactionScope } from './transaction-scope.js'
+import { afterOpening, untilAborted } from './waiting.js'
 import { DatabaseWatch } from './watch.js'
-import {
-  checkOptionNames,
-  MIRROR_OPTIONS,
-  type MirrorOptions,
-  WATCH_OPTIONS,
-  WatchCodec,
-  type WatchOptions,
-} from './watch-options.js'
+import { type MirrorOptions, WatchCodec, type WatchOptions } from './watch-options.js'
 import {
   type AddOptions,
   addStep,
   type CheckOperation,
-  isCheck,
   parseWriteOptions,
   type TimeToLive,
   type TouchOptions,
@@ -87,15 +86,34 @@ export interface DatabaseDeps {
   readonly openStore: OpenStore
   /** Without it, `backup()` fails with `LEVEL_NOT_SUPPORTED`. */
   readonly backUp?: BackUp
-  /** The options that are accepted besides those of Level. */
+  /** The options besides Level's that the creator of the database has taken. */
   readonly optionNames?: readonly string[]
-  /** For a transaction: the parent database, whose sublevels it accepts. */
-  readonly parent?: object
+  /** Set for the database that a transaction's function gets. */
   readonly scope?: TransactionScope
   /** Set by `connect()`, which supports neither `createIfMissing` nor `errorIfExists`. */
   readonly isRemote?: boolean
   /** Set by `open()` without cluster options, which supports `getSync`. */
   readonly isStandalone?: boolean
+}
+
+/** Keeps the engine's types out of the published signature of the constructor. */
+export interface SealedDeps {
+  /** @internal */
+  readonly deps: DatabaseDeps
+}
+
+/** For the constructor of a subclass. */
+export function seal(deps: DatabaseDeps): SealedDeps {
+  return { deps }
+}
+
+export function createDatabase<K, V>(deps: DatabaseDeps, options?: DatabaseOptions<K, V>): Cordillera<K, V> {
+  return Cordillera.create(deps, options)
+}
+
+/** Runs a backup or a restore on the store of `db`. */
+export function runJob<K, V, Result>(db: Cordillera<K, V>, job: StoreJob<Result>): Promise<Result> {
+  return Cordillera.runJob(db, job)
 }
 
 /** The options of `getEntry`, which are those of `get`. */
@@ -111,23 +129,18 @@ export interface PrefixOptions<K> extends SpanOptions<K> {
   readonly prefix: K
 }
 
-/** The options of `classic-level`. `keyEncoding` and `valueEncoding` default to `'utf8'`. */
+/**
+ * The options of `classic-level`, except those that tune LevelDB's files. `keyEncoding` and
+ * `valueEncoding` default to `'utf8'`.
+ */
 export interface DatabaseOptions<K, V> extends AbstractDatabaseOptions<K, V> {
-  /** Bytes. Only `open()` uses this; see `memoryMiB`. */
+  /** Bytes. Only `open()` takes this; see `memoryMiB`. */
   cacheSize?: number | undefined
-  /** Bytes. Only `open()` uses this; see `memoryMiB`. */
+  /** Bytes. Only `open()` takes this; see `memoryMiB`. */
   writeBufferSize?: number | undefined
-  /** Cordillera ignores this, and stores data uncompressed. */
+  /** Data is stored uncompressed, so `true` fails with `BAD_REQUEST`. */
   compression?: boolean | undefined
-  /** Cordillera ignores this. */
-  blockSize?: number | undefined
-  /** Cordillera ignores this. */
-  blockRestartInterval?: number | undefined
-  /** Cordillera ignores this. */
-  maxFileSize?: number | undefined
-  /** Cordillera ignores this. */
-  maxOpenFiles?: number | undefined
-  /** Cordillera ignores this. Threads share a directory unless `exclusive` is set. */
+  /** Threads share a directory, so `false` fails with `BAD_REQUEST`. Use `exclusive` instead. */
   multithreading?: boolean | undefined
 }
 
@@ -146,11 +159,14 @@ const TRANSACTION_MANIFEST = { ...MANIFEST, additionalMethods: {} } as const
 const REMOTE_MANIFEST = { ...MANIFEST, createIfMissing: false, errorIfExists: false } as const
 const STANDALONE_MANIFEST = { ...MANIFEST, getSync: true } as const
 
-function manifestOf(deps: DatabaseDeps) {
-  if (typeof deps !== 'object') throw new TypeError('Use open(location) or new ClassicLevel(location)')
-  if (deps.parent) return TRANSACTION_MANIFEST
+function manifestOf(deps: DatabaseDeps | undefined) {
+  if (deps === undefined) throw new TypeError('Use open(location) or new ClassicLevel(location)')
+  if (deps.scope) return TRANSACTION_MANIFEST
   return deps.isRemote ? REMOTE_MANIFEST : deps.isStandalone ? STANDALONE_MANIFEST : MANIFEST
 }
+
+/** `AbstractLevel`, whose methods also take the options that Cordillera adds. */
+const GuardedLevel: typeof AbstractLevel = guarded(AbstractLevel)
 
 /**
  * A sorted key-value database with the API of `abstract-level`. See `open()` and `connect()`.
@@ -174,26 +190,29 @@ function manifestOf(deps: DatabaseDeps) {
  * - `UNAUTHENTICATED` or `PERMISSION_DENIED`, with `connect()` and TLS;
  * - `STATE_DAMAGED` for damaged data, or `CLOSED` once a fault has stopped the store.
  */
-export class Cordillera<KDefault = string, VDefault = string> extends AbstractLevel<Formatted, KDefault, VDefault> {
+export class Cordillera<KDefault = string, VDefault = string> extends GuardedLevel<Formatted, KDefault, VDefault> {
   /** The hooks of `abstract-level`. A transaction shares `prewrite` and `newsub`. */
   // biome-ignore lint/suspicious/noExplicitAny: keeps this class assignable to `AbstractLevel`.
   declare hooks: AbstractDatabaseHooks<any>
-  /** Internal. */
+  /** @internal */
   readonly [SCOPE]: TransactionScope | undefined
-  /** Internal. */
-  readonly [ORIGIN]: object | undefined
   readonly #deps: DatabaseDeps
   readonly #span: KeySpan
   readonly #calls: OrderedCalls
   #store: DatabaseStore | undefined
   #openFailure: unknown
 
-  /** Internal. Use `open()` or `connect()`. */
-  constructor(deps: DatabaseDeps, options?: DatabaseOptions<KDefault, VDefault>) {
-    super(manifestOf(deps), options)
+  /** @internal */
+  static create<K, V>(deps: DatabaseDeps, options?: DatabaseOptions<K, V>): Cordillera<K, V> {
+    return new Cordillera({ deps }, options)
+  }
+
+  /** Use `open()` or `connect()`. */
+  protected constructor(sealed: SealedDeps, options?: DatabaseOptions<KDefault, VDefault>) {
+    super(manifestOf(sealed?.deps), options)
+    const { deps } = sealed
     this.#deps = deps
     this[SCOPE] = deps.scope
-    this[ORIGIN] = deps.parent
     this.#span = keyspaceSpan(deps.keyspace)
     this.#calls = new OrderedCalls(() => this.#opened(), this.#span, deps.scope !== undefined)
   }
@@ -212,20 +231,20 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
    * Like `get`, but also returns the version, for use as `ifVersion` in a later write. Returns
    * undefined for an absent key.
    */
-  async getEntry<K = KDefault, V = VDefault>(
+  getEntry<K = KDefault, V = VDefault>(
     key: K,
     options?: EntryOptions<K, V> | null,
   ): Promise<DatabaseEntry<V> | undefined> {
-    const { sublevel, ...rest } = options ?? {}
-    let found!: VersionedValue
-    const onFound = (stored: VersionedValue): void => {
-      found = stored
-    }
-    const getOptions = { ...rest, [ON_FOUND]: onFound }
-    const value = await (sublevel
-      ? this.#getIn(sublevel as unknown as PrefixedLevel, key, getOptions)
-      : this.get<K, V>(key, getOptions))
-    return value === undefined ? undefined : withExpiryMs({ value, version: found.version }, found.expiresAt)
+    return reported(this, async () => {
+      checkOptions('getEntry()', OPTIONS.get, options)
+      let found!: VersionedValue
+      const onFound = (stored: VersionedValue): void => {
+        found = stored
+      }
+      const getOptions = { [ON_FOUND]: onFound, ...options }
+      const value = await this.get<K, V>(key, getOptions)
+      return value === undefined ? undefined : withExpiryMs({ value, version: found.version }, found.expiresAt)
+    })
   }
 
   /**
@@ -237,8 +256,8 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
    * It runs no hooks and emits no `write` event. Inside a transaction, it fails with
    * `LEVEL_NOT_SUPPORTED`.
    */
-  async add<K = KDefault>(key: K, by = 1, options?: AddOptions<K> | null): Promise<number> {
-    return this.#modify(key, addStep(by, options?.ttl), options ?? {})
+  add<K = KDefault>(key: K, by = 1, options?: AddOptions<K> | null): Promise<number> {
+    return this.#modify('add', key, options ?? {}, () => addStep(by, options?.ttl))
   }
 
   /**
@@ -249,17 +268,30 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
    * It runs no hooks and emits no `write` event. Inside a transaction, it fails with
    * `LEVEL_NOT_SUPPORTED`.
    */
-  async touch<K = KDefault>(key: K, ttl: number, options?: TouchOptions<K> | null): Promise<number> {
-    return this.#modify(key, touchStep(ttl), options ?? {})
+  touch<K = KDefault>(key: K, ttl: number, options?: TouchOptions<K> | null): Promise<number> {
+    return this.#modify('touch', key, options ?? {}, () => touchStep(ttl))
   }
 
-  async #modify(key: unknown, step: ModifyStep, options: TouchOptions<unknown>): Promise<number> {
-    if (this.status === 'opening') return this.deferAsync(() => this.#modify(key, step, options))
-    const store = this.#opened()
-    const stored = this.#storedKeyOf(key, options)
-    const ifVersion = parseWriteOptions({ ifVersion: options.ifVersion })?.ifVersion
-    if (this[SCOPE] === undefined) noteWrite(stored)
-    return this.#calls.send([{ key: stored }], options, (fence) => store.modify(stored, step, { ifVersion, fence }))
+  #modify(
+    method: 'add' | 'touch',
+    key: unknown,
+    options: TouchOptions<unknown>,
+    stepOf: () => ModifyStep,
+  ): Promise<number> {
+    const send = async (step: ModifyStep): Promise<number> => {
+      const store = this.#opened()
+      const stored = this.#storedKeyOf(key, options)
+      const ifVersion = parseWriteOptions({ ifVersion: options.ifVersion })?.ifVersion
+      if (this[SCOPE] === undefined) noteWrite(stored)
+      return this.#calls.send([{ key: stored }], options, (fence) => store.modify(stored, step, { ifVersion, fence }))
+    }
+    return reported(this, () => {
+      checkOptions(`${method}()`, OPTIONS[method], options)
+      const step = stepOf()
+      // A new sublevel defers its other calls, and this one must not overtake them.
+      const level = this.#levelOf(options.sublevel)
+      return startWrite(this, method, key, options.signal, () => afterOpening(level, () => send(step)))
+    })
   }
 
   /**
@@ -296,7 +328,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
 
   /** Like `iterator`, but yields what `getEntry` returns, together with the key. */
   entries<K = KDefault, V = VDefault>(options?: AbstractIteratorOptions<K, V> | null): EntryIterator<K, V> {
-    checkOptions('entries()', 'iterator', options)
+    checkOnlyOptions('entries()', OPTIONS.iterator, options)
     return new EntryIterator((hook) => this.iterator<K, V>({ ...options, ...hook }))
   }
 
@@ -305,10 +337,9 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
    * which it can read an entry. Inside a transaction, it fails with `LEVEL_NOT_SUPPORTED`.
    */
   async keyspaces(options?: { readonly signal?: AbortSignal | undefined } | null): Promise<Keyspace[]> {
-    checkOptions('keyspaces()', 'keyspaces', options)
-    if (options?.signal) return untilAborted(options.signal, () => this.keyspaces())
-    if (this.status === 'opening') return this.deferAsync(() => this.keyspaces())
-    return this.#calls.track(this.#opened().keyspaces())
+    checkOnlyOptions('keyspaces()', ['signal'], options)
+    const list = async () => this.#calls.track(this.#opened().keyspaces())
+    return untilAborted(options?.signal, () => afterOpening(this, list))
   }
 
   /**
@@ -321,7 +352,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
    * `LEVEL_DECODE_ERROR`. Inside a transaction, it throws `LEVEL_NOT_SUPPORTED`.
    */
   watch<K = KDefault, V = VDefault>(options?: WatchOptions<K, V> | null): DatabaseWatch<K, V> {
-    checkOptionNames(options ?? {}, WATCH_OPTIONS)
+    checkOnlyOptions('watch()', OPTIONS.watch, options)
     return new DatabaseWatch(...this.#attachWatch<K, V>(options ?? {}))
   }
 
@@ -330,7 +361,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
    * with `OVERLOADED` if they exceed `maxBytes`, or with the errors of {@link watch}.
    */
   async mirror<K = KDefault, V = VDefault>(options?: MirrorOptions<K, V> | null): Promise<Mirror<K, V>> {
-    checkOptionNames(options ?? {}, MIRROR_OPTIONS)
+    checkOnlyOptions('mirror()', OPTIONS.mirror, options)
     const bytesMax = checkWholeNumber('maxBytes', options?.maxBytes, 1)
     return Mirror.load(...this.#attachWatch<K, V>({ ...options, initial: true }), bytesMax)
   }
@@ -371,14 +402,10 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
    */
   async presplit<K = KDefault>(keys: readonly K[], options?: SpanOptions<K>): Promise<void> {
     if (!Array.isArray(keys)) throw new TypeError("The first argument 'keys' must be an array")
-    if (keys.some((key) => key === null || key === undefined))
-      throw new LevelError('LEVEL_INVALID_KEY', 'Key cannot be null or undefined')
-    checkOptions('presplit()', 'onDisk', options)
-    if (this.status === 'opening')
-      return untilAborted(options?.signal, () => this.deferAsync(() => this.presplit(keys, options)))
-    const encoding = this.keyEncoding(options?.keyEncoding as Transcoder.MixedEncoding<K, Formatted, K>)
-    const starts = keys.map((key) => this.#keyOf(encoding.encode(key)))
-    return untilAborted(options?.signal, () => this.#storedSpans().presplit(starts))
+    keys.forEach(requireKey)
+    checkOnlyOptions('presplit()', OPTIONS.onDisk, options)
+    const split = async () => this.#storedSpans().presplit(keys.map((key) => this.#storedKeyOf(key, options ?? {})))
+    return untilAborted(options?.signal, () => afterOpening(this, split))
   }
 
   /**
@@ -392,14 +419,14 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
    * The first backup of a part rejects with `NOT_FOUND` if the part has no entries.
    */
   backup(location: string, options?: BackupOptions | null): Promise<BackupInfo> {
-    return this[RUN_JOB]((store, closing) =>
+    return Cordillera.runJob(this, (store, closing) =>
       this.#deps.backUp!(store, location, options, { keyspace: this.keyspace, closing }),
     )
   }
 
-  /** Internal. Runs a backup or a restore on this database's store. */
-  async [RUN_JOB]<Result>(job: StoreJob<Result>): Promise<Result> {
-    if (this.#deps.backUp !== undefined) return runStoreJob(this, () => this.#opened(), job)
+  /** @internal */
+  static async runJob<K, V, Result>(db: Cordillera<K, V>, job: StoreJob<Result>): Promise<Result> {
+    if (db.#deps.backUp !== undefined) return runStoreJob(db, () => db.#opened(), job)
     throw new LevelError('LEVEL_NOT_SUPPORTED', 'Backups are not supported in a transaction or a simulation')
   }
 
@@ -415,16 +442,17 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     options: AbstractSublevelOptions<K, V>,
   ): Sublevel<K, V>
   override sublevel<K, V>(name: string | string[] | Sublevel<K, V>, options?: AbstractSublevelOptions<K, V>): unknown {
-    return Sublevel.create(this as never, name, options, (...args) => super.sublevel(...args))
+    return Sublevel.create(this, name, options, (...args) => super.sublevel(...args))
   }
 
+  /** @internal */
   _sublevel(name: string | string[], options: AbstractSublevelOptions<string, string>): Sublevel {
-    return new Sublevel(this as never, name, options)
+    return new Sublevel(this, name, options)
   }
 
-  /** Internal. */
-  [RESOLVE](sublevel: unknown): unknown {
-    return Sublevel.resolve(this as never, sublevel)
+  /** @internal */
+  [RESOLVE](sublevel: unknown): Level {
+    return Sublevel.resolve(this, sublevel)
   }
 
   /**
@@ -441,21 +469,8 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     options: AbstractBatchOptions<K, V>,
   ): Promise<void>
   override batch(): AbstractChainedBatch<this, KDefault, VDefault>
-  override batch(...args: [operations?: unknown[], options?: object]): unknown {
-    if (args.length === 0) return super.batch()
-    if (Array.isArray(args[0]) && args[0].some(isCheck)) return this.#batchWithChecks(args[0], args[1])
-    // `abstract-level` spreads the options into each operation. Unless they are frozen, Node.js 20
-    // gives every copy a new shape, which costs about 8 µs.
-    return super.batch(args[0] as never[], Object.freeze({ ...args[1] }))
-  }
-
-  /** `abstract-level` knows no checks, so they travel in the options, past hooks and events. */
-  async #batchWithChecks(operations: unknown[], options: object | undefined): Promise<void> {
-    if (this.status === 'opening') return this.deferAsync(() => this.#batchWithChecks(operations, options))
-    const checks = operations.filter(isCheck).map((check) => this.#checkOf({ ...options, ...check }))
-    const writes = operations.filter((operation) => !isCheck(operation))
-    const withChecks = Object.freeze({ ...options, [CHECKS]: checks })
-    return writes.length === 0 ? this._batch([], withChecks) : super.batch(writes as never[], withChecks as object)
+  override batch(...args: unknown[]): unknown {
+    return Reflect.apply(super.batch, this, args)
   }
 
   #checkOf(check: CheckOperation<unknown>): WriteOperation {
@@ -467,23 +482,21 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
   /** Encodes a key for the calls that `abstract-level` does not know. */
   #storedKeyOf(key: unknown, { keyEncoding, sublevel }: { keyEncoding?: unknown; sublevel?: unknown }): Key {
     const level = this.#levelOf(sublevel)
-    level._assertValidKey(key)
+    requireKey(key)
     const encoding = level.keyEncoding(keyEncoding)
     return this.#keyOf(level.prefixKey(encoding.encode(key), encoding.format, false))
   }
 
-  #levelOf(sublevel: unknown): PrefixedLevel {
-    const level = (sublevel ?? this) as PrefixedLevel
-    if (level === (this as unknown) || level.db === this || (level.db && level.db === this.#deps.parent)) return level
-    throw foreignSublevel()
+  #levelOf(sublevel: unknown): Level {
+    return sublevel === undefined || sublevel === null ? this : this[RESOLVE](sublevel)
   }
 
   #checkListener(onVersion: unknown): void {
-    if (typeof onVersion === 'function' && this.#deps.parent === undefined) return
+    if (typeof onVersion === 'function' && this[SCOPE] === undefined) return
     throw badRequest('onVersion must be a function; in a transaction, pass it to transaction() instead')
   }
 
-  /** Internal. Tells the operations that waited why the database did not open. */
+  /** @internal Tells the operations that waited why the database did not open. */
   override deferAsync<T>(run: () => Promise<T>, options?: AbstractDeferOptions): Promise<T> {
     const runOrExplain = (): Promise<T> =>
       this.#openFailure === undefined
@@ -495,6 +508,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     return super.deferAsync(runOrExplain, options)
   }
 
+  /** @internal */
   async _open(options: AbstractOpenOptions): Promise<void> {
     this.#openFailure = undefined
     try {
@@ -506,14 +520,15 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
   }
 
   #openStore(options: AbstractOpenOptions): Promise<DatabaseStore> {
-    const { keyspace, openStore, optionNames } = this.#deps
-    // `abstract-level` lets an application pass options of its own to a `postopen` hook.
-    const hasHook = !(this.hooks.postopen as { noop?: boolean }).noop
-    if (optionNames !== undefined && !hasHook) refuseUnknownOptions(options, optionNames)
+    const { keyspace, openStore, optionNames, isRemote } = this.#deps
+    if (optionNames !== undefined) checkOpenOptions(options, optionNames, hasFunctions(this.hooks.postopen))
     const { createIfMissing = true, errorIfExists = false } = options
+    if (isRemote && (!createIfMissing || errorIfExists))
+      throw badRequest('connect() supports neither createIfMissing nor errorIfExists; remove the option')
     return openStore({ keyspace, createIfMissing, errorIfExists })
   }
 
+  /** @internal */
   async _close(): Promise<void> {
     await this.#calls.settled()
     const store = this.#store
@@ -521,6 +536,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     await store?.close()
   }
 
+  /** @internal */
   _put(key: Formatted, value: Formatted, options: WriteCondition & TimeToLive & BatchOptions): Promise<void> {
     if (options.onVersion !== undefined || options.while !== undefined)
       return this._batch([{ ...options, type: 'put', key, value, keyEncoding: 'utf8', sublevel: null }], options)
@@ -528,6 +544,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     return this.#calls.write(this.#keyOf(key), bytes, parseWriteOptions(options))
   }
 
+  /** @internal */
   _del(key: Formatted, options: WriteCondition & BatchOptions): Promise<void> {
     const { ifVersion } = options
     if (options.onVersion !== undefined || options.while !== undefined)
@@ -539,6 +556,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     )
   }
 
+  /** @internal */
   async _batch(operations: readonly BatchOperation[], options?: BatchOptions): Promise<void> {
     const { onVersion, [CHECKS]: checks } = options ?? {}
     if (onVersion !== undefined) this.#checkListener(onVersion)
@@ -551,33 +569,39 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     })
     const store = this.#opened()
     if (this[SCOPE] === undefined) for (const { key } of writes) noteWrite(key)
-    const all = checks === undefined ? writes : writes.concat(checks)
+    const all = checks === undefined ? writes : writes.concat(checks.map((check) => this.#checkOf(check)))
     const version = await this.#calls.send(all, options, (fence) => store.write(all, fence))
     onVersion?.(version)
   }
 
+  /** @internal */
   _get(key: Formatted, options: ReadOptions): Promise<Formatted | undefined> {
     return this.#calls.read(this.#keyOf(key), options, valueIn(options.valueEncoding, options[ON_FOUND]))
   }
 
+  /** @internal */
   _getSync(key: Formatted, options: ReadOptions): Formatted | undefined {
     const store = this.#opened()
     const found = store.getSync(this.#keyOf(key), versionSoFar(options, store))
     return found && formatValue(found.value, options.valueEncoding)
   }
 
+  /** @internal */
   _has(key: Formatted, options: ReadOptions): Promise<boolean> {
     return this.#calls.read(this.#keyOf(key), options, isFound)
   }
 
+  /** @internal */
   _getMany(keys: readonly Formatted[], options: ReadOptions): Promise<(Formatted | undefined)[]> {
     return this.#calls.track(this.#calls.readMany(keys, options, valueIn(options.valueEncoding)))
   }
 
+  /** @internal */
   _hasMany(keys: readonly Formatted[], options: ReadOptions): Promise<boolean[]> {
     return this.#calls.track(this.#calls.readMany(keys, options, isFound))
   }
 
+  /** @internal */
   _iterator(options: RangeBounds & IteratorOptions & SnapshotOption): DatabaseIterator {
     const store = this.#opened()
     const span = spanOf(this.#span, options)
@@ -585,18 +609,18 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     const snapshot =
       borrowSnapshot(options, store) ?? (isEmpty ? NO_SNAPSHOT : ownSnapshot(this.#calls.openSnapshot(span)))
     const scope = this[SCOPE]
-    const scan: DatabaseStore['scan'] = (plan) => {
-      const start = () => (scope ? scope.wait(store.scan(plan)) : store.scan(plan))
-      return isTraced() ? trace({ operation: 'scan', keyspace: this.keyspace }, start) : start()
-    }
+    const scan: DatabaseStore['scan'] = (plan) =>
+      traced(this, 'scan', undefined, () => (scope ? scope.wait(store.scan(plan)) : store.scan(plan)))
     const deps = { store: { scan }, prefix: this.#span.start, span, snapshot }
-    return new DatabaseIterator(this as unknown as AbstractLevel<Formatted, unknown, unknown>, options, deps)
+    return new DatabaseIterator(this, options, deps)
   }
 
+  /** @internal */
   _snapshot(options: object): DatabaseSnapshot {
     return new DatabaseSnapshot(options, this.#opened().source, this.#calls.openSnapshot(this.#span))
   }
 
+  /** @internal */
   _clear(options: RangeBounds & SnapshotOption & ClearOptions): Promise<void> {
     return this.#calls.track(this.#calls.clear(options))
   }
@@ -633,15 +657,14 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
       db: this,
       store: this.#opened(),
       createView: (store, scope) =>
-        new Cordillera<KDefault, VDefault>(
-          { keyspace: this.keyspace, openStore: async () => store, parent: this, scope },
+        Cordillera.create<KDefault, VDefault>(
+          { keyspace: this.keyspace, openStore: async () => store, scope },
           { keyEncoding: this.keyEncoding(), valueEncoding: this.valueEncoding() },
         ),
       afterEarlierReads: (writes, write) => this.#calls.afterEarlierReads(writes, write),
       track: (call) => this.#calls.track(call),
     }
-    const start = () => transact(deps, run, options ?? {})
-    return isTraced() ? trace({ operation: 'transaction', keyspace: this.keyspace }, start) : start()
+    return traced(this, 'transaction', undefined, () => transact(deps, run, options ?? {}))
   }
 
   #onDisk<K, Result>(
@@ -649,26 +672,26 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     bounds: SpanArguments<K>,
     act: (spans: StoredSpans, span: KeySpan) => Result | Promise<Result>,
   ): Promise<Result> {
-    const { prefix, ...besidesPrefix } = (bounds.length === 1 && bounds[0]) || ({} as Partial<PrefixOptions<K>>)
-    const options = bounds.length === 1 ? besidesPrefix : bounds[2]
-    checkOptions(method, bounds.length === 1 ? 'onDiskByPrefix' : 'onDisk', options)
-    if (bounds.length < 2 && (prefix === undefined || prefix === null))
-      throw new TypeError("The arguments 'start' and 'end' are required")
-    return untilAborted(options?.signal, async () => {
-      if (this.status === 'opening') return this.deferAsync(() => this.#onDisk(method, bounds, act))
+    const options: Partial<PrefixOptions<K>> | undefined = bounds.length === 1 ? bounds[0] : bounds[2]
+    if (bounds.length > 1) checkOnlyOptions(method, OPTIONS.onDisk, options)
+    else if (typeof options === 'object') checkOnlyOptions(method, [...OPTIONS.onDisk, 'prefix'], options)
+    const prefix = options?.prefix
+    if (bounds.length < 2 && prefix === undefined) throw new TypeError("The arguments 'start' and 'end' are required")
+    const run = async (): Promise<Result> => {
       const spans = this.#storedSpans()
-      const encoding = this.keyEncoding(options?.keyEncoding as Transcoder.MixedEncoding<K, Formatted, K>)
+      const encoding = this.#levelOf(null).keyEncoding(options?.keyEncoding)
       const range =
         bounds.length === 1
-          ? { encodedPrefix: encodePrefix('', encoding, prefix as K) }
+          ? { encodedPrefix: encodePrefix('', encoding, prefix) }
           : { gte: encoding.encode(bounds[0]), lt: encoding.encode(bounds[1]) }
       return act(spans, spanOf(this.#span, range))
-    })
+    }
+    return untilAborted(options?.signal, () => afterOpening(this, run))
   }
 
   #storedSpans(): StoredSpans {
     const { spans } = this.#opened()
-    if (spans === undefined) throw new LevelError('LEVEL_NOT_SUPPORTED', 'Not supported inside a transaction')
+    if (spans === undefined) throw notInTransaction()
     return spans
   }
 
@@ -677,22 +700,10 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     throw new LevelError('LEVEL_DATABASE_NOT_OPEN', 'Database is not open')
   }
 
-  /** `abstract-level` only adds the prefix for this object's sublevels, not for the parent's. */
+  /** In a transaction, a hook may name a sublevel of the origin. Its prefix is still missing. */
   #prefixed({ key, keyEncoding, sublevel }: BatchOperation): Formatted {
     if (sublevel === undefined || sublevel === null) return key
-    if ((sublevel as object) === this.#deps.parent) return key
-    if (sublevel.db === this.#deps.parent) return sublevel.prefixKey(key, keyEncoding, false)
-    throw foreignSublevel()
-  }
-
-  /** Like `sublevel.get`, but through this object, which may be a transaction. */
-  #getIn<K, V>(sublevel: PrefixedLevel, key: K, options: AbstractGetOptions<K, V>): Promise<V | undefined> {
-    if (sublevel.db !== this && sublevel.db !== this.#deps.parent) throw foreignSublevel()
-    sublevel._assertValidKey(key)
-    const encoding = sublevel.keyEncoding(options.keyEncoding)
-    const fullKey = sublevel.prefixKey(encoding.encode(key), encoding.format, false)
-    const encodings = { keyEncoding: encoding.format, valueEncoding: sublevel.valueEncoding<V>(options.valueEncoding) }
-    return this.get<Formatted, V>(fullKey, { ...options, ...encodings, sublevel: null })
+    return this[RESOLVE](sublevel).prefixKey(key, keyEncoding, false)
   }
 
   #keyOf(key: Formatted): Key {
@@ -700,16 +711,10 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
   }
 
   #attachWatch<K, V>(options: WatchOptions<K, V>): [AttachedWatch, WatchCodec<K, V>] {
-    if (options.sublevel && options.sublevel.db !== (this.#deps.parent ?? this)) throw foreignSublevel()
-    const codec = new WatchCodec(this, this.#span.start, options)
+    const codec = new WatchCodec(this.#levelOf(options.sublevel), this.#span.start, options)
     return [new AttachedWatch(this, () => this.#calls.openWatch(codec.plan), options.signal), codec]
   }
 }
-
-guardMethods(Cordillera.prototype)
-
-// biome-ignore lint/suspicious/noExplicitAny: keeps the class assignable to `AbstractLevel`.
-type Operation<K, V> = AbstractBatchOperation<any, K, V> | CheckOperation<K>
 
 type SpanArguments<K> = [start: K, end: K, options?: SpanOptions<K>] | [options: PrefixOptions<K>]
 
@@ -718,10 +723,8 @@ interface ReadOptions extends SnapshotOption, WhileLocked {
   readonly [ON_FOUND]?: (found: VersionedValue) => void
 }
 
-const CHECKS = Symbol('checks')
-
 interface BatchOptions extends VersionListener, WhileLocked {
-  readonly [CHECKS]?: readonly WriteOperation[]
+  readonly [CHECKS]?: readonly CheckOperation<unknown>[]
 }
 
 type BatchOperation = BatchKey &
@@ -733,23 +736,10 @@ type BatchOperation = BatchKey &
 interface BatchKey {
   readonly key: Formatted
   readonly keyEncoding: Format
-  readonly sublevel?: PrefixedLevel | null
-}
-
-/** The subset of `AbstractSublevel` that we use. Its published types do not accept `Formatted`. */
-interface PrefixedLevel {
-  readonly db: unknown
-  prefixKey(key: Formatted, format: Format, isLocal: boolean): Formatted
-  _assertValidKey(key: unknown): void
-  keyEncoding(encoding: unknown): { readonly format: Format; encode(key: unknown): Formatted }
-  valueEncoding<V>(encoding: unknown): Transcoder.PartialDecoder<V>
+  readonly sublevel?: unknown
 }
 
 const isFound = (found: VersionedValue | undefined): boolean => found !== undefined
-
-function foreignSublevel(): Error {
-  return badRequest('sublevel must be a sublevel of this database')
-}
 
 function valueIn(format: Format, onFound?: (found: VersionedValue) => void): ResultOf<Formatted | undefined> {
   return (found) => {

@@ -1,5 +1,6 @@
 import { CordilleraError, type Version } from '@cordillera/base'
 import type { Fence } from '@cordillera/ranges'
+import type { OpenSnapshot } from './database-store.js'
 import { badRequest } from './level-error.js'
 import { LEASE, Lock, SOURCE } from './lock.js'
 
@@ -12,27 +13,11 @@ export interface WhileLocked {
   readonly while?: Lock | number | undefined
 }
 
-declare module 'abstract-level' {
-  interface AbstractGetOptions<K, V> extends WhileLocked {}
-  interface AbstractGetManyOptions<K, V> extends WhileLocked {}
-  interface AbstractHasOptions<K> extends WhileLocked {}
-  interface AbstractHasManyOptions<K> extends WhileLocked {}
-  interface AbstractPutOptions<K, V> extends WhileLocked {}
-  interface AbstractDelOptions<K> extends WhileLocked {}
-  interface AbstractBatchOptions<K, V> extends WhileLocked {}
-  interface AbstractChainedBatchWriteOptions extends WhileLocked {}
-}
-
-interface Snapshot {
-  readonly version: Version
-  close(): void
-}
-
 /** Runs calls under the option `while`. */
 export interface Fencing {
   write<Result>(send: (fence: Fence) => Promise<Result>): Promise<Result>
   /** Rejects with LOCK_LOST unless the new snapshot is below the fence. */
-  openSnapshot(open: () => Promise<Snapshot>): Promise<Snapshot>
+  openSnapshot(open: () => Promise<OpenSnapshot>): Promise<OpenSnapshot>
 }
 
 /** Returns undefined without the option. `source` is that of the database's store. */

@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { asBuffer, CordilleraError, type Key, keyFromBytes, keyFromText, keyToText } from '@cordillera/base'
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '@cordillera/ranges'
-import { badRequest } from './level-error.js'
+import { badRequest, LevelError } from './level-error.js'
 
 /** The formats of `abstract-level`. Internally, keys are byte strings and values are bytes. */
 export type Format = 'utf8' | 'buffer' | 'view'
@@ -13,13 +13,28 @@ export function boundOf(prefix: Key, key: Formatted): Key {
   return prefix + (typeof key === 'string' ? keyFromText(key) : keyFromBytes(key))
 }
 
-export interface KeyEncoder<K> {
-  readonly commonName?: string
-  encode(key: K): Formatted
+export interface Encoding<T = unknown> {
+  readonly format: Format
+  readonly commonName: string
+  encode(data: T): Formatted
+  decode(data: Formatted): T
 }
 
-/** Node.js drops the characters that it cannot decode. That would widen a prefix, even to all keys. */
-export function encodePrefix<K>(within: Key, encoding: KeyEncoder<K>, prefix: K): Key {
+/** How a database or a sublevel encodes. Without an argument, the methods return its defaults. */
+export interface Encodings {
+  /** Only on a sublevel. */
+  readonly prefix?: string
+  prefixKey(key: Formatted, format: Format, isLocal: boolean): Formatted
+  keyEncoding<K>(encoding?: unknown): Encoding<K>
+  valueEncoding<V>(encoding?: unknown): Encoding<V>
+}
+
+export function requireKey(key: unknown): void {
+  if (key === null || key === undefined) throw new LevelError('LEVEL_INVALID_KEY', 'Key cannot be null or undefined')
+}
+
+/** Node.js drops characters that it cannot decode. That would widen a prefix, even to all keys. */
+export function encodePrefix<K>(within: Key, encoding: Encoding<K>, prefix: K): Key {
   const encoded = encoding.encode(prefix)
   const name = encoding.commonName
   if (typeof prefix === 'string' && (name === 'hex' || name === 'base64')) {
@@ -47,23 +62,17 @@ export function formatKey(key: Key, prefixLength: number, format: Format): Forma
   return keyToText(own) ?? Buffer.from(own, 'latin1').toString('utf8')
 }
 
-/** The result may share memory with `value`. */
-function bytesOf(value: Formatted): Uint8Array {
-  const bytes = typeof value === 'string' ? Buffer.from(value, 'utf8') : value
-  if (bytes.length > VALUE_BYTES_MAX) {
-    const detail = `the value has ${bytes.length} bytes; the limit is ${VALUE_BYTES_MAX}`
-    throw new CordilleraError('VALUE_TOO_LARGE', { detail })
-  }
-  return bytes
-}
-
 /** Always copies, because other readers may share `value`. */
 export function formatValue(value: Uint8Array, format: Format): Formatted {
   return format === 'utf8' ? asBuffer(value).toString('utf8') : Buffer.from(value)
 }
 
-/** Like {@link bytesOf}, but never shares memory with `value`. */
+/** The result never shares memory with `value`. */
 export function ownBytesOf(value: Formatted): Uint8Array {
-  const bytes = bytesOf(value)
+  const bytes = typeof value === 'string' ? Buffer.from(value, 'utf8') : value
+  if (bytes.length > VALUE_BYTES_MAX) {
+    const detail = `the value has ${bytes.length} bytes; the limit is ${VALUE_BYTES_MAX}`
+    throw new CordilleraError('VALUE_TOO_LARGE', { detail })
+  }
   return bytes === value ? Buffer.from(bytes) : bytes
 }

@@ -1,14 +1,17 @@
 /** The `abstract-level` API on top of a `DatabaseStore`. See the README. */
-import './classic-types.js'
+import './level-types.js'
 
 export { checkOnlyOptions } from './call-options.js'
 export {
   Cordillera,
+  createDatabase,
   type DatabaseDeps,
   type DatabaseOptions,
   type EntryOptions,
   type OpenStore,
+  runJob,
   type StoreOptions,
+  seal,
 } from './database.js'
 export { EntryIterator, type KeyedEntry } from './database-iterator.js'
 export {
@@ -25,7 +28,7 @@ export {
   writeKey,
 } from './database-store.js'
 export type { WhileLocked } from './fencing.js'
-export { asBadRequest, refuseMisspeltOptions, refuseUnknownOptions } from './known-options.js'
+export { asBadRequest, checkDatabaseOptions } from './known-options.js'
 export { AbortError, badRequest, LevelError, noSyncRead } from './level-error.js'
 export { Lock } from './lock.js'
 export { Mirror } from './mirror.js'
@@ -39,14 +42,7 @@ export {
   type SessionOptions,
   type SessionPutOptions,
 } from './session.js'
-export {
-  type BackupInfo,
-  type BackupOptions,
-  type CopyOptions,
-  type PartOptions,
-  type RestoreResult,
-  RUN_JOB,
-} from './store-job.js'
+export type { BackupInfo, BackupOptions, CopyOptions, PartOptions, RestoreResult } from './store-job.js'
 export { Sublevel } from './sublevel.js'
 export type { TracedOperation } from './tracing.js'
 export type { TransactionOptions } from './transaction-scope.js'

@@ -1,4 +1,4 @@
-import { type Key, prefixEnd } from '@cordillera/base'
+import { type Key, keyAfter, prefixEnd } from '@cordillera/base'
 import type { KeySpan } from '@cordillera/ranges'
 import { boundOf, type Formatted } from './formats.js'
 
@@ -27,11 +27,6 @@ export function spanOf(within: KeySpan, bounds: RangeBounds): KeySpan {
 
 export function isEmptySpan({ start, end }: KeySpan): boolean {
   return start >= end
-}
-
-/** The smallest key above this one. */
-export function keyAfter(key: Key): Key {
-  return `${key}\x00`
 }
 
 /** The smallest span that contains all keys. `keys` must not be empty. */

@@ -1,36 +1,42 @@
 import { CordilleraError, nearest } from '@cordillera/base'
 import { badRequest } from './level-error.js'
 
-/** Code that was written for these packages keeps working, even where an option has no effect. */
-const LEVEL_OPTIONS = Object.values({
-  'abstract-level': ['keyEncoding', 'valueEncoding', 'createIfMissing', 'errorIfExists', 'passive'],
-  'classic-level': [
-    'blockRestartInterval',
-    'blockSize',
-    'cacheSize',
-    'compression',
-    'maxFileSize',
-    'maxOpenFiles',
-    'multithreading',
-    'writeBufferSize',
-  ],
-  level: ['prefix', 'version'],
-}).flat()
+const LEVEL_OPTIONS = [
+  ...['keyEncoding', 'valueEncoding', 'createIfMissing', 'errorIfExists', 'passive'],
+  ...['compression', 'multithreading'],
+]
+const LEVELDB_TUNING = ['blockRestartInterval', 'blockSize', 'maxFileSize', 'maxOpenFiles']
 
-/** Throws `BAD_REQUEST` for an option whose name is close to a known one. */
-export function refuseMisspeltOptions(options: object, own: readonly string[]): void {
+/**
+ * Checks the options of a new database. Throws `BAD_REQUEST` for an option of `classic-level` that
+ * Cordillera cannot honour, and for a name that is close to one of Level's or to one in `own`.
+ */
+export function checkDatabaseOptions(options: object, own: readonly string[]): void {
   if (typeof options !== 'object' || options === null) throw badRequest('the options must be an object')
-  for (const name of unknownNames(options, own)) {
-    const suggestion = nearest(name, [...own, ...LEVEL_OPTIONS])
-    if (suggestion !== undefined) throw badRequest(`unknown option "${name}"; did you mean "${suggestion}"?`)
+  const known = [...own, ...LEVEL_OPTIONS]
+  for (const [name, value] of Object.entries(options)) {
+    if (value === undefined) continue
+    if (LEVELDB_TUNING.includes(name)) throw badRequest(`Cordillera tunes LevelDB itself; remove the option "${name}"`)
+    if (name === 'compression' && value)
+      throw badRequest('Cordillera does not compress; remove the option "compression"')
+    if (name === 'multithreading' && !value)
+      throw badRequest('threads share a database by default; replace "multithreading: false" with "exclusive: true"')
+    const meant = known.includes(name) ? undefined : nearest(name, known)
+    if (meant !== undefined) throw badRequest(`unknown option "${name}"; did you mean "${meant}"?`)
   }
 }
 
-/** Throws `BAD_REQUEST` for an option that is neither in `own` nor one of Level's. */
-export function refuseUnknownOptions(options: object, own: readonly string[]): void {
-  refuseMisspeltOptions(options, own)
-  const [name] = unknownNames(options, own)
-  if (name !== undefined) throw badRequest(`unknown option "${name}"; remove it`)
+/**
+ * Checks the options with which a database opens. Those in `own` took effect when it was created,
+ * so `db.open()` cannot honour them. Level lets an application pass any name to a `postopen` hook.
+ */
+export function checkOpenOptions(options: object, own: readonly string[], hasPostopenHook: boolean): void {
+  checkDatabaseOptions(options, own)
+  for (const [name, value] of Object.entries(options)) {
+    if (value === undefined || LEVEL_OPTIONS.includes(name)) continue
+    if (own.includes(name)) throw badRequest(`db.open() has no option "${name}"; pass it when you create the database`)
+    if (!hasPostopenHook) throw badRequest(`unknown option "${name}"; remove it`)
+  }
 }
 
 /** The library shares checks with the command, which reports them as `CONFIG_INVALID`. */
@@ -41,9 +47,4 @@ export function asBadRequest<Result>(check: () => Result): Result {
     if (!(error instanceof CordilleraError) || error.code !== 'CONFIG_INVALID') throw error
     throw badRequest(error.message, error.cause)
   }
-}
-
-function unknownNames(options: object, own: readonly string[]): string[] {
-  const given = Object.entries(options).flatMap(([name, value]) => (value === undefined ? [] : name))
-  return given.filter((name) => !own.includes(name) && !LEVEL_OPTIONS.includes(name))
 }

@@ -26,3 +26,7 @@ export function badRequest(detail: string, cause?: unknown): CordilleraError {
 export function noSyncRead(reason: string): LevelError {
   return new LevelError('LEVEL_NOT_SUPPORTED', `getSync() cannot answer, because ${reason}. Use get()`)
 }
+
+export function notInTransaction(): LevelError {
+  return new LevelError('LEVEL_NOT_SUPPORTED', 'Not supported inside a transaction')
+}

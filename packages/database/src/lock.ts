@@ -25,12 +25,12 @@ function countHeld(source: object, change: number): void {
 export class Lock {
   /** A fencing token for other systems. It rises from holder to holder. */
   readonly token: number
-  /** Internal. */
+  /** @internal */
   readonly [LEASE]: LockLease
-  /** Internal. */
+  /** @internal */
   readonly [SOURCE]: object
 
-  /** Internal. Use `session.lock()`. */
+  /** @internal */
   constructor(lease: LockLease, source: object) {
     this.token = lease.ticket
     this[LEASE] = lease

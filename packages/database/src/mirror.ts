@@ -50,7 +50,7 @@ export class Mirror<K, V>
   #version = 0
   #failure: Error | undefined
 
-  /** Internal. Use `db.mirror()`. */
+  /** @internal */
   static async load<K, V>(
     watch: AttachedWatch,
     codec: WatchCodec<K, V>,

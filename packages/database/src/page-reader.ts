@@ -1,7 +1,7 @@
-import type { Version } from '@cordillera/base'
+import { keyAfter, type Version } from '@cordillera/base'
 import type { KeySpan, ScanEntry, ScanPlan } from '@cordillera/ranges'
 import type { DatabaseStore } from './database-store.js'
-import { isEmptySpan, keyAfter } from './key-span.js'
+import { isEmptySpan } from './key-span.js'
 
 export interface PageReaderOptions {
   readonly store: Pick<DatabaseStore, 'scan'>

@@ -1,4 +1,4 @@
-import { CordilleraError } from '@cordillera/base'
+import { badRequest } from './level-error.js'
 
 /** An option of `get`, `has` and `getEntry`, also on sublevels. */
 export interface Staleness {
@@ -46,24 +46,7 @@ export interface KeyPrefix<K> {
 // biome-ignore lint/suspicious/noExplicitAny: these calls do not involve values.
 export type KeyCallOptions<K> = CallOptions<K, any>
 
-declare module 'abstract-level' {
-  interface AbstractGetOptions<K, V> extends CallOptions<K, V> {}
-  interface AbstractGetManyOptions<K, V> extends CallOptions<K, V> {}
-  interface AbstractHasOptions<K> extends KeyCallOptions<K> {}
-  interface AbstractHasManyOptions<K> extends KeyCallOptions<K> {}
-  interface AbstractPutOptions<K, V> extends CallOptions<K, V> {}
-  interface AbstractDelOptions<K> extends KeyCallOptions<K> {}
-  interface AbstractBatchOptions<K, V> extends CallOptions<K, V> {}
-  interface AbstractChainedBatchWriteOptions extends Pick<KeyCallOptions<unknown>, 'signal'> {}
-  interface AbstractClearOptions<K> extends KeyPrefix<K>, KeyCallOptions<K> {}
-  interface AbstractIteratorOptions<K, V> extends KeyPrefix<K>, Pick<CallOptions<K, V>, 'sublevel'> {}
-  interface AbstractKeyIteratorOptions<K> extends KeyPrefix<K>, Pick<KeyCallOptions<K>, 'sublevel'> {}
-  interface AbstractValueIteratorOptions<K, V> extends KeyPrefix<K>, Pick<CallOptions<K, V>, 'sublevel'> {}
-  interface AbstractGetOptions<K, V> extends Staleness {}
-  interface AbstractHasOptions<K> extends Staleness {}
-}
-
 export function checkWholeNumber(name: string, value: number | undefined, min: number): number | undefined {
   if (value === undefined || (Number.isSafeInteger(value) && value >= min)) return value
-  throw new CordilleraError('BAD_REQUEST', { detail: `${name} must be a whole number of at least ${min}` })
+  throw badRequest(`${name} must be a whole number of at least ${min}`)
 }

@@ -1,13 +1,12 @@
 import { CordilleraError, type Key, NO_BYTES } from '@cordillera/base'
 import { type Coordinator, LeaseSession, type LockLease, queuePrefix, SESSION_TTL_MS } from '@cordillera/coordination'
-import type { AbstractLevel } from 'abstract-level'
-import { untilAborted } from './abort.js'
 import { checkOnlyOptions } from './call-options.js'
 import type { DatabaseStore } from './database-store.js'
-import { boundOf, type Format, type Formatted, formatValue, ownBytesOf } from './formats.js'
-import { AbortError, badRequest, LevelError } from './level-error.js'
+import { boundOf, type Encoding, type Encodings, formatValue, ownBytesOf } from './formats.js'
+import { AbortError, badRequest, LevelError, notInTransaction } from './level-error.js'
 import { Lock } from './lock.js'
 import type { SublevelOf } from './read-options.js'
+import { afterOpening, type Lifecycle, untilAborted } from './waiting.js'
 
 interface InLevel<K, V> {
   /** Use the keys, lock names and encodings of this sublevel. */
@@ -53,24 +52,13 @@ export interface Leader<V> {
   readonly token: number
 }
 
-interface Level {
-  readonly prefix?: string
-  valueEncoding(encoding: unknown): unknown
-}
-
-interface ValueEncoding {
-  readonly format: Format
-  encode(value: unknown): Formatted
-  decode(data: Formatted): unknown
-}
-
 /** The parts of a database that its sessions and observers use. */
 export interface SessionHost {
-  readonly db: Pick<AbstractLevel<unknown>, 'status' | 'deferAsync' | 'attachResource' | 'detachResource'>
+  readonly db: Lifecycle
   readonly keyspace: string
   opened(): DatabaseStore
   /** Throws unless the sublevel belongs to the database. Without one, returns the database. */
-  levelOf(sublevel: unknown): Level
+  levelOf(sublevel: unknown): Encodings
   storedKeyOf(key: unknown, options: SessionPutOptions<unknown, unknown>): Key
   afterEarlierReads(key: Key, write: () => Promise<void>): Promise<void>
 }
@@ -86,7 +74,7 @@ export class Session<KDefault = string, VDefault = string> {
   #leases: LeaseSession | undefined
   #isClosed = false
 
-  /** Internal. Use `db.session()`. */
+  /** @internal */
   constructor(host: SessionHost, options: SessionOptions<KDefault, VDefault> | null | undefined) {
     checkOnlyOptions('session()', ['ttl', 'sublevel'], options)
     const { ttl = SESSION_TTL_MS.default, sublevel } = options ?? {}
@@ -207,7 +195,7 @@ export class Observer<V> implements AsyncIterableIterator<Leader<V> | undefined>
   readonly #stop = new AbortController()
   readonly #leaders: AsyncGenerator<Leader<V> | undefined, undefined>
 
-  /** Internal. Use `db.observe()`. */
+  /** @internal */
   constructor(host: SessionHost, name: string, options: ObserveOptions<V> | null | undefined) {
     checkOnlyOptions('observe()', OBSERVE_OPTIONS, options)
     this.#host = host
@@ -238,7 +226,7 @@ export class Observer<V> implements AsyncIterableIterator<Leader<V> | undefined>
     return this.close()
   }
 
-  async *#read(prefix: Key, encoding: ValueEncoding): AsyncGenerator<Leader<V> | undefined, undefined> {
+  async *#read(prefix: Key, encoding: Encoding<V>): AsyncGenerator<Leader<V> | undefined, undefined> {
     const { signal: closed } = this.#stop
     const either = this.#signal ? AbortSignal.any([closed, this.#signal]) : closed
     try {
@@ -248,7 +236,7 @@ export class Observer<V> implements AsyncIterableIterator<Leader<V> | undefined>
       for (;;) {
         const { done, value: holder } = await store.keepAlive(untilAborted(either, () => holders.next()))
         if (done) throw new AbortError(either.reason)
-        yield holder && { value: decodeValue(encoding, holder.value) as V, token: holder.ticket }
+        yield holder && { value: decodeValue(encoding, holder.value), token: holder.ticket }
       }
     } catch (error) {
       if (!closed.aborted) throw error
@@ -259,14 +247,13 @@ export class Observer<V> implements AsyncIterableIterator<Leader<V> | undefined>
 }
 
 function whenOpen<Result>(host: SessionHost, use: (store: DatabaseStore) => Promise<Result>): Promise<Result> {
-  const run = async (): Promise<Result> => use(host.opened())
-  return host.db.status === 'opening' ? host.db.deferAsync(run) : run()
+  return afterOpening(host.db, async () => use(host.opened()))
 }
 
 function coordinatorOf(store: DatabaseStore): Coordinator {
   store.assertWritable?.()
   const { coordinator } = store
-  if (coordinator === undefined) throw new LevelError('LEVEL_NOT_SUPPORTED', 'Not supported inside a transaction')
+  if (coordinator === undefined) throw notInTransaction()
   return coordinator
 }
 
@@ -275,8 +262,8 @@ function prefixOf(host: SessionHost, name: unknown, { sublevel }: InLevel<unknow
   return queuePrefix(host.keyspace, boundOf('', (host.levelOf(sublevel).prefix ?? '') + name))
 }
 
-function encodingOf(host: SessionHost, { sublevel, valueEncoding }: ObserveOptions<unknown>): ValueEncoding {
-  return host.levelOf(sublevel).valueEncoding(valueEncoding) as ValueEncoding
+function encodingOf<V>(host: SessionHost, { sublevel, valueEncoding }: ObserveOptions<V>): Encoding<V> {
+  return host.levelOf(sublevel).valueEncoding(valueEncoding)
 }
 
 function encodeValue(host: SessionHost, value: unknown, options: ObserveOptions<unknown>): Uint8Array {
@@ -285,7 +272,7 @@ function encodeValue(host: SessionHost, value: unknown, options: ObserveOptions<
   return ownBytesOf(encodingOf(host, options).encode(value))
 }
 
-function decodeValue(encoding: ValueEncoding, bytes: Uint8Array): unknown {
+function decodeValue<V>(encoding: Encoding<V>, bytes: Uint8Array): V | undefined {
   try {
     return bytes.length === 0 ? undefined : encoding.decode(formatValue(bytes, encoding.format))
   } catch (cause) {

@@ -1,5 +1,5 @@
-import type { AbstractLevel } from 'abstract-level'
 import type { DatabaseStore } from './database-store.js'
+import type { Lifecycle } from './waiting.js'
 
 /** Selects keys by the rules of a grant: in both the plain and the spread keyspace of the name. */
 export interface PartOptions {
@@ -72,14 +72,9 @@ export type BackUp = (
 /** Long work on a database's store. `closing` is aborted when the database begins to close. */
 export type StoreJob<Result> = (store: DatabaseStore, closing: AbortSignal) => Promise<Result>
 
-/** The method of a database that runs a {@link StoreJob}. */
-export const RUN_JOB = Symbol('runJob')
-
-type Database = Pick<AbstractLevel<unknown>, 'status' | 'deferAsync' | 'attachResource' | 'detachResource'>
-
 /** Waits for the database to open. Its `close()` then aborts the job, and waits for it to end. */
 export async function runStoreJob<Result>(
-  db: Database,
+  db: Lifecycle,
   opened: () => DatabaseStore,
   job: StoreJob<Result>,
 ): Promise<Result> {

@@ -9,10 +9,10 @@ import {
   AbstractSublevel,
   type AbstractSublevelOptions,
 } from 'abstract-level'
-import { checkOptions } from './call-options.js'
+import { checkOptions, OPTIONS } from './call-options.js'
 import type { EntryIterator } from './database-iterator.js'
 import type { Formatted } from './formats.js'
-import { guardMethods, RESOLVE, SCOPE } from './guarded-methods.js'
+import { guarded, type Level, RESOLVE, SCOPE } from './guarded-level.js'
 import { badRequest } from './level-error.js'
 import type { Mirror } from './mirror.js'
 import type { DatabaseEntry } from './read-options.js'
@@ -20,37 +20,25 @@ import type { ObserveOptions, Observer, Session, SessionOptions } from './sessio
 import type { TransactionOptions, TransactionScope } from './transaction-scope.js'
 import type { DatabaseWatch } from './watch.js'
 import type { MirrorOptions, WatchOptions } from './watch-options.js'
-import { type AddOptions, type CheckOperation, isCheck, type TouchOptions } from './write-options.js'
+import type { AddOptions, CheckOperation, TouchOptions } from './write-options.js'
 
 /** The database or transaction at the top of a tree of sublevels. */
-interface Root {
-  /** Internal. */
-  readonly [SCOPE]: TransactionScope | undefined
-  /** Internal. */
-  readonly [ORIGIN]: object | undefined
-  getEntry<K, V>(key: K, options: never): Promise<DatabaseEntry<V> | undefined>
-  add(key: unknown, by: number | undefined, options: never): Promise<number>
-  touch(key: unknown, ttl: number, options: never): Promise<number>
-  session<K, V>(options: never): Session<K, V>
-  observe<V>(name: string, options: never): Observer<V>
-  entries<K, V>(options: never): EntryIterator<K, V>
-  watch<K, V>(options: never): DatabaseWatch<K, V>
-  mirror<K, V>(options: never): Promise<Mirror<K, V>>
+interface Root extends Level {
+  getEntry<K, V>(key: K, options?: object | null): Promise<DatabaseEntry<V> | undefined>
+  add(key: unknown, by: number | undefined, options?: object | null): Promise<number>
+  touch(key: unknown, ttl: number, options?: object | null): Promise<number>
+  session<K, V>(options?: object | null): Session<K, V>
+  observe<V>(name: string, options?: object | null): Observer<V>
+  entries<K, V>(options?: object | null): EntryIterator<K, V>
+  watch<K, V>(options?: object | null): DatabaseWatch<K, V>
+  mirror<K, V>(options?: object | null): Promise<Mirror<K, V>>
   transaction<Result>(run: (tx: any) => Result | Promise<Result>, options?: TransactionOptions | null): Promise<Result>
 }
 
-type Operation<K, V> = AbstractBatchOperation<any, K, V> | CheckOperation<K>
+// `any` keeps databases and sublevels assignable to `AbstractLevel`.
+export type Operation<K, V> = AbstractBatchOperation<any, K, V> | CheckOperation<K>
 type AnySublevel = Sublevel<any, any>
 type Options = AbstractSublevelOptions<any, any>
-
-/** For a transaction: the database that started it. */
-export const ORIGIN = Symbol('origin')
-
-/** `abstract-level` knows no checks, so they travel to the parent in the options of their batch. */
-const CHECKS = Symbol('checks')
-
-/** The types of `abstract-level` leave out its private methods, so `super` cannot name them. */
-const INHERITED = AbstractSublevel.prototype as unknown as Pick<AnySublevel, '_open' | '_close'>
 
 const STAY_OPEN = new Error('the view stays open')
 
@@ -67,9 +55,14 @@ interface Declared {
 }
 
 const declarations = new WeakMap<object, Map<string, Declared>>()
+/** For each transaction, its views of the database's sublevels. */
+const views = new WeakMap<Root, Map<AnySublevel, AnySublevel>>()
+
+/** `AbstractSublevel`, whose methods also take the options that Cordillera adds. */
+const GuardedSublevel: typeof AbstractSublevel = guarded(AbstractSublevel)
 
 /** A sublevel of `abstract-level`, with the methods that Cordillera adds to a database. */
-export class Sublevel<KDefault = string, VDefault = string> extends AbstractSublevel<
+export class Sublevel<KDefault = string, VDefault = string> extends GuardedSublevel<
   any,
   Formatted,
   KDefault,
@@ -79,16 +72,16 @@ export class Sublevel<KDefault = string, VDefault = string> extends AbstractSubl
   declare readonly entryType?: readonly [KDefault, VDefault]
   /** The hooks of `abstract-level`. */
   declare hooks: AbstractDatabaseHooks<any> // `any` keeps this class assignable to `AbstractSublevel`.
-  /** Internal. */
+  /** @internal */
   readonly [SCOPE]: TransactionScope | undefined
   readonly #root: Root
   readonly #options: Options
   #declared: Declared | undefined
 
-  /** Internal. Use `db.sublevel()`. */
+  /** @internal */
   constructor(parent: Root | AnySublevel, name: string | string[], options: Options) {
     super(parent, name as string, options)
-    this.#root = this.db as unknown as Root
+    this.#root = parent instanceof Sublevel ? parent.#root : parent
     this.#options = options
     this[SCOPE] = this.#root[SCOPE]
     if (this[SCOPE] !== undefined) {
@@ -171,6 +164,7 @@ export class Sublevel<KDefault = string, VDefault = string> extends AbstractSubl
     return Sublevel.create(this, name, options, (...args) => super.sublevel(...args))
   }
 
+  /** @internal */
   _sublevel(name: string | string[], options: Options): AnySublevel {
     return new Sublevel(this, name, options)
   }
@@ -182,59 +176,55 @@ export class Sublevel<KDefault = string, VDefault = string> extends AbstractSubl
     options: AbstractBatchOptions<K, V>,
   ): Promise<void>
   override batch(): AbstractChainedBatch<this, KDefault, VDefault>
-  override batch(...args: [operations?: any[], options?: any]): unknown {
-    if (args.length === 0) return super.batch()
-    const [operations, options] = args
-    if (!Array.isArray(operations) || !operations.some(isCheck)) return super.batch(operations!, options)
-    const sublevel = options?.sublevel ?? this
-    const checks = operations.filter(isCheck).map((check) => ({ ...check, sublevel: check.sublevel ?? sublevel }))
-    const writes = operations.filter((operation) => !isCheck(operation))
-    if (writes.length === 0) return this.parent.batch(checks, options)
-    return super.batch(writes as never[], { ...options, [CHECKS]: checks })
+  override batch(...args: unknown[]): unknown {
+    return Reflect.apply(super.batch, this, args)
   }
 
   /**
    * The parent copies the options into every operation again. That must not give the operations
    * that a hook has added the condition, expiry or sublevel of the call.
+   *
+   * @internal
    */
-  async _batch(operations: object[], options: Partial<typeof NOT_INHERITED> & { [CHECKS]?: object[] }): Promise<void> {
+  async _batch(operations: readonly object[], options: Partial<typeof NOT_INHERITED>): Promise<void> {
     const isPlain = (options.ifVersion ?? options.ttl ?? options.expiresAt ?? options.sublevel) === undefined
     const own = isPlain ? operations : operations.map((operation) => ({ ...NOT_INHERITED, ...operation }))
-    const checks = options[CHECKS]
-    if (checks === undefined) return this.parent.batch(own, options)
-    return this.parent.batch([...own, ...checks], { ...options, [CHECKS]: undefined })
+    return this.parent.batch(own, options)
   }
 
-  async _open(options: object): Promise<void> {
-    await INHERITED._open.call(this, options)
+  /** @internal A sublevel waits for its parent to open, and closes with it. */
+  async _open(): Promise<void> {
+    await this.parent.open({ passive: true })
+    this.parent.attachResource(this)
     if (this[SCOPE] === undefined) this.#declare()
   }
 
+  /** @internal */
   async _close(): Promise<void> {
     if (this.#declared !== undefined && --this.#declared.open === 0) declarations.get(this.#root)!.delete(this.prefix)
     this.#declared = undefined
-    await INHERITED._close.call(this)
+    this.parent.detachResource(this)
   }
 
-  /** Internal. */
-  [RESOLVE](sublevel: unknown): unknown {
+  /** @internal */
+  [RESOLVE](sublevel: unknown): Level {
     return Sublevel.resolve(this.#root, sublevel)
   }
 
-  /** Internal. Implements `sublevel()`. `createPlain` is the method of `abstract-level`. */
+  /** @internal Implements `sublevel()`. `createPlain` is the method of `abstract-level`. */
   static create(
     parent: Root | AnySublevel,
     name: string | string[] | AnySublevel,
     options: Options | undefined,
     createPlain: (name: string | string[], options: Options) => unknown,
   ): unknown {
-    checkOptions('sublevel()', 'sublevel', options)
+    checkOptions('sublevel()', OPTIONS.sublevel, options)
     const root = parent instanceof Sublevel ? parent.#root : parent
     if (name instanceof AbstractSublevel) {
       if (options) throw badRequest('sublevel() takes options only together with a name')
       return Sublevel.resolve(root, name)
     }
-    const byPrefix = root[ORIGIN] && declarations.get(root[ORIGIN])
+    const byPrefix = root[SCOPE] && declarations.get(root[SCOPE].origin)
     const declared = byPrefix?.get(prefixOf(parent, name, options?.separator || '!'))
     if (declared === undefined) return createPlain(name, options!)
     const inherited = { ...options }
@@ -247,19 +237,19 @@ export class Sublevel<KDefault = string, VDefault = string> extends AbstractSubl
     return declared.main.#viewIn(parent, name, inherited)
   }
 
-  /** Internal. Returns `given` as `root` sees it. Throws if it belongs to another database. */
-  static resolve(root: Root, given: unknown): unknown {
-    const origin = root[ORIGIN]
+  /** @internal Returns `given` as `root` sees it. Throws if it belongs to another database. */
+  static resolve(root: Root, given: unknown): Root | AnySublevel {
+    const origin = root[SCOPE]?.origin
     if (given === root || (origin !== undefined && given === origin)) return root
-    if (given instanceof AbstractSublevel && (given.db as unknown) === root) return given
+    if (given instanceof AbstractSublevel && given.db === root) return given as AnySublevel
     if (!(given instanceof Sublevel) || given.#root !== origin)
       throw badRequest('sublevel must be a sublevel of this database')
-    const { views } = root[SCOPE]!
-    if (!views.has(given)) {
-      const parent = Sublevel.resolve(root, given.parent) as Root | AnySublevel
-      views.set(given, given.#viewIn(parent, given.path(true), given.#options))
-    }
-    return views.get(given)
+    const known = views.get(root) ?? new Map<AnySublevel, AnySublevel>()
+    views.set(root, known)
+    const view =
+      known.get(given) ?? given.#viewIn(Sublevel.resolve(root, given.parent), given.path(true), given.#options)
+    known.set(given, view)
+    return view
   }
 
   /** Skips the `newsub` hook, because the view shares the hooks that it has added already. */
@@ -267,7 +257,7 @@ export class Sublevel<KDefault = string, VDefault = string> extends AbstractSubl
     const view: AnySublevel = new Sublevel(parent, name, options)
     view.hooks.prewrite = this.hooks.prewrite
     view.hooks.newsub = this.hooks.newsub
-    view[SCOPE]!.relayEvents(view as never, this as never)
+    view[SCOPE]!.relayEvents(view, this)
     return view
   }
 
@@ -305,13 +295,11 @@ export class Sublevel<KDefault = string, VDefault = string> extends AbstractSubl
   }
 
   /** Leaves options that are not an object as they are, for the database to refuse. */
-  #within(options: { readonly sublevel?: unknown } | null | undefined): never {
+  #within(options: { readonly sublevel?: unknown } | null | undefined): object {
     if (options && typeof options !== 'object') return options
-    return { ...options, sublevel: options?.sublevel ?? this } as never
+    return { ...options, sublevel: options?.sublevel ?? this }
   }
 }
-
-guardMethods(Sublevel.prototype)
 
 function prefixOf(parent: Root | AnySublevel, name: string | string[], separator: string): string {
   let prefix = parent instanceof Sublevel ? parent.prefix : ''

@@ -13,9 +13,9 @@ const channel = tracingChannel<unknown, TracedOperation>('cordillera')
 
 /** Check this before `trace`, so that a call allocates nothing while nobody listens. */
 export function isTraced(): boolean {
-  return (channel as { hasSubscribers?: boolean }).hasSubscribers === true
+  return channel.hasSubscribers
 }
 
 export function trace<Result>(operation: TracedOperation, run: () => Promise<Result>): Promise<Result> {
-  return channel.tracePromise(run, operation) as unknown as Promise<Result>
+  return channel.tracePromise(run, operation)
 }

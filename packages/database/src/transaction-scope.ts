@@ -1,4 +1,3 @@
-import type { EventEmitter } from 'node:events'
 import type { Clock } from '@cordillera/base'
 import type { Isolation } from '@cordillera/router'
 import type { WhileLocked } from './fencing.js'
@@ -18,6 +17,12 @@ export interface TransactionOptions extends VersionListener, WhileLocked {
    * `OUTCOME_UNKNOWN` if the commit had begun.
    */
   readonly signal?: AbortSignal | undefined
+}
+
+export interface Emitter {
+  listenerCount(name: string): number
+  on(name: string, listener: (what: unknown) => void): unknown
+  emit(name: string, what: unknown): unknown
 }
 
 /** A promise that knows whether the application has awaited it or attached a handler. */
@@ -42,15 +47,17 @@ class ObservedPromise<T> extends Promise<T> {
 export class TransactionScope {
   /** The chained batches that are neither written nor closed. */
   readonly batches = new Set<{ readonly length: number }>()
-  /** The views of the database's sublevels in this transaction. */
-  readonly views = new Map<object, object>()
   readonly #events: (() => void)[] = []
   readonly #failures: { error: unknown; isHandled(): boolean }[] = []
   #pending = 0
   #onIdle: (() => void) | undefined
   #hasReturned = false
 
-  constructor(readonly clock: Clock) {}
+  /** `origin` is the database that started the transaction. */
+  constructor(
+    readonly origin: object,
+    readonly clock: Clock,
+  ) {}
 
   track<Result>(call: Promise<Result>): Promise<Result> {
     this.#pending++
@@ -93,7 +100,7 @@ export class TransactionScope {
   }
 
   /** Holds back the events of `view`, for `origin` to emit after the commit. */
-  relayEvents(view: EventEmitter, origin: EventEmitter): void {
+  relayEvents(view: Emitter, origin: Emitter): void {
     for (const name of ['write', 'clear']) {
       if (origin.listenerCount(name) > 0) view.on(name, (what) => this.#events.push(() => origin.emit(name, what)))
     }

@@ -1,4 +1,4 @@
-import { type Clock, CordilleraError, type Key, type Version } from '@cordillera/base'
+import type { Clock, CordilleraError, Key, Version } from '@cordillera/base'
 import type { KeySpan, ScanPage, ScanPlan } from '@cordillera/ranges'
 import type { TransactionView, Written } from '@cordillera/router'
 import type {
@@ -9,7 +9,7 @@ import type {
   WriteOperation,
   WriteOptions,
 } from './database-store.js'
-import { LevelError, noSyncRead } from './level-error.js'
+import { badRequest, LevelError, noSyncRead, notInTransaction } from './level-error.js'
 
 /**
  * The store under `tx`. It buffers copies of all writes until the commit. A snapshot captures the
@@ -83,11 +83,11 @@ export class TransactionStore implements DatabaseStore {
   }
 
   keyspaces(): never {
-    throw new LevelError('LEVEL_NOT_SUPPORTED', 'Not supported inside a transaction')
+    throw notInTransaction()
   }
 
   watch(): never {
-    throw new LevelError('LEVEL_NOT_SUPPORTED', 'Not supported inside a transaction')
+    throw notInTransaction()
   }
 
   async close(): Promise<void> {}
@@ -105,7 +105,5 @@ export class TransactionStore implements DatabaseStore {
 
 function rejectOptions({ ifVersion }: WriteOptions): void {
   if (ifVersion === undefined) return
-  throw new CordilleraError('BAD_REQUEST', {
-    detail: 'ifVersion is not supported inside a transaction; compare the version from tx.getEntry instead',
-  })
+  throw badRequest('ifVersion is not supported inside a transaction; compare the version from tx.getEntry instead')
 }

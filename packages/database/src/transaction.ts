@@ -1,16 +1,16 @@
-import type { Clock, Key, Version } from '@cordillera/base'
+import { hasCode, type Key, type Version } from '@cordillera/base'
 import { runTransaction, type TransactionHost, type TransactionView } from '@cordillera/router'
-import { untilAborted } from './abort.js'
-import { checkOptions } from './call-options.js'
+import { checkOnlyOptions, OPTIONS } from './call-options.js'
 import type { DatabaseStore } from './database-store.js'
 import { type Fencing, fencingOf } from './fencing.js'
 import { AbortError, badRequest, LevelError } from './level-error.js'
 import { OuterWrites } from './outer-writes.js'
-import { type TransactionOptions, TransactionScope } from './transaction-scope.js'
+import { type Emitter, type TransactionOptions, TransactionScope } from './transaction-scope.js'
 import { TransactionStore } from './transaction-store.js'
+import { untilAborted } from './waiting.js'
 
 /** The members of a database, and of its view in a transaction, that this file uses. */
-interface Level {
+interface Level extends Emitter {
   readonly status: string
   readonly hooks: { prewrite: unknown; newsub: unknown }
   open(): Promise<void>
@@ -29,7 +29,7 @@ export interface TransactionDeps<Tx> {
 
 export function checkTransaction(run: unknown, options: TransactionOptions | null | undefined): void {
   if (typeof run !== 'function') throw badRequest('the first argument of transaction() must be a function')
-  checkOptions('transaction()', 'transaction', options)
+  checkOnlyOptions('transaction()', OPTIONS.transaction, options)
   const { isolation = 'snapshot', onVersion } = options ?? {}
   if (isolation !== 'snapshot' && isolation !== 'serializable')
     throw badRequest("isolation must be 'snapshot' or 'serializable'")
@@ -57,22 +57,25 @@ export async function transact<Tx extends Level, Result>(
       version = await deps.afterEarlierReads(change.mutations, () => host.commit(change))
       return version
     } catch (error) {
-      mayHaveCommitted = (error as { code?: string }).code === 'OUTCOME_UNKNOWN'
+      mayHaveCommitted = hasCode(error, 'OUTCOME_UNKNOWN')
       throw error
     }
   }
-  const start = () => deps.track(retry({ ...host, commit }, clock))
-  const retry = async (committing: TransactionHost, clock: Clock): Promise<Result> => {
+  const retry = async (): Promise<Result> => {
     let scope!: TransactionScope
-    const outerWrites = new OuterWrites(committing, isolation === 'serializable')
+    const outerWrites = new OuterWrites({ ...host, commit }, isolation === 'serializable')
     const result = await runTransaction(outerWrites.host, isolation, (view) => {
-      scope = new TransactionScope(clock)
+      scope = new TransactionScope(deps.db, clock)
       return outerWrites.attempt(() => attempt(deps, view, scope, signal, run))
     })
     scope.emitEvents()
     return result
   }
-  const result = await untilAborted(signal, start, () => mayHaveCommitted)
+  const result = await untilAborted(
+    signal,
+    () => deps.track(retry()),
+    () => mayHaveCommitted,
+  )
   if (version > 0) onVersion?.(version)
   return result
 }
@@ -99,7 +102,7 @@ async function attempt<Tx extends Level, Result>(
     // `postopen` is not shared, because it must not run for every transaction.
     tx.hooks.prewrite = db.hooks.prewrite
     tx.hooks.newsub = db.hooks.newsub
-    scope.relayEvents(tx as never, db as never)
+    scope.relayEvents(tx, db)
     const result = await untilAborted(signal, async () => {
       const returned = await run(tx)
       if (tx.status === 'open') await scope.finish()

@@ -2,18 +2,27 @@ import { type Key, keyAfter, prefixEnd } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 import type { WatchEvent, WatchPlan } from '@cordillera/router'
 import type { AbstractIteratorOptions } from 'abstract-level'
-import { boundOf, encodePrefix, type Format, type Formatted, formatKey, formatValue } from './formats.js'
+import {
+  boundOf,
+  type Encoding,
+  type Encodings,
+  encodePrefix,
+  type Format,
+  type Formatted,
+  formatKey,
+  formatValue,
+  requireKey,
+} from './formats.js'
 import { badRequest, LevelError } from './level-error.js'
 import { checkWholeNumber, type SublevelOf } from './read-options.js'
 
-const BOUNDS = ['gt', 'gte', 'lt', 'lte'] as const
-const FROM_ITERATORS = [...BOUNDS, 'values', 'signal', 'keyEncoding', 'valueEncoding'] as const
+type FromIterators = 'gt' | 'gte' | 'lt' | 'lte' | 'values' | 'signal' | 'keyEncoding' | 'valueEncoding'
 
 /**
  * Selects one key, a prefix or a range. By default, all keys. `gt`, `gte`, `lt`, `lte`, `values`,
  * `signal` and the encodings work as for iterators.
  */
-interface Selection<K, V> extends Pick<AbstractIteratorOptions<K, V>, (typeof FROM_ITERATORS)[number]> {
+interface Selection<K, V> extends Pick<AbstractIteratorOptions<K, V>, FromIterators> {
   /** Only this key. With `prefix` or a bound, the call fails with `BAD_REQUEST`. */
   readonly key?: K | undefined
   /** Only the keys that start with this, compared after encoding. The bounds narrow it further. */
@@ -47,31 +56,6 @@ export interface MirrorOptions<K, V> extends Selection<K, V> {
   readonly maxBytes?: number | undefined
 }
 
-const SELECTION = ['key', 'prefix', ...FROM_ITERATORS, 'sublevel', 'progressMs', 'onDecodeError']
-export const WATCH_OPTIONS = [...SELECTION, 'since', 'initial']
-export const MIRROR_OPTIONS = [...SELECTION, 'maxBytes']
-
-/** An ignored option could silently select other keys or lose changes. */
-export function checkOptionNames(options: object, known: readonly string[]): void {
-  if (typeof options !== 'object') throw badRequest("the options must be an object, such as { key: 'a' }")
-  for (const [name, value] of Object.entries(options)) {
-    if (value !== undefined && !known.includes(name))
-      throw badRequest(`unknown option "${name}"; use ${known.join(', ')}`)
-  }
-}
-
-interface Encoding<T> {
-  readonly format: Format
-  encode(data: T): Formatted
-  decode(data: Formatted): T
-}
-
-/** A database or a sublevel. */
-interface Encodings {
-  keyEncoding(encoding: never): unknown
-  valueEncoding(encoding: never): unknown
-}
-
 /** Translates between the application's keys and values, and those of the router's watches. */
 export class WatchCodec<K, V> {
   readonly plan: WatchPlan
@@ -81,16 +65,14 @@ export class WatchCodec<K, V> {
   readonly #values: Encoding<V>
   readonly #onDecodeError: Selection<K, V>['onDecodeError']
 
-  constructor(db: Encodings, keyspacePrefix: Key, options: WatchOptions<K, V>) {
-    if (options.signal && !options.signal.addEventListener) throw badRequest('signal must be an AbortSignal')
+  constructor(level: Encodings, keyspacePrefix: Key, options: WatchOptions<K, V>) {
     if (options.onDecodeError !== undefined && typeof options.onDecodeError !== 'function')
       throw badRequest('onDecodeError must be a function')
     this.#onDecodeError = options.onDecodeError
-    const level: Encodings = (options.sublevel as Encodings | null | undefined) ?? db
     this.#keyspacePrefix = keyspacePrefix
-    this.#sublevelPrefix = boundOf('', options.sublevel?.prefix ?? '')
-    this.#keys = level.keyEncoding(options.keyEncoding as never) as Encoding<K>
-    this.#values = level.valueEncoding(options.valueEncoding as never) as Encoding<V>
+    this.#sublevelPrefix = boundOf('', level.prefix ?? '')
+    this.#keys = level.keyEncoding(options.keyEncoding)
+    this.#values = level.valueEncoding(options.valueEncoding)
     const { start, end } = this.#spanOf(options)
     if (end !== null && start >= end)
       throw badRequest('the bounds select no keys; the lower one must be below the upper one')
@@ -112,21 +94,14 @@ export class WatchCodec<K, V> {
   /** Returns undefined if the event cannot be decoded, and `onDecodeError` has skipped it. */
   tryDecode(event: WatchEvent): { key: K; value?: V } | undefined {
     try {
-      const key = this.key(event.key)
-      return event.type === 'put' && this.plan.values ? { key, value: this.value(event) } : { key }
+      const key = this.#decode(event.key, this.#keys, this.#ownKey(event.key, this.#keys.format))
+      if (event.type !== 'put' || !this.plan.values) return { key }
+      return { key, value: this.#decode(event.key, this.#values, formatValue(event.value, this.#values.format)) }
     } catch (error) {
       if (this.#onDecodeError === undefined) throw error
       this.#onDecodeError(error as Error, this.#ownKey(event.key, 'buffer') as Uint8Array)
       return undefined
     }
-  }
-
-  key(stored: Key): K {
-    return this.#decode(stored, this.#keys, this.#ownKey(stored, this.#keys.format))
-  }
-
-  value({ key, value }: WatchEvent): V {
-    return this.#decode(key, this.#values, formatValue(value, this.#values.format))
   }
 
   #ownKey(stored: Key, format: Format): Formatted {
@@ -144,13 +119,13 @@ export class WatchCodec<K, V> {
   }
 
   #encode(key: K, isPrefix = false): Key {
-    if (key === null || key === undefined) throw new LevelError('LEVEL_INVALID_KEY', 'Key cannot be null or undefined')
+    requireKey(key)
     if (isPrefix) return encodePrefix(this.#sublevelPrefix, this.#keys, key)
     return boundOf(this.#sublevelPrefix, this.#keys.encode(key))
   }
 
   #spanOf(options: Selection<K, V>): Span {
-    const [key, prefix, gt, gte, lt, lte] = (['key', 'prefix', ...BOUNDS] as const).map((name) =>
+    const [key, prefix, gt, gte, lt, lte] = (['key', 'prefix', 'gt', 'gte', 'lt', 'lte'] as const).map((name) =>
       options[name] === undefined ? undefined : this.#encode(options[name], name === 'prefix'),
     )
     if (key !== undefined) {

@@ -39,7 +39,7 @@ export class DatabaseWatch<K, V> implements AsyncIterableIterator<Changes<K, V>>
   readonly #codec: WatchCodec<K, V>
   readonly #items = this.#read()
 
-  /** Internal. Use `db.watch()`. */
+  /** @internal */
   constructor(watch: AttachedWatch, codec: WatchCodec<K, V>) {
     this.started = watch.started
     this.#watch = watch

@@ -1,4 +1,3 @@
-import { CordilleraError } from '@cordillera/base'
 import { EXPIRES_AT_MS_MAX, isCounter, type ModifyStep, TIMESTAMPS_PER_MS, TTL_MS_MAX } from '@cordillera/ranges'
 import type { WriteOptions } from './database-store.js'
 import type { WhileLocked } from './fencing.js'
@@ -65,18 +64,6 @@ export interface CheckOperation<K> {
   readonly sublevel?: object | null | undefined
 }
 
-// Sublevels are classes of `abstract-level`, so the options must be added to its types.
-declare module 'abstract-level' {
-  interface AbstractPutOptions<K, V> extends WriteCondition, TimeToLive, VersionListener {}
-  interface AbstractBatchOptions<K, V> extends VersionListener {}
-  interface AbstractChainedBatchWriteOptions extends VersionListener {}
-  interface AbstractDelOptions<K> extends WriteCondition, VersionListener {}
-  interface AbstractChainedBatchPutOptions<TDatabase, K, V> extends WriteCondition, TimeToLive {}
-  interface AbstractChainedBatchDelOptions<TDatabase, K> extends WriteCondition {}
-  interface AbstractBatchPutOperation<TDatabase, K, V> extends WriteCondition, TimeToLive {}
-  interface AbstractBatchDelOperation<TDatabase, K> extends WriteCondition {}
-}
-
 /** Returns undefined for a plain write. */
 export function parseWriteOptions({
   ttl,
@@ -84,17 +71,12 @@ export function parseWriteOptions({
   ifVersion,
 }: WriteCondition & TimeToLive): WriteOptions | undefined {
   if (ttl === undefined && expiresAt === undefined && ifVersion === undefined) return undefined
-  if (expiresAt !== undefined && (ttl !== undefined || !isIntegerIn(expiresAt, 1, EXPIRES_AT_MS_MAX))) {
-    throw new CordilleraError('BAD_REQUEST', {
-      detail: 'expiresAt must be a whole number of milliseconds since 1970, and cannot be combined with ttl',
-    })
-  }
-  if (ttl !== undefined && !isIntegerIn(ttl, 1, TTL_MS_MAX)) {
-    throw new CordilleraError('BAD_REQUEST', { detail: `ttl must be a whole number from 1 to ${TTL_MS_MAX} ms` })
-  }
-  if (ifVersion !== undefined && !isIntegerIn(ifVersion, 0, Number.MAX_SAFE_INTEGER)) {
-    throw new CordilleraError('BAD_REQUEST', { detail: 'ifVersion must be a version from getEntry, or 0' })
-  }
+  if (expiresAt !== undefined && (ttl !== undefined || !isIntegerIn(expiresAt, 1, EXPIRES_AT_MS_MAX)))
+    throw badRequest('expiresAt must be a whole number of milliseconds since 1970, and cannot be combined with ttl')
+  if (ttl !== undefined && !isIntegerIn(ttl, 1, TTL_MS_MAX))
+    throw badRequest(`ttl must be a whole number from 1 to ${TTL_MS_MAX} ms`)
+  if (ifVersion !== undefined && !isIntegerIn(ifVersion, 0, Number.MAX_SAFE_INTEGER))
+    throw badRequest('ifVersion must be a version from getEntry, or 0')
   return { ttlMs: ttl, expiresAt: expiresAt && expiresAt * TIMESTAMPS_PER_MS, ifVersion }
 }
 

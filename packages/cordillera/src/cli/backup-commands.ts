@@ -14,7 +14,7 @@ import {
   verifyBackups,
 } from '@cordillera/backup'
 import { CordilleraError, keyToText, mebibytes, roughDuration } from '@cordillera/base'
-import { type BackupInfo, type Cordillera, RUN_JOB } from '@cordillera/database'
+import { type BackupInfo, type Cordillera, runJob } from '@cordillera/database'
 import { DEFAULT_KEYSPACE, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import {
   type backupSettings,
@@ -278,5 +278,5 @@ async function withClient<T>({ settings }: Context, use: (db: Cordillera) => Pro
 function withStore<T>(context: Context, use: (store: BackendStore) => Promise<T>): Promise<T> {
   const path = dataPath(context)
   if (path !== undefined) return withLocalStore(path, 'existing', use)
-  return withClient(context, (db) => db[RUN_JOB]((store) => use(store as BackendStore)))
+  return withClient(context, (db) => runJob(db, (store) => use(store as BackendStore)))
 }

@@ -1,4 +1,4 @@
-import { Cordillera } from '@cordillera/database'
+import { Cordillera, seal } from '@cordillera/database'
 import { destroy, repair } from './maintenance.js'
 import { type OpenOptions, prepareOpen } from './open.js'
 
@@ -8,6 +8,7 @@ export class ClassicLevel<KDefault = string, VDefault = string> extends Cordille
   static readonly repair = repair
 
   constructor(location: string, options?: OpenOptions<KDefault, VDefault> | null) {
-    super(...prepareOpen(location, options ?? {}))
+    const [deps, rest] = prepareOpen(location, options ?? {})
+    super(seal(deps), rest)
   }
 }

@@ -1,6 +1,12 @@
 import { resolve } from 'node:path'
 import { silentLogger } from '@cordillera/base'
-import { badRequest, Cordillera, type DatabaseOptions, refuseMisspeltOptions } from '@cordillera/database'
+import {
+  badRequest,
+  type Cordillera,
+  checkDatabaseOptions,
+  createDatabase,
+  type DatabaseOptions,
+} from '@cordillera/database'
 import { ClusterClient } from '@cordillera/node'
 import { DEFAULT_KEYSPACE } from '@cordillera/ranges'
 import { loadWebSocketTransport } from '@cordillera/rpc'
@@ -12,7 +18,8 @@ import { checkKeyspace } from './open-keyspace.js'
 import { OperationWindow } from './operation-window.js'
 import { backUp } from './restore.js'
 
-export interface ConnectOptions<K, V> extends Omit<DatabaseOptions<K, V>, 'createIfMissing' | 'errorIfExists'> {
+export interface ConnectOptions<K, V>
+  extends Omit<DatabaseOptions<K, V>, 'createIfMissing' | 'errorIfExists' | 'cacheSize' | 'writeBufferSize'> {
   /** The keyspace to use; see `open()`. The first write creates it. Defaults to `'default'`. */
   readonly keyspace?: string | undefined
   /** Use TLS. The directory holds `ca.crt`, and may hold `tls.crt` and `tls.key`. */
@@ -45,7 +52,7 @@ export function connect<KDefault = string, VDefault = string>(
   addresses: string | readonly string[],
   options: ConnectOptions<KDefault, VDefault> = {},
 ): Cordillera<KDefault, VDefault> {
-  refuseMisspeltOptions(options, CONNECT_OPTIONS)
+  checkDatabaseOptions(options, CONNECT_OPTIONS)
   const { keyspace = DEFAULT_KEYSPACE, tlsDir, tokenFile, ...rest } = options
   const known = checkAddresses(typeof addresses === 'string' ? [addresses] : addresses)
   checkKeyspace(keyspace)
@@ -56,7 +63,7 @@ export function connect<KDefault = string, VDefault = string>(
     const { backend, release } = await clients.use(name, () => startClient(known, paths))
     return new BackendStore(backend, release)
   }
-  return new Cordillera({ keyspace, openStore, backUp, optionNames: CONNECT_OPTIONS, isRemote: true }, rest)
+  return createDatabase({ keyspace, openStore, backUp, optionNames: CONNECT_OPTIONS, isRemote: true }, rest)
 }
 
 /** Only databases with the same credentials may share connections. */

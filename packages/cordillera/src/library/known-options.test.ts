@@ -1,11 +1,12 @@
-import { refuseUnknownOptions } from '@cordillera/database'
-import type { OpenOptions } from 'classic-level'
 import { expect, it } from 'vitest'
 import { connect, open } from '../index.js'
+import { scratchPath } from '../testing/scratch-path.js'
 
 it.each([
   [open, { valueEncodng: 'json' }, 'unknown option "valueEncodng"; did you mean "valueEncoding"?'],
   [open, { peers: 'a:1' }, 'did you mean "peer"?'],
+  [open, { maxFileSize: 1 }, 'remove the option "maxFileSize"'],
+  [open, { multithreading: true, exclusive: true }, 'remove the option "multithreading"'],
   [open, 'json', 'must be an object'],
   [connect, { keySpace: 'a' }, 'did you mean "keyspace"?'],
 ])('%o refuses %o', (create, options, text) => {
@@ -18,19 +19,13 @@ it.each([open, connect])('%o fails to open with an unknown option', async (creat
   await expect(create('nowhere:1', { replicationFactor: 3 } as object).open()).rejects.toMatchObject({ cause })
 })
 
-it('accepts every option of classic-level', () => {
-  const options: Required<OpenOptions> = {
-    blockRestartInterval: 16,
-    blockSize: 4_096,
-    cacheSize: 8 << 20,
-    compression: true,
-    createIfMissing: true,
-    errorIfExists: false,
-    maxFileSize: 2 << 20,
-    maxOpenFiles: 1_000,
-    multithreading: false,
-    passive: false,
-    writeBufferSize: 4 << 20,
-  }
-  expect(() => refuseUnknownOptions(options, [])).not.toThrow()
+it('open() takes the options of classic-level that it can honour', async () => {
+  const db = open(scratchPath(), {
+    cacheSize: 1 << 20,
+    writeBufferSize: 1 << 20,
+    compression: false,
+    multithreading: true,
+  })
+  await db.open()
+  await db.close()
 })

@@ -1,11 +1,12 @@
 import {
   asBadRequest,
   badRequest,
-  Cordillera,
+  type Cordillera,
+  checkDatabaseOptions,
+  createDatabase,
   type DatabaseDeps,
   type DatabaseOptions,
   type OpenStore,
-  refuseMisspeltOptions,
 } from '@cordillera/database'
 import { DEFAULT_KEYSPACE } from '@cordillera/ranges'
 import { MemoryDirectory } from '@cordillera/runtime'
@@ -42,8 +43,7 @@ export interface OpenOptions<K, V> extends Omit<DatabaseOptions<K, V>, keyof Mem
   readonly readOnly?: boolean | undefined
 }
 
-/** Without `readOnly`, so that `db.open({ readOnly })` is refused and not ignored. */
-const OPEN_OPTIONS = ['keyspace', 'exclusive', ...MEMBER_OPTIONS]
+const OPEN_OPTIONS = ['keyspace', 'exclusive', 'readOnly', 'cacheSize', 'writeBufferSize', ...MEMBER_OPTIONS]
 
 /**
  * Opens a database in the directory `location`, with a node inside this process. The node opens no
@@ -69,16 +69,17 @@ export function open<KDefault = string, VDefault = string>(
   location: string,
   options: OpenOptions<KDefault, VDefault> = {},
 ): Cordillera<KDefault, VDefault> {
-  return new Cordillera(...prepareOpen(location, options))
+  return createDatabase(...prepareOpen(location, options))
 }
 
 /** Checks the arguments of {@link open}, and returns those of the database's constructor. */
 export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>): [DatabaseDeps, DatabaseOptions<K, V>] {
   const isInMemory = location === IN_MEMORY
   if (!isInMemory) checkLocation(location)
-  refuseMisspeltOptions(options, [...OPEN_OPTIONS, 'readOnly'])
+  checkDatabaseOptions(options, OPEN_OPTIONS)
+  const { cacheSize, writeBufferSize, ...others } = options
   const memoryMiB = asBadRequest(() => memoryMiBOf(options))
-  const { config, isMember, rest } = asBadRequest(() => splitMemberOptions(location, { ...options, memoryMiB }))
+  const { config, isMember, rest } = asBadRequest(() => splitMemberOptions(location, { ...others, memoryMiB }))
   const { keyspace = DEFAULT_KEYSPACE, exclusive = false, readOnly = false, ...database } = rest
   checkKeyspace(keyspace)
   for (const [name, value] of Object.entries({ exclusive, readOnly })) {
@@ -87,6 +88,8 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
   if (isInMemory) refuseConflicts(`'${IN_MEMORY}'`, options, ['readOnly'])
   if (readOnly) refuseConflicts('readOnly', options, ['exclusive', 'createIfMissing'])
   const sharedWith = exclusive || readOnly ? 'nobody' : isMember ? 'thread' : 'processes'
+  if (options.multithreading && (isInMemory || sharedWith !== 'processes'))
+    throw badRequest('other threads cannot share this database; remove the option "multithreading"')
   const start = (path: string): Promise<Backend> => {
     if (readOnly) return startReadOnlyNode(path, memoryMiB)
     if (isMember) return startMemberNode(config)

@@ -1,5 +1,5 @@
 import { silentLogger, sleep } from '@cordillera/base'
-import { Cordillera, type DatabaseDeps, refuseMisspeltOptions } from '@cordillera/database'
+import { type Cordillera, checkDatabaseOptions, createDatabase, type DatabaseDeps } from '@cordillera/database'
 import { ClusterClient } from '@cordillera/node'
 import { DEFAULT_KEYSPACE } from '@cordillera/ranges'
 import { ProcessClock, type SimulatedNode, type VirtualCluster, VirtualTransport } from '@cordillera/simulator'
@@ -93,10 +93,10 @@ export class SimulatedDatabases {
 }
 
 function newDatabase<K, V>(deps: Omit<DatabaseDeps, 'keyspace'>, options: Options<K, V> = {}): Cordillera<K, V> {
-  refuseMisspeltOptions(options, OPTION_NAMES)
+  checkDatabaseOptions(options, OPTION_NAMES)
   const { keyspace = DEFAULT_KEYSPACE, ...rest } = options
   checkKeyspace(keyspace)
-  return new Cordillera({ ...deps, keyspace, optionNames: OPTION_NAMES }, rest)
+  return createDatabase({ ...deps, keyspace, optionNames: OPTION_NAMES }, rest)
 }
 
 /** Starts no operation once its process is dead. The application's own code cannot be stopped. */

@@ -28,7 +28,7 @@ export interface SimulateOptions {
   readonly timeoutMs?: number | undefined
 }
 
-export interface SimulatedOptions<K, V> extends DatabaseOptions<K, V> {
+export interface SimulatedOptions<K, V> extends Omit<DatabaseOptions<K, V>, 'cacheSize' | 'writeBufferSize'> {
   /** Defaults to `'default'`. */
   readonly keyspace?: string | undefined
 }

@@ -19,7 +19,7 @@ import {
   type DatabaseStore,
   type PartOptions,
   type RestoreResult,
-  RUN_JOB,
+  runJob,
 } from '@cordillera/database'
 import { IDENTITY_FILE } from '@cordillera/node'
 import { DEFAULT_KEYSPACE, KEY_BYTES_MAX, LOCKS_KEYSPACE, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
@@ -82,7 +82,7 @@ export async function restoreInto(
     keepingAlive(restoreBackup(nodeHost(), realPath(resolve(location)), into, { ...request, signal }))
   if (typeof target === 'string')
     return run((use) => withDirectory(realPath(resolve(target)), request.isDryRun, use), request.signal)
-  return target[RUN_JOB]((store, closing) =>
+  return runJob(target, (store, closing) =>
     withEither(request.signal, closing, (signal) => run(store as BackendStore, signal)),
   )
 }

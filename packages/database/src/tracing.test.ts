@@ -1,8 +1,8 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { tracingChannel } from 'node:diagnostics_channel'
 import { expect, it, onTestFinished } from 'vitest'
-import { open, type TracedOperation } from '../index.js'
-import { scratchPath } from '../testing/scratch-path.js'
+import { fakeDatabase } from './testing/fake-store.js'
+import type { TracedOperation } from './tracing.js'
 
 const channel = tracingChannel<string, TracedOperation>('cordillera')
 
@@ -29,11 +29,10 @@ function listen(): string[] {
 }
 
 it('reports each operation once, with its error and within its transaction', async () => {
-  const db = open(scratchPath(), { keyspace: 'shop' })
-  onTestFinished(() => db.close())
+  const { db } = fakeDatabase()
   const ended = listen()
   const users = db.sublevel('users')
-  await db.put('while-opening', '1')
+  await Promise.all([db.put('while-opening', '1'), db.batch([])])
   await users.put('a', '1')
   await db.get('a', { sublevel: users })
   await db.getEntry('b')
@@ -45,6 +44,7 @@ it('reports each operation once, with its error and within its transaction', asy
   await db.transaction((tx) => tx.get('n'))
   expect(ended).toEqual([
     'shop put while-opening',
+    'shop batch',
     'shop put !users!a',
     'shop get !users!a',
     'shop get b',

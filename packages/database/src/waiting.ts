@@ -1,5 +1,14 @@
 import { CordilleraError } from '@cordillera/base'
+import type { AbstractLevel } from 'abstract-level'
 import { AbortError } from './level-error.js'
+
+/** A database, as seen by the things that wait for it to open and end when it closes. */
+export type Lifecycle = Pick<AbstractLevel<unknown>, 'status' | 'deferAsync' | 'attachResource' | 'detachResource'>
+
+/** Runs `run` once opening has succeeded or failed. `run` must not throw synchronously. */
+export function afterOpening<Result>(db: Lifecycle, run: () => Promise<Result>): Promise<Result> {
+  return db.status === 'opening' ? db.deferAsync(run) : run()
+}
 
 /**
  * Starts a call unless `signal` is aborted, and stops waiting for it once it is. The error is

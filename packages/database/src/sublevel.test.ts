@@ -1,0 +1,87 @@
+import { beforeEach, expect, it } from 'vitest'
+import type { Cordillera } from './database.js'
+import { coded, fakeDatabase, puts } from './testing/fake-store.js'
+
+let db: Cordillera
+
+beforeEach(() => {
+  db = fakeDatabase().db
+})
+
+it('a sublevel keeps its encoding and hook on every way into a transaction', async () => {
+  const users = db.sublevel<string, object>('users', { valueEncoding: 'json' })
+  const index = db.sublevel('index')
+  users.hooks.prewrite.add(({ key }, batch) => batch.add({ type: 'put', sublevel: index, key, value: '' }))
+  await db.transaction(async (tx) => {
+    await tx.sublevel<string, object>('users', {}).put('a', {})
+    await tx.sublevel(users).put('b', {})
+    await tx.put('c', {}, { sublevel: users })
+  })
+  await users.transaction((tx) => tx.put('d', {}))
+  expect(await users.values().all()).toEqual([{}, {}, {}, {}])
+  expect(await index.keys().all()).toEqual(['a', 'b', 'c', 'd'])
+  expect(await users.getEntry('a')).toMatchObject({ value: {} })
+})
+
+it('a nested sublevel has checks, onVersion and entries', async () => {
+  const nested = db.sublevel('a').sublevel('b')
+  let version = 0
+  await nested.batch(puts('k'), { onVersion: (written) => (version = written) })
+  const stale = nested.batch([{ type: 'check', key: 'k', ifVersion: 0 }, ...puts('l')])
+  await expect(stale).rejects.toEqual(coded('VERSION_MISMATCH'))
+  await nested.batch([{ type: 'check', key: 'k', ifVersion: version }])
+  const entries: object[] = []
+  for await (const entry of nested.entries()) entries.push(entry)
+  expect(entries).toEqual([{ key: 'k', value: 'k', version }])
+})
+
+it('calls on new sublevels of a transaction take effect in the order of the calls', async () => {
+  const reads = await db.transaction((tx) => {
+    void tx.sublevel('s').sublevel('t').put('a', 'first')
+    void tx.put('!s!!t!a', 'second')
+    const before = tx.sublevel('s').values().all()
+    const absent = tx.get('!s!b')
+    void tx.sublevel('s').batch().put('b', 'chained').write()
+    return Promise.all([before, absent, tx.get('!s!b'), tx.values().all()])
+  })
+  expect(reads).toEqual([['second'], undefined, 'chained', ['second', 'chained']])
+  await db.transaction((tx) => {
+    void tx.sublevel('s').put('c', 'cleared')
+    void tx.clear()
+  })
+  expect(await db.keys().all()).toEqual([])
+})
+
+it('the sublevels of a transaction close with it', async () => {
+  const [tx, view] = await db.transaction((tx) => [tx, tx.sublevel('s').sublevel('t')] as const)
+  expect(view.status).toBe('closed')
+  await expect(tx.sublevel('late').put('k', 'v')).rejects.toEqual(coded('LEVEL_DATABASE_NOT_OPEN'))
+})
+
+it('the condition of a call does not apply to the operations that a hook adds', async () => {
+  const users = db.sublevel('users')
+  await users.put('count', '0')
+  users.hooks.prewrite.add((_, batch) => batch.add({ type: 'put', key: 'count', value: '1' }))
+  await users.put('ada', 'new', { ifVersion: 0 })
+  expect(await users.values().all()).toEqual(['new', '1'])
+})
+
+it('a hook of the database reaches its sublevels from inside a transaction', async () => {
+  const index = db.sublevel('index')
+  db.hooks.prewrite.add(({ key }, batch) => batch.add({ type: 'put', sublevel: index, key, value: '' }))
+  await db.transaction((tx) => tx.put('a', '1'))
+  expect(await db.keys().all()).toEqual(['!index!a', 'a'])
+})
+
+it('a transaction refuses a name whose sublevels differ in their encodings', async () => {
+  db.sublevel('s', { valueEncoding: 'json' })
+  db.sublevel('s', { valueEncoding: 'hex' })
+  await expect(db.transaction((tx) => tx.sublevel('s'))).rejects.toEqual(coded('BAD_REQUEST', 'valueEncoding'))
+})
+
+it('add does not overtake the calls that wait for a new sublevel to open', async () => {
+  await db.open()
+  const counters = db.sublevel('counters')
+  const calls = [counters.getEntry('n'), counters.put('n', '5'), counters.add('n')]
+  expect(await Promise.all(calls)).toEqual([undefined, undefined, 6])
+})
