@@ -16,7 +16,7 @@ const root = fileURLToPath(new URL('../../packages/cordillera', import.meta.url)
 const dist = join(root, 'dist')
 const manifest = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
 
-/** The only foreign packages in the bundle. Users install all others, and can update them. */
+/** Foreign packages that go into the bundle. `docs/security.md` must name them for users. */
 const COPIED = ['@noble/hashes', 'typebox', 'valibot']
 
 /** Throws for a package that users would not have. */
@@ -92,5 +92,5 @@ if (!process.argv.includes('--no-types')) {
     output: { dir: join(dist, 'types') },
   })
   // TypeScript would object that CommonJS cannot load an ES module, but only types are loaded.
-  for (const name of libraries) write(`types/${name}.d.cts`, `// ${'@ts-ignore'}\nexport * from './${name}.js'\n`)
+  for (const name of libraries) write(`types/${name}.d.cts`, `// @ts-ignore\nexport * from './${name}.js'\n`)
 }

@@ -129,21 +129,26 @@ test('reports a broken link', async () => {
 })
 
 describe('sources', () => {
-  const random = ['Math', 'random()'].join('.')
+  const random = 'Math.random()'
   const planted = [
     ['impure', 'packages/rpc/src/two.ts', `const a = ${random}`],
     ['impure', 'packages/rpc/src/two.ts', `const a = \`a\${${random}}\``],
-    ['impure', 'packages/rpc/src/two.ts', `const a = ${['AbortSignal', 'timeout(5)'].join('.')}`],
-    ['switched-off', 'packages/rpc/src/two.ts', `// ${'@ts'}-ignore`],
-    ['switched-off', 'packages/rpc/src/two.ts', `// ${'biome'}-ignore lint/style/noRestrictedGlobals: because`],
+    ['impure', 'packages/rpc/src/two.ts', 'const a = AbortSignal.timeout(5)'],
+    ['switched-off', 'packages/rpc/src/two.ts', '// @ts-ignore'],
+    ['switched-off', 'packages/rpc/src/two.ts', '// biome-ignore lint/style/noRestrictedGlobals: because'],
     ['name', 'packages/rpc/src/string-utils.ts', ''],
     ['name', 'packages/rpc/src/common/text.ts', ''],
     ['name', 'tools/helpers.mjs', ''],
-    ['name', 'packages/rpc/src/two.ts', `export class ${'Frame'}Manager {}`],
+    ['name', 'packages/rpc/src/two.ts', 'export class FrameManager {}'],
   ]
   test.each(planted)('%s in %s: %s', async (rule, path, text) => {
     await append(path, `${text}\n`)
     expect(rules()).toEqual([rule])
+  })
+
+  test('a string may contain a forbidden comment', async () => {
+    await append('packages/rpc/src/two.ts', "const generated = '// @ts-ignore'\n")
+    expect(rules()).toEqual([])
   })
 
   test('tests may use real randomness', async () => {

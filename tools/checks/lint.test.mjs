@@ -40,10 +40,16 @@ const planted = [
   ['packages/rpc/src/late.ts', "export const fs = import('node:fs')"],
   ['packages/rpc/src/bare.ts', "export { open } from 'fs'"],
   ['packages/cordillera/src/bare.ts', "export { open } from 'fs'"],
+  ['packages/rpc/src/undeclared.ts', "export { pino } from 'pino'"],
+  ['packages/rpc/src/skipped.test.ts', "it.skip('waits', () => {})"],
+  ['packages/rpc/src/egg.ts', "import type { Hen } from './hen.js'\nexport type Egg = { hen: Hen }"],
+  ['packages/rpc/src/hen.ts', "import type { Egg } from './egg.js'\nexport type Hen = { egg: Egg }"],
   ['packages/rpc/src/CamelCase.ts', 'export const one = 1'],
   ['packages/rpc/src/long.ts', `export function long(): void {\n${'  long()\n'.repeat(160)}}`],
 ]
 const allowed = [
+  ['packages/rpc/package.json', '{ "name": "rpc", "dependencies": { "ws": "*" } }'],
+  ['packages/rpc/src/sockets/declared.ts', "export { WebSocket } from 'ws'"],
   ['packages/base/src/bytes.ts', "export { Buffer } from 'node:buffer'"],
   ['packages/storage/src/log/crc.ts', "export { crc32 } from 'node:zlib'"],
   ['packages/storage/src/state/crc.ts', "export { crc32 } from 'node:zlib'"],

@@ -1,6 +1,6 @@
 import { posix } from 'node:path'
 import { bannedNames, IMPURE, mayImport, PUBLISHED, packageName, tryPackageDirectory, walls } from './package-table.mjs'
-import { codeOnly, importsOf, linesWith, packageOf } from './source-text.mjs'
+import { codeOnly, importsOf, linesWith, packageOf, withoutStrings } from './source-text.mjs'
 
 /**
  * Checks the rules that the compiler and the linter do not enforce. Yields `{ rule, at, detail }`
@@ -164,8 +164,9 @@ function* checkText(file, path, directory) {
   for (const line of linesWith(code, VAGUE_TYPE)) {
     yield { rule: 'name', at: `${path}:${line}`, detail: 'Manager, Helper, Util and Impl are too vague for a name' }
   }
+  const commented = withoutStrings(file.text)
   for (const { pattern, detail } of FORBIDDEN_COMMENTS) {
-    for (const line of linesWith(file.text, pattern)) yield { rule: 'switched-off', at: `${path}:${line}`, detail }
+    for (const line of linesWith(commented, pattern)) yield { rule: 'switched-off', at: `${path}:${line}`, detail }
   }
 }
 

@@ -17,6 +17,11 @@ export function codeOnly(text) {
   return text.replace(STRING_OR_COMMENT, (part) => (part.startsWith('`') ? part : part.replace(/[^\n'"]/g, ' ')))
 }
 
+/** Blanks out strings and preserves line numbers. */
+export function withoutStrings(text) {
+  return text.replace(STRING_OR_COMMENT, (part) => (part.startsWith('/') ? part : part.replace(/[^\n]/g, ' ')))
+}
+
 /** Lists the static imports, dynamic imports and re-exports, with 1-based line numbers. */
 export function importsOf(text) {
   const code = withoutComments(text)
