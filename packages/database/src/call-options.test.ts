@@ -48,7 +48,7 @@ it('a write hands unrelated names to hooks, even short ones', async () => {
 })
 
 it('clear takes unrelated names only for a listener, and never a misspelling', async () => {
-  const own: object = { reason: 'test' }
+  const own: object = { prefix: '', reason: 'test' }
   const misspelt: object = { prefxi: 'a' }
   const seen: object[] = []
   await expect(db.clear(own)).rejects.toEqual(coded('BAD_REQUEST', '"reason"'))
@@ -60,6 +60,15 @@ it('clear takes unrelated names only for a listener, and never a misspelling', a
   await db.sublevel('s').clear(own)
   await expect(db.clear(misspelt)).rejects.toEqual(coded('BAD_REQUEST', '"prefix"'))
   expect(seen).toMatchObject([own, own])
+})
+
+it('a listener does not let clear mistake an unknown bound for all keys', async () => {
+  const bounds: object = { start: 'a', end: 'b' }
+  await db.batch(puts('c'))
+  db.on('clear', () => {})
+  await expect(db.clear(bounds)).rejects.toEqual(coded('BAD_REQUEST', '"start"'))
+  await expect(db.sublevel('s').clear(bounds)).rejects.toEqual(coded('BAD_REQUEST', '"start"'))
+  expect(await db.has('c')).toBe(true)
 })
 
 it('calls accept the hints of classic-level', async () => {

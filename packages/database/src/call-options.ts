@@ -69,6 +69,10 @@ export function checkOnlyOptions(method: string, allowed: readonly string[], opt
   }
 }
 
+export function hasBound(options: object): boolean {
+  return Object.entries(options).some(([name, value]) => value !== undefined && BOUNDS.includes(name))
+}
+
 function isGiven(method: string, options: unknown): options is Record<string, unknown> {
   if (options === undefined || options === null) return false
   if (typeof options === 'object' && !Array.isArray(options)) return true

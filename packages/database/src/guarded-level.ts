@@ -1,5 +1,5 @@
 import { AbstractChainedBatch } from 'abstract-level'
-import { checkOnlyOptions, checkOptions, OPTIONS } from './call-options.js'
+import { checkOnlyOptions, checkOptions, hasBound, OPTIONS } from './call-options.js'
 import { type Encodings, encodePrefix } from './formats.js'
 import { badRequest } from './level-error.js'
 import { isTraced, trace } from './tracing.js'
@@ -143,9 +143,11 @@ export function guarded<Base extends new (...args: any[]) => Inherited>(base: Ba
 
     override clear(this: Level, options?: Options): Promise<void> {
       return reported(this, () => {
-        // An ignored name could delete too many keys. But Level hands such names to listeners.
+        // Level hands unknown names to listeners. But one that was meant as the only bound, such as
+        // `start`, would delete every key.
         const isHeard = this.listenerCount('clear') > 0 || this.db?.listenerCount('clear')
-        const check = isHeard || (options && forwarded.has(options)) ? checkOptions : checkOnlyOptions
+        const takesAnyName = options && (forwarded.has(options) || (isHeard && hasBound(options)))
+        const check = takesAnyName ? checkOptions : checkOnlyOptions
         check('clear()', OPTIONS.clear, options)
         const [level, own] = rangeOf(this, options)
         const start = () => untilAborted(own?.signal, () => super.clear.call(level, own), always)
