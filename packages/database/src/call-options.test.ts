@@ -67,6 +67,7 @@ it('a listener does not let clear mistake an unknown bound for all keys', async 
   await db.batch(puts('c'))
   db.on('clear', () => {})
   await expect(db.clear(bounds)).rejects.toEqual(coded('BAD_REQUEST', '"start"'))
+  await expect(db.clear({ gte: 'a', ...bounds })).rejects.toEqual(coded('BAD_REQUEST', '"start"'))
   await expect(db.sublevel('s').clear(bounds)).rejects.toEqual(coded('BAD_REQUEST', '"start"'))
   expect(await db.has('c')).toBe(true)
 })

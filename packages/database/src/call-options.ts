@@ -40,7 +40,8 @@ export const OPTIONS = {
   onDisk: [...ENCODINGS, 'signal'],
 } satisfies Record<string, string[]>
 
-const OURS = new Set(listed([...Object.values(OPTIONS).flat(), 'keyspace']))
+/** Level once had `start` and `end`. A `clear` that ignored them would delete too much. */
+const OURS = new Set(listed([...Object.values(OPTIONS).flat(), 'keyspace', 'start', 'end']))
 
 /**
  * Throws `BAD_REQUEST` for an option of another call, and for a misspelling of one in `allowed`.
