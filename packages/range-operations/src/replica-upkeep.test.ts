@@ -1,0 +1,23 @@
+import { setImmediate as turn } from 'node:timers/promises'
+import { expect, it, vi } from 'vitest'
+import { ReplicaUpkeep, type ReplicaUpkeepDeps } from './replica-upkeep.js'
+
+const replicas = [1, 2, 3].map((id) => ({ replicaId: id, nodeId: id, type: 'voter' }))
+
+it.each([
+  ['leaves if both peers answer', { answering: [1, 3], damaged: [] }, true],
+  ['keeps voting while a peer is silent', { answering: [1], damaged: [] }, false],
+  ['leaves before a damaged peer with a higher id', { answering: [1, 3], damaged: [3] }, true],
+  ['waits for a damaged peer with a lower id', { answering: [1, 3], damaged: [1] }, false],
+])('a replica with damaged data %s', async (_, { answering, damaged }, leaves) => {
+  const add = vi.fn()
+  const quarantine = { damaged: [{ replicaId: 2, descriptor: { rangeId: 7, replicas } }], add }
+  const answers = answering.map((replicaId) => ({ replicaId, isDamaged: damaged.some((id) => id === replicaId) }))
+  const deps = {
+    replicas: { quarantine, size: 1, registry: { quarantined: new Map() }, replicas: () => [] },
+    finder: { ask: async () => answers },
+  }
+  new ReplicaUpkeep(deps as unknown as ReplicaUpkeepDeps).onRound()
+  await turn()
+  expect(add.mock.calls).toEqual(leaves ? [[7, 2, 'state-damaged']] : [])
+})
