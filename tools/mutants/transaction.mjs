@@ -161,8 +161,8 @@ export const transactionMutants = [
     name: 'intent-retried-with-new-sequence',
     row: 'rule: a retried intent keeps its sequence number',
     file: 'packages/router/src/transactions.ts',
-    find: 'this.#send(key, step, until.deadlineMs, { sequence })',
-    put: 'this.#send(key, step, until.deadlineMs, { sequence: reserved ?? numbering.outstanding.take() })',
+    find: 'this.#send(key, step, until.deadlineMs, { sequence, guard })',
+    put: 'this.#send(key, step, until.deadlineMs, { sequence: reserved ?? numbering.outstanding.take(), guard })',
     test: 'packages/router/src/transactions',
   },
   {

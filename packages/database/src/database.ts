@@ -174,7 +174,8 @@ const GuardedLevel: typeof AbstractLevel = guarded(AbstractLevel)
  * - A write is durable when it resolves. Batches are atomic, but `clear` is not.
  * - A read sees all writes that were acknowledged before the call. It never sees a write that was
  *   called later on this database. It may or may not see other concurrent writes.
- * - `get` is linearizable. `getMany`, `hasMany` and iterators each read from one snapshot.
+ * - Calls are strictly serializable, except stale reads, `getSync`, `clear` and snapshot isolation.
+ * - `getMany`, `hasMany` and iterators each read from one snapshot.
  * - Writes accept a {@link WriteCondition} and a {@link TimeToLive}.
  * - A key has up to 4 KiB, and may be empty. A value has up to 12 MiB. See `docs/limits.md`.
  * - Once the database is open, you may reuse a buffer as soon as the call returns. You own the

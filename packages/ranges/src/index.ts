@@ -35,6 +35,7 @@ export {
 } from './commands/transaction-command.js'
 export { ExpiringWrite, Write } from './commands/write.js'
 export {
+  addWrittenKeys,
   blockProtocol,
   type Command,
   type CommitBounds,

@@ -7,6 +7,7 @@ import type { AgedTimestamps } from './aged-timestamps.js'
 import type { Elections } from './elections.js'
 import type { PiggybackedTimestamps } from './piggybacked-timestamps.js'
 import type { Proposals } from './proposals.js'
+import type { RecentGets } from './recent-gets.js'
 import type { ReplicasCounts, ReplicasOptions } from './replicas-options.js'
 import type { Reservations } from './reservations.js'
 import type { StoreMonitor } from './store/store-monitor.js'
@@ -22,6 +23,7 @@ export interface StoreContext extends ReplicasOptions {
   readonly gate: TimestampGate
   readonly aged: AgedTimestamps
   readonly piggybacked: PiggybackedTimestamps
+  readonly gets: RecentGets
   readonly reservations: Reservations
   /** Stops the store. Only the first call has an effect. */
   readonly onFatal: (error: unknown) => void
@@ -35,6 +37,7 @@ export interface ReplicaContext {
   readonly order: TimestampOrder
   readonly proposals: Proposals
   readonly leaderNode: NodeId
+  readonly isUsable: boolean
   readonly isServing: boolean
   readonly isClosed: boolean
   markDirty(): void

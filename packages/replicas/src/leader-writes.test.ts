@@ -7,6 +7,7 @@ import { AgedTimestamps } from './aged-timestamps.js'
 import type { ReplicaContext } from './context.js'
 import { LeaderWrites } from './leader-writes.js'
 import { type PendingBlock, Proposals } from './proposals.js'
+import { RecentGets } from './recent-gets.js'
 import { TimestampOrder } from './timestamp-order.js'
 
 const descriptor = { rangeId: 2, start: '', end: null, epoch: { version: 1, confVersion: 1 }, replicas: [] }
@@ -50,6 +51,7 @@ function setUp(entryBytesMax = 1 << 20) {
     shared: {
       limits: { entryBytesMax },
       gate: { askForWrites: (waiter: TimestampWaiter) => asks.push(waiter) > 0, isHoldingWrites: false },
+      gets: new RecentGets(),
       aged: new AgedTimestamps(new ManualClock()),
     },
     markDirty: () => {},

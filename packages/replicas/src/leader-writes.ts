@@ -1,10 +1,10 @@
-import { assert, type Term, type Version } from '@cordillera/base'
+import { assert, type Key, type Term, type Version } from '@cordillera/base'
 import { ENTRY_HEADER_BYTES } from '@cordillera/raft-core'
 import { type CommitBounds, commitBoundsOf, joinBlocks } from '@cordillera/ranges'
 import type { RefusedReply } from '@cordillera/rpc'
 import type { TimestampClaim, TimestampWaiter } from '@cordillera/timestamps'
 import type { ReplicaContext } from './context.js'
-import type { PendingBlock } from './proposals.js'
+import { keysWrittenBy, type PendingBlock } from './proposals.js'
 
 /** A claim takes one spare timestamp for each transaction record, up to this many. */
 const SPARES_MAX = 64
@@ -23,6 +23,9 @@ const ENTRY_COMMANDS_MAX = 2_048
  *
  * While the range has transaction records, each claim ends with *spare* timestamps. A commit that
  * arrives later can use one, and so needs no round trip to the oracle (decision 0011).
+ *
+ * A write that may have a timestamp already must not pass a get of its key unseen. See "Gets" in
+ * `TimestampOrder`.
  */
 export class LeaderWrites implements TimestampWaiter {
   readonly #replica: ReplicaContext
@@ -42,6 +45,10 @@ export class LeaderWrites implements TimestampWaiter {
   #commits: Commit[] = []
   #recordsBegun = 0
   #wantsSpares = false
+  /** The time of the range's last get, by `RecentGets`. */
+  #lastGet = 0
+  /** Every admissible timestamp was issued after the gets up to this time. */
+  #passedGets = 0
 
   constructor(replica: ReplicaContext) {
     this.#replica = replica
@@ -81,11 +88,12 @@ export class LeaderWrites implements TimestampWaiter {
 
   /**
    * Proposes a block that arrived with its own timestamps. Queues it instead if they are too old,
-   * if writes are held back, or if an earlier such block is still queued.
+   * if a get may have missed it, if writes are held back, or if an earlier such block is queued.
    */
   addWithTimestamps(block: PendingBlock, first: Version): void {
     const { order, core, shared } = this.#replica
-    if (this.#late === undefined && !shared.gate.isHoldingWrites && order.admitsOlder(first, core.term)) {
+    const mayGo = this.#late === undefined && !shared.gate.isHoldingWrites
+    if (mayGo && order.admitsOlder(first, core.term) && !this.#mayBeMissed(block)) {
       this.propose(first, block.count, [block])
       return
     }
@@ -93,13 +101,33 @@ export class LeaderWrites implements TimestampWaiter {
     this.#enqueue(block)
   }
 
+  onGet(keys: readonly Key[]): void {
+    this.#lastGet = this.#replica.shared.gets.note(keys)
+  }
+
+  /** True if an unapplied write of the key may have its timestamp. A queued one has none. */
+  isWriting(key: Key): boolean {
+    for (const claim of this.#claims) if (claim.mayWrite(key)) return true
+    return this.#replica.proposals.mayWrite(key)
+  }
+
+  /**
+   * Calls `resume` once the claimed writes of the keys are proposed, or have lost their timestamps.
+   * Claims end in order, and later ones do not count. So a stream of writes cannot starve a get.
+   */
+  afterClaims(keys: readonly Key[], resume: () => void): void {
+    const last = this.#claims.findLast((claim) => keys.some((key) => claim.mayWrite(key)))
+    if (last === undefined) resume()
+    else last.onEnded(resume)
+  }
+
   claim(): TimestampClaim | undefined {
-    const { core, state } = this.#replica
+    const { core, state, shared } = this.#replica
     const isWanted = this.#queued.length > 0 || this.#wantsSpares
     this.#isAsking = this.#wantsSpares = false
     if (core.role !== 'leader' || !isWanted) return undefined
     const spares = Math.min(state.metadata.transactions.recordCount, SPARES_MAX)
-    const claim = new Claim(this, this.#queued, spares, core.term, state.descriptor.epoch.version)
+    const claim = new Claim(this, this.#queued, spares, core.term, state.descriptor.epoch.version, shared.gets.tick())
     this.#queued = []
     this.#claims.push(claim)
     return claim
@@ -113,8 +141,9 @@ export class LeaderWrites implements TimestampWaiter {
       this.#claims.splice(at, 1)
       for (const { block } of claim.blocks) this.#bytes -= block.length
       this.#proposeFrom(first, claim.blocks)
+      if (order.newest >= first) this.#passedGets = claim.madeAt
       claim.end = first + claim.count
-      claim.blocks = NO_BLOCKS
+      claim.finish()
       this.#granted = claim
     } else this.#requeueFrom(at)
     if (claim.spares > 0) this.#serveCommits()
@@ -147,13 +176,19 @@ export class LeaderWrites implements TimestampWaiter {
   /** Refuses every block that has not been proposed. */
   refuseAll(reason: RefusedReply['reason']): void {
     if (this.isEmpty) return
-    const blocks = this.#claims.flatMap((claim) => claim.blocks).concat(this.#takeCommits(), this.#queued)
+    const blocks = this.#claims.flatMap((claim) => claim.finish()).concat(this.#takeCommits(), this.#queued)
     this.#claims = []
     this.#queued = []
     this.#late = undefined
     this.#bytes = 0
     const refusal = this.#replica.refused(reason)
     for (const waiting of blocks) waiting.reply(refusal)
+  }
+
+  /** True if a get of one of the block's keys may be younger than an admissible timestamp. */
+  #mayBeMissed(block: PendingBlock): boolean {
+    if (this.#lastGet <= this.#passedGets) return false
+    return this.#replica.shared.gets.isAnyReadAfter(keysWrittenBy([block]), this.#passedGets)
   }
 
   #enqueue(block: PendingBlock): void {
@@ -164,7 +199,7 @@ export class LeaderWrites implements TimestampWaiter {
 
   /** Ends the claims from position `at` on, so that no block overtakes an earlier one. */
   #requeueFrom(at: number): void {
-    const blocks = this.#claims.splice(at).flatMap((claim) => claim.blocks)
+    const blocks = this.#claims.splice(at).flatMap((claim) => claim.finish())
     this.#queued = blocks.concat(this.#takeCommits(), this.#queued)
   }
 
@@ -234,6 +269,9 @@ class Claim implements TimestampClaim {
   /** The first timestamp after the granted ones. */
   end: Version = 0
   readonly #writes: LeaderWrites
+  /** Decoded when a get first needs them. */
+  #keys: ReadonlySet<Key> | undefined
+  #waitingGets: (() => void)[] | undefined
 
   constructor(
     writes: LeaderWrites,
@@ -242,11 +280,33 @@ class Claim implements TimestampClaim {
     public spares: number,
     readonly term: Term,
     readonly epochVersion: number,
+    /** By `RecentGets`. */
+    readonly madeAt: number,
   ) {
     this.#writes = writes
     let count = spares
     for (const block of blocks) count += block.count
     this.count = count
+  }
+
+  mayWrite(key: Key): boolean {
+    this.#keys ??= keysWrittenBy(this.blocks)
+    return this.#keys.has(key)
+  }
+
+  onEnded(resume: () => void): void {
+    this.#waitingGets ??= []
+    this.#waitingGets.push(resume)
+  }
+
+  /** Resumes the waiting gets, and hands over the blocks. */
+  finish(): readonly PendingBlock[] {
+    const { blocks } = this
+    const waiting = this.#waitingGets
+    this.blocks = NO_BLOCKS
+    this.#keys = this.#waitingGets = undefined
+    if (waiting !== undefined) for (const resume of waiting) resume()
+    return blocks
   }
 
   grant(first: Version): void {

@@ -195,6 +195,52 @@ describe('a write that carries a timestamp', () => {
   })
 })
 
+describe('a write that a get has missed', () => {
+  it('takes a timestamp from after the get', async () => {
+    const scene = await open('apart')
+    const { stores, leader, system, range, key } = scene
+    const request = leaving(system, leader, range, key, 'late')
+    const finished = stores.oracle.take()
+    expect(await textAt(scene, 0)).toBe('first')
+    expect((await arrive(scene, leader, request))[0]).toBeGreaterThan(finished)
+    expect((await arrive(scene, leader, leaving(system, leader, range, key, 'next')))[1]).toBe(1)
+  })
+
+  it('does not use a deposed oracle on the leader’s node', async () => {
+    const { scene, late } = await openDeposed()
+    const { stores, leader, range, key } = scene
+    await moveTo(stores, range, leader)
+    await stores.execute(writeOf(range, key, 'second'))
+    const stale = stores.oracle.take()
+    leader.issuer.issueForWrites = () => stale
+    const finished = stores.oracle.take()
+    expect(await textAt(scene, 0)).toBe('second')
+    expect((await arrive(scene, leader, late))[0]).toBeGreaterThan(finished)
+  })
+
+  it('is not excused by a timestamp that the leader requested before the get', async () => {
+    const scene = await open('apart')
+    const { stores, leader, system, range, key } = scene
+    stores.oracle.isHolding = true
+    const other = arrive(scene, leader, writeOf(range, `${key}2`, 'other') as WriteRequest)
+    await stores.until(() => stores.oracle.inFlight > 0, 'the request has left')
+    const request = leaving(system, leader, range, key, 'late')
+    const finished = stores.oracle.take()
+    expect(await textAt(scene, 0)).toBe('first')
+    stores.oracle.deliver()
+    await other
+    expect((await arrive(scene, leader, request))[0]).toBeGreaterThan(finished)
+  })
+
+  it('keeps its timestamp if only other keys were read', async () => {
+    const scene = await open('apart')
+    const { leader, system, range, key } = scene
+    const request = leaving(system, leader, range, `${key}2`, 'second')
+    await textAt(scene, 0)
+    expect(await arrive(scene, leader, request)).toEqual([request.piggyback!.first, 1])
+  })
+})
+
 describe('a timestamp of a deposed oracle', () => {
   it('is rejected, whether that oracle is on the gateway or on the leader', async () => {
     const scene = await open('apart')

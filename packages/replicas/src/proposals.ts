@@ -1,4 +1,5 @@
-import { assert, type LogIndex, type Term } from '@cordillera/base'
+import { assert, type Key, type LogIndex, type Term } from '@cordillera/base'
+import { addWrittenKeys } from '@cordillera/ranges'
 import type { RangeReply } from '@cordillera/rpc'
 
 export type ReplyTo = (reply: RangeReply) => void
@@ -9,16 +10,28 @@ export interface PendingBlock {
   readonly reply: ReplyTo
 }
 
+export function keysWrittenBy(blocks: readonly PendingBlock[]): ReadonlySet<Key> {
+  const keys = new Set<Key>()
+  // An admin command has no block.
+  for (const { block, count } of blocks) if (count > 0) addWrittenKeys(block, keys)
+  return keys
+}
+
 interface Proposed {
   readonly index: LogIndex
   readonly term: Term
   readonly blocks: readonly PendingBlock[]
+  /** Decoded when a get first needs them, so that writes alone pay nothing. */
+  keys: ReadonlySet<Key> | undefined
 }
+
+/** Bounds the work for a get. With more open proposals than this, every key counts as written. */
+const SEARCHED_MAX = 256
 
 const LOST: RangeReply = { kind: 'refused', reason: 'lost', leader: 0, descriptors: [] }
 const UNKNOWN: RangeReply = { kind: 'unknown' }
 /** Replaces an answered proposal, so that its blocks can be freed. */
-const ANSWERED: Proposed = { index: 0, term: 0, blocks: [] }
+const ANSWERED: Proposed = { index: 0, term: 0, blocks: [], keys: undefined }
 
 /**
  * Proposed blocks that wait for their outcome. Each is answered exactly once.
@@ -39,15 +52,26 @@ export class Proposals {
     return this.#proposed.length - this.#head
   }
 
+  mayWrite(key: Key): boolean {
+    if (this.size > SEARCHED_MAX) return true
+    for (let at = this.#head; at < this.#proposed.length; at++) {
+      const proposed = this.#proposed[at]!
+      proposed.keys ??= keysWrittenBy(proposed.blocks)
+      if (proposed.keys.has(key)) return true
+    }
+    return false
+  }
+
   /** Indexes must rise within a term. */
   add(index: LogIndex, term: Term, blocks: readonly PendingBlock[]): void {
     if (this.size === 0) this.#termMin = term
     // A later term may reuse the index of an open proposal. Keep both, sorted by index.
-    this.#proposed.push({ index, term, blocks })
+    const added: Proposed = { index, term, blocks, keys: undefined }
+    this.#proposed.push(added)
     let at = this.#proposed.length - 1
     while (at > this.#head && this.#proposed[at - 1]!.index > index) {
       this.#proposed[at] = this.#proposed[at - 1]!
-      this.#proposed[--at] = { index, term, blocks }
+      this.#proposed[--at] = added
     }
     const before = at > this.#head ? this.#proposed[at - 1] : undefined
     assert(before?.index !== index || before.term < term, 'only a later term proposes at the same index again')

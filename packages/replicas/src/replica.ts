@@ -116,7 +116,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     this.shared = shared
     this.#host = host
     this.#writes = new LeaderWrites(this)
-    this.#reads = new ReplicaReads(this)
+    this.#reads = new ReplicaReads(this, this.#writes)
     this.#committed = new CommittedEntries(this)
   }
 
@@ -203,7 +203,10 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
           this.#reads.addStale(request, request.staleMs, reply)
           return
         }
-        if (request.kind === 'read' && this.isUsable && this.#reads.tryAddConfirmed(request, reply)) return
+        if (request.kind === 'read' && request.at === 0 && this.core.role === 'leader') {
+          this.#reads.addGet(request, reply)
+          return
+        }
         this.#reads.add(request, reply)
     }
     this.markDirty()

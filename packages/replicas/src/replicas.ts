@@ -19,6 +19,7 @@ import { PiggybackedTimestamps } from './piggybacked-timestamps.js'
 import type { ReplyTo } from './proposals.js'
 import type { Quarantine } from './quarantine.js'
 import { ReadyLoop } from './ready-loop.js'
+import { RecentGets } from './recent-gets.js'
 import type { Replica, ReplicaObserver } from './replica.js'
 import { ReplicaLifecycle } from './replica-lifecycle.js'
 import { ReplicaRegistry } from './replica-registry.js'
@@ -92,7 +93,7 @@ export class Replicas {
     const { registry, counts, elections, stores, aged, piggybacked } = this
     const gate = new TimestampGate(options, stores)
     const services = { counts, elections, stores, gate, aged, piggybacked, reservations: new Reservations(clock) }
-    this.#shared = { ...options, phase: 'running', ...services, onFatal }
+    this.#shared = { ...options, phase: 'running', ...services, gets: new RecentGets(), onFatal }
 
     this.#loop = new ReadyLoop(this.#shared)
     this.#sender = new SnapshotSender(this.#shared, this.snapshotRate)

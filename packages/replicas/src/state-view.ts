@@ -26,7 +26,7 @@ export class StateView implements ApplyView {
   /** The number of reads that have begun. Keys come before idempotency records. */
   #begun = 0
   #versions: Map<Key, Version> | undefined
-  /** The expiries of expired values. */
+  /** The expiries of the values that have one. */
   #ends: Map<Key, Version> | undefined
   #modified: Map<Key, Modified> | undefined
   /** By id and key. */
@@ -67,8 +67,9 @@ export class StateView implements ApplyView {
     return version
   }
 
-  endOf(key: Key): Version {
-    return this.#ends?.get(key) ?? 0
+  endOf(key: Key, at: Version): Version {
+    const end = this.#ends?.get(key) ?? 0
+    return end <= at ? end : 0
   }
 
   modifiedOf(key: Key): Modified | undefined {
@@ -111,8 +112,8 @@ export class StateView implements ApplyView {
     if (found !== undefined && this.#conditions!.modified?.has(key)) this.#keepValue(key, found)
     this.#versions ??= new Map()
     if (found === 'unreadable') this.#versions.set(key, UNREADABLE)
-    else if (found?.expiresAt !== undefined && found.expiresAt <= this.#conditions!.timestamp) {
-      this.#versions.set(key, 0)
+    else if (found?.expiresAt !== undefined) {
+      this.#versions.set(key, found.expiresAt <= this.#conditions!.timestamp ? 0 : found.version)
       this.#ends ??= new Map()
       this.#ends.set(key, found.expiresAt)
     } else this.#versions.set(key, found?.version ?? 0)

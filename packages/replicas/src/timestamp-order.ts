@@ -1,7 +1,8 @@
 import { assert, type Term, type Version } from '@cordillera/base'
 
 /**
- * Decides which timestamps a range's leader may use, so that two reads at one timestamp agree.
+ * Decides which timestamps a range's leader may use, so that two reads at one timestamp agree. The
+ * last two sections build on that: all calls have one order, which agrees with real time.
  *
  * A read at timestamp S returns each key's newest version at or below S. So the goal is this: once
  * a read at S has been served, the range never gains another version at or below S.
@@ -74,6 +75,51 @@ import { assert, type Term, type Version } from '@cordillera/base'
  * - *A retry does not run twice.* `DedupTable` assumes that an entry is above the `sentAfter` of
  *   its blocks, so C must be. Otherwise a retry could miss both its evicted session and the removed
  *   record, and report a committed transaction as aborted.
+ *
+ * ## Gets
+ *
+ * A get has no timestamp, because that would cost a round trip. Call a timestamp *early* if it was
+ * issued before the get began. The goal: a get sees every write of its key with an early version.
+ *
+ * 6. A get waits for the writes of its key that are proposed, or whose timestamps have been
+ *    requested (`ReplicaReads.addGet`). A lock step counts as a write of its keys.
+ * 7. After a get of its key, a write may use a timestamp that arrived with it only above one that
+ *    the leader requested after that get (`LeaderWrites.addWithTimestamps`).
+ *
+ * Suppose that the leader of term t serves the get. Take any write W of its key that ever commits.
+ *
+ * - W was proposed in an earlier term. It was applied first, as above.
+ * - W was proposed in term t, or got its timestamp from a request, before the get arrived. By rule
+ *   6, W was applied first.
+ * - W is proposed later in term t. Its timestamp comes from a later request, or by rule 7 it is
+ *   above such a one. So it is not early.
+ * - W is proposed in a later term. A quorum was still in term t after the get began. So the first
+ *   timestamp of W's term is not early, and W is at or above it.
+ * - W is proposed in another range, after a split or a merge. The get has checked the epoch, so the
+ *   split or the freeze committed after the get began. A split begins a new term, as in the last
+ *   case. After a merge, W names the new epoch, so it was sent after the get began.
+ * - W belongs to a transaction. If its commit version is early, so is that of its lock step. The
+ *   get then finds the intent or its value, and decides an intent at a new timestamp.
+ *
+ * ## One order
+ *
+ * Give each call a place among the timestamps:
+ *
+ * - A write, a counter or a transaction is at its version. A scan, or any other read of a snapshot,
+ *   is at the snapshot.
+ * - A failed condition is at the timestamp of its command. It saw all lower writes of its key,
+ *   because of rule 2, and because it waits for intents.
+ * - A get that finds an expiring value becomes a read at a new timestamp.
+ * - Any other get is right after the write that it returns, or right after the last call that had
+ *   returned when it began, whichever is later.
+ *
+ * No call is above the timestamps that had been issued when it returned. A call with a timestamp is
+ * above all that had been issued when it began. So the order agrees with real time. It also
+ * explains each get: a write between the returned one and the get's place would have an early
+ * version, so the get would have seen it.
+ *
+ * A transaction's conditions still hold at its version. Its intents keep writers away, and it must
+ * commit before a value that it needs expires (`ranges/decisions/0004-entries-that-expire.md`).
  */
 export class TimestampOrder {
   /** The newest read. No write may be proposed at or below it. Like all fields, it never falls. */

@@ -104,6 +104,18 @@ abstract class Batch<Item, Result> {
     }
   }
 
+  /** Like {@link takeOperations}, but only the rows for which `results` holds `marker`. */
+  takeMarked(
+    results: readonly Result[],
+    marker: Result,
+    take: (item: Item, deadlineMs: number, done: Done<Result>) => void,
+  ): void {
+    for (let row = results.indexOf(marker); row >= 0; row = results.indexOf(marker, row + 1)) {
+      const done = this.settle(row)
+      if (done !== undefined) take(this.items[row]!, this.#deadlinesMs[row]!, done)
+    }
+  }
+
   /** Renumbers the rows, so it must not run while a reply is expected. */
   dropAnswered(): void {
     this.items = this.unanswered(this.items)
@@ -233,15 +245,24 @@ export class ReadBatch extends Batch<Key, VersionedValue | undefined> {
   readonly at: Version
   protected readonly absent = undefined
 
-  constructor(route: BatchRoute, id: number, at: Version) {
+  constructor(route: BatchRoute, id: number, at: Version, lane: ReadBatch['lane']) {
     super(route, id)
     this.at = at
-    this.lane = at > 0 ? 'past' : 'read'
+    this.lane = lane
   }
 
   toRequest(): RangeRequest {
     const { epochVersion, at } = this
-    return { kind: 'read', rangeId: this.route.rangeId, epochVersion, at, byFollower: false, keys: this.items }
+    const mayDefer = this.lane === 'read'
+    return {
+      kind: 'read',
+      rangeId: this.route.rangeId,
+      epochVersion,
+      at,
+      byFollower: false,
+      keys: this.items,
+      mayDefer,
+    }
   }
 }
 

@@ -23,6 +23,7 @@ import {
   type WriteGuard,
 } from '@cordillera/ranges'
 import {
+  DEFERRED,
   type DecidedReply,
   type NextStep,
   PACE_MS,
@@ -142,11 +143,17 @@ export class Dispatcher {
     this.#wake(route)
   }
 
-  read(key: Key, at: Version, deadlineMs: number, done: Done<VersionedValue | undefined>): void {
+  read(
+    key: Key,
+    at: Version,
+    deadlineMs: number,
+    done: Done<VersionedValue | undefined>,
+    lane: ReadBatch['lane'] = at > 0 ? 'past' : 'read',
+  ): void {
     const route = this.routeOf(key)
-    let batch = at > 0 ? route.open.past : route.open.read
+    let batch = route.open[lane]
     if (batch?.kind !== 'read' || batch.at !== at || !this.#hasRoom(batch, key.length)) {
-      batch = this.#enqueue(new ReadBatch(route, this.#nextBatchId++, at))
+      batch = this.#enqueue(new ReadBatch(route, this.#nextBatchId++, at, lane))
       route.open[batch.lane] = batch
     }
     batch.add(key, key.length, deadlineMs, done)
@@ -223,7 +230,7 @@ export class Dispatcher {
         this.write(this.routeOf(key), sequences[row]!, key, payloads[row], guards[row], deadlineMs, done, sentAfter)
       })
     } else if (batch.kind === 'read') {
-      batch.takeOperations((key, deadlineMs, done) => this.read(key, batch.at, deadlineMs, done))
+      batch.takeOperations((key, deadlineMs, done) => this.read(key, batch.at, deadlineMs, done, batch.lane))
     } else if (batch.kind === 'outcome') {
       batch.takeOperations((query, deadlineMs, done) => this.askOutcome(query, deadlineMs, done))
     } else batch.answer(['moved'])
@@ -355,6 +362,10 @@ export class Dispatcher {
   }
 
   #answer(batch: AnyBatch, reply: Outcome): void {
+    if (batch.kind === 'read' && reply.kind === 'values')
+      batch.takeMarked(reply.values, DEFERRED, (key, deadlineMs, done) =>
+        this.read(key, batch.at, deadlineMs, done, 'past'),
+      )
     if (batch.kind === 'write' && reply.kind === 'written') this.#answerWrites(batch, reply.outcomes)
     else if (batch.kind === 'read' && reply.kind === 'values' && reply.values.length < batch.count) {
       this.#onAnswered(batch, batch.answer(reply.values))

@@ -1,6 +1,7 @@
 import { CordilleraError, type NodeId } from '@cordillera/base'
 import {
   type BatchLimits,
+  expiryOfOutcome,
   MODIFIED_BYTES_MAX,
   type Mutation,
   memoryOfStep,
@@ -105,6 +106,11 @@ export function outcomeError(outcome: OutcomeCode, { route, node, mayBeProposed 
       return new CordilleraError('CONFLICT', {
         detail: 'another transaction has locked the key',
         details: { locked: true },
+      })
+    case 'expiring':
+      return new CordilleraError('CONFLICT', {
+        detail: 'a condition depends on a value that expires',
+        details: { expiresAt: expiryOfOutcome(outcome) },
       })
     case 'aborted':
       return new CordilleraError('CONFLICT', { detail: 'the transaction was aborted; nothing was written' })

@@ -3,7 +3,10 @@ import { type Descriptor, type Session, WriteBlockBuilder } from '@cordillera/ra
 import type { LeaderTracker } from '@cordillera/rpc'
 import type { RouterLimits } from './limits.js'
 
-/** A queue with its own limit on requests in flight. `past` holds scans and snapshot reads. */
+/**
+ * A queue with its own limit on requests in flight. `past` holds the reads that wait for writes:
+ * scans, snapshot reads, and gets that the leader has deferred.
+ */
 export type Lane = 'outcome' | 'write' | 'read' | 'past'
 
 interface Queued {

@@ -96,6 +96,11 @@ interface BegunTransaction extends Omit<DecidedTransaction, 'version'> {
   readonly ticket?: Ticket | undefined
 }
 
+interface LockingTransaction extends BegunTransaction {
+  /** The first expiry among the values that its conditions need. The commit must be below it. */
+  readonly expiry: { until: Version }
+}
+
 interface LockDeadlines {
   /** Until this time, the step is repeated if other intents block it. */
   readonly waitsUntilMs: number
@@ -119,6 +124,8 @@ interface PendingWrite {
   readonly ticket?: Ticket | undefined
   /** Validates the read set at the commit timestamp, once all intents are written. */
   readonly validateReads?: (at: Version, rereader: Rereader) => Promise<boolean>
+  /** The mutations check the read set, so a group needs no `validateReads`. */
+  readonly hasChecks?: boolean
   /** True once a long validation has moved the deadline. */
   isProlonged?: boolean
   /** Deadline for finding out the outcome after a lost reply. */
@@ -206,14 +213,15 @@ export class Transactions {
     const checks = tryReadKeys(reads, CHECKS_MAX)
       ?.filter((key) => !written.has(key))
       .map((key): Mutation => ({ kind: 'check', key, guard }))
+    const validateReads = (at: Version, rereader: Rereader): Promise<boolean> =>
+      isUnchanged(reads, { since, at }, rereader)
+    const validated = reads.length > 0 ? { validateReads, ...pending } : pending
     try {
       // Within one range, the write itself can validate the reads.
       if (checks !== undefined && this.#isLocal([...writes, ...checks])) {
-        return await this.#admit({ ...pending, mutations: [...writes, ...checks] })
+        return await this.#admit({ ...validated, mutations: [...writes, ...checks], hasChecks: true })
       }
-      const validateReads = (at: Version, rereader: Rereader): Promise<boolean> =>
-        isUnchanged(reads, { since, at }, rereader)
-      return await this.#admit({ ...pending, mutations: writes, ...(reads.length > 0 && { validateReads }) })
+      return await this.#admit({ ...validated, mutations: writes })
     } catch (error) {
       throw error instanceof CordilleraError && error.code === 'VERSION_MISMATCH' ? transactionConflict(error) : error
     }
@@ -337,7 +345,8 @@ export class Transactions {
   async #write(pending: PendingWrite): Promise<Version> {
     const { clock } = this.#deps
     const { mutations, parts, validateReads } = pending
-    const mayBeGroup = validateReads === undefined && (parts === undefined || mutations.length === 1)
+    const mayBeGroup =
+      (validateReads === undefined || pending.hasChecks) && (parts === undefined || mutations.length === 1)
     const firstDeadlineMs = pending.deadlineMs
     for (let tries = 0; ; tries++) {
       try {
@@ -402,7 +411,8 @@ export class Transactions {
     const hold = outstanding.take()
     const transaction: TransactionId = { sequence: outstanding.take(), ...session }
     const secondaryKeys = pending.parts === undefined ? mutations.slice(1).map(({ key }) => key) : []
-    const begun = { transaction, primaryKey, secondaryKeys, begunAfter, ticket: pending.ticket }
+    const expiry = { until: Number.POSITIVE_INFINITY }
+    const begun = { transaction, primaryKey, secondaryKeys, begunAfter, ticket: pending.ticket, expiry }
     try {
       const { failures, lockedAt } =
         pending.parts === undefined
@@ -419,9 +429,10 @@ export class Transactions {
     }
   }
 
-  async #commit(begun: BegunTransaction, pending: PendingWrite, lockedAt: Version): Promise<Version | 'again'> {
-    const { deadlineMs, guard, fence, validateReads } = pending
-    const { transaction, primaryKey } = begun
+  async #commit(begun: LockingTransaction, pending: PendingWrite, lockedAt: Version): Promise<Version | 'again'> {
+    const { deadlineMs, guard, validateReads } = pending
+    const { transaction, primaryKey, expiry } = begun
+    const fence = expiry.until < (pending.fence?.until ?? Number.POSITIVE_INFINITY) ? expiry : pending.fence
     try {
       if (validateReads !== undefined) {
         const staged = await this.#send(primaryKey, { step: 'stage', transaction, lockedAt }, deadlineMs, {
@@ -445,6 +456,8 @@ export class Transactions {
       this.#endLater(pending, begun)
       // Another node considered the transaction abandoned and aborted it.
       if (error instanceof CordilleraError && error.code === 'CONFLICT') return 'again'
+      // A value has expired since it was locked. The next attempt reports the failed condition.
+      if (error instanceof CordilleraError && error.code === 'LOCK_LOST' && fence === expiry) return 'again'
       throw error
     }
   }
@@ -526,7 +539,7 @@ export class Transactions {
    * that they cannot deadlock.
    */
   async #lockAll(
-    begun: BegunTransaction,
+    begun: LockingTransaction,
     mutations: readonly Mutation[],
     deadlineMs: number,
     tries: number,
@@ -556,7 +569,7 @@ export class Transactions {
    * Like {@link #lockAll}, but part by part. The first part creates the record, and the others
    * add their keys to it and to `begun`. See `ranges/decisions/0005-large-batches.md`.
    */
-  async #lockInParts(begun: BegunTransaction & { secondaryKeys: Key[] }, pending: PendingWrite): Promise<Locked> {
+  async #lockInParts(begun: LockingTransaction & { secondaryKeys: Key[] }, pending: PendingWrite): Promise<Locked> {
     const { clock, random } = this.#deps
     const { transaction, primaryKey } = begun
     let lockedAt = 0
@@ -578,7 +591,7 @@ export class Transactions {
     return { failures: [], lockedAt }
   }
 
-  #lockGroup(begun: BegunTransaction, mutations: readonly Mutation[], until: LockDeadlines): Promise<Version> {
+  #lockGroup(begun: LockingTransaction, mutations: readonly Mutation[], until: LockDeadlines): Promise<Version> {
     const { transaction, primaryKey, begunAfter } = begun
     const hasPrimaryKey = mutations.some(({ key }) => key === primaryKey)
     const secondaryKeys = hasPrimaryKey ? begun.secondaryKeys : []
@@ -586,8 +599,8 @@ export class Transactions {
       { step: 'lock', transaction, begunAfter, primaryKey, mutations, secondaryKeys },
       begun.ticket,
     )
-    if (hasPrimaryKey) return this.#lock(primaryKey, step, transaction.sequence, until)
-    return this.#lock(mutations[0]!.key, step, undefined, until)
+    if (hasPrimaryKey) return this.#lock(primaryKey, step, transaction.sequence, until, begun.expiry)
+    return this.#lock(mutations[0]!.key, step, undefined, until, begun.expiry)
   }
 
   /**
@@ -595,13 +608,25 @@ export class Transactions {
    * attempt, so all attempts share one sequence number. Otherwise a delayed copy could write
    * intents after the transaction has ended.
    */
-  async #lock(key: Key, step: TransactionStep, reserved: number | undefined, until: LockDeadlines): Promise<Version> {
+  async #lock(
+    key: Key,
+    step: TransactionStep,
+    reserved: number | undefined,
+    until: LockDeadlines,
+    expiry: LockingTransaction['expiry'],
+  ): Promise<Version> {
     const { clock, numbering } = this.#deps
     const sequence = reserved ?? numbering.outstanding.take()
     for (;;) {
       try {
-        return await this.#send(key, step, until.deadlineMs, { sequence })
+        const guard = Number.isFinite(expiry.until) ? { before: expiry.until } : undefined
+        return await this.#send(key, step, until.deadlineMs, { sequence, guard })
       } catch (error) {
+        const expiresAt = error instanceof CordilleraError ? error.details?.expiresAt : undefined
+        if (typeof expiresAt === 'number') {
+          expiry.until = Math.min(expiry.until, expiresAt)
+          continue
+        }
         const isLocked = error instanceof CordilleraError && error.details?.locked === true
         if (!isLocked || clock.now() >= until.waitsUntilMs) throw error
         await this.#pause(0)

@@ -39,6 +39,8 @@ export interface ReadRequest {
   readonly asker?: Asker
   /** If `at` is 0, the reply may miss the writes of the last `staleMs` milliseconds. */
   readonly staleMs?: number
+  /** If `at` is 0, the leader answers {@link DEFERRED} for a key instead of waiting for its writes. */
+  readonly mayDefer?: boolean | undefined
 }
 
 /**
@@ -140,6 +142,9 @@ export interface DecidedReply {
   readonly state: TransactionRecord['state'] | 'absent'
   readonly version: Version
 }
+
+/** Takes the place of a value: the key is being written. Ask again without `mayDefer`. */
+export const DEFERRED: VersionedValue = { version: 0, value: new Uint8Array(0) }
 
 /** One value per key. A large reply stops early, but covers at least the first key. */
 interface ValuesReply {

@@ -3,6 +3,7 @@ import type { Change } from '../changes/change.js'
 import { advanceRecording, changesOf } from '../changes/recording.js'
 import { type IdempotencyRecord, splitIdempotency } from '../commands/idempotency-record.js'
 import {
+  expiryOfOutcome,
   OUTCOME_ABORTED,
   OUTCOME_EXPIRED,
   OUTCOME_LOCKED,
@@ -228,7 +229,8 @@ class EntryApplication {
       } else {
         const remembered = session?.find(sequence, this.#sentAfterOf(step))
         const outcome = remembered ?? this.#applyStep(step, write, guard)
-        if (remembered === undefined && outcome !== OUTCOME_LOCKED) session?.add(sequence, outcome)
+        const mayRepeat = outcome === OUTCOME_LOCKED || expiryOfOutcome(outcome) !== undefined
+        if (remembered === undefined && !mayRepeat) session?.add(sequence, outcome)
         outcomes.push(outcome)
       }
     }
@@ -252,6 +254,7 @@ class EntryApplication {
       transactionsBytesMax: transactionsBytesMax(this.#view.descriptor.replicas.length),
       newestOf: (asked) => this.#versionOf(asked, this.writes.length),
       absentSince: (asked) => this.#absentSince(asked),
+      expiryOf: (asked) => this.#expiryOf(asked),
       write: (write) => {
         this.writes.push(write)
         // A committed value may expire before its intent is resolved.
@@ -264,7 +267,7 @@ class EntryApplication {
     }
     const outcome = isModify(step)
       ? applyModify(view, step, this.#modifiedOf(key), { key, version, guard })
-      : applyTransactionStep(view, step, version)
+      : applyTransactionStep(view, step, version, guard?.before)
     const isFinal = outcome !== OUTCOME_LOCKED && outcome !== OUTCOME_ABORTED && outcome !== OUTCOME_UNREADABLE
     if (idempotency !== undefined && isFinal) this.#remember(key, idempotency, outcome)
     return outcome
@@ -330,6 +333,11 @@ class EntryApplication {
 
   #absentSince(key: Key): Version {
     return Math.max(this.#view.metadata.transactions.deletedAt(key), this.#view.endOf(key, this.#timestamp))
+  }
+
+  #expiryOf(key: Key): Version {
+    const written = this.#lastWriteOf(key, this.writes.length)
+    return written === undefined ? this.#view.endOf(key, Number.POSITIVE_INFINITY) : (written.expiresAt ?? 0)
   }
 
   #versionOf(key: Key, kept: number): Version {

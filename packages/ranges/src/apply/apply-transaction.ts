@@ -1,6 +1,8 @@
 import type { Key, Version } from '@cordillera/base'
 import { recordSpans } from '../changes/recording.js'
 import {
+  EXPIRY_REACHABLE_MAX,
+  expiringOutcome,
   mismatchAtOutcome,
   mismatchOutcome,
   OUTCOME_ABORTED,
@@ -39,6 +41,8 @@ export interface TransactionView {
   newestOf(key: Key): Version
   /** An upper bound on when an absent key was deleted or expired. */
   absentSince(key: Key): Version
+  /** When a present key expires, or 0 if it never does. */
+  expiryOf(key: Key): Version
   write(write: Write): void
 }
 
@@ -59,18 +63,20 @@ export function fixesVersion({ transactions }: RangeMetadata, step: TransactionS
 
 /**
  * Applies one step at the command's `version`. Any step may arrive late, twice, or after its
- * transaction has ended. `decisions/0003-transactions.md` explains why that is safe.
+ * transaction has ended. `decisions/0003-transactions.md` explains why that is safe. With a lock
+ * step, `before` is the coordinator's promise to commit below that version.
  */
 export function applyTransactionStep(
   view: TransactionView,
   step: Exclude<TransactionStep, ModifyStep>,
   version: Version,
+  before: Version = EXPIRY_REACHABLE_MAX,
 ): OutcomeCode {
   switch (step.step) {
     case 'group':
       return applyGroup(view, step.mutations, version)
     case 'lock':
-      return writeIntents(view, step, version)
+      return writeIntents(view, step, version, Math.min(before, EXPIRY_REACHABLE_MAX))
     case 'enlist':
       return enlist(view, step.transaction, step.secondaryKeys, version)
     case 'commit':
@@ -165,10 +171,13 @@ function writeIntents(
   view: TransactionView,
   { transaction, primaryKey, mutations, secondaryKeys }: Extract<TransactionStep, { step: 'lock' }>,
   version: Version,
+  before: Version,
 ): OutcomeCode {
   const { transactions } = view.metadata
   const refusal = refusalOf(view, mutations, (mutation) => !mayLock(transactions, mutation, transaction))
   if (refusal !== undefined) return refusal
+  const holdsUntil = conditionsEndOf(view, mutations)
+  if (holdsUntil < before) return expiringOutcome(holdsUntil)
   if (transactions.bytes >= view.transactionsBytesMax) return OUTCOME_TABLE_FULL
   detachValues(mutations)
   for (const mutation of mutations) {
@@ -179,6 +188,16 @@ function writeIntents(
     transactions.addIntent({ transaction, primaryKey, mutation, since: version, version: 0, isClosed })
   }
   return version
+}
+
+/** An intent keeps writers away until the commit, but it cannot stop a value from expiring. */
+function conditionsEndOf(view: TransactionView, mutations: readonly Mutation[]): Version {
+  let end = Number.POSITIVE_INFINITY
+  for (const { key, guard } of mutations) {
+    const needsValue = guard !== undefined && ((guard.ifVersion ?? 0) > 0 || guard.ifPresent !== undefined)
+    if (needsValue) end = Math.min(end, view.expiryOf(key) || end)
+  }
+  return end
 }
 
 /** Blind writes can share a key, because their versions order them. Conditions are exclusive. */

@@ -45,6 +45,7 @@ export function outcomeKind(outcome: OutcomeCode) {
   if (outcome === OUTCOME_TOO_LATE) return 'too-late'
   if (outcome === OUTCOME_NOT_AN_INTEGER) return 'not-an-integer'
   if (outcome === OUTCOME_TOO_LARGE) return 'too-large'
+  if (expiryOfOutcome(outcome) !== undefined) return 'expiring'
   return outcome === OUTCOME_ABORTED ? 'aborted' : 'mismatch'
 }
 
@@ -86,4 +87,21 @@ export function mismatchAtOutcome(position: number): OutcomeCode {
 /** Returns undefined unless the outcome is a {@link mismatchAtOutcome}. */
 export function positionOfMismatch(outcome: OutcomeCode): number | undefined {
   return outcome >= MISMATCH_AT && outcome < MISMATCH_AT + POSITIONS_MAX ? outcome - MISMATCH_AT : undefined
+}
+
+const EXPIRING = MISMATCH_AT + POSITIONS_MAX
+/** About the year 2112, where timestamps end. A later expiry is never reached. */
+export const EXPIRY_REACHABLE_MAX: Version = 2 ** 52 - 2 ** 25
+
+/**
+ * A condition of a lock step holds only until this expiry. The coordinator must repeat the step
+ * with a `before` that is no later. This outcome is not recorded.
+ */
+export function expiringOutcome(expiresAt: Version): OutcomeCode {
+  return EXPIRING + expiresAt
+}
+
+/** Returns undefined unless the outcome is an {@link expiringOutcome}. */
+export function expiryOfOutcome(outcome: OutcomeCode): Version | undefined {
+  return outcome >= EXPIRING && outcome < EXPIRING + EXPIRY_REACHABLE_MAX ? outcome - EXPIRING : undefined
 }

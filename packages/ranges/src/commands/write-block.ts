@@ -228,6 +228,24 @@ export function keyOfCommand(block: Uint8Array, at: number): Key {
   return reader.key(PREFIXED_KEY_BYTES_MAX)
 }
 
+/** Adds the keys that the block may write or lock. Other steps only decide or resolve intents. */
+export function addWrittenKeys(block: Uint8Array, keys: Set<Key>): Set<Key> {
+  const reader = new ByteReader(block)
+  const { count } = readWriteBlockHeader(reader)
+  for (let i = 0; i < count; i++) {
+    const flags = readFlags(reader)
+    reader.varint()
+    const key = reader.key(PREFIXED_KEY_BYTES_MAX)
+    skipGuardFields(reader, flags)
+    if ((flags & KIND_MASK) === PUT) reader.skipBytes(VALUE_BYTES_MAX)
+    const step = (flags & KIND_MASK) === TRANSACTION ? readStep(reader) : undefined
+    if (step === undefined || isModify(step)) keys.add(key)
+    else if ('mutations' in step)
+      for (const mutation of step.mutations) if (mutation.kind !== 'check') keys.add(mutation.key)
+  }
+  return keys
+}
+
 /** True if any command writes a value. */
 export function holdsPut(block: Uint8Array): boolean {
   const reader = new ByteReader(block)

@@ -119,8 +119,11 @@ export function isChanging(table: TransactionTable, keys: readonly Key[]): boole
   return keys.some((key) => table.intentsOf(key).some(({ mutation }) => mutation.kind !== 'check'))
 }
 
-/** The latest visible value of each key. Every intent must be decided. */
-export function seenThrough(intents: readonly Intent[], decisions: IntentDecisions): ScanOverrides {
+/**
+ * The latest visible value of each key. Every intent must be decided. Expiry is judged at `at`. A
+ * get passes 0, because it may miss a write that replaced the value before it expired.
+ */
+export function seenThrough(intents: readonly Intent[], decisions: IntentDecisions, at: Version): ScanOverrides {
   const versions = new Map<Key, Version>()
   const seen = new Map<Key, VersionedValue | undefined>()
   for (const intent of intents) {
@@ -128,7 +131,7 @@ export function seenThrough(intents: readonly Intent[], decisions: IntentDecisio
     const version = decisions.versionOf(intent)
     if (version <= (versions.get(key) ?? 0)) continue
     versions.set(key, version)
-    seen.set(key, writtenBy(intent.mutation, version, decisions.at))
+    seen.set(key, writtenBy(intent.mutation, version, at))
   }
   return seen
 }

@@ -103,6 +103,28 @@ describe('a read that meets an intent', () => {
     expect(await scene.scan()).toEqual([['k=later'], false])
   })
 
+  it('does not report an expiry that a write in flight prevents', async () => {
+    const scene = await Scene.open()
+    const { stores, descriptor, leader } = scene
+    const key = scene.key('k')
+    // The commit and the two writes below take the timestamps before the expiry.
+    await scene.lock({ ...put(key, 'expiring'), guard: { expiresAt: stores.oracle.next + 4 } })
+    const version = stores.oracle.take()
+    scene.committed(version)
+    const replies: RangeReply[] = []
+    const { core } = leader.replicas.replica(descriptor.rangeId)!
+    const { lastIndex } = core
+    stores.loses = (message) => message.kind === 'append-request' && message.entries.length > 0
+    leader.replicas.execute(readOf(descriptor, key), (reply) => replies.push(reply))
+    leader.replicas.execute(stepOf(descriptor, key, { step: 'resolve', transaction, version, keys: [key] }), () => {})
+    leader.replicas.execute(writeOf(descriptor, key, 'replaced in time'), () => {})
+    await stores.pass(50)
+    expect(core.lastIndex).toBeGreaterThan(lastIndex)
+    stores.loses = () => false
+    await stores.until(() => replies.length > 0, 'an answer')
+    expect(textsOf(replies[0])).toEqual(['replaced in time'])
+  })
+
   it('returns the old value at once if the transaction is pending or aborted', async () => {
     const scene = await Scene.open()
     await scene.write('k', 'old')

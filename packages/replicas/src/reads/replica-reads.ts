@@ -7,9 +7,18 @@ import {
   spanContains,
   type VersionedValue,
 } from '@cordillera/ranges'
-import type { Asker, OutcomeRequest, RangeReply, ReadRequest, RefusedReply, ScanRequest } from '@cordillera/rpc'
+import {
+  type Asker,
+  DEFERRED,
+  type OutcomeRequest,
+  type RangeReply,
+  type ReadRequest,
+  type RefusedReply,
+  type ScanRequest,
+} from '@cordillera/rpc'
 import { isReadFailure, ReadWindow, type StateStore } from '@cordillera/storage'
 import type { ReplicaContext } from '../context.js'
+import type { LeaderWrites } from '../leader-writes.js'
 import type { ReplyTo } from '../proposals.js'
 import {
   IntentDecisions,
@@ -30,14 +39,15 @@ const NO_ASKER: Asker = { replicaId: 0, term: 0 }
  * Serves a replica's read-only requests. Each one passes through these steps:
  *
  * 1. Leadership is confirmed, by evidence from after the request arrived (thesis 6.4).
- * 2. The state catches up with the confirmed index.
+ * 2. The state catches up with the confirmed index, and with the writes that the read must see.
  * 3. The epoch and span are checked, since the range may have changed in the meantime.
  * 4. Intents in the way are decided, and the values are read.
  */
 export class ReplicaReads {
   readonly #replica: ReplicaContext
+  readonly #writes: LeaderWrites
   readonly #waiting = new WaitingReads()
-  /** Reads that wait for a new timestamp. */
+  /** Reads that wait for a new timestamp, or for that of a write. */
   readonly #awaitingTimestamp = new Set<ReplyTo>()
   /** Follower reads that the leader has not been asked about yet. */
   #followerQueue: WaitingRead[] | undefined
@@ -47,8 +57,9 @@ export class ReplicaReads {
   /** The state has every entry that was committed before this time, by `Clock.upMs`. */
   #completeAtMs = Number.NEGATIVE_INFINITY
 
-  constructor(replica: ReplicaContext) {
+  constructor(replica: ReplicaContext, writes: LeaderWrites) {
     this.#replica = replica
+    this.#writes = writes
   }
 
   get size(): number {
@@ -73,18 +84,52 @@ export class ReplicaReads {
     }
   }
 
+  /** Reads the latest values on the leader. See "Gets" in `TimestampOrder`. */
+  addGet(request: ReadRequest, reply: ReplyTo): void {
+    const { keys } = request
+    const writes = this.#writes
+    writes.onGet(keys)
+    if (!keys.some((key) => writes.isWriting(key))) this.#getCommitted(request, reply)
+    else if (request.mayDefer) this.#getOrDefer(request, reply)
+    else this.#getAfterWrites(request, reply)
+  }
+
   /**
    * Skips the confirmation round if the gateway's own replica was in the leader's term after the
-   * read arrived there, and the two form a quorum. Returns false if a round is needed.
+   * read arrived there, and the two form a quorum.
    */
-  tryAddConfirmed(request: ReadRequest, reply: ReplyTo): boolean {
-    const { core, state } = this.#replica
+  #getCommitted(request: ReadRequest, reply: ReplyTo): void {
+    const { core, state, isUsable, isServing } = this.#replica
     const { replicaId, term } = request.asker ?? NO_ASKER
-    if (request.at > 0 || !this.#replica.isServing || !core.isConfirmedBy(replicaId, term)) return false
     const read: WaitingRead = { request, reply, indexMin: 0, decisions: undefined }
-    if (state.appliedIndex >= core.commitIndex) this.#answer(read)
+    if (!isUsable || !isServing || !core.isConfirmedBy(replicaId, term)) {
+      this.#waiting.add(read)
+      this.#replica.markDirty()
+    } else if (state.appliedIndex >= core.commitIndex) this.#answer(read)
     else this.#waiting.addConfirmed(core.commitIndex, [read])
-    return true
+  }
+
+  /** A request holds the gets of many callers. Those of other keys must not wait for a write. */
+  #getOrDefer(request: ReadRequest, reply: ReplyTo): void {
+    const deferred = request.keys.map((key) => (this.#writes.isWriting(key) ? DEFERRED : undefined))
+    if (!deferred.includes(undefined)) {
+      reply({ kind: 'values', values: deferred })
+      return
+    }
+    this.#getCommitted(request, (answer) => {
+      if (answer.kind !== 'values') reply(answer)
+      else reply({ kind: 'values', values: answer.values.map((value, row) => deferred[row] ?? value) })
+    })
+  }
+
+  /** The confirmation round runs while the writes replicate. */
+  #getAfterWrites(request: ReadRequest, reply: ReplyTo): void {
+    const waiting = this.#awaitTimestamp(reply)
+    this.#writes.afterClaims(request.keys, () => {
+      if (!this.#awaitingTimestamp.delete(waiting)) return
+      this.#waiting.add({ request, reply, indexMin: this.#replica.core.lastIndex, decisions: undefined })
+      this.#replica.markDirty()
+    })
   }
 
   /**
@@ -223,7 +268,7 @@ export class ReplicaReads {
     if (unknown.length > 0) this.#askDecisions(unknown, request, reply, decisions)
     else {
       const relevant = request.kind === 'scan' ? intentsOfPage(transactions, intents, request, decisions) : intents
-      this.#read(request, reply, seenThrough(relevant, decisions))
+      this.#read(request, reply, seenThrough(relevant, decisions, request.at))
     }
   }
 
@@ -342,10 +387,15 @@ export class ReplicaReads {
     })
   }
 
-  #withFreshTimestamp(reply: ReplyTo, resume: (at: Version) => void): void {
+  #awaitTimestamp(reply: ReplyTo): ReplyTo {
     // Two reads may share a callback, so each gets its own entry in the set.
     const waiting: ReplyTo = (refusal) => reply(refusal)
     this.#awaitingTimestamp.add(waiting)
+    return waiting
+  }
+
+  #withFreshTimestamp(reply: ReplyTo, resume: (at: Version) => void): void {
+    const waiting = this.#awaitTimestamp(reply)
     const grant = (at: Version): void => {
       if (!this.#awaitingTimestamp.delete(waiting)) return
       if (this.#replica.isServing) resume(at)

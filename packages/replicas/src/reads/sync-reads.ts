@@ -73,7 +73,7 @@ export class SyncReads {
       const record = this.#replicaOf(primaryKey).state.metadata.transactions.recordOf(transaction)
       decisions.add(transaction, { kind: 'decided', state: record?.state ?? 'absent', version: record?.version ?? 0 })
     }
-    return seenThrough(intents, decisions)
+    return seenThrough(intents, decisions, at)
   }
 
   #now(): Version {

@@ -2,7 +2,7 @@ import { CordilleraError, PROTOCOL_REHEARSAL, PROTOCOLS, Protocol } from '@cordi
 import { type Message, sealEntry } from '@cordillera/raft-core'
 import type { Descriptor } from '@cordillera/ranges'
 import { expect, it } from 'vitest'
-import type { RangeReply, RangeRequest } from '../range-call.js'
+import { DEFERRED, type RangeReply, type RangeRequest } from '../range-call.js'
 import type { SnapshotMessage } from '../snapshot-message.js'
 import { framesOf, RecordedSink, recordsOf } from '../testing/frames.js'
 import { writeAnswer, writeAsk, writeAskFailed } from './ask-codec.js'
@@ -49,6 +49,7 @@ const requests: RangeRequest[] = [
   },
   { kind: 'read', rangeId: 7, epochVersion: 3, at: 2 ** 40, byFollower: true, keys: ['', 'key\xff'] },
   { kind: 'read', rangeId: 7, epochVersion: 3, at: 0, byFollower: true, keys: ['key'], staleMs: 5_000 },
+  { kind: 'read', rangeId: 7, epochVersion: 3, at: 0, byFollower: false, keys: ['key'], mayDefer: true },
   {
     kind: 'read',
     rangeId: 7,
@@ -119,6 +120,7 @@ const replies: RangeReply[] = [
   { kind: 'written', outcomes: [5, 6] },
   { kind: 'written', outcomes: [5, -6, 0] },
   { kind: 'values', values: [undefined, { version: 9, value: Buffer.from('v') }] },
+  { kind: 'values', values: [DEFERRED, undefined] },
   { kind: 'scanned', entries: [{ key: 'k', version: 9, value: Buffer.from('v') }], more: true },
   ...(
     [

@@ -10,6 +10,7 @@ import {
   writeDescriptor,
 } from '@cordillera/ranges'
 import {
+  DEFERRED,
   type RangeReply,
   type RangeRequest,
   REFUSAL_REASONS,
@@ -25,7 +26,7 @@ import { malformed, RecordKind, readFlags } from './record.js'
  *
  * - written: `u8 1, count, first` if the outcomes are consecutive, or else `u8 0, count, count ×
  *   (u8 sign, magnitude)`
- * - values: `count, count × (version, [bytes value, expiresAt])`, where version 0 means absent
+ * - values: `count, count × (version, bytes value, expiresAt)`, or `0, u8 isDeferred` for no value
  * - scanned: `u8 more, count, count × (key, version, bytes value, expiresAt)`; 0 means no expiry
  * - issued: `first, safePoint`; indexed: `index`; decided: `state, version`
  * - refused: `u8 reason, leader, count, count × descriptor`, and `count, count × position` if the
@@ -172,8 +173,8 @@ function writeScanned(target: OutgoingFrames, callId: number, { entries, more }:
 }
 
 function writeValue(out: ByteWriter, value: VersionedValue | undefined): void {
-  if (value === undefined) {
-    out.varint(0)
+  if (value === undefined || value === DEFERRED) {
+    out.varint(0).u8(value === DEFERRED ? 1 : 0)
     return
   }
   assert(value.version > 0 && value.value.length <= VALUE_BYTES_MAX, 'a value has a version and is within its limit')
@@ -257,11 +258,8 @@ function readValues(reader: ByteReader, last: boolean, shape: ReplyShape): Range
   if (shape.kind !== 'read' || count > shape.count - values.length) throw malformed('reply does not match request')
   for (let i = 0; i < count; i++) {
     const version = reader.varint()
-    values.push(
-      version === 0
-        ? undefined
-        : withExpiry({ version, value: reader.bytes(VALUE_BYTES_MAX) }, reader.varint() || undefined),
-    )
+    if (version === 0) values.push(readFlags(reader, 1) === 1 ? DEFERRED : undefined)
+    else values.push(withExpiry({ version, value: reader.bytes(VALUE_BYTES_MAX) }, reader.varint() || undefined))
   }
   if (!last) return undefined
   if (values.length === 0 && shape.count > 0) throw malformed('read reply has no values')

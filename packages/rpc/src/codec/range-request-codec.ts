@@ -29,6 +29,7 @@ const VALUES = 4
 const BY_FOLLOWER = 8
 const HAS_ASKER = 16
 const IS_STALE = 32
+const MAY_DEFER = 64
 const COMMAND_BYTES_MIN = 2
 /** A scan bound may be the successor of a key, which is one byte longer. */
 const BOUND_BYTES_MAX = PREFIXED_KEY_BYTES_MAX + 1
@@ -70,7 +71,8 @@ export function writeRequest(out: ByteWriter, callId: number, request: RangeRequ
       out.u8(
         (request.byFollower ? BY_FOLLOWER : 0) |
           (request.asker === undefined ? 0 : HAS_ASKER) |
-          (request.staleMs === undefined ? 0 : IS_STALE),
+          (request.staleMs === undefined ? 0 : IS_STALE) |
+          (request.mayDefer ? MAY_DEFER : 0),
       )
       if (request.asker !== undefined) out.varint(request.asker.replicaId).varint(request.asker.term)
       if (request.staleMs !== undefined) out.varint(request.staleMs)
@@ -161,7 +163,7 @@ function readOutcome(reader: ByteReader, rangeId: number): OutcomeRequest {
 function readRead(reader: ByteReader, rangeId: number, keysMax: number): ReadRequest {
   const epochVersion = reader.varint()
   const at = reader.varint()
-  const flags = readFlags(reader, BY_FOLLOWER | HAS_ASKER | IS_STALE)
+  const flags = readFlags(reader, BY_FOLLOWER | HAS_ASKER | IS_STALE | MAY_DEFER)
   const byFollower = (flags & BY_FOLLOWER) !== 0
   const asker = (flags & HAS_ASKER) === 0 ? undefined : { replicaId: reader.varint(), term: reader.varint() }
   const staleMs = (flags & IS_STALE) === 0 ? undefined : reader.varint()
@@ -170,7 +172,8 @@ function readRead(reader: ByteReader, rangeId: number, keysMax: number): ReadReq
   if (count > keysMax) throw malformed('the read has too many keys')
   const keys: Key[] = []
   for (let i = 0; i < count; i++) keys.push(reader.key(PREFIXED_KEY_BYTES_MAX))
-  const plain = { kind: 'read', rangeId, epochVersion, at, byFollower, keys } as const
+  const mayDefer = (flags & MAY_DEFER) !== 0 || undefined
+  const plain = { kind: 'read', rangeId, epochVersion, at, byFollower, keys, mayDefer } as const
   const request = staleMs === undefined ? plain : { staleMs, ...plain }
   return asker === undefined ? request : { asker, ...request }
 }

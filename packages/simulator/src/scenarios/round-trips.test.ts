@@ -60,6 +60,24 @@ const calls = {
 } satisfies Record<string, Call>
 
 test.for([
+  ['leader', 1],
+  ['client', 2],
+] as const)(
+  'a get from the %s takes %i round trips beside gets of a key that is being written',
+  async ([gateway, expected]) => {
+    const hot = `${PREFIX}1hot`
+    const others: Promise<unknown>[] = []
+    const getBesideWrite: Call = (through, name) => {
+      others.push(put(gateways.leader, hot, name, world.deadlineMs, {}))
+      others.push(get(through, hot, world.deadlineMs))
+      return calls.get(through, name)
+    }
+    expect(await roundTrips(gateways[gateway], getBesideWrite, 4)).toBeLessThan(expected + 0.1)
+    await world.settle(Promise.all(others))
+  },
+)
+
+test.for([
   ['get', 'leader', 1, 1],
   ['get', 'leader', 12, 1],
   ['put', 'leader', 1, 2],
