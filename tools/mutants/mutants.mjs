@@ -4,6 +4,7 @@ import { backupMutants } from './backup.mjs'
 import { containmentMutants } from './containment.mjs'
 import { coordinationMutants } from './coordination.mjs'
 import { dedupMutants } from './dedup.mjs'
+import { oneOrderMutants } from './one-order.mjs'
 import { placementMutants } from './placement.mjs'
 import { raftCoreMutants } from './raft-core.mjs'
 import { rangeMutants } from './range.mjs'
@@ -36,6 +37,7 @@ export const mutants = [
   ...placementMutants,
   ...transactionMutants,
   ...dedupMutants,
+  ...oneOrderMutants,
   ...roundTripMutants,
   ...slowReadMutants,
   ...staleReadMutants,

@@ -39,7 +39,7 @@ export interface ReadRequest {
   readonly asker?: Asker
   /** If `at` is 0, the reply may miss the writes of the last `staleMs` milliseconds. */
   readonly staleMs?: number
-  /** If `at` is 0, the leader answers {@link DEFERRED} for a key instead of waiting for its writes. */
+  /** If `at` is 0, the leader answers {@link DEFERRED} instead of waiting for a key's writes. */
   readonly mayDefer?: boolean | undefined
 }
 

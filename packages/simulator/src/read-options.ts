@@ -39,6 +39,7 @@ const SeedOptionsSchema = Type.Object(
     ),
     bank: Type.Optional(accounts),
     transactions: Type.Optional(accounts),
+    order: Type.Optional(Type.Object({ clients: count(1, 100) }, closed)),
     watches: Type.Optional(Type.Object({ clients: count(1, 100) }, closed)),
     locks: Type.Optional(Type.Object({ clients: count(1, 100), mishapEvery: count(1, 1_000_000) }, closed)),
     sleepers: Type.Optional(Type.Array(Type.Union(FIRST_REQUESTS.map((name) => Type.Literal(name))))),

@@ -10,6 +10,7 @@ import type { SeedOptions } from './seed-options.js'
 import { Bank } from './workloads/bank.js'
 import { InvariantClients } from './workloads/invariant-clients.js'
 import { LockClients } from './workloads/lock-clients.js'
+import { OrderClients } from './workloads/order-clients.js'
 import { SleepingClients } from './workloads/sleeping-clients.js'
 import { TransactionClients } from './workloads/transaction-clients.js'
 import { WatchClients } from './workloads/watch-clients.js'
@@ -28,6 +29,7 @@ export interface SeedReport {
   readonly bank: Bank['counts'] | undefined
   readonly transactions: TransactionClients['counts'] | undefined
   readonly watches: WatchClients['counts'] | undefined
+  readonly order: OrderClients['counts'] | undefined
   readonly locks: LockClients['counts'] | undefined
   /** Number of answered operations, not counting interactive transactions. */
   readonly operations: number
@@ -86,7 +88,10 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
   const watches = options.watches && new WatchClients(cluster, options.watches)
   const trustsTime = !(['clock-jump', 'pause', 'stall'] as const).some((kind) => kind in options.faults.shares)
   const locks = options.locks && new LockClients(cluster, options.locks, trustsTime)
-  const groups = [workload, locks ?? invariants, bank, transactions, watches].filter((group) => group !== undefined)
+  const order = options.order && new OrderClients(cluster, options.order)
+  const groups = [workload, locks ?? invariants, bank, transactions, watches, order].filter(
+    (group) => group !== undefined,
+  )
   const sleepers = new SleepingClients(cluster)
   const violations: string[] = []
   /** These arrays grow during the run. */
@@ -121,7 +126,9 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
     bank?.check()
     if (transactions !== undefined) await cluster.settle(transactions.check(LIVENESS_MS), LIVENESS_MS + 1_000)
     workload.check()
-    if (watches !== undefined) await cluster.settle(watches.check(workload.acknowledged), WATCHES_MS)
+    order?.check()
+    const acknowledged = [...workload.acknowledged, ...(order?.acknowledged ?? [])]
+    if (watches !== undefined) await cluster.settle(watches.check(acknowledged), WATCHES_MS)
     if (options.sleepers !== undefined) await cluster.settle(sleepers.check(LIVENESS_MS), SLEEPERS_MS)
     violations.push(...(await compareReplicas(cluster)))
   }
@@ -156,6 +163,7 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
     bank: bank?.counts,
     transactions: transactions?.counts,
     watches: watches?.counts,
+    order: order?.counts,
     locks: locks?.counts,
     operations: answered,
     faults: faults.counts,

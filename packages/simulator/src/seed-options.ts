@@ -22,6 +22,7 @@ export interface SeedOptions {
   readonly bank?: BankOptions
   readonly transactions?: BankOptions
   readonly watches?: { readonly clients: number }
+  readonly order?: { readonly clients: number }
   readonly locks?: LockOptions
   /** The first request of each client that sleeps through the faults. */
   readonly sleepers?: readonly (typeof FIRST_REQUESTS)[number][]
@@ -144,6 +145,7 @@ export function drawOptions(seed: number, profile: Profile): SeedOptions {
   const slowReadMsMax = random.below(3) === 0 ? oneOf(random, [2, 30, 300]) : undefined
   const changesRanges = ['split', 'merge', 'move', 'decommission'].some((kind) => kind in shares)
   const sleepers = changesRanges ? FIRST_REQUESTS.filter(() => random.below(2) === 0) : undefined
+  const order = random.below(2) === 0 ? undefined : { clients: between(1, 2) }
   return {
     ...options,
     // Only distant nodes send extra requests without waiting for replies.
@@ -155,6 +157,7 @@ export function drawOptions(seed: number, profile: Profile): SeedOptions {
     ...(watches && { watches }),
     ...(bank && { bank }),
     ...(transactions && { transactions }),
+    ...(order && { order }),
   }
 }
 

@@ -15,8 +15,8 @@ export interface WatchTruth {
   /** Complete scans of the keyspace, by version. */
   readonly scans: readonly ScanResult[]
   readonly acknowledged: readonly { readonly key: Key; readonly version: Version }[]
-  /** The TTL of the values of a key, in timestamps. */
-  ttlOf(key: Key): number
+  /** The TTL of a value, in timestamps. */
+  ttlOf(key: Key, value: Uint8Array): number
 }
 
 /** Returns the first way in which the logs contradict the truth or each other. */
@@ -78,10 +78,11 @@ function replay(log: WatchLog, { scans, ttlOf }: WatchTruth): string | undefined
     for (const { type, key, value } of step.events) {
       const mustNotExpire = entries.has(key) ? entries.get(key)!.endsAt > at : deleted.has(key)
       if (type === 'expire' && mustNotExpire) return `expires ${JSON.stringify(key)} early or twice at ${at}`
-      // Present entries have an unknown age.
-      const endsAt = at === start && Number.isFinite(ttlOf(key)) ? at : at + ttlOf(key)
-      if (type === 'put') entries.set(key, { value, endsAt })
-      else {
+      if (type === 'put') {
+        const ttl = ttlOf(key, value)
+        // Present entries have an unknown age.
+        entries.set(key, { value, endsAt: at === start && Number.isFinite(ttl) ? at : at + ttl })
+      } else {
         entries.delete(key)
         deleted.add(key)
       }

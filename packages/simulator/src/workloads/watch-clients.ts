@@ -5,6 +5,7 @@ import type { Watch } from '@cordillera/router'
 import { checkWatches, type WatchLog, type WatchTruth } from '../checkers/watch-checker.js'
 import type { SimulatedCluster } from '../environment/simulated-cluster.js'
 import { ClientGroup } from './client-group.js'
+import { ttlMsIn } from './order-clients.js'
 import { FULL_SCAN, PREFIX, put } from './requests.js'
 
 const TTL_MS = 700
@@ -58,7 +59,8 @@ export class WatchClients extends ClientGroup {
     let last: Version | undefined
     while (last === undefined) last = await this.#tryScan()
     await Promise.all(this.#watchers.map((one) => this.#watch(one, () => (one.log?.through ?? 0) >= last)))
-    const ttlOf = (key: Key) => (EXPIRING_KEYS.includes(key) ? TTL_MS * TIMESTAMPS_PER_MS : Number.POSITIVE_INFINITY)
+    const ttlOf = (key: Key, value: Uint8Array) =>
+      (EXPIRING_KEYS.includes(key) ? TTL_MS : ttlMsIn(value)) * TIMESTAMPS_PER_MS
     const fault = checkWatches(this.#logs, { scans: this.#scans, acknowledged, ttlOf })
     if (fault !== undefined) this.violations.push(fault)
   }
