@@ -9,12 +9,12 @@ import { type AdapterOptions, type AnyLevel, adapterLevel } from './adapters/ada
 export class RateLimitStore implements Store {
   /** The library uses this to tell limiters apart. */
   readonly prefix: string
-  readonly #level: Sublevel
+  readonly #level: () => Sublevel
   #windowMs = 60_000
 
   constructor(db: AnyLevel, options: AdapterOptions = {}) {
     this.#level = adapterLevel(db, 'rate-limits', options)
-    this.prefix = this.#level.prefix
+    this.prefix = this.#level().prefix
   }
 
   init({ windowMs }: Options): void {
@@ -23,28 +23,31 @@ export class RateLimitStore implements Store {
 
   /** Returns undefined if the client has no request in a current window. */
   async get(key: string): Promise<ClientRateLimitInfo | undefined> {
-    const entry = await this.#level.getEntry(key)
-    return entry && { totalHits: Number(entry.value), resetTime: new Date(entry.expiresAt!) }
+    const entry = await this.#level().getEntry(key)
+    return entry && { totalHits: Math.max(0, Number(entry.value)), resetTime: new Date(entry.expiresAt!) }
   }
 
   async increment(key: string): Promise<ClientRateLimitInfo> {
-    const totalHits = await this.#level.add(key, 1, { ttl: this.#windowMs })
-    const known = totalHits > 1 ? await this.get(key) : undefined
-    return { totalHits, resetTime: known?.resetTime ?? new Date(Date.now() + this.#windowMs) }
+    const totalHits = await this.#level().add(key, 1, { ttl: this.#windowMs })
+    // A count of 1 does not prove a new window, because earlier hits may have been taken back.
+    const known = await this.get(key)
+    return { totalHits: Math.max(1, totalHits), resetTime: known?.resetTime ?? new Date() }
   }
 
   /** If the window has ended meanwhile, there is nothing to take back. */
   async decrement(key: string): Promise<void> {
-    const known = await this.get(key)
-    // If it ends between these two calls, the new counter of -1 expires at once.
-    if (known !== undefined && known.totalHits > 0) await this.#level.add(key, -1, { ttl: 1 })
+    if (!(await this.get(key))?.totalHits) return
+    // If the window ends between these calls, the new counter expires at once.
+    const left = await this.#level().add(key, -1, { ttl: 1 })
+    // Another call has taken back the last hit first.
+    if (left < 0) await this.#level().add(key, 1, { ttl: 1 })
   }
 
   resetKey(key: string): Promise<void> {
-    return this.#level.del(key)
+    return this.#level().del(key)
   }
 
   resetAll(): Promise<void> {
-    return this.#level.clear()
+    return this.#level().clear()
   }
 }

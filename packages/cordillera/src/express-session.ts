@@ -1,7 +1,7 @@
 import { hasCode } from '@cordillera/base'
-import type { Sublevel } from '@cordillera/database'
+import type { Sublevel, TimeToLive } from '@cordillera/database'
 import { type SessionData, Store } from 'express-session'
-import { type AdapterOptions, type AnyLevel, adapterLevel } from './adapters/adapter-level.js'
+import { type AdapterOptions, type AnyLevel, adapterLevel, EXPIRED, ttlOf } from './adapters/adapter-level.js'
 
 export interface SessionStoreOptions extends AdapterOptions {
   /** Milliseconds that an unused session lives if its cookie has no expiry. Defaults to a day. */
@@ -12,62 +12,65 @@ type Callback<T = void> = (error: unknown, result?: T) => void
 
 /** A store for `express-session`, in the sublevel `sessions`. A session ends with its cookie. */
 export class SessionStore extends Store {
-  readonly #level: Sublevel
-  readonly #ttl: number
+  readonly #level: () => Sublevel
+  readonly #byDefault: TimeToLive
 
   constructor(db: AnyLevel, options: SessionStoreOptions = {}) {
     super()
     this.#level = adapterLevel(db, 'sessions', options, ['ttl'])
-    this.#ttl = options.ttl ?? 86_400_000
+    this.#byDefault = ttlOf(options.ttl ?? 86_400_000)
   }
 
   /** Passes null for a session that is absent or has expired. */
   get(id: string, done: Callback<SessionData | null>): void {
-    call(done, async () => JSON.parse((await this.#level.get(id)) ?? 'null'))
+    call(done, async () => JSON.parse((await this.#level().get(id)) ?? 'null'))
   }
 
   set(id: string, session: SessionData, done?: Callback): void {
-    call(done, () => this.#level.put(id, JSON.stringify(session), { ttl: this.#ttlOf(session) }))
+    call(done, () => this.#level().put(id, JSON.stringify(session), this.#expiryOf(session)))
   }
 
-  /** Never writes the caller's copy, which could undo a change or a logout in another process. */
+  /**
+   * Stores only the cookie. The rest of the caller's copy could undo a change or a logout in another
+   * process.
+   */
   override touch(id: string, session: SessionData, done?: (error?: unknown) => void): void {
     call(done, async () => {
-      const ttl = this.#ttlOf(session)
+      const stored = await this.#level().getEntry(id)
+      if (stored === undefined) return
+      const touched: SessionData = { ...JSON.parse(stored.value), cookie: session.cookie }
       try {
-        await this.#level.touch(id, ttl)
+        await this.#level().put(id, JSON.stringify(touched), { ifVersion: stored.version, ...this.#expiryOf(touched) })
       } catch (error) {
-        if (hasCode(error, 'KEY_NOT_FOUND')) return
-        if (!hasCode(error, 'VALUE_TOO_LARGE')) throw error
-        await this.#level.transaction(async (tx) => {
-          const stored = await tx.get(id)
-          if (stored !== undefined) await tx.put(id, stored, { ttl })
-        })
+        // A concurrent call has replaced the cookie or ended the session. It counts as the later one.
+        if (!hasCode(error, 'VERSION_MISMATCH')) throw error
       }
     })
   }
 
   destroy(id: string, done?: Callback): void {
-    call(done, () => this.#level.del(id))
+    call(done, () => this.#level().del(id))
   }
 
   override all(done: Callback<Record<string, SessionData>>): void {
     call(done, async () =>
-      Object.fromEntries(await this.#level.iterator<string, SessionData>({ valueEncoding: 'json' }).all()),
+      Object.fromEntries(await this.#level().iterator<string, SessionData>({ valueEncoding: 'json' }).all()),
     )
   }
 
   /** Reads all keys to count them. */
   override length(done: Callback<number>): void {
-    call(done, async () => (await this.#level.keys().all()).length)
+    call(done, async () => (await this.#level().keys().all()).length)
   }
 
   override clear(done?: Callback): void {
-    call(done, () => this.#level.clear())
+    call(done, () => this.#level().clear())
   }
 
-  #ttlOf({ cookie }: SessionData): number {
-    return cookie?.expires ? Math.max(1, new Date(cookie.expires).getTime() - Date.now()) : this.#ttl
+  #expiryOf({ cookie }: SessionData): TimeToLive {
+    if (!cookie?.expires) return this.#byDefault
+    const leftMs = new Date(cookie.expires).getTime() - Date.now()
+    return leftMs <= 0 ? EXPIRED : ttlOf(leftMs)
   }
 }
 

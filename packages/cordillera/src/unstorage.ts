@@ -1,4 +1,6 @@
-import type { Driver, TransactionOptions } from 'unstorage'
+import { types } from 'node:util'
+import { badRequest, type Sublevel } from '@cordillera/database'
+import type { Driver, TransactionOptions, WatchCallback } from 'unstorage'
 import { type AdapterOptions, type AnyLevel, adapterLevel, ttlOf } from './adapters/adapter-level.js'
 
 export interface DriverOptions extends AdapterOptions {
@@ -15,33 +17,76 @@ export function cordilleraDriver(db: AnyLevel, options: DriverOptions = {}): Dri
   const byDefault = ttlOf(options.ttl, 1_000)
   const expiry = ({ ttl }: TransactionOptions = {}) =>
     ttl === undefined || ttl === null ? byDefault : ttlOf(ttl, 1_000)
+  const watches = new Set<() => Promise<void>>()
   return {
     name: 'cordillera',
     options,
     flags: { ttl: true },
-    hasItem: (key) => level.has(key),
-    getItem: async (key) => (await level.get(key)) ?? null,
-    getItemRaw: async (key) => (await level.get(key, { valueEncoding: 'buffer' })) ?? null,
-    setItem: (key, value, call) => level.put(key, value, expiry(call)),
-    setItemRaw: (key, value, call) => level.put(key, Buffer.from(value), { valueEncoding: 'buffer', ...expiry(call) }),
+    hasItem: (key) => level().has(key),
+    getItem: async (key) => (await level().get(key)) ?? null,
+    getItemRaw: async (key) => (await level().get(key, { valueEncoding: 'buffer' })) ?? null,
+    setItem: (key, value, call) => level().put(key, value, expiry(call)),
+    setItemRaw: (key, value, call) => level().put(key, bytesOf(value), { valueEncoding: 'buffer', ...expiry(call) }),
     setItems: (items, call) =>
-      level.batch(
+      level().batch(
         items.map(({ key, value, options }) => ({ type: 'put', key, value, ...expiry({ ...call, ...options }) })),
       ),
-    removeItem: (key) => level.del(key),
-    getKeys: (prefix) => level.keys({ prefix }).all(),
-    clear: (prefix) => level.clear({ prefix }),
+    removeItem: (key) => level().del(key),
+    getKeys: (prefix) => level().keys({ prefix }).all(),
+    clear: (prefix) => level().clear({ prefix }),
     async watch(onChange) {
-      const watch = level.watch({ values: false })
-      const follow = async (): Promise<void> => {
-        for await (const { events } of watch) {
-          for (const { type, key } of events) onChange(type === 'put' ? 'update' : 'remove', key)
-        }
+      const { started, close } = watchWhileOpen(db, level, onChange)
+      const unwatch = (): Promise<void> => {
+        watches.delete(unwatch)
+        return close()
       }
-      await watch.started
-      // unstorage has no way to report this error.
-      follow().catch((error) => process.emitWarning(`A Cordillera watch for unstorage has stopped: ${error.message}`))
-      return () => watch.close()
+      watches.add(unwatch)
+      await started.catch(async (error) => {
+        await unwatch()
+        throw error
+      })
+      return unwatch
+    },
+    // unstorage does not end its watches when it is disposed.
+    async dispose() {
+      await Promise.all([...watches].map((unwatch) => unwatch()))
     },
   }
+}
+
+/** `Buffer.from` alone would cut each element of a typed array or an array to one byte. */
+function bytesOf(value: unknown): Buffer {
+  if (typeof value === 'string') return Buffer.from(value)
+  if (ArrayBuffer.isView(value)) return Buffer.from(value.buffer, value.byteOffset, value.byteLength)
+  if (types.isAnyArrayBuffer(value)) return Buffer.from(value)
+  throw badRequest('setItemRaw takes a string, an ArrayBuffer or a view of one; use setItem for other values')
+}
+
+/** A watch ends with its database, so each `open()` starts a new one. */
+function watchWhileOpen(db: AnyLevel, level: () => Sublevel, onChange: WatchCallback) {
+  let watch = level().watch({ values: false })
+  const follow = async (): Promise<void> => {
+    for await (const { events } of watch) {
+      for (const { type, key } of events) onChange(type === 'put' ? 'update' : 'remove', key)
+    }
+  }
+  const restart = async (): Promise<void> => {
+    watch = level().watch({ values: false })
+    await follow()
+  }
+  // unstorage has no way to report an error. `open()` reports its own failure.
+  const warn = ({ code, message }: Error & { code?: string }): void => {
+    if (code !== 'LEVEL_DATABASE_NOT_OPEN')
+      process.emitWarning(`A Cordillera watch for unstorage has stopped: ${message}`)
+  }
+  const onOpening = (): void => void restart().catch(warn)
+  const started = watch.started.then(() => {
+    db.on('opening', onOpening)
+    follow().catch(warn)
+  })
+  const close = (): Promise<void> => {
+    db.off('opening', onOpening)
+    return watch.close()
+  }
+  return { started, close }
 }

@@ -1,4 +1,5 @@
-import { badRequest, type Cordillera, type Sublevel } from '@cordillera/database'
+import { badRequest, type Cordillera, type Sublevel, type TimeToLive } from '@cordillera/database'
+import { TTL_MS_MAX } from '@cordillera/ranges'
 
 /** A database from `open()` or `connect()`, or one of its sublevels. */
 // biome-ignore lint/suspicious/noExplicitAny: an adapter sets its own encodings
@@ -12,17 +13,36 @@ export interface AdapterOptions {
   readonly sublevel?: string | undefined
 }
 
-/** Each adapter has a sublevel of its own, so that its `clear` cannot reach other data. */
-export function adapterLevel(db: AnyLevel, name: string, options: AdapterOptions, known: string[] = []): Sublevel {
+/**
+ * Each adapter has a sublevel of its own, so that its `clear` cannot reach other data. A sublevel
+ * stays closed when its database opens again, so the returned function then makes a new one.
+ */
+export function adapterLevel(
+  db: AnyLevel,
+  name: string,
+  options: AdapterOptions,
+  known: string[] = [],
+): () => Sublevel {
   if (typeof db?.sublevel !== 'function') throw badRequest('pass a database from open() or connect()')
   const unknown = Object.keys(options).find((option) => option !== 'sublevel' && !known.includes(option))
   if (unknown !== undefined) throw badRequest(`unknown option "${unknown}"; remove it`)
-  return (db as Cordillera).sublevel(options.sublevel ?? name)
+  const create = (): Sublevel => (db as Cordillera).sublevel(options.sublevel ?? name)
+  let level = create()
+  return () => {
+    if (level.status === 'closed' && (db.status === 'open' || db.status === 'opening')) level = create()
+    return level
+  }
 }
 
-/** Other libraries use fractions, and 0 for entries that never expire. Throws BAD_REQUEST. */
-export function ttlOf(ttl: unknown, unitMs = 1): { ttl?: number } {
-  if (ttl === undefined || ttl === null || ttl === 0 || ttl === Number.POSITIVE_INFINITY) return {}
-  if (typeof ttl === 'number' && ttl > 0) return { ttl: Math.ceil(ttl * unitMs) }
+/**
+ * Other libraries use fractions, and 0 or a huge number for entries that never expire. Throws
+ * BAD_REQUEST.
+ */
+export function ttlOf(ttl: unknown, unitMs = 1): TimeToLive {
+  if (ttl === undefined || ttl === null || ttl === 0) return {}
+  if (typeof ttl === 'number' && ttl > 0) return ttl * unitMs > TTL_MS_MAX ? {} : { ttl: Math.ceil(ttl * unitMs) }
   throw badRequest('ttl must be a positive number, or 0 for an entry that never expires')
 }
+
+/** Replaces an entry with one that no read sees. */
+export const EXPIRED: TimeToLive = { expiresAt: 1 }

@@ -14,6 +14,7 @@ import { SessionStore } from '../express-session.js'
 import { connect, open } from '../index.js'
 import { KeyvCordillera } from '../keyv.js'
 import { freeAddress } from '../testing/free-address.js'
+import { scratchPath } from '../testing/scratch-path.js'
 import { cordilleraDriver } from '../unstorage.js'
 
 const HOUR_MS = 3_600_000
@@ -52,6 +53,20 @@ describe.each([
     expect(() => new KeyvCordillera(db, { ttl: 1 } as never)).toThrow('unknown option "ttl"')
   })
 
+  it('only one of several stores is told that it deleted an entry', async () => {
+    const stores = [1, 2, 3].map(() => new KeyvCordillera(db))
+    await stores[0]!.set('once', 'token')
+    expect((await Promise.all(stores.map((store) => store.delete('once')))).sort()).toEqual([false, false, true])
+  })
+
+  it('values that would be stored as other bytes are refused', async () => {
+    const storage = createStorage({ driver: cordilleraDriver(db) })
+    for (const value of [[300], { a: 1 }, 5]) {
+      await expect(storage.setItemRaw('a', value)).rejects.toMatchObject({ code: 'BAD_REQUEST' })
+      await expect(new KeyvCordillera(db).set('a', value as never)).rejects.toMatchObject({ code: 'BAD_REQUEST' })
+    }
+  })
+
   it('unstorage stores items, bytes and TTLs', async () => {
     const storage = createStorage({ driver: cordilleraDriver(db, { sublevel: 'items', ttl: 3_600 }) })
     await storage.setItems([
@@ -78,7 +93,7 @@ describe.each([
   it('a negative ttl has ended for Keyv, and is refused for unstorage', async () => {
     const store = new KeyvCordillera(db)
     await store.set('ended', '1', -1)
-    await expect.poll(() => store.has('ended')).toBe(false)
+    expect(await store.has('ended')).toBe(false)
     expect(() => cordilleraDriver(db, { ttl: -1 })).toThrow('ttl must be a positive number')
   })
 
@@ -107,6 +122,9 @@ describe.each([
     await destroy!('id')
     await touch!('id', session(3, 'stale'))
     expect(await get!('id')).toBeNull()
+    await set!('id', session(1, 'x'))
+    await Promise.all([touch!('id', session(3, 'stale')), destroy!('id')])
+    expect(await get!('id')).toBeNull()
   })
 
   it('the rate limiter counts each concurrent hit once', async () => {
@@ -122,4 +140,29 @@ describe.each([
     expect(await store.get('absent')).toBeUndefined()
     expect(Math.round((await leftMs('rate-limits', 'ip')) / HOUR_MS)).toBe(1)
   })
+})
+
+it('an adapter works after a failed open() was repeated', async () => {
+  const db = open(scratchPath(), { createIfMissing: false })
+  const store = new KeyvCordillera(db)
+  await expect(db.open()).rejects.toThrow()
+  await expect(store.get('a')).rejects.toMatchObject({ code: 'LEVEL_DATABASE_NOT_OPEN' })
+  await db.open({ createIfMissing: true })
+  expect(await store.set('a', '1')).toBe(true)
+  await db.close()
+})
+
+it('a watch of unstorage goes on when the database opens again, and ends with dispose()', async () => {
+  const db = open(':memory:')
+  const [disposed, storage] = [1, 2].map(() => createStorage({ driver: cordilleraDriver(db) }))
+  const seen: string[] = []
+  await disposed!.watch((_, key) => seen.push(`disposed ${key}`))
+  await storage!.watch((_, key) => seen.push(key))
+  await disposed!.dispose()
+  await storage!.setItem('before', 1)
+  await expect.poll(() => seen).toEqual(['before'])
+  await db.close()
+  await Promise.all([db.open(), storage!.setItem('after', 1)])
+  await expect.poll(() => seen).toEqual(['before', 'after'])
+  await db.close()
 })
