@@ -17,6 +17,30 @@ beforeEach(() => node.forget())
 
 const written = (res: ServerResponse) => res.writeHead(204, { etag: '"42"' }).end()
 
+describe('an empty argument', () => {
+  it.each([
+    ['--prefix', ['backup', 'restore', 'backups', '--data', 'data', '--prefix', '', '--existing', 'replace', '--yes']],
+    ['LOCATION', ['backup', 'follow', '', '--data', 'data', '--keep', '1d']],
+    ['--prefix', ['role', 'grant', 'tenant', 'write', '--prefix', '']],
+    ['--prefix', ['role', 'revoke', 'tenant', '--prefix=']],
+    ['--role', ['user', 'set', 'ada', '--role', '']],
+    ['--revoke', ['user', 'token', 'ada', '--revoke', '']],
+    ['--keyspace', ['kv', 'clear', '--all', '--keyspace', '']],
+    ['key', ['kv', 'del', '']],
+    ['--key', ['range', 'split', '2', '--key', '']],
+    ['DIR', ['cert', 'retire-ca', '']],
+  ])('is refused as %s of %j', async (name, args) => {
+    const { status, err } = await node.run(args)
+    expect([status, node.received]).toEqual([1, []])
+    expect(err).toContain(`CONFIG_INVALID: ${name} must not be empty`)
+  })
+
+  it('is accepted as a value', async () => {
+    node.answer = written
+    expect(await node.run(['kv', 'put', 'a', ''])).toMatchObject({ status: 0 })
+  })
+})
+
 describe('kv', () => {
   it('get prints the raw bytes and nothing else', async () => {
     node.answer = (res) => res.end(Buffer.from([0, 255, 10, 128]))

@@ -23,6 +23,7 @@ import { addCertCommands } from './cert-commands.js'
 import { certShow } from './cert-show.js'
 import { addClusterCommands } from './cluster-program.js'
 import { type ClusterAction, type CommandFlags, type CommandIo, ExitStatus } from './command-context.js'
+import { refuseEmptyArguments } from './empty-arguments.js'
 import { errorLine } from './print-error.js'
 
 /**
@@ -47,6 +48,7 @@ export function buildProgram(io: CommandIo): Command {
     .version(version)
     .exitOverride()
     .configureOutput({ writeOut: (text) => io.out(text), writeErr: () => {} })
+    .hook('preAction', (_, command) => refuseEmptyArguments(command))
   addNodeCommands(program, io)
   const withSettings = (command: Command, table: SettingTable) => {
     addOptions(command, table)

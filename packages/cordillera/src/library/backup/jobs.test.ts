@@ -104,6 +104,8 @@ it('refuses bad options and places', async () => {
     { kep: 1 },
     { prefix: 1 },
     { prefix: null },
+    { prefix: '' },
+    { prefix: new Uint8Array() },
     { keyspace: 'a b' },
     { keyspace: 'cordillera.locks' },
   ]

@@ -167,6 +167,8 @@ function partOf({ keyspace, prefix }: PartOptions, ownKeyspace: string): Part {
     throw badRequest('prefix must be a string or bytes')
   }
   const bytes = typeof prefix === 'string' ? keyFromText(prefix) : prefix === undefined ? '' : keyFromBytes(prefix)
+  if (prefix !== undefined && bytes === '')
+    throw badRequest('prefix must not be empty; use keyspace to select all its keys')
   if (bytes.length > KEY_BYTES_MAX) throw badRequest(`prefix must have at most ${KEY_BYTES_MAX} bytes`)
   return { keyspace: checkBackedUpKeyspace(keyspace === undefined ? ownKeyspace : keyspace), prefix: bytes }
 }

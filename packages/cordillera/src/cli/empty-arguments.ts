@@ -1,0 +1,32 @@
+import { invalidConfig } from '@cordillera/runtime'
+import type { Command } from 'commander'
+
+/** Values, and filters of commands that only read. `kv clear` refuses its prefix with better advice. */
+const MAY_BE_EMPTY: Readonly<Record<string, readonly string[]>> = {
+  'kv put': ['value'],
+  'kv scan': ['--prefix', '--start', '--end', '--cursor'],
+  'kv watch': ['--prefix', '--start', '--end'],
+  'kv clear': ['--prefix'],
+  'range ls': ['--key', '--cursor'],
+  'lock ls': ['PREFIX'],
+  'lock run': ['--value', 'COMMAND'],
+}
+
+/**
+ * An empty argument is usually an unset shell variable. As a prefix it would select every key, as a
+ * path the current directory, and as a list of roles none. Throws CONFIG_INVALID.
+ */
+export function refuseEmptyArguments(command: Command): void {
+  const allowed = MAY_BE_EMPTY[`${command.parent?.name()} ${command.name()}`] ?? []
+  const given: [string, unknown][] = [
+    ...command.options.map((option): [string, unknown] => [
+      option.long!,
+      command.getOptionValue(option.attributeName()),
+    ]),
+    ...command.registeredArguments.map((argument, i): [string, unknown] => [argument.name(), command.processedArgs[i]]),
+  ]
+  for (const [name, value] of given) {
+    if ([value].flat().includes('') && !allowed.includes(name))
+      throw invalidConfig(`${name} must not be empty; is a shell variable unset?`)
+  }
+}
