@@ -10,6 +10,8 @@ export interface CommandIo {
   out(content: string | Uint8Array): void
   /** Resolves when standard output has room again. */
   drained(): Promise<void>
+  /** For an endless command that only prints. Others go on, and their output is dropped. */
+  exitWhenOutputCloses?(): void
   err(text: string): void
 }
 

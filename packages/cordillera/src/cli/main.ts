@@ -1,9 +1,11 @@
 import { once } from 'node:events'
 import { runProgram } from './program.js'
 
+let exitsWithOutput = false
 process.stdout.on('error', (error: NodeJS.ErrnoException) => {
-  // The reader has closed the pipe, as in `cordillera kv scan | head`.
-  if (error.code === 'EPIPE') process.exit()
+  // The reader has closed the pipe, as in `cordillera kv scan | head`. The command must still finish
+  // its work, and report how that went.
+  if (error.code === 'EPIPE') return exitsWithOutput ? process.exit() : undefined
   process.stderr.write(`cordillera: INTERNAL: cannot write to standard output: ${error.message}\n`)
   process.exit(1)
 })
@@ -17,6 +19,9 @@ void runProgram(process.argv.slice(2), {
   out: (content) => void process.stdout.write(content),
   drained: async () => {
     if (process.stdout.writableNeedDrain) await once(process.stdout, 'drain')
+  },
+  exitWhenOutputCloses: () => {
+    exitsWithOutput = true
   },
   err: (text) => void process.stderr.write(text),
 }).then((status) => {

@@ -19,6 +19,7 @@ interface Line {
 
 /** Once the watch has started, this reconnects until an error is final. */
 export async function kvWatch(context: CommandContext): Promise<void> {
+  context.io.exitWhenOutputCloses?.()
   const failover = new Failover(context.client)
   await follow(context, failover).finally(() => failover.close())
 }
