@@ -1,4 +1,7 @@
-import { writeFileSync } from 'node:fs'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { existsSync, writeFileSync } from 'node:fs'
+import { constants } from 'node:os'
 import { join } from 'node:path'
 import { connect, open } from 'cordillera'
 import { expect, test } from 'vitest'
@@ -46,4 +49,17 @@ test('the command and connect() share locks, within the grants of their user', a
     () => db.touch('seen/n', 1),
   ])
     await expect(call()).rejects.toMatchObject({ code: 'PERMISSION_DENIED' })
+})
+
+test.each(['SIGTERM', 'SIGUSR2'] as const)('lock run passes %s on, and waits for a slow child', async (signal) => {
+  const node = (await startCluster({ nodes: 1 })).nodes[0]!
+  const finished = join(scratchDirectory(), 'finished')
+  const worker = `trap "sleep 0.3; touch ${finished}; exit" TERM USR2; echo started; for i in $(seq 600); do sleep 0.1; done`
+  const args = [bin, 'lock', 'run', 'job', '--endpoint', node.url, '--', 'sh', '-c', `sh -c '${worker}'; true`]
+  const run = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'ignore'] })
+  afterTest(() => void run.kill('SIGKILL'))
+  await once(run.stdout, 'data')
+  run.kill(signal)
+  expect(await once(run, 'exit')).toEqual([128 + constants.signals[signal], null])
+  expect(existsSync(finished)).toBe(true)
 })

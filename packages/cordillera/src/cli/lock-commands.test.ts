@@ -1,4 +1,4 @@
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
@@ -27,13 +27,13 @@ async function http(method: string, target: string, body?: string, headers = {})
   return { status: answer.status, text, ...(text.startsWith('{') && JSON.parse(text)) }
 }
 
-async function cli(line: string, script?: string) {
+async function cli(line: string, script?: string, isTerminal = false) {
   const printed = { out: '', err: '' }
   const stream = (name: 'out' | 'err') => (text: unknown) => {
     printed[name] += text
   }
   const environment = { PATH: process.env.PATH, CORDILLERA_ENDPOINT: endpoint }
-  const io = { environment, isTerminal: false, out: stream('out'), err: stream('err') } as unknown as CommandIo
+  const io = { environment, isTerminal, out: stream('out'), err: stream('err') } as unknown as CommandIo
   const args = [...line.split(' '), ...(script === undefined ? [] : ['--', 'sh', '-c', script])]
   return { status: await runProgram(args, io), ...printed }
 }
@@ -123,6 +123,26 @@ it('lock run exits with the status of a failed command, whose writes may still b
   const { queue } = await http('GET', '/v1/locks?name=failing')
   expect(queue).toHaveLength(1)
   expect(queue[0].expiresAt * 1_000).toBeGreaterThanOrEqual(Number(readFileSync(printed, 'utf8')))
+})
+
+it.runIf(process.platform === 'linux').each([
+  ['a child', '', false],
+  ['a child in another process group', 'timeout 600', false],
+  ['a child on a terminal', '', true],
+])('lock run holds the lock while %s outlives the command', async (_, wrapper, isTerminal) => {
+  const [started, stop, finished] = ['started', 'stop', 'finished'].map((name) => `${path}/${name}`) as [
+    string,
+    string,
+    string,
+  ]
+  for (const file of [started, stop, finished]) rmSync(file, { force: true })
+  const worker = `touch ${started}; until test -e ${stop} -o ! -e ${started}; do sleep 0.02; done; sleep 0.1; touch ${finished}`
+  const first = cli('lock run parent', `${wrapper} sh -c '${worker}' &`, isTerminal)
+  await vi.waitFor(() => expect(existsSync(started)).toBe(true), 20_000)
+  const second = cli('lock run parent', `test -e ${finished}`)
+  await untilQueued('parent', 2)
+  writeFileSync(stop, '')
+  expect([(await first).status, (await second).status]).toEqual([0, 0])
 })
 
 it('lock break stops the command at its next renewal', async () => {

@@ -1,19 +1,33 @@
-import { spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
-import { constants, hostname } from 'node:os'
+import { hostname } from 'node:os'
 import type { GrantedLock } from '@cordillera/api'
 import { CordilleraError, every, hasCode, roughDuration } from '@cordillera/base'
 import { isTransient, renewalMs, safeMs } from '@cordillera/coordination'
 import { TIMESTAMPS_PER_MS } from '@cordillera/ranges'
-import { delay, invalidConfig, messageOf, SystemClock } from '@cordillera/runtime'
+import { delay, invalidConfig, SystemClock } from '@cordillera/runtime'
 import { queryOf } from './api-client.js'
 import { type CommandContext, ExitStatus } from './command-context.js'
 import { Failover } from './failover.js'
+import { Job, statusOf } from './job.js'
 import { errorLine } from './print-error.js'
 
 /** `EX_TEMPFAIL` of sysexits.h. */
 const TRY_AGAIN = 75
-const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT'] as const
+/** These would end this process and leave the job without its lock, so the job gets them instead. */
+const SIGNALS = [
+  'SIGINT',
+  'SIGTERM',
+  'SIGHUP',
+  'SIGQUIT',
+  'SIGABRT',
+  'SIGALRM',
+  'SIGUSR1',
+  'SIGUSR2',
+  'SIGVTALRM',
+  'SIGXCPU',
+  'SIGIO',
+  'SIGPWR',
+] as const
 const TICK_MS = 100
 const RETRY_MS = 200
 /** Leaves time to try another node before the command is stopped. */
@@ -25,11 +39,15 @@ export async function lockRun(context: CommandContext): Promise<void> {
   let onSignal = (signal: NodeJS.Signals): void => interrupt.abort(signal)
   const listener = (signal: NodeJS.Signals): void => onSignal(signal)
   for (const signal of SIGNALS) process.on(signal, listener)
+  // Without a terminal, the job would not be suspended together with this process.
+  const staysAwake = (): void => {}
+  if (!context.io.isTerminal) process.on('SIGTSTP', staysAwake)
   try {
     const granted = await lock.acquire(parseMs('--wait-ms', context.flags.waitMs), interrupt.signal)
-    const running = start(context, granted)
-    onSignal = running.kill
-    const status = await supervise(lock, running, context)
+    interrupt.signal.throwIfAborted()
+    const job = start(context, granted)
+    onSignal = (signal) => job.kill(signal)
+    const status = await supervise(lock, job, context)
     // The command may have failed because a write with `LOCK_UNTIL` got no answer.
     if (status !== 0 && !lock.hasPassed(granted.until)) {
       lock.abandon()
@@ -44,63 +62,47 @@ export async function lockRun(context: CommandContext): Promise<void> {
   } finally {
     await lock.release()
     for (const signal of SIGNALS) process.off(signal, listener)
+    process.off('SIGTSTP', staysAwake)
   }
 }
 
-interface Running {
-  /** Resolves to the exit status. */
-  readonly exited: Promise<number>
-  kill(signal: NodeJS.Signals): void
+function start({ args, io }: CommandContext, { token, until }: GrantedLock): Job {
+  const environment = { ...io.environment, LOCK_TOKEN: String(token), LOCK_UNTIL: String(until) }
+  return new Job(args.slice(1) as string[], { environment, marker: 'LOCK_TOKEN', isTerminal: io.isTerminal })
 }
 
-/**
- * A script's children must stop with it, so the command gets a process group. On a terminal it
- * stays in this one, or it would lose the terminal.
- */
-function start({ args, io }: CommandContext, { token, until }: GrantedLock): Running {
-  const [command, ...rest] = args.slice(1) as string[]
-  const detached = !io.isTerminal && process.platform !== 'win32'
-  const env = { ...io.environment, LOCK_TOKEN: String(token), LOCK_UNTIL: String(until) }
-  const child = spawn(command!, rest, { stdio: 'inherit', env, detached })
-  const exited = new Promise<number>((resolve, reject) => {
-    child.on('exit', (status, signal) => resolve(status ?? statusOf(signal!)))
-    child.on('error', (cause) => reject(invalidConfig(`cannot run ${command}: ${messageOf(cause)}`, cause)))
-  })
-  const kill = (signal: NodeJS.Signals): void => {
-    try {
-      if (detached) process.kill(-child.pid!, signal)
-      else child.kill(signal)
-    } catch {
-      // The command has already ended.
-    }
-  }
-  return { exited, kill }
-}
-
-/** Renews the lock until the command exits, and stops the command before the lock can pass on. */
-async function supervise(lock: HttpLock, { exited, kill }: Running, { io }: CommandContext): Promise<number> {
+/** Renews the lock until the whole job has ended, and stops the job before the lock can pass on. */
+async function supervise(lock: HttpLock, job: Job, { io }: CommandContext): Promise<number> {
   let loss: unknown
   const stop = (error: unknown): void => {
     if (loss !== undefined) return
     loss = error
     io.err('cordillera: stopping the command, because the lock is not renewed\n')
-    kill('SIGTERM')
+    job.kill('SIGTERM')
   }
   const done = new AbortController()
   lock.keepRenewing(done.signal).catch((error) => done.signal.aborted || stop(error))
   const look = (): void => {
     const usedShare = lock.ageMs / safeMs(lock.ttlMs)
     if (usedShare >= 2 / 3) stop(new CordilleraError('LOCK_LOST', { detail: 'the lock could not be renewed in time' }))
-    if (usedShare >= 1) kill('SIGKILL')
+    if (usedShare >= 1) job.kill('SIGKILL')
   }
   const timer = every(lock.clock, TICK_MS, look)
-  const status = await exited.finally(() => {
+  const explainWait = async (): Promise<void> => {
+    await job.exited
+    if (done.signal.aborted) return
+    const notice = lock.clock.after(1_000, () =>
+      io.err('cordillera: the command has ended; waiting for its children\n'),
+    )
+    done.signal.addEventListener('abort', () => notice.cancel())
+  }
+  // `ended` reports the same error.
+  explainWait().catch(() => {})
+  const status = await job.ended().finally(() => {
     timer.cancel()
     done.abort()
   })
   if (loss === undefined) return status
-  // Children of the command may have ignored SIGTERM.
-  kill('SIGKILL')
   lock.abandon()
   throw loss
 }
@@ -211,8 +213,4 @@ function parseMs(flag: string, text: string | boolean | undefined): number {
   if (text === undefined) return Number.POSITIVE_INFINITY
   if (/^\d{1,15}$/.test(String(text))) return Number(text)
   throw invalidConfig(`${flag} must be a whole number of milliseconds, not "${text}"`)
-}
-
-function statusOf(signal: NodeJS.Signals): number {
-  return 128 + constants.signals[signal]
 }
