@@ -48,6 +48,7 @@ export interface FaultMix {
 
 /** The package's README describes each kind of fault. */
 export const NETWORK_FAULTS = ['partition', 'halves', 'bridge', 'one-way', 'isolate', 'slow', 'clog', 'reset'] as const
+export const SLOW_NETWORK_FAULTS = ['narrow'] as const
 export const PROCESS_FAULTS = ['kill', 'kill-all', 'close', 'pause', 'drift', 'clock-jump'] as const
 export const DISK_FAULTS = [
   'power-loss',
@@ -72,6 +73,7 @@ export const FAULT_KINDS = [
   ...DISK_FAULTS,
   ...COMMANDS,
   ...UPGRADE_STEPS,
+  ...SLOW_NETWORK_FAULTS,
 ] as const
 export type FaultKind = (typeof FAULT_KINDS)[number]
 
@@ -146,6 +148,8 @@ export function drawOptions(seed: number, profile: Profile): SeedOptions {
   const changesRanges = ['split', 'merge', 'move', 'decommission'].some((kind) => kind in shares)
   const sleepers = changesRanges ? FIRST_REQUESTS.filter(() => random.below(2) === 0) : undefined
   const order = random.below(2) === 0 ? undefined : { clients: between(1, 2) }
+  if (profile === 'network' || profile === 'swarm')
+    for (const kind of DRAWN_FOR_NETWORK) if (random.below(2) === 0) shares[kind] = between(1, 3)
   return {
     ...options,
     // Only distant nodes send extra requests without waiting for replies.
@@ -200,4 +204,12 @@ function withLocks({ seed, delays, log, workload }: SeedOptions): SeedOptions {
 
 /** Newer kinds are drawn last, so that existing seeds keep their other faults. */
 const DRAWN_FOR_SWARM: readonly FaultKind[] = ['transfer', 'state-error', 'state-stall', 'identity-error']
-const DRAWN_LAST: readonly FaultKind[] = ['decommission', 'state-rot', ...DRAWN_FOR_SWARM, ...UPGRADE_STEPS]
+/** The other kinds of {@link SLOW_NETWORK_FAULTS} occur only if the options name them. */
+const DRAWN_FOR_NETWORK: readonly FaultKind[] = []
+const DRAWN_LAST: readonly FaultKind[] = [
+  'decommission',
+  'state-rot',
+  ...DRAWN_FOR_SWARM,
+  ...UPGRADE_STEPS,
+  ...SLOW_NETWORK_FAULTS,
+]

@@ -25,21 +25,59 @@ export type Payload = Uint8Array | object
 
 type Accept = (socket: VirtualSocket) => void
 
+/** A wire of limited bandwidth. All connections that cross it take turns. */
+class Bottleneck {
+  readonly bytesPerMs: number
+  readonly queueMs: number
+  readonly sendBufferBytes: number
+  #freeAtMs = 0
+
+  constructor(bytesPerMs: number, { queueMs = 50, sendBufferBytes = 256 << 10 }: Queues) {
+    assert(bytesPerMs > 0, 'a bandwidth is positive')
+    this.bytesPerMs = bytesPerMs
+    this.queueMs = queueMs
+    this.sendBufferBytes = sendBufferBytes
+  }
+
+  /** Queues the bytes, and returns the time when they will have crossed. */
+  take(bytes: number, nowMs: number): number {
+    this.#freeAtMs = Math.max(this.#freeAtMs, nowMs) + bytes / this.bytesPerMs
+    return this.#freeAtMs
+  }
+}
+
+export interface Queues {
+  /** Busy senders keep the wire's queue this long, which delays all connections. Default: 50. */
+  readonly queueMs?: number
+  /** Unacknowledged bytes that the kernel holds for each connection. Default: 256 KiB. */
+  readonly sendBufferBytes?: number
+}
+
+/** Linux grows the send buffer of a fast connection to this size. */
+const SEND_BUFFER_BYTES_MAX = 4 << 20
+/** A bottleneck carries a message in segments that take this long, but at least a full packet. */
+const SEGMENT_MS = 5
+const PACKET_BYTES = 1_448
+
 /** The route from one host to another, which all their connections share. */
 interface Link {
   readonly name: string
-  readonly from: string
-  readonly to: string
+  readonly from: VirtualHost
+  readonly to: VirtualHost
   blocked: boolean
   extraMs: number
-  bytesPerMs: number
+  bottleneck: Bottleneck | undefined
 }
 
-const HEALTHY = { blocked: false, extraMs: 0, bytesPerMs: Number.POSITIVE_INFINITY }
+const HEALTHY = { blocked: false, extraMs: 0, bottleneck: undefined }
+const NO_BOTTLENECKS: readonly Bottleneck[] = []
 
 /**
  * Connects hosts as TCP does: messages arrive in order and at most once. A blocked link delays
  * messages, and a reset drops them. All delays derive from the seed.
+ *
+ * Bandwidth is unlimited unless a link or a host is narrowed. A message then waits at its sender,
+ * and arrives in segments.
  */
 export class VirtualNetwork {
   readonly clock: Clock
@@ -86,26 +124,30 @@ export class VirtualNetwork {
     this.#link(from, to).extraMs = extraMs
   }
 
-  /** Limits the bandwidth of each connection in one direction. */
-  narrow(from: string, to: string, bytesPerMs: number): void {
-    this.#link(from, to).bytesPerMs = bytesPerMs
+  /** Limits the bandwidth in one direction. 125 bytes per ms are 1 Mbit/s. Infinity lifts the limit. */
+  narrow(from: string, to: string, bytesPerMs: number, queues: Queues = {}): void {
+    this.#link(from, to).bottleneck = bottleneckOf(bytesPerMs, queues)
+  }
+
+  /** Limits all that a host sends, and separately all that it receives. */
+  narrowHost(address: string, bytesPerMs: number, queues: Queues = {}): void {
+    const host = this.host(address)
+    host.egress = bottleneckOf(bytesPerMs, queues)
+    host.ingress = bottleneckOf(bytesPerMs, queues)
   }
 
   /** Resets all connections between two hosts. Messages in flight are lost. */
   reset(a: string, b: string): void {
     for (const pipe of [...this.#pipes]) {
-      const { from, to } = pipe.link
+      const [from, to] = [pipe.link.from.address, pipe.link.to.address]
       if ((from === a && to === b) || (from === b && to === a)) pipe.reset()
     }
   }
 
   heal(): void {
     for (const link of this.#links.values()) Object.assign(link, HEALTHY)
+    for (const host of this.#hosts.values()) host.egress = host.ingress = undefined
     this.resume()
-  }
-
-  isBlocked(link: Link): boolean {
-    return link.blocked || this.#hosts.get(link.to)?.isPaused === true
   }
 
   delayMs(link: Link): number {
@@ -141,7 +183,7 @@ export class VirtualNetwork {
     const name = `${from}>${to}`
     let link = this.#links.get(name)
     if (link === undefined) {
-      link = { name, from, to, ...HEALTHY }
+      link = { name, from: this.host(from), to: this.host(to), ...HEALTHY }
       this.#links.set(name, link)
     }
     return link
@@ -155,6 +197,8 @@ export class VirtualHost {
   readonly sockets = new Set<VirtualSocket>()
   isPowered = true
   isPaused = false
+  egress: Bottleneck | undefined
+  ingress: Bottleneck | undefined
   #accept: Accept | undefined
 
   constructor(network: VirtualNetwork, address: string) {
@@ -183,7 +227,7 @@ export class VirtualHost {
   dial(address: string): VirtualSocket {
     const there = this.network.pipe(this.address, address)
     const back = this.network.pipe(address, this.address)
-    const socket = new VirtualSocket(this, there)
+    const socket = new VirtualSocket(this, there, back)
     back.onArrival = (item) => socket.onArrival(item)
     there.onArrival = (item) => {
       if (item.kind === 'dial') this.network.host(address).onDial(there, back)
@@ -215,7 +259,7 @@ export class VirtualHost {
       outward.push({ kind: 'refused' })
       return
     }
-    const socket = new VirtualSocket(this, outward)
+    const socket = new VirtualSocket(this, outward, inward)
     inward.onArrival = (item) => socket.onArrival(item)
     outward.push({ kind: 'accepted' })
     this.#accept(socket)
@@ -226,14 +270,21 @@ export class VirtualHost {
 export class VirtualSocket {
   readonly #host: VirtualHost
   readonly #outward: Pipe
+  readonly #inward: Pipe
   #state: 'open' | 'closed' | 'forgotten' = 'open'
   onConnected: () => void = () => {}
   onMessage: (payload: Payload) => void = () => {}
   onClose: (why: 'refused' | 'closed') => void = () => {}
+  /** The kernel has taken a message that had to wait, so {@link bufferedAmount} has fallen. */
+  onSent: () => void = () => {}
 
-  constructor(host: VirtualHost, outward: Pipe) {
+  constructor(host: VirtualHost, outward: Pipe, inward: Pipe) {
     this.#host = host
     this.#outward = outward
+    this.#inward = inward
+    outward.onSent = () => {
+      if (this.isOpen) this.onSent()
+    }
     host.sockets.add(this)
   }
 
@@ -241,8 +292,14 @@ export class VirtualSocket {
     return this.#state === 'open'
   }
 
-  get queuedBytes(): number {
-    return this.#outward.bytes
+  /** As in `ws`: the whole size of the messages that the kernel has not yet taken in full. */
+  get bufferedAmount(): number {
+    return this.#outward.bufferedAmount
+  }
+
+  /** As in `node:net`: includes the part of a message that has arrived so far. */
+  get bytesRead(): number {
+    return this.#inward.arrivedBytes
   }
 
   send(payload: Payload): void {
@@ -305,18 +362,32 @@ type Item =
   | { readonly kind: 'dial' | 'accepted' | 'refused' | 'close' }
   | { readonly kind: 'parcel'; readonly payload: Payload; readonly sent: Uint8Array | undefined }
 
-/** One direction of one connection. */
+/** Bytes on their way. Only the last segment of an item carries the item. */
+interface Segment {
+  readonly item: Item | undefined
+  readonly bytes: number
+  readonly atMs: number
+}
+
+/** One direction of one connection. Bytes count as acknowledged as soon as they arrive. */
 class Pipe {
   readonly link: Link
   onArrival: (item: Item) => void = () => {}
+  onSent: () => void = () => {}
+  arrivedBytes = 0
+  bufferedAmount = 0
   readonly #network: VirtualNetwork
-  #queue: { readonly item: Item; readonly atMs: number }[] = []
+  /** Items that wait for a bottleneck. `#departedBytes` of the first one have left. */
+  #unsent: Item[] = []
+  #departedBytes = 0
+  #isPacing = false
+  #inFlight: Segment[] = []
   #isScheduled = false
   #lastAtMs = 0
-  /** The time when all queued bytes will have left the sender. */
-  #freeAtMs = 0
-  /** Bytes in flight. */
-  bytes = 0
+  /** The sizes of the messages in `bufferedAmount`. */
+  #buffered: number[] = []
+  /** Bytes that were pushed and have not arrived. */
+  #pendingBytes = 0
 
   constructor(network: VirtualNetwork, link: Link) {
     this.#network = network
@@ -324,20 +395,21 @@ class Pipe {
   }
 
   push(item: Item): void {
-    const bytes = item.kind === 'parcel' ? sizeOf(item.payload) : 0
-    const { clock } = this.#network
-    this.#freeAtMs = Math.max(this.#freeAtMs, clock.now()) + bytes / this.link.bytesPerMs
-    this.#lastAtMs = Math.max(this.#lastAtMs, this.#freeAtMs + this.#network.delayMs(this.link))
-    this.#queue.push({ item, atMs: this.#lastAtMs })
-    this.bytes += bytes
+    const bytes = sizeOf(item)
+    this.#pendingBytes += bytes
+    if (this.bufferedAmount > 0 || this.#pendingBytes > this.#sendBufferBytes()) {
+      this.#buffered.push(bytes)
+      this.bufferedAmount += bytes
+    }
+    this.#unsent.push(item)
     this.resume()
   }
 
   clear(): void {
-    this.#queue = []
-    this.#lastAtMs = 0
-    this.#freeAtMs = 0
-    this.bytes = 0
+    this.#unsent = []
+    this.#inFlight = []
+    this.#buffered = []
+    this.#departedBytes = this.#lastAtMs = this.#pendingBytes = this.bufferedAmount = 0
   }
 
   reset(): void {
@@ -346,34 +418,98 @@ class Pipe {
   }
 
   resume(): void {
-    const first = this.#queue[0]
-    if (first === undefined || this.#isScheduled || this.#network.isBlocked(this.link)) return
+    while (this.#unsent.length > 0 && !this.#isPacing) {
+      const bottlenecks = bottlenecksOf(this.link)
+      if (bottlenecks.length > 0 && isBlocked(this.link)) break
+      this.#depart(bottlenecks)
+    }
+    const first = this.#inFlight[0]
+    if (first === undefined || this.#isScheduled || isBlocked(this.link)) return
     this.#isScheduled = true
     const clock = this.#network.clock
     clock.after(first.atMs - clock.now(), this.#deliver)
   }
 
+  /** Sends one segment, and pauses if that has filled a queue. */
+  #depart(bottlenecks: readonly Bottleneck[]): void {
+    const { clock } = this.#network
+    const nowMs = clock.now()
+    const restBytes = sizeOf(this.#unsent[0]!) - this.#departedBytes
+    let bytes = restBytes
+    for (const { bytesPerMs } of bottlenecks)
+      bytes = Math.min(bytes, Math.max(PACKET_BYTES, Math.ceil(bytesPerMs * SEGMENT_MS)))
+    let crossedAtMs = nowMs
+    let pauseMs = 0
+    for (const bottleneck of bottlenecks) {
+      const atMs = bottleneck.take(bytes, nowMs)
+      crossedAtMs = Math.max(crossedAtMs, atMs)
+      pauseMs = Math.max(pauseMs, atMs - nowMs - bottleneck.queueMs)
+    }
+    const item = bytes === restBytes ? this.#unsent.shift() : undefined
+    this.#departedBytes = item === undefined ? this.#departedBytes + bytes : 0
+    this.#lastAtMs = Math.max(this.#lastAtMs, crossedAtMs + this.#network.delayMs(this.link))
+    this.#inFlight.push({ item, bytes, atMs: this.#lastAtMs })
+    if (pauseMs === 0) return
+    this.#isPacing = true
+    clock.after(pauseMs, () => {
+      this.#isPacing = false
+      this.resume()
+    })
+  }
+
   readonly #deliver = (): void => {
     this.#isScheduled = false
-    const first = this.#queue[0]
-    if (first === undefined || this.#network.isBlocked(this.link)) return
+    const first = this.#inFlight[0]
+    if (first === undefined || isBlocked(this.link)) return
     if (first.atMs <= this.#network.clock.now()) {
-      this.#queue.shift()
-      const { item } = first
-      if (item.kind === 'parcel') {
-        this.bytes -= sizeOf(item.payload)
-        const { sent, payload } = item
-        const isUnchanged = sent === undefined || Buffer.compare(sent, payload as Uint8Array) === 0
-        assert(isUnchanged, 'a frame is not modified after it is sent')
-      }
-      this.#network.note(this.link, item)
-      this.onArrival(item)
-      if (item.kind === 'close') this.#network.forget(this)
+      this.#inFlight.shift()
+      this.arrivedBytes += first.bytes
+      this.#pendingBytes -= first.bytes
+      if (this.#buffered.length > 0) this.#refillSendBuffer()
+      if (first.item !== undefined) this.#arrive(first.item)
     }
     this.resume()
   }
+
+  #arrive(item: Item): void {
+    if (item.kind === 'parcel') {
+      const { sent, payload } = item
+      const isUnchanged = sent === undefined || Buffer.compare(sent, payload as Uint8Array) === 0
+      assert(isUnchanged, 'a frame is not modified after it is sent')
+    }
+    this.#network.note(this.link, item)
+    this.onArrival(item)
+    if (item.kind === 'close') this.#network.forget(this)
+  }
+
+  #refillSendBuffer(): void {
+    const before = this.bufferedAmount
+    const bytesMax = this.#sendBufferBytes()
+    while (this.#buffered.length > 0 && this.#pendingBytes - this.bufferedAmount + this.#buffered[0]! <= bytesMax)
+      this.bufferedAmount -= this.#buffered.shift()!
+    if (this.bufferedAmount < before) this.#network.clock.defer(this.onSent)
+  }
+
+  #sendBufferBytes(): number {
+    let bytes = SEND_BUFFER_BYTES_MAX
+    for (const { sendBufferBytes } of bottlenecksOf(this.link)) bytes = Math.min(bytes, sendBufferBytes)
+    return bytes
+  }
 }
 
-function sizeOf(payload: Payload): number {
-  return payload instanceof Uint8Array ? payload.length : 0
+function isBlocked(link: Link): boolean {
+  return link.blocked || link.to.isPaused
+}
+
+function bottleneckOf(bytesPerMs: number, queues: Queues): Bottleneck | undefined {
+  return Number.isFinite(bytesPerMs) ? new Bottleneck(bytesPerMs, queues) : undefined
+}
+
+function bottlenecksOf({ from, bottleneck, to }: Link): readonly Bottleneck[] {
+  if ((from.egress ?? bottleneck ?? to.ingress) === undefined) return NO_BOTTLENECKS
+  return [from.egress, bottleneck, to.ingress].filter((one) => one !== undefined)
+}
+
+function sizeOf(item: Item): number {
+  return item.kind === 'parcel' && item.payload instanceof Uint8Array ? item.payload.length : 0
 }

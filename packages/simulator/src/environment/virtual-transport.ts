@@ -81,7 +81,7 @@ export class VirtualTransport implements Transport {
   send(to: NodeId, frame: Uint8Array): boolean {
     const socket = this.#peers.get(to)?.connection?.socket
     if (socket === undefined || !socket.isOpen) return false
-    if (frame.length > FRAME_BYTES_MAX || socket.queuedBytes + frame.length > QUEUE_BYTES_MAX) return false
+    if (frame.length > FRAME_BYTES_MAX || socket.bufferedAmount + frame.length > QUEUE_BYTES_MAX) return false
     socket.send(frame)
     return true
   }

@@ -9,6 +9,7 @@ import {
   type FaultMix,
   NETWORK_FAULTS,
   PROCESS_FAULTS,
+  SLOW_NETWORK_FAULTS,
   UPGRADE_STEPS,
 } from '../seed-options.js'
 import { Commands } from './commands.js'
@@ -113,6 +114,7 @@ export class FaultSchedule {
   #inject(random: Random, kind: FaultKind): void {
     const machine = oneOf(random, this.#cluster.machines)
     if (isOneOf(NETWORK_FAULTS, kind)) this.#injectNetwork(random, kind, machine)
+    else if (isOneOf(SLOW_NETWORK_FAULTS, kind)) this.#narrow(random, machine)
     else if (isOneOf(PROCESS_FAULTS, kind)) this.#injectProcess(random, kind, machine)
     else if (isOneOf(COMMANDS, kind)) {
       const begun = this.#commands.begin(kind, machine, random)
@@ -152,6 +154,19 @@ export class FaultSchedule {
         this.#cluster.network.reset(from, to)
         this.#note(kind, `${from} ${to}`)
     }
+  }
+
+  /** The clients write small values, so only a very low bandwidth fills a queue. */
+  #narrow(random: Random, { address: from }: SimulatedNode): void {
+    const { network, machines } = this.#cluster
+    const { address: to } = oneOf(random, machines)
+    const bytesPerMs = oneOf(random, [4, 16, 125])
+    const queues = { queueMs: oneOf(random, [5, 50, 400]), sendBufferBytes: oneOf(random, [4, 256]) << 10 }
+    const set = (limit: number): void =>
+      from === to ? network.narrowHost(from, limit, queues) : network.narrow(from, to, limit, queues)
+    set(bytesPerMs)
+    const where = from === to ? from : `${from}>${to}`
+    this.#until(random, 'narrow', `${where} ${bytesPerMs}`, () => set(Number.POSITIVE_INFINITY))
   }
 
   /** The machine `between` joins one side, or reaches both as a bridge. */
