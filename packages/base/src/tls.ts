@@ -1,7 +1,7 @@
 /** TLS as the two ports of a node see it. The `runtime` package implements it. */
 export interface Tls<Socket> {
   /** Connects to a node. The socket fails unless the other side shows a `node` certificate. */
-  connect(host: string, port: number): Socket
+  connect(host: string, port: number, socketOptions?: object): Socket
   createAcceptor(options: TlsAcceptorOptions<Socket>): TlsAcceptor<Socket>
 }
 

@@ -1,6 +1,7 @@
 import type { Incarnation, NodeId } from '@cordillera/base'
 import type { Login } from '@cordillera/ranges'
 import type { ClientBudget } from './client-budget.js'
+import type { SlowLookUp } from './name-cache.js'
 
 /**
  * One connection per peer that delivers whole frames in order, each at most once. Frames from an
@@ -26,6 +27,8 @@ export interface Transport {
   loginOf?(client: NodeId): Login | undefined
   /** Has an account for each client from before its `onUp`, if the transport limits their memory. */
   readonly clientBudget?: ClientBudget
+  /** Set if the transport has had trouble with looking up host names. */
+  readonly slowLookUp?: SlowLookUp | undefined
   /** Stops listening and closes every connection. Idempotent. */
   close(): Promise<void>
 }

@@ -48,7 +48,7 @@ export interface FaultMix {
 
 /** The package's README describes each kind of fault. */
 export const NETWORK_FAULTS = ['partition', 'halves', 'bridge', 'one-way', 'isolate', 'slow', 'clog', 'reset'] as const
-export const SLOW_NETWORK_FAULTS = ['narrow'] as const
+export const SLOW_NETWORK_FAULTS = ['narrow', 'slow-lookup'] as const
 export const PROCESS_FAULTS = ['kill', 'kill-all', 'close', 'pause', 'drift', 'clock-jump'] as const
 export const DISK_FAULTS = [
   'power-loss',
@@ -205,7 +205,7 @@ function withLocks({ seed, delays, log, workload }: SeedOptions): SeedOptions {
 /** Newer kinds are drawn last, so that existing seeds keep their other faults. */
 const DRAWN_FOR_SWARM: readonly FaultKind[] = ['transfer', 'state-error', 'state-stall', 'identity-error']
 /** The other kinds of {@link SLOW_NETWORK_FAULTS} occur only if the options name them. */
-const DRAWN_FOR_NETWORK: readonly FaultKind[] = []
+const DRAWN_FOR_NETWORK: readonly FaultKind[] = ['slow-lookup']
 const DRAWN_LAST: readonly FaultKind[] = [
   'decommission',
   'state-rot',

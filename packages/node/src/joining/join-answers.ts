@@ -56,6 +56,7 @@ const KINDS = new Map<string, JoinAnswer['kind']>([
   ['ENOTFOUND', 'unresolved'],
   ['EAI_AGAIN', 'unresolved'],
   ['EAI_FAIL', 'unresolved'],
+  ['slow-lookup', 'unresolved'],
   ['ECONNREFUSED', 'not-listening'],
   ['needs-tls', 'needs-tls'],
   ['no-tls', 'no-tls'],

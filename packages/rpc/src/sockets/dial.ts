@@ -1,6 +1,9 @@
-import type { Socket } from 'node:net'
+import dns, { type LookupAddress } from 'node:dns'
+import { connect, isIP, type LookupFunction, type Socket } from 'node:net'
+import { platform } from 'node:os'
 import { type Clock, type Timer, TLS_UPGRADE, type Tls, tlsMistake } from '@cordillera/base'
 import { FRAME_BYTES_MAX } from '../codec/record.js'
+import type { LookUpResult, NameCache } from '../name-cache.js'
 import { parseAddress } from './address.js'
 import { type ClientToken, loginHeaders } from './client-login.js'
 import { HANDSHAKE_BYTES_MAX, type Refusal } from './hello.js'
@@ -23,13 +26,22 @@ export const SOCKET_OPTIONS = {
 
 export interface DialDeps {
   readonly clock: Clock
+  readonly names: NameCache<LookupAddress[]>
   readonly tls: Tls<Socket> | undefined
   readonly token?: ClientToken | undefined
+}
+
+/** Asks the operating system, as `node:net` would, so that hosts files and search domains apply. */
+export function lookUpInSystem(host: string, onResult: (result: LookUpResult<LookupAddress[]>) => void): void {
+  const hints = platform() === 'win32' ? 0 : dns.ADDRCONFIG
+  dns.lookup(host, { all: true, hints }, (error, answer) => onResult(error ? { error } : { answer }))
 }
 
 const NEEDS_TLS: Refusal = { reason: 'needs-tls', detail: 'it requires TLS; set --tls-dir, or the option tlsDir' }
 
 export interface DialEvents {
+  /** The host has an address. Without this event, the dial is still waiting for a look-up. */
+  onResolved?(): void
   onOpen(socket: MessageSocket): void
   /**
    * A refused connection has the code `ECONNREFUSED`, and an HTTP answer one like `HTTP_404`.
@@ -40,38 +52,57 @@ export interface DialEvents {
 
 /**
  * Connects to a valid `host:port`, and returns a function that cancels the attempt. Unless it is
- * cancelled, exactly one event follows asynchronously within `timeoutMs`.
+ * cancelled, `onOpen` or `onFailed` follows asynchronously. `timeoutMs` starts after the look-up.
  */
 export function dial(
   address: string,
-  { clock, tls, token }: DialDeps,
+  { clock, names, tls, token }: DialDeps,
   timeoutMs: number,
   events: DialEvents,
   path = PEER_PATH,
 ): () => void {
   const { host, port } = parseAddress(address)
-  const secure = tls?.connect(host, port)
+  let tcp: Socket | undefined
+  let isOver = false
+  let timer: Timer | undefined
+  let cancelLookUp: (() => void) | undefined
+  const end = (): boolean => {
+    const wasOver = isOver
+    isOver = true
+    timer?.cancel()
+    cancelLookUp?.()
+    return !wasOver
+  }
+  const onResolved = (): void => {
+    events.onResolved?.()
+    timer = clock.after(timeoutMs, () => {
+      if (!end()) return
+      ws.terminate()
+      events.onFailed(new Error(`no connection within ${timeoutMs} ms`))
+    })
+  }
+  const lookup: LookupFunction = (name, { all }, callback) => {
+    cancelLookUp = names.resolve(name, (result) => {
+      if ('error' in result) return callback(result.error as NodeJS.ErrnoException, [])
+      onResolved()
+      const { answer } = result
+      if (all) callback(null, answer)
+      else callback(null, answer[0]!.address, answer[0]!.family)
+    })
+  }
+  const secure = tls?.connect(host, port, { lookup })
   const ws =
     secure === undefined
-      ? new WebSocket(`ws://${address}${path}`, SOCKET_OPTIONS)
+      ? new WebSocket(`ws://${address}${path}`, {
+          ...SOCKET_OPTIONS,
+          createConnection: () => connect({ host, port, lookup }),
+        })
       : new WebSocket(`wss://${address}${path}`, {
           ...SOCKET_OPTIONS,
           headers: loginHeaders(token),
           createConnection: () => secure,
         })
-  let tcp: Socket | undefined
-  let isOver = false
-  const end = (): boolean => {
-    const wasOver = isOver
-    isOver = true
-    timer.cancel()
-    return !wasOver
-  }
-  const timer: Timer = clock.after(timeoutMs, () => {
-    if (!end()) return
-    ws.terminate()
-    events.onFailed(new Error(`no connection within ${timeoutMs} ms`))
-  })
+  if (isIP(host) !== 0) onResolved()
   ws.on('upgrade', (response) => {
     tcp = response.socket
   })

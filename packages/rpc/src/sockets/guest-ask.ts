@@ -16,22 +16,30 @@ interface GuestQuestion extends DialDeps {
 /**
  * Sends one request over a connection of its own. Rejects with the node's error, with
  * `HANDSHAKE_REFUSED`, with `UNAVAILABLE` if there is no answer in time, or with `CLOSED`.
+ * The time includes the look-up. If that is too slow, a later request gets its answer.
  */
 export function askAsGuest({
   address,
   body,
   timeoutMs,
   clock,
+  names,
   tls,
   token,
   aborts,
 }: GuestQuestion): Promise<Uint8Array> {
   return new Promise((resolve, reject) => {
-    const timer = clock.after(timeoutMs, () => fail(unavailable(`no answer from ${address} in ${timeoutMs} ms`)))
+    let isResolved = false
+    const timer = clock.after(timeoutMs, () =>
+      fail(isResolved ? unavailable(`no answer from ${address} in ${timeoutMs} ms`) : slowLookUp(address, timeoutMs)),
+    )
     const abort = (): void => fail(new CordilleraError('CLOSED'))
     aborts.add(abort)
     // Cancels the current phase: dial, handshake or request.
-    let cancel = dial(address, { clock, tls, token }, timeoutMs, {
+    let cancel = dial(address, { clock, names, tls, token }, timeoutMs, {
+      onResolved: () => {
+        isResolved = true
+      },
       onOpen: shakeHands,
       onFailed: (error, refusal) => {
         if (refusal === undefined) fail(unavailable(`${address} cannot be reached: ${error.message}`, error))
@@ -92,6 +100,11 @@ function handshakeError(address: string, failure: HandshakeFailure): CordilleraE
     detail: `${address}: ${detail}`,
     details: { reason, by: failure.kind === 'refused-by-us' ? 'us' : 'peer' },
   })
+}
+
+function slowLookUp(address: string, timeoutMs: number): CordilleraError {
+  const detail = `${address}: the DNS look-up takes more than ${timeoutMs} ms`
+  return new CordilleraError('UNAVAILABLE', { detail, details: { reason: 'slow-lookup' } })
 }
 
 function unavailable(detail: string, cause?: unknown): CordilleraError {

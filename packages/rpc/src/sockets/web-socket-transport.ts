@@ -1,12 +1,15 @@
 import { randomInt } from 'node:crypto'
+import type { LookupAddress } from 'node:dns'
 import type { IncomingHttpHeaders } from 'node:http'
 import { assert, CordilleraError, isClientId, type NodeId, SeededRandom } from '@cordillera/base'
 import { Login } from '@cordillera/ranges'
 import { ClientBudget } from '../client-budget.js'
+import { NameCache, type SlowLookUp } from '../name-cache.js'
 import type { NodeIdentity, Transport, TransportHandlers } from '../transport-port.js'
 import { type Address, parseAddress } from './address.js'
 import { decideLogin } from './client-login.js'
 import { ClientSockets } from './client-sockets.js'
+import { lookUpInSystem } from './dial.js'
 import { answerGuest } from './guest-answer.js'
 import { askAsGuest } from './guest-ask.js'
 import { Handshake } from './handshake.js'
@@ -28,6 +31,7 @@ export class WebSocketTransport implements Transport {
   readonly #options: WebSocketTransportOptions
   readonly #limits: TransportLimits
   readonly #log: ThrottledLog
+  readonly #names: NameCache<LookupAddress[]>
   readonly #listener: Listener
   readonly #handshakes = new Set<Handshake>()
   readonly #guestAborts = new Set<() => void>()
@@ -46,6 +50,11 @@ export class WebSocketTransport implements Transport {
     this.#limits = { ...defaultTransportLimits, ...options.limits }
     this.clientBudget = new ClientBudget(this.#limits.clientBytesMax, (run) => options.clock.defer(run))
     this.#log = new ThrottledLog(options.logger, options.clock)
+    this.#names = new NameCache({
+      clock: options.clock,
+      lookUp: lookUpInSystem,
+      warn: (event, fields) => this.#log.warn(event, fields.host, fields),
+    })
     const { connectionsMax } = this.#limits
     this.#listener = new Listener(this.#log, connectionsMax, options.tls, (...accepted) => this.#onAccept(...accepted))
   }
@@ -53,6 +62,10 @@ export class WebSocketTransport implements Transport {
   /** The bound address. Undefined before `start`. */
   get address(): Address | undefined {
     return this.#address
+  }
+
+  get slowLookUp(): SlowLookUp | undefined {
+    return this.#names.slowLookUp
   }
 
   async start(handlers: TransportHandlers): Promise<void> {
@@ -65,7 +78,7 @@ export class WebSocketTransport implements Transport {
   identify(identity: NodeIdentity): void {
     assert(this.#deps !== undefined && this.#mesh === undefined, 'a transport is identified once, after its start')
     const { tls, token, random = new SeededRandom(randomInt(2 ** 47)) } = this.#options
-    this.#mesh = new Mesh({ ...this.#deps, identity, random, tls, token })
+    this.#mesh = new Mesh({ ...this.#deps, names: this.#names, identity, random, tls, token })
     this.#clients = new ClientSockets(this.#deps, this.clientBudget)
     this.setPeers(this.#peers)
   }
@@ -89,7 +102,7 @@ export class WebSocketTransport implements Transport {
     if (this.#closed !== undefined) throw new CordilleraError('CLOSED')
     parseAddress(address)
     const { clock, tls, token } = this.#options
-    return askAsGuest({ address, body, timeoutMs, clock, tls, token, aborts: this.#guestAborts })
+    return askAsGuest({ address, body, timeoutMs, clock, names: this.#names, tls, token, aborts: this.#guestAborts })
   }
 
   loginOf(client: NodeId): Login | undefined {
@@ -103,6 +116,7 @@ export class WebSocketTransport implements Transport {
 
   async #close(): Promise<void> {
     const { clock } = this.#options
+    this.#names.close()
     for (const abort of [...this.#guestAborts]) abort()
     for (const handshake of this.#handshakes) handshake.cancel()
     const listenerClosed = this.#address === undefined ? undefined : this.#listener.close(clock, this.#limits.closeMs)

@@ -62,8 +62,9 @@ export class ReloadingTls implements Tls<Socket> {
     this.#connections.close()
   }
 
-  connect(host: string, port: number): Socket {
+  connect(host: string, port: number, socketOptions?: object): Socket {
     const socket = connect({
+      ...socketOptions,
       host,
       port,
       ...(isIP(host) === 0 && { servername: host }),

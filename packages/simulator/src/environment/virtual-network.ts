@@ -146,7 +146,10 @@ export class VirtualNetwork {
 
   heal(): void {
     for (const link of this.#links.values()) Object.assign(link, HEALTHY)
-    for (const host of this.#hosts.values()) host.egress = host.ingress = undefined
+    for (const host of this.#hosts.values()) {
+      host.egress = host.ingress = undefined
+      host.lookUpMs = 0
+    }
     this.resume()
   }
 
@@ -197,6 +200,8 @@ export class VirtualHost {
   readonly sockets = new Set<VirtualSocket>()
   isPowered = true
   isPaused = false
+  /** How long this host's name server takes to answer. */
+  lookUpMs = 0
   egress: Bottleneck | undefined
   ingress: Bottleneck | undefined
   #accept: Accept | undefined

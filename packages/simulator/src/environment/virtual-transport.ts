@@ -1,5 +1,12 @@
 import { assert, type Clock, CordilleraError, type Incarnation, type NodeId, type Timer } from '@cordillera/base'
-import { FRAME_BYTES_MAX, type NodeIdentity, type Transport, type TransportHandlers } from '@cordillera/rpc'
+import {
+  FRAME_BYTES_MAX,
+  NameCache,
+  type NodeIdentity,
+  type SlowLookUp,
+  type Transport,
+  type TransportHandlers,
+} from '@cordillera/rpc'
 import type { Payload, VirtualHost, VirtualSocket } from './virtual-network.js'
 
 export interface VirtualTransportOptions {
@@ -32,6 +39,7 @@ interface Peer {
   address?: string | undefined
   connection?: Connection | undefined
   dialling?: VirtualSocket | undefined
+  isLookingUp?: boolean
   redial?: Timer | undefined
   redialMs: number
 }
@@ -44,6 +52,7 @@ interface Peer {
 export class VirtualTransport implements Transport {
   readonly #host: VirtualHost
   readonly #clock: Clock
+  readonly #names: NameCache<null>
   readonly #peers = new Map<NodeId, Peer>()
   readonly #handshaking = new Set<VirtualSocket>()
   #handlers: TransportHandlers | undefined
@@ -54,6 +63,19 @@ export class VirtualTransport implements Transport {
   constructor(options: VirtualTransportOptions) {
     this.#host = options.host
     this.#clock = options.clock
+    this.#names = new NameCache({
+      clock: options.clock,
+      lookUp: (_, onResult) => {
+        const { lookUpMs } = options.host
+        if (lookUpMs === 0) onResult({ answer: null })
+        else options.clock.after(lookUpMs, () => onResult({ answer: null }))
+      },
+      warn: () => {},
+    })
+  }
+
+  get slowLookUp(): SlowLookUp | undefined {
+    return this.#names.slowLookUp
   }
 
   async start(handlers: TransportHandlers): Promise<void> {
@@ -96,22 +118,27 @@ export class VirtualTransport implements Transport {
 
   ask(address: string, body: Uint8Array, timeoutMs: number): Promise<Uint8Array> {
     return new Promise((resolve, reject) => {
-      const socket = this.#host.dial(address)
+      let socket: VirtualSocket | undefined
       const fail = (why: string): void => {
         timer.cancel()
-        socket.terminate()
+        cancelLookUp()
+        socket?.terminate()
         reject(new CordilleraError('UNAVAILABLE', { detail: `${address} cannot be asked: ${why}` }))
       }
+      const cancelLookUp = this.#names.resolve(hostOf(address), () => {
+        const dialled = this.#host.dial(address)
+        socket = dialled
+        dialled.onConnected = () => dialled.send({ kind: 'guest', body: body.slice() } satisfies Hello)
+        dialled.onClose = (why) => fail(why)
+        dialled.onMessage = (payload) => {
+          const hello = payload as Hello
+          timer.cancel()
+          dialled.close()
+          if (hello.kind === 'answer') resolve(hello.body)
+          else reject(hello.kind === 'failure' ? hello.error : new Error('unexpected reply to a guest request'))
+        }
+      })
       const timer = this.#clock.after(timeoutMs, () => fail('it did not answer in time'))
-      socket.onConnected = () => socket.send({ kind: 'guest', body: body.slice() } satisfies Hello)
-      socket.onClose = (why) => fail(why)
-      socket.onMessage = (payload) => {
-        const hello = payload as Hello
-        timer.cancel()
-        socket.close()
-        if (hello.kind === 'answer') resolve(hello.body)
-        else reject(hello.kind === 'failure' ? hello.error : new Error('unexpected reply to a guest request'))
-      }
     })
   }
 
@@ -197,7 +224,16 @@ export class VirtualTransport implements Transport {
     if (this.#isClosed || nodeId === self) return
     peer.redial?.cancel()
     const extraMs = nodeId > self ? LOWER_ID_DELAY_MS : 0
-    peer.redial = this.#clock.after(delayMs + extraMs, () => this.#dial(nodeId, peer))
+    peer.redial = this.#clock.after(delayMs + extraMs, () => this.#lookUpAndDial(nodeId, peer))
+  }
+
+  #lookUpAndDial(nodeId: NodeId, peer: Peer): void {
+    if (peer.address === undefined || peer.connection !== undefined || peer.isLookingUp) return
+    peer.isLookingUp = true
+    this.#names.resolve(hostOf(peer.address), () => {
+      peer.isLookingUp = false
+      this.#dial(nodeId, peer)
+    })
   }
 
   #dial(nodeId: NodeId, peer: Peer): void {
@@ -272,4 +308,8 @@ export class VirtualTransport implements Transport {
     peer.connection = undefined
     if (!this.#isClosed) this.#handlers!.onDown(connection.peer)
   }
+}
+
+function hostOf(address: string): string {
+  return address.replace(/:\d+$/, '')
 }

@@ -9,7 +9,6 @@ import {
   type FaultMix,
   NETWORK_FAULTS,
   PROCESS_FAULTS,
-  SLOW_NETWORK_FAULTS,
   UPGRADE_STEPS,
 } from '../seed-options.js'
 import { Commands } from './commands.js'
@@ -114,7 +113,8 @@ export class FaultSchedule {
   #inject(random: Random, kind: FaultKind): void {
     const machine = oneOf(random, this.#cluster.machines)
     if (isOneOf(NETWORK_FAULTS, kind)) this.#injectNetwork(random, kind, machine)
-    else if (isOneOf(SLOW_NETWORK_FAULTS, kind)) this.#narrow(random, machine)
+    else if (kind === 'narrow') this.#narrow(random, machine)
+    else if (kind === 'slow-lookup') this.#slowLookUps(random, machine)
     else if (isOneOf(PROCESS_FAULTS, kind)) this.#injectProcess(random, kind, machine)
     else if (isOneOf(COMMANDS, kind)) {
       const begun = this.#commands.begin(kind, machine, random)
@@ -167,6 +167,18 @@ export class FaultSchedule {
     set(bytesPerMs)
     const where = from === to ? from : `${from}>${to}`
     this.#until(random, 'narrow', `${where} ${bytesPerMs}`, () => set(Number.POSITIVE_INFINITY))
+  }
+
+  /** Look-ups matter only to a dial, so the machine also loses a connection. */
+  #slowLookUps(random: Random, machine: SimulatedNode): void {
+    const { network, machines } = this.#cluster
+    const hosts = oneOf(random, [[machine], machines]).map(({ address }) => network.host(address))
+    const lookUpMs = oneOf(random, [400, 5_000])
+    for (const host of hosts) host.lookUpMs = lookUpMs
+    network.reset(machine.address, oneOf(random, machines).address)
+    this.#until(random, 'slow-lookup', `${hosts.map(({ address }) => address).join(' ')} ${lookUpMs}`, () => {
+      for (const host of hosts) host.lookUpMs = 0
+    })
   }
 
   /** The machine `between` joins one side, or reaches both as a bridge. */
