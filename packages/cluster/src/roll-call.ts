@@ -1,24 +1,28 @@
-import type { NodeId, ReplicaId } from '@cordillera/base'
+import { type Clock, type NodeId, type ReplicaId, sleep } from '@cordillera/base'
 import type { Replicas } from '@cordillera/replicas'
 import { type Calls, defineCall, type PeerLinks, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
-import { LAG_ENTRIES_MAX } from './heartbeats/heartbeats.js'
 import type { Absences } from './rules/stop-obstacle.js'
 import type { ClusterMembers } from './tables/node-registry.js'
 
 export interface RollCallDeps {
   readonly calls: Calls
+  readonly clock: Clock
   readonly members: ClusterMembers
   readonly replicas: Pick<Replicas, 'registry' | 'replicas'>
   readonly links: Pick<PeerLinks, 'isUp' | 'isRelayed'>
 }
+
+/** A follower that needs longer for its backlog would make writes wait for as long. */
+const CATCH_UP_MS = 1_000
+const POLL_MS = 25
 
 const ids = v.array(schema.id)
 const ROLL_CALL = defineCall({
   name: 'roll-call',
   request: v.null(),
   reply: v.object({ isStopping: v.boolean(), quarantined: ids, lagging: ids, unlinked: ids }),
-  timeoutMs: 1_000,
+  timeoutMs: CATCH_UP_MS + 1_000,
 })
 
 /** Asks every node whether it can be counted on right now. Heartbeats are too old for that. */
@@ -29,10 +33,10 @@ export class RollCall {
 
   constructor(deps: RollCallDeps) {
     this.#deps = deps
-    deps.calls.handle(ROLL_CALL, () => ({
+    deps.calls.handle(ROLL_CALL, async () => ({
+      lagging: await this.#lagging(),
       isStopping: this.isStopping,
       quarantined: Array.from(deps.replicas.registry.quarantined.values(), ({ state }) => state.replicaId),
-      lagging: this.#lagging(),
       unlinked: this.#unlinked(),
     }))
   }
@@ -55,21 +59,23 @@ export class RollCall {
     return members.nodeIds().filter((node) => node !== calls.self && (!links.isUp(node) || links.isRelayed(node)))
   }
 
-  /** Adds up each node's backlog, because many short logs take as long to copy as one long log. */
-  #lagging(): ReplicaId[] {
-    const backlogs = new Map<NodeId, { entries: number; readonly replicas: ReplicaId[] }>()
-    for (const { core, descriptor } of this.#deps.replicas.replicas()) {
-      if (core.role !== 'leader') continue
-      for (const { nodeId, replicaId, type } of descriptor.replicas) {
-        if (type === 'learner' || nodeId === this.#deps.calls.self) continue
-        const entries = core.commitIndex - (core.progressOf(replicaId)?.matchIndex ?? 0)
-        if (entries <= 0) continue
-        const backlog = backlogs.get(nodeId) ?? { entries: 0, replicas: [] }
-        backlog.entries += entries
-        backlog.replicas.push(replicaId)
-        backlogs.set(nodeId, backlog)
-      }
+  /**
+   * The voters that do not reach the present commit index in time. Waiting measures what a count of
+   * entries or bytes cannot: the speed of the link and the disk, which all ranges of a node share.
+   */
+  async #lagging(): Promise<ReplicaId[]> {
+    const { calls, clock, links, replicas } = this.#deps
+    let backlogs = [...replicas.replicas()].flatMap(({ core, descriptor }) =>
+      descriptor.replicas
+        .filter(({ nodeId, type }) => core.role === 'leader' && type !== 'learner' && nodeId !== calls.self)
+        .map(({ nodeId, replicaId }) => ({ core, nodeId, replicaId, index: core.commitIndex })),
+    )
+    const deadlineMs = clock.now() + CATCH_UP_MS
+    for (;;) {
+      backlogs = backlogs.filter(({ core, replicaId, index }) => (core.progressOf(replicaId)?.matchIndex ?? 0) < index)
+      const mayCatchUp = clock.now() < deadlineMs && backlogs.some(({ nodeId }) => links.isUp(nodeId))
+      if (!mayCatchUp) return backlogs.map(({ replicaId }) => replicaId)
+      await sleep(clock, POLL_MS)
     }
-    return [...backlogs.values()].flatMap(({ entries, replicas }) => (entries > LAG_ENTRIES_MAX ? replicas : []))
   }
 }

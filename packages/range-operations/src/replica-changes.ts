@@ -27,8 +27,6 @@ const REMOVE = defineStep({ name: 'remove-replica', request: removal, outcomes, 
 const REPLACE = defineStep({ name: 'replace', request: replacement, outcomes, rangeOf })
 const TRANSFER = defineStep({ name: 'transfer', request: rangeAndNode, outcomes, rangeOf })
 
-/** A learner within this distance of the leader may be promoted. */
-const LAG_ENTRIES_MAX = 1_024
 const SUPERSEDED: ChangeStep = { kind: 'superseded' }
 
 /**
@@ -173,10 +171,8 @@ function isActiveOnTarget(leader: Replica, { replicaId, nodeId }: ReplacementGoa
   return isThere && (replicaId === leader.replicaId || leader.core.progressOf(replicaId)?.recentlyActive === true)
 }
 
-function isCaughtUp({ core, replicaId }: Replica, peer: ReplicaId): boolean {
-  if (peer === replicaId) return true
-  const progress = core.progressOf(peer)
-  return progress?.state === 'replicate' && core.lastIndex - progress.matchIndex <= LAG_ENTRIES_MAX
+function isCaughtUp(leader: Replica, peer: ReplicaId): boolean {
+  return (peer === leader.replicaId || leader.core.progressOf(peer)?.state === 'replicate') && leader.isCaughtUp(peer)
 }
 
 function superseded(rangeId: RangeId, replicaId: ReplicaId): CordilleraError {

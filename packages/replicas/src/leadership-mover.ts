@@ -41,7 +41,7 @@ export class LeadershipMover {
    * so callers repeat the call for as long as they want the move.
    *
    * - `moving`: a transfer is running. If it has a stronger reason, it keeps its own target.
-   * - `paused`: the last attempt failed, and it is too early for the next.
+   * - `paused`: the last attempt failed, and it is too early for the next. Or `target` is behind.
    * - `impossible`: the replica does not lead, or no peer can take over.
    */
   move(replica: Replica, reason: MoveReason, target?: NodeId): 'moving' | 'paused' | 'impossible' {
@@ -61,6 +61,8 @@ export class LeadershipMover {
     // calls this at every tick and failed read, so it must not follow each change in the ranking.
     if (running?.reason === reason && (running.to === to || reason === 'unhealthy')) return 'moving'
 
+    // The transfer would block writes for an election timeout, and then fail.
+    if (target !== undefined && replica.isOverdue(to)) return 'paused'
     const nowMs = this.#shared.clock.now()
     // A draining node has no time to pause.
     if (hasFailed && reason !== 'draining' && (target === undefined || to === last.to)) {
@@ -106,7 +108,8 @@ export class LeadershipMover {
   }
 
   /** Returns the best connected voter, or 0. `failed` is the target of the last failed attempt. */
-  #successor({ core, descriptor }: Replica, reason: MoveReason, failed: ReplicaId): ReplicaId {
+  #successor(replica: Replica, reason: MoveReason, failed: ReplicaId): ReplicaId {
+    const { core, descriptor } = replica
     const candidates = descriptor.replicas.flatMap(({ replicaId, nodeId, type }) => {
       if (nodeId === this.#shared.nodeId || type === 'learner' || !this.#shared.links.isUp(nodeId)) return []
       const isHealthy = this.#shared.stores.isHealthy(nodeId)
@@ -117,6 +120,7 @@ export class LeadershipMover {
         !this.drainingNodes.has(nodeId),
         isHealthy,
         progress?.recentlyActive === true,
+        !replica.isOverdue(replicaId),
         replicaId !== failed,
         replicaId === core.transferee,
       ]

@@ -35,6 +35,7 @@ export class AwakeGroups {
         core.wake()
       }
       if (mayCampaign || core.role === 'leader') core.tick()
+      replica.ageCommits()
       replica.idleTicks = replica.requestsSinceTick === 0 && replica.isIdle ? replica.idleTicks + 1 : 0
       replica.requestsSinceTick = 0
       if (replica.idleTicks >= limits.idleTicksBeforeQuiesce) this.#tryQuiesce(replica)

@@ -70,6 +70,8 @@ export interface RequestSampler {
 
 /** Maximum number of split-off ranges in a refusal. */
 const SPLIT_OFF_MAX = 8
+/** A peer that lacks more entries than this is behind, however recent they are. */
+const LAG_ENTRIES_MAX = 1_024
 const NONE: readonly never[] = []
 /** More than the replicas that join or leave a range at one time. */
 const UNLISTED_PEERS_MAX = 16
@@ -102,6 +104,10 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
   #splitOff: readonly ReplicaState[] = NONE
   /** The nodes of peers that have sent messages but are not in the descriptor. */
   #unlistedPeers: Map<ReplicaId, NodeId> | undefined
+  /** The commit index at the start of this election timeout, and of the one before. */
+  #recentCommit: LogIndex
+  #overdueCommit: LogIndex
+  #ticksSinceRecentCommit = 0
   requestsSinceTick = 0
   idleTicks = 0
   /** True while the replica is queued in the ready loop. */
@@ -111,6 +117,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
 
   constructor(state: ReplicaState, log: GroupLog, shared: StoreContext, host: ReplicaHost) {
     this.core = openRaftGroup(state, log, shared)
+    this.#recentCommit = this.#overdueCommit = this.core.commitIndex
     this.log = log
     this.state = state
     this.shared = shared
@@ -122,6 +129,30 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
 
   get descriptor(): Descriptor {
     return this.state.descriptor
+  }
+
+  /** Runs at every tick of a group that is awake. A group quiesces only if no peer is behind. */
+  ageCommits(): void {
+    if (++this.#ticksSinceRecentCommit < this.shared.limits.electionTimeoutTicks) return
+    this.#ticksSinceRecentCommit = 0
+    this.#overdueCommit = this.#recentCommit
+    this.#recentCommit = this.core.commitIndex
+  }
+
+  /**
+   * True unless the peer is known to have what was committed one to two election timeouts ago
+   * (thesis 4.2.1). A count of entries says too little: a few large ones can take minutes to copy.
+   */
+  isOverdue(peer: ReplicaId): boolean {
+    return peer !== this.replicaId && (this.core.progressOf(peer)?.matchIndex ?? 0) < this.#overdueCommit
+  }
+
+  /** Whether the peer could vote or lead without making writes wait. Only a leader knows. */
+  isCaughtUp(peer: ReplicaId): boolean {
+    if (peer === this.replicaId) return true
+    const progress = this.core.progressOf(peer)
+    if (progress === undefined || progress.state === 'snapshot') return false
+    return this.core.lastIndex - progress.matchIndex <= LAG_ENTRIES_MAX && !this.isOverdue(peer)
   }
 
   get replicaId(): ReplicaId {

@@ -45,7 +45,6 @@ const CHANGE_LOAD_MIN = 5
 const CHANGE_BYTES_MIN = 256 << 10
 /** How often an idle range is measured. Only compactions change its size. */
 const MEASURE_MS = 600_000
-export const LAG_ENTRIES_MAX = 1_024
 
 interface Measured {
   readonly version: number
@@ -200,18 +199,9 @@ export class Heartbeats {
       writesPerSec: steady?.writesPerSec ?? 0,
       loadMaxPerSec: load.maxOf(descriptor.rangeId),
       unchangedMs: Math.max(0, clock.now() - versionSinceMs),
-      behind: this.#behind(replica),
+      behind: descriptor.replicas.flatMap(({ replicaId, nodeId }) => (replica.isCaughtUp(replicaId) ? [] : nodeId)),
       ...(loadSplit && { loadSplit }),
     }
-  }
-
-  #behind({ core, descriptor, replicaId }: Replica): NodeId[] {
-    return descriptor.replicas.flatMap((place) => {
-      if (place.replicaId === replicaId) return []
-      const progress = core.progressOf(place.replicaId)
-      if (progress === undefined || progress.state === 'snapshot') return [place.nodeId]
-      return core.lastIndex - progress.matchIndex > LAG_ENTRIES_MAX ? [place.nodeId] : []
-    })
   }
 }
 

@@ -1,0 +1,97 @@
+import { Buffer } from 'node:buffer'
+import { afterEach, expect, test } from 'vitest'
+import { SimulatedCluster } from '../environment/simulated-cluster.js'
+import type { SimulatedNode } from '../environment/simulated-node.js'
+import { turnsOfNode } from '../testing/turns-of-node.js'
+
+/** A node lacks few entries, but they are large and its link is slow. */
+const VALUES = 100
+const VALUE_BYTES = 100_000
+const BYTES_PER_MS = 1_250
+
+let cluster: SimulatedCluster
+afterEach(() => expect([...cluster.failures, ...cluster.checker.violations]).toEqual([]))
+
+const until = async (condition: () => boolean) => expect(await cluster.clock.runUntil(condition, 60_000)).toBe(true)
+const replicaOf = ({ replicas }: SimulatedNode) => replicas.find(({ descriptor }) => descriptor.rangeId !== 1)
+
+async function start(nodes: number) {
+  cluster = new SimulatedCluster({
+    seed: 3,
+    runTurns: turnsOfNode,
+    nodes,
+    ranges: 1,
+    segmentBytes: 1 << 20,
+    limits: { stateFlushBytes: 1 << 20 },
+  })
+  cluster.startAll()
+  await until(() => cluster.isReady())
+  await cluster.settle(cluster.nodes()[0]!.placement.setSettings({ placementEnabled: false }), 10_000)
+  await cluster.clock.run(3_000)
+  const leader = cluster.machines.find((machine) => replicaOf(machine)?.core.role === 'leader')!
+  return { leader, others: cluster.machines.filter((machine) => machine !== leader) }
+}
+
+async function put({ node, clock }: SimulatedNode, key: string, bytes: number): Promise<void> {
+  const done = new Promise((resolve) =>
+    node!.router.put(`default\x00${key}`, Buffer.alloc(bytes), clock.now() + 20_000, resolve),
+  )
+  expect(await cluster.settle(done, 30_000)).toBeUndefined()
+}
+
+async function fill(leader: SimulatedNode): Promise<void> {
+  for (let i = 0; i < VALUES; i++) await put(leader, `${i}`, VALUE_BYTES)
+  await cluster.clock.run(2_000)
+}
+
+async function withLaggard() {
+  const { leader, others } = await start(3)
+  const [laggard, other] = others as [SimulatedNode, SimulatedNode]
+  laggard.crash('killed')
+  await fill(leader)
+  cluster.network.narrowHost(laggard.address, BYTES_PER_MS)
+  laggard.start()
+  await until(() => laggard.node?.isReady() === true)
+  const lacking = () => replicaOf(leader)!.core.lastIndex - replicaOf(laggard)!.core.lastIndex
+  expect(lacking()).toBeGreaterThan(VALUES / 2)
+  return { leader, laggard, other, lacking }
+}
+
+test('a node may not stop while another lacks a few large entries', async () => {
+  const { other, lacking } = await withLaggard()
+  const obstacle = () => cluster.settle(other.node!.placement.stopObstacle(), 30_000)
+  expect(await obstacle()).toContain('still catching up')
+  const deadlineMs = cluster.clock.now() + 60_000
+  while ((await obstacle()) !== undefined) {
+    expect(cluster.clock.now()).toBeLessThan(deadlineMs)
+    await cluster.clock.run(200)
+  }
+  expect(lacking()).toBe(0)
+})
+
+test('a transfer to a node that lacks large entries waits, and blocks no writes meanwhile', async () => {
+  const { leader, laggard, lacking } = await withLaggard()
+  const { core, descriptor } = replicaOf(leader)!
+  const { replicaChanges } = leader.node!.operations
+  const transferred = replicaChanges.transfer(descriptor.rangeId, laggard.node!.identity.nodeId, 60_000)
+  await until(() => core.transferee !== 0)
+  expect(lacking()).toBe(0)
+  await cluster.settle(transferred, 60_000)
+})
+
+test('a learner that lacks large entries is not promoted', async () => {
+  const { leader, others } = await start(4)
+  const learner = others.find((machine) => replicaOf(machine) === undefined)!
+  const { nodeId } = learner.node!.identity
+  const replica = replicaOf(leader)!
+  const typeThere = () => replica.descriptor.replicas.find((place) => place.nodeId === nodeId)?.type
+  const replicaId = 1_000
+  replica.proposeChanges([{ kind: 'add-learner', replicaId, nodeId }])
+  await until(() => replica.core.progressOf(replicaId)?.state === 'replicate')
+  cluster.network.narrowHost(learner.address, BYTES_PER_MS)
+  await fill(leader)
+  const added = leader.node!.operations.replicaChanges.add(replica.descriptor.rangeId, nodeId, 60_000)
+  await until(() => typeThere() === 'voter')
+  expect(replicaOf(learner)!.core.lastIndex).toBeGreaterThan(VALUES)
+  await cluster.settle(added, 60_000)
+})
