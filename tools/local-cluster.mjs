@@ -38,6 +38,7 @@ const READY_POLL_MS = 100
  * @typedef {object} NodeOptions
  * @property {string} name
  * @property {string} directory holds the node's data directory and output file
+ * @property {string} [host] an address of the machine; 127.0.0.1 by default
  * @property {number} httpPort
  * @property {number} peerPort
  * @property {readonly string[]} [flags] for `cordillera start`
@@ -53,6 +54,7 @@ export class NodeProcess {
   constructor({
     name,
     directory,
+    host = '127.0.0.1',
     httpPort,
     peerPort,
     flags = [],
@@ -67,8 +69,8 @@ export class NodeProcess {
     this.name = name
     this.dataPath = join(directory, name)
     this.logPath = join(directory, `${name}.log`)
-    this.httpAddress = `127.0.0.1:${httpPort}`
-    this.peerAddress = `127.0.0.1:${peerPort}`
+    this.httpAddress = `${host}:${httpPort}`
+    this.peerAddress = `${host}:${peerPort}`
     this.url = `${certs === undefined ? 'http' : 'https'}://${this.httpAddress}`
     this.flags = flags
     this.runtimeFlags = runtimeFlags

@@ -30,9 +30,9 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-node@v4
         with: { node-version: 20, cache: npm }
-      - run: sudo apt-get update && sudo apt-get install --yes etcd-server golang-go golang-etcd-server-dev prometheus strace
+      - run: sudo apt-get update && sudo apt-get install --yes etcd-server golang-go golang-etcd-server-dev nftables prometheus strace
       - run: npm ci
-      # Mounts and control groups need root.
+      # Mounts, namespaces and control groups need root.
       - run: sudo env "PATH=$PATH" npm run nightly -- "$PART"
         env:
           PART: ${{ matrix.part }}

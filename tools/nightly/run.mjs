@@ -15,6 +15,7 @@ const PARTS = {
   'raft-schedules': 'CORDILLERA_RUNS=10000 npm run unit -- packages/raft-core/src/cluster',
   processes: 'npm run process:nightly',
   disk: 'node tools/nightly/disk.mjs',
+  network: 'node tools/nightly/network.mjs',
   memory: 'node tools/nightly/memory.mjs',
   'hostile-clients': 'node tools/nightly/hostile-clients.mjs',
   'bug-bank': 'npm run bug-bank',
