@@ -3,6 +3,7 @@ import {
   CordilleraError,
   type Diagnosis,
   everyTick,
+  type Incarnation,
   InvariantViolation,
   type NodeId,
   OwnProtocol,
@@ -359,6 +360,8 @@ export class CordilleraNode {
       log,
       fsyncs,
       damage,
+      transport,
+      loop: this.#utilization,
       oracle: this.#oracle,
       timestamps: this.#timestamps,
       heartbeats: this.#heartbeats,
@@ -549,7 +552,7 @@ export class CordilleraNode {
       onRangeRequest: (_from, request, reply) => replicas.executeForeign(request, reply),
       onSnapshot: (from, message) => replicas.dispatcher.onSnapshot(from, message),
       onAsk: calls.onAsk,
-      onLinkUp: (node) => this.#onLinkUp(node),
+      onLinkUp: (node, incarnation) => this.#onLinkUp(node, incarnation),
       onLinkDown: (node) => this.#onLinkDown(node),
       onNodeGone: (node) => replicas.dispatcher.onNodeGone(node),
       onOutdated: (by, detail) => this.fail(outdated(by, detail)),
@@ -597,9 +600,10 @@ export class CordilleraNode {
     this.#storeGossip.broadcast()
   }
 
-  #onLinkUp(node: NodeId): void {
+  #onLinkUp(node: NodeId, incarnation: Incarnation): void {
     // Recoveries must be the first thing that the peer hears.
     this.operations.recoveryMonitor.onLinkUp(node)
+    this.health.vitals.linkMonitor.onLinkUp(node, incarnation)
     this.#replicas.dispatcher.onLinkUp(node)
     this.#members.onLinkUp(node)
     this.access.onLinkUp()

@@ -6,7 +6,7 @@ import type { Replica } from './replica.js'
 /**
  * Why a leadership should move, strongest reason first.
  *
- * - `unhealthy`: the disk is slow or full, or the replica cannot read its data.
+ * - `unhealthy`: the disk is slow or full, the links flap, or the replica cannot read its data.
  * - `draining`: the node is shutting down.
  * - `leaving`: the replica is about to be removed from its range.
  * - `operator`: an operator names the next leader.

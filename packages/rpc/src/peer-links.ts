@@ -18,6 +18,7 @@ import type { ClientBudget } from './client-budget.js'
 import { type ClientHandlers, clientLinkDeps } from './client-handlers.js'
 import { METHOD_BYTES_MAX } from './codec/ask-codec.js'
 import { decodeBody } from './codec/call-body.js'
+import type { LinkSample } from './link-sampler.js'
 import type { PeerHandlers } from './peer-handlers.js'
 import { type Boot, PeerHistory } from './peer-history.js'
 import { PeerLink, type PeerLinkDeps, type PeerLinkLimits } from './peer-link.js'
@@ -56,6 +57,8 @@ const FLUSH_TURNS = 3
 const FLUSH_MS = 3
 /** A silent node that is back within this time, and has not restarted, was only slow. */
 const RETURN_MS = 5_000
+/** This many stuck links in a row point to a path that drops large packets. */
+export const STUCK_LINKS_MIN = 2
 
 /**
  * Adds batching, request matching and failure detection to a {@link Transport}.
@@ -71,6 +74,7 @@ export class PeerLinks {
   readonly #links = new Map<NodeId, PeerLink>()
   /** The latest link to each node that went down because of silence. */
   readonly #silences = new Map<NodeId, { readonly incarnation: Incarnation; readonly atMs: number }>()
+  readonly #stuckLinks = new Map<NodeId, number>()
   #dirty: PeerLink[] = []
   #ticks: Timer | undefined
   #retrying: Timer | undefined
@@ -188,6 +192,17 @@ export class PeerLinks {
     return this.#links.get(node)?.meter.roundTripMs ?? 0
   }
 
+  /** Undefined unless the link is up. */
+  takeSample(node: NodeId): LinkSample | undefined {
+    const link = this.#links.get(node)
+    return link?.isUp ? link.meter.sampler.take() : undefined
+  }
+
+  /** How many links to the node in a row have ended without delivering any of their large frames. */
+  stuckLinks(node: NodeId): number {
+    return this.#stuckLinks.get(node) ?? 0
+  }
+
   /** True while the link to the peer goes through another node. */
   isRelayed(node: NodeId): boolean {
     return this.#connections.isRelayed(node)
@@ -252,8 +267,9 @@ export class PeerLinks {
       this.#connections.disconnect(peer, 'this node is not serving clients')
       return
     }
-    const link = new PeerLink(deps, peer, incarnation, (frame) => {
+    const link: PeerLink = new PeerLink(deps, peer, incarnation, (frame) => {
       if (!this.#connections.send(peer, frame)) return false
+      link.meter.sampler.onSent(frame.length)
       this.#traffic.framesSent++
       this.#traffic.bytesSent += frame.length
       return true
@@ -289,6 +305,7 @@ export class PeerLinks {
   #onFrame(from: NodeId, frame: Uint8Array): void {
     const link = this.#links.get(from)
     if (link === undefined) return
+    link.meter.sampler.onReceived(frame.length)
     this.#traffic.framesReceived++
     this.#traffic.bytesReceived += frame.length
     link.onFrame(frame)
@@ -307,11 +324,21 @@ export class PeerLinks {
     this.#deps.logger.info('link-down', { node: link.node, incarnation: link.incarnation, reason })
     this.#forget(link)
     if (!wasUp || this.#isClosed || isClientId(link.node)) return
+    this.#countIfStuck(link)
     try {
       this.#deps.handlers.onLinkDown(link.node)
     } catch (error) {
       this.#deps.handlers.onFatal(error)
     }
+  }
+
+  /** A path with a wrong MTU lets every new connection come up, and then stalls it. */
+  #countIfStuck({ node, meter }: PeerLink): void {
+    const { largeFrames } = meter.sampler
+    if (largeFrames === 'delivered') this.#stuckLinks.delete(node)
+    if (largeFrames !== 'sent') return
+    this.#stuckLinks.set(node, this.stuckLinks(node) + 1)
+    if (this.stuckLinks(node) >= STUCK_LINKS_MIN) this.#connections.avoidDirect(node)
   }
 
   /** Removes the link first, so that the callbacks of failed calls cannot use it again. */

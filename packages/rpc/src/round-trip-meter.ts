@@ -1,3 +1,5 @@
+import { LinkSampler } from './link-sampler.js'
+
 /** Pings whose pongs can still be timed. At the shortest interval, they cover over a second. */
 const PINGS_KEPT = 8
 const WINDOW_MS = 30_000
@@ -7,6 +9,7 @@ const WINDOW_MS = 30_000
  * last 30 to 60 seconds. A mean would count the queues of busy processes as distance.
  */
 export class RoundTripMeter {
+  readonly sampler = new LinkSampler()
   readonly #sentAtMs = new Array<number>(PINGS_KEPT).fill(0)
   #newestPing = 0
   #windowEndMs = 0
@@ -20,13 +23,16 @@ export class RoundTripMeter {
   }
 
   onPing(sequence: number, nowMs: number): void {
+    this.sampler.onPing(sequence)
     this.#newestPing = sequence
     this.#sentAtMs[sequence % PINGS_KEPT] = nowMs
   }
 
   /** The peer kept the pong for `heldMs`, while it waited for a frame. */
   onPong(sequence: number, heldMs: number, nowMs: number): void {
-    if (sequence <= this.#newestPing - PINGS_KEPT) return
+    const isTimed = sequence > this.#newestPing - PINGS_KEPT
+    this.sampler.onPong(sequence, isTimed ? nowMs - this.#sentAtMs[sequence % PINGS_KEPT]! - heldMs : undefined)
+    if (!isTimed) return
     if (nowMs >= this.#windowEndMs) {
       this.#windowEndMs = nowMs + WINDOW_MS
       this.#earlierLeastMs = this.#leastMs

@@ -32,7 +32,7 @@ export function stopObstacle(picture: ClusterPicture, nodeId: NodeId, absences?:
     const node = nodes.get(id)
     if (node?.contact.kind !== 'up' || absences?.silent.includes(id)) return `node ${id} is down`
     if (absences?.stopping.includes(id)) return `node ${id} is stopping`
-    if (node.isUnhealthy) return `node ${id} has a slow or full disk`
+    if (node.isUnhealthy) return `node ${id} has a slow or full disk, or keeps losing its links`
     if (quarantined.has(replicaId)) return `the replica on node ${id} is quarantined`
     return behind?.includes(id) || lagging.has(replicaId) ? `node ${id} is still catching up` : undefined
   }

@@ -7,6 +7,7 @@ import type { Facts } from './facts.js'
 import { checkMajorities } from './majority-check.js'
 import { checkMemory } from './memory-checks.js'
 import { mergeSiblings } from './merge-siblings.js'
+import { checkLookUps, checkNetwork } from './network-checks.js'
 import { checkClocks, checkLinks, checkLoad, checkSilentNodes, checkSnapshots } from './node-checks.js'
 import { checkDamageHistory, checkPlacement, checkQuarantines, checkReplication } from './replica-checks.js'
 import { checkCertificates, checkInsecure } from './security-checks.js'
@@ -23,6 +24,8 @@ export const CHECKS: readonly ((facts: Facts) => Iterable<Finding>)[] = [
   checkPlacement,
   checkSilentNodes,
   checkLinks,
+  checkNetwork,
+  checkLookUps,
   checkLoad,
   checkMemory,
   checkClocks,

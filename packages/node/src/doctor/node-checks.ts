@@ -1,10 +1,11 @@
 import { type Finding, finding, isClientId, type NodeId, roughDuration } from '@cordillera/base'
 import { CLOCK_OFF_MS } from '../vitals/clock-monitor.js'
+import { OVERLOADED_MS } from '../vitals/node-vitals.js'
 import type { Facts } from './facts.js'
+import { hasBadLink } from './network-checks.js'
 
 /** Nodes that have just started connect to each other within this time. */
 const UNLINKED_MS = 5_000
-const OVERLOADED_MS = 200
 const JUMP_SHOWN_MS = 15 * 60_000
 const SNAPSHOT_HELD_MS = 3_600_000
 
@@ -30,11 +31,26 @@ export function* checkSilentNodes(facts: Facts): Iterable<Finding> {
         since: facts.timeAgo(facts.downForMs(nodeId)),
       })
     } else if (facts.view.reports.get(facts.self)!.vitals.hears.includes(nodeId)) {
-      yield overloaded(nodeId, 'It answers pings, but did not send its report in time.')
+      if (!hasBadLink(facts, nodeId)) yield unanswered(facts, nodeId)
     } else {
       yield linkDown(facts, facts.self, nodeId, null)
     }
   }
+}
+
+/** An overloaded node tells its peers so, in a message that is small enough for any link. */
+function unanswered(facts: Facts, nodeId: NodeId): Finding {
+  const cause = 'It answers pings, but did not send its report in time.'
+  const links = facts.reports.flatMap(({ vitals }) => vitals.links.filter((link) => link.nodeId === nodeId))
+  if (links.some(({ isPeerOverloaded }) => isPeerOverloaded)) return overloaded(nodeId, cause)
+  return finding({
+    code: 'LINK_UNSTABLE',
+    severity: 'warning',
+    title: `Links to node ${nodeId} do not deliver its report`,
+    cause: `${cause} It has not said that it is overloaded.`,
+    next: `run doctor again in a few seconds. If this stays, check the path to ${facts.nameOf(nodeId)} for packet loss and a wrong MTU`,
+    nodes: [nodeId],
+  })
 }
 
 /** A machine that has lost its disk joins again at the same address, with a new id. */

@@ -15,6 +15,11 @@ export class LoopLateness {
     this.#worst[this.#second] = 0
   }
 
+  /** The worst delay since the last call of {@link onSecond}. */
+  get latestMs(): number {
+    return this.#worst[this.#second]!
+  }
+
   /** Timers were at least this late in half of the last ten seconds. */
   get typicalMs(): number {
     return this.#worst.slice().sort()[SECONDS / 2]!

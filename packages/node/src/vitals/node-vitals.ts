@@ -1,10 +1,11 @@
 import { everyTick, type NodeId, type Timer } from '@cordillera/base'
 import type { Replicas } from '@cordillera/replicas'
-import type { PeerLinks } from '@cordillera/rpc'
+import type { PeerLinks, Transport } from '@cordillera/rpc'
 import type { RaftLog } from '@cordillera/storage'
 import type { LatencyWindow } from '../status/latency-window.js'
 import { ClockMonitor, type ClockMonitorDeps } from './clock-monitor.js'
 import type { DamageHistory } from './damage-history.js'
+import { LinkMonitor, type LinkMonitorDeps, type OwnLoad } from './link-monitor.js'
 import { LoopLateness } from './loop-lateness.js'
 import { SpaceTrend } from './space-trend.js'
 import {
@@ -22,14 +23,21 @@ const UNSTABLE_ELECTIONS = 4
 const TICK_MS = 100
 /** Half an election timeout. */
 const PAUSE_MS = 500
+/** A pause may be the cause of a link that breaks or returns within this time. */
+const AFTER_PAUSE_MS = 5_000
+export const OVERLOADED_MS = 200
+const BUSY_LATE_MS = 30
+const BUSY_UTILIZATION = 0.8
 
-export interface NodeVitalsDeps extends ClockMonitorDeps {
-  readonly links: Pick<PeerLinks, 'isUp' | 'isRelayed'>
+export interface NodeVitalsDeps extends ClockMonitorDeps, LinkMonitorDeps {
+  readonly links: LinkMonitorDeps['links'] & Pick<PeerLinks, 'isUp'>
+  readonly transport: Pick<Transport, 'slowLookUp'>
+  readonly loop: { readonly utilization: number }
   readonly replicas: Pick<Replicas, 'elections' | 'stores'>
   readonly log: Pick<RaftLog, 'stats'>
   readonly fsyncs: LatencyWindow
   readonly damage: Pick<DamageHistory, 'recent'>
-  readonly members: { readonly failedSearch: string | undefined }
+  readonly members: LinkMonitorDeps['members'] & { readonly failedSearch: string | undefined }
   readonly lastFailure: LastFailure | undefined
   readonly memory: (() => MemoryReport) | undefined
   readonly security: (() => SecurityReport) | undefined
@@ -39,6 +47,7 @@ export interface NodeVitalsDeps extends ClockMonitorDeps {
 export class NodeVitals {
   /** From the placement driver's last heartbeat reply. These nodes may be switched off. */
   decommissioned: readonly NodeId[] = []
+  readonly linkMonitor: LinkMonitor
   readonly #deps: NodeVitalsDeps
   readonly #clocks: ClockMonitor
   readonly #lateness = new LoopLateness()
@@ -54,6 +63,7 @@ export class NodeVitals {
   constructor(deps: NodeVitalsDeps) {
     this.#deps = deps
     this.#clocks = new ClockMonitor(deps)
+    this.linkMonitor = new LinkMonitor(deps, () => this.#load())
     this.#startedAtMs = deps.clock.now()
   }
 
@@ -69,14 +79,16 @@ export class NodeVitals {
     const { stores } = this.#deps.replicas
     const nowMs = this.#deps.clock.now()
     this.#clocks.onSecond()
+    this.linkMonitor.onSecond()
     this.#lateness.onSecond()
     this.#space.add(nowMs, stores.freeBytes)
     this.#unlinkedSinceMs = new Map(this.#unlinked().map((node) => [node, this.#unlinkedSinceMs.get(node) ?? nowMs]))
-    this.#diskUnhealthySinceMs = stores.isUnhealthy ? (this.#diskUnhealthySinceMs ?? nowMs) : undefined
+    this.#diskUnhealthySinceMs = stores.isDiskUnhealthy ? (this.#diskUnhealthySinceMs ?? nowMs) : undefined
     if (stores.report.condition !== 'healthy') this.#diskSlowAtMs = nowMs
   }
 
   onLinkDown(node: NodeId, isAnnounced: boolean): void {
+    this.linkMonitor.onLinkDown(node)
     if (!isAnnounced) this.#suddenlyLostAtMs.set(node, this.#deps.clock.now())
     this.#lostAtMs.set(node, this.#deps.clock.now())
   }
@@ -136,6 +148,9 @@ export class NodeVitals {
       unlinked: this.#unlinked().map((nodeId) => ({ nodeId, forMs: ageOf(this.#unlinkedSinceMs.get(nodeId)) ?? 0 })),
       linkLosses: Array.from(this.#lostAtMs, ([nodeId, atMs]) => ({ nodeId, agoMs: nowMs - atMs })),
       suddenLosses: Array.from(this.#suddenlyLostAtMs, ([nodeId, atMs]) => ({ nodeId, agoMs: nowMs - atMs })),
+      links: this.linkMonitor.report(),
+      busySeconds: this.linkMonitor.busySeconds,
+      slowLookUp: this.#deps.transport.slowLookUp ?? null,
       clockOffsetMs: this.clockOffsetMs,
       clockJump: jump ? { byMs: jump.byMs, agoMs: nowMs - jump.atMs } : null,
       loopLateMs: this.loopLateMs,
@@ -154,6 +169,15 @@ export class NodeVitals {
         firstAgoMs: nowMs - times[0]!,
       })),
       leadershipsWon: elections.won.map(({ rangeId, kind, atMs }) => ({ rangeId, kind, agoMs: nowMs - atMs })),
+    }
+  }
+
+  #load(): OwnLoad {
+    const { clock, loop } = this.#deps
+    const hasPaused = this.#pause !== undefined && clock.now() - this.#pause.atMs < AFTER_PAUSE_MS
+    return {
+      isBusy: this.#lateness.latestMs >= BUSY_LATE_MS || loop.utilization >= BUSY_UTILIZATION,
+      isOverloaded: hasPaused || this.loopLateMs >= OVERLOADED_MS,
     }
   }
 

@@ -42,6 +42,19 @@ const certificate = v.object({
 export type SecurityReport = Infer<typeof security>
 const security = v.object({ isInsecure: v.boolean(), certificate: v.nullable(certificate) })
 
+/** Recent trouble on the link to a peer. `LinkMonitor` explains the measures. */
+export type LinkReport = Infer<typeof link>
+const link = v.object({
+  nodeId,
+  breaks: amount,
+  /** How many of the last breaks came before any large frame had arrived. */
+  stuck: amount,
+  delayedSeconds: amount,
+  fullSeconds: amount,
+  fullBytesPerSec: amount,
+  isPeerOverloaded: v.boolean(),
+})
+
 /**
  * A node's measurements of itself. Times are ages, because the clocks of nodes may differ. Give a
  * new member a default, so that the reports of older releases stay valid.
@@ -65,6 +78,13 @@ export const vitalsReportSchema = v.object({
   linkLosses: v.array(v.object({ nodeId, agoMs: amount })),
   /** Like `linkLosses`, but leaves out clean stops. */
   suddenLosses: v.optional(v.array(v.object({ nodeId, agoMs: amount })), []),
+  links: v.optional(v.array(link), []),
+  /** In how many of the seconds that `links` covers the node's CPU may have caused delays. */
+  busySeconds: v.optional(amount, 0),
+  slowLookUp: v.optional(
+    v.nullable(v.object({ host: v.string(), tookMs: amount, error: v.nullable(v.string()), agoMs: amount })),
+    null,
+  ),
   clockOffsetMs: v.number(),
   clockJump: v.nullable(v.object({ byMs: v.number(), agoMs: amount })),
   loopLateMs: amount,

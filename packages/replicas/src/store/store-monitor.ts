@@ -10,9 +10,15 @@ import { type SpaceLevel, type SpaceNeeds, StoreSpace } from './store-space.js'
 export interface StoreLimits extends StoreHealthLimits {
   /** Puts are refused below this much free space, or earlier. See `SpaceLevel`. */
   readonly diskReserveBytes: number
+  /** How long a node stays unhealthy after it has kept losing its links. */
+  readonly flappingHoldMs: number
 }
 
-export const defaultStoreLimits: StoreLimits = { ...defaultStoreHealthLimits, diskReserveBytes: 256 << 20 }
+export const defaultStoreLimits: StoreLimits = {
+  ...defaultStoreHealthLimits,
+  diskReserveBytes: 256 << 20,
+  flappingHoldMs: 60_000,
+}
 
 /** The state of a disk, as gossiped between nodes. */
 export interface StoreReport {
@@ -39,8 +45,8 @@ const PROBE_MS = 1_000
 /**
  * Tracks the local disk, and the other nodes' disks as they report them (decision 0003).
  *
- * A store is healthy if its disk is fast and has ample space. An unhealthy store avoids leading,
- * except in ranges that have no healthy quorum without it.
+ * A store is healthy if its disk is fast and has ample space, and its node keeps its links. An
+ * unhealthy store avoids leading, except in ranges that have no healthy quorum without it.
  */
 export class StoreMonitor {
   readonly #deps: StoreMonitorDeps
@@ -49,6 +55,8 @@ export class StoreMonitor {
   #report = HEALTHY
   /** Unhealthy peers only. */
   readonly #peers = new Map<NodeId, StoreReport>()
+  #flapping: readonly NodeId[] = []
+  #isFlapping = false
   #isAnyShort = false
   #syncedAtMs: number
   /** Asks for the ballast to be removed, so that deletes can be flushed and compacted. */
@@ -75,7 +83,15 @@ export class StoreMonitor {
   }
 
   get isUnhealthy(): boolean {
+    return this.isDiskUnhealthy || this.#isFlapping
+  }
+
+  get isDiskUnhealthy(): boolean {
     return this.#report !== HEALTHY
+  }
+
+  get flappingHoldMs(): number {
+    return this.#deps.limits.flappingHoldMs
   }
 
   get isShort(): boolean {
@@ -131,12 +147,18 @@ export class StoreMonitor {
     this.#refreshAnyShort()
   }
 
+  /** Replaces the list of nodes that keep losing their links. It may include this one. */
+  onFlapping(nodes: readonly NodeId[]): void {
+    this.#flapping = nodes
+    this.#isFlapping = nodes.includes(this.#deps.nodeId)
+  }
+
   forgetPeer(node: NodeId): void {
     if (this.#peers.delete(node)) this.#refreshAnyShort()
   }
 
   isHealthy(node: NodeId): boolean {
-    return node === this.#deps.nodeId ? !this.isUnhealthy : !this.#peers.has(node)
+    return node === this.#deps.nodeId ? !this.isUnhealthy : !this.#peers.has(node) && !this.#flapping.includes(node)
   }
 
   /** Whether the other connected, healthy stores form a quorum of the range. */
@@ -203,7 +225,7 @@ export class StoreMonitor {
     this.#refreshAnyShort()
     const { logger, onChanged } = this.#deps
     const fields = { ...this.#report, before, freeBytes: this.freeBytes, holdMs: this.#health.holdMs }
-    if (this.isUnhealthy) logger.warn('store-unhealthy', fields)
+    if (this.isDiskUnhealthy) logger.warn('store-unhealthy', fields)
     else logger.info('store-healthy', fields)
     onChanged(this.#report)
   }

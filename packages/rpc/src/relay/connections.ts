@@ -18,6 +18,7 @@ const OPEN_AFTER_TICKS = 5
 const OPEN_AGAIN_TICKS = 10
 const PROBE_TICKS = 3
 const SILENT_TICKS = 10
+const AVOID_TICKS = 20
 const TRIAL_TICKS_MIN = 20
 const TRIAL_TICKS_MAX = 1_200
 
@@ -49,6 +50,9 @@ class Peer {
   trialTicks = TRIAL_TICKS_MIN
   /** How long the direct connection has been in use. */
   chosenTicks = 0
+  /** While this is positive, a new direct connection is ignored unless a relay is in use. */
+  avoidTicks = 0
+  isIgnored = false
 
   constructor(node: NodeId) {
     this.node = node
@@ -118,6 +122,11 @@ export class Connections {
     }
   }
 
+  /** Gives a relay time to open, although the direct connection would come back at once. */
+  avoidDirect(node: NodeId): void {
+    if (!isClientId(this.#own.nodeId)) this.#peer(node).avoidTicks = AVOID_TICKS
+  }
+
   get relayedCount(): number {
     return [...this.#peers.values()].filter(({ used }) => isRelayed(used)).length
   }
@@ -135,6 +144,8 @@ export class Connections {
       return
     }
     const peer = this.#peer(node)
+    peer.isIgnored = peer.avoidTicks > 0 && !isRelayed(peer.used)
+    if (peer.isIgnored) return
     peer.direct = incarnation
     peer.provenTicks = peer.silentTicks = 0
     for (const report of this.#map.reportsFor(node)) this.#deps.transport.send(node, encodeMissingLinks(report))
@@ -148,6 +159,7 @@ export class Connections {
       this.#deps.handlers.onDown(node)
       return
     }
+    peer.isIgnored = false
     const wasUsed = peer.used === 'direct'
     this.#loseDirect(peer)
     if (wasUsed) this.#deps.handlers.onDown(node)
@@ -166,6 +178,7 @@ export class Connections {
   onFrame(from: NodeId, frame: Uint8Array): void {
     const peer = this.#peers.get(from)
     if (peer !== undefined) {
+      if (peer.isIgnored) return
       if (isRelayFrame(frame)) {
         this.#onControl(peer, frame)
         return
@@ -180,6 +193,8 @@ export class Connections {
   tick(): void {
     if (this.#own.nodeId === NONE || isClientId(this.#own.nodeId)) return
     for (const peer of this.#peers.values()) {
+      if (peer.avoidTicks > 0 && --peer.avoidTicks === 0 && peer.isIgnored)
+        this.#deps.transport.disconnect(peer.node, 'avoided')
       if (peer.direct === 0) continue
       if (peer.used === undefined) this.#useDirect(peer)
       else if (peer.used === 'direct') peer.chosenTicks++

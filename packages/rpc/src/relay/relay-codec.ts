@@ -1,6 +1,7 @@
 import { Buffer } from 'node:buffer'
-import { type ByteReader, ByteWriter, type Incarnation, type NodeId } from '@cordillera/base'
+import { type ByteReader, ByteWriter, type Incarnation, NO_BYTES, type NodeId } from '@cordillera/base'
 import { EMPTY_HEAD, FRAME_HEAD_BYTES, malformed, RecordKind, readId } from '../codec/record.js'
+import { MTU_BYTES } from '../link-sampler.js'
 
 /** The nodes that `node` has no direct link to. `version` counts from 1 in each incarnation. */
 export interface MissingLinks {
@@ -35,8 +36,10 @@ export function isRelayFrame(frame: Uint8Array): boolean {
   return kind !== undefined && kind >= RecordKind.probe && kind <= RecordKind.relayed
 }
 
+/** A probe is padded, so that it fails on a path that drops large packets. */
 export function encodeProbe(kind: typeof RecordKind.probe | typeof RecordKind.probeEcho): Uint8Array {
-  return new ByteWriter(16).raw(EMPTY_HEAD).u8(kind).take()
+  const padding = kind === RecordKind.probe ? new Uint8Array(MTU_BYTES) : NO_BYTES
+  return new ByteWriter(16).raw(EMPTY_HEAD).u8(kind).raw(padding).take()
 }
 
 export function encodeMissingLinks({ node, incarnation, version, missing }: MissingLinks): Uint8Array {

@@ -40,7 +40,13 @@ const smallLimits = {
   stateFlushBytes: 8 << 10,
   stateFlushMs: 3_000,
   stateFlushPatienceMs: 0,
-  store: { ...defaultStoreLimits, slowSyncMs: 100, holdMsMin: 1_000, diskReserveBytes: 64 << 10 },
+  store: {
+    ...defaultStoreLimits,
+    slowSyncMs: 100,
+    holdMsMin: 1_000,
+    flappingHoldMs: 10_000,
+    diskReserveBytes: 64 << 10,
+  },
 } as const
 
 /** Errors that a node may log after a disk fault. */

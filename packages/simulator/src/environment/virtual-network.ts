@@ -65,11 +65,12 @@ interface Link {
   readonly from: VirtualHost
   readonly to: VirtualHost
   blocked: boolean
+  dropsLarge: boolean
   extraMs: number
   bottleneck: Bottleneck | undefined
 }
 
-const HEALTHY = { blocked: false, extraMs: 0, bottleneck: undefined }
+const HEALTHY = { blocked: false, dropsLarge: false, extraMs: 0, bottleneck: undefined }
 const NO_BOTTLENECKS: readonly Bottleneck[] = []
 
 /**
@@ -134,6 +135,11 @@ export class VirtualNetwork {
     const host = this.host(address)
     host.egress = bottleneckOf(bytesPerMs, queues)
     host.ingress = bottleneckOf(bytesPerMs, queues)
+  }
+
+  /** Drops full packets both ways, as a wrong MTU does. A connection stalls at its first one. */
+  dropLarge(a: string, b: string): void {
+    this.#link(a, b).dropsLarge = this.#link(b, a).dropsLarge = true
   }
 
   /** Resets all connections between two hosts. Messages in flight are lost. */
@@ -429,7 +435,7 @@ class Pipe {
       this.#depart(bottlenecks)
     }
     const first = this.#inFlight[0]
-    if (first === undefined || this.#isScheduled || isBlocked(this.link)) return
+    if (first === undefined || this.#isScheduled || isBlocked(this.link, first.bytes)) return
     this.#isScheduled = true
     const clock = this.#network.clock
     clock.after(first.atMs - clock.now(), this.#deliver)
@@ -465,7 +471,7 @@ class Pipe {
   readonly #deliver = (): void => {
     this.#isScheduled = false
     const first = this.#inFlight[0]
-    if (first === undefined || isBlocked(this.link)) return
+    if (first === undefined || isBlocked(this.link, first.bytes)) return
     if (first.atMs <= this.#network.clock.now()) {
       this.#inFlight.shift()
       this.arrivedBytes += first.bytes
@@ -502,8 +508,8 @@ class Pipe {
   }
 }
 
-function isBlocked(link: Link): boolean {
-  return link.blocked || link.to.isPaused
+function isBlocked(link: Link, bytes = 0): boolean {
+  return link.blocked || link.to.isPaused || (link.dropsLarge && bytes >= PACKET_BYTES)
 }
 
 function bottleneckOf(bytesPerMs: number, queues: Queues): Bottleneck | undefined {

@@ -161,7 +161,7 @@ test.each<[string, RegExp, (world: World, machine: SimulatedNode) => void]>([
     /^Links to node 3 broke\.$/,
     (world, machine) => [1, 2].map((id) => world.cut(machine, world.machine(id))),
   ],
-])('leaders that flap because of %s are blamed on that', async (_, cause, hit) => {
+])('leaders that flap because of %s are blamed on that', async (name, cause, hit) => {
   const world = await World.ready()
   const machine = world.machine(3)
   for (let round = 0; round < 4; round++) {
@@ -173,7 +173,8 @@ test.each<[string, RegExp, (world: World, machine: SimulatedNode) => void]>([
     world.network.heal()
     machine.resume()
     machine.start()
-    await world.clock.run(5_000)
+    // Three breaks within a minute would cost the node its leaderships.
+    await world.clock.run(name === 'broken links' ? 60_000 : 5_000)
   }
   const [unstable] = await world.finds('LEADERS_UNSTABLE')
   expect(unstable).toMatchObject({

@@ -1,0 +1,114 @@
+import { type Finding, finding, listIds, type NodeId, roughDuration } from '@cordillera/base'
+import { STUCK_LINKS_MIN } from '@cordillera/rpc'
+import { BREAKS_MIN, SAMPLES } from '../vitals/link-monitor.js'
+import type { LinkReport } from '../vitals/vitals-report.js'
+import type { Facts } from './facts.js'
+
+/** Of the last {@link SAMPLES}, and beyond those in which either end was busy. */
+const BAD_SECONDS_MIN = 8
+const LOOK_UP_SHOWN_MS = 5 * 60_000
+
+type Trouble = 'black-hole' | 'breaks' | 'full' | 'delays'
+
+interface BadLink extends LinkReport {
+  /** The node that reports it. */
+  readonly from: NodeId
+  readonly trouble: Trouble
+}
+
+const LOSS_STEP = 'look for packet loss with mtr, and for errors with ip -s link'
+
+const TEXTS: Record<Trouble, { verb: string; next: string; cause(link: BadLink): string }> = {
+  'black-hole': {
+    verb: 'drop large packets',
+    cause: ({ stuck }) => `${stuck} connections in a row worked until they had to carry more than 1,500 bytes at once.`,
+    next: 'compare the MTU of the interfaces and tunnels on the path: ping -M do -s 1472 HOST',
+  },
+  breaks: {
+    verb: 'keep breaking',
+    cause: ({ breaks }) => `A link broke ${breaks} times in the last minute, although both of its nodes kept running.`,
+    next: `${LOSS_STEP}. If small packets pass, check the MTU`,
+  },
+  full: {
+    verb: 'are full',
+    cause: ({ fullSeconds, fullBytesPerSec }) =>
+      `Pings waited in a queue in ${fullSeconds} of the last ${SAMPLES} seconds, while a link carried ${(fullBytesPerSec / 125_000).toFixed(1)} Mbit/s. Its nodes had CPU time to spare.`,
+    next: 'wait for a bulk load or a repair to end, slow it down, or add bandwidth',
+  },
+  delays: {
+    verb: 'lose or delay packets',
+    cause: ({ delayedSeconds }) =>
+      `Pings were late in ${delayedSeconds} of the last ${SAMPLES} seconds, although the link was not full and its nodes had CPU time to spare.`,
+    next: LOSS_STEP,
+  },
+}
+
+/** Gives one finding for each kind of trouble. */
+export function* checkNetwork(facts: Facts): Iterable<Finding> {
+  const bad = badLinks(facts)
+  for (const [trouble, { verb, cause, next }] of Object.entries(TEXTS)) {
+    const links = bad.filter((link) => link.trouble === trouble)
+    if (links.length === 0) continue
+    const ends = [...new Set(links.flatMap(({ from, nodeId }) => [from, nodeId]))].sort((a, b) => a - b)
+    const isOn = (link: BadLink, end: NodeId): boolean =>
+      [link.from, link.nodeId].some((node) => facts.machineOf(node) === facts.machineOf(end))
+    const common = ends.filter((end) => links.every((link) => isOn(link, end)))
+    const isOneMachine = new Set(common.map((node) => facts.machineOf(node))).size === 1
+    const nodes = isOneMachine ? common : ends
+    yield finding({
+      code: trouble === 'full' ? 'LINK_FULL' : 'LINK_UNSTABLE',
+      severity: 'warning',
+      title: `Links ${isOneMachine ? 'to' : 'between'} ${listIds('node', nodes)} ${verb}`,
+      cause: cause(links[0]!),
+      next,
+      nodes,
+    })
+  }
+}
+
+/** True if the network explains why the node's report is missing. */
+export function hasBadLink(facts: Facts, nodeId: NodeId): boolean {
+  return badLinks(facts).some((link) => link.nodeId === nodeId)
+}
+
+export function* checkLookUps(facts: Facts): Iterable<Finding> {
+  const affected = facts.reports.filter(({ vitals }) => (vitals.slowLookUp?.agoMs ?? Infinity) < LOOK_UP_SHOWN_MS)
+  if (affected.length === 0) return
+  const nodes = affected.map(({ nodeId }) => nodeId)
+  const { host, tookMs, error } = affected[0]!.vitals.slowLookUp!
+  const outcome = error === null ? `took ${roughDuration(tookMs)}` : `failed with ${error}`
+  yield finding({
+    code: 'DNS_SLOW',
+    severity: 'warning',
+    title: `Name look-ups ${error === null ? 'are slow' : 'fail'} on ${listIds('node', nodes)}`,
+    cause: `Looking up ${host} ${outcome}. A node that starts or changes its address is found late.`,
+    next: `on ${facts.nameOf(nodes[0]!)}, test each name server in /etc/resolv.conf: dig @SERVER ${host}`,
+    nodes,
+  })
+}
+
+/** Lists each pair of nodes once, with the most specific trouble that either end has seen. */
+function badLinks(facts: Facts): BadLink[] {
+  const all = facts.reports.flatMap(({ nodeId: from, vitals }) =>
+    vitals.links.flatMap((link) => {
+      const trouble = troubleOf(facts, from, link)
+      return trouble === undefined ? [] : { ...link, from, trouble }
+    }),
+  )
+  const rank = ({ trouble }: BadLink): number => Object.keys(TEXTS).indexOf(trouble)
+  const pairOf = ({ from, nodeId }: BadLink): string => [from, nodeId].sort().join()
+  // A later entry of a map replaces an earlier one.
+  return [...new Map(all.sort((a, b) => rank(b) - rank(a)).map((link) => [pairOf(link), link])).values()]
+}
+
+function troubleOf(facts: Facts, from: NodeId, link: LinkReport): Trouble | undefined {
+  if (link.isPeerOverloaded) return undefined
+  if (link.stuck >= STUCK_LINKS_MIN) return 'black-hole'
+  const peer = facts.view.reports.get(link.nodeId)?.vitals
+  // The other end does not count the breaks that its own stalls have caused.
+  const breaksThere = peer && (peer.links.find(({ nodeId }) => nodeId === from)?.breaks ?? 0)
+  if (Math.min(link.breaks, breaksThere ?? link.breaks) >= BREAKS_MIN) return 'breaks'
+  const busySeconds = facts.view.reports.get(from)!.vitals.busySeconds + (peer?.busySeconds ?? 0)
+  if (link.fullSeconds - busySeconds >= BAD_SECONDS_MIN) return 'full'
+  return link.delayedSeconds - busySeconds >= BAD_SECONDS_MIN ? 'delays' : undefined
+}

@@ -1,0 +1,185 @@
+import type { Clock, Incarnation, Logger, NodeId } from '@cordillera/base'
+import type { Replicas } from '@cordillera/replicas'
+import { type Calls, defineCall, type PeerLinks, schema } from '@cordillera/rpc'
+import * as v from 'valibot'
+import type { LinkReport } from './vitals-report.js'
+
+export interface LinkMonitorDeps {
+  readonly clock: Clock
+  readonly logger: Logger
+  readonly calls: Calls
+  readonly links: Pick<PeerLinks, 'flush' | 'isRelayed' | 'roundTripMs' | 'stuckLinks' | 'takeSample'>
+  readonly stores: Pick<Replicas['stores'], 'onFlapping' | 'flappingHoldMs'>
+  readonly members: { machineOf(node: NodeId): NodeId }
+  nodes(): readonly NodeId[]
+}
+
+/** What the node knows about its own CPU. A slow process looks like a slow network to its peers. */
+export interface OwnLoad {
+  /** The event loop had little idle time in the last second, or was a little late. */
+  readonly isBusy: boolean
+  readonly isOverloaded: boolean
+}
+
+/** A link is unstable after this many breaks within {@link BREAKS_MS}. */
+export const BREAKS_MIN = 3
+const BREAKS_MS = 60_000
+/** Delays and queues are counted over this many seconds. */
+export const SAMPLES = 30
+/** TCP resends a lost packet after 200 ms at the earliest. */
+const DELAYED_MS = 150
+/** A link is full if it carries this much in a second, and even its quickest ping has queued. */
+const FULL_BYTES = 32_000
+const QUEUED_MS = 30
+const ANNOUNCE_SECONDS = 5
+
+const LINK_HEALTH = defineCall({
+  name: 'link-health',
+  request: v.object({ flappingForMs: schema.amount, isOverloaded: v.boolean() }),
+  reply: schema.nothing,
+})
+
+class Peer {
+  incarnation: Incarnation = 0
+  /** When the link came back after a break that was neither a restart nor a stall of this node. */
+  breaksAtMs: number[] = []
+  isBreakExcused = false
+  /** For each of the last seconds: the bytes if the link was full, or whether a ping was late. */
+  readonly seconds: (number | boolean)[] = []
+  /** The round trip without a queue. */
+  idleMs = Number.POSITIVE_INFINITY
+  flappingUntilMs = Number.NEGATIVE_INFINITY
+  overloadedAtMs = Number.NEGATIVE_INFINITY
+}
+
+/**
+ * Judges a node's links, for `doctor` and for the placement of leaders (decision 0004). A node is
+ * *flapping* if it keeps losing its links to most other machines.
+ */
+export class LinkMonitor {
+  readonly #deps: LinkMonitorDeps
+  readonly #load: () => OwnLoad
+  readonly #peers = new Map<NodeId, Peer>()
+  readonly #busySeconds: boolean[] = []
+  #flappingUntilMs = Number.NEGATIVE_INFINITY
+  #seconds = 0
+
+  constructor(deps: LinkMonitorDeps, load: () => OwnLoad) {
+    this.#deps = deps
+    this.#load = load
+    deps.calls.handle(LINK_HEALTH, ({ flappingForMs, isOverloaded }, from) => {
+      const peer = this.#peer(from)
+      peer.flappingUntilMs = deps.clock.now() + flappingForMs
+      if (isOverloaded) peer.overloadedAtMs = deps.clock.now()
+    })
+  }
+
+  /** In the last {@link SAMPLES} seconds. */
+  get busySeconds(): number {
+    return this.#busySeconds.filter(Boolean).length
+  }
+
+  onLinkDown(node: NodeId): void {
+    this.#peer(node).isBreakExcused = this.#load().isOverloaded
+  }
+
+  onLinkUp(node: NodeId, incarnation: Incarnation): void {
+    const { clock, links, logger, nodes, stores } = this.#deps
+    const nowMs = clock.now()
+    if (this.#peer(node).incarnation !== incarnation) {
+      this.#peers.set(node, Object.assign(new Peer(), { incarnation }))
+      if (this.#flappingUntilMs > nowMs) this.#announce([node])
+      return
+    }
+    const peer = this.#peer(node)
+    if (!peer.isBreakExcused && !this.#load().isOverloaded) peer.breaksAtMs = [...this.#breaksOf(peer), nowMs]
+    const wasFlapping = this.#flappingUntilMs > nowMs
+    const isFlapping = this.#hasLostMostLinks(wasFlapping ? 1 : BREAKS_MIN)
+    if (isFlapping) this.#flappingUntilMs = nowMs + stores.flappingHoldMs
+    if (isFlapping && !wasFlapping) logger.warn('links-flapping', { holdMs: stores.flappingHoldMs })
+    if (this.#flappingUntilMs <= nowMs && !this.#load().isOverloaded) return
+    this.#announce(isFlapping ? nodes() : [node])
+    // In a frame with entries, it would not pass a path that drops large packets.
+    links.flush()
+  }
+
+  onSecond(): void {
+    const { calls, nodes, stores } = this.#deps
+    const { isBusy, isOverloaded } = this.#load()
+    keep(this.#busySeconds, isBusy)
+    for (const node of nodes()) if (node !== calls.self) keep(this.#peer(node).seconds, this.#judgeSecond(node))
+    if (isOverloaded && this.#seconds++ % ANNOUNCE_SECONDS === 0) this.#announce(nodes())
+    stores.onFlapping(this.#blamed())
+  }
+
+  /** Leaves out the links that have shown no trouble. */
+  report(): LinkReport[] {
+    const { clock, links } = this.#deps
+    return Array.from(this.#peers, ([nodeId, peer]) => {
+      const full = peer.seconds.filter((second) => typeof second === 'number')
+      const breaks = this.#breaksOf(peer).length
+      return {
+        nodeId,
+        breaks,
+        stuck: Math.min(breaks, links.stuckLinks(nodeId)),
+        delayedSeconds: peer.seconds.filter((second) => second === true).length,
+        fullSeconds: full.length,
+        fullBytesPerSec: full.reduce((sum, bytes) => sum + bytes, 0) / Math.max(1, full.length),
+        isPeerOverloaded: clock.now() - peer.overloadedAtMs < BREAKS_MS,
+      }
+    }).filter((link) => link.breaks + link.delayedSeconds + link.fullSeconds > 0 || link.isPeerOverloaded)
+  }
+
+  #judgeSecond(node: NodeId): number | boolean {
+    const { links } = this.#deps
+    const sample = links.takeSample(node)
+    if (sample === undefined || links.isRelayed(node)) return false
+    const peer = this.#peer(node)
+    const isQuiet = sample.bytes < FULL_BYTES
+    // The link's own estimate follows a change of route, but also a queue that never drains.
+    peer.idleMs = Math.min(isQuiet ? Number.POSITIVE_INFINITY : peer.idleMs, links.roundTripMs(node))
+    if (!isQuiet && sample.leastMs - peer.idleMs >= QUEUED_MS) return sample.bytes
+    return sample.mostMs - peer.idleMs >= DELAYED_MS
+  }
+
+  /** One bad link could be the fault of either end, so it takes two machines. */
+  #hasLostMostLinks(breaksMin: number): boolean {
+    const { calls, members, nodes } = this.#deps
+    const others = nodes().filter((node) => members.machineOf(node) !== members.machineOf(calls.self))
+    const lost = this.#countMachines(others.filter((node) => this.#breaksOf(this.#peer(node)).length >= breaksMin))
+    return lost >= 2 && 2 * lost > this.#countMachines(others)
+  }
+
+  /** If half of the machines flap, the network as a whole is bad, and no node is a better leader. */
+  #blamed(): NodeId[] {
+    const { calls, clock, nodes } = this.#deps
+    const untilMs = (node: NodeId) => (node === calls.self ? this.#flappingUntilMs : this.#peer(node).flappingUntilMs)
+    const flapping = nodes().filter((node) => untilMs(node) > clock.now())
+    return flapping.length > 0 && 2 * this.#countMachines(flapping) < this.#countMachines(nodes()) ? flapping : []
+  }
+
+  #countMachines(nodes: readonly NodeId[]): number {
+    return new Set(nodes.map((node) => this.#deps.members.machineOf(node))).size
+  }
+
+  #announce(nodes: readonly NodeId[]): void {
+    const { calls, clock } = this.#deps
+    const flappingForMs = Math.max(0, this.#flappingUntilMs - clock.now())
+    const request = { flappingForMs, isOverloaded: this.#load().isOverloaded }
+    for (const node of nodes) if (node !== calls.self) void calls.tryAsk(node, LINK_HEALTH, request)
+  }
+
+  #breaksOf({ breaksAtMs }: Peer): number[] {
+    const nowMs = this.#deps.clock.now()
+    return breaksAtMs.filter((atMs) => nowMs - atMs < BREAKS_MS)
+  }
+
+  #peer(node: NodeId): Peer {
+    if (!this.#peers.has(node)) this.#peers.set(node, new Peer())
+    return this.#peers.get(node)!
+  }
+}
+
+function keep<T>(samples: T[], sample: T): void {
+  if (samples.push(sample) > SAMPLES) samples.shift()
+}
