@@ -18,7 +18,7 @@ import { createHosts, LabCluster } from './network-lab.mjs'
  * Runs the soak's workloads and checkers on five nodes that have a network namespace each, while
  * the kernel drops and delays their packets. Needs root, iproute2 and nftables.
  *
- * Usage, after a build: `node tools/nightly/network.mjs [--seconds 30] [--seed N] [--only tls|plain]`
+ * After a build: `node tools/nightly/network.mjs [--seconds 30] [--seed N] [--only tls|plain]`
  */
 const { values: flags } = parseArgs({
   options: { seconds: { type: 'string', default: '30' }, seed: { type: 'string' }, only: { type: 'string' } },

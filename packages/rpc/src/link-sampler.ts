@@ -1,4 +1,4 @@
-/** What a link has done since the previous sample. */
+/** A link's traffic since the previous sample. */
 export interface LinkSample {
   /** Sent and received. */
   bytes: number

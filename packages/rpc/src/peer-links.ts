@@ -198,7 +198,7 @@ export class PeerLinks {
     return link?.isUp ? link.meter.sampler.take() : undefined
   }
 
-  /** How many links to the node in a row have ended without delivering any of their large frames. */
+  /** How many links to the node in a row have ended without delivering a large frame. */
   stuckLinks(node: NodeId): number {
     return this.#stuckLinks.get(node) ?? 0
   }

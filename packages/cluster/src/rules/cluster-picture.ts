@@ -26,7 +26,7 @@ export interface NodePicture extends OnMachine {
   readonly locality: Locality
   readonly membership: Membership
   readonly contact: { readonly kind: 'up' | 'down'; readonly sinceMs: number }
-  /** The disk is slow or nearly full, or the links flap. The node gets no replicas or leaderships. */
+  /** Its disk is slow or nearly full, or its links flap. It gets no replicas or leaderships. */
   readonly isUnhealthy: boolean
   /** The share of time that its event loop works, or of its CPU limit if that is more. */
   readonly utilization: number

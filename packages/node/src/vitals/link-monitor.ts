@@ -14,7 +14,7 @@ export interface LinkMonitorDeps {
   nodes(): readonly NodeId[]
 }
 
-/** What the node knows about its own CPU. A slow process looks like a slow network to its peers. */
+/** The state of this node's CPU. A slow process looks like a slow network to its peers. */
 export interface OwnLoad {
   /** The event loop had little idle time in the last second, or was a little late. */
   readonly isBusy: boolean
@@ -150,7 +150,7 @@ export class LinkMonitor {
     return lost >= 2 && 2 * lost > this.#countMachines(others)
   }
 
-  /** If half of the machines flap, the network as a whole is bad, and no node is a better leader. */
+  /** If half of the machines flap, the whole network is bad, and no node is a better leader. */
   #blamed(): NodeId[] {
     const { calls, clock, nodes } = this.#deps
     const untilMs = (node: NodeId) => (node === calls.self ? this.#flappingUntilMs : this.#peer(node).flappingUntilMs)

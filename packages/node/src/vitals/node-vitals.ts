@@ -63,7 +63,8 @@ export class NodeVitals {
   constructor(deps: NodeVitalsDeps) {
     this.#deps = deps
     this.#clocks = new ClockMonitor(deps)
-    this.linkMonitor = new LinkMonitor(deps, () => this.#load())
+    const nodes = () => deps.nodes().filter((node) => !this.decommissioned.includes(node))
+    this.linkMonitor = new LinkMonitor({ ...deps, nodes }, () => this.#load())
     this.#startedAtMs = deps.clock.now()
   }
 

@@ -125,7 +125,7 @@ export class VirtualNetwork {
     this.#link(from, to).extraMs = extraMs
   }
 
-  /** Limits the bandwidth in one direction. 125 bytes per ms are 1 Mbit/s. Infinity lifts the limit. */
+  /** Limits the bandwidth in one direction. 125 bytes per ms are 1 Mbit/s. Infinity lifts it. */
   narrow(from: string, to: string, bytesPerMs: number, queues: Queues = {}): void {
     this.#link(from, to).bottleneck = bottleneckOf(bytesPerMs, queues)
   }
