@@ -97,6 +97,8 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
   /** The last term with a known leader, and the last one that a leader transfer began. */
   #ledTerm: Term = 0
   #transferTerm: Term = 0
+  /** The last term in which a candidate asked this replica for its vote. */
+  #voteTerm: Term = 0
   #closed = false
   #loading = false
   #isRestoring = false
@@ -285,6 +287,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
 
   step(message: Message, from: NodeId): void {
     if (this.nodeOf(message.from) !== from) this.#addUnlistedPeer(message.from, from)
+    if (message.kind === 'vote-request') this.#voteTerm = message.term
     if (message.kind === 'timeout-now') this.#transferTerm = message.term + 1
     else if (message.kind === 'vote-request' && message.transfer) this.#transferTerm = message.term
     if (message.kind === 'snapshot-request' && this.core.role !== 'leader') this.#sendFirstSnapshot(message.from)
@@ -523,7 +526,9 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     }
     if (this.leaderNode !== 0 && term > this.#ledTerm) {
       const kind = term === this.#transferTerm ? 'transfer' : 'election'
-      if (this.#ledTerm !== 0) elections.onNewLeader(rangeId, kind, role === 'leader')
+      // A replica that has missed the vote cannot tell an election from a transfer.
+      const isWitness = role === 'leader' || term === this.#voteTerm
+      if (this.#ledTerm !== 0 && isWitness) elections.onNewLeader(rangeId, kind, role === 'leader')
       this.#ledTerm = term
     }
     logger.debug('role-changed', { rangeId, role, term, leader: this.leaderNode })
