@@ -29,6 +29,7 @@ if (!(faultMs > 0) || !Number.isSafeInteger(seed) || modes.length === 0 || proce
   console.error('Run this as root on Linux. --seconds must be positive, --seed an integer, and --only tls or plain.')
   process.exit(2)
 }
+// biome-ignore lint/suspicious/noUndeclaredEnvVars: only this script sets it
 if (process.env.IS_IN_NETWORK_LAB === undefined) {
   const env = { ...process.env, IS_IN_NETWORK_LAB: '1' }
   process.exit(spawnSync('unshare', ['--net', '--mount', ...process.argv], { stdio: 'inherit', env }).status ?? 1)

@@ -1,7 +1,8 @@
 import { silentLogger } from '@cordillera/base'
 import { describe, expect, it } from 'vitest'
+import { NameCache } from '../name-cache.js'
 import { formatAddress, parseAddress } from './address.js'
-import { dial } from './dial.js'
+import { type DialDeps, dial } from './dial.js'
 import { RealClock } from './testing/real-clock.js'
 import { WebSocketTransport } from './web-socket-transport.js'
 
@@ -21,9 +22,10 @@ describe('addresses', () => {
   })
 
   it('that are valid never make dial throw', () => {
-    const clock = { clock: new RealClock(), tls: undefined }
+    const clock = new RealClock()
+    const deps: DialDeps = { clock, names: new NameCache({ clock, lookUp() {}, warn() {} }), tls: undefined }
     const events = { onOpen() {}, onFailed() {} }
-    for (const address of good) expect(() => dial(address, clock, 1_000, events)(), address).not.toThrow()
+    for (const address of good) expect(() => dial(address, deps, 1_000, events)(), address).not.toThrow()
   })
 
   it('that are invalid make ask reject', async () => {
