@@ -88,8 +88,12 @@ test('a learner that lacks large entries is not promoted', async () => {
   const replicaId = 1_000
   replica.proposeChanges([{ kind: 'add-learner', replicaId, nodeId }])
   await until(() => replica.core.progressOf(replicaId)?.state === 'replicate')
-  cluster.network.narrowHost(learner.address, BYTES_PER_MS)
+  learner.crash('killed')
   await fill(leader)
+  cluster.network.narrowHost(learner.address, BYTES_PER_MS)
+  learner.start()
+  await until(() => replica.core.progressOf(replicaId)?.state === 'replicate')
+  expect(replicaOf(learner)!.core.lastIndex).toBeLessThan(VALUES / 2)
   const added = leader.node!.operations.replicaChanges.add(replica.descriptor.rangeId, nodeId, 60_000)
   await until(() => typeThere() === 'voter')
   expect(replicaOf(learner)!.core.lastIndex).toBeGreaterThan(VALUES)
