@@ -15,7 +15,13 @@ function startStore(): {
   const awake = new AwakeGroups({ phase: 'running', limits } as StoreContext)
   for (const role of ['leader', 'follower'] as const) {
     const core = { role, quiescent: false, hasReady: () => false, tick: () => ticks[role]++ }
-    awake.replicas.add({ core, ageCommits() {}, isIdle: true, idleTicks: 0, requestsSinceTick: 0 } as unknown as Replica)
+    awake.replicas.add({
+      core,
+      ageCommits() {},
+      isIdle: true,
+      idleTicks: 0,
+      requestsSinceTick: 0,
+    } as unknown as Replica)
   }
   const tick = (times: number): void => {
     for (let i = 0; i < times; i++) awake.tick(store.behind)
