@@ -47,6 +47,8 @@ abstract class Batch<Item, Result> {
   silences = 0
   /** An earlier attempt of this write may have been proposed. Once true, it stays true. */
   mayBeProposed = false
+  /** The node of the latest such attempt. Later attempts may have gone to nodes that refused it. */
+  proposedTo: NodeId = 0
   items: Item[] = []
   protected dones: (Done<Result> | undefined)[] = []
   #deadlinesMs: number[] = []

@@ -50,7 +50,16 @@ import {
 import type { RouterLimits } from './limits.js'
 import { INTENT_PAUSE_MS, joiningCountMin, LOOKUP_MS } from './limits.js'
 import type { Numbering } from './numbering.js'
-import { denied, diskFull, outcomeError, scattered, snapshotExpired, timedOut, unreadable } from './refusals.js'
+import {
+  denied,
+  describeFailure,
+  diskFull,
+  outcomeError,
+  scattered,
+  snapshotExpired,
+  timedOut,
+  unreadable,
+} from './refusals.js'
 import { Route } from './route.js'
 import { type Attempt, decideNext, isLost, type Outcome } from './route-decision.js'
 import { countSent, type RouterStats } from './router-stats.js'
@@ -227,7 +236,9 @@ export class Dispatcher {
       const { sequences, payloads, guards } = batch
       const sentAfter = batch.mayBeProposed ? batch.sentAfter : undefined
       batch.takeOperations((key, deadlineMs, done, row) => {
-        this.write(this.routeOf(key), sequences[row]!, key, payloads[row], guards[row], deadlineMs, done, sentAfter)
+        const route = this.routeOf(key)
+        this.write(route, sequences[row]!, key, payloads[row], guards[row], deadlineMs, done, sentAfter)
+        if (batch.mayBeProposed && route.open.write?.mayBeProposed) route.open.write.proposedTo = batch.proposedTo
       })
     } else if (batch.kind === 'read') {
       batch.takeOperations((key, deadlineMs, done) => this.read(key, batch.at, deadlineMs, done, batch.lane))
@@ -345,8 +356,11 @@ export class Dispatcher {
     this.#endAttempt(batch, next)
     if (operations === 'answer') this.#answer(batch, outcome)
     else if (operations === 'retry' || operations === 'may-be-proposed') {
-      if (operations === 'may-be-proposed') batch.mayBeProposed = true
-      route.lastError = `node ${node}: ${outcome.kind === 'refused' ? outcome.reason : outcome.kind}`
+      if (operations === 'may-be-proposed') {
+        batch.mayBeProposed = true
+        batch.proposedTo = node
+      }
+      route.lastError = describeFailure(outcome, node, ranges.rangeCall)
       if (typeof next === 'object') stats.redirects++
       this.#retry(batch)
     } else {

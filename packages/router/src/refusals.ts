@@ -11,8 +11,9 @@ import {
   positionOfMismatch,
   VALUE_BYTES_MAX,
 } from '@cordillera/ranges'
-import type { RefusedReply } from '@cordillera/rpc'
+import type { RangeCall, RefusedReply } from '@cordillera/rpc'
 import type { AnyBatch, BatchRoute } from './batch.js'
+import type { Outcome } from './route-decision.js'
 import type { RouterStats } from './router-stats.js'
 
 /** A backstop. The gateway checks the exact limit, without the keyspace's prefix. */
@@ -68,9 +69,17 @@ export function diskFull({ rangeId }: BatchRoute): CordilleraError {
   return new CordilleraError('DISK_FULL', { detail, details: { rangeId } })
 }
 
+/** A follower that names an unreachable leader is not the one to blame. */
+export function describeFailure(outcome: Outcome, node: NodeId, rangeCall: RangeCall): string {
+  if (outcome.kind !== 'refused') return `node ${node}: ${outcome.kind}`
+  const { reason, leader } = outcome
+  const isOutOfReach = reason === 'not-leader' && leader !== 0 && leader !== rangeCall.self && !rangeCall.isUp(leader)
+  return isOutOfReach ? `node ${leader}: leads, but is not reachable from here` : `node ${node}: ${reason}`
+}
+
 export function timedOut(batch: AnyBatch): CordilleraError {
   const isUnknown = batch.kind === 'write' && (batch.state === 'in-flight' || batch.mayBeProposed)
-  return isUnknown ? unknownOutcome(batch.route, batch.node) : unavailable(batch.route)
+  return isUnknown ? unknownOutcome(batch) : unavailable(batch.route)
 }
 
 function unavailable(route: BatchRoute): CordilleraError {
@@ -87,12 +96,14 @@ function unavailable(route: BatchRoute): CordilleraError {
   return new CordilleraError('UNAVAILABLE', { detail, details: { rangeId } })
 }
 
-function unknownOutcome(route: BatchRoute, node: NodeId): CordilleraError {
+function unknownOutcome({ route, node: latest, proposedTo }: AnyBatch): CordilleraError {
+  const node = proposedTo || latest
   const detail = `node ${node} got the write for range ${route.rangeId} but did not answer; read the key before you write it again`
   return new CordilleraError('OUTCOME_UNKNOWN', { detail, details: { rangeId: route.rangeId, node } })
 }
 
-export function outcomeError(outcome: OutcomeCode, { route, node, mayBeProposed }: AnyBatch): CordilleraError {
+export function outcomeError(outcome: OutcomeCode, batch: AnyBatch): CordilleraError {
+  const { route, mayBeProposed } = batch
   const { rangeId } = route
   switch (outcomeKind(outcome)) {
     case 'mismatch': {
@@ -136,14 +147,14 @@ export function outcomeError(outcome: OutcomeCode, { route, node, mayBeProposed 
           detail: 'the range no longer knows this session; nothing was written',
         })
       }
-      return unknownOutcome(route, node)
+      return unknownOutcome(batch)
     case 'table-full': {
       const detail = `range ${rangeId} holds too many unfinished transactions; nothing was written. Try again later`
       return new CordilleraError('OVERLOADED', { detail, details: { rangeId } })
     }
     default: {
-      const { message: detail } = unknownOutcome(route, node)
-      return new CordilleraError('OUTCOME_UNKNOWN', { detail, details: { rangeId, node, expired: true } })
+      const { message: detail, details } = unknownOutcome(batch)
+      return new CordilleraError('OUTCOME_UNKNOWN', { detail, details: { ...details, expired: true } })
     }
   }
 }
@@ -165,15 +176,13 @@ export function unreadable({ reason }: RefusedReply, { route, node }: AnyBatch):
 }
 
 /** An earlier attempt of a write may have arrived while it was still allowed. */
-export function denied(
-  { reason, limitBytes }: RefusedReply,
-  { kind, route, node, mayBeProposed }: AnyBatch,
-): CordilleraError {
+export function denied({ reason, limitBytes }: RefusedReply, batch: AnyBatch): CordilleraError {
+  const { kind, route, node, mayBeProposed } = batch
   if (reason === 'memory-full') {
     const detail = `a node of range ${route.rangeId} has no memory for more unfinished transactions; nothing was written. Try again later, or use smaller batches`
     return new CordilleraError('OVERLOADED', { detail, details: { rangeId: route.rangeId, limitBytes } })
   }
-  if (mayBeProposed) return unknownOutcome(route, node)
+  if (mayBeProposed) return unknownOutcome(batch)
   if (reason === 'value-too-large') {
     const detail = `node ${node} has memory for values of up to ${limitBytes} bytes; split the value, or give the nodes more memory`
     return new CordilleraError('VALUE_TOO_LARGE', { detail, details: { limitBytes } })
