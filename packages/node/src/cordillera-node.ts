@@ -47,7 +47,7 @@ import { RaftLog, STATE_MEMORY_BYTES, StateStore } from '@cordillera/storage'
 import { Oracle, type Snapshots, type SystemRange, TimestampClient } from '@cordillera/timestamps'
 import { NodeWatches } from '@cordillera/watch'
 import * as v from 'valibot'
-import { encodeWelcome, isGreeting } from './clients/client-messages.js'
+import { encodeWelcome, isGreeting, type Welcome } from './clients/client-messages.js'
 import { ClientRequests } from './clients/client-requests.js'
 import type { NodeConfig, NodePorts } from './config.js'
 import { type FoundedIdentity, Founding } from './joining/founding.js'
@@ -542,12 +542,13 @@ export class CordilleraNode {
     const loginOf = authenticator && ((client: NodeId) => transport.loginOf?.(client))
     const replicas = this.#replicas
     const calls = this.#calls
-    const memberAddresses = () => this.#members.servingAddresses()
+    const welcome = (): Welcome => {
+      const members = this.#members.servingAddresses()
+      const hears = members.map(({ nodeId }) => nodeId).filter((nodeId) => this.#links.isUp(nodeId))
+      return { clusterId: identity.clusterId, members, nodeId: identity.nodeId, hears }
+    }
     const handlers: PeerHandlers = {
-      onGuest: async (body) =>
-        isGreeting(body)
-          ? encodeWelcome({ clusterId: identity.clusterId, members: memberAddresses() })
-          : founding.onGuest(body),
+      onGuest: async (body) => (isGreeting(body) ? encodeWelcome(welcome()) : founding.onGuest(body)),
       onRaft: (from, rangeId, message) => replicas.dispatcher.onRaft(from, rangeId, message),
       onRangeRequest: (_from, request, reply) => replicas.executeForeign(request, reply),
       onSnapshot: (from, message) => replicas.dispatcher.onSnapshot(from, message),
@@ -567,7 +568,7 @@ export class CordilleraNode {
         snapshots,
         clock,
         protocol,
-        memberAddresses,
+        welcome,
         lookUp: (key) => this.operations.finder.onMissing(key),
         trustsClients,
         loginOf,

@@ -115,6 +115,7 @@ export class PeerLinks {
       onDown: (peer) => this.#connections.onDown(peer),
       onRefused: (peer) => this.#onRefused(peer),
       onFrame: (from, frame) => this.#onArrival(from, frame),
+      nextHop: (node) => (this.isUp(node) ? this.#connections.nextHop(node) : undefined),
       onGuest: (body) => this.#deps.handlers.onGuest(body),
     })
     if (this.#isClosed) return

@@ -12,7 +12,10 @@ export interface Transport {
   start(handlers: TransportHandlers): Promise<void>
   /** Starts dialling and accepting peers. Call it once, after `start`. */
   identify(identity: NodeIdentity): void
-  /** Replaces the `host:port` addresses to dial. Unlisted peers may still connect. */
+  /**
+   * Replaces the `host:port` addresses to dial. Unlisted peers may still connect. A client may give
+   * any node's address for a node, and whoever answers there relays the connection.
+   */
   setPeers(addresses: ReadonlyMap<NodeId, string>): void
   /**
    * Queues the frame and takes ownership of it. May overwrite its first `CHECKSUM_BYTES`. Returns
@@ -25,12 +28,20 @@ export interface Transport {
   ask(address: string, body: Uint8Array, timeoutMs: number): Promise<Uint8Array>
   /** The login of a connected client, if the transport requires logins. */
   loginOf?(client: NodeId): Login | undefined
+  /** The clients whose connections have come through other nodes. Oldest first. */
+  relayedClients?(): readonly RelayedClient[]
   /** Has an account for each client from before its `onUp`, if the transport limits their memory. */
   readonly clientBudget?: ClientBudget
   /** Set if the transport has had trouble with looking up host names. */
   readonly slowLookUp?: SlowLookUp | undefined
   /** Stops listening and closes every connection. Idempotent. */
   close(): Promise<void>
+}
+
+export interface RelayedClient {
+  /** The client's host, as the first node saw it. */
+  readonly address: string
+  readonly sinceMs: number
 }
 
 export interface NodeIdentity {
@@ -48,6 +59,8 @@ export interface TransportHandlers {
   onRefused(peer: NodeId): void
   /** The handler takes ownership of the frame. */
   onFrame(from: NodeId, frame: Uint8Array): void
+  /** Where to relay a client that wants the node. Undefined if the node is out of reach. */
+  nextHop?(node: NodeId): NodeId | undefined
   /** Serves {@link Transport.ask}. Coded errors reach the caller. */
   onGuest(body: Uint8Array): Promise<Uint8Array>
 }

@@ -40,8 +40,8 @@ const TIMEOUT_MS = 10_000
  * Connects to a cluster as a client. Each operation goes straight to the leader of its range.
  *
  * `addresses` are peer addresses (`host:port`). One is enough, because the client discovers the
- * other nodes. Databases with the same addresses share their connections, which keep the process
- * alive until the last database closes.
+ * other nodes. If it cannot reach some of them, the others relay its connections. Databases with
+ * the same addresses share their connections, which keep the process alive until the last closes.
  *
  * The database opens in the background. If that fails, the error is `LEVEL_DATABASE_NOT_OPEN`. Its
  * `cause` is `UNAUTHENTICATED`, `HANDSHAKE_REFUSED`, or `UNAVAILABLE` if no node answered for 10 s.

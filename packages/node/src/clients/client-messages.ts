@@ -9,7 +9,14 @@ import { membersSchema } from '../joining/join-messages.js'
 export const GREETING = new TextEncoder().encode('{"client":1}')
 
 export type Welcome = Infer<typeof welcomeSchema>
-const welcomeSchema = v.object({ clusterId: hex128, members: membersSchema })
+const welcomeSchema = v.object({
+  clusterId: hex128,
+  members: membersSchema,
+  /** The node that answers. */
+  nodeId: schema.nodeId,
+  /** The other nodes that it can relay a connection to. */
+  hears: v.array(schema.nodeId),
+})
 
 export function isGreeting(bytes: Uint8Array): boolean {
   return Buffer.compare(bytes, GREETING) === 0
@@ -30,10 +37,10 @@ export const NEW_TIMESTAMP = defineCall({
   allowed: 'all-clients',
 })
 
-export const ADDRESSES = defineCall({
-  name: 'addresses',
+export const WELCOME = defineCall({
+  name: 'welcome',
   request: v.null(),
-  reply: membersSchema,
+  reply: welcomeSchema,
   allowed: 'all-clients',
 })
 

@@ -60,7 +60,12 @@ beforeEach(() => {
       close: () => held.pop(),
     },
     calls: new Calls(1, { isUp: () => false, ask: () => expect.unreachable() }),
-    memberAddresses: () => [{ nodeId: 1, incarnation: 1, peerAddress: 'a:1' }],
+    welcome: () => ({
+      clusterId: 'a',
+      members: [{ nodeId: 1, incarnation: 1, peerAddress: 'a:1' }],
+      nodeId: 1,
+      hears: [],
+    }),
   })
 })
 
@@ -174,7 +179,7 @@ describe('a client', () => {
       [3, 0],
     ])
     expect(await requests.onAsk(CLIENT, 'timestamp', null)).toBe(NEWEST)
-    expect(await requests.onAsk(CLIENT, 'addresses', null)).toHaveLength(1)
+    expect(await requests.onAsk(CLIENT, 'welcome', null)).toMatchObject({ members: [{ nodeId: 1 }] })
     await expect(requests.onAsk(CLIENT, 'ranges', 7)).rejects.toMatchObject({ code: 'BAD_REQUEST' })
     await expect(requests.onAsk(CLIENT, 'driver', null)).rejects.toMatchObject({ code: 'NOT_FOUND' })
   })

@@ -22,9 +22,7 @@ import type { Replicas } from '@cordillera/replicas'
 import { defaultRouterLimits, type Router } from '@cordillera/router'
 import type { Calls, ClientHandlers, RangeReply, RangeRequest, TimestampsRequest, WriteRequest } from '@cordillera/rpc'
 import { CLIENT_TIMESTAMPS_MAX, type Snapshots } from '@cordillera/timestamps'
-import type { NodeAddress } from '../joining/join-messages.js'
 import {
-  ADDRESSES,
   CHECK_WRITABLE,
   LOG_IN,
   NEW_TIMESTAMP,
@@ -33,6 +31,8 @@ import {
   type RangeWithLeader,
   READABLE_SPANS,
   SPANS_MAX,
+  WELCOME,
+  type Welcome,
 } from './client-messages.js'
 import { authorize } from './client-permissions.js'
 
@@ -46,7 +46,7 @@ export interface ClientRequestsDeps {
   readonly trustsClients?: boolean
   /** Set if clients must log in. Returns undefined once the connection has ended. */
   readonly loginOf?: ((client: NodeId) => Login | undefined) | undefined
-  memberAddresses(): readonly NodeAddress[]
+  welcome(): Welcome
   /** Refreshes the router's descriptor for the key, at once or in the background. */
   lookUp?(key: string): void
 }
@@ -72,9 +72,9 @@ export class ClientRequests implements ClientHandlers {
 
   constructor(deps: ClientRequestsDeps) {
     this.#deps = deps
-    const { calls, memberAddresses } = deps
+    const { calls, welcome } = deps
     calls.handle(NEW_TIMESTAMP, () => this.#newTimestamp())
-    calls.handle(ADDRESSES, memberAddresses)
+    calls.handle(WELCOME, welcome)
     calls.handle(RANGES, (key) => this.#rangesFrom(key))
     calls.handle(LOG_IN, (token, client) => {
       const login = this.#loginOf(client)

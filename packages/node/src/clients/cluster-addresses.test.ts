@@ -17,17 +17,20 @@ it.each([
   let isDown = false
   const ask = async (address: string): Promise<Uint8Array> => {
     if (isDown && !addressesOf(foreign).includes(address)) throw new CordilleraError('UNAVAILABLE')
-    return encodeWelcome({ clusterId: (isDown ? 'b' : 'a').repeat(32), members })
+    return encodeWelcome({ clusterId: (isDown ? 'b' : 'a').repeat(32), members, nodeId: 1, hears: [] })
   }
   const messages: string[] = []
-  const addresses = new ClusterAddresses({
+  const addresses: ClusterAddresses = new ClusterAddresses({
     addresses: addressesOf(seeds),
-    transport: { ask },
+    transport: { ask, disconnect: () => {} },
     calls: {} as Calls,
     links: { isUp: () => false, setPeers: () => {} },
     clock,
     logger: silentLogger,
-    onReplaced: ({ message }) => messages.push(message),
+    onReplaced: ({ message }) => {
+      messages.push(message)
+      addresses.close()
+    },
   })
   await clock.run(addresses.find(1_000))
   isDown = true

@@ -1,12 +1,22 @@
-import { type Clock, CordilleraError, hasCode, type Logger, type NodeId, sleep, type Timer } from '@cordillera/base'
+import {
+  type Clock,
+  CordilleraError,
+  hasCode,
+  type Incarnation,
+  type Logger,
+  type NodeId,
+  sleep,
+  type Timer,
+} from '@cordillera/base'
 import type { Calls, PeerLinks, Transport } from '@cordillera/rpc'
 import type { NodeAddress } from '../joining/join-messages.js'
-import { ADDRESSES, decodeWelcome, GREETING } from './client-messages.js'
+import { decodeWelcome, GREETING, WELCOME, type Welcome } from './client-messages.js'
+import { RelayChooser } from './relay-chooser.js'
 
 export interface ClusterAddressesDeps {
   /** At least one seed, as `host:port`. */
   readonly addresses: readonly string[]
-  readonly transport: Pick<Transport, 'ask'>
+  readonly transport: Pick<Transport, 'ask' | 'disconnect'>
   readonly calls: Calls
   readonly links: Pick<PeerLinks, 'isUp' | 'setPeers'>
   readonly clock: Clock
@@ -19,24 +29,45 @@ const GREETING_MS = 2_000
 const RETRY_MS = 100
 const REFRESH_MS = 10_000
 const REFRESH_IF_MISSING_MS = 1_000
+const SEEDS_PAUSE_MS = 2_000
+/** On a healthy network, a dial has succeeded after this long. */
+const DIAL_MS = 250
 
 /**
  * Tracks the addresses of a cluster's nodes for a client. It starts from the seed addresses, then
  * polls connected nodes. If the cluster moves, one unchanged address is enough to find it again.
+ * One reachable address is also enough to use it, because nodes relay connections to each other.
  */
 export class ClusterAddresses {
+  readonly relays: RelayChooser
   readonly #deps: ClusterAddressesDeps
   #clusterId = ''
   #members: readonly NodeAddress[] = []
   /** Nodes that came back with older data than this client has seen. */
   readonly #outdated = new Set<NodeId>()
   #askedAtMs = Number.NEGATIVE_INFINITY
-  #turn = 0
+  #turn: number
+  /** Undefined before the first greeting, and during a check. */
   #timer: Timer | undefined
+  #checkAtMs = 0
+  #seedsAtMs = 0
   #isClosed = false
 
   constructor(deps: ClusterAddressesDeps) {
+    const { clock, logger, links, transport, calls } = deps
     this.#deps = deps
+    // Client ids are random, so they spread the clients over the relays.
+    this.#turn = calls.self % 2 ** 32
+    this.relays = new RelayChooser({
+      clock,
+      logger,
+      isUp: (node) => links.isUp(node),
+      probe: async ({ nodeId, peerAddress }) => (await this.#tryGreet(peerAddress))?.nodeId === nodeId,
+      redial: (node) => {
+        transport.disconnect(node)
+        this.dial()
+      },
+    })
   }
 
   /**
@@ -55,14 +86,14 @@ export class ClusterAddresses {
       }
       await sleep(clock, RETRY_MS)
     }
-    this.#watch()
+    this.#watch(DIAL_MS)
     return this.#clusterId
   }
 
   /** Connects to all known nodes. Call `links.identify` first. */
   dial(): void {
     if (this.#isClosed) return
-    this.#deps.links.setPeers(new Map(this.#members.map(({ nodeId, peerAddress }) => [nodeId, peerAddress])))
+    this.#deps.links.setPeers(new Map(this.#members.map((member) => [member.nodeId, this.relays.addressOf(member)])))
   }
 
   up(): NodeId[] {
@@ -82,8 +113,19 @@ export class ClusterAddresses {
     this.#deps.onReplaced(replaced('the database went back in time: an older copy has replaced its data'))
   }
 
-  onUp(node: NodeId): void {
+  onUp(node: NodeId, incarnation: Incarnation): void {
     this.#outdated.delete(node)
+    this.relays.onUp(node, incarnation)
+  }
+
+  onDown(node: NodeId): void {
+    this.relays.onDown(node)
+    if (this.#timer !== undefined && this.#checkAtMs > this.#deps.clock.now() + DIAL_MS) this.#watch(DIAL_MS)
+  }
+
+  /** For error messages. */
+  describe(): string {
+    return this.#members.map((member) => `node ${member.nodeId} at ${this.relays.addressOf(member)}`).join(', ')
   }
 
   refreshSoon(): void {
@@ -96,7 +138,7 @@ export class ClusterAddresses {
   }
 
   /** Greets all known addresses and takes the first answer. Resolves to an error if all fail. */
-  async #greet(): Promise<unknown> {
+  async #greet(cutOff: readonly NodeAddress[] = []): Promise<unknown> {
     const { addresses, transport } = this.#deps
     const known = new Set([...addresses, ...this.#members.map(({ peerAddress }) => peerAddress)])
     const foreign = new Set<string>()
@@ -106,12 +148,11 @@ export class ClusterAddresses {
         foreign.add(address)
         throw new CordilleraError('UNAVAILABLE', { detail: `${address} now belongs to another cluster` })
       }
-      return welcome
+      return { welcome, address }
     })
     try {
-      const { clusterId, members } = await Promise.any(asked)
-      this.#clusterId = clusterId
-      this.#members = members
+      const { welcome, address } = await Promise.any(asked)
+      this.#onWelcome(welcome, address, cutOff)
       return undefined
     } catch (error) {
       // One address may have been reused while the cluster is down.
@@ -123,29 +164,72 @@ export class ClusterAddresses {
     }
   }
 
-  #watch(): void {
-    const { clock, links, logger } = this.#deps
-    this.#timer = clock.after(REFRESH_IF_MISSING_MS, () => {
-      const isMissing = this.#members.some(({ nodeId }) => !links.isUp(nodeId))
-      if (!isMissing && clock.now() - this.#askedAtMs < REFRESH_MS) return this.#watch()
-      this.#askedAtMs = clock.now()
-      this.#refresh()
+  #watch(delayMs: number): void {
+    const { clock, logger } = this.#deps
+    if (this.#isClosed) return
+    this.#timer?.cancel()
+    this.#checkAtMs = clock.now() + delayMs
+    this.#timer = clock.after(delayMs, () => {
+      this.#timer = undefined
+      this.#check()
         .catch((error) => logger.debug('addresses-unknown', { error: messageOf(error) }))
-        .finally(() => {
-          if (!this.#isClosed) this.#watch()
-        })
+        .finally(() => this.#watch(REFRESH_IF_MISSING_MS))
     })
   }
 
-  async #refresh(): Promise<void> {
+  async #check(): Promise<void> {
+    const { clock, links, calls } = this.#deps
+    const cutOff = await this.relays.check(this.#members)
+    const isMissing = this.#members.some(({ nodeId }) => !links.isUp(nodeId))
+    if (this.#isClosed || (cutOff.length === 0 && !isMissing && clock.now() - this.#askedAtMs < REFRESH_MS)) return
+    this.#askedAtMs = clock.now()
     const node = this.nextUp()
     if (node === undefined) {
-      const error = await this.#greet()
+      const error = await this.#greet(cutOff)
       if (error !== undefined) throw error
     } else {
-      this.#members = await this.#deps.calls.ask(node, ADDRESSES, null)
+      this.#askSeeds(cutOff)
+      const address = this.relays.addressOf(this.#members.find(({ nodeId }) => nodeId === node)!)
+      this.#onWelcome(await calls.ask(node, WELCOME, null), address, cutOff)
     }
     this.dial()
+  }
+
+  #onWelcome(welcome: Welcome, address: string, cutOff: readonly NodeAddress[]): void {
+    this.#clusterId = welcome.clusterId
+    this.#members = welcome.members
+    this.#offerRelay(welcome, address, cutOff)
+  }
+
+  #offerRelay({ nodeId: gateway, hears }: Welcome, address: string, cutOff: readonly NodeAddress[]): void {
+    // A node that has moved is dialled at its new address first.
+    const reached = cutOff.filter(
+      ({ nodeId, peerAddress }) =>
+        (nodeId === gateway || hears.includes(nodeId)) &&
+        this.#members.some((member) => member.nodeId === nodeId && member.peerAddress === peerAddress),
+    )
+    this.relays.offer(gateway, address, reached)
+  }
+
+  /** The connected nodes may be cut off themselves, while a seed leads to the others. */
+  #askSeeds(cutOff: readonly NodeAddress[]): void {
+    const { addresses, clock } = this.#deps
+    if (cutOff.length === 0 || clock.now() < this.#seedsAtMs) return
+    this.#seedsAtMs = clock.now() + SEEDS_PAUSE_MS
+    for (const address of addresses) {
+      if (this.#members.some(({ peerAddress }) => peerAddress === address)) continue
+      void this.#tryGreet(address).then((welcome) => welcome && this.#offerRelay(welcome, address, cutOff))
+    }
+  }
+
+  /** Undefined unless a node of this cluster answers. */
+  async #tryGreet(address: string): Promise<Welcome | undefined> {
+    try {
+      const welcome = decodeWelcome(await this.#deps.transport.ask(address, GREETING, GREETING_MS))
+      return welcome.clusterId === this.#clusterId ? welcome : undefined
+    } catch {
+      return undefined
+    }
   }
 }
 

@@ -2,6 +2,7 @@ import {
   CLIENT_IDS_FROM,
   type Clock,
   CordilleraError,
+  type Incarnation,
   isDenial,
   type Key,
   type Logger,
@@ -52,7 +53,7 @@ const RANGES_PAUSE_MS = 50
 const RELEASE_MS = 500
 
 /**
- * A cluster client that runs the same router as a node and talks directly to range leaders.
+ * A cluster client that runs the same router as a node and talks to the leaders of ranges.
  *
  * Its snapshots hold back the safe point, for at most a minute after the client disappears. All its
  * writes share one session, which it ends when it closes.
@@ -99,14 +100,15 @@ export class ClusterClient {
     this.#ports = ports
     this.#protocol = new OwnProtocol(ports.release)
     this.#id = token === undefined ? clientId(random) : clientIdOf(token.sessionSecret)
-    const onLinkUp = (node: NodeId): void => {
+    const onLinkUp = (node: NodeId, incarnation: Incarnation): void => {
       logger.debug('node-connected', { node })
-      this.#addresses.onUp(node)
+      this.#addresses.onUp(node, incarnation)
       this.#onUp()
     }
     const fail = (error: unknown): void => this.fail(error)
     const onPeerOutdated = (node: NodeId): void => this.#addresses.onOutdated(node)
-    const handlers = { ...refusingHandlers, onLinkUp, onPeerOutdated, onFatal: fail }
+    const onLinkDown = (node: NodeId): void => this.#addresses.onDown(node)
+    const handlers = { ...refusingHandlers, onLinkUp, onLinkDown, onPeerOutdated, onFatal: fail }
     this.#links = new PeerLinks({
       transport,
       clock,
@@ -135,7 +137,7 @@ export class ClusterClient {
         self: this.#id,
         isUp: (node) => this.#links.isUp(node),
         roundTripMs: (node) => this.#links.roundTripMs(node),
-        send: (node, request, onReply) => links.call(node, request, onReply),
+        send: this.#addresses.relays.track((node, request, onReply) => links.call(node, request, onReply)),
       },
       clock,
       random,
@@ -288,8 +290,8 @@ export class ClusterClient {
 
   async #ask<Request, Reply>(call: Call<Request, Reply>, request: Request): Promise<Reply> {
     const node = this.#addresses.nextUp()
-    if (node === undefined) throw new CordilleraError('UNAVAILABLE', { detail: 'no node is connected' })
-    return this.#calls.ask(node, call, request)
+    if (node !== undefined) return this.#calls.ask(node, call, request)
+    throw new CordilleraError('UNAVAILABLE', { detail: `no node is connected; trying ${this.#addresses.describe()}` })
   }
 
   fail(error: unknown): void {

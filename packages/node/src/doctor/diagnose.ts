@@ -7,7 +7,7 @@ import type { Facts } from './facts.js'
 import { checkMajorities } from './majority-check.js'
 import { checkMemory } from './memory-checks.js'
 import { mergeSiblings } from './merge-siblings.js'
-import { checkLookUps, checkNetwork } from './network-checks.js'
+import { checkLookUps, checkNetwork, checkRelayedClients } from './network-checks.js'
 import { checkClocks, checkLinks, checkLoad, checkSilentNodes, checkSnapshots } from './node-checks.js'
 import { checkDamageHistory, checkPlacement, checkQuarantines, checkReplication } from './replica-checks.js'
 import { checkCertificates, checkInsecure } from './security-checks.js'
@@ -26,6 +26,7 @@ export const CHECKS: readonly ((facts: Facts) => Iterable<Finding>)[] = [
   checkLinks,
   checkNetwork,
   checkLookUps,
+  checkRelayedClients,
   checkLoad,
   checkMemory,
   checkClocks,

@@ -4,6 +4,7 @@ import { BREAKS_MIN, SAMPLES } from '../vitals/link-monitor.js'
 import type { LinkReport } from '../vitals/vitals-report.js'
 import type { Facts } from './facts.js'
 
+const HOSTS_NAMED_MAX = 3
 /** Of the last {@link SAMPLES}, and beyond those in which either end was busy. */
 const BAD_SECONDS_MIN = 8
 const LOOK_UP_SHOWN_MS = 5 * 60_000
@@ -111,4 +112,24 @@ function troubleOf(facts: Facts, from: NodeId, link: LinkReport): Trouble | unde
   const busySeconds = facts.view.reports.get(from)!.vitals.busySeconds + (peer?.busySeconds ?? 0)
   if (link.fullSeconds - busySeconds >= BAD_SECONDS_MIN) return 'full'
   return link.delayedSeconds - busySeconds >= BAD_SECONDS_MIN ? 'delays' : undefined
+}
+
+/** One finding for all nodes, because a client behind a load balancer misses most of them. */
+export function* checkRelayedClients(facts: Facts): Iterable<Finding> {
+  const relayed = facts.reports.flatMap(({ nodeId, vitals }) =>
+    vitals.relayedClients.map((client) => ({ nodeId, ...client })),
+  )
+  if (relayed.length === 0) return
+  const nodes = [...new Set(relayed.map(({ nodeId }) => nodeId))]
+  const hosts = [...new Set(relayed.map(({ address }) => address))]
+  const named = `${hosts.slice(0, HOSTS_NAMED_MAX).join(', ')}${hosts.length > HOSTS_NAMED_MAX ? ' and other hosts' : ''}`
+  yield finding({
+    code: 'CLIENT_RELAYED',
+    severity: 'info',
+    title: `Clients cannot reach ${listIds('node', nodes)} directly`,
+    cause: `Other nodes relay the connections of connect() from ${named}. Calls work, but take an extra hop.`,
+    next: `nothing, if they use a forwarded port or a load balancer. Otherwise check the route, the firewall and DNS from ${relayed[0]!.address} to ${facts.nameOf(nodes[0]!)}`,
+    nodes,
+    since: facts.timeAgo(Math.max(...relayed.map(({ forMs }) => forMs))),
+  })
 }

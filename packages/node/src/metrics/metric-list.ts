@@ -228,6 +228,11 @@ export const NODE_METRICS = [
     ({ links }) => links.stats.linksRelayed,
   ),
   gauge(
+    'clients_relayed',
+    'Clients that reach this node only through other nodes',
+    ({ vitals }) => vitals.clientsRelayed,
+  ),
+  gauge(
     'client_held_bytes',
     'Memory held by clients on the peer port, in bytes',
     ({ links }) => links.clientBudget?.stats.bytes ?? 0,

@@ -28,10 +28,11 @@ const AFTER_PAUSE_MS = 5_000
 export const OVERLOADED_MS = 200
 const BUSY_LATE_MS = 30
 const BUSY_UTILIZATION = 0.8
+const RELAYED_HOSTS_MAX = 16
 
 export interface NodeVitalsDeps extends ClockMonitorDeps, LinkMonitorDeps {
   readonly links: LinkMonitorDeps['links'] & Pick<PeerLinks, 'isUp'>
-  readonly transport: Pick<Transport, 'slowLookUp'>
+  readonly transport: Pick<Transport, 'slowLookUp' | 'relayedClients'>
   readonly loop: { readonly utilization: number }
   readonly replicas: Pick<Replicas, 'elections' | 'stores'>
   readonly log: Pick<RaftLog, 'stats'>
@@ -99,6 +100,10 @@ export class NodeVitals {
     return this.#unlinked().length
   }
 
+  get clientsRelayed(): number {
+    return this.#deps.transport.relayedClients?.().length ?? 0
+  }
+
   /** How far the wall clock is ahead of the cluster's median. Negative if it is behind. */
   get clockOffsetMs(): number {
     return this.#clocks.offsetMs
@@ -152,6 +157,7 @@ export class NodeVitals {
       links: this.linkMonitor.report(),
       busySeconds: this.linkMonitor.busySeconds,
       slowLookUp: this.#deps.transport.slowLookUp ?? null,
+      relayedClients: this.#relayedHosts(nowMs),
       clockOffsetMs: this.clockOffsetMs,
       clockJump: jump ? { byMs: jump.byMs, agoMs: nowMs - jump.atMs } : null,
       loopLateMs: this.loopLateMs,
@@ -180,6 +186,14 @@ export class NodeVitals {
       isBusy: this.#lateness.latestMs >= BUSY_LATE_MS || loop.utilization >= BUSY_UTILIZATION,
       isOverloaded: hasPaused || this.loopLateMs >= OVERLOADED_MS,
     }
+  }
+
+  #relayedHosts(nowMs: number): VitalsReport['relayedClients'] {
+    const oldest = new Map<string, number>()
+    for (const { address, sinceMs } of this.#deps.transport.relayedClients?.() ?? []) {
+      if (!oldest.has(address)) oldest.set(address, nowMs - sinceMs)
+    }
+    return Array.from(oldest, ([address, forMs]) => ({ address, forMs })).slice(0, RELAYED_HOSTS_MAX)
   }
 
   #unstable() {

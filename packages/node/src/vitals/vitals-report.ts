@@ -85,6 +85,8 @@ export const vitalsReportSchema = v.object({
     v.nullable(v.object({ host: v.string(), tookMs: amount, error: v.nullable(v.string()), agoMs: amount })),
     null,
   ),
+  /** The hosts whose `connect()` clients reach this node only through other nodes. Oldest first. */
+  relayedClients: v.optional(v.array(v.object({ address: v.string(), forMs: amount })), []),
   clockOffsetMs: v.number(),
   clockJump: v.nullable(v.object({ byMs: v.number(), agoMs: amount })),
   loopLateMs: amount,

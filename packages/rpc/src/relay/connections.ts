@@ -174,6 +174,12 @@ export class Connections {
     return isRelayed(this.#peers.get(node)?.used)
   }
 
+  /** The node itself, or the first relay on the way to it. */
+  nextHop(node: NodeId): NodeId {
+    const used = this.#peers.get(node)?.used
+    return isRelayed(used) ? used.route[1]! : node
+  }
+
   /** Throws `CORRUPT`. */
   onFrame(from: NodeId, frame: Uint8Array): void {
     const peer = this.#peers.get(from)

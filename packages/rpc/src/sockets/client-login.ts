@@ -11,7 +11,7 @@ export interface ClientToken {
   read(): string
 }
 
-const SESSION_HEADER = 'cordillera-session'
+export const SESSION_HEADER = 'cordillera-session'
 
 export function loginHeaders(token: ClientToken | undefined): Record<string, string> {
   return token === undefined ? {} : { authorization: `Bearer ${token.read()}`, [SESSION_HEADER]: token.sessionSecret }
@@ -19,13 +19,19 @@ export function loginHeaders(token: ClientToken | undefined): Record<string, str
 
 /** Admits a client with a valid login. With a token, it must also prove that the id is its own. */
 export function decideLogin(login: Login, client: NodeId, headers: IncomingHttpHeaders): Refusal | undefined {
+  const refusal = refuseUser(login)
+  if (refusal !== undefined) return refusal
+  if (!login.hasToken || clientIdOf(String(headers[SESSION_HEADER])) === client) return undefined
+  return { reason: 'login', detail: "the client's id does not match its session secret" }
+}
+
+export function refuseUser(login: Login): Refusal | undefined {
   try {
     login.requireUser()
+    return undefined
   } catch (error) {
     return { reason: 'login', detail: (error as CordilleraError).message }
   }
-  if (!login.hasToken || clientIdOf(String(headers[SESSION_HEADER])) === client) return undefined
-  return { reason: 'login', detail: "the client's id does not match its session secret" }
 }
 
 /**

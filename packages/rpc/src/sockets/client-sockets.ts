@@ -1,21 +1,35 @@
 import type { Buffer } from 'node:buffer'
 import type { NodeId } from '@cordillera/base'
 import type { Login } from '@cordillera/ranges'
-import type { ClientBudget } from '../client-budget.js'
+import type { ClientAccount, ClientBudget } from '../client-budget.js'
+import type { RelayedClient } from '../transport-port.js'
+import type { Origin } from './client-relay.js'
 import { checkFrame } from './frame-checksum.js'
 import type { Hello, Refusal } from './hello.js'
 import type { MessageSocket } from './message-socket.js'
 import type { SocketDeps } from './options.js'
 
+/** Returns a function that ends the connection. */
+export type StartRelay = (account: ClientAccount, onEnded: () => void) => () => void
+
+/** A connection that this node relays takes two sockets. */
+const RELAY_SLOTS = 2
+
 /**
  * Incoming connections from clients. They use the same handlers as nodes, but a client is never
- * dialled, and is forgotten when it disconnects.
+ * dialled, and is forgotten when it disconnects. The connections that this node relays to other
+ * nodes share the slots and the budget.
  */
 export class ClientSockets {
   readonly #deps: SocketDeps
   readonly #budget: ClientBudget
   readonly #sockets = new Map<NodeId, MessageSocket>()
   readonly #logins = new Map<NodeId, Login>()
+  /** The clients that have come through other nodes. */
+  readonly #relayed = new Map<NodeId, RelayedClient>()
+  /** Ends a connection that this node relays. Its negative key stands in for a client's id. */
+  readonly #relays = new Map<number, () => void>()
+  #lastRelay = 0
   /** Clients whose `onDown` is still pending. */
   readonly #ended = new Set<NodeId>()
   #isClosed = false
@@ -25,29 +39,53 @@ export class ClientSockets {
     this.#deps = deps
   }
 
-  decideAdmission(newcomer?: Login): Refusal | undefined {
+  decideAdmission(newcomer?: Login, slots = 1): Refusal | undefined {
     if (this.#isClosed) return { reason: 'closing', detail: 'the node is closing' }
-    if (this.#sockets.size < this.#deps.limits.clientsMax) return undefined
+    while (this.#sockets.size + RELAY_SLOTS * this.#relays.size + slots > this.#deps.limits.clientsMax) {
+      if (!this.#tryEvict(newcomer)) return { reason: 'overloaded', detail: 'too many clients are connected' }
+    }
+    return undefined
+  }
+
+  /** Returns false, and starts nothing, if there is no room. */
+  tryAddRelay(login: Login | undefined, start: StartRelay): boolean {
+    if (this.decideAdmission(login, RELAY_SLOTS) !== undefined) return false
+    const key = --this.#lastRelay
+    const account = this.#budget.open(key, login?.user, () => {})
+    const end = start(account, () => {
+      this.#relays.delete(key)
+      this.#budget.close(key)
+    })
+    this.#relays.set(key, end)
+    return true
+  }
+
+  relayedClients(): RelayedClient[] {
+    return [...this.#relayed.values()]
+  }
+
+  #tryEvict(newcomer: Login | undefined): boolean {
     // A client with a revoked token may stay to log in again, but not at the expense of others.
     for (const [client, login] of this.#logins) {
       if (login.isValid) continue
       this.disconnect(client, 'the token is no longer valid')
-      return undefined
+      return true
     }
     const greedier = newcomer?.user === undefined ? undefined : this.#budget.findGreedier(newcomer.user)
-    if (greedier !== undefined) {
-      this.disconnect(greedier, 'the user has too many connections')
-      return undefined
-    }
-    return { reason: 'overloaded', detail: 'too many clients are connected' }
+    if (greedier === undefined) return false
+    if (greedier < 0) this.#relays.get(greedier)!()
+    else this.disconnect(greedier, 'the user has too many connections')
+    return true
   }
 
-  onEstablished(socket: MessageSocket, { nodeId: client, incarnation }: Hello, login: Login | undefined): void {
-    const { handlers, logger } = this.#deps
+  onEstablished(socket: MessageSocket, hello: Hello, login: Login | undefined, { address, through }: Origin): void {
+    const { handlers, logger, clock } = this.#deps
+    const { nodeId: client, incarnation } = hello
     this.#end(client, 'replaced')
     this.#reportDown(client)
     this.#sockets.set(client, socket)
     if (login !== undefined) this.#logins.set(client, login)
+    if (through.length > 0) this.#relayed.set(client, { address, sinceMs: clock.now() })
     socket.allow(Number.POSITIVE_INFINITY)
     const account = this.#budget.open(client, login?.user, (isPaused) => socket.setPaused(isPaused))
     socket.meter((bytes) => account.onBytes(bytes))
@@ -61,7 +99,7 @@ export class ClientSockets {
         this.#reportDown(client)
       },
     })
-    logger.debug('client-connected', { client, remote: socket.remote })
+    logger.debug('client-connected', { client, remote: socket.remote, through })
     handlers.onUp(client, incarnation)
   }
 
@@ -87,6 +125,7 @@ export class ClientSockets {
   close(): void {
     this.#isClosed = true
     for (const socket of this.#sockets.values()) socket.close()
+    for (const end of this.#relays.values()) end()
   }
 
   #onFrame(client: NodeId, frame: Buffer): void {
@@ -105,6 +144,7 @@ export class ClientSockets {
     if (socket === undefined) return
     this.#sockets.delete(client)
     this.#logins.delete(client)
+    this.#relayed.delete(client)
     this.#budget.close(client)
     this.#ended.add(client)
     this.#deps.logger.debug('client-gone', { client, reason })

@@ -1,4 +1,4 @@
-import dns, { type LookupAddress } from 'node:dns'
+import dns, { type LookupAddress, type LookupOptions } from 'node:dns'
 import { connect, isIP, type LookupFunction, type Socket } from 'node:net'
 import { platform } from 'node:os'
 import { type Clock, type Timer, TLS_UPGRADE, type Tls, tlsMistake } from '@cordillera/base'
@@ -35,6 +35,17 @@ export interface DialDeps {
 export function lookUpInSystem(host: string, onResult: (result: LookUpResult<LookupAddress[]>) => void): void {
   const hints = platform() === 'win32' ? 0 : dns.ADDRCONFIG
   dns.lookup(host, { all: true, hints }, (error, answer) => onResult(error ? { error } : { answer }))
+}
+
+/** Passes a result to `node:net`, in the form that it has asked for. */
+export function answerLookUp(
+  result: LookUpResult<LookupAddress[]>,
+  { all }: LookupOptions,
+  callback: Parameters<LookupFunction>[2],
+): void {
+  if ('error' in result) callback(result.error as NodeJS.ErrnoException, [])
+  else if (all) callback(null, result.answer)
+  else callback(null, result.answer[0]!.address, result.answer[0]!.family)
 }
 
 const NEEDS_TLS: Refusal = { reason: 'needs-tls', detail: 'it requires TLS; set --tls-dir, or the option tlsDir' }
@@ -81,13 +92,10 @@ export function dial(
       events.onFailed(new Error(`no connection within ${timeoutMs} ms`))
     })
   }
-  const lookup: LookupFunction = (name, { all }, callback) => {
+  const lookup: LookupFunction = (name, options, callback) => {
     cancelLookUp = names.resolve(name, (result) => {
-      if ('error' in result) return callback(result.error as NodeJS.ErrnoException, [])
-      onResolved()
-      const { answer } = result
-      if (all) callback(null, answer)
-      else callback(null, answer[0]!.address, answer[0]!.family)
+      if ('answer' in result) onResolved()
+      answerLookUp(result, options, callback)
     })
   }
   const secure = tls?.connect(host, port, { lookup })

@@ -5,13 +5,18 @@ import type { Duplex } from 'node:stream'
 import { type Clock, CordilleraError, type Tls, type TlsAcceptor } from '@cordillera/base'
 import { CLIENT_FRAME_BYTES_MAX } from '../codec/record.js'
 import { type Address, formatAddress } from './address.js'
+import { refuseUpgrade, type Upgrade } from './client-relay.js'
 import { CLIENT_PATH, PEER_PATH, SOCKET_OPTIONS, UNAUTHENTICATED_BYTES_MAX } from './dial.js'
 import { MessageSocket } from './message-socket.js'
 import type { ThrottledLog } from './throttled-log.js'
 import { WebSocketServer } from './ws.js'
 
-/** `isClient` is true if the connection used the client path. */
-type OnAccept = (socket: MessageSocket, isClient: boolean, headers: IncomingHttpHeaders) => void
+interface ListenerEvents {
+  /** `isClient` is true if the connection used the client path. */
+  onAccept(socket: MessageSocket, isClient: boolean, headers: IncomingHttpHeaders): void
+  /** Takes over the socket and returns true, if the client wants another node. */
+  tryRelay(upgrade: Upgrade): boolean
+}
 
 /** Each fragment is an object in memory, and no client of ours fragments its messages. */
 const CLIENT_OPTIONS = { maxPayload: CLIENT_FRAME_BYTES_MAX, maxFragments: 16 }
@@ -27,12 +32,12 @@ export class Listener {
   readonly #upgrades: ReadonlyMap<string | undefined, WebSocketServer>
   readonly #log: ThrottledLog
   readonly #sockets = new Set<Socket>()
-  readonly #onAccept: OnAccept
+  readonly #events: ListenerEvents
   readonly #tls: TlsAcceptor<Socket> | undefined
 
-  constructor(log: ThrottledLog, connectionsMax: number, tls: Tls<Socket> | undefined, onAccept: OnAccept) {
+  constructor(log: ThrottledLog, connectionsMax: number, tls: Tls<Socket> | undefined, events: ListenerEvents) {
     this.#log = log
-    this.#onAccept = onAccept
+    this.#events = events
     const options = { noServer: true, clientTracking: false, ...SOCKET_OPTIONS }
     this.#upgrades = new Map([
       [PEER_PATH, new WebSocketServer(options)],
@@ -109,18 +114,18 @@ export class Listener {
   }
 
   #onUpgrade(request: IncomingMessage, socket: Socket, head: Buffer): void {
-    const upgrades = this.#upgrades.get(request.url)
-    if (upgrades === undefined || request.headers.origin !== undefined) {
+    const { headers, url = '' } = request
+    const [path, node] = url.split(/\?node=(\d{1,10})$/)
+    const upgrades = this.#upgrades.get(path)
+    if (upgrades === undefined || headers.origin !== undefined) {
       this.#onGarbage(socket, 'upgrade from a browser or for an unknown path')
-      socket.end('HTTP/1.1 404 Not Found\r\nConnection: close\r\nContent-Length: 0\r\n\r\n', () => socket.destroy())
+      refuseUpgrade(socket, '404 Not Found')
       return
     }
+    const isClient = path === CLIENT_PATH
+    if (isClient && node !== undefined && this.#events.tryRelay({ socket, headers, node: Number(node) })) return
     upgrades.handleUpgrade(request, socket, head, (ws) => {
-      this.#onAccept(
-        new MessageSocket(ws, socket, UNAUTHENTICATED_BYTES_MAX),
-        request.url === CLIENT_PATH,
-        request.headers,
-      )
+      this.#events.onAccept(new MessageSocket(ws, socket, UNAUTHENTICATED_BYTES_MAX), isClient, headers)
     })
   }
 

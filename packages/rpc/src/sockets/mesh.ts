@@ -2,7 +2,8 @@ import type { Buffer } from 'node:buffer'
 import { isClientId, NONE, type NodeId, type Random } from '@cordillera/base'
 import type { NodeIdentity } from '../transport-port.js'
 import { parseAddress } from './address.js'
-import { CLIENT_PATH, type DialDeps, type DialEvents, dial, PEER_PATH } from './dial.js'
+import { clientPathTo } from './client-relay.js'
+import { type DialDeps, type DialEvents, dial, PEER_PATH } from './dial.js'
 import { checkFrame } from './frame-checksum.js'
 import { Handshake, type HandshakeFailure } from './handshake.js'
 import type { Hello, Refusal } from './hello.js'
@@ -50,6 +51,10 @@ export class Mesh {
       peer.attempts = 0
       this.#dialLater(peer)
     }
+  }
+
+  addressOf(nodeId: NodeId): string | undefined {
+    return this.#peers.get(nodeId)?.address
   }
 
   send(to: NodeId, frame: Uint8Array): boolean {
@@ -208,7 +213,7 @@ export class Mesh {
         if ((error as NodeJS.ErrnoException).code === 'ECONNREFUSED') handlers.onRefused(peer.nodeId)
       },
     }
-    const path = isClientId(identity.nodeId) ? CLIENT_PATH : PEER_PATH
+    const path = isClientId(identity.nodeId) ? clientPathTo(peer.nodeId) : PEER_PATH
     peer.cancelDial = dial(address, this.#deps, limits.handshakeMs, events, path)
   }
 

@@ -1,14 +1,16 @@
 import { randomInt } from 'node:crypto'
 import type { LookupAddress } from 'node:dns'
 import type { IncomingHttpHeaders } from 'node:http'
-import { assert, CordilleraError, isClientId, type NodeId, SeededRandom } from '@cordillera/base'
+import { assert, CordilleraError, certificateName, isClientId, NONE, type NodeId, SeededRandom } from '@cordillera/base'
 import { Login } from '@cordillera/ranges'
 import { ClientBudget } from '../client-budget.js'
 import { NameCache, type SlowLookUp } from '../name-cache.js'
-import type { NodeIdentity, Transport, TransportHandlers } from '../transport-port.js'
+import { ROUTE_NODES_MAX } from '../relay/relay-codec.js'
+import type { NodeIdentity, RelayedClient, Transport, TransportHandlers } from '../transport-port.js'
 import { type Address, parseAddress } from './address.js'
-import { decideLogin } from './client-login.js'
-import { ClientSockets } from './client-sockets.js'
+import { decideLogin, refuseUser } from './client-login.js'
+import { type Origin, originOf, refuseUpgrade, relayClient, type Upgrade } from './client-relay.js'
+import { ClientSockets, type StartRelay } from './client-sockets.js'
 import { lookUpInSystem } from './dial.js'
 import { answerGuest } from './guest-answer.js'
 import { askAsGuest } from './guest-ask.js'
@@ -36,6 +38,7 @@ export class WebSocketTransport implements Transport {
   readonly #handshakes = new Set<Handshake>()
   readonly #guestAborts = new Set<() => void>()
   #deps: SocketDeps | undefined
+  #nodeId: NodeId = NONE
   #mesh: Mesh | undefined
   #clients: ClientSockets | undefined
   #peers: ReadonlyMap<NodeId, string> = new Map()
@@ -56,7 +59,10 @@ export class WebSocketTransport implements Transport {
       warn: (event, fields) => this.#log.warn(event, fields.host, fields),
     })
     const { connectionsMax } = this.#limits
-    this.#listener = new Listener(this.#log, connectionsMax, options.tls, (...accepted) => this.#onAccept(...accepted))
+    this.#listener = new Listener(this.#log, connectionsMax, options.tls, {
+      onAccept: (...accepted) => this.#onAccept(...accepted),
+      tryRelay: (upgrade) => this.#tryRelay(upgrade),
+    })
   }
 
   /** The bound address. Undefined before `start`. */
@@ -78,6 +84,7 @@ export class WebSocketTransport implements Transport {
   identify(identity: NodeIdentity): void {
     assert(this.#deps !== undefined && this.#mesh === undefined, 'a transport is identified once, after its start')
     const { tls, token, random = new SeededRandom(randomInt(2 ** 47)) } = this.#options
+    this.#nodeId = identity.nodeId
     this.#mesh = new Mesh({ ...this.#deps, names: this.#names, identity, random, tls, token })
     this.#clients = new ClientSockets(this.#deps, this.clientBudget)
     this.setPeers(this.#peers)
@@ -109,6 +116,10 @@ export class WebSocketTransport implements Transport {
     return this.#clients?.loginOf(client)
   }
 
+  relayedClients(): readonly RelayedClient[] {
+    return this.#clients?.relayedClients() ?? []
+  }
+
   close(): Promise<void> {
     this.#closed ??= this.#close()
     return this.#closed
@@ -126,11 +137,11 @@ export class WebSocketTransport implements Transport {
   }
 
   #onAccept(socket: MessageSocket, isClient: boolean, headers: IncomingHttpHeaders): void {
-    const { clock, authenticator } = this.#options
+    const { clock, tls } = this.#options
     const address = socket.remote.replace(/:\d+$/, '')
-    const credentials = { address, authorization: headers.authorization, certificate: socket.certificateName }
-    const login = authenticator && new Login(authenticator, credentials)
-    const room = this.#roomFor(socket, login)
+    const origin = originOf({ address, certificate: socket.certificateName }, headers, tls !== undefined)
+    const login = this.#newLogin(origin, headers)
+    const room = this.#roomFor(origin, login)
     if (this.#closed !== undefined || this.#handshakes.size >= room) {
       socket.terminate()
       return
@@ -147,7 +158,7 @@ export class WebSocketTransport implements Transport {
       onEstablished: (hello) => {
         this.#handshakes.delete(handshake)
         if (hello.role === 'guest') this.#onGuest(socket, login)
-        else if (hello.role === 'client') this.#clients!.onEstablished(socket, hello, login)
+        else if (hello.role === 'client') this.#clients!.onEstablished(socket, hello, login, origin)
         else this.#mesh!.onEstablished(socket, hello, 'acceptor')
       },
       onFailed: (failure) => {
@@ -158,9 +169,33 @@ export class WebSocketTransport implements Transport {
     this.#handshakes.add(handshake)
   }
 
+  #newLogin({ address, certificate }: Origin, { authorization }: IncomingHttpHeaders): Login | undefined {
+    const { authenticator } = this.#options
+    return authenticator && new Login(authenticator, { address, authorization, certificate })
+  }
+
+  /** The login keeps strangers out, and names the user to charge. The other node checks grants. */
+  #tryRelay(upgrade: Upgrade): boolean {
+    const { socket, headers, node } = upgrade
+    const { clock, tls } = this.#options
+    if (this.#mesh === undefined || node === this.#nodeId) return false
+    const own = { address: socket.remoteAddress ?? 'unknown', certificate: certificateName(socket) }
+    const former = originOf(own, headers, tls !== undefined)
+    const origin = { ...former, through: [...former.through, this.#nodeId] }
+    const login = this.#newLogin(origin, headers)
+    const hop = origin.through.length < ROUTE_NODES_MAX ? this.#deps!.handlers.nextHop?.(node) : undefined
+    const address = hop === undefined ? undefined : this.#mesh.addressOf(hop)
+    const start: StartRelay = (account, onEnded) =>
+      relayClient(upgrade, origin, address!, { clock, names: this.#names, tls, account, onEnded })
+    if (login !== undefined && refuseUser(login) !== undefined) refuseUpgrade(socket, '401 Unauthorized')
+    else if (address === undefined) refuseUpgrade(socket, '502 Bad Gateway')
+    else if (!this.#clients!.tryAddRelay(login, start)) refuseUpgrade(socket, '503 Service Unavailable')
+    return true
+  }
+
   /** The limit for handshakes and for guests. Strangers leave room for users, and both for nodes. */
-  #roomFor(socket: MessageSocket, login: Login | undefined): number {
-    if (socket.certificateName === 'node') return Number.POSITIVE_INFINITY
+  #roomFor({ certificate }: Origin, login: Login | undefined): number {
+    if (certificate === 'node') return Number.POSITIVE_INFINITY
     const { handshakesMax } = this.#limits
     return login === undefined || login.isValid ? handshakesMax : handshakesMax / 2
   }

@@ -1,8 +1,17 @@
-import { assert, type Clock, CordilleraError, type Incarnation, type NodeId, type Timer } from '@cordillera/base'
+import {
+  assert,
+  type Clock,
+  CordilleraError,
+  type Incarnation,
+  isClientId,
+  type NodeId,
+  type Timer,
+} from '@cordillera/base'
 import {
   FRAME_BYTES_MAX,
   NameCache,
   type NodeIdentity,
+  type RelayedClient,
   type SlowLookUp,
   type Transport,
   type TransportHandlers,
@@ -20,9 +29,19 @@ const HANDSHAKE_MS = 3_000
 const REDIAL_MIN_MS = 100
 const REDIAL_MAX_MS = 2_000
 const LOWER_ID_DELAY_MS = 300
+const RELAYS_MAX = 5
+
+interface DiallerHello extends NodeIdentity {
+  readonly kind: 'hello'
+  /** The node that a client wants. Any other node relays the connection. */
+  readonly wants?: NodeId | undefined
+  /** The client's address, and the number of relays so far. */
+  readonly origin?: string
+  readonly relays?: number
+}
 
 type Hello =
-  | ({ readonly kind: 'hello' } & NodeIdentity)
+  | DiallerHello
   | { readonly kind: 'guest'; readonly body: Uint8Array }
   | { readonly kind: 'answer'; readonly body: Uint8Array }
   | { readonly kind: 'failure'; readonly error: unknown }
@@ -33,6 +52,7 @@ interface Connection {
   readonly peer: NodeId
   readonly incarnation: Incarnation
   readonly dialledBy: NodeId
+  readonly relayed?: RelayedClient | undefined
 }
 
 interface Peer {
@@ -55,6 +75,8 @@ export class VirtualTransport implements Transport {
   readonly #names: NameCache<null>
   readonly #peers = new Map<NodeId, Peer>()
   readonly #handshaking = new Set<VirtualSocket>()
+  /** Both sockets of each connection that this node relays. */
+  readonly #relaying = new Set<VirtualSocket>()
   #handlers: TransportHandlers | undefined
   #identity: NodeIdentity | undefined
   #stopListening: () => void = () => {}
@@ -96,6 +118,9 @@ export class VirtualTransport implements Transport {
       const peer = this.#peer(nodeId)
       if (peer.address === address) continue
       peer.address = address
+      peer.dialling?.terminate()
+      peer.dialling = undefined
+      peer.redialMs = REDIAL_MIN_MS
       if (this.#identity !== undefined && peer.connection === undefined) this.#scheduleDial(nodeId, peer, 0)
     }
   }
@@ -142,6 +167,11 @@ export class VirtualTransport implements Transport {
     })
   }
 
+  relayedClients(): RelayedClient[] {
+    const clients = [...this.#peers.values()].flatMap(({ connection }) => connection?.relayed ?? [])
+    return clients.sort((a, b) => a.sinceMs - b.sinceMs)
+  }
+
   async close(): Promise<void> {
     if (this.#isClosed) return
     this.#isClosed = true
@@ -151,7 +181,7 @@ export class VirtualTransport implements Transport {
       peer.dialling?.terminate()
       peer.connection?.socket.terminate()
     }
-    for (const socket of this.#handshaking) socket.terminate()
+    for (const socket of [...this.#handshaking, ...this.#relaying]) socket.terminate()
   }
 
   #peer(nodeId: NodeId): Peer {
@@ -191,7 +221,36 @@ export class VirtualTransport implements Transport {
     )
   }
 
-  #onHello(socket: VirtualSocket, hello: NodeIdentity): void {
+  /** Passes the hello and all later messages on, in both directions. */
+  #relay(client: VirtualSocket, hello: DiallerHello): void {
+    const relays = (hello.relays ?? 0) + 1
+    const hop = relays > RELAYS_MAX ? undefined : this.#handlers!.nextHop?.(hello.wants!)
+    const address = hop === undefined ? undefined : this.#peers.get(hop)?.address
+    if (address === undefined) {
+      client.close()
+      return
+    }
+    const node = this.#host.dial(address)
+    node.onConnected = () => node.send({ ...hello, relays } satisfies Hello)
+    for (const [from, to] of [
+      [client, node],
+      [node, client],
+    ] as const) {
+      this.#relaying.add(from)
+      from.onMessage = (payload) => to.send(payload)
+      from.onClose = () => {
+        this.#relaying.delete(from)
+        this.#relaying.delete(to)
+        to.close()
+      }
+    }
+  }
+
+  #onHello(socket: VirtualSocket, hello: DiallerHello): void {
+    if (hello.wants !== undefined && hello.wants !== this.#identity?.nodeId) {
+      this.#relay(socket, hello)
+      return
+    }
     const peer = this.#peers.get(hello.nodeId)
     const reason = this.#refusal(hello, peer) ?? this.#refuseDuplicate(hello, peer)
     if (reason !== undefined) {
@@ -200,8 +259,9 @@ export class VirtualTransport implements Transport {
       return
     }
     socket.send({ kind: 'hello', ...this.#identity! } satisfies Hello)
-    const { nodeId, incarnation } = hello
-    this.#establish({ socket, peer: nodeId, incarnation, dialledBy: nodeId })
+    const { nodeId, incarnation, origin, relays } = hello
+    const relayed = relays === undefined ? undefined : { address: origin!, sinceMs: this.#clock.now() }
+    this.#establish({ socket, peer: nodeId, incarnation, dialledBy: nodeId, relayed })
   }
 
   #refusal(other: NodeIdentity, peer: Peer | undefined): string | undefined {
@@ -254,7 +314,9 @@ export class VirtualTransport implements Transport {
       socket.terminate()
       onEnd()
     })
-    socket.onConnected = () => socket.send({ kind: 'hello', ...this.#identity! } satisfies Hello)
+    const wants = isClientId(this.#identity!.nodeId) ? nodeId : undefined
+    const hello: Hello = { kind: 'hello', ...this.#identity!, wants, origin: this.#host.address }
+    socket.onConnected = () => socket.send(hello)
     socket.onClose = (why) => {
       onEnd()
       if (why === 'refused' && !this.#isClosed) this.#handlers!.onRefused(nodeId)

@@ -13,6 +13,7 @@ export class Member {
   readonly frames: Buffer[] = []
   readonly lines: { level: string; event: string; fields: LogFields }[] = []
   onGuest: (body: Uint8Array) => Promise<Uint8Array> = async (body) => body
+  nextHop = (node: NodeId): NodeId | undefined => (this.up.has(node) ? node : undefined)
   readonly up = new Set<NodeId>()
   readonly violations: string[] = []
 
@@ -66,6 +67,7 @@ export class Member {
         if (!this.up.has(from)) this.violations.push(`frame from node ${from}, which is not up`)
         this.frames.push(frame as Buffer)
       },
+      nextHop: (node) => this.nextHop(node),
       onGuest: (body) => this.onGuest(body),
     }
   }

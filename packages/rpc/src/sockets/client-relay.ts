@@ -1,0 +1,131 @@
+import type { Buffer } from 'node:buffer'
+import type { IncomingHttpHeaders } from 'node:http'
+import { connect, type LookupFunction, type Socket } from 'node:net'
+import { type CertificateName, every, type NodeId } from '@cordillera/base'
+import type { ClientAccount } from '../client-budget.js'
+import { parseAddress } from './address.js'
+import { SESSION_HEADER } from './client-login.js'
+import { answerLookUp, CLIENT_PATH, type DialDeps } from './dial.js'
+
+/** Where a client's connection comes from. */
+export interface Origin {
+  readonly address: string
+  readonly certificate: CertificateName | undefined
+  /** The nodes that relay it, starting at the client. */
+  readonly through: readonly NodeId[]
+}
+
+/** A request for a WebSocket that has not been answered yet. */
+export interface Upgrade {
+  readonly socket: Socket
+  readonly headers: IncomingHttpHeaders
+  /** The node that the client wants. */
+  readonly node: NodeId
+}
+
+interface RelayDeps extends DialDeps {
+  readonly account: ClientAccount
+  /** Runs once, when both sockets are destroyed. */
+  onEnded(): void
+}
+
+const ORIGIN_HEADER = 'cordillera-origin'
+const ORIGIN = /^([\w.:%-]{1,64}) (node|admin|none) (\d{1,10}(?:,\d{1,10}){0,7})$/
+const FORWARDED_HEADERS = ['sec-websocket-key', 'sec-websocket-version', 'authorization', SESSION_HEADER]
+const ACCEPTED = 'HTTP/1.1 101 '
+/** A direction that waits holds the chunk that is being written, and the next one. */
+const WAITING_BYTES = 2 * 64 * 1024
+/** As long as a client may leave its replies unread on a direct connection. */
+const CHECK_MS = 10_000
+/** The two ends give up a silent connection much sooner. This is for ends that have vanished. */
+const IDLE_CHECKS_MAX = 3
+
+/** A client names the node that it wants, so it may dial any node's address for it. */
+export function clientPathTo(node: NodeId): string {
+  return `${CLIENT_PATH}?node=${node}`
+}
+
+/**
+ * Only a node may speak for a client. Its own certificate must then never count as the client's,
+ * even if the header is malformed. Without TLS, anybody may act as a node.
+ */
+export function originOf(own: Omit<Origin, 'through'>, headers: IncomingHttpHeaders, hasTls: boolean): Origin {
+  const header = headers[ORIGIN_HEADER]
+  if (header === undefined || (hasTls && own.certificate !== 'node')) return { ...own, through: [] }
+  const [, address = own.address, name, through] = ORIGIN.exec(String(header)) ?? []
+  const certificate = name === 'node' || name === 'admin' ? name : undefined
+  return { address, certificate, through: through?.split(',').map(Number) ?? [] }
+}
+
+export function refuseUpgrade(socket: Socket, status: string): void {
+  socket.end(`HTTP/1.1 ${status}\r\nConnection: close\r\nContent-Length: 0\r\n\r\n`, () => socket.destroy())
+}
+
+/**
+ * Passes a client's connection on to the peer port at `address`, as a reverse proxy does (decision
+ * 0015). It reads no frames, and it reads from one side only as fast as the other side takes the
+ * bytes. Returns a function that ends the connection.
+ */
+export function relayClient(upgrade: Upgrade, origin: Origin, address: string, deps: RelayDeps): () => void {
+  const { clock, names, tls, account } = deps
+  const { host, port } = parseAddress(address)
+  const client = upgrade.socket.setNoDelay()
+  let cancelLookUp: (() => void) | undefined
+  const lookup: LookupFunction = (name, options, callback) => {
+    cancelLookUp = names.resolve(name, (result) => answerLookUp(result, options, callback))
+  }
+  const node = (tls?.connect(host, port, { lookup }) ?? connect({ host, port, lookup })).setNoDelay()
+  let state: 'opening' | 'open' | 'ended' = 'opening'
+  let idleChecks = 0
+  let hasDelivered = true
+
+  const end = (): void => {
+    if (state === 'ended') return
+    state = 'ended'
+    timer.cancel()
+    cancelLookUp?.()
+    client.destroy()
+    node.destroy()
+    deps.onEnded()
+  }
+  const timer = every(clock, CHECK_MS, () => {
+    if (++idleChecks > IDLE_CHECKS_MAX || (!hasDelivered && account.isInTheWay)) end()
+    hasDelivered = !client.isPaused() && !node.isPaused()
+  })
+  const forward = (from: Socket, to: Socket, chunk: Buffer): void => {
+    idleChecks = 0
+    if (to.write(chunk)) return
+    from.pause()
+    account.addUnsent(WAITING_BYTES)
+    if (account.isOverflowing) end()
+    to.once('drain', () => {
+      hasDelivered = true
+      account.addUnsent(-WAITING_BYTES)
+      from.resume()
+    })
+  }
+
+  node.once(tls === undefined ? 'connect' : 'secureConnect', () => node.write(requestFor(upgrade, origin), 'latin1'))
+  node.on('data', (chunk: Buffer) => {
+    if (state === 'opening' && chunk.toString('latin1', 0, ACCEPTED.length) === ACCEPTED) state = 'open'
+    forward(node, client, chunk)
+  })
+  // Before the upgrade, the other node could take the client's bytes for a request of this node.
+  client.on('data', (chunk: Buffer) => (state === 'open' ? forward(client, node, chunk) : end()))
+  // The node's last bytes may hold replies, or its reason for closing.
+  node.on('error', () => {}).on('close', () => client.end(end))
+  client.on('end', end).on('close', end)
+  return end
+}
+
+function requestFor({ node, headers }: Upgrade, { address, certificate, through }: Origin): string {
+  const lines = [
+    `GET ${clientPathTo(node)} HTTP/1.1`,
+    'host: cordillera',
+    'connection: upgrade',
+    'upgrade: websocket',
+    `${ORIGIN_HEADER}: ${address} ${certificate ?? 'none'} ${through.join()}`,
+    ...FORWARDED_HEADERS.flatMap((name) => (headers[name] === undefined ? [] : `${name}: ${headers[name]}`)),
+  ]
+  return `${lines.join('\r\n')}\r\n\r\n`
+}
