@@ -43,6 +43,7 @@ const SeedOptionsSchema = Type.Object(
     watches: Type.Optional(Type.Object({ clients: count(1, 100) }, closed)),
     locks: Type.Optional(Type.Object({ clients: count(1, 100), mishapEvery: count(1, 1_000_000) }, closed)),
     sleepers: Type.Optional(Type.Array(Type.Union(FIRST_REQUESTS.map((name) => Type.Literal(name))))),
+    hasCutOffClients: Type.Optional(Type.Boolean()),
     upgrade: Type.Optional(Type.Object({ finalizeAfterMs: ms(0) }, closed)),
     slowReadMsMax: Type.Optional(count(1, 10_000)),
     delays: Type.Object({ minMs: ms(0), maxMs: ms(0), rareEvery: count(1, 1_000_000), rareMs: ms(0) }, closed),

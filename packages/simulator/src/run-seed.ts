@@ -8,6 +8,7 @@ import { FaultSchedule } from './faults/fault-schedule.js'
 import { finishUpgrade, installEverywhere } from './faults/rollout.js'
 import type { SeedOptions } from './seed-options.js'
 import { Bank } from './workloads/bank.js'
+import { CutOffClients } from './workloads/cut-off-clients.js'
 import { InvariantClients } from './workloads/invariant-clients.js'
 import { LockClients } from './workloads/lock-clients.js'
 import { OrderClients } from './workloads/order-clients.js'
@@ -89,7 +90,8 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
   const trustsTime = !(['clock-jump', 'pause', 'stall'] as const).some((kind) => kind in options.faults.shares)
   const locks = options.locks && new LockClients(cluster, options.locks, trustsTime)
   const order = options.order && new OrderClients(cluster, options.order)
-  const groups = [workload, locks ?? invariants, bank, transactions, watches, order].filter(
+  const cutOff = options.hasCutOffClients ? new CutOffClients(cluster) : undefined
+  const groups = [workload, locks ?? invariants, bank, transactions, watches, order, cutOff].filter(
     (group) => group !== undefined,
   )
   const sleepers = new SleepingClients(cluster)
@@ -129,6 +131,7 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
     order?.check()
     const acknowledged = [...workload.acknowledged, ...(order?.acknowledged ?? [])]
     if (watches !== undefined) await cluster.settle(watches.check(acknowledged), WATCHES_MS)
+    if (cutOff !== undefined) await cluster.settle(cutOff.check(LIVENESS_MS), SLEEPERS_MS)
     if (options.sleepers !== undefined) await cluster.settle(sleepers.check(LIVENESS_MS), SLEEPERS_MS)
     violations.push(...(await compareReplicas(cluster)))
   }
@@ -140,6 +143,7 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
     if (!(await clock.runUntil(() => cluster.isReady(), FOUNDING_TIMEOUT_MS))) violations.push('no cluster was founded')
     if (options.sleepers !== undefined) await cluster.settle(sleepers.connect(options.sleepers), SLEEPERS_MS)
     if (locks !== undefined) await cluster.settle(locks.connect(), LOCKS_MS)
+    if (cutOff !== undefined) await cluster.settle(cutOff.connect(), SLEEPERS_MS)
     for (const group of groups) group.start()
     faults.start()
     for (const machine of cluster.machines.slice(nodes)) {

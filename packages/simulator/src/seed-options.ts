@@ -26,6 +26,8 @@ export interface SeedOptions {
   readonly locks?: LockOptions
   /** The first request of each client that sleeps through the faults. */
   readonly sleepers?: readonly (typeof FIRST_REQUESTS)[number][]
+  /** Adds clients that keep losing their links to some of the machines. */
+  readonly hasCutOffClients?: boolean
   /** If set, the run ends with a finalized upgrade. */
   readonly upgrade?: { readonly finalizeAfterMs: number }
   /** If set, the engines are slow most of the time, and a read takes up to this long. */
@@ -155,6 +157,7 @@ export function drawOptions(seed: number, profile: Profile): SeedOptions {
     // Only distant nodes send extra requests without waiting for replies.
     ...(seed % 10 === 9 && { delays: { ...options.delays, minMs: 4, maxMs: 4 + 2 * options.delays.maxMs } }),
     ...(sleepers && { sleepers }),
+    ...((profile === 'network' || profile === 'swarm') && seed % 4 === 2 && { hasCutOffClients: true }),
     // Only flushed keys are read from the engine.
     state: slowReadMsMax === undefined ? state : { ...state, flushMs: 100, patienceMs: 0 },
     ...(slowReadMsMax && { slowReadMsMax }),

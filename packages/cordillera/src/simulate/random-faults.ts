@@ -94,16 +94,17 @@ export class RandomFaults {
   #cut(client: string): void {
     const { clock, network, machines } = this.#deps.cluster
     const random = this.#random
-    const kind = oneOf(random, ['isolate', 'no-replies'])
+    const kind = oneOf(random, ['isolate', 'no-replies', 'partition'])
+    const cut = kind === 'partition' ? [oneOf(random, machines)] : machines
     const isLong = clock.now() >= this.#harshAtMs && random.below(4) === 0
     const durationMs = 50 + random.below(isLong ? OUTAGE_MS_MAX : SHORT_MS_MAX)
     const set = (how: 'block' | 'unblock'): void => {
-      for (const { address } of machines) {
+      for (const { address } of cut) {
         network[how](address, client)
-        if (kind === 'isolate') network[how](client, address)
+        if (kind !== 'no-replies') network[how](client, address)
       }
     }
-    this.#deps.onFault(kind, client, durationMs)
+    this.#deps.onFault(kind, kind === 'partition' ? `${client} ${cut[0]!.address}` : client, durationMs)
     this.#cutClients.add(client)
     set('block')
     clock.after(durationMs, () => {
