@@ -194,9 +194,11 @@ it('a presplit spreads empty ranges over the nodes, and they merge again if they
   await until(Promise.all([spans.presplit(keys), spans.presplit(keys.slice(15))]))
   const ranges = await listRanges()
   expect(ranges).toHaveLength(20)
+  // The balancer counts the leadership of the system range too.
+  const { ranges: all } = await until(node.ranges({}))
   for (const id of [1, 2, 3, 4, 5]) {
     expect(ranges.filter(({ replicas }) => replicas.some(({ nodeId }) => nodeId === id)).length).toBeGreaterThan(9)
-    expect(ranges.filter(({ leader }) => leader === id).length).toBeGreaterThan(1)
+    expect(all.filter(({ leader }) => leader === id).length).toBeGreaterThan(1)
   }
   await until(node.placement.setSettings({ rangeMergeCooldownMs: 1_000 }))
   await cluster.clock.runUntil(() => false, 30_000)
