@@ -38,6 +38,15 @@ export class Inflights {
     if (this.#count === 0 && capacity > KEPT_SLOTS_MAX) this.clear()
   }
 
+  /** Forgets every message that ends after `index`. */
+  dropAfter(index: LogIndex): void {
+    for (; this.#count > 0; this.#count--) {
+      const at = (this.#start + this.#count - 1) % this.#lastIndexes.length
+      if (this.#lastIndexes[at]! <= index) return
+      this.#bytes -= this.#sizes[at]!
+    }
+  }
+
   clear(): void {
     this.#lastIndexes = NO_SLOTS
     this.#sizes = NO_SLOTS

@@ -4,7 +4,7 @@ import { Inflights } from './inflights.js'
 /**
  * The leader's replication state for one peer.
  * - `probe`: the leader is looking for the last matching entry. It sends one append, then pauses
- *   until the peer replies to that append or to a heartbeat.
+ *   until the peer replies to that append or to a heartbeat. A repeated probe has no entries.
  * - `replicate`: the leader pipelines appends, up to the in-flight window.
  * - `snapshot`: the peer is empty or needs compacted entries. Appends wait for the snapshot to end.
  *
@@ -16,8 +16,10 @@ export class PeerProgress {
   matchIndex: LogIndex = 0
   nextIndex: LogIndex
   state: ProgressState = 'probe'
-  /** No probe is sent until the peer replies. */
+  /** No append is sent until the peer replies. */
   paused = false
+  /** Entries from `nextIndex` on have left as a probe. On a slow link, they are still on their way. */
+  hasProbed = false
   /** Send an append even if it is empty. The reply reveals whether earlier appends were lost. */
   forceAppend = false
   /** The peer has replied since the last CheckQuorum (thesis 6.2). */
@@ -60,14 +62,22 @@ export class PeerProgress {
     }
     if (this.state === 'snapshot' || rejectedIndex !== this.nextIndex - 1) return false
     this.nextIndex = Math.max(Math.min(rejectedIndex, hintIndex + 1), this.matchIndex + 1)
-    this.paused = false
+    this.paused = this.hasProbed = false
     return true
+  }
+
+  /** Takes back the appends after `prevIndex`, and pauses. Earlier ones are still on their way. */
+  onUnsent(prevIndex: LogIndex): void {
+    if (this.state !== 'replicate') return
+    this.nextIndex = Math.max(this.matchIndex, Math.min(prevIndex, this.nextIndex - 1)) + 1
+    this.inflights.dropAfter(this.nextIndex - 1)
+    this.paused = true
   }
 
   become(state: ProgressState): void {
     this.state = state
     this.nextIndex = this.matchIndex + 1
-    this.paused = false
+    this.paused = this.hasProbed = false
     if (state === 'replicate') this.forceAppend = false
     this.inflights.clear()
   }

@@ -17,7 +17,7 @@ import {
 import { EntryType, sealEntry } from './entry.js'
 import { onAppendRequest, onHeartbeat, refuseFormerLeader } from './following.js'
 import { GroupState } from './group-state.js'
-import type { AppendReply, Message } from './message.js'
+import type { AppendReply, AppendRequest, Message } from './message.js'
 import { checkOptions, type RaftOptions } from './options.js'
 import type { ProgressView } from './progress.js'
 import { isQuorum } from './quorum.js'
@@ -283,6 +283,15 @@ export class RaftGroup {
     if (progress.state !== 'replicate') return
     progress.become('probe')
     role.replicationDue = true
+  }
+
+  /**
+   * The host had no room for this append, and sends no later one of the same `Ready` to that peer.
+   * The leader tries again after the peer's next reply.
+   */
+  onAppendUnsent({ to, term, prevIndex }: AppendRequest): void {
+    const { role, term: ownTerm } = this.#state
+    if (role.kind === 'leader' && term === ownTerm) peerOf(role, to)?.onUnsent(prevIndex)
   }
 
   hasReady(): boolean {

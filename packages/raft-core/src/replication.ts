@@ -34,9 +34,10 @@ function trySendAppend(state: GroupState, peer: PeerProgress, batch: SharedBatch
   const { inflightMessagesMax, inflightBytesMax } = state.options
   if (peer.state === 'snapshot') return false
   const isProbe = peer.state === 'probe'
-  if (isProbe && peer.paused) return false
+  if (peer.paused) return false
   const from = peer.nextIndex
-  const mayCarry = from <= state.log.lastIndex && !peer.inflights.isFull(inflightMessagesMax, inflightBytesMax)
+  const hasRoom = !peer.hasProbed && !peer.inflights.isFull(inflightMessagesMax, inflightBytesMax)
+  const mayCarry = from <= state.log.lastIndex && hasRoom
   if (!mayCarry && !isProbe && !peer.forceAppend) return false
 
   const prevIndex = from - 1
@@ -60,6 +61,7 @@ function trySendAppend(state: GroupState, peer: PeerProgress, batch: SharedBatch
   })
   if (isProbe) {
     peer.paused = true
+    peer.hasProbed ||= mayCarry
     return false
   }
   if (entries.length === 0) return false

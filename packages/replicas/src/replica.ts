@@ -536,12 +536,21 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
 
   #send(messages: readonly Message[]): void {
     const { links, counts } = this.shared
+    let full: ReplicaId[] | undefined
     for (const message of messages) {
+      const isAppend = message.kind === 'append-request'
+      if (isAppend && full?.includes(message.to)) continue
       const node = this.nodeOf(message.to)
       const isSent = node !== 0 && links.sendRaft(node, this.descriptor.rangeId, message)
       if (isSent) counts.raftMessagesSent++
       else if (node !== 0) counts.raftMessagesUnsent++
-      if (!isSent && message.kind === 'append-request') this.core.onPeerUnreachable(message.to)
+      if (isSent || !isAppend) continue
+      if (node === 0 || !links.isUp(node)) this.core.onPeerUnreachable(message.to)
+      else {
+        // A full link loses nothing. Probing again would send a second copy of all that it holds.
+        this.core.onAppendUnsent(message)
+        full = [message.to, ...(full ?? [])]
+      }
     }
   }
 

@@ -224,6 +224,13 @@ const commands: Readonly<Record<string, Command>> = {
       script.cluster.network.splice(script.cluster.network.indexOf(message), 1)
     }
   },
+  unsent: (script, args) => {
+    const { network } = script.cluster
+    const messages = network.splice(network.length - matching(script, args).length)
+    for (const message of messages) script.print(`unsent: ${messageText(message)}`)
+    const [first] = messages
+    if (first?.kind === 'append-request') script.cluster.replica(first.from).group.onAppendUnsent(first)
+  },
   duplicate: (script, args) => {
     for (const message of matching(script, args)) script.cluster.network.push(message)
   },

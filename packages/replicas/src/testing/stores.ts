@@ -48,7 +48,8 @@ export class Stores {
   askOutcome: (intent: Intent, at: Version) => Promise<DecidedReply> = () =>
     Promise.reject(new Error('the test has not set askOutcome'))
   readonly snapshotMessages: SnapshotMessage[] = []
-  /** Simulates a full link. */
+  /** These simulate a full link. */
+  refusesRaft: (message: Message) => boolean = () => false
   refusesSnapshot: (message: SnapshotMessage) => boolean = () => false
 
   /** `spares` is the number of additional nodes without replicas. */
@@ -213,7 +214,7 @@ export class Stores {
   }
 
   #send(from: NodeId, to: NodeId, rangeId: RangeId, message: Message): boolean {
-    if (!this.#reaches(from, to)) return false
+    if (!this.#reaches(from, to) || this.refusesRaft(message)) return false
     this.messages++
     this.clock.defer(() => {
       if (this.#reaches(from, to) && !this.loses(message))
