@@ -105,6 +105,11 @@ export class ByteWriter {
     this.#length = 0
   }
 
+  /** Keeps only the first `length` bytes. */
+  truncate(length: number): void {
+    this.#length = Math.min(this.#length, length)
+  }
+
   #reserve(count: number): Buffer {
     const needed = this.#length + count
     if (needed > this.#buffer.length) {

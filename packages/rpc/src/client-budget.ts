@@ -119,6 +119,8 @@ export class ClientAccount {
   readonly #setPaused: (isPaused: boolean) => void
   readonly #queue: WaitingRequest[] = []
   #arrivingBytes = 0
+  /** The part of `#arrivingBytes` that came in earlier frames, as pieces of one record. */
+  #pieceBytes = 0
   #unsentBytes = 0
   #isClosed = false
 
@@ -153,9 +155,18 @@ export class ClientAccount {
   }
 
   onFrameComplete(): void {
-    if (this.#arrivingBytes > SMALL_BYTES) this.share.receivers.delete(this)
-    this.#add(-this.#arrivingBytes)
-    this.#arrivingBytes = 0
+    // A frame may bring one more piece, which must not cost the record its place among the receivers.
+    if (this.#arrivingBytes > SMALL_BYTES && this.#pieceBytes <= SMALL_BYTES) this.share.receivers.delete(this)
+    this.#add(this.#pieceBytes - this.#arrivingBytes)
+    this.#arrivingBytes = this.#pieceBytes
+  }
+
+  /** Takes the size of a record's pieces so far. They count as an incomplete frame. */
+  onPieces(bytes: number): void {
+    if (this.#isClosed) return
+    this.#pieceBytes = bytes
+    this.onFrameComplete()
+    if (bytes > SMALL_BYTES) this.share.receivers.add(this)
   }
 
   addUnsent(bytes: number): void {
@@ -239,7 +250,7 @@ export class ClientAccount {
 
   /** Drops waiting requests. Running ones count until they finish. */
   close(): void {
-    this.onFrameComplete()
+    this.onPieces(0)
     this.addUnsent(-this.#unsentBytes)
     this.#isClosed = true
     for (const { waitingBytes } of this.#queue.splice(0)) {

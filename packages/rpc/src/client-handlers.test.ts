@@ -2,7 +2,14 @@ import { ByteWriter, CLIENT_IDS_FROM, CordilleraError, ManualClock, silentLogger
 import { beforeEach, expect, it } from 'vitest'
 import { ClientBudget } from './client-budget.js'
 import type { ClientHandlers } from './client-handlers.js'
-import { CLIENT_BODY_ITEMS_MAX, CLIENT_KEYS_MAX, CLIENT_RECORDS_MAX, EMPTY_HEAD, RecordKind } from './codec/record.js'
+import {
+  CLIENT_BODY_ITEMS_MAX,
+  CLIENT_FRAME_BYTES_MAX,
+  CLIENT_KEYS_MAX,
+  CLIENT_RECORDS_MAX,
+  EMPTY_HEAD,
+  RecordKind,
+} from './codec/record.js'
 import type { PeerHandlers } from './peer-handlers.js'
 import { PeerLinks } from './peer-links.js'
 import type { RangeReply } from './range-call.js'
@@ -90,7 +97,9 @@ it.each<[string, (links: PeerLinks) => void]>([
 
 it('a client that keeps calling without reading the answers is disconnected', async () => {
   network.nodes.get(1)!.mode = 'full'
-  for (let i = 0; i < 9; i++) client.ask(1, 'large', null, 100).catch(() => {})
+  // The budget would refuse the answers first.
+  Object.assign(budget, { bytesMax: 1 << 30 })
+  for (let i = 0; i < 16; i++) client.ask(1, 'large', null, 100).catch(() => {})
   clock.turn()
   await Promise.resolve()
   clock.turn()
@@ -131,6 +140,39 @@ it.each<[string, number, (count: number) => unknown]>([
     await clock.run(sleep(clock, 10))
   }
   expect([events, budget.stats.bytes]).toEqual([['down 1'], 0])
+})
+
+function sendPiece(restBytes: number, piece: Uint8Array): void {
+  transport.send(1, new ByteWriter().raw(EMPTY_HEAD).u8(RecordKind.piece).varint(restBytes).bytes(piece).take())
+  clock.turn()
+}
+
+it.each<[string, number, Uint8Array]>([
+  ['add up to more than a frame', CLIENT_FRAME_BYTES_MAX, new Uint8Array(2_000)],
+  ['are tiny', 10, new Uint8Array(1)],
+  ['hold another piece', 0, Uint8Array.of(...EMPTY_HEAD, RecordKind.piece, 0, 0)],
+  ['hold two records', 0, Uint8Array.of(...EMPTY_HEAD, RecordKind.ping, 2, RecordKind.ping, 3)],
+])('a client is disconnected for pieces that %s', (_what, restBytes, piece) => {
+  sendPiece(restBytes, piece)
+  expect(events).toEqual(['up 1', 'down 1'])
+})
+
+it('the pieces of a record count against the budget until the client is gone', () => {
+  for (let i = 0; i < 3; i++) sendPiece(1 << 20, new Uint8Array(100_000))
+  expect(budget.stats.bytes).toBe(300_000)
+  budget.close(CLIENT)
+  expect(budget.stats.bytes).toBe(0)
+})
+
+it('a paused client gets its replies, although its echoes are not read', async () => {
+  const answer = client.ask(1, 'large', null, 100)
+  clock.turn()
+  transport.mode = 'dropping'
+  await Promise.resolve()
+  await Promise.resolve()
+  budget.open(CLIENT + 1, 'user', () => {}).onBytes(40 << 20)
+  budget.accountOf(CLIENT)!.onBytes(1 << 20)
+  expect(await clock.run(answer)).toHaveLength(4 << 20)
 })
 
 it('a call without room is refused unread, and one whose answer has no room has an unknown outcome', async () => {

@@ -11,7 +11,7 @@ const clientLinkLimits: PeerLinkLimits = {
   callsMax: 4_096,
   callBytesMax: 16 * 1024 * 1024,
   asksMax: 16,
-  waitingBytesMax: 16 * 1024 * 1024,
+  waitingBytesMax: 32 * 1024 * 1024,
 }
 
 export function clientLinkDeps(deps: PeerLinkDeps, clients: ClientHandlers): PeerLinkDeps {

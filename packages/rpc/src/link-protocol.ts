@@ -46,7 +46,8 @@ export class LinkProtocol {
     if (protocol > this.#own.release.newest) return 'too-old'
     if (!isProtocol(protocol)) throw malformed('unknown protocol')
     if (isAhead) return 'raise-first'
-    this.#received = protocol
+    // A record that has waited in the backlog keeps its older protocol.
+    this.#received = Math.max(this.#received, protocol)
     return 'read'
   }
 

@@ -4,7 +4,8 @@ import type { RangeReply, RangeRequest } from './range-call.js'
 import type { SnapshotMessage } from './snapshot-message.js'
 
 /**
- * Receives messages from other nodes, in order and never from within a send.
+ * Receives messages from other nodes, never from within a send. Only those of one `Stream` keep their
+ * order.
  *
  * If a handler throws `CORRUPT`, the connection is dropped. Other coded errors are logged, and all
  * remaining errors go to {@link onFatal}. In those two cases the next record is still delivered.

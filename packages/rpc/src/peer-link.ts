@@ -1,7 +1,6 @@
 import { Buffer } from 'node:buffer'
 import {
   assert,
-  ByteWriter,
   type Clock,
   CordilleraError,
   type Incarnation,
@@ -13,18 +12,28 @@ import {
   type RangeId,
   type Release,
 } from '@cordillera/base'
-import type { Message } from '@cordillera/raft-core'
+import type { AppendRequest, Message } from '@cordillera/raft-core'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { SMALL_RECORD_BYTES, Stream, type StreamId } from './backlog.js'
 import type { ClientAccount } from './client-budget.js'
 import { askCost, requestCost, waitingCost } from './client-costs.js'
 import { writeAnswer, writeAsk, writeAskFailed } from './codec/ask-codec.js'
 import { decodeBody, encodeBody } from './codec/call-body.js'
 import { OutgoingFrames } from './codec/outgoing-frames.js'
+import { Pieces } from './codec/pieces.js'
 import { writeMessage } from './codec/raft-codec.js'
 import { type ReplyShape, replyBytes, writeReply } from './codec/range-reply-codec.js'
 import { requestBytes, writeRequest } from './codec/range-request-codec.js'
 import { type RecordSink, readFrame } from './codec/read-frame.js'
-import { CLIENT_BODY_ITEMS_MAX, FRAME_HEAD_BYTES, PROTOCOL_AT, RECORD_BYTES_MAX, RecordKind } from './codec/record.js'
+import {
+  CLIENT_BODY_ITEMS_MAX,
+  CLIENT_FRAME_BYTES_MAX,
+  FRAME_BYTES_MAX,
+  FRAME_HEAD_BYTES,
+  PROTOCOL_AT,
+  RECORD_BYTES_MAX,
+  RecordKind,
+} from './codec/record.js'
 import { writeSnapshotMessage } from './codec/snapshot-codec.js'
 import { LinkProtocol } from './link-protocol.js'
 import type { PeerHandlers } from './peer-handlers.js'
@@ -37,14 +46,17 @@ import type { SnapshotMessage } from './snapshot-message.js'
 
 export interface PeerLinkLimits {
   readonly pingIntervalMs: number
-  /** The link is dropped after this long without a pong. */
+  /** The link is dropped after this long without a pong, unless data is on its way. */
   readonly silentMs: number
   /** Outstanding range requests. */
   readonly callsMax: number
   readonly callBytesMax: number
   /** Outstanding typed calls. */
   readonly asksMax: number
-  /** Above this many unsent bytes, reads are refused. At twice as many, the link is dropped. */
+  /**
+   * Above this many unsent bytes, reads are refused. Large appends are refused at a quarter of
+   * them. At twice as many, the link is dropped.
+   */
   readonly waitingBytesMax: number
 }
 
@@ -77,11 +89,15 @@ const CLIENT_WRITER_BYTES_MAX = 32 * 1024
 
 /** How long a pong may wait to share a frame with other records. */
 const PONG_DELAY_MS = 300
-/** Pings and pongs queue up behind a frame of this size, so a ping with number 0 announces it. */
-const LARGE_FRAME_BYTES = 2 << 20
-const LARGE_FRAME_PING = 0
-/** Replaces `silentMs` for this long. It lets the largest frame through at 1 MiB/s. */
-const LARGE_FRAME_MS = 16_000
+/** Replaces `silentMs` for this long after a node has said that it does not read from a client. */
+const PAUSED_MS = 16_000
+/** More bytes than this in one tick are data. Pings and pongs alone take far less. */
+const DATA_BYTES_MIN = 1024
+/** Data may stall for this share of `silentMs` and still excuse a missing pong. */
+const DATA_GAP_SHARE = 0.8
+/** While data arrives, its sender may hear nothing but pings. So they come at least this often. */
+const RECEIVING_PING_MS = 300
+const BACKED_UP_MS = 1_000
 /** A peer that is known to be slow may be silent this many times as long, for {@link SLOW_PEER_MS}. */
 const SLOW_PEER_FACTOR = 4
 const SLOW_PEER_MS = 30_000
@@ -109,6 +125,7 @@ export class PeerLink implements RecordSink {
   #held: Uint8Array[] | undefined
   readonly #calls: PendingCalls
   readonly #asks: PendingAsks
+  readonly #pieces: Pieces
   readonly #deps: PeerLinkDeps
   #state: 'probing' | 'up' | 'refused' | 'closed' = 'probing'
   #isBootAccepted = false
@@ -118,7 +135,10 @@ export class PeerLink implements RecordSink {
   #pingSequence = 0
   #sincePongMs = 0
   #sinceFrameMs = 0
-  #sinceLargeFrameMs = LARGE_FRAME_MS
+  #sincePausedMs = PAUSED_MS
+  #sinceBacklogMs = BACKED_UP_MS
+  #sinceDataMs = Number.POSITIVE_INFINITY
+  #bytesRead = 0
   #sinceSlowMs = SLOW_PEER_MS
   #sincePingMs = 0
   /** The sequence number of the ping that still needs a pong, or 0. */
@@ -136,7 +156,15 @@ export class PeerLink implements RecordSink {
     this.isClient = isClientId(node)
     this.#account = deps.accountOf?.(node)
     const writerBytesMax = this.isClient ? CLIENT_WRITER_BYTES_MAX : undefined
-    this.frames = new OutgoingFrames((frame) => this.#transmit(frame, send), deps.own.durableBatch, writerBytesMax)
+    this.frames = new OutgoingFrames({
+      send,
+      durableBatch: deps.own.durableBatch,
+      now: () => clock.now(),
+      roundTripMs: () => this.meter.leastEverMs,
+      isDeaf: () => this.#account !== undefined && (this.#account.isPaused || this.#account.isInTheWay),
+      writerBytesMax,
+    })
+    this.#pieces = new Pieces(this.isClient ? CLIENT_FRAME_BYTES_MAX : FRAME_BYTES_MAX)
     this.#calls = new PendingCalls(limits.callsMax, limits.callBytesMax)
     this.#asks = new PendingAsks(clock)
     this.#protocol = new LinkProtocol(deps.protocol, deps.own.nodeId, node)
@@ -160,6 +188,10 @@ export class PeerLink implements RecordSink {
 
   get isWritable(): boolean {
     return this.#state === 'up' && !this.frames.isBlocked
+  }
+
+  get isBackedUp(): boolean {
+    return this.#sinceBacklogMs < BACKED_UP_MS || this.frames.hasBacklog
   }
 
   get peerRelease(): Release | undefined {
@@ -205,14 +237,35 @@ export class PeerLink implements RecordSink {
     )
   }
 
-  sendRaft(rangeId: RangeId, message: Message): void {
+  /** Returns false, and sends nothing, if the backlog has no room for an append. */
+  sendRaft(rangeId: RangeId, message: Message): boolean {
+    if (message.kind === 'append-request') return this.#sendAppend(rangeId, message)
     writeMessage(this.frames.out, rangeId, message)
     this.#endRecord(rangeId === SYSTEM_RANGE_ID && isReadRound(message))
+    return true
+  }
+
+  #sendAppend(rangeId: RangeId, append: AppendRequest): boolean {
+    const { frames } = this
+    const stream = Stream.appends(rangeId)
+    if (frames.hasBacklog) {
+      const isWaiting = frames.isWaiting(stream)
+      // An empty append only asks for a reply, and the waiting one will get a reply too.
+      if (isWaiting && append.entries.length === 0) return true
+      const isFull = frames.waitingBytes >= this.#deps.limits.waitingBytesMax / 4
+      if (isFull && (isWaiting || entryBytesOf(append) > SMALL_RECORD_BYTES)) return false
+    }
+    const start = frames.out.length
+    writeMessage(frames.out, rangeId, append)
+    this.#endData(stream, start)
+    return true
   }
 
   sendSnapshot(message: SnapshotMessage): void {
+    const start = this.frames.out.length
     writeSnapshotMessage(this.frames.out, message)
-    this.#endRecord()
+    if (message.kind === 'snapshot-chunk') this.#endData(Stream.chunks(message.streamId), start)
+    else this.#endRecord()
   }
 
   /** Returns false, and sends nothing, if too many requests are outstanding. */
@@ -221,8 +274,11 @@ export class PeerLink implements RecordSink {
     assert(requestBytes(request) + items * KEY_OVERHEAD_BYTES <= RECORD_BYTES_MAX, 'a request fits in a frame')
     const id = this.#calls.tryAdd(request, onReply)
     if (id === undefined) return false
+    const start = this.frames.out.length
     writeRequest(this.frames.out, id, request)
-    this.#endRecord(request.kind === 'timestamps')
+    if (request.kind === 'write') this.#endData(Stream.writes(request.rangeId), start)
+    else if (items > 0 || request.kind === 'scan') this.#endData(Stream.reads(request.rangeId), start)
+    else this.#endRecord(request.kind === 'timestamps')
     return true
   }
 
@@ -231,10 +287,13 @@ export class PeerLink implements RecordSink {
       throw new CordilleraError('OVERLOADED', { detail: 'too many outstanding calls' })
     }
     const bytes = encodeBody(body)
-    return this.#asks.add(timeoutMs, (id) => {
+    const stream = Stream.asks(method)
+    const send = (id: number): void => {
+      const start = this.frames.out.length
       writeAsk(this.frames.out, id, method, bytes)
-      this.#endRecord()
-    })
+      this.#endData(stream, start)
+    }
+    return this.#asks.add(timeoutMs, send, () => this.frames.isWaiting(stream))
   }
 
   flush(): void {
@@ -261,14 +320,12 @@ export class PeerLink implements RecordSink {
     const { limits } = this.#deps
     this.#sincePongMs += elapsedMs
     this.#sincePingMs += elapsedMs
-    this.#sinceLargeFrameMs += elapsedMs
-    const graceMs = this.#sinceLargeFrameMs < LARGE_FRAME_MS ? LARGE_FRAME_MS : 0
+    this.#sincePausedMs += elapsedMs
     this.#sinceSlowMs += elapsedMs
     this.#sinceFrameMs += elapsedMs
-    // While a node's frames keep arriving, the ping or its pong may be queued after bulk data.
-    const isSending = !this.isClient && this.#sinceFrameMs <= limits.silentMs / 2
-    const factor = this.isUp && (isSending || this.#sinceSlowMs < SLOW_PEER_MS) ? SLOW_PEER_FACTOR : 1
-    if (this.#sincePongMs >= Math.max(factor * limits.silentMs, graceMs)) {
+    this.#sinceDataMs += elapsedMs
+    this.#sinceBacklogMs = this.frames.hasBacklog ? 0 : this.#sinceBacklogMs + elapsedMs
+    if (this.#isSilent()) {
       this.#deps.onBroken(this, 'silent')
       return
     }
@@ -276,6 +333,10 @@ export class PeerLink implements RecordSink {
       this.#deps.onBroken(this, 'the peer is not reading')
       return
     }
+    if (this.#sinceDataMs <= elapsedMs && this.#sincePingMs >= RECEIVING_PING_MS) this.#ping()
+    this.frames.tick()
+    this.#endRecord()
+    this.#chargeFrames()
     if (this.frames.isBlocked) this.retry()
     else if (this.#account?.isPaused) this.#askForPatience()
     if (this.#pendingPong > 0) this.#pendingPongMs += elapsedMs + (lateMs > elapsedMs ? lateMs : 0)
@@ -285,9 +346,39 @@ export class PeerLink implements RecordSink {
     this.#endRecord()
   }
 
+  /** Takes the transport's count, once per tick. It shows progress within a large frame. */
+  onBytesRead(bytes: number): void {
+    if (bytes - this.#bytesRead >= DATA_BYTES_MIN) this.#sinceDataMs = 0
+    this.#bytesRead = bytes
+  }
+
+  #isSilent(): boolean {
+    const { silentMs } = this.#deps.limits
+    if (this.#sincePongMs < silentMs || this.#sincePausedMs < PAUSED_MS) return false
+    if (!this.isUp) return true
+    if (this.#isMoving()) return false
+    // While a node's frames keep arriving, its pong may only be late.
+    const isSending = !this.isClient && this.#sinceFrameMs <= silentMs / 2
+    const isSlow = isSending || this.#sinceSlowMs < SLOW_PEER_MS
+    return !isSlow || this.#sincePongMs >= SLOW_PEER_FACTOR * silentMs
+  }
+
+  /**
+   * If the bandwidth falls, pings and pongs wait behind a window that has become too large. The end
+   * that receives this data sees it arrive. The end that sends it only sees that the peer is alive.
+   * That is enough, because a peer that received nothing would drop the link and fall silent.
+   */
+  #isMoving(): boolean {
+    if (this.#held !== undefined) return false
+    // The socket is paused, so its pongs are not read. `#hasStalled` judges such a client.
+    if (this.#account?.isInTheWay) return true
+    const gapMsMax = DATA_GAP_SHARE * this.#deps.limits.silentMs
+    return this.#sinceDataMs <= gapMsMax || (this.frames.awaitsEcho && this.#sinceFrameMs <= gapMsMax)
+  }
+
   /** The pings of a paused client are not read, so it would soon give up on this node. */
   #askForPatience(): void {
-    this.frames.out.u8(RecordKind.ping).varint(LARGE_FRAME_PING)
+    this.frames.out.u8(RecordKind.paused).varint(0)
     this.#endRecord()
   }
 
@@ -318,17 +409,6 @@ export class PeerLink implements RecordSink {
     for (const onReply of this.#calls.takeAll()) this.#settle(onReply, undefined)
   }
 
-  /** If either end dropped a slow link during a large frame, that frame could never arrive. */
-  #transmit(frame: Uint8Array, send: (frame: Uint8Array) => boolean): boolean {
-    if (frame.length >= LARGE_FRAME_BYTES) {
-      this.#sinceLargeFrameMs = 0
-      send(
-        new ByteWriter().raw(frame.subarray(0, FRAME_HEAD_BYTES)).u8(RecordKind.ping).varint(LARGE_FRAME_PING).take(),
-      )
-    }
-    return send(frame)
-  }
-
   #ping(): void {
     this.#sincePingMs = 0
     this.frames.out.u8(RecordKind.ping).varint(++this.#pingSequence)
@@ -351,6 +431,11 @@ export class PeerLink implements RecordSink {
   #writeKeepalives(): void {
     if (this.#pendingPong > 0) this.#pong(this.#pendingPong)
     if (this.#sincePingMs * 2 >= this.#deps.limits.pingIntervalMs) this.#ping()
+  }
+
+  #endData(stream: StreamId, start: number): void {
+    this.frames.endData(stream, start)
+    this.#endRecord()
   }
 
   /** Urgent records flush the frame at once, because all writes of a node wait for them. */
@@ -390,10 +475,6 @@ export class PeerLink implements RecordSink {
 
   /** Answers the first ping without delay, because the peer's link is down until then. */
   onPing(sequence: number): void {
-    if (sequence === LARGE_FRAME_PING) {
-      this.#sinceLargeFrameMs = 0
-      return
-    }
     this.#pingedAtMs = this.#deps.clock.now()
     if (sequence > 1) {
       this.#pendingPong = sequence
@@ -416,6 +497,29 @@ export class PeerLink implements RecordSink {
     } catch (error) {
       this.onHandlerError(error)
     }
+  }
+
+  onMark(bytes: number, hasBacklog: boolean): void {
+    this.#sinceDataMs = 0
+    if (hasBacklog && !this.isClient) this.#sinceBacklogMs = 0
+    this.frames.out.u8(RecordKind.markEcho).varint(bytes)
+    this.#endAnswer()
+  }
+
+  onMarkEcho(bytes: number): void {
+    this.frames.onEcho(bytes)
+    this.#endRecord()
+    this.#chargeFrames()
+  }
+
+  onPiece(piece: Buffer, restBytes: number): Uint8Array | undefined {
+    const frame = this.#pieces.add(piece, restBytes)
+    this.#account?.onPieces(this.#pieces.bytes)
+    return frame
+  }
+
+  onPaused(): void {
+    if (!this.isClient) this.#sincePausedMs = 0
   }
 
   onRaft(rangeId: RangeId, message: Message): void {
@@ -520,6 +624,10 @@ export class PeerLink implements RecordSink {
     this.#asks.answer(callId, body)
   }
 
+  onAnswering(callId: number): void {
+    if (!this.isClient) this.#asks.stopTimer(callId)
+  }
+
   onAskFailed(callId: number, error: Error): void {
     this.#asks.fail(callId, error)
   }
@@ -540,7 +648,10 @@ export class PeerLink implements RecordSink {
       if (this.#state === 'closed') return
       // The call has run, and OVERLOADED would promise that it has not.
       if (this.#account?.admitsReply(answer.length) === false) throw noRoom('OUTCOME_UNKNOWN')
+      const start = this.frames.out.length
       writeAnswer(this.frames.out, callId, answer)
+      this.frames.endData(Stream.answer(callId), start)
+      if (this.frames.isWaiting(Stream.answer(callId))) this.frames.out.u8(RecordKind.answering).varint(callId)
       this.#endAnswer()
     } catch (error) {
       if (error instanceof CordilleraError) return this.#failAsk(callId, error)
@@ -599,6 +710,10 @@ export class PeerLink implements RecordSink {
 
 function noRoom(code: 'OVERLOADED' | 'OUTCOME_UNKNOWN'): CordilleraError {
   return new CordilleraError(code, { detail: 'this login holds too much memory on the node; try again later' })
+}
+
+function entryBytesOf({ entries }: AppendRequest): number {
+  return entries.reduce((sum, { bytes }) => sum + bytes.length, 0)
 }
 
 /** In the system range, these messages confirm the timestamp oracle's leadership. */

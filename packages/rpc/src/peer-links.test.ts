@@ -1,5 +1,5 @@
-import { CordilleraError, InvariantViolation, ManualClock, type NodeId, silentLogger } from '@cordillera/base'
-import type { Message } from '@cordillera/raft-core'
+import { CordilleraError, InvariantViolation, ManualClock, type NodeId, silentLogger, sleep } from '@cordillera/base'
+import { ENTRY_HEADER_BYTES, type Message, sealEntry } from '@cordillera/raft-core'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { EMPTY_HEAD, FRAME_FLUSH_BYTES, RecordKind } from './codec/record.js'
 import type { PeerHandlers } from './peer-handlers.js'
@@ -98,17 +98,6 @@ describe('a link', () => {
     clock.advance(5_000)
     expect(a.events).toEqual([['up', 2, 1]])
     expect(b.events).toEqual([['up', 1, 1]])
-  })
-
-  it('stays up at both ends while a large frame is on its way, but not forever', async () => {
-    const [a, b] = await pair()
-    a.transport.mode = 'dropping'
-    a.links.call(2, { kind: 'write', rangeId: 4, count: 1, block: Buffer.alloc(3 << 20) }, () => {})
-    b.transport.handlers.onFrame(1, a.transport.sent.at(-2)!.frame)
-    clock.advance(12_000)
-    expect([a.links.isUp(2), b.links.isUp(1)]).toEqual([true, true])
-    clock.advance(5_000)
-    expect([a.links.isUp(2), b.links.isUp(1)]).toEqual([false, false])
   })
 
   it('never comes up if it works in only one direction', async () => {
@@ -278,8 +267,11 @@ describe('frames', () => {
 
   it('are sent at once when they are large or flushed', async () => {
     const [a, b] = await pair()
-    a.transport.sent.length = 0
     const large = { ...write, block: Buffer.alloc(FRAME_FLUSH_BYTES) } as RangeRequest
+    // Open the window first.
+    for (let i = 0; i < 2; i++) a.links.call(2, large, () => {})
+    clock.turn()
+    a.transport.sent.length = b.requests.length = 0
     for (let i = 0; i < 3; i++) a.links.call(2, large, () => {})
     expect(a.transport.sent.length).toBe(3)
     a.links.sendRaft(2, 1, heartbeat(1))
@@ -388,6 +380,53 @@ describe('frames', () => {
   })
 })
 
+describe('a full link', () => {
+  const large = (bytes: number, rangeId = 4): RangeRequest =>
+    ({ ...write, rangeId, block: Buffer.alloc(bytes) }) as RangeRequest
+  const append = (term: number, ...sizes: number[]): Message => {
+    const entries = sizes.map((bytes, i) => sealEntry(term, i + 1, 0, Buffer.alloc(ENTRY_HEADER_BYTES + bytes)))
+    return { kind: 'append-request', from: 1, to: 2, term, prevIndex: 0, prevTerm: 0, commitIndex: 0, entries }
+  }
+
+  it('lets small records pass large ones, except those of the same range', async () => {
+    const [a, b] = await pair()
+    for (const request of [large(200_000), large(2), large(3, 5)]) a.links.call(2, request, () => {})
+    clock.turn()
+    expect(b.requests.map(({ request }) => request.kind === 'write' && request.block.length)).toEqual([3, 200_000, 2])
+  })
+
+  it('refuses large appends, and drops empty ones that would only wait', async () => {
+    const [a, b] = await pair({ waitingBytesMax: 400_000 })
+    const messages = [
+      [4, append(1, 200_000)],
+      [4, append(2)],
+      [4, append(3, 1)],
+      [5, append(4, 10_000)],
+      [6, append(5, 1)],
+      [4, heartbeat(6)],
+    ] as const
+    const areSent = messages.map(([rangeId, message]) => a.links.sendRaft(2, rangeId, message))
+    expect(areSent).toEqual([true, true, false, false, true, true])
+    clock.turn()
+    expect(b.events.slice(1).map((event) => (event as number[])[3])).toEqual([6, 5, 1])
+  })
+
+  it.each(['request', 'answer'])('does not time out a typed call whose %s is on its way', async (slow) => {
+    const [a, b] = await pair({ silentMs: 60_000 })
+    const body = new Uint8Array(200_000)
+    b.handlers.onAsk = async () => (slow === 'answer' ? body : 'ok')
+    const answer = a.links.ask(2, 'm', slow === 'request' ? body : null, 100)
+    a.links.flush()
+    // Without echoes, the data stays in the backlog.
+    const receiver = slow === 'request' ? b : a
+    receiver.transport.mode = 'full'
+    await clock.run(sleep(clock, 5_000))
+    expect([a.links.isBackedUp(2), b.links.isBackedUp(1)]).toContain(true)
+    receiver.transport.mode = 'open'
+    await expect(clock.run(answer)).resolves.toBeDefined()
+  })
+})
+
 describe('a range request', () => {
   it('gets its own reply when replies are reordered', async () => {
     const [a, b] = await pair()
@@ -485,7 +524,7 @@ describe('a range request', () => {
     for (const { reply } of b.requests) reply({ kind: 'values', values })
     b.transport.mode = 'open'
     clock.advance(50)
-    expect(replies.map((reply) => reply?.kind)).toEqual(['values', 'values', 'refused'])
+    expect(replies.map((reply) => reply?.kind)).toEqual(['refused', 'values', 'values'])
   })
 
   it('is settled by close, after which no handler runs', async () => {

@@ -18,6 +18,7 @@ import type { ClientBudget } from './client-budget.js'
 import { type ClientHandlers, clientLinkDeps } from './client-handlers.js'
 import { METHOD_BYTES_MAX } from './codec/ask-codec.js'
 import { decodeBody } from './codec/call-body.js'
+import { CLIENT_BODY_ITEMS_MAX } from './codec/record.js'
 import type { LinkSample } from './link-sampler.js'
 import type { PeerHandlers } from './peer-handlers.js'
 import { type Boot, PeerHistory } from './peer-history.js'
@@ -120,7 +121,10 @@ export class PeerLinks {
     })
     if (this.#isClosed) return
     this.#ticks = everyTick(this.#deps.clock, TICK_MS, (lateMs) => {
-      for (const link of [...this.#links.values()]) link.tick(TICK_MS, lateMs)
+      for (const link of [...this.#links.values()]) {
+        if (!this.isRelayed(link.node)) link.onBytesRead(this.#transport.bytesRead?.(link.node) ?? 0)
+        link.tick(TICK_MS, lateMs)
+      }
       this.#connections.tick()
     })
   }
@@ -150,9 +154,7 @@ export class PeerLinks {
 
   sendRaft(to: NodeId, rangeId: RangeId, message: Message): boolean {
     const link = this.#links.get(to)
-    if (link === undefined || !link.isWritable) return false
-    link.sendRaft(rangeId, message)
-    return true
+    return link?.isWritable === true && link.sendRaft(rangeId, message)
   }
 
   sendSnapshot(to: NodeId, message: SnapshotMessage): boolean {
@@ -180,12 +182,17 @@ export class PeerLinks {
     if (link === undefined || !link.isWritable) {
       throw new CordilleraError('UNAVAILABLE', { detail: `node ${to} is not reachable from here` })
     }
-    return decodeBody(await link.ask(method, body, timeoutMs))
+    return decodeBody(await link.ask(method, body, timeoutMs), link.isClient ? CLIENT_BODY_ITEMS_MAX : undefined)
   }
 
   /** True while the peer answers pings. */
   isUp(node: NodeId): boolean {
     return this.#links.get(node)?.isUp === true
+  }
+
+  /** True if data has waited for the link in the last second, in either direction. */
+  isBackedUp(node: NodeId): boolean {
+    return this.#links.get(node)?.isBackedUp === true
   }
 
   /** See `RoundTripMeter`. 0 without a link. */
@@ -250,7 +257,7 @@ export class PeerLinks {
   /** Flushes, settles all calls and closes the transport. No handler runs later. Idempotent. */
   async close(): Promise<void> {
     if (!this.#isClosed) {
-      this.flush()
+      for (const link of this.#links.values()) link.frames.flushAll()
       this.#isClosed = true
       this.#ticks?.cancel()
       this.#retrying?.cancel()

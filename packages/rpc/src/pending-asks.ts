@@ -3,10 +3,13 @@ import { type Clock, CordilleraError, NONE, type Timer } from '@cordillera/base'
 interface PendingAsk {
   readonly resolve: (body: Uint8Array) => void
   readonly reject: (error: Error) => void
-  readonly timer: Timer
+  timer: Timer | undefined
 }
 
-/** A connection's outstanding typed calls. Each is answered, times out, or fails with the link. */
+/**
+ * A connection's outstanding typed calls. Each is answered, times out, or fails with the link. The
+ * timeout is for the peer's handler, so a call does not time out while it waits for a slow link.
+ */
 export class PendingAsks {
   readonly #clock: Clock
   readonly #asks = new Map<number, PendingAsk>()
@@ -20,15 +23,26 @@ export class PendingAsks {
     return this.#asks.size
   }
 
-  add(timeoutMs: number, send: (id: number) => void): Promise<Uint8Array> {
+  add(timeoutMs: number, send: (id: number) => void, isUnsent: () => boolean): Promise<Uint8Array> {
     const id = ++this.#lastId
     return new Promise((resolve, reject) => {
-      const timer = this.#clock.after(timeoutMs, () =>
-        this.fail(id, outcomeUnknown(`no answer within ${timeoutMs} ms`)),
-      )
-      this.#asks.set(id, { resolve, reject, timer })
+      const ask: PendingAsk = { resolve, reject, timer: undefined }
+      const startTimer = (): void => {
+        const wasUnsent = isUnsent()
+        ask.timer = this.#clock.after(timeoutMs, () => {
+          if (wasUnsent) startTimer()
+          else this.fail(id, outcomeUnknown(`no answer within ${timeoutMs} ms`))
+        })
+      }
+      this.#asks.set(id, ask)
       send(id)
+      startTimer()
     })
+  }
+
+  /** The answer is on its way, so it will arrive unless the link fails. */
+  stopTimer(id: number): void {
+    this.#asks.get(id)?.timer?.cancel()
   }
 
   answer(id: number, body: Uint8Array): void {
@@ -48,7 +62,7 @@ export class PendingAsks {
     const ask = this.#asks.get(id)
     if (ask === undefined) return undefined
     this.#asks.delete(id)
-    ask.timer.cancel()
+    ask.timer?.cancel()
     return ask
   }
 }

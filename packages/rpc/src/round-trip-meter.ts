@@ -15,6 +15,12 @@ export class RoundTripMeter {
   #windowEndMs = 0
   #leastMs = Number.POSITIVE_INFINITY
   #earlierLeastMs = Number.POSITIVE_INFINITY
+  #leastEverMs = Number.POSITIVE_INFINITY
+
+  /** Unlike {@link roundTripMs}, this does not grow while the link stays full. */
+  get leastEverMs(): number {
+    return Number.isFinite(this.#leastEverMs) ? this.#leastEverMs : 0
+  }
 
   /** 0 until the first pong. */
   get roundTripMs(): number {
@@ -40,5 +46,6 @@ export class RoundTripMeter {
     }
     const tookMs = nowMs - this.#sentAtMs[sequence % PINGS_KEPT]! - heldMs
     this.#leastMs = Math.min(this.#leastMs, Math.max(0, tookMs))
+    this.#leastEverMs = Math.min(this.#leastEverMs, this.#leastMs)
   }
 }

@@ -22,6 +22,8 @@ export interface Transport {
    * false, and queues nothing, if there is no connection or its queue is full.
    */
   send(to: NodeId, frame: Uint8Array): boolean
+  /** The bytes that the current connection has received, including those of an incomplete frame. */
+  bytesRead?(peer: NodeId): number
   /** Drops the connection and redials with backoff. Clients are sent the reason instead. */
   disconnect(peer: NodeId, reason?: string): void
   /** Sends one request as a guest, which needs no identity. Rejects with a coded error. */

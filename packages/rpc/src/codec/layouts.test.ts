@@ -11,7 +11,7 @@ import type { OutgoingFrames } from './outgoing-frames.js'
 import { writeMessage } from './raft-codec.js'
 import { type ReplyShape, writeReply } from './range-reply-codec.js'
 import { writeRequest } from './range-request-codec.js'
-import { RecordKind } from './record.js'
+import { EMPTY_HEAD, RecordKind } from './record.js'
 import { writeSnapshotMessage } from './snapshot-codec.js'
 
 // Encodes samples in every protocol, and compares them with the bytes in `layouts/`. A difference
@@ -181,6 +181,18 @@ function replySample(reply: RangeReply): Sample {
 const samples: Sample[] = [
   ['ping', ({ out }) => out.u8(RecordKind.ping).varint(1)],
   ['pong', ({ out }) => out.u8(RecordKind.pong).varint(2).varint(40)],
+  ['mark', ({ out }) => out.u8(RecordKind.mark).varint(8_192).u8(1)],
+  ['mark-echo', ({ out }) => out.u8(RecordKind.markEcho).varint(8_192)],
+  [
+    'piece',
+    ({ out }) =>
+      out
+        .u8(RecordKind.piece)
+        .varint(0)
+        .bytes(Uint8Array.of(...EMPTY_HEAD, RecordKind.ping, 1)),
+  ],
+  ['paused', ({ out }) => out.u8(RecordKind.paused).varint(0)],
+  ['answering', ({ out }) => out.u8(RecordKind.answering).varint(1)],
   ['boot', ({ out }) => out.u8(RecordKind.boot).varint(70_000).varint(3).varint(1).text('0.1.0')],
   ['outdated', ({ out }) => out.u8(RecordKind.outdated).varint(0).text('no')],
   ...messages.map((message): Sample => [message.kind, ({ out }) => writeMessage(out, 7, message)]),
@@ -210,7 +222,7 @@ it.each([...PROTOCOLS, PROTOCOL_REHEARSAL])('reads every record of protocol %i t
     const [name, , shape] = sample
     const sink = new RecordedSink()
     if (shape !== undefined) sink.shapes.set(1, { ...shape })
-    expect(recordsOf([frameOf(sample, protocol)], sink), name).toHaveLength(1)
+    expect(recordsOf([frameOf(sample, protocol)], sink).length + sink.marks, name).toBe(1)
   }
 })
 

@@ -1,5 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { assert, ByteWriter, Protocol } from '@cordillera/base'
+import { Backlog, type StreamId, type WaitingRecord } from '../backlog.js'
+import { SendWindow } from '../send-window.js'
 import {
   CHECKSUM_BYTES,
   EMPTY_HEAD,
@@ -7,31 +9,49 @@ import {
   FRAME_FLUSH_BYTES,
   FRAME_HEAD_BYTES,
   PROTOCOL_AT,
+  RecordKind,
 } from './record.js'
 
 /** A writer that grew beyond this is replaced, to release its memory. */
 const WRITER_BYTES_MAX = 1024 * 1024
 
+export interface OutgoingFramesDeps {
+  send(frame: Uint8Array): boolean
+  /** Read when a frame is complete, so it covers every acknowledgement inside. */
+  durableBatch(): number
+  now(): number
+  /** The link's round trip without queues. */
+  roundTripMs(): number
+  /** True if the peer's echoes may not be read. The window then holds nothing back. */
+  isDeaf(): boolean
+  readonly writerBytesMax?: number | undefined
+}
+
 /**
- * The send buffer for one peer: the open frame, and finished frames that the transport refused.
- * Records keep their order and are never dropped, so writers must limit `waitingBytes` themselves.
+ * The send buffer for one peer: the open frame, the data that waits for the window, and finished
+ * frames that the transport refused. *Control* records go straight into the open frame. So does
+ * *data* while the window has room (decision 0012).
+ *
+ * Records are never dropped, so writers must limit `waitingBytes` themselves.
  */
 export class OutgoingFrames {
-  readonly #send: (frame: Uint8Array) => boolean
-  readonly #durableBatch: () => number
-  readonly #writerBytesMax: number
+  readonly #deps: OutgoingFramesDeps
+  readonly #window = new SendWindow()
+  #backlog = new Backlog()
+  /** The bytes that small records may still take before the next large piece. */
+  #smallTurnBytes = 0
   #writer = newWriter(Protocol.first)
-  #waiting: Uint8Array[] = []
-  #waitingBytes = 0
+  #refused: Uint8Array[] = []
+  #refusedBytes = 0
 
-  /** `durableBatch` is read when a frame is complete, so it covers every acknowledgement inside. */
-  constructor(send: (frame: Uint8Array) => boolean, durableBatch: () => number, writerBytesMax = WRITER_BYTES_MAX) {
-    this.#writerBytesMax = writerBytesMax
-    this.#send = send
-    this.#durableBatch = durableBatch
+  constructor(deps: OutgoingFramesDeps) {
+    this.#deps = deps
   }
 
-  /** The open frame. Call {@link endRecord} after each record, then read this getter again. */
+  /**
+   * The open frame. After each record, call {@link endRecord} or {@link endData}, and then read this
+   * getter again.
+   */
   get out(): ByteWriter {
     return this.#writer
   }
@@ -41,11 +61,23 @@ export class OutgoingFrames {
   }
 
   get isBlocked(): boolean {
-    return this.#waiting.length > 0
+    return this.#refused.length > 0
+  }
+
+  get hasBacklog(): boolean {
+    return !this.#backlog.isEmpty
+  }
+
+  get awaitsEcho(): boolean {
+    return this.#window.awaitsEcho
   }
 
   get waitingBytes(): number {
-    return this.#waitingBytes + this.#writer.length
+    return this.#backlog.bytes + this.#refusedBytes + this.#writer.length
+  }
+
+  isWaiting(stream: StreamId): boolean {
+    return this.#backlog.has(stream)
   }
 
   /** A frame has one protocol, so a change sends the open frame. */
@@ -59,27 +91,112 @@ export class OutgoingFrames {
     if (this.#writer.length >= FRAME_FLUSH_BYTES) this.flush()
   }
 
+  /** Ends a record that begins at offset `start`. Without room, it moves to the backlog. */
+  endData(stream: StreamId, start: number): void {
+    const writer = this.#writer
+    const bytes = writer.length - start
+    if (this.#backlog.isEmpty && bytes <= this.#window.roomBytes) {
+      this.#onData(bytes)
+      return
+    }
+    const frame = Buffer.concat([EMPTY_HEAD, writer.view().subarray(start)])
+    frame[PROTOCOL_AT] = writer.protocol
+    this.#backlog.add(stream, frame)
+    this.#truncate(start)
+    this.#sendBacklog()
+  }
+
+  onEcho(bytes: number): void {
+    this.#window.onEcho(bytes, this.#deps.now(), this.#deps.roundTripMs())
+    this.#sendBacklog()
+  }
+
+  tick(): void {
+    this.#window.tick()
+    // In a smaller window, the unmarked bytes could leave no room for ever.
+    if (this.hasBacklog) this.#onData(0)
+    this.#sendBacklog()
+  }
+
   flush(): void {
     if (this.isEmpty) return
     const frame = this.#takeFrame()
-    if (!this.isBlocked && this.#send(frame)) return
-    this.#waiting.push(frame)
-    this.#waitingBytes += frame.length
+    if (!this.isBlocked && this.#deps.send(frame)) return
+    this.#refused.push(frame)
+    this.#refusedBytes += frame.length
+  }
+
+  /** Sends the backlog too, whatever the window says. */
+  flushAll(): void {
+    while (this.hasBacklog) this.#sendNext()
+    this.flush()
   }
 
   retry(): void {
     let sent = 0
-    while (sent < this.#waiting.length && this.#send(this.#waiting[sent]!)) {
-      this.#waitingBytes -= this.#waiting[sent]!.length
+    while (sent < this.#refused.length && this.#deps.send(this.#refused[sent]!)) {
+      this.#refusedBytes -= this.#refused[sent]!.length
       sent++
     }
-    if (sent > 0) this.#waiting = this.#waiting.slice(sent)
+    if (sent > 0) this.#refused = this.#refused.slice(sent)
   }
 
   clear(): void {
-    this.#waiting = []
-    this.#waitingBytes = 0
+    this.#backlog = new Backlog()
+    this.#refused = []
+    this.#refusedBytes = 0
     this.#writer = newWriter(this.#writer.protocol)
+  }
+
+  #sendBacklog(): void {
+    while (this.hasBacklog && (this.#window.roomBytes > 0 || this.#deps.isDeaf())) this.#sendNext()
+  }
+
+  /** Small and large records get equal shares, so neither starves. */
+  #sendNext(): void {
+    const small = this.#backlog.peek('small')
+    const large = this.#backlog.peek('large')
+    if (small !== undefined && (large === undefined || this.#smallTurnBytes > 0)) {
+      this.#smallTurnBytes -= small.frame.length
+      this.#backlog.shift('small')
+      this.#sendPart(small, small.frame.length)
+      return
+    }
+    const { roomBytes, stepBytes } = this.#window
+    const restBytes = large!.frame.length - large!.sentBytes
+    const bytes = restBytes <= roomBytes ? restBytes : Math.min(restBytes, stepBytes)
+    this.#smallTurnBytes = bytes
+    if (bytes === restBytes) this.#backlog.shift('large')
+    this.#sendPart(large!, bytes)
+  }
+
+  #sendPart(record: WaitingRecord, bytes: number): void {
+    const { frame, sentBytes } = record
+    const { protocol } = this.#writer
+    record.sentBytes += bytes
+    if (bytes === frame.length) {
+      this.useProtocol(frame[PROTOCOL_AT]!)
+      this.#writer.raw(frame.subarray(FRAME_HEAD_BYTES))
+      this.useProtocol(protocol)
+    } else {
+      this.#writer.u8(RecordKind.piece).varint(frame.length - record.sentBytes)
+      this.#writer.bytes(frame.subarray(sentBytes, record.sentBytes))
+    }
+    this.#onData(bytes)
+  }
+
+  /** A mark ends its frame. Marks that arrived together would make a slow link look fast. */
+  #onData(bytes: number): void {
+    const window = this.#window
+    window.onSent(bytes)
+    if (!window.isMarkDue) {
+      this.endRecord()
+      return
+    }
+    const markedBytes = window.takeMark(this.#deps.now(), this.#deps.roundTripMs())
+    this.#writer.u8(RecordKind.mark).varint(markedBytes)
+    this.#writer.u8(this.hasBacklog ? 1 : 0)
+    this.flush()
   }
 
   /** Copies the frame, because the transport takes ownership of it. */
@@ -88,14 +205,16 @@ export class OutgoingFrames {
     assert(length <= FRAME_BYTES_MAX, 'a frame is within its limit')
     const frame = Buffer.allocUnsafe(length)
     this.#writer.view().copy(frame)
-    frame.writeUIntBE(this.#durableBatch(), CHECKSUM_BYTES, PROTOCOL_AT - CHECKSUM_BYTES)
+    frame.writeUIntBE(this.#deps.durableBatch(), CHECKSUM_BYTES, PROTOCOL_AT - CHECKSUM_BYTES)
     frame[PROTOCOL_AT] = this.#writer.protocol
-    if (length > this.#writerBytesMax) this.#writer = newWriter(this.#writer.protocol)
-    else {
-      this.#writer.clear()
-      this.#writer.raw(EMPTY_HEAD)
-    }
+    this.#truncate(FRAME_HEAD_BYTES)
     return frame
+  }
+
+  #truncate(length: number): void {
+    const writer = this.#writer
+    if (writer.length <= (this.#deps.writerBytesMax ?? WRITER_BYTES_MAX)) writer.truncate(length)
+    else this.#writer = newWriter(writer.protocol).raw(writer.view().subarray(FRAME_HEAD_BYTES, length))
   }
 }
 

@@ -145,7 +145,7 @@ function readAppend(reader: ByteReader, from: number, to: number, term: number):
 }
 
 /** Copies small regions, so that a cached entry does not pin a large frame (decision 0001). */
-function unpin(region: Buffer): Buffer {
+export function unpin(region: Buffer): Buffer {
   const pinned = region.buffer.byteLength
   if (pinned <= PINNED_BYTES_MIN || region.length * 2 >= pinned) return region
   const own = Buffer.allocUnsafe(region.length)

@@ -9,6 +9,7 @@ import {
   withExpiry,
   writeDescriptor,
 } from '@cordillera/ranges'
+import { Stream } from '../backlog.js'
 import {
   DEFERRED,
   type RangeReply,
@@ -97,6 +98,12 @@ function endRecord(target: OutgoingFrames, out: ByteWriter, bodyAt: number): voi
   target.endRecord()
 }
 
+/** Like {@link endRecord}, for a part that may have to wait for the link's window. */
+function endPart(target: OutgoingFrames, callId: number, start: number, bodyAt: number): void {
+  target.out.patchU32(bodyAt - 4, target.out.length - bodyAt)
+  target.endData(Stream.reply(callId), start)
+}
+
 function writeWritten(target: OutgoingFrames, callId: number, outcomes: readonly number[]): void {
   const { out } = target
   const bodyAt = beginRecord(out, RecordKind.written, callId, true)
@@ -140,10 +147,11 @@ function writeValues(target: OutgoingFrames, callId: number, values: readonly (V
     let to = from
     for (let bytes = 0; to < values.length && bytes < PART_BYTES; to++) bytes += 16 + (values[to]?.value.length ?? 0)
     const { out } = target
+    const start = out.length
     const bodyAt = beginRecord(out, RecordKind.values, callId, to === values.length)
     out.varint(to - from)
     for (let i = from; i < to; i++) writeValue(out, values[i])
-    endRecord(target, out, bodyAt)
+    endPart(target, callId, start, bodyAt)
     from = to
   } while (from < values.length)
 }
@@ -156,6 +164,7 @@ function writeScanned(target: OutgoingFrames, callId: number, { entries, more }:
       bytes += 16 + entries[to]!.key.length + entries[to]!.value.length
     }
     const { out } = target
+    const start = out.length
     const bodyAt = beginRecord(out, RecordKind.scanned, callId, to === entries.length)
     out.u8(more ? 1 : 0).varint(to - from)
     for (let i = from; i < to; i++) {
@@ -167,7 +176,7 @@ function writeScanned(target: OutgoingFrames, callId: number, { entries, more }:
         .bytes(entry.value)
         .varint(entry.expiresAt ?? 0)
     }
-    endRecord(target, out, bodyAt)
+    endPart(target, callId, start, bodyAt)
     from = to
   } while (from < entries.length)
 }

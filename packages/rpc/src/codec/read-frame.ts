@@ -1,3 +1,4 @@
+import type { Buffer } from 'node:buffer'
 import { ByteReader, type RangeId, type Release } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
 import { onlyBetweenNodes } from '../peer-handlers.js'
@@ -34,6 +35,13 @@ export interface RecordSink {
   onOutdated(detail: string): void
   onPing(sequence: number): void
   onPong(sequence: number, heldMs: number): void
+  /** `bytes` of data have come since the previous mark. With `hasBacklog`, more is waiting. */
+  onMark(bytes: number, hasBacklog: boolean): void
+  onMarkEcho(bytes: number): void
+  /** Returns the joined frame after the last piece. */
+  onPiece(piece: Buffer, restBytes: number): Uint8Array | undefined
+  /** The peer has stopped reading for lack of memory, and will resume. */
+  onPaused(): void
   onRaft(rangeId: RangeId, message: Message): void
   onRequest(callId: number, request: RangeRequest): void
   /** Returns undefined if the call is not outstanding, in which case its reply is skipped. */
@@ -42,6 +50,8 @@ export interface RecordSink {
   onAsk(callId: number, method: string, body: Uint8Array): void
   onAnswer(callId: number, body: Uint8Array): void
   onAskFailed(callId: number, error: Error): void
+  /** The answer is ready, and waits for room on the link. */
+  onAnswering(callId: number): void
   onSnapshot(message: SnapshotMessage): void
 }
 
@@ -54,20 +64,38 @@ export function readFrame(frame: Uint8Array, sink: RecordSink): void {
   for (let count = 1; reader.remaining > 0 && !sink.ignoresInput; count++) {
     const kind = reader.u8()
     if (isClient) checkClientRecord(kind, count)
-    if (kind >= RecordKind.voteRequest && kind <= RecordKind.snapshotRequest) {
-      const rangeId = readId(reader)
-      sink.onRaft(rangeId, readMessage(reader, kind))
-    } else if (kind >= RecordKind.write && kind <= RecordKind.outcome) {
-      const callId = readId(reader)
-      sink.onRequest(callId, readRequest(reader, kind, isClient ? CLIENT_KEYS_MAX : undefined))
-    } else if (kind >= RecordKind.written && kind <= RecordKind.decided) {
-      readReplyRecord(reader, kind, sink)
-    } else if (kind >= RecordKind.snapshotOffer && kind <= RecordKind.snapshotEnded) {
-      sink.onSnapshot(readSnapshotMessage(reader, kind))
-    } else {
-      readOther(reader, kind, sink)
-    }
+    if (kind === RecordKind.piece) readPiece(reader, sink)
+    else readRecord(reader, kind, sink)
   }
+}
+
+function readRecord(reader: ByteReader, kind: number, sink: RecordSink): void {
+  if (kind >= RecordKind.voteRequest && kind <= RecordKind.snapshotRequest) {
+    const rangeId = readId(reader)
+    sink.onRaft(rangeId, readMessage(reader, kind))
+  } else if (kind >= RecordKind.write && kind <= RecordKind.outcome) {
+    const callId = readId(reader)
+    sink.onRequest(callId, readRequest(reader, kind, sink.isClient ? CLIENT_KEYS_MAX : undefined))
+  } else if (kind >= RecordKind.written && kind <= RecordKind.decided) {
+    readReplyRecord(reader, kind, sink)
+  } else if (kind >= RecordKind.snapshotOffer && kind <= RecordKind.snapshotEnded) {
+    sink.onSnapshot(readSnapshotMessage(reader, kind))
+  } else {
+    readOther(reader, kind, sink)
+  }
+}
+
+/** The pieces add up to a frame with one record, in the protocol in which that was written. */
+function readPiece(outer: ByteReader, sink: RecordSink): void {
+  const restBytes = outer.varint()
+  const frame = sink.onPiece(outer.bytes(FRAME_BYTES_MAX), restBytes)
+  if (frame === undefined) return
+  if (frame.length <= FRAME_HEAD_BYTES || frame[PROTOCOL_AT]! > outer.protocol) throw malformed('invalid pieces')
+  const reader = new ByteReader(frame, PROTOCOL_AT).stamp()
+  const kind = reader.u8()
+  if (sink.isClient) checkClientRecord(kind, 1)
+  readRecord(reader, kind, sink)
+  reader.end()
 }
 
 function checkClientRecord(kind: number, count: number): void {
@@ -106,6 +134,18 @@ function readOther(reader: ByteReader, kind: number, sink: RecordSink): void {
       break
     case RecordKind.pong:
       sink.onPong(id, reader.varint())
+      break
+    case RecordKind.mark:
+      sink.onMark(id, readFlags(reader, 1) === 1)
+      break
+    case RecordKind.markEcho:
+      sink.onMarkEcho(id)
+      break
+    case RecordKind.paused:
+      sink.onPaused()
+      break
+    case RecordKind.answering:
+      sink.onAnswering(id)
       break
     case RecordKind.boot:
       sink.onBoot(id, reader.varint(), readRelease(reader))

@@ -20,6 +20,8 @@ export interface RangeCall {
   isUp(node: NodeId): boolean
   /** The network's round trip to the node, or 0 if it is unknown. */
   roundTripMs?(node: NodeId): number
+  /** See `PeerLinks.isBackedUp`. */
+  isBackedUp?(node: NodeId): boolean
 }
 
 /** The interval between extra requests. A node counts as distant from this round trip on. */
@@ -72,8 +74,8 @@ export class RangeDirectory {
   }
 
   /**
-   * How long a request waits for its reply before it is sent again. The wait doubles with each of its
-   * earlier `silences`. Otherwise every reply of an overloaded leader would come too late to count.
+   * How long a request waits for its reply before its sender doubts the leader. The wait doubles with
+   * each of its earlier `silences`. Otherwise every reply could come too late to count.
    */
   silentMs(silences: number): number {
     return this.#silentMs * 2 ** Math.min(silences, DOUBLINGS_MAX)

@@ -116,6 +116,10 @@ export class ClientSockets {
     return true
   }
 
+  bytesRead(client: NodeId): number {
+    return this.#sockets.get(client)?.bytesRead ?? 0
+  }
+
   disconnect(client: NodeId, reason: string): void {
     this.#end(client, reason)
     this.#deps.clock.defer(() => this.#reportDown(client))

@@ -61,6 +61,10 @@ export class Mesh {
     return this.#peers.get(to)?.connection?.socket.sendFrame(frame, this.#deps.limits.queueBytesMax) ?? false
   }
 
+  bytesRead(nodeId: NodeId): number {
+    return this.#peers.get(nodeId)?.connection?.socket.bytesRead ?? 0
+  }
+
   disconnect(nodeId: NodeId): void {
     const peer = this.#peers.get(nodeId)
     if (peer?.connection === undefined) return

@@ -54,6 +54,10 @@ export class MessageSocket {
     return `${this.#tcp.remoteAddress ?? 'unknown'}:${this.#tcp.remotePort ?? 0}`
   }
 
+  get bytesRead(): number {
+    return this.#tcp.bytesRead
+  }
+
   get certificateError(): string | undefined {
     return certificateError(this.#tcp)
   }

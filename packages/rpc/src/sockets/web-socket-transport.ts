@@ -100,6 +100,10 @@ export class WebSocketTransport implements Transport {
     return isClientId(to) ? this.#clients!.send(to, frame) : this.#mesh.send(to, frame)
   }
 
+  bytesRead(peer: NodeId): number {
+    return (isClientId(peer) ? this.#clients : this.#mesh)?.bytesRead(peer) ?? 0
+  }
+
   disconnect(peer: NodeId, reason = ''): void {
     if (isClientId(peer)) this.#clients?.disconnect(peer, reason)
     else this.#mesh?.disconnect(peer)

@@ -1,8 +1,10 @@
 import type { RangeId } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
 import { OutgoingFrames } from '../codec/outgoing-frames.js'
+import { Pieces } from '../codec/pieces.js'
 import type { ReplyShape } from '../codec/range-reply-codec.js'
 import { type RecordSink, readFrame } from '../codec/read-frame.js'
+import { FRAME_BYTES_MAX } from '../codec/record.js'
 import type { RangeReply, RangeRequest } from '../range-call.js'
 import type { SnapshotMessage } from '../snapshot-message.js'
 
@@ -12,7 +14,9 @@ export class RecordedSink implements RecordSink {
   readonly records: unknown[] = []
   readonly shapes = new Map<number, ReplyShape>()
 
+  readonly #pieces = new Pieces(FRAME_BYTES_MAX)
   durableBatch = 0
+  marks = 0
 
   onDurable(batch: number): void {
     this.durableBatch = batch
@@ -28,6 +32,21 @@ export class RecordedSink implements RecordSink {
   }
   onPong(sequence: number): void {
     this.records.push({ pong: sequence })
+  }
+  onMark(): void {
+    this.marks++
+  }
+  onMarkEcho(bytes: number): void {
+    this.records.push({ markEcho: bytes })
+  }
+  onPiece(piece: Buffer, restBytes: number): Uint8Array | undefined {
+    return this.#pieces.add(piece, restBytes)
+  }
+  onPaused(): void {
+    this.records.push('paused')
+  }
+  onAnswering(callId: number): void {
+    this.records.push({ answering: callId })
   }
   onRaft(rangeId: RangeId, message: Message): void {
     this.records.push({ rangeId, message })
@@ -57,15 +76,15 @@ export class RecordedSink implements RecordSink {
 
 export function framesOf(write: (frames: OutgoingFrames) => void, durableBatch = 0): Uint8Array[] {
   const sent: Uint8Array[] = []
-  const frames = new OutgoingFrames(
-    (frame) => {
-      sent.push(frame)
-      return true
-    },
-    () => durableBatch,
-  )
+  const frames = new OutgoingFrames({
+    send: (frame) => sent.push(frame) > 0,
+    durableBatch: () => durableBatch,
+    now: () => 0,
+    roundTripMs: () => 0,
+    isDeaf: () => false,
+  })
   write(frames)
-  frames.flush()
+  frames.flushAll()
   return sent
 }
 

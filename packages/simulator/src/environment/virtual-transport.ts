@@ -133,6 +133,10 @@ export class VirtualTransport implements Transport {
     return true
   }
 
+  bytesRead(nodeId: NodeId): number {
+    return this.#peers.get(nodeId)?.connection?.socket.bytesRead ?? 0
+  }
+
   disconnect(nodeId: NodeId): void {
     const peer = this.#peers.get(nodeId)
     const connection = peer?.connection

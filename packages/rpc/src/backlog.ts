@@ -1,0 +1,75 @@
+import type { RangeId } from '@cordillera/base'
+
+/** Records of one stream keep their order. Different streams overtake each other. */
+export type StreamId = number | string
+
+const KINDS = 8
+
+export const Stream = {
+  appends: (rangeId: RangeId): StreamId => rangeId * KINDS,
+  writes: (rangeId: RangeId): StreamId => rangeId * KINDS + 1,
+  reads: (rangeId: RangeId): StreamId => rangeId * KINDS + 2,
+  chunks: (snapshotId: number): StreamId => snapshotId * KINDS + 3,
+  reply: (callId: number): StreamId => callId * KINDS + 4,
+  answer: (callId: number): StreamId => callId * KINDS + 5,
+  asks: (method: string): StreamId => method,
+}
+
+/** A record of up to this size is never cut, and never waits for a large one of another stream. */
+export const SMALL_RECORD_BYTES = 4 * 1024
+
+export interface WaitingRecord {
+  /** A frame that holds only this record. */
+  readonly frame: Uint8Array
+  /** How much of the frame has left in pieces. */
+  sentBytes: number
+}
+
+/**
+ * The data that waits for room in a link's window. Streams take turns record by record, in two
+ * lines: one for streams whose next record is small, and one for the others.
+ */
+export class Backlog {
+  bytes = 0
+  /** No queue is empty, and each stream is in one line. */
+  readonly #queues = new Map<StreamId, WaitingRecord[]>()
+  readonly #lines = { small: new Set<StreamId>(), large: new Set<StreamId>() }
+
+  get isEmpty(): boolean {
+    return this.#queues.size === 0
+  }
+
+  has(stream: StreamId): boolean {
+    return this.#queues.has(stream)
+  }
+
+  add(stream: StreamId, frame: Uint8Array): void {
+    const record = { frame, sentBytes: 0 }
+    this.bytes += frame.length
+    const queue = this.#queues.get(stream)
+    if (queue !== undefined) queue.push(record)
+    else {
+      this.#queues.set(stream, [record])
+      this.#lineOf(record).add(stream)
+    }
+  }
+
+  /** The same record until {@link shift} removes it. */
+  peek(line: 'small' | 'large'): WaitingRecord | undefined {
+    const [stream] = this.#lines[line]
+    return stream === undefined ? undefined : this.#queues.get(stream)![0]
+  }
+
+  shift(line: 'small' | 'large'): void {
+    const [stream] = this.#lines[line]
+    const queue = this.#queues.get(stream!)!
+    this.bytes -= queue.shift()!.frame.length
+    this.#lines[line].delete(stream!)
+    if (queue.length === 0) this.#queues.delete(stream!)
+    else this.#lineOf(queue[0]!).add(stream!)
+  }
+
+  #lineOf({ frame }: WaitingRecord): Set<StreamId> {
+    return frame.length <= SMALL_RECORD_BYTES ? this.#lines.small : this.#lines.large
+  }
+}

@@ -1,0 +1,51 @@
+import { Buffer } from 'node:buffer'
+import fc from 'fast-check'
+import { expect, it } from 'vitest'
+import { RecordedSink, recordsOf } from '../testing/frames.js'
+import { writeAnswer } from './ask-codec.js'
+import { OutgoingFrames } from './outgoing-frames.js'
+
+const STREAMS = 3
+const step = fc.oneof(
+  fc.record({ stream: fc.nat(STREAMS - 1), bytes: fc.oneof(fc.nat(5_000), fc.nat(100_000)) }),
+  fc.constantFrom('echo', 'tick', 'flush'),
+)
+
+it('delivers every record once and in the order of its stream, however the echoes come', () => {
+  fc.assert(
+    fc.property(fc.array(step, { maxLength: 40 }), (steps) => {
+      let nowMs = 0
+      const marks: number[] = []
+      const sink = Object.assign(new RecordedSink(), { onMark: (bytes: number) => void marks.push(bytes) })
+      const frames = new OutgoingFrames({
+        send: (frame) => recordsOf([frame], sink) !== undefined,
+        durableBatch: () => 0,
+        now: () => nowMs,
+        roundTripMs: () => 0,
+        isDeaf: () => false,
+      })
+      const sent: { callId: number; body: Buffer }[] = []
+      for (const [i, one] of steps.entries()) {
+        nowMs += 10
+        if (one === 'echo') frames.onEcho(marks.shift() ?? 0)
+        else if (one === 'tick') for (let n = 0; n < 50; n++) frames.tick()
+        else if (one === 'flush') frames.flush()
+        else {
+          const record = { callId: i * STREAMS + one.stream, body: Buffer.alloc(one.bytes, `${i}abcdef`) }
+          const start = frames.out.length
+          writeAnswer(frames.out, record.callId, record.body)
+          frames.endData(one.stream, start)
+          sent.push(record)
+        }
+      }
+      frames.tick()
+      while (marks.length > 0) frames.onEcho(marks.shift()!)
+      frames.flush()
+      const byStream = (records: typeof sent) =>
+        [...records]
+          .sort((a, b) => (a.callId % STREAMS) - (b.callId % STREAMS))
+          .map(({ callId, body }) => `${callId} ${body.toString('latin1')}`)
+      expect(byStream(sink.records as typeof sent)).toEqual(byStream(sent))
+    }),
+  )
+})

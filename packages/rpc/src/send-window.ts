@@ -1,0 +1,79 @@
+const START_BYTES = 32 * 1024
+const WINDOW_BYTES_MIN = 16 * 1024
+const WINDOW_BYTES_MAX = 16 * 1024 * 1024
+const MARKS_PER_WINDOW = 4
+/** Data waits about twice this long in the kernel and the network, plus one more round trip. */
+const QUEUE_MS = 25
+/** The share of a full window that is left after a period, and of any window after a tick. */
+const KEPT_PER_PERIOD = 0.875
+const KEPT_PER_TICK = 0.995
+
+/**
+ * Limits the data that is on its way to a peer, because nothing can overtake it (decision 0012).
+ *
+ * The sender puts a *mark* after every quarter of a window, and the peer echoes it. The window is
+ * twice the data that the link has lately carried in one *period*: a round trip plus
+ * {@link QUEUE_MS}. A busy peer echoes late, but many marks at once, so it keeps a large window.
+ */
+export class SendWindow {
+  #bytes = START_BYTES
+  #unmarkedBytes = 0
+  #unechoedBytes = 0
+  #periodBeganMs = Number.NEGATIVE_INFINITY
+  #periodBytes = 0
+
+  get roomBytes(): number {
+    return this.#bytes - this.#unmarkedBytes - this.#unechoedBytes
+  }
+
+  /** The distance between two marks. */
+  get stepBytes(): number {
+    return Math.floor(this.#bytes / MARKS_PER_WINDOW)
+  }
+
+  get isMarkDue(): boolean {
+    return this.#unmarkedBytes >= this.stepBytes
+  }
+
+  get awaitsEcho(): boolean {
+    return this.#unechoedBytes > 0
+  }
+
+  onSent(bytes: number): void {
+    this.#unmarkedBytes += bytes
+  }
+
+  /** Returns the bytes since the previous mark. */
+  takeMark(nowMs: number, roundTripMs: number): number {
+    if (!this.awaitsEcho) this.#tryBeginPeriod(nowMs, roundTripMs)
+    const bytes = this.#unmarkedBytes
+    this.#unmarkedBytes = 0
+    this.#unechoedBytes += bytes
+    return bytes
+  }
+
+  onEcho(claimedBytes: number, nowMs: number, roundTripMs: number): void {
+    const wasFull = this.roomBytes <= 0
+    const bytes = Math.min(claimedBytes, this.#unechoedBytes)
+    this.#unechoedBytes -= bytes
+    if (this.#tryBeginPeriod(nowMs, roundTripMs)) {
+      if (wasFull) this.#bytes = Math.max(WINDOW_BYTES_MIN, Math.floor(this.#bytes * KEPT_PER_PERIOD))
+      // The link may have carried these bytes before the new period, so they do not count.
+      return
+    }
+    this.#periodBytes += bytes
+    this.#bytes = Math.min(WINDOW_BYTES_MAX, Math.max(this.#bytes, 2 * this.#periodBytes))
+  }
+
+  /** Call this every 100 ms. An idle link may have become slower, so it forgets what it has carried. */
+  tick(): void {
+    if (this.#bytes > START_BYTES) this.#bytes = Math.floor(this.#bytes * KEPT_PER_TICK)
+  }
+
+  #tryBeginPeriod(nowMs: number, roundTripMs: number): boolean {
+    if (nowMs - this.#periodBeganMs <= roundTripMs + QUEUE_MS) return false
+    this.#periodBeganMs = nowMs
+    this.#periodBytes = 0
+    return true
+  }
+}
