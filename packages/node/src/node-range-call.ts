@@ -12,7 +12,7 @@ import type { PeerLinks, RangeCall, RangeRequest } from '@cordillera/rpc'
 export function nodeRangeCall(
   self: NodeId,
   replicas: () => Pick<Replicas, 'execute' | 'replica' | 'piggybacked'>,
-  links: Pick<PeerLinks, 'call' | 'isUp' | 'roundTripMs'>,
+  links: Pick<PeerLinks, 'call' | 'isUp' | 'roundTripMs' | 'isBackedUp'>,
 ): RangeCall {
   const annotate = (node: NodeId, request: RangeRequest): RangeRequest => {
     if (request.kind === 'write') {
@@ -30,6 +30,7 @@ export function nodeRangeCall(
     self,
     isUp: (node) => links.isUp(node),
     roundTripMs: (node) => links.roundTripMs(node),
+    isBackedUp: (node) => links.isBackedUp(node),
     send: (node, request, onReply) => {
       if (node !== self) return links.call(node, annotate(node, request), onReply)
       replicas().execute(request, onReply)

@@ -1,10 +1,10 @@
-import { ManualClock, silentLogger } from '@cordillera/base'
+import { ManualClock, silentLogger, sleep } from '@cordillera/base'
 import { applyEntry, joinBlocks, RangeMetadata, type TransactionStep, WriteBlockBuilder } from '@cordillera/ranges'
 import { expect, it, vi } from 'vitest'
 import { AbandonedTransactions } from './abandoned-transactions.js'
 import type { NodeContext } from './node-context.js'
 
-it('spares a staged transaction until its heartbeats stop', () => {
+it.each(['its heartbeats stop', 'its coordinator gives up'])('spares a transaction until %s', async (end) => {
   const clock = new ManualClock()
   const session = { nodeId: 2, incarnation: 1 }
   const transaction = { ...session, sequence: 1 }
@@ -24,24 +24,28 @@ it('spares a staged transaction until its heartbeats stop', () => {
     applyEntry(view, joinBlocks(0, 10 * sequence, [block]))
   }
   const abort = vi.fn(async () => 'over')
+  let running = end === 'its heartbeats stop' ? [] : [transaction.sequence]
+  const calls = { canReach: () => true, handle: () => {}, tryAsk: async () => running }
   const cleaner = new AbandonedTransactions({
-    ...{ nodeId: 1, clock, logger: silentLogger, calls: { canReach: () => true } },
+    ...{ nodeId: 1, clock, logger: silentLogger, calls },
     replicas: { awake: () => [{ isUsable: true, descriptor, state: { metadata } }] },
     router: { transactions: { abort } },
   } as unknown as NodeContext)
-  const runRounds = (seconds: number, beforeEach = (): void => {}): void => {
+  const runRounds = async (seconds: number, beforeEach = (): void => {}): Promise<void> => {
     for (let i = 0; i < seconds; i++) {
       beforeEach()
       cleaner.onRound()
-      clock.advance(1_000)
+      await clock.run(sleep(clock, 1_000))
     }
   }
 
   const mutations = [{ kind: 'delete', key: 'a' }] as const
   apply({ step: 'lock', transaction, begunAfter: 1, primaryKey: 'a', mutations, secondaryKeys: [] })
-  runRounds(60, () => apply({ step: 'stage', transaction }))
+  apply({ step: 'stage', transaction })
+  await runRounds(60, () => running.length === 0 && apply({ step: 'stage', transaction }))
   expect(abort).not.toHaveBeenCalled()
   expect(metadata.transactions.recordOf(transaction)).toMatchObject({ state: 'staged', version: 20 })
-  runRounds(4)
-  expect(abort).toHaveBeenCalledOnce()
+  running = []
+  await runRounds(4)
+  expect(abort).toHaveBeenCalled()
 })

@@ -1,4 +1,4 @@
-import type { RangeId } from '@cordillera/base'
+import type { NodeId, RangeId } from '@cordillera/base'
 import {
   type Intent,
   idOf,
@@ -7,6 +7,9 @@ import {
   type TransactionRecord,
   type TransactionTable,
 } from '@cordillera/ranges'
+import type { Router } from '@cordillera/router'
+import { defineCall, schema } from '@cordillera/rpc'
+import * as v from 'valibot'
 import { InFlight } from './in-flight.js'
 import type { NodeContext } from './node-context.js'
 
@@ -16,25 +19,45 @@ const BYTES_PER_EXTRA_MS = 1 << 10
 const EXTRA_MS_MAX = 15_000
 const IN_FLIGHT_MAX = 256
 const TIMEOUT_MS = 5_000
+/** Below the limit on the items in a client's message. */
+const RUNNING_MAX = 8_000
+
+/** Asks a node or a client for the sequence numbers of the transactions that it still works on. */
+export const RUNNING_TRANSACTIONS = defineCall({
+  name: 'running-transactions',
+  request: v.null(),
+  reply: v.array(schema.count),
+  timeoutMs: 1_000,
+})
+
+/** The oldest come first. */
+export function runningIn(router: Router | undefined): number[] {
+  return [...(router?.transactions.running ?? [])].slice(0, RUNNING_MAX)
+}
 
 /**
  * Finishes transactions whose coordinator has died. When a leader finds an old record or intent, it
  * aborts the transaction unless it is already decided, and resolves the intents.
  *
  * Age counts from when this leader first saw the intent, or the record's latest part or heartbeat.
+ * A coordinator that says it still works on the transaction is only slow, and the age starts again.
  * A wrong age is safe: it only costs a slow coordinator a retry.
  */
 export class AbandonedTransactions {
   readonly #deps: NodeContext
   #firstSeenAtMs = new Map<string, number>()
+  /** The answers of the coordinators that this round has asked. */
+  readonly #running = new Map<NodeId, Promise<readonly number[] | undefined>>()
   readonly #busy = new InFlight<string>()
 
   constructor(deps: NodeContext) {
     this.#deps = deps
+    deps.calls.handle(RUNNING_TRANSACTIONS, () => runningIn(deps.router))
   }
 
   /** Handles records first, because one record frees all intents of its transaction. */
   onRound(): void {
+    this.#running.clear()
     const seen = new Map<string, number>()
     const tables = new Map<RangeId, TransactionTable>()
     for (const replica of this.#deps.replicas.awake()) {
@@ -44,14 +67,13 @@ export class AbandonedTransactions {
     for (const table of tables.values())
       for (const record of table.records()) {
         const name = `${idOf(record.transaction)} record of ${record.secondaryKeys.length}, ${table.heartbeatsOf(record)}`
-        this.#runIfAbandoned(name, this.#patienceMs(record.transaction, table), seen, () => this.#end(record))
+        this.#runIfAbandoned(name, record.transaction, table, seen, () => this.#end(record))
       }
     for (const [rangeId, table] of tables)
       for (const [id, intents] of undecidedIntents(table)) {
         const { transaction } = intents[0]!
         if (table.recordOf(transaction) !== undefined) continue
-        const patienceMs = this.#patienceMs(transaction, table)
-        this.#runIfAbandoned(`${id} in ${rangeId}`, patienceMs, seen, () => this.#resolveIntents(intents))
+        this.#runIfAbandoned(`${id} in ${rangeId}`, transaction, table, seen, () => this.#resolveIntents(intents))
       }
     this.#firstSeenAtMs = seen
   }
@@ -64,13 +86,33 @@ export class AbandonedTransactions {
     return ABANDONED_MS + Math.min(Math.floor(table.bytes / BYTES_PER_EXTRA_MS), EXTRA_MS_MAX)
   }
 
-  #runIfAbandoned(name: string, patienceMs: number, seen: Map<string, number>, act: () => Promise<void>): void {
+  #runIfAbandoned(
+    name: string,
+    transaction: TransactionId,
+    table: TransactionTable,
+    seen: Map<string, number>,
+    act: () => Promise<void>,
+  ): void {
     const { clock, logger } = this.#deps
     const nowMs = clock.now()
     const sinceMs = this.#firstSeenAtMs.get(name) ?? nowMs
     seen.set(name, sinceMs)
+    const patienceMs = this.#patienceMs(transaction, table)
     if (nowMs - sinceMs < patienceMs || this.#busy.size >= IN_FLIGHT_MAX) return
-    this.#busy.run(name, act).catch((error) => logger.debug('transaction-not-ended', { name, error: String(error) }))
+    const actUnlessRunning = async (): Promise<void> => {
+      if (patienceMs > 0 && (await this.#isRunning(transaction))) this.#firstSeenAtMs.delete(name)
+      else await act()
+    }
+    this.#busy
+      .run(name, actUnlessRunning)
+      .catch((error) => logger.debug('transaction-not-ended', { name, error: String(error) }))
+  }
+
+  /** After a restart, a node may run another transaction with this number. That only delays the abort. */
+  async #isRunning({ nodeId, sequence }: TransactionId): Promise<boolean> {
+    const running = this.#running.get(nodeId) ?? this.#deps.calls.tryAsk(nodeId, RUNNING_TRANSACTIONS, null)
+    this.#running.set(nodeId, running)
+    return (await running)?.includes(sequence) === true
   }
 
   async #end({ transaction, primaryKey, secondaryKeys, state, version: committed }: TransactionRecord): Promise<void> {

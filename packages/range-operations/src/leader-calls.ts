@@ -6,8 +6,11 @@ import * as v from 'valibot'
 import type { NodeContext } from './node-context.js'
 import type { RangeFinder } from './range-finder.js'
 
-/** `running` means that the leader is still at work, so the caller must ask again. */
-export type Undecided = 'running' | 'not-leader'
+/**
+ * `running` means that the leader is still at work, so the caller must ask again. So does
+ * `copying`, but the work waits for data on a slow link.
+ */
+export type Undecided = 'running' | 'copying' | 'not-leader'
 
 /**
  * A call that advances an operation on a range by one step, or reports its outcome. All progress
@@ -24,7 +27,7 @@ export function defineStep<Request, const Outcome extends string>(step: {
   readonly outcomes: readonly Outcome[]
   rangeOf(request: NoInfer<Request>): RangeId
 }): Step<Request, Outcome> {
-  return { ...step, reply: v.picklist([...step.outcomes, 'running', 'not-leader']), timeoutMs: 5_000 }
+  return { ...step, reply: v.picklist([...step.outcomes, 'running', 'copying', 'not-leader']), timeoutMs: 5_000 }
 }
 
 interface LeaderSearch<Reply> {
@@ -88,23 +91,27 @@ export class LeaderCalls {
 
   /**
    * Asks the last known leader, then each other replica, until one replies. Rejects with
-   * `UNAVAILABLE` after the timeout. The request may still take effect after that.
+   * `UNAVAILABLE` after the timeout. The request may still take effect after that. The error has
+   * `details.isCopying` if that was the leader's last reply.
    */
   async search<Reply>({ rangeId, timeoutMs, pauseMs, ask, timeoutDetail }: LeaderSearch<Reply>): Promise<Reply> {
     const { calls, finder, clock } = this.#deps
     const deadlineMs = clock.now() + timeoutMs
     for (;;) {
-      let hasLeader = false
+      let status: Undecided = 'not-leader'
       for (const node of finder.nodesOf(rangeId)) {
         if (!calls.canReach(node)) continue
         const reply = await ask(node)
-        if (reply !== 'running' && reply !== 'not-leader') return reply
-        hasLeader = reply === 'running'
-        if (hasLeader) break
+        if (reply !== 'running' && reply !== 'copying' && reply !== 'not-leader') return reply
+        status = reply as Undecided
+        if (status !== 'not-leader') break
       }
-      if (!hasLeader) finder.onLost(rangeId)
+      if (status === 'not-leader') finder.onLost(rangeId)
       if (this.#isClosed) throw new CordilleraError('CLOSED')
-      if (clock.now() >= deadlineMs) throw new CordilleraError('UNAVAILABLE', { detail: timeoutDetail() })
+      if (clock.now() >= deadlineMs) {
+        const copying = status === 'copying' && { details: { isCopying: true } }
+        throw new CordilleraError('UNAVAILABLE', { detail: timeoutDetail(), ...copying })
+      }
       await sleep(clock, pauseMs)
     }
   }

@@ -15,7 +15,7 @@ import { InFlight } from './in-flight.js'
 import { defineStep, type OperationDeps } from './leader-calls.js'
 
 const outcomes = ['done', 'impossible', 'unsafe', 'superseded'] as const
-type Progress = (typeof outcomes)[number] | 'running'
+type Progress = (typeof outcomes)[number] | 'running' | 'copying'
 
 const rangeOf = ({ rangeId }: { readonly rangeId: RangeId }): RangeId => rangeId
 const rangeAndNode = v.object({ rangeId: schema.rangeId, nodeId: schema.nodeId })
@@ -110,7 +110,7 @@ export class ReplicaChanges {
   }
 
   async #step(leader: Replica, decide: () => ChangeStep, event = 'replicas-resized'): Promise<Progress> {
-    const { replicas, replicaIds } = this.#deps
+    const { replicas, replicaIds, links } = this.#deps
     const { rangeId } = leader.descriptor
     const step = decide()
     switch (step.kind) {
@@ -142,6 +142,8 @@ export class ReplicaChanges {
         replicas.leaderships.move(leader, 'leaving')
         break
       case 'wait':
+        if (leader.descriptor.replicas.some(({ type, nodeId }) => type === 'learner' && links.isBackedUp(nodeId)))
+          return 'copying'
     }
     return 'running'
   }

@@ -45,6 +45,8 @@ abstract class Batch<Item, Result> {
   attempts = 0
   /** The attempts that got no reply in time. */
   silences = 0
+  /** For how long its range has had no known leader. */
+  leaderlessMs = 0
   /** An earlier attempt of this write may have been proposed. Once true, it stays true. */
   mayBeProposed = false
   /** The node of the latest such attempt. Later attempts may have gone to nodes that refused it. */
@@ -219,6 +221,14 @@ export class WriteBatch extends Batch<Key, Version> {
   lastVersionOf(outcomes: readonly OutcomeCode[]): Version {
     const last = this.payloads[outcomes.length - 1]
     return isStep(last) && last.step === 'add' ? 0 : outcomes[outcomes.length - 1]!
+  }
+
+  /** Fails the lock steps, and returns their number. */
+  failLocks(error: CordilleraError): number {
+    return this.fail(error, (row) => {
+      const payload = this.payloads[row]
+      return isStep(payload) && payload.step === 'lock'
+    })
   }
 
   /** Fails the writes that carry a value, or all writes if none does. Returns their number. */

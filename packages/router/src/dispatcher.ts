@@ -47,6 +47,7 @@ import {
   ScanBatch,
   WriteBatch,
 } from './batch.js'
+import { LeaderCheck } from './leader-check.js'
 import type { RouterLimits } from './limits.js'
 import { INTENT_PAUSE_MS, joiningCountMin, LOOKUP_MS } from './limits.js'
 import type { Numbering } from './numbering.js'
@@ -69,6 +70,8 @@ import { clip } from './scan-walk.js'
 const SWEEP_MS = 50
 /** After a range reports full disks, puts fail for this long without being sent. */
 const DISK_FULL_MS = 250
+/** A lock step waits this long for a leader. Its transaction blocks other ranges' keys meanwhile. */
+const LOCK_LEADERLESS_MS = 3_000
 
 export interface DispatcherDeps {
   readonly ranges: RangeDirectory
@@ -256,7 +259,8 @@ export class Dispatcher {
 
   #hasRoom(batch: AnyBatch, bytes: number): boolean {
     const { limits } = this.#deps
-    return batch.count < limits.requestOperationsMax && batch.bytes + bytes <= limits.requestBytesMax
+    const bytesMax = Math.min(limits.requestBytesMax, batch.route.requestBytesMax)
+    return batch.count < limits.requestOperationsMax && batch.bytes + bytes <= bytesMax
   }
 
   #enqueue<Batch extends AnyBatch>(batch: Batch): Batch {
@@ -398,6 +402,7 @@ export class Dispatcher {
   #answerWrites(batch: WriteBatch, outcomes: readonly OutcomeCode[]): void {
     const { numbering, snapshots, clock } = this.#deps
     const { live } = batch
+    batch.route.onWritten(batch.bytes, clock.now() - batch.sentAtMs)
     numbering.latestSeen = Math.max(numbering.latestSeen, batch.lastVersionOf(outcomes))
     if (!outcomes.some(isTemporary)) {
       this.#finish(batch)
@@ -475,8 +480,9 @@ export class Dispatcher {
     const nowMs = this.#deps.admission.isClosed ? Number.POSITIVE_INFINITY : this.#deps.clock.now()
     for (const batch of [...this.#unfinished]) {
       if (batch.deadlineMinMs <= nowMs) this.#expire(batch, nowMs)
-      if (batch.state === 'in-flight' && nowMs - batch.sentAtMs >= silentMs(batch, this.#deps.ranges))
-        this.#onLeaderSilent(batch)
+      if (batch.state === 'in-flight' && nowMs - batch.sentAtMs >= this.#deps.ranges.silentMs(batch.silences))
+        this.#onSlow(batch)
+      if (batch.kind === 'write') this.#checkLocks(batch)
     }
     this.#isMissingReported = false
     if (!this.#unrouted.isEmpty) this.#reportMissing(this.#missingKey)
@@ -505,6 +511,31 @@ export class Dispatcher {
     return batch.live === 0
   }
 
+  #checkLocks(batch: WriteBatch): void {
+    batch.leaderlessMs = batch.route.leader.settledNode === 0 ? batch.leaderlessMs + SWEEP_MS : 0
+    if (batch.state !== 'waiting' || batch.leaderlessMs < LOCK_LEADERLESS_MS) return
+    const failed = batch.failLocks(timedOut(batch))
+    if (batch.live === 0) {
+      batch.route.remove(batch)
+      this.#finish(batch)
+    }
+    this.#onAnswered(batch, failed)
+  }
+
+  /** A leader answers every request in the end, so a second copy would only slow it down. */
+  #onSlow(batch: AnyBatch): void {
+    const { ranges, clock } = this.#deps
+    const { route, node, tenure } = batch
+    route.checks ??= new Map()
+    let check = route.checks.get(node)
+    if (check === undefined || check.isOutdated) {
+      check = new LeaderCheck(ranges.rangeCall, clock, route.descriptor!, node)
+      route.checks.set(node, check)
+    }
+    if (check.verdict === 'leads') route.leader.onEnded('settle', node, tenure)
+    else if (check.verdict === 'lost') this.#onLeaderSilent(batch)
+  }
+
   /** Starts a search for the leader. A scan may simply be slow, so it is not sent again. */
   #onLeaderSilent(batch: AnyBatch): void {
     const { route, node, tenure } = batch
@@ -516,11 +547,6 @@ export class Dispatcher {
       route.leader.onEnded('rotate', node, tenure)
     }
   }
-}
-
-/** A large request takes longer, and a second copy would only slow it down. */
-function silentMs({ bytes, silences }: AnyBatch, ranges: RangeDirectory): number {
-  return ranges.silentMs(silences) * Math.max(1, bytes / (1 << 20))
 }
 
 function isTemporary(outcome: OutcomeCode): boolean {

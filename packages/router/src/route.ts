@@ -1,6 +1,7 @@
-import { assert, type Key, type RangeId } from '@cordillera/base'
+import { assert, type Key, type NodeId, type RangeId } from '@cordillera/base'
 import { type Descriptor, type Session, WriteBlockBuilder } from '@cordillera/ranges'
 import type { LeaderTracker } from '@cordillera/rpc'
+import type { LeaderCheck } from './leader-check.js'
 import type { RouterLimits } from './limits.js'
 
 /**
@@ -18,6 +19,9 @@ interface Queued {
 }
 
 const KEPT_BUILDER_BYTES_MAX = 64 * 1024
+/** Other routers' writes to the range wait for a request, so a slower one was too large. */
+const REQUEST_MS_MAX = 500
+const REQUEST_BYTES_MIN = 64 * 1024
 
 /** The batches that wait for one range: a queue per lane, oldest first. */
 export class Route<Batch extends Queued> {
@@ -34,6 +38,10 @@ export class Route<Batch extends Queued> {
   lastError = ''
   /** Puts fail with DISK_FULL until this time. */
   fullUntilMs = 0
+  /** Lowers `RouterLimits.requestBytesMax` while large writes are slow. */
+  requestBytesMax = Number.POSITIVE_INFINITY
+  /** The latest check of each node that has been slow to reply. */
+  checks: Map<NodeId, LeaderCheck> | undefined = undefined
   /** The batch of each lane that still accepts operations. It is queued, and was never sent. */
   readonly open = perLane<Batch | undefined>(() => undefined)
   /** Each queue is sorted by id. All its batches belong to the current epoch. */
@@ -132,6 +140,12 @@ export class Route<Batch extends Queued> {
 
   onEnded(lane: Lane, tenure: number): void {
     if (tenure === this.leader.tenure) this.#currentInFlight()[lane]--
+  }
+
+  onWritten(bytes: number, tookMs: number): void {
+    if (2 * bytes < REQUEST_BYTES_MIN) return
+    const fittingBytes = (bytes * REQUEST_MS_MAX) / Math.max(1, tookMs)
+    this.requestBytesMax = Math.max(REQUEST_BYTES_MIN, fittingBytes)
   }
 
   #tryTake(queue: Batch[], hasSlot: boolean): Batch | undefined {

@@ -1,3 +1,4 @@
+import { sleep } from '@cordillera/base'
 import {
   counterOutcome,
   decodeWriteBlock,
@@ -8,7 +9,7 @@ import {
   SESSION_ENDED,
   VALUE_BYTES_MAX,
 } from '@cordillera/ranges'
-import type { RangeReply, ScanRequest, WriteRequest } from '@cordillera/rpc'
+import type { RangeReply, RangeRequest, ScanRequest, WriteRequest } from '@cordillera/rpc'
 import { describe, expect, test } from 'vitest'
 import {
   codeOf,
@@ -463,7 +464,7 @@ describe('finding the leader', () => {
     const [write, read] = [s.put('a'), s.get('b')]
     s.clock.turn()
     const [stuckWrite, stuckRead] = s.calls.sent.splice(0)
-    s.calls.script = (_node, request) => success(request)
+    s.calls.script = (_node, request) => (isCheck(request) ? refused('not-leader', 2) : success(request))
     s.clock.advance(1200)
     expect(s.router.leaderOf(5)).toBe(2)
     expect([write, read]).toEqual([[1], [{ version: 1, value: Buffer.from('b') }]])
@@ -473,7 +474,7 @@ describe('finding the leader', () => {
     expect(s.router.leaderOf(5)).toBe(2)
   })
 
-  test('a write succeeds although every reply takes three seconds', () => {
+  test('a write is sent only once while the other replicas follow its slow leader', () => {
     const s = setUp()
     settle(s, 'a')
     s.calls.script = (node, request) => {
@@ -484,14 +485,50 @@ describe('finding the leader', () => {
     const write = s.put('a', 'v', s.clock.now() + 20_000)
     s.clock.advance(10_000)
     expect(write).toEqual([1])
+    expect(s.router.stats.retries).toBe(0)
+  })
+
+  test('requests shrink while large writes are slow, and grow again', () => {
+    const s = setUp()
+    settle(s, 'a')
+    const requestsAfter = (tookMs: number): number => {
+      s.put('a', 'v'.repeat(200_000))
+      s.clock.advance(tookMs)
+      s.calls.last.reply(success(s.calls.last.request))
+      s.calls.sent.length = 0
+      for (const key of 'bc') s.put(key, 'v'.repeat(100_000))
+      s.clock.turn()
+      return s.calls.sent.splice(0).map(({ request, reply }) => reply(success(request))).length
+    }
+    expect([requestsAfter(10), requestsAfter(900), requestsAfter(10)]).toEqual([1, 2, 1])
+  })
+
+  test('a batch gives up its intents once another of its ranges has had no leader for seconds', async () => {
+    const s = setUp({}, [range({ rangeId: 5, end: 'm' }), range({ rangeId: 6, start: 'm' })])
+    s.calls.script = (_node, request) => (request.rangeId === 5 ? success(request) : refused('not-leader', 0))
+    const mutations = [
+      { kind: 'delete', key: 'a' },
+      { kind: 'delete', key: 'n' },
+    ] as const
+    const written = s.router.transactions.write(mutations, s.clock.now() + 20_000)
+    const hasAborted = () =>
+      s.calls.sent.some(({ request }) =>
+        commandsOf(request).some((command) => command.kind === 'transaction' && command.step.step === 'abort'),
+      )
+    await s.clock.run(sleep(s.clock, 2_500))
+    expect(hasAborted()).toBe(false)
+    await s.clock.run(sleep(s.clock, 1_500))
+    expect(hasAborted()).toBe(true)
+    await expect(s.clock.run(written)).rejects.toThrow('a range did not answer in time')
   })
 
   test('a reply to an earlier attempt of a read is ignored', () => {
     const s = setUp()
     settle(s, 'a')
+    s.calls.script = (_node, request) => (isCheck(request) ? refused('not-leader', 0) : undefined)
     const [early, late] = [s.get('a', s.clock.now() + 900), s.get('b')]
     s.clock.advance(1100)
-    const [first, second] = s.calls.sent
+    const [first, second] = s.calls.sent.filter(({ request }) => !isCheck(request))
     expect([codeOf(early), keysOf(second!.request)]).toEqual(['UNAVAILABLE', ['b']])
     first!.reply({ kind: 'values', values: [{ version: 1, value: Buffer.from('a') }] })
     expect(late).toEqual([])
@@ -506,8 +543,9 @@ describe('finding the leader', () => {
     s.clock.turn()
     const [probe] = s.calls.sent.splice(0)
     const read = s.get('b')
+    s.calls.script = (_node, request) => (isCheck(request) ? refused('not-leader', 2) : undefined)
     s.clock.advance(1100)
-    expect(s.calls.sent.map(({ node, request }) => [node, request.kind])).toEqual([[2, 'read']])
+    expect(nodesOf(s.calls.sent.filter(({ request }) => !isCheck(request)))).toEqual([2])
     s.calls.last.reply(success(s.calls.last.request))
     expect(read).toHaveLength(1)
     probe!.reply({ kind: 'scanned', entries: [{ key: 'c', version: 1, value: Buffer.alloc(0) }], more: false })
@@ -522,6 +560,11 @@ describe('finding the leader', () => {
     expect(s.calls.sent.filter(({ node }) => node === 1).length).toBeLessThan(12)
   })
 })
+
+/** True for the question of a `LeaderCheck`. */
+function isCheck(request: RangeRequest): boolean {
+  return request.kind === 'read' && request.keys.length === 0
+}
 
 describe('outcomes', () => {
   const doubts: [string, RangeReply | undefined][] = [

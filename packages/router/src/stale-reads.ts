@@ -97,7 +97,16 @@ export class StaleReads {
     if (!this.#unfinished.has(batch)) return
     // Leave half of the time for the leader.
     const leftMs = Math.max(0, Math.min(...reads.map(({ deadlineMs }) => deadlineMs)) - clock.now())
-    batch.timer = clock.after(Math.min(waitMsMax, leftMs / 2), () => this.#finish(batch))
+    this.#awaitReply(batch, waitMsMax, leftMs / 2)
+  }
+
+  /** While the link is full, the leader's reply would only compete with the one that is on its way. */
+  #awaitReply(batch: StaleBatch, waitMs: number, leftMs: number): void {
+    const { ranges, clock } = this.#deps
+    batch.timer = clock.after(Math.min(waitMs, leftMs), () => {
+      if (leftMs > waitMs && ranges.rangeCall.isBackedUp?.(batch.node)) this.#awaitReply(batch, waitMs, leftMs - waitMs)
+      else this.#finish(batch)
+    })
   }
 
   /** Prefers this node, then the nearest one, then the leader. Returns 0 if none is up. */

@@ -39,17 +39,10 @@ import { isUnchanged, type Rereader, tryReadKeys } from './read-set.js'
 import { lacksMemory, refuseForMemory } from './refusals.js'
 import type { TransactionChange } from './transaction-view.js'
 
-/**
- * A transaction waits between one and two times this long for other intents. That must be less than
- * the age at which it would be aborted as abandoned.
- */
+/** A transaction waits between one and two times this long for other intents. */
 const INTENT_WAIT_MS = 1_000
 /** How long the coordinator tries to clean up before it leaves that to the ranges' leaders. */
 const CLEANUP_MS = 2_000
-/** Time allowed for writing intents, on top of waiting for other transactions. */
-const LOCK_ROUND_MS = 2_000
-/** More time for each key. It doubles with each try, or a slow node would fail every one alike. */
-const LOCK_KEY_MS = 0.25
 /** A commit carries checks for at most this many keys. A larger read set is read again. */
 const CHECKS_MAX = 256
 
@@ -128,6 +121,8 @@ interface PendingWrite {
   readonly hasChecks?: boolean
   /** True once a long validation has moved the deadline. */
   isProlonged?: boolean
+  /** True once other transactions have blocked a lock step. */
+  wasBlocked?: boolean
   /** Deadline for finding out the outcome after a lost reply. */
   recoverUntilMs: number
   /** Set for a batch in parts. `cleanup` resolves the intents of its latest attempt. */
@@ -144,6 +139,8 @@ interface PendingWrite {
  * {@link abort} and {@link end}. The proof is in `ranges/decisions/0003-transactions.md`.
  */
 export class Transactions {
+  /** The sequence numbers of the transactions that write intents or wait for their commit. */
+  readonly running = new Set<number>()
   readonly #deps: TransactionsDeps
   /** Large batches run one at a time, which bounds the intents of one coordinator. */
   #lastInParts: Promise<unknown> = Promise.resolve()
@@ -351,13 +348,13 @@ export class Transactions {
     for (let tries = 0; ; tries++) {
       try {
         const isGroup = mayBeGroup && this.#isLocal(mutations)
-        const version = isGroup ? await this.#writeGroup(pending) : await this.#writeDistributed(pending, tries)
+        const version = isGroup ? await this.#writeGroup(pending) : await this.#writeDistributed(pending)
         if (version !== 'again') return version
         if (
           clock.now() >= pending.deadlineMs ||
           ((parts !== undefined || pending.isProlonged) && tries >= TRIES_IN_PARTS_MAX)
         )
-          throw contended()
+          throw pending.wasBlocked ? contended() : tooSlow()
       } catch (error) {
         // Other transactions free their memory when they end, so a batch that fits alone waits.
         const mayFitLater = lacksMemory(error) && refuseForMemory(error, mutations) === undefined
@@ -401,7 +398,7 @@ export class Transactions {
     }
   }
 
-  async #writeDistributed(pending: PendingWrite, tries: number): Promise<Version | 'again'> {
+  async #writeDistributed(pending: PendingWrite): Promise<Version | 'again'> {
     const { outstanding, session, latestSeen: begunAfter } = this.#deps.numbering
     const { mutations, deadlineMs, guard } = pending
     const primaryKey = mutations[0]!.key
@@ -413,18 +410,19 @@ export class Transactions {
     const secondaryKeys = pending.parts === undefined ? mutations.slice(1).map(({ key }) => key) : []
     const expiry = { until: Number.POSITIVE_INFINITY }
     const begun = { transaction, primaryKey, secondaryKeys, begunAfter, ticket: pending.ticket, expiry }
+    this.running.add(transaction.sequence)
     try {
       const { failures, lockedAt } =
-        pending.parts === undefined
-          ? await this.#lockAll(begun, mutations, deadlineMs, tries)
-          : await this.#lockInParts(begun, pending)
+        pending.parts === undefined ? await this.#lockAll(begun, pending) : await this.#lockInParts(begun, pending)
       if (failures.length === 0) return await this.#commit(begun, pending, lockedAt)
       this.#endLater(pending, begun)
+      pending.wasBlocked ||= failures.some(isLocked)
       const final = failures.find((error) => !isRetryable(error))
       if (final !== undefined && guard !== undefined) return await this.#refuseOnce(primaryKey, final, pending)
       if (final !== undefined) throw final
       return 'again'
     } finally {
+      this.running.delete(transaction.sequence)
       outstanding.onAnswered(hold)
     }
   }
@@ -535,21 +533,14 @@ export class Transactions {
 
   /**
    * Writes the intents, with one command per range. The first try goes to all ranges in parallel
-   * and does not wait for other intents. Later tries wait, and visit the ranges in key order so
-   * that they cannot deadlock.
+   * and does not wait for other intents. Once those have blocked it, later tries wait, and visit
+   * the ranges in key order so that they cannot deadlock. A slow range may take until the deadline.
    */
-  async #lockAll(
-    begun: LockingTransaction,
-    mutations: readonly Mutation[],
-    deadlineMs: number,
-    tries: number,
-  ): Promise<Locked> {
+  async #lockAll(begun: LockingTransaction, { mutations, deadlineMs, wasBlocked }: PendingWrite): Promise<Locked> {
     const { clock, random } = this.#deps
-    const isOrdered = tries > 0
+    const isOrdered = wasBlocked === true
     const waitsUntilMs = isOrdered ? clock.now() + INTENT_WAIT_MS + random.below(INTENT_WAIT_MS) : 0
-    const roundMs =
-      INTENT_WAIT_MS + LOCK_ROUND_MS + Math.floor(mutations.length * LOCK_KEY_MS) * 2 ** Math.min(tries, 3)
-    const until = { waitsUntilMs, deadlineMs: Math.min(deadlineMs, clock.now() + roundMs) }
+    const until = { waitsUntilMs, deadlineMs }
     const groups = this.#byRange(mutations, ({ key }) => key)
     if (!isOrdered) return settleLocks(groups.map((group) => this.#lockGroup(begun, group, until)))
     const lowest = (group: readonly Mutation[]): Key =>
@@ -627,8 +618,7 @@ export class Transactions {
           expiry.until = Math.min(expiry.until, expiresAt)
           continue
         }
-        const isLocked = error instanceof CordilleraError && error.details?.locked === true
-        if (!isLocked || clock.now() >= until.waitsUntilMs) throw error
+        if (!isLocked(error) || clock.now() >= until.waitsUntilMs) throw error
         await this.#pause(0)
       }
     }
@@ -704,6 +694,15 @@ function transactionConflict(cause: unknown): CordilleraError {
 
 function isScattered(error: unknown): boolean {
   return error instanceof CordilleraError && error.details?.scattered === true
+}
+
+function isLocked(error: unknown): boolean {
+  return error instanceof CordilleraError && error.details?.locked === true
+}
+
+function tooSlow(): CordilleraError {
+  const detail = 'a range did not answer in time; nothing was written. Try again'
+  return new CordilleraError('UNAVAILABLE', { detail })
 }
 
 function contended(): CordilleraError {

@@ -58,7 +58,9 @@ export class ClientWatches {
     for (const [client, session] of this.#sessions) {
       const waitedMs = this.#context.clock.now() - session.calledAtMs
       if (waitedMs >= PARKED_MS) session.wake?.()
-      if (waitedMs >= FORGOTTEN_MS) this.#forget(client)
+      // The client calls again only when it has the previous reply.
+      if (session.wake === undefined && this.#context.links.isBackedUp?.(client)) session.calledAtMs += waitedMs
+      else if (waitedMs >= FORGOTTEN_MS) this.#forget(client)
     }
   }
 
@@ -73,7 +75,10 @@ export class ClientWatches {
     for (const read of granted) void this.#run(session, read, login)
     if (session.ended.length === 0) {
       await new Promise<void>((resolve) => {
-        session.wake = resolve
+        session.wake = () => {
+          session.wake = undefined
+          resolve()
+        }
       })
     }
     return this.#takeReply(session, client, login)

@@ -59,8 +59,11 @@ export class Parcels {
   }
 
   onSecond(): void {
-    for (const [ticket, { usedAtMs }] of this.#kept) {
-      if (this.#context.clock.now() - usedAtMs > PARKED_MS) this.#kept.delete(ticket)
+    const { clock, links } = this.#context
+    for (const [ticket, kept] of this.#kept) {
+      // The caller asks for the next slice only when it has the previous one.
+      if (links.isBackedUp?.(kept.to)) kept.usedAtMs = clock.now()
+      else if (clock.now() - kept.usedAtMs > PARKED_MS) this.#kept.delete(ticket)
     }
   }
 

@@ -18,6 +18,8 @@ interface RemoteFeedDeps {
   readonly clock: Clock
   /** The connected nodes. */
   nodes(): readonly NodeId[]
+  /** See `PeerLinks.isBackedUp`. */
+  isBackedUp?(node: NodeId): boolean
 }
 
 const RETRY_MS = 100
@@ -47,6 +49,7 @@ export class RemoteFeed implements PageSource {
   /** Oldest first. */
   readonly #reads = new Map<number, { readonly page: Deferred<Page>; readonly sinceMs: number }>()
   #unsent: UnsentRead[] = []
+  #backedUpAtMs = Number.NEGATIVE_INFINITY
   #lastRead = 0
   #lastSession = 0
   #session: Session | undefined
@@ -110,11 +113,13 @@ export class RemoteFeed implements PageSource {
     return node === undefined ? undefined : { id, node, calls: 0, isFull: false, outageSinceMs: undefined }
   }
 
-  /** A node ends every read within seconds, unless it has forgotten the session. */
-  #isStuck({ outageSinceMs }: Session): boolean {
+  /** A node ends every read within seconds, unless the link is slow or it has forgotten the session. */
+  #isStuck({ node, outageSinceMs }: Session): boolean {
     const nowMs = this.#deps.clock.now()
     const [oldest] = this.#reads.values()
-    return nowMs - oldest!.sinceMs >= FORGOTTEN_MS || nowMs - (outageSinceMs ?? nowMs) >= OUTAGE_MS_MAX
+    if (this.#deps.isBackedUp?.(node)) this.#backedUpAtMs = nowMs
+    const waitedMs = nowMs - Math.max(oldest!.sinceMs, this.#backedUpAtMs)
+    return waitedMs >= FORGOTTEN_MS || nowMs - (outageSinceMs ?? nowMs) >= OUTAGE_MS_MAX
   }
 
   async #call(session: Session): Promise<void> {

@@ -62,7 +62,7 @@ export type OperatorTask = Infer<typeof task>
 export type RangeTask = Extract<OperatorTask, { rangeId: RangeId }>
 export type NodeTask = Exclude<OperatorTask, RangeTask>
 
-/** How long an operator on a range may run. */
+/** How long an operator on a range may run, unless it waits for data on a slow link. */
 export const OPERATOR_MS = 600_000
 
 export function isNodeTask(task: OperatorTask): task is NodeTask {

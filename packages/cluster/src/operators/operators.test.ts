@@ -146,6 +146,13 @@ describe('operators', () => {
     expect(operators.of('range 5')).toBeUndefined()
   })
 
+  it('outlast their deadline while they copy a range over a slow link', async () => {
+    const { clock, outcomes, operators } = world()
+    outcomes.push(...new Array<Error>(1_000).fill(new CordilleraError('UNAVAILABLE', { details: { isCopying: true } })))
+    const { operatorId } = await clock.run(start(operators, merge))
+    expect(await clock.run(operators.await(operatorId, 10 * DEADLINE_MS))).toMatchObject({ state: 'done' })
+  })
+
   it('fail at their deadline and undo partial work', async () => {
     const { clock, outcomes, abandoned, operators } = world()
     outcomes.push(...new Array<ErrorCode>(1_000).fill('UNAVAILABLE'))

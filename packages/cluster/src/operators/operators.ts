@@ -28,6 +28,8 @@ const PREFIX = systemKey('operator')
 /** Cancellation and the deadline are checked between attempts. */
 const ATTEMPT_MS = 5_000
 const PAUSE_MS = 300
+/** An operator that copies a range over a slow link always has this much time left. */
+const COPYING_MS = 60_000
 const FINISHED_MAX = 200
 const FINAL_CODES: readonly string[] = ['CONFLICT', 'BAD_REQUEST', 'NOT_FOUND']
 const BUG = { code: 'INTERNAL', detail: 'internal error; look for operator-failed in the logs of the nodes' }
@@ -219,7 +221,8 @@ export class Operators {
         }
         const failure = { code: error.code, detail: error.message }
         if (FINAL_CODES.includes(error.code)) return this.#end(running, { state: 'failed', error: failure })
-        running.record = { ...running.record, step: error.message }
+        const extendedMs = Math.max(deadlineMs, error.details?.isCopying === true ? clock.wallMs() + COPYING_MS : 0)
+        running.record = { ...running.record, step: error.message, deadlineMs: extendedMs }
         logger.debug('operator-retried', { operatorId: running.record.operatorId, ...failure })
       }
       await sleep(clock, PAUSE_MS)

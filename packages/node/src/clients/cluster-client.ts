@@ -15,7 +15,7 @@ import {
   type Version,
 } from '@cordillera/base'
 import { type ConfigCalls, configCalls } from '@cordillera/cluster'
-import { StoredSpans } from '@cordillera/range-operations'
+import { RUNNING_TRANSACTIONS, runningIn, StoredSpans } from '@cordillera/range-operations'
 import type { Span } from '@cordillera/ranges'
 import { Router } from '@cordillera/router'
 import {
@@ -23,6 +23,7 @@ import {
   Calls,
   type ClientToken,
   clientIdOf,
+  type PeerHandlers,
   PeerLinks,
   RangeDirectory,
   refusingHandlers,
@@ -108,7 +109,8 @@ export class ClusterClient {
     const fail = (error: unknown): void => this.fail(error)
     const onPeerOutdated = (node: NodeId): void => this.#addresses.onOutdated(node)
     const onLinkDown = (node: NodeId): void => this.#addresses.onDown(node)
-    const handlers = { ...refusingHandlers, onLinkUp, onLinkDown, onPeerOutdated, onFatal: fail }
+    const onAsk: PeerHandlers['onAsk'] = (from, method, body) => this.#calls.onAsk(from, method, body)
+    const handlers = { ...refusingHandlers, onAsk, onLinkUp, onLinkDown, onPeerOutdated, onFatal: fail }
     this.#links = new PeerLinks({
       transport,
       clock,
@@ -121,6 +123,7 @@ export class ClusterClient {
     const links = token === undefined ? this.#links : renewingLinks(this.#id, this.#links, token)
     const calls = new Calls(this.#id, links, this.#links.protocolFor)
     this.#calls = calls
+    calls.handle(RUNNING_TRANSACTIONS, () => runningIn(this.#router))
     this.#addresses = new ClusterAddresses({
       addresses,
       transport,
@@ -131,12 +134,14 @@ export class ClusterClient {
       onReplaced: fail,
     })
     this.spans = new StoredSpans({ calls, clock, nodes: () => this.#addresses.up() })
-    this.#feed = new RemoteFeed({ calls, clock, nodes: () => this.#addresses.up() })
+    const isBackedUp = (node: NodeId): boolean => this.#links.isBackedUp(node)
+    this.#feed = new RemoteFeed({ calls, clock, nodes: () => this.#addresses.up(), isBackedUp })
     this.#ranges = new RangeDirectory({
       rangeCall: {
         self: this.#id,
         isUp: (node) => this.#links.isUp(node),
         roundTripMs: (node) => this.#links.roundTripMs(node),
+        isBackedUp,
         send: this.#addresses.relays.track((node, request, onReply) => links.call(node, request, onReply)),
       },
       clock,

@@ -89,6 +89,8 @@ export class SnapshotReceiver {
   onTick(): void {
     const now = this.#shared.clock.now()
     for (const stream of [...this.#streams]) {
+      // A chunk may be waiting for the link.
+      if (stream.phase === 'receiving' && this.#shared.links.isBackedUp?.(stream.node)) stream.heardAt = now
       if (stream.phase === 'receiving' && stream.credits > 0 && now - stream.heardAt >= IDLE_TIMEOUT_MS) {
         this.#refuse(stream, 'failed')
       } else if (stream.owed > 0) {

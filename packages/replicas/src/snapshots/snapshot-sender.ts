@@ -25,9 +25,17 @@ interface Stream {
   release?: (() => void) | undefined
 }
 
+interface Follower {
+  readonly replica: Replica
+  readonly index: LogIndex
+  /** The entries that it lacked at the last check. */
+  readonly lag: number
+  readonly until: number
+}
+
 const IDLE_TIMEOUT_MS = 60_000
 const OFFER_MS = 5_000
-/** How long the entries after an installed snapshot are kept for its receiver. */
+/** How long the entries after an installed snapshot are kept for a receiver that gains no ground. */
 const FOLLOW_MS = 30_000
 const RETRY_MS = 20
 
@@ -43,10 +51,7 @@ export class SnapshotSender {
   readonly #rate: TokenBucket
   readonly #streams = new Map<number, Stream>()
   /** Peers that have recently installed a snapshot and are catching up from the log. */
-  readonly #following = new Map<
-    ReplicaId,
-    { readonly replica: Replica; readonly index: LogIndex; readonly until: number }
-  >()
+  readonly #following = new Map<ReplicaId, Follower>()
   #lastId = 0
 
   constructor(shared: StoreContext, rate: TokenBucket) {
@@ -81,7 +86,12 @@ export class SnapshotSender {
     if (message.outcome === 'installed') {
       counts.snapshotsSent++
       const { replica, index } = stream
-      this.#following.set(stream.peer, { replica, index, until: stream.heardAt + FOLLOW_MS })
+      this.#following.set(stream.peer, {
+        replica,
+        index,
+        lag: replica.core.lastIndex - index,
+        until: stream.heardAt + FOLLOW_MS,
+      })
     }
     logger.info('snapshot-sent', { rangeId, peer: stream.peer, outcome: message.outcome })
     this.#end(stream)
@@ -93,7 +103,7 @@ export class SnapshotSender {
 
   onTick(): void {
     const now = this.#shared.clock.now()
-    for (const [peer, { until }] of this.#following) if (now >= until) this.#following.delete(peer)
+    for (const [peer, follower] of this.#following) if (now >= follower.until) this.#checkProgress(peer, follower)
     for (const stream of [...this.#streams.values()]) {
       const idleMs = now - stream.heardAt
       if (stream.opening === undefined) {
@@ -101,7 +111,8 @@ export class SnapshotSender {
         if (idleMs >= OFFER_MS && !this.#offer(stream)) this.#end(stream)
       } else if (stream.release !== undefined) {
         if (idleMs >= OFFER_MS) this.#offer(stream)
-      } else if (idleMs >= IDLE_TIMEOUT_MS) this.#cancel(stream)
+      } else if (this.#shared.links.isBackedUp?.(stream.node)) stream.heardAt = now
+      else if (idleMs >= IDLE_TIMEOUT_MS) this.#cancel(stream)
     }
   }
 
@@ -125,6 +136,12 @@ export class SnapshotSender {
 
   close(): void {
     for (const stream of [...this.#streams.values()]) this.#end(stream)
+  }
+
+  #checkProgress(peer: ReplicaId, { replica, index, lag: lagBefore, until }: Follower): void {
+    const lag = replica.core.lastIndex - (replica.core.progressOf(peer)?.matchIndex ?? 0)
+    if (lag > 0 && lag < lagBefore) this.#following.set(peer, { replica, index, lag, until: until + FOLLOW_MS })
+    else this.#following.delete(peer)
   }
 
   async #begin(stream: Stream): Promise<void> {
