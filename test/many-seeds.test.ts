@@ -25,7 +25,7 @@ test('60 seeds pass, and 10 of them give identical results in two processes', {
     expect(result.operations).toBeGreaterThan(50)
   }
   const faults = new Set(results.flatMap((result) => Object.keys(result.faults)))
-  expect(faults.size).toBe(FAULT_KINDS.length - UPGRADE_STEPS.length - ['narrow'].length)
+  expect(faults.size).toBe(FAULT_KINDS.length - UPGRADE_STEPS.length)
   for (const { err } of runs) {
     const summary = err.trim().split('\n').at(-1)
     expect(summary).toMatch(

@@ -151,7 +151,7 @@ export function drawOptions(seed: number, profile: Profile): SeedOptions {
   const sleepers = changesRanges ? FIRST_REQUESTS.filter(() => random.below(2) === 0) : undefined
   const order = random.below(2) === 0 ? undefined : { clients: between(1, 2) }
   if (profile === 'network' || profile === 'swarm')
-    for (const kind of DRAWN_FOR_NETWORK) if (random.below(2) === 0) shares[kind] = between(1, 3)
+    for (const kind of SLOW_NETWORK_FAULTS) if (random.below(2) === 0) shares[kind] = between(1, 3)
   return {
     ...options,
     // Only distant nodes send extra requests without waiting for replies.
@@ -207,8 +207,6 @@ function withLocks({ seed, delays, log, workload }: SeedOptions): SeedOptions {
 
 /** Newer kinds are drawn last, so that existing seeds keep their other faults. */
 const DRAWN_FOR_SWARM: readonly FaultKind[] = ['transfer', 'state-error', 'state-stall', 'identity-error']
-/** The other kinds of {@link SLOW_NETWORK_FAULTS} occur only if the options name them. */
-const DRAWN_FOR_NETWORK: readonly FaultKind[] = ['slow-lookup']
 const DRAWN_LAST: readonly FaultKind[] = [
   'decommission',
   'state-rot',
