@@ -1,12 +1,10 @@
 import { type Finding, finding, listIds, type NodeId, roughDuration } from '@cordillera/base'
 import { STUCK_LINKS_MIN } from '@cordillera/rpc'
-import { BREAKS_MIN, SAMPLES } from '../vitals/link-monitor.js'
+import { BAD_SECONDS_MIN, BREAKS_MIN, SAMPLES } from '../vitals/link-monitor.js'
 import type { LinkReport } from '../vitals/vitals-report.js'
 import type { Facts } from './facts.js'
 
 const HOSTS_NAMED_MAX = 3
-/** Of the last {@link SAMPLES}, and beyond those in which either end was busy. */
-const BAD_SECONDS_MIN = 8
 const LOOK_UP_SHOWN_MS = 5 * 60_000
 
 type Trouble = 'black-hole' | 'breaks' | 'full' | 'delays'

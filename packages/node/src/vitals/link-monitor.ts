@@ -26,6 +26,8 @@ export const BREAKS_MIN = 3
 const BREAKS_MS = 60_000
 /** Delays and queues are counted over this many seconds. */
 export const SAMPLES = 30
+/** A link is bad if it has this many bad seconds beyond those in which either end was busy. */
+export const BAD_SECONDS_MIN = 8
 /** TCP resends a lost packet after 200 ms at the earliest. */
 const DELAYED_MS = 150
 /** A link is full if it carries this much in a second, and even its quickest ping has queued. */
@@ -36,7 +38,8 @@ const ANNOUNCE_SECONDS = 5
 const LINK_HEALTH = defineCall({
   name: 'link-health',
   request: v.object({ flappingForMs: schema.amount, isOverloaded: v.boolean() }),
-  reply: schema.nothing,
+  /** The receiver's busy seconds. */
+  reply: schema.amount,
 })
 
 class Peer {
@@ -50,11 +53,17 @@ class Peer {
   idleMs = Number.POSITIVE_INFINITY
   flappingUntilMs = Number.NEGATIVE_INFINITY
   overloadedAtMs = Number.NEGATIVE_INFINITY
+  /** Known only while its pings are often late. */
+  busySeconds: number | undefined
+
+  get delayedSeconds(): number {
+    return this.seconds.filter((second) => second === true).length
+  }
 }
 
 /**
  * Judges a node's links, for `doctor` and for the placement of leaders (decision 0004). A node is
- * *flapping* if it keeps losing its links to most other machines.
+ * *flapping* if it keeps losing its links, or many packets, to most other machines.
  */
 export class LinkMonitor {
   readonly #deps: LinkMonitorDeps
@@ -71,6 +80,7 @@ export class LinkMonitor {
       const peer = this.#peer(from)
       peer.flappingUntilMs = deps.clock.now() + flappingForMs
       if (isOverloaded) peer.overloadedAtMs = deps.clock.now()
+      return this.busySeconds
     })
   }
 
@@ -84,7 +94,7 @@ export class LinkMonitor {
   }
 
   onLinkUp(node: NodeId, incarnation: Incarnation): void {
-    const { clock, links, logger, nodes, stores } = this.#deps
+    const { clock, links, nodes } = this.#deps
     const nowMs = clock.now()
     if (this.#peer(node).incarnation !== incarnation) {
       this.#peers.set(node, Object.assign(new Peer(), { incarnation }))
@@ -93,10 +103,7 @@ export class LinkMonitor {
     }
     const peer = this.#peer(node)
     if (!peer.isBreakExcused && !this.#load().isOverloaded) peer.breaksAtMs = [...this.#breaksOf(peer), nowMs]
-    const wasFlapping = this.#flappingUntilMs > nowMs
-    const isFlapping = this.#hasLostMostLinks(wasFlapping ? 1 : BREAKS_MIN)
-    if (isFlapping) this.#flappingUntilMs = nowMs + stores.flappingHoldMs
-    if (isFlapping && !wasFlapping) logger.warn('links-flapping', { holdMs: stores.flappingHoldMs })
+    const isFlapping = this.#renewFlapping(this.#flappingUntilMs > nowMs ? 1 : BREAKS_MIN)
     if (this.#flappingUntilMs <= nowMs && !this.#load().isOverloaded) return
     this.#announce(isFlapping ? nodes() : [node])
     // In a frame with entries, it would not pass a path that drops large packets.
@@ -108,7 +115,12 @@ export class LinkMonitor {
     const { isBusy, isOverloaded } = this.#load()
     keep(this.#busySeconds, isBusy)
     for (const node of nodes()) if (node !== calls.self) keep(this.#peer(node).seconds, this.#judgeSecond(node))
-    if (isOverloaded && this.#seconds++ % ANNOUNCE_SECONDS === 0) this.#announce(nodes())
+    if (this.#seconds++ % ANNOUNCE_SECONDS === 0) {
+      const delayed = nodes().filter((node) => this.#isLossy(this.#peer(node), 0))
+      for (const [node, peer] of this.#peers) if (!delayed.includes(node)) peer.busySeconds = undefined
+      const isFlapping = delayed.length > 0 && this.#renewFlapping(BREAKS_MIN)
+      this.#announce(isOverloaded || isFlapping ? nodes() : delayed)
+    }
     stores.onFlapping(this.#blamed())
   }
 
@@ -122,7 +134,7 @@ export class LinkMonitor {
         nodeId,
         breaks,
         stuck: Math.min(breaks, links.stuckLinks(nodeId)),
-        delayedSeconds: peer.seconds.filter((second) => second === true).length,
+        delayedSeconds: peer.delayedSeconds,
         fullSeconds: full.length,
         fullBytesPerSec: full.reduce((sum, bytes) => sum + bytes, 0) / Math.max(1, full.length),
         isPeerOverloaded: clock.now() - peer.overloadedAtMs < BREAKS_MS,
@@ -142,11 +154,25 @@ export class LinkMonitor {
     return sample.mostMs - peer.idleMs >= DELAYED_MS
   }
 
+  #isLossy(peer: Peer, busySecondsThere = peer.busySeconds ?? SAMPLES): boolean {
+    return peer.delayedSeconds - this.busySeconds - busySecondsThere >= BAD_SECONDS_MIN
+  }
+
+  /** Starts or extends the hold if most links are bad now, and returns whether they are. */
+  #renewFlapping(breaksMin: number): boolean {
+    const { clock, logger, stores } = this.#deps
+    if (!this.#hasLostMostLinks(breaksMin)) return false
+    if (this.#flappingUntilMs <= clock.now()) logger.warn('links-flapping', { holdMs: stores.flappingHoldMs })
+    this.#flappingUntilMs = clock.now() + stores.flappingHoldMs
+    return true
+  }
+
   /** One bad link could be the fault of either end, so it takes two machines. */
   #hasLostMostLinks(breaksMin: number): boolean {
     const { calls, members, nodes } = this.#deps
     const others = nodes().filter((node) => members.machineOf(node) !== members.machineOf(calls.self))
-    const lost = this.#countMachines(others.filter((node) => this.#breaksOf(this.#peer(node)).length >= breaksMin))
+    const isBad = (peer: Peer): boolean => this.#breaksOf(peer).length >= breaksMin || this.#isLossy(peer)
+    const lost = this.#countMachines(others.filter((node) => isBad(this.#peer(node))))
     return lost >= 2 && 2 * lost > this.#countMachines(others)
   }
 
@@ -166,7 +192,11 @@ export class LinkMonitor {
     const { calls, clock } = this.#deps
     const flappingForMs = Math.max(0, this.#flappingUntilMs - clock.now())
     const request = { flappingForMs, isOverloaded: this.#load().isOverloaded }
-    for (const node of nodes) if (node !== calls.self) void calls.tryAsk(node, LINK_HEALTH, request)
+    for (const node of nodes.filter((other) => other !== calls.self)) {
+      void calls.tryAsk(node, LINK_HEALTH, request)?.then((busySeconds) => {
+        if (busySeconds !== undefined) this.#peer(node).busySeconds = busySeconds
+      })
+    }
   }
 
   #breaksOf({ breaksAtMs }: Peer): number[] {

@@ -89,9 +89,9 @@ test('a link that loses its large packets is relayed', async () => {
   await until(() => a.node!.health.vitals.linksDown === 0, 130_000)
 })
 
-test('doctor finds lost packets that break no link', async () => {
+test('lost packets that break no link are found, and cost a node its leaderships', async () => {
   const [a, b, c] = await start()
-  for (let i = 0; i < 20; i++) {
+  for (let i = 0; i < 25; i++) {
     // TCP holds back all that follows a lost packet, until it has resent it.
     for (const { address } of [b, c]) cluster.network.block(a.address, address)
     await cluster.clock.run(400)
@@ -99,8 +99,21 @@ test('doctor finds lost packets that break no link', async () => {
     await cluster.clock.run(700)
   }
   expect(await titles(b)).toEqual([`Links to node ${idOf(a)} lose or delay packets`])
+  expect(leads(a)).toEqual([])
   await cluster.clock.run(30_000)
   expect(await titles(b)).toEqual([])
+})
+
+test('late pongs from busy nodes do not cost an idle node its leaderships', async () => {
+  const [a, b, c] = await start()
+  for (let i = 0; i < 25; i++) {
+    for (const busy of [b, c]) busy.pause()
+    await cluster.clock.run(400)
+    for (const busy of [b, c]) busy.resume()
+    await cluster.clock.run(700)
+  }
+  expect((await findings(a)).map(({ code }) => code)).not.toContain('LINK_UNSTABLE')
+  expect(a.node!.metrics().leaderships_shed_total).toBe(0)
 })
 
 test('doctor finds a full link, but not a busy one', async () => {
