@@ -15,7 +15,10 @@ export interface OracleRecord {
   readonly hasClients: boolean
   /** The nodes with open snapshots. */
   readonly holders: readonly NodeId[]
-  /** The latest intervals in which no timestamp was issued, because no oracle ran. Oldest first. */
+  /**
+   * The intervals in which no timestamp was issued, because no oracle ran. Oldest first. Once the
+   * list is full, its first interval covers all older ones and the timestamps between them.
+   */
   readonly skipped: readonly { readonly after: Version; readonly before: Version }[]
 }
 

@@ -83,6 +83,23 @@ describe('the oracle', () => {
     expect(first).toBeGreaterThan(range.stored!.version)
   })
 
+  it('still counts a version as skipped after more restarts than its record can list', async () => {
+    const range = new FakeRange()
+    const issued: Version[] = []
+    for (let term = 1; term <= 40; term++) {
+      const oracle = range.oracle()
+      oracle.onLeading(range.leadership(term))
+      issued.push(oracle.issue(ask(1))!.first)
+      oracle.close()
+      await range.pass(100)
+    }
+    const { skipped } = range.record
+    const isSkipped = (version: Version) => skipped.some(({ after, before }) => after < version && version < before)
+    expect(skipped).toHaveLength(32)
+    expect(issued.slice(0, -1).filter((version) => !isSkipped(version + 50_000))).toEqual([])
+    expect(issued.slice(-32).filter(isSkipped)).toEqual([])
+  })
+
   it('issues nothing until its bound is applied in its own term', () => {
     const range = new FakeRange()
     range.isPrompt = false

@@ -68,7 +68,7 @@ export const CLIENT_TIMESTAMPS_MAX = 2_048
 const RETRY_MS = 50
 /** How often the safe point moves, unless it is hurried. */
 const SAFE_POINT_MS = 500
-/** The record lists the last intervals without an oracle that are long enough to hide a restart. */
+/** The record lists the intervals without an oracle that are long enough to hide a restart. */
 const SKIPPED_MAX = 32
 const SKIPPED_MIN = 20 * TIMESTAMPS_PER_MS
 
@@ -134,7 +134,7 @@ export class Oracle {
     this.#advanceToClock(this.#state)
     const gap = { after: record.bound + 1, before: this.#state.next }
     if (stored !== undefined && gap.before - gap.after >= SKIPPED_MIN) {
-      this.#state.skipped = [...record.skipped, gap].slice(-SKIPPED_MAX)
+      this.#state.skipped = withinLimit([...record.skipped, gap])
     }
     this.#persist(this.#state)
     this.#scheduleTick(this.#state)
@@ -355,6 +355,13 @@ export class Oracle {
       }
     })
   }
+}
+
+/** Joins the oldest intervals, so that a version that the record has forgotten counts as skipped. */
+function withinLimit(skipped: OracleRecord['skipped']): OracleRecord['skipped'] {
+  if (skipped.length <= SKIPPED_MAX) return skipped
+  const [oldestKept, ...newer] = skipped.slice(-SKIPPED_MAX)
+  return [{ after: skipped[0]!.after, before: oldestKept!.before }, ...newer]
 }
 
 /** How long `count` further timestamps would have to wait for their time. Negative if not at all. */

@@ -33,12 +33,12 @@ export class SkippedVersions {
     return this.#loading
   }
 
-  /** Throws `COMPACTED` for a version that was never issued. */
+  /** Throws `COMPACTED` for a version that was never issued, or is too many restarts old to tell. */
   check(since: Version): void {
     for (const { after, before } of this.#skipped!) {
       if (since <= after || since >= before) continue
       throw new CordilleraError('COMPACTED', {
-        detail: `this database never had version ${since}, so an older copy has probably replaced it; start over with "initial"`,
+        detail: `this database does not know version ${since}, because an older copy has replaced it or it has restarted many times since; start over with "initial"`,
       })
     }
   }
