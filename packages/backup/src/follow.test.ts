@@ -106,6 +106,17 @@ it('takes a time as the moment before its millisecond', async () => {
   expect(target.dump()).toEqual(before)
 })
 
+it('restores a moment before the clock of the source jumped ahead', async () => {
+  const rig = new Rig()
+  const following = follow(rig, { baseEveryMs: 1e12 })
+  const before = (await count(rig, 3)).at(-1)!
+  rig.source.clockOffsetMs = 365 * 86_400_000
+  await count(rig, 3)
+  await following.stop()
+  expect(await rig.restored(before)).toEqual(rig.source.dump(before))
+  await expect(rig.restored()).rejects.toMatchObject({ code: 'CONFLICT' })
+})
+
 it('says that the configuration is that of the base', async () => {
   const rig = new Rig()
   const following = follow(rig)

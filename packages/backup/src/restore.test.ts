@@ -160,6 +160,8 @@ it('waits until versions rise, and refuses a clock that is far behind', async ()
   await expect(rig.restore(far)).rejects.toMatchObject({ code: 'CONFLICT', message: expect.stringMatching(/clock/) })
   const { at } = await rig.restore(near)
   expect(near.items[0]!.version).toBeGreaterThan(at)
+  await rig.restore(far, { ignoresClock: true })
+  expect(far.dump()).toEqual(rig.source.dump())
 })
 
 it('presplits wave by wave, writes the configuration last, and says how to go on after a failure', async () => {

@@ -39,6 +39,8 @@ export interface RestoreRequest extends JobOptions {
   /** By default `missing`, or `skip` for a part. */
   readonly config?: 'missing' | 'replace' | 'skip' | undefined
   readonly isDryRun: boolean
+  /** Restores a moment that is far in the target's future, although versions then go back. */
+  readonly ignoresClock?: boolean | undefined
   /** Reports on the check of all files, which comes before the first write. */
   readonly onVerifyProgress?: ((progress: Progress) => void) | undefined
   /** For tests. */
@@ -224,9 +226,9 @@ class Copy {
     this.#request = request
   }
 
-  /** Rejects if the restore cannot succeed. Resolves to how far the target's clock is behind. */
+  /** Rejects if the restore cannot succeed. Resolves to how long to wait for the target's clock. */
   async checkTarget(): Promise<number> {
-    const [job, store, { part, backup, manifest, clusterIds }] = [this.#job, this.#store, this.#source.chosen]
+    const [job, store, { part, backup, manifest, clusterIds, at }] = [this.#job, this.#store, this.#source.chosen]
     const { clusterId } = store.config
     // If two databases share a location, `replace` would give one of them the data of the other.
     if (manifest.clusterId !== clusterId && clusterIds.has(clusterId)) {
@@ -241,9 +243,14 @@ class Copy {
       throw new CordilleraError('CONFLICT', { detail })
     }
     this.#now = await freshVersion(job, store)
-    const behindMs = (backup.last + 1 - this.#now) / TIMESTAMPS_PER_MS
-    if (behindMs <= CLOCK_BEHIND_MS_MAX) return behindMs
-    const detail = `the target's clock is ${roughDuration(behindMs)} behind the backup, so versions would go back. Correct the clock, or wait`
+    // The log may end far in the future, if the source's clock jumped after the chosen moment.
+    let behindMs = 0
+    for (const version of [backup.last, at]) {
+      behindMs = (version + 1 - this.#now) / TIMESTAMPS_PER_MS
+      if (behindMs <= CLOCK_BEHIND_MS_MAX) return behindMs
+    }
+    if (this.#request.ignoresClock) return 0
+    const detail = `the target's clock is ${roughDuration(behindMs)} behind the backup, so versions would go back. Correct the clock. If the backup's time is wrong, choose an earlier moment, or add --ignore-clock (ignoreClock)`
     throw new CordilleraError('CONFLICT', { detail })
   }
 

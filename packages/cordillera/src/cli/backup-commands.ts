@@ -157,6 +157,7 @@ async function restore(context: Context): Promise<void> {
     existing: flags.existing,
     config: flags.clusterConfig,
     dryRun,
+    ignoreClock: flags.ignoreClock,
     onProgress: progressLines(io, dryRun ? 'comparing' : 'restoring', isJson),
   } as RestoreOptions
   const path = dataPath(context)

@@ -33,6 +33,7 @@ export function addBackupCommands(program: Command, withSettings: WithSettings, 
     .option('--existing <MODE>', 'if keys exist: refuse, keep or replace (refuse)')
     .option('--cluster-config <MODE>', 'users and settings: missing, replace or skip')
     .option('--dry-run', 'check and compare, but write nothing')
+    .option('--ignore-clock', 'restore even a moment that is in the future')
     .option('--yes', 'do not ask before replacing')
   add('follow', 'save every change, to restore any moment', 'follow')
     .option('--keyspace <NAME>', 'only this keyspace')

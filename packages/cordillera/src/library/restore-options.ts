@@ -17,4 +17,6 @@ export interface RestoreOptions extends PartOptions, CopyOptions {
   readonly config?: 'missing' | 'replace' | 'skip' | undefined
   /** Check the files and compare them with the target, but write nothing. Defaults to false. */
   readonly dryRun?: boolean | undefined
+  /** Restore a moment from the future, although versions then go back. Defaults to false. */
+  readonly ignoreClock?: boolean | undefined
 }

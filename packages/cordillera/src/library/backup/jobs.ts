@@ -35,7 +35,7 @@ import { startStandaloneNode } from '../standalone-node.js'
 import { makeTemporaryFolder, nodeHost } from './node-host.js'
 
 const COPY_OPTIONS = ['keyspace', 'prefix', 'signal', 'bytesPerSecMax', 'onProgress']
-const RESTORE_OPTIONS = [...COPY_OPTIONS, 'at', 'toKeyspace', 'existing', 'config', 'dryRun']
+const RESTORE_OPTIONS = [...COPY_OPTIONS, 'at', 'toKeyspace', 'existing', 'config', 'dryRun', 'ignoreClock']
 
 /** The work of `db.backup()`. `keyspace` is the database's own. */
 export async function backUp(
@@ -124,11 +124,12 @@ export async function writableLocation(location: string): Promise<string> {
 }
 
 function requestOf(options: RestoreOptions, ownKeyspace: string): RestoreRequest {
-  const { toKeyspace, existing = 'refuse', config, dryRun = false } = options
+  const { toKeyspace, existing = 'refuse', config, dryRun = false, ignoreClock = false } = options
   if (!['refuse', 'keep', 'replace'].includes(existing)) throw badRequest('existing must be refuse, keep or replace')
   if (![undefined, 'missing', 'replace', 'skip'].includes(config))
     throw badRequest('config must be missing, replace or skip')
   if (typeof dryRun !== 'boolean') throw badRequest('dryRun must be true or false')
+  if (typeof ignoreClock !== 'boolean') throw badRequest('ignoreClock must be true or false')
   const part = partOf(options, ownKeyspace)
   if (toKeyspace !== undefined) {
     checkBackedUpKeyspace(toKeyspace)
@@ -141,6 +142,7 @@ function requestOf(options: RestoreOptions, ownKeyspace: string): RestoreRequest
     existing,
     config,
     isDryRun: dryRun,
+    ignoresClock: ignoreClock,
     moment: momentOf(options.at),
   }
 }
