@@ -18,6 +18,16 @@ function smallRig(): Rig {
   return rig
 }
 
+it('sorts after a backup whose version is a little ahead, and does not wait for a wrong clock', async () => {
+  const rig = smallRig()
+  const twin = (clockOffsetMs: number) => Object.assign(new ModelStore(rig.clock, 'a'), { clockOffsetMs })
+  const { at } = await rig.backUp({}, twin(3_000))
+  expect((await rig.backUp()).at).toBeGreaterThan(at)
+  expect(await rig.restored()).toEqual(rig.source.dump())
+  const wrong = await rig.backUp({}, twin(3_600_000))
+  expect((await rig.backUp()).at).toBeLessThan(wrong.at)
+})
+
 it('has the state of one version while writes go on, without system keys and locks', async () => {
   const rig = smallRig()
   rig.source.set({ '\0settings': 's', 'cordillera.locks\0x': 'lock', 'cordillera.locks2\0': '' })

@@ -50,6 +50,8 @@ const CHUNK_BYTES = FILE_BYTES / 2
 /** The bounds of smaller chunks are dropped, so that neighbours merge. */
 const KEPT_CHUNK_BYTES_MIN = 1 << 20
 const PARTIAL_AGE_MAX = 86_400_000 * TIMESTAMPS_PER_MS
+/** A backup that is further ahead was stamped by a wrong clock, and waiting would not help. */
+const LAST_AHEAD_MS_MAX = 60_000
 
 /** Writes one backup into a new folder. After a failure, the location has no new backup. */
 export function createBackup(host: Host, store: Store, location: string, options: CreateOptions): Promise<Created> {
@@ -61,6 +63,7 @@ export function createBackup(host: Host, store: Store, location: string, options
     await deleteLeftovers(job, location, now)
     await requireSpace(job, location)
     const last = inSeries(await listBackups(job, location), clusterId, part).at(-1)
+    if (last !== undefined) await waitUntilAfter(job, store, last.first, now)
     const manifest = last && (await tryReadManifest(job, last.path))
     const previous = {
       folder: last?.path ?? '',
@@ -110,6 +113,18 @@ export function createBackup(host: Host, store: Store, location: string, options
     if (keep !== undefined) await applyKeep(job, location, { clusterId, part, keep, at: created.at })
     return created
   })
+}
+
+/**
+ * Backups are ordered by version. A read-only database cannot record the versions that it issues,
+ * so after a crash its backup may be some seconds ahead of the next writer.
+ */
+async function waitUntilAfter(job: Job, store: Store, last: Version, known: Version): Promise<void> {
+  for (let now = known; now <= last; now = await freshVersion(job, store)) {
+    const aheadMs = (last + 1 - now) / TIMESTAMPS_PER_MS
+    if (aheadMs > LAST_AHEAD_MS_MAX) return
+    await job.sleep(Math.ceil(aheadMs))
+  }
 }
 
 async function deleteLeftovers(job: Job, location: string, now: Version): Promise<void> {
