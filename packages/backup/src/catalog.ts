@@ -74,17 +74,8 @@ function summarize({ chunks, config: _, ...rest }: Manifest): Summary {
 
 function reachOf({ from, to }: Manifest, log: Log | undefined): Pick<Backup, 'last' | 'promised' | 'problems'> {
   if (log === undefined) return { last: to, promised: to, problems: [] }
-  const { end } = log
-  const last = unbrokenFrom(log, from).reached
-  const known = log.segments.reduce(
-    (highest, { upTo }) => Math.max(highest, upTo),
-    Math.max(to, isProblem(end) ? 0 : end),
-  )
-  const holes = holesIn(log, from, known)
-  // Without its end, nobody knows whether the log went further.
-  return isProblem(end)
-    ? { last, promised: known + 1, problems: [...holes, end] }
-    : { last, promised: known, problems: holes }
+  const promised = log.segments.reduce((highest, { upTo }) => Math.max(highest, upTo), Math.max(to, log.end))
+  return { last: unbrokenFrom(log, from).reached, promised, problems: holesIn(log, from, promised) }
 }
 
 /** Backups of one cluster and one part form a series. Retention and links stay within it. */

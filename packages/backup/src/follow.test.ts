@@ -167,7 +167,8 @@ it('keeps every moment of its window, and deletes what is older', async () => {
   await following.stop()
   for (const at of versions.slice(-24)) expect(await rig.restored(at)).toEqual(rig.source.dump(at))
   await expect(rig.restored(versions[20])).rejects.toMatchObject({ code: 'NOT_FOUND' })
-  expect(rig.files().filter((path) => path.includes('/log/')).length).toBeLessThan(35)
+  expect(rig.files().filter((path) => /\/log\/.*\.gz$/.test(path)).length).toBeLessThan(35)
+  expect(rig.files().filter((path) => path.endsWith('.end')).length).toBeLessThan(35)
   await rig.backUp({ keep: 2 })
   expect((await list(rig)).map(({ path }) => path)).toContain(plain.path)
   expect((await verify(rig)).problems).toEqual([])
@@ -183,7 +184,7 @@ it('names every file that is damaged or missing, and writes nothing', async () =
   await count(rig, 6)
   await following.stop()
   const { paths } = rig.host
-  for (const path of rig.files()) {
+  for (const path of rig.files().filter((path) => !path.endsWith('.end'))) {
     const location = path.startsWith(LOCATION) ? LOCATION : '/elsewhere'
     const intact = paths.get(path)!
     const flipped = [0, 4, intact.length >> 1, intact.length - 1].map((at) =>
@@ -211,6 +212,19 @@ it('names every file that is damaged or missing, and writes nothing', async () =
     }
     paths.set(path, intact)
   }
+})
+
+it('can be listed, and copied later, while it runs', async () => {
+  const rig = new Rig()
+  const following = follow(rig)
+  const versions = await count(rig, 6)
+  const { paths } = rig.host
+  const listed = [...paths.keys()]
+  await count(rig, 6)
+  await following.stop()
+  for (const path of listed) paths.set(path.replace(LOCATION, '/copy'), paths.get(path) ?? null)
+  expect((await rig.settle(verifyBackups(rig.host, '/copy', {}))).problems).toEqual([])
+  expect(versions.map((version) => rig.source.dump(version))).toContainEqual(await rig.restored(undefined, '/copy'))
 })
 
 it('begins anew if its log has a hole, and leaves the moments before the hole', async () => {

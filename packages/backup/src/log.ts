@@ -2,7 +2,7 @@ import type { Buffer } from 'node:buffer'
 import { ByteReader, ByteWriter, type Version } from '@cordillera/base'
 import { corrupt, FILE_BYTES, FILE_BYTES_MAX, pagesOf, ROWS_BYTES_MAX, type Row, writeRow } from './format.js'
 import type { Job } from './job.js'
-import { type Problem, readFile, requireSpace, tryFile } from './location.js'
+import { type Problem, readFile, requireSpace } from './location.js'
 import { isWithin, type Part, spansOf } from './part.js'
 
 /** All changes after one version and up to another. A large batch makes it take several files. */
@@ -27,21 +27,22 @@ export interface Log {
   readonly folder: string
   /** Sorted by `after`. A segment that lacks one of its files is left out. */
   readonly segments: readonly Segment[]
-  /** How far the log was written, so that the loss of its last files shows. */
-  readonly end: Version | Problem
+  /** How far the log was written, so that the loss of its last files shows. 0 if unknown. */
+  readonly end: Version
 }
 
 const FILE_NAME = /^(\d{1,16})-(\d{1,16})-([1-9]\d?)of([1-9]\d?)-([0-9a-f]{64})\.gz$/
-const END = 'end'
+/**
+ * An empty file that follows each segment. Its version is in its name and it never changes, so a
+ * tool that lists a running log and copies it later gets no end beyond the files that it listed.
+ */
+const END_NAME = /^(\d{1,16})\.end$/
 const NEXT = 'next.partial'
 
 export async function listLog(job: Job, folder: string): Promise<Log> {
   // A running `follow` writes the end after the files, so it is read before them.
-  const end = await tryFile(job, `${folder}/${END}`, async (path) => {
-    const [, version] = /^(\d{1,16}) \1\n$/.exec((await readFile(job, path, 64)).toString('latin1')) ?? []
-    if (version === undefined) throw corrupt('it is damaged')
-    return Number(version)
-  })
+  let end = 0
+  for (const name of await job.files.list(folder)) end = Math.max(end, Number(END_NAME.exec(name)?.[1] ?? 0))
   const groups = new Map<string, { count: number; files: Map<number, LogFile> }>()
   for (const name of await job.files.list(folder)) {
     const [, after, upTo, index, count, sha256] = FILE_NAME.exec(name) ?? []
@@ -146,7 +147,7 @@ export class LogWriter {
       await this.#publish(`${this.upTo}-${upTo}-${i + 1}of${contents.length}-${sha256}.gz`, compressed)
     }
     await files.syncFolder(this.folder)
-    await this.#publish(END, new TextEncoder().encode(`${upTo} ${upTo}\n`))
+    await files.write(`${this.folder}/${upTo}.end`, new Uint8Array())
     await files.syncFolder(this.folder)
     this.upTo = upTo
   }
@@ -162,7 +163,7 @@ export class LogWriter {
 /** Deletes the files with nothing after `version`, also those that a kill left unfinished. */
 export async function trimLog(job: Job, folder: string, version: Version): Promise<void> {
   for (const name of await job.files.list(folder)) {
-    const upTo = FILE_NAME.exec(name)?.[2]
+    const upTo = FILE_NAME.exec(name)?.[2] ?? END_NAME.exec(name)?.[1]
     const isOld = name.endsWith(NEXT) ? Number.parseInt(name, 10) < version : Number(upTo) <= version
     if (isOld) await job.files.remove(`${folder}/${name}`)
   }
