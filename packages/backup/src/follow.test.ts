@@ -175,6 +175,19 @@ it('keeps every moment of its window, and deletes what is older', async () => {
   expect(rig.source.recorded.at(-2)).toBeGreaterThan(versions.at(-24)!)
 })
 
+it('makes room in a full location before it writes', async () => {
+  const rig = new Rig()
+  let following = follow(rig, { baseEveryMs: 300 })
+  await count(rig, 30)
+  await following.stop()
+  const full = rig.files().length
+  Object.defineProperty(rig.host, 'freeBytes', { get: () => (rig.files().length < full ? 2 ** 40 : 0) })
+  following = follow(rig, { keepMs: 300 })
+  await count(rig, 3)
+  await following.stop()
+  expect([following.count('gap'), await rig.restored()]).toEqual([0, rig.source.dump()])
+})
+
 it('names every file that is damaged or missing, and writes nothing', async () => {
   const rig = new Rig()
   rig.source.boundaries = ['k\0b']

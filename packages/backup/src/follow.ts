@@ -117,6 +117,8 @@ class Follower {
       this.#logName ??= `${series}-${this.reached}`
       this.#log = new LogWriter(job, `${location}/log/${this.#logName}`, this.reached)
       this.#lastMs.flush = job.host.clock.now()
+      // A full location has no room for the next base, so a shorter `keepMs` must apply before it.
+      if (options.keepMs !== undefined) await this.#prune(this.reached)
       await job.files.makeFolder(this.#log.folder)
       while (this.reached < this.#stopAt && job.host.clock.now() < this.#stopByMs) await this.#step()
       await this.#flush()
