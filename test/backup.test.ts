@@ -118,6 +118,30 @@ test('follow outlives a kill, and undoes a clear of one prefix while the rest st
   expect(await db.get('user:1')).toBe('live')
 })
 
+test('follow leaves the directory to the application, and waits through its restarts', async () => {
+  const [data, backups] = [scratchDirectory(), scratchDirectory()]
+  const db = closedAfterTest(open(data))
+  await db.put('k', 'before')
+  const args = [bin, 'backup', 'follow', backups, '--json', '--interval', '100ms', '--data', data]
+  const child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'] })
+  afterTest(() => void child.kill('SIGKILL'))
+  const events: { kind: string; upTo?: number }[] = []
+  createInterface(child.stdout).on('line', (line) => events.push(JSON.parse(line)))
+  await eventually('a base', () => events.some(({ kind }) => kind === 'base'))
+  await db.close()
+  const seen = events.length
+  await eventually('follow to wait', () => events.slice(seen).some(({ kind }) => kind === 'held'))
+  await db.open()
+  await db.put('k', 'after')
+  expect(db.getSync('k')).toBe('after')
+  const { version } = (await db.getEntry('k'))!
+  await eventually('the log to catch up', () => events.some(({ upTo = 0 }) => upTo >= version))
+  await db.close()
+  child.kill('SIGTERM')
+  expect(await once(child, 'exit')).toEqual([0, null])
+  expect(events.filter(({ kind }) => kind === 'gap')).toEqual([])
+})
+
 test('a sharer finishes its backup when the owner is killed', async () => {
   const [data, backups] = [scratchDirectory(), scratchDirectory()]
   const owner = fork(fileURLToPath(new URL('support/sharing-process.mjs', import.meta.url)), [data])

@@ -86,7 +86,7 @@ async function create(context: Context): Promise<void> {
   const keep = flags.keep === undefined ? undefined : parseId('--keep', flags.keep)
   const options = { ...copyOptions(context), keep, onProgress: progressLines(io, 'backing up', isJson) }
   const startedMs = performance.now()
-  const info = await withStore(context, (store) =>
+  const info = await withStore(context, 'existing', (store) =>
     backUp(store, location, options, { keyspace: DEFAULT_KEYSPACE, closing: signal }),
   )
   context.print(info, `${describeBackup(info)}, in ${roughDuration(performance.now() - startedMs)}.\n`)
@@ -232,7 +232,7 @@ async function follow(context: Context): Promise<void> {
     },
   }
   const location = await writableLocation(context.location)
-  await withStore(context, (store) => followChanges(nodeHost(), store, location, options))
+  await withStore(context, 'visited', (store) => followChanges(nodeHost(), store, location, options))
 }
 
 function printEvent({ print }: Context, event: FollowEvent): void {
@@ -276,8 +276,12 @@ async function withClient<T>({ settings }: Context, use: (db: Cordillera) => Pro
 }
 
 /** Never creates a database, so that a typo in `--data` cannot produce empty backups. */
-function withStore<T>(context: Context, use: (store: BackendStore) => Promise<T>): Promise<T> {
+function withStore<T>(
+  context: Context,
+  kind: 'existing' | 'visited',
+  use: (store: BackendStore) => Promise<T>,
+): Promise<T> {
   const path = dataPath(context)
-  if (path !== undefined) return withLocalStore(path, 'existing', use)
+  if (path !== undefined) return withLocalStore(path, kind, use)
   return withClient(context, (db) => runJob(db, (store) => use(store as BackendStore)))
 }

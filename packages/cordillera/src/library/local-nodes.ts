@@ -29,6 +29,8 @@ export const IN_MEMORY = ':memory:'
 
 /** How long to wait for an owner that is starting, stopping or blocked. */
 const OWNER_WAIT_MS = 30_000
+/** How long a visitor waits for an application that is starting at the same time. */
+const VISIT_WAIT_MS = 5_000
 
 /** Databases with the same real path share a backend, which spares them the socket. */
 const nodes = new BackendPool()
@@ -36,13 +38,29 @@ const nodes = new BackendPool()
 /** Starts the directory's node, or reaches it. Throws `LEVEL_LOCKED` if it cannot be shared. */
 export async function useNode(location: string, request: NodeRequest): Promise<BackendHandle> {
   const path = realPath(resolve(location))
-  if (!request.createIfMissing && !nodes.has(path) && !(await holdsDatabase(path))) {
-    await refuseForeignContents(path)
-    throw missing(location)
-  }
+  if (!request.createIfMissing && !nodes.has(path)) await requireDatabase(path, location)
   if (request.sharedWith !== 'nobody') return nodes.use(path, () => ownOrShare(path, request))
   const backend = await ownOrShare(path, request)
   return { backend, release: () => backend.stop() }
+}
+
+/** Reaches the directory's owner, and never becomes the owner itself. */
+export async function visitNode(location: string): Promise<BackendHandle> {
+  const path = realPath(resolve(location))
+  await requireDatabase(path, location)
+  for (let waitedMs = 0; waitedMs < VISIT_WAIT_MS; waitedMs += REDIAL_MS) {
+    const backend = await tryShare(path, undefined)
+    if (backend !== undefined) return { backend, release: () => backend.stop() }
+    await delay(REDIAL_MS)
+  }
+  const detail = `no application shares ${location}. Start the application first, or use --connect for a server`
+  throw new CordilleraError('UNAVAILABLE', { detail })
+}
+
+async function requireDatabase(path: string, location: string): Promise<void> {
+  if (await holdsDatabase(path)) return
+  await refuseForeignContents(path)
+  throw missing(location)
 }
 
 async function ownOrShare(path: string, { sharedWith, start }: NodeRequest): Promise<Backend> {
@@ -64,11 +82,11 @@ async function ownOrShare(path: string, { sharedWith, start }: NodeRequest): Pro
   throw await unreachable(path, 'it does not answer')
 }
 
-async function tryShare(path: string, start: NodeRequest['start']): Promise<Sharer | undefined> {
+async function tryShare(path: string, start: NodeRequest['start'] | undefined): Promise<Sharer | undefined> {
   try {
     const socket = await tryConnect(path)
     socket?.destroy()
-    return socket && (await Sharer.connect(path, () => start(path), OWNER_WAIT_MS))
+    return socket && (await Sharer.connect(path, start && (() => start(path)), OWNER_WAIT_MS))
   } catch (error) {
     if (hasCode(error, 'UNAVAILABLE')) throw await unreachable(path, 'it does not answer')
     throw error instanceof CordilleraError ? error : await unreachable(path, messageOf(error))

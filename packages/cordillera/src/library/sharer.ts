@@ -10,6 +10,8 @@ import { REDIAL_MS, SharerTransport } from './sharing/sharer-transport.js'
 /** An owner that does not share may slip in during a takeover. Sharers wait about 10 s for it. */
 const REFUSALS_MAX = 10_000 / REDIAL_MS
 
+type StartNode = () => Promise<Backend>
+
 /**
  * Uses a directory that another process or thread owns, and takes it over when the owner is gone.
  *
@@ -31,7 +33,7 @@ export class Sharer implements Backend {
     presplit: (keys) => this.#client!.spans.presplit(keys),
   }
   readonly #path: string
-  readonly #startNode: () => Promise<Backend>
+  readonly #startNode: StartNode | undefined
   readonly #pin: DirectoryPin
   readonly #keepAlive: NodeJS.Timeout
   #client: ClusterClient | undefined
@@ -42,8 +44,11 @@ export class Sharer implements Backend {
   #refusals = 0
   #onFailure: (error: unknown) => void = () => {}
 
-  /** `startNode` must reject with `DIRECTORY_IN_USE` while the directory has an owner. */
-  static async connect(path: string, startNode: () => Promise<Backend>, timeoutMs: number): Promise<Sharer> {
+  /**
+   * `startNode` must reject with `DIRECTORY_IN_USE` while the directory has an owner. Without it,
+   * the sharer never takes over, and waits for the next owner.
+   */
+  static async connect(path: string, startNode: StartNode | undefined, timeoutMs: number): Promise<Sharer> {
     const sharer = new Sharer(path, startNode)
     try {
       await sharer.#connect(timeoutMs)
@@ -54,7 +59,7 @@ export class Sharer implements Backend {
     }
   }
 
-  private constructor(path: string, startNode: () => Promise<Backend>) {
+  private constructor(path: string, startNode: StartNode | undefined) {
     this.#path = path
     this.#startNode = startNode
     this.#pin = new DirectoryPin(path)
@@ -130,14 +135,14 @@ export class Sharer implements Backend {
     const socket = await tryConnect(this.#path)
     // A takeover must not create a deleted directory again.
     if (socket !== undefined || this.#owned || this.#stopping || this.#pin.isGone()) return socket
-    this.#takingOver ??= this.#tryTakeOver()
+    if (this.#startNode !== undefined) this.#takingOver ??= this.#tryTakeOver(this.#startNode)
     await this.#takingOver
     return undefined
   }
 
-  async #tryTakeOver(): Promise<void> {
+  async #tryTakeOver(startNode: StartNode): Promise<void> {
     try {
-      this.#owned = await this.#startNode()
+      this.#owned = await startNode()
     } catch (error) {
       if (!(error instanceof CordilleraError) || error.code !== 'DIRECTORY_IN_USE') this.#fail(error)
       else if (error.details?.pid === undefined || error.details.isShared) this.#refusals = 0

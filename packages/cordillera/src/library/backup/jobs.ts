@@ -27,7 +27,7 @@ import { holdsDatabase, invalidConfig, listEntries, RUN } from '@cordillera/runt
 import { keepingAlive } from '../backend.js'
 import { BackendStore } from '../backend-store.js'
 import { checkBytesPerSec } from '../entry-copier.js'
-import { checkLocation, realPath, refuseInMemory, useNode } from '../local-nodes.js'
+import { checkLocation, type NodeRequest, realPath, refuseInMemory, useNode, visitNode } from '../local-nodes.js'
 import { fillNewDirectory, pathExists } from '../new-directory.js'
 import { checkKeyspace } from '../open-keyspace.js'
 import type { RestoreOptions } from '../restore-options.js'
@@ -96,17 +96,21 @@ async function withDirectory<T>(path: string, isDryRun: boolean, use: (store: Ba
   return (await pathExists(path)) ? withLocalStore(path, 'any', use) : fillNewDirectory(path, 'restoring', fill)
 }
 
-/** Unlike `open()`, this creates no keyspace. Only a `new` directory is not shared. */
+/**
+ * Unlike `open()`, this creates no keyspace. Only a `new` directory is not shared. A `visited` one
+ * is used only through its owner, so that a long job never takes it from the application.
+ */
 export async function withLocalStore<T>(
   path: string,
-  kind: 'new' | 'existing' | 'any',
+  kind: 'new' | 'existing' | 'any' | 'visited',
   use: (store: BackendStore) => Promise<T>,
 ): Promise<T> {
-  const { backend, release } = await useNode(path, {
+  const request: NodeRequest = {
     createIfMissing: kind !== 'existing',
     sharedWith: kind === 'new' ? 'nobody' : 'processes',
     start: (real) => startStandaloneNode(real, { isShared: kind !== 'new' }),
-  })
+  }
+  const { backend, release } = await (kind === 'visited' ? visitNode(path) : useNode(path, request))
   const store = new BackendStore(backend, release)
   return use(store).finally(() => store.close())
 }
