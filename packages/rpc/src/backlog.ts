@@ -18,6 +18,9 @@ export const Stream = {
 /** A record of up to this size is never cut, and never waits for a large one of another stream. */
 export const SMALL_RECORD_BYTES = 4 * 1024
 
+/** The memory of a waiting record's objects. It can be twenty times that of a tiny reply. */
+const RECORD_OVERHEAD_BYTES = 512
+
 export interface WaitingRecord {
   /** A frame that holds only this record. */
   readonly frame: Uint8Array
@@ -30,6 +33,7 @@ export interface WaitingRecord {
  * lines: one for streams whose next record is small, and one for the others.
  */
 export class Backlog {
+  /** The memory that the records hold. */
   bytes = 0
   /** No queue is empty, and each stream is in one line. */
   readonly #queues = new Map<StreamId, WaitingRecord[]>()
@@ -45,7 +49,7 @@ export class Backlog {
 
   add(stream: StreamId, frame: Uint8Array): void {
     const record = { frame, sentBytes: 0 }
-    this.bytes += frame.length
+    this.bytes += frame.length + RECORD_OVERHEAD_BYTES
     const queue = this.#queues.get(stream)
     if (queue !== undefined) queue.push(record)
     else {
@@ -63,7 +67,7 @@ export class Backlog {
   shift(line: 'small' | 'large'): void {
     const [stream] = this.#lines[line]
     const queue = this.#queues.get(stream!)!
-    this.bytes -= queue.shift()!.frame.length
+    this.bytes -= queue.shift()!.frame.length + RECORD_OVERHEAD_BYTES
     this.#lines[line].delete(stream!)
     if (queue.length === 0) this.#queues.delete(stream!)
     else this.#lineOf(queue[0]!).add(stream!)

@@ -175,6 +175,28 @@ it('a paused client gets its replies, although its echoes are not read', async (
   expect(await clock.run(answer)).toHaveLength(4 << 20)
 })
 
+it('tiny replies that wait for an echo are charged for their objects too', () => {
+  const calls = 1_500
+  // This fills the window, and the client never hears of it.
+  network.nodes.get(1)!.mode = 'dropping'
+  node.ask(CLIENT, 'any', new Uint8Array(100_000), 100).catch(() => {})
+  clock.turn()
+  const before = budget.stats.bytes
+  for (let i = 0; i < calls; i++) {
+    client.call(1, read, () => {})
+    clock.turn()
+  }
+  const served = events.filter((event) => event === 'client request').length
+  expect(served).toBeGreaterThan(1_000)
+  expect((budget.stats.bytes - before) / served).toBeGreaterThan(400)
+})
+
+it('a client cannot keep a call open by withholding its echoes', async () => {
+  transport.mode = 'dropping'
+  node.ask(CLIENT, 'any', new Uint8Array(100_000), 100).catch(() => {})
+  await expect(clock.run(node.ask(CLIENT, 'any', null, 100))).rejects.toThrow('no answer within 100 ms')
+})
+
 it('a call without room is refused unread, and one whose answer has no room has an unknown outcome', async () => {
   budget.accountOf(CLIENT)!.addUnsent(48 << 20)
   await expect(clock.run(client.ask(1, 'any', 'x'.repeat(2_000), 100))).rejects.toMatchObject({ code: 'OVERLOADED' })

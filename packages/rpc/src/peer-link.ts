@@ -293,7 +293,8 @@ export class PeerLink implements RecordSink {
       writeAsk(this.frames.out, id, method, bytes)
       this.#endData(stream, start)
     }
-    return this.#asks.add(timeoutMs, send, () => this.frames.isWaiting(stream))
+    // A client could withhold its echoes, and so keep the call waiting for ever.
+    return this.#asks.add(timeoutMs, send, () => !this.isClient && this.frames.isWaiting(stream))
   }
 
   flush(): void {

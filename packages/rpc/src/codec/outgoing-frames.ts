@@ -99,7 +99,10 @@ export class OutgoingFrames {
       this.#onData(bytes)
       return
     }
-    const frame = Buffer.concat([EMPTY_HEAD, writer.view().subarray(start)])
+    // A slice of the shared pool would keep all of it in memory.
+    const frame = Buffer.allocUnsafeSlow(FRAME_HEAD_BYTES + bytes)
+    frame.set(EMPTY_HEAD)
+    writer.view().copy(frame, FRAME_HEAD_BYTES, start)
     frame[PROTOCOL_AT] = writer.protocol
     this.#backlog.add(stream, frame)
     this.#truncate(start)
