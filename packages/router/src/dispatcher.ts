@@ -400,9 +400,9 @@ export class Dispatcher {
   }
 
   #answerWrites(batch: WriteBatch, outcomes: readonly OutcomeCode[]): void {
-    const { numbering, snapshots, clock } = this.#deps
-    const { live } = batch
-    batch.route.onWritten(batch.bytes, clock.now() - batch.sentAtMs)
+    const { numbering, snapshots, clock, ranges } = this.#deps
+    const { live, route } = batch
+    route.onWritten(batch.bytes, clock.now() - batch.sentAtMs, ranges.extraRequests(route.rangeId) * PACE_MS)
     numbering.latestSeen = Math.max(numbering.latestSeen, batch.lastVersionOf(outcomes))
     if (!outcomes.some(isTemporary)) {
       this.#finish(batch)

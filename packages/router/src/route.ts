@@ -142,9 +142,10 @@ export class Route<Batch extends Queued> {
     if (tenure === this.leader.tenure) this.#currentInFlight()[lane]--
   }
 
-  onWritten(bytes: number, tookMs: number): void {
+  /** `distanceMs` is for the round trips, which a smaller request would need too. */
+  onWritten(bytes: number, tookMs: number, distanceMs: number): void {
     if (2 * bytes < REQUEST_BYTES_MIN) return
-    const fittingBytes = (bytes * REQUEST_MS_MAX) / Math.max(1, tookMs)
+    const fittingBytes = (bytes * (REQUEST_MS_MAX + distanceMs)) / Math.max(1, tookMs)
     this.requestBytesMax = Math.max(REQUEST_BYTES_MIN, fittingBytes)
   }
 

@@ -488,9 +488,13 @@ describe('finding the leader', () => {
     expect(s.router.stats.retries).toBe(0)
   })
 
-  test('requests shrink while large writes are slow, and grow again', () => {
+  test.each([
+    ['shrink while large writes are slow, and grow again', 0, [1, 2, 1]],
+    ['do not shrink if distance explains the delay', 250, [1, 1, 1]],
+  ])('requests %s', (_what, roundTripMs, requests) => {
     const s = setUp()
     settle(s, 'a')
+    s.calls.roundTripMs = () => roundTripMs
     const requestsAfter = (tookMs: number): number => {
       s.put('a', 'v'.repeat(200_000))
       s.clock.advance(tookMs)
@@ -500,7 +504,7 @@ describe('finding the leader', () => {
       s.clock.turn()
       return s.calls.sent.splice(0).map(({ request, reply }) => reply(success(request))).length
     }
-    expect([requestsAfter(10), requestsAfter(900), requestsAfter(10)]).toEqual([1, 2, 1])
+    expect([requestsAfter(10), requestsAfter(900), requestsAfter(10)]).toEqual(requests)
   })
 
   test('a batch gives up its intents once another of its ranges has had no leader for seconds', async () => {
