@@ -1,11 +1,15 @@
+import { ManualClock } from '@cordillera/base'
 import { expect, it } from 'vitest'
 import { RollCall, type RollCallDeps } from './roll-call.js'
 
-/** Node 1 leads every range, and node 3 lacks 100 entries of each. */
-async function lagging(ranges: number): Promise<readonly number[]> {
-  const leaders = Array.from({ length: ranges }, (_, i) => ({
+/** Node 1 leads every range, and node 3 needs `catchUpMs` for the last entry of each. */
+async function lagging(catchUpMs: number): Promise<readonly number[]> {
+  const clock = new ManualClock()
+  const doneMs = clock.now() + catchUpMs
+  const progressOf = (id: number) => ({ matchIndex: id % 10 === 3 && clock.now() < doneMs ? 499 : 500 })
+  const leaders = Array.from({ length: 2 }, (_, i) => ({
     descriptor: { replicas: [1, 2, 3].map((nodeId) => ({ nodeId, replicaId: 10 * i + nodeId, type: 'voter' })) },
-    core: { role: 'leader', commitIndex: 500, progressOf: (id: number) => ({ matchIndex: id % 10 === 3 ? 400 : 500 }) },
+    core: { role: 'leader', commitIndex: 500, progressOf },
   }))
   const handlers = new Map<unknown, () => unknown>()
   const deps = {
@@ -14,13 +18,15 @@ async function lagging(ranges: number): Promise<readonly number[]> {
       handle: handlers.set.bind(handlers),
       tryAsk: (_: number, call: unknown) => handlers.get(call)!(),
     },
+    clock,
+    links: { isUp: () => true },
     members: { nodeIds: () => [1] },
     replicas: { replicas: () => leaders, registry: { quarantined: new Map() } },
   }
-  return (await new RollCall(deps as unknown as RollCallDeps).absences()).lagging
+  return (await clock.run(new RollCall(deps as unknown as RollCallDeps).absences())).lagging
 }
 
-it('a node that is slightly behind in many ranges has not caught up', async () => {
-  expect(await lagging(2)).toEqual([])
-  expect(await lagging(20)).toEqual(Array.from({ length: 20 }, (_, i) => 10 * i + 3))
+it('a node that needs more than a second for its backlog has not caught up', async () => {
+  expect(await lagging(500)).toEqual([])
+  expect(await lagging(1_500)).toEqual([3, 13])
 })
