@@ -18,10 +18,11 @@ const descriptorOf = (rangeId: number) => ({
 /** A node that leads ranges 2 and 3. */
 function startedHeartbeats(loads: Map<number, Load>) {
   const replicas = [2, 3].map((rangeId) => {
-    const core = { appliedIndex: 5, lastIndex: 5, quiescent: false, progressOf: () => undefined }
+    const core = { appliedIndex: 5, lastIndex: 5, quiescent: false }
     return {
       isClosed: false,
       isUsable: true,
+      isCaughtUp: () => true,
       descriptor: descriptorOf(rangeId),
       term: 1,
       replicaId: rangeId * 10,
