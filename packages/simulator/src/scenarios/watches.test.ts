@@ -93,7 +93,8 @@ describe('a watch', { timeout: 60_000 }, () => {
   })
 
   it('of a client keeps up while sync is called without a pause', async () => {
-    world = await WatchWorld.start()
+    // The default network delays a rare message by 15 ms, and two of those exceed the limit below.
+    world = await WatchWorld.start({ delays: { minMs: 0.1, maxMs: 1, rareEvery: 1, rareMs: 0 } })
     const watcher = await world.watch({}, await world.connect())
     const { clock } = world.cluster
     const sync = (): void => {
