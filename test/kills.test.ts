@@ -8,36 +8,34 @@ import { prefixInRange } from './support/range-keys.js'
 import { RecordedClients } from './support/recorded-clients.js'
 import { afterTest, startCluster } from './support/scratch.js'
 
-const WRITES_BETWEEN_KILLS = 1_000
-const WRITES_WHILE_DOWN = 300
-
 test('the history stays linearizable through kill -9 of each node, then of all', {
   timeout: 300_000,
-}, async () => {
+}, async ({ task }) => {
+  const [writesBetweenKills, writesWhileDown] = task.file.projectName === 'quick' ? [50, 30] : [1_000, 300]
   const cluster = await startCluster()
   const clients = new RecordedClients(cluster, { timeoutMs: 2_000 })
   afterTest(() => clients.stop().catch(() => {}))
   clients.start()
 
   for (const node of cluster.nodes) {
-    await writes(clients, WRITES_BETWEEN_KILLS)
+    await writes(clients, writesBetweenKills)
     await untilLeadsAndFollows(cluster, node)
     const killedAt = performance.now()
     await node.kill()
     const outageMs = await untilEveryRangeServes(others(cluster, node), killedAt)
     console.log(`${node.name} killed: every range took writes again after ${outageMs.toFixed(0)} ms`)
-    await writes(clients, WRITES_WHILE_DOWN)
+    await writes(clients, writesWhileDown)
     node.start()
     await node.waitUntilReady()
   }
 
-  await writes(clients, WRITES_BETWEEN_KILLS)
+  await writes(clients, writesBetweenKills)
   await Promise.all(cluster.nodes.map((node) => node.kill()))
   const startedAt = performance.now()
   await cluster.start()
   const outageMs = await untilEveryRangeServes(cluster.nodes, startedAt)
   console.log(`all killed: every range took writes again ${outageMs.toFixed(0)} ms after the restart`)
-  await writes(clients, WRITES_WHILE_DOWN)
+  await writes(clients, writesWhileDown)
   await clients.stop()
 
   for (const { url } of cluster.nodes) for (const key of clients.keys) await clients.readBack(url, key)

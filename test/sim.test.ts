@@ -6,8 +6,9 @@ const SIM = fileURLToPath(new URL('../tools/sim.mjs', import.meta.url))
 
 const sim = (...args: string[]) => runScript(SIM, args)
 
-test('four seeds pass', async () => {
-  const { code, out, err } = await sim('--seeds', '61..64')
+test('a few seeds pass', async ({ task }) => {
+  const count = task.file.projectName === 'quick' ? 1 : 4
+  const { code, out, err } = await sim('--seeds', `61..${60 + count}`)
   expect(code, out + err).toBe(0)
-  expect(out + err).toContain('4 seeds, 0 failed')
+  expect(out + err).toContain(`${count} seeds, 0 failed`)
 })

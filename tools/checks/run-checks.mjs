@@ -19,7 +19,7 @@ const QUICK_PLAN = `Running the quick checks. They take two to three minutes on 
   1. Lint, package rules, types and build
   2. Unit tests
   3. Real processes on loopback: a cluster whose nodes are killed, the suite of
-     abstract-level, the demo, and four seeds of the simulator`
+     abstract-level, the demo, and one seed of the simulator`
 const FULL_PLAN = `Running all checks. They take about 20 minutes on two cores.
 
   1. The checks of npm test, unless they have passed on these files

@@ -5,7 +5,9 @@ import { SlowestFirst } from './slowest-first.mjs'
 import { sourceAliases } from './source-aliases.mjs'
 
 /** `npm test` runs these, and leaves the other files to `npm run test:full`. */
-const QUICK = ['test/{abstract-level,demo,kills,reference,sim,start-up}.test.ts']
+const QUICK = ['test/{abstract-level,demo,reference,start-up}.test.ts']
+/** These run in both projects, and do less in the quick one. */
+const BOTH = ['test/{kills,sim}.test.ts']
 
 /** Process tests start the built command, but their own imports resolve to the sources. */
 export default defineConfig({
@@ -22,7 +24,7 @@ export default defineConfig({
     teardownTimeout: 20_000,
     slowTestThreshold: 30_000,
     projects: [
-      { extends: true, test: { name: 'quick', include: QUICK } },
+      { extends: true, test: { name: 'quick', include: [...QUICK, ...BOTH] } },
       { extends: true, test: { name: 'slow', include: ['test/*.test.ts'], exclude: QUICK } },
     ],
   },

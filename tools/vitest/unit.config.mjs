@@ -4,20 +4,25 @@ import { SlowestFirst } from './slowest-first.mjs'
 import { sourceAliases } from './source-aliases.mjs'
 
 const ALL = ['packages/*/src/**/*.test.{ts,tsx}', '{tools,bench}/**/*.test.mjs']
-/** `npm test` leaves these to `npm run test:full`. A file that takes over three seconds belongs here. */
+/** `npm test` leaves these to `npm run test:full`. A file that takes over two seconds belongs here. */
 const SLOW = [
   'packages/*/src/**/*.property.test.ts',
+  'packages/backup/src/follow.test.ts',
   'packages/cluster/src/rules/scale-out.test.ts',
   'packages/consensus-lab/src/**/*.test.ts',
   'packages/cordillera/src/adapters/adapters.test.ts',
-  'packages/cordillera/src/library/{damaged-directory,import-level,read-only,sharer}.test.ts',
+  'packages/cordillera/src/cli/{lock-commands,wait-command}.test.ts',
+  'packages/cordillera/src/library/{backup/jobs,damaged-directory,import-level,read-only,sessions,sharer}.test.ts',
   'packages/cordillera/src/simulate/simulate.test.ts',
   'packages/node/src/joining/founding.test.ts',
+  'packages/ranges/src/data/keyspace.test.ts',
+  'packages/replicas/src/{replicas,snapshots/snapshots}.test.ts',
+  'packages/router/src/transaction-view.test.ts',
   'packages/rpc/src/sockets/web-socket-transport.test.ts',
-  'packages/runtime/src/{leveldb/verify-tables,startup/start,tls/tls}.test.ts',
-  'packages/server/src/{hostile-clients,http-server,keys/batch-route,watch/watch-route}.test.ts',
-  'packages/simulator/src/{run-seed.test.ts,scenarios/**/*.test.ts}',
-  'packages/storage/src/state/history.test.ts',
+  'packages/runtime/src/{leveldb/classic-level-engine,leveldb/verify-tables,startup/start,tls/tls}.test.ts',
+  'packages/server/src/{access/logins,hostile-clients,http-server,keys/batch-route,watch/watch-route}.test.ts',
+  'packages/simulator/src/{checkers/linearizability,run-seed,scenarios/**/*}.test.ts',
+  'packages/storage/src/{log/recovery,state/history}.test.ts',
   'bench/**/*.test.mjs',
 ]
 /** These mock modules or change the state of the process, so each file needs a process of its own. */
