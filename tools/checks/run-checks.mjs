@@ -14,7 +14,7 @@ import { parseArgs, stripVTControlCharacters } from 'node:util'
 const QUICK = ['lint', 'typecheck', 'build', 'check:unit', 'check:process']
 const FULL = [...QUICK, 'check:slow-unit', 'check:slow-process', 'check:browser']
 
-const QUICK_PLAN = `Running the quick checks. They take two to three minutes on two cores.
+const QUICK_PLAN = `Running the quick checks. They take about two minutes on two cores.
 
   1. Lint, package rules, types and build
   2. Unit tests
