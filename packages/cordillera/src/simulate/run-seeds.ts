@@ -5,7 +5,7 @@ import { FAULT_GROUPS } from './random-faults.js'
 import { type Failure, Run, type RunOptions } from './run.js'
 import type { Scenario, SimulateOptions } from './simulation.js'
 
-const FAULTS_SHOWN_MAX = 40
+const LINES_SHOWN_MAX = 40
 /** With fewer nodes, a lost disk may hold the only durable copy of a write. */
 const LOSS_NODES_MIN = 3
 
@@ -85,15 +85,20 @@ function parseSeeds(name: string, text: string): { firstSeed: number; lastSeed: 
 }
 
 function report(seed: number, failure: Failure, again: Failure | undefined): string[] {
-  const { elapsedMs, faults } = failure
-  const hidden = faults.length - FAULTS_SHOWN_MAX
+  const { elapsedMs, faults, unknowns } = failure
+  const heading = 'These calls ended with OUTCOME_UNKNOWN, so each may or may not have taken effect:'
   return [
     `Seed ${seed} failed after ${(elapsedMs / 1_000).toFixed(1)} virtual seconds. Run it alone: CORDILLERA_SEEDS=${seed}`,
-    ...(faults.length === 0 ? ['  no faults'] : []),
-    ...(hidden > 0 ? [`  ${hidden} earlier faults`] : []),
-    ...faults.slice(-FAULTS_SHOWN_MAX).map((line) => `  ${line}`),
+    ...(unknowns.length === 0 ? [] : [heading, ...latest(unknowns, 'calls'), 'Faults:']),
+    ...(faults.length === 0 ? ['  no faults'] : latest(faults, 'faults')),
     verdict(failure, again),
   ]
+}
+
+function latest(lines: readonly string[], noun: string): string[] {
+  const hidden = lines.length - LINES_SHOWN_MAX
+  const shown = lines.slice(-LINES_SHOWN_MAX).map((line) => `  ${line}`)
+  return hidden > 0 ? [`  ${hidden} earlier ${noun}`, ...shown] : shown
 }
 
 function verdict(failure: Failure, again: Failure | undefined): string {

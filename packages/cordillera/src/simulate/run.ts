@@ -22,6 +22,8 @@ export interface Failure {
   readonly turns: number
   /** One line for each fault. */
   readonly faults: readonly string[]
+  /** One line for each write that ended with `OUTCOME_UNKNOWN`. */
+  readonly unknowns: readonly string[]
   readonly hasAwaitedRealWork: boolean
 }
 
@@ -43,6 +45,7 @@ export class Run {
   readonly #databases: SimulatedDatabases
   readonly #machines = new Map<SimulatedMachine, SimulatedNode>()
   readonly #faults: string[] = []
+  readonly #unknowns: string[] = []
   readonly #outsideCalls: OutsideCall[] = []
   #startMs = 0
   #phase: 'in-turn' | 'between-turns' | 'outside' | 'over' = 'between-turns'
@@ -58,7 +61,11 @@ export class Run {
     })
     this.#options = options
     this.#cluster = new VirtualCluster({ seed, nodes, ranges, runTurns, segmentBytes: SEGMENT_BYTES })
-    this.#databases = new SimulatedDatabases(this.#cluster, () => this.#onCall())
+    this.#databases = new SimulatedDatabases(
+      this.#cluster,
+      () => this.#onCall(),
+      (address, call) => this.#unknowns.push(this.#line(address, call)),
+    )
     for (const node of this.#cluster.machines) this.#machines.set(this.#machineOf(node), node)
   }
 
@@ -90,6 +97,7 @@ export class Run {
         elapsedMs: clock.now() - this.#startMs,
         turns: clock.turns,
         faults: this.#faults,
+        unknowns: this.#unknowns,
         hasAwaitedRealWork: this.#hasAwaitedRealWork,
       }
     )
@@ -238,12 +246,16 @@ export class Run {
   }
 
   #note(kind: string, where: string, durationMs?: number): void {
-    const seconds = (ms: number): string => `${(ms / 1_000).toFixed(3)} s`
+    this.#faults.push(this.#line(kind, durationMs === undefined ? where : `${where}, for ${seconds(durationMs)}`))
+  }
+
+  #line(subject: string, detail: string): string {
     const at = seconds(this.#cluster.clock.now() - this.#startMs).padStart(9)
-    const duration = durationMs === undefined ? '' : `, for ${seconds(durationMs)}`
-    this.#faults.push(`${at}  ${kind.padEnd(14)}  ${where}${duration}`.trimEnd())
+    return `${at}  ${subject.padEnd(14)}  ${detail}`.trimEnd()
   }
 }
+
+const seconds = (ms: number): string => `${(ms / 1_000).toFixed(3)} s`
 
 function bug(what: string, cause?: unknown): CordilleraError {
   return new CordilleraError('INTERNAL', { detail: `this is a bug of Cordillera, please report it: ${what}`, cause })

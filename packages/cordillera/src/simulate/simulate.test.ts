@@ -267,6 +267,28 @@ describe('globals', () => {
 })
 
 describe('failures', () => {
+  it('names the calls with an unknown outcome before the faults', async () => {
+    const { message } = await failureOf({ seeds: '1', ranges: 1, faults: [] }, async (sim) => {
+      const db = sim.connect()
+      await db.put('known', '1')
+      const batch = [...'cdef'].map((key) => ({ type: 'del' as const, key }))
+      let others: Promise<unknown> | undefined
+      const transaction = db.transaction(async (tx) => {
+        await tx.put('t', (await tx.get('known'))!)
+        for (const node of sim.nodes) node.pause()
+        others = Promise.allSettled([db.put('a', '1'), db.del('b'), db.batch(batch), db.add('n')])
+      })
+      await transaction.finally(() => others)
+    })
+    const [, calls] = /ended with OUTCOME_UNKNOWN.*?\n(.*)\nFaults:\n.*pause/s.exec(message)!
+    expect(
+      calls!
+        .replace(/.* s +client-1 +/g, '')
+        .split('\n')
+        .sort(),
+    ).toEqual(['add "n"', 'batch "c", "d", "e" and 1 more', 'del "b"', 'put "a"', 'transaction "t"'])
+  })
+
   it('adds the seed and its faults to the error, and replays it with a watch, a mirror and 12 MiB', async () => {
     const error = await failureOf({ seeds: '1..5' }, async (sim) => {
       if (sim.seed < 2) return

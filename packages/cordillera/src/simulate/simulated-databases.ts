@@ -7,6 +7,7 @@ import { type Backend, WINDOW_LIMITS } from '../library/backend.js'
 import { BackendStore } from '../library/backend-store.js'
 import { checkKeyspace, openKeyspace } from '../library/open-keyspace.js'
 import { OperationWindow } from '../library/operation-window.js'
+import { observeWrites } from './observe-writes.js'
 import type { SimulatedOptions } from './simulation.js'
 
 type Options<K, V> = SimulatedOptions<K, V> | undefined
@@ -25,13 +26,15 @@ interface ClientProcess {
 export class SimulatedDatabases {
   readonly #cluster: VirtualCluster
   readonly #onCall: () => void
+  readonly #onUnknown: (address: string, call: string) => void
   readonly #clients = new Map<object, ClientProcess>()
   /** The databases of one process share a backend. */
   readonly #members = new WeakMap<ProcessClock, Backend>()
 
-  /** `onCall` is told of every operation of a live database. */
-  constructor(cluster: VirtualCluster, onCall: () => void) {
+  /** `onCall` is told of every operation of a live database, and `onUnknown` of unknown outcomes. */
+  constructor(cluster: VirtualCluster, onCall: () => void, onUnknown: (address: string, call: string) => void) {
     this.#cluster = cluster
+    this.#onUnknown = onUnknown
     this.#onCall = onCall
   }
 
@@ -49,7 +52,9 @@ export class SimulatedDatabases {
       const addresses = cluster.machines.map((machine) => machine.address)
       const ports = { transport, clock, random: cluster.fork(), logger: silentLogger }
       const client = await ClusterClient.connect(addresses, CONNECT_MS, ports)
-      return new BackendStore(this.#backend(client, client.spans, clock), () => client.close())
+      const store = new BackendStore(this.#backend(client, client.spans, clock), () => client.close())
+      observeWrites(store, (call) => this.#onUnknown(address, call))
+      return store
     }
     const db = newDatabase({ openStore, isRemote: true }, options)
     this.#clients.set(db, { address, clock })
@@ -75,6 +80,7 @@ export class SimulatedDatabases {
       const backend = this.#members.get(process) ?? this.#backend(node, node.operations.spans, process)
       this.#members.set(process, backend)
       const store = new BackendStore(backend, backend.stop)
+      observeWrites(store, (call) => this.#onUnknown(machine.address, call))
       await openKeyspace(store, storeOptions)
       return store
     }

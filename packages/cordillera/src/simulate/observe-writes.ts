@@ -1,0 +1,40 @@
+import { hasCode, type Key, keyToText } from '@cordillera/base'
+import { splitKeyspace } from '@cordillera/ranges'
+import type { BackendStore } from '../library/backend-store.js'
+
+const KEYS_SHOWN_MAX = 3
+const KEY_LENGTH_MAX = 60
+
+/** Makes the store describe each write that ends with `OUTCOME_UNKNOWN` to `onUnknown`. */
+export function observeWrites(store: BackendStore, onUnknown: (call: string) => void): void {
+  const check = (call: string, writes: readonly { readonly key: Key }[], error: unknown): void => {
+    if (!hasCode(error, 'OUTCOME_UNKNOWN')) return
+    const shown = writes.slice(0, KEYS_SHOWN_MAX).map(({ key }) => showKey(key))
+    const hidden = writes.length - shown.length
+    onUnknown(`${call} ${shown.join(', ')}${hidden > 0 ? ` and ${hidden} more` : ''}`)
+  }
+  const checked = <T>(call: string, writes: readonly { readonly key: Key }[], result: Promise<T>): Promise<T> => {
+    result.catch((error) => check(call, writes, error))
+    return result
+  }
+  type Done = Parameters<BackendStore['delete']>[1]
+  const checking =
+    (call: string, key: Key, done: Done): Done =>
+    (error, version) => {
+      check(call, [{ key }], error)
+      done(error, version)
+    }
+  const { put, delete: del, write, modify, transactions } = store
+  store.put = (key, value, done, options) => put.call(store, key, value, checking('put', key, done), options)
+  store.delete = (key, done, options) => del.call(store, key, checking('del', key, done), options)
+  store.write = (writes, fence) => checked('batch', writes, write.call(store, writes, fence))
+  store.modify = (key, step, options) => checked(step.step, [{ key }], modify.call(store, key, step, options))
+  const { commit } = transactions
+  transactions.commit = (change) => checked('transaction', change.mutations, commit(change))
+}
+
+function showKey(stored: Key): string {
+  const key = splitKeyspace(stored)?.key ?? stored
+  const text = keyToText(key) ?? key
+  return JSON.stringify(text.length > KEY_LENGTH_MAX ? `${text.slice(0, KEY_LENGTH_MAX)}…` : text)
+}
