@@ -82,6 +82,7 @@ export const RangeSchema = Type.Object({
   spread: Type.Optional(
     Type.Boolean({ description: 'true for a hash-partitioned keyspace. Its bounds begin with a bucket, 0 to f.' }),
   ),
+  mixed: Type.Optional(Type.Boolean({ description: 'true if the range can also hold keys of other keyspaces.' })),
   start: Type.String(),
   end: Type.Union([Type.String(), Type.Null()], { description: 'Null: there is no upper bound.' }),
   encoding: Type.Optional(Type.String({ description: 'base64url if a bound is not UTF-8.' })),

@@ -9,7 +9,7 @@ const SinceSchema = Type.Integer({
 const TimesSchema = Type.Array(Type.Number(), { description: 'In milliseconds since 1970, oldest first.' })
 
 const HeatColumnsSchema = Type.Array(Nullable(Type.Array(Type.Number()), 'Null if no node has a sample.'), {
-  description: 'A column for each of `timesMs`. Each cell has the highest rate among the ranges that overlap its row.',
+  description: 'A column for each of `timesMs`. The rate of a range is divided evenly among its rows.',
 })
 
 /** `GET /v1/admin/heat`. The rows can differ from one answer to the next. */

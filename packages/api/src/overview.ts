@@ -39,7 +39,7 @@ const OverviewRangesSchema = Type.Object(
     confVersion: Type.Array(Count),
     leader: Type.Array(Nullable(Count, 'A node id. Null if no leader reported.')),
     term: Type.Array(Nullable(Count, 'Null if no replica reported.')),
-    bytes: Type.Array(Nullable(Type.Number(), 'An estimate. Null until a leader has found some of it in its tables.')),
+    bytes: Type.Array(Nullable(Type.Number(), 'An estimate. Null until a leader has measured it.')),
     readsPerSec: Type.Array(Nullable(Type.Number(), 'Null without a leader.')),
     writesPerSec: Type.Array(Nullable(Type.Number(), 'Null without a leader.')),
     replicaNodes: Type.Array(Type.Array(Count), { description: 'The node of each replica, in ascending order.' }),

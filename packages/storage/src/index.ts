@@ -13,6 +13,7 @@ export type { EngineBatch, EngineIterator, EngineSnapshot, LostKeys, StateEngine
 export { SLOW_READS_AT_ONCE } from './state/engine/state-engine.js'
 export { type RepairedRows, repairEngine } from './state/repair-engine.js'
 export type { NewReplica, ReplicaState } from './state/replica-catalog.js'
+export { SizeSample } from './state/size-sample.js'
 export { OutgoingSnapshot } from './state/snapshots/outgoing-snapshot.js'
 export { SNAPSHOT_PAUSE_MS_MAX } from './state/snapshots/raft-snapshots.js'
 export type { SnapshotHead } from './state/snapshots/snapshot-codec.js'

@@ -39,7 +39,7 @@ function startedHeartbeats(loads: Map<number, Load>) {
   const heartbeats = new Heartbeats({
     identity: { incarnation: 1 },
     replicas: { replicas: () => replicas.values() } as unknown as Replicas,
-    state: { approximateBytes: async () => 0 } as unknown as StateStore,
+    state: { sizeOf: async () => ({ bytes: 0, tableBytes: 0 }) } as unknown as StateStore,
     load: load as unknown as LoadMeter,
     loop: { utilization: 0 },
     calls,

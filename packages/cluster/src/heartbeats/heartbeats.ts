@@ -52,6 +52,10 @@ interface Measured {
   readonly appliedIndex: number
   readonly atMs: number
   readonly bytes: number
+  /** Placement counts only these, because a split finds its key in the tables. */
+  readonly tableBytes: number
+  /** A flush was running, whose rows may have counted twice. */
+  readonly isRough: boolean
 }
 
 /** Reports the ranges that this node leads to the placement driver, about once a second. */
@@ -177,15 +181,17 @@ export class Heartbeats {
     const known = this.#measured.get(rangeId)
     const atMs = clock.now()
     const isSameSpan = known?.version === epoch.version
-    if (isSameSpan && known.appliedIndex === appliedIndex && atMs - known.atMs < MEASURE_MS) return known
+    const isRough = state.flushing
+    const isSameData = isSameSpan && known.appliedIndex === appliedIndex && (isRough || !known.isRough)
+    if (isSameData && atMs - known.atMs < MEASURE_MS) return known
     const versionSinceMs = isSameSpan ? known.versionSinceMs : atMs
-    const bytes = await state.approximateBytes(descriptor)
-    const measured = { version: epoch.version, versionSinceMs, appliedIndex, atMs, bytes }
+    const { bytes, tableBytes } = await state.sizeOf(descriptor)
+    const measured = { version: epoch.version, versionSinceMs, appliedIndex, atMs, bytes, tableBytes, isRough }
     this.#measured.set(rangeId, measured)
     return measured
   }
 
-  #describe(replica: Replica, { bytes, versionSinceMs }: Measured): RangeReport {
+  #describe(replica: Replica, { tableBytes, versionSinceMs }: Measured): RangeReport {
     const { clock, load } = this.#deps
     const { descriptor, term } = replica
     const steady = load.steadyOf(descriptor.rangeId)
@@ -193,7 +199,7 @@ export class Heartbeats {
     return {
       descriptor,
       term,
-      bytes,
+      bytes: tableBytes,
       isLoadKnown: steady !== undefined,
       readsPerSec: steady?.readsPerSec ?? 0,
       writesPerSec: steady?.writesPerSec ?? 0,

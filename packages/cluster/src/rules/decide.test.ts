@@ -119,11 +119,13 @@ describe('placement leaves alone', () => {
       )
     expect(detail(2_500)).toMatchObject({
       code: 'below-limits',
-      detail: expect.stringMatching(/^\S+ MiB and 0 requests\/s are below the limits of 64 MiB and 2500 requests\/s$/),
+      detail: expect.stringMatching(
+        /^\S+ MiB in tables and 0 requests\/s are below the limits of 64 MiB and 2500 requests\/s$/,
+      ),
     })
     expect(detail(Number.POSITIVE_INFINITY)).toMatchObject({
       code: 'below-limits',
-      detail: expect.stringMatching(/^\S+ MiB is below the limit of 64 MiB; .* rangeSplitLoadPerSec is 0$/),
+      detail: expect.stringMatching(/^\S+ MiB in tables is below the limit of 64 MiB; .* rangeSplitLoadPerSec is 0$/),
     })
   })
 

@@ -77,7 +77,7 @@ export function describeRefusal(
     case 'hot-range':
       return `serves ${rate(range.requests)}, more than any node's fair share: moving it would not help`
     case 'below-limits': {
-      const [size, limit] = [mebibytes(range.picture.bytes), mebibytes(settings.rangeSplitBytes)]
+      const [size, limit] = [`${mebibytes(range.picture.bytes)} in tables`, mebibytes(settings.rangeSplitBytes)]
       return settings.splitLoadPerSec === Number.POSITIVE_INFINITY
         ? `${size} is below the limit of ${limit}; splitting by load is off because rangeSplitLoadPerSec is 0`
         : `${size} and ${rate(range.requests)} are below the limits of ${limit} and ${rate(settings.splitLoadPerSec)}`

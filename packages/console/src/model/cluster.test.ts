@@ -43,7 +43,7 @@ it('keeps the figures of a range without a leader unknown', () => {
 
 it('names the keyspace of a bound only if it is another one', () => {
   expect(showBounds({ start: '\x01', end: 'a\x00m' })).toEqual([undefined, 'm'])
-  expect(showBounds({ start: 'a\x00m', end: 'b\x00\xff' })).toEqual(['m', 'b › \\xff'])
+  expect(showBounds({ start: 'a\x00m', end: 'b\x00\xff' })).toEqual(['a › m', 'b › \\xff'])
 })
 
 it('filters and sorts ranges', () => {

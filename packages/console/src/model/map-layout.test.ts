@@ -30,11 +30,18 @@ describe('columns', () => {
     expect(tiles.map(({ row, role }) => `${row} ${role}`)).toEqual(['0 silent', '1 leader', '2 follower'])
   })
 
-  it('are grouped by keyspace', () => {
-    const starts = ['\x01', 'a\x00m', 'b\x010', 'b\x02']
+  it('are grouped by keyspace, and do not pass off the load of one as that of another', () => {
+    const starts = ['\x01', 'tour\x00a', 'tour\x00m', 'u\x010', 'u\x02']
     const columns = layOutColumns(rangesOf(starts.map((start, i) => ({ id: i + 2, start }))), 1_000)
     const labels = runsOf(columns, ({ ranges }) => ranges[0]!.group).map(({ label }) => label)
-    expect(labels).toEqual(['system', 'a', 'b (spread)', 'other keyspaces'])
+    expect(labels).toEqual([
+      'system',
+      'default, tour and others',
+      'tour',
+      'tour, u (spread) and others',
+      'u (spread)',
+      'other keyspaces',
+    ])
   })
 })
 

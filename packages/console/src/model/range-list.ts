@@ -27,9 +27,8 @@ export type Order = keyof typeof ORDERS
 
 /** The keyspaces that the bounds of the ranges name. */
 export function keyspacesOf(ranges: readonly Range[]): Keyspace[] {
-  return [...new Map(ranges.map((range) => [range.group, range])).values()].flatMap(
-    (range) => tryKeyspaceOf(range) ?? [],
-  )
+  const named = ranges.flatMap((range) => tryKeyspaceOf(range) ?? [])
+  return [...new Map(named.map((keyspace) => [showKeyspace(keyspace), keyspace])).values()]
 }
 
 /** Applies the parameters of `#/ranges`: `keyspace`, `key`, `node`, `attention`, `sort`, `reverse`. */

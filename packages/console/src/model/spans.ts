@@ -57,22 +57,29 @@ export function tryKeyspaceOf({ start, end }: Span): Keyspace | undefined {
   return first?.keyspace ?? (last?.key ? last.keyspace : undefined)
 }
 
-/** The heading under which a span is listed. */
-export function groupOf(span: Span): string {
-  if (isSystem(span)) return 'system'
-  const keyspace = tryKeyspaceOf(span)
-  if (keyspace !== undefined) return showKeyspace(keyspace)
-  return span.start === USER_KEYS_START && span.end === null ? 'all keyspaces' : 'other keyspaces'
+/** The keyspaces that a span is known to overlap: those of its bounds, and the default one. */
+function keyspacesIn(span: Span): string[] {
+  const known = [tryLocate(span.start)?.keyspace, DEFAULT_KEYSPACE, tryLocate(span.end ?? '')?.keyspace]
+  return [...new Set(known.flatMap((one) => (one && overlaps(span, keyspaceSpan(one)) ? showKeyspace(one) : [])))]
 }
 
-/** Shows both bounds without the span's own keyspace. An open bound is undefined. */
+/** The heading under which a span is listed. It is a bare name only if no other keyspace fits in. */
+export function groupOf(span: Span): string {
+  if (isSystem(span)) return 'system'
+  if (span.start === USER_KEYS_START && span.end === null) return 'all keyspaces'
+  const own = tryLocate(span.start)?.keyspace
+  if (own !== undefined && span.end !== null && span.end <= keyspaceSpan(own).end!) return showKeyspace(own)
+  const names = keyspacesIn(span)
+  return names.length === 0 ? 'other keyspaces' : `${names.join(', ')} and others`
+}
+
+/** Shows both bounds, with their keyspaces if the heading names several. An open one is undefined. */
 export function showBounds(span: Span): [start: string | undefined, end: string | undefined] {
-  const own = tryKeyspaceOf(span)
+  const isAmbiguous = keyspacesIn(span).length > 1
   const show = (bound: Bytes | null): string | undefined => {
     const place = tryLocate(bound ?? '')
     if (place === undefined || place.key === '') return undefined
-    const name = showKeyspace(place.keyspace)
-    return `${own !== undefined && name === showKeyspace(own) ? '' : `${name} › `}${showKey(place.key)}`
+    return `${isAmbiguous ? `${showKeyspace(place.keyspace)} › ` : ''}${showKey(place.key)}`
   }
   return [show(span.start), show(span.end)]
 }

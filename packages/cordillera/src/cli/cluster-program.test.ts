@@ -54,6 +54,11 @@ describe('read-only commands', () => {
     expect(node.received.map(({ url }) => url)).toEqual(['/v1/admin/nodes', '/v1/admin/nodes/1'])
   })
 
+  it('node ls shows no size or load for a node that does not answer', async () => {
+    node.answer = json({ nodes: [{ nodeId: 1, state: 'dead', replicas: 13, leaders: 0, bytes: 0, readsPerSec: 0 }] })
+    expect((await node.run(['node', 'ls'])).out).toMatch(/ 13 +0( +-){5}\n/)
+  })
+
   it('range ls shows size and load, and fetches all pages', async () => {
     const range = (rangeId: number) => ({
       rangeId,
@@ -114,10 +119,10 @@ describe('read-only commands', () => {
     const cutting = operator({ goal: { keyspace: 'default', key: 'm', right: 9 } })
     node.answer = json({ operators: [done, failed, operator(), moving, cutting] })
     const lines = (await node.run(['operator', 'ls'])).out.split('\n')
-    expect(lines[0]).toMatch(/^OPERATOR +KIND +RANGE +NODE +GOAL +STATE +STARTED +DETAIL$/)
-    expect(lines[1]).toMatch(/ 7 +split +2 +- +- +done .* left 2, right 9$/)
-    expect(lines[2]).toMatch(/CONFLICT: frozen$/)
-    expect(lines[3]).toMatch(/running .* waiting for the leader$/)
+    expect(lines[0]).toMatch(/^OPERATOR +KIND +RANGE +NODE +GOAL +STATE +STARTED +DETAIL +REASON$/)
+    expect(lines[1]).toMatch(/ 7 +split +2 +- +- +done .* left 2, right 9 +asked for$/)
+    expect(lines[2]).toMatch(/CONFLICT: frozen +asked for$/)
+    expect(lines[3]).toMatch(/running .* waiting for the leader +asked for$/)
     expect(lines[4]).toMatch(/ 7 +change-replicas +2 +4 +add 4, remove 1 +running/)
     expect(lines[5]).toMatch(/ 7 +split +2 +- +keyspace "default", key "m", right 9 +running/)
     node.answer = json({ operator: operator() })
@@ -157,7 +162,7 @@ describe('a command', () => {
     node.answer = inTurn(...steps.map((step) => json({ operator: step })))
     const { status, out, err } = await node.run(['range', 'split', '2'])
     expect(status).toBe(0)
-    expect(out).toMatch(/done .* left 2, right 9\n$/)
+    expect(out).toMatch(/done .* left 2, right 9 +asked for\n$/)
     expect(err).toBe('operator 7 (split): waiting for the leader\noperator 7 (split): b\n')
     expect(requests().slice(1)).toEqual([WAIT, WAIT, WAIT])
     node.answer = inTurn(json({ operator: operator() }, 202), json({ operator: done }))

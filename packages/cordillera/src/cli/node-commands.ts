@@ -36,8 +36,13 @@ export function nodeList(context: CommandContext): Promise<void> {
   })
 }
 
+/** The API has 0 for these figures of a node that does not answer. */
+const UNKNOWN = { bytes: null, readsPerSec: null, writesPerSec: null, fsyncP50Ms: null, fsyncP99Ms: null }
+
+const withUnknowns = (node: NodeInfo) => (node.state === 'dead' ? { ...node, ...UNKNOWN } : node)
+
 function rowOf(node: NodeInfo): Cell[] {
-  return Object.values(NODE_COLUMNS).map((name) => node[name] ?? null)
+  return Object.values(NODE_COLUMNS).map((name) => withUnknowns(node)[name] ?? null)
 }
 
 /** Adds up the processes of a machine, and shows the slowest of their syncs. */
@@ -55,6 +60,7 @@ function machineRow(first: NodeInfo, nodes: readonly NodeInfo[]): Cell[] {
 export function nodeShow(context: CommandContext): Promise<void> {
   return show<{ nodes: NodeInfo[] }>(context, nodePath(context), ({ nodes }) =>
     nodes
+      .map(withUnknowns)
       .map(({ nodeId, certificate, ...fields }) =>
         formatFields(['NODE', nodeId], {
           ...fields,

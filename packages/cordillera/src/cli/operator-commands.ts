@@ -104,10 +104,20 @@ function throwIfFailed({ operatorId, kind, state, error }: OperatorInfo): void {
 
 function formatOperators(operators: readonly OperatorInfo[]): string {
   return formatTable(
-    ['OPERATOR', 'KIND', 'RANGE', 'NODE', 'GOAL', 'STATE', 'STARTED', 'DETAIL'],
+    ['OPERATOR', 'KIND', 'RANGE', 'NODE', 'GOAL', 'STATE', 'STARTED', 'DETAIL', 'REASON'],
     operators.map((operator): Cell[] => {
-      const { operatorId, kind, rangeId, nodeId, state, startedAt } = operator
-      return [operatorId, kind, rangeId, nodeId, summarize(operator.goal), state, startedAt, outcomeOf(operator)]
+      const { operatorId, kind, rangeId, nodeId, state, startedAt, reason } = operator
+      return [
+        operatorId,
+        kind,
+        rangeId,
+        nodeId,
+        summarize(operator.goal),
+        state,
+        startedAt,
+        outcomeOf(operator),
+        reason,
+      ]
     }),
   )
 }

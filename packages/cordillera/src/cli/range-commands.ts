@@ -39,7 +39,8 @@ function rangeCells(range: RangeInfo): Cell[] {
   const nodes = replicas.map((replica) => replica.nodeId).join(' ')
   const lags = replicas.map((replica) => replica.lag ?? '?').join(' ')
   const encoded = (bound: string): string => (encoding === undefined || bound === '' ? bound : `${encoding}:${bound}`)
-  const span = [spread ? `${keyspace} (spread)` : keyspace, encoded(start), end === null ? INFINITY : encoded(end)]
+  const name = `${keyspace}${spread ? ' (spread)' : ''}${range.mixed ? ' and others' : ''}`
+  const span = [name, encoded(start), end === null ? INFINITY : encoded(end)]
   return [rangeId, ...span, epochOf(range), leader, term, bytes, readsPerSec, writesPerSec, nodes, lags]
 }
 

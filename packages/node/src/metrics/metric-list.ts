@@ -71,7 +71,7 @@ export const NODE_METRICS = [
   ),
   gauge('store_free_bytes', 'Free space on the file system of the data directory', ({ stores }) => stores.freeBytes),
   gauge('store_size_bytes', 'Size of the file system of the data directory', ({ sizes }) => sizes.diskBytes),
-  gauge('store_data_bytes', 'Estimated disk space of the flushed keys and values', ({ sizes }) => sizes.dataBytes),
+  gauge('store_data_bytes', 'Estimated size of the stored keys and values', ({ sizes }) => sizes.dataBytes),
   counter(
     'leaderships_shed_total',
     'Leaderships transferred because this store was unhealthy',

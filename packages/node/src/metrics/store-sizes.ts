@@ -3,7 +3,7 @@ import type { Disk, StateStore } from '@cordillera/storage'
 
 interface StoreSizesDeps {
   readonly disk: Disk
-  readonly state: Pick<StateStore, 'approximateBytes'>
+  readonly state: Pick<StateStore, 'sizeOf'>
   readonly logger: Logger
 }
 
@@ -24,7 +24,7 @@ export class StoreSizes {
     const { disk, state, logger } = this.#deps
     try {
       this.diskBytes = await disk.sizeBytes()
-      this.dataBytes = await state.approximateBytes({ start: '', end: null })
+      this.dataBytes = (await state.sizeOf({ start: '', end: null })).bytes
     } catch (error) {
       logger.debug('store-size-unknown', { error: String(error) })
     }

@@ -111,11 +111,9 @@ describe('the cluster view', () => {
     expect(describeRange(view, descriptors[4]!)).toMatchObject({ leader: null, start: 'q', end: null })
   })
 
-  it('does not show 0 bytes for a range whose leader has just received it', () => {
-    const leader = reportOf(1, [2])
-    const view = viewOf({ ...leader, ranges: { ...leader.ranges, bytes: descriptors.map(() => 0) } }, reportOf(2, []))
-    expect(describeRange(view, descriptors[1]!).bytes).toBe(5)
-    expect(describeOverview(new Facts(view, 1, 0), clusterOf(view)).ranges.bytes[1]).toBeNull()
+  it('marks the ranges that reach beyond their keyspace', () => {
+    const mixed = descriptors.filter((descriptor) => describeRange(viewOf(), descriptor).mixed)
+    expect(mixed.map(({ rangeId }) => rangeId)).toEqual([2, 5])
   })
 
   it('gives each range of the overview its own leader and lags', () => {

@@ -115,8 +115,7 @@ export function describeRange(view: ClusterView, descriptor: Descriptor): RangeI
     epoch: descriptor.epoch,
     leader: leader?.nodeId ?? null,
     term: leader?.report.term ?? 0,
-    // A new replica may have all its data in LevelDB's write buffer, which counts as 0.
-    bytes: leader?.report.bytes || Math.max(0, ...Array.from(reported.values(), ({ bytes }) => bytes ?? 0)),
+    bytes: leader?.report.bytes ?? Math.max(0, ...Array.from(reported.values(), ({ bytes }) => bytes ?? 0)),
     readsPerSec: rounded(leader?.report.readsPerSec),
     writesPerSec: rounded(leader?.report.writesPerSec),
     replicas,
@@ -136,16 +135,22 @@ export function selectDescriptors(descriptors: Iterable<Descriptor>, filter: Ran
 }
 
 /** Strips the keyspace prefix. A range that spans several keyspaces is listed under the first. */
-function displayBounds(descriptor: Descriptor): Pick<RangeInfo, 'keyspace' | 'spread' | 'start' | 'end'> {
+function displayBounds(descriptor: Descriptor): Pick<RangeInfo, 'keyspace' | 'spread' | 'mixed' | 'start' | 'end'> {
   const start = splitKeyspace(descriptor.start)
   const end = descriptor.end === null ? undefined : splitKeyspace(descriptor.end)
   const first = start ?? end
   return {
     keyspace: first?.keyspace ?? '',
     ...(first?.spread === true && { spread: true }),
+    ...(first !== undefined && !isInOneKeyspace(descriptor) && { mixed: true }),
     start: start?.key ?? '',
     end: end !== undefined && end.keyspace === first?.keyspace && end.spread === first.spread ? end.key : null,
   }
+}
+
+function isInOneKeyspace({ start, end }: Descriptor): boolean {
+  const own = splitKeyspace(start)
+  return own !== undefined && end !== null && end <= own.keyspace + (own.spread ? '\x02' : '\x01')
 }
 
 export function indexReports(reports: ReadonlyMap<NodeId, NodeReport>): ClusterView['reportOf'] {

@@ -6,14 +6,14 @@ const sample = (timeMs: number, ...cells: number[]) => ({
   cells: new Uint8Array(new Float32Array(cells).buffer),
 })
 
-test('samples of several nodes share rows, and a time without samples is a gap', () => {
-  const first = { keys: ['a', NO_END], samples: [sample(10_000, 0, 1, 5, 1234.5), sample(40_000, 0, 1, 9, 9)] }
+test('samples of several nodes add up in shared rows, and a time without samples is a gap', () => {
+  const first = { keys: ['a', NO_END], samples: [sample(10_000, 0, 1, 6, 1234.5), sample(40_000, 0, 1, 9, 9)] }
   const second = { keys: ['m', 'q'], samples: [sample(10_000, 0, 1, 7, 0), sample(30_000)] }
   expect(joinHeat([first, second], { starts: [], lastMs: 30_000, silent: [] })).toMatchObject({
     rows: ['', 'a', 'm', 'q'],
     timesMs: [10_000, 20_000, 30_000],
-    readsPerSec: [[0, 5, 7, 5], null, [0, 0, 0, 0]],
-    writesPerSec: [[0, 1230, 1230, 1230], null, [0, 0, 0, 0]],
+    readsPerSec: [[0, 2, 9, 2], null, [0, 0, 0, 0]],
+    writesPerSec: [[0, 412, 412, 412], null, [0, 0, 0, 0]],
   })
 })
 

@@ -20,6 +20,7 @@ export interface HeatReport {
 /**
  * Joins the samples of all nodes into a grid whose last column is at `lastMs`. Rows are keys and
  * not ranges, so a hot spot keeps its place through splits. `starts` adds rows for idle ranges.
+ * A range's rate is divided evenly among its rows, so each column adds up to the measured load.
  */
 export function joinHeat(
   reports: readonly HeatReport[],
@@ -40,10 +41,9 @@ export function joinHeat(
         const first = firstRows[values[at]!] ?? rows.length
         // Truncated bounds can be equal.
         const end = Math.min(rows.length, Math.max(first + 1, endRows[values[at + 1]!] ?? 0))
-        const [readsPerSec, writesPerSec] = [roughly(values[at + 2]!), roughly(values[at + 3]!)]
         for (let row = first; row < end; row++) {
-          reads[row] = Math.max(reads[row]!, readsPerSec)
-          writes[row] = Math.max(writes[row]!, writesPerSec)
+          reads[row]! += values[at + 2]! / (end - first)
+          writes[row]! += values[at + 3]! / (end - first)
         }
       }
     }
@@ -54,8 +54,8 @@ export function joinHeat(
     stepMs: HEAT_STEP_MS,
     timesMs,
     rows,
-    readsPerSec: timesMs.map((timeMs) => columns.get(timeMs)?.reads ?? null),
-    writesPerSec: timesMs.map((timeMs) => columns.get(timeMs)?.writes ?? null),
+    readsPerSec: timesMs.map((timeMs) => columns.get(timeMs)?.reads.map(roughly) ?? null),
+    writesPerSec: timesMs.map((timeMs) => columns.get(timeMs)?.writes.map(roughly) ?? null),
     silent,
   }
 }

@@ -97,7 +97,7 @@ export class NodeReports {
     const measured = new Map<Replica, number>()
     if (purpose !== 'health') {
       for (const replica of asked) {
-        if (isOpen(replica)) measured.set(replica, await state.approximateBytes(replica.descriptor))
+        if (isOpen(replica)) measured.set(replica, (await state.sizeOf(replica.descriptor)).bytes)
       }
     }
     const open = asked.filter(isOpen)

@@ -117,8 +117,7 @@ function rowOf(view: ClusterView, descriptor: Descriptor): Row {
   // A quiescent leader keeps its role after its followers have died.
   const hasMajority = isComplete || isMajority(descriptor, (place) => reports[places.indexOf(place)] !== undefined)
   const state: RangeState = !hasMajority ? 'no-majority' : !leader ? 'no-leader' : isComplete ? 'ok' : 'degraded'
-  // LevelDB does not count its write buffer, which may hold all of a replica that has just arrived.
-  const bytes = leader?.report.bytes || null
+  const bytes = leader?.report.bytes ?? null
   return {
     rangeId,
     bounds: { start, end },

@@ -2,7 +2,7 @@ import type { Buffer } from 'node:buffer'
 import { mkdir, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { CordilleraError, type Key } from '@cordillera/base'
-import type { EngineBatch, EngineSnapshot, LostKeys, StateEngine } from '@cordillera/storage'
+import { type EngineBatch, type EngineSnapshot, type LostKeys, SizeSample, type StateEngine } from '@cordillera/storage'
 import { ClassicLevel, type OpenOptions } from 'classic-level'
 import { isError, messageOf } from '../errors.js'
 import { makePrivate } from '../platform/private-directory.js'
@@ -12,6 +12,7 @@ import { HeldFiles } from './held-files.js'
 import { LevelDbReads, readThreads } from './leveldb-reads.js'
 import { assertNothingLost, clearDamagedBlocks, LOST, readLostKeys, repairTables } from './repair-tables.js'
 import { verifyTables } from './verify-tables.js'
+import { WriteBuffers } from './write-buffers.js'
 
 /**
  * The state database on a real disk: LevelDB through `classic-level`. Every batch is synced.
@@ -25,6 +26,7 @@ export class ClassicLevelEngine implements StateEngine {
   readonly #db: Database
   readonly #reads: LevelDbReads
   readonly #heldFiles: HeldFiles
+  readonly #buffers: WriteBuffers
   readonly #reusedBytesMax: number
   readonly #writes = new Set<Promise<void>>()
   #writtenBytes = 0
@@ -81,6 +83,7 @@ export class ClassicLevelEngine implements StateEngine {
   private constructor(db: Database, lostKeys: readonly LostKeys[], writeBufferBytes = 4 * MIB) {
     this.#db = db
     this.#reads = new LevelDbReads(db)
+    this.#buffers = new WriteBuffers(db.location)
     const clock = new SystemClock({ holdsProcess: false })
     this.#heldFiles = new HeldFiles({ directory: db.location, clock, inPool: (call) => readThreads.run(call) })
     this.#reusedBytesMax = Math.max(REUSED_BATCH_BYTES_MIN, 3 * writeBufferBytes)
@@ -103,10 +106,12 @@ export class ClassicLevelEngine implements StateEngine {
     // Created on first use, because the database holds on to every batch until it is written.
     let batch: Batch | undefined
     let bytes = 0
+    const sizes = new SizeSample()
     return {
       put: (key, value) => {
         this.#writtenBytes += value.length
         bytes += key.length + value.length
+        sizes.add(key, key.length + value.length)
         batch ??= this.#takeBatch()
         batch._put(key, value)
       },
@@ -121,6 +126,7 @@ export class ClassicLevelEngine implements StateEngine {
         const full = batch
         batch = undefined
         await this.#write(full, bytes)
+        await this.#buffers.onWritten(sizes)
       },
     }
   }
@@ -151,9 +157,14 @@ export class ClassicLevelEngine implements StateEngine {
     return this.#reads.approximateBytes(start, end)
   }
 
+  bufferedBytes(span: { readonly start: Key; readonly end: Key }): Promise<number> {
+    return this.#buffers.bytesIn(span)
+  }
+
   async compact({ start, end }: { readonly start: Key; readonly end: Key }): Promise<void> {
     await awaitSpareDescriptors()
-    return this.#db.compactRange(start, end)
+    await this.#db.compactRange(start, end)
+    await this.#buffers.refresh()
   }
 
   compactionBytes(): number {

@@ -25,7 +25,7 @@ test('the overview follows splits and merges, and a merged range is not found', 
   expect(before.ranges).toMatchObject({
     rangeId: [1, 2],
     state: ['ok', 'ok'],
-    bytes: [expect.any(Number), null],
+    bytes: [expect.any(Number), 0],
   })
   await command({ kind: 'split', rangeId: 2, key: `${PREFIX}m` })
   const { ranges } = await overview()
@@ -72,4 +72,13 @@ test('the heat of a range stays with its keys after a split', async () => {
   const isHot = (column: readonly number[] | null | undefined) => [column![row - 1]! > 1, column![row]! > 1]
   expect(writesPerSec.map(isHot)).toContainEqual([true, true])
   expect(isHot(writesPerSec.at(-1))).toEqual([false, true])
+  for (const column of writesPerSec) expect(column![row - 1]! + column![row]!).toBeLessThan(3)
+})
+
+test('sizes include the writes that no flush has stored yet', async () => {
+  const { world, node, overview } = await ready()
+  await world.settle(put(node, `${PREFIX}a`, 'v'.repeat(1_000), world.clock.now() + 5_000, {}), 5_000)
+  await world.clock.run(2_000)
+  const [listed] = (await world.settle(node.ranges({ rangeId: 2 }), 5_000)).ranges
+  for (const bytes of [listed!.bytes, (await overview()).ranges.bytes[1]]) expect(bytes).toBeCloseTo(1_000, -2)
 })

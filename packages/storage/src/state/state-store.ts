@@ -452,6 +452,14 @@ export class StateStore {
     return this.#deps.engine.approximateBytes(dataSpan(span))
   }
 
+  /** `bytes` adds the recent writes to `tableBytes`. A running flush may count twice. */
+  async sizeOf(span: Span): Promise<{ readonly bytes: number; readonly tableBytes: number }> {
+    const { engine, memtables } = this.#deps
+    const recentBytes = memtables.bytesIn(span) + (await engine.bufferedBytes(dataSpan(span)))
+    const tableBytes = await this.approximateBytes(span)
+    return { bytes: tableBytes + recentBytes, tableBytes }
+  }
+
   /** Whether the engine may contain older versions. */
   get holdsHistory(): boolean {
     return this.#deps.history.mayHaveRecords

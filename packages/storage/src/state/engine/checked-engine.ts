@@ -138,6 +138,10 @@ export class CheckedEngine implements StateEngine {
     return this.#engine.approximateBytes(span)
   }
 
+  async bufferedBytes(span: BoundedSpan): Promise<number> {
+    return this.#engine.bufferedBytes?.(span) ?? 0
+  }
+
   compact(span: BoundedSpan): Promise<void> {
     return this.#engine.compact(span)
   }

@@ -19,6 +19,8 @@ export interface StateEngine {
   batch(): EngineBatch
   /** The span's size on disk. May omit recent writes. */
   approximateBytes(span: BoundedSpan): Promise<number>
+  /** The size of the recent writes that {@link approximateBytes} omits, if it omits any. */
+  bufferedBytes?(span: BoundedSpan): Promise<number>
   /** Frees the disk space of the span's deleted and overwritten values. */
   compact(span: BoundedSpan): Promise<void>
   /** The most that compactions may write before they free any space. Must be cheap to call. */

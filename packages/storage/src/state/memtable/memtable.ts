@@ -1,5 +1,6 @@
 import { assert, type Key, type RangeId, type Version } from '@cordillera/base'
 import { type Descriptor, type Span, spansOverlap, type Write } from '@cordillera/ranges'
+import { SizeSample } from '../size-sample.js'
 import { SortedRuns } from './sorted-runs.js'
 import { hashOf, NO_SLOT, type Slot, WriteTable } from './write-table.js'
 
@@ -18,6 +19,8 @@ const PINNED_BYTES_FREE = 4 << 20
  */
 export class Memtable {
   readonly writes: WriteTable
+  /** Counts the first write of each key. */
+  sizes = new SizeSample()
   readonly #hashSeed: number
   readonly #orders = new Map<Descriptor, KeyOrder>()
   #bytes = 0
@@ -63,6 +66,7 @@ export class Memtable {
       const slot = table.find(key, hash)
       if (slot === NO_SLOT) {
         order.slots.push(table.add(key, hash, newest))
+        this.sizes.add(key, key.length + newest.valueLength)
       } else {
         overwrittenBytes += ENTRY_OVERHEAD_BYTES + key.length + table.valueLengthOf(slot)
         this.#overwrite(slot, newest, safePoint)
@@ -109,6 +113,7 @@ export class Memtable {
   /** Drops the key order and older versions. Only point reads work afterwards. */
   convertToCache(): void {
     this.#orders.clear()
+    this.sizes = new SizeSample()
     const { writes } = this
     for (let slot = writes.nextNewest(NO_SLOT); slot !== NO_SLOT; slot = writes.nextNewest(slot)) writes.dropOlder(slot)
   }

@@ -43,6 +43,11 @@ export class Memtables {
     return this.#active.bytes + (this.#immutable === undefined ? 0 : this.#immutable.bytes)
   }
 
+  /** An estimate of the span's unflushed keys and values. */
+  bytesIn(span: Span): number {
+    return this.#active.sizes.bytesIn(span) + (this.#immutable?.sizes.bytesIn(span) ?? 0)
+  }
+
   /** `otherBytes` is further memory that only a flush can free. */
   isFull(otherBytes: number): boolean {
     return this.unflushedBytes + otherBytes >= this.#memoryBytesMax

@@ -1,0 +1,37 @@
+import { readdir } from 'node:fs/promises'
+import type { Span } from '@cordillera/ranges'
+import { SizeSample } from '@cordillera/storage'
+
+/**
+ * Estimates the contents of LevelDB's write buffers, which its own sizes leave out. Each buffer has
+ * a log file, which LevelDB deletes when the buffer has become a table.
+ */
+export class WriteBuffers {
+  readonly #directory: string
+  /** By the number of the log file. */
+  readonly #samples = new Map<number, SizeSample>()
+
+  constructor(directory: string) {
+    this.#directory = directory
+  }
+
+  async onWritten(batch: SizeSample): Promise<void> {
+    await this.refresh()
+    this.#samples.get(Math.max(...this.#samples.keys()))?.addAll(batch)
+  }
+
+  async bytesIn(span: Span): Promise<number> {
+    // The newest buffer stays until the next write or manual compaction.
+    if (this.#samples.size > 1) await this.refresh()
+    return [...this.#samples.values()].reduce((sum, sample) => sum + sample.bytesIn(span), 0)
+  }
+
+  /** Never fails, because an estimate is not worth a failed write. */
+  async refresh(): Promise<void> {
+    const names = await readdir(this.#directory).catch(() => [])
+    const logs = names.filter((name) => /^\d+\.log$/.test(name)).map((name) => Number.parseInt(name, 10))
+    if (logs.length === 0) return
+    for (const log of this.#samples.keys()) if (log < Math.min(...logs)) this.#samples.delete(log)
+    for (const log of logs) if (!this.#samples.has(log)) this.#samples.set(log, new SizeSample())
+  }
+}
