@@ -34,6 +34,8 @@ export interface NodeConfig {
   /** For `doctor`. */
   readonly lastFailure?: LastFailure | undefined
   readonly state?: Pick<StateStoreOptions, 'flushPartBytesMax' | 'memoryBytesMax' | 'cachedMemtablesMax'>
+  /** See `PeerLinkLimits`. */
+  readonly links?: { readonly replyBytesMax: number }
   readonly release: Release
   /** How long the way back stays open after the last node was upgraded. Default: 24 hours. */
   readonly finalizeAfterMs?: number | undefined

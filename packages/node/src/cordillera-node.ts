@@ -192,7 +192,7 @@ export class CordilleraNode {
         handlers,
         protocol,
         durableBatch,
-        limits: config.patience,
+        limits: { ...config.patience, ...config.links },
       })
       await links.start()
       const identity = await founding.found()

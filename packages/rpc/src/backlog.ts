@@ -10,13 +10,21 @@ export const Stream = {
   writes: (rangeId: RangeId): StreamId => rangeId * KINDS + 1,
   reads: (rangeId: RangeId): StreamId => rangeId * KINDS + 2,
   chunks: (snapshotId: number): StreamId => snapshotId * KINDS + 3,
-  reply: (callId: number): StreamId => callId * KINDS + 4,
-  answer: (callId: number): StreamId => callId * KINDS + 5,
+  replies: (bytes: number): StreamId => sizeClassOf(bytes) * KINDS + 4,
+  answers: (bytes: number): StreamId => sizeClassOf(bytes) * KINDS + 5,
   asks: (method: string): StreamId => method,
 }
 
 /** A record of up to this size is never cut, and never waits for a large one of another stream. */
 export const SMALL_RECORD_BYTES = 4 * 1024
+
+/**
+ * Replies of similar size share a stream. With a stream each, dozens of large ones would get their
+ * turn before the next append or smaller reply.
+ */
+function sizeClassOf(bytes: number): number {
+  return bytes <= SMALL_RECORD_BYTES / 2 ? 0 : bytes <= 512 * 1024 ? 1 : 2
+}
 
 /** The memory of a waiting record's objects. It can be twenty times that of a tiny reply. */
 const RECORD_OVERHEAD_BYTES = 512
@@ -36,24 +44,27 @@ export class Backlog {
   /** The memory that the records hold. */
   bytes = 0
   /** No queue is empty, and each stream is in one line. */
-  readonly #queues = new Map<StreamId, WaitingRecord[]>()
+  readonly #queues = new Map<StreamId, { readonly records: WaitingRecord[]; bytes: number }>()
   readonly #lines = { small: new Set<StreamId>(), large: new Set<StreamId>() }
 
   get isEmpty(): boolean {
     return this.#queues.size === 0
   }
 
-  has(stream: StreamId): boolean {
-    return this.#queues.has(stream)
+  bytesOf(stream: StreamId): number {
+    return this.#queues.get(stream)?.bytes ?? 0
   }
 
   add(stream: StreamId, frame: Uint8Array): void {
     const record = { frame, sentBytes: 0 }
-    this.bytes += frame.length + RECORD_OVERHEAD_BYTES
+    const bytes = frame.length + RECORD_OVERHEAD_BYTES
+    this.bytes += bytes
     const queue = this.#queues.get(stream)
-    if (queue !== undefined) queue.push(record)
-    else {
-      this.#queues.set(stream, [record])
+    if (queue !== undefined) {
+      queue.records.push(record)
+      queue.bytes += bytes
+    } else {
+      this.#queues.set(stream, { records: [record], bytes })
       this.#lineOf(record).add(stream)
     }
   }
@@ -61,16 +72,18 @@ export class Backlog {
   /** The same record until {@link shift} removes it. */
   peek(line: 'small' | 'large'): WaitingRecord | undefined {
     const [stream] = this.#lines[line]
-    return stream === undefined ? undefined : this.#queues.get(stream)![0]
+    return stream === undefined ? undefined : this.#queues.get(stream)!.records[0]
   }
 
   shift(line: 'small' | 'large'): void {
     const [stream] = this.#lines[line]
     const queue = this.#queues.get(stream!)!
-    this.bytes -= queue.shift()!.frame.length + RECORD_OVERHEAD_BYTES
+    const bytes = queue.records.shift()!.frame.length + RECORD_OVERHEAD_BYTES
+    this.bytes -= bytes
+    queue.bytes -= bytes
     this.#lines[line].delete(stream!)
-    if (queue.length === 0) this.#queues.delete(stream!)
-    else this.#lineOf(queue[0]!).add(stream!)
+    if (queue.records.length === 0) this.#queues.delete(stream!)
+    else this.#lineOf(queue.records[0]!).add(stream!)
   }
 
   #lineOf({ frame }: WaitingRecord): Set<StreamId> {

@@ -12,6 +12,7 @@ const clientLinkLimits: PeerLinkLimits = {
   callBytesMax: 16 * 1024 * 1024,
   asksMax: 16,
   waitingBytesMax: 32 * 1024 * 1024,
+  replyBytesMax: 32 * 1024 * 1024,
 }
 
 export function clientLinkDeps(deps: PeerLinkDeps, clients: ClientHandlers): PeerLinkDeps {

@@ -58,6 +58,8 @@ export interface PeerLinkLimits {
    * them. At twice as many, the link is dropped.
    */
   readonly waitingBytesMax: number
+  /** Without an account, a read is refused while this many bytes wait in replies of about its size. */
+  readonly replyBytesMax: number
 }
 
 export interface PeerLinkDeps {
@@ -651,8 +653,9 @@ export class PeerLink implements RecordSink {
       if (this.#account?.admitsReply(answer.length) === false) throw noRoom('OUTCOME_UNKNOWN')
       const start = this.frames.out.length
       writeAnswer(this.frames.out, callId, answer)
-      this.frames.endData(Stream.answer(callId), start)
-      if (this.frames.isWaiting(Stream.answer(callId))) this.frames.out.u8(RecordKind.answering).varint(callId)
+      const stream = Stream.answers(answer.length)
+      this.frames.endData(stream, start)
+      if (this.frames.isWaiting(stream)) this.frames.out.u8(RecordKind.answering).varint(callId)
       this.#endAnswer()
     } catch (error) {
       if (error instanceof CordilleraError) return this.#failAsk(callId, error)
@@ -674,14 +677,17 @@ export class PeerLink implements RecordSink {
   /** Queues the reply even if the transport is full, or the peer would wait forever. */
   #writeReply(callId: number, reply: RangeReply): void {
     if (this.#state === 'closed') return
-    const { frames } = this
-    const { waitingBytesMax } = this.#deps.limits
     const isRead = reply.kind === 'values' || reply.kind === 'scanned'
     const bytes = isRead ? replyBytes(reply) : 0
-    const wouldOverflow =
-      isRead && (frames.waitingBytes + bytes > waitingBytesMax || this.#account?.admitsReply(bytes) === false)
-    writeReply(frames, callId, wouldOverflow ? REFUSED_OVERLOADED : reply)
+    writeReply(this.frames, callId, isRead && !this.#admitsReply(bytes) ? REFUSED_OVERLOADED : reply, bytes)
     this.#endAnswer(reply.kind === 'timestamps')
+  }
+
+  #admitsReply(bytes: number): boolean {
+    const { frames } = this
+    const { waitingBytesMax, replyBytesMax } = this.#deps.limits
+    if (frames.waitingBytes + bytes > waitingBytesMax) return false
+    return this.#account?.admitsReply(bytes) ?? frames.waitingBytesOf(Stream.replies(bytes)) < replyBytesMax
   }
 
   /** Ends a record that the peer asked for. Without a limit, it could ask until memory runs out. */

@@ -527,6 +527,18 @@ describe('a range request', () => {
     expect(replies.map((reply) => reply?.kind)).toEqual(['refused', 'values', 'values'])
   })
 
+  it('is neither refused nor held up by larger replies that have filled their allowance', async () => {
+    const [a, b] = await pair({ replyBytesMax: 3 << 20 })
+    const sizes = [1 << 20, 1 << 20, 1 << 20, 1 << 20, 200_000]
+    const ended: string[] = []
+    for (const i of sizes.keys()) a.links.call(2, read(1), (reply) => ended.push(`${i} ${reply?.kind}`))
+    clock.turn()
+    for (const [i, { reply }] of b.requests.entries())
+      reply({ kind: 'values', values: [{ version: 1, value: Buffer.alloc(sizes[i]!) }] })
+    clock.advance(50)
+    expect(ended).toEqual(['3 refused', '0 values', '4 values', '1 values', '2 values'])
+  })
+
   it('is settled by close, after which no handler runs', async () => {
     const [a] = await pair()
     const replies: unknown[] = []

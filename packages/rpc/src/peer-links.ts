@@ -36,6 +36,7 @@ const defaultPeerLinkLimits: PeerLinkLimits = {
   callBytesMax: 64 * 1024 * 1024,
   asksMax: 256,
   waitingBytesMax: 128 * 1024 * 1024,
+  replyBytesMax: 32 * 1024 * 1024,
 }
 
 interface PeerLinksOptions {

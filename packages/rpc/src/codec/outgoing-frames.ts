@@ -77,7 +77,11 @@ export class OutgoingFrames {
   }
 
   isWaiting(stream: StreamId): boolean {
-    return this.#backlog.has(stream)
+    return this.waitingBytesOf(stream) > 0
+  }
+
+  waitingBytesOf(stream: StreamId): number {
+    return this.#backlog.bytesOf(stream)
   }
 
   /** A frame has one protocol, so a change sends the open frame. */

@@ -9,7 +9,7 @@ import {
   withExpiry,
   writeDescriptor,
 } from '@cordillera/ranges'
-import { Stream } from '../backlog.js'
+import { Stream, type StreamId } from '../backlog.js'
 import {
   DEFERRED,
   type RangeReply,
@@ -55,16 +55,16 @@ export function replyBytes(reply: RangeReply): number {
   return bytes
 }
 
-export function writeReply(target: OutgoingFrames, callId: number, reply: RangeReply): void {
+export function writeReply(target: OutgoingFrames, callId: number, reply: RangeReply, bytes = replyBytes(reply)): void {
   switch (reply.kind) {
     case 'written':
       writeWritten(target, callId, reply.outcomes)
       break
     case 'values':
-      writeValues(target, callId, reply.values)
+      writeValues(target, Stream.replies(bytes), callId, reply.values)
       break
     case 'scanned':
-      writeScanned(target, callId, reply)
+      writeScanned(target, Stream.replies(bytes), callId, reply)
       break
     case 'timestamps':
       writeNumbers(target, callId, RecordKind.issued, reply.first, reply.safePoint)
@@ -99,9 +99,9 @@ function endRecord(target: OutgoingFrames, out: ByteWriter, bodyAt: number): voi
 }
 
 /** Like {@link endRecord}, for a part that may have to wait for the link's window. */
-function endPart(target: OutgoingFrames, callId: number, start: number, bodyAt: number): void {
+function endPart(target: OutgoingFrames, stream: StreamId, start: number, bodyAt: number): void {
   target.out.patchU32(bodyAt - 4, target.out.length - bodyAt)
-  target.endData(Stream.reply(callId), start)
+  target.endData(stream, start)
 }
 
 function writeWritten(target: OutgoingFrames, callId: number, outcomes: readonly number[]): void {
@@ -141,7 +141,12 @@ function writeRefused(target: OutgoingFrames, callId: number, reply: RefusedRepl
   endRecord(target, out, bodyAt)
 }
 
-function writeValues(target: OutgoingFrames, callId: number, values: readonly (VersionedValue | undefined)[]): void {
+function writeValues(
+  target: OutgoingFrames,
+  stream: StreamId,
+  callId: number,
+  values: readonly (VersionedValue | undefined)[],
+): void {
   let from = 0
   do {
     let to = from
@@ -151,12 +156,12 @@ function writeValues(target: OutgoingFrames, callId: number, values: readonly (V
     const bodyAt = beginRecord(out, RecordKind.values, callId, to === values.length)
     out.varint(to - from)
     for (let i = from; i < to; i++) writeValue(out, values[i])
-    endPart(target, callId, start, bodyAt)
+    endPart(target, stream, start, bodyAt)
     from = to
   } while (from < values.length)
 }
 
-function writeScanned(target: OutgoingFrames, callId: number, { entries, more }: ScannedReply): void {
+function writeScanned(target: OutgoingFrames, stream: StreamId, callId: number, { entries, more }: ScannedReply): void {
   let from = 0
   do {
     let to = from
@@ -176,7 +181,7 @@ function writeScanned(target: OutgoingFrames, callId: number, { entries, more }:
         .bytes(entry.value)
         .varint(entry.expiresAt ?? 0)
     }
-    endPart(target, callId, start, bodyAt)
+    endPart(target, stream, start, bodyAt)
     from = to
   } while (from < entries.length)
 }

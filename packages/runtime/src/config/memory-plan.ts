@@ -26,6 +26,8 @@ export function planMemory(memoryMiB: number) {
     /** On top of the caches, and only while clients need it. */
     httpBytes: portBytes,
     clientBytes: portBytes,
+    /** For each peer. It reads on behalf of its own clients, whom no budget of this node counts. */
+    links: { replyBytesMax: portBytes / 8 },
     /** An open connection takes memory that no budget counts, mostly for TLS. */
     httpConnectionsMax: Math.floor(availableBytes() / (256 * 1024)),
     peerConnectionsMax: Math.floor(availableBytes() / (512 * 1024)),

@@ -168,6 +168,7 @@ async function startOnce(
         lastFailure,
         log,
         state: memory.state,
+        links: memory.links,
       },
       {
         clock,
