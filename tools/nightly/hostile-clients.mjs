@@ -55,7 +55,7 @@ function request(node, method, path, user, body) {
   const target = { host: '127.0.0.1', port: node.http, method, path, rejectUnauthorized: false }
   return new Promise((resolve) => {
     const fail = () => resolve({ status: 0 })
-    const sent = https.request({ ...target, ...login, signal: AbortSignal.timeout(UNSERVED_MS_MAX) }, (answer) => {
+    const sent = https.request({ ...target, ...login, signal: AbortSignal.timeout(15_000) }, (answer) => {
       let text = ''
       answer.on('data', (chunk) => (text += chunk)).on('error', fail)
       answer.on('end', () => resolve({ status: answer.statusCode, text }))
@@ -343,15 +343,13 @@ async function setUp() {
     await insist(() => request(NODES[0], 'PUT', `/v1/kv/x${i}`, 'admin', Buffer.alloc(MIB, 'x')))
 }
 
-/** Writes and reads 200 KiB over HTTP and over `connect()`. */
+/** Writes and reads 200 KiB over HTTP and over `connect()`, with their default timeouts. */
 function startModestUser() {
   const value = 'm'.repeat(200 * 1024)
   const db = connect(NODES[0].peer, loginOf('modest'))
-  // As patient as `connect()`. Under attack, many calls need more than the default of 5 seconds.
-  const path = `/v1/kv/m1?timeoutMs=${UNSERVED_MS_MAX}`
   const overHttp = async (method, body) => {
     const node = anyNode()
-    const { status, text = 'no answer' } = await request(node, method, path, 'modest', body)
+    const { status, text = 'no answer' } = await request(node, method, '/v1/kv/m1', 'modest', body)
     if (status === 200 || status === 204) return text
     throw new Error(`${method} on node ${NODES.indexOf(node) + 1}: ${status} ${text}`)
   }
@@ -371,7 +369,7 @@ function startModestUser() {
       else seen.failed++
       const tookMs = Date.now() - startMs
       if (failure !== undefined || tookMs > SLOW_MS)
-        console.log(`  ${new Date().toISOString()} ${name} took ${tookMs} ms: ${failure?.slice(0, 200) ?? 'served'}`)
+        console.log(`  ${new Date().toISOString()} ${name} took ${tookMs} ms: ${failure?.slice(0, 300) ?? 'served'}`)
       await pause(200)
     })
     return seen

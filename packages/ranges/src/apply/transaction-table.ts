@@ -53,6 +53,8 @@ const NONE = new Map<string, never>()
 const heartbeats = new WeakMap<TransactionRecord, number>()
 /** A scan looks at all intents of a table with at most this many keys. */
 const UNINDEXED_KEYS_MAX = 256
+/** Visiting this many keys takes about a millisecond. */
+const CROWDED_KEYS = 4_096
 const NO_MEMORY: ReadonlyMap<NodeId, number> = new Map()
 const UNLOCKED: readonly Intent[] = []
 
@@ -135,6 +137,13 @@ export class TransactionTable {
     const keys = this.#index?.tryKeysWithin(span, size >> 3)
     if (keys !== undefined) for (const key of keys) for (const intent of this.intentsOf(key)) visit(intent)
     else this.forEachIntent((intent) => spanContains(span, intent.mutation.key) && visit(intent))
+  }
+
+  /** True if {@link forEachIntentWithin} would visit thousands of keys. */
+  isCrowded(span: Span): boolean {
+    if (this.#intents.size <= CROWDED_KEYS) return false
+    this.#index ??= new KeyIndex(this.#intents.keys())
+    return this.#index.tryKeysWithin(span, CROWDED_KEYS) === undefined
   }
 
   records(): Iterable<TransactionRecord> {

@@ -92,6 +92,43 @@ class Scene {
   }
 }
 
+describe('scans that meet a large batch', () => {
+  async function scanning() {
+    const scene = await Scene.open()
+    const { stores, descriptor, leader } = scene
+    await scene.lock(...Array.from({ length: 5_000 }, (_, i) => put(scene.key(`k${i}`), 'new')))
+    scene.committed(stores.oracle.take())
+    const range = { rangeId: descriptor.rangeId, epochVersion: descriptor.epoch.version, byFollower: false }
+    const page = {
+      end: scene.key('z'),
+      reverse: false,
+      limit: 1,
+      bytesMax: 1_000,
+      values: true,
+      at: stores.oracle.take(),
+    }
+    const replies: RangeReply[] = []
+    for (const start of ['k1', 'k1', 'k1', 'k999'])
+      leader.replicas.execute({ kind: 'scan', start: scene.key(start), ...range, ...page }, (one) => replies.push(one))
+    await stores.until(() => scene.asked > 0, 'the first scan')
+    return { scene, replies, untilAnswered: () => stores.until(() => replies.length === 4, 'all answers') }
+  }
+
+  it('take turns, and let a narrow scan pass', async () => {
+    const { scene, replies, untilAnswered } = await scanning()
+    expect(scene.asked).toBe(1)
+    await untilAnswered()
+    expect(replies.flatMap(textsOf)).toEqual(['9=new', '1=new', '1=new', '1=new'])
+  })
+
+  it('are refused if the store closes while they wait', async () => {
+    const { scene, replies, untilAnswered } = await scanning()
+    scene.leader.replicas.close()
+    await untilAnswered()
+    expect(replies.filter((reply) => reply.kind === 'refused').length).toBeGreaterThanOrEqual(3)
+  })
+})
+
 describe('a read that meets an intent', () => {
   it('ignores a late duplicate from a transaction that has already committed', async () => {
     const scene = await Scene.open()

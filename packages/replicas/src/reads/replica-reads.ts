@@ -51,6 +51,8 @@ export class ReplicaReads {
   readonly #awaitingTimestamp = new Set<ReplyTo>()
   /** Follower reads that the leader has not been asked about yet. */
   #followerQueue: WaitingRead[] | undefined
+  /** Scans that meet a large batch, oldest first. A timer is set while there are any. */
+  readonly #crowdedScans: WaitingRead[] = []
   #followerReadsInFlight = 0
   #slowReadsInFlight = 0
   readonly #window = new ReadWindow()
@@ -67,6 +69,7 @@ export class ReplicaReads {
       this.#waiting.size +
       this.#awaitingTimestamp.size +
       (this.#followerQueue?.length ?? 0) +
+      this.#crowdedScans.length +
       this.#followerReadsInFlight +
       this.#slowReadsInFlight
     )
@@ -186,7 +189,7 @@ export class ReplicaReads {
     }
   }
 
-  /** Skips reads that are waiting for a read index or a transaction's outcome from elsewhere. */
+  /** Skips reads that wait for their turn, or for a read index or an outcome from elsewhere. */
   refuseAll(reason: RefusedReply['reason']): void {
     this.refuseTimestampWaiters(reason)
     this.#refuse([...this.#waiting.takeAll(), ...(this.#followerQueue?.splice(0) ?? [])], reason)
@@ -224,7 +227,31 @@ export class ReplicaReads {
     for (const read of reads) read.reply(refusal)
   }
 
-  #answer({ request, reply, decisions }: WaitingRead): void {
+  #answer(read: WaitingRead): void {
+    const { state, shared } = this.#replica
+    if (read.request.kind !== 'scan' || !state.metadata.transactions.isCrowded(read.request)) this.#answerNow(read)
+    else if (this.#crowdedScans.push(read) === 1) shared.clock.after(0, () => this.#answerCrowdedScan())
+  }
+
+  /**
+   * A scan visits all intents in its span, which can take 100 ms. Dozens in a row would cost the
+   * leadership. So they take turns, and leave half of the time to other work.
+   */
+  #answerCrowdedScan(): void {
+    const { shared, isServing, isClosed } = this.#replica
+    const startMs = shared.clock.now()
+    const read = this.#crowdedScans[0]!
+    try {
+      if (isServing) this.#answerNow(read)
+      else this.#refuse([read], isClosed ? 'closing' : 'not-ready')
+    } catch (error) {
+      this.#replica.onFailed(error)
+    }
+    this.#crowdedScans.shift()
+    if (this.#crowdedScans.length > 0) shared.clock.after(shared.clock.now() - startMs, () => this.#answerCrowdedScan())
+  }
+
+  #answerNow({ request, reply, decisions }: WaitingRead): void {
     const { state } = this.#replica
     if (request.kind === 'index') reply({ kind: 'indexed', index: state.appliedIndex })
     else {
