@@ -55,7 +55,7 @@ export class Backlog {
     return this.#queues.get(stream)?.bytes ?? 0
   }
 
-  add(stream: StreamId, frame: Uint8Array): void {
+  add(stream: StreamId, frame: Uint8Array): WaitingRecord {
     const record = { frame, sentBytes: 0 }
     const bytes = frame.length + RECORD_OVERHEAD_BYTES
     this.bytes += bytes
@@ -67,6 +67,7 @@ export class Backlog {
       this.#queues.set(stream, { records: [record], bytes })
       this.#lineOf(record).add(stream)
     }
+    return record
   }
 
   /** The same record until {@link shift} removes it. */

@@ -14,7 +14,7 @@ import {
 } from '@cordillera/base'
 import type { AppendRequest, Message } from '@cordillera/raft-core'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import { SMALL_RECORD_BYTES, Stream, type StreamId } from './backlog.js'
+import { SMALL_RECORD_BYTES, Stream, type StreamId, type WaitingRecord } from './backlog.js'
 import type { ClientAccount } from './client-budget.js'
 import { askCost, requestCost, waitingCost } from './client-costs.js'
 import { writeAnswer, writeAsk, writeAskFailed } from './codec/ask-codec.js'
@@ -289,14 +289,16 @@ export class PeerLink implements RecordSink {
       throw new CordilleraError('OVERLOADED', { detail: 'too many outstanding calls' })
     }
     const bytes = encodeBody(body)
-    const stream = Stream.asks(method)
+    let waiting: WaitingRecord | undefined
     const send = (id: number): void => {
       const start = this.frames.out.length
       writeAsk(this.frames.out, id, method, bytes)
-      this.#endData(stream, start)
+      waiting = this.frames.endData(Stream.asks(method), start)
+      this.#endRecord()
     }
     // A client could withhold its echoes, and so keep the call waiting for ever.
-    return this.#asks.add(timeoutMs, send, () => !this.isClient && this.frames.isWaiting(stream))
+    const isUnsent = (): boolean => !this.isClient && waiting !== undefined && waiting.sentBytes < waiting.frame.length
+    return this.#asks.add(timeoutMs, send, isUnsent)
   }
 
   flush(): void {
@@ -564,22 +566,23 @@ export class PeerLink implements RecordSink {
 
   #serve(callId: number, request: RangeRequest, reservedBytes: number): void {
     this.#servedCalls++
-    let reserved = reservedBytes
     let isAnswered = false
+    let hasFailed = false
     const reply = (answer: RangeReply): void => {
+      if (hasFailed) return
       assert(!isAnswered, 'a request is answered once')
       isAnswered = true
       this.#servedCalls--
-      if (reserved > 0) this.#account?.finish(reserved)
-      reserved = 0
+      if (reservedBytes > 0) this.#account?.finish(reservedBytes)
       this.#writeReply(callId, answer)
     }
     try {
       this.#deps.handlers.onRangeRequest(this.node, request, reply)
     } catch (error) {
-      if (reserved > 0) this.#account?.finish(reserved)
-      reserved = 0
       this.onHandlerError(error)
+      // The handler may have begun the work, and a refusal would promise that it has not.
+      if (!isAnswered) reply({ kind: 'unknown' })
+      hasFailed = true
     }
   }
 

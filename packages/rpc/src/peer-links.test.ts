@@ -425,6 +425,20 @@ describe('a full link', () => {
     receiver.transport.mode = 'open'
     await expect(clock.run(answer)).resolves.toBeDefined()
   })
+
+  it('times out a typed call that has left, although a later one still waits', async () => {
+    const [a, b] = await pair({ silentMs: 60_000 })
+    b.handlers.onAsk = () => new Promise(() => {})
+    const failed: number[] = []
+    const ask = (id: number) => a.links.ask(2, 'm', new Uint8Array(200_000), 100).catch(() => failed.push(id))
+    void ask(1)
+    clock.turn()
+    b.transport.mode = 'full'
+    for (let id = 2; id < 10; id++) void ask(id)
+    await clock.run(sleep(clock, 1_000))
+    expect(failed).toContain(1)
+    expect(failed).not.toContain(9)
+  })
 })
 
 describe('a range request', () => {
@@ -504,6 +518,22 @@ describe('a range request', () => {
     clock.turn()
     expect(replies).toEqual([{ kind: 'values', values: [undefined] }, undefined])
     expect(a.transport.disconnected).toEqual([2])
+  })
+
+  it('has an unknown outcome if its handler throws, and frees its slot', async () => {
+    const [a, b] = await pair({ callsMax: 1 })
+    b.handlers.onRangeRequest = (_from, request, reply) => {
+      b.requests.push({ request, reply })
+      throw new CordilleraError('CLOSED')
+    }
+    const replies: unknown[] = []
+    for (let i = 0; i < 3; i++) {
+      a.links.call(2, write, (reply) => replies.push(reply))
+      clock.turn()
+    }
+    b.requests[0]!.reply(written)
+    clock.turn()
+    expect(replies).toEqual(new Array(3).fill({ kind: 'unknown' }))
   })
 
   it('must not be answered twice', async () => {

@@ -95,22 +95,23 @@ export class OutgoingFrames {
     if (this.#writer.length >= FRAME_FLUSH_BYTES) this.flush()
   }
 
-  /** Ends a record that begins at offset `start`. Without room, it moves to the backlog. */
-  endData(stream: StreamId, start: number): void {
+  /** Ends a record that begins at offset `start`. Returns it if it has to join the backlog. */
+  endData(stream: StreamId, start: number): WaitingRecord | undefined {
     const writer = this.#writer
     const bytes = writer.length - start
     if (this.#backlog.isEmpty && bytes <= this.#window.roomBytes) {
       this.#onData(bytes)
-      return
+      return undefined
     }
     // A slice of the shared pool would keep all of it in memory.
     const frame = Buffer.allocUnsafeSlow(FRAME_HEAD_BYTES + bytes)
     frame.set(EMPTY_HEAD)
     writer.view().copy(frame, FRAME_HEAD_BYTES, start)
     frame[PROTOCOL_AT] = writer.protocol
-    this.#backlog.add(stream, frame)
+    const record = this.#backlog.add(stream, frame)
     this.#truncate(start)
     this.#sendBacklog()
+    return record
   }
 
   onEcho(bytes: number): void {
