@@ -1,12 +1,13 @@
-import { ManualClock, silentLogger, sleep } from '@cordillera/base'
+import { CLIENT_IDS_FROM, ManualClock, silentLogger, sleep } from '@cordillera/base'
 import { applyEntry, joinBlocks, RangeMetadata, type TransactionStep, WriteBlockBuilder } from '@cordillera/ranges'
 import { expect, it, vi } from 'vitest'
 import { AbandonedTransactions } from './abandoned-transactions.js'
 import type { NodeContext } from './node-context.js'
 
-it.each(['its heartbeats stop', 'its coordinator gives up'])('spares a transaction until %s', async (end) => {
+/** A leader with the record of a staged transaction, whose coordinator is `nodeId`. */
+function stage(nodeId: number) {
   const clock = new ManualClock()
-  const session = { nodeId: 2, incarnation: 1 }
+  const session = { nodeId, incarnation: 1 }
   const transaction = { ...session, sequence: 1 }
   const descriptor = { rangeId: 2, start: '', end: null, epoch: { version: 1, confVersion: 1 }, replicas: [] }
   const metadata = new RangeMetadata()
@@ -24,7 +25,7 @@ it.each(['its heartbeats stop', 'its coordinator gives up'])('spares a transacti
     applyEntry(view, joinBlocks(0, 10 * sequence, [block]))
   }
   const abort = vi.fn(async () => 'over')
-  let running = end === 'its heartbeats stop' ? [] : [transaction.sequence]
+  const running = [transaction.sequence]
   const calls = { canReach: () => true, handle: () => {}, tryAsk: async () => running }
   const cleaner = new AbandonedTransactions({
     ...{ nodeId: 1, clock, logger: silentLogger, calls },
@@ -41,11 +42,29 @@ it.each(['its heartbeats stop', 'its coordinator gives up'])('spares a transacti
 
   const mutations = [{ kind: 'delete', key: 'a' }] as const
   apply({ step: 'lock', transaction, begunAfter: 1, primaryKey: 'a', mutations, secondaryKeys: [] })
-  apply({ step: 'stage', transaction })
-  await runRounds(60, () => running.length === 0 && apply({ step: 'stage', transaction }))
+  const heartbeat = () => apply({ step: 'stage', transaction })
+  heartbeat()
+  return { abort, heartbeat, running, runRounds, record: () => metadata.transactions.recordOf(transaction) }
+}
+
+it.each(['its heartbeats stop', 'its coordinator gives up'])('spares a transaction until %s', async (end) => {
+  const { abort, heartbeat, record, running, runRounds } = stage(2)
+  if (end === 'its heartbeats stop') running.pop()
+  await runRounds(120, () => running.length === 0 && heartbeat())
   expect(abort).not.toHaveBeenCalled()
-  expect(metadata.transactions.recordOf(transaction)).toMatchObject({ state: 'staged', version: 20 })
-  running = []
+  expect(record()).toMatchObject({ state: 'staged', version: 20 })
+  running.pop()
   await runRounds(4)
+  expect(abort).toHaveBeenCalled()
+})
+
+it.each([
+  ['by saying that its transaction runs', 90, false],
+  ['by sending heartbeats', 1_800, true],
+])('a client can keep its keys locked %s for only %i s', async (_, seconds, hasHeartbeats) => {
+  const { abort, heartbeat, runRounds } = stage(CLIENT_IDS_FROM)
+  await runRounds(seconds, () => hasHeartbeats && heartbeat())
+  expect(abort).not.toHaveBeenCalled()
+  await runRounds(1, () => hasHeartbeats && heartbeat())
   expect(abort).toHaveBeenCalled()
 })

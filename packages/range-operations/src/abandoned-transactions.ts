@@ -1,4 +1,4 @@
-import type { NodeId, RangeId } from '@cordillera/base'
+import { isClientId, type NodeId, type RangeId } from '@cordillera/base'
 import {
   type Intent,
   idOf,
@@ -18,9 +18,25 @@ const ABANDONED_MS = 3_000
 const BYTES_PER_EXTRA_MS = 1 << 10
 const EXTRA_MS_MAX = 15_000
 const IN_FLIGHT_MAX = 256
-const TIMEOUT_MS = 5_000
+/** For each part of the keys. On a slow link, they take as long to resolve as they took to lock. */
+const TIMEOUT_MS = 30_000
+/** How long a client's word counts without progress. Each of its steps has a deadline of 30 s. */
+const CLIENT_STALL_MS_MAX = 90_000
+/** A client can fake progress too. This is time to send the largest batch five times at 1 Mbit/s. */
+const CLIENT_AGE_MS_MAX = 30 * 60_000
 /** Below the limit on the items in a client's message. */
 const RUNNING_MAX = 8_000
+
+/** A transaction's record, or its intents in another range, as this leader has seen them. */
+interface Sighting {
+  readonly transaction: TransactionId
+  readonly firstAtMs: number
+  /** The number of the record's keys and heartbeats. */
+  progress: number
+  progressAtMs: number
+  /** When the coordinator last said that it works on the transaction. */
+  runningAtMs: number
+}
 
 /** Asks a node or a client for the sequence numbers of the transactions that it still works on. */
 export const RUNNING_TRANSACTIONS = defineCall({
@@ -41,11 +57,12 @@ export function runningIn(router: Router | undefined): number[] {
  *
  * Age counts from when this leader first saw the intent, or the record's latest part or heartbeat.
  * A coordinator that says it still works on the transaction is only slow, and the age starts again.
- * A wrong age is safe: it only costs a slow coordinator a retry.
+ * Clients are not trusted, so they can do that only for a while. A wrong age is safe: it only costs
+ * a slow coordinator a retry.
  */
 export class AbandonedTransactions {
   readonly #deps: NodeContext
-  #firstSeenAtMs = new Map<string, number>()
+  #sightings = new Map<string, Sighting>()
   /** The answers of the coordinators that this round has asked. */
   readonly #running = new Map<NodeId, Promise<readonly number[] | undefined>>()
   readonly #busy = new InFlight<string>()
@@ -58,7 +75,16 @@ export class AbandonedTransactions {
   /** Handles records first, because one record frees all intents of its transaction. */
   onRound(): void {
     this.#running.clear()
-    const seen = new Map<string, number>()
+    const nowMs = this.#deps.clock.now()
+    const before = this.#sightings
+    this.#sightings = new Map()
+    const see = (name: string, transaction: TransactionId, progress: number): Sighting => {
+      const seen = before.get(name) ?? { transaction, firstAtMs: nowMs, progress, progressAtMs: nowMs, runningAtMs: 0 }
+      if (progress !== seen.progress) seen.progressAtMs = nowMs
+      seen.progress = progress
+      this.#sightings.set(name, seen)
+      return seen
+    }
     const tables = new Map<RangeId, TransactionTable>()
     for (const replica of this.#deps.replicas.awake()) {
       const { transactions } = replica.state.metadata
@@ -66,16 +92,17 @@ export class AbandonedTransactions {
     }
     for (const table of tables.values())
       for (const record of table.records()) {
-        const name = `${idOf(record.transaction)} record of ${record.secondaryKeys.length}, ${table.heartbeatsOf(record)}`
-        this.#runIfAbandoned(name, record.transaction, table, seen, () => this.#end(record))
+        const name = `${idOf(record.transaction)} record`
+        const seen = see(name, record.transaction, record.secondaryKeys.length + table.heartbeatsOf(record))
+        this.#runIfAbandoned(name, seen, table, () => this.#end(record))
       }
     for (const [rangeId, table] of tables)
       for (const [id, intents] of undecidedIntents(table)) {
         const { transaction } = intents[0]!
         if (table.recordOf(transaction) !== undefined) continue
-        this.#runIfAbandoned(`${id} in ${rangeId}`, transaction, table, seen, () => this.#resolveIntents(intents))
+        const name = `${id} in ${rangeId}`
+        this.#runIfAbandoned(name, see(name, transaction, 0), table, () => this.#resolveIntents(intents))
       }
-    this.#firstSeenAtMs = seen
   }
 
   #patienceMs({ nodeId, incarnation }: TransactionId, table: TransactionTable): number {
@@ -86,21 +113,15 @@ export class AbandonedTransactions {
     return ABANDONED_MS + Math.min(Math.floor(table.bytes / BYTES_PER_EXTRA_MS), EXTRA_MS_MAX)
   }
 
-  #runIfAbandoned(
-    name: string,
-    transaction: TransactionId,
-    table: TransactionTable,
-    seen: Map<string, number>,
-    act: () => Promise<void>,
-  ): void {
+  #runIfAbandoned(name: string, seen: Sighting, table: TransactionTable, act: () => Promise<void>): void {
     const { clock, logger } = this.#deps
     const nowMs = clock.now()
-    const sinceMs = this.#firstSeenAtMs.get(name) ?? nowMs
-    seen.set(name, sinceMs)
-    const patienceMs = this.#patienceMs(transaction, table)
-    if (nowMs - sinceMs < patienceMs || this.#busy.size >= IN_FLIGHT_MAX) return
+    const { transaction, firstAtMs, progressAtMs, runningAtMs } = seen
+    const isOverdue = nowMs - progressAtMs >= CLIENT_STALL_MS_MAX || nowMs - firstAtMs >= CLIENT_AGE_MS_MAX
+    const patienceMs = isOverdue && isClientId(transaction.nodeId) ? 0 : this.#patienceMs(transaction, table)
+    if (nowMs - Math.max(progressAtMs, runningAtMs) < patienceMs || this.#busy.size >= IN_FLIGHT_MAX) return
     const actUnlessRunning = async (): Promise<void> => {
-      if (patienceMs > 0 && (await this.#isRunning(transaction))) this.#firstSeenAtMs.delete(name)
+      if (patienceMs > 0 && (await this.#isRunning(transaction))) seen.runningAtMs = clock.now()
       else await act()
     }
     this.#busy
