@@ -1,7 +1,7 @@
 import type { Clock, Incarnation, Logger, NodeId, Random, RangeId, ReplicaId, Version } from '@cordillera/base'
 import type { Replicas } from '@cordillera/replicas'
 import type { Router } from '@cordillera/router'
-import type { Calls, PeerLinks } from '@cordillera/rpc'
+import type { Calls } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
 import type { SnapshotSource } from '@cordillera/timestamps'
 
@@ -13,7 +13,6 @@ export interface NodeContext {
   readonly firstRangeId: RangeId
   readonly firstReplicaId: ReplicaId
   readonly calls: Calls
-  readonly links: Pick<PeerLinks, 'isBackedUp'>
   readonly replicas: Replicas
   readonly state: StateStore
   readonly router: Router

@@ -110,7 +110,7 @@ export class ReplicaChanges {
   }
 
   async #step(leader: Replica, decide: () => ChangeStep, event = 'replicas-resized'): Promise<Progress> {
-    const { replicas, replicaIds, links } = this.#deps
+    const { replicas, replicaIds } = this.#deps
     const { rangeId } = leader.descriptor
     const step = decide()
     switch (step.kind) {
@@ -142,8 +142,7 @@ export class ReplicaChanges {
         replicas.leaderships.move(leader, 'leaving')
         break
       case 'wait':
-        if (leader.descriptor.replicas.some(({ type, nodeId }) => type === 'learner' && links.isBackedUp(nodeId)))
-          return 'copying'
+        if (replicas.isCopying(leader)) return 'copying'
     }
     return 'running'
   }

@@ -11,8 +11,8 @@ export interface ReplicaLinks {
   sendSnapshot(to: NodeId, message: SnapshotMessage): boolean
   call(to: NodeId, request: RangeRequest, onReply: (reply: RangeReply | undefined) => void): boolean
   isUp(node: NodeId): boolean
-  /** See `PeerLinks.isBackedUp`. */
-  isBackedUp?(node: NodeId): boolean
+  /** See `PeerLinks.isWaiting`. */
+  isWaiting?(node: NodeId, what: 'appends' | 'chunks', id: number): boolean
 }
 
 export interface ReplicasOptions {

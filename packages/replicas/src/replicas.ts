@@ -152,13 +152,24 @@ export class Replicas {
     if (this.#shared.phase === 'closed') reply({ kind: 'refused', reason: 'closing', leader: 0, descriptors: [] })
     else if (replica === undefined) reply(this.registry.refusal(request.rangeId))
     else if (!this.stores.hasRoomFor(replica, request)) reply(this.stores.fullReply)
-    else {
-      try {
-        if (request.kind === 'write' && replica.core.role === 'leader') this.#write(replica, request, reply, user)
-        else replica.execute(request, reply)
-      } catch (error) {
-        replica.onFailed(error)
-      }
+    else this.#run(replica, request, reply, user)
+  }
+
+  /** A replica that throws answers only the requests that it has queued. */
+  #run(replica: Replica, request: RangeRequest, reply: ReplyTo, user: string | undefined): void {
+    let isAnswered = false
+    let hasFailed = false
+    const done: ReplyTo = (answer) => {
+      isAnswered = true
+      if (!hasFailed) reply(answer)
+    }
+    try {
+      if (request.kind === 'write' && replica.core.role === 'leader') this.#write(replica, request, done, user)
+      else replica.execute(request, done)
+    } catch (error) {
+      replica.onFailed(error)
+      hasFailed = true
+      if (!isAnswered) reply({ kind: 'unknown' })
     }
   }
 
@@ -177,6 +188,16 @@ export class Replicas {
     this.#ticksUntilSessionCheck ||= SESSION_CHECK_TICKS
     const admitted = this.intents.admit(leader, request, reply, user)
     if (admitted !== undefined) leader.execute(request, admitted)
+  }
+
+  /** True while a learner lacks data that only waits for the link or the snapshots' rate limit. */
+  isCopying(leader: Replica): boolean {
+    const { rangeId, replicas } = leader.descriptor
+    return replicas.some(
+      ({ type, nodeId }) =>
+        type === 'learner' &&
+        (this.#sender.hasWaitingChunk(leader, nodeId) || this.#shared.links.isWaiting?.(nodeId, 'appends', rangeId)),
+    )
   }
 
   /** Resolves to true if the local replica still leads and has applied all earlier commits. */

@@ -14,6 +14,7 @@ import {
   type Timer,
 } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
+import { Stream } from './backlog.js'
 import type { ClientBudget } from './client-budget.js'
 import { type ClientHandlers, clientLinkDeps } from './client-handlers.js'
 import { METHOD_BYTES_MAX } from './codec/ask-codec.js'
@@ -191,7 +192,15 @@ export class PeerLinks {
     return this.#links.get(node)?.isUp === true
   }
 
-  /** True if data has waited for the link in the last second, in either direction. */
+  /** True while a range's appends, or a snapshot stream's chunks, wait for room on the link. */
+  isWaiting(node: NodeId, what: 'appends' | 'chunks', id: number): boolean {
+    return this.#links.get(node)?.frames.isWaiting(Stream[what](id)) === true
+  }
+
+  /**
+   * True if any data has waited for the link in the last second, in either direction. That can stay
+   * true for ever, so a timeout that it suspends needs a second limit.
+   */
   isBackedUp(node: NodeId): boolean {
     return this.#links.get(node)?.isBackedUp === true
   }

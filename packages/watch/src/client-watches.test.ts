@@ -13,7 +13,7 @@ const PAGE: Page = { items: itemsOf([{ type: 'del', key: 'k\0!a!1', version: 2, 
 const DENIED = { code: 'PERMISSION_DENIED' }
 
 /** A client that may read the sublevel `!a!`, and a node whose feed always has a page. */
-function connect(bytesMax = 64 << 20) {
+function connect(bytesMax = 64 << 20, isBackedUp = () => false) {
   const clock = new ManualClock()
   const authenticator = new Authenticator({ hashToken: (token) => token, clock, logger: silentLogger })
   const grant = (prefix: string, token = 't'): void => {
@@ -30,7 +30,7 @@ function connect(bytesMax = 64 << 20) {
   }
   const clientBudget = new ClientBudget(bytesMax, (run) => clock.defer(run))
   clientBudget.open(CLIENT_IDS_FROM, 'u', () => {})
-  const links = { ask, clientBudget, isUp: () => true, protocolFor: () => 1 }
+  const links = { ask, clientBudget, isUp: () => true, isBackedUp, protocolFor: () => 1 }
   const calls = new Calls(1, links)
   const random = new SeededRandom(1)
   const context = {
@@ -44,7 +44,7 @@ function connect(bytesMax = 64 << 20) {
   const feed = { read: vi.fn(async (_: PageRequest) => PAGE) }
   const parcels = new Parcels(context)
   const watches = new ClientWatches(context, feed, parcels)
-  const remote = new RemoteFeed({ calls: new Calls(CLIENT_IDS_FROM, links), clock, nodes: () => [1] })
+  const remote = new RemoteFeed({ calls: new Calls(CLIENT_IDS_FROM, links), clock, nodes: () => [1], isBackedUp })
   const read = (end = 'k\0!a"', start = 'k\0!a!') =>
     clock.run(remote.read({ spans: [{ start, end }], values: true, since: 1, wanted: 0 }))
   const whileReading = (act: () => void) =>
@@ -125,4 +125,29 @@ it('keeps room for the large parcels of nodes and other users, and sends each sl
   const slice = async () => calls.onAsk(first, SLICE.name, { ticket, offset: bytes.length }, login)
   await slice()
   await expect(slice()).rejects.toMatchObject({ code: 'NOT_FOUND' })
+})
+
+it('drops a parcel that is never fetched, even if its link stays busy', () => {
+  const { clock, parcels } = connect(undefined, () => true)
+  const pack = () => parcels.pack([[{ type: 'put', key: 'k\0a', version: 2, value: new Uint8Array(5 << 20) }]], 2)
+  pack()
+  clock.advance(60_000)
+  parcels.onSecond()
+  expect(pack).toThrow(expect.objectContaining({ code: 'OVERLOADED' }))
+  clock.advance(300_000)
+  parcels.onSecond()
+  expect(pack).not.toThrow()
+})
+
+it('gives up a read that the node has lost, even if its link stays busy', async () => {
+  const { clock, feed, remote, watches } = connect(undefined, () => true)
+  feed.read.mockReturnValueOnce(new Promise(() => {}))
+  const onEnded = vi.fn()
+  void remote.read(REQUEST).then(onEnded)
+  for (let seconds = 0; seconds < 360; seconds++) {
+    if (seconds === 60) expect(onEnded).not.toHaveBeenCalled()
+    await clock.run(sleep(clock, 1_000))
+    watches.onSecond()
+  }
+  expect(onEnded).toHaveBeenCalled()
 })

@@ -1,13 +1,15 @@
 import { hasCode, type Key, keyAfter, sleep, type Timer, type Version } from '@cordillera/base'
 import { withExpiry } from '@cordillera/ranges'
 import type { Router, WatchItem, WatchPlan } from '@cordillera/router'
-import type { TimestampDeps } from './waiting.js'
+import { type TimestampDeps, waitAtMost } from './waiting.js'
+import { BACKED_UP_MS_MAX } from './watch-calls.js'
 
 type Deps = TimestampDeps & { readonly router: Router }
 
 /** Small, because thousands of watches may begin at once. */
 const PAGE = { limit: 1_000, bytesMax: 256 << 10, reverse: false }
-const TIMEOUT_MS = 5_000
+/** A slower page counts as an outage. It is still awaited, because a second copy would be slower. */
+const LATE_MS = 5_000
 const RETRY_MS = 100
 /** A stalled reader holds back the safe point for as long as an idle cursor does. */
 const IDLE_MS = 300_000
@@ -18,6 +20,7 @@ export class ExistingEntries {
   readonly #plan: WatchPlan
   readonly #at: Version
   #next: Key | undefined
+  #page: ReturnType<Router['scanMerged']> | undefined
   /** Undefined once the snapshot is released. */
   #idle: Timer | undefined
 
@@ -36,7 +39,10 @@ export class ExistingEntries {
     if (this.#idle !== undefined) this.#hold()
     try {
       const plan = { prefixes, start: this.#next ?? start, end, values, at: this.#at, ...PAGE }
-      const { entries, more } = await router.scanMerged(plan, clock.now() + TIMEOUT_MS)
+      this.#page ??= router.scanMerged(plan, clock.now() + BACKED_UP_MS_MAX)
+      if ((await waitAtMost(clock, LATE_MS, this.#page)) === undefined) return undefined
+      const { entries, more } = await this.#page
+      this.#page = undefined
       const events = entries.map(({ key, value, expiresAt }) =>
         withExpiry({ type: 'put', key, value } as const, expiresAt),
       )
@@ -44,6 +50,7 @@ export class ExistingEntries {
       if (more) this.#next = keyAfter(entries.at(-1)!.key.slice(prefixes[0]!.length))
       return { version: this.#at, events, ...(reset && { reset }), ...(more && { more }) }
     } catch (error) {
+      this.#page = undefined
       if (!hasCode(error, 'UNAVAILABLE') && !hasCode(error, 'OVERLOADED')) throw error
       await sleep(clock, RETRY_MS)
       return undefined

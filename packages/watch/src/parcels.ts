@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import { ByteReader, ByteWriter, CordilleraError, isClientId, type NodeId } from '@cordillera/base'
 import { type Change, readChanges, writeChanges } from '@cordillera/ranges'
 import type { Calls } from '@cordillera/rpc'
-import { type Answer, PARKED_MS, type PackedAnswers, type Parcel, SLICE } from './watch-calls.js'
+import { type Answer, BACKED_UP_MS_MAX, PARKED_MS, type PackedAnswers, type Parcel, SLICE } from './watch-calls.js'
 import type { WatchContext } from './watch-context.js'
 
 const SLICE_BYTES = 2 << 20
@@ -21,6 +21,7 @@ interface KeptParcel {
   /** The end of the slices that were sent. */
   sentBytes: number
   usedAtMs: number
+  backedUpAtMs: number
 }
 
 /**
@@ -49,7 +50,7 @@ export class Parcels {
     if (bytes.length <= SLICE_BYTES) return { bytes, length: bytes.length, ticket: 0 }
     // A counter would repeat its tickets after a restart.
     const ticket = 1 + random.u32() + 2 ** 32 * random.below(2 ** 20)
-    this.#kept.set(ticket, { to, owner, bytes, sentBytes: SLICE_BYTES, usedAtMs: clock.now() })
+    this.#kept.set(ticket, { to, owner, bytes, sentBytes: SLICE_BYTES, usedAtMs: clock.now(), backedUpAtMs: 0 })
     return { bytes: bytes.subarray(0, SLICE_BYTES), length: bytes.length, ticket }
   }
 
@@ -62,8 +63,8 @@ export class Parcels {
     const { clock, links } = this.#context
     for (const [ticket, kept] of this.#kept) {
       // The caller asks for the next slice only when it has the previous one.
-      if (links.isBackedUp?.(kept.to)) kept.usedAtMs = clock.now()
-      else if (clock.now() - kept.usedAtMs > PARKED_MS) this.#kept.delete(ticket)
+      if (links.isBackedUp?.(kept.to)) kept.backedUpAtMs = Math.min(clock.now(), kept.usedAtMs + BACKED_UP_MS_MAX)
+      if (clock.now() - Math.max(kept.usedAtMs, kept.backedUpAtMs) > PARKED_MS) this.#kept.delete(ticket)
     }
   }
 

@@ -11,7 +11,7 @@ import type { Calls } from '@cordillera/rpc'
 import { itemsOf, OUTAGE, type Page, type PageRequest, type PageSource } from './page.js'
 import { unpack } from './parcels.js'
 import { Deferred } from './waiting.js'
-import { FORGOTTEN_MS, READS_PER_CALL_MAX, WATCH } from './watch-calls.js'
+import { BACKED_UP_MS_MAX, FORGOTTEN_MS, READS_PER_CALL_MAX, WATCH } from './watch-calls.js'
 
 interface RemoteFeedDeps {
   readonly calls: Calls
@@ -117,7 +117,7 @@ export class RemoteFeed implements PageSource {
   #isStuck({ node, outageSinceMs }: Session): boolean {
     const nowMs = this.#deps.clock.now()
     const [oldest] = this.#reads.values()
-    if (this.#deps.isBackedUp?.(node)) this.#backedUpAtMs = nowMs
+    if (this.#deps.isBackedUp?.(node)) this.#backedUpAtMs = Math.min(nowMs, oldest!.sinceMs + BACKED_UP_MS_MAX)
     const waitedMs = nowMs - Math.max(oldest!.sinceMs, this.#backedUpAtMs)
     return waitedMs >= FORGOTTEN_MS || nowMs - (outageSinceMs ?? nowMs) >= OUTAGE_MS_MAX
   }

@@ -6,6 +6,8 @@ import * as v from 'valibot'
 export const PARKED_MS = 5_000
 /** After this long without a call, a node forgets what it kept for the caller. */
 export const FORGOTTEN_MS = 3 * PARKED_MS
+/** The most that a link's backlog adds to a wait. At 1 Mbit/s, that is time for over 30 MiB. */
+export const BACKED_UP_MS_MAX = 300_000
 /** The usual size of one page of changes. A page always holds whole versions. */
 export const PAGE_BYTES = 1 << 20
 export const READS_PER_CALL_MAX = 32

@@ -89,8 +89,6 @@ export class SnapshotReceiver {
   onTick(): void {
     const now = this.#shared.clock.now()
     for (const stream of [...this.#streams]) {
-      // A chunk may be waiting for the link.
-      if (stream.phase === 'receiving' && this.#shared.links.isBackedUp?.(stream.node)) stream.heardAt = now
       if (stream.phase === 'receiving' && stream.credits > 0 && now - stream.heardAt >= IDLE_TIMEOUT_MS) {
         this.#refuse(stream, 'failed')
       } else if (stream.owed > 0) {
@@ -118,7 +116,7 @@ export class SnapshotReceiver {
   #onOffer(node: NodeId, { streamId: id, rangeId, to, span, bytes }: SnapshotOffer): void {
     const earlier = this.#of(to)
     if (earlier?.node === node && earlier.id === id) {
-      // The sender repeats its offer while either side waits for its turn.
+      // The sender repeats its offer while the stream or its next chunk has to wait.
       earlier.heardAt = this.#shared.clock.now()
       earlier.span = span
       return

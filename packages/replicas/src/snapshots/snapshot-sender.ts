@@ -43,8 +43,8 @@ const RETRY_MS = 20
  * Streams snapshots to peers that cannot catch up from the log, one stream per peer.
  *
  * The sender repeats its offer until the first credit arrives, and only then opens the snapshot.
- * While a chunk waits for the rate limit, the offer doubles as a keep-alive. However the stream
- * ends, Raft goes back to probing the peer.
+ * While a chunk waits for the rate limit or the link, the offer doubles as a keep-alive. However
+ * the stream ends, Raft goes back to probing the peer.
  */
 export class SnapshotSender {
   readonly #shared: StoreContext
@@ -109,11 +109,17 @@ export class SnapshotSender {
       if (stream.opening === undefined) {
         // A stream that waits for its turn holds no resources, so it never times out.
         if (idleMs >= OFFER_MS && !this.#offer(stream)) this.#end(stream)
-      } else if (stream.release !== undefined) {
+      } else if (this.#isHeldUp(stream)) {
         if (idleMs >= OFFER_MS) this.#offer(stream)
-      } else if (this.#shared.links.isBackedUp?.(stream.node)) stream.heardAt = now
-      else if (idleMs >= IDLE_TIMEOUT_MS) this.#cancel(stream)
+      } else if (idleMs >= IDLE_TIMEOUT_MS) this.#cancel(stream)
     }
+  }
+
+  /** True if the replica has a chunk for the node that waits for the rate limit or the link. */
+  hasWaitingChunk(replica: Replica, node: NodeId): boolean {
+    return [...this.#streams.values()].some(
+      (one) => one.replica === replica && one.node === node && this.#isHeldUp(one),
+    )
   }
 
   /** Receivers of this replica's snapshots still need the entries after the returned index. */
@@ -136,6 +142,10 @@ export class SnapshotSender {
 
   close(): void {
     for (const stream of [...this.#streams.values()]) this.#end(stream)
+  }
+
+  #isHeldUp({ release, node, id }: Stream): boolean {
+    return release !== undefined || this.#shared.links.isWaiting?.(node, 'chunks', id) === true
   }
 
   #checkProgress(peer: ReplicaId, { replica, index, lag: lagBefore, until }: Follower): void {

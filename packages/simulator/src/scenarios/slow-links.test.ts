@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import type { Key } from '@cordillera/base'
 import type { CordilleraNode } from '@cordillera/node'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import type { SimulatedClusterOptions } from '../environment/simulated-cluster.js'
 import { WatchWorld } from '../testing/watch-world.js'
 import { PREFIX } from '../workloads/requests.js'
@@ -89,6 +89,26 @@ describe('a bulk load', () => {
     check()
   })
 
+  it.each(['a follower', 'the client'])('is sent once if %s reaches the leader through a relay', async (who) => {
+    const { world, network, machines, put, settle, expectCalm, timeOf } = await start()
+    const client = await world.connect()
+    const leader = world.leaderOf(LOW)
+    const cutOff = who === 'the client' ? 'client-1:1' : machines.find((machine) => machine !== leader)!.address
+    network.block(cutOff, leader.address)
+    network.block(leader.address, cutOff)
+    for (const { address } of machines) network.narrowHost(address, ONE_MBIT)
+    await world.pass(10_000)
+    await settle(put(client, LOW, 1))
+    const metrics = leader.node!.metrics()
+    expect(who === 'the client' ? metrics.clients_relayed : metrics.peer_links_relayed).toBe(1)
+    const check = expectCalm()
+    const { retries } = client.router.stats
+    const tookMs = await timeOf(Promise.all(Array.from({ length: 10 }, (_, i) => put(client, `${LOW}${i}`, 100_000))))
+    expect(tookMs).toBeLessThan((3.5 * 1_000_000) / ONE_MBIT)
+    expect(client.router.stats.retries).toBe(retries)
+    check()
+  })
+
   it('does not hide a dead peer', async () => {
     const { world, clock, network, machines, events, put } = await start()
     const leader = world.leaderOf(LOW)
@@ -142,7 +162,44 @@ it('a new replica behind a slow link is reported as being copied', async () => {
   await expect(settle(added)).rejects.toMatchObject({ details: { isCopying: true } })
 })
 
+it('a busy link does not excuse a snapshot whose sender is stuck', async () => {
+  const { world, network, machines, events, settle } = await start({}, 1)
+  const [leader, added] = [world.leaderOf(LOW), machines[3]!]
+  added.start()
+  await world.until(() => world.cluster.isWhole())
+  const rangeId = world.rangeOf(LOW)
+  const { nodeId } = added.node!.identity
+  const { state, links } = world.replicaOf(leader, LOW)!.shared
+  vi.spyOn(state, 'openSnapshot').mockReturnValueOnce(new Promise(() => {}))
+  network.narrowHost(added.address, ONE_MBIT)
+  // This fills the link for a minute.
+  links.sendSnapshot(nodeId, { kind: 'snapshot-chunk', streamId: 1_000, chunk: Buffer.alloc(60_000 * ONE_MBIT) })
+  const error = await settle(world.node.operations.replicaChanges.add(rangeId, nodeId, 3_000).catch((error) => error))
+  expect([error.code, error.details?.isCopying]).toEqual(['UNAVAILABLE', undefined])
+  await world.pass(20_000)
+  expect(events.filter((text) => /snapshot-sent.*"failed"/.test(text))).toHaveLength(1)
+})
+
+it('a leader ends a transaction whose keys take many seconds to resolve', async () => {
+  const { world, clock, network, machines, settle } = await start()
+  for (const { address } of machines) network.narrowHost(address, ONE_MBIT)
+  const keys = [LOW, ...Array.from({ length: 120 }, (_, i) => `${HIGH}${i}`.padEnd(4_000))]
+  const mutations = keys.map((key) => ({ kind: 'delete', key: PREFIX + key }) as const)
+  await settle(world.node.router.transactions.write(mutations, clock.now() + 30_000))
+  const leader = world.replicaOf(world.leaderOf(LOW), LOW)!
+  await world.until(() => leader.state.metadata.transactions.isEmpty, PATIENCE_MS)
+})
+
 describe('a client on a slow link', () => {
+  it('gets a large existing value once when its watch begins', async () => {
+    const { world, network, put, settle } = await start()
+    const client = await world.connect()
+    await settle(put(world.node, LOW, 1_000_000))
+    network.narrowHost('client-1:1', ONE_MBIT)
+    const watcher = await world.watch({ initial: true }, client)
+    await world.until(() => watcher.events.length > 0, (1.2 * 1_000_000) / ONE_MBIT)
+  })
+
   it('commits a batch whose intents take longer than any timeout, at the first try', async () => {
     const { world, clock, network, put, settle, expectCalm, timeOf } = await start()
     const client = await world.connect()

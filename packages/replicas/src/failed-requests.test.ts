@@ -1,0 +1,18 @@
+import { expect, it, vi } from 'vitest'
+import { keyIn, Stores, writeOf } from './testing/stores.js'
+
+it.each(['before', 'after'])('a replica that throws %s it has queued a request answers it once', async (when) => {
+  const stores = await Stores.open(3, 1)
+  const leader = await stores.untilLedBy(1)
+  const range = stores.descriptors[1]!
+  const replica = leader.replica(range.rangeId)!
+  const execute = replica.execute.bind(replica)
+  replica.execute = (request, reply) => {
+    if (when === 'after') execute(request, reply)
+    throw new Error('a bug')
+  }
+  const reply = vi.fn()
+  leader.execute(writeOf(range, keyIn(range, 'k'), 'v'), reply)
+  await stores.pass(1_000)
+  expect(reply).toHaveBeenCalledOnce()
+})
