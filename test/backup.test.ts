@@ -1,6 +1,6 @@
 import { execFile, fork, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { readdirSync, writeFileSync } from 'node:fs'
+import { existsSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
@@ -164,4 +164,18 @@ test('a sharer finishes its backup when the owner is killed', async () => {
   ).toContain('200 entries')
   const then = closedAfterTest(open(data, { keyspace: 'then' }))
   expect(new Set(await then.values().all())).toEqual(new Set(['old'.repeat(100)]))
+})
+
+test('SIGTERM ends a backup whose database does not answer', async () => {
+  const [data, backups] = [scratchDirectory(), scratchDirectory()]
+  const owner = fork(fileURLToPath(new URL('support/sharing-process.mjs', import.meta.url)), [data])
+  afterTest(() => void owner.kill('SIGKILL'))
+  owner.send('open')
+  await once(owner, 'message')
+  owner.kill('SIGSTOP')
+  const child = spawn(process.execPath, [bin, 'backup', 'create', backups, '--data', data], { stdio: 'ignore' })
+  afterTest(() => void child.kill('SIGKILL'))
+  await eventually('the command to ask for a socket', () => existsSync(join(data, 'run', 'knock')))
+  child.kill('SIGTERM')
+  expect(await once(child, 'exit')).toEqual([130, null])
 })

@@ -20,7 +20,7 @@ export interface JobOptions {
 /** A job gives up when one step has not succeeded for this long. */
 const STALL_MS = 300_000
 /** After a failure, the caller waits at most this long for calls that hang. They end unobserved. */
-const WIND_DOWN_MS = 5_000
+const WIND_DOWN_MS = 2_000
 const RETRY_MS = 200
 const PAGE_BYTES = 256 << 10
 const PAGE_ENTRIES = 4_096

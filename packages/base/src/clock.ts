@@ -55,3 +55,18 @@ function repeat(clock: Clock, delayMs: () => number, action: (lateMs: number) =>
 export function sleep(clock: Clock, ms: number): Promise<void> {
   return new Promise((resolve) => clock.after(ms, resolve))
 }
+
+/** Even a wait of 0 needs some round trips for its answer. */
+const ANSWER_MS = 1_000
+
+/**
+ * Enforces a user's `waitMs` in an outage, where `work` itself may hang. Rejects with the error of
+ * `onLate` one second after the wait, but not within the first two seconds. The work goes on.
+ */
+export function withinWait<T>(clock: Clock, waitMs: number, work: Promise<T>, onLate: () => Error): Promise<T> {
+  if (waitMs === Number.POSITIVE_INFINITY) return work
+  return new Promise((resolve, reject) => {
+    const timer = clock.after(Math.max(waitMs, ANSWER_MS) + ANSWER_MS, () => reject(onLate()))
+    work.finally(() => timer.cancel()).then(resolve, reject)
+  })
+}

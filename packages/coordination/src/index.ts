@@ -9,6 +9,7 @@ export {
   type LockEntry,
   lockHeld,
   lockLost,
+  lockUnanswered,
   queuePrefix,
   readEntries,
   readEntry,

@@ -197,3 +197,7 @@ export function tooManyWaiters(): CordilleraError {
     detail: `${WAITERS_MAX} clients already wait for this lock; try again later`,
   })
 }
+
+export function lockUnanswered(): CordilleraError {
+  return new CordilleraError('UNAVAILABLE', { detail: 'the database did not say in time who holds the lock' })
+}

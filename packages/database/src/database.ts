@@ -1,4 +1,4 @@
-import type { Key } from '@cordillera/base'
+import type { Clock, Key } from '@cordillera/base'
 import {
   type KeySpan,
   type Keyspace,
@@ -84,6 +84,8 @@ export interface DatabaseDeps {
   readonly keyspace: string
   readonly location?: string
   readonly openStore: OpenStore
+  /** Times the waits that begin before there is a store. */
+  readonly clock: Clock
   /** Without it, `backup()` fails with `LEVEL_NOT_SUPPORTED`. */
   readonly backUp?: BackUp
   /** The options besides Level's that the creator of the database has taken. */
@@ -112,8 +114,12 @@ export function createDatabase<K, V>(deps: DatabaseDeps, options?: DatabaseOptio
 }
 
 /** Runs a backup or a restore on the store of `db`. */
-export function runJob<K, V, Result>(db: Cordillera<K, V>, job: StoreJob<Result>): Promise<Result> {
-  return Cordillera.runJob(db, job)
+export function runJob<K, V, Result>(
+  db: Cordillera<K, V>,
+  job: StoreJob<Result>,
+  signal?: AbortSignal,
+): Promise<Result> {
+  return Cordillera.runJob(db, job, signal)
 }
 
 /** The options of `getEntry`, which are those of `get`. */
@@ -316,6 +322,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
   #sessionHost(): SessionHost {
     return {
       db: this,
+      clock: this.#deps.clock,
       keyspace: this.keyspace,
       opened: () => this.#opened(),
       levelOf: (sublevel) => this.#levelOf(sublevel),
@@ -420,14 +427,20 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
    * The first backup of a part rejects with `NOT_FOUND` if the part has no entries.
    */
   backup(location: string, options?: BackupOptions | null): Promise<BackupInfo> {
-    return Cordillera.runJob(this, (store, closing) =>
-      this.#deps.backUp!(store, location, options, { keyspace: this.keyspace, closing }),
+    return Cordillera.runJob(
+      this,
+      (store, closing) => this.#deps.backUp!(store, location, options, { keyspace: this.keyspace, closing }),
+      options?.signal,
     )
   }
 
   /** @internal */
-  static async runJob<K, V, Result>(db: Cordillera<K, V>, job: StoreJob<Result>): Promise<Result> {
-    if (db.#deps.backUp !== undefined) return runStoreJob(db, () => db.#opened(), job)
+  static async runJob<K, V, Result>(
+    db: Cordillera<K, V>,
+    job: StoreJob<Result>,
+    signal?: AbortSignal,
+  ): Promise<Result> {
+    if (db.#deps.backUp !== undefined) return runStoreJob(db, () => db.#opened(), job, signal)
     throw new LevelError('LEVEL_NOT_SUPPORTED', 'Backups are not supported in a transaction or a simulation')
   }
 
@@ -659,7 +672,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
       store: this.#opened(),
       createView: (store, scope) =>
         Cordillera.create<KDefault, VDefault>(
-          { keyspace: this.keyspace, openStore: async () => store, scope },
+          { keyspace: this.keyspace, openStore: async () => store, clock: store.clock, scope },
           { keyEncoding: this.keyEncoding(), valueEncoding: this.valueEncoding() },
         ),
       afterEarlierReads: (writes, write) => this.#calls.afterEarlierReads(writes, write),

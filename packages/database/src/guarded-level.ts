@@ -274,7 +274,16 @@ function rangeOf(level: Level, options: Options | undefined): [Level, Options | 
 function guardIterator(level: Level, method: string, options: Options | undefined, open: Level['iterator']): Iterator {
   checkOnlyOptions(method, OPTIONS.iterator, options)
   const iterator = open.call(...rangeOf(level, options))
-  const { seek, nextv, all } = iterator
+  const { seek, nextv, all, close } = iterator
+  const signal = options?.signal
+  if (signal) {
+    // `all` and `for await` close the iterator before they throw, and closing waits for the store.
+    iterator.close = () => {
+      const closing = close.call(iterator)
+      closing.catch(() => {})
+      return untilAborted(signal, () => closing).catch((error) => (signal.aborted ? undefined : Promise.reject(error)))
+    }
+  }
   iterator.seek = (target, options) => {
     checkOnlyOptions('seek()', OPTIONS.seek, options)
     seek.call(iterator, target, options)

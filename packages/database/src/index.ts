@@ -46,6 +46,7 @@ export type { BackupInfo, BackupOptions, CopyOptions, PartOptions, RestoreResult
 export { Sublevel } from './sublevel.js'
 export type { TracedOperation } from './tracing.js'
 export type { TransactionOptions } from './transaction-scope.js'
+export { untilAborted } from './waiting.js'
 export { type Change, type Changes, DatabaseWatch } from './watch.js'
 export type { MirrorOptions, WatchOptions } from './watch-options.js'
 export type {

@@ -1,5 +1,12 @@
-import { CordilleraError, type Key, NO_BYTES } from '@cordillera/base'
-import { type Coordinator, LeaseSession, type LockLease, queuePrefix, SESSION_TTL_MS } from '@cordillera/coordination'
+import { type Clock, CordilleraError, type Key, NO_BYTES, withinWait } from '@cordillera/base'
+import {
+  type Coordinator,
+  LeaseSession,
+  type LockLease,
+  lockUnanswered,
+  queuePrefix,
+  SESSION_TTL_MS,
+} from '@cordillera/coordination'
 import { checkOnlyOptions } from './call-options.js'
 import type { DatabaseStore } from './database-store.js'
 import { boundOf, type Encoding, type Encodings, formatValue, ownBytesOf } from './formats.js'
@@ -38,6 +45,8 @@ export interface SessionPutOptions<K, V> extends InLevel<K, V> {
 export interface LockOptions<V> extends ObserveOptions<V> {
   /**
    * Fail with `LOCK_HELD` after this many milliseconds. 0 only tries. By default there is no limit.
+   * If the database does not answer, or is still opening, the call fails with `UNAVAILABLE` one
+   * second later, but not within its first two seconds.
    */
   readonly wait?: number | undefined
   /** The value that `observe` reports. Above 4,000 bytes, the call fails with `VALUE_TOO_LARGE`. */
@@ -55,6 +64,7 @@ export interface Leader<V> {
 /** The parts of a database that its sessions and observers use. */
 export interface SessionHost {
   readonly db: Lifecycle
+  readonly clock: Clock
   readonly keyspace: string
   opened(): DatabaseStore
   /** Throws unless the sublevel belongs to the database. Without one, returns the database. */
@@ -124,16 +134,21 @@ export class Session<KDefault = string, VDefault = string> {
     const host = this.#host
     const within = { ...options, sublevel: options?.sublevel ?? this.#sublevel }
     const prefix = prefixOf(host, name, within)
-    const request = { value: value === undefined ? NO_BYTES : encodeValue(host, value, within), waitMs, signal }
+    const bytes = value === undefined ? NO_BYTES : encodeValue(host, value, within)
+    const endMs = host.clock.now() + waitMs
+    const givenUp = new AbortController()
     let acquiring: Promise<LockLease> | undefined
     const acquire = async (store: DatabaseStore): Promise<[LockLease, object]> => {
+      const request = { value: bytes, waitMs: Math.max(0, endMs - host.clock.now()), signal: givenUp.signal }
       acquiring = this.#leasesIn(store).lock(prefix, request)
       return [await store.keepAlive(acquiring), store.source]
     }
     try {
-      return new Lock(...(await untilAborted(signal, () => whenOpen(host, acquire))))
+      const acquired = untilAborted(signal, () => whenOpen(host, acquire))
+      return new Lock(...(await withinWait(host.clock, waitMs, acquired, lockUnanswered)))
     } catch (error) {
-      // The abort may have come just after the lock.
+      givenUp.abort()
+      // The lock may have come at the same moment.
       acquiring?.then((lease) => lease.release()).catch(() => {})
       throw error
     }

@@ -1,5 +1,6 @@
 import type { DatabaseStore } from './database-store.js'
-import type { Lifecycle } from './waiting.js'
+import { badRequest } from './level-error.js'
+import { type Lifecycle, untilAborted } from './waiting.js'
 
 /** Selects keys by the rules of a grant: in both the plain and the spread keyspace of the name. */
 export interface PartOptions {
@@ -72,13 +73,18 @@ export type BackUp = (
 /** Long work on a database's store. `closing` is aborted when the database begins to close. */
 export type StoreJob<Result> = (store: DatabaseStore, closing: AbortSignal) => Promise<Result>
 
-/** Waits for the database to open. Its `close()` then aborts the job, and waits for it to end. */
+/**
+ * Waits for the database to open, unless `signal` aborts first. Its `close()` then aborts the job,
+ * and waits for it to end.
+ */
 export async function runStoreJob<Result>(
   db: Lifecycle,
   opened: () => DatabaseStore,
   job: StoreJob<Result>,
+  signal: AbortSignal | undefined,
 ): Promise<Result> {
-  if (db.status === 'opening') return db.deferAsync(() => runStoreJob(db, opened, job))
+  if (signal && typeof signal.addEventListener !== 'function') throw badRequest('signal must be an AbortSignal')
+  if (db.status === 'opening') await untilAborted(signal, () => db.deferAsync(async () => {}))
   const closing = new AbortController()
   const result = job(opened(), closing.signal)
   const close = async (): Promise<void> => {

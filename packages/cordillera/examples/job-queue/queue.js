@@ -32,7 +32,7 @@ export async function drain(db, handle) {
         try {
           await session.withLock(key, (lock) => runJob(key, lock), { wait: 0 })
         } catch (error) {
-          if (error.code !== 'LOCK_HELD' && error.code !== 'LOCK_LOST') throw error
+          if (!['LOCK_HELD', 'LOCK_LOST', 'UNAVAILABLE'].includes(error.code)) throw error
         }
       }
       await setTimeout(250) // other workers may hold all remaining jobs

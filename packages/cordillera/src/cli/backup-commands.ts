@@ -58,6 +58,8 @@ interface Context extends BackupContext {
 }
 
 const ACTIONS = { create, list, verify, restore, follow }
+/** Longer than `follow` waits for its last changes, and shorter than Docker waits for an exit. */
+const STOP_MS = 8_000
 
 /** The first signal ends the command in order, and a second one at once. */
 export async function runBackupCommand(action: keyof typeof ACTIONS, context: BackupContext): Promise<void> {
@@ -65,19 +67,27 @@ export async function runBackupCommand(action: keyof typeof ACTIONS, context: Ba
   const isJson = flags.json === true || settings.output === 'json'
   const print = (json: object, text: string): void => io.out(isJson ? `${JSON.stringify(json)}\n` : text)
   const stop = new AbortController()
-  const onSignal = (): void => {
+  const reportInterrupt = (): number => {
+    io.err(`cordillera: backup ${action} was interrupted, and is not complete\n`)
+    return 130
+  }
+  const onEnd = (): void => {
     stop.abort()
     process.off('SIGINT', onSignal).off('SIGTERM', onSignal)
+  }
+  const onSignal = (): void => {
+    onEnd()
+    // In an outage, connecting and closing wait for the database. An exit is safe at any moment.
+    setTimeout(() => process.exit(process.exitCode ?? reportInterrupt()), STOP_MS).unref()
   }
   process.on('SIGINT', onSignal).on('SIGTERM', onSignal)
   try {
     await keepingAlive(ACTIONS[action]({ ...context, isJson, print, signal: stop.signal }))
   } catch (error) {
     if ((error as { code?: string }).code !== 'LEVEL_ABORTED') throw asCommandError(error)
-    io.err(`cordillera: backup ${action} was interrupted, and is not complete\n`)
-    throw new ExitStatus(130)
+    throw new ExitStatus(reportInterrupt())
   } finally {
-    onSignal()
+    onEnd()
   }
 }
 

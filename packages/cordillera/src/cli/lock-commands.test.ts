@@ -1,7 +1,8 @@
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, beforeAll, expect, it, vi } from 'vitest'
+import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { type Cordillera, open } from '../index.js'
 import { freeAddress } from '../testing/free-address.js'
 import type { CommandIo } from './command-context.js'
@@ -151,4 +152,14 @@ it('lock break stops the command at its next renewal', async () => {
   expect(await cli('lock break stuck')).toMatchObject({ status: 0, out: expect.stringContaining('It passes on at') })
   expect(await http('GET', '/v1/locks?name=stuck')).toMatchObject({ holder: null, queue: [{ broken: true }] })
   expect(await running).toMatchObject({ status: 75, err: expect.stringContaining('LOCK_LOST') })
+})
+
+it('lock run keeps to --wait-ms when the node does not answer', async () => {
+  const address = await freeAddress()
+  const silent = createServer((socket) => socket.resume()).listen(Number(address.split(':')[1]), '127.0.0.1')
+  onTestFinished(() => void silent.close())
+  expect(await cli(`lock run job --wait-ms 1 --endpoint ${address}`, 'true')).toMatchObject({
+    status: 1,
+    err: expect.stringContaining('did not say in time'),
+  })
 })

@@ -1,10 +1,10 @@
 import { randomBytes } from 'node:crypto'
 import { hostname } from 'node:os'
 import type { GrantedLock } from '@cordillera/api'
-import { CordilleraError, every, hasCode, roughDuration } from '@cordillera/base'
-import { isTransient, renewalMs, safeMs } from '@cordillera/coordination'
+import { CordilleraError, every, hasCode, roughDuration, withinWait } from '@cordillera/base'
+import { isTransient, lockUnanswered, renewalMs, safeMs } from '@cordillera/coordination'
 import { TIMESTAMPS_PER_MS } from '@cordillera/ranges'
-import { delay, invalidConfig, SystemClock } from '@cordillera/runtime'
+import { delay, invalidConfig, RunningClock, SystemClock } from '@cordillera/runtime'
 import { queryOf } from './api-client.js'
 import { type CommandContext, ExitStatus } from './command-context.js'
 import { Failover } from './failover.js'
@@ -134,7 +134,17 @@ class HttpLock {
     return this.clock.upMs() - this.#sentAtMs
   }
 
-  async acquire(waitMs: number, signal: AbortSignal): Promise<GrantedLock> {
+  acquire(waitMs: number, signal: AbortSignal): Promise<GrantedLock> {
+    const late = new AbortController()
+    return withinWait(new RunningClock(), waitMs, this.#acquire(waitMs, AbortSignal.any([signal, late.signal])), () => {
+      late.abort()
+      // A release would get no answer either.
+      this.abandon()
+      return lockUnanswered()
+    })
+  }
+
+  async #acquire(waitMs: number, signal: AbortSignal): Promise<GrantedLock> {
     const endMs = this.clock.now() + waitMs
     // The first request does not wait, so an interrupted waiter knows the token of its place.
     for (let nextWaitMs = 0; ; nextWaitMs = Math.min(endMs - this.clock.now(), renewalMs(this.ttlMs), 60_000)) {
@@ -182,7 +192,9 @@ class HttpLock {
     this.#failover.close()
     if (this.#token === undefined) return
     const target = `/v1/locks${queryOf({ ...this.#query, token: String(this.#token) })}`
-    await this.#failover.client.request(target, { method: 'DELETE', silenceMs: 2 * SILENCE_MS }).catch(() => {})
+    await this.#failover.client
+      .request(target, { method: 'DELETE', signal: AbortSignal.timeout(2 * SILENCE_MS) })
+      .catch(() => {})
   }
 
   async #post({ waitMs = 0, token }: { waitMs?: number; token?: number }, signal: AbortSignal): Promise<GrantedLock> {
@@ -191,7 +203,8 @@ class HttpLock {
     const query = queryOf({
       ...this.#query,
       ttlMs: String(this.ttlMs),
-      waitMs: String(waitMs),
+      // Without `waitMs`, the node waits longer for an election.
+      waitMs: waitMs > 0 ? String(waitMs) : undefined,
       token: token?.toString(),
     })
     const silenceMs = token === undefined ? waitMs + 10_000 : Math.max(SILENCE_MS, this.ttlMs / 10)

@@ -63,7 +63,8 @@ export function connect<KDefault = string, VDefault = string>(
     const { backend, release } = await clients.use(name, () => startClient(known, paths))
     return new BackendStore(backend, release)
   }
-  return createDatabase({ keyspace, openStore, backUp, optionNames: CONNECT_OPTIONS, isRemote: true }, rest)
+  const clock = new RunningClock()
+  return createDatabase({ keyspace, openStore, clock, backUp, optionNames: CONNECT_OPTIONS, isRemote: true }, rest)
 }
 
 /** Only databases with the same credentials may share connections. */

@@ -9,7 +9,7 @@ import {
   type OpenStore,
 } from '@cordillera/database'
 import { DEFAULT_KEYSPACE } from '@cordillera/ranges'
-import { MemoryDirectory } from '@cordillera/runtime'
+import { MemoryDirectory, RunningClock } from '@cordillera/runtime'
 import type { Backend } from './backend.js'
 import type { BackendHandle } from './backend-pool.js'
 import { BackendStore } from './backend-store.js'
@@ -113,7 +113,11 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
       throw error
     }
   }
-  return [{ keyspace, location, openStore, backUp, optionNames: OPEN_OPTIONS, isStandalone: !isMember }, database]
+  const clock = new RunningClock()
+  return [
+    { keyspace, location, openStore, clock, backUp, optionNames: OPEN_OPTIONS, isStandalone: !isMember },
+    database,
+  ]
 }
 
 /** Refuses the `others` unless they are false, and all options of a node that runs on a disk. */

@@ -56,7 +56,7 @@ export class SimulatedDatabases {
       observeWrites(store, (call) => this.#onUnknown(address, call))
       return store
     }
-    const db = newDatabase({ openStore, isRemote: true }, options)
+    const db = newDatabase({ openStore, clock, isRemote: true }, options)
     this.#clients.set(db, { address, clock })
     return db
   }
@@ -84,7 +84,7 @@ export class SimulatedDatabases {
       await openKeyspace(store, storeOptions)
       return store
     }
-    return newDatabase({ openStore, location: machine.address }, options)
+    return newDatabase({ openStore, clock: this.#cluster.clock, location: machine.address }, options)
   }
 
   #backend(

@@ -174,7 +174,10 @@ export function fakeDatabase(
   deps?: Partial<DatabaseDeps>,
 ): { db: Cordillera; store: FakeStore } {
   const store = new FakeStore()
-  const db = createDatabase({ keyspace: 'shop', openStore: async () => store, optionNames: [], ...deps }, options)
+  const db = createDatabase(
+    { keyspace: 'shop', openStore: async () => store, clock: store.clock, optionNames: [], ...deps },
+    options,
+  )
   onTestFinished(async () => {
     await db.close()
     expect(store.openSnapshots).toBe(0)

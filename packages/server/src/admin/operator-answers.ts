@@ -1,13 +1,14 @@
 import { OperatorAnswerSchema, type OperatorInfo, type WaitQuery } from '@cordillera/api'
-import { CordilleraError, type ErrorCode, errorKinds } from '@cordillera/base'
+import { CordilleraError, type ErrorCode, errorKinds, withinWait } from '@cordillera/base'
 import type { FastifyReply } from 'fastify'
-import type { Gate } from '../gate.js'
 import { encodeEntry } from '../keys/key-codec.js'
 import { DEFAULT_TIMEOUT_MS } from '../limits.js'
 import { badRequest, PROBLEM_TYPE, problemOf, sendProblem } from '../problem.js'
 import type { ApiAnswer } from '../routing/api-route.js'
 import type { ServedAdmin } from '../served-node.js'
 import type { ServerDeps } from '../server-deps.js'
+
+const UNANSWERED = 'the placement driver did not answer in time'
 
 /** Without `wait`, the status is 202 even if the operator has already finished. */
 export function answerCommand(reply: FastifyReply, { wait }: WaitQuery, operator: OperatorInfo): FastifyReply {
@@ -26,13 +27,14 @@ export function waitMsOf({ wait, timeoutMs }: WaitQuery): number {
 }
 
 /** Resolves when the operator finishes, `waitMs` has passed, or the server closes. */
-export function awaitOperator(gate: Gate, operatorId: number, waitMs: number): Promise<OperatorInfo> {
+export function awaitOperator({ gate, clock }: ServerDeps, operatorId: number, waitMs: number): Promise<OperatorInfo> {
   const node = gate.node()
   if (waitMs === 0) return node.placement.awaitOperator(operatorId, 0)
-  return new Promise((resolve, reject) => {
+  const awaited = new Promise<OperatorInfo>((resolve, reject) => {
     const unsubscribe = gate.onClosing(() => node.placement.awaitOperator(operatorId, 0).then(resolve, reject))
     node.placement.awaitOperator(operatorId, waitMs).finally(unsubscribe).then(resolve, reject)
   })
+  return withinWait(clock, waitMs, awaited, () => new CordilleraError('UNAVAILABLE', { detail: UNANSWERED }))
 }
 
 /** If only the waiting fails, this still returns the operator, because it keeps running. */
@@ -43,11 +45,18 @@ export async function startAndWait(
 ): Promise<OperatorInfo> {
   const waitMs = waitMsOf(query)
   const deadlineMs = deps.clock.now() + waitMs
-  const started = await start(deps.gate.node())
+  const started = await withinWait(
+    deps.clock,
+    query.timeoutMs ?? Number.POSITIVE_INFINITY,
+    start(deps.gate.node()),
+    () => {
+      return new CordilleraError('OUTCOME_UNKNOWN', { detail: `${UNANSWERED}, and may still start the operator` })
+    },
+  )
   const leftMs = Math.floor(deadlineMs - deps.clock.now())
   if (started.state !== 'running' || waitMs === 0 || leftMs <= 0) return started
   try {
-    return await awaitOperator(deps.gate, started.operatorId, leftMs)
+    return await awaitOperator(deps, started.operatorId, leftMs)
   } catch (error) {
     deps.logger.warn('operator-wait-failed', { operatorId: started.operatorId, error: String(error) })
     return started

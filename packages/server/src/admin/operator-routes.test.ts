@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import type { OperatorInfo } from '@cordillera/api'
 import { CordilleraError } from '@cordillera/base'
-import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
+import { afterAll, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import { FakeNode, range } from '../testing/fake-node.js'
 import { type Answer, type Served, serveFake } from '../testing/http-client.js'
 
@@ -375,3 +375,11 @@ describe('other methods', () => {
 async function until(condition: () => boolean): Promise<void> {
   while (!condition()) await new Promise((resolve) => setImmediate(resolve))
 }
+
+it('keeps to timeoutMs when the placement driver does not answer', async () => {
+  vi.spyOn(served.node.placement, 'startOperator').mockReturnValue(new Promise(() => {}))
+  vi.spyOn(served.node.placement, 'awaitOperator').mockReturnValue(new Promise(() => {}))
+  const wait = '?wait=true&timeoutMs=1'
+  const answers = await Promise.all([post(`/nodes/2/drain${wait}`), served.get(`/v1/admin/operators/1${wait}`)])
+  expect(answers.map(({ status }) => status)).toEqual([504, 503])
+})

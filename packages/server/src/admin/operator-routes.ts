@@ -167,7 +167,7 @@ function operators(deps: ServerDeps): ApiRoute[] {
       refusals: ['NOT_FOUND'],
       handle: async (request) => {
         const waitMs = waitMsOf(request.query)
-        return { operator: viewOperator(await awaitOperator(deps.gate, idOf(request), waitMs)) }
+        return { operator: viewOperator(await awaitOperator(deps, idOf(request), waitMs)) }
       },
     }),
     route({

@@ -12,7 +12,7 @@ import {
   LockSchema,
   ReleaseQuery,
 } from '@cordillera/api'
-import { asBuffer, CordilleraError, type Key, keyToText } from '@cordillera/base'
+import { asBuffer, CordilleraError, type Key, keyToText, withinWait } from '@cordillera/base'
 import {
   breakLock,
   type CoordinationStore,
@@ -23,6 +23,7 @@ import {
   type LockEntry,
   lockHeld,
   lockLost,
+  lockUnanswered,
   queuePrefix,
   readEntries,
   readEntry,
@@ -45,6 +46,8 @@ const LISTED_ENTRIES_MAX = 2_000
 
 export function lockRoutes(deps: ServerDeps): ApiRoute[] {
   const common = { path: '/v1/locks', tag: 'locks', audience: 'user' } as const
+  const inTime = <T>({ waitMs }: { waitMs?: number }, work: Promise<T>, onLate: () => Error): Promise<T> =>
+    waitMs === undefined ? work : withinWait(deps.clock, waitMs, work, onLate)
   return [
     route({
       ...common,
@@ -58,7 +61,7 @@ export function lockRoutes(deps: ServerDeps): ApiRoute[] {
       rawBody: 'The value for elections, of up to 4,000 bytes. An empty body keeps the value.',
       answers: { 200: { description: 'You hold the lock.', schema: GrantedLockSchema } },
       refusals: ['LOCK_HELD', 'LOCK_LOST', 'CONFLICT', 'VALUE_TOO_LARGE', 'OUTCOME_UNKNOWN', 'DISK_FULL'],
-      handle: (request, reply) => acquire(request, reply, deps),
+      handle: (request, reply) => inTime(request.query, acquire(request, reply, deps), placeUnknown),
     }),
     route({
       ...common,
@@ -72,10 +75,10 @@ export function lockRoutes(deps: ServerDeps): ApiRoute[] {
         if (not === undefined && query.waitMs !== undefined) throw badRequest('waitMs requires not')
         const prefix = prefixOf(query)
         const isKnown = (holder: LockEntry | undefined): boolean => (holder?.ticket ?? 0) === not
-        const { entries } = await deps.locks.wait(raw, reply.raw, prefix, (queues, signal) =>
+        const queue = deps.locks.wait(raw, reply.raw, prefix, (queues, signal) =>
           queues.awaitOtherHolder(prefix, isKnown, deps.clock.now() + waitMs, signal),
         )
-        return infoOf(query.name, entries)
+        return infoOf(query.name, (await inTime(query, queue, lockUnanswered)).entries)
       },
     }),
     route({
@@ -125,6 +128,11 @@ async function acquire(
   if (turn.kind === 'gone') throw query.token === undefined ? lockHeld(undefined) : lockLost('has ended or was broken')
   await removeEntry(store, own)
   throw tooManyWaiters()
+}
+
+function placeUnknown(): CordilleraError {
+  const detail = 'the cluster did not answer in time, and you may have a place in the queue; ask again'
+  return new CordilleraError('OUTCOME_UNKNOWN', { detail })
 }
 
 const CREATES_MAX = 3

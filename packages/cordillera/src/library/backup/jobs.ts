@@ -82,8 +82,10 @@ export async function restoreInto(
     keepingAlive(restoreBackup(nodeHost(), realPath(resolve(location)), into, { ...request, signal }))
   if (typeof target === 'string')
     return run((use) => withDirectory(realPath(resolve(target)), request.isDryRun, use), request.signal)
-  return runJob(target, (store, closing) =>
-    withEither(request.signal, closing, (signal) => run(store as BackendStore, signal)),
+  return runJob(
+    target,
+    (store, closing) => withEither(request.signal, closing, (signal) => run(store as BackendStore, signal)),
+    request.signal,
   )
 }
 
