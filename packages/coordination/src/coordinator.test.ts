@@ -113,6 +113,22 @@ describe('a session', () => {
     expect([textOf('written'), textOf('deleted')]).toEqual([undefined, undefined])
   })
 
+  it('reports each expiry once, even during the outage, and a key that another client took', async () => {
+    const reasons: string[] = []
+    await cluster.run(a.session.put('key', Buffer.from('own'), (reason) => reasons.push(reason)))
+    await suffer('answers-lost', 3_000)
+    await cluster.pass(TTL_MS)
+    expect(reasons).toEqual([])
+    await suffer('cut-off', 3 * TTL_MS)
+    expect(reasons).toEqual(['expired'])
+    await cluster.pass(1_000)
+    cluster.aheadMs = TTL_MS
+    await cluster.pass(TTL_MS)
+    await cluster.run(b.store.put('key', Buffer.from('other'), {}))
+    await cluster.pass(3 * TTL_MS)
+    expect(reasons).toEqual(['expired', 'expired', 'taken'])
+  })
+
   it('ends its waits and deletes its entries when it closes', async () => {
     await cluster.run(Promise.all([a.session.put('key', Buffer.from('own')), a.lock()]))
     const waiting = a.lock().catch(({ code }) => code)

@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { CordilleraError, type Key, type Random, sleep } from '@cordillera/base'
 import { MODIFIED_BYTES_MAX } from '@cordillera/ranges'
-import { KeyLease } from './key-lease.js'
+import { KeyLease, type OnKeyLost } from './key-lease.js'
 import { LeaseKeeper } from './lease.js'
 import { SESSION_KEYS_MAX } from './limits.js'
 import { holderOf, type LockEntry, lockHeld, tooManyWaiters } from './lock-entry.js'
@@ -81,7 +81,8 @@ export class LeaseSession {
     this.#ttlMs = ttlMs
   }
 
-  async put(key: Key, value: Uint8Array): Promise<void> {
+  /** `onLost` must not throw. */
+  async put(key: Key, value: Uint8Array, onLost?: OnKeyLost): Promise<void> {
     if (this.#closing !== undefined) throw sessionClosed()
     if (value.length > MODIFIED_BYTES_MAX) {
       const detail = `a session keeps values of up to ${MODIFIED_BYTES_MAX} bytes; this one has ${value.length}`
@@ -94,7 +95,7 @@ export class LeaseSession {
       }
       this.#keys.set(key, new KeyLease(this.#coordinator.keeper, this.#ttlMs, key, () => this.#keys.delete(key)))
     }
-    return this.#keys.get(key)!.put(value)
+    return this.#keys.get(key)!.put(value, onLost)
   }
 
   /** Waits through outages until `waitMs` is over. Rejects with CLOSED after an abort. */

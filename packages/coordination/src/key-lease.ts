@@ -4,6 +4,9 @@ import { expiryOf } from '@cordillera/ranges'
 import { Lease, type LeaseKeeper } from './lease.js'
 import { ignoreMismatch } from './store.js'
 
+/** After `expired`, the lease puts the key again. After `taken`, it has let the key go. */
+export type OnKeyLost = (reason: 'expired' | 'taken') => void
+
 /** Keeps one of the application's keys alive, until somebody else writes or deletes it. */
 export class KeyLease extends Lease {
   readonly #key: Key
@@ -14,6 +17,8 @@ export class KeyLease extends Lease {
   /** A write after `#version` may have taken effect without an answer. */
   #isInDoubt = false
   #puts = 0
+  #onLost: OnKeyLost | undefined
+  #hasReportedExpiry = false
 
   /** `onEnd` runs once the lease owns no entry and has no put pending. */
   constructor(keeper: LeaseKeeper, ttlMs: number, key: Key, onEnd: () => void) {
@@ -22,7 +27,7 @@ export class KeyLease extends Lease {
     this.#onEnd = onEnd
   }
 
-  put(value: Uint8Array): Promise<void> {
+  put(value: Uint8Array, onLost: OnKeyLost | undefined): Promise<void> {
     this.#puts++
     return this.inTurn(async () => {
       // Only a put that holds up renewals is urgent. A flood of new keys must not delay them.
@@ -30,6 +35,7 @@ export class KeyLease extends Lease {
       try {
         await this.#write(put)
         this.#value = value
+        this.#onLost = onLost
         this.startRenewing()
       } catch (error) {
         if (hasCode(error, 'OUTCOME_UNKNOWN')) this.#value = value
@@ -41,7 +47,14 @@ export class KeyLease extends Lease {
     })
   }
 
+  override onTick(nowMs: number): void {
+    // In an outage, no answer would say so.
+    if (nowMs - this.sentAtMs >= this.ttlMs) this.#reportExpiry()
+    super.onTick(nowMs)
+  }
+
   release(): Promise<void> {
+    this.#onLost = undefined
     return this.inTurn(async () => {
       try {
         while (this.#version > 0) {
@@ -59,7 +72,11 @@ export class KeyLease extends Lease {
     let write = () => store.touch(this.#key, ttlMs, this.#version)
     while ((await this.#write(write).catch(ignoreMismatch)) === undefined) {
       const state = await this.#look()
-      if (state === 'taken') return this.#letGo()
+      if (state === 'taken') {
+        this.#onLost?.('taken')
+        return this.#letGo()
+      }
+      if (state === 'ended') this.#reportExpiry()
       if (state === 'own') write = () => store.touch(this.#key, ttlMs, this.#version)
       else write = () => store.put(this.#key, this.#value, { ifVersion: 0, ttlMs })
     }
@@ -74,6 +91,8 @@ export class KeyLease extends Lease {
       throw error
     }
     this.#isInDoubt = false
+    // A write that took a whole time to live belongs to the same outage.
+    if (this.store.clock.upMs() - sentAtMs < this.ttlMs) this.#hasReportedExpiry = false
     this.onWritten(sentAtMs)
     return this.#version
   }
@@ -87,6 +106,11 @@ export class KeyLease extends Lease {
     if (!this.#isInDoubt || !isAlike) return 'taken'
     this.#version = found.version
     return 'own'
+  }
+
+  #reportExpiry(): void {
+    if (!this.#hasReportedExpiry) this.#onLost?.('expired')
+    this.#hasReportedExpiry = true
   }
 
   #letGo(): void {

@@ -40,6 +40,12 @@ export interface SessionPutOptions<K, V> extends InLevel<K, V> {
   readonly keyEncoding?: unknown
   /** Defaults to the value encoding of the database or sublevel. */
   readonly valueEncoding?: unknown
+  /**
+   * Gets `'taken'` when a renewal finds that somebody else has written or deleted the key. Gets
+   * `'expired'` when the key was not renewed within its `ttl`; the session then puts it again.
+   * The next successful `put` of the key replaces this function.
+   */
+  readonly onLost?: ((reason: 'expired' | 'taken') => void) | undefined
 }
 
 export interface LockOptions<V> extends ObserveOptions<V> {
@@ -100,20 +106,24 @@ export class Session<KDefault = string, VDefault = string> {
 
   /**
    * Writes an entry that ends with the session. If an outage ends it earlier, the session puts it
-   * again. If anybody else writes or deletes the key, the session lets it go.
+   * again. If anybody else writes or deletes the key, the session lets it go. `onLost` reports both.
    *
    * It fails with `BAD_REQUEST` beyond 10,000 keys, with `VALUE_TOO_LARGE` above 4 KiB, and with
    * `CLOSED` once the session is closed. It runs no hooks and emits no `write` event.
    */
   async put<K = KDefault, V = VDefault>(key: K, value: V, options?: SessionPutOptions<K, V> | null): Promise<void> {
-    checkOnlyOptions('put() of a session', ['sublevel', 'keyEncoding', 'valueEncoding'], options)
+    checkOnlyOptions('put() of a session', ['sublevel', 'keyEncoding', 'valueEncoding', 'onLost'], options)
+    const onLost = options?.onLost
+    if (onLost !== undefined && typeof onLost !== 'function') throw badRequest('onLost must be a function')
+    // An error of the application must not reach the store's timer, where it would stop the store.
+    const report: typeof onLost = onLost && ((reason) => void Promise.resolve(reason).then(onLost))
     const host = this.#host
     const within = { ...options, sublevel: options?.sublevel ?? this.#sublevel }
     const stored = host.storedKeyOf(key, within)
     const bytes = encodeValue(host, value, within)
     return whenOpen(host, (store) => {
       const leases = this.#leasesIn(store)
-      return host.afterEarlierReads(stored, () => leases.put(stored, bytes))
+      return host.afterEarlierReads(stored, () => leases.put(stored, bytes, report))
     })
   }
 

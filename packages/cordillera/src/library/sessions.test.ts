@@ -134,3 +134,12 @@ it('refuses bad arguments', async () => {
   for (const [actual, code] of await Promise.all(codes)) expect(actual).toBe(code)
   await Promise.all([session.close(), foreign.close()])
 })
+
+it('a session tells the application that it has lost a key', async () => {
+  const level = db.sublevel('services')
+  const session = level.session({ ttl: 10_000 })
+  expect(await codeOf(session.put('web', 'v', { onLost: 'log' as never }))).toBe('BAD_REQUEST')
+  const lost = new Promise((onLost) => session.put('web', 'v', { onLost }).then(() => level.clear()))
+  expect(await lost).toBe('taken')
+  await session.close()
+})
