@@ -24,18 +24,13 @@ import {
   type SettingValues,
 } from '@cordillera/runtime'
 import { keepingAlive } from '../library/backend.js'
-import type { BackendStore } from '../library/backend-store.js'
-import {
-  backUp,
-  checkBackedUpKeyspace,
-  infoOf,
-  restoreInto,
-  withLocalStore,
-  writableLocation,
-} from '../library/backup/jobs.js'
+import { BackendStore } from '../library/backend-store.js'
+import { backUp, checkBackedUpKeyspace, infoOf, restoreInto, writableLocation } from '../library/backup/jobs.js'
 import { nodeHost } from '../library/backup/node-host.js'
+import { visitDirectory, visitOwner } from '../library/backup/visits.js'
 import { connect } from '../library/connect.js'
 import { realPath } from '../library/local-nodes.js'
+import { ReadOnlyStore } from '../library/read-only-store.js'
 import type { RestoreOptions } from '../library/restore-options.js'
 import { type CommandFlags, type CommandIo, ExitStatus, parseId } from './command-context.js'
 import { asCommandError } from './import-command.js'
@@ -96,7 +91,7 @@ async function create(context: Context): Promise<void> {
   const keep = flags.keep === undefined ? undefined : parseId('--keep', flags.keep)
   const options = { ...copyOptions(context), keep, onProgress: progressLines(io, 'backing up', isJson) }
   const startedMs = performance.now()
-  const info = await withStore(context, 'existing', (store) =>
+  const info = await withStore(context, visitDirectory, (store) =>
     backUp(store, location, options, { keyspace: DEFAULT_KEYSPACE, closing: signal }),
   )
   context.print(info, `${describeBackup(info)}, in ${roughDuration(performance.now() - startedMs)}.\n`)
@@ -242,7 +237,7 @@ async function follow(context: Context): Promise<void> {
     },
   }
   const location = await writableLocation(context.location)
-  await withStore(context, 'visited', (store) => followChanges(nodeHost(), store, location, options))
+  await withStore(context, visitOwner, (store) => followChanges(nodeHost(), store, location, options))
 }
 
 function printEvent({ print }: Context, event: FollowEvent): void {
@@ -288,10 +283,13 @@ async function withClient<T>({ settings }: Context, use: (db: Cordillera) => Pro
 /** Never creates a database, so that a typo in `--data` cannot produce empty backups. */
 function withStore<T>(
   context: Context,
-  kind: 'existing' | 'visited',
+  visit: typeof visitOwner,
   use: (store: BackendStore) => Promise<T>,
 ): Promise<T> {
   const path = dataPath(context)
-  if (path !== undefined) return withLocalStore(path, kind, use)
-  return withClient(context, (db) => runJob(db, (store) => use(store as BackendStore)))
+  if (path === undefined) return withClient(context, (db) => runJob(db, (store) => use(store as BackendStore)))
+  return visit(path, (backend) => {
+    const Store = backend.checkDirectory === undefined ? BackendStore : ReadOnlyStore
+    return use(new Store(backend, () => backend.stop()))
+  })
 }

@@ -12,7 +12,7 @@ import {
 } from '@cordillera/runtime'
 import type { Backend } from './backend.js'
 import { type BackendHandle, BackendPool } from './backend-pool.js'
-import { Sharer } from './sharer.js'
+import { type IfOwnerless, Sharer } from './sharer.js'
 import { tryConnect } from './sharing/local-socket.js'
 import { REDIAL_MS } from './sharing/sharer-transport.js'
 
@@ -29,8 +29,6 @@ export const IN_MEMORY = ':memory:'
 
 /** How long to wait for an owner that is starting, stopping or blocked. */
 const OWNER_WAIT_MS = 30_000
-/** How long a visitor waits for an application that is starting at the same time. */
-const VISIT_WAIT_MS = 5_000
 
 /** Databases with the same real path share a backend, which spares them the socket. */
 const nodes = new BackendPool()
@@ -44,26 +42,18 @@ export async function useNode(location: string, request: NodeRequest): Promise<B
   return { backend, release: () => backend.stop() }
 }
 
-/** Reaches the directory's owner, and never becomes the owner itself. */
-export async function visitNode(location: string): Promise<BackendHandle> {
-  const path = realPath(resolve(location))
-  await requireDatabase(path, location)
-  for (let waitedMs = 0; waitedMs < VISIT_WAIT_MS; waitedMs += REDIAL_MS) {
-    const backend = await tryShare(path, undefined)
-    if (backend !== undefined) return { backend, release: () => backend.stop() }
-    await delay(REDIAL_MS)
-  }
-  const detail = `no application shares ${location}. Start the application first, or use --connect for a server`
-  throw new CordilleraError('UNAVAILABLE', { detail })
-}
-
-async function requireDatabase(path: string, location: string): Promise<void> {
+export async function requireDatabase(path: string, location: string): Promise<void> {
   if (await holdsDatabase(path)) return
   await refuseForeignContents(path)
   throw missing(location)
 }
 
-async function ownOrShare(path: string, { sharedWith, start }: NodeRequest): Promise<Backend> {
+/** By default, a sharer takes over with `start` when the owner is gone. */
+export async function ownOrShare(
+  path: string,
+  { sharedWith, start }: Omit<NodeRequest, 'createIfMissing'>,
+  ifOwnerless: IfOwnerless = () => start(path),
+): Promise<Backend> {
   for (let waitedMs = 0; waitedMs < OWNER_WAIT_MS; waitedMs += REDIAL_MS) {
     try {
       return await start(path)
@@ -75,18 +65,18 @@ async function ownOrShare(path: string, { sharedWith, start }: NodeRequest): Pro
       // The first attempt may still have seen the file of a dead owner.
       if (!mayWait && waitedMs >= 5 * REDIAL_MS) throw locked(error)
     }
-    const sharer = sharedWith === 'processes' ? await tryShare(path, start) : undefined
+    const sharer = sharedWith === 'processes' ? await tryShare(path, ifOwnerless) : undefined
     if (sharer !== undefined) return sharer
     await delay(REDIAL_MS)
   }
   throw await unreachable(path, 'it does not answer')
 }
 
-async function tryShare(path: string, start: NodeRequest['start'] | undefined): Promise<Sharer | undefined> {
+export async function tryShare(path: string, ifOwnerless: IfOwnerless): Promise<Sharer | undefined> {
   try {
     const socket = await tryConnect(path)
     socket?.destroy()
-    return socket && (await Sharer.connect(path, start && (() => start(path)), OWNER_WAIT_MS))
+    return socket && (await Sharer.connect(path, ifOwnerless, OWNER_WAIT_MS))
   } catch (error) {
     if (hasCode(error, 'UNAVAILABLE')) throw await unreachable(path, 'it does not answer')
     throw error instanceof CordilleraError ? error : await unreachable(path, messageOf(error))

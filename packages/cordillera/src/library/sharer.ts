@@ -1,7 +1,15 @@
 import type { Socket } from 'node:net'
 import { CordilleraError, hasCode, silentLogger, sleep } from '@cordillera/base'
 import { ClusterClient } from '@cordillera/node'
-import { clearInterval, DirectoryPin, RunningClock, release, setInterval, systemRandom } from '@cordillera/runtime'
+import {
+  clearInterval,
+  DirectoryPin,
+  RunningClock,
+  release,
+  setInterval,
+  systemRandom,
+  tryReadOwner,
+} from '@cordillera/runtime'
 import { type Backend, keepingAlive, STANDALONE_PATIENCE, WINDOW_LIMITS } from './backend.js'
 import { OperationWindow } from './operation-window.js'
 import { tryConnect } from './sharing/local-socket.js'
@@ -10,7 +18,10 @@ import { REDIAL_MS, SharerTransport } from './sharing/sharer-transport.js'
 /** An owner that does not share may slip in during a takeover. Sharers wait about 10 s for it. */
 const REFUSALS_MAX = 10_000 / REDIAL_MS
 
+/** Must reject with `DIRECTORY_IN_USE` while the directory has an owner. */
 type StartNode = () => Promise<Backend>
+/** A sharer takes over. A visitor waits for the next owner instead, and then fails with `CLOSED`. */
+export type IfOwnerless = StartNode | { readonly waitMs: number }
 
 /**
  * Uses a directory that another process or thread owns, and takes it over when the owner is gone.
@@ -33,7 +44,7 @@ export class Sharer implements Backend {
     presplit: (keys) => this.#client!.spans.presplit(keys),
   }
   readonly #path: string
-  readonly #startNode: StartNode | undefined
+  readonly #ifOwnerless: IfOwnerless
   readonly #pin: DirectoryPin
   readonly #keepAlive: NodeJS.Timeout
   #client: ClusterClient | undefined
@@ -42,14 +53,11 @@ export class Sharer implements Backend {
   #stopping: Promise<void> | undefined
   #failure: Error | undefined
   #refusals = 0
+  #ownerlessSinceMs: number | undefined
   #onFailure: (error: unknown) => void = () => {}
 
-  /**
-   * `startNode` must reject with `DIRECTORY_IN_USE` while the directory has an owner. Without it,
-   * the sharer never takes over, and waits for the next owner.
-   */
-  static async connect(path: string, startNode: StartNode | undefined, timeoutMs: number): Promise<Sharer> {
-    const sharer = new Sharer(path, startNode)
+  static async connect(path: string, ifOwnerless: IfOwnerless, timeoutMs: number): Promise<Sharer> {
+    const sharer = new Sharer(path, ifOwnerless)
     try {
       await sharer.#connect(timeoutMs)
       return sharer
@@ -59,9 +67,9 @@ export class Sharer implements Backend {
     }
   }
 
-  private constructor(path: string, startNode: StartNode | undefined) {
+  private constructor(path: string, ifOwnerless: IfOwnerless) {
     this.#path = path
-    this.#startNode = startNode
+    this.#ifOwnerless = ifOwnerless
     this.#pin = new DirectoryPin(path)
     this.#keepAlive = setInterval(() => {}, 2 ** 30)
   }
@@ -132,12 +140,22 @@ export class Sharer implements Backend {
   async #tryReachOwner(): Promise<Socket | undefined> {
     const failure = this.#pin.isGone() ? this.#pin.goneError() : this.failure()
     if (failure !== undefined) throw failure
+    if (typeof this.#ifOwnerless !== 'function') return this.#tryVisit(this.#ifOwnerless.waitMs)
     const socket = await tryConnect(this.#path)
     // A takeover must not create a deleted directory again.
     if (socket !== undefined || this.#owned || this.#stopping || this.#pin.isGone()) return socket
-    if (this.#startNode !== undefined) this.#takingOver ??= this.#tryTakeOver(this.#startNode)
+    this.#takingOver ??= this.#tryTakeOver(this.#ifOwnerless)
     await this.#takingOver
     return undefined
+  }
+
+  async #tryVisit(waitMs: number): Promise<Socket | undefined> {
+    // Asking for a socket creates a file, which does not belong in a closed directory.
+    const socket = (await tryReadOwner(this.#path))?.isShared ? await tryConnect(this.#path) : undefined
+    const nowMs = this.clock.now()
+    this.#ownerlessSinceMs = socket === undefined ? (this.#ownerlessSinceMs ?? nowMs) : undefined
+    if (nowMs - (this.#ownerlessSinceMs ?? nowMs) < waitMs) return socket
+    throw new CordilleraError('CLOSED', { detail: `the application has closed ${this.#path}` })
   }
 
   async #tryTakeOver(startNode: StartNode): Promise<void> {

@@ -12,7 +12,7 @@ import {
 } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { Readable } from 'node:stream'
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import type { CommandIo } from '../../cli/command-context.js'
 import { runProgram } from '../../cli/program.js'
 import { progressLines } from '../../cli/progress-lines.js'
@@ -224,3 +224,34 @@ it('restores counters and touched entries, but no locks, and tokens go on rising
   expect(await copy.add('n')).toBe(42)
   expect((await copy.session().lock('job', { wait: 0 })).token).toBeGreaterThan(token)
 })
+
+it('create and a dry run change nothing in a closed directory', async () => {
+  const [db, backups] = [opened(), scratchPath('backups')]
+  await db.put('k', 'v')
+  await db.close()
+  const stamps = () =>
+    ['', ...readdirSync(db.location, { recursive: true })].map((name) => [
+      name,
+      statSync(join(db.location, `${name}`)).mtimeMs,
+    ])
+  const before = stamps()
+  expect(await cli(`create ${backups} --data ${db.location}`)).toMatchObject({ status: 0 })
+  expect(await restore(backups, db.location, { dryRun: true, existing: 'replace' })).toMatchObject({ kept: 1 })
+  expect(stamps()).toEqual(before)
+})
+
+it.each(['starts', 'stops'])(
+  'create finishes if the application %s meanwhile',
+  async (what) => {
+    const [db, backups] = [opened(), scratchPath('backups')]
+    await db.batch(Array.from({ length: 200 }, (_, i) => ({ type: 'put', key: `${i}`, value: 'v'.repeat(300) })))
+    if (what === 'starts') await db.close()
+    const created = cli(`create ${backups} --data ${db.location} --bytes-per-sec-max 40000 --json`)
+    await vi.waitFor(() => expect(readdirSync(backups)).toHaveLength(1), 20_000)
+    await (what === 'starts' ? db.open() : db.close())
+    const { status, out, err } = await created
+    expect([status, out], err).toEqual([0, expect.stringContaining('"entries":200')])
+    expect(readdirSync(backups)).toHaveLength(1)
+  },
+  60_000,
+)

@@ -20,19 +20,21 @@ import {
   type PartOptions,
   type RestoreResult,
   runJob,
+  untilAborted,
 } from '@cordillera/database'
 import { IDENTITY_FILE } from '@cordillera/node'
 import { DEFAULT_KEYSPACE, KEY_BYTES_MAX, LOCKS_KEYSPACE, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { holdsDatabase, invalidConfig, listEntries, RUN } from '@cordillera/runtime'
-import { keepingAlive } from '../backend.js'
+import { type Backend, keepingAlive } from '../backend.js'
 import { BackendStore } from '../backend-store.js'
 import { checkBytesPerSec } from '../entry-copier.js'
-import { checkLocation, type NodeRequest, realPath, refuseInMemory, useNode, visitNode } from '../local-nodes.js'
+import { checkLocation, realPath, refuseInMemory, useNode } from '../local-nodes.js'
 import { fillNewDirectory, pathExists } from '../new-directory.js'
 import { checkKeyspace } from '../open-keyspace.js'
 import type { RestoreOptions } from '../restore-options.js'
 import { startStandaloneNode } from '../standalone-node.js'
 import { makeTemporaryFolder, nodeHost } from './node-host.js'
+import { visitDirectory } from './visits.js'
 
 const COPY_OPTIONS = ['keyspace', 'prefix', 'signal', 'bytesPerSecMax', 'onProgress']
 const RESTORE_OPTIONS = [...COPY_OPTIONS, 'at', 'toKeyspace', 'existing', 'config', 'dryRun', 'ignoreClock']
@@ -80,39 +82,43 @@ export async function restoreInto(
   }
   const run = (into: Target, signal: AbortSignal | undefined) =>
     keepingAlive(restoreBackup(nodeHost(), realPath(resolve(location)), into, { ...request, signal }))
-  if (typeof target === 'string')
-    return run((use) => withDirectory(realPath(resolve(target)), request.isDryRun, use), request.signal)
-  return runJob(
-    target,
-    (store, closing) => withEither(request.signal, closing, (signal) => run(store as BackendStore, signal)),
-    request.signal,
-  )
+  const { signal, isDryRun } = request
+  if (typeof target !== 'string') {
+    return runJob(
+      target,
+      (store, closing) => withEither(signal, closing, (either) => run(store as BackendStore, either)),
+      signal,
+    )
+  }
+  const path = realPath(resolve(target))
+  if (!isDryRun || !(await holdsDatabase(path))) return run((use) => withDirectory(path, isDryRun, use), signal)
+  // A `ReadOnlyStore` would fail the dry run's checks of what it may write.
+  const compare = async (backend: Backend): Promise<RestoreResult> => {
+    const result = await run(new BackendStore(backend, () => backend.stop()), signal)
+    const changed = backend.checkDirectory?.()
+    if (changed !== undefined) throw changed
+    return result
+  }
+  return untilAborted(signal, () => visitDirectory(path, compare))
 }
 
 async function withDirectory<T>(path: string, isDryRun: boolean, use: (store: BackendStore) => Promise<T>): Promise<T> {
-  const fill = (staging: string) => withLocalStore(staging, 'new', use)
-  if (isDryRun && !(await holdsDatabase(path))) {
+  const fill = (staging: string) => withLocalStore(staging, 'nobody', use)
+  if (isDryRun) {
     const folder = await makeTemporaryFolder()
     return fill(folder.path).finally(folder.remove)
   }
-  return (await pathExists(path)) ? withLocalStore(path, 'any', use) : fillNewDirectory(path, 'restoring', fill)
+  return (await pathExists(path)) ? withLocalStore(path, 'processes', use) : fillNewDirectory(path, 'restoring', fill)
 }
 
-/**
- * Unlike `open()`, this creates no keyspace. Only a `new` directory is not shared. A `visited` one
- * is used only through its owner, so that a long job never takes it from the application.
- */
-export async function withLocalStore<T>(
+/** Unlike `open()`, this creates no keyspace. */
+async function withLocalStore<T>(
   path: string,
-  kind: 'new' | 'existing' | 'any' | 'visited',
+  sharedWith: 'nobody' | 'processes',
   use: (store: BackendStore) => Promise<T>,
 ): Promise<T> {
-  const request: NodeRequest = {
-    createIfMissing: kind !== 'existing',
-    sharedWith: kind === 'new' ? 'nobody' : 'processes',
-    start: (real) => startStandaloneNode(real, { isShared: kind !== 'new' }),
-  }
-  const { backend, release } = await (kind === 'visited' ? visitNode(path) : useNode(path, request))
+  const start = (real: string) => startStandaloneNode(real, { isShared: sharedWith === 'processes' })
+  const { backend, release } = await useNode(path, { createIfMissing: true, sharedWith, start })
   const store = new BackendStore(backend, release)
   return use(store).finally(() => store.close())
 }
