@@ -247,7 +247,14 @@ export class CordilleraNode {
 
     // Without HTTP there are no cursors that could outlive this process.
     const returnMs = config.httpAddress === '' ? 0 : CURSORS_RETURN_MS
-    this.#oracle = new Oracle({ clock, logger, onFatal: (error) => this.fail(error), knownNodes: nodes, returnMs })
+    this.#oracle = new Oracle({
+      clock,
+      logger,
+      onFatal: (error) => this.fail(error),
+      knownNodes: nodes,
+      peerWallMs: () => this.health.vitals.clockMonitor.peerWallMs(),
+      returnMs,
+    })
     const ranges = new RangeDirectory({
       rangeCall: nodeRangeCall(nodeId, () => this.#replicas, links),
       silentMs: config.patience?.silentMs,
@@ -604,6 +611,7 @@ export class CordilleraNode {
   #onLinkUp(node: NodeId, incarnation: Incarnation): void {
     // Recoveries must be the first thing that the peer hears.
     this.operations.recoveryMonitor.onLinkUp(node)
+    this.health.vitals.clockMonitor.onLinkUp(node)
     this.health.vitals.linkMonitor.onLinkUp(node, incarnation)
     this.#replicas.dispatcher.onLinkUp(node)
     this.#members.onLinkUp(node)

@@ -38,6 +38,8 @@ export interface OracleDeps {
   readonly onFatal: (error: unknown) => void
   /** A new oracle waits for reports from these nodes before it moves the safe point. */
   readonly knownNodes: () => Iterable<NodeId>
+  /** The time on the other machine whose clock is furthest ahead, if any is known. */
+  readonly peerWallMs?: () => number | undefined
   /** See `SafePointKeeperOptions.returnMs`. Defaults to 0. */
   readonly returnMs?: number
   /** How far ahead the bound is set. Timestamps may jump this far after a crash. */
@@ -58,6 +60,8 @@ const EARLY_MS_MAX = 10
 const WAIT_MS_MAX = 500
 /** A clock beyond this time (the year 2112) is ignored. It would leave too few timestamps. */
 const TIME_MAX = 2 ** 52
+/** Time never comes back, so a longer leap needs the clock of a second machine. */
+const LEAP_MAX = 60_000 * TIMESTAMPS_PER_MS
 /**
  * Clients share a budget of one timestamp per two microseconds, and may spend it this far ahead.
  * So they alone never make a reply wait.
@@ -202,6 +206,11 @@ export class Oracle {
     return oldest && { holder: oldest.holder, ageMs: this.#deps.clock.wallMs() - oldest.at / TIMESTAMPS_PER_MS }
   }
 
+  /** How far timestamps are ahead of this node's clock. Known only while this node leads. */
+  aheadMs(): number | undefined {
+    return this.#state && this.#state.next / TIMESTAMPS_PER_MS - this.#deps.clock.wallMs()
+  }
+
   /** The next timestamp, without issuing it. Undefined unless this node runs the oracle. */
   peek(): Version | undefined {
     if (this.#state !== undefined) this.#advanceToClock(this.#state)
@@ -271,7 +280,7 @@ export class Oracle {
   #advanceToClock(state: LeaderState): void {
     const { clock } = this.#deps
     const nowMs = clock.now()
-    const time = this.#wallTime()
+    const time = this.#wallTime(state)
     const elapsed = (nowMs - state.atMs) * TIMESTAMPS_PER_MS
     state.onTime = Math.max(time, Math.min(state.onTime, state.next) + elapsed)
     const slow = Math.floor(Math.min(state.next + elapsed / 2, state.onTime))
@@ -279,9 +288,14 @@ export class Oracle {
     state.atMs = nowMs
   }
 
-  #wallTime(): Version {
+  #wallTime({ next }: LeaderState): Version {
     const time = Math.floor(this.#deps.clock.wallMs() * TIMESTAMPS_PER_MS)
-    return time < TIME_MAX ? time : 0
+    if (time >= TIME_MAX) return 0
+    const peerMs = time - next > LEAP_MAX ? this.#deps.peerWallMs?.() : undefined
+    if (peerMs === undefined) return time
+    const peerTime = Math.floor(peerMs * TIMESTAMPS_PER_MS)
+    // A clock that is far behind the issued timestamps is wrong itself, and must not hold time back.
+    return time - peerTime > LEAP_MAX && next - peerTime <= LEAP_MAX ? peerTime : time
   }
 
   /** Raises the bound, with room for `wanted` timestamps if a span can hold them. */
@@ -299,7 +313,7 @@ export class Oracle {
     const lostMs = Math.ceil(Math.max((state.atMs - state.sinceMs) / 2, state.writeMs))
     const reserve = Math.min(reach, Math.max(RESERVE_MIN, lostMs * TIMESTAMPS_PER_MS) + wanted)
     // The old bound stays in use during the write, so the new one must not be lower.
-    const bound = Math.max(state.bound, this.#wallTime() + reach, version + reserve)
+    const bound = Math.max(state.bound, this.#wallTime(state) + reach, version + reserve)
     this.#write(state, version, bound, (isApplied) => {
       if (isApplied) onDurable?.()
     })

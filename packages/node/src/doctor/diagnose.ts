@@ -8,7 +8,14 @@ import { checkMajorities } from './majority-check.js'
 import { checkMemory } from './memory-checks.js'
 import { mergeSiblings } from './merge-siblings.js'
 import { checkLookUps, checkNetwork, checkRelayedClients } from './network-checks.js'
-import { checkClocks, checkLinks, checkLoad, checkSilentNodes, checkSnapshots } from './node-checks.js'
+import {
+  checkClocks,
+  checkClusterTime,
+  checkLinks,
+  checkLoad,
+  checkSilentNodes,
+  checkSnapshots,
+} from './node-checks.js'
 import { checkDamageHistory, checkPlacement, checkQuarantines, checkReplication } from './replica-checks.js'
 import { checkCertificates, checkInsecure } from './security-checks.js'
 import { checkStability } from './stability-check.js'
@@ -30,6 +37,7 @@ export const CHECKS: readonly ((facts: Facts) => Iterable<Finding>)[] = [
   checkLoad,
   checkMemory,
   checkClocks,
+  checkClusterTime,
   checkSnapshots,
   checkDiskSpace,
   checkDiskSpeed,

@@ -7,6 +7,8 @@ import { hasBadLink } from './network-checks.js'
 /** Nodes that have just started connect to each other within this time. */
 const UNLINKED_MS = 5_000
 const JUMP_SHOWN_MS = 15 * 60_000
+/** More than crashes of the oracle can skip. */
+const TIME_AHEAD_MS = 120_000
 const SNAPSHOT_HELD_MS = 3_600_000
 
 export function* checkSilentNodes(facts: Facts): Iterable<Finding> {
@@ -119,6 +121,21 @@ export function* checkClocks(facts: Facts): Iterable<Finding> {
       next: `check time synchronization on ${facts.nameOf(nodeId)}: timedatectl status`,
       nodes: [nodeId],
       since: jump && facts.timeAgo(jump.agoMs),
+    })
+  }
+}
+
+/** No setting ends this, and requests are not at risk. So the cluster stays healthy. */
+export function* checkClusterTime(facts: Facts): Iterable<Finding> {
+  for (const { timeAheadMs = 0, vitals } of facts.reports) {
+    const aheadMs = timeAheadMs + Math.min(0, vitals.clockOffsetMs)
+    if (aheadMs < TIME_AHEAD_MS) continue
+    yield finding({
+      code: 'CLOCK_OFF',
+      severity: 'info',
+      title: `The cluster's time is ${roughDuration(aheadMs)} ahead of its clocks`,
+      cause: 'Versions never go back. Until the clocks catch up, entries with a TTL last twice as long.',
+      next: `wait ${roughDuration(2 * aheadMs)}, or restore into a new cluster; see "After a wrong clock" in docs/backup.md`,
     })
   }
 }

@@ -24,7 +24,8 @@ export const nodeReportSchema = v.object({
   quarantined: v.array(v.object({ rangeId: schema.rangeId, replicaId: schema.replicaId, reason: v.string() })),
   vitals: vitalsReportSchema,
   upgrade: v.optional(upgradeProgressSchema),
-  /** Only the leader of the system range knows these two. */
+  /** Only the leader of the system range knows these three. */
+  timeAheadMs: v.optional(v.number()),
   oldestSnapshot: v.nullable(v.object({ holder: v.number(), ageMs: v.number() })),
   placement: v.nullable(
     v.object({

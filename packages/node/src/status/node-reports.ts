@@ -30,7 +30,7 @@ export interface NodeReportsDeps {
   readonly version: string
   readonly members: ClusterMembers
   readonly driver: Pick<PlacementDriver, 'decommissioned' | 'health'>
-  readonly oracle: Pick<Oracle, 'oldestSnapshot'>
+  readonly oracle: Pick<Oracle, 'oldestSnapshot' | 'aheadMs'>
   readonly census: ReplicaCensus
   readonly vitals: NodeVitals
   readonly upgrades: Pick<Upgrades, 'progress'>
@@ -85,6 +85,7 @@ export class NodeReports {
       }),
       vitals: vitals.report(),
       upgrade: purpose === 'health' ? this.#deps.upgrades.progress() : undefined,
+      timeAheadMs: oracle.aheadMs(),
       oldestSnapshot: oracle.oldestSnapshot() ?? null,
       placement: (purpose === 'health' && driver.health()) || null,
     }

@@ -11,9 +11,15 @@ const READING_AGE_MS_MAX = 15_000
 
 const WALL_CLOCK = defineCall({ name: 'wall-clock', request: v.null(), reply: v.pipe(v.number(), v.finite()) })
 
+interface Reading {
+  readonly originMs: number
+  readonly atMs: number
+}
+
 export interface ClockMonitorDeps {
   readonly clock: Clock
   readonly calls: Calls
+  readonly members: { machineOf(node: NodeId): NodeId }
   nodes(): readonly NodeId[]
 }
 
@@ -24,7 +30,9 @@ export interface ClockMonitorDeps {
 export class ClockMonitor {
   lastJump: { readonly byMs: number; readonly atMs: number } | undefined
   readonly #deps: ClockMonitorDeps
-  readonly #readings = new Map<NodeId, { readonly originMs: number; readonly atMs: number }>()
+  readonly #readings = new Map<NodeId, Reading>()
+  /** These include slow answers, and count by `upMs` so that they stay right through a pause. */
+  readonly #roughReadings = new Map<NodeId, Reading>()
   #originMs: number
   #seconds = 0
 
@@ -45,6 +53,26 @@ export class ClockMonitor {
     return Math.abs(low) > Math.abs(high) ? low : high
   }
 
+  /**
+   * The time on the other machine whose clock is furthest ahead, to within some seconds. A node that
+   * is cut off keeps its last readings.
+   */
+  peerWallMs(): number | undefined {
+    const { clock, calls, members } = this.#deps
+    const own = members.machineOf(calls.self)
+    const others = [...this.#roughReadings].flatMap(([node, reading]) =>
+      members.machineOf(node) === own ? [] : reading,
+    )
+    const newestMs = Math.max(...others.map(({ atMs }) => atMs))
+    const origins = others.flatMap(({ atMs, originMs }) => (newestMs - atMs < READING_AGE_MS_MAX ? originMs : []))
+    return origins.length === 0 ? undefined : clock.upMs() + Math.max(...origins)
+  }
+
+  /** Asks at once, because a node that starts with a wrong clock may soon run the oracle. */
+  onLinkUp(node: NodeId): void {
+    void this.#ask(node)
+  }
+
   onSecond(): void {
     const { clock, calls, nodes } = this.#deps
     const atMs = clock.now()
@@ -57,10 +85,12 @@ export class ClockMonitor {
 
   async #ask(node: NodeId): Promise<void> {
     const { clock, calls } = this.#deps
-    const askedMs = clock.now()
+    const [askedMs, askedUpMs] = [clock.now(), clock.upMs()]
     const wallMs = await calls.tryAsk(node, WALL_CLOCK, null)
-    const atMs = clock.now()
-    if (wallMs === undefined || atMs - askedMs > ROUND_TRIP_MS_MAX) return
+    const [atMs, upMs] = [clock.now(), clock.upMs()]
+    if (wallMs === undefined || upMs - askedUpMs > READING_AGE_MS_MAX) return
+    this.#roughReadings.set(node, { originMs: wallMs - (askedUpMs + upMs) / 2, atMs: upMs })
+    if (atMs - askedMs > ROUND_TRIP_MS_MAX) return
     this.#readings.set(node, { originMs: wallMs - (askedMs + atMs) / 2, atMs })
   }
 }

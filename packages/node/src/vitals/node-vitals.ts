@@ -38,7 +38,8 @@ export interface NodeVitalsDeps extends ClockMonitorDeps, LinkMonitorDeps {
   readonly log: Pick<RaftLog, 'stats'>
   readonly fsyncs: LatencyWindow
   readonly damage: Pick<DamageHistory, 'recent'>
-  readonly members: LinkMonitorDeps['members'] & { readonly failedSearch: string | undefined }
+  readonly members: LinkMonitorDeps['members'] &
+    ClockMonitorDeps['members'] & { readonly failedSearch: string | undefined }
   readonly lastFailure: LastFailure | undefined
   readonly memory: (() => MemoryReport) | undefined
   readonly security: (() => SecurityReport) | undefined
@@ -48,9 +49,9 @@ export interface NodeVitalsDeps extends ClockMonitorDeps, LinkMonitorDeps {
 export class NodeVitals {
   /** From the placement driver's last heartbeat reply. These nodes may be switched off. */
   decommissioned: readonly NodeId[] = []
+  readonly clockMonitor: ClockMonitor
   readonly linkMonitor: LinkMonitor
   readonly #deps: NodeVitalsDeps
-  readonly #clocks: ClockMonitor
   readonly #lateness = new LoopLateness()
   readonly #space = new SpaceTrend()
   readonly #startedAtMs: number
@@ -63,7 +64,7 @@ export class NodeVitals {
 
   constructor(deps: NodeVitalsDeps) {
     this.#deps = deps
-    this.#clocks = new ClockMonitor(deps)
+    this.clockMonitor = new ClockMonitor(deps)
     const nodes = () => deps.nodes().filter((node) => !this.decommissioned.includes(node))
     this.linkMonitor = new LinkMonitor({ ...deps, nodes }, () => this.#load())
     this.#startedAtMs = deps.clock.now()
@@ -80,7 +81,7 @@ export class NodeVitals {
   onSecond(): void {
     const { stores } = this.#deps.replicas
     const nowMs = this.#deps.clock.now()
-    this.#clocks.onSecond()
+    this.clockMonitor.onSecond()
     this.linkMonitor.onSecond()
     this.#lateness.onSecond()
     this.#space.add(nowMs, stores.freeBytes)
@@ -106,7 +107,7 @@ export class NodeVitals {
 
   /** How far the wall clock is ahead of the cluster's median. Negative if it is behind. */
   get clockOffsetMs(): number {
-    return this.#clocks.offsetMs
+    return this.clockMonitor.offsetMs
   }
 
   /** Timers were at least this late in half of the last ten seconds. */
@@ -142,7 +143,7 @@ export class NodeVitals {
     const { stores, elections } = replicas
     const nowMs = clock.now()
     const ageOf = (atMs: number | undefined): number | null => (atMs === undefined ? null : nowMs - atMs)
-    const jump = this.#clocks.lastJump
+    const jump = this.clockMonitor.lastJump
     return {
       uptimeMs: nowMs - this.#startedAtMs,
       security: this.security,

@@ -39,7 +39,7 @@ const write = (lock: LockLease, { client, deadlineMs }: LockProcess) =>
   put(client, `${PREFIX}k`, 'v', deadlineMs, { before: lock.until })
 const textOf = async (key: string) => (await world.settle(get(world.node, PREFIX + key, world.deadlineMs))).value
 
-/** The clocks of all nodes jump ahead, and stay there. */
+/** The clocks of all nodes jump ahead, and stay there. Time follows at once for up to a minute. */
 let offsetMs = 0
 function jump(ms: number): void {
   offsetMs += ms
@@ -113,14 +113,14 @@ it.each(['a scan', 'a watch'])('%s does not grant a lock whose own entry has end
   let dead = 0
   vi.spyOn(store, 'put').mockImplementationOnce(async (...args) => {
     dead = await real(...args)
-    if (blocker === undefined) jump(3_600_000)
+    if (blocker === undefined) jump(50_000)
     return dead
   })
   const taking = waitFor(a)
   if (blocker !== undefined) {
     await world.pass(500)
     // The deletion of the ended blocker is the last event that the waiter gets for a while.
-    jump(3_600_000)
+    jump(50_000)
     await world.settle(store.delete(blocker.key, 0))
   }
   const lock = await world.settle(taking)
