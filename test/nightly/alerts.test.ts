@@ -38,6 +38,7 @@ const EXAMPLES: Record<string, { metric: string; firing: string[]; quiet: string
     firing: ['0x10 9x20'],
     quiet: ['9x30'],
   },
+  CordilleraFollowBehind: { metric: 'cordillera_follow_lag_ratio', firing: ['0.6x30'], quiet: ['0.2x30'] },
   CordilleraBackupOld: {
     metric: 'cordillera_last_backup_timestamp_seconds',
     firing: ['1x1700'],

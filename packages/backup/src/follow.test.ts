@@ -280,3 +280,11 @@ it.each(['once', 'for good'])('promises only what it has if a file operation fai
       expect(await rig.restored(at)).toEqual(rig.source.dump(at))
   }
 })
+
+it('a quiet log grows every minute, so that a restart resumes within the watch history', async () => {
+  const rig = new Rig()
+  const following = follow(rig, { intervalMs: 60_000 })
+  await rig.pass(65_000)
+  expect(following.count('log')).toBe(2)
+  await following.stop()
+})

@@ -33,6 +33,10 @@ export type FollowEvent =
 
 /** A log without changes gets an empty file after this many intervals. */
 const QUIET_INTERVALS = 6
+/** A restart resumes at the last file, so that must stay well within the watch history. */
+const QUIET_MS_MAX = 60_000
+/** The cluster hears of the progress at most this often. */
+const RECORD_MS = 5_000
 const TICK_MS_MAX = 1_000
 /** How long a stop waits for the last changes. */
 const STOP_MS = 5_000
@@ -93,7 +97,8 @@ class Follower {
   #stopAt: Version = Number.POSITIVE_INFINITY
   #stopByMs = Number.POSITIVE_INFINITY
   #isSyncing = false
-  readonly #lastMs = { sync: 0, flush: 0, held: 0, record: 0 }
+  #mayRecord = true
+  readonly #lastMs = { sync: 0, flush: 0, held: 0, record: Number.NEGATIVE_INFINITY }
 
   constructor(deps: FollowerDeps, base: Backup | undefined) {
     const { store, part, options } = deps
@@ -161,9 +166,8 @@ class Follower {
     if (!this.#isSyncing && this.#isDue('sync', intervalMs)) this.#sync()
     const waitedMs = nowMs - this.#lastMs.flush
     const isAwaited = this.#waiting !== undefined && this.reached >= this.#waiting.version
-    if (isAwaited || this.#log.isFull || waitedMs >= intervalMs * (this.#log.changes > 0 ? 1 : QUIET_INTERVALS)) {
-      await this.#flush()
-    }
+    const quietMs = Math.max(intervalMs, Math.min(QUIET_INTERVALS * intervalMs, QUIET_MS_MAX))
+    if (isAwaited || this.#log.isFull || waitedMs >= (this.#log.changes > 0 ? intervalMs : quietMs)) await this.#flush()
   }
 
   #add({ version, events, heldBy }: WatchItem): void {
@@ -194,20 +198,28 @@ class Follower {
   }
 
   async #flush(): Promise<void> {
-    const { job, store, part, options } = this.#deps
+    const { job, options } = this.#deps
     const [upTo, { changes }] = [this.reached, this.#log]
     if (upTo > this.#log.upTo) {
       this.#lastMs.flush = job.host.clock.now()
       await this.#log.flush(upTo)
       const hasBase = this.#baseAt > 0
       options.onEvent({ kind: 'log', upTo, changes, hasBase })
-      if (hasBase && part === null && this.#isDue('record', QUIET_INTERVALS * options.intervalMs)) {
-        inBackground(store.config.recordBackup(upTo))
-      }
+      if (hasBase && this.#isDue('record', RECORD_MS)) this.#record()
     }
     if (this.#waiting === undefined || upTo < this.#waiting.version) return
     this.#waiting.resolve()
     this.#waiting = undefined
+  }
+
+  /** The log goes on even if the cluster cannot record it, or this user may not. */
+  #record(): void {
+    const { store, part } = this.#deps
+    // A standalone database has no findings.
+    if (store.isStandalone || !this.#mayRecord) return
+    store.config.recordFollow({ keyspace: part?.keyspace ?? null, upTo: this.#log.upTo }).catch((error) => {
+      this.#mayRecord = !hasCode(error, 'PERMISSION_DENIED')
+    })
   }
 
   async #takeBase(): Promise<void> {
@@ -224,6 +236,7 @@ class Follower {
     try {
       const backup = await createBackup(job.host, store, location, { part, base, bytesPerSecMax, onProgress, signal })
       this.#baseAt = backup.at
+      this.#record()
       options.onEvent({ kind: 'base', backup })
       await this.#prune(backup.at)
     } catch (error) {

@@ -21,6 +21,8 @@ export interface ClusterConfig {
   /** Resolves to the names of the things that it wrote, or would have written. */
   writeConfig(write: { config: string; replaces: boolean; isDryRun: boolean }): Promise<readonly string[]>
   recordBackup(at: Version): Promise<unknown>
+  /** Lets the cluster notice when `follow` stops. Without a keyspace, it also counts as a backup. */
+  recordFollow(mark: { keyspace: string | null; upTo: Version }): Promise<unknown>
 }
 
 /** The machine that holds the backups. */

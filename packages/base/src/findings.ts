@@ -35,6 +35,7 @@ export const FINDING_CODES = [
   'PLACEMENT_OFF',
   'INSECURE',
   'UPGRADE_WAITING',
+  'FOLLOW_BEHIND',
   'BACKUP_OLD',
 ] as const
 

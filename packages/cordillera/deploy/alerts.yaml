@@ -185,6 +185,16 @@ groups:
           summary: "An upgrade began two days ago and is not finalized"
           runbook_url: runbook.md#upgrade_waiting
 
+      # With the default history, this leaves four minutes to act.
+      - alert: CordilleraFollowBehind
+        expr: max by (job) (cordillera_follow_lag_ratio) > 0.5
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "backup follow has stopped or lags, and its log will get a gap"
+          runbook_url: runbook.md#follow_behind
+
       # It stays silent until the cluster has had its first backup.
       - alert: CordilleraBackupOld
         expr: time() - (max by (job) (cordillera_last_backup_timestamp_seconds) > 0) > 26 * 3600

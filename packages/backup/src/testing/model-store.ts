@@ -49,6 +49,7 @@ export class ModelStore implements Store {
         return ['settings']
       },
       recordBackup: async (at) => this.recorded.push(at),
+      recordFollow: async ({ keyspace, upTo }) => keyspace === null && this.recorded.push(upTo),
     }
   }
 

@@ -15,6 +15,8 @@ const ROWS_AT_ONCE = 512
 const KEYSPACE_PREFIX = `${systemKey('keyspace')}\x00`
 const BACKUP_KEY = systemKey('backup')
 const TOPIC = 'backup'
+/** A `follow` counts as retired this long after the history has lost its place. */
+const RETIRED_MS = 24 * 3_600_000
 
 /** Clients may not touch the system range, so these calls are their way to it. */
 const forAdministrators = { allowed: 'all-clients', timeoutMs: TIMEOUT_MS } as const
@@ -46,6 +48,20 @@ const RECORD_BACKUP = defineCall({
   ...forAdministrators,
 })
 
+/** How far a `backup follow` has saved the changes. Its keyspace is null if it follows all. */
+type FollowMark = Infer<typeof followMark>
+const followMark = v.object({ keyspace: v.nullable(v.pipe(v.string(), v.check(isKeyspaceName))), upTo: schema.id })
+
+const RECORD_FOLLOW = defineCall({
+  name: 'record-follow',
+  request: followMark,
+  reply: schema.nothing,
+  ...forAdministrators,
+})
+
+type BackupRow = Infer<typeof backupRow>
+const backupRow = v.object({ at: v.number(), follows: v.array(followMark) })
+
 type Ask = <Request, Reply>(call: Call<Request, Reply>, request: Request) => Promise<Reply>
 
 /** The calls of {@link ConfigRows}, for a node or a client. Each makes one attempt. */
@@ -56,6 +72,7 @@ export function configCalls(clusterId: string, ask: Ask, nodeCount: () => number
     readConfig: (at: Version) => ask(READ_CONFIG, at),
     writeConfig: (write: ConfigWrite) => ask(WRITE_CONFIG, write),
     recordBackup: (at: Version) => ask(RECORD_BACKUP, at),
+    recordFollow: (mark: FollowMark) => ask(RECORD_FOLLOW, mark),
   }
 }
 
@@ -68,15 +85,22 @@ export interface ConfigRowsDeps {
   readonly table: SystemTable
   readonly rows: RowMonitor
   readonly access: AccessTable
+  readonly state: {
+    readonly changes: {
+      readonly limits: { readonly watchHistoryMs: number; readonly watchHistoryBytesMax: number }
+      bytesAfter(version: Version): number
+    }
+  }
   /** A standalone node has no findings or metrics, and should not wake up to poll for them. */
   readonly isStandalone: boolean
 }
 
-/** The system rows that a backup carries, and the row that says when the last one was taken. */
+/** The system rows that a backup carries, and the row that says how far backups have got. */
 export class ConfigRows {
   /** The time of the newest backup of everything, by the oracle's clock, or 0. */
   lastBackupMs = 0
   readonly #deps: ConfigRowsDeps
+  #follows: readonly FollowMark[] = []
 
   constructor(deps: ConfigRowsDeps) {
     this.#deps = deps
@@ -93,12 +117,37 @@ export class ConfigRows {
     })
     calls.handle(RECORD_BACKUP, (at, _, login) => {
       login?.requireRole('admin', 'a backup of everything')
-      return this.#recordBackup(at)
+      return this.#record(at)
+    })
+    calls.handle(RECORD_FOLLOW, (mark, _, login) => {
+      login?.requireRole('admin', 'reporting the progress of backup follow')
+      return this.#record(mark.keyspace === null ? mark.upTo : 0, mark)
     })
     if (deps.isStandalone) return
     rows.watch(TOPIC, async () => {
-      this.lastBackupMs = Math.floor(versionIn((await table.get(BACKUP_KEY))?.value) / TIMESTAMPS_PER_MS)
+      const { at, follows } = backupRowOf((await table.get(BACKUP_KEY))?.value)
+      this.lastBackupMs = Math.floor(at / TIMESTAMPS_PER_MS)
+      this.#follows = follows
     })
+  }
+
+  /**
+   * The share of this store's watch history that each `follow` has yet to save, by age or by size.
+   * From 1 on, the store may drop changes that it needs.
+   */
+  followLags(): { keyspace: string | null; savedAtMs: number; share: number }[] {
+    const { clock, state } = this.#deps
+    const { watchHistoryMs, watchHistoryBytesMax } = state.changes.limits
+    return this.#withoutRetired(this.#follows, clock.wallMs() * TIMESTAMPS_PER_MS).map(({ keyspace, upTo }) => {
+      const savedAtMs = Math.floor(upTo / TIMESTAMPS_PER_MS)
+      const byAge = (clock.wallMs() - savedAtMs) / watchHistoryMs
+      return { keyspace, savedAtMs, share: Math.max(byAge, state.changes.bytesAfter(upTo) / watchHistoryBytesMax) }
+    })
+  }
+
+  #withoutRetired(marks: readonly FollowMark[], now: Version): FollowMark[] {
+    const keptMs = this.#deps.state.changes.limits.watchHistoryMs + RETIRED_MS
+    return marks.filter(({ upTo }) => now - upTo < keptMs * TIMESTAMPS_PER_MS)
   }
 
   async #read(at: Version): Promise<string> {
@@ -151,20 +200,22 @@ export class ConfigRows {
     return written
   }
 
-  async #recordBackup(at: Version): Promise<undefined> {
+  async #record(at: Version, mark?: FollowMark): Promise<undefined> {
     const { table, rows } = this.#deps
     await retryOnConflict(async () => {
-      const row = await table.get(BACKUP_KEY)
+      const { value, version = 0 } = (await table.get(BACKUP_KEY)) ?? {}
+      const known = backupRowOf(value)
+      const follows = this.#withoutRetired(known.follows, version).filter(({ keyspace }) => keyspace !== mark?.keyspace)
+      if (mark !== undefined) follows.push(mark)
       // No backup is newer than the row that records it, so a false report cannot stay.
-      const known = versionIn(row?.value)
-      if (at > known || known > (row?.version ?? 0)) await table.put(BACKUP_KEY, at, row?.version ?? 0)
+      await table.put(BACKUP_KEY, { at: known.at > version ? at : Math.max(known.at, at), follows }, version)
     })
     await rows.announce(TOPIC)
   }
 }
 
-function versionIn(value: unknown): Version {
-  return typeof value === 'number' ? value : 0
+function backupRowOf(value: unknown): BackupRow {
+  return v.is(backupRow, value) ? value : { at: 0, follows: [] }
 }
 
 function isEmpty(stored: unknown): boolean {

@@ -90,6 +90,7 @@ export class BackendStore implements DatabaseStore {
       readConfig: (at) => this.#run(0, () => config().readConfig(at)),
       writeConfig: (write) => this.#run(0, () => config().writeConfig(write)),
       recordBackup: (at) => this.#run(0, () => config().recordBackup(at)),
+      recordFollow: (mark) => this.#run(0, () => config().recordFollow(mark)),
     }
   }
 

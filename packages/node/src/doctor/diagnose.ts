@@ -1,7 +1,7 @@
 import { type Diagnosis, type Finding, type LeaderChange, type NodeId, worstFirst } from '@cordillera/base'
 import { ELECTIONS_WINDOW_MS } from '@cordillera/replicas'
 import { lastBackupOf } from '../status/cluster-view.js'
-import { checkBackup } from './backup-check.js'
+import { checkBackup, checkFollows } from './backup-check.js'
 import { checkDiskSpace, checkDiskSpeed, checkLastExits } from './disk-checks.js'
 import type { Facts } from './facts.js'
 import { checkMajorities } from './majority-check.js'
@@ -45,6 +45,7 @@ export const CHECKS: readonly ((facts: Facts) => Iterable<Finding>)[] = [
   checkCertificates,
   checkInsecure,
   checkUpgrade,
+  checkFollows,
   checkBackup,
 ]
 

@@ -342,6 +342,11 @@ export const NODE_METRICS = [
     'The newest moment that a backup of everything has saved, or 0',
     ({ backups }) => backups.lastBackupMs / 1_000,
   ),
+  gauge(
+    'follow_lag_ratio',
+    'The share of the watch history that backup follow has not saved; a gap may begin at 1',
+    ({ backups }) => Math.max(0, ...backups.followLags().map(({ share }) => share)),
+  ),
 
   gauge('protocol', 'The protocol that this node writes', ({ protocol }) => protocol.current),
   gauge('protocol_newest', 'The newest protocol that this release reads', ({ protocol }) => protocol.release.newest),

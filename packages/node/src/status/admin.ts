@@ -24,6 +24,9 @@ export const nodeReportSchema = v.object({
   quarantined: v.array(v.object({ rangeId: schema.rangeId, replicaId: schema.replicaId, reason: v.string() })),
   vitals: vitalsReportSchema,
   upgrade: v.optional(upgradeProgressSchema),
+  followLags: v.optional(
+    v.array(v.object({ keyspace: v.nullable(v.string()), savedAtMs: v.number(), share: v.number() })),
+  ),
   /** Only the leader of the system range knows these three. */
   timeAheadMs: v.optional(v.number()),
   oldestSnapshot: v.nullable(v.object({ holder: v.number(), ageMs: v.number() })),

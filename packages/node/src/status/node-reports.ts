@@ -34,7 +34,7 @@ export interface NodeReportsDeps {
   readonly census: ReplicaCensus
   readonly vitals: NodeVitals
   readonly upgrades: Pick<Upgrades, 'progress'>
-  readonly backups: Pick<ConfigRows, 'lastBackupMs'>
+  readonly backups: Pick<ConfigRows, 'lastBackupMs' | 'followLags'>
   readonly clock: Clock
   membership(): string
 }
@@ -85,6 +85,7 @@ export class NodeReports {
       }),
       vitals: vitals.report(),
       upgrade: purpose === 'health' ? this.#deps.upgrades.progress() : undefined,
+      followLags: this.#deps.backups.followLags(),
       timeAheadMs: oracle.aheadMs(),
       oldestSnapshot: oracle.oldestSnapshot() ?? null,
       placement: (purpose === 'health' && driver.health()) || null,

@@ -200,3 +200,35 @@ it('carries settings and users, merges nothing, and tells every node when it was
     await expect(next.settle(store.config.writeConfig(write))).rejects.toMatchObject({ code: 'CORRUPT' })
   }
 })
+
+it.each([
+  ['time', undefined],
+  ['space', 'default'],
+])('doctor reports a stopped follow before the history runs out of %s', async (limit, keyspace) => {
+  const world = await WatchWorld.start({}, { watchHistoryMs: 60_000, watchHistoryBytesMax: 200_000 })
+  const [host, store] = [new MemoryHost(world.cluster.clock), storeOf(world, await world.connect())]
+  const findings = async () =>
+    (await world.settle(world.node.doctor())).findings.filter(({ code }) => code === 'FOLLOW_BEHIND')
+  const kinds = new Set<string>()
+  const followFor = async (ms: number): Promise<void> => {
+    const stop = new AbortController()
+    const options = { keyspace, intervalMs: 1_000, baseEveryMs: 1e9, signal: stop.signal }
+    const ended = followChanges(host, store, '/b', { ...options, onEvent: ({ kind }) => kinds.add(kind) })
+    await world.pass(ms)
+    expect(await findings()).toEqual([])
+    stop.abort()
+    await world.settle(ended)
+  }
+  await world.put('k', 'v')
+  await followFor(40_000)
+  if (limit === 'time') await world.pass(32_000)
+  else for (let i = 0; i < 12; i++) await world.put('k', 'v'.repeat(10_000))
+  // A plain backup does not close a gap in the log.
+  await world.settle(createBackup(host, store, '/other', { part: null }))
+  expect(await findings()).toMatchObject([{ cause: expect.stringContaining('has yet to save') }])
+  expect(world.node.metrics().follow_lag_ratio).toBeGreaterThan(0.5)
+  await followFor(10_000)
+  expect(kinds).not.toContain('gap')
+  world.cluster.machines[0]!.clock.jump(25 * 3_600_000)
+  expect(world.node.metrics().follow_lag_ratio).toBe(0)
+})

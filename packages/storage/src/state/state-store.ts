@@ -356,7 +356,15 @@ export class StateStore {
   /** The history that watches read. */
   get changes(): Pick<
     ChangeLog,
-    'formerSpans' | 'keepHistoryOf' | 'isCollected' | 'read' | 'completeThrough' | 'limits' | 'bytes' | 'added'
+    | 'formerSpans'
+    | 'keepHistoryOf'
+    | 'isCollected'
+    | 'read'
+    | 'completeThrough'
+    | 'limits'
+    | 'bytes'
+    | 'bytesAfter'
+    | 'added'
   > {
     return this.#deps.changes
   }

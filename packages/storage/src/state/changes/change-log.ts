@@ -110,6 +110,11 @@ export class ChangeLog {
     return this.#manifest.runs.reduce((sum, run) => sum + run.bytes, 0)
   }
 
+  /** The size of the runs that a watch needs to resume at this version. */
+  bytesAfter(version: Version): number {
+    return this.#manifest.runs.reduce((sum, run) => sum + (run.newest > version ? run.bytes : 0), 0)
+  }
+
   add(changes: readonly Change[]): void {
     for (const change of changes) {
       const run = this.#open ?? this.#openRun()
