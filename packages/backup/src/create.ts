@@ -202,7 +202,7 @@ class ChunkWriter {
         snapshot = { version, close: () => {} }
       }
       this.#estimate.begin(spansOf(part))
-      const scan = { at: isBase ? undefined : version, values: true, onSnapshot }
+      const scan = { at: isBase ? undefined : version, values: true, isBackground: true, onSnapshot }
       await job.inLanes(store.isStandalone ? 1 : LANES, this.#plan(part), (span) =>
         this.#copySpan(span, scanSpan(job, store, span, scan)),
       )

@@ -194,18 +194,19 @@ export interface ScanOptions {
   /** An open snapshot. Without one, each page has its own, so garbage collection goes on. */
   readonly at?: Version | undefined
   readonly values: boolean
+  readonly isBackground?: boolean
   onSnapshot?(version: Version): void
 }
 
 /** Yields the entries of a span in pages that are not empty. It reads one page ahead. */
 export async function* scanSpan(job: Job, store: Store, span: KeySpan, options: ScanOptions) {
-  const { at, values } = options
+  const { at, values, isBackground = false } = options
   const scan = async (start: string): Promise<ScanPage> => {
     const plan = { start, end: span.end, reverse: false, limit: PAGE_ENTRIES, bytesMax: job.pageBytes, values }
-    if (at !== undefined) return store.scan({ at, ...plan })
+    if (at !== undefined) return store.scan({ at, isBackground, ...plan })
     const snapshot = await store.openSnapshot()
     options.onSnapshot?.(snapshot.version)
-    return store.scan({ at: snapshot.version, ...plan }).finally(() => snapshot.close())
+    return store.scan({ at: snapshot.version, isBackground, ...plan }).finally(() => snapshot.close())
   }
   const read = (start: string) => inBackground(job.retry(() => scan(start), at === undefined ? 'SNAPSHOT_EXPIRED' : ''))
   let next: Promise<ScanPage> | undefined = read(span.start)

@@ -1,4 +1,5 @@
 export * from './assert.js'
+export { BackgroundBudget, type Priority } from './background-budget.js'
 export * from './bytes.js'
 export * from './clock.js'
 export * from './errors.js'

@@ -14,13 +14,16 @@ import { type Call, defineCall, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { NodeContext } from './node-context.js'
 
-/** Describes the node's active replica after a flush, so that the reply survives a power loss. */
-export const DURABLE_RANGE = defineCall({
+/** Describes the node's active replica. A restart may take it back to an older descriptor. */
+const RANGE = defineCall({
   name: 'range',
   request: schema.id,
   reply: v.nullable(v.object({ replicaId: schema.replicaId, descriptor: schema.descriptor, isDamaged: v.boolean() })),
   encodeReply: (known, protocol) => known && { ...known, descriptor: encodeDescriptor(known.descriptor, protocol) },
 })
+
+/** Like {@link RANGE}, but waits for the disk, so that the reply survives a power loss. */
+const DURABLE_RANGE = { ...RANGE, name: 'durable-range' }
 
 /** The node's replica that holds a key. */
 const HOLDER = defineCall({
@@ -55,7 +58,12 @@ export class RangeFinder {
   constructor(deps: NodeContext) {
     this.#deps = deps
     const { calls, replicas } = deps
-    calls.handle(DURABLE_RANGE, (rangeId) => this.#durableRange(rangeId))
+    calls.handle(RANGE, (rangeId) => this.#describe(rangeId))
+    calls.handle(DURABLE_RANGE, async (rangeId) => {
+      const known = this.#describe(rangeId)
+      if (known !== null) await replicas.replica(rangeId)!.persistDescriptor()
+      return known
+    })
     calls.handle(HOLDER, (key) => this.#holderOf(key) ?? null)
     calls.handle(CACHED_RANGES, (spans) => this.#cachedRanges(spans))
     calls.handle(ABSORBED_BY, (rangeId) => replicas.registry.mergedInto.get(rangeId))
@@ -89,7 +97,7 @@ export class RangeFinder {
     const { replicas, router } = this.#deps
     const here = replicas.replica(rangeId)
     if (here !== undefined) router.learn([here.descriptor])
-    if ((await this.ask(rangeId, nodes)).length > 0) return
+    if ((await this.#ask(rangeId, nodes)).length > 0) return
     const start = this.#cached(rangeId)?.start
     if (start !== undefined) await this.findHolder(start)
   }
@@ -121,7 +129,7 @@ export class RangeFinder {
   /** The local replica's descriptor, or else the newest one on other nodes. */
   async find(rangeId: RangeId): Promise<Descriptor | undefined> {
     const { replicas, nodes } = this.#deps
-    return replicas.replica(rangeId)?.descriptor ?? newestOf(await this.ask(rangeId, nodes()))
+    return replicas.replica(rangeId)?.descriptor ?? newestOf(await this.#ask(rangeId, nodes()))
   }
 
   /** The newest descriptor on any reachable node, including this one. */
@@ -129,7 +137,7 @@ export class RangeFinder {
     const { replicas, nodes } = this.#deps
     const here = replicas.replica(rangeId)
     const own = here === undefined ? [] : [{ replicaId: here.replicaId, descriptor: here.descriptor }]
-    return newestOf([...own, ...(await this.ask(rangeId, nodes()))])
+    return newestOf([...own, ...(await this.#ask(rangeId, nodes()))])
   }
 
   /** Like {@link newest}, but rejects with `NOT_FOUND` if no node has the range. */
@@ -181,19 +189,23 @@ export class RangeFinder {
     return holders
   }
 
-  async #durableRange(rangeId: RangeId): Promise<Required<KnownDescriptor> | null> {
-    const { replicas, state } = this.#deps
+  #describe(rangeId: RangeId): Required<KnownDescriptor> | null {
+    const { replicas } = this.#deps
     const replica = replicas.replica(rangeId)
     if (replica === undefined || !replica.isMember) return null
     const { replicaId, descriptor } = replica
-    if (replica.state.flushedIndex < replica.state.appliedIndex) await state.flush()
     return { replicaId, descriptor, isDamaged: replicas.quarantine.damaged.has(replica.state) }
   }
 
-  /** Asks other nodes for their durable view of the range. The router learns the newest one. */
-  async ask(rangeId: RangeId, nodes: Iterable<NodeId>): Promise<KnownDescriptor[]> {
+  /** Asks for the descriptors that survive a power loss. Use it before giving up a replica. */
+  askDurable(rangeId: RangeId, nodes: Iterable<NodeId>): Promise<KnownDescriptor[]> {
+    return this.#ask(rangeId, nodes, DURABLE_RANGE)
+  }
+
+  /** Asks other nodes for their view of the range. The router learns the newest one. */
+  async #ask(rangeId: RangeId, nodes: Iterable<NodeId>, call = RANGE): Promise<KnownDescriptor[]> {
     const known: KnownDescriptor[] = []
-    await this.#askOthers(nodes, DURABLE_RANGE, rangeId, (reply) => {
+    await this.#askOthers(nodes, call, rangeId, (reply) => {
       if (reply.descriptor.rangeId === rangeId) known.push(reply)
     })
     const newest = newestOf(known)

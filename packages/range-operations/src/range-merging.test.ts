@@ -34,7 +34,7 @@ async function destroyed(
 ): Promise<readonly number[]> {
   const gone: number[] = []
   const state = { replicaId: 103, descriptor: frozen }
-  const replica = { descriptor: frozen, state, core: { leader: 0 }, isMember: true, isRestoring: false }
+  const replica = { descriptor: frozen, state, core: { leader: 0 }, replicaId: 103, isRestoring: false }
   const deps = {
     nodeId: 3,
     replicas: {
@@ -46,7 +46,7 @@ async function destroyed(
       lifecycle: { destroy: async ({ replicaId }: { replicaId: number }) => void gone.push(replicaId) },
     },
     state: { replicas: new Map([[103, state]]), mayCreate: (id: number) => id !== 103 },
-    finder: { ask: async () => [], findHolder: async () => holder },
+    finder: { askDurable: async () => [], findHolder: async () => holder },
     logger: silentLogger,
     replicaChanges: { replace: async () => {} },
   }

@@ -12,7 +12,6 @@ import { defineCall, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { InFlight } from './in-flight.js'
 import { defineStep, type OperationDeps, type Undecided } from './leader-calls.js'
-import { DURABLE_RANGE } from './range-finder.js'
 
 /** `attempt` identifies one merge. Each attempt has a higher number than all earlier ones. */
 const attemptSchema = v.object({ leftId: schema.rangeId, rightId: schema.rangeId, attempt: schema.id })
@@ -54,6 +53,8 @@ const FROZEN = defineCall({
   timeoutMs: 3_000,
 })
 
+const FLUSH = defineCall({ name: 'flush', request: v.null(), reply: schema.nothing })
+
 /** Timeout for calls between the two leaders. */
 const STEP_MS = 1_500
 /** The left leader aborts after this many rounds, because the freeze blocks clients. */
@@ -84,6 +85,7 @@ export class RangeMerging {
     leaders.handle(REFUSE, (left, attempt) => this.#refuse(left, attempt))
     leaders.handle(FREEZE, (right, attempt) => this.#freeze(right, attempt))
     leaders.handle(THAW, (right, attempt) => this.#thaw(right, attempt))
+    calls.handle(FLUSH, async () => void (await deps.state.flush()))
     calls.handle(FROZEN, (attempt) => this.#frozenHere(attempt))
   }
 
@@ -143,7 +145,7 @@ export class RangeMerging {
     return 'running'
   }
 
-  async #begin(left: Replica, { leftId, rightId, key, attempt }: MergeGoal): Promise<MergeOutcome | Undecided> {
+  async #begin(left: Replica, { rightId, key, attempt }: MergeGoal): Promise<MergeOutcome | Undecided> {
     const { calls, finder, state } = this.#deps
     const { descriptor } = left
     if (descriptor.end !== key) return this.#deps.leaders.confirmed(left, 'impossible')
@@ -156,7 +158,7 @@ export class RangeMerging {
     if (!this.#areReachable(right)) return 'unreachable'
     // Flush all stores now to keep the freeze short.
     const others = right.replicas.filter(({ nodeId }) => nodeId !== calls.self)
-    await Promise.all([state.flush(), ...others.map(({ nodeId }) => calls.tryAsk(nodeId, DURABLE_RANGE, leftId))])
+    await Promise.all([state.flush(), ...others.map(({ nodeId }) => calls.tryAsk(nodeId, FLUSH, null))])
     await propose(left, { kind: 'begin', version: descriptor.epoch.version, rightId, attempt })
     return 'running'
   }

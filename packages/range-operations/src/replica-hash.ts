@@ -1,13 +1,5 @@
 import { Buffer } from 'node:buffer'
-import {
-  ByteWriter,
-  CordilleraError,
-  type Key,
-  paced,
-  type RangeId,
-  type ReplicaId,
-  type Version,
-} from '@cordillera/base'
+import { ByteWriter, CordilleraError, type Key, type RangeId, type ReplicaId, type Version } from '@cordillera/base'
 import type { ScanEntry } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
 import type { RangeReply } from '@cordillera/rpc'
@@ -57,12 +49,9 @@ export class ReplicaHasher {
     const hash = sha256.create()
     const { end, start: first } = this.#replicaOf(request).descriptor
     for (let start: Key | undefined = first; start !== undefined; ) {
-      const from: Key = start
-      start = await paced(this.#deps.clock, async () => {
-        const { entries, more } = await this.#page(request, from, end)
-        hash.update(encode(entries))
-        return more ? `${entries[entries.length - 1]!.key}\x00` : undefined
-      })
+      const { entries, more } = await this.#page(request, start, end)
+      await this.#deps.state.background.run('low', async () => hash.update(encode(entries)))
+      start = more ? `${entries[entries.length - 1]!.key}\x00` : undefined
     }
     const { appliedIndex } = this.#replicaOf(request).state
     return { appliedIndex, hash: Buffer.from(hash.digest()).toString('hex') }
@@ -78,7 +67,7 @@ export class ReplicaHasher {
     const { rangeId, version: epochVersion, at } = request
     const limits = { reverse: false, limit: PAGE_ENTRIES, bytesMax: PAGE_BYTES, values: true }
     const reply = await new Promise<RangeReply>((resolve) => {
-      const span = { start, end, at, ...limits }
+      const span = { start, end, at, isBackground: true, ...limits }
       this.#deps.replicas.execute({ kind: 'scan', rangeId, epochVersion, byFollower: true, ...span }, resolve)
     })
     // Throws if the replica was replaced during the scan.

@@ -15,7 +15,7 @@ it.each([
   const answers = answering.map((replicaId) => ({ replicaId, isDamaged: damaged.some((id) => id === replicaId) }))
   const deps = {
     replicas: { quarantine, size: 1, registry: { quarantined: new Map() }, replicas: () => [] },
-    finder: { ask: async () => answers },
+    finder: { askDurable: async () => answers },
   }
   new ReplicaUpkeep(deps as unknown as ReplicaUpkeepDeps).onRound()
   await turn()

@@ -63,7 +63,7 @@ export class ReplicaUpkeep {
   async #quarantine({ replicaId: own, descriptor }: ReplicaState): Promise<void> {
     const { replicas, finder } = this.#deps
     const nodes = descriptor.replicas.map(({ nodeId }) => nodeId)
-    const known = await finder.ask(descriptor.rangeId, nodes)
+    const known = await finder.askDurable(descriptor.rangeId, nodes)
     const staying = known.filter(({ replicaId, isDamaged }) => !(isDamaged && replicaId < own))
     const isSpare = isQuorumOf(descriptor, (voter) => staying.some(({ replicaId }) => replicaId === voter))
     if (isSpare) await replicas.quarantine.add(descriptor.rangeId, own, 'state-damaged')
@@ -93,11 +93,13 @@ export class ReplicaUpkeep {
     const isKept = ({ state, reason }: QuarantinedReplica): boolean =>
       reason === 'given-up' && state.descriptor.rangeId === SYSTEM_RANGE_ID
     const suspects = [...replicas.registry.quarantined.values()].filter((one) => !isKept(one)).map(({ state }) => state)
-    for (const { descriptor, state, core, isMember, isRestoring } of replicas.replicas()) {
+    for (const { descriptor, state, core, replicaId, isRestoring } of replicas.replicas()) {
       const { rangeId } = descriptor
       const rounds = core.leader === 0 ? (this.#leaderless.get(rangeId) ?? 0) + 1 : 0
       this.#leaderless.set(rangeId, rounds)
-      if (!isRestoring && (!isMember || rounds >= LEADERLESS_ROUNDS)) suspects.push(state)
+      // A leaving replica seldom hears that its removal is committed.
+      const stays = descriptor.replicas.some((place) => place.replicaId === replicaId && place.type !== 'outgoing')
+      if (!isRestoring && (!stays || rounds >= LEADERLESS_ROUNDS)) suspects.push(state)
     }
     return suspects
   }
@@ -120,7 +122,7 @@ export class ReplicaUpkeep {
     const { rangeId } = descriptor
     const reported = this.#reported.get(rangeId)?.replicas ?? []
     const nodes = new Set([...descriptor.replicas, ...reported].map(({ nodeId }) => nodeId))
-    const known = await this.#deps.finder.ask(rangeId, nodes)
+    const known = await this.#deps.finder.askDurable(rangeId, nodes)
     const newest = newestOf(known)
     const own = { replicaId, descriptor: state.descriptor }
     if (newest !== undefined) this.#reported.set(rangeId, newest)
@@ -133,7 +135,8 @@ export class ReplicaUpkeep {
     }
     logger.info('replica-removed', { rangeId, replicaId })
     this.#reported.delete(rangeId)
-    await replicas.lifecycle.destroy(state)
+    // A slow deletion must not delay the checks of other replicas.
+    replicas.lifecycle.destroy(state).catch((error) => this.#onError(error))
   }
 
   /** All known peers may have left the range. Finds its current nodes for the next round. */

@@ -1,5 +1,5 @@
 import { assert, type RangeId, type ReplicaId } from '@cordillera/base'
-import { isSurvivor, type RangeRecovery, SYSTEM_RANGE_ID, succeededDescriptor } from '@cordillera/ranges'
+import { isFrozen, isSurvivor, type RangeRecovery, SYSTEM_RANGE_ID, succeededDescriptor } from '@cordillera/ranges'
 import type { ReplicaState } from '@cordillera/storage'
 import type { RangeChange, StoreContext } from './context.js'
 import type { LeadershipMover } from './leadership-mover.js'
@@ -88,7 +88,7 @@ export class ReplicaLifecycle {
    * while a snapshot is being installed, so callers must retry.
    */
   async destroy(state: ReplicaState): Promise<void> {
-    const { log, state: store, logger } = this.#shared
+    const { log, state: store, stores, logger } = this.#shared
     const { replicaId, descriptor } = state
     const replica = this.#activeOn(state)
     if (store.replicas.get(replicaId) !== state || store.isInstalling(replicaId) || replica?.isRestoring) return
@@ -96,7 +96,9 @@ export class ReplicaLifecycle {
       this.#close(replica)
       store.changes.keepHistoryOf(state)
     }
-    await store.removeReplica(state)
+    // A snapshot may replace a quarantined or frozen replica at any moment.
+    const isBackground = replica !== undefined && !isFrozen(descriptor) && !stores.isShort
+    await store.removeReplica(state, { isBackground })
     log.removeGroup(replicaId)
     this.quarantine.forget(state)
     await log.flush()
@@ -116,6 +118,7 @@ export class ReplicaLifecycle {
     const { replicaId, descriptor } = former
     const { rangeId, successor, version } = recovery
     if (!isSurvivor(replicaId, descriptor, recovery) || store.isInstalling(replicaId)) return false
+    if (store.isRemoving(former)) return false
     const replica = this.#activeOn(former)
     if (replica !== undefined) {
       if (replica.isRestoring || replica.core.commitIndex > former.appliedIndex) return false
@@ -123,7 +126,7 @@ export class ReplicaLifecycle {
     }
     const { appliedIndex } = former
     const entries = await writeRecoveryLog(log, former, recovery, this.#shared.protocol, firstWrite)
-    if (store.replicas.get(replicaId) !== former) return false
+    if (store.replicas.get(replicaId) !== former || store.isRemoving(former)) return false
     assert(former.appliedIndex === appliedIndex, "the new log begins where the survivor's state ends")
     const next = { replicaId: successor, descriptor: succeededDescriptor(descriptor, recovery) }
     const state = await store.reassignReplica(former, next)

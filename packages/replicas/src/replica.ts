@@ -219,6 +219,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
       return
     }
     this.requestsSinceTick++
+    if (request.kind === 'read' || (request.kind === 'scan' && !request.isBackground)) this.#onUserWork()
     this.sampler?.onRequest(request)
     switch (request.kind) {
       case 'write':
@@ -243,6 +244,10 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
         this.#reads.add(request, reply)
     }
     this.markDirty()
+  }
+
+  #onUserWork(): void {
+    if (this.descriptor.rangeId !== SYSTEM_RANGE_ID) this.shared.state.background.onUserWork()
   }
 
   #writeUnreserved(request: WriteRequest, reply: ReplyTo): void {
@@ -376,6 +381,27 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     this.markDirty()
   }
 
+  /**
+   * Makes sure that a restart leads back to the current descriptor, without help from any peer.
+   *
+   * Applied entries are durable in the log, so it is enough to store that they are committed. The
+   * replica then replays them before it campaigns, and its votes pass the commit index on. Only two
+   * kinds of replica need a flush. A new right half would not exist after a restart, and a sole
+   * voter must know that it is alone even if its log is damaged.
+   */
+  async persistDescriptor(): Promise<void> {
+    const { appliedIndex, flushedIndex } = this.state
+    const { state: store, log } = this.shared
+    if (flushedIndex >= appliedIndex) return
+    if (!store.isDurable(this.replicaId) || isAlone(this.state)) {
+      await store.flush()
+      return
+    }
+    const { term, vote, commitIndex } = this.log.hardState
+    if (commitIndex < appliedIndex) this.log.append(NONE, { term, vote, commitIndex: appliedIndex })
+    await log.flush()
+  }
+
   onSnapshotEnded(peer: ReplicaId): void {
     if (this.#closed) return
     this.core.onSnapshotEnded(peer)
@@ -480,6 +506,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
   onApplied(last: Entry, count: number): void {
     const { core } = this
     this.counts.entriesApplied += count
+    this.#onUserWork()
     this.#writes.onApplied()
     if (this.#usableTerm === core.term || core.role !== 'leader' || last.term !== core.term) return
     this.#usableTerm = core.term

@@ -114,7 +114,7 @@ export class Replicas {
     removeOrphanedLogs(log, state)
     for (const replica of state.replicas.values()) this.lifecycle.open(replica)
     this.campaigns.onOpened(this.replicas())
-    this.#ticks = everyTick(clock, limits.tickMs, () => this.#tick())
+    this.#ticks = everyTick(clock, limits.tickMs, (lateMs) => this.#tick(lateMs))
   }
 
   replica(rangeId: RangeId): Replica | undefined {
@@ -249,8 +249,9 @@ export class Replicas {
     for (const replica of this.replicas()) replica.close()
   }
 
-  #tick(): void {
+  #tick(lateMs: number): void {
     try {
+      this.#shared.state.background.onTick(lateMs)
       if (this.#shared.phase === 'running') this.campaigns.tick()
       this.#loop.awake.tick(this.#loop.isBehind || this.campaigns.isBusy)
       this.stores.onTick()

@@ -59,7 +59,7 @@ export class ScanWalk {
       values: plan.values && !this.#isFull,
       at,
     }
-    askPage(span, deadlineMs, (error, result) => {
+    askPage(plan.isBackground ? { isBackground: true, ...span } : span, deadlineMs, (error, result) => {
       if (error !== undefined) this.#options.onEnd(error)
       else if (result === 'moved') this.#ask()
       else this.#onPage(result.span, result.page.entries, result.page.more)

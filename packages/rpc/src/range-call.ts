@@ -67,6 +67,8 @@ export interface ScanRequest {
   readonly bytesMax: number
   /** If false, the returned values are empty. */
   readonly values: boolean
+  /** See `ScanPlan.isBackground`. */
+  readonly isBackground?: boolean
 }
 
 /**

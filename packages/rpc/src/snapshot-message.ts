@@ -22,6 +22,8 @@ export interface SnapshotOffer extends StreamMessage {
   readonly span: Span
   /** Approximate size on disk; 0 if unknown. */
   readonly bytes: number
+  /** The range lacks a copy until this snapshot is installed. */
+  readonly isRepair: boolean
 }
 
 export interface SnapshotChunk extends StreamMessage {

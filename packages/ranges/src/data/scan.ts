@@ -27,6 +27,8 @@ export interface ScanPlan extends ScanBounds {
   readonly at: Version
   /** No cursor will continue this page, so the router need not keep its snapshot. */
   readonly isLastPage?: boolean
+  /** Nodes count the scan against their budget for background work, and may delay its pages. */
+  readonly isBackground?: boolean
 }
 
 export interface ScanEntry extends VersionedValue {

@@ -483,7 +483,8 @@ export class ReplicaReads {
       return
     }
     const scan = (part: Parameters<StateStore['scan']>[0]): ReturnType<StateStore['scan']> => shared.state.scan(part)
-    const scanned = seen === undefined || seen.size === 0 ? scan(request) : scanThrough(scan, request, seen)
+    const read = () => (seen === undefined || seen.size === 0 ? scan(request) : scanThrough(scan, request, seen))
+    const scanned = request.isBackground ? shared.state.background.serve(read) : read()
     scanned.then(
       ({ entries, more }) => reply({ kind: 'scanned', entries, more }),
       (error) => this.#onReadFailed(error, reply),

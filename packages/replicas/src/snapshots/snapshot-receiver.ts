@@ -1,7 +1,7 @@
-import { CordilleraError, type NodeId, paced, type RangeId, type ReplicaId } from '@cordillera/base'
+import { CordilleraError, type NodeId, type RangeId, type ReplicaId } from '@cordillera/base'
 import { isFrozen, type Span, spansOverlap } from '@cordillera/ranges'
 import type { SnapshotCancelled, SnapshotChunk, SnapshotOffer, SnapshotOutcome } from '@cordillera/rpc'
-import { type ReplicaState, SNAPSHOT_PAUSE_MS_MAX, type SnapshotHead, type StagedSnapshot } from '@cordillera/storage'
+import type { ReplicaState, SnapshotHead, StagedSnapshot } from '@cordillera/storage'
 import type { StoreContext } from '../context.js'
 import type { Replica } from '../replica.js'
 import type { ReplicaLifecycle } from '../replica-lifecycle.js'
@@ -15,6 +15,7 @@ interface Stream {
   readonly to: ReplicaId
   span: Span
   readonly bytes: number
+  isRepair: boolean
   staged?: StagedSnapshot
   /** Chunks that the sender may still send. `owed` counts credits that are not sent yet. */
   credits: number
@@ -37,7 +38,7 @@ const IDLE_TIMEOUT_MS = 20_000
  *
  * Each chunk is staged on disk before it earns the sender another credit. Only a complete snapshot
  * is installed. A newer offer for the same replica replaces an older one, unless that is already
- * being installed.
+ * being installed. Repairs go first, and lend their priority to the snapshot that they wait for.
  */
 export class SnapshotReceiver {
   readonly #shared: StoreContext
@@ -113,12 +114,13 @@ export class SnapshotReceiver {
     else this.#beginNext()
   }
 
-  #onOffer(node: NodeId, { streamId: id, rangeId, to, span, bytes }: SnapshotOffer): void {
+  #onOffer(node: NodeId, { streamId: id, rangeId, to, span, bytes, isRepair }: SnapshotOffer): void {
     const earlier = this.#of(to)
     if (earlier?.node === node && earlier.id === id) {
       // The sender repeats its offer while the stream or its next chunk has to wait.
       earlier.heardAt = this.#shared.clock.now()
       earlier.span = span
+      earlier.isRepair = isRepair
       return
     }
     const isKnown = this.#registry.active.get(rangeId)?.replicaId === to
@@ -137,22 +139,29 @@ export class SnapshotReceiver {
     }
     const heardAt = this.#shared.clock.now()
     const work = Promise.resolve()
-    this.#streams.add({ node, id, rangeId, to, span, bytes, credits: 0, owed: 0, work, phase: 'waiting', heardAt })
+    const offered = { node, id, rangeId, to, span, bytes, isRepair }
+    this.#streams.add({ ...offered, credits: 0, owed: 0, work, phase: 'waiting', heardAt })
     this.#beginNext()
   }
 
   #beginNext(): void {
     let free = STREAMS_MAX
     for (const { phase } of this.#streams) if (phase !== 'waiting') free--
-    for (const stream of this.#streams) {
-      if (free <= 0) return
-      if (stream.phase !== 'waiting' || this.#isOccupied(stream, stream.span)) continue
+    const streams = [...this.#streams].sort((a, b) => Number(b.isRepair) - Number(a.isRepair))
+    for (const stream of streams) {
+      if (free <= 0) break
+      if (stream.phase !== 'waiting') continue
+      if (this.#isOccupied(stream, stream.span)) {
+        this.#shared.state.hurryRemovals()
+        continue
+      }
       if (!this.#tryGrant(stream, CREDITS)) continue
       free--
       stream.phase = 'receiving'
       stream.staged = this.#shared.state.stageSnapshot(stream.to)
       stream.heardAt = this.#shared.clock.now()
     }
+    if (streams[0]?.isRepair) for (const { staged } of streams) if (staged !== undefined) staged.priority = 'repair'
   }
 
   #onChunk(stream: Stream, chunk: Uint8Array): void {
@@ -170,7 +179,7 @@ export class SnapshotReceiver {
     const { staged } = stream
     if (stream.phase !== 'receiving' || staged === undefined) return
     const isFirst = staged.head === undefined
-    await paced(this.#shared.clock, () => staged.add(chunk), SNAPSHOT_PAUSE_MS_MAX)
+    await this.#shared.state.background.run(staged.priority, () => staged.add(chunk))
     if (!this.#isReceiving(stream)) return
     if (isFirst && !this.#isWanted(stream, staged.head!)) this.#refuse(stream, 'unwanted')
     else if (staged.isComplete) await this.#install(stream, staged)

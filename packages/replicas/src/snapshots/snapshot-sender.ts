@@ -38,6 +38,8 @@ const OFFER_MS = 5_000
 /** How long the entries after an installed snapshot are kept for a receiver that gains no ground. */
 const FOLLOW_MS = 30_000
 const RETRY_MS = 20
+/** With fewer voters, a range cannot lose one. */
+const SAFE_VOTERS_MIN = 3
 
 /**
  * Streams snapshots to peers that cannot catch up from the log, one stream per peer.
@@ -165,7 +167,15 @@ export class SnapshotSender {
     const { descriptor, replicaId: from } = replica
     const { rangeId, start, end } = descriptor
     const offer = { kind: 'snapshot-offer', streamId, rangeId, from, to, span: { start, end }, bytes } as const
-    return node !== 0 && this.#shared.links.sendSnapshot(node, offer)
+    return node !== 0 && this.#shared.links.sendSnapshot(node, { isRepair: this.#isRepair(stream), ...offer })
+  }
+
+  /** False for a move: the range has enough voters on other nodes, and all are connected. */
+  #isRepair({ replica, node }: Stream): boolean {
+    const { links, nodeId: self } = this.#shared
+    const voters = replica.descriptor.replicas.filter(({ type }) => type !== 'learner')
+    const isMissing = (nodeId: NodeId): boolean => nodeId === node || !(nodeId === self || links.isUp(nodeId))
+    return voters.length < SAFE_VOTERS_MIN || voters.some(({ nodeId }) => isMissing(nodeId))
   }
 
   async #pump(stream: Stream): Promise<void> {
@@ -175,12 +185,15 @@ export class SnapshotSender {
       if (stream.opening === undefined) {
         // Pin the log now. The snapshot will be at or after this index.
         stream.index = stream.replica.state.flushedIndex
-        stream.opening = this.#shared.state.openSnapshot(stream.replica.state)
+        stream.opening = this.#shared.state.openSnapshot(stream.replica.state, {
+          isBackground: !this.#isRepair(stream),
+        })
       }
       const snapshot = await stream.opening
       stream.index = snapshot.head.index
       while (stream.credits > 0 && !stream.isOver) {
-        const chunk = await snapshot.next()
+        const priority = this.#isRepair(stream) ? 'repair' : 'normal'
+        const chunk = await this.#shared.state.background.run(priority, () => snapshot.next())
         if (chunk === undefined) return
         await this.#hold(stream, chunk.length)
         await this.#deliver(stream, { kind: 'snapshot-chunk', streamId: stream.id, chunk })

@@ -63,6 +63,21 @@ async function withLaggard(): Promise<{ stores: Stores; range: Descriptor; leade
   return { stores, range, leader, laggard }
 }
 
+it('a persisted descriptor returns after a crash, without a flush or a peer', async () => {
+  const stores = await Stores.open(3, 2, {}, 1)
+  await stores.untilLed()
+  const range = stores.descriptors[1]!
+  const nodeId = stores.leaderOf(range.rangeId)!.nodeId === 1 ? 2 : 1
+  const follower = () => replicaAt(stores.stores.get(nodeId)!, range)
+  await propose(stores, range, { kind: 'add-learner', replicaId: 100, nodeId: 4 })
+  await stores.until(() => follower().descriptor.replicas.length === 4, 'the change')
+  stores.loses = () => true
+  await stores.clock.run(follower().persistDescriptor())
+  expect(follower().shared.state.stats.flushes).toBe(0)
+  await stores.restart(nodeId)
+  await stores.until(() => follower().descriptor.replicas.length === 4, 'the replay')
+})
+
 describe('a lagging follower', () => {
   it('does not pin the log beyond the limits, and gets a snapshot when it returns', async () => {
     const { stores, range, leader, laggard } = await withLaggard()
@@ -216,6 +231,7 @@ describe('a lagging follower', () => {
     const [a, b] = [replicaAt(leader, range).replicaId, replicaAt(laggard, range).replicaId]
     const offer = {
       kind: 'snapshot-offer',
+      isRepair: false,
       streamId: 99,
       rangeId: range.rangeId,
       from: a,

@@ -59,6 +59,7 @@ export class LogRetention {
   /** Called when the log is too large, with the groups that pin its oldest segment. */
   onLogBytesMax(groups: readonly ReplicaId[]): void {
     this.#overfull = new Set(groups)
+    this.#shared.state.hurryRemovals()
   }
 
   /** Takes a leader's report. Indexes only rise, so a late report is harmless. */

@@ -84,6 +84,7 @@ const requests: RangeRequest[] = [
     reverse: false,
     values: true,
     byFollower: true,
+    isBackground: true,
   },
   { kind: 'index', rangeId: 7, at: 2 ** 41 },
   {
@@ -148,8 +149,26 @@ const replies: RangeReply[] = [
 
 const stream = { streamId: 300 }
 const snapshotMessages: SnapshotMessage[] = [
-  { kind: 'snapshot-offer', ...stream, rangeId: 7, from: 8, to: 9, span: { start: 'a', end: 'b' }, bytes: 1 << 30 },
-  { kind: 'snapshot-offer', ...stream, rangeId: 7, from: 8, to: 9, span: { start: '', end: null }, bytes: 0 },
+  {
+    kind: 'snapshot-offer',
+    ...stream,
+    rangeId: 7,
+    from: 8,
+    to: 9,
+    span: { start: 'a', end: 'b' },
+    bytes: 1 << 30,
+    isRepair: true,
+  },
+  {
+    kind: 'snapshot-offer',
+    ...stream,
+    rangeId: 7,
+    from: 8,
+    to: 9,
+    span: { start: '', end: null },
+    bytes: 0,
+    isRepair: false,
+  },
   { kind: 'snapshot-chunk', ...stream, chunk: Buffer.from('chunk') },
   { kind: 'snapshot-cancelled', ...stream },
   { kind: 'snapshot-credit', ...stream, chunks: 4 },

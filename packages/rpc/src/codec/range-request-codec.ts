@@ -30,6 +30,7 @@ const BY_FOLLOWER = 8
 const HAS_ASKER = 16
 const IS_STALE = 32
 const MAY_DEFER = 64
+const IS_BACKGROUND = 128
 const COMMAND_BYTES_MIN = 2
 /** A scan bound may be the successor of a key, which is one byte longer. */
 const BOUND_BYTES_MAX = PREFIXED_KEY_BYTES_MAX + 1
@@ -109,7 +110,7 @@ function writeScan(out: ByteWriter, callId: number, request: ScanRequest): void 
   out.u8(RecordKind.scan).varint(callId).varint(request.rangeId)
   out.varint(request.epochVersion).varint(request.at)
   const flags = (end === null ? 0 : HAS_END) | (request.reverse ? REVERSE : 0) | (request.values ? VALUES : 0)
-  out.u8(flags | (request.byFollower ? BY_FOLLOWER : 0))
+  out.u8(flags | (request.byFollower ? BY_FOLLOWER : 0) | (request.isBackground ? IS_BACKGROUND : 0))
   writeKey(out, request.start, BOUND_BYTES_MAX)
   if (end !== null) writeKey(out, end, BOUND_BYTES_MAX)
   out.varint(request.limit).varint(request.bytesMax)
@@ -181,7 +182,7 @@ function readRead(reader: ByteReader, rangeId: number, keysMax: number): ReadReq
 function readScan(reader: ByteReader, rangeId: number): ScanRequest {
   const epochVersion = reader.varint()
   const at = reader.varint()
-  const flags = readFlags(reader, HAS_END | REVERSE | VALUES | BY_FOLLOWER)
+  const flags = readFlags(reader, HAS_END | REVERSE | VALUES | BY_FOLLOWER | IS_BACKGROUND)
   const start = reader.key(BOUND_BYTES_MAX)
   const end = (flags & HAS_END) === 0 ? null : reader.key(BOUND_BYTES_MAX)
   const limit = reader.varint()
@@ -189,5 +190,6 @@ function readScan(reader: ByteReader, rangeId: number): ScanRequest {
   const reverse = (flags & REVERSE) !== 0
   const values = (flags & VALUES) !== 0
   const byFollower = (flags & BY_FOLLOWER) !== 0
-  return { kind: 'scan', rangeId, epochVersion, at, byFollower, start, end, reverse, limit, bytesMax, values }
+  const scan = { rangeId, epochVersion, at, byFollower, start, end, reverse, limit, bytesMax, values }
+  return (flags & IS_BACKGROUND) === 0 ? { kind: 'scan', ...scan } : { kind: 'scan', isBackground: true, ...scan }
 }

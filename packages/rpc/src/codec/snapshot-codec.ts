@@ -12,7 +12,7 @@ export function writeSnapshotMessage(out: ByteWriter, message: SnapshotMessage):
       out.u8(RecordKind.snapshotOffer).varint(message.streamId)
       out.varint(message.rangeId).varint(message.from).varint(message.to)
       writeSpan(out, message.span)
-      out.varint(message.bytes)
+      out.varint(message.bytes).u8(message.isRepair ? 1 : 0)
       break
     case 'snapshot-chunk':
       assert(message.chunk.length <= RECORD_BYTES_MAX, 'a chunk fits in a frame')
@@ -41,7 +41,8 @@ export function readSnapshotMessage(reader: ByteReader, kind: number): SnapshotM
       const from = readId(reader)
       const to = readId(reader)
       const span = readSpan(reader)
-      return { kind: 'snapshot-offer', streamId, rangeId, from, to, span, bytes: reader.varint() }
+      const bytes = reader.varint()
+      return { kind: 'snapshot-offer', streamId, rangeId, from, to, span, bytes, isRepair: readFlags(reader, 1) === 1 }
     }
     case RecordKind.snapshotChunk:
       return { kind: 'snapshot-chunk', streamId, chunk: reader.bytes(RECORD_BYTES_MAX) }

@@ -108,7 +108,7 @@ export const requests: fc.Arbitrary<RangeRequest> = fc.oneof(
 
 const span = fc.record({ start: key, end: fc.option(key) })
 export const snapshotMessages: fc.Arbitrary<SnapshotMessage> = fc.oneof(
-  ofKind('snapshot-offer', { streamId: id, rangeId: id, from: id, to: id, span, bytes: id }),
+  ofKind('snapshot-offer', { streamId: id, rangeId: id, from: id, to: id, span, bytes: id, isRepair: fc.boolean() }),
   ofKind('snapshot-chunk', { streamId: id, chunk: value }),
   ofKind('snapshot-cancelled', { streamId: id }),
   ofKind('snapshot-credit', { streamId: id, chunks: number }),

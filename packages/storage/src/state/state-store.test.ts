@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { type Key, ManualClock, silentLogger } from '@cordillera/base'
 import { type Descriptor, type ScanPlan, Write } from '@cordillera/ranges'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { dataKey, metadataKey, replicaRecordKey, STORE_RECORD_KEY } from './engine/engine-keys.js'
 import { MemoryEngine } from './engine/memory-engine.js'
 import type { NewReplica, ReplicaState } from './replica-catalog.js'
@@ -538,6 +538,76 @@ describe('replicas', () => {
     const successor = fixture.createReplica(descriptor(1, 'a', 'm'), 9, { index: 0, term: 0 })
     expect((await fixture.clock.run(successor)).replicaId).toBe(9)
   })
+})
+
+describe('removing a replica in the background', () => {
+  const KEYS = 1_200
+
+  async function startRemoval() {
+    const fixture = await Fixture.start()
+    fixture.apply(1, Object.fromEntries(Array.from({ length: KEYS }, (_, i) => [`b${i}`, 'flushed'])))
+    await fixture.flush()
+    fixture.apply(1, { c: 'unflushed' })
+    fixture.apply(2, { m: 'stays' })
+    fixture.store.advanceSafePoint(6)
+    const removal = fixture.store.removeReplica(fixture.replica(1), { isBackground: true })
+    removal.catch(() => {})
+    return { fixture, removal }
+  }
+
+  it('leaves all of its last flush or nothing after a crash', async () => {
+    for (let events = 0, isGone = false; !isGone; events++) {
+      const { fixture } = await startRemoval()
+      for (let i = 0; i < events; i++) await fixture.clock.next()
+      await fixture.crash()
+      isGone = !fixture.store.replicas.has(1)
+      const kept = Array.from({ length: KEYS }, (_, i) => fixture.get(`b${i}`)).filter(Boolean).length
+      const found = [fixture.replica(1)?.appliedIndex, kept, fixture.get('c')]
+      expect(found).toEqual(isGone ? [undefined, 0, undefined] : [1, KEYS, undefined])
+    }
+  })
+
+  it('lets other replicas flush during a pause, and pauses no more once it is hurried', async () => {
+    const { fixture, removal } = await startRemoval()
+    const run = vi.spyOn(fixture.store.background, 'run').mockImplementation(async (_, step) => {
+      fixture.apply(2, { n: 'meanwhile' })
+      await fixture.store.flush()
+      fixture.store.hurryRemovals()
+      return step()
+    })
+    await fixture.clock.run(removal)
+    expect(run).toHaveBeenCalledOnce()
+    expect((await fixture.scan()).entries).toEqual(['m@6=stays', 'n@7=meanwhile'])
+  })
+
+  it('ends when the store closes', async () => {
+    const { fixture, removal } = await startRemoval()
+    await fixture.reopen()
+    await expect(removal).rejects.toMatchObject({ code: 'CLOSED' })
+    expect(fixture.get('b0')).toBe('flushed')
+  })
+})
+
+it('pauses between the slices of a flush for a move, until another flush waits for it', async () => {
+  const fixture = await Fixture.start()
+  const { store } = fixture
+  fixture.apply(1, Object.fromEntries(Array.from({ length: 2_000 }, (_, i) => [`b${i}`, 'x'])))
+  const { descriptor: before } = fixture.replica(1)
+  store.apply(fixture.replica(1), 2, 3, [], { ...before, epoch: { ...before.epoch, confVersion: 9 } })
+  const pay = vi.spyOn(store.background, 'pay').mockResolvedValueOnce()
+  pay.mockImplementation(async () => void store.flush())
+  await fixture.clock.run(store.openSnapshot(fixture.replica(1), { isBackground: true }))
+  expect(pay).toHaveBeenCalledTimes(2)
+})
+
+it('flushes the successor of a replica that was excluded from flushes while the store was idle', async () => {
+  const fixture = await Fixture.start()
+  fixture.store.excludeFromFlushes(fixture.replica(1))
+  await fixture.clock.run(fixture.store.removeReplica(fixture.replica(1)))
+  await fixture.clock.run(fixture.createReplica(descriptor(1, 'a', 'm'), 9, { index: 0, term: 0 }))
+  fixture.apply(9, { b: 'x' })
+  await fixture.reopen()
+  expect(fixture.get('b')).toBe('x')
 })
 
 describe('reassigning a replica', () => {

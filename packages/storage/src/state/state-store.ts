@@ -1,5 +1,6 @@
 import {
   assert,
+  BackgroundBudget,
   type Clock,
   CordilleraError,
   type CurrentProtocol,
@@ -52,6 +53,7 @@ import {
   type ReplicaIdentity,
   type ReplicaState,
 } from './replica-catalog.js'
+import { ReplicaRemovals } from './replica-removals.js'
 import { ScanSlots, scanPage } from './scan.js'
 import type { OutgoingSnapshot } from './snapshots/outgoing-snapshot.js'
 import { RaftSnapshots } from './snapshots/raft-snapshots.js'
@@ -92,9 +94,12 @@ const SCANNED_BYTES_MAX = 4 << 20
 export class StateStore {
   /** Totals since opening. `engineReads` counts the point reads that missed all memtables. */
   readonly stats = { flushes: 0, entriesFlushed: 0, bytesFlushed: 0, historyFlushed: 0, engineReads: 0, slowReads: 0 }
+  /** Shared by all background jobs of the node. The host tells it about users and delays. */
+  readonly background: BackgroundBudget
   readonly #deps: StoreDeps
   readonly #flusher: Flusher
   readonly #snapshots: RaftSnapshots
+  readonly #removals: ReplicaRemovals
   readonly #scanSlots: ScanSlots
   readonly #reads = new Set<Promise<unknown>>()
   #closing: Promise<void> | undefined
@@ -111,6 +116,7 @@ export class StateStore {
       const deps: StoreDeps = {
         engine,
         clock: options.clock,
+        background: new BackgroundBudget(options.clock),
         catalog,
         memtables,
         pending: new PendingFlush(catalog, memtables),
@@ -133,9 +139,11 @@ export class StateStore {
 
   private constructor(deps: StoreDeps, flushPartBytesMax: number, memoryBytesMax: number) {
     this.#deps = deps
+    this.background = deps.background
     this.#scanSlots = new ScanSlots(memoryBytesMax)
     this.#flusher = new Flusher(deps, flushPartBytesMax, this.stats)
     this.#snapshots = new RaftSnapshots(deps, this.#flusher)
+    this.#removals = new ReplicaRemovals(deps, this.#flusher)
   }
 
   /** Whether this store has never used the id. */
@@ -519,18 +527,21 @@ export class StateStore {
     this.#flusher.hurry()
   }
 
-  /** Replaces the replica with a tombstone and deletes all its keys, in one atomic batch. */
-  removeReplica(replica: ReplicaState): Promise<void> {
-    const { engine, catalog, memtables, writer } = this.#deps
-    const { replicaId, descriptor } = replica
-    this.#ownReplica(replica).sealed = true
-    return writer.enqueue(async () => {
-      await this.#flusher.flushNow()
-      const batch = engine.batch()
-      for (const { spanOf } of RANGE_COLUMNS) await engine.deleteSpan(batch, spanOf(descriptor))
-      await catalog.write(batch, [tombstone(replicaId)], writer)
-      memtables.dropCache()
-    })
+  /**
+   * Replaces the replica with a tombstone and deletes all its keys, in one atomic batch. While a
+   * removal runs in the background, the host must not let a snapshot absorb the replica.
+   */
+  removeReplica(replica: ReplicaState, { isBackground } = { isBackground: false }): Promise<void> {
+    return this.#removals.remove(this.#ownReplica(replica), isBackground)
+  }
+
+  isRemoving(replica: ReplicaState): boolean {
+    return this.#removals.has(replica as LiveReplica)
+  }
+
+  /** Call when something waits for the span, the disk space or the log of a removed replica. */
+  hurryRemovals(): void {
+    this.#removals.hurry()
   }
 
   /**
@@ -545,6 +556,7 @@ export class StateStore {
   reassignReplica(replica: ReplicaState, { replicaId, descriptor }: ReplicaIdentity): Promise<ReplicaState> {
     const { engine, catalog, writer } = this.#deps
     const old = this.#ownReplica(replica)
+    assert(!this.#removals.has(old), 'a replica that is being removed is not reassigned')
     assert(!old.excluded, 'a reassigned replica can be flushed')
     old.sealed = true
     return writer.enqueue(async () => {
@@ -566,10 +578,10 @@ export class StateStore {
   }
 
   /** Opens a Raft snapshot as of the last flush, or flushes first if the epoch has changed. */
-  openSnapshot(replica: ReplicaState): Promise<OutgoingSnapshot> {
+  openSnapshot(replica: ReplicaState, { isBackground } = { isBackground: false }): Promise<OutgoingSnapshot> {
     const refusal = this.#deps.writer.refusal()
     if (refusal !== undefined) return Promise.reject(refusal)
-    return this.#track(this.#snapshots.open(this.#ownReplica(replica)))
+    return this.#track(this.#snapshots.open(this.#ownReplica(replica), isBackground))
   }
 
   /** Starts receiving a snapshot, and abandons any earlier one for this replica. */
@@ -605,6 +617,7 @@ export class StateStore {
     try {
       if (isFlushing && this.#deps.writer.failure === undefined) await this.flush()
     } finally {
+      await this.#removals.close()
       await this.#deps.writer.idle()
       await Promise.allSettled(this.#reads)
       await this.#snapshots.close()

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import type { Clock, Key, LogIndex, ReplicaId, Timer, Version } from '@cordillera/base'
+import type { BackgroundBudget, Clock, Key, LogIndex, ReplicaId, Timer, Version } from '@cordillera/base'
 import {
   isExpired,
   STORED_VALUE_HEADER_BYTES_MAX,
@@ -40,6 +40,7 @@ const GAP_KEYS_MIN = 4_096
 export interface StoreDeps {
   readonly engine: CheckedEngine
   readonly clock: Clock
+  readonly background: BackgroundBudget
   readonly catalog: ReplicaCatalog
   readonly memtables: Memtables
   readonly pending: PendingFlush
@@ -84,6 +85,8 @@ export class Flusher {
   #waiting: { readonly version: Version; readonly resolve: () => void; readonly timer: Timer } | undefined
   /** Whether the safe point still lagged after the last flush that could wait for it. */
   #isSafePointLagging = false
+  /** Whether the current flush pauses between its slices. */
+  #isBackground = false
   isFlushing = false
   /** See `StateStore.newestFlushedHistory`. */
   newestHistory: Version = 0
@@ -118,23 +121,29 @@ export class Flusher {
     return this.#next
   }
 
-  /** Ends the wait for the safe point. */
+  /** Ends the wait for the safe point, and the pauses of a flush in the background. */
   hurry(): void {
+    this.#isBackground = false
+    this.#endWait()
+  }
+
+  #endWait(): void {
     this.#waiting?.timer.cancel()
     this.#waiting?.resolve()
     this.#waiting = undefined
   }
 
   onSafePoint(to: Version): void {
-    if (this.#waiting !== undefined && to >= this.#waiting.version) this.hurry()
+    if (this.#waiting !== undefined && to >= this.#waiting.version) this.#endWait()
   }
 
   /** Call only from a writer task. */
-  async flushNow(waitMsMax = 0): Promise<FlushedIndexes> {
+  async flushNow(waitMsMax = 0, isBackground = false): Promise<FlushedIndexes> {
     const { pending, catalog, writer } = this.#deps
     if (!pending.isEmpty) {
       this.isFlushing = true
       this.#waitMsMax = waitMsMax
+      this.#isBackground = isBackground && !writer.hasUrgentTask
       try {
         await this.#flush(waitMsMax)
       } catch (error) {
@@ -160,7 +169,7 @@ export class Flusher {
     const version = memtable.newestVersion
     if (waitMsMax > 0 && version > catalog.safePoint && !writer.hasUrgentTask) {
       await new Promise<void>((resolve) => {
-        this.#waiting = { version, resolve, timer: clock.after(waitMsMax, () => this.hurry()) }
+        this.#waiting = { version, resolve, timer: clock.after(waitMsMax, () => this.#endWait()) }
       })
     }
     if (waitMsMax > 0) this.#isSafePointLagging = version > catalog.safePoint
@@ -218,12 +227,13 @@ export class Flusher {
    * could be larger than the last, until memory runs out.
    */
   async #putWrites(part: PartBatch, writes: WriteTable, safePoint: Version): Promise<void> {
-    const { clock, engine, memtables, expiries } = this.#deps
+    const { clock, engine, memtables, expiries, background } = this.#deps
     const { batch } = part
     let scratch = Buffer.allocUnsafeSlow(4096)
     let entries = 0
     let bytes = 0
     let bytesMin = 0
+    let sliceStartMs = clock.now()
     for (const list of part.slots) {
       if (list.length >= GAP_KEYS_MIN && writes.versionOf(list.at(-1)!) > safePoint)
         part.gap = await findGap(engine, writes.keyOf(list[0]!), writes.keyOf(list.at(-1)!))
@@ -245,7 +255,10 @@ export class Flusher {
         entries = 0
         bytes = 0
         const before = memtables.unflushedBytes
+        // Long pauses would make long slices, so the flush does not queue behind other jobs.
+        if (this.#isBackground && !memtables.isFull(0)) await background.pay('repair', sliceStartMs)
         await nextTurn(clock)
+        sliceStartMs = clock.now()
         bytesMin = PACE * (memtables.unflushedBytes - before)
       }
     }

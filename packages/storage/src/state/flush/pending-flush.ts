@@ -32,7 +32,17 @@ export class PendingFlush {
   }
 
   get isEmpty(): boolean {
-    return this.#dirty.length === 0
+    return this.#dirty.length === 0 && this.#excluded.length === 0
+  }
+
+  /** See {@link FlushContents.hasMovedKeys}. */
+  get hasMovedKeys(): boolean {
+    return this.#hasMovedKeys
+  }
+
+  /** False if the next flush will neither write nor drop anything of the replica's range. */
+  concerns(live: LiveReplica): boolean {
+    return live.dirty || this.#excluded.includes(live)
   }
 
   /** The size of the intents and transaction records that the next flush would write. */

@@ -1,4 +1,4 @@
-import { assert, CordilleraError, type Key, keyAfter, NO_BYTES, paced, type ReplicaId } from '@cordillera/base'
+import { assert, CordilleraError, type Key, keyAfter, NO_BYTES, type ReplicaId } from '@cordillera/base'
 import { type Epoch, expiryOfStored, RangeMetadata, type Span } from '@cordillera/ranges'
 import {
   isData,
@@ -21,11 +21,6 @@ import { readRows, SnapshotDecoder } from './snapshot-codec.js'
 import { StagedSnapshot } from './staged-snapshot.js'
 
 const DELETES_PER_STEP = 512
-/**
- * The longest pause between installation steps. It still allows a few MiB/s on a busy disk, because
- * an under-replicated range cannot wait for a quiet moment.
- */
-export const SNAPSHOT_PAUSE_MS_MAX = 20
 
 /**
  * Reads and installs Raft snapshots. Installation is atomic, although it takes many batches:
@@ -40,9 +35,7 @@ export class RaftSnapshots {
   readonly #flusher: Flusher
   readonly #staged = new Map<ReplicaId, StagedSnapshot>()
   readonly #outgoing = new Set<OutgoingSnapshot>()
-  readonly #installing = new Set<ReplicaId>()
-  /** False during recovery, when nothing else needs the disk. */
-  #isOpen = false
+  readonly #installing = new Map<ReplicaId, StagedSnapshot>()
 
   constructor(deps: StoreDeps, flusher: Flusher) {
     this.#deps = deps
@@ -54,15 +47,14 @@ export class RaftSnapshots {
     const { catalog } = this.#deps
     for (const record of catalog.installing.splice(0)) await this.#finish(record, undefined)
     await this.#deleteAll(STAGED)
-    this.#isOpen = true
   }
 
   /** See `StateStore.openSnapshot`. */
-  async open({ replicaId, descriptor: { epoch } }: ReplicaState): Promise<OutgoingSnapshot> {
+  async open({ replicaId, descriptor: { epoch } }: ReplicaState, isBackground: boolean): Promise<OutgoingSnapshot> {
     const flushed = await this.#openFlushed(replicaId, epoch)
     if (flushed !== undefined) return flushed
     return this.#deps.writer.enqueue(async () => {
-      await this.#flusher.flushNow()
+      await this.#flusher.flushNow(0, isBackground)
       const fresh = await this.#openFlushed(replicaId, epoch)
       if (fresh === undefined) throw new CordilleraError('CLOSED', { detail: 'the replica is being replaced' })
       return fresh
@@ -129,7 +121,7 @@ export class RaftSnapshots {
   }
 
   async install(staged: StagedSnapshot, absorbed: readonly LiveReplica[]): Promise<ReplicaState> {
-    this.#installing.add(staged.replicaId)
+    this.#installing.set(staged.replicaId, staged)
     try {
       return await this.#install(staged, absorbed)
     } finally {
@@ -138,7 +130,7 @@ export class RaftSnapshots {
   }
 
   async #install(staged: StagedSnapshot, absorbed: readonly LiveReplica[]): Promise<ReplicaState> {
-    const { catalog, writer, engine } = this.#deps
+    const { catalog, writer, engine, pending, memtables } = this.#deps
     const { replicaId, head, metadata } = staged
     assert(staged.isComplete && head !== undefined, 'a snapshot is complete before it is installed')
     assert(this.#staged.get(replicaId) === staged, 'nothing else was staged for the replica')
@@ -159,9 +151,11 @@ export class RaftSnapshots {
     }
     for (const replica of absorbed) replica.sealed = true
     await writer.enqueue(async () => {
-      await this.#flusher.flushNow()
+      // Only the replaced replicas can have writes to the span in the memtables.
+      if (before.some((replica) => pending.concerns(replica))) await this.#flusher.flushNow()
       const tombstones = absorbed.map((replica) => tombstone(replica.replicaId))
       await catalog.write(engine.batch(), [installing, ...tombstones], writer)
+      if (before.length > 0) memtables.dropCache()
     })
     return this.#finish(installing, live)
   }
@@ -187,7 +181,6 @@ export class RaftSnapshots {
       await engine.deleteSpan(batch, stagedSpan(replicaId))
       if (metadata.recording !== undefined) this.#deps.changes.putGap(batch, metadata.recording, live)
       await catalog.write(batch, [record], writer)
-      this.#deps.memtables.dropCache()
       if (hasHistory) this.#deps.history.onPut()
       const fresh = liveReplica(record, metadata)
       const replica = live === undefined ? fresh : Object.assign(live, fresh)
@@ -232,8 +225,9 @@ export class RaftSnapshots {
   }
 
   #step<T>(task: () => Promise<T>): Promise<T> {
-    const step = (): Promise<T> => this.#deps.writer.enqueue(task)
-    return this.#isOpen ? paced(this.#deps.clock, step, SNAPSHOT_PAUSE_MS_MAX) : step()
+    const { background, writer } = this.#deps
+    const isRepair = [...this.#installing.values()].some(({ priority }) => priority === 'repair')
+    return background.run(isRepair ? 'repair' : 'normal', () => writer.enqueue(task))
   }
 
   /** Deletes about `max` rows in a writer task. Returns where to resume, if any may be left. */

@@ -1,4 +1,4 @@
-import { CordilleraError, type ReplicaId } from '@cordillera/base'
+import { CordilleraError, type Priority, type ReplicaId } from '@cordillera/base'
 import { SnapshotDecoder, type SnapshotHead } from './snapshot-codec.js'
 
 type PutChunk = (chunk: Uint8Array, number: number) => Promise<void>
@@ -6,6 +6,8 @@ type PutChunk = (chunk: Uint8Array, number: number) => Promise<void>
 /** An incoming Raft snapshot, stored on disk until it is installed. */
 export class StagedSnapshot {
   readonly replicaId: ReplicaId
+  /** Applies to each further step of the installation. */
+  priority: Priority = 'normal'
   readonly #decoder = new SnapshotDecoder()
   readonly #put: PutChunk
   readonly #onAbandoned: () => void

@@ -1,0 +1,89 @@
+import { type Clock, sleep } from './clock.js'
+
+/**
+ * - `repair` pauses only for its own steps, and its share never shrinks. Other jobs wait for it.
+ * - `normal` runs at full speed while the node has no users.
+ * - `low` is for work that nobody waits for, and always keeps to the share.
+ */
+export type Priority = 'repair' | 'normal' | 'low'
+
+const SHARE_MAX = 0.25
+/** An overloaded node must still be able to give a range away. */
+const SHARE_MIN = 0.1
+/** The share shrinks once timers are later than this on average. */
+const LATE_MS = 4
+/** One stall must not look like a lasting overload. */
+const LATE_MS_MAX = 40
+const LATEST_WEIGHT = 0.2
+/** Steps are sized to need about this much CPU time at most. A longer one has waited in a queue. */
+const STEP_MS_MAX = 5
+/** However many jobs there are, none pauses long enough to look dead. */
+const PAUSE_MS_MAX = 400
+const IDLE_AFTER_TICKS = 10
+/** Enough for two backups. */
+const REQUESTS_MAX = 8
+
+/**
+ * Limits all background jobs of a node together to a share of its time. A job pays for each step
+ * with a pause, which begins when the earlier steps of all jobs are paid for.
+ */
+export class BackgroundBudget {
+  readonly #clock: Clock
+  #paidAtMs = Number.NEGATIVE_INFINITY
+  #lateMs = 0
+  #requests = 0
+  #idleTicks = IDLE_AFTER_TICKS
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  get #hasUsers(): boolean {
+    return this.#idleTicks < IDLE_AFTER_TICKS
+  }
+
+  onUserWork(): void {
+    this.#idleTicks = 0
+  }
+
+  /** Call from a regular timer, with its delay. */
+  onTick(lateMs: number): void {
+    if (this.#hasUsers) this.#idleTicks++
+    this.#lateMs += LATEST_WEIGHT * (Math.min(lateMs, LATE_MS_MAX) - this.#lateMs)
+  }
+
+  /** Starts the step at once, and resolves after its pause. A step that hangs delays no other. */
+  async run<T>(priority: Priority, step: () => Promise<T>): Promise<T> {
+    const startedAtMs = this.#clock.now()
+    const result = await step()
+    await this.pay(priority, startedAtMs)
+    return result
+  }
+
+  /**
+   * Like {@link run}, for a step that a client asks for. Its result stays in memory during the
+   * pause, so only a few pause at once. The others run like any user's request.
+   */
+  serve<T>(step: () => Promise<T>): Promise<T> {
+    if (this.#requests >= REQUESTS_MAX) return step()
+    this.#requests++
+    return this.run('normal', step).finally(() => this.#requests--)
+  }
+
+  /** Pauses after a step that has just ended. */
+  async pay(priority: Priority, startedAtMs: number): Promise<void> {
+    const share = this.#shareOf(priority)
+    if (share === 1) return
+    const nowMs = this.#clock.now()
+    const stepMs = Math.min(nowMs - startedAtMs, STEP_MS_MAX)
+    this.#paidAtMs = Math.min(Math.max(this.#paidAtMs, nowMs - stepMs) + stepMs / share, nowMs + PAUSE_MS_MAX)
+    const pauseMs = priority === 'repair' ? stepMs / share - stepMs : this.#paidAtMs - nowMs
+    if (pauseMs > 0) await sleep(this.#clock, pauseMs)
+  }
+
+  #shareOf(priority: Priority): number {
+    if (!this.#hasUsers && priority !== 'low') return 1
+    if (priority === 'repair' || this.#lateMs <= LATE_MS) return SHARE_MAX
+    return Math.max(SHARE_MIN, (SHARE_MAX * LATE_MS) / this.#lateMs)
+  }
+}
