@@ -22,10 +22,36 @@ test('open() loads only the core of the bundle', async () => {
   const consoleFiles = files.filter((file) => readFileSync(file, 'latin1').includes('gzipBase64'))
   expect(consoleFiles).toEqual([])
   expect(files.reduce((bytes, file) => bytes + statSync(file).size, 0)).toBeLessThan(1_850_000)
-  // `connect()` is in the same files.
-  expect(files.filter((file) => /VirtualClock|replaceGlobals/.test(readFileSync(file, 'utf8')))).toEqual([])
+  const unneeded = /VirtualClock|replaceGlobals|class ClusterClient|function startNode/
+  expect(files.filter((file) => unneeded.test(readFileSync(file, 'utf8')))).toEqual([])
   expect(builtIn).toContain('NativeModule fs')
   expect(builtIn.filter((name) => /^NativeModule (?:crypto|https?|tls)$/.test(name))).toEqual([])
+})
+
+const VERSION_PROGRAM = `
+  process.argv = ['node', 'cordillera', '--version']
+  process.on('exit', () => console.error(JSON.stringify(process.moduleLoadList)))
+  require(require('node:path').join(require.resolve('cordillera'), '../bundle/bin.cjs'))`
+
+test('the command loads neither HTTP nor TLS before it needs them', async () => {
+  const { out, err } = await runScript('--eval', [VERSION_PROGRAM])
+  expect(out).toMatch(/^\d+\.\d+/)
+  const builtIn: string[] = JSON.parse(err)
+  expect(builtIn.filter((name) => /^NativeModule (?:crypto|https?|tls|zlib)$/.test(name))).toEqual([])
+})
+
+const TURNS_PROGRAM = `
+  const db = require('cordillera').open(process.argv[1])
+  const counts = []
+  const init = (_, type) => type === 'Immediate' && counts[0]++
+  db.open().then(async () => {
+    require('node:async_hooks').createHook({ init }).enable()
+    while (counts.unshift(0) <= 50) await db.put('a', '1')
+    console.log(String(counts.sort((a, b) => a - b)[25]))
+  })`
+
+test('a lone embedded put takes three deferred turns', async () => {
+  expect(await runScript('--eval', [TURNS_PROGRAM, scratchDirectory()])).toMatchObject({ out: '3\n', err: '' })
 })
 
 const OPTIONS_PROGRAM = `

@@ -168,6 +168,7 @@ export class CordilleraNode {
       clock,
       logger,
       freeBytesMin: () => replicas?.stores.shortBytes ?? config.replicas.store.diskReserveBytes,
+      hasPeers: config.peerAddress !== '',
       ...config.log,
       syncObserver: (sample) => {
         fsyncs.add(sample.durationMs)

@@ -1,5 +1,6 @@
 export { isGreeting } from './clients/client-messages.js'
 export { ClusterClient } from './clients/cluster-client.js'
+export { loadClusterClient } from './clients/load-client.js'
 export * from './config.js'
 export { CordilleraNode } from './cordillera-node.js'
 export { describeShortage, tryOutOfMemory } from './doctor/memory-checks.js'

@@ -1,5 +1,6 @@
 import type { Ready } from '@cordillera/raft-core'
 import type { StoreContext } from './context.js'
+import { isAlone } from './open-raft-group.js'
 import { AwakeGroups } from './quiescence.js'
 import type { Replica } from './replica.js'
 
@@ -72,6 +73,9 @@ export class ReadyLoop {
 
   #onFlushed(syncing: (Replica | Ready)[]): void {
     if (this.#shared.phase === 'closed') return
+    // A sole voter commits with this sync, and has no messages to wait for.
+    const turnsAtOnce = !this.#isScheduled && isAlone(syncing[0] as Replica)
+    if (turnsAtOnce) this.#isScheduled = true
     for (let i = 0; i < syncing.length; i += 2) {
       const replica = syncing[i] as Replica
       try {
@@ -80,5 +84,6 @@ export class ReadyLoop {
         replica.onFailed(error)
       }
     }
+    if (turnsAtOnce) this.#turn()
   }
 }

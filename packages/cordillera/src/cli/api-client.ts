@@ -1,6 +1,6 @@
 import type { IncomingHttpHeaders } from 'node:http'
 import { CordilleraError, type ErrorCode, errorKinds } from '@cordillera/base'
-import { checkTlsFiles, dialOptions, invalidConfig, readTlsFiles, readToken } from '@cordillera/runtime'
+import { invalidConfig, loadClientTls, readToken } from '@cordillera/runtime'
 import { type ApiRequest, sendRequest } from './send-request.js'
 
 export type { ApiRequest }
@@ -28,8 +28,7 @@ export class ApiClient {
 
   /** `target` is an encoded path with its query. */
   async request(target: string, options: ApiRequest = {}): Promise<{ body: Uint8Array; headers: IncomingHttpHeaders }> {
-    const files = this.tlsDir === undefined ? undefined : await readTlsFiles(this.tlsDir)
-    const tls = files && dialOptions(checkTlsFiles(files, 'client', Date.now()))
+    const tls = this.tlsDir === undefined ? undefined : await loadClientTls(this.tlsDir)
     const headers = { ...options.headers }
     if (this.#tokenFile !== undefined) headers.authorization = `Bearer ${readToken(this.#tokenFile)}`
     const answer = await sendRequest(this.#endpoint + target, { ...options, headers }, tls)

@@ -1,6 +1,5 @@
 import { type Command, Option } from 'commander'
 import { addRoleCommands, addUserCommands } from './access-commands.js'
-import { debugBundle } from './bundle-command.js'
 import type { OnCluster } from './command-context.js'
 import { compact } from './compact-command.js'
 import { runDoctor, showStatus } from './health-commands.js'
@@ -70,7 +69,7 @@ function addMaintenance(program: Command, onCluster: OnCluster): void {
     .option('--profile <duration>', 'profile each node this long, such as 10s')
     .option('--with-keys', 'do not replace keys with hashes')
     .option('--timeout <duration>', 'how long to wait for each part', '5s')
-  onCluster(bundle, debugBundle)
+  onCluster(bundle, async (context) => (await import('./bundle-command.js')).debugBundle(context))
 }
 
 function addNodes(node: Command, onCluster: OnCluster): void {

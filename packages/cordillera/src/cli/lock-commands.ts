@@ -3,7 +3,6 @@ import { isoTime } from '@cordillera/base'
 import type { Command } from 'commander'
 import { queryOf } from './api-client.js'
 import { type CommandContext, type OnCluster, show } from './command-context.js'
-import { lockRun } from './lock-run.js'
 import { formatTable } from './table.js'
 
 const RUN_HELP = `
@@ -22,7 +21,7 @@ export function addLockCommands(lock: Command, onCluster: OnCluster): void {
     .option('--wait-ms <ms>', 'give up after this long; by default never')
     .option('--value <value>', 'the value that observers see')
     .addHelpText('after', RUN_HELP)
-  onCluster(run, lockRun)
+  onCluster(run, async (context) => (await import('./lock-run.js')).lockRun(context))
   onCluster(command('ls [PREFIX]', 'list the locks'), lockList)
   onCluster(command('show <NAME>', 'show the holder and the waiters'), lockShow)
   onCluster(command('break <NAME>', 'take a lock from its holder'), lockBreak)

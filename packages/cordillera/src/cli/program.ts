@@ -20,7 +20,6 @@ import { Command, CommanderError } from 'commander'
 import { ApiClient } from './api-client.js'
 import { addBackupCommands } from './backup-program.js'
 import { addCertCommands } from './cert-commands.js'
-import { certShow } from './cert-show.js'
 import { addClusterCommands } from './cluster-program.js'
 import { type ClusterAction, type CommandFlags, type CommandIo, ExitStatus } from './command-context.js'
 import { refuseEmptyArguments } from './empty-arguments.js'
@@ -59,6 +58,7 @@ export function buildProgram(io: CommandIo): Command {
   const cert = program.command('cert').description('create, renew and show TLS certificates')
   addCertCommands(cert, io)
   const show = cert.command('show [DIR]').description('list certificates and their expiry dates')
+  const certShow: ClusterAction = async (context) => (await import('./cert-show.js')).certShow(context)
   onCluster(show.option('--cluster', 'show what each node uses and trusts'), certShow, io)
   return program
 }

@@ -1,5 +1,5 @@
-import { request as httpRequest, type IncomingMessage } from 'node:http'
-import { request as httpsRequest, type RequestOptions } from 'node:https'
+import type { IncomingMessage } from 'node:http'
+import type { RequestOptions } from 'node:https'
 import { buffer } from 'node:stream/consumers'
 import { CordilleraError, tlsMistake } from '@cordillera/base'
 import { messageOf } from '@cordillera/runtime'
@@ -29,7 +29,9 @@ export async function sendRequest(
 ) {
   const { origin, protocol } = new URL(url)
   const isTls = protocol === 'https:'
-  const request = (isTls ? httpsRequest : httpRequest)(url, { ...options, ...tls, agent: false, timeout: CONNECT_MS })
+  // Only a command that needs these modules should wait for them to load.
+  const client = isTls ? process.getBuiltinModule('node:https') : process.getBuiltinModule('node:http')
+  const request = client.request(url, { ...options, ...tls, agent: false, timeout: CONNECT_MS })
   // Otherwise the node closes after an early refusal, and a large body would hide it behind EPIPE.
   request.setHeader('connection', 'keep-alive')
   let wasSent = false

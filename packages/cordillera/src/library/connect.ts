@@ -7,7 +7,7 @@ import {
   createDatabase,
   type DatabaseOptions,
 } from '@cordillera/database'
-import { ClusterClient } from '@cordillera/node'
+import { loadClusterClient } from '@cordillera/node'
 import { DEFAULT_KEYSPACE } from '@cordillera/ranges'
 import { loadWebSocketTransport } from '@cordillera/rpc'
 import { loadTls, RunningClock, release, systemRandom, TokenFile, tryParseAddress } from '@cordillera/runtime'
@@ -86,6 +86,7 @@ export async function startClient(
   const logger = silentLogger
   const tls = await loadTls(tlsPath, { role: 'client', clock, logger })
   const WebSocketTransport = await loadWebSocketTransport()
+  const ClusterClient = await loadClusterClient()
   const transport = new WebSocketTransport({ tls, token, clock, random, logger })
   const connecting = ClusterClient.connect(addresses, TIMEOUT_MS, { transport, token, clock, random, logger, release })
   const node = await connecting

@@ -12,7 +12,7 @@ import {
 } from '@cordillera/runtime'
 import type { Backend } from './backend.js'
 import { type BackendHandle, BackendPool } from './backend-pool.js'
-import { type IfOwnerless, Sharer } from './sharer.js'
+import type { IfOwnerless, Sharer } from './sharer.js'
 import { tryConnect } from './sharing/local-socket.js'
 import { REDIAL_MS } from './sharing/sharer-transport.js'
 
@@ -75,8 +75,10 @@ export async function ownOrShare(
 export async function tryShare(path: string, ifOwnerless: IfOwnerless): Promise<Sharer | undefined> {
   try {
     const socket = await tryConnect(path)
-    socket?.destroy()
-    return socket && (await Sharer.connect(path, ifOwnerless, OWNER_WAIT_MS))
+    if (socket === undefined) return undefined
+    socket.destroy()
+    const { Sharer } = await import('./sharer.js')
+    return await Sharer.connect(path, ifOwnerless, OWNER_WAIT_MS)
   } catch (error) {
     if (hasCode(error, 'UNAVAILABLE')) throw await unreachable(path, 'it does not answer')
     throw error instanceof CordilleraError ? error : await unreachable(path, messageOf(error))

@@ -2,11 +2,11 @@ import { type Logger, silentLogger } from '@cordillera/base'
 import {
   createPinoLogger,
   type LogLevel,
+  loadStartNode,
   resolveSettings,
   type StartConfig,
   settingNames,
   startConfigOf,
-  startNode,
   startSettings,
 } from '@cordillera/runtime'
 import { type Backend, embedNode } from './backend.js'
@@ -82,6 +82,7 @@ export async function loggerOf(level: LogLevel): Promise<Logger> {
 }
 
 /** In a new cluster, resolves only after the other founding nodes have joined. */
-export function startMemberNode(config: StartConfig): Promise<Backend> {
+export async function startMemberNode(config: StartConfig): Promise<Backend> {
+  const startNode = await loadStartNode()
   return embedNode(async (clock) => startNode(config, await loggerOf(config.logLevel), clock))
 }

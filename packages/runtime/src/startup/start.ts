@@ -1,5 +1,5 @@
-import { CordilleraError, everyTick, type Logger, sleep } from '@cordillera/base'
-import { CordilleraNode, isGreeting, NODE_METRICS, type NodeConfig, type NodePorts } from '@cordillera/node'
+import { CordilleraError, type Logger } from '@cordillera/base'
+import { isGreeting, NODE_METRICS } from '@cordillera/node'
 import { Authenticator } from '@cordillera/ranges'
 import { defaultReplicasLimits } from '@cordillera/replicas'
 import {
@@ -10,53 +10,38 @@ import {
   type TransportLimits,
 } from '@cordillera/rpc'
 import type { HttpServer } from '@cordillera/server'
-import type { SyncSample } from '@cordillera/storage'
 import { availableBytes, intentBytesMax, planMemory, valueBytesMax } from '../config/memory-plan.js'
 import { advertisedHttp, type StartConfig } from '../config/start-config.js'
-import type { DirectoryPin } from '../directory/directory-pin.js'
 import { causeChain } from '../errors.js'
 import { ClassicLevelEngine } from '../leveldb/classic-level-engine.js'
 import type { Siblings } from '../machine/siblings.js'
-import { busyMeter } from '../platform/available-cores.js'
 import { descriptorLimits } from '../platform/descriptor-limits.js'
-import { logLinesDropped } from '../platform/log-output.js'
 import { processMetrics } from '../platform/process-metrics.js'
 import { SystemClock } from '../platform/system-clock.js'
 import { systemRandom } from '../platform/system-random.js'
 import { loadTls } from '../tls/load-tls.js'
-import { release, version } from '../version.js'
+import { version } from '../version.js'
 import { startWithRepair } from './accept-damage.js'
-import { DataDirectory, type NodeDirectory } from './data-directory.js'
+import { DataDirectory } from './data-directory.js'
 import { LastExitFile } from './last-exit.js'
 import { MemoryMonitor } from './memory-monitor.js'
-import { restoreProgress, trackProgress } from './progress-file.js'
 import { Recorder } from './recorder.js'
+import { DRAIN_TIMEOUT_MS, type RunningNode, startInDirectory } from './start-in-directory.js'
 
-export interface StartedNode {
+export interface StartedNode extends RunningNode {
   readonly httpAddress: Address
-  readonly node: CordilleraNode
   /** Resolves if the store stops because of a fault. It acknowledges nothing after that. */
   readonly failed: Promise<Error>
-  /** The node fails if its data directory is deleted, moved or replaced. */
-  readonly pin: Pick<DirectoryPin, 'isGone' | 'goneError'>
   /** Fails `/readyz`, and keeps serving for the drain wait, or for `fallback` if none is set. */
   leaveBalancers(fallback: 0 | 'auto'): Promise<void>
-  /** Finishes pending requests, transfers leaderships, flushes and closes everything. */
-  stop(): Promise<void>
 }
 
-export type RunningNode = Pick<StartedNode, 'node' | 'pin' | 'stop'>
-
-const SCRUB_MS = 24 * 3_600_000
 const LOG = { segmentBytes: 64 << 20 }
 
-const DIRECTORY_CHECK_MS = 500
 const OPEN_FILES_WANTED = 4_096
 
-/** Together, these must stay below the stop timeout in `start-command.ts`. */
+/** See {@link DRAIN_TIMEOUT_MS}. */
 const HTTP_GRACE_MS = 5_000
-const DRAIN_TIMEOUT_MS = 5_000
-const CLOSE_TIMEOUT_MS = 3_000
 
 /**
  * Starts a node with a real disk, clock and sockets. Releases them if it fails.
@@ -232,54 +217,6 @@ function peerPortLimits(connectionsMax: number, clientBytesMax: number): Partial
     clientsMax: Math.min(clientsMax, Math.floor(connectionsMax / 2)),
     handshakesMax: Math.min(handshakesMax, Math.floor(connectionsMax / 4)),
   }
-}
-
-/** The part of startup that servers and standalone nodes share. */
-export async function startInDirectory(
-  directory: NodeDirectory,
-  config: Omit<NodeConfig, 'scrubMs' | 'release'>,
-  ports: Omit<NodePorts, 'busyMs' | 'identityDisk' | 'logDisk' | 'openEngine'>,
-): Promise<RunningNode> {
-  const { identityDisk, logDisk, pin } = directory
-  const knownBatch = await restoreProgress(identityDisk)
-  let onProgress: (() => void) | undefined
-  const onLogSync = (sample: SyncSample): void => {
-    if (sample.entries > 0) onProgress?.()
-    ports.observer?.onLogSync?.(sample)
-  }
-  const observer = { ...ports.observer, onLogSync }
-  const busyMs = busyMeter()
-  const node = await CordilleraNode.start(
-    {
-      ...config,
-      knownBatch,
-      scrubMs: SCRUB_MS,
-      release,
-    },
-    {
-      ...ports,
-      busyMs,
-      logLinesDropped,
-      observer,
-      identityDisk,
-      logDisk,
-      openEngine: (how) => directory.openEngine(how),
-    },
-  )
-  onProgress = await trackProgress(identityDisk, node, ports.clock)
-  const checkDirectory = (): void => {
-    if (pin.isGone()) node.fail(pin.goneError())
-  }
-  const checks = everyTick(ports.clock, DIRECTORY_CHECK_MS, checkDirectory)
-  void node.failed.then(() => checks.cancel())
-  const stop = async (): Promise<void> => {
-    checks.cancel()
-    checkDirectory()
-    await node.drain(DRAIN_TIMEOUT_MS)
-    // A failed node leaves its files open. Its disk may be stalled, so limit the wait.
-    await node.close().finally(() => Promise.race([directory.close(), sleep(ports.clock, CLOSE_TIMEOUT_MS)]))
-  }
-  return { node, pin, stop }
 }
 
 /** Turns a failure to listen into an error that names the flag to change. */

@@ -8,5 +8,11 @@ export async function loadTls(
   return directory === undefined ? undefined : (await import('./reloading-tls.js')).ReloadingTls.load(directory, deps)
 }
 
+/** Reads and checks the directory once, for the options of a single connection. */
+export async function loadClientTls(directory: string) {
+  const { checkTlsFiles, dialOptions, readTlsFiles } = await import('./tls-directory.js')
+  return dialOptions(checkTlsFiles(await readTlsFiles(directory), 'client', Date.now()))
+}
+
 /** Only `cordillera cert` needs the X.509 library, which is slow to load. */
 export const loadCaDirectory = () => import('./ca-directory.js')

@@ -6,6 +6,7 @@ export interface GroupCommitOptions {
   readonly clock: Clock
   readonly writer: BatchWriter
   readonly sealAfterMs: number
+  readonly hasPeers: boolean
   readonly onDurable: (groups: readonly RecordOwner[]) => void
   readonly onFailure: (error: CordilleraError) => void
 }
@@ -104,7 +105,7 @@ export class GroupCommit {
         else if (this.#isSealDue && this.#pending.length > 0) await this.#commit(newWaiters())
         else if (this.#isSealDue) await this.#seal()
         else break
-        await this.#pause()
+        if (this.#options.hasPeers || this.#next) await this.#pause()
       }
     } catch (error) {
       this.fail(error)

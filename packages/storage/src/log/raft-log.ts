@@ -31,6 +31,8 @@ export interface RaftLogOptions {
   readonly logBytesMax?: number
   /** Idle time before the log is sealed (100 ms). */
   readonly sealAfterMs?: number
+  /** If false, the log pauses after a batch only if the next one is waiting already (true). */
+  readonly hasPeers?: boolean
   /** Old files kept for reuse, besides the next segment (1). */
   readonly sparesMax?: number
   /** Bytes zeroed per sync in a new segment (1 MiB). */
@@ -138,6 +140,7 @@ export class RaftLog {
     this.#commit = new GroupCommit({
       clock,
       writer: this.#writer,
+      hasPeers: settings.hasPeers ?? true,
       sealAfterMs: settings.sealAfterMs,
       onDurable: (groups) => this.#onDurable(groups),
       onFailure: (error) => settings.logger.error('log-failed', { detail: error.message, cause: String(error.cause) }),

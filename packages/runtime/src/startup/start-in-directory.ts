@@ -1,0 +1,72 @@
+import { everyTick, sleep } from '@cordillera/base'
+import { CordilleraNode, type NodeConfig, type NodePorts } from '@cordillera/node'
+import type { SyncSample } from '@cordillera/storage'
+import type { DirectoryPin } from '../directory/directory-pin.js'
+import { busyMeter } from '../platform/available-cores.js'
+import { logLinesDropped } from '../platform/log-output.js'
+import { release } from '../version.js'
+import type { NodeDirectory } from './data-directory.js'
+import { restoreProgress, trackProgress } from './progress-file.js'
+
+export interface RunningNode {
+  readonly node: CordilleraNode
+  /** The node fails if its data directory is deleted, moved or replaced. */
+  readonly pin: Pick<DirectoryPin, 'isGone' | 'goneError'>
+  /** Finishes pending requests, transfers leaderships, flushes and closes everything. */
+  stop(): Promise<void>
+}
+
+const SCRUB_MS = 24 * 3_600_000
+const DIRECTORY_CHECK_MS = 500
+
+/** Together with `HTTP_GRACE_MS`, these must stay below the stop timeout in `start-command.ts`. */
+export const DRAIN_TIMEOUT_MS = 5_000
+const CLOSE_TIMEOUT_MS = 3_000
+
+/** The part of startup that servers and standalone nodes share. */
+export async function startInDirectory(
+  directory: NodeDirectory,
+  config: Omit<NodeConfig, 'scrubMs' | 'release'>,
+  ports: Omit<NodePorts, 'busyMs' | 'identityDisk' | 'logDisk' | 'openEngine'>,
+): Promise<RunningNode> {
+  const { identityDisk, logDisk, pin } = directory
+  const knownBatch = await restoreProgress(identityDisk)
+  let onProgress: (() => void) | undefined
+  const onLogSync = (sample: SyncSample): void => {
+    if (sample.entries > 0) onProgress?.()
+    ports.observer?.onLogSync?.(sample)
+  }
+  const observer = { ...ports.observer, onLogSync }
+  const busyMs = busyMeter()
+  const node = await CordilleraNode.start(
+    {
+      ...config,
+      knownBatch,
+      scrubMs: SCRUB_MS,
+      release,
+    },
+    {
+      ...ports,
+      busyMs,
+      logLinesDropped,
+      observer,
+      identityDisk,
+      logDisk,
+      openEngine: (how) => directory.openEngine(how),
+    },
+  )
+  onProgress = await trackProgress(identityDisk, node, ports.clock)
+  const checkDirectory = (): void => {
+    if (pin.isGone()) node.fail(pin.goneError())
+  }
+  const checks = everyTick(ports.clock, DIRECTORY_CHECK_MS, checkDirectory)
+  void node.failed.then(() => checks.cancel())
+  const stop = async (): Promise<void> => {
+    checks.cancel()
+    checkDirectory()
+    await node.drain(DRAIN_TIMEOUT_MS)
+    // A failed node leaves its files open. Its disk may be stalled, so limit the wait.
+    await node.close().finally(() => Promise.race([directory.close(), sleep(ports.clock, CLOSE_TIMEOUT_MS)]))
+  }
+  return { node, pin, stop }
+}
