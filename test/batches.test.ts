@@ -2,11 +2,11 @@ import { keyAtFraction } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import type { LocalCluster } from '../tools/local-cluster.mjs'
 import { eventually } from './support/eventually.js'
-import { NotSent, send } from './support/http-client.js'
+import { exchange, NotSent, send } from './support/http-client.js'
 import { startCluster } from './support/scratch.js'
 
 /**
- * The bank test: batches transfer money between accounts in different ranges. Every scan must see
+ * The bank test: batches transfer money between accounts in different ranges. Every read must see
  * the same total, and every acknowledged transfer must survive.
  */
 const ACCOUNTS = 12
@@ -22,7 +22,7 @@ interface Entry {
 const keyOf = (i: number): string => `${keyAtFraction(i / ACCOUNTS)}-account`
 
 class Bank {
-  readonly counts = { transfers: 0, conflicts: 0, unknown: 0, refused: 0, audits: 0, unread: 0 }
+  readonly counts = { transfers: 0, conflicts: 0, unknown: 0, refused: 0, audits: 0, unread: 0, pipelined: 0 }
   /** The marker keys that acknowledged transfers wrote. */
   readonly marks: string[] = []
   readonly wrong: string[] = []
@@ -39,9 +39,14 @@ class Bank {
     }
   }
 
-  /** Scans all accounts and checks the total. Returns undefined if the scan fails. */
+  /** Reads all accounts and checks the total. Returns undefined if the read fails. */
   async audit(url: string): Promise<readonly Entry[] | undefined> {
-    const answer = await send(url, '/v1/kv?limit=1000&timeoutMs=3000').catch(() => undefined)
+    const body = JSON.stringify({ keys: Array.from({ length: ACCOUNTS }, (_, i) => keyOf(i)) })
+    const read =
+      this.counts.audits % 2 === 0
+        ? send(url, '/v1/kv?limit=1000&timeoutMs=3000')
+        : send(url, '/v1/get-many?timeoutMs=3000', { method: 'POST', body })
+    const answer = await read.catch(() => undefined)
     if (answer?.status !== 200) {
       this.counts.unread++
       return undefined
@@ -54,6 +59,18 @@ class Bank {
     }
     this.counts.audits++
     return accounts
+  }
+
+  /** Pipelines puts of one key beside the transfers. Their versions must ascend. */
+  async pipeline(): Promise<void> {
+    const put = `PUT /v1/kv/${keyOf(1)}-piped HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n`
+    const requests = `${`${put}\r\n`.repeat(200)}${put}Connection: close\r\n\r\n`
+    while (!this.isStopped) {
+      const answers = await exchange(this.cluster.nodes[1]!.httpAddress, requests)
+      const versions = [...answers.matchAll(/ETag: "(\d+)"/g)].map(([, version]) => Number(version))
+      if (versions.some((version, i) => version <= (versions[i - 1] ?? 0))) this.wrong.push(`pipelined: ${versions}`)
+      this.counts.pipelined += versions.length
+    }
   }
 
   async #transfer(url: string, accounts: readonly Entry[], turn: number): Promise<void> {
@@ -89,6 +106,7 @@ test('the total balance survives kills, splits, merges and leader transfers', as
   const opened = await send(one!.url, '/v1/batch', { method: 'POST', body: JSON.stringify({ ops: opening }) })
   expect(opened.status).toBe(200)
   const clients = Array.from({ length: CLIENTS }, (_, client) => bank.work(client))
+  clients.push(bank.pipeline())
   const transfers = async (count: number): Promise<void> => {
     const goal = bank.counts.transfers + count
     await eventually(`${count} more transfers`, () => bank.counts.transfers >= goal, 30_000)
@@ -130,6 +148,7 @@ test('the total balance survives kills, splits, merges and leader transfers', as
   for (const { url } of cluster.nodes)
     await eventually('a scan succeeds', async () => (await bank.audit(url)) !== undefined)
   console.log(JSON.stringify(bank.counts))
+  expect(bank.counts.pipelined).toBeGreaterThan(0)
   expect(bank.wrong).toEqual([])
   for (const mark of bank.marks) expect((await send(one!.url, `/v1/kv/${mark}`)).status).toBe(200)
 })

@@ -50,7 +50,7 @@ test.each([1, 3])(
     const clients = Array.from({ length: 8 }, async (_, client) => {
       const agent = new Agent({ keepAlive: Boolean(client & 1) })
       while (!isDone) {
-        const target = `/v1/kv/${(sent++ % 36).toString(36)}${client & 2 ? '?keyspace=default' : ''}`
+        const target = `/v1/kv/${(sent++ % 36).toString(36)}${client & 2 ? `?while=${Number.MAX_SAFE_INTEGER}` : ''}`
         await send(client & 4 ? tcpUrl : pick(), target, { method: 'PUT', body: 'v', agent }).then(
           ({ status, body }) => status === 204 || failures.push(String(body)),
           (error) => failures.push(error),

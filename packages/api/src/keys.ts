@@ -56,7 +56,15 @@ export const KeyspacesSchema = Type.Object({
   keyspaces: Type.Array(Type.Object({ name: Type.String(), spread: Type.Boolean() })),
 })
 
-const { keyspace, spread, prefix, start, end, encoding } = ScanQuery.properties
+const { keyspace, spread, prefix, start, end, encoding, timeoutMs } = ScanQuery.properties
+
+export const GET_MANY_KEYS_MAX = 1_000
+export const GetManyQuery = StrictObject({ keyspace, spread, encoding, timeoutMs })
+export const GetManyBody = StrictObject({ keys: Type.Array(Type.String(), { maxItems: GET_MANY_KEYS_MAX }) })
+export const GetManySchema = Type.Object({
+  entries: Type.Array(Type.Union([EntrySchema, Type.Null()]), { description: 'null for a key that does not exist.' }),
+  version: Type.Integer({ minimum: 1, description: 'The version of the snapshot.' }),
+})
 
 export const WatchQuery = StrictObject({
   keyspace,

@@ -53,6 +53,13 @@ export class Admission {
     }
   }
 
+  /** For steps that can still be refused. They get half of the limit, so they block nobody. */
+  refuseSteps(count: number): CordilleraError | undefined {
+    if (2 * (this.#steps + count) <= STEPS_PER_OPERATION_MAX * this.#limits.operationsMax) return undefined
+    this.#stats.overloaded++
+    return refuseLoad(this.#stats)
+  }
+
   onAnswered(operations: number): void {
     this.#count(-operations, 0)
     // A callback may close the router, which then also counts the rest of that callback's batch.

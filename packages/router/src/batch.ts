@@ -37,6 +37,8 @@ abstract class Batch<Item, Result> {
   live = 0
   /** A lower bound on the deadlines of the unanswered operations. */
   deadlineMinMs = Number.POSITIVE_INFINITY
+  /** When it first joined a queue. */
+  queuedAtMs = 0
   /** Target node, leader tenure and send time of the latest attempt. */
   node: NodeId = 0
   tenure = 0
@@ -100,6 +102,15 @@ abstract class Batch<Item, Result> {
     return failed
   }
 
+  /** Makes the operations with these callbacks overdue, so that they are not sent again. */
+  abandon(dones: ReadonlySet<unknown>): void {
+    for (const [row, done] of this.dones.entries()) {
+      if (!dones.has(done)) continue
+      this.#deadlinesMs[row] = Number.NEGATIVE_INFINITY
+      this.deadlineMinMs = Number.NEGATIVE_INFINITY
+    }
+  }
+
   /** Hands over the unanswered operations in order. This batch will not answer them. */
   takeOperations(take: (item: Item, deadlineMs: number, done: Done<Result>, row: number) => void): void {
     this.live = 0
@@ -156,6 +167,8 @@ export class WriteBatch extends Batch<Key, Version> {
   sequences: number[] = []
   payloads: Payload[] = []
   guards: (WriteGuard | undefined)[] = []
+  /** The sequence numbers of the writes that must share a request with the row before them. */
+  chained: Set<number> | undefined = undefined
   /** See `WriteBlockHeader.sentAfter`. It must not change once the batch may have been proposed. */
   sentAfter: Version | undefined
   protected readonly absent = 0

@@ -50,6 +50,7 @@ import {
 import { LeaderCheck } from './leader-check.js'
 import type { RouterLimits } from './limits.js'
 import { INTENT_PAUSE_MS, joiningCountMin, LOOKUP_MS } from './limits.js'
+import { LoadLimit } from './load-limit.js'
 import type { Numbering } from './numbering.js'
 import {
   denied,
@@ -92,6 +93,7 @@ export interface DispatcherDeps {
 export class Dispatcher {
   /** Only current routes. A route that is removed has no waiting batch. */
   readonly routes = new Map<RangeId, BatchRoute>()
+  readonly load: LoadLimit
   readonly #deps: DispatcherDeps
   /** Operations wait here while their range is unknown. */
   readonly #unrouted: BatchRoute
@@ -109,6 +111,12 @@ export class Dispatcher {
   constructor(deps: DispatcherDeps) {
     this.#deps = deps
     this.#unrouted = new Route(undefined, deps.ranges.tracker(0))
+    this.load = new LoadLimit({
+      limits: deps.limits,
+      stats: deps.stats,
+      unfinished: this.#unfinished,
+      distanceMs: (rangeId) => this.#extraRequests(rangeId) * PACE_MS,
+    })
     deps.ranges.subscribe({
       onLearned: (outdated) => this.#onLearned(outdated),
       onLeaderReady: (rangeId) => this.#wake(this.routes.get(rangeId)),
@@ -122,6 +130,7 @@ export class Dispatcher {
   /**
    * Queues a write. `sentAfter` is set only for a rerouted write that may have been proposed. Such
    * writes never share a batch with fresh ones, whose timeout would become an unknown outcome.
+   * A chained write joins the batch of the write before it, even if that batch is full.
    */
   write(
     route: BatchRoute,
@@ -132,6 +141,7 @@ export class Dispatcher {
     deadlineMs: number,
     done: Done<Version>,
     sentAfter?: Version,
+    isChained = false,
   ): void {
     const { numbering, admission, stats } = this.#deps
     if (isStep(payload) && this.#isScattered(payload, route)) {
@@ -142,7 +152,7 @@ export class Dispatcher {
     }
     const bytes = key.length + payloadBytes(payload)
     let batch = route.open.write
-    if (batch?.kind !== 'write' || batch.sentAfter !== sentAfter || !this.#hasRoom(batch, bytes)) {
+    if (batch?.kind !== 'write' || batch.sentAfter !== sentAfter || !(isChained || this.#hasRoom(batch, bytes))) {
       batch = this.#enqueue(new WriteBatch(route, this.#nextBatchId++, numbering))
       batch.sentAfter = sentAfter
       batch.mayBeProposed = sentAfter !== undefined
@@ -151,6 +161,7 @@ export class Dispatcher {
     }
     batch.add(key, bytes, deadlineMs, done)
     batch.addCommand(sequence, payload, guard)
+    if (isChained) batch.chained = (batch.chained ?? new Set()).add(sequence)
     stats.operationBytesWaiting += bytes
     this.#wake(route)
   }
@@ -183,6 +194,11 @@ export class Dispatcher {
   askOutcome(query: OutcomeQuery, deadlineMs: number, done: Done<DecidedReply | undefined>): void {
     const route = this.routeOf(query.primaryKey)
     this.#enqueue(new OutcomeBatch(route, this.#nextBatchId++)).add(query, 0, deadlineMs, done)
+  }
+
+  /** Lets the reads with these callbacks time out now. */
+  abandon(dones: ReadonlySet<unknown>): void {
+    if (dones.size > 0) for (const batch of this.#unfinished) if (batch.lane === 'past') batch.abandon(dones)
   }
 
   close(): void {
@@ -240,7 +256,8 @@ export class Dispatcher {
       const sentAfter = batch.mayBeProposed ? batch.sentAfter : undefined
       batch.takeOperations((key, deadlineMs, done, row) => {
         const route = this.routeOf(key)
-        this.write(route, sequences[row]!, key, payloads[row], guards[row], deadlineMs, done, sentAfter)
+        const isChained = batch.chained?.has(sequences[row]!)
+        this.write(route, sequences[row]!, key, payloads[row], guards[row], deadlineMs, done, sentAfter, isChained)
         if (batch.mayBeProposed && route.open.write?.mayBeProposed) route.open.write.proposedTo = batch.proposedTo
       })
     } else if (batch.kind === 'read') {
@@ -265,6 +282,7 @@ export class Dispatcher {
 
   #enqueue<Batch extends AnyBatch>(batch: Batch): Batch {
     batch.state = 'waiting'
+    if (batch.attempts === 0) batch.queuedAtMs = this.#deps.clock.now()
     batch.route.enqueue(batch)
     this.#unfinished.add(batch)
     this.#scheduleSweep()
@@ -305,9 +323,14 @@ export class Dispatcher {
   }
 
   /** See decision 0001. The oracle's distance counts too, because writes wait for it. */
+  #extraRequests(rangeId: RangeId): number {
+    const { ranges } = this.#deps
+    return Math.max(ranges.extraRequests(rangeId), ranges.extraRequests(SYSTEM_RANGE_ID))
+  }
+
   #sendExtra(route: BatchRoute): void {
-    const { ranges, clock } = this.#deps
-    const extra = Math.max(ranges.extraRequests(route.rangeId), ranges.extraRequests(SYSTEM_RANGE_ID))
+    const { clock } = this.#deps
+    const extra = this.#extraRequests(route.rangeId)
     if (extra === 0 || !this.#sendWaiting(route, extra)) return
     route.isPaced = true
     clock.after(PACE_MS, () => {
@@ -358,8 +381,11 @@ export class Dispatcher {
     }
     const { operations, next } = decideNext(outcome, attempt)
     this.#endAttempt(batch, next)
-    if (operations === 'answer') this.#answer(batch, outcome)
-    else if (operations === 'retry' || operations === 'may-be-proposed') {
+    if (operations === 'answer') {
+      const { live } = batch
+      this.#answer(batch, outcome)
+      this.load.onAnswered(batch, live - batch.live, this.#deps.clock.now())
+    } else if (operations === 'retry' || operations === 'may-be-proposed') {
       if (operations === 'may-be-proposed') {
         batch.mayBeProposed = true
         batch.proposedTo = node

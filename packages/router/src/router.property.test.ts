@@ -96,6 +96,37 @@ test('a write runs at most once, and its answer is correct', () => {
   )
 })
 
+test('chained puts take effect in order, through retries and splits', () => {
+  fc.assert(
+    fc.property(fc.integer(), faults, (seed, chosen) => {
+      const { clock, random, cluster, router } = setUp(seed, chosen)
+      const chains = Array.from({ length: 25 }, () => {
+        const key = String.fromCharCode(97 + random.below(26))
+        const versions: Version[] = []
+        for (let i = 0; i < 7; i++) {
+          router.put(
+            key,
+            Buffer.from('v'),
+            clock.now() + 3000,
+            (_, version) => (versions[i] = version),
+            undefined,
+            i > 0,
+          )
+        }
+        cluster.step()
+        clock.advance(random.below(30))
+        return versions
+      })
+      clock.advance(20_000)
+      for (const versions of chains) {
+        const written = versions.filter((version) => version > 0)
+        expect(written).toEqual(written.toSorted((a, b) => a - b))
+      }
+    }),
+    { numRuns: 60 },
+  )
+})
+
 test('a cluster that has recovered serves everything again', () => {
   fc.assert(
     fc.property(fc.integer(), faults, (seed, chosen) => {

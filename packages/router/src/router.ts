@@ -1,5 +1,6 @@
 import {
   assert,
+  type CordilleraError,
   type CurrentProtocol,
   type Incarnation,
   type Key,
@@ -22,11 +23,13 @@ import {
 import { Admission } from './admission.js'
 import { type Done, hasValue, type Payload } from './batch.js'
 import { Dispatcher, type DispatcherDeps } from './dispatcher.js'
+import { getMany, type TakeValue } from './get-many.js'
 import { defaultRouterLimits, type RouterLimits } from './limits.js'
 import type { MergedScanPlan } from './merged-scan.js'
 import { Numbering } from './numbering.js'
 import { diskFull, refuseValue, routerClosed } from './refusals.js'
 import { Reserver } from './reserver.js'
+import type { Lane } from './route.js'
 import { newRouterStats } from './router-stats.js'
 import { scanAtSnapshot } from './scan-at-snapshot.js'
 import { type AskPage, refusePage } from './scan-walk.js'
@@ -124,16 +127,33 @@ export class Router {
     this.#options.ranges.learn(descriptors)
   }
 
+  /** Returns OVERLOADED if one more operation on this key would only wait. Gateways ask first. */
+  loadRefusal(key: Key, lane: Lane): CordilleraError | undefined {
+    const { load } = this.#dispatcher
+    return load.isCrowded ? load.refusal(this.#dispatcher.routeOf(key), lane, this.#options.clock.now()) : undefined
+  }
+
   /**
    * Writes a value and reports its version. `value` and `guard` must not change until `done` runs.
    *
    * Fails with KEY_TOO_LARGE, VALUE_TOO_LARGE, OVERLOADED, CLOSED, DISK_FULL, UNAVAILABLE or
    * OUTCOME_UNKNOWN. A guard can also cause IDEMPOTENCY_KEY_REUSED, LOCK_LOST, or VERSION_MISMATCH
    * with the current version (0 if absent) in `details.version`.
+   *
+   * `isChained` orders the put after the router's previous call, which must be an unanswered put of
+   * the same key in the same synchronous run. Both then share every request, so a lock holds back
+   * both or neither. A chain can exceed the limits of a request, so keep it short.
    */
-  put(key: Key, value: Uint8Array, deadlineMs: number, done: Done<Version>, guard?: WriteGuard): void {
+  put(
+    key: Key,
+    value: Uint8Array,
+    deadlineMs: number,
+    done: Done<Version>,
+    guard?: WriteGuard,
+    isChained = false,
+  ): void {
     const refusal = refuseValue(value.length) ?? this.#admission.tryAdmit(key, value.length)
-    if (refusal === undefined) this.#write(key, value, deadlineMs, done, guard)
+    if (refusal === undefined) this.#write(key, value, deadlineMs, done, guard, isChained)
     else done(refusal, 0)
   }
 
@@ -174,6 +194,15 @@ export class Router {
     return new Promise((resolve, reject) => {
       this.#read(key, at, deadlineMs, (error, found) => (error === undefined ? resolve(found) : reject(error)))
     })
+  }
+
+  /** Reads valid keys at a new snapshot, and resolves to its version. It skips absent keys. */
+  getMany(keys: readonly Key[], deadlineMs: number, take: TakeValue): Promise<Version> {
+    const refusal = this.#admission.tryAdmit('', 0)
+    if (refusal !== undefined) return Promise.reject(refusal)
+    this.stats.reads += keys.length
+    const deps = { snapshots: this.#options.snapshots, admission: this.#admission, dispatcher: this.#dispatcher }
+    return getMany(deps, keys, deadlineMs, take).finally(() => this.#admission.onAnswered(1))
   }
 
   /**
@@ -234,7 +263,14 @@ export class Router {
     this.#options.ranges.close()
   }
 
-  #write(key: Key, value: Payload, deadlineMs: number, done: Done<Version>, guard?: WriteGuard): void {
+  #write(
+    key: Key,
+    value: Payload,
+    deadlineMs: number,
+    done: Done<Version>,
+    guard?: WriteGuard,
+    isChained = false,
+  ): void {
     const route = this.#dispatcher.routeOf(key)
     if (route.fullUntilMs > 0 && hasValue(value) && this.#options.clock.now() < route.fullUntilMs) {
       this.stats.diskFull++
@@ -242,7 +278,8 @@ export class Router {
       done(diskFull(route), 0)
     } else {
       this.stats.writes++
-      this.#dispatcher.write(route, this.#numbering.outstanding.take(), key, value, guard, deadlineMs, done)
+      const sequence = this.#numbering.outstanding.take()
+      this.#dispatcher.write(route, sequence, key, value, guard, deadlineMs, done, undefined, isChained)
     }
   }
 

@@ -1,8 +1,7 @@
-import { CordilleraError } from '@cordillera/base'
+import { CordilleraError, type Key } from '@cordillera/base'
 import { GuardedRouter } from './access/guarded-router.js'
 import type { Caller, Logins } from './access/logins.js'
-import { LoadLimit, type ServedRequests } from './load/load-limit.js'
-import type { JoinStatus, ServedAdmin, ServedNode, ServedRouter } from './served-node.js'
+import type { JoinStatus, Lane, ServedAdmin, ServedNode, ServedRouter } from './served-node.js'
 
 /** A draining node still serves requests, but reports that it is not ready. `failed` is final. */
 type GateState =
@@ -17,17 +16,19 @@ export class Gate {
   #closing = false
   #endsConnections = false
   readonly #closers = new Set<() => void>()
-  readonly #load: LoadLimit
   readonly #logins: Logins | undefined
 
-  constructor(requests: ServedRequests, logins: Logins | undefined) {
+  constructor(logins: Logins | undefined) {
     this.#logins = logins
-    this.#load = new LoadLimit(requests)
   }
 
   /** Each answer then closes its connection, so that the client reconnects to another node. */
   get endsConnections(): boolean {
     return this.#endsConnections
+  }
+
+  get operationsWaiting(): number {
+    return this.#tryNode()?.router.stats.operationsWaiting ?? 0
   }
 
   /** Calls back as soon as the server is closing. Returns a function that unsubscribes. */
@@ -98,10 +99,10 @@ export class Gate {
     return this.#node().router
   }
 
-  /** Admits a read or write. Throws UNAVAILABLE or OVERLOADED. */
-  admit(nowMs: number, caller: Caller): ServedRouter {
+  /** Admits a read or write by its first key. Throws UNAVAILABLE or OVERLOADED. */
+  admit(caller: Caller, key: Key, lane: Lane): ServedRouter {
     const router = this.router(caller)
-    const refusal = this.#load.refusal(nowMs, router.stats.operationsWaiting)
+    const refusal = router.loadRefusal(key, lane)
     if (refusal !== undefined) throw refusal
     return router
   }

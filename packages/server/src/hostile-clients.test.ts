@@ -30,8 +30,8 @@ async function statusOf(connection: RawConnection): Promise<number> {
 it.each([1, 2, 3])('pipelined requests run one at a time if %i bytes of a head come late', async (late) => {
   served = await serveFake()
   served.node.holding = true
-  const get = head('GET /v1/kv/a')
-  const connection = send(get.slice(0, -late))
+  const get = head('HEAD /v1/kv/a')
+  const connection = send(head('GET /livez') + get.slice(0, -late))
   await served.get('/livez')
   connection.write(get.slice(-late) + get.repeat(50))
   await until(() => served.node.held.length > 0)

@@ -126,7 +126,7 @@ describe('pipelined requests', () => {
 describe('a client that closes its sending side', () => {
   it.each([
     head('GET', '/v1/kv/there'),
-    head('GET', '/v1/kv/there', 'X-More: 1'),
+    head('GET', '/v1/kv/there', 'Sec-Fetch-Site: none'),
     `${head('PUT', '/v1/kv/there', 'Content-Length: 1')}1`,
     head('DELETE', '/v1/kv/there'),
     head('GET', '/v1/kv', 'Accept: application/x-ndjson'),
@@ -145,10 +145,10 @@ describe('a client that closes its sending side', () => {
 })
 
 describe('pipelined requests', () => {
-  it('run one at a time', async () => {
+  it('run one at a time in node:http', async () => {
     await start()
     served.node.holding = true
-    const connection = open().write(head('GET', '/v1/kv/a').repeat(3) + head('DELETE', '/v1/kv/b'))
+    const connection = open().write(head('HEAD', '/v1/kv/a').repeat(3) + head('DELETE', '/v1/kv/b'))
     for (let answered = 0; answered < 4; answered++) {
       await until(() => served.node.held.length > 0)
       await served.get('/livez')

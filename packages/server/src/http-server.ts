@@ -78,7 +78,7 @@ export class HttpServer {
 
   /** Resolves to the bound address. Port 0 picks a free port. */
   async listen({ host, port }: HttpAddress): Promise<HttpAddress> {
-    await once(this.#server.listen({ host, port, backlog: 1024 }), 'listening')
+    await once(this.#server.listen({ host, port, backlog: BACKLOG }), 'listening')
     // A failed accept, for example for lack of file descriptors, affects only that client.
     this.#server.on('error', (error) => this.#deps.logger.warn('http-accept-failed', { error: error.message }))
     return { host, port: (this.#server.address() as AddressInfo).port }
@@ -114,6 +114,7 @@ export class HttpServer {
   }
 
   #accept(socket: Socket): void {
+    this.#fastPath.acceptQueue.onAccepted()
     this.#connectionCount++
     socket.on('close', () => this.#connectionCount--)
     if (this.#connectionCount > this.#deps.limits.connectionsMax && !this.#freeSlot()) socket.destroy()
@@ -155,6 +156,8 @@ export class HttpServer {
   }
 }
 
+/** Load testers connect all at once. The kernel drops the attempts beyond this many. */
+const BACKLOG = 4_096
 const CLOSE = ['Connection', 'close']
 
 function createNodeServer(limits: HttpLimits): Server {

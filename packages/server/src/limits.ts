@@ -31,6 +31,14 @@ export const DISCARDED_BYTES_MAX = 128 << 20
 
 export const DEFAULT_PAGE_ENTRIES = 1_000
 export const PAGE_BYTES_MAX = 8 << 20
+export const GET_MANY_BODY_BYTES_MAX = 256 * 1024
+/** Fits the largest value. */
+export const GET_MANY_BYTES_MAX = 16 << 20
+
+/** The unanswered requests of one connection. */
+export const PIPELINE_DEPTH_MAX = 64
+/** While the router holds this many operations, each connection runs only one request at a time. */
+export const PIPELINED_OPERATIONS_MAX = 768
 
 /** The budget ignores items up to this size, so small requests work even when it is used up. */
 export const SMALL_BYTES = 16 * 1024

@@ -46,18 +46,25 @@ export function sendProblem(res: ServerResponse, problem: Problem, extraHeaders:
   res.writeHead(problem.status, headersOf(problem, body).concat(extraHeaders)).end(body)
 }
 
-/** The same answer as a latin1 string for a bare socket. `headEnd` ends with the empty line. */
-export function rawProblem(problem: Problem, headEnd: string): string {
+/** An answer for a bare socket, in latin1. The head lacks its last headers and the empty line. */
+export interface RawAnswer<Body = string> {
+  readonly status: number
+  readonly head: string
+  readonly body: Body
+}
+
+export function rawProblem(problem: Problem): RawAnswer {
   const body = Buffer.from(JSON.stringify(problem))
   const headers = headersOf(problem, body)
   let head = `HTTP/1.1 ${problem.status} ${STATUS_CODES[problem.status]}\r\n`
   for (let i = 0; i < headers.length; i += 2) head += `${headers[i]}: ${headers[i + 1]}\r\n`
-  return head + headEnd + body.toString('latin1')
+  return { status: problem.status, head, body: body.toString('latin1') }
 }
 
 export function closeWithProblem(socket: Socket, error: CordilleraError): void {
   if (!socket.writable) return
-  socket.end(rawProblem(problemOf(error), 'Connection: close\r\n\r\n'), 'latin1', () => socket.destroySoon())
+  const { head, body } = rawProblem(problemOf(error))
+  socket.end(`${head}Connection: close\r\n\r\n${body}`, 'latin1', () => socket.destroySoon())
 }
 
 function headersOf({ status }: Problem, body: Buffer): string[] {

@@ -113,20 +113,30 @@ export interface ServedPlacement {
   recoverRange(rangeId: number, acceptDataLoss: boolean): Promise<OperatorInfo>
 }
 
+/** The queue in which an operation waits for its range. `past` is for reads at a snapshot. */
+export type Lane = 'write' | 'read' | 'past'
+/** Receives the value of `keys[index]`. If it returns an error, the whole read fails with it. */
+export type TakeValue = (index: number, found: VersionedValue) => CordilleraError | undefined
+
 /** Deadlines use the server's clock. Keys include their keyspace prefix. */
 export interface ServedRouter {
   readonly stats: { readonly operationsWaiting: number }
+  /** Returns OVERLOADED if one more operation on this key would only wait. */
+  loadRefusal(key: Key, lane: Lane): CordilleraError | undefined
   /**
    * Takes ownership of `value`. Success means that the write is durable on a quorum. A failed guard
    * gives VERSION_MISMATCH with the current `version` in its details, or 0 for a missing key.
+   * `isChained` orders it after a put of the same key, which must be the directly preceding call.
    */
-  put(key: Key, value: Uint8Array, deadlineMs: number, done: WriteDone, guard?: WriteGuard): void
+  put(key: Key, value: Uint8Array, deadlineMs: number, done: WriteDone, guard?: WriteGuard, isChained?: boolean): void
   delete(key: Key, deadlineMs: number, done: WriteDone, guard?: WriteGuard): void
   /** Reports the sum of an `add`. A `touch` of a missing key gives VERSION_MISMATCH. */
   modify(key: Key, step: ModifyStep, deadlineMs: number, done: WriteDone, guard?: WriteGuard): void
   get(key: Key, deadlineMs: number, done: ReadDone): void
   /** May miss the writes of the last `staleMs` milliseconds. */
   getStale(key: Key, staleMs: number, deadlineMs: number, done: ReadDone): void
+  /** Reads at a new snapshot, and resolves to its version. It skips absent keys. */
+  getMany(keys: readonly Key[], deadlineMs: number, take: TakeValue): Promise<Version>
   /** May reject with SNAPSHOT_EXPIRED. Must validate `request.at`, which comes from a client. */
   scan(request: ScanPlan, deadlineMs: number): Promise<ScanResult>
   readonly transactions: ServedTransactions

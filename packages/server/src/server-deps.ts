@@ -53,7 +53,7 @@ export function createServerDeps(options: HttpServerOptions) {
   const limits: HttpLimits = { ...defaultHttpLimits, ...options.limits }
   const meter = new RequestMeter()
   const logins = options.authenticator && new Logins(options.authenticator, limits.connectionsMax)
-  const gate = new Gate(meter, logins)
+  const gate = new Gate(logins)
   const budget = new MemoryBudget(clock, limits.heldBytesMax, logins)
   return {
     clock,

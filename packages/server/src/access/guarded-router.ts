@@ -1,4 +1,4 @@
-import { type Key, prefixEnd, type Version } from '@cordillera/base'
+import { type CordilleraError, type Key, prefixEnd, type Version } from '@cordillera/base'
 import {
   accessFor,
   type Fence,
@@ -11,12 +11,14 @@ import {
 } from '@cordillera/ranges'
 import { idempotencyForUser } from '../keys/idempotency.js'
 import type {
+  Lane,
   MergedScanPlan,
   ReadDone,
   ServedRouter,
   ServedTransactions,
   ServedWatch,
   ServedWatchPlan,
+  TakeValue,
   WriteDone,
 } from '../served-node.js'
 
@@ -33,10 +35,14 @@ export class GuardedRouter implements ServedRouter, ServedTransactions {
     this.#login = login
   }
 
-  put(key: Key, value: Uint8Array, deadlineMs: number, done: WriteDone, guard?: WriteGuard): void {
+  loadRefusal(key: Key, lane: Lane): CordilleraError | undefined {
+    return this.#router.loadRefusal(key, lane)
+  }
+
+  put(key: Key, value: Uint8Array, deadlineMs: number, done: WriteDone, guard?: WriteGuard, isChained?: boolean): void {
     this.#login.requireAccess('write', key)
     this.#login.auditWrite('put', key)
-    this.#router.put(key, value, deadlineMs, done, this.#ownGuard(guard))
+    this.#router.put(key, value, deadlineMs, done, this.#ownGuard(guard), isChained)
   }
 
   delete(key: Key, deadlineMs: number, done: WriteDone, guard?: WriteGuard): void {
@@ -59,6 +65,11 @@ export class GuardedRouter implements ServedRouter, ServedTransactions {
   getStale(key: Key, staleMs: number, deadlineMs: number, done: ReadDone): void {
     this.#login.requireAccess('read', key)
     this.#router.getStale(key, staleMs, deadlineMs, done)
+  }
+
+  async getMany(keys: readonly Key[], deadlineMs: number, take: TakeValue): Promise<Version> {
+    for (const key of keys) this.#login.requireAccess('read', key)
+    return this.#router.getMany(keys, deadlineMs, take)
   }
 
   async scan(plan: ScanPlan, deadlineMs: number): Promise<ScanResult> {

@@ -30,7 +30,8 @@ it('opens each route to its audience and to nobody else', async () => {
     if (['/livez', '/readyz', '/stopz', '/v1/whoami'].includes(path)) return ['in', 'in', 'in', 'in']
     // Without a name, these requests are refused before the grants are checked.
     if (path === '/v1/locks') return [401, 'in', 'in', 'in']
-    if (['/v1/openapi.json', '/v1/batch', '/v1/keyspaces'].includes(path)) return [401, 'in', 'in', 'in']
+    if (['/v1/openapi.json', '/v1/batch', '/v1/get-many', '/v1/keyspaces'].includes(path))
+      return [401, 'in', 'in', 'in']
     const isForViewers = method === 'get' && !/kv|locks|watch|history|access/.test(path)
     return [401, 403, isForViewers ? 'in' : 403, 'in']
   }
@@ -91,6 +92,24 @@ it('serves tokens on the fast path, and checks each request of a connection', as
   expect([await put('eu/1', 'eu'), await put('eu/1', 'admin'), await put('eu/1')]).toEqual(['403', '204', '401'])
   await connection.until(({ closed }) => closed)
   expect(handOver).not.toHaveBeenCalled()
+})
+
+it('checks each pipelined request against its own login, and runs none after a 401', async () => {
+  served.node.data.set('default\0us/large', { version: 1, value: new Uint8Array(20_000) })
+  const ask = (user: string, line: string) => `${line} HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer ${user}\r\n\r\n`
+  const requests = [
+    ask('admin', 'GET /v1/kv/none').repeat(8),
+    ...['admin', 'eu', 'guess'].map((user) => ask(user, 'GET /v1/kv/us/large')),
+    ask('admin', 'DELETE /v1/kv/us/large'),
+  ]
+  const { statuses } = await new RawConnection(served.port).write(requests.join('')).until(({ closed }) => closed)
+  expect(statuses.slice(8)).toEqual([200, 403, 401])
+  expect(served.node.data.delete('default\0us/large')).toBe(true)
+})
+
+it('needs a grant for each of many keys', async () => {
+  const get = (...keys: string[]) => as('eu', '/v1/get-many', { method: 'POST', body: JSON.stringify({ keys }) })
+  expect([(await get('eu/1', 'eu/2')).status, (await get('eu/1', 'us/1')).status]).toEqual([200, 403])
 })
 
 it.each(['PUT /v1/kv/a', 'POST /v1/batch'])('refuses %s before its body, and closes', async (line) => {

@@ -9,14 +9,33 @@ let served: Served
 afterEach(() => served.close())
 
 interface Asked {
-  readonly method: 'GET' | 'PUT'
+  readonly method: 'GET' | 'PUT' | 'DELETE'
   readonly rawKey: string
   readonly value: Uint8Array
 }
 
 const asked: fc.Arbitrary<Asked> = fc.record({
-  method: fc.constantFrom('GET', 'PUT'),
-  rawKey: fc.constantFrom('a', 'b', 'a/../b', '%2541', '%zz', '%FF', 'k'.repeat(4_097)),
+  method: fc.constantFrom('GET', 'PUT', 'DELETE'),
+  rawKey: fc.oneof(
+    {
+      weight: 9,
+      arbitrary: fc.constantFrom(
+        'a',
+        'b',
+        'a/../b',
+        '%2541',
+        'a?',
+        '61?encoding=hex',
+        'a?keyspace=k',
+        'a?keyspace=k&spread=true',
+        'b?timeoutMs=9',
+      ),
+    },
+    {
+      weight: 1,
+      arbitrary: fc.constantFrom('%zz', '%FF', 'k'.repeat(4_097), 'a?ttlMs=5', 'a?maxStalenessMs=5', 'a?x=1'),
+    },
+  ),
   value: fc.oneof(fc.uint8Array({ maxLength: 40 }), fc.constant(new Uint8Array(20_000).fill(0xe9))),
 })
 
@@ -45,6 +64,39 @@ function isWhole(answer: string): boolean {
   return headEnd >= 0 && answer.length === headEnd + 4 + Number(length)
 }
 
+const ODD_HEADERS = [
+  'X-Forwarded-For: 10.0.0.1',
+  'X: Content-Length: 3',
+  'X:',
+  'X: a\nContent-Length: 3',
+  'X: a\rb',
+  'X: \0',
+  ' folded',
+  ': x',
+  'Content-Length: 0',
+  'content-length: 03',
+  'Content-Length : 3',
+  'Content_Length: 3',
+  'Content-Length:\t3',
+  'Content-Lengths: 3',
+  'TRANSFER-ENCODING: chunked',
+  'Transfer_Encoding: chunked',
+  'TE: trailers',
+  'Trailer: If-Match',
+  'Keep-Alive: timeout=1',
+  'Connection: Keep-Alive',
+  'Connection: keep-alive, close',
+  'Proxy-Connection: close',
+  'Expect: x',
+  'Host: y',
+  'Origin: http://evil.example',
+  'If: x',
+  'If-Anything: x',
+  'Range: bytes=1-',
+  'Content-Range: x',
+  'Content-Encoding: gzip',
+]
+
 /** Skips the pause after an overload. */
 const unthrottled: Clock = { ...testClock, after: (_, callback) => testClock.after(0, callback) }
 
@@ -58,7 +110,7 @@ describe('plain requests', () => {
         async (requests, code) => {
           served.node.failure = code && new CordilleraError(code, { detail: 'naïve' })
           const runs = []
-          for (const more of [[], ['X-More: 1']]) {
+          for (const more of [[], ['Sec-Fetch-Site: none']]) {
             served.node.data.clear()
             const answers = await answersTo(
               served.port,
@@ -71,6 +123,35 @@ describe('plain requests', () => {
         },
       ),
       { numRuns: 60 },
+    )
+  })
+
+  it('have the same answers and effects as in node:http when they are pipelined with odd headers', async () => {
+    served = await serveFake()
+    const { node, port } = served
+    const odd = fc.oneof({ weight: 4, arbitrary: fc.constant('X: 1') }, fc.constantFrom(...ODD_HEADERS))
+    const warmUp = (header: string) => `GET /v1/kv/none HTTP/1.1\r\nHost: x\r\n${header}\r\n\r\n`.repeat(8)
+    await fc.assert(
+      fc.asyncProperty(fc.array(fc.tuple(asked, odd), { minLength: 1 }), fc.nat(), async (requests, cut) => {
+        const bytes = Buffer.concat(requests.map(([request, header]) => bytesOf(request, header)))
+        const runs = []
+        for (const first of ['X: 1', 'Sec-Fetch-Site: none']) {
+          node.data.clear()
+          const connection = new RawConnection(port).write(warmUp(first)).write(bytes.subarray(0, cut % bytes.length))
+          await connection.until(({ statuses }) => statuses.length >= 8)
+          await connection
+            .write(bytes.subarray(cut % bytes.length))
+            .end()
+            .until(({ closed }) => closed)
+          runs.push({
+            answers: connection.received.replace(/\r\n(Date|ETag|Connection|Keep-Alive): .*/g, ''),
+            data: [...node.data].map(([key, { value }]) => [key, Buffer.from(value).toString('hex')]),
+            options: [node.guards.splice(0), new Set(node.staleBounds.splice(0))],
+          })
+        }
+        expect(runs[0]).toEqual(runs[1])
+      }),
+      { numRuns: 150 },
     )
   })
 

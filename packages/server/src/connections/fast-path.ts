@@ -1,19 +1,28 @@
-import type { Buffer } from 'node:buffer'
+import { Buffer } from 'node:buffer'
 import type { Socket } from 'node:net'
-import { asBuffer, CordilleraError, httpDate, type Version } from '@cordillera/base'
+import { asBuffer, CordilleraError, httpDate, NO_BYTES, type Timer, type Version } from '@cordillera/base'
 import { expiryMs, type VersionedValue } from '@cordillera/ranges'
 import type { Caller } from '../access/logins.js'
 import { etagOf } from '../keys/entity-tags.js'
-import { keyOfPath } from '../keys/kv-handler.js'
-import { DEFAULT_TIMEOUT_MS, RETRY_AFTER_MS, SMALL_BYTES } from '../limits.js'
+import { admitRead } from '../keys/kv-handler.js'
+import { PIPELINE_DEPTH_MAX, PIPELINED_OPERATIONS_MAX, RETRY_AFTER_MS, SMALL_BYTES } from '../limits.js'
 import { overloaded } from '../load/memory-budget.js'
-import { clientError, problemOf, rawProblem } from '../problem.js'
+import { clientError, closeWithProblem, problemOf, type RawAnswer, rawProblem } from '../problem.js'
+import type { ReadDone, WriteDone } from '../served-node.js'
 import type { ServerDeps } from '../server-deps.js'
+import { AcceptQueue } from './accept-queue.js'
 import type { PacedConnections } from './paced-connection.js'
-import { authorizationOf, type PlainRequest, readPlainRequest } from './plain-request.js'
+import { type PlainRequest, readPlainRequest } from './plain-request.js'
+import { incompleteRequest } from './request-head.js'
+
+/** A request that stays incomplete for longer goes to `node:http`, which has the timeouts. */
+const INCOMPLETE_MS = 250
+/** The memory of an exchange, besides its request and its value. */
+const EXCHANGE_BYTES = 512
+const NOT_FOUND = rawProblem(problemOf(new CordilleraError('KEY_NOT_FOUND')))
 
 /**
- * Serves plain GETs and PUTs directly on the socket, with the same answers as `KvHandler`. Every
+ * Serves plain requests directly on the socket, with the same answers as `KvHandler`. Every
  * connection starts here, and moves to `node:http` at its first request that is not plain.
  */
 export class FastPath {
@@ -21,13 +30,16 @@ export class FastPath {
   /** Connections that have not sent a request yet, oldest first. */
   readonly unused = new Set<FastConnection>()
   readonly fallback: PacedConnections
+  readonly acceptQueue: AcceptQueue
   readonly #deps: ServerDeps
+  #lastRefusal: { readonly error: CordilleraError; readonly answer: RawAnswer } | undefined
   #date = ''
   #dateExpiresMs = Number.NEGATIVE_INFINITY
 
   constructor(deps: ServerDeps, fallback: PacedConnections) {
     this.#deps = deps
     this.fallback = fallback
+    this.acceptQueue = new AcceptQueue(deps.clock)
     deps.gate.onClosing(() => {
       for (const connection of this.connections) connection.endWhenIdle()
     })
@@ -52,6 +64,12 @@ export class FastPath {
     return this.#date
   }
 
+  /** In an overload, thousands of requests in a row fail with the same error. */
+  answerTo(error: CordilleraError): RawAnswer {
+    if (this.#lastRefusal?.error !== error) this.#lastRefusal = { error, answer: rawProblem(problemOf(error)) }
+    return this.#lastRefusal.answer
+  }
+
   /** Closes an idle connection, preferably one that never sent a request. */
   dropIdle(among?: ReadonlySet<Socket>): boolean {
     for (const connections of [this.unused, this.connections]) {
@@ -73,22 +91,44 @@ export class FastPath {
   }
 }
 
+type Answer = RawAnswer<string | Buffer>
+
+/** A request from its start until its answer is written. */
+interface Exchange {
+  readonly request: PlainRequest
+  readonly startMs: number
+  /** `postponed` is a GET whose value was dropped. It runs again when the client can take it. */
+  state: 'running' | 'postponed' | Answer
+  heldBytes: number
+}
+
+/** Runs pipelined requests together, and answers them in order. See decision 0007. */
 class FastConnection implements Caller {
   readonly socket: Socket
-  /** The current request's headers. Kept up to date only if clients must log in. */
+  /** All exchanges have the same login. */
   headers: Caller['headers'] = {}
   readonly #deps: ServerDeps
   readonly #owner: FastPath
   readonly #keepAliveHeaders: string
-  #method: PlainRequest['method'] = 'GET'
-  #startMs = 0
-  #isBusy = false
-  #isEnding = false
-  #isThrottled = false
-  /** Bytes that arrived before the previous answer. They wait in the socket's buffer. */
-  #earlyBytes = 0
-  /** Size of a large value that the client has not read yet. */
+  /** Oldest first. */
+  readonly #exchanges: Exchange[] = []
+  /** The limit on exchanges. Each small answer raises it, and a large one or a 429 resets it. */
+  #depth = 1
+  /** The bytes of all exchanges and `#unsentBytes`. They are one item of the budget. */
+  #heldBytes = 0
+  /** The part of `#heldBytes` for answers that the client has not read yet. */
   #unsentBytes = 0
+  /** Bytes of requests that have not started. They are in the socket's buffer, or in `#partial`. */
+  #earlyBytes = 0
+  /** The beginning of a request. Set only while there is no exchange. */
+  #partial: Buffer | undefined
+  #partialTimer: Timer | undefined
+  #isEnding = false
+  #isStarting = false
+  #isFlushDue = false
+  #refusedAtMs = Number.NEGATIVE_INFINITY
+  /** Set while the oldest answer is a 429 that is held back. */
+  #refusalTimer: Timer | undefined
   #known: PlainRequest | undefined
 
   constructor(deps: ServerDeps, owner: FastPath, socket: Socket) {
@@ -103,7 +143,7 @@ class FastConnection implements Caller {
 
   get isIdle(): boolean {
     const { destroyed, readableLength, writableLength } = this.socket
-    return !this.#isBusy && !this.#isThrottled && readableLength + writableLength === 0 && !destroyed
+    return this.#exchanges.length + readableLength + writableLength === 0 && !destroyed
   }
 
   /** The answer says that the connection closes, so the client sends no further request. */
@@ -113,41 +153,118 @@ class FastConnection implements Caller {
 
   endWhenIdle(): void {
     this.#isEnding = true
-    // First answer a request that arrived while the connection was throttled.
-    if (this.#isThrottled && this.socket.readableLength > 0) this.#unthrottle()
-    else if (!this.#isBusy) this.socket.end()
+    if (this.#exchanges.length > 0) this.#flush()
+    else if (this.#partial === undefined && this.socket.readableLength === 0) this.socket.end()
   }
 
-  readonly #onData = (chunk: Buffer): void => {
-    if (this.#isEnding && this.socket.writableEnded) return
-    if (this.#isBusy) {
-      this.#putBack(chunk)
+  // --- requests ---
+
+  resume(): void {
+    if (!this.socket.writableNeedDrain && this.#owner.connections.has(this)) this.socket.resume()
+  }
+
+  readonly #onData = (received: Buffer): void => {
+    if (this.socket.writableEnded) return
+    const mayWait = this.#partial === undefined && received.length <= SMALL_BYTES
+    if (mayWait && this.#owner.acceptQueue.tryHold(this)) {
+      this.socket.pause().unshift(received)
       return
     }
-    if (this.#earlyBytes > 0) {
-      this.#deps.budget.tryResize(this.socket, this.#earlyBytes, 0)
-      this.#earlyBytes = 0
+    const chunk = this.#partial === undefined ? received : Buffer.concat([this.#partial, received])
+    this.#partial = undefined
+    this.#tryKeep(0)
+    this.#isStarting = true
+    let previous: Exchange | undefined
+    for (let at = 0; at < chunk.length; at = previous.request.end) {
+      previous = this.#tryStart(chunk, at, previous)
+      if (previous === undefined) break
     }
-    const request = readPlainRequest(chunk, this.#known, this.#deps.hosts)
-    if (request === undefined) this.#handOver(chunk)
-    else this.#serve(request, chunk)
+    this.#isStarting = false
   }
 
-  /** If the budget has no room for the bytes, the connection closes after the current answer. */
+  /** Starts the request at `at`, or keeps the rest of the chunk. `previous` is of the same chunk. */
+  #tryStart(chunk: Buffer, at: number, previous: Exchange | undefined): Exchange | undefined {
+    const { hosts, clock, limits } = this.#deps
+    const isAlone = this.#exchanges.length === 0
+    const request = readPlainRequest(chunk, at, this.#known, hosts)
+    if (typeof request !== 'object') {
+      if (!isAlone) this.#putBack(chunk.subarray(at))
+      else if (request === 'incomplete' && this.#tryKeep(chunk.length)) this.#awaitRest(chunk)
+      else this.#handOver(chunk)
+      return undefined
+    }
+    const exchange: Exchange = { request, startMs: clock.now(), state: 'running', heldBytes: 0 }
+    const isChained = previous?.state === 'running' && arePutsOfOneKey(previous.request, request)
+    if (
+      !isAlone &&
+      !(this.#mayJoin(request, isChained) && this.#tryHold(exchange, request.end - at + EXCHANGE_BYTES))
+    ) {
+      this.#putBack(chunk.subarray(at))
+      return undefined
+    }
+    if (this.#known === undefined) {
+      this.socket.setTimeout(limits.keepAliveMs)
+      this.#owner.unused.delete(this)
+    }
+    this.#partialTimer?.cancel()
+    this.#partialTimer = undefined
+    this.#known = request
+    this.headers = request.headers
+    this.#exchanges.push(exchange)
+    this.#run(exchange, exchange.startMs, bodyOf(request, chunk), isChained)
+    return exchange
+  }
+
+  #mayJoin({ method, key, headers }: PlainRequest, isChained: boolean): boolean {
+    if (this.#isEnding || this.#exchanges.length >= this.#depth) return false
+    if (headers.authorization !== this.headers.authorization) return false
+    if (this.#deps.gate.operationsWaiting >= PIPELINED_OPERATIONS_MAX) return false
+    return (
+      isChained ||
+      !this.#exchanges.some(({ request }) => request.key === key && (method !== 'GET' || request.method !== 'GET'))
+    )
+  }
+
+  #run(exchange: Exchange, nowMs: number, body: Uint8Array = NO_BYTES, isChained = false): void {
+    const { gate, logins } = this.#deps
+    const { method, key } = exchange.request
+    const { options, guard } = exchange.request.query
+    const deadlineMs = nowMs + options.timeoutMs
+    try {
+      logins?.authorize(this, 'user')
+      if (method === 'GET') {
+        const router = admitRead(gate, this, key, options)
+        const done: ReadDone = (error, found) => this.#onRead(exchange, error, found)
+        if (options.staleMs === 0) router.get(key, deadlineMs, done)
+        else router.getStale(key, options.staleMs, deadlineMs, done)
+      } else {
+        const router = gate.admit(this, key, 'write')
+        const done: WriteDone = (error, version) => this.#onWritten(exchange, error, version)
+        if (method === 'PUT') router.put(key, body, deadlineMs, done, guard, isChained)
+        else router.delete(key, deadlineMs, done, guard)
+      }
+    } catch (error) {
+      this.#refuse(exchange, error)
+    }
+  }
+
+  /** If the budget has no room for the bytes, the connection closes after the running requests. */
   #putBack(early: Buffer): void {
     this.socket.pause()
-    if (this.#deps.budget.tryResize(this.socket, 0, early.length)) {
-      this.#earlyBytes = early.length
-      this.socket.unshift(early)
-    } else {
-      this.#isEnding = true
-    }
+    if (this.#tryKeep(early.length)) this.socket.unshift(early)
+    else this.#isEnding = true
+  }
+
+  #awaitRest(partial: Buffer): void {
+    this.#partial = partial
+    this.#partialTimer ??= this.#deps.clock.after(INCOMPLETE_MS, () => this.#handOver(this.#partial!))
   }
 
   /** Hands the connection to `node:http` for good. */
   #handOver(unread: Buffer): void {
     const { socket } = this
     this.#unregister()
+    this.#tryKeep(0)
     socket.setTimeout(0)
     socket.off('data', this.#onData).off('end', this.#onEnd).off('timeout', this.#onTimeout)
     socket.off('drain', this.#onDrain).off('error', ignore).off('close', this.#unregister)
@@ -156,123 +273,176 @@ class FastConnection implements Caller {
     socket.unshift(unread)
   }
 
-  #serve(request: PlainRequest, chunk: Buffer): void {
-    const { gate, clock, limits, logins } = this.#deps
-    if (this.#known === undefined) {
-      this.socket.setTimeout(limits.keepAliveMs)
-      this.#owner.unused.delete(this)
-    }
-    if (logins !== undefined && request.headers !== this.#known?.headers) {
-      this.headers = { authorization: authorizationOf(request) }
-    }
-    this.#known = request
-    this.#isBusy = true
-    this.#method = request.method
-    this.#startMs = clock.now()
-    try {
-      logins?.authorize(this, 'user')
-      const router = gate.admit(this.#startMs, this)
-      const key = keyOfPath(request.rawKey)
-      const deadlineMs = this.#startMs + DEFAULT_TIMEOUT_MS
-      if (request.method === 'GET') router.get(key, deadlineMs, this.#onRead)
-      else router.put(key, chunk.subarray(request.bodyAt), deadlineMs, this.#onWritten)
-    } catch (error) {
-      this.#refuse(error)
+  // --- answers ---
+
+  #onRead(exchange: Exchange, error: CordilleraError | undefined, found: VersionedValue | undefined): void {
+    if (error !== undefined) this.#refuse(exchange, error)
+    else if (found === undefined) this.#settle(exchange, NOT_FOUND)
+    else {
+      const bytes = found.value.length
+      const isSmall = bytes <= SMALL_BYTES
+      if (!isSmall) this.#depth = 1
+      if (exchange !== this.#exchanges[0] || this.socket.writableNeedDrain) {
+        this.#settle(exchange, isSmall && this.#tryHold(exchange, bytes) ? answerOf(found) : 'postponed')
+      } else if (isSmall || this.#tryHold(exchange, bytes)) this.#settle(exchange, answerOf(found))
+      else this.#refuse(exchange, overloaded())
     }
   }
 
-  readonly #onRead = (error: CordilleraError | undefined, found?: VersionedValue): void => {
-    if (error !== undefined) this.#refuse(error)
-    else if (found === undefined) this.#refuse(new CordilleraError('KEY_NOT_FOUND'))
-    else this.#answerValue(found)
+  #onWritten(exchange: Exchange, error: CordilleraError | undefined, version: Version): void {
+    if (error !== undefined) this.#refuse(exchange, error)
+    else
+      this.#settle(exchange, { status: 204, head: `HTTP/1.1 204 No Content\r\nETag: ${etagOf(version)}\r\n`, body: '' })
   }
 
-  readonly #onWritten = (error: CordilleraError | undefined, version: Version): void => {
-    if (error !== undefined) this.#refuse(error)
-    else this.#answer(204, `HTTP/1.1 204 No Content\r\nETag: ${etagOf(version)}\r\n${this.#headEnd()}`)
-  }
-
-  #answerValue({ value, version, expiresAt }: VersionedValue): void {
-    const type = `HTTP/1.1 200 OK\r\nContent-Type: application/octet-stream\r\nX-Content-Type-Options: nosniff\r\nContent-Length: ${value.length}\r\n`
-    const expiry = expiresAt === undefined ? '' : `Expires-At: ${expiryMs(expiresAt)}\r\n`
-    const head = `${type}ETag: ${etagOf(version)}\r\n${expiry}${this.#headEnd()}`
-    const bytes = asBuffer(value)
-    if (bytes.length <= SMALL_BYTES) this.#answer(200, head + bytes.toString('latin1'))
-    else if (this.#deps.budget.tryResize(this.socket, 0, bytes.length)) this.#answer(200, head, bytes)
-    else this.#refuse(overloaded())
-  }
-
-  #refuse(cause: unknown): void {
+  #refuse(exchange: Exchange, cause: unknown): void {
     const error = clientError(cause, this.#deps.logger)
-    const problem = problemOf(error)
     if (error.code === 'UNAUTHENTICATED') this.#isEnding = true
-    // One overloaded range is no reason to hold back requests for other ranges.
-    this.#isThrottled = error.code === 'OVERLOADED' && error.details?.rangeId === undefined
-    this.#answer(problem.status, rawProblem(problem, this.#headEnd()))
+    if (error.code === 'OVERLOADED') this.#depth = 1
+    this.#settle(exchange, this.#owner.answerTo(error))
   }
 
-  /** Stops reading for the `Retry-After` period. Instant retries would starve other clients. */
-  #throttle(): void {
-    this.socket.pause()
-    this.#deps.clock.after(RETRY_AFTER_MS, () => this.#unthrottle())
-  }
-
-  #unthrottle(): void {
-    if (!this.#isThrottled) return
-    this.#isThrottled = false
-    if (!this.socket.destroyed && !this.socket.writableNeedDrain) this.socket.resume()
-  }
-
-  #headEnd(): string {
-    if (this.#deps.gate.endsConnections) this.#isEnding = true
-    return `Date: ${this.#owner.dateAt(this.#startMs)}\r\n${this.#isEnding ? 'Connection: close\r\n\r\n' : this.#keepAliveHeaders}`
-  }
-
-  /** `text` is written as latin1. */
-  #answer(status: number, text: string, largeBody?: Buffer): void {
-    const { socket } = this
+  #settle(exchange: Exchange, state: Answer | 'postponed'): void {
     const { meter, clock } = this.#deps
-    this.#isBusy = false
-    meter.record('key', this.#method, status, clock.now() - this.#startMs)
-    if (socket.destroyed) return
-    if (largeBody !== undefined) socket.cork()
-    let hasRoom = socket.write(text, 'latin1')
-    if (largeBody !== undefined) {
-      hasRoom = socket.write(largeBody)
-      socket.uncork()
-      // The socket emits 'drain' only if its buffer was full.
-      if (hasRoom) this.#deps.budget.tryResize(socket, largeBody.length, 0)
-      else this.#unsentBytes = largeBody.length
+    exchange.state = state
+    if (state !== 'postponed')
+      meter.record('key', exchange.request.method, state.status, clock.now() - exchange.startMs)
+    if (this.#isFlushDue) return
+    if (this.#exchanges.length === 1 && !this.#isStarting) this.#flush()
+    else {
+      // The answers of a turn share one write, and other connections get their turn.
+      this.#isFlushDue = true
+      clock.defer(this.#flush)
     }
-    if (this.#isEnding) socket.end()
-    else if (this.#isThrottled) this.#throttle()
-    else if (!hasRoom) this.#awaitReader()
-    else if (this.#earlyBytes > 0) socket.resume()
   }
 
-  #awaitReader(): void {
-    this.socket.pause()
-    this.socket.setTimeout(this.#deps.limits.sendTimeoutMs)
+  /** Writes the answers that are next in order. */
+  readonly #flush = (): void => {
+    const { socket } = this
+    const exchanges = this.#exchanges
+    this.#isFlushDue = false
+    if (!socket.writable || exchanges.length === 0) return
+    if (this.#deps.gate.endsConnections) this.#isEnding = true
+    let text = ''
+    while (exchanges.length > 0) {
+      const { state, startMs, heldBytes } = exchanges[0]!
+      if (typeof state === 'string' || (state.status === 429 && this.#holdsBackRefusal())) break
+      exchanges.shift()
+      this.#unsentBytes += heldBytes
+      const isLast = this.#isEnding && exchanges.length === 0
+      text += `${state.head}Date: ${this.#owner.dateAt(startMs)}\r\n${isLast ? 'Connection: close\r\n\r\n' : this.#keepAliveHeaders}`
+      if (typeof state.body === 'string') {
+        text += state.body
+        if (state.status !== 429 && this.#depth < PIPELINE_DEPTH_MAX) this.#depth++
+      } else {
+        socket.cork()
+        socket.write(text, 'latin1')
+        socket.write(state.body)
+        socket.uncork()
+        text = ''
+      }
+    }
+    if (text !== '') socket.write(text, 'latin1')
+    if (this.#isEnding && exchanges.length === 0) socket.end()
+    else if (socket.writableNeedDrain) socket.pause().setTimeout(this.#deps.limits.sendTimeoutMs)
+    else this.#proceed()
+  }
+
+  /** Allows one 429 per `Retry-After` period. Instant retries would starve other clients. */
+  #holdsBackRefusal(): boolean {
+    const { clock } = this.#deps
+    const nowMs = clock.now()
+    const waitMs = this.#refusedAtMs + RETRY_AFTER_MS - nowMs
+    // Only a request that began after the last refusal can be a retry.
+    if (waitMs <= 0 || this.#isEnding || this.#exchanges[0]!.startMs < this.#refusedAtMs) {
+      this.#refusalTimer?.cancel()
+      this.#refusalTimer = undefined
+      this.#refusedAtMs = nowMs
+      return false
+    }
+    this.#refusalTimer ??= clock.after(Math.ceil(waitMs), () => {
+      this.#refusedAtMs = Number.NEGATIVE_INFINITY
+      this.#flush()
+    })
+    return true
+  }
+
+  /** Continues once the client has taken the written answers. */
+  #proceed(): void {
+    const { socket } = this
+    this.#deps.budget.tryResize(socket, this.#heldBytes, this.#heldBytes - this.#unsentBytes)
+    this.#heldBytes -= this.#unsentBytes
+    this.#unsentBytes = 0
+    const oldest = this.#exchanges[0]
+    if (oldest?.state === 'postponed') {
+      oldest.state = 'running'
+      this.#run(oldest, this.#deps.clock.now())
+    } else if (socket.isPaused()) {
+      // Only the puts of one chunk can be chained, and `read` joins the waiting chunks. But it also
+      // asks for more bytes, so the buffer would grow for ever without this limit.
+      if (socket.readableLength <= SMALL_BYTES) socket.read()
+      socket.resume()
+    }
+  }
+
+  // --- memory and the socket's events ---
+
+  #tryHold(exchange: Exchange, bytes: number): boolean {
+    if (!this.#deps.budget.tryResize(this.socket, this.#heldBytes, this.#heldBytes + bytes)) return false
+    this.#heldBytes += bytes
+    exchange.heldBytes += bytes
+    return true
+  }
+
+  #tryKeep(earlyBytes: number): boolean {
+    if (!this.#deps.budget.tryResize(this.socket, this.#earlyBytes, earlyBytes)) return false
+    this.#earlyBytes = earlyBytes
+    return true
   }
 
   readonly #onDrain = (): void => {
-    this.#deps.budget.tryResize(this.socket, this.#unsentBytes, 0)
-    this.#unsentBytes = 0
-    if (this.#isBusy || this.#isThrottled) return
     this.socket.setTimeout(this.#deps.limits.keepAliveMs)
-    this.socket.resume()
+    this.#proceed()
   }
 
-  readonly #onEnd = (): void => this.endWhenIdle()
+  readonly #onEnd = (): void => {
+    this.#partialTimer?.cancel()
+    if (this.#partial === undefined) this.endWhenIdle()
+    else closeWithProblem(this.socket, incompleteRequest())
+  }
 
   readonly #onTimeout = (): void => {
-    if (!this.#isBusy) this.socket.destroy()
+    // A client that is waiting for us is not inactive.
+    if (this.#exchanges.length === 0 || this.socket.writableNeedDrain) this.socket.destroy()
   }
 
   readonly #unregister = (): void => {
+    this.#partialTimer?.cancel()
+    this.#refusalTimer?.cancel()
+    // The budget forgets a closed connection, but a running request still refers to it.
+    this.#exchanges.length = 0
     this.#owner.connections.delete(this)
     this.#owner.unused.delete(this)
   }
+}
+
+function arePutsOfOneKey(a: PlainRequest, b: PlainRequest): boolean {
+  return a.method === 'PUT' && b.method === 'PUT' && a.key === b.key
+}
+
+/** Copies a body that would keep a much larger chunk in memory. */
+function bodyOf({ bodyAt, end }: PlainRequest, chunk: Buffer): Uint8Array {
+  if (end === bodyAt) return NO_BYTES
+  const body = chunk.subarray(bodyAt, end)
+  return chunk.buffer.byteLength - body.length > EXCHANGE_BYTES ? Buffer.from(body) : body
+}
+
+function answerOf({ value, version, expiresAt }: VersionedValue): Answer {
+  const type = `HTTP/1.1 200 OK\r\nContent-Type: application/octet-stream\r\nX-Content-Type-Options: nosniff\r\nContent-Length: ${value.length}\r\n`
+  const expiry = expiresAt === undefined ? '' : `Expires-At: ${expiryMs(expiresAt)}\r\n`
+  const bytes = asBuffer(value)
+  const body = bytes.length <= SMALL_BYTES ? bytes.toString('latin1') : bytes
+  return { status: 200, head: `${type}ETag: ${etagOf(version)}\r\n${expiry}`, body }
 }
 
 function ignore(): void {}

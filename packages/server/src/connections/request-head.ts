@@ -55,6 +55,10 @@ export function answerUnparsable(error: ConnectionError, socket: Socket): void {
   }
 }
 
+export function incompleteRequest(): CordilleraError {
+  return badRequest('the request is incomplete; nothing was written')
+}
+
 function unparsable(error: ConnectionError): CordilleraError {
   switch (error.code as string) {
     case 'HPE_HEADER_OVERFLOW':
@@ -62,7 +66,7 @@ function unparsable(error: ConnectionError): CordilleraError {
         ? new CordilleraError('KEY_TOO_LARGE', { detail: 'the request line is too long' })
         : badRequest('the request line and the headers are too long')
     case 'HPE_INVALID_EOF_STATE':
-      return badRequest('the request is incomplete; nothing was written')
+      return incompleteRequest()
     case 'ERR_HTTP_REQUEST_TIMEOUT':
       return badRequest('the request did not arrive in time; nothing was written')
     default:

@@ -25,7 +25,7 @@ import type { ServerDeps } from '../server-deps.js'
 import { BatchBody, type BatchOp, operationLimit, operationsOf } from './batch-body.js'
 import { refuseTrailers } from './conditions.js'
 import { idempotencyOf, parseIdempotencyKey } from './idempotency.js'
-import { decodeKey, type Encoding, encodeEntry, nonEmpty, utf8Of } from './key-codec.js'
+import { decodeJsonKey, decodeKey, type Encoding, encodeEntry, utf8Of } from './key-codec.js'
 import { chosenKeyspace, DEFAULT_CHOICE, storedKey } from './keyspace-parameter.js'
 import { KEY_ERRORS, WRITE_ERRORS } from './kv-openapi.js'
 
@@ -79,7 +79,8 @@ export function batchRoute(deps: ServerDeps): ApiRoute {
 
 async function writeBatch(request: BatchRequest, deps: ServerDeps): Promise<object> {
   const { gate, clock, budget, slices } = deps
-  gate.admit(clock.now(), request.raw)
+  // A node that is not serving refuses before the body arrives.
+  gate.node()
   const inspect = operationLimit(BATCH_LIMITS.operationsMax)
   const limit: BodyLimit = { bytesMax: BATCH_BODY_BYTES_MAX, code: 'BATCH_TOO_LARGE', inspect }
   const body = await readBody(request.raw, budget, limit)
@@ -97,7 +98,8 @@ async function writeBatch(request: BatchRequest, deps: ServerDeps): Promise<obje
     const { mutations, idempotency } = await readBatch(request, body, slices, hold)
     const { timeoutMs = DEFAULT_TIMEOUT_MS, while: until } = request.query
     const fence = until === undefined ? undefined : { until }
-    const written = gate.router(request.raw).transactions.write(mutations, clock.now() + timeoutMs, idempotency, fence)
+    const router = gate.admit(request.raw, mutations[0]!.key, 'write')
+    const written = router.transactions.write(mutations, clock.now() + timeoutMs, idempotency, fence)
     return {
       version: await written.catch((error) => Promise.reject(namingOperation(error, mutations, request.query))),
     }
@@ -172,8 +174,7 @@ function mutationsIn(query: BatchQuery): (op: BatchOp) => Mutation {
   const prefix = keyspacePrefix(keyspace, spread)
   return (op) => {
     const encoding = op.encoding ?? query.encoding ?? 'text'
-    const text = encoding === 'text' ? utf8Of(op.key).toString('latin1') : op.key
-    const key = storedKey(prefix, spread, nonEmpty(decodeKey(text, encoding)))
+    const key = storedKey(prefix, spread, decodeJsonKey(op.key, encoding))
     if (op.op === 'del') return { kind: 'delete', key, ...guardedBy({ ifVersion: op.ifVersion }) }
     if (op.op === 'check') return { kind: 'check', key, guard: { ifVersion: op.ifVersion } }
     const { ifVersion, ttlMs } = op

@@ -15,6 +15,11 @@ export function decodeKeyPath(raw: string, encoding: Encoding): Key {
   return nonEmpty(decodeKey(decodePercent(raw), encoding))
 }
 
+/** Like {@link decodeKeyPath}, for a string in a JSON body. */
+export function decodeJsonKey(text: string, encoding: Encoding): Key {
+  return nonEmpty(decodeKey(encoding === 'text' ? utf8Of(text).toString('latin1') : text, encoding))
+}
+
 export function nonEmpty(key: Key): Key {
   if (key.length === 0) throw new CordilleraError('KEY_EMPTY', { detail: 'the key must not be empty' })
   return key

@@ -13,8 +13,10 @@ import {
   TTL_MS_MAX,
   VALUE_BYTES_MAX,
 } from '@cordillera/ranges'
+import type { Caller } from '../access/logins.js'
 import { parseQuery } from '../connections/query.js'
 import { type BodyLimit, collectBody, discardBody, hasBody, refusalOfLength } from '../connections/request-body.js'
+import type { Gate } from '../gate.js'
 import { DEFAULT_TIMEOUT_MS } from '../limits.js'
 import { overloaded } from '../load/memory-budget.js'
 import { badRequest, clientError, problemOf, sendProblem, shown } from '../problem.js'
@@ -31,7 +33,7 @@ const VALUE_TYPE = ['Content-Type', 'application/octet-stream', 'X-Content-Type-
 const SUM_TYPE = ['Content-Type', 'text/plain', 'X-Content-Type-Options', 'nosniff']
 const VALUE_LIMIT: BodyLimit = { bytesMax: VALUE_BYTES_MAX, code: 'VALUE_TOO_LARGE' }
 
-interface KvOptions {
+export interface KvOptions {
   readonly prefix: Key
   readonly spread: boolean
   readonly encoding: Encoding
@@ -76,7 +78,7 @@ export class KvHandler {
       if (method !== 'GET' && method !== 'PUT' && method !== 'HEAD' && method !== 'DELETE' && method !== 'POST') {
         throw new CordilleraError('METHOD_NOT_ALLOWED', { detail: `the method must be one of ${ALLOWED_METHODS}` })
       }
-      const options = query === '' ? PLAIN : parseKvOptions(query, method)
+      const options = parseKvOptions(query, method)
       const key = keyOfPath(rawKey, options)
       if (method === 'PUT') this.#put(res, key, options, startMs, expectsContinue)
       else if (method === 'DELETE') this.#delete(res, key, options, startMs, expectsContinue)
@@ -89,7 +91,7 @@ export class KvHandler {
 
   #get(res: ServerResponse, key: Key, options: KvOptions, startMs: number): void {
     const conditions = readConditionsOf(res.req.headers)
-    const router = this.#deps.gate.admit(startMs, res.req)
+    const router = admitRead(this.#deps.gate, res.req, key, options)
     const done: ReadDone = (error, found) => {
       if (error !== undefined || found === undefined) {
         return this.#refuse(res, error ?? new CordilleraError('KEY_NOT_FOUND'), startMs)
@@ -120,7 +122,7 @@ export class KvHandler {
     const conditions = writeConditionsOf(req.headers, options)
     const tooLarge = refusalOfLength(req, VALUE_LIMIT)
     if (tooLarge !== undefined) throw tooLarge
-    gate.admit(startMs, req)
+    gate.admit(req, key, 'write')
     if (expectsContinue) res.writeContinue()
     collectBody(req, budget, VALUE_LIMIT, (refusal, body) => {
       if (refusal !== undefined) return this.#refuse(res, refusal, startMs)
@@ -138,7 +140,7 @@ export class KvHandler {
     const conditions = writeConditionsOf(res.req.headers, options)
     const guard = conditions === undefined ? undefined : guardOf(conditions, 'DELETE', key, NO_BYTES)
     const { gate, clock } = this.#deps
-    const router = gate.admit(startMs, res.req)
+    const router = gate.admit(res.req, key, 'write')
     if (!hasBody(res.req)) {
       router.delete(key, startMs + options.timeoutMs, this.#written(res, startMs), guard)
       return
@@ -164,7 +166,7 @@ export class KvHandler {
     const guard = conditions && guardOf(conditions, `POST ${JSON.stringify(step)}`, key, NO_BYTES)
     const { gate } = this.#deps
     // An entry ends if its renewals are refused, so the load limit lets them pass.
-    const router = step.step === 'touch' ? gate.router(req) : gate.admit(startMs, req)
+    const router = step.step === 'touch' ? gate.router(req) : gate.admit(req, key, 'write')
     const isConditional = guard?.ifVersion !== undefined || guard?.ifPresent !== undefined
     const done: WriteDone = (error, result) => {
       if (error?.code === 'VERSION_MISMATCH' && !isConditional)
@@ -196,8 +198,13 @@ export class KvHandler {
   }
 }
 
-export function keyOfPath(rawKey: string, { prefix, spread, encoding }: KvOptions = PLAIN): Key {
+export function keyOfPath(rawKey: string, { prefix, spread, encoding }: KvOptions): Key {
   return storedKey(prefix, spread, decodeKeyPath(rawKey, encoding))
+}
+
+/** A stale read does not queue for the leader, so it is served even if the leader is behind. */
+export function admitRead(gate: Gate, caller: Caller, key: Key, { staleMs, before }: KvOptions): ServedRouter {
+  return staleMs > 0 ? gate.router(caller) : gate.admit(caller, key, before === undefined ? 'read' : 'past')
 }
 
 /** Unlike a plain read, one at a fresh snapshot waits for the writes of the lock's last holder. */
@@ -218,7 +225,8 @@ function refusalHeaders(error: CordilleraError): string[] {
   return typeof version === 'number' && version > 0 ? ['ETag', etagOf(version)] : []
 }
 
-function parseKvOptions(query: string, method: string): KvOptions {
+export function parseKvOptions(query: string, method: string): KvOptions {
+  if (query === '') return PLAIN
   const isRead = method === 'GET' || method === 'HEAD'
   const parameters = parseQuery(query)
   let { prefix, spread, encoding, timeoutMs, ttlMs, expiresAt, staleMs, before, step } = PLAIN

@@ -11,7 +11,7 @@ import type { TimeSlices } from '../load/time-slices.js'
 import { badRequest, clientError, problemOf } from '../problem.js'
 import { type ApiRequest, type ApiRoute, route } from '../routing/api-route.js'
 import type { ServerDeps } from '../server-deps.js'
-import { jsonOf, linesOf, PART_BYTES_MAX, restOf, scanOf, scanPart } from './scan.js'
+import { firstKeyOf, jsonOf, linesOf, PART_BYTES_MAX, restOf, scanOf, scanPart } from './scan.js'
 
 export function scanRoute(deps: ServerDeps): ApiRoute {
   return route({
@@ -43,8 +43,8 @@ async function scan(request: ApiRequest<typeof ScanQuery>, reply: FastifyReply, 
   const { gate, clock, budget, slices } = deps
   const query = request.query
   const startMs = clock.now()
-  const router = gate.admit(startMs, request.raw)
   const state = scanOf(query)
+  const router = gate.admit(request.raw, firstKeyOf(state), 'past')
   const timeoutMs = query.timeoutMs ?? DEFAULT_TIMEOUT_MS
   const share = budget.shareOf(request.raw.socket)
   // A single value can be larger than the part that was reserved for it.
@@ -97,7 +97,7 @@ async function scan(request: ApiRequest<typeof ScanQuery>, reply: FastifyReply, 
 }
 
 /** Sends the pieces of an answer as fast as the client reads them. A HEAD request gets none. */
-function streamOf(
+export function streamOf(
   { method }: FastifyRequest,
   pieces: Iterable<string> | AsyncIterable<string>,
   slices: TimeSlices,
@@ -118,7 +118,7 @@ function bytesOf({ entries }: ScanResult): number {
   return bytes
 }
 
-const ENTRY_BYTES = 256
+export const ENTRY_BYTES = 256
 
 /** The status is already sent, so a failure adds a last line and then aborts the response. */
 async function* endWithProblem(lines: AsyncGenerator<string>, logger: Logger): AsyncGenerator<string> {

@@ -3,6 +3,7 @@ import { assert, type Key, prefixEnd } from '@cordillera/base'
 import {
   BUCKET_BYTES,
   bucketPrefixes,
+  keyspacePrefix,
   keyspaceSpan,
   type ScanEntry,
   type ScanResult,
@@ -43,6 +44,11 @@ export function scanOf(query: ScanQuery): ScanState {
   }
 }
 
+/** The lowest stored key that the scan can return. */
+export function firstKeyOf({ keyspace, spread, start }: ScanState): Key {
+  return (spread ? bucketPrefixes(keyspace)[0]! : keyspacePrefix(keyspace)) + start
+}
+
 export async function scanPart(
   router: ServedRouter,
   scan: ScanState,
@@ -68,13 +74,16 @@ export function restOf(scan: ScanState, page: ScanResult): ScanState | undefined
   return scan.reverse ? { ...scan, at: page.at, end: key } : { ...scan, at: page.at, start: `${key}\x00` }
 }
 
-/** Serializes a page in pieces. */
-export function* jsonOf(scan: ScanState, page: ScanResult, isResumable = true): Generator<string> {
+export type EntryFormat = Pick<ScanState, 'keyspace' | 'spread' | 'values' | 'encoding'>
+
+/** Begins an answer with its entries. Yields full pieces, and returns the remainder. */
+export function* entriesJson(scan: EntryFormat, entries: readonly (ScanEntry | null)[]): Generator<string, string> {
   let text = '{"entries":['
   let separator = ''
-  for (const entry of page.entries) {
+  for (const entry of entries) {
     text += separator
-    if (scan.values && entry.value.length > SMALL_BYTES) text = yield* largeEntry(text, scan, entry)
+    if (entry === null) text += 'null'
+    else if (scan.values && entry.value.length > SMALL_BYTES) text = yield* largeEntry(text, scan, entry)
     else text += JSON.stringify(answerEntry(scan, entry))
     separator = ','
     if (text.length >= PIECE_CHARS) {
@@ -82,6 +91,12 @@ export function* jsonOf(scan: ScanState, page: ScanResult, isResumable = true): 
       text = ''
     }
   }
+  return text
+}
+
+/** Serializes a page in pieces. */
+export function* jsonOf(scan: ScanState, page: ScanResult, isResumable = true): Generator<string> {
+  const text = yield* entriesJson(scan, page.entries)
   const rest = restOf(scan, page)
   if (rest === undefined) yield `${text}]}`
   else yield isResumable ? `${text}],"cursor":"${encodeCursor(rest)}"}` : `${text}],"more":true}`
@@ -118,7 +133,7 @@ export async function* linesOf(
  * Appends an entry to `text`, yields full pieces, and returns the remainder. Escaping can make a
  * value six times larger than the budget assumes, so it happens only as fast as the client reads.
  */
-function* largeEntry(text: string, scan: ScanState, entry: ScanEntry): Generator<string, string> {
+function* largeEntry(text: string, scan: EntryFormat, entry: ScanEntry): Generator<string, string> {
   const { key, value = '', ...rest } = answerEntry(scan, entry)
   let piece = `${text}{"key":${JSON.stringify(key)},"value":"`
   for (let at = 0; at < value.length; ) {
@@ -145,7 +160,7 @@ function continued(query: ScanQuery, cursor: string): ScanState {
   return query.limit === undefined ? state : { ...state, limit: query.limit }
 }
 
-function answerEntry(scan: ScanState, entry: ScanEntry): EncodedEntry & { version: number } {
+function answerEntry(scan: EntryFormat, entry: ScanEntry): EncodedEntry & { version: number } {
   const encoded = encodeEntry(userKey(scan, entry.key), scan.values ? entry.value : undefined, scan.encoding)
   const { key, value, encoding } = encoded
   const { version } = entry
@@ -153,6 +168,6 @@ function answerEntry(scan: ScanState, entry: ScanEntry): EncodedEntry & { versio
   return encoding === undefined ? answer : { ...answer, encoding }
 }
 
-function userKey(scan: ScanState, key: Key): Key {
+function userKey(scan: EntryFormat, key: Key): Key {
   return key.slice(scan.keyspace.length + 1 + (scan.spread ? BUCKET_BYTES : 0))
 }

@@ -64,7 +64,7 @@ it('gets and scans report an expiry, rounded up to milliseconds', async () => {
   const connection = new RawConnection(served.port).write('GET /v1/kv/lease HTTP/1.1\r\nHost: a\r\n\r\n')
   await connection.until(({ received }) => received.includes('\r\n\r\n'))
   expect(connection.received).toContain('\r\nExpires-At: 8\r\n')
-  expect((await served.get('/v1/kv/lease?timeoutMs=900')).headers['expires-at']).toBe('8')
+  expect((await served.send({ method: 'HEAD', path: '/v1/kv/lease' })).headers['expires-at']).toBe('8')
   expect((await served.get('/v1/kv?prefix=lease')).json()).toMatchObject({ entries: [{ expiresAt: 8 }] })
   const line = await served.send({ path: '/v1/kv?prefix=lease', headers: { accept: 'application/x-ndjson' } })
   expect(line.json()).toMatchObject({ expiresAt: 8 })

@@ -1,6 +1,6 @@
-import { type Clock, CordilleraError } from '@cordillera/base'
+import type { Clock } from '@cordillera/base'
 import { expect, test, vi } from 'vitest'
-import { RawConnection, serveFake, testClock } from '../testing/http-client.js'
+import { serveFake, testClock } from '../testing/http-client.js'
 
 /** One request for each code path that reads or writes data. */
 const REQUESTS = [
@@ -10,6 +10,7 @@ const REQUESTS = [
   { method: 'PUT', path: '/v1/kv/a?ttlMs=5000', body: 'v' },
   { method: 'DELETE', path: '/v1/kv/a' },
   { path: '/v1/kv?limit=1' },
+  { method: 'POST', path: '/v1/get-many', body: '{"keys":["a"]}' },
   {
     method: 'POST',
     path: '/v1/batch',
@@ -19,73 +20,50 @@ const REQUESTS = [
 ]
 
 test('an overloaded node refuses reads and writes, but serves the admin API', async () => {
-  let laterMs = 0
-  const now = () => testClock.now() + laterMs
-  const served = await serveFake({}, { ...testClock, now, after: (_, callback) => testClock.after(0, callback) })
+  const served = await serveFake({}, { ...testClock, after: (_, callback) => testClock.after(0, callback) })
   try {
     const { node } = served
-    const answerLate = async () => {
-      node.holding = true
-      const answer = served.get('/v1/kv/a')
-      await vi.waitUntil(() => node.held.length > 0, 30_000)
-      laterMs += 1_200
-      node.holding = false
-      for (const release of node.held.splice(0)) release()
-      expect((await answer).status).toBe(404)
-    }
     const answers = async () => {
       const all = []
       for (const request of REQUESTS) all.push(await served.send(request))
       return all
     }
-    node.load.operationsWaiting = 5_000
-    await answerLate()
-    await answerLate()
+    node.isOverloaded = () => true
     for (const answer of await answers()) {
       expect(answer).toMatchObject({ status: 429, headers: { 'retry-after': '1' } })
       expect(answer.json()).toMatchObject({ code: 'OVERLOADED', retry: 'same-node' })
     }
     expect((await served.get('/v1/admin/cluster')).status).toBe(200)
-    node.load.operationsWaiting = 10
+    expect((await served.get('/v1/kv/a?maxStalenessMs=9')).status).toBe(404)
+    node.isOverloaded = () => false
     expect((await answers()).filter(({ status }) => status === 429)).toEqual([])
   } finally {
     await served.close()
   }
 })
 
-test('only the refused connection is paused for the Retry-After period', async () => {
+test.each(['Retry-After has passed', 'the server closes'])('a second refusal is held back until %s', async (end) => {
   const pauses: (() => void)[] = []
   const after: Clock['after'] = (delayMs, callback) => {
     if (delayMs !== 1_000) return testClock.after(delayMs, callback)
     pauses.push(callback)
     return { cancel: () => {} }
   }
-  const served = await serveFake({}, { ...testClock, after })
+  const served = await serveFake({}, { ...testClock, now: () => 0, after })
   try {
-    served.node.failure = new CordilleraError('OVERLOADED')
+    served.node.isOverloaded = (key) => key.endsWith('a')
     expect(await served.get('/v1/kv/a')).toMatchObject({ status: 429, headers: { 'retry-after': '1' } })
-    served.node.failure = undefined
+    // A proxy may send another client's request on the same connection.
+    expect((await served.get('/v1/kv/b')).status).toBe(404)
     let answered = 0
     const again = served.get('/v1/kv/a').finally(() => answered++)
-    for (let i = 0; i < 10; i++) expect((await served.get('/v1/kv/b')).status).toBe(404)
+    await vi.waitUntil(() => pauses.length > 0, 30_000)
+    expect((await served.get('/v1/kv/b')).status).toBe(404)
     expect([answered, pauses.length]).toEqual([0, 1])
-    pauses[0]!()
-    expect((await again).status).toBe(404)
+    if (end === 'the server closes') await served.server.close(60_000)
+    else pauses[0]!()
+    expect((await again).status).toBe(429)
   } finally {
     await served.close()
   }
-})
-
-test('a request on a paused connection is answered before the server closes', async () => {
-  const served = await serveFake()
-  served.node.failure = new CordilleraError('OVERLOADED')
-  const connection = new RawConnection(served.port).write('GET /v1/kv/a HTTP/1.1\r\nHost: x\r\n\r\n')
-  await connection.until(({ received }) => received.endsWith('}'))
-  served.node.failure = undefined
-  connection.write('GET /v1/kv/b HTTP/1.1\r\nHost: x\r\n\r\n')
-  await served.get('/livez')
-  const closing = served.server.close(60_000)
-  await connection.until(({ closed }) => closed)
-  await closing
-  expect(connection.received).toMatch(/HTTP\/1\.1 429 .*HTTP\/1\.1 404 .*Connection: close/s)
 })

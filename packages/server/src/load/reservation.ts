@@ -1,3 +1,4 @@
+import type { ServerResponse } from 'node:http'
 import { SMALL_BYTES } from '../limits.js'
 import type { MemoryBudget, Share } from './memory-budget.js'
 
@@ -21,8 +22,9 @@ export class Reservation {
     return true
   }
 
-  release(): void {
-    this.#budget.release(this.#bytes, this.#share)
+  /** With `res`, its connection holds the bytes until the answer is sent. */
+  release(res?: ServerResponse): void {
+    this.#budget.release(this.#bytes, this.#share, res, this.#bytes)
     this.#bytes = 0
   }
 }

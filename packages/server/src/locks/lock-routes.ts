@@ -179,15 +179,12 @@ async function release({ raw, query }: ApiRequest<typeof ReleaseQuery>, reply: F
   return reply.code(204).send()
 }
 
-async function list(
-  { raw, query }: ApiRequest<typeof LockListQuery>,
-  { gate, locks, clock }: ServerDeps,
-): Promise<LockList> {
+async function list({ raw, query }: ApiRequest<typeof LockListQuery>, { gate, locks }: ServerDeps): Promise<LockList> {
   const { keyspace = DEFAULT_KEYSPACE, prefix = '' } = query
   checkKeyspace(keyspace, false)
   if (prefix !== '') prefixOf({ keyspace, name: prefix })
-  gate.admit(clock.now(), raw)
   const start = locksPrefix(keyspace)
+  gate.admit(raw, start + prefix, 'past')
   const { entries, more } = await readEntries(locks.storeOf(raw), start + prefix, LISTED_ENTRIES_MAX)
   const queues = new Map<Key, LockEntry[]>()
   for (const entry of entries) {

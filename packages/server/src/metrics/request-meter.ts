@@ -11,12 +11,6 @@ const BUCKETS_SECONDS = [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2
 
 /** Counts requests by kind, method and status class, without allocating. */
 export class RequestMeter {
-  /**
-   * Key requests that succeeded or got 404, and their total duration. `LoadLimit` reads both. Other
-   * kinds can take long on an idle node, so they say nothing about its load.
-   */
-  served = 0
-  servedMs = 0
   readonly #rows = { key: rowsOf('key'), scan: rowsOf('scan'), watch: rowsOf('watch'), admin: rowsOf('admin') }
 
   record(kind: RequestKind, method: string | undefined, status: number, durationMs: number): void {
@@ -26,9 +20,6 @@ export class RequestMeter {
     const row = (kind === 'key' ? this.#rows.key : this.#rows[kind])[index]!
     row.byStatusClass[Math.floor(status / 100)]! += 1
     row.durations.record(durationMs)
-    if (kind !== 'key' || (status >= 400 && status !== 404)) return
-    this.served++
-    this.servedMs += durationMs
   }
 
   *counts(name: string): Iterable<Series> {

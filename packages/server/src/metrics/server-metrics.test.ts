@@ -2,7 +2,6 @@ import { type Clock, ManualClock, silentLogger } from '@cordillera/base'
 import { expect, it } from 'vitest'
 import { createServerDeps } from '../server-deps.js'
 import { FakeNode } from '../testing/fake-node.js'
-import { RequestMeter } from './request-meter.js'
 import { ServerMetrics } from './server-metrics.js'
 
 it('the event loop delay excludes the sampling interval', async () => {
@@ -33,12 +32,4 @@ cordillera_errors_total{code="B"} 0
   deps.gate.serve(new FakeNode())
   expect(metrics.text()).toContain('cordillera_ready 1\n')
   expect(metrics.sample()).toContainEqual(['cordillera_errors_total{code="A"}', 7])
-})
-
-it('only key requests feed the load limit', () => {
-  const meter = new RequestMeter()
-  meter.record('admin', 'GET', 200, 60_000)
-  meter.record('scan', 'GET', 200, 5_000)
-  meter.record('key', 'GET', 200, 2)
-  expect(meter).toMatchObject({ served: 1, servedMs: 2 })
 })

@@ -12,6 +12,7 @@ import { settingsRoutes } from '../admin/settings-routes.js'
 import { upgradeRoutes } from '../admin/upgrade-routes.js'
 import { answerUnparsable } from '../connections/request-head.js'
 import { batchRoute } from '../keys/batch-route.js'
+import { getManyRoute } from '../keys/get-many-route.js'
 import { badEncoding } from '../keys/key-codec.js'
 import { keyspaceRoutes } from '../keys/keyspace-routes.js'
 import { scanRoute } from '../keys/scan-route.js'
@@ -27,6 +28,7 @@ import { openApiDocument } from './openapi.js'
 
 const REQUEST_KINDS: Readonly<Record<string, RequestKind>> = {
   '/v1/batch': 'key',
+  '/v1/get-many': 'key',
   '/v1/kv': 'scan',
   '/v1/watch': 'watch',
 }
@@ -67,6 +69,7 @@ function translateError(error: FastifyError, logger: Logger): CordilleraError {
 export function addApiRoutes(app: FastifyInstance, deps: ServerDeps, metrics: ServerMetrics): void {
   const routes = [
     scanRoute(deps),
+    getManyRoute(deps),
     batchRoute(deps),
     ...keyspaceRoutes(deps),
     watchRoute(deps),

@@ -67,9 +67,20 @@ export class FakeNode implements ServedNode {
     },
   }
   readonly operations = { compaction: { step: async () => null } }
+  isOverloaded = (_key: Key): boolean => false
   readonly load = { operationsWaiting: 0 }
   readonly router: ServedRouter = {
     stats: this.load,
+    loadRefusal: (key) => (this.isOverloaded(key) ? new CordilleraError('OVERLOADED') : undefined),
+    getMany: async (keys, deadlineMs, take) => {
+      this.deadlines.push(deadlineMs)
+      for (const [index, key] of keys.entries()) {
+        const found = this.data.get(key)
+        const failure = this.failure ?? (found && take(index, found))
+        if (failure !== undefined) throw failure
+      }
+      return ++this.#version
+    },
     put: (key, value, deadlineMs, done, guard) => this.#write(key, value, deadlineMs, done, guard),
     delete: (key, deadlineMs, done, guard) => this.#write(key, undefined, deadlineMs, done, guard),
     modify: (key, step, deadlineMs, done, guard) => {

@@ -116,6 +116,10 @@ export class RawConnection {
     })
   }
 
+  get statuses(): number[] {
+    return [...this.received.matchAll(/HTTP\/1\.1 (\d{3}) /g)].map(([, status]) => Number(status))
+  }
+
   write(bytes: string | Uint8Array): this {
     this.#socket.write(bytes)
     return this

@@ -69,7 +69,7 @@ export class WatchStream {
     const { gate, streams } = this.#deps
     const socket = this.#socket
     streams.admit(socket)
-    const watch = gate.admit(this.#startMs, this.#res.req).watch(plan)
+    const watch = gate.router(this.#res.req).watch(plan)
     this.#watch = watch
     streams.add(socket, this)
     const unsubscribe = gate.onClosing(() => this.stop())

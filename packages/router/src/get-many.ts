@@ -1,0 +1,52 @@
+import type { CordilleraError, Key, Version } from '@cordillera/base'
+import type { VersionedValue } from '@cordillera/ranges'
+import type { SnapshotSource } from '@cordillera/timestamps'
+import type { Admission } from './admission.js'
+import type { Dispatcher } from './dispatcher.js'
+import { routerClosed } from './refusals.js'
+
+/** Receives the value of `keys[index]`. If it returns an error, the whole read fails with it. */
+export type TakeValue = (index: number, found: VersionedValue) => CordilleraError | undefined
+
+interface GetManyDeps {
+  readonly snapshots: SnapshotSource
+  readonly admission: Admission
+  readonly dispatcher: Dispatcher
+}
+
+/** The keys count as steps of one operation, so that they do not crowd out other callers. */
+export function getMany(
+  { snapshots, admission, dispatcher }: GetManyDeps,
+  keys: readonly Key[],
+  deadlineMs: number,
+  take: TakeValue,
+): Promise<Version> {
+  return new Promise((resolve, reject) => {
+    snapshots.open(0, deadlineMs, (error, at) => {
+      if (error !== undefined) return reject(error)
+      let left = keys.length
+      const reads = new Set<unknown>()
+      const end = (failure: CordilleraError | undefined): void => {
+        left = 0
+        snapshots.close(at, false)
+        if (failure === undefined) resolve(at)
+        else {
+          // The remaining values could add up to gigabytes.
+          dispatcher.abandon(reads)
+          reject(failure)
+        }
+      }
+      const refusal = admission.isClosed ? routerClosed() : admission.refuseSteps(left)
+      if (refusal !== undefined || left === 0) return end(refusal)
+      for (const [index, key] of keys.entries()) {
+        const done = admission.admitStep<VersionedValue | undefined>((error, found) => {
+          if (left === 0) return
+          const failure = error ?? (found && take(index, found))
+          if (failure !== undefined || --left === 0) end(failure)
+        })
+        reads.add(done)
+        dispatcher.read(key, at, deadlineMs, done)
+      }
+    })
+  })
+}

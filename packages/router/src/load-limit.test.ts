@@ -1,0 +1,101 @@
+import { OUTCOME_LOCKED } from '@cordillera/ranges'
+import type { WriteRequest } from '@cordillera/rpc'
+import { expect, test } from 'vitest'
+import { keysOf, range, setUp, success } from './testing/recorded-calls.js'
+
+/** A gateway to the ranges 5 (key `a`) and 6 (key `z`). Range 6 and all reads answer at once. */
+function gateway() {
+  const { clock, calls, router } = setUp({}, [range({ end: 'm' }), range({ rangeId: 6, start: 'm' })])
+  const slow = { perSec: 1_000, delayMs: 0, freeAtMs: 0 }
+  const refusedAtMs: Record<string, number[]> = { a: [], z: [] }
+  const counts = { written: 0, failed: 0, slowestMs: 0 }
+  calls.script = (_, request) => {
+    if (request.kind === 'index') return { kind: 'indexed', index: 1 }
+    if (request.kind !== 'write' || request.rangeId === 6) return success(request)
+    if (keysOf(request)[0] === 'locked') return { kind: 'written', outcomes: Array(request.count).fill(OUTCOME_LOCKED) }
+    const { reply } = calls.last
+    slow.freeAtMs = Math.max(slow.freeAtMs, clock.now()) + ((request as WriteRequest).count * 1_000) / slow.perSec
+    clock.after(slow.freeAtMs + slow.delayMs - clock.now(), () => reply(success(request)))
+    return undefined
+  }
+  const put = (key: string, value: Uint8Array = Uint8Array.of(1)): void => {
+    const startMs = clock.now()
+    const done = (error: { code: string } | undefined): void => {
+      if (error?.code === 'OVERLOADED') refusedAtMs[key]!.push(startMs)
+      else counts[error === undefined ? 'written' : 'failed']++
+      counts.slowestMs = Math.max(counts.slowestMs, clock.now() - startMs)
+    }
+    const refusal = router.loadRefusal(key, 'write')
+    if (refusal === undefined) router.put(key, value, startMs + 5_000, done)
+    else done(refusal)
+  }
+  /** Also writes to range 6 and asks to read from range 5, which must never be refused. */
+  const run = (ms: number, perSec: number, value?: Uint8Array): void => {
+    for (let step = 0; step < ms / 10; step++) {
+      for (let i = 0; i < perSec / 100; i++) put('a', value)
+      put('z', value)
+      expect(router.loadRefusal('a', 'read')).toBeUndefined()
+      clock.advance(10)
+    }
+    expect(refusedAtMs.z).toEqual([])
+  }
+  run(2_000, 500)
+  return { clock, calls, slow, counts, refused: refusedAtMs.a!, put, run }
+}
+
+test('five times the sustainable rate is refused from its first second, and nothing times out', () => {
+  const { clock, counts, refused, run } = gateway()
+  const startMs = clock.now()
+  counts.written = 0
+  run(10_000, 5_000)
+  expect(refused[0]! - startMs).toBeLessThan(750)
+  expect(counts.failed).toBe(0)
+  expect(counts.slowestMs).toBeLessThan(3_500)
+  expect(counts.written).toBeGreaterThan(10_000)
+  run(3_000, 500)
+  refused.length = 0
+  run(3_000, 900)
+  expect(refused).toEqual([])
+})
+
+test('a burst is accepted', () => {
+  const { refused, put } = gateway()
+  for (let i = 0; i < 4_000; i++) put('a')
+  expect(refused).toEqual([])
+})
+
+test.each([700, 2_000])('a pause of %i ms, as for a large write or an election, refuses nothing', (pauseMs) => {
+  const { clock, slow, refused, run } = gateway()
+  const perSec = pauseMs < 1_000 ? 2_000 : 1_000
+  slow.perSec = 10_000
+  run(2_000, perSec)
+  slow.freeAtMs = clock.now() + pauseMs
+  run(4_000, perSec)
+  expect(refused).toEqual([])
+})
+
+test('a distant range may have thousands of writes on their way', () => {
+  const { calls, slow, refused, run } = gateway()
+  calls.roundTripMs = () => 300
+  Object.assign(slow, { perSec: 10_000, delayMs: 900 })
+  run(5_000, 3_000)
+  expect(refused).toEqual([])
+})
+
+test.each([
+  [3_000, 1],
+  [100, 400_000],
+])('a range that is down leaves room for the others, at %i writes a second of %i bytes', (perSec, bytes) => {
+  const { slow, refused, run } = gateway()
+  slow.delayMs = 60_000
+  run(12_000, perSec, new Uint8Array(bytes))
+  expect(refused.length).toBeGreaterThan(0)
+})
+
+test('writes that wait for a lock do not count against their range', () => {
+  const { clock, refused, put, run } = gateway()
+  for (let i = 0; i < 1_100; i++) put('locked')
+  clock.advance(10)
+  run(1_000, 500)
+  expect(refused).toEqual([])
+})

@@ -1,0 +1,55 @@
+import type { Clock } from '@cordillera/base'
+
+/** The queue is starved if it stays occupied for a window, and gives up few connections. */
+const WINDOW_MS = 500
+const ACCEPTED_MIN = 250
+const HOLD_MS_MAX = 200
+
+/**
+ * Lets new connections into a busy node. Node.js 20 accepts one per turn, and a busy node may have
+ * only thirty turns a second. So while the kernel's queue is starved, new requests are held back
+ * for a moment, which makes the turns short.
+ */
+export class AcceptQueue {
+  readonly #clock: Clock
+  /** Set while every turn accepts a connection. */
+  #window: { readonly startMs: number; accepted: number } | undefined
+  #hasAccepted = false
+  #held: Set<{ resume(): void }> | undefined
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  onAccepted(): void {
+    if (this.#window === undefined) {
+      this.#window = { startMs: this.#clock.now(), accepted: 0 }
+      this.#clock.defer(this.#onTurn)
+    }
+    this.#window.accepted++
+    this.#hasAccepted = true
+  }
+
+  /** If this returns true, the caller pauses the socket. It is resumed from here. */
+  tryHold(socket: { resume(): void }): boolean {
+    return this.#held?.add(socket) !== undefined
+  }
+
+  readonly #onTurn = (): void => {
+    const { startMs, accepted } = this.#window!
+    const nowMs = this.#clock.now()
+    const held = this.#held
+    if (!this.#hasAccepted || (held !== undefined && nowMs - startMs >= HOLD_MS_MAX)) {
+      this.#window = undefined
+      this.#held = undefined
+      for (const socket of held ?? []) socket.resume()
+      return
+    }
+    if (nowMs - startMs >= WINDOW_MS) {
+      this.#window = { startMs: nowMs, accepted: 0 }
+      if (accepted < ACCEPTED_MIN) this.#held = new Set()
+    }
+    this.#hasAccepted = false
+    this.#clock.defer(this.#onTurn)
+  }
+}

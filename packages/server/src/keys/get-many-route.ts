@@ -1,0 +1,91 @@
+import { GET_MANY_KEYS_MAX, GetManyBody, GetManyQuery, GetManySchema } from '@cordillera/api'
+import { CordilleraError, type Key, type Version } from '@cordillera/base'
+import { keyspacePrefix, type ScanEntry } from '@cordillera/ranges'
+import type { FastifyReply } from 'fastify'
+import { type BodyLimit, readBody } from '../connections/request-body.js'
+import { DEFAULT_TIMEOUT_MS, GET_MANY_BODY_BYTES_MAX, GET_MANY_BYTES_MAX, SMALL_BYTES } from '../limits.js'
+import { overloaded } from '../load/memory-budget.js'
+import { Reservation } from '../load/reservation.js'
+import { type ApiRequest, type ApiRoute, route } from '../routing/api-route.js'
+import { checkedBody, parseJsonBody } from '../routing/json-body.js'
+import type { ServerDeps } from '../server-deps.js'
+import { refuseTrailers } from './conditions.js'
+import { decodeJsonKey } from './key-codec.js'
+import { chosenKeyspace, DEFAULT_CHOICE, storedKey } from './keyspace-parameter.js'
+import { KEY_ERRORS } from './kv-openapi.js'
+import { type EntryFormat, entriesJson } from './scan.js'
+import { ENTRY_BYTES, streamOf } from './scan-route.js'
+
+const BODY = { schema: GetManyBody, examples: { accounts: { keys: ['accounts/1', 'accounts/2'] } } }
+const BODY_LIMIT: BodyLimit = { bytesMax: GET_MANY_BODY_BYTES_MAX, code: 'BATCH_TOO_LARGE' }
+
+export function getManyRoute(deps: ServerDeps): ApiRoute {
+  return route({
+    method: 'POST',
+    path: '/v1/get-many',
+    operationId: 'getMany',
+    tag: 'keys',
+    audience: 'user',
+    summary: 'Read several keys from one snapshot',
+    description: `The snapshot includes every write that was acknowledged before the request. The body can have at most ${GET_MANY_BODY_BYTES_MAX >> 10} KiB, and the values together ${GET_MANY_BYTES_MAX >> 20} MiB.`,
+    query: GetManyQuery,
+    body: BODY,
+    readsBody: true,
+    answers: { 200: { description: 'One item for each key, in the same order.', schema: GetManySchema } },
+    refusals: [...KEY_ERRORS, 'BATCH_TOO_LARGE', 'SNAPSHOT_EXPIRED'],
+    handle: (request, reply) => getMany(request, reply, deps),
+  })
+}
+
+type GetManyRequest = ApiRequest<typeof GetManyQuery, typeof GetManyBody>
+
+async function getMany(request: GetManyRequest, reply: FastifyReply, deps: ServerDeps): Promise<unknown> {
+  const { gate, clock, budget, slices } = deps
+  const { keyspace, spread, encoding = 'text', timeoutMs = DEFAULT_TIMEOUT_MS } = request.query
+  const format: EntryFormat = { encoding, values: true, ...(chosenKeyspace(keyspace, spread) ?? DEFAULT_CHOICE) }
+  const keys = keysOf(await readBody(request.raw, budget, BODY_LIMIT), format)
+  refuseTrailers(request.raw)
+  const router = keys.length === 0 ? gate.router(request.raw) : gate.admit(request.raw, keys[0]!, 'past')
+  const entries = keys.map((): ScanEntry | null => null)
+  const keyBytes = keys.reduce((sum, key) => sum + key.length + ENTRY_BYTES, 0)
+  let valueBytes = 0
+  let largestBytes = 0
+  // The value that is being sent is also held as text.
+  const heldBytes = (): number => keyBytes + valueBytes + largestBytes
+  const held = new Reservation(budget, budget.shareOf(request.raw.socket))
+  try {
+    if (!held.tryGrowTo(keyBytes)) throw overloaded()
+    const version = await router.getMany(keys, clock.now() + timeoutMs, (index, found) => {
+      valueBytes += found.value.length
+      largestBytes = Math.max(largestBytes, found.value.length)
+      if (valueBytes > GET_MANY_BYTES_MAX) return tooLarge(`${GET_MANY_BYTES_MAX} bytes of values`)
+      if (!held.tryGrowTo(heldBytes())) return overloaded()
+      entries[index] = { key: keys[index]!, ...found }
+      return undefined
+    })
+    const json = jsonOf(format, entries, version)
+    reply.type('application/json; charset=utf-8')
+    if (heldBytes() <= SMALL_BYTES) return [...json].join('')
+    held.release(reply.raw)
+    return reply.send(streamOf(request, json, slices))
+  } finally {
+    held.release()
+  }
+}
+
+function keysOf(bytes: Uint8Array, { keyspace, spread, encoding }: EntryFormat): Key[] {
+  const body = parseJsonBody(bytes) as { readonly keys?: unknown } | undefined
+  if (Array.isArray(body?.keys) && body.keys.length > GET_MANY_KEYS_MAX) throw tooLarge(`${GET_MANY_KEYS_MAX} keys`)
+  const { keys } = checkedBody(BODY, body) as GetManyRequest['body']
+  const prefix = keyspacePrefix(keyspace, spread)
+  return keys.map((key) => storedKey(prefix, spread, decodeJsonKey(key, encoding)))
+}
+
+function* jsonOf(format: EntryFormat, entries: readonly (ScanEntry | null)[], version: Version): Generator<string> {
+  const rest = yield* entriesJson(format, entries)
+  yield `${rest}],"version":${version}}`
+}
+
+function tooLarge(limit: string): CordilleraError {
+  return new CordilleraError('BATCH_TOO_LARGE', { detail: `one request can read at most ${limit}; ask for fewer keys` })
+}
