@@ -83,12 +83,12 @@ test('a distant range may have thousands of writes on their way', () => {
 })
 
 test.each([
-  [3_000, 1],
-  [100, 400_000],
-])('a range that is down leaves room for the others, at %i writes a second of %i bytes', (perSec, bytes) => {
+  [3_000, 1, 8_000],
+  [100, 400_000, 2_000],
+])('a range that is down leaves room for the others, at %i writes a second of %i bytes', (perSec, bytes, ms) => {
   const { slow, refused, run } = gateway()
   slow.delayMs = 60_000
-  run(12_000, perSec, new Uint8Array(bytes))
+  run(ms, perSec, new Uint8Array(bytes))
   expect(refused.length).toBeGreaterThan(0)
 })
 
