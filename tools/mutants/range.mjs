@@ -130,8 +130,8 @@ export const rangeMutants = [
     name: 'driver-moves-itself',
     row: '32: successive drivers move the leader of the system range back and forth',
     file: 'packages/cluster/src/rules/leader-balance.ts',
-    find: 'range.rangeId === SYSTEM_RANGE_ID || this.isLargest(range, from)',
-    put: 'this.isLargest(range, from)',
+    find: 'if (range.rangeId === SYSTEM_RANGE_ID) return undefined',
+    put: '',
     test: 'packages/cluster/src/rules',
   },
   {

@@ -594,6 +594,7 @@ export class CordilleraNode {
     this.#roster.write(this.#state)
     const isSweep = this.#sweeps.isDue(this.#replicas.size)
     this.#load.sample(isSweep ? this.#replicas.replicas() : this.#replicas.awake(), isSweep)
+    this.#load.sampleGateway(this.router.stats)
     this.#utilization.onSecond()
     this.#heartbeats.onSecond(isSweep)
     this.#replicatedIndexes.onSecond()

@@ -47,6 +47,12 @@ export const CLUSTER_SETTINGS = {
     description:
       'Split ranges with more reads and writes per second than this, if their leader is busy, another machine or core has room, and the split pays; 0: never.',
   },
+  rangeSplitEagerly: {
+    type: 'boolean',
+    default: false,
+    description:
+      'Split ranges above rangeSplitLoadPerSec until each node can lead a part, and balance only the load of leaders. This can cost speed. The demo turns this on.',
+  },
   deadNodeAfterMs: {
     type: 'integer',
     default: 300_000,

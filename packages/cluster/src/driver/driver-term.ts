@@ -137,7 +137,9 @@ export class DriverTerm {
   onHeartbeat(nodeId: NodeId, heartbeat: Heartbeat): HeartbeatAnswer {
     this.memberships.onIncarnation(nodeId, heartbeat.incarnation)
     const resync = !this.#index.onHeartbeat(nodeId, heartbeat, this.#deps.clock.now())
-    const wantsSplitKeys = heartbeat.utilization >= SAMPLING_UTILIZATION && this.#canShareLoad()
+    const wantsSplitKeys =
+      this.#settings?.rangeSplitEagerly === true ||
+      (heartbeat.utilization >= SAMPLING_UTILIZATION && this.#canShareLoad())
     return {
       resync,
       wantsSplitKeys,
@@ -309,6 +311,7 @@ export class DriverTerm {
       contact: this.#contact(nodeId, nowMs),
       isUnhealthy: !stores.isHealthy(nodeId),
       utilization: this.#index.utilizationOf(nodeId),
+      isGateway: this.#index.isGateway(nodeId),
     }))
     const underWay = new Map(this.#planning)
     for (const { task, state, isLast } of this.operators.recent(REPORT_DELAY_MS, BACK_OFF_MS)) {

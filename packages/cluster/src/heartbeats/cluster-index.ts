@@ -22,16 +22,17 @@ export class ClusterIndex {
   readonly #ranges = new Map<RangeId, IndexedRange>()
   readonly #beats = new Map<
     NodeId,
-    Pick<Heartbeat, 'sequence' | 'loadDrift' | 'utilization'> & { readonly atMs: number }
+    Pick<Heartbeat, 'sequence' | 'loadDrift' | 'utilization' | 'isGateway'> & { readonly atMs: number }
   >()
   readonly #inherited = new InheritedLoads()
   changes = 0
 
   /** Returns false after a gap in the sequence. The node must then send a full heartbeat. */
-  onHeartbeat(nodeId: NodeId, { sequence, isFull, ranges, loadDrift, utilization }: Heartbeat, nowMs: number): boolean {
+  onHeartbeat(nodeId: NodeId, heartbeat: Heartbeat, nowMs: number): boolean {
+    const { sequence, isFull, ranges, loadDrift, utilization, isGateway } = heartbeat
     const known = this.#beats.get(nodeId)
     if (!isFull && known?.sequence !== sequence - 1) return false
-    this.#beats.set(nodeId, { sequence, loadDrift, utilization, atMs: nowMs })
+    this.#beats.set(nodeId, { sequence, loadDrift, utilization, isGateway, atMs: nowMs })
     for (const beat of ranges) this.#learn(nodeId, beat, nowMs)
     return true
   }
@@ -42,6 +43,10 @@ export class ClusterIndex {
 
   utilizationOf(nodeId: NodeId): number {
     return this.#beats.get(nodeId)?.utilization ?? 0
+  }
+
+  isGateway(nodeId: NodeId): boolean {
+    return this.#beats.get(nodeId)?.isGateway === true
   }
 
   get(rangeId: RangeId): IndexedRange | undefined {

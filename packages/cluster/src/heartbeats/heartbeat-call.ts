@@ -33,6 +33,8 @@ export interface Heartbeat {
   readonly loadDrift: number
   /** See `NodePicture.utilization`. */
   readonly utilization: number
+  /** See `NodePicture.isGateway`. */
+  readonly isGateway?: boolean | undefined
 }
 
 const { amount } = schema
@@ -81,6 +83,7 @@ export const HEARTBEAT = defineCall({
     ranges: v.array(rangeReport),
     loadDrift: v.pipe(amount, v.finite()),
     utilization: v.pipe(amount, v.maxValue(1)),
+    isGateway: v.optional(v.boolean()),
   }),
   encodeRequest: (heartbeat, protocol) => ({
     ...heartbeat,

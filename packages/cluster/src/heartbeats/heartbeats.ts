@@ -111,6 +111,7 @@ export class Heartbeats {
       ranges,
       loadDrift: this.#loadDrift(),
       utilization,
+      isGateway: this.#deps.load.isGateway,
     }
     const answer = await calls.ask(driver, HEARTBEAT, heartbeat)
     if (answer.resync) this.#driver = 0

@@ -14,6 +14,8 @@ const STEADY_SECONDS = 15
 const SHIFTING_SECONDS = 3
 /** A leader's first seconds say little about its future load. */
 const WARM_UP_SECONDS = 5
+/** With clients spread over all nodes, a leader that is worth relieving stays below two thirds. */
+const GATEWAY_SHARE_MIN = 0.8
 const NO_LOAD: Load = { readsPerSec: 0, writesPerSec: 0 }
 const UNMEASURED = { load: NO_LOAD, steady: NO_LOAD, ledSeconds: undefined }
 
@@ -50,6 +52,8 @@ export class LoadMeter {
   isLoadShifting = false
   readonly #byRange = new Map<RangeId, Measured>()
   #seconds = 0
+  #accepted = 0
+  #acceptedPerSec = 0
   #total: Load = NO_LOAD
 
   constructor(random: Random) {
@@ -58,6 +62,18 @@ export class LoadMeter {
 
   get total(): Load {
     return this.#total
+  }
+
+  /** See `NodePicture.isGateway`. */
+  get isGateway(): boolean {
+    return this.#acceptedPerSec > GATEWAY_SHARE_MIN * (this.#total.readsPerSec + this.#total.writesPerSec)
+  }
+
+  /** Call once a second, with the counters of this node's router. */
+  sampleGateway({ reads, writes, scans }: Readonly<Record<'reads' | 'writes' | 'scans', number>>): void {
+    const accepted = reads + writes + scans
+    this.#acceptedPerSec = (this.#acceptedPerSec + accepted - this.#accepted) / 2
+    this.#accepted = accepted
   }
 
   of(rangeId: RangeId): Load {

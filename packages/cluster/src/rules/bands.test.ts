@@ -1,14 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import {
-  costOf,
-  countBand,
-  gainOfMove,
-  isOutside,
-  isWorthwhile,
-  loadBand,
-  movableLoad,
-  relaxedCountBand,
-} from './bands.js'
+import { costOf, countBand, gainOfMove, isOutside, isWorthwhile, loadBand, movableLoad } from './bands.js'
 import { Projection } from './projection.js'
 import { smallPicture } from './testing/small-picture.js'
 
@@ -51,14 +42,6 @@ describe('a load band', () => {
   it('has no hot ranges when load is even or negligible', () => {
     expect(loadBand(loads(500, 500, 500), 3, 0.1, 100).hotRanges.size).toBe(0)
     expect(loadBand(loads(90, 0, 0), 3, 0.1, 100).hotRanges.size).toBe(0)
-  })
-
-  it('lets a node lead fewer ranges if one exceeds half a share', () => {
-    const band = loadBand(loads(...Array.from({ length: 30 }, () => 100)), 3, 0.1, 10)
-    const counts = countBand(30, 3, 0.1)
-    expect(relaxedCountBand(counts, band, 500)).toEqual(counts)
-    expect(relaxedCountBand(counts, band, 750).low).toBeCloseTo(counts.low / 2)
-    expect(relaxedCountBand(counts, band, 1_000).low).toBe(0)
   })
 })
 

@@ -85,19 +85,6 @@ export function movableLoad({ share }: LoadBand, load: number, largest: number):
   return load - Math.max(0, largest - share)
 }
 
-/**
- * Lets a node with a large range lead fewer ranges. The lower bound falls gradually, so that noise
- * matters little, and reaches 0 when the range is a full share.
- */
-export function relaxedCountBand(counts: Band, { share }: LoadBand, largest: number): Band {
-  if (largest === 0 || largest <= share * LARGE) return counts
-  const room = Math.max(0, (1 - largest / share) / (1 - LARGE))
-  return { ...counts, low: counts.low * room, innerLow: counts.innerLow * room }
-}
-
-/** A range is large above this fraction of an even share. */
-export const LARGE = 0.5
-
 /** Gains must exceed twice the losses, so that noise cannot make the reverse move worthwhile. */
 export function isWorthwhile(...gains: readonly number[]): boolean {
   let total = 0
@@ -113,12 +100,8 @@ export function gainOfMove(band: Band, from: number, to: number): number {
   return costOf(band, from) + costOf(band, to) - costOf(band, from - 1) - costOf(band, to + 1)
 }
 
-/** With fewer replicas per node, one replica too many would outweigh an overloaded node. */
-const REPLICAS_UNIT_MIN = 8
-
 export function replicaBand({ receivers, picture }: Projection): Band {
   let total = 0
   for (const { replicas } of receivers) total += replicas
-  const band = countBand(total, receivers.length, picture.settings.balanceTolerance)
-  return { ...band, mean: Math.max(band.mean, REPLICAS_UNIT_MIN) }
+  return countBand(total, receivers.length, picture.settings.balanceTolerance)
 }

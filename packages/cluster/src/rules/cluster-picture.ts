@@ -30,6 +30,8 @@ export interface NodePicture extends OnMachine {
   readonly isUnhealthy: boolean
   /** The share of time that its event loop works, or of its CPU limit if that is more. */
   readonly utilization: number
+  /** Its own router accepts about as many operations as its leaders serve, or more. */
+  readonly isGateway?: boolean
 }
 
 export interface RangePicture {
@@ -69,6 +71,8 @@ export interface PlacementSettings {
   readonly mergeCooldownMs: number
   /** Only ranges above this rate may split for load. */
   readonly splitLoadPerSec: number
+  /** Such ranges split until each node can lead a part, even if that does not pay. */
+  readonly rangeSplitEagerly: boolean
   /** Merges stop at this number of ranges, including the system range. */
   readonly rangesMin: number
   /** A node's replicas are replaced after it has been unreachable this long. */
@@ -96,6 +100,7 @@ export const defaultPlacementSettings: PlacementSettings = {
   rangeMergeBytes: 16 << 20,
   mergeCooldownMs: 300_000,
   splitLoadPerSec: 250,
+  rangeSplitEagerly: false,
   rangesMin: 2,
   deadAfterMs: 300_000,
   leaderGraceMs: 5_000,

@@ -136,7 +136,6 @@ class DecisionRound {
     if (this.#isRepairing) return 'repairs-first'
     if (this.#isNodeSilent()) return 'node-down'
     if (range.partner !== undefined) return 'may-merge'
-    if (loads.isUnsettled(range)) return 'load-unknown'
     return range.members.some(isUneven) ? 'no-better-node' : 'balanced'
   }
 

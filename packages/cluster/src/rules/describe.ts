@@ -11,9 +11,11 @@ const LISTED_RANGES_MAX = 5
 /** Says why an operator was chosen. Call it before the projection includes that operator. */
 export function describeAction(cluster: Projection, { code, operator }: Action): string {
   const range = cluster.range(operator.rangeId)!
-  const { rangeSplitBytes } = cluster.picture.settings
+  const { rangeSplitBytes, rangeSplitEagerly } = cluster.picture.settings
   switch (operator.kind) {
     case 'split':
+      if (code !== 'size' && rangeSplitEagerly)
+        return `serves ${rate(range.requests)}, more than one node's share, and rangeSplitEagerly is on`
       if (code !== 'size')
         return `serves ${rate(range.requests)} on a node that is ${percent(range.leader!.utilization)} busy; ${describeOutlook(cluster, range)}`
       return `holds ${mebibytes(range.picture.bytes)}, more than the limit of ${mebibytes(rangeSplitBytes)}`

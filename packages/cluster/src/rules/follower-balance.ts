@@ -25,7 +25,7 @@ function bestMoveFrom(
 ): Action | undefined {
   let best: { range: ProjectedRange; to: ProjectedNode; gain: number } | undefined
   for (const range of from.held) {
-    if (!isMovable(cluster, range, from) || loads.isUnsettled(range)) continue
+    if (!isMovable(cluster, range, from)) continue
     for (const to of cluster.leading) {
       if (!loads.isWorthSnapshot(range.followerLoad, from.load - to.load - range.followerLoad)) continue
       const forLoad = loads.gainOfShift(range.followerLoad, from, to)

@@ -8,15 +8,12 @@ import {
   isOutside,
   isOutsideInner,
   isWorthwhile,
-  LARGE,
   type LoadBand,
   loadBand,
   movableLoad,
-  relaxedCountBand,
   replicaBand,
 } from './bands.js'
 import { canReceive, canSend, canTakeOver, canTransfer, mayHold, replacement, transfer } from './candidates.js'
-import { SETTLING_MS } from './load-splits.js'
 import type { Action, ActionCode } from './operator.js'
 import { leadershipLoad, type ProjectedNode, type ProjectedRange, type Projection } from './projection.js'
 
@@ -32,14 +29,8 @@ export class LeaderBalance {
   readonly #counts: Band
   readonly #loads: LoadBand
   readonly #replicas: Band
-  readonly #large: ReadonlySet<ProjectedRange>
-  /** By node index: the busiest range, if it counts as large. It stays, and others make room. */
-  readonly #largestAt: (ProjectedRange | undefined)[]
-  /** The cost of half a leadership. Smaller gains are noise from fractional band edges. */
-  readonly #countGainMin: number
   /** A receiver must end this far below the giver's old load, so noise cannot undo the move. */
   readonly #marginPerSec: number
-  readonly #loadMinPerSec: number
 
   constructor(cluster: Projection) {
     this.#cluster = cluster
@@ -49,13 +40,7 @@ export class LeaderBalance {
     this.#counts = countBand(led.length, leading.length, balanceTolerance)
     this.#loads = loadBand(led, leading.length, balanceTolerance, balanceLoadMinPerSec)
     this.#replicas = replicaBand(cluster)
-    const largeMin = Math.max(this.#loads.share * LARGE, balanceLoadMinPerSec)
-    this.#large = new Set(led.filter(({ load }) => load > largeMin))
-    this.#largestAt = cluster.nodes.map(() => undefined)
-    this.#noteLargest()
-    this.#countGainMin = (0.5 / this.#counts.mean) ** 2
     this.#marginPerSec = (this.#loads.innerHigh - this.#loads.innerLow) / 2
-    this.#loadMinPerSec = (this.#loads.share * balanceTolerance) / 100
   }
 
   /** Tries single transfers, then exchanges. Moves replicas only once no transfer is running. */
@@ -69,9 +54,7 @@ export class LeaderBalance {
     for (const node of this.#worstFirst()) {
       if (!this.isOverloaded(node)) continue
       const choice = this.#bestMoveFrom(node)
-      if (choice === undefined) continue
-      take(choice)
-      this.#noteLargest()
+      if (choice !== undefined) take(choice)
     }
   }
 
@@ -97,19 +80,8 @@ export class LeaderBalance {
     return LOAD_WEIGHT * (before - costOf(this.#loads, from.load - load) - costOf(this.#loads, to.load + added))
   }
 
-  /** A large range that has just split has only an estimated load, and may soon split again. */
-  isUnsettled(range: ProjectedRange): boolean {
-    return this.#large.has(range) && this.#cluster.picture.nowMs - range.picture.lastChangedMs < SETTLING_MS
-  }
-
   isHot(range: ProjectedRange): boolean {
     return this.#loads.hotRanges.has(range)
-  }
-
-  isLargest(range: ProjectedRange, node: ProjectedNode): boolean {
-    const system = this.#cluster.range(SYSTEM_RANGE_ID)
-    // The oracle stays in any case, so a range beside a busy oracle must be free to go.
-    return this.#largestAt[node.at] === range && !(system?.leader === node && system.load > this.#marginPerSec)
   }
 
   #isOutsideInner(node: ProjectedNode): boolean {
@@ -125,38 +97,36 @@ export class LeaderBalance {
     return costOf(this.#countsOf(node), node.leaders) + LOAD_WEIGHT * costOf(this.#loads, this.#loadOf(node))
   }
 
-  #countCost(leaders: number, largest: number): number {
-    return costOf(relaxedCountBand(this.#counts, this.#loads, largest), leaders)
-  }
-
-  #countsOf(node: ProjectedNode): Band {
-    return relaxedCountBand(this.#counts, this.#loads, this.#largestLoad(node))
+  /** True above half of a node's even share. */
+  #isLarge({ load }: ProjectedRange): boolean {
+    return load > Math.max(this.#loads.share / 2, this.#cluster.picture.settings.balanceLoadMinPerSec)
   }
 
   #loadOf(node: ProjectedNode): number {
-    return movableLoad(this.#loads, node.load, this.#largestLoad(node))
+    return movableLoad(this.#loads, node.load, this.#hotLoadOf(node))
   }
 
-  #largestLoad(node: ProjectedNode): number {
-    return this.#largestAt[node.at]?.load ?? 0
+  /** A node that leads a hot range needs no other leaderships. */
+  #countsOf(node: ProjectedNode): Band {
+    return this.#hotLoadOf(node) === 0 ? this.#counts : { ...this.#counts, low: 0, innerLow: 0 }
   }
 
-  #largestLoadWith(range: ProjectedRange, node: ProjectedNode): number {
-    return this.#large.has(range) ? Math.max(this.#largestLoad(node), range.load) : this.#largestLoad(node)
+  #hotLoadOf(node: ProjectedNode): number {
+    let largest = 0
+    for (const { leader, load } of this.#loads.hotRanges) if (leader === node) largest = Math.max(largest, load)
+    return largest
   }
 
-  #noteLargest(): void {
-    this.#largestAt.fill(undefined)
-    for (const range of this.#large) {
-      const at = range.leader?.at ?? -1
-      if (at >= 0 && range.load > (this.#largestAt[at]?.load ?? 0)) this.#largestAt[at] = range
-    }
+  #gainOfCount(from: ProjectedNode, to: ProjectedNode): number {
+    const saved = (node: ProjectedNode, change: number): number =>
+      costOf(this.#countsOf(node), node.leaders) - costOf(this.#countsOf(node), node.leaders + change)
+    return saved(from, -1) + saved(to, 1)
   }
 
   /** Transfers to and from the node, best first, until it is in the inner band. */
   #transferFor(node: ProjectedNode, take: (action: Action) => void): void {
     // A large range goes to another machine if it can, because that adds processors.
-    const rank = ({ range, from, to }: Transfer) => Number(this.#large.has(range) && this.#cluster.shareHost(from, to))
+    const rank = ({ range, from, to }: Transfer) => Number(this.#isLarge(range) && this.#cluster.shareHost(from, to))
     const transfers = this.#transfersOf(node).sort((a, b) => rank(a) - rank(b) || b.total - a.total)
     for (const { range, from, to } of transfers) {
       if (!this.#isOutsideInner(node)) return
@@ -165,7 +135,6 @@ export class LeaderBalance {
       const gain = this.#gainOf(range, from, to)
       if (gain === undefined) continue
       take({ code: gain.code, operator: transfer(range, from, to) })
-      if (this.#large.has(range)) this.#noteLargest()
     }
   }
 
@@ -210,9 +179,10 @@ export class LeaderBalance {
     return best
   }
 
+  /** The noise in the loads of two large ranges would swap them back and forth. */
   #mayExchange(range: ProjectedRange): boolean {
     const isAlone = range.partner === undefined && range.rangeId !== SYSTEM_RANGE_ID
-    return range.state === 'free' && isAlone && !this.#large.has(range)
+    return range.state === 'free' && isAlone && !this.#isLarge(range)
   }
 
   #canExchange(a: ProjectedNode, b: ProjectedNode): boolean {
@@ -247,46 +217,29 @@ export class LeaderBalance {
 
   /** Returns undefined if moving the leadership is not worthwhile. */
   #gainOf(range: ProjectedRange, from: ProjectedNode, to: ProjectedNode): Gain | undefined {
-    if (range.rangeId === SYSTEM_RANGE_ID || this.isLargest(range, from)) return undefined
-    const counts = this.#gainOfCount(range, from, to)
+    if (range.rangeId === SYSTEM_RANGE_ID) return undefined
+    const counts = this.#gainOfCount(from, to)
     // A sole voter leaves nothing behind.
     const load = range.voters.length === 1 ? range.load : leadershipLoad(range)
     const added = range.members.includes(to) ? load : range.load
     const loads = this.gainOfShift(load, from, to, added)
     const difference = from.load - to.load - added
     if (!isWorthwhile(counts, loads)) return undefined
-    const isForLoad = loads > 0 && load >= this.#loadMinPerSec && difference >= this.#marginPerSec + (load * NOISE) / 2
-    // Do not pass leaderships through a node that already has too many.
-    const hasRoom = to.leaders < this.#countsOf(to).innerHigh
+    const isForLoad = loads > 0 && difference >= this.#marginPerSec + load * NOISE
     // Even counts are not worth overloading a node. That would undo a split for load.
     const overloads = loads < 0 && load >= this.#marginPerSec && to.load + added > this.#loads.high
-    const isForCount = hasRoom && !overloads && counts >= this.#countGainMin && from.leaders - to.leaders >= 2
+    const isForCount = !overloads && counts > 0 && from.leaders - to.leaders >= 2
     if (!isForLoad && !isForCount) return undefined
     return { total: counts + loads, difference, code: isForLoad && loads >= counts ? 'load' : 'leader-count' }
   }
 
   /** True if a replica move that evens out counts by `gain` still pays with the load that it moves. */
   mayMoveReplica(range: ProjectedRange, from: ProjectedNode, to: ProjectedNode, gain: number): boolean {
-    const { followerLoad } = range
-    if (range.leader !== from) {
-      // Copying a large range slows down a busy cluster, so it must not be for the counts alone.
-      const relieves = to.mayLead && from.load - to.load > followerLoad + this.#marginPerSec
-      if (this.#large.has(range) && followerLoad > 0 && (!relieves || this.isUnsettled(range))) return false
-      return isWorthwhile(gain, this.gainOfShift(followerLoad, from, to))
-    }
+    // The range may split as soon as the new node may lead, and then only a part is copied.
+    if (!to.mayLead && this.#isLarge(range)) return false
+    if (range.leader !== from) return isWorthwhile(gain, this.gainOfShift(range.followerLoad, from, to))
     if (!to.mayLead) return true
-    if (this.isLargest(range, from)) return false
-    return isWorthwhile(gain, this.#gainOfCount(range, from, to), this.gainOfShift(range.load, from, to))
-  }
-
-  #gainOfCount(range: ProjectedRange, from: ProjectedNode, to: ProjectedNode): number {
-    const [largestFrom, largestTo] = [this.#largestLoad(from), this.#largestLoad(to)]
-    return (
-      this.#countCost(from.leaders, largestFrom) +
-      this.#countCost(to.leaders, largestTo) -
-      this.#countCost(from.leaders - 1, largestFrom) -
-      this.#countCost(to.leaders + 1, this.#largestLoadWith(range, to))
-    )
+    return isWorthwhile(gain, this.#gainOfCount(from, to), this.gainOfShift(range.load, from, to))
   }
 
   /** Sheds load to a node without a replica, which replaces a follower and then leads. */
@@ -295,7 +248,7 @@ export class LeaderBalance {
     const targets = this.#cluster.leading.filter((to) => this.#loadOf(to) <= this.#loads.share)
     for (const range of node.held) {
       if (range.leader !== node || range.state !== 'free' || range.partner !== undefined) continue
-      if (range.load < this.#marginPerSec / 2 || !canSend(this.#cluster, range) || this.isUnsettled(range)) continue
+      if (range.load < this.#marginPerSec / 2 || !canSend(this.#cluster, range)) continue
       if (!range.voters.every(({ isUp, at }) => isUp && at >= 0)) continue
       for (const to of targets) {
         if (range.members.includes(to) || !canReceive(this.#cluster, to, range)) continue
@@ -304,28 +257,21 @@ export class LeaderBalance {
         const follower = this.#followerToReplace(range, to)
         if (follower === undefined) continue
         const replicas = gainOfMove(this.#replicas, follower.replicas, to.replicas)
-        const relief = follower === node ? 0 : this.#reliefOf(follower, range.followerLoad)
-        const total = gain.total + replicas + relief
-        if (isWorthwhile(gain.total + relief, replicas) && (best === undefined || total > best.total))
+        const total = gain.total + replicas
+        if (isWorthwhile(gain.total, replicas) && (best === undefined || total > best.total))
           best = { range, follower, to, total }
       }
     }
     return best && { code: 'load', operator: replacement(best.range, best.follower, best.to, true) }
   }
 
-  #reliefOf({ load }: ProjectedNode, by: number): number {
-    return LOAD_WEIGHT * (costOf(this.#loads, load) - costOf(this.#loads, load - by))
-  }
-
   /** The follower on the fullest node that can go without losing diversity, or the only voter. */
   #followerToReplace(range: ProjectedRange, to: ProjectedNode): ProjectedNode | undefined {
-    const isFuller = (a: ProjectedNode, b: ProjectedNode): boolean =>
-      range.followerLoad >= this.#marginPerSec ? a.load > b.load : a.replicas > b.replicas
     let best: ProjectedNode | undefined
     for (const follower of range.voters) {
       if (follower === range.leader && range.voters.length > 1) continue
       if (!mayHold(range, to, follower) || this.#cluster.diversityGain(range, follower, to) < 0) continue
-      if (best === undefined || isFuller(follower, best)) best = follower
+      if (best === undefined || follower.replicas > best.replicas) best = follower
     }
     return best
   }
@@ -333,8 +279,8 @@ export class LeaderBalance {
 
 /** Load weighs more than leader counts, which only predict future load. */
 const LOAD_WEIGHT = 4
-/** How far the loads of two equal ranges may seem apart, as a share. */
-const NOISE = 0.25
+/** How far the measured load of a range may be off, as a share. */
+const NOISE = 1 / 8
 
 interface Transfer {
   readonly range: ProjectedRange

@@ -34,9 +34,15 @@ it.each<[string, Partial<SmallPicture>]>([
   ['no moving-keys', { ranges: [ledBy(1, 9_000, { loadSplit: { kind: 'moving-keys', key } })] }],
   ['wait no-sample', { ranges: [{ on: [1, 2, 3], readsPerSec: 9_000 }] }],
   [
-    'wait leader-shedding',
-    { ranges: [ledBy(1, 9_000), ledBy(1, 6_000)], underWay: [{ kind: 'transfer-leader', rangeId: 3, from: 1, to: 2 }] },
+    'wait leader-copying',
+    {
+      nodes: ['', '', '', ''],
+      utilizations: [0.9],
+      ranges: [ledBy(1, 9_000), [4, 2]],
+      underWay: [{ kind: 'add-replica', rangeId: 3, to: 1 }],
+    },
   ],
+  ['no within-share', { settings: { rangeSplitEagerly: true }, ranges: [1, 2, 3].map((node) => ledBy(node, 3_000)) }],
 ])('explains why it does not split: %s', (expected, changes) => {
   expect(operatorsOf(changes).filter(({ kind }) => kind === 'split')).toEqual([])
   const { verdict, code } = explainRange(pictureOf(changes), 2).find(({ kind }) => kind === 'split')!
@@ -72,7 +78,7 @@ it('splits one range of a node at a time', () => {
 it('hands a half to another machine rather than to a node on the same one', () => {
   const changes = { nodes: ['host=a', 'host=a', 'host=b'], ranges: [ledBy(1, 5_000), ledBy(1, 4_000)] }
   expect(operatorsOf({ ...changes, utilizations: [] })).toEqual([
-    { kind: 'transfer-leader', rangeId: 3, from: 1, to: 3 },
+    { kind: 'transfer-leader', rangeId: 2, from: 1, to: 3 },
   ])
 })
 

@@ -6,10 +6,12 @@ import type { RefusalCode } from './reasons.js'
 
 /** A node is busy at this utilization. */
 export const BUSY_UTILIZATION = 0.8
+/** A node that copies replicas must be saturated. Waiting for all copies could take hours. */
+const COPYING_UTILIZATION = 0.95
 /** Sampling starts earlier, so that a brief dip does not discard the samples. */
 export const SAMPLING_UTILIZATION = 0.7
 /** A leader measures the load of a new range and samples its keys within this time. */
-export const SETTLING_MS = 9_000
+const SETTLING_MS = 9_000
 /** A node has room if its utilization is this far below the busy node's. */
 const ROOM_MIN = 0.15
 /** Halves have smaller batches, so each operation takes more CPU time. This is the share. */
@@ -26,17 +28,23 @@ const CALM_GAIN_MIN = 0.25
  */
 export function chooseLoadSplit(cluster: Projection, range: ProjectedRange): Choice {
   const { rangeId, leader, picture } = range
-  const { splitLoadPerSec, splitsMax } = cluster.picture.settings
+  const { splitLoadPerSec, splitsMax, rangeSplitEagerly } = cluster.picture.settings
   if (rangeId === SYSTEM_RANGE_ID) return 'system-range'
   if (range.requests <= splitLoadPerSec) return 'below-limits'
   if (leader === undefined) return 'no-leader'
-  const reason = whyBlocked(range) ?? whyNoRoom(cluster, leader) ?? whyNoGain(cluster, range, leader)
+  const reason =
+    whyBlocked(range) ??
+    (rangeSplitEagerly
+      ? whyWithinShare(cluster, range)
+      : (whyNoRoom(cluster, leader) ?? whyNoGain(cluster, range, leader) ?? whyNotDivided(cluster, leader)))
   if (reason !== undefined) return reason
   if (picture.loadSplit?.kind !== 'key') return picture.loadSplit?.kind ?? 'no-sample'
-  if (leader.isShedding) return 'leader-shedding'
   if (cluster.splits >= splitsMax) return 'enough-under-way'
   const { key, third = key } = picture.loadSplit
-  return { code: 'load', operator: { kind: 'split', rangeId, key: wantsThirds(cluster, range) ? third : key } }
+  return {
+    code: 'load',
+    operator: { kind: 'split', rangeId, key: !rangeSplitEagerly && wantsThirds(cluster, range) ? third : key },
+  }
 }
 
 /** Splits before balancing if no move could make the range fit. Only the parts are then copied. */
@@ -55,6 +63,19 @@ export function splitOutlook(cluster: Projection, range: ProjectedRange, load: n
 /** The load that only a split can divide. The node's followers can move away without one. */
 export function ledLoad({ ranges }: Projection, node: ProjectedNode): number {
   return ranges.reduce((sum, { leader, load }) => (leader === node ? sum + load : sum), 0)
+}
+
+/** An eager split asks only whether one node would have more than its share of the requests. */
+function whyWithinShare({ requests, leading, picture }: Projection, range: ProjectedRange): RefusalCode | undefined {
+  const share = requests / leading.length
+  return range.requests > share * (1 + picture.settings.balanceTolerance) ? undefined : 'within-share'
+}
+
+/** A split divides the work of replicas, but not that of a gateway or of Raft snapshots. */
+function whyNotDivided({ picture }: Projection, leader: ProjectedNode): RefusalCode | undefined {
+  if (picture.nodes[leader.at]?.isGateway === true) return 'leader-is-gateway'
+  const isCopying = leader.sending.moves + leader.receiving.moves > 0
+  return isCopying && leader.utilization < COPYING_UTILIZATION ? 'leader-copying' : undefined
 }
 
 function whyNoRoom(cluster: Projection, leader: ProjectedNode): RefusalCode | undefined {

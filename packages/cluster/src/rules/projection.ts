@@ -19,8 +19,6 @@ export interface ProjectedNode {
   readonly receives: boolean
   readonly mayLead: boolean
   readonly utilization: number
-  /** One of the busy ranges that it leads is splitting or leaving. */
-  isShedding: boolean
   replicas: number
   leaders: number
   /** The CPU time of its leaders and followers; see `cpu-cost.ts`. */
@@ -77,6 +75,8 @@ export class Projection {
   readonly replicasMax: number
   /** The load of each node that may lead, if all load were spread evenly over them. */
   readonly meanLoad: number
+  /** Reads and writes per second, in all ranges. */
+  readonly requests: number
   /** When a node last joined or came back. */
   readonly lastUpMs: number
   readonly #systemReplicas: number
@@ -104,6 +104,7 @@ export class Projection {
     this.ranges = picture.ranges.map((range, at) => this.#place(range, at))
     for (const operator of picture.underWay) this.apply(operator, 'under-way')
     this.lastUpMs = Math.max(0, ...picture.nodes.map(({ contact }) => (contact.kind === 'up' ? contact.sinceMs : 0)))
+    this.requests = this.ranges.reduce((sum, { requests }) => sum + requests, 0)
     this.meanLoad = nodes.reduce((sum, { load }) => sum + load, 0) / Math.max(1, this.leading.length)
   }
 
@@ -178,7 +179,8 @@ export class Projection {
       at,
       requests: readsPerSec + writesPerSec,
       load: leaderLoad(picture) + (rangeId === SYSTEM_RANGE_ID ? oracleLoad(this.picture.ranges, members.length) : 0),
-      followerLoad: followerLoad(picture),
+      // Eager splits are there to spread leaders. With followers, writes would look even already.
+      followerLoad: this.picture.settings.rangeSplitEagerly ? 0 : followerLoad(picture),
       state,
       voters: isPlain ? members : this.#nodesOf(replicas.filter(({ type }) => type === 'voter' || type === 'incoming')),
       members,
@@ -227,7 +229,6 @@ export class Projection {
     switch (operator.kind) {
       case 'split':
         this.splits++
-        this.#shed(range)
         break
       case 'merge': {
         const right = this.#rangeById.get(operator.rightId)
@@ -281,12 +282,7 @@ export class Projection {
     node.load -= range.followerLoad
   }
 
-  #shed({ leader, requests }: ProjectedRange): void {
-    if (leader !== undefined && requests >= this.picture.settings.balanceLoadMinPerSec) leader.isShedding = true
-  }
-
   #transfer(range: ProjectedRange, to: NodeId): void {
-    this.#shed(range)
     if (range.leader !== undefined) this.#lead(range.leader, range, -1)
     range.leader = this.#nodeOrUnknown(to)
     this.#lead(range.leader, range, 1)
@@ -320,7 +316,6 @@ function newNode(node: OnMachine, at: number, status: NodeStatus): ProjectedNode
     machine: machineOf(node),
     at,
     ...status,
-    isShedding: false,
     replicas: 0,
     leaders: 0,
     load: 0,

@@ -10,8 +10,7 @@ const WAIT_REASONS = {
   'repairs-first': 'missing replicas are restored first',
   'may-merge': 'the range is about to merge with a neighbour',
   'no-sample': 'no split key found yet: samples are too few, or no key divides the requests evenly',
-  'leader-shedding': 'the leader is already splitting or handing over another busy range',
-  'load-unknown': 'the range has just split, and its leader is still measuring its load',
+  'leader-copying': 'the leader may be busy only because it is copying replicas',
   'load-is-moving': 'busy ranges are still moving, which may relieve the leader without a split',
   'paired-elsewhere': 'this range or its right neighbour is already part of another merge',
 }
@@ -33,6 +32,9 @@ export const REASONS = {
   'no-room': 'the leader is busy, but no node with a core of its own has room; add a node',
   'load-is-even':
     'the leader is busy, but its ranges cost no more than those of the other nodes; spread the clients over all nodes',
+  'leader-is-gateway':
+    'most requests enter the cluster at the leader, and a split would not divide that work; spread the clients over all nodes',
+  'within-share': "the range serves no more than one node's share of the requests",
   'movable-whole': 'the load of this range is small enough to move to another node without a split',
   'system-range': 'this rule does not apply to the system range',
   'no-right-neighbour': 'this is the last range',

@@ -121,3 +121,18 @@ test('followers of busy ranges spread out, although leaders and replica counts a
   const { nodes, meanLoad } = new Projection(cluster.picture())
   for (const { load } of nodes) expect(load / meanLoad).toBeLessThan(1.15)
 })
+
+test.each([0, 16])('eager splits give each added node a share of the writes, beside %i idle ranges', (idle) => {
+  const cluster = founded(1)
+  Object.assign(cluster.settings, { rangeSplitEagerly: true })
+  for (let i = 0; i < idle; i++) cluster.addRange([1, 2, 3], { bytes: 1 << 20 })
+  for (const size of [3, 4, 5]) {
+    grow(cluster, size)
+    run(cluster, 60)
+    const total = cluster.ranges.reduce((sum, { load }) => sum + load, 0)
+    // From five nodes on, the oracle is a share by itself.
+    for (const { nodeId } of cluster.nodes.slice(size < 5 ? 0 : 1))
+      expect(cluster.loadOf(nodeId)).toBeGreaterThan(total / size / 2)
+    expect(run(cluster, 30).decisions).toEqual([])
+  }
+})

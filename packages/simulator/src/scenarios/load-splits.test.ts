@@ -56,6 +56,15 @@ test.each([
   },
 )
 
+test('with rangeSplitEagerly, writes on one machine spread over all leaders', { timeout: 60_000 }, async () => {
+  await start({ isOneHost: true }, { writeShare: 1, pauseMs: 300, isThroughLeader: true })
+  await settle(cluster.nodes()[0]!.placement.setSettings({ rangeSplitEagerly: true }))
+  await cluster.clock.run(50_000)
+  const ranges = await userRanges()
+  expect(new Set(ranges.map(({ leader }) => leader)).size).toBe(3)
+  expect(ranges.length).toBeLessThanOrEqual(6)
+})
+
 test('the halves merge once the load has long gone', { timeout: 60_000 }, async () => {
   await start({})
   await cluster.clock.run(14_000)
@@ -70,6 +79,7 @@ test.each([
   { code: 'ONE_MACHINE', samples: false, options: { isOneHost: true }, load: {} },
   { code: 'LEADER_NOT_BUSY', samples: false, options: {}, load: { inFlight: 100, pauseMs: 50 } },
   { code: 'WOULD_NOT_PAY', samples: true, options: {}, load: { writeShare: 1 } },
+  { code: 'LEADER_IS_GATEWAY', samples: true, options: {}, load: { isThroughLeader: true } },
   { code: 'ONE_HOT_KEY', samples: true, options: {}, load: { nextKey: () => KEYS[0]! } },
   {
     code: 'MOVING_KEYS',

@@ -14,6 +14,8 @@ export interface CpuBoundOptions {
   readonly writeShare: number
   /** Between the answer to a batch and the operations that follow it. */
   readonly pauseMs: number
+  /** The operations count as accepted by the leader's router, as if they came over HTTP. */
+  readonly isThroughLeader?: boolean
   /** Includes the keyspace's prefix. */
   readonly nextKey: (turn: number) => Key
 }
@@ -136,6 +138,7 @@ export class CpuBoundClients {
     replica.counts[lane.isWrite ? 'writes' : 'reads'] += keys.length - 1
     replica.sampler?.onRequest({ kind: 'read', rangeId: lane.rangeId, epochVersion: 0, at: 0, byFollower: false, keys })
     const gateway = leader.node ?? this.#cluster.nodes()[0]!
+    if (this.#options.isThroughLeader) gateway.router.stats[lane.isWrite ? 'writes' : 'reads'] += keys.length - 1
     const deadlineMs = clock.now() + 10_000
     await Promise.all(
       lane.isWrite
