@@ -15,6 +15,7 @@ test('the commands that the demo prints work, and Ctrl-C stops all nodes', async
   expect(urls.length).toBe(3)
 
   expect(await (await fetch(`${demo.url}/v1/kv/hello`)).text()).toBe('world')
+  expect(await (await fetch(`${demo.url}/v1/admin/settings`)).json()).toMatchObject({ rangeSplitEagerly: true })
 
   expect(await demo.interrupt()).toBe(0)
   for (const url of [...urls, demo.url]) await expect(send(url, '/livez')).rejects.toThrow()

@@ -87,7 +87,7 @@ test("the README's example runs, and its commands work beside the demo", async (
   const joining = lines.pop()!
   await shell('npx cordillera range split 2 --keyspace tour --key 5') // as the tour leaves it
   for (const line of lines) {
-    const { stdout } = await shell(line.replace('-c 64 -d 10', '-c 4 -a 40 --json'))
+    const { stdout } = await shell(line.replace(/-c 64 -d \d+/, '-c 4 -a 40 --json'))
     if (line.includes('autocannon')) expect(JSON.parse(stdout)).toMatchObject({ '2xx': 40 })
   }
   expect(JSON.parse((await shell('npx cordillera kv scan -o json')).stdout).entries).toHaveLength(41)

@@ -28,6 +28,7 @@ test('the tour loses no write, every action works, and an outage is explained', 
   await tab.sees(/^0 writes lost\. [\d,]{5,} acknowledged/)
   page.setDefaultTimeout(WAIT_MS)
   await tab.sees('The cluster is healthy')
+  await page.getByRole('img', { name: 'HTTP latency over time' }).waitFor()
   const { nodes, ranges } = await overview()
   expect(nodes.map(({ state }) => state)).toEqual(['live', 'live', 'live', 'live'])
   expect(ranges.rangeId.length).toBeGreaterThan(12)

@@ -1,7 +1,11 @@
-import type { ClusterSettings, DemoState, Heat, MetricHistory, Overview } from '@cordillera/api'
+import { spawn } from 'node:child_process'
+import { createRequire } from 'node:module'
+import { text } from 'node:stream/consumers'
+import type { ClusterSettings, DemoState, Heat, MetricHistory, Overview, Traffic } from '@cordillera/api'
 import { expect, test } from 'vitest'
 import { demoFlags, startDemo } from '../support/demo.js'
 import { eventually } from '../support/eventually.js'
+import { afterTest } from '../support/scratch.js'
 
 async function ask<T = DemoState>(url: string, path: string, method = 'GET'): Promise<T> {
   const answer = await fetch(url + path, { method })
@@ -75,5 +79,30 @@ test('the console port names the dead nodes without a majority, and starts them 
   for (const nodeId of [1, 2, 3]) await ask(url, `/demo/nodes/${nodeId}/start`, 'POST')
   await untilState(url, 'all nodes run', ({ nodes }) => nodes.every(({ state }) => state === 'running'))
   expect((await fetch(`${url}/v1/kv/a`, { method: 'PUT', body: 'b' })).status).toBe(204)
+  expect(await demo.interrupt()).toBe(0)
+})
+
+test('under autocannon, every node gets to lead writes, and no request fails', { timeout: 300_000 }, async () => {
+  const demo = await startDemo(await demoFlags(4))
+  const { url } = demo
+  const args = /npx autocannon (.*)/.exec(demo.printed())![1]!.replaceAll("'", '').split(' ')
+  const load = spawn(process.execPath, [createRequire(import.meta.url).resolve('autocannon'), '--json', ...args])
+  afterTest(() => void load.kill('SIGKILL'))
+  const result = text(load.stdout)
+  const untilLeaders = (count: number) => {
+    const look = async () => {
+      const { leader, writesPerSec } = (await ask<Overview>(url, '/v1/admin/overview')).ranges
+      const total = writesPerSec.reduce<number>((sum, rate) => sum + (rate ?? 0), 0)
+      return new Set(leader.filter((_, i) => i > 0 && (writesPerSec[i] ?? 0) > total / 20)).size === count
+    }
+    return eventually(`${count} nodes lead writes`, look, 120_000)
+  }
+  await untilLeaders(3)
+  await ask(url, '/demo/nodes', 'POST')
+  await untilLeaders(4)
+  expect(JSON.parse(await result)).toMatchObject({ non2xx: 0, errors: 0 })
+  const { samples } = await ask<Traffic>(url, '/v1/admin/traffic')
+  expect(samples.some(({ writesPerSec, p99Ms }) => writesPerSec > 0 && p99Ms !== null)).toBe(true)
+  expect(samples.filter(({ errorsPerSec }) => errorsPerSec > 0)).toEqual([])
   expect(await demo.interrupt()).toBe(0)
 })

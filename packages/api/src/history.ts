@@ -25,6 +25,25 @@ export const HeatSchema = Type.Object({
   silent: Type.Array(Count, { description: 'The nodes that did not answer. Their load may be missing.' }),
 })
 
+const LatencySchema = Nullable(Type.Number(), 'Estimated from the buckets in `/metrics`. Null without requests.')
+
+/** `GET /v1/admin/traffic`. */
+export type Traffic = Info<typeof TrafficSchema>
+export const TrafficSchema = Type.Object({
+  stepMs: Type.Integer({ description: 'The time between samples. Ask no more often than this.' }),
+  samples: Type.Array(
+    Type.Object({
+      timeMs: Type.Number({ description: 'The end of the step, in milliseconds since 1970.' }),
+      readsPerSec: Type.Number(),
+      writesPerSec: Type.Number(),
+      errorsPerSec: Type.Number({ description: 'HTTP requests for keys that got 429 or a status from 500.' }),
+      p50Ms: LatencySchema,
+      p99Ms: LatencySchema,
+    }),
+    { description: 'Oldest first. Reads and writes count all clients, and latencies only HTTP requests for keys.' },
+  ),
+})
+
 export const MetricsQuery = StrictObject({
   node: Type.Optional(Type.Integer({ minimum: 1, description: 'By default the node that answers.' })),
   names: Type.Optional(

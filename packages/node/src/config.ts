@@ -92,12 +92,21 @@ export interface NodePorts {
   readonly memory?: () => MemoryReport
 }
 
-/** The records of the process, for debug bundles and charts. All are JSON. */
+/** The records of the process, for debug bundles and charts. All strings are JSON. */
 export interface Diagnostics {
   history(): string
   /** A `MetricHistory`. Without `names`, it lists the names. */
   metrics(names: readonly string[] | null, sinceMs: number): string
   profile(durationMs: number): Promise<string>
+  requests(): RequestTotals | undefined
+}
+
+/** The HTTP requests for keys since the process started. */
+export interface RequestTotals {
+  readonly errors: number
+  readonly boundsMs: readonly number[]
+  /** The requests up to each bound and above the one before it, and then the slower ones. */
+  readonly counts: readonly number[]
 }
 
 /** These callbacks must return quickly and must not throw. */

@@ -1,4 +1,4 @@
-import type { ClusterInfo, Heat, NodeInfo, Overview, RangeFilter, RangeInfo } from '@cordillera/api'
+import type { ClusterInfo, Heat, NodeInfo, Overview, RangeFilter, RangeInfo, Traffic } from '@cordillera/api'
 import type { Diagnosis, Finding } from '@cordillera/base'
 import type { HeartbeatAnswer } from '@cordillera/cluster'
 import type { NodeConfig, NodePorts } from './config.js'
@@ -13,6 +13,7 @@ import { describeCluster, describeNode, describeRange, selectDescriptors } from 
 import { HeatLog } from './status/heat-log.js'
 import { NodeReports, type NodeReportsDeps } from './status/node-reports.js'
 import { describeOverview } from './status/overview.js'
+import { TrafficLog } from './status/traffic-log.js'
 import { NodeVitals, type NodeVitalsDeps } from './vitals/node-vitals.js'
 
 /** The members that {@link NodeHealth} builds itself, or takes from `config` and `ports`. */
@@ -38,6 +39,7 @@ export class NodeHealth {
   readonly #sizes: StoreSizes
   readonly #reports: NodeReports
   readonly #heat: HeatLog
+  readonly #traffic: TrafficLog
   #lastFindings: { readonly findings: readonly Finding[]; readonly atMs: number } | undefined
 
   constructor(deps: NodeHealthDeps) {
@@ -55,14 +57,17 @@ export class NodeHealth {
     this.#sizes = new StoreSizes({ disk: ports.logDisk, state, logger })
     this.#reports = new NodeReports({ ...deps, vitals, census: this.#census, version: config.release.name })
     this.#heat = new HeatLog({ ...deps, vitals })
+    this.#traffic = new TrafficLog({ ...deps, requests: () => ports.diagnostics?.requests() })
   }
 
   onSecond(): void {
     const { peerAddress, httpAddress } = this.#deps.config
     this.#census.onSecond()
     this.vitals.onSecond()
-    // Nobody can ask a standalone database for its heat.
-    if (peerAddress !== '' || httpAddress !== '') this.#heat.onSecond()
+    // Nobody can ask a standalone database for its heat or traffic.
+    if (peerAddress === '' && httpAddress === '') return
+    this.#heat.onSecond()
+    this.#traffic.onSecond()
   }
 
   onHeartbeatAnswer({ decommissioned, settings }: HeartbeatAnswer): void {
@@ -114,6 +119,10 @@ export class NodeHealth {
 
   heat(): Promise<Heat> {
     return this.#heat.collect()
+  }
+
+  traffic(): Promise<Traffic> {
+    return this.#traffic.collect()
   }
 
   #facts(): Promise<Facts> {

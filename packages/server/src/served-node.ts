@@ -10,6 +10,7 @@ import type {
   RangeFilter,
   RangeHashes,
   RangeInfo,
+  Traffic,
   UpgradeInfo,
 } from '@cordillera/api'
 import type { CordilleraError, Diagnosis, Key, NodeId, Version } from '@cordillera/base'
@@ -55,6 +56,7 @@ export interface ServedHealth {
   readonly diagnostics: ServedDiagnostics
   overview(): Promise<Overview>
   heat(): Promise<Heat>
+  traffic(): Promise<Traffic>
 }
 
 /** All methods resolve to JSON. */

@@ -1,10 +1,9 @@
 import type { OperatorInfo, Overview, Whoami } from '@cordillera/api'
 import { QueryCache, QueryClient, type UseQueryResult, useQuery } from '@tanstack/react-query'
 import { createContext, useContext, useState } from 'react'
-import { type Cluster, clusterOf, total } from '../model/cluster.js'
+import { type Cluster, clusterOf } from '../model/cluster.js'
 import { isPaused, type Params } from './browser.js'
 import { getJson, RequestError } from './http.js'
-import { createStore } from './store.js'
 
 export const WHOAMI_PATH = '/v1/whoami'
 
@@ -26,7 +25,6 @@ export const queryClient: QueryClient = new QueryClient({
 
 export const SLOW_POLL_MS = 10_000
 const FAST_POLL_MS = 1_000
-const THROUGHPUT_KEPT_MS = 300_000
 
 export const MeContext = createContext<Whoami | undefined>(undefined)
 export const useMe = (): Whoami => useContext(MeContext)!
@@ -62,25 +60,10 @@ function useLastingError({ error, errorUpdateCount, isSuccess }: UseQueryResult)
   return isSuccess || errorUpdateCount === 0 ? undefined : (error ?? last)
 }
 
-/** The rates of the overviews that this page has seen. Nodes keep no history this fine. */
-export const throughput = createStore<readonly { atMs: number; reads: number | null; writes: number | null }[]>([])
-
-async function fetchCluster(): Promise<Cluster> {
-  const cluster = clusterOf(await getJson<Overview>('/v1/admin/overview'))
-  const { atMs, ranges, refreshMs } = cluster
-  const samples = throughput.get().filter((sample) => sample.atMs < atMs && sample.atMs > atMs - THROUGHPUT_KEPT_MS)
-  const last = samples.at(-1)
-  // A line across a pause would be invented.
-  if (last !== undefined && atMs - last.atMs > 10 * refreshMs)
-    samples.push({ atMs: last.atMs + 1, reads: null, writes: null })
-  throughput.set([...samples, { atMs, reads: total(ranges, 'reads'), writes: total(ranges, 'writes') }])
-  return cluster
-}
-
 export function useOverview() {
   const query = useQuery({
     queryKey: ['overview'],
-    queryFn: fetchCluster,
+    queryFn: async () => clusterOf(await getJson<Overview>('/v1/admin/overview')),
     refetchInterval: isPaused.use() ? false : ({ state }) => state.data?.refreshMs ?? FAST_POLL_MS,
     // Comparing thousands of ranges takes longer than drawing them.
     structuralSharing: false,

@@ -1,15 +1,18 @@
+import type { Traffic } from '@cordillera/api'
 import { Activity, ArrowRight } from 'lucide-react'
 import { isDemo } from '../data/http.js'
-import { throughput, useOperators } from '../data/queries.js'
+import { useOperators, usePoll } from '../data/queries.js'
 import { RangeMap } from '../map/range-map.js'
 import { type Cluster, healthTone, total } from '../model/cluster.js'
-import { capitalize, formatAge, formatBytes, formatCount, formatRate, UNKNOWN } from '../model/format.js'
+import { capitalize, formatAge, formatBytes, formatCount, formatMs, formatRate, UNKNOWN } from '../model/format.js'
+import { MARKS, marksOf, mergeTraffic, withGaps } from '../model/traffic.js'
 import { Card, Emblem, Empty, Loaded, PageHead, Stat, TONE_ICONS } from '../parts/basics.js'
 import { Chart } from '../parts/chart.js'
 import { Findings } from '../parts/cluster-parts.js'
 import { OperatorList } from '../parts/operators.js'
 
 const OPERATORS_SHOWN = 4
+const TRAFFIC_POLL_MS = 2_000
 const TITLES = {
   good: 'The cluster is healthy',
   warning: 'The cluster needs attention',
@@ -54,22 +57,49 @@ export function OverviewPage({ cluster }: { cluster: Cluster }) {
       </dl>
       <RangeMap cluster={cluster} />
       {isMapFirst && findings}
-      <div className="columns">
-        <Throughput />
-        <RecentOperators atMs={atMs} />
-      </div>
+      <TrafficCharts />
+      <RecentOperators atMs={atMs} />
     </>
   )
 }
 
-function Throughput() {
-  const samples = throughput.use()
-  const lines = (['reads', 'writes'] as const).map((name) => ({
-    label: capitalize(name),
-    values: samples.map((sample) => sample[name]),
-  }))
-  const timesMs = samples.map(({ atMs }) => atMs)
-  return <Chart title="Requests per second" timesMs={timesMs} lines={lines} format={formatRate} height={208} />
+function TrafficCharts() {
+  const { data } = usePoll<Traffic>('/v1/admin/traffic', {
+    everyMs: TRAFFIC_POLL_MS,
+    update: async (known, get) => mergeTraffic(known, await get({})),
+  })
+  const samples = data === undefined ? [] : withGaps(data)
+  const shared = { timesMs: samples.map(({ timeMs }) => timeMs), marks: marksOf(useOperators().data ?? []) }
+  const line = (label: string, name: keyof Traffic['samples'][number]) => ({
+    label,
+    values: samples.map((sample) => sample[name] ?? null),
+  })
+  return (
+    <>
+      <div className="columns traffic">
+        <Chart
+          title="Requests/s"
+          lines={[line('Reads', 'readsPerSec'), line('Writes', 'writesPerSec')]}
+          format={formatRate}
+          {...shared}
+        />
+        <Chart
+          title="HTTP latency"
+          lines={[line('p50', 'p50Ms'), line('p99', 'p99Ms')]}
+          format={formatMs}
+          {...shared}
+        />
+        <Chart title="HTTP errors/s" lines={[line('429 and 5xx', 'errorsPerSec')]} format={formatRate} {...shared} />
+      </div>
+      <div className="row traffic-marks">
+        {MARKS.map(({ symbol, label }) => (
+          <span key={label} className="key">
+            {symbol} {label}
+          </span>
+        ))}
+      </div>
+    </>
+  )
 }
 
 function RecentOperators({ atMs }: { atMs: number }) {

@@ -3,6 +3,7 @@ import uPlot from 'uplot'
 import { colorsOf, isDark, useWidth } from '../data/browser.js'
 import { formatBytes, formatClock, formatPercent, formatRate } from '../model/format.js'
 import type { Values } from '../model/series.js'
+import { MARKS, type Mark } from '../model/traffic.js'
 import { Card } from './basics.js'
 
 interface ChartProps {
@@ -11,30 +12,36 @@ interface ChartProps {
   /** At most two. The second is dashed, so that colour is not the only difference. */
   readonly lines: readonly { readonly label: string; readonly values: Values }[]
   format(value: number | null | undefined): string
-  readonly height?: number
+  readonly marks?: readonly Mark[]
 }
 
+const HEIGHT = 170
 const SPAN_MIN_SECONDS = 60
 const POWERS_OF_TWO = Array.from({ length: 50 }, (_, i) => 2 ** i)
 
 /** A card with lines over time. Its legend shows the values at the pointer, or else the latest. */
-export function Chart({ title, timesMs, lines, format, height = 170 }: ChartProps) {
+export function Chart({ title, timesMs, lines, format, marks }: ChartProps) {
+  const drawnMarks = useRef(marks)
   const box = useRef<HTMLDivElement>(null)
   const [plot, setPlot] = useState<uPlot>()
   const [pointed, setPointed] = useState<number | null | undefined>()
   const [width, dark, lineCount] = [useWidth(box), isDark.use(), lines.length]
 
   useLayoutEffect(() => {
-    const hooks = { setCursor: [({ cursor }: uPlot) => setPointed(cursor.idx)] }
-    const size = { width: box.current!.clientWidth, height }
+    const hooks = {
+      setCursor: [({ cursor }: uPlot) => setPointed(cursor.idx)],
+      drawAxes: [(drawn: uPlot) => drawMarks(drawn, drawnMarks.current ?? [])],
+    }
+    const size = { width: box.current!.clientWidth, height: HEIGHT }
     const created = new uPlot({ ...size, hooks, ...optionsOf(lineCount, format, dark) }, [[]], box.current!)
     setPlot(created)
     return () => created.destroy()
-  }, [height, lineCount, format, dark])
-  useLayoutEffect(() => plot?.setSize({ width, height }), [plot, width, height])
+  }, [lineCount, format, dark])
+  useLayoutEffect(() => plot?.setSize({ width, height: HEIGHT }), [plot, width])
   useLayoutEffect(() => {
+    drawnMarks.current = marks
     plot?.setData([timesMs.map((ms) => ms / 1_000), ...lines.map(({ values }) => [...values])])
-  }, [plot, timesMs, lines])
+  }, [plot, timesMs, lines, marks])
 
   const legend = lines.map(({ label, values }, i) => (
     <span key={label} className="key">
@@ -45,10 +52,26 @@ export function Chart({ title, timesMs, lines, format, height = 170 }: ChartProp
   return (
     <Card title={title} tools={legend}>
       <div className="card-body">
-        <div ref={box} className="chart" style={{ height }} role="img" aria-label={`${title} over time`} />
+        <div ref={box} className="chart" style={{ height: HEIGHT }} role="img" aria-label={`${title} over time`} />
       </div>
     </Card>
   )
+}
+
+/** Each kind of mark has its own row, so that a split stays visible beside the moves after it. */
+function drawMarks(plot: uPlot, marks: readonly Mark[]): void {
+  const { ctx, bbox } = plot
+  const { muted, line } = colorsOf('muted', 'line')
+  const size = 8 * devicePixelRatio
+  const shown = marks
+    .map(({ timeMs, symbol }) => ({ symbol, x: Math.round(plot.valToPos(timeMs / 1_000, 'x', true)) }))
+    .filter(({ x }) => x >= bbox.left && x <= bbox.left + bbox.width)
+  ctx.save()
+  ctx.fillStyle = line
+  for (const { x } of shown) ctx.fillRect(x, bbox.top, devicePixelRatio, bbox.height)
+  Object.assign(ctx, { fillStyle: muted, font: `${size}px sans-serif`, textAlign: 'center', textBaseline: 'top' })
+  for (const { x, symbol } of shown) ctx.fillText(symbol, x, size * MARKS.findIndex((mark) => mark.symbol === symbol))
+  ctx.restore()
 }
 
 const spanOf = (first: number, last: number): [number, number] => [Math.min(first, last - SPAN_MIN_SECONDS), last]

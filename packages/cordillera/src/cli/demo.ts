@@ -7,7 +7,7 @@ import { CordilleraError } from '@cordillera/base'
 import { type demoSettings, invalidConfig, type SettingValues } from '@cordillera/runtime'
 import type { CommandIo } from './command-context.js'
 import { DemoCluster, HOST, NODES_MAX } from './demo/demo-cluster.js'
-import { DemoLoad } from './demo/demo-load.js'
+import { DemoLoad, persist } from './demo/demo-load.js'
 import type { DemoNode } from './demo/demo-node.js'
 import { DemoServer } from './demo/demo-server.js'
 import { Tour } from './demo/tour.js'
@@ -47,6 +47,7 @@ export async function runDemo(settings: SettingValues<typeof demoSettings>, io: 
     if (ending.signal.aborted) return
     isReady = true
     await tour.restoreSettings()
+    if (found === 0) await splitEagerly(cluster, ending.signal)
     const url = `http://${HOST}:${port}/console/`
     io.out(welcome(cluster.nodes, root, url))
     if (settings.open) openBrowser(url, io)
@@ -79,6 +80,14 @@ async function untilReady(node: DemoNode, ending: AbortSignal): Promise<void> {
   }
   throw new CordilleraError('UNAVAILABLE', {
     detail: `node ${node.number} is not ready after ${READY_TIMEOUT_MS / 1000} s; see ${displayPath(node.logPath)}`,
+  })
+}
+
+/** On one machine no split for load pays, so placement would never show one. */
+async function splitEagerly(cluster: DemoCluster, signal: AbortSignal): Promise<void> {
+  const request = { method: 'PUT', body: { rangeSplitEagerly: true }, signal }
+  await persist(signal, () => cluster.send('/v1/admin/settings', request)).catch((error) => {
+    if (!signal.aborted) throw error
   })
 }
 
@@ -124,6 +133,9 @@ Try:
   curl ${second}/v1/kv/hello
   curl '${third}/v1/kv?prefix=h'
   curl ${first}/v1/admin/cluster
+
+Watch a busy range split in the console. All nodes share this machine, so it gains no speed:
+  npx autocannon -c 64 -d 120 -m PUT -b world -I '${first}/v1/kv/[<id>].txt'
 
 Kill a node (kill -9 ${nodes.at(-1)?.pid}) and try again. It restarts after a moment. Ctrl-C stops all nodes.
 `

@@ -22,6 +22,8 @@ const SAMPLES_MAX = (6 * 3_600_000) / SAMPLE_MS
 
 /** Keeps the recent log events and metrics of a server in memory, about 3 MiB when full. */
 export class Recorder implements Diagnostics {
+  /** Set when the HTTP server exists. */
+  requests: Diagnostics['requests'] = () => undefined
   readonly #clock: Clock
   /** Serialized at once, so that an event keeps no other object alive. */
   readonly #events: string[] = []

@@ -103,6 +103,7 @@ async function startOnce(
     limits: { connectionsMax: Math.min(httpConnectionsMax, memory.httpConnectionsMax), heldBytesMax: memory.httpBytes },
   })
   if (siblings !== undefined) siblings.server = server
+  recorder.requests = () => server.metrics.keyRequests()
   const sampling = recorder.startSampling(() => server.metrics.sample())
   server.gate.onClosing(() => sampling.cancel())
   tls?.start()

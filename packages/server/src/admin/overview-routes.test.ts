@@ -35,7 +35,8 @@ it('compresses the overview only for callers that accept it', async () => {
   for (const codings of ['br', 'gzip;q=0', 'gzip; q=0.0, br']) expect((await get(codings)).text).toBe(plain.text)
 })
 
-it('serves the heat', async () => {
+it('serves the traffic and the heat', async () => {
+  expect((await served.get('/v1/admin/traffic')).json()).toEqual({ stepMs: 2_000, samples: [] })
   expect((await served.get('/v1/admin/heat')).json()).toMatchObject({ timesMs: [10_000, 20_000] })
 })
 

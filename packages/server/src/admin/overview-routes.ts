@@ -1,9 +1,9 @@
-import { HeatSchema, OverviewSchema } from '@cordillera/api'
+import { HeatSchema, OverviewSchema, TrafficSchema } from '@cordillera/api'
 import type { ApiRoute } from '../routing/api-route.js'
 import type { ServerDeps } from '../server-deps.js'
 import { cachedAnswer } from './cached-answer.js'
 
-/** The routes that consoles poll. Neither needs a quorum. */
+/** The routes that consoles poll. None needs a quorum. */
 export function overviewRoutes(deps: ServerDeps): ApiRoute[] {
   const { gate } = deps
   const overview = cachedAnswer(
@@ -14,6 +14,11 @@ export function overviewRoutes(deps: ServerDeps): ApiRoute[] {
   const heat = cachedAnswer(
     deps,
     () => gate.node().health.heat(),
+    ({ stepMs }) => stepMs,
+  )
+  const traffic = cachedAnswer(
+    deps,
+    () => gate.node().health.traffic(),
     ({ stepMs }) => stepMs,
   )
   return [
@@ -40,6 +45,18 @@ export function overviewRoutes(deps: ServerDeps): ApiRoute[] {
         'Every ten seconds, each node notes the 256 busiest ranges that it leads. It forgets them when it restarts. All callers share one answer for `stepMs`.',
       answers: { 200: { description: 'A grid of keys and times.', schema: HeatSchema } },
       handle: heat,
+    },
+    {
+      method: 'GET',
+      path: '/v1/admin/traffic',
+      audience: 'viewer',
+      operationId: 'getTraffic',
+      tag: 'cluster',
+      summary: 'Show the rate, latency and errors of the last five minutes',
+      description:
+        'Adds up the nodes that answer. A node forgets its samples when it restarts. All callers share one answer for `stepMs`.',
+      answers: { 200: { description: 'A sample for every two seconds.', schema: TrafficSchema } },
+      handle: traffic,
     },
   ]
 }

@@ -22,6 +22,11 @@ export class DurationHistogram {
     this.count++
   }
 
+  /** Unlike in {@link series}, a bucket does not include those before it. */
+  countIn(bucket: number): number {
+    return this.#buckets[bucket]!
+  }
+
   *series(name: string, labels?: string): Iterable<Series> {
     const [before, all] = labels === undefined ? ['', ''] : [`${labels},`, `{${labels}}`]
     let value = 0

@@ -12,14 +12,24 @@ const BUCKETS_SECONDS = [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2
 /** Counts requests by kind, method and status class, without allocating. */
 export class RequestMeter {
   readonly #rows = { key: rowsOf('key'), scan: rowsOf('scan'), watch: rowsOf('watch'), admin: rowsOf('admin') }
+  #keyErrors = 0
 
   record(kind: RequestKind, method: string | undefined, status: number, durationMs: number): void {
     let index = 0
     while (index < METHODS.length - 1 && METHODS[index] !== method) index++
     // A named property is faster than a computed one.
     const row = (kind === 'key' ? this.#rows.key : this.#rows[kind])[index]!
+    if ((status >= 500 || status === 429) && kind === 'key') this.#keyErrors++
     row.byStatusClass[Math.floor(status / 100)]! += 1
     row.durations.record(durationMs)
+  }
+
+  /** A missing key or a failed condition is an answer, so it is not among the errors. */
+  keyTotals(): { errors: number; boundsMs: number[]; counts: number[] } {
+    const counts = Array.from({ length: BUCKETS_SECONDS.length + 1 }, (_, bucket) =>
+      this.#rows.key.reduce((sum, { durations }) => sum + durations.countIn(bucket), 0),
+    )
+    return { errors: this.#keyErrors, boundsMs: BUCKETS_SECONDS.map((seconds) => 1_000 * seconds), counts }
   }
 
   *counts(name: string): Iterable<Series> {

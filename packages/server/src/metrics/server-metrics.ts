@@ -48,6 +48,10 @@ export class ServerMetrics {
     return all.filter(([name]) => !name.includes('_bucket{'))
   }
 
+  keyRequests() {
+    return this.#deps.meter.keyTotals()
+  }
+
   close(): void {
     this.#ticks.cancel()
   }

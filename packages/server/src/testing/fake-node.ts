@@ -61,6 +61,7 @@ export class FakeNode implements ServedNode {
         ranges,
       } as unknown as Overview
     },
+    traffic: async () => ({ stepMs: 2_000, samples: [] }),
     heat: async () => {
       const columns = { timesMs: [10_000, 20_000], readsPerSec: [[1], null], writesPerSec: [[2], null] }
       return { stepMs: 10_000, rows: [''], silent: [], ...columns }

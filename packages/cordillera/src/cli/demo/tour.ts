@@ -132,7 +132,7 @@ export class Tour {
     await this.#changeSettings(signal)
     await load.fill(signal)
     load.start()
-    // Sizes count only LevelDB's tables, so the values must get there first.
+    // Splits count only LevelDB's tables, so the values must get there first.
     const { nodes } = await this.#until(signal, 'the overview', () => true)
     const live = nodes.filter(({ isSilent }) => !isSilent)
     await Promise.all(

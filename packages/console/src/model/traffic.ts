@@ -1,0 +1,44 @@
+import type { OperatorInfo, Traffic } from '@cordillera/api'
+
+/** A busy node reports its samples late, so the newest ones may still grow. */
+const REVISED_MS = 6_000
+const KEPT_MS = 300_000
+
+/** Keeps the samples that the page has seen, because a node that dies takes its part along. */
+export function mergeTraffic(known: Traffic, recent: Traffic): Traffic {
+  const lastOf = ({ samples }: Traffic): number => samples.at(-1)?.timeMs ?? 0
+  if (recent.samples.length === 0) return known
+  const finalMs = Math.min(lastOf(known), lastOf(recent)) - REVISED_MS
+  const kept = known.samples.filter(({ timeMs }) => timeMs <= finalMs && timeMs > lastOf(recent) - KEPT_MS)
+  return { ...recent, samples: [...kept, ...recent.samples.filter(({ timeMs }) => timeMs > finalMs)] }
+}
+
+/** Adds an empty sample where some are missing. A line across an outage would be invented. */
+export function withGaps({ samples, stepMs }: Traffic): (Partial<Traffic['samples'][number]> & { timeMs: number })[] {
+  return samples.flatMap((sample, i) => {
+    const timeMs = sample.timeMs + stepMs
+    return (samples[i + 1]?.timeMs ?? timeMs) > timeMs ? [sample, { timeMs }] : [sample]
+  })
+}
+
+export const MARKS = [
+  { kind: 'split', symbol: '▼', label: 'Split' },
+  { kind: 'merge', symbol: '▲', label: 'Merge' },
+  { kind: 'transfer-leader', symbol: '●', label: 'Leader moved' },
+  { kind: 'change-replicas', symbol: '■', label: 'Replica moved' },
+] as const satisfies readonly { kind: OperatorInfo['kind']; symbol: string; label: string }[]
+
+export interface Mark {
+  readonly timeMs: number
+  readonly symbol: string
+}
+
+/** Marks the start of each change that is running or done. */
+export function marksOf(operators: readonly Pick<OperatorInfo, 'kind' | 'state' | 'startedAt'>[]): Mark[] {
+  return operators.flatMap(({ kind, state, startedAt }) => {
+    const mark = MARKS.find((one) => one.kind === kind)
+    return mark && (state === 'running' || state === 'done')
+      ? { timeMs: Date.parse(startedAt), symbol: mark.symbol }
+      : []
+  })
+}

@@ -1,0 +1,96 @@
+import type { Traffic } from '@cordillera/api'
+import type { Clock } from '@cordillera/base'
+import type { ClusterMembers, LoadMeter } from '@cordillera/cluster'
+import { type Calls, defineCall, schema } from '@cordillera/rpc'
+import * as v from 'valibot'
+import type { RequestTotals } from '../config.js'
+import { roughly } from './heat.js'
+
+export interface TrafficLogDeps {
+  readonly clock: Pick<Clock, 'now' | 'wallMs'>
+  readonly calls: Calls
+  readonly load: Pick<LoadMeter, 'total'>
+  readonly members: Pick<ClusterMembers, 'nodeIds'>
+  requests(): RequestTotals | undefined
+}
+
+const STEP_MS = 2_000
+const KEPT_MS = 300_000
+/** By then, every node has taken its sample of a step. */
+const SETTLE_MS = 1_500
+
+/** `rates` has the reads, writes and errors per second, and then the requests of each bucket. */
+const sampleSchema = v.object({ timeMs: schema.amount, rates: v.array(schema.amount) })
+const TRAFFIC = defineCall({ name: 'traffic', request: v.null(), reply: v.array(sampleSchema) })
+
+/**
+ * Remembers the node's requests of the last five minutes. Samples follow the wall clock, so a wrong
+ * clock only shifts a node's part of the picture.
+ */
+export class TrafficLog {
+  readonly #deps: TrafficLogDeps
+  #samples: { readonly timeMs: number; readonly rates: readonly number[] }[] = []
+  #last: { readonly atMs: number; readonly totals: readonly number[] }
+
+  constructor(deps: TrafficLogDeps) {
+    this.#deps = deps
+    this.#last = { atMs: deps.clock.now(), totals: [] }
+    deps.calls.handle(TRAFFIC, () => this.#samples)
+  }
+
+  onSecond(): void {
+    const { clock, load, requests } = this.#deps
+    const timeMs = stepOf(clock.wallMs())
+    const before = this.#last
+    const atMs = clock.now()
+    if (this.#samples.at(-1)?.timeMs === timeMs || atMs === before.atMs) return
+    const { errors = 0, counts = [] } = requests() ?? {}
+    const totals = [errors, ...counts]
+    this.#last = { atMs, totals }
+    const perSec = totals.map((total, i) => (1_000 * (total - (before.totals[i] ?? 0))) / (atMs - before.atMs))
+    // The load is a running sum, which rounding can take below 0.
+    const rates = [load.total.readsPerSec, load.total.writesPerSec, ...perSec].map((rate) => Math.max(0, rate))
+    this.#samples = this.#samples.filter((sample) => sample.timeMs < timeMs && sample.timeMs > timeMs - KEPT_MS)
+    this.#samples.push({ timeMs, rates })
+  }
+
+  /** Adds up the samples of all nodes that answer. Needs no quorum. */
+  async collect(): Promise<Traffic> {
+    const { calls, members, clock, requests } = this.#deps
+    const lastMs = stepOf(clock.wallMs() - SETTLE_MS)
+    const nodes = [...new Set([calls.self, ...members.nodeIds()])]
+    const replies = await Promise.all(nodes.map((node) => calls.tryAsk(node, TRAFFIC, null)))
+    const sums = new Map<number, number[]>()
+    for (const { timeMs, rates } of replies.flatMap((reply) => reply ?? [])) {
+      if (timeMs > lastMs || timeMs <= lastMs - KEPT_MS) continue
+      const sum = sums.get(timeMs) ?? []
+      for (const [i, rate] of rates.entries()) sum[i] = (sum[i] ?? 0) + rate
+      sums.set(timeMs, sum)
+    }
+    const { boundsMs = [] } = requests() ?? {}
+    const samples = Array.from(sums, ([timeMs, [reads = 0, writes = 0, errors = 0, ...buckets]]) => ({
+      timeMs,
+      readsPerSec: roughly(reads),
+      writesPerSec: roughly(writes),
+      errorsPerSec: roughly(errors),
+      p50Ms: percentile(0.5, buckets, boundsMs),
+      p99Ms: percentile(0.99, buckets, boundsMs),
+    }))
+    return { stepMs: STEP_MS, samples: samples.sort((a, b) => a.timeMs - b.timeMs) }
+  }
+}
+
+/** Interpolates within a bucket, and never exceeds the last bound, as Prometheus does. */
+function percentile(share: number, buckets: readonly number[], boundsMs: readonly number[]): number | null {
+  let rank = share * buckets.reduce((sum, count) => sum + count, 0)
+  for (const [i, count] of buckets.entries()) {
+    const lowMs = boundsMs[i - 1] ?? 0
+    if (rank < count) return roughly(lowMs + (((boundsMs[i] ?? lowMs) - lowMs) * rank) / count)
+    rank -= count
+  }
+  return null
+}
+
+function stepOf(wallMs: number): number {
+  return Math.floor(wallMs / STEP_MS) * STEP_MS
+}
