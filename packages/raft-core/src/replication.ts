@@ -135,8 +135,10 @@ export function onHeartbeatReply(state: GroupState, leader: Leader, reply: Heart
   const peer = peerOf(leader, reply.from)
   if (peer === undefined) return
   peer.recentlyActive = true
-  peer.paused = false
-  if (peer.state === 'probe' || peer.matchIndex < state.log.lastIndex) {
+  // Under load, appends are in flight during every read round. That is no sign of a loss.
+  const isCheckDue = peer.isLossCheckDue || peer.paused
+  peer.paused = peer.isLossCheckDue = false
+  if (peer.state === 'probe' || (isCheckDue && peer.matchIndex < state.log.lastIndex)) {
     // Appends or their replies may have been lost. Find out, even if the window is full.
     peer.forceAppend = true
     leader.replicationDue = true
@@ -155,7 +157,10 @@ export function sendHeartbeats(state: GroupState, leader: Leader, quiesce: boole
   leader.readRoundDue = false
   leader.heartbeatElapsedTicks = 0
   const readRound = pendingReadRound(leader)
-  for (const peer of leader.peers) sendHeartbeat(state, peer, readRound, quiesce)
+  for (const peer of leader.peers) {
+    peer.isLossCheckDue = true
+    sendHeartbeat(state, peer, readRound, quiesce)
+  }
 }
 
 /**

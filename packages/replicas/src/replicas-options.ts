@@ -13,6 +13,10 @@ export interface ReplicaLinks {
   isUp(node: NodeId): boolean
   /** See `PeerLinks.isWaiting`. */
   isWaiting?(node: NodeId, what: 'appends' | 'chunks', id: number): boolean
+  /** See `PeerLinks.isBackedUp`. */
+  isBackedUp?(node: NodeId): boolean
+  /** See `PeerLinks.roundTripMs`. */
+  roundTripMs?(node: NodeId): number
 }
 
 export interface ReplicasOptions {

@@ -61,3 +61,39 @@ describe('a read that carries the term of another voter', () => {
     }
   })
 })
+
+describe('reads that arrive during a confirmation round', () => {
+  const nobody = { replicaId: 0, term: 0 }
+
+  it.each([
+    ['share the next round', 0, 2],
+    ['get their own rounds if the peers are distant', 50, 4],
+  ])('%s', async (_, roundTripMs, expected) => {
+    const { stores, range, key, leader } = await open()
+    const rounds = new Set<number>()
+    stores.roundTripMs = roundTripMs
+    stores.loses = (message) => {
+      if (message.kind === 'heartbeat' && message.readRound > 0) rounds.add(message.readRound)
+      return false
+    }
+    const answers = [1, 2, 3, 4].map(() => {
+      const answer = ask(leader, range, key, nobody)
+      leader.replicas.replica(range.rangeId)!.process()
+      return answer
+    })
+    await stores.until(() => answers.flat().length > 0, 'the first answer')
+    if (roundTripMs === 0) expect(answers.flat()).toEqual(['old'])
+    await stores.pass(20)
+    expect([answers.flat(), rounds.size]).toEqual([['old', 'old', 'old', 'old'], expected])
+  })
+
+  it('are refused if the leader loses its quorum', async () => {
+    const { stores, range, key, leader } = await open()
+    stores.cutOff.add(leader.nodeId)
+    const first = ask(leader, range, key, nobody)
+    await stores.pass(10)
+    const second = ask(leader, range, key, nobody)
+    await stores.pass(10_000)
+    expect([first, second]).toEqual([['refused'], ['refused']])
+  })
+})

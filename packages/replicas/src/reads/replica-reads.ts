@@ -11,6 +11,7 @@ import {
   type Asker,
   DEFERRED,
   type OutcomeRequest,
+  PACE_MS,
   type RangeReply,
   type ReadRequest,
   type RefusedReply,
@@ -161,10 +162,14 @@ export class ReplicaReads {
     this.#waiting.add({ request: { kind: 'index', rangeId, at: 0 }, reply, indexMin, decisions: undefined })
   }
 
-  /** Starts one confirmation round for all queued reads. */
+  /**
+   * Starts one confirmation round for all queued reads. While a round is in flight, they wait and
+   * share the next one, unless that would cost them a long round trip.
+   */
   ask(): void {
     if (this.#followerQueue?.length) this.#askLeader(this.#followerQueue.splice(0))
     if (!this.#waiting.hasQueued) return
+    if (this.#waiting.hasRoundInFlight && this.#arePeersNear()) return
     const result = this.#replica.core.requestRead()
     if (result.kind === 'asked') this.#waiting.onAsked(result.readId)
     else this.#refuse(this.#waiting.takeDropped(undefined), 'not-leader')
@@ -172,10 +177,19 @@ export class ReplicaReads {
 
   onConfirmed(readId: number, index: LogIndex): void {
     this.#waiting.onConfirmed(readId, index)
+    if (this.#waiting.hasQueued) this.#replica.markDirty()
   }
 
   onDropped(readId: number): void {
     this.#refuse(this.#waiting.takeDropped(readId), 'not-leader')
+    if (this.#waiting.hasQueued) this.#replica.markDirty()
+  }
+
+  #arePeersNear(): boolean {
+    const { links } = this.#replica.shared
+    return this.#replica.state.descriptor.replicas.every(
+      ({ nodeId }) => (links.roundTripMs?.(nodeId) ?? 0) < PACE_MS && !links.isBackedUp?.(nodeId),
+    )
   }
 
   /** Answers the reads whose confirmed index has been applied. */

@@ -48,6 +48,10 @@ export class WaitingReads {
     return this.#queued.length > 0
   }
 
+  get hasRoundInFlight(): boolean {
+    return this.#rounds.length > 0
+  }
+
   add(read: WaitingRead): void {
     this.#queued.push(read)
     if (read.indexMin > this.#indexMin) this.#indexMin = read.indexMin

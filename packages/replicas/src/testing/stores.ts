@@ -45,6 +45,8 @@ export class Stores {
   /** Nodes whose messages are dropped without notice. */
   readonly cutOff = new Set<NodeId>()
   messages = 0
+  /** The links report this, but are no slower for it. */
+  roundTripMs = 0
   askOutcome: (intent: Intent, at: Version) => Promise<DecidedReply> = () =>
     Promise.reject(new Error('the test has not set askOutcome'))
   readonly snapshotMessages: SnapshotMessage[] = []
@@ -171,6 +173,7 @@ export class Stores {
         state,
         links: {
           isUp: (node) => this.#reaches(nodeId, node),
+          roundTripMs: () => this.roundTripMs,
           sendRaft: (to, rangeId, message) => this.#send(nodeId, to, rangeId, message),
           sendSnapshot: (to, message) => this.#sendSnapshot(nodeId, to, message),
           call: (to, request, onReply) => this.#call(nodeId, to, request, onReply),
