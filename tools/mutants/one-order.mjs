@@ -19,6 +19,14 @@ const reads = 'packages/replicas/src/reads/replica-reads.ts'
 /** @type {readonly import('./mutants.mjs').Mutant[]} */
 export const oneOrderMutants = [
   {
+    name: 'snapshot-joins-a-sent-request',
+    row: 'rule: snapshots share only a timestamp that was requested after they began',
+    file: 'packages/timestamps/src/snapshots.ts',
+    find: 'if (this.#sharing === answers) this.#sharing = undefined',
+    put: 'answers.push(() => (this.#sharing = undefined))',
+    test: 'packages/timestamps/src/timestamp-client',
+  },
+  {
     name: 'get-ignores-writes-in-flight',
     row: waits.row,
     file: reads,

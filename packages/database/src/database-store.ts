@@ -46,8 +46,11 @@ export interface DatabaseStore {
   /** Splits the span at the known range boundaries. */
   splitByRange(span: KeySpan): KeySpan[]
   scan(plan: ScanPlan): Promise<ScanPage>
-  /** Sees all writes acknowledged before the call, and none that start after it resolves. */
-  openSnapshot(): Promise<OpenSnapshot>
+  /**
+   * Sees all writes acknowledged before the call, and none that start after it resolves. Its
+   * version is unique, unless it is `shared`. The gets of shared snapshots travel in batches.
+   */
+  openSnapshot(sharing?: 'shared'): Promise<OpenSnapshot>
   /** The caller must close the watch before the store. */
   watch(plan: WatchPlan): StoreWatch
   /** Waits for pending operations. */

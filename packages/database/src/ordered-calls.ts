@@ -202,7 +202,7 @@ export class OrderedCalls {
     if (this.#isInTransaction) return store.openSnapshot()
     const hold = this.#order.beginSpan(start, end)
     const release = (): void => this.#order.endSpan(hold)
-    const opening = store.openSnapshot()
+    const opening = store.openSnapshot('shared')
     opening.then(release, release)
     return opening
   }

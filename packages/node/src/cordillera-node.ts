@@ -268,6 +268,7 @@ export class CordilleraNode {
       ranges,
       clock,
       systemReplica: () => this.#replicas.replica(SYSTEM_RANGE_ID),
+      arrivals: () => this.#replicas.arrivals,
       onSafePoint: (safePoint) => state.advanceSafePoint(safePoint),
       onSilent: () => {
         for (const replica of this.#replicas.replicas()) replica.refuseTimestampWaiters()

@@ -64,6 +64,7 @@ export class Replicas {
   readonly #receiver: SnapshotReceiver
   readonly #ticks: Timer | undefined
   readonly #reportFatal: (error: unknown) => void
+  #requests = 0
   #lastRequestAt = Number.NEGATIVE_INFINITY
   /** 0 if no check is due. */
   #ticksUntilSessionCheck = 0
@@ -147,6 +148,7 @@ export class Replicas {
 
   /** Calls `reply` exactly once, possibly before returning. Only clients have a `user`. */
   execute(request: RangeRequest, reply: ReplyTo, user?: string): void {
+    this.#requests++
     if (this.#shared.phase === 'draining') this.#lastRequestAt = this.#shared.clock.now()
     const replica = this.registry.active.get(request.rangeId)
     if (this.#shared.phase === 'closed') reply({ kind: 'refused', reason: 'closing', leader: 0, descriptors: [] })
@@ -171,6 +173,11 @@ export class Replicas {
       hasFailed = true
       if (!isAnswered) reply({ kind: 'unknown' })
     }
+  }
+
+  /** The requests and Raft messages that have reached this store. */
+  get arrivals(): number {
+    return this.#requests + this.#shared.counts.raftMessagesReceived
   }
 
   #write(leader: Replica, request: WriteRequest, reply: ReplyTo, user: string | undefined): void {

@@ -45,6 +45,17 @@ import { assert, type Term, type Version } from '@cordillera/base'
  * reply to that request. So rule 1 holds for any number of requests. The oracle may answer them in
  * any order, or late. `admits` then rejects what would break rules 2 or 3.
  *
+ * ## Shared requests, rounds and snapshots
+ *
+ * Rules 1 and 5 only say that a request or a round must not begin too early. So a node may put
+ * either off, and let more calls share it. No call joins one that has begun.
+ *
+ * Several snapshots may share S, if all of them began before S was requested
+ * (`Snapshots.openShared`). S is then above all that was acknowledged before any of them began. No
+ * write has the version S, so they see the same values, and any order among them explains that. Of
+ * two transactions at S that write one key, the second finds the first one's intent, or its version
+ * above S.
+ *
  * ## Timestamps that arrive with a write
  *
  * A forwarded write can get its timestamp without a request by the leader

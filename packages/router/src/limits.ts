@@ -14,7 +14,7 @@ export interface RouterLimits {
    * distant range gets more (`RangeDirectory.extraRequests`).
    */
   readonly requestsInFlightMax: number
-  /** The same for snapshot reads and transaction lookups, which can rarely share a request. */
+  /** The same for scans, snapshot reads and transaction lookups, which share fewer requests. */
   readonly pastRequestsInFlightMax: number
 }
 

@@ -1,6 +1,6 @@
 import { type Clock, CordilleraError, type Version } from '@cordillera/base'
 import type { TimestampsRequest } from '@cordillera/rpc'
-import type { TimestampSource } from './timestamp-source.js'
+import type { TimestampClaim, TimestampSource } from './timestamp-source.js'
 
 export const IDLE_MS = 300_000
 const IDLE_MAX = 100_000
@@ -28,6 +28,8 @@ export class Snapshots {
   #oldestAtMs = Number.NEGATIVE_INFINITY
   /** Snapshots that are waiting for the oracle. */
   readonly #opening = new Set<Done>()
+  /** The callers of {@link openShared} for which no request has been sent yet. */
+  #sharing: Done[] | undefined
   #isStopped = false
 
   constructor(clock: Clock, client: Client) {
@@ -54,8 +56,8 @@ export class Snapshots {
 
   /**
    * Opens the snapshot at `at`. If `at` is 0, opens a new one that includes every write
-   * acknowledged before this call. Fails with UNAVAILABLE at the deadline, or with BAD_REQUEST if
-   * `at` is in the future.
+   * acknowledged before this call. Its timestamp is unique, so it can name a session or a backup.
+   * Fails with UNAVAILABLE at the deadline, or with BAD_REQUEST if `at` is in the future.
    */
   open(at: Version, deadlineMs: number, done: Done): void {
     if (at > 0 && at <= this.#client.newestKnown) {
@@ -63,27 +65,54 @@ export class Snapshots {
       done(undefined, at)
       return
     }
-    let isAnswered = false
-    const answer = (error: CordilleraError | undefined, opened: Version): void => {
-      if (isAnswered) return
-      isAnswered = true
-      this.#opening.delete(answer)
-      timer.cancel()
-      if (error === undefined) this.#use(opened)
-      done(error, opened)
-    }
+    const answer = this.#awaitOracle(deadlineMs, done)
     // For an existing snapshot, the fresh timestamp only proves that `at` is in the past.
     const grant = (first: Version): void => {
       if (at === 0) answer(undefined, first)
       else if (at < first) answer(undefined, at)
       else answer(notIssued(), 0)
     }
+    this.#client.ask({
+      claim: () => (this.#opening.has(answer) ? { count: 1, grant, release: () => {} } : undefined),
+    })
+  }
+
+  /**
+   * Opens a new snapshot, like {@link open}. But all callers that wait for the same request get the
+   * same timestamp, so the router can batch their reads. Each of them must close it.
+   */
+  openShared(deadlineMs: number, done: Done): void {
+    const answer = this.#awaitOracle(deadlineMs, done)
+    this.#sharing ??= this.#askForShared()
+    this.#sharing.push(answer)
+  }
+
+  #askForShared(): Done[] {
+    const answers: Done[] = []
+    const grant = (first: Version): void => {
+      for (const answer of answers) answer(undefined, first)
+    }
+    const claim = (): TimestampClaim | undefined => {
+      // A later caller may know of a write that is newer than the reply to this request.
+      if (this.#sharing === answers) this.#sharing = undefined
+      return answers.some((answer) => this.#opening.has(answer)) ? { count: 1, grant, release: () => {} } : undefined
+    }
+    this.#client.ask({ claim })
+    return answers
+  }
+
+  /** Returns the function that ends the wait. Only its first call has an effect. */
+  #awaitOracle(deadlineMs: number, done: Done): Done {
+    const answer: Done = (error, opened) => {
+      if (!this.#opening.delete(answer)) return
+      timer.cancel()
+      if (error === undefined) this.#use(opened)
+      done(error, opened)
+    }
     const timer = this.#clock.after(Math.max(0, deadlineMs - this.#clock.now()), () => answer(noTimestamp(), 0))
     this.#opening.add(answer)
     if (this.#isStopped) this.stop()
-    this.#client.ask({
-      claim: () => (isAnswered ? undefined : { count: 1, grant, release: () => {} }),
-    })
+    return answer
   }
 
   close(at: Version, mayResume: boolean): void {

@@ -11,7 +11,7 @@ import {
 import { describe, expect, it } from 'vitest'
 import { CLIENT_TIMESTAMPS_MAX } from './oracle.js'
 import { IDLE_MS } from './snapshots.js'
-import { REFRESH_MS, SILENT_MS, TimestampClient } from './timestamp-client.js'
+import { BUSY_INTERVAL_MS, BUSY_TURNS_MAX, REFRESH_MS, SILENT_MS, TimestampClient } from './timestamp-client.js'
 import type { TimestampClaim } from './timestamp-source.js'
 
 function systemRange(nodes: number[], version = 1): Descriptor {
@@ -24,7 +24,7 @@ function refused(reason: RefusedReply['reason'], leader = 0, descriptors: Descri
 }
 
 /** A client on node 1 whose requests the test answers. */
-function setUp(descriptors = [systemRange([1, 2, 3])], { self = 1, roundTripMs = 0 } = {}) {
+function setUp(descriptors = [systemRange([1, 2, 3])], { self = 1, roundTripMs = 0, arrivals = (): number => 0 } = {}) {
   const clock = new ManualClock()
   const requests: {
     node: NodeId
@@ -62,6 +62,7 @@ function setUp(descriptors = [systemRange([1, 2, 3])], { self = 1, roundTripMs =
   const client = new TimestampClient({
     ranges,
     clock,
+    arrivals,
     systemReplica: () => ({ replicaId: 1, term: 4 }),
     onSafePoint: (safePoint) => safePoints.push(safePoint),
     onSilent: () => silences.push(clock.now()),
@@ -310,6 +311,28 @@ describe('with a distant oracle', () => {
   })
 })
 
+it.each([
+  ['an idle node asks in the same turn', 0, 1, 1],
+  ['a busy node asks in the first turn without new work', 2, 1, 3],
+  ['a node that stays busy asks after a few turns', 100, 1, 1 + BUSY_TURNS_MAX],
+  ['a busy node asks at once if its last request is old', 100, BUSY_INTERVAL_MS, 1],
+])('%s', async (_, busyTurns, pauseMs, count) => {
+  let turns = 0
+  const s = setUp(undefined, { arrivals: () => Math.min(turns, busyTurns) })
+  s.client.ask(s.waiter(1))
+  s.sent(0).answer(1)
+  await s.pass(pauseMs)
+  const turn = (): void => {
+    turns++
+    s.client.ask(s.waiter(1))
+    s.clock.defer(turn)
+  }
+  s.clock.defer(turn)
+  s.client.ask(s.waiter(0))
+  expect(s.sent(1).request).toMatchObject({ count })
+  expect(s.clock.now()).toBe(pauseMs)
+})
+
 it('a connect() client spreads many snapshots over several requests', () => {
   const s = setUp(undefined, { self: CLIENT_IDS_FROM })
   for (let i = 0; i < CLIENT_TIMESTAMPS_MAX + 5; i++) s.client.ask(s.waiter(1))
@@ -373,6 +396,48 @@ describe('snapshots', () => {
     expect(await oldest(s)).toBe(91)
     expect(s.snapshots.size).toBe(0)
     expect(s.snapshots.report()).toMatchObject({ hasSnapshots: false })
+  })
+
+  const openShared = (s: ReturnType<typeof setUp>, deadlineMs = 1_000) => {
+    const answers: unknown[] = []
+    s.snapshots.openShared(s.clock.now() + deadlineMs, (error, opened) => answers.push(error?.code ?? opened))
+    return answers
+  }
+
+  it('share a timestamp only if they ask for that, and keep it until the last one closes', async () => {
+    const s = setUp()
+    const opened = [openShared(s), open(s, 0), openShared(s), open(s, 0)]
+    expect(s.sent(0).request).toMatchObject({ count: 3 })
+    s.sent(0).answer(50)
+    expect(opened.flat()).toEqual([50, 51, 50, 52])
+    s.snapshots.close(50, false)
+    expect(await oldest(s)).toBe(50)
+    s.snapshots.close(50, false)
+    expect(await oldest(s)).toBe(51)
+  })
+
+  it('never share the reply to a request that was sent before they began', () => {
+    const s = setUp()
+    const first = openShared(s)
+    s.sent(0)
+    const second = openShared(s)
+    s.sent(0).reply(undefined)
+    s.sent(1)
+    const third = openShared(s)
+    s.sent(1).answer(50)
+    expect([first, second, third]).toEqual([[50], [51], []])
+    s.sent(2).answer(60)
+    expect(third).toEqual([60])
+  })
+
+  it('keep their own deadlines while they share a request', async () => {
+    const s = setUp()
+    const opened = [openShared(s, 10), openShared(s)]
+    await s.pass(20)
+    s.sent(0).answer(50)
+    expect(opened.flat()).toEqual(['UNAVAILABLE', 50])
+    s.snapshots.close(50, false)
+    expect(s.snapshots.size).toBe(0)
   })
 
   it('are reference counted', async () => {

@@ -21,6 +21,8 @@ export interface TimestampClientDeps {
   readonly clock: Clock
   /** This node's replica of the system range, if it has one. */
   readonly systemReplica?: () => Asker | undefined
+  /** Counts the work that has reached this node. Without it, no request is put off. */
+  readonly arrivals?: () => number
   readonly onSafePoint?: (safePoint: Version) => void
   /** Called at every refresh while the oracle is silent. */
   readonly onSilent?: () => void
@@ -31,6 +33,9 @@ export const REFRESH_MS = 1_000
 export const SILENT_MS = 4_000
 /** How often a busy client checks for an unresponsive leader or a missing descriptor. */
 const CHECK_MS = 50
+/** A busy node puts a request off until the last one is this old, but only for some turns. */
+export const BUSY_INTERVAL_MS = 15
+export const BUSY_TURNS_MAX = 4
 const NO_REPLICA: Asker = { replicaId: 0, term: 0 }
 const LEAVING = { oldestSnapshot: Number.MAX_SAFE_INTEGER, hasSnapshots: false }
 
@@ -73,6 +78,7 @@ export class TimestampClient implements TimestampSource {
   /** Oldest first. All went to the same node. */
   #inFlight: Attempt[] = []
   #isPaced = false
+  #lastSentAtMs = Number.NEGATIVE_INFINITY
   /** The attempts that got no reply in time, since the last timestamps arrived. */
   #silences = 0
   #needsRequest = false
@@ -152,7 +158,21 @@ export class TimestampClient implements TimestampSource {
     this.#isSendScheduled = true
     this.#waitingSinceMs ??= clock.now()
     this.#checkTimer ??= clock.after(CHECK_MS, () => this.#check())
-    clock.defer(() => this.#trySend())
+    this.#sendAtLull(BUSY_TURNS_MAX)
+  }
+
+  /**
+   * Each request sets off a round of frames and syncs. So a node puts it off while every turn brings
+   * more work. It sets no timer, and so never waits with nothing to do (decision 0003).
+   */
+  #sendAtLull(turnsLeft: number): void {
+    const { clock, arrivals } = this.#deps
+    const before = arrivals?.()
+    clock.defer(() => {
+      const isBusy = arrivals?.() !== before && clock.now() - this.#lastSentAtMs < BUSY_INTERVAL_MS
+      if (isBusy && turnsLeft > 0) this.#sendAtLull(turnsLeft - 1)
+      else this.#trySend()
+    })
   }
 
   #maySend(): boolean {
@@ -182,6 +202,7 @@ export class TimestampClient implements TimestampSource {
       claimed: [],
       reply: undefined,
     }
+    this.#lastSentAtMs = attempt.sentAtMs
     if (this.#inFlight.push(attempt) > 1) this.#pace()
     if (ranges.rangeCall.send(node, this.#takeRequest(attempt), (reply) => this.#onReply(attempt, reply))) {
       this.stats.timestampRequests++

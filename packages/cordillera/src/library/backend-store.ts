@@ -46,7 +46,7 @@ export class BackendStore implements DatabaseStore {
     presplit: (keys) => this.#run(0, () => this.#backend.spans.presplit(keys)),
   }
   readonly transactions: TransactionHost = {
-    openSnapshot: () => this.openSnapshot(),
+    openSnapshot: () => this.openSnapshot('shared'),
     get: (key, at) => this.#getAt(key, at),
     scan: (plan) => this.scan(plan),
     commit: (change) => this.#commit(change),
@@ -192,14 +192,16 @@ export class BackendStore implements DatabaseStore {
     return this.#run(0, () => this.#backend.node.router.scan(plan, this.#deadlineMs()))
   }
 
-  openSnapshot(): Promise<OpenSnapshot> {
+  openSnapshot(sharing?: 'shared'): Promise<OpenSnapshot> {
     const { snapshots } = this.#backend.node
     const open = () =>
       new Promise<OpenSnapshot>((resolve, reject) => {
-        snapshots.open(0, this.#deadlineMs(), (error, version) => {
+        const done = (error: CordilleraError | undefined, version: Version): void => {
           if (error !== undefined) reject(error)
           else resolve({ version, close: () => snapshots.close(version, false) })
-        })
+        }
+        if (sharing === 'shared') snapshots.openShared(this.#deadlineMs(), done)
+        else snapshots.open(0, this.#deadlineMs(), done)
       })
     return this.#run(0, open)
   }

@@ -66,9 +66,9 @@ export class ReadOnlyStore extends BackendStore {
     return this.#checked(super.scan(plan))
   }
 
-  override async openSnapshot(): Promise<OpenSnapshot> {
+  override async openSnapshot(sharing?: 'shared'): Promise<OpenSnapshot> {
     this.#throwIfChanged()
-    return super.openSnapshot()
+    return super.openSnapshot(sharing)
   }
 
   override watch(plan: WatchPlan): StoreWatch {

@@ -170,7 +170,7 @@ export class OrderClients extends ClientGroup {
       get: (asked, at) => router.getAt(asked, at, deadlineMs),
       scan: (plan) => router.scan(plan, deadlineMs),
       openSnapshot: async () => {
-        const version = await promised((done) => snapshots.open(0, deadlineMs, done))
+        const version = await promised((done) => snapshots.openShared(deadlineMs, done))
         return { version, close: () => snapshots.close(version, false) }
       },
       commit: async (change) => {

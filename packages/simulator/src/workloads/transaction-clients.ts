@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import { CordilleraError, type Key, type Version } from '@cordillera/base'
 import type { CordilleraNode } from '@cordillera/node'
 import { keyAtFraction, keyspacePrefix, type Mutation, type VersionedValue } from '@cordillera/ranges'
-import { type Isolation, runTransaction, type TransactionHost, type TransactionView } from '@cordillera/router'
+import { runTransaction, type TransactionHost, type TransactionView } from '@cordillera/router'
 import { wrongSum } from '../checkers/invariants.js'
 import { checkTransactions, type RecordedTransaction } from '../checkers/transaction-checker.js'
 import type { SimulatedCluster } from '../environment/simulated-cluster.js'
@@ -97,7 +97,12 @@ export class TransactionClients extends ClientGroup {
     const node = machine.node!
     const isolation = this.random.below(2) === 0 ? 'snapshot' : 'serializable'
     const deadlineMs = this.cluster.clock.now() + 500 + this.random.below(3_000)
-    const running = runTransaction(this.#host(node, isolation, deadlineMs), isolation, (view) => this.#act(view))
+    let attempt: Attempt
+    const host = this.#host(node, deadlineMs, () => attempt)
+    const running = runTransaction(host, isolation, (view) => {
+      attempt = this.#begin(view.at, isolation)
+      return this.#act(view, attempt)
+    })
     const error = await this.#errorOf(machine, running)
     if (error === 'dead') this.counts.unknown++
     else if (error === undefined) this.counts.committed++
@@ -151,7 +156,7 @@ export class TransactionClients extends ClientGroup {
     if (isMissing) this.#missed.push({ receipt, since })
   }
 
-  #host({ router, snapshots }: CordilleraNode, isolation: Isolation, deadlineMs: number): TransactionHost {
+  #host({ router, snapshots }: CordilleraNode, deadlineMs: number, current: () => Attempt): TransactionHost {
     const { clock } = this.cluster
     return {
       now: () => clock.now(),
@@ -161,14 +166,13 @@ export class TransactionClients extends ClientGroup {
       scan: (plan) => router.scan(plan, deadlineMs),
       openSnapshot: () =>
         new Promise((resolve, reject) => {
-          snapshots.open(0, deadlineMs, (error, version) => {
+          snapshots.openShared(deadlineMs, (error, version) => {
             if (error !== undefined) return reject(error)
-            this.#begin(version, isolation)
             resolve({ version, close: () => snapshots.close(version, false) })
           })
         }),
       commit: async (change) => {
-        const attempt = this.#attemptAt(change.at)
+        const attempt = current()
         attempt.reported = undefined
         try {
           attempt.reported = await router.transactions.commit(change, deadlineMs)
@@ -189,13 +193,7 @@ export class TransactionClients extends ClientGroup {
     return attempt
   }
 
-  /** Every attempt has a unique snapshot timestamp. */
-  #attemptAt(at: Version): Attempt {
-    return this.#attempts.find((attempt) => attempt.at === at)!
-  }
-
-  async #act(view: TransactionView): Promise<void> {
-    const attempt = this.#attemptAt(view.at)
+  async #act(view: TransactionView, attempt: Attempt): Promise<void> {
     const balances = this.random.below(3) === 0 ? await this.#audit(view) : await this.#readSome(view)
     for (const [key, found] of balances) attempt.seen.set(key, found)
     if (this.random.below(3) === 0) await this.sleep(this.randomMs(50))
