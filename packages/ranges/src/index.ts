@@ -22,6 +22,7 @@ export * from './cluster-settings.js'
 export * from './commands/idempotency-record.js'
 export * from './commands/outcome.js'
 export {
+  FORGOTTEN_RECORDS_MAX,
   firstRefusing,
   isModify,
   keysOfStep,

@@ -60,7 +60,7 @@ const steps: Record<TransactionStep['step'], TransactionStep> = {
   commit: { step: 'commit', transaction, lockedAt: 300 },
   abort: { step: 'abort', transaction, begunAfter: 5 },
   resolve: { step: 'resolve', transaction, version: 400, keys: ['l'] },
-  forget: { step: 'forget', transaction },
+  forget: { step: 'forget', transaction, others: [7, 300] },
   recall: { step: 'recall' },
   record: { step: 'record', added: [{ start: 'b', end: 'c' }], dropped: [{ start: 'd', end: 'e' }] },
   evict: { step: 'evict', bytesMax: 4_096 },

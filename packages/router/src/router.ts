@@ -231,6 +231,7 @@ export class Router {
 
   /** Refuses new operations with CLOSED, and resolves once all earlier ones are answered. */
   drain(): Promise<void> {
+    this.transactions.spent.stopWaiting()
     return this.#admission.drain()
   }
 
@@ -258,6 +259,7 @@ export class Router {
   /** Fails all waiting operations as if they had timed out, and refuses new ones. Idempotent. */
   close(): void {
     this.#admission.close()
+    this.transactions.spent.stopWaiting()
     this.#staleReads.close()
     this.#dispatcher.close()
     this.#options.ranges.close()

@@ -101,7 +101,8 @@ export class TransactionView {
         detail: 'the transaction has already ended; this write was not applied',
       })
     }
-    const changes = new Map(writes.map(([key, value]) => [key, value]))
+    // Only the last write of a key counts.
+    const changes = writes.length === 1 ? writes : new Map(writes.map(([key, value]) => [key, value]))
     let bytes = this.#bytes
     let operations = this.#buffer.writes.size
     for (const [key, value] of changes) {
@@ -128,11 +129,13 @@ export class TransactionView {
   end(): TransactionChange | undefined {
     this.#hasEnded = true
     if (this.#buffer.writes.size === 0) return undefined
-    const mutations = [...this.#buffer.writes].map(([key, { value: written }]): Mutation => {
-      return written === undefined
-        ? { kind: 'delete', key }
-        : { kind: 'put', key, value: written.value, ...guardedBy(this.#lifetimes.get(key) ?? {}) }
-    })
+    const mutations: Mutation[] = []
+    for (const [key, { value: written }] of this.#buffer.writes) {
+      const lifetime = this.#lifetimes.get(key)
+      if (written === undefined) mutations.push({ kind: 'delete', key })
+      else if (lifetime === undefined) mutations.push({ kind: 'put', key, value: written.value })
+      else mutations.push({ kind: 'put', key, value: written.value, ...guardedBy(lifetime) })
+    }
     return { at: this.#deps.at, mutations, reads: this.#reads.spans }
   }
 

@@ -8,7 +8,7 @@ import {
   silentLogger,
   sleep,
 } from '@cordillera/base'
-import type { Command, Mutation, TransactionStep } from '@cordillera/ranges'
+import { type Command, FORGOTTEN_RECORDS_MAX, type Mutation, type TransactionStep } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
 import { Numbering } from './numbering.js'
 import { Transactions, type TransactionsDeps } from './transactions.js'
@@ -90,6 +90,46 @@ it.each([4_000, 8_000])('commits a batch of many keys although each lock step ta
   })
   const mutations = Array.from({ length: 12_000 }, (_, i) => put(`${i % 2}-${i}`))
   expect(await world.clock.run(world.transactions.write(mutations, 60_000))).toBe(200)
+})
+
+describe('the records of finished transactions', () => {
+  async function after(count: number, world = new World(() => undefined)): Promise<World> {
+    const writes = Array.from({ length: count }, () => world.transactions.write([put('a'), put('b')], 10_000))
+    await world.clock.run(Promise.all(writes).then(() => sleep(world.clock, 1)))
+    return world
+  }
+  /** The number of records in each `forget`. */
+  const forgotten = ({ sent }: World): number[] =>
+    sent.flatMap((one) => (one.kind === 'transaction' && one.step.step === 'forget' ? 1 + one.step.others!.length : []))
+
+  it('are removed by one command that leaves with the next lock step of their range', async () => {
+    const world = await after(3)
+    await world.write(put('c'), put('d'))
+    expect(forgotten(world)).toEqual([])
+    await world.write(put('e'), put('a'))
+    expect(forgotten(world)).toEqual([3])
+  })
+
+  it('wait only briefly, and only in limited numbers', async () => {
+    const world = await after(FORGOTTEN_RECORDS_MAX + 2)
+    await world.clock.run(sleep(world.clock, 100))
+    expect(forgotten(world)).toEqual([FORGOTTEN_RECORDS_MAX, 2])
+  })
+
+  it('do not wait while the router drains', async () => {
+    const world = await after(2)
+    world.transactions.spent.stopWaiting()
+    expect(forgotten(await after(1, world))).toEqual([2, 1])
+  })
+
+  it('stay if an intent is not resolved', async () => {
+    const world = await after(
+      1,
+      new World((step) => (step === 'resolve' ? new CordilleraError('UNAVAILABLE') : undefined)),
+    )
+    await world.clock.run(sleep(world.clock, 100))
+    expect(forgotten(world)).toEqual([])
+  })
 })
 
 describe('a commit', () => {
@@ -219,12 +259,14 @@ describe('the validation of a large read set', () => {
     expect(await commit(600)).toBeGreaterThan(0)
     expect(world.clock.now()).toBe(12_300)
     expect(world.sentTo('stage', 'a')).toHaveLength(1 + 24)
+    world.transactions.spent.stopWaiting()
     expect(world.clock.pendingTimers).toBe(0)
   })
 
   it('ends, and stops its heartbeats, if a read times out', async () => {
     const { world, commit } = slowWorld(6_000)
     await expect(commit(1)).rejects.toMatchObject({ code: 'UNAVAILABLE' })
+    world.transactions.spent.stopWaiting()
     expect(world.clock.pendingTimers).toBe(0)
   })
 

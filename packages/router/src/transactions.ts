@@ -37,6 +37,7 @@ import { INTENT_PAUSE_MS, LOOKUP_MS, RETRY_MS } from './limits.js'
 import type { Numbering } from './numbering.js'
 import { isUnchanged, type Rereader, tryReadKeys } from './read-set.js'
 import { lacksMemory, refuseForMemory } from './refusals.js'
+import { SpentRecords } from './spent-records.js'
 import type { TransactionChange } from './transaction-view.js'
 
 /** A transaction waits between one and two times this long for other intents. */
@@ -108,7 +109,7 @@ interface Locked {
 }
 
 interface PendingWrite {
-  readonly mutations: readonly Mutation[]
+  mutations: readonly Mutation[]
   deadlineMs: number
   /** Carries the idempotency key. */
   readonly guard?: WriteGuard | undefined
@@ -141,12 +142,18 @@ interface PendingWrite {
 export class Transactions {
   /** The sequence numbers of the transactions that write intents or wait for their commit. */
   readonly running = new Set<number>()
+  readonly spent: SpentRecords
   readonly #deps: TransactionsDeps
   /** Large batches run one at a time, which bounds the intents of one coordinator. */
   #lastInParts: Promise<unknown> = Promise.resolve()
 
   constructor(deps: TransactionsDeps) {
     this.#deps = deps
+    this.spent = new SpentRecords(deps.clock, deps.rangeOf, (key, step) => {
+      this.#send(key, step, deps.clock.now() + CLEANUP_MS).catch((error) =>
+        deps.logger.debug('transaction-not-forgotten', { error: String(error) }),
+      )
+    })
   }
 
   /**
@@ -200,25 +207,23 @@ export class Transactions {
   ): Promise<Version> {
     const guard = { notAfter: since }
     const writes = mutations.map(
-      (mutation): Mutation => ({
-        ...mutation,
-        guard: mutation.guard === undefined ? guard : { ...mutation.guard, ...guard },
-      }),
+      (mutation): Mutation =>
+        'guard' in mutation ? { ...mutation, guard: { ...mutation.guard, ...guard } } : { guard, ...mutation },
     )
-    const pending = { ticket, fence, deadlineMs, recoverUntilMs: deadlineMs + CLEANUP_MS }
-    const written = new Set(mutations.map(({ key }) => key))
-    const checks = tryReadKeys(reads, CHECKS_MAX)
-      ?.filter((key) => !written.has(key))
-      .map((key): Mutation => ({ kind: 'check', key, guard }))
-    const validateReads = (at: Version, rereader: Rereader): Promise<boolean> =>
-      isUnchanged(reads, { since, at }, rereader)
-    const validated = reads.length > 0 ? { validateReads, ...pending } : pending
+    const pending = { mutations: writes, ticket, fence, deadlineMs, recoverUntilMs: deadlineMs + CLEANUP_MS }
     try {
+      if (reads.length === 0) return await this.#admit(pending)
+      const written = new Set(mutations.map(({ key }) => key))
+      const checks = tryReadKeys(reads, CHECKS_MAX)
+        ?.filter((key) => !written.has(key))
+        .map((key): Mutation => ({ kind: 'check', key, guard }))
+      const validateReads = (at: Version, rereader: Rereader): Promise<boolean> =>
+        isUnchanged(reads, { since, at }, rereader)
       // Within one range, the write itself can validate the reads.
       if (checks !== undefined && this.#isLocal([...writes, ...checks])) {
-        return await this.#admit({ ...validated, mutations: [...writes, ...checks], hasChecks: true })
+        return await this.#admit({ validateReads, hasChecks: true, ...pending, mutations: [...writes, ...checks] })
       }
-      return await this.#admit({ ...validated, mutations: writes })
+      return await this.#admit({ validateReads, ...pending })
     } catch (error) {
       throw error instanceof CordilleraError && error.code === 'VERSION_MISMATCH' ? transactionConflict(error) : error
     }
@@ -312,7 +317,8 @@ export class Transactions {
     if (refusal !== undefined) throw refusal
     try {
       if (!isWhole) return await this.#writeInParts(pending)
-      return await this.#write({ ...pending, mutations: checkBatch(mutations) })
+      pending.mutations = checkBatch(mutations)
+      return await this.#write(pending)
     } catch (error) {
       throw refuseForMemory(error, mutations) ?? error
     } finally {
@@ -608,6 +614,7 @@ export class Transactions {
   ): Promise<Version> {
     const { clock, numbering } = this.#deps
     const sequence = reserved ?? numbering.outstanding.take()
+    this.spent.sendWith(key)
     for (;;) {
       try {
         const guard = Number.isFinite(expiry.until) ? { before: expiry.until } : undefined
@@ -649,11 +656,17 @@ export class Transactions {
   #endLater({ parts }: PendingWrite, begun: BegunTransaction & { readonly version?: Version }): void {
     const { clock, logger } = this.#deps
     const deadlineMs = clock.now() + (parts === undefined ? CLEANUP_MS : PART_CLEANUP_MS)
-    const { transaction, primaryKey, begunAfter, version } = begun
+    const { transaction, primaryKey, secondaryKeys, begunAfter, version } = begun
     const decided =
       version === undefined ? this.abort(transaction, primaryKey, deadlineMs, begunAfter) : Promise.resolve(version)
     const cleanup = decided
-      .then((known) => this.end({ ...begun, version: known === 'over' ? 0 : known }, deadlineMs))
+      .then(async (known) => {
+        const ended = { transaction, primaryKey, secondaryKeys, version: known === 'over' ? 0 : known }
+        // The record of a large batch takes memory that the next one may need.
+        if (parts !== undefined) return this.end(ended, deadlineMs)
+        await this.resolve(ended, secondaryKeys, deadlineMs)
+        this.spent.add(ended)
+      })
       .catch((error) => logger.debug('transaction-not-resolved', { error: String(error) }))
     if (parts !== undefined) parts.cleanup = cleanup
   }

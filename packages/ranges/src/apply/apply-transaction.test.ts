@@ -152,6 +152,15 @@ describe('a transaction', () => {
     expect(range.put('b', 'later')).toBeGreaterThan(version)
   })
 
+  it('is forgotten together with others, unless it is undecided', () => {
+    const range = new TestRange()
+    for (const [i, key] of ['b', 'c', 'd'].entries()) range.begin(transaction(1000 + i), key, put(key, 'new'))
+    range.step('b', { step: 'commit', transaction: transaction(1000) })
+    range.step('d', { step: 'commit', transaction: transaction(1002) })
+    range.step('b', { step: 'forget', transaction: transaction(1000), others: [1001, 1002, 1003] })
+    expect([...range.metadata.transactions.records()]).toMatchObject([{ primaryKey: 'c' }])
+  })
+
   it('never changes its outcome once committed or aborted', () => {
     const range = new TestRange()
     const [kept, lost] = [transaction(1000), transaction(1001)]

@@ -106,12 +106,17 @@ export function applyTransactionStep(
         ? mismatchOutcome(Math.min(step.mismatch.version, version))
         : mismatchAtOutcome(Math.min(step.mismatch.position, LONE_BATCH_LIMITS.operationsMax))
     case 'forget': {
-      const { transactions } = view.metadata
-      const state = transactions.recordOf(step.transaction)?.state
-      if (state === 'committed' || state === 'aborted') transactions.removeRecord(step.transaction)
+      const { nodeId, incarnation } = step.transaction
+      forget(view.metadata, step.transaction)
+      for (const sequence of step.others ?? []) forget(view.metadata, { nodeId, incarnation, sequence })
       return version
     }
   }
+}
+
+function forget({ transactions }: RangeMetadata, transaction: TransactionId): void {
+  const state = transactions.recordOf(transaction)?.state
+  if (state === 'committed' || state === 'aborted') transactions.removeRecord(transaction)
 }
 
 /** The version of a value that cannot be read. Every condition on the key fails. */

@@ -174,7 +174,8 @@ export type TransactionStep =
       readonly keys: readonly Key[]
     }
   /** Removes the record after all intents are resolved. */
-  | { readonly step: 'forget'; readonly transaction: TransactionId }
+  /** Removes a decided record. `others` are the sequence numbers of more from the same session. */
+  | { readonly step: 'forget'; readonly transaction: TransactionId; readonly others?: readonly number[] }
   /** Returns the outcome stored for the command's idempotency id, or else OUTCOME_ABORTED. */
   | {
       readonly step: 'recall'
@@ -208,6 +209,8 @@ const STEPS = [
   'touch',
 ] as const
 const CHECK = 3
+/** The most records that one `forget` removes. */
+export const FORGOTTEN_RECORDS_MAX = 64
 
 export function encodeTransactionStep(step: TransactionStep, protocol: number): Uint8Array {
   // Growing the buffer would leave garbage of twice its size.
@@ -240,6 +243,10 @@ export function encodeTransactionStep(step: TransactionStep, protocol: number): 
   } else if (step.step === 'abort') writer.varint(step.begunAfter)
   else if (step.step === 'enlist') writeKeys(writer, step.secondaryKeys)
   else if (step.step === 'resolve') writeKeys(writer.varint(step.version), step.keys)
+  else if (step.step === 'forget' && step.others !== undefined) {
+    writer.varint(step.others.length)
+    for (const sequence of step.others) writer.varint(sequence)
+  }
   if ('lockedAt' in step) writer.varint(step.lockedAt)
   if ('ticket' in step) writer.varint(step.ticket)
   return writer.view()
@@ -279,6 +286,8 @@ function decodeBody(reader: ByteReader, step: (typeof STEPS)[number]): Transacti
     return { step, transaction, secondaryKeys: readList(reader, readKey, WHOLE_BATCH_LIMITS.operationsMax) }
   if ((step === 'commit' || step === 'stage') && reader.remaining > 0)
     return { step, transaction, lockedAt: reader.varint() }
+  if (step === 'forget' && reader.remaining > 0)
+    return { step, transaction, others: readList(reader, () => reader.varint(), FORGOTTEN_RECORDS_MAX - 1) }
   if (step !== 'lock') return { step, transaction }
   const begunAfter = reader.varint()
   const primaryKey = readKey(reader)
