@@ -670,11 +670,15 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
     const deps: TransactionDeps<Cordillera<KDefault, VDefault>> = {
       db: this,
       store: this.#opened(),
-      createView: (store, scope) =>
-        Cordillera.create<KDefault, VDefault>(
+      prefix: this.#span.start,
+      createView: (store, scope) => {
+        const view = Cordillera.create<KDefault, VDefault>(
           { keyspace: this.keyspace, openStore: async () => store, clock: store.clock, scope },
           { keyEncoding: this.keyEncoding(), valueEncoding: this.valueEncoding() },
-        ),
+        )
+        view.#store = store
+        return view
+      },
       afterEarlierReads: (writes, write) => this.#calls.afterEarlierReads(writes, write),
       track: (call) => this.#calls.track(call),
     }

@@ -17,7 +17,7 @@ import { badRequest } from './level-error.js'
 import type { Mirror } from './mirror.js'
 import type { DatabaseEntry } from './read-options.js'
 import type { ObserveOptions, Observer, Session, SessionOptions } from './session.js'
-import type { TransactionOptions, TransactionScope } from './transaction-scope.js'
+import { openAtOnce, type TransactionOptions, type TransactionScope } from './transaction-scope.js'
 import type { DatabaseWatch } from './watch.js'
 import type { MirrorOptions, WatchOptions } from './watch-options.js'
 import type { AddOptions, CheckOperation, TouchOptions } from './write-options.js'
@@ -39,8 +39,6 @@ interface Root extends Level {
 export type Operation<K, V> = AbstractBatchOperation<any, K, V> | CheckOperation<K>
 type AnySublevel = Sublevel<any, any>
 type Options = AbstractSublevelOptions<any, any>
-
-const STAY_OPEN = new Error('the view stays open')
 
 const ENCODINGS = ['keyEncoding', 'valueEncoding'] as const
 const NOT_INHERITED = { ifVersion: undefined, ttl: undefined, expiresAt: undefined, sublevel: undefined }
@@ -240,7 +238,7 @@ export class Sublevel<KDefault = string, VDefault = string> extends GuardedSuble
   /** @internal Returns `given` as `root` sees it. Throws if it belongs to another database. */
   static resolve(root: Root, given: unknown): Root | AnySublevel {
     const origin = root[SCOPE]?.origin
-    if (given === root || (origin !== undefined && given === origin)) return root
+    if (given === root || (origin !== undefined && (given === origin || given === root[SCOPE]!.tx))) return root
     if (given instanceof AbstractSublevel && given.db === root) return given as AnySublevel
     if (!(given instanceof Sublevel) || given.#root !== origin)
       throw badRequest('sublevel must be a sublevel of this database')
@@ -261,17 +259,9 @@ export class Sublevel<KDefault = string, VDefault = string> extends GuardedSuble
     return view
   }
 
-  /**
-   * A new sublevel defers its calls until it has opened. In a transaction, later calls on `tx` would
-   * overtake them, and the wrong write would win. `abstract-level` cannot open synchronously, but a
-   * `close()` that fails sets the status to 'open' at once. A view has nothing else to open.
-   */
   #openAtOnce(): void {
     if (this.parent.status !== 'open') return
-    this.once('closing', () => {
-      throw STAY_OPEN
-    })
-    this.close().catch(() => {})
+    openAtOnce(this)
     this.parent.attachResource(this)
   }
 

@@ -25,6 +25,20 @@ export interface Emitter {
   emit(name: string, what: unknown): unknown
 }
 
+const STAY_OPEN = new Error('the view stays open')
+
+/**
+ * A new database or sublevel defers its calls until it has opened. In a transaction, later calls
+ * would overtake them, and the wrong write would win. `abstract-level` cannot open synchronously,
+ * but a `close()` that fails sets the status to 'open' at once. A view has nothing else to open.
+ */
+export function openAtOnce(view: { once(name: string, listener: () => void): unknown; close(): Promise<void> }): void {
+  view.once('closing', () => {
+    throw STAY_OPEN
+  })
+  view.close().catch(() => {})
+}
+
 /** A promise that knows whether the application has awaited it or attached a handler. */
 class ObservedPromise<T> extends Promise<T> {
   static override get [Symbol.species](): PromiseConstructor {
@@ -47,6 +61,8 @@ class ObservedPromise<T> extends Promise<T> {
 export class TransactionScope {
   /** The chained batches that are neither written nor closed. */
   readonly batches = new Set<{ readonly length: number }>()
+  /** The proxy that the transaction's function gets. */
+  tx: object | undefined
   readonly #events: (() => void)[] = []
   readonly #failures: { error: unknown; isHandled(): boolean }[] = []
   #pending = 0

@@ -1,6 +1,6 @@
 import { TransactionView } from '@cordillera/router'
 import { beforeEach, expect, it, vi } from 'vitest'
-import type { Cordillera } from './database.js'
+import { Cordillera } from './database.js'
 import { coded, type FakeStore, fakeDatabase, puts } from './testing/fake-store.js'
 
 let db: Cordillera
@@ -97,4 +97,64 @@ it.each<[string, (tx: Cordillera) => unknown]>([
   ['a session', (tx) => tx.session().put('k', 'v')],
 ])('%s is not supported inside a transaction', async (_, run) => {
   await expect(db.transaction(run)).rejects.toEqual(coded('LEVEL_NOT_SUPPORTED'))
+})
+
+it('a transaction builds a database only when it needs more than plain calls', async () => {
+  const create = vi.spyOn(Cordillera, 'create')
+  await db.transaction(async (tx) => {
+    await Promise.all([tx.put('a', '1'), tx.put('b', '2'), tx.del('b')])
+    expect([await tx.get('a'), await tx.getMany(['a', 'b'])]).toEqual(['1', ['1', undefined]])
+    expect(create).not.toHaveBeenCalled()
+    await tx
+      .batch()
+      .put('c', '3', { sublevel: tx as never })
+      .write()
+    expect([tx instanceof Cordillera, await tx.keys().all()]).toEqual([true, ['a', 'c']])
+  })
+  expect(create).toHaveBeenCalledOnce()
+  create.mockRestore()
+})
+
+it.each<[string, (tx: Cordillera<unknown, unknown>) => Promise<unknown>]>([
+  ['a falsy value', (tx) => tx.put(0, false).then(() => tx.get(0))],
+  ['a read before a write', (tx) => Promise.all([tx.get('k'), tx.getMany(['k', 'l']), tx.put('k', 1), tx.get('k')])],
+  ['a value that cannot be decoded', (tx) => tx.getMany(['k', 'broken'])],
+  ['a value that cannot be encoded', (tx) => tx.put('k', 1n)],
+  ['a value that encodes to nothing', (tx) => tx.put('k', () => {})],
+  ['no value', (tx) => tx.put('k', null)],
+  ['no key', (tx) => tx.del(undefined)],
+  ['no keys', (tx) => tx.getMany([])],
+  ['a hole among the keys', (tx) => tx.getMany(new Array(2))],
+  ['a long key', (tx) => tx.get('k'.repeat(5_000))],
+  ['an ignored failure', async (tx) => void tx.del('k'.repeat(5_000))],
+])('%s has the same result before and after a transaction has built its database', async (_, run) => {
+  const outcomeOf = async (prepare: (tx: Cordillera<unknown, unknown>) => unknown) => {
+    const deps = { keyspace: 'other', openStore: async () => fakeDatabase().store }
+    const json = Cordillera.create(deps, { keyEncoding: 'json', valueEncoding: 'json' })
+    await json.put('broken', '{', { valueEncoding: 'utf8' })
+    const outcome = await json.transaction((tx) => prepare(tx) && run(tx)).catch((error) => error.code ?? error.name)
+    return [outcome, await json.iterator({ valueEncoding: 'utf8' }).all()]
+  }
+  expect(await outcomeOf(() => true)).toEqual(await outcomeOf((tx) => tx.supports))
+})
+
+it('tx refuses calls after its transaction, also through a method that was taken earlier', async () => {
+  const { tx, put } = await db.transaction((tx) => ({ tx, put: tx.put.bind(tx) }))
+  expect(tx.status).toBe('closed')
+  await expect(put('k', 'v')).rejects.toEqual(coded('LEVEL_DATABASE_NOT_OPEN'))
+  await expect(tx.get('k')).rejects.toEqual(coded('LEVEL_DATABASE_NOT_OPEN'))
+})
+
+it('a transaction that closes tx writes nothing', async () => {
+  const outcome = db.transaction((tx) => void [tx.put('k', 'v'), tx.close()])
+  await expect(outcome).rejects.toEqual(coded('LEVEL_DATABASE_NOT_OPEN'))
+  expect(await db.keys().all()).toEqual([])
+})
+
+it('an application can wrap a method of tx', async () => {
+  await db.transaction((tx) => {
+    const put = tx.put.bind(tx)
+    return Object.assign(tx, { put: (key: string, value: string) => put(key, `${value}!`) }).put('k', 'v')
+  })
+  expect(await db.get('k')).toBe('v!')
 })

@@ -3,25 +3,14 @@ import { runTransaction, type TransactionHost, type TransactionView } from '@cor
 import { checkOnlyOptions, OPTIONS } from './call-options.js'
 import type { DatabaseStore } from './database-store.js'
 import { type Fencing, fencingOf } from './fencing.js'
+import { LazyView, type LazyViewDeps, type Viewed } from './lazy-view.js'
 import { AbortError, badRequest, LevelError } from './level-error.js'
 import { OuterWrites } from './outer-writes.js'
-import { type Emitter, type TransactionOptions, TransactionScope } from './transaction-scope.js'
-import { TransactionStore } from './transaction-store.js'
+import { type TransactionOptions, TransactionScope } from './transaction-scope.js'
 import { untilAborted } from './waiting.js'
 
-/** The members of a database, and of its view in a transaction, that this file uses. */
-interface Level extends Emitter {
-  readonly status: string
-  readonly hooks: { prewrite: unknown; newsub: unknown }
-  open(): Promise<void>
-  close(): Promise<void>
-}
-
-export interface TransactionDeps<Tx> {
-  readonly db: Level
+export interface TransactionDeps<Tx> extends LazyViewDeps<Tx> {
   readonly store: DatabaseStore
-  /** Creates the database that the transaction's function gets. */
-  createView(store: DatabaseStore, scope: TransactionScope): Tx
   afterEarlierReads(writes: readonly { readonly key: Key }[], write: () => Promise<Version>): Promise<Version>
   /** Makes `close` wait for the call. */
   track<Result>(call: Promise<Result>): Promise<Result>
@@ -37,7 +26,7 @@ export function checkTransaction(run: unknown, options: TransactionOptions | nul
 }
 
 /** Implements `Cordillera.transaction` for an open database. */
-export async function transact<Tx extends Level, Result>(
+export async function transact<Tx extends Viewed, Result>(
   deps: TransactionDeps<Tx>,
   run: (tx: Tx) => Result | Promise<Result>,
   options: TransactionOptions,
@@ -89,20 +78,16 @@ function fenced(host: TransactionHost, fencing: Fencing): TransactionHost {
   }
 }
 
-async function attempt<Tx extends Level, Result>(
-  { db, createView }: TransactionDeps<Tx>,
+async function attempt<Tx extends Viewed, Result>(
+  deps: TransactionDeps<Tx>,
   view: TransactionView,
   scope: TransactionScope,
   signal: AbortSignal | undefined,
   run: (tx: Tx) => Result | Promise<Result>,
 ): Promise<Result> {
-  const tx = createView(new TransactionStore(view, scope.clock), scope)
+  const lazy = new LazyView(deps, view, scope)
+  const { tx } = lazy
   try {
-    await tx.open()
-    // `postopen` is not shared, because it must not run for every transaction.
-    tx.hooks.prewrite = db.hooks.prewrite
-    tx.hooks.newsub = db.hooks.newsub
-    scope.relayEvents(tx, db)
     const result = await untilAborted(signal, async () => {
       const returned = await run(tx)
       if (tx.status === 'open') await scope.finish()
@@ -111,6 +96,6 @@ async function attempt<Tx extends Level, Result>(
     if (tx.status === 'open') return result
     throw new LevelError('LEVEL_DATABASE_NOT_OPEN', 'The transaction was closed before its function ended')
   } finally {
-    await tx.close()
+    await lazy.close()
   }
 }
