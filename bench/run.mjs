@@ -10,7 +10,7 @@ const BENCHMARKS = {
   overload: 'more writes than the cluster can handle',
   grow: 'speed, memory and disk as the data grows to 20 million entries',
   backup: 'backup and restore, and what they cost other requests',
-  scale: 'throughput with 3, 6 and 9 throttled nodes, or of a running cluster',
+  scale: 'nine nodes beside three clusters of three, or the rates of a running cluster',
   builds: 'this build against other checkouts',
   profile: 'CPU profile of the nodes under load',
 }
