@@ -90,7 +90,9 @@ async function measure(subjects, workload, flags) {
     if ([large, ...controls].flat().every(({ leaderChanges }) => leaderChanges === 0)) {
       rounds.push({ operations: flags.waves * calls * controls.length, large, controls })
       const { efficiency, gain } = project(rounds)
-      console.log(`round ${rounds.length}  ${workload}: efficiency ${efficiency.toFixed(2)}, gain ${gain.toFixed(2)} so far`)
+      console.log(
+        `round ${rounds.length}  ${workload}: efficiency ${efficiency.toFixed(2)}, gain ${gain.toFixed(2)} so far`,
+      )
     } else if (++disturbed > DISTURBED_ROUNDS_MAX) throw new Error('Leaders keep changing. Use a quieter machine.')
   }
   return rounds

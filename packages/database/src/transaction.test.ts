@@ -129,7 +129,7 @@ it.each<[string, (tx: Cordillera<unknown, unknown>) => Promise<unknown>]>([
   ['an ignored failure', async (tx) => void tx.del('k'.repeat(5_000))],
 ])('%s has the same result before and after a transaction has built its database', async (_, run) => {
   const outcomeOf = async (prepare: (tx: Cordillera<unknown, unknown>) => unknown) => {
-    const deps = { keyspace: 'other', openStore: async () => fakeDatabase().store }
+    const deps = { keyspace: 'other', clock: store.clock, openStore: async () => fakeDatabase().store }
     const json = Cordillera.create(deps, { keyEncoding: 'json', valueEncoding: 'json' })
     await json.put('broken', '{', { valueEncoding: 'utf8' })
     const outcome = await json.transaction((tx) => prepare(tx) && run(tx)).catch((error) => error.code ?? error.name)
