@@ -103,6 +103,8 @@ const BACKED_UP_MS = 1_000
 /** A peer that is known to be slow may be silent this many times as long, for {@link SLOW_PEER_MS}. */
 const SLOW_PEER_FACTOR = 4
 const SLOW_PEER_MS = 30_000
+/** A full link loses packets, and TCP needs a few round trips to replace them. */
+const SILENT_ROUND_TRIPS = 4
 
 /**
  * One connection to one incarnation of a peer. A link is never reused, so a late reply cannot reach
@@ -361,7 +363,7 @@ export class PeerLink implements RecordSink {
     const { silentMs } = this.#deps.limits
     if (this.#sincePongMs < silentMs || this.#sincePausedMs < PAUSED_MS) return false
     if (!this.isUp) return true
-    if (this.#isMoving()) return false
+    if (this.#isMoving() || this.#sincePongMs < SILENT_ROUND_TRIPS * this.meter.peakMs) return false
     // While a node's frames keep arriving, its pong may only be late.
     const isSending = !this.isClient && this.#sinceFrameMs <= silentMs / 2
     const isSlow = isSending || this.#sinceSlowMs < SLOW_PEER_MS

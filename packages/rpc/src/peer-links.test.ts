@@ -188,6 +188,24 @@ describe('a link', () => {
     expect(survivesSilence(2_000)).toBe(false)
   })
 
+  it('waits four round trips for a pong while they are long', async () => {
+    const [a, b] = [await peer(1), await peer(2, { silentMs: 60_000 })]
+    network.connect(1, 2)
+    const send = b.transport.send.bind(b.transport)
+    const survivesSilenceAfter = (delayMs: number): boolean => {
+      b.transport.send = (to, frame) => {
+        clock.after(delayMs, () => send(to, frame))
+        return true
+      }
+      clock.advance(15_000)
+      b.transport.mode = 'dropping'
+      clock.advance(1_200)
+      b.transport.mode = 'open'
+      return a.links.isUp(2)
+    }
+    expect([survivesSilenceAfter(600), survivesSilenceAfter(200)]).toEqual([true, false])
+  })
+
   it('waits four seconds for a pong while other frames keep arriving', async () => {
     const [a, b] = [await peer(1), await peer(2, { silentMs: 60_000 })]
     network.connect(1, 2)

@@ -3,6 +3,9 @@ import { LinkSampler } from './link-sampler.js'
 /** Pings whose pongs can still be timed. At the shortest interval, they cover over a second. */
 const PINGS_KEPT = 8
 const WINDOW_MS = 30_000
+const PEAK_MS_MAX = 1_000
+/** The share of the peak that is left after a pong. It halves in about five seconds. */
+const PEAK_KEPT = 0.95
 
 /**
  * Estimates the network's share of a link's round trip, as the least time that a ping took in the
@@ -10,6 +13,8 @@ const WINDOW_MS = 30_000
  */
 export class RoundTripMeter {
   readonly sampler = new LinkSampler()
+  /** The longest recent round trip, with queues and retransmissions. It is at most a second. */
+  peakMs = 0
   readonly #sentAtMs = new Array<number>(PINGS_KEPT).fill(0)
   #newestPing = 0
   #windowEndMs = 0
@@ -37,14 +42,15 @@ export class RoundTripMeter {
   /** The peer kept the pong for `heldMs`, while it waited for a frame. */
   onPong(sequence: number, heldMs: number, nowMs: number): void {
     const isTimed = sequence > this.#newestPing - PINGS_KEPT
-    this.sampler.onPong(sequence, isTimed ? nowMs - this.#sentAtMs[sequence % PINGS_KEPT]! - heldMs : undefined)
-    if (!isTimed) return
+    const tookMs = isTimed ? nowMs - this.#sentAtMs[sequence % PINGS_KEPT]! - heldMs : undefined
+    this.sampler.onPong(sequence, tookMs)
+    this.peakMs = Math.min(PEAK_MS_MAX, Math.max(this.peakMs * PEAK_KEPT, tookMs ?? PEAK_MS_MAX))
+    if (tookMs === undefined) return
     if (nowMs >= this.#windowEndMs) {
       this.#windowEndMs = nowMs + WINDOW_MS
       this.#earlierLeastMs = this.#leastMs
       this.#leastMs = Number.POSITIVE_INFINITY
     }
-    const tookMs = nowMs - this.#sentAtMs[sequence % PINGS_KEPT]! - heldMs
     this.#leastMs = Math.min(this.#leastMs, Math.max(0, tookMs))
     this.#leastEverMs = Math.min(this.#leastEverMs, this.#leastMs)
   }
