@@ -6,6 +6,8 @@ import { createCerts, NodeProcess, tlsOptions } from '../local-cluster.mjs'
 import { SoakCluster } from '../soak/cluster.mjs'
 
 const NODES = 5
+/** The caller's address. It stands for the clients in {@link LabCluster.drop}. */
+export const CLIENTS = '10.0.0.254'
 const nameOf = (index) => `host-${index + 1}`
 const ipOf = (index) => `10.0.0.${index + 1}`
 const enter = (index) => ['nsenter', `--net=/run/netns/${nameOf(index)}`]
@@ -22,7 +24,7 @@ export function createHosts() {
   shell(`mount -t tmpfs tmpfs /run
     ip link set lo up
     ip link add bridge0 up type bridge
-    ip address add 10.0.0.254/24 dev bridge0`)
+    ip address add ${CLIENTS}/24 dev bridge0`)
   for (let i = 0; i < NODES; i++) {
     const name = nameOf(i)
     shell(`ip netns add ${name}
@@ -30,6 +32,11 @@ export function createHosts() {
       ip link set ${name} master bridge0 up`)
     shell(`ip link set lo up; ip link set eth0 up; ip address add ${ipOf(i)}/24 dev eth0`, enter(i))
   }
+}
+
+/** The bytes that the caller has sent to all hosts, with headers and retransmissions. */
+export function sentBytes() {
+  return JSON.parse(shell('ip -json -statistics link show bridge0'))[0].stats64.tx.bytes
 }
 
 /** One node on each of the hosts from {@link createHosts}. */
@@ -56,7 +63,7 @@ export class LabCluster extends SoakCluster {
 
   /** Silently drops the packets from `senders` to `receivers` that meet an nftables condition. */
   drop(senders, receivers, condition = '') {
-    const sources = senders.map((node) => ipOf(this.nodes.indexOf(node))).join()
+    const sources = senders.map((node) => (node === CLIENTS ? node : ipOf(this.nodes.indexOf(node)))).join()
     for (const node of receivers) {
       const launcher = enter(this.nodes.indexOf(node))
       shell(

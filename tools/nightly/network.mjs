@@ -8,11 +8,12 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { inspect, parseArgs } from 'node:util'
 import { SeededRandom } from '../../packages/base/dist/index.js'
 import { connect } from '../../packages/cordillera/dist/index.js'
+import { keyAtFraction } from '../../packages/ranges/dist/index.js'
 import { sample } from '../../packages/simulator/dist/random-choice.js'
 import { until, within } from '../soak/cluster.mjs'
 import { History } from '../soak/history.mjs'
 import { dataWorkloads, OUTAGE, placementWorkloads } from '../soak/workloads.mjs'
-import { createHosts, LabCluster } from './network-lab.mjs'
+import { CLIENTS, createHosts, LabCluster, sentBytes } from './network-lab.mjs'
 
 /**
  * Runs the soak's workloads and checkers on five nodes that have a network namespace each, while
@@ -113,6 +114,36 @@ async function checkHistory(history, db) {
   history.check(history.items.splice(0), scanned).forEach(onViolation)
 }
 
+/** Fills the narrowest links that we support, while a node reaches only two of the others. */
+async function loadThroughRelays(cluster) {
+  const [writers, putsEach, valueBytes] = [6, 10, 100_000]
+  const [hidden, a, b] = cluster.nodes
+  cut(cluster, [hidden], [a, b])
+  cluster.drop([CLIENTS], [hidden])
+  for (const node of cluster.nodes) cluster.narrow(node, 5)
+  const db = connect([a.peerAddress], { tlsDir: cluster.tlsDir })
+  await until('a client to connect', () => db.open().then(() => true))
+  await until('the relays', async () => {
+    const { text } = await cluster.ask(a, '/v1/admin/doctor')
+    return text.includes('CLIENT_RELAYED') && [a, b].every((node) => node.log(Infinity).includes('"link-relayed"'))
+  })
+  const countDrops = () => cluster.nodes.flatMap((node) => node.log(Infinity).match(/"link-down"/g) ?? []).length
+  const before = { drops: countDrops(), bytes: sentBytes() }
+  const write = async (_, writer) => {
+    for (let i = 0; i < putsEach; i++) await db.put(`${keyAtFraction(writer / writers)}${i}`, 'v'.repeat(valueBytes))
+  }
+  await Promise.all(Array.from({ length: writers }, write))
+  const [drops, copies] = [
+    countDrops() - before.drops,
+    (sentBytes() - before.bytes) / (writers * putsEach * valueBytes),
+  ]
+  const report = drops > 0 || copies >= 2 ? onViolation : say
+  report(`a load through relays at 5 Mbit/s: ${drops} links dropped, and the data was sent ${copies.toFixed(2)} times`)
+  cluster.heal()
+  await db.clear()
+  await db.close()
+}
+
 async function runFaults(cluster) {
   const [history, schedule, random] = [new History(), new SeededRandom(seed), new SeededRandom(seed + 1)]
   // Databases with the same addresses would share one client.
@@ -155,6 +186,7 @@ for (const mode of modes) {
   const cluster = new LabCluster(onViolation)
   try {
     await cluster.start(join(directory, mode), mode === 'tls')
+    await loadThroughRelays(cluster)
     await runFaults(cluster)
   } catch (error) {
     onViolation(inspect(error))
