@@ -169,7 +169,7 @@ describe('operators', () => {
     await clock.run(operators.cancel(operatorId))
     expect(await clock.run(operators.await(operatorId, DEADLINE_MS))).toMatchObject({ state: 'cancelled' })
     expect(abandoned).toEqual([merge])
-    await expect(operators.cancel(operatorId)).rejects.toMatchObject({ code: 'CONFLICT' })
+    await expect(clock.run(operators.cancel(operatorId))).rejects.toMatchObject({ code: 'CONFLICT' })
   })
 
   it('stay cancelled under the next driver', async () => {
@@ -285,4 +285,51 @@ describe('operators', () => {
     await clock.drain()
     expect([table.rows.size, operators.list().length, operators.list()[0]?.operatorId]).toEqual([200, 200, 210])
   })
+})
+
+describe('an operator that a deposed driver stores late', () => {
+  async function storedLate() {
+    const { clock, operators: deposed, driver, ...rest } = world()
+    const next = driver()
+    await clock.run(next.load())
+    deposed.close()
+    const { operatorId } = await clock.run(start(deposed, onNode('drain')))
+    return { clock, deposed, next, operatorId, ...rest }
+  }
+
+  it('is taken over when a client asks for it', async () => {
+    const { clock, next, operatorId } = await storedLate()
+    expect(await clock.run(next.await(operatorId, DEADLINE_MS))).toMatchObject({ state: 'done' })
+  })
+
+  it('can be shown and cancelled while another operator has its node', async () => {
+    const { clock, next, operatorId, performed } = await storedLate()
+    await clock.run(start(next, onNode('undrain')))
+    expect(await clock.run(next.await(operatorId, 0))).toMatchObject({ state: 'running' })
+    await clock.run(next.cancel(operatorId))
+    await clock.drain()
+    expect(await clock.run(next.await(operatorId, DEADLINE_MS))).toMatchObject({ state: 'cancelled' })
+    expect(performed).toEqual([onNode('undrain')])
+  })
+
+  it('ends if that driver also stores a cancellation', async () => {
+    const { clock, deposed, next, operatorId, outcomes } = await storedLate()
+    outcomes.push('UNAVAILABLE')
+    await clock.run(next.refresh())
+    await clock.run(deposed.cancel(operatorId))
+    await clock.run(next.refresh())
+    expect(await clock.run(next.await(operatorId, DEADLINE_MS))).toMatchObject({ state: 'cancelled' })
+  })
+})
+
+it('a long operator is remembered although hundreds of later ones ended before it', async () => {
+  const { clock, operators, outcomes, driver } = world()
+  outcomes.push('UNAVAILABLE')
+  const { operatorId } = await clock.run(start(operators, onNode('decommission')))
+  await clock.run(Promise.all(Array.from({ length: 210 }, (_, i) => start(operators, transfer(i + 2)))))
+  await clock.drain()
+  const next = driver()
+  await clock.run(next.load())
+  for (const one of [operators, next])
+    expect(await clock.run(one.await(operatorId, 0))).toMatchObject({ state: 'done' })
 })

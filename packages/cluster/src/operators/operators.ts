@@ -18,9 +18,12 @@ export interface OperatorsDeps {
   readonly logger: Logger
 }
 
-interface Running {
+interface Stored {
   record: OperatorRecord
   version: Version
+}
+
+interface Running extends Stored {
   readonly waiters: Set<() => void>
 }
 
@@ -44,7 +47,8 @@ const BUG = { code: 'INTERNAL', detail: 'internal error; look for operator-faile
 export class Operators {
   readonly #deps: OperatorsDeps
   readonly #running = new Map<number, Running>()
-  #finished: OperatorRecord[] = []
+  /** In the order of their ends, because a decommission can outlast thousands of later operators. */
+  readonly #finished: OperatorRecord[] = []
   /** Reserves the subjects of operators that are not durable yet. */
   readonly #starting = new Map<Subject, OperatorTask>()
   /** Ids whose first write is in flight. */
@@ -64,6 +68,7 @@ export class Operators {
       if (record.state === 'running') this.#run(record, version)
       else this.#finished.push(record)
     }
+    this.#finished.sort((a, b) => (a.endedAtMs ?? 0) - (b.endedAtMs ?? 0))
     await this.#pruneFinished()
   }
 
@@ -74,11 +79,30 @@ export class Operators {
   async refresh(): Promise<void> {
     for (const { value, version } of await this.#deps.table.list(PREFIX)) {
       const record = tryReadOperator(value)
-      if (record?.state !== 'running' || this.#isClosed || this.#knows(record.operatorId)) continue
-      if (subjectsOf(record.task).some((subject) => this.taskOf(subject) !== undefined)) continue
-      this.#deps.logger.info('operator-taken-over', { operatorId: record.operatorId })
-      this.#run(record, version)
+      if (record !== undefined) this.#adopt(record, version)
     }
+  }
+
+  #adopt(record: OperatorRecord, version: Version): void {
+    // A deposed driver may also have stored a cancellation.
+    const running = this.#running.get(record.operatorId)
+    if (running !== undefined && record.isCancelled) running.record = { ...running.record, isCancelled: true }
+    if (record.state !== 'running' || this.#isClosed || this.#knows(record.operatorId)) return
+    if (subjectsOf(record.task).some((subject) => this.taskOf(subject) !== undefined)) return
+    this.#deps.logger.info('operator-taken-over', { operatorId: record.operatorId })
+    this.#run(record, version)
+  }
+
+  /** Another driver may have given the id out, so only the table can say that it does not exist. */
+  async #lookUp(operatorId: number): Promise<Stored> {
+    const row = await this.#deps.table.get(keyOf({ operatorId }))
+    const record = tryReadOperator(row?.value)
+    if (row === undefined || record === undefined) {
+      const detail = `there is no operator ${operatorId}; the cluster remembers the last ${FINISHED_MAX} that ended`
+      throw new CordilleraError('NOT_FOUND', { detail })
+    }
+    this.#adopt(record, row.version)
+    return this.#running.get(operatorId) ?? { record, version: row.version }
   }
 
   #knows(id: number): boolean {
@@ -134,10 +158,17 @@ export class Operators {
     }
   }
 
-  /** Resolves when the operator ends, or with its current state after `timeoutMs`. */
+  /** Resolves when the operator ends, or with its current state within `timeoutMs`. */
   async await(operatorId: number, timeoutMs: number): Promise<OperatorRecord> {
+    const finished = this.#finished.find((one) => one.operatorId === operatorId)
+    if (finished !== undefined) return finished
+    const { record } = this.#running.get(operatorId) ?? (await this.#lookUp(operatorId))
     const running = this.#running.get(operatorId)
-    if (running === undefined) return this.#requireFinished(operatorId)
+    if (running === undefined) {
+      // Nothing here wakes the caller while the operator waits for its subject, so the caller polls.
+      if (record.state === 'running') await sleep(this.#deps.clock, Math.min(timeoutMs, PAUSE_MS))
+      return record
+    }
     await new Promise<void>((resolve) => {
       const timer = this.#deps.clock.after(timeoutMs, resolve)
       running.waiters.add(() => {
@@ -151,19 +182,19 @@ export class Operators {
 
   /** Resolves once the cancellation is durable. The operator ends after its current attempt. */
   async cancel(operatorId: number): Promise<OperatorRecord> {
-    const running = this.#running.get(operatorId)
-    if (running === undefined) {
-      const { state } = this.#requireFinished(operatorId)
+    const stored = this.#running.get(operatorId) ?? (await this.#lookUp(operatorId))
+    const { state } = stored.record
+    if (state !== 'running') {
       throw new CordilleraError('CONFLICT', { detail: `operator ${operatorId} has already ended: ${state}` })
     }
-    running.record = { ...running.record, isCancelled: true }
+    stored.record = { ...stored.record, isCancelled: true }
     try {
-      running.version = await this.#deps.table.put(keyOf(running.record), running.record, running.version)
+      stored.version = await this.#deps.table.put(keyOf(stored.record), stored.record, stored.version)
     } catch (error) {
       // The operator has just ended, or an earlier cancellation was written after all.
       if (!hasCode(error, 'VERSION_MISMATCH')) throw error
     }
-    return running.record
+    return stored.record
   }
 
   /** Stops work, and leaves the rows for the next driver. */
@@ -274,19 +305,12 @@ export class Operators {
   }
 
   async #pruneFinished(): Promise<void> {
-    this.#finished.sort((a, b) => a.operatorId - b.operatorId)
     const old = this.#finished.splice(0, Math.max(0, this.#finished.length - FINISHED_MAX))
     for (const record of old) await this.#deps.table.delete(keyOf(record)).catch(ignoreCoded)
   }
-
-  #requireFinished(operatorId: number): OperatorRecord {
-    const record = this.#finished.find((one) => one.operatorId === operatorId)
-    if (record === undefined) throw new CordilleraError('NOT_FOUND', { detail: `there is no operator ${operatorId}` })
-    return record
-  }
 }
 
-function keyOf({ operatorId }: OperatorRecord): string {
+function keyOf({ operatorId }: Pick<OperatorRecord, 'operatorId'>): string {
   return systemKey('operator', operatorId)
 }
 
