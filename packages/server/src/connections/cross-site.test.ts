@@ -77,6 +77,15 @@ describe('a page of another site', () => {
     expect(await get('1.0')).toBe('200')
   })
 
+  it.each(['db-1.example', 'upstream'])('is distinguished from our page if a proxy sends Host: %s', async (host) => {
+    const headers = { host, origin: 'https://db-1.example:8443' }
+    const put = (more: object) =>
+      served.send({ method: 'PUT', path: '/v1/kv/secret', headers: { ...headers, ...more } })
+    expect((await put({ 'sec-fetch-site': 'same-origin' })).status).toBe(204)
+    expect((await put({ 'sec-fetch-site': 'same-site' })).status).toBe(400)
+    expect((await put({})).json().detail).toContain('A proxy must pass Host on')
+  })
+
   it('is pointed to --http-host if its host is unknown', async () => {
     const answer = await served.send({ path: '/v1/kv/secret', headers: { host: 'db-2.example' } })
     expect(answer.json().detail).toContain('--http-host')

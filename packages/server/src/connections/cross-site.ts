@@ -42,10 +42,15 @@ export function crossSiteRefusal(req: IncomingMessage, hosts: AllowedHosts): Cor
   }
   // An alert or another node may link to the console, whose files hold no data.
   if (isConsoleVisit(req)) return undefined
-  const isOwnSite = site === undefined || site === 'same-origin' || site === 'none'
-  if (isOwnSite && (origin === undefined || isOwnOrigin(origin, host))) return undefined
-  return badRequest('requests from web pages of other sites are refused')
+  // No page can forge this header. Unlike `Host`, it passes a proxy unchanged.
+  if (site === 'same-origin') return undefined
+  if (site !== undefined && site !== 'none') return badRequest(REFUSED)
+  if (origin === undefined || isOwnOrigin(origin, host)) return undefined
+  const mismatch = `Origin ${shown(origin)} does not match Host ${shown(host ?? '')}`
+  return badRequest(`${REFUSED}: ${mismatch}. A proxy must pass Host on, with its port`)
 }
+
+const REFUSED = 'requests from web pages of other sites are refused'
 
 /** A name or a bracketed IPv6 address, with an optional port. */
 const HOST = /^(?:\[([\da-f:.]+)\]|([\w-]+(?:\.[\w-]+)*\.?))(?::\d{0,5})?$/i
