@@ -106,3 +106,19 @@ test('under autocannon, every node gets to lead writes, and no request fails', {
   expect(samples.filter(({ errorsPerSec }) => errorsPerSec > 0)).toEqual([])
   expect(await demo.interrupt()).toBe(0)
 })
+
+test('the demo starts again after a decommission, and the tour replaces that node', async () => {
+  const flags = await demoFlags(5)
+  const first = await startDemo([...flags, '--nodes', '4'])
+  const { url } = first
+  const { nodeId } = (await ask(url, '/demo/state')).nodes.at(-1)!
+  const removal = await ask(url, `/v1/admin/nodes/${nodeId}/decommission?wait=true&timeoutMs=60000`, 'POST')
+  expect(removal).toMatchObject({ operator: { state: 'done' } })
+  expect(await first.interrupt()).toBe(0)
+
+  const second = await startDemo(flags)
+  await ask(url, '/demo/tour/start', 'POST')
+  const { tour, nodes } = await untilState(url, 'the tour ends', ({ tour }) => tour.state !== 'running')
+  expect([tour.error, nodes.map(({ state }) => state)]).toEqual([null, Array(5).fill('running')])
+  expect(await second.interrupt()).toBe(0)
+})

@@ -2,6 +2,7 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { closeSync, openSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
+import type { NodeInfo } from '@cordillera/api'
 import { CordilleraError, type Diagnosis, type ErrorCode, errorKinds, ignoreCoded } from '@cordillera/base'
 import { allocatorVariables } from '../relaunch.js'
 import { sendRequest } from '../send-request.js'
@@ -102,19 +103,38 @@ export class DemoNode {
   }
 
   async #awaitReadiness(child: ChildProcess): Promise<void> {
-    const get = (path: string) => sendRequest(`http://${this.http}${path}`, {}).catch(ignoreCoded)
     while (this.#child === child && this.#wanted === 'up') {
-      if ((await get('/readyz'))?.status === 200) {
-        const answer = this.nodeId === undefined ? await get('/v1/admin/doctor') : undefined
-        if (answer?.status === 200) this.nodeId = (JSON.parse(String(answer.body)) as Diagnosis).checkedBy?.nodeId
-        if (this.nodeId !== undefined && this.#child === child) {
-          this.isReady = true
-          this.#wasReady = true
-          return
-        }
+      if ((await this.#isServing()) && this.#child === child) {
+        this.isReady = true
+        this.#wasReady = true
+        return
       }
       await delay(READY_POLL_MS)
     }
+  }
+
+  async #isServing(): Promise<boolean> {
+    const check = await this.#get('/readyz')
+    if (check === undefined) return false
+    if (check.status === 200) {
+      this.nodeId ??= (await this.#json<Diagnosis>('/v1/admin/doctor'))?.checkedBy?.nodeId
+      return this.nodeId !== undefined
+    }
+    // A node that was drained or decommissioned serves requests, but never passes that check.
+    const list = await this.#json<{ nodes: NodeInfo[] }>('/v1/admin/nodes')
+    const self = list?.nodes.findLast(({ httpAddress }) => httpAddress === this.http)
+    if (self === undefined || !isSetAside(self)) return false
+    this.nodeId = self.nodeId
+    return true
+  }
+
+  #get(path: string) {
+    return sendRequest(`http://${this.http}${path}`, {}).catch(ignoreCoded)
+  }
+
+  async #json<T>(path: string): Promise<T | undefined> {
+    const answer = await this.#get(path)
+    return answer?.status === 200 ? JSON.parse(String(answer.body)) : undefined
   }
 
   #onExit(reason: string, wasKilledByUs: boolean): void {
@@ -131,6 +151,11 @@ export class DemoNode {
       this.#options.onFailure(this.failure)
     }
   }
+}
+
+/** True if an administrator has told placement to take work off the node. */
+export function isSetAside({ state }: Pick<NodeInfo, 'state'>): boolean {
+  return state !== 'live' && state !== 'dead'
 }
 
 /** Recovers the error that the node printed before it exited. */

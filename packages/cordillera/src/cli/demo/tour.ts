@@ -6,7 +6,7 @@ import { ignoreCoded } from '@cordillera/base'
 import { messageOf } from '@cordillera/runtime'
 import type { DemoCluster } from './demo-cluster.js'
 import { type DemoLoad, KEYSPACE, persist } from './demo-load.js'
-import type { DemoNode } from './demo-node.js'
+import { type DemoNode, isSetAside } from './demo-node.js'
 
 export interface TourOptions {
   readonly cluster: DemoCluster
@@ -165,13 +165,15 @@ export class Tour {
 
   async #grow(signal: AbortSignal): Promise<void> {
     const { cluster } = this.#options
-    while (cluster.nodes.length < NODES) await cluster.add()
-    const newest = cluster.nodes.at(-1)!
+    const before = await this.#until(signal, 'the overview', () => true)
+    const members = cluster.nodes.filter((node) => !isSetAside(infoOf(node, before) ?? { state: 'live' }))
+    while (members.length < NODES) members.push(await cluster.add())
+    const newest = members.at(-1)!
     await this.#until(signal, 'the moves to the new node', (overview) => {
       const { rangeId, replicaTypes } = overview.ranges
       const { replicas = 0, leaders = 0 } = infoOf(newest, overview) ?? {}
       const survivesKill = replicaTypes.every((types) => types.filter((type) => type !== 'learner').length >= 3)
-      return survivesKill && leaders > 0 && replicas >= rangeId.length / cluster.nodes.length
+      return survivesKill && leaders > 0 && replicas >= rangeId.length / members.length
     })
   }
 
