@@ -25,4 +25,5 @@ test('a node that cannot join names each address and its answer', async () => {
   })
   // Otherwise a pre-stop hook would delay the restart that corrects the flags.
   expect((await send(joiner.url, '/stopz')).status).toBe(200)
+  expect((await send(joiner.url, '/v1/admin/stop-permit', { method: 'POST' })).status).toBe(200)
 })

@@ -95,6 +95,11 @@ export class PlacementClient {
     }
   }
 
+  /** Like {@link stopObstacle}, but if this node may stop, no other machine may for now. */
+  takeStopPermit(): Promise<string | undefined> {
+    return this.#deps.rollCall.takePermit(() => this.stopObstacle())
+  }
+
   settings(): Promise<ClusterSettings> {
     return readSettings(this.#deps.table)
   }

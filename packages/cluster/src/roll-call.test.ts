@@ -30,3 +30,21 @@ it('a node that needs more than a second for its backlog has not caught up', asy
   expect(await lagging(500)).toEqual([])
   expect(await lagging(1_500)).toEqual([3, 13])
 })
+
+it('all processes of a machine keep its permit, so that it outlives one of them', async () => {
+  const clock = new ManualClock()
+  const handlers = new Map<string, () => unknown>()
+  const [first, , other] = [1, 2, 3].map((self) => {
+    const calls = {
+      self,
+      handle: ({ name }: { name: string }, handler: () => unknown) => handlers.set(`${self} ${name}`, handler),
+      tryAsk: (node: number, { name }: { name: string }) => handlers.get(`${node} ${name}`)!(),
+    }
+    const members = { nodeIds: () => [1, 2, 3], machineOf: (node: number) => (node === 2 ? 1 : node) }
+    const replicas = { replicas: () => [], registry: { quarantined: new Map() } }
+    const links = { isUp: () => true, isRelayed: () => false }
+    return new RollCall({ calls, clock, members, replicas, links } as unknown as RollCallDeps)
+  })
+  await first!.takePermit(async () => undefined)
+  expect((await other!.absences()).permitted).toEqual([1, 2])
+})

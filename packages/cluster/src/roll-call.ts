@@ -16,13 +16,22 @@ export interface RollCallDeps {
 /** A follower that needs longer for its backlog would make writes wait for as long. */
 const CATCH_UP_MS = 1_000
 const POLL_MS = 25
+/** A node that was told that it may stop must begin to do so within this time. */
+const PERMIT_MS = 60_000
 
 const ids = v.array(schema.id)
 const ROLL_CALL = defineCall({
   name: 'roll-call',
   request: v.null(),
-  reply: v.object({ isStopping: v.boolean(), quarantined: ids, lagging: ids, unlinked: ids }),
+  reply: v.object({ isStopping: v.boolean(), hasPermit: v.boolean(), quarantined: ids, lagging: ids, unlinked: ids }),
   timeoutMs: CATCH_UP_MS + 1_000,
+})
+/** Tells a sibling that its machine has the stop permit. */
+const SHARE_PERMIT = defineCall({
+  name: 'share-stop-permit',
+  request: v.null(),
+  reply: schema.nothing,
+  timeoutMs: 1_000,
 })
 
 /** Asks every node whether it can be counted on right now. Heartbeats are too old for that. */
@@ -30,15 +39,48 @@ export class RollCall {
   /** This node is about to stop, though it may still serve requests. */
   isStopping = false
   readonly #deps: RollCallDeps
+  /** The running attempts to take the stop permit. Other nodes see them as the permit itself. */
+  #claims = 0
+  #permitEndsMs = Number.NEGATIVE_INFINITY
 
   constructor(deps: RollCallDeps) {
     this.#deps = deps
     deps.calls.handle(ROLL_CALL, async () => ({
       lagging: await this.#lagging(),
       isStopping: this.isStopping,
+      hasPermit: this.#claims > 0 || deps.clock.now() < this.#permitEndsMs,
       quarantined: Array.from(deps.replicas.registry.quarantined.values(), ({ state }) => state.replicaId),
       unlinked: this.#unlinked(),
     }))
+    deps.calls.handle(SHARE_PERMIT, () => this.#keepPermit())
+  }
+
+  /**
+   * Takes the stop permit for this machine, or returns the obstacle. `check` must call the roll.
+   *
+   * A node shows its claim before it asks the others. So of two nodes that try together, at least
+   * one sees the other's claim, or gets no answer and counts that node as down.
+   */
+  async takePermit(check: () => Promise<string | undefined>): Promise<string | undefined> {
+    // A node that has to wait anyway must not keep the others waiting with its claims.
+    const obstacle = await check()
+    if (obstacle !== undefined) return obstacle
+    const { calls, members } = this.#deps
+    this.#claims++
+    try {
+      const lateObstacle = await check()
+      if (lateObstacle !== undefined) return lateObstacle
+      const machine = members.machineOf(calls.self)
+      const siblings = members.nodeIds().filter((id) => id !== calls.self && members.machineOf(id) === machine)
+      await Promise.all(siblings.map((id) => calls.tryAsk(id, SHARE_PERMIT, null)))
+      return this.#keepPermit()
+    } finally {
+      this.#claims--
+    }
+  }
+
+  #keepPermit(): undefined {
+    this.#permitEndsMs = this.#deps.clock.now() + PERMIT_MS
   }
 
   async absences(): Promise<Absences> {
@@ -48,6 +90,7 @@ export class RollCall {
     return {
       silent: nodeIds.filter((_, i) => replies[i] === undefined),
       stopping: nodeIds.filter((_, i) => replies[i]?.isStopping),
+      permitted: nodeIds.filter((_, i) => replies[i]?.hasPermit),
       quarantined: replies.flatMap((reply) => reply?.quarantined ?? []),
       lagging: replies.flatMap((reply) => reply?.lagging ?? []),
       brokenLinks: nodeIds.flatMap((from, i) => replies[i]?.unlinked.map((to) => ({ from, to })) ?? []),

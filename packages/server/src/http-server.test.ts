@@ -378,6 +378,15 @@ describe('health', () => {
     expect((await served.get('/stopz')).json()).toMatchObject({ status: 503, detail: 'node 2 is down' })
   })
 
+  it('takes the stop permit only for a POST', async () => {
+    await start()
+    const take = () => served.send({ method: 'POST', path: '/v1/admin/stop-permit' })
+    expect(await take()).toMatchObject({ status: 200, text: 'ok\n' })
+    served.node.placement.takeStopPermit = async () => 'node 2 is first'
+    expect((await take()).json()).toMatchObject({ status: 503, detail: 'node 2 is first' })
+    expect((await served.get('/stopz')).status).toBe(200)
+  })
+
   it('reports ready, not ready, draining and failed', async () => {
     await start()
     expect(await served.get('/livez')).toMatchObject({ status: 200, text: 'ok\n' })

@@ -103,6 +103,8 @@ export interface ServedPlacement {
   explain(rangeId: number): Promise<RangeExplanation>
   /** Explains why this node should not stop now. Undefined if it may. */
   stopObstacle(): Promise<string | undefined>
+  /** Like {@link stopObstacle}, but if this node may stop, no other machine may for now. */
+  takeStopPermit(): Promise<string | undefined>
   settings(): Promise<ClusterSettings>
   /** Applies the patch atomically. Rejects with BAD_REQUEST if settings contradict each other. */
   setSettings(patch: Partial<ClusterSettings>): Promise<ClusterSettings>

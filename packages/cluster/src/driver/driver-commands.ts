@@ -52,6 +52,7 @@ const stopCheck = v.object({
   nodeId: schema.id,
   silent: ids,
   stopping: ids,
+  permitted: ids,
   quarantined: ids,
   lagging: ids,
   brokenLinks,
@@ -139,7 +140,7 @@ export class DriverCommands {
         const isOver = clock.now() >= deadlineMs || (isRangeRequest(request) && other?.reason === BY_COMMAND)
         if (isOver || !hasCode(error, 'CONFLICT')) throw error
         if (other !== undefined && isNodeTask(other.task)) await operators.cancel(other.operatorId).catch(ignoreCoded)
-        await operators.await(other?.operatorId ?? 0, deadlineMs - clock.now()).catch(ignoreCoded)
+        if (other !== undefined) await operators.await(other.operatorId, deadlineMs - clock.now()).catch(ignoreCoded)
       }
       await sleep(clock, PAUSE_MS)
     }

@@ -4,15 +4,9 @@ import { type SmallPicture, smallPicture } from './testing/small-picture.js'
 
 const nodes = ['', '', '', '', '']
 const on = [1, 2, 3]
+const nobody = { silent: [], stopping: [], permitted: [], quarantined: [], lagging: [], brokenLinks: [] }
 const why = (small: Omit<SmallPicture, 'nodes'>, absences: Partial<Absences> = {}) =>
-  stopObstacle(smallPicture({ nodes, ...small }), 1, {
-    silent: [],
-    stopping: [],
-    quarantined: [],
-    lagging: [],
-    brokenLinks: [],
-    ...absences,
-  })
+  stopObstacle(smallPicture({ nodes, ...small }), 1, { ...nobody, ...absences })
 
 it('a node may stop if the others keep every majority', () => {
   expect(why({ ranges: [on], states: { 2: 'draining', 4: 'down' } })).toBeUndefined()
@@ -53,4 +47,11 @@ it('a broken link matters only if no other node can relay it', () => {
   const brokenLinks = [{ from: 2, to: 3 }]
   expect(why({ ranges: [on] }, { brokenLinks })).toBeUndefined()
   expect(why({ ranges: [on] }, { brokenLinks, silent: [4], stopping: [5] })).toContain('only through node 1')
+})
+
+it("another machine's permit is an obstacle, but a sibling's is not", () => {
+  expect(why({ ranges: [on] }, { permitted: [1, 5] })).toContain('node 5 is stopping first')
+  const picture = smallPicture({ nodes, ranges: [on] })
+  const siblings = picture.nodes.map((node) => (node.nodeId === 5 ? { ...node, machine: 1 } : node))
+  expect(stopObstacle({ ...picture, nodes: siblings }, 1, { ...nobody, permitted: [1, 5] })).toBeUndefined()
 })

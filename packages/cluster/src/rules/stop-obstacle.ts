@@ -8,6 +8,8 @@ import { machineOf } from './machines.js'
 export interface Absences {
   readonly silent: readonly NodeId[]
   readonly stopping: readonly NodeId[]
+  /** Nodes that have the stop permit, or are trying to take it. */
+  readonly permitted: readonly NodeId[]
   readonly quarantined: readonly ReplicaId[]
   readonly lagging: readonly ReplicaId[]
   /** Pairs of nodes without a direct link. Another node may relay their traffic. */
@@ -18,13 +20,16 @@ const REASONS_MAX = 3
 
 /**
  * Explains why the node and its siblings should not stop now. Returns undefined if each range in
- * which they vote keeps a majority of healthy, caught-up voters. Running operators do not count
- * until they finish.
+ * which they vote keeps a majority of healthy, caught-up voters, and no other machine has the stop
+ * permit. Running operators do not count until they finish.
  */
 export function stopObstacle(picture: ClusterPicture, nodeId: NodeId, absences?: Absences): string | undefined {
   const nodes = new Map(picture.nodes.map((node) => [node.nodeId, node]))
   const machineAt = (id: NodeId): NodeId => nodes.get(id)?.machine ?? id
   const machine = machineAt(nodeId)
+  // Even nodes that share no range take turns, because replicas may move before they stop.
+  const first = absences?.permitted.map(machineAt).find((other) => other !== machine)
+  if (first !== undefined) return `node ${first} is stopping first; its permit ends when it stops, or after a minute`
   const quarantined = new Set(absences?.quarantined)
   const lagging = new Set(absences?.lagging)
 

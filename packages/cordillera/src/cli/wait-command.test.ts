@@ -9,7 +9,7 @@ beforeEach(() => node.forget())
 it.each([
   ['alive', '/livez'],
   ['ready', '/readyz?ranges=all'],
-  ['stoppable', '/stopz'],
+  ['stoppable', '/v1/admin/stop-permit'],
 ])('wait %s polls %s until it passes', async (state, path) => {
   node.answer = (res, req) => (node.received.length < 2 ? problem(503, 'UNAVAILABLE')(res, req) : res.end('ok\n'))
   expect(await node.run(['wait', state])).toEqual({ status: 0, out: `${state}\n`, err: '' })
@@ -20,6 +20,12 @@ it('wait fails with the last reason, even if the node then hangs', async () => {
   node.answer = (res, req) => node.received.length < 2 && problem(503, 'UNAVAILABLE', 'node 2 is down')(res, req)
   const { status, err } = await node.run(['wait', 'stoppable', '--timeout', '500ms'])
   expect([status, err]).toEqual([1, expect.stringContaining('not stoppable: node 2 is down')])
+})
+
+it('wait stoppable gives up at once without the right to take the permit', async () => {
+  node.answer = problem(403, 'PERMISSION_DENIED')
+  expect((await node.run(['wait', 'stoppable'])).err).toContain('PERMISSION_DENIED')
+  expect(node.received).toMatchObject([{ method: 'POST' }])
 })
 
 it('wait rejects an unknown state or a malformed timeout', async () => {

@@ -60,6 +60,7 @@ export function healthRoutes(deps: ServerDeps, metrics: ServerMetrics): ApiRoute
       audience: 'anybody',
       operationId: 'isStoppable',
       summary: 'Check that every range keeps a healthy majority without this node',
+      description: 'This reserves nothing. Before you stop the node, use `POST /v1/admin/stop-permit`.',
       handle: async (_, reply) => {
         // A node that has not joined holds no replica, and may need a restart to correct its flags.
         if (gate.joinStatus !== undefined) return sendHealth(reply, undefined)
@@ -69,6 +70,18 @@ export function healthRoutes(deps: ServerDeps, metrics: ServerMetrics): ApiRoute
         })
         return sendHealth(reply, await stopCheck)
       },
+    },
+    {
+      ...health,
+      method: 'POST',
+      path: '/v1/admin/stop-permit',
+      // The permit holds up the restarts of all other nodes, so it needs a login.
+      audience: 'admin',
+      operationId: 'takeStopPermit',
+      summary: 'Ask for permission to stop this node',
+      description: 'Passes when `/stopz` does. Other nodes are then refused until this one stops, or for a minute.',
+      handle: async (_, reply) =>
+        sendHealth(reply, gate.joinStatus === undefined ? await gate.node().placement.takeStopPermit() : undefined),
     },
     {
       ...health,

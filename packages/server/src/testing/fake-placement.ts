@@ -28,6 +28,10 @@ export class FakePlacement implements ServedPlacement {
     return undefined
   }
 
+  async takeStopPermit(): Promise<string | undefined> {
+    return undefined
+  }
+
   async settings(): Promise<ClusterSettings> {
     return this.current
   }

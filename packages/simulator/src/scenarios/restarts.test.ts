@@ -9,6 +9,7 @@ afterEach(() => expect(cluster.failures).toEqual([]))
 const settle = <T>(promise: Promise<T>) => cluster.settle(promise, 30_000)
 const until = async (condition: () => boolean) => expect(await cluster.clock.runUntil(condition, 30_000)).toBe(true)
 const obstacle = ({ node }: SimulatedNode) => settle(node!.placement.stopObstacle())
+const permit = ({ node }: SimulatedNode) => node!.placement.takeStopPermit()
 const leads = ({ replicas }: SimulatedNode) => replicas.filter(({ core }) => core.role === 'leader')
 
 /** The leader of the system range comes first. */
@@ -71,6 +72,51 @@ test('a node may not stop while another is frozen or about to stop', async () =>
   expect(await obstacle(c)).toBeUndefined()
   c.pause()
   expect(await obstacle(a)).toMatch(/node \d is down/)
+})
+
+test('of five nodes that ask together, at most one may stop', async () => {
+  await start(5, 4)
+  const answers = await settle(Promise.all(cluster.machines.map(permit)))
+  const permitted = new Set(cluster.machines.filter((_, i) => answers[i] === undefined))
+  for (const machine of cluster.machines) if ((await settle(permit(machine))) === undefined) permitted.add(machine)
+  expect(permitted.size).toBe(1)
+})
+
+test('a stop permit outlives the driver, and ends with a restart or after a minute', async () => {
+  const [a, b, c] = await start(3, 2)
+  expect(await settle(permit(b))).toBeUndefined()
+  a.crash('killed')
+  expect(await settle(permit(b))).toBeDefined()
+  a.start()
+  await cluster.clock.run(15_000)
+  expect(await settle(permit(c))).toContain('is stopping first')
+  expect(await obstacle(c)).toContain('is stopping first')
+
+  b.close()
+  await until(() => b.status.kind === 'down')
+  expect(await settle(permit(c))).toBeDefined()
+  b.start()
+  await cluster.clock.run(10_000)
+  expect(await settle(permit(c))).toBeUndefined()
+
+  await cluster.clock.run(55_000)
+  expect(await settle(permit(a))).toContain('is stopping first')
+  await cluster.clock.run(5_000)
+  expect(await settle(permit(a))).toBeUndefined()
+})
+
+test('if the first of two leaving nodes stays away, the second may stop after the repair', async () => {
+  const [a, b, c] = await start(5, 8)
+  await settle(a.node!.placement.setSettings({ deadNodeAfterMs: 30_000 }))
+  expect(await settle(permit(b))).toBeUndefined()
+  b.close()
+  await cluster.clock.run(10_000)
+  expect(await settle(permit(c))).toMatch(/node \d is down/)
+  await cluster.clock.run(60_000)
+  expect(await settle(permit(c))).toBeUndefined()
+  c.close()
+  await cluster.clock.run(10_000)
+  expect(a.node!.whyUnready(true)).toBeUndefined()
 })
 
 test('a node may not stop until a restarted one has caught up', async () => {
