@@ -44,7 +44,7 @@ test('alerts and dashboard use only metrics and labels that a new node has', asy
 })
 
 test('every alert links to a section of the runbook', () => {
-  const headings = readFileSync(deployPath('runbook.md'), 'utf8').matchAll(/^## (\w+)$/gm)
-  const links = Array.from(headings, ([, code]) => `runbook.md#${code!.toLowerCase()}`)
+  const headings = readFileSync(deployPath('runbook.md'), 'utf8').matchAll(/^## ([\w ]+)$/gm)
+  const links = Array.from(headings, ([, code]) => `runbook.md#${code!.toLowerCase().replaceAll(' ', '-')}`)
   for (const { annotations } of alerts) expect(links).toContain(annotations.runbook_url)
 })

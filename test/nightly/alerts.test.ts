@@ -9,6 +9,12 @@ import { scratchDirectory, startCluster } from '../support/scratch.js'
 
 /** One value per minute: `1x20` repeats, and `9-1x5` counts down. */
 const EXAMPLES: Record<string, { metric: string; firing: string[]; quiet: string[]; minutes?: number }> = {
+  CordilleraClusterDown: { metric: 'up', firing: ['1x10 0x20', '1x10 stale'], quiet: ['1x10 0 1x20'] },
+  CordilleraRangesUnreachable: {
+    metric: 'cordillera_ranges_unreachable',
+    firing: ['0x25 2x5'],
+    quiet: ['0x10 2 0x20'],
+  },
   CordilleraNodeDown: { metric: 'up', firing: ['0x30'], quiet: ['1x10 0x3 1x20'] },
   CordilleraNotReady: { metric: 'cordillera_ready', firing: ['0x30'], quiet: ['0x3 1x30'] },
   CordilleraNoLeader: { metric: 'cordillera_replicas_without_leader', firing: ['0x25 2x5'], quiet: ['0x10 2 0x20'] },
@@ -83,6 +89,7 @@ function ruleTest(alert: string, metric: string, values: string, fires: boolean)
   const { minutes = 30 } = EXAMPLES[alert]!
   // The disk and both memory limits are 1,000 bytes. All gauges are 0 while the node starts.
   const sizes = values.replace(/\S+x/g, (run) => (run === '0x' ? run : '1000x'))
+  const ready = metric === 'cordillera_ready' ? 'up' : 'cordillera_ready'
   return `
   - name: ${alert} with ${values}
     interval: 1m
@@ -92,6 +99,7 @@ function ruleTest(alert: string, metric: string, values: string, fires: boolean)
       - { series: 'cordillera_memory_limit_bytes{job="cordillera",instance="a"}', values: '${sizes}' }
       - { series: 'cordillera_heap_limit_bytes{job="cordillera",instance="a"}', values: '${sizes}' }
       - { series: 'cordillera_protocol{job="cordillera",instance="a"}', values: '1x${minutes}' }
+      - { series: '${ready}{job="cordillera",instance="a"}', values: '1x${minutes}' }
     promql_expr_test:
       - expr: count(count_over_time(ALERTS{alertname="${alert}",alertstate="firing"}[7d])) or vector(0)
         eval_time: ${minutes}m
@@ -102,6 +110,35 @@ test.each(alerts)('$alert fires in an incident, and is quiet otherwise', ({ aler
   const { metric, firing, quiet } = EXAMPLES[alert]!
   const tests = [...firing, ...quiet].map((values) => ruleTest(alert, metric, values, firing.includes(values)))
   promtool(['test', 'rules', scratchFile(`rule_files: ['${deployPath('alerts.yaml')}']\ntests:${tests.join('')}`)])
+})
+
+const HEALTHY = { up: '1x30', cordillera_ready: '1x30', cordillera_ranges_unreachable: '0x30' }
+const DOWN = { up: '1x10 0x19', cordillera_ready: '1x10 stale' }
+const GONE = { ...DOWN, up: '1x10 stale' }
+const STARTING = { ...HEALTHY, cordillera_ready: '0x30' }
+const CRASHING = { up: '1 0 '.repeat(16).trim(), cordillera_ready: '0 stale '.repeat(16).trim() }
+const MISSES_RANGES = { ...HEALTHY, cordillera_ranges_unreachable: '2x30' }
+
+test.each([
+  ['one node is down', [HEALTHY, HEALTHY, DOWN], []],
+  ['one node keeps crashing', [HEALTHY, HEALTHY, CRASHING], []],
+  ['one node misses ranges', [HEALTHY, HEALTHY, MISSES_RANGES], []],
+  ['all nodes are down', [DOWN, DOWN, DOWN], ['CordilleraClusterDown']],
+  ['all pods are deleted', [GONE, GONE, GONE], ['CordilleraClusterDown']],
+  ['all nodes keep crashing', [CRASHING, CRASHING, CRASHING], ['CordilleraClusterDown']],
+  ['no node gets ready', [STARTING, DOWN, GONE], ['CordilleraClusterDown']],
+  ['all replicas of a range are down', [MISSES_RANGES, MISSES_RANGES, STARTING, DOWN], ['CordilleraRangesUnreachable']],
+])('the right critical alerts fire if %s', (_, nodes, expected) => {
+  const input_series = nodes.flatMap((node, i) =>
+    Object.entries(node).map(([metric, values]) => ({ series: `${metric}{job="cordillera",instance="${i}"}`, values })),
+  )
+  const check = {
+    expr: 'count by (alertname) (ALERTS{job="cordillera",severity="critical",alertstate="firing"})',
+    eval_time: '13m',
+    exp_samples: expected.map((name) => ({ labels: `{alertname="${name}"}`, value: 1 })),
+  }
+  const tests = [{ interval: '1m', input_series, promql_expr_test: [check] }]
+  promtool(['test', 'rules', scratchFile(stringify({ rule_files: [deployPath('alerts.yaml')], tests }))])
 })
 
 test('Prometheus accepts the queries of the dashboard', () => {

@@ -3,6 +3,22 @@
 groups:
   - name: cordillera
     rules:
+      - alert: CordilleraClusterDown
+        # One rule covers nodes that are down, unready or no longer listed. Nodes that keep crashing
+        # change between these states, which would reset the timers of separate rules.
+        expr: |
+          absent(
+            up{job="cordillera"} == 1
+            unless on (job, instance) max by (job, instance) (cordillera_ready) == 0
+          )
+        for: 1m
+        labels:
+          severity: critical
+          job: cordillera
+        annotations:
+          summary: "No node is ready, or Prometheus can scrape none"
+          runbook_url: runbook.md#if-no-node-answers
+
       - alert: CordilleraNodeDown
         expr: up{job="cordillera"} == 0
         for: 5m
@@ -28,6 +44,16 @@ groups:
           severity: critical
         annotations:
           summary: "Ranges have no leader"
+          runbook_url: runbook.md#range_no_majority
+
+      - alert: CordilleraRangesUnreachable
+        # If all replicas of a range are down, none is left to report that it has no leader.
+        expr: min by (job) (cordillera_ranges_unreachable and cordillera_ready == 1) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Every ready node has ranges that it cannot reach"
           runbook_url: runbook.md#range_no_majority
 
       - alert: CordilleraUnderReplicated

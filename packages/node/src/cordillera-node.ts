@@ -374,6 +374,7 @@ export class CordilleraNode {
       oracle: this.#oracle,
       timestamps: this.#timestamps,
       heartbeats: this.#heartbeats,
+      served: this.#served,
       driver: this.driver,
       upgrades: this.upgrades,
       scrub: operations.scrub,

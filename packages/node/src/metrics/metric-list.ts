@@ -8,6 +8,7 @@ import type { PeerLinks } from '@cordillera/rpc'
 import type { RaftLog, StateStore } from '@cordillera/storage'
 import type { TimestampClient } from '@cordillera/timestamps'
 import type { NodeWatches } from '@cordillera/watch'
+import type { ServedRanges } from '../status/served-ranges.js'
 import type { NodeVitals } from '../vitals/node-vitals.js'
 import type { ReplicaCounts } from './replica-census.js'
 import type { StoreSizes } from './store-sizes.js'
@@ -22,6 +23,7 @@ export interface MetricSources {
   readonly links: PeerLinks
   readonly scrub: RangeOperations['scrub']
   readonly census: ReplicaCounts
+  readonly served: ServedRanges
   readonly vitals: NodeVitals
   readonly sizes: StoreSizes
   readonly logLinesDropped: (() => number) | undefined
@@ -112,6 +114,7 @@ export const NODE_METRICS = [
     'Replicas that have had no reachable leader for 10 seconds',
     ({ census }) => census.withoutLeader,
   ),
+  gauge('ranges_unreachable', 'Ranges whose leader this node cannot reach', ({ served }) => served.countUnreachable()),
   gauge(
     'ranges_under_replicated',
     'Ranges led by this node that have too few reachable voters',

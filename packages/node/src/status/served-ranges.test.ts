@@ -36,6 +36,14 @@ it.each([[[0]], [undefined]])('stays ready after a move, until the peers reply %
   expect(await isServingAfter(5)).toBe(false)
 })
 
+it('counts a range as unreachable only once a handover would have ended', async () => {
+  const { served, world, isServingAfter } = await leaderlessFollower()
+  world.reply = undefined
+  expect(served.countUnreachable()).toBe(0)
+  await isServingAfter(5)
+  expect(served.countUnreachable()).toBe(1)
+})
+
 it('trusts only its own replica once a peer is lost', async () => {
   const { served, isServingAfter } = await leaderlessFollower()
   await isServingAfter(2)

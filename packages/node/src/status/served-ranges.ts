@@ -75,6 +75,12 @@ export class ServedRanges {
     return nowMs >= this.#startupEndsMs && nowMs < (this.#partialHandoverEndsMs ?? Number.POSITIVE_INFINITY)
   }
 
+  /** Includes ranges whose replicas are all down, which no replica is left to report. */
+  countUnreachable(): number {
+    if (this.isServing()) return 0
+    return [...this.#deps.router.descriptors()].filter((descriptor) => !this.#isServed(descriptor)).length
+  }
+
   /** A peer has gone without announcing it, so it has handed nothing over. */
   onPeerLost(): void {
     this.#handoverEndsMs = Number.NEGATIVE_INFINITY
