@@ -13,6 +13,7 @@ import {
   type DeployedNode,
   dockerNodes,
   kubernetesNodes,
+  kubernetesObjects,
   readManifest,
   systemdNodes,
 } from './support/manifests.js'
@@ -88,6 +89,9 @@ test('the StatefulSet starts a cluster that survives a lost volume', async () =>
   const headers = { host: 'cordillera-client.shop.svc.cluster.local:7070' }
   expect((await first.send('/v1/kv/a', { headers })).status).toBe(200)
 
+  // The first pod has passed its hook.
+  await expect(second.run(['wait', 'stoppable', '--timeout', '0'])).rejects.toThrow('not stoppable')
+
   const stopAtMs = performance.now()
   const stopped = first.end('SIGTERM')
   await eventually('the pod is unready', async () => (await first.send('/readyz')).status === 503)
@@ -103,6 +107,12 @@ test('the StatefulSet starts a cluster that survives a lost volume', async () =>
   await Promise.all([first.end('SIGKILL'), second.end('SIGKILL')])
   await eventually('the outage shows', async () => (await third.send('/readyz')).status === 503)
   expect((await third.send('/livez')).status).toBe(200)
+})
+
+test('applying the StatefulSet keeps its size, and only one service leads Prometheus to a pod', () => {
+  expect(kubernetesObjects('StatefulSet')[0].spec).not.toHaveProperty('replicas')
+  const ports = kubernetesObjects('Service').flatMap(({ spec }) => spec.ports)
+  expect(ports.filter(({ port }) => port === 7070)).toHaveLength(1)
 })
 
 test('the manifests name this release', () => {

@@ -30,7 +30,12 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-node@v4
         with: { node-version: 20, cache: npm }
-      - run: sudo apt-get update && sudo apt-get install --yes etcd-server golang-go golang-etcd-server-dev nftables prometheus strace
+      - run: sudo apt-get update && sudo apt-get install --yes etcd-server golang-go golang-etcd-server-dev nftables nginx prometheus strace
+      - if: matrix.part == 'processes'
+        run: |
+          "$CONDA/bin/conda" create --yes --prefix "$RUNNER_TEMP/kubernetes" --override-channels \
+            --channel conda-forge kubernetes-client=1.34 kubernetes-server=1.34 prometheus
+          echo "$RUNNER_TEMP/kubernetes/bin" >> "$GITHUB_PATH"
       - run: npm ci
       # Mounts, namespaces and control groups need root.
       - run: sudo env "PATH=$PATH" npm run nightly -- "$PART"

@@ -19,6 +19,13 @@ export function readManifest(name: string): string {
   return readFileSync(new URL(`../../packages/cordillera/deploy/${name}`, import.meta.url), 'utf8')
 }
 
+/** The code blocks between a heading of a guide and the next one. */
+export function guideBlocks(page: string, heading: string): string[] {
+  const sections = readManifest(`../docs/${page}`).split(/^##+ /m)
+  const section = sections.find((text) => text.startsWith(`${heading}\n`))!
+  return Array.from(section.matchAll(/^```\w+\n(.*?)^```$/gms), ([, code]) => code!)
+}
+
 export function dockerNodes(): DeployedNode[] {
   const find = (pattern: RegExp): string => pattern.exec(readManifest('Dockerfile'))![1]!
   const args = JSON.parse(find(/^CMD (.*)/m))
@@ -44,13 +51,17 @@ export function composeNodes(): DeployedNode[] {
   })
 }
 
-export function kubernetesNodes(): DeployedNode[] {
+export function kubernetesObjects(kind: string) {
   const objects = parseAllDocuments(readManifest('kubernetes.yaml')).map((document) => document.toJS())
-  const { metadata, spec } = objects.find(({ kind }) => kind === 'StatefulSet')
+  return objects.filter((object) => object.kind === kind)
+}
+
+export function kubernetesNodes(count = 3): DeployedNode[] {
+  const [{ metadata, spec }] = kubernetesObjects('StatefulSet')
   const [container] = spec.template.spec.containers
   const mount = (volume: string) =>
     container.volumeMounts.find(({ name }: { name: string }) => name === volume).mountPath
-  return Array.from({ length: spec.replicas }, (_, i) => {
+  return Array.from({ length: count }, (_, i) => {
     const pod = `${metadata.name}-${i}`
     const fields: Record<string, string> = {
       'metadata.name': pod,

@@ -3,6 +3,7 @@
 #   cordillera cert create certs --host cordillera-client
 #   kubectl create secret generic cordillera --from-file=certs/node
 #   kubectl apply -f kubernetes.yaml
+#   kubectl scale statefulset/cordillera --replicas=3
 #
 # Pods with the label cordillera-client=true can then use https://cordillera-client:7070.
 apiVersion: v1
@@ -15,9 +16,9 @@ spec:
   # Nodes must find each other before they can be ready.
   publishNotReadyAddresses: true
   selector: { app.kubernetes.io/name: cordillera }
+  # Only the next service lists the HTTP port, so that Prometheus finds each pod once.
   ports:
     - { name: peer, port: 7100 }
-    - { name: http, port: 7070 }
 ---
 apiVersion: v1
 kind: Service
@@ -36,8 +37,8 @@ metadata:
   labels: { app.kubernetes.io/name: cordillera }
 spec:
   serviceName: cordillera
-  # More replicas join with the same --join list.
-  replicas: 3
+  # Do not set `replicas` here. Applying the file would then delete the pods that you have added.
+  #
   # No pod becomes ready alone.
   podManagementPolicy: Parallel
   selector:
@@ -46,8 +47,8 @@ spec:
     metadata:
       labels: { app.kubernetes.io/name: cordillera }
     spec:
-      # Covers the pre-stop hook (60 s), the drain wait (5 s) and the stop itself (15 s).
-      terminationGracePeriodSeconds: 90
+      # Covers the pre-stop hook (30 min), the drain wait (5 s) and the stop itself (15 s).
+      terminationGracePeriodSeconds: 1830
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext:
@@ -91,11 +92,14 @@ spec:
             httpGet: { path: /livez, port: http, scheme: HTTPS }
             periodSeconds: 2
             failureThreshold: 900
+            terminationGracePeriodSeconds: 30
           # Passes without a majority, so an outage restarts nothing.
           livenessProbe:
             httpGet: { path: /livez, port: http, scheme: HTTPS }
             timeoutSeconds: 5
             failureThreshold: 6
+            # A frozen node cannot answer the pre-stop hook, so do not wait long for it.
+            terminationGracePeriodSeconds: 30
           # Passes while some ranges have no majority, so that the others stay reachable. A rollout
           # is safe: it stops at an unready pod, a new pod first waits for all ranges, and the
           # pre-stop hook waits until the cluster can spare the next one.
@@ -104,9 +108,11 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
           lifecycle:
+            # Pods that are deleted together stop in turn. If the first does not return, the second
+            # waits until its replicas are replaced. That begins after five minutes.
             preStop:
               exec:
-                command: [cordillera, wait, stoppable, --timeout, 60s]
+                command: [cordillera, wait, stoppable, --timeout, 30m]
           resources:
             requests: { cpu: 500m, memory: 1Gi }
           securityContext:
