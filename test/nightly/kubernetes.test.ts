@@ -20,7 +20,7 @@ const FUNCTIONS = `
   kubectl() { if [ "$1" = exec ]; then sh "$2.sh" "\${@:5}"; else command kubectl "$@"; fi; }
 `
 
-/** Follows the guide's first steps. Notes for each pod that stops how many majorities it took away. */
+/** Follows the guide's first steps. Counts the majorities that each stopping pod takes away. */
 async function deploy() {
   const directory = scratchDirectory()
   for (const name of ['kubernetes.yaml', 'alerts.yaml']) copyFileSync(deployPath(name), join(directory, name))

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Usage: boot-systemd.sh REPOSITORY NODE, as the first process of new namespaces.
-# Boots a systemd that knows none of the host's units, and has its own copy of all that it writes to.
+# Boots a systemd that knows none of the host's units, and writes only to private mounts.
 set -eu
 test $$ = 1
 

@@ -6,8 +6,8 @@ import { eventually } from './eventually.js'
 import { startProgram } from './programs.js'
 
 /**
- * Starts Kubernetes without a scheduler or kubelet, and writes `kubeconfig` to `directory`. Resolves
- * to a URL of its API that needs no login.
+ * Starts Kubernetes without a scheduler or kubelet, and writes `kubeconfig` to `directory`.
+ * Resolves to a URL of its API that needs no login.
  */
 export async function startControlPlane(directory: string): Promise<string> {
   const [etcdPort, etcdPeerPort, apiPort, proxyPort] = await freePorts(4)

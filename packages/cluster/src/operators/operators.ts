@@ -47,7 +47,7 @@ const BUG = { code: 'INTERNAL', detail: 'internal error; look for operator-faile
 export class Operators {
   readonly #deps: OperatorsDeps
   readonly #running = new Map<number, Running>()
-  /** In the order of their ends, because a decommission can outlast thousands of later operators. */
+  /** In the order of their ends, because a decommission can outlast many later operators. */
   readonly #finished: OperatorRecord[] = []
   /** Reserves the subjects of operators that are not durable yet. */
   readonly #starting = new Map<Subject, OperatorTask>()
@@ -165,7 +165,7 @@ export class Operators {
     const { record } = this.#running.get(operatorId) ?? (await this.#lookUp(operatorId))
     const running = this.#running.get(operatorId)
     if (running === undefined) {
-      // Nothing here wakes the caller while the operator waits for its subject, so the caller polls.
+      // Nothing here wakes the caller while the operator waits for its subject, so it must poll.
       if (record.state === 'running') await sleep(this.#deps.clock, Math.min(timeoutMs, PAUSE_MS))
       return record
     }
