@@ -27,6 +27,10 @@ const SIGNALS = [
   'SIGXCPU',
   'SIGIO',
   'SIGPWR',
+  'SIGPROF',
+  'SIGSTKFLT',
+  'SIGSYS',
+  'SIGTRAP',
 ] as const
 const TICK_MS = 100
 const RETRY_MS = 200
