@@ -7,7 +7,7 @@ import { readFlags } from './support/flags.mjs'
  * `--endpoints`, it loads real machines instead. A failed request ends the run.
  */
 const COMMON = {
-  workloads: { help: 'read is 95 % gets', listOf: ['read', 'put', 'transaction'], default: 'read,put,transaction' },
+  workloads: { help: 'read is 95 % gets', listOf: ['read', 'put', 'transaction'], default: 'read,put' },
   endpoints: { help: 'load a running cluster instead: its HTTP URLs; add --help for its options' },
 }
 const TWINS = {
