@@ -120,7 +120,8 @@ async function loadThroughRelays(cluster) {
   const [hidden, a, b] = cluster.nodes
   cut(cluster, [hidden], [a, b])
   cluster.drop([CLIENTS], [hidden])
-  for (const node of cluster.nodes) cluster.narrow(node, 5)
+  // The busiest node has four peers, the client, and both halves of the connection that it relays.
+  for (const node of cluster.nodes) cluster.narrow(node, 7)
   const db = connect([a.peerAddress], { tlsDir: cluster.tlsDir })
   await until('a client to connect', () => db.open().then(() => true))
   await until('the relays', async () => {
@@ -138,7 +139,7 @@ async function loadThroughRelays(cluster) {
     (sentBytes() - before.bytes) / (writers * putsEach * valueBytes),
   ]
   const report = drops > 0 || copies >= 2 ? onViolation : say
-  report(`a load through relays at 5 Mbit/s: ${drops} links dropped, and the data was sent ${copies.toFixed(2)} times`)
+  report(`a load through relays at 7 Mbit/s: ${drops} links dropped, and the data was sent ${copies.toFixed(2)} times`)
   cluster.heal()
   await db.clear()
   await db.close()
