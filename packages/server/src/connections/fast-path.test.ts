@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import type { IncomingMessage } from 'node:http'
 import { afterEach, expect, it, vi } from 'vitest'
-import { type HttpLimits, PIPELINE_DEPTH_MAX, PIPELINED_OPERATIONS_MAX } from '../limits.js'
+import { type HttpLimits, PIPELINE_DEPTH_MAX, PIPELINED_OPERATIONS_MAX, SLOW_CLIENT_MS } from '../limits.js'
 import { RawConnection, type Served, serveFake, testClock } from '../testing/http-client.js'
 import { AcceptQueue } from './accept-queue.js'
 import { AllowedHosts } from './cross-site.js'
@@ -84,6 +84,32 @@ it('answers all running requests in order before the server closes', async () =>
   await closing
   expect(connection.statuses).toEqual([204, 404, 200])
   expect(connection.received.match(/(?<=Connection: ).*/g)).toEqual(['keep-alive', 'keep-alive', 'close'])
+})
+
+it('closes without waiting for a client that left pipelined requests behind', async () => {
+  await start()
+  connection.write(put('a') + get('a'))
+  const [answer] = await takeRunning()
+  const closing = served.server.close(60_000)
+  testClock.defer(answer!)
+  expect((await connection.until(({ closed }) => closed)).statuses).toEqual([204])
+  await closing
+})
+
+it('does not take a client for slow because its pipeline is never empty', async () => {
+  const now = vi.spyOn(testClock, 'now').mockReturnValue(0)
+  await start({ heldBytesMax: 80_000 })
+  store('large', new Uint8Array(100_000))
+  connection.write(get('a').repeat(PIPELINE_DEPTH_MAX))
+  const [first, ...others] = await takeRunning()
+  now.mockReturnValue(SLOW_CLIENT_MS)
+  first!()
+  await answered(1)
+  served.node.holding = false
+  expect((await served.get('/v1/kv/large')).status).toBe(429)
+  for (const answer of others) answer()
+  await connection.until(({ closed, statuses }) => closed || statuses.length === PIPELINE_DEPTH_MAX)
+  expect(connection.statuses).toHaveLength(PIPELINE_DEPTH_MAX)
 })
 
 it('answers a request that waited for new connections, even if the server closes', async () => {

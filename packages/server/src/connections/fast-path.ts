@@ -323,6 +323,7 @@ class FastConnection implements Caller {
     this.#isFlushDue = false
     if (!socket.writable || exchanges.length === 0) return
     if (this.#deps.gate.endsConnections) this.#isEnding = true
+    const countBefore = exchanges.length
     let text = ''
     while (exchanges.length > 0) {
       const { state, startMs, heldBytes } = exchanges[0]!
@@ -343,9 +344,10 @@ class FastConnection implements Caller {
       }
     }
     if (text !== '') socket.write(text, 'latin1')
-    if (this.#isEnding && exchanges.length === 0) socket.end()
+    // A paused socket would not notice that the client has closed its side.
+    if (this.#isEnding && exchanges.length === 0) socket.end(() => socket.resume())
     else if (socket.writableNeedDrain) socket.pause().setTimeout(this.#deps.limits.sendTimeoutMs)
-    else this.#proceed()
+    else this.#proceed(exchanges.length < countBefore)
   }
 
   /** Allows one 429 per `Retry-After` period. Instant retries would starve other clients. */
@@ -368,11 +370,12 @@ class FastConnection implements Caller {
   }
 
   /** Continues once the client has taken the written answers. */
-  #proceed(): void {
+  #proceed(hasAnswered: boolean): void {
     const { socket } = this
     this.#deps.budget.tryResize(socket, this.#heldBytes, this.#heldBytes - this.#unsentBytes)
     this.#heldBytes -= this.#unsentBytes
     this.#unsentBytes = 0
+    if (hasAnswered) this.#deps.budget.onAnswersTaken(socket)
     const oldest = this.#exchanges[0]
     if (oldest?.state === 'postponed') {
       oldest.state = 'running'
@@ -402,7 +405,7 @@ class FastConnection implements Caller {
 
   readonly #onDrain = (): void => {
     this.socket.setTimeout(this.#deps.limits.keepAliveMs)
-    this.#proceed()
+    this.#proceed(true)
   }
 
   readonly #onEnd = (): void => {

@@ -58,6 +58,12 @@ export class MemoryBudget {
     return true
   }
 
+  /** The client has taken all its answers, so it is not slow, even if later requests hold memory. */
+  onAnswersTaken(socket: Socket): void {
+    const holding = this.#bySocket.get(socket)
+    if (holding !== undefined) holding.sinceMs = this.#clock.now()
+  }
+
   /** Counts the body of an answer until it is sent. Returns false if there is no room for it. */
   tryHoldAnswer(res: ServerResponse, bytes: number): boolean {
     if (bytes <= SMALL_BYTES) return true
