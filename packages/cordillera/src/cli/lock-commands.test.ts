@@ -1,4 +1,5 @@
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { createServer as createHttpServer } from 'node:http'
 import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -162,4 +163,17 @@ it('lock run keeps to --wait-ms when the node does not answer', async () => {
     status: 1,
     err: expect.stringContaining('did not say in time'),
   })
+})
+
+it('lock run waits through an outage that began before it, but not for a wrong endpoint', async () => {
+  const address = await freeAddress()
+  const run = () => cli(`lock run job --endpoint ${address}`, 'true')
+  expect(await run()).toMatchObject({ status: 1, err: expect.stringContaining('ECONNREFUSED') })
+  let posts = 0
+  const node = createHttpServer(({ method }, response) => {
+    if (method === 'POST' && ++posts > 1) response.end(JSON.stringify({ token: 1, until: 15_000_001, ttlMs: 15_000 }))
+    else response.writeHead(503).end(JSON.stringify({ status: 503, code: 'UNAVAILABLE', detail: 'no majority' }))
+  }).listen(Number(address.split(':')[1]), '127.0.0.1')
+  onTestFinished(() => void node.close())
+  expect(await run()).toMatchObject({ status: 0, err: '' })
 })

@@ -150,16 +150,20 @@ class HttpLock {
 
   async #acquire(waitMs: number, signal: AbortSignal): Promise<GrantedLock> {
     const endMs = this.clock.now() + waitMs
+    // An endpoint that has never answered may be mistyped, so the command does not wait for it.
+    let hasAnswered = false
     // The first request does not wait, so an interrupted waiter knows the token of its place.
     for (let nextWaitMs = 0; ; nextWaitMs = Math.min(endMs - this.clock.now(), renewalMs(this.ttlMs), 60_000)) {
       try {
         const granted = await this.#post({ waitMs: Math.max(0, Math.floor(nextWaitMs)) }, signal)
+        hasAnswered = true
         // A long wait has used up some of the safe time, so the lock is renewed first.
         if (this.ageMs < safeMs(this.ttlMs) / 4) return granted
       } catch (error) {
         const isHeld = hasCode(error, 'LOCK_HELD')
         if (isHeld) this.#token = (error as CordilleraError).details?.token as number | undefined
-        const mayRetry = isHeld || (isTransient(error) && this.#sentAtMs > 0)
+        hasAnswered ||= error instanceof CordilleraError && error.details?.status !== undefined
+        const mayRetry = isHeld || (isTransient(error) && hasAnswered)
         if (!mayRetry || signal.aborted || this.clock.now() >= endMs) throw error
         if (isHeld) this.#sentAtMs = this.clock.upMs()
         else await this.#moveOn()
