@@ -1,5 +1,5 @@
 import { CordilleraError, type Logger } from '@cordillera/base'
-import { isGreeting, NODE_METRICS } from '@cordillera/node'
+import { diagnose, isGreeting, NODE_METRICS } from '@cordillera/node'
 import { Authenticator } from '@cordillera/ranges'
 import { defaultReplicasLimits } from '@cordillera/replicas'
 import {
@@ -166,6 +166,7 @@ async function startOnce(
         memory: () => memoryMonitor.report(),
         authenticator,
         diagnostics: recorder,
+        diagnose,
       },
     )
     server.gate.serve(node)

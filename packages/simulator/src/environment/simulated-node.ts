@@ -1,5 +1,5 @@
 import { CordilleraError, type LogFields, type Logger, type Random, SeededRandom } from '@cordillera/base'
-import { CordilleraNode, type FoundingConfig, IDENTITY_FILE } from '@cordillera/node'
+import { CordilleraNode, diagnose, type FoundingConfig, IDENTITY_FILE } from '@cordillera/node'
 import type { Descriptor } from '@cordillera/ranges'
 import type { Replica, ReplicaObserver, ReplicasLimits } from '@cordillera/replicas'
 import { MemoryDisk, MemoryEngine, type WrittenAt } from '@cordillera/storage'
@@ -183,6 +183,7 @@ export class SimulatedNode {
         },
         transport: new VirtualTransport({ host, clock: process }),
         logger: this.#logger(process),
+        diagnose,
         // Rolled-back replicas have lost durable data by design, so the checker skips them.
         ...(this.isOutdated ? {} : { observer: { replicas: this.#observer(checks) } }),
       },
