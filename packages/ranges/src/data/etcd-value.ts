@@ -1,0 +1,62 @@
+import { Buffer } from 'node:buffer'
+import { asBuffer, type Version } from '@cordillera/base'
+import { malformed } from '../codec.js'
+import { keyspaceSpan } from './keyspace.js'
+
+/** Holds the keys of etcd clients. Each value begins with an {@link EtcdHeader}. */
+export const ETCD_KEYSPACE = 'cordillera.etcd'
+export const ETCD_SPAN = keyspaceSpan(ETCD_KEYSPACE)
+/** Holds the leases and the bounds of the history. Its values have no header. */
+export const ETCD_META_KEYSPACE = 'cordillera.etcd-meta'
+export const ETCD_META_SPAN = keyspaceSpan(ETCD_META_KEYSPACE)
+
+/** The facts that etcd keeps about a key, besides its value and the revision of its last write. */
+export interface EtcdHeader {
+  /** A write does not know its version beforehand, so a stored 0 means the entry's own version. */
+  readonly createRevision: Version
+  /** The number of puts since the key was created. etcd calls it `version`. */
+  readonly writeCount: number
+  /** A signed 64-bit id, or 0 without a lease. */
+  readonly lease: bigint
+}
+
+export interface EtcdValue extends EtcdHeader {
+  readonly value: Uint8Array
+}
+
+/** The layout, big-endian: `u8 format, f64 createRevision, f64 writeCount, i64 lease, value`. */
+export const ETCD_HEADER_BYTES = 25
+const FORMAT = 1
+const CREATE_REVISION_AT = 1
+const WRITE_COUNT_AT = 9
+const LEASE_AT = 17
+
+/** Copies the value. A new key has a `createRevision` of 0 and a `writeCount` of 1. */
+export function encodeEtcdValue({ createRevision, writeCount, lease, value }: EtcdValue): Uint8Array {
+  const stored = Buffer.allocUnsafe(ETCD_HEADER_BYTES + value.length)
+  stored[0] = FORMAT
+  stored.writeDoubleBE(createRevision, CREATE_REVISION_AT)
+  stored.writeDoubleBE(writeCount, WRITE_COUNT_AT)
+  stored.writeBigInt64BE(lease, LEASE_AT)
+  stored.set(value, ETCD_HEADER_BYTES)
+  return stored
+}
+
+/**
+ * Decodes the entry that was written at `version`, and fills in its `createRevision`. The value is
+ * a view of `stored`. Throws `CORRUPT` if the header is missing.
+ */
+export function decodeEtcdValue(stored: Uint8Array, version: Version): EtcdValue {
+  if (!hasEtcdHeader(stored)) throw malformed('etcd value', 'no header')
+  const bytes = asBuffer(stored)
+  return {
+    createRevision: bytes.readDoubleBE(CREATE_REVISION_AT) || version,
+    writeCount: bytes.readDoubleBE(WRITE_COUNT_AT),
+    lease: bytes.readBigInt64BE(LEASE_AT),
+    value: bytes.subarray(ETCD_HEADER_BYTES),
+  }
+}
+
+export function hasEtcdHeader(stored: Uint8Array): boolean {
+  return stored.length >= ETCD_HEADER_BYTES && stored[0] === FORMAT
+}
