@@ -145,7 +145,10 @@ export interface DecidedReply {
   readonly version: Version
 }
 
-/** Takes the place of a value: the key is being written. Ask again without `mayDefer`. */
+/**
+ * Takes the place of a value if the key is being written, or if the outcome of its intent is out of
+ * reach. Ask again without `mayDefer`. A stale read never gets it.
+ */
 export const DEFERRED: VersionedValue = { version: 0, value: new Uint8Array(0) }
 
 /** One value per key. A large reply stops early, but covers at least the first key. */

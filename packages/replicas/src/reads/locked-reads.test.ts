@@ -1,6 +1,6 @@
 import type { Version } from '@cordillera/base'
 import type { Descriptor, Mutation } from '@cordillera/ranges'
-import type { DecidedReply, RangeReply, RangeRequest } from '@cordillera/rpc'
+import { DEFERRED, type DecidedReply, type RangeReply, type RangeRequest } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
 import { keyIn, readOf, type Store, Stores, stepOf, writeOf } from '../testing/stores.js'
 
@@ -130,6 +130,20 @@ describe('scans that meet a large batch', () => {
 })
 
 describe('a read that meets an intent', () => {
+  it.each(['get', 'snapshot read'])('returns the other keys of a %s if the record is out of reach', async (kind) => {
+    const scene = await Scene.open()
+    await scene.write('free', 'value')
+    await scene.lock(put(scene.key('locked'), 'new'))
+    scene.answer = () => Promise.reject(new Error('no majority'))
+    const { rangeId, epoch } = scene.descriptor
+    const at = kind === 'get' ? 0 : scene.stores.oracle.take()
+    const keys = ['locked', 'free', 'locked', 'absent'].map((name) => scene.key(name))
+    const request = { kind: 'read', rangeId, epochVersion: epoch.version, byFollower: false, at, keys } as const
+    const reply = await scene.stores.execute(request)
+    expect(reply).toEqual({ kind: 'values', values: [DEFERRED, expect.anything(), DEFERRED, undefined] })
+    expect(textsOf(reply)[1]).toBe('value')
+  })
+
   it('ignores a late duplicate from a transaction that has already committed', async () => {
     const scene = await Scene.open()
     const committed = scene.stores.oracle.take()

@@ -335,19 +335,41 @@ export class ReplicaReads {
     reply: ReplyTo,
     decisions: IntentDecisions,
   ): void {
-    Promise.all(intents.map((intent) => this.#replica.shared.askOutcome(intent, decisions.at))).then(
-      (outcomes) => {
-        let isStale = false
-        for (const [i, outcome] of outcomes.entries())
-          isStale = decisions.add(intents[i]!.transaction, outcome) || isStale
-        if (!this.#replica.isServing) reply(this.#replica.refused(this.#replica.isClosed ? 'closing' : 'not-ready'))
-        else if (isStale) {
-          this.add(request, reply, decisions)
-          this.#replica.markDirty()
-        } else this.#answer({ request, reply, indexMin: 0, decisions })
-      },
-      () => reply(this.#replica.refused('overloaded')),
-    )
+    const lookUps = intents.map((intent) => this.#replica.shared.askOutcome(intent, decisions.at))
+    void Promise.allSettled(lookUps).then((outcomes) => {
+      let isStale = false
+      for (const [i, outcome] of outcomes.entries())
+        if (outcome.status === 'fulfilled') isStale = decisions.add(intents[i]!.transaction, outcome.value) || isStale
+      if (!this.#replica.isServing) reply(this.#replica.refused(this.#replica.isClosed ? 'closing' : 'not-ready'))
+      else if (outcomes.some(({ status }) => status === 'rejected')) this.#deferUndecided(request, reply, decisions)
+      else if (isStale) this.#confirmAgain(request, reply, decisions)
+      else this.#answer({ request, reply, indexMin: 0, decisions })
+    })
+  }
+
+  #confirmAgain(request: ReadRequest | ScanRequest, reply: ReplyTo, decisions: IntentDecisions): void {
+    this.add(request, reply, decisions)
+    this.#replica.markDirty()
+  }
+
+  /** A transaction's record is out of reach. Callers that only share the request must not fail. */
+  #deferUndecided(request: ReadRequest | ScanRequest, reply: ReplyTo, decisions: IntentDecisions): void {
+    const { transactions } = this.#replica.state.metadata
+    const isShared = request.kind === 'read' && request.staleMs === undefined
+    const isDecided = (key: Key): boolean => decisions.unknown(intentsAt(transactions, [key], decisions)).length === 0
+    const rows = isShared ? [...request.keys.keys()].filter((row) => isDecided(request.keys[row]!)) : []
+    if (!isShared || (rows.length === 0 && !request.mayDefer)) {
+      reply(this.#replica.refused('overloaded'))
+      return
+    }
+    const onRead: ReplyTo = (answer) => {
+      // The router blames damage on the first key of a request, so the deferred ones must go first.
+      const found = answer.kind === 'values' ? answer.values : []
+      const values = Array<VersionedValue | undefined>(rows[found.length] ?? request.keys.length).fill(DEFERRED)
+      for (const [i, value] of found.entries()) values[rows[i]!] = value
+      reply(values.length > 0 ? { kind: 'values', values } : answer)
+    }
+    this.#confirmAgain({ ...request, keys: rows.map((row) => request.keys[row]!) }, onRead, decisions)
   }
 
   /** Returns as many values as fit in a reply, at least one. The reader asks again for the rest. */
