@@ -415,6 +415,10 @@ export class CordilleraNode {
     return configCalls(clusterId, (call, request) => this.#calls.ask(nodeId, call, request), nodeCount)
   }
 
+  get watchHistoryMs(): number {
+    return this.#state.changes.limits.watchHistoryMs
+  }
+
   get durableBatch(): number {
     return this.#log.durableBatch
   }

@@ -1,0 +1,18 @@
+import type { Login } from '@cordillera/ranges'
+
+/** The client behind a request or a stream. */
+export interface Caller {
+  /** Undefined if the cluster has no access control. */
+  readonly login: Pick<Login, 'requireUser' | 'requireRole' | 'requireAccess' | 'auditWrite'> | undefined
+}
+
+/** The context of one request. */
+export interface Call extends Caller {
+  /** An absolute time on the gateway's clock. */
+  readonly deadlineMs: number
+  /**
+   * Charges further bytes to the node's memory budget, or throws OVERLOADED. The server releases
+   * them once the call has ended and its response is sent.
+   */
+  reserve(bytes: number): void
+}

@@ -1,0 +1,123 @@
+import { CordilleraError, ignoreCoded, type Timer, type Version, withinWait } from '@cordillera/base'
+import { ETCD_SPAN, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
+import { etcdError } from './errors.js'
+import { COMPACTED_ROW, decodeNumber, encodeNumber, FIRST_ROW } from './rows.js'
+import { type EtcdNode, ignoreMismatch, type Reader, type Store } from './store.js'
+
+/** How often a gateway advances its snapshot, or asks whether the history has begun. */
+const REFRESH_MS = 2_000
+
+/** The revisions that a request may name. */
+export interface Bounds {
+  /** The history begins here. Older revisions mean this one. */
+  readonly first: Version
+  /** Older revisions are refused. 0 before the first compaction. */
+  readonly compacted: Version
+  readonly now: Version
+}
+
+/**
+ * Keeps old revisions readable, like an etcd that compacts them after `watchHistoryMs`.
+ *
+ * The cluster's first etcd request makes the keyspace record its changes, and then stores the row
+ * `first`. From then on, every gateway holds a snapshot at the oldest revision that clients need.
+ */
+export class History {
+  readonly #store: Store
+  readonly #node: EtcdNode
+  readonly #onBegun: () => void
+  #held: Version = 0
+  #beginning: Promise<void> | undefined
+  #timer: Timer
+  #isClosed = false
+
+  /** `onBegun` runs once, when this gateway learns that the cluster has had an etcd request. */
+  constructor(store: Store, node: EtcdNode, onBegun: () => void) {
+    this.#store = store
+    this.#node = node
+    this.#onBegun = onBegun
+    this.#timer = store.clock.after(0, () => void this.#refresh())
+  }
+
+  get hasBegun(): boolean {
+    return this.#held > 0
+  }
+
+  /** This gateway's snapshot. Older revisions may have been collected. */
+  get held(): Version {
+    return this.#held
+  }
+
+  /** Must resolve before the gateway hands out a revision. */
+  async begin(deadlineMs: number): Promise<void> {
+    if (this.hasBegun) return
+    this.#beginning ??= this.#begin(deadlineMs).finally(() => {
+      this.#beginning = undefined
+    })
+    await this.#beginning
+  }
+
+  /** The bounds at a new snapshot. */
+  bounds(deadlineMs: number): Promise<Bounds> {
+    return this.#store.read(0, deadlineMs, boundsAt)
+  }
+
+  /** Refuses older revisions from now on, and resolves to the current one. */
+  async compact(revision: number, deadlineMs: number): Promise<Version> {
+    const done = await this.#store.transact(deadlineMs, async (view) => {
+      const row = await view.get(COMPACTED_ROW)
+      if (revision <= (row === undefined ? -1 : decodeNumber(row.value))) throw etcdError('compacted')
+      if (revision > view.at) throw etcdError('futureRevision')
+      view.write(COMPACTED_ROW, encodeNumber(revision))
+    })
+    return done.revision
+  }
+
+  close(): void {
+    if (this.hasBegun && !this.#isClosed) this.#store.snapshots.close(this.#held, false)
+    this.#isClosed = true
+    this.#timer.cancel()
+  }
+
+  async #begin(deadlineMs: number): Promise<void> {
+    const store = this.#store
+    if ((await store.get(FIRST_ROW, deadlineMs)) !== undefined) return this.#advance(deadlineMs)
+    // Once a watch has started, the ranges of this keyspace record for good.
+    const watch = store.router.watch({ prefixes: [ETCD_SPAN.start], start: '', end: null, values: false })
+    const waitMs = deadlineMs - store.clock.now()
+    await withinWait(store.clock, waitMs, watch.started, () => new CordilleraError('UNAVAILABLE')).finally(() =>
+      watch.close(),
+    )
+    await store.read(0, deadlineMs, async ({ at }) => {
+      await store.write(FIRST_ROW, encodeNumber(at), deadlineMs, { ifVersion: 0 }).catch(ignoreMismatch)
+      await this.#advance(deadlineMs)
+    })
+  }
+
+  async #refresh(): Promise<void> {
+    const { clock } = this.#store
+    const deadlineMs = clock.now() + REFRESH_MS
+    if (this.hasBegun || (await this.#store.get(FIRST_ROW, deadlineMs).catch(ignoreCoded))) {
+      await this.#advance(deadlineMs).catch(ignoreCoded)
+    }
+    if (!this.#isClosed) this.#timer = clock.after(REFRESH_MS, () => void this.#refresh())
+  }
+
+  async #advance(deadlineMs: number): Promise<void> {
+    const { first, compacted, now } = await this.bounds(deadlineMs)
+    // The previous values of the events at `compacted` are one revision older.
+    const oldest = Math.max(first, compacted - 1, now - this.#node.watchHistoryMs * TIMESTAMPS_PER_MS)
+    await this.#store.open(oldest, deadlineMs)
+    const before = this.#held
+    if (this.#isClosed || oldest <= before) return this.#store.snapshots.close(oldest, false)
+    this.#held = oldest
+    if (before > 0) this.#store.snapshots.close(before, false)
+    else this.#onBegun()
+  }
+}
+
+export async function boundsAt(reader: Reader): Promise<Bounds> {
+  const rows = await Promise.all([reader.get(FIRST_ROW), reader.get(COMPACTED_ROW)])
+  const [first = 0, compacted = 0] = rows.map((row) => row && decodeNumber(row.value))
+  return { first, compacted, now: reader.at }
+}

@@ -1,0 +1,136 @@
+import { type Clock, CordilleraError, type Key, keyAfter, type Version } from '@cordillera/base'
+import type { KeySpan, ScanEntry, ScanPage, ScanPlan, VersionedValue, WriteGuard } from '@cordillera/ranges'
+import { type Done, type Router, runTransaction, type TransactionHost, type TransactionView } from '@cordillera/router'
+import type { Snapshots } from '@cordillera/timestamps'
+
+/** The parts of a node that this package uses. */
+export interface EtcdNode {
+  readonly router: Router
+  readonly snapshots: Snapshots
+  /** The current value of the cluster setting. */
+  readonly watchHistoryMs: number
+}
+
+/** Reads one snapshot. A `TransactionView` is a reader too. */
+export interface Reader {
+  readonly at: Version
+  get(key: Key): Promise<VersionedValue | undefined>
+  scan(plan: Omit<ScanPlan, 'at'>): Promise<ScanPage>
+}
+
+const PAGE_ENTRIES = 4_096
+const PAGE_BYTES = 1 << 20
+
+/** The engine's calls as promises. They fail like those of the router, and check no grants. */
+export class Store {
+  readonly router: Router
+  readonly snapshots: Snapshots
+  readonly clock: Clock
+
+  constructor({ router, snapshots }: EtcdNode, clock: Clock) {
+    this.router = router
+    this.snapshots = snapshots
+    this.clock = clock
+  }
+
+  /** A revision that includes every write acknowledged before the call. */
+  now(deadlineMs: number): Promise<Version> {
+    return this.read(0, deadlineMs, async ({ at }) => at)
+  }
+
+  /** Holds the snapshot `at` while `act` runs. For 0, it opens a new one. */
+  async read<Result>(at: Version, deadlineMs: number, act: (reader: Reader) => Promise<Result>): Promise<Result> {
+    const opened = await this.open(at, deadlineMs)
+    try {
+      return await act(this.readerAt(opened, deadlineMs))
+    } finally {
+      this.snapshots.close(opened, false)
+    }
+  }
+
+  /** The caller must close the snapshot. */
+  open(at: Version, deadlineMs: number): Promise<Version> {
+    const { snapshots } = this
+    return promised((done) =>
+      at === 0 ? snapshots.openShared(deadlineMs, done) : snapshots.open(at, deadlineMs, done),
+    )
+  }
+
+  /** `at` must have been issued. Unless an older snapshot is open, reads may find it expired. */
+  readerAt(at: Version, deadlineMs: number): Reader {
+    return {
+      at,
+      get: (key) => this.router.getAt(key, at, deadlineMs),
+      scan: (plan) => this.router.scan({ at, isLastPage: true, ...plan }, deadlineMs),
+    }
+  }
+
+  /** A linearizable read, which needs no timestamp. */
+  get(key: Key, deadlineMs: number): Promise<VersionedValue | undefined> {
+    return this.router.getAt(key, 0, deadlineMs)
+  }
+
+  /** Undefined deletes the key. */
+  write(key: Key, value: Uint8Array | undefined, deadlineMs: number, guard?: WriteGuard): Promise<Version> {
+    return promised((done) => {
+      if (value === undefined) this.router.delete(key, deadlineMs, done, guard)
+      else this.router.put(key, value, deadlineMs, done, guard)
+    })
+  }
+
+  /**
+   * Runs a serializable transaction, and repeats it after conflicts until the deadline. `revision`
+   * is that of the commit, or of the snapshot if `act` wrote nothing.
+   */
+  async transact<Result>(
+    deadlineMs: number,
+    act: (view: TransactionView) => Promise<Result>,
+  ): Promise<{ result: Result; revision: Version }> {
+    const { router, clock } = this
+    let revision = 0
+    const host: TransactionHost = {
+      openSnapshot: async () => {
+        const version = await this.open(0, deadlineMs)
+        revision = version
+        return { version, close: () => this.snapshots.close(version, false) }
+      },
+      get: (key, at) => router.getAt(key, at, deadlineMs),
+      scan: (plan) => router.scan({ isLastPage: true, ...plan }, deadlineMs),
+      commit: async (change) => {
+        revision = await router.transactions.commit(change, deadlineMs)
+        return revision
+      },
+      backOff: async (tries, sinceMs) => clock.now() < deadlineMs && router.transactions.backOff(tries, sinceMs),
+      reserve: (plan) => router.reserver.reserve(plan),
+      now: () => clock.now(),
+    }
+    const result = await runTransaction(host, 'serializable', act)
+    return { result, revision }
+  }
+}
+
+/** Yields the first `limit` entries of a span, in pages of at most about 1 MiB. */
+export async function* pagesOf(
+  reader: Reader,
+  { start, end }: KeySpan,
+  { values = true, reverse = false, limit = Number.POSITIVE_INFINITY } = {},
+): AsyncGenerator<readonly ScanEntry[]> {
+  while (start < end && limit > 0) {
+    const plan = { start, end, reverse, values, limit: Math.min(limit, PAGE_ENTRIES), bytesMax: PAGE_BYTES }
+    const { entries, more } = await reader.scan(plan)
+    if (entries.length > 0) yield entries
+    if (!more) return
+    limit -= entries.length
+    if (reverse) end = entries.at(-1)!.key
+    else start = keyAfter(entries.at(-1)!.key)
+  }
+}
+
+/** A `catch` handler that turns a failed condition into undefined. */
+export function ignoreMismatch(error: unknown): undefined {
+  if (!(error instanceof CordilleraError) || error.code !== 'VERSION_MISMATCH') throw error
+}
+
+function promised<Result>(start: (done: Done<Result>) => void): Promise<Result> {
+  return new Promise((resolve, reject) => start((error, result) => (error ? reject(error) : resolve(result))))
+}
