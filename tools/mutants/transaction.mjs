@@ -120,8 +120,8 @@ export const transactionMutants = [
     name: 'partial-batch',
     row: 'rule: a batch is atomic',
     file: 'packages/ranges/src/apply/apply-transaction.ts',
-    find: 'if (refusal !== undefined) return refusal\n  for (const mutation of mutations) takeEffect(view, mutation, version)',
-    put: 'if (refusal === undefined || mutations.length > 1) takeEffect(view, mutations[0]!, version)\n  if (refusal !== undefined) return refusal\n  for (const mutation of mutations) takeEffect(view, mutation, version)',
+    find: 'if (refusal !== undefined) return refusal\n  inheritHeaders(view, mutations)',
+    put: 'if (refusal === undefined || mutations.length > 1) takeEffect(view, mutations[0]!, version)\n  if (refusal !== undefined) return refusal\n  inheritHeaders(view, mutations)',
     test: 'packages/ranges',
   },
   {

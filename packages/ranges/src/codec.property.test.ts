@@ -198,6 +198,7 @@ describe('applying an entry', () => {
     versionOf: () => 0,
     endOf: () => 0,
     modifiedOf: () => undefined,
+    etcdHeaderOf: () => undefined,
     idempotencyRecordOf: () => undefined,
   })
 

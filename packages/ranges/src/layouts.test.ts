@@ -7,6 +7,7 @@ import { encodeIdempotencyRecord } from './commands/idempotency-record.js'
 import type { TransactionStep } from './commands/transaction-command.js'
 import { joinBlocks, WriteBlockBuilder } from './commands/write-block.js'
 import type { WriteGuard } from './commands/write-guard.js'
+import { encodeEtcdValue } from './data/etcd-value.js'
 import { encodeStoredValue } from './data/stored-value.js'
 import { type AdminCommand, decodeAdminCommand, encodeAdminCommand } from './descriptors/admin-command.js'
 import type { Descriptor } from './descriptors/descriptor.js'
@@ -69,7 +70,7 @@ const steps: Record<TransactionStep['step'], TransactionStep> = {
   add: { step: 'add', by: -7, ttlMs: 8 },
   touch: { step: 'touch', ttlMs: 8 },
 }
-const guards: Required<Omit<WriteGuard, 'expiresAt'>> = {
+const guards: Required<Omit<WriteGuard, 'expiresAt' | 'inherits'>> = {
   ifVersion: 6,
   ifPresent: true,
   notAfter: 7,
@@ -104,6 +105,7 @@ function layouts(protocol: number): string[] {
     versionOf: () => 0,
     endOf: () => 0,
     modifiedOf: () => undefined,
+    etcdHeaderOf: () => undefined,
     idempotencyRecordOf: () => undefined,
   }
   let applied = 0
@@ -133,6 +135,10 @@ function layouts(protocol: number): string[] {
     ...Object.entries(guards).map(([name, guard]) =>
       line(`put ${name}`, () => entry((block, n) => block.put(n, 'b', value, { [name]: guard }))),
     ),
+    line('put inherits', () => {
+      const stored = encodeEtcdValue({ createRevision: 2 ** 40, writeCount: 3, lease: 0n, value })
+      return entry((block, n) => block.put(n, 'b', stored, { inherits: true }))
+    }),
   ]
 }
 

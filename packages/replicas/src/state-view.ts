@@ -4,10 +4,12 @@ import {
   type ApplyView,
   type Descriptor,
   type EntryConditions,
+  type EtcdHeader,
   type IdempotencyRecord,
   MODIFIED_BYTES_MAX,
   type Modified,
   spanContains,
+  tryEtcdHeader,
   UNREADABLE,
   type VersionedValue,
 } from '@cordillera/ranges'
@@ -29,6 +31,7 @@ export class StateView implements ApplyView {
   /** The expiries of the values that have one. */
   #ends: Map<Key, Version> | undefined
   #modified: Map<Key, Modified> | undefined
+  #etcdHeaders: Map<Key, EtcdHeader> | undefined
   /** By id and key. */
   #records: Map<string, IdempotencyRecord | 'unreadable'> | undefined
 
@@ -76,6 +79,10 @@ export class StateView implements ApplyView {
     return this.#modified?.get(key)
   }
 
+  etcdHeaderOf(key: Key): EtcdHeader | undefined {
+    return this.#etcdHeaders?.get(key)
+  }
+
   idempotencyRecordOf(key: Key, id: string): IdempotencyRecord | 'unreadable' | undefined {
     return this.#records?.get(id + key)
   }
@@ -110,6 +117,7 @@ export class StateView implements ApplyView {
 
   #setVersion(key: Key, found: VersionedValue | 'unreadable' | undefined): void {
     if (found !== undefined && this.#conditions!.modified?.has(key)) this.#keepValue(key, found)
+    if (typeof found === 'object') this.#keepEtcdHeader(key, found)
     this.#versions ??= new Map()
     if (found === 'unreadable') this.#versions.set(key, UNREADABLE)
     else if (found?.expiresAt !== undefined) {
@@ -127,6 +135,13 @@ export class StateView implements ApplyView {
       const value = found.value.length > MODIFIED_BYTES_MAX ? undefined : Buffer.from(found.value)
       this.#modified.set(key, { version: found.version, value, expiresAt: found.expiresAt })
     }
+  }
+
+  #keepEtcdHeader(key: Key, { value, version }: VersionedValue): void {
+    const header = tryEtcdHeader(value, version)
+    if (header === undefined) return
+    this.#etcdHeaders ??= new Map()
+    this.#etcdHeaders.set(key, header)
   }
 
   #setRecord(name: string, found: IdempotencyRecord | 'unreadable' | undefined): void {

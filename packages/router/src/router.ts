@@ -22,6 +22,7 @@ import {
 } from '@cordillera/ranges'
 import { Admission } from './admission.js'
 import { type Done, hasValue, type Payload } from './batch.js'
+import { type CountPlan, countSpan } from './count-span.js'
 import { Dispatcher, type DispatcherDeps } from './dispatcher.js'
 import { getMany, type TakeValue } from './get-many.js'
 import { defaultRouterLimits, type RouterLimits } from './limits.js'
@@ -32,7 +33,7 @@ import { Reserver } from './reserver.js'
 import type { Lane } from './route.js'
 import { newRouterStats } from './router-stats.js'
 import { scanAtSnapshot } from './scan-at-snapshot.js'
-import { type AskPage, refusePage } from './scan-walk.js'
+import { type AskPage, refusePage, refuseSnapshot } from './scan-walk.js'
 import { StaleReads } from './stale-reads.js'
 import { Transactions, type TransactionsDeps } from './transactions.js'
 import type { Watch, WatchPlan } from './watch.js'
@@ -221,6 +222,16 @@ export class Router {
   /** Like {@link scan}, but reads the span under each prefix and merges the results. */
   scanMerged(plan: MergedScanPlan, deadlineMs: number): Promise<ScanResult> {
     return this.scan(plan, deadlineMs)
+  }
+
+  /** Like {@link scan}, but counts the keys. The leaders read the span, and send only numbers. */
+  count(plan: CountPlan, deadlineMs: number): Promise<number> {
+    const refusal = refuseSnapshot(plan.at) ?? this.#admission.tryAdmit('', 0)
+    if (refusal !== undefined) return Promise.reject(refusal)
+    this.stats.scans++
+    const askPage: AskPage = (span, pageDeadlineMs, done) => this.#dispatcher.askPage(span, pageDeadlineMs, done)
+    const counted = countSpan(this.#options.snapshots, plan, { deadlineMs, askPage })
+    return counted.finally(() => this.#admission.onAnswered(1))
   }
 
   /** Starts a watch, which the caller must close. Failures show in the watch's promises. */

@@ -121,8 +121,11 @@ export function clip(span: ScanPlan, within: Descriptor): ScanPlan {
 
 export function refusePage(plan: ScanPlan): CordilleraError | undefined {
   if (!Number.isSafeInteger(plan.limit) || plan.limit < 1) return badRequest('limit must be a positive integer')
-  if (!Number.isSafeInteger(plan.at) || plan.at < 0) return badRequest('the snapshot must be a valid timestamp')
-  return plan.bytesMax >= 1 ? undefined : badRequest('bytesMax must be at least 1')
+  return plan.bytesMax >= 1 ? refuseSnapshot(plan.at) : badRequest('bytesMax must be at least 1')
+}
+
+export function refuseSnapshot(at: Version): CordilleraError | undefined {
+  return Number.isSafeInteger(at) && at >= 0 ? undefined : badRequest('the snapshot must be a valid timestamp')
 }
 
 function badRequest(detail: string): CordilleraError {

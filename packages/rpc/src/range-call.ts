@@ -69,6 +69,8 @@ export interface ScanRequest {
   readonly values: boolean
   /** See `ScanPlan.isBackground`. */
   readonly isBackground?: boolean
+  /** See `ScanPlan.isCount`. */
+  readonly isCount?: boolean
 }
 
 /**
@@ -159,6 +161,8 @@ interface ValuesReply {
 
 export interface ScannedReply extends ScanPage {
   readonly kind: 'scanned'
+  /** The number of entries that the page covers, if the request has `isCount`. */
+  readonly count?: number
 }
 
 /** The request had no effect and never will, so it is safe to retry. */

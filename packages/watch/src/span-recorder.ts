@@ -1,5 +1,6 @@
 import {
   clipSpans,
+  ETCD_SPAN,
   joinSpans,
   type KeySpan,
   LOCKS_SPAN,
@@ -56,7 +57,8 @@ export class SpanRecorder {
       const { recording } = replica.state.metadata
       if (recording === undefined || !replica.isUsable || this.#steps.has(replica)) continue
       const watched = clipSpans(this.#watched, replica.descriptor)
-      const dropped = subtractSpans(recording.spans, watched)
+      // An etcd client may start its first watch at an old revision.
+      const dropped = subtractSpans(subtractSpans(recording.spans, watched), [ETCD_SPAN])
       if (dropped.length === 0 || watched.length > SPANS_MAX) continue
       if (this.#steps.size >= STEPS_MAX) return
       void this.#propose(replica, [], dropped)

@@ -38,6 +38,8 @@ class TestRange {
 
   modifiedOf(): undefined {}
 
+  etcdHeaderOf(): undefined {}
+
   idempotencyRecordOf(key: Key, id: string): IdempotencyRecord | undefined {
     return this.records.get(id + key)
   }

@@ -1,9 +1,11 @@
+import { Buffer } from 'node:buffer'
 import { ByteReader, type Key, type Version } from '@cordillera/base'
 import type { Change } from '../changes/change.js'
 import { advanceRecording, changesOf } from '../changes/recording.js'
 import { type IdempotencyRecord, splitIdempotency } from '../commands/idempotency-record.js'
 import {
   expiryOfOutcome,
+  mismatchOutcome,
   OUTCOME_ABORTED,
   OUTCOME_EXPIRED,
   OUTCOME_LOCKED,
@@ -30,6 +32,7 @@ import {
   readGuardFields,
   type WriteGuard,
 } from '../commands/write-guard.js'
+import { type EtcdHeader, inheritHeader, keepsLease, tryEtcdHeader } from '../data/etcd-value.js'
 import { type Descriptor, spanContains } from '../descriptors/descriptor.js'
 import { isFrozen } from '../descriptors/merge.js'
 import { PREFIXED_KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../limits.js'
@@ -58,6 +61,8 @@ export interface ApplyView {
   endOf(key: Key, at: Version): Version
   /** The key's newest value, which may have expired. Only called for `EntryConditions.modified`. */
   modifiedOf(key: Key): Modified | undefined
+  /** The header of the key's newest value, if it has one. Called like `versionOf`. */
+  etcdHeaderOf(key: Key): EtcdHeader | undefined
   /** May return an expired record. Only called for requests that `conditionsOf` lists. */
   idempotencyRecordOf(key: Key, id: string): IdempotencyRecord | 'unreadable' | undefined
 }
@@ -201,8 +206,9 @@ class EntryApplication {
     const outcomes: OutcomeCode[] = []
     let kept = begin
     for (let i = 0; i < count; i++) {
-      const write = writes[begin + i]!
-      const outcome = this.#applyOnce(known, sequences[i]!, write, guards?.[i], kept)
+      const guard = guards?.[i]
+      const write = guard?.inherits ? this.#inherit(writes[begin + i]!, kept) : writes[begin + i]!
+      const outcome = this.#applyOnce(known, sequences[i]!, write, guard, kept)
       if (outcome === write.version) writes[kept++] = write
       if (wantResults) outcomes.push(outcome)
     }
@@ -220,8 +226,9 @@ class EntryApplication {
     const { writes } = this
     const numbers = sequences.slice(0, commands.length)
     const outcomes: OutcomeCode[] = []
-    for (const [i, write] of commands.entries()) {
+    for (const [i, command] of commands.entries()) {
       const [sequence, guard, step] = [numbers[i]!, guards?.[i], steps[i]]
+      const write = guard?.inherits ? this.#inherit(command, writes.length) : command
       if (step === undefined) {
         const outcome = this.#applyOnce(session, sequence, write, guard, writes.length)
         if (outcome === write.version) writes.push(write)
@@ -255,6 +262,7 @@ class EntryApplication {
       newestOf: (asked) => this.#versionOf(asked, this.writes.length),
       absentSince: (asked) => this.#absentSince(asked),
       expiryOf: (asked) => this.#expiryOf(asked),
+      etcdHeaderOf: (asked) => this.#etcdHeaderOf(asked, this.writes.length),
       write: (write) => {
         this.writes.push(write)
         // A committed value may expire before its intent is resolved.
@@ -311,9 +319,19 @@ class EntryApplication {
     const failure = isConditional(guard)
       ? failedGuard(guard, this.#versionOf(write.key, kept), () => this.#absentSince(write.key))
       : undefined
-    const outcome = failure ?? write.version
+    const changesLease = guard.inherits && !keepsLease(write.value!, this.#etcdHeaderOf(write.key, kept))
+    const outcome = failure ?? (changesLease ? mismatchOutcome(this.#versionOf(write.key, kept)) : write.version)
     if (idempotency !== undefined && outcome !== OUTCOME_UNREADABLE) this.#remember(write.key, idempotency, outcome)
     return outcome
+  }
+
+  /** The put with its final header. The value is a copy, because a log entry must not change. */
+  #inherit(put: Write, kept: number): Write {
+    const old = this.#etcdHeaderOf(put.key, kept)
+    if (old === undefined || !keepsLease(put.value!, old)) return put
+    const value = Buffer.from(put.value!)
+    inheritHeader(value, old)
+    return Write.of(put.key, put.version, value)
   }
 
   #outcomeOf(key: Key, idempotency: Uint8Array): OutcomeCode | undefined {
@@ -348,6 +366,12 @@ class EntryApplication {
     const written = this.#lastWriteOf(key, this.writes.length)
     if (written === undefined) return this.#view.modifiedOf(key)
     return written.isDeletion ? undefined : written
+  }
+
+  #etcdHeaderOf(key: Key, kept: number): EtcdHeader | undefined {
+    if (this.#versionOf(key, kept) === 0) return undefined
+    const written = this.#lastWriteOf(key, kept)
+    return written === undefined ? this.#view.etcdHeaderOf(key) : tryEtcdHeader(written.value!, written.version)
   }
 
   #lastWriteOf(key: Key, kept: number): Write | undefined {

@@ -6,6 +6,7 @@ import { counterOf, outcomeKind } from '../commands/outcome.js'
 import type { TransactionStep } from '../commands/transaction-command.js'
 import { checkWriteBlock, conditionsOf, holdsPut, joinBlocks, WriteBlockBuilder } from '../commands/write-block.js'
 import type { WriteGuard } from '../commands/write-guard.js'
+import { decodeEtcdValue, encodeEtcdValue, tryEtcdHeader } from '../data/etcd-value.js'
 import { isExpired } from '../data/expiry.js'
 import { decodeStoredValue, encodeStoredValue, type VersionedValue } from '../data/stored-value.js'
 import { applyEntry } from './apply-entry.js'
@@ -47,6 +48,7 @@ class TestRange {
   versionOf = (_: Key, at: number) =>
     this.stored === undefined || isExpired(this.stored, at) ? 0 : this.stored.version
   endOf = () => 0
+  etcdHeaderOf = () => this.stored && tryEtcdHeader(this.stored.value, this.stored.version)
   modifiedOf = () => this.stored
   idempotencyRecordOf = (key: Key, id: string) => this.records.get(id + key)
 
@@ -205,5 +207,73 @@ describe('a fence', () => {
     const idempotency = Buffer.alloc(32, 1)
     const outcomes = [101, 300, 101].map((before, i) => range.apply(200 + i, put('v', { before, idempotency })))
     expect(outcomes).toEqual([['too-late'], [201], [201]])
+  })
+})
+
+describe('a put that inherits an etcd header', () => {
+  const inherits = { inherits: true } as const
+  const fresh = (lease: bigint) =>
+    encodeEtcdValue({ createRevision: 0, writeCount: 1, lease, value: Buffer.alloc(4_200) })
+  const batch = (lease: bigint) => [{ kind: 'put', key: 'k', value: fresh(lease), guard: inherits }] as const
+  const alone =
+    (lease = 0n, guard: WriteGuard = inherits): Command =>
+    (block, sequence) =>
+      block.put(sequence, 'k', fresh(lease), guard)
+  const group = (lease = 0n) => step({ step: 'group', mutations: batch(lease) })
+  const intent = (lease = 0n) =>
+    step({ step: 'lock', transaction, begunAfter: 0, primaryKey: 'k', mutations: batch(lease), secondaryKeys: [] })
+  const headerOf = ({ stored }: TestRange) => decodeEtcdValue(stored!.value, stored!.version)
+
+  it('counts the writes since the key was created, within an entry and across entries', () => {
+    const range = new TestRange()
+    expect(range.apply(100, alone(), alone())).toEqual([100, 101])
+    expect(range.apply(200, group(), alone(), group())).toEqual([200, 201, 202])
+    expect(headerOf(range)).toMatchObject({ createRevision: 100, writeCount: 5 })
+    range.apply(300, del, alone(), alone(0n, { ifVersion: 7, ...inherits }), alone(0n, { ifVersion: 301, ...inherits }))
+    expect(headerOf(range)).toMatchObject({ createRevision: 301, writeCount: 2 })
+  })
+
+  it('counts a retry once', () => {
+    const range = new TestRange()
+    const block = blockOf([alone(), alone(), group()])
+    for (const timestamp of [100, 200]) expect(range.applyBlock(timestamp, block)).toEqual([100, 101, 102])
+    expect(headerOf(range).writeCount).toBe(3)
+  })
+
+  it('leaves an exclusive intent with the final value', () => {
+    const range = new TestRange()
+    expect(range.apply(100, alone(), intent(), alone())).toEqual([100, 101, 'locked'])
+    expect(range.metadata.transactions.intentsOf('k')).toMatchObject([{ isClosed: true }])
+    range.apply(200, step({ step: 'commit', transaction }), alone())
+    expect(headerOf(range)).toMatchObject({ createRevision: 100, writeCount: 3 })
+  })
+
+  describe.each([{ form: alone }, { form: group }, { form: intent }])('as $form.name', ({ form }) => {
+    it.each([
+      [undefined, 5n, 'mismatch'],
+      [0n, 5n, 'mismatch'],
+      [5n, 0n, 'mismatch'],
+      [-5n, -5n, 200],
+    ])('from lease %s to %s gives %s', (old, lease, outcome) => {
+      const range = new TestRange()
+      if (old !== undefined) range.apply(100, alone(old, {}))
+      expect(range.apply(200, form(lease))).toEqual([outcome])
+    })
+
+    it('declares its key, and does not change the log entry', () => {
+      const range = new TestRange()
+      range.apply(100, alone())
+      const entry = joinBlocks(0, 200, [blockOf([form()], 9)])
+      const before = Buffer.from(entry)
+      expect(conditionsOf(entry, 0)?.keys).toEqual(['k'])
+      applyEntry(range, entry)
+      expect(before.equals(entry)).toBe(true)
+    })
+  })
+
+  it('refuses forged commands', () => {
+    expect(new TestRange().apply(100, alone(), put('short', inherits))).toEqual([100, 'mismatch'])
+    for (const command of [add(1, undefined, inherits), alone(0n, { ttlMs: 1, ...inherits })])
+      expect(() => checkWriteBlock(blockOf([command]))).toThrow(/inherit/)
   })
 })

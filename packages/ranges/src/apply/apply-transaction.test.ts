@@ -76,6 +76,7 @@ class TestRange {
       versionOf: (key: Key) => this.versionOf(key),
       endOf: () => 0,
       modifiedOf: () => undefined,
+      etcdHeaderOf: () => undefined,
       idempotencyRecordOf: () => undefined,
     }
     const { writes, results } = applyEntry(view, entry)
@@ -550,6 +551,7 @@ describe('a forging client', () => {
       versionOf: () => 0,
       endOf: () => 0,
       modifiedOf: () => undefined,
+      etcdHeaderOf: () => undefined,
       idempotencyRecordOf: () => undefined,
     }
     applyEntry(view, joinBlocks(0, 100, [block]))

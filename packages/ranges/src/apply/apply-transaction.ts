@@ -27,6 +27,7 @@ import {
 import type { Write } from '../commands/write.js'
 import type { WriteBlock } from '../commands/write-block.js'
 import { isConditional, type WriteGuard } from '../commands/write-guard.js'
+import { type EtcdHeader, inheritHeader, keepsLease } from '../data/etcd-value.js'
 import { type Span, spanContains } from '../descriptors/descriptor.js'
 import { LONE_BATCH_LIMITS, PART_LIMITS } from '../limits.js'
 import type { RangeMetadata } from './range-metadata.js'
@@ -43,6 +44,8 @@ export interface TransactionView {
   absentSince(key: Key): Version
   /** When a present key expires, or 0 if it never does. */
   expiryOf(key: Key): Version
+  /** Undefined if the key is absent, or if its value has no header. */
+  etcdHeaderOf(key: Key): EtcdHeader | undefined
   write(write: Write): void
 }
 
@@ -168,6 +171,7 @@ function isOpen(intents: readonly Intent[]): boolean {
 function applyGroup(view: TransactionView, mutations: readonly Mutation[], version: Version): OutcomeCode {
   const refusal = refusalOf(view, mutations, ({ key }) => view.metadata.transactions.closeIfLocked(key))
   if (refusal !== undefined) return refusal
+  inheritHeaders(view, mutations)
   for (const mutation of mutations) takeEffect(view, mutation, version)
   return version
 }
@@ -184,6 +188,7 @@ function writeIntents(
   const holdsUntil = conditionsEndOf(view, mutations)
   if (holdsUntil < before) return expiringOutcome(holdsUntil)
   if (transactions.bytes >= view.transactionsBytesMax) return OUTCOME_TABLE_FULL
+  inheritHeaders(view, mutations)
   detachValues(mutations)
   for (const mutation of mutations) {
     if (mutation.key === primaryKey) {
@@ -193,6 +198,19 @@ function writeIntents(
     transactions.addIntent({ transaction, primaryKey, mutation, since: version, version: 0, isClosed })
   }
   return version
+}
+
+/** Gives the puts their final values. Their intents are exclusive, so the old entries stay. */
+function inheritHeaders(view: TransactionView, mutations: readonly Mutation[]): void {
+  let isDetached = false
+  for (const mutation of mutations) {
+    if (!mutation.guard?.inherits || mutation.kind !== 'put') continue
+    const old = view.etcdHeaderOf(mutation.key)
+    if (old === undefined) continue
+    if (!isDetached) detachValues(mutations, true)
+    isDetached = true
+    inheritHeader(mutation.value, old)
+  }
 }
 
 /** An intent keeps writers away until the commit, but it cannot stop a value from expiring. */
@@ -221,16 +239,23 @@ function refusalOf(
   let isLocked = false
   for (const mutation of mutations) if (isBlocked(mutation)) isLocked = true
   if (isLocked) return OUTCOME_LOCKED
-  for (const { key, guard } of mutations) {
+  for (const mutation of mutations) {
+    const { key, guard } = mutation
     // Looking up a version may read the disk.
     if (guard === undefined || !isConditional(guard)) continue
-    const failure = failedGuard(guard, view.newestOf(key), () => view.absentSince(key))
+    const failure = failedGuard(guard, view.newestOf(key), () => view.absentSince(key)) ?? failedLease(view, mutation)
     if (failure === undefined) continue
     if (failure === OUTCOME_UNREADABLE || guard.notAfter !== undefined) return failure
-    const position = mutations.findIndex((mutation) => mutation.key === key)
+    const position = mutations.indexOf(mutation)
     return firstRefusing(mutations, Math.abs(failure)) === position ? failure : mismatchAtOutcome(position)
   }
   return undefined
+}
+
+function failedLease(view: TransactionView, mutation: Mutation): OutcomeCode | undefined {
+  const { key, guard } = mutation
+  if (!guard?.inherits || mutation.kind !== 'put') return undefined
+  return keepsLease(mutation.value, view.etcdHeaderOf(key)) ? undefined : mismatchOutcome(view.newestOf(key))
 }
 
 function enlist(

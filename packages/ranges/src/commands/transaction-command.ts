@@ -106,12 +106,15 @@ export function sourceOf(mutation: Mutation): Uint8Array | undefined {
   return mutation.kind === 'put' ? mutation.value : undefined
 }
 
-/** Moves decoded values into one new buffer, so that small intents do not pin a large log entry. */
-export function detachValues(mutations: readonly Mutation[]): void {
+/**
+ * Moves decoded values into one new buffer, so that small intents do not pin a large log entry.
+ * With `willEdit` they always move, because a log entry must not change.
+ */
+export function detachValues(mutations: readonly Mutation[], willEdit = false): void {
   const puts = mutations.filter((mutation) => mutation instanceof DecodedPut)
   let bytes = 0
   for (const put of puts) bytes += put.valueLength
-  if (puts.length === 0 || bytes >= DENSE_SHARE * puts[0]!.source.buffer.byteLength) return
+  if (puts.length === 0 || (!willEdit && bytes >= DENSE_SHARE * puts[0]!.source.buffer.byteLength)) return
   const target = Buffer.allocUnsafeSlow(bytes)
   let offset = 0
   for (const put of puts) offset = put.moveTo(target, offset)
@@ -359,17 +362,18 @@ export function readTransactionId(reader: ByteReader): TransactionId {
 
 export function writeMutation(writer: ByteWriter, mutation: Mutation): void {
   const { kind, key, guard } = mutation
-  writer.u8((kind === 'put' ? PUT : kind === 'delete' ? DELETE : CHECK) | guardFlags(guard)).key(key)
+  writer.varint((kind === 'put' ? PUT : kind === 'delete' ? DELETE : CHECK) | guardFlags(guard)).key(key)
   if (guard !== undefined) writeGuardFields(writer, guard)
   if (kind === 'put') writer.bytes(mutation.value)
 }
 
 export function readMutation(reader: ByteReader): Mutation {
-  const flags = reader.u8()
+  const flags = reader.varint()
   const kind = flags & KIND_MASK
   const key = readKey(reader)
   const guard = readGuardFields(reader, flags)
-  if (guard?.idempotency !== undefined || kind === 0) throw malformed('transaction', `mutation ${flags} is unknown`)
+  if (guard?.idempotency !== undefined || guard?.before !== undefined || kind === 0)
+    throw malformed('transaction', `mutation ${flags} is unknown`)
   if (kind === PUT) {
     const start = reader.skipBytes(VALUE_BYTES_MAX)
     return new DecodedPut(key, guard, reader.source, start, reader.offset)

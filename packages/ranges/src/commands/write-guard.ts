@@ -20,6 +20,11 @@ export interface WriteGuard {
    * version, and never on a mutation. See `decisions/0007-counters-and-fences.md`.
    */
   readonly before?: Version
+  /**
+   * For puts of etcd values only. The value takes over the old one's create revision, and continues
+   * its write count. The condition is that both have the same lease (decision 0008).
+   */
+  readonly inherits?: true
 }
 
 /** The end of a lock. It rises with each renewal, so read it just before sending. */
@@ -49,8 +54,8 @@ export function guardedBy(wanted: {
   return { guard: { ...(ifVersion !== undefined && { ifVersion }), ...(ttlMs !== undefined && { ttlMs }) } }
 }
 
-export function isConditional({ ifVersion, ifPresent, notAfter }: WriteGuard): boolean {
-  return ifVersion !== undefined || ifPresent !== undefined || notAfter !== undefined
+export function isConditional({ ifVersion, ifPresent, notAfter, inherits }: WriteGuard): boolean {
+  return ifVersion !== undefined || ifPresent !== undefined || notAfter !== undefined || inherits !== undefined
 }
 
 /** One run of a node or client. Operations sent with `NO_SESSION` are not deduplicated. */
@@ -71,15 +76,15 @@ const IDEMPOTENT = 16
 const NOT_AFTER = 32
 const TTL = 64
 const EXPIRES_AT = 128
-/** The flags of a mutation are one byte, so only a command can have this one. */
 const BEFORE = 256
+const INHERITS = 512
 /** The guards that read stored state. */
-export const STATE_GUARDS = IF_VERSION | IF_PRESENT | IDEMPOTENT | NOT_AFTER
+export const STATE_GUARDS = IF_VERSION | IF_PRESENT | IDEMPOTENT | NOT_AFTER | INHERITS
 export const GUARDS = STATE_GUARDS | TTL | EXPIRES_AT | BEFORE
 
 export function guardFlags(guard: WriteGuard | undefined): number {
   if (guard === undefined) return 0
-  const { ifVersion, ifPresent, idempotency, notAfter, ttlMs, expiresAt, before } = guard
+  const { ifVersion, ifPresent, idempotency, notAfter, ttlMs, expiresAt, before, inherits } = guard
   return (
     (ifVersion === undefined ? 0 : IF_VERSION) |
     (ifPresent ? IF_PRESENT : 0) |
@@ -87,7 +92,8 @@ export function guardFlags(guard: WriteGuard | undefined): number {
     (notAfter === undefined ? 0 : NOT_AFTER) |
     (ttlMs === undefined ? 0 : TTL) |
     (expiresAt === undefined ? 0 : EXPIRES_AT) |
-    (before === undefined ? 0 : BEFORE)
+    (before === undefined ? 0 : BEFORE) |
+    (inherits ? INHERITS : 0)
   )
 }
 
@@ -104,8 +110,8 @@ export function writeGuardFields(
 }
 
 export function readGuardFields(reader: ByteReader, flags: number): WriteGuard | undefined {
-  if ((flags & ~KIND_MASK) === 0) return undefined
-  if ((flags & ~(KIND_MASK | GUARDS)) !== 0) throw malformed('write block', `unknown guard flags ${flags}`)
+  if (flags <= KIND_MASK) return undefined
+  if (flags > (KIND_MASK | GUARDS)) throw malformed('write block', `unknown guard flags ${flags}`)
   const guard: { -readonly [Field in keyof WriteGuard]: WriteGuard[Field] } = {}
   if ((flags & IF_VERSION) !== 0) guard.ifVersion = reader.varint()
   if ((flags & IF_PRESENT) !== 0) guard.ifPresent = true
@@ -113,6 +119,7 @@ export function readGuardFields(reader: ByteReader, flags: number): WriteGuard |
   if ((flags & TTL) !== 0) guard.ttlMs = readTtl(reader, flags)
   if ((flags & EXPIRES_AT) !== 0) guard.expiresAt = readExpiresAt(reader, flags)
   if ((flags & BEFORE) !== 0) guard.before = reader.varint()
+  if ((flags & INHERITS) !== 0) guard.inherits = checkInherits(flags)
   if ((flags & IDEMPOTENT) !== 0) guard.idempotency = reader.raw(IDEMPOTENCY_BYTES)
   return guard
 }
@@ -123,7 +130,14 @@ export function skipGuardFields(reader: ByteReader, flags: number): void {
   if ((flags & TTL) !== 0) readTtl(reader, flags)
   if ((flags & EXPIRES_AT) !== 0) readExpiresAt(reader, flags)
   if ((flags & BEFORE) !== 0) reader.varint()
+  if ((flags & INHERITS) !== 0) checkInherits(flags)
   if ((flags & IDEMPOTENT) !== 0) reader.skip(IDEMPOTENCY_BYTES)
+}
+
+function checkInherits(flags: number): true {
+  if ((flags & (KIND_MASK | TTL | EXPIRES_AT)) !== PUT)
+    throw malformed('write block', 'only a put that never expires can inherit a header')
+  return true
 }
 
 function readTtl(reader: ByteReader, flags: number): number {

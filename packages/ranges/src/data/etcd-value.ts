@@ -47,16 +47,35 @@ export function encodeEtcdValue({ createRevision, writeCount, lease, value }: Et
  * a view of `stored`. Throws `CORRUPT` if the header is missing.
  */
 export function decodeEtcdValue(stored: Uint8Array, version: Version): EtcdValue {
-  if (!hasEtcdHeader(stored)) throw malformed('etcd value', 'no header')
+  const header = tryEtcdHeader(stored, version)
+  if (header === undefined) throw malformed('etcd value', 'no header')
+  const { createRevision, writeCount, lease } = header
+  return { createRevision, writeCount, lease, value: stored.subarray(ETCD_HEADER_BYTES) }
+}
+
+/** Like {@link decodeEtcdValue}, but returns undefined if the header is missing. */
+export function tryEtcdHeader(stored: Uint8Array, version: Version): EtcdHeader | undefined {
+  if (!hasEtcdHeader(stored)) return undefined
   const bytes = asBuffer(stored)
   return {
     createRevision: bytes.readDoubleBE(CREATE_REVISION_AT) || version,
     writeCount: bytes.readDoubleBE(WRITE_COUNT_AT),
     lease: bytes.readBigInt64BE(LEASE_AT),
-    value: bytes.subarray(ETCD_HEADER_BYTES),
   }
 }
 
-export function hasEtcdHeader(stored: Uint8Array): boolean {
+/** True if the value has the lease of the entry that it replaces. An absent key has no lease. */
+export function keepsLease(stored: Uint8Array, old: EtcdHeader | undefined): boolean {
+  return hasEtcdHeader(stored) && asBuffer(stored).readBigInt64BE(LEASE_AT) === (old?.lease ?? 0n)
+}
+
+/** Edits the header in place, so that it continues the one of the entry that it replaces. */
+export function inheritHeader(stored: Uint8Array, old: EtcdHeader): void {
+  const bytes = asBuffer(stored)
+  bytes.writeDoubleBE(old.createRevision, CREATE_REVISION_AT)
+  bytes.writeDoubleBE(old.writeCount + 1, WRITE_COUNT_AT)
+}
+
+function hasEtcdHeader(stored: Uint8Array): boolean {
   return stored.length >= ETCD_HEADER_BYTES && stored[0] === FORMAT
 }

@@ -29,6 +29,8 @@ export interface ScanPlan extends ScanBounds {
   readonly isLastPage?: boolean
   /** Nodes count the scan against their budget for background work, and may delay its pages. */
   readonly isBackground?: boolean
+  /** For `Router.count`. A page holds only its last entry, and only if there are more. */
+  readonly isCount?: boolean
 }
 
 export interface ScanEntry extends VersionedValue {

@@ -522,7 +522,11 @@ export class ReplicaReads {
     const read = () => (seen === undefined || seen.size === 0 ? scan(request) : scanThrough(scan, request, seen))
     const scanned = request.isBackground ? shared.state.background.serve(read) : read()
     scanned.then(
-      ({ entries, more }) => reply({ kind: 'scanned', entries, more }),
+      ({ entries, more }) => {
+        if (request.isCount)
+          reply({ kind: 'scanned', entries: more ? entries.slice(-1) : [], more, count: entries.length })
+        else reply({ kind: 'scanned', entries, more })
+      },
       (error) => this.#onReadFailed(error, reply),
     )
   }

@@ -216,7 +216,15 @@ export class PureRanges {
       return last?.value === undefined ? 0 : last.version
     }
     const idempotencyRecordOf = (key: Key, id: string) => this.#idempotencyRecords.get(id + key)
-    const view = { descriptor, metadata, versionOf, endOf: () => 0, modifiedOf: () => undefined, idempotencyRecordOf }
+    const view = {
+      descriptor,
+      metadata,
+      versionOf,
+      endOf: () => 0,
+      modifiedOf: () => undefined,
+      etcdHeaderOf: () => undefined,
+      idempotencyRecordOf,
+    }
     const entry = joinBlocks(0, this.now(), [builder.take(lowest)])
     const { writes, results, idempotencyRecords } = applyEntry(view, entry)
     for (const record of idempotencyRecords) this.#idempotencyRecords.set(record.id + record.key, record)

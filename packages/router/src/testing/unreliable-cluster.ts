@@ -105,6 +105,7 @@ export class UnreliableCluster implements RangeCall {
       versionOf: (key: Key) => this.data.get(key)?.version ?? 0,
       endOf: () => 0,
       modifiedOf: () => undefined,
+      etcdHeaderOf: () => undefined,
       idempotencyRecordOf: () => undefined,
     }
     const payload = joinBlocks(0, this.#version + 1, [request.block])

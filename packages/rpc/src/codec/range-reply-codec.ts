@@ -28,7 +28,8 @@ import { malformed, RecordKind, readFlags } from './record.js'
  * - written: `u8 1, count, first` if the outcomes are consecutive, or else `u8 0, count, count ×
  *   (u8 sign, magnitude)`
  * - values: `count, count × (version, bytes value, expiresAt)`, or `0, u8 isDeferred` for no value
- * - scanned: `u8 more, count, count × (key, version, bytes value, expiresAt)`; 0 means no expiry
+ * - scanned: `u8 flags, [counted], count, count × (key, version, bytes value, expiresAt)`; 0 means
+ *   no expiry
  * - issued: `first, safePoint`; indexed: `index`; decided: `state, version`
  * - refused: `u8 reason, leader, count, count × descriptor`, and `count, count × position` if the
  *   reason is `forbidden`
@@ -41,6 +42,8 @@ import { malformed, RecordKind, readFlags } from './record.js'
 export const PART_BYTES = 256 * 1024
 
 export const LAST = 1
+const MORE = 1
+const COUNTED = 2
 const EACH = 0
 const CONSECUTIVE = 1
 const NEGATIVE = 1
@@ -161,7 +164,12 @@ function writeValues(
   } while (from < values.length)
 }
 
-function writeScanned(target: OutgoingFrames, stream: StreamId, callId: number, { entries, more }: ScannedReply): void {
+function writeScanned(
+  target: OutgoingFrames,
+  stream: StreamId,
+  callId: number,
+  { entries, more, count }: ScannedReply,
+): void {
   let from = 0
   do {
     let to = from
@@ -171,7 +179,9 @@ function writeScanned(target: OutgoingFrames, stream: StreamId, callId: number, 
     const { out } = target
     const start = out.length
     const bodyAt = beginRecord(out, RecordKind.scanned, callId, to === entries.length)
-    out.u8(more ? 1 : 0).varint(to - from)
+    out.u8((more ? MORE : 0) | (count === undefined ? 0 : COUNTED))
+    if (count !== undefined) out.varint(count)
+    out.varint(to - from)
     for (let i = from; i < to; i++) {
       const entry = entries[i]!
       assert(entry.value.length <= VALUE_BYTES_MAX, 'a value is within its limit')
@@ -283,7 +293,9 @@ function readValues(reader: ByteReader, last: boolean, shape: ReplyShape): Range
 function readScanned(reader: ByteReader, last: boolean, shape: ReplyShape): RangeReply | undefined {
   shape.entries ??= []
   const { entries } = shape
-  const more = readFlags(reader, 1) === 1
+  const flags = readFlags(reader, MORE | COUNTED)
+  const more = (flags & MORE) !== 0
+  const counted = (flags & COUNTED) === 0 ? undefined : reader.varint()
   const count = reader.varint()
   if (shape.kind !== 'scan' || count > shape.count - entries.length) throw malformed('reply does not match request')
   for (let i = 0; i < count; i++) {
@@ -291,7 +303,8 @@ function readScanned(reader: ByteReader, last: boolean, shape: ReplyShape): Rang
     const version = reader.varint()
     entries.push(withExpiry({ key, version, value: reader.bytes(VALUE_BYTES_MAX) }, reader.varint() || undefined))
   }
-  return last ? { kind: 'scanned', entries, more } : undefined
+  if (!last) return undefined
+  return counted === undefined ? { kind: 'scanned', entries, more } : { kind: 'scanned', entries, more, count: counted }
 }
 
 function readRefused(reader: ByteReader): RefusedReply {

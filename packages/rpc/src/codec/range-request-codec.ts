@@ -31,6 +31,8 @@ const HAS_ASKER = 16
 const IS_STALE = 32
 const MAY_DEFER = 64
 const IS_BACKGROUND = 128
+/** Scans have no asker, so they reuse its bit. */
+const IS_COUNT = HAS_ASKER
 const COMMAND_BYTES_MIN = 2
 /** A scan bound may be the successor of a key, which is one byte longer. */
 const BOUND_BYTES_MAX = PREFIXED_KEY_BYTES_MAX + 1
@@ -110,7 +112,12 @@ function writeScan(out: ByteWriter, callId: number, request: ScanRequest): void 
   out.u8(RecordKind.scan).varint(callId).varint(request.rangeId)
   out.varint(request.epochVersion).varint(request.at)
   const flags = (end === null ? 0 : HAS_END) | (request.reverse ? REVERSE : 0) | (request.values ? VALUES : 0)
-  out.u8(flags | (request.byFollower ? BY_FOLLOWER : 0) | (request.isBackground ? IS_BACKGROUND : 0))
+  out.u8(
+    flags |
+      (request.byFollower ? BY_FOLLOWER : 0) |
+      (request.isBackground ? IS_BACKGROUND : 0) |
+      (request.isCount ? IS_COUNT : 0),
+  )
   writeKey(out, request.start, BOUND_BYTES_MAX)
   if (end !== null) writeKey(out, end, BOUND_BYTES_MAX)
   out.varint(request.limit).varint(request.bytesMax)
@@ -182,7 +189,7 @@ function readRead(reader: ByteReader, rangeId: number, keysMax: number): ReadReq
 function readScan(reader: ByteReader, rangeId: number): ScanRequest {
   const epochVersion = reader.varint()
   const at = reader.varint()
-  const flags = readFlags(reader, HAS_END | REVERSE | VALUES | BY_FOLLOWER | IS_BACKGROUND)
+  const flags = readFlags(reader, HAS_END | REVERSE | VALUES | BY_FOLLOWER | IS_BACKGROUND | IS_COUNT)
   const start = reader.key(BOUND_BYTES_MAX)
   const end = (flags & HAS_END) === 0 ? null : reader.key(BOUND_BYTES_MAX)
   const limit = reader.varint()
@@ -190,6 +197,7 @@ function readScan(reader: ByteReader, rangeId: number): ScanRequest {
   const reverse = (flags & REVERSE) !== 0
   const values = (flags & VALUES) !== 0
   const byFollower = (flags & BY_FOLLOWER) !== 0
-  const scan = { rangeId, epochVersion, at, byFollower, start, end, reverse, limit, bytesMax, values }
+  const page = { rangeId, epochVersion, at, byFollower, start, end, reverse, limit, bytesMax, values }
+  const scan = (flags & IS_COUNT) === 0 ? page : { isCount: true, ...page }
   return (flags & IS_BACKGROUND) === 0 ? { kind: 'scan', ...scan } : { kind: 'scan', isBackground: true, ...scan }
 }

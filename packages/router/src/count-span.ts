@@ -1,0 +1,40 @@
+import { type Key, keyAfter, type Version } from '@cordillera/base'
+import { CLIENT_PAGE_BYTES_MAX, type ScanPlan, shortenBound } from '@cordillera/ranges'
+import type { SnapshotSource } from '@cordillera/timestamps'
+import type { Done, PageResult } from './batch.js'
+import type { ScanDeps } from './scan-walk.js'
+
+export type CountPlan = Pick<ScanPlan, 'start' | 'end' | 'at'>
+
+/** A leader counts one page at a time, which bounds its memory and the length of a turn. */
+const PAGE = { isCount: true, reverse: false, limit: 4_096, bytesMax: CLIENT_PAGE_BYTES_MAX, values: false }
+
+/** Counts the keys of a span range by range, and holds one snapshot meanwhile. */
+export async function countSpan(
+  snapshots: SnapshotSource,
+  plan: CountPlan,
+  { deadlineMs, askPage }: Pick<ScanDeps, 'deadlineMs' | 'askPage'>,
+): Promise<number> {
+  const end = plan.end === null ? null : shortenBound(plan.end)
+  const at = await promised<Version>((done) => snapshots.open(plan.at, deadlineMs, done))
+  try {
+    let count = 0
+    let start: Key | null = shortenBound(plan.start)
+    while (start !== null && (end === null || start < end)) {
+      const rest: ScanPlan = { start, end, at, ...PAGE }
+      const result = await promised<PageResult>((done) => askPage(rest, deadlineMs, done))
+      if (result === 'moved') continue
+      count += result.page.count!
+      start = result.page.more ? keyAfter(result.page.entries[0]!.key) : result.span.end
+    }
+    return count
+  } finally {
+    snapshots.close(at, false)
+  }
+}
+
+function promised<Result>(call: (done: Done<Result>) => void): Promise<Result> {
+  return new Promise((resolve, reject) =>
+    call((error, result) => (error === undefined ? resolve(result) : reject(error))),
+  )
+}
