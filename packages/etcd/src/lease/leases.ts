@@ -1,0 +1,151 @@
+import type { Key, Version } from '@cordillera/base'
+import { type Mutation, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
+import type { Call } from '../call.js'
+import { etcdError } from '../errors.js'
+import type { History } from '../history.js'
+import type {
+  LeaseGrantRequest,
+  LeaseLeasesResponse,
+  LeaseRequest,
+  LeaseResponse,
+  LeaseTimeToLiveRequest,
+  LeaseTimeToLiveResponse,
+  Response,
+} from '../messages.js'
+import {
+  attachedRows,
+  clientKey,
+  encodeNumber,
+  keyOfAttachedRow,
+  LEASE_ROWS,
+  leaseOfRow,
+  leaseRow,
+  renewedRow,
+} from '../rows.js'
+import { ignoreMismatch, pagesOf, type Reader, type Store } from '../store.js'
+import { tryRevoke, ttlOf } from './revocation.js'
+
+/** The limits of etcd with its default settings. A shorter TTL is raised, and the answer says so. */
+const TTL_SECONDS = { min: 2, max: 9_000_000_000 }
+/** The memory that one element of a list takes, besides its bytes. */
+const ELEMENT_BYTES = 128
+
+/**
+ * The Lease service. Its whole state is in rows, so every gateway gives the same answers.
+ *
+ * A live lease has two rows with its TTL. Attaching a key reads `lease/ID`, and a renewal rewrites
+ * `renewed/ID`, so the two never conflict.
+ */
+export class Leases {
+  readonly #store: Store
+  readonly #history: History
+
+  constructor(store: Store, history: History) {
+    this.#store = store
+    this.#history = history
+  }
+
+  /** Fails with `leaseExists` or `leaseTtlTooLarge`. */
+  async grant(request: LeaseGrantRequest, call: Call): Promise<LeaseResponse> {
+    if (request.ttl > TTL_SECONDS.max) throw etcdError('leaseTtlTooLarge')
+    const { random, transactions } = this.#store.router
+    const id = request.id || (BigInt(1 + random.below(2 ** 31 - 1)) << 32n) | BigInt(random.u32())
+    await this.#beginWrite(id, call)
+    const ttl = Math.max(request.ttl, TTL_SECONDS.min)
+    const rows = [renewedRow(id), leaseRow(id)].map(
+      (key): Mutation => ({ kind: 'put', key, value: encodeNumber(ttl), guard: { ifVersion: 0 } }),
+    )
+    call.login?.auditWrite('put', leaseRow(id))
+    const revision = await transactions.write(rows, call.deadlineMs).catch(ignoreMismatch)
+    if (revision === undefined) throw etcdError('leaseExists')
+    return { header: { revision }, id, ttl }
+  }
+
+  /** The caller must be allowed to write all attached keys. Fails with `leaseNotFound`. */
+  async revoke({ id }: LeaseRequest, call: Call): Promise<Response> {
+    const { login, deadlineMs } = call
+    await this.#beginWrite(id, call)
+    const revision = await tryRevoke(this.#store, id, deadlineMs, async (_, at) => {
+      if (login === undefined) return true
+      await forEachKey(this.#store.readerAt(at, deadlineMs), id, (key) => login.requireAccess('write', key))
+      login.auditWrite('delete', leaseRow(id))
+      return true
+    })
+    if (revision === undefined) throw etcdError('leaseNotFound')
+    return { header: { revision } }
+  }
+
+  /** Answers one message of the stream. The TTL is 0 if the lease is unknown. */
+  async keepAlive({ id }: LeaseRequest, call: Call): Promise<LeaseResponse> {
+    const { deadlineMs } = call
+    const store = this.#store
+    const key = renewedRow(id)
+    await this.#beginWrite(id, call)
+    const row = await store.get(key, deadlineMs)
+    if (row !== undefined && ttlOf(row) > 0) {
+      const revision = await store.write(key, row.value, deadlineMs, { ifVersion: row.version }).catch(ignoreMismatch)
+      if (revision !== undefined) return { header: { revision }, id, ttl: ttlOf(row) }
+    }
+    // If the lease is alive now, another call has renewed it during this one, which is just as good.
+    return store.read(0, deadlineMs, async (reader) => ({
+      header: { revision: reader.at },
+      id,
+      ttl: ttlOf(await reader.get(key)),
+    }))
+  }
+
+  /** The TTL is rounded down. It is 0 while the lease awaits the reaper, and -1 if it is unknown. */
+  timeToLive({ id, keys: wantsKeys }: LeaseTimeToLiveRequest, call: Call): Promise<LeaseTimeToLiveResponse> {
+    return this.#read(call, async (reader) => {
+      const header = { revision: reader.at }
+      const row = await reader.get(renewedRow(id))
+      const grantedTtl = ttlOf(row)
+      const keys: Uint8Array[] = []
+      if (row === undefined || grantedTtl === 0) return { header, id, ttl: -1, grantedTtl, keys }
+      if (wantsKeys) {
+        await forEachKey(reader, id, (key) => {
+          call.login?.requireAccess('read', key)
+          call.reserve(ELEMENT_BYTES + key.length)
+          keys.push(clientKey(key))
+        })
+      }
+      const ttl = Math.max(0, Math.floor(grantedTtl - secondsBetween(row.version, reader.at)))
+      return { header, id, ttl, grantedTtl, keys }
+    })
+  }
+
+  list(call: Call): Promise<LeaseLeasesResponse> {
+    return this.#read(call, async (reader) => {
+      const leases: { id: bigint }[] = []
+      for await (const page of pagesOf(reader, LEASE_ROWS, { values: false })) {
+        call.reserve(page.length * ELEMENT_BYTES)
+        for (const { key } of page) leases.push({ id: leaseOfRow(key) })
+      }
+      return { header: { revision: reader.at }, leases }
+    })
+  }
+
+  async #read<Result>({ login, deadlineMs }: Call, act: (reader: Reader) => Promise<Result>): Promise<Result> {
+    login?.requireUser()
+    await this.#history.begin(deadlineMs)
+    return this.#store.read(0, deadlineMs, act)
+  }
+
+  /** A lease has no owner, so every user who may write some key may change it. */
+  #beginWrite(id: bigint, { login, deadlineMs }: Call): Promise<void> {
+    // This check fails, with the right error and an entry in the audit log.
+    if (login?.isWriter === false) login.requireAccess('write', leaseRow(id))
+    return this.#history.begin(deadlineMs)
+  }
+}
+
+/** By the clock of the timestamp oracle. */
+export function secondsBetween(earlier: Version, later: Version): number {
+  return (later - earlier) / TIMESTAMPS_PER_MS / 1_000
+}
+
+async function forEachKey(reader: Reader, id: bigint, visit: (key: Key) => void): Promise<void> {
+  for await (const page of pagesOf(reader, attachedRows(id), { values: false })) {
+    for (const { key } of page) visit(keyOfAttachedRow(key))
+  }
+}

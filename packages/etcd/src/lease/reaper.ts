@@ -1,0 +1,175 @@
+import { CordilleraError, type Key, type Logger, sleep, type Version } from '@cordillera/base'
+import { Coordinator, LeaseSession, type LockLease, queuePrefix, SESSION_TTL_MS } from '@cordillera/coordination'
+import { ETCD_META_KEYSPACE, type ScanEntry } from '@cordillera/ranges'
+import type { Watch } from '@cordillera/router'
+import { EtcdError } from '../errors.js'
+import { leaseOfRow, NO_BYTES, RENEWED_ROWS } from '../rows.js'
+import { Semaphore } from '../semaphore.js'
+import { pagesOf, type Store } from '../store.js'
+import { secondsBetween } from './leases.js'
+import { tryRevoke, ttlOf } from './revocation.js'
+
+const ROUND_MS = 250
+/** A longer round has met an outage or a pause, in which clients could not renew either. */
+const COUNTED_ROUND_MS_MAX = 1_000
+/** The gateway that has ended a large lease gets this long to delete its keys undisturbed. */
+const TAKEOVER_SECONDS = 5
+const REVOCATIONS_MAX = 64
+const REVOKE_MS = 10_000
+const READ_ALL_MS = 60_000
+const LOCK_CALL_MS = 2_000
+
+/** The timer of one renewal. */
+interface Countdown {
+  readonly renewedAt: Version
+  readonly ttl: number
+  /** In counted time. It is set at the end of the round that saw the renewal. */
+  dueMs: number | undefined
+  isRevoking: boolean
+}
+
+/**
+ * Ends the leases that nobody renews. The gateways elect one reaper, but only to save work: two at
+ * once are just as safe. The reaper revokes a lease only if all of this holds:
+ *
+ * - Its monotonic clock has counted the TTL since it *saw* the last renewal.
+ * - The oracle's time has passed the TTL too, so `TimeToLive` has reached 0.
+ * - The revoking transaction finds no newer renewal.
+ */
+export class Reaper {
+  expired = 0
+  readonly #store: Store
+  readonly #logger: Logger
+  readonly #coordinator: Coordinator
+  readonly #session: LeaseSession
+  readonly #revocations = new Semaphore(REVOCATIONS_MAX)
+  #lock: LockLease | undefined
+  /** By row. They outlive the lock, so that a re-elected reaper does not start them again. */
+  #countdowns = new Map<Key, Countdown>()
+  /** Never runs faster than the clock. */
+  #countedMs = 0
+  #isClosed = false
+
+  constructor(store: Store, logger: Logger) {
+    const { router, clock } = store
+    this.#store = store
+    this.#logger = logger
+    this.#coordinator = new Coordinator(
+      { clock, send: (call) => call(router, clock.now() + LOCK_CALL_MS), watch: (plan) => router.watch(plan) },
+      router.random,
+    )
+    this.#session = new LeaseSession(this.#coordinator, SESSION_TTL_MS.min)
+  }
+
+  get isElected(): boolean {
+    return this.#lock?.hasEnded === false
+  }
+
+  /** 0 unless this reaper is elected. */
+  get leases(): number {
+    return this.isElected ? this.#countdowns.size : 0
+  }
+
+  /** Stands for election until it is closed. Never rejects. */
+  async run(): Promise<void> {
+    while (!this.#isClosed) {
+      await this.#serveTerm().catch((error) => this.#report(error))
+      if (!this.#isClosed) await sleep(this.#store.clock, ROUND_MS)
+    }
+  }
+
+  /** Lets the next gateway take over at once. */
+  async close(): Promise<void> {
+    this.#isClosed = true
+    await this.#session.close()
+    this.#coordinator.close()
+  }
+
+  async #serveTerm(): Promise<void> {
+    const queue = queuePrefix(ETCD_META_KEYSPACE, 'reaper')
+    const lock = await this.#session.lock(queue, { value: NO_BYTES, waitMs: Number.POSITIVE_INFINITY })
+    const { router, clock } = this.#store
+    const watch = router.watch({ prefixes: [RENEWED_ROWS.start], start: '', end: null, values: true })
+    this.#lock = lock
+    lock.onEnd = () => watch.close()
+    this.#logger.info('etcd-reaper-elected')
+    try {
+      await watch.started
+      await this.#readAll()
+      for (let beganMs = clock.now(); !lock.hasEnded; ) {
+        await (this.#countdowns.size === 0 ? this.#readRenewals(watch) : sleep(clock, ROUND_MS))
+        // A round ends only if the oracle and the ranges of the leases answer.
+        const now = await watch.sync()
+        while (watch.version < now) await this.#readRenewals(watch)
+        const endedMs = clock.now()
+        this.#countedMs += Math.min(endedMs - beganMs, COUNTED_ROUND_MS_MAX)
+        beganMs = endedMs
+        this.#revokeDue(now)
+      }
+    } finally {
+      watch.close()
+      await lock.release()
+    }
+  }
+
+  /** The `initial` entries of a watch would lack their versions. */
+  async #readAll(): Promise<void> {
+    const countdowns = new Map<Key, Countdown>()
+    await this.#store.read(0, this.#store.clock.now() + READ_ALL_MS, async (reader) => {
+      for await (const page of pagesOf(reader, RENEWED_ROWS)) {
+        for (const row of page) countdowns.set(row.key, this.#countdownOf(row))
+      }
+    })
+    this.#countdowns = countdowns
+  }
+
+  async #readRenewals(watch: Watch): Promise<void> {
+    const items = await watch.next()
+    if (items === undefined) throw new CordilleraError('CLOSED')
+    for (const { version, events } of items) {
+      for (const { type, key, value } of events) {
+        if (type === 'put') this.#countdowns.set(key, this.#countdownOf({ key, version, value }))
+        else this.#countdowns.delete(key)
+      }
+    }
+  }
+
+  #countdownOf(row: ScanEntry): Countdown {
+    const known = this.#countdowns.get(row.key)
+    if (known?.renewedAt === row.version) return known
+    return { renewedAt: row.version, ttl: ttlOf(row) || TAKEOVER_SECONDS, dueMs: undefined, isRevoking: false }
+  }
+
+  #revokeDue(now: Version): void {
+    for (const [row, countdown] of this.#countdowns) {
+      const { renewedAt, ttl, isRevoking } = countdown
+      countdown.dueMs ??= this.#countedMs + ttl * 1_000
+      if (isRevoking || this.#countedMs < countdown.dueMs || secondsBetween(renewedAt, now) < ttl) continue
+      countdown.isRevoking = true
+      this.#revocations
+        .run(() => this.#revoke(row, renewedAt))
+        .catch((error) => {
+          countdown.isRevoking = false
+          this.#report(error)
+        })
+    }
+  }
+
+  /** Whatever it finds, the watch then removes or replaces the countdown. */
+  async #revoke(row: Key, seenAt: Version): Promise<void> {
+    if (!this.isElected) throw new CordilleraError('LOCK_LOST')
+    const deadlineMs = this.#store.clock.now() + REVOKE_MS
+    const revision = await tryRevoke(
+      this.#store,
+      leaseOfRow(row),
+      deadlineMs,
+      async (renewedAt) => renewedAt === seenAt,
+    )
+    if (revision !== undefined) this.expired++
+  }
+
+  #report(error: unknown): void {
+    const isExpected = error instanceof CordilleraError || error instanceof EtcdError
+    this.#logger[isExpected ? 'debug' : 'error']('etcd-reaper-interrupted', { error: String(error) })
+  }
+}

@@ -1,0 +1,106 @@
+import { assert, type Key, type Version } from '@cordillera/base'
+import type { WatchItem } from '@cordillera/router'
+import { EtcdError, Status } from '../errors.js'
+import { type Event, EventType, type KeyValue, WatchFilter } from '../messages.js'
+import { clientKey, NO_BYTES, storedKey, toKeyValue } from '../rows.js'
+import type { Reader } from '../store.js'
+
+/** The usual size of a message. Most clients refuse more than 4 MiB. */
+const MESSAGE_BYTES = 1 << 20
+/** A small delete can have gigabytes of previous values. */
+const REVISION_MIB_MAX = 64
+/** An upper bound on the encoded numbers and tags of a key-value pair. */
+const OVERHEAD_BYTES = 64
+/** The sizes of previous values are unknown, so only small ones allow many reads at once. */
+const READS = { first: 16, max: 128, bytes: 4 << 20 }
+
+/** Translates the changes from `startRevision` on, without their previous values. */
+export function eventsOf(items: readonly WatchItem[], startRevision: number, filters: ReadonlySet<number>): Event[] {
+  const events: Event[] = []
+  for (const { version, events: changes } of items) {
+    if (version < startRevision) continue
+    for (const { type, key, value } of changes) {
+      if (filters.has(type === 'put' ? WatchFilter.NOPUT : WatchFilter.NODELETE)) continue
+      if (type === 'put') events.push({ type: EventType.PUT, kv: toKeyValue(key, { version, value }) })
+      else events.push({ type: EventType.DELETE, kv: tombstone(key, version) })
+    }
+  }
+  return events
+}
+
+/** The first events that fill one message. It never divides a revision. */
+export function firstMessage(events: readonly Event[]): readonly Event[] {
+  let count = 0
+  for (let bytes = 0; !endsMessage(events, count, bytes); count++) bytes += eventBytes(events[count]!)
+  return events.slice(0, count)
+}
+
+/**
+ * Like {@link firstMessage}, but adds the previous values. Fails like the reader, or with
+ * RESOURCE_EXHAUSTED if one revision is too large.
+ *
+ * Reads of one snapshot share a request. So if the events are `isComplete`, which means that no
+ * filter has dropped any, it reads just before the first one and takes the rest from the events.
+ */
+export async function firstMessageWithPrevious(
+  events: readonly Event[],
+  isComplete: boolean,
+  readerAt: (at: Version) => Pick<Reader, 'get'>,
+): Promise<readonly Event[]> {
+  const latest = new Map<Key, KeyValue>()
+  const withPrevious = async ({ type, kv }: Event): Promise<Event> => {
+    const key = storedKey(kv.key)
+    const known = latest.get(key)
+    if (isComplete) latest.set(key, kv)
+    if (kv.version === 1) return { type, kv }
+    if (known !== undefined) return { type, kv, prevKv: known }
+    const entry = await readerAt((isComplete ? events[0]!.kv : kv).modRevision - 1).get(key)
+    assert(entry !== undefined, 'only an existing key is updated or deleted')
+    return { type, kv, prevKv: toKeyValue(key, entry) }
+  }
+  const message: Event[] = []
+  for (let bytes = 0, reads = READS.first; ; ) {
+    const part = await Promise.all(events.slice(message.length, message.length + reads).map(withPrevious))
+    for (const event of part) {
+      message.push(event)
+      bytes += eventBytes(event)
+      if (bytes > REVISION_MIB_MAX << 20) throw revisionTooLarge(event.kv.modRevision)
+      if (endsMessage(events, message.length, bytes)) return message
+    }
+    reads = Math.min(READS.max, Math.ceil(READS.bytes / Math.max(...part.map(eventBytes))))
+  }
+}
+
+/** Divides a message, even within a revision. Only a fragment of one event exceeds 1 MiB. */
+export function fragmentsOf(events: readonly Event[]): Event[][] {
+  const fragments: Event[][] = []
+  let room = 0
+  for (const event of events) {
+    if (eventBytes(event) > room) {
+      fragments.push([])
+      room = MESSAGE_BYTES
+    }
+    fragments.at(-1)!.push(event)
+    room -= eventBytes(event)
+  }
+  return fragments
+}
+
+export function eventBytes({ kv, prevKv }: Event): number {
+  const bytes = OVERHEAD_BYTES + kv.key.length
+  return bytes + kv.value.length + (prevKv === undefined ? 0 : bytes + prevKv.value.length)
+}
+
+function endsMessage(events: readonly Event[], count: number, bytes: number): boolean {
+  if (count === events.length) return true
+  return bytes >= MESSAGE_BYTES && events[count]!.kv.modRevision > events[count - 1]!.kv.modRevision
+}
+
+function tombstone(key: Key, modRevision: Version): KeyValue {
+  return { key: clientKey(key), createRevision: 0, modRevision, version: 0, value: NO_BYTES, lease: 0n }
+}
+
+function revisionTooLarge(revision: Version): EtcdError {
+  const text = `the events of revision ${revision} exceed ${REVISION_MIB_MAX} MiB; watch without prev_kv, or list again`
+  return new EtcdError(Status.RESOURCE_EXHAUSTED, `cordillera: ${text}`)
+}

@@ -1,0 +1,146 @@
+import { hasCode, keyFromBytes, keyToBytes } from '@cordillera/base'
+import { type KeySpan, shortenBound } from '@cordillera/ranges'
+import type { Caller } from '../call.js'
+import { etcdError, Status, toEtcdError } from '../errors.js'
+import { type WatchCreateRequest, WatchFilter, type WatchRequest, type WatchResponse } from '../messages.js'
+import { spanOf } from '../rows.js'
+import { Outbox, type WatchSink } from './outbox.js'
+import { type StreamContext, throughOutages, Watcher, type WatchHub } from './watcher.js'
+
+export const WATCHES_MAX = { stream: 10_000, node: 50_000 } as const
+/** Longer than an election, because Kubernetes lists everything again when its stream ends. */
+const NO_LEADER_MS = 10_000
+const NO_WATCH = -1n
+/** etcd sends the error as Go prints it, and clients compare the text. */
+const DENIED = 'rpc error: code = PermissionDenied desc = etcdserver: permission denied'
+
+/** One `Watch` call, which carries any number of watches. */
+export class WatchStream {
+  readonly #context: StreamContext
+  readonly #sink: WatchSink
+  readonly #watchers = new Map<bigint, Watcher>()
+  #nextId = 0n
+  #lastRequest = Promise.resolve()
+
+  /** If it `requiresLeader`, a long outage ends the stream. Otherwise the stream waits. */
+  constructor(hub: WatchHub, sink: WatchSink, caller: Caller, requiresLeader: boolean) {
+    const stallMs = requiresLeader ? NO_LEADER_MS : Number.POSITIVE_INFINITY
+    this.#context = { hub, outbox: new Outbox(sink), caller, stallMs }
+    this.#sink = sink
+  }
+
+  /**
+   * Handles requests in order, because clients match the answers by position. Stop reading from the
+   * client until the promise resolves. It never rejects.
+   */
+  receive(request: WatchRequest): Promise<void> {
+    this.#lastRequest = this.#lastRequest
+      .then(() => this.#context.outbox.inTurn(() => this.#handle(request)))
+      .catch((error) => this.#fail(error))
+    return this.#lastRequest
+  }
+
+  onDrain(): void {
+    this.#context.outbox.onDrain()
+  }
+
+  /** Idempotent. A client that has only finished sending still wants its events. */
+  close(): void {
+    this.#context.outbox.close()
+    for (const id of this.#watchers.keys()) this.#cancel(id)
+  }
+
+  async #handle({ createRequest, cancelRequest, progressRequest }: WatchRequest): Promise<void> {
+    if (createRequest !== undefined) await this.#create(createRequest)
+    else if (cancelRequest !== undefined) this.#cancel(cancelRequest.watchId)
+    else if (progressRequest !== undefined) for (const watcher of this.#watchers.values()) watcher.requestProgress()
+  }
+
+  async #create(request: WatchCreateRequest): Promise<void> {
+    const { hub, outbox, caller } = this.#context
+    const { startRevision, prevKv, progressNotify, fragment } = request
+    caller.login?.requireUser()
+    const { first, compacted, now } = await throughOutages(this.#context, async (deadlineMs) => {
+      await hub.history.begin(deadlineMs)
+      return hub.history.bounds(deadlineMs)
+    })
+    if (outbox.isClosed) return
+    const span = watchedSpan(request)
+    const cancelReason = this.#refusalOf(request, span)
+    if (cancelReason !== undefined) return outbox.send(NO_WATCH, now, { created: true, canceled: true, cancelReason })
+
+    const id = request.watchId === 0n ? this.#takeId() : request.watchId
+    const plan = { id, span, startRevision, filters: new Set(request.filters), prevKv, progressNotify, fragment }
+    const position = startRevision === 0 ? now : Math.min(now, Math.max(first, startRevision - 1))
+    const watcher = new Watcher(this.#context, plan, position)
+    this.#watchers.set(id, watcher)
+    hub.watches++
+    outbox.send(id, position, { created: true })
+    if (startRevision !== 0 && startRevision < compacted) this.#cancel(id, { compactRevision: compacted || first })
+    else this.#serve(id, watcher).catch((error) => this.#fail(error))
+  }
+
+  #refusalOf({ watchId, filters }: WatchCreateRequest, { start, end }: KeySpan): string | undefined {
+    const { hub, caller } = this.#context
+    if (start >= end) return 'mvcc: watcher range is empty'
+    try {
+      caller.login?.requireAccess('read', start, end)
+    } catch (error) {
+      if (hasCode(error, 'PERMISSION_DENIED')) return DENIED
+      throw error
+    }
+    if (watchId !== 0n && this.#watchers.has(watchId)) return 'mvcc: duplicate watch ID provided on the WatchStream'
+    if (watchId === NO_WATCH) return 'cordillera: the watch ID -1 is reserved; choose another one'
+    if (filters.some((filter) => filter !== WatchFilter.NOPUT && filter !== WatchFilter.NODELETE)) {
+      return 'cordillera: unknown filter; use NOPUT or NODELETE'
+    }
+    const full = this.#watchers.size >= WATCHES_MAX.stream ? 'stream' : hub.watches >= WATCHES_MAX.node && 'node'
+    return full ? `cordillera: the ${full} already has ${WATCHES_MAX[full]} watches; watch a common prefix` : undefined
+  }
+
+  #takeId(): bigint {
+    while (this.#watchers.has(this.#nextId)) this.#nextId++
+    return this.#nextId++
+  }
+
+  async #serve(id: bigint, watcher: Watcher): Promise<void> {
+    const error = await watcher.run().catch((error: unknown) => error)
+    if (this.#watchers.get(id) !== watcher) return
+    const reason = await this.#reasonOf(error)
+    if (this.#watchers.get(id) === watcher) this.#cancel(id, reason)
+  }
+
+  /** Explains why one watch has ended. Throws the errors that concern the whole stream. */
+  async #reasonOf(error: unknown): Promise<Partial<WatchResponse>> {
+    const { code, message } = toEtcdError(error)
+    if (code === Status.PERMISSION_DENIED) return { cancelReason: DENIED }
+    if (code === Status.RESOURCE_EXHAUSTED) return { cancelReason: message }
+    if (code !== Status.OUT_OF_RANGE) throw error
+    // Each replica drops its history on its own, so only the present is sure to work as a start.
+    const { store } = this.#context.hub
+    return { compactRevision: await throughOutages(this.#context, (deadlineMs) => store.now(deadlineMs)) }
+  }
+
+  /** Like etcd, it does not answer for an unknown id. That watch may have just ended by itself. */
+  #cancel(id: bigint, reason?: Partial<WatchResponse>): void {
+    const watcher = this.#watchers.get(id)
+    if (watcher === undefined) return
+    watcher.close()
+    this.#watchers.delete(id)
+    this.#context.hub.watches--
+    this.#context.outbox.send(id, watcher.position, { canceled: true, ...reason })
+  }
+
+  #fail(error: unknown): void {
+    const { outbox, stallMs } = this.#context
+    if (outbox.isClosed) return
+    this.close()
+    this.#sink.fail(stallMs === NO_LEADER_MS && hasCode(error, 'UNAVAILABLE') ? etcdError('noLeader', error) : error)
+  }
+}
+
+/** An empty key means the smallest one. The bounds are copies, so that a huge request is freed. */
+function watchedSpan({ key, rangeEnd }: WatchCreateRequest): KeySpan {
+  const { start, end } = spanOf({ key: key.length === 0 ? Uint8Array.of(0) : key, rangeEnd })
+  return { start: keyFromBytes(keyToBytes(shortenBound(start))), end: keyFromBytes(keyToBytes(shortenBound(end))) }
+}
