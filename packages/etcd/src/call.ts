@@ -3,7 +3,7 @@ import type { Login } from '@cordillera/ranges'
 /** The client behind a request or a stream. */
 export interface Caller {
   /** Undefined if the cluster has no access control. */
-  readonly login: Pick<Login, 'isWriter' | 'requireUser' | 'requireRole' | 'requireAccess' | 'auditWrite'> | undefined
+  readonly login: Login | undefined
 }
 
 /** The context of one request. */

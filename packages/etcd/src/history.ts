@@ -81,7 +81,7 @@ export class History {
 
   async #begin(deadlineMs: number): Promise<void> {
     const store = this.#store
-    if ((await store.get(FIRST_ROW, deadlineMs)) !== undefined) return this.#advance(deadlineMs)
+    if ((await store.get(FIRST_ROW, deadlineMs)) !== undefined) return this.advance(deadlineMs)
     // Once a watch has started, the ranges of this keyspace record for good.
     const watch = store.router.watch({ prefixes: [ETCD_SPAN.start], start: '', end: null, values: false })
     const waitMs = deadlineMs - store.clock.now()
@@ -90,7 +90,7 @@ export class History {
     )
     await store.read(0, deadlineMs, async ({ at }) => {
       await store.write(FIRST_ROW, encodeNumber(at), deadlineMs, { ifVersion: 0 }).catch(ignoreMismatch)
-      await this.#advance(deadlineMs)
+      await this.advance(deadlineMs)
     })
   }
 
@@ -98,12 +98,13 @@ export class History {
     const { clock } = this.#store
     const deadlineMs = clock.now() + REFRESH_MS
     if (this.hasBegun || (await this.#store.get(FIRST_ROW, deadlineMs).catch(ignoreCoded))) {
-      await this.#advance(deadlineMs).catch(ignoreCoded)
+      await this.advance(deadlineMs).catch(ignoreCoded)
     }
     if (!this.#isClosed) this.#timer = clock.after(REFRESH_MS, () => void this.#refresh())
   }
 
-  async #advance(deadlineMs: number): Promise<void> {
+  /** Moves this gateway's snapshot to the oldest revision that clients may still name. */
+  async advance(deadlineMs: number): Promise<void> {
     const { first, compacted, now } = await this.bounds(deadlineMs)
     // The previous values of the events at `compacted` are one revision older.
     const oldest = Math.max(first, compacted - 1, now - this.#node.watchHistoryMs * TIMESTAMPS_PER_MS)
@@ -114,6 +115,13 @@ export class History {
     if (before > 0) this.#store.snapshots.close(before, false)
     else this.#onBegun()
   }
+}
+
+/** The snapshot that a read of `revision` uses. Throws if it is compacted or in the future. */
+export function snapshotFor(revision: number, { first, compacted, now }: Bounds): Version {
+  if (revision > now) throw etcdError('futureRevision')
+  if (revision < compacted) throw etcdError('compacted')
+  return Math.max(revision, first)
 }
 
 export async function boundsAt(reader: Reader): Promise<Bounds> {

@@ -1,5 +1,12 @@
 import { type Key, keyAfter, keyFromBytes, keyToBytes, prefixEnd } from '@cordillera/base'
-import { decodeEtcdValue, ETCD_META_SPAN, ETCD_SPAN, type KeySpan, type VersionedValue } from '@cordillera/ranges'
+import {
+  decodeEtcdValue,
+  ETCD_META_SPAN,
+  ETCD_SPAN,
+  type KeySpan,
+  shortenBound,
+  type VersionedValue,
+} from '@cordillera/ranges'
 import type { KeyRange, KeyValue } from './messages.js'
 
 /** Where this package stores what. The README has the table. Every `Key` here has its prefix. */
@@ -19,7 +26,7 @@ export function spanOf({ key, rangeEnd }: KeyRange): KeySpan {
   const start = storedKey(key)
   if (rangeEnd.length === 0) return { start, end: keyAfter(start) }
   const end = rangeEnd.length === 1 && rangeEnd[0] === 0 ? ETCD_SPAN.end : storedKey(rangeEnd)
-  return { start, end: end < start ? start : end }
+  return { start: shortenBound(start), end: shortenBound(end < start ? start : end) }
 }
 
 /** The value is a view of the entry's bytes. */

@@ -1,22 +1,147 @@
+import type { Version } from '@cordillera/base'
+import { ETCD_SPAN, type Mutation, spanContains } from '@cordillera/ranges'
 import type { Call } from '../call.js'
-import { EtcdError, Status } from '../errors.js'
-import type { History } from '../history.js'
-import type * as m from '../messages.js'
-import type { Store } from '../store.js'
+import { etcdError, Status, toEtcdError } from '../errors.js'
+import { boundsAt, type History, snapshotFor } from '../history.js'
+import type {
+  CompactionRequest,
+  DeleteRangeRequest,
+  DeleteRangeResponse,
+  PutRequest,
+  PutResponse,
+  RangeRequest,
+  RangeResponse,
+  Response,
+  ResponseOp,
+  TxnRequest,
+  TxnResponse,
+} from '../messages.js'
+import { storedKey, toKeyValue } from '../rows.js'
+import { ignoreMismatch, type Store } from '../store.js'
+import { bytesOf, CallMemory, readEach } from './call-memory.js'
+import { checkRange, checkTxn } from './check-request.js'
+import { tryDirectWrite } from './direct-write.js'
+import { KeyCounter } from './key-counter.js'
+import { type RangeSource, readRange } from './read-range.js'
+import { TxnAttempt } from './txn-attempt.js'
 
-/** etcd's KV service. */
+/**
+ * etcd's KV service. Each call takes effect at the revision in its header. After an error that
+ * translates to UNAVAILABLE or INTERNAL, the outcome is unknown. After others, nothing was written.
+ */
 export class Kv {
-  constructor(
-    readonly store: Store,
-    readonly history: History,
-  ) {}
-  range: (request: m.RangeRequest, call: Call) => Promise<m.RangeResponse> = unimplemented
-  put: (request: m.PutRequest, call: Call) => Promise<m.PutResponse> = unimplemented
-  deleteRange: (request: m.DeleteRangeRequest, call: Call) => Promise<m.DeleteRangeResponse> = unimplemented
-  txn: (request: m.TxnRequest, call: Call) => Promise<m.TxnResponse> = unimplemented
-  compact: (request: m.CompactionRequest, call: Call) => Promise<m.Response> = unimplemented
+  readonly #store: Store
+  readonly #history: History
+  readonly #counter: KeyCounter
+
+  constructor(store: Store, history: History) {
+    this.#store = store
+    this.#history = history
+    this.#counter = new KeyCounter(store.router)
+  }
+
+  /** A `serializable` read is linearizable too. */
+  async range(request: RangeRequest, call: Call): Promise<RangeResponse> {
+    const { deadlineMs } = call
+    checkRange(request, call)
+    this.#admit(request.key, 'past')
+    if (!this.#history.hasBegun) await this.#history.begin(deadlineMs)
+    return this.#store.read(0, deadlineMs, async (now) => {
+      const at = request.revision > 0 ? snapshotFor(request.revision, await boundsAt(now)) : now.at
+      return readRange(request, this.#sourceAt(at, deadlineMs), new CallMemory(call), now.at)
+    })
+  }
+
+  async put(request: PutRequest, call: Call): Promise<PutResponse> {
+    const { responses } = await this.txn({ compare: [], success: [{ requestPut: request }], failure: [] }, call)
+    return responses[0]!.responsePut!
+  }
+
+  async deleteRange(request: DeleteRangeRequest, call: Call): Promise<DeleteRangeResponse> {
+    const { responses } = await this.txn({ compare: [], success: [{ requestDeleteRange: request }], failure: [] }, call)
+    return responses[0]!.responseDeleteRange!
+  }
+
+  async txn(request: TxnRequest, call: Call): Promise<TxnResponse> {
+    checkTxn(request, call)
+    const [first] = request.success
+    const write = first?.requestPut ?? first?.requestDeleteRange
+    this.#admit((write ?? first?.requestRange ?? request.compare[0])?.key, write ? 'write' : 'past')
+    if (!this.#history.hasBegun) await this.#history.begin(call.deadlineMs)
+    const mutations = tryDirectWrite(request)
+    const revision = mutations && (await this.#write(mutations, call).catch(ignoreMismatch))
+    if (revision === undefined) return this.#transact(request, call)
+    const header = { revision }
+    const responses = request.success.some((op) => op.requestPut!.prevKv)
+      ? await this.#readPrevious(request, revision, call).catch(failAfterCommit)
+      : Array<ResponseOp>(request.success.length).fill({ responsePut: { header } })
+    return { header, succeeded: true, responses }
+  }
+
+  /**
+   * Needs a grant to write all keys. With `physical`, it waits until this gateway has released the
+   * old revisions. The stores reclaim their space in the background either way.
+   */
+  async compact({ revision, physical }: CompactionRequest, { login, deadlineMs }: Call): Promise<Response> {
+    login?.requireAccess('write', ETCD_SPAN.start, ETCD_SPAN.end)
+    await this.#history.begin(deadlineMs)
+    const header = { revision: await this.#history.compact(revision, deadlineMs) }
+    if (physical) await this.#history.advance(deadlineMs).catch(failAfterCommit)
+    return { header }
+  }
+
+  /** As over HTTP, the range of a request's first key decides whether the node is overloaded. */
+  #admit(key: Uint8Array | undefined, lane: 'write' | 'past'): void {
+    const refusal = key && this.#store.router.loadRefusal(storedKey(key), lane)
+    if (refusal !== undefined) throw refusal
+  }
+
+  #write(mutations: readonly Mutation[], { login, deadlineMs }: Call): Promise<Version> {
+    for (const { kind, key } of mutations) login?.auditWrite(kind, key)
+    const first = mutations[0]!
+    return mutations.length === 1 && first.kind === 'put'
+      ? this.#store.write(first.key, first.value, deadlineMs, first.guard)
+      : this.#store.router.transactions.write(mutations, deadlineMs)
+  }
+
+  #readPrevious({ success }: TxnRequest, revision: Version, call: Call): Promise<ResponseOp[]> {
+    const before = this.#store.readerAt(revision - 1, call.deadlineMs)
+    return readEach(success, async ({ requestPut }) => {
+      const key = storedKey(requestPut!.key)
+      const found = requestPut!.prevKv ? await before.get(key) : undefined
+      const prevKv = found && toKeyValue(key, found)
+      if (prevKv !== undefined) call.reserve(bytesOf([prevKv]))
+      return { responsePut: { header: { revision }, prevKv } }
+    })
+  }
+
+  async #transact(request: TxnRequest, call: Call): Promise<TxnResponse> {
+    const { login, deadlineMs } = call
+    const memory = new CallMemory(call)
+    const sourceAt = (at: Version): RangeSource => this.#sourceAt(at, deadlineMs)
+    const { result, revision } = await this.#store.transact(deadlineMs, async (view) => {
+      memory.release()
+      const attempt = new TxnAttempt({ login, view, sourceAt, memory })
+      const writes = await attempt.plan(request)
+      if (writes.length === 0) return attempt.respond(view.at)
+      view.writeAll(writes)
+      for (const [key, value] of writes) {
+        if (spanContains(ETCD_SPAN, key)) login?.auditWrite(value === undefined ? 'delete' : 'put', key)
+      }
+      return attempt
+    })
+    return result instanceof TxnAttempt ? result.respond(revision).catch(failAfterCommit) : result
+  }
+
+  #sourceAt(at: Version, deadlineMs: number): RangeSource {
+    return {
+      reader: this.#store.readerAt(at, deadlineMs),
+      count: (span, reverse) => this.#counter.count(span, at, reverse, deadlineMs),
+    }
+  }
 }
 
-async function unimplemented(): Promise<never> {
-  throw new EtcdError(Status.UNIMPLEMENTED, 'cordillera: not implemented yet')
+/** The original error would tell the client that nothing was written. */
+function failAfterCommit(error: unknown): never {
+  throw toEtcdError(error).code === Status.INTERNAL ? error : etcdError('timeout', error)
 }

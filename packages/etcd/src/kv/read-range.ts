@@ -1,0 +1,116 @@
+import { Buffer } from 'node:buffer'
+import { keyAfter } from '@cordillera/base'
+import type { KeySpan, ScanEntry } from '@cordillera/ranges'
+import { type KeyValue, type RangeRequest, type RangeResponse, SortOrder, SortTarget } from '../messages.js'
+import { NO_BYTES, spanOf, toKeyValue } from '../rows.js'
+import { pagesOf, type Reader } from '../store.js'
+import { bytesOf, type CallMemory } from './call-memory.js'
+
+export interface RangeSource {
+  readonly reader: Reader
+  /** Counts the keys that `reader` sees in the rest of a list. */
+  count(span: KeySpan, reverse: boolean): Promise<number>
+}
+
+/** Answers a valid `Range` from a source that is at the requested revision. */
+export async function readRange(
+  request: RangeRequest,
+  { reader, count }: RangeSource,
+  memory: CallMemory,
+  revision: number,
+): Promise<RangeResponse> {
+  const span = spanOf(request)
+  const selection = new Selection(request, memory)
+  if (request.rangeEnd.length === 0) {
+    const found = await reader.get(span.start)
+    if (found && !request.countOnly) selection.add([{ key: span.start, version: found.version, value: found.value }])
+    return selection.respond(revision, found ? 1 : 0)
+  }
+  if (request.countOnly) return selection.respond(revision, await count(span, false))
+  const reverse = request.sortTarget === SortTarget.KEY && request.sortOrder === SortOrder.DESCEND
+  let scanned = 0
+  for await (const entries of pagesOf(reader, span, { reverse, limit: selection.entriesNeeded })) {
+    selection.add(entries)
+    scanned += entries.length
+    if (!selection.isComplete) continue
+    const { key } = entries.at(-1)!
+    const rest = reverse ? { start: span.start, end: key } : { start: keyAfter(key), end: span.end }
+    return selection.respond(revision, scanned + (await count(rest, reverse)))
+  }
+  return selection.respond(revision, scanned)
+}
+
+const ASCENDING: Readonly<Record<number, (a: KeyValue, b: KeyValue) => number>> = {
+  [SortTarget.VERSION]: (a, b) => a.version - b.version,
+  [SortTarget.CREATE]: (a, b) => a.createRevision - b.createRevision,
+  [SortTarget.MOD]: (a, b) => a.modRevision - b.modRevision,
+  [SortTarget.VALUE]: (a, b) => Buffer.compare(a.value, b.value),
+}
+
+/** Filters, sorts and limits the entries of a scan. It holds at most twice the limit, and a page. */
+class Selection {
+  readonly #request: RangeRequest
+  readonly #memory: CallMemory
+  readonly #limit: number
+  /** True if the answer may be other entries than the first ones of the scan. */
+  readonly #isSparse: boolean
+  readonly #kvs: KeyValue[] = []
+  #matches = 0
+
+  constructor(request: RangeRequest, memory: CallMemory) {
+    this.#request = request
+    this.#memory = memory
+    this.#limit = request.limit > 0 ? request.limit : Number.POSITIVE_INFINITY
+    const filter =
+      request.minModRevision || request.maxModRevision || request.minCreateRevision || request.maxCreateRevision
+    this.#isSparse = filter !== 0 || request.sortTarget !== SortTarget.KEY
+  }
+
+  /** The entry after the limit decides `more`. */
+  get entriesNeeded(): number {
+    return this.#isSparse ? Number.POSITIVE_INFINITY : this.#limit + 1
+  }
+
+  /** True if further entries could only change the count. */
+  get isComplete(): boolean {
+    return this.#request.sortTarget === SortTarget.KEY && this.#matches > this.#limit
+  }
+
+  add(entries: readonly ScanEntry[]): void {
+    const request = this.#request
+    let kvs = entries.map((entry) => toKeyValue(entry.key, entry)).filter((kv) => passesFilters(kv, request))
+    if (request.keysOnly && request.sortTarget !== SortTarget.VALUE) kvs = kvs.map(withoutValue)
+    // A view would keep its whole page in memory.
+    else if (this.#isSparse) kvs = kvs.map((kv) => ({ ...kv, value: new Uint8Array(kv.value) }))
+    this.#memory.hold(bytesOf(kvs))
+    this.#matches += kvs.length
+    if (this.#kvs.push(...kvs) > 2 * this.#limit) this.#trim()
+  }
+
+  respond(revision: number, count: number): RangeResponse {
+    this.#trim()
+    const kvs = this.#request.keysOnly ? this.#kvs.map(withoutValue) : this.#kvs
+    return { header: { revision }, kvs, more: this.#matches > this.#limit, count }
+  }
+
+  /** The sort is stable, so ties stay in key order. */
+  #trim(): void {
+    const { sortOrder, sortTarget } = this.#request
+    const ascending = ASCENDING[sortTarget]
+    if (ascending) this.#kvs.sort(sortOrder === SortOrder.DESCEND ? (a, b) => ascending(b, a) : ascending)
+    if (this.#kvs.length > this.#limit) this.#memory.release(bytesOf(this.#kvs.splice(this.#limit)))
+  }
+}
+
+function passesFilters({ modRevision, createRevision }: KeyValue, request: RangeRequest): boolean {
+  return (
+    modRevision >= request.minModRevision &&
+    createRevision >= request.minCreateRevision &&
+    (request.maxModRevision === 0 || modRevision <= request.maxModRevision) &&
+    (request.maxCreateRevision === 0 || createRevision <= request.maxCreateRevision)
+  )
+}
+
+function withoutValue(kv: KeyValue): KeyValue {
+  return kv.value === NO_BYTES ? kv : { ...kv, value: NO_BYTES }
+}
