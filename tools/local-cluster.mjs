@@ -41,6 +41,7 @@ const READY_POLL_MS = 100
  * @property {string} [host] an address of the machine; 127.0.0.1 by default
  * @property {number} httpPort
  * @property {number} peerPort
+ * @property {number | undefined} [etcdPort] turns the etcd API on
  * @property {readonly string[]} [flags] for `cordillera start`
  * @property {readonly string[]} [runtimeFlags] for Node.js
  * @property {string | undefined} [bin] the command of another build
@@ -57,6 +58,7 @@ export class NodeProcess {
     host = '127.0.0.1',
     httpPort,
     peerPort,
+    etcdPort,
     flags = [],
     runtimeFlags = [],
     bin: command = bin,
@@ -72,6 +74,9 @@ export class NodeProcess {
     this.httpAddress = `${host}:${httpPort}`
     this.peerAddress = `${host}:${peerPort}`
     this.url = `${certs === undefined ? 'http' : 'https'}://${this.httpAddress}`
+    /** Empty without the etcd API. */
+    this.etcdAddress = etcdPort === undefined ? '' : `${host}:${etcdPort}`
+    this.etcdUrl = this.url.replace(this.httpAddress, this.etcdAddress)
     this.flags = flags
     this.runtimeFlags = runtimeFlags
     /** A command that prepares the process, and then executes its arguments. @type {string[]} */
@@ -98,6 +103,7 @@ export class NodeProcess {
   start(flags = this.flags) {
     if (this.child !== undefined) throw new Error(`${this.name} is already running`)
     const addresses = ['--http', this.httpAddress, '--peer', this.peerAddress]
+    if (this.etcdAddress !== '') addresses.push('--etcd', this.etcdAddress)
     const output = openSync(this.logPath, 'a')
     const tls = this.certs === undefined ? [] : ['--tls-dir', join(this.certs, 'node')]
     const command = [this.bin, 'start', '--data', this.dataPath, ...addresses, ...tls, ...flags]
@@ -157,12 +163,12 @@ export class NodeProcess {
    *
    * @param {string} path
    * @param {{ method?: string, headers?: Record<string, string>, body?: string,
-   *   signal?: AbortSignal, tlsDir?: string }} [options]
+   *   signal?: AbortSignal, tlsDir?: string, origin?: string }} [options]
    * @returns {Promise<Response>}
    */
-  async fetch(path, { tlsDir = this.certs && join(this.certs, 'admin'), ...options } = {}) {
-    if (tlsDir === undefined) return fetch(this.url + path, options)
-    const sent = request(this.url + path, { ...options, ...tlsOptions(tlsDir) })
+  async fetch(path, { tlsDir = this.certs && join(this.certs, 'admin'), origin = this.url, ...options } = {}) {
+    if (tlsDir === undefined) return fetch(origin + path, options)
+    const sent = request(origin + path, { ...options, ...tlsOptions(tlsDir) })
     const answer = await new Promise((resolve, reject) =>
       sent.on('response', resolve).on('error', reject).end(options.body),
     )
@@ -242,18 +248,19 @@ export class LocalCluster {
    * certificates, in the directory that each node has as `certs`.
    *
    * @param {{ directory: string, nodes?: number, initialRanges?: number, flags?: readonly string[],
-   *   runtimeFlags?: readonly string[], bin?: string, tls?: boolean }} options
+   *   runtimeFlags?: readonly string[], bin?: string, tls?: boolean, etcd?: boolean }} options
    */
-  static async create({ directory, nodes: count = 3, initialRanges, flags = [], runtimeFlags = [], bin, tls }) {
+  static async create({ directory, nodes: count = 3, initialRanges, flags = [], runtimeFlags = [], bin, tls, etcd }) {
     const certs = tls ? await createCerts(join(directory, 'certs')) : undefined
     const ports = await freePorts(2 * count)
+    const etcdPorts = await freePorts(etcd ? count : 0)
     const ranges = initialRanges === undefined ? [] : ['--initial-ranges', `${initialRanges}`]
     const founder = `127.0.0.1:${ports[1]}`
     const nodes = Array.from({ length: count }, (_, i) => {
       const founding = i === 0 ? ['--init', '--initial-nodes', `${count}`, ...ranges] : ['--join', founder]
       const [httpPort, peerPort] = ports.slice(2 * i)
       if (httpPort === undefined || peerPort === undefined) throw new Error('too few ports')
-      const place = { name: `node-${i + 1}`, directory, httpPort, peerPort }
+      const place = { name: `node-${i + 1}`, directory, httpPort, peerPort, etcdPort: etcdPorts[i] }
       return new NodeProcess({ ...place, flags: [...founding, ...flags], runtimeFlags, bin, certs })
     })
     return new LocalCluster(nodes)

@@ -7,8 +7,18 @@ import { afterTest, scratchDirectory } from './scratch.js'
 /** The flags of a demo with room for `nodes` nodes. Use them again to restart it. */
 export async function demoFlags(nodes: number): Promise<string[]> {
   const [httpPort, peerPort] = [await consecutivePorts(nodes), await consecutivePorts(nodes)]
+  const etcdPort = await consecutivePorts(nodes)
   const [consolePort] = await freePorts(1)
-  const ports = ['--http-port', httpPort, '--peer-port', peerPort, '--console-port', consolePort]
+  const ports = [
+    '--http-port',
+    httpPort,
+    '--peer-port',
+    peerPort,
+    '--etcd-port',
+    etcdPort,
+    '--console-port',
+    consolePort,
+  ]
   return ['--data', join(scratchDirectory(), 'demo'), ...ports.map(String)]
 }
 

@@ -41,7 +41,7 @@ function showLogs(directory: string): void {
 
 const LINES_SHOWN = 40
 
-type ClusterOptions = { nodes?: number; initialRanges?: number; tls?: boolean }
+type ClusterOptions = { nodes?: number; initialRanges?: number; tls?: boolean; etcd?: boolean }
 
 /** Creates a cluster without starting it. */
 export async function newCluster(options: ClusterOptions = {}): Promise<LocalCluster> {

@@ -48,6 +48,7 @@ export const NodeSchema = Type.Object({
   ),
   peerAddress: Type.String(),
   httpAddress: Type.String(),
+  etcdAddress: Type.Optional(Type.String({ description: 'Only with `--etcd`.' })),
   locality: Type.String(),
   state: Type.Enum([...NODE_STATES]),
   replicas: Count,

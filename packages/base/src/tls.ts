@@ -1,4 +1,4 @@
-/** TLS as the two ports of a node see it. The `runtime` package implements it. */
+/** TLS as the ports of a node see it. The `runtime` package implements it. */
 export interface Tls<Socket> {
   /** Connects to a node. The socket fails unless the other side shows a `node` certificate. */
   connect(host: string, port: number, socketOptions?: object): Socket
@@ -8,6 +8,8 @@ export interface Tls<Socket> {
 export interface TlsAcceptorOptions<Socket> {
   /** The port's limit. Connections that wait for a handshake may use only a part of it. */
   readonly connectionsMax: number
+  /** The protocols to offer by ALPN, the preferred one first. */
+  readonly protocols?: readonly string[]
   /** The connection is encrypted, but anybody may have opened it. See {@link certificateName}. */
   onSecure(socket: Socket): void
   /** The CA of the connection's certificate was removed. It has a minute to close. */

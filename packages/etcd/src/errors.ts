@@ -3,6 +3,7 @@ import { CordilleraError, type ErrorCode } from '@cordillera/base'
 /** The status codes of gRPC that this API uses. */
 export const Status = {
   INVALID_ARGUMENT: 3,
+  DEADLINE_EXCEEDED: 4,
   NOT_FOUND: 5,
   PERMISSION_DENIED: 7,
   RESOURCE_EXHAUSTED: 8,

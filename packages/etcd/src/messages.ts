@@ -182,3 +182,20 @@ export interface LeaseTimeToLiveResponse extends LeaseResponse {
 export interface LeaseLeasesResponse extends Response {
   readonly leases: readonly { readonly id: bigint }[]
 }
+
+export interface Member {
+  readonly id: bigint
+  readonly name: string
+  readonly peerUrls: readonly string[]
+  readonly clientUrls: readonly string[]
+}
+
+/** It has no Raft term or index, because every range has its own log. */
+export interface StatusResponse extends Response {
+  readonly version: string
+  readonly dbSize: number
+  readonly leader: bigint
+  readonly dbSizeInUse: number
+}
+
+export const AlarmAction = { GET: 0, ACTIVATE: 1, DEACTIVATE: 2 } as const

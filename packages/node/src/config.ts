@@ -12,6 +12,8 @@ export interface NodeConfig {
   readonly peerAddress: string
   /** `host:port` of the HTTP API, or empty without HTTP. */
   readonly httpAddress: string
+  /** `host:port` of the etcd API, if the node serves it. */
+  readonly etcdAddress?: string | undefined
   readonly founding: FoundingConfig
   /** Failure domains, outermost first: `region=a,zone=b`. */
   readonly locality: string

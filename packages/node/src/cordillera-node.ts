@@ -31,7 +31,7 @@ import {
   UtilizationMeter,
 } from '@cordillera/cluster'
 import { RangeOperations } from '@cordillera/range-operations'
-import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { type KeySpan, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { Replicas, SyncReads } from '@cordillera/replicas'
 import { IdAllocator, Router, SystemTable } from '@cordillera/router'
 import {
@@ -407,6 +407,15 @@ export class CordilleraNode {
 
   hasNode(node: NodeId): boolean {
     return this.#members.nodeIds().includes(node)
+  }
+
+  get members(): Pick<NodeMembership, 'machineOf' | 'serving' | 'reload'> {
+    return this.#members
+  }
+
+  /** Estimates the size of this node's part of a span. */
+  async storedBytes(span: KeySpan): Promise<number> {
+    return (await this.#state.sizeOf(span)).bytes
   }
 
   get config(): ConfigCalls {

@@ -1,27 +1,22 @@
-import { once } from 'node:events'
-import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
-import type { AddressInfo, Socket } from 'node:net'
+import type { IncomingMessage, Server, ServerResponse } from 'node:http'
+import type { Socket } from 'node:net'
 import { sleep, type TlsAcceptor } from '@cordillera/base'
 import type { FastifyInstance } from 'fastify'
 import { checkReadiness } from './admin/health-routes.js'
 import { FastPath } from './connections/fast-path.js'
+import { createNodeServer, type HttpAddress, listen } from './connections/node-server.js'
 import { PacedConnections } from './connections/paced-connection.js'
 import { splitTarget } from './connections/query.js'
 import { discardBody } from './connections/request-body.js'
 import { headRefusal } from './connections/request-head.js'
 import { ConsoleFiles, isConsoleVisit } from './console-files.js'
+import type { EtcdServer } from './etcd/etcd-server.js'
 import type { Gate } from './gate.js'
 import { KV_PATH, KvHandler } from './keys/kv-handler.js'
-import { HEADERS_MAX, type HttpLimits } from './limits.js'
 import { ServerMetrics } from './metrics/server-metrics.js'
 import { badRequest, problemOf, sendProblem } from './problem.js'
 import { addApiRoutes, createApp } from './routing/app.js'
 import { createServerDeps, type HttpServerOptions, type ServerDeps } from './server-deps.js'
-
-export interface HttpAddress {
-  readonly host: string
-  readonly port: number
-}
 
 /**
  * The HTTP API of one node. It can listen before the node exists, so a port conflict shows up
@@ -30,6 +25,8 @@ export interface HttpAddress {
 export class HttpServer {
   readonly gate: Gate
   readonly metrics: ServerMetrics
+  /** Only with `servesEtcd`. It closes together with this server. */
+  readonly etcd: EtcdServer | undefined
   readonly #deps: ServerDeps
   readonly #server: Server
   readonly #app: FastifyInstance
@@ -41,16 +38,19 @@ export class HttpServer {
   #connectionCount = 0
 
   static async create(options: HttpServerOptions): Promise<HttpServer> {
-    const server = new HttpServer(createServerDeps(options))
+    const etcd = options.servesEtcd ? await import('./etcd/etcd-server.js') : undefined
+    const server = new HttpServer(createServerDeps(options), etcd?.EtcdServer)
     await server.#app.ready()
     return server
   }
 
-  private constructor(deps: ServerDeps) {
+  private constructor(deps: ServerDeps, Etcd: typeof EtcdServer | undefined) {
     this.#deps = deps
     this.gate = deps.gate
-    this.metrics = new ServerMetrics(deps)
-    this.#server = createNodeServer(deps.limits)
+    this.etcd = Etcd && new Etcd(deps, (socket) => this.#admit(socket))
+    this.metrics = new ServerMetrics(deps, () => this.etcd?.metrics() ?? [])
+    // A client may close its sending side and still wait for its answer.
+    this.#server = Object.assign(createNodeServer(deps.limits), { httpAllowHalfOpen: true })
     this.#app = createApp(this.#server, deps)
     addApiRoutes(this.#app, deps, this.metrics)
     this.#kv = new KvHandler(deps)
@@ -77,11 +77,8 @@ export class HttpServer {
   }
 
   /** Resolves to the bound address. Port 0 picks a free port. */
-  async listen({ host, port }: HttpAddress): Promise<HttpAddress> {
-    await once(this.#server.listen({ host, port, backlog: BACKLOG }), 'listening')
-    // A failed accept, for example for lack of file descriptors, affects only that client.
-    this.#server.on('error', (error) => this.#deps.logger.warn('http-accept-failed', { error: error.message }))
-    return { host, port: (this.#server.address() as AddressInfo).port }
+  listen(address: HttpAddress): Promise<HttpAddress> {
+    return listen(this.#server, address, this.#deps.logger)
   }
 
   /** This process's part of a `/readyz` that a sibling answers. */
@@ -106,7 +103,7 @@ export class HttpServer {
       this.#server.closeAllConnections()
     })
     this.#server.closeIdleConnections()
-    await closed
+    await Promise.all([closed, this.etcd?.close(graceMs)])
     timer.cancel()
     this.metrics.close()
     this.#deps.locks.close()
@@ -115,11 +112,15 @@ export class HttpServer {
 
   #accept(socket: Socket): void {
     this.#fastPath.acceptQueue.onAccepted()
-    this.#connectionCount++
-    socket.on('close', () => this.#connectionCount--)
-    if (this.#connectionCount > this.#deps.limits.connectionsMax && !this.#freeSlot()) socket.destroy()
+    if (!this.#admit(socket)) socket.destroy()
     else if (this.#tls === undefined) this.#serve(socket)
     else this.#tls.accept(socket)
+  }
+
+  #admit(socket: Socket): boolean {
+    this.#connectionCount++
+    socket.on('close', () => this.#connectionCount--)
+    return this.#connectionCount <= this.#deps.limits.connectionsMax || this.#freeSlot()
   }
 
   #serve(socket: Socket): void {
@@ -133,9 +134,10 @@ export class HttpServer {
     return this.#dropIdle() || slots?.dropStranger() === true
   }
 
-  /** Tries the path with more connections first, so a flood on one path spares the other. */
+  /** Tries the path with more connections first, so a flood on one path spares the others. */
   #dropIdle(among?: ReadonlySet<Socket>): boolean {
-    return [this.#fastPath, this.#paced].sort((a, b) => b.size - a.size).some((path) => path.dropIdle(among))
+    const paths = [this.#fastPath, this.#paced, ...(this.etcd ? [this.etcd] : [])]
+    return paths.sort((a, b) => b.size - a.size).some((path) => path.dropIdle(among))
   }
 
   #dispatch(req: IncomingMessage, res: ServerResponse, expectsContinue: boolean): void {
@@ -156,22 +158,4 @@ export class HttpServer {
   }
 }
 
-/** Load testers connect all at once. The kernel drops the attempts beyond this many. */
-const BACKLOG = 4_096
 const CLOSE = ['Connection', 'close']
-
-function createNodeServer(limits: HttpLimits): Server {
-  const server = createServer({
-    maxHeaderSize: limits.headBytesMax,
-    headersTimeout: limits.headTimeoutMs,
-    requestTimeout: limits.requestTimeoutMs,
-    keepAliveTimeout: limits.keepAliveMs,
-    connectionsCheckingInterval: limits.sweepMs,
-    requireHostHeader: false,
-  })
-  // node:http silently drops headers above this count. The extra one lets `headRefusal` notice.
-  server.maxHeadersCount = HEADERS_MAX + 1
-  server.timeout = limits.sendTimeoutMs
-  // A client may close its sending side and still wait for its answer.
-  return Object.assign(server, { httpAllowHalfOpen: true })
-}

@@ -12,6 +12,7 @@ const registrationSchema = v.object({
   incarnation: schema.id,
   peerAddress: v.string(),
   httpAddress: v.string(),
+  etcdAddress: v.optional(v.string()),
   locality: v.string(),
   /** Only for the later processes of a machine: the id of its first node, and its cores. */
   machine: v.optional(schema.nodeId),
@@ -47,6 +48,8 @@ const PREFIX = systemKey('node')
 export class NodeRegistry {
   readonly #deps: NodeRegistryDeps
   #known: readonly Registration[] = []
+  #readsBegun = 0
+  #newestRead = 0
   #isReading = false
   #queued: (() => void) | undefined
   #isClosed = false
@@ -90,14 +93,11 @@ export class NodeRegistry {
     if (this.#isReading || this.#isClosed) return
     this.#queued = undefined
     this.#isReading = true
-    const { router, clock, logger } = this.#deps
-    const span = { start: PREFIX, end: prefixEnd(PREFIX)! }
-    const plan = { ...span, reverse: false, limit: NODES_MAX, values: true, bytesMax: 8 << 20, at: 0 }
-    router.scan(plan, clock.now() + TIMEOUT_MS).then(
-      ({ entries }) => {
+    const { clock, logger } = this.#deps
+    this.read(clock.now() + TIMEOUT_MS).then(
+      () => {
         this.#isReading = false
         if (this.#isClosed) return
-        this.#known = entries.flatMap((entry) => tryReadRegistration(entry.key, entry.value) ?? [])
         onRead()
         if (this.#queued !== undefined) this.refresh(this.#queued)
       },
@@ -106,6 +106,17 @@ export class NodeRegistry {
         logger.debug('registry-not-read', { error: String(error) })
       },
     )
+  }
+
+  /** Updates {@link known}. Rejects like a scan. */
+  async read(deadlineMs: number): Promise<void> {
+    const span = { start: PREFIX, end: prefixEnd(PREFIX)! }
+    const plan = { ...span, reverse: false, limit: NODES_MAX, values: true, bytesMax: 8 << 20, at: 0 }
+    const number = ++this.#readsBegun
+    const { entries } = await this.#deps.router.scan(plan, deadlineMs)
+    if (this.#isClosed || number < this.#newestRead) return
+    this.#newestRead = number
+    this.#known = entries.flatMap((entry) => tryReadRegistration(entry.key, entry.value) ?? [])
   }
 
   close(): void {

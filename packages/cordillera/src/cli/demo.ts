@@ -6,7 +6,7 @@ import { fileURLToPath } from 'node:url'
 import { CordilleraError } from '@cordillera/base'
 import { type demoSettings, invalidConfig, type SettingValues } from '@cordillera/runtime'
 import type { CommandIo } from './command-context.js'
-import { DemoCluster, HOST, NODES_MAX } from './demo/demo-cluster.js'
+import { chooseEtcdPort, DemoCluster, HOST, NODES_MAX } from './demo/demo-cluster.js'
 import { DemoLoad, persist } from './demo/demo-load.js'
 import type { DemoNode } from './demo/demo-node.js'
 import { DemoServer } from './demo/demo-server.js'
@@ -30,7 +30,9 @@ export async function runDemo(settings: SettingValues<typeof demoSettings>, io: 
     if (isReady) print(`${error.message}; it stays down`)
     if (cluster.nodes.every(({ failure }) => failure !== undefined)) ending.abort()
   }
-  const cluster = new DemoCluster({ ...settings, bin: BIN, root, environment: io.environment, print, onFailure })
+  const etcdPort = settings.etcdPort ?? (await chooseEtcdPort())
+  const { environment } = io
+  const cluster = new DemoCluster({ ...settings, etcdPort, bin: BIN, root, environment, print, onFailure })
   const load = new DemoLoad(cluster)
   const tour = new Tour({ cluster, load, root, print, isWaiting: found === 0 && count === NODES })
   const server = new DemoServer({ cluster, load, tour })
@@ -49,7 +51,7 @@ export async function runDemo(settings: SettingValues<typeof demoSettings>, io: 
     await tour.restoreSettings()
     if (found === 0) await splitEagerly(cluster, ending.signal)
     const url = `http://${HOST}:${port}/console/`
-    io.out(welcome(cluster.nodes, root, url))
+    io.out(welcome(cluster.nodes, root, url, etcdPort))
     if (settings.open) openBrowser(url, io)
     await ended
   } finally {
@@ -116,7 +118,7 @@ function openBrowser(url: string, { environment }: CommandIo): void {
     .unref()
 }
 
-function welcome(nodes: readonly DemoNode[], root: string, consoleUrl: string): string {
+function welcome(nodes: readonly DemoNode[], root: string, consoleUrl: string, etcdPort: number): string {
   const [first, second = first, third = second] = nodes.map((node) => `http://${node.http}`)
   const byId = [...nodes].sort((a, b) => a.nodeId! - b.nodeId!)
   const list = byId.map(
@@ -133,6 +135,9 @@ Try:
   curl ${second}/v1/kv/hello
   curl '${third}/v1/kv?prefix=h'
   curl ${first}/v1/admin/cluster
+
+The nodes also serve the etcd API, from port ${etcdPort} upward:
+  etcdctl --endpoints ${HOST}:${etcdPort} put hello world
 
 Watch a busy range split in the console. All nodes share this machine, so it gains no speed:
   npx autocannon -c 64 -d 120 -m PUT -b world -I '${first}/v1/kv/[<id>].txt'

@@ -26,6 +26,8 @@ export interface MemberOptions extends MemoryOptions {
   readonly http?: string | undefined
   /** DNS names that HTTP clients may use. IP addresses and names without a dot always work. */
   readonly httpHost?: string | readonly string[] | undefined
+  /** Also serve the etcd v3 API, at this address. Off by default. */
+  readonly etcd?: string | undefined
   /** Create a new cluster. Ignored if the directory already has data. */
   readonly init?: boolean | undefined
   /** With `init`: the number of nodes to wait for, up to 100. Defaults to 1. */

@@ -71,7 +71,14 @@ export class NodeMembership {
     this.#warnAtMs = clock.now() + FIRST_WARNING_MS
     this.#setPeers()
     this.#registry.register(
-      { nodeId, incarnation, release: config.release, ...locationOf(config), ...config.sibling },
+      {
+        nodeId,
+        incarnation,
+        release: config.release,
+        etcdAddress: config.etcdAddress,
+        ...locationOf(config),
+        ...config.sibling,
+      },
       () => {
         this.#isRegistered = true
         this.#refresh()
@@ -99,6 +106,17 @@ export class NodeMembership {
     for (const node of this.#deps.identity.document.nodes) byId.set(node.nodeId, node)
     for (const node of this.#registry.known()) byId.set(node.nodeId, node)
     return [...byId.values()].sort((a, b) => a.nodeId - b.nodeId)
+  }
+
+  /** The registered nodes, without those that are decommissioned and down. */
+  serving(): RegisteredNode[] {
+    return this.registered().filter(({ nodeId }) => !this.#hasLeft(nodeId))
+  }
+
+  /** Reads the registry now. Rejects like a scan. */
+  async reload(deadlineMs: number): Promise<void> {
+    await this.#registry.read(deadlineMs)
+    this.#setPeers()
   }
 
   /** Includes nodes that are only known from gossip. */

@@ -66,6 +66,7 @@ export function describeNode(view: ClusterView, node: RegisteredNode): NodeInfo 
     nodeId: node.nodeId,
     ...(node.machine !== undefined && { machine: node.machine }),
     ...locationOf(node),
+    ...(node.etcdAddress !== undefined && { etcdAddress: node.etcdAddress }),
     state: stateOf(view, node.nodeId),
     replicas: report?.ranges.rangeId.length ?? placed().length,
     leaders: report?.ranges.isLeader.reduce((sum, one) => sum + one, 0) ?? 0,

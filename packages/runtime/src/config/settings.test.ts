@@ -2,7 +2,7 @@ import { type CordilleraError, nearest } from '@cordillera/base'
 import { describe, expect, it } from 'vitest'
 import { clientSettings, settingNames, startSettings } from './setting-values.js'
 import { resolveSettings, type SettingSources, type SettingTable } from './settings.js'
-import { advertisedHttp, startConfigOf } from './start-config.js'
+import { advertised, startConfigOf } from './start-config.js'
 
 function resolve<Table extends SettingTable>(table: Table, sources: Partial<SettingSources>) {
   return resolveSettings(table, { flags: {}, environment: {}, file: {}, ...sources }, settingNames)
@@ -191,8 +191,8 @@ describe('start', () => {
 
   it('advertises a wildcard HTTP address under the name of the node', () => {
     const flags = { data: '/d', advertise: 'n1:7100', tlsDir: '/s' }
-    expect(advertisedHttp(config({ ...flags, http: '0.0.0.0:80' }))).toBe('n1:80')
-    expect(advertisedHttp(config({ ...flags, http: '10.0.0.1:80' }))).toBe('10.0.0.1:80')
+    expect(advertised({ host: '0.0.0.0', port: 80 }, config(flags))).toBe('n1:80')
+    expect(advertised({ host: '10.0.0.1', port: 80 }, config(flags))).toBe('10.0.0.1:80')
   })
 
   it('requires evidence beyond loopback, except with --initial-nodes 1', () => {

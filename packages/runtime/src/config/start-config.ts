@@ -13,6 +13,7 @@ export interface StartConfig {
   readonly http: Address
   /** Host names that HTTP requests may use, besides IP addresses and names without a dot. */
   readonly httpHostNames: readonly string[]
+  readonly etcd?: Address
   readonly peer: Address
   readonly advertise: Address
   readonly tlsPath?: string | undefined
@@ -36,19 +37,21 @@ const INITIAL_RANGES = 1
 
 /** Throws `CONFIG_INVALID` if settings contradict each other. */
 export function startConfigOf(settings: SettingValues<typeof startSettings>): StartConfig {
-  const { data, http, httpHost = [], peer, advertise = peer, tlsDir, insecure } = settings
+  const { data, http, httpHost = [], etcd, peer, advertise = peer, tlsDir, insecure } = settings
   if (data === undefined) throw invalidConfig('--data is missing; name a directory for the data')
   if (isUnspecified(advertise.host)) {
     throw invalidConfig(`other nodes cannot connect to ${advertise.host}; set a reachable address with --advertise`)
   }
+  if (etcd?.port === 0) throw invalidConfig('--etcd needs a fixed port, because etcd clients are told the address')
   if (insecure && tlsDir !== undefined) throw invalidConfig('use --tls-dir or --insecure, not both')
   if (settings.auditWrites && tlsDir === undefined) throw invalidConfig('--audit-writes needs --tls-dir')
-  const exposed = [advertise, http, peer].find(({ host }) => !isLoopback(host))
+  const exposed = [advertise, http, peer, etcd].find((address) => address !== undefined && !isLoopback(address.host))
   if (exposed !== undefined && tlsDir === undefined && !insecure) throw tlsRequired(exposed)
   return {
     dataPath: resolve(data),
     http,
-    httpHostNames: [...httpHost, http.host, advertise.host],
+    httpHostNames: [...httpHost, http.host, advertise.host, ...(etcd ? [etcd.host] : [])],
+    ...(etcd && { etcd }),
     peer,
     advertise,
     tlsPath: tlsDir === undefined ? undefined : resolve(tlsDir),
@@ -64,9 +67,9 @@ export function startConfigOf(settings: SettingValues<typeof startSettings>): St
   }
 }
 
-/** The HTTP address that other nodes and commands are told. They cannot connect to a wildcard. */
-export function advertisedHttp({ http, advertise }: StartConfig): string {
-  return formatAddress(isUnspecified(http.host) ? { host: advertise.host, port: http.port } : http)
+/** The address that other nodes and clients are told. They cannot connect to a wildcard. */
+export function advertised({ host, port }: Address, { advertise }: StartConfig): string {
+  return formatAddress({ host: isUnspecified(host) ? advertise.host : host, port })
 }
 
 function tlsRequired(exposed: Address): Error {

@@ -67,7 +67,7 @@ export function siblingConfig({ first, surplus, cores }: MachinePlan, index: num
   }
 }
 
-function checkPorts({ http, peer, advertise, founding }: StartConfig, lastIndex: number): void {
+function checkPorts({ http, etcd, peer, advertise, founding }: StartConfig, lastIndex: number): void {
   const needs = ({ port }: Address): string => `the processes need the peer ports ${port} to ${port + lastIndex}`
   for (const [flag, address] of [
     ['--peer', peer],
@@ -76,8 +76,10 @@ function checkPorts({ http, peer, advertise, founding }: StartConfig, lastIndex:
     if (address.port === 0 || address.port + lastIndex > PORT_MAX)
       throw invalidConfig(`${needs(address)}; choose another ${flag}`)
   }
-  if (http.port > peer.port && http.port <= peer.port + lastIndex)
-    throw invalidConfig(`${needs(peer)}; choose another --http`)
+  for (const [flag, address] of Object.entries({ http, etcd })) {
+    if (address !== undefined && address.port > peer.port && address.port <= peer.port + lastIndex)
+      throw invalidConfig(`${needs(peer)}; choose another --${flag}`)
+  }
   const siblings = Array.from({ length: lastIndex }, (_, i) => formatAddress(shifted(advertise, i + 1)))
   const listed = founding.kind === 'none' ? undefined : founding.addresses.find((address) => siblings.includes(address))
   if (listed !== undefined) {

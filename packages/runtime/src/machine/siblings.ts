@@ -57,7 +57,8 @@ export class Siblings {
     if (this.#isListening) return
     for (let ms = 0; ms < READY_WAIT_MS && node.whyUnready() !== undefined; ms += POLL_MS) await pause(POLL_MS)
     if (this.server!.gate.endsConnections) return
-    await this.server!.listen(this.plan.config.http)
+    const { http, etcd } = this.plan.config
+    await Promise.all([this.server!.listen(http), etcd && this.server!.etcd?.listen(etcd)])
     this.#isListening = true
   }
 

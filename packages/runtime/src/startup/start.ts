@@ -11,7 +11,7 @@ import {
 } from '@cordillera/rpc'
 import type { HttpServer } from '@cordillera/server'
 import { availableBytes, intentBytesMax, planMemory, valueBytesMax } from '../config/memory-plan.js'
-import { advertisedHttp, type StartConfig } from '../config/start-config.js'
+import { advertised, type StartConfig } from '../config/start-config.js'
 import { causeChain } from '../errors.js'
 import { ClassicLevelEngine } from '../leveldb/classic-level-engine.js'
 import type { Siblings } from '../machine/siblings.js'
@@ -98,6 +98,7 @@ async function startOnce(
     nodeMetrics: NODE_METRICS,
     processMetrics,
     machine: siblings,
+    servesEtcd: config.etcd !== undefined,
     history: () => recorder.history(),
     loadConsole: () => import('@cordillera/console'),
     limits: { connectionsMax: Math.min(httpConnectionsMax, memory.httpConnectionsMax), heldBytesMax: memory.httpBytes },
@@ -124,7 +125,8 @@ async function startOnce(
   const memoryMonitor = await MemoryMonitor.start(config.dataPath, clock, logger)
   try {
     const listensNow = siblings === undefined || siblings.plan.role === 'opening'
-    const httpAddress = listensNow ? await listen(server, config.http, logger) : config.http
+    const httpAddress = listensNow ? await listen(server, 'http', config.http, logger) : config.http
+    if (listensNow && config.etcd !== undefined) await listen(server.etcd!, 'etcd', config.etcd, logger)
     const { founding, locality, diskReserveBytes } = config
     const log = { ...LOG, cacheBytesMax: memory.logCacheBytes }
     const replicas = {
@@ -146,7 +148,8 @@ async function startOnce(
       directory,
       {
         peerAddress: advertise,
-        httpAddress: advertisedHttp(config),
+        httpAddress: advertised(config.http, config),
+        etcdAddress: config.etcd && advertised(config.etcd, config),
         founding,
         locality,
         sibling: config.sibling,
@@ -170,6 +173,7 @@ async function startOnce(
       },
     )
     server.gate.serve(node)
+    server.etcd?.serve(node)
     recorder.sample()
     void node.failed.then((error) => {
       server.gate.fail(error.message)
@@ -202,11 +206,16 @@ async function startOnce(
   }
 }
 
-async function listen(server: HttpServer, address: Address, logger: Logger): Promise<Address> {
+async function listen(
+  server: Pick<HttpServer, 'listen'>,
+  api: 'http' | 'etcd',
+  address: Address,
+  logger: Logger,
+): Promise<Address> {
   const bound = await server.listen(address).catch((error) => {
-    throw listenError(error, formatAddress(address), '--http')
+    throw listenError(error, formatAddress(address), `--${api}`)
   })
-  logger.info('http-listening', { address: formatAddress(bound) })
+  logger.info(`${api}-listening`, { address: formatAddress(bound) })
   return bound
 }
 

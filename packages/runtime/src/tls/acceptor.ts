@@ -18,11 +18,18 @@ export class Acceptor implements TlsAcceptor<Socket> {
   /** By {@link endpointsOf}, which a TLS socket shares with its TCP socket. */
   readonly #pending = new Map<string, { readonly tcp: Socket; finish(): void }>()
 
-  constructor({ options }: Credentials, clock: Clock, connectionsMax: number, onSecure: (socket: TLSSocket) => void) {
+  constructor(
+    { options }: Credentials,
+    clock: Clock,
+    connectionsMax: number,
+    onSecure: (socket: TLSSocket) => void,
+    protocols?: readonly string[],
+  ) {
     this.#clock = clock
     this.#queue = new HandshakeQueue(connectionsMax)
     // The port decides what to allow without a valid certificate, and can say why it refuses.
-    this.#server = createServer({ ...options, requestCert: true, rejectUnauthorized: false }, (socket) => {
+    const policy = { requestCert: true, rejectUnauthorized: false, ALPNProtocols: protocols?.slice() }
+    this.#server = createServer({ ...options, ...policy }, (socket) => {
       socket.on('error', () => socket.destroy())
       const pending = this.#pending.get(endpointsOf(socket))
       pending?.finish()

@@ -1,5 +1,5 @@
 import { isIP, type Socket } from 'node:net'
-import { connect } from 'node:tls'
+import { connect, type TLSSocket } from 'node:tls'
 import { isDeepStrictEqual } from 'node:util'
 import {
   type Clock,
@@ -74,10 +74,12 @@ export class ReloadingTls implements Tls<Socket> {
   }
 
   createAcceptor(options: TlsAcceptorOptions<Socket>): Acceptor {
-    const acceptor = new Acceptor(this.#credentials, this.#deps.clock, options.connectionsMax, (socket) => {
+    const onSecure = (socket: TLSSocket): void => {
       this.#connections.add(socket, () => options.onDistrusted(socket))
       options.onSecure(socket)
-    })
+    }
+    const { connectionsMax, protocols } = options
+    const acceptor = new Acceptor(this.#credentials, this.#deps.clock, connectionsMax, onSecure, protocols)
     this.#acceptors.push(acceptor)
     return acceptor
   }

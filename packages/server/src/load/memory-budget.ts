@@ -4,7 +4,7 @@ import { type Clock, CordilleraError } from '@cordillera/base'
 import { SLOW_CLIENT_MS, SMALL_BYTES, WAITING_SCANS_MAX } from '../limits.js'
 
 /**
- * The memory budget that all HTTP connections share. It covers bodies, scan pages, unsent answers
+ * The memory budget that the HTTP and etcd ports share. It covers bodies, scan pages, unsent answers
  * and pipelined requests. The share of a connection is released when the connection closes.
  *
  * With logins, a user may hold three times the memory that stays free, so there is always room for
@@ -75,8 +75,8 @@ export class MemoryBudget {
 
   /** For work that continues even if its client disconnects. Call {@link release} at the end. */
   tryReserve(bytes: number, share = this.#anonymous): boolean {
-    if (!this.#hasRoom(counted(bytes), share)) return false
-    this.#add(counted(bytes), share)
+    if (!this.hasRoom(counted(bytes), share)) return false
+    this.add(counted(bytes), share)
     return true
   }
 
@@ -109,7 +109,7 @@ export class MemoryBudget {
     if (kept > 0 && socket !== undefined && this.#charge(socket, kept)) {
       res?.once('close', () => this.tryResize(socket, kept, 0))
     }
-    this.#add(-counted(reserved), share)
+    this.add(-counted(reserved), share)
   }
 
   #tryMakeRoom(socket: Socket, more: number): boolean {
@@ -126,7 +126,7 @@ export class MemoryBudget {
         this.#strangers.delete(stranger)
       } else this.#forget(stranger.destroy())
     }
-    return this.#hasRoom(more, share)
+    return this.hasRoom(more, share)
   }
 
   #findGreediestStranger(): Socket | undefined {
@@ -163,7 +163,7 @@ export class MemoryBudget {
     const isStranger = this.#logins !== undefined && holding.share === this.#anonymous && holding.bytes > 0
     if (isStranger) this.#strangers.add(socket)
     else this.#strangers.delete(socket)
-    this.#add(more, holding.share)
+    this.add(more, holding.share)
     return true
   }
 
@@ -171,10 +171,11 @@ export class MemoryBudget {
     const holding = this.#bySocket.get(socket)
     this.#bySocket.delete(socket)
     this.#strangers.delete(socket)
-    if (holding !== undefined) this.#add(-holding.bytes, holding.share)
+    if (holding !== undefined) this.add(-holding.bytes, holding.share)
   }
 
-  #hasRoom(more: number, share: Share): boolean {
+  /** Unlike the methods above, this and {@link add} count small amounts too. */
+  hasRoom(more: number, share: Share): boolean {
     const free = this.bytesMax - this.#bytes - more
     if (more === 0 || (free >= 0 && share.bytes + more <= this.#limitOf(share, free))) return true
     this.#disconnectSlowClients(share === this.#anonymous && this.#logins !== undefined ? share : undefined)
@@ -199,7 +200,8 @@ export class MemoryBudget {
     }
   }
 
-  #add(bytes: number, share: Share): void {
+  /** Charges bytes even without room, or releases them. */
+  add(bytes: number, share: Share): void {
     this.#bytes += bytes
     share.bytes += bytes
     if (bytes >= 0) return

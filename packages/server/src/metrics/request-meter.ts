@@ -7,11 +7,12 @@ const METHODS = ['GET', 'HEAD', 'PUT', 'DELETE', 'POST', 'other']
 /** These series exist before their first request, so that `rate()` sees that request. */
 const USUAL_METHODS = { key: ['GET', 'PUT', 'DELETE', 'POST'], scan: ['GET'], watch: ['GET'], admin: ['GET'] }
 const USUAL_STATUS_CLASSES = [2, 4, 5]
-const BUCKETS_SECONDS = [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5]
+export const BUCKETS_SECONDS = [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5]
 
 /** Counts requests by kind, method and status class, without allocating. */
 export class RequestMeter {
   readonly #rows = { key: rowsOf('key'), scan: rowsOf('scan'), watch: rowsOf('watch'), admin: rowsOf('admin') }
+  readonly #etcdDurations = new DurationHistogram(BUCKETS_SECONDS)
   #keyErrors = 0
 
   record(kind: RequestKind, method: string | undefined, status: number, durationMs: number): void {
@@ -24,10 +25,19 @@ export class RequestMeter {
     row.durations.record(durationMs)
   }
 
+  /** Adds a call of the etcd port to {@link keyTotals}. That port has its own metrics. */
+  recordEtcd(isError: boolean, durationMs: number): void {
+    if (isError) this.#keyErrors++
+    this.#etcdDurations.record(durationMs)
+  }
+
   /** A missing key or a failed condition is an answer, so it is not among the errors. */
   keyTotals(): { errors: number; boundsMs: number[]; counts: number[] } {
     const counts = Array.from({ length: BUCKETS_SECONDS.length + 1 }, (_, bucket) =>
-      this.#rows.key.reduce((sum, { durations }) => sum + durations.countIn(bucket), 0),
+      this.#rows.key.reduce(
+        (sum, { durations }) => sum + durations.countIn(bucket),
+        this.#etcdDurations.countIn(bucket),
+      ),
     )
     return { errors: this.#keyErrors, boundsMs: BUCKETS_SECONDS.map((seconds) => 1_000 * seconds), counts }
   }

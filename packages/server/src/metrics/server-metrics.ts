@@ -9,7 +9,7 @@ const LOOP_DELAY_BUCKETS_SECONDS = [0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.
 const TICK_MS = 100
 const PREFIX = 'cordillera_'
 
-interface Metric extends MetricInfo {
+export interface Metric extends MetricInfo {
   read(fullName: string): Iterable<Series>
 }
 
@@ -17,11 +17,13 @@ interface Metric extends MetricInfo {
 export class ServerMetrics {
   readonly contentType = 'text/plain; version=0.0.4; charset=utf-8'
   readonly #deps: ServerDeps
+  readonly #listOthers: () => Metric[]
   readonly #ticks: Timer
   readonly #logSyncs = new DurationHistogram(LOG_SYNC_BUCKETS_SECONDS)
   readonly #loopDelays = new DurationHistogram(LOOP_DELAY_BUCKETS_SECONDS)
 
-  constructor(deps: ServerDeps) {
+  constructor(deps: ServerDeps, listOthers: () => Metric[] = () => []) {
+    this.#listOthers = listOthers
     this.#deps = deps
     this.#ticks = everyTick(deps.clock, TICK_MS, (lateMs) => this.#loopDelays.record(Math.max(0, lateMs)))
   }
@@ -108,6 +110,7 @@ export class ServerMetrics {
         help: 'Duration of one write and sync of the Raft log',
         read: (name) => this.#logSyncs.series(name),
       },
+      ...this.#listOthers(),
       ...nodeMetrics.map((info): Metric => ({ ...info, read: (name) => [[name, values?.[info.name] ?? 0]] })),
     ]
   }

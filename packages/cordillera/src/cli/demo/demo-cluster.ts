@@ -9,10 +9,12 @@ import { DemoNode, type DemoNodeOptions } from './demo-node.js'
 export const HOST = '127.0.0.1'
 export const NODES_MAX = 9
 const SILENCE_MS = 30_000
+const ETCD_PORT = 2379
 
 export interface DemoClusterOptions extends Omit<DemoNodeOptions, 'number' | 'http' | 'args'> {
   readonly httpPort: number
   readonly peerPort: number
+  readonly etcdPort: number
   readonly logLevel: string
 }
 
@@ -99,9 +101,10 @@ export class DemoCluster {
   }
 
   #create(founding: readonly string[]): DemoNode {
-    const { httpPort, peerPort, logLevel } = this.#options
+    const { httpPort, peerPort, etcdPort, logLevel } = this.#options
     const i = this.nodes.length
-    const args = ['--peer', `${HOST}:${peerPort + i}`, '--log-level', logLevel, ...founding]
+    const addresses = ['--peer', `${HOST}:${peerPort + i}`, '--etcd', `${HOST}:${etcdPort + i}`]
+    const args = [...addresses, '--log-level', logLevel, ...founding]
     const node = new DemoNode({ ...this.#options, number: i + 1, http: `${HOST}:${httpPort + i}`, args })
     this.nodes.push(node)
     return node
@@ -110,7 +113,17 @@ export class DemoCluster {
   async #checkPorts(index: number): Promise<void> {
     await checkPort(this.#options.httpPort + index, '--http-port')
     await checkPort(this.#options.peerPort + index, '--peer-port')
+    await checkPort(this.#options.etcdPort + index, '--etcd-port')
   }
+}
+
+/** Prefers the port that `etcdctl` tries by default. A running etcd must not stop the demo. */
+export async function chooseEtcdPort(): Promise<number> {
+  for (let first = ETCD_PORT; first < ETCD_PORT + 1_000; first += 100) {
+    const checks = await Promise.allSettled(Array.from({ length: NODES_MAX }, (_, i) => checkPort(first + i, '')))
+    if (checks.every(({ status }) => status === 'fulfilled')) return first
+  }
+  return ETCD_PORT
 }
 
 export function conflict(detail: string): CordilleraError {

@@ -1,0 +1,35 @@
+import { once } from 'node:events'
+import { createServer, type Server } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import type { Logger } from '@cordillera/base'
+import { HEADERS_MAX, type HttpLimits } from '../limits.js'
+
+export interface HttpAddress {
+  readonly host: string
+  readonly port: number
+}
+
+/** Load testers connect all at once. The kernel drops the attempts beyond this many. */
+const BACKLOG = 4_096
+
+export function createNodeServer(limits: HttpLimits): Server {
+  const server = createServer({
+    maxHeaderSize: limits.headBytesMax,
+    headersTimeout: limits.headTimeoutMs,
+    requestTimeout: limits.requestTimeoutMs,
+    keepAliveTimeout: limits.keepAliveMs,
+    connectionsCheckingInterval: limits.sweepMs,
+    requireHostHeader: false,
+  })
+  // node:http silently drops headers above this count. The extra one lets `headRefusal` notice.
+  server.maxHeadersCount = HEADERS_MAX + 1
+  server.timeout = limits.sendTimeoutMs
+  return server
+}
+
+export async function listen(server: Server, { host, port }: HttpAddress, logger: Logger): Promise<HttpAddress> {
+  await once(server.listen({ host, port, backlog: BACKLOG }), 'listening')
+  // A failed accept, for example for lack of file descriptors, affects only that client.
+  server.on('error', (error) => logger.warn('http-accept-failed', { error: error.message }))
+  return { host, port: (server.address() as AddressInfo).port }
+}

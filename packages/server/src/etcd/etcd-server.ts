@@ -1,0 +1,186 @@
+import type { Buffer } from 'node:buffer'
+import type { Server } from 'node:http'
+import type { Socket } from 'node:net'
+import { everyTick, type Timer, type TlsAcceptor } from '@cordillera/base'
+import { EtcdError, etcdError, Status } from '@cordillera/etcd'
+import { createNodeServer, type HttpAddress, listen } from '../connections/node-server.js'
+import { PacedConnections } from '../connections/paced-connection.js'
+import { MemoryBudget } from '../load/memory-budget.js'
+import type { Metric } from '../metrics/server-metrics.js'
+import type { ServerDeps } from '../server-deps.js'
+import { CallMeter } from './call-meter.js'
+import type { EtcdDeps } from './exchange.js'
+import { GrpcConnections } from './grpc-connections.js'
+import { serveJson } from './json-gateway.js'
+import { type ServedEtcdNode, Services } from './services.js'
+
+const SWEEP_MS = 1_000
+/** Open streams may take this share of `heldBytesMax`, on top of the budget for requests. */
+const STREAMS_SHARE = 0.5
+/** gRPC offers only `h2`. A client that offers both, such as curl, wants JSON. */
+const PROTOCOLS = ['http/1.1', 'h2']
+const HTTP2_PREFACE = 'PRI'
+
+/**
+ * The etcd port, with gRPC over HTTP/2 and JSON over HTTP/1.1. It shares the logins, the memory
+ * budget and the connection limit of the HTTP port.
+ */
+export class EtcdServer {
+  readonly #deps: EtcdDeps
+  readonly #server: Server
+  readonly #json: PacedConnections
+  readonly #grpc: GrpcConnections
+  readonly #tls: TlsAcceptor<Socket> | undefined
+  readonly #sweeps: Timer
+  readonly #sockets = new Set<Socket>()
+  /** Connections that have not shown their protocol yet, oldest first. */
+  readonly #silent = new Set<Socket>()
+  #services: Services | undefined
+
+  /** `admit` counts a connection, and returns false if there is no room for it. */
+  constructor(shared: ServerDeps, admit: (socket: Socket) => boolean) {
+    const { clock, limits, logins, gate } = shared
+    const deps: EtcdDeps = {
+      ...shared,
+      calls: new CallMeter(shared.meter),
+      streamBudget: new MemoryBudget(clock, limits.heldBytesMax * STREAMS_SHARE, logins),
+      exchanges: new Set(),
+      exempt: new Set(),
+      findRoute: (path) => {
+        if (this.#services === undefined) throw new EtcdError(Status.UNAVAILABLE, `cordillera: ${gate.whyUnready()}`)
+        return this.#services.findRoute(path)
+      },
+    }
+    this.#deps = deps
+    this.#server = createNodeServer(limits)
+    this.#json = new PacedConnections(this.#server, deps)
+    this.#grpc = new GrpcConnections(deps)
+    this.#tls = deps.tls?.createAcceptor({
+      connectionsMax: limits.connectionsMax,
+      protocols: PROTOCOLS,
+      onSecure: (socket) => this.#accept(socket),
+      onDistrusted: (socket) => this.#end(new Set([socket])),
+    })
+    this.#server.on('request', (req, res) => serveJson(deps, req, res))
+    this.#server.on('connection', (socket) => {
+      if (!admit(socket)) socket.destroy()
+      else if (this.#tls === undefined) this.#accept(socket)
+      else this.#tls.accept(socket)
+    })
+    this.#sweeps = everyTick(clock, SWEEP_MS, () => {
+      for (const exchange of deps.exchanges) exchange.endIfStalled(clock.now())
+    })
+  }
+
+  listen(address: HttpAddress): Promise<HttpAddress> {
+    return listen(this.#server, address, this.#deps.logger)
+  }
+
+  serve(node: ServedEtcdNode): void {
+    this.#services = new Services(this.#deps, node)
+  }
+
+  get size(): number {
+    return this.#sockets.size
+  }
+
+  /** Closes one connection without a call, of the kind that has the most. */
+  dropIdle(among?: ReadonlySet<Socket>): boolean {
+    const dropSilent = (): boolean => {
+      const [oldest] = this.#silent
+      return among === undefined && oldest !== undefined && this.#silent.delete(oldest.destroy())
+    }
+    const kinds = [this.#json, this.#grpc, { size: this.#silent.size, dropIdle: dropSilent }]
+    return kinds.sort((a, b) => b.size - a.size).some((kind) => kind.dropIdle(among))
+  }
+
+  /** Ends all streams at once, and gives other calls `graceMs` to finish. Idempotent. */
+  async close(graceMs: number): Promise<void> {
+    this.#tls?.close()
+    const closed = new Promise<void>((resolve) => this.#server.close(() => resolve()))
+    const timer = this.#deps.clock.after(graceMs, () => {
+      for (const socket of this.#sockets) socket.destroy()
+    })
+    this.#end(this.#sockets)
+    await closed
+    timer.cancel()
+    this.#sweeps.cancel()
+    this.#grpc.close()
+    await this.#services?.gateway.close()
+  }
+
+  metrics(): Metric[] {
+    const { calls, streamBudget } = this.#deps
+    const stats = this.#services?.gateway.streamStats
+    const single = (name: string, help: string, value = 0): Metric => {
+      return { name, type: name.endsWith('_total') ? 'counter' : 'gauge', help, read: (full) => [[full, value]] }
+    }
+    return [
+      {
+        name: 'etcd_requests_total',
+        type: 'counter',
+        help: 'etcd calls ended, by method and gRPC status',
+        read: (name) => calls.counts(name),
+      },
+      {
+        name: 'etcd_request_duration_seconds',
+        type: 'histogram',
+        help: 'Time from receiving the headers of an etcd call to sending its answer',
+        read: (name) => calls.durations(name),
+      },
+      single('etcd_connections', 'Open connections on the etcd port', this.size),
+      single('etcd_stream_held_bytes', 'Memory held by open etcd streams and watches, in bytes', streamBudget.bytes),
+      single(
+        'etcd_stream_budget_bytes',
+        'Memory that etcd streams and watches may hold, in bytes',
+        streamBudget.bytesMax,
+      ),
+      single('etcd_watches', 'Open etcd watches', stats?.watches),
+      single('etcd_events_total', 'Events sent to etcd watches', stats?.events),
+      single('etcd_reaper', '1 on the node that expires etcd leases, otherwise 0', stats?.isReaper ? 1 : 0),
+      single('etcd_leases', 'etcd leases, on the node that expires them', stats?.leases),
+      single('etcd_leases_expired_total', 'etcd leases that this node has expired', stats?.leasesExpired),
+    ]
+  }
+
+  /** The first bytes tell the protocols apart. */
+  #accept(socket: Socket): void {
+    const { clock, limits, logins } = this.#deps
+    const drop = (): void => void socket.destroy()
+    const timer = clock.after(limits.headTimeoutMs, drop)
+    const stopWaiting = (): void => {
+      timer.cancel()
+      this.#silent.delete(socket.off('readable', onReadable).off('end', drop))
+    }
+    const onReadable = (): void => {
+      const first: Buffer | null = socket.read(HTTP2_PREFACE.length)
+      if (first === null) return
+      stopWaiting()
+      socket.unshift(first)
+      if (first.toString('latin1') !== HTTP2_PREFACE) this.#json.accept(socket)
+      // A gRPC client spreads its calls over all nodes that accept it, and does not retry writes.
+      else if (this.#services === undefined) drop()
+      else this.#grpc.accept(socket)
+    }
+    logins?.slots.add(socket)
+    this.#sockets.add(socket)
+    this.#silent.add(socket)
+    socket.on('error', drop).on('end', drop).on('readable', onReadable)
+    socket.once('close', () => {
+      stopWaiting()
+      this.#sockets.delete(socket)
+    })
+  }
+
+  /** Lets running calls finish. Clients resume their streams on another connection. */
+  #end(sockets: ReadonlySet<Socket>): void {
+    for (const socket of sockets) {
+      if (this.#silent.has(socket)) socket.destroy()
+      this.#grpc.end(socket)
+      this.#json.endAfterNextAnswer(socket)
+    }
+    for (const exchange of this.#deps.exchanges) {
+      if (exchange.route.isStream && sockets.has(exchange.socket)) exchange.end(etcdError('stopped'))
+    }
+  }
+}

@@ -1,0 +1,114 @@
+import { Buffer } from 'node:buffer'
+import { type IncomingMessage, type ServerResponse, STATUS_CODES } from 'node:http'
+import { EtcdError, malformed, parseRequests, Status, toJson } from '@cordillera/etcd'
+import { checkReadiness } from '../admin/health-routes.js'
+import { splitTarget } from '../connections/query.js'
+import { collectBody, discardBody } from '../connections/request-body.js'
+import { headRefusal } from '../connections/request-head.js'
+import { type EtcdDeps, Exchange, parseTimeout, REQUEST_BYTES_MAX, type Route, refusalOf } from './exchange.js'
+import { ETCD_VERSION } from './services.js'
+
+const HEADERS = { 'Content-Type': 'application/json', 'X-Content-Type-Options': 'nosniff' }
+/** Fits the largest request in base64. */
+const BODY_LIMIT = { bytesMax: 1.5 * REQUEST_BYTES_MAX, code: 'VALUE_TOO_LARGE' } as const
+const VERSIONS = { etcdserver: ETCD_VERSION, etcdcluster: ETCD_VERSION.replace(/\d+$/, '0') }
+/** Older clients put the methods for leases under `kv/`. */
+const METHOD_PATH = /^\/v3(?:beta)?\/(?:kv\/(?=lease\/))?([a-z].*)$/
+
+const HTTP_STATUSES: Readonly<Record<Status, number>> = {
+  [Status.INVALID_ARGUMENT]: 400,
+  [Status.DEADLINE_EXCEEDED]: 408,
+  [Status.NOT_FOUND]: 404,
+  [Status.PERMISSION_DENIED]: 403,
+  [Status.RESOURCE_EXHAUSTED]: 429,
+  [Status.FAILED_PRECONDITION]: 400,
+  [Status.OUT_OF_RANGE]: 400,
+  [Status.UNIMPLEMENTED]: 501,
+  [Status.INTERNAL]: 500,
+  [Status.UNAVAILABLE]: 503,
+  [Status.UNAUTHENTICATED]: 401,
+}
+
+/** Answers an HTTP/1.1 request on the etcd port, in the formats of etcd 3.5. */
+export function serveJson(deps: EtcdDeps, req: IncomingMessage, res: ServerResponse): void {
+  const { socket, method } = req
+  const headers = req.headers as Record<string, string | undefined>
+  const { path } = splitTarget(req.url ?? '')
+  let route: Route | undefined
+  try {
+    const refusal = headRefusal(req, deps.hosts)
+    if (refusal !== undefined) throw refusal
+    if (path === '/version') sendJson(res, 200, VERSIONS)
+    else if (path === '/health') {
+      const reason = checkReadiness(deps, socket.remoteAddress ?? '', false) ?? ''
+      sendJson(res, reason === '' ? 200 : 503, { health: String(reason === ''), reason })
+    } else {
+      const jsonPath = METHOD_PATH.exec(path)?.[1]
+      if (jsonPath === undefined || method !== 'POST') throw new EtcdError(Status.NOT_FOUND, NO_SUCH_PATH)
+      route = deps.findRoute(jsonPath)
+      const timeoutMs = parseTimeout(headers['grpc-timeout'])
+      const requiresLeader = headers['grpc-metadata-hasleader'] === 'true'
+      new JsonExchange(deps, route, { socket, token: headers.authorization, timeoutMs, requiresLeader }).start(
+        res,
+        deps,
+      )
+    }
+  } catch (failure) {
+    sendError(res, refusalOf(failure, route, deps), route)
+  }
+}
+
+const NO_SUCH_PATH = 'cordillera: the etcd port serves POST /v3/..., /version and /health; the rest is on the HTTP port'
+
+/** A stream has all its requests in the body, and gets one line for each response. */
+class JsonExchange extends Exchange {
+  protected readonly expansion = 4
+  #res!: ServerResponse
+
+  start(res: ServerResponse, { budget }: EtcdDeps): void {
+    this.#res = res.once('close', () => this.onClosed())
+    collectBody(res.req, budget, BODY_LIMIT, (error, body) => {
+      this.setReceiving(false)
+      if (error !== undefined) return this.end(error)
+      void this.receive(body.length, (memory) => {
+        const requests = parseRequests(this.route.request, body, memory)
+        if (requests.length > 1 && !this.route.isStream) throw malformed('this method takes one request')
+        if (requests.length === 0 && this.route.isStream) throw malformed('the request is missing')
+        return requests.length === 0 ? [this.route.request.empty] : requests
+      })
+      this.onHalfClose()
+    })
+  }
+
+  protected encode(response: object): Buffer {
+    const result = toJson(this.route.response, response)
+    return Buffer.from(`${JSON.stringify(this.route.isStream ? { result } : result)}\n`)
+  }
+
+  protected write(bytes: Buffer, onSent: () => void): void {
+    const res = this.#res
+    if (!res.headersSent)
+      res.writeHead(200, this.route.isStream ? HEADERS : { 'Content-Length': bytes.length, ...HEADERS })
+    res.write(bytes, onSent)
+  }
+
+  protected finish(error: EtcdError | undefined): void {
+    if (error === undefined) this.#res.end()
+    else sendError(this.#res, error, this.route)
+  }
+}
+
+function sendError(res: ServerResponse, { code, message }: EtcdError, route: Route | undefined): void {
+  const status = HTTP_STATUSES[code]
+  // Closing frees the unfinished body, and lets a stopping node go. A stream has sent its headers.
+  if (code === Status.DEADLINE_EXCEEDED) res.shouldKeepAlive = false
+  if (res.headersSent) res.once('finish', () => res.req.socket.destroySoon())
+  const inStream = { grpc_code: code, http_code: status, message, http_status: STATUS_CODES[status] }
+  sendJson(res, status, route?.isStream ? { error: inStream } : { error: message, code, message })
+}
+
+function sendJson(res: ServerResponse, status: number, body: object): void {
+  discardBody(res.req)
+  if (!res.headersSent) res.writeHead(status, HEADERS)
+  res.end(`${JSON.stringify(body)}\n`)
+}

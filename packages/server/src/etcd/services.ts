@@ -1,0 +1,257 @@
+import { hasCode, type NodeId } from '@cordillera/base'
+import {
+  AlarmAction,
+  EtcdError,
+  EtcdGateway,
+  type EtcdNode,
+  etcdError,
+  type LeaseRequest,
+  METHODS,
+  type Method,
+  type Response,
+  Status,
+  type WatchRequest,
+  type WatchResponse,
+} from '@cordillera/etcd'
+import { ETCD_SPAN, type KeySpan, SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import type { Audience } from '../access/logins.js'
+import { SMALL_BYTES } from '../limits.js'
+import type { MemoryBudget, Share } from '../load/memory-budget.js'
+import { shown } from '../problem.js'
+import { CALL_TIMEOUT_MS, type EtcdDeps, type Exchange, type Route, type StreamHandler } from './exchange.js'
+
+/** Kubernetes asks no earlier release of 3.5 for the progress of its watches. */
+export const ETCD_VERSION = '3.5.13'
+/** A Go client renews all its leases on one stream. */
+const RENEWALS_AT_ONCE = 64
+/** After this long, `MemberList` answers with the members that the node remembers. */
+const MEMBERS_TIMEOUT_MS = 1_000
+const [SERVING, NOT_SERVING] = [1, 2]
+
+export interface ServedEtcdNode extends EtcdNode {
+  readonly identity: { readonly clusterId: string; readonly nodeId: NodeId }
+  readonly members: {
+    machineOf(node: NodeId): NodeId
+    serving(): readonly { nodeId: NodeId; peerAddress: string; etcdAddress?: string | undefined }[]
+    reload(deadlineMs: number): Promise<void>
+  }
+  storedBytes(span: KeySpan): Promise<number>
+}
+
+/** What to use instead of the methods that we refuse, by their paths in gRPC or JSON. */
+const ALTERNATIVES: readonly (readonly [RegExp, string])[] = [
+  [/member\/?remove/i, 'cordillera node decommission'],
+  [/member\/?update/i, 'cordillera start --advertise'],
+  [/member/i, 'cordillera start --join'],
+  [/moveleader|transfer-leadership/i, 'cordillera range transfer-leader, or cordillera node drain'],
+  [/snapshot/i, 'cordillera backup create'],
+  [/hash/i, 'cordillera scrub'],
+  [/downgrade/i, 'cordillera upgrade hold before an upgrade'],
+  [/auth\/user/i, 'cordillera user'],
+  [/auth\/role/i, 'cordillera role'],
+  [/auth\//i, 'cordillera start --tls-dir, which turns logins on'],
+  [/lock\/|election\//i, "cordillera lock run, or your client's own locks and elections"],
+  [/rangestream/i, 'Range with a limit'],
+  [/health\/watch/i, 'Health/Check'],
+]
+
+/** The handlers of all methods. The processes of a machine share an address, and are one member. */
+export class Services {
+  readonly gateway: EtcdGateway
+  readonly #deps: EtcdDeps
+  readonly #node: ServedEtcdNode
+  readonly #clusterId: bigint
+  readonly #routes = new Map<string | undefined, Route>()
+  #reloading: Promise<void> | undefined
+
+  constructor(deps: EtcdDeps, node: ServedEtcdNode) {
+    const etcd = new EtcdGateway({ node, clock: deps.clock, logger: deps.logger })
+    this.gateway = etcd
+    this.#deps = deps
+    this.#node = node
+    this.#clusterId = BigInt(`0x${node.identity.clusterId.slice(0, 16)}`)
+    const headerOnly = async (call: Exchange) => ({ header: { revision: await etcd.revision(call) } })
+
+    this.#unary(METHODS.range, 'user', (request, call) => etcd.kv.range(request, call))
+    this.#unary(METHODS.put, 'user', (request, call) => etcd.kv.put(request, call))
+    this.#unary(METHODS.deleteRange, 'user', (request, call) => etcd.kv.deleteRange(request, call))
+    this.#unary(METHODS.txn, 'user', (request, call) => etcd.kv.txn(request, call))
+    this.#unary(METHODS.compact, 'user', (request, call) => etcd.kv.compact(request, call))
+    this.#unary(METHODS.leaseGrant, 'user', (request, call) => etcd.leases.grant(request, call))
+    this.#unary(METHODS.leaseRevoke, 'user', (request, call) => etcd.leases.revoke(request, call))
+    this.#unary(METHODS.leaseTimeToLive, 'user', (request, call) => etcd.leases.timeToLive(request, call))
+    this.#unary(METHODS.leaseLeases, 'user', (_, call) => etcd.leases.list(call))
+    this.#stream(METHODS.watch, (call) => this.#watch(call))
+    this.#stream(METHODS.leaseKeepAlive, (call) => this.#keepAlive(call))
+
+    // Patroni lists the members before it logs in.
+    this.#unary(METHODS.memberList, 'anybody', ({ linearizable }, call) => this.#memberList(linearizable, call))
+    this.#unary(METHODS.authenticate, 'anybody', async ({ name, password }, { socket }) => {
+      if (deps.logins === undefined) throw etcdError('authNotEnabled')
+      const login = deps.logins.of({ socket, headers: { authorization: `Bearer ${password.slice(0, 1_000)}` } })
+      try {
+        if (login.requireUser() === name) return { header: { revision: 0 }, token: password.trim() }
+      } catch (error) {
+        if (!hasCode(error, 'UNAUTHENTICATED')) throw error
+      }
+      throw etcdError('authFailed')
+    })
+    this.#unary(METHODS.status, 'user', async (_, call) => {
+      const [{ header }, dbSize] = await Promise.all([headerOnly(call), node.storedBytes(ETCD_SPAN)])
+      const leader = this.#memberIdOf(node.router.leaderOf(SYSTEM_RANGE_ID))
+      return { header, version: ETCD_VERSION, dbSize, dbSizeInUse: dbSize, leader }
+    })
+    // LevelDB reclaims space by itself, and a full disk raises no alarm that somebody must clear.
+    this.#unary(METHODS.defragment, 'user', (_, call) => headerOnly(call))
+    this.#unary(METHODS.alarm, 'user', ({ action }, call) => {
+      if (action !== AlarmAction.GET) throw unimplemented('changing alarms', 'cordillera doctor')
+      return headerOnly(call)
+    })
+    const answer = async ({ service }: { service: string }) => {
+      if (service !== '') throw new EtcdError(Status.NOT_FOUND, 'unknown service')
+      return { status: deps.gate.whyUnready() === undefined ? SERVING : NOT_SERVING }
+    }
+    this.#add({ ...METHODS.healthCheck, name: 'HealthCheck', audience: 'anybody', isStream: false, answer })
+  }
+
+  /** Takes a path of gRPC, or of JSON without its version. Throws UNIMPLEMENTED. */
+  findRoute(path: string): Route {
+    const route = this.#routes.get(path)
+    if (route !== undefined) return route
+    throw unimplemented(shown(path), ALTERNATIVES.find(([pattern]) => pattern.test(path))?.[1])
+  }
+
+  #unary<Request, Answer extends Response>(
+    method: Method<Request, Answer>,
+    audience: Audience,
+    handle: (request: Request, call: Exchange) => Promise<Answer>,
+  ): void {
+    const answer = (request: Request, call: Exchange) => handle(request, call).then(this.#withIds)
+    this.#add({ ...method, name: nameOf(method), audience, isStream: false, answer })
+  }
+
+  #stream(method: Method, open: (call: Exchange) => StreamHandler): void {
+    this.#add({ ...method, name: nameOf(method), audience: 'user', isStream: true, open })
+  }
+
+  #add(route: Route): void {
+    this.#routes.set(route.path, route).set(route.jsonPath, route)
+  }
+
+  readonly #withIds = (response: Response): object => {
+    const memberId = this.#memberIdOf(this.#node.identity.nodeId)
+    return { ...response, header: { clusterId: this.#clusterId, memberId, revision: response.header.revision } }
+  }
+
+  #memberIdOf(node: NodeId): bigint {
+    return BigInt(this.#node.members.machineOf(node))
+  }
+
+  async #memberList(isLinearizable: boolean, { socket, deadlineMs }: Exchange) {
+    const { clock, logins, tls } = this.#deps
+    const { members } = this.#node
+    const isTrusted = logins === undefined || logins.userOf(socket) !== undefined
+    if (isLinearizable && !isTrusted) throw etcdError('userEmpty')
+    if (isLinearizable) await members.reload(deadlineMs)
+    else {
+      // Callers share one read, because anybody may ask.
+      const onEnded = (): void => {
+        this.#reloading = undefined
+      }
+      this.#reloading ??= members.reload(clock.now() + MEMBERS_TIMEOUT_MS).then(onEnded, onEnded)
+      await this.#reloading
+    }
+    const secure = tls === undefined ? '' : 's'
+    const listed = members
+      .serving()
+      .filter(({ nodeId, etcdAddress }) => etcdAddress && members.machineOf(nodeId) === nodeId)
+    return {
+      header: { revision: 0 },
+      members: listed.map(({ nodeId, peerAddress, etcdAddress }) => ({
+        id: BigInt(nodeId),
+        name: `node-${nodeId}`,
+        peerUrls: isTrusted ? [`ws${secure}://${peerAddress}`] : [],
+        clientUrls: [`http${secure}://${etcdAddress}`],
+      })),
+    }
+  }
+
+  #watch(call: Exchange): StreamHandler {
+    const memory = new StreamMemory(this.#deps, call)
+    const send = (response: WatchResponse) => call.send(this.#withIds(response))
+    const stream = this.gateway.watch({ send, fail: (error) => call.end(error) }, call, call.requiresLeader)
+    return {
+      receive: (request: WatchRequest) => stream.receive(request),
+      onDrain: () => stream.onDrain(),
+      close: () => {
+        stream.close()
+        memory.close()
+      },
+    }
+  }
+
+  /** Renews several leases at once, and answers in the order of the requests. */
+  #keepAlive(call: Exchange): StreamHandler {
+    const memory = new StreamMemory(this.#deps, call)
+    const recent: Promise<void>[] = []
+    const renew = async (request: LeaseRequest, turn: unknown, previous: unknown): Promise<void> => {
+      await turn
+      if (call.isEnded) return
+      const deadlineMs = this.#deps.clock.now() + CALL_TIMEOUT_MS
+      const response = await this.gateway.leases.keepAlive(request, {
+        login: call.login,
+        deadlineMs,
+        reserve: () => {},
+      })
+      await previous
+      call.send(this.#withIds(response))
+    }
+    return {
+      receive: (request: LeaseRequest) => {
+        const turn = recent.length === RENEWALS_AT_ONCE ? recent.shift() : undefined
+        const answered = renew(request, turn, recent.at(-1)).catch((error) =>
+          call.end(call.requiresLeader && hasCode(error, 'UNAVAILABLE') ? etcdError('noLeader') : error),
+        )
+        recent.push(answered)
+        return answered
+      },
+      onHalfClose: () => void Promise.all(recent).then(() => call.end()),
+      close: () => memory.close(),
+    }
+  }
+}
+
+/** The part of `streamBudget` that one stream holds. */
+class StreamMemory {
+  readonly #budget: MemoryBudget
+  readonly #share: Share
+  #bytes = 0
+
+  /** Throws UNAVAILABLE if there is no room, so that the client tries another node. */
+  constructor({ streamBudget }: EtcdDeps, { socket }: Exchange) {
+    this.#budget = streamBudget
+    this.#share = streamBudget.shareOf(socket)
+    if (!this.tryAdd(SMALL_BYTES))
+      throw new EtcdError(Status.UNAVAILABLE, 'cordillera: this node has too many streams; ask another node')
+  }
+
+  tryAdd(bytes: number): boolean {
+    if (bytes > 0 && !this.#budget.hasRoom(bytes, this.#share)) return false
+    this.#budget.add(bytes, this.#share)
+    this.#bytes += bytes
+    return true
+  }
+
+  close(): void {
+    this.tryAdd(-this.#bytes)
+  }
+}
+
+function nameOf({ path }: Method): string {
+  return path.slice(path.lastIndexOf('/') + 1)
+}
+
+function unimplemented(what: string, alternative: string | undefined): EtcdError {
+  const next = alternative === undefined ? 'docs/etcd.md lists the methods' : `use ${alternative}`
+  return new EtcdError(Status.UNIMPLEMENTED, `cordillera: ${what} is not supported; ${next}`)
+}
