@@ -17,6 +17,9 @@ test('the commands that the demo prints work, and Ctrl-C stops all nodes', async
   expect(await (await fetch(`${demo.url}/v1/kv/hello`)).text()).toBe('world')
   expect(await (await fetch(`${demo.url}/v1/admin/settings`)).json()).toMatchObject({ rangeSplitEagerly: true })
 
+  const etcd = /etcdctl --endpoints (\S+)/.exec(demo.printed())![1]
+  expect(await (await fetch(`http://${etcd}/version`)).json()).toHaveProperty('etcdserver')
+
   expect(await demo.interrupt()).toBe(0)
   for (const url of [...urls, demo.url]) await expect(send(url, '/livez')).rejects.toThrow()
 })

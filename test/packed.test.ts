@@ -3,6 +3,7 @@ import { cpSync, readdirSync, readFileSync, statSync, symlinkSync, writeFileSync
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
+import { Etcd3 } from 'etcd3'
 import { expect, test } from 'vitest'
 import { freePorts } from '../tools/local-cluster.mjs'
 import { eventually } from './support/eventually.js'
@@ -97,9 +98,10 @@ test('the packed file is sound and small, starts a node and runs the examples', 
 
   await checkSimulations(app)
 
-  const [http, peer] = (await freePorts(2)).map((port) => `127.0.0.1:${port}`)
+  const [http, peer, etcd] = (await freePorts(3)).map((port) => `127.0.0.1:${port}`)
   const command = join(app, 'node_modules', '.bin', 'cordillera')
-  const node = spawn(command, ['start', '--init', '--data', 'data', '--http', http!, '--peer', peer!], { cwd: app })
+  const addresses = ['--http', http!, '--peer', peer!, '--etcd', etcd!]
+  const node = spawn(command, ['start', '--init', '--data', 'data', ...addresses], { cwd: app })
   afterTest(() => {
     node.kill('SIGKILL')
   })
@@ -119,6 +121,9 @@ test('the packed file is sound and small, starts a node and runs the examples', 
   await put(url, 'a', 'from a package')
   expect(await get(url, 'a')).toBe('from a package')
   expect(await (await fetch(`${url}/console/`)).text()).toContain('<title>Cordillera</title>')
+  const client = new Etcd3({ hosts: etcd! })
+  await client.put('a').value('over gRPC')
+  client.close()
   node.kill('SIGTERM')
   expect(await ended).toBe(0)
 })

@@ -144,7 +144,7 @@ function acceptedBy(parse: (text: string) => unknown): string {
 
 test(`the reference has every metric (${RECORD})`, async ({ skip }) => {
   skip(process.platform !== 'linux', 'only Linux has all metrics of the process')
-  const node = (await startCluster({ nodes: 1, initialRanges: 1 })).nodes[0]!
+  const node = (await startCluster({ nodes: 1, initialRanges: 1, etcd: true })).nodes[0]!
   const scrape = (await send(node.url, '/metrics')).body.toString()
   const rows = scrape.split(/^(?=# HELP )/m).map((family) => {
     const [, name, help, type] = /^# HELP (\w+) (.*)\n# TYPE \w+ (\w+)/.exec(family)!
@@ -155,7 +155,8 @@ test(`the reference has every metric (${RECORD})`, async ({ skip }) => {
     'metrics',
     'Metrics',
     `Every node serves these at \`GET /metrics\`. With \`--processes\`, each series also has the label
-\`process\`. [Monitor a cluster](../monitoring.md) says which ones to watch.`,
+\`process\`. Those with \`etcd\` in their name need \`--etcd\`.
+[Monitor a cluster](../monitoring.md) says which ones to watch.`,
     table(['metric', 'type', 'labels', 'meaning'], rows.sort()),
   )
 })

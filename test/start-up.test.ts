@@ -1,7 +1,8 @@
-import { readFileSync, statfsSync, statSync } from 'node:fs'
+import { readFileSync, statfsSync, statSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { runScript } from './support/run-script.js'
-import { scratchDirectory } from './support/scratch.js'
+import { newNode, scratchDirectory } from './support/scratch.js'
 
 const PROGRAM = `
   require('classic-level')
@@ -38,6 +39,23 @@ test('the command loads neither HTTP nor TLS before it needs them', async () => 
   expect(out).toMatch(/^\d+\.\d+/)
   const builtIn: string[] = JSON.parse(err)
   expect(builtIn.filter((name) => /^NativeModule (?:crypto|https?|tls|zlib)$/.test(name))).toEqual([])
+})
+
+test('a node without --etcd loads neither gRPC nor the etcd API', async () => {
+  const node = await newNode({ name: 'node', flags: ['--init'] })
+  const hook = join(scratchDirectory(), 'hook.cjs')
+  writeFileSync(
+    hook,
+    `process.on('exit', () => Object.keys(require.cache).forEach((file) => console.log('loaded', file)))`,
+  )
+  node.runtimeFlags = ['--require', hook]
+  node.start()
+  await node.waitUntilReady()
+  await node.stop()
+  const files = node.log(10_000).match(/(?<=^loaded ).*/gm)!
+  const filesWith = (code: RegExp) => files.filter((file) => code.test(readFileSync(file, 'utf8')))
+  expect(filesWith(/class HttpServer/)).not.toEqual([])
+  expect(filesWith(/@grpc.grpc-js"\)|etcdserver|EtcdGateway/)).toEqual([])
 })
 
 const TURNS_PROGRAM = `

@@ -5,7 +5,7 @@ import { SlowestFirst } from './slowest-first.mjs'
 import { sourceAliases } from './source-aliases.mjs'
 
 /** `npm test` runs these, and leaves the other files to `npm run test:full`. */
-const QUICK = ['test/{abstract-level,demo,reference,start-up}.test.ts']
+const QUICK = ['test/{abstract-level,demo,etcd,reference,start-up}.test.ts']
 /** These run in both projects, and do less in the quick one. */
 const BOTH = ['test/{kills,sim}.test.ts']
 

@@ -11,6 +11,8 @@ export const WATCHES_MAX = { stream: 10_000, node: 50_000 } as const
 /** Longer than an election, because Kubernetes lists everything again when its stream ends. */
 const NO_LEADER_MS = 10_000
 const NO_WATCH = -1n
+const NO_MEMORY = 'cordillera: the node has no memory left for more watches; watch a common prefix'
+const WATCH_BYTES = 6 * 1024
 /** etcd sends the error as Go prints it, and clients compare the text. */
 const DENIED = 'rpc error: code = PermissionDenied desc = etcdserver: permission denied'
 
@@ -66,7 +68,8 @@ export class WatchStream {
     })
     if (outbox.isClosed) return
     const span = watchedSpan(request)
-    const cancelReason = this.#refusalOf(request, span)
+    const cancelReason =
+      this.#refusalOf(request, span) ?? (this.#sink.tryHold?.(memoryOf(span)) === false ? NO_MEMORY : undefined)
     if (cancelReason !== undefined) return outbox.send(NO_WATCH, now, { created: true, canceled: true, cancelReason })
 
     const id = request.watchId === 0n ? this.#takeId() : request.watchId
@@ -126,6 +129,7 @@ export class WatchStream {
     const watcher = this.#watchers.get(id)
     if (watcher === undefined) return
     watcher.close()
+    this.#sink.tryHold?.(-memoryOf(watcher.span))
     this.#watchers.delete(id)
     this.#context.hub.watches--
     this.#context.outbox.send(id, watcher.position, { canceled: true, ...reason })
@@ -137,6 +141,11 @@ export class WatchStream {
     this.close()
     this.#sink.fail(stallMs === NO_LEADER_MS && hasCode(error, 'UNAVAILABLE') ? etcdError('noLeader', error) : error)
   }
+}
+
+/** Estimates the bytes that an idle watch takes. The feed and its calls copy the bounds. */
+function memoryOf({ start, end }: KeySpan): number {
+  return WATCH_BYTES + 4 * (start.length + end.length)
 }
 
 /** An empty key means the smallest one. The bounds are copies, so that a huge request is freed. */

@@ -82,6 +82,10 @@ export class Watcher {
     this.#sentAtMs = context.hub.store.clock.now()
   }
 
+  get span(): KeySpan {
+    return this.#plan.span
+  }
+
   /** Sends events until it fails like a `Watch`, a read or a check of grants, or with CLOSED. */
   async run(): Promise<never> {
     for (;;) {

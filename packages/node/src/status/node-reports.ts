@@ -87,9 +87,19 @@ export class NodeReports {
       upgrade: purpose === 'health' ? this.#deps.upgrades.progress() : undefined,
       followLags: this.#deps.backups.followLags(),
       timeAheadMs: oracle.aheadMs(),
-      oldestSnapshot: oracle.oldestSnapshot() ?? null,
+      oldestSnapshot: this.#oldestSnapshot(),
       placement: (purpose === 'health' && driver.health()) || null,
     }
+  }
+
+  /** The etcd API holds a snapshot as old as the history on purpose, so that time does not count. */
+  #oldestSnapshot(): NodeReport['oldestSnapshot'] {
+    const { oracle, members, state } = this.#deps
+    const oldest = oracle.oldestSnapshot()
+    if (oldest === undefined) return null
+    const { holder, ageMs } = oldest
+    const servesEtcd = members.registered().some(({ nodeId, etcdAddress }) => nodeId === holder && etcdAddress)
+    return { holder, ageMs: servesEtcd ? Math.max(0, ageMs - state.changes.limits.watchHistoryMs) : ageMs }
   }
 
   async #ownRanges(purpose: Purpose): Promise<RangeReports> {

@@ -211,6 +211,8 @@ describe('start', () => {
     ['--advertise', { data: '/d', peer: '0.0.0.0:7100', tlsDir: '/s' }],
     ['not both', { data: '/d', tlsDir: '/s', insecure: true }],
     ['--tls-dir', { data: '/d', http: '0.0.0.0:7070' }],
+    ['--tls-dir', { data: '/d', etcd: '0.0.0.0:2379' }],
+    ['a fixed port', { data: '/d', etcd: '127.0.0.1:0' }],
     ['--tls-dir', { data: '/d', http: '[::]:7070' }],
     ['--tls-dir', { data: '/d', peer: '127.evil.example:7100' }],
     ['start --tls-dir certs/node', { data: '/d', peer: '0.0.0.0:7100', advertise: '127.0.0.1:7100' }],

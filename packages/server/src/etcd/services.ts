@@ -11,7 +11,7 @@ import {
   type Response,
   Status,
   type WatchRequest,
-  type WatchResponse,
+  type WatchSink,
 } from '@cordillera/etcd'
 import { ETCD_SPAN, type KeySpan, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { Audience } from '../access/logins.js'
@@ -178,8 +178,12 @@ export class Services {
 
   #watch(call: Exchange): StreamHandler {
     const memory = new StreamMemory(this.#deps, call)
-    const send = (response: WatchResponse) => call.send(this.#withIds(response))
-    const stream = this.gateway.watch({ send, fail: (error) => call.end(error) }, call, call.requiresLeader)
+    const sink: WatchSink = {
+      send: (response) => call.send(this.#withIds(response)),
+      tryHold: (bytes) => memory.tryAdd(bytes),
+      fail: (error) => call.end(error),
+    }
+    const stream = this.gateway.watch(sink, call, call.requiresLeader)
     return {
       receive: (request: WatchRequest) => stream.receive(request),
       onDrain: () => stream.onDrain(),
