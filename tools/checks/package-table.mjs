@@ -17,7 +17,7 @@ const buildsOn = {
   etcd: ['coordination', 'router'],
   server: ['api', 'etcd'],
   database: ['coordination', 'router'],
-  backup: ['database'],
+  backup: ['database', 'etcd'],
   console: ['api'],
   runtime: ['node', 'server', 'console'],
   simulator: ['node', 'backup', 'etcd'],

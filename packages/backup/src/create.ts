@@ -26,7 +26,7 @@ import {
   tryReadManifest,
 } from './location.js'
 import { cutAt, emptyPart, type Part, spansOf } from './part.js'
-import type { Host, Store } from './ports.js'
+import type { Host, SourceStore } from './ports.js'
 
 export interface CreateOptions extends JobOptions {
   readonly part: Part
@@ -54,7 +54,12 @@ const PARTIAL_AGE_MAX = 86_400_000 * TIMESTAMPS_PER_MS
 const LAST_AHEAD_MS_MAX = 60_000
 
 /** Writes one backup into a new folder. After a failure, the location has no new backup. */
-export function createBackup(host: Host, store: Store, location: string, options: CreateOptions): Promise<Created> {
+export function createBackup(
+  host: Host,
+  store: SourceStore,
+  location: string,
+  options: CreateOptions,
+): Promise<Created> {
   return Job.run(host, options, async (job) => {
     const { part, keep, base } = options
     const { clusterId } = store.config
@@ -119,7 +124,7 @@ export function createBackup(host: Host, store: Store, location: string, options
  * Backups are ordered by version. A read-only database cannot record the versions that it issues,
  * so after a crash its backup may be some seconds ahead of the next writer.
  */
-async function waitUntilAfter(job: Job, store: Store, last: Version, known: Version): Promise<void> {
+async function waitUntilAfter(job: Job, store: SourceStore, last: Version, known: Version): Promise<void> {
   for (let now = known; now <= last; now = await freshVersion(job, store)) {
     const aheadMs = (last + 1 - now) / TIMESTAMPS_PER_MS
     if (aheadMs > LAST_AHEAD_MS_MAX) return
@@ -170,14 +175,14 @@ class ChunkWriter {
   readonly chunks: Chunk[] = []
   writtenBytes = 0
   readonly #job: Job
-  readonly #store: Store
+  readonly #store: SourceStore
   readonly #folder: string
   readonly #previous: { readonly folder: string; readonly chunks: readonly Chunk[] }
   readonly #previousByHash: ReadonlyMap<string, Chunk>
   readonly #rows = new ByteWriter()
   readonly #estimate: SizeEstimate
 
-  constructor(job: Job, store: Store, folder: string, previous: { folder: string; chunks: readonly Chunk[] }) {
+  constructor(job: Job, store: SourceStore, folder: string, previous: { folder: string; chunks: readonly Chunk[] }) {
     this.#job = job
     this.#store = store
     this.#folder = folder
@@ -310,11 +315,11 @@ function shortestBetween(a: Key, b: Key): Key {
 /** Stores know only compressed sizes, so finished chunks show how these relate to the data. */
 class SizeEstimate {
   readonly #job: Job
-  readonly #store: Store
+  readonly #store: SourceStore
   #total: Promise<number> | undefined
   readonly #sampled = { stored: 0, bytes: 0 }
 
-  constructor(job: Job, store: Store) {
+  constructor(job: Job, store: SourceStore) {
     this.#job = job
     this.#store = store
   }

@@ -8,7 +8,7 @@ import { LOG_NAME } from './format.js'
 import { inBackground, Job, type JobOptions } from './job.js'
 import { deleteFolder } from './location.js'
 import { LogWriter, trimLog } from './log.js'
-import { isWithin, type Part, spanOfKeyspace, spansOf, USER_KEYS } from './part.js'
+import { isWithin, type Part, spansOf } from './part.js'
 import type { Host, Store } from './ports.js'
 
 /** `bytesPerSecMax` and `onProgress` apply to bases. `signal` ends it after a last log file. */
@@ -107,7 +107,7 @@ class Follower {
     this.reached = base?.last ?? 0
     this.#logName = base?.summary?.log ?? undefined
     this.#baseAt = base?.first ?? 0
-    const span = part === null ? USER_KEYS : spanOfKeyspace(part.keyspace)
+    const span = { start: this.#spans[0]!.start, end: this.#spans.at(-1)!.end }
     const progressMs = Math.min(options.intervalMs, TICK_MS_MAX)
     const plan = { prefixes: [''], ...span, values: true, renewals: true, since: base?.last, progressMs }
     this.#watch = store.watch(plan)

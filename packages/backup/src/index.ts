@@ -1,6 +1,7 @@
 /** Backups, restores and change logs, without I/O. See the README. */
 export { type Backup, listBackups, type Moment, noBackups, periodsOf, verifyBackups } from './catalog.js'
 export { type Created, createBackup } from './create.js'
+export { type AskEtcd, openEtcdSource } from './etcd-source.js'
 export { type FollowEvent, followChanges } from './follow.js'
 export { timeOf } from './format.js'
 export { Job, type Progress } from './job.js'

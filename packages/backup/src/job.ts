@@ -1,7 +1,7 @@
 import { Brake, CordilleraError, keyAfter, type Timer, type Version } from '@cordillera/base'
 import { AbortError } from '@cordillera/database'
 import type { KeySpan, ScanEntry, ScanPage } from '@cordillera/ranges'
-import type { Files, Host, Store } from './ports.js'
+import type { Files, Host, SourceStore } from './ports.js'
 
 export interface Progress {
   readonly entries: number
@@ -184,7 +184,7 @@ export class Job {
 }
 
 /** A version above every acknowledged write. */
-export async function freshVersion(job: Job, store: Store): Promise<Version> {
+export async function freshVersion(job: Job, store: SourceStore): Promise<Version> {
   const snapshot = await job.retry(() => store.openSnapshot())
   snapshot.close()
   return snapshot.version
@@ -199,7 +199,7 @@ export interface ScanOptions {
 }
 
 /** Yields the entries of a span in pages that are not empty. It reads one page ahead. */
-export async function* scanSpan(job: Job, store: Store, span: KeySpan, options: ScanOptions) {
+export async function* scanSpan(job: Job, store: SourceStore, span: KeySpan, options: ScanOptions) {
   const { at, values, isBackground = false } = options
   const scan = async (start: string): Promise<ScanPage> => {
     const plan = { start, end: span.end, reverse: false, limit: PAGE_ENTRIES, bytesMax: job.pageBytes, values }

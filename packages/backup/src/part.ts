@@ -1,15 +1,15 @@
 import { CordilleraError, type Key, prefixEnd } from '@cordillera/base'
 import type { KeySpan } from '@cordillera/ranges'
-import { bucketPrefixes, keyspacePrefix, LOCKS_KEYSPACE } from '@cordillera/ranges'
+import { bucketPrefixes, ETCD_KEYSPACE, ETCD_META_SPAN, keyspacePrefix, LOCKS_KEYSPACE } from '@cordillera/ranges'
 
 /** The keys with a prefix in the plain and the spread keyspace of a name. Null is everything. */
 export type Part = { readonly keyspace: string; readonly prefix: Key } | null
 
 /** Names of keyspaces are ASCII, and system keys begin with `\x00`. */
-export const USER_KEYS: KeySpan = { start: '\x01', end: '\xff' }
+const USER_KEYS: KeySpan = { start: '\x01', end: '\xff' }
 
 /** The plain and the spread keyspace of a name are adjacent. */
-export function spanOfKeyspace(name: string): KeySpan {
+function spanOfKeyspace(name: string): KeySpan {
   return { start: keyspacePrefix(name), end: prefixEnd(keyspacePrefix(name, true))! }
 }
 
@@ -24,6 +24,8 @@ export function spansOf(part: Part): KeySpan[] {
     ]
   }
   const { keyspace, prefix } = part
+  // The keys of the etcd API come with their leases.
+  if (prefix === '' && keyspace === ETCD_KEYSPACE) return [spanOfKeyspace(keyspace), ETCD_META_SPAN]
   if (prefix === '') return [spanOfKeyspace(keyspace)]
   const starts = [keyspacePrefix(keyspace), ...bucketPrefixes(keyspace)].map((start) => start + prefix)
   return starts.map((start) => ({ start, end: prefixEnd(start)! }))

@@ -3,13 +3,20 @@ import type { Clock, Key, Version } from '@cordillera/base'
 import type { DatabaseStore, StoredSpans } from '@cordillera/database'
 import type { KeySpan } from '@cordillera/ranges'
 
-/** The database that is backed up or restored. */
-export interface Store
-  extends Pick<DatabaseStore, 'checkWritable' | 'openSnapshot' | 'scan' | 'splitByRange' | 'watch' | 'write'> {
-  readonly spans: Pick<StoredSpans, 'approximateBytes' | 'presplit'>
+/** A database that can be backed up. */
+export interface SourceStore extends Pick<DatabaseStore, 'openSnapshot' | 'scan' | 'splitByRange'> {
+  readonly spans: Pick<StoredSpans, 'approximateBytes'>
   /** A standalone node has nowhere to spread ranges to, and shares its thread with the caller. */
   readonly isStandalone: boolean
+  readonly config: Pick<ClusterConfig, 'clusterId' | 'readConfig' | 'recordBackup'>
+}
+
+/** A database that can also be followed and restored. */
+export interface Store extends SourceStore, Pick<DatabaseStore, 'checkWritable' | 'watch'> {
+  readonly spans: Pick<StoredSpans, 'approximateBytes' | 'presplit'>
   readonly config: ClusterConfig
+  /** Writes a batch, even to the keyspaces of the etcd API. */
+  readonly restore: DatabaseStore['write']
 }
 
 /** With TLS, the calls need the role `admin`. Each makes one attempt. */

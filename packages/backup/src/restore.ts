@@ -11,8 +11,20 @@ import {
 } from '@cordillera/base'
 import type { RestoreResult, WriteOperation } from '@cordillera/database'
 import type { KeySpan } from '@cordillera/ranges'
-import { isExpired, spansOverlap, splitKeyspace, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
+import {
+  clipSpans,
+  ETCD_KEYSPACE,
+  ETCD_META_SPAN,
+  ETCD_SPAN,
+  isExpired,
+  spanContains,
+  spansOverlap,
+  splitKeyspace,
+  subtractSpans,
+  TIMESTAMPS_PER_MS,
+} from '@cordillera/ranges'
 import { ambiguous, type Backup, chooseBackup, listBackups, type Moment } from './catalog.js'
+import { compactEtcd, ETCD_DERIVED, ETCD_LEASES, TargetLeases, withCreateRevision } from './etcd-restore.js'
 import { bytesOf, type Chunk, MANIFEST, type Manifest, pagesOf, type Row, readRow, timeOf, writeRow } from './format.js'
 import { freshVersion, inBackground, Job, type JobOptions, type Progress, scanSpan } from './job.js'
 import {
@@ -185,7 +197,7 @@ class Source {
         const row = (changed ?? stored)!
         const { key, version, expiresAt, value } = row
         if (key < piece.start || key >= piece.end || value === undefined || isExpired(row, now)) continue
-        page.push({ key: this.toTarget(key), version, expiresAt, value })
+        page.push(withCreateRevision({ key: this.toTarget(key), version, expiresAt, value }))
       }
       yield page
     }
@@ -217,6 +229,7 @@ class Copy {
   readonly #request: RestoreRequest
   readonly #counts = { written: 0, deleted: 0, kept: 0 }
   #hasWritten = false
+  #hasEtcdKeys = false
   #now: Version = 0
 
   constructor(job: Job, source: Source, store: Store, request: RestoreRequest) {
@@ -235,7 +248,8 @@ class Copy {
       throw ambiguous(`${backup.path} is from another database, and the target has its own backups beside it`)
     }
     await this.#writeConfig(true)
-    for (const span of spansOf(part).map((span) => this.#inTarget(span))) {
+    if (part?.keyspace === ETCD_KEYSPACE) await job.retry(async () => store.checkWritable?.(ETCD_META_SPAN))
+    for (const span of subtractSpans(spansOf(part), [ETCD_DERIVED]).map((span) => this.#inTarget(span))) {
       await job.retry(async () => store.checkWritable?.(span))
       const key = this.#request.existing === 'refuse' ? await this.#firstKey(span) : undefined
       if (key === undefined) continue
@@ -263,12 +277,16 @@ class Copy {
     const { pieces } = this.#source
     const ranges = store.isStandalone ? [pieces] : groupPieces(pieces, limits.rangeBytes)
     try {
+      await this.#fill(clipSpans(pieces, ETCD_LEASES))
       for (let from = 0; from < ranges.length; from += limits.rangesPerWave) {
         const wave = ranges.slice(from, from + limits.rangesPerWave)
         // The next wave's first bound ends this wave's last range.
         if (!isDryRun) await this.#presplit(ranges.slice(from + 1, from + 1 + limits.rangesPerWave))
-        await job.inLanes(Math.max(LANES_MIN, store.config.nodeCount()), wave, (range) => this.#fill(range))
+        await job.inLanes(Math.max(LANES_MIN, store.config.nodeCount()), wave, (range) =>
+          this.#fill(subtractSpans(range, [ETCD_META_SPAN])),
+        )
       }
+      if (this.#hasEtcdKeys && !isDryRun) await compactEtcd(job, store)
       const { at, manifest } = this.#source.chosen
       const config = await this.#writeConfig(isDryRun)
       // A log holds only entries, so the configuration is that of its base.
@@ -303,6 +321,7 @@ class Copy {
   }
 
   async #fill(pieces: readonly Piece[]): Promise<void> {
+    if (pieces.length === 0) return
     const [job, source, { existing }] = [this.#job, this.#source, this.#request]
     const writes: Promise<void>[] = []
     let loading = inBackground(source.load(pieces[0]!))
@@ -327,21 +346,26 @@ class Copy {
   }
 
   async #apply(pairs: readonly Pair<Row, Row>[]): Promise<void> {
-    const { existing } = this.#request
+    const { existing, isDryRun } = this.#request
+    this.#hasEtcdKeys ||= pairs.some(([row, stored]) => spanContains(ETCD_SPAN, (row ?? stored)!.key))
+    // A dry run has not written the leases that come with a whole keyspace.
+    const leases = new TargetLeases(isDryRun && !this.#source.chosen.part?.prefix ? [] : pairs)
+    await leases.read(this.#job, this.#store)
     const ifVersion = existing === 'keep' ? 0 : undefined
     const operations: WriteOperation[] = []
     let [entries, bytes] = [0, 0]
     for (const [row, stored] of pairs) {
-      if (row === undefined) {
-        if (existing === 'replace') operations.push({ key: stored!.key, value: undefined })
+      if (row === undefined || leases.hasEnded(row)) {
+        if (existing === 'replace' && stored !== undefined) operations.push({ key: stored.key, value: undefined })
         continue
       }
       entries++
       bytes += bytesOf(row)
-      if (stored !== undefined && (existing === 'keep' || isSameEntry(row, stored))) continue
+      if (stored !== undefined && (existing === 'keep' || isSameEntry(row, withCreateRevision(stored)))) continue
       operations.push({ key: row.key, value: row.value, expiresAt: row.expiresAt, ifVersion })
     }
-    const done = this.#request.isDryRun ? operations : await this.#write(operations)
+    const done = isDryRun ? operations : await this.#write(operations, leases)
+    if (done === 'again') return this.#apply(pairs)
     const written = done.reduce((sum, { value }) => sum + Number(value !== undefined), 0)
     this.#counts.written += written
     this.#counts.deleted += done.length - written
@@ -350,22 +374,27 @@ class Copy {
   }
 
   /** Resolves to the operations that were written. `keep` drops keys that have just appeared. */
-  async #write(operations: readonly WriteOperation[]): Promise<readonly WriteOperation[]> {
+  async #write(
+    operations: readonly WriteOperation[],
+    leases: TargetLeases,
+  ): Promise<readonly WriteOperation[] | 'again'> {
     if (operations.length === 0) return operations
     try {
-      await this.#job.retry(() => this.#store.write(operations), 'TRANSACTION_CONFLICT')
+      await this.#job.retry(() => this.#store.restore(leases.withIndex(operations)), 'TRANSACTION_CONFLICT')
       this.#hasWritten = true
       return operations
     } catch (error) {
       this.#hasWritten ||= hasCode(error, 'OUTCOME_UNKNOWN')
       if (!hasCode(error, 'VERSION_MISMATCH')) throw error
     }
+    // The only other conditions are those on leases.
+    if (this.#request.existing !== 'keep') return 'again'
     const missing = new Map(operations.map((operation) => [operation.key, operation]))
     const span = { start: operations[0]!.key, end: keyAfter(operations.at(-1)!.key) }
     for await (const page of scanSpan(this.#job, this.#store, span, { values: false })) {
       for (const { key } of page) missing.delete(key)
     }
-    return this.#write([...missing.values()])
+    return missing.size === operations.length ? 'again' : this.#write([...missing.values()], leases)
   }
 
   async #writeConfig(isDryRun: boolean): Promise<readonly string[]> {

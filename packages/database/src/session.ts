@@ -7,6 +7,7 @@ import {
   queuePrefix,
   SESSION_TTL_MS,
 } from '@cordillera/coordination'
+import { refuseNativeWrite } from '@cordillera/ranges'
 import { checkOnlyOptions } from './call-options.js'
 import type { DatabaseStore } from './database-store.js'
 import { boundOf, type Encoding, type Encodings, formatValue, ownBytesOf } from './formats.js'
@@ -120,6 +121,8 @@ export class Session<KDefault = string, VDefault = string> {
     const host = this.#host
     const within = { ...options, sublevel: options?.sublevel ?? this.#sublevel }
     const stored = host.storedKeyOf(key, within)
+    const refusal = refuseNativeWrite(stored)
+    if (refusal !== undefined) throw refusal
     const bytes = encodeValue(host, value, within)
     return whenOpen(host, (store) => {
       const leases = this.#leasesIn(store)

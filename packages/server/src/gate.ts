@@ -1,4 +1,5 @@
 import { CordilleraError, type Key } from '@cordillera/base'
+import { refuseNativeWrite } from '@cordillera/ranges'
 import { GuardedRouter } from './access/guarded-router.js'
 import type { Caller, Logins } from './access/logins.js'
 import type { JoinStatus, Lane, ServedAdmin, ServedNode, ServedRouter } from './served-node.js'
@@ -99,10 +100,10 @@ export class Gate {
     return this.#node().router
   }
 
-  /** Admits a read or write by its first key. Throws UNAVAILABLE or OVERLOADED. */
+  /** Admits a read or write by its first key. Throws BAD_REQUEST, UNAVAILABLE or OVERLOADED. */
   admit(caller: Caller, key: Key, lane: Lane): ServedRouter {
     const router = this.router(caller)
-    const refusal = router.loadRefusal(key, lane)
+    const refusal = (lane === 'write' ? refuseNativeWrite(key) : undefined) ?? router.loadRefusal(key, lane)
     if (refusal !== undefined) throw refusal
     return router
   }

@@ -99,19 +99,21 @@ export class ModelStore implements Store {
     return { entries: page, more: page.length < all.length }
   }
 
-  async write(operations: readonly WriteOperation[]): Promise<Version> {
+  async restore(operations: readonly WriteOperation[]): Promise<Version> {
     await sleep(this.#clock, 1)
     await this.onCall('write')
-    const isTaken = ({ key, ifVersion }: WriteOperation) =>
-      ifVersion === 0 && this.#entries({ start: key, end: `${key}\0` }).length > 0
-    if (operations.some(isTaken)) throw new CordilleraError('VERSION_MISMATCH')
+    const isChanged = ({ key, ifVersion }: WriteOperation) =>
+      ifVersion !== undefined && ifVersion !== (this.#entries({ start: key, end: `${key}\0` })[0]?.version ?? 0)
+    if (operations.some(isChanged)) throw new CordilleraError('VERSION_MISMATCH')
     return this.#commit(
-      operations.map(({ key, value, expiresAt }) => ({
-        type: value ? 'put' : 'del',
-        key,
-        value: value ?? Buffer.alloc(0),
-        expiresAt,
-      })),
+      operations
+        .filter(({ isCheck }) => !isCheck)
+        .map(({ key, value, expiresAt }) => ({
+          type: value ? 'put' : 'del',
+          key,
+          value: value ?? Buffer.alloc(0),
+          expiresAt,
+        })),
     )
   }
 

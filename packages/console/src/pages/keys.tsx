@@ -46,7 +46,10 @@ export function KeysPage() {
   const granted = me.grants.map(({ keyspace }) => ({ name: keyspace, spread: false }))
   const known = [...(data?.keyspaces ?? []), ...granted]
   const name = params.get('keyspace')
-  const usual = known.find(({ name }) => name !== LOCKS_KEYSPACE) ?? DEFAULT_KEYSPACE
+  const usual =
+    known.find(({ name }) => !name.startsWith('cordillera.')) ??
+    known.find(({ name }) => name !== LOCKS_KEYSPACE) ??
+    DEFAULT_KEYSPACE
   const keyspace = name === null ? usual : { name, spread: params.has('spread') }
   const choices = new Map([...known, keyspace].map((one) => [showKeyspace(one), one]))
   const mayCreate = grantedPrefixes(me, 'write', keyspace.name).length > 0 && keyspace.name !== LOCKS_KEYSPACE

@@ -3,19 +3,21 @@ import { resolve } from 'node:path'
 import { createInterface } from 'node:readline'
 import { Readable } from 'node:stream'
 import {
+  createBackup,
   describePart,
   type FollowEvent,
   followChanges,
   Job,
   listBackups,
   noBackups,
+  openEtcdSource,
   periodsOf,
   timeOf,
   verifyBackups,
 } from '@cordillera/backup'
 import { CordilleraError, keyToText, mebibytes, roughDuration } from '@cordillera/base'
 import { type BackupInfo, type Cordillera, runJob } from '@cordillera/database'
-import { DEFAULT_KEYSPACE, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
+import { DEFAULT_KEYSPACE, ETCD_KEYSPACE, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import {
   type backupSettings,
   formatAddress,
@@ -26,7 +28,7 @@ import {
 import { keepingAlive } from '../library/backend.js'
 import { BackendStore } from '../library/backend-store.js'
 import { backUp, checkBackedUpKeyspace, infoOf, restoreInto, writableLocation } from '../library/backup/jobs.js'
-import { nodeHost } from '../library/backup/node-host.js'
+import { makeTemporaryFolder, nodeHost } from '../library/backup/node-host.js'
 import { visitDirectory, visitOwner } from '../library/backup/visits.js'
 import { connect } from '../library/connect.js'
 import { realPath } from '../library/local-nodes.js'
@@ -52,7 +54,7 @@ interface Context extends BackupContext {
   print(json: object, text: string): void
 }
 
-const ACTIONS = { create, list, verify, restore, follow }
+const ACTIONS = { create, list, verify, restore, follow, import: importEtcd }
 /** Longer than `follow` waits for its last changes, and shorter than Docker waits for an exit. */
 const STOP_MS = 8_000
 
@@ -63,7 +65,7 @@ export async function runBackupCommand(action: keyof typeof ACTIONS, context: Ba
   const print = (json: object, text: string): void => io.out(isJson ? `${JSON.stringify(json)}\n` : text)
   const stop = new AbortController()
   const reportInterrupt = (): number => {
-    io.err(`cordillera: backup ${action} was interrupted, and is not complete\n`)
+    io.err(`cordillera: ${action === 'import' ? 'etcd' : 'backup'} ${action} was interrupted, and is not complete\n`)
     return 130
   }
   const onEnd = (): void => {
@@ -189,6 +191,41 @@ async function restore(context: Context): Promise<void> {
     )
   }
   context.print({ time: timeOf(at), ...result, dryRun }, lines.map((line) => `${cellText(line)}\n`).join(''))
+}
+
+/**
+ * Backs up an etcd into a temporary folder, and restores that. So the target stays untouched if the
+ * source fails or compacts, and a slow target does not prolong the reading.
+ */
+async function importEtcd(context: Context): Promise<void> {
+  const { location: endpoint, flags, io, isJson } = context
+  const path = dataPath(context)
+  if (flags.existing === 'replace' && !flags.yes) await confirm(context)
+  const { withEtcd } = await import('./etcd-client.js')
+  const options = { ...copyOptions(context), keyspace: ETCD_KEYSPACE }
+  const copy = async (target: string | Cordillera) => {
+    const found = await withEtcd(endpoint, flags, async (ask) => {
+      const { store, keyCount: keys, leaseCount: leases } = await openEtcdSource(ask)
+      if (keys + leases === 0) throw invalidConfig(`${endpoint} is empty, so there is nothing to import`)
+      const print = progressLines(io, 'reading', isJson)
+      const { at } = await createBackup(nodeHost(), store, folder.path, {
+        ...options,
+        part: { keyspace: ETCD_KEYSPACE, prefix: '' },
+        onProgress: ({ entries, bytes }) => print({ entries, bytes, totalBytes: bytes * Math.max(1, keys / entries) }),
+      })
+      return { keys, leases, revision: at }
+    })
+    const onProgress = progressLines(io, 'writing', isJson)
+    await restoreInto(folder.path, target, { ...options, existing: flags.existing, onProgress } as RestoreOptions)
+    return found
+  }
+  const folder = await makeTemporaryFolder()
+  const result = await (path === undefined ? withClient(context, copy) : copy(path)).finally(folder.remove)
+  const { keys, leases, revision } = result
+  context.print(
+    result,
+    `Imported revision ${revision} of ${endpoint} (keys: ${keys}, leases: ${leases}). Later writes to it are not copied.\n`,
+  )
 }
 
 async function confirm({ io, signal }: Context): Promise<void> {

@@ -3,13 +3,14 @@ import type { Command } from 'commander'
 import type { CommandFlags, CommandIo } from './command-context.js'
 
 type WithSettings = (command: Command, table: SettingTable) => (flags: CommandFlags) => object
-type Action = 'create' | 'list' | 'verify' | 'restore' | 'follow'
+type Action = 'create' | 'list' | 'verify' | 'restore' | 'follow' | 'import'
 
 export function addBackupCommands(program: Command, withSettings: WithSettings, io: CommandIo): void {
   const backup = program.command('backup').description('create, check and restore backups')
   const { output } = backupSettings
-  const add = (name: string, description: string, action: Action, table: SettingTable = backupSettings): Command => {
-    const command = backup.command(`${name} <LOCATION>`).description(description)
+  const add = (name: string, description: string, action: Action, table: SettingTable = backupSettings): Command =>
+    withAction(backup.command(`${name} <LOCATION>`).description(description), action, table)
+  const withAction = (command: Command, action: Action, table: SettingTable): Command => {
     const readSettings = withSettings(command, table)
     return command.option('--json', 'print JSON; the same as --output json').action(async (location: string, flags) => {
       const settings = readSettings(flags)
@@ -40,4 +41,15 @@ export function addBackupCommands(program: Command, withSettings: WithSettings, 
     .option('--keep <DURATION>', 'how far back to keep moments, like 14d (for ever)')
     .option('--interval <DURATION>', 'longest wait before changes are saved (10s)')
     .option('--base-every <DURATION>', 'time between two full copies (24h)')
+
+  const etcd = program.command('etcd').description('move from etcd to Cordillera')
+  withAction(etcd.command('import <ENDPOINT>'), 'import', backupSettings)
+    .description('copy the keys and leases of a running etcd')
+    .option('--cacert <FILE>', "the authority that signed etcd's certificate")
+    .option('--cert <FILE>', 'a client certificate for etcd')
+    .option('--key <FILE>', 'the private key of that certificate')
+    .option('--user <NAME>', 'an etcd user who may read all keys')
+    .option('--password-file <FILE>', 'the password of that user')
+    .option('--existing <MODE>', 'if etcd keys exist: refuse, keep or replace (refuse)')
+    .option('--yes', 'do not ask before replacing')
 }

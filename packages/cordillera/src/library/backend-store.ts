@@ -20,6 +20,7 @@ import {
   listKeyspaces,
   type ModifyStep,
   type Mutation,
+  refuseNativeWrite,
   type ScanPage,
   type ScanPlan,
   splitKeyspace,
@@ -49,7 +50,7 @@ export class BackendStore implements DatabaseStore {
     openSnapshot: () => this.openSnapshot('shared'),
     get: (key, at) => this.#getAt(key, at),
     scan: (plan) => this.scan(plan),
-    commit: (change) => this.#commit(change),
+    commit: (change) => rejectNativeWrites(change.mutations) ?? this.#commit(change),
     // Counts as an operation, so that the process stays alive between two attempts.
     backOff: (tries, sinceMs) => this.#run(0, () => this.#backend.node.router.transactions.backOff(tries, sinceMs)),
     reserve: (plan) => this.#whileBusy(this.#backend.node.router.reserver.reserve(plan)),
@@ -130,6 +131,11 @@ export class BackendStore implements DatabaseStore {
   }
 
   put(key: Key, value: Uint8Array, done: WriteDone, options?: WriteOptions): void {
+    const refusal = refuseNativeWrite(key)
+    if (refusal !== undefined) {
+      done(refusal)
+      return
+    }
     this.#begin(key.length + value.length, (end) => {
       const onWritten = this.#written(key, done, end)
       this.#backend.node.router.put(key, value, this.#deadlineMs(), onWritten, options && guardedBy(options).guard)
@@ -137,6 +143,11 @@ export class BackendStore implements DatabaseStore {
   }
 
   delete(key: Key, done: WriteDone, options?: WriteOptions): void {
+    const refusal = refuseNativeWrite(key)
+    if (refusal !== undefined) {
+      done(refusal)
+      return
+    }
     this.#begin(key.length, (end) => {
       const onWritten = this.#written(key, done, end)
       this.#backend.node.router.delete(key, this.#deadlineMs(), onWritten, options && guardedBy(options).guard)
@@ -144,6 +155,11 @@ export class BackendStore implements DatabaseStore {
   }
 
   write(operations: readonly WriteOperation[], fence?: Fence): Promise<Version> {
+    return rejectNativeWrites(operations) ?? this.restore(operations, fence)
+  }
+
+  /** Like {@link write}, but may also change the keyspaces of the etcd API. */
+  restore(operations: readonly WriteOperation[], fence?: Fence): Promise<Version> {
     let bytes = 0
     const mutations = operations.map(({ key, value, ifVersion, ttlMs, expiresAt, isCheck }): Mutation => {
       bytes += key.length + (value?.length ?? 0)
@@ -158,6 +174,8 @@ export class BackendStore implements DatabaseStore {
   }
 
   modify(key: Key, step: ModifyStep, { ifVersion, fence }: ModifyOptions): Promise<number> {
+    const refusal = refuseNativeWrite(key)
+    if (refusal !== undefined) return Promise.reject(refusal)
     return new Promise((resolve, reject) => {
       const done: WriteDone = (error, result) => {
         if (error === undefined) resolve(result!)
@@ -317,6 +335,14 @@ export class BackendStore implements DatabaseStore {
     if (error.code === 'OUTCOME_UNKNOWN') return stopped(failure, error.code)
     return error.code === 'CLOSED' || error.code === 'UNAVAILABLE' ? stopped(failure) : error
   }
+}
+
+function rejectNativeWrites(writes: readonly { readonly key: Key }[]): Promise<never> | undefined {
+  for (const { key } of writes) {
+    const refusal = refuseNativeWrite(key)
+    if (refusal !== undefined) return Promise.reject(refusal)
+  }
+  return undefined
 }
 
 /** A large batch is sent in parts, so it leaves room in the window for other operations. */

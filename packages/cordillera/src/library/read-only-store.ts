@@ -88,6 +88,10 @@ export class ReadOnlyStore extends BackendStore {
     return refuse()
   }
 
+  override restore(): Promise<never> {
+    return refuse()
+  }
+
   override modify(): Promise<never> {
     return refuse()
   }

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { asBuffer, type Version } from '@cordillera/base'
+import { asBuffer, CordilleraError, type Key, type Version } from '@cordillera/base'
 import { malformed } from '../codec.js'
 import { keyspaceSpan } from './keyspace.js'
 
@@ -9,6 +9,18 @@ export const ETCD_SPAN = keyspaceSpan(ETCD_KEYSPACE)
 /** Holds the leases and the bounds of the history. Its values have no header. */
 export const ETCD_META_KEYSPACE = 'cordillera.etcd-meta'
 export const ETCD_META_SPAN = keyspaceSpan(ETCD_META_KEYSPACE)
+
+/** A native write would lack the header, or miss the index of a lease. Restores keep both. */
+export function refuseNativeWrite(key: Key): CordilleraError | undefined {
+  if (!key.startsWith(ETCD_SPAN.start) && !key.startsWith(ETCD_META_SPAN.start)) return undefined
+  const detail = 'this keyspace belongs to the etcd API; change it with an etcd client, such as etcdctl'
+  return new CordilleraError('BAD_REQUEST', { detail })
+}
+
+/** The value as its client wrote it. Values of other keyspaces stay as they are. */
+export function withoutEtcdHeader(key: Key, stored: Uint8Array): Uint8Array {
+  return hasEtcdHeader(stored) && key.startsWith(ETCD_SPAN.start) ? stored.subarray(ETCD_HEADER_BYTES) : stored
+}
 
 /** The facts that etcd keeps about a key, besides its value and the revision of its last write. */
 export interface EtcdHeader {

@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import type { Socket } from 'node:net'
-import { asBuffer, CordilleraError, httpDate, NO_BYTES, type Timer, type Version } from '@cordillera/base'
-import { expiryMs, type VersionedValue } from '@cordillera/ranges'
+import { asBuffer, CordilleraError, httpDate, type Key, NO_BYTES, type Timer, type Version } from '@cordillera/base'
+import { expiryMs, type VersionedValue, withoutEtcdHeader } from '@cordillera/ranges'
 import type { Caller } from '../access/logins.js'
 import { etagOf } from '../keys/entity-tags.js'
 import { admitRead } from '../keys/kv-handler.js'
@@ -279,12 +279,13 @@ class FastConnection implements Caller {
     if (error !== undefined) this.#refuse(exchange, error)
     else if (found === undefined) this.#settle(exchange, NOT_FOUND)
     else {
+      const { key } = exchange.request
       const bytes = found.value.length
       const isSmall = bytes <= SMALL_BYTES
       if (!isSmall) this.#depth = 1
       if (exchange !== this.#exchanges[0] || this.socket.writableNeedDrain) {
-        this.#settle(exchange, isSmall && this.#tryHold(exchange, bytes) ? answerOf(found) : 'postponed')
-      } else if (isSmall || this.#tryHold(exchange, bytes)) this.#settle(exchange, answerOf(found))
+        this.#settle(exchange, isSmall && this.#tryHold(exchange, bytes) ? answerOf(key, found) : 'postponed')
+      } else if (isSmall || this.#tryHold(exchange, bytes)) this.#settle(exchange, answerOf(key, found))
       else this.#refuse(exchange, overloaded())
     }
   }
@@ -440,7 +441,8 @@ function bodyOf({ bodyAt, end }: PlainRequest, chunk: Buffer): Uint8Array {
   return chunk.buffer.byteLength - body.length > EXCHANGE_BYTES ? Buffer.from(body) : body
 }
 
-function answerOf({ value, version, expiresAt }: VersionedValue): Answer {
+function answerOf(key: Key, { value: stored, version, expiresAt }: VersionedValue): Answer {
+  const value = withoutEtcdHeader(key, stored)
   const type = `HTTP/1.1 200 OK\r\nContent-Type: application/octet-stream\r\nX-Content-Type-Options: nosniff\r\nContent-Length: ${value.length}\r\n`
   const expiry = expiresAt === undefined ? '' : `Expires-At: ${expiryMs(expiresAt)}\r\n`
   const bytes = asBuffer(value)

@@ -1,3 +1,4 @@
+import { ETCD_KEYSPACE, ETCD_META_KEYSPACE, encodeEtcdValue } from '@cordillera/ranges'
 import { afterAll, beforeAll, beforeEach, expect, it, vi } from 'vitest'
 import { MemoryBudget } from '../load/memory-budget.js'
 import { RawConnection, type Served, serveFake } from '../testing/http-client.js'
@@ -87,4 +88,37 @@ it('a batch with only checks refuses an Idempotency-Key, which it could not stor
   const body = JSON.stringify({ ops: [{ op: 'check', key: 'a', ifVersion: 1 }] })
   const send = (headers = {}) => served.send({ method: 'POST', path: '/v1/batch', body, headers })
   expect([(await send()).status, (await send({ 'idempotency-key': 'k' })).status]).toEqual([200, 400])
+})
+
+it.each([ETCD_KEYSPACE, ETCD_META_KEYSPACE])('refuses every write to %s', async (keyspace) => {
+  const batch = {
+    body: JSON.stringify({ ops: [{ op: 'del', key: 'a' }] }),
+    headers: { 'content-type': 'application/json' },
+  }
+  for (const line of [
+    'PUT kv/a?',
+    'DELETE kv/a?',
+    'POST kv/a?add=1&',
+    'POST kv/a?touch=1000&',
+    'DELETE kv?all=true&',
+    'POST batch?',
+  ]) {
+    const [method, target] = line.split(' ') as [string, string]
+    const answer = await served.send({
+      method,
+      path: `/v1/${target}keyspace=${keyspace}`,
+      ...(target === 'batch?' && batch),
+    })
+    expect(answer.json(), line).toMatchObject({ code: 'BAD_REQUEST', detail: expect.stringContaining('etcdctl') })
+  }
+})
+
+it('shows etcd values without their header', async () => {
+  const value = encodeEtcdValue({ createRevision: 0, writeCount: 1, lease: 0n, value: Buffer.from('42') })
+  served.node.data.set(`${ETCD_KEYSPACE}\0a`, { version: 1, value })
+  for (const headers of [{}, { 'if-match': '*' }])
+    expect((await served.send({ method: 'GET', path: `/v1/kv/a?keyspace=${ETCD_KEYSPACE}`, headers })).json()).toBe(42)
+  expect((await served.get(`/v1/kv?keyspace=${ETCD_KEYSPACE}`)).json()).toMatchObject({
+    entries: [{ key: 'a', value: '42' }],
+  })
 })

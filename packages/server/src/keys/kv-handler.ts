@@ -9,9 +9,11 @@ import {
   expiryMs,
   keyspacePrefix,
   type ModifyStep,
+  refuseNativeWrite,
   TIMESTAMPS_PER_MS,
   TTL_MS_MAX,
   VALUE_BYTES_MAX,
+  withoutEtcdHeader,
 } from '@cordillera/ranges'
 import type { Caller } from '../access/logins.js'
 import { parseQuery } from '../connections/query.js'
@@ -96,7 +98,8 @@ export class KvHandler {
       if (error !== undefined || found === undefined) {
         return this.#refuse(res, error ?? new CordilleraError('KEY_NOT_FOUND'), startMs)
       }
-      const { value, version, expiresAt } = found
+      const { version, expiresAt } = found
+      const value = withoutEtcdHeader(key, found.value)
       const status = conditions === undefined ? 200 : decideRead(conditions, version)
       if (status === 412) return this.#refuse(res, versionMismatch(version), startMs)
       if (status === 304) return this.#answer(res, 304, ['ETag', etagOf(version)], startMs)
@@ -165,6 +168,8 @@ export class KvHandler {
     const conditions = writeConditionsOf(req.headers, { before })
     const guard = conditions && guardOf(conditions, `POST ${JSON.stringify(step)}`, key, NO_BYTES)
     const { gate } = this.#deps
+    const refusal = refuseNativeWrite(key)
+    if (refusal !== undefined) throw refusal
     // An entry ends if its renewals are refused, so the load limit lets them pass.
     const router = step.step === 'touch' ? gate.router(req) : gate.admit(req, key, 'write')
     const isConditional = guard?.ifVersion !== undefined || guard?.ifPresent !== undefined

@@ -8,6 +8,7 @@ import {
   type ScanEntry,
   type ScanResult,
   withExpiryMs,
+  withoutEtcdHeader,
 } from '@cordillera/ranges'
 import { DEFAULT_PAGE_ENTRIES, SMALL_BYTES } from '../limits.js'
 import { badRequest } from '../problem.js'
@@ -161,7 +162,8 @@ function continued(query: ScanQuery, cursor: string): ScanState {
 }
 
 function answerEntry(scan: EntryFormat, entry: ScanEntry): EncodedEntry & { version: number } {
-  const encoded = encodeEntry(userKey(scan, entry.key), scan.values ? entry.value : undefined, scan.encoding)
+  const shown = scan.values ? withoutEtcdHeader(entry.key, entry.value) : undefined
+  const encoded = encodeEntry(userKey(scan, entry.key), shown, scan.encoding)
   const { key, value, encoding } = encoded
   const { version } = entry
   const answer = withExpiryMs(value === undefined ? { key, version } : { key, value, version }, entry.expiresAt)

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { asBuffer } from '@cordillera/base'
-import { withExpiryMs } from '@cordillera/ranges'
+import { withExpiryMs, withoutEtcdHeader } from '@cordillera/ranges'
 import { type Encoding, encodeEntry, encodeKeyOf } from '../keys/key-codec.js'
 import type { ServedWatchItem } from '../served-node.js'
 
@@ -92,7 +92,8 @@ function pieceOf(item: ServedWatchItem, format: StreamFormat, at: Position): Pie
   let { event, slice } = at
   while (event < item.events.length) {
     if (text.length >= CHUNK_BYTES) return { bytes: Buffer.from(text), next: { event, slice } }
-    const { type, key, value, expiresAt } = item.events[event]!
+    const { type, key, value: stored, expiresAt } = item.events[event]!
+    const value = withoutEtcdHeader(key, stored)
     if (slice === undefined) {
       const shown = type === 'put' && format.values ? value : undefined
       const isLarge = shown !== undefined && shown.length > SLICE_BYTES

@@ -13,7 +13,7 @@ const FOR_LARGE_VALUES = { segmentBytes: 4 << 20, limits: { stateFlushBytes: 2 <
 const RESTORE = { part: null, existing: 'refuse', isDryRun: false } as const
 
 function storeOf(world: WatchWorld, { router, snapshots, spans, config }: ClusterClient): Store {
-  const toMutation = ({ key, value, ...guard }: Parameters<Store['write']>[0][number]): Mutation =>
+  const toMutation = ({ key, value, ...guard }: Parameters<Store['restore']>[0][number]): Mutation =>
     value === undefined ? { kind: 'delete', key } : { kind: 'put', key, value, ...guardedBy(guard) }
   return {
     isStandalone: false,
@@ -24,7 +24,7 @@ function storeOf(world: WatchWorld, { router, snapshots, spans, config }: Cluste
     },
     splitByRange: (span) => [span],
     scan: (plan) => router.scan(plan, world.deadlineMs),
-    write: (operations) => router.transactions.write(operations.map(toMutation), world.deadlineMs),
+    restore: (operations) => router.transactions.write(operations.map(toMutation), world.deadlineMs),
     watch: (plan) => router.watch(plan),
     openSnapshot: () =>
       new Promise((resolve, reject) =>
@@ -67,7 +67,7 @@ it('a backup and a log restore exactly, through transfers, a large batch, a spli
   const store: Store = { ...reader, scan: (plan) => sleep(clock, 1_000).then(() => reader.scan({ ...plan, limit: 1 })) }
   const put = (key: string, value: unknown, ttlMs?: number) => ({ key, value: Buffer.from(`${value}`), ttlMs })
   const others = [put('other\0!sub!a', 1, 3_600_000), put(spreadKey('other\x01', 'a'), 2)]
-  await world.settle(writer.write([...ACCOUNTS.map((key) => put(key, 100)), ...others]))
+  await world.settle(writer.restore([...ACCOUNTS.map((key) => put(key, 100)), ...others]))
   // This snapshot lets the test read the past.
   await world.settle(writer.openSnapshot())
   const host = new MemoryHost(clock)
@@ -83,7 +83,7 @@ it('a backup and a log restore exactly, through transfers, a large batch, a spli
       const balances = ACCOUNTS.map((key, i) =>
         put(key, i === from ? 100 - round : i === (from + 5) % 13 ? 100 + round : 100),
       )
-      await writer.write(balances).catch(ignoreCoded)
+      await writer.restore(balances).catch(ignoreCoded)
       await sleep(clock, 150)
     }
   })()
@@ -97,7 +97,7 @@ it('a backup and a log restore exactly, through transfers, a large batch, a spli
   const from = world.leaderOf('1').node!.identity.nodeId
   const to = machines.find((machine) => world.replicaOf(machine, '1') === undefined)!.node!.identity.nodeId
   await world.operate({ kind: 'change-replicas', rangeId, add: to, remove: from })
-  const large = writer.write([...'379z'].map((key) => put(`${PREFIX}${key}-large`, key.repeat(1_100_000))))
+  const large = writer.restore([...'379z'].map((key) => put(`${PREFIX}${key}-large`, key.repeat(1_100_000))))
   for (const key of ['7', 'z']) {
     const victim = world.leaderOf(key)
     victim.crash('killed')
@@ -112,7 +112,7 @@ it('a backup and a log restore exactly, through transfers, a large batch, a spli
   const touch = { step: 'touch', ttlMs: 7_200_000 } as const
   const touched = new Promise((done) => world.node.router.modify(others[0]!.key, touch, world.deadlineMs, done))
   expect(await world.settle(touched)).toBeUndefined()
-  const later = await world.settle(writer.write([put(`${PREFIX}last`, 'word')]))
+  const later = await world.settle(writer.restore([put(`${PREFIX}last`, 'word')]))
   await world.pass(500)
   stop.abort()
   await world.settle(Promise.all([following, transfers]))

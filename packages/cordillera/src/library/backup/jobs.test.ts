@@ -255,3 +255,18 @@ it.each(['starts', 'stops'])(
   },
   60_000,
 )
+
+it.each(['cordillera.etcd', 'cordillera.etcd-meta'])('lets no native write into %s', async (keyspace) => {
+  const db = opened(scratchPath(), { keyspace })
+  const writes = [
+    () => db.put('a', '1'),
+    () => db.del('a'),
+    () => db.batch([{ type: 'put', key: 'a', value: '1' }]),
+    () => db.add('a', 1),
+    () => db.transaction((tx) => tx.put('a', '1')),
+    () => db.session().put('a', '1'),
+    () => restore(scratchPath(), db, { keyspace: 'default', toKeyspace: keyspace }),
+  ]
+  for (const write of writes)
+    await expect(write()).rejects.toMatchObject({ code: 'BAD_REQUEST', message: expect.stringContaining('etcd') })
+})

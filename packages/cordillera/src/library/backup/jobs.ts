@@ -23,7 +23,14 @@ import {
   untilAborted,
 } from '@cordillera/database'
 import { IDENTITY_FILE } from '@cordillera/node'
-import { DEFAULT_KEYSPACE, KEY_BYTES_MAX, LOCKS_KEYSPACE, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
+import {
+  DEFAULT_KEYSPACE,
+  ETCD_KEYSPACE,
+  ETCD_META_KEYSPACE,
+  KEY_BYTES_MAX,
+  LOCKS_KEYSPACE,
+  TIMESTAMPS_PER_MS,
+} from '@cordillera/ranges'
 import { holdsDatabase, invalidConfig, listEntries, RUN } from '@cordillera/runtime'
 import { type Backend, keepingAlive } from '../backend.js'
 import { BackendStore } from '../backend-store.js'
@@ -146,6 +153,8 @@ function requestOf(options: RestoreOptions, ownKeyspace: string): RestoreRequest
   if (toKeyspace !== undefined) {
     checkBackedUpKeyspace(toKeyspace)
     if (part === null) throw badRequest('toKeyspace needs the keyspace that it renames')
+    if ([part.keyspace, toKeyspace].includes(ETCD_KEYSPACE))
+      throw badRequest(`toKeyspace cannot rename from or to ${ETCD_KEYSPACE}, whose values have their own format`)
   }
   return {
     ...checkCopyOptions(options),
@@ -190,6 +199,7 @@ function partOf({ keyspace, prefix }: PartOptions, ownKeyspace: string): Part {
 export function checkBackedUpKeyspace(name: string): string {
   checkKeyspace(typeof name === 'string' ? name : '')
   if (name === LOCKS_KEYSPACE) throw badRequest(`backups leave out ${name}, because locks belong to running processes`)
+  if (name === ETCD_META_KEYSPACE) throw badRequest(`choose ${ETCD_KEYSPACE}, which includes ${name}`)
   return name
 }
 

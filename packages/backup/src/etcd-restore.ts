@@ -1,0 +1,90 @@
+/**
+ * The keys of the etcd API need more than a copy:
+ *
+ * - A restored key gets a new version, so its header must name its create revision.
+ * - Leases come first. A key whose lease the target lacks has ended, like an expired entry.
+ * - The index of a lease changes in the same batch as its keys, so it is never stale.
+ * - The history is the target's own. It ends with a compaction, so that clients list again.
+ */
+import { type Key, keyAfter, NO_BYTES, type Version } from '@cordillera/base'
+import type { WriteOperation } from '@cordillera/database'
+import { attachedRow, COMPACTED_ROW, encodeNumber, LEASE_ROWS, leaseRow } from '@cordillera/etcd'
+import {
+  decodeEtcdValue,
+  ETCD_META_SPAN,
+  ETCD_SPAN,
+  encodeEtcdValue,
+  type KeySpan,
+  spanContains,
+  tryEtcdHeader,
+} from '@cordillera/ranges'
+import type { Row } from './format.js'
+import { freshVersion, type Job, scanSpan } from './job.js'
+import type { Store } from './ports.js'
+
+/** The rows of leases and their renewals. */
+export const ETCD_LEASES: KeySpan = { start: LEASE_ROWS.start, end: ETCD_META_SPAN.end }
+/** The index of leases, and the bounds of the history. A restore never copies these. */
+export const ETCD_DERIVED: KeySpan = { start: ETCD_META_SPAN.start, end: LEASE_ROWS.start }
+
+const LOOK_UPS_AT_ONCE = 16
+
+/** Returns other rows unchanged. */
+export function withCreateRevision(row: Row): Row {
+  if (headerOf(row) === undefined) return row
+  return { ...row, value: encodeEtcdValue(decodeEtcdValue(row.value!, row.version)) }
+}
+
+export async function compactEtcd(job: Job, store: Store): Promise<void> {
+  const value = encodeNumber(await freshVersion(job, store))
+  await job.retry(() => store.restore([{ key: COMPACTED_ROW, value }]), 'TRANSACTION_CONFLICT')
+}
+
+/** The leases of one batch of rows, as the target has them. */
+export class TargetLeases {
+  /** The version of each lease's row, or 0 if it is absent. */
+  readonly #versions = new Map<bigint, Version>()
+  /** The leases of the entries that the batch may replace. */
+  readonly #replaced = new Map<Key, bigint>()
+
+  /** A pair is a row of the backup, and the target's entry with the same key. */
+  constructor(pairs: Iterable<readonly [Row | undefined, Row | undefined]>) {
+    for (const [row, stored] of pairs) {
+      if (leaseOf(row) !== 0n) this.#versions.set(leaseOf(row), 0)
+      if (leaseOf(stored) !== 0n) this.#replaced.set(stored!.key, leaseOf(stored))
+    }
+  }
+
+  async read(job: Job, store: Store): Promise<void> {
+    await job.inLanes(LOOK_UPS_AT_ONCE, [...this.#versions.keys()], async (id) => {
+      const span = { start: leaseRow(id), end: keyAfter(leaseRow(id)) }
+      for await (const [row] of scanSpan(job, store, span, { values: false })) this.#versions.set(id, row!.version)
+    })
+  }
+
+  hasEnded(entry: Pick<Row, 'key' | 'value'>): boolean {
+    return this.#versions.get(leaseOf(entry)) === 0
+  }
+
+  /** Adds the changes of the index, and the condition that the leases still exist. */
+  withIndex(operations: readonly WriteOperation[]): WriteOperation[] {
+    const all = [...operations]
+    for (const operation of operations) {
+      const { key } = operation
+      const [before, after] = [this.#replaced.get(key) ?? 0n, leaseOf(operation)]
+      if (before !== 0n && before !== after) all.push({ key: attachedRow(before, key), value: undefined })
+      if (after !== 0n) all.push({ key: attachedRow(after, key), value: NO_BYTES })
+    }
+    for (const [id, ifVersion] of this.#versions)
+      all.push({ key: leaseRow(id), value: undefined, isCheck: true, ifVersion })
+    return all
+  }
+}
+
+function leaseOf(entry: Pick<Row, 'key' | 'value'> | undefined): bigint {
+  return (entry && headerOf(entry)?.lease) ?? 0n
+}
+
+function headerOf({ key, value }: Pick<Row, 'key' | 'value'>) {
+  return value !== undefined && spanContains(ETCD_SPAN, key) ? tryEtcdHeader(value, 0) : undefined
+}
