@@ -79,7 +79,7 @@ class Fixture {
 }
 
 /** Counts the rows that the engine's iterators return. */
-function countRows(engine: MemoryEngine): { readonly read: number } {
+function countRows(engine: MemoryEngine, chunkRowsMax = Infinity): { readonly read: number } {
   const rows = { read: 0 }
   const open = engine.snapshot.bind(engine)
   vi.spyOn(engine, 'snapshot').mockImplementation(() => {
@@ -90,7 +90,7 @@ function countRows(engine: MemoryEngine): { readonly read: number } {
         const iterator = snapshot.iterate(span)
         return {
           next: async (count) => {
-            const chunk = await iterator.next(count)
+            const chunk = await iterator.next(Math.min(count, chunkRowsMax))
             rows.read += chunk.length
             return chunk
           },
@@ -395,4 +395,16 @@ it.each([false, true])('a scan seeks past the old versions of a hot key (reverse
     expect(await fixture.scan(at, reverse)).toEqual(reverse ? expected.reverse() : expected)
     expect(rowsRead).toBeLessThan(600)
   }
+})
+
+it('a scan at a snapshot reads no large values far beyond its page', async () => {
+  const fixture = await Fixture.start()
+  for (let i = 1; i <= 50; i++) fixture.write(i, `k${i}`, 'large')
+  fixture.write(60, 'k1', 'again')
+  await fixture.flush()
+  // LevelDB returns large rows one by one.
+  const rows = countRows(fixture.engine, 1)
+  const page = await fixture.clock.run(fixture.store.scan({ ...everything, at: 55, bytesMax: 1 }))
+  expect(page.entries.map(({ version }) => version)).toEqual([1])
+  expect(rows.read).toBeLessThan(5)
 })

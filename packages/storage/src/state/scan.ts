@@ -120,7 +120,8 @@ async function nextMerged(a: ColumnCursor, b: ColumnCursor, count: number, rever
     else if (second && a.isPast(second.key)) rows.push(b.take())
     else {
       const [one, other] = [a, b].filter((cursor) => cursor.peek === undefined && !cursor.isAtEnd)
-      if (one === undefined) break
+      // Rows can be large, and only the caller knows when its page is full.
+      if (one === undefined || rows.length > 0) break
       await (other !== undefined && one.isAheadOf(other) ? other : one).fill(count)
     }
   }
