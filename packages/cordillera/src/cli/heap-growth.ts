@@ -17,6 +17,9 @@ const BUFFER_SHARE = 1 / 24
 const BUFFER_SAMPLE_MS = 20
 /** Forced collections take at most this share of the time. */
 const COLLECTING_SHARE = 0.1
+/** Once heap and buffers take this share of the memory, collections may take half of the time. */
+const URGENT_MEMORY_SHARE = 0.4
+const URGENT_COLLECTING_SHARE = 0.5
 
 /**
  * Lets a busy node's heap grow further between full garbage collections, which otherwise take a
@@ -59,16 +62,17 @@ export function releaseBuffersEarly(processes = 1): void {
   setFlagsFromString('--expose-gc')
   const collect: () => void = runInNewContext('gc')
   let leastBytes = Number.POSITIVE_INFINITY
-  let notBeforeMs = 0
+  let last = { startMs: 0, tookMs: 0 }
   const sample = (): void => {
-    const bytes = getHeapStatistics().external_memory
+    const { external_memory: bytes, total_heap_size: heapBytes } = getHeapStatistics()
+    const share = bytes + heapBytes > bytesMax * URGENT_MEMORY_SHARE ? URGENT_COLLECTING_SHARE : COLLECTING_SHARE
     leastBytes = Math.min(leastBytes, bytes)
     const startMs = performance.now()
-    if (bytes - leastBytes < bytesMax * BUFFER_SHARE || startMs < notBeforeMs) return
+    if (bytes - leastBytes < bytesMax * BUFFER_SHARE || startMs < last.startMs + last.tookMs / share) return
     if (process.memoryUsage.rss() < bytesMax / 3) return
     collect()
     leastBytes = Number.POSITIVE_INFINITY
-    notBeforeMs = startMs + (performance.now() - startMs) / COLLECTING_SHARE
+    last = { startMs, tookMs: performance.now() - startMs }
   }
   setInterval(sample, BUFFER_SAMPLE_MS).unref()
 }
