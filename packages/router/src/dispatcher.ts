@@ -23,6 +23,7 @@ import {
   type WriteGuard,
 } from '@cordillera/ranges'
 import {
+  backoffMs,
   DEFERRED,
   type DecidedReply,
   type NextStep,
@@ -30,6 +31,7 @@ import {
   type RangeDirectory,
   type RangeReply,
   type RefusedReply,
+  replyBytes,
 } from '@cordillera/rpc'
 import type { SnapshotSource } from '@cordillera/timestamps'
 import type { Admission } from './admission.js'
@@ -73,6 +75,7 @@ const SWEEP_MS = 50
 const DISK_FULL_MS = 250
 /** A lock step waits this long for a leader. Its transaction blocks other ranges' keys meanwhile. */
 const LOCK_LEADERLESS_MS = 3_000
+const LARGE_REPLY_BYTES = 1 << 20
 
 export interface DispatcherDeps {
   readonly ranges: RangeDirectory
@@ -364,7 +367,15 @@ export class Dispatcher {
   #onReply(batch: AnyBatch, attempt: number, reply: RangeReply | undefined): void {
     // Descriptors are useful even if the attempt has been abandoned.
     if (reply?.kind === 'refused' && reply.descriptors.length > 0) this.#deps.ranges.learn(reply.descriptors)
-    if (batch.state === 'in-flight' && batch.attempts === attempt) this.#onOutcome(batch, reply ?? { kind: 'lost' })
+    if (reply?.kind === 'refused' && reply.reason === 'overloaded' && batch.kind !== 'write') {
+      // The read keeps its slot during the pause, which slows down only its own lane.
+      const { clock, random } = this.#deps
+      clock.after(backoffMs(attempt - 1, random.below(1024) / 1023), () => this.#onEnded(batch, attempt, reply))
+    } else this.#onEnded(batch, attempt, reply ?? { kind: 'lost' })
+  }
+
+  #onEnded(batch: AnyBatch, attempt: number, outcome: Outcome): void {
+    if (batch.state === 'in-flight' && batch.attempts === attempt) this.#onOutcome(batch, outcome)
   }
 
   #onOutcome(batch: AnyBatch, outcome: Outcome): void {
@@ -406,6 +417,7 @@ export class Dispatcher {
   }
 
   #answer(batch: AnyBatch, reply: Outcome): void {
+    if (batch.lane === 'past') batch.route.onPastReply(replyBytes(reply as RangeReply))
     if (batch.kind === 'read' && reply.kind === 'values')
       batch.takeMarked(reply.values, DEFERRED, (key, deadlineMs, done) =>
         this.read(key, batch.at, deadlineMs, done, 'past'),
@@ -413,6 +425,9 @@ export class Dispatcher {
     if (batch.kind === 'write' && reply.kind === 'written') this.#answerWrites(batch, reply.outcomes)
     else if (batch.kind === 'read' && reply.kind === 'values' && reply.values.length < batch.count) {
       this.#onAnswered(batch, batch.answer(reply.values))
+      // The remaining values may be large too, and later gets must not wait for them all.
+      if (batch.lane === 'read' && replyBytes(reply) > LARGE_REPLY_BYTES)
+        batch.takeOperations((key, deadlineMs, done) => this.read(key, 0, deadlineMs, done, 'past'))
       this.#retry(batch)
     } else {
       // Free the capacity first, because callbacks often start new operations.

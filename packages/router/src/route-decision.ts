@@ -56,6 +56,8 @@ function decideAfterRefusal(refusal: RefusedReply, attempt: Attempt): Decision {
     if (attempt.mayBeProposed) return { operations: 'retry', next: 'stay' }
     return { operations: reason === 'disk-full' ? reason : 'unreadable', next: 'settle' }
   }
+  // The read has paused by itself. The range's writes need not wait for it.
+  if (reason === 'overloaded' && attempt.kind !== 'write') return { operations: 'retry', next: 'keep' }
   const next = stepAfterRefusal(refusal, attempt.node, attempt.leader)
   // A mismatch that brought newer descriptors is progress, and needs no backoff.
   const isProgress = next === 'stay' && reason === 'epoch-mismatch' && attempt.isRouteStale

@@ -6,7 +6,7 @@ import type { RouterLimits } from './limits.js'
 
 /**
  * A queue with its own limit on requests in flight. `past` holds the reads that wait for writes:
- * scans, snapshot reads, and gets that the leader has deferred.
+ * scans, snapshot reads, and gets that the leader has deferred or that follow large values.
  */
 export type Lane = 'outcome' | 'write' | 'read' | 'past'
 
@@ -22,6 +22,8 @@ const KEPT_BUILDER_BYTES_MAX = 64 * 1024
 /** Other routers' writes to the range wait for a request, so a slower one was too large. */
 const REQUEST_MS_MAX = 500
 const REQUEST_BYTES_MIN = 64 * 1024
+/** A small node keeps no more replies for one peer. It would read further ones only to drop them. */
+const REPLY_BYTES_IN_FLIGHT_MAX = 8 << 20
 
 /** The batches that wait for one range: a queue per lane, oldest first. */
 export class Route<Batch extends Queued> {
@@ -46,9 +48,11 @@ export class Route<Batch extends Queued> {
   readonly open = perLane<Batch | undefined>(() => undefined)
   /** Each queue is sorted by id. All its batches belong to the current epoch. */
   readonly #waiting = perLane<Batch[]>(() => [])
-  /** Counts only the requests that were sent in the leader's tenure `#inFlightTenure`. */
+  /** Counts only the requests that were sent since the leader's tenure `#inFlightTenure`. */
   #inFlight = perLane(() => 0)
   #inFlightTenure = 0
+  /** The size of recent replies in the `past` lane. It rises at once and falls slowly. */
+  #replyBytes = 0
   #builder: WriteBlockBuilder | undefined
 
   /** The route without a descriptor holds operations whose range is unknown, and sends nothing. */
@@ -118,13 +122,14 @@ export class Route<Batch extends Queued> {
   tryTakeNext(limits: RouterLimits, extra: number, countMin: number): Batch | undefined {
     const requestsInFlightMax = limits.requestsInFlightMax + extra
     const pastRequestsInFlightMax = limits.pastRequestsInFlightMax + extra
+    const fittingReplies = Math.max(requestsInFlightMax, REPLY_BYTES_IN_FLIGHT_MAX / this.#replyBytes)
     const { outcome, write, read, past } = this.#waiting
     const inFlight = this.#currentInFlight()
     return (
       this.#tryTake(outcome, inFlight.outcome < pastRequestsInFlightMax) ??
       this.#tryTake(write, inFlight.write < (isSmall(this.open.write, write, countMin) ? 1 : requestsInFlightMax)) ??
       this.#tryTake(read, inFlight.read < (isSmall(this.open.read, read, countMin) ? 1 : requestsInFlightMax)) ??
-      this.#tryTake(past, inFlight.past < pastRequestsInFlightMax)
+      this.#tryTake(past, inFlight.past < Math.min(pastRequestsInFlightMax, fittingReplies))
     )
   }
 
@@ -139,7 +144,7 @@ export class Route<Batch extends Queued> {
   }
 
   onEnded(lane: Lane, tenure: number): void {
-    if (tenure === this.leader.tenure) this.#currentInFlight()[lane]--
+    if (tenure >= this.leader.targetSince) this.#currentInFlight()[lane]--
   }
 
   /** `distanceMs` is for the round trips, which a smaller request would need too. */
@@ -147,6 +152,10 @@ export class Route<Batch extends Queued> {
     if (2 * bytes < REQUEST_BYTES_MIN) return
     const fittingBytes = (bytes * (REQUEST_MS_MAX + distanceMs)) / Math.max(1, tookMs)
     this.requestBytesMax = Math.max(REQUEST_BYTES_MIN, fittingBytes)
+  }
+
+  onPastReply(bytes: number): void {
+    this.#replyBytes = Math.max(bytes, 0.75 * this.#replyBytes)
   }
 
   #tryTake(queue: Batch[], hasSlot: boolean): Batch | undefined {
@@ -161,8 +170,8 @@ export class Route<Batch extends Queued> {
 
   /** Requests to a former leader do not count, so they cannot hold up requests to the new one. */
   #currentInFlight(): Record<Lane, number> {
-    if (this.#inFlightTenure !== this.leader.tenure) {
-      this.#inFlightTenure = this.leader.tenure
+    if (this.#inFlightTenure !== this.leader.targetSince) {
+      this.#inFlightTenure = this.leader.targetSince
       this.#inFlight = perLane(() => 0)
     }
     return this.#inFlight

@@ -1172,3 +1172,57 @@ describe('shutdown', () => {
     expect(s.clock.pendingTimers).toBe(0)
   })
 })
+
+describe('a flood of large reads', () => {
+  const large = { version: 1, value: Buffer.alloc(4 << 20) }
+
+  /** Reads at different snapshots share no request. */
+  function flooded() {
+    const s = setUp()
+    settle(s, 'a')
+    for (let at = 1; at <= 100; at++) void s.router.getAt('large', at, Infinity)
+    s.clock.turn()
+    const inFlight = s.calls.sent.splice(0)
+    expect(inFlight).toHaveLength(32)
+    return { s, inFlight }
+  }
+
+  test('does not hold up writes when the leader refuses a read', () => {
+    const { s, inFlight } = flooded()
+    inFlight[0]!.reply(refused('overloaded'))
+    s.put('small')
+    s.clock.turn()
+    expect(s.calls.sent.map(({ request }) => request.kind)).toEqual(['write'])
+    s.clock.advance(20)
+    expect(s.calls.sent.map(({ request }) => request.kind)).toEqual(['write', 'read'])
+  })
+
+  test('gets no further slots when the leader refuses a write', () => {
+    const { s } = flooded()
+    const answers = s.put('small')
+    s.clock.turn()
+    s.calls.script = (_, request) => (request.kind === 'write' ? written(request) : undefined)
+    s.calls.last.reply(refused('overloaded'))
+    s.clock.advance(50)
+    expect(answers).toEqual([1])
+    expect(s.calls.sent).toHaveLength(2)
+  })
+
+  test('keeps few requests in flight once their size is known', () => {
+    const { s, inFlight } = flooded()
+    for (const { reply } of inFlight) reply({ kind: 'values', values: [large] })
+    s.clock.turn()
+    expect(s.calls.sent).toHaveLength(2)
+  })
+
+  test('lets a later get pass', () => {
+    const s = setUp({ requestsInFlightMax: 1 })
+    settle(s, 'a')
+    for (let i = 0; i < 10; i++) s.get('large')
+    s.clock.turn()
+    s.get('small')
+    s.calls.last.reply({ kind: 'values', values: [large] })
+    s.clock.turn()
+    expect(keysOf(s.calls.sent[1]!.request)).toEqual(['small'])
+  })
+})

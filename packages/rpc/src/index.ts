@@ -1,6 +1,7 @@
 export { type Call, Calls, defineCall, type Infer, parse } from './calls.js'
 export { type ClientAccount, ClientBudget } from './client-budget.js'
 export type { ClientHandlers } from './client-handlers.js'
+export { replyBytes } from './codec/range-reply-codec.js'
 export { FRAME_BYTES_MAX } from './codec/record.js'
 export { NameCache, type SlowLookUp } from './name-cache.js'
 export { type PeerHandlers, refusingHandlers } from './peer-handlers.js'
@@ -8,7 +9,13 @@ export { PeerLinks, STUCK_LINKS_MIN } from './peer-links.js'
 export type * from './range-call.js'
 export { DEFERRED } from './range-call.js'
 export { DescriptorCache } from './routing/descriptor-cache.js'
-export { type LeaderTracker, type NextStep, SILENT_LEADER_MS, stepAfterRefusal } from './routing/leader-tracker.js'
+export {
+  backoffMs,
+  type LeaderTracker,
+  type NextStep,
+  SILENT_LEADER_MS,
+  stepAfterRefusal,
+} from './routing/leader-tracker.js'
 export { PACE_MS, type RangeCall, RangeDirectory } from './routing/range-directory.js'
 export * as schema from './schema.js'
 export type * from './snapshot-message.js'

@@ -45,6 +45,8 @@ const UNKNOWN: State = { kind: 'ready', node: 0 }
 export class LeaderTracker {
   /** Counts pauses and changes of target. The tracker ignores results from earlier tenures. */
   tenure = 0
+  /** The tenure in which the target last changed. A pause alone does not change it. */
+  targetSince = 0
   readonly #deps: LeaderTrackerDeps
   readonly #onReady: () => void
   #state = UNKNOWN
@@ -115,6 +117,7 @@ export class LeaderTracker {
     if (node === 0 || this.#state.node === node) return
     if (this.#state.kind === 'paused' && this.#asked.includes(node)) {
       this.#state = { ...this.#state, node }
+      this.targetSince = this.tenure
     } else {
       this.#beginTenure({ kind: 'ready', node })
       this.#onReady()
@@ -132,8 +135,9 @@ export class LeaderTracker {
 
   #beginTenure(state: State): void {
     if (this.#state.kind === 'paused') this.#state.timer.cancel()
-    this.#state = state
     this.tenure++
+    if (state.node === 0 || state.node !== this.#state.node) this.targetSince = this.tenure
+    this.#state = state
   }
 
   #pause(node: NodeId): void {
