@@ -392,3 +392,15 @@ describe('splits and merges', () => {
     expect(merged.violations).toEqual([expect.stringContaining('merge: ')])
   })
 })
+
+it('does not take a repeated configuration for another change', () => {
+  const checker = new RaftChecker()
+  const [a, b] = [new FakeReplica(checker, 1), new FakeReplica(checker, 2)]
+  a.core.configuration = { voters: [1, 3, 4], outgoing: [1, 2, 3], learners: [] }
+  for (a.state.appliedIndex of [1, 2]) checker.onConfiguration(a)
+  // Replica 3 leads, and has not applied the change. So the old voters still commit.
+  const entries = [1, 2, 3].map((index) => sealEntry(1, index, EntryType.command, Buffer.alloc(64)))
+  for (const replica of [a, b]) replica.append(...entries).sync()
+  b.apply(...entries)
+  expect(checker.violations).toEqual([])
+})

@@ -130,7 +130,10 @@ export class RaftChecker {
     const afterIndex = replica.state.appliedIndex
     const newest = configurations.at(-1)
     if (newest !== undefined && newest.afterIndex >= afterIndex) return
-    configurations.push({ afterIndex, configuration: replica.core.configuration })
+    // A restart or a snapshot reports a known configuration at a later index. That is no change.
+    const { configuration } = replica.core
+    if (JSON.stringify(configuration) === JSON.stringify(newest?.configuration)) return
+    configurations.push({ afterIndex, configuration })
   }
 
   /** Called after a snapshot has replaced the state, and the log too if it did not match. */
