@@ -1,4 +1,5 @@
 import { LocalCluster, unbundledBin } from '../tools/local-cluster.mjs'
+import { openGoClient } from './etcd/go-client.mjs'
 import { Profiler } from './profile/profiler.mjs'
 import { selfTimes } from './profile/self-times.mjs'
 import { readFlags } from './support/flags.mjs'
@@ -15,6 +16,7 @@ import { makeRunDirectory } from './support/run-directory.mjs'
 const flags = readFlags('profile', {
   method: { help: 'the operation', oneOf: ['put', 'get', 'scan', 'batch', 'spread'], default: 'put' },
   connect: { help: 'use connect() instead of HTTP, which has only put and get', default: false },
+  grpc: { help: "use etcd's Go client instead of HTTP", default: false },
   connections: { help: 'operations in flight', default: 64 },
   target: { help: 'nodes that get HTTP requests', oneOf: ['one', 'all'], default: 'one' },
   seconds: { help: 'length of the profile', default: 6, quick: 1 },
@@ -25,19 +27,27 @@ const flags = readFlags('profile', {
 })
 const { method, connections, target, seconds } = flags
 if (!flags.connect && !['put', 'get'].includes(method)) throw new Error(`--method ${method} needs --connect`)
+if (flags.connect && flags.grpc) throw new Error('give either --connect or --grpc')
 
 async function main() {
   const directory = makeRunDirectory(flags.data)
-  const cluster = await LocalCluster.create({ directory, bin: unbundledBin, runtimeFlags: ['--inspect=127.0.0.1:0'] })
+  const cluster = await LocalCluster.create({
+    directory,
+    etcd: flags.grpc,
+    bin: unbundledBin,
+    runtimeFlags: ['--inspect=127.0.0.1:0'],
+  })
   const { nodes } = cluster
   const data = dataSet(flags.keys)
-  const load = flags.connect
-    ? clientLoad({ operation: method, inFlight: connections })
-    : httpLoad({ method: method.toUpperCase(), connections, target, data })
+  const load =
+    flags.connect || flags.grpc
+      ? clientLoad({ operation: method, inFlight: connections })
+      : httpLoad({ method: method.toUpperCase(), connections, target, data })
   let client
   try {
     await cluster.start()
     if (flags.connect) client = await openConnectClient(nodes, data)
+    else if (flags.grpc) client = await openGoClient(directory, [nodes[0].etcdUrl], data)
     else await fillOverHttp(cluster, data)
     const profilers = await Promise.all((flags.node === undefined ? nodes : [nodes[flags.node]]).map(Profiler.of))
     let profiles

@@ -35,17 +35,55 @@ var (
 	client *clientv3.Client
 	keys   []string
 	values []string
-	output = json.NewEncoder(os.NewFile(3, "answers"))
+	// The last revision of each key, for compare-and-put.
+	revisions []int64
+	output    = json.NewEncoder(os.NewFile(3, "answers"))
 )
 
-var operations = map[string]func(context.Context, *rand.Rand) error{
-	"put": func(ctx context.Context, random *rand.Rand) error {
-		_, err := client.Put(ctx, anyOf(keys, random), anyOf(values, random))
+// A worker has one request in flight.
+type worker struct {
+	*rand.Rand
+	index, count int
+}
+
+var operations = map[string]func(context.Context, worker) error{
+	// As Kubernetes sends it. Each worker has its own keys, so every comparison must hold.
+	"compare-and-put": func(ctx context.Context, w worker) error {
+		i := w.index + w.count*w.Intn(len(keys)/w.count)
+		answer, err := client.Txn(ctx).
+			If(clientv3.Compare(clientv3.ModRevision(keys[i]), "=", revisions[i])).
+			Then(clientv3.OpPut(keys[i], w.anyOf(values))).
+			Else(clientv3.OpGet(keys[i])).
+			Commit()
+		if err != nil {
+			return err
+		}
+		if !answer.Succeeded {
+			return errors.New("a comparison failed")
+		}
+		revisions[i] = answer.Header.Revision
+		return nil
+	},
+	"put-one-key": func(ctx context.Context, w worker) error {
+		_, err := client.Put(ctx, keys[0], w.anyOf(values))
+		return err
+	},
+	// The keys are hashed, so neighbours in the list lie all over the key space.
+	"txn-of-100-puts": func(ctx context.Context, w worker) error {
+		puts, first := make([]clientv3.Op, 100), w.Intn(len(keys))
+		for i := range puts {
+			puts[i] = clientv3.OpPut(keys[(first+i)%len(keys)], w.anyOf(values))
+		}
+		_, err := client.Txn(ctx).Then(puts...).Commit()
+		return err
+	},
+	"put": func(ctx context.Context, w worker) error {
+		_, err := client.Put(ctx, w.anyOf(keys), w.anyOf(values))
 		return err
 	},
 	// Reads are linearizable by default.
-	"get": func(ctx context.Context, random *rand.Rand) error {
-		answer, err := client.Get(ctx, anyOf(keys, random))
+	"get": func(ctx context.Context, w worker) error {
+		answer, err := client.Get(ctx, w.anyOf(keys))
 		if err == nil && (len(answer.Kvs) != 1 || len(answer.Kvs[0].Value) != len(values[0])) {
 			return errors.New("a value is missing or truncated")
 		}
@@ -88,6 +126,11 @@ func open(j job) (_ any, err error) {
 
 // measure keeps operations in flight, and counts those that end while the window is open.
 func measure(j job) (any, error) {
+	if j.Operation == "compare-and-put" {
+		if err := readRevisions(); err != nil {
+			return nil, err
+		}
+	}
 	var isOpen, hasClosed atomic.Bool
 	go func() {
 		time.Sleep(seconds(j.LeadInSeconds))
@@ -102,10 +145,10 @@ func measure(j job) (any, error) {
 	byChain := make([][]float64, j.InFlight)
 	timeout := seconds(j.LeadInSeconds+j.Seconds) + 30*time.Second
 	err := inParallel(j.InFlight, timeout, func(ctx context.Context, chain int) error {
-		random := rand.New(rand.NewSource(time.Now().UnixNano() + int64(chain)))
+		w := worker{rand.New(rand.NewSource(time.Now().UnixNano() + int64(chain))), chain, j.InFlight}
 		for !hasClosed.Load() {
 			startedAt := time.Now()
-			if err := run(ctx, random); err != nil {
+			if err := run(ctx, w); err != nil {
 				return err
 			}
 			if isOpen.Load() {
@@ -120,6 +163,24 @@ func measure(j job) (any, error) {
 	}
 	sort.Float64s(all)
 	return map[string]any{"operations": len(all), "p50Ms": percentile(all, 50), "p99Ms": percentile(all, 99)}, err
+}
+
+func readRevisions() error {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	answer, err := client.Get(ctx, "", clientv3.WithFromKey(), clientv3.WithKeysOnly())
+	if err != nil {
+		return err
+	}
+	byKey := map[string]int64{}
+	for _, entry := range answer.Kvs {
+		byKey[string(entry.Key)] = entry.ModRevision
+	}
+	revisions = make([]int64, len(keys))
+	for i, key := range keys {
+		revisions[i] = byKey[key]
+	}
+	return nil
 }
 
 // inParallel waits for all chains, and returns the first error.
@@ -145,8 +206,8 @@ func percentile(sorted []float64, percent float64) float64 {
 	return sorted[int(math.Ceil(float64(len(sorted))*percent/100))-1]
 }
 
-func anyOf(items []string, random *rand.Rand) string {
-	return items[random.Intn(len(items))]
+func (w worker) anyOf(items []string) string {
+	return items[w.Intn(len(items))]
 }
 
 func seconds(count float64) time.Duration {

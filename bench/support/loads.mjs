@@ -30,9 +30,9 @@ export function httpLoad({ method, connections, target, data }) {
   }
 }
 
-export function clientLoad({ operation, inFlight }) {
+export function clientLoad({ operation, inFlight, via = 'client' }) {
   return {
-    name: `${operation}-${inFlight}-client`,
+    name: `${operation}-${inFlight}-${via}`,
     run: ({ client, nodes }, timing) => measure(client, { operation, inFlight }, nodes, timing),
   }
 }

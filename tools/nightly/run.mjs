@@ -18,6 +18,7 @@ const PARTS = {
   network: 'node tools/nightly/network.mjs',
   memory: 'node tools/nightly/memory.mjs',
   'hostile-clients': 'node tools/nightly/hostile-clients.mjs',
+  'etcd-large': 'node tools/nightly/etcd-large.mjs',
   'bug-bank': 'npm run bug-bank',
 }
 
