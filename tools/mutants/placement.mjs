@@ -42,8 +42,8 @@ export const placementMutants = [
     name: 'operator-not-resumed',
     row: 'rule: a new driver finishes or undoes the running operators',
     file: 'packages/cluster/src/operators/operators.ts',
-    find: "if (record?.state !== 'running' || this.#isClosed",
-    put: "if (record?.state !== 'done' || this.#isClosed",
+    find: "if (record.state !== 'running' || this.#isClosed",
+    put: "if (record.state !== 'done' || this.#isClosed",
     test: 'packages/cluster/src/operators',
   },
 ]

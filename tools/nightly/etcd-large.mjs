@@ -29,13 +29,17 @@ const report = (text) => console.log(`${Math.round(performance.now() / 1_000)} s
 
 async function load(client) {
   let next = 0
+  let slowestMs = 0
   const write = async () => {
     while (next < keyCount) {
       const from = next
       next += PUTS_PER_TXN
       const put = (_, i) => ({ request_put: { key: Buffer.from(keyOf(from + i)), value: bytesOf(from + i) } })
+      const startMs = performance.now()
       await client.kv.txn({ success: Array.from({ length: PUTS_PER_TXN }, put) })
-      if (from > 0 && (from * VALUE_BYTES) % 1e9 === 0) report(`${(from * VALUE_BYTES) / 1e9} GB`)
+      slowestMs = Math.max(slowestMs, Math.round(performance.now() - startMs))
+      const gb = ((from + PUTS_PER_TXN) * VALUE_BYTES) / 1e9
+      if (Number.isInteger(gb)) report(`${gb} GB; the slowest transaction took ${slowestMs} ms`)
     }
   }
   await Promise.all(Array.from({ length: TXNS_IN_FLIGHT }, write))
@@ -90,6 +94,9 @@ try {
     await step(client).finally(() => client.close())
     await node.kill()
   }
+} catch (error) {
+  console.error(node.log(40))
+  throw error
 } finally {
   await cluster.close()
 }
