@@ -31,7 +31,9 @@ jobs:
       - uses: actions/setup-node@v4
         with: { node-version: 20, cache: npm }
       - run: sudo apt-get update && sudo apt-get install --yes etcd-server golang-go golang-etcd-server-dev nftables nginx prometheus strace
-      - if: matrix.part == 'processes'
+      - if: matrix.part == 'etcd'
+        run: sudo apt-get install --yes etcd-client patroni postgresql python3-etcd python3-etcd3
+      - if: matrix.part == 'processes' || matrix.part == 'etcd'
         run: |
           "$CONDA/bin/conda" create --yes --prefix "$RUNNER_TEMP/kubernetes" --override-channels \
             --channel conda-forge kubernetes-client=1.34 kubernetes-server=1.34 prometheus

@@ -1,3 +1,4 @@
+import type { ChildProcess } from 'node:child_process'
 import { generateKeyPairSync, randomUUID } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -6,12 +7,12 @@ import { eventually } from './eventually.js'
 import { startProgram } from './programs.js'
 
 /**
- * Starts Kubernetes without a scheduler or kubelet, and writes `kubeconfig` to `directory`.
- * Resolves to a URL of its API that needs no login.
+ * Writes `kubeconfig` and the API server's keys to `directory`. The API will answer at `url`
+ * without a login.
  */
-export async function startControlPlane(directory: string): Promise<string> {
-  const [etcdPort, etcdPeerPort, apiPort, proxyPort] = await freePorts(4)
-  const [etcd, url] = [`http://127.0.0.1:${etcdPort}`, `http://127.0.0.1:${proxyPort}`]
+export async function prepareKubernetes(directory: string) {
+  const [apiPort, proxyPort] = await freePorts(2)
+  const url = `http://127.0.0.1:${proxyPort}`
   const token = randomUUID()
   const { privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' })
   const kubeconfig = {
@@ -25,18 +26,28 @@ export async function startControlPlane(directory: string): Promise<string> {
   writeFileSync(join(directory, 'accounts.key'), privateKey.export({ type: 'sec1', format: 'pem' }))
 
   const start = (command: string) => {
-    const [program, ...args] = command.split(/\s+/)
+    const [program, ...args] = command.trim().split(/\s+/)
     return startProgram(directory, program!, args)
   }
-  await start(`etcd --listen-client-urls=${etcd} --advertise-client-urls=${etcd}
-    --listen-peer-urls=http://127.0.0.1:${etcdPeerPort}`)
-  await start(`kube-apiserver --etcd-servers=${etcd} --bind-address=127.0.0.1 --secure-port=${apiPort}
-    --advertise-address=127.0.0.1 --endpoint-reconciler-type=none --service-cluster-ip-range=10.0.0.0/24
-    --cert-dir=apiserver --token-auth-file=tokens.csv --service-account-issuer=test
-    --service-account-key-file=accounts.key --service-account-signing-key-file=accounts.key`)
-  await start(`kubectl proxy --kubeconfig=kubeconfig --port=${proxyPort}`)
   const until = (path: string) => eventually(path, async () => (await fetch(url + path)).ok, 120_000)
-  await until('/readyz')
+  async function startApiServer(flags: string): Promise<ChildProcess> {
+    const server = await start(`kube-apiserver --bind-address=127.0.0.1 --secure-port=${apiPort}
+      --advertise-address=127.0.0.1 --endpoint-reconciler-type=none --service-cluster-ip-range=10.0.0.0/24
+      --cert-dir=apiserver --token-auth-file=tokens.csv --service-account-issuer=test
+      --service-account-key-file=accounts.key --service-account-signing-key-file=accounts.key ${flags}`)
+    await until('/readyz')
+    return server
+  }
+  await start(`kubectl proxy --kubeconfig=kubeconfig --port=${proxyPort}`)
+  return { url, start, until, startApiServer }
+}
+
+/** Starts Kubernetes on etcd, without a scheduler or kubelet. Resolves to the URL of its API. */
+export async function startControlPlane(directory: string): Promise<string> {
+  const { url, start, until, startApiServer } = await prepareKubernetes(directory)
+  const [etcd, etcdPeer] = (await freePorts(2)).map((port) => `http://127.0.0.1:${port}`)
+  await start(`etcd --listen-client-urls=${etcd} --advertise-client-urls=${etcd} --listen-peer-urls=${etcdPeer}`)
+  await startApiServer(`--etcd-servers=${etcd}`)
   await start(`kube-controller-manager --kubeconfig=kubeconfig --leader-elect=false --secure-port=0
     --controllers=statefulset,garbagecollector,pvc-protection,serviceaccount`)
   await until('/api/v1/namespaces/default/serviceaccounts/default')

@@ -11,10 +11,12 @@ export async function startProgram(directory: string, program: string, args: rea
   const child = spawn(program, args, { cwd: directory, stdio: ['ignore', log, log] })
   closeSync(log)
   await once(child, 'spawn')
-  afterTest(async () => {
-    if (child.kill('SIGKILL')) await once(child, 'exit')
-  })
+  afterTest(() => endProgram(child))
   return child
+}
+
+export async function endProgram(child: ChildProcess, signal: NodeJS.Signals = 'SIGKILL'): Promise<void> {
+  if (child.kill(signal)) await once(child, 'exit')
 }
 
 /** Runs a script until a command fails, and resolves to its output. */
