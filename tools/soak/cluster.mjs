@@ -51,7 +51,7 @@ export class SoakCluster {
   }
 
   async start(directory) {
-    this.nodes = (await LocalCluster.create({ directory, nodes: 5, tls: true })).nodes
+    this.nodes = (await LocalCluster.create({ directory, nodes: 5, tls: true, etcd: true })).nodes
     this.peers = this.nodes.map((node) => node.peerAddress)
     this.tlsDir = join(this.nodes[0].certs, 'admin')
     this.agent = new Agent({ keepAlive: true, secureContext: createSecureContext(tlsOptions(this.tlsDir)) })

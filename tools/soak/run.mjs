@@ -11,6 +11,7 @@ import { SeededRandom } from '../../packages/base/dist/index.js'
 import { connect } from '../../packages/cordillera/dist/index.js'
 import { sample } from '../../packages/simulator/dist/random-choice.js'
 import { SoakCluster, until, within } from './cluster.mjs'
+import { etcdWorkloads } from './etcd-clients.mjs'
 import { FAULTS, mendLinks } from './faults.mjs'
 import { judgeFlatness, RISE_MIB_MAX } from './flatness.mjs'
 import { History, kindOf, textOf } from './history.mjs'
@@ -91,7 +92,11 @@ async function setUp() {
   void httpWatch.run(world, history.version, track('watch events, HTTP'))
   backup.start()
   await openConsole.open(world, witness(), track('console refreshes'))
-  const workloads = Object.entries({ ...dataWorkloads(world), ...placementWorkloads(world) })
+  const workloads = Object.entries({
+    ...dataWorkloads(world),
+    ...(await etcdWorkloads(world)),
+    ...placementWorkloads(world),
+  })
   return workloads.map(([name, workload]) => ({ name, onSuccess: track(name, workload.isRare), ...workload }))
 }
 

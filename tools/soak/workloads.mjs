@@ -179,14 +179,14 @@ export function dataWorkloads({ cluster, history, dbs, random, onViolation }) {
 /** Changes of placement run during every fault. */
 export function placementWorkloads({ cluster, random }) {
   const any = (items) => oneOf(random, items)
-  const change = (choose) => ({
+  const change = (choose, keyspaces = ['default']) => ({
     isRare: true,
     everyMs: 20_000,
     // The list of ranges may be outdated when the command arrives.
     refusals: ['CONFLICT', 'NOT_FOUND', 'BAD_REQUEST', 'NOT_NOW'],
     async step() {
       const gateway = any(cluster.nodes)
-      const { ranges } = await cluster.admin(gateway, 'ranges?keyspace=default')
+      const { ranges } = await cluster.admin(gateway, `ranges?keyspace=${any(keyspaces)}`)
       const { range, action, body } = await choose(ranges, gateway)
       if (range === undefined) throw codedError('NOT_NOW', 'no range fits')
       const { operator } = await cluster.admin(gateway, `ranges/${range.rangeId}/${action}?${WAIT}`, body)
@@ -203,11 +203,14 @@ export function placementWorkloads({ cluster, random }) {
       const range = ranges.length > RANGES.min ? any(ranges.slice(0, -1)) : undefined
       return { range, action: 'merge', body: {} }
     }),
-    moves: change(async (ranges, gateway) => {
-      const range = any(ranges)
-      const holders = range.replicas.map(({ nodeId }) => nodeId)
-      const add = any((await cluster.ids(gateway)).filter((id) => !holders.includes(id)))
-      return { range: add && range, action: 'replicas', body: { add, remove: any(holders) } }
-    }),
+    moves: change(
+      async (ranges, gateway) => {
+        const range = any(ranges)
+        const holders = range.replicas.map(({ nodeId }) => nodeId)
+        const add = any((await cluster.ids(gateway)).filter((id) => !holders.includes(id)))
+        return { range: add && range, action: 'replicas', body: { add, remove: any(holders) } }
+      },
+      ['default', 'cordillera.etcd'],
+    ),
   }
 }
