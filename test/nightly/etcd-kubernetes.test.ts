@@ -168,13 +168,14 @@ test('a control plane works during splits, moves and kills', async () => {
   expect(await kubectl('get configmap hello -o jsonpath={.data.to}')).toBe('world')
   await idleListsAreCurrent(kubernetes)
 
-  const prefixes = ['secrets/default/p2', 'configmaps/default/p2', 'events/', 'leases/', 'pods/default/web-']
+  await duringFaults({ nodes, keyFor: (round) => `/registry/events/${round}`, isOnce: true }, () => eventExpires(api))
+
+  const prefixes = ['secrets/default/p2', 'configmaps/default/p2', 'leases/', 'pods/default/web-']
   const keyFor = (round: number) => `/registry/${prefixes[round % prefixes.length]}${round}`
   await duringFaults({ nodes, keyFor }, async () => {
     for (const check of [pagesShowOneMoment, watchHasPastAndNewChanges, noUpdateIsLost]) {
       for (const path of [SECRETS, CONFIG_MAPS]) await check(api, path)
     }
-    await eventExpires(api)
     await controllersRunDeployment(kubernetes)
     await historyLastsUntilCompaction(kubernetes)
   })

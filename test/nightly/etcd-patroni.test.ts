@@ -50,10 +50,17 @@ async function startPatroni(name: string, nodes: NodeProcess[], password: string
     await shell(`setpriv ${AS_POSTGRES.join(' ')} ${binaries}/pg_ctl stop -D data -m immediate`, { cwd: directory })
   }
   afterTest(crashPostgres)
-  const patroni = await startProgram(directory, 'setpriv', [...AS_POSTGRES, 'env', `HOME=${directory}`, 'patroni', 'patroni.yml'])
+  const patroni = await startProgram(directory, 'setpriv', [
+    ...AS_POSTGRES,
+    'env',
+    `HOME=${directory}`,
+    'patroni',
+    'patroni.yml',
+  ])
   return {
     is: async (role: 'primary' | 'replica') => (await fetch(`http://${rest}/${role}`)).ok,
-    sql: async (text: string) => (await shell(`${binaries}/psql postgres://postgres@${postgres} -Atc '${text}'`)).trim(),
+    sql: async (text: string) =>
+      (await shell(`${binaries}/psql postgres://postgres@${postgres} -Atc '${text}'`)).trim(),
     log: () => readFileSync(join(directory, 'setpriv.log'), 'utf8'),
     crash: () => endProgram(patroni).then(crashPostgres),
   }
@@ -69,15 +76,17 @@ test('Patroni keeps its primary during splits, moves and kills, and replaces it 
   await first.sql('create table visits (n int)')
 
   const keyFor = (round: number) => `/service/test/${['members/s', 'leader', 'members/'][round] ?? `k${round}`}`
+  let rows = 0
   await duringFaults({ nodes, keyFor }, async (needsMore) => {
-    let rows = 0
     for (; needsMore(); await pause(500)) {
       await first.sql(`insert into visits values (${++rows})`)
       expect(await second.sql('select pg_is_in_recovery()')).toBe('t')
     }
-    expect(first.log()).not.toMatch(/demot/i)
-    await expect.poll(() => second.sql('select count(*) from visits'), SOON).toBe(`${rows}`)
+  })
+  expect(first.log()).not.toMatch(/demot/i)
+  await expect.poll(() => second.sql('select count(*) from visits'), SOON).toBe(`${rows}`)
 
+  await duringFaults({ nodes, keyFor: (round) => keyFor(10 + round), isOnce: true }, async () => {
     await first.crash()
     const startMs = performance.now()
     await expect.poll(() => second.is('primary'), SOON).toBe(true)

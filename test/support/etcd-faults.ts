@@ -51,13 +51,13 @@ export async function splitMoveAndKill(victim: NodeProcess, key: string): Promis
  * names the key at which a round splits.
  */
 export async function duringFaults(
-  { nodes, keyFor, fault = splitMoveAndKill }: FaultOptions,
+  { nodes, keyFor, fault = splitMoveAndKill, isOnce = false }: FaultOptions,
   work: (needsMore: () => boolean) => Promise<void>,
 ): Promise<void> {
   let [rounds, isWorking, hasFailed] = [0, true, false]
   const needsMore = () => rounds < nodes.length && !hasFailed
   async function disturb(): Promise<void> {
-    for (; isWorking || needsMore(); rounds++) {
+    for (; (isWorking && !isOnce) || needsMore(); rounds++) {
       await fault(nodes[rounds % nodes.length]!, keyFor(rounds))
       await pause(CALM_MS)
     }
@@ -78,4 +78,6 @@ interface FaultOptions {
   readonly nodes: readonly NodeProcess[]
   readonly keyFor: (round: number) => string
   readonly fault?: typeof splitAndMove
+  /** Hits each node only once. A kill can restart the timers of leases, so none might end otherwise. */
+  readonly isOnce?: boolean
 }
