@@ -203,6 +203,7 @@ test('10,000 objects are watched and listed in pages during splits, moves and ki
       .map((object) => `ADDED ${stampOf(object)}`)
     for (const events of [live, api.watch(SECRETS, since)]) {
       await eventually('all events', () => events.length >= names.length || events.at(-1)?.type === 'ERROR', 90_000)
+      expect(events.find(({ type }) => type === 'ERROR')).toBeUndefined()
       expect(events.map(({ type, object }) => `${type} ${stampOf(object)}`)).toEqual(expected)
     }
 
