@@ -78,7 +78,7 @@ test('check perf passes during splits and moves', async () => {
   // Its keys are the prefix and random bytes.
   const keyFor = (round: number) => `perf/${100 + round}`
   await duringFaults({ nodes, keyFor, fault: splitAndMove }, async () => {
-    const verdicts = await run('check perf --prefix perf/ | grep -aoE "(PASS|FAIL|ERROR).*"')
+    const verdicts = await run('check perf --prefix perf/ | grep -aoE "(PASS|FAIL|Slowest|Stddev).*"')
     console.log(verdicts.join('\n'))
     expect(verdicts.at(-1)).toBe('PASS')
   })
