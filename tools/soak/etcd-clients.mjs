@@ -8,7 +8,7 @@ import { codedError, until } from './cluster.mjs'
 
 const KEYS = ['a', 'z']
 const ALL_KEYS = { key: Buffer.of(0), rangeEnd: Buffer.of(0) }
-const CALL_MS = 5_000
+const CALL_MS = 10_000
 const WATCH_MS = 3_000
 const LEASE_SECONDS = 5
 /** The soak knows errors by the codes of the library. */
@@ -35,7 +35,7 @@ export async function etcdWorkloads({ cluster, random, onViolation }) {
       path,
       (sent) => encode(request, sent),
       (bytes) => decode(response, bytes),
-      { deadline: Date.now() + (path === METHODS.watch.path ? WATCH_MS : CALL_MS) },
+      { deadline: Date.now() + CALL_MS },
     )
     try {
       yield* stream.end(message)
@@ -115,28 +115,26 @@ export async function etcdWorkloads({ cluster, random, onViolation }) {
     }
   }
 
-  /** Resumes on any node until the deadline. It succeeds if it sees all earlier puts. */
+  /** Resumes on any node. It succeeds once it has run for `WATCH_MS` and seen all earlier puts. */
   async function watch() {
     const [goal, processes] = [Math.max(...floors.values()), cluster.nodes.map(({ child }) => child)]
     const createRequest = { ...ALL_KEYS, startRevision: view.revision + 1, prevKv: true }
-    let hasEvents = false
-    try {
-      for await (const { events, canceled, compactRevision } of call(METHODS.watch, { createRequest })) {
-        if (canceled) {
-          // The history may end if all gateways were down.
-          const hasSurvivor = cluster.nodes.some(({ child }) => child && view.processes.includes(child))
-          if (hasSurvivor || compactRevision === 0)
-            onViolation(`etcd: a watch from ${view.revision} was cancelled, with compact_revision ${compactRevision}.`)
-          return await list()
-        }
-        events.forEach(checkEvent)
-        confirmPuts()
-        hasEvents ||= events.length > 0
+    const endMs = performance.now() + WATCH_MS
+    for await (const { events, canceled, compactRevision } of call(METHODS.watch, { createRequest })) {
+      if (canceled) {
+        // The history may end if all gateways were down.
+        const hasSurvivor = cluster.nodes.some(({ child }) => child && view.processes.includes(child))
+        if (hasSurvivor || compactRevision === 0)
+          onViolation(`etcd: a watch from ${view.revision} was cancelled, with compact_revision ${compactRevision}.`)
+        return list()
       }
-    } catch (error) {
-      if (error.code !== 'OUTCOME_UNKNOWN' || !hasEvents || view.revision < goal) throw error
+      events.forEach(checkEvent)
+      confirmPuts()
+      if (events.length === 0 || view.revision < goal) continue
       view.processes = processes
+      if (performance.now() > endMs) return
     }
+    throw new Error('The stream has ended without an error.')
   }
 
   async function useLease() {
