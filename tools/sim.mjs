@@ -126,6 +126,7 @@ function resultOf(report) {
     violations,
     ...(bank === undefined ? {} : { bank }),
     ...(report.locks === undefined ? {} : { locks: report.locks }),
+    ...(report.etcd === undefined ? {} : { etcd: report.etcd }),
     ...(watches === undefined ? {} : { watches }),
     ...(transactions === undefined ? {} : { transactions }),
   }

@@ -7,6 +7,7 @@ const PARTS = {
   'upgrade-seeds': 'npm run sim -- --profile upgrade --seeds 1..2000',
   'watch-seeds': 'npm run sim -- --watches --seeds 1..3000',
   'lock-seeds': 'npm run sim -- --profile locks --seeds 1..2000',
+  'etcd-seeds': 'npm run sim -- --profile etcd --seeds 1..1000',
   lab: 'npm run lab -- --seeds 1..1000',
   'bank-example': 'CORDILLERA_SEEDS=1..1000 node packages/cordillera/examples/bank/bank.test.js',
   properties: 'CORDILLERA_SEED=random npm run unit',

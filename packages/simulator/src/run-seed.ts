@@ -9,6 +9,7 @@ import { finishUpgrade, installEverywhere } from './faults/rollout.js'
 import type { SeedOptions } from './seed-options.js'
 import { Bank } from './workloads/bank.js'
 import { CutOffClients } from './workloads/cut-off-clients.js'
+import { EtcdClients } from './workloads/etcd-clients.js'
 import { InvariantClients } from './workloads/invariant-clients.js'
 import { LockClients } from './workloads/lock-clients.js'
 import { OrderClients } from './workloads/order-clients.js'
@@ -32,6 +33,7 @@ export interface SeedReport {
   readonly watches: WatchClients['counts'] | undefined
   readonly order: OrderClients['counts'] | undefined
   readonly locks: LockClients['counts'] | undefined
+  readonly etcd: EtcdClients['counts'] | undefined
   /** Number of answered operations, not counting interactive transactions. */
   readonly operations: number
   readonly faults: ReadonlyMap<string, number>
@@ -50,6 +52,10 @@ const FOUNDING_TIMEOUT_MS = 30_000
 const WATCHES_MS = 60_000
 /** A holder may be paused for 15 seconds, and its entry then lasts another ten. */
 const LOCKS_MS = 60_000
+/** The reaper's election, a lease and a watch, while the oracle may run at half speed. */
+const ETCD_MS = 60_000
+/** The fastest clock of the fault `drift`. */
+const CLOCK_RATE_MAX = 1.2
 const SLEEPERS_MS = 4 * LIVENESS_MS
 /** Default for saved regressions that predate the option. */
 const LAGGARD_ENTRIES_MAX = 10_000
@@ -89,9 +95,11 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
   const watches = options.watches && new WatchClients(cluster, options.watches)
   const trustsTime = !(['clock-jump', 'pause', 'stall'] as const).some((kind) => kind in options.faults.shares)
   const locks = options.locks && new LockClients(cluster, options.locks, trustsTime)
+  const clockRateMax = 'drift' in options.faults.shares ? CLOCK_RATE_MAX : 1
+  const etcd = options.etcd && new EtcdClients(cluster, options.etcd, clockRateMax)
   const order = options.order && new OrderClients(cluster, options.order)
   const cutOff = options.hasCutOffClients ? new CutOffClients(cluster) : undefined
-  const groups = [workload, locks ?? invariants, bank, transactions, watches, order, cutOff].filter(
+  const groups = [workload, etcd ?? locks ?? invariants, bank, transactions, watches, order, cutOff].filter(
     (group) => group !== undefined,
   )
   const sleepers = new SleepingClients(cluster)
@@ -124,7 +132,8 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
     stopClients()
     const isIdle = (): boolean => groups.every((group) => group.isIdle)
     if (!(await clock.runUntil(isIdle, locks ? LOCKS_MS : 10_000))) violations.push('an operation was never answered')
-    await cluster.settle((locks ?? invariants).check(), locks ? LOCKS_MS : 10_000)
+    if (etcd !== undefined) await cluster.settle(etcd.check(), ETCD_MS)
+    else await cluster.settle((locks ?? invariants).check(), locks ? LOCKS_MS : 10_000)
     bank?.check()
     if (transactions !== undefined) await cluster.settle(transactions.check(LIVENESS_MS), LIVENESS_MS + 1_000)
     workload.check()
@@ -156,7 +165,11 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
   } finally {
     InvariantViolation.observers.delete(onViolation)
   }
-  const answered = workload.operations + invariants.operations + (bank?.operations ?? 0) + (locks?.counts.holds ?? 0)
+  const answered =
+    workload.operations +
+    invariants.operations +
+    (bank?.operations ?? 0) +
+    (locks?.counts.holds ?? etcd?.counts.answers ?? 0)
   const perSecond = answered / (clock.now() / 1_000)
   if (!isBroken() && options.workload.clients > 0 && perSecond < OPERATIONS_PER_SECOND_MIN)
     violations.push(`only ${perSecond.toFixed(1)} operations per virtual second were answered`)
@@ -169,6 +182,7 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
     watches: watches?.counts,
     order: order?.counts,
     locks: locks?.counts,
+    etcd: etcd?.counts,
     operations: answered,
     faults: faults.counts,
     faultsDrawn: faults.faultsDrawn,

@@ -1,7 +1,9 @@
-import { SeededRandom } from '@cordillera/base'
+import { type Key, SeededRandom } from '@cordillera/base'
+import { ETCD_META_SPAN, ETCD_SPAN } from '@cordillera/ranges'
 import type { Delays } from './environment/virtual-network.js'
 import { oneOf } from './random-choice.js'
 import type { BankOptions } from './workloads/bank.js'
+import type { EtcdOptions } from './workloads/etcd-clients.js'
 import type { LockOptions } from './workloads/lock-clients.js'
 import { FIRST_REQUESTS } from './workloads/sleeping-clients.js'
 import type { WorkloadOptions } from './workloads/workload.js'
@@ -24,6 +26,7 @@ export interface SeedOptions {
   readonly watches?: { readonly clients: number }
   readonly order?: { readonly clients: number }
   readonly locks?: LockOptions
+  readonly etcd?: EtcdOptions
   /** The first request of each client that sleeps through the faults. */
   readonly sleepers?: readonly (typeof FIRST_REQUESTS)[number][]
   /** Adds clients that keep losing their links to some of the machines. */
@@ -46,6 +49,8 @@ export interface FaultMix {
   readonly durationMsMax: number
   /** Zero-based positions of faults to skip. The others keep their times and random sources. */
   readonly leftOut?: readonly number[]
+  /** Where ranges split. By default, anywhere in the default keyspace. */
+  readonly splitKeys?: readonly Key[]
 }
 
 /** The package's README describes each kind of fault. */
@@ -86,17 +91,18 @@ const FAULTS_BY_PROFILE = {
   crash: [...PROCESS_FAULTS, 'power-loss', 'power-loss-all'],
 } as const satisfies Record<string, readonly FaultKind[]>
 
-export type Profile = keyof typeof FAULTS_BY_PROFILE | 'swarm' | 'upgrade' | 'locks'
-export const PROFILES: readonly Profile[] = ['calm', 'network', 'disk', 'crash', 'swarm', 'upgrade', 'locks']
+export type Profile = keyof typeof FAULTS_BY_PROFILE | 'swarm' | 'upgrade' | 'locks' | 'etcd'
+export const PROFILES: readonly Profile[] = ['calm', 'network', 'disk', 'crash', 'swarm', 'upgrade', 'locks', 'etcd']
 
 /**
  * Derives options from a seed. The `swarm` profile enables a random half of all fault kinds (Groce
- * et al., "Swarm Testing", ISSTA 2012). `upgrade` adds a rolling upgrade to that. `locks` has
- * only the lock clients. The other profiles enable one family each.
+ * et al., "Swarm Testing", ISSTA 2012). `upgrade` adds a rolling upgrade to that. `locks` and
+ * `etcd` have only their own clients. The other profiles enable one family each.
  */
 export function drawOptions(seed: number, profile: Profile): SeedOptions {
   if (profile === 'upgrade') return withUpgrade(drawOptions(seed, 'swarm'))
   if (profile === 'locks') return withLocks(drawOptions(seed, 'calm'))
+  if (profile === 'etcd') return withEtcd(drawOptions(seed, 'swarm'))
   // This source is separate from the run's, so drawing a new option does not disturb the run.
   const random = new SeededRandom(seed + 2 ** 40)
   const between = (min: number, max: number): number => min + random.below(max - min + 1)
@@ -202,6 +208,31 @@ function withLocks({ seed, delays, log, workload }: SeedOptions): SeedOptions {
     delays,
     log,
     state: { flushBytes: 32 << 10, flushMs: 3_000 },
+  }
+}
+
+/** The faults of `swarm`, with many more changes of ranges. A dead reaper holds its lock for 10 s. */
+function withEtcd({ seed, faults, delays, log, state, workload, slowReadMsMax }: SeedOptions): SeedOptions {
+  const random = new SeededRandom(seed + 2 ** 37)
+  const nodes = oneOf(random, [3, 4])
+  const shares = { ...faults.shares, decommission: 0, split: 16, merge: 4, transfer: 4, move: nodes > 3 ? 8 : 0 }
+  const splitKeys = [
+    ...[...'abcd'].map((key) => ETCD_SPAN.start + key),
+    ...['attached', 'lease', 'renewed'].map((rows) => ETCD_META_SPAN.start + rows),
+  ]
+  return {
+    seed,
+    profile: 'etcd',
+    nodes,
+    ranges: 1,
+    faultsMs: 20_000,
+    faults: { ...faults, shares, splitKeys },
+    workload: { ...workload, clients: 0 },
+    etcd: { clients: 3 + random.below(3), keys: 4 + random.below(5) },
+    delays,
+    log,
+    state,
+    ...(slowReadMsMax && { slowReadMsMax }),
   }
 }
 

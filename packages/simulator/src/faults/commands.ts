@@ -1,4 +1,4 @@
-import { CordilleraError, type NodeId, type Random, type RangeId } from '@cordillera/base'
+import { CordilleraError, type Key, type NodeId, type Random, type RangeId } from '@cordillera/base'
 import type { CordilleraNode } from '@cordillera/node'
 import { type Descriptor, keyAtFraction, keyspacePrefix, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { VirtualCluster } from '../environment/simulated-cluster.js'
@@ -28,11 +28,13 @@ export class Commands {
   readonly #cluster: VirtualCluster
   /** This machine's disks may be damaged, so no replica moves to or from it. */
   readonly #victim: SimulatedNode
+  readonly #splitKeys: readonly Key[] | undefined
   readonly #running = new Map<string, Attempt>()
 
-  constructor(cluster: VirtualCluster, victim: SimulatedNode) {
+  constructor(cluster: VirtualCluster, victim: SimulatedNode, splitKeys?: readonly Key[]) {
     this.#cluster = cluster
     this.#victim = victim
+    this.#splitKeys = splitKeys
   }
 
   /** Starts a command and returns its description, or undefined if it does not apply. */
@@ -88,10 +90,12 @@ export class Commands {
     return `leadership of range ${rangeId} to node ${nodeId}`
   }
 
-  #split({ rangeId, epoch }: Descriptor, random: Random): string | undefined {
+  #split({ rangeId, epoch, start, end }: Descriptor, random: Random): string | undefined {
     const ranges = new Set(this.#cluster.machines.flatMap(({ descriptors }) => descriptors.map((one) => one.rangeId)))
     if (rangeId === SYSTEM_RANGE_ID || ranges.size >= RANGES_MAX) return undefined
-    const key = keyspacePrefix('default') + keyAtFraction(random.below(1_000) / 1_000)
+    const inside = this.#splitKeys?.filter((key) => key > start && (end === null || key < end))
+    if (inside?.length === 0) return undefined
+    const key = inside ? oneOf(random, inside) : keyspacePrefix('default') + keyAtFraction(random.below(1_000) / 1_000)
     let rightId: RangeId | undefined
     this.#attempt(rangeName(rangeId), async (node) => {
       rightId ??= await node.operations.rangeIds.allocate()

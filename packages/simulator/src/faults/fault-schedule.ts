@@ -55,7 +55,7 @@ export class FaultSchedule {
       new Array<FaultKind>(share).fill(kind as FaultKind),
     )
     this.#victim = oneOf(this.#random, cluster.machines)
-    this.#commands = new Commands(cluster, this.#victim)
+    this.#commands = new Commands(cluster, this.#victim, mix.splitKeys)
   }
 
   /** The first fault comes within `pauseMsMax`. */
