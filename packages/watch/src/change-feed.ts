@@ -63,7 +63,7 @@ export class ChangeFeed implements PageSource {
     }
     const feed = this.#feedOf(request)
     feed.advanceTo(wanted)
-    const page = await feed.read(since)
+    const page = await feed.read(since, wanted > 0)
     return request.renewals ? page : withoutRenewals(page)
   }
 

@@ -88,6 +88,18 @@ it('asks once for all readers, and not at all while nothing changes', async () =
   expect([keysOf(await pages[1]), keysOf(await read(first)), range.questions]).toEqual([['b', 'c'], ['c'], 1])
 })
 
+it('wakes only hurried readers for an empty page, and the others once a second', async () => {
+  const idle = feed.read(start)
+  feed.advanceTo(++range.now)
+  await range.pass(10)
+  const hurried = feed.read(range.now, true)
+  feed.advanceTo(++range.now)
+  const empty = { items: [], through: range.now }
+  expect([await range.within(10, hurried), await range.within(10, idle)]).toEqual([empty, undefined])
+  feed.onSecond()
+  expect(await idle).toEqual(empty)
+})
+
 it('does not miss a notice that comes during a round', async () => {
   const first = range.write('b')
   await range.pass(0)

@@ -58,6 +58,8 @@ export class SpanFeed {
   #readAtMs = 0
   /** All readers at one version share a page. */
   readonly #readers = new Map<Version | null, { readonly page: Deferred<Page>; readonly sinceMs: number }>()
+  /** The readers that need progress at once, even without changes. */
+  readonly #hurried = new Set<Version | null>()
   /** At most one loop of `#catchUp` runs for each version. It adds and removes its own entry. */
   readonly #catchingUp = new Map<Version, { readonly frontier: Frontier; readAtMs: number }>()
 
@@ -95,14 +97,14 @@ export class SpanFeed {
     if (version > (this.#recent?.through ?? 0)) this.#wakeUp.resolve()
   }
 
-  /** See `PageSource`. */
-  read(since: Version | null): Promise<Page> {
+  /** See `PageSource`. Unless the reader `isHurried`, an empty page may wait for `onSecond`. */
+  read(since: Version | null, isHurried = false): Promise<Page> {
     this.#readAtMs = this.#context.clock.now()
     const known = this.#readers.get(since)
-    if (known !== undefined) return known.page.promise
-    const page = new Deferred<Page>()
-    this.#readers.set(since, { page, sinceMs: this.#readAtMs })
-    this.#serve(since)
+    const page = known?.page ?? new Deferred<Page>()
+    if (known === undefined) this.#readers.set(since, { page, sinceMs: this.#readAtMs })
+    if (isHurried) this.#hurried.add(since)
+    if (known === undefined || isHurried) this.#serve(since)
     return page.promise
   }
 
@@ -111,6 +113,8 @@ export class SpanFeed {
     if (this.#readers.size === 0 && nowMs - this.#readAtMs >= FORGOTTEN_MS) this.close(new CordilleraError('CLOSED'))
     const { heldBy } = this
     for (const [since, { sinceMs }] of this.#readers) {
+      const page = since === null ? undefined : this.#recent?.tryRead(since)
+      if (page !== undefined) this.#takeReader(since)?.resolve(page)
       if (heldBy === undefined && nowMs - sinceMs < PARKED_MS) continue
       const own = since === null ? undefined : this.#catchingUp.get(since)
       this.#takeReader(since)?.resolve({ items: [], through: 0, heldBy: heldBy ?? own?.frontier.heldBy })
@@ -177,6 +181,8 @@ export class SpanFeed {
 
   #publish(start: Version, page: Page): void {
     if (this.isClosed) return
+    // Each new watch advances the feed. Waking all others for that would take quadratic time.
+    const woken = this.#recent === undefined || page.items.length > 0 ? this.#readers : this.#hurried
     if (this.#recent === undefined) {
       this.#recent = new RecentItems(this.#context.memory, start)
       // The leaders send notices by now, but some changes may have come too early for one.
@@ -187,7 +193,7 @@ export class SpanFeed {
     }
     this.#behindSinceMs = undefined
     this.#recent.append(page)
-    for (const since of this.#readers.keys()) this.#serve(since)
+    for (const since of woken.keys()) this.#serve(since)
     this.#context.memory.makeRoom(this.#recent)
   }
 
@@ -231,6 +237,7 @@ export class SpanFeed {
   #takeReader(since: Version | null): Deferred<Page> | undefined {
     const reader = this.#readers.get(since)
     this.#readers.delete(since)
+    this.#hurried.delete(since)
     return reader?.page
   }
 
