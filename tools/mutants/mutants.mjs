@@ -4,6 +4,7 @@ import { backupMutants } from './backup.mjs'
 import { containmentMutants } from './containment.mjs'
 import { coordinationMutants } from './coordination.mjs'
 import { dedupMutants } from './dedup.mjs'
+import { etcdMutants } from './etcd.mjs'
 import { oneOrderMutants } from './one-order.mjs'
 import { placementMutants } from './placement.mjs'
 import { raftCoreMutants } from './raft-core.mjs'
@@ -48,6 +49,7 @@ export const mutants = [
   ...watchMutants,
   ...backupMutants,
   ...coordinationMutants,
+  ...etcdMutants,
   {
     name: 'read-without-confirmation',
     row: '11: a deposed leader serves reads',

@@ -66,3 +66,10 @@ test('faults are counted and can be left out individually', async ({ signal }) =
   const last = await without(Array.from({ length: faultsDrawn - 1 }, (_, i) => i))
   expect([...last.faults.values()]).toEqual([1])
 })
+
+test.for([1, 2])('the model explains the etcd API in seed %i', async (seed, { signal }) => {
+  const { violations, etcd } = await run(seed, 'etcd', 10_000, signal)
+  expect(violations).toEqual([])
+  expect(etcd!.unchecked).toBe(0)
+  expect(etcd!.events).toBeGreaterThan(20)
+})

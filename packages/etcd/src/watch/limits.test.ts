@@ -1,0 +1,50 @@
+import { ManualClock, NO_BYTES } from '@cordillera/base'
+import { ETCD_SPAN, encodeEtcdValue } from '@cordillera/ranges'
+import { expect, test } from 'vitest'
+import type { History } from '../history.js'
+import type { WatchResponse } from '../messages.js'
+import type { Store } from '../store.js'
+import { eventsOf, firstMessageWithPrevious } from './events.js'
+import { WATCHES_MAX, WatchStream } from './watch-stream.js'
+import { WatchHub } from './watcher.js'
+
+test('a stream and a node refuse watches beyond their limits', async () => {
+  const watch = () => ({ next: () => new Promise(() => {}), close() {} })
+  const history = { begin() {}, bounds: () => ({ first: 1, compacted: 0, now: 2 }) }
+  const hub = new WatchHub(
+    { clock: new ManualClock(), router: { watch } } as unknown as Store,
+    history as unknown as History,
+  )
+  const flags = { progressNotify: false, prevKv: false, fragment: false }
+  const createRequest = { key: NO_BYTES, rangeEnd: NO_BYTES, startRevision: 0, filters: [], watchId: 0n, ...flags }
+  const refusalsOf = async (count: number): Promise<string[]> => {
+    const reasons: string[] = []
+    const send = ({ cancelReason }: WatchResponse) => reasons.push(cancelReason) > 0
+    const stream = new WatchStream(hub, { send, fail() {} }, { login: undefined }, false)
+    for (let i = 0; i < count; i++) await stream.receive({ createRequest })
+    stream.close()
+    return reasons.filter((reason) => reason !== '')
+  }
+  expect(await refusalsOf(WATCHES_MAX.stream + 1)).toEqual([expect.stringContaining('the stream already has')])
+  hub.watches += WATCHES_MAX.node - 1
+  expect(await refusalsOf(2)).toEqual([expect.stringContaining('the node already has')])
+})
+
+test('large previous values end a message early, and one revision cannot read them all', async () => {
+  const value = encodeEtcdValue({ createRevision: 0, writeCount: 1, lease: 0n, value: new Uint8Array(600_000) })
+  let reads = 0
+  const readerAt = () => ({ get: async () => ({ version: ++reads, value }) })
+  const deletes = Array.from(
+    { length: 1_000 },
+    (_, i) => ({ type: 'del', key: ETCD_SPAN.start + i, value: NO_BYTES }) as const,
+  )
+  const apart = eventsOf(
+    deletes.map((event, i) => ({ version: 1_000 + i, events: [event] })),
+    0,
+    new Set(),
+  )
+  expect(await firstMessageWithPrevious(apart, true, readerAt)).toHaveLength(2)
+  const together = eventsOf([{ version: 1_000, events: deletes }], 0, new Set())
+  await expect(firstMessageWithPrevious(together, true, readerAt)).rejects.toThrow('exceed 64 MiB')
+  expect(reads).toBeLessThan(150)
+})

@@ -1,0 +1,147 @@
+import { keyFromBytes } from '@cordillera/base'
+import { ETCD_META_SPAN, LOCKS_SPAN } from '@cordillera/ranges'
+import { expect, test } from 'vitest'
+import type { Step } from '../checkers/etcd-model.js'
+import { callOn } from '../environment/etcd-gateways.js'
+import { ALL, EtcdWorld, loginWith, RecordedStream } from '../testing/etcd-world.js'
+import { sendTxn } from '../workloads/etcd-requests.js'
+import { FULL_SCAN } from '../workloads/requests.js'
+
+const LEASE = { id: 7n, keys: true }
+const LARGE = { segmentBytes: 1 << 20, limits: { stateFlushBytes: 4 << 20 } }
+const attach = (key: string): Step => ({ kind: 'put', key, value: '', lease: 7, prevKv: false })
+
+/** Lease 7 holds the key `a`, and a reaper is elected. */
+async function withLease(ttl: number, nodes = 3): Promise<EtcdWorld> {
+  const etcd = await EtcdWorld.start({ nodes, ...LARGE })
+  await etcd.ask(({ leases }, call) => leases.grant({ ttl, ...LEASE }, call))
+  await etcd.run(attach('a'))
+  await etcd.world.until(() => etcd.reaper !== undefined)
+  return etcd
+}
+
+function untilExpired(etcd: EtcdWorld, timeoutMs: number): Promise<void> {
+  return etcd.world.until(
+    () => etcd.up.some((machine) => etcd.gateways.of(machine).streamStats.leasesExpired > 0),
+    timeoutMs,
+  )
+}
+
+async function countRows({ world }: EtcdWorld, span = ETCD_META_SPAN): Promise<number> {
+  return (await world.settle(world.node.router.scan({ ...FULL_SCAN, ...span }, world.deadlineMs))).entries.length
+}
+
+test('before the first etcd request, no gateway watches, writes or holds a snapshot', async () => {
+  const etcd = await EtcdWorld.start()
+  await etcd.world.pass(10_000)
+  expect(etcd.up.map(({ node }) => node!.snapshots.size)).toEqual([0, 0, 0])
+  expect([etcd.world.sum('watches'), await countRows(etcd), await countRows(etcd, LOCKS_SPAN)]).toEqual([0, 0, 0])
+})
+
+test('every gateway knows the time that is left, and the lease ends just after it', async () => {
+  const etcd = await withLease(10)
+  await etcd.world.pass(5_000)
+  await etcd.ask(({ leases }, call) => leases.keepAlive(LEASE, call), etcd.up[1])
+  await etcd.world.pass(3_500)
+  for (const machine of etcd.up) {
+    const { ttl, grantedTtl, keys } = await etcd.ask(({ leases }, call) => leases.timeToLive(LEASE, call), machine)
+    expect([ttl, grantedTtl, keys.map(keyFromBytes)]).toEqual([6, 10, ['a']])
+  }
+  await etcd.world.pass(6_300)
+  expect(await etcd.keys()).toEqual(['a'])
+  await untilExpired(etcd, 1_000)
+  expect(await etcd.keys()).toEqual([])
+  expect(await etcd.ask(({ leases }, call) => leases.timeToLive(LEASE, call))).toMatchObject({ ttl: -1 })
+  expect(await etcd.ask(({ leases }, call) => leases.keepAlive(LEASE, call))).toMatchObject({ ttl: 0 })
+  await expect(etcd.ask(({ leases }, call) => leases.revoke(LEASE, call))).rejects.toThrow('lease not found')
+})
+
+test('a grant checks its id and its TTL', async () => {
+  const etcd = await withLease(10, 1)
+  const grant = (id: bigint, ttl: number) => etcd.ask(({ leases }, call) => leases.grant({ id, ttl }, call))
+  await expect(grant(7n, 10)).rejects.toThrow('already exists')
+  await expect(grant(8n, 1e10)).rejects.toThrow('too large')
+  expect(await grant(-1n, 0)).toMatchObject({ id: -1n, ttl: 2 })
+  const { id } = await grant(0n, 9e9)
+  expect((await etcd.ask(({ leases }, call) => leases.list(call))).leases).toEqual([{ id: 7n }, { id }, { id: -1n }])
+})
+
+test('a lease gives no access to the keys of others', async () => {
+  const etcd = await withLease(10, 1)
+  for (const method of ['revoke', 'timeToLive', 'keepAlive'] as const) {
+    const login = loginWith(() => false, method !== 'keepAlive')
+    await expect(etcd.ask(({ leases }, call) => leases[method](LEASE, { ...call, login }))).rejects.toMatchObject({
+      code: 'PERMISSION_DENIED',
+    })
+  }
+})
+
+test('a jump of all wall clocks does not end a lease', async () => {
+  const etcd = await withLease(10)
+  for (const { clock } of etcd.up) clock.jump(3_600_000)
+  await etcd.world.pass(9_500)
+  expect(await etcd.keys()).toEqual(['a'])
+  await untilExpired(etcd, 10_000)
+})
+
+test('a reaper whose timers run fast does not end a lease', async () => {
+  const etcd = await withLease(10)
+  etcd.reaper!.clock.drift(1.5)
+  await etcd.world.pass(9_500)
+  expect(await etcd.keys()).toEqual(['a'])
+})
+
+test.for([4_000, 30_000])('an outage of %i ms does not count against a lease', async (outageMs) => {
+  const etcd = await withLease(4)
+  await etcd.world.pass(500)
+  for (const machine of etcd.up) if (machine !== etcd.reaper) machine.pause()
+  await etcd.world.pass(outageMs)
+  for (const machine of etcd.up) machine.resume()
+  await etcd.keys()
+  await etcd.world.pass(1_000)
+  expect(await etcd.ask(({ leases }, call) => leases.keepAlive(LEASE, call))).toMatchObject({ ttl: 4 })
+  await untilExpired(etcd, 20_000)
+})
+
+test.for(['the reaper is killed', 'all nodes restart'])('a lease ends without a request after %s', async (fault) => {
+  const etcd = await withLease(3)
+  const victims = fault === 'all nodes restart' ? etcd.up : [etcd.reaper!]
+  for (const machine of victims) machine.crash('killed')
+  if (etcd.up.length === 0) for (const machine of victims) machine.start()
+  await untilExpired(etcd, 20_000)
+  expect(await etcd.keys()).toEqual([])
+})
+
+test('a revocation beats clients that keep attaching keys', async () => {
+  const etcd = await withLease(3_600)
+  const machine = etcd.up[1]!
+  const writers = [0, 1, 2, 3].map(async (writer) => {
+    for (let i = 0; ; i++) {
+      const txn = { compare: [], success: [attach(writer === 0 ? 'a' : `${writer}/${i}`)], failure: [] }
+      await sendTxn(etcd.gateways.of(machine), txn, callOn(machine, 20_000))
+    }
+  })
+  const ended = Promise.all(writers.map((writer) => expect(writer).rejects.toThrow('lease not found')))
+  await etcd.world.pass(100)
+  await etcd.ask(({ leases }, call) => leases.revoke(LEASE, call))
+  await etcd.world.settle(ended)
+  expect(await etcd.keys()).toEqual([])
+})
+
+test('the reaper finishes the revocation of many keys, and spares one that was detached', async () => {
+  const etcd = await withLease(3_600)
+  for (let i = 0; i < 32; i++) await etcd.run(...Array.from({ length: 100 }, (_, j) => attach(`k${i}/${j}`)))
+  await etcd.run(attach('z'))
+  const client = new RecordedStream(etcd)
+  await client.create(ALL)
+  const victim = etcd.up[2]!
+  void etcd.gateways.of(victim).leases.revoke(LEASE, callOn(victim, 20_000))
+  await etcd.world.until(() => client.of(0n).length > 0)
+  victim.crash('killed')
+  await expect(etcd.run(attach('b'))).rejects.toThrow('lease not found')
+  await etcd.put('z', 'detached')
+  await untilExpired(etcd, 30_000)
+  expect(await etcd.keys()).toEqual(['z'])
+  expect(await client.synced(0n)).toHaveLength(3_202)
+  expect(await countRows(etcd)).toBe(1)
+})

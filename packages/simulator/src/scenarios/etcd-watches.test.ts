@@ -1,0 +1,139 @@
+import { WatchFilter } from '@cordillera/etcd'
+import { expect, test } from 'vitest'
+import { ALL, EtcdWorld, loginWith, RecordedStream } from '../testing/etcd-world.js'
+
+const LONE = { nodes: 1, segmentBytes: 4 << 20 }
+
+test('watches get their ids as in etcd, and a refusal leaves the others running', async () => {
+  const etcd = await EtcdWorld.start(LONE)
+  const client = new RecordedStream(etcd)
+  for (const watchId of [1n, 0n, 0n]) await client.create(ALL, { watchId })
+  expect(client.messages.map(({ watchId }) => watchId)).toEqual([1n, 0n, 2n])
+  const refused = (reason: RegExp) => ({ watchId: -1n, canceled: true, cancelReason: expect.stringMatching(reason) })
+  expect(await client.create(ALL, { watchId: 2n })).toMatchObject(refused(/duplicate watch ID/))
+  expect(await client.create({ key: 'b', end: 'a' })).toMatchObject(refused(/range is empty/))
+  expect(await client.create(ALL, { filters: [7] })).toMatchObject(refused(/unknown filter/))
+  for (const watchId of [1n, 1n]) await client.send({ cancelRequest: { watchId } })
+  await etcd.put('a', '1')
+  expect(await client.synced(2n)).toEqual(['a:>1'])
+  expect(client.of(1n)).toMatchObject([{ canceled: true }])
+  client.stream.close()
+  expect(etcd.gateways.of(etcd.up[0]!).streamStats.watches).toBe(0)
+})
+
+test('a watch from an old revision has previous values, also those that a filter hides', async () => {
+  const etcd = await EtcdWorld.start(LONE)
+  await etcd.put('a', '1')
+  const startRevision = await etcd.put('a', '2')
+  await etcd.delete(ALL)
+  await etcd.put('a', '3')
+  await etcd.delete(ALL)
+  const client = new RecordedStream(etcd)
+  await client.create(ALL, { startRevision, prevKv: true })
+  await client.create(ALL, { startRevision, prevKv: true, filters: [WatchFilter.NOPUT] })
+  await client.create({ key: 'a' }, { startRevision: 1, filters: [WatchFilter.NODELETE] })
+  expect(await client.synced(0n)).toEqual(['a:1>2', 'a:2>', 'a:>3', 'a:3>'])
+  expect(await client.synced(1n)).toEqual(['a:2>', 'a:3>'])
+  expect(await client.synced(2n)).toEqual(['a:>1', 'a:>2', 'a:>3'])
+})
+
+test('a watch from a future revision is silent until then', async () => {
+  const etcd = await EtcdWorld.start(LONE)
+  const client = new RecordedStream(etcd)
+  await client.create(ALL, { startRevision: (await etcd.put('a', '1')) + 2_000_000, prevKv: true })
+  await etcd.put('a', '2')
+  await client.send({ progressRequest: {} })
+  await etcd.world.pass(2_000)
+  expect(client.of(0n)).toEqual([])
+  await etcd.put('a', '3')
+  expect(await client.synced(0n)).toEqual(['a:2>3'])
+})
+
+test.for(['Compact', 'age'])('a watch of history that is lost to %s names a start that works', async (cause) => {
+  const etcd = await EtcdWorld.start(LONE, { watchHistoryMs: 10_000 })
+  await etcd.put('a', '0')
+  const startRevision = await etcd.put('a', '1')
+  const revision = await etcd.put('a', '2')
+  if (cause === 'age') await etcd.world.pass(60_000)
+  else await etcd.ask(({ kv }, call) => kv.compact({ revision, physical: true }, call))
+  const client = new RecordedStream(etcd)
+  await client.create(ALL, { startRevision, prevKv: true })
+  await etcd.world.until(() => client.of(0n).length > 0)
+  expect(client.of(0n)).toMatchObject([{ canceled: true, events: [] }])
+  await etcd.put('a', '3')
+  await client.create(ALL, { startRevision: client.of(0n)[0]!.compactRevision, prevKv: true })
+  expect(await client.synced(1n)).toEqual(cause === 'age' ? ['a:2>3'] : ['a:1>2', 'a:2>3'])
+})
+
+test('progress passes writes to other keys, and filtered events do not delay it', async () => {
+  const etcd = await EtcdWorld.start(LONE)
+  const client = new RecordedStream(etcd)
+  await client.create({ key: 'a' })
+  await client.create({ key: 'a' }, { progressNotify: true })
+  await client.create(ALL, { progressNotify: true, filters: [WatchFilter.NOPUT] })
+  const revisions: number[] = []
+  for (; revisions.length < 20; await etcd.world.pass(1_000)) revisions.push(await etcd.put('b', ''))
+  expect(client.of(0n)).toEqual([])
+  for (const id of [1n, 2n]) expect(client.of(id).at(-1)!.header.revision).toBeGreaterThan(revisions[0]!)
+  const revision = await etcd.put('b', '')
+  await client.synced(0n)
+  expect(client.of(0n)[0]!.header.revision).toBeGreaterThan(revision)
+})
+
+test('a large revision is divided only on request, and nothing comes between its fragments', async () => {
+  const etcd = await EtcdWorld.start(LONE)
+  for (const key of 'abc') await etcd.put(key, 'x'.repeat(400_000))
+  const client = new RecordedStream(etcd)
+  for (const fragment of [true, true, false]) await client.create(ALL, { prevKv: true, fragment })
+  await etcd.delete(ALL)
+  await etcd.world.until(() => client.messages.length === 8)
+  const shapes = client.messages.map(
+    ({ watchId, events, fragment }) => `${watchId}:${events.length}${fragment ? '+' : '.'}`,
+  )
+  for (const shape of ['0:2+0:1.', '1:2+1:1.', '2:3.']) expect(shapes.join('')).toContain(shape)
+})
+
+test('a stalled stream holds little, delays nobody, and misses nothing', async () => {
+  const etcd = await EtcdWorld.start(LONE)
+  const [slow, fast] = [new RecordedStream(etcd), new RecordedStream(etcd)]
+  for (let i = 0; i < 100; i++) await slow.create(ALL)
+  await fast.create(ALL)
+  slow.hasRoom = false
+  const revisions = [await etcd.put('a', 'x'.repeat(500_000)), await etcd.put('b', '')]
+  expect(await fast.synced(0n)).toHaveLength(2)
+  expect(slow.messages.length).toBeLessThanOrEqual(108)
+  // The watches beyond the memory limit have dropped their events, and closed the engine's watch.
+  expect(etcd.world.sum('watches')).toBeLessThan(50)
+  slow.hasRoom = true
+  slow.stream.onDrain()
+  await etcd.world.until(() => slow.messages.flatMap(({ events }) => events).length >= 200)
+  for (let id = 0n; id < 100n; id++) {
+    expect(slow.of(id).flatMap(({ events }) => events.map(({ kv }) => kv.modRevision))).toEqual(revisions)
+  }
+})
+
+test('a node that is cut off ends only the streams that require a leader', async () => {
+  const etcd = await EtcdWorld.start()
+  const [strict, patient] = [new RecordedStream(etcd, { requiresLeader: true }), new RecordedStream(etcd)]
+  for (const client of [strict, patient]) await client.create(ALL)
+  for (const machine of etcd.up.slice(1)) machine.pause()
+  await etcd.world.until(() => strict.error !== undefined, 20_000)
+  expect(strict.error).toMatchObject({ message: 'etcdserver: no leader' })
+  for (const machine of etcd.up) machine.resume()
+  await etcd.put('a', '1')
+  expect(await patient.synced(0n)).toEqual(['a:>1'])
+})
+
+test('a watch needs its grant at the start and for every event', async () => {
+  const etcd = await EtcdWorld.start(LONE)
+  let granted = 'abc'
+  const client = new RecordedStream(etcd, { login: loginWith((key) => granted.includes(key.at(-1)!)) })
+  const denied = { canceled: true, events: [], cancelReason: expect.stringContaining('permission denied') }
+  for (const key of granted) await client.create({ key })
+  expect(await client.create({ key: 'd' })).toMatchObject(denied)
+  granted = 'a'
+  for (const key of 'ab') await etcd.put(key, '1')
+  await etcd.world.until(() => client.of(2n).length > 0, 6_000)
+  expect([...client.of(1n), ...client.of(2n)]).toMatchObject([denied, denied])
+  expect(await client.synced(0n)).toEqual(['a:>1'])
+})
