@@ -26,6 +26,8 @@ export class ChangeFeed implements PageSource {
   /** Saves a local watch from building its feed's name for every page. */
   readonly #names = new WeakMap<Watched['spans'], string>()
   #listened: readonly KeySpan[] = []
+  /** True if `#listened` may cover more than the feeds need. It is rebuilt once a second. */
+  #isListenedLoose = false
   #isListenDue = false
   #refreshedAtMs = 0
   #isClosed = false
@@ -74,8 +76,10 @@ export class ChangeFeed implements PageSource {
       feed.onSecond()
       if (!feed.isClosed) continue
       this.#feeds.delete(name)
-      this.#listenSoon()
+      this.#isListenedLoose = true
     }
+    if (this.#isListenedLoose) this.#listenSoon([...this.#feeds.values()].flatMap(({ watched }) => watched.spans))
+    this.#isListenedLoose = false
     this.#listener.addNewNodes()
     if (clock.now() - this.#refreshedAtMs < Math.min(REFRESH_MS, state.changes.limits.watchHistoryMs / 4)) return
     this.#refreshedAtMs = clock.now()
@@ -98,21 +102,24 @@ export class ChangeFeed implements PageSource {
     if (this.#feeds.size >= SPAN_FEEDS_MAX) {
       throw new CordilleraError('OVERLOADED', { detail: 'the node watches too many spans; watch a common prefix' })
     }
-    if (subtractSpans(spans, this.#listened).length > 0) this.#listenSoon()
+    if (subtractSpans(spans, this.#listened).length > 0) {
+      // Going through all feeds for each new one would take quadratic time.
+      this.#listenSoon([...this.#listened, ...spans])
+      this.#isListenedLoose ||= this.#listened.length === LISTENED_SPANS_MAX
+    }
     const feed = new SpanFeed(this.#context, { spans, values })
     this.#feeds.set(name, feed)
     return feed
   }
 
   /** Runs before the first question of a new feed, which has to wait for a timestamp. */
-  #listenSoon(): void {
+  #listenSoon(spans: readonly KeySpan[]): void {
+    this.#listened = joinSpans(spans, LISTENED_SPANS_MAX)
     if (this.#isListenDue) return
     this.#isListenDue = true
     this.#context.clock.defer(() => {
       this.#isListenDue = false
-      const spans = [...this.#feeds.values()].flatMap(({ watched }) => watched.spans)
-      this.#listened = joinSpans(spans, LISTENED_SPANS_MAX)
-      this.#listener.listenTo(this.#listened)
+      if (!this.#isClosed) this.#listener.listenTo(this.#listened)
     })
   }
 
