@@ -9,6 +9,7 @@ export const etcdMutants = [
     find: 'if (known?.renewedAt === row.version) return known',
     put: 'if (known !== undefined) return { ...known, renewedAt: row.version, ttl: 0 }',
     profile: 'etcd',
+    seed: 1,
   },
   {
     name: 'previous-value-from-snapshot',
@@ -17,6 +18,7 @@ export const etcdMutants = [
     find: 'if (isComplete) latest.set(key, kv)',
     put: 'if (isComplete && kv.version === 1) latest.set(key, kv)',
     profile: 'etcd',
+    seed: 1,
   },
   {
     name: 'etcd-txn-not-serializable',
@@ -25,6 +27,7 @@ export const etcdMutants = [
     find: "runTransaction(host, 'serializable', act)",
     put: "runTransaction(host, 'snapshot', act)",
     profile: 'etcd',
+    seed: 2,
   },
   {
     name: 'reaper-overrides-renewal',
@@ -33,5 +36,6 @@ export const etcdMutants = [
     find: 'renewedAt === seenAt',
     put: 'renewedAt >= seenAt',
     profile: 'etcd',
+    seed: 5,
   },
 ]
