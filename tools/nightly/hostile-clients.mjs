@@ -1,15 +1,18 @@
 import { execFileSync, fork, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import http2 from 'node:http2'
 import https from 'node:https'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { buffer } from 'node:stream/consumers'
 import { setTimeout as pause } from 'node:timers/promises'
 import tls from 'node:tls'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
 import { connect } from '../../packages/cordillera/dist/index.js'
 import { startClient } from '../../packages/cordillera/dist/library/connect.js'
+import { decode, encode, METHODS } from '../../packages/etcd/dist/index.js'
 import { WHOLE_BATCH_LIMITS, WriteBlockBuilder } from '../../packages/ranges/dist/index.js'
 import { PeerLinks } from '../../packages/rpc/dist/index.js'
 import { PeerLink } from '../../packages/rpc/dist/peer-link.js'
@@ -39,7 +42,11 @@ const { values: flags } = parseArgs({ options: { seconds: text, only: text, atta
 const directory = flags.directory ?? mkdtempSync(join(tmpdir(), 'cordillera-hostile-'))
 const at = (...parts) => join(directory, ...parts)
 /** @type {any[]} Each node also gets its process and control group once it has started. */
-const NODES = [0, 1, 2].map((i) => ({ http: 23_410 + 10 * i, peer: `127.0.0.1:${23_415 + 10 * i}` }))
+const NODES = [0, 1, 2].map((i) => ({
+  http: 23_410 + 10 * i,
+  etcd: 23_411 + 10 * i,
+  peer: `127.0.0.1:${23_415 + 10 * i}`,
+}))
 const NODE_IDS = [1, 2, 3]
 const anyNode = () => NODES[Math.floor(Math.random() * NODES.length)]
 const loginOf = (user) => ({ tlsDir: at('certs/client'), tokenFile: at(user) })
@@ -139,10 +146,12 @@ async function forever(step) {
 }
 
 /** Opens HTTP connections that send `pieces`, and read only the status of the first answer. */
-async function hold(sent, connections, ...pieces) {
+const hold = (sent, connections, ...pieces) => holdAt(NODES[0].http, sent, connections, ...pieces)
+
+async function holdAt(port, sent, connections, ...pieces) {
   const secureContext = tls.createSecureContext()
   for (let i = 0; i < connections; i++) {
-    const socket = tls.connect({ host: '127.0.0.1', port: NODES[0].http, secureContext, rejectUnauthorized: false })
+    const socket = tls.connect({ host: '127.0.0.1', port, secureContext, rejectUnauthorized: false })
     const isOpen = await once(socket.on('error', ignore), 'secureConnect').catch(ignore)
     count(sent, isOpen ? 'sent' : 'no connection')
     if (!isOpen) continue
@@ -153,6 +162,41 @@ async function hold(sent, connections, ...pieces) {
 
 const head = (line, more = '', user = 'reader') =>
   `${line} HTTP/1.1\r\nHost: localhost\r\nAuthorization: ${bearer(user)}\r\n${more}\r\n`
+
+const post = (path, body, length = body.length) => head(`POST /v3/${path}`, `Content-Length: ${length}\r\n`) + body
+
+function grpcMessage(bytes) {
+  const framed = Buffer.concat([Buffer.alloc(5), bytes])
+  framed.writeUInt32BE(bytes.length, 1)
+  return framed
+}
+
+const etcdMessage = (method, request) => grpcMessage(encode(METHODS[method].request, request))
+
+/**
+ * Returns a function that begins a gRPC call to the first node, and reconnects if it must. The
+ * call's `answered` resolves as soon as the headers of the response arrive.
+ */
+function grpcClient(user) {
+  const headers = { ':method': 'POST', 'content-type': 'application/grpc', token: user && bearer(user) }
+  const options = { servername: 'localhost', rejectUnauthorized: false, maxSessionMemory: 4_000 }
+  let session
+  return (sent, method) => {
+    if (session === undefined || session.closed || session.destroyed)
+      session = http2.connect(`https://127.0.0.1:${NODES[0].etcd}`, options).on('error', ignore)
+    const stream = session.request({ ':path': METHODS[method].path, ...headers }).on('error', ignore)
+    count(sent)
+    stream.answered = new Promise((resolve) => {
+      stream.on('response', ({ 'grpc-status': status }) => resolve(status ? `status ${status}` : 'ok'))
+      stream.on('close', () => resolve('disconnected'))
+    })
+    stream.answered.then((answer) => count(sent, answer))
+    return stream
+  }
+}
+
+const inParallel = (length, act) => Promise.all(Array.from({ length }, (_, i) => act(i)))
+const ALL_X = { key: Buffer.from('x'), rangeEnd: Buffer.from('y') }
 
 /** Each empty object is one byte on the wire. */
 const objectGraph = () => new Array(8_300_000).fill({})
@@ -169,6 +213,12 @@ const PROOFS = {
   largeValues: { 'puts of 12 MiB': /VALUE_TOO_LARGE/, 'puts of 4 MiB': /ok/ },
   parkedWatches: { 'calls of 32 reads': /ok|OVERLOADED/ },
   removedUser: { 'calls of 8 MB': /UNAUTHENTICATED/ },
+  etcdUnfinished: { puts: /status [48]/, 'empty calls': /status [48]/, logins: /status [48]/, 'JSON puts': /429|408/ },
+  etcdMalformed: { garbage: /status 3/, graphs: /status 3/, 'huge puts': /status 8/, 'JSON graphs': /400/ },
+  etcdDeafReaders: { gets: /ok/, ranges: /ok|status 8/, 'JSON ranges': /200|429/ },
+  etcdDeafWatchers: { watches: /ok/, 'JSON watches': /200/, puts: /ok/ },
+  etcdManyWatches: { 'streams of 100 watches': /ok/, 'idle streams': /status 14/ },
+  etcdFloods: { 'cancelled ranges': /disconnected/, renewals: /ok|status 8/, connections: /ok/ },
 }
 
 const ATTACKS = {
@@ -285,13 +335,84 @@ const ATTACKS = {
       for (let i = 0; i < 9; i++) await ask('calls of 8 MB', NODE_IDS[i % 3], 'ranges', body)
     })
   },
+  async etcdUnfinished() {
+    const [large, empty, outsider] = [grpcClient('writer'), grpcClient('writer'), grpcClient()]
+    const most = grpcMessage(Buffer.alloc(4 * MIB)).subarray(0, 3 * MIB)
+    const stall = (stream, bytes) => {
+      stream.write(bytes)
+      return stream.answered.then(() => pause(1_000)).then(() => stream.destroy())
+    }
+    void holdAt(NODES[0].etcd, 'JSON puts', 30, post('kv/put', '', 4 * MIB), most)
+    void inParallel(100, () => forever(() => stall(large('puts', 'put'), most)))
+    void inParallel(20, () => forever(() => stall(outsider('logins', 'authenticate'), most)))
+    await forever(() => inParallel(5_000, () => stall(empty('empty calls', 'put'), '')))
+  },
+  async etcdMalformed() {
+    const begin = grpcClient('reader')
+    const messages = {
+      garbage: grpcMessage(Buffer.alloc(1_000, 0xff)),
+      graphs: grpcMessage(Buffer.alloc(4 * MIB, '0a00', 'hex')),
+      'huge puts': grpcMessage(Buffer.alloc(32 * MIB)),
+    }
+    await forever(async () => {
+      for (const [sent, bytes] of Object.entries(messages)) await begin(sent, 'txn').end(bytes).resume().answered
+      await holdAt(NODES[0].etcd, 'JSON graphs', 1, post('kv/txn', `{"compare":[${'{},'.repeat(MIB)}{}]}`))
+    })
+  },
+  async etcdDeafReaders() {
+    const begin = grpcClient('reader')
+    void holdAt(NODES[0].etcd, 'JSON ranges', 100, post('kv/range', '{"key":"eA==","range_end":"eQ=="}').repeat(4))
+    await forever(async () => {
+      await inParallel(
+        1_000,
+        () => begin('gets', 'range').end(etcdMessage('range', { key: Buffer.from('x1') })).answered,
+      )
+      await inParallel(1_000, () => begin('ranges', 'range').end(etcdMessage('range', ALL_X)).answered)
+    })
+  },
+  async etcdDeafWatchers() {
+    const [reader, writer] = [grpcClient('reader'), grpcClient('writer')]
+    const put = etcdMessage('put', { key: Buffer.from('xd'), value: Buffer.alloc(3 * MIB) })
+    await holdAt(NODES[0].etcd, 'JSON watches', 50, post('watch', `{"create_request":{"key":"${btoa('xd')}"}}`))
+    await forever(async (n) => {
+      for (let i = 0; i < 200 && n % 20 === 0; i++) {
+        const createRequest = { ...ALL_X, rangeEnd: Buffer.from(`xe${i}`), prevKv: true, startRevision: i % 2 }
+        reader('watches', 'watch').write(etcdMessage('watch', { createRequest }))
+      }
+      await writer('puts', 'put').end(put).resume().answered
+    })
+  },
+  async etcdManyWatches() {
+    const begin = grpcClient('reader')
+    const create = (key) => etcdMessage('watch', { createRequest: { key: Buffer.from(key) } })
+    await forever(async (n) => {
+      const stream = begin('streams of 100 watches', 'watch').resume()
+      for (let i = 0; i < 100; i++) stream.write(create(`xw${n}.${i}`.padEnd(i === 0 ? 4_000 : 0)))
+      for (let i = 0; i < 10; i++) begin('idle streams', 'watch').resume()
+      await stream.answered
+    })
+  },
+  async etcdFloods() {
+    const [cancelling, renewing] = [grpcClient('reader'), grpcClient('writer')]
+    // Five zeros are an empty message.
+    void forever(() => renewing('renewals', 'leaseKeepAlive').end(Buffer.alloc(MIB)).answered)
+    void forever(async () => {
+      const streams = Array.from({ length: 200 }, () =>
+        cancelling('cancelled ranges', 'range').end(etcdMessage('range', ALL_X)),
+      )
+      await pause(100)
+      for (const stream of streams) stream.destroy()
+    })
+    for (let i = 0; i < 3_000; i++)
+      await grpcClient()('connections', 'healthCheck').end(Buffer.alloc(5)).resume().answered
+  },
 }
 
 function startNode(node, i) {
   const { path, launcher } = createMemoryGroup(`cordillera-hostile-${process.pid}-${i}`, LIMIT_BYTES)
   node.group = path
   const role = i === 0 ? ['--init', '--initial-nodes', '3'] : ['--join', NODES[0].peer]
-  const addresses = ['--http', `127.0.0.1:${node.http}`, '--peer', node.peer]
+  const addresses = ['--http', `127.0.0.1:${node.http}`, '--peer', node.peer, '--etcd', `127.0.0.1:${node.etcd}`]
   const command = [
     process.execPath,
     BIN,
@@ -336,14 +457,18 @@ async function setUp() {
     ['writer', 'write', 'x'],
     ['modest', 'write', 'm'],
   ]) {
-    await changeAccess({ action: 'grant', role: user, access: kind, keyspace: 'default', prefix })
+    for (const keyspace of ['default', 'cordillera.etcd'])
+      await changeAccess({ action: 'grant', role: user, access: kind, keyspace, prefix })
     await addUser(user, user)
   }
-  for (let i = 0; i < 8; i++)
+  for (let i = 0; i < 8; i++) {
     await insist(() => request(NODES[0], 'PUT', `/v1/kv/x${i}`, 'admin', Buffer.alloc(MIB, 'x')))
+    const put = JSON.stringify({ key: btoa(`x${i}`), value: btoa('x'.repeat(MIB)) })
+    await insist(() => request({ http: NODES[0].etcd }, 'POST', '/v3/kv/put', 'admin', put))
+  }
 }
 
-/** Writes and reads 200 KiB over HTTP and over `connect()`, with their default timeouts. */
+/** Writes and reads 200 KiB over HTTP, `connect()` and gRPC, with their default timeouts. */
 function startModestUser() {
   const value = 'm'.repeat(200 * 1024)
   const db = connect(NODES[0].peer, loginOf('modest'))
@@ -353,7 +478,15 @@ function startModestUser() {
     if (status === 200 || status === 204) return text
     throw new Error(`${method} on node ${NODES.indexOf(node) + 1}: ${status} ${text}`)
   }
+  const begin = grpcClient('modest')
+  const overGrpc = async (method, fields) => {
+    const stream = begin(method, method).end(etcdMessage(method, { key: Buffer.from('m3'), ...fields }))
+    const [answer, bytes] = await Promise.all([stream.answered, buffer(stream)])
+    if (answer !== 'ok') throw new Error(`${method}: ${answer}`)
+    return decode(METHODS[method].response, bytes.subarray(5)).kvs?.[0].value.toString()
+  }
   const ways = {
+    etcd: () => overGrpc('put', { value: Buffer.from(value) }).then(() => overGrpc('range')),
     http: () => overHttp('PUT', value).then(() => overHttp('GET')),
     connect: () => db.put('m2', value).then(() => db.get('m2')),
   }
