@@ -102,11 +102,10 @@ export class EtcdServer {
       for (const socket of this.#sockets) socket.destroy()
     })
     this.#end(this.#sockets)
-    await closed
+    await Promise.all([closed, this.#services?.gateway.close()])
     timer.cancel()
     this.#sweeps.cancel()
     this.#grpc.close()
-    await this.#services?.gateway.close()
   }
 
   metrics(): Metric[] {

@@ -65,6 +65,7 @@ export abstract class Exchange implements Call {
   readonly route: Route
   readonly socket: Socket
   readonly login: Call['login']
+  readonly share: Share
   readonly deadlineMs: number
   readonly requiresLeader: boolean
   /** No further message is received or sent. */
@@ -72,7 +73,6 @@ export abstract class Exchange implements Call {
   /** The peak memory for encoding a response, as a multiple of its size in protobuf. */
   protected abstract readonly expansion: number
   readonly #deps: EtcdDeps
-  readonly #share: Share
   readonly #startMs: number
   readonly #exemptBytes: number
   readonly #stream: StreamHandler | undefined
@@ -91,7 +91,7 @@ export abstract class Exchange implements Call {
     this.socket = socket
     this.requiresLeader = requiresLeader
     this.login = logIn(deps, route, socket, token)
-    this.#share = deps.budget.shareOf(socket)
+    this.share = deps.budget.shareOf(socket)
     this.#startMs = deps.clock.now()
     this.#receivingSinceMs = this.#startMs
     this.deadlineMs = this.#startMs + Math.min(timeoutMs, CALL_TIMEOUT_MS_MAX)
@@ -228,13 +228,13 @@ export abstract class Exchange implements Call {
   }
 
   #hasRoom(more: number): boolean {
-    return more <= 0 || this.#deps.budget.hasRoom(this.#counted(more), this.#share)
+    return more <= 0 || this.#deps.budget.hasRoom(this.#counted(more), this.share)
   }
 
   #charge(more: number): void {
     // Parallel reads of a failed call, and the callbacks of writes, can outlive it.
     if (this.#holders === 0) return
-    this.#deps.budget.add(this.#counted(more), this.#share)
+    this.#deps.budget.add(this.#counted(more), this.share)
     this.#bytes += more
   }
 

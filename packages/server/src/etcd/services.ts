@@ -1,4 +1,4 @@
-import { hasCode, type NodeId } from '@cordillera/base'
+import { hasCode, type NodeId, type Timer } from '@cordillera/base'
 import {
   AlarmAction,
   EtcdError,
@@ -9,6 +9,7 @@ import {
   METHODS,
   type Method,
   type Response,
+  Semaphore,
   Status,
   type WatchRequest,
   type WatchSink,
@@ -24,6 +25,9 @@ import { CALL_TIMEOUT_MS, type EtcdDeps, type Exchange, type Route, type StreamH
 export const ETCD_VERSION = '3.5.13'
 /** A Go client renews all its leases on one stream. */
 const RENEWALS_AT_ONCE = 64
+/** The lists that one user runs at once. After `LIST_TURN_MS`, a slow one lets the next begin. */
+const LISTS_AT_ONCE = 16
+const LIST_TURN_MS = 1_000
 /** After this long, `MemberList` answers with the members that the node remembers. */
 const MEMBERS_TIMEOUT_MS = 1_000
 const [SERVING, NOT_SERVING] = [1, 2]
@@ -62,6 +66,7 @@ export class Services {
   readonly #node: ServedEtcdNode
   readonly #clusterId: bigint
   readonly #routes = new Map<string | undefined, Route>()
+  readonly #listTurns = new WeakMap<Share, Semaphore>()
   #reloading: Promise<void> | undefined
 
   constructor(deps: EtcdDeps, node: ServedEtcdNode) {
@@ -72,7 +77,11 @@ export class Services {
     this.#clusterId = BigInt(`0x${node.identity.clusterId.slice(0, 16)}`)
     const headerOnly = async (call: Exchange) => ({ header: { revision: await etcd.revision(call) } })
 
-    this.#unary(METHODS.range, 'user', (request, call) => etcd.kv.range(request, call))
+    this.#unary(METHODS.range, 'user', (request, call) =>
+      request.rangeEnd.length === 0
+        ? etcd.kv.range(request, call)
+        : this.#inTurn(call, () => etcd.kv.range(request, call)),
+    )
     this.#unary(METHODS.put, 'user', (request, call) => etcd.kv.put(request, call))
     this.#unary(METHODS.deleteRange, 'user', (request, call) => etcd.kv.deleteRange(request, call))
     this.#unary(METHODS.txn, 'user', (request, call) => etcd.kv.txn(request, call))
@@ -90,7 +99,7 @@ export class Services {
       if (deps.logins === undefined) throw etcdError('authNotEnabled')
       const login = deps.logins.of({ socket, headers: { authorization: `Bearer ${password.slice(0, 1_000)}` } })
       try {
-        if (login.requireUser() === name) return { header: { revision: 0 }, token: password.trim() }
+        if (login.requireUser() === name) return { header: { revision: 0 }, token: password }
       } catch (error) {
         if (!hasCode(error, 'UNAUTHENTICATED')) throw error
       }
@@ -145,6 +154,24 @@ export class Services {
 
   #memberIdOf(node: NodeId): bigint {
     return BigInt(this.#node.members.machineOf(node))
+  }
+
+  /** Thousands of lists would fill the queue of their range, and hold up everybody's reads. */
+  #inTurn<Result>(call: Exchange, list: () => Promise<Result>): Promise<Result> {
+    const { clock } = this.#deps
+    const turns = this.#listTurns.get(call.share) ?? new Semaphore(LISTS_AT_ONCE)
+    this.#listTurns.set(call.share, turns)
+    return new Promise((resolve, reject) => {
+      void turns.run(async () => {
+        if (call.isEnded || clock.now() >= call.deadlineMs) return reject(etcdError('timeout'))
+        let timer: Timer | undefined
+        await new Promise<void>((endTurn) => {
+          timer = clock.after(LIST_TURN_MS, endTurn)
+          list().finally(endTurn).then(resolve, reject)
+        })
+        timer?.cancel()
+      })
+    })
   }
 
   async #memberList(isLinearizable: boolean, { socket, deadlineMs }: Exchange) {
