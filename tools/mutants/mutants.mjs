@@ -5,6 +5,7 @@ import { containmentMutants } from './containment.mjs'
 import { coordinationMutants } from './coordination.mjs'
 import { dedupMutants } from './dedup.mjs'
 import { etcdMutants } from './etcd.mjs'
+import { etcdKvMutants } from './etcd-kv.mjs'
 import { oneOrderMutants } from './one-order.mjs'
 import { placementMutants } from './placement.mjs'
 import { raftCoreMutants } from './raft-core.mjs'
@@ -47,6 +48,7 @@ export const mutants = [
   ...upgradeMutants,
   ...accessMutants,
   ...watchMutants,
+  ...etcdKvMutants,
   ...backupMutants,
   ...coordinationMutants,
   ...etcdMutants,

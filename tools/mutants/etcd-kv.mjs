@@ -1,0 +1,39 @@
+// @ts-check
+
+const SCENARIOS = 'packages/simulator/src/scenarios/etcd-kv'
+
+/** @type {readonly import('./mutants.mjs').Mutant[]} */
+export const etcdKvMutants = [
+  {
+    name: 'etcd-read-after-commit',
+    row: 'rule: a branch reads the revision just before its commit',
+    file: 'packages/etcd/src/kv/txn-attempt.ts',
+    find: 'sourceAt(revision - 1)',
+    put: 'sourceAt(view.at)',
+    test: SCENARIOS,
+  },
+  {
+    name: 'etcd-stale-lease-index',
+    row: 'rule: a put takes its key out of the index of the old lease',
+    file: 'packages/etcd/src/kv/txn-attempt.ts',
+    find: 'if (old.lease !== 0n) writes',
+    put: 'if (old.lease !== 0n && lease !== 0n) writes',
+    test: SCENARIOS,
+  },
+  {
+    name: 'etcd-nested-txn-unchecked',
+    row: 'rule: a Txn needs the grants for all its branches',
+    file: 'packages/etcd/src/kv/check-request.ts',
+    find: 'requireGrants(op.requestTxn, caller)',
+    put: 'requireGrants(op.requestTxn, { login: undefined })',
+    test: SCENARIOS,
+  },
+  {
+    name: 'etcd-committed-write-refused',
+    row: 'rule: a refusal means that nothing was written',
+    file: 'packages/etcd/src/kv/kv.ts',
+    find: 'result.respond(revision).catch(failAfterCommit)',
+    put: 'result.respond(revision)',
+    test: SCENARIOS,
+  },
+]
