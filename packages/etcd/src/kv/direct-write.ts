@@ -7,12 +7,12 @@ const INHERITS: WriteGuard = { inherits: true }
 
 /**
  * Translates the success branch into one conditional write, which needs no read. The mutations
- * begin with the branch's puts, in order. Returns undefined unless the branch has only puts without
- * a lease, and each comparison names the exact revision of a key.
+ * begin with the branch's puts, in order. Returns undefined unless the branch has only puts with
+ * this `lease`, and each comparison names the exact revision of a key.
  *
- * The write fails with VERSION_MISMATCH if a comparison is false, or if a key has a lease.
+ * The write fails with VERSION_MISMATCH if a comparison is false, or if a key has another lease.
  */
-export function tryDirectWrite({ compare, success }: TxnRequest): Mutation[] | undefined {
+export function tryDirectWrite({ compare, success }: TxnRequest, lease: bigint): Mutation[] | undefined {
   if (success.length === 0) return undefined
   const conditions = new Map<Key, Version>()
   for (const comparison of compare) {
@@ -23,9 +23,9 @@ export function tryDirectWrite({ compare, success }: TxnRequest): Mutation[] | u
   }
   const mutations: Mutation[] = []
   for (const { requestPut: put } of success) {
-    if (put === undefined || put.lease !== 0n || put.ignoreLease || put.ignoreValue) return undefined
+    if (put === undefined || put.lease !== lease || put.ignoreLease || put.ignoreValue) return undefined
     const key = storedKey(put.key)
-    const value = encodeEtcdValue({ createRevision: 0, writeCount: 1, lease: 0n, value: put.value })
+    const value = encodeEtcdValue({ createRevision: 0, writeCount: 1, lease, value: put.value })
     const ifVersion = conditions.get(key)
     conditions.delete(key)
     mutations.push({

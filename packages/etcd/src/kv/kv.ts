@@ -1,5 +1,5 @@
 import type { Version } from '@cordillera/base'
-import { ETCD_SPAN, type Mutation, spanContains } from '@cordillera/ranges'
+import { decodeEtcdValue, ETCD_SPAN, type Mutation, spanContains } from '@cordillera/ranges'
 import type { Call } from '../call.js'
 import { etcdError, Status, toEtcdError } from '../errors.js'
 import { boundsAt, type History, snapshotFor } from '../history.js'
@@ -16,7 +16,7 @@ import type {
   TxnRequest,
   TxnResponse,
 } from '../messages.js'
-import { storedKey, toKeyValue } from '../rows.js'
+import { leaseRow, storedKey, toKeyValue } from '../rows.js'
 import { ignoreMismatch, type Store } from '../store.js'
 import { bytesOf, CallMemory, readEach } from './call-memory.js'
 import { checkRange, checkTxn } from './check-request.js'
@@ -68,7 +68,9 @@ export class Kv {
     const write = first?.requestPut ?? first?.requestDeleteRange
     this.#admit((write ?? first?.requestRange ?? request.compare[0])?.key, write ? 'write' : 'past')
     if (!this.#history.hasBegun) await this.#history.begin(call.deadlineMs)
-    const mutations = tryDirectWrite(request)
+    const put = request.compare.length === 0 ? first?.requestPut : undefined
+    const lease = put?.lease && (await this.#keepsLease(put, call.deadlineMs)) ? put.lease : 0n
+    const mutations = tryDirectWrite(request, lease)
     const revision = mutations && (await this.#write(mutations, call).catch(ignoreMismatch))
     if (revision === undefined) return this.#transact(request, call)
     const header = { revision }
@@ -94,6 +96,14 @@ export class Kv {
   #admit(key: Uint8Array | undefined, lane: 'write' | 'past'): void {
     const refusal = key && this.#store.router.loadRefusal(storedKey(key), lane)
     if (refusal !== undefined) throw refusal
+  }
+
+  /** Such a put leaves the index alone, so it need not conflict with other puts of its key. */
+  async #keepsLease({ key, lease }: PutRequest, deadlineMs: number): Promise<boolean> {
+    const [found, granted] = await readEach([storedKey(key), leaseRow(lease)], (row) =>
+      this.#store.get(row, deadlineMs),
+    )
+    return found !== undefined && granted !== undefined && decodeEtcdValue(found.value, found.version).lease === lease
   }
 
   #write(mutations: readonly Mutation[], { login, deadlineMs }: Call): Promise<Version> {

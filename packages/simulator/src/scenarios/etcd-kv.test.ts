@@ -174,6 +174,17 @@ it('keeps the index of a lease in step with its keys', async () => {
   expect([await attached(-1n), await attached(2n)]).toEqual([1, 1])
 })
 
+it('puts to one key with an unchanged lease without conflicts', async () => {
+  const { world, kvs, call, write, range, grant } = await start()
+  const op = put('a', '', { lease: 1n })
+  await grant(1n)
+  await write(op)
+  const commits = vi.spyOn(world.node.router.transactions, 'commit')
+  await world.settle(Promise.all(Array.from({ length: 30 }, () => kvs[0]!.put(op.requestPut, call()))))
+  expect(commits).not.toHaveBeenCalled()
+  expect((await range('a')).kvs).toMatchObject([{ version: 31, lease: 1n }])
+})
+
 it('refuses invalid transactions, even in the branch that does not run', async () => {
   const { txn, write } = await start()
   const cases: [RequestOp[], string][] = [
