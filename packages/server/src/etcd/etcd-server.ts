@@ -61,7 +61,9 @@ export class EtcdServer {
       onSecure: (socket) => this.#accept(socket),
       onDistrusted: (socket) => this.#end(new Set([socket])),
     })
-    this.#server.on('request', (req, res) => serveJson(deps, req, res))
+    for (const event of ['request', 'checkContinue', 'checkExpectation']) {
+      this.#server.on(event, (req, res) => serveJson(deps, req, res))
+    }
     this.#server.on('connection', (socket) => {
       if (!admit(socket)) socket.destroy()
       else if (this.#tls === undefined) this.#accept(socket)

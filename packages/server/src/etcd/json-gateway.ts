@@ -38,6 +38,11 @@ export function serveJson(deps: EtcdDeps, req: IncomingMessage, res: ServerRespo
   try {
     const refusal = headRefusal(req, deps.hosts)
     if (refusal !== undefined) throw refusal
+    // curl asks before it sends a large body.
+    if (headers.expect !== undefined && req.httpVersionMinor > 0) {
+      if (headers.expect.toLowerCase() !== '100-continue') throw malformed('Expect must be 100-continue')
+      res.writeContinue()
+    }
     if (path === '/version') sendJson(res, 200, VERSIONS)
     else if (path === '/health') {
       const reason = checkReadiness(deps, socket.remoteAddress ?? '', false) ?? ''
