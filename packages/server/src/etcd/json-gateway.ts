@@ -106,7 +106,7 @@ class JsonExchange extends Exchange {
 function sendError(res: ServerResponse, { code, message }: EtcdError, route: Route | undefined): void {
   const status = HTTP_STATUSES[code]
   if (code === Status.DEADLINE_EXCEEDED) res.shouldKeepAlive = false
-  // A stream cannot send `Connection: close` any more, and a stopping node must not wait for it.
+  // A stream can no longer send `Connection: close`, and a stopping node must not wait for it.
   if (res.headersSent) res.once('finish', () => res.req.socket.destroySoon())
   const inStream = { grpc_code: code, http_code: status, message, http_status: STATUS_CODES[status] }
   sendJson(res, status, route?.isStream ? { error: inStream } : { error: message, code, message })
