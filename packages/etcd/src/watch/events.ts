@@ -1,4 +1,4 @@
-import { assert, type Key, type Version } from '@cordillera/base'
+import type { Key, Version } from '@cordillera/base'
 import type { WatchItem } from '@cordillera/router'
 import { EtcdError, Status } from '../errors.js'
 import { type Event, EventType, type KeyValue, WatchFilter } from '../messages.js'
@@ -53,10 +53,10 @@ export async function firstMessageWithPrevious(
     const known = latest.get(key)
     if (isComplete) latest.set(key, kv)
     if (kv.version === 1) return { type, kv }
-    if (known !== undefined) return { type, kv, prevKv: known }
+    // A restored or imported key keeps its version, although it may have been absent.
+    if (known !== undefined) return known.version === 0 ? { type, kv } : { type, kv, prevKv: known }
     const entry = await readerAt((isComplete ? events[0]!.kv : kv).modRevision - 1).get(key)
-    assert(entry !== undefined, 'only an existing key is updated or deleted')
-    return { type, kv, prevKv: toKeyValue(key, entry) }
+    return entry === undefined ? { type, kv } : { type, kv, prevKv: toKeyValue(key, entry) }
   }
   const message: Event[] = []
   for (let bytes = 0, reads = READS.first; ; ) {
