@@ -583,9 +583,9 @@ export class Dispatcher {
     if (batch.kind !== 'scan') {
       batch.silences++
       this.#onOutcome(batch, { kind: 'lost' })
-    } else if (tenure === route.leader.tenure) {
+    } else if (tenure >= route.leader.targetSince) {
       route.lastError = `node ${node}: silent`
-      route.leader.onEnded('rotate', node, tenure)
+      route.leader.onEnded('rotate', node, route.leader.tenure)
     }
   }
 }

@@ -1215,6 +1215,22 @@ describe('a flood of large reads', () => {
     expect(s.calls.sent).toHaveLength(2)
   })
 
+  test('looks for another leader if scans from before a pause fill the lane', () => {
+    const s = setUp({ pastRequestsInFlightMax: 1 })
+    settleOn(s, 2)
+    const plan = { start: 'a', end: null, reverse: false, limit: 1, bytesMax: 1, values: true, at: 0 }
+    for (let i = 0; i < 2; i++) void s.router.scan(plan, Infinity)
+    s.clock.turn()
+    s.put('small')
+    s.clock.turn()
+    s.calls.script = (_, request) => (request.kind === 'write' ? written(request) : undefined)
+    s.calls.last.reply(refused('overloaded'))
+    s.clock.advance(50)
+    s.calls.script = (_, request) => (request.kind === 'read' ? refused('not-leader', 3) : undefined)
+    s.clock.advance(5_000)
+    expect(nodesOf(s.calls.sent.filter(({ request }) => request.kind === 'scan'))).toEqual([2, 3])
+  })
+
   test('lets a later get pass', () => {
     const s = setUp({ requestsInFlightMax: 1 })
     settle(s, 'a')
