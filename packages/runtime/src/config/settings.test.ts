@@ -35,6 +35,7 @@ describe('precedence', () => {
       data: ['/x', '/x'],
       http: ['127.0.0.1:1', { host: '127.0.0.1', port: 1 }],
       httpHost: ['db.example, b.example', ['db.example', 'b.example']],
+      etcd: ['127.0.0.1:4', { host: '127.0.0.1', port: 4 }],
       peer: ['[::1]:2', { host: '::1', port: 2 }],
       advertise: ['localhost:3', { host: 'localhost', port: 3 }],
       tlsDir: ['/certs', '/certs'],
