@@ -40,7 +40,12 @@ export class PlacementClient {
   }
 
   async startOperator(request: OperatorRequest): Promise<OperatorInfo> {
-    return describeOperator(await this.#ask(commands.start, request))
+    const record = await this.#ask(commands.start, request)
+    // A drain often deposes the driver, which may store the next command after its successor has
+    // read the table. Asking for that operator makes the successor judge later commands by it.
+    if (!('rangeId' in request))
+      await this.#ask(commands.await, { operatorId: record.operatorId, timeoutMs: 0 }).catch(ignoreCoded)
+    return describeOperator(record)
   }
 
   /** Always asks the driver, but returns the same array for as long as nothing has changed. */

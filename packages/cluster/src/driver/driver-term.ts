@@ -246,8 +246,7 @@ export class DriverTerm {
   }
 
   drainObstacle(nodeId: NodeId): string | undefined {
-    const picture = this.#tryPicture()
-    return picture && drainObstacle(picture, nodeId)
+    return drainObstacle(this.#picture(), nodeId)
   }
 
   stopObstacle(nodeId: NodeId, absences?: Absences): string | undefined {
