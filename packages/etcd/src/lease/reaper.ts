@@ -155,7 +155,7 @@ export class Reaper {
     }
   }
 
-  /** Whatever it finds, the watch then removes or replaces the countdown. */
+  /** In every case, the watch then removes or replaces the countdown. */
   async #revoke(row: Key, seenAt: Version): Promise<void> {
     if (!this.isElected) throw new CordilleraError('LOCK_LOST')
     const deadlineMs = this.#store.clock.now() + REVOKE_MS

@@ -18,7 +18,7 @@ export function ttlOf(row: Pick<VersionedValue, 'value'> | undefined): number {
  * last renewal and the transaction's snapshot. Resolves to the revision at which all keys are gone,
  * or to undefined if the lease is unknown or stays.
  *
- * A lease with too many keys ends first, so that it gets no more. Its `renewed/` row stays, with a
+ * A lease with too many keys ends first, so that none is added. Its `renewed/` row stays, with a
  * TTL of 0, until the last key is gone. So the reaper finishes the work if this gateway fails.
  */
 export async function tryRevoke(
