@@ -3,11 +3,12 @@ import { countWhile, SeededRandom } from '@cordillera/base'
 import { decode, encode, METHODS, type Response, WatchFilter, type WatchResponse } from '@cordillera/etcd'
 import { Client, credentials, type ServiceError } from '@grpc/grpc-js'
 import { expect, it } from 'vitest'
-import { freePorts, type NodeProcess } from '../../tools/local-cluster.mjs'
+import { freePorts } from '../../tools/local-cluster.mjs'
+import { splitMoveAndKill, startEtcdNodes } from '../support/etcd-faults.js'
 import { EtcdRequests, KEYS } from '../support/etcd-requests.js'
 import { eventually } from '../support/eventually.js'
 import { startProgram } from '../support/programs.js'
-import { afterTest, scratchDirectory, startCluster } from '../support/scratch.js'
+import { afterTest, scratchDirectory } from '../support/scratch.js'
 
 /** Sends the same random requests to etcd and to Cordillera, one at a time. Needs `etcd`. */
 
@@ -122,34 +123,9 @@ async function startEtcd(): Promise<Client> {
   return connect(new URL(url!).host)
 }
 
-/** Splits at `key`, moves the new range, and kills `victim` while it leads that range. */
-async function disturb(admin: NodeProcess, victim: NodeProcess, key: string): Promise<void> {
-  const keyspace = 'cordillera.etcd'
-  const nodeId = await victim.nodeId()
-  const command = (name: string, bodyFor: (holders: number[]) => object) =>
-    eventually(`${name} at ${key}`, async () => {
-      const [{ rangeId, replicas }] = (await admin.json(`/v1/admin/ranges?keyspace=${keyspace}&key=${key}`)).ranges
-      const query = name === 'split' ? `wait=true&keyspace=${keyspace}` : 'wait=true'
-      const body = JSON.stringify(bodyFor(replicas.map((replica: { nodeId: number }) => replica.nodeId)))
-      const answer = await admin.fetch(`/v1/admin/ranges/${rangeId}/${name}?${query}`, { method: 'POST', body })
-      expect(answer.status, await answer.text()).toBe(200)
-      return true
-    })
-  await command('split', () => ({ key }))
-  await command('replicas', (holders) => ({
-    add: [1, 2, 3, 4].find((id) => !holders.includes(id)),
-    remove: holders.find((id) => id !== nodeId),
-  }))
-  await command('transfer-leader', () => ({ node: nodeId }))
-  await victim.kill()
-  victim.start()
-  await victim.waitUntilReady()
-}
-
 it(`answers like etcd during splits, moves and kills (CORDILLERA_SEED=${SEED})`, async () => {
-  // A range has three replicas, so a move needs a fourth node.
-  const [etcd, { nodes }] = await Promise.all([startEtcd(), startCluster({ nodes: 4, initialRanges: 2, etcd: true })])
-  await nodes[0]!.json('/v1/admin/settings', { method: 'PUT', body: '{"placementEnabled":false}' })
+  // With a fourth node, some gateways have no replica of a range.
+  const [etcd, nodes] = await Promise.all([startEtcd(), startEtcdNodes({ nodes: 4 })])
   const requests = new EtcdRequests(new SeededRandom(SEED))
   const revisions = new Revisions()
   const outcomes: Record<string, number> = {}
@@ -193,7 +169,7 @@ it(`answers like etcd during splits, moves and kills (CORDILLERA_SEED=${SEED})`,
     }
 
     let isDisturbed = true
-    const disturbed = disturb(others[0]!, victim, splitKey).finally(() => {
+    const disturbed = splitMoveAndKill(victim, splitKey).finally(() => {
       isDisturbed = false
     })
     const compareMany = async (): Promise<void> => {

@@ -7,11 +7,6 @@ import { startCluster } from './scratch.js'
 const KEYSPACE = 'keyspace=cordillera.etcd'
 /** Clients reconnect with a backoff. Without a calm time, they could lose all nodes at once. */
 const CALM_MS = 5_000
-/**
- * This node keeps its replicas. A range loses its history of changes once all its replicas have
- * moved and their nodes have restarted, and the tests replay that history.
- */
-const HISTORY_NODE = 1
 
 /** Starts nodes with the etcd API. Their ranges move only when the test moves them. */
 export async function startEtcdNodes(options: { nodes?: number; tls?: boolean } = {}): Promise<NodeProcess[]> {
@@ -22,7 +17,7 @@ export async function startEtcdNodes(options: { nodes?: number; tls?: boolean } 
 
 /**
  * Splits the etcd keys at `key`, and moves a replica and the leadership of the new range to
- * `target`. If that node has a replica already, it loses it first, unless it is `HISTORY_NODE`.
+ * `target`. If that node has a replica already, it loses it first.
  */
 export async function splitAndMove(target: NodeProcess, key: string): Promise<void> {
   const node = await target.nodeId()
@@ -38,7 +33,7 @@ export async function splitAndMove(target: NodeProcess, key: string): Promise<vo
       return false
     })
   await command('split', ({ start }) => start !== key && { key })
-  await command('replicas', (_, holders) => node !== HISTORY_NODE && holders.includes(node) && { remove: node })
+  await command('replicas', (_, holders) => holders.includes(node) && { remove: node })
   await command('replicas', (_, holders) => !holders.includes(node) && { add: node, remove: holders[2] })
   await command('transfer-leader', ({ leader }) => leader !== node && { node })
 }

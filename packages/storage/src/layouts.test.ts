@@ -68,7 +68,9 @@ it.each(PROTOCOLS)('writes the recorded bytes of protocol %i, and reads them', a
     run.add({ type, key: type, version: 8, value: Buffer.from('v') })
   run.put({ put: (key, row) => recorded(`changes ${key}`, row) }, protocol)
   const limits = { watchHistoryMs: 5, watchHistoryBytesMax: 6 }
-  const manifest = { limits, collected: 2, gaps: [{ start: 'a', end: 'b', since: 4, through: 7 }], runs: [run] }
+  const gaps = [{ start: 'a', end: 'b', since: 4, through: 7 }]
+  const former = [{ start: 'a', end: 'c', since: 3, through: 8, rangeId: 5, gaps }]
+  const manifest = { limits, collected: 2, gaps, former, runs: [run] }
   expect(decodeManifest(recorded('change manifest', encodeManifest(manifest, protocol)))).toEqual(manifest)
 
   recorded('log', await writeLog(protocol))

@@ -98,9 +98,10 @@ export class ReplicaRemovals {
     return batch
   }
 
-  async #write({ replicaId }: LiveReplica, batch: EngineBatch): Promise<void> {
-    const { catalog, memtables, writer } = this.#deps
-    await catalog.write(batch, [tombstone(replicaId)], writer)
+  async #write(replica: LiveReplica, batch: EngineBatch): Promise<void> {
+    const { catalog, changes, memtables, writer } = this.#deps
+    changes.putHistoryOf(batch, replica)
+    await catalog.write(batch, [tombstone(replica.replicaId)], writer)
     memtables.dropCache()
   }
 }

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { type Key, ManualClock, silentLogger } from '@cordillera/base'
+import { type Key, ManualClock, silentLogger, sleep } from '@cordillera/base'
 import { type Descriptor, Write } from '@cordillera/ranges'
 import { expect, it, vi } from 'vitest'
 import { nextTurn } from '../../next-turn.js'
@@ -82,6 +82,21 @@ it('has each change once after a crash at any point of a flush', async () => {
     expect(await log.read()).toBe('b1 n1 to 1000')
   }
   expect([...replayed]).toEqual(['b,n', 'n', ''])
+})
+
+it.each([false, true])('keeps a replica or its history through any crash (background: %s)', async (isBackground) => {
+  for (let turns = 0, isRemoved = false; !isRemoved; turns++) {
+    const log = await Fixture.start()
+    log.put('b', 1)
+    const replica = log.store.replicas.get(1)!
+    log.store.changes.keepHistoryOf(replica)
+    log.store.removeReplica(replica, { isBackground }).catch(() => {})
+    for (let i = 0; i < turns; i++) await log.clock.run(isBackground ? sleep(log.clock, 500) : nextTurn(log.clock))
+    await log.restart()
+    isRemoved = !log.store.replicas.has(1)
+    expect(log.store.changes.formerSpans).toMatchObject(isRemoved ? [{ start: 'a', end: 'm', through: 1 }] : [])
+    if (isRemoved) expect(await log.read()).toBe('b1 to 1000')
+  }
 })
 
 it('tells a reader whose runs are collected while it reads, and frees their rows', async () => {

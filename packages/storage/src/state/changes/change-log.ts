@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { type Clock, hasCode, type Logger, NO_BYTES, type RangeId, type Version } from '@cordillera/base'
+import { type Clock, hasCode, type Logger, NO_BYTES, type Version } from '@cordillera/base'
 import {
   byVersionAndKey,
   type Change,
@@ -19,7 +19,13 @@ import type { EngineWriter } from '../engine/engine-writer.js'
 import { isReadFailure, readFailure } from '../engine/read-failure.js'
 import type { EngineBatch } from '../engine/state-engine.js'
 import type { ReplicaCatalog, ReplicaState } from '../replica-catalog.js'
-import { type ChangeLimits, type ChangeManifest, decodeManifest, encodeManifest } from './change-manifest.js'
+import {
+  type ChangeLimits,
+  type ChangeManifest,
+  decodeManifest,
+  encodeManifest,
+  type FormerSpan,
+} from './change-manifest.js'
 import { ChangeRun } from './change-run.js'
 
 interface ChangeLogDeps {
@@ -37,14 +43,6 @@ export interface ChangeQuery {
   readonly values: boolean
   /** The result ends with the version that reaches this size. */
   readonly bytesMax: number
-}
-
-/** A span that a removed replica had recorded from `since` to `through`. */
-export interface FormerSpan extends SpanSince {
-  readonly through: Version
-  readonly rangeId: RangeId
-  /** The gaps at that time. A replica that returns adds a gap which does not concern this span. */
-  readonly gaps: ChangeManifest['gaps']
 }
 
 const FORMER_SPANS_MAX = 4_096
@@ -74,7 +72,8 @@ export class ChangeLog {
   readonly #deps: ChangeLogDeps
   readonly #manifest: ChangeManifest
   readonly #openedAtMs: number
-  #former: readonly FormerSpan[] = []
+  /** The spans of replicas whose removal is running. Their last changes may not be durable yet. */
+  readonly #leaving = new Map<ReplicaState, readonly FormerSpan[]>()
   #nextId: number
   #open: ChangeRun | undefined
   #openSinceMs = 0
@@ -125,9 +124,9 @@ export class ChangeLog {
     this.added += changes.length
   }
 
-  /** The history that outlives its replicas, newest first. A restart forgets it. */
+  /** The history that outlives its replicas. */
   get formerSpans(): readonly FormerSpan[] {
-    return this.#former
+    return [...this.#leaving.values(), this.#manifest.former].flat()
   }
 
   /** Call before removing a healthy replica. Its successor gets no changes with its snapshot. */
@@ -138,8 +137,16 @@ export class ChangeLog {
       const gaps = this.#manifest.gaps.filter((gap) => spansOverlap(gap, span))
       return { start, end, since, through: appliedThrough(replica, span), rangeId, gaps }
     })
-    const all = [...kept, ...this.#former].filter(({ through }) => !this.isCollected(through))
-    this.#former = all.slice(0, FORMER_SPANS_MAX)
+    if (kept.length > 0) this.#leaving.set(replica, kept)
+  }
+
+  /** Call with the batch that removes a replica, after its changes were flushed. */
+  putHistoryOf(batch: EngineBatch, replica: ReplicaState): void {
+    const kept = this.#leaving.get(replica)
+    if (kept === undefined) return
+    this.#leaving.delete(replica)
+    this.#manifest.former = [...kept, ...this.#manifest.former].slice(0, FORMER_SPANS_MAX)
+    this.#putManifest(batch)
   }
 
   /** True if changes after this version may have been removed for their age or size. */
@@ -330,6 +337,7 @@ export class ChangeLog {
   #putManifest(batch: EngineBatch): void {
     const manifest = this.#manifest
     manifest.gaps = manifest.gaps.filter(({ through }) => through > manifest.collected)
+    manifest.former = manifest.former.filter(({ through }) => !this.isCollected(through))
     batch.put(CHANGE_MANIFEST_KEY, encodeManifest(manifest, this.#deps.catalog.protocol.current))
   }
 
@@ -350,7 +358,7 @@ export class ChangeLog {
       collected = Math.max(collected, metadata.recording?.lastChange ?? 0)
     }
     this.#hasOrphans = collected > 0
-    return { limits: WATCH_HISTORY, collected, gaps: [], runs: [] }
+    return { limits: WATCH_HISTORY, collected, gaps: [], former: [], runs: [] }
   }
 }
 

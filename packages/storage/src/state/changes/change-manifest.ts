@@ -1,4 +1,4 @@
-import { ByteReader, ByteWriter, type Version } from '@cordillera/base'
+import { ByteReader, ByteWriter, type RangeId, type Version } from '@cordillera/base'
 import { readSpansSince, type SpanSince, writeSpansSince } from '@cordillera/ranges'
 import { ChangeRun } from './change-run.js'
 
@@ -12,6 +12,14 @@ export interface Gap extends SpanSince {
   readonly through: Version
 }
 
+/** A span that a removed replica had recorded from `since` to `through`. */
+export interface FormerSpan extends SpanSince {
+  readonly through: Version
+  readonly rangeId: RangeId
+  /** The gaps at that time. A replica that returns adds a gap which does not concern this span. */
+  readonly gaps: Gap[]
+}
+
 /** The one row that describes a change log. */
 export interface ChangeManifest {
   /** Stored, because a node learns the cluster's settings only some time after it starts. */
@@ -20,16 +28,22 @@ export interface ChangeManifest {
   collected: Version
   /** They may overlap. */
   gaps: Gap[]
+  /** Newest first. They may overlap. */
+  former: FormerSpan[]
   /** In the order of their ids. */
   runs: ChangeRun[]
 }
 
 /** Leaves out the runs that are not stored yet. */
-export function encodeManifest({ limits, collected, gaps, runs }: ChangeManifest, protocol: number): Uint8Array {
+export function encodeManifest(
+  { limits, collected, gaps, former, runs }: ChangeManifest,
+  protocol: number,
+): Uint8Array {
   const writer = new ByteWriter(256, protocol).stamp()
   writer.varint(limits.watchHistoryMs).varint(limits.watchHistoryBytesMax).varint(collected)
-  writeSpansSince(writer, gaps)
-  for (const { through } of gaps) writer.varint(through)
+  writeSpansThrough(writer, gaps)
+  writeSpansThrough(writer, former)
+  for (const span of former) writeSpansThrough(writer.varint(span.rangeId), span.gaps)
   for (const { id, oldest, newest, bytes, blocks } of runs) {
     if (blocks > 0) writer.varint(id).varint(oldest).varint(newest).varint(bytes).varint(blocks)
   }
@@ -40,8 +54,13 @@ export function decodeManifest(bytes: Uint8Array): ChangeManifest {
   const reader = new ByteReader(bytes).stamp()
   const limits = { watchHistoryMs: reader.varint(), watchHistoryBytesMax: reader.varint() }
   const collected = reader.varint()
-  const gaps = readSpansSince(reader).map((span) => ({ through: reader.varint(), ...span }))
-  const manifest: ChangeManifest = { limits, collected, gaps, runs: [] }
+  const gaps = readSpansThrough(reader)
+  const former = readSpansThrough(reader).map((span) => ({
+    rangeId: reader.varint(),
+    gaps: readSpansThrough(reader),
+    ...span,
+  }))
+  const manifest: ChangeManifest = { limits, collected, gaps, former, runs: [] }
   while (reader.remaining > 0) {
     const run = new ChangeRun(reader.varint())
     run.oldest = reader.varint()
@@ -51,4 +70,13 @@ export function decodeManifest(bytes: Uint8Array): ChangeManifest {
     manifest.runs.push(run)
   }
   return manifest
+}
+
+function writeSpansThrough(writer: ByteWriter, spans: readonly Gap[]): void {
+  writeSpansSince(writer, spans)
+  for (const { through } of spans) writer.varint(through)
+}
+
+function readSpansThrough(reader: ByteReader): Gap[] {
+  return readSpansSince(reader).map((span) => ({ through: reader.varint(), ...span }))
 }
