@@ -9,6 +9,7 @@ const authenticator = new Authenticator({ clock: new ManualClock(), logger: sile
 const grants = [
   { access: 'write', keyspace: 'k', prefix: 'w' },
   { access: 'read', keyspace: 'k', prefix: '!r!' },
+  { access: 'write', keyspace: 'cordillera.etcd', prefix: 'w' },
 ] as const
 authenticator.load({
   users: [
@@ -105,6 +106,16 @@ it.each<TransactionStep>([
 ])('a user without a write grant cannot put a $step step into a log', (step) => {
   const reader = new Login(authenticator, { address: 'a', authorization: 'Bearer read', certificate: undefined })
   expect(authorize(reader, writeOf(atKey(step)))).toMatchObject({ reason: 'forbidden', denied: [0, 1, 2] })
+})
+
+it('a grant for some etcd keys allows no native write to them', () => {
+  const key = 'cordillera.etcd\x00w'
+  const builder = new WriteBlockBuilder(1, transaction).put(1, key, value).delete(2, key)
+  builder.transact(3, WRITABLE, { step: 'group', mutations: [allowed, { ...allowed, key }] })
+  const write: RangeRequest = { kind: 'write', rangeId: 2, count: 3, block: builder.take() }
+  expect(deniedIn(write)).toEqual([0, 1, 2])
+  const admin = new Login(authenticator, { address: 'a', authorization: undefined, certificate: 'admin' })
+  expect(authorize(admin, write)).toBe(write)
 })
 
 it("does not let a client recall another user's idempotent request", () => {

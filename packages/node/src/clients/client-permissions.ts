@@ -1,12 +1,13 @@
 import { assertNever, CordilleraError, type Key, keyAfter } from '@cordillera/base'
 import {
-  accessFor,
   type Command,
   decodeWriteBlock,
+  ETCD_SPAN,
   grantedEnd,
   isModify,
   type Login,
   type Mutation,
+  spanContains,
 } from '@cordillera/ranges'
 import type { RangeRequest, RefusedReply } from '@cordillera/rpc'
 
@@ -57,10 +58,11 @@ function admitsCommand(login: Login, command: Command): boolean {
     // A chosen id could read or forge the outcome of another user's HTTP request.
     throw new CordilleraError('CORRUPT', { detail: 'clients may not use idempotency ids' })
   }
-  if (command.kind !== 'transaction') return login.admits('write', command.key)
+  if (command.kind !== 'transaction') return admitsWrite(login, command.key)
   const { key, step } = command
   const mayRead = (named: Key): boolean => login.admits('read', named)
-  const mayApply = (mutation: Mutation): boolean => login.admits(accessFor(mutation), mutation.key)
+  const mayApply = (mutation: Mutation): boolean =>
+    mutation.kind === 'check' ? mayRead(mutation.key) : admitsWrite(login, mutation.key)
   // Every step takes room in the log, even if it changes nothing. A writer's transaction may
   // begin with a check of a key that the writer can only read.
   if (!login.admits(login.isWriter ? 'read' : 'write', key)) return false
@@ -78,7 +80,7 @@ function admitsCommand(login: Login, command: Command): boolean {
     case 'stage':
     case 'commit':
     case 'forget':
-      return login.admits('write', key)
+      return admitsWrite(login, key)
     case 'resolve':
       return step.keys.every(mayRead)
     case 'reserve':
@@ -94,6 +96,16 @@ function admitsCommand(login: Login, command: Command): boolean {
     default:
       return assertNever(step)
   }
+}
+
+/**
+ * Only restores write etcd's keys through this port. A value with a forged header would break the
+ * lists and watches of other users, so such a write needs the grant for all those keys.
+ */
+function admitsWrite(login: Login, key: Key): boolean {
+  return spanContains(ETCD_SPAN, key)
+    ? login.admits('write', ETCD_SPAN.start, ETCD_SPAN.end)
+    : login.admits('write', key)
 }
 
 function refuseRows<Row>(rows: readonly Row[], isAdmitted: (row: Row) => boolean): RefusedReply | undefined {
