@@ -215,8 +215,9 @@ const PROOFS = {
   removedUser: { 'calls of 8 MB': /UNAUTHENTICATED/ },
   etcdUnfinished: { puts: /status [48]/, 'empty calls': /status [48]/, logins: /status [48]/, 'JSON puts': /429|408/ },
   etcdMalformed: { garbage: /status 3/, graphs: /status 3/, 'huge puts': /status 8/, 'JSON graphs': /400/ },
-  etcdDeafReaders: { gets: /ok/, ranges: /ok|status 8/, 'JSON ranges': /200|429/ },
+  etcdDeafReaders: { gets: /ok/, ranges: /ok|status 8/, 'ranges in a Txn': /ok|status 8/, 'JSON ranges': /200|429/ },
   etcdDeafWatchers: { watches: /ok/, 'JSON watches': /200/, puts: /ok/ },
+  etcdPreviousValues: { watches: /ok/, deletes: /ok/ },
   etcdManyWatches: { 'streams of 100 watches': /ok/, 'idle streams': /status 14/ },
   etcdFloods: { 'cancelled ranges': /disconnected/, renewals: /ok|status 8/, connections: /ok/ },
 }
@@ -368,6 +369,8 @@ const ATTACKS = {
         () => begin('gets', 'range').end(etcdMessage('range', { key: Buffer.from('x1') })).answered,
       )
       await inParallel(1_000, () => begin('ranges', 'range').end(etcdMessage('range', ALL_X)).answered)
+      const txn = etcdMessage('txn', { success: Array(128).fill({ requestRange: ALL_X }) })
+      await inParallel(1_000, () => begin('ranges in a Txn', 'txn').end(txn).answered)
     })
   },
   async etcdDeafWatchers() {
@@ -380,6 +383,22 @@ const ATTACKS = {
         reader('watches', 'watch').write(etcdMessage('watch', { createRequest }))
       }
       await writer('puts', 'put').end(put).resume().answered
+    })
+  },
+  async etcdPreviousValues() {
+    const [reader, writer] = [grpcClient('reader'), grpcClient('writer')]
+    const span = { key: Buffer.from('xp'), rangeEnd: Buffer.from('xq') }
+    const write = (sent, method, request) => writer(sent, method).end(etcdMessage(method, request)).resume().answered
+    await forever(async () => {
+      // The small values come first, so that the node reads many at once.
+      for (let i = 10; i < 66; i++)
+        await write('puts', 'put', { key: Buffer.from(`xp${i}`), value: Buffer.alloc(i < 26 ? 1 : MIB) })
+      await inParallel(50, () => {
+        const stream = reader('watches', 'watch')
+        stream.write(etcdMessage('watch', { createRequest: { ...span, prevKv: true } }))
+        return stream.answered
+      })
+      await write('deletes', 'deleteRange', span)
     })
   },
   async etcdManyWatches() {

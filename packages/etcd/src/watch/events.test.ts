@@ -1,10 +1,41 @@
 import { Buffer } from 'node:buffer'
-import { expect, test } from 'vitest'
+import { encodeEtcdValue } from '@cordillera/ranges'
+import { expect, test, vi } from 'vitest'
 import { EventType } from '../messages.js'
-import { firstMessageWithPrevious } from './events.js'
+import { tryFirstMessageWithPrevious } from './events.js'
+
+const MIB = 1 << 20
+
+function overwrite(key: string) {
+  const kv = {
+    key: Buffer.from(key),
+    value: Buffer.from('v'),
+    createRevision: 5,
+    modRevision: 90,
+    version: 3,
+    lease: 0n,
+  }
+  return { type: EventType.PUT, kv }
+}
+
+/** One revision that overwrites values of these sizes. Each key is its index. */
+function revisionOver(sizes: readonly number[]) {
+  const get = vi.fn(async (key: string) => {
+    const value = Buffer.alloc(sizes[Number(/\d+$/.exec(key))]!)
+    return { version: 7, value: encodeEtcdValue({ createRevision: 5, writeCount: 2, lease: 0n, value }) }
+  })
+  const events = sizes.map((_, i) => overwrite(`${i}`))
+  return { get, read: (bytesMax: number) => tryFirstMessageWithPrevious(events, true, () => ({ get }), bytesMax) }
+}
 
 test('a key that is restored where none existed has no previous value', async () => {
-  const [key, value] = [Buffer.from('k'), Buffer.from('v')]
-  const event = { type: EventType.PUT, kv: { key, value, createRevision: 5, modRevision: 90, version: 3, lease: 0n } }
-  expect(await firstMessageWithPrevious([event], true, () => ({ get: async () => undefined }))).toEqual([event])
+  const events = [overwrite('k')]
+  expect(await tryFirstMessageWithPrevious(events, true, () => ({ get: async () => undefined }), MIB)).toEqual(events)
+})
+
+test('large values among small ones are dropped, and read again by themselves', async () => {
+  const sizes = [...Array(20).fill(1), 2 * MIB, 3, 2 * MIB]
+  const { get, read } = revisionOver(sizes)
+  expect((await read(64 * MIB))!.map(({ prevKv }) => prevKv!.value.length)).toEqual(sizes)
+  expect(get.mock.calls.filter(([key]) => key.endsWith('20'))).toHaveLength(2)
 })

@@ -1,18 +1,15 @@
 import type { Key, Version } from '@cordillera/base'
 import type { WatchItem } from '@cordillera/router'
-import { EtcdError, Status } from '../errors.js'
 import { type Event, EventType, type KeyValue, WatchFilter } from '../messages.js'
 import { clientKey, NO_BYTES, storedKey, toKeyValue } from '../rows.js'
 import type { Reader } from '../store.js'
 
 /** The usual size of a message. Most clients refuse more than 4 MiB. */
 const MESSAGE_BYTES = 1 << 20
-/** A small delete can have gigabytes of previous values. */
-const REVISION_MIB_MAX = 64
 /** An upper bound on the encoded numbers and tags of a key-value pair. */
 const OVERHEAD_BYTES = 64
 /** The sizes of previous values are unknown, so only small ones allow many reads at once. */
-const READS = { first: 16, max: 128, bytes: 4 << 20 }
+const READS = { first: 16, max: 128 }
 
 /** Translates the changes from `startRevision` on, without their previous values. */
 export function eventsOf(items: readonly WatchItem[], startRevision: number, filters: ReadonlySet<number>): Event[] {
@@ -36,39 +33,59 @@ export function firstMessage(events: readonly Event[]): readonly Event[] {
 }
 
 /**
- * Like {@link firstMessage}, but adds the previous values. Fails like the reader, or with
- * RESOURCE_EXHAUSTED if one revision is too large.
+ * Like {@link firstMessage}, but adds the previous values. Fails like the reader. Returns undefined
+ * if it holds more than `bytesMax` in the middle of a revision.
  *
  * Reads of one snapshot share a request. So if the events are `isComplete`, which means that no
  * filter has dropped any, it reads just before the first one and takes the rest from the events.
  */
-export async function firstMessageWithPrevious(
+export async function tryFirstMessageWithPrevious(
   events: readonly Event[],
   isComplete: boolean,
   readerAt: (at: Version) => Pick<Reader, 'get'>,
-): Promise<readonly Event[]> {
-  const latest = new Map<Key, KeyValue>()
+  bytesMax: number,
+): Promise<readonly Event[] | undefined> {
+  const earlier = isComplete ? earlierEntries(events) : undefined
   const withPrevious = async ({ type, kv }: Event): Promise<Event> => {
-    const key = storedKey(kv.key)
-    const known = latest.get(key)
-    if (isComplete) latest.set(key, kv)
     if (kv.version === 1) return { type, kv }
+    const known = earlier?.get(kv)
     // A restored or imported key keeps its version, although it may have been absent.
     if (known !== undefined) return known.version === 0 ? { type, kv } : { type, kv, prevKv: known }
+    const key = storedKey(kv.key)
     const entry = await readerAt((isComplete ? events[0]!.kv : kv).modRevision - 1).get(key)
     return entry === undefined ? { type, kv } : { type, kv, prevKv: toKeyValue(key, entry) }
   }
   const message: Event[] = []
   for (let bytes = 0, reads = READS.first; ; ) {
-    const part = await Promise.all(events.slice(message.length, message.length + reads).map(withPrevious))
-    for (const event of part) {
+    const wanted = events.slice(message.length, message.length + reads)
+    let [room, largest] = [MESSAGE_BYTES, 0]
+    // Values that are larger than expected are dropped as they arrive, and read again later.
+    const keepIfRoom = (event: Event): Event | undefined => {
+      room -= eventBytes(event)
+      largest = Math.max(largest, eventBytes(event))
+      return room >= 0 || wanted.length === 1 ? event : undefined
+    }
+    for (const event of await Promise.all(wanted.map((event) => withPrevious(event).then(keepIfRoom)))) {
+      if (event === undefined) break
       message.push(event)
       bytes += eventBytes(event)
-      if (bytes > REVISION_MIB_MAX << 20) throw revisionTooLarge(event.kv.modRevision)
       if (endsMessage(events, message.length, bytes)) return message
+      if (bytes > bytesMax) return undefined
     }
-    reads = Math.min(READS.max, Math.ceil(READS.bytes / Math.max(...part.map(eventBytes))))
+    reads = Math.min(READS.max, Math.max(1, Math.floor(MESSAGE_BYTES / largest)))
   }
+}
+
+/** Maps the entry of each event to that of the last earlier event with the same key. */
+function earlierEntries(events: readonly Event[]): Map<KeyValue, KeyValue | undefined> {
+  const latest = new Map<Key, KeyValue>()
+  const earlier = new Map<KeyValue, KeyValue | undefined>()
+  for (const { kv } of events) {
+    const key = storedKey(kv.key)
+    earlier.set(kv, latest.get(key))
+    latest.set(key, kv)
+  }
+  return earlier
 }
 
 /** Divides a message, even within a revision. Only a fragment of one event exceeds 1 MiB. */
@@ -98,9 +115,4 @@ function endsMessage(events: readonly Event[], count: number, bytes: number): bo
 
 function tombstone(key: Key, modRevision: Version): KeyValue {
   return { key: clientKey(key), createRevision: 0, modRevision, version: 0, value: NO_BYTES, lease: 0n }
-}
-
-function revisionTooLarge(revision: Version): EtcdError {
-  const text = `the events of revision ${revision} exceed ${REVISION_MIB_MAX} MiB; watch without prev_kv, or list again`
-  return new EtcdError(Status.RESOURCE_EXHAUSTED, `cordillera: ${text}`)
 }

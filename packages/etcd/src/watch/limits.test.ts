@@ -4,7 +4,7 @@ import { expect, test } from 'vitest'
 import type { History } from '../history.js'
 import type { WatchResponse } from '../messages.js'
 import type { Store } from '../store.js'
-import { eventsOf, firstMessageWithPrevious } from './events.js'
+import { eventsOf, tryFirstMessageWithPrevious } from './events.js'
 import { WATCHES_MAX, WatchStream } from './watch-stream.js'
 import { WatchHub } from './watcher.js'
 
@@ -43,8 +43,8 @@ test('large previous values end a message early, and one revision cannot read th
     0,
     new Set(),
   )
-  expect(await firstMessageWithPrevious(apart, true, readerAt)).toHaveLength(2)
+  expect(await tryFirstMessageWithPrevious(apart, true, readerAt, 64 << 20)).toHaveLength(2)
   const together = eventsOf([{ version: 1_000, events: deletes }], 0, new Set())
-  await expect(firstMessageWithPrevious(together, true, readerAt)).rejects.toThrow('exceed 64 MiB')
+  expect(await tryFirstMessageWithPrevious(together, true, readerAt, 64 << 20)).toBeUndefined()
   expect(reads).toBeLessThan(150)
 })

@@ -2,11 +2,12 @@ import { CordilleraError, hasCode, ignoreCoded, sleep, type Version } from '@cor
 import { ETCD_SPAN, type KeySpan } from '@cordillera/ranges'
 import type { Watch } from '@cordillera/router'
 import type { Caller } from '../call.js'
+import { EtcdError, Status } from '../errors.js'
 import type { History } from '../history.js'
 import type { Event } from '../messages.js'
 import { Semaphore } from '../semaphore.js'
 import type { Store } from '../store.js'
-import { eventBytes, eventsOf, firstMessage, firstMessageWithPrevious, fragmentsOf } from './events.js'
+import { eventBytes, eventsOf, firstMessage, fragmentsOf, tryFirstMessageWithPrevious } from './events.js'
 import type { Outbox } from './outbox.js'
 
 /** An idle watch checks its grants this often, and reports its position if the client wants that. */
@@ -15,12 +16,15 @@ const PROGRESS_MS = 5_000
 const WAITING_BYTES_MAX = 16 << 20
 /** Keeps the reads of previous values from crowding out other requests. */
 const READERS_MAX = 16
+/** A small delete can have gigabytes of previous values. Only one reader at a time may hold many. */
+const READER_MIB_MAX = { usual: 2, large: 64 }
 const READ_MS = 5_000
 const RETRY_MS = 200
 
 /** The state that all watches of a node share. */
 export class WatchHub {
   readonly readers = new Semaphore(READERS_MAX)
+  readonly largeReader = new Semaphore(1)
   watches = 0
   eventsSent = 0
   /** The size of the events that wait for their turn. */
@@ -157,15 +161,21 @@ export class Watcher {
     })
   }
 
-  #readPrevious(events: readonly Event[]): Promise<readonly Event[]> {
-    const { store, readers } = this.#context.hub
+  async #readPrevious(events: readonly Event[]): Promise<readonly Event[]> {
+    const { store, readers, largeReader } = this.#context.hub
     const readerAt = (at: Version) => store.readerAt(at, store.clock.now() + READ_MS)
-    return throughOutages(this.#context, () =>
-      readers.run(() => {
-        this.#requireAccess()
-        return firstMessageWithPrevious(events, this.#plan.filters.size === 0, readerAt)
-      }),
-    )
+    const tryRead = (turns: Semaphore, mibMax: number) =>
+      throughOutages(this.#context, () =>
+        turns.run(() => {
+          this.#requireAccess()
+          return tryFirstMessageWithPrevious(events, this.#plan.filters.size === 0, readerAt, mibMax << 20)
+        }),
+      )
+    const { usual, large } = READER_MIB_MAX
+    const message = (await tryRead(readers, usual)) ?? (await tryRead(largeReader, large))
+    if (message !== undefined) return message
+    const text = `the events of one revision exceed ${large} MiB; watch without prev_kv, or list again`
+    throw new EtcdError(Status.RESOURCE_EXHAUSTED, `cordillera: ${text}`)
   }
 
   #send(message: readonly Event[]): void {

@@ -5,12 +5,15 @@ import {
   EtcdGateway,
   type EtcdNode,
   etcdError,
+  type KeyRange,
   type LeaseRequest,
   METHODS,
   type Method,
+  type RequestOp,
   type Response,
   Semaphore,
   Status,
+  type TxnRequest,
   type WatchRequest,
   type WatchSink,
 } from '@cordillera/etcd'
@@ -77,14 +80,10 @@ export class Services {
     this.#clusterId = BigInt(`0x${node.identity.clusterId.slice(0, 16)}`)
     const headerOnly = async (call: Exchange) => ({ header: { revision: await etcd.revision(call) } })
 
-    this.#unary(METHODS.range, 'user', (request, call) =>
-      request.rangeEnd.length === 0
-        ? etcd.kv.range(request, call)
-        : this.#inTurn(call, () => etcd.kv.range(request, call)),
-    )
+    this.#listing(METHODS.range, isList, (request, call) => etcd.kv.range(request, call))
     this.#unary(METHODS.put, 'user', (request, call) => etcd.kv.put(request, call))
-    this.#unary(METHODS.deleteRange, 'user', (request, call) => etcd.kv.deleteRange(request, call))
-    this.#unary(METHODS.txn, 'user', (request, call) => etcd.kv.txn(request, call))
+    this.#listing(METHODS.deleteRange, isList, (request, call) => etcd.kv.deleteRange(request, call))
+    this.#listing(METHODS.txn, hasList, (request, call) => etcd.kv.txn(request, call))
     this.#unary(METHODS.compact, 'user', (request, call) => etcd.kv.compact(request, call))
     this.#unary(METHODS.leaseGrant, 'user', (request, call) => etcd.leases.grant(request, call))
     this.#unary(METHODS.leaseRevoke, 'user', (request, call) => etcd.leases.revoke(request, call))
@@ -137,6 +136,17 @@ export class Services {
   ): void {
     const answer = (request: Request, call: Exchange) => handle(request, call).then(this.#withIds)
     this.#add({ ...method, name: nameOf(method), audience, isStream: false, answer })
+  }
+
+  /** Adds a method whose requests take turns if they list keys. */
+  #listing<Request, Answer extends Response>(
+    method: Method<Request, Answer>,
+    lists: (request: NoInfer<Request>) => boolean,
+    handle: (request: Request, call: Exchange) => Promise<Answer>,
+  ): void {
+    this.#unary(method, 'user', (request, call) =>
+      lists(request) ? this.#inTurn(call, () => handle(request, call)) : handle(request, call),
+    )
   }
 
   #stream(method: Method, open: (call: Exchange) => StreamHandler): void {
@@ -276,6 +286,16 @@ class StreamMemory {
   close(): void {
     this.tryAdd(-this.#bytes)
   }
+}
+
+function isList(range: KeyRange | undefined): boolean {
+  return range !== undefined && range.rangeEnd.length > 0
+}
+
+function hasList({ compare, success, failure }: TxnRequest): boolean {
+  const lists = (op: RequestOp): boolean =>
+    op.requestTxn ? hasList(op.requestTxn) : isList(op.requestRange ?? op.requestDeleteRange)
+  return compare.some(isList) || success.some(lists) || failure.some(lists)
 }
 
 function nameOf({ path }: Method): string {

@@ -93,6 +93,17 @@ test('a large revision is divided only on request, and nothing comes between its
   for (const shape of ['0:2+0:1.', '1:2+1:1.', '2:3.']) expect(shapes.join('')).toContain(shape)
 })
 
+test('every watch gets a revision whose previous values only one of them may hold at a time', async () => {
+  const etcd = await EtcdWorld.start(LONE)
+  for (const key of 'abcde') await etcd.put(key, 'x'.repeat(800_000))
+  const client = new RecordedStream(etcd)
+  for (let i = 0; i < 3; i++) await client.create(ALL, { prevKv: true })
+  await etcd.delete(ALL)
+  await etcd.world.until(() => client.messages.length === 6)
+  const sizes = client.messages.slice(3).map(({ events }) => events.map(({ prevKv }) => prevKv?.value.length))
+  expect(sizes).toEqual(Array(3).fill(Array(5).fill(800_000)))
+})
+
 test('a stalled stream holds little, delays nobody, and misses nothing', async () => {
   const etcd = await EtcdWorld.start(LONE)
   const [slow, fast] = [new RecordedStream(etcd), new RecordedStream(etcd)]
