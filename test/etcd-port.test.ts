@@ -152,6 +152,8 @@ test('with TLS, certificates and tokens log in, grants apply, and new files are 
   expect(await read('')).toMatchObject({ error: 'etcdserver: user name is empty' })
   const { members } = (await postJson(node, '/v3/cluster/member/list', {}, '')).body
   expect(members).toEqual([{ ID: '1', name: 'node-1', clientURLs: [node.etcdUrl] }])
+  const twice = { token: [token, token] }
+  expect(await call(openSession(node), RANGE, GET_A, twice)).toBe('7 etcdserver: permission denied')
   await change({ action: 'remove-user', user: 'ada' })
   expect(await read(token)).toMatchObject({ error: 'etcdserver: invalid auth token' })
   expect(await call(openSession(node), RANGE, GET_A, { token }), 'a token overrides a certificate').toMatch(/^16 /)

@@ -49,7 +49,10 @@ test('etcdctl, curl, Python and kubectl print what the guide says', async () => 
   expect(await run(client!)).toContain('configmap/hello created\n/registry/configmaps/default/hello\n')
 })
 
-test('etcdctl logs in with a certificate and with a token', async () => {
-  const { blocks, run } = await followGuide({ tls: true })
-  expect((await run(blocks('TLS and tokens').join(''))).match(/^OK$/gm)).toHaveLength(2)
+test('etcdctl logs in with a certificate and with a token, and Python with a token', async () => {
+  const { cwd, blocks, run } = await followGuide({ tls: true })
+  const [certificate, token, python] = blocks('TLS and tokens')
+  expect((await run(`${certificate}${token}`)).match(/^OK$/gm)).toHaveLength(2)
+  writeFileSync(join(cwd, 'example.py'), python!)
+  expect(await run('/usr/bin/python3 example.py')).toBe("b'world'\n")
 })

@@ -5,7 +5,7 @@ import { LOCKS_KEYSPACE } from './key-tree.js'
 /** These functions only decide what the page offers. The server checks every request. */
 
 /** Only etcd clients may write these. */
-const ETCD_KEYSPACES = ['cordillera.etcd', 'cordillera.etcd-meta']
+export const ETCD_KEYSPACES = ['cordillera.etcd', 'cordillera.etcd-meta']
 
 /** The prefixes of a keyspace that the user may read or write, without those that others cover. */
 export function grantedPrefixes(me: Whoami, access: 'read' | 'write', keyspace: string): Bytes[] {

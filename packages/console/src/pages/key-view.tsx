@@ -21,7 +21,7 @@ import {
 } from '../model/bytes.js'
 import { formatBytes, formatDate, formatMs } from '../model/format.js'
 import { LOCKS_KEYSPACE, tryReadLock } from '../model/key-tree.js'
-import { mayWrite } from '../model/rights.js'
+import { ETCD_KEYSPACES, mayWrite } from '../model/rights.js'
 import type { Keyspace } from '../model/spans.js'
 import { Button, Choice, CopyButton, Empty, Field, Loaded, Notice, Scroll } from '../parts/basics.js'
 import { ActionDialog, dialog } from '../parts/dialog.js'
@@ -80,7 +80,7 @@ export function KeyView({ keyspace, entryKey }: KeyProps) {
             </Empty>
           ) : (
             <>
-              <Facts entry={entry} lock={lock} />
+              <Facts entry={entry} lock={lock} isEtcd={ETCD_KEYSPACES.includes(keyspace.name)} />
               {entry.value === undefined ? (
                 <Empty
                   icon={Weight}
@@ -100,17 +100,18 @@ export function KeyView({ keyspace, entryKey }: KeyProps) {
   )
 }
 
-function Facts({ entry, lock }: { entry: Entry; lock: ReturnType<typeof tryReadLock> }) {
+function Facts({ entry, lock, isEtcd }: { entry: Entry; lock: ReturnType<typeof tryReadLock>; isEtcd: boolean }) {
   const facts = {
     ...(lock === undefined
-      ? { Version: entry.version, Size: formatBytes(entry.size) }
+      ? { [isEtcd ? 'Revision' : 'Version']: entry.version, Size: formatBytes(entry.size) }
       : {
           Keyspace: showKey(lock.keyspace),
           Client: showKey(lock.id),
           'Token (the lowest holds the lock)': `${lock.token}${lock.isBroken ? ', broken' : ''}`,
           TTL: formatMs(lock.ttlMs),
         }),
-    Expires: entry.expiresAt === undefined ? 'Never' : formatDate(entry.expiresAt),
+    // An etcd key ends with its lease, which HTTP does not report.
+    ...(!isEtcd && { Expires: entry.expiresAt === undefined ? 'Never' : formatDate(entry.expiresAt) }),
   }
   return (
     <dl className="row facts">

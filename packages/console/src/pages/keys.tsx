@@ -8,7 +8,7 @@ import { keyParam, keysHref, listKeys, useLiveKeys } from '../data/keys.js'
 import { useMe } from '../data/queries.js'
 import { type Bytes, fromBase64url, parseKey, showKey, toBase64url } from '../model/bytes.js'
 import { LOCKS_KEYSPACE, type TreeItem } from '../model/key-tree.js'
-import { grantedPrefixes, mayReadKeys } from '../model/rights.js'
+import { ETCD_KEYSPACES, grantedPrefixes, mayReadKeys } from '../model/rights.js'
 import { DEFAULT_KEYSPACE, type Keyspace, showKeyspace } from '../model/spans.js'
 import { Button, Empty, Failure, Loaded, PageHead } from '../parts/basics.js'
 import { dialog } from '../parts/dialog.js'
@@ -53,9 +53,12 @@ export function KeysPage() {
   const keyspace = name === null ? usual : { name, spread: params.has('spread') }
   const choices = new Map([...known, keyspace].map((one) => [showKeyspace(one), one]))
   const mayCreate = grantedPrefixes(me, 'write', keyspace.name).length > 0 && keyspace.name !== LOCKS_KEYSPACE
+  const aboutEdits = ETCD_KEYSPACES.includes(keyspace.name)
+    ? 'Only etcd clients can change these keys.'
+    : 'An edit never overwrites a version that you have not seen.'
   return (
     <>
-      <PageHead title="Keys" lead="Browse by prefix. An edit never overwrites a version that you have not seen.">
+      <PageHead title="Keys" lead={`Browse by prefix. ${aboutEdits}`}>
         <select
           className="input"
           aria-label="Keyspace"

@@ -116,8 +116,13 @@ export class GrpcConnections {
         throw new EtcdError(Status.UNIMPLEMENTED, 'cordillera: compressed requests are not supported')
       }
       timeoutMs = parseTimeout(headers['grpc-timeout'] as string | undefined)
-      const token = (headers.token as string | undefined) ?? headers.authorization
-      const head = { socket: connection.socket, token, timeoutMs, requiresLeader: headers.hasleader === 'true' }
+      const token = firstValue(headers.token) ?? headers.authorization
+      const head = {
+        socket: connection.socket,
+        token,
+        timeoutMs,
+        requiresLeader: firstValue(headers.hasleader) === 'true',
+      }
       exchange = new GrpcExchange(this.#deps, route, head)
     } catch (failure) {
       refuse(stream, isGrpc ? 200 : 415, refusalOf(failure, route, this.#deps))
@@ -210,6 +215,11 @@ class GrpcExchange extends Exchange {
     this.setReceiving(this.#pendingBytes > 0)
     void this.receive(message.length, (memory) => [decodeRequest(this.route.request, message, memory)])
   }
+}
+
+/** Node.js joins a repeated header, and etcd reads the first. Python's `etcd3` repeats its token. */
+function firstValue(header: string | string[] | undefined): string | undefined {
+  return header?.toString().split(',', 1)[0]
 }
 
 /** Node.js then resets the stream, because nobody reads it. */

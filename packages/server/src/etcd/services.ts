@@ -54,7 +54,7 @@ const ALTERNATIVES: readonly (readonly [RegExp, string])[] = [
   [/snapshot/i, 'cordillera backup create'],
   [/hash/i, 'cordillera scrub'],
   [/downgrade/i, 'cordillera upgrade hold before an upgrade'],
-  [/auth\/user/i, 'cordillera user'],
+  [/auth\/(user|.*status)/i, 'cordillera user'],
   [/auth\/role/i, 'cordillera role'],
   [/auth\//i, 'cordillera start --tls-dir, which turns logins on'],
   [/lock\/|election\//i, "cordillera lock run, or your client's own locks and elections"],

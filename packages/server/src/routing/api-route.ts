@@ -77,7 +77,10 @@ export function addRoutes(app: FastifyInstance, routes: readonly ApiRoute[], dep
     if (!request.is404) return
     deps.logins?.authorize(request.raw, 'user')
     const methods = allowedMethods(routes, splitTarget(request.raw.url ?? '').path)
-    if (methods === '') throw new CordilleraError('NOT_FOUND', { detail: 'unknown path; see /v1/openapi.json' })
+    const next = request.url.startsWith('/v3')
+      ? 'the etcd API has its own port, from start --etcd'
+      : 'see /v1/openapi.json'
+    if (methods === '') throw new CordilleraError('NOT_FOUND', { detail: `unknown path; ${next}` })
     const error = new CordilleraError('METHOD_NOT_ALLOWED', { detail: `the method must be one of ${methods}` })
     sendProblem(reply.hijack().raw, problemOf(error), ['Allow', methods])
   })
