@@ -548,10 +548,13 @@ async function run(attackers) {
     )
   const runMs = 1000 * Number(flags.seconds ?? 600)
   const rounds = Math.max(Math.ceil(names.length / ATTACKERS), Math.round(runMs / ROUND_MS))
-  for (let round = 0; round < rounds && !NODES.some(hasEnded); round++) {
-    // Each pass over the list shifts by one, so that attacks meet different partners.
-    const nameAt = (n) => names[(n + Math.floor(n / names.length)) % names.length]
-    const chosen = Array.from({ length: ATTACKERS }, (_, i) => nameAt(round * ATTACKERS + i))
+  // Each pass over the list shifts by one, so that attacks meet different partners.
+  const nameAt = (n) => names[(n + Math.floor(n / names.length)) % names.length]
+  const teamOf = (_, round) => Array.from({ length: ATTACKERS }, (_, i) => nameAt(round * ATTACKERS + i))
+  // These first run alone, because a partner can use up the whole share of their common user.
+  const solos = names.filter((name) => name.startsWith('etcd')).map((name) => [name])
+  for (const chosen of [...solos, ...Array.from({ length: rounds }, teamOf)]) {
+    if (NODES.some(hasEnded)) break
     for (const name of chosen) attackers.push(startAttack(name, totals[name]))
     const roundMs = () => (chosen.every(hasReached) ? runMs / rounds : ROUND_MS_MAX)
     for (const startMs = Date.now(); Date.now() - startMs < roundMs(); await pause(100)) {

@@ -12,7 +12,7 @@ export interface Call extends Caller {
   readonly deadlineMs: number
   /**
    * Charges further bytes to the node's memory budget, or throws OVERLOADED. The server releases
-   * them once the call has ended and its response is sent.
+   * them once the call has ended and its response is sent. It also throws if the client has left.
    */
   reserve(bytes: number): void
 }

@@ -108,6 +108,8 @@ export abstract class Exchange implements Call {
   protected abstract finish(error: EtcdError | undefined): void
 
   reserve(bytes: number): void {
+    // This stops a cancelled list after its current page.
+    if (this.isEnded) throw etcdError('timeout')
     this.hold(bytes * this.expansion)
   }
 
