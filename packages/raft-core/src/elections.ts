@@ -6,7 +6,7 @@ import type { TimeoutNow, VoteReply, VoteRequest } from './message.js'
 import { PeerProgress } from './progress.js'
 import { isQuorum, voteResult } from './quorum.js'
 import { dropReads, pendingReadRound } from './reads.js'
-import { advanceCommit } from './replication.js'
+import { advanceCommit, continueTransfer } from './replication.js'
 import { type Candidate, type Leader, type PreCandidate, peerOf } from './role.js'
 
 /**
@@ -241,6 +241,8 @@ export function tickLeader(state: GroupState, leader: Leader): void {
   if (leader.transfer !== undefined && ++leader.transfer.elapsedTicks >= electionTimeoutTicks) {
     leader.transfer = undefined
   }
+  // The target ignores TimeoutNow until it has applied its promotion, and writes wait meanwhile.
+  if (leader.transfer?.hasReplied) continueTransfer(state, leader, peerOf(leader, leader.transfer.to)!)
   if (++state.electionElapsedTicks >= electionTimeoutTicks) {
     state.electionElapsedTicks = 0
     if (!isQuorumActive(state, leader)) {

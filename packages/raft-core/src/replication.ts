@@ -210,7 +210,7 @@ function noteTransferReply({ transfer }: Leader, { id }: PeerProgress): boolean 
 }
 
 /** Tells the transfer target to campaign once it has the whole log (thesis 3.10). */
-function continueTransfer(state: GroupState, leader: Leader, peer: PeerProgress): void {
+export function continueTransfer(state: GroupState, leader: Leader, peer: PeerProgress): void {
   if (leader.transfer?.to !== peer.id || peer.matchIndex < state.log.lastIndex) return
   state.send({ kind: 'timeout-now', from: state.id, to: peer.id, term: state.term })
 }
