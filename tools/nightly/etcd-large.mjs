@@ -17,6 +17,11 @@ const VALUE_BYTES = 10_000
 const PUTS_PER_TXN = 100
 const TXNS_IN_FLIGHT = 4
 const SAMPLES = 500
+const KEYS_PER_COUNT = 100_000
+/** The time that a request without a deadline gets. A slower write fails the run at its end. */
+const WRITE_MS_MAX = 7_000
+/** A node verifies all its tables when it starts. */
+const START_MS = 30_000 + 20_000 * Number(flags.gb)
 const keyCount = PUTS_PER_TXN * Math.ceil((Number(flags.gb) * 1e9) / VALUE_BYTES / PUTS_PER_TXN)
 assert(keyCount >= SAMPLES, '--gb must be at least 0.005')
 
@@ -26,17 +31,18 @@ const keyOf = (i) => `/large/${String(i).padStart(9, '0')}`
 const bytesOf = (i) =>
   createCipheriv('aes-256-ctr', createHash('sha256').update(`${i}`).digest(), ZEROS.subarray(0, 16)).update(ZEROS)
 const report = (text) => console.log(`${Math.round(performance.now() / 1_000)} s: ${text}`)
+const withLongestDeadline = () => ({ deadline: Date.now() + 60_000 })
+let slowestMs = 0
 
 async function load(client) {
   let next = 0
-  let slowestMs = 0
   const write = async () => {
     while (next < keyCount) {
       const from = next
       next += PUTS_PER_TXN
       const put = (_, i) => ({ request_put: { key: Buffer.from(keyOf(from + i)), value: bytesOf(from + i) } })
       const startMs = performance.now()
-      await client.kv.txn({ success: Array.from({ length: PUTS_PER_TXN }, put) })
+      await client.kv.txn({ success: Array.from({ length: PUTS_PER_TXN }, put) }, withLongestDeadline())
       slowestMs = Math.max(slowestMs, Math.round(performance.now() - startMs))
       const gb = ((from + PUTS_PER_TXN) * VALUE_BYTES) / 1e9
       if (Number.isInteger(gb)) report(`${gb} GB; the slowest transaction took ${slowestMs} ms`)
@@ -73,12 +79,12 @@ async function check(client) {
     ])
   })
   await watcher.cancel()
-  const counted = await client
-    .getAll()
-    .prefix('/large/')
-    .options({ deadline: Date.now() + 300_000 })
-    .count()
-  assert.equal(counted, keyCount)
+  // A count reads its values from the disk, so one request could not count them all in time.
+  for (let from = 0; from < keyCount; from += KEYS_PER_COUNT) {
+    const [key, range_end] = [from, from + KEYS_PER_COUNT].map((i) => Buffer.from(keyOf(i)))
+    const { count } = await client.kv.range({ key, range_end, count_only: true }, withLongestDeadline())
+    assert.equal(Number(count), Math.min(KEYS_PER_COUNT, keyCount - from))
+  }
   report('counted all keys')
 }
 
@@ -88,12 +94,14 @@ const cluster = await LocalCluster.create({ directory, nodes: 1, etcd: true })
 const [node] = cluster.nodes
 try {
   for (const step of [load, check]) {
-    await cluster.start()
+    node.start()
+    await node.waitUntilReady(START_MS)
     report('the node is ready')
     const client = new Etcd3({ hosts: node.etcdAddress })
     await step(client).finally(() => client.close())
     await node.kill()
   }
+  assert(slowestMs < WRITE_MS_MAX, `a transaction took ${slowestMs} ms`)
 } catch (error) {
   console.error(node.log(40))
   throw error

@@ -8,7 +8,7 @@ import { Write } from '@cordillera/ranges'
 import { StateStore, stateEngineContract } from '@cordillera/storage'
 import { ClassicLevel } from 'classic-level'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
-import { ClassicLevelEngine } from './classic-level-engine.js'
+import { ClassicLevelEngine, writePauseMs } from './classic-level-engine.js'
 
 let directory: string
 
@@ -34,6 +34,31 @@ it('leaks nothing when an empty batch is abandoned', async () => {
     expect(attach.mock.calls.length).toBe(0)
   } finally {
     attach.mockRestore()
+    await engine.close()
+  }
+})
+
+const statsWith = (tables: number) => `Level  Files Size(MB)\n  0 ${tables} 0 0\n  1 50 400 0\n`
+
+it('pauses a batch by its size, and by the tables on level 0', () => {
+  expect([0, 5, 6, 11].map((tables) => writePauseMs(statsWith(tables), 64 << 20))).toEqual([0, 0, 500, 3_000])
+  expect(writePauseMs(statsWith(7), 4 << 20)).toBe(125)
+})
+
+it('holds a large batch back until compactions have caught up', async () => {
+  const engine = await ClassicLevelEngine.open(directory)
+  const stats = vi.spyOn(ClassicLevel.prototype, 'getProperty').mockReturnValue(statsWith(1e6))
+  try {
+    const batch = engine.batch()
+    batch.put('a', Buffer.alloc(1 << 20))
+    const writing = batch.write()
+    await expect.poll(() => stats.mock.calls.length).toBeGreaterThan(2)
+    expect(engine.get('a')).toBeUndefined()
+    stats.mockRestore()
+    await writing
+    expect(engine.get('a')?.length).toBe(1 << 20)
+  } finally {
+    stats.mockRestore()
     await engine.close()
   }
 })

@@ -1,7 +1,7 @@
 import type { Buffer } from 'node:buffer'
 import { mkdir, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { CordilleraError, type Key } from '@cordillera/base'
+import { CordilleraError, type Key, sleep } from '@cordillera/base'
 import { type EngineBatch, type EngineSnapshot, type LostKeys, SizeSample, type StateEngine } from '@cordillera/storage'
 import { ClassicLevel, type OpenOptions } from 'classic-level'
 import { isError, messageOf } from '../errors.js'
@@ -122,6 +122,7 @@ export class ClassicLevelEngine implements StateEngine {
       },
       write: async () => {
         batch ??= this.#takeBatch()
+        if (bytes >= LARGE_BATCH_BYTES) await this.#yieldToCompactions(bytes)
         if (!hasSpareDescriptors()) await awaitSpareDescriptors()
         const full = batch
         batch = undefined
@@ -139,6 +140,18 @@ export class ClassicLevelEngine implements StateEngine {
     const batch = this.#spareBatch ?? (this.#db.batch() as unknown as Batch)
     this.#spareBatch = undefined
     return batch
+  }
+
+  /**
+   * LevelDB stops all writes at 12 tables on level 0, which can last for tens of seconds. Its own
+   * slowdown of 1 ms per batch does nothing for large batches, so these pause here (decision 0004).
+   */
+  async #yieldToCompactions(bytes: number): Promise<void> {
+    const clock = new SystemClock()
+    const startMs = clock.now()
+    while (!this.#isClosing && clock.now() - startMs < writePauseMs(this.#reads.stats(), bytes)) {
+      await sleep(clock, PAUSE_STEP_MS)
+    }
   }
 
   /** `_write` leaves the batch open. It has no guards, so the database must stay open meanwhile. */
@@ -226,6 +239,9 @@ const DURABLY = { sync: true } as const
 const REUSED_BATCH_BYTES_MIN = 16 * MIB
 /** Smaller batches fill LevelDB's write buffer too slowly to cause frequent compactions. */
 const LARGE_BATCH_BYTES = MIB
+/** A batch of this size or more pauses this long for each further table on level 0. */
+const WRITE_PAUSE = { freeTables: 5, bytes: 32 * MIB, ms: 500 }
+const PAUSE_STEP_MS = 50
 
 async function openDatabase(directory: string, options: OpenOptions): Promise<Database> {
   const db: Database = new ClassicLevel<Key, Buffer>(directory, { ...OPTIONS, ...options })
@@ -254,6 +270,12 @@ function levelBytes(stats: string): number[] {
     if (files !== '0') levels[Number(level)] = (Number(size) + 0.5) * MIB
   }
   return levels
+}
+
+/** How long a batch waits for compactions, given `leveldb.stats`. */
+export function writePauseMs(stats: string, bytes: number): number {
+  const tables = Number(/^ +0 +(\d+) /m.exec(stats)?.[1] ?? 0)
+  return Math.max(0, tables - WRITE_PAUSE.freeTables) * Math.min(1, bytes / WRITE_PAUSE.bytes) * WRITE_PAUSE.ms
 }
 
 function openFailure(directory: string, error: unknown): CordilleraError {
