@@ -16,12 +16,12 @@ export class CallMemory {
     this.#call = call
   }
 
-  /** Throws OVERLOADED if the node has no room. */
+  /** Throws OVERLOADED if the node has no room. It also throws if the client has left. */
   hold(bytes: number): void {
     this.#held += bytes
-    if (this.#held <= this.#reserved) return
-    this.#call.reserve(this.#held - this.#reserved)
-    this.#reserved = this.#held
+    const more = Math.max(0, this.#held - this.#reserved)
+    this.#call.reserve(more)
+    this.#reserved += more
   }
 
   /** By default everything. */

@@ -25,7 +25,11 @@ function revisionOver(sizes: readonly number[]) {
     return { version: 7, value: encodeEtcdValue({ createRevision: 5, writeCount: 2, lease: 0n, value }) }
   })
   const events = sizes.map((_, i) => overwrite(`${i}`))
-  return { get, read: (bytesMax: number) => tryFirstMessageWithPrevious(events, true, () => ({ get }), bytesMax) }
+  return {
+    events,
+    get,
+    read: (bytesMax: number) => tryFirstMessageWithPrevious(events, true, () => ({ get }), bytesMax),
+  }
 }
 
 test('a key that is restored where none existed has no previous value', async () => {
@@ -38,4 +42,11 @@ test('large values among small ones are dropped, and read again by themselves', 
   const { get, read } = revisionOver(sizes)
   expect((await read(64 * MIB))!.map(({ prevKv }) => prevKv!.value.length)).toEqual(sizes)
   expect(get.mock.calls.filter(([key]) => key.endsWith('20'))).toHaveLength(2)
+})
+
+test('a large new value makes no previous value be read twice', async () => {
+  const { events, get, read } = revisionOver(Array(128).fill(1))
+  Object.assign(events.at(-1)!.kv, { version: 1, value: Buffer.alloc(MIB) })
+  expect(await read(2 * MIB)).toHaveLength(128)
+  expect(get).toHaveBeenCalledTimes(127)
 })

@@ -58,11 +58,13 @@ export async function tryFirstMessageWithPrevious(
   const message: Event[] = []
   for (let bytes = 0, reads = READS.first; ; ) {
     const wanted = events.slice(message.length, message.length + reads)
-    let [room, largest] = [MESSAGE_BYTES, 0]
+    let [room, largest] = [MESSAGE_BYTES, 1]
     // Values that are larger than expected are dropped as they arrive, and read again later.
     const keepIfRoom = (event: Event): Event | undefined => {
-      room -= eventBytes(event)
-      largest = Math.max(largest, eventBytes(event))
+      const { kv, prevKv } = event
+      if (prevKv === undefined || prevKv === earlier?.get(kv)) return event
+      room -= prevKv.value.length
+      largest = Math.max(largest, prevKv.value.length)
       return room >= 0 || wanted.length === 1 ? event : undefined
     }
     for (const event of await Promise.all(wanted.map((event) => withPrevious(event).then(keepIfRoom)))) {
@@ -72,7 +74,7 @@ export async function tryFirstMessageWithPrevious(
       if (endsMessage(events, message.length, bytes)) return message
       if (bytes > bytesMax) return undefined
     }
-    reads = Math.min(READS.max, Math.max(1, Math.floor(MESSAGE_BYTES / largest)))
+    reads = Math.min(READS.max, 2 * reads, Math.max(1, Math.floor(MESSAGE_BYTES / largest)))
   }
 }
 

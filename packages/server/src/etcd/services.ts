@@ -69,7 +69,6 @@ export class Services {
   readonly #node: ServedEtcdNode
   readonly #clusterId: bigint
   readonly #routes = new Map<string | undefined, Route>()
-  readonly #listTurns = new WeakMap<Share, Semaphore>()
   #reloading: Promise<void> | undefined
 
   constructor(deps: EtcdDeps, node: ServedEtcdNode) {
@@ -144,9 +143,14 @@ export class Services {
     lists: (request: NoInfer<Request>) => boolean,
     handle: (request: Request, call: Exchange) => Promise<Answer>,
   ): void {
-    this.#unary(method, 'user', (request, call) =>
-      lists(request) ? this.#inTurn(call, () => handle(request, call)) : handle(request, call),
-    )
+    // Each method has its own queues. A lock is a `Txn` with a list, and must not wait for scans.
+    const turnsByUser = new WeakMap<Share, Semaphore>()
+    this.#unary(method, 'user', (request, call) => {
+      if (!lists(request)) return handle(request, call)
+      const turns = turnsByUser.get(call.share) ?? new Semaphore(LISTS_AT_ONCE)
+      turnsByUser.set(call.share, turns)
+      return this.#inTurn(turns, call, () => handle(request, call))
+    })
   }
 
   #stream(method: Method, open: (call: Exchange) => StreamHandler): void {
@@ -167,10 +171,8 @@ export class Services {
   }
 
   /** Thousands of lists would fill the queue of their range, and hold up everybody's reads. */
-  #inTurn<Result>(call: Exchange, list: () => Promise<Result>): Promise<Result> {
+  #inTurn<Result>(turns: Semaphore, call: Exchange, list: () => Promise<Result>): Promise<Result> {
     const { clock } = this.#deps
-    const turns = this.#listTurns.get(call.share) ?? new Semaphore(LISTS_AT_ONCE)
-    this.#listTurns.set(call.share, turns)
     return new Promise((resolve, reject) => {
       void turns.run(async () => {
         if (call.isEnded || clock.now() >= call.deadlineMs) return reject(etcdError('timeout'))
