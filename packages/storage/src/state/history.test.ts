@@ -244,6 +244,32 @@ describe('older versions', () => {
     expect(overwrite(21)).toBe(once)
   })
 
+  it('are not all read by each flush if they are large', async () => {
+    const fixture = await Fixture.start()
+    for (let version = 1; version <= 2_000; version++) fixture.write(version, 'k', 'x'.repeat(20_000))
+    await fixture.flush()
+    const flushOneKey = (round: number): Promise<void> => {
+      fixture.write(3_000 + round, `z${round}`, 'x')
+      fixture.store.advanceSafePoint(round)
+      return fixture.flush()
+    }
+    await flushOneKey(1)
+    const rows = countRows(fixture.engine)
+    await flushOneKey(2)
+    expect(rows.read).toBeLessThanOrEqual(500)
+  })
+
+  it('are collected as fast as large flushes add them', async () => {
+    const fixture = await Fixture.start()
+    const perFlush = 40_000
+    for (let round = 0; round < 3; round++) {
+      for (let i = 1; i <= perFlush; i++) fixture.write(round * perFlush + i, `k${i % 100}`, 'x')
+      fixture.store.advanceSafePoint(round * perFlush)
+      await fixture.flush()
+    }
+    expect(await fixture.records()).toBe(perFlush)
+  })
+
   it('are collected over several flushes once the safe point has passed them', async () => {
     const fixture = await Fixture.start()
     for (let i = 0; i < 30_000; i++) fixture.write(i + 1, `k${i}`, 'first')

@@ -16,8 +16,11 @@ import type { EngineBatch, EngineSnapshot, StateEngine } from './engine/state-en
 import type { ReplicaCatalog } from './replica-catalog.js'
 
 const SUPERSEDED_BYTES = 7
-/** Records examined per batch, and per turn of the event loop. */
-const SWEEP_RECORDS_MAX = 20_000
+/** The *weight* of a record is its size plus this. It measures the work of reading it. */
+const RECORD_WEIGHT = 400
+/** A flush sweeps this weight, or twice what the previous one added, so that it keeps up. */
+const SWEEP_WEIGHT_MIN = 8 << 20
+const SWEEP_PACE = 2
 const CHUNK_RECORDS = 500
 
 export interface HistoryRecord extends VersionedValue {
@@ -46,6 +49,7 @@ export class History {
   /** The safe point at the end of the last sweep. The next sweep waits until it has moved. */
   #sweptAt: Version = 0
   #mayHaveRecords: boolean
+  #addedWeight = 0
 
   static async open(engine: StateEngine): Promise<History> {
     return new History(engine, (await firstRows(engine, HISTORY, 1)).length > 0)
@@ -62,7 +66,8 @@ export class History {
   }
 
   /** Call before new records become visible. */
-  onPut(): void {
+  onPut(weight = 0): void {
+    this.#addedWeight += weight
     this.#mayHaveRecords = true
     // A running sweep may already have passed their keys.
     if (this.#sweep.start !== HISTORY.start) this.#sweep.hasKept = true
@@ -88,9 +93,11 @@ export class History {
 
   /** Adds a bounded number of garbage deletions to a flush's batch. */
   async collect(batch: EngineBatch, safePoint: Version): Promise<void> {
+    const weight = Math.max(SWEEP_WEIGHT_MIN, SWEEP_PACE * this.#addedWeight)
+    this.#addedWeight = 0
     if (!this.#mayHaveRecords || safePoint === this.#sweptAt) return
     try {
-      if (await this.#advance(this.#sweep, batch, safePoint)) return
+      if (await this.#advance(this.#sweep, batch, safePoint, weight)) return
       if (!this.#sweep.hasKept) this.#mayHaveRecords = false
       this.#sweep = { hasKept: false, ...HISTORY }
     } catch (error) {
@@ -106,7 +113,7 @@ export class History {
     const sweep = { hasKept: false, ...historySpan(span) }
     const collectBatch = async (): Promise<boolean> => {
       const batch = this.#engine.batch()
-      const hasMore = await this.#advance(sweep, batch, catalog.safePoint)
+      const hasMore = await this.#advance(sweep, batch, catalog.safePoint, SWEEP_WEIGHT_MIN)
       // The safe point must become durable together with the deletions.
       await catalog.write(batch, [], writer)
       return hasMore
@@ -115,16 +122,16 @@ export class History {
   }
 
   /** Returns false once the sweep has reached its end. */
-  async #advance(sweep: Sweep, batch: EngineBatch, safePoint: Version): Promise<boolean> {
-    let seen = 0
+  async #advance(sweep: Sweep, batch: EngineBatch, safePoint: Version, weightMax: number): Promise<boolean> {
+    let weight = 0
     for await (const rows of chunksOf(this.#engine, sweep, CHUNK_RECORDS)) {
       for (const [key, bytes] of rows) {
         if (readSupersededAt(bytes) <= safePoint) batch.delete(key)
         else sweep.hasKept = true
+        weight += RECORD_WEIGHT + bytes.length
       }
       sweep.start = keyAfter(rows.at(-1)![0])
-      seen += rows.length
-      if (seen >= SWEEP_RECORDS_MAX) return true
+      if (weight >= weightMax) return true
     }
     return false
   }
@@ -137,12 +144,14 @@ export async function findHistory(snapshot: EngineSnapshot, key: Key, at: Versio
   return row && decodeHistoryAt(...row, at)
 }
 
-export function putHistory(batch: EngineBatch, record: HistoryRecord): void {
+/** Returns the record's weight, for {@link History.onPut}. */
+export function putHistory(batch: EngineBatch, record: HistoryRecord): number {
   const { key, version, value, supersededAt, expiresAt } = record
   const bytes = Buffer.allocUnsafe(SUPERSEDED_BYTES + STORED_VALUE_HEADER_BYTES_MAX + value.length)
   writeSupersededAt(bytes, supersededAt)
   const length = writeStoredValue(bytes.subarray(SUPERSEDED_BYTES), version, value, expiresAt)
   batch.put(historyKey(key, version), bytes.subarray(0, SUPERSEDED_BYTES + length))
+  return RECORD_WEIGHT + SUPERSEDED_BYTES + length
 }
 
 /** Throws `CORRUPT`, also for marks from {@link History.putLost}. */

@@ -69,6 +69,7 @@ interface PartBatch {
   /** Keys that are known to have no previous value. */
   gap: BoundedSpan
   historyCount: number
+  historyWeight: number
 }
 
 /** Writes memtables to the engine, each replica atomically with its applied index. */
@@ -188,7 +189,7 @@ export class Flusher {
       for (const [key, supersededAt] of part.lost) await history.putLost(batch, key, supersededAt, catalog.safePoint)
       part.historyCount += part.lost.length
       if (part.historyCount > 0) {
-        history.onPut()
+        history.onPut(part.historyWeight)
         this.newestHistory = Math.max(this.newestHistory, version)
       }
       const ranges = hasAllRanges ? undefined : records.map(({ descriptor }) => descriptor.rangeId)
@@ -219,7 +220,17 @@ export class Flusher {
       if (bytes !== undefined) metadata.push([metadataKey(replicaId), bytes])
       return { kind: 'live', replicaId, descriptor, appliedIndex, appliedTerm, metadataChecksum }
     })
-    return { batch: engine.batch(), records, metadata, slots, lost: [], unread: [], gap: NO_GAP, historyCount: 0 }
+    return {
+      batch: engine.batch(),
+      records,
+      metadata,
+      slots,
+      lost: [],
+      unread: [],
+      gap: NO_GAP,
+      historyCount: 0,
+      historyWeight: 0,
+    }
   }
 
   /**
@@ -310,7 +321,7 @@ function putOlder(
   if (typeof older !== 'object') return 0
   const { version, value, expiresAt } = older
   if (value === undefined || isExpired(older, safePoint)) return 0
-  putHistory(part.batch, { key, version, value, supersededAt, expiresAt })
+  part.historyWeight += putHistory(part.batch, { key, version, value, supersededAt, expiresAt })
   part.historyCount++
   return STORED_VALUE_HEADER_BYTES_MAX + value.length
 }
