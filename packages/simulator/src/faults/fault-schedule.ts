@@ -1,4 +1,4 @@
-import { type Random, SeededRandom } from '@cordillera/base'
+import { hasCode, type Random, SeededRandom } from '@cordillera/base'
 import type { VirtualCluster } from '../environment/simulated-cluster.js'
 import type { Crash, DiskImage, SimulatedNode } from '../environment/simulated-node.js'
 import { oneOf } from '../random-choice.js'
@@ -88,7 +88,9 @@ export class FaultSchedule {
   #supervise(machine: SimulatedNode, untilMs: number): void {
     const { clock } = this.#cluster
     clock.after(500, () => {
-      if (machine.status.kind === 'failed' && machine.hasBadDisk && !machine.isWiped) machine.start()
+      const { status, hasBadDisk, isWiped } = machine
+      // The cluster may have rejected a wiped node for good, or taken it in as a new one.
+      if (status.kind === 'failed' && hasBadDisk && (!isWiped || hasCode(status.error, 'DISK_FAILED'))) machine.start()
       if (clock.now() < untilMs) this.#supervise(machine, untilMs)
     })
   }
