@@ -104,6 +104,17 @@ test('every watch gets a revision whose previous values only one of them may hol
   expect(sizes).toEqual(Array(3).fill(Array(5).fill(800_000)))
 })
 
+test('a revision with more than 64 MiB of previous values cancels its watch', async () => {
+  const etcd = await EtcdWorld.start(LONE)
+  for (let i = 0; i < 23; i++) await etcd.put(`k${i}`, 'x'.repeat(3 << 20))
+  const client = new RecordedStream(etcd)
+  await client.create(ALL, { prevKv: true })
+  await etcd.delete(ALL)
+  await etcd.world.until(() => client.messages.length === 2)
+  const { canceled, cancelReason } = client.messages[1]!
+  expect([canceled, cancelReason]).toEqual([true, expect.stringContaining('exceed 64 MiB')])
+})
+
 test('a stalled stream holds little, delays nobody, and misses nothing', async () => {
   const etcd = await EtcdWorld.start(LONE)
   const [slow, fast] = [new RecordedStream(etcd), new RecordedStream(etcd)]
