@@ -143,8 +143,9 @@ export class ClassicLevelEngine implements StateEngine {
   }
 
   /**
-   * LevelDB stops all writes at 12 tables on level 0, which can last for tens of seconds. Its own
-   * slowdown of 1 ms per batch does nothing for large batches, so these pause here (decision 0004).
+   * LevelDB stops all writes at 12 tables on level 0, which can outlast a request. Its own
+   * slowdown of 1 ms per batch does nothing for large batches, so these pause here. See
+   * `packages/storage/decisions/state/0004-classic-level-options.md`.
    */
   async #yieldToCompactions(bytes: number): Promise<void> {
     const clock = new SystemClock()
