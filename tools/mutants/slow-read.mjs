@@ -15,7 +15,7 @@ export const slowReadMutants = [
     name: 'slow-flush-drops-history',
     row: 'rule: a flush saves the old versions that it reads asynchronously',
     file: 'packages/storage/src/state/flush/flusher.ts',
-    find: 'part.unread.push([key, supersededAt])',
+    find: "part.unread[isDeleted ? 'deleted' : 'overwritten'].push([key, supersededAt])",
     put: 'part.unread.push()',
     test: 'packages/storage/src/state/slow-reads',
   },

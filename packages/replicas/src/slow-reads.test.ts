@@ -1,7 +1,7 @@
-import type { Key } from '@cordillera/base'
+import { type Key, sleep } from '@cordillera/base'
 import { OUTCOME_UNREADABLE, WriteBlockBuilder, type WriteGuard } from '@cordillera/ranges'
 import type { RangeReply, RangeRequest } from '@cordillera/rpc'
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { keyIn, readOf, Stores, writeOf } from './testing/stores.js'
 
 const COLD_MS = 5_000
@@ -129,4 +129,23 @@ it('a replica that closes during slow reads answers each request once', async ()
   await stores.pass(COLD_MS)
   expect(replies).toMatchObject([{ kind: 'unknown' }, { reason: 'closing' }])
   expect(replica.state.appliedIndex).toBe(appliedIndex)
+})
+
+it('refuses scans while earlier ones have waited a second for their turn', async () => {
+  const { stores, range, warm, engine, replies, begin } = await open()
+  const takeSnapshot = engine.snapshot.bind(engine)
+  const slow = vi.spyOn(engine, 'snapshot').mockImplementation(() => {
+    const snapshot = takeSnapshot()
+    return { ...snapshot, close: () => sleep(stores.clock, COLD_MS).then(snapshot.close) }
+  })
+  engine.isSlow = false
+  const { rangeId, epoch, start, end } = range
+  const page = { start, end, at: 0, reverse: false, limit: 1, bytesMax: 1, values: true }
+  const scan: RangeRequest = { kind: 'scan', rangeId, epochVersion: epoch.version, ...page }
+  for (let i = 0; i < 45 && replies.length === 0; i++) await begin(scan)
+  expect(replies).toMatchObject([{ reason: 'overloaded' }])
+  expect(await stores.execute(readOf(range, warm))).toMatchObject({ kind: 'values' })
+  slow.mockRestore()
+  await stores.pass(COLD_MS)
+  expect(await stores.execute(scan)).toMatchObject({ kind: 'scanned' })
 })

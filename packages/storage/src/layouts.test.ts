@@ -55,7 +55,9 @@ it.each(PROTOCOLS)('writes the recorded bytes of protocol %i, and reads them', a
   }
   for (const record of Object.values(records))
     decodeReplicaRecord(recorded(record.kind, encodeReplicaRecord(record, protocol)))
-  decodeStoreRecord(recorded('store', encodeStoreRecord({ count: 2, digest: 3, safePoint: 2 ** 40 }, protocol)))
+  decodeStoreRecord(
+    recorded('store', encodeStoreRecord({ count: 2, digest: 3, safePoint: 2 ** 40, historyEnd: 2 ** 41 }, protocol)),
+  )
 
   const [encoder, decoder] = [new SnapshotEncoder(protocol), new SnapshotDecoder()]
   decoder.add(recorded('snapshot head', encoder.head({ descriptor, index: 300, term: 5, safePoint: 9 })))

@@ -280,6 +280,8 @@ export class ReplicaReads {
     const { state, shared } = this.#replica
     if (request.epochVersion !== state.descriptor.epoch.version) return this.#replica.refused('epoch-mismatch')
     if (isFrozen(state.descriptor)) return this.#replica.refused('merging')
+    // A scan outlives its caller's timeout, so retries could queue minutes of useless work.
+    if (request.kind === 'scan' && shared.state.hasScanBacklog) return this.#replica.refused('overloaded')
     const isLate = request.kind !== 'outcome' && request.at > 0 && request.at < shared.state.safePoint
     return isLate ? this.#replica.refused('snapshot-expired') : undefined
   }

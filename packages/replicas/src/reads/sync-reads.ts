@@ -60,10 +60,7 @@ export class SyncReads {
     const { state } = replica.shared
     if (at < state.safePoint) throw new CordilleraError('SNAPSHOT_EXPIRED')
     const seen = this.#seenThroughIntents(replica, key, at)
-    if (seen.has(key)) return seen.get(key)
-    const found = state.tryGetAt(key, at)
-    // The snapshot is younger than this process, and a lone node receives no Raft snapshots.
-    return found === 'history' && at >= state.newestFlushedHistory ? undefined : found
+    return seen.has(key) ? seen.get(key) : state.tryGetAt(key, at)
   }
 
   #seenThroughIntents(replica: Replica, key: Key, at: Version): ScanOverrides {

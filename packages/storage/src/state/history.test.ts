@@ -138,6 +138,10 @@ describe('older versions', () => {
     for (let i = 0; i < 5_000; i++) fixture.write(10_000 + i, keyOf(i), 'second')
     await fixture.flush()
     expect(await fixture.records()).toBe(5_000)
+    // Without newer history, the scans would skip the column.
+    fixture.write(50_000, 'z', 'later')
+    fixture.write(50_001, 'z', null)
+    await fixture.flush()
     const rows = countRows(fixture.engine)
     const scanBothWays = async (): Promise<void> => {
       for (const reverse of [false, true]) {
@@ -433,4 +437,77 @@ it('a scan at a snapshot reads no large values far beyond its page', async () =>
   const page = await fixture.clock.run(fixture.store.scan({ ...everything, at: 55, bytesMax: 1 }))
   expect(page.entries.map(({ version }) => version)).toEqual([1])
   expect(rows.read).toBeLessThan(5)
+})
+
+it('a read after the last overwrite skips the history, also after a restart', async () => {
+  const fixture = await Fixture.start()
+  for (let version = 1; version <= 100; version++) fixture.write(version, 'k', 'x')
+  await fixture.flush()
+  fixture.engine = fixture.engine.crash()
+  await fixture.open()
+  const rows = countRows(fixture.engine)
+  expect([await fixture.scan(100), rows.read]).toEqual([['k@100=x'], 1])
+  expect(fixture.store.tryGetAt('missing', 100)).toBeUndefined()
+  expect(await fixture.scan(99)).toEqual(['k@99=x'])
+})
+
+it('a scan seeks past a few old versions if they are large', async () => {
+  const fixture = await Fixture.start()
+  for (let version = 1; version <= 50; version++) fixture.write(version, 'k', 'x'.repeat(200_000))
+  await fixture.flush()
+  const rows = countRows(fixture.engine, 1)
+  const page = await fixture.clock.run(fixture.store.scan({ ...everything, at: 25 }))
+  expect(page.entries.map(({ version }) => version)).toEqual([25])
+  expect(rows.read).toBeLessThan(5)
+})
+
+describe.each([null, 'small'])('a flush that replaces many large values with %s', (value) => {
+  const keys = Array.from({ length: 40 }, (_, i) => `k${10 + i}`)
+
+  async function begin(): Promise<Fixture> {
+    const fixture = await Fixture.start()
+    for (const key of keys) fixture.write(1, key, 'x'.repeat(1 << 20))
+    // Makes scans at version 2 read the history.
+    fixture.write(3, 'z', 'later')
+    fixture.write(4, 'z', null)
+    await fixture.flush()
+    for (const key of keys) fixture.write(5, key, value)
+    return fixture
+  }
+
+  async function oldKeys({ clock, store }: Fixture): Promise<Key[]> {
+    const { entries } = await clock.run(store.scan({ ...everything, at: 2, values: false }))
+    return entries.map(({ key }) => key)
+  }
+
+  it('writes their history in batches of a bounded size', async () => {
+    const fixture = await begin()
+    const sizes: number[] = []
+    const newBatch = fixture.engine.batch.bind(fixture.engine)
+    vi.spyOn(fixture.engine, 'batch').mockImplementation(() => {
+      const [batch, i] = [newBatch(), sizes.push(0) - 1]
+      const put = (key: Key, bytes: Uint8Array): void => {
+        sizes[i]! += bytes.length
+        batch.put(key, bytes)
+      }
+      return { ...batch, put }
+    })
+    await fixture.flush()
+    expect(Math.max(...sizes)).toBeLessThan(13 << 20)
+    expect(await oldKeys(fixture)).toEqual(keys)
+  })
+
+  it('repeats no key after a crash between those batches', async () => {
+    const fixture = await begin()
+    const ownBatch = { ...fixture.engine.batch(), write: () => Promise.reject(new Error('power cut')) }
+    vi.spyOn(fixture.engine, 'batch').mockReturnValueOnce(ownBatch)
+    await expect(fixture.flush()).rejects.toMatchObject({ code: 'DISK_FAILED' })
+    fixture.engine = fixture.engine.crash()
+    await fixture.open()
+    expect(await fixture.records()).toBeGreaterThan(20)
+    expect(await oldKeys(fixture)).toEqual(keys)
+    for (const key of keys) fixture.write(5, key, value)
+    await fixture.flush()
+    expect(await oldKeys(fixture)).toEqual(keys)
+  })
 })

@@ -12,7 +12,7 @@ import { HISTORY, historyKey, historySpan, isHistory, keyOfHistory } from './eng
 import type { EngineWriter } from './engine/engine-writer.js'
 import { isReadFailure, readFailure } from './engine/read-failure.js'
 import { chunksOf, firstRows, firstRowsIn } from './engine/read-rows.js'
-import type { EngineBatch, EngineSnapshot, StateEngine } from './engine/state-engine.js'
+import type { EngineBatch, EngineRow, EngineSnapshot, StateEngine } from './engine/state-engine.js'
 import type { ReplicaCatalog } from './replica-catalog.js'
 
 const SUPERSEDED_BYTES = 7
@@ -45,29 +45,36 @@ interface Sweep {
  */
 export class History {
   readonly #engine: StateEngine
+  readonly #catalog: ReplicaCatalog
   #sweep: Sweep = { hasKept: false, ...HISTORY }
   /** The safe point at the end of the last sweep. The next sweep waits until it has moved. */
   #sweptAt: Version = 0
   #mayHaveRecords: boolean
   #addedWeight = 0
 
-  static async open(engine: StateEngine): Promise<History> {
-    return new History(engine, (await firstRows(engine, HISTORY, 1)).length > 0)
+  static async open(engine: StateEngine, catalog: ReplicaCatalog): Promise<History> {
+    return new History(engine, catalog, (await firstRows(engine, HISTORY, 1)).length > 0)
   }
 
-  private constructor(engine: StateEngine, hasRecords: boolean) {
+  private constructor(engine: StateEngine, catalog: ReplicaCatalog, hasRecords: boolean) {
+    this.#catalog = catalog
     this.#engine = engine
     this.#mayHaveRecords = hasRecords
   }
 
-  /** While this is false, reads can skip the history column. */
   get mayHaveRecords(): boolean {
     return this.#mayHaveRecords
   }
 
-  /** Call before new records become visible. */
-  onPut(weight = 0): void {
-    this.#addedWeight += weight
+  /** If this is false, a read at `at` can skip the history column. */
+  mayHaveRecordsAt(at: Version): boolean {
+    return this.#mayHaveRecords && at < this.#catalog.historyEnd
+  }
+
+  /** Call before the catalog's write that exposes new records, none of them visible at `end`. */
+  onPut(end: Version, count = 0, bytes = 0): void {
+    this.#catalog.historyEnd = Math.max(this.#catalog.historyEnd, end)
+    this.#addedWeight += count * RECORD_WEIGHT + bytes
     this.#mayHaveRecords = true
     // A running sweep may already have passed their keys.
     if (this.#sweep.start !== HISTORY.start) this.#sweep.hasKept = true
@@ -108,14 +115,14 @@ export class History {
   }
 
   /** Deletes all garbage in the span, and lets other writer tasks run between batches. */
-  async collectAll(span: Span, catalog: ReplicaCatalog, writer: EngineWriter): Promise<void> {
+  async collectAll(span: Span, writer: EngineWriter): Promise<void> {
     if (!this.#mayHaveRecords) return
     const sweep = { hasKept: false, ...historySpan(span) }
     const collectBatch = async (): Promise<boolean> => {
       const batch = this.#engine.batch()
-      const hasMore = await this.#advance(sweep, batch, catalog.safePoint, SWEEP_WEIGHT_MIN)
+      const hasMore = await this.#advance(sweep, batch, this.#catalog.safePoint, SWEEP_WEIGHT_MIN)
       // The safe point must become durable together with the deletions.
-      await catalog.write(batch, [], writer)
+      await this.#catalog.write(batch, [], writer)
       return hasMore
     }
     while (await writer.enqueue(collectBatch));
@@ -128,13 +135,17 @@ export class History {
       for (const [key, bytes] of rows) {
         if (readSupersededAt(bytes) <= safePoint) batch.delete(key)
         else sweep.hasKept = true
-        weight += RECORD_WEIGHT + bytes.length
       }
+      weight += weightOf(rows)
       sweep.start = keyAfter(rows.at(-1)![0])
       if (weight >= weightMax) return true
     }
     return false
   }
+}
+
+export function weightOf(rows: readonly EngineRow[]): number {
+  return rows.reduce((weight, [, bytes]) => weight + RECORD_WEIGHT + bytes.length, 0)
 }
 
 /** The record of the key that is visible at `at`. It takes one seek. */
@@ -144,14 +155,14 @@ export async function findHistory(snapshot: EngineSnapshot, key: Key, at: Versio
   return row && decodeHistoryAt(...row, at)
 }
 
-/** Returns the record's weight, for {@link History.onPut}. */
+/** Returns the record's size, for {@link History.onPut}. */
 export function putHistory(batch: EngineBatch, record: HistoryRecord): number {
   const { key, version, value, supersededAt, expiresAt } = record
   const bytes = Buffer.allocUnsafe(SUPERSEDED_BYTES + STORED_VALUE_HEADER_BYTES_MAX + value.length)
   writeSupersededAt(bytes, supersededAt)
   const length = writeStoredValue(bytes.subarray(SUPERSEDED_BYTES), version, value, expiresAt)
   batch.put(historyKey(key, version), bytes.subarray(0, SUPERSEDED_BYTES + length))
-  return RECORD_WEIGHT + SUPERSEDED_BYTES + length
+  return SUPERSEDED_BYTES + length
 }
 
 /** Throws `CORRUPT`, also for marks from {@link History.putLost}. */
@@ -179,7 +190,7 @@ function writeSupersededAt(bytes: Buffer, version: Version): void {
   bytes.writeUIntLE(Math.floor(version / 2 ** 32), 4, 3)
 }
 
-function readSupersededAt(bytes: Uint8Array): Version {
+export function readSupersededAt(bytes: Uint8Array): Version {
   const buffer = asBuffer(bytes)
   return buffer.readUIntLE(4, 3) * 2 ** 32 + buffer.readUInt32LE(0)
 }

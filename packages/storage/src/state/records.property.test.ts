@@ -30,7 +30,12 @@ const record: fc.Arbitrary<ReplicaRecord> = fc.oneof(
   fc.record({ kind: fc.constant('live' as const), ...state }),
   fc.record({ kind: fc.constant('installing' as const), ...state, clears }),
 )
-const storeRecord = fc.record({ count: fc.nat(), digest: fc.nat(), safePoint: fc.maxSafeNat() })
+const storeRecord = fc.record({
+  count: fc.nat(),
+  digest: fc.nat(),
+  safePoint: fc.maxSafeNat(),
+  historyEnd: fc.maxSafeNat(),
+})
 const damage = fc.record({ at: fc.nat(), flip: fc.integer({ min: 1, max: 255 }) })
 
 describe('records', () => {

@@ -18,7 +18,7 @@ import { type Descriptor, PREFIXED_KEY_BYTES_MAX, readDescriptor, type Span, wri
  * - Removed replica: `u8 kind, varint replicaId`.
  * - Live replica: adds `varint appliedIndex, varint appliedTerm, u32 metadataChecksum, descriptor`.
  * - Installing replica: further adds the span to clear, `key start, u8 bounded, [key end]`.
- * - Store: `varint count, u32 digest, varint safePoint`.
+ * - Store: `varint count, u32 digest, varint safePoint, varint historyEnd`.
  */
 const KINDS = { live: 1, removed: 2, installing: 3 } as const
 const CHECKSUM_BYTES = 4
@@ -54,6 +54,7 @@ export interface StoreRecord {
   /** Sum of their checksums, modulo 2^32. */
   readonly digest: number
   readonly safePoint: Version
+  readonly historyEnd: Version
 }
 
 export function tombstone(replicaId: ReplicaId): RemovedRecord {
@@ -103,13 +104,18 @@ function readSpan(reader: ByteReader): Span {
   return { start, end: bounded === 0 ? null : reader.key(PREFIXED_KEY_BYTES_MAX) }
 }
 
-export function encodeStoreRecord({ count, digest, safePoint }: StoreRecord, protocol: number): Uint8Array {
-  return seal(new ByteWriter(32, protocol).stamp().varint(count).u32(digest).varint(safePoint))
+export function encodeStoreRecord({ count, digest, safePoint, historyEnd }: StoreRecord, protocol: number): Uint8Array {
+  return seal(new ByteWriter(32, protocol).stamp().varint(count).u32(digest).varint(safePoint).varint(historyEnd))
 }
 
 export function decodeStoreRecord(bytes: Uint8Array): StoreRecord {
   const reader = unseal(bytes, 'store record')
-  const record = { count: reader.varint(), digest: reader.u32(), safePoint: reader.varint() }
+  const record = {
+    count: reader.varint(),
+    digest: reader.u32(),
+    safePoint: reader.varint(),
+    historyEnd: reader.varint(),
+  }
   reader.end()
   return record
 }

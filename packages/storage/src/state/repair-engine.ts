@@ -2,10 +2,20 @@ import { Buffer } from 'node:buffer'
 import type { CurrentProtocol, Key, LogIndex, ReplicaId, Term } from '@cordillera/base'
 import { decodeStoredValue, encodeStoredValue, RangeMetadata, spansOverlap } from '@cordillera/ranges'
 import { CheckedEngine } from './engine/checked-engine.js'
-import { CHANGES, dataKey, isData, metadataKey, REPLICA_RECORDS, STORE_RECORD_KEY } from './engine/engine-keys.js'
+import {
+  CHANGES,
+  dataKey,
+  HISTORY,
+  isData,
+  isHistory,
+  metadataKey,
+  REPLICA_RECORDS,
+  STORE_RECORD_KEY,
+} from './engine/engine-keys.js'
 import { chunksOf } from './engine/read-rows.js'
 import { tryOpenRow } from './engine/row-checksum.js'
 import type { EngineBatch, StateEngine } from './engine/state-engine.js'
+import { readSupersededAt } from './history.js'
 import { decodeReplicaRecord, decodeStoreRecord, type LiveRecord, metadataChecksum, tombstone } from './records.js'
 import { ReplicaCatalog, type ReplicaIdentity } from './replica-catalog.js'
 
@@ -52,6 +62,9 @@ export async function repairEngine(engine: StateEngine, repair: EngineRepair): P
   const catalog = new ReplicaCatalog(repair.protocol)
   const store = checked.get(STORE_RECORD_KEY)
   if (store !== undefined) catalog.safePoint = decodeStoreRecord(store).safePoint
+  for await (const chunk of chunksOf(checked, HISTORY)) {
+    for (const [, bytes] of chunk) catalog.historyEnd = Math.max(catalog.historyEnd, readSupersededAt(bytes))
+  }
   const repaired = records.map((record): LiveRecord => {
     const { replicaId } = record
     const { index, term } = repair.compacted(replicaId)
@@ -102,8 +115,8 @@ async function removeDamagedRows(engine: StateEngine): Promise<RepairedRows> {
     const batch = engine.batch()
     for (const [key, row] of rows) {
       const value = tryOpenRow(key, row)
-      // An empty data row is a tombstone among lost keys.
-      if (value !== undefined && !(isData(key) && value.length === 0)) kept++
+      // An empty row of data or history is a tombstone among lost keys.
+      if (value !== undefined && !((isData(key) || isHistory(key)) && value.length === 0)) kept++
       else {
         damaged++
         batch.delete(key)

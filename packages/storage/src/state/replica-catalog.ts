@@ -80,6 +80,8 @@ export class ReplicaCatalog {
   #digest = 0
   /** Saved by every {@link write}. See `StateStore.safePoint`. */
   safePoint: Version = 0
+  /** No history record is visible at or above this version. Saved like the safe point. */
+  historyEnd: Version = 0
 
   constructor(readonly protocol: CurrentProtocol) {}
 
@@ -97,8 +99,9 @@ export class ReplicaCatalog {
     for await (const rows of chunksOf(engine, REPLICA_RECORDS)) {
       for (const [key, bytes] of rows) catalog.#loadRecord(key, bytes, engine)
     }
-    const { count, digest, safePoint } = decodeStoreRecord(stored)
+    const { count, digest, safePoint, historyEnd } = decodeStoreRecord(stored)
     catalog.safePoint = safePoint
+    catalog.historyEnd = historyEnd
     if (count !== catalog.#checksums.size || digest !== catalog.#digest) {
       throw corrupt('its replica records do not match the store record')
     }
@@ -157,7 +160,8 @@ export class ReplicaCatalog {
       if (record.kind === 'removed') batch.delete(metadataKey(record.replicaId))
       batch.put(replicaRecordKey(record.replicaId), bytes)
     }
-    batch.put(STORE_RECORD_KEY, encodeStoreRecord({ count, digest, safePoint: this.safePoint }, this.protocol.current))
+    const { safePoint, historyEnd } = this
+    batch.put(STORE_RECORD_KEY, encodeStoreRecord({ count, digest, safePoint, historyEnd }, this.protocol.current))
     await (writer === undefined ? batch.write() : writer.write(batch))
     for (const [replicaId, checksum] of checksums) this.#checksums.set(replicaId, checksum)
     this.#digest = digest

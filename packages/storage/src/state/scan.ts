@@ -1,4 +1,4 @@
-import { type Key, keyAfter, type Version } from '@cordillera/base'
+import { type Clock, type Key, keyAfter, type Version } from '@cordillera/base'
 import {
   decodeStoredValue,
   isExpired,
@@ -10,41 +10,50 @@ import {
 } from '@cordillera/ranges'
 import { dataSpan, historySpan, keyOfData, keyOfHistory } from './engine/engine-keys.js'
 import type { EngineIterator, EngineSnapshot, StateEngine } from './engine/state-engine.js'
-import { decodeHistoryAt, findHistory } from './history.js'
+import { decodeHistoryAt, findHistory, weightOf } from './history.js'
 import type { Memtables, UnflushedEntry } from './memtable/memtables.js'
 import { Page } from './page.js'
 
 /** LevelDB's binding reserves room for a chunk, and keeps it until a full garbage collection. */
 const CHUNK_ROWS_MAX = 256
 
-/** After this many old versions of one key, a seek is cheaper than reading on. */
-const VERSIONS_BEFORE_SEEK = 256
+/** After old versions of one key with this weight, a seek is cheaper than reading on. */
+const WEIGHT_BEFORE_SEEK = 100_000
 
 const SCANS_MIN = 8
 const BYTES_PER_SCAN = 4 << 20
+const BACKLOG_MS = 1_000
 
 /**
  * Limits the scans that have iterators. An iterator holds whole blocks of the engine, so one over
  * large values takes megabytes, however small its page is. Further scans wait in order.
  */
 export class ScanSlots {
+  readonly #clock: Clock
   #free: number
-  readonly #waiting = new Set<() => void>()
+  readonly #waiting = new Set<{ readonly sinceMs: number; resolve(): void }>()
 
-  constructor(memoryBytesMax: number) {
+  constructor(memoryBytesMax: number, clock: Clock) {
+    this.#clock = clock
     this.#free = Math.max(SCANS_MIN, Math.floor(memoryBytesMax / BYTES_PER_SCAN))
+  }
+
+  get hasBacklog(): boolean {
+    const [oldest] = this.#waiting
+    return oldest !== undefined && this.#clock.now() - oldest.sinceMs >= BACKLOG_MS
   }
 
   /** Returns a promise only if the scan must wait. */
   take(): Promise<void> | undefined {
-    return this.#free-- > 0 ? undefined : new Promise((resolve) => this.#waiting.add(resolve))
+    if (this.#free-- > 0) return undefined
+    return new Promise((resolve) => this.#waiting.add({ sinceMs: this.#clock.now(), resolve }))
   }
 
   release(): void {
     if (this.#free++ >= 0) return
     const [next] = this.#waiting
     this.#waiting.delete(next!)
-    next!()
+    next!.resolve()
   }
 }
 
@@ -107,15 +116,17 @@ async function fillPage(
 }
 
 /**
- * Merges the visible rows of two columns, which never share a key. Reads each column only as far as
- * the other requires, because searching for its next visible row could scan the whole span.
+ * Merges the visible rows of two columns. Reads each column only as far as the other requires,
+ * because searching for its next visible row could scan the whole span.
  */
 async function nextMerged(a: ColumnCursor, b: ColumnCursor, count: number, reverse: boolean): Promise<ScanEntry[]> {
   const rows: ScanEntry[] = []
   while (rows.length < count) {
     const first = a.peek
     const second = b.peek
-    if (first && second) rows.push((precedes(first.key, second.key, reverse) ? a : b).take())
+    // A large flush copies values to the history before it replaces them.
+    if (first && second && first.key === second.key) b.take()
+    else if (first && second) rows.push((precedes(first.key, second.key, reverse) ? a : b).take())
     else if (first && b.isPast(first.key)) rows.push(a.take())
     else if (second && a.isPast(second.key)) rows.push(b.take())
     else {
@@ -139,8 +150,8 @@ class ColumnCursor {
   #position = 0
   /** The last key read, visible or not. More versions of it may follow. */
   #reached: Key | undefined
-  /** The rows in the latest chunks that had no other key than `#reached`. */
-  #repeats = 0
+  /** The weight of the latest chunks that had no other key than `#reached`. */
+  #repeatedWeight = 0
   /** The key of the last visible row. */
   #found: Key | undefined
   isAtEnd = false
@@ -183,11 +194,11 @@ class ColumnCursor {
     }
     const last = chunk.at(-1)
     const reached = last && (isData ? keyOfData(last[0]) : keyOfHistory(last[0]))
-    this.#repeats = reached === this.#reached ? this.#repeats + chunk.length : 0
+    this.#repeatedWeight = reached === this.#reached ? this.#repeatedWeight + weightOf(chunk) : 0
     this.#reached = reached
     this.#found = this.#rows.at(-1)?.key ?? this.#found
     this.isAtEnd = last === undefined
-    if (reached !== undefined && this.#repeats >= VERSIONS_BEFORE_SEEK) await this.#seekPast(reached)
+    if (reached !== undefined && this.#repeatedWeight >= WEIGHT_BEFORE_SEEK) await this.#seekPast(reached)
   }
 
   /** A key may have been overwritten millions of times while a long scan holds its snapshot. */

@@ -123,7 +123,7 @@ export class StateStore {
         writer,
         changes: new ChangeLog({ engine, catalog, writer, clock: options.clock, logger: options.logger }),
         recentExpiries: new RecentExpiries(engine),
-        history: await History.open(engine),
+        history: await History.open(engine, catalog),
         expiries: await ExpiryIndex.open(engine),
         idempotency: await IdempotencyRecords.open(engine),
       }
@@ -140,7 +140,7 @@ export class StateStore {
   private constructor(deps: StoreDeps, flushPartBytesMax: number, memoryBytesMax: number) {
     this.#deps = deps
     this.background = deps.background
-    this.#scanSlots = new ScanSlots(memoryBytesMax)
+    this.#scanSlots = new ScanSlots(memoryBytesMax, deps.clock)
     this.#flusher = new Flusher(deps, flushPartBytesMax, this.stats)
     this.#snapshots = new RaftSnapshots(deps, this.#flusher)
     this.#removals = new ReplicaRemovals(deps, this.#flusher)
@@ -268,12 +268,7 @@ export class StateStore {
       const newest = this.#readEngine(key)
       if (isAtOrBelow(newest, at)) return isExpired(newest, at) ? undefined : newest
     }
-    return this.#deps.history.mayHaveRecords ? 'history' : undefined
-  }
-
-  /** No history that was flushed since opening is visible at or above this version. */
-  get newestFlushedHistory(): Version {
-    return this.#flusher.newestHistory
+    return this.#deps.history.mayHaveRecordsAt(at) ? 'history' : undefined
   }
 
   /**
@@ -410,7 +405,12 @@ export class StateStore {
     const refusal = this.#deps.writer.refusal()
     if (refusal !== undefined) return Promise.reject(refusal)
     const { engine, memtables, history } = this.#deps
-    return this.#track(scanPage(engine, memtables, request, history.mayHaveRecords, this.#scanSlots))
+    return this.#track(scanPage(engine, memtables, request, history.mayHaveRecordsAt(request.at), this.#scanSlots))
+  }
+
+  /** While this is true, the host should refuse scans, because they would only wait. */
+  get hasScanBacklog(): boolean {
+    return this.#scanSlots.hasBacklog
   }
 
   /** Makes {@link close} wait for the read, and classifies its errors. */
@@ -433,7 +433,7 @@ export class StateStore {
   /** Captures the history before it waits, because a flush or a Raft snapshot may delete it. */
   async #findAt(key: Key, at: Version, reading: Found | Promise<Found>): Promise<Found> {
     const { engine, history } = this.#deps
-    const snapshot = history.mayHaveRecords ? engine.snapshot() : undefined
+    const snapshot = history.mayHaveRecordsAt(at) ? engine.snapshot() : undefined
     try {
       const newest = await reading
       if (isAtOrBelow(newest, at)) return isExpired(newest, at) ? undefined : newest
@@ -493,7 +493,7 @@ export class StateStore {
   }
 
   async compactFlushed(span: Span): Promise<void> {
-    await this.#track(this.#deps.history.collectAll(span, this.#deps.catalog, this.#deps.writer))
+    await this.#track(this.#deps.history.collectAll(span, this.#deps.writer))
     const compactColumns = async (): Promise<void> => {
       for (const { spanOf } of RANGE_COLUMNS) await this.#deps.engine.compact(spanOf(span))
     }

@@ -9,8 +9,10 @@ const WINDOW_BYTES = 4 << 20
 export class ReadWindow {
   keys = 8
 
+  constructor(readonly keysMax = SLOW_READS_AT_ONCE) {}
+
   onRead(largestBytes: number): void {
     const fitting = Math.max(1, Math.floor(WINDOW_BYTES / largestBytes))
-    this.keys = Math.min(fitting, 2 * this.keys, SLOW_READS_AT_ONCE)
+    this.keys = Math.min(fitting, 2 * this.keys, this.keysMax)
   }
 }

@@ -13,6 +13,7 @@ import type { RecentExpiries } from '../changes/recent-expiries.js'
 import type { CheckedEngine } from '../engine/checked-engine.js'
 import { dataKey, metadataKey } from '../engine/engine-keys.js'
 import type { EngineWriter } from '../engine/engine-writer.js'
+import { ReadWindow } from '../engine/read-window.js'
 import type { BoundedSpan, EngineBatch } from '../engine/state-engine.js'
 import type { ExpiryIndex } from '../expiry-index.js'
 import { type History, putHistory } from '../history.js'
@@ -54,6 +55,7 @@ export interface StoreDeps {
 
 type FlushStats = Record<'flushes' | 'entriesFlushed' | 'bytesFlushed' | 'historyFlushed', number>
 type FlushedIndexes = ReadonlyMap<ReplicaId, LogIndex>
+type Superseded = [key: Key, supersededAt: Version]
 
 /** The batch of a {@link FlushPart}, while it is being filled. */
 interface PartBatch {
@@ -63,13 +65,13 @@ interface PartBatch {
   readonly metadata: [key: Key, bytes: Uint8Array][]
   readonly slots: readonly SlotList[]
   /** Keys whose previous value is unreadable but may still be needed. */
-  readonly lost: [key: Key, supersededAt: Version][]
-  /** Keys whose previous value must still be fetched from a slow engine. */
-  readonly unread: [key: Key, supersededAt: Version][]
+  readonly lost: Superseded[]
+  /** Keys whose previous value must still be fetched, because the engine is slow or `batch` full. */
+  readonly unread: Record<'overwritten' | 'deleted', Superseded[]>
   /** Keys that are known to have no previous value. */
   gap: BoundedSpan
   historyCount: number
-  historyWeight: number
+  historyBytes: number
 }
 
 /** Writes memtables to the engine, each replica atomically with its applied index. */
@@ -89,8 +91,6 @@ export class Flusher {
   /** Whether the current flush pauses between its slices. */
   #isBackground = false
   isFlushing = false
-  /** See `StateStore.newestFlushedHistory`. */
-  newestHistory: Version = 0
 
   constructor(deps: StoreDeps, partBytesMax: number, stats: FlushStats) {
     this.#deps = deps
@@ -185,13 +185,12 @@ export class Flusher {
       for (const [key, bytes] of part.metadata.splice(0)) batch.put(key, bytes)
       await history.collect(batch, safePoint)
       await this.#putWrites(part, memtable.writes, safePoint)
-      await this.#putUnreadHistory(part, safePoint)
+      await this.#putUnreadHistory(part, part.unread.overwritten, new ReadWindow(FETCHED_KEYS_MAX), safePoint)
+      // Deletes take little room in the memtable, so it may hold thousands for large values.
+      await this.#putUnreadHistory(part, part.unread.deleted, new ReadWindow(), safePoint)
       for (const [key, supersededAt] of part.lost) await history.putLost(batch, key, supersededAt, catalog.safePoint)
       part.historyCount += part.lost.length
-      if (part.historyCount > 0) {
-        history.onPut(part.historyWeight)
-        this.newestHistory = Math.max(this.newestHistory, version)
-      }
+      if (part.historyCount > 0) history.onPut(version, part.historyCount, part.historyBytes)
       const ranges = hasAllRanges ? undefined : records.map(({ descriptor }) => descriptor.rangeId)
       await idempotency.putRecords(batch, clock, ranges)
       await catalog.write(batch, [...records, ...tombstones], writer)
@@ -226,10 +225,10 @@ export class Flusher {
       metadata,
       slots,
       lost: [],
-      unread: [],
+      unread: { overwritten: [], deleted: [] },
       gap: NO_GAP,
       historyCount: 0,
-      historyWeight: 0,
+      historyBytes: 0,
     }
   }
 
@@ -282,29 +281,49 @@ export class Flusher {
     for (let slot = newest; slot !== NO_SLOT && supersededAt > safePoint; ) {
       slot = writes.olderOf(slot)
       if (slot === NO_SLOT && spanContains(part.gap, key)) break
-      const older = slot === NO_SLOT ? this.#flushedValue(key) : writes.writeOf(slot, key)
-      if (older === 'slow') part.unread.push([key, supersededAt])
-      else bytes += putOlder(part, key, older, supersededAt, safePoint)
+      const older = slot === NO_SLOT ? this.#flushedValue(part, key) : writes.writeOf(slot, key)
+      if (older === 'unread') {
+        const isDeleted = writes.writeOf(newest, key).value === undefined
+        part.unread[isDeleted ? 'deleted' : 'overwritten'].push([key, supersededAt])
+      } else bytes += putOlder(part, part.batch, key, older, supersededAt, safePoint)
       if (typeof older !== 'object') break
       supersededAt = older.version
     }
     return bytes
   }
 
-  #flushedValue(key: Key): ReplacedValue | 'slow' {
+  #flushedValue(part: PartBatch, key: Key): ReplacedValue | 'unread' {
     const { memtables, engine } = this.#deps
     const cached = memtables.flushed(key)
     if (cached !== undefined) return valueOfWrite(cached)
-    return engine.isSlow ? 'slow' : getReplaced(engine, key)
+    return engine.isSlow || part.historyBytes >= this.#partBytesMax ? 'unread' : getReplaced(engine, key)
   }
 
-  /** Call before the batch is written, while the engine still has the previous values. */
-  async #putUnreadHistory(part: PartBatch, safePoint: Version): Promise<void> {
-    while (part.unread.length > 0) {
-      const unread = part.unread.splice(0, FETCHED_KEYS_MAX)
-      const keys = unread.map(([key]) => key)
-      const values = await fetchReplaced(this.#deps.engine, keys)
-      for (const [i, [key, supersededAt]] of unread.entries()) putOlder(part, key, values[i], supersededAt, safePoint)
+  /**
+   * Call before the part's batch is written, while the engine still has the previous values.
+   *
+   * These can be gigabytes, so what does not fit is written ahead in further batches. Such a record
+   * only repeats the key's stored value, so it is harmless if a crash loses the part's batch.
+   */
+  async #putUnreadHistory(
+    part: PartBatch,
+    unread: Superseded[],
+    window: ReadWindow,
+    safePoint: Version,
+  ): Promise<void> {
+    const { engine, writer } = this.#deps
+    while (unread.length > 0) {
+      const isAhead = part.historyBytes >= this.#partBytesMax
+      const batch = isAhead ? engine.batch() : part.batch
+      const fullAtBytes = (isAhead ? part.historyBytes : 0) + this.#partBytesMax
+      do {
+        const fetched = unread.splice(0, window.keys)
+        const keys = fetched.map(([key]) => key)
+        const values = await fetchReplaced(engine, keys)
+        const sizes = fetched.map(([key, at], i) => putOlder(part, batch, key, values[i], at, safePoint))
+        window.onRead(Math.max(...sizes))
+      } while (unread.length > 0 && part.historyBytes < fullAtBytes)
+      if (isAhead) await writer.write(batch)
     }
   }
 }
@@ -312,6 +331,7 @@ export class Flusher {
 /** Saves one superseded version, if a snapshot can see it. Returns its size. */
 function putOlder(
   part: PartBatch,
+  batch: EngineBatch,
   key: Key,
   older: ReplacedValue | Write,
   supersededAt: Version,
@@ -321,7 +341,7 @@ function putOlder(
   if (typeof older !== 'object') return 0
   const { version, value, expiresAt } = older
   if (value === undefined || isExpired(older, safePoint)) return 0
-  part.historyWeight += putHistory(part.batch, { key, version, value, supersededAt, expiresAt })
+  part.historyBytes += putHistory(batch, { key, version, value, supersededAt, expiresAt })
   part.historyCount++
   return STORED_VALUE_HEADER_BYTES_MAX + value.length
 }

@@ -14,6 +14,7 @@ import {
 } from '../engine/engine-keys.js'
 import { chunksOf, firstRowsIn } from '../engine/read-rows.js'
 import type { Flusher, StoreDeps } from '../flush/flusher.js'
+import { readSupersededAt } from '../history.js'
 import { decodeReplicaRecord, type InstallingRecord, type LiveRecord, metadataChecksum, tombstone } from '../records.js'
 import { type LiveReplica, liveReplica, type ReplicaState } from '../replica-catalog.js'
 import { OutgoingSnapshot } from './outgoing-snapshot.js'
@@ -170,7 +171,7 @@ export class RaftSnapshots {
     const { clears, ...indexes } = installing
     const { replicaId } = indexes
     for (const { spanOf } of RANGE_COLUMNS) await this.#deleteAll(spanOf(clears))
-    const { head, bytes, hasHistory } = await this.#putRows(installing)
+    const { head, bytes, historyEnd } = await this.#putRows(installing)
     const record: LiveRecord = { ...indexes, kind: 'live' }
     const metadata = bytes.length === 0 ? new RangeMetadata() : RangeMetadata.decode(bytes)
     return writer.enqueue(async () => {
@@ -180,8 +181,8 @@ export class RaftSnapshots {
       else batch.put(metadataKey(replicaId), bytes)
       await engine.deleteSpan(batch, stagedSpan(replicaId))
       if (metadata.recording !== undefined) this.#deps.changes.putGap(batch, metadata.recording, live)
+      if (historyEnd > 0) this.#deps.history.onPut(historyEnd)
       await catalog.write(batch, [record], writer)
-      if (hasHistory) this.#deps.history.onPut()
       const fresh = liveReplica(record, metadata)
       const replica = live === undefined ? fresh : Object.assign(live, fresh)
       catalog.live.set(replicaId, replica)
@@ -193,7 +194,7 @@ export class RaftSnapshots {
   async #putRows({ replicaId, descriptor }: InstallingRecord) {
     const { writer, engine, expiries, idempotency } = this.#deps
     const decoder = new SnapshotDecoder()
-    let hasHistory = false
+    let historyEnd = 0
     for await (const [row] of chunksOf(engine, stagedSpan(replicaId), 1)) {
       const [, chunk] = row!
       decoder.add(chunk)
@@ -201,7 +202,7 @@ export class RaftSnapshots {
         const batch = engine.batch()
         for (const [key, value] of readRows(chunk, descriptor)) {
           batch.put(key, value)
-          if (isHistory(key)) hasHistory = true
+          if (isHistory(key)) historyEnd = Math.max(historyEnd, readSupersededAt(value))
           if (isIdempotencyKey(key)) idempotency.onPut(0)
           const expiresAt = isData(key) ? expiryOfStored(value) : undefined
           if (expiresAt !== undefined) expiries.put(batch, keyOfData(key), expiresAt)
@@ -213,7 +214,7 @@ export class RaftSnapshots {
     if (!decoder.isComplete || head === undefined) {
       throw new CordilleraError('CORRUPT', { detail: `the staged snapshot of replica ${replicaId} is incomplete` })
     }
-    return { head, bytes: decoder.metadata, hasHistory }
+    return { head, bytes: decoder.metadata, historyEnd }
   }
 
   async #deleteAll(span: Span): Promise<void> {
