@@ -1,8 +1,16 @@
 import { Buffer } from 'node:buffer'
-import { ByteWriter, CordilleraError, type Key, type RangeId, type ReplicaId, type Version } from '@cordillera/base'
+import {
+  ByteWriter,
+  CordilleraError,
+  type Key,
+  type RangeId,
+  type ReplicaId,
+  sleep,
+  type Version,
+} from '@cordillera/base'
 import type { ScanEntry } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
-import type { RangeReply } from '@cordillera/rpc'
+import type { RangeReply, ScannedReply } from '@cordillera/rpc'
 import { sha256 } from '@noble/hashes/sha2.js'
 import type { NodeContext } from './node-context.js'
 
@@ -24,6 +32,9 @@ export interface ReplicaHash {
 /** Hashing one page blocks the event loop for a few milliseconds. */
 const PAGE_BYTES = 128 << 10
 const PAGE_ENTRIES = 1_000
+/** A page waits about a minute for a store that is busy with the scans of users. */
+const RETRIES_MAX = 60
+const RETRY_MS = 1_000
 
 /**
  * Hashes every key, version and value that a local replica holds at a snapshot. Two reads at one
@@ -63,18 +74,22 @@ export class ReplicaHasher {
     throw new CordilleraError('NOT_FOUND', { detail: `replica ${replicaId} of range ${rangeId} is not active here` })
   }
 
-  async #page(request: HashRequest, start: Key, end: Key | null): Promise<Extract<RangeReply, { kind: 'scanned' }>> {
+  async #page(request: HashRequest, start: Key, end: Key | null): Promise<ScannedReply> {
     const { rangeId, version: epochVersion, at } = request
     const limits = { reverse: false, limit: PAGE_ENTRIES, bytesMax: PAGE_BYTES, values: true }
-    const reply = await new Promise<RangeReply>((resolve) => {
-      const span = { start, end, at, isBackground: true, ...limits }
-      this.#deps.replicas.execute({ kind: 'scan', rangeId, epochVersion, byFollower: true, ...span }, resolve)
-    })
-    // Throws if the replica was replaced during the scan.
-    this.#replicaOf(request)
-    if (reply.kind === 'scanned') return reply
-    const why = reply.kind === 'refused' ? reply.reason : reply.kind
-    throw new CordilleraError('UNAVAILABLE', { detail: `range ${rangeId} cannot be read at the snapshot: ${why}` })
+    for (let retries = 0; ; retries++) {
+      const reply = await new Promise<RangeReply>((resolve) => {
+        const span = { start, end, at, isBackground: true, ...limits }
+        this.#deps.replicas.execute({ kind: 'scan', rangeId, epochVersion, byFollower: true, ...span }, resolve)
+      })
+      // Throws if the replica was replaced during the scan.
+      this.#replicaOf(request)
+      if (reply.kind === 'scanned') return reply
+      const why = reply.kind === 'refused' ? reply.reason : reply.kind
+      if (why !== 'overloaded' || retries === RETRIES_MAX)
+        throw new CordilleraError('UNAVAILABLE', { detail: `range ${rangeId} cannot be read at the snapshot: ${why}` })
+      await sleep(this.#deps.clock, RETRY_MS)
+    }
   }
 }
 

@@ -141,7 +141,7 @@ it('refuses scans while earlier ones have waited a second for their turn', async
   engine.isSlow = false
   const { rangeId, epoch, start, end } = range
   const page = { start, end, at: 0, reverse: false, limit: 1, bytesMax: 1, values: true }
-  const scan: RangeRequest = { kind: 'scan', rangeId, epochVersion: epoch.version, ...page }
+  const scan: RangeRequest = { kind: 'scan', rangeId, epochVersion: epoch.version, byFollower: false, ...page }
   for (let i = 0; i < 45 && replies.length === 0; i++) await begin(scan)
   expect(replies).toMatchObject([{ reason: 'overloaded' }])
   expect(await stores.execute(readOf(range, warm))).toMatchObject({ kind: 'values' })

@@ -266,7 +266,7 @@ export class WriteBatch extends Batch<Key, Version> {
 /** Point reads at the snapshot `at`, or of the latest values if `at` is 0. */
 export class ReadBatch extends Batch<Key, VersionedValue | undefined> {
   readonly kind = 'read'
-  readonly lane: 'read' | 'past'
+  readonly lane: 'read' | 'past' | 'bulk'
   readonly at: Version
   protected readonly absent = undefined
 
@@ -297,7 +297,7 @@ export type PageResult = { readonly kind: 'page'; readonly span: ScanPlan; reado
 /** A single page of a scan. */
 export class ScanBatch extends Batch<ScanPlan, PageResult> {
   readonly kind = 'scan'
-  readonly lane = 'past'
+  readonly lane = 'bulk'
   protected readonly absent = 'moved'
 
   toRequest(): RangeRequest {

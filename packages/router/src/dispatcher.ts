@@ -201,7 +201,8 @@ export class Dispatcher {
 
   /** Lets the reads with these callbacks time out now. */
   abandon(dones: ReadonlySet<unknown>): void {
-    if (dones.size > 0) for (const batch of this.#unfinished) if (batch.lane === 'past') batch.abandon(dones)
+    if (dones.size === 0) return
+    for (const batch of this.#unfinished) if (batch.lane === 'past' || batch.lane === 'bulk') batch.abandon(dones)
   }
 
   close(): void {
@@ -417,7 +418,7 @@ export class Dispatcher {
   }
 
   #answer(batch: AnyBatch, reply: Outcome): void {
-    if (batch.lane === 'past') batch.route.onPastReply(replyBytes(reply as RangeReply))
+    if (batch.lane === 'past' || batch.lane === 'bulk') batch.route.onReply(batch.lane, replyBytes(reply as RangeReply))
     if (batch.kind === 'read' && reply.kind === 'values')
       batch.takeMarked(reply.values, DEFERRED, (key, deadlineMs, done) =>
         this.read(key, batch.at, deadlineMs, done, 'past'),
@@ -426,8 +427,8 @@ export class Dispatcher {
     else if (batch.kind === 'read' && reply.kind === 'values' && reply.values.length < batch.count) {
       this.#onAnswered(batch, batch.answer(reply.values))
       // The remaining values may be large too, and later gets must not wait for them all.
-      if (batch.lane === 'read' && replyBytes(reply) > LARGE_REPLY_BYTES)
-        batch.takeOperations((key, deadlineMs, done) => this.read(key, 0, deadlineMs, done, 'past'))
+      if (batch.lane !== 'bulk' && replyBytes(reply) > LARGE_REPLY_BYTES)
+        batch.takeOperations((key, deadlineMs, done) => this.read(key, batch.at, deadlineMs, done, 'bulk'))
       this.#retry(batch)
     } else {
       // Free the capacity first, because callbacks often start new operations.

@@ -6,9 +6,10 @@ import type { RouterLimits } from './limits.js'
 
 /**
  * A queue with its own limit on requests in flight. `past` holds the reads that wait for writes:
- * scans, snapshot reads, and gets that the leader has deferred or that follow large values.
+ * snapshot reads, and gets that the leader has deferred. `bulk` holds scans, and the reads that
+ * follow large values.
  */
-export type Lane = 'outcome' | 'write' | 'read' | 'past'
+export type Lane = 'outcome' | 'write' | 'read' | 'past' | 'bulk'
 
 interface Queued {
   readonly lane: Lane
@@ -51,8 +52,8 @@ export class Route<Batch extends Queued> {
   /** Counts only the requests that were sent since the leader's tenure `#inFlightTenure`. */
   #inFlight = perLane(() => 0)
   #inFlightTenure = 0
-  /** The size of recent replies in the `past` lane. It rises at once and falls slowly. */
-  #replyBytes = 0
+  /** The size of a lane's recent replies. It rises at once and falls slowly. */
+  readonly #replyBytes = { past: 0, bulk: 0 }
   #builder: WriteBlockBuilder | undefined
 
   /** The route without a descriptor holds operations whose range is unknown, and sends nothing. */
@@ -68,8 +69,8 @@ export class Route<Batch extends Queued> {
   }
 
   get isEmpty(): boolean {
-    const { outcome, write, read, past } = this.#waiting
-    return outcome.length + write.length + read.length + past.length === 0
+    const { outcome, write, read, past, bulk } = this.#waiting
+    return outcome.length + write.length + read.length + past.length + bulk.length === 0
   }
 
   /** Takes the new descriptor, or undefined if the range is gone. Returns the stale batches. */
@@ -122,14 +123,16 @@ export class Route<Batch extends Queued> {
   tryTakeNext(limits: RouterLimits, extra: number, countMin: number): Batch | undefined {
     const requestsInFlightMax = limits.requestsInFlightMax + extra
     const pastRequestsInFlightMax = limits.pastRequestsInFlightMax + extra
-    const fittingReplies = Math.max(requestsInFlightMax, REPLY_BYTES_IN_FLIGHT_MAX / this.#replyBytes)
-    const { outcome, write, read, past } = this.#waiting
+    const pastSlots = slotsFor(this.#replyBytes.past, requestsInFlightMax, pastRequestsInFlightMax)
+    const bulkSlots = slotsFor(this.#replyBytes.bulk, requestsInFlightMax, pastRequestsInFlightMax)
+    const { outcome, write, read, past, bulk } = this.#waiting
     const inFlight = this.#currentInFlight()
     return (
       this.#tryTake(outcome, inFlight.outcome < pastRequestsInFlightMax) ??
       this.#tryTake(write, inFlight.write < (isSmall(this.open.write, write, countMin) ? 1 : requestsInFlightMax)) ??
       this.#tryTake(read, inFlight.read < (isSmall(this.open.read, read, countMin) ? 1 : requestsInFlightMax)) ??
-      this.#tryTake(past, inFlight.past < Math.min(pastRequestsInFlightMax, fittingReplies))
+      this.#tryTake(past, inFlight.past < pastSlots) ??
+      this.#tryTake(bulk, inFlight.bulk < bulkSlots)
     )
   }
 
@@ -154,8 +157,8 @@ export class Route<Batch extends Queued> {
     this.requestBytesMax = Math.max(REQUEST_BYTES_MIN, fittingBytes)
   }
 
-  onPastReply(bytes: number): void {
-    this.#replyBytes = Math.max(bytes, 0.75 * this.#replyBytes)
+  onReply(lane: 'past' | 'bulk', bytes: number): void {
+    this.#replyBytes[lane] = Math.max(bytes, 0.75 * this.#replyBytes[lane])
   }
 
   #tryTake(queue: Batch[], hasSlot: boolean): Batch | undefined {
@@ -178,10 +181,14 @@ export class Route<Batch extends Queued> {
   }
 }
 
+function slotsFor(replyBytes: number, slotsMin: number, slotsMax: number): number {
+  return Math.min(slotsMax, Math.max(slotsMin, REPLY_BYTES_IN_FLIGHT_MAX / replyBytes))
+}
+
 function isSmall(open: Queued | undefined, queue: readonly Queued[], countMin: number): boolean {
   return open !== undefined && open === queue[0] && open.count < countMin
 }
 
 function perLane<T>(create: () => T): Record<Lane, T> {
-  return { outcome: create(), write: create(), read: create(), past: create() }
+  return { outcome: create(), write: create(), read: create(), past: create(), bulk: create() }
 }

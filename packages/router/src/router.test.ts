@@ -1231,6 +1231,25 @@ describe('a flood of large reads', () => {
     expect(nodesOf(s.calls.sent.filter(({ request }) => request.kind === 'scan'))).toEqual([2, 3])
   })
 
+  test('lets a get at a snapshot pass scans and the rest of a large read', () => {
+    const s = setUp({ pastRequestsInFlightMax: 1 })
+    settle(s, 'a')
+    for (let i = 0; i < 10; i++) void s.router.getAt('large', 5, Infinity)
+    s.clock.turn()
+    const plan = { start: 'a', end: null, reverse: false, limit: 1, bytesMax: 1, values: true, at: 0 }
+    for (let i = 0; i < 2; i++) void s.router.scan(plan, Infinity)
+    s.clock.turn()
+    void s.router.getAt('small', 6, Infinity)
+    s.calls.sent[0]!.reply({ kind: 'values', values: [large] })
+    s.clock.turn()
+    expect(s.calls.last.request).toMatchObject({ keys: ['small'], at: 6 })
+    s.calls.sent[1]!.reply({ kind: 'scanned', entries: [], more: false })
+    s.clock.turn()
+    s.calls.last.reply({ kind: 'scanned', entries: [], more: false })
+    s.clock.turn()
+    expect(s.calls.last.request).toMatchObject({ keys: Array(9).fill('large'), at: 5 })
+  })
+
   test('lets a later get pass', () => {
     const s = setUp({ requestsInFlightMax: 1 })
     settle(s, 'a')

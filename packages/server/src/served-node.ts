@@ -117,8 +117,8 @@ export interface ServedPlacement {
   recoverRange(rangeId: number, acceptDataLoss: boolean): Promise<OperatorInfo>
 }
 
-/** The queue in which an operation waits for its range. `past` is for reads at a snapshot. */
-export type Lane = 'write' | 'read' | 'past'
+/** An operation's queue for its range. `past` is for gets at a snapshot, and `bulk` for scans. */
+export type Lane = 'write' | 'read' | 'past' | 'bulk'
 /** Receives the value of `keys[index]`. If it returns an error, the whole read fails with it. */
 export type TakeValue = (index: number, found: VersionedValue) => CordilleraError | undefined
 

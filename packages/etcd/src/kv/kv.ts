@@ -44,7 +44,7 @@ export class Kv {
   async range(request: RangeRequest, call: Call): Promise<RangeResponse> {
     const { deadlineMs } = call
     checkRange(request, call)
-    this.#admit(request.key, 'past')
+    this.#admit(request.key, request.rangeEnd.length > 0 ? 'bulk' : 'past')
     if (!this.#history.hasBegun) await this.#history.begin(deadlineMs)
     return this.#store.read(0, deadlineMs, async (now) => {
       const at = request.revision > 0 ? snapshotFor(request.revision, await boundsAt(now)) : now.at
@@ -93,7 +93,7 @@ export class Kv {
   }
 
   /** As over HTTP, the range of a request's first key decides whether the node is overloaded. */
-  #admit(key: Uint8Array | undefined, lane: 'write' | 'past'): void {
+  #admit(key: Uint8Array | undefined, lane: 'write' | 'past' | 'bulk'): void {
     const refusal = key && this.#store.router.loadRefusal(storedKey(key), lane)
     if (refusal !== undefined) throw refusal
   }

@@ -3,6 +3,7 @@ import {
   type Intent,
   isFrozen,
   type ScanOverrides,
+  SYSTEM_RANGE_ID,
   scanThrough,
   spanContains,
   type VersionedValue,
@@ -281,7 +282,8 @@ export class ReplicaReads {
     if (request.epochVersion !== state.descriptor.epoch.version) return this.#replica.refused('epoch-mismatch')
     if (isFrozen(state.descriptor)) return this.#replica.refused('merging')
     // A scan outlives its caller's timeout, so retries could queue minutes of useless work.
-    if (request.kind === 'scan' && shared.state.hasScanBacklog) return this.#replica.refused('overloaded')
+    const isUserScan = request.kind === 'scan' && request.rangeId !== SYSTEM_RANGE_ID
+    if (isUserScan && shared.state.hasScanBacklog) return this.#replica.refused('overloaded')
     const isLate = request.kind !== 'outcome' && request.at > 0 && request.at < shared.state.safePoint
     return isLate ? this.#replica.refused('snapshot-expired') : undefined
   }

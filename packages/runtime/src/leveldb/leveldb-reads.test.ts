@@ -6,10 +6,27 @@ import { ClassicLevel } from 'classic-level'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { LevelDbReads } from './leveldb-reads.js'
 
-it('takes the mutex in the thread pool first, once a read has waited for it', async () => {
+async function openDatabase(): Promise<ClassicLevel<string, Buffer>> {
   const directory = await mkdtemp(join(tmpdir(), 'cordillera-reads-'))
   const db = new ClassicLevel<string, Buffer>(directory, { valueEncoding: 'buffer' })
   onTestFinished(() => db.close().then(() => rm(directory, { recursive: true })))
+  return db
+}
+
+it('returns several large rows per chunk only to a bulk reader', async () => {
+  const db = await openDatabase()
+  for (let i = 0; i < 8; i++) await db.put(`${i}`, Buffer.alloc(1 << 20))
+  const snapshot = new LevelDbReads(db).snapshot()
+  for (const isBulk of [false, true]) {
+    const iterator = snapshot.iterate({ start: '', end: null, reverse: false, isBulk })
+    expect((await iterator.next(100)).length).toBe(isBulk ? 4 : 1)
+    await iterator.close()
+  }
+  await snapshot.close()
+})
+
+it('takes the mutex in the thread pool first, once a read has waited for it', async () => {
+  const db = await openDatabase()
   for (const key of ['a', 'b']) await db.put(key, Buffer.alloc(40_000))
   const reads = new LevelDbReads(db, {
     diskReads: () => 0,

@@ -18,6 +18,7 @@ const KEPT_ROWS_BYTES_MAX = 32 << 10
 /** A chunk from memory usually takes less, including its trip through the thread pool. */
 const CHUNK_STALL_MS = 2
 const READ_AHEAD_BYTES = 256 << 10
+const BULK_READ_AHEAD_BYTES = 4 << 20
 
 /** All databases share the thread pool, so they share this limit too. */
 export const readThreads = new ReadThreads(process.env.UV_THREADPOOL_SIZE)
@@ -60,9 +61,10 @@ export class LevelDbReads {
     const getMany = (keys: Key[]) => db.getMany(keys, { snapshot })
     return {
       getMany: (keys) => readThreads.lookUp(getMany, keys),
-      iterate: ({ start, end, reverse }) => {
+      iterate: ({ start, end, reverse, isBulk }) => {
         const span = end === null ? { gte: start } : { gte: start, lt: end }
-        return this.#iterate(() => db.iterator({ reverse, snapshot, highWaterMarkBytes: READ_AHEAD_BYTES, ...span }))
+        const highWaterMarkBytes = isBulk ? BULK_READ_AHEAD_BYTES : READ_AHEAD_BYTES
+        return this.#iterate(() => db.iterator({ reverse, snapshot, highWaterMarkBytes, ...span }))
       },
       close: () => snapshot.close(),
     }

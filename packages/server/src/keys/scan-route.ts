@@ -44,7 +44,7 @@ async function scan(request: ApiRequest<typeof ScanQuery>, reply: FastifyReply, 
   const query = request.query
   const startMs = clock.now()
   const state = scanOf(query)
-  const router = gate.admit(request.raw, firstKeyOf(state), 'past')
+  const router = gate.admit(request.raw, firstKeyOf(state), 'bulk')
   const timeoutMs = query.timeoutMs ?? DEFAULT_TIMEOUT_MS
   const share = budget.shareOf(request.raw.socket)
   // A single value can be larger than the part that was reserved for it.

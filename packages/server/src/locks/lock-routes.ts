@@ -184,7 +184,7 @@ async function list({ raw, query }: ApiRequest<typeof LockListQuery>, { gate, lo
   checkKeyspace(keyspace, false)
   if (prefix !== '') prefixOf({ keyspace, name: prefix })
   const start = locksPrefix(keyspace)
-  gate.admit(raw, start + prefix, 'past')
+  gate.admit(raw, start + prefix, 'bulk')
   const { entries, more } = await readEntries(locks.storeOf(raw), start + prefix, LISTED_ENTRIES_MAX)
   const queues = new Map<Key, LockEntry[]>()
   for (const entry of entries) {

@@ -5,7 +5,7 @@ import type { DirectedSpan, EngineRow, EngineSnapshot, StateEngine } from './sta
 /** Iterates over a snapshot of the span, in non-empty chunks of at most `count` rows. */
 export async function* chunksOf(engine: StateEngine, span: Span, count = 1000): AsyncGenerator<readonly EngineRow[]> {
   const snapshot = engine.snapshot()
-  const iterator = snapshot.iterate({ start: span.start, end: span.end, reverse: false })
+  const iterator = snapshot.iterate({ start: span.start, end: span.end, reverse: false, isBulk: true })
   try {
     for (let rows = await iterator.next(count); rows.length > 0; rows = await iterator.next(count)) yield rows
   } finally {

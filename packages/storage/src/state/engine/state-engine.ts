@@ -34,7 +34,12 @@ export const SLOW_READS_AT_ONCE = 64
 
 export type EngineRow = readonly [key: Key, value: Uint8Array]
 export type BoundedSpan = Span & { readonly end: Key }
-export type DirectedSpan = Span & { readonly reverse: boolean }
+
+export interface DirectedSpan extends Span {
+  readonly reverse: boolean
+  /** Asks for chunks of megabytes. Each chunk takes a turn, and a busy node has few turns. */
+  readonly isBulk?: boolean
+}
 
 /** Both ends inclusive. */
 export interface LostKeys {

@@ -320,8 +320,8 @@ export class Flusher {
         const fetched = unread.splice(0, window.keys)
         const keys = fetched.map(([key]) => key)
         const values = await fetchReplaced(engine, keys)
-        const sizes = fetched.map(([key, at], i) => putOlder(part, batch, key, values[i], at, safePoint))
-        window.onRead(Math.max(...sizes))
+        window.onRead(Math.max(...values.map((older) => (typeof older === 'object' ? older.value.length : 0))))
+        for (const [i, [key, at]] of fetched.entries()) putOlder(part, batch, key, values[i], at, safePoint)
       } while (unread.length > 0 && part.historyBytes < fullAtBytes)
       if (isAhead) await writer.write(batch)
     }
