@@ -14,7 +14,7 @@ const buildsOn = {
   cluster: ['range-operations'],
   watch: ['router', 'replicas'],
   node: ['cluster', 'watch'],
-  etcd: ['coordination', 'router'],
+  etcd: ['router'],
   server: ['api', 'etcd'],
   database: ['coordination', 'router'],
   backup: ['database', 'etcd'],

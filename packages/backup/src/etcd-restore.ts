@@ -24,7 +24,7 @@ import type { Store } from './ports.js'
 
 /** The rows of leases and their renewals. */
 export const ETCD_LEASES: KeySpan = { start: LEASE_ROWS.start, end: ETCD_META_SPAN.end }
-/** The index of leases, and the bounds of the history. A restore never copies these. */
+/** The index of leases, their reaper, and the bounds of the history. A restore never copies these. */
 export const ETCD_DERIVED: KeySpan = { start: ETCD_META_SPAN.start, end: LEASE_ROWS.start }
 
 const LOOK_UPS_AT_ONCE = 16

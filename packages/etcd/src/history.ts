@@ -6,6 +6,8 @@ import { type EtcdNode, ignoreMismatch, type Reader, type Store } from './store.
 
 /** How often a gateway advances its snapshot, or asks whether the history has begun. */
 const REFRESH_MS = 2_000
+/** Advancing takes several round trips. While it fails, no store collects old versions. */
+const ADVANCE_MS = 30_000
 
 /** The revisions that a request may name. */
 export interface Bounds {
@@ -96,9 +98,8 @@ export class History {
 
   async #refresh(): Promise<void> {
     const { clock } = this.#store
-    const deadlineMs = clock.now() + REFRESH_MS
-    if (this.hasBegun || (await this.#store.get(FIRST_ROW, deadlineMs).catch(ignoreCoded))) {
-      await this.advance(deadlineMs).catch(ignoreCoded)
+    if (this.hasBegun || (await this.#store.get(FIRST_ROW, clock.now() + REFRESH_MS).catch(ignoreCoded))) {
+      await this.advance(clock.now() + ADVANCE_MS).catch(ignoreCoded)
     }
     if (!this.#isClosed) this.#timer = clock.after(REFRESH_MS, () => void this.#refresh())
   }

@@ -37,6 +37,7 @@ export function toKeyValue(stored: Key, entry: VersionedValue): KeyValue {
 
 export const FIRST_ROW: Key = `${ETCD_META_SPAN.start}first`
 export const COMPACTED_ROW: Key = `${ETCD_META_SPAN.start}compacted`
+export const ELECTED_ROW: Key = `${ETCD_META_SPAN.start}elected`
 export const LEASE_ROWS = spanUnder(`${ETCD_META_SPAN.start}lease/`)
 export const RENEWED_ROWS = spanUnder(`${ETCD_META_SPAN.start}renewed/`)
 

@@ -211,7 +211,7 @@ function withLocks({ seed, delays, log, workload }: SeedOptions): SeedOptions {
   }
 }
 
-/** The faults of `swarm`, with many more changes of ranges. A dead reaper holds its lock for 10 s. */
+/** The faults of `swarm`, with many more changes of ranges. A dead reaper is replaced after 10 s. */
 function withEtcd({ seed, faults, delays, log, state, workload, slowReadMsMax }: SeedOptions): SeedOptions {
   const random = new SeededRandom(seed + 2 ** 37)
   const nodes = oneOf(random, [3, 4])

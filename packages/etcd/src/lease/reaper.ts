@@ -1,11 +1,11 @@
 import { CordilleraError, type Key, type Logger, sleep, type Version } from '@cordillera/base'
-import { Coordinator, LeaseSession, type LockLease, queuePrefix, SESSION_TTL_MS } from '@cordillera/coordination'
-import { ETCD_META_KEYSPACE, type ScanEntry } from '@cordillera/ranges'
+import type { ScanEntry } from '@cordillera/ranges'
 import type { Watch } from '@cordillera/router'
 import { EtcdError } from '../errors.js'
-import { leaseOfRow, NO_BYTES, RENEWED_ROWS } from '../rows.js'
+import { leaseOfRow, RENEWED_ROWS } from '../rows.js'
 import { Semaphore } from '../semaphore.js'
 import { pagesOf, type Store } from '../store.js'
+import { Election } from './election.js'
 import { secondsBetween } from './leases.js'
 import { tryRevoke, ttlOf } from './revocation.js'
 
@@ -15,9 +15,8 @@ const COUNTED_ROUND_MS_MAX = 1_000
 /** The gateway that has ended a large lease gets this long to delete its keys undisturbed. */
 const TAKEOVER_SECONDS = 5
 const REVOCATIONS_MAX = 64
-const REVOKE_MS = 10_000
+const REVOKE_MS = 60_000
 const READ_ALL_MS = 60_000
-const LOCK_CALL_MS = 2_000
 
 /** The timer of one renewal. */
 interface Countdown {
@@ -40,29 +39,26 @@ export class Reaper {
   expired = 0
   readonly #store: Store
   readonly #logger: Logger
-  readonly #coordinator: Coordinator
-  readonly #session: LeaseSession
+  readonly #election: Election
   readonly #revocations = new Semaphore(REVOCATIONS_MAX)
-  #lock: LockLease | undefined
-  /** By row. They outlive the lock, so that a re-elected reaper does not start them again. */
+  #watch: Watch | undefined
+  /** By row. They outlive a term, so that a re-elected reaper does not start them again. */
   #countdowns = new Map<Key, Countdown>()
   /** Never runs faster than the clock. */
   #countedMs = 0
   #isClosed = false
 
   constructor(store: Store, logger: Logger) {
-    const { router, clock } = store
     this.#store = store
     this.#logger = logger
-    this.#coordinator = new Coordinator(
-      { clock, send: (call) => call(router, clock.now() + LOCK_CALL_MS), watch: (plan) => router.watch(plan) },
-      router.random,
-    )
-    this.#session = new LeaseSession(this.#coordinator, SESSION_TTL_MS.min)
+    this.#election = new Election(store, () => {
+      if (this.isElected) logger.info('etcd-reaper-elected')
+      else this.#watch?.close()
+    })
   }
 
   get isElected(): boolean {
-    return this.#lock?.hasEnded === false
+    return this.#election.isWon
   }
 
   /** 0 unless this reaper is elected. */
@@ -72,31 +68,26 @@ export class Reaper {
 
   /** Stands for election until it is closed. Never rejects. */
   async run(): Promise<void> {
+    void this.#election.run()
     while (!this.#isClosed) {
-      await this.#serveTerm().catch((error) => this.#report(error))
+      if (this.isElected) await this.#serveTerm().catch((error) => this.#report(error))
       if (!this.#isClosed) await sleep(this.#store.clock, ROUND_MS)
     }
   }
 
-  /** Lets the next gateway take over at once. */
-  async close(): Promise<void> {
+  close(): Promise<void> {
     this.#isClosed = true
-    await this.#session.close()
-    this.#coordinator.close()
+    return this.#election.close()
   }
 
   async #serveTerm(): Promise<void> {
-    const queue = queuePrefix(ETCD_META_KEYSPACE, 'reaper')
-    const lock = await this.#session.lock(queue, { value: NO_BYTES, waitMs: Number.POSITIVE_INFINITY })
     const { router, clock } = this.#store
     const watch = router.watch({ prefixes: [RENEWED_ROWS.start], start: '', end: null, values: true })
-    this.#lock = lock
-    lock.onEnd = () => watch.close()
-    this.#logger.info('etcd-reaper-elected')
+    this.#watch = watch
     try {
       await watch.started
       await this.#readAll()
-      for (let beganMs = clock.now(); !lock.hasEnded; ) {
+      for (let beganMs = clock.now(); this.isElected; ) {
         await (this.#countdowns.size === 0 ? this.#readRenewals(watch) : sleep(clock, ROUND_MS))
         // A round ends only if the oracle and the ranges of the leases answer.
         const now = await watch.sync()
@@ -108,7 +99,6 @@ export class Reaper {
       }
     } finally {
       watch.close()
-      await lock.release()
     }
   }
 
@@ -157,7 +147,7 @@ export class Reaper {
 
   /** In every case, the watch then removes or replaces the countdown. */
   async #revoke(row: Key, seenAt: Version): Promise<void> {
-    if (!this.isElected) throw new CordilleraError('LOCK_LOST')
+    if (!this.isElected) throw new CordilleraError('CLOSED')
     const deadlineMs = this.#store.clock.now() + REVOKE_MS
     const revision = await tryRevoke(
       this.#store,

@@ -1,5 +1,5 @@
 import { keyFromBytes } from '@cordillera/base'
-import { ETCD_META_SPAN, LOCKS_SPAN } from '@cordillera/ranges'
+import { ETCD_META_SPAN } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import type { Step } from '../checkers/etcd-model.js'
 import { callOn } from '../environment/etcd-gateways.js'
@@ -27,15 +27,16 @@ function untilExpired(etcd: EtcdWorld, timeoutMs: number): Promise<void> {
   )
 }
 
-async function countRows({ world }: EtcdWorld, span = ETCD_META_SPAN): Promise<number> {
-  return (await world.settle(world.node.router.scan({ ...FULL_SCAN, ...span }, world.deadlineMs))).entries.length
+async function countRows({ world }: EtcdWorld): Promise<number> {
+  return (await world.settle(world.node.router.scan({ ...FULL_SCAN, ...ETCD_META_SPAN }, world.deadlineMs))).entries
+    .length
 }
 
 test('before the first etcd request, no gateway watches, writes or holds a snapshot', async () => {
   const etcd = await EtcdWorld.start()
   await etcd.world.pass(10_000)
   expect(etcd.up.map(({ node }) => node!.snapshots.size)).toEqual([0, 0, 0])
-  expect([etcd.world.sum('watches'), await countRows(etcd), await countRows(etcd, LOCKS_SPAN)]).toEqual([0, 0, 0])
+  expect([etcd.world.sum('watches'), await countRows(etcd)]).toEqual([0, 0])
 })
 
 test('every gateway knows the time that is left, and the lease ends just after it', async () => {
@@ -112,6 +113,27 @@ test.for(['the reaper is killed', 'all nodes restart'])('a lease ends without a 
   expect(await etcd.keys()).toEqual([])
 })
 
+test('with round trips of 500 ms, a new reaper ends a lease, and history expires', async () => {
+  const etcd = await withLease(10, 5)
+  const { world } = etcd
+  for (const from of etcd.up) for (const to of etcd.up) world.cluster.network.slow(from.address, to.address, 250)
+  etcd.reaper!.crash('killed')
+  await untilExpired(etcd, 240_000)
+  expect(etcd.up.filter((machine) => etcd.gateways.of(machine).streamStats.isReaper)).toHaveLength(1)
+  const [gateway, call] = [etcd.gateways.of(etcd.up[0]!), callOn(etcd.up[0]!, 60_000)]
+  const revision = await world.settle(gateway.revision(call))
+  await world.settle(gateway.kv.compact({ revision, physical: false }, call))
+  await world.pass(30_000)
+  const old = etcd.up[0]!.node!.router.getAt(ETCD_META_SPAN.start, revision - 2, world.deadlineMs)
+  await expect(world.settle(old)).rejects.toMatchObject({ code: 'SNAPSHOT_EXPIRED' })
+})
+
+test('a reaper that closes is replaced within a heartbeat', async () => {
+  const etcd = await withLease(60)
+  await etcd.world.settle(etcd.gateways.of(etcd.reaper!).close())
+  await etcd.world.until(() => etcd.reaper !== undefined, 2_500)
+})
+
 test('a revocation beats clients that keep attaching keys', async () => {
   const etcd = await withLease(3_600)
   const machine = etcd.up[1]!
@@ -143,5 +165,6 @@ test('the reaper finishes the revocation of many keys, and spares one that was d
   await untilExpired(etcd, 30_000)
   expect(await etcd.keys()).toEqual(['z'])
   expect(await client.synced(0n)).toHaveLength(3_202)
-  expect(await countRows(etcd)).toBe(1)
+  // Only the rows `first` and `elected` stay.
+  expect(await countRows(etcd)).toBe(2)
 })

@@ -1,6 +1,7 @@
 import { countWhile, type Version } from '@cordillera/base'
 import {
   type Call,
+  ELECTED_ROW,
   EtcdError,
   type EtcdGateway,
   etcdError,
@@ -92,7 +93,7 @@ export class EtcdClients extends ClientGroup {
       await this.sleep(POLL_MS)
       const plan = { ...FULL_SCAN, ...ETCD_META_SPAN }
       const rows = await this.#ask((_, { deadlineMs }, { node }) => node!.router.scan(plan, deadlineMs))
-      if (!(rows instanceof EtcdError) && rows.entries.every(({ key }) => key === FIRST_ROW))
+      if (!(rows instanceof EtcdError) && rows.entries.every(({ key }) => key === FIRST_ROW || key === ELECTED_ROW))
         this.#lastRevision = rows.at
     }
     const last = await this.#list(EVERYTHING, 0)

@@ -1,0 +1,67 @@
+import { ignoreCoded, sleep } from '@cordillera/base'
+import { decodeNumber, ELECTED_ROW, encodeNumber } from '../rows.js'
+import { ignoreMismatch, type Store } from '../store.js'
+
+const HEARTBEAT_MS = 2_000
+/** The others take over after this silence, plus ten times what their own read of the row takes. */
+const SILENCE = { ms: 7_000, reads: 10 }
+const CALL_MS = 10_000
+const RESIGN_MS = 2_000
+
+/**
+ * Chooses the gateway that ends leases, much as Kubernetes elects its controllers. The winner keeps
+ * rewriting one row, and another gateway takes over once that row has stopped changing.
+ *
+ * Two gateways may both count as elected for a while. A lock would rule that out, but then a slow
+ * cluster could elect none at all (decision 0003).
+ */
+export class Election {
+  isWon = false
+  readonly #store: Store
+  readonly #onChange: () => void
+  readonly #id: number
+  #seen = { version: 0, atMs: 0 }
+  #isClosed = false
+
+  constructor(store: Store, onChange: () => void) {
+    this.#store = store
+    this.#onChange = onChange
+    this.#id = store.router.random.u32()
+  }
+
+  async run(): Promise<void> {
+    while (!this.#isClosed) {
+      const isWon = await this.#campaign().catch(ignoreCoded)
+      if (this.#isClosed) return
+      this.#setWon(isWon === true)
+      await sleep(this.#store.clock, HEARTBEAT_MS)
+    }
+  }
+
+  /** Lets another gateway take over at its next heartbeat. */
+  async close(): Promise<void> {
+    this.#isClosed = true
+    if (!this.isWon) return
+    this.#setWon(false)
+    await this.#store.write(ELECTED_ROW, undefined, this.#store.clock.now() + RESIGN_MS).catch(ignoreCoded)
+  }
+
+  async #campaign(): Promise<boolean> {
+    const { clock } = this.#store
+    const askedMs = clock.now()
+    const row = await this.#store.get(ELECTED_ROW, askedMs + CALL_MS)
+    const [version, nowMs] = [row?.version ?? 0, clock.now()]
+    if (version !== this.#seen.version) this.#seen = { version, atMs: nowMs }
+    const isSilent = nowMs - this.#seen.atMs >= SILENCE.ms + SILENCE.reads * (nowMs - askedMs)
+    const isTaken = row !== undefined && decodeNumber(row.value) !== this.#id && !isSilent
+    if (isTaken || this.#isClosed) return false
+    const claim = this.#store.write(ELECTED_ROW, encodeNumber(this.#id), nowMs + CALL_MS, { ifVersion: version })
+    return (await claim.catch(ignoreMismatch)) !== undefined
+  }
+
+  #setWon(isWon: boolean): void {
+    if (isWon === this.isWon) return
+    this.isWon = isWon
+    this.#onChange()
+  }
+}
