@@ -30,7 +30,7 @@ export class ClassicLevelEngine implements StateEngine {
   readonly #reusedBytesMax: number
   readonly #writes = new Set<Promise<void>>()
   #writtenBytes = 0
-  #spareBatch: Batch | undefined
+  readonly #spareBatches: Batch[] = []
   #isClosing = false
 
   /**
@@ -137,9 +137,7 @@ export class ClassicLevelEngine implements StateEngine {
    * collector does not know its size, and would let old batches pile up.
    */
   #takeBatch(): Batch {
-    const batch = this.#spareBatch ?? (this.#db.batch() as unknown as Batch)
-    this.#spareBatch = undefined
-    return batch
+    return this.#spareBatches.pop() ?? (this.#db.batch() as unknown as Batch)
   }
 
   /**
@@ -162,9 +160,9 @@ export class ClassicLevelEngine implements StateEngine {
     const writing = batch._write(DURABLY)
     this.#writes.add(writing)
     await writing.finally(() => this.#writes.delete(writing))
-    if (this.#spareBatch !== undefined || bytes > this.#reusedBytesMax) return batch.close()
+    if (this.#spareBatches.length === SPARE_BATCHES_MAX || bytes > this.#reusedBytesMax) return batch.close()
     batch._clear()
-    this.#spareBatch = batch
+    this.#spareBatches.push(batch)
   }
 
   approximateBytes({ start, end }: { readonly start: Key; readonly end: Key }): Promise<number> {
@@ -237,6 +235,8 @@ const MEMTABLE_BYTES_MAX = 40 * MIB
 const MERGED_BYTES_MAX = 16 * OPTIONS.maxFileSize
 
 const DURABLY = { sync: true } as const
+/** A flush may write history ahead while its own batch is open. */
+const SPARE_BATCHES_MAX = 2
 const REUSED_BATCH_BYTES_MIN = 16 * MIB
 /** Smaller batches fill LevelDB's write buffer too slowly to cause frequent compactions. */
 const LARGE_BATCH_BYTES = MIB

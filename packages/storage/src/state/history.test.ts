@@ -475,8 +475,8 @@ describe.each([null, 'small'])('a flush that replaces many large values with %s'
     return fixture
   }
 
-  async function oldKeys({ clock, store }: Fixture): Promise<Key[]> {
-    const { entries } = await clock.run(store.scan({ ...everything, at: 2, values: false }))
+  async function oldKeys({ clock, store }: Fixture, at = 2): Promise<Key[]> {
+    const { entries } = await clock.run(store.scan({ ...everything, at, values: false }))
     return entries.map(({ key }) => key)
   }
 
@@ -497,7 +497,7 @@ describe.each([null, 'small'])('a flush that replaces many large values with %s'
     expect(await oldKeys(fixture)).toEqual(keys)
   })
 
-  it('repeats no key after a crash between those batches', async () => {
+  async function crashBetweenBatches(): Promise<Fixture> {
     const fixture = await begin()
     const ownBatch = { ...fixture.engine.batch(), write: () => Promise.reject(new Error('power cut')) }
     vi.spyOn(fixture.engine, 'batch').mockReturnValueOnce(ownBatch)
@@ -505,6 +505,19 @@ describe.each([null, 'small'])('a flush that replaces many large values with %s'
     fixture.engine = fixture.engine.crash()
     await fixture.open()
     expect(await fixture.records()).toBeGreaterThan(20)
+    return fixture
+  }
+
+  it('keeps the history if a crash has lost the first attempt for good', async () => {
+    const fixture = await crashBetweenBatches()
+    fixture.store.advanceSafePoint(6)
+    for (const key of keys) fixture.write(7, key, value)
+    await fixture.flush()
+    expect(await oldKeys(fixture, 6)).toEqual(keys)
+  })
+
+  it('repeats no key after a crash between those batches', async () => {
+    const fixture = await crashBetweenBatches()
     expect(await oldKeys(fixture)).toEqual(keys)
     for (const key of keys) fixture.write(5, key, value)
     await fixture.flush()

@@ -98,18 +98,22 @@ export class History {
     batch.put(historyKey(key, Math.min(from, supersededAt - 1)), bytes)
   }
 
-  /** Adds a bounded number of garbage deletions to a flush's batch. */
-  async collect(batch: EngineBatch, safePoint: Version): Promise<void> {
+  /** Deletes a bounded amount of garbage. A flush calls it before it writes any new record. */
+  async collect(writer: EngineWriter): Promise<void> {
+    const { safePoint } = this.#catalog
+    const garbage: Key[] = []
     const weight = Math.max(SWEEP_WEIGHT_MIN, SWEEP_PACE * this.#addedWeight)
     this.#addedWeight = 0
     if (!this.#mayHaveRecords || safePoint === this.#sweptAt) return
     try {
-      if (await this.#advance(this.#sweep, batch, safePoint, weight)) return
+      if (await this.#advance(this.#sweep, garbage, safePoint, weight)) return
       if (!this.#sweep.hasKept) this.#mayHaveRecords = false
       this.#sweep = { hasKept: false, ...HISTORY }
     } catch (error) {
       // An unreadable record must not fail the flush. Retry when the safe point has moved.
       if (!isReadFailure(readFailure(error))) throw error
+    } finally {
+      await this.#delete(garbage, writer)
     }
     this.#sweptAt = safePoint
   }
@@ -119,21 +123,28 @@ export class History {
     if (!this.#mayHaveRecords) return
     const sweep = { hasKept: false, ...historySpan(span) }
     const collectBatch = async (): Promise<boolean> => {
-      const batch = this.#engine.batch()
-      const hasMore = await this.#advance(sweep, batch, this.#catalog.safePoint, SWEEP_WEIGHT_MIN)
-      // The safe point must become durable together with the deletions.
-      await this.#catalog.write(batch, [], writer)
+      const garbage: Key[] = []
+      const hasMore = await this.#advance(sweep, garbage, this.#catalog.safePoint, SWEEP_WEIGHT_MIN)
+      await this.#delete(garbage, writer)
       return hasMore
     }
     while (await writer.enqueue(collectBatch));
   }
 
-  /** Returns false once the sweep has reached its end. */
-  async #advance(sweep: Sweep, batch: EngineBatch, safePoint: Version, weightMax: number): Promise<boolean> {
+  async #delete(garbage: readonly Key[], writer: EngineWriter): Promise<void> {
+    if (garbage.length === 0) return
+    const batch = this.#engine.batch()
+    for (const key of garbage) batch.delete(key)
+    // The safe point must become durable together with the deletions.
+    await this.#catalog.write(batch, [], writer)
+  }
+
+  /** Adds to `garbage`. Returns false once the sweep has reached its end. */
+  async #advance(sweep: Sweep, garbage: Key[], safePoint: Version, weightMax: number): Promise<boolean> {
     let weight = 0
     for await (const rows of chunksOf(this.#engine, sweep, CHUNK_RECORDS)) {
       for (const [key, bytes] of rows) {
-        if (readSupersededAt(bytes) <= safePoint) batch.delete(key)
+        if (readSupersededAt(bytes) <= safePoint) garbage.push(key)
         else sweep.hasKept = true
       }
       weight += weightOf(rows)

@@ -175,6 +175,7 @@ export class Flusher {
     }
     if (waitMsMax > 0) this.#isSafePointLagging = version > catalog.safePoint
 
+    await history.collect(writer)
     const hasAllRanges = parts.length === 1 && contents.excluded.length === 0
     // A flush with absorbed replicas has only one part.
     const tombstones = contents.absorbed.map(({ replicaId }) => tombstone(replicaId))
@@ -183,7 +184,6 @@ export class Flusher {
       const { batch, records } = part
       const { safePoint } = catalog
       for (const [key, bytes] of part.metadata.splice(0)) batch.put(key, bytes)
-      await history.collect(batch, safePoint)
       await this.#putWrites(part, memtable.writes, safePoint)
       await this.#putUnreadHistory(part, part.unread.overwritten, new ReadWindow(FETCHED_KEYS_MAX), safePoint)
       // Deletes take little room in the memtable, so it may hold thousands for large values.
