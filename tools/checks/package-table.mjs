@@ -15,7 +15,7 @@ const buildsOn = {
   watch: ['router', 'replicas'],
   node: ['cluster', 'watch'],
   etcd: ['router'],
-  server: ['api', 'etcd'],
+  server: ['api', 'coordination', 'etcd'],
   database: ['coordination', 'router'],
   backup: ['database', 'etcd'],
   console: ['api'],

@@ -16,7 +16,7 @@ export const slowReadMutants = [
     row: 'rule: a flush saves the old versions that it reads asynchronously',
     file: 'packages/storage/src/state/flush/flusher.ts',
     find: "part.unread[isDeleted ? 'deleted' : 'overwritten'].push([key, supersededAt])",
-    put: 'part.unread.push()',
+    put: 'void isDeleted',
     test: 'packages/storage/src/state/slow-reads',
   },
   {

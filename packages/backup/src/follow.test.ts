@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { CordilleraError, SeededRandom, type Version } from '@cordillera/base'
+import { ELECTED_ROW } from '@cordillera/etcd'
 import { expect, it } from 'vitest'
 import { listBackups, periodsOf, verifyBackups } from './catalog.js'
 import { type FollowEvent, type FollowOptions, followChanges } from './follow.js'
@@ -17,7 +18,7 @@ function follow(rig: Rig, options: Partial<FollowOptions> = {}) {
     stopping.abort()
     return rig.settle(ended)
   }
-  return { stop, count: (kind: FollowEvent['kind']) => events.filter((event) => event.kind === kind).length }
+  return { stop, events, count: (kind: FollowEvent['kind']) => events.filter((event) => event.kind === kind).length }
 }
 
 /** Writes a new value every 50 ms. */
@@ -124,6 +125,15 @@ it('says that the configuration is that of the base', async () => {
   await following.stop()
   expect((await rig.restore(rig.newStore())).configAt).toBeLessThan(versions[1]!)
   expect(await rig.restore(rig.newStore(), { config: 'skip' })).not.toHaveProperty('configAt')
+})
+
+it("logs no heartbeats of etcd's reaper", async () => {
+  const rig = new Rig()
+  const following = follow(rig)
+  await rig.pass(1_000)
+  rig.source.set({ [ELECTED_ROW]: '1', 'k\0counter': '1' })
+  await following.stop()
+  expect(following.events.filter((event) => event.kind === 'log' && event.changes > 0)).toMatchObject([{ changes: 1 }])
 })
 
 it('ends if its keyspace is mistyped', async () => {

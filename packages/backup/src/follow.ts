@@ -1,5 +1,6 @@
 import { CordilleraError, hasCode, type Version } from '@cordillera/base'
 import type { StoreWatch } from '@cordillera/database'
+import { ELECTED_ROW } from '@cordillera/etcd'
 import { type KeySpan, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import type { HeldBy, WatchItem } from '@cordillera/router'
 import { type Backup, inSeries, listBackups } from './catalog.js'
@@ -173,6 +174,8 @@ class Follower {
   #add({ version, events, heldBy }: WatchItem): void {
     const { options } = this.#deps
     for (const { type, key, value, expiresAt } of events) {
+      // No restore needs this heartbeat, and it would keep an idle log growing.
+      if (key === ELECTED_ROW) continue
       const isGone = type === 'del' || type === 'expire'
       if (isWithin(this.#spans, key)) this.#log.add({ key, version, expiresAt, value: isGone ? undefined : value })
     }

@@ -7,6 +7,7 @@ import type {
   CompactionRequest,
   DeleteRangeRequest,
   DeleteRangeResponse,
+  KeyRange,
   PutRequest,
   PutResponse,
   RangeRequest,
@@ -44,7 +45,7 @@ export class Kv {
   async range(request: RangeRequest, call: Call): Promise<RangeResponse> {
     const { deadlineMs } = call
     checkRange(request, call)
-    this.#admit(request.key, request.rangeEnd.length > 0 ? 'bulk' : 'past')
+    this.#admit(request.key, laneOf(request))
     if (!this.#history.hasBegun) await this.#history.begin(deadlineMs)
     return this.#store.read(0, deadlineMs, async (now) => {
       const at = request.revision > 0 ? snapshotFor(request.revision, await boundsAt(now)) : now.at
@@ -66,7 +67,8 @@ export class Kv {
     checkTxn(request, call)
     const [first] = request.success
     const write = first?.requestPut ?? first?.requestDeleteRange
-    this.#admit((write ?? first?.requestRange ?? request.compare[0])?.key, write ? 'write' : 'past')
+    const read = first?.requestRange ?? request.compare[0]
+    this.#admit((write ?? read)?.key, write ? 'write' : laneOf(read))
     if (!this.#history.hasBegun) await this.#history.begin(call.deadlineMs)
     const put = request.compare.length === 0 ? first?.requestPut : undefined
     const lease = put?.lease && (await this.#keepsLease(put, call.deadlineMs)) ? put.lease : 0n
@@ -149,6 +151,10 @@ export class Kv {
       count: (span, reverse) => this.#counter.count(span, at, reverse, deadlineMs),
     }
   }
+}
+
+function laneOf(read: KeyRange | undefined): 'past' | 'bulk' {
+  return read?.rangeEnd.length ? 'bulk' : 'past'
 }
 
 /** The original error would tell the client that nothing was written. */

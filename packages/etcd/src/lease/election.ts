@@ -21,6 +21,8 @@ export class Election {
   readonly #onChange: () => void
   readonly #id: number
   #seen = { version: 0, atMs: 0 }
+  #mayOwnRow = false
+  #restsUntilMs = Number.NEGATIVE_INFINITY
   #isClosed = false
 
   constructor(store: Store, onChange: () => void) {
@@ -33,17 +35,29 @@ export class Election {
     while (!this.#isClosed) {
       const isWon = await this.#campaign().catch(ignoreCoded)
       if (this.#isClosed) return
-      this.#setWon(isWon === true)
+      this.#setWon(isWon === true && this.#isCandidate)
       await sleep(this.#store.clock, HEARTBEAT_MS)
     }
   }
 
   /** Lets another gateway take over at its next heartbeat. */
-  async close(): Promise<void> {
-    this.#isClosed = true
-    if (!this.isWon) return
+  async resign(): Promise<void> {
+    const nowMs = this.#store.clock.now()
+    this.#restsUntilMs = nowMs + 2 * HEARTBEAT_MS
     this.#setWon(false)
-    await this.#store.write(ELECTED_ROW, undefined, this.#store.clock.now() + RESIGN_MS).catch(ignoreCoded)
+    if (!this.#mayOwnRow) return
+    const row = await this.#store.get(ELECTED_ROW, nowMs + RESIGN_MS).catch(ignoreCoded)
+    if (row === undefined || decodeNumber(row.value) !== this.#id) return
+    await this.#store.write(ELECTED_ROW, undefined, nowMs + RESIGN_MS, { ifVersion: row.version }).catch(ignoreCoded)
+  }
+
+  close(): Promise<void> {
+    this.#isClosed = true
+    return this.resign()
+  }
+
+  get #isCandidate(): boolean {
+    return !this.#isClosed && this.#store.clock.now() >= this.#restsUntilMs
   }
 
   async #campaign(): Promise<boolean> {
@@ -54,7 +68,8 @@ export class Election {
     if (version !== this.#seen.version) this.#seen = { version, atMs: nowMs }
     const isSilent = nowMs - this.#seen.atMs >= SILENCE.ms + SILENCE.reads * (nowMs - askedMs)
     const isTaken = row !== undefined && decodeNumber(row.value) !== this.#id && !isSilent
-    if (isTaken || this.#isClosed) return false
+    this.#mayOwnRow = !isTaken
+    if (isTaken || !this.#isCandidate) return false
     const claim = this.#store.write(ELECTED_ROW, encodeNumber(this.#id), nowMs + CALL_MS, { ifVersion: version })
     return (await claim.catch(ignoreMismatch)) !== undefined
   }

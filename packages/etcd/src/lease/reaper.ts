@@ -71,6 +71,8 @@ export class Reaper {
     void this.#election.run()
     while (!this.#isClosed) {
       if (this.isElected) await this.#serveTerm().catch((error) => this.#report(error))
+      // The term has failed, and another gateway may do better.
+      if (this.isElected) await this.#election.resign()
       if (!this.#isClosed) await sleep(this.#store.clock, ROUND_MS)
     }
   }

@@ -1,6 +1,6 @@
-import { keyFromBytes } from '@cordillera/base'
+import { CordilleraError, keyFromBytes } from '@cordillera/base'
 import { ETCD_META_SPAN } from '@cordillera/ranges'
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import type { Step } from '../checkers/etcd-model.js'
 import { callOn } from '../environment/etcd-gateways.js'
 import { ALL, EtcdWorld, loginWith, RecordedStream } from '../testing/etcd-world.js'
@@ -132,6 +132,17 @@ test('a reaper that closes is replaced within a heartbeat', async () => {
   const etcd = await withLease(60)
   await etcd.world.settle(etcd.gateways.of(etcd.reaper!).close())
   await etcd.world.until(() => etcd.reaper !== undefined, 2_500)
+})
+
+test('a reaper that cannot read the leases hands over', async () => {
+  const etcd = await withLease(3)
+  const first = etcd.reaper!
+  const scans = etcd.up.map(({ node }) => vi.spyOn(node!.router, 'scan'))
+  await etcd.world.settle(etcd.gateways.of(first).close())
+  for (const scan of scans) scan.mockRejectedValue(new CordilleraError('UNAVAILABLE'))
+  await etcd.world.until(() => etcd.reaper !== undefined)
+  for (const [i, scan] of scans.entries()) if (etcd.up[i] !== etcd.reaper) scan.mockRestore()
+  await untilExpired(etcd, 15_000)
 })
 
 test('a revocation beats clients that keep attaching keys', async () => {
