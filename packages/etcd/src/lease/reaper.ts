@@ -15,6 +15,7 @@ const COUNTED_ROUND_MS_MAX = 1_000
 /** The gateway that has ended a large lease gets this long to delete its keys undisturbed. */
 const TAKEOVER_SECONDS = 5
 const REVOCATIONS_MAX = 64
+/** A revocation takes many round trips, and after a timeout it must begin again. */
 const REVOKE_MS = 60_000
 const READ_ALL_MS = 60_000
 
