@@ -1,5 +1,6 @@
 import { once } from 'node:events'
 import { get, type IncomingMessage } from 'node:http'
+import { text } from 'node:stream/consumers'
 import { setTimeout as pause } from 'node:timers/promises'
 import { connect } from 'cordillera'
 import { expect, test, vi } from 'vitest'
@@ -31,7 +32,8 @@ class Reader {
     })
     afterTest(() => void request.destroy())
     this.response = (await once(request, 'response'))[0]
-    expect(this.response.statusCode).toBe(200)
+    if (this.response.statusCode !== 200)
+      expect.fail(`status ${this.response.statusCode}: ${await text(this.response)}`)
     request.on('error', () => {})
     let rest = ''
     this.response.setEncoding('utf8').on('data', (chunk) => {

@@ -36,4 +36,20 @@ export const etcdKvMutants = [
     put: 'result.respond(revision)',
     test: SCENARIOS,
   },
+  {
+    name: 'etcd-list-admitted-as-a-get',
+    row: 'rule: the queue of scans admits a Txn that lists keys',
+    file: 'packages/etcd/src/kv/kv.ts',
+    find: "'write' : laneOf(read)",
+    put: "'write' : 'past'",
+    test: SCENARIOS,
+  },
+  {
+    name: 'etcd-history-never-advances',
+    row: 'rule: old revisions expire in a slow cluster',
+    file: 'packages/etcd/src/history.ts',
+    find: 'ADVANCE_MS = 30_000',
+    put: 'ADVANCE_MS = 2_000',
+    test: 'packages/simulator/src/scenarios/etcd-leases',
+  },
 ]

@@ -27,7 +27,7 @@ export const etcdMutants = [
     find: "runTransaction(host, 'serializable', act)",
     put: "runTransaction(host, 'snapshot', act)",
     profile: 'etcd',
-    seed: 2,
+    seed: 4,
   },
   {
     name: 'reaper-overrides-renewal',
@@ -36,6 +36,6 @@ export const etcdMutants = [
     find: 'renewedAt === seenAt',
     put: 'renewedAt >= seenAt',
     profile: 'etcd',
-    seed: 5,
+    seed: 9,
   },
 ]

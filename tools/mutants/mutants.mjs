@@ -59,7 +59,7 @@ export const mutants = [
     find: 'reads.rounds[0]!.round <= confirmed',
     put: 'reads.rounds[0]!.round <= Math.max(confirmed, reads.round)',
     profile: 'network',
-    seed: 24,
+    seed: 4,
   },
   {
     name: 'vote-without-comparing-logs',
@@ -76,7 +76,7 @@ export const mutants = [
     find: 'state.vote === from || (state.vote === NONE && state.leader === NONE)',
     put: 'state.vote === from || state.leader === NONE',
     profile: 'swarm',
-    seed: 4,
+    seed: 12,
   },
   {
     name: 'append-acknowledged-before-durable',

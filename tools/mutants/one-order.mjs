@@ -33,7 +33,7 @@ export const oneOrderMutants = [
     find: 'if (!keys.some((key) => writes.isWriting(key)))',
     put: 'if (keys.length > 0)',
     profile: 'calm',
-    seed: 4,
+    seed: 3,
   },
   {
     name: 'get-ignores-claimed-writes',

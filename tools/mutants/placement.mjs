@@ -8,11 +8,11 @@
 export const placementMutants = [
   {
     name: 'snapshots-without-credits',
-    row: '31: a snapshot transfer delays heartbeats',
+    row: 'rule: a snapshot does not pile up in the memory of its receiver',
     file: 'packages/replicas/src/snapshots/snapshot-receiver.ts',
     find: 'const CREDITS = 2',
     put: 'const CREDITS = 200',
-    test: 'packages/simulator/src/scenarios/snapshot-transfer',
+    test: 'packages/replicas/src/snapshots/snapshots',
   },
   {
     name: 'merge-on-momentary-load',

@@ -13,7 +13,7 @@ export const transactionMutants = [
     find: 'if (this.#view.metadata.transactions.closeIfLocked(write.key)) return OUTCOME_LOCKED',
     put: "if (write.key === '') return OUTCOME_LOCKED",
     profile: 'swarm',
-    seed: 13,
+    seed: 2,
   },
   {
     name: 'read-ignores-intents',
@@ -56,7 +56,7 @@ export const transactionMutants = [
     find: 'if (version <= (versions.get(key) ?? 0)) continue',
     put: 'if (version === 0) continue',
     profile: 'swarm',
-    seed: 6,
+    seed: 4,
   },
   {
     name: 'shared-intents-starve-a-writer',
@@ -89,7 +89,7 @@ export const transactionMutants = [
     find: 'await this.resolve(ended, secondaryKeys, deadlineMs)\n',
     put: 'void this.resolve(ended, secondaryKeys, deadlineMs).catch(() => {})\n',
     profile: 'swarm',
-    seed: 5,
+    seed: 4,
   },
   {
     name: 'committed-before-all-is-locked',

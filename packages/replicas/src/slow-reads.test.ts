@@ -1,5 +1,5 @@
 import { type Key, sleep } from '@cordillera/base'
-import { OUTCOME_UNREADABLE, WriteBlockBuilder, type WriteGuard } from '@cordillera/ranges'
+import { type Descriptor, OUTCOME_UNREADABLE, WriteBlockBuilder, type WriteGuard } from '@cordillera/ranges'
 import type { RangeReply, RangeRequest } from '@cordillera/rpc'
 import { expect, it, vi } from 'vitest'
 import { keyIn, readOf, Stores, writeOf } from './testing/stores.js'
@@ -35,6 +35,11 @@ async function open(nodes = 3) {
   }
   const replica = replicas.replica(range.rangeId)!
   return { stores, range, other, cold, warm, first, versions, engine, replica, replies, begin, putIf }
+}
+
+function scanOf({ rangeId, epoch, start, end }: Descriptor): RangeRequest {
+  const page = { start, end, at: 0, reverse: false, limit: 1, bytesMax: 1, values: true }
+  return { kind: 'scan', rangeId, epochVersion: epoch.version, byFollower: false, ...page }
 }
 
 const outcomesOf = (reply: RangeReply) => (reply.kind === 'written' ? reply.outcomes : [])
@@ -139,13 +144,18 @@ it('refuses scans while earlier ones have waited a second for their turn', async
     return { ...snapshot, close: () => sleep(stores.clock, COLD_MS).then(snapshot.close) }
   })
   engine.isSlow = false
-  const { rangeId, epoch, start, end } = range
-  const page = { start, end, at: 0, reverse: false, limit: 1, bytesMax: 1, values: true }
-  const scan: RangeRequest = { kind: 'scan', rangeId, epochVersion: epoch.version, byFollower: false, ...page }
+  const scan = scanOf(range)
   for (let i = 0; i < 45 && replies.length === 0; i++) await begin(scan)
   expect(replies).toMatchObject([{ reason: 'overloaded' }])
   expect(await stores.execute(readOf(range, warm))).toMatchObject({ kind: 'values' })
   slow.mockRestore()
   await stores.pass(COLD_MS)
   expect(await stores.execute(scan)).toMatchObject({ kind: 'scanned' })
+})
+
+it('never refuses a scan of the system range for the backlog of other scans', async () => {
+  const { stores, range } = await open(1)
+  vi.spyOn(stores.stores.get(1)!.state, 'hasScanBacklog', 'get').mockReturnValue(true)
+  expect(await stores.execute(scanOf(range))).toMatchObject({ reason: 'overloaded' })
+  expect(await stores.execute(scanOf(stores.descriptors[0]!))).toMatchObject({ kind: 'scanned' })
 })

@@ -1,6 +1,7 @@
+import { sleep } from '@cordillera/base'
 import type { Descriptor, ReplicaChange } from '@cordillera/ranges'
 import type { SnapshotMessage } from '@cordillera/rpc'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import type { Replica } from '../replica.js'
 import { defaultStoreLimits } from '../store/store-monitor.js'
 import { keyIn, readOf, type Store, Stores, writeOf } from '../testing/stores.js'
@@ -153,6 +154,21 @@ describe('a lagging follower', () => {
     await untilEqual(stores, range, leader, laggard)
     expect(laggard.replicas.counts.snapshotsInstalled).toBe(1)
     expect(values(laggard, range, 60)).toEqual(values(leader, range, 60))
+  })
+
+  it('is sent only two chunks that it has not staged', async () => {
+    const { stores, range, leader, laggard } = await withLaggard()
+    for (const name of 'abcd') await stores.execute(writeOf(range, keyIn(range, name), name.repeat(300_000)))
+    const { background } = laggard.state
+    const run = background.run.bind(background)
+    const stalled = sleep(stores.clock, 10_000)
+    vi.spyOn(background, 'run').mockImplementation((...work) => stalled.then(() => run(...work)))
+    const countChunks = (): number => stores.snapshotMessages.filter(({ kind }) => kind === 'snapshot-chunk').length
+    stores.rejoin(laggard.nodeId)
+    await stores.pass(9_000)
+    expect(countChunks()).toBe(2)
+    await untilEqual(stores, range, leader, laggard)
+    expect(countChunks()).toBeGreaterThan(2)
   })
 
   it('resends credits and the final reply if the link was full', async () => {

@@ -55,8 +55,8 @@ const modIs = (range: string, modRevision: number): Compare => ({
 })
 
 /** Three gateways. The keys from `m` on are in a range of their own. */
-async function start() {
-  const world = await WatchWorld.start({}, { watchHistoryMs: 60_000 })
+async function start(options: { segmentBytes?: number } = {}) {
+  const world = await WatchWorld.start(options, { watchHistoryMs: 60_000 })
   const key = storedKey(bytes('m'))
   const { rangeId } = world.cluster.machines[0]!.replicas.find(({ descriptor }) =>
     spanContains(descriptor, key),
@@ -255,4 +255,34 @@ it('refuses a response beyond the memory budget, but never calls a committed wri
   await expect(write(del('a-z'))).rejects.toThrow('too many requests')
   await expect(write(put('b'), get('a'))).rejects.toThrow('timed out')
   expect(shown((await range('a-z', { keysOnly: true })).kvs)).toBe('a= b=')
+})
+
+it('refuses only lists while scans are overloaded, also inside a Txn', async () => {
+  const { world, write, txn, range } = await start()
+  vi.spyOn(world.node.router, 'loadRefusal').mockImplementation((_, lane) =>
+    lane === 'bulk' ? new CordilleraError('OVERLOADED') : undefined,
+  )
+  await expect(range('a-z')).rejects.toThrow('too many requests')
+  await expect(txn({ success: [get('a-z')] })).rejects.toThrow('too many requests')
+  await expect(txn({ compare: [modIs('a-z', 0)] })).rejects.toThrow('too many requests')
+  const revision = await write(put('a', '1'))
+  expect(shown((await range('a')).kvs)).toBe('a=1')
+  expect((await txn({ compare: [modIs('a', revision)], success: [get('a')] })).succeeded).toBe(true)
+})
+
+it('stops a list whose client has left', async () => {
+  const { world, callWith, write, range } = await start({ segmentBytes: 4 << 20 })
+  for (const key of 'abc') await write(put(key, 'v'.repeat(600_000)))
+  const scan = vi.spyOn(world.node.router, 'scan')
+  const countPages = () => scan.mock.calls.filter(([{ end }]) => end === storedKey(bytes('z'))).length
+  await range('a-z')
+  expect(countPages()).toBeGreaterThan(1)
+  scan.mockClear()
+  callWith({
+    reserve: () => {
+      if (countPages() > 0) throw new CordilleraError('CLOSED')
+    },
+  })
+  await expect(range('a-z')).rejects.toThrow()
+  expect(countPages()).toBe(1)
 })
