@@ -108,7 +108,7 @@ describe('a group in a virtual network', () => {
       {
         numRuns: Number(process.env.CORDILLERA_RUNS ?? 300),
         // Shrinking a schedule takes minutes.
-        endOnFailure: process.env.CORDILLERA_SHRINK === undefined,
+        endOnFailure: process.env.CORDILLERA_SHRINK !== 'true',
       },
     )
     // Guard against schedules that pass only because nothing happens.
