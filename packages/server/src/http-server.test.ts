@@ -42,6 +42,19 @@ describe('an incomplete or malformed request', () => {
     expect(served.node.data.size).toBe(0)
   })
 
+  it.each([
+    ['GET', '/v1/kv/a', 400],
+    ['DELETE', '/v1/kv/a', 400],
+    ['PATCH', '/v1/kv/a', 405],
+    ['GET', '/v1/nothing', 404],
+  ])('gets only one answer if its body never comes: %s %s', async (method, path, status) => {
+    await start()
+    const connection = open().write(head(method, path, 'Transfer-Encoding: chunked'))
+    await served.get('/livez')
+    await connection.end().until((c) => c.closed)
+    expect(connection.statuses).toEqual([status])
+  })
+
   it('starts no operator', async () => {
     await start({ headTimeoutMs: 300, requestTimeoutMs: 300, sweepMs: 10 })
     const bytes = `${head('POST', '/v1/admin/nodes/1/drain', 'Content-Length: 10')}{`

@@ -35,6 +35,12 @@ function countOf(rawHeaders: readonly string[], name: string): number {
   return count
 }
 
+/** `node:http` keeps the unfinished response and the latest request on their socket. */
+interface HttpSocket extends Socket {
+  readonly _httpMessage?: ServerResponse | null
+  readonly parser?: { readonly incoming: IncomingMessage | null } | null
+}
+
 /**
  * Handles errors of the `node:http` parser. If an earlier request is still running, its answer is
  * sent instead, because the client would mistake the error for that answer.
@@ -44,12 +50,15 @@ export function answerUnparsable(error: ConnectionError, socket: Socket): void {
     socket.destroy()
     return
   }
-  const current = (socket as Socket & { _httpMessage?: ServerResponse })._httpMessage
+  const { _httpMessage: current, parser } = socket as HttpSocket
   if (current?.headersSent) {
     socket.destroy()
   } else if (current?.req.complete) {
     current.shouldKeepAlive = false
     current.once('finish', () => socket.destroySoon())
+  } else if (!current && parser?.incoming?.complete === false) {
+    // This request was answered before its body broke off.
+    socket.destroySoon()
   } else {
     closeWithProblem(socket, unparsable(error))
   }

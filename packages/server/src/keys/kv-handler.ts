@@ -85,7 +85,8 @@ export class KvHandler {
       if (method === 'PUT') this.#put(res, key, options, startMs, expectsContinue)
       else if (method === 'DELETE') this.#delete(res, key, options, startMs, expectsContinue)
       else if (method === 'POST') this.#modify(res, key, options, startMs)
-      else this.#get(res, key, options, startMs)
+      else if (!hasBody(res.req)) this.#get(res, key, options, startMs)
+      else this.#afterBody(res, startMs, expectsContinue, () => this.#get(res, key, options, this.#deps.clock.now()))
     } catch (error) {
       this.#refuse(res, error, startMs)
     }
@@ -148,13 +149,19 @@ export class KvHandler {
       router.delete(key, startMs + options.timeoutMs, this.#written(res, startMs), guard)
       return
     }
-    // The body is ignored, but a condition could follow it in a trailer.
+    this.#afterBody(res, startMs, expectsContinue, () =>
+      gate.router(res.req).delete(key, clock.now() + options.timeoutMs, this.#written(res, startMs), guard),
+    )
+  }
+
+  /** Waits for an unused body, because it could break off, or have a condition in a trailer. */
+  #afterBody(res: ServerResponse, startMs: number, expectsContinue: boolean, serve: () => void): void {
     if (expectsContinue) res.writeContinue()
     discardBody(res.req)
     res.req.once('end', () => {
       try {
         refuseTrailers(res.req)
-        gate.router(res.req).delete(key, clock.now() + options.timeoutMs, this.#written(res, startMs), guard)
+        serve()
       } catch (error) {
         this.#refuse(res, error, startMs)
       }
