@@ -176,7 +176,7 @@ export const mutants = [
     find: 'await catalog.write(batch, [...records, ...tombstones], writer)',
     put: 'await catalog.write(this.#deps.engine.batch(), [...records, ...tombstones], writer)\n      await batch.write()',
     profile: 'disk',
-    seed: 64,
+    seed: 3,
   },
   {
     name: 'floor-not-raised-by-reads',
@@ -289,7 +289,7 @@ export const mutants = [
     find: 'if (sequences[at] === sequence) return this.outcomes[at]',
     put: 'if (sequences[at] === sequence && at < 0) return this.outcomes[at]',
     profile: 'swarm',
-    seed: 15,
+    seed: 2,
   },
   {
     name: 'idempotency-ids-forgotten',
