@@ -18,7 +18,8 @@ const flags = readFlags('etcd', {
   rounds: { help: 'number of rounds', default: 3, quick: 1 },
   seconds: { help: 'length of each measurement', default: 3, quick: 0.5 },
   warmup: { help: 'seconds of each load before the first round', default: 5, quick: 0.5 },
-  'in-flight': { help: 'calls in flight, or HTTP connections', default: 64 },
+  // With 64 in flight, a transaction of 100 puts can take longer than a quick measurement.
+  'in-flight': { help: 'calls in flight, or HTTP connections', default: 64, quick: 4 },
   via: { help: 'how to send', listOf: ['client', 'http', 'grpc'], default: 'client,http,grpc' },
   only: { help: 'the loads over gRPC', listOf: GRPC_OPERATIONS, default: GRPC_OPERATIONS.join() },
   keys: { help: 'number of keys', default: 20_000, quick: 1_000 },
