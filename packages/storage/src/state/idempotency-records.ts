@@ -1,11 +1,10 @@
-import { type Clock, type Key, keyAfter, type RangeId, type ReplicaId, type Version } from '@cordillera/base'
+import { type Key, keyAfter, type RangeId, type ReplicaId, type Version } from '@cordillera/base'
 import {
   decodeIdempotencyRecord,
   encodeIdempotencyRecord,
   type IdempotencyRecord,
   spanContains,
 } from '@cordillera/ranges'
-import { nextTurn } from '../next-turn.js'
 import type { CheckedEngine } from './engine/checked-engine.js'
 import { IDEMPOTENCY_RECORDS, idempotencyKey, readIdempotencyKey } from './engine/engine-keys.js'
 import type { EngineWriter } from './engine/engine-writer.js'
@@ -64,7 +63,7 @@ export class IdempotencyRecords {
   }
 
   /** Adds the frozen records of `ranges` (default: all) to the batch, in paced slices. */
-  async putRecords(batch: EngineBatch, clock: Clock, ranges?: readonly RangeId[]): Promise<void> {
+  async putRecords(batch: EngineBatch, endSlice: () => Promise<void>, ranges?: readonly RangeId[]): Promise<void> {
     let written = 0
     let slice = RECORDS_AT_ONCE
     for (const record of this.#immutable?.of(ranges) ?? []) {
@@ -72,7 +71,7 @@ export class IdempotencyRecords {
       this.onPut(record.madeAt)
       if (++written < slice) continue
       const { count } = this.#active
-      await nextTurn(clock)
+      await endSlice()
       written = 0
       slice = Math.max(RECORDS_AT_ONCE, 2 * (this.#active.count - count))
     }

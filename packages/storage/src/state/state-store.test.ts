@@ -600,6 +600,41 @@ it('pauses between the slices of a flush for a move, until another flush waits f
   expect(pay).toHaveBeenCalledTimes(2)
 })
 
+describe('a flush in a process whose turns are long', () => {
+  const keys = Array.from({ length: 10_000 }, (_, i) => `b${i}`)
+
+  async function countTurnsOfFlush({ store, clock }: Fixture): Promise<number> {
+    let turns = 0
+    const doOtherWork = (): void => {
+      turns++
+      clock.stall(200)
+      if (store.flushing) clock.defer(doOtherWork)
+    }
+    clock.defer(doOtherWork)
+    await clock.run(store.flush())
+    return turns
+  }
+
+  it.each([true, false])('takes few of them only if writes wait for it (%s)', async (isFull) => {
+    const fixture = await Fixture.start()
+    await fixture.reopen(isFull ? 1 << 16 : 1 << 26)
+    fixture.apply(1, Object.fromEntries(keys.map((key) => [key, 'x'])))
+    expect(fixture.store.isFull).toBe(isFull)
+    const turns = await countTurnsOfFlush(fixture)
+    if (isFull) expect(turns).toBeLessThan(15)
+    else expect(turns).toBeGreaterThan(30)
+  })
+
+  it('needs few for the deletes that follow a large old version', async () => {
+    const fixture = await Fixture.start()
+    fixture.apply(1, { a: 'x'.repeat(1 << 20), c: 'x' })
+    await fixture.reopen(1 << 16)
+    fixture.apply(1, Object.fromEntries(['a', ...keys, 'c'].map((key) => [key, null])))
+    expect(await countTurnsOfFlush(fixture)).toBeLessThan(15)
+    expect(await fixture.clock.run(Promise.resolve(fixture.store.getAt('c', 1)))).toMatchObject({ version: 1 })
+  })
+})
+
 it('flushes the successor of a replica that was excluded from flushes while the store was idle', async () => {
   const fixture = await Fixture.start()
   fixture.store.excludeFromFlushes(fixture.replica(1))

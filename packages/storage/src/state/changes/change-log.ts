@@ -202,14 +202,14 @@ export class ChangeLog {
   }
 
   /** Call with the first batch of the flush, if {@link hasFrozen}. */
-  async putFrozen(batch: EngineBatch): Promise<void> {
-    const { engine, catalog, clock } = this.#deps
+  async putFrozen(batch: EngineBatch, endSlice: () => Promise<void>): Promise<void> {
+    const { engine, catalog } = this.#deps
     if (this.#hasOrphans) await engine.deleteSpan(batch, CHANGES)
     this.#hasOrphans = false
     for (const run of this.#frozen) {
       run.put(batch, catalog.protocol.current)
       // Yield only while new changes arrive at less than half the speed of the flush.
-      if (2 * this.bytesToFlush < this.#frozenBytes) await nextTurn(clock)
+      if (2 * this.bytesToFlush < this.#frozenBytes) await endSlice()
     }
     this.#removeRuns(batch, this.#countObsolete(this.limits.watchHistoryBytesMax))
   }

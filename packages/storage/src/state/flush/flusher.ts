@@ -25,11 +25,13 @@ import { type LiveRecord, tombstone } from '../records.js'
 import { type ReplicaCatalog, takeChangedMetadata } from '../replica-catalog.js'
 import { divideFlush, type FlushPart } from './flush-parts.js'
 import type { PendingFlush } from './pending-flush.js'
-import { fetchReplaced, findGap, getReplaced, NO_GAP, type ReplacedValue } from './replaced-values.js'
+import { fetchReplaced, findGap, getFirstReplaced, getReplaced, NO_GAP, type ReplacedValue } from './replaced-values.js'
 
 /** A flush yields to the event loop only after writing this many entries or bytes. */
 const SLICE_ENTRIES = 256
 const SLICE_BYTES = 256 << 10
+/** While writes wait for a flush, its slices may take up to this long. */
+const URGENT_SLICE_MS_MAX = 100
 /** A flush writes twice as fast as new writes arrive, so the next one is at most half as large. */
 const PACE = 2
 /** Each fetch from a slow engine takes a turn, so it must be large to keep pace. */
@@ -90,6 +92,7 @@ export class Flusher {
   #isSafePointLagging = false
   /** Whether the current flush pauses between its slices. */
   #isBackground = false
+  #urgentSliceEndsMs = 0
   isFlushing = false
 
   constructor(deps: StoreDeps, partBytesMax: number, stats: FlushStats) {
@@ -104,6 +107,10 @@ export class Flusher {
 
   get bytesToFlush(): number {
     return this.#deps.memtables.bytesToFlush(this.#isSafePointLagging) + this.#deps.changes.bytesToFlush
+  }
+
+  get #isFull(): boolean {
+    return this.#deps.memtables.isFull(this.#deps.changes.unflushedBytes)
   }
 
   /** See `StateStore.flush`. */
@@ -179,7 +186,7 @@ export class Flusher {
     const hasAllRanges = parts.length === 1 && contents.excluded.length === 0
     // A flush with absorbed replicas has only one part.
     const tombstones = contents.absorbed.map(({ replicaId }) => tombstone(replicaId))
-    if (changes.hasFrozen) await changes.putFrozen(parts[0]!.batch)
+    if (changes.hasFrozen) await changes.putFrozen(parts[0]!.batch, this.#endSlice)
     for (const part of parts) {
       const { batch, records } = part
       const { safePoint } = catalog
@@ -192,7 +199,7 @@ export class Flusher {
       part.historyCount += part.lost.length
       if (part.historyCount > 0) history.onPut(version, part.historyCount, part.historyBytes)
       const ranges = hasAllRanges ? undefined : records.map(({ descriptor }) => descriptor.rangeId)
-      await idempotency.putRecords(batch, clock, ranges)
+      await idempotency.putRecords(batch, this.#endSlice, ranges)
       await catalog.write(batch, [...records, ...tombstones], writer)
       for (const { replicaId, appliedIndex } of records) {
         const replica = catalog.live.get(replicaId)
@@ -266,12 +273,24 @@ export class Flusher {
         bytes = 0
         const before = memtables.unflushedBytes
         // Long pauses would make long slices, so the flush does not queue behind other jobs.
-        if (this.#isBackground && !memtables.isFull(0)) await background.pay('repair', sliceStartMs)
-        await nextTurn(clock)
+        if (this.#isBackground && !this.#isFull) await background.pay('repair', sliceStartMs)
+        await this.#endSlice()
         sliceStartMs = clock.now()
         bytesMin = PACE * (memtables.unflushedBytes - before)
       }
     }
+  }
+
+  /**
+   * Yields to the event loop. Heavy reads make its turns long, and a small slice per turn could then
+   * hold up all writes for a minute. So a full memtable gets as much time as the other work took.
+   */
+  readonly #endSlice = async (): Promise<void> => {
+    const { clock } = this.#deps
+    const pausedAtMs = clock.now()
+    if (pausedAtMs < this.#urgentSliceEndsMs && this.#isFull) return
+    await nextTurn(clock)
+    this.#urgentSliceEndsMs = clock.now() + Math.min(clock.now() - pausedAtMs, URGENT_SLICE_MS_MAX)
   }
 
   /** Saves the key's versions that were superseded above the safe point. Returns their size. */
@@ -317,11 +336,13 @@ export class Flusher {
       const batch = isAhead ? engine.batch() : part.batch
       const fullAtBytes = (isAhead ? part.historyBytes : 0) + this.#partBytesMax
       do {
-        const fetched = unread.splice(0, window.keys)
-        const keys = fetched.map(([key]) => key)
-        const values = await fetchReplaced(engine, keys)
+        const { isSlow } = engine
+        const keys = unread.slice(0, isSlow ? window.keys : FETCHED_KEYS_MAX).map(([key]) => key)
+        const values = isSlow ? await fetchReplaced(engine, keys) : getFirstReplaced(engine, keys)
+        const fetched = unread.splice(0, values.length)
         window.onRead(Math.max(...values.map((older) => (typeof older === 'object' ? older.value.length : 0))))
         for (const [i, [key, at]] of fetched.entries()) putOlder(part, batch, key, values[i], at, safePoint)
+        if (!isSlow) await this.#endSlice()
       } while (unread.length > 0 && part.historyBytes < fullAtBytes)
       if (isAhead) await writer.write(batch)
     }

@@ -31,6 +31,8 @@ export async function fetchReplaced(engine: StateEngine, keys: readonly Key[]): 
   }
 }
 
+const READ_BYTES_MAX = 2 << 20
+
 export const NO_GAP: BoundedSpan = { start: '', end: '' }
 
 /**
@@ -52,4 +54,17 @@ export async function findGap(engine: StateEngine, first: Key, last: Key): Promi
 function unreadable(error: unknown): 'unreadable' {
   if (isReadFailure(readFailure(error))) return 'unreadable'
   throw error
+}
+
+/** Reads at least one key, and stops once the values are large or the engine has become slow. */
+export function getFirstReplaced(engine: StateEngine, keys: readonly Key[]): ReplacedValue[] {
+  const values: ReplacedValue[] = []
+  let bytes = 0
+  for (const key of keys) {
+    const older = getReplaced(engine, key)
+    values.push(older)
+    if (typeof older === 'object') bytes += older.value.length
+    if (bytes >= READ_BYTES_MAX || engine.isSlow) break
+  }
+  return values
 }
