@@ -64,7 +64,7 @@ import {
   timedOut,
   unreadable,
 } from './refusals.js'
-import { Route } from './route.js'
+import { isSlowLane, type Lane, Route } from './route.js'
 import { type Attempt, decideNext, isLost, type Outcome } from './route-decision.js'
 import { countSent, type RouterStats } from './router-stats.js'
 import { clip } from './scan-walk.js'
@@ -76,6 +76,10 @@ const DISK_FULL_MS = 250
 /** A lock step waits this long for a leader. Its transaction blocks other ranges' keys meanwhile. */
 const LOCK_LEADERLESS_MS = 3_000
 const LARGE_REPLY_BYTES = 1 << 20
+const LARGE_VALUE_BYTES = 512 << 10
+const LARGE_KEYS_MAX = 256
+/** How long a request keeps its slot after its last reader has timed out. */
+const LATE_REPLY_MS = 5_000
 
 export interface DispatcherDeps {
   readonly ranges: RangeDirectory
@@ -104,6 +108,8 @@ export class Dispatcher {
   readonly #unfinished = new Set<AnyBatch>()
   /** The routes with `isAwake`, each once. A flush is scheduled whenever this is not empty. */
   #awake: BatchRoute[] = []
+  /** Keys whose value was large when it was last read, oldest first. */
+  readonly #largeKeys = new Set<Key>()
   #nextBatchId = 1
   /** Set while a batch is unfinished, so that every deadline is checked. */
   #sweepTimer: Timer | undefined
@@ -128,6 +134,11 @@ export class Dispatcher {
 
   routeOf(key: Key): BatchRoute {
     return this.#routeTo(this.#deps.ranges.cache.find(key), key)
+  }
+
+  laneOf<Usual extends Lane>(key: Key, usual: Usual): Usual | 'large' {
+    const isRead = usual === 'read' || usual === 'past'
+    return isRead && this.#largeKeys.size > 0 && this.#largeKeys.has(key) ? 'large' : usual
   }
 
   /**
@@ -174,7 +185,7 @@ export class Dispatcher {
     at: Version,
     deadlineMs: number,
     done: Done<VersionedValue | undefined>,
-    lane: ReadBatch['lane'] = at > 0 ? 'past' : 'read',
+    lane: ReadBatch['lane'] = this.laneOf(key, at > 0 ? 'past' : 'read'),
   ): void {
     const route = this.routeOf(key)
     let batch = route.open[lane]
@@ -202,7 +213,7 @@ export class Dispatcher {
   /** Lets the reads with these callbacks time out now. */
   abandon(dones: ReadonlySet<unknown>): void {
     if (dones.size === 0) return
-    for (const batch of this.#unfinished) if (batch.lane === 'past' || batch.lane === 'bulk') batch.abandon(dones)
+    for (const batch of this.#unfinished) if (isSlowLane(batch.lane)) batch.abandon(dones)
   }
 
   close(): void {
@@ -418,17 +429,19 @@ export class Dispatcher {
   }
 
   #answer(batch: AnyBatch, reply: Outcome): void {
-    if (batch.lane === 'past' || batch.lane === 'bulk') batch.route.onReply(batch.lane, replyBytes(reply as RangeReply))
-    if (batch.kind === 'read' && reply.kind === 'values')
+    if (isSlowLane(batch.lane)) batch.route.onReply(batch.lane, replyBytes(reply as RangeReply))
+    if (batch.kind === 'read' && reply.kind === 'values') {
+      this.#noteLargeValues(batch, reply.values)
       batch.takeMarked(reply.values, DEFERRED, (key, deadlineMs, done) =>
         this.read(key, batch.at, deadlineMs, done, 'past'),
       )
+    }
     if (batch.kind === 'write' && reply.kind === 'written') this.#answerWrites(batch, reply.outcomes)
     else if (batch.kind === 'read' && reply.kind === 'values' && reply.values.length < batch.count) {
       this.#onAnswered(batch, batch.answer(reply.values))
       // The remaining values may be large too, and later gets must not wait for them all.
-      if (batch.lane !== 'bulk' && replyBytes(reply) > LARGE_REPLY_BYTES)
-        batch.takeOperations((key, deadlineMs, done) => this.read(key, batch.at, deadlineMs, done, 'bulk'))
+      if (batch.lane !== 'large' && replyBytes(reply) > LARGE_REPLY_BYTES)
+        batch.takeOperations((key, deadlineMs, done) => this.read(key, batch.at, deadlineMs, done, 'large'))
       this.#retry(batch)
     } else {
       // Free the capacity first, because callbacks often start new operations.
@@ -438,6 +451,15 @@ export class Dispatcher {
       else if (batch.kind === 'outcome' && reply.kind === 'decided') batch.answer([reply])
       else if (batch.kind === 'scan' && reply.kind === 'scanned')
         batch.answer([{ kind: 'page', span: batch.items[0]!, page: reply }])
+    }
+  }
+
+  #noteLargeValues({ lane, items }: ReadBatch, values: readonly (VersionedValue | undefined)[]): void {
+    const keys = this.#largeKeys
+    for (let row = 0; row < values.length; row++) {
+      if (lane === 'large') keys.delete(items[row]!)
+      if ((values[row]?.value.length ?? 0) <= LARGE_VALUE_BYTES) continue
+      if (keys.add(items[row]!).size > LARGE_KEYS_MAX) keys.delete(keys.values().next().value!)
     }
   }
 
@@ -533,7 +555,15 @@ export class Dispatcher {
   }
 
   #expire(batch: AnyBatch, nowMs: number): void {
-    const { state, route } = batch
+    const { state, route, lane, live } = batch
+    const isAtLeader = state === 'in-flight' && batch.node === route.leader.settledNode
+    if (isAtLeader && isSlowLane(lane) && live > 0 && Number.isFinite(nowMs)) {
+      // The leader is still at work. A long queue of reads that are about to time out would
+      // otherwise pass through the slots at once, and bury it in requests that nobody waits for.
+      this.#onAnswered(batch, this.#timeOut(batch, nowMs))
+      if (batch.live === 0) batch.deadlineMinMs = nowMs + LATE_REPLY_MS
+      return
+    }
     if (state === 'finished' || !this.#failOverdue(batch, nowMs)) return
     if (state === 'waiting') route.remove(batch)
     else if (state === 'in-flight') {
@@ -545,12 +575,18 @@ export class Dispatcher {
 
   /** Returns true if no operation is left, in which case the batch is finished. */
   #failOverdue(batch: AnyBatch, nowMs: number): boolean {
-    const error = timedOut(batch)
-    const failed = batch.fail(error, (_row, deadlineMs) => deadlineMs <= nowMs)
-    this.#deps.stats[error.code === 'OUTCOME_UNKNOWN' ? 'outcomeUnknown' : 'unavailable'] += failed
+    const failed = this.#timeOut(batch, nowMs)
     if (batch.live === 0) this.#finish(batch)
     this.#onAnswered(batch, failed)
     return batch.live === 0
+  }
+
+  /** Fails the overdue operations, and returns their number. */
+  #timeOut(batch: AnyBatch, nowMs: number): number {
+    const error = timedOut(batch)
+    const failed = batch.fail(error, (_row, deadlineMs) => deadlineMs <= nowMs)
+    this.#deps.stats[error.code === 'OUTCOME_UNKNOWN' ? 'outcomeUnknown' : 'unavailable'] += failed
+    return failed
   }
 
   #checkLocks(batch: WriteBatch): void {

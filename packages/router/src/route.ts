@@ -6,10 +6,15 @@ import type { RouterLimits } from './limits.js'
 
 /**
  * A queue with its own limit on requests in flight. `past` holds the reads that wait for writes:
- * snapshot reads, and gets that the leader has deferred. `bulk` holds scans, and the reads that
- * follow large values.
+ * snapshot reads, and gets that the leader has deferred. `large` holds the reads that are likely to
+ * return large values, and `bulk` the scans.
  */
-export type Lane = 'outcome' | 'write' | 'read' | 'past' | 'bulk'
+export type Lane = 'outcome' | 'write' | 'read' | SlowLane
+type SlowLane = 'past' | 'large' | 'bulk'
+
+export function isSlowLane(lane: Lane): lane is SlowLane {
+  return lane === 'past' || lane === 'large' || lane === 'bulk'
+}
 
 interface Queued {
   readonly lane: Lane
@@ -53,7 +58,7 @@ export class Route<Batch extends Queued> {
   #inFlight = perLane(() => 0)
   #inFlightTenure = 0
   /** The size of a lane's recent replies. It rises at once and falls slowly. */
-  readonly #replyBytes = { past: 0, bulk: 0 }
+  readonly #replyBytes = { past: 0, large: REPLY_BYTES_IN_FLIGHT_MAX, bulk: 0 }
   #builder: WriteBlockBuilder | undefined
 
   /** The route without a descriptor holds operations whose range is unknown, and sends nothing. */
@@ -69,8 +74,8 @@ export class Route<Batch extends Queued> {
   }
 
   get isEmpty(): boolean {
-    const { outcome, write, read, past, bulk } = this.#waiting
-    return outcome.length + write.length + read.length + past.length + bulk.length === 0
+    const { outcome, write, read, past, large, bulk } = this.#waiting
+    return outcome.length + write.length + read.length + past.length + large.length + bulk.length === 0
   }
 
   /** Takes the new descriptor, or undefined if the range is gone. Returns the stale batches. */
@@ -124,14 +129,16 @@ export class Route<Batch extends Queued> {
     const requestsInFlightMax = limits.requestsInFlightMax + extra
     const pastRequestsInFlightMax = limits.pastRequestsInFlightMax + extra
     const pastSlots = slotsFor(this.#replyBytes.past, requestsInFlightMax, pastRequestsInFlightMax)
+    const largeSlots = slotsFor(this.#replyBytes.large, requestsInFlightMax, pastRequestsInFlightMax)
     const bulkSlots = slotsFor(this.#replyBytes.bulk, requestsInFlightMax, pastRequestsInFlightMax)
-    const { outcome, write, read, past, bulk } = this.#waiting
+    const { outcome, write, read, past, large, bulk } = this.#waiting
     const inFlight = this.#currentInFlight()
     return (
       this.#tryTake(outcome, inFlight.outcome < pastRequestsInFlightMax) ??
       this.#tryTake(write, inFlight.write < (isSmall(this.open.write, write, countMin) ? 1 : requestsInFlightMax)) ??
       this.#tryTake(read, inFlight.read < (isSmall(this.open.read, read, countMin) ? 1 : requestsInFlightMax)) ??
       this.#tryTake(past, inFlight.past < pastSlots) ??
+      this.#tryTake(large, inFlight.large < largeSlots) ??
       this.#tryTake(bulk, inFlight.bulk < bulkSlots)
     )
   }
@@ -157,7 +164,7 @@ export class Route<Batch extends Queued> {
     this.requestBytesMax = Math.max(REQUEST_BYTES_MIN, fittingBytes)
   }
 
-  onReply(lane: 'past' | 'bulk', bytes: number): void {
+  onReply(lane: SlowLane, bytes: number): void {
     this.#replyBytes[lane] = Math.max(bytes, 0.75 * this.#replyBytes[lane])
   }
 
@@ -190,5 +197,5 @@ function isSmall(open: Queued | undefined, queue: readonly Queued[], countMin: n
 }
 
 function perLane<T>(create: () => T): Record<Lane, T> {
-  return { outcome: create(), write: create(), read: create(), past: create(), bulk: create() }
+  return { outcome: create(), write: create(), read: create(), past: create(), large: create(), bulk: create() }
 }

@@ -1242,12 +1242,60 @@ describe('a flood of large reads', () => {
     void s.router.getAt('small', 6, Infinity)
     s.calls.sent[0]!.reply({ kind: 'values', values: [large] })
     s.clock.turn()
-    expect(s.calls.last.request).toMatchObject({ keys: ['small'], at: 6 })
-    s.calls.sent[1]!.reply({ kind: 'scanned', entries: [], more: false })
+    expect(s.calls.sent.slice(1).map(({ request }) => request)).toMatchObject([
+      { kind: 'scan' },
+      { keys: ['small'], at: 6 },
+      { keys: Array(9).fill('large'), at: 5 },
+    ])
+  })
+
+  test.each(['its reply arrives', 'five seconds have passed'])(
+    'keeps the slot of a read that has timed out, until %s',
+    async (end) => {
+      const s = setUp({ pastRequestsInFlightMax: 1 })
+      settle(s, 'a')
+      s.calls.script = (_, request) => (keysOf(request).length === 0 ? refused('not-leader', 1) : undefined)
+      const sentKeys = () => s.calls.sent.flatMap(({ request }) => keysOf(request))
+      const early = s.router.getAt('early', 1, s.clock.now() + 100)
+      void s.router.getAt('late', 2, Infinity)
+      s.clock.advance(200)
+      await expect(early).rejects.toMatchObject({ code: 'UNAVAILABLE' })
+      s.clock.advance(4_000)
+      expect(sentKeys()).toEqual(['early'])
+      if (end === 'its reply arrives') s.calls.sent[0]!.reply({ kind: 'values', values: [large] })
+      s.clock.advance(end === 'its reply arrives' ? 0 : 1_000)
+      expect(sentKeys()).toEqual(['early', 'late'])
+      expect(s.router.stats).toMatchObject({ operationsWaiting: 1, operationBytesWaiting: 4, unavailable: 1 })
+    },
+  )
+
+  test('shares no request with other gets, for as long as the value is large', () => {
+    const s = setUp()
+    settle(s, 'a')
+    const readBoth = (value: typeof large | undefined) => {
+      for (const key of ['large', 'small']) s.get(key)
+      s.clock.turn()
+      return s.calls.sent.splice(0).map(({ request, reply }) => {
+        reply({ kind: 'values', values: keysOf(request).map((key) => (key === 'large' ? value : undefined)) })
+        return keysOf(request)
+      })
+    }
+    expect(readBoth(large)).toEqual([['large', 'small']])
+    expect(readBoth(large)).toEqual([['small'], ['large']])
+    expect(readBoth(undefined)).toEqual([['small'], ['large']])
+    expect(readBoth(undefined)).toEqual([['large', 'small']])
+  })
+
+  test('is refused before it fills the router', () => {
+    const s = setUp()
+    settle(s, 'a')
+    s.get('large')
     s.clock.turn()
-    s.calls.last.reply({ kind: 'scanned', entries: [], more: false })
-    s.clock.turn()
-    expect(s.calls.last.request).toMatchObject({ keys: Array(9).fill('large'), at: 5 })
+    s.calls.last.reply({ kind: 'values', values: [large] })
+    for (let i = 0; i < 3_000; i++) s.get('large')
+    s.clock.advance(900)
+    expect(s.router.loadRefusal('large', 'read')).toMatchObject({ code: 'OVERLOADED' })
+    expect(s.router.loadRefusal('small', 'read')).toBeUndefined()
   })
 
   test('lets a later get pass', () => {

@@ -131,7 +131,9 @@ export class Router {
   /** Returns OVERLOADED if one more operation on this key would only wait. Gateways ask first. */
   loadRefusal(key: Key, lane: Lane): CordilleraError | undefined {
     const { load } = this.#dispatcher
-    return load.isCrowded ? load.refusal(this.#dispatcher.routeOf(key), lane, this.#options.clock.now()) : undefined
+    return load.isCrowded
+      ? load.refusal(this.#dispatcher.routeOf(key), this.#dispatcher.laneOf(key, lane), this.#options.clock.now())
+      : undefined
   }
 
   /**

@@ -108,10 +108,11 @@ describe('scans that meet a large batch', () => {
       at: stores.oracle.take(),
     }
     const replies: RangeReply[] = []
-    for (const start of ['k1', 'k1', 'k1', 'k999'])
+    const scan = (start: string) =>
       leader.replicas.execute({ kind: 'scan', start: scene.key(start), ...range, ...page }, (one) => replies.push(one))
+    for (const start of ['k1', 'k1', 'k1', 'k999']) scan(start)
     await stores.until(() => scene.asked > 0, 'the first scan')
-    return { scene, replies, untilAnswered: () => stores.until(() => replies.length === 4, 'all answers') }
+    return { scene, replies, scan, untilAnswered: () => stores.until(() => replies.length === 4, 'all answers') }
   }
 
   it('take turns, and let a narrow scan pass', async () => {
@@ -119,6 +120,22 @@ describe('scans that meet a large batch', () => {
     expect(scene.asked).toBe(1)
     await untilAnswered()
     expect(replies.flatMap(textsOf)).toEqual(['9=new', '1=new', '1=new', '1=new'])
+  })
+
+  it('are refused while earlier ones have waited a second, and those still finish', async () => {
+    const { scene, replies, scan, untilAnswered } = await scanning()
+    const { stores, answer } = scene
+    await untilAnswered()
+    replies.length = 0
+    scene.answer = () => {
+      stores.clock.stall(100)
+      return answer()
+    }
+    for (let i = 0; i < 10; i++) scan('k1')
+    await stores.pass(1_200)
+    scan('k1')
+    await stores.until(() => replies.length === 11, 'all answers')
+    expect(replies).toMatchObject([{ reason: 'overloaded' }, ...Array(10).fill({ kind: 'scanned' })])
   })
 
   it('are refused if the store closes while they wait', async () => {

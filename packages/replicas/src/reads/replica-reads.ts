@@ -35,6 +35,8 @@ import { type WaitingRead, WaitingReads } from './waiting-reads.js'
 
 /** Concurrent lookups per read. Their values take memory before they can be counted. */
 const LOOK_UPS_MAX = 32
+/** New scans that meet a large batch are refused once one has waited this long for its turn. */
+const CROWDED_BACKLOG_MS = 1_000
 const NO_ASKER: Asker = { replicaId: 0, term: 0 }
 
 /**
@@ -54,7 +56,7 @@ export class ReplicaReads {
   /** Follower reads that the leader has not been asked about yet. */
   #followerQueue: WaitingRead[] | undefined
   /** Scans that meet a large batch, oldest first. A timer is set while there are any. */
-  readonly #crowdedScans: WaitingRead[] = []
+  readonly #crowdedScans: { readonly read: WaitingRead; readonly sinceMs: number }[] = []
   #followerReadsInFlight = 0
   #slowReadsInFlight = 0
   readonly #window = new ReadWindow()
@@ -243,9 +245,18 @@ export class ReplicaReads {
   }
 
   #answer(read: WaitingRead): void {
-    const { state, shared } = this.#replica
-    if (read.request.kind !== 'scan' || !state.metadata.transactions.isCrowded(read.request)) this.#answerNow(read)
-    else if (this.#crowdedScans.push(read) === 1) shared.clock.after(0, () => this.#answerCrowdedScan())
+    const { transactions } = this.#replica.state.metadata
+    if (read.request.kind !== 'scan' || !transactions.isCrowded(read.request)) this.#answerNow(read)
+    else this.#queueCrowdedScan(read)
+  }
+
+  /** A scan that returns with its decisions is always queued, or none might ever finish. */
+  #queueCrowdedScan(read: WaitingRead): void {
+    const { clock } = this.#replica.shared
+    const sinceMs = clock.now()
+    const hasBacklog = sinceMs - (this.#crowdedScans[0]?.sinceMs ?? sinceMs) >= CROWDED_BACKLOG_MS
+    if (hasBacklog && read.decisions === undefined) this.#refuse([read], 'overloaded')
+    else if (this.#crowdedScans.push({ read, sinceMs }) === 1) clock.after(0, () => this.#answerCrowdedScan())
   }
 
   /**
@@ -255,7 +266,7 @@ export class ReplicaReads {
   #answerCrowdedScan(): void {
     const { shared, isServing, isClosed } = this.#replica
     const startMs = shared.clock.now()
-    const read = this.#crowdedScans[0]!
+    const { read } = this.#crowdedScans[0]!
     try {
       if (isServing) this.#answerNow(read)
       else this.#refuse([read], isClosed ? 'closing' : 'not-ready')
