@@ -9,7 +9,7 @@ const bench = fileURLToPath(new URL('../../bench/run.mjs', import.meta.url))
 const checkout = fileURLToPath(new URL('../..', import.meta.url))
 
 test.each([
-  { args: ['etcd'], row: /^get-64-client etcd +\d[\s\S]*^get-64-all cordillera +\d/m },
+  { args: ['etcd'], row: /^get-4-client etcd +\d[\s\S]*^get-4-all cordillera +\d/m },
   { args: ['embedded'], row: /^iterate-all \(entries\) cordillera +\d/m },
   { args: ['latency'], row: /^put, oracle, 12 clients +\d/m },
   { args: ['failover'], row: /^stop +1 +\d/m },
