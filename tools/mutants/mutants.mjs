@@ -59,7 +59,7 @@ export const mutants = [
     find: 'reads.rounds[0]!.round <= confirmed',
     put: 'reads.rounds[0]!.round <= Math.max(confirmed, reads.round)',
     profile: 'network',
-    seed: 4,
+    seed: 119,
   },
   {
     name: 'vote-without-comparing-logs',
