@@ -250,7 +250,7 @@ export class ReplicaReads {
     else this.#queueCrowdedScan(read)
   }
 
-  /** A scan that returns with its decisions is always queued, or none might ever finish. */
+  /** A scan queues again once its intents are decided. If that could fail, none might finish. */
   #queueCrowdedScan(read: WaitingRead): void {
     const { clock } = this.#replica.shared
     const sinceMs = clock.now()

@@ -283,7 +283,7 @@ export class Flusher {
 
   /**
    * Yields to the event loop. Heavy reads make its turns long, and a small slice per turn could then
-   * hold up all writes for a minute. So a full memtable gets as much time as the other work took.
+   * stall all writes. So while the memtable is full, a slice may last as long as the other work did.
    */
   readonly #endSlice = async (): Promise<void> => {
     const { clock } = this.#deps
