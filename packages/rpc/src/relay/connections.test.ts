@@ -132,6 +132,35 @@ describe('two nodes without a direct connection', () => {
   })
 })
 
+describe('a new direct connection', () => {
+  async function startWithDelay(delayMs: number): Promise<void> {
+    await start(3, [[1, 3]])
+    const transport = network.nodes.get(1)!
+    const send = transport.send.bind(transport)
+    transport.send = (to, frame) => {
+      clock.after(to === 2 ? delayMs : 0, () => send(to, frame))
+      return true
+    }
+    network.connect(2, 3)
+    network.connect(1, 2)
+  }
+
+  it('is not replaced by a relay while its first pong is on the way', async () => {
+    await startWithDelay(800)
+    clock.advance(1_000)
+    expect([relayed(1), relayed(2)]).toEqual([0, 0])
+    expect(links.get(1)!.isUp(2)).toBe(true)
+  })
+
+  it('is replaced if the one before it did not answer either', async () => {
+    await startWithDelay(60_000)
+    clock.advance(1_100)
+    network.connect(1, 2)
+    clock.advance(800)
+    expect(canCall(1, 2) && canCall(2, 1)).toBe(true)
+  })
+})
+
 describe('a direct connection that comes back', () => {
   const triangle = [
     [1, 2],

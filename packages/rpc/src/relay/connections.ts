@@ -329,14 +329,19 @@ export class Connections {
       return
     } else if (step === 'open') {
       // The peer may have opened it before the direct connection came back.
-      if (used === 'direct' && this.#deps.isUp(peer.node)) return
+      if (this.#keepsDirect(peer)) return
       const { incarnation } = this.#own
       if (this.#sendRelayed(back, 'accept', connection, incarnation)) this.#useRelayed(peer, connection, number, back)
-    } else if (opening === connection && !(used === 'direct' && this.#deps.isUp(peer.node))) {
+    } else if (opening === connection && !this.#keepsDirect(peer)) {
       this.#useRelayed(peer, connection, number, back)
     } else {
       this.#sendRelayed(back, 'end', connection, 0)
     }
+  }
+
+  /** A new direct connection may wait for its first pong, unless the previous one was unstable. */
+  #keepsDirect({ node, used, trialTicks }: Peer): boolean {
+    return used === 'direct' && (this.#deps.isUp(node) || trialTicks === TRIAL_TICKS_MIN)
   }
 
   #useRelayed(peer: Peer, id: number, incarnation: Incarnation, route: readonly NodeId[]): void {
