@@ -90,8 +90,8 @@ const ANONYMOUS_BODY_BYTES_MAX = 1024
 const CLIENT_WRITER_BYTES_MAX = 32 * 1024
 
 /**
- * A pong waits to share a frame with other records, but only for this long after the previous pong.
- * The peer counts silence from then, and TCP needs the rest of `silentMs` to replace a lost packet.
+ * A pong waits to share a frame with other records, until a tick finds the previous pong older than
+ * this. The peer counts silence from that pong, and TCP needs time to replace a lost packet.
  */
 const PONG_INTERVAL_MS = 300
 /** Replaces `silentMs` for this long after a node has said that it does not read from a client. */
@@ -355,7 +355,7 @@ export class PeerLink implements RecordSink {
     if (this.#sincePingMs <= limits.pingIntervalMs && !isPongDue) return
     if (this.#pendingPong > 0) this.#pong(this.#pendingPong)
     // The ping may be early. That way, the next ping and the next pong are due in the same tick.
-    this.#ping()
+    if (this.#sincePingMs > 0) this.#ping()
     this.#endRecord()
   }
 

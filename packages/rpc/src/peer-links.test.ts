@@ -174,7 +174,7 @@ describe('a link', () => {
   it('survives a retransmission after 450 ms, at any time after its traffic has ended', async () => {
     for (let quietMs = 0; quietMs < 1_200; quietMs += 50) {
       network = new MemoryNetwork(clock)
-      // A node pings a client this rarely, so its pongs find no frame to share.
+      // With a node's limits for a client, no ping is due in time to carry a pong.
       const [a, b] = [await peer(1), await peer(2, { pingIntervalMs: 1_000, silentMs: 10_000 })]
       network.connect(1, 2)
       clock.advance(250)

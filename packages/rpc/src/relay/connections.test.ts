@@ -141,22 +141,25 @@ describe('a new direct connection', () => {
       clock.after(to === 2 ? delayMs : 0, () => send(to, frame))
       return true
     }
+    // Node 1 has tried a relay once a second, and will try again in 200 ms.
+    clock.advance(300)
     network.connect(2, 3)
     network.connect(1, 2)
   }
 
   it('is not replaced by a relay while its first pong is on the way', async () => {
-    await startWithDelay(800)
+    await startWithDelay(400)
     clock.advance(1_000)
     expect([relayed(1), relayed(2)]).toEqual([0, 0])
     expect(links.get(1)!.isUp(2)).toBe(true)
   })
 
-  it('is replaced if the one before it did not answer either', async () => {
+  it('is replaced after half a second without a pong, even if it keeps reconnecting', async () => {
     await startWithDelay(60_000)
-    clock.advance(1_100)
+    clock.advance(300)
+    network.cut(1, 2)
     network.connect(1, 2)
-    clock.advance(800)
+    clock.advance(250)
     expect(canCall(1, 2) && canCall(2, 1)).toBe(true)
   })
 })

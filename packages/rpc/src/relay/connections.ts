@@ -224,6 +224,8 @@ export class Connections {
     peer.used = 'direct'
     peer.opening = undefined
     peer.chosenTicks = 0
+    // The first pong gets time to arrive. A link that flaps must not put off its relay for ever.
+    if (peer.trialTicks === TRIAL_TICKS_MIN) peer.waitTicks = OPEN_AFTER_TICKS
     this.#deps.handlers.onUp(peer.node, peer.direct)
   }
 
@@ -329,19 +331,14 @@ export class Connections {
       return
     } else if (step === 'open') {
       // The peer may have opened it before the direct connection came back.
-      if (this.#keepsDirect(peer)) return
+      if (used === 'direct' && this.#deps.isUp(peer.node)) return
       const { incarnation } = this.#own
       if (this.#sendRelayed(back, 'accept', connection, incarnation)) this.#useRelayed(peer, connection, number, back)
-    } else if (opening === connection && !this.#keepsDirect(peer)) {
+    } else if (opening === connection && !(used === 'direct' && this.#deps.isUp(peer.node))) {
       this.#useRelayed(peer, connection, number, back)
     } else {
       this.#sendRelayed(back, 'end', connection, 0)
     }
-  }
-
-  /** A new direct connection may wait for its first pong, unless the previous one was unstable. */
-  #keepsDirect({ node, used, trialTicks }: Peer): boolean {
-    return used === 'direct' && (this.#deps.isUp(node) || trialTicks === TRIAL_TICKS_MIN)
   }
 
   #useRelayed(peer: Peer, id: number, incarnation: Incarnation, route: readonly NodeId[]): void {
