@@ -187,17 +187,19 @@ export function placementWorkloads({ cluster, random }) {
     async step() {
       const gateway = any(cluster.nodes)
       const { ranges } = await cluster.admin(gateway, `ranges?keyspace=${any(keyspaces)}`)
-      const { range, action, body } = await choose(ranges, gateway)
+      const { range, action, query = '', body } = await choose(ranges, gateway)
       if (range === undefined) throw codedError('NOT_NOW', 'no range fits')
-      const { operator } = await cluster.admin(gateway, `ranges/${range.rangeId}/${action}?${WAIT}`, body)
+      const { operator } = await cluster.admin(gateway, `ranges/${range.rangeId}/${action}?${WAIT}${query}`, body)
       if (operator.state !== 'done') throw codedError('OUTCOME_UNKNOWN', `${action} is ${operator.state}`)
     },
   })
   return {
     splits: change((ranges) => {
       const key = any([...BLOBS, ...ACCOUNTS, ...REGISTERS, ...COUNTERS, ...EXPIRING])
-      const range = ranges.length < RANGES.max ? ranges.findLast(({ start }) => start < key) : undefined
-      return { range, action: 'split', body: { key } }
+      // The first range starts in an earlier keyspace.
+      const holder = ranges.findLast(({ start }, i) => i === 0 || start < key)
+      const range = ranges.length < RANGES.max ? holder : undefined
+      return { range, action: 'split', query: '&keyspace=default', body: { key } }
     }),
     merges: change((ranges) => {
       const range = ranges.length > RANGES.min ? any(ranges.slice(0, -1)) : undefined

@@ -89,7 +89,9 @@ export type WaitQuery = Static<typeof WaitQuery>
 
 export const SplitQuery = StrictObject({
   ...waitParameters,
-  keyspace: Type.Optional(Type.String({ description: 'The keyspace of `key`; by default that of the range.' })),
+  keyspace: Type.Optional(
+    Type.String({ description: 'The keyspace of `key`; by default the one in which the range starts.' }),
+  ),
   spread: Type.Optional(SpreadSchema),
   encoding: Type.Optional(EncodingSchema),
 })
