@@ -1,4 +1,4 @@
-import { CordilleraError, keyFromBytes } from '@cordillera/base'
+import { CordilleraError, keyFromBytes, sleep } from '@cordillera/base'
 import { ETCD_META_SPAN } from '@cordillera/ranges'
 import { expect, test, vi } from 'vitest'
 import type { Step } from '../checkers/etcd-model.js'
@@ -30,6 +30,16 @@ function untilExpired(etcd: EtcdWorld, timeoutMs: number): Promise<void> {
 async function countRows({ world }: EtcdWorld): Promise<number> {
   return (await world.settle(world.node.router.scan({ ...FULL_SCAN, ...ETCD_META_SPAN }, world.deadlineMs))).entries
     .length
+}
+
+async function expectHistoryToExpire(etcd: EtcdWorld): Promise<void> {
+  const { world } = etcd
+  const [gateway, call] = [etcd.gateways.of(etcd.up[0]!), callOn(etcd.up[0]!, 60_000)]
+  const revision = await world.settle(gateway.revision(call))
+  await world.settle(gateway.kv.compact({ revision, physical: false }, call))
+  await world.pass(30_000)
+  const old = etcd.up[0]!.node!.router.getAt(ETCD_META_SPAN.start, revision - 2, world.deadlineMs)
+  await expect(world.settle(old)).rejects.toMatchObject({ code: 'SNAPSHOT_EXPIRED' })
 }
 
 test('before the first etcd request, no gateway watches, writes or holds a snapshot', async () => {
@@ -120,12 +130,20 @@ test('with round trips of 500 ms, a new reaper ends a lease, and history expires
   etcd.reaper!.crash('killed')
   await untilExpired(etcd, 240_000)
   expect(etcd.up.filter((machine) => etcd.gateways.of(machine).streamStats.isReaper)).toHaveLength(1)
-  const [gateway, call] = [etcd.gateways.of(etcd.up[0]!), callOn(etcd.up[0]!, 60_000)]
-  const revision = await world.settle(gateway.revision(call))
-  await world.settle(gateway.kv.compact({ revision, physical: false }, call))
-  await world.pass(30_000)
-  const old = etcd.up[0]!.node!.router.getAt(ETCD_META_SPAN.start, revision - 2, world.deadlineMs)
-  await expect(world.settle(old)).rejects.toMatchObject({ code: 'SNAPSHOT_EXPIRED' })
+  await expectHistoryToExpire(etcd)
+})
+
+test('history expires although each of its reads takes three seconds', async () => {
+  const etcd = await withLease(600)
+  const { world } = etcd
+  for (const { node } of etcd.up) {
+    const getAt = node!.router.getAt.bind(node!.router)
+    vi.spyOn(node!.router, 'getAt').mockImplementation(async (...args) => {
+      await sleep(world.cluster.clock, 3_000)
+      return getAt(...args)
+    })
+  }
+  await expectHistoryToExpire(etcd)
 })
 
 test('a reaper that closes is replaced within a heartbeat', async () => {
