@@ -101,7 +101,7 @@ export const mutants = [
     find: 'if (log.termAt(prevIndex) !== prevTerm) {',
     put: 'if (log.termAt(prevIndex) === undefined) {',
     profile: 'swarm',
-    seed: 152,
+    seed: 291,
   },
   {
     name: 'log-without-fsync',

@@ -118,6 +118,13 @@ async function checkHistory(history, db) {
 async function loadThroughRelays(cluster) {
   const [writers, putsEach, valueBytes] = [6, 10, 100_000]
   const [hidden, a, b] = cluster.nodes
+  // A node may start with a relayed link. Its switch to the direct one would count as a drop.
+  for (const node of cluster.nodes) {
+    await until(`the direct links of ${node.name}`, async () => {
+      const { text } = await cluster.ask(node, '/metrics')
+      return /peer_links_up\S* 4$/m.test(text) && /peer_links_relayed\S* 0$/m.test(text)
+    })
+  }
   cut(cluster, [hidden], [a, b])
   cluster.drop([CLIENTS], [hidden])
   // The busiest node has four peers, the client, and both halves of the connection that it relays.

@@ -567,7 +567,9 @@ export class CordilleraNode {
     const calls = this.#calls
     const welcome = (): Welcome => {
       const members = this.#members.servingAddresses()
-      const hears = members.map(({ nodeId }) => nodeId).filter((nodeId) => this.#links.isUp(nodeId))
+      const hears = members
+        .filter(({ nodeId }) => this.#links.isUp(nodeId))
+        .map(({ nodeId }) => ({ nodeId, incarnation: this.#links.incarnationOf(nodeId) }))
       return { clusterId: identity.clusterId, members, nodeId: identity.nodeId, hears }
     }
     const handlers: PeerHandlers = {

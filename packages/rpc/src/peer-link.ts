@@ -89,8 +89,11 @@ const ANONYMOUS_BODY_BYTES_MAX = 1024
 /** A node has many clients, so each keeps only a small buffer between frames. */
 const CLIENT_WRITER_BYTES_MAX = 32 * 1024
 
-/** How long a pong may wait to share a frame with other records. */
-const PONG_DELAY_MS = 300
+/**
+ * A pong waits to share a frame with other records, until a tick finds the previous pong older than
+ * this. The peer counts silence from that pong, and TCP needs time to replace a lost packet.
+ */
+const PONG_INTERVAL_MS = 300
 /** Replaces `silentMs` for this long after a node has said that it does not read from a client. */
 const PAUSED_MS = 16_000
 /** More bytes than this in one tick are data. Pings and pongs alone take far less. */
@@ -147,7 +150,7 @@ export class PeerLink implements RecordSink {
   #sincePingMs = 0
   /** The sequence number of the ping that still needs a pong, or 0. */
   #pendingPong = 0
-  #pendingPongMs = 0
+  #sincePongSentMs = 0
   #pingedAtMs = 0
   #servedCalls = 0
   #servedAsks = 0
@@ -346,10 +349,13 @@ export class PeerLink implements RecordSink {
     this.#chargeFrames()
     if (this.frames.isBlocked) this.retry()
     else if (this.#account?.isPaused) this.#askForPatience()
-    if (this.#pendingPong > 0) this.#pendingPongMs += elapsedMs + (lateMs > elapsedMs ? lateMs : 0)
+    this.#sincePongSentMs += elapsedMs + (lateMs > elapsedMs ? lateMs : 0)
+    const isPongDue = this.#pendingPong > 0 && this.#sincePongSentMs > PONG_INTERVAL_MS
     // Wait one extra tick, so that a heartbeat with the same interval can carry the ping.
-    if (this.#sincePingMs <= limits.pingIntervalMs && this.#pendingPongMs <= PONG_DELAY_MS) return
-    this.#writeKeepalives()
+    if (this.#sincePingMs <= limits.pingIntervalMs && !isPongDue) return
+    if (this.#pendingPong > 0) this.#pong(this.#pendingPong)
+    // The ping may be early. That way, the next ping and the next pong are due in the same tick.
+    if (this.#sincePingMs > 0) this.#ping()
     this.#endRecord()
   }
 
@@ -423,7 +429,7 @@ export class PeerLink implements RecordSink {
   }
 
   #pong(sequence: number): void {
-    this.#pendingPong = this.#pendingPongMs = 0
+    this.#pendingPong = this.#sincePongSentMs = 0
     const heldMs = Math.round(this.#deps.clock.now() - this.#pingedAtMs)
     this.frames.out.u8(RecordKind.pong).varint(sequence).varint(heldMs)
   }
@@ -482,6 +488,8 @@ export class PeerLink implements RecordSink {
 
   /** Answers the first ping without delay, because the peer's link is down until then. */
   onPing(sequence: number): void {
+    // After a lost packet, pings arrive together. Only the oldest one shows how late they are.
+    if (this.#pendingPong > 0) return
     this.#pingedAtMs = this.#deps.clock.now()
     if (sequence > 1) {
       this.#pendingPong = sequence

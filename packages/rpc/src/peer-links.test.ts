@@ -166,8 +166,30 @@ describe('a link', () => {
       two.links.sendRaft(1, 5, heartbeat(beat))
       clock.advance(250)
     }
-    expect(framesSent() - before).toBe(350)
+    // When the heartbeats begin, one pong is due before the next of them.
+    expect(framesSent() - before).toBe(150 + 200 + 1)
     expect([one.links.isUp(2), two.links.isUp(1)]).toEqual([true, true])
+  })
+
+  it('survives a retransmission after 450 ms, at any time after its traffic has ended', async () => {
+    for (let quietMs = 0; quietMs < 1_200; quietMs += 50) {
+      network = new MemoryNetwork(clock)
+      // With a node's limits for a client, no ping is due in time to carry a pong.
+      const [a, b] = [await peer(1), await peer(2, { pingIntervalMs: 1_000, silentMs: 10_000 })]
+      network.connect(1, 2)
+      clock.advance(250)
+      a.links.call(2, write, () => {})
+      clock.turn()
+      b.requests[0]!.reply(written)
+      clock.advance(quietMs)
+      const send = b.transport.send.bind(b.transport)
+      b.transport.send = (to, frame) => {
+        clock.after(450, () => send(to, frame))
+        return true
+      }
+      clock.advance(2_000)
+      expect(a.events, `after ${quietMs} ms`).toEqual([['up', 2, 1]])
+    }
   })
 
   it('is more patient for a while with a peer that was back soon after its silence', async () => {
@@ -223,7 +245,6 @@ describe('a link', () => {
 
   it('sends a pong in its next turn if its turns are long', async () => {
     const [a, b] = await pair({ pingIntervalMs: 60_000, silentMs: 120_000 })
-    clock.advance(1_000)
     a.transport.send(2, Uint8Array.of(...head, RecordKind.ping, 2))
     clock.turn()
     const before = b.links.stats.framesSent

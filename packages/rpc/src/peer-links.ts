@@ -192,6 +192,11 @@ export class PeerLinks {
     return this.#links.get(node)?.isUp === true
   }
 
+  /** 0 without a link. */
+  incarnationOf(node: NodeId): Incarnation {
+    return this.#links.get(node)?.incarnation ?? 0
+  }
+
   /** True while a range's appends, or a snapshot stream's chunks, wait for room on the link. */
   isWaiting(node: NodeId, what: 'appends' | 'chunks', id: number): boolean {
     return this.#links.get(node)?.frames.isWaiting(Stream[what](id)) === true

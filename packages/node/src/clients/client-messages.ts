@@ -15,7 +15,7 @@ const welcomeSchema = v.object({
   /** The node that answers. */
   nodeId: schema.nodeId,
   /** The other nodes that it can relay a connection to. */
-  hears: v.array(schema.nodeId),
+  hears: v.array(v.object({ nodeId: schema.nodeId, incarnation: schema.count })),
 })
 
 export function isGreeting(bytes: Uint8Array): boolean {

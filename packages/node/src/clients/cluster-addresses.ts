@@ -202,10 +202,11 @@ export class ClusterAddresses {
   }
 
   #offerRelay({ nodeId: gateway, hears }: Welcome, address: string, cutOff: readonly NodeAddress[]): void {
+    for (const { nodeId, incarnation } of hears) this.relays.onHeard(nodeId, incarnation)
     // A node that has moved is dialled at its new address first.
     const reached = cutOff.filter(
       ({ nodeId, peerAddress }) =>
-        (nodeId === gateway || hears.includes(nodeId)) &&
+        (nodeId === gateway || hears.some((heard) => heard.nodeId === nodeId)) &&
         this.#members.some((member) => member.nodeId === nodeId && member.peerAddress === peerAddress),
     )
     this.relays.offer(gateway, address, reached)

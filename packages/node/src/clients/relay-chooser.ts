@@ -47,6 +47,8 @@ class Target {
   answersSinceMs: number | undefined
   probeAtMs = 0
   probing: Promise<void> | undefined
+  /** The node has restarted, so the latest probe may have met a machine without power. */
+  isProbeOutdated = false
 }
 
 /**
@@ -85,9 +87,15 @@ export class RelayChooser {
   }
 
   onUp(node: NodeId, incarnation: Incarnation): void {
+    this.#target(node).upAtMs = this.#deps.clock.now()
+    this.onHeard(node, incarnation)
+  }
+
+  /** This client or another node has a link to this incarnation of `node`. */
+  onHeard(node: NodeId, incarnation: Incarnation): void {
     const target = this.#target(node)
-    target.upAtMs = this.#deps.clock.now()
-    if (incarnation === target.incarnation) return
+    if (incarnation <= target.incarnation) return
+    target.isProbeOutdated = target.incarnation > 0 && target.relay === undefined
     // A restart explains the lost links.
     target.incarnation = incarnation
     target.flaps = target.flappingUntilMs = 0
@@ -142,8 +150,8 @@ export class RelayChooser {
     const { flaps, upAtMs = nowMs } = this.#target(gateway)
     const isStable = flaps === 0 || nowMs - upAtMs >= STABLE_MS
     for (const { nodeId, peerAddress } of reached) {
-      const { relay, answersSinceMs } = this.#target(nodeId)
-      if (!this.#needsRelay(nodeId) || address === peerAddress) continue
+      const { relay, answersSinceMs, isProbeOutdated } = this.#target(nodeId)
+      if (isProbeOutdated || !this.#needsRelay(nodeId) || address === peerAddress) continue
       // If the gateway's link flaps too, the cause is probably this process.
       if (!isStable && (this.#deps.isUp(nodeId) || answersSinceMs !== undefined)) continue
       if (address === relay?.address) relay.keepUntilMs = nowMs + CONNECT_MS
@@ -182,6 +190,7 @@ export class RelayChooser {
   }
 
   async #probe(member: NodeAddress, target: Target): Promise<void> {
+    target.isProbeOutdated = false
     const isAnswered = await this.#deps.probe(member)
     const nowMs = this.#deps.clock.now()
     const relayedMs = nowMs - (target.relay?.sinceMs ?? nowMs)

@@ -132,6 +132,38 @@ describe('two nodes without a direct connection', () => {
   })
 })
 
+describe('a new direct connection', () => {
+  async function startWithDelay(delayMs: number): Promise<void> {
+    await start(3, [[1, 3]])
+    const transport = network.nodes.get(1)!
+    const send = transport.send.bind(transport)
+    transport.send = (to, frame) => {
+      clock.after(to === 2 ? delayMs : 0, () => send(to, frame))
+      return true
+    }
+    // Node 1 has tried a relay once a second, and will try again in 200 ms.
+    clock.advance(300)
+    network.connect(2, 3)
+    network.connect(1, 2)
+  }
+
+  it('is not replaced by a relay while its first pong is on the way', async () => {
+    await startWithDelay(400)
+    clock.advance(1_000)
+    expect([relayed(1), relayed(2)]).toEqual([0, 0])
+    expect(links.get(1)!.isUp(2)).toBe(true)
+  })
+
+  it('is replaced after half a second without a pong, even if it keeps reconnecting', async () => {
+    await startWithDelay(60_000)
+    clock.advance(300)
+    network.cut(1, 2)
+    network.connect(1, 2)
+    clock.advance(250)
+    expect(canCall(1, 2) && canCall(2, 1)).toBe(true)
+  })
+})
+
 describe('a direct connection that comes back', () => {
   const triangle = [
     [1, 2],

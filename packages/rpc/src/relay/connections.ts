@@ -224,6 +224,8 @@ export class Connections {
     peer.used = 'direct'
     peer.opening = undefined
     peer.chosenTicks = 0
+    // The first pong gets time to arrive. A link that flaps must not put off its relay for ever.
+    if (peer.trialTicks === TRIAL_TICKS_MIN) peer.waitTicks = OPEN_AFTER_TICKS
     this.#deps.handlers.onUp(peer.node, peer.direct)
   }
 

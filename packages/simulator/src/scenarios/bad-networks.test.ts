@@ -15,9 +15,9 @@ const findings = async ({ node }: SimulatedNode) => (await cluster.settle(node!.
 const titles = async (machine: SimulatedNode) => (await findings(machine)).map(({ title }) => title)
 
 /** The leader of the system range comes first. */
-async function start() {
+async function start(seed = 5) {
   const limits = { stateFlushBytes: 1 << 20 }
-  cluster = new SimulatedCluster({ seed: 5, runTurns: turnsOfNode, ranges: 5, segmentBytes: 1 << 20, limits })
+  cluster = new SimulatedCluster({ seed, runTurns: turnsOfNode, ranges: 5, segmentBytes: 1 << 20, limits })
   cluster.startAll()
   await until(() => cluster.isReady())
   await cluster.clock.run(8_000)
@@ -89,8 +89,8 @@ test('a link that loses its large packets is relayed', async () => {
   await until(() => a.node!.health.vitals.linksDown === 0, 130_000)
 })
 
-test('lost packets that break no link are found, and cost a node its leaderships', async () => {
-  const [a, b, c] = await start()
+test.each([2, 5])('lost packets that break no link cost a node its leaderships (seed %i)', async (seed) => {
+  const [a, b, c] = await start(seed)
   for (let i = 0; i < 25; i++) {
     // TCP holds back all that follows a lost packet, until it has resent it.
     for (const { address } of [b, c]) cluster.network.block(a.address, address)

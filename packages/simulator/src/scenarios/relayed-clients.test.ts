@@ -175,6 +175,25 @@ test('a healthy client dials nothing, and a restart gets no relay', async () => 
   }
 })
 
+test.each([8_000, 8_700, 9_400])('a machine that was off for %i ms gets no relay', async (offMs) => {
+  await connect()
+  await cluster.clock.run(3_000)
+  machines[2].crash('power-lost')
+  await cluster.clock.run(offMs)
+  machines[2].start()
+  expect(await sees(() => relayed().some(Boolean), 8_000)).toBe(false)
+})
+
+test("a node that restarts out of the client's reach gets a relay", async () => {
+  await connect()
+  await cluster.clock.run(3_000)
+  machines[2].crash('killed')
+  await cluster.clock.run(1_000)
+  set('block', APP, machines[2])
+  machines[2].start()
+  expect(await becomes([0, 0, 1], 8_000)).toBe(true)
+})
+
 test('a direct link that keeps breaking is avoided, although it answers probes', async () => {
   await connect()
   for (let loss = 0; loss < 3; loss++) {
