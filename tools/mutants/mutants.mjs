@@ -176,7 +176,7 @@ export const mutants = [
     find: 'await catalog.write(batch, [...records, ...tombstones], writer)',
     put: 'await catalog.write(this.#deps.engine.batch(), [...records, ...tombstones], writer)\n      await batch.write()',
     profile: 'disk',
-    seed: 3,
+    seed: 58,
   },
   {
     name: 'floor-not-raised-by-reads',

@@ -56,7 +56,7 @@ export const transactionMutants = [
     find: 'if (version <= (versions.get(key) ?? 0)) continue',
     put: 'if (version === 0) continue',
     profile: 'swarm',
-    seed: 4,
+    seed: 35,
   },
   {
     name: 'shared-intents-starve-a-writer',
