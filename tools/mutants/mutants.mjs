@@ -325,6 +325,14 @@ export const mutants = [
     seed: 2,
   },
   {
+    name: 'outdated-probe-trusted',
+    row: 'rule: a client probes a restarted node again before it uses a relay',
+    file: 'packages/node/src/clients/relay-chooser.ts',
+    find: 'if (isProbeOutdated || ',
+    put: 'if (',
+    test: 'packages/simulator/src/scenarios/relayed-clients.test.ts',
+  },
+  {
     name: 'canary',
     row: 'rule: acknowledged writes are applied (an obvious bug, to test the checkers)',
     file: 'packages/ranges/src/apply/apply-entry.ts',

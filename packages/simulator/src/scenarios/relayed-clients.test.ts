@@ -175,7 +175,8 @@ test('a healthy client dials nothing, and a restart gets no relay', async () => 
   }
 })
 
-test.each([8_000, 8_700, 9_400])('a machine that was off for %i ms gets no relay', async (offMs) => {
+// Whether the restart races with a probe repeats about every 2 s, so these times span that period.
+test.each([5_200, 5_800, 6_400, 7_000])('a machine that was off for %i ms gets no relay', async (offMs) => {
   await connect()
   await cluster.clock.run(3_000)
   machines[2].crash('power-lost')
