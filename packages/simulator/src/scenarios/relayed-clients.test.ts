@@ -175,7 +175,7 @@ test('a healthy client dials nothing, and a restart gets no relay', async () => 
   }
 })
 
-// Whether the restart races with a probe repeats about every 2 s, so these times span that period.
+// Only some restarts race with a probe. The pattern repeats about every 2 s, which these times span.
 test.each([5_200, 5_800, 6_400, 7_000])('a machine that was off for %i ms gets no relay', async (offMs) => {
   await connect()
   await cluster.clock.run(3_000)
