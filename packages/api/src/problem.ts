@@ -18,9 +18,8 @@ export const ProblemSchema = Type.Object(
         .map((code) => `\`${code}\` (${errorKinds[code].status}): ${errorKinds[code].title}.`)
         .join(' '),
     }),
-    retry: Type.Enum(['never', 'same-node', 'other-node', 'refresh-route'], {
-      description:
-        'The safe way to retry: on the same node later, on another node, or after looking up the range again.',
+    retry: Type.Enum(['never', 'same-node', 'other-node'], {
+      description: 'The safe way to retry: on the same node later, or on another node.',
     }),
     mismatch: Type.Optional(
       Type.Object(

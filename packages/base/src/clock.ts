@@ -56,6 +56,19 @@ export function sleep(clock: Clock, ms: number): Promise<void> {
   return new Promise((resolve) => clock.after(ms, resolve))
 }
 
+/** Yields to the event loop. */
+export function nextTurn(clock: Clock): Promise<void> {
+  return new Promise((resolve) => clock.defer(resolve))
+}
+
+/** Waits for the work, but resolves to undefined after `waitMs`. The work goes on. */
+export function waitAtMost<T>(clock: Clock, waitMs: number, work: Promise<T>): Promise<T | undefined> {
+  return new Promise((resolve, reject) => {
+    const timer = clock.after(waitMs, () => resolve(undefined))
+    work.finally(() => timer.cancel()).then(resolve, reject)
+  })
+}
+
 /** Even a wait of 0 needs some round trips for its answer. */
 const ANSWER_MS = 1_000
 

@@ -1,8 +1,8 @@
 /**
- * How a caller may safely retry. `refresh-route` means looking up the range again first. An unknown
- * outcome is `never`, because only the caller knows whether the write may run twice.
+ * How a caller may safely retry. An unknown outcome is `never`, because only the caller knows
+ * whether the write may run twice.
  */
-export type Retry = 'never' | 'same-node' | 'other-node' | 'refresh-route'
+export type Retry = 'never' | 'same-node' | 'other-node'
 
 interface ErrorKind {
   /** HTTP status. */
@@ -92,6 +92,16 @@ export class CordilleraError extends Error {
 
 export function hasCode(error: unknown, code: ErrorCode): boolean {
   return error instanceof CordilleraError && error.code === code
+}
+
+/** An outage or an overload. The call had no effect, and the same one may succeed later. */
+export function isTransient(error: unknown): boolean {
+  return hasCode(error, 'UNAVAILABLE') || hasCode(error, 'OVERLOADED')
+}
+
+/** Only for calls that may run twice, such as reads and conditional writes. */
+export function isTransientOrUnknown(error: unknown): boolean {
+  return isTransient(error) || hasCode(error, 'OUTCOME_UNKNOWN')
 }
 
 export function isDenial(error: unknown): boolean {

@@ -1,6 +1,6 @@
-import { type Clock, CordilleraError, type Key, keyAfter, type Version } from '@cordillera/base'
+import { type Clock, CordilleraError, type Key, keyAfter, promised, type Version } from '@cordillera/base'
 import type { KeySpan, ScanEntry, ScanPage, ScanPlan, VersionedValue, WriteGuard } from '@cordillera/ranges'
-import { type Done, type Router, runTransaction, type TransactionHost, type TransactionView } from '@cordillera/router'
+import { type Router, runTransaction, type TransactionHost, type TransactionView } from '@cordillera/router'
 import type { Snapshots } from '@cordillera/timestamps'
 
 /** The parts of a node that this package uses. */
@@ -129,8 +129,4 @@ export async function* pagesOf(
 /** A `catch` handler that turns a failed condition into undefined. */
 export function ignoreMismatch(error: unknown): undefined {
   if (!(error instanceof CordilleraError) || error.code !== 'VERSION_MISMATCH') throw error
-}
-
-function promised<Result>(start: (done: Done<Result>) => void): Promise<Result> {
-  return new Promise((resolve, reject) => start((error, result) => (error ? reject(error) : resolve(result))))
 }

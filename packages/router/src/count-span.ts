@@ -1,7 +1,7 @@
-import { type Key, keyAfter, type Version } from '@cordillera/base'
+import { type Key, keyAfter, promised, type Version } from '@cordillera/base'
 import { CLIENT_PAGE_BYTES_MAX, type ScanPlan, shortenBound } from '@cordillera/ranges'
 import type { SnapshotSource } from '@cordillera/timestamps'
-import type { Done, PageResult } from './batch.js'
+import type { PageResult } from './batch.js'
 import type { ScanDeps } from './scan-walk.js'
 
 export type CountPlan = Pick<ScanPlan, 'start' | 'end' | 'at'>
@@ -31,10 +31,4 @@ export async function countSpan(
   } finally {
     snapshots.close(at, false)
   }
-}
-
-function promised<Result>(call: (done: Done<Result>) => void): Promise<Result> {
-  return new Promise((resolve, reject) =>
-    call((error, result) => (error === undefined ? resolve(result) : reject(error))),
-  )
 }

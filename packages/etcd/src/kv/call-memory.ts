@@ -1,3 +1,4 @@
+import { mapLimited } from '@cordillera/base'
 import type { Call } from '../call.js'
 import type { KeyValue } from '../messages.js'
 
@@ -34,20 +35,7 @@ export function bytesOf(kvs: readonly KeyValue[]): number {
   return kvs.reduce((bytes, { key, value }) => bytes + key.length + value.length + ENTRY_OVERHEAD_BYTES, 0)
 }
 
-/**
- * Starts `read` for the items in order, a few at a time. Rejects with the error of the first item
- * that fails, but only once no read is running, so that none outlives its call.
- */
-export async function readEach<Item, Result>(
-  items: readonly Item[],
-  read: (item: Item) => Promise<Result>,
-): Promise<Result[]> {
-  const results: Result[] = []
-  for (let from = 0; from < items.length; from += CONCURRENT_READS) {
-    for (const outcome of await Promise.allSettled(items.slice(from, from + CONCURRENT_READS).map(read))) {
-      if (outcome.status === 'rejected') throw outcome.reason
-      results.push(outcome.value)
-    }
-  }
-  return results
+/** No read outlives its call, even if another one fails. */
+export function readEach<Item, Result>(items: readonly Item[], read: (item: Item) => Promise<Result>) {
+  return mapLimited(items, CONCURRENT_READS, read)
 }

@@ -1,6 +1,5 @@
-import type { Version } from '@cordillera/base'
+import { Semaphore, type Version } from '@cordillera/base'
 import type { WatchResponse } from '../messages.js'
-import { Semaphore } from '../semaphore.js'
 
 /** The server's side of a `Watch` call. Its methods must not throw. */
 export interface WatchSink {

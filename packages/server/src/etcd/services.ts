@@ -1,4 +1,4 @@
-import { hasCode, type NodeId, type Timer } from '@cordillera/base'
+import { hasCode, type NodeId, Semaphore, type Timer } from '@cordillera/base'
 import {
   AlarmAction,
   EtcdError,
@@ -11,7 +11,6 @@ import {
   type Method,
   type RequestOp,
   type Response,
-  Semaphore,
   Status,
   type TxnRequest,
   type WatchRequest,

@@ -1,0 +1,58 @@
+/**
+ * Runs a limited number of tasks at once, in the order of their arrival. A task that finds a free
+ * slot starts synchronously. A task that fails does not affect the others.
+ */
+export class Semaphore {
+  readonly #waiting = new Set<() => void>()
+  #free: number
+
+  constructor(slots: number) {
+    this.#free = slots
+  }
+
+  get isFree(): boolean {
+    return this.#free > 0
+  }
+
+  async run<Result>(task: () => Result | Promise<Result>): Promise<Result> {
+    if (this.#free > 0) this.#free--
+    else await new Promise<void>((resolve) => this.#waiting.add(resolve))
+    try {
+      return await task()
+    } finally {
+      const [next] = this.#waiting
+      if (next === undefined) this.#free++
+      else {
+        this.#waiting.delete(next)
+        next()
+      }
+    }
+  }
+}
+
+/**
+ * Starts `work` for the items in order, at most `limit` at once, and no more after a failure.
+ * Rejects with the error of the earliest item that fails, but only once no work is running.
+ */
+export async function mapLimited<Item, Result>(
+  items: readonly Item[],
+  limit: number,
+  work: (item: Item) => Promise<Result>,
+): Promise<Result[]> {
+  const results: Result[] = []
+  let next = 0
+  let failure: { readonly index: number; readonly error: unknown } | undefined
+  const workOn = async (): Promise<void> => {
+    while (next < items.length && failure === undefined) {
+      const index = next++
+      try {
+        results[index] = await work(items[index]!)
+      } catch (error) {
+        if (failure === undefined || index < failure.index) failure = { index, error }
+      }
+    }
+  }
+  await Promise.all(items.slice(0, limit).map(workOn))
+  if (failure !== undefined) throw failure.error
+  return results
+}
