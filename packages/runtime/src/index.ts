@@ -5,7 +5,6 @@ export type { LogLevel } from './config/log-level.js'
 export {
   availableBytes,
   EMBEDDED_MEMORY_MIB,
-  intentBytesMax,
   MEMORY_MIB_MAX,
   MEMORY_MIB_MIN,
   planMemory,

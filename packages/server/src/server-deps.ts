@@ -1,5 +1,5 @@
 import type { Socket } from 'node:net'
-import type { Clock, Logger, Tls } from '@cordillera/base'
+import { Budget, type Clock, type Logger, type Tls } from '@cordillera/base'
 import type { Authenticator } from '@cordillera/ranges'
 import { Logins } from './access/logins.js'
 import { BalancerMonitor } from './balancer-monitor.js'
@@ -17,6 +17,8 @@ import { WatchStreams } from './watch/watch-streams.js'
 export interface HttpServerOptions {
   readonly clock: Clock
   readonly logger: Logger
+  /** The memory that the clients of all ports may hold. Default: 512 MiB. */
+  readonly budget?: Budget
   readonly limits?: Partial<HttpLimits>
   /** Host names that clients may use. IP addresses and names without a dot always work. */
   readonly hostNames?: readonly string[]
@@ -65,6 +67,7 @@ export function createServerDeps(options: HttpServerOptions) {
     gate,
     logins,
     budget,
+    nodeBudget: options.budget ?? new Budget(clock, 512 << 20),
     nodeMetrics: options.nodeMetrics ?? [],
     processMetrics: options.processMetrics ?? (() => ''),
     version: options.version ?? 'unknown',

@@ -1,12 +1,4 @@
-import {
-  flagOf,
-  intentBytesMax,
-  planMemory,
-  resolveSettings,
-  serverMemoryMiB,
-  settingNames,
-  startSettings,
-} from '@cordillera/runtime'
+import { flagOf, resolveSettings, serverMemoryMiB, settingNames, startSettings } from '@cordillera/runtime'
 import { expect, test } from 'vitest'
 import { splitMemberOptions } from './member-node.js'
 import { memoryMiBOf } from './memory-options.js'
@@ -38,18 +30,4 @@ test('a server takes the setting from a flag, a variable, a file or its containe
     ).toBe(99)
   }
   expect([64, 512, 65_536].map((mib) => serverMemoryMiB(mib * 2 ** 20))).toEqual([16, 64, 256])
-})
-
-test.for([16, 33, 256, 16_384])('the caches stay within %i MiB', (mib) => {
-  const { state, engine, logCacheBytes } = planMemory(mib)
-  expect(state.memoryBytesMax + 2 * engine.writeBufferSize + engine.cacheSize + logCacheBytes).toBeLessThanOrEqual(
-    mib * 2 ** 20,
-  )
-})
-
-test('memory for transactions follows the heap and the container, whichever is tighter', () => {
-  const mibOf = (memory: number, heap: number): number => intentBytesMax(memory << 20, heap * 2 ** 20) / 2 ** 20
-  expect([mibOf(512, 256), mibOf(600, 4_096)]).toEqual([64, 100])
-  // Node.js gives a machine with 8 GiB a heap of 2 GiB.
-  expect(intentBytesMax(2 ** 33, 2 ** 31) / 2 ** 20).toBe(896)
 })

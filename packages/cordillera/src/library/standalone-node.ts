@@ -5,7 +5,6 @@ import {
   DataDirectory,
   directoryError,
   EMBEDDED_MEMORY_MIB,
-  intentBytesMax,
   type LogLevel,
   type MemoryDirectory,
   type NodeDirectory,
@@ -111,8 +110,7 @@ async function startOnce(directory: NodeDirectory, clock: SystemClock, plan: Sta
         patience: STANDALONE_PATIENCE,
         replicas: {
           ...defaultReplicasLimits,
-          stateFlushBytes: memory.flushBytes,
-          intentBytesMax: intentBytesMax(),
+          ...memory.replicas,
           store: { ...store, diskReserveBytes },
         },
         log: { ...LOG, cacheBytesMax: memory.logCacheBytes },

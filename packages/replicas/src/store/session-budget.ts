@@ -3,7 +3,7 @@ import type { Replica } from '../replica.js'
 import type { IntentBudget } from './intent-budget.js'
 
 /** All dedup tables of a store may take this much, relative to the budget for intents. */
-const SESSIONS_SHARE = 1 / 2
+export const SESSIONS_SHARE = 1 / 2
 
 /**
  * Limits the memory of a store's dedup tables (decision 0010). If they are too large together, each

@@ -1,5 +1,7 @@
 import { totalmem } from 'node:os'
 import { getHeapStatistics } from 'node:v8'
+import { SESSIONS_SHARE } from '@cordillera/replicas'
+import { defaultRouterLimits } from '@cordillera/router'
 
 const MIB = 2 ** 20
 export const MEMORY_MIB_MIN = 16
@@ -10,27 +12,60 @@ const SERVER_MEMORY_MIB = 256
 /** The rest is for the JavaScript heap, requests, and garbage that is not collected yet. */
 const SERVER_SHARE = 1 / 8
 
-/** Divides `memoryMiB` among the caches and buffers of a node. See `decisions/0016-memory.md`. */
-export function planMemory(memoryMiB: number) {
-  const bytes = memoryMiB * MIB
-  // Larger flushes delay log syncs, and the disk reserve is sized for this write buffer.
-  const flushBytes = Math.min(bytes / 8, 32 * MIB)
-  // The floor fits the largest value.
-  const portBytes = Math.max(bytes, 64 * MIB, Math.min(128 * MIB, availableBytes() * SERVER_SHARE))
+/** The memory that one process may use. */
+interface ProcessMemory {
+  readonly bytes: number
+  readonly heapBytes: number
+}
+
+/** `processes` divide the container among them. */
+export function processMemory(processes = 1): ProcessMemory {
+  return { bytes: availableBytes() / processes, heapBytes: getHeapStatistics().heap_size_limit }
+}
+
+/**
+ * Every limit on the memory of a node, in bytes. With a server's defaults and at least 512 MiB,
+ * they leave a quarter for Node.js, connections and garbage. See decision 0016.
+ */
+export function memoryLimits(memoryMiB: number, { bytes, heapBytes }: ProcessMemory) {
+  const caches = memoryMiB * MIB
+  // Flushing and resolving intents takes as much again. A large heap can spare more than a quarter.
+  const intents = Math.floor(Math.min(Math.max(heapBytes / 4, (heapBytes - 256 * MIB) / 2), bytes / 6))
   return {
-    flushBytes,
-    state: { memoryBytesMax: bytes / 2 },
-    /** LevelDB holds up to two write buffers. */
-    engine: { writeBufferSize: flushBytes, cacheSize: Math.min((bytes * 3) / 16, 1024 * MIB) },
-    logCacheBytes: Math.min(bytes / 16, 16 * MIB),
-    /** On top of the caches, and only while clients need it. */
-    httpBytes: portBytes,
-    clientBytes: portBytes,
+    memtables: caches / 2,
+    /** LevelDB has two. Larger flushes delay log syncs, and the disk reserve is sized for these. */
+    writeBuffers: Math.min(caches / 4, 64 * MIB),
+    blockCache: Math.min((caches * 3) / 16, 1024 * MIB),
+    logCache: Math.min(caches / 16, 16 * MIB),
+    intents,
+    dedupTables: intents * SESSIONS_SHARE,
+    /** The `Budget` of all ports. The floor fits a call with the largest value. */
+    clients: Math.max(2 * caches, clamp(bytes / 4, 128 * MIB, 256 * MIB)),
+    /** Operations that wait for their range. */
+    router: defaultRouterLimits.operationBytesMax,
+    /** Messages that wait for other nodes. */
+    links: clamp(bytes / 16, 32 * MIB, 512 * MIB),
+  }
+}
+
+/** Turns {@link memoryLimits} into the options of a node's parts. */
+export function planMemory(memoryMiB: number, available = processMemory()) {
+  const limits = memoryLimits(memoryMiB, available)
+  const flushBytes = limits.writeBuffers / 2
+  return {
+    replicas: { stateFlushBytes: flushBytes, intentBytesMax: limits.intents },
+    state: { memoryBytesMax: limits.memtables },
+    engine: { writeBufferSize: flushBytes, cacheSize: limits.blockCache },
+    logCacheBytes: limits.logCache,
+    budgetBytes: limits.clients,
+    clientBytes: limits.clients / 2,
     /** For each peer. It reads on behalf of its own clients, whom no budget of this node counts. */
-    links: { replyBytesMax: portBytes / 8 },
+    links: { replyBytesMax: limits.clients / 16 },
+    /** From 1.5 GiB on, every legal value fits. */
+    valueBytesMax: Math.max(MIB, Math.floor(available.bytes / 128)),
     /** An open connection takes memory that no budget counts, mostly for TLS. */
-    httpConnectionsMax: Math.floor(availableBytes() / (256 * 1024)),
-    peerConnectionsMax: Math.floor(availableBytes() / (512 * 1024)),
+    httpConnectionsMax: Math.floor(available.bytes / (256 * 1024)),
+    peerConnectionsMax: Math.floor(available.bytes / (512 * 1024)),
   }
 }
 
@@ -40,18 +75,9 @@ export function availableBytes(): number {
 }
 
 export function serverMemoryMiB(bytes = availableBytes()): number {
-  return Math.max(MEMORY_MIB_MIN, Math.min(SERVER_MEMORY_MIB, Math.floor((bytes * SERVER_SHARE) / MIB)))
+  return clamp((bytes * SERVER_SHARE) / MIB, MEMORY_MIB_MIN, SERVER_MEMORY_MIB)
 }
 
-/**
- * Memory for the unfinished transactions of a process that may use `bytes`. Flushing and resolving
- * them takes as much again. A large heap can spare more than a quarter.
- */
-export function intentBytesMax(bytes = availableBytes(), heapBytes = getHeapStatistics().heap_size_limit): number {
-  return Math.floor(Math.min(Math.max(heapBytes / 4, (heapBytes - 256 * MIB) / 2), bytes / 6))
-}
-
-/** The largest value that a process with `bytes` accepts. From 1.5 GiB on, every legal value fits. */
-export function valueBytesMax(bytes = availableBytes()): number {
-  return Math.max(MIB, Math.floor(bytes / 128))
+function clamp(value: number, min: number, max: number): number {
+  return Math.max(min, Math.min(max, Math.floor(value)))
 }

@@ -1,4 +1,4 @@
-import { CordilleraError, type Logger } from '@cordillera/base'
+import { Budget, CordilleraError, type Logger } from '@cordillera/base'
 import { diagnose, isGreeting, NODE_METRICS } from '@cordillera/node'
 import { Authenticator } from '@cordillera/ranges'
 import { defaultReplicasLimits } from '@cordillera/replicas'
@@ -10,7 +10,7 @@ import {
   type TransportLimits,
 } from '@cordillera/rpc'
 import type { HttpServer } from '@cordillera/server'
-import { availableBytes, intentBytesMax, planMemory, valueBytesMax } from '../config/memory-plan.js'
+import { planMemory, processMemory } from '../config/memory-plan.js'
 import { advertised, type StartConfig } from '../config/start-config.js'
 import { causeChain } from '../errors.js'
 import { ClassicLevelEngine } from '../leveldb/classic-level-engine.js'
@@ -74,7 +74,8 @@ async function startOnce(
   const { HttpServer, hashToken } = await import('@cordillera/server')
   const WebSocketTransport = await loadWebSocketTransport()
   logger.info('starting', { version, data: config.dataPath, node: process.version, memoryMiB: config.memoryMiB })
-  const memory = planMemory(config.memoryMiB)
+  const memory = planMemory(config.memoryMiB, processMemory(siblings?.plan.count))
+  const budget = new Budget(clock, memory.budgetBytes)
   const random = systemRandom()
   const advertise = formatAddress(config.advertise)
   const addresses = { http: formatAddress(config.http), peer: advertise, supervisorPid: siblings?.supervisorPid }
@@ -91,6 +92,7 @@ async function startOnce(
   const server = await HttpServer.create({
     clock,
     logger,
+    budget,
     hostNames,
     tls,
     authenticator,
@@ -101,7 +103,10 @@ async function startOnce(
     servesEtcd: config.etcd !== undefined,
     history: () => recorder.history(),
     loadConsole: () => import('@cordillera/console'),
-    limits: { connectionsMax: Math.min(httpConnectionsMax, memory.httpConnectionsMax), heldBytesMax: memory.httpBytes },
+    limits: {
+      connectionsMax: Math.min(httpConnectionsMax, memory.httpConnectionsMax),
+      heldBytesMax: memory.clientBytes,
+    },
   })
   if (siblings !== undefined) siblings.server = server
   recorder.requests = () => server.metrics.keyRequests()
@@ -131,9 +136,8 @@ async function startOnce(
     const log = { ...LOG, cacheBytesMax: memory.logCacheBytes }
     const replicas = {
       ...defaultReplicasLimits,
-      stateFlushBytes: memory.flushBytes,
-      intentBytesMax: intentBytesMax(availableBytes() / (siblings?.plan.count ?? 1)),
-      valueBytesMax: valueBytesMax(availableBytes() / (siblings?.plan.count ?? 1)),
+      ...memory.replicas,
+      valueBytesMax: memory.valueBytesMax,
       store: { ...defaultReplicasLimits.store, diskReserveBytes },
     }
     const lastFailure = await new LastExitFile(config.dataPath).lastingFailure()

@@ -1,0 +1,279 @@
+import { assert } from './assert.js'
+import type { Clock } from './clock.js'
+import { CordilleraError } from './errors.js'
+
+/** Calls up to this size do not queue behind larger ones. */
+export const SMALL_BYTES = 16 * 1024
+/** The part of a budget that one call may hold. */
+const CALL_SHARE = 1 / 2
+/** The part of a budget that waiting calls may hold together. */
+const WAITING_SHARE = 1 / 8
+/** The memory of a waiting call, besides what it holds. This limits their number. */
+const WAITER_BYTES = 4 * 1024
+
+/**
+ * The rule for everything that users compete for: a user may hold twice as much as stays free. So
+ * one user gets two thirds, two get two fifths each, and there is always room for the next one.
+ * Source: Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory packet switches".
+ */
+export function isFairShare(held: number, free: number): boolean {
+  return held <= 2 * free
+}
+
+export function outOfMemory(): CordilleraError {
+  return new CordilleraError('OVERLOADED', {
+    detail: 'this node has no memory left for more requests; try again later, or ask another node',
+  })
+}
+
+/** One level of the tree. Its counts include those of the levels below it. */
+class Level {
+  bytes = 0
+  /** What waiting calls hold, with {@link WAITER_BYTES} for each. */
+  waitingBytes = 0
+}
+
+/**
+ * The memory that the clients of a node may hold, as a tree of node, port, user and call.
+ *
+ * A call that exceeds its user's fair share waits. Waiting calls cannot deadlock: together they
+ * hold at most an eighth of the budget, and none needs more than half. So each of them fits once
+ * the running calls have finished. See decision 0002.
+ */
+export class Budget extends Level {
+  readonly ports = new Map<string, PortBudget>()
+  /** The shares with waiting calls. */
+  readonly waiting = new Set<Share>()
+
+  constructor(
+    readonly clock: Clock,
+    readonly bytesMax: number,
+  ) {
+    super()
+  }
+
+  /** Creates the port at its first use. It may hold at most `part` of the budget. */
+  port(name: string, part = 1): PortBudget {
+    if (!this.ports.has(name)) this.ports.set(name, new PortBudget(this, Math.floor(this.bytesMax * part)))
+    return this.ports.get(name)!
+  }
+}
+
+/** Without logins, everybody is the user `undefined`. */
+type User = string | number | undefined
+
+/** A user has a separate share on each port. */
+export class PortBudget extends Level {
+  /** Calls that had to wait, and calls that were refused instead or waited in vain. */
+  readonly stats = { delayed: 0, refused: 0 }
+  /** Only users who hold memory or wait for it. */
+  readonly shares = new Map<User, Share>()
+
+  constructor(
+    readonly node: Budget,
+    readonly bytesMax: number,
+  ) {
+    super()
+  }
+
+  get callBytesMax(): number {
+    return Math.floor(this.bytesMax * CALL_SHARE)
+  }
+
+  /**
+   * The call is not counted while it holds at most `exemptBytes`, so it works even if the budget is
+   * used up. The caller must limit the number of such calls, usually to one per connection.
+   */
+  open(user: User, exemptBytes = 0): CallMemory {
+    return new CallMemory(this, user, exemptBytes)
+  }
+}
+
+class Share extends Level {
+  /** Waiting calls, oldest first. Each function ends its wait if there is room. */
+  readonly small = new Set<() => boolean>()
+  readonly large = new Set<() => boolean>()
+}
+
+/** The memory of one call or stream. Once it is closed, it holds nothing and takes nothing. */
+export class CallMemory {
+  readonly port: PortBudget
+  readonly #user: User
+  readonly #exemptBytes: number
+  #bytes = 0
+  #isClosed = false
+  /** One function for each wait. It ends the wait with an error. */
+  #waits: Set<(error: CordilleraError) => void> | undefined
+
+  constructor(port: PortBudget, user: User, exemptBytes: number) {
+    this.port = port
+    this.#user = user
+    this.#exemptBytes = exemptBytes
+  }
+
+  get bytes(): number {
+    return this.#bytes
+  }
+
+  /** Holds `more` bytes if that needs no wait. A large call may grow even while others wait. */
+  tryHold(more: number): boolean {
+    if (this.#isClosed) return false
+    const total = this.#bytes + more
+    if (more > 0 && total > this.#exemptBytes) {
+      const share = this.port.shares.get(this.#user)
+      const mustQueue = this.#bytes <= SMALL_BYTES && share !== undefined && queueFor(share, total).size > 0
+      if (mustQueue || !this.#fits(more)) return false
+    }
+    this.charge(more)
+    return true
+  }
+
+  /**
+   * Holds `more` bytes, and waits for room until `deadlineMs`, which may be infinite. Rejects with
+   * - OVERLOADED at the deadline, or at once if the waiting calls would hold too much;
+   * - BATCH_TOO_LARGE if the call can never fit;
+   * - CLOSED if this is closed first.
+   */
+  async hold(more: number, deadlineMs: number): Promise<void> {
+    if (this.tryHold(more)) return
+    if (this.#isClosed) throw new CordilleraError('CLOSED')
+    const { port } = this
+    if (this.#bytes + more > port.callBytesMax) {
+      const detail = 'the request needs more memory than this node has; divide it, or raise --memory-mib'
+      throw new CordilleraError('BATCH_TOO_LARGE', { detail })
+    }
+    const waitingBytes = this.#bytes + WAITER_BYTES
+    if (this.#isFair('waitingBytes', waitingBytes, WAITING_SHARE)) return this.#wait(more, waitingBytes, deadlineMs)
+    port.stats.refused++
+    throw outOfMemory()
+  }
+
+  /**
+   * Runs a read that learns its size as it goes, and reports each further amount to `count`. That
+   * throws if there is no room. The read then gives everything back, waits for twice as much, and
+   * runs again. So it must be safe to repeat. Rejects like {@link hold}, or with the read's error.
+   */
+  async holdGrowing<T>(deadlineMs: number, read: (count: (more: number) => void) => Promise<T>): Promise<T> {
+    for (let held = 0; ; ) {
+      let used = 0
+      let refusal: CordilleraError | undefined
+      const count = (more: number): void => {
+        used += more
+        if (refusal === undefined && this.tryHold(Math.max(0, used - held))) held = Math.max(held, used)
+        else {
+          refusal ??= outOfMemory()
+          throw refusal
+        }
+      }
+      try {
+        const result = await read(count)
+        this.release(Math.max(0, held - used))
+        return result
+      } catch (error) {
+        if (refusal === undefined || error !== refusal) throw error
+      }
+      this.release(held)
+      held = Math.max(used, Math.min(2 * Math.max(used, held), this.port.callBytesMax - this.#bytes))
+      await this.hold(held, deadlineMs)
+    }
+  }
+
+  /** Counts memory that is already taken, even if there is no room. */
+  charge(more: number): void {
+    if (this.#isClosed) return
+    assert(this.#bytes + more >= 0, 'a call releases only what it holds')
+    const counted = this.#counted(more)
+    this.#bytes += more
+    if (counted !== 0) this.#add('bytes', counted)
+    if (counted < 0) this.#wake()
+  }
+
+  /** By default everything. */
+  release(bytes = this.#bytes): void {
+    this.charge(-bytes)
+  }
+
+  /** Ends all waits, and releases everything. Idempotent. */
+  close(): void {
+    if (this.#waits !== undefined) for (const fail of this.#waits) fail(new CordilleraError('CLOSED'))
+    this.release()
+    this.#isClosed = true
+  }
+
+  #wait(more: number, waitingBytes: number, deadlineMs: number): Promise<void> {
+    const { node, stats } = this.port
+    const share = this.#add('waitingBytes', waitingBytes)
+    const queue = queueFor(share, this.#bytes + more)
+    this.#waits ??= new Set()
+    const waits = this.#waits
+    stats.delayed++
+    return new Promise((resolve, reject) => {
+      const leave = (): void => {
+        timer?.cancel()
+        queue.delete(tryStart)
+        waits.delete(fail)
+        this.#add('waitingBytes', -waitingBytes)
+        if (share.waitingBytes === 0) node.waiting.delete(share)
+      }
+      const tryStart = (): boolean => {
+        if (!this.#fits(more)) return false
+        this.charge(more)
+        leave()
+        resolve()
+        return true
+      }
+      const fail = (error: CordilleraError): void => {
+        if (error.code === 'OVERLOADED') stats.refused++
+        leave()
+        reject(error)
+        this.#wake()
+      }
+      const leftMs = deadlineMs - node.clock.now()
+      const timer = Number.isFinite(leftMs)
+        ? node.clock.after(Math.max(0, leftMs), () => fail(outOfMemory()))
+        : undefined
+      queue.add(tryStart)
+      waits.add(fail)
+      node.waiting.add(share)
+    })
+  }
+
+  #wake(): void {
+    for (const { small, large } of this.port.node.waiting) {
+      for (const tryStart of small) if (!tryStart()) break
+      for (const tryStart of large) if (!tryStart()) break
+    }
+  }
+
+  #fits(more: number): boolean {
+    return this.#bytes + more <= this.port.callBytesMax && this.#isFair('bytes', this.#counted(more), 1)
+  }
+
+  /** Applies {@link isFairShare} to a count that may reach `part` of the port and of the node. */
+  #isFair(count: keyof Level, more: number, part: number): boolean {
+    const { port } = this
+    const free = Math.min(port.bytesMax * part - port[count], port.node.bytesMax * part - port.node[count])
+    return isFairShare((port.shares.get(this.#user)?.[count] ?? 0) + more, free - more)
+  }
+
+  #add(count: keyof Level, more: number): Share {
+    const { port } = this
+    const share = port.shares.get(this.#user) ?? new Share()
+    share[count] += more
+    port[count] += more
+    port.node[count] += more
+    if (share.bytes + share.waitingBytes === 0) port.shares.delete(this.#user)
+    else port.shares.set(this.#user, share)
+    return share
+  }
+
+  /** How much the user's share grows if this call grows by `more`. */
+  #counted(more: number): number {
+    const total = this.#bytes + more
+    return (total > this.#exemptBytes ? total : 0) - (this.#bytes > this.#exemptBytes ? this.#bytes : 0)
+  }
+}
+
+function queueFor(share: Share, callBytes: number): Set<() => boolean> {
+  return callBytes <= SMALL_BYTES ? share.small : share.large
+}

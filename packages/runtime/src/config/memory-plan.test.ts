@@ -1,0 +1,24 @@
+import { expect, test } from 'vitest'
+import { memoryLimits, planMemory, serverMemoryMiB } from './memory-plan.js'
+
+const MIB = 2 ** 20
+
+test.for([512, 600, 768, 1_024, 1_536, 2_048, 4_096, 65_536])('all limits leave a quarter of %i MiB free', (mib) => {
+  const bytes = mib * MIB
+  // Node.js gives the heap up to half of a container.
+  const limits = memoryLimits(serverMemoryMiB(bytes), { bytes, heapBytes: bytes / 2 })
+  expect(Object.values(limits).reduce((sum, limit) => sum + limit)).toBeLessThanOrEqual(bytes * 0.75)
+})
+
+test.for([16, 33, 256, 16_384])('the caches stay within %i MiB', (mib) => {
+  const { state, engine, logCacheBytes } = planMemory(mib)
+  const bytes = state.memoryBytesMax + 2 * engine.writeBufferSize + engine.cacheSize + logCacheBytes
+  expect(bytes).toBeLessThanOrEqual(mib * MIB)
+})
+
+test('memory for transactions follows the heap and the container, whichever is tighter', () => {
+  const mibOf = (mib: number, heap: number) =>
+    memoryLimits(16, { bytes: mib * MIB, heapBytes: heap * MIB }).intents / MIB
+  // Node.js gives a machine with 8 GiB a heap of 2 GiB.
+  expect([mibOf(512, 256), mibOf(600, 4_096), mibOf(8_192, 2_048)]).toEqual([64, 100, 896])
+})
