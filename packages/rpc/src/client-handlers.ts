@@ -6,6 +6,7 @@ export type ClientHandlers = Pick<PeerHandlers, 'onRangeRequest' | 'onAsk'>
 
 /** A client may stall for longer than a node, but gets less of this node's memory. */
 const clientLinkLimits: PeerLinkLimits = {
+  isTrusted: false,
   pingIntervalMs: 1_000,
   silentMs: 10_000,
   callsMax: 4_096,

@@ -36,6 +36,7 @@ import {
 } from './codec/record.js'
 import { writeSnapshotMessage } from './codec/snapshot-codec.js'
 import { LinkProtocol } from './link-protocol.js'
+import { Liveness, type LivenessLimits } from './liveness.js'
 import type { PeerHandlers } from './peer-handlers.js'
 import type { Boot, PeerHistory } from './peer-history.js'
 import { PendingAsks } from './pending-asks.js'
@@ -44,10 +45,7 @@ import type { RangeReply, RangeRequest } from './range-call.js'
 import { RoundTripMeter } from './round-trip-meter.js'
 import type { SnapshotMessage } from './snapshot-message.js'
 
-export interface PeerLinkLimits {
-  readonly pingIntervalMs: number
-  /** The link is dropped after this long without a pong, unless data is on its way. */
-  readonly silentMs: number
+export interface PeerLinkLimits extends LivenessLimits {
   /** Outstanding range requests. */
   readonly callsMax: number
   readonly callBytesMax: number
@@ -90,26 +88,6 @@ const ANONYMOUS_BODY_BYTES_MAX = 1024
 const CLIENT_WRITER_BYTES_MAX = 32 * 1024
 
 /**
- * A pong waits to share a frame with other records, until a tick finds the previous pong older than
- * this. The peer counts silence from that pong, and TCP needs time to replace a lost packet.
- */
-const PONG_INTERVAL_MS = 300
-/** Replaces `silentMs` for this long after a node has said that it does not read from a client. */
-const PAUSED_MS = 16_000
-/** More bytes than this in one tick are data. Pings and pongs alone take far less. */
-const DATA_BYTES_MIN = 1024
-/** Data may stall for this share of `silentMs` and still excuse a missing pong. */
-const DATA_GAP_SHARE = 0.8
-/** While data arrives, its sender may hear nothing but pings. So they come at least this often. */
-const RECEIVING_PING_MS = 300
-const BACKED_UP_MS = 1_000
-/** A peer that is known to be slow may be silent this many times as long, for {@link SLOW_PEER_MS}. */
-const SLOW_PEER_FACTOR = 4
-const SLOW_PEER_MS = 30_000
-/** A full link loses packets, and TCP needs a few round trips to replace them. */
-const SILENT_ROUND_TRIPS = 4
-
-/**
  * One connection to one incarnation of a peer. A link is never reused, so a late reply cannot reach
  * a later incarnation.
  *
@@ -121,6 +99,7 @@ export class PeerLink implements RecordSink {
   readonly incarnation: Incarnation
   readonly frames: OutgoingFrames
   readonly isClient: boolean
+  readonly liveness: Liveness
   readonly meter = new RoundTripMeter()
   readonly #account: ClientAccount | undefined
   /** The bytes in {@link frames} that the account knows of. */
@@ -140,17 +119,8 @@ export class PeerLink implements RecordSink {
   /** The peer has left too many answers unread. The link is about to be dropped. */
   #isOverflowing = false
   #pingSequence = 0
-  #sincePongMs = 0
-  #sinceFrameMs = 0
-  #sincePausedMs = PAUSED_MS
-  #sinceBacklogMs = BACKED_UP_MS
-  #sinceDataMs = Number.POSITIVE_INFINITY
-  #bytesRead = 0
-  #sinceSlowMs = SLOW_PEER_MS
-  #sincePingMs = 0
   /** The sequence number of the ping that still needs a pong, or 0. */
   #pendingPong = 0
-  #sincePongSentMs = 0
   #pingedAtMs = 0
   #servedCalls = 0
   #servedAsks = 0
@@ -161,6 +131,7 @@ export class PeerLink implements RecordSink {
     this.node = node
     this.incarnation = incarnation
     this.isClient = isClientId(node)
+    this.liveness = new Liveness(limits)
     this.#account = deps.accountOf?.(node)
     const writerBytesMax = this.isClient ? CLIENT_WRITER_BYTES_MAX : undefined
     this.frames = new OutgoingFrames({
@@ -198,7 +169,7 @@ export class PeerLink implements RecordSink {
   }
 
   get isBackedUp(): boolean {
-    return this.#sinceBacklogMs < BACKED_UP_MS || this.frames.hasBacklog
+    return this.liveness.wasBackedUp || this.frames.hasBacklog
   }
 
   get peerRelease(): Release | undefined {
@@ -212,7 +183,7 @@ export class PeerLink implements RecordSink {
 
   onFrame(frame: Uint8Array): void {
     if (this.ignoresInput) return
-    this.#sinceFrameMs = 0
+    this.liveness.on('frame')
     if (this.#held !== undefined) {
       this.#held.push(frame)
       return
@@ -317,25 +288,12 @@ export class PeerLink implements RecordSink {
     this.#chargeFrames()
   }
 
-  /** The previous link was dropped although the peer was only slow. Reconnecting adds to its load. */
-  expectSlowPeer(): void {
-    this.#sinceSlowMs = 0
-  }
-
-  /**
-   * Silence is counted in ticks, so a stall of this process does not count against the peer. But the
-   * peer's clock has run on, so a pending pong also counts the time by which the tick is late.
-   */
   tick(elapsedMs: number, lateMs: number): void {
-    const { limits } = this.#deps
-    this.#sincePongMs += elapsedMs
-    this.#sincePingMs += elapsedMs
-    this.#sincePausedMs += elapsedMs
-    this.#sinceSlowMs += elapsedMs
-    this.#sinceFrameMs += elapsedMs
-    this.#sinceDataMs += elapsedMs
-    this.#sinceBacklogMs = this.frames.hasBacklog ? 0 : this.#sinceBacklogMs + elapsedMs
-    if (this.#isSilent()) {
+    const { liveness, frames } = this
+    liveness.tick(elapsedMs, lateMs)
+    if (frames.hasBacklog) liveness.on('backlog')
+    const input = this.#held !== undefined ? 'held' : this.#account?.isInTheWay ? 'unread' : 'read'
+    if (liveness.judge({ input, peakMs: this.meter.peakMs, awaitsEcho: frames.awaitsEcho }) === 'silent') {
       this.#deps.onBroken(this, 'silent')
       return
     }
@@ -343,50 +301,17 @@ export class PeerLink implements RecordSink {
       this.#deps.onBroken(this, 'the peer is not reading')
       return
     }
-    if (this.#sinceDataMs <= elapsedMs && this.#sincePingMs >= RECEIVING_PING_MS) this.#ping()
+    if (liveness.mustPingSender(elapsedMs)) this.#ping()
     this.frames.tick()
     this.#endRecord()
     this.#chargeFrames()
     if (this.frames.isBlocked) this.retry()
     else if (this.#account?.isPaused) this.#askForPatience()
-    this.#sincePongSentMs += elapsedMs + (lateMs > elapsedMs ? lateMs : 0)
-    const isPongDue = this.#pendingPong > 0 && this.#sincePongSentMs > PONG_INTERVAL_MS
-    // Wait one extra tick, so that a heartbeat with the same interval can carry the ping.
-    if (this.#sincePingMs <= limits.pingIntervalMs && !isPongDue) return
+    if (!liveness.needsOwnFrame(this.#pendingPong > 0)) return
     if (this.#pendingPong > 0) this.#pong(this.#pendingPong)
     // The ping may be early. That way, the next ping and the next pong are due in the same tick.
-    if (this.#sincePingMs > 0) this.#ping()
+    if (liveness.sincePingMs > 0) this.#ping()
     this.#endRecord()
-  }
-
-  /** Takes the transport's count, once per tick. It shows progress within a large frame. */
-  onBytesRead(bytes: number): void {
-    if (bytes - this.#bytesRead >= DATA_BYTES_MIN) this.#sinceDataMs = 0
-    this.#bytesRead = bytes
-  }
-
-  #isSilent(): boolean {
-    const { silentMs } = this.#deps.limits
-    if (this.#sincePongMs < silentMs || this.#sincePausedMs < PAUSED_MS) return false
-    if (!this.isUp) return true
-    if (this.#isMoving() || this.#sincePongMs < SILENT_ROUND_TRIPS * this.meter.peakMs) return false
-    // While a node's frames keep arriving, its pong may only be late.
-    const isSending = !this.isClient && this.#sinceFrameMs <= silentMs / 2
-    const isSlow = isSending || this.#sinceSlowMs < SLOW_PEER_MS
-    return !isSlow || this.#sincePongMs >= SLOW_PEER_FACTOR * silentMs
-  }
-
-  /**
-   * If the bandwidth falls, pings and pongs wait behind a window that has become too large. The end
-   * that receives this data sees it arrive. The end that sends it only sees that the peer is alive.
-   * That is enough, because a peer that received nothing would drop the link and fall silent.
-   */
-  #isMoving(): boolean {
-    if (this.#held !== undefined) return false
-    // The socket is paused, so its pongs are not read. `#hasStalled` judges such a client.
-    if (this.#account?.isInTheWay) return true
-    const gapMsMax = DATA_GAP_SHARE * this.#deps.limits.silentMs
-    return this.#sinceDataMs <= gapMsMax || (this.frames.awaitsEcho && this.#sinceFrameMs <= gapMsMax)
   }
 
   /** The pings of a paused client are not read, so it would soon give up on this node. */
@@ -423,13 +348,14 @@ export class PeerLink implements RecordSink {
   }
 
   #ping(): void {
-    this.#sincePingMs = 0
+    this.liveness.on('pingSent')
     this.frames.out.u8(RecordKind.ping).varint(++this.#pingSequence)
     this.meter.onPing(this.#pingSequence, this.#deps.clock.now())
   }
 
   #pong(sequence: number): void {
-    this.#pendingPong = this.#sincePongSentMs = 0
+    this.#pendingPong = 0
+    this.liveness.on('pongSent')
     const heldMs = Math.round(this.#deps.clock.now() - this.#pingedAtMs)
     this.frames.out.u8(RecordKind.pong).varint(sequence).varint(heldMs)
   }
@@ -443,7 +369,7 @@ export class PeerLink implements RecordSink {
 
   #writeKeepalives(): void {
     if (this.#pendingPong > 0) this.#pong(this.#pendingPong)
-    if (this.#sincePingMs * 2 >= this.#deps.limits.pingIntervalMs) this.#ping()
+    if (this.liveness.sincePingMs * 2 >= this.#deps.limits.pingIntervalMs) this.#ping()
   }
 
   #endData(stream: StreamId, start: number): void {
@@ -502,7 +428,7 @@ export class PeerLink implements RecordSink {
   onPong(sequence: number, heldMs: number): void {
     if (sequence === 0 || sequence > this.#pingSequence) return
     this.meter.onPong(sequence, heldMs, this.#deps.clock.now())
-    this.#sincePongMs = 0
+    this.liveness.on('pong')
     if (this.#state !== 'probing') return
     this.#state = 'up'
     const { logger, handlers } = this.#deps
@@ -515,8 +441,8 @@ export class PeerLink implements RecordSink {
   }
 
   onMark(bytes: number, hasBacklog: boolean): void {
-    this.#sinceDataMs = 0
-    if (hasBacklog && !this.isClient) this.#sinceBacklogMs = 0
+    this.liveness.on('data')
+    if (hasBacklog) this.liveness.onClaim('backlog')
     this.frames.out.u8(RecordKind.markEcho).varint(bytes)
     this.#endAnswer()
   }
@@ -534,7 +460,7 @@ export class PeerLink implements RecordSink {
   }
 
   onPaused(): void {
-    if (!this.isClient) this.#sincePausedMs = 0
+    this.liveness.onClaim('paused')
   }
 
   onRaft(rangeId: RangeId, message: Message): void {

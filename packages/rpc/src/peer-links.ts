@@ -31,6 +31,7 @@ import type { SnapshotMessage } from './snapshot-message.js'
 import type { NodeIdentity, Transport } from './transport-port.js'
 
 const defaultPeerLinkLimits: PeerLinkLimits = {
+  isTrusted: true,
   pingIntervalMs: 300,
   silentMs: 1000,
   callsMax: 16_384,
@@ -124,7 +125,7 @@ export class PeerLinks {
     if (this.#isClosed) return
     this.#ticks = everyTick(this.#deps.clock, TICK_MS, (lateMs) => {
       for (const link of [...this.#links.values()]) {
-        if (!this.isRelayed(link.node)) link.onBytesRead(this.#transport.bytesRead?.(link.node) ?? 0)
+        if (!this.isRelayed(link.node)) link.liveness.onBytesRead(this.#transport.bytesRead?.(link.node) ?? 0)
         link.tick(TICK_MS, lateMs)
       }
       this.#connections.tick()
@@ -298,7 +299,7 @@ export class PeerLinks {
       return true
     })
     const silence = this.#silences.get(peer)
-    if (silence?.incarnation === incarnation && deps.clock.now() - silence.atMs < RETURN_MS) link.expectSlowPeer()
+    if (silence?.incarnation === incarnation && deps.clock.now() - silence.atMs < RETURN_MS) link.liveness.expectSlowPeer()
     this.#links.set(peer, link)
     this.#onDirty(link)
   }
