@@ -98,9 +98,9 @@ export const oneOrderMutants = [
   },
   {
     name: 'commit-after-expiry',
-    file: 'packages/router/src/transactions.ts',
-    find: '? expiry : pending.fence',
-    put: '? undefined : pending.fence',
+    file: 'packages/router/src/commit/attempt.ts',
+    find: '? { until: this.#expiresAt } : write.fence',
+    put: '? undefined : write.fence',
     ...expiry,
   },
 ]

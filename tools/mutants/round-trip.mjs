@@ -53,9 +53,9 @@ export const roundTripMutants = [
   {
     name: 'commit-names-one-lock-step',
     row: 'rule: a commit names the newest of all its lock steps',
-    file: 'packages/router/src/transactions.ts',
-    find: 'lockedAt = Math.max(lockedAt, step.value)',
-    put: 'lockedAt ||= step.value',
+    file: 'packages/router/src/commit/attempt.ts',
+    find: 'lockedAt = Math.max(this.#lockedAt, outcome.version)',
+    put: 'lockedAt ||= outcome.version',
     test: 'packages/router/src/transactions',
   },
   {

@@ -300,7 +300,7 @@ export class CordilleraNode {
       timestamps: this.#timestamps,
       oracle: this.#oracle,
       onSystemLeadership: (range) => this.#onSystemLeadership(range),
-      askOutcome: (lock, at) => this.router.transactions.outcomeOf(lock, at),
+      askOutcome: (lock, at) => this.router.transactions.steps.outcomeOf(lock, at),
       ...(ports.observer?.replicas && { observer: ports.observer.replicas }),
       onDescriptors: (descriptors) => {
         this.router.learn(descriptors)

@@ -1,7 +1,7 @@
 import { CordilleraError, ignoreCoded, type Key, keyAfter, type Version } from '@cordillera/base'
 import { firstRefusing, type Mutation, type ScanPlan, type ScanResult } from '@cordillera/ranges'
 
-type Scan = (plan: ScanPlan) => Promise<ScanResult>
+export type Scan = (plan: ScanPlan) => Promise<ScanResult>
 
 const CONCURRENT_READS = 64
 

@@ -1,4 +1,4 @@
-import { type Clock, type CordilleraError, type Key, keyAfter, type Random, sleep } from '@cordillera/base'
+import { hasCode, type Key, keyAfter, sleep } from '@cordillera/base'
 import {
   clipSpans,
   joinSpans,
@@ -10,10 +10,10 @@ import {
   type Ticket,
   type TransactionStep,
 } from '@cordillera/ranges'
+import type { StepOutcome } from './commit/step-outcome.js'
+import type { Steps } from './commit/steps.js'
 import { RETRY_MS } from './limits.js'
-import type { Numbering } from './numbering.js'
 import type { TransactionChange } from './transaction-view.js'
-import type { TransactionsDeps } from './transactions.js'
 
 /** Ranges are asked one after the other. The keys in any further ones stay unreserved. */
 const RANGES_MAX = 32
@@ -34,27 +34,21 @@ export interface Reservation {
   release(): void
 }
 
-export interface ReserverDeps {
-  readonly clock: Clock
-  readonly random: Random
-  readonly numbering: Numbering
-  readonly send: TransactionsDeps['send']
-  /** Returns undefined if the range is unknown. */
-  endOfRange(key: Key): Key | null | undefined
-}
-
 /**
  * Asks leaders to keep other writers off the keys of a transaction that keeps losing. The commit
  * checks for conflicts as always, so a reservation that is missing or lost only costs an attempt.
  */
 export class Reserver {
-  readonly #deps: ReserverDeps
+  readonly #steps: Steps
+  readonly #endOfRange: (key: Key) => Key | null | undefined
   /** The last in line for each first key. Only the first in a line polls the leader. */
   readonly #lines = new Map<Key, Promise<void>>()
   #lastTicket = 0
 
-  constructor(deps: ReserverDeps) {
-    this.#deps = deps
+  /** `endOfRange` returns undefined if the range is unknown. */
+  constructor(steps: Steps, endOfRange: (key: Key) => Key | null | undefined) {
+    this.#steps = steps
+    this.#endOfRange = endOfRange
   }
 
   /**
@@ -69,7 +63,7 @@ export class Reserver {
     // Like lock steps, reservations go in key order so that they cannot deadlock.
     for (let rest = spans; rest.length > 0 && asked.length < RANGES_MAX; ) {
       const { start } = rest[0]!
-      const end = this.#deps.endOfRange(start)
+      const end = this.#endOfRange(start)
       if (end === undefined) break
       asked.push(start)
       await this.#acquire({ step: 'reserve', ticket, spans: clipSpans(rest, { start, end }), holdMs }, sinceMs)
@@ -80,7 +74,7 @@ export class Reserver {
       for (const key of asked.splice(0)) void this.#send(key, { step: 'release', ticket })
       leaveLine()
     }
-    const timer = this.#deps.clock.after(holdMs, release)
+    const timer = this.#steps.deps.clock.after(holdMs, release)
     return { ticket, release }
   }
 
@@ -99,25 +93,23 @@ export class Reserver {
   }
 
   async #acquire(step: Extract<TransactionStep, { step: 'reserve' }>, sinceMs: number): Promise<void> {
-    const { clock, random } = this.#deps
+    const { clock, random } = this.#steps.deps
     for (;;) {
-      const error = await this.#send(step.spans[0]!.start, step)
-      if (error?.code === 'PERMISSION_DENIED') {
+      const outcome = await this.#send(step.spans[0]!.start, step)
+      if (outcome.kind === 'refused' && hasCode(outcome.error, 'PERMISSION_DENIED')) {
         // A user may reserve single keys that it can read, but only spans that it can write.
         const spans = step.spans.filter(({ start, end }) => end === keyAfter(start))
         if (spans.length > 0 && spans.length < step.spans.length) return this.#acquire({ ...step, spans }, sinceMs)
       }
-      if (error?.details?.locked !== true || clock.now() - sinceMs >= RETRY_MS) return
+      if (outcome.kind !== 'locked' || clock.now() - sinceMs >= RETRY_MS) return
       await sleep(clock, 1 + random.below(POLL_MS))
     }
   }
 
-  #send(start: Key, step: TransactionStep): Promise<CordilleraError | undefined> {
+  #send(start: Key, step: TransactionStep): Promise<StepOutcome> {
     // A bound can be one byte longer than a key.
     const key = start.slice(0, PREFIXED_KEY_BYTES_MAX)
-    const { clock, numbering, send } = this.#deps
-    const command = { kind: 'transaction', sequence: numbering.outstanding.take(), key, step } as const
-    return new Promise((resolve) => send(command, clock.now() + RESERVATION_MS_MAX, resolve))
+    return this.#steps.send(key, step, this.#steps.deps.clock.now() + RESERVATION_MS_MAX)
   }
 }
 

@@ -104,7 +104,7 @@ export class Router {
       },
       send,
     })
-    this.reserver = new Reserver({ clock, random, numbering, send, endOfRange: (key) => ranges.cache.find(key)?.end })
+    this.reserver = new Reserver(this.transactions.steps, (key) => ranges.cache.find(key)?.end)
   }
 
   get random(): Random {
@@ -244,7 +244,7 @@ export class Router {
 
   /** Refuses new operations with CLOSED, and resolves once all earlier ones are answered. */
   drain(): Promise<void> {
-    this.transactions.spent.stopWaiting()
+    this.transactions.steps.spent.stopWaiting()
     return this.#admission.drain()
   }
 
@@ -272,7 +272,7 @@ export class Router {
   /** Fails all waiting operations as if they had timed out, and refuses new ones. Idempotent. */
   close(): void {
     this.#admission.close()
-    this.transactions.spent.stopWaiting()
+    this.transactions.steps.spent.stopWaiting()
     this.#staleReads.close()
     this.#dispatcher.close()
     this.#options.ranges.close()

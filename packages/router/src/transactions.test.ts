@@ -40,6 +40,7 @@ class World {
         if (refused === undefined) done(undefined, this.#timestamp)
         else done(refused, undefined as never)
       },
+      get: () => Promise.reject(new Error('nothing is read')),
       scan: () => Promise.reject(new Error('nothing is read')),
       askOutcome: () => {},
       ...reads,
@@ -118,7 +119,7 @@ describe('the records of finished transactions', () => {
 
   it('do not wait while the router drains', async () => {
     const world = await after(2)
-    world.transactions.spent.stopWaiting()
+    world.transactions.steps.spent.stopWaiting()
     expect(forgotten(await after(1, world))).toEqual([2, 1])
   })
 
@@ -259,14 +260,14 @@ describe('the validation of a large read set', () => {
     expect(await commit(600)).toBeGreaterThan(0)
     expect(world.clock.now()).toBe(12_300)
     expect(world.sentTo('stage', 'a')).toHaveLength(1 + 24)
-    world.transactions.spent.stopWaiting()
+    world.transactions.steps.spent.stopWaiting()
     expect(world.clock.pendingTimers).toBe(0)
   })
 
   it('ends, and stops its heartbeats, if a read times out', async () => {
     const { world, commit } = slowWorld(6_000)
     await expect(commit(1)).rejects.toMatchObject({ code: 'UNAVAILABLE' })
-    world.transactions.spent.stopWaiting()
+    world.transactions.steps.spent.stopWaiting()
     expect(world.clock.pendingTimers).toBe(0)
   })
 

@@ -1,4 +1,12 @@
-import { CordilleraError, type Key, type ManualClock, type Random, silentLogger, type Version } from '@cordillera/base'
+import {
+  CordilleraError,
+  type Key,
+  keyAfter,
+  type ManualClock,
+  type Random,
+  silentLogger,
+  type Version,
+} from '@cordillera/base'
 import {
   applyEntry,
   type Command,
@@ -73,6 +81,10 @@ export class PureRanges {
         }
         if (!isDead()) this.#send(numbering.session, numbering.outstanding.lowest, command, deadlineMs, answer)
       },
+      get: async (key, at) => {
+        const plan = { start: key, end: keyAfter(key), reverse: false, limit: 1, bytesMax: 1, values: false, at }
+        return (await this.scan(plan)).entries[0]
+      },
       scan: (plan) => this.scan(plan),
       askOutcome: ({ transaction }, _deadlineMs, done) => {
         this.#later(() => {
@@ -99,7 +111,7 @@ export class PureRanges {
       )
       const unknown = intents.find((intent) => intent.version === 0 && !decided.has(nameOf(intent)))
       if (unknown === undefined) return this.#page(plan, intents, decided)
-      const reply = await reader.outcomeOf(unknown, plan.at)
+      const reply = await reader.steps.outcomeOf(unknown, plan.at)
       // If the record is absent, the next pass decides.
       decided.set(nameOf(unknown), reply)
     }
@@ -125,13 +137,13 @@ export class PureRanges {
     const intent = this.#intents()[0]
     if (record !== undefined) {
       const { transaction, primaryKey, secondaryKeys, state, version: committed } = record
-      const version = state === 'committed' ? committed : await by.abort(transaction, primaryKey, deadlineMs)
-      if (version !== 'over') await by.end({ transaction, primaryKey, secondaryKeys, version }, deadlineMs)
+      const version = state === 'committed' ? committed : await by.steps.abort(transaction, primaryKey, deadlineMs)
+      if (version !== 'over') await by.steps.end({ transaction, primaryKey, secondaryKeys, version }, deadlineMs)
     } else if (intent !== undefined) {
       const { transaction, primaryKey, mutation } = intent
-      const known = await by.abort(transaction, primaryKey, deadlineMs)
+      const known = await by.steps.abort(transaction, primaryKey, deadlineMs)
       const version = known === 'over' ? 0 : known
-      await by.resolve({ transaction, primaryKey, secondaryKeys: [], version }, [mutation.key], deadlineMs)
+      await by.steps.resolve({ transaction, primaryKey, secondaryKeys: [], version }, [mutation.key], deadlineMs)
     }
     return record !== undefined || intent !== undefined
   }

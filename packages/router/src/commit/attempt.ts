@@ -1,0 +1,152 @@
+import { CordilleraError, every, hasCode, type Key, type Version } from '@cordillera/base'
+import type { Fence, Mutation, Ticket, TransactionId, TransactionStep, WriteGuard } from '@cordillera/ranges'
+import { withFence } from '@cordillera/ranges'
+import type { Rereader } from '../read-set.js'
+import type { Deadline } from './deadline.js'
+import { failureOf, type StepFailure, type StepOutcome } from './step-outcome.js'
+import { CLEANUP_MS, type Steps } from './steps.js'
+
+/** While it validates reads, a coordinator shows this often that it is alive. */
+const HEARTBEAT_MS = 500
+
+export interface Write {
+  /** The first key is the primary key. */
+  readonly mutations: readonly Mutation[]
+  /** Carries the idempotency key. */
+  readonly guard?: WriteGuard | undefined
+  /** Goes with the step that fixes the version: `group`, `stage`, or else `commit`. */
+  readonly fence?: Fence | undefined
+  readonly ticket?: Ticket | undefined
+  /** Validates the read set at the commit timestamp, once all intents are written. */
+  readonly validateReads?: (at: Version, rereader: Rereader) => Promise<boolean>
+  /** The mutations check the read set, so a group needs no `validateReads`. */
+  readonly hasChecks?: boolean
+}
+
+/** One run of the two-phase commit. A retry is a new transaction, with a new id. */
+export class Attempt {
+  readonly primaryKey: Key
+  /** The other keys that may have an intent. */
+  readonly secondaryKeys: Key[] = []
+  /** The newest version of the lock steps. The commit must be above it. */
+  #lockedAt: Version = 0
+  /** The first expiry among the values that the conditions need. The commit must be below it. */
+  #expiresAt = Number.POSITIVE_INFINITY
+
+  constructor(
+    readonly steps: Steps,
+    readonly write: Write,
+    readonly deadline: Deadline,
+    readonly transaction: TransactionId,
+    /** A timestamp issued before the transaction began. */
+    readonly begunAfter: Version,
+  ) {
+    this.primaryKey = write.mutations[0]!.key
+  }
+
+  /** Notes the keys before they are locked, and returns those that are secondary. */
+  addKeys(mutations: readonly Mutation[]): Key[] {
+    const keys = mutations.map(({ key }) => key).filter((key) => key !== this.primaryKey)
+    for (const key of keys) this.secondaryKeys.push(key)
+    return keys
+  }
+
+  /**
+   * Writes the intents of one range. With the primary key, it creates a record that lists `listed`.
+   *
+   * It retries until `waitsUntilMs` while other intents block it. The dedup table does not record a
+   * blocked step, so all tries share one sequence number. Otherwise a delayed copy could write
+   * intents after the transaction has ended.
+   */
+  async lock(mutations: readonly Mutation[], listed: readonly Key[], waitsUntilMs: number): Promise<StepOutcome> {
+    const { steps, transaction, primaryKey, begunAfter, write } = this
+    const { key } = mutations[0]!
+    const secondaryKeys = key === primaryKey ? listed : []
+    const sequence = key === primaryKey ? transaction.sequence : steps.deps.numbering.outstanding.take()
+    const step = withTicket({ step: 'lock', transaction, begunAfter, primaryKey, mutations, secondaryKeys }, write)
+    steps.spent.sendWith(key)
+    for (;;) {
+      const guard = Number.isFinite(this.#expiresAt) ? { before: this.#expiresAt } : undefined
+      const outcome = await steps.send(key, step, this.deadline.atMs, { sequence, guard })
+      if (outcome.kind === 'expiring') this.#expiresAt = Math.min(this.#expiresAt, outcome.expiresAt)
+      else if (outcome.kind === 'locked' && steps.deps.clock.now() < waitsUntilMs) await steps.pause(0)
+      else return outcome
+    }
+  }
+
+  /** Waits for all of these lock steps, and returns their failures. */
+  async settle(locks: readonly Promise<StepOutcome>[]): Promise<StepFailure[]> {
+    const failures: StepFailure[] = []
+    for (const outcome of await Promise.all(locks)) {
+      if (outcome.kind === 'done') this.#lockedAt = Math.max(this.#lockedAt, outcome.version)
+      else failures.push(outcome)
+    }
+    return failures
+  }
+
+  /** Call this once all intents are written. */
+  async commit(): Promise<StepOutcome> {
+    const { transaction, write } = this
+    const lockedAt = this.#lockedAt
+    const expiresFirst = this.#expiresAt < (write.fence?.until ?? Number.POSITIVE_INFINITY)
+    const fence = expiresFirst ? { until: this.#expiresAt } : write.fence
+    let outcome: StepOutcome | undefined
+    if (write.validateReads !== undefined) {
+      const staged = await this.sendToRecord({ step: 'stage', transaction, lockedAt }, withFence(undefined, fence))
+      outcome = staged.kind === 'done' ? await this.#validate(staged.version - 1) : staged
+    }
+    outcome ??= await this.sendToRecord({ step: 'commit', transaction, lockedAt }, withFence(write.guard, fence))
+    if (outcome.kind !== 'refused' || !expiresFirst || !hasCode(outcome.error, 'LOCK_LOST')) return outcome
+    // A value has expired since it was locked. The next attempt reports the failed condition.
+    return { kind: 'aborted', error: outcome.error }
+  }
+
+  sendToRecord(step: TransactionStep, guard?: WriteGuard): Promise<StepOutcome> {
+    return this.steps.send(this.primaryKey, step, this.deadline.atMs, { guard })
+  }
+
+  /**
+   * Runs the validation, and repeats the `stage` step as a heartbeat meanwhile. Each read gets the
+   * time that was left for the first, so that a read set of any size can commit.
+   */
+  async #validate(at: Version): Promise<StepFailure | undefined> {
+    const { steps, deadline, transaction, primaryKey } = this
+    const { clock, get, scan } = steps.deps
+    let aborted: StepFailure | undefined
+    const heartbeat = every(clock, HEARTBEAT_MS, async () => {
+      const beat = await steps
+        .send(primaryKey, { step: 'stage', transaction }, clock.now() + CLEANUP_MS)
+        .catch(failureOf)
+      // A lost heartbeat does no harm, because the commit fails if the record was aborted.
+      if (beat.kind === 'aborted') aborted = beat
+    })
+    const leftMs = deadline.atMs - clock.now()
+    const nextDeadline = (): number => {
+      if (aborted !== undefined) throw aborted.error
+      if (clock.now() + leftMs >= deadline.atMs + HEARTBEAT_MS) deadline.moveTo(clock.now() + leftMs)
+      return deadline.atMs
+    }
+    try {
+      const isValid = await this.write.validateReads!(at, {
+        get: async (key) => get(key, at, nextDeadline()),
+        scan: async (plan) => scan(plan, nextDeadline()),
+      })
+      if (!isValid) return { kind: 'refused', error: transactionConflict(undefined) }
+      nextDeadline()
+      return undefined
+    } catch (error) {
+      return failureOf(error)
+    } finally {
+      heartbeat.cancel()
+    }
+  }
+}
+
+export function withTicket(step: Extract<TransactionStep, { mutations: unknown }>, { ticket }: Write): TransactionStep {
+  return ticket === undefined ? step : { ticket, ...step }
+}
+
+export function transactionConflict(cause: unknown): CordilleraError {
+  const detail = 'another write changed a key that this transaction uses; nothing was written. Run it again'
+  return new CordilleraError('TRANSACTION_CONFLICT', { detail, cause })
+}

@@ -1,0 +1,153 @@
+import { type Clock, type Key, type Logger, type Random, type RangeId, sleep, type Version } from '@cordillera/base'
+import type { Command, ScanPlan, ScanResult, TransactionId, TransactionStep, WriteGuard } from '@cordillera/ranges'
+import type { DecidedReply } from '@cordillera/rpc'
+import type { Done, OutcomeQuery } from '../batch.js'
+import { partsOf } from '../batch-parts.js'
+import { INTENT_PAUSE_MS, LOOKUP_MS } from '../limits.js'
+import type { Numbering } from '../numbering.js'
+import type { Rereader } from '../read-set.js'
+import { SpentRecords } from './spent-records.js'
+import { failureOf, type StepOutcome } from './step-outcome.js'
+
+/** How long the coordinator tries to clean up before it leaves that to the ranges' leaders. */
+export const CLEANUP_MS = 2_000
+
+export interface StepsDeps {
+  readonly clock: Clock
+  readonly random: Random
+  readonly logger: Logger
+  readonly numbering: Numbering
+  /** Returns 0 if the range is unknown. */
+  rangeOf(key: Key): RangeId
+  send(command: StepCommand, deadlineMs: number, done: Done<Version>): void
+  get(key: Key, at: Version, deadlineMs: number): ReturnType<Rereader['get']>
+  scan(plan: ScanPlan, deadlineMs: number): Promise<ScanResult>
+  askOutcome(asked: OutcomeQuery, deadlineMs: number, done: Done<DecidedReply | undefined>): void
+}
+
+type StepCommand = Extract<Command, { kind: 'transaction' }>
+
+export interface DecidedTransaction {
+  readonly transaction: TransactionId
+  readonly primaryKey: Key
+  readonly secondaryKeys: readonly Key[]
+  /** 0 if the transaction was aborted. */
+  readonly version: Version
+}
+
+/**
+ * Sends the steps of transactions. If a coordinator dies, other nodes finish its work with
+ * {@link abort} and {@link end}.
+ */
+export class Steps {
+  /** The sequence numbers of the transactions that write intents or wait for their commit. */
+  readonly running = new Set<number>()
+  readonly spent: SpentRecords
+
+  constructor(readonly deps: StepsDeps) {
+    this.spent = new SpentRecords(deps.clock, deps.rangeOf, (key, step) => {
+      this.#forget(key, step).catch((error) => deps.logger.debug('transaction-not-forgotten', { error: String(error) }))
+    })
+  }
+
+  send(
+    key: Key,
+    step: TransactionStep,
+    deadlineMs: number,
+    options: { readonly sequence?: number; readonly guard?: WriteGuard | undefined } = {},
+  ): Promise<StepOutcome> {
+    const { send, numbering } = this.deps
+    const { sequence = numbering.outstanding.take(), guard } = options
+    const command: StepCommand = { kind: 'transaction', sequence, key, step, ...(guard === undefined ? {} : { guard }) }
+    return new Promise((resolve) => {
+      send(command, deadlineMs, (error, version) => resolve(error ? failureOf(error) : { kind: 'done', version }))
+    })
+  }
+
+  /**
+   * Reads a transaction's record as of `at`, or rejects with UNAVAILABLE. If the transaction is
+   * staged at or below `at`, this waits for the decision. It bypasses admission, because admitted
+   * reads depend on it.
+   */
+  async outcomeOf({ transaction, primaryKey }: Omit<OutcomeQuery, 'at'>, at: Version): Promise<DecidedReply> {
+    const { clock, askOutcome } = this.deps
+    const deadlineMs = clock.now() + LOOKUP_MS
+    for (let tries = 0; ; tries++) {
+      const reply = await new Promise<DecidedReply>((resolve, reject) => {
+        askOutcome({ transaction, primaryKey, at }, deadlineMs, (error, answer) =>
+          answer === undefined ? reject(error) : resolve(answer),
+        )
+      })
+      if (reply.state !== 'staged' || reply.version > at) return reply
+      await this.pause(tries)
+    }
+  }
+
+  /**
+   * Aborts a transaction unless it has committed. Resolves to its commit version, or 0 if aborted.
+   * `over` means that the range has forgotten it: it cannot start there, and any remaining intents
+   * are uncommitted.
+   */
+  async abort(
+    transaction: TransactionId,
+    primaryKey: Key,
+    deadlineMs: number,
+    begunAfter: Version = 0,
+  ): Promise<Version | 'over'> {
+    const outcome = await this.send(primaryKey, { step: 'abort', transaction, begunAfter }, deadlineMs)
+    if (outcome.kind === 'done') return outcome.version
+    if (outcome.kind === 'aborted') return 0
+    if (outcome.kind === 'unknown' && outcome.isForgotten) return 'over'
+    throw outcome.error
+  }
+
+  /** Each part of the keys gets the time that the deadline allows. */
+  async resolve(decided: DecidedTransaction, keys: readonly Key[], deadlineMs: number): Promise<void> {
+    const { clock } = this.deps
+    const timeoutMs = deadlineMs - clock.now()
+    for (const part of partsOf(keys, (key) => key.length))
+      await this.#resolvePart(decided, part, clock.now() + timeoutMs)
+  }
+
+  async #resolvePart(decided: DecidedTransaction, keys: readonly Key[], deadlineMs: number): Promise<void> {
+    const { transaction, version } = decided
+    const resolved = this.byRange(keys, (key) => key).map(async (group) => {
+      const outcome = await this.send(group[0]!, { step: 'resolve', transaction, version, keys: group }, deadlineMs)
+      if (outcome.kind === 'scattered') await this.#resolvePart(decided, group, deadlineMs)
+      else if (outcome.kind !== 'done') throw outcome.error
+    })
+    await Promise.all(resolved)
+  }
+
+  /** Resolves all intents of a decided transaction, and only then deletes its record. */
+  async end(decided: DecidedTransaction, deadlineMs: number): Promise<void> {
+    await this.resolve(decided, decided.secondaryKeys, deadlineMs)
+    await this.#forget(decided.primaryKey, { step: 'forget', transaction: decided.transaction })
+  }
+
+  async #forget(key: Key, step: TransactionStep): Promise<void> {
+    const outcome = await this.send(key, step, this.deps.clock.now() + CLEANUP_MS)
+    if (outcome.kind !== 'done') throw outcome.error
+  }
+
+  isLocal(mutations: readonly { readonly key: Key }[]): boolean {
+    const { rangeOf } = this.deps
+    const first = rangeOf(mutations[0]!.key)
+    return first !== 0 && mutations.every(({ key }) => rangeOf(key) === first)
+  }
+
+  byRange<Item>(items: readonly Item[], keyOf: (item: Item) => Key): Item[][] {
+    const groups = new Map<RangeId, Item[]>()
+    for (const item of items) {
+      const rangeId = this.deps.rangeOf(keyOf(item))
+      const group = groups.get(rangeId)
+      if (group === undefined) groups.set(rangeId, [item])
+      else group.push(item)
+    }
+    return [...groups.values()]
+  }
+
+  pause(tries: number): Promise<void> {
+    return sleep(this.deps.clock, 1 + this.deps.random.below(INTENT_PAUSE_MS * 2 ** Math.min(tries, 5)))
+  }
+}

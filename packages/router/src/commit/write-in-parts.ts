@@ -1,0 +1,51 @@
+import { partsOf, storedBytesOf } from '../batch-parts.js'
+import { AtomicWrite, INTENT_WAIT_MS } from './atomic-write.js'
+import type { Attempt, Write } from './attempt.js'
+import { Deadline } from './deadline.js'
+import type { StepFailure } from './step-outcome.js'
+import { CLEANUP_MS, type DecidedTransaction, type Steps } from './steps.js'
+
+/** Gives each part of a large batch `partMs`. See `ranges/decisions/0005-large-batches.md`. */
+export class WriteInParts extends AtomicWrite {
+  /** Each part may have to wait for a flush. */
+  protected override readonly cleanupMs = 10_000
+  readonly #partMs: number
+
+  constructor(steps: Steps, write: Write, partMs: number) {
+    super(steps, write, new Deadline(steps.deps.clock.now() + partMs, CLEANUP_MS))
+    this.#partMs = partMs
+  }
+
+  protected override isGroup(): boolean {
+    return this.write.mutations.length === 1 && super.isGroup()
+  }
+
+  /** The first part creates the record, and the others add their keys to it. */
+  protected override async lock(attempt: Attempt): Promise<StepFailure[]> {
+    const { clock, random } = this.steps.deps
+    const { transaction, primaryKey } = attempt
+    for (const part of partsOf(this.write.mutations, storedBytesOf)) {
+      const secondaryKeys = attempt.addKeys(part)
+      // In a deadlock, a small transaction gives up first, because its retry costs less.
+      const waitsUntilMs = clock.now() + 2 * INTENT_WAIT_MS + random.below(INTENT_WAIT_MS)
+      const groups = this.steps.byRange(part, ({ key }) => key)
+      const locks = groups.map((group) => attempt.lock(group, secondaryKeys, waitsUntilMs))
+      if (part[0]!.key !== primaryKey) locks.push(attempt.sendToRecord({ step: 'enlist', transaction, secondaryKeys }))
+      const failures = await attempt.settle(locks)
+      if (failures.length > 0) return failures
+      this.deadline.moveTo(clock.now() + this.#partMs)
+    }
+    return []
+  }
+
+  /** The record takes memory that the next batch may need, so it is deleted at once. */
+  protected override end(decided: DecidedTransaction, deadlineMs: number): Promise<void> {
+    return this.steps.end(decided, deadlineMs)
+  }
+
+  protected override async afterAttempt(): Promise<void> {
+    // The intents would slow down the caller's next operations.
+    await this.cleanup
+    this.deadline.moveTo(this.steps.deps.clock.now() + this.#partMs)
+  }
+}
