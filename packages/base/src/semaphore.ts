@@ -14,6 +14,11 @@ export class Semaphore {
     return this.#free > 0
   }
 
+  /** Takes a turn and does nothing. With one slot, this waits for all earlier tasks. */
+  pass(): Promise<void> {
+    return this.run(() => {})
+  }
+
   async run<Result>(task: () => Result | Promise<Result>): Promise<Result> {
     if (this.#free > 0) this.#free--
     else await new Promise<void>((resolve) => this.#waiting.add(resolve))
@@ -41,18 +46,18 @@ export async function mapLimited<Item, Result>(
 ): Promise<Result[]> {
   const results: Result[] = []
   let next = 0
-  let failure: { readonly index: number; readonly error: unknown } | undefined
+  const errors = new Map<number, unknown>()
   const workOn = async (): Promise<void> => {
-    while (next < items.length && failure === undefined) {
+    while (next < items.length && errors.size === 0) {
       const index = next++
       try {
         results[index] = await work(items[index]!)
       } catch (error) {
-        if (failure === undefined || index < failure.index) failure = { index, error }
+        errors.set(index, error)
       }
     }
   }
   await Promise.all(items.slice(0, limit).map(workOn))
-  if (failure !== undefined) throw failure.error
+  if (errors.size > 0) throw errors.get(Math.min(...errors.keys()))
   return results
 }
