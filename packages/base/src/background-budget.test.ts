@@ -50,3 +50,16 @@ it('holds back the results of only eight requests at once', async () => {
     expect(held.filter(Boolean)).toHaveLength(8)
   }
 })
+
+it('takes the time of a sweep from the other jobs, and never slows it for them', async () => {
+  expect(await secondsOf(['sweep'], { hasUsers: false })).toEqual([1.6])
+  expect(await secondsOf(['sweep', 'normal'])).toEqual([1.6, 1.6])
+  expect(await secondsOf(['sweep', 'normal', 'normal'], { lateMs: 5_000 })).toEqual([1.6, 4.8, 4.8])
+})
+
+it('limits the pause of a sweep after a slow step', async () => {
+  expect(await secondsOf(['sweep'], { stepMs: 1_000 })).toEqual([140])
+  const clock = new ManualClock()
+  await clock.run(new BackgroundBudget(clock).run('sweep', () => sleep(clock, 10), 20))
+  expect(clock.now()).toBe(30)
+})

@@ -2,10 +2,11 @@ import { type Clock, sleep } from './clock.js'
 
 /**
  * - `repair` pauses only for its own steps, and its share never shrinks. Other jobs wait for it.
+ * - `sweep` is for work that must keep up with writes. It is like `repair`, with longer pauses.
  * - `normal` runs at full speed while the node has no users.
  * - `low` is for work that nobody waits for, and always keeps to the share.
  */
-export type Priority = 'repair' | 'normal' | 'low'
+export type Priority = 'repair' | 'sweep' | 'normal' | 'low'
 
 const SHARE_MAX = 0.25
 /** An overloaded node must still be able to give a range away. */
@@ -19,13 +20,16 @@ const LATEST_WEIGHT = 0.2
 const STEP_MS_MAX = 5
 /** However many jobs there are, none pauses long enough to look dead. */
 const PAUSE_MS_MAX = 400
+/** A sweep takes an eighth of the time, so it leaves half of the budget to other jobs. */
+const SWEEP_PAUSE_FACTOR = 7
 const IDLE_AFTER_TICKS = 10
 /** Enough for two backups. */
 const REQUESTS_MAX = 8
 
 /**
  * Limits all background jobs of a node together to a share of its time. A job pays for each step
- * with a pause, which begins when the earlier steps of all jobs are paid for.
+ * with a pause, which begins when the earlier steps of all jobs are paid for. Repairs and sweeps
+ * go first, so several of them at once can exceed the share.
  */
 export class BackgroundBudget {
   readonly #clock: Clock
@@ -53,10 +57,10 @@ export class BackgroundBudget {
   }
 
   /** Starts the step at once, and resolves after its pause. A step that hangs delays no other. */
-  async run<T>(priority: Priority, step: () => Promise<T>): Promise<T> {
+  async run<T>(priority: Priority, step: () => Promise<T>, pauseMsMax = PAUSE_MS_MAX): Promise<T> {
     const startedAtMs = this.#clock.now()
     const result = await step()
-    await this.pay(priority, startedAtMs)
+    await this.pay(priority, startedAtMs, pauseMsMax)
     return result
   }
 
@@ -71,17 +75,21 @@ export class BackgroundBudget {
   }
 
   /** Pauses after a step that has just ended. */
-  async pay(priority: Priority, startedAtMs: number): Promise<void> {
+  async pay(priority: Priority, startedAtMs: number, pauseMsMax = PAUSE_MS_MAX): Promise<void> {
     const share = this.#shareOf(priority)
     if (share === 1) return
     const nowMs = this.#clock.now()
     const stepMs = Math.min(nowMs - startedAtMs, STEP_MS_MAX)
     this.#paidAtMs = Math.min(Math.max(this.#paidAtMs, nowMs - stepMs) + stepMs / share, nowMs + PAUSE_MS_MAX)
-    const pauseMs = priority === 'repair' ? stepMs / share - stepMs : this.#paidAtMs - nowMs
-    if (pauseMs > 0) await sleep(this.#clock, pauseMs)
+    let pauseMs = this.#paidAtMs - nowMs
+    if (priority === 'repair') pauseMs = stepMs / share - stepMs
+    // The whole duration counts, because a step may also keep other nodes and their disks busy.
+    if (priority === 'sweep') pauseMs = SWEEP_PAUSE_FACTOR * (nowMs - startedAtMs)
+    if (pauseMs > 0) await sleep(this.#clock, Math.min(pauseMs, pauseMsMax))
   }
 
   #shareOf(priority: Priority): number {
+    if (priority === 'sweep') return SHARE_MAX
     if (!this.#hasUsers && priority !== 'low') return 1
     if (priority === 'repair' || this.#lateMs <= LATE_MS) return SHARE_MAX
     return Math.max(SHARE_MIN, (SHARE_MAX * LATE_MS) / this.#lateMs)

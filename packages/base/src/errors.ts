@@ -99,13 +99,28 @@ export function isTransient(error: unknown): boolean {
   return hasCode(error, 'UNAVAILABLE') || hasCode(error, 'OVERLOADED')
 }
 
+/** Another transaction came first, or the snapshot grew too old. A new snapshot may succeed. */
+export function needsNewSnapshot(error: unknown): boolean {
+  return hasCode(error, 'TRANSACTION_CONFLICT') || hasCode(error, 'SNAPSHOT_EXPIRED')
+}
+
 /** Only for calls that may run twice, such as reads and conditional writes. */
 export function isTransientOrUnknown(error: unknown): boolean {
   return isTransient(error) || hasCode(error, 'OUTCOME_UNKNOWN')
 }
 
+/** Like {@link isTransientOrUnknown}, for a caller that outlives the node that it asks. */
+export function isInterruption(error: unknown): boolean {
+  return isTransientOrUnknown(error) || hasCode(error, 'CLOSED')
+}
+
 export function isDenial(error: unknown): boolean {
   return hasCode(error, 'PERMISSION_DENIED') || hasCode(error, 'UNAUTHENTICATED')
+}
+
+/** A `catch` handler that turns a failed condition into undefined. */
+export function ignoreMismatch(error: unknown): undefined {
+  if (!hasCode(error, 'VERSION_MISMATCH')) throw error
 }
 
 /** A `catch` handler that swallows expected failures and rethrows bugs. */

@@ -1,4 +1,4 @@
-import { type CordilleraError, type Key, paced, type Version } from '@cordillera/base'
+import { ignoreMismatch, type Key, promised, type Version } from '@cordillera/base'
 import { spanContains, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
 import { type NodeContext, openSnapshot } from './node-context.js'
@@ -44,13 +44,13 @@ export class ExpiredEntries {
   }
 
   async #collect(hasRecords: boolean): Promise<void> {
-    const { clock, state, replicas, snapshots } = this.#deps
+    const { state, replicas, snapshots } = this.#deps
     const at = await openSnapshot(this.#deps)
     snapshots.close(at, false)
     if (hasRecords) await this.#collectRecords(replicas.aged.note(at))
     let from: Key | undefined
     do {
-      from = await paced(clock, async () => {
+      from = await state.background.run('sweep', async () => {
         const { keys, next } = await state.expiredKeys(at, from)
         await Promise.all(this.#keysLedHere(keys).map((key) => this.#delete(key)))
         return next
@@ -63,7 +63,7 @@ export class ExpiredEntries {
     const waiting: Key[] = []
     let from: Key | undefined
     do {
-      const page = await paced(clock, () => state.collectIdempotencyRecords(tenMinutesAgo, from))
+      const page = await state.background.run('sweep', () => state.collectIdempotencyRecords(tenMinutesAgo, from))
       waiting.push(...page.waiting)
       from = page.next
     } while (from !== undefined)
@@ -85,14 +85,9 @@ export class ExpiredEntries {
   }
 
   /** If the delete fails, the next scan finds the key again. */
-  #delete(key: Key): Promise<void> {
+  #delete(key: Key): Promise<unknown> {
     const { router, clock } = this.#deps
-    return new Promise((resolve, reject) => {
-      const onDone = (error: CordilleraError | undefined): void => {
-        if (error === undefined || error.code === 'VERSION_MISMATCH') resolve()
-        else reject(error)
-      }
-      router.delete(key, clock.now() + TIMEOUT_MS, onDone, { ifVersion: 0 })
-    })
+    const deadlineMs = clock.now() + TIMEOUT_MS
+    return promised((done) => router.delete(key, deadlineMs, done, { ifVersion: 0 })).catch(ignoreMismatch)
   }
 }

@@ -1,4 +1,4 @@
-import { type Key, keyAfter, paced, type Version } from '@cordillera/base'
+import { type Key, keyAfter, type Version } from '@cordillera/base'
 import { isExpired, spanAt, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import type { ReplicaIndex } from './replica-index.js'
 import { tryTimestamp } from './waiting.js'
@@ -49,13 +49,13 @@ export class PromptExpiry {
   }
 
   async #run(): Promise<void> {
-    const { clock, state } = this.#context
+    const { state } = this.#context
     const at = await tryTimestamp(this.#context)
     if (at === 0) return
     let due = [...new Set(this.#retried.splice(0).concat(await state.takeExpiredKeys(at)))]
     while (due.length > 0) {
       const keys = due.splice(0, KEYS_AT_ONCE)
-      await paced(clock, () => Promise.all(keys.map((key) => this.#tryDelete(key, at))), PAUSE_MS_MAX)
+      await state.background.run('sweep', () => Promise.all(keys.map((key) => this.#tryDelete(key, at))), PAUSE_MS_MAX)
       if (due.length === 0) due = await state.takeExpiredKeys(at)
     }
   }

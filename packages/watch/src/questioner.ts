@@ -1,11 +1,10 @@
-import { ignoreCoded, type NodeId, paced, type Version } from '@cordillera/base'
+import { Deferred, ignoreCoded, type NodeId, Semaphore, type Version, waitAtMost } from '@cordillera/base'
 import { joinSpans } from '@cordillera/ranges'
 import { CallQueue } from './call-queue.js'
 import type { ChangeSource } from './change-source.js'
 import type { Frontier, Piece } from './frontier.js'
 import { unpackAnswers } from './parcels.js'
 import type { ReplicaIndex } from './replica-index.js'
-import { Deferred, waitAtMost } from './waiting.js'
 import { type Answer, CHANGES, NO_ANSWER, type Question } from './watch-calls.js'
 import type { WatchContext } from './watch-context.js'
 
@@ -33,8 +32,8 @@ export class Questioner {
   readonly #queues = new Map<NodeId, CallQueue<Question, Answer>>()
   /** The nodes that still owe a frontier an answer. */
   readonly #owing = new WeakMap<Frontier, Set<NodeId>>()
-  /** Ends with the pause after the last wide round. */
-  #wideRounds: Promise<unknown> = Promise.resolve()
+  /** A turn includes the pause after its round. */
+  readonly #wideRounds = new Semaphore(1)
 
   constructor(context: WatchContext, source: ChangeSource, index: ReplicaIndex) {
     this.#context = context
@@ -48,7 +47,7 @@ export class Questioner {
     if (!isWide) return this.#ask(round)
     return new Promise((resolve, reject) => {
       const step = () => this.#ask(round).then(resolve, reject)
-      this.#wideRounds = this.#wideRounds.then(() => paced(this.#context.clock, step))
+      void this.#wideRounds.run(() => this.#context.state.background.run('sweep', step))
     })
   }
 

@@ -1,4 +1,4 @@
-import { type Clock, type Key, keyAfter, paced } from '@cordillera/base'
+import { type BackgroundBudget, type Key, keyAfter } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 import { dataSpan, keyOfData } from './engine/engine-keys.js'
 import { edgeKey } from './engine/read-rows.js'
@@ -57,7 +57,11 @@ interface Sample {
 }
 
 /** Finds the key that best halves the span's bytes, in one paced scan. Never the first key. */
-export async function scanForMiddleKey(engine: StateEngine, clock: Clock, span: Span): Promise<Key | undefined> {
+export async function scanForMiddleKey(
+  engine: StateEngine,
+  budget: BackgroundBudget,
+  span: Span,
+): Promise<Key | undefined> {
   const snapshot = engine.snapshot()
   const iterator = snapshot.iterate({ ...dataSpan(span), reverse: false })
   let samples: Sample[] = []
@@ -65,7 +69,7 @@ export async function scanForMiddleKey(engine: StateEngine, clock: Clock, span: 
   let bytes = 0
   try {
     for (;;) {
-      const rows = await paced(clock, () => iterator.next(ROWS_MAX))
+      const rows = await budget.run('sweep', () => iterator.next(ROWS_MAX))
       if (rows.length === 0) break
       for (const [key, value] of rows) {
         const last = samples[samples.length - 1]

@@ -502,14 +502,14 @@ export class StateStore {
 
   /** A key that roughly halves the span's bytes. Undefined with fewer than two keys. */
   async middleKey(span: Span): Promise<Key | undefined> {
-    const { engine, clock } = this.#deps
+    const { engine } = this.#deps
     if ((await this.approximateBytes(span)) > SCANNED_BYTES_MAX) {
       this.#assertServing()
       const estimate = await this.#track(estimateMiddleKey(engine, span))
       if (estimate !== undefined) return estimate
     }
     await this.flush(MIDDLE_KEY_WAIT_MS)
-    return this.#track(scanForMiddleKey(engine, clock, span))
+    return this.#track(scanForMiddleKey(engine, this.background, span))
   }
 
   /**
