@@ -225,8 +225,8 @@ export const transactionMutants = [
     name: 'unknown-outcome-runs-again',
     row: 'rule: a transaction whose outcome is unknown does not run again',
     file: 'packages/router/src/run-transaction.ts',
-    find: "(error.code === 'TRANSACTION_CONFLICT' ||",
-    put: "(error.code === 'OUTCOME_UNKNOWN' || error.code === 'TRANSACTION_CONFLICT' ||",
+    find: 'if (!needsNewSnapshot(error))',
+    put: "if (!needsNewSnapshot(error) && (error as { code?: string }).code !== 'OUTCOME_UNKNOWN')",
     test: 'packages/router/src/run-transaction',
   },
   {

@@ -1,6 +1,14 @@
 import { Buffer } from 'node:buffer'
 import { crc32 } from 'node:zlib'
-import { ByteWriter, CordilleraError, hasCode, ignoreCoded, type Key, type Version } from '@cordillera/base'
+import {
+  ByteWriter,
+  CordilleraError,
+  hasCode,
+  ignoreCoded,
+  isTransientOrUnknown,
+  type Key,
+  type Version,
+} from '@cordillera/base'
 import type { BackupInfo } from '@cordillera/database'
 import type { KeySpan } from '@cordillera/ranges'
 import { type ScanEntry, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
@@ -201,7 +209,8 @@ class ChunkWriter {
       to = Math.max(to, read)
     }
     try {
-      const config = part === null ? await job.retry(() => store.config.readConfig(version), 'OUTCOME_UNKNOWN') : null
+      const config =
+        part === null ? await job.retry(() => store.config.readConfig(version), isTransientOrUnknown) : null
       if (isBase) {
         snapshot.close()
         snapshot = { version, close: () => {} }

@@ -6,7 +6,7 @@
  * - The index of a lease changes in the same batch as its keys, so it is never stale.
  * - The history is the target's own. It ends with a compaction, so that clients list again.
  */
-import { type Key, keyAfter, NO_BYTES, type Version } from '@cordillera/base'
+import { type Key, keyAfter, NO_BYTES, needsNewSnapshot, type Version } from '@cordillera/base'
 import type { WriteOperation } from '@cordillera/database'
 import { attachedRow, COMPACTED_ROW, encodeNumber, LEASE_ROWS, leaseRow } from '@cordillera/etcd'
 import {
@@ -37,7 +37,7 @@ export function withCreateRevision(row: Row): Row {
 
 export async function compactEtcd(job: Job, store: Store): Promise<void> {
   const value = encodeNumber(await freshVersion(job, store))
-  await job.retry(() => store.restore([{ key: COMPACTED_ROW, value }]), 'TRANSACTION_CONFLICT')
+  await job.retry(() => store.restore([{ key: COMPACTED_ROW, value }]), needsNewSnapshot)
 }
 
 /** The leases of one batch of rows, as the target has them. */

@@ -1,4 +1,4 @@
-import { CordilleraError, hasCode, type Version } from '@cordillera/base'
+import { CordilleraError, hasCode, isTransient, needsNewSnapshot, type Version } from '@cordillera/base'
 import type { StoreWatch } from '@cordillera/database'
 import { ELECTED_ROW } from '@cordillera/etcd'
 import { type KeySpan, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
@@ -244,8 +244,7 @@ class Follower {
       await this.#prune(backup.at)
     } catch (error) {
       // The log goes on through a long outage, and the next step tries again.
-      const isPassing = hasCode(error, 'UNAVAILABLE') || hasCode(error, 'SNAPSHOT_EXPIRED')
-      if (!signal.aborted && !isPassing) this.#baseFailure = error
+      if (!signal.aborted && !isTransient(error) && !needsNewSnapshot(error)) this.#baseFailure = error
     }
     this.#takingBase = undefined
   }

@@ -1,4 +1,14 @@
-import { Brake, CordilleraError, keyAfter, type Timer, type Version } from '@cordillera/base'
+import {
+  Brake,
+  CordilleraError,
+  isTransient,
+  keyAfter,
+  mapLimited,
+  needsNewSnapshot,
+  retry,
+  type Timer,
+  type Version,
+} from '@cordillera/base'
 import { AbortError } from '@cordillera/database'
 import type { KeySpan, ScanEntry, ScanPage } from '@cordillera/ranges'
 import type { Files, Host, SourceStore } from './ports.js'
@@ -130,36 +140,27 @@ export class Job {
     }).finally(() => end())
   }
 
-  /** Repeats a call of the store through outages. Writes must not pass `OUTCOME_UNKNOWN`. */
-  async retry<T>(call: () => Promise<T>, ...moreCodes: string[]): Promise<T> {
+  /** Repeats a call of the store through outages, and after the errors that `alsoOn` accepts. */
+  async retry<T>(call: () => Promise<T>, alsoOn = isTransient): Promise<T> {
+    this.check()
     let cause: Error | undefined
     const stall = this.host.clock.after(STALL_MS, () => {
       const detail = `the database has made no progress for 5 minutes${cause ? `: ${cause.message}` : ''}`
       this.fail(new CordilleraError('UNAVAILABLE', { detail, cause }))
     })
-    try {
-      for (;;) {
-        this.check()
-        try {
-          return await call()
-        } catch (error) {
-          if (!['UNAVAILABLE', 'OVERLOADED', ...moreCodes].includes((error as CordilleraError).code)) throw error
-          cause = error as Error
-        }
-        await this.sleep(RETRY_MS)
-      }
-    } finally {
-      stall.cancel()
+    const on = (error: unknown): boolean => {
+      cause = error as Error
+      return isTransient(error) || alsoOn(error)
     }
+    const stop = { isStopped: () => this.#failure !== undefined, giveUp: () => this.#failure!.error as Error }
+    return retry(this.host, { pauseMs: RETRY_MS, on, ...stop }, call).finally(() => stall.cancel())
   }
 
   /** Works through the items in order, some at once. Settles only when all lanes have ended. */
   async inLanes<Item>(lanes: number, items: readonly Item[], work: (item: Item) => Promise<void>): Promise<void> {
-    let next = 0
-    const lane = async (): Promise<void> => {
-      while (next < items.length && this.#failure === undefined) await work(items[next++]!)
-    }
-    await Promise.all(Array.from({ length: lanes }, () => lane().catch((error) => this.fail(error))))
+    await mapLimited(items, lanes, async (item) => {
+      if (this.#failure === undefined) await work(item).catch((error) => this.fail(error))
+    })
     this.check()
   }
 
@@ -208,7 +209,8 @@ export async function* scanSpan(job: Job, store: SourceStore, span: KeySpan, opt
     options.onSnapshot?.(snapshot.version)
     return store.scan({ at: snapshot.version, isBackground, ...plan }).finally(() => snapshot.close())
   }
-  const read = (start: string) => inBackground(job.retry(() => scan(start), at === undefined ? 'SNAPSHOT_EXPIRED' : ''))
+  const alsoOn = at === undefined ? needsNewSnapshot : undefined
+  const read = (start: string) => inBackground(job.retry(() => scan(start), alsoOn))
   let next: Promise<ScanPage> | undefined = read(span.start)
   try {
     while (next !== undefined) {

@@ -1,6 +1,6 @@
 import type { Buffer } from 'node:buffer'
 import { crc32 } from 'node:zlib'
-import { CordilleraError, mebibytes } from '@cordillera/base'
+import { CordilleraError, mebibytes, nextTurn } from '@cordillera/base'
 import {
   bytesOf,
   type Chunk,
@@ -90,7 +90,7 @@ export function checkChunk(job: Job, folder: string, { to }: Manifest, chunk: Ch
         bytes += bytesOf(row)
       }
       entries += page.length
-      await new Promise<void>((resolve) => job.host.clock.defer(resolve))
+      await nextTurn(job.host.clock)
     }
     if (entries !== chunk.entries || bytes !== chunk.bytes) throw corrupt('its rows do not match the manifest')
     return undefined

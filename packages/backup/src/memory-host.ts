@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { crc32, gunzipSync, gzipSync } from 'node:zlib'
-import { type Clock, CordilleraError, type Key } from '@cordillera/base'
+import { type Clock, CordilleraError, type Key, SeededRandom } from '@cordillera/base'
 import type { Codec, Files, Host, Scratch } from './ports.js'
 
 /** A host for tests and the simulator. Every call ends within the turn, unless `onCall` waits. */
@@ -9,6 +9,7 @@ export class MemoryHost implements Host {
   /** Null is a folder. Linked files share their buffer. */
   readonly paths = new Map<string, Buffer | null>()
   freeBytes = Number.POSITIVE_INFINITY
+  readonly random = new SeededRandom(1)
   openScratches = 0
   /** Runs before each call of `files`, and may fail or delay it. */
   onCall: (name: keyof Files, path: string) => unknown = () => {}

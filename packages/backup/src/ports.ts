@@ -1,5 +1,5 @@
 import type { Buffer } from 'node:buffer'
-import type { Clock, Key, Version } from '@cordillera/base'
+import type { Clock, Key, Random, Version } from '@cordillera/base'
 import type { DatabaseStore, StoredSpans } from '@cordillera/database'
 import type { KeySpan } from '@cordillera/ranges'
 
@@ -35,6 +35,7 @@ export interface ClusterConfig {
 /** The machine that holds the backups. */
 export interface Host {
   readonly clock: Clock
+  readonly random: Random
   readonly files: Files
   readonly codec: Codec
   openScratch(): Promise<Scratch>

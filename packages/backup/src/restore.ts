@@ -4,8 +4,10 @@ import {
   ByteWriter,
   CordilleraError,
   hasCode,
+  isTransientOrUnknown,
   type Key,
   keyAfter,
+  needsNewSnapshot,
   roughDuration,
   type Version,
 } from '@cordillera/base'
@@ -380,7 +382,7 @@ class Copy {
   ): Promise<readonly WriteOperation[] | 'again'> {
     if (operations.length === 0) return operations
     try {
-      await this.#job.retry(() => this.#store.restore(leases.withIndex(operations)), 'TRANSACTION_CONFLICT')
+      await this.#job.retry(() => this.#store.restore(leases.withIndex(operations)), needsNewSnapshot)
       this.#hasWritten = true
       return operations
     } catch (error) {
@@ -409,7 +411,7 @@ class Copy {
     const write = (isDryRun: boolean) =>
       this.#job.retry(
         () => this.#store.config.writeConfig({ config, replaces: mode === 'replace', isDryRun }),
-        'OUTCOME_UNKNOWN',
+        isTransientOrUnknown,
       )
     const planned = await write(true).catch((error) => {
       throw hasCode(error, 'CORRUPT')
@@ -430,7 +432,7 @@ class Copy {
       const plan = { ...span, reverse: false, limit: 1, bytesMax: 1, values: false, at: snapshot.version }
       return this.#store.scan(plan).finally(() => snapshot.close())
     }
-    return (await this.#job.retry(scan, 'SNAPSHOT_EXPIRED')).entries[0]?.key
+    return (await this.#job.retry(scan, needsNewSnapshot)).entries[0]?.key
   }
 
   #inTarget({ start, end }: KeySpan): KeySpan {

@@ -1,5 +1,6 @@
 import { assert } from './assert.js'
 import { CordilleraError } from './errors.js'
+import { Semaphore } from './semaphore.js'
 
 /**
  * The cluster's *protocol* says which layouts and rules are in use. Nodes write that protocol and
@@ -57,7 +58,7 @@ export class OwnProtocol implements CurrentProtocol {
   readonly #store: (protocol: number) => Promise<void>
   readonly #listeners: (() => void)[] = []
   #current: number
-  #raising: Promise<unknown> = Promise.resolve()
+  readonly #raising = new Semaphore(1)
   #isClosed = false
 
   /** Calls of `store` do not overlap. A client has nothing to store. */
@@ -83,20 +84,18 @@ export class OwnProtocol implements CurrentProtocol {
   /** Rejects, and changes nothing, if the protocol cannot be stored. Safe to retry. */
   raise(protocol: number): Promise<void> {
     assert(protocol <= this.release.newest, 'a process only writes protocols that it reads')
-    const raised = this.#raising.then(async () => {
+    return this.#raising.run(async () => {
       if (protocol <= this.#current) return
       if (this.#isClosed) throw new CordilleraError('CLOSED')
       await this.#store(protocol)
       this.#current = protocol
       for (const listener of this.#listeners) listener()
     })
-    this.#raising = raised.catch(() => {})
-    return raised
   }
 
   /** Waits for a running write, and refuses later ones. */
   async close(): Promise<void> {
     this.#isClosed = true
-    await this.#raising
+    await this.#raising.pass()
   }
 }

@@ -6,7 +6,16 @@ import type {
   RangeExplanation,
   RangeHashes,
 } from '@cordillera/api'
-import { type Clock, CordilleraError, hasCode, ignoreCoded, isoTime, type NodeId, type RangeId } from '@cordillera/base'
+import {
+  type Clock,
+  CordilleraError,
+  hasCode,
+  ignoreCoded,
+  isInterruption,
+  isoTime,
+  type NodeId,
+  type RangeId,
+} from '@cordillera/base'
 import type { RangeOperations } from '@cordillera/range-operations'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { Router, SystemTable } from '@cordillera/router'
@@ -167,5 +176,5 @@ export class PlacementClient {
 function isRetryable(error: unknown, call: Call<unknown, unknown>): boolean {
   // Never repeat a command that may already have started an operator.
   if (hasCode(error, 'OUTCOME_UNKNOWN')) return call !== commands.start && call !== commands.recover
-  return hasCode(error, 'UNAVAILABLE') || hasCode(error, 'CLOSED')
+  return isInterruption(error)
 }

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { CordilleraError, type Key, type Random, sleep } from '@cordillera/base'
+import { CordilleraError, jittered, type Key, type Random, sleep } from '@cordillera/base'
 import { MODIFIED_BYTES_MAX } from '@cordillera/ranges'
 import { KeyLease, type OnKeyLost } from './key-lease.js'
 import { LeaseKeeper } from './lease.js'
@@ -7,7 +7,7 @@ import { SESSION_KEYS_MAX } from './limits.js'
 import { holderOf, type LockEntry, lockHeld, tooManyWaiters } from './lock-entry.js'
 import { LockLease } from './lock-lease.js'
 import { LockQueues, type Turn } from './lock-queues.js'
-import { type CoordinationDeps, CoordinationStore, isTransient, retryMs } from './store.js'
+import { type CoordinationDeps, CoordinationStore, mayRepeat, RETRY_MS } from './store.js'
 
 const LINGER_MS = 1_000
 
@@ -46,8 +46,8 @@ export class Coordinator {
         yield known
       } catch (error) {
         if (signal.aborted) return
-        if (!isTransient(error)) throw error
-        await sleep(clock, retryMs(random))
+        if (!mayRepeat(error)) throw error
+        await sleep(clock, jittered(random, RETRY_MS))
       }
     }
   }
@@ -136,12 +136,12 @@ export class LeaseSession {
         if (turn.kind === 'first' && (await lease.tryHold()) && !signal.aborted) return lease
       } catch (error) {
         if (signal.aborted) break
-        if (isTransient(error) && store.clock.now() < endMs) {
-          await sleep(store.clock, retryMs(random))
+        if (mayRepeat(error) && store.clock.now() < endMs) {
+          await sleep(store.clock, jittered(random, RETRY_MS))
           continue
         }
         void lease.release()
-        throw isTransient(error) && error.code !== 'OVERLOADED' ? notObtained(error) : error
+        throw mayRepeat(error) && error.code !== 'OVERLOADED' ? notObtained(error) : error
       }
       if (signal.aborted) break
       await lease.release()

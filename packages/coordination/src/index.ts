@@ -20,4 +20,4 @@ export {
 } from './lock-entry.js'
 export { LockLease } from './lock-lease.js'
 export { LockQueues } from './lock-queues.js'
-export { CoordinationStore, isTransient } from './store.js'
+export { CoordinationStore, mayRepeat } from './store.js'

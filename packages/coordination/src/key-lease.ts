@@ -1,8 +1,7 @@
 import { Buffer } from 'node:buffer'
-import { hasCode, ignoreCoded, type Key, NO_BYTES, type Version } from '@cordillera/base'
+import { hasCode, ignoreCoded, ignoreMismatch, type Key, NO_BYTES, type Version } from '@cordillera/base'
 import { expiryOf } from '@cordillera/ranges'
 import { Lease, type LeaseKeeper } from './lease.js'
-import { ignoreMismatch } from './store.js'
 
 /** After `expired`, the lease puts the key again. After `taken`, it has let the key go. */
 export type OnKeyLost = (reason: 'expired' | 'taken') => void
@@ -29,7 +28,7 @@ export class KeyLease extends Lease {
 
   put(value: Uint8Array, onLost: OnKeyLost | undefined): Promise<void> {
     this.#puts++
-    return this.inTurn(async () => {
+    return this.turns.run(async () => {
       // Only a put that holds up renewals is urgent. A flood of new keys must not delay them.
       const put = () => this.store.put(this.#key, value, { ttlMs: this.ttlMs }, this.#version > 0)
       try {
@@ -55,16 +54,18 @@ export class KeyLease extends Lease {
 
   release(): Promise<void> {
     this.#onLost = undefined
-    return this.inTurn(async () => {
-      try {
-        while (this.#version > 0) {
-          const deleted = await this.store.delete(this.#key, this.#version).catch(ignoreMismatch)
-          if (deleted !== undefined || (await this.#look()) !== 'own') break
+    return this.turns
+      .run(async () => {
+        try {
+          while (this.#version > 0) {
+            const deleted = await this.store.delete(this.#key, this.#version).catch(ignoreMismatch)
+            if (deleted !== undefined || (await this.#look()) !== 'own') break
+          }
+        } finally {
+          this.#letGo()
         }
-      } finally {
-        this.#letGo()
-      }
-    }).catch(ignoreCoded)
+      })
+      .catch(ignoreCoded)
   }
 
   protected async renew(): Promise<void> {

@@ -1,6 +1,6 @@
-import { every, ignoreCoded, type Random, type Timer } from '@cordillera/base'
+import { every, ignoreCoded, jittered, type Random, Semaphore, type Timer } from '@cordillera/base'
 import { renewalMs } from './limits.js'
-import { type CoordinationStore, retryMs } from './store.js'
+import { type CoordinationStore, RETRY_MS } from './store.js'
 
 const TICK_MS = 100
 
@@ -42,8 +42,8 @@ export abstract class Lease {
   protected readonly store: CoordinationStore
   /** When the last successful write was sent, by `upMs`. */
   protected sentAtMs = 0
-  /** The running write, and those that wait for it. It never rejects. */
-  protected writing: Promise<void> | undefined
+  /** One write runs at a time, because each needs the version of the one before. */
+  protected readonly turns = new Semaphore(1)
   readonly #keeper: LeaseKeeper
   #dueMs = 0
 
@@ -56,11 +56,13 @@ export abstract class Lease {
   }
 
   onTick(nowMs: number): void {
-    if (nowMs < this.#dueMs || this.writing !== undefined) return
-    this.inTurn(() => this.renew()).catch((error) => {
-      this.#dueMs = this.store.clock.upMs() + retryMs(this.#keeper.random)
-      ignoreCoded(error)
-    })
+    if (nowMs < this.#dueMs || !this.turns.isFree) return
+    this.turns
+      .run(() => this.renew())
+      .catch((error) => {
+        this.#dueMs = this.store.clock.upMs() + jittered(this.#keeper.random, RETRY_MS)
+        ignoreCoded(error)
+      })
   }
 
   /** Deletes the entry. If that fails, the entry ends by itself, so this never rejects. */
@@ -80,16 +82,5 @@ export abstract class Lease {
 
   protected stopRenewing(): void {
     this.#keeper.delete(this)
-  }
-
-  /** Runs one write at a time, because each needs the version of the one before. */
-  protected inTurn(write: () => Promise<void>): Promise<void> {
-    const written = this.writing === undefined ? write() : this.writing.then(write)
-    const onEnd = (): void => {
-      if (this.writing === writing) this.writing = undefined
-    }
-    const writing = written.then(onEnd, onEnd)
-    this.writing = writing
-    return written
   }
 }

@@ -3,6 +3,7 @@ import {
   asBuffer,
   assert,
   CordilleraError,
+  ignoreMismatch,
   type Key,
   keyToText,
   NO_BYTES,
@@ -11,7 +12,7 @@ import {
 } from '@cordillera/base'
 import { expiryOf, locksPrefix, type ScanEntry, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { LOCK_NAME_BYTES_MAX, LOCK_VALUE_BYTES_MAX, WAITERS_MAX } from './limits.js'
-import { type CoordinationStore, ignoreMismatch } from './store.js'
+import type { CoordinationStore } from './store.js'
 
 /**
  * A place in the queue of a lock. Its key is the queue's prefix and an id. Its value is a header,

@@ -62,7 +62,7 @@ export class LockLease extends Lease implements Fence {
 
   /** Joins the queue, unless it already has. Safe to repeat after an error. */
   enqueue(): Promise<void> {
-    return this.inTurn(async () => {
+    return this.turns.run(async () => {
       const { store, key, ttlMs } = this
       this.#begunAtMs ??= store.clock.upMs()
       while (this.#entry === undefined) {
@@ -77,7 +77,7 @@ export class LockLease extends Lease implements Fence {
   /** Call once the entry is first in its queue. Returns false if it has ended meanwhile. */
   async tryHold(): Promise<boolean> {
     const isOverdue = (): boolean => this.store.clock.upMs() - this.sentAtMs > this.ttlMs / 3
-    if (isOverdue()) await this.inTurn(() => this.renew())
+    if (isOverdue()) await this.turns.run(() => this.renew())
     if (this.#end !== undefined) return false
     if (isOverdue())
       throw new CordilleraError('UNAVAILABLE', { detail: 'the cluster is too slow to renew a lock in time' })
@@ -130,7 +130,7 @@ export class LockLease extends Lease implements Fence {
         if (hasCode(error, 'OUTCOME_UNKNOWN')) this.#doubtUntil = this.until
         if (!hasCode(error, 'LOCK_LOST')) throw error
         // A slow write may have been overtaken by a renewal.
-        if (this.until === until) await this.writing
+        if (this.until === until) await this.turns.pass()
         if (this.until === until) this.#lose('has ended')
         if (this.#end !== undefined) throw error
       }
@@ -142,7 +142,7 @@ export class LockLease extends Lease implements Fence {
     // The entry is still renewed meanwhile, because a large batch can take long.
     await Promise.allSettled(this.#writes)
     this.stopRenewing()
-    if (this.#entry === undefined) await this.writing
+    if (this.#entry === undefined) await this.turns.pass()
     const entry = this.#entry ?? (this.#begunAtMs === undefined ? undefined : await readEntry(this.store, this.key))
     assert(this.#writes.size === 0, 'no fenced write begins after a release')
     // Only the end of the entry keeps the next holder from missing a write that is still in flight.

@@ -1,4 +1,4 @@
-import { assert, type Key, keyAfter, prefixEnd, type Timer } from '@cordillera/base'
+import { assert, type Key, keyAfter, nextTurn, prefixEnd, type Timer } from '@cordillera/base'
 import { WAITERS_MAX } from './limits.js'
 import { holderOf, type LockEntry, type Queue, readEntry, readQueue } from './lock-entry.js'
 import { QueueView } from './queue-view.js'
@@ -178,7 +178,7 @@ export class LockQueues {
   #scan(prefix: Key): Promise<Queue> {
     let scan = this.#nextScans.get(prefix)
     if (scan === undefined) {
-      scan = new Promise<void>((resolve) => this.#store.clock.defer(resolve)).then(() => {
+      scan = nextTurn(this.#store.clock).then(() => {
         this.#nextScans.delete(prefix)
         return readQueue(this.#store, prefix)
       })

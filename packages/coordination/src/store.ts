@@ -1,13 +1,21 @@
-import { type Clock, CordilleraError, type Key, keyAfter, type Random, type Version } from '@cordillera/base'
+import {
+  type Clock,
+  type CordilleraError,
+  type Done,
+  isTransientOrUnknown,
+  type Key,
+  keyAfter,
+  needsNewSnapshot,
+  promised,
+  type Version,
+} from '@cordillera/base'
 import type { ModifyStep, ScanEntry, ScanPlan, ScanResult, WriteGuard } from '@cordillera/ranges'
-
-type Done = (error: CordilleraError | undefined, version: Version) => void
 
 /** The part of a router that this package uses. */
 export interface CoordinationRouter {
-  put(key: Key, value: Uint8Array, deadlineMs: number, done: Done, guard?: WriteGuard): void
-  delete(key: Key, deadlineMs: number, done: Done, guard?: WriteGuard): void
-  modify(key: Key, step: ModifyStep, deadlineMs: number, done: Done, guard?: WriteGuard): void
+  put(key: Key, value: Uint8Array, deadlineMs: number, done: Done<Version>, guard?: WriteGuard): void
+  delete(key: Key, deadlineMs: number, done: Done<Version>, guard?: WriteGuard): void
+  modify(key: Key, step: ModifyStep, deadlineMs: number, done: Done<Version>, guard?: WriteGuard): void
   scan(plan: ScanPlan, deadlineMs: number): Promise<ScanResult>
 }
 
@@ -85,28 +93,17 @@ export class CoordinationStore {
     }
   }
 
-  #write(write: (router: CoordinationRouter, deadlineMs: number, done: Done) => void, isUrgent: boolean) {
-    const call = (router: CoordinationRouter, deadlineMs: number) =>
-      new Promise<Version>((resolve, reject) => {
-        write(router, deadlineMs, (error, version) => (error === undefined ? resolve(version) : reject(error)))
-      })
-    return this.#deps.send(call, isUrgent)
+  #write(write: (router: CoordinationRouter, deadlineMs: number, done: Done<Version>) => void, isUrgent: boolean) {
+    return this.#deps.send(
+      (router, deadlineMs) => promised<Version>((done) => write(router, deadlineMs, done)),
+      isUrgent,
+    )
   }
 }
 
-/** A `catch` handler that turns a failed condition into undefined. */
-export function ignoreMismatch(error: unknown): undefined {
-  if (!(error instanceof CordilleraError) || error.code !== 'VERSION_MISMATCH') throw error
-}
+export const RETRY_MS = 300
 
-const TRANSIENT = ['UNAVAILABLE', 'OUTCOME_UNKNOWN', 'OVERLOADED', 'SNAPSHOT_EXPIRED']
-
-/** True for the errors of an outage or an overload. */
-export function isTransient(error: unknown): error is CordilleraError {
-  return error instanceof CordilleraError && TRANSIENT.includes(error.code)
-}
-
-/** Clients that an outage has hit together must not all return at the same moment. */
-export function retryMs(random: Random): number {
-  return 100 + random.below(400)
+/** The writes of a lock are conditional, so even one with an unknown outcome may be repeated. */
+export function mayRepeat(error: unknown): error is CordilleraError {
+  return isTransientOrUnknown(error) || needsNewSnapshot(error)
 }

@@ -1,4 +1,4 @@
-import { hasCode } from '@cordillera/base'
+import { ignoreMismatch } from '@cordillera/base'
 import type { Sublevel, TimeToLive } from '@cordillera/database'
 import { type SessionData, Store } from 'express-session'
 import { type AdapterOptions, type AnyLevel, adapterLevel, EXPIRED, ttlOf } from './adapters/adapter-level.js'
@@ -39,12 +39,9 @@ export class SessionStore extends Store {
       const stored = await this.#level().getEntry(id)
       if (stored === undefined) return
       const touched: SessionData = { ...JSON.parse(stored.value), cookie: session.cookie }
-      try {
-        await this.#level().put(id, JSON.stringify(touched), { ifVersion: stored.version, ...this.#expiryOf(touched) })
-      } catch (error) {
-        // A concurrent call has replaced the cookie or ended the session. It counts as the later one.
-        if (!hasCode(error, 'VERSION_MISMATCH')) throw error
-      }
+      // If a concurrent call has replaced the cookie or ended the session, it counts as the later one.
+      const options = { ifVersion: stored.version, ...this.#expiryOf(touched) }
+      await this.#level().put(id, JSON.stringify(touched), options).catch(ignoreMismatch)
     })
   }
 

@@ -1,4 +1,4 @@
-import type { Version } from '@cordillera/base'
+import { mapLimited, type Version } from '@cordillera/base'
 import type { KeySpan } from '@cordillera/ranges'
 import type { DatabaseStore } from './database-store.js'
 import { PageReader } from './page-reader.js'
@@ -39,15 +39,6 @@ export async function clearSpan(store: DatabaseStore, plan: ClearPlan): Promise<
       await reader.close()
     }
   }
-  const parts = each(reverse ? store.splitByRange(span).reverse() : store.splitByRange(span))
-  const clearParts = async (): Promise<void> => {
-    for (const part of parts) await clearPart(part)
-  }
-  const cleared = Array.from({ length: limit < 0 ? CONCURRENCY : 1 }, clearParts)
-  for (const outcome of await Promise.allSettled(cleared)) if (outcome.status === 'rejected') throw outcome.reason
-}
-
-/** A loop that throws closes the shared generator, which stops the other loops too. */
-function* each<Item>(items: readonly Item[]): Generator<Item> {
-  yield* items
+  const parts = reverse ? store.splitByRange(span).reverse() : store.splitByRange(span)
+  await mapLimited(parts, limit < 0 ? CONCURRENCY : 1, clearPart)
 }

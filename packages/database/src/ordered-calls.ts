@@ -1,4 +1,4 @@
-import type { Key, Timer, Version } from '@cordillera/base'
+import { type Key, type Version, waitAtMost } from '@cordillera/base'
 import type { Fence, KeySpan } from '@cordillera/ranges'
 import type { WatchPlan } from '@cordillera/router'
 import { CallOrder, type ClearHold } from './call-order.js'
@@ -184,14 +184,8 @@ export class OrderedCalls {
     if (plan.since !== undefined) return watch
     const { start: prefix, end } = this.#span
     const hold = this.#order.beginSpan(prefix + plan.start, plan.end === null ? end : prefix + plan.end)
-    let timer: Timer
-    void new Promise<unknown>((resolve) => {
-      timer = store.clock.after(WATCH_START_MS, () => resolve(undefined))
-      watch.started.then(resolve, resolve)
-    }).then(() => {
-      timer.cancel()
-      this.#order.endSpan(hold)
-    })
+    const release = (): void => this.#order.endSpan(hold)
+    waitAtMost(store.clock, WATCH_START_MS, watch.started).then(release, release)
     return watch
   }
 

@@ -1,4 +1,4 @@
-import type { Clock } from '@cordillera/base'
+import { type Clock, nextTurn } from '@cordillera/base'
 import type { Isolation } from '@cordillera/router'
 import type { WhileLocked } from './fencing.js'
 import { badRequest } from './level-error.js'
@@ -107,7 +107,7 @@ export class TransactionScope {
           this.#onIdle = resolve
         })
       }
-      await new Promise<void>((resolve) => this.clock.defer(resolve))
+      await nextTurn(this.clock)
     } while (this.#pending > 0)
     for (const { error, isHandled } of this.#failures) if (!isHandled()) throw error
     for (const { length } of this.batches) {

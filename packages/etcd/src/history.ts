@@ -1,8 +1,8 @@
-import { CordilleraError, ignoreCoded, type Timer, type Version, withinWait } from '@cordillera/base'
+import { CordilleraError, ignoreCoded, ignoreMismatch, type Timer, type Version, withinWait } from '@cordillera/base'
 import { ETCD_SPAN, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { etcdError } from './errors.js'
 import { COMPACTED_ROW, decodeNumber, encodeNumber, FIRST_ROW } from './rows.js'
-import { type EtcdNode, ignoreMismatch, type Reader, type Store } from './store.js'
+import type { EtcdNode, Reader, Store } from './store.js'
 
 /** How often a gateway advances its snapshot, or asks whether the history has begun. */
 const REFRESH_MS = 2_000

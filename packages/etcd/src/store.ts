@@ -1,4 +1,4 @@
-import { type Clock, CordilleraError, type Key, keyAfter, promised, type Version } from '@cordillera/base'
+import { type Clock, type Key, keyAfter, promised, type Version } from '@cordillera/base'
 import type { KeySpan, ScanEntry, ScanPage, ScanPlan, VersionedValue, WriteGuard } from '@cordillera/ranges'
 import { type Router, runTransaction, type TransactionHost, type TransactionView } from '@cordillera/router'
 import type { Snapshots } from '@cordillera/timestamps'
@@ -124,9 +124,4 @@ export async function* pagesOf(
     if (reverse) end = entries.at(-1)!.key
     else start = keyAfter(entries.at(-1)!.key)
   }
-}
-
-/** A `catch` handler that turns a failed condition into undefined. */
-export function ignoreMismatch(error: unknown): undefined {
-  if (!(error instanceof CordilleraError) || error.code !== 'VERSION_MISMATCH') throw error
 }

@@ -8,8 +8,8 @@ import {
   type NodeId,
   OwnProtocol,
   SweepPace,
-  sleep,
   type Timer,
+  waitAtMost,
 } from '@cordillera/base'
 import {
   AccessTable,
@@ -477,7 +477,7 @@ export class CordilleraNode {
     this.#watches.close()
     for (const { nodeId } of this.#members.registered()) this.#announceDraining(nodeId)
     const deadline = clock.now() + timeoutMs
-    await Promise.race([this.router.drain(), sleep(clock, timeoutMs)])
+    await waitAtMost(clock, timeoutMs, this.router.drain())
     await this.#replicas.drain(Math.max(0, deadline - clock.now()))
     logger.info('drained')
   }
@@ -489,13 +489,7 @@ export class CordilleraNode {
   }
 
   async #close(): Promise<void> {
-    await new Promise<void>((resolve) => {
-      const timer = this.#ports.clock.after(RESIGN_MS, resolve)
-      void this.#oracle.resign().then(() => {
-        timer.cancel()
-        resolve()
-      })
-    })
+    await waitAtMost(this.#ports.clock, RESIGN_MS, this.#oracle.resign())
     if (this.#phase === 'closed') return
     this.#stop()
     await this.#links.close()

@@ -1,4 +1,14 @@
-import type { Clock, Incarnation, Logger, NodeId, Random, RangeId, ReplicaId, Version } from '@cordillera/base'
+import {
+  type Clock,
+  type Incarnation,
+  type Logger,
+  type NodeId,
+  promised,
+  type Random,
+  type RangeId,
+  type ReplicaId,
+  type Version,
+} from '@cordillera/base'
 import type { Replicas } from '@cordillera/replicas'
 import type { Router } from '@cordillera/router'
 import type { Calls } from '@cordillera/rpc'
@@ -34,7 +44,5 @@ const SNAPSHOT_TIMEOUT_MS = 5_000
 
 /** Opens a snapshot at a fresh timestamp. The caller must close it. */
 export function openSnapshot({ snapshots, clock }: NodeContext): Promise<Version> {
-  return new Promise((resolve, reject) => {
-    snapshots.open(0, clock.now() + SNAPSHOT_TIMEOUT_MS, (error, at) => (error ? reject(error) : resolve(at)))
-  })
+  return promised((done) => snapshots.open(0, clock.now() + SNAPSHOT_TIMEOUT_MS, done))
 }

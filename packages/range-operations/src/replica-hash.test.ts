@@ -1,4 +1,4 @@
-import { BackgroundBudget, ManualClock } from '@cordillera/base'
+import { BackgroundBudget, ManualClock, SeededRandom } from '@cordillera/base'
 import { expect, it } from 'vitest'
 import type { NodeContext } from './node-context.js'
 import { ReplicaHasher } from './replica-hash.js'
@@ -9,6 +9,7 @@ function hashWhileBusy(busyMs: number) {
   const execute = (_: unknown, reply: (answer: object) => void): void =>
     reply(clock.now() < busyMs ? { kind: 'refused', reason: 'overloaded' } : { kind: 'scanned', entries: [] })
   const hasher = new ReplicaHasher({
+    random: new SeededRandom(1),
     clock,
     replicas: { replica: () => replica, execute },
     state: { background: new BackgroundBudget(clock) },

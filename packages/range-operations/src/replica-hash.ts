@@ -5,7 +5,8 @@ import {
   type Key,
   type RangeId,
   type ReplicaId,
-  sleep,
+  retry,
+  Semaphore,
   type Version,
 } from '@cordillera/base'
 import type { ScanEntry } from '@cordillera/ranges'
@@ -33,7 +34,7 @@ export interface ReplicaHash {
 const PAGE_BYTES = 128 << 10
 const PAGE_ENTRIES = 1_000
 /** A page waits about a minute for a store that is busy with the scans of users. */
-const RETRIES_MAX = 60
+const PAGE_WAIT_MS = 60_000
 const RETRY_MS = 1_000
 
 /**
@@ -43,7 +44,7 @@ const RETRY_MS = 1_000
  */
 export class ReplicaHasher {
   readonly #deps: NodeContext
-  #queue: Promise<unknown> = Promise.resolve()
+  readonly #turns = new Semaphore(1)
 
   constructor(deps: NodeContext) {
     this.#deps = deps
@@ -51,9 +52,7 @@ export class ReplicaHasher {
 
   /** Hashes one replica at a time. Rejects with `NOT_FOUND` or `UNAVAILABLE`. */
   hash(request: HashRequest): Promise<ReplicaHash> {
-    const hashed = this.#queue.then(() => this.#hash(request))
-    this.#queue = hashed.catch(() => {})
-    return hashed
+    return this.#turns.run(() => this.#hash(request))
   }
 
   async #hash(request: HashRequest): Promise<ReplicaHash> {
@@ -77,7 +76,9 @@ export class ReplicaHasher {
   async #page(request: HashRequest, start: Key, end: Key | null): Promise<ScannedReply> {
     const { rangeId, version: epochVersion, at } = request
     const limits = { reverse: false, limit: PAGE_ENTRIES, bytesMax: PAGE_BYTES, values: true }
-    for (let retries = 0; ; retries++) {
+    const deadlineMs = this.#deps.clock.now() + PAGE_WAIT_MS
+    const on = (error: unknown) => error instanceof CordilleraError && error.details?.why === 'overloaded'
+    return retry(this.#deps, { pauseMs: RETRY_MS, deadlineMs, on }, async () => {
       const reply = await new Promise<RangeReply>((resolve) => {
         const span = { start, end, at, isBackground: true, ...limits }
         this.#deps.replicas.execute({ kind: 'scan', rangeId, epochVersion, byFollower: true, ...span }, resolve)
@@ -86,10 +87,9 @@ export class ReplicaHasher {
       this.#replicaOf(request)
       if (reply.kind === 'scanned') return reply
       const why = reply.kind === 'refused' ? reply.reason : reply.kind
-      if (why !== 'overloaded' || retries === RETRIES_MAX)
-        throw new CordilleraError('UNAVAILABLE', { detail: `range ${rangeId} cannot be read at the snapshot: ${why}` })
-      await sleep(this.#deps.clock, RETRY_MS)
-    }
+      const detail = `range ${rangeId} cannot be read at the snapshot: ${why}`
+      throw new CordilleraError('UNAVAILABLE', { detail, details: { why } })
+    })
   }
 }
 

@@ -1,4 +1,4 @@
-import { CLIENT_IDS_FROM, CordilleraError, type Key, ManualClock, type NodeId } from '@cordillera/base'
+import { CLIENT_IDS_FROM, CordilleraError, type Key, ManualClock, type NodeId, SeededRandom } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
 import { Calls } from '@cordillera/rpc'
@@ -26,6 +26,7 @@ beforeEach(() => {
   compacted = []
   const stores = new Map(NODES.map((node) => [node, storeOf(node)]))
   spans = new StoredSpans({
+    random: new SeededRandom(1),
     clock,
     nodes: () => NODES,
     calls: new Calls(CLIENT_IDS_FROM, {

@@ -1,4 +1,4 @@
-import { CordilleraError, isClientId, isDenial, type Key, type NodeId, sleep } from '@cordillera/base'
+import { CordilleraError, isClientId, isDenial, type Key, type NodeId, retry, Semaphore } from '@cordillera/base'
 import { type KeySpan, PREFIXED_KEY_BYTES_MAX, type Span, SYSTEM_SPAN, spansOverlap } from '@cordillera/ranges'
 import type { Replicas } from '@cordillera/replicas'
 import { type Call, type Calls, defineCall, schema } from '@cordillera/rpc'
@@ -8,7 +8,7 @@ import type { NodeContext } from './node-context.js'
 
 type MeasuredPart = readonly [start: Key, end: Key, bytes: number]
 
-type StoredSpansDeps = Pick<NodeContext, 'calls' | 'clock' | 'nodes'>
+type StoredSpansDeps = Pick<NodeContext, 'calls' | 'clock' | 'random' | 'nodes'>
 
 const keySpan = v.pipe(
   v.object({ start: v.string(), end: v.string() }),
@@ -65,18 +65,15 @@ export class StoredSpans {
    * `UNAVAILABLE` unless all leaders reply by the deadline.
    */
   async approximateBytes({ start, end }: KeySpan, deadlineMs: number): Promise<number> {
-    const { clock, nodes, calls } = this.#deps
+    const { nodes, calls } = this.#deps
     const measure = (node: NodeId): Promise<readonly MeasuredPart[]> =>
       calls.ask(node, MEASURE, { start, end }).catch((error) => (isDenial(error) ? Promise.reject(error) : []))
-    for (;;) {
+    return retry(this.#deps, { pauseMs: PAUSE_MS, deadlineMs }, async () => {
       const measured = await Promise.all(Array.from(nodes(), measure))
       const bytes = sumOf(measured.flat(), { start, end })
       if (bytes !== undefined) return bytes
-      if (clock.now() >= deadlineMs) {
-        throw new CordilleraError('UNAVAILABLE', { detail: 'a range in the span has no reachable leader' })
-      }
-      await sleep(clock, PAUSE_MS)
-    }
+      throw new CordilleraError('UNAVAILABLE', { detail: 'a range in the span has no reachable leader' })
+    })
   }
 
   /** Rejects with `UNAVAILABLE` if no store could compact the span. */
@@ -101,7 +98,7 @@ export class StoredSpans {
     const { calls, clock, nodes } = this.#deps
     const deadlineMs = clock.now() + PRESPLIT_WAIT_MS
     let cause: unknown
-    while (clock.now() < deadlineMs) {
+    return retry(this.#deps, { pauseMs: PAUSE_MS, deadlineMs }, async () => {
       for (const node of nodes()) {
         try {
           return await calls.ask(node, call, request)
@@ -111,9 +108,8 @@ export class StoredSpans {
         }
         if (clock.now() >= deadlineMs) break
       }
-      await sleep(clock, PAUSE_MS)
-    }
-    throw new CordilleraError('UNAVAILABLE', { detail: 'the ranges could not be split in time; try again', cause })
+      throw new CordilleraError('UNAVAILABLE', { detail: 'the ranges could not be split in time; try again', cause })
+    })
   }
 
   async #compactOn(node: NodeId, { start, end }: KeySpan): Promise<void> {
@@ -133,8 +129,7 @@ interface LocalSpansDeps {
 /** Handles the calls of {@link StoredSpans} for this node's store. */
 export class LocalSpans {
   readonly #deps: LocalSpansDeps
-  /** Compactions run one at a time. */
-  #compacting: Promise<unknown> = Promise.resolve()
+  readonly #compactions = new Semaphore(1)
 
   constructor(deps: LocalSpansDeps) {
     this.#deps = deps
@@ -159,9 +154,7 @@ export class LocalSpans {
       .sort(byStart)
     const [first, second] = here
     if (first === undefined) return null
-    const compacted = this.#compacting.then(() => this.#deps.state.compact(first))
-    this.#compacting = compacted.catch(() => {})
-    await compacted
+    await this.#compactions.run(() => this.#deps.state.compact(first))
     return second?.start ?? null
   }
 }

@@ -1,4 +1,4 @@
-import { type Clock, CordilleraError, type Key } from '@cordillera/base'
+import { type Clock, CordilleraError, type Key, nextTurn } from '@cordillera/base'
 import { type BatchLimits, isConditional, type Mutation, userKeyBytes, valueLengthOf } from '@cordillera/ranges'
 import { partsOf, storedBytesOf } from './batch-parts.js'
 import { refuseBatch, refuseKey, refuseValue } from './refusals.js'
@@ -28,7 +28,7 @@ export async function checkLargeBatch(
     }
     const refusal = refuseBatch(operations, bytes, limits)
     if (refusal !== undefined) throw refusal
-    await new Promise<void>((resolve) => clock.defer(resolve))
+    await nextTurn(clock)
   }
   return [...distinct.values()]
 }

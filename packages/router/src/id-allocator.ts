@@ -1,4 +1,4 @@
-import { type Clock, CordilleraError, type Version } from '@cordillera/base'
+import { type Clock, CordilleraError, promised, type Version } from '@cordillera/base'
 import { systemKey, type VersionedValue } from '@cordillera/ranges'
 import type { Router } from './router.js'
 
@@ -32,9 +32,7 @@ export class IdAllocator {
 
   #read(deadlineMs: number): Promise<VersionedValue | undefined> {
     const { router, name } = this.#deps
-    return new Promise((resolve, reject) => {
-      router.get(systemKey('next', name), deadlineMs, (error, value) => (error ? reject(error) : resolve(value)))
-    })
+    return promised((done) => router.get(systemKey('next', name), deadlineMs, done))
   }
 
   #tryTake(next: number, ifVersion: Version, deadlineMs: number): Promise<boolean> {

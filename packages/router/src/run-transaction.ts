@@ -1,4 +1,4 @@
-import { CordilleraError, type Version } from '@cordillera/base'
+import { CordilleraError, needsNewSnapshot, type Version } from '@cordillera/base'
 import { RESERVATION_MS_MAX, type Ticket } from '@cordillera/ranges'
 import type { Reservation, ReservationPlan } from './reserver.js'
 import {
@@ -55,7 +55,7 @@ export async function runTransaction<Result>(
     try {
       return await runOnce(host, isolation, act, attempt)
     } catch (error) {
-      if (!isRetryable(error)) throw error
+      if (!needsNewSnapshot(error)) throw error
       reservation?.release()
       sinceMs ??= host.now()
       // Luck cannot beat a line, and further tries would only take time from the holder.
@@ -98,12 +98,6 @@ async function runOnce<Result>(
   } finally {
     snapshot.close()
   }
-}
-
-function isRetryable(error: unknown): boolean {
-  return (
-    error instanceof CordilleraError && (error.code === 'TRANSACTION_CONFLICT' || error.code === 'SNAPSHOT_EXPIRED')
-  )
 }
 
 function metReservation(error: unknown): boolean {

@@ -1,4 +1,4 @@
-import { CordilleraError, hasCode, type Version } from '@cordillera/base'
+import { CordilleraError, hasCode, Semaphore, type Version } from '@cordillera/base'
 import { BATCH_LIMITS, type Fence, LONE_BATCH_LIMITS, type Mutation, WHOLE_BATCH_LIMITS } from '@cordillera/ranges'
 import type { Admission } from './admission.js'
 import { moveShortestKeyFirst, storedBytesOf } from './batch-parts.js'
@@ -27,7 +27,7 @@ export class Transactions {
   readonly steps: Steps
   readonly #deps: TransactionsDeps
   /** Large batches run one at a time, which bounds the intents of one coordinator. */
-  #lastInParts: Promise<unknown> = Promise.resolve()
+  readonly #inParts = new Semaphore(1)
 
   constructor(deps: TransactionsDeps) {
     this.#deps = deps
@@ -131,13 +131,11 @@ export class Transactions {
 
   #writeInParts(write: Write, partMs: number): Promise<Version> {
     const { clock, isLone } = this.#deps
-    const written = this.#lastInParts.then(async () => {
+    return this.#inParts.run(async () => {
       const mutations = await checkLargeBatch(write.mutations, isLone() ? LONE_BATCH_LIMITS : BATCH_LIMITS, clock)
       // An idempotency record stays with the key that the user put first.
       if (write.guard === undefined) moveShortestKeyFirst(mutations)
       return new WriteInParts(this.steps, { ...write, mutations }, partMs).run()
     })
-    this.#lastInParts = written.catch(() => {})
-    return written
   }
 }

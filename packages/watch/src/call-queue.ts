@@ -1,5 +1,4 @@
-import type { Clock } from '@cordillera/base'
-import { Deferred } from './waiting.js'
+import { type Clock, Deferred } from '@cordillera/base'
 
 interface QueueLimits {
   readonly callsMax: number

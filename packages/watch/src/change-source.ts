@@ -1,4 +1,4 @@
-import { ignoreCoded, type Version } from '@cordillera/base'
+import { ignoreCoded, type Version, waitAtMost } from '@cordillera/base'
 import { byStart, clipSpans, joinSpans, type SpanSince, spanAt, subtractSpans } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
 import { oldestIntent } from './oldest-intent.js'
@@ -6,7 +6,6 @@ import { bytesOf } from './page.js'
 import { RangeCloser } from './range-closer.js'
 import type { ReplicaIndex } from './replica-index.js'
 import { type SpanRecorder, withAllLocks } from './span-recorder.js'
-import { waitAtMost } from './waiting.js'
 import {
   type Answer,
   type CallerTerm,

@@ -1,7 +1,7 @@
-import { hasCode, type Key, keyAfter, sleep, type Timer, type Version } from '@cordillera/base'
+import { isTransient, type Key, keyAfter, sleep, type Timer, type Version, waitAtMost } from '@cordillera/base'
 import { withExpiry } from '@cordillera/ranges'
 import type { Router, WatchItem, WatchPlan } from '@cordillera/router'
-import { type TimestampDeps, waitAtMost } from './waiting.js'
+import type { TimestampDeps } from './waiting.js'
 import { BACKED_UP_MS_MAX } from './watch-calls.js'
 
 type Deps = TimestampDeps & { readonly router: Router }
@@ -51,7 +51,7 @@ export class ExistingEntries {
       return { version: this.#at, events, ...(reset && { reset }), ...(more && { more }) }
     } catch (error) {
       this.#page = undefined
-      if (!hasCode(error, 'UNAVAILABLE') && !hasCode(error, 'OVERLOADED')) throw error
+      if (!isTransient(error)) throw error
       await sleep(clock, RETRY_MS)
       return undefined
     }

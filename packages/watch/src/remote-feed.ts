@@ -1,6 +1,7 @@
 import {
   type Clock,
   CordilleraError,
+  Deferred,
   type ErrorCode,
   errorKinds,
   hasCode,
@@ -10,7 +11,6 @@ import {
 import type { Calls } from '@cordillera/rpc'
 import { itemsOf, OUTAGE, type Page, type PageRequest, type PageSource } from './page.js'
 import { unpack } from './parcels.js'
-import { Deferred } from './waiting.js'
 import { BACKED_UP_MS_MAX, FORGOTTEN_MS, READS_PER_CALL_MAX, WATCH } from './watch-calls.js'
 
 interface RemoteFeedDeps {

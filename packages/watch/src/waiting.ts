@@ -3,28 +3,6 @@ import type { SnapshotSource } from '@cordillera/timestamps'
 
 const TIMESTAMP_MS = 2_000
 
-/** A promise that is settled from outside. Its rejection may go unhandled. */
-export class Deferred<T> {
-  resolve!: (value: T) => void
-  reject!: (error: unknown) => void
-  readonly promise = new Promise<T>((resolve, reject) => {
-    this.resolve = resolve
-    this.reject = reject
-  })
-
-  constructor() {
-    this.promise.catch(() => {})
-  }
-}
-
-/** Waits for the work, but no longer than `waitMs`. The work goes on. */
-export function waitAtMost(clock: Clock, waitMs: number, work: Promise<unknown>): Promise<unknown> {
-  return new Promise((resolve, reject) => {
-    const timer = clock.after(waitMs, () => resolve(undefined))
-    work.finally(() => timer.cancel()).then(resolve, reject)
-  })
-}
-
 /** The pause after a number of attempts in a row that brought no progress. */
 export function backoffMs(attempts: number): number {
   return Math.min(2 ** attempts, 250)

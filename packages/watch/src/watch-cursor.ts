@@ -1,6 +1,7 @@
 import {
   assert,
   CordilleraError,
+  Deferred,
   hasCode,
   prefixEnd,
   type Random,
@@ -12,7 +13,7 @@ import { joinSpans, type KeySpan, shortenBound } from '@cordillera/ranges'
 import type { HeldBy, Router, Watch, WatchItem, WatchPlan } from '@cordillera/router'
 import { ExistingEntries } from './existing-entries.js'
 import { NO_PROGRESS, OUTAGE, type Page, type PageSource } from './page.js'
-import { Deferred, type TimestampDeps, tryOpenSnapshot, tryTimestamp } from './waiting.js'
+import { type TimestampDeps, tryOpenSnapshot, tryTimestamp } from './waiting.js'
 
 export interface CursorDeps extends TimestampDeps {
   readonly feed: PageSource

@@ -1,4 +1,4 @@
-import type { NodeId, Version } from '@cordillera/base'
+import { type NodeId, Semaphore, type Version } from '@cordillera/base'
 import {
   type AccessChange,
   type AccessRecord,
@@ -34,7 +34,7 @@ export class AccessTable implements AccessStore {
   readonly #deps: AccessTableDeps
   #loadedVersion: Version | undefined
   /** Changes through this node take turns, so that they do not use up each other's retries. */
-  #lastWrite: Promise<unknown> = Promise.resolve()
+  readonly #writes = new Semaphore(1)
 
   constructor(deps: AccessTableDeps) {
     this.#deps = deps
@@ -52,9 +52,7 @@ export class AccessTable implements AccessStore {
       const row = await table.get(ACCESS_KEY)
       await table.put(ACCESS_KEY, changeAccess(recordIn(row), change), row?.version ?? 0)
     }
-    const written = this.#lastWrite.then(() => retryOnConflict(write))
-    this.#lastWrite = written.catch(() => {})
-    await written
+    await this.#writes.run(() => retryOnConflict(write))
     return this.announce()
   }
 

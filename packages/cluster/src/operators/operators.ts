@@ -1,4 +1,14 @@
-import { type Clock, CordilleraError, hasCode, ignoreCoded, type Logger, sleep, type Version } from '@cordillera/base'
+import {
+  type Clock,
+  CordilleraError,
+  Deferred,
+  hasCode,
+  ignoreCoded,
+  type Logger,
+  sleep,
+  type Version,
+  waitAtMost,
+} from '@cordillera/base'
 import { systemKey } from '@cordillera/ranges'
 import type { IdAllocator, SystemTable } from '@cordillera/router'
 import { type OperatorRecord, type OperatorTask, type Subject, subjectsOf, tryReadOperator } from './operator.js'
@@ -24,7 +34,7 @@ interface Stored {
 }
 
 interface Running extends Stored {
-  readonly waiters: Set<() => void>
+  readonly ended: Deferred
 }
 
 const PREFIX = systemKey('operator')
@@ -169,13 +179,7 @@ export class Operators {
       if (record.state === 'running') await sleep(this.#deps.clock, Math.min(timeoutMs, PAUSE_MS))
       return record
     }
-    await new Promise<void>((resolve) => {
-      const timer = this.#deps.clock.after(timeoutMs, resolve)
-      running.waiters.add(() => {
-        timer.cancel()
-        resolve()
-      })
-    })
+    await waitAtMost(this.#deps.clock, timeoutMs, running.ended.promise)
     if (this.#isClosed) throw new CordilleraError('UNAVAILABLE', { detail: 'the placement driver has moved' })
     return running.record
   }
@@ -200,7 +204,7 @@ export class Operators {
   /** Stops work, and leaves the rows for the next driver. */
   close(): void {
     this.#isClosed = true
-    for (const { waiters } of this.#running.values()) for (const wake of waiters) wake()
+    for (const { ended } of this.#running.values()) ended.resolve()
   }
 
   async #begin(task: OperatorTask, reason: string, timeoutMs: number): Promise<OperatorRecord> {
@@ -229,7 +233,7 @@ export class Operators {
   }
 
   #run(record: OperatorRecord, version: Version): void {
-    const running: Running = { record, version, waiters: new Set() }
+    const running: Running = { record, version, ended: new Deferred() }
     this.#running.set(record.operatorId, running)
     this.#perform(running).catch((error) => {
       this.#deps.logger.error('operator-failed', { operatorId: record.operatorId, error: String(error) })
@@ -290,7 +294,7 @@ export class Operators {
     running.record = ended
     this.#running.delete(operatorId)
     this.#finished.push(ended)
-    for (const wake of running.waiters) wake()
+    running.ended.resolve()
     await this.#pruneFinished()
   }
 

@@ -1,4 +1,4 @@
-import type { Logger, NodeId } from '@cordillera/base'
+import { type Logger, type NodeId, Semaphore } from '@cordillera/base'
 import { type Calls, defineCall } from '@cordillera/rpc'
 import * as v from 'valibot'
 
@@ -10,7 +10,7 @@ export interface RowMonitorDeps {
 
 interface Watcher {
   readonly reload: () => Promise<void>
-  last: Promise<unknown>
+  readonly turns: Semaphore
   pending: number
   secondsLeft: number
 }
@@ -34,7 +34,7 @@ export class RowMonitor {
 
   /** `reload` reads the topic's rows. Its calls never overlap, so the copy never goes back. */
   watch(topic: string, reload: () => Promise<void>): void {
-    this.#watchers.set(topic, { reload, last: Promise.resolve(), pending: 0, secondsLeft: 0 })
+    this.#watchers.set(topic, { reload, turns: new Semaphore(1), pending: 0, secondsLeft: 0 })
   }
 
   /** Call this after a write. Resolves to the nodes that have not confirmed a reload. */
@@ -61,14 +61,13 @@ export class RowMonitor {
     const watcher = this.#watchers.get(topic)
     if (watcher === undefined) return false
     watcher.pending++
-    const reloaded = watcher.last.then(watcher.reload).then(
+    const reloaded = watcher.turns.run(watcher.reload).then(
       () => true,
       (error) => {
         this.#deps.logger.debug('rows-unread', { topic, error: String(error) })
         return false
       },
     )
-    watcher.last = reloaded
     watcher.secondsLeft = (await reloaded) ? POLL_SECONDS : 0
     watcher.pending--
     return reloaded

@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto'
 import { hostname } from 'node:os'
 import type { GrantedLock } from '@cordillera/api'
 import { CordilleraError, every, hasCode, roughDuration, withinWait } from '@cordillera/base'
-import { isTransient, lockUnanswered, renewalMs, safeMs } from '@cordillera/coordination'
+import { lockUnanswered, mayRepeat, renewalMs, safeMs } from '@cordillera/coordination'
 import { TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { delay, invalidConfig, RunningClock, SystemClock } from '@cordillera/runtime'
 import { queryOf } from './api-client.js'
@@ -163,7 +163,7 @@ class HttpLock {
         const isHeld = hasCode(error, 'LOCK_HELD')
         if (isHeld) this.#token = (error as CordilleraError).details?.token as number | undefined
         hasAnswered ||= error instanceof CordilleraError && error.details?.status !== undefined
-        const mayRetry = isHeld || (isTransient(error) && hasAnswered)
+        const mayRetry = isHeld || (mayRepeat(error) && hasAnswered)
         if (!mayRetry || signal.aborted || this.clock.now() >= endMs) throw error
         if (isHeld) this.#sentAtMs = this.clock.upMs()
         else await this.#moveOn()
@@ -178,7 +178,7 @@ class HttpLock {
       if (this.ageMs < periodMs) await delay(TICK_MS)
       else {
         await this.#post({ token: this.#token! }, signal).catch((error) => {
-          if (!isTransient(error)) throw error
+          if (!mayRepeat(error)) throw error
           return signal.aborted ? undefined : this.#moveOn()
         })
       }

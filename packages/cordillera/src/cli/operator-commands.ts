@@ -1,7 +1,6 @@
-import { setTimeout as delay } from 'node:timers/promises'
 import type { OperatorInfo } from '@cordillera/api'
-import { CordilleraError, type ErrorCode, errorKinds } from '@cordillera/base'
-import { messageOf } from '@cordillera/runtime'
+import { CordilleraError, type ErrorCode, errorKinds, isInterruption, retry } from '@cordillera/base'
+import { messageOf, SystemClock, systemRandom } from '@cordillera/runtime'
 import { type JsonResponse, jsonBody, withRemedy } from './api-client.js'
 import { type CommandContext, parseId, show } from './command-context.js'
 import { type Cell, formatFields, formatTable } from './table.js'
@@ -65,26 +64,19 @@ async function follow(
   const { client, output, io } = context
   const { operatorId, kind } = initial.value.operator
   const target = `/v1/admin/operators/${operatorId}?wait=true&timeoutMs=${WAIT_MS}`
+  const host = { clock: new SystemClock(), random: systemRandom() }
   let answer = initial
   let lastStep = ''
-  let failures = 0
   while (answer.value.operator.state === 'running') {
     const { step } = answer.value.operator
     if (output === 'table' && step !== lastStep) io.err(`operator ${operatorId} (${kind}): ${step}\n`)
     lastStep = step
-    try {
-      answer = await client.json<OperatorResponse>(target)
-      failures = 0
-    } catch (error) {
-      if (++failures >= FAILURES_MAX || !isTransient(error)) throw pollingError(operatorId, error)
-      await delay(FAILURE_PAUSE_MS)
-    }
+    let failures = 0
+    const on = (error: unknown) => ++failures < FAILURES_MAX && isInterruption(error)
+    const polled = retry(host, { pauseMs: FAILURE_PAUSE_MS, on }, () => client.json<OperatorResponse>(target))
+    answer = await polled.catch((error) => Promise.reject(pollingError(operatorId, error)))
   }
   return answer
-}
-
-function isTransient(error: unknown): boolean {
-  return error instanceof CordilleraError && errorKinds[error.code].retry !== 'never'
 }
 
 function pollingError(operatorId: number, error: unknown): CordilleraError {

@@ -1,5 +1,5 @@
 import type { IncomingMessage } from 'node:http'
-import { CordilleraError, isoTime, NO_BYTES } from '@cordillera/base'
+import { CordilleraError, isoTime, isTransient, NO_BYTES } from '@cordillera/base'
 import { delay } from '@cordillera/runtime'
 import { problemError, queryOf } from './api-client.js'
 import type { CommandContext } from './command-context.js'
@@ -62,7 +62,7 @@ function isTemporary(error: unknown, wasConnected: boolean): error is Cordillera
   // The token file may hold a new token by now.
   if (error.code === 'UNAUTHENTICATED') return wasConnected
   // A proxy without a backend answers without a code, which shows as INTERNAL.
-  return ['UNAVAILABLE', 'OVERLOADED', 'INTERNAL'].includes(error.code)
+  return isTransient(error) || error.code === 'INTERNAL'
 }
 
 /** Unlike `readline`, this drops a last line that was cut off. */

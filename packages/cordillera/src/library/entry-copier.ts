@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { Brake, CordilleraError, hasCode } from '@cordillera/base'
+import { Brake, CordilleraError, hasCode, mapLimited } from '@cordillera/base'
 import { badRequest, type Cordillera } from '@cordillera/database'
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '@cordillera/ranges'
 import { delay, type ForeignSpan, type ReadPages, SystemClock } from '@cordillera/runtime'
@@ -81,14 +81,11 @@ export class EntryCopier {
 
   /** Even after a failure, no batch is in flight once this settles. */
   async #copyAll(spans: readonly ForeignSpan[]): Promise<void> {
-    const waiting = [...spans]
-    await inParallel(this.#limits.lanes, async () => {
-      while (waiting.length > 0 && this.#failure === undefined) {
-        const pages = this.#read(waiting.shift()!, this.#brake.stepBytes)
-        await inParallel(BATCHES_PER_LANE, () => this.#write(pages))
-      }
+    await mapLimited(spans, this.#limits.lanes, async (span) => {
+      const pages = this.#read(span, this.#brake.stepBytes)
+      await Promise.all(Array.from({ length: BATCHES_PER_LANE }, () => this.#write(pages)))
+      if (this.#failure !== undefined) throw this.#failure
     })
-    if (this.#failure !== undefined) throw this.#failure
   }
 
   async #write(pages: ReturnType<ReadPages>): Promise<void> {
@@ -129,8 +126,4 @@ function checkEntry(key: Buffer, value: Buffer): void {
           `the value of ${name} has ${value.length} bytes; the limit is ${VALUE_BYTES_MAX}`,
         ] as const)
   throw new CordilleraError(code, { detail: `${problem}. Shorten or delete it in the source` })
-}
-
-async function inParallel(count: number, run: () => Promise<void>): Promise<void> {
-  await Promise.all(Array.from({ length: count }, run))
 }

@@ -1,5 +1,5 @@
 import type { Socket } from 'node:net'
-import { CordilleraError, hasCode, silentLogger, sleep } from '@cordillera/base'
+import { CordilleraError, isInterruption, retry, silentLogger } from '@cordillera/base'
 import { ClusterClient } from '@cordillera/node'
 import {
   clearInterval,
@@ -33,6 +33,7 @@ export class Sharer implements Backend {
   node!: Backend['node']
   readonly isStandalone = true
   readonly clock = new RunningClock({ holdsProcess: false, onError: (error) => this.#fail(error) })
+  readonly random = systemRandom()
   readonly window = new OperationWindow({
     ...WINDOW_LIMITS,
     onBusy: () => this.#onBusy(),
@@ -92,7 +93,7 @@ export class Sharer implements Backend {
   }
 
   async #connect(timeoutMs: number): Promise<void> {
-    const { clock } = this
+    const { clock, random } = this
     const onFatal = (error: unknown): void => this.#fail(error)
     const transport = new SharerTransport({
       clock,
@@ -100,14 +101,7 @@ export class Sharer implements Backend {
       tryReachOwner: () => this.#tryReachOwner(),
       onFatal,
     })
-    const ports = {
-      transport,
-      clock,
-      random: systemRandom(),
-      logger: silentLogger,
-      release,
-      patience: STANDALONE_PATIENCE,
-    }
+    const ports = { transport, clock, random, logger: silentLogger, release, patience: STANDALONE_PATIENCE }
     this.#client = await new Promise<ClusterClient>((resolve, reject) => {
       this.#onFailure = reject
       ClusterClient.connect([this.#path], timeoutMs, ports).then(resolve, reject)
@@ -117,18 +111,10 @@ export class Sharer implements Backend {
   }
 
   /** Repeats a call through takeovers, as the router does for reads and writes. */
-  async #untilAnswered<Result>(call: () => Promise<Result>): Promise<Result> {
-    for (;;) {
-      try {
-        return await call()
-      } catch (error) {
-        const reason = (error as Error).cause ?? error
-        const isUnanswered =
-          hasCode(reason, 'UNAVAILABLE') || hasCode(reason, 'OUTCOME_UNKNOWN') || hasCode(reason, 'CLOSED')
-        if (!isUnanswered || this.#stopping !== undefined || this.failure() !== undefined) throw error
-      }
-      await sleep(this.clock, REDIAL_MS)
-    }
+  #untilAnswered<Result>(call: () => Promise<Result>): Promise<Result> {
+    const on = (error: unknown) => isInterruption((error as Error).cause ?? error)
+    const isStopped = () => this.#stopping !== undefined || this.failure() !== undefined
+    return retry(this, { pauseMs: REDIAL_MS, on, isStopped }, call)
   }
 
   /** Nothing is in flight, so operations can start to bypass the socket without overtaking any. */

@@ -1,4 +1,4 @@
-import { CordilleraError, sleep } from '@cordillera/base'
+import { CordilleraError, nextTurn, sleep } from '@cordillera/base'
 import { badRequest } from '@cordillera/database'
 import { setImmediate as hostSetImmediate, invalidConfig, messageOf } from '@cordillera/runtime'
 import { type SimulatedNode, turnsBy, VirtualCluster } from '@cordillera/simulator'
@@ -189,7 +189,7 @@ export class Run {
     const { clock } = cluster
     this.#act('heal', '', () => faults.heal())
     // Wait for that turn, so that the polls follow the restarts.
-    await new Promise<void>((resolve) => clock.defer(resolve))
+    await nextTurn(clock)
     for (const endMs = clock.now() + READY_MS; clock.now() < endMs; ) {
       await sleep(clock, READY_POLL_MS)
       // The cluster may refuse a wiped machine for good.

@@ -1,4 +1,4 @@
-import type { Version } from '@cordillera/base'
+import { ignoreMismatch, type Version } from '@cordillera/base'
 import { decodeEtcdValue, ETCD_SPAN, type Mutation, spanContains } from '@cordillera/ranges'
 import type { Call } from '../call.js'
 import { etcdError, Status, toEtcdError } from '../errors.js'
@@ -18,7 +18,7 @@ import type {
   TxnResponse,
 } from '../messages.js'
 import { leaseRow, storedKey, toKeyValue } from '../rows.js'
-import { ignoreMismatch, type Store } from '../store.js'
+import type { Store } from '../store.js'
 import { bytesOf, CallMemory, readEach } from './call-memory.js'
 import { checkRange, checkTxn } from './check-request.js'
 import { tryDirectWrite } from './direct-write.js'

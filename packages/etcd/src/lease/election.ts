@@ -1,6 +1,6 @@
-import { ignoreCoded, sleep } from '@cordillera/base'
+import { ignoreCoded, ignoreMismatch, sleep } from '@cordillera/base'
 import { decodeNumber, ELECTED_ROW, encodeNumber } from '../rows.js'
-import { ignoreMismatch, type Store } from '../store.js'
+import type { Store } from '../store.js'
 
 const HEARTBEAT_MS = 2_000
 /** The others take over after this silence, plus ten times what their own read of the row takes. */

@@ -1,4 +1,4 @@
-import type { Key, Version } from '@cordillera/base'
+import { ignoreMismatch, type Key, type Version } from '@cordillera/base'
 import { type Mutation, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import type { Call } from '../call.js'
 import { etcdError } from '../errors.js'
@@ -22,7 +22,7 @@ import {
   leaseRow,
   renewedRow,
 } from '../rows.js'
-import { ignoreMismatch, pagesOf, type Reader, type Store } from '../store.js'
+import { pagesOf, type Reader, type Store } from '../store.js'
 import { tryRevoke, ttlOf } from './revocation.js'
 
 /** The limits of etcd with its default settings. A shorter TTL is raised, and the answer says so. */

@@ -1,8 +1,8 @@
-import type { Version } from '@cordillera/base'
+import { ignoreMismatch, type Version } from '@cordillera/base'
 import type { Mutation, ScanPage, VersionedValue } from '@cordillera/ranges'
 import { etcdError } from '../errors.js'
 import { attachedRows, decodeNumber, encodeNumber, keyOfAttachedRow, leaseRow, renewedRow } from '../rows.js'
-import { ignoreMismatch, type Reader, type Store } from '../store.js'
+import type { Reader, Store } from '../store.js'
 
 /** One revision deletes at most this many keys of a lease, and about this many bytes of keys. */
 const KEYS_MAX = 1_000

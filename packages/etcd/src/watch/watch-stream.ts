@@ -1,4 +1,4 @@
-import { hasCode, keyFromBytes, keyToBytes } from '@cordillera/base'
+import { hasCode, keyFromBytes, keyToBytes, Semaphore } from '@cordillera/base'
 import { type KeySpan, shortenBound } from '@cordillera/ranges'
 import type { Caller } from '../call.js'
 import { etcdError, Status, toEtcdError } from '../errors.js'
@@ -22,7 +22,7 @@ export class WatchStream {
   readonly #sink: WatchSink
   readonly #watchers = new Map<bigint, Watcher>()
   #nextId = 0n
-  #lastRequest = Promise.resolve()
+  readonly #requests = new Semaphore(1)
 
   /** If it `requiresLeader`, a long outage ends the stream. Otherwise the stream waits. */
   constructor(hub: WatchHub, sink: WatchSink, caller: Caller, requiresLeader: boolean) {
@@ -36,10 +36,8 @@ export class WatchStream {
    * client until the promise resolves. It never rejects.
    */
   receive(request: WatchRequest): Promise<void> {
-    this.#lastRequest = this.#lastRequest
-      .then(() => this.#context.outbox.inTurn(() => this.#handle(request)))
-      .catch((error) => this.#fail(error))
-    return this.#lastRequest
+    const { outbox } = this.#context
+    return this.#requests.run(() => outbox.inTurn(() => this.#handle(request)).catch((error) => this.#fail(error)))
   }
 
   onDrain(): void {

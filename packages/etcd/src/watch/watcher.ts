@@ -1,4 +1,4 @@
-import { CordilleraError, hasCode, ignoreCoded, Semaphore, sleep, type Version } from '@cordillera/base'
+import { CordilleraError, ignoreCoded, isTransientOrUnknown, retry, Semaphore, type Version } from '@cordillera/base'
 import { ETCD_SPAN, type KeySpan } from '@cordillera/ranges'
 import type { Watch } from '@cordillera/router'
 import type { Caller } from '../call.js'
@@ -214,17 +214,12 @@ export class Watcher {
 }
 
 /** Repeats a read while the stream is open. After `stallMs`, it fails with UNAVAILABLE. */
-export async function throughOutages<Result>(
+export function throughOutages<Result>(
   { hub, outbox, stallMs }: StreamContext,
   read: (deadlineMs: number) => Promise<Result>,
 ): Promise<Result> {
-  const { clock } = hub.store
-  for (const endMs = clock.now() + stallMs; !outbox.isClosed && clock.now() < endMs; await sleep(clock, RETRY_MS)) {
-    try {
-      return await read(clock.now() + READ_MS)
-    } catch (error) {
-      if (!(['UNAVAILABLE', 'OUTCOME_UNKNOWN', 'OVERLOADED'] as const).some((code) => hasCode(error, code))) throw error
-    }
-  }
-  throw new CordilleraError('UNAVAILABLE')
+  const { clock, router } = hub.store
+  const stop = { deadlineMs: clock.now() + stallMs, isStopped: () => outbox.isClosed }
+  const plan = { pauseMs: RETRY_MS, on: isTransientOrUnknown, giveUp: () => new CordilleraError('UNAVAILABLE') }
+  return retry({ clock, random: router.random }, { ...plan, ...stop }, () => read(clock.now() + READ_MS))
 }

@@ -4,6 +4,7 @@ import {
   type CurrentProtocol,
   isClientId,
   type NodeId,
+  promised,
   type Version,
 } from '@cordillera/base'
 import {
@@ -151,15 +152,11 @@ export class ClientRequests implements ClientHandlers {
     return login
   }
 
-  #newTimestamp(): Promise<Version> {
+  async #newTimestamp(): Promise<Version> {
     const { snapshots, clock } = this.#deps
-    return new Promise((resolve, reject) => {
-      snapshots.open(0, clock.now() + TIMESTAMP_MS, (error, at) => {
-        if (error !== undefined) return reject(error)
-        snapshots.close(at, false)
-        resolve(at)
-      })
-    })
+    const at = await promised<Version>((done) => snapshots.open(0, clock.now() + TIMESTAMP_MS, done))
+    snapshots.close(at, false)
+    return at
   }
 
   #rangesFrom(key: string): RangeWithLeader[] {

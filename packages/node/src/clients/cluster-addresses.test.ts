@@ -1,4 +1,4 @@
-import { CordilleraError, ManualClock, silentLogger, sleep } from '@cordillera/base'
+import { CordilleraError, ManualClock, SeededRandom, silentLogger, sleep } from '@cordillera/base'
 import type { Calls } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
 import { encodeWelcome } from './client-messages.js'
@@ -21,6 +21,7 @@ it.each([
   }
   const messages: string[] = []
   const addresses: ClusterAddresses = new ClusterAddresses({
+    random: new SeededRandom(1),
     addresses: addressesOf(seeds),
     transport: { ask, disconnect: () => {} },
     calls: {} as Calls,

@@ -5,7 +5,8 @@ import {
   type Incarnation,
   type Logger,
   type NodeId,
-  sleep,
+  type Random,
+  retry,
   type Timer,
 } from '@cordillera/base'
 import type { Calls, PeerLinks, Transport } from '@cordillera/rpc'
@@ -20,6 +21,7 @@ export interface ClusterAddressesDeps {
   readonly calls: Calls
   readonly links: Pick<PeerLinks, 'isUp' | 'setPeers'>
   readonly clock: Clock
+  readonly random: Random
   readonly logger: Logger
   /** The cluster that the client knew is gone for good. */
   onReplaced(error: CordilleraError): void
@@ -75,17 +77,12 @@ export class ClusterAddresses {
    * certificate or TLS setting, with `UNAUTHENTICATED`, or with `UNAVAILABLE` at the deadline.
    */
   async find(deadlineMs: number): Promise<string> {
-    const { clock, addresses } = this.#deps
-    for (;;) {
+    await retry(this.#deps, { pauseMs: RETRY_MS, deadlineMs, isStopped: () => this.#isClosed }, async () => {
       const error = await this.#greet()
-      if (error === undefined) break
-      if (isPermanent(error)) throw error
-      if (clock.now() >= deadlineMs || this.#isClosed) {
-        const detail = `no cluster node answers at ${addresses.join(', ')}: ${messageOf(error)}`
-        throw new CordilleraError('UNAVAILABLE', { detail, cause: error })
-      }
-      await sleep(clock, RETRY_MS)
-    }
+      if (error === undefined) return
+      const detail = `no cluster node answers at ${this.#deps.addresses.join(', ')}: ${messageOf(error)}`
+      throw isPermanent(error) ? error : new CordilleraError('UNAVAILABLE', { detail, cause: error })
+    })
     this.#watch(DIAL_MS)
     return this.#clusterId
   }

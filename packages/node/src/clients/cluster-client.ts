@@ -11,8 +11,9 @@ import {
   type Random,
   type RangeId,
   type Release,
-  sleep,
+  retry,
   type Version,
+  waitAtMost,
 } from '@cordillera/base'
 import { type ConfigCalls, configCalls } from '@cordillera/cluster'
 import { RUNNING_TRANSACTIONS, runningIn, StoredSpans } from '@cordillera/range-operations'
@@ -125,6 +126,7 @@ export class ClusterClient {
     this.#calls = calls
     calls.handle(RUNNING_TRANSACTIONS, () => runningIn(this.#router))
     this.#addresses = new ClusterAddresses({
+      random: ports.random,
       addresses,
       transport,
       links: this.#links,
@@ -133,7 +135,7 @@ export class ClusterClient {
       logger,
       onReplaced: fail,
     })
-    this.spans = new StoredSpans({ calls, clock, nodes: () => this.#addresses.up() })
+    this.spans = new StoredSpans({ calls, clock, random: ports.random, nodes: () => this.#addresses.up() })
     const isBackedUp = (node: NodeId): boolean => this.#links.isBackedUp(node)
     this.#feed = new RemoteFeed({ calls, clock, nodes: () => this.#addresses.up(), isBackedUp })
     this.#ranges = new RangeDirectory({
@@ -180,17 +182,10 @@ export class ClusterClient {
   }
 
   /** Tries the nodes in turn, until one of them answers or denies the call. */
-  async #askUntil<Request, Reply>(call: Call<Request, Reply>, request: Request, deadlineMs: number): Promise<Reply> {
-    const { clock } = this.#ports
-    while (clock.now() < deadlineMs && !this.#isLeaving) {
-      try {
-        return await this.#ask(call, request)
-      } catch (error) {
-        if (isDenial(error)) throw error
-        await sleep(clock, RETRY_MS)
-      }
-    }
-    throw new CordilleraError('UNAVAILABLE', { detail: 'no node answered in time; nothing was written' })
+  #askUntil<Request, Reply>(call: Call<Request, Reply>, request: Request, deadlineMs: number): Promise<Reply> {
+    const giveUp = () => new CordilleraError('UNAVAILABLE', { detail: 'no node answered in time; nothing was written' })
+    const plan = { pauseMs: RETRY_MS, deadlineMs, isStopped: () => this.#isLeaving, giveUp }
+    return retry(this.#ports, { on: (error) => !isDenial(error), ...plan }, () => this.#ask(call, request))
   }
 
   /** Fails pending operations as if they had timed out. Idempotent. */
@@ -240,15 +235,8 @@ export class ClusterClient {
   }
 
   /** Tells ranges and the oracle that they may drop the client's session and snapshots. */
-  #releaseSession(router: Router): Promise<void> {
-    const { clock } = this.#ports
-    return new Promise((resolve) => {
-      const timer = clock.after(RELEASE_MS, resolve)
-      void Promise.all([this.#timestamps.leave(), router.endSession()]).then(() => {
-        timer.cancel()
-        resolve()
-      })
-    })
+  #releaseSession(router: Router): Promise<unknown> {
+    return waitAtMost(this.#ports.clock, RELEASE_MS, Promise.all([this.#timestamps.leave(), router.endSession()]))
   }
 
   #newRouter(latestSeen: Version): Router {

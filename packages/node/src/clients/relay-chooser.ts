@@ -1,4 +1,4 @@
-import type { Clock, Incarnation, Logger, NodeId } from '@cordillera/base'
+import { type Clock, type Incarnation, type Logger, type NodeId, waitAtMost } from '@cordillera/base'
 import type { RangeCall } from '@cordillera/rpc'
 import type { NodeAddress } from '../joining/join-messages.js'
 
@@ -133,13 +133,7 @@ export class RelayChooser {
       if (isMissing || clock.now() >= target.probeAtMs) target.probing ??= this.#probe(member, target)
       if (isMissing) awaited.push(target.probing!)
     }
-    await new Promise<void>((resolve) => {
-      const timer = clock.after(HEAD_START_MS, resolve)
-      void Promise.all(awaited).then(() => {
-        timer.cancel()
-        resolve()
-      })
-    })
+    await waitAtMost(clock, HEAD_START_MS, Promise.all(awaited))
     for (const { nodeId } of suspects) if (this.#mayGoDirect(nodeId)) this.#use(nodeId, undefined)
     return suspects.filter(({ nodeId }) => this.#needsRelay(nodeId))
   }

@@ -1,4 +1,15 @@
-import { assert, CordilleraError, hasCode, type Incarnation, type NodeId, Protocol, sleep } from '@cordillera/base'
+import {
+  assert,
+  CordilleraError,
+  Deferred,
+  hasCode,
+  type Incarnation,
+  type NodeId,
+  Protocol,
+  Semaphore,
+  sleep,
+  waitAtMost,
+} from '@cordillera/base'
 import * as v from 'valibot'
 import type { NodeConfig, NodePorts } from '../config.js'
 import {
@@ -57,12 +68,10 @@ export class Founding {
   #identity: Identity | undefined
   #mark: ProtocolMark
   /** Serializes requests, and holds them until the identity is loaded. */
-  #queue: Promise<unknown>
-  #onLoaded: () => void = () => {}
-  #onFounded: () => void = () => {}
-  #onFailed: (error: unknown) => void = () => {}
+  readonly #turns = new Semaphore(1)
+  readonly #loaded = new Deferred()
   /** Only the founder waits for this. Rejects with `#failure`. */
-  readonly #founded: Promise<void>
+  readonly #founded = new Deferred()
   #failure: unknown
   /** Tokens of the joiners that have stored the document. */
   readonly #prepared = new Set<string>()
@@ -81,15 +90,7 @@ export class Founding {
     this.#mark = { protocol: Protocol.first, release: config.release.name }
     this.#ports = ports
     this.#reporter = new JoinReporter(ports)
-    this.#queue = new Promise<void>((resolve) => {
-      this.#onLoaded = resolve
-    })
-    this.#founded = new Promise<void>((resolve, reject) => {
-      this.#onFounded = resolve
-      this.#onFailed = reject
-    })
-    // The failed write rejects too, so this promise may go unobserved.
-    this.#founded.catch(() => {})
+    void this.#turns.run(() => this.#loaded.promise)
   }
 
   /**
@@ -102,9 +103,9 @@ export class Founding {
     this.#mark = former?.mark ?? this.#mark
     await this.#write(startingIdentity(former, this.#config.founding, this.#ports.random))
     if (former !== undefined && !followsFlags(former, this.#config.founding)) this.#logIgnoredFlags()
-    this.#onLoaded()
+    this.#loaded.resolve()
     if (this.#identity!.phase === 'founding') await this.#foundOrJoin()
-    else if (this.#isFounder()) await this.#enqueue(() => this.#tryFound())
+    else if (this.#isFounder()) await this.#turns.run(() => this.#tryFound())
     while (this.#identity!.phase !== 'founded') {
       if (this.#isFounder()) await this.#awaitJoiners()
       else await this.#askForPlace()
@@ -142,14 +143,8 @@ export class Founding {
   /** Answers a join request. The transport passes coded errors on to the sender. */
   async onGuest(body: Uint8Array): Promise<Uint8Array> {
     const request = decodeJoinRequest(body)
-    const reply = await this.#enqueue(() => this.#reply(request))
+    const reply = await this.#turns.run(() => this.#reply(request))
     return encodeJoinMessage(reply ?? (await this.#admitNode(request)))
-  }
-
-  #enqueue<T>(action: () => Promise<T>): Promise<T> {
-    const result = this.#queue.then(action)
-    this.#queue = result.catch(() => {})
-    return result
   }
 
   // --- the founder ---
@@ -167,7 +162,7 @@ export class Founding {
       await Promise.all([...this.#answers.keys()].map((address) => this.#askOther(address)))
       const leftMs = listenUntilMs - clock.now()
       this.#isListening = leftMs > 0
-      await this.#enqueue(async () => {
+      await this.#turns.run(async () => {
         if (this.#identity?.phase !== 'founding') return
         this.#forgetUnlisted(this.#identity)
         await this.#tryPrepare()
@@ -175,7 +170,7 @@ export class Founding {
       const identity = this.#identity!
       if (identity.phase !== 'founding') return
       this.#report(this.#whyFounderWaits(identity) ?? 'listening for an existing cluster before founding a new one')
-      await Promise.race([this.#founded, sleep(clock, leftMs > 0 ? Math.min(leftMs, ASK_MS) : ASK_MS)])
+      await waitAtMost(clock, leftMs > 0 ? Math.min(leftMs, ASK_MS) : ASK_MS, this.#founded.promise)
     }
   }
 
@@ -192,12 +187,12 @@ export class Founding {
 
   async #askOther(address: string): Promise<void> {
     const reply = await this.#ask(address)
-    if (reply !== undefined && reply.kind !== 'empty') await this.#enqueue(() => this.#onReply(reply))
+    if (reply !== undefined && reply.kind !== 'empty') await this.#turns.run(() => this.#onReply(reply))
   }
 
   /** Waits a moment for the joiners to confirm the document. */
   async #awaitJoiners(): Promise<void> {
-    await Promise.race([this.#founded, sleep(this.#ports.clock, ASK_TIMEOUT_MS)])
+    await waitAtMost(this.#ports.clock, ASK_TIMEOUT_MS, this.#founded.promise)
     const identity = this.#identity!
     if (identity.phase !== 'prepared') return
     const missing = identity.places.filter(({ token }) => !this.#prepared.has(token))
@@ -239,7 +234,7 @@ export class Founding {
         `If this node's disk was replaced, empty the directory and start with --join ${peerAddress}. ` +
         'To found a separate cluster, choose another --peer',
     })
-    this.#onFailed(this.#failure)
+    this.#founded.reject(this.#failure)
     throw this.#failure
   }
 
@@ -345,7 +340,7 @@ export class Founding {
     if (!identity.places.every(({ token }) => this.#prepared.has(token))) return
     await this.#write({ ...identity, phase: 'founded', replicasCreated: false })
     this.#ports.logger.info('cluster-founded', { clusterId: identity.document.clusterId })
-    this.#onFounded()
+    this.#founded.resolve()
   }
 
   #isFounder(): boolean {
@@ -459,7 +454,7 @@ export class Founding {
       await writeIdentity(this.#ports.identityDisk, { ...identity, mark: this.#mark })
     } catch (error) {
       this.#failure = error
-      this.#onFailed(error)
+      this.#founded.reject(error)
       throw error
     }
     this.#identity = identity

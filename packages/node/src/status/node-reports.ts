@@ -1,4 +1,4 @@
-import type { Clock, Logger, NodeId, RangeId } from '@cordillera/base'
+import { type Clock, type Logger, type NodeId, type RangeId, waitAtMost } from '@cordillera/base'
 import type { ClusterMembers, ConfigRows, Heartbeats, LoadMeter, PlacementDriver, Upgrades } from '@cordillera/cluster'
 import type { RangeFinder } from '@cordillera/range-operations'
 import { compareEpochs } from '@cordillera/ranges'
@@ -159,10 +159,7 @@ export class NodeReports {
     const { clock, finder } = this.#deps
     const reports = new Map<NodeId, NodeReport>()
     const asked = Promise.all([this.#collect('health', reports), finder.survey([{ start: '', end: null }])])
-    await new Promise<unknown>((resolve, reject) => {
-      const timer = clock.after(timeoutMs, () => resolve(undefined))
-      void asked.then(resolve, reject).finally(() => timer.cancel())
-    })
+    await waitAtMost(clock, timeoutMs, asked)
     return this.#viewOf(new Map(reports))
   }
 

@@ -1,5 +1,5 @@
 import { setTimeout as pause } from 'node:timers/promises'
-import type { Logger } from '@cordillera/base'
+import { Deferred, type Logger } from '@cordillera/base'
 import type { CordilleraNode } from '@cordillera/node'
 import type { HttpServer } from '@cordillera/server'
 import { mergeMetrics } from './merge-metrics.js'
@@ -30,7 +30,7 @@ export class Siblings {
   /** Set as soon as it exists. */
   server: HttpServer | undefined
   readonly #pending = new Map<number, (answers: Answers) => void>()
-  readonly #stages = { 'http-closed': latch(), drained: latch() }
+  readonly #stages = { 'http-closed': new Deferred(), drained: new Deferred() }
   #lastId = 0
   #isListening: boolean
 
@@ -78,7 +78,7 @@ export class Siblings {
 
   /** Waits for `work`, and at most `timeoutMs` for the same work of all siblings. */
   async together(stage: StopStage, work: Promise<void>, timeoutMs: number): Promise<void> {
-    await Promise.all([work.finally(this.#stages[stage].open), this.#ask({ kind: stage }, timeoutMs)])
+    await Promise.all([work.finally(this.#stages[stage].resolve), this.#ask({ kind: stage }, timeoutMs)])
   }
 
   #ask(question: Question, timeoutMs: number): Promise<Answers> {
@@ -96,7 +96,7 @@ export class Siblings {
         if (this.plan.role === 'retiring') return ''
         return this.server.checkReadiness(question.balancer, question.needsAllRanges) ?? (this.#isListening ? '' : null)
       default:
-        await this.#stages[question.kind].opened
+        await this.#stages[question.kind].promise
         return ''
     }
   }
@@ -105,12 +105,4 @@ export class Siblings {
 /** This fails only if the supervisor is gone, and `node:cluster` then ends the process. */
 function send(message: ToSupervisor): void {
   process.send!(message, () => {})
-}
-
-function latch() {
-  let open = (): void => {}
-  const opened = new Promise<void>((resolve) => {
-    open = resolve
-  })
-  return { open, opened }
 }

@@ -1,4 +1,4 @@
-import { everyTick, sleep } from '@cordillera/base'
+import { everyTick, waitAtMost } from '@cordillera/base'
 import { CordilleraNode, type NodeConfig, type NodePorts } from '@cordillera/node'
 import type { SyncSample } from '@cordillera/storage'
 import type { DirectoryPin } from '../directory/directory-pin.js'
@@ -66,7 +66,7 @@ export async function startInDirectory(
     checkDirectory()
     await node.drain(DRAIN_TIMEOUT_MS)
     // A failed node leaves its files open. Its disk may be stalled, so limit the wait.
-    await node.close().finally(() => Promise.race([directory.close(), sleep(ports.clock, CLOSE_TIMEOUT_MS)]))
+    await node.close().finally(() => waitAtMost(ports.clock, CLOSE_TIMEOUT_MS, directory.close()))
   }
   return { node, pin, stop }
 }

@@ -1,4 +1,4 @@
-import { type Clock, CordilleraError, type Timer } from '@cordillera/base'
+import { type Clock, CordilleraError, Deferred, type Timer } from '@cordillera/base'
 import type { BatchWriter } from './batch-writer.js'
 import type { PendingRecord, RecordOwner } from './pending-record.js'
 
@@ -9,12 +9,6 @@ export interface GroupCommitOptions {
   readonly hasPeers: boolean
   readonly onDurable: (groups: readonly RecordOwner[]) => void
   readonly onFailure: (error: CordilleraError) => void
-}
-
-interface Waiters {
-  readonly promise: Promise<void>
-  readonly resolve: () => void
-  readonly reject: (error: CordilleraError) => void
 }
 
 const DONE = Promise.resolve()
@@ -33,8 +27,8 @@ const TURNS_BETWEEN_BATCHES = 4
 export class GroupCommit {
   readonly #options: GroupCommitOptions
   #pending: PendingRecord[] = []
-  #current: Waiters | undefined
-  #next: Waiters | undefined
+  #current: Deferred | undefined
+  #next: Deferred | undefined
   #running: Promise<void> | undefined
   #failure: CordilleraError | undefined
   #sealTimer: Timer | undefined
@@ -58,7 +52,7 @@ export class GroupCommit {
   flush(): Promise<void> {
     if (this.#failure) return Promise.reject(this.#failure)
     if (this.#pending.length === 0 && !this.#next) return this.#current?.promise ?? DONE
-    this.#next ??= newWaiters()
+    this.#next ??= new Deferred()
     this.#running ??= this.#run()
     return this.#next.promise
   }
@@ -102,7 +96,7 @@ export class GroupCommit {
       await undefined
       while (!this.#failure) {
         if (this.#next) await this.#commit(this.#next)
-        else if (this.#isSealDue && this.#pending.length > 0) await this.#commit(newWaiters())
+        else if (this.#isSealDue && this.#pending.length > 0) await this.#commit(new Deferred())
         else if (this.#isSealDue) await this.#seal()
         else break
         if (this.#options.hasPeers || this.#next) await this.#pause()
@@ -114,7 +108,7 @@ export class GroupCommit {
     this.#armSeal()
   }
 
-  async #commit(waiters: Waiters): Promise<void> {
+  async #commit(waiters: Deferred): Promise<void> {
     this.#current = waiters
     this.#next = undefined
     const records = this.#pending
@@ -165,15 +159,4 @@ export class GroupCommit {
       this.#running = this.#run()
     })
   }
-}
-
-function newWaiters(): Waiters {
-  let resolve!: () => void
-  let reject!: (error: CordilleraError) => void
-  const promise = new Promise<void>((onDone, onFailure) => {
-    resolve = onDone
-    reject = onFailure
-  })
-  promise.catch(() => {})
-  return { promise, resolve, reject }
 }

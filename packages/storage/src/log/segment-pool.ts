@@ -1,6 +1,5 @@
 import { Buffer } from 'node:buffer'
-import type { Clock, Logger } from '@cordillera/base'
-import { nextTurn } from '../next-turn.js'
+import { type Clock, type Logger, nextTurn } from '@cordillera/base'
 import type { Disk, DiskFile } from './disk.js'
 import { encodeSegmentHeader, SEGMENT_HEADER_BYTES, segmentName } from './segment-format.js'
 import { newSegment, type Segment } from './segment-table.js'

@@ -1,3 +1,4 @@
+import { Semaphore } from '@cordillera/base'
 import { RANGE_COLUMNS } from './engine/engine-keys.js'
 import type { EngineBatch } from './engine/state-engine.js'
 import type { Flusher, StoreDeps } from './flush/flusher.js'
@@ -20,7 +21,7 @@ export class ReplicaRemovals {
   readonly #running = new Map<LiveReplica, Promise<void>>()
   readonly #inBackground = new Set<LiveReplica>()
   /** Removals in the background take turns, because each batch holds all keys of a range. */
-  #last: Promise<unknown> = Promise.resolve()
+  readonly #turns = new Semaphore(1)
 
   constructor(deps: StoreDeps, flusher: Flusher) {
     this.#deps = deps
@@ -52,7 +53,7 @@ export class ReplicaRemovals {
   /** Waits until no removal reads the engine. Those in the background reject with `CLOSED`. */
   async close(): Promise<void> {
     this.hurry()
-    await this.#last
+    await this.#turns.pass()
   }
 
   #removeNow(replica: LiveReplica): Promise<void> {
@@ -65,13 +66,11 @@ export class ReplicaRemovals {
   #removeInBackground(replica: LiveReplica): Promise<void> {
     const { writer } = this.#deps
     this.#inBackground.add(replica)
-    const removal = this.#last.then(async () => {
+    return this.#turns.run(async () => {
       await writer.enqueue(() => this.#dropUnflushed(replica), true)
       const batch = await this.#fillBatch(replica)
       await writer.enqueue(() => this.#write(replica, batch), this.#inBackground.has(replica))
     })
-    this.#last = removal.catch(() => {})
-    return removal
   }
 
   /** Only a flush empties the memtable, but it need not write rows that are about to be deleted. */

@@ -13,6 +13,7 @@ import {
   messageOf,
   RunningClock,
   syncDirectory,
+  systemRandom,
   type TemporaryFolder,
 } from '@cordillera/runtime'
 import { ClassicLevel } from 'classic-level'
@@ -25,7 +26,7 @@ const SAMPLES = 4
 
 /** The real disk. Its clock keeps the process alive while a job waits. */
 export function nodeHost(): Host {
-  return { clock: new RunningClock(), files, codec, openScratch }
+  return { clock: new RunningClock(), random: systemRandom(), files, codec, openScratch }
 }
 
 const plainFiles: Files = {

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { type Clock, hasCode, type Logger, NO_BYTES, type Version } from '@cordillera/base'
+import { type Clock, hasCode, type Logger, NO_BYTES, nextTurn, type Version } from '@cordillera/base'
 import {
   byVersionAndKey,
   type Change,
@@ -12,7 +12,6 @@ import {
   WATCH_HISTORY,
   withValue,
 } from '@cordillera/ranges'
-import { nextTurn } from '../../next-turn.js'
 import type { CheckedEngine } from '../engine/checked-engine.js'
 import { CHANGE_MANIFEST_KEY, CHANGES } from '../engine/engine-keys.js'
 import type { EngineWriter } from '../engine/engine-writer.js'

@@ -1,6 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { assert, type Clock, CordilleraError, type Key, sleep } from '@cordillera/base'
-import { nextTurn } from '../../next-turn.js'
+import { assert, type Clock, CordilleraError, type Key, nextTurn, sleep } from '@cordillera/base'
 import { lowerBound } from '../memtable/sorted-runs.js'
 import type {
   BoundedSpan,

@@ -1,5 +1,14 @@
 import { Buffer } from 'node:buffer'
-import type { BackgroundBudget, Clock, Key, LogIndex, ReplicaId, Timer, Version } from '@cordillera/base'
+import {
+  type BackgroundBudget,
+  type Clock,
+  type Key,
+  type LogIndex,
+  nextTurn,
+  type ReplicaId,
+  type Timer,
+  type Version,
+} from '@cordillera/base'
 import {
   isExpired,
   STORED_VALUE_HEADER_BYTES_MAX,
@@ -7,7 +16,6 @@ import {
   type Write,
   writeStoredValue,
 } from '@cordillera/ranges'
-import { nextTurn } from '../../next-turn.js'
 import type { ChangeLog } from '../changes/change-log.js'
 import type { RecentExpiries } from '../changes/recent-expiries.js'
 import type { CheckedEngine } from '../engine/checked-engine.js'

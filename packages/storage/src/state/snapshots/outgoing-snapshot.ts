@@ -1,4 +1,4 @@
-import { CordilleraError } from '@cordillera/base'
+import { CordilleraError, Semaphore } from '@cordillera/base'
 import { RANGE_COLUMNS } from '../engine/engine-keys.js'
 import type { EngineIterator, EngineRow, EngineSnapshot } from '../engine/state-engine.js'
 import { CHUNK_BYTES, SnapshotEncoder, type SnapshotHead } from './snapshot-codec.js'
@@ -16,7 +16,7 @@ export class OutgoingSnapshot {
   #metadata: Uint8Array
   #isHeadSent = false
   #isEnded = false
-  #busy: Promise<unknown> = Promise.resolve()
+  readonly #reads = new Semaphore(1)
   #closing: Promise<void> | undefined
 
   constructor(
@@ -39,9 +39,7 @@ export class OutgoingSnapshot {
   /** The next chunk, owned by the caller, or undefined at the end. Calls must not overlap. */
   next(): Promise<Uint8Array | undefined> {
     if (this.#closing !== undefined) return Promise.reject(new CordilleraError('CLOSED'))
-    const chunk = this.#next()
-    this.#busy = chunk.catch(() => undefined)
-    return chunk
+    return this.#reads.run(() => this.#next())
   }
 
   close(): Promise<void> {
@@ -72,7 +70,7 @@ export class OutgoingSnapshot {
   }
 
   async #close(): Promise<void> {
-    await this.#busy
+    await this.#reads.pass()
     for (const { iterator } of this.#columns.splice(0)) await iterator.close()
     await this.#snapshot.close()
     this.#onClosed()
