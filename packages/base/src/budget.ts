@@ -115,13 +115,14 @@ export class CallMemory {
     return this.#bytes
   }
 
-  /** Holds `more` bytes if that needs no wait. A large call may grow even while others wait. */
+  /** Holds `more` bytes if that needs no wait. A large call may double even while others wait. */
   tryHold(more: number): boolean {
     if (this.#isClosed) return false
     const total = this.#bytes + more
     if (more > 0 && total > this.#exemptBytes) {
       const share = this.port.shares.get(this.#user)
-      const mustQueue = this.#bytes <= SMALL_BYTES && share !== undefined && queueFor(share, total).size > 0
+      const isNew = this.#bytes <= SMALL_BYTES || more > this.#bytes
+      const mustQueue = isNew && share !== undefined && queueFor(share, total).size > 0
       if (mustQueue || !this.#fits(more)) return false
     }
     this.charge(more)

@@ -69,7 +69,7 @@ it('endless empty lines cannot use up the memory budget', async () => {
 })
 
 it('large headers count against the budget until their request is answered', async () => {
-  served = await serveFake({ heldBytesMax: 30_000 })
+  served = await serveFake({ budgetBytes: 45_000 })
   served.node.holding = true
   const padding = `X: ${'x'.repeat(20_000)}`
   const first = send(head('GET /v1/kv/a', padding))

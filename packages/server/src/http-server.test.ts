@@ -56,7 +56,7 @@ describe('an incomplete or malformed request', () => {
   })
 
   it('starts no operator', async () => {
-    await start({ headTimeoutMs: 300, requestTimeoutMs: 300, sweepMs: 10 })
+    await start({ headTimeoutMs: 300, stalledMs: 300, sweepMs: 10 })
     const bytes = `${head('POST', '/v1/admin/nodes/1/drain', 'Content-Length: 10')}{`
     const ended = await open()
       .write(bytes)
@@ -71,7 +71,7 @@ describe('an incomplete or malformed request', () => {
   })
 
   it('is refused when it takes too long', async () => {
-    await start({ headTimeoutMs: 300, requestTimeoutMs: 300, sweepMs: 10 })
+    await start({ headTimeoutMs: 300, stalledMs: 300, sweepMs: 10 })
     const connection = await open()
       .write(`${head('PUT', '/v1/kv/slow', 'Content-Length: 4')}v`)
       .until((c) => c.closed)
@@ -195,7 +195,7 @@ describe('a client that stops reading', () => {
     ['values, with a condition', head('GET', '/v1/kv/large', 'If-None-Match: "99"')],
     ['pages', head('GET', '/v1/kv')],
   ])('is disconnected, and its memory is released: %s', async (_, request) => {
-    await start({ sendTimeoutMs: 300 })
+    await start({ stalledMs: 300 })
     await served.send({ method: 'PUT', path: '/v1/kv/large', body: 'x'.repeat(1 << 20) })
     const connection = open()
     connection.pause()
@@ -204,7 +204,7 @@ describe('a client that stops reading', () => {
       await served.get('/livez')
     }
     const metrics = async () => (await served.get('/metrics')).text
-    while (!/^cordillera_http_held_bytes 0$/m.test(await metrics()));
+    while (!/^cordillera_memory_held_bytes{port="http"} 0$/m.test(await metrics()));
   })
 })
 
@@ -213,7 +213,7 @@ it('releases the memory of values that fit into the buffer of a socket', async (
   // The default of Node.js 22.
   setDefaultHighWaterMark(false, 64 * 1024)
   try {
-    await start({ heldBytesMax: 100_000 })
+    await start({ budgetBytes: 100_000 })
     served.node.data.set('default\0large', { version: 1, value: new Uint8Array(30_000) })
     for (let i = 0; i < 10; i++) expect((await served.get('/v1/kv/large')).status).toBe(200)
   } finally {
@@ -294,42 +294,20 @@ describe('an unexpected body', () => {
   })
 })
 
-describe('unfinished uploads', () => {
-  it('share one budget', async () => {
-    await start({ heldBytesMax: 100_000 })
-    const first = open().write(head('PUT', '/v1/kv/one', 'Content-Length: 90000') + 'x'.repeat(80_000))
-    await served.get('/livez')
-    const second = open().write(head('PUT', '/v1/kv/two', 'Content-Length: 90000') + 'x'.repeat(80_000))
-    await second.until((c) => c.received.includes('OVERLOADED'))
-    await first.write('x'.repeat(10_000)).until((c) => c.received.includes('204'))
-    expect((await served.send({ method: 'PUT', path: '/v1/kv/three', body: 'y'.repeat(90_000) })).status).toBe(204)
-  })
-})
-
-describe('an answer that does not fit into memory', () => {
-  it.each(['/v1/openapi.json', '/v1/kv/large', '/v1/kv/large?timeoutMs=9'])('is refused: %s', async (path) => {
-    await start({ heldBytesMax: 20_000 })
-    served.node.data.set('default\0large', { version: 1, value: new Uint8Array(30_000) })
-    const answer = await served.get(path)
-    expect([answer.status, answer.json().code, answer.headers['retry-after']]).toEqual([429, 'OVERLOADED', '1'])
-    expect((await served.get('/livez')).status).toBe(200)
-  })
-})
-
 it('a chunked body that ends when there is no memory left is still answered', async () => {
-  await start({ heldBytesMax: 110_000 })
-  const other = open().write(head('PUT', '/v1/kv/other', 'Content-Length: 90000') + 'x'.repeat(80_000))
-  await served.get('/livez')
+  await start({ budgetBytes: 110_000 })
+  const other = served.budget.port('http').open(undefined)
+  other.charge(110_000)
   const chunk = `${(30_000).toString(16)}\r\n${'x'.repeat(30_000)}\r\n0\r\n\r\n`
   const connection = open().write(`${head('DELETE', '/v1/kv/a', 'Transfer-Encoding: chunked')}${chunk}`)
   await connection.until((c) => c.received.includes('HTTP/1.1 '))
   expect(connection.received).toMatch(/^HTTP\/1\.1 204 /)
-  other.destroy()
+  other.close()
 })
 
 describe('a page of a scan', () => {
   it('ends early when there is no memory for more of it', async () => {
-    await start({ heldBytesMax: 4 << 20 })
+    await start({ budgetBytes: 4 << 20 })
     const values = ['a', 'b', 'c', 'd', 'e', 'f', 'g'].map((name) => name.repeat(1_000_000))
     for (const value of values) await served.send({ method: 'PUT', path: `/v1/kv/${value[0]}`, body: value })
     const read: string[] = []

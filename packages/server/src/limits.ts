@@ -1,3 +1,5 @@
+import { STALLED_CLIENT_MS } from '@cordillera/base'
+
 /** The limits of the HTTP API. Those of keys and values are in `@cordillera/ranges`. */
 
 export const defaultHttpLimits = {
@@ -10,14 +12,16 @@ export const defaultHttpLimits = {
   headTimeoutMs: 15_000,
   /** Time to receive a whole request, including its body. */
   requestTimeoutMs: 60_000,
-  /** A client that reads nothing of its answer for this long is disconnected. */
-  sendTimeoutMs: 30_000,
+  stalledMs: STALLED_CLIENT_MS,
   /** Longer than the minute for which proxies keep idle connections. */
   keepAliveMs: 65_000,
   /** How often `node:http` checks its timeouts. */
   sweepMs: 5_000,
 }
 export type HttpLimits = Readonly<typeof defaultHttpLimits>
+
+/** The part of the memory and of the connections that is meant for clients without a login. */
+export const STRANGERS_SHARE = 1 / 16
 
 export const HEADERS_MAX = 1_000
 export const DEFAULT_TIMEOUT_MS = 5_000

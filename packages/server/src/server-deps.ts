@@ -1,12 +1,12 @@
 import type { Socket } from 'node:net'
-import { Budget, type Clock, type Logger, type Tls } from '@cordillera/base'
+import { Budget, type CallMemory, type Clock, type Logger, SMALL_BYTES, type Tls } from '@cordillera/base'
 import type { Authenticator } from '@cordillera/ranges'
 import { Logins } from './access/logins.js'
 import { BalancerMonitor } from './balancer-monitor.js'
 import { AllowedHosts } from './connections/cross-site.js'
 import type { BuiltConsole } from './console-files.js'
 import { Gate } from './gate.js'
-import { defaultHttpLimits, type HttpLimits } from './limits.js'
+import { defaultHttpLimits, type HttpLimits, STRANGERS_SHARE } from './limits.js'
 import { MemoryBudget } from './load/memory-budget.js'
 import { TimeSlices } from './load/time-slices.js'
 import { ServedLocks } from './locks/served-locks.js'
@@ -59,6 +59,15 @@ export function createServerDeps(options: HttpServerOptions) {
   const logins = options.authenticator && new Logins(options.authenticator, limits.connectionsMax)
   const gate = new Gate(logins)
   const budget = new MemoryBudget(clock, limits.heldBytesMax, logins)
+  const nodeBudget = options.budget ?? new Budget(clock, 512 << 20)
+  const strangers = nodeBudget.port('strangers', STRANGERS_SHARE)
+  for (const name of ['http', 'admin']) nodeBudget.port(name)
+  /** Opens the memory of a call. Before a valid login, the client's address stands for its user. */
+  const memoryOf = (socket: Socket, port = 'http', exemptBytes = SMALL_BYTES): CallMemory => {
+    const user = logins?.userOf(socket)
+    if (logins !== undefined && user === undefined) return strangers.open(socket.remoteAddress, exemptBytes)
+    return nodeBudget.port(port).open(user, exemptBytes)
+  }
   return {
     clock,
     logger,
@@ -67,14 +76,15 @@ export function createServerDeps(options: HttpServerOptions) {
     gate,
     logins,
     budget,
-    nodeBudget: options.budget ?? new Budget(clock, 512 << 20),
+    nodeBudget,
+    memoryOf,
     nodeMetrics: options.nodeMetrics ?? [],
     processMetrics: options.processMetrics ?? (() => ''),
     version: options.version ?? 'unknown',
     history: options.history ?? (() => '{}'),
     loadConsole: options.loadConsole,
     balancers: new BalancerMonitor(clock),
-    streams: new WatchStreams(clock, limits, logins),
+    streams: new WatchStreams(clock, nodeBudget.port('watch'), limits.connectionsMax),
     locks: new ServedLocks(clock, gate, logins),
     slices: new TimeSlices(clock),
     machine: options.machine,

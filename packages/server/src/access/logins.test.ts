@@ -185,16 +185,27 @@ it("neither a user's busy connections nor an outsider's take the last slots", as
   for (let i = 0; i < 16; i++) {
     statuses.push(await statusOf(`PUT /v1/kv/eu/1 HTTP/1.1\r\n${unfinished}Authorization: Bearer eu\r\n\r\n`))
   }
-  expect(statuses).toEqual([...new Array(14).fill('100'), '429', '429'])
+  expect(statuses).toEqual([...new Array(11).fill('100'), ...new Array(5).fill('429')])
   for (let i = 0; i < 16; i++) await send(`GET /livez HTTP/1.1\r\n${unfinished}\r\n`)
   expect(await statusOf('GET /v1/kv/a HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer admin\r\n\r\n')).toBe('404')
-  expect(opened.slice(0, 14).filter(({ closed }) => closed)).toEqual([])
+  expect(opened.slice(0, 11).filter(({ closed }) => closed)).toEqual([])
   for (const connection of opened) connection.destroy()
   await small.close()
 })
 
+it('limits the unfinished heads of outsiders, and still serves a large request of a user', async () => {
+  const small = await serveFake({ budgetBytes: 2 << 20 }, testClock, [], authenticator)
+  const head = `GET /livez HTTP/1.1\r\nX: ${'x'.repeat(40_000)}`
+  const outsiders = Array.from({ length: 8 }, () => new RawConnection(small.port).write(head))
+  await expect.poll(() => outsiders.filter(({ statuses }) => statuses[0] === 429).length).toBeGreaterThanOrEqual(6)
+  const put = { method: 'PUT', path: '/v1/kv/eu/a', headers: { authorization: 'Bearer eu' }, body: 'x'.repeat(900_000) }
+  expect((await small.send(put)).status).toBe(204)
+  for (const connection of outsiders) connection.destroy()
+  await small.close()
+})
+
 it("charges a deletion by prefix to its user, not to the outsiders' share", async () => {
-  const small = await serveFake({ heldBytesMax: 8 << 20 }, testClock, [], authenticator)
+  const small = await serveFake({ budgetBytes: 8 << 20 }, testClock, [], authenticator)
   const headers = { authorization: 'Bearer eu' }
   expect((await small.send({ method: 'DELETE', path: '/v1/kv?prefix=eu/', headers })).status).toBe(200)
   await small.close()

@@ -1,10 +1,6 @@
 import type { Socket } from 'node:net'
-import { CordilleraError } from '@cordillera/base'
-
-/** A user may have this many connections for each slot that no user has taken. */
-const USER_FACTOR = 7
-/** Below this share of the slots, connections without a login are probably just new. */
-const STRANGERS_SHARE = 1 / 16
+import { CordilleraError, isFairShare } from '@cordillera/base'
+import { STRANGERS_SHARE } from '../limits.js'
 
 /**
  * Shares the connections of a port with logins. Requests can keep a connection busy for long, so
@@ -25,6 +21,7 @@ export class ConnectionSlots {
     this.#slotsMax = slotsMax
   }
 
+  /** A few strangers are probably just new. */
   get hasManyStrangers(): boolean {
     return this.#strangers.size > this.#slotsMax * STRANGERS_SHARE
   }
@@ -39,7 +36,7 @@ export class ConnectionSlots {
     if (this.#users.get(socket) === user || socket.destroyed) return
     const own = this.#byUser.get(user) ?? new Set()
     const free = Math.max(0, this.#slotsMax - this.#users.size - 1)
-    if (own.size > USER_FACTOR * free && !this.dropIdle(own)) {
+    if (!isFairShare(own.size, free) && !this.dropIdle(own)) {
       const detail = 'this user has too many busy connections to this node; try again later, or ask another node'
       throw new CordilleraError('OVERLOADED', { detail })
     }

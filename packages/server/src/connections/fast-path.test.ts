@@ -2,8 +2,8 @@ import { Buffer } from 'node:buffer'
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import type { IncomingMessage } from 'node:http'
 import { afterEach, expect, it, vi } from 'vitest'
-import { type HttpLimits, PIPELINE_DEPTH_MAX, PIPELINED_OPERATIONS_MAX, SLOW_CLIENT_MS } from '../limits.js'
-import { RawConnection, type Served, serveFake, testClock } from '../testing/http-client.js'
+import { PIPELINE_DEPTH_MAX, PIPELINED_OPERATIONS_MAX } from '../limits.js'
+import { RawConnection, type Served, serveFake, type TestLimits, testClock } from '../testing/http-client.js'
 import { AcceptQueue } from './accept-queue.js'
 import { AllowedHosts } from './cross-site.js'
 import { PacedConnections } from './paced-connection.js'
@@ -21,10 +21,11 @@ const get = (key: string) => `GET /v1/kv/${key} HTTP/1.1\r\nHost: x\r\n\r\n`
 const put = (key: string) => `PUT /v1/kv/${key} HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\nv`
 const answered = (count: number) => connection.until(({ statuses }) => statuses.length === count)
 const store = (key: string, value: Uint8Array) => served.node.data.set(`default\0${key}`, { version: 1, value })
-const heldBytes = async () => Number(/^cordillera_http_held_bytes (\d+)/m.exec((await served.get('/metrics')).text)![1])
+const heldBytes = async () =>
+  Number(/^cordillera_memory_held_bytes{port="http"} (\d+)/m.exec((await served.get('/metrics')).text)![1])
 
 /** Opens a connection that has earned the full depth. The node then holds its answers back. */
-async function start(limits: Partial<HttpLimits> = {}): Promise<void> {
+async function start(limits: TestLimits = {}): Promise<void> {
   // No timer fires, except that of `close(0)`.
   served = await serveFake(limits, { ...testClock, after: (ms, callback) => testClock.after(ms && 600_000, callback) })
   connection = new RawConnection(served.port).write(get('none').repeat(PIPELINE_DEPTH_MAX))
@@ -96,22 +97,6 @@ it('closes without waiting for a client that left pipelined requests behind', as
   await closing
 })
 
-it('does not take a client for slow because its pipeline is never empty', async () => {
-  const now = vi.spyOn(testClock, 'now').mockReturnValue(0)
-  await start({ heldBytesMax: 80_000 })
-  store('large', new Uint8Array(100_000))
-  connection.write(get('a').repeat(PIPELINE_DEPTH_MAX))
-  const [first, ...others] = await takeRunning()
-  now.mockReturnValue(SLOW_CLIENT_MS)
-  first!()
-  await answered(1)
-  served.node.holding = false
-  expect((await served.get('/v1/kv/large')).status).toBe(429)
-  for (const answer of others) answer()
-  await connection.until(({ closed, statuses }) => closed || statuses.length === PIPELINE_DEPTH_MAX)
-  expect(connection.statuses).toHaveLength(PIPELINE_DEPTH_MAX)
-})
-
 it('answers a request that waited for new connections, even if the server closes', async () => {
   await start()
   served.node.holding = false
@@ -139,7 +124,7 @@ it('holds one large value for a client that pipelines and does not read', async 
 it.each([10_000, 40_000])(
   'serves pipelined values of %i bytes that do not fit in the budget together',
   async (bytes) => {
-    await start({ heldBytesMax: 80_000 })
+    await start({ budgetBytes: 160_000 })
     store('a', new Uint8Array(bytes))
     served.node.holding = false
     connection.write(get('a').repeat(40))

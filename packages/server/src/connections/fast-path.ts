@@ -1,19 +1,30 @@
 import { Buffer } from 'node:buffer'
 import type { Socket } from 'node:net'
-import { asBuffer, CordilleraError, httpDate, type Key, NO_BYTES, type Timer, type Version } from '@cordillera/base'
+import {
+  asBuffer,
+  type CallMemory,
+  CordilleraError,
+  httpDate,
+  type Key,
+  NO_BYTES,
+  SMALL_BYTES,
+  type Timer,
+  type Version,
+  WRITE_BYTES_MAX,
+} from '@cordillera/base'
 import { expiryMs, type VersionedValue, withoutEtcdHeader } from '@cordillera/ranges'
 import type { Caller } from '../access/logins.js'
 import { etagOf } from '../keys/entity-tags.js'
 import { admitRead } from '../keys/kv-handler.js'
-import { PIPELINE_DEPTH_MAX, PIPELINED_OPERATIONS_MAX, RETRY_AFTER_MS, SMALL_BYTES } from '../limits.js'
-import { overloaded } from '../load/memory-budget.js'
+import { PIPELINE_DEPTH_MAX, PIPELINED_OPERATIONS_MAX, RETRY_AFTER_MS } from '../limits.js'
+import { SocketBytes } from '../load/socket-bytes.js'
 import { clientError, closeWithProblem, problemOf, type RawAnswer, rawProblem } from '../problem.js'
 import type { ReadDone, WriteDone } from '../served-node.js'
 import type { ServerDeps } from '../server-deps.js'
 import { AcceptQueue } from './accept-queue.js'
 import type { PacedConnections } from './paced-connection.js'
 import { type PlainRequest, readPlainRequest } from './plain-request.js'
-import { incompleteRequest } from './request-head.js'
+import { incompleteRequest } from './request-body.js'
 
 /** A request that stays incomplete for longer goes to `node:http`, which has the timeouts. */
 const INCOMPLETE_MS = 250
@@ -100,6 +111,8 @@ interface Exchange {
   /** `postponed` is a GET whose value was dropped. It runs again when the client can take it. */
   state: 'running' | 'postponed' | Answer
   heldBytes: number
+  /** The written part of a large value. */
+  sentBytes: number
 }
 
 /** Runs pipelined requests together, and answers them in order. See decision 0007. */
@@ -114,12 +127,12 @@ class FastConnection implements Caller {
   readonly #exchanges: Exchange[] = []
   /** The limit on exchanges. Each small answer raises it, and a large one or a 429 resets it. */
   #depth = 1
-  /** The bytes of all exchanges and `#unsentBytes`. They are one item of the budget. */
-  #heldBytes = 0
-  /** The part of `#heldBytes` for answers that the client has not read yet. */
+  /** Holds the bytes of all exchanges and `#unsentBytes`. A lone small request needs none. */
+  #memory: CallMemory | undefined
+  /** The part of `#memory` for answers that the client has not read yet. */
   #unsentBytes = 0
   /** Bytes of requests that have not started. They are in the socket's buffer, or in `#partial`. */
-  #earlyBytes = 0
+  readonly #early: SocketBytes
   /** The beginning of a request. Set only while there is no exchange. */
   #partial: Buffer | undefined
   #partialTimer: Timer | undefined
@@ -135,6 +148,7 @@ class FastConnection implements Caller {
     this.#deps = deps
     this.#owner = owner
     this.socket = socket
+    this.#early = new SocketBytes(deps, socket)
     this.#keepAliveHeaders = `Connection: keep-alive\r\nKeep-Alive: timeout=${Math.floor(deps.limits.keepAliveMs / 1000)}\r\n\r\n`
     socket.setTimeout(deps.limits.headTimeoutMs)
     socket.on('data', this.#onData).on('end', this.#onEnd).on('timeout', this.#onTimeout)
@@ -172,7 +186,7 @@ class FastConnection implements Caller {
     }
     const chunk = this.#partial === undefined ? received : Buffer.concat([this.#partial, received])
     this.#partial = undefined
-    this.#tryKeep(0)
+    this.#early.release()
     this.#isStarting = true
     let previous: Exchange | undefined
     for (let at = 0; at < chunk.length; at = previous.request.end) {
@@ -189,11 +203,11 @@ class FastConnection implements Caller {
     const request = readPlainRequest(chunk, at, this.#known, hosts)
     if (typeof request !== 'object') {
       if (!isAlone) this.#putBack(chunk.subarray(at))
-      else if (request === 'incomplete' && this.#tryKeep(chunk.length)) this.#awaitRest(chunk)
+      else if (request === 'incomplete' && this.#early.tryResize(chunk.length)) this.#awaitRest(chunk)
       else this.#handOver(chunk)
       return undefined
     }
-    const exchange: Exchange = { request, startMs: clock.now(), state: 'running', heldBytes: 0 }
+    const exchange: Exchange = { request, startMs: clock.now(), state: 'running', heldBytes: 0, sentBytes: 0 }
     const isChained = previous?.state === 'running' && arePutsOfOneKey(previous.request, request)
     if (
       !isAlone &&
@@ -208,6 +222,8 @@ class FastConnection implements Caller {
     }
     this.#partialTimer?.cancel()
     this.#partialTimer = undefined
+    // This request may have another login.
+    if (isAlone && this.#unsentBytes === 0) this.#memory = undefined
     this.#known = request
     this.headers = request.headers
     this.#exchanges.push(exchange)
@@ -234,7 +250,7 @@ class FastConnection implements Caller {
       logins?.authorize(this, 'user')
       if (method === 'GET') {
         const router = admitRead(gate, this, key, options)
-        const done: ReadDone = (error, found) => this.#onRead(exchange, error, found)
+        const done: ReadDone = (error, found) => this.#onRead(exchange, nowMs, error, found)
         if (options.staleMs === 0) router.get(key, deadlineMs, done)
         else router.getStale(key, options.staleMs, deadlineMs, done)
       } else {
@@ -251,7 +267,7 @@ class FastConnection implements Caller {
   /** If the budget has no room for the bytes, the connection closes after the running requests. */
   #putBack(early: Buffer): void {
     this.socket.pause()
-    if (this.#tryKeep(early.length)) this.socket.unshift(early)
+    if (this.#early.tryResize(early.length)) this.socket.unshift(early)
     else this.#isEnding = true
   }
 
@@ -264,7 +280,6 @@ class FastConnection implements Caller {
   #handOver(unread: Buffer): void {
     const { socket } = this
     this.#unregister()
-    this.#tryKeep(0)
     socket.setTimeout(0)
     socket.off('data', this.#onData).off('end', this.#onEnd).off('timeout', this.#onTimeout)
     socket.off('drain', this.#onDrain).off('error', ignore).off('close', this.#unregister)
@@ -275,7 +290,12 @@ class FastConnection implements Caller {
 
   // --- answers ---
 
-  #onRead(exchange: Exchange, error: CordilleraError | undefined, found: VersionedValue | undefined): void {
+  #onRead(
+    exchange: Exchange,
+    startMs: number,
+    error: CordilleraError | undefined,
+    found: VersionedValue | undefined,
+  ): void {
     if (error !== undefined) this.#refuse(exchange, error)
     else if (found === undefined) this.#settle(exchange, NOT_FOUND)
     else {
@@ -285,9 +305,21 @@ class FastConnection implements Caller {
       if (!isSmall) this.#depth = 1
       if (exchange !== this.#exchanges[0] || this.socket.writableNeedDrain) {
         this.#settle(exchange, isSmall && this.#tryHold(exchange, bytes) ? answerOf(key, found) : 'postponed')
-      } else if (isSmall || this.#tryHold(exchange, bytes)) this.#settle(exchange, answerOf(key, found))
-      else this.#refuse(exchange, overloaded())
+      } else if (isSmall || this.#tryHold(exchange, bytes - exchange.heldBytes))
+        this.#settle(exchange, answerOf(key, found))
+      else this.#readAgain(exchange, startMs, bytes - exchange.heldBytes)
     }
+  }
+
+  /** Waits for memory without keeping the value. */
+  #readAgain(exchange: Exchange, startMs: number, more: number): void {
+    this.#memory?.hold(more, startMs + exchange.request.query.options.timeoutMs).then(
+      () => {
+        exchange.heldBytes += more
+        this.#run(exchange, startMs)
+      },
+      (error) => this.#refuse(exchange, error),
+    )
   }
 
   #onWritten(exchange: Exchange, error: CordilleraError | undefined, version: Version): void {
@@ -324,31 +356,34 @@ class FastConnection implements Caller {
     this.#isFlushDue = false
     if (!socket.writable || exchanges.length === 0) return
     if (this.#deps.gate.endsConnections) this.#isEnding = true
-    const countBefore = exchanges.length
     let text = ''
     while (exchanges.length > 0) {
-      const { state, startMs, heldBytes } = exchanges[0]!
+      const exchange = exchanges[0]!
+      const { state, startMs, heldBytes, sentBytes } = exchange
       if (typeof state === 'string' || (state.status === 429 && this.#holdsBackRefusal())) break
-      exchanges.shift()
-      this.#unsentBytes += heldBytes
-      const isLast = this.#isEnding && exchanges.length === 0
-      text += `${state.head}Date: ${this.#owner.dateAt(startMs)}\r\n${isLast ? 'Connection: close\r\n\r\n' : this.#keepAliveHeaders}`
+      const isLast = this.#isEnding && exchanges.length === 1
+      if (sentBytes === 0)
+        text += `${state.head}Date: ${this.#owner.dateAt(startMs)}\r\n${isLast ? 'Connection: close\r\n\r\n' : this.#keepAliveHeaders}`
       if (typeof state.body === 'string') {
         text += state.body
         if (state.status !== 429 && this.#depth < PIPELINE_DEPTH_MAX) this.#depth++
       } else {
+        exchange.sentBytes += WRITE_BYTES_MAX
         socket.cork()
         socket.write(text, 'latin1')
-        socket.write(state.body)
+        socket.write(state.body.subarray(sentBytes, exchange.sentBytes))
         socket.uncork()
         text = ''
+        if (exchange.sentBytes < state.body.length) break
       }
+      exchanges.shift()
+      this.#unsentBytes += heldBytes
     }
     if (text !== '') socket.write(text, 'latin1')
     // A paused socket would not notice that the client has closed its side.
     if (this.#isEnding && exchanges.length === 0) socket.end(() => socket.resume())
-    else if (socket.writableNeedDrain) socket.pause().setTimeout(this.#deps.limits.sendTimeoutMs)
-    else this.#proceed(exchanges.length < countBefore)
+    else if (socket.writableNeedDrain) socket.pause().setTimeout(this.#deps.limits.stalledMs)
+    else this.#proceed()
   }
 
   /** Allows one 429 per `Retry-After` period. Instant retries would starve other clients. */
@@ -371,14 +406,13 @@ class FastConnection implements Caller {
   }
 
   /** Continues once the client has taken the written answers. */
-  #proceed(hasAnswered: boolean): void {
+  #proceed(): void {
     const { socket } = this
-    this.#deps.budget.tryResize(socket, this.#heldBytes, this.#heldBytes - this.#unsentBytes)
-    this.#heldBytes -= this.#unsentBytes
+    this.#memory?.release(this.#unsentBytes)
     this.#unsentBytes = 0
-    if (hasAnswered) this.#deps.budget.onAnswersTaken(socket)
     const oldest = this.#exchanges[0]
-    if (oldest?.state === 'postponed') {
+    if (oldest !== undefined && oldest.sentBytes > 0) this.#flush()
+    else if (oldest?.state === 'postponed') {
       oldest.state = 'running'
       this.#run(oldest, this.#deps.clock.now())
     } else if (socket.isPaused()) {
@@ -392,21 +426,16 @@ class FastConnection implements Caller {
   // --- memory and the socket's events ---
 
   #tryHold(exchange: Exchange, bytes: number): boolean {
-    if (!this.#deps.budget.tryResize(this.socket, this.#heldBytes, this.#heldBytes + bytes)) return false
-    this.#heldBytes += bytes
+    if (this.socket.destroyed) return false
+    this.#memory ??= this.#deps.memoryOf(this.socket)
+    if (!this.#memory.tryHold(bytes)) return false
     exchange.heldBytes += bytes
-    return true
-  }
-
-  #tryKeep(earlyBytes: number): boolean {
-    if (!this.#deps.budget.tryResize(this.socket, this.#earlyBytes, earlyBytes)) return false
-    this.#earlyBytes = earlyBytes
     return true
   }
 
   readonly #onDrain = (): void => {
     this.socket.setTimeout(this.#deps.limits.keepAliveMs)
-    this.#proceed(true)
+    this.#proceed()
   }
 
   readonly #onEnd = (): void => {
@@ -423,6 +452,8 @@ class FastConnection implements Caller {
   readonly #unregister = (): void => {
     this.#partialTimer?.cancel()
     this.#refusalTimer?.cancel()
+    this.#memory?.close()
+    this.#early.release()
     // The budget forgets a closed connection, but a running request still refers to it.
     this.#exchanges.length = 0
     this.#owner.connections.delete(this)

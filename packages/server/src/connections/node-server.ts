@@ -16,14 +16,15 @@ export function createNodeServer(limits: HttpLimits): Server {
   const server = createServer({
     maxHeaderSize: limits.headBytesMax,
     headersTimeout: limits.headTimeoutMs,
-    requestTimeout: limits.requestTimeoutMs,
+    // A body may take any time, as long as its bytes keep coming.
+    requestTimeout: 0,
     keepAliveTimeout: limits.keepAliveMs,
     connectionsCheckingInterval: limits.sweepMs,
     requireHostHeader: false,
   })
   // node:http silently drops headers above this count. The extra one lets `headRefusal` notice.
   server.maxHeadersCount = HEADERS_MAX + 1
-  server.timeout = limits.sendTimeoutMs
+  server.timeout = limits.stalledMs
   return server
 }
 

@@ -1,10 +1,11 @@
 import type { Buffer } from 'node:buffer'
 import type { IncomingMessage, Server, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
-import { SMALL_BYTES } from '../limits.js'
-import { overloaded } from '../load/memory-budget.js'
+import { outOfMemory, SMALL_BYTES } from '@cordillera/base'
+import { SocketBytes } from '../load/socket-bytes.js'
 import { badRequest, closeWithProblem } from '../problem.js'
 import type { ServerDeps } from '../server-deps.js'
+import { lateRequest } from './request-head.js'
 
 /**
  * Passes the bytes of a connection to `node:http` one request at a time.
@@ -31,8 +32,10 @@ export class PacedConnections {
       server.prependListener(event, (req, res) => this.#bySocket.get(req.socket)?.onRequest(req, res))
     }
     server.on('timeout', (socket: Socket) => {
-      // A client that is waiting for us is not inactive.
-      if (socket.writableLength > 0 || this.#bySocket.get(socket)?.response === undefined) socket.destroy()
+      const response = this.#bySocket.get(socket)?.response
+      if (socket.writableLength > 0 || response === undefined) socket.destroy()
+      // A client that is waiting for us has not stalled.
+      else if (!response.req.complete && !response.req.isPaused()) closeWithProblem(socket, lateRequest())
     })
     deps.gate.onClosing(() => {
       for (const { response } of this.#bySocket.values()) if (response !== undefined) response.shouldKeepAlive = false
@@ -80,13 +83,21 @@ class PacedConnection {
   /** The last bytes, in case the end of a head arrives in two pieces. */
   #tail = ''
   #headBytes = 0
-  #keptBytes = 0
+  /** Counts a head until its request is answered. */
+  readonly #head: SocketBytes
+  readonly #kept: SocketBytes
   #isRefused = false
   #isYielding = false
 
   constructor(socket: Socket, deps: ServerDeps) {
     this.#socket = socket
     this.#deps = deps
+    this.#head = new SocketBytes(deps, socket)
+    this.#kept = new SocketBytes(deps, socket)
+    socket.once('close', () => {
+      this.#head.release()
+      this.#kept.release()
+    })
     const listener = socket.listeners('data')[0] as (chunk: Buffer) => void
     this.#parse = listener
     // node:http reads from the socket's handle until it sees another listener for data.
@@ -99,17 +110,15 @@ class PacedConnection {
     this.response = res
     if (this.isEnding || this.#deps.gate.endsConnections) res.shouldKeepAlive = false
     this.#bodyBytesLeft = Number(req.headers['content-length'] ?? 0)
-    const headBytes = this.#headBytes
     this.#headBytes = 0
     res.once('close', () => {
-      this.#deps.budget.tryResize(this.#socket, headBytes, 0)
+      this.#head.release()
       if (this.#request === req) this.#onAnswered()
     })
   }
 
   readonly #onData = (chunk: Buffer): void => {
-    this.#deps.budget.tryResize(this.#socket, this.#keptBytes, 0)
-    this.#keptBytes = 0
+    this.#kept.release()
     let at = 0
     while (at < chunk.length && this.#socket.writable && !this.#isRefused) {
       if (!this.#canParse()) {
@@ -143,10 +152,10 @@ class PacedConnection {
   }
 
   #tryGrowHead(bytes: number): boolean {
-    const { budget, limits } = this.#deps
+    const { limits } = this.#deps
     // The limit of node:http usually applies first, but it does not count empty lines or padding.
     if (this.#headBytes > 2 * limits.headBytesMax) this.#refuse(badRequest('the request head is too long'))
-    else if (budget.tryResize(this.#socket, this.#headBytes, this.#headBytes + bytes)) this.#headBytes += bytes
+    else if (this.#head.tryResize(this.#headBytes + bytes)) this.#headBytes += bytes
     else this.#refuse()
     return !this.#isRefused
   }
@@ -166,8 +175,7 @@ class PacedConnection {
   /** Puts the rest back into the socket's buffer. It arrives again when the socket is resumed. */
   #putBack(rest: Buffer): void {
     this.#socket.pause()
-    if (this.#deps.budget.tryResize(this.#socket, 0, rest.length)) {
-      this.#keptBytes = rest.length
+    if (this.#kept.tryResize(rest.length)) {
       this.#socket.unshift(rest)
     } else if (this.response?.req.complete || this.response?.headersSent) {
       // The error follows the current answer.
@@ -184,7 +192,7 @@ class PacedConnection {
     else if (!this.#socket._paused) this.#socket.resume()
   }
 
-  #refuse(error = overloaded()): void {
+  #refuse(error = outOfMemory()): void {
     this.#isRefused = true
     closeWithProblem(this.#socket, error)
   }

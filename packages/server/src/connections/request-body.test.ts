@@ -1,16 +1,15 @@
 import { IncomingMessage } from 'node:http'
 import { Socket } from 'node:net'
-import { ManualClock } from '@cordillera/base'
+import { Budget, ManualClock } from '@cordillera/base'
 import { expect, it } from 'vitest'
-import { MemoryBudget } from '../load/memory-budget.js'
 import { collectBody } from './request-body.js'
 
 it('hands over a chunked body without the spare capacity of its buffer', async () => {
   const req = new IncomingMessage(new Socket())
   req.headers = { 'transfer-encoding': 'chunked' }
-  const budget = new MemoryBudget(new ManualClock(), 1 << 24)
+  const memory = new Budget(new ManualClock(), 1 << 24).port('http').open(undefined)
   const collected = new Promise<Uint8Array>((resolve) => {
-    collectBody(req, budget, { bytesMax: 1 << 20, code: 'VALUE_TOO_LARGE' }, (_error, body) => resolve(body))
+    collectBody(req, memory, { bytesMax: 1 << 20, code: 'VALUE_TOO_LARGE' }, 0, (_error, body) => resolve(body))
   })
   req.emit('data', Buffer.alloc(100_000))
   req.emit('data', Buffer.alloc(1))

@@ -1,90 +1,107 @@
 import { Buffer } from 'node:buffer'
 import type { IncomingMessage } from 'node:http'
-import { CordilleraError, type ErrorCode, NO_BYTES } from '@cordillera/base'
+import { type CallMemory, CordilleraError, type Done, type ErrorCode, NO_BYTES, promised } from '@cordillera/base'
 import { DISCARDED_BYTES_MAX } from '../limits.js'
-import { type MemoryBudget, overloaded } from '../load/memory-budget.js'
 
 export interface BodyLimit {
   readonly bytesMax: number
   readonly code: ErrorCode
+  /** The memory that the request will probably need, as a multiple of its body. Default: 1. */
+  readonly expansion?: number
   /** Called with each chunk. It can refuse the body before the rest arrives. */
   readonly inspect?: (chunk: Uint8Array) => CordilleraError | undefined
 }
 
 /**
- * Calls `done` once, with the complete body or an error, unless the client disconnects first.
- * The caller owns the bytes.
+ * Calls `done` once, with the complete body or an error. The caller owns the bytes, and they stay
+ * charged to `memory`. Without room, the body waits in the network until `deadlineMs`.
  */
 export function collectBody(
   req: IncomingMessage,
-  budget: MemoryBudget,
+  memory: CallMemory,
   limit: BodyLimit,
-  done: (error: CordilleraError | undefined, body: Uint8Array) => void,
+  deadlineMs: number,
+  done: Done<Uint8Array>,
 ): void {
-  const { socket } = req
   const declared = declaredBytes(req)
   // Chunks are copied, because a tiny chunk can take a hundred times its size in memory.
   let body: Buffer = NO_BUFFER
+  /** The size of body for which `memory` has room. */
   let capacity = 0
   let length = 0
-  const tryGrow = (bytes: number): boolean => {
-    const larger = Math.min(Math.max(bytes, GROWTH * capacity, CAPACITY_MIN), declared ?? limit.bytesMax)
-    if (!budget.tryResize(socket, capacity, larger)) return false
-    const grown = Buffer.allocUnsafeSlow(larger)
-    body.copy(grown)
-    body = grown
-    capacity = larger
-    return true
+  let isDone = false
+  const grow = (bytes: number): void => {
+    const wanted = Math.min((bytes - capacity) * (limit.expansion ?? 1), memory.port.callBytesMax - memory.bytes)
+    const more = Math.max(bytes - capacity, wanted)
+    capacity = bytes
+    if (memory.tryHold(more)) return
+    req.pause()
+    const buffered = Math.min(more >> 1, READ_AHEAD_BYTES)
+    memory.charge(buffered)
+    // The wait must not count as the client's silence.
+    memory.hold(more - buffered, deadlineMs).then(() => req.resume().setTimeout(req.socket.timeout ?? 0), finish)
   }
   const onData = (chunk: Buffer): void => {
-    const before = length
-    length += chunk.length
-    const refusal = limit.inspect?.(chunk)
-    if (refusal !== undefined) {
-      refuse(refusal)
-    } else if (before === 0 && length === declared) {
-      body = chunk
-    } else if (length > limit.bytesMax) {
-      refuse(bodyTooLarge(limit))
-    } else if (length > capacity && !tryGrow(length)) {
-      refuse(overloaded())
-    } else {
-      chunk.copy(body, before)
+    const end = length + chunk.length
+    if (end > capacity && end <= limit.bytesMax)
+      grow(Math.min(Math.max(end, GROWTH * capacity, CAPACITY_MIN), limit.bytesMax))
+    if (req.isPaused()) req.unshift(chunk)
+    else {
+      const refusal = limit.inspect?.(chunk) ?? (end > limit.bytesMax ? bodyTooLarge(limit) : undefined)
+      if (refusal === undefined) append(chunk)
+      else finish(refusal)
     }
   }
-  const refuse = (error: CordilleraError): void => {
-    stop()
-    discardBody(req)
-    done(error, NO_BYTES)
+  const append = (chunk: Buffer): void => {
+    if (chunk.length === declared) body = chunk
+    else if (length + chunk.length <= body.length) chunk.copy(body, length)
+    else {
+      const grown = Buffer.allocUnsafeSlow(capacity)
+      chunk.copy(grown, body.copy(grown, 0, 0, length))
+      body = grown
+    }
+    length += chunk.length
   }
-  const onEnd = (): void => {
+  const onClose = (): void => finish(incompleteRequest())
+  const finish = (error?: CordilleraError): void => {
+    if (isDone) return
+    isDone = true
+    req.off('data', onData).off('end', finish).off('close', onClose)
     // The router keeps a value until it has answered, and does not count spare capacity.
-    const whole = length < body.length ? Buffer.from(body.subarray(0, length)) : body
-    stop()
-    done(undefined, whole)
+    if (error === undefined) done(undefined, length < body.length ? Buffer.from(body.subarray(0, length)) : body)
+    else {
+      discardBody(req.resume())
+      done(error, NO_BYTES)
+    }
   }
-  const stop = (): void => {
-    budget.tryResize(socket, capacity, 0)
-    capacity = 0
-    body = NO_BUFFER
-    req.off('data', onData).off('end', onEnd).off('close', stop)
+  const refusal = req.destroyed ? incompleteRequest() : refusalOfLength(req, limit)
+  if (refusal !== undefined) finish(refusal)
+  else {
+    req.on('data', onData).on('end', finish).on('close', onClose).on('error', ignore)
+    // Bodies that took their memory bit by bit could fill the budget before any of them ends.
+    grow(declared ?? 0)
   }
-  const tooLarge = refusalOfLength(req, limit)
-  if (tooLarge === undefined) req.on('data', onData).on('end', onEnd).on('close', stop).on('error', ignore)
-  else refuse(tooLarge)
 }
 
-/** Like {@link collectBody}. The promise stays pending if the client goes away. */
-export function readBody(req: IncomingMessage, budget: MemoryBudget, limit: BodyLimit): Promise<Uint8Array> {
-  return new Promise((resolve, reject) => {
-    collectBody(req, budget, limit, (error, body) => (error === undefined ? resolve(body) : reject(error)))
-  })
+export function readBody(
+  req: IncomingMessage,
+  memory: CallMemory,
+  limit: BodyLimit,
+  deadlineMs: number,
+): Promise<Uint8Array> {
+  return promised((done) => collectBody(req, memory, limit, deadlineMs, done))
 }
 
+export function incompleteRequest(): CordilleraError {
+  return new CordilleraError('BAD_REQUEST', { detail: 'the request is incomplete; nothing was written' })
+}
+
+/** Node.js buffers this much of a paused request. */
+const READ_AHEAD_BYTES = 128 * 1024
 const NO_BUFFER = Buffer.alloc(0)
 const CAPACITY_MIN = 1024
-/** Factor by which a full buffer grows. Untouched memory is cheaper than copying. */
-const GROWTH = 4
+/** Factor by which the buffer of a chunked body grows. */
+const GROWTH = 2
 
 export function refusalOfLength(req: IncomingMessage, limit: BodyLimit): CordilleraError | undefined {
   return (declaredBytes(req) ?? 0) > limit.bytesMax ? bodyTooLarge(limit) : undefined

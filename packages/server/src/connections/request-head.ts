@@ -7,6 +7,7 @@ import type { ConnectionError } from 'fastify'
 import { HEADERS_MAX } from '../limits.js'
 import { badRequest, closeWithProblem } from '../problem.js'
 import { type AllowedHosts, crossSiteRefusal } from './cross-site.js'
+import { incompleteRequest } from './request-body.js'
 
 /** Returns BAD_REQUEST for headers that no route accepts. */
 export function headRefusal(req: IncomingMessage, hosts: AllowedHosts): CordilleraError | undefined {
@@ -64,8 +65,8 @@ export function answerUnparsable(error: ConnectionError, socket: Socket): void {
   }
 }
 
-export function incompleteRequest(): CordilleraError {
-  return badRequest('the request is incomplete; nothing was written')
+export function lateRequest(): CordilleraError {
+  return badRequest('the request did not arrive in time; nothing was written')
 }
 
 function unparsable(error: ConnectionError): CordilleraError {
@@ -77,7 +78,7 @@ function unparsable(error: ConnectionError): CordilleraError {
     case 'HPE_INVALID_EOF_STATE':
       return incompleteRequest()
     case 'ERR_HTTP_REQUEST_TIMEOUT':
-      return badRequest('the request did not arrive in time; nothing was written')
+      return lateRequest()
     default:
       return badRequest('this is not an HTTP/1.1 request')
   }

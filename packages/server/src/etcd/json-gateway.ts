@@ -70,9 +70,11 @@ class JsonExchange extends Exchange {
   protected readonly expansion = 4
   #res!: ServerResponse
 
-  start(res: ServerResponse, { budget }: EtcdDeps): void {
+  start(res: ServerResponse, { memoryOf }: EtcdDeps): void {
     this.#res = res.once('close', () => this.onClosed())
-    collectBody(res.req, budget, BODY_LIMIT, (error, body) => {
+    const held = memoryOf(this.socket, 'etcd')
+    collectBody(res.req, held, BODY_LIMIT, this.deadlineMs, (error, body) => {
+      held.close()
       this.setReceiving(false)
       if (error !== undefined) return this.end(error)
       void this.receive(body.length, (memory) => {

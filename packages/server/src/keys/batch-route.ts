@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { createHash } from 'node:crypto'
 import { EncodingSchema, KeyspaceSchema, SpreadSchema, StrictObject, TimeoutSchema, WhileSchema } from '@cordillera/api'
-import { CordilleraError } from '@cordillera/base'
+import { type CallMemory, CordilleraError } from '@cordillera/base'
 import {
   BATCH_LIMITS,
   BUCKET_BYTES,
@@ -16,8 +16,6 @@ import {
 import { Type } from 'typebox'
 import { type BodyLimit, readBody } from '../connections/request-body.js'
 import { BATCH_BODY_BYTES_MAX, DEFAULT_TIMEOUT_MS } from '../limits.js'
-import { overloaded } from '../load/memory-budget.js'
-import { Reservation } from '../load/reservation.js'
 import type { TimeSlices } from '../load/time-slices.js'
 import { badRequest, shown } from '../problem.js'
 import { type ApiRequest, type ApiRoute, route } from '../routing/api-route.js'
@@ -73,38 +71,27 @@ export function batchRoute(deps: ServerDeps): ApiRoute {
     takesIdempotencyKey: true,
     answers: { 200: { description: 'All operations took effect.', schema: BatchSchema } },
     refusals: [...KEY_ERRORS, ...WRITE_ERRORS, 'VALUE_TOO_LARGE', 'BATCH_TOO_LARGE', 'DISK_FULL', 'LOCK_LOST'],
-    handle: (request) => writeBatch(request, deps),
+    handle: (request, _, memory) => writeBatch(request, memory, deps),
   })
 }
 
-async function writeBatch(request: BatchRequest, deps: ServerDeps): Promise<object> {
-  const { gate, clock, budget, slices } = deps
+async function writeBatch(request: BatchRequest, memory: CallMemory, deps: ServerDeps): Promise<object> {
+  const { gate, clock, slices } = deps
+  const { timeoutMs = DEFAULT_TIMEOUT_MS, while: until } = request.query
   // A node that is not serving refuses before the body arrives.
   gate.node()
   const inspect = operationLimit(BATCH_LIMITS.operationsMax)
-  const limit: BodyLimit = { bytesMax: BATCH_BODY_BYTES_MAX, code: 'BATCH_TOO_LARGE', inspect }
-  const body = await readBody(request.raw, budget, limit)
+  const limit: BodyLimit = { bytesMax: BATCH_BODY_BYTES_MAX, code: 'BATCH_TOO_LARGE', expansion: EXPANSION, inspect }
+  const body = await readBody(request.raw, memory, limit, clock.now() + timeoutMs)
   refuseTrailers(request.raw)
-  const held = new Reservation(budget, budget.shareOf(request.raw.socket))
-  const hold = (bytes: number): void => {
-    if (bytes > budget.shareBytesMax) {
-      const detail = 'the batch needs more memory than this node has; divide it, or raise --memory-mib'
-      throw new CordilleraError('BATCH_TOO_LARGE', { detail })
-    }
-    if (!held.tryGrowTo(bytes)) throw overloaded()
-  }
-  try {
-    hold(body.length)
-    const { mutations, idempotency } = await readBatch(request, body, slices, hold)
-    const { timeoutMs = DEFAULT_TIMEOUT_MS, while: until } = request.query
-    const fence = until === undefined ? undefined : { until }
-    const router = gate.admit(request.raw, mutations[0]!.key, 'write')
-    const written = router.transactions.write(mutations, clock.now() + timeoutMs, idempotency, fence)
-    return {
-      version: await written.catch((error) => Promise.reject(namingOperation(error, mutations, request.query))),
-    }
-  } finally {
-    held.release()
+  const deadlineMs = clock.now() + timeoutMs
+  const hold = (bytes: number) => memory.hold(Math.max(0, bytes - memory.bytes), deadlineMs)
+  const { mutations, idempotency } = await readBatch(request, body, slices, hold)
+  const fence = until === undefined ? undefined : { until }
+  const router = gate.admit(request.raw, mutations[0]!.key, 'write')
+  const written = router.transactions.write(mutations, clock.now() + timeoutMs, idempotency, fence)
+  return {
+    version: await written.catch((error) => Promise.reject(namingOperation(error, mutations, request.query))),
   }
 }
 
@@ -128,6 +115,8 @@ function namingOperation(
 
 /** Memory of a parsed operation, besides its key and value. */
 const OPERATION_BYTES = 256
+/** A body and its parsed operations, unless those are tiny. */
+const EXPANSION = 3
 
 interface Batch {
   readonly mutations: readonly Mutation[]
@@ -139,7 +128,7 @@ async function readBatch(
   { headers, query }: BatchRequest,
   body: Uint8Array,
   slices: TimeSlices,
-  hold: (bytes: number) => void,
+  hold: (bytes: number) => Promise<void>,
 ): Promise<Batch> {
   const { timeoutMs: _, while: __, ...options } = query
   const toMutation = mutationsIn(options)
@@ -155,7 +144,7 @@ async function readBatch(
       mutations.push(mutation)
       fingerprint?.update(`${JSON.stringify(op)}\n`)
     }
-    hold(body.length + bytes + OPERATION_BYTES * mutations.length)
+    await hold(body.length + bytes + OPERATION_BYTES * mutations.length)
     if (bytes > BATCH_LIMITS.bytesMax) {
       const detail = `a batch can have at most ${BATCH_LIMITS.bytesMax} bytes of keys and values`
       throw new CordilleraError('BATCH_TOO_LARGE', { detail })

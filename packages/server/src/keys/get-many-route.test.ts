@@ -37,13 +37,16 @@ it('refuses bad input with a code', async () => {
 })
 
 it.each([
-  [64 << 20, 'BATCH_TOO_LARGE'],
-  [4 << 20, 'OVERLOADED'],
-])('limits the values under a budget of %i bytes, and frees them', async (heldBytesMax, code) => {
-  served = await serveFake({ heldBytesMax })
+  [64 << 20, 'ask for fewer keys'],
+  [8 << 20, 'raise --memory-mib'],
+])('limits the values under a budget of %i bytes, and frees them', async (budgetBytes, advice) => {
+  served = await serveFake({ budgetBytes })
   const value = 'x'.repeat(1 << 20)
   await served.send({ method: 'PUT', path: '/v1/kv/a', body: value })
-  expect((await getMany(Array(17).fill('a'))).json()).toMatchObject({ code })
+  expect((await getMany(Array(17).fill('a'))).json()).toMatchObject({
+    code: 'BATCH_TOO_LARGE',
+    detail: expect.stringContaining(advice),
+  })
   expect((await getMany(['a', 'a'])).json()).toMatchObject({ entries: [{ value }, { value }] })
-  expect((await served.get('/metrics')).text).toContain('cordillera_http_held_bytes 0\n')
+  expect((await served.get('/metrics')).text).toContain('cordillera_memory_held_bytes{port="http"} 0\n')
 })

@@ -1,11 +1,9 @@
 import { GET_MANY_KEYS_MAX, GetManyBody, GetManyQuery, GetManySchema } from '@cordillera/api'
-import { CordilleraError, type Key, type Version } from '@cordillera/base'
+import { type CallMemory, CordilleraError, type Key, type Version } from '@cordillera/base'
 import { keyspacePrefix, type ScanEntry } from '@cordillera/ranges'
 import type { FastifyReply } from 'fastify'
 import { type BodyLimit, readBody } from '../connections/request-body.js'
-import { DEFAULT_TIMEOUT_MS, GET_MANY_BODY_BYTES_MAX, GET_MANY_BYTES_MAX, SMALL_BYTES } from '../limits.js'
-import { overloaded } from '../load/memory-budget.js'
-import { Reservation } from '../load/reservation.js'
+import { DEFAULT_TIMEOUT_MS, GET_MANY_BODY_BYTES_MAX, GET_MANY_BYTES_MAX } from '../limits.js'
 import { type ApiRequest, type ApiRoute, route } from '../routing/api-route.js'
 import { checkedBody, parseJsonBody } from '../routing/json-body.js'
 import type { ServerDeps } from '../server-deps.js'
@@ -14,7 +12,7 @@ import { decodeJsonKey } from './key-codec.js'
 import { chosenKeyspace, DEFAULT_CHOICE, storedKey } from './keyspace-parameter.js'
 import { KEY_ERRORS } from './kv-openapi.js'
 import { type EntryFormat, entriesJson } from './scan.js'
-import { ENTRY_BYTES, streamOf } from './scan-route.js'
+import { ENTRY_BYTES, sendJson } from './scan-route.js'
 
 const BODY = { schema: GetManyBody, examples: { accounts: { keys: ['accounts/1', 'accounts/2'] } } }
 const BODY_LIMIT: BodyLimit = { bytesMax: GET_MANY_BODY_BYTES_MAX, code: 'BATCH_TOO_LARGE' }
@@ -33,44 +31,46 @@ export function getManyRoute(deps: ServerDeps): ApiRoute {
     readsBody: true,
     answers: { 200: { description: 'One item for each key, in the same order.', schema: GetManySchema } },
     refusals: [...KEY_ERRORS, 'BATCH_TOO_LARGE', 'SNAPSHOT_EXPIRED'],
-    handle: (request, reply) => getMany(request, reply, deps),
+    handle: (request, reply, memory) => getMany(request, reply, memory, deps),
   })
 }
 
 type GetManyRequest = ApiRequest<typeof GetManyQuery, typeof GetManyBody>
 
-async function getMany(request: GetManyRequest, reply: FastifyReply, deps: ServerDeps): Promise<unknown> {
-  const { gate, clock, budget, slices } = deps
+async function getMany(
+  request: GetManyRequest,
+  reply: FastifyReply,
+  memory: CallMemory,
+  deps: ServerDeps,
+): Promise<unknown> {
+  const { gate, clock, slices } = deps
   const { keyspace, spread, encoding = 'text', timeoutMs = DEFAULT_TIMEOUT_MS } = request.query
   const format: EntryFormat = { encoding, values: true, ...(chosenKeyspace(keyspace, spread) ?? DEFAULT_CHOICE) }
-  const keys = keysOf(await readBody(request.raw, budget, BODY_LIMIT), format)
+  const keys = keysOf(await readBody(request.raw, memory, BODY_LIMIT, clock.now() + timeoutMs), format)
   refuseTrailers(request.raw)
   const router = keys.length === 0 ? gate.router(request.raw) : gate.admit(request.raw, keys[0]!, 'past')
-  const entries = keys.map((): ScanEntry | null => null)
-  const keyBytes = keys.reduce((sum, key) => sum + key.length + ENTRY_BYTES, 0)
-  let valueBytes = 0
-  let largestBytes = 0
-  // The value that is being sent is also held as text.
-  const heldBytes = (): number => keyBytes + valueBytes + largestBytes
-  const held = new Reservation(budget, budget.shareOf(request.raw.socket))
-  try {
-    if (!held.tryGrowTo(keyBytes)) throw overloaded()
-    const version = await router.getMany(keys, clock.now() + timeoutMs, (index, found) => {
-      valueBytes += found.value.length
-      largestBytes = Math.max(largestBytes, found.value.length)
+  const deadlineMs = clock.now() + timeoutMs
+  await memory.hold(keys.length * ENTRY_BYTES, deadlineMs)
+  const json = await memory.holdGrowing(deadlineMs, async (count) => {
+    const entries = keys.map((): ScanEntry | null => null)
+    let [valueBytes, largestBytes] = [0, 0]
+    const version = await router.getMany(keys, deadlineMs, (index, found) => {
+      const { length } = found.value
+      valueBytes += length
       if (valueBytes > GET_MANY_BYTES_MAX) return tooLarge(`${GET_MANY_BYTES_MAX} bytes of values`)
-      if (!held.tryGrowTo(heldBytes())) return overloaded()
+      try {
+        // The value that is being sent is also held as text.
+        count(length + Math.max(0, length - largestBytes))
+      } catch (refusal) {
+        return refusal as CordilleraError
+      }
+      largestBytes = Math.max(largestBytes, length)
       entries[index] = { key: keys[index]!, ...found }
       return undefined
     })
-    const json = jsonOf(format, entries, version)
-    reply.type('application/json; charset=utf-8')
-    if (heldBytes() <= SMALL_BYTES) return [...json].join('')
-    held.release(reply.raw)
-    return reply.send(streamOf(request, json, slices))
-  } finally {
-    held.release()
-  }
+    return jsonOf(format, entries, version)
+  })
+  return sendJson(reply, json, memory.bytes, slices)
 }
 
 function keysOf(bytes: Uint8Array, { keyspace, spread, encoding }: EntryFormat): Key[] {

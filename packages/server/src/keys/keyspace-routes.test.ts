@@ -1,6 +1,6 @@
 import { ETCD_KEYSPACE, ETCD_META_KEYSPACE, encodeEtcdValue } from '@cordillera/ranges'
 import { afterAll, beforeAll, beforeEach, expect, it, vi } from 'vitest'
-import { MemoryBudget } from '../load/memory-budget.js'
+import { FastPath } from '../connections/fast-path.js'
 import { RawConnection, type Served, serveFake } from '../testing/http-client.js'
 
 const KEYS = ['default\x00a', 'default\x00\xff', 'default\x00\xff\xff', 'default\x013a', 'default.2\x00a']
@@ -68,19 +68,17 @@ it('a delete that fails midway does not claim that nothing was written', async (
   expect((await clear('prefix=n')).json()).toEqual({ deleted: 500 })
 })
 
-it("a delete uses its caller's share of memory, and stops when the caller disconnects", async () => {
+it('a delete stops when its caller disconnects, and holds its memory until then', async () => {
   fillTwoPages()
-  const shareOf = vi.spyOn(MemoryBudget.prototype, 'shareOf')
-  const release = vi.spyOn(MemoryBudget.prototype, 'release')
+  const accept = vi.spyOn(FastPath.prototype, 'accept')
+  let heldBytes = 0
   vi.spyOn(served.node.router.transactions, 'write').mockImplementation(async () => {
-    shareOf.mock.lastCall![0].destroy()
+    await new Promise((resolve) => accept.mock.lastCall![0].destroy().once('close', resolve))
+    heldBytes = served.budget.bytes
     return 1
   })
   new RawConnection(served.port).write('DELETE /v1/kv?prefix=n HTTP/1.1\r\nHost: a\r\n\r\n')
-  await vi.waitFor(
-    () => expect(release).toHaveBeenCalledWith(expect.any(Number), shareOf.mock.results[0]?.value),
-    30_000,
-  )
+  await expect.poll(() => [heldBytes, served.budget.bytes]).toEqual([1 << 20, 0])
   expect(served.node.router.transactions.write).toHaveBeenCalledOnce()
 })
 

@@ -1,5 +1,5 @@
 import { Count, KeyspacesSchema, ScanQuery, StrictObject } from '@cordillera/api'
-import { CordilleraError, prefixEnd } from '@cordillera/base'
+import { type CallMemory, CordilleraError, prefixEnd } from '@cordillera/base'
 import { bucketPrefixes, keyspacePrefix, listKeyspaces } from '@cordillera/ranges'
 import { Type } from 'typebox'
 import { DEFAULT_TIMEOUT_MS } from '../limits.js'
@@ -48,14 +48,15 @@ export function keyspaceRoutes(deps: ServerDeps): ApiRoute[] {
       query: DeleteQuery,
       answers: { 200: { description: 'The keys are deleted.', schema: Type.Object({ deleted: Count }) } },
       refusals: ['BAD_ENCODING', 'KEY_TOO_LARGE', 'SNAPSHOT_EXPIRED', 'OUTCOME_UNKNOWN'],
-      handle: (request) => deletePrefix(request, deps),
+      handle: (request, _, memory) => deletePrefix(request, memory, deps),
     }),
   ]
 }
 
 async function deletePrefix(
   { raw, query }: ApiRequest<typeof DeleteQuery>,
-  { gate, clock, budget, logins, logger }: ServerDeps,
+  memory: CallMemory,
+  { gate, clock, logins, logger }: ServerDeps,
 ): Promise<object> {
   const { all = false, timeoutMs = DEFAULT_TIMEOUT_MS, ...selection } = query
   const scan = scanOf({ ...selection, values: false })
@@ -69,8 +70,7 @@ async function deletePrefix(
     logins?.of(raw).requireAccess('write', prefix + scan.start, prefixEnd(prefix + scan.start) ?? null)
   }
   let deleted = 0
-  const share = budget.shareOf(raw.socket)
-  await budget.reserve(PART_BYTES_MAX, clock.now() + timeoutMs, share)
+  await memory.hold(PART_BYTES_MAX, clock.now() + timeoutMs)
   try {
     for (let rest: typeof scan | undefined = scan; rest !== undefined; ) {
       const part = await scanPart(router, rest, clock.now() + timeoutMs)
@@ -87,7 +87,5 @@ async function deletePrefix(
     // Most other codes promise that nothing was written.
     const detail = `stopped after ${deleted} keys; send the request again (${clientError(cause, logger).code})`
     throw new CordilleraError('OUTCOME_UNKNOWN', { detail, cause })
-  } finally {
-    budget.release(PART_BYTES_MAX, share)
   }
 }

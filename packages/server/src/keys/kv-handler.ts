@@ -1,7 +1,15 @@
 import { Buffer } from 'node:buffer'
 import type { ServerResponse } from 'node:http'
 import { TIMEOUT_MS_MAX } from '@cordillera/api'
-import { CordilleraError, type Key, keyAfter, NO_BYTES, type Version } from '@cordillera/base'
+import {
+  type CallMemory,
+  CordilleraError,
+  type Key,
+  keyAfter,
+  NO_BYTES,
+  SMALL_BYTES,
+  type Version,
+} from '@cordillera/base'
 import {
   COUNTER_BOUND,
   DEFAULT_KEYSPACE,
@@ -18,9 +26,9 @@ import {
 import type { Caller } from '../access/logins.js'
 import { parseQuery } from '../connections/query.js'
 import { type BodyLimit, collectBody, discardBody, hasBody, refusalOfLength } from '../connections/request-body.js'
+import { closingWith, endInPieces } from '../connections/response.js'
 import type { Gate } from '../gate.js'
 import { DEFAULT_TIMEOUT_MS } from '../limits.js'
-import { overloaded } from '../load/memory-budget.js'
 import { badRequest, clientError, problemOf, sendProblem, shown } from '../problem.js'
 import type { ReadDone, ServedRouter, WriteDone } from '../served-node.js'
 import type { ServerDeps } from '../server-deps.js'
@@ -95,6 +103,8 @@ export class KvHandler {
   #get(res: ServerResponse, key: Key, options: KvOptions, startMs: number): void {
     const conditions = readConditionsOf(res.req.headers)
     const router = admitRead(this.#deps.gate, res.req, key, options)
+    const deadlineMs = startMs + options.timeoutMs
+    let memory: CallMemory | undefined
     const done: ReadDone = (error, found) => {
       if (error !== undefined || found === undefined) {
         return this.#refuse(res, error ?? new CordilleraError('KEY_NOT_FOUND'), startMs)
@@ -105,30 +115,39 @@ export class KvHandler {
       if (status === 412) return this.#refuse(res, versionMismatch(version), startMs)
       if (status === 304) return this.#answer(res, 304, ['ETag', etagOf(version)], startMs)
       const body = res.req.method === 'HEAD' ? undefined : value
-      if (!this.#deps.budget.tryHoldAnswer(res, body?.length ?? 0)) return this.#refuse(res, overloaded(), startMs)
+      if (body !== undefined && body.length > SMALL_BYTES) {
+        memory ??= closingWith(res, this.#deps.memoryOf(res.req.socket))
+        const more = body.length - memory.bytes
+        // The value is dropped during the wait, and then read again.
+        if (!memory.tryHold(more)) return void memory.hold(more, deadlineMs).then(read).catch(fail)
+      }
       const length = String(value.length)
       const headers = [...VALUE_TYPE, 'Content-Length', length, 'ETag', etagOf(version)]
       if (expiresAt !== undefined) headers.push('Expires-At', String(expiryMs(expiresAt)))
       this.#answer(res, 200, headers, startMs, body)
     }
-    if (options.before !== undefined) {
-      readBefore(router, key, options.before, startMs + options.timeoutMs).then(
-        (found) => done(undefined, found),
-        (error) => done(error, undefined),
-      )
-    } else if (options.staleMs === 0) router.get(key, startMs + options.timeoutMs, done)
-    else router.getStale(key, options.staleMs, startMs + options.timeoutMs, done)
+    const fail = (error: unknown): void => this.#refuse(res, error, startMs)
+    const read = (): void => {
+      if (options.before !== undefined)
+        readBefore(router, key, options.before, deadlineMs).then((found) => done(undefined, found), fail)
+      else if (options.staleMs === 0) router.get(key, deadlineMs, done)
+      else router.getStale(key, options.staleMs, deadlineMs, done)
+    }
+    read()
   }
 
   #put(res: ServerResponse, key: Key, options: KvOptions, startMs: number, expectsContinue: boolean): void {
-    const { gate, budget, clock } = this.#deps
+    const { gate, memoryOf, clock } = this.#deps
     const { req } = res
     const conditions = writeConditionsOf(req.headers, options)
     const tooLarge = refusalOfLength(req, VALUE_LIMIT)
     if (tooLarge !== undefined) throw tooLarge
     gate.admit(req, key, 'write')
     if (expectsContinue) res.writeContinue()
-    collectBody(req, budget, VALUE_LIMIT, (refusal, body) => {
+    const memory = memoryOf(req.socket)
+    collectBody(req, memory, VALUE_LIMIT, startMs + options.timeoutMs, (refusal, body) => {
+      // From here on, the router counts the value.
+      memory.close()
       if (refusal !== undefined) return this.#refuse(res, refusal, startMs)
       try {
         refuseTrailers(req)
@@ -198,7 +217,7 @@ export class KvHandler {
   }
 
   #answer(res: ServerResponse, status: number, headers: string[], startMs: number, body?: Uint8Array): void {
-    if (!res.destroyed) res.writeHead(status, headers).end(body)
+    if (!res.destroyed) endInPieces(res.writeHead(status, headers), body)
     this.#deps.meter.record('key', res.req.method, status, this.#deps.clock.now() - startMs)
   }
 

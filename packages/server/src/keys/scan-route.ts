@@ -1,12 +1,11 @@
+import { Buffer } from 'node:buffer'
 import { Readable } from 'node:stream'
 import { EntrySchema, ProblemSchema, ScanQuery, ScanSchema } from '@cordillera/api'
-import type { Logger } from '@cordillera/base'
+import { type CallMemory, type Logger, SMALL_BYTES } from '@cordillera/base'
 import type { ScanResult } from '@cordillera/ranges'
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { Type } from 'typebox'
-import { DEFAULT_TIMEOUT_MS, PAGE_BYTES_MAX, SMALL_BYTES } from '../limits.js'
-import { overloaded } from '../load/memory-budget.js'
-import { Reservation } from '../load/reservation.js'
+import { DEFAULT_TIMEOUT_MS, PAGE_BYTES_MAX } from '../limits.js'
 import type { TimeSlices } from '../load/time-slices.js'
 import { badRequest, clientError, problemOf } from '../problem.js'
 import { type ApiRequest, type ApiRoute, route } from '../routing/api-route.js'
@@ -33,71 +32,67 @@ export function scanRoute(deps: ServerDeps): ApiRoute {
       },
     },
     refusals: ['BAD_ENCODING', 'KEY_TOO_LARGE', 'SNAPSHOT_EXPIRED'],
-    handle: (request, reply) => scan(request, reply, deps),
+    handle: (request, reply, memory) => scan(request, reply, memory, deps),
   })
 }
 
 const NDJSON = 'application/x-ndjson'
 
-async function scan(request: ApiRequest<typeof ScanQuery>, reply: FastifyReply, deps: ServerDeps): Promise<unknown> {
-  const { gate, clock, budget, slices } = deps
+async function scan(
+  request: ApiRequest<typeof ScanQuery>,
+  reply: FastifyReply,
+  memory: CallMemory,
+  deps: ServerDeps,
+): Promise<unknown> {
+  const { gate, clock, slices } = deps
   const query = request.query
-  const startMs = clock.now()
   const state = scanOf(query)
   const router = gate.admit(request.raw, firstKeyOf(state), 'bulk')
   const timeoutMs = query.timeoutMs ?? DEFAULT_TIMEOUT_MS
-  const share = budget.shareOf(request.raw.socket)
-  // A single value can be larger than the part that was reserved for it.
-  const excess = new Reservation(budget, share)
-  let excessBytes = 0
   const isStream = request.headers.accept?.includes(NDJSON)
   const isResumable = query.resumable ?? true
   if (!isResumable && isStream)
     throw badRequest(`resumable=false returns one page, and cannot be combined with ${NDJSON}`)
-  const readPart = async (next: typeof state): Promise<ScanResult> => {
-    const part = await scanPart(router, next, clock.now() + timeoutMs, !isResumable)
-    const more = (part.entries[0]?.value.length ?? 0) - PART_BYTES_MAX
-    if (more <= 0 || request.raw.socket.destroyed) return part
-    if (excessBytes === 0) reply.raw.once('close', () => excess.release())
-    // The value is also held as text. A stream holds only its latest part.
-    excessBytes = 2 * more + (isStream ? 0 : excessBytes)
-    if (!excess.tryGrowTo(excessBytes)) throw overloaded()
-    return part
+  // A stream keeps the room for one part, so it need not queue again.
+  const readPart = (next: typeof state): Promise<ScanResult> => {
+    const keptBytes = Math.min(memory.bytes, PART_BYTES_MAX)
+    memory.release(memory.bytes - keptBytes)
+    return memory.holdGrowing(clock.now() + timeoutMs, async (count) => {
+      count(PART_BYTES_MAX - keptBytes)
+      const part = await scanPart(router, next, clock.now() + timeoutMs, !isResumable)
+      count(excessOf(part))
+      return part
+    })
   }
-  let [reserved, answerBytes] = [PART_BYTES_MAX, 0]
-  await budget.reserve(reserved, startMs + timeoutMs, share)
-  try {
-    let part = await readPart(state)
-    if (isStream) {
-      // The stream buffers one part at a time.
-      answerBytes = PART_BYTES_MAX
-      const lines = endWithProblem(linesOf(state, part, readPart), deps.logger)
-      return reply.type(NDJSON).send(streamOf(request, lines, slices))
-    }
-    const entries = [...part.entries]
-    answerBytes = bytesOf(part)
-    for (
-      // A further part would need the snapshot of the first.
-      let rest = isResumable ? restOf(state, part) : undefined;
-      rest !== undefined && entries.length < state.limit && answerBytes + PART_BYTES_MAX <= PAGE_BYTES_MAX;
-      rest = restOf(rest, part)
-    ) {
-      if (!budget.tryReserve(PART_BYTES_MAX, share)) break
-      reserved += PART_BYTES_MAX
-      part = await readPart({ ...rest, limit: state.limit - entries.length })
-      for (const entry of part.entries) entries.push(entry)
-      answerBytes += bytesOf(part)
-    }
-    const json = jsonOf(state, { entries, more: part.more, at: part.at }, isResumable)
-    reply.type('application/json; charset=utf-8')
-    return answerBytes <= SMALL_BYTES ? [...json].join('') : reply.send(streamOf(request, json, slices))
-  } finally {
-    budget.release(reserved, share, reply.raw, answerBytes)
+  let part = await readPart(state)
+  if (isStream) {
+    const lines = endWithProblem(linesOf(state, part, readPart), deps.logger)
+    return reply.type(NDJSON).send(streamOf(request, lines, slices))
   }
+  const entries = [...part.entries]
+  let pageBytes = bytesOf(part)
+  // A further part would need the snapshot of the first.
+  while (isResumable && entries.length < state.limit && pageBytes + PART_BYTES_MAX <= PAGE_BYTES_MAX) {
+    const rest = restOf(state, part)
+    // A page that has some entries ends early instead of waiting for memory.
+    if (rest === undefined || !memory.tryHold(PART_BYTES_MAX)) break
+    const next = await scanPart(router, { ...rest, limit: state.limit - entries.length }, clock.now() + timeoutMs)
+    if (!memory.tryHold(excessOf(next))) break
+    part = next
+    pageBytes += bytesOf(part)
+    for (const entry of part.entries) entries.push(entry)
+  }
+  memory.release(Math.max(0, memory.bytes - pageBytes - excessOf(part)))
+  return sendJson(reply, jsonOf(state, { entries, more: part.more, at: part.at }, isResumable), pageBytes, slices)
+}
+
+export function sendJson(reply: FastifyReply, json: Iterable<string>, bytes: number, slices: TimeSlices): FastifyReply {
+  const body = bytes <= SMALL_BYTES ? Buffer.from([...json].join('')) : streamOf(reply.request, json, slices)
+  return reply.type('application/json; charset=utf-8').send(body)
 }
 
 /** Sends the pieces of an answer as fast as the client reads them. A HEAD request gets none. */
-export function streamOf(
+function streamOf(
   { method }: FastifyRequest,
   pieces: Iterable<string> | AsyncIterable<string>,
   slices: TimeSlices,
@@ -116,6 +111,11 @@ function bytesOf({ entries }: ScanResult): number {
   let bytes = 0
   for (const { key, value } of entries) bytes += key.length + value.length + ENTRY_BYTES
   return bytes
+}
+
+/** A single value can be larger than a part, and is then also held as text. */
+function excessOf({ entries }: ScanResult): number {
+  return 2 * Math.max(0, (entries[0]?.value.length ?? 0) - PART_BYTES_MAX)
 }
 
 export const ENTRY_BYTES = 256

@@ -1,5 +1,5 @@
 import type { ScanQuery } from '@cordillera/api'
-import { assert, type Key, prefixEnd } from '@cordillera/base'
+import { assert, type Key, prefixEnd, SMALL_BYTES } from '@cordillera/base'
 import {
   BUCKET_BYTES,
   bucketPrefixes,
@@ -10,7 +10,7 @@ import {
   withExpiryMs,
   withoutEtcdHeader,
 } from '@cordillera/ranges'
-import { DEFAULT_PAGE_ENTRIES, SMALL_BYTES } from '../limits.js'
+import { DEFAULT_PAGE_ENTRIES } from '../limits.js'
 import { badRequest } from '../problem.js'
 import type { ServedRouter } from '../served-node.js'
 import { decodeCursor, encodeCursor, type ScanState } from './cursor.js'

@@ -12,7 +12,7 @@ import {
   LockSchema,
   ReleaseQuery,
 } from '@cordillera/api'
-import { asBuffer, CordilleraError, type Key, keyToText, withinWait } from '@cordillera/base'
+import { asBuffer, type CallMemory, CordilleraError, type Key, keyToText, withinWait } from '@cordillera/base'
 import {
   breakLock,
   type CoordinationStore,
@@ -61,7 +61,7 @@ export function lockRoutes(deps: ServerDeps): ApiRoute[] {
       rawBody: 'The value for elections, of up to 4,000 bytes. An empty body keeps the value.',
       answers: { 200: { description: 'You hold the lock.', schema: GrantedLockSchema } },
       refusals: ['LOCK_HELD', 'LOCK_LOST', 'CONFLICT', 'VALUE_TOO_LARGE', 'OUTCOME_UNKNOWN', 'DISK_FULL'],
-      handle: (request, reply) => inTime(request.query, acquire(request, reply, deps), placeUnknown),
+      handle: (request, reply, memory) => inTime(request.query, acquire(request, reply, memory, deps), placeUnknown),
     }),
     route({
       ...common,
@@ -112,10 +112,12 @@ export function lockRoutes(deps: ServerDeps): ApiRoute[] {
 async function acquire(
   { raw, query }: ApiRequest<typeof AcquireQuery>,
   reply: FastifyReply,
-  { locks, budget, clock }: ServerDeps,
+  memory: CallMemory,
+  { locks, clock }: ServerDeps,
 ): Promise<GrantedLock> {
   const prefix = prefixOf(query)
-  const value = await readBody(raw, budget, VALUE_LIMIT)
+  // The value is small, so it never waits for memory.
+  const value = await readBody(raw, memory, VALUE_LIMIT, 0)
   refuseTrailers(raw)
   const endMs = clock.now() + (query.waitMs ?? 0)
   const store = locks.storeOf(raw)

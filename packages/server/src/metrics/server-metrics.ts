@@ -1,4 +1,4 @@
-import { everyTick, type Timer } from '@cordillera/base'
+import { everyTick, type PortBudget, type Timer } from '@cordillera/base'
 import type { MetricInfo } from '../served-node.js'
 import type { ServerDeps } from '../server-deps.js'
 import { DurationHistogram, type Series } from './duration-histogram.js'
@@ -59,8 +59,12 @@ export class ServerMetrics {
   }
 
   #list(): Metric[] {
-    const { gate, meter, budget, nodeMetrics, version } = this.#deps
+    const { gate, meter, nodeBudget: budget, nodeMetrics, version } = this.#deps
     const values = gate.tryNode()?.metrics()
+    const byPort =
+      (read: (port: PortBudget) => number): Metric['read'] =>
+      (name) =>
+        [...budget.ports].map(([label, port]) => [`${name}{port="${label}"}`, read(port)])
     return [
       {
         name: 'ready',
@@ -87,15 +91,27 @@ export class ServerMetrics {
         read: (name) => meter.durations(name),
       },
       {
-        name: 'http_held_bytes',
+        name: 'memory_held_bytes',
         type: 'gauge',
-        help: 'Memory held by HTTP requests and unsent answers, in bytes',
-        read: (name) => [[name, budget.bytes]],
+        help: 'Memory held by requests, streams and unsent answers, in bytes',
+        read: byPort(({ bytes }) => bytes),
       },
       {
-        name: 'http_budget_bytes',
+        name: 'memory_waits_total',
+        type: 'counter',
+        help: 'Requests that waited for memory',
+        read: byPort(({ stats }) => stats.delayed),
+      },
+      {
+        name: 'memory_refusals_total',
+        type: 'counter',
+        help: 'Requests refused for lack of memory',
+        read: byPort(({ stats }) => stats.refused),
+      },
+      {
+        name: 'memory_budget_bytes',
         type: 'gauge',
-        help: 'Memory that HTTP requests and unsent answers may hold, in bytes',
+        help: 'Memory that the clients of all ports may hold together, in bytes',
         read: (name) => [[name, budget.bytesMax]],
       },
       {

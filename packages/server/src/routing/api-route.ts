@@ -1,13 +1,14 @@
 import { StrictObject } from '@cordillera/api'
-import { CordilleraError, type ErrorCode } from '@cordillera/base'
+import { type CallMemory, CordilleraError, type ErrorCode } from '@cordillera/base'
 import { withoutTokens } from '@cordillera/ranges'
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { type Static, type TObject, type TSchema, Type } from 'typebox'
 import type { Audience } from '../access/logins.js'
 import { parseQuery, splitTarget } from '../connections/query.js'
 import { type BodyLimit, hasBody, readBody } from '../connections/request-body.js'
+import { closingWith } from '../connections/response.js'
 import { refuseConditions, refuseTrailers } from '../keys/conditions.js'
-import { COMMAND_BODY_BYTES_MAX } from '../limits.js'
+import { COMMAND_BODY_BYTES_MAX, DEFAULT_TIMEOUT_MS } from '../limits.js'
 import { badRequest, problemOf, sendProblem } from '../problem.js'
 import type { ServerDeps } from '../server-deps.js'
 import { checkedBody, parseJsonBody, type RouteBody, refusalOfParameter } from './json-body.js'
@@ -35,8 +36,8 @@ export interface ApiRoute<Query extends TObject = TObject, Body extends TObject 
   readonly answers: Readonly<Record<number, ApiAnswer>>
   /** Error codes in addition to those that every route can return. */
   readonly refusals?: readonly ErrorCode[]
-  /** Called after the query and the body were validated. */
-  handle(request: ApiRequest<Query, Body>, reply: FastifyReply): unknown
+  /** Called after the query and the body were validated. `memory` lasts until the answer is sent. */
+  handle(request: ApiRequest<Query, Body>, reply: FastifyReply, memory: CallMemory): unknown
 }
 
 export type ApiRequest<Query extends TObject = TObject, Body extends TObject = TObject> = Omit<
@@ -86,12 +87,29 @@ export function addRoutes(app: FastifyInstance, routes: readonly ApiRoute[], dep
   })
 }
 
-function addRoute(app: FastifyInstance, route: ApiRoute, { budget, logins }: ServerDeps): void {
+function addRoute(app: FastifyInstance, route: ApiRoute, { clock, memoryOf, logins }: ServerDeps): void {
   const { method, path, audience, query = Empty, body } = route
   const operation = `${method} ${path}`
   const response = Object.fromEntries(
     Object.entries(route.answers).flatMap(([status, { schema }]) => (schema === undefined ? [] : [[status, schema]])),
   )
+  const serve = async (request: FastifyRequest, reply: FastifyReply, memory: CallMemory): Promise<unknown> => {
+    refuseConditions(request.headers, method === 'GET', route.takesIdempotencyKey === true)
+    if (method === 'GET' && hasBody(request.raw)) throw badRequest('a GET request takes no body; use query parameters')
+    if (method !== 'GET' && !route.readsBody) {
+      const bytes = await readBody(request.raw, memory, BODY_LIMIT, clock.now() + DEFAULT_TIMEOUT_MS)
+      refuseTrailers(request.raw)
+      request.body = checkedBody(body ?? NO_BODY, parseJsonBody(bytes))
+    }
+    if (logins !== undefined && audience === 'admin') {
+      // The caller may have lost the role while the body was on its way.
+      logins.authorize(request.raw, audience, operation)
+      // An administrator may have pasted a token in place of its id.
+      const command = withoutTokens(`${method} ${request.url} ${JSON.stringify(request.body) ?? ''}`.trim())
+      logins.of(request.raw).audit('admin-command', { command })
+    }
+    return route.handle(request as ApiRequest, reply, memory)
+  }
   app.route({
     method,
     url: path.replace(PARAMETER, ID),
@@ -101,23 +119,10 @@ function addRoute(app: FastifyInstance, route: ApiRoute, { budget, logins }: Ser
       logins?.authorize(request.raw, audience, operation)
       request.query = parseQuery(splitTarget(request.raw.url ?? '').query)
     },
-    handler: async (request, reply) => {
-      refuseConditions(request.headers, method === 'GET', route.takesIdempotencyKey === true)
-      if (method === 'GET' && hasBody(request.raw))
-        throw badRequest('a GET request takes no body; use query parameters')
-      if (method !== 'GET' && !route.readsBody) {
-        const bytes = await readBody(request.raw, budget, BODY_LIMIT)
-        refuseTrailers(request.raw)
-        request.body = checkedBody(body ?? NO_BODY, parseJsonBody(bytes))
-      }
-      if (logins !== undefined && audience === 'admin') {
-        // The caller may have lost the role while the body was on its way.
-        logins.authorize(request.raw, audience, operation)
-        // An administrator may have pasted a token in place of its id.
-        const command = withoutTokens(`${method} ${request.url} ${JSON.stringify(request.body) ?? ''}`.trim())
-        logins.of(request.raw).audit('admin-command', { command })
-      }
-      return route.handle(request as ApiRequest, reply)
+    handler: (request, reply) => {
+      const memory = memoryOf(request.raw.socket, audience === 'user' ? 'http' : 'admin')
+      // Work goes on if its client leaves, so it keeps its memory.
+      return serve(request, reply, memory).finally(() => closingWith(reply.raw, memory))
     },
   })
 }

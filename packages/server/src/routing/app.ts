@@ -1,5 +1,5 @@
 import type { Server } from 'node:http'
-import type { CordilleraError, Logger } from '@cordillera/base'
+import { type CordilleraError, type Logger, outOfMemory, SMALL_BYTES } from '@cordillera/base'
 import fastify, { type FastifyError, type FastifyInstance, type FastifyReply } from 'fastify'
 import { accessRoutes } from '../access/access-routes.js'
 import { clusterRoutes } from '../admin/cluster-routes.js'
@@ -11,12 +11,12 @@ import { overviewRoutes } from '../admin/overview-routes.js'
 import { settingsRoutes } from '../admin/settings-routes.js'
 import { upgradeRoutes } from '../admin/upgrade-routes.js'
 import { answerUnparsable } from '../connections/request-head.js'
+import { closingWith } from '../connections/response.js'
 import { batchRoute } from '../keys/batch-route.js'
 import { getManyRoute } from '../keys/get-many-route.js'
 import { badEncoding } from '../keys/key-codec.js'
 import { keyspaceRoutes } from '../keys/keyspace-routes.js'
 import { scanRoute } from '../keys/scan-route.js'
-import { overloaded } from '../load/memory-budget.js'
 import { lockRoutes } from '../locks/lock-routes.js'
 import type { RequestKind } from '../metrics/request-meter.js'
 import type { ServerMetrics } from '../metrics/server-metrics.js'
@@ -34,7 +34,7 @@ const REQUEST_KINDS: Readonly<Record<string, RequestKind>> = {
 }
 
 /** Creates the fastify app, which serves everything except single keys. */
-export function createApp(server: Server, { logger, meter, budget }: ServerDeps): FastifyInstance {
+export function createApp(server: Server, { logger, meter, memoryOf }: ServerDeps): FastifyInstance {
   const onError = (error: FastifyError, _: unknown, reply: FastifyReply): void =>
     sendProblem(reply.hijack().raw, problemOf(translateError(error, logger)))
   const app = fastify({
@@ -44,8 +44,11 @@ export function createApp(server: Server, { logger, meter, budget }: ServerDeps)
     ajv: { customOptions: { removeAdditional: false, coerceTypes: true, useDefaults: false, allErrors: false } },
   })
   app.setErrorHandler(onError)
-  app.addHook('onSend', async (_, reply, payload) => {
-    if (typeof payload === 'string' && !budget.tryHoldAnswer(reply.raw, payload.length)) throw overloaded()
+  app.addHook('onSend', async (request, reply, payload) => {
+    // Answers with keys are buffers or streams, and their routes count them.
+    if (typeof payload === 'string' && payload.length > SMALL_BYTES) {
+      if (!closingWith(reply.raw, memoryOf(request.raw.socket, 'admin')).tryHold(payload.length)) throw outOfMemory()
+    }
     reply.header('X-Content-Type-Options', 'nosniff')
     return payload
   })

@@ -2,8 +2,9 @@ import { Buffer } from 'node:buffer'
 import { Agent, type IncomingHttpHeaders, request } from 'node:http'
 import { connect } from 'node:net'
 import type { Problem } from '@cordillera/api'
-import type { Clock, Logger } from '@cordillera/base'
+import { Budget, type Clock, type Logger } from '@cordillera/base'
 import type { Authenticator } from '@cordillera/ranges'
+import { expect, vi } from 'vitest'
 import { HttpServer } from '../http-server.js'
 import type { HttpLimits } from '../limits.js'
 import { FakeNode } from './fake-node.js'
@@ -12,6 +13,7 @@ import { FakeNode } from './fake-node.js'
 export interface Served {
   readonly server: HttpServer
   readonly node: FakeNode
+  readonly budget: Budget
   readonly port: number
   readonly logged: string[]
   send(options: SendOptions): Promise<Answer>
@@ -46,8 +48,10 @@ export const testClock: Clock = {
   defer: (callback) => void setImmediate(callback),
 }
 
+export type TestLimits = Partial<HttpLimits & { budgetBytes: number }>
+
 export async function serveFake(
-  limits: Partial<HttpLimits> = {},
+  { budgetBytes = 512 << 20, ...limits }: TestLimits = {},
   clock: Clock = testClock,
   hostNames: readonly string[] = [],
   authenticator?: Authenticator,
@@ -55,13 +59,15 @@ export async function serveFake(
   const logged: string[] = []
   const log = (event: string): void => void logged.push(event)
   const logger: Logger = { debug: log, info: log, warn: log, error: log }
-  const server = await HttpServer.create({ clock, logger, limits, hostNames, authenticator })
+  const budget = new Budget(clock, budgetBytes)
+  const server = await HttpServer.create({ budget, clock, logger, limits, hostNames, authenticator })
   const node = new FakeNode()
   const { port } = await server.listen({ host: '127.0.0.1', port: 0 })
   server.gate.serve(node)
   const agent = new Agent({ keepAlive: true })
   const send = (options: SendOptions): Promise<Answer> => sendRequest(port, agent, options)
   return {
+    budget,
     server,
     node,
     port,
@@ -71,6 +77,8 @@ export async function serveFake(
     close: async () => {
       agent.destroy()
       await server.close(1_000)
+      // A request keeps its memory for as long as the node holds it back.
+      if (node.held.length === 0) await vi.waitFor(() => expect(budget.bytes + budget.waitingBytes).toBe(0), 10_000)
     },
   }
 }

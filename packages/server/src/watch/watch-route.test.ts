@@ -2,9 +2,8 @@ import { Buffer } from 'node:buffer'
 import { CordilleraError, sleep } from '@cordillera/base'
 import { keyspacePrefix, spreadKey } from '@cordillera/ranges'
 import { afterEach, expect, it, vi } from 'vitest'
-import type { HttpLimits } from '../limits.js'
 import type { ServedWatchItem, ServedWatchPlan } from '../served-node.js'
-import { RawConnection, type Served, serveFake, testClock } from '../testing/http-client.js'
+import { RawConnection, type Served, serveFake, type TestLimits, testClock } from '../testing/http-client.js'
 import { ItemEncoder } from './item-encoder.js'
 import { WatchStreams } from './watch-streams.js'
 
@@ -15,7 +14,7 @@ let served: Served
 afterEach(() => served.close())
 
 /** `produce` returns the nth item of a watch, `wait` to block, or undefined to close the watch. */
-async function serve(produce: (n: number) => ServedWatchItem | 'wait' | undefined, limits: Partial<HttpLimits> = {}) {
+async function serve(produce: (n: number) => ServedWatchItem | 'wait' | undefined, limits: TestLimits = {}) {
   served = await serveFake(limits)
   const watches: { plan: ServedWatchPlan; asked: number; isClosed: boolean }[] = []
   served.node.openWatch = (plan) => {
@@ -99,9 +98,8 @@ it('watches all buckets of a spread keyspace, but only one for a key', async () 
 
 it('outlives the timeouts, is counted once at its start, and ends when the server closes', async () => {
   await serve(() => 'wait', {
-    sendTimeoutMs: 200,
     headTimeoutMs: 200,
-    requestTimeoutMs: 200,
+    stalledMs: 200,
     keepAliveMs: 200,
     sweepMs: 20,
   })
@@ -127,7 +125,7 @@ it('leaves connections for other requests, and closes the watch of a client that
 it('stops reading for stalled clients, limits their memory, and does not wait for them', async () => {
   // An item is larger than what the kernel buffers for a client that does not read.
   const item = (version: number) => ({ version, events: [put('a', 'x'.repeat(16 << 20))] })
-  const watches = await serve(item, { heldBytesMax: 40 << 20 })
+  const watches = await serve(item, { budgetBytes: 60 << 20 })
   const connections = [connect(), connect(), connect()]
   for (const connection of connections) connection.pause()
   await vi.waitUntil(() => watches.some(({ isClosed }) => isClosed), 30_000)
@@ -139,14 +137,11 @@ it('stops reading for stalled clients, limits their memory, and does not wait fo
 
 it('tells a client where to resume if there is no memory for its events', async () => {
   const item = (version: number) => ({ version: 6 + version, events: [put('a', 'x'.repeat(16 << 20))] })
-  const watches = await serve(item, { heldBytesMax: 1 << 20 })
-  // No stream stalls, so none is disconnected in favour of the new one.
-  const onStalled = vi.spyOn(WatchStreams.prototype, 'onStalled').mockReturnValue()
+  const watches = await serve(item, { budgetBytes: 1 << 20 })
   const deaf = connect()
   deaf.pause()
   await vi.waitUntil(() => watches[0]?.asked === 1, 30_000)
   const lines = (await served.get('/v1/watch')).text.trimEnd().split('\n')
-  onStalled.mockRestore()
   deaf.destroy()
   expect(lines.map((line) => JSON.parse(line))).toMatchObject([
     { version: 5, events: [] },

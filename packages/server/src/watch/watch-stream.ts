@@ -6,19 +6,19 @@ import { clientError, problemOf, sendProblem } from '../problem.js'
 import type { ServedWatch, ServedWatchItem, ServedWatchPlan } from '../served-node.js'
 import type { ServerDeps } from '../server-deps.js'
 import type { StreamFormat } from './item-encoder.js'
+import type { OpenStream } from './watch-streams.js'
 
 export const JSON_LINES = 'application/x-ndjson'
 export const EVENT_STREAM = 'text/event-stream'
-/** A reader has stalled if it has not taken a chunk after this long. */
-const STALLED_MS = 1_000
 /** The time that a reader gets for the rest of a stopped stream. */
 const STOP_GRACE_MS = 500
 
 /** Sends one watch to one client. It asks for items only when the socket has room. */
-export class WatchStream {
+export class WatchStream implements OpenStream {
+  readonly socket: Socket
+  readonly user: string | undefined
   readonly #deps: ServerDeps
   readonly #res: ServerResponse
-  readonly #socket: Socket
   readonly #format: StreamFormat
   readonly #startMs: number
   #watch: ServedWatch | undefined
@@ -31,14 +31,15 @@ export class WatchStream {
   constructor(deps: ServerDeps, res: ServerResponse, format: StreamFormat) {
     this.#deps = deps
     this.#res = res
-    this.#socket = res.req.socket
+    this.socket = res.req.socket
+    this.user = deps.logins?.userOf(this.socket)
     this.#format = format
     this.#startMs = deps.clock.now()
   }
 
   /** Never rejects. */
   async run(plan: ServedWatchPlan): Promise<void> {
-    if (this.#socket.destroyed) return
+    if (this.socket.destroyed) return
     this.#version = plan.since
     try {
       const watch = this.#open(plan)
@@ -49,11 +50,12 @@ export class WatchStream {
       if (plan.since === undefined && !plan.initial) await this.#send([{ version, events: [] }])
       const sendNext = async () => this.#send(await watch.next())
       for (let isListing = plan.since === undefined && plan.initial; ; ) {
-        isListing = await (isListing ? this.#deps.streams.list(this.#socket, sendNext) : sendNext())
+        isListing = await (isListing ? this.#deps.streams.list(this, sendNext) : sendNext())
       }
     } catch (error) {
       this.#end(clientError(error, this.#deps.logger))
     } finally {
+      this.#deps.streams.remove(this)
       this.#watch?.close()
     }
   }
@@ -62,16 +64,15 @@ export class WatchStream {
   stop(detail = this.#whyStopped): void {
     this.#whyStopped = detail
     this.#watch?.close()
-    this.#stopTimer ??= this.#deps.clock.after(STOP_GRACE_MS, () => this.#socket.destroy())
+    this.#stopTimer ??= this.#deps.clock.after(STOP_GRACE_MS, () => this.socket.destroy())
   }
 
   #open(plan: ServedWatchPlan): ServedWatch {
     const { gate, streams } = this.#deps
-    const socket = this.#socket
-    streams.admit(socket)
+    const { socket } = this
+    streams.add(this)
     const watch = gate.router(this.#res.req).watch(plan)
     this.#watch = watch
-    streams.add(socket, this)
     const unsubscribe = gate.onClosing(() => this.stop())
     this.#res.shouldKeepAlive = false
     this.#res.on('drain', () => this.#onWritable())
@@ -102,27 +103,27 @@ export class WatchStream {
   /** Resolves to true if more of the existing entries follow. */
   async #send(items: readonly ServedWatchItem[] | undefined): Promise<boolean> {
     if (items === undefined) throw new CordilleraError('CLOSED')
-    const { streams, clock } = this.#deps
-    streams.hold(this.#socket, items)
-    for (const chunk of streams.encoder.chunksOf(items, this.#format)) {
-      await streams.turn()
-      if (this.#socket.destroyed) throw new CordilleraError('CLOSED')
-      if (this.#res.write(chunk)) continue
-      const timer = clock.after(STALLED_MS, () => streams.onStalled(this.#socket))
-      await new Promise<void>((resolve) => {
-        this.#onWritable = resolve
-      })
-      timer.cancel()
-      streams.onUnstalled(this.#socket)
+    const { streams } = this.#deps
+    try {
+      streams.hold(this, items)
+      for (const chunk of streams.encoder.chunksOf(items, this.#format)) {
+        await streams.turn()
+        if (this.socket.destroyed) throw new CordilleraError('CLOSED')
+        if (this.#res.write(chunk)) continue
+        await new Promise<void>((resolve) => {
+          this.#onWritable = resolve
+        })
+      }
+    } finally {
+      streams.release(this, items)
     }
-    streams.release(this.#socket)
     const last = items.at(-1)!
     this.#version = last.more ? undefined : last.version
     return last.more === true
   }
 
   #end(cause: CordilleraError): void {
-    if (this.#socket.destroyed) return
+    if (this.socket.destroyed) return
     const { isEventStream, restartId } = this.#format
     const error = cause.code === 'CLOSED' ? new CordilleraError('UNAVAILABLE', { detail: this.#whyStopped }) : cause
     // An `EventSource` gives up for good after any status other than 200.

@@ -1,0 +1,16 @@
+import type { ServerResponse } from 'node:http'
+import { type CallMemory, WRITE_BYTES_MAX } from '@cordillera/base'
+
+/** Closes `memory` once the answer is sent or its client has left. */
+export function closingWith(res: ServerResponse, memory: CallMemory): CallMemory {
+  if (res.destroyed || res.req.socket.destroyed) memory.close()
+  else res.once('close', () => memory.close())
+  return memory
+}
+
+/** Like `res.end`, but the socket's timeout sees the progress of a slow client, even with TLS. */
+export function endInPieces(res: ServerResponse, body: Uint8Array | undefined): void {
+  if (body === undefined || body.length <= WRITE_BYTES_MAX) res.end(body)
+  else
+    res.write(body.subarray(0, WRITE_BYTES_MAX), (error) => error ?? endInPieces(res, body.subarray(WRITE_BYTES_MAX)))
+}
