@@ -1,6 +1,7 @@
 import type { ClusterInfo, NodeInfo, RangeFilter, RangeInfo } from '@cordillera/api'
 import {
   CordilleraError,
+  Deferred,
   type Diagnosis,
   everyTick,
   type Incarnation,
@@ -144,7 +145,7 @@ export class CordilleraNode {
   readonly #intentGossip: IntentGossip
   #timers: Timer[] = []
   #phase: 'running' | 'draining' | 'closed' = 'running'
-  #onFailed: (error: Error) => void = () => {}
+  readonly #failed = new Deferred<Error>()
 
   /** Resolves once the node belongs to a cluster and its replicas are open. Has no timeout. */
   static async start(config: NodeConfig, given: NodePorts): Promise<CordilleraNode> {
@@ -238,9 +239,7 @@ export class CordilleraNode {
     this.#roster = new RosterFile(ports.identityDisk, logger, protocol)
     this.#load = new LoadMeter(random)
     this.#utilization = new UtilizationMeter(clock, ports.busyMs)
-    this.failed = new Promise((resolve) => {
-      this.#onFailed = resolve
-    })
+    this.failed = this.#failed.promise
     const { nodeId, document } = identity
     const calls = new Calls(nodeId, links, links.protocolFor)
     this.#calls = calls
@@ -549,7 +548,7 @@ export class CordilleraNode {
     this.failure = error
     this.#stop()
     void this.#links.close()
-    this.#onFailed(error)
+    this.#failed.resolve(error)
   }
 
   /** Starts to serve other nodes, clients and joiners. */

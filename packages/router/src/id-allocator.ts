@@ -1,4 +1,4 @@
-import { type Clock, CordilleraError, promised, type Version } from '@cordillera/base'
+import { type Clock, CordilleraError, hasCode, ignoreMismatch, promised } from '@cordillera/base'
 import { systemKey, type VersionedValue } from '@cordillera/ranges'
 import type { Router } from './router.js'
 
@@ -22,32 +22,21 @@ export class IdAllocator {
 
   /** Resolves to the first of `count` consecutive ids. A failure may leave a gap. */
   async allocate(count = 1): Promise<number> {
-    const deadlineMs = this.#deps.clock.now() + TIMEOUT_MS
+    const { router, clock, name, first } = this.#deps
+    const key = systemKey('next', name)
+    const deadlineMs = clock.now() + TIMEOUT_MS
     for (;;) {
-      const known = await this.#read(deadlineMs)
-      const id = known === undefined ? this.#deps.first : parseId(known.value)
-      if (await this.#tryTake(id + count, known?.version ?? 0, deadlineMs)) return id
-    }
-  }
-
-  #read(deadlineMs: number): Promise<VersionedValue | undefined> {
-    const { router, name } = this.#deps
-    return promised((done) => router.get(systemKey('next', name), deadlineMs, done))
-  }
-
-  #tryTake(next: number, ifVersion: Version, deadlineMs: number): Promise<boolean> {
-    const { router, name } = this.#deps
-    const value = new TextEncoder().encode(String(next))
-    const guard = { ifVersion }
-    return new Promise((resolve, reject) => {
-      const done = (error: CordilleraError | undefined): void => {
+      const known = await promised<VersionedValue | undefined>((done) => router.get(key, deadlineMs, done))
+      const id = known === undefined ? first : parseId(known.value)
+      const next = new TextEncoder().encode(String(id + count))
+      try {
+        await promised((done) => router.put(key, next, deadlineMs, done, { ifVersion: known?.version ?? 0 }))
+        return id
+      } catch (error) {
         // After an unknown outcome, the ids may belong to another node.
-        if (error?.code === 'VERSION_MISMATCH' || error?.code === 'OUTCOME_UNKNOWN') resolve(false)
-        else if (error !== undefined) reject(error)
-        else resolve(true)
+        if (!hasCode(error, 'OUTCOME_UNKNOWN')) ignoreMismatch(error)
       }
-      router.put(systemKey('next', name), value, deadlineMs, done, guard)
-    })
+    }
   }
 }
 

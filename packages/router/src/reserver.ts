@@ -1,4 +1,4 @@
-import { hasCode, type Key, keyAfter, sleep } from '@cordillera/base'
+import { Deferred, hasCode, type Key, keyAfter, sleep } from '@cordillera/base'
 import {
   clipSpans,
   joinSpans,
@@ -80,10 +80,7 @@ export class Reserver {
 
   async #waitInLine(key: Key): Promise<() => void> {
     const before = this.#lines.get(key)
-    let leave!: () => void
-    const left = new Promise<void>((resolve) => {
-      leave = resolve
-    })
+    const { promise: left, resolve: leave } = new Deferred()
     this.#lines.set(key, left)
     await before
     return () => {

@@ -1,4 +1,4 @@
-import { type Clock, type CordilleraError, type Key, prefixEnd, type Version } from '@cordillera/base'
+import { type Clock, type Key, prefixEnd, promised, type Version } from '@cordillera/base'
 import type { VersionedValue } from '@cordillera/ranges'
 import type { Router } from './router.js'
 
@@ -26,35 +26,22 @@ export class SystemTable {
     this.#deps = deps
   }
 
-  get(key: Key): Promise<TableRow | undefined> {
+  async get(key: Key): Promise<TableRow | undefined> {
     const { router, clock } = this.#deps
-    return new Promise((resolve, reject) => {
-      const done = (error: CordilleraError | undefined, found: VersionedValue | undefined): void => {
-        if (error !== undefined) reject(error)
-        else resolve(found && { key, version: found.version, value: tryParseJson(found.value) })
-      }
-      router.get(key, clock.now() + TIMEOUT_MS, done)
-    })
+    const found = await promised<VersionedValue | undefined>((done) => router.get(key, clock.now() + TIMEOUT_MS, done))
+    return found && { key, version: found.version, value: tryParseJson(found.value) }
   }
 
   /** Resolves to the new version. Pass 0 as `ifVersion` to create the row. */
   put(key: Key, value: unknown, ifVersion: Version): Promise<Version> {
     const { router, clock } = this.#deps
     const bytes = new TextEncoder().encode(JSON.stringify(value))
-    return new Promise((resolve, reject) => {
-      const done = (error: CordilleraError | undefined, version: Version): void => {
-        if (error !== undefined) reject(error)
-        else resolve(version)
-      }
-      router.put(key, bytes, clock.now() + TIMEOUT_MS, done, { ifVersion })
-    })
+    return promised((done) => router.put(key, bytes, clock.now() + TIMEOUT_MS, done, { ifVersion }))
   }
 
-  delete(key: Key): Promise<void> {
+  async delete(key: Key): Promise<void> {
     const { router, clock } = this.#deps
-    return new Promise((resolve, reject) => {
-      router.delete(key, clock.now() + TIMEOUT_MS, (error) => (error === undefined ? resolve() : reject(error)))
-    })
+    await promised((done) => router.delete(key, clock.now() + TIMEOUT_MS, done))
   }
 
   async list(prefix: Key): Promise<TableRow[]> {

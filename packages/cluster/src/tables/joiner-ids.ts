@@ -1,4 +1,4 @@
-import { hasCode, type NodeId } from '@cordillera/base'
+import { ignoreMismatch, type NodeId } from '@cordillera/base'
 import { systemKey } from '@cordillera/ranges'
 import { IdAllocator, SystemTable, type SystemTableDeps } from '@cordillera/router'
 import { parse, schema } from '@cordillera/rpc'
@@ -25,13 +25,8 @@ export class JoinerIds {
       const row = await this.#table.get(key)
       if (row !== undefined) return parse(record, row.value, 'CORRUPT', 'admission record').nodeId
       const nodeId = await this.#ids.allocate(1)
-      try {
-        await this.#table.put(key, { nodeId }, 0)
-        return nodeId
-      } catch (error) {
-        // Another node admitted the same token first.
-        if (!hasCode(error, 'VERSION_MISMATCH')) throw error
-      }
+      // Another node may admit the same token first.
+      if ((await this.#table.put(key, { nodeId }, 0).catch(ignoreMismatch)) !== undefined) return nodeId
     }
   }
 }

@@ -1,4 +1,4 @@
-import { type Clock, CordilleraError, type Key, keyToText, type Version } from '@cordillera/base'
+import { type Clock, CordilleraError, type Key, keyToText, promised, type Version } from '@cordillera/base'
 import { Coordinator } from '@cordillera/coordination'
 import {
   type DatabaseStore,
@@ -212,16 +212,13 @@ export class BackendStore implements DatabaseStore {
 
   openSnapshot(sharing?: 'shared'): Promise<OpenSnapshot> {
     const { snapshots } = this.#backend.node
-    const open = () =>
-      new Promise<OpenSnapshot>((resolve, reject) => {
-        const done = (error: CordilleraError | undefined, version: Version): void => {
-          if (error !== undefined) reject(error)
-          else resolve({ version, close: () => snapshots.close(version, false) })
-        }
-        if (sharing === 'shared') snapshots.openShared(this.#deadlineMs(), done)
-        else snapshots.open(0, this.#deadlineMs(), done)
-      })
-    return this.#run(0, open)
+    return this.#run(0, async () => {
+      const deadlineMs = this.#deadlineMs()
+      const version = await promised<Version>((done) =>
+        sharing === 'shared' ? snapshots.openShared(deadlineMs, done) : snapshots.open(0, deadlineMs, done),
+      )
+      return { version, close: () => snapshots.close(version, false) }
+    })
   }
 
   /** A watch takes no room in the window, but keeps the process alive while it is being awaited. */

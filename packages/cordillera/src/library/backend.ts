@@ -1,4 +1,4 @@
-import type { Clock } from '@cordillera/base'
+import { type Clock, Deferred } from '@cordillera/base'
 import type { ClusterClient, CordilleraNode } from '@cordillera/node'
 import type { StoredSpans } from '@cordillera/range-operations'
 import { clearInterval, RunningClock, type RunningNode, type SystemClock, setInterval } from '@cordillera/runtime'
@@ -34,11 +34,8 @@ export interface Backend {
 export async function embedNode(
   start: (clock: SystemClock) => Promise<RunningNode>,
 ): Promise<Backend & Pick<RunningNode, 'node'>> {
-  let onError!: (error: unknown) => void
-  const uncaught = new Promise<unknown>((resolve) => {
-    onError = resolve
-  })
-  const clock = new RunningClock({ holdsProcess: false, onError })
+  const uncaught = new Deferred<unknown>()
+  const clock = new RunningClock({ holdsProcess: false, onError: uncaught.resolve })
   const keepAlive = setInterval(() => {}, 2 ** 30)
   const {
     node,
@@ -50,7 +47,7 @@ export async function embedNode(
   })
   keepAlive.unref()
   // An error in one of the node's timers stops the store, not the application.
-  void uncaught.then((error) => node.fail(error))
+  void uncaught.promise.then((error) => node.fail(error))
   let stopping: Promise<void> | undefined
   const stop = (): Promise<void> => {
     clearInterval(keepAlive)

@@ -1,5 +1,13 @@
-import type { TokenBucket } from '@cordillera/base'
-import { CordilleraError, type LogIndex, type NodeId, type ReplicaId, sleep } from '@cordillera/base'
+import {
+  CordilleraError,
+  Deferred,
+  type LogIndex,
+  type NodeId,
+  type ReplicaId,
+  sleep,
+  type TokenBucket,
+  waitAtMost,
+} from '@cordillera/base'
 import type { SnapshotCredit, SnapshotEnded, SnapshotMessage } from '@cordillera/rpc'
 import { isReadFailure, type OutgoingSnapshot } from '@cordillera/storage'
 import type { StoreContext } from '../context.js'
@@ -214,13 +222,9 @@ export class SnapshotSender {
     const { clock } = this.#shared
     const delayMs = this.#rate.claim(bytes, clock.now())
     if (delayMs === 0 || stream.isOver) return
-    await new Promise<void>((resolve) => {
-      const timer = clock.after(delayMs, resolve)
-      stream.release = () => {
-        timer.cancel()
-        resolve()
-      }
-    })
+    const released = new Deferred()
+    stream.release = released.resolve
+    await waitAtMost(clock, delayMs, released.promise)
     stream.release = undefined
     stream.heardAt = clock.now()
   }

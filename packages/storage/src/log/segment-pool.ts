@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { type Clock, type Logger, nextTurn } from '@cordillera/base'
+import { type Clock, Deferred, type Logger, nextTurn, waitAtMost } from '@cordillera/base'
 import type { Disk, DiskFile } from './disk.js'
 import { encodeSegmentHeader, SEGMENT_HEADER_BYTES, segmentName } from './segment-format.js'
 import { newSegment, type Segment } from './segment-table.js'
@@ -212,15 +212,10 @@ export class SegmentPool {
     await this.#pause(preparation, SPACE_RETRY_MS)
   }
 
-  #pause(preparation: Preparation, delayMs: number): Promise<void> {
-    return new Promise((resolve) => {
-      const timer = this.#options.clock.after(delayMs, () => preparation.wake?.())
-      preparation.wake = () => {
-        preparation.wake = undefined
-        timer.cancel()
-        resolve()
-      }
-    })
+  async #pause(preparation: Preparation, delayMs: number): Promise<void> {
+    const woken = new Deferred()
+    preparation.wake = woken.resolve
+    await waitAtMost(this.#options.clock, delayMs, woken.promise)
   }
 
   #discard({ slot, file }: Spare): void {
