@@ -3,7 +3,9 @@
  * slot starts synchronously. A task that fails does not affect the others.
  */
 export class Semaphore {
-  readonly #waiting = new Set<() => void>()
+  /** A queue of two stacks. Taking the first item of a long array or set costs linear time. */
+  readonly #arrived: (() => void)[] = []
+  #due: (() => void)[] = []
   #free: number
 
   constructor(slots: number) {
@@ -21,16 +23,14 @@ export class Semaphore {
 
   async run<Result>(task: () => Result | Promise<Result>): Promise<Result> {
     if (this.#free > 0) this.#free--
-    else await new Promise<void>((resolve) => this.#waiting.add(resolve))
+    else await new Promise<void>((resolve) => this.#arrived.push(resolve))
     try {
       return await task()
     } finally {
-      const [next] = this.#waiting
+      if (this.#due.length === 0) this.#due = this.#arrived.splice(0).reverse()
+      const next = this.#due.pop()
       if (next === undefined) this.#free++
-      else {
-        this.#waiting.delete(next)
-        next()
-      }
+      else next()
     }
   }
 }
