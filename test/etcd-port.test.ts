@@ -40,7 +40,7 @@ function begin(session: ClientHttp2Session, path: string, hex: string, headers =
   stream.on('error', () => {}).write(bytesOf(hex))
   const status = new Promise<string>((resolve) => {
     const onHeaders = ({ 'grpc-status': code, 'grpc-message': text }: IncomingHttpHeaders): void => {
-      if (code !== undefined) resolve(`${code} ${decodeURI(String(text))}`.trim())
+      if (code !== undefined) resolve(`${code} ${decodeURI(String(text ?? ''))}`.trim())
     }
     stream.on('response', onHeaders).on('trailers', onHeaders)
     stream.on('close', () => resolve('closed'))
@@ -95,12 +95,11 @@ test('the JSON gateway answers as etcd does, and a stop ends all streams', async
   await once(watch.stream, 'data')
   const exit = node.stop()
   expect(await watch.status).toBe('14 etcdserver: server stopped')
-  watch.stream.close()
   expect(await next()).toMatchObject({ error: { grpc_code: 14 } })
   expect(await exit).toEqual(CLEAN_EXIT)
 })
 
-test('malformed, huge and stalled gRPC calls get errors, and give their memory back', async () => {
+test('malformed and huge gRPC calls get errors, and abandoned ones give their memory back', async () => {
   const node = await startNode()
   const session = openSession(node)
   expect(await call(session, RANGE, '0000000002 0a05')).toMatch(/^3 .*a field is cut short/)
@@ -114,21 +113,18 @@ test('malformed, huge and stalled gRPC calls get errors, and give their memory b
   expect(await call(session, RANGE, GET_A, { 'grpc-timeout': '600H' })).toBe('0')
   expect(await begin(session, RANGE, '00', { 'grpc-timeout': '1m' }).status).toMatch(/^4 /)
   expect(await call(session, '/grpc.health.v1.Health/Check', '0000000000')).toBe('0')
-  session.destroy()
+  expect(await call(session, '/grpc.health.v1.Health/Check', '0000100000')).toMatch(/^8 /)
 
   const etcd = etcdClient(node)
   await etcd.put('a').value(Buffer.alloc(3 * MIB))
-  const [deaf, slow] = [openSession(node), openSession(node)]
-  const cutOff = new Promise((resolve) => deaf.on('close', resolve))
-  const unfinished = begin(slow, RANGE, '0000100000')
-  await once(begin(deaf, WATCH, WATCH_A).stream, 'response')
-  const budgetBytes = await metric(node, 'http_budget_bytes')
-  for (let bytes = 0; bytes < 0.6 * budgetBytes; bytes += 3 * MIB)
-    await once(begin(deaf, RANGE, GET_A).stream.end(), 'response')
+  begin(session, RANGE, '0000100000')
+  await once(begin(session, WATCH, WATCH_A).stream, 'response')
+  await once(begin(session, RANGE, GET_A).stream.end(), 'response')
   await etcd.put('b').value('served')
-  expect(await unfinished.status).toMatch(/^4 .*did not arrive in time/)
-  await cutOff
-  for (const name of ['http_held_bytes', 'etcd_stream_held_bytes', 'etcd_watches']) {
+  const names = ['requests', 'answers', 'streams'].map((part) => `memory_held_bytes{port="etcd-${part}"}`)
+  for (const name of names) expect(await metric(node, name), name).toBeGreaterThan(0)
+  session.destroy()
+  for (const name of [...names, 'etcd_watches']) {
     await eventually(`${name} is 0`, async () => (await metric(node, name)) === 0)
   }
 })

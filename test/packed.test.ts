@@ -78,7 +78,7 @@ test('the packed file is sound and small, starts a node and runs the examples', 
   const tarball = await installPacked(app)
   await run('npx', ['--no-install', 'publint', '--strict', tarball], { cwd: repository })
   await run('npx', ['--no-install', 'attw', '--profile=node16', tarball], { cwd: repository })
-  expect(bytesIn(join(app, 'node_modules'))).toBeLessThan(34 * 2 ** 20)
+  expect(bytesIn(join(app, 'node_modules'))).toBeLessThan(24 * 2 ** 20)
   expect(readFileSync(join(app, 'node_modules/cordillera/LICENSE'))).toEqual(readFileSync(join(repository, 'LICENSE')))
   expect(readFileSync(join(app, 'node_modules/cordillera/deploy/Dockerfile'), 'utf8')).toContain('FROM node')
 

@@ -1,3 +1,4 @@
+import type { Budget } from '@cordillera/base'
 import type { Login } from '@cordillera/ranges'
 
 /** The client behind a request or a stream. */
@@ -11,8 +12,26 @@ export interface Call extends Caller {
   /** An absolute time on the gateway's clock. */
   readonly deadlineMs: number
   /**
-   * Charges further bytes to the node's memory budget, or throws OVERLOADED. The server releases
-   * them once the call has ended and its response is sent. It also throws if the client has left.
+   * Runs `read`, which counts the bytes that it keeps for the answer. If they do not fit, it runs
+   * again once there is room, as in `CallMemory.holdGrowing`. The server releases them.
    */
-  reserve(bytes: number): void
+  withMemory<Result>(read: (count: CountBytes) => Promise<Result>): Promise<Result>
+}
+
+/** Throws if there is no room, or if the client has left. A negative amount gives bytes back. */
+export type CountBytes = (bytes: number) => void
+
+export type EtcdBudget = Readonly<ReturnType<typeof etcdBudgetOf>>
+
+/** The branches of the node's budget. They are separate, so that none can starve the others. */
+export function etcdBudgetOf(budget: Budget) {
+  return {
+    /** A request that is arriving cannot wait behind large answers. */
+    requests: budget.port('etcd-requests', 1 / 2),
+    answers: budget.port('etcd-answers'),
+    /** Open streams and watches may last for ever. */
+    streams: budget.port('etcd-streams', 3 / 8),
+    /** Events that wait for a full stream. They can be dropped, and read again. */
+    backlog: budget.port('etcd-backlog', 1 / 16),
+  }
 }

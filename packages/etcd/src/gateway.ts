@@ -1,5 +1,5 @@
 import type { Clock, Logger } from '@cordillera/base'
-import type { Call, Caller } from './call.js'
+import type { Call, Caller, EtcdBudget } from './call.js'
 import { History } from './history.js'
 import { Kv } from './kv/kv.js'
 import { Leases } from './lease/leases.js'
@@ -13,6 +13,7 @@ export interface EtcdGatewayOptions {
   readonly node: EtcdNode
   readonly clock: Clock
   readonly logger: Logger
+  readonly budget: EtcdBudget
 }
 
 /** The etcd API of one node. Pass every failure of a call through `toEtcdError`. */
@@ -24,11 +25,11 @@ export class EtcdGateway {
   readonly #reaper: Reaper
   readonly #watches: WatchHub
 
-  constructor({ node, clock, logger }: EtcdGatewayOptions) {
+  constructor({ node, clock, logger, budget }: EtcdGatewayOptions) {
     this.#store = new Store(node, clock)
     this.#reaper = new Reaper(this.#store, logger)
     this.#history = new History(this.#store, node, () => void this.#reaper.run())
-    this.#watches = new WatchHub(this.#store, this.#history)
+    this.#watches = new WatchHub(this.#store, this.#history, budget)
     this.leases = new Leases(this.#store, this.#history)
     this.kv = new Kv(this.#store, this.#history)
   }

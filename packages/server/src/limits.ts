@@ -7,11 +7,7 @@ export const defaultHttpLimits = {
   connectionsMax: 20_000,
   /** The request line and all headers. Must fit the largest key when it is percent-encoded. */
   headBytesMax: 64 * 1024,
-  /** The size of the `MemoryBudget`. */
-  heldBytesMax: 256 << 20,
   headTimeoutMs: 15_000,
-  /** Time to receive a whole request, including its body. */
-  requestTimeoutMs: 60_000,
   stalledMs: STALLED_CLIENT_MS,
   /** Longer than the minute for which proxies keep idle connections. */
   keepAliveMs: 65_000,
@@ -43,10 +39,3 @@ export const GET_MANY_BYTES_MAX = 16 << 20
 export const PIPELINE_DEPTH_MAX = 64
 /** While the router holds this many operations, each connection runs only one request at a time. */
 export const PIPELINED_OPERATIONS_MAX = 768
-
-/** The budget ignores items up to this size, so small requests work even when it is used up. */
-export const SMALL_BYTES = 16 * 1024
-/** When the budget is used up, clients that have held memory this long are disconnected. */
-export const SLOW_CLIENT_MS = 20_000
-/** Scans that wait for memory. They outlive their connections, so they need their own limit. */
-export const WAITING_SCANS_MAX = 10_000

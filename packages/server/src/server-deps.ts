@@ -7,7 +7,6 @@ import { AllowedHosts } from './connections/cross-site.js'
 import type { BuiltConsole } from './console-files.js'
 import { Gate } from './gate.js'
 import { defaultHttpLimits, type HttpLimits, STRANGERS_SHARE } from './limits.js'
-import { MemoryBudget } from './load/memory-budget.js'
 import { TimeSlices } from './load/time-slices.js'
 import { ServedLocks } from './locks/served-locks.js'
 import { RequestMeter } from './metrics/request-meter.js'
@@ -58,15 +57,14 @@ export function createServerDeps(options: HttpServerOptions) {
   const meter = new RequestMeter()
   const logins = options.authenticator && new Logins(options.authenticator, limits.connectionsMax)
   const gate = new Gate(logins)
-  const budget = new MemoryBudget(clock, limits.heldBytesMax, logins)
-  const nodeBudget = options.budget ?? new Budget(clock, 512 << 20)
-  const strangers = nodeBudget.port('strangers', STRANGERS_SHARE)
-  for (const name of ['http', 'admin']) nodeBudget.port(name)
+  const budget = options.budget ?? new Budget(clock, 512 << 20)
+  const strangers = budget.port('strangers', STRANGERS_SHARE)
+  for (const name of ['http', 'admin']) budget.port(name)
   /** Opens the memory of a call. Before a valid login, the client's address stands for its user. */
   const memoryOf = (socket: Socket, port = 'http', exemptBytes = SMALL_BYTES): CallMemory => {
     const user = logins?.userOf(socket)
     if (logins !== undefined && user === undefined) return strangers.open(socket.remoteAddress, exemptBytes)
-    return nodeBudget.port(port).open(user, exemptBytes)
+    return budget.port(port).open(user, exemptBytes)
   }
   return {
     clock,
@@ -76,7 +74,6 @@ export function createServerDeps(options: HttpServerOptions) {
     gate,
     logins,
     budget,
-    nodeBudget,
     memoryOf,
     nodeMetrics: options.nodeMetrics ?? [],
     processMetrics: options.processMetrics ?? (() => ''),
@@ -84,7 +81,7 @@ export function createServerDeps(options: HttpServerOptions) {
     history: options.history ?? (() => '{}'),
     loadConsole: options.loadConsole,
     balancers: new BalancerMonitor(clock),
-    streams: new WatchStreams(clock, nodeBudget.port('watch'), limits.connectionsMax),
+    streams: new WatchStreams(clock, budget.port('watch'), limits.connectionsMax),
     locks: new ServedLocks(clock, gate, logins),
     slices: new TimeSlices(clock),
     machine: options.machine,

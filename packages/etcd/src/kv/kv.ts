@@ -1,6 +1,7 @@
 import { ignoreMismatch, type Version } from '@cordillera/base'
 import { decodeEtcdValue, ETCD_SPAN, type Mutation, spanContains } from '@cordillera/ranges'
-import type { Call } from '../call.js'
+import type { TransactionView } from '@cordillera/router'
+import type { Call, CountBytes } from '../call.js'
 import { etcdError, Status, toEtcdError } from '../errors.js'
 import { boundsAt, type History, snapshotFor } from '../history.js'
 import type {
@@ -19,7 +20,7 @@ import type {
 } from '../messages.js'
 import { leaseRow, storedKey, toKeyValue } from '../rows.js'
 import type { Store } from '../store.js'
-import { bytesOf, CallMemory, readEach } from './call-memory.js'
+import { bytesOf, readEach } from './call-memory.js'
 import { checkRange, checkTxn } from './check-request.js'
 import { tryDirectWrite } from './direct-write.js'
 import { KeyCounter } from './key-counter.js'
@@ -49,7 +50,7 @@ export class Kv {
     if (!this.#history.hasBegun) await this.#history.begin(deadlineMs)
     return this.#store.read(0, deadlineMs, async (now) => {
       const at = request.revision > 0 ? snapshotFor(request.revision, await boundsAt(now)) : now.at
-      return readRange(request, this.#sourceAt(at, deadlineMs), new CallMemory(call), now.at)
+      return call.withMemory((count) => readRange(request, this.#sourceAt(at, deadlineMs), count, now.at))
     })
   }
 
@@ -77,7 +78,7 @@ export class Kv {
     if (revision === undefined) return this.#transact(request, call)
     const header = { revision }
     const responses = request.success.some((op) => op.requestPut!.prevKv)
-      ? await this.#readPrevious(request, revision, call).catch(failAfterCommit)
+      ? await call.withMemory((count) => this.#readPrevious(request, revision, call, count)).catch(failAfterCommit)
       : Array<ResponseOp>(request.success.length).fill({ responsePut: { header } })
     return { header, succeeded: true, responses }
   }
@@ -116,33 +117,44 @@ export class Kv {
       : this.#store.router.transactions.write(mutations, deadlineMs)
   }
 
-  #readPrevious({ success }: TxnRequest, revision: Version, call: Call): Promise<ResponseOp[]> {
+  #readPrevious({ success }: TxnRequest, revision: Version, call: Call, count: CountBytes): Promise<ResponseOp[]> {
     const before = this.#store.readerAt(revision - 1, call.deadlineMs)
     return readEach(success, async ({ requestPut }) => {
       const key = storedKey(requestPut!.key)
       const found = requestPut!.prevKv ? await before.get(key) : undefined
       const prevKv = found && toKeyValue(key, found)
-      if (prevKv !== undefined) call.reserve(bytesOf([prevKv]))
+      if (prevKv !== undefined) count(bytesOf([prevKv]))
       return { responsePut: { header: { revision }, prevKv } }
     })
   }
 
   async #transact(request: TxnRequest, call: Call): Promise<TxnResponse> {
     const { login, deadlineMs } = call
-    const memory = new CallMemory(call)
     const sourceAt = (at: Version): RangeSource => this.#sourceAt(at, deadlineMs)
-    const { result, revision } = await this.#store.transact(deadlineMs, async (view) => {
-      memory.release()
-      const attempt = new TxnAttempt({ login, view, sourceAt, memory })
+    const plan = async (view: TransactionView, countBytes: CountBytes) => {
+      const attempt = new TxnAttempt({ login, view, sourceAt, countBytes })
       const writes = await attempt.plan(request)
-      if (writes.length === 0) return attempt.respond(view.at)
+      if (writes.length === 0) return attempt.respond(view.at, countBytes)
       view.writeAll(writes)
       for (const [key, value] of writes) {
         if (spanContains(ETCD_SPAN, key)) login?.auditWrite(value === undefined ? 'delete' : 'put', key)
       }
       return attempt
+    }
+    // A plan counts only before its commit, so running it again for memory writes nothing twice.
+    const { result, revision } = await call.withMemory((count) => {
+      let planBytes = 0
+      const countBytes = (bytes: number): void => {
+        planBytes += bytes
+        count(bytes)
+      }
+      return this.#store.transact(deadlineMs, async (view) => {
+        countBytes(-planBytes)
+        return plan(view, countBytes)
+      })
     })
-    return result instanceof TxnAttempt ? result.respond(revision).catch(failAfterCommit) : result
+    if (!(result instanceof TxnAttempt)) return result
+    return call.withMemory((count) => result.respond(revision, count)).catch(failAfterCommit)
   }
 
   #sourceAt(at: Version, deadlineMs: number): RangeSource {

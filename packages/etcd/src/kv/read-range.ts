@@ -1,10 +1,11 @@
 import { Buffer } from 'node:buffer'
 import { keyAfter } from '@cordillera/base'
 import type { KeySpan, ScanEntry } from '@cordillera/ranges'
+import type { CountBytes } from '../call.js'
 import { type KeyValue, type RangeRequest, type RangeResponse, SortOrder, SortTarget } from '../messages.js'
 import { NO_BYTES, spanOf, toKeyValue } from '../rows.js'
 import { pagesOf, type Reader } from '../store.js'
-import { bytesOf, type CallMemory } from './call-memory.js'
+import { bytesOf } from './call-memory.js'
 
 export interface RangeSource {
   readonly reader: Reader
@@ -16,11 +17,11 @@ export interface RangeSource {
 export async function readRange(
   request: RangeRequest,
   { reader, count }: RangeSource,
-  memory: CallMemory,
+  countBytes: CountBytes,
   revision: number,
 ): Promise<RangeResponse> {
   const span = spanOf(request)
-  const selection = new Selection(request, memory)
+  const selection = new Selection(request, countBytes)
   if (request.rangeEnd.length === 0) {
     const found = await reader.get(span.start)
     if (found && !request.countOnly) selection.add([{ key: span.start, version: found.version, value: found.value }])
@@ -50,16 +51,16 @@ const ASCENDING: Readonly<Record<number, (a: KeyValue, b: KeyValue) => number>> 
 /** Filters, sorts and limits the entries of a scan. It holds at most twice the limit, and a page. */
 class Selection {
   readonly #request: RangeRequest
-  readonly #memory: CallMemory
+  readonly #countBytes: CountBytes
   readonly #limit: number
   /** True if the answer may be other entries than the first ones of the scan. */
   readonly #isSparse: boolean
   readonly #kvs: KeyValue[] = []
   #matches = 0
 
-  constructor(request: RangeRequest, memory: CallMemory) {
+  constructor(request: RangeRequest, countBytes: CountBytes) {
     this.#request = request
-    this.#memory = memory
+    this.#countBytes = countBytes
     this.#limit = request.limit > 0 ? request.limit : Number.POSITIVE_INFINITY
     const filter =
       request.minModRevision || request.maxModRevision || request.minCreateRevision || request.maxCreateRevision
@@ -82,7 +83,7 @@ class Selection {
     if (request.keysOnly && request.sortTarget !== SortTarget.VALUE) kvs = kvs.map(withoutValue)
     // A view would keep its whole page in memory.
     else if (this.#isSparse) kvs = kvs.map((kv) => ({ ...kv, value: new Uint8Array(kv.value) }))
-    this.#memory.hold(bytesOf(kvs))
+    this.#countBytes(bytesOf(kvs))
     this.#matches += kvs.length
     if (this.#kvs.push(...kvs) > 2 * this.#limit) this.#trim()
   }
@@ -98,7 +99,7 @@ class Selection {
     const { sortOrder, sortTarget } = this.#request
     const ascending = ASCENDING[sortTarget]
     if (ascending) this.#kvs.sort(sortOrder === SortOrder.DESCEND ? (a, b) => ascending(b, a) : ascending)
-    if (this.#kvs.length > this.#limit) this.#memory.release(bytesOf(this.#kvs.splice(this.#limit)))
+    if (this.#kvs.length > this.#limit) this.#countBytes(-bytesOf(this.#kvs.splice(this.#limit)))
   }
 }
 

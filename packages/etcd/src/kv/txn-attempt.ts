@@ -9,7 +9,7 @@ import {
   type VersionedValue,
 } from '@cordillera/ranges'
 import { TransactionView, type Written } from '@cordillera/router'
-import type { Caller } from '../call.js'
+import type { Caller, CountBytes } from '../call.js'
 import { etcdError } from '../errors.js'
 import { boundsAt, snapshotFor } from '../history.js'
 import {
@@ -37,7 +37,7 @@ import {
   toKeyValue,
 } from '../rows.js'
 import { pagesOf, type Reader } from '../store.js'
-import { bytesOf, type CallMemory, ENTRY_OVERHEAD_BYTES, readEach } from './call-memory.js'
+import { bytesOf, ENTRY_OVERHEAD_BYTES, readEach } from './call-memory.js'
 import { type RangeSource, readRange } from './read-range.js'
 
 /** Undefined deletes the key. */
@@ -61,7 +61,7 @@ export interface TxnAttemptDeps extends Caller {
   readonly view: Reader
   /** Reads that the commit does not validate. */
   sourceAt(at: Version): RangeSource
-  readonly memory: CallMemory
+  readonly countBytes: CountBytes
 }
 
 /**
@@ -101,9 +101,9 @@ export class TxnAttempt {
     return steps.flatMap(({ writes }) => writes)
   }
 
-  /** `revision` is that of the commit, or of the snapshot if there were no writes. */
-  async respond(revision: Version): Promise<TxnResponse> {
-    const { view, sourceAt, memory } = this.#deps
+  /** `revision` is that of the commit, or of the snapshot if there were no writes. Repeatable. */
+  async respond(revision: Version, countBytes: CountBytes): Promise<TxnResponse> {
+    const { view, sourceAt } = this.#deps
     const before = revision === view.at ? this.#cachedSource() : sourceAt(revision - 1)
     const { at, get, scan } = before.reader
     const overlay = new TransactionView({ at, isolation: 'snapshot', get, scan })
@@ -119,7 +119,7 @@ export class TxnAttempt {
       } else {
         readsLeft--
         const source = hasWritten ? overlaySource(overlay, overlay.written, revision) : before
-        const range = step.old ?? (await readRange(step.request, source, memory, header.revision))
+        const range = step.old ?? (await readRange(step.request, source, countBytes, header.revision))
         step.response = { responseRange: { ...range, header } }
       }
     })
@@ -156,9 +156,9 @@ export class TxnAttempt {
   /** A compacted revision must fail the transaction before it commits, and must not repeat it. */
   async #readIfOld(step: Step & { kind: 'range' }): Promise<void> {
     if (step.request.revision <= 0) return
-    const { view, sourceAt, memory } = this.#deps
+    const { view, sourceAt, countBytes } = this.#deps
     const at = snapshotFor(step.request.revision, await boundsAt(sourceAt(view.at).reader))
-    step.old = await readRange(step.request, sourceAt(at), memory, view.at).catch((error) => {
+    step.old = await readRange(step.request, sourceAt(at), countBytes, view.at).catch((error) => {
       throw hasCode(error, 'SNAPSHOT_EXPIRED') ? etcdError('compacted', error) : error
     })
   }
@@ -201,9 +201,7 @@ export class TxnAttempt {
     for await (const page of this.#pagesOf(request)) {
       const entries = page.filter(({ key }) => !this.#deleted.has(key))
       const kvs = request.prevKv ? entries.map((entry) => toKeyValue(entry.key, entry)) : []
-      this.#deps.memory.hold(
-        entries.reduce((bytes, { key }) => bytes + key.length + ENTRY_OVERHEAD_BYTES, bytesOf(kvs)),
-      )
+      this.#deps.countBytes(entries.reduce((bytes, { key }) => bytes + key.length + ENTRY_OVERHEAD_BYTES, bytesOf(kvs)))
       prevKvs.push(...kvs)
       step.deleted += entries.length
       for (const { key, value, version } of entries) {
@@ -224,11 +222,11 @@ export class TxnAttempt {
 
   /** Most transactions name one key several times. */
   #get(key: Key): Promise<VersionedValue | undefined> {
-    const { view, memory } = this.#deps
+    const { view, countBytes } = this.#deps
     let got = this.#gets.get(key)
     if (got === undefined) {
       got = view.get(key).then((found) => {
-        memory.hold(found?.value.length ?? 0)
+        countBytes(found?.value.length ?? 0)
         return found
       })
       this.#gets.set(key, got)

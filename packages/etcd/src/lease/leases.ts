@@ -1,6 +1,6 @@
 import { ignoreMismatch, type Key, type Version } from '@cordillera/base'
 import { type Mutation, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
-import type { Call } from '../call.js'
+import type { Call, CountBytes } from '../call.js'
 import { etcdError } from '../errors.js'
 import type { History } from '../history.js'
 import type {
@@ -96,7 +96,7 @@ export class Leases {
 
   /** The TTL is rounded down. It is 0 while the lease awaits the reaper, and -1 if it is unknown. */
   timeToLive({ id, keys: wantsKeys }: LeaseTimeToLiveRequest, call: Call): Promise<LeaseTimeToLiveResponse> {
-    return this.#read(call, async (reader) => {
+    return this.#read(call, async (reader, count) => {
       const header = { revision: reader.at }
       const row = await reader.get(renewedRow(id))
       const grantedTtl = ttlOf(row)
@@ -105,7 +105,7 @@ export class Leases {
       if (wantsKeys) {
         await forEachKey(reader, id, (key) => {
           call.login?.requireAccess('read', key)
-          call.reserve(ELEMENT_BYTES + key.length)
+          count(ELEMENT_BYTES + key.length)
           keys.push(clientKey(key))
         })
       }
@@ -115,20 +115,21 @@ export class Leases {
   }
 
   list(call: Call): Promise<LeaseLeasesResponse> {
-    return this.#read(call, async (reader) => {
+    return this.#read(call, async (reader, count) => {
       const leases: { id: bigint }[] = []
       for await (const page of pagesOf(reader, LEASE_ROWS, { values: false })) {
-        call.reserve(page.length * ELEMENT_BYTES)
+        count(page.length * ELEMENT_BYTES)
         for (const { key } of page) leases.push({ id: leaseOfRow(key) })
       }
       return { header: { revision: reader.at }, leases }
     })
   }
 
-  async #read<Result>({ login, deadlineMs }: Call, act: (reader: Reader) => Promise<Result>): Promise<Result> {
+  async #read<Result>(call: Call, act: (reader: Reader, count: CountBytes) => Promise<Result>): Promise<Result> {
+    const { login, deadlineMs } = call
     login?.requireUser()
     await this.#history.begin(deadlineMs)
-    return this.#store.read(0, deadlineMs, act)
+    return this.#store.read(0, deadlineMs, (reader) => call.withMemory((count) => act(reader, count)))
   }
 
   /** A lease has no owner, so every user who may write some key may change it. */

@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import { encodeEtcdValue } from '@cordillera/ranges'
 import { expect, test, vi } from 'vitest'
 import { EventType } from '../messages.js'
-import { tryFirstMessageWithPrevious } from './events.js'
+import { firstMessageWithPrevious } from './events.js'
 
 const MIB = 1 << 20
 
@@ -28,25 +28,38 @@ function revisionOver(sizes: readonly number[]) {
   return {
     events,
     get,
-    read: (bytesMax: number) => tryFirstMessageWithPrevious(events, true, () => ({ get }), bytesMax),
+    read: () =>
+      firstMessageWithPrevious(
+        events,
+        true,
+        () => ({ get }),
+        () => {},
+      ),
   }
 }
 
 test('a key that is restored where none existed has no previous value', async () => {
   const events = [overwrite('k')]
-  expect(await tryFirstMessageWithPrevious(events, true, () => ({ get: async () => undefined }), MIB)).toEqual(events)
+  expect(
+    await firstMessageWithPrevious(
+      events,
+      true,
+      () => ({ get: async () => undefined }),
+      () => {},
+    ),
+  ).toEqual(events)
 })
 
 test('large values among small ones are dropped, and read again by themselves', async () => {
   const sizes = [...Array(20).fill(1), 2 * MIB, 3, 2 * MIB]
   const { get, read } = revisionOver(sizes)
-  expect((await read(64 * MIB))!.map(({ prevKv }) => prevKv!.value.length)).toEqual(sizes)
+  expect((await read()).map(({ prevKv }) => prevKv!.value.length)).toEqual(sizes)
   expect(get.mock.calls.filter(([key]) => key.endsWith('20'))).toHaveLength(2)
 })
 
 test('a large new value makes no previous value be read twice', async () => {
   const { events, get, read } = revisionOver(Array(128).fill(1))
   Object.assign(events.at(-1)!.kv, { version: 1, value: Buffer.alloc(MIB) })
-  expect(await read(2 * MIB)).toHaveLength(128)
+  expect(await read()).toHaveLength(128)
   expect(get).toHaveBeenCalledTimes(127)
 })

@@ -1,5 +1,6 @@
 import type { Key, Version } from '@cordillera/base'
 import type { WatchItem } from '@cordillera/router'
+import type { CountBytes } from '../call.js'
 import { type Event, EventType, type KeyValue, WatchFilter } from '../messages.js'
 import { clientKey, NO_BYTES, storedKey, toKeyValue } from '../rows.js'
 import type { Reader } from '../store.js'
@@ -33,18 +34,17 @@ export function firstMessage(events: readonly Event[]): readonly Event[] {
 }
 
 /**
- * Like {@link firstMessage}, but adds the previous values. Fails like the reader. Returns undefined
- * if it holds more than `bytesMax` in the middle of a revision.
+ * Like {@link firstMessage}, but adds the previous values. Fails like the reader or `count`.
  *
  * Reads of one snapshot share a request. So if the events are `isComplete`, which means that no
  * filter has dropped any, it reads just before the first one and takes the rest from the events.
  */
-export async function tryFirstMessageWithPrevious(
+export async function firstMessageWithPrevious(
   events: readonly Event[],
   isComplete: boolean,
   readerAt: (at: Version) => Pick<Reader, 'get'>,
-  bytesMax: number,
-): Promise<readonly Event[] | undefined> {
+  count: CountBytes,
+): Promise<readonly Event[]> {
   const earlier = isComplete ? earlierEntries(events) : undefined
   const withPrevious = async ({ type, kv }: Event): Promise<Event> => {
     if (kv.version === 1) return { type, kv }
@@ -69,10 +69,10 @@ export async function tryFirstMessageWithPrevious(
     }
     for (const event of await Promise.all(wanted.map((event) => withPrevious(event).then(keepIfRoom)))) {
       if (event === undefined) break
+      count(eventBytes(event))
       message.push(event)
       bytes += eventBytes(event)
       if (endsMessage(events, message.length, bytes)) return message
-      if (bytes > bytesMax) return undefined
     }
     reads = Math.min(READS.max, 2 * reads, Math.max(1, Math.floor(MESSAGE_BYTES / largest)))
   }

@@ -1,19 +1,22 @@
-import { ManualClock, NO_BYTES } from '@cordillera/base'
+import { Budget, ManualClock, NO_BYTES } from '@cordillera/base'
 import { ETCD_SPAN, encodeEtcdValue } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
+import { etcdBudgetOf } from '../call.js'
 import type { History } from '../history.js'
 import type { WatchResponse } from '../messages.js'
 import type { Store } from '../store.js'
-import { eventsOf, tryFirstMessageWithPrevious } from './events.js'
+import { eventsOf, firstMessageWithPrevious } from './events.js'
 import { WATCHES_MAX, WatchStream } from './watch-stream.js'
 import { WatchHub } from './watcher.js'
 
 test('a stream and a node refuse watches beyond their limits', async () => {
   const watch = () => ({ next: () => new Promise(() => {}), close() {} })
   const history = { begin() {}, bounds: () => ({ first: 1, compacted: 0, now: 2 }) }
+  const budget = new Budget(new ManualClock(), 512 << 20)
   const hub = new WatchHub(
     { clock: new ManualClock(), router: { watch } } as unknown as Store,
     history as unknown as History,
+    etcdBudgetOf(budget),
   )
   const flags = { progressNotify: false, prevKv: false, fragment: false }
   const createRequest = { key: NO_BYTES, rangeEnd: NO_BYTES, startRevision: 0, filters: [], watchId: 0n, ...flags }
@@ -28,6 +31,7 @@ test('a stream and a node refuse watches beyond their limits', async () => {
   expect(await refusalsOf(WATCHES_MAX.stream + 1)).toEqual([expect.stringContaining('the stream already has')])
   hub.watches += WATCHES_MAX.node - 1
   expect(await refusalsOf(2)).toEqual([expect.stringContaining('the node already has')])
+  expect(budget.bytes).toBe(0)
 })
 
 test('large previous values end a message early, and one revision cannot read them all', async () => {
@@ -43,8 +47,13 @@ test('large previous values end a message early, and one revision cannot read th
     0,
     new Set(),
   )
-  expect(await tryFirstMessageWithPrevious(apart, true, readerAt, 64 << 20)).toHaveLength(2)
+  expect(await firstMessageWithPrevious(apart, true, readerAt, () => {})).toHaveLength(2)
   const together = eventsOf([{ version: 1_000, events: deletes }], 0, new Set())
-  expect(await tryFirstMessageWithPrevious(together, true, readerAt, 64 << 20)).toBeUndefined()
+  let room = 64 << 20
+  const count = (bytes: number): void => {
+    room -= bytes
+    if (room < 0) throw new Error('no room')
+  }
+  await expect(firstMessageWithPrevious(together, true, readerAt, count)).rejects.toThrow('no room')
   expect(reads).toBeLessThan(150)
 })

@@ -5,8 +5,6 @@ import type { WatchResponse } from '../messages.js'
 export interface WatchSink {
   /** Always takes the message. After false, the server calls `WatchStream.onDrain` once it has room. */
   send(response: WatchResponse): boolean
-  /** Charges the memory of a watch, unless there is no room. A negative amount releases it. */
-  tryHold?(bytes: number): boolean
   /** Ends the call. The stream is already closed. */
   fail(error: unknown): void
 }

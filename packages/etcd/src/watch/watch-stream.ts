@@ -1,4 +1,4 @@
-import { hasCode, keyFromBytes, keyToBytes, Semaphore } from '@cordillera/base'
+import { type CallMemory, hasCode, keyFromBytes, keyToBytes, Semaphore } from '@cordillera/base'
 import { type KeySpan, shortenBound } from '@cordillera/ranges'
 import type { Caller } from '../call.js'
 import { etcdError, Status, toEtcdError } from '../errors.js'
@@ -21,6 +21,7 @@ export class WatchStream {
   readonly #context: StreamContext
   readonly #sink: WatchSink
   readonly #watchers = new Map<bigint, Watcher>()
+  readonly #memory: CallMemory
   #nextId = 0n
   readonly #requests = new Semaphore(1)
 
@@ -29,6 +30,7 @@ export class WatchStream {
     const stallMs = requiresLeader ? NO_LEADER_MS : Number.POSITIVE_INFINITY
     this.#context = { hub, outbox: new Outbox(sink), caller, stallMs }
     this.#sink = sink
+    this.#memory = hub.budget.streams.open(caller.login?.user)
   }
 
   /**
@@ -67,7 +69,7 @@ export class WatchStream {
     if (outbox.isClosed) return
     const span = watchedSpan(request)
     const cancelReason =
-      this.#refusalOf(request, span) ?? (this.#sink.tryHold?.(memoryOf(span)) === false ? NO_MEMORY : undefined)
+      this.#refusalOf(request, span) ?? (this.#memory.tryHold(memoryOf(span)) ? undefined : NO_MEMORY)
     if (cancelReason !== undefined) return outbox.send(NO_WATCH, now, { created: true, canceled: true, cancelReason })
 
     const id = request.watchId === 0n ? this.#takeId() : request.watchId
@@ -127,7 +129,7 @@ export class WatchStream {
     const watcher = this.#watchers.get(id)
     if (watcher === undefined) return
     watcher.close()
-    this.#sink.tryHold?.(-memoryOf(watcher.span))
+    this.#memory.release(memoryOf(watcher.span))
     this.#watchers.delete(id)
     this.#context.hub.watches--
     this.#context.outbox.send(id, watcher.position, { canceled: true, ...reason })

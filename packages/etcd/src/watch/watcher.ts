@@ -1,37 +1,40 @@
-import { CordilleraError, ignoreCoded, isTransientOrUnknown, retry, Semaphore, type Version } from '@cordillera/base'
+import {
+  type CallMemory,
+  CordilleraError,
+  hasCode,
+  ignoreCoded,
+  isTransientOrUnknown,
+  retry,
+  Semaphore,
+  SMALL_BYTES,
+  type Version,
+} from '@cordillera/base'
 import { ETCD_SPAN, type KeySpan } from '@cordillera/ranges'
 import type { Watch } from '@cordillera/router'
-import type { Caller } from '../call.js'
-import { EtcdError, Status } from '../errors.js'
+import type { Caller, CountBytes, EtcdBudget } from '../call.js'
 import type { History } from '../history.js'
 import type { Event } from '../messages.js'
 import type { Store } from '../store.js'
-import { eventBytes, eventsOf, firstMessage, fragmentsOf, tryFirstMessageWithPrevious } from './events.js'
+import { eventBytes, eventsOf, firstMessage, firstMessageWithPrevious, fragmentsOf } from './events.js'
 import type { Outbox } from './outbox.js'
 
 /** An idle watch checks its grants this often, and reports its position if the client wants that. */
 const PROGRESS_MS = 5_000
-/** Above this, a watch that must wait for its stream drops its events and reads them again later. */
-const WAITING_BYTES_MAX = 16 << 20
 /** Keeps the reads of previous values from crowding out other requests. */
 const READERS_MAX = 16
-/** A small delete can have gigabytes of previous values. Only one reader at a time may hold many. */
-const READER_MIB_MAX = { usual: 2, large: 64 }
 const READ_MS = 5_000
 const RETRY_MS = 200
 
 /** The state that all watches of a node share. */
 export class WatchHub {
   readonly readers = new Semaphore(READERS_MAX)
-  readonly largeReader = new Semaphore(1)
   watches = 0
   eventsSent = 0
-  /** The size of the events that wait for their turn. */
-  waitingBytes = 0
 
   constructor(
     readonly store: Store,
     readonly history: History,
+    readonly budget: EtcdBudget,
   ) {}
 }
 
@@ -68,6 +71,8 @@ export class Watcher {
   position: Version
   readonly #context: StreamContext
   readonly #plan: WatcherPlan
+  /** Holds the message that is being prepared. The stream's turns limit the exempt ones. */
+  readonly #memory: CallMemory
   /** Undefined until the next read, which starts it at `position`. */
   #watch: Watch | undefined
   #pending: readonly Event[] = []
@@ -81,6 +86,7 @@ export class Watcher {
   constructor(context: StreamContext, plan: WatcherPlan, position: Version) {
     this.#context = context
     this.#plan = plan
+    this.#memory = context.hub.budget.answers.open(context.caller.login?.user, SMALL_BYTES)
     this.position = position
     this.#sentAtMs = context.hub.store.clock.now()
   }
@@ -117,6 +123,7 @@ export class Watcher {
 
   close(): void {
     this.#isClosed = true
+    this.#memory.close()
     this.#dropWatch()
   }
 
@@ -145,36 +152,40 @@ export class Watcher {
   }
 
   #sendInTurn(): Promise<void> {
-    const { hub, outbox } = this.#context
-    let bytes = outbox.isReady ? 0 : this.#pending.reduce((sum, event) => sum + eventBytes(event), 0)
-    if (hub.waitingBytes + bytes > WAITING_BYTES_MAX) {
-      this.#dropWatch()
-      bytes = 0
-    }
-    hub.waitingBytes += bytes
-    return outbox.inTurn(async () => {
-      hub.waitingBytes -= bytes
-      if (this.#watch === undefined) await this.#read()
-      if (this.#pending.length === 0) return
-      this.#send(this.#plan.prevKv ? await this.#readPrevious(this.#pending) : firstMessage(this.#pending))
+    const { hub, outbox, caller } = this.#context
+    const backlog = outbox.isReady ? undefined : hub.budget.backlog.open(caller.login?.user)
+    if (backlog?.tryHold(bytesOf(this.#pending)) === false) this.#dropWatch()
+    return outbox.inTurn(() => {
+      backlog?.close()
+      return throughOutages(this.#context, () =>
+        this.#memory
+          .holdGrowing(Number.POSITIVE_INFINITY, (count) => this.#sendNext(count))
+          .finally(() => this.#memory.release()),
+      )
     })
   }
 
-  async #readPrevious(events: readonly Event[]): Promise<readonly Event[]> {
-    const { store, readers, largeReader } = this.#context.hub
+  async #sendNext(count: CountBytes): Promise<void> {
+    if (this.#watch === undefined) await this.#read()
+    if (this.#pending.length === 0) return
+    try {
+      const message = this.#plan.prevKv ? await this.#readPrevious(count) : firstMessage(this.#pending)
+      if (!this.#plan.prevKv) count(bytesOf(message))
+      this.#send(message)
+    } catch (error) {
+      // A watch that waits for memory must hold none.
+      if (hasCode(error, 'OVERLOADED')) this.#dropWatch()
+      throw error
+    }
+  }
+
+  #readPrevious(count: CountBytes): Promise<readonly Event[]> {
+    const { store, readers } = this.#context.hub
     const readerAt = (at: Version) => store.readerAt(at, store.clock.now() + READ_MS)
-    const tryRead = (turns: Semaphore, mibMax: number) =>
-      throughOutages(this.#context, () =>
-        turns.run(() => {
-          this.#requireAccess()
-          return tryFirstMessageWithPrevious(events, this.#plan.filters.size === 0, readerAt, mibMax << 20)
-        }),
-      )
-    const { usual, large } = READER_MIB_MAX
-    const message = (await tryRead(readers, usual)) ?? (await tryRead(largeReader, large))
-    if (message !== undefined) return message
-    const text = `the events of one revision exceed ${large} MiB; watch without prev_kv, or list again`
-    throw new EtcdError(Status.RESOURCE_EXHAUSTED, `cordillera: ${text}`)
+    return readers.run(() => {
+      this.#requireAccess()
+      return firstMessageWithPrevious(this.#pending, this.#plan.filters.size === 0, readerAt, count)
+    })
   }
 
   #send(message: readonly Event[]): void {
@@ -211,6 +222,10 @@ export class Watcher {
     if (this.#isClosed) throw new CordilleraError('CLOSED')
     this.#context.caller.login?.requireAccess('read', this.#plan.span.start, this.#plan.span.end)
   }
+}
+
+function bytesOf(events: readonly Event[]): number {
+  return events.reduce((sum, event) => sum + eventBytes(event), 0)
 }
 
 /** Repeats a read while the stream is open. After `stallMs`, it fails with UNAVAILABLE. */

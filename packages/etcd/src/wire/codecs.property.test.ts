@@ -7,9 +7,9 @@ import { FIELDS_MAX, type Field, type MessageType } from './message-type.js'
 import { METHODS } from './methods.js'
 import { decode, decodeRequest, encode } from './protobuf.js'
 
-const call = { reserve: () => {} }
+const count = () => {}
 const hex = (text: string) => Buffer.from(text.replaceAll(' ', ''), 'hex')
-const parse = <T>(type: MessageType<T>, text: string) => parseRequests(type, Buffer.from(text), call)
+const parse = <T>(type: MessageType<T>, text: string) => parseRequests(type, Buffer.from(text), count)
 
 const SCALARS = {
   bool: fc.boolean(),
@@ -37,7 +37,7 @@ const samples = fc.oneof(...types.map((type) => messagesOf(type).map((message) =
 
 test('every message survives protobuf and JSON', () => {
   const property = fc.property(samples, ({ type, message }) => {
-    expect(decodeRequest(type, encode(type, message), call)).toEqual(message)
+    expect(decodeRequest(type, encode(type, message), count)).toEqual(message)
     expect(parse(type, JSON.stringify(toJson(type, message)))).toEqual([message])
   })
   fc.assert(property, { numRuns: 300 })
@@ -48,8 +48,8 @@ test('a damaged message decodes or is an invalid argument', () => {
     const bytes = isJson ? Buffer.from(JSON.stringify(toJson(type, message))) : encode(type, message)
     bytes[at % bytes.length] = byte
     try {
-      if (isJson) parseRequests(type, bytes, call)
-      else decodeRequest(type, bytes, call)
+      if (isJson) parseRequests(type, bytes, count)
+      else decodeRequest(type, bytes, count)
     } catch (error) {
       expect(error).toMatchObject({ code: Status.INVALID_ARGUMENT })
     }
@@ -63,7 +63,7 @@ test('negative numbers take ten bytes, and filters may be packed', () => {
 })
 
 test('an unknown field is refused in a request and skipped in a response', () => {
-  expect(() => decodeRequest(METHODS.put.request, hex('7801'), call)).toThrow('field 15 is not supported')
+  expect(() => decodeRequest(METHODS.put.request, hex('7801'), count)).toThrow('field 15 is not supported')
   expect(() => parse(METHODS.put.request, '{"ttl":1}')).toThrow('"ttl" is not supported')
   expect(decode(METHODS.range.response, hex('7801 7a0100 2007')).count).toBe(7)
 })
@@ -72,9 +72,9 @@ test('deep and wide requests are refused', () => {
   const { request } = METHODS.txn
   let deep = request.empty
   for (let i = 0; i < 40; i++) deep = { ...request.empty, success: [{ requestTxn: deep }] }
-  expect(() => decodeRequest(request, encode(request, deep), call)).toThrow('nested too deeply')
+  expect(() => decodeRequest(request, encode(request, deep), count)).toThrow('nested too deeply')
   expect(() => parse(request, JSON.stringify(toJson(request, deep)))).toThrow('nested too deeply')
-  expect(() => decodeRequest(request, hex('0a00'.repeat(FIELDS_MAX + 1)), call)).toThrow('too large')
+  expect(() => decodeRequest(request, hex('0a00'.repeat(FIELDS_MAX + 1)), count)).toThrow('too large')
   expect(() => parse(request, `{"compare":[${'{},'.repeat(FIELDS_MAX)}{}]}`)).toThrow('too large')
 })
 

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { asBuffer } from '@cordillera/base'
-import type { Call } from '../call.js'
+import type { CountBytes } from '../call.js'
 import { etcdError } from '../errors.js'
 import {
   DEPTH_MAX,
@@ -38,13 +38,9 @@ function valueToJson({ kind, type, names }: Field, value: unknown): unknown {
  * Parses the requests that follow each other in a body, and reserves their memory. Throws
  * INVALID_ARGUMENT, also for an unknown member.
  */
-export function parseRequests<Message>(
-  type: MessageType<Message>,
-  body: Uint8Array,
-  call: Pick<Call, 'reserve'>,
-): Message[] {
+export function parseRequests<Message>(type: MessageType<Message>, body: Uint8Array, count: CountBytes): Message[] {
   const { list, fieldCount } = toList(asBuffer(body).toString('utf8'))
-  call.reserve(fieldCount * FIELD_BYTES)
+  count(fieldCount * FIELD_BYTES)
   let parsed: unknown[]
   try {
     parsed = JSON.parse(list)

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { asBuffer } from '@cordillera/base'
-import type { Call } from '../call.js'
+import type { CountBytes } from '../call.js'
 import { etcdError } from '../errors.js'
 import {
   DEPTH_MAX,
@@ -18,12 +18,9 @@ import {
 const [VARINT, I64, LEN, I32] = [0, 1, 2, 5]
 const VARINT_BYTES_MAX = 10
 
-/** Missing fields count as zero. Pass `size` if {@link sizeOf} has already run. */
-export function encode<Message>(
-  type: MessageType<Message>,
-  message: Partial<Message>,
-  size = sizeOf(type, message),
-): Buffer {
+/** Missing fields count as zero. The caller must fill the first `headBytes` of the result. */
+export function encode<Message>(type: MessageType<Message>, message: Partial<Message>, headBytes = 0): Buffer {
+  const size = headBytes + sizeOf(type, message)
   const buffer = Buffer.allocUnsafe(size)
   writeMessage(buffer, size, type, message as Fields)
   return buffer
@@ -38,14 +35,10 @@ export function decode<Message>(type: MessageType<Message>, bytes: Uint8Array): 
 }
 
 /** Like {@link decode}, but refuses unknown fields, and bounds and reserves the result's memory. */
-export function decodeRequest<Message>(
-  type: MessageType<Message>,
-  bytes: Uint8Array,
-  call: Pick<Call, 'reserve'>,
-): Message {
+export function decodeRequest<Message>(type: MessageType<Message>, bytes: Uint8Array, count: CountBytes): Message {
   const decoder = new Decoder(bytes, true)
   const request = decoder.message(type, bytes.length, 0)
-  call.reserve(decoder.fieldCount * FIELD_BYTES)
+  count(decoder.fieldCount * FIELD_BYTES)
   return request as Message
 }
 

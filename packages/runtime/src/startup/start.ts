@@ -105,7 +105,6 @@ async function startOnce(
     loadConsole: () => import('@cordillera/console'),
     limits: {
       connectionsMax: Math.min(httpConnectionsMax, memory.httpConnectionsMax),
-      heldBytesMax: memory.clientBytes,
     },
   })
   if (siblings !== undefined) siblings.server = server

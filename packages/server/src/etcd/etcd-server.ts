@@ -1,22 +1,21 @@
 import type { Buffer } from 'node:buffer'
 import type { Server } from 'node:http'
 import type { Socket } from 'node:net'
-import { everyTick, type Timer, type TlsAcceptor } from '@cordillera/base'
-import { EtcdError, etcdError, Status } from '@cordillera/etcd'
+import type { TlsAcceptor } from '@cordillera/base'
+import { EtcdError, etcdBudgetOf, etcdError, Status } from '@cordillera/etcd'
 import { createNodeServer, type HttpAddress, listen } from '../connections/node-server.js'
 import { PacedConnections } from '../connections/paced-connection.js'
-import { MemoryBudget } from '../load/memory-budget.js'
 import type { Metric } from '../metrics/server-metrics.js'
 import type { ServerDeps } from '../server-deps.js'
 import { CallMeter } from './call-meter.js'
+import { Connection } from './connection.js'
 import type { EtcdDeps } from './exchange.js'
 import { GrpcConnections } from './grpc-connections.js'
 import { serveJson } from './json-gateway.js'
 import { type ServedEtcdNode, Services } from './services.js'
 
-const SWEEP_MS = 1_000
-/** Open streams may take this share of `heldBytesMax`, on top of the budget for requests. */
-const STREAMS_SHARE = 0.5
+/** After this much silence, TCP checks whether a client has vanished with its watches. */
+const KEEPALIVE_MS = 60_000
 /** gRPC offers only `h2`. A client that offers both, such as curl, wants JSON. */
 const PROTOCOLS = ['http/1.1', 'h2']
 const HTTP2_PREFACE = 'PRI'
@@ -31,21 +30,19 @@ export class EtcdServer {
   readonly #json: PacedConnections
   readonly #grpc: GrpcConnections
   readonly #tls: TlsAcceptor<Socket> | undefined
-  readonly #sweeps: Timer
-  readonly #sockets = new Set<Socket>()
+  readonly #connections = new Map<Socket, Connection>()
   /** Connections that have not shown their protocol yet, oldest first. */
   readonly #silent = new Set<Socket>()
   #services: Services | undefined
 
   /** `admit` counts a connection, and returns false if there is no room for it. */
   constructor(shared: ServerDeps, admit: (socket: Socket) => boolean) {
-    const { clock, limits, logins, gate } = shared
+    const { limits, gate } = shared
     const deps: EtcdDeps = {
       ...shared,
       calls: new CallMeter(shared.meter),
-      streamBudget: new MemoryBudget(clock, limits.heldBytesMax * STREAMS_SHARE, logins),
-      exchanges: new Set(),
-      exempt: new Set(),
+      etcdBudget: etcdBudgetOf(shared.budget),
+      connections: this.#connections,
       findRoute: (path) => {
         if (this.#services === undefined) throw new EtcdError(Status.UNAVAILABLE, `cordillera: ${gate.whyUnready()}`)
         return this.#services.findRoute(path)
@@ -59,18 +56,16 @@ export class EtcdServer {
       connectionsMax: limits.connectionsMax,
       protocols: PROTOCOLS,
       onSecure: (socket) => this.#accept(socket),
-      onDistrusted: (socket) => this.#end(new Set([socket])),
+      onDistrusted: (socket) => this.#end(socket),
     })
     for (const event of ['request', 'checkContinue', 'checkExpectation']) {
       this.#server.on(event, (req, res) => serveJson(deps, req, res))
     }
     this.#server.on('connection', (socket) => {
+      socket.setKeepAlive(true, KEEPALIVE_MS)
       if (!admit(socket)) socket.destroy()
       else if (this.#tls === undefined) this.#accept(socket)
       else this.#tls.accept(socket)
-    })
-    this.#sweeps = everyTick(clock, SWEEP_MS, () => {
-      for (const exchange of deps.exchanges) exchange.endIfStalled(clock.now())
     })
   }
 
@@ -83,7 +78,7 @@ export class EtcdServer {
   }
 
   get size(): number {
-    return this.#sockets.size
+    return this.#connections.size
   }
 
   /** Closes one connection without a call, of the kind that has the most. */
@@ -101,17 +96,15 @@ export class EtcdServer {
     this.#tls?.close()
     const closed = new Promise<void>((resolve) => this.#server.close(() => resolve()))
     const timer = this.#deps.clock.after(graceMs, () => {
-      for (const socket of this.#sockets) socket.destroy()
+      for (const socket of this.#connections.keys()) socket.destroy()
     })
-    this.#end(this.#sockets)
+    for (const socket of this.#connections.keys()) this.#end(socket)
     await Promise.all([closed, this.#services?.gateway.close()])
     timer.cancel()
-    this.#sweeps.cancel()
-    this.#grpc.close()
   }
 
   metrics(): Metric[] {
-    const { calls, streamBudget } = this.#deps
+    const { calls } = this.#deps
     const stats = this.#services?.gateway.streamStats
     const single = (name: string, help: string, value = 0): Metric => {
       return { name, type: name.endsWith('_total') ? 'counter' : 'gauge', help, read: (full) => [[full, value]] }
@@ -130,12 +123,6 @@ export class EtcdServer {
         read: (name) => calls.durations(name),
       },
       single('etcd_connections', 'Open connections on the etcd port', this.size),
-      single('etcd_stream_held_bytes', 'Memory held by open etcd streams and watches, in bytes', streamBudget.bytes),
-      single(
-        'etcd_stream_budget_bytes',
-        'Memory that etcd streams and watches may hold, in bytes',
-        streamBudget.bytesMax,
-      ),
       single('etcd_watches', 'Open etcd watches', stats?.watches),
       single('etcd_events_total', 'Events sent to etcd watches', stats?.events),
       single('etcd_reaper', '1 on the node that expires etcd leases, otherwise 0', stats?.isReaper ? 1 : 0),
@@ -164,24 +151,21 @@ export class EtcdServer {
       else this.#grpc.accept(socket)
     }
     logins?.slots.add(socket)
-    this.#sockets.add(socket)
+    this.#connections.set(socket, new Connection(socket, clock, limits.stalledMs))
     this.#silent.add(socket)
     socket.on('error', drop).on('end', drop).on('readable', onReadable)
     socket.once('close', () => {
       stopWaiting()
-      this.#sockets.delete(socket)
+      this.#connections.delete(socket)
     })
   }
 
   /** Lets running calls finish. Clients resume their streams on another connection. */
-  #end(sockets: ReadonlySet<Socket>): void {
-    for (const socket of sockets) {
-      if (this.#silent.has(socket)) socket.destroy()
-      this.#grpc.end(socket)
-      this.#json.endAfterNextAnswer(socket)
-    }
-    for (const exchange of this.#deps.exchanges) {
-      if (exchange.route.isStream && sockets.has(exchange.socket)) exchange.end(etcdError('stopped'))
-    }
+  #end(socket: Socket): void {
+    if (this.#silent.has(socket)) socket.destroy()
+    this.#grpc.end(socket)
+    this.#json.endAfterNextAnswer(socket)
+    for (const call of this.#connections.get(socket)?.calls ?? [])
+      if (call.route.isStream) call.end(etcdError('stopped'))
   }
 }

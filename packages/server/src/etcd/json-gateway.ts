@@ -5,7 +5,15 @@ import { checkReadiness } from '../admin/health-routes.js'
 import { splitTarget } from '../connections/query.js'
 import { collectBody, discardBody } from '../connections/request-body.js'
 import { headRefusal } from '../connections/request-head.js'
-import { type EtcdDeps, Exchange, parseTimeout, REQUEST_BYTES_MAX, type Route, refusalOf } from './exchange.js'
+import {
+  type CallHead,
+  type EtcdDeps,
+  Exchange,
+  parseTimeout,
+  REQUEST_BYTES_MAX,
+  type Route,
+  refusalOf,
+} from './exchange.js'
 import { ETCD_VERSION } from './services.js'
 
 const HEADERS = { 'Content-Type': 'application/json', 'X-Content-Type-Options': 'nosniff' }
@@ -53,10 +61,7 @@ export function serveJson(deps: EtcdDeps, req: IncomingMessage, res: ServerRespo
       route = deps.findRoute(jsonPath)
       const timeoutMs = parseTimeout(headers['grpc-timeout'])
       const requiresLeader = headers['grpc-metadata-hasleader'] === 'true'
-      new JsonExchange(deps, route, { socket, token: headers.authorization, timeoutMs, requiresLeader }).start(
-        res,
-        deps,
-      )
+      startCall(deps, route, { socket, token: headers.authorization, timeoutMs, requiresLeader }, res)
     }
   } catch (failure) {
     sendError(res, refusalOf(failure, route, deps), route)
@@ -66,43 +71,30 @@ export function serveJson(deps: EtcdDeps, req: IncomingMessage, res: ServerRespo
 const NO_SUCH_PATH = 'cordillera: the etcd port serves POST /v3/..., /version and /health; the rest is on the HTTP port'
 
 /** A stream has all its requests in the body, and gets one line for each response. */
-class JsonExchange extends Exchange {
-  protected readonly expansion = 4
-  #res!: ServerResponse
-
-  start(res: ServerResponse, { memoryOf }: EtcdDeps): void {
-    this.#res = res.once('close', () => this.onClosed())
-    const held = memoryOf(this.socket, 'etcd')
-    collectBody(res.req, held, BODY_LIMIT, this.deadlineMs, (error, body) => {
-      held.close()
-      this.setReceiving(false)
-      if (error !== undefined) return this.end(error)
-      void this.receive(body.length, (memory) => {
-        const requests = parseRequests(this.route.request, body, memory)
-        if (requests.length > 1 && !this.route.isStream) throw malformed('this method takes one request')
-        if (requests.length === 0 && this.route.isStream) throw malformed('the request is missing')
-        return requests.length === 0 ? [this.route.request.empty] : requests
-      })
-      this.onHalfClose()
+function startCall(deps: EtcdDeps, route: Route, head: CallHead, res: ServerResponse): void {
+  const exchange = new Exchange(deps, route, head, {
+    expansion: 4,
+    encode(response) {
+      const result = toJson(route.response, response)
+      const bytes = Buffer.from(`${JSON.stringify(route.isStream ? { result } : result)}\n`)
+      if (!res.headersSent)
+        res.writeHead(200, route.isStream ? HEADERS : { 'Content-Length': bytes.length, ...HEADERS })
+      return bytes
+    },
+    write: (piece, onSent) => res.write(piece, onSent),
+    finish: (error) => (error === undefined ? res.end() : sendError(res, error, route)),
+  })
+  res.once('close', () => exchange.onClosed())
+  collectBody(res.req, exchange.requests, BODY_LIMIT, exchange.deadlineMs, (error, body) => {
+    if (error !== undefined) return exchange.end(error)
+    void exchange.receive(body.length, (count) => {
+      const requests = parseRequests(route.request, body, count)
+      if (requests.length > 1 && !route.isStream) throw malformed('this method takes one request')
+      if (requests.length === 0 && route.isStream) throw malformed('the request is missing')
+      return requests.length === 0 ? [route.request.empty] : requests
     })
-  }
-
-  protected encode(response: object): Buffer {
-    const result = toJson(this.route.response, response)
-    return Buffer.from(`${JSON.stringify(this.route.isStream ? { result } : result)}\n`)
-  }
-
-  protected write(bytes: Buffer, onSent: () => void): void {
-    const res = this.#res
-    if (!res.headersSent)
-      res.writeHead(200, this.route.isStream ? HEADERS : { 'Content-Length': bytes.length, ...HEADERS })
-    res.write(bytes, onSent)
-  }
-
-  protected finish(error: EtcdError | undefined): void {
-    if (error === undefined) this.#res.end()
-    else sendError(this.#res, error, this.route)
-  }
+    exchange.onHalfClose()
+  })
 }
 
 function sendError(res: ServerResponse, { code, message }: EtcdError, route: Route | undefined): void {

@@ -1,4 +1,4 @@
-import { hasCode, type NodeId, Semaphore, type Timer } from '@cordillera/base'
+import { hasCode, type NodeId, Semaphore, waitAtMost } from '@cordillera/base'
 import {
   AlarmAction,
   EtcdError,
@@ -13,13 +13,10 @@ import {
   type Response,
   Status,
   type TxnRequest,
-  type WatchRequest,
   type WatchSink,
 } from '@cordillera/etcd'
 import { ETCD_SPAN, type KeySpan, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { Audience } from '../access/logins.js'
-import { SMALL_BYTES } from '../limits.js'
-import type { MemoryBudget, Share } from '../load/memory-budget.js'
 import { shown } from '../problem.js'
 import { CALL_TIMEOUT_MS, type EtcdDeps, type Exchange, type Route, type StreamHandler } from './exchange.js'
 
@@ -71,7 +68,7 @@ export class Services {
   #reloading: Promise<void> | undefined
 
   constructor(deps: EtcdDeps, node: ServedEtcdNode) {
-    const etcd = new EtcdGateway({ node, clock: deps.clock, logger: deps.logger })
+    const etcd = new EtcdGateway({ node, clock: deps.clock, logger: deps.logger, budget: deps.etcdBudget })
     this.gateway = etcd
     this.#deps = deps
     this.#node = node
@@ -92,7 +89,7 @@ export class Services {
 
     // Patroni lists the members before it logs in.
     this.#unary(METHODS.memberList, 'anybody', ({ linearizable }, call) => this.#memberList(linearizable, call))
-    this.#unary(METHODS.authenticate, 'anybody', async ({ name, password }, { socket }) => {
+    this.#unary(METHODS.authenticate, 'anybody', async ({ name, password }, { head: { socket } }) => {
       if (deps.logins === undefined) throw etcdError('authNotEnabled')
       const login = deps.logins.of({ socket, headers: { authorization: `Bearer ${password.slice(0, 1_000)}` } })
       try {
@@ -143,11 +140,11 @@ export class Services {
     handle: (request: Request, call: Exchange) => Promise<Answer>,
   ): void {
     // Each method has its own queues. A lock is a `Txn` with a list, and must not wait for scans.
-    const turnsByUser = new WeakMap<Share, Semaphore>()
+    const turnsByUser = new Map<string | undefined, Semaphore>()
     this.#unary(method, 'user', (request, call) => {
       if (!lists(request)) return handle(request, call)
-      const turns = turnsByUser.get(call.share) ?? new Semaphore(LISTS_AT_ONCE)
-      turnsByUser.set(call.share, turns)
+      const turns = turnsByUser.get(call.login?.user) ?? new Semaphore(LISTS_AT_ONCE)
+      turnsByUser.set(call.login?.user, turns)
       return this.#inTurn(turns, call, () => handle(request, call))
     })
   }
@@ -170,25 +167,21 @@ export class Services {
   }
 
   /** Thousands of lists would fill the queue of their range, and hold up everybody's reads. */
-  #inTurn<Result>(turns: Semaphore, call: Exchange, list: () => Promise<Result>): Promise<Result> {
+  async #inTurn<Result>(turns: Semaphore, call: Exchange, list: () => Promise<Result>): Promise<Result> {
     const { clock } = this.#deps
-    return new Promise((resolve, reject) => {
-      void turns.run(async () => {
-        if (call.isEnded || clock.now() >= call.deadlineMs) return reject(etcdError('timeout'))
-        let timer: Timer | undefined
-        await new Promise<void>((endTurn) => {
-          timer = clock.after(LIST_TURN_MS, endTurn)
-          list().finally(endTurn).then(resolve, reject)
-        })
-        timer?.cancel()
-      })
+    let listed!: Promise<Result>
+    await turns.run(() => {
+      if (call.isEnded || clock.now() >= call.deadlineMs) throw etcdError('timeout')
+      listed = list()
+      return waitAtMost(clock, LIST_TURN_MS, listed)
     })
+    return listed
   }
 
-  async #memberList(isLinearizable: boolean, { socket, deadlineMs }: Exchange) {
-    const { clock, logins, tls } = this.#deps
+  async #memberList(isLinearizable: boolean, { login, deadlineMs }: Exchange) {
+    const { clock, tls } = this.#deps
     const { members } = this.#node
-    const isTrusted = logins === undefined || logins.userOf(socket) !== undefined
+    const isTrusted = login === undefined || login.user !== undefined
     if (isLinearizable && !isTrusted) throw etcdError('userEmpty')
     if (isLinearizable) await members.reload(deadlineMs)
     else {
@@ -215,77 +208,38 @@ export class Services {
   }
 
   #watch(call: Exchange): StreamHandler {
-    const memory = new StreamMemory(this.#deps, call)
-    const sink: WatchSink = {
-      send: (response) => call.send(this.#withIds(response)),
-      tryHold: (bytes) => memory.tryAdd(bytes),
-      fail: (error) => call.end(error),
-    }
-    const stream = this.gateway.watch(sink, call, call.requiresLeader)
-    return {
-      receive: (request: WatchRequest) => stream.receive(request),
-      onDrain: () => stream.onDrain(),
-      close: () => {
-        stream.close()
-        memory.close()
-      },
-    }
+    const sink: WatchSink = { send: (response) => call.send(this.#withIds(response)), fail: (error) => call.end(error) }
+    return this.gateway.watch(sink, call, call.head.requiresLeader)
   }
 
   /** Renews several leases at once, and answers in the order of the requests. */
   #keepAlive(call: Exchange): StreamHandler {
-    const memory = new StreamMemory(this.#deps, call)
-    const recent: Promise<void>[] = []
-    const renew = async (request: LeaseRequest, turn: unknown, previous: unknown): Promise<void> => {
-      await turn
+    const turns = new Semaphore(RENEWALS_AT_ONCE)
+    let answered = Promise.resolve()
+    let resume = (): void => {}
+    const renew = async (request: LeaseRequest, previous: Promise<void>): Promise<void> => {
       if (call.isEnded) return
       const deadlineMs = this.#deps.clock.now() + CALL_TIMEOUT_MS
       const response = await this.gateway.leases.keepAlive(request, {
         login: call.login,
         deadlineMs,
-        reserve: () => {},
+        withMemory: (read) => call.withMemory(read),
       })
       await previous
-      call.send(this.#withIds(response))
+      if (!call.send(this.#withIds(response)) && !call.isEnded) await new Promise<void>((done) => (resume = done))
     }
+    const fail = (error: unknown): void =>
+      call.end(call.head.requiresLeader && hasCode(error, 'UNAVAILABLE') ? etcdError('noLeader') : error)
     return {
       receive: (request: LeaseRequest) => {
-        const turn = recent.length === RENEWALS_AT_ONCE ? recent.shift() : undefined
-        const answered = renew(request, turn, recent.at(-1)).catch((error) =>
-          call.end(call.requiresLeader && hasCode(error, 'UNAVAILABLE') ? etcdError('noLeader') : error),
-        )
-        recent.push(answered)
+        const previous = answered
+        answered = turns.run(() => renew(request, previous)).catch(fail)
         return answered
       },
-      onHalfClose: () => void Promise.all(recent).then(() => call.end()),
-      close: () => memory.close(),
+      onHalfClose: () => void answered.then(() => call.end()),
+      onDrain: () => resume(),
+      close: () => resume(),
     }
-  }
-}
-
-/** The part of `streamBudget` that one stream holds. */
-class StreamMemory {
-  readonly #budget: MemoryBudget
-  readonly #share: Share
-  #bytes = 0
-
-  /** Throws UNAVAILABLE if there is no room, so that the client tries another node. */
-  constructor({ streamBudget }: EtcdDeps, { socket }: Exchange) {
-    this.#budget = streamBudget
-    this.#share = streamBudget.shareOf(socket)
-    if (!this.tryAdd(SMALL_BYTES))
-      throw new EtcdError(Status.UNAVAILABLE, 'cordillera: this node has too many streams; ask another node')
-  }
-
-  tryAdd(bytes: number): boolean {
-    if (bytes > 0 && !this.#budget.hasRoom(bytes, this.#share)) return false
-    this.#budget.add(bytes, this.#share)
-    this.#bytes += bytes
-    return true
-  }
-
-  close(): void {
-    this.tryAdd(-this.#bytes)
   }
 }
 

@@ -59,7 +59,7 @@ export class ServerMetrics {
   }
 
   #list(): Metric[] {
-    const { gate, meter, nodeBudget: budget, nodeMetrics, version } = this.#deps
+    const { gate, meter, budget, nodeMetrics, version } = this.#deps
     const values = gate.tryNode()?.metrics()
     const byPort =
       (read: (port: PortBudget) => number): Metric['read'] =>

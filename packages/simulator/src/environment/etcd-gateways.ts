@@ -1,15 +1,19 @@
-import { every, type LogFields, type Timer } from '@cordillera/base'
-import { type Call, EtcdGateway } from '@cordillera/etcd'
+import { Budget, every, type LogFields, type Timer } from '@cordillera/base'
+import { type Call, EtcdGateway, etcdBudgetOf } from '@cordillera/etcd'
 import type { CordilleraNode } from '@cordillera/node'
 import type { VirtualCluster } from './simulated-cluster.js'
 import type { SimulatedNode } from './simulated-node.js'
 
 const POLL_MS = 100
+const BUDGET_BYTES = 16 << 20
 
 /** Gives every process an etcd gateway, as `start --etcd` does. */
 export class EtcdGateways {
   readonly #cluster: VirtualCluster
-  readonly #running = new Map<SimulatedNode, { readonly node: CordilleraNode; readonly gateway: EtcdGateway }>()
+  readonly #running = new Map<
+    SimulatedNode,
+    { readonly node: CordilleraNode; readonly gateway: EtcdGateway; readonly budget: Budget }
+  >()
   readonly #timer: Timer
 
   constructor(cluster: VirtualCluster) {
@@ -31,9 +35,29 @@ export class EtcdGateways {
     const error = (event: string, fields?: LogFields) =>
       this.#cluster.failures.push(`${machine.address} ${event} ${JSON.stringify(fields)}`)
     const logger = { debug: note, info: note, warn: note, error }
-    const gateway = new EtcdGateway({ node, clock: machine.process, logger })
-    this.#running.set(machine, { node, gateway })
+    const budget = new Budget(machine.process, BUDGET_BYTES)
+    const gateway = new EtcdGateway({ node, clock: machine.process, logger, budget: etcdBudgetOf(budget) })
+    this.#running.set(machine, { node, gateway, budget })
     return gateway
+  }
+
+  budgetOf(machine: SimulatedNode): Budget {
+    this.of(machine)
+    return this.#running.get(machine)!.budget
+  }
+
+  /** Makes a call without access control. Each byte of its answer counts `expansion` times. */
+  call<T>(
+    machine: SimulatedNode,
+    timeoutMs: number,
+    act: (gateway: EtcdGateway, call: Call) => Promise<T>,
+    expansion = 1,
+  ): Promise<T> {
+    const deadlineMs = machine.clock.now() + timeoutMs
+    const memory = etcdBudgetOf(this.budgetOf(machine)).answers.open(undefined)
+    const withMemory: Call['withMemory'] = (read) =>
+      memory.holdGrowing(deadlineMs, (count) => read((bytes) => count(bytes * expansion)))
+    return act(this.of(machine), { login: undefined, deadlineMs, withMemory }).finally(() => memory.close())
   }
 
   async close(): Promise<void> {
@@ -41,9 +65,4 @@ export class EtcdGateways {
     const up = this.#cluster.machines.filter(({ node }) => node !== undefined)
     await Promise.all(up.map((machine) => this.of(machine).close()))
   }
-}
-
-/** A call without access control or a memory budget. */
-export function callOn(machine: SimulatedNode, timeoutMs: number): Call {
-  return { login: undefined, deadlineMs: machine.clock.now() + timeoutMs, reserve: () => {} }
 }

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { CordilleraError, silentLogger } from '@cordillera/base'
+import { Budget, CordilleraError, silentLogger } from '@cordillera/base'
 import {
   attachedRows,
   type Call,
@@ -7,6 +7,7 @@ import {
   CompareResult,
   CompareTarget,
   EtcdGateway,
+  etcdBudgetOf,
   type KeyValue,
   leaseRow,
   type PutRequest,
@@ -62,17 +63,24 @@ async function start(options: { segmentBytes?: number } = {}) {
     spanContains(descriptor, key),
   )!.descriptor
   await world.operate({ kind: 'split', rangeId, key })
+  const budget = etcdBudgetOf(new Budget(world.cluster.clock, 1 << 20))
   const kvs = world.cluster
     .nodes()
-    .map((node) => new EtcdGateway({ node, clock: world.cluster.clock, logger: silentLogger }).kv)
+    .map((node) => new EtcdGateway({ node, clock: world.cluster.clock, logger: silentLogger, budget }).kv)
   const kv = kvs[0]!
   const overrides: Partial<Call> = {}
-  const call = (): Call => ({ login: undefined, deadlineMs: world.deadlineMs, reserve: () => {}, ...overrides })
+  const call = (): Call => ({
+    login: undefined,
+    deadlineMs: world.deadlineMs,
+    withMemory: (read) => read(() => {}),
+    ...overrides,
+  })
   const settle = <T>(answer: Promise<T>) => world.settle(answer).catch((error) => Promise.reject(toEtcdError(error)))
   const txn = (request: Partial<TxnRequest>) => settle(kv.txn(nested(request).requestTxn, call()))
   return {
     world,
     kvs,
+    budget,
     call,
     txn,
     callWith: (options: Partial<Call>) => Object.assign(overrides, options),
@@ -247,9 +255,10 @@ it('refuses a response beyond the memory budget, but never calls a committed wri
   const { callWith, write, range } = await start()
   await write(put('a', 'v'.repeat(10_000)))
   callWith({
-    reserve: (size) => {
-      if (size > 5_000) throw new CordilleraError('OVERLOADED')
-    },
+    withMemory: (read) =>
+      read((size) => {
+        if (size > 5_000) throw new CordilleraError('OVERLOADED')
+      }),
   })
   await expect(range('a-z')).rejects.toThrow('too many requests')
   await expect(write(del('a-z'))).rejects.toThrow('too many requests')
@@ -270,6 +279,22 @@ it('refuses only lists while scans are overloaded, also inside a Txn', async () 
   expect((await txn({ compare: [modIs('a', revision)], success: [get('a')] })).succeeded).toBe(true)
 })
 
+it.each([
+  ['before', [put('b'), del('a')]],
+  ['after', [put('b'), get('a')]],
+])('waits for memory %s its commit, and writes once', async (_, operations) => {
+  const { world, budget, kvs, call, write, range } = await start()
+  await write(put('a', 'v'.repeat(10_000)))
+  const [other, own] = [budget.answers.open(undefined), budget.answers.open(undefined)]
+  other.charge(1 << 20)
+  const withMemory: Call['withMemory'] = (read) => own.holdGrowing(world.deadlineMs, read)
+  const answer = kvs[0]!.txn(nested({ success: operations }).requestTxn, { ...call(), withMemory })
+  await world.until(() => budget.answers.stats.delayed === 1)
+  other.close()
+  expect((await world.settle(answer)).responses).toHaveLength(2)
+  expect((await range('b')).kvs).toMatchObject([{ version: 1 }])
+})
+
 it('stops a list whose client has left', async () => {
   const { world, callWith, write, range } = await start({ segmentBytes: 4 << 20 })
   for (const key of 'abc') await write(put(key, 'v'.repeat(600_000)))
@@ -279,9 +304,10 @@ it('stops a list whose client has left', async () => {
   expect(countPages()).toBeGreaterThan(1)
   scan.mockClear()
   callWith({
-    reserve: () => {
-      if (countPages() > 0) throw new CordilleraError('CLOSED')
-    },
+    withMemory: (read) =>
+      read(() => {
+        if (countPages() > 0) throw new CordilleraError('CLOSED')
+      }),
   })
   await expect(range('a-z')).rejects.toThrow()
   expect(countPages()).toBe(1)

@@ -2,7 +2,6 @@ import { CordilleraError, keyFromBytes, sleep } from '@cordillera/base'
 import { ETCD_META_SPAN } from '@cordillera/ranges'
 import { expect, test, vi } from 'vitest'
 import type { Step } from '../checkers/etcd-model.js'
-import { callOn } from '../environment/etcd-gateways.js'
 import { ALL, EtcdWorld, loginWith, RecordedStream } from '../testing/etcd-world.js'
 import { sendTxn } from '../workloads/etcd-requests.js'
 import { FULL_SCAN } from '../workloads/requests.js'
@@ -34,9 +33,8 @@ async function countRows({ world }: EtcdWorld): Promise<number> {
 
 async function expectHistoryToExpire(etcd: EtcdWorld): Promise<void> {
   const { world } = etcd
-  const [gateway, call] = [etcd.gateways.of(etcd.up[0]!), callOn(etcd.up[0]!, 60_000)]
-  const revision = await world.settle(gateway.revision(call))
-  await world.settle(gateway.kv.compact({ revision, physical: false }, call))
+  const revision = await etcd.ask((gateway, call) => gateway.revision(call))
+  await etcd.ask(({ kv }, call) => kv.compact({ revision, physical: false }, call))
   await world.pass(30_000)
   const old = etcd.up[0]!.node!.router.getAt(ETCD_META_SPAN.start, revision - 2, world.deadlineMs)
   await expect(world.settle(old)).rejects.toMatchObject({ code: 'SNAPSHOT_EXPIRED' })
@@ -169,7 +167,7 @@ test('a revocation beats clients that keep attaching keys', async () => {
   const writers = [0, 1, 2, 3].map(async (writer) => {
     for (let i = 0; ; i++) {
       const txn = { compare: [], success: [attach(writer === 0 ? 'a' : `${writer}/${i}`)], failure: [] }
-      await sendTxn(etcd.gateways.of(machine), txn, callOn(machine, 20_000))
+      await etcd.gateways.call(machine, 20_000, (gateway, call) => sendTxn(gateway, txn, call))
     }
   })
   const ended = Promise.all(writers.map((writer) => expect(writer).rejects.toThrow('lease not found')))
@@ -186,7 +184,7 @@ test('the reaper finishes the revocation of many keys, and spares one that was d
   const client = new RecordedStream(etcd)
   await client.create(ALL)
   const victim = etcd.up[2]!
-  void etcd.gateways.of(victim).leases.revoke(LEASE, callOn(victim, 20_000))
+  void etcd.gateways.call(victim, 20_000, ({ leases }, call) => leases.revoke(LEASE, call))
   await etcd.world.until(() => client.of(0n).length > 0)
   victim.crash('killed')
   await expect(etcd.run(attach('b'))).rejects.toThrow('lease not found')

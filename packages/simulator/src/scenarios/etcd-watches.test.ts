@@ -1,4 +1,4 @@
-import { WatchFilter } from '@cordillera/etcd'
+import { etcdBudgetOf, WatchFilter } from '@cordillera/etcd'
 import { expect, test } from 'vitest'
 import { ALL, EtcdWorld, loginWith, RecordedStream } from '../testing/etcd-world.js'
 
@@ -104,15 +104,34 @@ test('every watch gets a revision whose previous values only one of them may hol
   expect(sizes).toEqual(Array(3).fill(Array(5).fill(800_000)))
 })
 
-test('a revision with more than 64 MiB of previous values cancels its watch', async () => {
+test('a revision whose previous values can never fit cancels its watch', async () => {
   const etcd = await EtcdWorld.start(LONE)
-  for (let i = 0; i < 23; i++) await etcd.put(`k${i}`, 'x'.repeat(3 << 20))
+  for (let i = 0; i < 3; i++) await etcd.put(`k${i}`, 'x'.repeat(3 << 20))
   const client = new RecordedStream(etcd)
   await client.create(ALL, { prevKv: true })
   await etcd.delete(ALL)
   await etcd.world.until(() => client.messages.length === 2)
   const { canceled, cancelReason } = client.messages[1]!
-  expect([canceled, cancelReason]).toEqual([true, expect.stringContaining('exceed 64 MiB')])
+  expect([canceled, cancelReason]).toEqual([true, expect.stringContaining('needs more memory')])
+})
+
+test('a watch waits for memory without holding its events, and then misses nothing', async () => {
+  const etcd = await EtcdWorld.start(LONE)
+  const client = new RecordedStream(etcd)
+  await client.create(ALL)
+  const budget = etcd.gateways.budgetOf(etcd.up[0]!)
+  const { answers } = etcdBudgetOf(budget)
+  const other = answers.open(undefined)
+  other.charge(Math.floor((budget.bytesMax * 2) / 3))
+  const watches = etcd.world.sum('watches')
+  await etcd.put('a', 'x'.repeat(100_000))
+  await etcd.world.until(() => answers.stats.delayed === 1)
+  expect(etcd.world.sum('watches')).toBe(watches - 1)
+  await etcd.put('b', '')
+  other.close()
+  expect(await client.synced(0n)).toHaveLength(2)
+  client.stream.close()
+  expect(answers.bytes).toBe(0)
 })
 
 test('a stalled stream holds little, delays nobody, and misses nothing', async () => {

@@ -9,7 +9,7 @@ import type {
   WatchStream,
 } from '@cordillera/etcd'
 import type { Answer, Keys, Step } from '../checkers/etcd-model.js'
-import { callOn, EtcdGateways } from '../environment/etcd-gateways.js'
+import { EtcdGateways } from '../environment/etcd-gateways.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
 import { entryOf, sendTxn, watchRequest } from '../workloads/etcd-requests.js'
 import { WatchWorld } from './watch-world.js'
@@ -37,7 +37,7 @@ export class EtcdWorld {
   }
 
   ask<T>(act: (gateway: EtcdGateway, call: Call) => Promise<T>, machine = this.up[0]!): Promise<T> {
-    return this.world.settle(act(this.gateways.of(machine), callOn(machine, 20_000)))
+    return this.world.settle(this.gateways.call(machine, 20_000, act))
   }
 
   run(...success: Step[]): Promise<Answer> {

@@ -4,6 +4,7 @@ import {
   ELECTED_ROW,
   EtcdError,
   type EtcdGateway,
+  etcdBudgetOf,
   etcdError,
   FIRST_ROW,
   Status,
@@ -13,7 +14,7 @@ import {
 } from '@cordillera/etcd'
 import { ETCD_META_SPAN } from '@cordillera/ranges'
 import { EtcdModel, type Keys, type Step, type Txn, type TxnRecord, type WatchRecord } from '../checkers/etcd-model.js'
-import { callOn, EtcdGateways } from '../environment/etcd-gateways.js'
+import { EtcdGateways } from '../environment/etcd-gateways.js'
 import type { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
 import { oneOf, sample } from '../random-choice.js'
@@ -49,7 +50,7 @@ const POLL_MS = 200
 /** Uses the etcd API through random gateways, and checks all answers against `EtcdModel`. */
 export class EtcdClients extends ClientGroup {
   /** `unchecked` counts the answers that fell into a lost part of the history. */
-  readonly counts = { answers: 0, unchecked: 0, events: 0, compactions: 0, renewals: 0, expiries: 0 }
+  readonly counts = { answers: 0, unchecked: 0, events: 0, compactions: 0, renewals: 0, expiries: 0, memoryWaits: 0 }
   readonly #gateways: EtcdGateways
   readonly #clients: number
   readonly #keys: readonly string[]
@@ -100,6 +101,11 @@ export class EtcdClients extends ClientGroup {
     this.#lastRevision = last.since
     for (const { key, lease } of last.listed) if (lease !== 0) this.violations.push(`${key} outlived lease ${lease}`)
     await this.#watchers
+    for (const machine of this.cluster.machines.filter(({ node }) => node !== undefined)) {
+      const budget = this.#gateways.budgetOf(machine)
+      this.counts.memoryWaits += etcdBudgetOf(budget).answers.stats.delayed
+      if (budget.bytes + budget.waitingBytes > 0) this.violations.push(`${machine.address} still holds memory for etcd`)
+    }
     await this.#gateways.close()
 
     const models = this.#logs.map((log) => new EtcdModel(log))
@@ -296,8 +302,11 @@ export class EtcdClients extends ClientGroup {
     if (machine === undefined) return etcdError('tooManyRequests')
     return new Promise((resolve) => {
       const end = this.watchGateway<T | EtcdError>(machine, etcdError('stopped'), resolve)
-      const call = callOn(machine, oneOf(this.random, [300, 2_000]))
-      act(this.#gateways.of(machine), call, machine).then(end, (error) => end(this.#translate(error)))
+      // The values are tiny, so some calls exaggerate them to compete for memory.
+      const expansion = oneOf(this.random, [1, 4_000])
+      this.#gateways
+        .call(machine, oneOf(this.random, [300, 2_000]), (gateway, call) => act(gateway, call, machine), expansion)
+        .then(end, (error) => end(this.#translate(error)))
     })
   }
 

@@ -1,0 +1,116 @@
+import type { Buffer } from 'node:buffer'
+import type { Socket } from 'node:net'
+import { type Clock, StallTimer, WRITE_BYTES_MAX } from '@cordillera/base'
+import { EtcdError, Status } from '@cordillera/etcd'
+
+/** The calls of a connection share this. HTTP/2 writes only once per turn of the event loop. */
+const WRITING_BYTES_MAX = 4 * WRITE_BYTES_MAX
+const FRAME_BYTES = 16 * 1024
+
+interface OpenCall {
+  readonly route: { readonly isStream: boolean }
+  end(failure: unknown): void
+}
+
+/**
+ * The calls of one connection, and the rule for slow clients. Progress counts for the whole
+ * connection, because a call may wait long for its turn among thousands on a slow link.
+ */
+export class Connection {
+  readonly calls = new Set<OpenCall>()
+  readonly receiving: Waits<OpenCall>
+  readonly sending: Waits<Sender>
+  /** The call that is not charged while it is small. */
+  exempt: OpenCall | undefined
+
+  constructor(socket: Socket, clock: Clock, stalledMs: number) {
+    this.receiving = new Waits(clock, stalledMs, (call) =>
+      call.end(new EtcdError(Status.DEADLINE_EXCEEDED, 'cordillera: the request did not arrive in time')),
+    )
+    // Bytes that wait in the socket are freed only with the connection.
+    this.sending = new Waits(clock, stalledMs, () => socket.destroy())
+  }
+}
+
+/** Everything that waits for the client in one direction. */
+class Waits<Waiter> {
+  readonly waiters = new Set<Waiter>()
+  readonly timer: StallTimer
+
+  constructor(clock: Clock, stalledMs: number, onStalled: (waiter: Waiter) => void) {
+    this.timer = new StallTimer(clock, () => this.waiters.forEach(onStalled), stalledMs)
+  }
+
+  set(waiter: Waiter, isWaiting: boolean): void {
+    if (isWaiting) this.waiters.add(waiter)
+    else this.waiters.delete(waiter)
+    if (this.waiters.size > 0) this.timer.start()
+    else this.timer.stop()
+  }
+}
+
+export interface Output {
+  write(piece: Buffer, onSent: () => void): void
+  /** Ends the response after the pieces that were written. */
+  finish(error: EtcdError | undefined): void
+}
+
+/**
+ * Writes the response of one call in pieces, so that a slow reader shows its progress. It knows
+ * nothing of messages. So a caller can send one in parts, each after the `onSent` of the last.
+ */
+export class Sender {
+  readonly #output: Output
+  readonly #waits: Waits<Sender>
+  readonly #queue: { rest: Buffer; readonly onSent: () => void }[] = []
+  #writingBytes = 0
+  #state: 'open' | 'ending' | 'ended' | 'closed' = 'open'
+  #error: EtcdError | undefined
+
+  constructor(output: Output, { sending }: Connection) {
+    this.#output = output
+    this.#waits = sending
+  }
+
+  send(bytes: Buffer, onSent: () => void): void {
+    this.#queue.push({ rest: bytes, onSent })
+    this.#write()
+  }
+
+  /** Finishes after all bytes. The client must keep reading until {@link close}. */
+  end(error: EtcdError | undefined): void {
+    this.#state = 'ending'
+    this.#error = error
+    this.#write()
+  }
+
+  close(): void {
+    this.#state = 'closed'
+    this.#waits.set(this, false)
+  }
+
+  #write(): void {
+    if (this.#state === 'closed') return
+    const waits = this.#waits
+    waits.set(this, this.#state !== 'open' || this.#queue.length + this.#writingBytes > 0)
+    const bytesMax = Math.max(FRAME_BYTES, Math.floor(WRITING_BYTES_MAX / waits.waiters.size))
+    while (this.#queue.length > 0 && this.#writingBytes < bytesMax) {
+      const first = this.#queue[0]!
+      const piece = first.rest.subarray(0, bytesMax - this.#writingBytes)
+      const isLast = piece.length === first.rest.length
+      if (isLast) this.#queue.shift()
+      else first.rest = first.rest.subarray(piece.length)
+      this.#writingBytes += piece.length
+      this.#output.write(piece, () => {
+        if (this.#state === 'closed') return
+        this.#writingBytes -= piece.length
+        waits.timer.onProgress()
+        if (isLast) first.onSent()
+        this.#write()
+      })
+    }
+    if (this.#state !== 'ending' || this.#queue.length > 0) return
+    this.#state = 'ended'
+    this.#output.finish(this.#error)
+  }
+}

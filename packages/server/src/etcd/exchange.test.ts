@@ -1,0 +1,194 @@
+import { Buffer } from 'node:buffer'
+import { once } from 'node:events'
+import { createServer as createHttpServer, request } from 'node:http'
+import { connect } from 'node:http2'
+import { type AddressInfo, createServer } from 'node:net'
+import type { Readable, Writable } from 'node:stream'
+import { buffer } from 'node:stream/consumers'
+import { Budget, ManualClock, STALLED_CLIENT_MS, silentLogger } from '@cordillera/base'
+import { encodeFrame, etcdBudgetOf, METHODS, type RangeRequest, toJson } from '@cordillera/etcd'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { createServerDeps } from '../server-deps.js'
+import { CallMeter } from './call-meter.js'
+import { Connection } from './connection.js'
+import type { EtcdDeps, Exchange, Route } from './exchange.js'
+import { GrpcConnections } from './grpc-connections.js'
+import { serveJson } from './json-gateway.js'
+
+const MIB = 2 ** 20
+/** More than the buffers of the kernel hold. */
+const LARGE = 24 * MIB
+const ignore = () => {}
+const until = (condition: () => unknown) => vi.waitUntil(condition, { interval: 2, timeout: 20_000 })
+
+/** The `limit` of a request is the size of its answer. */
+async function answer({ limit }: RangeRequest, call: Exchange) {
+  if (!call.route.isStream) await call.withMemory(async (count) => count(limit))
+  return { kvs: [{ value: Buffer.alloc(limit) }] }
+}
+
+function open(call: Exchange) {
+  const receive = async (asked: RangeRequest) => void call.send(await answer(asked, call))
+  return { receive, onDrain: () => call.end(), close: ignore }
+}
+
+/** Serves the methods `unary` and `stream` on a real socket, with a manual clock. */
+async function serve(protocol: string) {
+  const clock = new ManualClock()
+  const budget = new Budget(clock, 256 * MIB)
+  const shared = createServerDeps({ clock, logger: silentLogger, budget })
+  const unary = vi.fn(answer)
+  const deps: EtcdDeps = {
+    ...shared,
+    calls: new CallMeter(shared.meter),
+    etcdBudget: etcdBudgetOf(budget),
+    connections: new Map(),
+    findRoute: (name) =>
+      ({ ...METHODS.range, name, audience: 'user', isStream: name.endsWith('stream'), answer: unary, open }) as Route,
+  }
+  const grpc = new GrpcConnections(deps)
+  const isGrpc = protocol === 'gRPC'
+  const server = isGrpc ? createServer((socket) => grpc.accept(socket)) : createHttpServer(serveJson.bind(null, deps))
+  server.prependListener('connection', (socket) =>
+    deps.connections.set(socket, new Connection(socket, clock, STALLED_CLIENT_MS)),
+  )
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
+  const session = isGrpc ? connect(url).on('error', ignore) : undefined
+  const sockets = () => [...deps.connections.keys()]
+  onTestFinished(async () => {
+    for (const socket of sockets()) socket.destroy()
+    server.close()
+    await until(() => budget.bytes === 0)
+  })
+  const bytesOf = (asked: Partial<RangeRequest>) =>
+    isGrpc
+      ? encodeFrame(METHODS.range.request, asked)
+      : Buffer.from(JSON.stringify(toJson(METHODS.range.request, asked)))
+  function begin(method: string) {
+    const stream = session?.request({ ':method': 'POST', ':path': `/${method}`, 'content-type': 'application/grpc' })
+    const sent: Writable = stream ?? request(`${url}/v3/${method}`, { method: 'POST', agent: false })
+    const response = new Promise<{ body: Readable; isOk: boolean }>((resolve) => {
+      sent.on('error', ignore).on('response', (head) => {
+        resolve({ body: stream ?? head, isOk: stream ? !head['grpc-status'] : head.statusCode === 200 })
+      })
+    })
+    return { sent, stream: stream!, response }
+  }
+  function call(method: string, asked: Partial<RangeRequest>) {
+    const { sent, response } = begin(method)
+    sent.end(bytesOf(asked))
+    return response
+  }
+  /** Resolves once the server has the bytes. */
+  async function write(sent: Writable, bytes: Buffer): Promise<void> {
+    const wanted = (sockets()[0]?.bytesRead ?? 0) + bytes.length
+    sent.write(bytes)
+    await until(() => (sockets()[0]?.bytesRead ?? 0) >= wanted)
+  }
+  return { clock, budget, answers: deps.etcdBudget.answers, grpc, unary, sockets, bytesOf, begin, call, write }
+}
+
+describe.each(['gRPC', 'JSON'])('over %s', (protocol) => {
+  it.each(['unary', 'stream'])('a slow, steady reader gets all of a %s answer', async (method) => {
+    const { clock, call } = await serve(protocol)
+    let bytes = 0
+    for await (const chunk of (await call(method, { limit: LARGE })).body) {
+      bytes += chunk.length
+      clock.advance((3 * STALLED_CLIENT_MS * chunk.length) / LARGE)
+    }
+    expect(bytes).toBeGreaterThan(LARGE)
+  })
+
+  it.each(['unary', 'stream'])('a client that stops reading a %s answer is disconnected', async (method) => {
+    const { clock, budget, call, sockets } = await serve(protocol)
+    await call(method, { limit: LARGE })
+    expect(budget.bytes).toBeGreaterThan(LARGE)
+    await until(() => {
+      clock.advance(STALLED_CLIENT_MS)
+      return sockets()[0]!.destroyed
+    })
+  })
+
+  it('a slow, steady sender is served, and keeps the whole default deadline', async () => {
+    const { clock, begin, bytesOf, write, unary } = await serve(protocol)
+    const { sent, response } = begin('unary')
+    const bytes = bytesOf({ key: Buffer.alloc(5_000) })
+    for (let at = 0; at < bytes.length; at += 1_000) {
+      await write(sent, bytes.subarray(at, at + 1_000))
+      clock.advance(STALLED_CLIENT_MS - 1)
+    }
+    sent.end()
+    expect((await response).isOk).toBe(true)
+    expect(unary.mock.lastCall![1].deadlineMs).toBe(clock.now() + 7_000)
+  })
+
+  // Over HTTP/1.1, `PacedConnections` ends such a request.
+  it.runIf(protocol === 'gRPC')('a request that stops arriving fails, and gives its memory back', async () => {
+    const { clock, budget, begin, bytesOf, write } = await serve(protocol)
+    const { sent, response } = begin('unary')
+    await write(sent, bytesOf({ key: Buffer.alloc(MIB) }).subarray(0, 30_000))
+    expect(budget.bytes).toBeGreaterThan(0)
+    clock.advance(STALLED_CLIENT_MS)
+    expect((await response).isOk).toBe(false)
+    await until(() => budget.bytes === 0)
+  })
+
+  it('an answer waits for memory until its deadline, and holds up no large request', async () => {
+    const { clock, answers, call } = await serve(protocol)
+    const other = answers.open(undefined)
+    other.charge(170 * MIB)
+    const late = call('unary', { limit: MIB })
+    await until(() => answers.stats.delayed === 1)
+    clock.advance(7_000)
+    expect((await late).isOk).toBe(false)
+    const waiting = call('unary', { limit: MIB })
+    await until(() => answers.stats.delayed === 2)
+    expect((await call('unary', { key: Buffer.alloc(MIB) })).isOk).toBe(true)
+    other.close()
+    expect((await buffer((await waiting).body)).length).toBeGreaterThan(MIB)
+  })
+})
+
+it('a call may wait for its turn while others on its connection move bytes', async () => {
+  const { clock, call } = await serve('gRPC')
+  const { body } = await call('unary', { limit: MIB })
+  for (let i = 0; i < 3; i++) {
+    clock.advance(STALLED_CLIENT_MS - 1)
+    await buffer((await call('unary', { limit: 1 })).body)
+  }
+  expect((await buffer(body)).length).toBeGreaterThan(MIB)
+})
+
+it('a reset without an error code frees an unread answer', async () => {
+  const { budget, begin, bytesOf } = await serve('gRPC')
+  const { stream, response } = begin('stream')
+  stream.write(bytesOf({ limit: MIB }))
+  await response
+  stream.destroy()
+  await until(() => budget.bytes === 0)
+})
+
+it('a reset call is charged until its handler ends', async () => {
+  const { budget, begin, bytesOf, call, unary } = await serve('gRPC')
+  let fail = ignore
+  unary.mockReturnValueOnce(new Promise((_, reject) => (fail = reject)))
+  const stream = begin('unary').stream.end(bytesOf({ key: Buffer.alloc(MIB) }))
+  await until(() => unary.mock.lastCall)
+  stream.destroy()
+  await until(() => unary.mock.lastCall![1].isEnded)
+  await call('unary', {})
+  expect(budget.bytes).toBeGreaterThan(MIB)
+  fail()
+})
+
+it('after GOAWAY, a running call gets its status, and the connection closes', async () => {
+  const { grpc, sockets, begin, bytesOf } = await serve('gRPC')
+  const { stream, response } = begin('stream')
+  // The client never ends its side.
+  stream.write(bytesOf({ limit: MIB }))
+  await response
+  grpc.end(sockets()[0]!)
+  expect((await once(stream.resume(), 'trailers'))[0]['grpc-status']).toBe('0')
+  await until(() => grpc.size === 0)
+})
