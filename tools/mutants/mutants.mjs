@@ -316,6 +316,14 @@ export const mutants = [
     profile: 'swarm',
   },
   {
+    name: 'request-keeps-its-memory',
+    row: 'rule: the budget ends at zero',
+    file: 'packages/rpc/src/served-calls.ts',
+    find: 'answer, memory)\n      memory?.close()',
+    put: 'answer, memory)\n      memory?.release(memory.bytes - 1)',
+    test: 'packages/simulator/src/scenarios/small-budget',
+  },
+  {
     name: 'old-image-taken-back',
     row: '26: an old disk image reverts a vote',
     file: 'packages/rpc/src/peer-history.ts',

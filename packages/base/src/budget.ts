@@ -123,7 +123,7 @@ export class CallMemory {
       const share = this.port.shares.get(this.#user)
       const isNew = this.#bytes <= SMALL_BYTES || more > this.#bytes
       const mustQueue = isNew && share !== undefined && queueFor(share, total).size > 0
-      if (mustQueue || !this.#fits(more)) return false
+      if (mustQueue || !this.fits(more)) return false
     }
     this.charge(more)
     return true
@@ -217,7 +217,7 @@ export class CallMemory {
         if (share.waitingBytes === 0) node.waiting.delete(share)
       }
       const tryStart = (): boolean => {
-        if (!this.#fits(more)) return false
+        if (!this.fits(more)) return false
         this.charge(more)
         leave()
         resolve()
@@ -246,7 +246,8 @@ export class CallMemory {
     }
   }
 
-  #fits(more: number): boolean {
+  /** Whether the user's share has room for `more` bytes. Ignores the calls that wait. */
+  fits(more: number): boolean {
     return this.#bytes + more <= this.port.callBytesMax && this.#isFair('bytes', this.#counted(more), 1)
   }
 

@@ -37,8 +37,8 @@ export interface NodeConfig {
   /** For `doctor`. */
   readonly lastFailure?: LastFailure | undefined
   readonly state?: Pick<StateStoreOptions, 'flushPartBytesMax' | 'memoryBytesMax' | 'cachedMemtablesMax'>
-  /** See `PeerLinkLimits`. */
-  readonly links?: { readonly replyBytesMax: number }
+  /** The data that may wait for the links to all other nodes. */
+  readonly backlogBytesMax?: number | undefined
   readonly release: Release
   /** How long the way back stays open after the last node was upgraded. Default: 24 hours. */
   readonly finalizeAfterMs?: number | undefined

@@ -194,7 +194,8 @@ export class CordilleraNode {
         handlers,
         protocol,
         durableBatch,
-        limits: { ...config.patience, ...config.links },
+        limits: config.patience,
+        backlogBytesMax: config.backlogBytesMax,
       })
       await links.start()
       const identity = await founding.found()

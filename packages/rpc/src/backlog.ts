@@ -15,6 +15,11 @@ export const Stream = {
   asks: (method: string): StreamId => method,
 }
 
+/** The streams of all ranges, or of all snapshots, form a group. It has the id of stream 0. */
+export function groupOf(stream: StreamId): StreamId {
+  return typeof stream === 'number' && stream % KINDS <= 3 ? stream % KINDS : stream
+}
+
 /** A record of up to this size is never cut, and never waits for a large one of another stream. */
 export const SMALL_RECORD_BYTES = 4 * 1024
 
@@ -43,28 +48,28 @@ export interface WaitingRecord {
 export class Backlog {
   /** The memory that the records hold. */
   bytes = 0
+  onBytes = (_stream: StreamId, _more: number): void => {}
   /** No queue is empty, and each stream is in one line. */
-  readonly #queues = new Map<StreamId, { readonly records: WaitingRecord[]; bytes: number }>()
+  readonly #queues = new Map<StreamId, WaitingRecord[]>()
   readonly #lines = { small: new Set<StreamId>(), large: new Set<StreamId>() }
 
   get isEmpty(): boolean {
     return this.#queues.size === 0
   }
 
-  bytesOf(stream: StreamId): number {
-    return this.#queues.get(stream)?.bytes ?? 0
+  has(stream: StreamId): boolean {
+    return this.#queues.has(stream)
   }
 
   add(stream: StreamId, frame: Uint8Array): WaitingRecord {
     const record = { frame, sentBytes: 0 }
     const bytes = frame.length + RECORD_OVERHEAD_BYTES
     this.bytes += bytes
+    this.onBytes(stream, bytes)
     const queue = this.#queues.get(stream)
-    if (queue !== undefined) {
-      queue.records.push(record)
-      queue.bytes += bytes
-    } else {
-      this.#queues.set(stream, { records: [record], bytes })
+    if (queue !== undefined) queue.push(record)
+    else {
+      this.#queues.set(stream, [record])
       this.#lineOf(record).add(stream)
     }
     return record
@@ -73,18 +78,22 @@ export class Backlog {
   /** The same record until {@link shift} removes it. */
   peek(line: 'small' | 'large'): WaitingRecord | undefined {
     const [stream] = this.#lines[line]
-    return stream === undefined ? undefined : this.#queues.get(stream)!.records[0]
+    return stream === undefined ? undefined : this.#queues.get(stream)![0]
   }
 
   shift(line: 'small' | 'large'): void {
     const [stream] = this.#lines[line]
     const queue = this.#queues.get(stream!)!
-    const bytes = queue.records.shift()!.frame.length + RECORD_OVERHEAD_BYTES
+    const bytes = queue.shift()!.frame.length + RECORD_OVERHEAD_BYTES
     this.bytes -= bytes
-    queue.bytes -= bytes
+    this.onBytes(stream!, -bytes)
     this.#lines[line].delete(stream!)
-    if (queue.records.length === 0) this.#queues.delete(stream!)
-    else this.#lineOf(queue.records[0]!).add(stream!)
+    if (queue.length === 0) this.#queues.delete(stream!)
+    else this.#lineOf(queue[0]!).add(stream!)
+  }
+
+  clear(): void {
+    while (!this.isEmpty) this.shift(this.#lines.small.size > 0 ? 'small' : 'large')
   }
 
   #lineOf({ frame }: WaitingRecord): Set<StreamId> {

@@ -1,74 +1,107 @@
+import { Budget, type CallMemory, ManualClock, sleep } from '@cordillera/base'
 import { expect, test } from 'vitest'
 import { ClientBudget } from './client-budget.js'
 import { decodeBody, encodeBody } from './codec/call-body.js'
+import type { RangeRequest } from './range-call.js'
 
 const MIB = 1 << 20
+const READ: RangeRequest = { kind: 'read', rangeId: 4, epochVersion: 1, at: 0, byFollower: false, keys: ['k'] }
+const write = (bytes: number): RangeRequest => ({ kind: 'write', rangeId: 4, count: 1, block: Buffer.alloc(bytes) })
 
 function setUp() {
-  const deferred: (() => void)[] = []
-  const budget = new ClientBudget(64 * MIB, (run) => deferred.push(run))
+  const clock = new ManualClock()
+  const budget = new ClientBudget(clock, new Budget(clock, 128 * MIB))
   const paused = new Set<number>()
   const open = (client: number, user: string) =>
     budget.open(client, user, (isPaused) => (isPaused ? paused.add(client) : paused.delete(client)))
-  const turn = () => {
-    for (const run of deferred.splice(0)) run()
+  const running = new Map<number, CallMemory | undefined>()
+  const refused: number[] = []
+  const server = {
+    isIdle: false,
+    serve: (id: number, _: RangeRequest, memory?: CallMemory) => running.set(id, memory),
+    refuse: (id: number) => refused.push(id),
   }
-  return { budget, paused, open, turn }
+  /** Fills the user's share. */
+  const fill = (user: string): CallMemory => {
+    const memory = budget.port.open(user)
+    memory.charge(86 * MIB)
+    return memory
+  }
+  return { budget, paused, open, server, running, refused, fill, wait: (ms = 1) => clock.run(sleep(clock, ms)) }
 }
 
 test('a user who reads nothing on many connections leaves room for another user', () => {
   const { budget, open } = setUp()
   for (let client = 1; client <= 100; client++) {
     const account = open(client, 'greedy')
-    while (account.admitsReply(MIB)) account.addUnsent(MIB)
+    while (account.maySend(0, MIB)) account.addUnsent(MIB)
   }
-  expect(budget.stats.bytes).toBe(42 * MIB)
-  expect(budget.accountOf(1)?.isInTheWay).toBe(true)
-  expect(open(101, 'modest').admitsReply(12 * MIB)).toBe(true)
+  expect(budget.port.bytes).toBe(85 * MIB)
+  expect(open(101, 'modest').maySend(0, 12 * MIB)).toBe(true)
   for (let client = 1; client <= 100; client++) budget.close(client)
-  expect(budget.stats.bytes).toBe(0)
+  expect(budget.port.bytes).toBe(0)
 })
 
-test('requests wait for room, and start in order', () => {
-  const { budget, open, turn } = setUp()
-  const account = open(1, 'heavy')
-  const first = account.tryStart(40 * MIB, false)
-  expect(account.tryStart(MIB, false)).toBe(0)
-  const started: number[] = []
-  const queue = (id: number) =>
-    account.tryQueue({
-      bytes: 4 * MIB,
-      waitingBytes: 4 * MIB,
-      isRead: true,
-      start: (reserved) => {
-        started.push(id)
-        account.finish(reserved)
-      },
-    })
-  expect([1, 2, 3].map(queue)).toEqual([true, true, false])
-  turn()
-  expect(started).toEqual([])
-  account.finish(first)
-  turn()
-  expect(started).toEqual([1, 2])
-  expect(budget.stats.bytes).toBe(0)
+test('requests wait for room and start in order, unless too many wait or they wait too long', async () => {
+  const { budget, open, server, running, refused, fill, wait } = setUp()
+  const [account, full] = [open(1, 'heavy'), fill('heavy')]
+  account.admit(1, READ, server)
+  await wait(10_001)
+  for (const id of [2, 3, 4]) account.admit(id, write(4 * MIB), server)
+  await wait()
+  expect([running.size, refused]).toEqual([0, [1, 4]])
+  full.close()
+  await wait()
+  expect([...running.keys()]).toEqual([2, 3])
+  for (const memory of running.values()) memory!.close()
+  expect(budget.port.shares.size).toBe(0)
 })
 
-test('of the large frames of a user without room, only the oldest keeps arriving', () => {
-  const { paused, open, turn } = setUp()
-  const accounts = [1, 2, 3, 4].map((client) => open(client, 'heavy'))
-  for (const account of [...accounts, ...accounts]) account.onBytes(5 * MIB)
-  accounts[0]!.onBytes(MIB)
-  expect([...paused]).toEqual([3, 4])
-  accounts[0]!.onFrameComplete()
-  turn()
-  expect([...paused]).toEqual([])
+test('a request that gets its room just before its connection closes is not served', async () => {
+  const { budget, open, server, running, fill, wait } = setUp()
+  const full = fill('heavy')
+  open(1, 'heavy').admit(1, READ, server)
+  full.close()
+  budget.close(1)
+  await wait()
+  expect([running.size, budget.port.shares.size]).toEqual([0, 0])
 })
 
-test('the user with the most connections gives one up for another user', () => {
-  const { budget, open } = setUp()
-  for (const client of [1, 2, 3]) open(client, 'greedy')
-  expect([budget.findGreedier('modest'), budget.findGreedier('greedy')]).toEqual([3, undefined])
+test('waiting reads reserve more if the replies have grown meanwhile', async () => {
+  const { open, server, running, fill, wait } = setUp()
+  const [account, full] = [open(1, 'heavy'), fill('heavy')]
+  for (let id = 1; id <= 20; id++) account.admit(id, READ, server)
+  account.maySend(0, 16 * MIB)
+  full.close()
+  await wait()
+  expect(running.size).toBe(5)
+})
+
+test('an idle connection runs a small request although its user has no room', () => {
+  const { open, server, running, fill } = setUp()
+  fill('heavy')
+  for (const bytes of [MIB, 100]) open(bytes, 'heavy').admit(bytes, write(bytes), { ...server, isIdle: true })
+  expect([...running.keys()]).toEqual([100])
+})
+
+test('ten of the largest writes, sent at once, take turns and all find room', () => {
+  const { paused, open, server, running } = setUp()
+  const senders = Array.from({ length: 10 }, (_, id) => ({ id, account: open(id, 'heavy'), mib: 0 }))
+  const request = write(12 * MIB)
+  let mostPaused = 0
+  for (let round = 0; round < 120; round++) {
+    for (const sender of senders.filter(({ mib }) => mib < 12)) {
+      const { id, account } = sender
+      if (paused.has(id)) continue
+      account.onBytes(MIB)
+      mostPaused = Math.max(mostPaused, paused.size)
+      if (++sender.mib < 12) continue
+      account.onFrameComplete()
+      account.admit(id, request, server)
+      running.get(id)?.close()
+    }
+  }
+  expect([mostPaused, running.size]).toEqual([9, 10])
 })
 
 test('a body with too many items is refused, however they are nested', () => {
@@ -77,17 +110,15 @@ test('a body with too many items is refused, however they are nested', () => {
   expect(() => decodeBody(body, 109)).toThrow('too many items')
 })
 
-test('a user whose large values exceed the whole budget leaves room for modest users', () => {
-  const { budget, paused, open } = setUp()
+test('a user with the largest values leaves room for modest users', () => {
+  const { paused, open, server, running } = setUp()
   const heavy = open(1, 'heavy')
-  expect(heavy.tryStart(48 * MIB, false)).toBeGreaterThan(0)
-  heavy.tryQueue({ bytes: 48 * MIB, waitingBytes: 12 * MIB, isRead: false, start: () => {} })
+  for (const id of [1, 2]) heavy.admit(id, write(12 * MIB), server)
   heavy.onBytes(12 * MIB)
-  expect(budget.stats.bytes).toBe(72 * MIB)
   const modest = open(2, 'modest')
-  modest.onBytes(MIB / 4)
+  modest.onBytes(MIB)
+  expect([...paused]).toEqual([])
   modest.onFrameComplete()
-  expect([...paused]).toEqual([1])
-  expect(modest.tryStart(MIB / 2, false)).toBeGreaterThan(0)
-  expect([modest.admitsReply(MIB / 4), modest.admitsReply(2 * MIB)]).toEqual([true, false])
+  modest.admit(3, write(MIB), server)
+  expect([running.size, modest.maySend(0, MIB)]).toEqual([3, true])
 })

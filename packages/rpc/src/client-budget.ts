@@ -1,72 +1,50 @@
-import type { NodeId } from '@cordillera/base'
+import { Buffer } from 'node:buffer'
+import {
+  Budget,
+  type CallMemory,
+  type Clock,
+  type NodeId,
+  type PortBudget,
+  SMALL_BYTES,
+  STALLED_CLIENT_MS,
+  WRITE_BYTES_MAX,
+} from '@cordillera/base'
+import type { StreamId } from './backlog.js'
+import { requestCost, waitingCost } from './client-costs.js'
+import type { LinkPolicy, RequestServer } from './link-policy.js'
+import type { RangeRequest } from './range-call.js'
 
-/** Frames and replies up to this size pass even if there is no room, so that small calls work. */
-const SMALL_BYTES = 32 * 1024
-/** A login that holds less than this may take all the free memory for one large item. */
-const IDLE_BYTES = 1 << 20
-/**
- * One large value can take more than the whole budget. So a login may hold {@link IDLE_BYTES} until
- * all logins hold this many budgets.
- */
-const OVERDRAFT = 1.5
 /** The least that a read reserves for its reply. */
 const REPLY_BYTES_MIN = 64 * 1024
+/** A request carries no deadline. After this wait it is refused, and its router decides. */
+const WAIT_MS = 10_000
 
-/** The part of the budget that all connections of one login hold. */
-class Share {
-  bytes = 0
-  waitingBytes = 0
-  running = 0
+/** The state that all connections of a user share. */
+interface User {
+  readonly name: string | NodeId
   /** The size of recent replies. It rises at once and falls slowly. */
-  replyBytes = REPLY_BYTES_MIN
+  replyBytes: number
   /** Connections in the middle of a large frame, oldest first. */
-  readonly receivers = new Set<ClientAccount>()
-  /** Connections with waiting requests. They take turns. */
-  readonly waiters = new Set<ClientAccount>()
-
-  constructor(readonly name: string | NodeId) {}
+  readonly receivers: Set<ClientAccount>
 }
 
-interface WaitingRequest {
-  /** The cost while it runs. */
-  readonly bytes: number
-  /** The cost while it waits. */
-  readonly waitingBytes: number
-  readonly isRead: boolean
-  readonly start: (reservedBytes: number) => void
-}
-
-/**
- * The memory that the clients of one port may hold: frames that are arriving, requests that wait or
- * run, and unsent replies. Traffic between nodes is never charged. See decision 0011.
- *
- * A login may hold as much as stays free (a dynamic threshold). So one login gets half of the
- * budget, two get a third each, and there is room for the next one.
- */
+/** The accounts of the peer port's clients in the node's `Budget`. See decision 0011. */
 export class ClientBudget {
-  readonly bytesMax: number
-  readonly stats = { bytes: 0, delayed: 0, refused: 0 }
-  /** Accounts that have stopped reading from their sockets. */
-  readonly paused = new Set<ClientAccount>()
-  /** Shares with waiting requests. */
-  readonly waiting = new Set<Share>()
-  readonly #defer: (run: () => void) => void
-  readonly #shares = new Map<string | NodeId, Share>()
+  readonly port: PortBudget
+  readonly #users = new Map<string | undefined, User>()
   readonly #accounts = new Map<NodeId, ClientAccount>()
-  #isWaking = false
 
-  constructor(bytesMax: number, defer: (run: () => void) => void) {
-    this.bytesMax = bytesMax
-    this.#defer = defer
+  /** The default is for tests, and for processes that serve no clients. */
+  constructor(clock: Clock, budget = new Budget(clock, 256 << 20)) {
+    this.port = budget.port('peer')
   }
 
-  /** Without a `user`, the connection gets a share of its own. */
-  open(client: NodeId, user: string | undefined, setPaused: (isPaused: boolean) => void): ClientAccount {
+  /** Without a `name`, the connection is a user of its own. */
+  open(client: NodeId, name: string | undefined, setPaused: (isPaused: boolean) => void): ClientAccount {
     this.close(client)
-    // Requests outlive their connection, so a user's share stays. Reconnecting must not reset it.
-    const share = this.#shares.get(user ?? client) ?? new Share(user ?? client)
-    if (user !== undefined) this.#shares.set(user, share)
-    const account = new ClientAccount(this, share, setPaused)
+    const user = this.#users.get(name) ?? { name: name ?? client, replyBytes: REPLY_BYTES_MIN, receivers: new Set() }
+    if (name !== undefined) this.#users.set(name, user)
+    const account = new ClientAccount(this.port, user, setPaused)
     this.#accounts.set(client, account)
     return account
   }
@@ -75,229 +53,174 @@ export class ClientBudget {
     return this.#accounts.get(client)
   }
 
+  /** Memory for the watches of a client or a node. It outlasts their connection. */
+  openWatch(peer: NodeId): CallMemory {
+    return this.port.node.port('watch').open(this.accountOf(peer)?.user.name ?? peer)
+  }
+
   close(client: NodeId): void {
     this.#accounts.get(client)?.close()
     this.#accounts.delete(client)
   }
-
-  /** The newest connection of a user with at least two connections more than `user`. */
-  findGreedier(user: string): NodeId | undefined {
-    const counts = new Map<string | NodeId, number>()
-    let [most, found] = [0, 0]
-    for (const [client, { share }] of this.#accounts) {
-      const count = (counts.get(share.name) ?? 0) + 1
-      counts.set(share.name, count)
-      if (count > most) [most, found] = [count, client]
-    }
-    return most > (counts.get(user) ?? 0) + 1 ? found : undefined
-  }
-
-  /** Lets waiting work continue on a later turn, never from within a handler. */
-  wakeLater(): void {
-    if (this.#isWaking || this.paused.size + this.waiting.size === 0) return
-    this.#isWaking = true
-    this.#defer(this.#wake)
-  }
-
-  readonly #wake = (): void => {
-    this.#isWaking = false
-    for (const share of this.waiting) {
-      // An account that starts a request moves to the end of the set, and is visited again.
-      for (const account of share.waiters) account.startNext()
-      if (share.waiters.size === 0) this.waiting.delete(share)
-    }
-    for (const account of this.paused) account.updatePause()
-  }
 }
 
-/** The memory of one client connection. */
-export class ClientAccount {
-  readonly share: Share
-  /** Grows whenever the client takes a frame. */
-  sentFrames = 0
-  readonly #budget: ClientBudget
+/** The memory of one client connection: an arriving frame, requests, and unsent replies. */
+export class ClientAccount implements LinkPolicy {
+  readonly user: User
+  pausedFor: LinkPolicy['pausedFor']
+  /** Runs when {@link bypassesWindow} may have become true. */
+  onDrained = (): void => {}
+  readonly #port: PortBudget
+  /** Nothing waits for more room than this, so the largest request can start on a busy node. */
+  readonly #waitBytesMax: number
   readonly #setPaused: (isPaused: boolean) => void
-  readonly #queue: WaitingRequest[] = []
-  #arrivingBytes = 0
-  /** The part of `#arrivingBytes` that came in earlier frames, as pieces of one record. */
+  readonly #waiting = new Set<CallMemory>()
+  readonly #arriving: CallMemory
+  /** The part of `#arriving` that came in earlier frames, as pieces of one record. */
   #pieceBytes = 0
-  #unsentBytes = 0
-  #isClosed = false
+  readonly #unsent: CallMemory
+  /** The part of `#unsent` that the socket has. */
+  #socketBytes = 0
+  #stalledMs = 0
 
-  constructor(budget: ClientBudget, share: Share, setPaused: (isPaused: boolean) => void) {
-    this.#budget = budget
-    this.share = share
+  constructor(port: PortBudget, user: User, setPaused: (isPaused: boolean) => void) {
+    this.user = user
+    this.#port = port
+    this.#waitBytesMax = Math.floor(port.bytesMax / 4)
     this.#setPaused = setPaused
+    this.#arriving = port.open(user.name, SMALL_BYTES)
+    this.#unsent = port.open(user.name, SMALL_BYTES)
   }
 
-  /** True if unsent replies take memory that other requests need. */
-  get isInTheWay(): boolean {
-    return this.#unsentBytes > SMALL_BYTES && !this.#hasRoom(IDLE_BYTES, 1)
-  }
-
-  get isPaused(): boolean {
-    return this.#budget.paused.has(this)
-  }
-
-  /** Small replies cannot be refused. True if this client lets them pile up far beyond the budget. */
+  /** Small replies cannot be refused. True if clients let them pile up far beyond the budget. */
   get isOverflowing(): boolean {
-    const { stats, bytesMax } = this.#budget
-    return stats.bytes > (OVERDRAFT + 0.25) * bytesMax && this.#unsentBytes > SMALL_BYTES
+    return this.#unsent.bytes > SMALL_BYTES && this.#port.bytes > 1.25 * this.#port.bytesMax
+  }
+
+  get bypassesWindow(): boolean {
+    return this.pausedFor !== undefined && this.#socketBytes < WRITE_BYTES_MAX
+  }
+
+  openCall(): CallMemory {
+    return this.#port.open(this.user.name)
   }
 
   /** Counts bytes of an incomplete frame, and pauses the socket if there is no room for more. */
   onBytes(bytes: number): void {
-    if (this.#isClosed) return
-    this.#arrivingBytes += bytes
-    this.#add(bytes)
-    if (this.#arrivingBytes > SMALL_BYTES) this.share.receivers.add(this)
-    this.updatePause()
+    this.#setArriving(this.#arriving.bytes + bytes)
+    this.#updatePause()
   }
 
   onFrameComplete(): void {
-    // A frame may bring one more piece, which must not cost the record its place among the receivers.
-    if (this.#arrivingBytes > SMALL_BYTES && this.#pieceBytes <= SMALL_BYTES) this.share.receivers.delete(this)
-    this.#add(this.#pieceBytes - this.#arrivingBytes)
-    this.#arrivingBytes = this.#pieceBytes
+    this.#setArriving(this.#pieceBytes)
   }
 
-  /** Takes the size of a record's pieces so far. They count as an incomplete frame. */
   onPieces(bytes: number): void {
-    if (this.#isClosed) return
     this.#pieceBytes = bytes
-    this.onFrameComplete()
-    if (bytes > SMALL_BYTES) this.share.receivers.add(this)
+    this.#setArriving(bytes)
   }
 
+  onQueued(bytes: number): void {
+    this.#unsent.charge(bytes + this.#socketBytes - this.#unsent.bytes)
+  }
+
+  /** Counts a frame that the socket has accepted, until {@link onSent}. */
   addUnsent(bytes: number): void {
-    if (this.#isClosed) return
-    this.#unsentBytes += bytes
-    this.#add(bytes)
+    this.#socketBytes += bytes
+    this.#unsent.charge(bytes)
   }
 
   onSent(bytes: number): void {
-    this.sentFrames++
+    this.#stalledMs = 0
     this.addUnsent(-bytes)
+    if (this.pausedFor === undefined) return
+    this.#updatePause()
+    this.onDrained()
   }
 
-  /** Starts a request unless it must wait. Returns the bytes to pass to {@link finish}, or 0. */
-  tryStart(bytes: number, isRead: boolean): number {
-    return this.#queue.length === 0 ? this.#tryReserve(bytes, isRead) : 0
+  /** A client can send pongs without reading, so silence alone would not free its replies. */
+  tick(elapsedMs: number): boolean {
+    this.#updatePause()
+    this.#stalledMs = this.#unsent.bytes > 0 ? this.#stalledMs + elapsedMs : 0
+    return this.#stalledMs < STALLED_CLIENT_MS
   }
 
-  /** Calls `start` once there is room, unless the connection closes. False if too much is waiting. */
-  tryQueue(request: WaitingRequest): boolean {
-    const { share } = this
-    const { stats, bytesMax, waiting } = this.#budget
-    const isFull = share.waitingBytes >= bytesMax / 8 || stats.bytes >= OVERDRAFT * bytesMax
-    if (this.#isClosed || isFull) return this.#refuse()
-    stats.delayed++
-    this.#queue.push(request)
-    share.waitingBytes += request.waitingBytes
-    this.#add(request.waitingBytes)
-    waiting.add(share)
-    share.waiters.add(this)
-    return true
+  admit(callId: number, request: RangeRequest, server: RequestServer): void {
+    const memory = this.openCall()
+    const bytes = this.#costOf(request)
+    // A connection can always run one modest request, such as the renewal of a lease.
+    const isAlone = server.isIdle && bytes <= REPLY_BYTES_MIN + SMALL_BYTES && this.#unsent.bytes <= SMALL_BYTES
+    if (isAlone || memory.tryHold(Math.min(bytes, this.#waitBytesMax))) {
+      memory.charge(bytes - memory.bytes)
+      server.serve(callId, request, memory)
+      return
+    }
+    // A view would keep the whole frame in memory.
+    const copy = request.kind === 'write' ? { ...request, block: Buffer.from(request.block) } : request
+    void this.#serveLater(callId, copy, server, memory)
   }
 
-  startNext(): void {
-    const { share } = this
-    const next = this.#queue[0]
-    if (next === undefined) return
-    const reserved = this.#tryReserve(next.bytes, next.isRead, next.waitingBytes)
-    if (reserved === 0) return
-    this.#queue.shift()
-    share.waitingBytes -= next.waitingBytes
-    share.waiters.delete(this)
-    if (this.#queue.length > 0) share.waiters.add(this)
-    next.start(reserved)
+  async #serveLater(callId: number, request: RangeRequest, server: RequestServer, memory: CallMemory): Promise<void> {
+    const deadlineMs = this.#port.node.clock.now() + WAIT_MS
+    const missingBytes = (): number => Math.min(this.#costOf(request), this.#waitBytesMax) - memory.bytes
+    this.#waiting.add(memory)
+    // At least one byte must be missing, or the request would start without room.
+    memory.charge(Math.min(waitingCost(request), missingBytes() - 1))
+    try {
+      // The user's replies may grow meanwhile. Closing empties `memory`, so the next `hold` rejects.
+      while (missingBytes() > 0) await memory.hold(missingBytes(), deadlineMs)
+    } catch {
+      memory.close()
+      return server.refuse(callId)
+    } finally {
+      this.#waiting.delete(memory)
+    }
+    memory.charge(this.#costOf(request) - memory.bytes)
+    server.serve(callId, request, memory)
   }
 
-  finish(reservedBytes: number): void {
-    this.share.running--
-    this.#add(-reservedBytes)
-  }
-
-  /** Replies may go further than requests, so that finished work is rarely thrown away. */
-  admitsReply(bytes: number): boolean {
-    const { share } = this
-    share.replyBytes = Math.max(REPLY_BYTES_MIN, bytes, Math.floor(share.replyBytes * 0.95))
-    return bytes <= SMALL_BYTES || this.#hasRoom(bytes, 2) || this.#refuse()
-  }
-
-  /**
-   * For memory that a call leaves behind. It counts until {@link release}, even after a close. A
-   * reply may go as far as in {@link admitsReply}, or the requests could leave no room for it.
-   */
-  tryHold(bytes: number, isReply = false): boolean {
-    if (!this.#hasRoom(bytes, isReply ? 2 : 1)) return this.#refuse()
-    this.#add(bytes)
-    return true
-  }
-
-  release(bytes: number): void {
-    this.#add(-bytes)
-  }
-
-  updatePause(): void {
-    const { paused } = this.#budget
-    const mustPause = !this.#isClosed && (this.isInTheWay || !this.#mayContinueFrame())
-    if (mustPause === paused.has(this)) return
-    if (mustPause) paused.add(this)
-    else paused.delete(this)
-    this.#setPaused(mustPause)
+  maySend(_stream: StreamId, bytes: number, memory = this.openCall()): boolean {
+    const { user } = this
+    user.replyBytes = Math.max(REPLY_BYTES_MIN, bytes, Math.floor(user.replyBytes * 0.95))
+    const missingBytes = Math.min(bytes, this.#waitBytesMax) - memory.bytes
+    if (bytes <= SMALL_BYTES || missingBytes <= 0 || memory.fits(missingBytes)) return true
+    this.#port.stats.refused++
+    return false
   }
 
   /** Drops waiting requests. Running ones count until they finish. */
   close(): void {
-    this.onPieces(0)
-    this.addUnsent(-this.#unsentBytes)
-    this.#isClosed = true
-    for (const { waitingBytes } of this.#queue.splice(0)) {
-      this.share.waitingBytes -= waitingBytes
-      this.#add(-waitingBytes)
-    }
-    this.share.waiters.delete(this)
-    this.updatePause()
+    for (const memory of [...this.#waiting, this.#arriving, this.#unsent]) memory.close()
+    this.#setArriving(0)
+    this.#updatePause()
   }
 
-  /** The oldest frame of a login continues, or incomplete frames could wait for each other. */
+  /** The size of a reply is known only afterwards, so a read reserves that of the recent ones. */
+  #costOf(request: RangeRequest): number {
+    return requestCost(request) + (request.kind === 'read' || request.kind === 'scan' ? this.user.replyBytes : 0)
+  }
+
+  #setArriving(bytes: number): void {
+    const { receivers } = this.user
+    this.#arriving.charge(bytes - this.#arriving.bytes)
+    if (this.#arriving.bytes > SMALL_BYTES) receivers.add(this)
+    else if (receivers.delete(this)) for (const other of receivers) other.#updatePause()
+  }
+
+  #updatePause(): void {
+    const wasPaused = this.pausedFor !== undefined
+    const isInTheWay = this.#unsent.bytes > SMALL_BYTES && !this.openCall().fits(1)
+    this.pausedFor = isInTheWay ? 'replies' : this.#mayContinueFrame() ? undefined : 'frame'
+    if (wasPaused !== (this.pausedFor !== undefined)) this.#setPaused(!wasPaused)
+  }
+
+  /**
+   * Large frames leave room for the request that one of them becomes, and for the chunks that
+   * arrive before a pause. A user's oldest frame continues, or frames could wait for each other.
+   */
   #mayContinueFrame(): boolean {
-    if (this.#arrivingBytes <= SMALL_BYTES || this.#hasRoom(0, 1)) return true
-    const [oldest] = this.share.receivers
-    return oldest === this && this.#budget.stats.bytes < this.#budget.bytesMax
-  }
-
-  /** A login can always run one request, so that none is too large to ever start. */
-  #tryReserve(bytes: number, isRead: boolean, chargedBytes = 0): number {
-    const { share } = this
-    const { stats, bytesMax } = this.#budget
-    const reserved = bytes + (isRead ? share.replyBytes : 0)
-    const isAlone = share.running === 0 && this.#unsentBytes <= SMALL_BYTES
-    const mayRunAlone = isAlone && (bytes <= SMALL_BYTES || stats.bytes - share.waitingBytes < bytesMax)
-    if (!mayRunAlone && !this.#hasRoom(reserved - chargedBytes, 1)) return 0
-    share.running++
-    this.#add(reserved - chargedBytes)
-    return reserved
-  }
-
-  /** Whether the login would hold at most `factor` times the memory that stays free. */
-  #hasRoom(more: number, factor: number): boolean {
-    const { stats, bytesMax } = this.#budget
-    const free = bytesMax - stats.bytes - more
-    const { bytes } = this.share
-    if (bytes + more <= IDLE_BYTES) return stats.bytes + more <= OVERDRAFT * bytesMax
-    return bytes + more <= factor * free || (bytes < IDLE_BYTES && free >= 0)
-  }
-
-  #add(bytes: number): void {
-    this.share.bytes += bytes
-    this.#budget.stats.bytes += bytes
-    if (bytes < 0) this.#budget.wakeLater()
-  }
-
-  #refuse(): false {
-    this.#budget.stats.refused++
-    return false
+    if (this.#arriving.bytes <= SMALL_BYTES || this.openCall().fits(this.#port.bytesMax / 3)) return true
+    const [oldest] = this.user.receivers
+    return oldest === this && this.#port.node.bytes < this.#port.node.bytesMax
   }
 }

@@ -1,5 +1,13 @@
-import { ByteWriter, CLIENT_IDS_FROM, CordilleraError, ManualClock, silentLogger, sleep } from '@cordillera/base'
-import { beforeEach, expect, it } from 'vitest'
+import {
+  Budget,
+  ByteWriter,
+  CLIENT_IDS_FROM,
+  CordilleraError,
+  ManualClock,
+  silentLogger,
+  sleep,
+} from '@cordillera/base'
+import { beforeEach, expect, it, vi } from 'vitest'
 import { ClientBudget } from './client-budget.js'
 import type { ClientHandlers } from './client-handlers.js'
 import {
@@ -54,7 +62,7 @@ beforeEach(async () => {
   const linksOf = (id: number, own = network.transport(id, 1)): PeerLinks =>
     new PeerLinks({ transport: own, clock, logger: silentLogger, durableBatch: () => 0, handlers })
   client = linksOf(CLIENT, transport)
-  budget = new ClientBudget(64 << 20, (run) => clock.defer(run))
+  budget = new ClientBudget(clock, new Budget(clock, 64 << 20))
   budget.open(CLIENT, 'user', () => {})
   isRemoved = false
   const requireUser = (): void => {
@@ -97,9 +105,8 @@ it.each<[string, (links: PeerLinks) => void]>([
 
 it('a client that keeps calling without reading the answers is disconnected', async () => {
   network.nodes.get(1)!.mode = 'full'
-  // The budget would refuse the answers first.
-  Object.assign(budget, { bytesMax: 1 << 30 })
-  for (let i = 0; i < 16; i++) client.ask(1, 'large', null, 100).catch(() => {})
+  budget.accountOf(CLIENT)!.addUnsent(80 << 20)
+  client.ask(1, 'small', null, 100).catch(() => {})
   clock.turn()
   await Promise.resolve()
   clock.turn()
@@ -139,7 +146,7 @@ it.each<[string, number, (count: number) => unknown]>([
     send(count)
     await clock.run(sleep(clock, 10))
   }
-  expect([events, budget.stats.bytes]).toEqual([['down 1'], 0])
+  expect([events, budget.port.bytes]).toEqual([['down 1'], 0])
 })
 
 function sendPiece(restBytes: number, piece: Uint8Array): void {
@@ -159,9 +166,9 @@ it.each<[string, number, Uint8Array]>([
 
 it('the pieces of a record count against the budget until the client is gone', () => {
   for (let i = 0; i < 3; i++) sendPiece(1 << 20, new Uint8Array(100_000))
-  expect(budget.stats.bytes).toBe(300_000)
+  expect(budget.port.bytes).toBe(300_000)
   budget.close(CLIENT)
-  expect(budget.stats.bytes).toBe(0)
+  expect(budget.port.bytes).toBe(0)
 })
 
 it('a paused client gets its replies, although its echoes are not read', async () => {
@@ -175,20 +182,36 @@ it('a paused client gets its replies, although its echoes are not read', async (
   expect(await clock.run(answer)).toHaveLength(4 << 20)
 })
 
+it('a paused client gets no more than its socket takes, so each write shows progress', async () => {
+  const account = budget.accountOf(CLIENT)!
+  const onAnswer = vi.fn()
+  void client.ask(1, 'large', null, 60_000).then(onAnswer)
+  clock.turn()
+  transport.mode = 'dropping'
+  await clock.run(sleep(clock, 1))
+  account.openCall().charge(48 << 20)
+  account.addUnsent(1 << 20)
+  await clock.run(sleep(clock, 15_010))
+  expect(onAnswer).not.toHaveBeenCalled()
+  account.onSent(1 << 20)
+  await clock.run(sleep(clock, 1))
+  expect(onAnswer).toHaveBeenCalled()
+})
+
 it('tiny replies that wait for an echo are charged for their objects too', () => {
   const calls = 1_500
   // This fills the window, and the client never hears of it.
   network.nodes.get(1)!.mode = 'dropping'
   node.ask(CLIENT, 'any', new Uint8Array(100_000), 100).catch(() => {})
   clock.turn()
-  const before = budget.stats.bytes
+  const before = budget.port.bytes
   for (let i = 0; i < calls; i++) {
     client.call(1, read, () => {})
     clock.turn()
   }
   const served = events.filter((event) => event === 'client request').length
   expect(served).toBeGreaterThan(1_000)
-  expect((budget.stats.bytes - before) / served).toBeGreaterThan(400)
+  expect((budget.port.bytes - before) / served).toBeGreaterThan(400)
 })
 
 it('a client cannot keep a call open by withholding its echoes', async () => {
@@ -207,13 +230,13 @@ it('a call without room is refused unread, and one whose answer has no room has 
 
 it('a client with a full share that answers pings stays only while it takes replies', async () => {
   const account = budget.accountOf(CLIENT)!
-  account.addUnsent(40 << 20)
+  account.addUnsent(48 << 20)
   for (let i = 0; i < 4; i++) {
-    await clock.run(sleep(clock, 8_000))
+    await clock.run(sleep(clock, 18_000))
     account.onSent(1)
   }
   expect(events).toEqual(['up 1'])
-  await clock.run(sleep(clock, 11_000))
+  await clock.run(sleep(clock, 21_000))
   expect(events).toEqual(['up 1', 'down 1'])
 })
 

@@ -1,3 +1,4 @@
+import { CLIENT_BODY_ITEMS_MAX, CLIENT_FRAME_BYTES_MAX } from './codec/record.js'
 import { type PeerHandlers, refusingHandlers } from './peer-handlers.js'
 import type { PeerLinkDeps, PeerLinkLimits } from './peer-link.js'
 
@@ -12,8 +13,9 @@ const clientLinkLimits: PeerLinkLimits = {
   callsMax: 4_096,
   callBytesMax: 16 * 1024 * 1024,
   asksMax: 16,
-  waitingBytesMax: 32 * 1024 * 1024,
-  replyBytesMax: 32 * 1024 * 1024,
+  bodyItemsMax: CLIENT_BODY_ITEMS_MAX,
+  frameBytesMax: CLIENT_FRAME_BYTES_MAX,
+  writerBytesMax: 32 * 1024,
 }
 
 export function clientLinkDeps(deps: PeerLinkDeps, clients: ClientHandlers): PeerLinkDeps {

@@ -1,5 +1,5 @@
 export { type Call, Calls, defineCall, type Infer, parse } from './calls.js'
-export { type ClientAccount, ClientBudget } from './client-budget.js'
+export { ClientBudget } from './client-budget.js'
 export type { ClientHandlers } from './client-handlers.js'
 export { replyBytes } from './codec/range-reply-codec.js'
 export { FRAME_BYTES_MAX } from './codec/record.js'

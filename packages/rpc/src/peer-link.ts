@@ -1,12 +1,9 @@
-import { Buffer } from 'node:buffer'
+import type { Buffer } from 'node:buffer'
 import {
   assert,
   type Clock,
   CordilleraError,
   type Incarnation,
-  InvariantViolation,
-  isClientId,
-  type Logger,
   type NodeId,
   type OwnProtocol,
   type RangeId,
@@ -14,78 +11,54 @@ import {
 } from '@cordillera/base'
 import type { AppendRequest, Message } from '@cordillera/raft-core'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import { SMALL_RECORD_BYTES, Stream, type StreamId, type WaitingRecord } from './backlog.js'
+import { Stream, type StreamId, type WaitingRecord } from './backlog.js'
 import type { ClientAccount } from './client-budget.js'
-import { askCost, requestCost, waitingCost } from './client-costs.js'
-import { writeAnswer, writeAsk, writeAskFailed } from './codec/ask-codec.js'
-import { decodeBody, encodeBody } from './codec/call-body.js'
+import { writeAsk } from './codec/ask-codec.js'
+import { encodeBody } from './codec/call-body.js'
 import { OutgoingFrames } from './codec/outgoing-frames.js'
 import { Pieces } from './codec/pieces.js'
 import { writeMessage } from './codec/raft-codec.js'
-import { type ReplyShape, replyBytes, writeReply } from './codec/range-reply-codec.js'
+import type { ReplyShape } from './codec/range-reply-codec.js'
 import { requestBytes, writeRequest } from './codec/range-request-codec.js'
 import { type RecordSink, readFrame } from './codec/read-frame.js'
-import {
-  CLIENT_BODY_ITEMS_MAX,
-  CLIENT_FRAME_BYTES_MAX,
-  FRAME_BYTES_MAX,
-  FRAME_HEAD_BYTES,
-  PROTOCOL_AT,
-  RECORD_BYTES_MAX,
-  RecordKind,
-} from './codec/record.js'
+import { FRAME_HEAD_BYTES, PROTOCOL_AT, RECORD_BYTES_MAX, RecordKind } from './codec/record.js'
 import { writeSnapshotMessage } from './codec/snapshot-codec.js'
+import type { LinkPolicy } from './link-policy.js'
 import { LinkProtocol } from './link-protocol.js'
 import { Liveness, type LivenessLimits } from './liveness.js'
-import type { PeerHandlers } from './peer-handlers.js'
+import { type Backlogs, NodeAccount } from './node-account.js'
 import type { Boot, PeerHistory } from './peer-history.js'
 import { PendingAsks } from './pending-asks.js'
 import { type OnReply, PendingCalls } from './pending-calls.js'
 import type { RangeReply, RangeRequest } from './range-call.js'
 import { RoundTripMeter } from './round-trip-meter.js'
+import { type CallLimits, REFUSED_OVERLOADED, ServedCalls, type ServedCallsDeps } from './served-calls.js'
 import type { SnapshotMessage } from './snapshot-message.js'
 
-export interface PeerLinkLimits extends LivenessLimits {
-  /** Outstanding range requests. */
-  readonly callsMax: number
+export interface PeerLinkLimits extends LivenessLimits, CallLimits {
+  /** The size of the outstanding range requests. */
   readonly callBytesMax: number
-  /** Outstanding typed calls. */
-  readonly asksMax: number
-  /**
-   * Above this many unsent bytes, reads are refused. Large appends are refused at a quarter of
-   * them. At twice as many, the link is dropped.
-   */
-  readonly waitingBytesMax: number
-  /** Without an account, a read is refused while this many bytes wait in replies of about its size. */
-  readonly replyBytesMax: number
+  readonly frameBytesMax: number
+  /** The buffer that a link keeps between frames. */
+  readonly writerBytesMax?: number
 }
 
-export interface PeerLinkDeps {
+export interface PeerLinkDeps extends ServedCallsDeps {
   readonly clock: Clock
-  readonly logger: Logger
-  readonly handlers: PeerHandlers
   readonly limits: PeerLinkLimits
+  readonly backlogs: Backlogs
   /** The link has unsent records. Flush it within a few turns. */
   onDirty(link: PeerLink): void
   readonly protocol: OwnProtocol
   readonly own: { nodeId: NodeId; boot: Boot; readonly durableBatch: () => number }
   readonly history: Pick<PeerHistory, 'begin' | 'onDurable'>
-  /** Set for clients. A link without an account is not charged. */
-  readonly accountOf?: (client: NodeId) => ClientAccount | undefined
-  /** Set for clients. Throws a coded error unless the client's login is valid. */
-  readonly requireLogin?: (client: NodeId) => void
+  accountOf(client: NodeId): ClientAccount | undefined
   /** Must drop the connection synchronously. */
   onBroken(link: PeerLink, reason: string): void
 }
 
-const REFUSED_OVERLOADED: RangeReply = { kind: 'refused', reason: 'overloaded', leader: 0, descriptors: [] }
 /** Upper bound for the length prefix of a key. */
 const KEY_OVERHEAD_BYTES = 4
-
-/** A larger call is decoded only for a valid login. The call that logs in is smaller. */
-const ANONYMOUS_BODY_BYTES_MAX = 1024
-/** A node has many clients, so each keeps only a small buffer between frames. */
-const CLIENT_WRITER_BYTES_MAX = 32 * 1024
 
 /**
  * One connection to one incarnation of a peer. A link is never reused, so a late reply cannot reach
@@ -99,13 +72,10 @@ export class PeerLink implements RecordSink {
   readonly incarnation: Incarnation
   readonly frames: OutgoingFrames
   readonly isClient: boolean
+  readonly policy: LinkPolicy
   readonly liveness: Liveness
   readonly meter = new RoundTripMeter()
-  readonly #account: ClientAccount | undefined
-  /** The bytes in {@link frames} that the account knows of. */
-  #chargedBytes = 0
-  #sentFrames = 0
-  #stalledMs = 0
+  readonly #served: ServedCalls
   readonly #protocol: LinkProtocol
   /** Frames that wait until this process has raised its protocol. */
   #held: Uint8Array[] | undefined
@@ -122,29 +92,29 @@ export class PeerLink implements RecordSink {
   /** The sequence number of the ping that still needs a pong, or 0. */
   #pendingPong = 0
   #pingedAtMs = 0
-  #servedCalls = 0
-  #servedAsks = 0
 
   constructor(deps: PeerLinkDeps, node: NodeId, incarnation: Incarnation, send: (frame: Uint8Array) => boolean) {
     const { limits, clock } = deps
     this.#deps = deps
     this.node = node
     this.incarnation = incarnation
-    this.isClient = isClientId(node)
+    this.isClient = !limits.isTrusted
     this.liveness = new Liveness(limits)
-    this.#account = deps.accountOf?.(node)
-    const writerBytesMax = this.isClient ? CLIENT_WRITER_BYTES_MAX : undefined
     this.frames = new OutgoingFrames({
       send,
       durableBatch: deps.own.durableBatch,
       now: () => clock.now(),
       roundTripMs: () => this.meter.leastEverMs,
-      isDeaf: () => this.#account !== undefined && (this.#account.isPaused || this.#account.isInTheWay),
-      writerBytesMax,
+      isDeaf: () => this.policy.bypassesWindow === true,
+      writerBytesMax: limits.writerBytesMax,
     })
-    this.#pieces = new Pieces(this.isClient ? CLIENT_FRAME_BYTES_MAX : FRAME_BYTES_MAX)
+    const account = deps.accountOf(node)
+    if (account !== undefined) account.onDrained = () => this.#sendBacklog()
+    this.policy = account ?? new NodeAccount(deps.backlogs, this.frames)
+    this.#served = new ServedCalls(deps, this)
+    this.#pieces = new Pieces(limits.frameBytesMax)
     this.#calls = new PendingCalls(limits.callsMax, limits.callBytesMax)
-    this.#asks = new PendingAsks(clock)
+    this.#asks = new PendingAsks(clock, limits.isTrusted)
     this.#protocol = new LinkProtocol(deps.protocol, deps.own.nodeId, node)
     const { recoveredBatch, nonce } = deps.own.boot
     const { newest, name } = deps.protocol.release
@@ -226,13 +196,9 @@ export class PeerLink implements RecordSink {
   #sendAppend(rangeId: RangeId, append: AppendRequest): boolean {
     const { frames } = this
     const stream = Stream.appends(rangeId)
-    if (frames.hasBacklog) {
-      const isWaiting = frames.isWaiting(stream)
-      // An empty append only asks for a reply, and the waiting one will get a reply too.
-      if (isWaiting && append.entries.length === 0) return true
-      const isFull = frames.waitingBytes >= this.#deps.limits.waitingBytesMax / 4
-      if (isFull && (isWaiting || entryBytesOf(append) > SMALL_RECORD_BYTES)) return false
-    }
+    // An empty append only asks for a reply, and the waiting one will get a reply too.
+    if (append.entries.length === 0 && frames.isWaiting(stream)) return true
+    if (!this.policy.maySend(stream, entryBytesOf(append))) return false
     const start = frames.out.length
     writeMessage(frames.out, rangeId, append)
     this.#endData(stream, start)
@@ -249,9 +215,15 @@ export class PeerLink implements RecordSink {
   /** Returns false, and sends nothing, if too many requests are outstanding. */
   call(request: RangeRequest, onReply: OnReply): boolean {
     const items = request.kind === 'read' ? request.keys.length : 0
-    assert(requestBytes(request) + items * KEY_OVERHEAD_BYTES <= RECORD_BYTES_MAX, 'a request fits in a frame')
+    const bytes = requestBytes(request) + items * KEY_OVERHEAD_BYTES
+    assert(bytes <= RECORD_BYTES_MAX, 'a request fits in a frame')
     const id = this.#calls.tryAdd(request, onReply)
     if (id === undefined) return false
+    if (request.kind === 'write' && !this.policy.maySend(Stream.writes(request.rangeId), bytes)) {
+      // After `false`, the router would look for another leader.
+      this.#deps.clock.defer(() => this.onReply(id, REFUSED_OVERLOADED))
+      return true
+    }
     const start = this.frames.out.length
     writeRequest(this.frames.out, id, request)
     if (request.kind === 'write') this.#endData(Stream.writes(request.rangeId), start)
@@ -272,8 +244,7 @@ export class PeerLink implements RecordSink {
       waiting = this.frames.endData(Stream.asks(method), start)
       this.#endRecord()
     }
-    // A client could withhold its echoes, and so keep the call waiting for ever.
-    const isUnsent = (): boolean => !this.isClient && waiting !== undefined && waiting.sentBytes < waiting.frame.length
+    const isUnsent = (): boolean => waiting !== undefined && waiting.sentBytes < waiting.frame.length
     return this.#asks.add(timeoutMs, send, isUnsent)
   }
 
@@ -289,24 +260,20 @@ export class PeerLink implements RecordSink {
   }
 
   tick(elapsedMs: number, lateMs: number): void {
-    const { liveness, frames } = this
+    const { liveness, frames, policy } = this
     liveness.tick(elapsedMs, lateMs)
     if (frames.hasBacklog) liveness.on('backlog')
-    const input = this.#held !== undefined ? 'held' : this.#account?.isInTheWay ? 'unread' : 'read'
-    if (liveness.judge({ input, peakMs: this.meter.peakMs, awaitsEcho: frames.awaitsEcho }) === 'silent') {
-      this.#deps.onBroken(this, 'silent')
-      return
-    }
-    if (this.#hasStalled(elapsedMs)) {
-      this.#deps.onBroken(this, 'the peer is not reading')
+    const input = this.#held !== undefined ? 'held' : policy.pausedFor === 'replies' ? 'unread' : 'read'
+    const isSilent = liveness.judge({ input, peakMs: this.meter.peakMs, awaitsEcho: frames.awaitsEcho }) === 'silent'
+    if (isSilent || policy.tick?.(elapsedMs) === false) {
+      this.#deps.onBroken(this, isSilent ? 'silent' : 'the peer is not reading')
       return
     }
     if (liveness.mustPingSender(elapsedMs)) this.#ping()
-    this.frames.tick()
-    this.#endRecord()
-    this.#chargeFrames()
-    if (this.frames.isBlocked) this.retry()
-    else if (this.#account?.isPaused) this.#askForPatience()
+    frames.tick()
+    this.#sendBacklog()
+    if (frames.isBlocked) this.retry()
+    else if (policy.pausedFor !== undefined) this.#askForPatience()
     if (!liveness.needsOwnFrame(this.#pendingPong > 0)) return
     if (this.#pendingPong > 0) this.#pong(this.#pendingPong)
     // The ping may be early. That way, the next ping and the next pong are due in the same tick.
@@ -320,21 +287,8 @@ export class PeerLink implements RecordSink {
     this.#endRecord()
   }
 
-  /** A client can send pongs without reading, so silence alone would not free its replies. */
-  #hasStalled(elapsedMs: number): boolean {
-    const account = this.#account
-    if (account === undefined) return false
-    const isStalled = account.isInTheWay && account.sentFrames === this.#sentFrames
-    this.#sentFrames = account.sentFrames
-    this.#stalledMs = isStalled ? this.#stalledMs + elapsedMs : 0
-    return this.#stalledMs >= this.#deps.limits.silentMs
-  }
-
   #chargeFrames(): void {
-    if (this.#account === undefined) return
-    const bytes = this.frames.waitingBytes - FRAME_HEAD_BYTES
-    this.#account.addUnsent(bytes - this.#chargedBytes)
-    this.#chargedBytes = bytes
+    this.policy.onQueued(this.frames.waitingBytes - FRAME_HEAD_BYTES)
   }
 
   /** Fails all outstanding calls. */
@@ -422,7 +376,7 @@ export class PeerLink implements RecordSink {
       return
     }
     this.#pong(sequence)
-    this.#endAnswer()
+    this.endAnswer()
   }
 
   onPong(sequence: number, heldMs: number): void {
@@ -444,18 +398,23 @@ export class PeerLink implements RecordSink {
     this.liveness.on('data')
     if (hasBacklog) this.liveness.onClaim('backlog')
     this.frames.out.u8(RecordKind.markEcho).varint(bytes)
-    this.#endAnswer()
+    this.endAnswer()
   }
 
   onMarkEcho(bytes: number): void {
     this.frames.onEcho(bytes)
+    this.#sendBacklog()
+  }
+
+  #sendBacklog(): void {
+    this.frames.sendBacklog()
     this.#endRecord()
     this.#chargeFrames()
   }
 
   onPiece(piece: Buffer, restBytes: number): Uint8Array | undefined {
     const frame = this.#pieces.add(piece, restBytes)
-    this.#account?.onPieces(this.#pieces.bytes)
+    this.policy.onPieces?.(this.#pieces.bytes)
     return frame
   }
 
@@ -480,46 +439,7 @@ export class PeerLink implements RecordSink {
   }
 
   onRequest(callId: number, request: RangeRequest): void {
-    const account = this.#account
-    if (this.#servedCalls >= this.#deps.limits.callsMax * 2) this.#writeReply(callId, REFUSED_OVERLOADED)
-    else if (account === undefined) this.#serve(callId, request, 0)
-    else {
-      const isRead = request.kind === 'read' || request.kind === 'scan'
-      const bytes = requestCost(request)
-      const reserved = account.tryStart(bytes, isRead)
-      if (reserved > 0) this.#serve(callId, request, reserved)
-      else this.#queue(account, callId, request, bytes, isRead)
-    }
-  }
-
-  #queue(account: ClientAccount, callId: number, sent: RangeRequest, bytes: number, isRead: boolean): void {
-    // A view would keep the whole frame in memory.
-    const request = sent.kind === 'write' ? { ...sent, block: Buffer.from(sent.block) } : sent
-    const start = (reserved: number): void => this.#serve(callId, request, reserved)
-    const waitingBytes = waitingCost(request)
-    if (!account.tryQueue({ bytes, waitingBytes, isRead, start })) this.#writeReply(callId, REFUSED_OVERLOADED)
-  }
-
-  #serve(callId: number, request: RangeRequest, reservedBytes: number): void {
-    this.#servedCalls++
-    let isAnswered = false
-    let hasFailed = false
-    const reply = (answer: RangeReply): void => {
-      if (hasFailed) return
-      assert(!isAnswered, 'a request is answered once')
-      isAnswered = true
-      this.#servedCalls--
-      if (reservedBytes > 0) this.#account?.finish(reservedBytes)
-      this.#writeReply(callId, answer)
-    }
-    try {
-      this.#deps.handlers.onRangeRequest(this.node, request, reply)
-    } catch (error) {
-      this.onHandlerError(error)
-      // The handler may have begun the work, and a refusal would promise that it has not.
-      if (!isAnswered) reply({ kind: 'unknown' })
-      hasFailed = true
-    }
+    this.#served.onRequest(callId, request)
   }
 
   shapeOf(callId: number): ReplyShape | undefined {
@@ -532,34 +452,7 @@ export class PeerLink implements RecordSink {
   }
 
   onAsk(callId: number, method: string, body: Uint8Array): void {
-    if (this.#servedAsks >= this.#deps.limits.asksMax * 2) {
-      this.#failAsk(callId, new CordilleraError('OVERLOADED', { detail: 'the node is serving too many calls' }))
-      return
-    }
-    if (this.isClient) this.#onClientAsk(callId, method, body)
-    else void this.#serveAsk(callId, method, decodeBody(body), 0)
-  }
-
-  /** Checks the login and the budget before it decodes the body. */
-  #onClientAsk(callId: number, method: string, body: Uint8Array): void {
-    const isSmall = body.length <= ANONYMOUS_BODY_BYTES_MAX
-    // Small calls log in and find ranges. Their number is limited, so they need no room.
-    const heldBytes = isSmall ? 0 : askCost(body)
-    try {
-      if (!isSmall) this.#deps.requireLogin?.(this.node)
-      if (!isSmall && this.#account?.tryHold(heldBytes) === false) throw noRoom('OVERLOADED')
-    } catch (error) {
-      if (!(error instanceof CordilleraError)) throw error
-      this.#failAsk(callId, error)
-      return
-    }
-    try {
-      // Byte strings are views, which would keep the whole frame in memory.
-      void this.#serveAsk(callId, method, decodeBody(Buffer.from(body), CLIENT_BODY_ITEMS_MAX), heldBytes)
-    } catch (error) {
-      this.#account?.release(heldBytes)
-      throw error
-    }
+    this.#served.onAsk(callId, method, body)
   }
 
   onAnswer(callId: number, body: Uint8Array): void {
@@ -567,7 +460,7 @@ export class PeerLink implements RecordSink {
   }
 
   onAnswering(callId: number): void {
-    if (!this.isClient) this.#asks.stopTimer(callId)
+    this.#asks.stopTimer(callId)
   }
 
   onAskFailed(callId: number, error: Error): void {
@@ -582,64 +475,13 @@ export class PeerLink implements RecordSink {
     else logger.warn('peer-message-failed', { node: this.node, code: error.code, detail: error.message })
   }
 
-  async #serveAsk(callId: number, method: string, body: unknown, heldBytes: number): Promise<void> {
-    const { handlers, logger } = this.#deps
-    this.#servedAsks++
-    try {
-      const answer = encodeBody(await handlers.onAsk(this.node, method, body))
-      if (this.#state === 'closed') return
-      // The call has run, and OVERLOADED would promise that it has not.
-      if (this.#account?.admitsReply(answer.length) === false) throw noRoom('OUTCOME_UNKNOWN')
-      const start = this.frames.out.length
-      writeAnswer(this.frames.out, callId, answer)
-      const stream = Stream.answers(answer.length)
-      this.frames.endData(stream, start)
-      if (this.frames.isWaiting(stream)) this.frames.out.u8(RecordKind.answering).varint(callId)
-      this.#endAnswer()
-    } catch (error) {
-      if (error instanceof CordilleraError) return this.#failAsk(callId, error)
-      logger.error('peer-ask-failed', { node: this.node, method, error: String(error) })
-      this.#failAsk(callId, new CordilleraError('INTERNAL'))
-      if (error instanceof InvariantViolation) handlers.onFatal(error)
-    } finally {
-      this.#servedAsks--
-      this.#account?.release(heldBytes)
-    }
-  }
-
-  #failAsk(callId: number, error: CordilleraError): void {
-    if (this.#state === 'closed') return
-    writeAskFailed(this.frames.out, callId, error)
-    this.#endAnswer()
-  }
-
-  /** Queues the reply even if the transport is full, or the peer would wait forever. */
-  #writeReply(callId: number, reply: RangeReply): void {
-    if (this.#state === 'closed') return
-    const isRead = reply.kind === 'values' || reply.kind === 'scanned'
-    const bytes = isRead ? replyBytes(reply) : 0
-    writeReply(this.frames, callId, isRead && !this.#admitsReply(bytes) ? REFUSED_OVERLOADED : reply, bytes)
-    this.#endAnswer(reply.kind === 'timestamps')
-  }
-
-  #admitsReply(bytes: number): boolean {
-    const { frames } = this
-    const { waitingBytesMax, replyBytesMax } = this.#deps.limits
-    if (frames.waitingBytes + bytes > waitingBytesMax) return false
-    return this.#account?.admitsReply(bytes) ?? frames.waitingBytesOf(Stream.replies(bytes)) < replyBytesMax
-  }
-
   /** Ends a record that the peer asked for. Without a limit, it could ask until memory runs out. */
-  #endAnswer(isUrgent = false): void {
+  endAnswer(isUrgent = false): void {
     this.#endRecord(isUrgent)
     this.#chargeFrames()
-    if (this.frames.waitingBytes > 2 * this.#deps.limits.waitingBytesMax || this.#account?.isOverflowing)
-      this.#breakLater()
-  }
-
-  /** Deferred, so that the link's other calls do not fail in the middle of a handler. */
-  #breakLater(): void {
+    if (!this.policy.isOverflowing) return
     this.#isOverflowing = true
+    // Deferred, so that the link's other calls do not fail in the middle of a handler.
     this.#deps.clock.defer(() => {
       if (this.#state !== 'closed') this.#deps.onBroken(this, 'the peer is not reading')
     })
@@ -652,10 +494,6 @@ export class PeerLink implements RecordSink {
       this.onHandlerError(error)
     }
   }
-}
-
-function noRoom(code: 'OVERLOADED' | 'OUTCOME_UNKNOWN'): CordilleraError {
-  return new CordilleraError(code, { detail: 'this login holds too much memory on the node; try again later' })
 }
 
 function entryBytesOf({ entries }: AppendRequest): number {

@@ -41,10 +41,12 @@ interface Peer {
   readonly handlers: PeerHandlers
 }
 
+type Limits = Partial<PeerLinkLimits & { backlogBytesMax: number }>
+
 let clock: ManualClock
 let network: MemoryNetwork
 
-async function peer(node: NodeId, limits: Partial<PeerLinkLimits> = {}, incarnation = 1): Promise<Peer> {
+async function peer(node: NodeId, limits: Limits = {}, incarnation = 1): Promise<Peer> {
   const transport = network.transport(node, incarnation)
   const events: unknown[] = []
   const requests: Peer['requests'] = []
@@ -68,13 +70,14 @@ async function peer(node: NodeId, limits: Partial<PeerLinkLimits> = {}, incarnat
     logger: silentLogger,
     handlers,
     limits,
+    backlogBytesMax: limits.backlogBytesMax,
     durableBatch: () => peer.durableBatch,
   })
   await links.start()
   return Object.assign(peer, { node, links, transport, events, requests, fatal, handlers })
 }
 
-async function pair(limits: Partial<PeerLinkLimits> = {}): Promise<[Peer, Peer]> {
+async function pair(limits: Limits = {}): Promise<[Peer, Peer]> {
   const peers: [Peer, Peer] = [await peer(1, limits), await peer(2, limits)]
   network.connect(1, 2)
   clock.turn()
@@ -435,7 +438,7 @@ describe('a full link', () => {
   })
 
   it('refuses large appends, and drops empty ones that would only wait', async () => {
-    const [a, b] = await pair({ waitingBytesMax: 400_000 })
+    const [a, b] = await pair({ backlogBytesMax: 400_000 })
     const messages = [
       [4, append(1, 200_000)],
       [4, append(2)],
@@ -448,6 +451,26 @@ describe('a full link', () => {
     expect(areSent).toEqual([true, true, false, false, true, true])
     clock.turn()
     expect(b.events.slice(1).map((event) => (event as number[])[3])).toEqual([6, 5, 1])
+  })
+
+  it('shares one limit with 49 others, and leaves half of it to Raft', async () => {
+    const [backlogBytesMax, bytes] = [4 << 20, 100_000]
+    const { links } = await peer(1, { backlogBytesMax })
+    const nodes = Array.from({ length: 50 }, (_, i) => i + 2)
+    for (const node of nodes) network.connect(1, (await peer(node)).node)
+    clock.turn()
+    const replies: unknown[] = []
+    for (const node of nodes) for (let i = 0; i < 3; i++) links.call(node, large(bytes), (reply) => replies.push(reply))
+    expect(links.stats.backlogBytes).toBeLessThan(backlogBytesMax / 2 + bytes)
+    // A link that takes all it can still leaves room for the next ones.
+    const sent = nodes.map((node) => nodes.findIndex(() => !links.sendRaft(node, 4, append(1, bytes))))
+    expect(sent.slice(0, 6)).toEqual([11, 4, 1, 1, 1, 1])
+    expect(links.stats.backlogBytes).toBeLessThan(backlogBytesMax + 2 * bytes)
+    expect(links.sendRaft(51, 5, append(1, 100))).toBe(true)
+    network.cut(1, 2)
+    clock.turn()
+    expect(replies.at(-1)).toMatchObject({ reason: 'overloaded' })
+    expect(links.stats.backlogBytes).toBe(0)
   })
 
   it.each(['request', 'answer'])('does not time out a typed call whose %s is on its way', async (slow) => {
@@ -584,7 +607,7 @@ describe('a range request', () => {
   })
 
   it('is refused if its values would overflow the send buffer', async () => {
-    const [a, b] = await pair({ waitingBytesMax: 3 << 20 })
+    const [a, b] = await pair({ backlogBytesMax: 6 << 20 })
     const replies: (RangeReply | undefined)[] = []
     for (let i = 0; i < 3; i++) a.links.call(2, read(1), (reply) => replies.push(reply))
     clock.turn()
@@ -597,7 +620,7 @@ describe('a range request', () => {
   })
 
   it('is neither refused nor held up by larger replies that have filled their allowance', async () => {
-    const [a, b] = await pair({ replyBytesMax: 3 << 20 })
+    const [a, b] = await pair({ backlogBytesMax: 10 << 20 })
     const sizes = [1 << 20, 1 << 20, 1 << 20, 1 << 20, 200_000]
     const ended: string[] = []
     for (const i of sizes.keys()) a.links.call(2, read(1), (reply) => ended.push(`${i} ${reply?.kind}`))

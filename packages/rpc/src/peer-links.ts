@@ -15,11 +15,11 @@ import {
 } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
 import { Stream } from './backlog.js'
-import type { ClientBudget } from './client-budget.js'
+import { ClientBudget } from './client-budget.js'
 import { type ClientHandlers, clientLinkDeps } from './client-handlers.js'
 import { METHOD_BYTES_MAX } from './codec/ask-codec.js'
 import { decodeBody } from './codec/call-body.js'
-import { CLIENT_BODY_ITEMS_MAX } from './codec/record.js'
+import { CLIENT_BODY_ITEMS_MAX, FRAME_BYTES_MAX } from './codec/record.js'
 import type { LinkSample } from './link-sampler.js'
 import type { PeerHandlers } from './peer-handlers.js'
 import { type Boot, PeerHistory } from './peer-history.js'
@@ -37,8 +37,7 @@ const defaultPeerLinkLimits: PeerLinkLimits = {
   callsMax: 16_384,
   callBytesMax: 64 * 1024 * 1024,
   asksMax: 256,
-  waitingBytesMax: 128 * 1024 * 1024,
-  replyBytesMax: 32 * 1024 * 1024,
+  frameBytesMax: FRAME_BYTES_MAX,
 }
 
 interface PeerLinksOptions {
@@ -50,6 +49,8 @@ interface PeerLinksOptions {
   readonly durableBatch: () => number
   readonly protocol?: OwnProtocol
   readonly limits?: Partial<PeerLinkLimits> | undefined
+  /** For the links to all nodes together. */
+  readonly backlogBytesMax?: number | undefined
 }
 
 const TICK_MS = 100
@@ -71,6 +72,7 @@ export const STUCK_LINKS_MIN = 2
  * is full. All outstanding calls on a link are settled before `onLinkDown` runs.
  */
 export class PeerLinks {
+  readonly clientBudget: ClientBudget
   readonly #transport: Transport
   readonly #connections: Connections
   #deps: PeerLinkDeps
@@ -93,11 +95,14 @@ export class PeerLinks {
       for (const link of this.#links.values()) link.updateProtocol()
     })
     this.#transport = transport
+    this.clientBudget = transport.clientBudget ?? new ClientBudget(clock)
     this.#deps = {
       clock,
       logger,
       handlers,
       limits: { ...defaultPeerLinkLimits, ...options.limits },
+      backlogs: { bytesMax: options.backlogBytesMax ?? 256 << 20, appendBytes: 0, callBytes: 0 },
+      accountOf: (client) => this.clientBudget.accountOf(client),
       protocol,
       own: { nodeId: 0, boot: { incarnation: 0, recoveredBatch: 0, nonce: 0 }, durableBatch },
       history: new PeerHistory(),
@@ -138,7 +143,6 @@ export class PeerLinks {
     this.#deps = { ...this.#deps, handlers }
     this.#clientDeps = {
       ...clientLinkDeps(this.#deps, clients),
-      accountOf: (client) => this.clientBudget?.accountOf(client),
       requireLogin: (client) => void this.#transport.loginOf?.(client)?.requireUser(),
     }
   }
@@ -260,14 +264,10 @@ export class PeerLinks {
     }
   }
 
-  /** Undefined if the transport does not limit the memory of clients. */
-  get clientBudget(): ClientBudget | undefined {
-    return this.#transport.clientBudget
-  }
-
   get stats() {
     const linksUp = [...this.#links.values()].filter(({ node, isUp }) => isUp && !isClientId(node)).length
-    return { linksUp, linksRelayed: this.#connections.relayedCount, ...this.#traffic }
+    const backlogBytes = this.#deps.backlogs.appendBytes + this.#deps.backlogs.callBytes
+    return { linksUp, backlogBytes, linksRelayed: this.#connections.relayedCount, ...this.#traffic }
   }
 
   /** Flushes, settles all calls and closes the transport. No handler runs later. Idempotent. */
@@ -299,7 +299,8 @@ export class PeerLinks {
       return true
     })
     const silence = this.#silences.get(peer)
-    if (silence?.incarnation === incarnation && deps.clock.now() - silence.atMs < RETURN_MS) link.liveness.expectSlowPeer()
+    if (silence?.incarnation === incarnation && deps.clock.now() - silence.atMs < RETURN_MS)
+      link.liveness.expectSlowPeer()
     this.#links.set(peer, link)
     this.#onDirty(link)
   }

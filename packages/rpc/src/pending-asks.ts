@@ -12,10 +12,13 @@ interface PendingAsk {
  */
 export class PendingAsks {
   readonly #clock: Clock
+  /** A client could withhold its echoes or its answer, and so keep a call waiting for ever. */
+  readonly #isTrusted: boolean
   readonly #asks = new Map<number, PendingAsk>()
   #lastId = NONE
 
-  constructor(clock: Clock) {
+  constructor(clock: Clock, isTrusted: boolean) {
+    this.#isTrusted = isTrusted
     this.#clock = clock
   }
 
@@ -28,7 +31,7 @@ export class PendingAsks {
     return new Promise((resolve, reject) => {
       const ask: PendingAsk = { resolve, reject, timer: undefined }
       const startTimer = (): void => {
-        const wasUnsent = isUnsent()
+        const wasUnsent = this.#isTrusted && isUnsent()
         ask.timer = this.#clock.after(timeoutMs, () => {
           if (wasUnsent) startTimer()
           else this.fail(id, outcomeUnknown(`no answer within ${timeoutMs} ms`))
@@ -42,7 +45,7 @@ export class PendingAsks {
 
   /** The answer is on its way, so it will arrive unless the link fails. */
   stopTimer(id: number): void {
-    this.#asks.get(id)?.timer?.cancel()
+    if (this.#isTrusted) this.#asks.get(id)?.timer?.cancel()
   }
 
   answer(id: number, body: Uint8Array): void {

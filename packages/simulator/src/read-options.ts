@@ -47,6 +47,7 @@ const SeedOptionsSchema = Type.Object(
     sleepers: Type.Optional(Type.Array(Type.Union(FIRST_REQUESTS.map((name) => Type.Literal(name))))),
     hasCutOffClients: Type.Optional(Type.Boolean()),
     upgrade: Type.Optional(Type.Object({ finalizeAfterMs: ms(0) }, closed)),
+    budgetBytes: Type.Optional(count(64 << 10, 1 << 30)),
     slowReadMsMax: Type.Optional(count(1, 10_000)),
     delays: Type.Object({ minMs: ms(0), maxMs: ms(0), rareEvery: count(1, 1_000_000), rareMs: ms(0) }, closed),
     log: Type.Object(

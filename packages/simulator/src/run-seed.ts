@@ -41,6 +41,8 @@ export interface SeedReport {
   readonly faultsDrawn: number
   /** Number of asynchronous point reads. */
   readonly slowReads: number
+  /** Number of requests that waited for memory, in the last process of each machine. */
+  readonly memoryWaits: number
   readonly traceHash: string
   /** Number of callbacks that ran. */
   readonly events: number
@@ -76,6 +78,7 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
     delays: options.delays,
     segmentBytes: log.segmentBytes,
     scrubMs: SCRUB_MS,
+    budgetBytes: options.budgetBytes,
     slowReadMsMax: options.slowReadMsMax,
     finalizeAfterMs: options.upgrade?.finalizeAfterMs,
     limits: {
@@ -187,6 +190,7 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
     faults: faults.counts,
     faultsDrawn: faults.faultsDrawn,
     slowReads: cluster.machines.reduce((sum, { slowReads }) => sum + slowReads, 0),
+    memoryWaits: cluster.machines.reduce((sum, { budget }) => sum + (budget?.port('peer').stats.delayed ?? 0), 0),
     traceHash: cluster.trace.hash,
     events: clock.turns,
     virtualMs: clock.now(),

@@ -35,6 +35,8 @@ export interface SeedOptions {
   readonly upgrade?: { readonly finalizeAfterMs: number }
   /** If set, the engines are slow most of the time, and a read takes up to this long. */
   readonly slowReadMsMax?: number
+  /** The memory for the clients of each node. By default, no call has to wait. */
+  readonly budgetBytes?: number
   readonly delays: Delays
   /** A low `laggardEntriesMax` makes returning nodes catch up from snapshots. */
   readonly log: { readonly segmentBytes: number; readonly laggardEntriesMax?: number }
@@ -164,6 +166,7 @@ export function drawOptions(seed: number, profile: Profile): SeedOptions {
     ...(seed % 10 === 9 && { delays: { ...options.delays, minMs: 4, maxMs: 4 + 2 * options.delays.maxMs } }),
     ...(sleepers && { sleepers }),
     ...((profile === 'network' || profile === 'swarm') && seed % 4 === 2 && { hasCutOffClients: true }),
+    ...(seed % 8 === 2 && { budgetBytes: 96 << 10 }),
     // Only flushed keys are read from the engine.
     state: slowReadMsMax === undefined ? state : { ...state, flushMs: 100, patienceMs: 0 },
     ...(slowReadMsMax && { slowReadMsMax }),

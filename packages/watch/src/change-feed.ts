@@ -15,6 +15,8 @@ import type { WatchContext } from './watch-context.js'
 const REFRESH_MS = 10_000
 const LISTENED_SPANS_MAX = 64
 const SPAN_FEEDS_MAX = 65_536
+/** No peer has this id, so the recent items take nobody's share. */
+const CACHE_USER = -1
 const SLOW_ROUNDS = { callsMax: 8, requestsPerCallMax: 1 }
 
 /** Serves all watches of a node and of its clients, with one `SpanFeed` for each watched span. */
@@ -36,7 +38,8 @@ export class ChangeFeed implements PageSource {
     const slowRounds: FeedContext['slowRounds'] = new CallQueue(context.clock, SLOW_ROUNDS, (rounds) =>
       Promise.all(rounds.map((round) => round())),
     )
-    this.#context = { questioner, slowRounds, memory: new ItemMemory(context.memoryBytesMax), ...context }
+    const memory = new ItemMemory(context.links.clientBudget.openWatch(CACHE_USER), context.memoryBytesMax)
+    this.#context = { questioner, slowRounds, memory, ...context }
     this.#skipped = new SkippedVersions(context)
     this.#listener = new NoticeListener(context, (notice) => this.#onNotice(notice))
   }
@@ -50,7 +53,7 @@ export class ChangeFeed implements PageSource {
   }
 
   get bytes(): number {
-    return this.#context.memory.bytes
+    return this.#context.memory.held.bytes
   }
 
   async read(request: PageRequest): Promise<Page> {

@@ -1,4 +1,4 @@
-import { CLIENT_IDS_FROM, ManualClock, NO_BYTES, SeededRandom, silentLogger, sleep } from '@cordillera/base'
+import { Budget, CLIENT_IDS_FROM, ManualClock, NO_BYTES, SeededRandom, silentLogger, sleep } from '@cordillera/base'
 import { Authenticator, Login } from '@cordillera/ranges'
 import { Calls, ClientBudget } from '@cordillera/rpc'
 import { expect, it, vi } from 'vitest'
@@ -28,7 +28,7 @@ function connect(bytesMax = 64 << 20, isBackedUp = () => false) {
     login.requireUser()
     return calls.onAsk(CLIENT_IDS_FROM, name, body, login)
   }
-  const clientBudget = new ClientBudget(bytesMax, (run) => clock.defer(run))
+  const clientBudget = new ClientBudget(clock, new Budget(clock, bytesMax))
   clientBudget.open(CLIENT_IDS_FROM, 'u', () => {})
   const links = { ask, clientBudget, isUp: () => true, isBackedUp, protocolFor: () => 1 }
   const calls = new Calls(1, links)
@@ -39,7 +39,6 @@ function connect(bytesMax = 64 << 20, isBackedUp = () => false) {
     links,
     random,
     logger: silentLogger,
-    memoryBytesMax: 4 << 20,
   } as unknown as WatchContext
   const feed = { read: vi.fn(async (_: PageRequest) => PAGE) }
   const parcels = new Parcels(context)
@@ -88,15 +87,15 @@ it('lets 5,000 watches take turns if the share of their user has no room for all
   const { clock, clientBudget, feed, remote } = connect(4 << 20)
   let peakBytes = 0
   feed.read.mockImplementation(async () => {
-    peakBytes = Math.max(peakBytes, clientBudget.stats.bytes)
+    peakBytes = Math.max(peakBytes, clientBudget.port.node.bytes)
     await sleep(clock, 1_000)
     return PAGE
   })
   const pages = await clock.run(Promise.all(Array.from({ length: 5_000 }, () => remote.read(REQUEST))))
   expect(pages.filter(({ items }) => items.length === 1)).toHaveLength(5_000)
-  expect(clientBudget.stats.refused).toBeGreaterThan(0)
+  expect(peakBytes).toBeGreaterThan(1 << 20)
   expect(peakBytes).toBeLessThanOrEqual(2 << 20)
-  expect(clientBudget.stats.bytes).toBe(0)
+  expect(clientBudget.port.node.bytes).toBe(0)
 })
 
 it('charges running reads and unsent pages, and releases both after the client has gone', async () => {
@@ -104,31 +103,32 @@ it('charges running reads and unsent pages, and releases both after the client h
   for (const ms of [1, 10, 2 * FORGOTTEN_MS]) feed.read.mockReturnValueOnce(sleep(clock, ms).then(() => PAGE))
   const reads = [1, 2, 3].map((id) => ({ id, ...REQUEST }))
   await clock.run(calls.onAsk(CLIENT_IDS_FROM, WATCH.name, { session: 1, reads }, login))
-  const twoReads = clientBudget.stats.bytes
+  const twoReads = clientBudget.port.node.bytes
   await clock.run(sleep(clock, FORGOTTEN_MS))
-  expect(clientBudget.stats.bytes).toBeGreaterThan(twoReads)
+  expect(clientBudget.port.node.bytes).toBeGreaterThan(twoReads)
   watches.onSecond()
-  expect(clientBudget.stats.bytes).toBe(twoReads / 2)
+  expect(clientBudget.port.node.bytes).toBe(twoReads / 2)
   await clock.run(sleep(clock, 2 * FORGOTTEN_MS))
-  expect(clientBudget.stats.bytes).toBe(0)
+  expect(clientBudget.port.node.bytes).toBe(0)
 })
 
 it('keeps room for the large parcels of nodes and other users, and sends each slice once', async () => {
-  const { calls, clientBudget, login, parcels } = connect()
+  const { calls, clientBudget, login, parcels } = connect(14 << 20)
   const [first, second, other] = [CLIENT_IDS_FROM, CLIENT_IDS_FROM + 1, CLIENT_IDS_FROM + 2]
   clientBudget.open(second, 'u', () => {})
   clientBudget.open(other, 'other', () => {})
   const lists = [[{ type: 'put', key: 'k\0a', version: 2, value: new Uint8Array(5 << 20) }]] as const
   const { ticket, bytes } = parcels.pack(lists, first)
   expect(() => parcels.pack(lists, second)).toThrow(expect.objectContaining({ code: 'OVERLOADED' }))
-  for (const to of [2, other]) expect(parcels.pack(lists, to).ticket).toBeGreaterThan(0)
+  const smaller = [[{ ...lists[0][0], value: new Uint8Array(3 << 20) }]]
+  for (const to of [2, other]) expect(parcels.pack(smaller, to).ticket).toBeGreaterThan(0)
   const slice = async () => calls.onAsk(first, SLICE.name, { ticket, offset: bytes.length }, login)
   await slice()
   await expect(slice()).rejects.toMatchObject({ code: 'NOT_FOUND' })
 })
 
 it('drops a parcel that is never fetched, even if its link stays busy', () => {
-  const { clock, parcels } = connect(undefined, () => true)
+  const { clock, parcels } = connect(4 << 20, () => true)
   const pack = () => parcels.pack([[{ type: 'put', key: 'k\0a', version: 2, value: new Uint8Array(5 << 20) }]], 2)
   pack()
   clock.advance(60_000)

@@ -1,6 +1,6 @@
-import { CordilleraError, hasCode, type NodeId } from '@cordillera/base'
+import { type CallMemory, CordilleraError, hasCode, type NodeId, outOfMemory } from '@cordillera/base'
 import { grantedEnd, type Login } from '@cordillera/ranges'
-import type { ClientAccount, Infer } from '@cordillera/rpc'
+import type { Infer } from '@cordillera/rpc'
 import { bytesOf, NO_PROGRESS, type Page, type PageSource } from './page.js'
 import type { Parcels } from './parcels.js'
 import { FORGOTTEN_MS, PAGE_BYTES, PARKED_MS, WATCH, WATCHES_PER_CLIENT_MAX } from './watch-calls.js'
@@ -19,8 +19,6 @@ const ENDED_BYTES_MAX = PAGE_BYTES
 const READ_BYTES = 1024
 
 interface Session {
-  /** Pays for running reads and for unsent pages. */
-  account: ClientAccount | undefined
   readonly id: number
   calledAtMs: number
   /** Ends the parked call. */
@@ -29,8 +27,8 @@ interface Session {
   reads: number
   readonly ended: { readonly read: Read; readonly result: Page | CordilleraError }[]
   endedBytes: number
-  /** The charge for the ended reads and their pages. */
-  heldBytes: number
+  /** Pays for the ended reads and their pages. A running read may outlast its session. */
+  readonly memory: CallMemory
 }
 
 /**
@@ -64,15 +62,20 @@ export class ClientWatches {
     }
   }
 
+  close(): void {
+    for (const { memory } of this.#sessions.values()) memory.close()
+  }
+
   async #onCall({ session: id, reads }: Request, client: NodeId, login: Login | undefined): Promise<Reply> {
     const session = this.#sessionOf(client, id)
     session.calledAtMs = this.#context.clock.now()
     if (session.reads + reads.length > READS_MAX) throw new CordilleraError('OVERLOADED')
     const granted = reads.map((read) => withGrantedEnds(read, login))
     const bytes = granted.reduce((sum, read) => sum + costOf(read), 0)
-    if (bytes > 0 && session.account?.tryHold(bytes) === false) throw new CordilleraError('OVERLOADED')
+    // Reads that filled the share would leave no room for their pages.
+    if (bytes > 0 && !session.memory.fits(bytes + pageBytesMax(session))) throw outOfMemory()
     session.reads += reads.length
-    for (const read of granted) void this.#run(session, read, login)
+    for (const read of granted) void this.#run(session, client, read, login)
     if (session.ended.length === 0) {
       await new Promise<void>((resolve) => {
         session.wake = () => {
@@ -89,41 +92,34 @@ export class ClientWatches {
     known?.wake?.()
     if (known?.id === id) return known
     this.#forget(client)
-    const account = this.#context.links.clientBudget?.accountOf(client)
-    const session = { account, id, calledAtMs: 0, wake: undefined, reads: 0, ended: [], endedBytes: 0, heldBytes: 0 }
+    const memory = this.#context.links.clientBudget.openWatch(client)
+    const session = { memory, id, calledAtMs: 0, wake: undefined, reads: 0, ended: [], endedBytes: 0 }
     this.#sessions.set(client, session)
     return session
   }
 
   #forget(client: NodeId): void {
-    const session = this.#sessions.get(client)
-    if (session === undefined) return
+    this.#sessions.get(client)?.memory.close()
     this.#sessions.delete(client)
-    releaseEnded(session)
-    session.account = undefined
   }
 
-  async #run(session: Session, read: Read, login: Login | undefined): Promise<void> {
-    const { account } = session
+  async #run(session: Session, client: NodeId, read: Read, login: Login | undefined): Promise<void> {
+    const running = this.#context.links.clientBudget.openWatch(client)
+    running.charge(costOf(read))
     let result: Page | CordilleraError
     try {
       requireReadable(read, login)
       result = await this.#feed.read(read)
       if (session.endedBytes >= ENDED_BYTES_MAX && result.items.length > 0) result = NO_PROGRESS
       const bytes = result.items.reduce((sum, { events }) => sum + bytesOf(events), 0)
-      // A version can be larger than the whole share, and must still arrive.
-      const charged = Math.min(bytes, 2 * PAGE_BYTES)
-      if (charged > 0 && session.account?.tryHold(charged, true) === false) result = NO_PROGRESS
-      else {
-        session.endedBytes += bytes
-        session.heldBytes += charged
-      }
+      if (session.memory.tryHold(Math.min(bytes, pageBytesMax(session)))) session.endedBytes += bytes
+      else result = NO_PROGRESS
     } catch (error) {
       if (!(error instanceof CordilleraError)) this.#context.logger.error('watch-failed', { error: String(error) })
       result = error instanceof CordilleraError ? error : new CordilleraError('INTERNAL')
     }
-    if (session.account === undefined) account?.release(costOf(read))
-    else session.heldBytes += costOf(read)
+    session.memory.charge(running.bytes)
+    running.close()
     session.ended.push({ read, result })
     session.wake?.()
   }
@@ -134,7 +130,7 @@ export class ClientWatches {
       .map(({ read, result }) => ({ read, result: refusalOf(read, login) ?? result }))
     session.reads -= ended.length
     session.endedBytes = 0
-    releaseEnded(session)
+    session.memory.release()
     const lists = ended.map(({ result }) =>
       result instanceof Error ? [] : result.items.flatMap(({ events }) => events),
     )
@@ -157,9 +153,9 @@ function costOf({ spans }: Read): number {
   return spans.reduce((sum, { start, end }) => sum + 128 + start.length + end.length, READ_BYTES)
 }
 
-function releaseEnded(session: Session): void {
-  session.account?.release(session.heldBytes)
-  session.heldBytes = 0
+/** The most that a page is charged. A version can exceed any share, and must still arrive. */
+function pageBytesMax({ memory }: Session): number {
+  return Math.min(2 * PAGE_BYTES, Math.floor(memory.port.bytesMax / 4))
 }
 
 function withGrantedEnds(read: Read, login: Login | undefined): Read {

@@ -64,5 +64,6 @@ export class NodeWatches {
   close(): void {
     for (const cursor of this.cursors) cursor.fail(new CordilleraError('CLOSED'))
     this.feed.close()
+    this.clients.close()
   }
 }

@@ -1,5 +1,14 @@
 import { Buffer } from 'node:buffer'
-import { ByteReader, ByteWriter, CordilleraError, isClientId, type NodeId } from '@cordillera/base'
+import {
+  ByteReader,
+  ByteWriter,
+  type CallMemory,
+  CordilleraError,
+  isClientId,
+  NONE,
+  type NodeId,
+  outOfMemory,
+} from '@cordillera/base'
 import { type Change, readChanges, writeChanges } from '@cordillera/ranges'
 import type { Calls } from '@cordillera/rpc'
 import { type Answer, BACKED_UP_MS_MAX, PARKED_MS, type PackedAnswers, type Parcel, SLICE } from './watch-calls.js'
@@ -8,15 +17,14 @@ import type { WatchContext } from './watch-context.js'
 const SLICE_BYTES = 2 << 20
 /** The most that the type, the version, the expiry and the lengths of one change take. */
 const HEADER_BYTES = 24
+/** A version can exceed any budget, and must still arrive. A user has room for one such parcel. */
+const CHARGED_SHARE_MAX = 3 / 8
 
 type ChangeLists = readonly (readonly Change[])[]
 
-/** The share of a client's login, or else the client itself. All nodes count as one owner. */
-type Owner = object | NodeId | 'nodes'
-
 interface KeptParcel {
   readonly to: NodeId
-  readonly owner: Owner
+  readonly memory: CallMemory
   readonly bytes: Uint8Array
   /** The end of the slices that were sent. */
   sentBytes: number
@@ -42,15 +50,17 @@ export class Parcels {
     const { clock, random, links } = this.#context
     let capacity = HEADER_BYTES * (1 + lists.length)
     for (const list of lists) for (const { key, value } of list) capacity += HEADER_BYTES + key.length + value.length
-    const owner = isClientId(to) ? (links.clientBudget?.accountOf(to)?.share ?? to) : 'nodes'
-    if (capacity > SLICE_BYTES && !this.#hasRoom(owner)) throw new CordilleraError('OVERLOADED')
+    const memory = links.clientBudget.openWatch(isClientId(to) ? to : NONE)
+    const chargedBytes = Math.min(capacity, Math.floor(memory.port.bytesMax * CHARGED_SHARE_MAX))
+    if (capacity > SLICE_BYTES && !memory.fits(chargedBytes)) throw outOfMemory()
     const writer = new ByteWriter(capacity, links.protocolFor(to)).stamp()
     for (const list of lists) writeChanges(writer, list)
     const bytes = writer.view()
     if (bytes.length <= SLICE_BYTES) return { bytes, length: bytes.length, ticket: 0 }
+    memory.charge(chargedBytes)
     // A counter would repeat its tickets after a restart.
     const ticket = 1 + random.u32() + 2 ** 32 * random.below(2 ** 20)
-    this.#kept.set(ticket, { to, owner, bytes, sentBytes: SLICE_BYTES, usedAtMs: clock.now(), backedUpAtMs: 0 })
+    this.#kept.set(ticket, { to, memory, bytes, sentBytes: SLICE_BYTES, usedAtMs: clock.now(), backedUpAtMs: 0 })
     return { bytes: bytes.subarray(0, SLICE_BYTES), length: bytes.length, ticket }
   }
 
@@ -64,23 +74,13 @@ export class Parcels {
     for (const [ticket, kept] of this.#kept) {
       // The caller asks for the next slice only when it has the previous one.
       if (links.isBackedUp?.(kept.to)) kept.backedUpAtMs = Math.min(clock.now(), kept.usedAtMs + BACKED_UP_MS_MAX)
-      if (clock.now() - Math.max(kept.usedAtMs, kept.backedUpAtMs) > PARKED_MS) this.#kept.delete(ticket)
+      if (clock.now() - Math.max(kept.usedAtMs, kept.backedUpAtMs) > PARKED_MS) this.#drop(ticket)
     }
   }
 
-  /**
-   * A parcel can exceed any limit, so the limits apply to the earlier ones. Clients do not count
-   * against nodes, and the user who holds the most does not count against other users.
-   */
-  #hasRoom(asking: Owner): boolean {
-    const { memoryBytesMax } = this.#context
-    const held = new Map<Owner, number>()
-    for (const { owner, bytes } of this.#kept.values()) held.set(owner, (held.get(owner) ?? 0) + bytes.length)
-    const own = held.get(asking) ?? 0
-    if (asking === 'nodes') return own < memoryBytesMax
-    held.delete('nodes')
-    const total = [...held.values()].reduce((sum, bytes) => sum + bytes, 0)
-    return Math.max(own, total - Math.max(0, ...held.values())) < memoryBytesMax / 2
+  #drop(ticket: number): void {
+    this.#kept.get(ticket)?.memory.close()
+    this.#kept.delete(ticket)
   }
 
   #slice(ticket: number, offset: number, from: NodeId): Uint8Array {
@@ -91,7 +91,7 @@ export class Parcels {
     }
     kept.sentBytes += SLICE_BYTES
     kept.usedAtMs = this.#context.clock.now()
-    if (offset + SLICE_BYTES >= kept.bytes.length) this.#kept.delete(ticket)
+    if (offset + SLICE_BYTES >= kept.bytes.length) this.#drop(ticket)
     return kept.bytes.subarray(offset, offset + SLICE_BYTES)
   }
 }

@@ -1,19 +1,20 @@
-import { assert, countWhile, type Version } from '@cordillera/base'
+import { assert, type CallMemory, countWhile, type Version } from '@cordillera/base'
 import { bytesOf, type Item, type Page } from './page.js'
 import { PAGE_BYTES } from './watch-calls.js'
 
 /** Room for a few pages, so that a reader that is busy with one does not fall behind. */
 const SPAN_BYTES_MAX = 4 * PAGE_BYTES
 
-/** The memory that the recent items of all spans share. */
+/** The recent items of all spans are a cache. It is charged, but trimmed instead of waiting. */
 export class ItemMemory {
   /** The sum of the bytes of all `users`. */
-  bytes = 0
+  readonly held: CallMemory
   readonly users = new Set<RecentItems>()
   readonly #bytesMax: number
 
-  constructor(bytesMax: number) {
-    this.#bytesMax = bytesMax
+  constructor(held: CallMemory, bytesMax: number) {
+    this.held = held
+    this.#bytesMax = Math.min(bytesMax, held.port.node.bytesMax / 8)
   }
 
   get fairShare(): number {
@@ -23,7 +24,7 @@ export class ItemMemory {
   /** Frees more than it must, so that it seldom has to. */
   makeRoom(grown: RecentItems): void {
     if (grown.bytes > SPAN_BYTES_MAX) grown.trim(SPAN_BYTES_MAX / 2)
-    if (this.bytes > this.#bytesMax) for (const user of this.users) user.trim(this.fairShare / 2)
+    if (this.held.bytes > this.#bytesMax) for (const user of this.users) user.trim(this.fairShare / 2)
   }
 }
 
@@ -89,7 +90,7 @@ export class RecentItems {
   #count(items: readonly Item[], sign: 1 | -1): void {
     const bytes = sign * items.reduce((sum, { events }) => sum + bytesOf(events), 0)
     this.bytes += bytes
-    this.#memory.bytes += bytes
-    assert(this.bytes >= 0 && this.bytes <= this.#memory.bytes, 'the shared memory counts the items of every span')
+    this.#memory.held.charge(bytes)
+    assert(this.bytes >= 0 && this.bytes <= this.#memory.held.bytes, 'the shared memory counts the items of every span')
   }
 }

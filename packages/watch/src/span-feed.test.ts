@@ -1,4 +1,4 @@
-import { CordilleraError, ManualClock, NO_BYTES, sleep, type Version } from '@cordillera/base'
+import { Budget, CordilleraError, ManualClock, NO_BYTES, sleep, type Version } from '@cordillera/base'
 import type { Change } from '@cordillera/ranges'
 import { beforeEach, expect, it } from 'vitest'
 import { CallQueue } from './call-queue.js'
@@ -13,7 +13,7 @@ const SPAN = { start: 'a', end: 'z' }
 /** An oracle, and the leader of one range that holds the whole span. It answers in a millisecond. */
 class FakeRange {
   readonly clock = new ManualClock()
-  readonly memory = new ItemMemory(1 << 20)
+  readonly memory = new ItemMemory(new Budget(new ManualClock(), 8 << 20).port('watch').open(0), 1 << 20)
   readonly timestamps = { isSilent: false }
   readonly feed: SpanFeed
   now: Version = 100
@@ -166,10 +166,10 @@ it('answers a parked reader without progress, and frees its memory once nobody r
   await range.pass(PARKED_MS)
   feed.onSecond()
   expect([await range.within(1, page), feed.isClosed]).toEqual([{ items: [], through: 0 }, false])
-  expect(range.memory.bytes).toBeGreaterThan(0)
+  expect(range.memory.held.bytes).toBeGreaterThan(0)
   await range.pass(FORGOTTEN_MS - PARKED_MS)
   feed.onSecond()
-  expect([feed.isClosed, range.memory.bytes, range.memory.users.size]).toEqual([true, 0, 0])
+  expect([feed.isClosed, range.memory.held.bytes, range.memory.users.size]).toEqual([true, 0, 0])
 })
 
 it('closes with the error of a round, and passes it to its readers', async () => {

@@ -8,7 +8,7 @@ import type { SnapshotSource, TimestampClient } from '@cordillera/timestamps'
 /** The parts of a node that watches use. */
 export interface WatchContext {
   readonly calls: Calls
-  readonly links: Pick<PeerLinks, 'protocolFor'> & Partial<Pick<PeerLinks, 'clientBudget' | 'isBackedUp'>>
+  readonly links: Pick<PeerLinks, 'protocolFor' | 'clientBudget'> & Partial<Pick<PeerLinks, 'isBackedUp'>>
   readonly replicas: Replicas
   readonly state: StateStore
   readonly router: Router

@@ -92,7 +92,7 @@ interface StartPlan {
 async function startOnce(directory: NodeDirectory, clock: SystemClock, plan: StartPlan): Promise<RunningNode> {
   const { store } = defaultReplicasLimits
   const { path, memory, isShared, diskReserveBytes = store.diskReserveBytes, logger = silentLogger } = plan
-  const transport = new OwnerTransport(clock, memory.clientBytes)
+  const transport = new OwnerTransport(clock, memory.budgetBytes)
   let running: RunningNode | undefined
   // There is no other copy, so a write into a deleted file must not be acknowledged.
   const onLogSync = (): void => {

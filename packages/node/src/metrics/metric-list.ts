@@ -235,26 +235,7 @@ export const NODE_METRICS = [
     'Clients that reach this node only through other nodes',
     ({ vitals }) => vitals.clientsRelayed,
   ),
-  gauge(
-    'client_held_bytes',
-    'Memory held by clients on the peer port, in bytes',
-    ({ links }) => links.clientBudget?.stats.bytes ?? 0,
-  ),
-  gauge(
-    'client_budget_bytes',
-    'Memory that clients on the peer port may hold, in bytes',
-    ({ links }) => links.clientBudget?.bytesMax ?? 0,
-  ),
-  counter(
-    'client_requests_delayed_total',
-    'Client requests that waited for memory',
-    ({ links }) => links.clientBudget?.stats.delayed ?? 0,
-  ),
-  counter(
-    'client_requests_refused_total',
-    'Client requests refused for lack of memory',
-    ({ links }) => links.clientBudget?.stats.refused ?? 0,
-  ),
+  gauge('peer_backlog_bytes', 'Bytes that wait for the links to other nodes', ({ links }) => links.stats.backlogBytes),
   counter('peer_frames_sent_total', 'Frames sent to other nodes', ({ links }) => links.stats.framesSent),
   counter('peer_bytes_sent_total', 'Bytes sent to other nodes', ({ links }) => links.stats.bytesSent),
   counter('peer_frames_received_total', 'Frames received from other nodes', ({ links }) => links.stats.framesReceived),

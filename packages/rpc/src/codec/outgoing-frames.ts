@@ -22,7 +22,7 @@ export interface OutgoingFramesDeps {
   now(): number
   /** The link's round trip without queues. */
   roundTripMs(): number
-  /** True if the peer's echoes may not be read. The window then holds nothing back. */
+  /** True if the peer's echoes are not read, and its socket has room. That overrides the window. */
   isDeaf(): boolean
   readonly writerBytesMax?: number | undefined
 }
@@ -37,7 +37,7 @@ export interface OutgoingFramesDeps {
 export class OutgoingFrames {
   readonly #deps: OutgoingFramesDeps
   readonly #window = new SendWindow()
-  #backlog = new Backlog()
+  readonly backlog = new Backlog()
   /** The bytes that small records may still take before the next large piece. */
   #smallTurnBytes = 0
   #writer = newWriter(Protocol.first)
@@ -65,7 +65,7 @@ export class OutgoingFrames {
   }
 
   get hasBacklog(): boolean {
-    return !this.#backlog.isEmpty
+    return !this.backlog.isEmpty
   }
 
   get awaitsEcho(): boolean {
@@ -73,15 +73,15 @@ export class OutgoingFrames {
   }
 
   get waitingBytes(): number {
-    return this.#backlog.bytes + this.#refusedBytes + this.#writer.length
+    return this.backlog.bytes + this.#refusedBytes + this.#writer.length
   }
 
   isWaiting(stream: StreamId): boolean {
-    return this.waitingBytesOf(stream) > 0
+    return this.backlog.has(stream)
   }
 
-  waitingBytesOf(stream: StreamId): number {
-    return this.#backlog.bytesOf(stream)
+  fitsWindow(bytes: number): boolean {
+    return this.backlog.isEmpty && bytes <= this.#window.roomBytes
   }
 
   /** A frame has one protocol, so a change sends the open frame. */
@@ -99,7 +99,7 @@ export class OutgoingFrames {
   endData(stream: StreamId, start: number): WaitingRecord | undefined {
     const writer = this.#writer
     const bytes = writer.length - start
-    if (this.#backlog.isEmpty && bytes <= this.#window.roomBytes) {
+    if (this.fitsWindow(bytes)) {
       this.#onData(bytes)
       return undefined
     }
@@ -108,22 +108,22 @@ export class OutgoingFrames {
     frame.set(EMPTY_HEAD)
     writer.view().copy(frame, FRAME_HEAD_BYTES, start)
     frame[PROTOCOL_AT] = writer.protocol
-    const record = this.#backlog.add(stream, frame)
+    const record = this.backlog.add(stream, frame)
     this.#truncate(start)
-    this.#sendBacklog()
+    this.sendBacklog()
     return record
   }
 
   onEcho(bytes: number): void {
     this.#window.onEcho(bytes, this.#deps.now(), this.#deps.roundTripMs())
-    this.#sendBacklog()
+    this.sendBacklog()
   }
 
   tick(): void {
     this.#window.tick()
     // In a smaller window, the unmarked bytes could leave no room for ever.
     if (this.hasBacklog) this.#onData(0)
-    this.#sendBacklog()
+    this.sendBacklog()
   }
 
   flush(): void {
@@ -150,23 +150,24 @@ export class OutgoingFrames {
   }
 
   clear(): void {
-    this.#backlog = new Backlog()
+    this.backlog.clear()
     this.#refused = []
     this.#refusedBytes = 0
     this.#writer = newWriter(this.#writer.protocol)
   }
 
-  #sendBacklog(): void {
+  /** Call this when `isDeaf` may have become true. */
+  sendBacklog(): void {
     while (this.hasBacklog && (this.#window.roomBytes > 0 || this.#deps.isDeaf())) this.#sendNext()
   }
 
   /** Small and large records get equal shares, so neither starves. */
   #sendNext(): void {
-    const small = this.#backlog.peek('small')
-    const large = this.#backlog.peek('large')
+    const small = this.backlog.peek('small')
+    const large = this.backlog.peek('large')
     if (small !== undefined && (large === undefined || this.#smallTurnBytes > 0)) {
       this.#smallTurnBytes -= small.frame.length
-      this.#backlog.shift('small')
+      this.backlog.shift('small')
       this.#sendPart(small, small.frame.length)
       return
     }
@@ -174,7 +175,7 @@ export class OutgoingFrames {
     const restBytes = large!.frame.length - large!.sentBytes
     const bytes = restBytes <= roomBytes ? restBytes : Math.min(restBytes, stepBytes)
     this.#smallTurnBytes = bytes
-    if (bytes === restBytes) this.#backlog.shift('large')
+    if (bytes === restBytes) this.backlog.shift('large')
     this.#sendPart(large!, bytes)
   }
 

@@ -35,15 +35,15 @@ async function relayed(options: Parameters<typeof Member.start>[1] = {}) {
 }
 
 /** The target stops reading a large frame, because its own budget is used up. */
-async function stalled(clientBytesMax: number) {
+async function stalled() {
   const clock = new ManualClock()
-  const { relay, target, client } = await relayed({ clock, limits: { clientBytesMax } })
-  const { stats } = relay.transport.clientBudget
+  const { relay, target, client } = await relayed({ clock })
+  const { port } = relay.transport.clientBudget
   const account = target.transport.clientBudget.accountOf(CLIENT)!
   account.addUnsent(1 << 30)
   for (let i = 0; i < FRAMES; i++) client.transport.send(2, Buffer.alloc(8 << 20))
-  await until(() => stats.bytes > 0, 'the relay waits')
-  return { clock, stats, target, client, resume: () => account.addUnsent(-(1 << 30)) }
+  await until(() => port.bytes > 0, 'the relay waits')
+  return { clock, port, target, client, resume: () => account.onSent(1 << 30) }
 }
 
 async function statusOf({ address }: Member, node: number): Promise<number> {
@@ -86,24 +86,24 @@ describe('a relay', () => {
   })
 
   it('holds little for a side that does not read, and waits for it', async () => {
-    const { clock, stats, target, resume } = await stalled(64 << 20)
-    clock.advance(20_000)
-    expect(stats.bytes).toBe(128 << 10)
+    const { clock, port, target, resume } = await stalled()
+    clock.advance(19_000)
+    expect(port.bytes).toBe(128 << 10)
     resume()
-    await until(() => target.frames.length === FRAMES && stats.bytes === 0, 'everything arrives')
+    await until(() => target.frames.length === FRAMES && port.bytes === 0, 'everything arrives')
   })
 
-  it('ends a stalled connection whose memory others need', async () => {
-    const { clock, stats, client } = await stalled(512 << 10)
+  it('ends a stalled connection, and frees its memory', async () => {
+    const { clock, port, client } = await stalled()
     clock.advance(20_000)
-    expect(stats.bytes).toBe(0)
+    expect(port.bytes).toBe(0)
     await until(() => client.events.includes('down 2'), 'the client has noticed')
   })
 
   it('ends a connection on which nothing moves', async () => {
     const clock = new ManualClock()
     const { client } = await relayed({ clock })
-    clock.advance(40_000)
+    clock.advance(20_000)
     await until(() => client.events.includes('down 2'), 'the client has noticed')
   })
 })

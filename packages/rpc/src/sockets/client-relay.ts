@@ -1,8 +1,7 @@
 import type { Buffer } from 'node:buffer'
 import type { IncomingHttpHeaders } from 'node:http'
 import { connect, type LookupFunction, type Socket } from 'node:net'
-import { type CertificateName, every, type NodeId } from '@cordillera/base'
-import type { ClientAccount } from '../client-budget.js'
+import { type CallMemory, type CertificateName, type NodeId, StallTimer } from '@cordillera/base'
 import { parseAddress } from './address.js'
 import { SESSION_HEADER } from './client-login.js'
 import { answerLookUp, CLIENT_PATH, type DialDeps } from './dial.js'
@@ -24,7 +23,7 @@ export interface Upgrade {
 }
 
 interface RelayDeps extends DialDeps {
-  readonly account: ClientAccount
+  readonly memory: CallMemory
   /** Runs once, when both sockets are destroyed. */
   onEnded(): void
 }
@@ -35,10 +34,6 @@ const FORWARDED_HEADERS = ['sec-websocket-key', 'sec-websocket-version', 'author
 const ACCEPTED = 'HTTP/1.1 101 '
 /** A direction that waits holds the chunk that is being written, and the next one. */
 const WAITING_BYTES = 2 * 64 * 1024
-/** As long as a client may leave its replies unread on a direct connection. */
-const CHECK_MS = 10_000
-/** The two ends give up a silent connection much sooner. This is for ends that have vanished. */
-const IDLE_CHECKS_MAX = 3
 
 /** A client names the node that it wants, so it may dial any node's address for it. */
 export function clientPathTo(node: NodeId): string {
@@ -67,7 +62,7 @@ export function refuseUpgrade(socket: Socket, status: string): void {
  * bytes. Returns a function that ends the connection.
  */
 export function relayClient(upgrade: Upgrade, origin: Origin, address: string, deps: RelayDeps): () => void {
-  const { clock, names, tls, account } = deps
+  const { clock, names, tls, memory } = deps
   const { host, port } = parseAddress(address)
   const client = upgrade.socket.setNoDelay()
   let cancelLookUp: (() => void) | undefined
@@ -76,31 +71,26 @@ export function relayClient(upgrade: Upgrade, origin: Origin, address: string, d
   }
   const node = (tls?.connect(host, port, { lookup }) ?? connect({ host, port, lookup })).setNoDelay()
   let state: 'opening' | 'open' | 'ended' = 'opening'
-  let idleChecks = 0
-  let hasDelivered = true
 
   const end = (): void => {
     if (state === 'ended') return
     state = 'ended'
-    timer.cancel()
+    stall.stop()
     cancelLookUp?.()
     client.destroy()
     node.destroy()
     deps.onEnded()
   }
-  const timer = every(clock, CHECK_MS, () => {
-    if (++idleChecks > IDLE_CHECKS_MAX || (!hasDelivered && account.isInTheWay)) end()
-    hasDelivered = !client.isPaused() && !node.isPaused()
-  })
+  // Both ends send pings, so the relay always waits for bytes.
+  const stall = new StallTimer(clock, end)
+  stall.start()
   const forward = (from: Socket, to: Socket, chunk: Buffer): void => {
-    idleChecks = 0
+    stall.onProgress()
     if (to.write(chunk)) return
     from.pause()
-    account.addUnsent(WAITING_BYTES)
-    if (account.isOverflowing) end()
+    memory.charge(WAITING_BYTES)
     to.once('drain', () => {
-      hasDelivered = true
-      account.addUnsent(-WAITING_BYTES)
+      memory.release(WAITING_BYTES)
       from.resume()
     })
   }

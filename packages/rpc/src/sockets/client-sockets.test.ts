@@ -1,6 +1,10 @@
-import { CLIENT_IDS_FROM } from '@cordillera/base'
+import { CLIENT_IDS_FROM, ManualClock } from '@cordillera/base'
+import type { Login } from '@cordillera/ranges'
 import { afterEach, describe, expect, it } from 'vitest'
+import { ClientBudget } from '../client-budget.js'
 import { CLIENT_FRAME_BYTES_MAX } from '../codec/record.js'
+import { ClientSockets } from './client-sockets.js'
+import type { SocketDeps } from './options.js'
 import { frameOf, Member, textOf } from './testing/member.js'
 import { until } from './testing/real-clock.js'
 
@@ -47,6 +51,13 @@ describe('a client', () => {
     await until(() => client.warned('handshake-refused').length > 0, 'the node refuses')
     expect(client.warned('handshake-refused')[0]).toMatchObject({ reason: 'overloaded' })
     expect(client.events).toEqual([])
+  })
+
+  it('finds a slot after other users have taken all they can', () => {
+    const sockets = new ClientSockets({ limits: { clientsMax: 60 } } as SocketDeps, new ClientBudget(new ManualClock()))
+    const relaysOf = (user: string): number =>
+      Array.from({ length: 30 }).filter(() => sockets.tryAddRelay({ user } as Login, () => () => {})).length
+    expect(['first', 'second', 'third'].map(relaysOf)).toEqual([20, 7, 2])
   })
 
   it('has a lower frame size limit than a node', async () => {

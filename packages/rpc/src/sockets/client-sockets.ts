@@ -1,7 +1,7 @@
 import type { Buffer } from 'node:buffer'
-import type { NodeId } from '@cordillera/base'
+import { type CallMemory, isFairShare, type NodeId } from '@cordillera/base'
 import type { Login } from '@cordillera/ranges'
-import type { ClientAccount, ClientBudget } from '../client-budget.js'
+import type { ClientBudget } from '../client-budget.js'
 import type { RelayedClient } from '../transport-port.js'
 import type { Origin } from './client-relay.js'
 import { checkFrame } from './frame-checksum.js'
@@ -10,7 +10,7 @@ import type { MessageSocket } from './message-socket.js'
 import type { SocketDeps } from './options.js'
 
 /** Returns a function that ends the connection. */
-export type StartRelay = (account: ClientAccount, onEnded: () => void) => () => void
+export type StartRelay = (memory: CallMemory, onEnded: () => void) => () => void
 
 /** A connection that this node relays takes two sockets. */
 const RELAY_SLOTS = 2
@@ -27,9 +27,8 @@ export class ClientSockets {
   readonly #logins = new Map<NodeId, Login>()
   /** The clients that have come through other nodes. */
   readonly #relayed = new Map<NodeId, RelayedClient>()
-  /** Ends a connection that this node relays. Its negative key stands in for a client's id. */
-  readonly #relays = new Map<number, () => void>()
-  #lastRelay = 0
+  /** The function that ends each connection that this node relays, and its user. */
+  readonly #relays = new Map<() => void, string | undefined>()
   /** Clients whose `onDown` is still pending. */
   readonly #ended = new Set<NodeId>()
   #isClosed = false
@@ -41,8 +40,11 @@ export class ClientSockets {
 
   decideAdmission(newcomer?: Login, slots = 1): Refusal | undefined {
     if (this.#isClosed) return { reason: 'closing', detail: 'the node is closing' }
-    while (this.#sockets.size + RELAY_SLOTS * this.#relays.size + slots > this.#deps.limits.clientsMax) {
-      if (!this.#tryEvict(newcomer)) return { reason: 'overloaded', detail: 'too many clients are connected' }
+    while (!this.#hasSlots(newcomer?.user, slots)) {
+      // A client with a revoked token may stay to log in again, but not at the expense of others.
+      const [revoked] = [...this.#logins].find(([, login]) => !login.isValid) ?? []
+      if (revoked === undefined) return { reason: 'overloaded', detail: 'too many clients are connected' }
+      this.disconnect(revoked, 'the token is no longer valid')
     }
     return undefined
   }
@@ -50,13 +52,12 @@ export class ClientSockets {
   /** Returns false, and starts nothing, if there is no room. */
   tryAddRelay(login: Login | undefined, start: StartRelay): boolean {
     if (this.decideAdmission(login, RELAY_SLOTS) !== undefined) return false
-    const key = --this.#lastRelay
-    const account = this.#budget.open(key, login?.user, () => {})
-    const end = start(account, () => {
-      this.#relays.delete(key)
-      this.#budget.close(key)
+    const memory = this.#budget.port.open(login?.user)
+    const end = start(memory, () => {
+      this.#relays.delete(end)
+      memory.close()
     })
-    this.#relays.set(key, end)
+    this.#relays.set(end, login?.user)
     return true
   }
 
@@ -64,18 +65,12 @@ export class ClientSockets {
     return [...this.#relayed.values()]
   }
 
-  #tryEvict(newcomer: Login | undefined): boolean {
-    // A client with a revoked token may stay to log in again, but not at the expense of others.
-    for (const [client, login] of this.#logins) {
-      if (login.isValid) continue
-      this.disconnect(client, 'the token is no longer valid')
-      return true
-    }
-    const greedier = newcomer?.user === undefined ? undefined : this.#budget.findGreedier(newcomer.user)
-    if (greedier === undefined) return false
-    if (greedier < 0) this.#relays.get(greedier)!()
-    else this.disconnect(greedier, 'the user has too many connections')
-    return true
+  #hasSlots(user: string | undefined, slots: number): boolean {
+    const free = this.#deps.limits.clientsMax - this.#sockets.size - RELAY_SLOTS * this.#relays.size - slots
+    if (user === undefined) return free >= 0
+    const direct = [...this.#logins.values()].filter((login) => login.user === user)
+    const relayed = [...this.#relays.values()].filter((other) => other === user)
+    return isFairShare(direct.length + RELAY_SLOTS * relayed.length, free)
   }
 
   onEstablished(socket: MessageSocket, hello: Hello, login: Login | undefined, { address, through }: Origin): void {
@@ -111,7 +106,7 @@ export class ClientSockets {
     const account = this.#budget.accountOf(client)
     const { length } = frame
     const onSent = (): void => account?.onSent(length)
-    if (!this.#sockets.get(client)?.sendFrame(frame, this.#deps.limits.clientQueueBytesMax, onSent)) return false
+    if (!this.#sockets.get(client)?.sendFrame(frame, this.#deps.limits.queueBytesMax, onSent)) return false
     account?.addUnsent(length)
     return true
   }
@@ -129,7 +124,7 @@ export class ClientSockets {
   close(): void {
     this.#isClosed = true
     for (const socket of this.#sockets.values()) socket.close()
-    for (const end of this.#relays.values()) end()
+    for (const end of this.#relays.keys()) end()
   }
 
   #onFrame(client: NodeId, frame: Buffer): void {

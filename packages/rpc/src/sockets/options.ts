@@ -1,5 +1,5 @@
 import type { Socket } from 'node:net'
-import type { Clock, Logger, Random, Tls } from '@cordillera/base'
+import type { Budget, Clock, Logger, Random, Tls } from '@cordillera/base'
 import type { Authenticator } from '@cordillera/ranges'
 import type { TransportHandlers } from '../transport-port.js'
 import type { Address } from './address.js'
@@ -7,7 +7,7 @@ import type { ClientToken } from './client-login.js'
 import type { ThrottledLog } from './throttled-log.js'
 
 export interface TransportLimits {
-  /** Unsent bytes per node, above which `send` refuses. A lone frame may exceed it. */
+  /** Unsent bytes per connection, above which `send` refuses. A lone frame may exceed it. */
   readonly queueBytesMax: number
   /** Timeout for connecting, and again for the handshake. */
   readonly handshakeMs: number
@@ -16,9 +16,6 @@ export interface TransportLimits {
   /** Incoming connections of all kinds. */
   readonly connectionsMax: number
   readonly clientsMax: number
-  readonly clientQueueBytesMax: number
-  /** The size of the `ClientBudget`. */
-  readonly clientBytesMax: number
   /** The first redial is immediate. Later delays double from this value, and half is jitter. */
   readonly backoffMinMs: number
   readonly backoffMaxMs: number
@@ -32,8 +29,6 @@ export const defaultTransportLimits: TransportLimits = {
   handshakesMax: 128,
   connectionsMax: 4_096,
   clientsMax: 1_024,
-  clientQueueBytesMax: 16 * 1024 * 1024,
-  clientBytesMax: 256 * 1024 * 1024,
   backoffMinMs: 100,
   backoffMaxMs: 2_000,
   closeMs: 500,
@@ -56,6 +51,8 @@ export interface WebSocketTransportOptions {
   readonly authenticator?: Authenticator | undefined
   /** A client's own login. It needs `tls`. */
   readonly token?: ClientToken | undefined
+  /** The memory of the node's clients. */
+  readonly budget?: Budget
   readonly limits?: Partial<TransportLimits>
 }
 

@@ -51,7 +51,7 @@ export class WebSocketTransport implements Transport {
     if (options.advertise !== undefined) parseAddress(options.advertise)
     this.#options = options
     this.#limits = { ...defaultTransportLimits, ...options.limits }
-    this.clientBudget = new ClientBudget(this.#limits.clientBytesMax, (run) => options.clock.defer(run))
+    this.clientBudget = new ClientBudget(options.clock, options.budget)
     this.#log = new ThrottledLog(options.logger, options.clock)
     this.#names = new NameCache({
       clock: options.clock,
@@ -189,8 +189,8 @@ export class WebSocketTransport implements Transport {
     const login = this.#newLogin(origin, headers)
     const hop = origin.through.length < ROUTE_NODES_MAX ? this.#deps!.handlers.nextHop?.(node) : undefined
     const address = hop === undefined ? undefined : this.#mesh.addressOf(hop)
-    const start: StartRelay = (account, onEnded) =>
-      relayClient(upgrade, origin, address!, { clock, names: this.#names, tls, account, onEnded })
+    const start: StartRelay = (memory, onEnded) =>
+      relayClient(upgrade, origin, address!, { clock, names: this.#names, tls, memory, onEnded })
     if (login !== undefined && refuseUser(login) !== undefined) refuseUpgrade(socket, '401 Unauthorized')
     else if (address === undefined) refuseUpgrade(socket, '502 Bad Gateway')
     else if (!this.#clients!.tryAddRelay(login, start)) refuseUpgrade(socket, '503 Service Unavailable')

@@ -58,9 +58,7 @@ export function planMemory(memoryMiB: number, available = processMemory()) {
     engine: { writeBufferSize: flushBytes, cacheSize: limits.blockCache },
     logCacheBytes: limits.logCache,
     budgetBytes: limits.clients,
-    clientBytes: limits.clients / 2,
-    /** For each peer. It reads on behalf of its own clients, whom no budget of this node counts. */
-    links: { replyBytesMax: limits.clients / 16 },
+    backlogBytesMax: limits.links,
     /** From 1.5 GiB on, every legal value fits. */
     valueBytesMax: Math.max(MIB, Math.floor(available.bytes / 128)),
     /** An open connection takes memory that no budget counts, mostly for TLS. */

@@ -114,7 +114,7 @@ async function startOnce(
   tls?.start()
   server.gate.onClosing(() => tls?.close())
   server.gate.onClosing(() => authenticator?.audit.close())
-  const limits = peerPortLimits(Math.min(peerConnectionsMax, memory.peerConnectionsMax), memory.clientBytes)
+  const limits = peerPortLimits(Math.min(peerConnectionsMax, memory.peerConnectionsMax), memory.backlogBytesMax)
   const transport = new WebSocketTransport({
     listen: config.peer,
     advertise,
@@ -125,6 +125,7 @@ async function startOnce(
     random,
     logger,
     limits,
+    budget,
   })
   const memoryMonitor = await MemoryMonitor.start(config.dataPath, clock, logger)
   try {
@@ -160,7 +161,7 @@ async function startOnce(
         lastFailure,
         log,
         state: memory.state,
-        links: memory.links,
+        backlogBytesMax: memory.backlogBytesMax,
       },
       {
         clock,
@@ -223,11 +224,11 @@ async function listen(
 }
 
 /** Keeps a share of the connections for other nodes. */
-function peerPortLimits(connectionsMax: number, clientBytesMax: number): Partial<TransportLimits> {
-  const { clientsMax, handshakesMax } = defaultTransportLimits
+function peerPortLimits(connectionsMax: number, backlogBytesMax: number): Partial<TransportLimits> {
+  const { clientsMax, handshakesMax, queueBytesMax } = defaultTransportLimits
   return {
     connectionsMax,
-    clientBytesMax,
+    queueBytesMax: Math.min(queueBytesMax, backlogBytesMax),
     clientsMax: Math.min(clientsMax, Math.floor(connectionsMax / 2)),
     handshakesMax: Math.min(handshakesMax, Math.floor(connectionsMax / 4)),
   }

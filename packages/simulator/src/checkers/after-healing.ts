@@ -108,7 +108,7 @@ export function checkSpans({ checker, machines }: SimulatedCluster): void {
   checker.checkSpans([...all.values()], true)
 }
 
-/** Lets followers catch up, closes every node and compares their state databases. */
+/** Lets followers catch up, closes every node, and checks their budgets and state databases. */
 export async function compareReplicas(cluster: SimulatedCluster): Promise<string[]> {
   const { clock } = cluster
   const machines = cluster.machines.filter(({ node, isOutdated }) => node !== undefined && !isOutdated)
@@ -122,7 +122,9 @@ export async function compareReplicas(cluster: SimulatedCluster): Promise<string
     return machines.map(({ address, status }) => `closing: ${address} is ${status.kind}`)
   }
   const expected = new Map<RangeId, ReplicaData>()
-  for (const [i, { address, engine }] of machines.entries()) {
+  for (const [i, { address, engine, budget }] of machines.entries()) {
+    for (const [name, { bytes, shares }] of budget!.ports)
+      if (shares.size > 0) violations.push(`leak: ${address} still holds ${bytes} bytes on its ${name} port`)
     const all = await cluster.settle(readData(engine), 10_000)
     for (const descriptor of held[i]!) {
       const data = new Map([...all].filter(([key]) => spanContains(descriptor, key)))

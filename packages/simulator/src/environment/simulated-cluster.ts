@@ -26,6 +26,8 @@ export interface SimulatedClusterOptions {
   readonly scrubMs?: number
   readonly finalizeAfterMs?: number | undefined
   readonly slowReadMsMax?: number | undefined
+  /** The memory for the clients of each node. */
+  readonly budgetBytes?: number | undefined
   readonly delays?: Delays
   /** Receives every fault and every log event. */
   readonly onEvent?: ((text: string) => void) | undefined
@@ -121,6 +123,7 @@ export class VirtualCluster {
         scrubMs,
         finalizeAfterMs: options.finalizeAfterMs,
         slowReadMsMax: options.slowReadMsMax,
+        budgetBytes: options.budgetBytes ?? 256 << 20,
         checks,
         onEvent,
       })

@@ -1,4 +1,4 @@
-import { CordilleraError, type LogFields, type Logger, type Random, SeededRandom } from '@cordillera/base'
+import { Budget, CordilleraError, type LogFields, type Logger, type Random, SeededRandom } from '@cordillera/base'
 import { CordilleraNode, diagnose, type FoundingConfig, IDENTITY_FILE } from '@cordillera/node'
 import type { Descriptor } from '@cordillera/ranges'
 import type { Replica, ReplicaObserver, ReplicasLimits } from '@cordillera/replicas'
@@ -38,6 +38,7 @@ interface SimulatedNodeOptions {
   readonly scrubMs: number
   readonly finalizeAfterMs: number | undefined
   readonly slowReadMsMax: number | undefined
+  readonly budgetBytes: number
   /** Without them, the log and the state database have the sizes of production. */
   readonly checks: NodeChecks | undefined
   readonly onEvent: (level: string, event: string, fields?: LogFields) => void
@@ -84,6 +85,8 @@ export class SimulatedNode {
   installed = THIS_RELEASE
   /** The release of the latest process. */
   release = THIS_RELEASE
+  /** The budget of the latest process. */
+  budget: Budget | undefined
   readonly #options: SimulatedNodeOptions
   readonly #newDisk: () => MemoryDisk
   #engineAtStart: MemoryEngine | undefined
@@ -148,6 +151,7 @@ export class SimulatedNode {
     this.release = this.installed
     const process = new ProcessClock(this.clock)
     this.#process = process
+    this.budget = new Budget(process, this.#options.budgetBytes)
     this.#status = { kind: 'starting' }
     CordilleraNode.start(
       {
@@ -181,7 +185,7 @@ export class SimulatedNode {
           this.#slowDownReads(process)
           return this.engine
         },
-        transport: new VirtualTransport({ host, clock: process }),
+        transport: new VirtualTransport({ host, clock: process, budget: this.budget }),
         logger: this.#logger(process),
         diagnose,
         // Rolled-back replicas have lost durable data by design, so the checker skips them.

@@ -1,5 +1,6 @@
 import {
   assert,
+  type Budget,
   type Clock,
   CordilleraError,
   type Incarnation,
@@ -8,6 +9,7 @@ import {
   type Timer,
 } from '@cordillera/base'
 import {
+  ClientBudget,
   FRAME_BYTES_MAX,
   NameCache,
   type NodeIdentity,
@@ -22,6 +24,7 @@ export interface VirtualTransportOptions {
   readonly host: VirtualHost
   /** The process's clock, so that the timers die with the process. */
   readonly clock: Clock
+  readonly budget?: Budget
 }
 
 const QUEUE_BYTES_MAX = 64 << 20
@@ -70,6 +73,7 @@ interface Peer {
  * A replaced connection is reported as down, then up.
  */
 export class VirtualTransport implements Transport {
+  readonly clientBudget: ClientBudget
   readonly #host: VirtualHost
   readonly #clock: Clock
   readonly #names: NameCache<null>
@@ -83,6 +87,7 @@ export class VirtualTransport implements Transport {
   #isClosed = false
 
   constructor(options: VirtualTransportOptions) {
+    this.clientBudget = new ClientBudget(options.clock, options.budget)
     this.#host = options.host
     this.#clock = options.clock
     this.#names = new NameCache({
@@ -130,6 +135,9 @@ export class VirtualTransport implements Transport {
     if (socket === undefined || !socket.isOpen) return false
     if (frame.length > FRAME_BYTES_MAX || socket.bufferedAmount + frame.length > QUEUE_BYTES_MAX) return false
     socket.send(frame)
+    // A virtual socket takes a frame at once, and cannot pause.
+    const account = this.clientBudget.accountOf(to)
+    if (account !== undefined) this.#clock.defer(() => account.onSent(0))
     return true
   }
 
@@ -180,7 +188,8 @@ export class VirtualTransport implements Transport {
     if (this.#isClosed) return
     this.#isClosed = true
     this.#stopListening()
-    for (const peer of this.#peers.values()) {
+    for (const [nodeId, peer] of this.#peers) {
+      this.clientBudget.close(nodeId)
       peer.redial?.cancel()
       peer.dialling?.terminate()
       peer.connection?.socket.terminate()
@@ -361,6 +370,7 @@ export class VirtualTransport implements Transport {
       if (peer.connection === connection) this.#handlers!.onFrame(nodeId, frame as Uint8Array)
     }
     socket.onClose = () => this.#onClosed(peer, connection)
+    if (isClientId(nodeId)) this.clientBudget.open(nodeId, undefined, () => {})
     this.#handlers!.onUp(nodeId, incarnation)
   }
 
@@ -372,6 +382,7 @@ export class VirtualTransport implements Transport {
 
   #drop(peer: Peer, connection: Connection): void {
     peer.connection = undefined
+    this.clientBudget.close(connection.peer)
     if (!this.#isClosed) this.#handlers!.onDown(connection.peer)
   }
 }

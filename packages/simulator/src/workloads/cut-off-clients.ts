@@ -72,7 +72,11 @@ export class CutOffClients extends ClientGroup {
   async #keepAdding(client: ClusterClient): Promise<void> {
     this.busy++
     while (!this.isStopped) {
-      await this.#add(client, oneOf(this.random, COUNTERS), TIMEOUT_MS)
+      const key = oneOf(this.random, COUNTERS)
+      // In a small budget, the add waits while the get holds room for its reply.
+      const get = new Promise((done) => client.router.get(key, this.cluster.clock.now() + TIMEOUT_MS, done))
+      await this.sleep(0.1)
+      await Promise.all([get, this.#add(client, key, TIMEOUT_MS)])
       await this.sleep(this.randomMs(THINK_MS_MAX))
     }
     this.busy--

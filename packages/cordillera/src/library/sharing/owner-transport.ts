@@ -1,5 +1,5 @@
 import type { Socket } from 'node:net'
-import { type Clock, CordilleraError, everyTick, isClientId, type NodeId, type Timer } from '@cordillera/base'
+import { Budget, type Clock, CordilleraError, everyTick, isClientId, type NodeId, type Timer } from '@cordillera/base'
 import { ClientBudget, type NodeIdentity, type Transport, type TransportHandlers } from '@cordillera/rpc'
 import { allowExit } from './allow-exit.js'
 import { FrameSocket } from './frame-socket.js'
@@ -21,8 +21,8 @@ export class OwnerTransport implements Transport {
   #listener: LocalListener | undefined
   #timers: Timer[] = []
 
-  constructor(clock: Clock, clientBytesMax = 128 << 20) {
-    this.clientBudget = new ClientBudget(clientBytesMax, (run) => clock.defer(run))
+  constructor(clock: Clock, budgetBytes: number) {
+    this.clientBudget = new ClientBudget(clock, new Budget(clock, budgetBytes))
     this.#clock = clock
   }
 

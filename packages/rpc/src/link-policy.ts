@@ -1,0 +1,34 @@
+import type { CallMemory } from '@cordillera/base'
+import type { StreamId } from './backlog.js'
+import type { RangeRequest } from './range-call.js'
+
+export interface RequestServer {
+  readonly isIdle: boolean
+  /** Closes `memory` after the reply. */
+  serve(callId: number, request: RangeRequest, memory?: CallMemory): void
+  refuse(callId: number): void
+}
+
+/**
+ * Limits the memory of one link. A client has a `ClientAccount`, and a node has a
+ * `NodeAccount`. Only a client's input is charged, so a node needs none of the optional members.
+ */
+export interface LinkPolicy {
+  /** The peer has left too many answers unread, and its link must end. */
+  readonly isOverflowing: boolean
+  /** Serves or refuses the request, now or later. It is never served after the connection has closed. */
+  admit(callId: number, request: RangeRequest, server: RequestServer): void
+  /** Whether a record has room. If it is a reply, `memory` belongs to its request. */
+  maySend(stream: StreamId, bytes: number, memory?: CallMemory): boolean
+  /** Takes the size of all that the link has not passed to the transport. */
+  onQueued(bytes: number): void
+  /** Takes the size of an arriving record's pieces so far. */
+  onPieces?(bytes: number): void
+  openCall?(): CallMemory
+  /** Why the peer's socket is not read: a large `frame` has no room, or its `replies` are in the way. */
+  readonly pausedFor?: 'frame' | 'replies' | undefined
+  /** The peer's echoes are not read, and its socket has room. */
+  readonly bypassesWindow?: boolean
+  /** Returns false if the peer has stalled. */
+  tick?(elapsedMs: number): boolean
+}

@@ -1,0 +1,164 @@
+import { Buffer } from 'node:buffer'
+import {
+  assert,
+  type CallMemory,
+  CordilleraError,
+  InvariantViolation,
+  type Logger,
+  type NodeId,
+} from '@cordillera/base'
+import { Stream } from './backlog.js'
+import { askCost } from './client-costs.js'
+import { writeAnswer, writeAskFailed } from './codec/ask-codec.js'
+import { decodeBody, encodeBody } from './codec/call-body.js'
+import type { OutgoingFrames } from './codec/outgoing-frames.js'
+import { replyBytes, writeReply } from './codec/range-reply-codec.js'
+import { RecordKind } from './codec/record.js'
+import type { LinkPolicy, RequestServer } from './link-policy.js'
+import type { PeerHandlers } from './peer-handlers.js'
+import type { RangeReply, RangeRequest } from './range-call.js'
+
+export interface CallLimits {
+  /** Outstanding range requests. A link serves twice as many. */
+  readonly callsMax: number
+  /** The same for typed calls. */
+  readonly asksMax: number
+  /** The items in the body of a typed call or of its answer. */
+  readonly bodyItemsMax?: number
+}
+
+export interface ServedCallsDeps {
+  readonly logger: Logger
+  readonly handlers: PeerHandlers
+  readonly limits: CallLimits
+  /** Set for clients. Throws a coded error unless the client's login is valid. */
+  readonly requireLogin?: (client: NodeId) => void
+}
+
+interface Link {
+  readonly node: NodeId
+  readonly frames: OutgoingFrames
+  readonly policy: LinkPolicy
+  readonly isClosed: boolean
+  endAnswer(isUrgent?: boolean): void
+  onHandlerError(error: unknown): void
+}
+
+export const REFUSED_OVERLOADED: RangeReply = { kind: 'refused', reason: 'overloaded', leader: 0, descriptors: [] }
+/** Small calls log in and find ranges. Their number is limited, so they need no login and no room. */
+const ANONYMOUS_BODY_BYTES_MAX = 1024
+
+/** Serves the range requests and typed calls of one link. Each gets one answer while the link lasts. */
+export class ServedCalls implements RequestServer {
+  readonly #deps: ServedCallsDeps
+  readonly #link: Link
+  #requests = 0
+  #asks = 0
+
+  constructor(deps: ServedCallsDeps, link: Link) {
+    this.#deps = deps
+    this.#link = link
+  }
+
+  get isIdle(): boolean {
+    return this.#requests === 0
+  }
+
+  onRequest(callId: number, request: RangeRequest): void {
+    if (this.#requests >= this.#deps.limits.callsMax * 2) this.refuse(callId)
+    else this.#link.policy.admit(callId, request, this)
+  }
+
+  refuse(callId: number): void {
+    this.#reply(callId, REFUSED_OVERLOADED)
+  }
+
+  serve(callId: number, request: RangeRequest, memory?: CallMemory): void {
+    this.#requests++
+    let isAnswered = false
+    let hasFailed = false
+    const reply = (answer: RangeReply): void => {
+      if (hasFailed) return
+      assert(!isAnswered, 'a request is answered once')
+      isAnswered = true
+      this.#requests--
+      this.#reply(callId, answer, memory)
+      memory?.close()
+    }
+    try {
+      this.#deps.handlers.onRangeRequest(this.#link.node, request, reply)
+    } catch (error) {
+      this.#link.onHandlerError(error)
+      // The handler may have begun the work, and a refusal would promise that it has not.
+      if (!isAnswered) reply({ kind: 'unknown' })
+      hasFailed = true
+    }
+  }
+
+  /** Queues the reply even if the transport is full, or the peer would wait forever. */
+  #reply(callId: number, reply: RangeReply, memory?: CallMemory): void {
+    const link = this.#link
+    if (link.isClosed) return
+    const bytes = reply.kind === 'values' || reply.kind === 'scanned' ? replyBytes(reply) : 0
+    const isRefused = bytes > 0 && !link.policy.maySend(Stream.replies(bytes), bytes, memory)
+    writeReply(link.frames, callId, isRefused ? REFUSED_OVERLOADED : reply, bytes)
+    link.endAnswer(reply.kind === 'timestamps')
+  }
+
+  /** Checks the login and the budget before it decodes the body. Throws `CORRUPT`. */
+  onAsk(callId: number, method: string, body: Uint8Array): void {
+    const { limits, requireLogin } = this.#deps
+    const { node, policy } = this.#link
+    const memory = policy.openCall?.()
+    try {
+      if (this.#asks >= limits.asksMax * 2)
+        throw new CordilleraError('OVERLOADED', { detail: 'the node is serving too many calls' })
+      if (body.length > ANONYMOUS_BODY_BYTES_MAX) {
+        requireLogin?.(node)
+        if (memory?.tryHold(askCost(body)) === false) throw noRoom('OVERLOADED')
+      }
+      // Byte strings are views, which would keep the whole frame in memory.
+      void this.#serveAsk(callId, method, decodeBody(Buffer.from(body), limits.bodyItemsMax), memory)
+    } catch (error) {
+      memory?.close()
+      if (!(error instanceof CordilleraError) || error.code === 'CORRUPT') throw error
+      this.#failAsk(callId, error)
+    }
+  }
+
+  async #serveAsk(callId: number, method: string, body: unknown, memory?: CallMemory): Promise<void> {
+    const { handlers, logger } = this.#deps
+    const { node, frames, policy } = this.#link
+    this.#asks++
+    try {
+      const answer = encodeBody(await handlers.onAsk(node, method, body))
+      if (this.#link.isClosed) return
+      const stream = Stream.answers(answer.length)
+      // The call has run, and OVERLOADED would promise that it has not.
+      if (!policy.maySend(stream, answer.length)) throw noRoom('OUTCOME_UNKNOWN')
+      const start = frames.out.length
+      writeAnswer(frames.out, callId, answer)
+      frames.endData(stream, start)
+      if (frames.isWaiting(stream)) frames.out.u8(RecordKind.answering).varint(callId)
+      this.#link.endAnswer()
+    } catch (error) {
+      if (error instanceof CordilleraError) return this.#failAsk(callId, error)
+      logger.error('peer-ask-failed', { node, method, error: String(error) })
+      this.#failAsk(callId, new CordilleraError('INTERNAL'))
+      if (error instanceof InvariantViolation) handlers.onFatal(error)
+    } finally {
+      this.#asks--
+      memory?.close()
+    }
+  }
+
+  #failAsk(callId: number, error: CordilleraError): void {
+    if (this.#link.isClosed) return
+    writeAskFailed(this.#link.frames.out, callId, error)
+    this.#link.endAnswer()
+  }
+}
+
+function noRoom(code: 'OVERLOADED' | 'OUTCOME_UNKNOWN'): CordilleraError {
+  return new CordilleraError(code, { detail: 'the caller holds too much memory on the node; try again later' })
+}
