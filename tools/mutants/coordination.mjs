@@ -98,8 +98,8 @@ export const coordinationMutants = [
     name: 'renewals-wait-in-the-window',
     row: 'rule: renewals overtake the calls of the application',
     file: 'packages/cordillera/src/library/operation-window.ts',
-    find: 'const line = isUrgent ? this.#urgent : this.#waiting',
-    put: 'const line = this.#waiting',
+    find: 'if (isUrgent || (this.#queued',
+    put: 'if ((this.#queued',
     test: 'packages/cordillera/src/library/operation-window',
   },
 ]

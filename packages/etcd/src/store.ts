@@ -1,5 +1,5 @@
 import { type Clock, type Key, keyAfter, promised, type Version } from '@cordillera/base'
-import type { KeySpan, ScanEntry, ScanPage, ScanPlan, VersionedValue, WriteGuard } from '@cordillera/ranges'
+import type { CallKeys, CallKind, KeySpan, ScanEntry, ScanPage, ScanPlan, VersionedValue, WriteGuard } from '@cordillera/ranges'
 import { type Router, runTransaction, type TransactionHost, type TransactionView } from '@cordillera/router'
 import type { Snapshots } from '@cordillera/timestamps'
 
@@ -31,6 +31,13 @@ export class Store {
     this.router = router
     this.snapshots = snapshots
     this.clock = clock
+  }
+
+  /** Runs a client's call, or rejects with OVERLOADED. None of its reads and writes is refused. */
+  admit<Result>(keys: CallKeys, kind: CallKind, run: () => Promise<Result>): Promise<Result> {
+    const { admission } = this.router
+    const refusal = admission.refusal(keys, kind)
+    return refusal === undefined ? admission.during(run()) : Promise.reject(refusal)
   }
 
   /** A revision that includes every write acknowledged before the call. */

@@ -1,24 +1,170 @@
-import { expect, it } from 'vitest'
-import { Admission } from './admission.js'
-import { defaultRouterLimits } from './limits.js'
-import { newRouterStats } from './router-stats.js'
+import { OUTCOME_LOCKED } from '@cordillera/ranges'
+import type { WriteRequest } from '@cordillera/rpc'
+import { expect, test } from 'vitest'
+import { keysOf, range, setUp, success } from './testing/recorded-calls.js'
 
-it('transaction steps delay a drain, and block operations at ten times the limit', async () => {
-  const stats = newRouterStats()
-  const admission = new Admission({ ...defaultRouterLimits, operationsMax: 2 }, stats)
-  expect(admission.tryAdmit('a', 1)).toBeUndefined()
-  const steps = Array.from({ length: 20 }, () => admission.admitStep(() => {}))
-  expect(stats.operationsWaiting).toBe(1)
-  expect(admission.tryAdmit('b', 1)?.code).toBe('OVERLOADED')
-  steps.pop()!(undefined, undefined)
-  admission.onAnswered(1)
-  expect(admission.tryAdmit('b', 1)).toBeUndefined()
-  let isDrained = false
-  const drained = admission.drain().then(() => (isDrained = true))
-  admission.onAnswered(2)
-  await Promise.resolve()
-  expect([stats.operationsWaiting, isDrained]).toEqual([0, false])
-  for (const onDone of steps) onDone(undefined, undefined)
-  admission.onAnswered(steps.length)
-  await drained
+/** A gateway to the ranges 5 (key `a`) and 6 (key `z`). Range 6 and all reads answer at once. */
+function gateway() {
+  const { clock, calls, router } = setUp({}, [range({ end: 'm' }), range({ rangeId: 6, start: 'm' })])
+  const slow = { perSec: 1_000, delayMs: 0, freeAtMs: 0 }
+  const refusedAtMs: Record<string, number[]> = { a: [], z: [] }
+  const counts = { written: 0, failed: 0, slowestMs: 0 }
+  calls.script = (_, request) => {
+    if (request.kind === 'index') return { kind: 'indexed', index: 1 }
+    if (request.kind !== 'write' || request.rangeId === 6) return success(request)
+    if (keysOf(request)[0] === 'locked') return { kind: 'written', outcomes: Array(request.count).fill(OUTCOME_LOCKED) }
+    const { reply } = calls.last
+    slow.freeAtMs = Math.max(slow.freeAtMs, clock.now()) + ((request as WriteRequest).count * 1_000) / slow.perSec
+    clock.after(slow.freeAtMs + slow.delayMs - clock.now(), () => reply(success(request)))
+    return undefined
+  }
+  const put = (key: string, value: Uint8Array = Uint8Array.of(1)): void => {
+    const startMs = clock.now()
+    const done = (error: { code: string } | undefined): void => {
+      if (error?.code === 'OVERLOADED') refusedAtMs[key]!.push(startMs)
+      else counts[error === undefined ? 'written' : 'failed']++
+      counts.slowestMs = Math.max(counts.slowestMs, clock.now() - startMs)
+    }
+    const refusal = router.admission.refusal(key, 'write')
+    if (refusal === undefined) router.put(key, value, startMs + 5_000, done)
+    else done(refusal)
+  }
+  /** Also writes to range 6 and asks to read from range 5, which must never be refused. */
+  const run = (ms: number, perSec: number, value?: Uint8Array): void => {
+    for (let step = 0; step < ms / 10; step++) {
+      for (let i = 0; i < perSec / 100; i++) put('a', value)
+      put('z', value)
+      expect(router.admission.refusal('a', 'read')).toBeUndefined()
+      clock.advance(10)
+    }
+    expect(refusedAtMs.z).toEqual([])
+  }
+  run(2_000, 500)
+  return { clock, calls, slow, counts, refused: refusedAtMs.a!, put, run }
+}
+
+test('five times the sustainable rate is refused from its first second, and nothing times out', () => {
+  const { clock, counts, refused, run } = gateway()
+  const startMs = clock.now()
+  counts.written = 0
+  run(10_000, 5_000)
+  expect(refused[0]! - startMs).toBeLessThan(750)
+  expect(counts.failed).toBe(0)
+  expect(counts.slowestMs).toBeLessThan(3_500)
+  expect(counts.written).toBeGreaterThan(10_000)
+  run(3_000, 500)
+  refused.length = 0
+  run(3_000, 900)
+  expect(refused).toEqual([])
+})
+
+test('a burst is accepted', () => {
+  const { refused, put } = gateway()
+  for (let i = 0; i < 4_000; i++) put('a')
+  expect(refused).toEqual([])
+})
+
+test.each([700, 2_000])('a pause of %i ms, as for a large write or an election, refuses nothing', (pauseMs) => {
+  const { clock, slow, refused, run } = gateway()
+  const perSec = pauseMs < 1_000 ? 2_000 : 1_000
+  slow.perSec = 10_000
+  run(2_000, perSec)
+  slow.freeAtMs = clock.now() + pauseMs
+  run(4_000, perSec)
+  expect(refused).toEqual([])
+})
+
+test('a distant range may have thousands of writes on their way', () => {
+  const { calls, slow, refused, run } = gateway()
+  calls.roundTripMs = () => 300
+  Object.assign(slow, { perSec: 10_000, delayMs: 900 })
+  run(5_000, 3_000)
+  expect(refused).toEqual([])
+})
+
+test.each([
+  [3_000, 1, 8_000],
+  [100, 400_000, 2_000],
+])('a range that is down leaves room for the others, at %i writes a second of %i bytes', (perSec, bytes, ms) => {
+  const { slow, refused, run } = gateway()
+  slow.delayMs = 60_000
+  run(ms, perSec, new Uint8Array(bytes))
+  expect(refused.length).toBeGreaterThan(0)
+})
+
+test('writes that wait for a lock do not count against their range', () => {
+  const { clock, refused, put, run } = gateway()
+  for (let i = 0; i < 1_100; i++) put('locked')
+  clock.advance(10)
+  run(1_000, 500)
+  expect(refused).toEqual([])
+})
+
+test.each([{ operationsMax: 2 }, { operationBytesMax: 4 }])('renewals have room beyond %o', (limits) => {
+  const { router, put, calls, clock } = setUp(limits)
+  const refused = () => (['write', 'stale', 'renewal'] as const).filter((kind) => router.admission.refusal('a', kind))
+  const answers = [put('a')]
+  expect(refused()).toEqual([])
+  answers.push(put('a'))
+  expect(refused()).toEqual(['write', 'stale'])
+  answers.push(put('a'), put('a'))
+  expect(refused()).toEqual(['write', 'stale', 'renewal'])
+  // The node's own work does not ask.
+  answers.push(put('a'))
+  calls.script = (_, request) => success(request)
+  clock.turn()
+  expect([answers.flat(), refused(), router.stats.overloaded]).toEqual([[1, 1, 1, 1, 1], [], 5])
+})
+
+test('the parts of a call take no room from other calls, but delay a drain', async () => {
+  const { router, calls, clock } = setUp({ operationsMax: 2 })
+  const call = router.admission.during(Promise.all(Array.from({ length: 64 }, () => router.getAt('a', 7, 5_000))))
+  expect([router.stats.operationsWaiting, router.admission.refusal('a', 'past')]).toEqual([1, undefined])
+  const drained = router.drain()
+  expect(await Promise.race([drained, 'waits'])).toBe('waits')
+  calls.script = (_, request) => success(request)
+  clock.turn()
+  await Promise.all([call, drained])
+  expect(router.stats.operationsWaiting).toBe(0)
+})
+
+/** A router with room for 100 calls. Key `a` is healthy, and each of `lostKeys` has a lost range. */
+function outage(lostRanges: number) {
+  const lostKeys = Array.from({ length: lostRanges }, (_, i) => `m${100 + i}`)
+  const lost = lostKeys.map((start, i) => range({ rangeId: 6 + i, start, end: lostKeys[i + 1] ?? null }))
+  const world = setUp({ operationsMax: 100 }, [range({ end: lostKeys[0]! }), ...lost])
+  world.calls.script = (_, request) =>
+    'rangeId' in request && request.rangeId > 5
+      ? { kind: 'refused', reason: 'not-leader', leader: 0, descriptors: [] }
+      : success(request)
+  return { ...world, lostKeys, admission: world.router.admission }
+}
+
+test.each([1, 40])('a flood for %i lost ranges leaves healthy ones their room, whichever key is lost', (count) => {
+  const { router, admission, lostKeys, clock, calls, put } = outage(count)
+  for (let ms = 0; ms < 12_000; ms += 100) {
+    for (let i = 0; i < 200; i++)
+      if (!admission.refusal(['a', lostKeys[i % count]!], 'write')) put(lostKeys[i % count]!)
+    expect(router.stats.operationsWaiting).toBeLessThanOrEqual(100)
+    if (ms > 600) expect(admission.refusal(['a', 'b'], 'write')).toBeUndefined()
+    expect(admission.refusal('a', 'renewal')).toBeUndefined()
+    clock.advance(100)
+  }
+  expect(admission.refusal(lostKeys[0]!, 'read')).toMatchObject({ details: { rangeId: 6 } })
+  calls.script = (_, request) => success(request)
+  clock.advance(500)
+  for (let i = 0; i < 99; i++) put(lostKeys[0]!)
+  expect([admission.refusal(lostKeys, 'write'), router.stats.operationsLeaderless]).toEqual([undefined, 0])
+})
+
+test('a scan that may reach a lost range is refused only once many scans are stuck', () => {
+  const { router, admission, clock, put } = outage(1)
+  const plan = { start: 'z', end: null, reverse: false, limit: 1, bytesMax: 1, values: false, at: 0 }
+  for (let i = 0; i < 60; i++) put('z')
+  for (const code of [undefined, 'OVERLOADED']) {
+    for (let i = 0; i < 10; i++) void router.scan(plan, 5_000)
+    clock.advance(600)
+    expect(admission.refusal([{ start: 'a', end: null }], 'past')?.code).toBe(code)
+    expect(admission.refusal([{ start: 'a', end: 'b' }], 'past')).toBeUndefined()
+  }
 })

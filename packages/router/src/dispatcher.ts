@@ -52,7 +52,6 @@ import {
 import { LeaderCheck } from './leader-check.js'
 import type { RouterLimits } from './limits.js'
 import { INTENT_PAUSE_MS, joiningCountMin, LOOKUP_MS } from './limits.js'
-import { LoadLimit } from './load-limit.js'
 import type { Numbering } from './numbering.js'
 import {
   denied,
@@ -100,7 +99,6 @@ export interface DispatcherDeps {
 export class Dispatcher {
   /** Only current routes. A route that is removed has no waiting batch. */
   readonly routes = new Map<RangeId, BatchRoute>()
-  readonly load: LoadLimit
   readonly #deps: DispatcherDeps
   /** Operations wait here while their range is unknown. */
   readonly #unrouted: BatchRoute
@@ -120,12 +118,6 @@ export class Dispatcher {
   constructor(deps: DispatcherDeps) {
     this.#deps = deps
     this.#unrouted = new Route(undefined, deps.ranges.tracker(0))
-    this.load = new LoadLimit({
-      limits: deps.limits,
-      stats: deps.stats,
-      unfinished: this.#unfinished,
-      distanceMs: (rangeId) => this.#extraRequests(rangeId) * PACE_MS,
-    })
     deps.ranges.subscribe({
       onLearned: (outdated) => this.#onLearned(outdated),
       onLeaderReady: (rangeId) => this.#wake(this.routes.get(rangeId)),
@@ -218,6 +210,7 @@ export class Dispatcher {
 
   close(): void {
     for (const batch of [...this.#unfinished]) this.#expire(batch, Number.POSITIVE_INFINITY)
+    this.#deps.admission.measure(this.#unfinished)
     this.#sweepTimer?.cancel()
     this.#sweepTimer = undefined
   }
@@ -254,6 +247,7 @@ export class Dispatcher {
   }
 
   #onLearned(outdated: readonly RangeId[]): void {
+    this.#unrouted.leaderlessSinceMs = undefined
     const stale = this.#unrouted.takeWaiting()
     for (const rangeId of outdated) {
       const descriptor = this.#deps.ranges.cache.get(rangeId)
@@ -338,14 +332,14 @@ export class Dispatcher {
   }
 
   /** See decision 0001. The oracle's distance counts too, because writes wait for it. */
-  #extraRequests(rangeId: RangeId): number {
+  extraRequests(rangeId: RangeId): number {
     const { ranges } = this.#deps
     return Math.max(ranges.extraRequests(rangeId), ranges.extraRequests(SYSTEM_RANGE_ID))
   }
 
   #sendExtra(route: BatchRoute): void {
     const { clock } = this.#deps
-    const extra = this.#extraRequests(route.rangeId)
+    const extra = this.extraRequests(route.rangeId)
     if (extra === 0 || !this.#sendWaiting(route, extra)) return
     route.isPaced = true
     clock.after(PACE_MS, () => {
@@ -407,7 +401,7 @@ export class Dispatcher {
     if (operations === 'answer') {
       const { live } = batch
       this.#answer(batch, outcome)
-      this.load.onAnswered(batch, live - batch.live, this.#deps.clock.now())
+      this.#deps.admission.onReply(batch, live - batch.live)
     } else if (operations === 'retry' || operations === 'may-be-proposed') {
       if (operations === 'may-be-proposed') {
         batch.mayBeProposed = true
@@ -548,6 +542,7 @@ export class Dispatcher {
         this.#onSlow(batch)
       if (batch.kind === 'write') this.#checkLocks(batch)
     }
+    this.#deps.admission.measure(this.#unfinished)
     this.#isMissingReported = false
     if (!this.#unrouted.isEmpty) this.#reportMissing(this.#missingKey)
     if (this.#unfinished.size > 0) this.#scheduleSweep()

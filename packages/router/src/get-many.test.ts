@@ -25,10 +25,9 @@ test('the remaining values are not fetched once the caller has had enough', asyn
   await router.drain()
 })
 
-test('many keys leave room for other operations', async () => {
-  const { router, put } = setUp({ operationsMax: 10 })
-  const read = () => router.getMany(Array(50).fill('a'), 5_000, () => undefined)
-  void read()
-  await expect(read()).rejects.toMatchObject({ code: 'OVERLOADED' })
-  expect(put('a')).toEqual([])
+test('many keys leave room for other operations', () => {
+  const { router } = setUp({ operationsMax: 10 })
+  void router.getMany(Array(100).fill('a'), 5_000, () => undefined)
+  expect(router.admission.refusal(['a', 'b'], 'past')).toMatchObject({ code: 'OVERLOADED' })
+  expect(router.admission.refusal('a', 'write')).toBeUndefined()
 })

@@ -14,7 +14,7 @@ interface GetManyDeps {
   readonly dispatcher: Dispatcher
 }
 
-/** The keys count as steps of one operation, so that they do not crowd out other callers. */
+/** The keys count as parts of one operation, so that they do not crowd out other callers. */
 export function getMany(
   { snapshots, admission, dispatcher }: GetManyDeps,
   keys: readonly Key[],
@@ -22,7 +22,9 @@ export function getMany(
   take: TakeValue,
 ): Promise<Version> {
   return new Promise((resolve, reject) => {
+    const onSnapshot = admission.expectParts(keys.length)
     snapshots.open(0, deadlineMs, (error, at) => {
+      onSnapshot()
       if (error !== undefined) return reject(error)
       let left = keys.length
       const reads = new Set<unknown>()
@@ -36,10 +38,10 @@ export function getMany(
           reject(failure)
         }
       }
-      const refusal = admission.isClosed ? routerClosed() : admission.refuseSteps(left)
+      const refusal = admission.isClosed ? routerClosed() : undefined
       if (refusal !== undefined || left === 0) return end(refusal)
       for (const [index, key] of keys.entries()) {
-        const done = admission.admitStep<VersionedValue | undefined>((error, found) => {
+        const done = admission.beginPart<VersionedValue | undefined>((error, found) => {
           if (left === 0) return
           const failure = error ?? (found && take(index, found))
           if (failure !== undefined || --left === 0) end(failure)

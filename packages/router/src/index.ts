@@ -1,3 +1,4 @@
+export type { Admission } from './admission.js'
 export type { Done } from './batch.js'
 export { IdAllocator } from './id-allocator.js'
 export { defaultRouterLimits, joiningCountMin, type RouterLimits } from './limits.js'

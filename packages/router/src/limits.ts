@@ -1,6 +1,6 @@
 export interface RouterLimits {
   /**
-   * Maximum number of unanswered operations: about a second of work for a busy node. A client that
+   * Maximum number of unanswered calls: about a second of work for a busy node. A client that
    * is refused early can go elsewhere, while one that times out is left with an unknown outcome.
    */
   readonly operationsMax: number

@@ -14,7 +14,6 @@ import {
 import type { RangeCall, RefusedReply } from '@cordillera/rpc'
 import type { AnyBatch, BatchRoute } from './batch.js'
 import type { Outcome } from './route-decision.js'
-import type { RouterStats } from './router-stats.js'
 
 /** A backstop. The gateway checks the exact limit, without the keyspace's prefix. */
 export function refuseKey(keyBytes: number): CordilleraError | undefined {
@@ -53,11 +52,6 @@ export function refuseForMemory(error: unknown, mutations: readonly Mutation[]):
   if (bytes <= limitBytes) return undefined
   const detail = `the batch needs ${bytes} bytes of memory, but a node has only ${limitBytes} for transactions. Divide it into smaller ones, or give the nodes more memory`
   return new CordilleraError('BATCH_TOO_LARGE', { detail, details: { limitBytes } })
-}
-
-export function refuseLoad(stats: RouterStats): CordilleraError {
-  const detail = `${stats.operationsWaiting} operations (${stats.operationBytesWaiting} bytes) are already waiting on this node; try again later`
-  return new CordilleraError('OVERLOADED', { detail })
 }
 
 export function routerClosed(): CordilleraError {

@@ -44,6 +44,8 @@ export class Route<Batch extends Queued> {
   writtenKey: Key | undefined = undefined
   /** The latest failure, for error messages. */
   lastError = ''
+  /** Since when the range has had no known leader, as far as admission has seen. */
+  leaderlessSinceMs: number | undefined = undefined
   /** Puts fail with DISK_FULL until this time. */
   fullUntilMs = 0
   /** Lowers `RouterLimits.requestBytesMax` while large writes are slow. */

@@ -2,11 +2,12 @@ import type { AnyBatch } from './batch.js'
 
 export type RouterStats = ReturnType<typeof newRouterStats>
 
-/** The first two fields are gauges, and the rest are counters. */
+/** The first three fields are gauges, and the rest are counters. */
 export function newRouterStats() {
   return {
     operationsWaiting: 0,
     operationBytesWaiting: 0,
+    operationsLeaderless: 0,
     // Admitted operations.
     writes: 0,
     reads: 0,

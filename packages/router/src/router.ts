@@ -1,6 +1,5 @@
 import {
   assert,
-  type CordilleraError,
   type CurrentProtocol,
   type Incarnation,
   type Key,
@@ -20,6 +19,7 @@ import {
   type VersionedValue,
   type WriteGuard,
 } from '@cordillera/ranges'
+import { PACE_MS } from '@cordillera/rpc'
 import { Admission } from './admission.js'
 import { type Done, hasValue, type Payload } from './batch.js'
 import { type CountPlan, countSpan } from './count-span.js'
@@ -30,7 +30,6 @@ import type { MergedScanPlan } from './merged-scan.js'
 import { Numbering } from './numbering.js'
 import { diskFull, refuseValue, routerClosed } from './refusals.js'
 import { Reserver } from './reserver.js'
-import type { Lane } from './route.js'
 import { newRouterStats } from './router-stats.js'
 import { scanAtSnapshot } from './scan-at-snapshot.js'
 import { type AskPage, refusePage, refuseSnapshot } from './scan-walk.js'
@@ -59,14 +58,16 @@ const ENDED_RANGES_MAX = 256
  *
  * Deadlines are absolute times on the router's clock. A `done` callback runs exactly once, and does
  * so synchronously if the operation is refused at once. It may call the router, but must not throw.
+ *
+ * These methods do not limit the load. Before a client's call, ask {@link admission}.
  */
 export class Router {
   readonly stats = newRouterStats()
+  readonly admission: Admission
   readonly transactions: Transactions
   readonly reserver: Reserver
   readonly #options: RouterOptions
   readonly #numbering: Numbering
-  readonly #admission: Admission
   readonly #dispatcher: Dispatcher
   readonly #staleReads: StaleReads
 
@@ -77,16 +78,23 @@ export class Router {
       options.latestSeen,
       options.protocol,
     )
-    const admission = new Admission(limits, this.stats)
+    const admission: Admission = new Admission({
+      clock,
+      limits,
+      stats: this.stats,
+      routeOf: (key) => dispatcher.routeOf(key),
+      laneOf: (key, usual) => dispatcher.laneOf(key, usual),
+      distanceMs: (rangeId) => dispatcher.extraRequests(rangeId) * PACE_MS,
+    })
     const dispatcher = new Dispatcher({ ...options, limits, stats: this.stats, admission, numbering })
     this.#options = options
     this.#numbering = numbering
-    this.#admission = admission
+    this.admission = admission
     this.#dispatcher = dispatcher
     this.#staleReads = new StaleReads({ ...options, limits, stats: this.stats, admission, dispatcher })
     const send: TransactionsDeps['send'] = ({ sequence, key, step, guard }, deadlineMs, done) => {
       if (admission.isClosed) done(routerClosed(), 0)
-      else dispatcher.write(dispatcher.routeOf(key), sequence, key, step, guard, deadlineMs, admission.admitStep(done))
+      else dispatcher.write(dispatcher.routeOf(key), sequence, key, step, guard, deadlineMs, admission.beginPart(done))
     }
     this.transactions = new Transactions({
       clock,
@@ -128,14 +136,6 @@ export class Router {
     this.#options.ranges.learn(descriptors)
   }
 
-  /** Returns OVERLOADED if one more operation on this key would only wait. Gateways ask first. */
-  loadRefusal(key: Key, lane: Lane): CordilleraError | undefined {
-    const { load } = this.#dispatcher
-    return load.isCrowded
-      ? load.refusal(this.#dispatcher.routeOf(key), this.#dispatcher.laneOf(key, lane), this.#options.clock.now())
-      : undefined
-  }
-
   /**
    * Writes a value and reports its version. `value` and `guard` must not change until `done` runs.
    *
@@ -155,14 +155,14 @@ export class Router {
     guard?: WriteGuard,
     isChained = false,
   ): void {
-    const refusal = refuseValue(value.length) ?? this.#admission.tryAdmit(key, value.length)
+    const refusal = refuseValue(value.length) ?? this.admission.tryBegin(key)
     if (refusal === undefined) this.#write(key, value, deadlineMs, done, guard, isChained)
     else done(refusal, 0)
   }
 
   /** Like {@link put}. Deleting an absent key succeeds. */
   delete(key: Key, deadlineMs: number, done: Done<Version>, guard?: WriteGuard): void {
-    const refusal = this.#admission.tryAdmit(key, 0)
+    const refusal = this.admission.tryBegin(key)
     if (refusal === undefined) this.#write(key, undefined, deadlineMs, done, guard)
     else done(refusal, 0)
   }
@@ -172,7 +172,7 @@ export class Router {
    * fails with VERSION_MISMATCH if the key is absent, and with VALUE_TOO_LARGE above 4 KiB.
    */
   modify(key: Key, step: ModifyStep, deadlineMs: number, done: Done<number>, guard?: WriteGuard): void {
-    const refusal = this.#admission.tryAdmit(key, 0)
+    const refusal = this.admission.tryBegin(key)
     if (refusal !== undefined) done(refusal, 0)
     else if (step.step === 'touch') this.#write(key, step, deadlineMs, done, guard)
     else this.#write(key, step, deadlineMs, (error, outcome) => done(error, error ? 0 : counterOf(outcome)), guard)
@@ -185,7 +185,7 @@ export class Router {
 
   /** Asks the nearest replica. Sees all writes acknowledged more than `staleMs` before the call. */
   getStale(key: Key, staleMs: number, deadlineMs: number, done: Done<VersionedValue | undefined>): void {
-    const refusal = this.#admission.tryAdmit(key, 0)
+    const refusal = this.admission.tryBegin(key)
     if (refusal === undefined) {
       this.stats.reads++
       this.#staleReads.add({ key, deadlineMs, done }, staleMs)
@@ -201,11 +201,11 @@ export class Router {
 
   /** Reads valid keys at a new snapshot, and resolves to its version. It skips absent keys. */
   getMany(keys: readonly Key[], deadlineMs: number, take: TakeValue): Promise<Version> {
-    const refusal = this.#admission.tryAdmit('', 0)
+    const refusal = this.admission.tryBegin('')
     if (refusal !== undefined) return Promise.reject(refusal)
     this.stats.reads += keys.length
-    const deps = { snapshots: this.#options.snapshots, admission: this.#admission, dispatcher: this.#dispatcher }
-    return getMany(deps, keys, deadlineMs, take).finally(() => this.#admission.onAnswered(1))
+    const deps = { snapshots: this.#options.snapshots, admission: this.admission, dispatcher: this.#dispatcher }
+    return getMany(deps, keys, deadlineMs, take).finally(() => this.admission.onAnswered(1))
   }
 
   /**
@@ -213,12 +213,12 @@ export class Router {
    * write acknowledged before the call. May reject with BAD_REQUEST or SNAPSHOT_EXPIRED.
    */
   scan(plan: ScanPlan, deadlineMs: number): Promise<ScanResult> {
-    const refusal = refusePage(plan) ?? this.#admission.tryAdmit('', 0)
+    const refusal = refusePage(plan) ?? this.admission.tryBegin('')
     if (refusal !== undefined) return Promise.reject(refusal)
     this.stats.scans++
     const askPage: AskPage = (span, pageDeadlineMs, done) => this.#dispatcher.askPage(span, pageDeadlineMs, done)
     const scanned = scanAtSnapshot(this.#options.snapshots, plan, { deadlineMs, askPage })
-    return scanned.finally(() => this.#admission.onAnswered(1))
+    return scanned.finally(() => this.admission.onAnswered(1))
   }
 
   /** Like {@link scan}, but reads the span under each prefix and merges the results. */
@@ -228,12 +228,12 @@ export class Router {
 
   /** Like {@link scan}, but counts the keys. The leaders read the span, and send only numbers. */
   count(plan: CountPlan, deadlineMs: number): Promise<number> {
-    const refusal = refuseSnapshot(plan.at) ?? this.#admission.tryAdmit('', 0)
+    const refusal = refuseSnapshot(plan.at) ?? this.admission.tryBegin('')
     if (refusal !== undefined) return Promise.reject(refusal)
     this.stats.scans++
     const askPage: AskPage = (span, pageDeadlineMs, done) => this.#dispatcher.askPage(span, pageDeadlineMs, done)
     const counted = countSpan(this.#options.snapshots, plan, { deadlineMs, askPage })
-    return counted.finally(() => this.#admission.onAnswered(1))
+    return counted.finally(() => this.admission.onAnswered(1))
   }
 
   /** Starts a watch, which the caller must close. Failures show in the watch's promises. */
@@ -245,7 +245,7 @@ export class Router {
   /** Refuses new operations with CLOSED, and resolves once all earlier ones are answered. */
   drain(): Promise<void> {
     this.transactions.steps.spent.stopWaiting()
-    return this.#admission.drain()
+    return this.admission.drain()
   }
 
   /** Lets the ranges drop this router's session. Call it after the last write. */
@@ -271,7 +271,7 @@ export class Router {
 
   /** Fails all waiting operations as if they had timed out, and refuses new ones. Idempotent. */
   close(): void {
-    this.#admission.close()
+    this.admission.close()
     this.transactions.steps.spent.stopWaiting()
     this.#staleReads.close()
     this.#dispatcher.close()
@@ -289,7 +289,7 @@ export class Router {
     const route = this.#dispatcher.routeOf(key)
     if (route.fullUntilMs > 0 && hasValue(value) && this.#options.clock.now() < route.fullUntilMs) {
       this.stats.diskFull++
-      this.#admission.onAnswered(1)
+      this.admission.onAnswered(1)
       done(diskFull(route), 0)
     } else {
       this.stats.writes++
@@ -299,10 +299,11 @@ export class Router {
   }
 
   #read(key: Key, at: Version, deadlineMs: number, done: Done<VersionedValue | undefined>): void {
-    const refusal = this.#admission.tryAdmit(key, 0)
+    const refusal = this.admission.tryBegin(key)
     if (refusal === undefined) {
       this.stats.reads++
-      this.#dispatcher.read(key, at, deadlineMs, done)
+      // A read at a snapshot is a part of the call that holds the snapshot.
+      this.#dispatcher.read(key, at, deadlineMs, at === 0 ? done : this.admission.beginPart(done, true))
     } else done(refusal, undefined)
   }
 }

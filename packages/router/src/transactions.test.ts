@@ -32,7 +32,7 @@ class World {
       numbering: new Numbering({ nodeId: 1, incarnation: 1 }),
       isLone: () => false,
       rangeOf: (key) => key.charCodeAt(0),
-      admission: { tryAdmit: () => undefined, onAnswered: () => {} },
+      admission: { tryBegin: () => undefined, onAnswered: () => {} },
       send: (command, _deadlineMs, done) => {
         this.sent.push(command)
         const refused = refusal(stepOf(command), command.key, this.sentTo(stepOf(command), command.key).length)

@@ -17,12 +17,12 @@ import type { TransactionChange } from './transaction-view.js'
 const CHECKS_MAX = 256
 
 export interface TransactionsDeps extends StepsDeps {
-  readonly admission: Pick<Admission, 'tryAdmit' | 'onAnswered'>
+  readonly admission: Pick<Admission, 'tryBegin' | 'onAnswered'>
   /** True if the node has no peers. */
   isLone(): boolean
 }
 
-/** Checks and admits batches and commits. {@link AtomicWrite} then carries them out. */
+/** Checks and counts batches and commits. {@link AtomicWrite} then carries them out. */
 export class Transactions {
   readonly steps: Steps
   readonly #deps: TransactionsDeps
@@ -119,7 +119,7 @@ export class Transactions {
     let bytes = 0
     for (const mutation of mutations) bytes += storedBytesOf(mutation)
     const isWhole = mutations.length <= WHOLE_BATCH_LIMITS.operationsMax && bytes <= WHOLE_BATCH_LIMITS.bytesMax
-    const refusal = this.#deps.admission.tryAdmit(mutations[0]!.key, Math.min(bytes, WHOLE_BATCH_LIMITS.bytesMax))
+    const refusal = this.#deps.admission.tryBegin(mutations[0]!.key)
     if (refusal !== undefined) throw refusal
     try {
       if (!isWhole) return await this.#writeInParts(write, deadline.atMs - this.#deps.clock.now())

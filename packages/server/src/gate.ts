@@ -1,8 +1,8 @@
-import { CordilleraError, type Key } from '@cordillera/base'
-import { refuseNativeWrite } from '@cordillera/ranges'
+import { CordilleraError } from '@cordillera/base'
+import { type CallKeys, type CallKind, firstKeyOf, refuseNativeWrite } from '@cordillera/ranges'
 import { GuardedRouter } from './access/guarded-router.js'
 import type { Caller, Logins } from './access/logins.js'
-import type { JoinStatus, Lane, ServedAdmin, ServedNode, ServedRouter } from './served-node.js'
+import type { JoinStatus, ServedAdmin, ServedNode, ServedRouter } from './served-node.js'
 
 /** A draining node still serves requests, but reports that it is not ready. `failed` is final. */
 type GateState =
@@ -28,8 +28,10 @@ export class Gate {
     return this.#endsConnections
   }
 
+  /** Ignores those that wait for a lost range, because they cost the node no time. */
   get operationsWaiting(): number {
-    return this.#tryNode()?.router.stats.operationsWaiting ?? 0
+    const stats = this.#tryNode()?.router.stats
+    return stats === undefined ? 0 : stats.operationsWaiting - stats.operationsLeaderless
   }
 
   /** Calls back as soon as the server is closing. Returns a function that unsubscribes. */
@@ -100,12 +102,13 @@ export class Gate {
     return this.#node().router
   }
 
-  /** Admits a read or write by its first key. Throws BAD_REQUEST, UNAVAILABLE or OVERLOADED. */
-  admit(caller: Caller, key: Key, lane: Lane): ServedRouter {
-    const router = this.router(caller)
-    const refusal = (lane === 'write' ? refuseNativeWrite(key) : undefined) ?? router.loadRefusal(key, lane)
+  /** Admits a request, whose keys share a keyspace. Throws BAD_REQUEST, UNAVAILABLE or OVERLOADED. */
+  admit(caller: Caller, keys: CallKeys, kind: CallKind): ServedRouter {
+    const misplaced =
+      kind === 'write' ? refuseNativeWrite(firstKeyOf(typeof keys === 'string' ? keys : keys[0]!)) : undefined
+    const refusal = misplaced ?? this.#node().router.admission.refusal(keys, kind)
     if (refusal !== undefined) throw refusal
-    return router
+    return this.router(caller)
   }
 
   whyFailed(): string | undefined {

@@ -16,6 +16,8 @@ import type {
 import type { CordilleraError, Diagnosis, Key, NodeId, Version } from '@cordillera/base'
 import type {
   AccessStore,
+  CallKeys,
+  CallKind,
   Fence,
   ModifyStep,
   Mutation,
@@ -30,7 +32,7 @@ import type {
  * `CordilleraError`s; clients see any other error as INTERNAL.
  */
 export interface ServedNode extends ServedAdmin {
-  readonly router: ServedRouter
+  readonly router: ServedRouter & RouterLoad
 }
 
 /** The part that needs no grant. Handlers reach keys only through `Gate.router`. */
@@ -117,16 +119,16 @@ export interface ServedPlacement {
   recoverRange(rangeId: number, acceptDataLoss: boolean): Promise<OperatorInfo>
 }
 
-/** An operation's queue for its range. `past` is for gets at a snapshot, and `bulk` for scans. */
-export type Lane = 'write' | 'read' | 'past' | 'bulk'
 /** Receives the value of `keys[index]`. If it returns an error, the whole read fails with it. */
 export type TakeValue = (index: number, found: VersionedValue) => CordilleraError | undefined
 
+interface RouterLoad {
+  readonly stats: { readonly operationsWaiting: number; readonly operationsLeaderless: number }
+  readonly admission: { refusal(keys: CallKeys, kind: CallKind): CordilleraError | undefined }
+}
+
 /** Deadlines use the server's clock. Keys include their keyspace prefix. */
 export interface ServedRouter {
-  readonly stats: { readonly operationsWaiting: number }
-  /** Returns OVERLOADED if one more operation on this key would only wait. */
-  loadRefusal(key: Key, lane: Lane): CordilleraError | undefined
   /**
    * Takes ownership of `value`. Success means that the write is durable on a quorum. A failed guard
    * gives VERSION_MISMATCH with the current `version` in its details, or 0 for a missing key.

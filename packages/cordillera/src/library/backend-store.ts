@@ -13,6 +13,7 @@ import {
   type WriteOptions,
 } from '@cordillera/database'
 import {
+  type CallKeys,
   type Fence,
   guardedBy,
   type KeySpan,
@@ -42,9 +43,9 @@ export class BackendStore implements DatabaseStore {
   readonly source: object
   readonly spans: StoredSpans = {
     approximateBytes: (span) =>
-      this.#run(0, () => this.#backend.spans.approximateBytes(span, this.#backend.clock.now() + TIMEOUT_MS)),
-    compact: (span) => this.#run(0, () => this.#backend.spans.compact(span)),
-    presplit: (keys) => this.#run(0, () => this.#backend.spans.presplit(keys)),
+      this.#run([], 0, () => this.#backend.spans.approximateBytes(span, this.#backend.clock.now() + TIMEOUT_MS)),
+    compact: (span) => this.#run([], 0, () => this.#backend.spans.compact(span)),
+    presplit: (keys) => this.#run([], 0, () => this.#backend.spans.presplit(keys)),
   }
   readonly transactions: TransactionHost = {
     openSnapshot: () => this.openSnapshot('shared'),
@@ -52,7 +53,7 @@ export class BackendStore implements DatabaseStore {
     scan: (plan) => this.scan(plan),
     commit: (change) => rejectNativeWrites(change.mutations) ?? this.#commit(change),
     // Counts as an operation, so that the process stays alive between two attempts.
-    backOff: (tries, sinceMs) => this.#run(0, () => this.#backend.node.router.transactions.backOff(tries, sinceMs)),
+    backOff: (tries, sinceMs) => this.#run([], 0, () => this.#backend.node.router.transactions.backOff(tries, sinceMs)),
     reserve: (plan) => this.#whileBusy(this.#backend.node.router.reserver.reserve(plan)),
     now: () => this.#backend.clock.now(),
   }
@@ -68,11 +69,13 @@ export class BackendStore implements DatabaseStore {
     this.clock = backend.clock
     this.source = backend
     this.#release = release
+    // The ranges of a single node are never lost one by one.
+    if (!backend.isStandalone) backend.window.follow(backend.node.router.admission)
     this.coordinator = new Coordinator(
       {
         clock: backend.clock,
         send: (call, isUrgent) =>
-          this.#run(0, () => call(backend.node.router, this.#deadlineMs(COORDINATION_TIMEOUT_MS)), isUrgent),
+          this.#run([], 0, () => call(backend.node.router, this.#deadlineMs(COORDINATION_TIMEOUT_MS)), isUrgent),
         watch: (plan) => backend.node.router.watch(plan),
       },
       backend.node.router.random,
@@ -88,10 +91,10 @@ export class BackendStore implements DatabaseStore {
     const config = () => this.#backend.node.config
     return {
       ...config(),
-      readConfig: (at) => this.#run(0, () => config().readConfig(at)),
-      writeConfig: (write) => this.#run(0, () => config().writeConfig(write)),
-      recordBackup: (at) => this.#run(0, () => config().recordBackup(at)),
-      recordFollow: (mark) => this.#run(0, () => config().recordFollow(mark)),
+      readConfig: (at) => this.#run([], 0, () => config().readConfig(at)),
+      writeConfig: (write) => this.#run([], 0, () => config().writeConfig(write)),
+      recordBackup: (at) => this.#run([], 0, () => config().recordBackup(at)),
+      recordFollow: (mark) => this.#run([], 0, () => config().recordFollow(mark)),
     }
   }
 
@@ -103,7 +106,7 @@ export class BackendStore implements DatabaseStore {
       )
       return
     }
-    this.#begin(key.length, (end) => {
+    this.#begin(key, key.length, (end) => {
       this.#backend.node.router.get(key, this.#deadlineMs(), (error, found) => {
         done(this.#withReason(error), found)
         end()
@@ -112,7 +115,7 @@ export class BackendStore implements DatabaseStore {
   }
 
   getStale(key: Key, staleMs: number, done: ReadDone): void {
-    this.#begin(key.length, (end) => {
+    this.#begin(key, key.length, (end) => {
       this.#backend.node.router.getStale(key, staleMs, this.#deadlineMs(), (error, found) => {
         done(this.#withReason(error), found)
         end()
@@ -136,7 +139,7 @@ export class BackendStore implements DatabaseStore {
       done(refusal)
       return
     }
-    this.#begin(key.length + value.length, (end) => {
+    this.#begin(key, key.length + value.length, (end) => {
       const onWritten = this.#written(key, done, end)
       this.#backend.node.router.put(key, value, this.#deadlineMs(), onWritten, options && guardedBy(options).guard)
     })
@@ -148,7 +151,7 @@ export class BackendStore implements DatabaseStore {
       done(refusal)
       return
     }
-    this.#begin(key.length, (end) => {
+    this.#begin(key, key.length, (end) => {
       const onWritten = this.#written(key, done, end)
       this.#backend.node.router.delete(key, this.#deadlineMs(), onWritten, options && guardedBy(options).guard)
     })
@@ -166,7 +169,7 @@ export class BackendStore implements DatabaseStore {
       if (value === undefined) return { kind: isCheck ? 'check' : 'delete', key, ...guardedBy({ ifVersion }) }
       return { kind: 'put', key, value, ...guardedBy({ ifVersion, ttlMs, expiresAt }) }
     })
-    return this.#run(inFlightBytes(bytes), () =>
+    return this.#run(mutations, inFlightBytes(bytes), () =>
       this.#backend.node.router.transactions
         .write(mutations, this.#deadlineMs(), undefined, fence)
         .catch(rethrowNamingKey),
@@ -182,7 +185,7 @@ export class BackendStore implements DatabaseStore {
         else if (error.code !== 'VERSION_MISMATCH' || ifVersion !== undefined) reject(error)
         else reject(new CordilleraError('KEY_NOT_FOUND'))
       }
-      this.#begin(key.length, (end) => {
+      this.#begin(key, key.length, (end) => {
         const guard = withFence(guardedBy({ ifVersion }).guard, fence)
         this.#backend.node.router.modify(key, step, this.#deadlineMs(), this.#written(key, done, end), guard)
       })
@@ -191,12 +194,12 @@ export class BackendStore implements DatabaseStore {
 
   async checkWritable(span: KeySpan): Promise<void> {
     const { grants } = this.#backend
-    if (grants !== undefined) await this.#run(0, () => grants.checkWritable(span, this.#deadlineMs()))
+    if (grants !== undefined) await this.#run([], 0, () => grants.checkWritable(span, this.#deadlineMs()))
   }
 
   async keyspaces(): Promise<Keyspace[]> {
     const { grants } = this.#backend
-    const spans = grants && (await this.#run(0, () => grants.readableSpans(this.#deadlineMs())))
+    const spans = grants && (await this.#run([], 0, () => grants.readableSpans(this.#deadlineMs())))
     return listKeyspaces((plan) => this.scan(plan), spans)
   }
 
@@ -207,12 +210,12 @@ export class BackendStore implements DatabaseStore {
   }
 
   scan(plan: ScanPlan): Promise<ScanPage> {
-    return this.#run(0, () => this.#backend.node.router.scan(plan, this.#deadlineMs()))
+    return this.#run([plan], 0, () => this.#backend.node.router.scan(plan, this.#deadlineMs()))
   }
 
   openSnapshot(sharing?: 'shared'): Promise<OpenSnapshot> {
     const { snapshots } = this.#backend.node
-    return this.#run(0, async () => {
+    return this.#run([], 0, async () => {
       const deadlineMs = this.#deadlineMs()
       const version = await promised<Version>((done) =>
         sharing === 'shared' ? snapshots.openShared(deadlineMs, done) : snapshots.open(0, deadlineMs, done),
@@ -261,7 +264,7 @@ export class BackendStore implements DatabaseStore {
     for (const mutation of change.mutations) {
       bytes += mutation.key.length + (mutation.kind === 'put' ? mutation.value.length : 0)
     }
-    return this.#run(inFlightBytes(bytes), () =>
+    return this.#run(change.mutations, inFlightBytes(bytes), () =>
       this.#backend.node.router.transactions.commit(change, this.#deadlineMs()),
     )
   }
@@ -275,7 +278,7 @@ export class BackendStore implements DatabaseStore {
       const ended = new Promise<void>((end) => {
         this.#busy = { waits: 0, end }
       })
-      this.#begin(0, (end) => void ended.then(end))
+      this.#begin([], 0, (end) => void ended.then(end))
     }
     const busy = this.#busy!
     busy.waits++
@@ -287,14 +290,15 @@ export class BackendStore implements DatabaseStore {
   }
 
   #getAt(key: Key, at: Version): Promise<VersionedValue | undefined> {
-    return this.#run(key.length, () => this.#backend.node.router.getAt(key, at, this.#deadlineMs()))
+    return this.#run(key, key.length, () => this.#backend.node.router.getAt(key, at, this.#deadlineMs()))
   }
 
-  #run<Result>(bytes: number, action: () => Promise<Result>, isUrgent = false): Promise<Result> {
+  #run<Result>(keys: CallKeys, bytes: number, action: () => Promise<Result>, isUrgent = false): Promise<Result> {
     const failure = this.#backend.failure()
     if (failure !== undefined) return Promise.reject(stopped(failure))
     return new Promise((resolve, reject) => {
       this.#begin(
+        keys,
         bytes,
         (end) => {
           action()
@@ -306,7 +310,7 @@ export class BackendStore implements DatabaseStore {
     })
   }
 
-  #begin(bytes: number, start: (end: () => void) => void, isUrgent = false): void {
+  #begin(keys: CallKeys, bytes: number, start: (end: () => void) => void, isUrgent = false): void {
     const { window } = this.#backend
     this.#pending++
     window.enter(
@@ -317,6 +321,7 @@ export class BackendStore implements DatabaseStore {
           window.leave(bytes)
           if (this.#pending === 0) this.#onIdle?.()
         }),
+      keys,
       isUrgent,
     )
   }

@@ -74,8 +74,8 @@ export function keepingAlive<T>(work: Promise<T>): Promise<T> {
   return work.finally(() => clearInterval(timer))
 }
 
-/** Below the router's limits, which must also cover the node's own operations. */
-export const WINDOW_LIMITS = { operationsMax: 4_096, urgentMax: 512, bytesMax: 48 << 20 }
+/** Below the router's limits, so that a member still admits the calls on its ports. */
+export const WINDOW_LIMITS = { operationsMax: 4_096, bytesMax: 48 << 20 }
 
 /**
  * A standalone node has no other replica to turn to, and the kernel reports a dead process. Giving

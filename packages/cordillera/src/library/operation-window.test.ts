@@ -1,3 +1,4 @@
+import type { Admission } from '@cordillera/router'
 import { expect, it } from 'vitest'
 import { OperationWindow } from './operation-window.js'
 
@@ -56,12 +57,29 @@ it('does not overflow the stack when a stopped node refuses a long queue synchro
   expect(seen).toEqual(['busy', 'idle'])
 })
 
-it('urgent operations have room of their own, and overtake the others beyond it', () => {
-  const window = new OperationWindow({ operationsMax: 1, urgentMax: 1, bytesMax: 100 })
-  const started: string[] = []
-  for (const name of ['stuck', 'waiting', 'urgent 1', 'urgent 2'])
-    window.enter(0, () => started.push(name), name.startsWith('urgent'))
-  expect(started).toEqual(['stuck', 'urgent 1'])
+it('urgent operations never wait', () => {
+  const { window, seen } = windowOf(1, 100)
+  for (const name of ['stuck', 'waiting', 'urgent']) window.enter(0, () => seen.push(name), [], name === 'urgent')
+  expect(seen).toEqual(['busy', 'stuck', 'urgent'])
+})
+
+it('operations on healthy ranges overtake those on a lost one, which keep their order', () => {
+  const { window, seen } = windowOf(1, 100)
+  const lost = { operations: 0, bytes: 0 }
+  const onMeasured = new Set<() => void>()
+  const lostRangeOf = (key: string) => (lost.operations > 0 && key.startsWith('lost') ? 6 : undefined)
+  window.follow({ lost, onMeasured, lostRangeOf } as Admission)
+  const measure = (operations: number): void => {
+    lost.operations = operations
+    for (const listener of onMeasured) listener()
+  }
+  for (const key of ['lost 1', 'lost 2', 'a', 'lost 3', 'b']) window.enter(0, () => seen.push(key), key)
+  measure(1)
+  expect(seen.splice(0)).toEqual(['busy', 'lost 1', 'a'])
+  measure(1)
   for (let i = 0; i < 3; i++) window.leave(0)
-  expect(started).toEqual(['stuck', 'urgent 1', 'urgent 2', 'waiting'])
+  expect(seen.splice(0)).toEqual(['b'])
+  measure(0)
+  for (let i = 0; i < 2; i++) window.leave(0)
+  expect(seen).toEqual(['lost 2', 'lost 3', 'idle'])
 })

@@ -1,8 +1,13 @@
+import type { RangeId } from '@cordillera/base'
+import type { CallKeys } from '@cordillera/ranges'
+import type { Admission } from '@cordillera/router'
+
+/** Operations that wait for lost ranges may fill this many windows before they delay others. */
+const LOST_WINDOWS_MAX = 4
+
 export interface WindowLimits {
   readonly operationsMax: number
   readonly bytesMax: number
-  /** Urgent operations may exceed `operationsMax` by this many. */
-  readonly urgentMax?: number
   readonly onBusy?: () => void
   readonly onIdle?: () => void
 }
@@ -14,7 +19,12 @@ export interface WindowLimits {
 export class OperationWindow {
   readonly #limits: WindowLimits
   readonly #waiting = new Line()
-  readonly #urgent = new Line()
+  /** Operations that have stepped out of `#waiting` because this range is lost. */
+  readonly #aside = new Map<RangeId, Line>()
+  /** The lines that may be able to move. The last one goes first, and `#waiting` is always there. */
+  #lines = [this.#waiting]
+  #admission: Admission | undefined
+  #queued = 0
   #operations = 0
   #bytes = 0
   #isStarting = false
@@ -23,44 +33,63 @@ export class OperationWindow {
     this.#limits = limits
   }
 
+  /** From now on, operations on healthy ranges overtake those on lost ones. Idempotent. */
+  follow(admission: Admission): void {
+    this.#admission = admission
+    admission.onMeasured.add(this.#onMeasured)
+  }
+
   /**
    * Starts the operation as soon as there is room. Every operation must call {@link leave}.
-   *
-   * An urgent one overtakes the others, and has room even if they are all stuck. It must be small.
+   * An urgent one starts at once, so it must be small.
    */
-  enter(bytes: number, start: () => void, isUrgent = false): void {
+  enter(bytes: number, start: () => void, keys: CallKeys = [], isUrgent = false): void {
     if (this.#operations === 0) this.#limits.onBusy?.()
-    const line = isUrgent ? this.#urgent : this.#waiting
-    if (line.first === undefined && (isUrgent ? this.#hasUrgentRoom() : this.#hasRoom(bytes))) this.#start(bytes, start)
-    else line.push({ bytes, start })
+    if (isUrgent || (this.#queued === 0 && this.#hasRoom(bytes, 0))) this.#start(bytes, start)
+    else {
+      this.#waiting.push({ bytes, start, keys })
+      this.#queued++
+      this.#startWaiting()
+    }
   }
 
   leave(bytes: number): void {
     this.#operations--
     this.#bytes -= bytes
-    // A refused operation leaves from within its `start`. Recursion would overflow the stack.
-    if (this.#isStarting) return
-    if ((this.#waiting.first ?? this.#urgent.first) !== undefined) this.#startWaiting()
-    if (this.#operations === 0) this.#limits.onIdle?.()
+    this.#startWaiting()
+  }
+
+  readonly #onMeasured = (): void => {
+    for (const [rangeId, line] of this.#aside) if (line.first === undefined) this.#aside.delete(rangeId)
+    this.#lines = [this.#waiting, ...this.#aside.values()]
+    if (this.#queued > 0) this.#startWaiting()
   }
 
   #startWaiting(): void {
+    // A refused operation leaves from within its `start`. Recursion would overflow the stack.
+    if (this.#isStarting) return
     this.#isStarting = true
     try {
-      for (let next = this.#takeNext(); next !== undefined; next = this.#takeNext()) this.#start(next.bytes, next.start)
+      while (this.#queued > 0 && this.#tryMoveFirst());
     } finally {
       this.#isStarting = false
     }
+    if (this.#operations + this.#queued === 0) this.#limits.onIdle?.()
   }
 
-  #takeNext(): Waiting | undefined {
-    if (this.#urgent.first !== undefined) return this.#hasUrgentRoom() ? this.#urgent.take() : undefined
-    const { first } = this.#waiting
-    return first !== undefined && this.#hasRoom(first.bytes) ? this.#waiting.take() : undefined
-  }
-
-  #hasUrgentRoom(): boolean {
-    return this.#operations < this.#limits.operationsMax + (this.#limits.urgentMax ?? 0)
+  #tryMoveFirst(): boolean {
+    const line = this.#lines.at(-1)!
+    const { first } = line
+    if (first === undefined) return line !== this.#waiting && this.#lines.pop() === line
+    if (!this.#hasRoom(first.bytes, LOST_WINDOWS_MAX)) return false
+    // Only healthy ranges may use the room beyond the window.
+    const lost = this.#hasRoom(first.bytes, 0) ? undefined : this.#admission?.lostRangeOf(first.keys)
+    if (lost === undefined) {
+      this.#queued--
+      this.#start(first.bytes, line.take().start)
+    } else if (this.#aside.get(lost) === line) this.#lines.pop()
+    else (this.#aside.get(lost) ?? this.#aside.set(lost, new Line()).get(lost)!).push(line.take())
+    return true
   }
 
   #start(bytes: number, start: () => void): void {
@@ -69,9 +98,12 @@ export class OperationWindow {
     start()
   }
 
-  #hasRoom(bytes: number): boolean {
+  #hasRoom(bytes: number, lostWindows: number): boolean {
     const { operationsMax, bytesMax } = this.#limits
-    return this.#operations === 0 || (this.#operations < operationsMax && this.#bytes + bytes <= bytesMax)
+    const lost = this.#admission?.lost
+    const operations = this.#operations - Math.min(lost?.operations ?? 0, lostWindows * operationsMax)
+    const heldBytes = this.#bytes - Math.min(lost?.bytes ?? 0, lostWindows * bytesMax)
+    return this.#operations === 0 || (operations < operationsMax && heldBytes + bytes <= bytesMax)
   }
 }
 
@@ -81,6 +113,7 @@ const TRIM_ENTRIES_MIN = 4096
 interface Waiting {
   readonly bytes: number
   readonly start: () => void
+  readonly keys: CallKeys
 }
 
 class Line {

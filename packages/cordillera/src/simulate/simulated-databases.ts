@@ -116,9 +116,9 @@ class ProcessWindow extends OperationWindow {
     this.#onCall = onCall
   }
 
-  override enter(bytes: number, start: () => void, isUrgent?: boolean): void {
+  override enter(...operation: Parameters<OperationWindow['enter']>): void {
     if (!this.#process.isAlive) return
     this.#onCall()
-    super.enter(bytes, start, isUrgent)
+    super.enter(...operation)
   }
 }

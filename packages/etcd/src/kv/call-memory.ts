@@ -4,7 +4,7 @@ import type { KeyValue } from '../messages.js'
 /** The heap that the objects of an entry take, besides its key and value. */
 export const ENTRY_OVERHEAD_BYTES = 256
 /** A read takes memory before it can be charged, so a call has only this many in flight. */
-const CONCURRENT_READS = 32
+export const CONCURRENT_READS = 32
 
 export function bytesOf(kvs: readonly KeyValue[]): number {
   return kvs.reduce((bytes, { key, value }) => bytes + key.length + value.length + ENTRY_OVERHEAD_BYTES, 0)

@@ -1,5 +1,5 @@
-import { ignoreMismatch, type Version } from '@cordillera/base'
-import { decodeEtcdValue, ETCD_SPAN, type Mutation, spanContains } from '@cordillera/ranges'
+import { ignoreMismatch, type Key, type Version } from '@cordillera/base'
+import { decodeEtcdValue, ETCD_SPAN, type KeySpan, type Mutation, spanContains } from '@cordillera/ranges'
 import type { TransactionView } from '@cordillera/router'
 import type { Call, CountBytes } from '../call.js'
 import { etcdError, Status, toEtcdError } from '../errors.js'
@@ -18,9 +18,9 @@ import type {
   TxnRequest,
   TxnResponse,
 } from '../messages.js'
-import { leaseRow, storedKey, toKeyValue } from '../rows.js'
+import { leaseRow, spanOf, storedKey, toKeyValue } from '../rows.js'
 import type { Store } from '../store.js'
-import { bytesOf, readEach } from './call-memory.js'
+import { bytesOf, CONCURRENT_READS, readEach } from './call-memory.js'
 import { checkRange, checkTxn } from './check-request.js'
 import { tryDirectWrite } from './direct-write.js'
 import { KeyCounter } from './key-counter.js'
@@ -44,9 +44,12 @@ export class Kv {
 
   /** A `serializable` read is linearizable too. */
   async range(request: RangeRequest, call: Call): Promise<RangeResponse> {
-    const { deadlineMs } = call
     checkRange(request, call)
-    this.#admit(request.key, laneOf(request))
+    return await this.#store.admit([keyOrSpanOf(request)], 'past', () => this.#range(request, call))
+  }
+
+  async #range(request: RangeRequest, call: Call): Promise<RangeResponse> {
+    const { deadlineMs } = call
     if (!this.#history.hasBegun) await this.#history.begin(deadlineMs)
     return this.#store.read(0, deadlineMs, async (now) => {
       const at = request.revision > 0 ? snapshotFor(request.revision, await boundsAt(now)) : now.at
@@ -66,16 +69,21 @@ export class Kv {
 
   async txn(request: TxnRequest, call: Call): Promise<TxnResponse> {
     checkTxn(request, call)
-    const [first] = request.success
-    const write = first?.requestPut ?? first?.requestDeleteRange
-    const read = first?.requestRange ?? request.compare[0]
-    this.#admit((write ?? read)?.key, write ? 'write' : laneOf(read))
+    const kind = request.success.some((op) => op.requestPut ?? op.requestDeleteRange) ? 'write' : 'past'
+    const keys = keysOf(request)
+    return await this.#store.admit(keys, kind, () => this.#txn(request, call, keys.length))
+  }
+
+  async #txn(request: TxnRequest, call: Call, keyCount: number): Promise<TxnResponse> {
     if (!this.#history.hasBegun) await this.#history.begin(call.deadlineMs)
-    const put = request.compare.length === 0 ? first?.requestPut : undefined
+    const put = request.compare.length === 0 ? request.success[0]?.requestPut : undefined
     const lease = put?.lease && (await this.#keepsLease(put, call.deadlineMs)) ? put.lease : 0n
     const mutations = tryDirectWrite(request, lease)
     const revision = mutations && (await this.#write(mutations, call).catch(ignoreMismatch))
-    if (revision === undefined) return this.#transact(request, call)
+    if (revision === undefined) {
+      const onSnapshot = this.#store.router.admission.expectParts(Math.min(keyCount, CONCURRENT_READS))
+      return this.#transact(request, call, onSnapshot).finally(onSnapshot)
+    }
     const header = { revision }
     const responses = request.success.some((op) => op.requestPut!.prevKv)
       ? await call.withMemory((count) => this.#readPrevious(request, revision, call, count)).catch(failAfterCommit)
@@ -93,12 +101,6 @@ export class Kv {
     const header = { revision: await this.#history.compact(revision, deadlineMs) }
     if (physical) await this.#history.advance(deadlineMs).catch(failAfterCommit)
     return { header }
-  }
-
-  /** As over HTTP, the range of a request's first key decides whether the node is overloaded. */
-  #admit(key: Uint8Array | undefined, lane: 'write' | 'past' | 'bulk'): void {
-    const refusal = key && this.#store.router.loadRefusal(storedKey(key), lane)
-    if (refusal !== undefined) throw refusal
   }
 
   /** Such a put leaves the index alone, so it need not conflict with other puts of its key. */
@@ -128,10 +130,11 @@ export class Kv {
     })
   }
 
-  async #transact(request: TxnRequest, call: Call): Promise<TxnResponse> {
+  async #transact(request: TxnRequest, call: Call, onSnapshot: () => void): Promise<TxnResponse> {
     const { login, deadlineMs } = call
     const sourceAt = (at: Version): RangeSource => this.#sourceAt(at, deadlineMs)
     const plan = async (view: TransactionView, countBytes: CountBytes) => {
+      onSnapshot()
       const attempt = new TxnAttempt({ login, view, sourceAt, countBytes })
       const writes = await attempt.plan(request)
       if (writes.length === 0) return attempt.respond(view.at, countBytes)
@@ -165,8 +168,19 @@ export class Kv {
   }
 }
 
-function laneOf(read: KeyRange | undefined): 'past' | 'bulk' {
-  return read?.rangeEnd.length ? 'bulk' : 'past'
+/** Covers both branches, because either may run. */
+function keysOf({ compare, success, failure }: TxnRequest): (Key | KeySpan)[] {
+  const keys = compare.map(keyOrSpanOf)
+  for (const { requestPut, requestRange, requestDeleteRange, requestTxn } of success.concat(failure)) {
+    if (requestTxn) keys.push(...keysOf(requestTxn))
+    else keys.push(requestPut ? storedKey(requestPut.key) : keyOrSpanOf((requestRange ?? requestDeleteRange)!))
+    if (requestPut?.lease) keys.push(leaseRow(requestPut.lease))
+  }
+  return keys
+}
+
+function keyOrSpanOf(range: KeyRange): Key | KeySpan {
+  return range.rangeEnd.length === 0 ? storedKey(range.key) : spanOf(range)
 }
 
 /** The original error would tell the client that nothing was written. */

@@ -56,7 +56,9 @@ export class Leases {
       (key): Mutation => ({ kind: 'put', key, value: encodeNumber(ttl), guard: { ifVersion: 0 } }),
     )
     call.login?.auditWrite('put', leaseRow(id))
-    const revision = await transactions.write(rows, call.deadlineMs).catch(ignoreMismatch)
+    const revision = await this.#store.admit(rows, 'write', () =>
+      transactions.write(rows, call.deadlineMs).catch(ignoreMismatch),
+    )
     if (revision === undefined) throw etcdError('leaseExists')
     return { header: { revision }, id, ttl }
   }
@@ -65,18 +67,25 @@ export class Leases {
   async revoke({ id }: LeaseRequest, call: Call): Promise<Response> {
     const { login, deadlineMs } = call
     await this.#beginWrite(id, call)
-    const revision = await tryRevoke(this.#store, id, deadlineMs, async (_, at) => {
+    const mayEnd = async (_: Version, at: Version): Promise<boolean> => {
       if (login === undefined) return true
       await forEachKey(this.#store.readerAt(at, deadlineMs), id, (key) => login.requireAccess('write', key))
       login.auditWrite('delete', leaseRow(id))
       return true
-    })
+    }
+    const revision = await this.#store.admit(renewedRow(id), 'write', () =>
+      tryRevoke(this.#store, id, deadlineMs, mayEnd),
+    )
     if (revision === undefined) throw etcdError('leaseNotFound')
     return { header: { revision } }
   }
 
   /** Answers one message of the stream. The TTL is 0 if the lease is unknown. */
-  async keepAlive({ id }: LeaseRequest, call: Call): Promise<LeaseResponse> {
+  keepAlive({ id }: LeaseRequest, call: Call): Promise<LeaseResponse> {
+    return this.#store.admit(renewedRow(id), 'renewal', () => this.#renew(id, call))
+  }
+
+  async #renew(id: bigint, call: Call): Promise<LeaseResponse> {
     const { deadlineMs } = call
     const store = this.#store
     const key = renewedRow(id)
@@ -96,7 +105,7 @@ export class Leases {
 
   /** The TTL is rounded down. It is 0 while the lease awaits the reaper, and -1 if it is unknown. */
   timeToLive({ id, keys: wantsKeys }: LeaseTimeToLiveRequest, call: Call): Promise<LeaseTimeToLiveResponse> {
-    return this.#read(call, async (reader, count) => {
+    return this.#read(renewedRow(id), call, async (reader, count) => {
       const header = { revision: reader.at }
       const row = await reader.get(renewedRow(id))
       const grantedTtl = ttlOf(row)
@@ -115,7 +124,7 @@ export class Leases {
   }
 
   list(call: Call): Promise<LeaseLeasesResponse> {
-    return this.#read(call, async (reader, count) => {
+    return this.#read(LEASE_ROWS.start, call, async (reader, count) => {
       const leases: { id: bigint }[] = []
       for await (const page of pagesOf(reader, LEASE_ROWS, { values: false })) {
         count(page.length * ELEMENT_BYTES)
@@ -125,11 +134,11 @@ export class Leases {
     })
   }
 
-  async #read<Result>(call: Call, act: (reader: Reader, count: CountBytes) => Promise<Result>): Promise<Result> {
+  async #read<Result>(row: Key, call: Call, act: (reader: Reader, count: CountBytes) => Promise<Result>): Promise<Result> {
     const { login, deadlineMs } = call
     login?.requireUser()
     await this.#history.begin(deadlineMs)
-    return this.#store.read(0, deadlineMs, (reader) => call.withMemory((count) => act(reader, count)))
+    return this.#store.admit(row, 'past', () => this.#store.read(0, deadlineMs, (reader) => call.withMemory((count) => act(reader, count))))
   }
 
   /** A lease has no owner, so every user who may write some key may change it. */

@@ -251,6 +251,11 @@ export const NODE_METRICS = [
     'Bytes of keys and values of the waiting operations',
     ({ router }) => router.stats.operationBytesWaiting,
   ),
+  gauge(
+    'router_operations_leaderless',
+    'Operations that wait for a range without a leader',
+    ({ router }) => router.stats.operationsLeaderless,
+  ),
   counter('router_writes_total', 'Writes accepted', ({ router }) => router.stats.writes),
   counter('router_reads_total', 'Reads accepted', ({ router }) => router.stats.reads),
   counter('router_scans_total', 'Scans accepted', ({ router }) => router.stats.scans),

@@ -72,7 +72,7 @@ export class PureRanges {
       numbering,
       isLone: () => false,
       rangeOf: (key) => (key < this.#border ? 1 : 2),
-      admission: { tryAdmit: () => undefined, onAnswered: () => {} },
+      admission: { tryBegin: () => undefined, onAnswered: () => {} },
       send: (command, deadlineMs, done) => {
         const answer: typeof done = (error, version) => {
           if (isDead()) return

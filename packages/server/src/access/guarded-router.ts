@@ -1,4 +1,4 @@
-import { type CordilleraError, type Key, prefixEnd, type Version } from '@cordillera/base'
+import { type Key, prefixEnd, type Version } from '@cordillera/base'
 import {
   accessFor,
   type Fence,
@@ -11,7 +11,6 @@ import {
 } from '@cordillera/ranges'
 import { idempotencyForUser } from '../keys/idempotency.js'
 import type {
-  Lane,
   MergedScanPlan,
   ReadDone,
   ServedRouter,
@@ -25,18 +24,12 @@ import type {
 /** The router as one user may use it. Methods with a callback throw their refusals. */
 export class GuardedRouter implements ServedRouter, ServedTransactions {
   readonly transactions: ServedTransactions = this
-  readonly stats: ServedRouter['stats']
   readonly #router: ServedRouter
   readonly #login: Login
 
   constructor(router: ServedRouter, login: Login) {
-    this.stats = router.stats
     this.#router = router
     this.#login = login
-  }
-
-  loadRefusal(key: Key, lane: Lane): CordilleraError | undefined {
-    return this.#router.loadRefusal(key, lane)
   }
 
   put(key: Key, value: Uint8Array, deadlineMs: number, done: WriteDone, guard?: WriteGuard, isChained?: boolean): void {

@@ -74,6 +74,13 @@ it('runs one request at a time on a crowded node', async () => {
   expect(await takeRunning()).toHaveLength(1)
 })
 
+it('keeps pipelining while the crowd waits for a lost range', async () => {
+  await start()
+  served.node.load.operationsWaiting = served.node.load.operationsLeaderless = PIPELINED_OPERATIONS_MAX
+  connection.write(get('a') + get('b'))
+  expect(await takeRunning()).toHaveLength(2)
+})
+
 it('answers all running requests in order before the server closes', async () => {
   await start()
   store('c', Buffer.from('v'))

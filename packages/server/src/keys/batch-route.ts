@@ -88,7 +88,7 @@ async function writeBatch(request: BatchRequest, memory: CallMemory, deps: Serve
   const hold = (bytes: number) => memory.hold(Math.max(0, bytes - memory.bytes), deadlineMs)
   const { mutations, idempotency } = await readBatch(request, body, slices, hold)
   const fence = until === undefined ? undefined : { until }
-  const router = gate.admit(request.raw, mutations[0]!.key, 'write')
+  const router = gate.admit(request.raw, mutations, 'write')
   const written = router.transactions.write(mutations, clock.now() + timeoutMs, idempotency, fence)
   return {
     version: await written.catch((error) => Promise.reject(namingOperation(error, mutations, request.query))),

@@ -48,7 +48,7 @@ async function getMany(
   const format: EntryFormat = { encoding, values: true, ...(chosenKeyspace(keyspace, spread) ?? DEFAULT_CHOICE) }
   const keys = keysOf(await readBody(request.raw, memory, BODY_LIMIT, clock.now() + timeoutMs), format)
   refuseTrailers(request.raw)
-  const router = keys.length === 0 ? gate.router(request.raw) : gate.admit(request.raw, keys[0]!, 'past')
+  const router = gate.admit(request.raw, keys, 'past')
   const deadlineMs = clock.now() + timeoutMs
   await memory.hold(keys.length * ENTRY_BYTES, deadlineMs)
   const json = await memory.holdGrowing(deadlineMs, async (count) => {

@@ -6,7 +6,7 @@ import { DEFAULT_TIMEOUT_MS } from '../limits.js'
 import { badRequest, clientError } from '../problem.js'
 import { type ApiRequest, type ApiRoute, route } from '../routing/api-route.js'
 import type { ServerDeps } from '../server-deps.js'
-import { firstKeyOf, PART_BYTES_MAX, restOf, scanOf, scanPart } from './scan.js'
+import { PART_BYTES_MAX, restOf, scanOf, scanPart, storedSpanOf } from './scan.js'
 
 const { keyspace, spread, encoding, timeoutMs } = ScanQuery.properties
 
@@ -31,7 +31,7 @@ export function keyspaceRoutes(deps: ServerDeps): ApiRoute[] {
       summary: 'List the keyspaces in which the caller can read an entry',
       answers: { 200: { description: 'The keyspaces, in order.', schema: KeyspacesSchema } },
       handle: async ({ raw }) => {
-        const router = gate.router(raw)
+        const router = gate.admit(raw, [{ start: '', end: null }], 'past')
         const spans = logins?.of(raw).readableSpans()
         return { keyspaces: await listKeyspaces((plan) => router.scan(plan, clock.now() + DEFAULT_TIMEOUT_MS), spans) }
       },
@@ -63,7 +63,8 @@ async function deletePrefix(
   if (all ? selection.prefix !== undefined : scan.start === '') {
     throw badRequest('give either a prefix that is not empty, or all=true to delete every key of the keyspace')
   }
-  const router = gate.admit(raw, firstKeyOf(scan), 'write')
+  const span = storedSpanOf(scan)
+  const router = gate.admit(raw, [span, span.start], 'write')
   // A denied request must not delete the allowed part.
   const byBucket = scan.spread && !all
   for (const prefix of byBucket ? bucketPrefixes(scan.keyspace) : [keyspacePrefix(scan.keyspace, scan.spread)]) {

@@ -142,6 +142,7 @@ export class KvHandler {
     const conditions = writeConditionsOf(req.headers, options)
     const tooLarge = refusalOfLength(req, VALUE_LIMIT)
     if (tooLarge !== undefined) throw tooLarge
+    // This only spares the client a useless upload. Thousands of bodies may end at the same moment.
     gate.admit(req, key, 'write')
     if (expectsContinue) res.writeContinue()
     const memory = memoryOf(req.socket)
@@ -152,7 +153,9 @@ export class KvHandler {
       try {
         refuseTrailers(req)
         const guard = conditions === undefined ? undefined : guardOf(conditions, 'PUT', key, body)
-        gate.router(req).put(key, body, clock.now() + options.timeoutMs, this.#written(res, startMs), guard)
+        gate
+          .admit(req, key, 'write')
+          .put(key, body, clock.now() + options.timeoutMs, this.#written(res, startMs), guard)
       } catch (error) {
         this.#refuse(res, error, startMs)
       }
@@ -163,14 +166,10 @@ export class KvHandler {
     const conditions = writeConditionsOf(res.req.headers, options)
     const guard = conditions === undefined ? undefined : guardOf(conditions, 'DELETE', key, NO_BYTES)
     const { gate, clock } = this.#deps
-    const router = gate.admit(res.req, key, 'write')
-    if (!hasBody(res.req)) {
-      router.delete(key, startMs + options.timeoutMs, this.#written(res, startMs), guard)
-      return
-    }
-    this.#afterBody(res, startMs, expectsContinue, () =>
-      gate.router(res.req).delete(key, clock.now() + options.timeoutMs, this.#written(res, startMs), guard),
-    )
+    const serve = (): void =>
+      gate.admit(res.req, key, 'write').delete(key, clock.now() + options.timeoutMs, this.#written(res, startMs), guard)
+    if (hasBody(res.req)) this.#afterBody(res, startMs, expectsContinue, serve)
+    else serve()
   }
 
   /** Waits for an unused body, because it could break off, or have a condition in a trailer. */
@@ -196,8 +195,7 @@ export class KvHandler {
     const { gate } = this.#deps
     const refusal = refuseNativeWrite(key)
     if (refusal !== undefined) throw refusal
-    // An entry ends if its renewals are refused, so the load limit lets them pass.
-    const router = step.step === 'touch' ? gate.router(req) : gate.admit(req, key, 'write')
+    const router = gate.admit(req, key, step.step === 'touch' ? 'renewal' : 'write')
     const isConditional = guard?.ifVersion !== undefined || guard?.ifPresent !== undefined
     const done: WriteDone = (error, result) => {
       if (error?.code === 'VERSION_MISMATCH' && !isConditional)
@@ -235,7 +233,7 @@ export function keyOfPath(rawKey: string, { prefix, spread, encoding }: KvOption
 
 /** A stale read does not queue for the leader, so it is served even if the leader is behind. */
 export function admitRead(gate: Gate, caller: Caller, key: Key, { staleMs, before }: KvOptions): ServedRouter {
-  return staleMs > 0 ? gate.router(caller) : gate.admit(caller, key, before === undefined ? 'read' : 'past')
+  return gate.admit(caller, key, staleMs > 0 ? 'stale' : before === undefined ? 'read' : 'past')
 }
 
 /** Unlike a plain read, one at a fresh snapshot waits for the writes of the lock's last holder. */

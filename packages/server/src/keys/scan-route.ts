@@ -10,7 +10,7 @@ import type { TimeSlices } from '../load/time-slices.js'
 import { badRequest, clientError, problemOf } from '../problem.js'
 import { type ApiRequest, type ApiRoute, route } from '../routing/api-route.js'
 import type { ServerDeps } from '../server-deps.js'
-import { firstKeyOf, jsonOf, linesOf, PART_BYTES_MAX, restOf, scanOf, scanPart } from './scan.js'
+import { jsonOf, linesOf, PART_BYTES_MAX, restOf, scanOf, scanPart, storedSpanOf } from './scan.js'
 
 export function scanRoute(deps: ServerDeps): ApiRoute {
   return route({
@@ -47,7 +47,7 @@ async function scan(
   const { gate, clock, slices } = deps
   const query = request.query
   const state = scanOf(query)
-  const router = gate.admit(request.raw, firstKeyOf(state), 'bulk')
+  const router = gate.admit(request.raw, [storedSpanOf(state)], 'past')
   const timeoutMs = query.timeoutMs ?? DEFAULT_TIMEOUT_MS
   const isStream = request.headers.accept?.includes(NDJSON)
   const isResumable = query.resumable ?? true

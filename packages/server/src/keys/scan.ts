@@ -3,7 +3,7 @@ import { assert, type Key, prefixEnd, SMALL_BYTES } from '@cordillera/base'
 import {
   BUCKET_BYTES,
   bucketPrefixes,
-  keyspacePrefix,
+  type KeySpan,
   keyspaceSpan,
   type ScanEntry,
   type ScanResult,
@@ -45,9 +45,10 @@ export function scanOf(query: ScanQuery): ScanState {
   }
 }
 
-/** The lowest stored key that the scan can return. */
-export function firstKeyOf({ keyspace, spread, start }: ScanState): Key {
-  return (spread ? bucketPrefixes(keyspace)[0]! : keyspacePrefix(keyspace)) + start
+/** A span of stored keys that holds every entry of the scan. */
+export function storedSpanOf({ keyspace, spread, start, end }: ScanState): KeySpan {
+  const whole = keyspaceSpan(keyspace, spread)
+  return spread ? whole : { start: whole.start + start, end: end === null ? whole.end : whole.start + end }
 }
 
 export async function scanPart(
@@ -61,9 +62,7 @@ export async function scanPart(
   const page = { reverse, limit, values, bytesMax: PART_BYTES_MAX, at, isLastPage }
   if (scan.spread)
     return router.scanMerged({ prefixes: bucketPrefixes(scan.keyspace), start, end, ...page }, deadlineMs)
-  const keyspace = keyspaceSpan(scan.keyspace)
-  const wholeEnd = end === null ? keyspace.end : keyspace.start + end
-  return router.scan({ start: keyspace.start + start, end: wholeEnd, ...page }, deadlineMs)
+  return router.scan({ ...storedSpanOf(scan), ...page }, deadlineMs)
 }
 
 /** Returns the rest of the scan, pinned to the page's snapshot, or undefined at the end. */

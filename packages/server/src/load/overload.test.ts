@@ -28,7 +28,7 @@ test('an overloaded node refuses reads and writes, but serves the admin API', as
       for (const request of REQUESTS) all.push(await served.send(request))
       return all
     }
-    node.isOverloaded = () => true
+    node.isOverloaded = (_, kind) => kind !== 'stale'
     for (const answer of await answers()) {
       expect(answer).toMatchObject({ status: 429, headers: { 'retry-after': '1' } })
       expect(answer.json()).toMatchObject({ code: 'OVERLOADED', retry: 'same-node' })
@@ -37,6 +37,22 @@ test('an overloaded node refuses reads and writes, but serves the admin API', as
     expect((await served.get('/v1/kv/a?maxStalenessMs=9')).status).toBe(404)
     node.isOverloaded = () => false
     expect((await answers()).filter(({ status }) => status === 429)).toEqual([])
+  } finally {
+    await served.close()
+  }
+})
+
+test.each([
+  ['/v1/get-many', '{"keys":["a","lost"]}', 'past'],
+  ['/v1/batch', '{"ops":[{"op":"put","key":"a","value":"v"},{"op":"put","key":"lost","value":"v"}]}', 'write'],
+  ['/v1/kv/lost?touch=5000', '', 'renewal'],
+  ['/v1/locks?name=lost&id=1', '', 'renewal'],
+])('POST %s is admitted by all of its keys', async (path, body, expected) => {
+  const served = await serveFake()
+  try {
+    served.node.isOverloaded = (keys, kind) => kind === expected && JSON.stringify(keys).includes('lost')
+    const headers = { 'content-type': 'application/json' }
+    expect((await served.send({ method: 'POST', path, body, headers })).json()).toMatchObject({ code: 'OVERLOADED' })
   } finally {
     await served.close()
   }
@@ -51,7 +67,7 @@ test.each(['Retry-After has passed', 'the server closes'])('a second refusal is 
   }
   const served = await serveFake({}, { ...testClock, now: () => 0, after })
   try {
-    served.node.isOverloaded = (key) => key.endsWith('a')
+    served.node.isOverloaded = (keys) => String(keys).endsWith('a')
     expect(await served.get('/v1/kv/a')).toMatchObject({ status: 429, headers: { 'retry-after': '1' } })
     // A proxy may send another client's request on the same connection.
     expect((await served.get('/v1/kv/b')).status).toBe(404)

@@ -12,7 +12,7 @@ import {
   LockSchema,
   ReleaseQuery,
 } from '@cordillera/api'
-import { asBuffer, type CallMemory, CordilleraError, type Key, keyToText, withinWait } from '@cordillera/base'
+import { asBuffer, type CallMemory, CordilleraError, type Key, keyToText, prefixEnd, withinWait } from '@cordillera/base'
 import {
   breakLock,
   type CoordinationStore,
@@ -120,7 +120,7 @@ async function acquire(
   const value = await readBody(raw, memory, VALUE_LIMIT, 0)
   refuseTrailers(raw)
   const endMs = clock.now() + (query.waitMs ?? 0)
-  const store = locks.storeOf(raw)
+  const store = locks.admit(raw, prefix, 'renewal')
   const own = await takePlace(store, prefix + query.id, query, value)
   const turn = await locks.wait(raw, reply.raw, prefix, (queues, signal) =>
     queues.awaitTurn(prefix, own, endMs, signal),
@@ -167,7 +167,7 @@ async function takePlace(
 async function release({ raw, query }: ApiRequest<typeof ReleaseQuery>, reply: FastifyReply, { locks }: ServerDeps) {
   const prefix = prefixOf(query)
   const { id, token } = query
-  const store = locks.storeOf(raw)
+  const store = locks.admit(raw, prefix, 'renewal')
   if (query.break ? (id ?? token) !== undefined : id === undefined || token === undefined)
     throw badRequest('give either id and token, or break=true')
   locks.requireAccess(raw, 'write', prefix)
@@ -181,13 +181,13 @@ async function release({ raw, query }: ApiRequest<typeof ReleaseQuery>, reply: F
   return reply.code(204).send()
 }
 
-async function list({ raw, query }: ApiRequest<typeof LockListQuery>, { gate, locks }: ServerDeps): Promise<LockList> {
+async function list({ raw, query }: ApiRequest<typeof LockListQuery>, { locks }: ServerDeps): Promise<LockList> {
   const { keyspace = DEFAULT_KEYSPACE, prefix = '' } = query
   checkKeyspace(keyspace, false)
   if (prefix !== '') prefixOf({ keyspace, name: prefix })
   const start = locksPrefix(keyspace)
-  gate.admit(raw, start + prefix, 'bulk')
-  const { entries, more } = await readEntries(locks.storeOf(raw), start + prefix, LISTED_ENTRIES_MAX)
+  const store = locks.admit(raw, [{ start: start + prefix, end: prefixEnd(start + prefix)! }], 'past')
+  const { entries, more } = await readEntries(store, start + prefix, LISTED_ENTRIES_MAX)
   const queues = new Map<Key, LockEntry[]>()
   for (const entry of entries) {
     const name = entry.key.slice(start.length, entry.key.lastIndexOf('\x00'))

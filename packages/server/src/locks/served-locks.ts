@@ -1,7 +1,7 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { type Clock, type Key, prefixEnd } from '@cordillera/base'
 import { CoordinationStore, LockQueues } from '@cordillera/coordination'
-import type { Access } from '@cordillera/ranges'
+import type { Access, CallKeys, CallKind } from '@cordillera/ranges'
 import type { Logins } from '../access/logins.js'
 import type { Gate } from '../gate.js'
 import { DEFAULT_TIMEOUT_MS } from '../limits.js'
@@ -11,8 +11,8 @@ const LINGER_MS = 1_000
 const WATCH = { since: undefined, progressMs: 60_000, stallMs: 60_000 }
 
 /**
- * Gives requests access to locks. They pass the load limit, because a refused renewal ends a lock.
- * All waiting requests share their watches and scans, so their grants are checked here.
+ * Gives requests access to locks. All waiting requests share their watches and scans, so their
+ * grants are checked here.
  */
 export class ServedLocks {
   readonly #clock: Clock
@@ -30,8 +30,9 @@ export class ServedLocks {
     )
   }
 
-  /** The store, limited to the caller's grants. */
-  storeOf(req: IncomingMessage): CoordinationStore {
+  /** Admits the request, and returns the store, limited to the caller's grants. */
+  admit(req: IncomingMessage, keys: CallKeys, kind: CallKind): CoordinationStore {
+    this.#gate.admit(req, keys, kind)
     return this.#storeOver(() => this.#gate.router(req))
   }
 

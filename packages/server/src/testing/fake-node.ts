@@ -3,6 +3,8 @@ import type { ClusterInfo, NodeInfo, RangeFilter, RangeInfo } from '@cordillera/
 import { type Overview, OverviewSchema } from '@cordillera/api'
 import { CordilleraError, type Diagnosis, type Key, localDiagnosis, type Version } from '@cordillera/base'
 import {
+  type CallKeys,
+  type CallKind,
   keyspacePrefix,
   type Mutation,
   type ScanPlan,
@@ -68,11 +70,13 @@ export class FakeNode implements ServedNode {
     },
   }
   readonly operations = { compaction: { step: async () => null } }
-  isOverloaded = (_key: Key): boolean => false
-  readonly load = { operationsWaiting: 0 }
-  readonly router: ServedRouter = {
+  isOverloaded = (_keys: CallKeys, _kind: CallKind): boolean => false
+  readonly load = { operationsWaiting: 0, operationsLeaderless: 0 }
+  readonly router: ServedNode['router'] = {
     stats: this.load,
-    loadRefusal: (key) => (this.isOverloaded(key) ? new CordilleraError('OVERLOADED') : undefined),
+    admission: {
+      refusal: (keys, kind) => (this.isOverloaded(keys, kind) ? new CordilleraError('OVERLOADED') : undefined),
+    },
     getMany: async (keys, deadlineMs, take) => {
       this.deadlines.push(deadlineMs)
       for (const [index, key] of keys.entries()) {

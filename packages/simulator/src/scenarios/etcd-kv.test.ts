@@ -268,11 +268,12 @@ it('refuses a response beyond the memory budget, but never calls a committed wri
 
 it('refuses only lists while scans are overloaded, also inside a Txn', async () => {
   const { world, write, txn, range } = await start()
-  vi.spyOn(world.node.router, 'loadRefusal').mockImplementation((_, lane) =>
-    lane === 'bulk' ? new CordilleraError('OVERLOADED') : undefined,
+  vi.spyOn(world.node.router.admission, 'refusal').mockImplementation((keys) =>
+    [...keys].some((item) => typeof item !== 'string') ? new CordilleraError('OVERLOADED') : undefined,
   )
   await expect(range('a-z')).rejects.toThrow('too many requests')
   await expect(txn({ success: [get('a-z')] })).rejects.toThrow('too many requests')
+  await expect(txn({ success: [get('a')], failure: [get('b'), get('a-z')] })).rejects.toThrow('too many requests')
   await expect(txn({ compare: [modIs('a-z', 0)] })).rejects.toThrow('too many requests')
   const revision = await write(put('a', '1'))
   expect(shown((await range('a')).kvs)).toBe('a=1')
@@ -293,6 +294,13 @@ it.each([
   other.close()
   expect((await world.settle(answer)).responses).toHaveLength(2)
   expect((await range('b')).kvs).toMatchObject([{ version: 1 }])
+})
+
+it('answers 256 concurrent transactions of 64 gets', async () => {
+  const { world, kvs, call } = await start()
+  const request = { compare: [], success: Array.from({ length: 64 }, (_, i) => get(`k${i}`)), failure: [] }
+  const answers = await world.settle(Promise.all(Array.from({ length: 256 }, () => kvs[0]!.txn(request, call()))))
+  expect(answers.filter(({ responses }) => responses.length === 64)).toHaveLength(256)
 })
 
 it('stops a list whose client has left', async () => {
