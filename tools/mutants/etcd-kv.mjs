@@ -40,8 +40,8 @@ export const etcdKvMutants = [
     name: 'etcd-list-admitted-as-a-get',
     row: 'rule: the queue of scans admits a Txn that lists keys',
     file: 'packages/etcd/src/kv/kv.ts',
-    find: "'write' : laneOf(read)",
-    put: "'write' : 'past'",
+    find: 'storedKey(range.key) : spanOf(range)',
+    put: 'storedKey(range.key) : storedKey(range.key)',
     test: SCENARIOS,
   },
   {

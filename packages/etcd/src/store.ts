@@ -1,5 +1,14 @@
 import { type Clock, type Key, keyAfter, promised, type Version } from '@cordillera/base'
-import type { CallKeys, CallKind, KeySpan, ScanEntry, ScanPage, ScanPlan, VersionedValue, WriteGuard } from '@cordillera/ranges'
+import type {
+  CallKeys,
+  CallKind,
+  KeySpan,
+  ScanEntry,
+  ScanPage,
+  ScanPlan,
+  VersionedValue,
+  WriteGuard,
+} from '@cordillera/ranges'
 import { type Router, runTransaction, type TransactionHost, type TransactionView } from '@cordillera/router'
 import type { Snapshots } from '@cordillera/timestamps'
 

@@ -29,12 +29,12 @@ function gateway() {
     if (refusal === undefined) router.put(key, value, startMs + 5_000, done)
     else done(refusal)
   }
-  /** Also writes to range 6 and asks to read from range 5, which must never be refused. */
+  /** Writes to range 6 must never be refused, nor reads from range 5 while it has a leader. */
   const run = (ms: number, perSec: number, value?: Uint8Array): void => {
     for (let step = 0; step < ms / 10; step++) {
       for (let i = 0; i < perSec / 100; i++) put('a', value)
       put('z', value)
-      expect(router.admission.refusal('a', 'read')).toBeUndefined()
+      if (router.leaderOf(5) !== 0) expect(router.admission.refusal('a', 'read')).toBeUndefined()
       clock.advance(10)
     }
     expect(refusedAtMs.z).toEqual([])

@@ -1252,7 +1252,7 @@ describe('a flood of large reads', () => {
       if (end === 'its reply arrives') s.calls.sent[0]!.reply({ kind: 'values', values: [large] })
       s.clock.advance(end === 'its reply arrives' ? 0 : 1_000)
       expect(sentKeys()).toEqual(['early', 'late'])
-      expect(s.router.stats).toMatchObject({ operationsWaiting: 1, operationBytesWaiting: 4, unavailable: 1 })
+      expect(s.router.stats).toMatchObject({ operationsWaiting: 0, operationBytesWaiting: 4, unavailable: 1 })
     },
   )
 

@@ -134,11 +134,17 @@ export class Leases {
     })
   }
 
-  async #read<Result>(row: Key, call: Call, act: (reader: Reader, count: CountBytes) => Promise<Result>): Promise<Result> {
+  async #read<Result>(
+    row: Key,
+    call: Call,
+    act: (reader: Reader, count: CountBytes) => Promise<Result>,
+  ): Promise<Result> {
     const { login, deadlineMs } = call
     login?.requireUser()
     await this.#history.begin(deadlineMs)
-    return this.#store.admit(row, 'past', () => this.#store.read(0, deadlineMs, (reader) => call.withMemory((count) => act(reader, count))))
+    return this.#store.admit(row, 'past', () =>
+      this.#store.read(0, deadlineMs, (reader) => call.withMemory((count) => act(reader, count))),
+    )
   }
 
   /** A lease has no owner, so every user who may write some key may change it. */

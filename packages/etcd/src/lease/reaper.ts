@@ -1,4 +1,4 @@
-import { CordilleraError, type Key, type Logger, Semaphore, sleep, type Version } from '@cordillera/base'
+import { CordilleraError, type Key, type Logger, Semaphore, sleep, type Version, waitAtMost } from '@cordillera/base'
 import type { ScanEntry } from '@cordillera/ranges'
 import type { Watch } from '@cordillera/router'
 import { EtcdError } from '../errors.js'
@@ -14,6 +14,7 @@ const COUNTED_ROUND_MS_MAX = 1_000
 /** The gateway that has ended a large lease gets this long to delete its keys undisturbed. */
 const TAKEOVER_SECONDS = 5
 const REVOCATIONS_MAX = 64
+const TURN_MS = 1_000
 /** A revocation takes many round trips, and after a timeout it must begin again. */
 const REVOKE_MS = 60_000
 const READ_ALL_MS = 60_000
@@ -138,12 +139,16 @@ export class Reaper {
       countdown.dueMs ??= this.#countedMs + ttl * 1_000
       if (isRevoking || this.#countedMs < countdown.dueMs || secondsBetween(renewedAt, now) < ttl) continue
       countdown.isRevoking = true
-      this.#revocations
-        .run(() => this.#revoke(row, renewedAt))
-        .catch((error) => {
+      void this.#revocations.run(async () => {
+        const { clock, router } = this.#store
+        const revoked = this.#revoke(row, renewedAt).catch((error) => {
           countdown.isRevoking = false
           this.#report(error)
         })
+        // Leases with a key in a lost range would otherwise take all turns.
+        const hasEnded = revoked.then(() => true)
+        while (!(await waitAtMost(clock, TURN_MS, hasEnded))) if (router.stats.operationsLeaderless > 0) break
+      })
     }
   }
 

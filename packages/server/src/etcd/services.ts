@@ -12,6 +12,7 @@ import {
   type RequestOp,
   type Response,
   Status,
+  storedKey,
   type TxnRequest,
   type WatchSink,
 } from '@cordillera/etcd'
@@ -75,10 +76,17 @@ export class Services {
     this.#clusterId = BigInt(`0x${node.identity.clusterId.slice(0, 16)}`)
     const headerOnly = async (call: Exchange) => ({ header: { revision: await etcd.revision(call) } })
 
+    // A list that begins in a lost range would only waste its turn. Admission limits such lists.
+    const isList = (range: KeyRange | undefined): boolean =>
+      !!range?.rangeEnd.length && node.router.admission.lostRangeOf(storedKey(range.key)) === undefined
     this.#listing(METHODS.range, isList, (request, call) => etcd.kv.range(request, call))
     this.#unary(METHODS.put, 'user', (request, call) => etcd.kv.put(request, call))
     this.#listing(METHODS.deleteRange, isList, (request, call) => etcd.kv.deleteRange(request, call))
-    this.#listing(METHODS.txn, hasList, (request, call) => etcd.kv.txn(request, call))
+    this.#listing(
+      METHODS.txn,
+      (request) => hasList(request, isList),
+      (request, call) => etcd.kv.txn(request, call),
+    )
     this.#unary(METHODS.compact, 'user', (request, call) => etcd.kv.compact(request, call))
     this.#unary(METHODS.leaseGrant, 'user', (request, call) => etcd.leases.grant(request, call))
     this.#unary(METHODS.leaseRevoke, 'user', (request, call) => etcd.leases.revoke(request, call))
@@ -243,13 +251,9 @@ export class Services {
   }
 }
 
-function isList(range: KeyRange | undefined): boolean {
-  return range !== undefined && range.rangeEnd.length > 0
-}
-
-function hasList({ compare, success, failure }: TxnRequest): boolean {
+function hasList({ compare, success, failure }: TxnRequest, isList: (range: KeyRange | undefined) => boolean): boolean {
   const lists = (op: RequestOp): boolean =>
-    op.requestTxn ? hasList(op.requestTxn) : isList(op.requestRange ?? op.requestDeleteRange)
+    op.requestTxn ? hasList(op.requestTxn, isList) : isList(op.requestRange ?? op.requestDeleteRange)
   return compare.some(isList) || success.some(lists) || failure.some(lists)
 }
 

@@ -65,6 +65,19 @@ test('every gateway knows the time that is left, and the lease ends just after i
   await expect(etcd.ask(({ leases }, call) => leases.revoke(LEASE, call))).rejects.toThrow('lease not found')
 })
 
+test('a lease expires although many earlier ones wait for a lost range', async () => {
+  const etcd = await withLease(6, 1)
+  const grant = (id: bigint) => etcd.ask(({ leases }, call) => leases.grant({ ttl: 3, id }, call))
+  for (let id = 100n; id < 164n; id++) await grant(id)
+  const { transactions, stats } = etcd.world.node.router
+  const commit = vi.spyOn(transactions, 'commit').mockReturnValue(new Promise(() => {}))
+  Object.defineProperty(stats, 'operationsLeaderless', { get: () => 64, set: () => {} })
+  await etcd.world.until(() => commit.mock.calls.length === 64)
+  commit.mockRestore()
+  await untilExpired(etcd, 6_000)
+  expect(await etcd.keys()).toEqual([])
+})
+
 test('a grant checks its id and its TTL', async () => {
   const etcd = await withLease(10, 1)
   const grant = (id: bigint, ttl: number) => etcd.ask(({ leases }, call) => leases.grant({ id, ttl }, call))
