@@ -17,7 +17,8 @@ const HELP = `npm run lab -- [options]
   --protocol NAME   run only one of ${PROTOCOLS.join(', ')}
   --trace           print every message of the row
   --seeds A..B      check the protocols under random faults
-  --checks          check Paxos exhaustively, and hunt the planted bugs
+  --checks          check Paxos exhaustively, and expose the planted bugs
+  --hunt            find the planted bugs with random faults
   --update-page     regenerate the tables and diagrams of why-raft.md`
 
 function parse() {
@@ -30,6 +31,7 @@ function parse() {
       seeds: string,
       trace: boolean,
       checks: boolean,
+      hunt: boolean,
       'update-page': boolean,
       help: boolean,
     },
@@ -41,7 +43,7 @@ function parse() {
     const other = given.find((name) => !allowed.includes(name))
     if (other !== undefined) throw new Error(`--${other} cannot be used ${what}.`)
   }
-  for (const name of ['checks', 'update-page']) if (name in values) allowOnly(`with --${name}`, name)
+  for (const name of ['checks', 'hunt', 'update-page']) if (name in values) allowOnly(`with --${name}`, name)
   if (seeds !== undefined) allowOnly('with --seeds', 'seeds', 'protocol')
   if (values.trace && row === undefined) throw new Error('--trace needs --row.')
   if (row !== undefined && ALTERNATIVE_ROWS.includes(row)) allowOnly(`with --row ${row}`, 'row', 'seed', 'trace')
@@ -57,8 +59,8 @@ function parse() {
 /** @param {ReturnType<typeof parse>} args @returns {Promise<boolean>} false if a check failed */
 async function main({ row, seed, trace, protocols, ...args }) {
   if (args.seeds !== undefined) return checkSeeds(args.from, args.to, protocols)
-  if (args.checks) {
-    const table = await lab.checkTable()
+  if (args.checks || args.hunt) {
+    const table = await (args.hunt ? lab.huntTable() : lab.checkTable())
     console.log(lab.toText(table))
     return table.slice(1).every(([, , result]) => /^(holds|caught)/.test(String(result)))
   }

@@ -6,6 +6,7 @@ import { Raft, type RaftRecord } from '../protocols/raft.js'
 import type { Protocol, ReplicaHost } from '../protocols/replica.js'
 import { advance, answer } from '../protocols/synod.js'
 import type { Rules } from './explore.js'
+import { LAGGING_CANDIDATE, POWER_LOSS, RESTART_AFTER_PROMISE, SPLIT, type StagedFault } from './staged-faults.js'
 
 /** A check that passes shows little unless it fails for broken code. Each bug wraps correct code. */
 
@@ -34,13 +35,19 @@ export const BROKEN_RULES: readonly (Rules & { readonly name: string })[] = [
   },
 ]
 
-/** Random faults must catch these. The hunt begins at `seed`, which has caught the bug before. */
-export const BROKEN_PROTOCOLS: readonly (Protocol & { readonly seed: number })[] = [
-  { ...withQuorumOfTwo(PAXOS), seed: 1 },
-  { ...withQuorumOfTwo(MULTI_PAXOS), seed: 2 },
+interface BrokenProtocol extends Protocol {
+  readonly original: Protocol
+  /** Exposes the bug, and does the original no harm. */
+  readonly fault: StagedFault
+}
+
+/** Random faults must find these too, which `npm run lab -- --hunt` checks. */
+export const BROKEN_PROTOCOLS: readonly BrokenProtocol[] = [
+  ...[PAXOS, MULTI_PAXOS].map(withQuorumOfTwo),
   {
     name: 'Paxos: a restart forgets promises',
-    seed: 41,
+    original: PAXOS,
+    fault: RESTART_AFTER_PROMISE,
     start: (host: ReplicaHost<PaxosMessage, PaxosRecord>) =>
       new Paxos({
         ...host,
@@ -49,13 +56,15 @@ export const BROKEN_PROTOCOLS: readonly (Protocol & { readonly seed: number })[]
   },
   {
     name: 'Multi-Paxos: a restart forgets promises',
-    seed: 9,
+    original: MULTI_PAXOS,
+    fault: RESTART_AFTER_PROMISE,
     start: (host: ReplicaHost<MultiPaxosMessage, MultiPaxosRecord>) =>
       new MultiPaxos({ ...host, saved: host.saved.filter(({ vote }) => vote !== undefined) }),
   },
   {
     name: 'Multi-Paxos: promises report no votes',
-    seed: 1,
+    original: MULTI_PAXOS,
+    fault: LAGGING_CANDIDATE,
     start: (host: ReplicaHost<MultiPaxosMessage, MultiPaxosRecord>) =>
       new MultiPaxos({
         ...host,
@@ -64,7 +73,8 @@ export const BROKEN_PROTOCOLS: readonly (Protocol & { readonly seed: number })[]
   },
   {
     name: 'Raft: voters do not compare logs',
-    seed: 5,
+    original: RAFT,
+    fault: LAGGING_CANDIDATE,
     start: (host: ReplicaHost<RaftMessage, RaftRecord>) =>
       new Raft({
         ...host,
@@ -72,18 +82,23 @@ export const BROKEN_PROTOCOLS: readonly (Protocol & { readonly seed: number })[]
           host.send(to, message.kind === 'vote-request' ? { ...message, lastTerm: Infinity } : message),
       }),
   },
-  { ...withoutWaitingForSyncs(PAXOS), seed: 2 },
-  { ...withoutWaitingForSyncs(MULTI_PAXOS), seed: 50 },
-  { ...withoutWaitingForSyncs(RAFT), seed: 17 },
+  ...[PAXOS, MULTI_PAXOS, RAFT].map(withoutWaitingForSyncs),
 ]
 
-function withQuorumOfTwo({ name, start }: Protocol): Protocol {
-  return { name: `${name}: a quorum of 2 in 4 or 5`, start: (host) => start({ ...host, quorum: 2 }) }
+function withQuorumOfTwo(original: Protocol): BrokenProtocol {
+  return {
+    name: `${original.name}: a quorum of 2 in 4 or 5`,
+    original,
+    fault: SPLIT,
+    start: (host) => original.start({ ...host, quorum: 2 }),
+  }
 }
 
-function withoutWaitingForSyncs({ name, start }: Protocol): Protocol {
+function withoutWaitingForSyncs(original: Protocol): BrokenProtocol {
   return {
-    name: `${name}: replies do not wait for the sync`,
-    start: (host) => start({ ...host, afterSync: (callback) => host.clock.defer(callback) }),
+    name: `${original.name}: replies do not wait for the sync`,
+    original,
+    fault: POWER_LOSS,
+    start: (host) => original.start({ ...host, afterSync: (callback) => host.clock.defer(callback) }),
   }
 }

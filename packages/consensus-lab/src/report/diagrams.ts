@@ -38,9 +38,9 @@ const SCENES = {
 } satisfies Record<string, Scene>
 
 /** A Mermaid sequence diagram of a run, without its heartbeats. Arrows show times of arrival. */
-export async function diagram(name: keyof typeof SCENES): Promise<string> {
+export async function diagram(name: keyof typeof SCENES, seed: number): Promise<string> {
   const events: TraceEvent[] = []
-  await SCENES[name]({ seed: 1, nodes: 3, onEvent: (event) => events.push(event) }, () => events.splice(0))
+  await SCENES[name]({ seed, nodes: 3, onEvent: (event) => events.push(event) }, () => events.splice(0))
   const shown = events.filter(({ text }) => !text.startsWith('heartbeat'))
   const lines = shown.map(({ atMs, from, to, isLost, text }) => {
     const head =

@@ -3,20 +3,33 @@ import { describe, expect, test } from 'vitest'
 import { updatePage } from './page.js'
 import { protocolTable } from './tables.js'
 
-const page = readFileSync(new URL('../../../cordillera/docs/why-raft.md', import.meta.url), 'utf8')
+const published = readFileSync(new URL('../../../cordillera/docs/why-raft.md', import.meta.url), 'utf8')
+/** It has another seed than the published page, to show that no result depends on one. */
+const fresh = await updatePage(published, 2)
 
-/** The cells of Paxos, Multi-Paxos, Raft and primary-backup. */
-function cells(label: string): string[] {
-  const line = page.split('\n').find((one) => one.startsWith(`| ${label}`))
-  return line!.split(' | ').slice(1, 5)
+/** Hides what a seed decides: times, rates, and which node sends what in a diagram. */
+function withoutTiming(text: string): string {
+  const kindsOfLines = (diagram: string) => [...new Set(diagram.match(/(?<= ms, )[a-z-]+/g))].sort().join()
+  return text
+    .replace(/```mermaid.*?```/gs, kindsOfLines)
+    .replace(/--seed \d+|[\d,.]+ (?:ms|s|messages\/s|among)\b/g, '#')
 }
-const numbers = (label: string) => cells(label).map((cell) => Number.parseFloat(cell.replace(',', '')))
 
-test('the page is current (npm run lab -- --update-page)', async () => {
-  expect(page).toBe(await updatePage(page))
+test('the page is current (npm run lab -- --update-page)', () => {
+  expect(withoutTiming(published)).toBe(withoutTiming(fresh))
 })
 
-describe('the generated parts support the text of the page', () => {
+describe.each([
+  ['published', published],
+  ['fresh', fresh],
+])('the %s results support the text of the page', (_, page) => {
+  /** The cells of Paxos, Multi-Paxos, Raft and primary-backup. */
+  function cells(label: string): string[] {
+    const line = page.split('\n').find((one) => one.startsWith(`| ${label}`))
+    return line!.split(' | ').slice(1, 5)
+  }
+  const numbers = (label: string) => cells(label).map((cell) => Number.parseFloat(cell.replace(',', '')))
+
   test('Multi-Paxos and Raft cost the same', () => {
     expect(numbers('messages per write')).toEqual([16, 8, 8, 4])
     expect(numbers('syncs per write')).toEqual([10, 5, 5, 5])

@@ -1,6 +1,7 @@
 import { explore } from '../checks/explore.js'
 import { BROKEN_PROTOCOLS, BROKEN_RULES } from '../checks/planted-bugs.js'
 import { runStorm } from '../checks/random-faults.js'
+import { breaksAgreement } from '../checks/staged-faults.js'
 import { PROTOCOLS } from '../protocols/protocols.js'
 import type { Protocol } from '../protocols/replica.js'
 import type { WorldOptions } from '../world/world.js'
@@ -40,8 +41,6 @@ export async function alternativeTable(options: WorldOptions, rows = Object.keys
   return table
 }
 
-const BUG_SEEDS_MAX = 1_000
-
 /** The exhaustive search of correct Paxos, and the check that catches each planted bug. */
 export async function checkTable(): Promise<Table> {
   const table = [['code', 'check', 'result']]
@@ -56,14 +55,26 @@ export async function checkTable(): Promise<Table> {
     const { violation } = explore(3, rules)
     table.push([rules.name, search, violation === undefined ? 'MISSED' : `caught: ${violation}`])
   }
-  for (const protocol of BROKEN_PROTOCOLS)
-    table.push([protocol.name, 'random faults', await hunt(protocol, protocol.seed)])
+  for (const bug of BROKEN_PROTOCOLS) {
+    const isCaught = await breaksAgreement(bug, bug.fault, 1)
+    table.push([bug.name, bug.fault.name, isCaught ? 'caught: agreement violated' : 'MISSED'])
+  }
+  return table
+}
+
+/** The rarest bug takes a few hundred seeds. */
+const BUG_SEEDS_MAX = 10_000
+
+/** The first seed whose random faults expose each planted bug. */
+export async function huntTable(): Promise<Table> {
+  const table = [['code', 'check', 'result']]
+  for (const bug of BROKEN_PROTOCOLS) table.push([bug.name, 'random faults', await hunt(bug)])
   return table
 }
 
 /** Only the checker counts here. Some seeds trip an assertion before it can see anything. */
-async function hunt(protocol: Protocol, firstSeed: number): Promise<string> {
-  for (let seed = firstSeed; seed <= BUG_SEEDS_MAX; seed++) {
+async function hunt(protocol: Protocol): Promise<string> {
+  for (let seed = 1; seed <= BUG_SEEDS_MAX; seed++) {
     const [violation] = (await runStorm(protocol, { seed })).violations
     const property = violation?.split(':')[0] ?? 'assertion'
     if (property !== 'assertion') return `caught in seed ${seed}: ${property} violated`

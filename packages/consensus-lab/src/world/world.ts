@@ -52,7 +52,7 @@ export class World<P extends Program> {
   readonly #options: WorldOptions
   readonly #boot: (host: Host) => P
   readonly #machines: Machine<P>[]
-  #isCut: (from: number, to: number) => boolean = () => false
+  #isCut: (from: number, to: number, message: Message) => boolean = () => false
 
   constructor(options: WorldOptions, boot: (host: Host) => P) {
     this.#options = options
@@ -98,8 +98,8 @@ export class World<P extends Program> {
     this.#start(id)
   }
 
-  /** Drops the messages on all links that match. It replaces the previous cut. */
-  cut(isCut: (from: number, to: number) => boolean): void {
+  /** Drops all messages that match. It replaces the previous cut. */
+  cut(isCut: (from: number, to: number, message: Message) => boolean): void {
     this.#isCut = isCut
   }
 
@@ -169,7 +169,7 @@ export class World<P extends Program> {
     if (delaysMs.length === 0) trace(true)
     for (const delayMs of delaysMs) {
       this.clock.after(delayMs, () => {
-        const isLost = this.#isCut(from, to) || receiver.process === undefined
+        const isLost = this.#isCut(from, to, message) || receiver.process === undefined
         trace(isLost)
         if (!isLost) deliver()
       })
