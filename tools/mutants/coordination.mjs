@@ -11,8 +11,8 @@ export const coordinationMutants = [
     file: 'packages/ranges/src/commands/write-guard.ts',
     find: 'version >= guard.before',
     put: 'version >= guard.before + 2 ** 50',
+    test: 'packages/ranges/src/apply/apply-',
     profile: 'locks',
-    seed: 1,
   },
   {
     name: 'commit-without-fence',

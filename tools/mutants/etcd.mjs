@@ -8,8 +8,9 @@ export const etcdMutants = [
     file: 'packages/etcd/src/lease/reaper.ts',
     find: 'if (known?.renewedAt === row.version) return known',
     put: 'if (known !== undefined) return { ...known, renewedAt: row.version, ttl: 0 }',
+    test: 'packages/simulator/src/scenarios/etcd-leases',
+    title: 'every gateway knows the time',
     profile: 'etcd',
-    seed: 1,
   },
   {
     name: 'previous-value-from-snapshot',
@@ -17,8 +18,8 @@ export const etcdMutants = [
     file: 'packages/etcd/src/watch/events.ts',
     find: 'latest.set(key, kv)',
     put: 'if (kv.version === 1) latest.set(key, kv)',
+    test: 'packages/etcd/src/watch/events',
     profile: 'etcd',
-    seed: 1,
   },
   {
     name: 'etcd-txn-not-serializable',
@@ -26,8 +27,9 @@ export const etcdMutants = [
     file: 'packages/etcd/src/store.ts',
     find: "runTransaction(host, 'serializable', act)",
     put: "runTransaction(host, 'snapshot', act)",
+    test: 'packages/simulator/src/scenarios/etcd-leases',
+    title: 'ends just before the commit',
     profile: 'etcd',
-    seed: 4,
   },
   {
     name: 'reaper-overrides-renewal',
@@ -35,7 +37,7 @@ export const etcdMutants = [
     file: 'packages/etcd/src/lease/reaper.ts',
     find: 'renewedAt === seenAt',
     put: 'renewedAt >= seenAt',
-    profile: 'etcd',
-    seed: 9,
+    test: 'packages/simulator/src/scenarios/etcd-leases',
+    title: 'has not seen',
   },
 ]

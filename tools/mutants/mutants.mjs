@@ -19,7 +19,7 @@ import { upgradeMutants } from './upgrade.mjs'
 import { watchMutants } from './watch.mjs'
 
 /**
- * A deliberate bug that either the simulator or the unit tests must catch. See `bug-bank.mjs`.
+ * A deliberate bug that a test must catch. See `bug-bank.mjs`.
  *
  * @typedef {object} Mutant
  * @property {string} name
@@ -27,9 +27,10 @@ import { watchMutants } from './watch.mjs'
  * @property {string} file
  * @property {string} find text that occurs exactly once in `file`
  * @property {string} put its replacement
- * @property {string} [profile] the simulator profile that must catch it
- * @property {number} [seed] a seed that has caught it before, and is tried first
- * @property {string} [test] the path prefix of the tests that must catch it
+ * @property {string} test the path prefix of the tests that must catch it
+ * @property {string} [title] runs only the tests whose names contain this text
+ * @property {string} [profile] a simulator profile whose random runs must find it too. Give one only
+ *   if a few seeds usually suffice, so that no change of timing can hide the bug in 500.
  */
 
 /** @type {readonly Mutant[]} */
@@ -58,8 +59,7 @@ export const mutants = [
     file: 'packages/raft-core/src/reads.ts',
     find: 'reads.rounds[0]!.round <= confirmed',
     put: 'reads.rounds[0]!.round <= Math.max(confirmed, reads.round)',
-    profile: 'network',
-    seed: 119,
+    test: 'packages/raft-core/src/scripts',
   },
   {
     name: 'vote-without-comparing-logs',
@@ -67,6 +67,7 @@ export const mutants = [
     file: 'packages/raft-core/src/elections.ts',
     find: 'if (!isUpToDate || !isFree) {',
     put: 'if (!isFree || log.lastIndex > 2 ** 40) {',
+    test: 'packages/raft-core/src/scripts',
     profile: 'crash',
   },
   {
@@ -75,8 +76,7 @@ export const mutants = [
     file: 'packages/raft-core/src/elections.ts',
     find: 'state.vote === from || (state.vote === NONE && state.leader === NONE)',
     put: 'state.vote === from || state.leader === NONE',
-    profile: 'swarm',
-    seed: 12,
+    test: 'packages/raft-core/src/scripts',
   },
   {
     name: 'append-acknowledged-before-durable',
@@ -84,6 +84,7 @@ export const mutants = [
     file: 'packages/raft-core/src/following.ts',
     find: 'state.sendAfterSync(appendReply(state, to, true, index, 0, 0))',
     put: 'state.send(appendReply(state, to, true, index, 0, 0))',
+    test: 'packages/raft-core/src/scripts',
     profile: 'disk',
   },
   {
@@ -92,6 +93,7 @@ export const mutants = [
     file: 'packages/raft-core/src/elections.ts',
     find: 'voter === id ? log.durableIndex',
     put: 'voter === id ? log.lastIndex',
+    test: 'packages/raft-core/src/scripts',
     profile: 'disk',
   },
   {
@@ -100,8 +102,7 @@ export const mutants = [
     file: 'packages/raft-core/src/following.ts',
     find: 'if (log.termAt(prevIndex) !== prevTerm) {',
     put: 'if (log.termAt(prevIndex) === undefined) {',
-    profile: 'swarm',
-    seed: 291,
+    test: 'packages/raft-core/src/scripts',
   },
   {
     name: 'log-without-fsync',
@@ -109,6 +110,7 @@ export const mutants = [
     file: 'packages/storage/src/log/batch-writer.ts',
     find: 'await active.file.writeThrough(',
     put: 'await active.file.write(',
+    test: 'packages/storage/src/log/group-commit',
     profile: 'disk',
   },
   {
@@ -141,8 +143,7 @@ export const mutants = [
     file: 'packages/storage/src/log/segment-walk.ts',
     find: 'if (!later) return',
     put: 'if (!later || number !== undefined) return',
-    profile: 'disk',
-    seed: 7,
+    test: 'packages/storage/src/log/recovery',
   },
   {
     name: 'failed-fsync-tried-again',
@@ -150,8 +151,8 @@ export const mutants = [
     file: 'packages/storage/src/log/group-commit.ts',
     find: '    } catch (error) {\n      this.fail(error)',
     put: '    } catch {\n      this.#current?.resolve()',
-    profile: 'disk',
-    seed: 20,
+    test: 'packages/storage/src/log/group-commit',
+    title: 'stops the log for good',
   },
   {
     name: 'compacted-by-a-commit-that-is-not-durable-here',
@@ -175,8 +176,8 @@ export const mutants = [
     file: 'packages/storage/src/state/flush/flusher.ts',
     find: 'await catalog.write(batch, [...records, ...tombstones], writer)',
     put: 'await catalog.write(this.#deps.engine.batch(), [...records, ...tombstones], writer)\n      await batch.write()',
-    profile: 'disk',
-    seed: 58,
+    test: 'packages/storage/src/state/state-store.test',
+    title: 'is atomic despite a power failure',
   },
   {
     name: 'floor-not-raised-by-reads',
@@ -280,6 +281,7 @@ export const mutants = [
     file: 'packages/timestamps/src/oracle.ts',
     find: 'next: record.bound + 1,',
     put: 'next: (stored?.version ?? 0) + 1,',
+    test: 'packages/timestamps/src/oracle',
     profile: 'crash',
   },
   {
@@ -288,8 +290,8 @@ export const mutants = [
     file: 'packages/ranges/src/apply/dedup-table.ts',
     find: 'if (sequences[at] === sequence) return this.outcomes[at]',
     put: 'if (sequences[at] === sequence && at < 0) return this.outcomes[at]',
+    test: 'packages/ranges/src/apply/apply-entry',
     profile: 'swarm',
-    seed: 2,
   },
   {
     name: 'idempotency-ids-forgotten',
@@ -297,6 +299,7 @@ export const mutants = [
     file: 'packages/ranges/src/apply/apply-entry.ts',
     find: 'if (record === undefined || record.madeAt <= tenMinutesAgo) return undefined',
     put: 'if (record === undefined || record.madeAt > tenMinutesAgo) return undefined',
+    test: 'packages/ranges/src/apply/apply-entry',
     profile: 'swarm',
   },
   {
@@ -305,6 +308,7 @@ export const mutants = [
     file: 'packages/ranges/src/apply/apply-transaction.ts',
     find: '(ifVersion === undefined || ifVersion === newest)',
     put: '(ifVersion === undefined || ifVersion <= newest)',
+    test: 'packages/ranges/src/apply/apply-entry',
     profile: 'calm',
   },
   {
@@ -313,6 +317,7 @@ export const mutants = [
     file: 'packages/router/src/refusals.ts',
     find: "const isUnknown = batch.kind === 'write' && (batch.state === 'in-flight' || batch.mayBeProposed)",
     put: "const isUnknown = batch.kind === 'write' && batch.count === -1",
+    test: 'packages/router/src/router.test',
     profile: 'swarm',
   },
   {
@@ -329,8 +334,8 @@ export const mutants = [
     file: 'packages/rpc/src/peer-history.ts',
     find: 'const contradiction = known && contradictionOf(known, boot)',
     put: 'const contradiction = known && boot.nonce < 0 ? contradictionOf(known, boot) : undefined',
+    test: 'packages/rpc/src/peer-history',
     profile: 'disk',
-    seed: 2,
   },
   {
     name: 'outdated-probe-trusted',
@@ -338,14 +343,16 @@ export const mutants = [
     file: 'packages/node/src/clients/relay-chooser.ts',
     find: 'if (isProbeOutdated || ',
     put: 'if (',
-    test: 'packages/simulator/src/scenarios/relayed-clients.test.ts',
+    test: 'packages/node/src/clients/cluster-addresses',
   },
   {
     name: 'canary',
     row: 'rule: acknowledged writes are applied (an obvious bug, to test the checkers)',
     file: 'packages/ranges/src/apply/apply-entry.ts',
     find: 'if (outcome === write.version) writes[kept++] = write',
-    put: 'if (outcome === write.version && version % 50 !== 0) writes[kept++] = write',
+    put: 'if (outcome === write.version && outcome % 50 !== 0) writes[kept++] = write',
+    test: 'packages/ranges/src/apply/apply-entry',
+    title: 'applies every write that it acknowledges',
     profile: 'calm',
   },
 ]

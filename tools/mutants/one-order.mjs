@@ -32,8 +32,8 @@ export const oneOrderMutants = [
     file: reads,
     find: 'if (!keys.some((key) => writes.isWriting(key)))',
     put: 'if (keys.length > 0)',
+    test: 'packages/replicas/src/reads/ordered-gets',
     profile: 'calm',
-    seed: 3,
   },
   {
     name: 'get-ignores-claimed-writes',

@@ -27,8 +27,8 @@ export const raftCoreMutants = [
     file: 'packages/raft-core/src/elections.ts',
     find: 'state.sendAfterSync(voteReply(',
     put: 'state.send(voteReply(',
+    test: 'packages/raft-core/src/scripts',
     profile: 'swarm',
-    seed: 1,
   },
   {
     name: 'change-before-own-commit',
@@ -204,8 +204,8 @@ export const raftCoreMutants = [
     file: 'packages/raft-core/src/replication.ts',
     find: 'commitIndex: Math.min(peer.matchIndex, state.commitIndex)',
     put: 'commitIndex: state.commitIndex',
+    test: 'packages/raft-core/src/scripts',
     profile: 'swarm',
-    seed: 1,
   },
   {
     name: 'transfer-to-lagging-peer',
@@ -253,8 +253,7 @@ export const raftCoreMutants = [
     file: 'packages/raft-core/src/take-ready.ts',
     find: 'return outbox.writtenTerm !== term || outbox.writtenVote !== vote',
     put: 'return outbox.writtenTerm !== term',
-    profile: 'swarm',
-    seed: 11,
+    test: 'packages/raft-core/src/scripts',
   },
   {
     name: 'own-vote-by-an-earlier-sync',

@@ -8,8 +8,8 @@ export const slowReadMutants = [
     file: 'packages/storage/src/state/engine/checked-engine.ts',
     find: '.finally(() => this.#retireShared())',
     put: '',
+    test: 'packages/storage/src/state/slow-reads',
     profile: 'calm',
-    seed: 2,
   },
   {
     name: 'slow-flush-drops-history',

@@ -12,8 +12,9 @@ export const staleReadMutants = [
     file,
     find: 'this.#completeAtMs < staleMs',
     put: 'this.#completeAtMs < 60_000 + staleMs',
+    test: 'packages/simulator/src/scenarios/stale-reads',
+    title: 'until the bound has passed',
     profile: 'network',
-    seed: 3,
   },
   { name: 'stale-read-ignores-sleep', row, file, find: 'shared.clock.upMs()', put: 'shared.clock.now()', test },
   {

@@ -12,8 +12,8 @@ export const transactionMutants = [
     file: 'packages/ranges/src/apply/apply-entry.ts',
     find: 'if (this.#view.metadata.transactions.closeIfLocked(write.key)) return OUTCOME_LOCKED',
     put: "if (write.key === '') return OUTCOME_LOCKED",
+    test: 'packages/ranges/src/apply/apply-transaction',
     profile: 'swarm',
-    seed: 2,
   },
   {
     name: 'read-ignores-intents',
@@ -21,6 +21,8 @@ export const transactionMutants = [
     file: 'packages/replicas/src/reads/intent-decisions.ts',
     find: "return intent.mutation.kind !== 'check' && intent.since < this.at",
     put: "return intent.mutation.kind !== 'check' && intent.since < 0",
+    test: 'packages/replicas/src/reads/locked-reads',
+    title: 'sees a committed value only',
     profile: 'swarm',
   },
   {
@@ -29,8 +31,9 @@ export const transactionMutants = [
     file: 'packages/replicas/src/reads/replica-reads.ts',
     find: 'if (isChanging(transactions, request.keys)) this.#decideNow',
     put: 'if (request.keys.length === 0) this.#decideNow',
+    test: 'packages/replicas/src/reads/locked-reads',
+    title: 'sees a committed value only',
     profile: 'swarm',
-    seed: 2,
   },
   {
     name: 'latest-read-without-timestamp',
@@ -38,8 +41,8 @@ export const transactionMutants = [
     file: 'packages/replicas/src/reads/replica-reads.ts',
     find: 'shared.askOutcome(intent, decisions.at)',
     put: 'shared.askOutcome(intent, request.at)',
-    profile: 'swarm',
-    seed: 307,
+    test: 'packages/replicas/src/reads/locked-reads',
+    title: 'asks for the outcome at a timestamp',
   },
   {
     name: 'change-before-an-older-one',
@@ -55,8 +58,8 @@ export const transactionMutants = [
     file: 'packages/replicas/src/reads/intent-decisions.ts',
     find: 'if (version <= (versions.get(key) ?? 0)) continue',
     put: 'if (version === 0) continue',
-    profile: 'swarm',
-    seed: 35,
+    test: 'packages/replicas/src/reads/locked-reads',
+    title: 'sees the newest of several',
   },
   {
     name: 'shared-intents-starve-a-writer',
@@ -88,8 +91,7 @@ export const transactionMutants = [
     file: 'packages/router/src/commit/atomic-write.ts',
     find: 'await this.steps.resolve(decided, decided.secondaryKeys, deadlineMs)',
     put: 'void this.steps.resolve(decided, decided.secondaryKeys, deadlineMs).catch(() => {})',
-    profile: 'swarm',
-    seed: 4,
+    test: 'packages/router/src/transactions',
   },
   {
     name: 'committed-before-all-is-locked',
@@ -97,8 +99,8 @@ export const transactionMutants = [
     file: 'packages/router/src/commit/atomic-write.ts',
     find: 'if (failures.length === 0) return',
     put: 'if (failures.length < write.mutations.length) return',
+    test: 'packages/router/src/transactions',
     profile: 'swarm',
-    seed: 6,
   },
   {
     name: 'aborted-transaction-commits',
@@ -146,8 +148,8 @@ export const transactionMutants = [
     file: 'packages/range-operations/src/abandoned-transactions.ts',
     find: '< patienceMs ||',
     put: '< 1_000 * patienceMs ||',
+    test: 'packages/range-operations/src/abandoned-transactions',
     profile: 'swarm',
-    seed: 2,
   },
   {
     name: 'late-intent-takes-effect',

@@ -8,8 +8,8 @@ export const upgradeMutants = [
     file: 'packages/rpc/src/link-protocol.ts',
     find: "this.#own.release.newest) return 'too-old'",
     put: "this.#own.release.newest) return 'read'",
+    test: 'packages/rpc/src/link-protocol',
     profile: 'upgrade',
-    seed: 5,
   },
   {
     name: 'stored-before-raising',
@@ -17,8 +17,8 @@ export const upgradeMutants = [
     file: 'packages/rpc/src/link-protocol.ts',
     find: "if (isAhead) return 'raise-first'",
     put: "if (isAhead) return 'read'",
+    test: 'packages/rpc/src/link-protocol',
     profile: 'upgrade',
-    seed: 4,
   },
   {
     name: 'finalized-too-early',
@@ -26,8 +26,8 @@ export const upgradeMutants = [
     file: 'packages/cluster/src/upgrades/upgrade-rules.ts',
     find: 'const next = Math.min(',
     put: 'const next = Math.max(',
+    test: 'packages/cluster/src/upgrades/upgrade-rules',
     profile: 'upgrade',
-    seed: 5,
   },
   {
     name: 'block-read-by-the-wrong-number',
@@ -35,6 +35,8 @@ export const upgradeMutants = [
     file: 'packages/ranges/src/commands/write-block.ts',
     find: 'reader.stamp()',
     put: 'reader.skip(1)',
+    test: 'packages/ranges/src/apply/apply-entry',
+    title: 'is read by its own protocol',
     profile: 'upgrade',
   },
 ]

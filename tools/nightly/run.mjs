@@ -8,7 +8,7 @@ const PARTS = {
   'watch-seeds': 'npm run sim -- --watches --seeds 1..3000',
   'lock-seeds': 'npm run sim -- --profile locks --seeds 1..2000',
   'etcd-seeds': 'npm run sim -- --profile etcd --seeds 1..1000',
-  lab: 'npm run lab -- --seeds 1..1000',
+  lab: 'npm run lab -- --seeds 1..1000 && npm run lab -- --hunt',
   'bank-example': 'CORDILLERA_SEEDS=1..1000 node packages/cordillera/examples/bank/bank.test.js',
   properties: 'CORDILLERA_SEED=random npm run unit',
   coverage: 'npm run unit -- --coverage',
@@ -22,6 +22,7 @@ const PARTS = {
   'hostile-clients': 'node tools/nightly/hostile-clients.mjs',
   'etcd-large': 'node tools/nightly/etcd-large.mjs',
   'bug-bank': 'npm run bug-bank',
+  'bug-search': 'npm run bug-bank -- --by-seeds',
 }
 
 const cwd = fileURLToPath(new URL('../..', import.meta.url))

@@ -50,6 +50,14 @@ test('a key that is restored where none existed has no previous value', async ()
   ).toEqual(events)
 })
 
+test('the previous value comes from an earlier event of the same message', async () => {
+  const { events, get, read } = revisionOver([1])
+  const { type, kv } = events[0]!
+  events.push({ type, kv: { ...kv, modRevision: 91, version: 4 } })
+  expect((await read(MIB))!.map(({ prevKv }) => prevKv!.modRevision)).toEqual([7, 90])
+  expect(get).toHaveBeenCalledTimes(1)
+})
+
 test('large values among small ones are dropped, and read again by themselves', async () => {
   const sizes = [...Array(20).fill(1), 2 * MIB, 3, 2 * MIB]
   const { get, read } = revisionOver(sizes)

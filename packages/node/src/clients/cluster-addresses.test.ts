@@ -39,3 +39,38 @@ it.each([
   addresses.close()
   expect(messages).toEqual(isGivenUp ? [expect.stringMatching(/another cluster .* connect again/)] : [])
 })
+
+it.each([
+  ['answers', ['node-2:7100']],
+  ['stays silent', ['node-2:7100', expect.stringMatching(/^node-[13]:/)]],
+])('a node that restarts just after a failed probe is probed again, and %s', async (outcome, expected) => {
+  const clock = new ManualClock()
+  const welcome = (nodeId: number) => ({ clusterId: 'a'.repeat(32), members, nodeId, hears: [] })
+  let probes = 0
+  const ask = async (address: string): Promise<Uint8Array> => {
+    if (address === 'node-1:7100') return encodeWelcome(welcome(1))
+    if (++probes === 1 || outcome !== 'answers') throw new CordilleraError('UNAVAILABLE')
+    return encodeWelcome(welcome(2))
+  }
+  const dialed = new Set<string | undefined>()
+  const addresses = new ClusterAddresses({
+    addresses: ['node-1:7100'],
+    transport: { ask, disconnect: () => {} },
+    calls: {
+      self: 0,
+      ask: async () => ({ ...welcome(1), hears: [{ nodeId: 2, incarnation: 2 }] }),
+    } as unknown as Calls,
+    links: { isUp: (node) => node !== 2, setPeers: (peers) => dialed.add(peers.get(2)) },
+    clock,
+    logger: silentLogger,
+    random: new SeededRandom(1),
+    onReplaced: () => {},
+  })
+  await clock.run(addresses.find(1_000))
+  addresses.onUp(2, 1)
+  addresses.onDown(2)
+  await clock.run(sleep(clock, 5_000))
+  addresses.close()
+  expect(probes).toBeGreaterThan(1)
+  expect([...dialed]).toEqual(expected)
+})

@@ -97,6 +97,14 @@ describe('a write block', () => {
     expect(decodeWriteBlock(builder.take())).toMatchObject({ epochVersion: 300, count: 0, commands: [] })
   })
 
+  it('applies every write that it acknowledges', () => {
+    const builder = new WriteBlockBuilder(5, session)
+    for (let i = 1; i <= 100; i++) builder.put(i, `b${i}`, value, { ifVersion: 0 })
+    const { writes, results } = new TestRange().apply(builder.take(1))
+    expect(writes).toHaveLength(100)
+    expect(results).toMatchObject([{ outcomes: writes.map(({ version }) => version) }])
+  })
+
   it('copies values when they are added', () => {
     const source = Buffer.from('before')
     const bytes = new WriteBlockBuilder(1).put(1, 'k', source).take()

@@ -21,6 +21,9 @@ function versionOf(reply: RangeReply | undefined): Version {
 
 const put = (key: string, value: string): Mutation => ({ kind: 'put', key, value: new TextEncoder().encode(value) })
 
+const lockStep = (mutations: Mutation[]) =>
+  ({ step: 'lock', begunAfter: 0, transaction, primaryKey: PRIMARY_KEY, mutations, secondaryKeys: [] }) as const
+
 class Scene {
   asked = 0
   askedAt: Version = 0
@@ -56,15 +59,7 @@ class Scene {
   }
 
   async lock(...mutations: Mutation[]): Promise<Version> {
-    const step = {
-      step: 'lock',
-      begunAfter: 0,
-      transaction,
-      primaryKey: PRIMARY_KEY,
-      mutations,
-      secondaryKeys: [],
-    } as const
-    return versionOf(await this.stores.execute(stepOf(this.descriptor, mutations[0]!.key, step)))
+    return versionOf(await this.stores.execute(stepOf(this.descriptor, mutations[0]!.key, lockStep(mutations))))
   }
 
   async resolve(version: Version, ...keys: string[]): Promise<void> {
@@ -232,6 +227,27 @@ describe('a read that meets an intent', () => {
       'new',
       'new',
     ])
+  })
+
+  it.each([1, 2])('sees the newest of several committed intents, if that is number %i', async (newest) => {
+    const scene = await Scene.open()
+    const { stores, descriptor } = scene
+    const key = scene.key('k')
+    for (const sequence of [1, 2]) {
+      const step = lockStep([put(key, `${sequence}`)])
+      await stores.execute(stepOf(descriptor, key, { ...step, transaction: { ...transaction, sequence } }))
+    }
+    expect(scene.leader.replicas.replica(descriptor.rangeId)!.state.metadata.transactions.intentsOf(key)).toHaveLength(
+      2,
+    )
+    const [older, newer] = [stores.oracle.take(), stores.oracle.take()]
+    stores.askOutcome = async (intent) => ({
+      kind: 'decided',
+      state: 'committed',
+      version: intent.transaction.sequence === newest ? newer : older,
+    })
+    expect(await scene.read('k')).toBe(`${newest}`)
+    expect(await scene.scan({ at: newer })).toEqual([[`k=${newest}`], false])
   })
 
   it('reads again if the record is absent, since the intent may have been resolved', async () => {

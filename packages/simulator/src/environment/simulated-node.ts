@@ -12,6 +12,8 @@ import { ProcessClock, type VirtualClock } from './virtual-clock.js'
 import type { VirtualHost } from './virtual-network.js'
 import { VirtualTransport } from './virtual-transport.js'
 
+const STATE_ROTS = ['lost', 'older copy', 'bit', 'lost batch', 'lost batch'] as const
+
 /**
  * A killed process keeps all its writes, and its connections are reset. A power loss keeps a random
  * part of the unsynced writes, and connections go silent.
@@ -307,21 +309,21 @@ export class SimulatedNode {
   }
 
   /** Kills the process, damages its state database and returns a description of the damage. */
-  rotState(random: Random): string {
+  rotState(random: Random, wanted?: (typeof STATE_ROTS)[number]): string {
     this.crash('killed')
     this.hasBadDisk = true
     const age = 1 + random.below(6)
-    const kind = random.below(5)
-    if (kind === 2 && !this.engine.isEmpty) {
+    const kind = wanted ?? STATE_ROTS[random.below(STATE_ROTS.length)]
+    if (kind === 'bit' && !this.engine.isEmpty) {
       const place = random.below(1_000) / 1_000
       this.engine = this.engine.withFlippedBit(place)
       return `bit at ${place}`
     }
-    if (kind === 1 && this.#engineAtStart !== undefined) {
+    if (kind === 'older copy' && this.#engineAtStart !== undefined) {
       this.engine = this.#engineAtStart.clone()
       return 'older copy'
     }
-    const engine = kind === 0 ? undefined : this.engine.withoutBatch(age)
+    const engine = kind === 'lost' ? undefined : this.engine.withoutBatch(age)
     this.engine = engine ?? this.#newEngine()
     return engine === undefined ? 'lost' : `lost batch ${age}`
   }

@@ -1,5 +1,4 @@
 import { Buffer } from 'node:buffer'
-import { SeededRandom } from '@cordillera/base'
 import { readSmallFile, replaceSmallFile } from '@cordillera/node'
 import { keyAtFraction, keyspacePrefix, spanContains } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
@@ -44,18 +43,14 @@ async function expectValues(cluster: SimulatedCluster): Promise<void> {
   }
 }
 
-/** Seeds that make `rotState` lose one batch, or the whole database. */
-const kinds = [
-  ['lost batch', 5],
-  ['lost', 7],
-] as const
+const kinds = ['lost batch', 'lost'] as const
 
-test.each(kinds)('a node with damaged state (%s) has its replicas replaced', async (kind, seed) => {
+test.each(kinds)('a node with damaged state (%s) has its replicas replaced', async (kind) => {
   const cluster = await founded(3)
   const machine = cluster.machines[1]!
   const { nodeId } = machine.node!.identity
   const former = machine.replicas.map(({ replicaId }) => replicaId)
-  expect(machine.rotState(new SeededRandom(seed))).toMatch(new RegExp(`^${kind}`))
+  expect(machine.rotState(cluster.fork(), kind)).toMatch(new RegExp(`^${kind}`))
   machine.start()
   expect(await cluster.clock.runUntil(() => machine.node !== undefined, 10_000)).toBe(true)
   expect(machine.node!.identity.nodeId).toBe(nodeId)
@@ -89,7 +84,7 @@ test('a replica that the roster does not list yet returns after the state is los
   // Only a leader that stays in office remembers what the replica has acknowledged.
   await cluster.settle(operations.replicaChanges.transfer(rangeId, identity.nodeId, 10_000), 20_000)
   await cluster.clock.run(1_000)
-  expect(machine.rotState(new SeededRandom(7))).toBe('lost')
+  machine.rotState(cluster.fork(), 'lost')
   await cluster.settle(replaceSmallFile(machine.identityDisk, 'replicas', roster!), 1_000)
   machine.start()
   const isBack = (): boolean => machine.node !== undefined && machine.replicas.length === before + 1
@@ -98,10 +93,10 @@ test('a replica that the roster does not list yet returns after the state is los
   await expectValues(cluster)
 })
 
-test.each(kinds)('a lone node with damaged state (%s) always refuses to start', async (_, seed) => {
+test.each(kinds)('a lone node with damaged state (%s) always refuses to start', async (kind) => {
   const cluster = await founded(1)
   const machine = cluster.machines[0]!
-  machine.rotState(new SeededRandom(seed))
+  expect(machine.rotState(cluster.fork(), kind)).toContain(kind)
   for (let i = 0; i < 2; i++) {
     machine.start()
     expect(await cluster.clock.runUntil(() => machine.status.kind === 'failed', 10_000)).toBe(true)

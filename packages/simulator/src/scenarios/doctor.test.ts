@@ -1,4 +1,4 @@
-import { type Diagnosis, type Finding, SeededRandom } from '@cordillera/base'
+import type { Diagnosis, Finding } from '@cordillera/base'
 import type { CordilleraNode } from '@cordillera/node'
 import { expect, test } from 'vitest'
 import { SimulatedCluster, type SimulatedClusterOptions } from '../environment/simulated-cluster.js'
@@ -260,7 +260,7 @@ test('a damaged replica is reported until it is replaced, and remembered after a
   const world = await World.ready()
   await world.clock.run(5_000)
   const machine = world.machine(2)
-  expect(machine.rotState(new SeededRandom(7))).toBe('lost')
+  machine.rotState(world.fork(), 'lost')
   machine.start()
   await world.clock.runUntil(() => world.isWhole(), 10_000)
   expect(await world.finds('REPLICA_QUARANTINED')).toMatchObject([{ nodes: [2] }])

@@ -157,6 +157,34 @@ test('history expires although each of its reads takes three seconds', async () 
   await expectHistoryToExpire(etcd)
 })
 
+test('a renewal that the reaper has not seen yet saves the lease', async () => {
+  const etcd = await withLease(4)
+  const { transactions } = etcd.reaper!.node!.router
+  const other = etcd.up.find((machine) => machine !== etcd.reaper)!
+  let renewal: unknown
+  vi.spyOn(transactions, 'commit').mockImplementationOnce(async (...revocation) => {
+    renewal = await etcd.gateways.of(other).leases.keepAlive(LEASE, callOn(other, 5_000))
+    return transactions.commit(...revocation)
+  })
+  await etcd.world.until(() => renewal !== undefined)
+  expect(renewal).toMatchObject({ ttl: 4 })
+  await etcd.world.pass(3_000)
+  expect(await etcd.keys()).toEqual(['a'])
+  await untilExpired(etcd, 5_000)
+})
+
+test('a transaction attaches no key to a lease that ends just before the commit', async () => {
+  const etcd = await withLease(60, 1)
+  const machine = etcd.up[0]!
+  const { transactions } = machine.node!.router
+  vi.spyOn(transactions, 'commit').mockImplementationOnce(async (...attachment) => {
+    await etcd.gateways.of(machine).leases.revoke(LEASE, callOn(machine, 5_000))
+    return transactions.commit(...attachment)
+  })
+  await expect(etcd.run(attach('b'), attach('c'))).rejects.toThrow('lease not found')
+  expect(await etcd.keys()).toEqual([])
+})
+
 test('a reaper that closes is replaced within a heartbeat', async () => {
   const etcd = await withLease(60)
   await etcd.world.settle(etcd.gateways.of(etcd.reaper!).close())

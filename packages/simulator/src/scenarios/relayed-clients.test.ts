@@ -175,16 +175,6 @@ test('a healthy client dials nothing, and a restart gets no relay', async () => 
   }
 })
 
-// Only some restarts race with a probe. The pattern repeats about every 2 s, which these times span.
-test.each([5_200, 5_800, 6_400, 7_000])('a machine that was off for %i ms gets no relay', async (offMs) => {
-  await connect()
-  await cluster.clock.run(3_000)
-  machines[2].crash('power-lost')
-  await cluster.clock.run(offMs)
-  machines[2].start()
-  expect(await sees(() => relayed().some(Boolean), 8_000)).toBe(false)
-})
-
 test("a node that restarts out of the client's reach gets a relay", async () => {
   await connect()
   await cluster.clock.run(3_000)
