@@ -10,6 +10,7 @@ import { oneOrderMutants } from './one-order.mjs'
 import { placementMutants } from './placement.mjs'
 import { raftCoreMutants } from './raft-core.mjs'
 import { rangeMutants } from './range.mjs'
+import { regressionMutants } from './regressions.mjs'
 import { roundTripMutants } from './round-trip.mjs'
 import { slowReadMutants } from './slow-read.mjs'
 import { staleReadMutants } from './stale-read.mjs'
@@ -41,6 +42,7 @@ export const mutants = [
   ...transactionMutants,
   ...dedupMutants,
   ...oneOrderMutants,
+  ...regressionMutants,
   ...roundTripMutants,
   ...slowReadMutants,
   ...staleReadMutants,

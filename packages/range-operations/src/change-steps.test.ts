@@ -52,6 +52,16 @@ describe('replacing a replica', () => {
     })
   })
 
+  it('first removes a damaged predecessor that is still listed on the same node', () => {
+    const voters = ['1@1 voter', '10@2 voter', '3@3 voter']
+    expect(decideReplacement(range(...voters, '9@2 learner'), { replicaId: 10, nodeId: 2 }, behind)).toEqual({
+      kind: 'change',
+      changes: [{ kind: 'remove', replicaId: 9, nodeId: 2 }],
+    })
+    // An older learner on another node can still catch up.
+    expect(decideReplacement(range(...voters, '9@4 learner'), { replicaId: 10, nodeId: 4 }, behind).kind).toBe('wait')
+  })
+
   it('uses the newest learner if the first successor is damaged too', () => {
     const both = ['1@1 voter', '2@2 voter', '3@3 voter', '9@2 learner']
     const [voter, learner] = [

@@ -1,4 +1,5 @@
 import { setImmediate as turn } from 'node:timers/promises'
+import { silentLogger } from '@cordillera/base'
 import { expect, it, vi } from 'vitest'
 import { ReplicaUpkeep, type ReplicaUpkeepDeps } from './replica-upkeep.js'
 
@@ -20,4 +21,27 @@ it.each([
   new ReplicaUpkeep(deps as unknown as ReplicaUpkeepDeps).onRound()
   await turn()
   expect(add.mock.calls).toEqual(leaves ? [[7, 2, 'state-damaged']] : [])
+})
+
+it('resumes the replacement of a voter that was destroyed to make room for its successor', async () => {
+  // On node 2, voter 2 is destroyed, learner 9 is installed, and learner 10 has yet to arrive.
+  const learners = [9, 10].map((replicaId) => ({ replicaId, nodeId: 2, type: 'learner' }))
+  const descriptor = { rangeId: 7, replicas: [...replicas, ...learners] }
+  const successor = { replicaId: 9, descriptor, core: { leader: 1 } }
+  const replace = vi.fn()
+  const deps = {
+    nodeId: 2,
+    replicas: {
+      quarantine: { damaged: [] },
+      size: 1,
+      registry: { quarantined: new Map() },
+      replicas: () => [successor],
+    },
+    state: { replicas: new Map([[9, successor]]), mayCreate: (id: number) => id !== 2 && id !== 9 },
+    replicaChanges: { replace },
+    logger: silentLogger,
+  }
+  new ReplicaUpkeep(deps as unknown as ReplicaUpkeepDeps).onRound()
+  await turn()
+  expect(replace.mock.calls).toEqual([[7, 2, 2, expect.any(Number)]])
 })

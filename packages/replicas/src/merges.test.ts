@@ -166,6 +166,43 @@ describe('a merge', () => {
     expect(stores.stores.get(1)!.replicas.registry.quarantined.size).toBe(0)
   })
 
+  it('lists the right replica as removed before the next flush', async () => {
+    const { stores } = await open(1)
+    const store = stores.leaderOf(LEFT)!
+    const { replicaId } = replicaAt(store, RIGHT)!
+    await freeze(stores)
+    await untilFrozen(stores)
+    store.engine.stallWrites()
+    await command(stores, LEFT, mergeOf(stores))
+    await untilMerged(stores)
+    const { flushedIndex, appliedIndex } = replicaAt(store, LEFT)!.state
+    expect(flushedIndex).toBeLessThan(appliedIndex)
+    // The roster copies this list. Without the id, a node that lost its state now would not start.
+    expect([...store.state.removedReplicas]).toEqual([replicaId])
+  })
+
+  it('reports damage if it is replayed on a state database from before the freeze', async () => {
+    const { stores } = await open()
+    const store = [...stores.stores.values()].find((one) => one !== stores.leaderOf(LEFT))!
+    await stores.clock.run(store.state.flush())
+    const engine = store.engine.clone()
+    await freeze(stores)
+    await untilFrozen(stores)
+    await command(stores, LEFT, mergeOf(stores))
+    await untilMerged(stores)
+    const mergeIndex = replicaAt(store, LEFT)!.state.appliedIndex
+    // This makes the removal of the right replica's log durable, so the freeze is not replayed.
+    await stores.clock.run(store.log.flush())
+    stores.stores.set(store.nodeId, { ...store, engine })
+    await stores.restart(store.nodeId, limits)
+
+    const { replicas, fatal } = stores.stores.get(store.nodeId)!
+    const left = replicas.replica(LEFT)!
+    await stores.until(() => left.isClosed || replicas.quarantine.damaged.has(left.state), 'the replay')
+    expect(left.state.appliedIndex).toBe(mergeIndex - 1)
+    expect([left.isClosed, fatal]).toEqual([false, []])
+  })
+
   it('survives a power failure of all stores, before or after it is flushed', async () => {
     for (const isFlushed of [false, true]) {
       const { stores } = await open()

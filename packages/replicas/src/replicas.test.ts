@@ -197,6 +197,7 @@ describe('Replicas', () => {
     }
     await stores.execute(writeOf(descriptor, keyIn(descriptor, 'a'), 'x'))
     await stores.pass(1_000)
+    expect(fatal).toEqual([])
     replicas.retention.replicatedIndexes()
     expect(fatal).toMatchObject([{ code: 'DISK_FAILED' }])
   })

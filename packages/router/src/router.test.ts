@@ -990,6 +990,18 @@ describe('ranges that change', () => {
     expect(s.router.leaderOf(5)).toBe(1)
   })
 
+  test('a range that has left all its known nodes is reported as lost', async () => {
+    const s = setUp()
+    s.calls.script = (node, request) => (node === 4 ? success(request) : refused('no-range'))
+    const answers = s.put('a')
+    await s.clock.run(sleep(s.clock, 1_000))
+    expect(new Set(nodesOf(s.calls.sent))).toEqual(new Set([1, 2, 3]))
+    expect(s.lost).toContain(5)
+    s.router.learn([range({ confVersion: 2, replicas: [{ replicaId: 54, nodeId: 4, type: 'voter' }] })])
+    await s.clock.drain()
+    expect(answers).toEqual([1])
+  })
+
   test.each(['az', 'za'])('only a key without a known range is reported as missing: %s', (keys) => {
     const s = setUp({}, [])
     for (const key of keys) s.put(key)

@@ -50,10 +50,7 @@ const SeedOptionsSchema = Type.Object(
     budgetBytes: Type.Optional(count(64 << 10, 1 << 30)),
     slowReadMsMax: Type.Optional(count(1, 10_000)),
     delays: Type.Object({ minMs: ms(0), maxMs: ms(0), rareEvery: count(1, 1_000_000), rareMs: ms(0) }, closed),
-    log: Type.Object(
-      { segmentBytes: count(16 << 10, 1 << 30), laggardEntriesMax: Type.Optional(count(1, 1_000_000)) },
-      closed,
-    ),
+    log: Type.Object({ segmentBytes: count(16 << 10, 1 << 30), laggardEntriesMax: count(1, 1_000_000) }, closed),
     state: Type.Object({ flushBytes: count(1, 1 << 30), flushMs: ms(1), patienceMs: Type.Optional(ms(0)) }, closed),
   },
   closed,

@@ -1,13 +1,11 @@
-import { readFileSync } from 'node:fs'
 import { assert } from '@cordillera/base'
-import { expect, test } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
+import { LIVENESS_MS } from './checkers/after-healing.js'
 import type { RunTurns } from './environment/virtual-clock.js'
 import { runSeed } from './run-seed.js'
 import { drawOptions, type Profile, type SeedOptions } from './seed-options.js'
 import { turnsOfNode } from './testing/turns-of-node.js'
-
-/** Real time per seed. A run usually takes one to ten seconds. */
-const TIMEOUT_MS = 120_000
+import { TransactionClients } from './workloads/transaction-clients.js'
 
 /** Aborts the run when its test ends, so that a livelock cannot starve later tests. */
 const runOf = (options: SeedOptions, signal: AbortSignal) => {
@@ -21,15 +19,6 @@ const runOf = (options: SeedOptions, signal: AbortSignal) => {
 
 const run = (seed: number, profile: Profile, faultsMs: number, signal: AbortSignal) =>
   runOf({ ...drawOptions(seed, profile), faultsMs }, signal)
-
-const regressions: { found: string; options: SeedOptions }[] = JSON.parse(
-  readFileSync(new URL('../regressions.json', import.meta.url), 'utf8'),
-)
-
-// Shrunk runs that once found a bug. Vitest also fails on unhandled rejections.
-test.for(regressions)('regression: $found', { timeout: TIMEOUT_MS }, async (regression, { signal }) => {
-  expect((await runOf(regression.options, signal)).violations).toEqual([])
-})
 
 test('equal seeds give identical runs, and different seeds do not', async ({ signal }) => {
   const [first, again, other] = [
@@ -46,6 +35,28 @@ test('a failed assertion fails the run, even if it is caught', async () => {
   const report = runSeed({ options: drawOptions(1, 'calm'), runTurns: turnsOfNode })
   expect(() => assert(false, 'planted')).toThrow()
   expect((await report).violations).toEqual([expect.stringContaining('planted')])
+})
+
+test('the final check of transactions waits for keys that stay blocked for a while', async ({ signal }) => {
+  const blockedMs = LIVENESS_MS / 2
+  let waitedMs = 0
+  const { check } = TransactionClients.prototype
+  const spy = vi.spyOn(TransactionClients.prototype, 'check')
+  onTestFinished(() => spy.mockRestore())
+  // A paused majority stands in for the intent of a dead coordinator, whose lifetime varies.
+  spy.mockImplementation(async function (this: TransactionClients, timeoutMs) {
+    const { clock, machines } = this.cluster
+    const startMs = clock.now()
+    for (const machine of machines.slice(1)) {
+      machine.pause()
+      clock.after(blockedMs, () => machine.resume())
+    }
+    await check.call(this, timeoutMs)
+    waitedMs = clock.now() - startMs
+  })
+  const small = { nodes: 3, ranges: 1, faultsMs: 500, transactions: { clients: 1, accounts: 3 } }
+  expect((await runOf({ ...drawOptions(1, 'calm'), ...small }, signal)).violations).toEqual([])
+  expect(waitedMs).toBeGreaterThanOrEqual(blockedMs)
 })
 
 test('a run with slow reads reaches the engine asynchronously', async ({ signal }) => {

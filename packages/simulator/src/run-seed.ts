@@ -59,8 +59,6 @@ const ETCD_MS = 60_000
 /** The fastest clock of the fault `drift`. */
 const CLOCK_RATE_MAX = 1.2
 const SLEEPERS_MS = 4 * LIVENESS_MS
-/** Default for saved regressions that predate the option. */
-const LAGGARD_ENTRIES_MAX = 10_000
 /** Short enough to scrub every range a few times per run. */
 const SCRUB_MS = 4_000
 /** A run with fewer answers per virtual second fails, because it has tested too little. */
@@ -85,7 +83,7 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
       stateFlushBytes: state.flushBytes,
       stateFlushMs: state.flushMs,
       stateFlushPatienceMs: state.patienceMs ?? 0,
-      laggardEntriesMax: log.laggardEntriesMax ?? LAGGARD_ENTRIES_MAX,
+      laggardEntriesMax: log.laggardEntriesMax,
     },
     onEvent,
   })

@@ -39,7 +39,7 @@ export interface SeedOptions {
   readonly budgetBytes?: number
   readonly delays: Delays
   /** A low `laggardEntriesMax` makes returning nodes catch up from snapshots. */
-  readonly log: { readonly segmentBytes: number; readonly laggardEntriesMax?: number }
+  readonly log: { readonly segmentBytes: number; readonly laggardEntriesMax: number }
   readonly state: { readonly flushBytes: number; readonly flushMs: number; readonly patienceMs?: number }
 }
 

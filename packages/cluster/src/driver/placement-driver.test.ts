@@ -5,6 +5,7 @@ import type { SystemTable, TableRow } from '@cordillera/router'
 import { Calls } from '@cordillera/rpc'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { RangeReport } from '../heartbeats/heartbeat-call.js'
+import type { OperatorRecord } from '../operators/operator.js'
 import { BoundaryPins } from '../tables/boundary-pins.js'
 import { PlacementDriver } from './placement-driver.js'
 
@@ -144,4 +145,23 @@ it('uses new settings once a refresh resolves, even if a later one is still read
     utilization: 0,
   })
   expect(settings?.rangeSplitLoadPerSec).toBe(7)
+})
+
+it('does not wait for the effect of a transfer that a later one has undone', async () => {
+  const { driver, roundsIn } = startDriver()
+  await roundsIn(
+    3,
+    Array.from({ length: RANGES }, (_, at) => beat(at)),
+  )
+  const recent = vi.spyOn(driver.term.operators, 'recent')
+  const transfer = (nodeId: number, isLast: boolean) => {
+    const record = { state: 'done', task: { kind: 'transfer-leader', rangeId: 5, nodeId } } as OperatorRecord
+    return { ...record, isLast }
+  }
+  const idle = driver.term.explain(5)
+  // The heartbeats say that node 1 leads.
+  recent.mockReturnValue([transfer(2, true)])
+  expect(driver.term.explain(5)).not.toEqual(idle)
+  recent.mockReturnValue([transfer(2, false), transfer(1, true)])
+  expect(driver.term.explain(5)).toEqual(idle)
 })

@@ -226,6 +226,23 @@ describe('a lagging follower', () => {
     expect(replicaAt(leader, range).state.flushedIndex).toBeGreaterThan(60)
   })
 
+  it('needs only one snapshot, however much is written during the transfer', async () => {
+    const { stores, range, leader, laggard } = await withLaggard()
+    const { log, state } = replicaAt(leader, range)
+    let isHeld = false
+    stores.refusesSnapshot = ({ kind }) => (isHeld ||= kind === 'snapshot-chunk')
+    stores.rejoin(laggard.nodeId)
+    await stores.until(() => isHeld, 'the first chunk')
+    const snapshotIndex = state.appliedIndex
+    await write(stores, range, 10 * limits.laggardEntriesMax, 'later')
+    await stores.until(() => state.flushedIndex === log.lastIndex, 'a flush')
+    expect(laggard.replicas.counts.snapshotsInstalled).toBe(0)
+    expect(log.compactedIndex).toBe(snapshotIndex)
+    stores.refusesSnapshot = () => false
+    await untilEqual(stores, range, leader, laggard)
+    expect(laggard.replicas.counts.snapshotsInstalled).toBe(1)
+  })
+
   it('restarts its log after the installed snapshot', async () => {
     // The storage tests cover crashes during the installation.
     const { stores, range, leader, laggard } = await withLaggard()

@@ -83,6 +83,7 @@ export function setUp(limits: Partial<RouterLimits> = {}, descriptors: Descripto
   const clock = new ManualClock()
   const calls = new RecordedCalls(clock)
   const missing: Key[] = []
+  const lost: number[] = []
   const snapshots = new RecordedSnapshots()
   const random = new SeededRandom(7)
   const ranges = new RangeDirectory({
@@ -90,7 +91,7 @@ export function setUp(limits: Partial<RouterLimits> = {}, descriptors: Descripto
     clock,
     random,
     onMissing: (key) => missing.push(key),
-    onLost: () => {},
+    onLost: (rangeId) => lost.push(rangeId),
   })
   const router = new Router({
     ranges,
@@ -109,6 +110,7 @@ export function setUp(limits: Partial<RouterLimits> = {}, descriptors: Descripto
     router,
     ranges,
     missing,
+    lost,
     snapshots,
     put(key: string, value = 'v', deadlineMs = within()): Answer<Version>[] {
       const answers: Answer<Version>[] = []
