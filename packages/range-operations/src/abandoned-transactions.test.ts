@@ -31,7 +31,7 @@ function stage(nodeId: number) {
   const cleaner = new AbandonedTransactions({
     ...{ nodeId: 1, clock, logger: silentLogger, calls },
     replicas: { awake: () => [{ isUsable: true, descriptor, state: { metadata } }] },
-    router: { transactions: { abort } },
+    router: { transactions: { steps: { abort } } },
   } as unknown as NodeContext)
   const runRounds = async (seconds: number, beforeEach = (): void => {}): Promise<void> => {
     for (let i = 0; i < seconds; i++) {

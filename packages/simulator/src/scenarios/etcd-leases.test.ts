@@ -163,7 +163,7 @@ test('a renewal that the reaper has not seen yet saves the lease', async () => {
   const other = etcd.up.find((machine) => machine !== etcd.reaper)!
   let renewal: unknown
   vi.spyOn(transactions, 'commit').mockImplementationOnce(async (...revocation) => {
-    renewal = await etcd.gateways.of(other).leases.keepAlive(LEASE, callOn(other, 5_000))
+    renewal = await etcd.gateways.call(other, 5_000, ({ leases }, call) => leases.keepAlive(LEASE, call))
     return transactions.commit(...revocation)
   })
   await etcd.world.until(() => renewal !== undefined)
@@ -178,7 +178,7 @@ test('a transaction attaches no key to a lease that ends just before the commit'
   const machine = etcd.up[0]!
   const { transactions } = machine.node!.router
   vi.spyOn(transactions, 'commit').mockImplementationOnce(async (...attachment) => {
-    await etcd.gateways.of(machine).leases.revoke(LEASE, callOn(machine, 5_000))
+    await etcd.gateways.call(machine, 5_000, ({ leases }, call) => leases.revoke(LEASE, call))
     return transactions.commit(...attachment)
   })
   await expect(etcd.run(attach('b'), attach('c'))).rejects.toThrow('lease not found')
