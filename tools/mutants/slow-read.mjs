@@ -86,7 +86,7 @@ export const slowReadMutants = [
   {
     name: 'crowded-scans-queue-for-ever',
     row: 'rule: the queue of scans that meet a large batch is bounded',
-    file: 'packages/replicas/src/reads/replica-reads.ts',
+    file: 'packages/replicas/src/reads/crowded-scans.ts',
     find: 'hasBacklog && read.decisions === undefined',
     put: 'false',
     test: 'packages/replicas/src/reads/locked-reads',

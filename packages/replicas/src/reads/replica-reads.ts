@@ -1,13 +1,5 @@
 import type { Key, LogIndex, Version } from '@cordillera/base'
-import {
-  type Intent,
-  isFrozen,
-  type ScanOverrides,
-  SYSTEM_RANGE_ID,
-  scanThrough,
-  spanContains,
-  type VersionedValue,
-} from '@cordillera/ranges'
+import { type Intent, isFrozen, SYSTEM_RANGE_ID, type VersionedValue } from '@cordillera/ranges'
 import {
   type Asker,
   DEFERRED,
@@ -18,10 +10,10 @@ import {
   type RefusedReply,
   type ScanRequest,
 } from '@cordillera/rpc'
-import { isReadFailure, ReadWindow, type StateStore } from '@cordillera/storage'
 import type { ReplicaContext } from '../context.js'
 import type { LeaderWrites } from '../leader-writes.js'
 import type { ReplyTo } from '../proposals.js'
+import { CrowdedScans } from './crowded-scans.js'
 import {
   IntentDecisions,
   intentsAt,
@@ -30,53 +22,48 @@ import {
   isChanging,
   seenThrough,
 } from './intent-decisions.js'
-import { addValues, FailedRead, type LookedUp, largestBytes, toFailedRead, VALUES_BYTES_MAX } from './looked-up.js'
+import { StoredReads } from './stored-reads.js'
 import { type WaitingRead, WaitingReads } from './waiting-reads.js'
 
-/** Concurrent lookups per read. Their values take memory before they can be counted. */
-const LOOK_UPS_MAX = 32
-/** New scans that meet a large batch are refused once one has waited this long for its turn. */
-const CROWDED_BACKLOG_MS = 1_000
+type ValuesRequest = ReadRequest | ScanRequest
+
 const NO_ASKER: Asker = { replicaId: 0, term: 0 }
 
 /**
- * Serves a replica's read-only requests. Each one passes through these steps:
+ * Decides when a replica may answer a read. The rules and their proof are in `TimestampOrder`.
  *
- * 1. Leadership is confirmed, by evidence from after the request arrived (thesis 6.4).
- * 2. The state catches up with the confirmed index, and with the writes that the read must see.
- * 3. The epoch and span are checked, since the range may have changed in the meantime.
- * 4. Intents in the way are decided, and the values are read.
+ * 1. The read raises the floor (rule 3), and notes the writes that it must see (rules 4 and 6).
+ * 2. Leadership is confirmed, by evidence from after the request arrived (rule 5, thesis 6.4).
+ * 3. The state catches up with the confirmed index, and with those writes.
+ * 4. The epoch is checked, since the range may have changed in the meantime.
+ * 5. Intents in the way are decided ("Transactions"), and {@link StoredReads} reads the values.
  */
 export class ReplicaReads {
   readonly #replica: ReplicaContext
   readonly #writes: LeaderWrites
+  readonly #stored: StoredReads
+  readonly #crowdedScans: CrowdedScans
   readonly #waiting = new WaitingReads()
   /** Reads that wait for a new timestamp, or for that of a write. */
   readonly #awaitingTimestamp = new Set<ReplyTo>()
   /** Follower reads that the leader has not been asked about yet. */
   #followerQueue: WaitingRead[] | undefined
-  /** Scans that meet a large batch, oldest first. A timer is set while there are any. */
-  readonly #crowdedScans: { readonly read: WaitingRead; readonly sinceMs: number }[] = []
   #followerReadsInFlight = 0
-  #slowReadsInFlight = 0
-  readonly #window = new ReadWindow()
   /** The state has every entry that was committed before this time, by `Clock.upMs`. */
   #completeAtMs = Number.NEGATIVE_INFINITY
 
   constructor(replica: ReplicaContext, writes: LeaderWrites) {
     this.#replica = replica
     this.#writes = writes
+    const mayContinue = (request: ReadRequest): boolean => replica.isServing && this.#refusalOf(request) === undefined
+    this.#stored = new StoredReads(replica, mayContinue, (request, reply) => this.#readExpiring(request, reply))
+    this.#crowdedScans = new CrowdedScans(replica, (read) => this.#answerNow(read))
   }
 
   get size(): number {
-    return (
-      this.#waiting.size +
-      this.#awaitingTimestamp.size +
-      (this.#followerQueue?.length ?? 0) +
-      this.#crowdedScans.length +
-      this.#followerReadsInFlight +
-      this.#slowReadsInFlight
-    )
+    const onFollower = (this.#followerQueue?.length ?? 0) + this.#followerReadsInFlight
+    const reading = this.#crowdedScans.queue.length + this.#stored.slowReadsInFlight
+    return this.#waiting.size + this.#awaitingTimestamp.size + onFollower + reading
   }
 
   add(request: WaitingRead['request'], reply: ReplyTo, decisions?: IntentDecisions): void {
@@ -85,8 +72,8 @@ export class ReplicaReads {
       this.#followerQueue ??= []
       this.#followerQueue.push({ request, reply, indexMin: 0, decisions })
     } else {
-      if (request.at > 0) order.raiseFloor(request.at)
-      const indexMin = request.at > 0 ? core.lastIndex : 0
+      if (request.at > 0) order.raiseFloor(request.at) // Rule 3.
+      const indexMin = request.at > 0 ? core.lastIndex : 0 // Rule 4.
       this.#waiting.add({ request, reply, indexMin, decisions })
     }
   }
@@ -95,7 +82,7 @@ export class ReplicaReads {
   addGet(request: ReadRequest, reply: ReplyTo): void {
     const { keys } = request
     const writes = this.#writes
-    writes.onGet(keys)
+    writes.onGet(keys) // Rule 7.
     if (!keys.some((key) => writes.isWriting(key))) this.#getCommitted(request, reply)
     else if (request.mayDefer) this.#getOrDefer(request, reply)
     else this.#getAfterWrites(request, reply)
@@ -129,7 +116,7 @@ export class ReplicaReads {
     })
   }
 
-  /** The confirmation round runs while the writes replicate. */
+  /** Rule 6. The confirmation round runs while the writes replicate. */
   #getAfterWrites(request: ReadRequest, reply: ReplyTo): void {
     const waiting = this.#awaitTimestamp(reply)
     this.#writes.afterClaims(request.keys, () => {
@@ -149,14 +136,13 @@ export class ReplicaReads {
     const isRecent = arrivedMs - this.#completeAtMs < staleMs
     // An intent may belong to a transaction that was acknowledged long ago.
     if (isRecent && isServing && !isChanging(state.metadata.transactions, request.keys)) {
-      this.#readNewest(request, reply)
+      this.#stored.readNewest(request, reply)
       return
     }
-    this.add(request, (answer) => {
+    this.#addAndAsk(request, (answer) => {
       if (answer.kind === 'values') this.#completeAtMs = Math.max(this.#completeAtMs, arrivedMs)
       reply(answer)
     })
-    this.#replica.markDirty()
   }
 
   /** Replies `indexed` once a new round has confirmed leadership and `indexMin` is applied. */
@@ -166,8 +152,8 @@ export class ReplicaReads {
   }
 
   /**
-   * Starts one confirmation round for all queued reads. While a round is in flight, they wait and
-   * share the next one, unless that would cost them a long round trip.
+   * Rule 5. Starts one confirmation round for all queued reads. While a round is in flight, they
+   * wait and share the next one, unless that would cost them a long round trip.
    */
   ask(): void {
     if (this.#followerQueue?.length) this.#askLeader(this.#followerQueue.splice(0))
@@ -247,34 +233,7 @@ export class ReplicaReads {
   #answer(read: WaitingRead): void {
     const { transactions } = this.#replica.state.metadata
     if (read.request.kind !== 'scan' || !transactions.isCrowded(read.request)) this.#answerNow(read)
-    else this.#queueCrowdedScan(read)
-  }
-
-  /** A scan queues again once its intents are decided. If that could fail, none might finish. */
-  #queueCrowdedScan(read: WaitingRead): void {
-    const { clock } = this.#replica.shared
-    const sinceMs = clock.now()
-    const hasBacklog = sinceMs - (this.#crowdedScans[0]?.sinceMs ?? sinceMs) >= CROWDED_BACKLOG_MS
-    if (hasBacklog && read.decisions === undefined) this.#refuse([read], 'overloaded')
-    else if (this.#crowdedScans.push({ read, sinceMs }) === 1) clock.after(0, () => this.#answerCrowdedScan())
-  }
-
-  /**
-   * A scan visits all intents in its span, which can take 100 ms. Dozens in a row would cost the
-   * leadership. So they take turns, and leave half of the time to other work.
-   */
-  #answerCrowdedScan(): void {
-    const { shared, isServing, isClosed } = this.#replica
-    const startMs = shared.clock.now()
-    const { read } = this.#crowdedScans[0]!
-    try {
-      if (isServing) this.#answerNow(read)
-      else this.#refuse([read], isClosed ? 'closing' : 'not-ready')
-    } catch (error) {
-      this.#replica.onFailed(error)
-    }
-    this.#crowdedScans.shift()
-    if (this.#crowdedScans.length > 0) shared.clock.after(shared.clock.now() - startMs, () => this.#answerCrowdedScan())
+    else this.#crowdedScans.add(read)
   }
 
   #answerNow({ request, reply, decisions }: WaitingRead): void {
@@ -288,7 +247,7 @@ export class ReplicaReads {
     }
   }
 
-  #refusalOf(request: ReadRequest | ScanRequest | OutcomeRequest): RefusedReply | undefined {
+  #refusalOf(request: ValuesRequest | OutcomeRequest): RefusedReply | undefined {
     const { state, shared } = this.#replica
     if (request.epochVersion !== state.descriptor.epoch.version) return this.#replica.refused('epoch-mismatch')
     if (isFrozen(state.descriptor)) return this.#replica.refused('merging')
@@ -304,15 +263,15 @@ export class ReplicaReads {
     return { kind: 'decided', state: record?.state ?? 'absent', version: record?.version ?? 0 }
   }
 
-  #readThroughIntents(request: ReadRequest | ScanRequest, reply: ReplyTo, earlier: IntentDecisions | undefined): void {
+  #readThroughIntents(request: ValuesRequest, reply: ReplyTo, earlier: IntentDecisions | undefined): void {
     const { transactions } = this.#replica.state.metadata
     if (!transactions.hasIntents) {
-      this.#read(request, reply)
+      this.#stored.read(request, reply)
       return
     }
     if (earlier === undefined && request.kind === 'read' && request.at === 0) {
       if (isChanging(transactions, request.keys)) this.#decideNow(request, reply)
-      else this.#readNewest(request, reply)
+      else this.#stored.readNewest(request, reply)
       return
     }
     const decisions = earlier ?? new IntentDecisions(request.at)
@@ -324,14 +283,8 @@ export class ReplicaReads {
     if (unknown.length > 0) this.#askDecisions(unknown, request, reply, decisions)
     else {
       const relevant = request.kind === 'scan' ? intentsOfPage(transactions, intents, request, decisions) : intents
-      this.#read(request, reply, seenThrough(relevant, decisions, request.at))
+      this.#stored.read(request, reply, seenThrough(relevant, decisions, request.at))
     }
-  }
-
-  #read(request: ReadRequest | ScanRequest, reply: ReplyTo, seen?: ScanOverrides): void {
-    if (request.kind === 'scan') this.#scan(request, reply, seen)
-    else if (request.at > 0) void this.#readValuesAt(request, reply, seen)
-    else this.#readNewest(request, reply, seen)
   }
 
   /**
@@ -344,12 +297,7 @@ export class ReplicaReads {
     )
   }
 
-  #askDecisions(
-    intents: readonly Intent[],
-    request: ReadRequest | ScanRequest,
-    reply: ReplyTo,
-    decisions: IntentDecisions,
-  ): void {
+  #askDecisions(intents: readonly Intent[], request: ValuesRequest, reply: ReplyTo, decisions: IntentDecisions): void {
     const lookUps = intents.map((intent) => this.#replica.shared.askOutcome(intent, decisions.at))
     void Promise.allSettled(lookUps).then((outcomes) => {
       let isStale = false
@@ -357,18 +305,18 @@ export class ReplicaReads {
         if (outcome.status === 'fulfilled') isStale = decisions.add(intents[i]!.transaction, outcome.value) || isStale
       if (!this.#replica.isServing) reply(this.#replica.refused(this.#replica.isClosed ? 'closing' : 'not-ready'))
       else if (outcomes.some(({ status }) => status === 'rejected')) this.#deferUndecided(request, reply, decisions)
-      else if (isStale) this.#confirmAgain(request, reply, decisions)
+      else if (isStale) this.#addAndAsk(request, reply, decisions)
       else this.#answer({ request, reply, indexMin: 0, decisions })
     })
   }
 
-  #confirmAgain(request: ReadRequest | ScanRequest, reply: ReplyTo, decisions: IntentDecisions): void {
+  #addAndAsk(request: ValuesRequest, reply: ReplyTo, decisions?: IntentDecisions): void {
     this.add(request, reply, decisions)
     this.#replica.markDirty()
   }
 
   /** A transaction's record is out of reach. Callers that only share the request must not fail. */
-  #deferUndecided(request: ReadRequest | ScanRequest, reply: ReplyTo, decisions: IntentDecisions): void {
+  #deferUndecided(request: ValuesRequest, reply: ReplyTo, decisions: IntentDecisions): void {
     const { transactions } = this.#replica.state.metadata
     const isShared = request.kind === 'read' && request.staleMs === undefined
     const isDecided = (key: Key): boolean => decisions.unknown(intentsAt(transactions, [key], decisions)).length === 0
@@ -384,84 +332,17 @@ export class ReplicaReads {
       for (const [i, value] of found.entries()) values[rows[i]!] = value
       reply(values.length > 0 ? { kind: 'values', values } : answer)
     }
-    this.#confirmAgain({ ...request, keys: rows.map((row) => request.keys[row]!) }, onRead, decisions)
-  }
-
-  /** Returns as many values as fit in a reply, at least one. The reader asks again for the rest. */
-  #readNewest(request: ReadRequest, reply: ReplyTo, seen?: ScanOverrides): void {
-    const { state, shared } = this.#replica
-    const values: (VersionedValue | undefined)[] = []
-    let bytes = 0
-    for (const key of request.keys) {
-      if (!spanContains(state.descriptor, key)) {
-        reply(this.#replica.refused('epoch-mismatch'))
-        return
-      }
-      let value: ReturnType<StateStore['read']>
-      try {
-        value = seen?.has(key) ? seen.get(key) : shared.state.read(key)
-      } catch (error) {
-        this.#onReadFailed(error, reply, values)
-        return
-      }
-      if (value instanceof Promise) {
-        this.#readNewestSlowly(request, reply, [...values, value.catch(toFailedRead)], seen)
-        return
-      }
-      if (value?.expiresAt !== undefined) {
-        this.#readExpiring(request, reply)
-        return
-      }
-      bytes += value?.value.length ?? 0
-      if (bytes > VALUES_BYTES_MAX && values.length > 0) break
-      values.push(value)
-    }
-    reply({ kind: 'values', values })
-  }
-
-  /**
-   * Continues after the first slow key. All look-ups begin in this turn, while the checks of epoch
-   * and intents still hold.
-   */
-  #readNewestSlowly(
-    request: ReadRequest,
-    reply: ReplyTo,
-    lookUps: (LookedUp | Promise<LookedUp>)[],
-    seen?: ScanOverrides,
-  ): void {
-    let slow = 1
-    for (const key of request.keys.slice(lookUps.length)) {
-      if (slow === this.#window.keys || !spanContains(this.#replica.state.descriptor, key)) break
-      const found = this.#lookUp(key, 0, seen)
-      if (found instanceof Promise) slow++
-      lookUps.push(found)
-    }
-    this.#slowReadsInFlight += slow
-    const onRead = (found: readonly LookedUp[]): void => {
-      this.#slowReadsInFlight -= slow
-      this.#window.onRead(largestBytes(found))
-      const values: (VersionedValue | undefined)[] = []
-      const added = addValues(values, 0, found)
-      if (this.#replica.isClosed) reply(this.#replica.refused('closing'))
-      else if (values.some((value) => value?.expiresAt !== undefined)) this.#readExpiring(request, reply)
-      else if (added instanceof FailedRead) this.#onReadFailed(added.error, reply, values)
-      else reply({ kind: 'values', values })
-    }
-    Promise.all(lookUps)
-      .then(onRead)
-      .catch((error) => this.#replica.onFailed(error))
+    this.#addAndAsk({ ...request, keys: rows.map((row) => request.keys[row]!) }, onRead, decisions)
   }
 
   /** Expiry depends on the oracle's time, so an expiring value is read at a fresh timestamp. */
   #readExpiring(request: ReadRequest, reply: ReplyTo): void {
     this.#withFreshTimestamp(reply, (at) => {
       // No snapshot protects this timestamp, so the safe point may pass it.
-      const onRead: ReplyTo = (answer) => {
+      this.#addAndAsk({ ...request, at }, (answer) => {
         if (answer.kind === 'refused' && answer.reason === 'snapshot-expired') this.#readExpiring(request, reply)
         else reply(answer)
-      }
-      this.add({ ...request, at }, onRead)
-      this.#replica.markDirty()
+      })
     })
   }
 
@@ -483,77 +364,5 @@ export class ReplicaReads {
       claim: () => (this.#awaitingTimestamp.has(waiting) ? { count: 1, grant, release: () => {} } : undefined),
     })
     if (!isAsked) this.refuseTimestampWaiters('no-timestamps')
-  }
-
-  async #readValuesAt(request: ReadRequest, reply: ReplyTo, seen?: ScanOverrides): Promise<void> {
-    const { state } = this.#replica
-    const { keys, at } = request
-    for (const key of keys) {
-      if (spanContains(state.descriptor, key)) continue
-      reply(this.#replica.refused('epoch-mismatch'))
-      return
-    }
-    const values: (VersionedValue | undefined)[] = []
-    let bytes = 0
-    for (let from = 0; from < keys.length && bytes <= VALUES_BYTES_MAX; from = values.length) {
-      // If the range has split or merged in the meantime, the reader asks again for the rest.
-      if (from > 0 && (!this.#replica.isServing || this.#refusalOf(request) !== undefined)) break
-      // Start small, in case the values are large.
-      const part = keys.slice(from, from + Math.min(from + 1, LOOK_UPS_MAX))
-      const lookUps = part.map((key) => this.#lookUp(key, at, seen))
-      // If every read yielded here, all reads of a turn would hold their values at the same time.
-      const found = lookUps.some((one) => one instanceof Promise) ? await Promise.all(lookUps) : (lookUps as LookedUp[])
-      const added = addValues(values, bytes, found)
-      if (added instanceof FailedRead) {
-        this.#onReadFailed(added.error, reply, values)
-        return
-      }
-      bytes = added
-    }
-    reply({ kind: 'values', values })
-  }
-
-  /** Never throws or rejects, because each look-up can fail separately. */
-  #lookUp(key: Key, at: Version, seen: ScanOverrides | undefined): LookedUp | Promise<LookedUp> {
-    if (seen?.has(key)) return seen.get(key)
-    try {
-      const { state } = this.#replica.shared
-      const found = at === 0 ? state.read(key) : state.getAt(key, at)
-      return found instanceof Promise ? found.catch(toFailedRead) : found
-    } catch (error) {
-      return new FailedRead(error)
-    }
-  }
-
-  #scan(request: ScanRequest, reply: ReplyTo, seen?: ScanOverrides): void {
-    const { state, shared } = this.#replica
-    const { start, end } = state.descriptor
-    const inside = request.start >= start && (end === null || (request.end !== null && request.end <= end))
-    if (!inside) {
-      reply(this.#replica.refused('epoch-mismatch'))
-      return
-    }
-    const scan = (part: Parameters<StateStore['scan']>[0]): ReturnType<StateStore['scan']> => shared.state.scan(part)
-    const read = () => (seen === undefined || seen.size === 0 ? scan(request) : scanThrough(scan, request, seen))
-    const scanned = request.isBackground ? shared.state.background.serve(read) : read()
-    scanned.then(
-      ({ entries, more }) => {
-        if (request.isCount)
-          reply({ kind: 'scanned', entries: more ? entries.slice(-1) : [], more, count: entries.length })
-        else reply({ kind: 'scanned', entries, more })
-      },
-      (error) => this.#onReadFailed(error, reply),
-    )
-  }
-
-  /** Returns the values found so far. The reader gets the error when it asks for the rest. */
-  #onReadFailed(error: unknown, reply: ReplyTo, found: readonly (VersionedValue | undefined)[] = []): void {
-    if (this.#replica.isClosed) reply(this.#replica.refused('closing'))
-    else if (found.length > 0) reply({ kind: 'values', values: found })
-    else if (isReadFailure(error)) reply(this.#replica.refused(this.#replica.onUnreadable(error)))
-    else {
-      reply(this.#replica.refused('closing'))
-      this.#replica.onFailed(error)
-    }
   }
 }

@@ -1,0 +1,199 @@
+import type { Key, Version } from '@cordillera/base'
+import { type ScanOverrides, scanThrough, spanContains, type VersionedValue } from '@cordillera/ranges'
+import type { ReadRequest, ScanRequest } from '@cordillera/rpc'
+import { isReadFailure, ReadWindow, type StateStore } from '@cordillera/storage'
+import type { ReplicaContext } from '../context.js'
+import type { ReplyTo } from '../proposals.js'
+
+/** Keeps a reply well below the frame limit. */
+const VALUES_BYTES_MAX = 4 << 20
+/** Concurrent lookups per read. Their values take memory before they can be counted. */
+const LOOK_UPS_MAX = 32
+
+/** Fills one reply from the store, for a read that `ReplicaReads` has found safe to answer. */
+export class StoredReads {
+  slowReadsInFlight = 0
+  readonly #replica: ReplicaContext
+  readonly #window = new ReadWindow()
+
+  constructor(
+    replica: ReplicaContext,
+    readonly mayContinue: (request: ReadRequest) => boolean,
+    /** Takes over a get that has found a value with a TTL. */
+    readonly onExpiring: (request: ReadRequest, reply: ReplyTo) => void,
+  ) {
+    this.#replica = replica
+  }
+
+  read(request: ReadRequest | ScanRequest, reply: ReplyTo, seen?: ScanOverrides): void {
+    if (request.kind === 'scan') this.#scan(request, reply, seen)
+    else if (request.at > 0) void this.#readValuesAt(request, reply, seen)
+    else this.readNewest(request, reply, seen)
+  }
+
+  /** Returns as many values as fit in a reply, at least one. The reader asks again for the rest. */
+  readNewest(request: ReadRequest, reply: ReplyTo, seen?: ScanOverrides): void {
+    const { state, shared } = this.#replica
+    const values: (VersionedValue | undefined)[] = []
+    let bytes = 0
+    for (const key of request.keys) {
+      if (!spanContains(state.descriptor, key)) {
+        reply(this.#replica.refused('epoch-mismatch'))
+        return
+      }
+      let value: ReturnType<StateStore['read']>
+      try {
+        value = seen?.has(key) ? seen.get(key) : shared.state.read(key)
+      } catch (error) {
+        this.#onReadFailed(error, reply, values)
+        return
+      }
+      if (value instanceof Promise) {
+        this.#readNewestSlowly(request, reply, [...values, value.catch(toFailedRead)], seen)
+        return
+      }
+      if (value?.expiresAt !== undefined) {
+        this.onExpiring(request, reply)
+        return
+      }
+      bytes += value?.value.length ?? 0
+      if (bytes > VALUES_BYTES_MAX && values.length > 0) break
+      values.push(value)
+    }
+    reply({ kind: 'values', values })
+  }
+
+  /**
+   * Continues after the first slow key. All look-ups begin in this turn, while the checks of epoch
+   * and intents still hold.
+   */
+  #readNewestSlowly(
+    request: ReadRequest,
+    reply: ReplyTo,
+    lookUps: (LookedUp | Promise<LookedUp>)[],
+    seen?: ScanOverrides,
+  ): void {
+    let slow = 1
+    for (const key of request.keys.slice(lookUps.length)) {
+      if (slow === this.#window.keys || !spanContains(this.#replica.state.descriptor, key)) break
+      const found = this.#lookUp(key, 0, seen)
+      if (found instanceof Promise) slow++
+      lookUps.push(found)
+    }
+    this.slowReadsInFlight += slow
+    const onRead = (found: readonly LookedUp[]): void => {
+      this.slowReadsInFlight -= slow
+      this.#window.onRead(largestBytes(found))
+      const values: (VersionedValue | undefined)[] = []
+      const added = addValues(values, 0, found)
+      if (this.#replica.isClosed) reply(this.#replica.refused('closing'))
+      else if (values.some((value) => value?.expiresAt !== undefined)) this.onExpiring(request, reply)
+      else if (added instanceof FailedRead) this.#onReadFailed(added.error, reply, values)
+      else reply({ kind: 'values', values })
+    }
+    Promise.all(lookUps)
+      .then(onRead)
+      .catch((error) => this.#replica.onFailed(error))
+  }
+
+  async #readValuesAt(request: ReadRequest, reply: ReplyTo, seen?: ScanOverrides): Promise<void> {
+    const { keys, at } = request
+    const { descriptor } = this.#replica.state
+    for (const key of keys) if (!spanContains(descriptor, key)) return reply(this.#replica.refused('epoch-mismatch'))
+    const values: (VersionedValue | undefined)[] = []
+    let bytes = 0
+    for (let from = 0; from < keys.length && bytes <= VALUES_BYTES_MAX; from = values.length) {
+      // If the range has split or merged in the meantime, the reader asks again for the rest.
+      if (from > 0 && !this.mayContinue(request)) break
+      // Start small, in case the values are large.
+      const part = keys.slice(from, from + Math.min(from + 1, LOOK_UPS_MAX))
+      const lookUps = part.map((key) => this.#lookUp(key, at, seen))
+      // If every read yielded here, all reads of a turn would hold their values at the same time.
+      const found = lookUps.some((one) => one instanceof Promise) ? await Promise.all(lookUps) : (lookUps as LookedUp[])
+      const added = addValues(values, bytes, found)
+      if (added instanceof FailedRead) return this.#onReadFailed(added.error, reply, values)
+      bytes = added
+    }
+    reply({ kind: 'values', values })
+  }
+
+  /** Never throws or rejects, because each look-up can fail separately. */
+  #lookUp(key: Key, at: Version, seen: ScanOverrides | undefined): LookedUp | Promise<LookedUp> {
+    if (seen?.has(key)) return seen.get(key)
+    try {
+      const { state } = this.#replica.shared
+      const found = at === 0 ? state.read(key) : state.getAt(key, at)
+      return found instanceof Promise ? found.catch(toFailedRead) : found
+    } catch (error) {
+      return new FailedRead(error)
+    }
+  }
+
+  #scan(request: ScanRequest, reply: ReplyTo, seen?: ScanOverrides): void {
+    const { state, shared } = this.#replica
+    const { start, end } = state.descriptor
+    const inside = request.start >= start && (end === null || (request.end !== null && request.end <= end))
+    if (!inside) {
+      reply(this.#replica.refused('epoch-mismatch'))
+      return
+    }
+    const scan = (part: Parameters<StateStore['scan']>[0]): ReturnType<StateStore['scan']> => shared.state.scan(part)
+    const read = () => (seen === undefined || seen.size === 0 ? scan(request) : scanThrough(scan, request, seen))
+    const scanned = request.isBackground ? shared.state.background.serve(read) : read()
+    scanned.then(
+      ({ entries, more }) => {
+        if (request.isCount)
+          reply({ kind: 'scanned', entries: more ? entries.slice(-1) : [], more, count: entries.length })
+        else reply({ kind: 'scanned', entries, more })
+      },
+      (error) => this.#onReadFailed(error, reply),
+    )
+  }
+
+  /** Returns the values found so far. The reader gets the error when it asks for the rest. */
+  #onReadFailed(error: unknown, reply: ReplyTo, found: readonly (VersionedValue | undefined)[] = []): void {
+    if (this.#replica.isClosed) reply(this.#replica.refused('closing'))
+    else if (found.length > 0) reply({ kind: 'values', values: found })
+    else if (isReadFailure(error)) reply(this.#replica.refused(this.#replica.onUnreadable(error)))
+    else {
+      reply(this.#replica.refused('closing'))
+      this.#replica.onFailed(error)
+    }
+  }
+}
+
+class FailedRead {
+  constructor(readonly error: unknown) {}
+}
+
+/** The result for one key of a request. */
+type LookedUp = VersionedValue | undefined | FailedRead
+
+function toFailedRead(error: unknown): FailedRead {
+  return new FailedRead(error)
+}
+
+function largestBytes(found: readonly LookedUp[]): number {
+  let bytes = 0
+  for (const value of found) if (!(value instanceof FailedRead)) bytes = Math.max(bytes, value?.value.length ?? 0)
+  return bytes
+}
+
+/**
+ * Adds results to a reply's values, up to the first failure, which it returns. Otherwise it returns
+ * the new size, which exceeds the limit if the reply is full.
+ */
+function addValues(
+  values: (VersionedValue | undefined)[],
+  bytesBefore: number,
+  found: readonly LookedUp[],
+): number | FailedRead {
+  let bytes = bytesBefore
+  for (const value of found) {
+    if (value instanceof FailedRead) return value
+    bytes += value?.value.length ?? 0
+    if (bytes > VALUES_BYTES_MAX && values.length > 0) break
+    values.push(value)
+  }
+  return bytes
+}
