@@ -34,7 +34,7 @@ export class StoredReads {
   /** Returns as many values as fit in a reply, at least one. The reader asks again for the rest. */
   readNewest(request: ReadRequest, reply: ReplyTo, seen?: ScanOverrides): void {
     const { state, shared } = this.#replica
-    const values: (VersionedValue | undefined)[] = []
+    const values: Values = []
     let bytes = 0
     for (const key of request.keys) {
       if (!spanContains(state.descriptor, key)) {
@@ -67,12 +67,7 @@ export class StoredReads {
    * Continues after the first slow key. All look-ups begin in this turn, while the checks of epoch
    * and intents still hold.
    */
-  #readNewestSlowly(
-    request: ReadRequest,
-    reply: ReplyTo,
-    lookUps: (LookedUp | Promise<LookedUp>)[],
-    seen?: ScanOverrides,
-  ): void {
+  #readNewestSlowly(request: ReadRequest, reply: ReplyTo, lookUps: LookUp[], seen?: ScanOverrides): void {
     let slow = 1
     for (const key of request.keys.slice(lookUps.length)) {
       if (slow === this.#window.keys || !spanContains(this.#replica.state.descriptor, key)) break
@@ -83,8 +78,9 @@ export class StoredReads {
     this.slowReadsInFlight += slow
     const onRead = (found: readonly LookedUp[]): void => {
       this.slowReadsInFlight -= slow
-      this.#window.onRead(largestBytes(found))
-      const values: (VersionedValue | undefined)[] = []
+      const sizes = found.map((one) => (one instanceof FailedRead ? 0 : (one?.value.length ?? 0)))
+      this.#window.onRead(sizes.reduce((a, b) => Math.max(a, b)))
+      const values: Values = []
       const added = addValues(values, 0, found)
       if (this.#replica.isClosed) reply(this.#replica.refused('closing'))
       else if (values.some((value) => value?.expiresAt !== undefined)) this.onExpiring(request, reply)
@@ -100,7 +96,7 @@ export class StoredReads {
     const { keys, at } = request
     const { descriptor } = this.#replica.state
     for (const key of keys) if (!spanContains(descriptor, key)) return reply(this.#replica.refused('epoch-mismatch'))
-    const values: (VersionedValue | undefined)[] = []
+    const values: Values = []
     let bytes = 0
     for (let from = 0; from < keys.length && bytes <= VALUES_BYTES_MAX; from = values.length) {
       // If the range has split or merged in the meantime, the reader asks again for the rest.
@@ -118,7 +114,7 @@ export class StoredReads {
   }
 
   /** Never throws or rejects, because each look-up can fail separately. */
-  #lookUp(key: Key, at: Version, seen: ScanOverrides | undefined): LookedUp | Promise<LookedUp> {
+  #lookUp(key: Key, at: Version, seen: ScanOverrides | undefined): LookUp {
     if (seen?.has(key)) return seen.get(key)
     try {
       const { state } = this.#replica.shared
@@ -151,7 +147,7 @@ export class StoredReads {
   }
 
   /** Returns the values found so far. The reader gets the error when it asks for the rest. */
-  #onReadFailed(error: unknown, reply: ReplyTo, found: readonly (VersionedValue | undefined)[] = []): void {
+  #onReadFailed(error: unknown, reply: ReplyTo, found: Values = []): void {
     if (this.#replica.isClosed) reply(this.#replica.refused('closing'))
     else if (found.length > 0) reply({ kind: 'values', values: found })
     else if (isReadFailure(error)) reply(this.#replica.refused(this.#replica.onUnreadable(error)))
@@ -168,26 +164,18 @@ class FailedRead {
 
 /** The result for one key of a request. */
 type LookedUp = VersionedValue | undefined | FailedRead
+type LookUp = LookedUp | Promise<LookedUp>
+type Values = (VersionedValue | undefined)[]
 
 function toFailedRead(error: unknown): FailedRead {
   return new FailedRead(error)
-}
-
-function largestBytes(found: readonly LookedUp[]): number {
-  let bytes = 0
-  for (const value of found) if (!(value instanceof FailedRead)) bytes = Math.max(bytes, value?.value.length ?? 0)
-  return bytes
 }
 
 /**
  * Adds results to a reply's values, up to the first failure, which it returns. Otherwise it returns
  * the new size, which exceeds the limit if the reply is full.
  */
-function addValues(
-  values: (VersionedValue | undefined)[],
-  bytesBefore: number,
-  found: readonly LookedUp[],
-): number | FailedRead {
+function addValues(values: Values, bytesBefore: number, found: readonly LookedUp[]): number | FailedRead {
   let bytes = bytesBefore
   for (const value of found) {
     if (value instanceof FailedRead) return value
