@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { CordilleraError, sleep } from '@cordillera/base'
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { verifyBackups } from './catalog.js'
 import { createBackup } from './create.js'
 import type { Progress } from './job.js'
@@ -180,4 +180,12 @@ it('leaves only whole backups if the process dies at any file operation', async 
     await rig.backUp({ keep: 1 })
     expect((await rig.folders()).filter((name) => !name.endsWith('.partial'))).toHaveLength(1)
   }
+})
+
+it('fails instead of leaving a range out, and the next backup works', async () => {
+  const rig = smallRig()
+  vi.spyOn(rig.source, 'splitByRange').mockImplementationOnce(({ start }) => [{ start, end: 'b' }])
+  await expect(rig.backUp()).rejects.toThrow('leave no gap')
+  expect(rig.source.openSnapshots).toBe(0)
+  expect(await rig.backUp()).toMatchObject({ entries: 2 })
 })

@@ -1,6 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { crc32 } from 'node:zlib'
 import {
+  assert,
   ByteWriter,
   CordilleraError,
   hasCode,
@@ -233,7 +234,11 @@ class ChunkWriter {
     const bounds = large.flatMap(({ start, end }) => [start, end])
     const starts = new Set(large.map(({ start }) => start))
     const spans = spansOf(part).flatMap((span) => cutAt(span, bounds))
-    return spans.flatMap((span) => (starts.has(span.start) ? [span] : this.#store.splitByRange(span)))
+    const planned = spans.flatMap((span) => (starts.has(span.start) ? [span] : this.#store.splitByRange(span)))
+    const ends = new Set(spansOf(part).map(({ end }) => end))
+    const hasGap = planned.some(({ end }, i) => end !== planned[i + 1]?.start && !ends.has(end))
+    assert(!hasGap, 'the scans of a backup leave no gap')
+    return planned
   }
 
   async #copySpan(span: KeySpan, scan: AsyncIterable<readonly ScanEntry[]>): Promise<void> {

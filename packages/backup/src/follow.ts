@@ -1,4 +1,4 @@
-import { CordilleraError, hasCode, isTransient, needsNewSnapshot, type Version } from '@cordillera/base'
+import { assert, CordilleraError, hasCode, isTransient, needsNewSnapshot, type Version } from '@cordillera/base'
 import type { StoreWatch } from '@cordillera/database'
 import { ELECTED_ROW } from '@cordillera/etcd'
 import { type KeySpan, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
@@ -238,6 +238,7 @@ class Follower {
     const { signal } = this.#endBase
     try {
       const backup = await createBackup(job.host, store, location, { part, base, bytesPerSecMax, onProgress, signal })
+      assert(backup.at <= this.#log.upTo, 'the log reaches a new base before older ones are deleted')
       this.#baseAt = backup.at
       this.#record()
       options.onEvent({ kind: 'base', backup })

@@ -1,5 +1,5 @@
 import type { Buffer } from 'node:buffer'
-import { ByteReader, ByteWriter, type Version } from '@cordillera/base'
+import { assert, ByteReader, ByteWriter, type Version } from '@cordillera/base'
 import { corrupt, FILE_BYTES, FILE_BYTES_MAX, pagesOf, ROWS_BYTES_MAX, type Row, writeRow } from './format.js'
 import type { Job } from './job.js'
 import { type Problem, readFile, requireSpace } from './location.js'
@@ -113,6 +113,7 @@ export class LogWriter {
   readonly #job: Job
   readonly #rows = new ByteWriter()
   #full: Buffer[] = []
+  #lastAdded: Version = 0
 
   constructor(job: Job, folder: string, upTo: Version) {
     this.#job = job
@@ -125,6 +126,8 @@ export class LogWriter {
   }
 
   add(row: Row): void {
+    assert(row.version > this.upTo && row.version >= this.#lastAdded, 'changes enter the log in order')
+    this.#lastAdded = row.version
     if (this.#rows.length >= FILE_BYTES) this.#full.push(this.#rows.take())
     writeRow(this.#rows, row)
     this.changes++
@@ -132,6 +135,7 @@ export class LogWriter {
 
   /** All changes up to `upTo` must have been added, and no later ones. */
   async flush(upTo: Version): Promise<void> {
+    assert(upTo > this.upTo && upTo >= this.#lastAdded, 'the name of a segment covers its changes')
     const { files, host } = this.#job
     const contents = [...this.#full, this.#rows.take()]
     this.#full = []

@@ -62,3 +62,10 @@ describe('clearSpan', () => {
     expect(batches).toEqual([])
   })
 })
+
+it('a clear deletes nothing from a page that leaves its span', async () => {
+  const broken = { ...store, scan: (plan: ScanPlan) => store.scan({ ...plan, end: 'z' }) }
+  const plan = { span: PARTS[0]!, reverse: false, limit: 4_000, version: async () => 1 }
+  await expect(clearSpan(broken, plan)).rejects.toThrow('a page stays within its span')
+  expect(batches).toEqual([])
+})

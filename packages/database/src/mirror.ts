@@ -1,7 +1,7 @@
 import { EventEmitter } from 'node:events'
 import process from 'node:process'
 import { inspect, isDeepStrictEqual } from 'node:util'
-import { CordilleraError, type Key, type Version } from '@cordillera/base'
+import { assert, CordilleraError, type Key, type Version } from '@cordillera/base'
 import type { WatchEvent, WatchItem } from '@cordillera/router'
 import type { AttachedWatch } from './attached-watch.js'
 import { AbortError } from './level-error.js'
@@ -167,6 +167,7 @@ export class Mirror<K, V>
 
   #apply({ version, events, reset, more }: WatchItem): void {
     if (reset) this.#loading = new Entries()
+    assert(this.#loading || events.length === 0 || version > this.#version, 'a mirror applies changes in order')
     const entries = this.#loading ?? this.#entries
     const written = events.map((event) => this.#write(entries, event))
     if (entries.bytes > this.#bytesMax) {

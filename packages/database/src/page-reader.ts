@@ -1,5 +1,5 @@
-import { keyAfter, type Version } from '@cordillera/base'
-import type { KeySpan, ScanEntry, ScanPlan } from '@cordillera/ranges'
+import { assert, keyAfter, type Version } from '@cordillera/base'
+import { type KeySpan, type ScanEntry, type ScanPlan, spanContains } from '@cordillera/ranges'
 import type { DatabaseStore } from './database-store.js'
 import { isEmptySpan } from './key-span.js'
 
@@ -84,6 +84,10 @@ export class PageReader {
     const plan: ScanPlan = { reverse, values, limit, bytesMax: PAGE_BYTES_MAX, at, ...this.#remaining }
     const { entries, more } = await store.scan(plan)
     if (seekCount !== this.#seekCount) return NOTHING
+    // Otherwise a `clear` would delete foreign keys, or an iterator would never end.
+    const isInside =
+      entries.length > 0 && spanContains(plan, entries[0]!.key) && spanContains(plan, entries.at(-1)!.key)
+    assert(isInside || (entries.length === 0 && !more), 'a page stays within its span, and only the last is empty')
     if (pageEntries === undefined) this.#pageEntries = Math.min(this.#pageEntries * PAGE_GROWTH, PAGE_ENTRIES_MAX)
     this.#entriesRead += entries.length
     this.#remaining = more ? this.#spanAfter(entries[entries.length - 1]!) : NO_SPAN

@@ -1,4 +1,4 @@
-import { hasCode, type Key, type Version } from '@cordillera/base'
+import { assert, hasCode, type Key, type Version } from '@cordillera/base'
 import { runTransaction, type TransactionHost, type TransactionView } from '@cordillera/router'
 import { checkOnlyOptions, OPTIONS } from './call-options.js'
 import type { DatabaseStore } from './database-store.js'
@@ -40,6 +40,7 @@ export async function transact<Tx extends Viewed, Result>(
   let mayHaveCommitted = false
   const commit: TransactionHost['commit'] = async (change) => {
     if (signal?.aborted) throw new AbortError(signal.reason)
+    assert(!mayHaveCommitted, 'a transaction that may have committed is not repeated')
     mayHaveCommitted = true
     try {
       // Like any write, a commit waits for earlier reads of its keys.

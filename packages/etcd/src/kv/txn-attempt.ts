@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { hasCode, type Key, keyAfter, type Version } from '@cordillera/base'
+import { assert, hasCode, type Key, keyAfter, type Version } from '@cordillera/base'
 import {
   decodeEtcdValue,
   ETCD_SPAN,
@@ -98,6 +98,8 @@ export class TxnAttempt {
       (step) => this.#readIfOld(step),
     )
     for (const step of steps) if (step.kind === 'delete') await this.#planDelete(step)
+    const isUndone = (step: Step): boolean => step.kind === 'put' && this.#deleted.has(step.writes[0]![0])
+    assert(!steps.some(isUndone), 'a valid Txn does not put a key that it deletes')
     return steps.flatMap(({ writes }) => writes)
   }
 
@@ -123,6 +125,7 @@ export class TxnAttempt {
         step.response = { responseRange: { ...range, header } }
       }
     })
+    assert(hasWritten ? revision > view.at : revision === view.at, 'a Txn has a new revision exactly if it writes')
     return responseOf(this.#root, revision)
   }
 

@@ -1,4 +1,5 @@
 import {
+  assert,
   type CallMemory,
   CordilleraError,
   hasCode,
@@ -192,7 +193,10 @@ export class Watcher {
     const { hub, outbox } = this.#context
     this.#requireAccess()
     this.#pending = this.#pending.slice(message.length)
-    this.position = message.at(-1)!.kv.modRevision
+    const last = message.at(-1)!.kv.modRevision
+    assert(message[0]!.kv.modRevision > this.position, 'a watch sends only events after its position')
+    assert(this.#pending[0]?.kv.modRevision !== last, 'a message does not divide a revision')
+    this.position = last
     this.#sentAtMs = hub.store.clock.now()
     hub.eventsSent += message.length
     // The Go client loses events if another message comes between two fragments.

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { asBuffer } from '@cordillera/base'
+import { asBuffer, assert } from '@cordillera/base'
 import type { CountBytes } from '../call.js'
 import { etcdError } from '../errors.js'
 import {
@@ -22,7 +22,8 @@ const VARINT_BYTES_MAX = 10
 export function encode<Message>(type: MessageType<Message>, message: Partial<Message>, headBytes = 0): Buffer {
   const size = headBytes + sizeOf(type, message)
   const buffer = Buffer.allocUnsafe(size)
-  writeMessage(buffer, size, type, message as Fields)
+  const start = writeMessage(buffer, size, type, message as Fields)
+  assert(start === headBytes, 'a message leaves no uninitialized memory in its buffer')
   return buffer
 }
 
