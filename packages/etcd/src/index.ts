@@ -1,6 +1,6 @@
 export * from './call.js'
 export * from './errors.js'
-export { EtcdGateway, type EtcdGatewayOptions } from './gateway.js'
+export { EtcdGateway } from './gateway.js'
 export * from './messages.js'
 export * from './rows.js'
 export type { EtcdNode } from './store.js'

@@ -4,7 +4,7 @@ import type { RangePicture } from './cluster-picture.js'
  * The CPU time of one operation in large batches, in microseconds. Placement uses only the ratios,
  * so the speed of the machine does not matter. See decision 0008.
  */
-export const CPU_MICROS = {
+const CPU_MICROS = {
   read: 4,
   leaderWrite: 12,
   followerWrite: 9,

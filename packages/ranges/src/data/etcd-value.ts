@@ -37,7 +37,7 @@ export interface EtcdValue extends EtcdHeader {
 }
 
 /** The layout, big-endian: `u8 format, f64 createRevision, f64 writeCount, i64 lease, value`. */
-export const ETCD_HEADER_BYTES = 25
+const ETCD_HEADER_BYTES = 25
 const FORMAT = 1
 const CREATE_REVISION_AT = 1
 const WRITE_COUNT_AT = 9
