@@ -50,12 +50,13 @@ async function start(limits: SimulatedClusterOptions['limits'] = {}, late = 0) {
 describe('a bulk load', () => {
   it.each([0, 125])('fills links with %i ms of delay once, and small writes pass it', async (delayMs) => {
     const { world, network, machines, put, settle, expectCalm, timeOf } = await start()
+    for (const from of machines) for (const to of machines) network.slow(from.address, to.address, delayMs)
+    // An old link would remember its short round trip, and take the delay for lost packets.
+    for (const [i, { address }] of machines.entries()) network.reset(address, machines[(i + 1) % 3]!.address)
+    await world.pass(10_000)
     const client = await world.connect()
     await settle(Promise.all([put(client, LOW, 1), put(client, HIGH, 1)]))
-    for (const { address } of machines) {
-      network.narrowHost(address, ONE_MBIT)
-      for (const other of machines) network.slow(address, other.address, delayMs)
-    }
+    for (const { address } of machines) network.narrowHost(address, ONE_MBIT)
     const check = expectCalm()
     const loaded = timeOf(Promise.all(Array.from({ length: 10 }, (_, i) => put(client, `${LOW}${i}`, 100_000))))
     const smallMs: number[] = []
