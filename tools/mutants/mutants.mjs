@@ -348,6 +348,14 @@ export const mutants = [
     test: 'packages/node/src/clients/cluster-addresses',
   },
   {
+    name: 'large-write-unmarked',
+    row: 'rule: a link that is busy with a large write is not silent',
+    file: 'packages/rpc/src/send-window.ts',
+    find: 'Math.min(this.stepBytes, UNMARKED_BYTES_MAX)',
+    put: 'this.stepBytes',
+    test: 'packages/rpc/src/send-window',
+  },
+  {
     name: 'canary',
     row: 'rule: acknowledged writes are applied (an obvious bug, to test the checkers)',
     file: 'packages/ranges/src/apply/apply-entry.ts',

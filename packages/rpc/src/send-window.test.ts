@@ -48,3 +48,12 @@ it('does not mistake a peer with long turns for a slow link', () => {
   const { share } = saturate({ bytesPerMs: 50_000, roundTripMs: 1, turnMs: 200 })
   expect(share).toBeGreaterThan(0.9)
 })
+
+it('marks a large write, even if it fills little of the window', () => {
+  const window = new SendWindow()
+  window.onSent(8 << 20)
+  window.onEcho(window.takeMark(0, 1), 1, 1)
+  expect(window.stepBytes).toBe(4 << 20)
+  window.onSent(300_000)
+  expect(window.isMarkDue).toBe(true)
+})

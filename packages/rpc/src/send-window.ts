@@ -2,6 +2,8 @@ const START_BYTES = 32 * 1024
 const WINDOW_BYTES_MIN = 16 * 1024
 const WINDOW_BYTES_MAX = 16 * 1024 * 1024
 const MARKS_PER_WINDOW = 4
+/** Only marked data excuses a late pong for long. At 1 Mbit/s, this much takes two seconds. */
+const UNMARKED_BYTES_MAX = 256 * 1024
 /** Data waits about twice this long in the kernel and the network, plus one more round trip. */
 const QUEUE_MS = 25
 /** The share of a full window that is left after a period, and of any window after a tick. */
@@ -26,13 +28,13 @@ export class SendWindow {
     return this.#bytes - this.#unmarkedBytes - this.#unechoedBytes
   }
 
-  /** The distance between two marks. */
+  /** The longest distance between two marks. */
   get stepBytes(): number {
     return Math.floor(this.#bytes / MARKS_PER_WINDOW)
   }
 
   get isMarkDue(): boolean {
-    return this.#unmarkedBytes >= this.stepBytes
+    return this.#unmarkedBytes >= Math.min(this.stepBytes, UNMARKED_BYTES_MAX)
   }
 
   get awaitsEcho(): boolean {
