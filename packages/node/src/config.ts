@@ -1,6 +1,7 @@
 import type { Clock, Logger, NodeId, Random, Release } from '@cordillera/base'
 import type { Authenticator } from '@cordillera/ranges'
 import type { ReplicaObserver, ReplicasLimits } from '@cordillera/replicas'
+import type { RouterOptions } from '@cordillera/router'
 import type { Transport } from '@cordillera/rpc'
 import type { Disk, StateEngine, StateStoreOptions, SyncSample } from '@cordillera/storage'
 import type { diagnose } from './doctor/diagnose.js'
@@ -39,6 +40,7 @@ export interface NodeConfig {
   readonly state?: Pick<StateStoreOptions, 'flushPartBytesMax' | 'memoryBytesMax' | 'cachedMemtablesMax'>
   /** The data that may wait for the links to all other nodes. */
   readonly backlogBytesMax?: number | undefined
+  readonly router?: Pick<RouterOptions, 'limits' | 'budget'>
   readonly release: Release
   /** How long the way back stays open after the last node was upgraded. Default: 24 hours. */
   readonly finalizeAfterMs?: number | undefined

@@ -277,6 +277,7 @@ export class CordilleraNode {
     const { snapshots } = this.#timestamps
     this.snapshots = snapshots
     this.router = new Router({
+      ...config.router,
       ranges,
       distanceTo: (node) => this.#members.distanceTo(node),
       protocol,

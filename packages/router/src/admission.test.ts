@@ -157,6 +157,22 @@ test.each([1, 40])('a flood for %i lost ranges leaves healthy ones their room, w
   expect([admission.refusal(lostKeys, 'write'), router.stats.operationsLeaderless]).toEqual([undefined, 0])
 })
 
+test('calls for a lost range may not use up the memory of clients', () => {
+  const { admission, budget, clock, put } = outage(1)
+  const calls = ['a', [{ start: 'a', end: 'b' }], ['a', 'z'], [{ start: 'z', end: null }]]
+  const admitted = () => calls.filter((keys) => admission.refusal(keys, 'past') === undefined)
+  put('z', 'v', clock.now() + 1_000)
+  clock.advance(600)
+  expect(admitted()).toEqual(calls)
+  budget.port('http').open(undefined).charge(25)
+  expect(admitted()).toEqual(calls.slice(0, 2))
+  clock.advance(600)
+  expect(admitted()).toEqual(calls.slice(0, 2))
+  // Nothing has looked for the leader for a second.
+  clock.advance(1_000)
+  expect(admitted()).toEqual(calls)
+})
+
 test('a scan that may reach a lost range is refused only once many scans are stuck', () => {
   const { router, admission, clock, put } = outage(1)
   const plan = { start: 'z', end: null, reverse: false, limit: 1, bytesMax: 1, values: false, at: 0 }

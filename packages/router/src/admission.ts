@@ -1,7 +1,7 @@
-import { assert, type Clock, CordilleraError, type Key, type RangeId } from '@cordillera/base'
+import { assert, type Budget, type Clock, CordilleraError, type Key, type RangeId } from '@cordillera/base'
 import { type CallKeys, type CallKind, firstKeyOf, spansOverlap } from '@cordillera/ranges'
 import type { AnyBatch, BatchRoute, Done } from './batch.js'
-import type { RouterLimits } from './limits.js'
+import { RENEWAL_ROOM_FACTOR, type RouterLimits } from './limits.js'
 import { refuseKey, routerClosed } from './refusals.js'
 import type { Lane } from './route.js'
 import type { RouterStats } from './router-stats.js'
@@ -15,13 +15,15 @@ const QUEUED_MIN = 64
 /** The shares of the room from which a range refuses if it is slow, or if it does not answer. */
 const SLOW_SHARE = 0.2
 const SILENT_SHARE = 0.5
-const RENEWAL_ROOM_FACTOR = 2
+/** From this share of the clients' memory on, lost ranges refuse. One user may get only a third. */
+const MEMORY_SHARE = 0.25
 const PARTS_PER_CALL = 10
 
 export interface AdmissionDeps {
   readonly clock: Clock
   readonly limits: RouterLimits
   readonly stats: RouterStats
+  readonly budget: Budget | undefined
   routeOf(key: Key): BatchRoute
   laneOf(key: Key, usual: Lane): Lane
   distanceMs(rangeId: RangeId): number
@@ -38,7 +40,9 @@ export class Admission {
   /** They run whenever the lost ranges have been counted again. */
   readonly onMeasured = new Set<() => void>()
   /** The operations and parts that wait for lost ranges, as of the last {@link measure}. */
-  readonly lost = { operations: 0, bytes: 0, scans: 0, scanned: new Set<BatchRoute>() }
+  readonly lost = { operations: 0, bytes: 0, scans: 0 }
+  /** When an operation last waited for each lost range. An entry expires after `QUEUE_MS`. */
+  readonly #lostAtMs = new Map<BatchRoute, number>()
   readonly #deps: AdmissionDeps
   readonly #lanes = new WeakMap<BatchRoute, Partial<Record<Lane, LaneLoad>>>()
   readonly #busyLanes = new Set<LaneLoad>()
@@ -64,7 +68,7 @@ export class Admission {
 
   /** Returns OVERLOADED unless the call may start. */
   refusal(keys: CallKeys, kind: CallKind): CordilleraError | undefined {
-    const { stats, limits } = this.#deps
+    const { stats, limits, budget } = this.#deps
     const { operationsMax, operationBytesMax } = limits
     const { lost } = this
     const isWide = typeof keys !== 'string' && keys.length > 1
@@ -74,7 +78,9 @@ export class Admission {
     const bytes = stats.operationBytesWaiting / operationBytesMax
     const parts = isWide ? (this.#parts + this.#expectedParts) / partsMax : 0
     const used = Math.max(calls, bytes, parts)
-    if (used < SLOW_SHARE) return undefined
+    const lacksMemory =
+      this.#lostAtMs.size > 0 && budget !== undefined && budget.bytes >= MEMORY_SHARE * budget.bytesMax
+    if (used < SLOW_SHARE && !lacksMemory) return undefined
 
     // A range can fill the room before it counts as lost. The others then get as much again.
     const liveCalls = calls - Math.min(1, lost.operations / operationsMax)
@@ -85,23 +91,28 @@ export class Admission {
 
     // A refused renewal may end a lease, and a stale read rarely needs the leader.
     const hasLane = kind !== 'renewal' && kind !== 'stale'
+    const isCrowded = hasLane ? used >= SILENT_SHARE || lacksMemory : used >= 1
     const behind =
-      (used >= (hasLane ? SILENT_SHARE : 1) ? this.lostRangeOf(keys) : undefined) ??
+      (isCrowded ? this.lostRangeOf(keys, lacksMemory) : undefined) ??
       (hasLane ? this.#joinLanes(keys, kind, liveCalls) : undefined)
     return behind === undefined ? undefined : this.#refuse(behind)
   }
 
-  /** Ignores a lost range with empty queues, because only a request can find its new leader. */
-  lostRangeOf(keys: CallKeys): RangeId | undefined {
-    const { routeOf, limits } = this.#deps
+  /** Only a request can find a new leader, so a range for which nothing waits does not count. */
+  lostRangeOf(keys: CallKeys, lacksMemory = false): RangeId | undefined {
+    const { routeOf, limits, clock } = this.#deps
+    // A call takes its memory before it joins a queue, so a whole crowd could find the queue empty.
+    const refuses = (route: BatchRoute): boolean =>
+      this.#isLost(route) &&
+      (!route.isEmpty || (lacksMemory && clock.now() - (this.#lostAtMs.get(route) ?? 0) < QUEUE_MS))
     for (const item of typeof keys === 'string' ? [keys] : keys) {
       if (typeof item === 'string' || 'key' in item) {
         const route = routeOf(firstKeyOf(item))
-        if (this.#isLost(route) && !route.isEmpty) return route.rangeId
-      } else if (this.lost.scans >= SLOW_SHARE * limits.operationsMax) {
+        if (refuses(route)) return route.rangeId
+      } else if (lacksMemory || this.lost.scans >= SLOW_SHARE * limits.operationsMax) {
         // Most scans stop long before the end of their span, so they may try until many are stuck.
-        for (const { descriptor, rangeId } of this.lost.scanned)
-          if (descriptor !== undefined && spansOverlap(descriptor, item)) return rangeId
+        for (const route of this.#lostAtMs.keys())
+          if (route.descriptor && spansOverlap(route.descriptor, item) && refuses(route)) return route.rangeId
       }
     }
     return undefined
@@ -208,18 +219,21 @@ export class Admission {
   measure(batches: Iterable<AnyBatch>): void {
     const { lost } = this
     lost.operations = lost.bytes = lost.scans = 0
-    for (const outdated of [lost.scanned, this.#busyLanes, this.#refusals]) outdated.clear()
+    const nowMs = this.#deps.clock.now()
+    this.#busyLanes.clear()
+    this.#refusals.clear()
+    for (const [route, atMs] of this.#lostAtMs) if (nowMs - atMs >= QUEUE_MS) this.#lostAtMs.delete(route)
     for (const batch of batches) {
       const { route } = batch
-      if (route.leader.settledNode === 0) route.leaderlessSinceMs ??= this.#deps.clock.now()
+      if (route.leader.settledNode === 0) route.leaderlessSinceMs ??= nowMs
       else route.leaderlessSinceMs = undefined
       const load = this.#isLost(route) ? lost : this.#tryBusyLane(batch)
       if (load === undefined) continue
       load.operations += batch.live
       load.bytes += batch.bytes
-      if (load !== lost || batch.kind !== 'scan') continue
-      lost.scans++
-      lost.scanned.add(route)
+      if (load !== lost) continue
+      this.#lostAtMs.set(route, nowMs)
+      if (batch.kind === 'scan') lost.scans++
     }
     this.#deps.stats.operationsLeaderless = lost.operations
     for (const listener of this.onMeasured) listener()

@@ -27,6 +27,13 @@ export const defaultRouterLimits: RouterLimits = {
   pastRequestsInFlightMax: 32,
 }
 
+export const RENEWAL_ROOM_FACTOR = 1.5
+
+/** `bytes` includes the extra room for renewals and for lost ranges. */
+export function routerLimitsWithin(bytes: number): RouterLimits {
+  return { ...defaultRouterLimits, operationBytesMax: Math.floor(bytes / (RENEWAL_ROOM_FACTOR + 1)) }
+}
+
 const CROWDED_OPERATIONS = 128
 const CROWDED_SHARE = 0.25
 

@@ -1,5 +1,6 @@
 import {
   assert,
+  type Budget,
   type CurrentProtocol,
   type Incarnation,
   type Key,
@@ -45,6 +46,8 @@ export interface RouterOptions extends Pick<DispatcherDeps, 'ranges' | 'snapshot
   /** Ranks nodes for stale reads. By default, all other nodes are equally far away. */
   readonly distanceTo?: (node: NodeId) => number
   readonly limits?: RouterLimits
+  /** The memory of the node's clients. Calls that wait for lost ranges must not use it up. */
+  readonly budget?: Budget
   readonly protocol?: CurrentProtocol
   /** Nodes and clients get their changes in different ways. */
   readonly openWatch?: (plan: WatchPlan) => Watch
@@ -82,6 +85,7 @@ export class Router {
       clock,
       limits,
       stats: this.stats,
+      budget: options.budget,
       routeOf: (key) => dispatcher.routeOf(key),
       laneOf: (key, usual) => dispatcher.laneOf(key, usual),
       distanceMs: (rangeId) => dispatcher.extraRequests(rangeId) * PACE_MS,

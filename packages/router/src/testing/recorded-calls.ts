@@ -1,4 +1,5 @@
 import {
+  Budget,
   CordilleraError,
   type Key,
   keyFromText,
@@ -93,7 +94,9 @@ export function setUp(limits: Partial<RouterLimits> = {}, descriptors: Descripto
     onMissing: (key) => missing.push(key),
     onLost: (rangeId) => lost.push(rangeId),
   })
+  const budget = new Budget(clock, 100)
   const router = new Router({
+    budget,
     ranges,
     incarnation: 1,
     snapshots,
@@ -110,6 +113,7 @@ export function setUp(limits: Partial<RouterLimits> = {}, descriptors: Descripto
     router,
     ranges,
     missing,
+    budget,
     lost,
     snapshots,
     put(key: string, value = 'v', deadlineMs = within()): Answer<Version>[] {

@@ -1,7 +1,7 @@
 import { totalmem } from 'node:os'
 import { getHeapStatistics } from 'node:v8'
 import { SESSIONS_SHARE } from '@cordillera/replicas'
-import { defaultRouterLimits } from '@cordillera/router'
+import { routerLimitsWithin } from '@cordillera/router'
 
 const MIB = 2 ** 20
 export const MEMORY_MIB_MIN = 16
@@ -42,7 +42,7 @@ export function memoryLimits(memoryMiB: number, { bytes, heapBytes }: ProcessMem
     /** The `Budget` of all ports. The floor fits a call with the largest value. */
     clients: Math.max(2 * caches, clamp(bytes / 4, 128 * MIB, 256 * MIB)),
     /** Operations that wait for their range. */
-    router: defaultRouterLimits.operationBytesMax,
+    router: clamp(bytes / 16, 64 * MIB, 160 * MIB),
     /** Messages that wait for other nodes. */
     links: clamp(bytes / 16, 32 * MIB, 512 * MIB),
   }
@@ -57,6 +57,7 @@ export function planMemory(memoryMiB: number, available = processMemory()) {
     state: { memoryBytesMax: limits.memtables },
     engine: { writeBufferSize: flushBytes, cacheSize: limits.blockCache },
     logCacheBytes: limits.logCache,
+    router: routerLimitsWithin(limits.router),
     budgetBytes: limits.clients,
     backlogBytesMax: limits.links,
     /** From 1.5 GiB on, every legal value fits. */

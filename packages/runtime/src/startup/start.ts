@@ -161,6 +161,7 @@ async function startOnce(
         lastFailure,
         log,
         state: memory.state,
+        router: { limits: memory.router, budget },
         backlogBytesMax: memory.backlogBytesMax,
       },
       {
