@@ -53,7 +53,7 @@ export interface PeerLinkDeps extends ServedCallsDeps {
   readonly own: { nodeId: NodeId; boot: Boot; readonly durableBatch: () => number }
   readonly history: Pick<PeerHistory, 'begin' | 'onDurable'>
   accountOf(client: NodeId): ClientAccount | undefined
-  /** Must drop the connection synchronously. */
+  /** Must drop the connection synchronously, unless the link is closed. */
   onBroken(link: PeerLink, reason: string): void
 }
 
@@ -482,9 +482,7 @@ export class PeerLink implements RecordSink {
     if (!this.policy.isOverflowing) return
     this.#isOverflowing = true
     // Deferred, so that the link's other calls do not fail in the middle of a handler.
-    this.#deps.clock.defer(() => {
-      if (this.#state !== 'closed') this.#deps.onBroken(this, 'the peer is not reading')
-    })
+    this.#deps.clock.defer(() => this.#deps.onBroken(this, 'the peer is not reading'))
   }
 
   #settle(onReply: OnReply, reply: RangeReply | undefined): void {

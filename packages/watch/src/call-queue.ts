@@ -1,4 +1,4 @@
-import { type Clock, Deferred } from '@cordillera/base'
+import { type Clock, nextTurn, Semaphore } from '@cordillera/base'
 
 interface QueueLimits {
   readonly callsMax: number
@@ -10,38 +10,29 @@ export class CallQueue<Request, Reply> {
   readonly #clock: Clock
   readonly #limits: QueueLimits
   readonly #call: (requests: Request[]) => Promise<readonly Reply[] | undefined>
-  /** The calls that have not begun, oldest first. Only the last one takes more requests. */
-  readonly #queued: { requests: Request[]; replies: Deferred<readonly Reply[] | undefined> }[] = []
-  /** The calls in flight. Invariant: `0 <= #calls <= callsMax`. */
-  #calls = 0
+  readonly #calls: Semaphore
+  /** The newest call, until it begins. */
+  #open: { requests: Request[]; replies: Promise<readonly Reply[] | undefined> } | undefined
 
   constructor(clock: Clock, limits: QueueLimits, call: (requests: Request[]) => Promise<readonly Reply[] | undefined>) {
     this.#clock = clock
     this.#limits = limits
     this.#call = call
+    this.#calls = new Semaphore(limits.callsMax)
   }
 
   /** Resolves to undefined if the call does. */
   async ask(request: Request): Promise<Reply | undefined> {
-    let batch = this.#queued.at(-1)
-    if (batch === undefined || batch.requests.length >= this.#limits.requestsPerCallMax) {
-      batch = { requests: [], replies: new Deferred() }
-      this.#queued.push(batch)
-      this.#clock.defer(() => this.#trySend())
-    }
-    const index = batch.requests.push(request) - 1
-    return (await batch.replies.promise)?.[index]
-  }
-
-  #trySend(): void {
-    const batch = this.#calls < this.#limits.callsMax ? this.#queued.shift() : undefined
-    if (batch === undefined) return
-    this.#calls++
-    void this.#call(batch.requests)
-      .then(batch.replies.resolve, batch.replies.reject)
-      .then(() => {
-        this.#calls--
-        if (this.#queued.length > 0) this.#clock.defer(() => this.#trySend())
+    if (this.#open === undefined || this.#open.requests.length >= this.#limits.requestsPerCallMax) {
+      const requests: Request[] = []
+      const replies = this.#calls.run(async () => {
+        await nextTurn(this.#clock)
+        if (this.#open?.requests === requests) this.#open = undefined
+        return this.#call(requests)
       })
+      this.#open = { requests, replies }
+    }
+    const index = this.#open.requests.push(request) - 1
+    return (await this.#open.replies)?.[index]
   }
 }

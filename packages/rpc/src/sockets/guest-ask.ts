@@ -18,16 +18,8 @@ interface GuestQuestion extends DialDeps {
  * `HANDSHAKE_REFUSED`, with `UNAVAILABLE` if there is no answer in time, or with `CLOSED`.
  * The time includes the look-up. If that is too slow, a later request gets its answer.
  */
-export function askAsGuest({
-  address,
-  body,
-  timeoutMs,
-  clock,
-  names,
-  tls,
-  token,
-  aborts,
-}: GuestQuestion): Promise<Uint8Array> {
+export function askAsGuest(question: GuestQuestion): Promise<Uint8Array> {
+  const { address, body, timeoutMs, clock, aborts } = question
   return new Promise((resolve, reject) => {
     let isResolved = false
     const timer = clock.after(timeoutMs, () =>
@@ -36,7 +28,7 @@ export function askAsGuest({
     const abort = (): void => fail(new CordilleraError('CLOSED'))
     aborts.add(abort)
     // Cancels the current phase: dial, handshake or request.
-    let cancel = dial(address, { clock, names, tls, token }, timeoutMs, {
+    let cancel = dial(address, question, timeoutMs, {
       onResolved: () => {
         isResolved = true
       },

@@ -104,37 +104,24 @@ export class Handshake {
     const hello = decodeHello(message)
     this.#peer = hello
     const refusal = this.#host.decideHello(hello)
-    if (refusal !== undefined) {
-      this.#refuse(refusal)
-      return
-    }
-    if (this.#side === 'acceptor') {
-      this.#sendHello()
-      this.#state = 'confirm'
-      return
-    }
-    const last = this.#host.decideAdmission(hello)
-    if (last !== undefined) {
-      this.#refuse(last)
-      return
-    }
-    this.#socket.send(encodeConfirm())
-    this.#state = 'confirm'
+    if (refusal !== undefined) this.#refuse(refusal)
+    else if (this.#side === 'acceptor') this.#sendHello()
+    else this.#confirmOrRefuse()
+    if (this.#state === 'hello') this.#state = 'confirm'
   }
 
   #onConfirm(message: Buffer): void {
     decodeConfirm(message)
-    const peer = this.#peer!
-    if (this.#side === 'acceptor') {
-      const refusal = this.#host.decideAdmission(peer)
-      if (refusal !== undefined) {
-        this.#refuse(refusal)
-        return
-      }
-      this.#socket.send(encodeConfirm())
-    }
+    if (this.#side === 'acceptor') this.#confirmOrRefuse()
+    if (this.#state === 'done') return
     this.#end()
-    this.#host.onEstablished(peer)
+    this.#host.onEstablished(this.#peer!)
+  }
+
+  #confirmOrRefuse(): void {
+    const refusal = this.#host.decideAdmission(this.#peer!)
+    if (refusal === undefined) this.#socket.send(encodeConfirm())
+    else this.#refuse(refusal)
   }
 
   #sendHello(): void {

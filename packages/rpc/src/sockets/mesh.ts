@@ -1,5 +1,5 @@
 import type { Buffer } from 'node:buffer'
-import { isClientId, NONE, type NodeId, type Random } from '@cordillera/base'
+import { Deferred, isClientId, NONE, type NodeId, type Random, waitAtMost } from '@cordillera/base'
 import type { NodeIdentity } from '../transport-port.js'
 import { parseAddress } from './address.js'
 import { clientPathTo } from './client-relay.js'
@@ -28,7 +28,7 @@ export class Mesh {
   readonly #deps: MeshDeps
   readonly #peers = new Map<NodeId, MeshPeer>()
   #isClosed = false
-  #onAllGone: (() => void) | undefined
+  readonly #allGone = new Deferred<void>()
 
   constructor(deps: MeshDeps) {
     this.#deps = deps
@@ -85,15 +85,10 @@ export class Mesh {
       if (peer.connection !== undefined) connections.push(peer.connection)
     }
     if (connections.length === 0) return
-    const gone = new Promise<void>((resolve) => {
-      this.#onAllGone = resolve
-    })
     for (const { socket } of connections) socket.close()
-    const timer = clock.after(limits.closeMs, () => {
-      for (const { socket } of connections) socket.terminate()
-    })
-    await gone
-    timer.cancel()
+    await waitAtMost(clock, limits.closeMs, this.#allGone.promise)
+    for (const { socket } of connections) socket.terminate()
+    await this.#allGone.promise
   }
 
   ownHello(peerId: NodeId): Hello {
@@ -167,13 +162,8 @@ export class Mesh {
     if (!peer.isDownPending) return
     peer.isDownPending = false
     this.#deps.handlers.onDown(peer.nodeId)
-    if (this.#onAllGone !== undefined && this.#isAllGone()) this.#onAllGone()
-  }
-
-  #isAllGone(): boolean {
-    for (const { connection, isDownPending } of this.#peers.values())
-      if (connection !== undefined || isDownPending) return false
-    return true
+    const isGone = ({ connection, isDownPending }: MeshPeer): boolean => connection === undefined && !isDownPending
+    if (this.#isClosed && [...this.#peers.values()].every(isGone)) this.#allGone.resolve()
   }
 
   /** `beganMs` is the start of the failed attempt. Its duration counts towards the backoff. */
