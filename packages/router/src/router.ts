@@ -5,6 +5,7 @@ import {
   type Incarnation,
   type Key,
   type NodeId,
+  promised,
   type Random,
   type RangeId,
   type Version,
@@ -198,9 +199,7 @@ export class Router {
 
   /** Reads at a snapshot that is open in this process. May reject with SNAPSHOT_EXPIRED. */
   getAt(key: Key, at: Version, deadlineMs: number): Promise<VersionedValue | undefined> {
-    return new Promise((resolve, reject) => {
-      this.#read(key, at, deadlineMs, (error, found) => (error === undefined ? resolve(found) : reject(error)))
-    })
+    return promised((done) => this.#read(key, at, deadlineMs, done))
   }
 
   /** Reads valid keys at a new snapshot, and resolves to its version. It skips absent keys. */

@@ -1,6 +1,6 @@
 import type { ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
-import { CordilleraError, type Timer, type Version } from '@cordillera/base'
+import { CordilleraError, isTransient, type Timer, type Version } from '@cordillera/base'
 import { RETRY_AFTER_MS } from '../limits.js'
 import { clientError, problemOf, sendProblem } from '../problem.js'
 import type { ServedWatch, ServedWatchItem, ServedWatchPlan } from '../served-node.js'
@@ -127,8 +127,7 @@ export class WatchStream implements OpenStream {
     const { isEventStream, restartId } = this.#format
     const error = cause.code === 'CLOSED' ? new CordilleraError('UNAVAILABLE', { detail: this.#whyStopped }) : cause
     // An `EventSource` gives up for good after any status other than 200.
-    const isTemporary = error.code === 'UNAVAILABLE' || error.code === 'OVERLOADED'
-    if (!this.#res.headersSent && isEventStream && isTemporary) this.#sendHead()
+    if (!this.#res.headersSent && isEventStream && isTransient(error)) this.#sendHead()
     if (this.#res.headersSent) {
       const details = { version: this.#version, heldBy: error.details?.heldBy }
       const json = JSON.stringify({ error: { ...problemOf(error), details } })

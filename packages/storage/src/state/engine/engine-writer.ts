@@ -9,6 +9,7 @@ export class EngineWriter {
   readonly #logger: Logger
   #failure: CordilleraError | undefined
   #isEnded = false
+  /** Not a `Semaphore`, which would start a task in the middle of its caller's changes. */
   #last: Promise<unknown> = Promise.resolve()
   #waiting = 0
   readonly #onWaiting: () => void
