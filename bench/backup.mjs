@@ -1,6 +1,7 @@
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { LocalCluster } from '../tools/local-cluster.mjs'
+import { waitUntilIdle } from './support/compare.mjs'
 import { readFlags } from './support/flags.mjs'
 import { JobProcess } from './support/job-process.mjs'
 import { KEY_KINDS } from './support/keys.mjs'
@@ -24,6 +25,7 @@ const entries = Math.round(flags.millions * 1e6)
 const partDigits = Math.floor(Math.log10(entries / 2))
 const prefix = KEY_KINDS.user(0).slice(0, -partDigits)
 const SAMPLE_MS = 100
+const SETTLE_MS_MAX = flags.quick ? 1_000 : 120_000
 
 function note(name, value) {
   console.log(`${name.padEnd(44)}${Number(value.toPrecision(3))}`)
@@ -54,6 +56,13 @@ function measure(cluster, job) {
   })
 }
 
+/** Measures a baseline, after a warm-up and after the compactions that earlier jobs have left. */
+async function atRest(cluster, client, job) {
+  await client.do({ ...job, seconds: seconds / 3 })
+  await waitUntilIdle(cluster.nodes, SETTLE_MS_MAX)
+  return client.do(job)
+}
+
 /** Runs `job` on `other` while another process repeats a backup or a restore. */
 function beside(cluster, copy, other, job) {
   return withClient(cluster, async (client) => {
@@ -65,8 +74,9 @@ function beside(cluster, copy, other, job) {
 async function measureBackups(cluster, directory) {
   const [location, scratch] = [join(directory, 'backups'), join(directory, 'scratch')]
   note('load, entries/s', (await measure(cluster, { kind: 'load', from: 0, to: entries })).perSec)
-  // This pass absorbs the compactions that the load has left over.
+  // The scan is the backup's baseline, so it must not pay for cold caches or the load's compactions.
   await measure(cluster, { kind: 'scan' })
+  await waitUntilIdle(cluster.nodes, SETTLE_MS_MAX)
   note('scan, entries/s', (await measure(cluster, { kind: 'scan' })).perSec)
   const first = await measure(cluster, { kind: 'backup', location })
   note('backup, entries/s', first.perSec)
@@ -82,15 +92,13 @@ async function measureBackups(cluster, directory) {
   await withClient(cluster, async (other) => {
     const [gets, puts] = ['gets', 'puts'].map((kind) => ({ kind, seconds }))
     const copy = { what: 'backup', location: scratch }
-    await other.do({ kind: 'gets', seconds: seconds / 3 })
-    note('p99 of gets at rest, ms', await other.do(gets))
+    note('p99 of gets at rest, ms', await atRest(cluster, other, gets))
     note(
       '  beside a braked backup',
       await beside(cluster, { ...copy, bytesPerSecMax: first.bytesPerSec / 4 }, other, gets),
     )
     note('  beside a backup', await beside(cluster, copy, other, gets))
-    await other.do({ kind: 'puts', seconds: seconds / 3 })
-    note('puts/s at rest', await other.do(puts))
+    note('puts/s at rest', await atRest(cluster, other, puts))
     note('  beside a backup', await beside(cluster, copy, other, puts))
     note('  after a backup', await other.do({ kind: 'puts', seconds: after }))
   })
@@ -105,8 +113,7 @@ async function measureRestores(cluster, { location, bytes }) {
     const gets = { kind: 'gets', seconds }
     const copy = { what: 'restore', location, prefix }
     const bytesPerSecMax = (whole.perSec * bytes) / entries / 4
-    await other.do({ kind: 'gets', seconds: seconds / 3 })
-    note('p99 of gets at rest, ms', await other.do(gets))
+    note('p99 of gets at rest, ms', await atRest(cluster, other, gets))
     note('  beside a braked restore', await beside(cluster, { ...copy, bytesPerSecMax }, other, gets))
     note('  beside a restore', await beside(cluster, copy, other, gets))
   })

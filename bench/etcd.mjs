@@ -1,3 +1,4 @@
+import { join } from 'node:path'
 import { LocalCluster } from '../tools/local-cluster.mjs'
 import { EtcdCluster, etcdVersion } from './etcd/etcd-cluster.mjs'
 import { openGoClient } from './etcd/go-client.mjs'
@@ -7,7 +8,8 @@ import { clientLoad, dataSet, fillOverHttp, httpLoad, openConnectClient } from '
 import { makeRunDirectory } from './support/run-directory.mjs'
 import { formatRows } from './support/summary.mjs'
 
-const GRPC_OPERATIONS = ['compare-and-put', 'put', 'put-one-key', 'get', 'txn-of-100-puts']
+const BULK = 'txn-of-100-puts'
+const GRPC_OPERATIONS = ['compare-and-put', 'put', 'put-one-key', 'get', BULK]
 
 /**
  * Compares three Cordillera nodes with three etcd nodes on the same disk: `connect()` with etcd's
@@ -22,6 +24,7 @@ const flags = readFlags('etcd', {
   'in-flight': { help: 'calls in flight, or HTTP connections', default: 64, quick: 4 },
   via: { help: 'how to send', listOf: ['client', 'http', 'grpc'], default: 'client,http,grpc' },
   only: { help: 'the loads over gRPC', listOf: GRPC_OPERATIONS, default: GRPC_OPERATIONS.join() },
+  target: { help: 'nodes that get those loads', oneOf: ['one', 'all'], default: 'all' },
   keys: { help: 'number of keys', default: 20_000, quick: 1_000 },
 })
 const { rounds, seconds, warmup: warmupSeconds, 'in-flight': inFlight, via } = flags
@@ -41,48 +44,61 @@ const COLUMNS = [
 const data = dataSet(flags.keys)
 const LOADS = {
   client: ['put', 'get'].map((operation) => clientLoad({ operation, inFlight })),
-  grpc: flags.only.map((operation) => clientLoad({ operation, inFlight, via: 'grpc' })),
   http: ['one', 'all'].flatMap((target) =>
     ['PUT', 'GET'].map((method) => httpLoad({ method, connections: inFlight, target, data })),
   ),
 }
 
 const version = etcdVersion()
-const hasGrpc = via.includes('grpc') && version !== undefined
 const directory = makeRunDirectory(flags.data)
-const cluster = await LocalCluster.create({ directory, etcd: hasGrpc })
-const etcd = version === undefined ? undefined : await EtcdCluster.create({ directory })
-const subjects = []
-try {
-  if (etcd !== undefined) {
-    await etcd.start()
-    // The leader is etcd's best endpoint, because the others forward to it.
-    const [leader] = etcd.nodes
-    await prepare({ name: 'etcd', api: 'etcd', nodes: etcd.nodes }, () => openGoClient(directory, [leader.url], data))
-  }
-  await cluster.start()
-  const baseline = [...subjects]
-  const rows = []
-  const measure = async (loads, openClient) => {
-    const subject = { name: 'cordillera', nodes: cluster.nodes }
-    await prepare(subject, openClient)
-    rows.push(...(await compare({ subjects: [...baseline, subject], loads, rounds, seconds, warmupSeconds })))
-  }
-  const native = via.flatMap((one) => (one === 'grpc' ? [] : LOADS[one]))
-  if (native.length > 0) await measure(native, () => openConnectClient(cluster.nodes, data))
-  // These come last, because the first etcd request makes all keyspaces keep old versions.
-  if (hasGrpc) await measure(LOADS.grpc, () => openGoClient(directory, [cluster.nodes[0].etcdUrl], data))
-  await etcd?.checkLeader()
-  console.log(`\nMedians of ${rounds} rounds of ${seconds} s${etcd === undefined ? '' : `, beside etcd ${version}`}\n`)
-  console.log(formatRows(rows, etcd === undefined ? COLUMNS.slice(0, -3) : COLUMNS))
-} finally {
-  for (const { client } of subjects) client?.stop()
-  await Promise.all([cluster.close(), etcd?.close()])
-}
+const operations = via.includes('grpc') && version !== undefined ? flags.only : []
+const grpcLoad = (operation) => clientLoad({ operation, inFlight, via: 'grpc' })
 
-async function prepare(subject, openClient) {
-  console.log(`writing ${flags.keys} keys to ${subject.name}`)
-  if (via.includes('client') || hasGrpc) subject.client = await openClient()
-  else await fillOverHttp(subject, data)
-  subjects.push(subject)
+/**
+ * Each group gets new clusters, because some loads slow down all later ones:
+ * - After large transactions, etcd 3.4 reads several times slower until it restarts.
+ * - After the first etcd request, Cordillera keeps old versions in all keyspaces.
+ */
+const GROUPS = [
+  { name: 'native', isGrpc: false, loads: via.flatMap((one) => LOADS[one] ?? []) },
+  { name: 'grpc', isGrpc: true, loads: operations.filter((one) => one !== BULK).map(grpcLoad) },
+  { name: 'bulk', isGrpc: true, loads: operations.filter((one) => one === BULK).map(grpcLoad) },
+]
+
+const rows = []
+for (const group of GROUPS) if (group.loads.length > 0) rows.push(...(await measure(group)))
+console.log(`\nMedians of ${rounds} rounds of ${seconds} s${version === undefined ? '' : `, beside etcd ${version}`}\n`)
+console.log(formatRows(rows, version === undefined ? COLUMNS.slice(0, -3) : COLUMNS))
+
+async function measure({ name, isGrpc, loads }) {
+  const place = { directory: join(directory, name) }
+  const cluster = await LocalCluster.create({ ...place, etcd: isGrpc })
+  const etcd = version === undefined ? undefined : await EtcdCluster.create(place)
+  const subjects = []
+  const prepare = async (subject, openClient) => {
+    console.log(`writing ${flags.keys} keys to ${subject.name}`)
+    if (isGrpc || via.includes('client')) subject.client = await openClient()
+    else await fillOverHttp(subject, data)
+    subjects.push(subject)
+  }
+  // `connect()` finds the leaders by itself, so it is compared with a client of etcd's leader.
+  const isSpread = isGrpc && flags.target === 'all'
+  const goClient = (urls) => openGoClient(directory, isSpread ? urls : urls.slice(0, 1), data)
+  try {
+    if (etcd !== undefined) {
+      await etcd.start()
+      await prepare({ name: 'etcd', api: 'etcd', nodes: etcd.nodes }, () => goClient(etcd.nodes.map(({ url }) => url)))
+    }
+    await cluster.start()
+    const { nodes } = cluster
+    await prepare({ name: 'cordillera', nodes }, () =>
+      isGrpc ? goClient(nodes.map(({ etcdUrl }) => etcdUrl)) : openConnectClient(nodes, data),
+    )
+    const measured = await compare({ subjects, loads, rounds, seconds, warmupSeconds })
+    await etcd?.checkLeader()
+    return measured
+  } finally {
+    for (const { client } of subjects) client?.stop()
+    await Promise.all([cluster.close(), etcd?.close()])
+  }
 }

@@ -97,7 +97,9 @@ class EtcdProcess {
     closeSync(output)
     this.#exited = once(this.#child, 'exit')
     // This must run before the handler that deletes the data.
-    process.prependOnceListener('exit', () => this.#child.kill('SIGKILL'))
+    const kill = () => this.#child.kill('SIGKILL')
+    process.prependOnceListener('exit', kill)
+    this.#child.once('exit', () => process.off('exit', kill))
   }
 
   async status() {

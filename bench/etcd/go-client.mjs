@@ -5,7 +5,7 @@ import { JobProcess } from '../support/job-process.mjs'
 
 const SOURCE = fileURLToPath(new URL('client.go', import.meta.url))
 
-/** Builds and starts `client.go`, which writes every key once. */
+/** Builds and starts `client.go`, which writes every key once. It uses the addresses in turn. */
 export async function openGoClient(directory, addresses, data) {
   const program = join(directory, 'etcd-client')
   // The distribution's sources match its etcd, and need no download.

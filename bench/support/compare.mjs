@@ -3,7 +3,8 @@ import { median, summariseRatios } from './summary.mjs'
 
 /**
  * Runs each load on all subjects back to back, and reverses their order every round. Before the
- * first round, every subject gets every load once, as a warm-up.
+ * first round, every subject gets every load once, as a warm-up. So a load that does lasting harm
+ * to a subject needs subjects of its own.
  *
  * Returns a row of medians for each load and subject. Its ratios compare with the first subject in
  * the same round. Loads throw if a request fails, so such a run has no results.
@@ -45,11 +46,10 @@ function summarise(rounds, baseline) {
 }
 
 /** Keeps one subject's flushes and compactions from slowing the next measurement. */
-async function waitUntilIdle(nodes) {
+export async function waitUntilIdle(nodes, waitMsMax = 5_000) {
   const STEP_MS = 200
   const IDLE_CORES = 0.2
-  const WAIT_MS_MAX = 5_000
-  for (let waitedMs = 0; nodes.length > 0 && waitedMs < WAIT_MS_MAX; waitedMs += STEP_MS) {
+  for (let waitedMs = 0; nodes.length > 0 && waitedMs < waitMsMax; waitedMs += STEP_MS) {
     const before = cpuSecondsOfAll(nodes)
     await pause(STEP_MS)
     if (cpuSecondsOfAll(nodes) - before <= (IDLE_CORES * STEP_MS) / 1_000) return
