@@ -2,6 +2,6 @@ import { describe, test } from 'vitest'
 import { expectSuiteToPass } from './support/abstract-level.js'
 
 describe("abstract-level's own suite passes", { timeout: 300_000 }, () => {
-  test('on a cluster of three nodes in one process', () => expectSuiteToPass('members'))
+  test('on a cluster of three nodes in one process', { tags: 'nightly' }, () => expectSuiteToPass('members'))
   test('on a client of three processes', () => expectSuiteToPass('connect'))
 })

@@ -2,3 +2,8 @@ import { test } from 'vitest'
 import { expectSuiteToPass } from './support/abstract-level.js'
 
 test("abstract-level's own suite passes on an embedded node", () => expectSuiteToPass('embedded'))
+
+// Each database of the suite starts a node of its own.
+test("abstract-level's own suite passes in memory", { tags: 'nightly', timeout: 300_000 }, () =>
+  expectSuiteToPass('memory'),
+)

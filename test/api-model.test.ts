@@ -5,6 +5,7 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { compareWithModel, programs, type Target } from './support/api-model.js'
 import { afterTest, scratchDirectory, startCluster } from './support/scratch.js'
+import { sized } from './support/sized.js'
 
 /** Every way to reach a database must behave like the same naive model; see `api-model.ts`. */
 
@@ -25,11 +26,11 @@ function compare(target: Target, runs: number): Promise<void> {
 }
 
 test('open() agrees with the model', { timeout: TIMEOUT_MS }, async () => {
-  await compare({ db: closedAfterTest(open(scratchDirectory(), { keyspace: 'model' })) }, 100)
+  await compare({ db: closedAfterTest(open(scratchDirectory(), { keyspace: 'model' })) }, sized(40, 100))
 })
 
 test('a database in memory agrees with the model', { timeout: TIMEOUT_MS }, async () => {
-  await compare({ db: closedAfterTest(open(':memory:')) }, 30)
+  await compare({ db: closedAfterTest(open(':memory:')) }, sized(10, 30))
 })
 
 test('a sharer agrees with the model', { timeout: TIMEOUT_MS }, async () => {
@@ -42,7 +43,7 @@ test('a sharer agrees with the model', { timeout: TIMEOUT_MS }, async () => {
   })
   owner.send('open')
   await once(owner, 'message')
-  await compare({ db: closedAfterTest(open(location)) }, 40)
+  await compare({ db: closedAfterTest(open(location)) }, sized(15, 40))
 })
 
 test('connect() agrees with the model while ranges split and merge', { timeout: TIMEOUT_MS }, async () => {
@@ -60,7 +61,7 @@ test('connect() agrees with the model while ranges split and merge', { timeout: 
     })
     if (((await answer.json()) as { operator?: { state: string } }).operator?.state === 'done') done[kind]++
   }
-  await compare({ db: closedAfterTest(connect(gateway.peerAddress)), reshape }, 30)
+  await compare({ db: closedAfterTest(connect(gateway.peerAddress)), reshape }, sized(15, 30))
   expect(done.split).toBeGreaterThan(0)
   expect(done.merge).toBeGreaterThan(0)
 })

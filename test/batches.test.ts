@@ -4,6 +4,7 @@ import type { LocalCluster } from '../tools/local-cluster.mjs'
 import { eventually } from './support/eventually.js'
 import { exchange, NotSent, send } from './support/http-client.js'
 import { startCluster } from './support/scratch.js'
+import { sized } from './support/sized.js'
 
 /**
  * The bank test: batches transfer money between accounts in different ranges. Every read must see
@@ -12,6 +13,7 @@ import { startCluster } from './support/scratch.js'
 const ACCOUNTS = 12
 const OPENING_BALANCE = 100
 const CLIENTS = 6
+const TRANSFERS_PER_STEP = sized(15, 50)
 
 interface Entry {
   readonly key: string
@@ -122,15 +124,15 @@ test('the total balance survives kills, splits, merges and leader transfers', as
   const rangeOf = async (key: string): Promise<number> =>
     (await two!.json(`/v1/admin/ranges?key=${key}`)).ranges[0].rangeId
   const idTwo = await two!.nodeId()
-  await transfers(50)
+  await transfers(TRANSFERS_PER_STEP)
   step('quiet')
   for (let i = 1; i < ACCOUNTS; i += 3) {
     await command(`/v1/admin/ranges/${await rangeOf(keyOf(i))}/split`, { key: keyOf(i) })
     await command(`/v1/admin/ranges/${await rangeOf(keyOf(i))}/transfer-leader`, { node: idTwo })
   }
-  await transfers(50)
+  await transfers(TRANSFERS_PER_STEP)
   step('splits and leader transfers')
-  for (const node of [three!, one!, three!, one!]) {
+  for (const node of sized([three!, one!], [three!, one!, three!, one!])) {
     await node.kill()
     await transfers(10)
     node.start()
@@ -139,7 +141,7 @@ test('the total balance survives kills, splits, merges and leader transfers', as
     step(`${node.name} killed and back`)
   }
   for (let i = 1; i < ACCOUNTS; i += 3) await command(`/v1/admin/ranges/${await rangeOf(keyOf(i - 1))}/merge`, {})
-  await transfers(50)
+  await transfers(TRANSFERS_PER_STEP)
   step('merges')
   bank.isStopped = true
   await Promise.all(clients)

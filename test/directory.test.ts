@@ -53,7 +53,7 @@ test('--init and --join do not change an existing identity', async () => {
   expect(await other.nodes[0]!.json('/v1/admin/cluster')).toMatchObject({ clusterId: otherId, nodeCount: 1 })
 })
 
-test('restarting a member with --init does not create a new cluster', async () => {
+test('restarting a member with --init does not create a new cluster', { tags: 'nightly' }, async () => {
   const cluster = await startCluster()
   const [, joiner] = cluster.nodes
   const before = await joiner!.json('/v1/admin/cluster')
@@ -100,7 +100,7 @@ test('nodes with the same --join list report missing peers, then form one cluste
   expect(ids[0].nodeCount).toBe(3)
 })
 
-test('a node can join through any member, and keeps its id across restarts', async () => {
+test('a node can join through any member, and keeps its id across restarts', { tags: 'nightly' }, async () => {
   const cluster = await startCluster()
   for (const [i, member] of cluster.nodes.entries()) {
     const late = await newNode({ name: `late-${i}`, flags: ['--join', member.peerAddress] })
@@ -170,7 +170,7 @@ test('a node restored from an older copy of its directory refuses to start', asy
   expect(await get(first!.url, 'key-19')).toBe('after')
 })
 
-test('a joiner may start before the founder', async () => {
+test('a joiner may start before the founder', { tags: 'nightly' }, async () => {
   const founder = await newNode({ name: 'founder', flags: ['--init', '--initial-nodes', '2'] })
   const joiner = await newNode({ name: 'joiner', flags: ['--join', founder.peerAddress] })
   joiner.start()

@@ -5,6 +5,7 @@ import { expectValues } from './support/expect-values.js'
 import { put, send } from './support/http-client.js'
 import { prefixInRange } from './support/range-keys.js'
 import { startCluster } from './support/scratch.js'
+import { sized } from './support/sized.js'
 
 /** On SIGTERM or SIGINT, a node transfers its leaderships and exits with 0. */
 const CLEAN_EXIT = { code: 0, signal: null }
@@ -32,11 +33,11 @@ test('a draining node transfers its leaderships without failing writes', async (
       longestMs = Math.max(longestMs, performance.now() - startMs)
     }
   })
-  await eventually('500 writes', () => acknowledged.length > 500)
+  await eventually('some writes', () => acknowledged.length > sized(100, 500))
   expect(await leaving!.stop()).toEqual(CLEAN_EXIT)
   const leaders = await leadersOf(staying[0]!)
   const written = acknowledged.length
-  await eventually('500 more writes', () => acknowledged.length > written + 500)
+  await eventually('more writes', () => acknowledged.length > written + sized(100, 500))
   isStopped = true
   await Promise.all(writers)
 
@@ -51,14 +52,21 @@ test('a draining node transfers its leaderships without failing writes', async (
   await expectValues([leaving!.url], asOwnValues(acknowledged))
 })
 
-test.each(['SIGTERM', 'SIGINT'] as const)('%s to all nodes at once loses nothing', async (signal) => {
-  const cluster = await startCluster()
-  const keys = Array.from({ length: 200 }, (_, i) => `${prefixInRange(i)}-${i}`)
-  await Promise.all(keys.map((key, i) => put(cluster.nodes[i % 3]!.url, key, key)))
-  expect(await Promise.all(cluster.nodes.map((node) => node.end(signal)))).toEqual([CLEAN_EXIT, CLEAN_EXIT, CLEAN_EXIT])
-  await cluster.start()
-  await expectValues([cluster.nodes[0]!.url], asOwnValues(keys))
-})
+test.each(sized<NodeJS.Signals[]>(['SIGINT'], ['SIGTERM', 'SIGINT']))(
+  '%s to all nodes at once loses nothing',
+  async (signal) => {
+    const cluster = await startCluster()
+    const keys = Array.from({ length: 200 }, (_, i) => `${prefixInRange(i)}-${i}`)
+    await Promise.all(keys.map((key, i) => put(cluster.nodes[i % 3]!.url, key, key)))
+    expect(await Promise.all(cluster.nodes.map((node) => node.end(signal)))).toEqual([
+      CLEAN_EXIT,
+      CLEAN_EXIT,
+      CLEAN_EXIT,
+    ])
+    await cluster.start()
+    await expectValues([cluster.nodes[0]!.url], asOwnValues(keys))
+  },
+)
 
 test('a single node under load exits with 0 and keeps all acknowledged writes', async () => {
   const cluster = await startCluster({ nodes: 1 })

@@ -5,6 +5,7 @@ import { eventually } from './support/eventually.js'
 import { expectValues } from './support/expect-values.js'
 import { RecordedClients } from './support/recorded-clients.js'
 import { afterTest, newNode, startCluster } from './support/scratch.js'
+import { sized } from './support/sized.js'
 
 /** Nodes join and leave under load. No request may fail, and no write may be lost. */
 interface Range {
@@ -43,7 +44,7 @@ async function joined(name: string, at: NodeProcess): Promise<NodeProcess> {
 test('a cluster grows from one node to four, and outlives its founder', {
   timeout: 240_000,
 }, async () => {
-  const cluster: LocalCluster = await startCluster({ nodes: 1 })
+  const cluster: LocalCluster = await startCluster({ nodes: 1, initialRanges: sized(6, 16) })
   const first = cluster.nodes[0]!
   const { clusterId } = await first.json('/v1/admin/cluster')
   await moveFast(first)
@@ -85,7 +86,9 @@ test('a cluster grows from one node to four, and outlives its founder', {
   expect(checkLinearizable(clients.history)).toEqual({ ok: true })
 })
 
-test('a node that joins through a system-range follower is registered and serves all ranges', async () => {
+test('a node that joins through a system-range follower is registered and serves all ranges', {
+  tags: 'nightly',
+}, async () => {
   const cluster: LocalCluster = await startCluster({ nodes: 1, initialRanges: 6 })
   const first = cluster.nodes[0]!
   await moveFast(first)

@@ -7,11 +7,12 @@ import { send } from './support/http-client.js'
 import { prefixInRange } from './support/range-keys.js'
 import { RecordedClients } from './support/recorded-clients.js'
 import { afterTest, startCluster } from './support/scratch.js'
+import { sized } from './support/sized.js'
 
 test('the history stays linearizable through kill -9 of each node, then of all', {
   timeout: 300_000,
-}, async ({ task }) => {
-  const [writesBetweenKills, writesWhileDown] = task.file.projectName === 'quick' ? [50, 30] : [1_000, 300]
+}, async () => {
+  const [writesBetweenKills, writesWhileDown] = [sized(50, 1_000), sized(30, 300)]
   const cluster = await startCluster()
   const clients = new RecordedClients(cluster, { timeoutMs: 2_000 })
   afterTest(() => clients.stop().catch(() => {}))

@@ -10,6 +10,7 @@ import { eventually } from './support/eventually.js'
 import { get, put, send } from './support/http-client.js'
 import { installPacked } from './support/install-packed.js'
 import { afterTest, scratchDirectory } from './support/scratch.js'
+import { sized } from './support/sized.js'
 
 /**
  * Installs the output of `npm pack` in an empty folder, to catch files that are missing from the
@@ -63,12 +64,17 @@ async function checkSimulations(app: string): Promise<void> {
   cpSync(join(installed, 'examples/bank/bank.js'), join(app, 'bank.js'))
   symlinkSync(join(repository, 'node_modules/vitest'), join(app, 'node_modules/vitest'))
   for (const [i, code] of tests.entries()) writeFileSync(join(app, `${i}.test.mjs`), code)
-  const underVitest = await outputOf(['node_modules/vitest/vitest.mjs', 'run', '--testTimeout=120000'], '1..2')
+  const underVitest = await outputOf(
+    ['node_modules/vitest/vitest.mjs', 'run', '--testTimeout=120000'],
+    sized('1', '1..2'),
+  )
   expect(underVitest).toMatch(/Tests +1 failed \| 3 passed.*timed out in 2000ms/s)
   for (const [i, code] of tests.entries()) {
     writeFileSync(join(app, `${i}.test.mjs`), code.replace("'vitest'", "'node:test'"))
   }
-  expect(await outputOf(['--test', '--test-reporter=tap'], '1..2')).toMatch(/timed out after 2000ms.*# pass 3/s)
+  expect(await outputOf(['--test', '--test-reporter=tap'], sized('1', '1..2'))).toMatch(
+    /timed out after 2000ms.*# pass 3/s,
+  )
 }
 
 test('the packed file is sound and small, starts a node and runs the examples', {

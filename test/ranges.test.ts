@@ -6,6 +6,7 @@ import { eventually } from './support/eventually.js'
 import { expectValues } from './support/expect-values.js'
 import { RecordedClients } from './support/recorded-clients.js'
 import { afterTest, startCluster } from './support/scratch.js'
+import { sized } from './support/sized.js'
 
 /** Splits, merges and leader transfers under load. The history must stay linearizable. */
 interface Range {
@@ -57,14 +58,15 @@ test('no request fails while ranges split, change leaders and merge', async () =
   const clients = new RecordedClients(cluster)
   afterTest(() => clients.stop().catch(() => {}))
   clients.start()
-  for (const [i, key] of SPLIT_KEYS.entries()) await split(urls[i % 3]!, key)
+  const keys = SPLIT_KEYS.slice(0, sized(6, 16))
+  for (const [i, key] of keys.entries()) await split(urls[i % 3]!, key)
   const halves = await ranges(urls[0]!)
-  expect(halves).toHaveLength(32)
-  for (const { rangeId, leader, replicas } of halves.slice(0, 8)) {
+  expect(halves).toHaveLength(16 + keys.length)
+  for (const { rangeId, leader, replicas } of halves.slice(0, keys.length / 2)) {
     const node = replicas.find(({ nodeId }) => nodeId !== leader)!.nodeId
     expect(await command(urls[1]!, rangeId, 'transfer-leader', { node })).toMatchObject({ state: 'done' })
   }
-  for (const [i, key] of SPLIT_KEYS.entries()) await merge(urls[i % 3]!, key)
+  for (const [i, key] of keys.entries()) await merge(urls[i % 3]!, key)
   expect(await ranges(urls[2]!)).toHaveLength(16)
   await clients.stop()
   expect([clients.unknownWrites, clients.unserved]).toEqual([0, []])

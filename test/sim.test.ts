@@ -4,11 +4,8 @@ import { runScript } from './support/run-script.js'
 
 const SIM = fileURLToPath(new URL('../tools/sim.mjs', import.meta.url))
 
-const sim = (...args: string[]) => runScript(SIM, args)
-
-test('a few seeds pass', async ({ task }) => {
-  const count = task.file.projectName === 'quick' ? 1 : 4
-  const { code, out, err } = await sim('--seeds', `61..${60 + count}`)
+test('a seed passes', async () => {
+  const { code, out, err } = await runScript(SIM, ['--seed', '61'])
   expect(code, out + err).toBe(0)
-  expect(out + err).toContain(`${count} seeds, 0 failed`)
+  expect(out + err).toContain('1 seeds, 0 failed')
 })

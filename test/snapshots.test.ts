@@ -3,6 +3,7 @@ import type { LocalCluster, NodeProcess } from '../tools/local-cluster.mjs'
 import { eventually } from './support/eventually.js'
 import { InvariantClients } from './support/invariant-clients.js'
 import { afterTest, startCluster } from './support/scratch.js'
+import { sized } from './support/sized.js'
 
 const SYSTEM_RANGE = 1
 
@@ -15,7 +16,7 @@ test('kill -9 of the oracle causes no torn snapshot and no lost or double increm
   clients.start()
   await untilProgress(clients)
   const killed = new Set<string>()
-  for (let i = 0; i < 3; i++) {
+  for (let i = 0; i < sized(1, 3); i++) {
     const node = await oracleNode(cluster)
     killed.add(node.name)
     await node.kill()
@@ -40,7 +41,9 @@ async function untilProgress({ counts, violations }: InvariantClients): Promise<
     'progress of every client',
     () =>
       violations.length > 0 ||
-      (counts.rounds >= rounds + 20 && counts.snapshots >= snapshots + 5 && counts.increments >= increments + 50),
+      (counts.rounds >= rounds + sized(5, 20) &&
+        counts.snapshots >= snapshots + 5 &&
+        counts.increments >= increments + sized(15, 50)),
     60_000,
   )
 }

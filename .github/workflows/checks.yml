@@ -13,20 +13,26 @@ concurrency:
   cancel-in-progress: true
 
 jobs:
-  full:
+  # Together with "quick" on Node.js 20, these jobs run all of .ci/run.
+  slow:
+    strategy:
+      fail-fast: false
+      matrix:
+        suite: [slow-unit, slow-process, browser]
     runs-on: ubuntu-latest
-    timeout-minutes: 45
+    timeout-minutes: 30
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-node@v4
         with: { node-version: 20, cache: npm }
-      - run: bash .ci/run
+      - run: bash .ci/run ${{ matrix.suite }}
 
   quick:
     strategy:
       fail-fast: false
       matrix:
         include:
+          - { os: ubuntu-latest, node: 20 }
           - { os: ubuntu-latest, node: 22 }
           - { os: ubuntu-latest, node: 24 }
           - { os: ubuntu-latest, node: 26 }
@@ -45,8 +51,8 @@ jobs:
       - run: npm ci
       - run: npm test
       # These cover our uses of Node.js beyond its documented API, which CONTRIBUTING.md lists.
-      # The job "full" runs them on Node.js 20.
-      - if: runner.os == 'Linux'
+      # The job "slow" runs them on Node.js 20.
+      - if: runner.os == 'Linux' && matrix.node != 20
         run: |
           npm test -w packages/server
           npm run unit -- packages/cordillera/src/simulate

@@ -2,6 +2,7 @@
 
 // Writes and reads through `connect()`, and reports each round to the parent. Any failed request
 // or wrong value ends the process.
+import { setTimeout as pause } from 'node:timers/promises'
 import { connect } from 'cordillera'
 
 const db = connect(process.argv.slice(2))
@@ -13,5 +14,7 @@ for (let round = 1; process.connected; round++) {
   const found = await db.getMany(keys)
   if (found.some((one) => one !== value)) throw new Error(`round ${round} read ${found}`)
   if (process.connected) process.send?.(round)
+  // Without a pause, the clients take all CPU time from the nodes that are restarting.
+  if (process.env.CORDILLERA_FULL_SIZE === undefined) await pause(100)
 }
 await db.close()

@@ -4,6 +4,7 @@ import { expect } from 'vitest'
 import type { NodeProcess } from '../../tools/local-cluster.mjs'
 import { eventually } from './eventually.js'
 import { afterTest } from './scratch.js'
+import { sized } from './sized.js'
 
 export const CLIENT_SCRIPT = fileURLToPath(new URL('upgrade-client.mjs', import.meta.url))
 
@@ -15,7 +16,7 @@ export function startClient(nodes: readonly NodeProcess[], execArgv: string[], s
   let rounds = 0
   child.on('message', () => rounds++)
   return async (): Promise<void> => {
-    const wanted = rounds + 10
+    const wanted = rounds + sized(4, 10)
     await eventually('more rounds of the client', () => rounds >= wanted || child.exitCode !== null)
     expect(child.exitCode).toBeNull()
   }

@@ -9,7 +9,8 @@ import { parseArgs, stripVTControlCharacters } from 'node:util'
  *
  * turbo orders the tasks, and skips those that have already passed on the same files. `--force`
  * runs them again. Lint, type checks and the build are counted only if they fail. A suite without
- * tests counts as failed. A test is skipped only if it needs root or Linux.
+ * tests counts as failed. A test is skipped only if it needs root or Linux. Tests with the tag
+ * `nightly` neither run nor count.
  */
 const QUICK = ['lint', 'typecheck', 'build', 'check:unit', 'check:process']
 const FULL = [...QUICK, 'check:slow-unit', 'check:slow-process', 'check:browser']
@@ -20,7 +21,7 @@ const QUICK_PLAN = `Running the quick checks. They take about two minutes on two
   2. Unit tests
   3. Real processes on loopback: a cluster whose nodes are killed, the suite of
      abstract-level, the demo, and one seed of the simulator`
-const FULL_PLAN = `Running all checks. They take 20 to 40 minutes on two cores.
+const FULL_PLAN = `Running all checks. They take about 15 minutes on two cores.
 
   1. The checks of npm test, unless they have passed on these files
   2. The slow unit tests, such as properties and the simulator's scenarios
@@ -63,10 +64,11 @@ function outcomeOf(name) {
   const report = tryRead(() => JSON.parse(readFileSync(join(reports, `${name.slice('check:'.length)}.json`), 'utf8')))
   if (report === undefined || report.numTotalTests === 0) return { ...outcome, failed: 1 }
   const failed = Math.max(outcome.failed, report.numFailedTests)
+  const tests = report.testResults.flatMap(({ assertionResults }) => assertionResults)
   return {
     ...outcome,
     passed: report.numPassedTests,
-    skipped: report.numPendingTests,
+    skipped: report.numPendingTests - tests.filter(({ tags }) => tags.includes('nightly')).length,
     failed,
     files: report.testResults,
   }

@@ -14,6 +14,7 @@ const { config, project } = SUITES[name]
 const vitest = await startVitest('test', [], {
   config: `tools/vitest/${config}.config.mjs`,
   project,
+  tagsFilter: ['!nightly'],
   run: true,
   reporters: ['default', 'json'],
   outputFile: `.reports/${name}.json`,

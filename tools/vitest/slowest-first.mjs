@@ -1,20 +1,16 @@
 import { BaseSequencer } from 'vitest/node'
 
-/**
- * The longest files of the slow suites. `npm run test:full` prints the current times. `many-seeds`
- * keeps two cores busy, so the file beside it takes much longer than it would alone.
- */
+/** The longest files of the slow suites. `npm run test:full` prints the current times. */
 const FIRST = [
-  'test/many-seeds.test.ts',
   'test/directory.test.ts',
   'test/abstract-level-cluster.test.ts',
-  'test/batches.test.ts',
+  'test/packed.test.ts',
+  'test/many-seeds.test.ts',
+  'test/upgrade.test.ts',
   'test/snapshots.test.ts',
-  'test/join.test.ts',
-  'test/abstract-level-memory.test.ts',
+  'test/system-range.test.ts',
   'packages/simulator/src/run-seed.test.ts',
   'packages/simulator/src/scenarios/load-splits.test.ts',
-  'packages/simulator/src/scenarios/idempotent-requests.test.ts',
 ]
 
 /**

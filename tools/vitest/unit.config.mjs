@@ -1,7 +1,9 @@
 import { fileURLToPath } from 'node:url'
 import { defineConfig } from 'vitest/config'
+import { plainExports } from './plain-exports.mjs'
 import { SlowestFirst } from './slowest-first.mjs'
 import { sourceAliases } from './source-aliases.mjs'
+import { TAGS } from './tags.mjs'
 
 const ALL = ['packages/*/src/**/*.test.{ts,tsx}', '{tools,bench}/**/*.test.mjs']
 /** `npm test` leaves these to `npm run test:full`. A file that takes over two seconds belongs here. */
@@ -32,7 +34,11 @@ const ISOLATED = ['packages/*/src/**/{backend,foreign-database,held-files,heap-g
 export default defineConfig({
   root: fileURLToPath(new URL('../..', import.meta.url)),
   resolve: { alias: sourceAliases() },
+  plugins: [plainExports()],
   test: {
+    tags: TAGS,
+    // The simulator makes much short-lived garbage.
+    execArgv: ['--max-semi-space-size=64'],
     setupFiles: ['tools/vitest/setup.mjs'],
     // The default leaves one core idle, which doubles the time on two cores.
     maxWorkers: '100%',

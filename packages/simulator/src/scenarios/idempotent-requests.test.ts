@@ -40,7 +40,8 @@ async function recordsLeft(): Promise<number> {
   return count
 }
 
-test('a repeated request gets its first answer after splits, merges and moves, until it expires', async () => {
+/** Returns the versions of the first answers. */
+async function repeatThroughChanges(): Promise<Version[]> {
   cluster = new SimulatedCluster({ seed: 7, runTurns: turnsOfNode, nodes: 3, ranges: 3 })
   cluster.startAll()
   await until(() => cluster.isReady())
@@ -62,10 +63,20 @@ test('a repeated request gets its first answer after splits, merges and moves, u
   cluster.machines[2]!.start()
   await until(() => cluster.nodes().length === 3 && cluster.isReady())
   await answersAgain()
+  return first
+}
+
+test('a repeated request gets its first answer after splits, merges and moves', async () => {
+  await repeatThroughChanges()
+  expect(cluster.failures).toEqual([])
+})
+
+test('the first answer expires on every replica', { tags: 'nightly', timeout: 300_000 }, async () => {
+  const first = await repeatThroughChanges()
   await cluster.clock.run(5 * MINUTE_MS)
   expect(await recordsLeft()).toBeGreaterThan(0)
   await cluster.clock.run(40 * MINUTE_MS)
   expect(await recordsLeft()).toBe(0)
   expect(await request(0, KEYS[0]!)).toBeGreaterThan(first[0]!)
   expect(cluster.failures).toEqual([])
-}, 300_000)
+})

@@ -37,13 +37,11 @@ afterEach(async () => {
 })
 
 // The operations in flight stay the same, so more ranges have smaller batches.
-test.each([
-  { nodes: 3, gain: 2 },
-  { nodes: 5, gain: 2.3 },
-])(
-  '$nodes machines spread a load within 90 seconds, and then stay calm',
-  { timeout: 120_000 },
-  async ({ nodes, gain }) => {
+for (const { nodes, gain, tags } of [
+  { nodes: 3, gain: 2, tags: [] },
+  { nodes: 5, gain: 2.3, tags: ['nightly'] },
+]) {
+  test(`${nodes} machines spread a load within 90 seconds, and then stay calm`, { tags }, async () => {
     await start({ nodes })
     const before = await rateOver(5)
     await cluster.clock.run(85_000)
@@ -53,8 +51,8 @@ test.each([
     const ranges = await userRanges()
     expect(new Set(ranges.map(({ leader }) => leader)).size).toBe(nodes)
     expect(ranges.length).toBeLessThanOrEqual(4 * nodes)
-  },
-)
+  })
+}
 
 test('with rangeSplitEagerly, writes on one machine spread over all leaders', { timeout: 60_000 }, async () => {
   await start({ isOneHost: true }, { writeShare: 1, pauseMs: 300, isThroughLeader: true })

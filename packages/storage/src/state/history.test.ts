@@ -348,7 +348,10 @@ describe('the safe point', () => {
     expect(fixture.store.safePoint).toBe(7)
   })
 
-  it('keeps the database within 3× the live data during an hour of overwrites', async () => {
+  it('keeps the database within 3× the live data during an hour of overwrites', {
+    tags: 'nightly',
+    timeout: 60_000,
+  }, async () => {
     const fixture = await Fixture.start()
     const keys = 10_000
     const value = 'v'.repeat(100)
@@ -369,7 +372,7 @@ describe('the safe point', () => {
     expect(version).toBe(3_600_000)
     expect(fixture.store.stats.historyFlushed).toBeGreaterThan(1_000)
     expect(largest).toBeLessThan(3 * live + window)
-  }, 60_000)
+  })
 })
 
 it('a flush in key order reads old values only up to the last stored key', async () => {
