@@ -14,6 +14,7 @@ export interface Call extends Caller {
   /**
    * Runs `read`, which counts the bytes that it keeps for the answer. If they do not fit, it runs
    * again once there is room, as in `CallMemory.holdGrowing`. The server releases them.
+   * Ask for admission inside `read`, or the waiting calls of one user could fill the router.
    */
   withMemory<Result>(read: (count: CountBytes) => Promise<Result>): Promise<Result>
 }

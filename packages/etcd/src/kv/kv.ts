@@ -1,6 +1,5 @@
 import { ignoreMismatch, type Key, type Version } from '@cordillera/base'
 import { decodeEtcdValue, ETCD_SPAN, type KeySpan, type Mutation, spanContains } from '@cordillera/ranges'
-import type { TransactionView } from '@cordillera/router'
 import type { Call, CountBytes } from '../call.js'
 import { etcdError, Status, toEtcdError } from '../errors.js'
 import { boundsAt, type History, snapshotFor } from '../history.js'
@@ -45,15 +44,16 @@ export class Kv {
   /** A `serializable` read is linearizable too. */
   async range(request: RangeRequest, call: Call): Promise<RangeResponse> {
     checkRange(request, call)
-    return await this.#store.admit([keyOrSpanOf(request)], 'past', () => this.#range(request, call))
+    return await call.withMemory((count) =>
+      this.#store.admit([keyOrSpanOf(request)], 'past', () => this.#range(request, call, count)),
+    )
   }
 
-  async #range(request: RangeRequest, call: Call): Promise<RangeResponse> {
-    const { deadlineMs } = call
+  async #range(request: RangeRequest, { deadlineMs }: Call, count: CountBytes): Promise<RangeResponse> {
     if (!this.#history.hasBegun) await this.#history.begin(deadlineMs)
     return this.#store.read(0, deadlineMs, async (now) => {
       const at = request.revision > 0 ? snapshotFor(request.revision, await boundsAt(now)) : now.at
-      return call.withMemory((count) => readRange(request, this.#sourceAt(at, deadlineMs), count, now.at))
+      return readRange(request, this.#sourceAt(at, deadlineMs), count, now.at)
     })
   }
 
@@ -71,10 +71,13 @@ export class Kv {
     checkTxn(request, call)
     const kind = request.success.some((op) => op.requestPut ?? op.requestDeleteRange) ? 'write' : 'past'
     const keys = keysOf(request)
-    return await this.#store.admit(keys, kind, () => this.#txn(request, call, keys.length))
+    // Only reads before the commit use `count`, so running again for memory writes nothing twice.
+    return await call.withMemory((count) =>
+      this.#store.admit(keys, kind, () => this.#txn(request, call, count, keys.length)),
+    )
   }
 
-  async #txn(request: TxnRequest, call: Call, keyCount: number): Promise<TxnResponse> {
+  async #txn(request: TxnRequest, call: Call, count: CountBytes, keyCount: number): Promise<TxnResponse> {
     if (!this.#history.hasBegun) await this.#history.begin(call.deadlineMs)
     const put = request.compare.length === 0 ? request.success[0]?.requestPut : undefined
     const lease = put?.lease && (await this.#keepsLease(put, call.deadlineMs)) ? put.lease : 0n
@@ -82,7 +85,7 @@ export class Kv {
     const revision = mutations && (await this.#write(mutations, call).catch(ignoreMismatch))
     if (revision === undefined) {
       const onSnapshot = this.#store.router.admission.expectParts(Math.min(keyCount, CONCURRENT_READS))
-      return this.#transact(request, call, onSnapshot).finally(onSnapshot)
+      return this.#transact(request, call, count, onSnapshot).finally(onSnapshot)
     }
     const header = { revision }
     const responses = request.success.some((op) => op.requestPut!.prevKv)
@@ -130,11 +133,17 @@ export class Kv {
     })
   }
 
-  async #transact(request: TxnRequest, call: Call, onSnapshot: () => void): Promise<TxnResponse> {
+  async #transact(request: TxnRequest, call: Call, count: CountBytes, onSnapshot: () => void): Promise<TxnResponse> {
     const { login, deadlineMs } = call
     const sourceAt = (at: Version): RangeSource => this.#sourceAt(at, deadlineMs)
-    const plan = async (view: TransactionView, countBytes: CountBytes) => {
+    let attemptBytes = 0
+    const countBytes = (bytes: number): void => {
+      attemptBytes += bytes
+      count(bytes)
+    }
+    const { result, revision } = await this.#store.transact(deadlineMs, async (view) => {
       onSnapshot()
+      countBytes(-attemptBytes)
       const attempt = new TxnAttempt({ login, view, sourceAt, countBytes })
       const writes = await attempt.plan(request)
       if (writes.length === 0) return attempt.respond(view.at, countBytes)
@@ -143,18 +152,6 @@ export class Kv {
         if (spanContains(ETCD_SPAN, key)) login?.auditWrite(value === undefined ? 'delete' : 'put', key)
       }
       return attempt
-    }
-    // A plan counts only before its commit, so running it again for memory writes nothing twice.
-    const { result, revision } = await call.withMemory((count) => {
-      let planBytes = 0
-      const countBytes = (bytes: number): void => {
-        planBytes += bytes
-        count(bytes)
-      }
-      return this.#store.transact(deadlineMs, async (view) => {
-        countBytes(-planBytes)
-        return plan(view, countBytes)
-      })
     })
     if (!(result instanceof TxnAttempt)) return result
     return call.withMemory((count) => result.respond(revision, count)).catch(failAfterCommit)

@@ -142,8 +142,8 @@ export class Leases {
     const { login, deadlineMs } = call
     login?.requireUser()
     await this.#history.begin(deadlineMs)
-    return this.#store.admit(row, 'past', () =>
-      this.#store.read(0, deadlineMs, (reader) => call.withMemory((count) => act(reader, count))),
+    return call.withMemory((count) =>
+      this.#store.admit(row, 'past', () => this.#store.read(0, deadlineMs, (reader) => act(reader, count))),
     )
   }
 

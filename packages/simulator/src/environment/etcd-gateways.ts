@@ -5,6 +5,7 @@ import type { VirtualCluster } from './simulated-cluster.js'
 import type { SimulatedNode } from './simulated-node.js'
 
 const POLL_MS = 100
+/** Some seeds give their nodes too little memory for a watch, so gateways have their own. */
 const BUDGET_BYTES = 16 << 20
 
 /** Gives every process an etcd gateway, as `start --etcd` does. */

@@ -303,6 +303,21 @@ it('answers 256 concurrent transactions of 64 gets', async () => {
   expect(answers.filter(({ responses }) => responses.length === 64)).toHaveLength(256)
 })
 
+it('holds no admission while a read waits for memory', async () => {
+  const { world, budget, kvs, call, write } = await start()
+  await write(put('a'))
+  const admitted = vi.spyOn(world.node.router.admission, 'during')
+  const other = budget.answers.open(undefined)
+  other.charge(1 << 20)
+  const withMemory: Call['withMemory'] = (read) => budget.answers.open(undefined).holdGrowing(world.deadlineMs, read)
+  const range = kvs[0]!.range(get('a').requestRange, { ...call(), withMemory })
+  const txn = kvs[0]!.txn(nested({ success: [get('a')] }).requestTxn, { ...call(), withMemory })
+  await world.until(() => budget.answers.stats.delayed === 2)
+  expect(admitted.mock.settledResults.map(({ type }) => type)).toEqual(['rejected', 'rejected'])
+  other.close()
+  await world.settle(Promise.all([range, txn]))
+})
+
 it('stops a list whose client has left', async () => {
   const { world, callWith, write, range } = await start({ segmentBytes: 4 << 20 })
   for (const key of 'abc') await write(put(key, 'v'.repeat(600_000)))
