@@ -54,7 +54,7 @@ test('the previous value comes from an earlier event of the same message', async
   const { events, get, read } = revisionOver([1])
   const { type, kv } = events[0]!
   events.push({ type, kv: { ...kv, modRevision: 91, version: 4 } })
-  expect((await read(MIB))!.map(({ prevKv }) => prevKv!.modRevision)).toEqual([7, 90])
+  expect((await read()).map(({ prevKv }) => prevKv!.modRevision)).toEqual([7, 90])
   expect(get).toHaveBeenCalledTimes(1)
 })
 

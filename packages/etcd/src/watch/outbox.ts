@@ -1,5 +1,6 @@
 import { Semaphore, type Version } from '@cordillera/base'
 import type { WatchResponse } from '../messages.js'
+import { METHODS } from '../wire/methods.js'
 
 /** The server's side of a `Watch` call. Its methods must not throw. */
 export interface WatchSink {
@@ -43,17 +44,7 @@ export class Outbox {
 
   /** Without `fields`, the message reports progress. */
   send(watchId: bigint, revision: Version, fields?: Partial<WatchResponse>): void {
-    const hasRoom = this.#sink?.send({
-      header: { revision },
-      watchId,
-      created: false,
-      canceled: false,
-      compactRevision: 0,
-      cancelReason: '',
-      fragment: false,
-      events: [],
-      ...fields,
-    })
+    const hasRoom = this.#sink?.send({ ...METHODS.watch.response.empty, header: { revision }, watchId, ...fields })
     if (!hasRoom && !this.isClosed) this.#isFull = true
   }
 

@@ -169,7 +169,7 @@ it('a reset without an error code frees an unread answer', async () => {
   await until(() => budget.bytes === 0)
 })
 
-it('a reset call is charged until its handler ends', async () => {
+it('a reset call is charged until its handler ends, and starts no further read', async () => {
   const { budget, begin, bytesOf, call, unary } = await serve('gRPC')
   let fail = ignore
   unary.mockReturnValueOnce(new Promise((_, reject) => (fail = reject)))
@@ -179,6 +179,7 @@ it('a reset call is charged until its handler ends', async () => {
   await until(() => unary.mock.lastCall![1].isEnded)
   await call('unary', {})
   expect(budget.bytes).toBeGreaterThan(MIB)
+  await expect(unary.mock.calls[0]![1].withMemory(async () => {})).rejects.toThrow('timed out')
   fail()
 })
 

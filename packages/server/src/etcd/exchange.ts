@@ -134,13 +134,14 @@ export class Exchange implements Call {
   }
 
   withMemory<Result>(read: (count: CountBytes) => Promise<Result>): Promise<Result> {
-    return this.#answers.holdGrowing(this.deadlineMs, (count) =>
-      read((bytes) => {
-        // This stops a cancelled list after its current page.
+    return this.#answers.holdGrowing(this.deadlineMs, (count) => {
+      // A cancelled call reads nothing after its wait, or after its current page.
+      if (this.isEnded) throw etcdError('timeout')
+      return read((bytes) => {
         if (this.isEnded) throw etcdError('timeout')
         count(bytes * this.#transport.expansion)
-      }),
-    )
+      })
+    })
   }
 
   /**

@@ -47,17 +47,15 @@ export class EtcdGateways {
     return this.#running.get(machine)!.budget
   }
 
-  /** Makes a call without access control. Each byte of its answer counts `expansion` times. */
+  /** Makes a call without access control. */
   call<T>(
     machine: SimulatedNode,
     timeoutMs: number,
     act: (gateway: EtcdGateway, call: Call) => Promise<T>,
-    expansion = 1,
   ): Promise<T> {
     const deadlineMs = machine.clock.now() + timeoutMs
     const memory = etcdBudgetOf(this.budgetOf(machine)).answers.open(undefined)
-    const withMemory: Call['withMemory'] = (read) =>
-      memory.holdGrowing(deadlineMs, (count) => read((bytes) => count(bytes * expansion)))
+    const withMemory: Call['withMemory'] = (read) => memory.holdGrowing(deadlineMs, read)
     return act(this.of(machine), { login: undefined, deadlineMs, withMemory }).finally(() => memory.close())
   }
 

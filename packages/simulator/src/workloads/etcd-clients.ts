@@ -302,10 +302,14 @@ export class EtcdClients extends ClientGroup {
     if (machine === undefined) return etcdError('tooManyRequests')
     return new Promise((resolve) => {
       const end = this.watchGateway<T | EtcdError>(machine, etcdError('stopped'), resolve)
-      // The values are tiny, so some calls exaggerate them to compete for memory.
-      const expansion = oneOf(this.random, [1, 4_000])
+      // The values are tiny, so calls wait for memory only if a slow reader holds it.
+      if (!this.isStopped && this.random.below(8) === 0) {
+        const unread = etcdBudgetOf(this.#gateways.budgetOf(machine)).answers.open(undefined)
+        unread.charge(Math.max(0, Math.floor((unread.port.bytesMax * 2) / 3) - unread.port.bytes))
+        machine.process.after(POLL_MS / 2, () => unread.close())
+      }
       this.#gateways
-        .call(machine, oneOf(this.random, [300, 2_000]), (gateway, call) => act(gateway, call, machine), expansion)
+        .call(machine, oneOf(this.random, [300, 2_000]), (gateway, call) => act(gateway, call, machine))
         .then(end, (error) => end(this.#translate(error)))
     })
   }
