@@ -9,6 +9,7 @@ import { Budget, ManualClock, STALLED_CLIENT_MS, silentLogger } from '@cordiller
 import { encodeFrame, etcdBudgetOf, METHODS, type RangeRequest, toJson } from '@cordillera/etcd'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { createServerDeps } from '../server-deps.js'
+import { testClock } from '../testing/http-client.js'
 import { CallMeter } from './call-meter.js'
 import { Connection } from './connection.js'
 import type { EtcdDeps, Exchange, Route } from './exchange.js'
@@ -34,7 +35,7 @@ function open(call: Exchange) {
 
 /** Serves the methods `unary` and `stream` on a real socket, with a manual clock. */
 async function serve(protocol: string) {
-  const clock = new ManualClock()
+  const clock = Object.assign(new ManualClock(), { defer: testClock.defer })
   const budget = new Budget(clock, 256 * MIB)
   const shared = createServerDeps({ clock, logger: silentLogger, budget })
   const unary = vi.fn(answer)

@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { createServer, type IncomingHttpHeaders, type ServerHttp2Session, type ServerHttp2Stream } from 'node:http2'
 import type { Socket } from 'node:net'
-import { SMALL_BYTES } from '@cordillera/base'
+import { type Clock, SMALL_BYTES } from '@cordillera/base'
 import { decodeRequest, EtcdError, encodeFrame, FrameReader, malformed, Status } from '@cordillera/etcd'
 import {
   type CallHead,
@@ -82,7 +82,7 @@ export class GrpcConnections {
         requiresLeader: firstValue(headers.hasleader) === 'true',
       })
     } catch (failure) {
-      sendStatus(stream, refusalOf(failure, route, this.#deps), isGrpc ? 200 : 415)
+      sendStatus(this.#deps.clock, stream, refusalOf(failure, route, this.#deps), isGrpc ? 200 : 415)
     }
   }
 }
@@ -90,6 +90,7 @@ export class GrpcConnections {
 /** Translates between an HTTP/2 stream and its {@link Exchange}. */
 class GrpcCall implements Transport {
   readonly expansion = 2
+  readonly #clock: Clock
   readonly #route: Route
   readonly #stream: ServerHttp2Stream
   readonly #exchange: Exchange
@@ -98,6 +99,7 @@ class GrpcCall implements Transport {
   #request: Buffer | undefined
 
   constructor(deps: EtcdDeps, route: Route, stream: ServerHttp2Stream, head: CallHead) {
+    this.#clock = deps.clock
     this.#route = route
     this.#stream = stream
     // A prefix alone reserves memory, so a client without a login must not announce much.
@@ -122,7 +124,7 @@ class GrpcCall implements Transport {
   }
 
   finish(error: EtcdError | undefined): void {
-    sendStatus(this.#stream, error)
+    sendStatus(this.#clock, this.#stream, error)
   }
 
   onLength(bytes: number): void {
@@ -162,7 +164,7 @@ class GrpcCall implements Transport {
 }
 
 /** Ends the response. Without a message, the status goes into its headers. */
-function sendStatus(stream: ServerHttp2Stream, error: EtcdError | undefined, httpStatus = 200): void {
+function sendStatus(clock: Clock, stream: ServerHttp2Stream, error: EtcdError | undefined, httpStatus = 200): void {
   if (stream.closed) return
   // `encodeURI` throws for half a character, as in a key that a message has shortened.
   const message = error && encodeURI(Buffer.from(error.message).toString())
@@ -171,8 +173,7 @@ function sendStatus(stream: ServerHttp2Stream, error: EtcdError | undefined, htt
     if (stream.headersSent) stream.sendTrailers(trailers)
     else stream.respond({ ...HEADERS, ':status': httpStatus, ...trailers }, { endStream: true })
     // A reset stops a client that is still sending. Sent at once, it would overtake the status.
-    // biome-ignore lint/style/noRestrictedGlobals: Node.js sends trailers from its own immediate.
-    if (!stream.readableEnded) setImmediate(() => stream.resume().close())
+    if (!stream.readableEnded) clock.defer(() => stream.resume().close())
   }
   if (stream.headersSent) stream.once('wantTrailers', send).end()
   else send()
