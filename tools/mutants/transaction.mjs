@@ -152,6 +152,15 @@ export const transactionMutants = [
     profile: 'swarm',
   },
   {
+    name: 'disconnected-coordinator-awaited',
+    row: 'rule: only a connected coordinator gets extra time for a large batch',
+    file: 'packages/range-operations/src/abandoned-transactions.ts',
+    find: 'if (!this.#deps.calls.canReach(nodeId)) return ABANDONED_MS',
+    put: '',
+    test: 'packages/simulator/src/scenarios/watch-faults',
+    title: 'waits no longer for a disconnected coordinator',
+  },
+  {
     name: 'late-intent-takes-effect',
     row: 'rule: an intent that arrives after the commit has no effect',
     file: 'packages/ranges/src/apply/apply-transaction.ts',

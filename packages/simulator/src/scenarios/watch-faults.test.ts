@@ -153,7 +153,9 @@ describe('a watch under faults', { timeout: 60_000 }, () => {
     client.router.close()
     await world.settle(client.close())
     await world.put('1', 'a')
-    await world.until(() => watcher.events.length > 0, 5_000)
+    // The leader waits 3 s, with up to one round before and after. The watch then needs a round of
+    // its own. A connected coordinator would get over 9 s.
+    await world.until(() => watcher.events.length > 0, 3_000 + 2 * 1_000 + 500)
     expect(watcher.events).toEqual(['put 1=a'])
   })
 
