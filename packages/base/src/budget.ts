@@ -38,7 +38,7 @@ class Level {
  *
  * A call that exceeds its user's fair share waits. Waiting calls cannot deadlock: together they
  * hold at most an eighth of the budget, and none needs more than half. So each of them fits once
- * the running calls have finished. See decision 0002.
+ * all other memory is released. See decision 0002.
  */
 export class Budget extends Level {
   readonly ports = new Map<string, PortBudget>()
@@ -194,9 +194,14 @@ export class CallMemory {
     this.charge(-bytes)
   }
 
+  /** Rejects the waits with CLOSED, so that a call whose client has left holds up no other. */
+  cancelWaits(): void {
+    if (this.#waits !== undefined) for (const fail of this.#waits) fail(new CordilleraError('CLOSED'))
+  }
+
   /** Ends all waits, and releases everything. Idempotent. */
   close(): void {
-    if (this.#waits !== undefined) for (const fail of this.#waits) fail(new CordilleraError('CLOSED'))
+    this.cancelWaits()
     this.release()
     this.#isClosed = true
   }

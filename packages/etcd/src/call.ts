@@ -29,6 +29,7 @@ export function etcdBudgetOf(budget: Budget) {
   return {
     /** A request that is arriving cannot wait behind large answers. */
     requests: budget.port('etcd-requests', 1 / 2),
+    renewals: budget.port('etcd-renewals', 1 / 8),
     answers: budget.port('etcd-answers'),
     /** Open streams and watches may last for ever. */
     streams: budget.port('etcd-streams', 3 / 8),

@@ -72,12 +72,13 @@ export class Kv {
     const kind = request.success.some((op) => op.requestPut ?? op.requestDeleteRange) ? 'write' : 'past'
     const keys = keysOf(request)
     // Only reads before the commit use `count`, so running again for memory writes nothing twice.
-    return await call.withMemory((count) =>
+    const outcome = await call.withMemory((count) =>
       this.#store.admit(keys, kind, () => this.#txn(request, call, count, keys.length)),
     )
+    return typeof outcome === 'function' ? call.withMemory(outcome).catch(failAfterCommit) : outcome
   }
 
-  async #txn(request: TxnRequest, call: Call, count: CountBytes, keyCount: number): Promise<TxnResponse> {
+  async #txn(request: TxnRequest, call: Call, count: CountBytes, keyCount: number): Promise<Outcome> {
     if (!this.#history.hasBegun) await this.#history.begin(call.deadlineMs)
     const put = request.compare.length === 0 ? request.success[0]?.requestPut : undefined
     const lease = put?.lease && (await this.#keepsLease(put, call.deadlineMs)) ? put.lease : 0n
@@ -88,10 +89,10 @@ export class Kv {
       return this.#transact(request, call, count, onSnapshot).finally(onSnapshot)
     }
     const header = { revision }
-    const responses = request.success.some((op) => op.requestPut!.prevKv)
-      ? await call.withMemory((count) => this.#readPrevious(request, revision, call, count)).catch(failAfterCommit)
-      : Array<ResponseOp>(request.success.length).fill({ responsePut: { header } })
-    return { header, succeeded: true, responses }
+    const respond = (responses: ResponseOp[]): TxnResponse => ({ header, succeeded: true, responses })
+    return request.success.some((op) => op.requestPut!.prevKv)
+      ? (count) => this.#readPrevious(request, revision, call, count).then(respond)
+      : respond(Array<ResponseOp>(request.success.length).fill({ responsePut: { header } }))
   }
 
   /**
@@ -133,7 +134,7 @@ export class Kv {
     })
   }
 
-  async #transact(request: TxnRequest, call: Call, count: CountBytes, onSnapshot: () => void): Promise<TxnResponse> {
+  async #transact(request: TxnRequest, call: Call, count: CountBytes, onSnapshot: () => void): Promise<Outcome> {
     const { login, deadlineMs } = call
     const sourceAt = (at: Version): RangeSource => this.#sourceAt(at, deadlineMs)
     let attemptBytes = 0
@@ -154,7 +155,7 @@ export class Kv {
       return attempt
     })
     if (!(result instanceof TxnAttempt)) return result
-    return call.withMemory((count) => result.respond(revision, count)).catch(failAfterCommit)
+    return (count) => result.respond(revision, count)
   }
 
   #sourceAt(at: Version, deadlineMs: number): RangeSource {
@@ -164,6 +165,9 @@ export class Kv {
     }
   }
 }
+
+/** A function reads the response of a committed write. It waits for memory outside the admission. */
+type Outcome = TxnResponse | ((count: CountBytes) => Promise<TxnResponse>)
 
 /** Covers both branches, because either may run. */
 function keysOf({ compare, success, failure }: TxnRequest): (Key | KeySpan)[] {

@@ -158,10 +158,8 @@ export class Watcher {
     if (backlog?.tryHold(bytesOf(this.#pending)) === false) this.#dropWatch()
     return outbox.inTurn(() => {
       backlog?.close()
-      return throughOutages(this.#context, () =>
-        this.#memory
-          .holdGrowing(Number.POSITIVE_INFINITY, (count) => this.#sendNext(count))
-          .finally(() => this.#memory.release()),
+      return throughOutages(this.#context, (deadlineMs) =>
+        this.#memory.holdGrowing(deadlineMs, (count) => this.#sendNext(count)).finally(() => this.#memory.release()),
       )
     })
   }

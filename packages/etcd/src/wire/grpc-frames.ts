@@ -8,6 +8,9 @@ import { encode } from './protobuf.js'
  * Source: https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md
  */
 const PREFIX_BYTES = 5
+const NO_MESSAGE = Buffer.alloc(0)
+/** A buffer is at most this many times what has arrived, so a prefix alone causes no garbage. */
+const GROWTH = 16
 
 export function encodeFrame(type: MessageType, message: object): Buffer {
   const frame = encode(type, message, PREFIX_BYTES)
@@ -27,8 +30,9 @@ export class FrameReader {
   readonly #bytesMax: number
   readonly #listener: FrameListener
   #prefixBytes = 0
-  #missingBytes = 0
-  #message: Buffer | undefined
+  #length = 0
+  #receivedBytes = 0
+  #message = NO_MESSAGE
 
   constructor(bytesMax: number, listener: FrameListener) {
     this.#bytesMax = bytesMax
@@ -42,23 +46,28 @@ export class FrameReader {
   /** Throws an `EtcdError`, or the listener's error. The reader is useless after that. */
   push(chunk: Buffer): void {
     for (let at = 0; at < chunk.length; ) {
-      if (this.#message === undefined) this.#readPrefix(chunk[at++]!)
+      if (this.#prefixBytes < PREFIX_BYTES) this.#readPrefix(chunk[at++]!)
+      if (this.#prefixBytes < PREFIX_BYTES) continue
+      const end = Math.min(this.#length, this.#receivedBytes + chunk.length - at)
+      if (end > this.#message.length) {
+        const grown = Buffer.allocUnsafe(Math.min(this.#length, GROWTH * end))
+        this.#message.copy(grown, 0, 0, this.#receivedBytes)
+        this.#message = grown
+      }
       const message = this.#message
-      if (message === undefined) continue
-      const copied = chunk.copy(message, message.length - this.#missingBytes, at)
-      at += copied
-      this.#missingBytes -= copied
-      if (this.#missingBytes > 0) return
-      this.#message = undefined
-      this.#prefixBytes = 0
+      at += chunk.copy(message, this.#receivedBytes, at)
+      this.#receivedBytes = end
+      if (end < this.#length) return
+      this.#message = NO_MESSAGE
+      this.#prefixBytes = this.#length = this.#receivedBytes = 0
       this.#listener.onMessage(message)
     }
   }
 
   #readPrefix(byte: number): void {
     if (this.#prefixBytes === 0 && byte !== 0) throw malformed('it is marked as compressed')
-    const length = this.#missingBytes * 256 + byte
-    this.#missingBytes = length
+    const length = this.#length * 256 + byte
+    this.#length = length
     if (++this.#prefixBytes < PREFIX_BYTES) return
     if (length > this.#bytesMax) {
       // The same text as in etcd.
@@ -66,6 +75,5 @@ export class FrameReader {
       throw new EtcdError(Status.RESOURCE_EXHAUSTED, text)
     }
     this.#listener.onLength?.(length)
-    this.#message = Buffer.allocUnsafe(length)
   }
 }

@@ -45,7 +45,14 @@ async function serve(protocol: string) {
     etcdBudget: etcdBudgetOf(budget),
     connections: new Map(),
     findRoute: (name) =>
-      ({ ...METHODS.range, name, audience: 'user', isStream: name.endsWith('stream'), answer: unary, open }) as Route,
+      ({
+        ...METHODS.range,
+        name: name.replace('/', ''),
+        audience: 'user',
+        isStream: name.endsWith('stream'),
+        answer: unary,
+        open,
+      }) as Route,
   }
   const grpc = new GrpcConnections(deps)
   const isGrpc = protocol === 'gRPC'
@@ -66,8 +73,13 @@ async function serve(protocol: string) {
     isGrpc
       ? encodeFrame(METHODS.range.request, asked)
       : Buffer.from(JSON.stringify(toJson(METHODS.range.request, asked)))
-  function begin(method: string) {
-    const stream = session?.request({ ':method': 'POST', ':path': `/${method}`, 'content-type': 'application/grpc' })
+  function begin(method: string, token = '') {
+    const stream = session?.request({
+      token,
+      ':method': 'POST',
+      ':path': `/${method}`,
+      'content-type': 'application/grpc',
+    })
     const sent: Writable = stream ?? request(`${url}/v3/${method}`, { method: 'POST', agent: false })
     const response = new Promise<{ body: Readable; isOk: boolean }>((resolve) => {
       sent.on('error', ignore).on('response', (head) => {
@@ -182,6 +194,40 @@ it('a reset call is charged until its handler ends, and starts no further read',
   expect(budget.bytes).toBeGreaterThan(MIB)
   await expect(unary.mock.calls[0]![1].withMemory(async () => {})).rejects.toThrow('timed out')
   fail()
+})
+
+it('a reset call stops waiting for memory', async () => {
+  const { budget, answers, begin, bytesOf } = await serve('gRPC')
+  const other = answers.open(undefined)
+  other.charge(170 * MIB)
+  const stream = begin('unary').stream.end(bytesOf({ limit: MIB }))
+  await until(() => budget.waitingBytes > 0)
+  stream.destroy()
+  await until(() => budget.waitingBytes === 0)
+  other.close()
+})
+
+it('large headers are counted, and a prefix alone allocates nothing', async () => {
+  const { budget, begin, bytesOf } = await serve('gRPC')
+  const prefix = bytesOf({ key: Buffer.alloc(MIB) }).subarray(0, 5)
+  const allocate = vi.spyOn(Buffer, 'allocUnsafe')
+  onTestFinished(() => allocate.mockRestore())
+  begin('unary', 'x'.repeat(50_000)).stream.write(prefix)
+  await until(() => budget.bytes > MIB)
+  expect(budget.bytes).toBeGreaterThan(MIB + 50_000)
+  expect(allocate.mock.calls.filter(([bytes]) => bytes >= MIB)).toEqual([])
+})
+
+it('a request that fits passes a waiting body, and renewals have their own room', async () => {
+  const { budget, call } = await serve('gRPC')
+  const [running, waiting] = [0, 1].map(() => budget.port('etcd-requests').open(undefined))
+  const isServed = async (method: string) => (await call(method, { key: Buffer.alloc(50_000) })).isOk
+  running!.charge(80 * MIB)
+  waiting!.hold(20 * MIB, Number.POSITIVE_INFINITY).catch(ignore)
+  expect(await isServed('unary')).toBe(true)
+  running!.charge(10 * MIB)
+  expect([await isServed('unary'), await isServed('LeaseKeepAlive')]).toEqual([false, true])
+  for (const memory of [waiting!, running!]) memory.close()
 })
 
 it('after GOAWAY, a running call gets its status, and the connection closes', async () => {

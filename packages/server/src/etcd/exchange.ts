@@ -57,6 +57,8 @@ export interface CallHead {
   readonly token: string | undefined
   readonly timeoutMs: number | undefined
   readonly requiresLeader: boolean
+  /** The size of the headers, unless their connection counts them. */
+  readonly bytes?: number
 }
 
 /** The framing of one call, in gRPC or in JSON. */
@@ -109,9 +111,10 @@ export class Exchange implements Call {
     this.login = logIn(deps, route, head)
     // `CALL_BYTES` includes a tiny answer.
     const exemptBytes = route.isStream || connection.exempt === undefined ? SMALL_BYTES : MESSAGE_BYTES
-    this.requests = memoryOf(head.socket, 'etcd-requests', exemptBytes)
+    const part = route.name === 'LeaseKeepAlive' ? 'etcd-renewals' : 'etcd-requests'
+    this.requests = memoryOf(head.socket, part, exemptBytes)
     this.#answers = memoryOf(head.socket, 'etcd-answers', exemptBytes)
-    this.reserve(CALL_BYTES)
+    this.reserve(CALL_BYTES + (head.bytes ?? 0))
     if (route.isStream) {
       this.#lasting = memoryOf(head.socket, 'etcd-streams', 0)
       // With UNAVAILABLE, the client tries another node.
@@ -129,8 +132,12 @@ export class Exchange implements Call {
   /** Holds memory for a request. Its bytes are already on their way, so this cannot wait. */
   reserve(bytes: number): void {
     if (this.requests.tryHold(bytes)) return
-    this.requests.port.stats.refused++
-    throw outOfMemory()
+    // It may pass the JSON bodies that wait.
+    if (!this.requests.fits(bytes)) {
+      this.requests.port.stats.refused++
+      throw outOfMemory()
+    }
+    this.requests.charge(bytes)
   }
 
   withMemory<Result>(read: (count: CountBytes) => Promise<Result>): Promise<Result> {
@@ -223,6 +230,7 @@ export class Exchange implements Call {
     const { calls, clock } = this.#deps
     this.isEnded = true
     this.#timer?.cancel()
+    this.#answers.cancelWaits()
     this.#connection.receiving.set(this, false)
     this.#stream?.close()
     calls.record(this.route.name, outcome, this.route.isStream ? undefined : clock.now() - this.#startMs)

@@ -80,6 +80,7 @@ export class GrpcConnections {
         token: firstValue(headers.token) ?? headers.authorization,
         timeoutMs: parseTimeout(headers['grpc-timeout'] as string | undefined),
         requiresLeader: firstValue(headers.hasleader) === 'true',
+        bytes: Object.values(headers).reduce((sum, value) => sum + String(value).length, 0),
       })
     } catch (failure) {
       sendStatus(this.#deps.clock, stream, refusalOf(failure, route, this.#deps), isGrpc ? 200 : 415)

@@ -121,6 +121,7 @@ function addRoute(app: FastifyInstance, route: ApiRoute, { clock, memoryOf, logi
     },
     handler: (request, reply) => {
       const memory = memoryOf(request.raw.socket, audience === 'user' ? 'http' : 'admin')
+      reply.raw.once('close', () => memory.cancelWaits())
       // Work goes on if its client leaves, so it keeps its memory.
       return serve(request, reply, memory).finally(() => closingWith(reply.raw, memory))
     },
