@@ -32,8 +32,8 @@ export const etcdKvMutants = [
     name: 'etcd-committed-write-refused',
     row: 'rule: a refusal means that nothing was written',
     file: 'packages/etcd/src/kv/kv.ts',
-    find: 'result.respond(revision, count)).catch(failAfterCommit)',
-    put: 'result.respond(revision, count))',
+    find: 'call.withMemory(outcome).catch(failAfterCommit)',
+    put: 'call.withMemory(outcome)',
     test: SCENARIOS,
   },
   {
