@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { type LogIndex, PROTOCOL_NEWEST, type RangeId, type ReplicaId, type Term } from '@cordillera/base'
+import { keyFromBytes, type LogIndex, PROTOCOL_NEWEST, type RangeId, type ReplicaId, type Term } from '@cordillera/base'
 import {
   type Configuration,
   type Entry,
@@ -327,7 +327,7 @@ export class RaftChecker {
     let before = first === undefined ? undefined : log.termAt(first.index - 1)
     for (const entry of ready.entries) {
       const key = `${entry.index}:${entry.term}`
-      const content = `${before} ${bytesOf(entry)}`
+      const content = `${before} ${keyFromBytes(entry.bytes)}`
       const known = range.entries.get(key)
       if (known === undefined) range.entries.set(key, content)
       else if (known !== content) this.#fail(`log matching: entry ${key}`, replica)
@@ -362,7 +362,7 @@ export class RaftChecker {
       this.#fail(`state machine safety: entry ${index} is applied after ${written.appliedIndex}`, replica)
     }
     written.appliedIndex = index
-    const bytes = bytesOf(entry)
+    const bytes = keyFromBytes(entry.bytes)
     const known = range.committed.get(index)
     if (known !== undefined) {
       if (known.term !== term || known.bytes !== bytes) {
@@ -417,10 +417,6 @@ export class RaftChecker {
 /** A forced recovery starts a new history. It raises `confVersion` past all earlier values. */
 function historyOf({ rangeId, epoch }: CheckedReplica['descriptor']): string {
   return `${rangeId}.${Math.floor(epoch.confVersion / VERSIONS_PER_RECOVERY)}`
-}
-
-function bytesOf({ bytes }: Entry): string {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('latin1')
 }
 
 function textOf(descriptor: Descriptor): string {

@@ -263,14 +263,6 @@ export class SimulatedNode {
     this.engine.failWrites(new Error('EIO: the state database cannot be written'))
   }
 
-  healState(): void {
-    this.engine.failWrites(undefined)
-  }
-
-  stallState(): void {
-    this.engine.stallWrites()
-  }
-
   releaseState(): void {
     this.clock.defer(() => this.engine.releaseWrites())
   }
@@ -408,7 +400,7 @@ export class SimulatedNode {
     this.logDisk.clearFaults()
     this.identityDisk.clearFaults()
     this.releaseSyncs()
-    this.healState()
+    this.engine.failWrites(undefined)
     this.releaseState()
   }
 

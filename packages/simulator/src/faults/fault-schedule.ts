@@ -256,12 +256,12 @@ export class FaultSchedule {
       case 'state-error':
         machine.failState()
         this.#until(random, kind, address, () => {
-          machine.healState()
+          machine.engine.failWrites(undefined)
           this.#restart(machine)
         })
         break
       case 'state-stall':
-        machine.stallState()
+        machine.engine.stallWrites()
         this.#until(random, kind, address, () => machine.releaseState())
         break
       case 'identity-error':

@@ -1,14 +1,12 @@
 import { Buffer } from 'node:buffer'
-import { assert, type Key, silentLogger, type Version } from '@cordillera/base'
-import { ClusterClient, type CordilleraNode } from '@cordillera/node'
+import { assert, type Key, type Version } from '@cordillera/base'
+import type { ClusterClient, CordilleraNode } from '@cordillera/node'
 import { spanContains, type WriteGuard } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
 import type { Watch, WatchItem, WatchPlan } from '@cordillera/router'
 import { SimulatedCluster, type SimulatedClusterOptions } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
-import { ProcessClock } from '../environment/virtual-clock.js'
-import { VirtualTransport } from '../environment/virtual-transport.js'
-import { PREFIX, put } from '../workloads/requests.js'
+import { connect, PREFIX, put } from '../workloads/requests.js'
 import { turnsOfNode } from './turns-of-node.js'
 
 type Settings = Parameters<CordilleraNode['placement']['setSettings']>[0]
@@ -110,11 +108,7 @@ export class WatchWorld {
   }
 
   async connect(): Promise<ClusterClient> {
-    const { cluster } = this
-    const clock = new ProcessClock(cluster.clock)
-    const transport = new VirtualTransport({ host: cluster.network.host(`client-${++this.#clients}:1`), clock })
-    const ports = { clock, transport, random: cluster.fork(), logger: silentLogger }
-    return this.settle(ClusterClient.connect([cluster.machines[0]!.address], 10_000, ports))
+    return this.settle(connect(this.cluster, `client-${++this.#clients}:1`, this.cluster.machines.slice(0, 1)))
   }
 
   /** Starts a watch that nobody reads yet. */

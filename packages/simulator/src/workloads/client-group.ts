@@ -1,4 +1,4 @@
-import type { Random } from '@cordillera/base'
+import { type Random, sleep } from '@cordillera/base'
 import type { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
 import { oneOf } from '../random-choice.js'
@@ -56,7 +56,7 @@ export abstract class ClientGroup {
   }
 
   protected sleep(ms: number): Promise<void> {
-    return new Promise((resolve) => this.cluster.clock.after(ms, resolve))
+    return sleep(this.cluster.clock, ms)
   }
 
   protected randomMs(maxMs: number): number {

@@ -1,16 +1,13 @@
-import { CordilleraError, type Key, silentLogger } from '@cordillera/base'
-import { ClusterClient } from '@cordillera/node'
+import { CordilleraError, type Key } from '@cordillera/base'
+import type { ClusterClient } from '@cordillera/node'
 import { keyAtFraction } from '@cordillera/ranges'
-import { ProcessClock } from '../environment/virtual-clock.js'
-import { VirtualTransport } from '../environment/virtual-transport.js'
 import { oneOf } from '../random-choice.js'
 import { ClientGroup } from './client-group.js'
-import { PREFIX } from './requests.js'
+import { connect, PREFIX } from './requests.js'
 
 /** In several ranges, unless they merge. */
 const COUNTERS = [0.1, 0.5, 0.9].map((fraction) => `${PREFIX}${keyAtFraction(fraction)}cut-off`)
 const HOSTS = ['cut-off-1:1', 'cut-off-2:1']
-const CONNECT_MS = 10_000
 const TIMEOUT_MS = 4_000
 const THINK_MS_MAX = 300
 /** Long enough to find a relay, and to leave it again. */
@@ -32,14 +29,7 @@ export class CutOffClients extends ClientGroup {
 
   /** Call while the cluster is healthy. */
   async connect(): Promise<void> {
-    const { cluster } = this
-    for (const host of HOSTS) {
-      const clock = new ProcessClock(cluster.clock)
-      const transport = new VirtualTransport({ host: cluster.network.host(host), clock })
-      const ports = { clock, transport, random: cluster.fork(), logger: silentLogger }
-      const addresses = cluster.machines.map(({ address }) => address)
-      this.#clients.set(host, await ClusterClient.connect(addresses, CONNECT_MS, ports))
-    }
+    for (const host of HOSTS) this.#clients.set(host, await connect(this.cluster, host))
   }
 
   start(): void {

@@ -1,14 +1,5 @@
 import { Buffer } from 'node:buffer'
-import {
-  CordilleraError,
-  hasCode,
-  ignoreCoded,
-  type Key,
-  NO_BYTES,
-  silentLogger,
-  sleep,
-  type Version,
-} from '@cordillera/base'
+import { CordilleraError, hasCode, ignoreCoded, type Key, NO_BYTES, sleep, type Version } from '@cordillera/base'
 import {
   breakLock,
   Coordinator,
@@ -17,15 +8,13 @@ import {
   queuePrefix,
   SESSION_TTL_MS,
 } from '@cordillera/coordination'
-import { ClusterClient } from '@cordillera/node'
+import type { ClusterClient } from '@cordillera/node'
 import { type Fence, keyAtFraction, keyspacePrefix } from '@cordillera/ranges'
 import { MachineClock } from '../environment/machine-clock.js'
 import type { SimulatedCluster } from '../environment/simulated-cluster.js'
-import { ProcessClock } from '../environment/virtual-clock.js'
-import { VirtualTransport } from '../environment/virtual-transport.js'
 import { oneOf } from '../random-choice.js'
 import { ClientGroup } from './client-group.js'
-import { PREFIX, put, seenOf } from './requests.js'
+import { connect, PREFIX, put, seenOf } from './requests.js'
 
 export interface LockOptions {
   readonly clients: number
@@ -50,12 +39,8 @@ export class LockProcess {
   readonly session: LeaseSession
 
   static async start(cluster: SimulatedCluster, address: string): Promise<LockProcess> {
-    const machineClock = new MachineClock(cluster.clock, 0)
-    const clock = new ProcessClock(machineClock)
-    const transport = new VirtualTransport({ host: cluster.network.host(address), clock })
-    const addresses = cluster.machines.map((machine) => machine.address)
-    const ports = { clock, transport, random: cluster.fork(), logger: silentLogger }
-    return new LockProcess(cluster, address, machineClock, await ClusterClient.connect(addresses, 10_000, ports))
+    const clock = new MachineClock(cluster.clock, 0)
+    return new LockProcess(cluster, address, clock, await connect(cluster, address, cluster.machines, clock))
   }
 
   private constructor(

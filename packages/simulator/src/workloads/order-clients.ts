@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { CordilleraError, type Key, type Version } from '@cordillera/base'
+import { CordilleraError, type Key, promised, type Version } from '@cordillera/base'
 import type { CordilleraNode } from '@cordillera/node'
 import { keyAtFraction, type Mutation, TIMESTAMPS_PER_MS, type WriteGuard } from '@cordillera/ranges'
 import { runTransaction, type TransactionHost } from '@cordillera/router'
@@ -133,7 +133,7 @@ export class OrderClients extends ClientGroup {
       const guard = { idempotency, ...guardOf(last) }
       if (kind === 'batch') return node.router.transactions.write(mutations, deadlineMs, idempotency)
       if (kind === 'put') return put(node, last, text, deadlineMs, guard)
-      return promised((done) => node.router.delete(last, deadlineMs, done, guard))
+      return promised<number>((done) => node.router.delete(last, deadlineMs, done, guard))
     })
     if (answer instanceof CordilleraError) {
       const version = answer.details?.version as Version | undefined
@@ -154,7 +154,7 @@ export class OrderClients extends ClientGroup {
   async #add(): Promise<void> {
     const call = this.#begin('add')
     const sum = await this.#untilKnown(({ router }, deadlineMs, idempotency) =>
-      promised((done) => router.modify(COUNTER, { step: 'add', by: 1 }, deadlineMs, done, { idempotency })),
+      promised<number>((done) => router.modify(COUNTER, { step: 'add', by: 1 }, deadlineMs, done, { idempotency })),
     )
     call.value = String(sum)
     call.writes.set(COUNTER, FOREVER)
@@ -170,7 +170,7 @@ export class OrderClients extends ClientGroup {
       get: (asked, at) => router.getAt(asked, at, deadlineMs),
       scan: (plan) => router.scan(plan, deadlineMs),
       openSnapshot: async () => {
-        const version = await promised((done) => snapshots.openShared(deadlineMs, done))
+        const version = await promised<number>((done) => snapshots.openShared(deadlineMs, done))
         return { version, close: () => snapshots.close(version, false) }
       },
       commit: async (change) => {
@@ -239,10 +239,4 @@ export class OrderClients extends ClientGroup {
 /** An expiring value names its time to live, so that watchers can check it. */
 export function ttlMsIn(value: Uint8Array): number {
   return Number(/ ttlMs=(\d+)$/.exec(Buffer.from(value).toString())?.[1] ?? FOREVER)
-}
-
-function promised(
-  start: (done: (error: CordilleraError | undefined, result: number) => void) => void,
-): Promise<number> {
-  return new Promise((resolve, reject) => start((error, result) => (error ? reject(error) : resolve(result))))
 }

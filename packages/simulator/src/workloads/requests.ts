@@ -1,6 +1,9 @@
-import type { Key, Version } from '@cordillera/base'
-import type { CordilleraNode } from '@cordillera/node'
+import { type Clock, type Key, promised, silentLogger, type Version } from '@cordillera/base'
+import { ClusterClient, type CordilleraNode } from '@cordillera/node'
 import { keyspacePrefix, type VersionedValue, type WriteGuard } from '@cordillera/ranges'
+import type { VirtualCluster } from '../environment/simulated-cluster.js'
+import { ProcessClock } from '../environment/virtual-clock.js'
+import { VirtualTransport } from '../environment/virtual-transport.js'
 
 /** A key's value as text. An absent key has version 0 and the value null. */
 export interface Seen {
@@ -10,6 +13,7 @@ export interface Seen {
 
 type Gateway = Pick<CordilleraNode, 'router'>
 
+const CONNECT_MS = 10_000
 export const PREFIX = keyspacePrefix('default')
 
 /** Scans the default keyspace at a fresh snapshot. */
@@ -23,6 +27,15 @@ export const FULL_SCAN = {
   at: 0,
 }
 
+/** Starts a `connect()` client on a host of its own. It dials `machines` first. */
+export function connect(cluster: VirtualCluster, host: string, machines = cluster.machines, hostClock?: Clock) {
+  const clock = new ProcessClock(hostClock ?? cluster.clock)
+  const transport = new VirtualTransport({ host: cluster.network.host(host), clock })
+  const addresses = machines.map(({ address }) => address)
+  const ports = { clock, transport, random: cluster.fork(), logger: silentLogger }
+  return ClusterClient.connect(addresses, CONNECT_MS, ports)
+}
+
 export function seenOf(found: VersionedValue | undefined): Seen {
   return { version: found?.version ?? 0, value: found === undefined ? null : Buffer.from(found.value).toString() }
 }
@@ -34,7 +47,5 @@ export function get({ router }: Gateway, key: Key, deadlineMs: number): Promise<
 }
 
 export function put({ router }: Gateway, key: Key, value: string, deadlineMs: number, guard: WriteGuard) {
-  return new Promise<Version>((resolve, reject) => {
-    router.put(key, Buffer.from(value), deadlineMs, (error, at) => (error ? reject(error) : resolve(at)), guard)
-  })
+  return promised<Version>((done) => router.put(key, Buffer.from(value), deadlineMs, done, guard))
 }

@@ -1,11 +1,9 @@
 import { Buffer } from 'node:buffer'
-import { CordilleraError, type Key, silentLogger } from '@cordillera/base'
-import { ClusterClient } from '@cordillera/node'
+import { CordilleraError, type Key } from '@cordillera/base'
+import type { ClusterClient } from '@cordillera/node'
 import { keyAtFraction } from '@cordillera/ranges'
 import type { SimulatedCluster } from '../environment/simulated-cluster.js'
-import { ProcessClock } from '../environment/virtual-clock.js'
-import { VirtualTransport } from '../environment/virtual-transport.js'
-import { FULL_SCAN, get, PREFIX, put } from './requests.js'
+import { connect, FULL_SCAN, get, PREFIX, put } from './requests.js'
 
 /** A client's first request repairs its cache, so each kind of request has a client of its own. */
 export const FIRST_REQUESTS = ['get', 'put', 'batch', 'scan', 'reverse-scan'] as const
@@ -13,7 +11,7 @@ type Request = (typeof FIRST_REQUESTS)[number]
 
 /** These spread over the key space, even where the other clients have written nothing. */
 const OWN_KEYS = Array.from({ length: 8 }, (_, i) => `${PREFIX}${keyAtFraction((i + 0.5) / 8)}sleeper`)
-const CONNECT_MS = 10_000
+const FIRST_GET_MS = 10_000
 
 /**
  * `connect()` clients that fill their routing caches, and then sleep through all splits, merges and
@@ -33,9 +31,9 @@ export class SleepingClients {
   /** Call while the cluster is healthy. */
   async connect(firstRequests: readonly Request[]): Promise<void> {
     for (const first of firstRequests) {
-      const client = await this.#connectAs(first)
+      const client = await connect(this.#cluster, `sleeper-${first}:1`)
       this.#clients.push({ first, client })
-      await this.#run('get', client, this.#cluster.clock.now() + CONNECT_MS)
+      await this.#run('get', client, this.#cluster.clock.now() + FIRST_GET_MS)
     }
   }
 
@@ -44,7 +42,7 @@ export class SleepingClients {
    * the keys of all other clients, so check those first.
    */
   async check(timeoutMs: number): Promise<void> {
-    const newcomer = await this.#connectAs('newcomer')
+    const newcomer = await connect(this.#cluster, 'sleeper-newcomer:1')
     const { entries } = await newcomer.router.scan(FULL_SCAN, this.#cluster.clock.now() + timeoutMs)
     await newcomer.close()
     for (const { key, value, expiresAt } of entries)
@@ -62,19 +60,6 @@ export class SleepingClients {
       }
       await client.close()
     }
-  }
-
-  #connectAs(name: string): Promise<ClusterClient> {
-    const cluster = this.#cluster
-    const clock = new ProcessClock(cluster.clock)
-    const transport = new VirtualTransport({ host: cluster.network.host(`sleeper-${name}:1`), clock })
-    const addresses = cluster.machines.map(({ address }) => address)
-    return ClusterClient.connect(addresses, CONNECT_MS, {
-      clock,
-      transport,
-      random: cluster.fork(),
-      logger: silentLogger,
-    })
   }
 
   async #run(request: Request, client: ClusterClient, deadlineMs: number): Promise<void> {
