@@ -31,10 +31,6 @@ export class Coordinator {
    * waits through outages. A slow reader skips to the present.
    */
   async *observe(prefix: Key, signal: AbortSignal): AsyncGenerator<LockEntry | undefined, undefined> {
-    const {
-      store: { clock },
-      random,
-    } = this
     let isKnown = (_: LockEntry | undefined): boolean => false
     while (!signal.aborted) {
       try {
@@ -47,7 +43,7 @@ export class Coordinator {
       } catch (error) {
         if (signal.aborted) return
         if (!mayRepeat(error)) throw error
-        await sleep(clock, jittered(random, RETRY_MS))
+        await sleep(this.store.clock, jittered(this.random, RETRY_MS))
       }
     }
   }

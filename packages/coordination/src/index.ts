@@ -3,6 +3,7 @@ export { Coordinator, LeaseSession } from './coordinator.js'
 export * from './limits.js'
 export {
   breakLock,
+  byTicket,
   createEntry,
   holderOf,
   idOf,

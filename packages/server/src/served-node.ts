@@ -13,19 +13,9 @@ import type {
   Traffic,
   UpgradeInfo,
 } from '@cordillera/api'
-import type { CordilleraError, Diagnosis, Key, NodeId, Version } from '@cordillera/base'
-import type {
-  AccessStore,
-  CallKeys,
-  CallKind,
-  Fence,
-  ModifyStep,
-  Mutation,
-  ScanPlan,
-  ScanResult,
-  VersionedValue,
-  WriteGuard,
-} from '@cordillera/ranges'
+import type { Diagnosis, Done, Key, NodeId, Version } from '@cordillera/base'
+import type { AccessStore, Fence, Mutation, VersionedValue } from '@cordillera/ranges'
+import type { Admission, Router, Watch, WatchPlan } from '@cordillera/router'
 
 /**
  * The server's view of a node. Every call completes exactly once, by its deadline. Failures must be
@@ -119,36 +109,16 @@ export interface ServedPlacement {
   recoverRange(rangeId: number, acceptDataLoss: boolean): Promise<OperatorInfo>
 }
 
-/** Receives the value of `keys[index]`. If it returns an error, the whole read fails with it. */
-export type TakeValue = (index: number, found: VersionedValue) => CordilleraError | undefined
-
 interface RouterLoad {
   readonly stats: { readonly operationsWaiting: number; readonly operationsLeaderless: number }
-  readonly admission: { refusal(keys: CallKeys, kind: CallKind): CordilleraError | undefined }
+  readonly admission: Pick<Admission, 'refusal'>
 }
 
 /** Deadlines use the server's clock. Keys include their keyspace prefix. */
-export interface ServedRouter {
-  /**
-   * Takes ownership of `value`. Success means that the write is durable on a quorum. A failed guard
-   * gives VERSION_MISMATCH with the current `version` in its details, or 0 for a missing key.
-   * `isChained` orders it after a put of the same key, which must be the directly preceding call.
-   */
-  put(key: Key, value: Uint8Array, deadlineMs: number, done: WriteDone, guard?: WriteGuard, isChained?: boolean): void
-  delete(key: Key, deadlineMs: number, done: WriteDone, guard?: WriteGuard): void
-  /** Reports the sum of an `add`. A `touch` of a missing key gives VERSION_MISMATCH. */
-  modify(key: Key, step: ModifyStep, deadlineMs: number, done: WriteDone, guard?: WriteGuard): void
-  get(key: Key, deadlineMs: number, done: ReadDone): void
-  /** May miss the writes of the last `staleMs` milliseconds. */
-  getStale(key: Key, staleMs: number, deadlineMs: number, done: ReadDone): void
-  /** Reads at a new snapshot, and resolves to its version. It skips absent keys. */
-  getMany(keys: readonly Key[], deadlineMs: number, take: TakeValue): Promise<Version>
-  /** May reject with SNAPSHOT_EXPIRED. Must validate `request.at`, which comes from a client. */
-  scan(request: ScanPlan, deadlineMs: number): Promise<ScanResult>
+export interface ServedRouter
+  extends Pick<Router, 'put' | 'delete' | 'modify' | 'get' | 'getStale' | 'getMany' | 'scan' | 'scanMerged'> {
   readonly transactions: ServedTransactions
-  watch(plan: ServedWatchPlan): ServedWatch
-  /** Scans the same span under each prefix, and merges the entries by the rest of their keys. */
-  scanMerged(request: MergedScanPlan, deadlineMs: number): Promise<ScanResult>
+  watch(plan: WatchPlan): ServedWatch
 }
 
 export interface ServedTransactions {
@@ -156,37 +126,6 @@ export interface ServedTransactions {
   write(mutations: readonly Mutation[], deadlineMs: number, idempotency?: Uint8Array, fence?: Fence): Promise<Version>
 }
 
-/** See `watch.ts` in the router for the meaning of these three types. */
-export interface ServedWatch {
-  readonly started: Promise<Version>
-  next(): Promise<readonly ServedWatchItem[] | undefined>
-  close(): void
-}
-
-export interface ServedWatchPlan extends Pick<MergedScanPlan, 'prefixes' | 'start' | 'end' | 'values'> {
-  readonly since: Version | undefined
-  readonly initial: boolean
-  readonly progressMs: number
-  readonly stallMs: number
-}
-
-export interface ServedWatchItem {
-  readonly version: Version
-  readonly events: readonly {
-    readonly type: string
-    readonly key: Key
-    readonly value: Uint8Array
-    readonly expiresAt?: Version | undefined
-  }[]
-  readonly reset?: true
-  readonly more?: true
-  readonly heldBy?: object
-}
-
-export type WriteDone = (error: CordilleraError | undefined, version: Version) => void
-export type ReadDone = (error: CordilleraError | undefined, value: VersionedValue | undefined) => void
-
-export interface MergedScanPlan extends ScanPlan {
-  /** Distinct and of equal length. `start` and `end` are relative to each prefix. */
-  readonly prefixes: readonly Key[]
-}
+export type ServedWatch = Pick<Watch, 'started' | 'next' | 'close'>
+export type WriteDone = Done<Version>
+export type ReadDone = Done<VersionedValue | undefined>

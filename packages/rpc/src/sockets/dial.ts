@@ -99,17 +99,11 @@ export function dial(
     })
   }
   const secure = tls?.connect(host, port, { lookup })
-  const ws =
-    secure === undefined
-      ? new WebSocket(`ws://${address}${path}`, {
-          ...SOCKET_OPTIONS,
-          createConnection: () => connect({ host, port, lookup }),
-        })
-      : new WebSocket(`wss://${address}${path}`, {
-          ...SOCKET_OPTIONS,
-          headers: loginHeaders(token),
-          createConnection: () => secure,
-        })
+  const ws = new WebSocket(`${secure ? 'wss' : 'ws'}://${address}${path}`, {
+    ...SOCKET_OPTIONS,
+    headers: secure ? loginHeaders(token) : {},
+    createConnection: () => secure ?? connect({ host, port, lookup }),
+  })
   if (isIP(host) !== 0) onResolved()
   ws.on('upgrade', (response) => {
     tcp = response.socket

@@ -35,7 +35,7 @@ export function answerGuest(
     onClose: (error) => {
       timer.cancel()
       onClose()
-      if (error !== undefined) log.warn('guest-garbage', socket.remote.replace(/:\d+$/, ''), { error: error.message })
+      if (error !== undefined) log.warn('guest-garbage', socket.remoteHost, { error: error.message })
     },
   })
 }

@@ -35,7 +35,7 @@ export function askAsGuest(question: GuestQuestion): Promise<Uint8Array> {
       onOpen: shakeHands,
       onFailed: (error, refusal) => {
         if (refusal === undefined) fail(unavailable(`${address} cannot be reached: ${error.message}`, error))
-        else fail(handshakeError(address, { kind: 'refused-by-us', refusal, peer: undefined }))
+        else fail(handshakeError(address, { kind: 'refused-by-us', refusal }))
       },
     })
 

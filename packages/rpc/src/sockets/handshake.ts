@@ -14,7 +14,7 @@ import {
 import type { MessageSocket } from './message-socket.js'
 
 export type HandshakeFailure =
-  | { readonly kind: 'refused-by-peer' | 'refused-by-us'; readonly refusal: Refusal; readonly peer: Hello | undefined }
+  | { readonly kind: 'refused-by-peer' | 'refused-by-us'; readonly refusal: Refusal; readonly peer?: Hello | undefined }
   | { readonly kind: 'garbage'; readonly detail: string }
   | { readonly kind: 'lost' | 'timeout'; readonly hasConfirmed: boolean }
 

@@ -1,7 +1,7 @@
 import type { Buffer } from 'node:buffer'
 import { Deferred, isClientId, NONE, type NodeId, type Random, waitAtMost } from '@cordillera/base'
 import type { NodeIdentity } from '../transport-port.js'
-import { parseAddress } from './address.js'
+import { tryParseAddress } from './address.js'
 import { clientPathTo } from './client-relay.js'
 import { type DialDeps, type DialEvents, dial, PEER_PATH } from './dial.js'
 import { checkFrame } from './frame-checksum.js'
@@ -41,9 +41,7 @@ export class Mesh {
       if (nodeId === identity.nodeId) continue
       const peer = this.#peer(nodeId)
       if (peer.address === address) continue
-      try {
-        parseAddress(address)
-      } catch {
+      if (tryParseAddress(address) === undefined) {
         log.warn('peer-address-invalid', address, { node: nodeId, address })
         continue
       }
@@ -197,11 +195,7 @@ export class Mesh {
         peer.cancelDial = undefined
         logger.debug('dial-failed', { node: peer.nodeId, address, error: error.message })
         if (refusal !== undefined) {
-          logFailure(
-            this.#deps.log,
-            { kind: 'refused-by-us', refusal, peer: undefined },
-            { node: peer.nodeId, address },
-          )
+          logFailure(this.#deps.log, { kind: 'refused-by-us', refusal }, { node: peer.nodeId, address })
         }
         this.#dialLater(peer, beganMs)
         if ((error as NodeJS.ErrnoException).code === 'ECONNREFUSED') handlers.onRefused(peer.nodeId)

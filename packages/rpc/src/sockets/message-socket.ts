@@ -50,8 +50,12 @@ export class MessageSocket {
     })
   }
 
+  get remoteHost(): string {
+    return this.#tcp.remoteAddress ?? 'unknown'
+  }
+
   get remote(): string {
-    return `${this.#tcp.remoteAddress ?? 'unknown'}:${this.#tcp.remotePort ?? 0}`
+    return `${this.remoteHost}:${this.#tcp.remotePort ?? 0}`
   }
 
   get bytesRead(): number {

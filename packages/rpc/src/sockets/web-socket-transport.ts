@@ -142,7 +142,7 @@ export class WebSocketTransport implements Transport {
 
   #onAccept(socket: MessageSocket, isClient: boolean, headers: IncomingHttpHeaders): void {
     const { clock, tls } = this.#options
-    const address = socket.remote.replace(/:\d+$/, '')
+    const address = socket.remoteHost
     const origin = originOf({ address, certificate: socket.certificateName }, headers, tls !== undefined)
     const login = this.#newLogin(origin, headers)
     const room = this.#roomFor(origin, login)
@@ -235,11 +235,7 @@ export class WebSocketTransport implements Transport {
         login?.requireUser()
         return this.#deps!.handlers.onGuest(body)
       }
-      logFailure(
-        this.#log,
-        { kind: 'refused-by-us', refusal, peer: undefined },
-        { remote: socket.remote.replace(/:\d+$/, '') },
-      )
+      logFailure(this.#log, { kind: 'refused-by-us', refusal }, { remote: socket.remoteHost })
       throw new CordilleraError('HANDSHAKE_REFUSED', { detail: refusal.detail })
     }
     answerGuest(socket, this.#deps!, onGuest, () => this.#guests--)

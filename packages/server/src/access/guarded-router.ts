@@ -9,17 +9,9 @@ import {
   type ScanResult,
   type WriteGuard,
 } from '@cordillera/ranges'
+import type { MergedScanPlan, TakeValue, WatchPlan } from '@cordillera/router'
 import { idempotencyForUser } from '../keys/idempotency.js'
-import type {
-  MergedScanPlan,
-  ReadDone,
-  ServedRouter,
-  ServedTransactions,
-  ServedWatch,
-  ServedWatchPlan,
-  TakeValue,
-  WriteDone,
-} from '../served-node.js'
+import type { ReadDone, ServedRouter, ServedTransactions, ServedWatch, WriteDone } from '../served-node.js'
 
 /** The router as one user may use it. Methods with a callback throw their refusals. */
 export class GuardedRouter implements ServedRouter, ServedTransactions {
@@ -92,7 +84,7 @@ export class GuardedRouter implements ServedRouter, ServedTransactions {
   }
 
   /** Checks again at each delivery, because a watch can outlive a grant or a token. */
-  watch(plan: ServedWatchPlan): ServedWatch {
+  watch(plan: WatchPlan): ServedWatch {
     this.#requireSpans(plan)
     const watch = this.#router.watch(plan)
     const next = async () => {
@@ -103,7 +95,7 @@ export class GuardedRouter implements ServedRouter, ServedTransactions {
     return { started: watch.started, next, close: () => watch.close() }
   }
 
-  #requireSpans({ prefixes, start, end }: MergedScanPlan | ServedWatchPlan): void {
+  #requireSpans({ prefixes, start, end }: MergedScanPlan | WatchPlan): void {
     for (const prefix of prefixes) {
       this.#login.requireAccess('read', prefix + start, end === null ? (prefixEnd(prefix) ?? null) : prefix + end)
     }

@@ -6,21 +6,8 @@ import { cachedAnswer } from './cached-answer.js'
 /** The routes that consoles poll. None needs a quorum. */
 export function overviewRoutes(deps: ServerDeps): ApiRoute[] {
   const { gate } = deps
-  const overview = cachedAnswer(
-    deps,
-    () => gate.node().health.overview(),
-    ({ refreshMs }) => refreshMs,
-  )
-  const heat = cachedAnswer(
-    deps,
-    () => gate.node().health.heat(),
-    ({ stepMs }) => stepMs,
-  )
-  const traffic = cachedAnswer(
-    deps,
-    () => gate.node().health.traffic(),
-    ({ stepMs }) => stepMs,
-  )
+  const untilRefresh = ({ refreshMs }: { refreshMs: number }): number => refreshMs
+  const forOneStep = ({ stepMs }: { stepMs: number }): number => stepMs
   return [
     {
       method: 'GET',
@@ -32,7 +19,7 @@ export function overviewRoutes(deps: ServerDeps): ApiRoute[] {
       description:
         'Works without a majority. All callers share one answer for `refreshMs`. Send `Accept-Encoding: gzip`.',
       answers: { 200: { description: 'The cluster, as this node sees it.', schema: OverviewSchema } },
-      handle: overview,
+      handle: cachedAnswer(deps, () => gate.node().health.overview(), untilRefresh),
     },
     {
       method: 'GET',
@@ -44,7 +31,7 @@ export function overviewRoutes(deps: ServerDeps): ApiRoute[] {
       description:
         'Every ten seconds, each node notes the 256 busiest ranges that it leads. It forgets them when it restarts. All callers share one answer for `stepMs`.',
       answers: { 200: { description: 'A grid of keys and times.', schema: HeatSchema } },
-      handle: heat,
+      handle: cachedAnswer(deps, () => gate.node().health.heat(), forOneStep),
     },
     {
       method: 'GET',
@@ -56,7 +43,7 @@ export function overviewRoutes(deps: ServerDeps): ApiRoute[] {
       description:
         'Adds up the nodes that answer. A node forgets its samples when it restarts. All callers share one answer for `stepMs`.',
       answers: { 200: { description: 'A sample for every two seconds.', schema: TrafficSchema } },
-      handle: traffic,
+      handle: cachedAnswer(deps, () => gate.node().health.traffic(), forOneStep),
     },
   ]
 }

@@ -1,5 +1,5 @@
 import { Buffer, isUtf8 } from 'node:buffer'
-import { asBuffer, CordilleraError, type Key, keyToText } from '@cordillera/base'
+import { asBuffer, CordilleraError, isAscii, type Key, keyToText } from '@cordillera/base'
 import { KEY_BYTES_MAX } from '@cordillera/ranges'
 
 /**
@@ -105,11 +105,6 @@ function hexDigit(code: number): number {
   if (code >= 0x30 && code <= 0x39) return code - 0x30
   const letter = code | 0x20
   return letter >= 0x61 && letter <= 0x66 ? letter - 0x57 : -1
-}
-
-function isAscii(text: string): boolean {
-  for (let i = 0; i < text.length; i++) if (text.charCodeAt(i) > 0x7f) return false
-  return true
 }
 
 /** JSON strings can hold lone surrogates, which `Buffer.from` would silently replace. */

@@ -23,6 +23,7 @@ import {
 } from '@cordillera/base'
 import {
   breakLock,
+  byTicket,
   type CoordinationStore,
   createEntry,
   holderOf,
@@ -204,15 +205,7 @@ async function list({ raw, query }: ApiRequest<typeof LockListQuery>, { locks }:
   }
   // The last queue may be incomplete, and would then show the wrong holder.
   const complete = [...queues].slice(0, more ? -1 : undefined)
-  return {
-    locks: complete.map(([name, queue]) =>
-      infoOf(
-        name,
-        queue.sort((a, b) => a.ticket - b.ticket),
-      ),
-    ),
-    more,
-  }
+  return { locks: complete.map(([name, queue]) => infoOf(name, queue.sort(byTicket))), more }
 }
 
 function prefixOf({ keyspace = DEFAULT_KEYSPACE, name }: { keyspace?: string; name: Key }): Key {

@@ -8,7 +8,7 @@ import { DEFAULT_TIMEOUT_MS } from '../limits.js'
 import type { ServedRouter } from '../served-node.js'
 
 const LINGER_MS = 1_000
-const WATCH = { since: undefined, progressMs: 60_000, stallMs: 60_000 }
+const WATCH = { progressMs: 60_000, stallMs: 60_000 }
 
 /**
  * Gives requests access to locks. All waiting requests share their watches and scans, so their

@@ -1,14 +1,14 @@
 import { Buffer } from 'node:buffer'
+import type { WatchItem } from '@cordillera/router'
 import { expect, test } from 'vitest'
 import { encodeEntry } from '../keys/key-codec.js'
-import type { ServedWatchItem } from '../served-node.js'
 import { ItemEncoder, type StreamFormat } from './item-encoder.js'
 
 const FORMAT: StreamFormat = { isEventStream: false, restartId: '', encoding: 'text', values: true, prefixLength: 0 }
 
 test('streams share the bytes of large values instead of copying them', () => {
   const items = [10, 70_000, 10, 10, 20_000, 20_000].map(
-    (bytes, version): ServedWatchItem => ({
+    (bytes, version): WatchItem => ({
       version,
       events: [{ type: 'put', key: 'k', value: Buffer.alloc(bytes, 'v') }],
     }),
@@ -32,7 +32,7 @@ test.each(Object.entries(LARGE_VALUES))('a large value with %s arrives whole, in
     { key: 'small', value: Buffer.from('v') },
     { key: '\xff', value },
   ]
-  const items: ServedWatchItem[] = [{ version: 1, events: entries.map((entry) => ({ type: 'put', ...entry })) }]
+  const items: WatchItem[] = [{ version: 1, events: entries.map((entry) => ({ type: 'put', ...entry })) }]
   for (const encoding of ['text', 'hex', 'base64url'] as const) {
     const encoder = new ItemEncoder()
     const encode = () => encoder.chunksOf(items, { ...FORMAT, encoding })

@@ -1,8 +1,8 @@
 import { Buffer } from 'node:buffer'
 import { asBuffer } from '@cordillera/base'
 import { withExpiryMs, withoutEtcdHeader } from '@cordillera/ranges'
+import type { WatchItem } from '@cordillera/router'
 import { type Encoding, encodeEntry, encodeKeyOf } from '../keys/key-codec.js'
-import type { ServedWatchItem } from '../served-node.js'
 
 export interface StreamFormat {
   /** Server-sent events instead of JSON lines. */
@@ -45,10 +45,10 @@ const START: Position = { event: 0, slice: undefined }
  * larger, so a stream holds only the piece that it is sending. Only the cache holds more.
  */
 export class ItemEncoder {
-  readonly #caches = new Map<string, WeakMap<ServedWatchItem, Piece[]>>()
+  readonly #caches = new Map<string, WeakMap<WatchItem, Piece[]>>()
   #cachedBytes = 0;
 
-  *chunksOf(items: readonly ServedWatchItem[], format: StreamFormat): Generator<Buffer> {
+  *chunksOf(items: readonly WatchItem[], format: StreamFormat): Generator<Buffer> {
     const name = `${format.isEventStream} ${format.restartId} ${format.encoding} ${format.values}`
     const pieces: Buffer[] = []
     let bytes = 0
@@ -69,12 +69,12 @@ export class ItemEncoder {
     if (bytes > 0) yield join(pieces)
   }
 
-  #keep(name: string, item: ServedWatchItem, index: number, piece: Piece): Piece {
+  #keep(name: string, item: WatchItem, index: number, piece: Piece): Piece {
     if (this.#cachedBytes > CACHE_BYTES_MAX) {
       this.#caches.clear()
       this.#cachedBytes = 0
     }
-    const cache = this.#caches.get(name) ?? new WeakMap<ServedWatchItem, Piece[]>()
+    const cache = this.#caches.get(name) ?? new WeakMap<WatchItem, Piece[]>()
     const pieces = cache.get(item) ?? []
     pieces[index] = piece
     this.#caches.set(name, cache.set(item, pieces))
@@ -87,7 +87,7 @@ function join(pieces: readonly Buffer[]): Buffer {
   return pieces.length === 1 ? pieces[0]! : Buffer.concat(pieces)
 }
 
-function pieceOf(item: ServedWatchItem, format: StreamFormat, at: Position): Piece {
+function pieceOf(item: WatchItem, format: StreamFormat, at: Position): Piece {
   let text = at === START ? headOf(item, format) : ''
   let { event, slice } = at
   while (event < item.events.length) {
@@ -121,7 +121,7 @@ function pieceOf(item: ServedWatchItem, format: StreamFormat, at: Position): Pie
   return { bytes: Buffer.from(`${text}]}${format.isEventStream ? '\n\n' : '\n'}`), next: undefined }
 }
 
-function headOf({ version, events, reset, more, heldBy }: ServedWatchItem, format: StreamFormat): string {
+function headOf({ version, events, reset, more, heldBy }: WatchItem, format: StreamFormat): string {
   const name = events.length > 0 || reset ? 'change' : 'progress'
   const fields = format.isEventStream ? `event: ${name}\nid: ${more ? format.restartId : version}\ndata: ` : ''
   return `${fields}${JSON.stringify({ version, reset, more, heldBy }).slice(0, -1)},"events":[`

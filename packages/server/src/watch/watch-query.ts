@@ -1,17 +1,17 @@
 import type { WatchQuery } from '@cordillera/api'
 import { keyAfter } from '@cordillera/base'
 import { BUCKET_BYTES, bucketPrefixes, keyspacePrefix, spreadKey } from '@cordillera/ranges'
+import type { WatchPlan } from '@cordillera/router'
 import { decodeKey, nonEmpty } from '../keys/key-codec.js'
 import { scanOf } from '../keys/scan.js'
 import { badRequest } from '../problem.js'
-import type { ServedWatchPlan } from '../served-node.js'
 
 const DEFAULT_PROGRESS_MS = 10_000
 /** A stream that an outage holds back this long ends, so that its client can try another node. */
 const STALL_MS = 30_000
 
 /** `lastEventId` overrides `since`, because an `EventSource` reconnects to its original URL. */
-export function planOf(query: WatchQuery, lastEventId: string): ServedWatchPlan {
+export function planOf(query: WatchQuery, lastEventId: string): WatchPlan {
   const { keyspace, spread, start, end, values, encoding } = scanOf(query)
   if (!/^\d{0,16}$/.test(lastEventId)) throw badRequest('Last-Event-ID must be a version')
   if (end !== null && start >= end) throw badRequest('start must be below end')

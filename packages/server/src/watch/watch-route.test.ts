@@ -1,22 +1,22 @@
 import { Buffer } from 'node:buffer'
 import { CordilleraError, sleep } from '@cordillera/base'
 import { keyspacePrefix, spreadKey } from '@cordillera/ranges'
+import type { WatchItem, WatchPlan } from '@cordillera/router'
 import { afterEach, expect, it, vi } from 'vitest'
-import type { ServedWatchItem, ServedWatchPlan } from '../served-node.js'
 import { RawConnection, type Served, serveFake, type TestLimits, testClock } from '../testing/http-client.js'
 import { ItemEncoder } from './item-encoder.js'
 import { WatchStreams } from './watch-streams.js'
 
 const SSE = { accept: 'text/event-stream' }
 const PREFIX = keyspacePrefix('default')
-const put = (key: string, value = 'v') => ({ type: 'put', key: PREFIX + key, value: Buffer.from(value) })
+const put = (key: string, value = 'v') => ({ type: 'put' as const, key: PREFIX + key, value: Buffer.from(value) })
 let served: Served
 afterEach(() => served.close())
 
 /** `produce` returns the nth item of a watch, `wait` to block, or undefined to close the watch. */
-async function serve(produce: (n: number) => ServedWatchItem | 'wait' | undefined, limits: TestLimits = {}) {
+async function serve(produce: (n: number) => WatchItem | 'wait' | undefined, limits: TestLimits = {}) {
   served = await serveFake(limits)
-  const watches: { plan: ServedWatchPlan; asked: number; isClosed: boolean }[] = []
+  const watches: { plan: WatchPlan; asked: number; isClosed: boolean }[] = []
   served.node.openWatch = (plan) => {
     const state = { plan, asked: 0, isClosed: false }
     watches.push(state)
@@ -43,7 +43,7 @@ const connect = () => new RawConnection(served.port).write('GET /v1/watch HTTP/1
 
 it('sends the starting version, the items, and where to resume', async () => {
   const large = 'é'.repeat(100_000)
-  await serve((n) => [{ version: 7, events: [put('a', large), put('\xff'), { ...put('b'), type: 'del' }] }][n])
+  await serve((n) => [{ version: 7, events: [put('a', large), put('\xff'), { ...put('b'), type: 'del' as const }] }][n])
   const lines = (await served.get('/v1/watch')).text.trimEnd().split('\n')
   expect(lines.map((line) => JSON.parse(line))).toEqual([
     { version: 5, events: [] },
@@ -60,7 +60,7 @@ it('sends the starting version, the items, and where to resume', async () => {
 })
 
 it('gives an EventSource no position in the middle of the existing entries', async () => {
-  const items: ServedWatchItem[] = [
+  const items: WatchItem[] = [
     { version: 4, events: [] },
     { version: 9, reset: true, more: true, events: [put('a')] },
   ]
@@ -150,7 +150,7 @@ it('tells a client where to resume if there is no memory for its events', async 
 })
 
 it('takes a turn for each page of existing entries, and releases each page once it is sent', async () => {
-  const items: ServedWatchItem[] = [
+  const items: WatchItem[] = [
     { version: 5, reset: true, more: true, events: [put('a')] },
     { version: 5, events: [put('b')] },
     { version: 6, events: [put('c')] },

@@ -1,9 +1,10 @@
 import type { ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import { CordilleraError, isTransient, type Timer, type Version } from '@cordillera/base'
+import type { WatchItem, WatchPlan } from '@cordillera/router'
 import { RETRY_AFTER_MS } from '../limits.js'
 import { clientError, problemOf, sendProblem } from '../problem.js'
-import type { ServedWatch, ServedWatchItem, ServedWatchPlan } from '../served-node.js'
+import type { ServedWatch } from '../served-node.js'
 import type { ServerDeps } from '../server-deps.js'
 import type { StreamFormat } from './item-encoder.js'
 import type { OpenStream } from './watch-streams.js'
@@ -38,7 +39,7 @@ export class WatchStream implements OpenStream {
   }
 
   /** Never rejects. */
-  async run(plan: ServedWatchPlan): Promise<void> {
+  async run(plan: WatchPlan): Promise<void> {
     if (this.socket.destroyed) return
     this.#version = plan.since
     try {
@@ -67,7 +68,7 @@ export class WatchStream implements OpenStream {
     this.#stopTimer ??= this.#deps.clock.after(STOP_GRACE_MS, () => this.socket.destroy())
   }
 
-  #open(plan: ServedWatchPlan): ServedWatch {
+  #open(plan: WatchPlan): ServedWatch {
     const { gate, streams } = this.#deps
     const { socket } = this
     streams.add(this)
@@ -101,7 +102,7 @@ export class WatchStream implements OpenStream {
   }
 
   /** Resolves to true if more of the existing entries follow. */
-  async #send(items: readonly ServedWatchItem[] | undefined): Promise<boolean> {
+  async #send(items: readonly WatchItem[] | undefined): Promise<boolean> {
     if (items === undefined) throw new CordilleraError('CLOSED')
     const { streams } = this.#deps
     try {

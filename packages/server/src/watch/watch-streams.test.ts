@@ -1,8 +1,8 @@
 import { Socket } from 'node:net'
 import { setImmediate as settled } from 'node:timers/promises'
 import { Budget, ManualClock } from '@cordillera/base'
+import type { WatchItem } from '@cordillera/router'
 import { expect, test } from 'vitest'
-import type { ServedWatchItem } from '../served-node.js'
 import { type OpenStream, WatchStreams } from './watch-streams.js'
 
 function setUp(connectionsMax = 16) {
@@ -14,7 +14,7 @@ function setUp(connectionsMax = 16) {
     streams.add(stream)
     return stream
   }
-  const send = (user: string, item: ServedWatchItem): OpenStream => {
+  const send = (user: string, item: WatchItem): OpenStream => {
     const stream = open(user)
     streams.hold(stream, [item])
     return stream
@@ -22,7 +22,7 @@ function setUp(connectionsMax = 16) {
   return { clock, budget, streams, open, send }
 }
 
-function itemOf(bytes: number): ServedWatchItem {
+function itemOf(bytes: number): WatchItem {
   return { version: 1, events: [{ type: 'put', key: 'k', value: new Uint8Array(bytes) }] }
 }
 

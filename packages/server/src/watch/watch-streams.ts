@@ -9,7 +9,7 @@ import {
   SMALL_BYTES,
   waitAtMost,
 } from '@cordillera/base'
-import type { ServedWatchItem } from '../served-node.js'
+import type { WatchItem } from '@cordillera/router'
 import { ItemEncoder } from './item-encoder.js'
 
 /** One change can wake thousands of streams. Raft and other requests must run in between. */
@@ -46,7 +46,7 @@ export class WatchStreams {
   readonly #writers: (() => void)[] = []
   #writes = 0
   readonly #byUser = new Map<string | undefined, { streams: number; readonly listings: Semaphore }>()
-  readonly #unsent = new Map<ServedWatchItem, UnsentItem>()
+  readonly #unsent = new Map<WatchItem, UnsentItem>()
 
   constructor(clock: Clock, budget: PortBudget, connectionsMax: number) {
     this.#clock = clock
@@ -90,7 +90,7 @@ export class WatchStreams {
   }
 
   /** Counts the items, or throws OVERLOADED. Either way, {@link release} must follow. */
-  hold(stream: OpenStream, items: readonly ServedWatchItem[]): void {
+  hold(stream: OpenStream, items: readonly WatchItem[]): void {
     if (items.reduce((sum, item) => sum + bytesOf(item), 0) <= SMALL_BYTES) return
     for (const item of items) {
       const unsent = this.#unsent.get(item) ?? { bytes: bytesOf(item), streams: new Set(), memory: undefined }
@@ -105,7 +105,7 @@ export class WatchStreams {
   }
 
   /** If the stream paid for an item, the next one does. A stream that cannot is disconnected. */
-  release(stream: OpenStream, items: readonly ServedWatchItem[]): void {
+  release(stream: OpenStream, items: readonly WatchItem[]): void {
     for (const item of items) {
       const unsent = this.#unsent.get(item)
       if (unsent === undefined) continue
@@ -140,7 +140,7 @@ export class WatchStreams {
   }
 }
 
-function bytesOf({ events }: ServedWatchItem): number {
+function bytesOf({ events }: WatchItem): number {
   let bytes = 0
   for (const { key, value } of events) bytes += key.length + value.length + EVENT_OVERHEAD_BYTES
   return bytes
