@@ -1,6 +1,7 @@
 import { CordilleraError, type Version } from '@cordillera/base'
-import { FOLDER_NAME, MANIFEST, type Manifest, timeOf } from './format.js'
-import { Job, type JobOptions } from './job.js'
+import type { CopyOptions } from '@cordillera/database'
+import { FOLDER_NAME, MANIFEST, type Manifest, timeOf, totalOf } from './format.js'
+import { Job } from './job.js'
 import { checkChunk, damaged, isProblem, type Problem, tryFile, tryReadManifest } from './location.js'
 import { holesIn, type Log, type LogFile, listLog, readLogFile, unbrokenFrom } from './log.js'
 import { covers, describePart, isSamePart, type Part } from './part.js'
@@ -68,8 +69,7 @@ export async function listBackups(job: Job, location: string): Promise<Backup[]>
 }
 
 function summarize({ chunks, config: _, ...rest }: Manifest): Summary {
-  const sum = (field: 'entries' | 'bytes'): number => chunks.reduce((total, chunk) => total + chunk[field], 0)
-  return { ...rest, entries: sum('entries'), bytes: sum('bytes') }
+  return { ...rest, ...totalOf(chunks) }
 }
 
 function reachOf({ from, to }: Manifest, log: Log | undefined): Pick<Backup, 'last' | 'promised' | 'problems'> {
@@ -153,7 +153,7 @@ function notFound(detail: string): CordilleraError {
 }
 
 /** Reads every file of every backup and log in full. Rejects only if there is no backup. */
-export function verifyBackups(host: Host, location: string, options: JobOptions) {
+export function verifyBackups(host: Host, location: string, options: CopyOptions) {
   return Job.run(host, options, async (job) => {
     const backups = await listBackups(job, location)
     if (backups.length === 0) throw noBackups(location)

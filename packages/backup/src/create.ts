@@ -10,7 +10,7 @@ import {
   type Key,
   type Version,
 } from '@cordillera/base'
-import type { BackupInfo } from '@cordillera/database'
+import type { BackupInfo, CopyOptions } from '@cordillera/database'
 import type { KeySpan } from '@cordillera/ranges'
 import { type ScanEntry, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { inSeries, listBackups } from './catalog.js'
@@ -22,9 +22,10 @@ import {
   FOLDER_NAME,
   folderName,
   MANIFEST,
+  totalOf,
   writeRow,
 } from './format.js'
-import { freshVersion, inBackground, Job, type JobOptions, scanSpan } from './job.js'
+import { freshVersion, inBackground, Job, scanSpan } from './job.js'
 import {
   chunkPath,
   deleteFolder,
@@ -37,7 +38,7 @@ import {
 import { cutAt, emptyPart, type Part, spansOf } from './part.js'
 import type { Host, SourceStore } from './ports.js'
 
-export interface CreateOptions extends JobOptions {
+export interface CreateOptions extends CopyOptions {
   readonly part: Part
   /** How many backups of this series remain. Bases do not count, and are never deleted. */
   readonly keep?: number | undefined
@@ -106,15 +107,8 @@ export function createBackup(
       if (base !== undefined) await job.wait(base.logged(to))
       await job.files.write(`${partial}/${MANIFEST}`, bytes)
       await job.files.syncFolder(partial)
-      const sum = (field: 'entries' | 'bytes'): number => chunks.reduce((total, chunk) => total + chunk[field], 0)
       const path = `${location}/${folderName(to)}`
-      created = {
-        path,
-        at: to,
-        entries: sum('entries'),
-        bytes: sum('bytes'),
-        writtenBytes: writer.writtenBytes + bytes.length,
-      }
+      created = { path, at: to, ...totalOf(chunks), writtenBytes: writer.writtenBytes + bytes.length }
       await job.files.rename(partial, path)
     } catch (error) {
       job.fail(error)
@@ -286,7 +280,6 @@ class ChunkWriter {
   async #write(span: KeySpan, pages: readonly Page[]): Promise<void> {
     const { host, files } = this.#job
     const rows = Buffer.concat(pages.map((page) => page.rows))
-    const sum = (field: 'entries' | 'bytes'): number => pages.reduce((total, page) => total + page[field], 0)
     const sha256 = await host.codec.sha256(rows)
     let checksum = await this.#tryLink(sha256)
     if (checksum === undefined) {
@@ -296,14 +289,7 @@ class ChunkWriter {
       this.writtenBytes += compressed.length
       checksum = crc32(compressed)
     }
-    const chunk = {
-      ...span,
-      sha256,
-      rowsBytes: rows.length,
-      crc32: checksum,
-      entries: sum('entries'),
-      bytes: sum('bytes'),
-    }
+    const chunk = { ...span, sha256, rowsBytes: rows.length, crc32: checksum, ...totalOf(pages) }
     this.chunks.push(chunk)
     this.#estimate.onChunk(chunk)
   }

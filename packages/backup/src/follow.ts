@@ -1,19 +1,19 @@
 import { assert, CordilleraError, hasCode, isTransient, needsNewSnapshot, type Version } from '@cordillera/base'
-import type { StoreWatch } from '@cordillera/database'
+import type { CopyOptions, StoreWatch } from '@cordillera/database'
 import { ELECTED_ROW } from '@cordillera/etcd'
 import { type KeySpan, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import type { HeldBy, WatchItem } from '@cordillera/router'
 import { type Backup, inSeries, listBackups } from './catalog.js'
 import { type Created, createBackup } from './create.js'
 import { LOG_NAME } from './format.js'
-import { inBackground, Job, type JobOptions } from './job.js'
+import { inBackground, Job } from './job.js'
 import { deleteFolder } from './location.js'
 import { LogWriter, trimLog } from './log.js'
 import { isWithin, type Part, spansOf } from './part.js'
 import type { Host, Store } from './ports.js'
 
 /** `bytesPerSecMax` and `onProgress` apply to bases. `signal` ends it after a last log file. */
-export interface FollowOptions extends JobOptions {
+export interface FollowOptions extends CopyOptions {
   /** By default all. */
   readonly keyspace?: string | undefined
   /** Every moment of this period stays restorable. By default nothing is deleted. */
@@ -185,7 +185,7 @@ class Follower {
 
   #sync(): void {
     this.#isSyncing = true
-    inBackground(this.#watch.sync()).then(
+    this.#watch.sync().then(
       () => {
         this.#isSyncing = false
       },

@@ -77,6 +77,11 @@ export function bytesOf({ key, value }: Row): number {
   return Math.max(0, userKeyBytes(key)) + (value?.length ?? 0)
 }
 
+export function totalOf(parts: readonly Pick<Chunk, 'entries' | 'bytes'>[]) {
+  const sum = (field: 'entries' | 'bytes'): number => parts.reduce((total, part) => total + part[field], 0)
+  return { entries: sum('entries'), bytes: sum('bytes') }
+}
+
 const bytesUpTo = (length: number) => v.pipe(v.string(), v.maxLength(length), v.regex(/^[^\u0100-\uffff]*$/))
 const bound = bytesUpTo(PREFIXED_KEY_BYTES_MAX + 1)
 

@@ -9,7 +9,7 @@ import {
   type Timer,
   type Version,
 } from '@cordillera/base'
-import { AbortError } from '@cordillera/database'
+import { AbortError, type CopyOptions } from '@cordillera/database'
 import type { KeySpan, ScanEntry, ScanPage } from '@cordillera/ranges'
 import type { Files, Host, SourceStore } from './ports.js'
 
@@ -19,12 +19,6 @@ export interface Progress {
   readonly bytes: number
   /** An estimate of `bytes` at the end. Undefined until there is one. */
   readonly totalBytes: number | undefined
-}
-
-export interface JobOptions {
-  readonly signal?: AbortSignal | undefined
-  readonly bytesPerSecMax?: number | undefined
-  readonly onProgress?: ((progress: Progress) => void) | undefined
 }
 
 /** A job gives up when one step has not succeeded for this long. */
@@ -46,7 +40,7 @@ export class Job {
   /** How much to read or write at once. */
   readonly pageBytes: number
   totalBytes: number | undefined
-  readonly #options: JobOptions
+  readonly #options: CopyOptions
   readonly #brake: Brake
   readonly #waits = new Set<(error: unknown) => void>()
   readonly #fileCalls = new Set<Promise<unknown>>()
@@ -55,7 +49,7 @@ export class Job {
   #entries = 0
   #bytes = 0
 
-  static async run<T>(host: Host, options: JobOptions, work: (job: Job) => Promise<T>): Promise<T> {
+  static async run<T>(host: Host, options: CopyOptions, work: (job: Job) => Promise<T>): Promise<T> {
     const { signal } = options
     const job = new Job(host, options)
     const onAbort = (): void => job.fail(new AbortError(signal?.reason))
@@ -78,7 +72,7 @@ export class Job {
     }
   }
 
-  private constructor(host: Host, options: JobOptions) {
+  private constructor(host: Host, options: CopyOptions) {
     this.host = host
     this.#options = options
     this.#brake = new Brake(host.clock, options.bytesPerSecMax)

@@ -11,7 +11,7 @@ import {
   roughDuration,
   type Version,
 } from '@cordillera/base'
-import type { RestoreResult, WriteOperation } from '@cordillera/database'
+import { type CopyOptions, firstKey, type RestoreResult, type WriteOperation } from '@cordillera/database'
 import type { KeySpan } from '@cordillera/ranges'
 import {
   clipSpans,
@@ -28,7 +28,7 @@ import {
 import { ambiguous, type Backup, chooseBackup, listBackups, type Moment } from './catalog.js'
 import { compactEtcd, ETCD_DERIVED, ETCD_LEASES, TargetLeases, withCreateRevision } from './etcd-restore.js'
 import { bytesOf, type Chunk, MANIFEST, type Manifest, pagesOf, type Row, readRow, timeOf, writeRow } from './format.js'
-import { freshVersion, inBackground, Job, type JobOptions, type Progress, scanSpan } from './job.js'
+import { freshVersion, inBackground, Job, type Progress, scanSpan } from './job.js'
 import {
   checkChunk,
   chunkPath,
@@ -43,7 +43,7 @@ import { readLogFile, unbrokenFrom } from './log.js'
 import { cutAt, describePart, emptyPart, isSamePart, isWithin, type Part, spansOf } from './part.js'
 import type { Host, Scratch, Store } from './ports.js'
 
-export interface RestoreRequest extends JobOptions {
+export interface RestoreRequest extends CopyOptions {
   readonly part: Part
   /** By default the newest moment. */
   readonly moment?: Moment | undefined
@@ -426,13 +426,8 @@ class Copy {
     return planned
   }
 
-  async #firstKey(span: KeySpan): Promise<Key | undefined> {
-    const scan = async () => {
-      const snapshot = await this.#store.openSnapshot()
-      const plan = { ...span, reverse: false, limit: 1, bytesMax: 1, values: false, at: snapshot.version }
-      return this.#store.scan(plan).finally(() => snapshot.close())
-    }
-    return (await this.#job.retry(scan, needsNewSnapshot)).entries[0]?.key
+  #firstKey(span: KeySpan): Promise<Key | undefined> {
+    return this.#job.retry(() => firstKey(this.#store, span), needsNewSnapshot)
   }
 
   #inTarget({ start, end }: KeySpan): KeySpan {

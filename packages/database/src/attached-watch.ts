@@ -1,4 +1,4 @@
-import { CordilleraError, type Version } from '@cordillera/base'
+import { CordilleraError, Deferred, type Version } from '@cordillera/base'
 import type { WatchItem } from '@cordillera/router'
 import type { StoreWatch } from './database-store.js'
 import { AbortError } from './level-error.js'
@@ -8,13 +8,14 @@ import type { Lifecycle } from './waiting.js'
 export class AttachedWatch {
   readonly started: Promise<Version>
   isClosed = false
+  /** Its rejection may go unhandled, because `next` reports the same error. */
+  readonly #start = new Deferred<Version>()
   readonly #db: Lifecycle
   readonly #signal: AbortSignal | undefined
   readonly #opening: Promise<StoreWatch>
   #watch: StoreWatch | undefined
   #isAborted = false
   #stopWaiting = (): void => {}
-  #failStart = (_: Error): void => {}
 
   constructor(db: Lifecycle, open: () => StoreWatch, signal: AbortSignal | undefined) {
     this.#db = db
@@ -26,12 +27,8 @@ export class AttachedWatch {
       return this.#watch
     }
     this.#opening = db.status === 'opening' ? db.deferAsync(async () => begin()) : Promise.resolve(begin())
-    this.started = new Promise((resolve, reject) => {
-      this.#failStart = reject
-      this.#opening.then((watch) => watch.started).then(resolve, reject)
-    })
-    // `next` reports the same error.
-    this.started.catch(() => {})
+    this.started = this.#start.promise
+    this.#opening.then((watch) => watch.started).then(this.#start.resolve, this.#start.reject)
     if (signal?.aborted) this.#onAbort()
     else signal?.addEventListener('abort', this.#onAbort)
   }
@@ -57,7 +54,7 @@ export class AttachedWatch {
     this.isClosed = true
     this.#signal?.removeEventListener('abort', this.#onAbort)
     this.#db.detachResource(this)
-    if (this.#watch === undefined) this.#failStart(new CordilleraError('CLOSED', { detail: 'the watch is closed' }))
+    if (this.#watch === undefined) this.#start.reject(new CordilleraError('CLOSED', { detail: 'the watch is closed' }))
     else this.#watch.close()
     this.#stopWaiting()
   }
@@ -68,7 +65,7 @@ export class AttachedWatch {
 
   readonly #onAbort = (): void => {
     this.#isAborted = true
-    this.#failStart(new AbortError(this.#signal?.reason))
+    this.#start.reject(new AbortError(this.#signal?.reason))
     void this.close()
   }
 }

@@ -1,4 +1,5 @@
 import type { Key } from '@cordillera/base'
+import type { KeySpan } from '@cordillera/ranges'
 import { SortedMap } from '@cordillera/router'
 
 /**
@@ -126,9 +127,7 @@ export interface KeyHold {
   waiters: (() => void)[] | undefined
 }
 
-export interface SpanHold {
-  readonly start: Key
-  readonly end: Key
+export interface SpanHold extends KeySpan {
   readonly waiters: (() => void)[]
 }
 
@@ -138,9 +137,7 @@ export interface ClearHold {
   readonly waiters: (() => void)[]
 }
 
-interface ClearPiece {
-  readonly start: Key
-  readonly end: Key
+interface ClearPiece extends KeySpan {
   readonly hold: ClearHold
 }
 

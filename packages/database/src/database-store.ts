@@ -110,3 +110,10 @@ export function getAt<T>(store: DatabaseStore, key: Key, at: Version, resultOf: 
     store.get(key, at, (error, found) => (error === undefined ? resolve(resultOf(found)) : reject(error)))
   })
 }
+
+export async function firstKey(store: Pick<DatabaseStore, 'openSnapshot' | 'scan'>, span: KeySpan) {
+  const snapshot = await store.openSnapshot()
+  const plan = { ...span, reverse: false, limit: 1, bytesMax: 1, values: false, at: snapshot.version }
+  const { entries } = await store.scan(plan).finally(() => snapshot.close())
+  return entries[0]?.key
+}

@@ -16,6 +16,7 @@ export {
 export { EntryIterator, type KeyedEntry } from './database-iterator.js'
 export {
   type DatabaseStore,
+  firstKey,
   getAt,
   type ModifyOptions,
   type OpenSnapshot,

@@ -1,7 +1,7 @@
 import { type ChildProcess, spawn } from 'node:child_process'
-import { existsSync, readdirSync, readFileSync } from 'node:fs'
+import { existsSync, readdirSync } from 'node:fs'
 import { constants } from 'node:os'
-import { delay, invalidConfig, messageOf } from '@cordillera/runtime'
+import { delay, invalidConfig, messageOf, readText } from '@cordillera/runtime'
 
 const POLL_MS = 50
 
@@ -66,7 +66,7 @@ export class Job {
   #scan(): LiveProcess[] {
     if (!this.#hasProc) return []
     const session = this.#hasSession ? this.#child.pid : liveProcess(process.pid)?.session
-    const isMarked = (pid: number): boolean => readProc(pid, 'environ').split('\0').includes(this.#marker)
+    const isMarked = (pid: number): boolean => readText(`/proc/${pid}/environ`).split('\0').includes(this.#marker)
     return readdirSync('/proc')
       .flatMap((name) => (/^\d+$/.test(name) && liveProcess(Number(name))) || [])
       .filter((found) => found.session === session && (this.#hasSession || isMarked(found.pid)))
@@ -86,21 +86,12 @@ interface LiveProcess {
 
 /** A zombie does not count, because in a container nothing may ever reap it. See proc(5). */
 function liveProcess(pid: number): LiveProcess | undefined {
-  const stat = readProc(pid, 'stat')
+  const stat = readText(`/proc/${pid}/stat`)
   const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
   const [state, , group, session] = fields
   const threads = Number(fields[17])
   if (stat === '' || (state === 'Z' && threads <= 1)) return undefined
   return { pid, group: Number(group), session: Number(session) }
-}
-
-/** Returns an empty string if the process has ended, or hides the file. */
-function readProc(pid: number, file: string): string {
-  try {
-    return readFileSync(`/proc/${pid}/${file}`, 'latin1')
-  } catch {
-    return ''
-  }
 }
 
 /** Returns false if no such process exists. */

@@ -78,14 +78,6 @@ export async function kvKeyspaces({ client, output, io }: CommandContext): Promi
   io.out(output === 'json' ? `${text}\n` : formatTable(['KEYSPACE', 'KIND'], rows))
 }
 
-interface Entry {
-  readonly key: string
-  readonly value?: string
-  readonly version: number
-  readonly expiresAt?: number
-  readonly encoding?: string
-}
-
 const VALUE_CHARS_SHOWN = 60
 
 function shorten(value: string | undefined): string {
@@ -116,7 +108,7 @@ function versionOf(etag = ''): number {
 }
 
 /** As in a scan, both key and value use base64url if the value is not UTF-8. */
-function entryOf(key: string, body: Uint8Array, version: number, { encoding }: CommandFlags): Entry {
+function entryOf(key: string, body: Uint8Array, version: number, { encoding }: CommandFlags) {
   const value = Buffer.from(body)
   if (encoding !== undefined) return { key, value: value.toString(encoding as BufferEncoding), version }
   if (isUtf8(value)) return { key, value: value.toString('utf8'), version }

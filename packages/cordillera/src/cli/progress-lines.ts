@@ -1,12 +1,7 @@
+import type { Progress } from '@cordillera/backup'
 import { mebibytes, roughDuration } from '@cordillera/base'
 import type { CommandIo } from './command-context.js'
 import { entriesText } from './table.js'
-
-interface Progress {
-  readonly entries: number
-  readonly bytes: number
-  readonly totalBytes: number | undefined
-}
 
 const FIRST_LINE_MS = 1_000
 /** Lines become rarer, so that a log of several hours stays readable. */

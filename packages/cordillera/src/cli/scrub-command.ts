@@ -1,6 +1,6 @@
-import type { ScrubInfo } from '@cordillera/api'
+import type { RangesPage, ScrubInfo } from '@cordillera/api'
 import { hasCode } from '@cordillera/base'
-import { type JsonResponse, queryOf } from './api-client.js'
+import { queryOf } from './api-client.js'
 import { type CommandContext, ExitStatus, parseId } from './command-context.js'
 import { formatTable } from './table.js'
 
@@ -43,11 +43,9 @@ async function listRangeIds({ client }: CommandContext): Promise<number[]> {
   const rangeIds: number[] = []
   let cursor: string | undefined
   do {
-    const page: JsonResponse<{ ranges: { rangeId: number }[]; cursor?: string }> = await client.json(
-      `/v1/admin/ranges${queryOf({ cursor })}`,
-    )
-    rangeIds.push(...page.value.ranges.map(({ rangeId }) => rangeId))
-    cursor = page.value.cursor ?? undefined
+    const page: RangesPage = (await client.json<RangesPage>(`/v1/admin/ranges${queryOf({ cursor })}`)).value
+    rangeIds.push(...page.ranges.map(({ rangeId }) => rangeId))
+    cursor = page.cursor ?? undefined
   } while (cursor !== undefined)
   return rangeIds
 }

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { Brake, CordilleraError, hasCode, mapLimited } from '@cordillera/base'
+import { Brake, CordilleraError, type ErrorCode, hasCode, mapLimited } from '@cordillera/base'
 import { badRequest, type Cordillera } from '@cordillera/database'
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '@cordillera/ranges'
 import { delay, type ForeignSpan, type ReadPages, SystemClock } from '@cordillera/runtime'
@@ -118,12 +118,9 @@ function checkEntry(key: Buffer, value: Buffer): void {
   const start = key.toString('latin1', 0, SHOWN_KEY_BYTES_MAX)
   const shown = /^[ -~]*$/.test(start) ? JSON.stringify(start) : `0x${key.toString('hex', 0, SHOWN_KEY_BYTES_MAX)}`
   const name = `the key ${shown}${key.length > start.length ? '…' : ''}`
-  const [code, problem] =
-    key.length > KEY_BYTES_MAX
-      ? (['KEY_TOO_LARGE', `${name} has ${key.length} bytes; the limit is ${KEY_BYTES_MAX}`] as const)
-      : ([
-          'VALUE_TOO_LARGE',
-          `the value of ${name} has ${value.length} bytes; the limit is ${VALUE_BYTES_MAX}`,
-        ] as const)
-  throw new CordilleraError(code, { detail: `${problem}. Shorten or delete it in the source` })
+  const tooLarge = (code: ErrorCode, problem: string) =>
+    new CordilleraError(code, { detail: `${problem}. Shorten or delete it in the source` })
+  throw key.length > KEY_BYTES_MAX
+    ? tooLarge('KEY_TOO_LARGE', `${name} has ${key.length} bytes; the limit is ${KEY_BYTES_MAX}`)
+    : tooLarge('VALUE_TOO_LARGE', `the value of ${name} has ${value.length} bytes; the limit is ${VALUE_BYTES_MAX}`)
 }

@@ -1,5 +1,12 @@
-import { CordilleraError } from '@cordillera/base'
-import { type DatabaseStore, getAt, LevelError, type StoreOptions, writeKey } from '@cordillera/database'
+import {
+  badRequest,
+  type DatabaseStore,
+  firstKey,
+  getAt,
+  LevelError,
+  type StoreOptions,
+  writeKey,
+} from '@cordillera/database'
 import { isKeyspaceName, keyspaceSpan, systemKey } from '@cordillera/ranges'
 import { missing } from './local-nodes.js'
 
@@ -16,7 +23,7 @@ export async function openKeyspace(
   const isRecorded = await getAt(store, recordKey, 0, (found) => found !== undefined)
   if (isRecorded && !errorIfExists) return
   if (errorIfExists || !createIfMissing) {
-    const exists = isRecorded || (await hasEntry(store, keyspace))
+    const exists = isRecorded || (await firstKey(store, keyspaceSpan(keyspace))) !== undefined
     if (exists && errorIfExists) {
       throw new LevelError('LEVEL_EXISTS', `keyspace ${keyspace} exists (errorIfExists is true)`)
     }
@@ -27,18 +34,5 @@ export async function openKeyspace(
 
 export function checkKeyspace(name: string): void {
   if (isKeyspaceName(name)) return
-  throw new CordilleraError('BAD_REQUEST', {
-    detail: 'a keyspace name must be a letter or digit, followed by up to 63 letters, digits, dots, - or _',
-  })
-}
-
-async function hasEntry(store: DatabaseStore, keyspace: string): Promise<boolean> {
-  const snapshot = await store.openSnapshot()
-  try {
-    const span = keyspaceSpan(keyspace)
-    const plan = { ...span, reverse: false, limit: 1, bytesMax: 1, values: false, at: snapshot.version }
-    return (await store.scan(plan)).entries.length > 0
-  } finally {
-    snapshot.close()
-  }
+  throw badRequest('a keyspace name must be a letter or digit, followed by up to 63 letters, digits, dots, - or _')
 }

@@ -59,12 +59,7 @@ export function flagOf(name: string): string {
 
 /** `initialNodes` is `CORDILLERA_INITIAL_NODES`. */
 export function variableOf(name: string): string {
-  return (
-    VARIABLE_PREFIX +
-    camelCase(name)
-      .replace(/[A-Z]/g, (letter) => `_${letter}`)
-      .toUpperCase()
-  )
+  return flagOf(name).replace('--', VARIABLE_PREFIX).replaceAll('-', '_').toUpperCase()
 }
 
 /** A unit is one word: `memoryMiB` is `--memory-mib`. */

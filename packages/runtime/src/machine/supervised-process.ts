@@ -1,5 +1,5 @@
 import cluster, { type Worker } from 'node:cluster'
-import type { NodeId } from '@cordillera/base'
+import { Deferred, type NodeId } from '@cordillera/base'
 import {
   type Answers,
   PLAN_VARIABLE,
@@ -18,7 +18,7 @@ type AskAll = (question: Question, timeoutMs: number) => Promise<Answers>
 export class SupervisedProcess {
   /** Messages to a process that is still loading would be lost. */
   phase: 'loading' | 'starting' | 'started' = 'loading'
-  readonly started: Promise<NodeId>
+  readonly started = new Deferred<NodeId>()
   /** Resolves to the exit status, or to the name of a signal. Rejects if it cannot be spawned. */
   readonly exited: Promise<number | string>
   readonly #worker: Worker
@@ -27,7 +27,6 @@ export class SupervisedProcess {
   #lastId = 0
   /** A frozen process gets no more questions, which would pile up in memory. */
   #isOverdue = false
-  #onStarted: (nodeId: NodeId) => void = () => {}
 
   constructor(mainPath: string, plan: ProcessPlan, askAll: AskAll) {
     cluster.schedulingPolicy = cluster.SCHED_RR
@@ -37,9 +36,6 @@ export class SupervisedProcess {
     this.#worker = cluster.fork({ [PLAN_VARIABLE]: JSON.stringify(plan) })
     closeLostConnection(this.#worker)
     this.#worker.on('message', (message) => this.#onMessage(message))
-    this.started = new Promise((resolve) => {
-      this.#onStarted = resolve
-    })
     this.exited = new Promise((resolve, reject) => {
       // Any other error is a failed message to a process that is about to exit.
       this.#worker.on('error', (error) => this.pid === undefined && reject(error))
@@ -87,7 +83,7 @@ export class SupervisedProcess {
         break
       case 'started':
         this.phase = 'started'
-        this.#onStarted(message.nodeId)
+        this.started.resolve(message.nodeId)
         break
       case 'answer':
         this.#pending.get(message.id)?.(message.answer)

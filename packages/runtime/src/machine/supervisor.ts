@@ -122,7 +122,7 @@ export class Supervisor {
     )
     this.#running[index] = child
     this.#logger.info('process-started', { process: index, processPid: child.pid })
-    if (index === 0) void child.started.then((nodeId) => this.#startSiblings(nodeId))
+    if (index === 0) void child.started.promise.then((nodeId) => this.#startSiblings(nodeId))
     const exit = await child.exited.finally(() => {
       this.#running[index] = undefined
     })

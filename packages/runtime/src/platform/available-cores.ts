@@ -55,7 +55,8 @@ function processTimes(): { upMs: number; loopMs: number; cpuMs: number } {
   return { upMs: idle + active, loopMs: active, cpuMs: (user + system) / 1_000 }
 }
 
-function readText(...path: string[]): string {
+/** Returns an empty string if the file is missing or hidden, as in `/proc` after a process ends. */
+export function readText(...path: string[]): string {
   try {
     return readFileSync(join(...path), 'utf8')
   } catch {

@@ -1,8 +1,9 @@
-import { readFileSync, statSync } from 'node:fs'
+import { statSync } from 'node:fs'
 import { totalmem } from 'node:os'
 import { dirname, join } from 'node:path'
 import { getHeapStatistics } from 'node:v8'
 import type { MemoryUse } from '@cordillera/node'
+import { readText } from './available-cores.js'
 
 /** How many processes the kernel has killed for lack of memory. */
 export interface KillCounts {
@@ -72,12 +73,4 @@ function killsInGroup(path: string): KillCounts['group'] {
 function fieldOf(text: string, name: string): number | undefined {
   const value = new RegExp(`^${name} (\\d+)$`, 'm').exec(text)?.[1]
   return value === undefined ? undefined : Number(value)
-}
-
-function readText(...path: string[]): string {
-  try {
-    return readFileSync(join(...path), 'utf8')
-  } catch {
-    return ''
-  }
 }

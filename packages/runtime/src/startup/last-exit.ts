@@ -24,12 +24,10 @@ const DETAIL_LENGTH_MAX = 600
 export class LastExitFile {
   readonly #dataPath: string
   readonly #path: string
-  readonly #identityPath: string
 
   constructor(dataPath: string) {
     this.#dataPath = dataPath
     this.#path = join(dataPath, RUN, 'last-exit.json')
-    this.#identityPath = join(dataPath, IDENTITY_FILE)
   }
 
   async read(): Promise<LastExit> {
@@ -52,7 +50,7 @@ export class LastExitFile {
   }
 
   onExit(event: string, error?: unknown): void {
-    const isOurs = !hasCode(error, 'DIRECTORY_IN_USE') && existsSync(this.#identityPath)
+    const isOurs = !hasCode(error, 'DIRECTORY_IN_USE') && existsSync(join(this.#dataPath, IDENTITY_FILE))
     if (isOurs) this.#writeNow(exitOf(event, error))
   }
 

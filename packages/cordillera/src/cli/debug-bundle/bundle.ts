@@ -1,4 +1,4 @@
-import type { NodeHistory, NodeInfo, RangeInfo } from '@cordillera/api'
+import type { NodeHistory, NodeInfo, RangeInfo, RangesPage } from '@cordillera/api'
 import { CordilleraError } from '@cordillera/base'
 import { messageOf, version } from '@cordillera/runtime'
 import { type ApiClient, queryOf } from '../api-client.js'
@@ -106,11 +106,8 @@ export class Bundle {
     if (skipped > 0) this.missing.push(`explain: ${skipped} more ranges are unhealthy; see cordillera range explain`)
   }
 
-  async #listRanges(cursor?: string): Promise<RangeInfo[]> {
-    const page = await this.#fetch<{ ranges: RangeInfo[]; cursor?: string }>(
-      'ranges.json',
-      `ranges${queryOf({ cursor })}`,
-    )
+  async #listRanges(cursor?: string): Promise<readonly RangeInfo[]> {
+    const page = await this.#fetch<RangesPage>('ranges.json', `ranges${queryOf({ cursor })}`)
     if (page === undefined) return []
     return page.cursor === undefined ? page.ranges : page.ranges.concat(await this.#listRanges(page.cursor))
   }
