@@ -58,11 +58,8 @@ export class LeaderPlacement {
   }
 
   #liveNodes(): Set<NodeId> {
-    return new Set([...this.#knownNodes()].filter((nodeId) => this.#isUp(nodeId)))
-  }
-
-  #isUp(nodeId: NodeId): boolean {
-    return nodeId === this.#deps.nodeId || this.#deps.links.isUp(nodeId)
+    const { nodeId, links } = this.#deps
+    return new Set([...this.#knownNodes()].filter((node) => node === nodeId || links.isUp(node)))
   }
 }
 

@@ -347,7 +347,7 @@ export class CordilleraNode {
     const cluster = { ...core, operations, finder, table, members: this.#members, load: this.#load }
     this.driver = new PlacementDriver({ ...cluster, ids, founded: document.descriptors })
     new DriverCommands({ ...cluster, driver: this.driver })
-    this.#rollCall = new RollCall({ ...cluster, links: this.#links })
+    this.#rollCall = new RollCall(cluster)
     this.placement = new PlacementClient({ ...cluster, rollCall: this.#rollCall })
     new Presplitting({ ...cluster, placement: this.placement })
     this.#rows = new RowMonitor(core)

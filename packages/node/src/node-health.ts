@@ -16,7 +16,7 @@ import { TrafficLog } from './status/traffic-log.js'
 import { NodeVitals, type NodeVitalsDeps } from './vitals/node-vitals.js'
 
 /** The members that {@link NodeHealth} builds itself, or takes from `config` and `ports`. */
-type Derived = 'census' | 'vitals' | 'sizes' | 'version' | 'lastFailure' | 'security' | 'memory' | 'logLinesDropped'
+type Derived = 'census' | 'vitals' | 'sizes' | 'version' | 'logLinesDropped'
 
 export type NodeHealthDeps = Omit<NodeVitalsDeps & NodeReportsDeps & MetricSources, Derived> & {
   readonly config: NodeConfig
@@ -43,12 +43,7 @@ export class NodeHealth {
 
   constructor(deps: NodeHealthDeps) {
     const { config, ports, state, logger } = deps
-    const vitals = new NodeVitals({
-      ...deps,
-      lastFailure: config.lastFailure,
-      security: ports.security,
-      memory: ports.memory,
-    })
+    const vitals = new NodeVitals(deps)
     this.#deps = deps
     this.vitals = vitals
     this.diagnostics = new ClusterDiagnostics(deps.calls, ports.diagnostics)

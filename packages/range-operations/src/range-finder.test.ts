@@ -37,7 +37,7 @@ it('finds a lost range on a node that its cached descriptor does not name', asyn
     clock: new ManualClock(),
     nodes: () => [1, 2, 3],
     replicas: { replica: () => undefined },
-    router: { descriptors: () => [cached], leaderOf: () => 0, learn },
+    router: { descriptorOf: () => cached, leaderOf: () => 0, learn },
   } as unknown as NodeContext)
   expect(finder.nodesOf(7)).toEqual([2])
   finder.onLost(7)

@@ -73,7 +73,7 @@ export class RangeFinder {
   nodesOf(rangeId: RangeId): NodeId[] {
     const { replicas, router } = this.#deps
     const replica = replicas.replica(rangeId)
-    const descriptor = replica?.descriptor ?? this.#cached(rangeId)
+    const descriptor = replica?.descriptor ?? router.descriptorOf(rangeId)
     if (descriptor === undefined) return []
     const leaders = [router.leaderOf(rangeId), replica?.nodeOf(replica.core.leader) ?? 0]
     const nodes = new Set([...leaders, ...descriptor.replicas.map(({ nodeId }) => nodeId)])
@@ -98,7 +98,7 @@ export class RangeFinder {
     const here = replicas.replica(rangeId)
     if (here !== undefined) router.learn([here.descriptor])
     if ((await this.#ask(rangeId, nodes)).length > 0) return
-    const start = this.#cached(rangeId)?.start
+    const start = router.descriptorOf(rangeId)?.start
     if (start !== undefined) await this.findHolder(start)
   }
 
@@ -162,10 +162,6 @@ export class RangeFinder {
     return this.#askOthers(nodes, CACHED_RANGES, spans, (descriptors) => {
       for (const descriptor of descriptors) router.learn([descriptor])
     })
-  }
-
-  #cached(rangeId: RangeId): Descriptor | undefined {
-    return [...this.#deps.router.descriptors()].find((descriptor) => descriptor.rangeId === rangeId)
   }
 
   #cachedRanges(spans: readonly Span[]): Descriptor[] {

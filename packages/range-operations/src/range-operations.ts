@@ -9,7 +9,6 @@ import { RangeMerging } from './range-merging.js'
 import { RangeScrub } from './range-scrub.js'
 import { RangeSplitting } from './range-splitting.js'
 import { RangeRecovering } from './recovery/range-recovering.js'
-import { RecoveriesTable } from './recovery/recoveries.js'
 import { RecoveryMonitor } from './recovery/recovery-monitor.js'
 import { SystemRecovering } from './recovery/system-recovering.js'
 import { ReplicaChanges } from './replica-changes.js'
@@ -51,7 +50,7 @@ export class RangeOperations {
     this.spans = new StoredSpans(deps)
     new LocalSpans(deps)
 
-    const table = new RecoveriesTable(new SystemTable({ router, clock }))
+    const table = new SystemTable({ router, clock })
     this.recoveryMonitor = new RecoveryMonitor(shared)
     this.recovering = new RangeRecovering({ ...shared, table, monitor: this.recoveryMonitor })
     this.systemRecovering = new SystemRecovering({

@@ -151,7 +151,7 @@ export class LocalSpans {
     const here = Array.from(this.#deps.replicas.replicas(), ({ descriptor }) => descriptor)
       .filter((descriptor) => spansOverlap(span, descriptor))
       .map((descriptor) => within(span, descriptor))
-      .sort(byStart)
+      .sort((a, b) => (a.start < b.start ? -1 : 1))
     const [first, second] = here
     if (first === undefined) return null
     await this.#compactions.run(() => this.#deps.state.compact(first))
@@ -181,8 +181,4 @@ function within(span: KeySpan, { start, end }: Span): KeySpan {
     start: start > span.start ? start : span.start,
     end: end !== null && end < span.end ? end : span.end,
   }
-}
-
-function byStart(a: KeySpan, b: KeySpan): number {
-  return a.start < b.start ? -1 : 1
 }

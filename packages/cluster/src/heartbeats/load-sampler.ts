@@ -1,4 +1,4 @@
-import { countWhile, type Key, type Random } from '@cordillera/base'
+import { countWhile, type Key, keyAfter, type Random } from '@cordillera/base'
 import { keyOfCommand, PREFIXED_KEY_BYTES_MAX, type Span, spanContains } from '@cordillera/ranges'
 import type { RequestSampler } from '@cordillera/replicas'
 import type { RangeRequest } from '@cordillera/rpc'
@@ -91,7 +91,7 @@ export class LoadSampler implements RequestSampler {
   }
 
   #addKey(key: Key): void {
-    this.#add(key, successor(key))
+    this.#add(key, keyAfter(key))
   }
 
   #add(start: Key, end: Key | null): void {
@@ -127,7 +127,7 @@ function hasMoved(starts: readonly Key[]): boolean {
 function hotKey(starts: readonly Key[], ends: readonly (Key | null)[]): Key | undefined {
   const counts = new Map<Key, number>()
   for (const [i, key] of starts.entries()) {
-    if (ends[i] !== successor(key)) continue
+    if (ends[i] !== keyAfter(key)) continue
     const count = (counts.get(key) ?? 0) + 1
     if (count > HOT_SHARE_MIN * SAMPLES) return key
     counts.set(key, count)
@@ -137,8 +137,4 @@ function hotKey(starts: readonly Key[], ends: readonly (Key | null)[]): Key | un
 
 function inOrder<T>(ring: readonly T[], oldest: number): T[] {
   return ring.slice(oldest).concat(ring.slice(0, oldest))
-}
-
-function successor(key: Key): Key {
-  return `${key}\x00`
 }

@@ -62,12 +62,8 @@ async function changeReplicas(
   // The rules may have decided on an outdated picture.
   if (add !== undefined && members.registered().some(({ machine }) => machine === members.machineOf(add))) {
     const range = await finder.require(rangeId)
-    assertMachineIsFree(
-      members,
-      range,
-      add,
-      range.replicas.find(({ replicaId }) => replicaId === remove),
-    )
+    const replaced = range.replicas.find(({ replicaId }) => replicaId === remove)
+    assertMachineIsFree(members, range, add, replaced)
   }
   if (add !== undefined && remove !== undefined) await replicaChanges.replace(rangeId, remove, add, timeoutMs, from)
   else if (add !== undefined) await replicaChanges.add(rangeId, add, timeoutMs)

@@ -126,7 +126,7 @@ export class ClusterClient {
     this.#calls = calls
     calls.handle(RUNNING_TRANSACTIONS, () => runningIn(this.#router))
     this.#addresses = new ClusterAddresses({
-      random: ports.random,
+      random,
       addresses,
       transport,
       links: this.#links,
@@ -135,7 +135,7 @@ export class ClusterClient {
       logger,
       onReplaced: fail,
     })
-    this.spans = new StoredSpans({ calls, clock, random: ports.random, nodes: () => this.#addresses.up() })
+    this.spans = new StoredSpans({ calls, clock, random, nodes: () => this.#addresses.up() })
     const isBackedUp = (node: NodeId): boolean => this.#links.isBackedUp(node)
     this.#feed = new RemoteFeed({ calls, clock, nodes: () => this.#addresses.up(), isBackedUp })
     this.#ranges = new RangeDirectory({

@@ -297,8 +297,8 @@ export class Founding {
       places.find(({ token }) => token === request.token) ??
       places.find(({ node }) => node.peerAddress === request.peerAddress)
     const nodeId = former?.node.nodeId ?? places.length + 2
-    const { token, peerAddress, httpAddress, locality, newest } = request
-    const place: Place = { token, newest, node: { nodeId, peerAddress, httpAddress, locality } }
+    const { token, peerAddress, newest } = request
+    const place: Place = { token, newest, node: { nodeId, ...locationOf(request) } }
     if (former?.token === token && former.newest === newest && isSamePlace(former, place)) return { kind: 'wait' }
     const others = places.filter((other) => other !== former)
     await this.#write({ ...identity, places: [...others, place].sort((a, b) => a.node.nodeId - b.node.nodeId) })

@@ -41,7 +41,7 @@ export class PeerFinder {
           const reply = decodeJoinReply(await transport.ask(address, request, ASK_TIMEOUT_MS))
           if (reply.kind !== 'begin') return [`${address} (not a running member of this cluster)`]
           this.#answered.add(address)
-          this.#onFound(reply.member, onFound)
+          this.learn([reply.member], onFound)
           return []
         } catch (error) {
           logger.debug('peer-not-found', { address, error: String(error) })
@@ -66,17 +66,15 @@ export class PeerFinder {
 
   /** Calls `onFound` for each new or changed address. */
   learn(members: readonly NodeAddress[], onFound: () => void): void {
-    for (const member of members) this.#onFound(member, onFound)
-  }
-
-  #onFound(member: NodeAddress, onFound: () => void): void {
-    const { nodeId, incarnation, peerAddress } = member
-    const former = this.#found.get(nodeId)
-    if (nodeId === this.#deps.identity.nodeId || (former !== undefined && incarnation < former.incarnation)) return
-    this.#found.set(nodeId, member)
-    if (peerAddress === former?.peerAddress) return
-    this.#deps.logger.info('peer-found', { node: nodeId, address: peerAddress })
-    onFound()
+    for (const member of members) {
+      const { nodeId, incarnation, peerAddress } = member
+      const former = this.#found.get(nodeId)
+      if (nodeId === this.#deps.identity.nodeId || (former !== undefined && incarnation < former.incarnation)) continue
+      this.#found.set(nodeId, member)
+      if (peerAddress === former?.peerAddress) continue
+      this.#deps.logger.info('peer-found', { node: nodeId, address: peerAddress })
+      onFound()
+    }
   }
 }
 

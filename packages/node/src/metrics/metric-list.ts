@@ -182,7 +182,7 @@ export const NODE_METRICS = [
   gauge(
     'clock_offset_seconds',
     'How far the clock is ahead of the median of the cluster',
-    ({ vitals }) => vitals.clockOffsetMs / 1_000,
+    ({ vitals }) => vitals.clockMonitor.offsetMs / 1_000,
   ),
   gauge(
     'event_loop_lateness_seconds',

@@ -113,7 +113,9 @@ function encodeRoster({ replicas, removed }: Roster, protocol: number): Uint8Arr
 
 function decodeRoster(bytes: Uint8Array): Roster {
   const end = bytes.length - CHECKSUM_BYTES
-  if (end < 0 || new ByteReader(bytes, end).u32() !== crc32(bytes.subarray(0, end))) throw corrupt()
+  if (end < 0 || new ByteReader(bytes, end).u32() !== crc32(bytes.subarray(0, end))) {
+    throw new CordilleraError('CORRUPT', { detail: 'the list of replicas is damaged' })
+  }
   const reader = new ByteReader(bytes, 0, end).stamp()
   const replicas = Array.from({ length: reader.varint() }, () => ({
     replicaId: reader.varint(),
@@ -123,8 +125,4 @@ function decodeRoster(bytes: Uint8Array): Roster {
   const removed = Array.from({ length: reader.varint() }, () => reader.varint())
   reader.end()
   return { replicas, removed }
-}
-
-function corrupt(): CordilleraError {
-  return new CordilleraError('CORRUPT', { detail: 'the list of replicas is damaged' })
 }

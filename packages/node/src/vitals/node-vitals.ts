@@ -38,11 +38,9 @@ export interface NodeVitalsDeps extends ClockMonitorDeps, LinkMonitorDeps {
   readonly log: Pick<RaftLog, 'stats'>
   readonly fsyncs: LatencyWindow
   readonly damage: Pick<DamageHistory, 'recent'>
-  readonly members: LinkMonitorDeps['members'] &
-    ClockMonitorDeps['members'] & { readonly failedSearch: string | undefined }
-  readonly lastFailure: LastFailure | undefined
-  readonly memory: (() => MemoryReport) | undefined
-  readonly security: (() => SecurityReport) | undefined
+  readonly members: LinkMonitorDeps['members'] & { readonly failedSearch: string | undefined }
+  readonly config: { readonly lastFailure?: LastFailure | undefined }
+  readonly ports: { readonly memory?: () => MemoryReport; readonly security?: () => SecurityReport }
 }
 
 /** A node's measurements of its own health, for metrics and `doctor`. They need no quorum. */
@@ -105,11 +103,6 @@ export class NodeVitals {
     return this.#deps.transport.relayedClients?.().length ?? 0
   }
 
-  /** How far the wall clock is ahead of the cluster's median. Negative if it is behind. */
-  get clockOffsetMs(): number {
-    return this.clockMonitor.offsetMs
-  }
-
   /** Timers were at least this late in half of the last ten seconds. */
   get loopLateMs(): number {
     return this.#lateness.typicalMs
@@ -126,7 +119,7 @@ export class NodeVitals {
   }
 
   get memory(): MemoryReport | undefined {
-    return this.#deps.memory?.()
+    return this.#deps.ports.memory?.()
   }
 
   /** In the last hour. */
@@ -135,11 +128,11 @@ export class NodeVitals {
   }
 
   get security(): SecurityReport {
-    return this.#deps.security?.() ?? { isInsecure: false, certificate: null }
+    return this.#deps.ports.security?.() ?? { isInsecure: false, certificate: null }
   }
 
   report(): VitalsReport {
-    const { clock, links, nodes, replicas, log, fsyncs, lastFailure } = this.#deps
+    const { clock, links, nodes, replicas, log, fsyncs, config } = this.#deps
     const { stores, elections } = replicas
     const nowMs = clock.now()
     const ageOf = (atMs: number | undefined): number | null => (atMs === undefined ? null : nowMs - atMs)
@@ -147,7 +140,7 @@ export class NodeVitals {
     return {
       uptimeMs: nowMs - this.#startedAtMs,
       security: this.security,
-      lastFailure: lastFailure ?? null,
+      lastFailure: config.lastFailure ?? null,
       memory: this.memory ?? null,
       damage: this.#deps.damage.recent(),
       failedSearch: this.#deps.members.failedSearch ?? null,
@@ -159,7 +152,7 @@ export class NodeVitals {
       busySeconds: this.linkMonitor.busySeconds,
       slowLookUp: this.#deps.transport.slowLookUp ?? null,
       relayedClients: this.#relayedHosts(nowMs),
-      clockOffsetMs: this.clockOffsetMs,
+      clockOffsetMs: this.clockMonitor.offsetMs,
       clockJump: jump ? { byMs: jump.byMs, agoMs: nowMs - jump.atMs } : null,
       loopLateMs: this.loopLateMs,
       pause: this.#pause ? { forMs: this.#pause.forMs, agoMs: nowMs - this.#pause.atMs } : null,

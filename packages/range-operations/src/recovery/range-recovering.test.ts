@@ -3,7 +3,6 @@ import { type Descriptor, encodeDescriptor, type RangeRecovery } from '@cordille
 import { Calls } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
 import { RangeRecovering, type RangeRecoveringDeps } from './range-recovering.js'
-import { RecoveriesTable } from './recoveries.js'
 import type { RecoveryMonitor } from './recovery-monitor.js'
 
 /** Five voters. Nodes 3 to 5 are lost, and node 1 has a longer log than node 2. */
@@ -48,7 +47,7 @@ class World {
       nodeId: 9,
       clock: this.clock,
       logger: silentLogger,
-      table: new RecoveriesTable(table),
+      table,
       replicas: { replica: () => undefined, registry: { quarantined: new Map() }, descriptors: () => [] },
       state: { replicas: new Map() },
       calls: new Calls(9, {

@@ -1,10 +1,11 @@
 import { CordilleraError, type RangeId, sleep } from '@cordillera/base'
 import { encodeDescriptor, isSurvivor, type RangeRecovery, recoveredVersion, spansOverlap } from '@cordillera/ranges'
 import { newestOf } from '@cordillera/replicas'
+import type { SystemTable } from '@cordillera/router'
 import { defineCall, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { OperationDeps } from '../leader-calls.js'
-import { decideRecovery, type KnownRecoveries, type RecoveriesTable } from './recoveries.js'
+import { decideRecovery, type KnownRecoveries, RECOVERIES_KEY, readRecoveries } from './recoveries.js'
 import {
   assessRecovery,
   type RecoveryAssessment,
@@ -15,7 +16,7 @@ import {
 import type { RecoveryMonitor } from './recovery-monitor.js'
 
 export interface RangeRecoveringDeps extends OperationDeps {
-  readonly table: RecoveriesTable
+  readonly table: SystemTable
   readonly monitor: RecoveryMonitor
 }
 
@@ -61,7 +62,7 @@ export class RangeRecovering {
    * `NOT_FOUND`, or with `CONFLICT` if the range must not be recovered.
    */
   async assess(rangeId: RangeId): Promise<{ readonly detail: string; readonly after: number }> {
-    const { recoveries } = await this.#deps.table.read()
+    const { recoveries } = await readRecoveries(this.#deps.table)
     const { detail } = await this.survivorOf(rangeId)
     return { detail, after: lastOf(recoveries, rangeId)?.version ?? 0 }
   }
@@ -78,7 +79,7 @@ export class RangeRecovering {
    */
   async recover(rangeId: RangeId, after: number): Promise<object> {
     const { table, monitor } = this.#deps
-    const known = await table.read()
+    const known = await readRecoveries(table)
     monitor.learn(known.recoveries)
     const decided = lastOf(known.recoveries, rangeId)
     const survey = await this.#survey(rangeId)
@@ -90,7 +91,10 @@ export class RangeRecovering {
       if (decided.version > after || isThere) throw inProgress(decided)
     }
     const recovery = await this.#decide(rangeId, known, requirePossible(rangeId, survey).survivor)
-    monitor.learn(await table.add(known, recovery))
+    const recoveries = [...known.recoveries, recovery]
+    // Rejects with `VERSION_MISMATCH` if `known` is stale.
+    await table.put(RECOVERIES_KEY, recoveries, known.recordVersion)
+    monitor.learn(recoveries)
     throw inProgress(recovery)
   }
 

@@ -48,30 +48,15 @@ export interface KnownRecoveries {
   readonly recordVersion: Version
 }
 
-export class RecoveriesTable {
-  readonly #table: Pick<SystemTable, 'get' | 'put'>
-
-  constructor(table: Pick<SystemTable, 'get' | 'put'>) {
-    this.#table = table
-  }
-
-  async read(): Promise<KnownRecoveries> {
-    const row = await this.#table.get(RECOVERIES_KEY)
-    return { recoveries: row === undefined ? [] : readRecoveries(row.value), recordVersion: row?.version ?? 0 }
-  }
-
-  /** Returns the new list. Rejects with `VERSION_MISMATCH` if `known` is stale. */
-  async add(known: KnownRecoveries, recovery: RangeRecovery): Promise<readonly RangeRecovery[]> {
-    const recoveries = [...known.recoveries, recovery]
-    await this.#table.put(RECOVERIES_KEY, recoveries, known.recordVersion)
-    return recoveries
-  }
+export async function readRecoveries(table: SystemTable): Promise<KnownRecoveries> {
+  const row = await table.get(RECOVERIES_KEY)
+  return { recoveries: row === undefined ? [] : parseRecoveries(row.value), recordVersion: row?.version ?? 0 }
 }
 
-function readRecoveries(value: unknown): readonly RangeRecovery[] {
+function parseRecoveries(value: unknown): readonly RangeRecovery[] {
   return parse(recoveriesSchema, value, 'CORRUPT', 'list of range recoveries')
 }
 
 export function decodeRecoveries(bytes: Uint8Array): readonly RangeRecovery[] {
-  return readRecoveries(tryParseJson(bytes))
+  return parseRecoveries(tryParseJson(bytes))
 }

@@ -59,8 +59,7 @@ export function assessRecovery(rangeId: RangeId, survey: RecoverySurvey): Recove
 
 /** Follows Raft's log order (section 5.4.1), except that diverged replicas come last. */
 function mostUpToDate(members: readonly SurveyedReplica[]): SurveyedReplica {
-  const [first, ...others] = members
-  return others.reduce((best, one) => (compareLogs(one, best) > 0 ? one : best), first!)
+  return members.reduce((best, one) => (compareLogs(one, best) > 0 ? one : best))
 }
 
 function compareLogs(a: SurveyedReplica, b: SurveyedReplica): number {
@@ -114,15 +113,14 @@ function describeLoss(
     ? `the data of replica ${replicaId} on node ${nodeId}, which has applied entry ${lastIndex}; its log is damaged`
     : `replica ${replicaId} on node ${nodeId}, whose log ends with entry ${lastIndex} of term ${lastTerm}`
   const unapplied = lastIndex - appliedIndex
+  const entries = unapplied === 1 ? '1 entry' : `${unapplied} entries`
   const frozen = others.filter(({ merge }) => merge?.kind === 'frozen' && merge.leftId === newest.rangeId)
   return [
     `range ${newest.rangeId} would continue from ${base}.`,
     ...(survivor.isDiverged ? ['That replica differs from the others, so its data may be wrong.'] : []),
     'Writes that were acknowledged without it are lost, even if clients have read them.',
     ...(spansOverlap(newest, LOCKS_SPAN) ? ['A lock may have two holders until its time to live is over.'] : []),
-    ...(unapplied > 0
-      ? [`Its last ${counted(unapplied, 'entry', 'entries')} may never have been acknowledged, but will take effect.`]
-      : []),
+    ...(unapplied > 0 ? [`Its last ${entries} may never have been acknowledged, but will take effect.`] : []),
     ...[...new Set(frozen.map(({ rangeId }) => rangeId))].map((rightId) => {
       return `Range ${rightId} is frozen by a merge with it. If the lost nodes completed the merge, their later writes to its keys are lost.`
     }),
@@ -131,10 +129,6 @@ function describeLoss(
       ? []
       : [`Unreachable: ${listNodes(gone)}. If any of them comes back, its copy of this range is deleted.`]),
   ].join(' ')
-}
-
-function counted(count: number, one: string, many: string): string {
-  return `${count} ${count === 1 ? one : many}`
 }
 
 function listNodes(nodes: readonly NodeId[]): string {
