@@ -1,4 +1,5 @@
 import { countWhile, type Key, prefixEnd } from '@cordillera/base'
+import { joinSpans, type KeySpan } from '../changes/span-list.js'
 import { keyspacePrefix, locksPrefix, SYSTEM_SPAN } from '../data/keyspace.js'
 import { bucketPrefixes } from '../data/spread.js'
 import type { Span } from '../descriptors/descriptor.js'
@@ -21,20 +22,15 @@ export interface SpanAccess extends Span {
   readonly access: Access
 }
 
-interface GrantedSpan {
-  readonly start: Key
-  end: Key
-}
-
 /** Sorts after every key, because the characters of a key are bytes. */
 const NO_END = '\u0100'
-const USER_KEYS: readonly GrantedSpan[] = [{ start: SYSTEM_SPAN.end, end: NO_END }]
+const USER_KEYS: readonly KeySpan[] = [{ start: SYSTEM_SPAN.end, end: NO_END }]
 
 /** Decides every access to a key. No grant covers the system range. */
 export class Grants {
   readonly list: readonly Grant[] | 'all'
   /** Sorted, with a gap between any two. */
-  readonly #spans: Readonly<Record<Access, readonly GrantedSpan[]>>
+  readonly #spans: Readonly<Record<Access, readonly KeySpan[]>>
 
   constructor(grants: readonly Grant[] | 'all') {
     this.list = grants
@@ -62,15 +58,8 @@ export class Grants {
   }
 }
 
-function spansOf(grants: readonly Grant[]): GrantedSpan[] {
-  const spans: GrantedSpan[] = []
-  for (const start of grants.flatMap(storedPrefixes).sort()) {
-    const end = prefixEnd(start)!
-    const last = spans.at(-1)
-    if (last === undefined || last.end < start) spans.push({ start, end })
-    else if (last.end < end) last.end = end
-  }
-  return spans
+function spansOf(grants: readonly Grant[]): KeySpan[] {
+  return joinSpans(grants.flatMap(storedPrefixes).map((start) => ({ start, end: prefixEnd(start)! })))
 }
 
 function storedPrefixes({ keyspace, prefix }: Grant): Key[] {

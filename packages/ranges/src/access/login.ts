@@ -37,12 +37,12 @@ export class Login {
   }
 
   get isValid(): boolean {
-    return this.#authenticator.find(this.#credentials) !== undefined
+    return this.principal !== undefined
   }
 
   /** The user's name, or undefined unless the login is valid. */
   get user(): string | undefined {
-    return this.#authenticator.find(this.#credentials)?.name
+    return this.principal?.name
   }
 
   /** Undefined unless the login is valid. */
@@ -52,7 +52,7 @@ export class Login {
 
   /** True if the user may write at least one key. */
   get isWriter(): boolean {
-    return this.#authenticator.find(this.#credentials)?.grants.canWrite === true
+    return this.principal?.grants.canWrite === true
   }
 
   get hasToken(): boolean {
@@ -65,7 +65,7 @@ export class Login {
 
   /** Returns the user's name. */
   requireUser(): string {
-    const principal = this.#authenticator.find(this.#credentials)
+    const { principal } = this
     if (principal === undefined) throw this.#authenticator.refuse(this.#credentials)
     this.#name = principal.name
     return principal.name
@@ -73,7 +73,7 @@ export class Login {
 
   requireRole(role: BuiltInRole, operation: string): void {
     const user = this.requireUser()
-    const roles = this.#authenticator.find(this.#credentials)?.roles ?? []
+    const roles = this.principal?.roles ?? []
     if (roles.includes(role) || roles.includes('admin')) return
     this.#auditDenial({ operation })
     throw new CordilleraError('PERMISSION_DENIED', { detail: `user ${user} needs the role ${role} for ${operation}` })
@@ -97,12 +97,12 @@ export class Login {
   }
 
   readableSpans(): Span[] {
-    return this.#authenticator.find(this.#credentials)?.grants.readable ?? []
+    return this.principal?.grants.readable ?? []
   }
 
   /** Leaves no trace in the audit log. */
   allows(access: Access, start: Key, end: Key | null): boolean {
-    return this.#authenticator.find(this.#credentials)?.grants.allows(access, start, end) === true
+    return this.principal?.grants.allows(access, start, end) === true
   }
 
   audit(event: string, fields: LogFields): void {

@@ -176,8 +176,7 @@ export type TransactionStep =
       readonly version: Version
       readonly keys: readonly Key[]
     }
-  /** Removes the record after all intents are resolved. */
-  /** Removes a decided record. `others` are the sequence numbers of more from the same session. */
+  /** Removes a record once its intents are resolved. `others` numbers more from the same session. */
   | { readonly step: 'forget'; readonly transaction: TransactionId; readonly others?: readonly number[] }
   /** Returns the outcome stored for the command's idempotency id, or else OUTCOME_ABORTED. */
   | {
@@ -277,16 +276,9 @@ function decodeBody(reader: ByteReader, step: (typeof STEPS)[number]): Transacti
   if (step === 'record') return { step, added: readSpans(reader), dropped: readSpans(reader) }
   if (step === 'evict') return { step, bytesMax: reader.varint() }
   const transaction = readTransactionId(reader)
-  if (step === 'resolve')
-    return {
-      step,
-      transaction,
-      version: reader.varint(),
-      keys: readList(reader, readKey, WHOLE_BATCH_LIMITS.operationsMax),
-    }
+  if (step === 'resolve') return { step, transaction, version: reader.varint(), keys: readKeys(reader) }
   if (step === 'abort') return { step, transaction, begunAfter: reader.varint() }
-  if (step === 'enlist')
-    return { step, transaction, secondaryKeys: readList(reader, readKey, WHOLE_BATCH_LIMITS.operationsMax) }
+  if (step === 'enlist') return { step, transaction, secondaryKeys: readKeys(reader) }
   if ((step === 'commit' || step === 'stage') && reader.remaining > 0)
     return { step, transaction, lockedAt: reader.varint() }
   if (step === 'forget' && reader.remaining > 0)
@@ -295,8 +287,12 @@ function decodeBody(reader: ByteReader, step: (typeof STEPS)[number]): Transacti
   const begunAfter = reader.varint()
   const primaryKey = readKey(reader)
   const mutations = readMutations(reader)
-  const secondaryKeys = readList(reader, readKey, WHOLE_BATCH_LIMITS.operationsMax)
+  const secondaryKeys = readKeys(reader)
   return withTicket(reader, { step, transaction, begunAfter, primaryKey, mutations, secondaryKeys })
+}
+
+function readKeys(reader: ByteReader): Key[] {
+  return readList(reader, readKey, WHOLE_BATCH_LIMITS.operationsMax)
 }
 
 function readModify(reader: ByteReader, step: ModifyStep['step']): ModifyStep {

@@ -37,13 +37,7 @@ export interface Descriptor extends Span {
 
 export type MergeState =
   | { readonly kind: 'absorbing' | 'aborted'; readonly rightId: RangeId; readonly attempt: number }
-  | FrozenState
-
-export interface FrozenState {
-  readonly kind: 'frozen'
-  readonly leftId: RangeId
-  readonly attempt: number
-}
+  | { readonly kind: 'frozen'; readonly leftId: RangeId; readonly attempt: number }
 
 export function spanContains(span: Span, key: Key): boolean {
   return key >= span.start && (span.end === null || key < span.end)
