@@ -1,5 +1,5 @@
 export type { SyncSample } from './log/batch-writer.js'
-export type { Disk, DiskFile } from './log/disk.js'
+export { type Disk, type DiskFile, isOutOfDescriptors } from './log/disk.js'
 export type { GroupLog } from './log/group-log.js'
 export { type CrashKeeps, MemoryDisk, type WrittenAt } from './log/memory-disk.js'
 export { OverlayDisk } from './log/overlay-disk.js'

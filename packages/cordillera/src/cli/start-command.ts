@@ -78,7 +78,7 @@ export async function runStart(config: StartConfig, siblings?: Siblings): Promis
   }
 
   void siblings?.onStarted(started.node, logger)
-  const error = await started.failed
+  const error = await started.node.failed
   const isDiskStalled = error instanceof CordilleraError && error.details?.isStalled === true
   if (!isDiskStalled) fail('store-failed', error)
   lastExit.onStalled('store-failed', error)

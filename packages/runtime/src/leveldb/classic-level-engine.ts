@@ -1,7 +1,7 @@
 import type { Buffer } from 'node:buffer'
 import { mkdir, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { CordilleraError, type Key, sleep } from '@cordillera/base'
+import { CordilleraError, hasCode, type Key, sleep } from '@cordillera/base'
 import { type EngineBatch, type EngineSnapshot, type LostKeys, SizeSample, type StateEngine } from '@cordillera/storage'
 import { ClassicLevel, type OpenOptions } from 'classic-level'
 import { isError, messageOf } from '../errors.js'
@@ -9,7 +9,7 @@ import { makePrivate } from '../platform/private-directory.js'
 import { awaitSpareDescriptors, hasSpareDescriptors } from '../platform/spare-descriptors.js'
 import { SystemClock } from '../platform/system-clock.js'
 import { HeldFiles } from './held-files.js'
-import { LevelDbReads, readThreads } from './leveldb-reads.js'
+import { type Database, LevelDbReads, readThreads } from './leveldb-reads.js'
 import { assertNothingLost, clearDamagedBlocks, LOST, readLostKeys, repairTables } from './repair-tables.js'
 import { verifyTables } from './verify-tables.js'
 import { WriteBuffers } from './write-buffers.js'
@@ -196,7 +196,6 @@ export class ClassicLevelEngine implements StateEngine {
   }
 }
 
-type Database = ClassicLevel<Key, Buffer>
 /**
  * The methods that `abstract-level` documents for implementers. They skip its encoding layer. Never
  * call the public `write`: it does not know about these operations, and would write nothing.
@@ -260,7 +259,7 @@ export async function assertUnlocked(directory: string): Promise<void> {
   try {
     await openDatabase(directory, { createIfMissing: false, errorIfExists: true })
   } catch (error) {
-    if (error instanceof CordilleraError && error.code === 'DIRECTORY_IN_USE') throw error
+    if (hasCode(error, 'DIRECTORY_IN_USE')) throw error
   }
 }
 

@@ -8,7 +8,7 @@ import { readAhead } from './read-ahead.js'
 import { ReadStalls, systemEvidence } from './read-stalls.js'
 import { ReadThreads } from './read-threads.js'
 
-type Database = ClassicLevel<Key, Buffer>
+export type Database = ClassicLevel<Key, Buffer>
 /** Part of the interface that `abstract-level` documents for implementers. */
 type Unguarded = { _getSync(key: Buffer, options: typeof BYTES): Buffer | undefined }
 type RowIterator = Iterator<Database, Key, Buffer>

@@ -3,8 +3,8 @@ import { readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
 import { splitKeyspace } from '@cordillera/ranges'
-import type { LostKeys } from '@cordillera/storage'
-import { awaitSpareDescriptors, isOutOfDescriptors } from '../platform/spare-descriptors.js'
+import { isOutOfDescriptors, type LostKeys } from '@cordillera/storage'
+import { awaitSpareDescriptors } from '../platform/spare-descriptors.js'
 import { findDamagedBlocks, type TableFile, tryReadManifest } from './leveldb-files.js'
 
 /**

@@ -1,5 +1,6 @@
 import { closeSync, openSync } from 'node:fs'
 import { devNull } from 'node:os'
+import { isOutOfDescriptors } from '@cordillera/storage'
 import { delay } from './host-timers.js'
 
 /** LevelDB may need a log, a manifest and two compaction outputs. The others are a margin. */
@@ -26,9 +27,4 @@ export function hasSpareDescriptors(): boolean {
  */
 export async function awaitSpareDescriptors(): Promise<void> {
   while (!hasSpareDescriptors()) await delay(RETRY_MS)
-}
-
-export function isOutOfDescriptors(error: unknown): boolean {
-  const { code } = error as { code?: unknown }
-  return code === 'EMFILE' || code === 'ENFILE'
 }

@@ -1,7 +1,6 @@
 import { everyTick, waitAtMost } from '@cordillera/base'
 import { CordilleraNode, type NodeConfig, type NodePorts } from '@cordillera/node'
 import type { SyncSample } from '@cordillera/storage'
-import type { DirectoryPin } from '../directory/directory-pin.js'
 import { busyMeter } from '../platform/available-cores.js'
 import { logLinesDropped } from '../platform/log-output.js'
 import { release } from '../version.js'
@@ -11,7 +10,7 @@ import { restoreProgress, trackProgress } from './progress-file.js'
 export interface RunningNode {
   readonly node: CordilleraNode
   /** The node fails if its data directory is deleted, moved or replaced. */
-  readonly pin: Pick<DirectoryPin, 'isGone' | 'goneError'>
+  readonly pin: NodeDirectory['pin']
   /** Finishes pending requests, transfers leaderships, flushes and closes everything. */
   stop(): Promise<void>
 }
@@ -37,7 +36,6 @@ export async function startInDirectory(
     ports.observer?.onLogSync?.(sample)
   }
   const observer = { ...ports.observer, onLogSync }
-  const busyMs = busyMeter()
   const node = await CordilleraNode.start(
     {
       ...config,
@@ -47,7 +45,7 @@ export async function startInDirectory(
     },
     {
       ...ports,
-      busyMs,
+      busyMs: busyMeter(),
       logLinesDropped,
       observer,
       identityDisk,

@@ -30,8 +30,6 @@ import { DRAIN_TIMEOUT_MS, type RunningNode, startInDirectory } from './start-in
 
 export interface StartedNode extends RunningNode {
   readonly httpAddress: Address
-  /** Resolves if the store stops because of a fault. It acknowledges nothing after that. */
-  readonly failed: Promise<Error>
   /** Fails `/readyz`, and keeps serving for the drain wait, or for `fallback` if none is set. */
   leaveBalancers(fallback: 0 | 'auto'): Promise<void>
 }
@@ -88,12 +86,11 @@ async function startOnce(
   )
   const { openFilesMax, httpConnectionsMax, peerConnectionsMax } = descriptorLimits()
   if (openFilesMax < OPEN_FILES_WANTED) logger.warn('few-descriptors', { openFilesMax, wanted: OPEN_FILES_WANTED })
-  const hostNames = config.httpHostNames
   const server = await HttpServer.create({
     clock,
     logger,
     budget,
-    hostNames,
+    hostNames: config.httpHostNames,
     tls,
     authenticator,
     version,
@@ -144,11 +141,7 @@ async function startOnce(
     const security = () => ({ isInsecure: config.isInsecure === true, certificate: tls?.report() ?? null })
     const { metrics, gate } = server
     const observer = { onLogSync: metrics.onLogSync.bind(metrics), onWaiting: gate.wait.bind(gate) }
-    const {
-      node,
-      pin,
-      stop: stopNode,
-    } = await startInDirectory(
+    const running = await startInDirectory(
       directory,
       {
         peerAddress: advertise,
@@ -177,6 +170,7 @@ async function startOnce(
         diagnose,
       },
     )
+    const { node, pin } = running
     server.gate.serve(node)
     server.etcd?.serve(node)
     recorder.sample()
@@ -202,9 +196,9 @@ async function startOnce(
       }
       // A stalled disk must not hold up the stop.
       void memoryMonitor.close()
-      await stopNode()
+      await running.stop()
     }
-    return { httpAddress, node, failed: node.failed, leaveBalancers, pin, stop }
+    return { httpAddress, node, leaveBalancers, pin, stop }
   } catch (error) {
     await Promise.allSettled([server.close(0), transport.close(), memoryMonitor.close(), directory.close()])
     throw listenError(error, formatAddress(config.peer), '--peer')

@@ -33,3 +33,8 @@ export interface DiskFile {
   /** Idempotent. Does not sync. */
   close(): Promise<void>
 }
+
+export function isOutOfDescriptors(error: unknown): boolean {
+  const { code } = error as { code?: unknown }
+  return code === 'EMFILE' || code === 'ENFILE'
+}

@@ -59,7 +59,8 @@ export class MemoryDisk implements Disk {
   #crashCount = 0
   /** The position of the last {@link DiskFile.writeThrough} that completed. */
   lastSyncedThrough: WrittenAt | undefined
-  #lastWritten: WrittenAt | undefined
+  /** The position of the last {@link DiskFile.writeThrough}. */
+  lastWrittenThrough: WrittenAt | undefined
   /** Counts each file's writes at position 0, as when a segment is recycled. */
   readonly #begun = new Map<string, number>()
   capacityBytes: number
@@ -88,14 +89,11 @@ export class MemoryDisk implements Disk {
 
   open(name: string, options: { readonly create: boolean }): Promise<DiskFile> {
     return this.#run('open', name, 0, () => {
-      let file = this.#names.get(name)
-      if (!file) {
-        if (!options.create) throw diskError('ENOENT', `no such file: ${name}`)
-        file = new MemoryFile()
-        const created = file
+      if (options.create && !this.#names.has(name)) {
+        const created = new MemoryFile()
         this.#change((names) => names.set(name, created))
       }
-      return this.#handle(name, file)
+      return this.#handle(name, this.#existing(name))
     })
   }
 
@@ -160,11 +158,6 @@ export class MemoryDisk implements Disk {
 
   clearFaults(): void {
     this.#faults.length = 0
-  }
-
-  /** The position of the last {@link DiskFile.writeThrough}. */
-  get lastWrittenThrough(): WrittenAt | undefined {
-    return this.#lastWritten
   }
 
   /** Syncs do not complete until {@link releaseSyncs}. */
@@ -253,7 +246,7 @@ export class MemoryDisk implements Disk {
       write,
       writeThrough: async (chunks, position) => {
         const at = { name, begun: this.#begun.get(name) ?? 0, position }
-        this.#lastWritten = at
+        this.lastWrittenThrough = at
         const byteLength = chunks.reduce((sum, chunk) => sum + chunk.length, 0)
         await write(chunks, position)
         await sync(position, position + byteLength)
@@ -261,9 +254,8 @@ export class MemoryDisk implements Disk {
       },
       sync: () => sync(),
       truncate: (size) => run('truncate', 0, () => file.truncate(size)),
-      close: () => {
+      close: async () => {
         isClosed = true
-        return Promise.resolve()
       },
     }
   }

@@ -112,7 +112,7 @@ export class RaftLog {
       })
       if (recovered.position === undefined) recovered.segments.push(await pool.take(recovered.nextSequence))
       log = new RaftLog(settings, recovered, pool)
-      await log.#begin(settings.prepareAfterMs)
+      await log.#begin()
       return log
     } catch (error) {
       if (error instanceof CordilleraError) throw error
@@ -246,8 +246,8 @@ export class RaftLog {
   }
 
   /** Makes the damage marks durable and seals the log before it is used. */
-  async #begin(prepareAfterMs = 0): Promise<void> {
-    this.#pool.prepare(this.#segments.active.sequence + 1, prepareAfterMs)
+  async #begin(): Promise<void> {
+    this.#pool.prepare(this.#segments.active.sequence + 1, this.#settings.prepareAfterMs)
     for (const group of this.#groups.values()) {
       if (group.damaged) this.#services.enqueue({ kind: RecordKind.carriedState, group })
     }

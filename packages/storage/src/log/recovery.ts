@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { assert, CordilleraError, type Logger, type ReplicaId } from '@cordillera/base'
+import { assert, CordilleraError, hasCode, type Logger, type ReplicaId } from '@cordillera/base'
 import { BatchKind, type BatchSummary, tryReadBatchHeader } from './batch-header.js'
 import type { Disk } from './disk.js'
 import type { GroupImage } from './group-image.js'
@@ -170,7 +170,7 @@ class LogRecovery {
     try {
       this.#replay.replayBatch(bytes, step.at, step.summary, step.number)
     } catch (error) {
-      if (!(error instanceof CordilleraError) || error.code !== 'CORRUPT') throw error
+      if (!hasCode(error, 'CORRUPT')) throw error
       this.#onDamage(sequence, step.at, step.summary.groups)
     }
   }

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { type Clock, Deferred, type Logger, nextTurn, waitAtMost } from '@cordillera/base'
-import type { Disk, DiskFile } from './disk.js'
+import { type Disk, type DiskFile, isOutOfDescriptors } from './disk.js'
 import { encodeSegmentHeader, SEGMENT_HEADER_BYTES, segmentName } from './segment-format.js'
 import { newSegment, type Segment } from './segment-table.js'
 
@@ -226,9 +226,4 @@ export class SegmentPool {
     }
     this.#removals = this.#removals.then(removal).catch((error: unknown) => this.#options.onFailure(error))
   }
-}
-
-function isOutOfDescriptors(error: unknown): boolean {
-  const { code } = error as { code?: unknown }
-  return code === 'EMFILE' || code === 'ENFILE'
 }
