@@ -36,7 +36,7 @@ const CertificateSchema = Type.Object(
     issuer: Type.String(),
     expiresAtMs: Type.Number({ description: 'When it or its CA expires, in milliseconds since 1970.' }),
     trusts: Type.Array(Type.String(), { description: 'The names of the CAs in ca.crt.' }),
-    reloadError: Type.Union([Type.String(), Type.Null()], { description: 'Why the node rejects its changed files.' }),
+    reloadError: Nullable(Type.String(), 'Why the node rejects its changed files.'),
   },
   { description: 'The certificate in use. Absent without TLS, or if the node did not answer.' },
 )
@@ -64,7 +64,7 @@ export type NodeInfo = Info<typeof NodeSchema>
 export type NodeState = NodeInfo['state']
 export const NodesSchema = Type.Object({ nodes: Type.Array(NodeSchema) })
 
-const CountOrNull = Type.Union([Count, Type.Null()], { description: 'Null if the node did not answer.' })
+const CountOrNull = Nullable(Count, 'Null if the node did not answer.')
 
 export const ReplicaTypeSchema = Type.Enum(['voter', 'incoming', 'outgoing', 'learner'])
 
@@ -85,7 +85,7 @@ export const RangeSchema = Type.Object({
   ),
   mixed: Type.Optional(Type.Boolean({ description: 'true if the range can also hold keys of other keyspaces.' })),
   start: Type.String(),
-  end: Type.Union([Type.String(), Type.Null()], { description: 'Null: there is no upper bound.' }),
+  end: Nullable(Type.String(), 'Null: there is no upper bound.'),
   encoding: Type.Optional(Type.String({ description: 'base64url if a bound is not UTF-8.' })),
   epoch: Type.Object({ version: Count, confVersion: Count }),
   leader: Type.Union([Count, Type.Null()]),

@@ -1,6 +1,6 @@
 import { FINDING_CODES, SEVERITIES } from '@cordillera/base'
 import { Type } from 'typebox'
-import { Count } from './parameters.js'
+import { Count, Nullable } from './parameters.js'
 
 /** The types are in `base`, because findings also come from a data directory without a node. */
 export type { Diagnosis, Finding } from '@cordillera/base'
@@ -14,7 +14,7 @@ export const FindingsSchema = Type.Array(
     next: Type.String({ description: 'What to do or type next.' }),
     nodes: Type.Array(Count),
     ranges: Type.Array(Count),
-    since: Type.Union([Type.String(), Type.Null()], { description: 'ISO 8601, or null if it is unknown.' }),
+    since: Nullable(Type.String(), 'ISO 8601, or null if it is unknown.'),
   }),
   { description: 'Worst first.' },
 )

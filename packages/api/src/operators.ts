@@ -1,6 +1,6 @@
 import type { Key } from '@cordillera/base'
 import { type Static, Type } from 'typebox'
-import { Count, EncodingSchema, type Info, SpreadSchema, StrictObject, TimeoutSchema } from './parameters.js'
+import { Count, EncodingSchema, type Info, Nullable, SpreadSchema, StrictObject, TimeoutSchema } from './parameters.js'
 
 const Id = Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER })
 
@@ -153,7 +153,7 @@ export type RangeDecision = Info<typeof DecisionSchema>
 const ReplicaHashSchema = Type.Object({
   nodeId: Id,
   appliedIndex: Count,
-  hash: Type.Union([Type.String(), Type.Null()], { description: 'Null if the replica did not answer.' }),
+  hash: Nullable(Type.String(), 'Null if the replica did not answer.'),
 })
 
 export const HashQuery = StrictObject({ range: Type.Optional(Id) })

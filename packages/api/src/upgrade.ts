@@ -1,16 +1,14 @@
 import { Type } from 'typebox'
-import { Count, type Info } from './parameters.js'
+import { Count, type Info, Nullable } from './parameters.js'
 
 export type UpgradeInfo = Info<typeof UpgradeSchema>
 export const UpgradeSchema = Type.Object({
   protocol: Type.Integer({ description: 'The protocol in use. It fixes the formats of messages and files.' }),
-  next: Type.Union([Type.Integer(), Type.Null()], { description: 'The protocol that finalizing brings, if any.' }),
+  next: Nullable(Type.Integer(), 'The protocol that finalizing brings, if any.'),
   release: Type.String({ description: 'The newest release on any node.' }),
-  finalizesAt: Type.Union([Type.String(), Type.Null()], {
-    description: 'Null while the upgrade is held, or a node has an older release.',
-  }),
+  finalizesAt: Nullable(Type.String(), 'Null while the upgrade is held, or a node has an older release.'),
   held: Type.Boolean({ description: 'Held by command, or because replicas differed.' }),
-  divergedRange: Type.Union([Type.Integer(), Type.Null()], { description: 'The range whose replicas differed.' }),
+  divergedRange: Nullable(Type.Integer(), 'The range whose replicas differed.'),
   waitingFor: Type.Array(Type.String(), { description: 'What to do next, for people.' }),
   nodes: Type.Array(
     Type.Object({

@@ -1,6 +1,7 @@
 import { assert, CordilleraError, type Key, type Timer, type Version } from '@cordillera/base'
+import type { WatchItem } from '@cordillera/router'
 import { byTicket, type LockEntry, tryDecodeEntry } from './lock-entry.js'
-import type { CoordinationStore, QueueWatch, QueueWatchItem } from './store.js'
+import type { CoordinationStore, QueueWatch } from './store.js'
 
 /**
  * The entries of a span, as a watch reports them. It has every entry that is alive at `version`. It
@@ -65,7 +66,7 @@ export class QueueView {
     for (const listener of this.#listeners) listener()
   }
 
-  #apply({ version, events, reset, more }: QueueWatchItem): void {
+  #apply({ version, events, reset, more }: WatchItem): void {
     if (reset) {
       this.entries.clear()
       this.version = 0

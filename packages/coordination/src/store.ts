@@ -9,36 +9,13 @@ import {
   promised,
   type Version,
 } from '@cordillera/base'
-import type { ModifyStep, ScanEntry, ScanPlan, ScanResult, WriteGuard } from '@cordillera/ranges'
+import type { ScanEntry, ScanPlan, ScanResult, WriteGuard } from '@cordillera/ranges'
+import type { Router, Watch, WatchPlan } from '@cordillera/router'
 
 /** The part of a router that this package uses. */
-export interface CoordinationRouter {
-  put(key: Key, value: Uint8Array, deadlineMs: number, done: Done<Version>, guard?: WriteGuard): void
-  delete(key: Key, deadlineMs: number, done: Done<Version>, guard?: WriteGuard): void
-  modify(key: Key, step: ModifyStep, deadlineMs: number, done: Done<Version>, guard?: WriteGuard): void
-  scan(plan: ScanPlan, deadlineMs: number): Promise<ScanResult>
-}
+export type CoordinationRouter = Pick<Router, 'put' | 'delete' | 'modify' | 'scan'>
 
-/** See `WatchPlan` and `Watch` in the router. */
-export interface QueueWatchPlan {
-  readonly prefixes: readonly Key[]
-  readonly start: Key
-  readonly end: Key
-  readonly values: true
-  readonly initial: true
-}
-
-export interface QueueWatch {
-  next(): Promise<readonly QueueWatchItem[] | undefined>
-  close(): void
-}
-
-export interface QueueWatchItem {
-  readonly version: Version
-  readonly events: readonly (Omit<ScanEntry, 'version'> & { readonly type: string })[]
-  readonly reset?: true
-  readonly more?: true
-}
+export type QueueWatch = Pick<Watch, 'next' | 'close'>
 
 export interface CoordinationDeps {
   readonly clock: Clock
@@ -47,7 +24,7 @@ export interface CoordinationDeps {
     call: (router: CoordinationRouter, deadlineMs: number) => Promise<Result>,
     isUrgent: boolean,
   ): Promise<Result>
-  watch(plan: QueueWatchPlan): QueueWatch
+  watch(plan: WatchPlan): QueueWatch
 }
 
 const PAGE = { reverse: false, limit: 2_000, bytesMax: 1 << 20, values: true }

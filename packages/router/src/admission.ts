@@ -1,6 +1,6 @@
-import { assert, type Budget, type Clock, CordilleraError, type Key, type RangeId } from '@cordillera/base'
+import { assert, type Budget, type Clock, CordilleraError, type Done, type Key, type RangeId } from '@cordillera/base'
 import { type CallKeys, type CallKind, firstKeyOf, spansOverlap } from '@cordillera/ranges'
-import type { AnyBatch, BatchRoute, Done } from './batch.js'
+import type { AnyBatch, BatchRoute } from './batch.js'
 import { RENEWAL_ROOM_FACTOR, type RouterLimits } from './limits.js'
 import { refuseKey, routerClosed } from './refusals.js'
 import type { Lane } from './route.js'

@@ -1,6 +1,7 @@
 import {
   assert,
   type Clock,
+  type Done,
   type Key,
   type Logger,
   type NodeId,
@@ -38,7 +39,6 @@ import type { Admission } from './admission.js'
 import {
   type AnyBatch,
   type BatchRoute,
-  type Done,
   isStep,
   OutcomeBatch,
   type OutcomeQuery,
@@ -53,16 +53,7 @@ import { LeaderCheck } from './leader-check.js'
 import type { RouterLimits } from './limits.js'
 import { INTENT_PAUSE_MS, joiningCountMin, LOOKUP_MS } from './limits.js'
 import type { Numbering } from './numbering.js'
-import {
-  denied,
-  describeFailure,
-  diskFull,
-  outcomeError,
-  scattered,
-  snapshotExpired,
-  timedOut,
-  unreadable,
-} from './refusals.js'
+import { denied, describeFailure, diskFull, scattered, snapshotExpired, timedOut, unreadable } from './refusals.js'
 import { isSlowLane, type Lane, Route } from './route.js'
 import { type Attempt, decideNext, isLost, type Outcome } from './route-decision.js'
 import { countSent, type RouterStats } from './router-stats.js'
@@ -465,10 +456,10 @@ export class Dispatcher {
     if (!outcomes.some(isTemporary)) {
       this.#finish(batch)
       this.#onAnswered(batch, live)
-      batch.answerOutcomes(outcomes, outcomeError)
+      batch.answerOutcomes(outcomes)
       return
     }
-    batch.answerOutcomes(outcomes, outcomeError)
+    batch.answerOutcomes(outcomes)
     this.#onAnswered(batch, live - batch.live)
     if (batch.live === 0) this.#finish(batch)
     else batch.state = 'parked'

@@ -1,5 +1,4 @@
 export type { Admission } from './admission.js'
-export type { Done } from './batch.js'
 export type { TakeValue } from './get-many.js'
 export { IdAllocator } from './id-allocator.js'
 export { defaultRouterLimits, joiningCountMin, type RouterLimits, routerLimitsWithin } from './limits.js'

@@ -8,10 +8,6 @@ export interface MergedScanPlan extends ScanPlan {
   readonly prefixes: readonly Key[]
 }
 
-interface MergedScanOptions extends ScanDeps {
-  readonly plan: MergedScanPlan
-}
-
 /**
  * Scans a hash-partitioned keyspace: reads the same span in every bucket at one snapshot, and
  * merges the entries by key without the prefix. `limit`, `bytesMax` and `more` are exact.
@@ -22,7 +18,7 @@ interface MergedScanOptions extends ScanDeps {
  * request is in flight.
  */
 export class MergedScan {
-  readonly #options: MergedScanOptions
+  readonly #options: ScanDeps<MergedScanPlan>
   readonly #buckets: Bucket[]
   readonly #prefixBytes: number
   readonly #chunkBytesMax: number
@@ -31,7 +27,7 @@ export class MergedScan {
   #inFlight = 0
   #error: CordilleraError | undefined
 
-  constructor(options: MergedScanOptions) {
+  constructor(options: ScanDeps<MergedScanPlan>) {
     const { prefixes, start, end, limit, bytesMax } = options.plan
     const chunkEntries = firstChunk(limit, prefixes.length)
     this.#options = options

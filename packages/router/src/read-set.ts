@@ -1,18 +1,13 @@
 import { type Key, keyAfter, type Version } from '@cordillera/base'
 import type { ScanPlan, ScanResult, Span } from '@cordillera/ranges'
-import { SpanSet } from './span-set.js'
+import { type CountedSpan, SpanSet } from './span-set.js'
 
 /**
  * A span that a transaction has read, and the number of keys in it. This is enough to detect
  * phantoms: the span is unchanged if it has the same number of keys and none is newer than the
  * snapshot.
  */
-export interface ReadSpan {
-  readonly start: Key
-  /** Exclusive. Null means unbounded. */
-  readonly end: Key | null
-  readonly keys: number
-}
+export type ReadSpan = CountedSpan
 
 /** Repeated and overlapping reads are joined, so that validation does not repeat them. */
 export class ReadSet {

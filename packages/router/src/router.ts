@@ -2,6 +2,7 @@ import {
   assert,
   type Budget,
   type CurrentProtocol,
+  type Done,
   type Incarnation,
   type Key,
   type NodeId,
@@ -23,7 +24,7 @@ import {
 } from '@cordillera/ranges'
 import { PACE_MS } from '@cordillera/rpc'
 import { Admission } from './admission.js'
-import { type Done, hasValue, type Payload } from './batch.js'
+import { hasValue, type Payload } from './batch.js'
 import { type CountPlan, countSpan } from './count-span.js'
 import { Dispatcher, type DispatcherDeps } from './dispatcher.js'
 import { getMany, type TakeValue } from './get-many.js'

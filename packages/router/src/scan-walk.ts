@@ -1,4 +1,4 @@
-import { CordilleraError, type Key, type Version } from '@cordillera/base'
+import { CordilleraError, type Done, type Key, type Version } from '@cordillera/base'
 import {
   CLIENT_PAGE_BYTES_MAX,
   type Descriptor,
@@ -7,12 +7,13 @@ import {
   type ScanResult,
   shortenBound,
 } from '@cordillera/ranges'
-import type { Done, PageResult } from './batch.js'
+import type { PageResult } from './batch.js'
 
 /** Reads a page from the first range of the span, or from the last one in a reverse scan. */
 export type AskPage = (span: ScanPlan, deadlineMs: number, done: Done<PageResult>) => void
 
-export interface ScanDeps {
+export interface ScanDeps<Plan = ScanPlan> {
+  readonly plan: Plan
   /** An open snapshot. */
   readonly at: Version
   readonly deadlineMs: number
@@ -20,23 +21,19 @@ export interface ScanDeps {
   readonly onEnd: (outcome: ScanResult | CordilleraError) => void
 }
 
-interface ScanWalkOptions extends ScanDeps {
-  readonly plan: ScanPlan
-}
-
 /**
  * Scans a span range by range at one snapshot. `limit` and `bytesMax` apply to the whole result. If
  * they end the scan at a range boundary, it looks for one more key, so that `more` is exact.
  */
 export class ScanWalk {
-  readonly #options: ScanWalkOptions
+  readonly #options: ScanDeps
   readonly #entries: ScanEntry[] = []
   #bytes = 0
   #isFull = false
   #start: Key
   #end: Key | null
 
-  constructor(options: ScanWalkOptions) {
+  constructor(options: ScanDeps) {
     this.#options = options
     const { start, end } = options.plan
     this.#start = shortenBound(start)

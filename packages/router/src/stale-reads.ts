@@ -1,7 +1,6 @@
-import type { Key, NodeId, Timer } from '@cordillera/base'
+import type { Done, Key, NodeId, Timer } from '@cordillera/base'
 import type { Descriptor, VersionedValue } from '@cordillera/ranges'
 import { type RangeReply, SILENT_LEADER_MS } from '@cordillera/rpc'
-import type { Done } from './batch.js'
 import type { Dispatcher, DispatcherDeps } from './dispatcher.js'
 import { countSent } from './router-stats.js'
 

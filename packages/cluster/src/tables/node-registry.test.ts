@@ -1,6 +1,14 @@
-import { CordilleraError, type ErrorCode, type Key, keyToBytes, ManualClock, silentLogger } from '@cordillera/base'
+import {
+  CordilleraError,
+  type Done,
+  type ErrorCode,
+  type Key,
+  keyToBytes,
+  ManualClock,
+  silentLogger,
+} from '@cordillera/base'
 import { type ScanPlan, type ScanResult, systemKey } from '@cordillera/ranges'
-import type { Done, Router } from '@cordillera/router'
+import type { Router } from '@cordillera/router'
 import { describe, expect, it } from 'vitest'
 import { NodeRegistry, type Registration } from './node-registry.js'
 

@@ -1,8 +1,9 @@
 import { CordilleraError, type Key, ManualClock, NO_BYTES, SeededRandom, sleep, type Version } from '@cordillera/base'
 import { expiryOf, type ScanEntry, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
+import type { WatchEvent, WatchItem, WatchPlan } from '@cordillera/router'
 import { Coordinator, LeaseSession } from '../coordinator.js'
 import { createEntry, queuePrefix, readQueue } from '../lock-entry.js'
-import type { CoordinationDeps, CoordinationRouter, QueueWatchItem, QueueWatchPlan } from '../store.js'
+import type { CoordinationDeps, CoordinationRouter } from '../store.js'
 
 export const QUEUE = queuePrefix('default', 'lock')
 /** Sessions renew every 2.5 s, and their safe time is 5 s. */
@@ -100,13 +101,13 @@ export class FakeCluster {
     done(isMet ? undefined : new CordilleraError('VERSION_MISMATCH'), this.#last)
   }
 
-  #report(version: Version, event: QueueWatchItem['events'][number]): void {
+  #report(version: Version, event: WatchEvent): void {
     for (const { plan, send } of this.watches)
-      if (event.key >= plan.start && event.key < plan.end) send([{ version, events: [event] }])
+      if (event.key >= plan.start && event.key < plan.end!) send([{ version, events: [event] }])
   }
 
-  #watch(plan: QueueWatchPlan) {
-    let controller!: ReadableStreamDefaultController<QueueWatchItem[]>
+  #watch(plan: WatchPlan) {
+    let controller!: ReadableStreamDefaultController<WatchItem[]>
     const start = (given: typeof controller): void => {
       controller = given
     }
@@ -118,7 +119,7 @@ export class FakeCluster {
     }
     this.watches.add(watch)
     const version = this.#timestamp()
-    const events = this.#live(plan.start, plan.end).map((entry) => ({ type: 'put', ...entry }))
+    const events = this.#live(plan.start, plan.end!).map((entry) => ({ type: 'put' as const, ...entry }))
     watch.send([{ version, events, reset: true }])
     return {
       next: async () => (await reader.read()).value,
@@ -130,7 +131,7 @@ export class FakeCluster {
 type Done = Parameters<CoordinationRouter['delete']>[2]
 
 interface FakeWatch {
-  readonly plan: QueueWatchPlan
-  send(items: QueueWatchItem[]): void
+  readonly plan: WatchPlan
+  send(items: WatchItem[]): void
   fail(error: Error): void
 }

@@ -123,7 +123,7 @@ export class Attempt {
     const leftMs = deadline.atMs - clock.now()
     const nextDeadline = (): number => {
       if (aborted !== undefined) throw aborted.error
-      if (clock.now() + leftMs >= deadline.atMs + HEARTBEAT_MS) deadline.moveTo(clock.now() + leftMs)
+      if (clock.now() + leftMs >= deadline.atMs + HEARTBEAT_MS) deadline.atMs = clock.now() + leftMs
       return deadline.atMs
     }
     try {

@@ -2,30 +2,22 @@ const RETRIES_MAX = 8
 
 /** The deadline of a write. It moves while a large batch or a long validation makes progress. */
 export class Deadline {
-  #atMs: number
+  atMs: number
 
   constructor(
     readonly firstMs: number,
     readonly graceMs: number,
   ) {
-    this.#atMs = firstMs
-  }
-
-  get atMs(): number {
-    return this.#atMs
+    this.atMs = firstMs
   }
 
   /** The deadline for finding out the outcome after a lost reply. */
   get recoverUntilMs(): number {
-    return this.#atMs + this.graceMs
-  }
-
-  moveTo(atMs: number): void {
-    this.#atMs = atMs
+    return this.atMs + this.graceMs
   }
 
   /** A deadline that moves may never pass, so it also limits the number of retries. */
   allowsRetry(retries: number, nowMs: number): boolean {
-    return nowMs < this.#atMs && (this.#atMs === this.firstMs || retries < RETRIES_MAX)
+    return nowMs < this.atMs && (this.atMs === this.firstMs || retries < RETRIES_MAX)
   }
 }

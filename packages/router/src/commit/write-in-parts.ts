@@ -33,7 +33,7 @@ export class WriteInParts extends AtomicWrite {
       if (part[0]!.key !== primaryKey) locks.push(attempt.sendToRecord({ step: 'enlist', transaction, secondaryKeys }))
       const failures = await attempt.settle(locks)
       if (failures.length > 0) return failures
-      this.deadline.moveTo(clock.now() + this.#partMs)
+      this.deadline.atMs = clock.now() + this.#partMs
     }
     return []
   }
@@ -46,6 +46,6 @@ export class WriteInParts extends AtomicWrite {
   protected override async afterAttempt(): Promise<void> {
     // The intents would slow down the caller's next operations.
     await this.cleanup
-    this.deadline.moveTo(this.steps.deps.clock.now() + this.#partMs)
+    this.deadline.atMs = this.steps.deps.clock.now() + this.#partMs
   }
 }
