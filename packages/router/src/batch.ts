@@ -14,7 +14,6 @@ import {
 import type { DecidedReply, OutcomeRequest, RangeRequest, ScannedReply } from '@cordillera/rpc'
 import { blameKey } from './conditions.js'
 import type { Numbering } from './numbering.js'
-import { outcomeError } from './refusals.js'
 import type { Route } from './route.js'
 
 export type AnyBatch = WriteBatch | ReadBatch | ScanBatch | OutcomeBatch
@@ -208,7 +207,10 @@ export class WriteBatch extends Batch<Key, Version> {
    * An interactive commit that meets a reservation fails at once, because the holder is about to
    * change its keys. It must wait instead if an earlier attempt may have been applied.
    */
-  answerOutcomes(outcomes: readonly OutcomeCode[]): void {
+  answerOutcomes(
+    outcomes: readonly OutcomeCode[],
+    errorOf: (outcome: OutcomeCode, batch: WriteBatch) => CordilleraError,
+  ): void {
     for (let row = 0; row < outcomes.length; row++) {
       const outcome = outcomes[row]!
       const payload = this.payloads[row]
@@ -222,8 +224,8 @@ export class WriteBatch extends Batch<Key, Version> {
       if (mayRetry && !(isStep(payload) && (payload.step === 'lock' || payload.step === 'reserve'))) continue
       if (outcome > 0) this.settle(row)?.(undefined, outcome)
       else if (isStep(payload) && 'mutations' in payload)
-        this.settle(row)?.(blameKey(outcomeError(outcome, this), payload.mutations), 0)
-      else this.settle(row)?.(outcomeError(outcome, this), 0)
+        this.settle(row)?.(blameKey(errorOf(outcome, this), payload.mutations), 0)
+      else this.settle(row)?.(errorOf(outcome, this), 0)
     }
   }
 

@@ -53,7 +53,16 @@ import { LeaderCheck } from './leader-check.js'
 import type { RouterLimits } from './limits.js'
 import { INTENT_PAUSE_MS, joiningCountMin, LOOKUP_MS } from './limits.js'
 import type { Numbering } from './numbering.js'
-import { denied, describeFailure, diskFull, scattered, snapshotExpired, timedOut, unreadable } from './refusals.js'
+import {
+  denied,
+  describeFailure,
+  diskFull,
+  outcomeError,
+  scattered,
+  snapshotExpired,
+  timedOut,
+  unreadable,
+} from './refusals.js'
 import { isSlowLane, type Lane, Route } from './route.js'
 import { type Attempt, decideNext, isLost, type Outcome } from './route-decision.js'
 import { countSent, type RouterStats } from './router-stats.js'
@@ -456,10 +465,10 @@ export class Dispatcher {
     if (!outcomes.some(isTemporary)) {
       this.#finish(batch)
       this.#onAnswered(batch, live)
-      batch.answerOutcomes(outcomes)
+      batch.answerOutcomes(outcomes, outcomeError)
       return
     }
-    batch.answerOutcomes(outcomes)
+    batch.answerOutcomes(outcomes, outcomeError)
     this.#onAnswered(batch, live - batch.live)
     if (batch.live === 0) this.#finish(batch)
     else batch.state = 'parked'
