@@ -207,7 +207,7 @@ export class NodeProcess {
     return self.nodeId
   }
 
-  /** Returns the metrics without labels, by name. */
+  /** Returns the metrics by name. A name includes its labels. */
   async metrics() {
     const response = await this.fetch('/metrics', { signal: AbortSignal.timeout(10_000) })
     return parseMetrics(await response.text())
@@ -366,6 +366,7 @@ function nodeEnvironment() {
 /** @param {string} text @returns {Map<string, number>} */
 export function parseMetrics(text) {
   const metrics = new Map()
-  for (const [, name, value] of text.matchAll(/^([a-z_][a-z0-9_]*) ([0-9.eE+-]+)$/gm)) metrics.set(name, Number(value))
+  for (const [, name, value] of text.matchAll(/^([a-z_][a-z0-9_]*(?:\{.*\})?) ([0-9.eE+-]+)$/gm))
+    metrics.set(name, Number(value))
   return metrics
 }
