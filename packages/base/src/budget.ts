@@ -29,7 +29,7 @@ export function outOfMemory(): CordilleraError {
 /** One level of the tree. Its counts include those of the levels below it. */
 class Level {
   bytes = 0
-  /** What waiting calls hold, with {@link WAITER_BYTES} for each. */
+  /** The bytes of waiting calls, with {@link WAITER_BYTES} for each. */
   waitingBytes = 0
 }
 
