@@ -21,7 +21,7 @@ const QUICK_PLAN = `Running the quick checks. They take about two minutes on two
   2. Unit tests
   3. Real processes on loopback: a cluster whose nodes are killed, the suite of
      abstract-level, the demo, and one seed of the simulator`
-const FULL_PLAN = `Running all checks. They take about 17 minutes on two cores.
+const FULL_PLAN = `Running all checks. They take about 18 minutes on two cores.
 
   1. The checks of npm test, unless they have passed on these files
   2. The slow unit tests, such as properties and the simulator's scenarios
