@@ -1,10 +1,10 @@
 import { CordilleraError, type NodeId, type RangeId, sleep } from '@cordillera/base'
 import type { Replica } from '@cordillera/replicas'
-import type { IdAllocator } from '@cordillera/router'
 import type { Call } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { NodeContext } from './node-context.js'
 import type { RangeFinder } from './range-finder.js'
+import type { ReplicaIds } from './replica-ids.js'
 
 /**
  * `running` means that the leader is still at work, so the caller must ask again. So does
@@ -46,7 +46,7 @@ interface LeaderCallsDeps extends NodeContext {
 export interface OperationDeps extends NodeContext {
   readonly finder: RangeFinder
   readonly leaders: LeaderCalls
-  readonly replicaIds: IdAllocator
+  readonly replicaIds: ReplicaIds
 }
 
 const STEP_PAUSE_MS = 50

@@ -12,6 +12,7 @@ import { RangeRecovering } from './recovery/range-recovering.js'
 import { RecoveryMonitor } from './recovery/recovery-monitor.js'
 import { SystemRecovering } from './recovery/system-recovering.js'
 import { ReplicaChanges } from './replica-changes.js'
+import { shareReplicaIds } from './replica-ids.js'
 import { ReplicaUpkeep } from './replica-upkeep.js'
 import { LocalSpans, StoredSpans } from './stored-spans.js'
 
@@ -37,10 +38,10 @@ export class RangeOperations {
     const allocator = (name: string, first: number) => new IdAllocator({ router, clock, name, first })
     this.rangeIds = allocator('range', deps.firstRangeId)
     this.mergeAttempts = allocator('merge', 1)
-    const replicaIds = allocator('replica', deps.firstReplicaId)
 
     this.finder = new RangeFinder(deps)
     this.leaders = new LeaderCalls({ ...deps, finder: this.finder })
+    const replicaIds = shareReplicaIds(allocator('replica', deps.firstReplicaId), deps.calls, this.finder)
     const shared = { ...deps, finder: this.finder, leaders: this.leaders, replicaIds }
     this.splitting = new RangeSplitting(shared)
     this.merging = new RangeMerging(shared)

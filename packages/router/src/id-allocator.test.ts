@@ -1,6 +1,6 @@
 import { CordilleraError, type Key, ManualClock, type Version } from '@cordillera/base'
 import type { WriteGuard } from '@cordillera/ranges'
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { IdAllocator } from './id-allocator.js'
 
 type Outcome = 'written' | 'unknown' | 'unknown-written'
@@ -41,6 +41,16 @@ it('concurrent allocators never return the same id', async () => {
   const ids = await Promise.all([a.allocate(), b.allocate(), a.allocate(), b.allocate(), b.allocate()])
   expect([...ids].sort()).toEqual([52, 53, 54, 55, 56])
   expect(await allocator(key).allocate()).toBe(57)
+})
+
+it('a hundred concurrent calls take two writes, and leave no ids in stock', async () => {
+  const key = new OneKey()
+  const put = vi.spyOn(key, 'put')
+  const ids = allocator(key)
+  const expected = Array.from({ length: 100 }, (_, i) => 52 + 3 * i)
+  expect(await Promise.all(expected.map(() => ids.allocate(3)))).toEqual(expected)
+  expect(put).toHaveBeenCalledTimes(2)
+  expect([await allocator(key).allocate(), await ids.allocate()]).toEqual([352, 353])
 })
 
 it('an id is not used if its allocation had an unknown outcome', async () => {

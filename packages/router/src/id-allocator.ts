@@ -1,4 +1,4 @@
-import { type Clock, CordilleraError, hasCode, ignoreMismatch, promised } from '@cordillera/base'
+import { type Clock, CordilleraError, hasCode, ignoreMismatch, promised, Semaphore } from '@cordillera/base'
 import { systemKey, type VersionedValue } from '@cordillera/ranges'
 import type { Router } from './router.js'
 
@@ -12,9 +12,16 @@ export interface IdAllocatorDeps {
 
 const TIMEOUT_MS = 5_000
 
-/** Allocates cluster-wide unique ids by compare-and-set on the system key `next/<name>`. */
+/**
+ * Allocates cluster-wide unique ids by compare-and-set on the system key `next/<name>`. Calls that
+ * arrive during one write share the next.
+ *
+ * It keeps no ids in stock, because repairs and merges rely on a later id being higher.
+ */
 export class IdAllocator {
   readonly #deps: IdAllocatorDeps
+  readonly #writes = new Semaphore(1)
+  #waiting: { count: number; first?: Promise<number> } | undefined
 
   constructor(deps: IdAllocatorDeps) {
     this.#deps = deps
@@ -22,9 +29,21 @@ export class IdAllocator {
 
   /** Resolves to the first of `count` consecutive ids. A failure may leave a gap. */
   async allocate(count = 1): Promise<number> {
-    const { router, clock, name, first } = this.#deps
+    const deadlineMs = this.#deps.clock.now() + TIMEOUT_MS
+    this.#waiting ??= { count: 0 }
+    const batch = this.#waiting
+    const offset = batch.count
+    batch.count += count
+    batch.first ??= this.#writes.run(() => {
+      this.#waiting = undefined
+      return this.#advance(batch.count, deadlineMs)
+    })
+    return (await batch.first) + offset
+  }
+
+  async #advance(count: number, deadlineMs: number): Promise<number> {
+    const { router, name, first } = this.#deps
     const key = systemKey('next', name)
-    const deadlineMs = clock.now() + TIMEOUT_MS
     for (;;) {
       const known = await promised<VersionedValue | undefined>((done) => router.get(key, deadlineMs, done))
       const id = known === undefined ? first : parseId(known.value)

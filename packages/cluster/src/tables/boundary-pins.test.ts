@@ -1,6 +1,6 @@
 import { CordilleraError, type Key } from '@cordillera/base'
 import type { TableRow } from '@cordillera/router'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { BoundaryPins, PINS_MAX } from './boundary-pins.js'
 
 function world() {
@@ -44,6 +44,14 @@ describe('boundary pins', () => {
     table.interfere = () => new BoundaryPins(table).pin('a')
     await pins.pin('b')
     expect([pins.has('a'), pins.has('b')]).toEqual([true, true])
+  })
+
+  it('of concurrent splits take one write each', async () => {
+    const { table } = world()
+    const put = vi.spyOn(table, 'put')
+    const pins = new BoundaryPins(table)
+    await Promise.all(Array.from({ length: 50 }, (_, i) => pins.pin(`k${i}`)))
+    expect(put).toHaveBeenCalledTimes(50)
   })
 
   it('are not undone by a stale read', async () => {

@@ -1,4 +1,4 @@
-import type { Key, Version } from '@cordillera/base'
+import { type Key, Semaphore, type Version } from '@cordillera/base'
 import { systemKey } from '@cordillera/ranges'
 import type { SystemTable } from '@cordillera/router'
 import { retryOnConflict } from './retry-on-conflict.js'
@@ -14,6 +14,7 @@ const PIN_BYTES_MAX = 128 << 10
  */
 export class BoundaryPins {
   readonly #table: Pick<SystemTable, 'get' | 'put'>
+  readonly #writes = new Semaphore(1)
   #known: ReadonlySet<Key> = new Set()
   /** Prevents a slow read from undoing a later write. */
   #version: Version = 0
@@ -40,12 +41,13 @@ export class BoundaryPins {
   }
 
   async #change(change: (pins: readonly Key[]) => readonly Key[]): Promise<void> {
-    await retryOnConflict(async () => {
+    const write = async (): Promise<void> => {
       const row = await this.#table.get(KEY)
       const pins = readPins(row?.value)
       const next = change(pins)
       this.#learn(next, next === pins ? (row?.version ?? 0) : await this.#table.put(KEY, next, row?.version ?? 0))
-    })
+    }
+    await this.#writes.run(() => retryOnConflict(write))
   }
 
   #learn(pins: readonly Key[], version: Version): void {
