@@ -28,6 +28,16 @@ it('sorts after a backup whose version is a little ahead, and does not wait for 
   expect((await rig.backUp()).at).toBeLessThan(wrong.at)
 })
 
+it('does not ask each empty range for a page', async () => {
+  const rig = smallRig()
+  rig.source.boundaries = Array.from({ length: 2_000 }, (_, i) => `k\0a${1_000 + i}`)
+  rig.source.set({ 'k\0a2000': '3' })
+  const scan = vi.spyOn(rig.source, 'scan')
+  await rig.backUp()
+  expect(scan.mock.calls.length).toBeLessThan(10)
+  expect(await rig.restored()).toEqual(rig.source.dump())
+})
+
 it('has the state of one version while writes go on, without system keys and locks', async () => {
   const rig = smallRig()
   rig.source.set({ '\0settings': 's', 'cordillera.locks\0x': 'lock', 'cordillera.locks2\0': '' })

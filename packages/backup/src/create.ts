@@ -11,8 +11,7 @@ import {
   type Version,
 } from '@cordillera/base'
 import type { BackupInfo, CopyOptions } from '@cordillera/database'
-import type { KeySpan } from '@cordillera/ranges'
-import { type ScanEntry, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
+import { type KeySpan, occupiedParts, type ScanBounds, type ScanEntry, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { inSeries, listBackups } from './catalog.js'
 import {
   bytesOf,
@@ -25,7 +24,7 @@ import {
   totalOf,
   writeRow,
 } from './format.js'
-import { freshVersion, inBackground, Job, scanSpan } from './job.js'
+import { freshVersion, inBackground, Job, type ScanOptions, scanPage, scanSpan } from './job.js'
 import {
   chunkPath,
   deleteFolder,
@@ -212,7 +211,7 @@ class ChunkWriter {
       }
       this.#estimate.begin(spansOf(part))
       const scan = { at: isBase ? undefined : version, values: true, isBackground: true, onSnapshot }
-      await job.inLanes(store.isStandalone ? 1 : LANES, this.#plan(part), (span) =>
+      await job.inLanes(store.isStandalone ? 1 : LANES, await this.#plan(part, scan), (span) =>
         this.#copySpan(span, scanSpan(job, store, span, scan)),
       )
       this.chunks.sort((a, b) => (a.start < b.start ? -1 : 1))
@@ -223,15 +222,18 @@ class ChunkWriter {
   }
 
   /** Keeps the bounds of the last backup, so that unchanged spans give the same files again. */
-  #plan(part: Part): KeySpan[] {
+  async #plan(part: Part, options: ScanOptions): Promise<KeySpan[]> {
     const large = this.#previous.chunks.filter(({ rowsBytes }) => rowsBytes >= KEPT_CHUNK_BYTES_MIN)
     const bounds = large.flatMap(({ start, end }) => [start, end])
     const starts = new Set(large.map(({ start }) => start))
-    const spans = spansOf(part).flatMap((span) => cutAt(span, bounds))
-    const planned = spans.flatMap((span) => (starts.has(span.start) ? [span] : this.#store.splitByRange(span)))
-    const ends = new Set(spansOf(part).map(({ end }) => end))
-    const hasGap = planned.some(({ end }, i) => end !== planned[i + 1]?.start && !ends.has(end))
-    assert(!hasGap, 'the scans of a backup leave no gap')
+    const scan = (page: ScanBounds) => scanPage(this.#job, this.#store, page, { ...options, isBackground: false })
+    const planned: KeySpan[] = []
+    for (const span of spansOf(part).flatMap((whole) => cutAt(whole, bounds))) {
+      const parts = starts.has(span.start) ? [span] : this.#store.splitByRange(span)
+      const hasGap = parts.some(({ end }, i) => end !== (parts[i + 1]?.start ?? span.end))
+      assert(!hasGap, 'the scans of a backup leave no gap')
+      planned.push(...(await occupiedParts(parts, scan)))
+    }
     return planned
   }
 

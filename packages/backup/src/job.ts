@@ -10,7 +10,7 @@ import {
   type Version,
 } from '@cordillera/base'
 import { AbortError, type CopyOptions } from '@cordillera/database'
-import type { KeySpan, ScanEntry, ScanPage } from '@cordillera/ranges'
+import type { KeySpan, ScanBounds, ScanEntry, ScanPage } from '@cordillera/ranges'
 import type { Files, Host, SourceStore } from './ports.js'
 
 export interface Progress {
@@ -193,18 +193,22 @@ export interface ScanOptions {
   onSnapshot?(version: Version): void
 }
 
-/** Yields the entries of a span in pages that are not empty. It reads one page ahead. */
-export async function* scanSpan(job: Job, store: SourceStore, span: KeySpan, options: ScanOptions) {
-  const { at, values, isBackground = false } = options
-  const scan = async (start: string): Promise<ScanPage> => {
-    const plan = { start, end: span.end, reverse: false, limit: PAGE_ENTRIES, bytesMax: job.pageBytes, values }
-    if (at !== undefined) return store.scan({ at, isBackground, ...plan })
+/** Reads one page, and repeats that through outages. */
+export function scanPage(job: Job, store: SourceStore, bounds: ScanBounds, options: ScanOptions): Promise<ScanPage> {
+  const { at, isBackground = false } = options
+  const scan = async (): Promise<ScanPage> => {
+    if (at !== undefined) return store.scan({ at, isBackground, ...bounds })
     const snapshot = await store.openSnapshot()
     options.onSnapshot?.(snapshot.version)
-    return store.scan({ at: snapshot.version, isBackground, ...plan }).finally(() => snapshot.close())
+    return store.scan({ at: snapshot.version, isBackground, ...bounds }).finally(() => snapshot.close())
   }
-  const alsoOn = at === undefined ? needsNewSnapshot : undefined
-  const read = (start: string) => inBackground(job.retry(() => scan(start), alsoOn))
+  return job.retry(scan, at === undefined ? needsNewSnapshot : undefined)
+}
+
+/** Yields the entries of a span in pages that are not empty. It reads one page ahead. */
+export async function* scanSpan(job: Job, store: SourceStore, span: KeySpan, options: ScanOptions) {
+  const page = { end: span.end, reverse: false, limit: PAGE_ENTRIES, bytesMax: job.pageBytes, values: options.values }
+  const read = (start: string) => inBackground(scanPage(job, store, { start, ...page }, options))
   let next: Promise<ScanPage> | undefined = read(span.start)
   try {
     while (next !== undefined) {

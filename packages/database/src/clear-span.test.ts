@@ -1,6 +1,6 @@
 import { CordilleraError, type Key } from '@cordillera/base'
 import type { ScanPlan } from '@cordillera/ranges'
-import { beforeEach, describe, expect, it } from 'vitest'
+import { beforeEach, describe, expect, it, vi } from 'vitest'
 import { clearSpan } from './clear-span.js'
 import type { DatabaseStore, WriteOperation } from './database-store.js'
 
@@ -61,6 +61,21 @@ describe('clearSpan', () => {
     await expect(clear(false, 20_000)).rejects.toMatchObject({ code: 'UNAVAILABLE' })
     expect(batches).toEqual([])
   })
+})
+
+it.each([
+  [false, -1, 302],
+  [true, -1, 302],
+  [false, 300, 300],
+  [true, 1, 1],
+])('a clear skips empty ranges (reverse: %s, limit: %i)', async (reverse, limit, count) => {
+  const bounds = keysOf('k', 3_001)
+  const parts = bounds.slice(1).map((end, i) => ({ start: bounds[i]!, end }))
+  keys = ['k01023', ...keysOf('k01024', 300), 'k02500']
+  const wide = { ...store, splitByRange: () => parts, scan: vi.fn(store.scan) }
+  await clearSpan(wide, { span: { start: 'k00000', end: 'k03000' }, reverse, limit, version: async () => 1 })
+  expect(batches.flat().sort()).toEqual(reverse ? keys.slice(-count) : keys.slice(0, count))
+  expect(wide.scan.mock.calls.length).toBeLessThan(10)
 })
 
 it('a clear deletes nothing from a page that leaves its span', async () => {

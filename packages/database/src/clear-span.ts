@@ -1,5 +1,5 @@
 import { mapLimited, type Version } from '@cordillera/base'
-import type { KeySpan } from '@cordillera/ranges'
+import { type KeySpan, occupiedParts, type ScanBounds } from '@cordillera/ranges'
 import type { DatabaseStore } from './database-store.js'
 import { PageReader } from './page-reader.js'
 
@@ -40,5 +40,9 @@ export async function clearSpan(store: DatabaseStore, plan: ClearPlan): Promise<
     }
   }
   const parts = reverse ? store.splitByRange(span).reverse() : store.splitByRange(span)
-  await mapLimited(parts, limit < 0 ? CONCURRENCY : 1, clearPart)
+  const scan = async (bounds: ScanBounds) => {
+    signal?.throwIfAborted()
+    return store.scan({ at: await version(), ...bounds })
+  }
+  await mapLimited(await occupiedParts(parts, scan, { reverse, limit: left }), limit < 0 ? CONCURRENCY : 1, clearPart)
 }

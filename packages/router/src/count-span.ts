@@ -2,6 +2,7 @@ import { type Key, keyAfter, promised, type Version } from '@cordillera/base'
 import { CLIENT_PAGE_BYTES_MAX, type ScanPlan, shortenBound } from '@cordillera/ranges'
 import type { SnapshotSource } from '@cordillera/timestamps'
 import type { PageResult } from './batch.js'
+import { ReadAhead } from './read-ahead.js'
 import type { ScanDeps } from './scan-walk.js'
 
 export type CountPlan = Pick<ScanPlan, 'start' | 'end' | 'at'>
@@ -13,22 +14,24 @@ const PAGE = { isCount: true, reverse: false, limit: 4_096, bytesMax: CLIENT_PAG
 export async function countSpan(
   snapshots: SnapshotSource,
   plan: CountPlan,
-  { deadlineMs, askPage }: Pick<ScanDeps, 'deadlineMs' | 'askPage'>,
+  { deadlineMs, pages }: Pick<ScanDeps, 'deadlineMs' | 'pages'>,
 ): Promise<number> {
   const end = plan.end === null ? null : shortenBound(plan.end)
   const at = await promised<Version>((done) => snapshots.open(plan.at, deadlineMs, done))
+  const ahead = new ReadAhead(pages, deadlineMs, PAGE.bytesMax)
   try {
     let count = 0
     let start: Key | null = shortenBound(plan.start)
     while (start !== null && (end === null || start < end)) {
       const rest: ScanPlan = { start, end, at, ...PAGE }
-      const result = await promised<PageResult>((done) => askPage(rest, deadlineMs, done))
+      const result = await promised<PageResult>((done) => ahead.ask(rest, done))
       if (result === 'moved') continue
       count += result.page.count!
       start = result.page.more ? keyAfter(result.page.entries[0]!.key) : result.span.end
     }
     return count
   } finally {
+    ahead.close()
     snapshots.close(at, false)
   }
 }

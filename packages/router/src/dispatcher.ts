@@ -53,6 +53,7 @@ import { LeaderCheck } from './leader-check.js'
 import type { RouterLimits } from './limits.js'
 import { INTENT_PAUSE_MS, joiningCountMin, LOOKUP_MS } from './limits.js'
 import type { Numbering } from './numbering.js'
+import type { PageSource, ReadAhead } from './read-ahead.js'
 import {
   denied,
   describeFailure,
@@ -96,7 +97,8 @@ export interface DispatcherDeps {
  * Collects admitted operations into batches, and sends them at the end of the turn. It retries each
  * batch until all of its operations have an answer or have timed out.
  */
-export class Dispatcher {
+export class Dispatcher implements PageSource {
+  readonly wideWalks = new Set<ReadAhead>()
   /** Only current routes. A route that is removed has no waiting batch. */
   readonly routes = new Map<RangeId, BatchRoute>()
   readonly #deps: DispatcherDeps
@@ -195,6 +197,12 @@ export class Dispatcher {
     const route = reverse ? this.#routeBelow(end) : this.routeOf(start)
     const clipped = route.descriptor === undefined ? span : clip(span, route.descriptor)
     this.#enqueue(new ScanBatch(route, this.#nextBatchId++)).add(clipped, 0, deadlineMs, done)
+  }
+
+  tryClip(span: ScanPlan): ScanPlan | undefined {
+    const { cache } = this.#deps.ranges
+    const descriptor = span.reverse ? cache.findBelow(span.end) : cache.find(span.start)
+    return descriptor && clip(span, descriptor)
   }
 
   askOutcome(query: OutcomeQuery, deadlineMs: number, done: Done<DecidedReply | undefined>): void {
@@ -580,6 +588,8 @@ export class Dispatcher {
   #timeOut(batch: AnyBatch, nowMs: number): number {
     const error = timedOut(batch)
     const failed = batch.fail(error, (_row, deadlineMs) => deadlineMs <= nowMs)
+    // Usually no caller waits for such a page.
+    if (batch.kind === 'scan' && batch.items[0]?.isAhead) return failed
     this.#deps.stats[error.code === 'OUTCOME_UNKNOWN' ? 'outcomeUnknown' : 'unavailable'] += failed
     return failed
   }

@@ -1,9 +1,10 @@
 import { CordilleraError, type Key, keyFromBytes, prefixEnd } from '@cordillera/base'
-import type { ScanEntry, ScanResult } from '@cordillera/ranges'
+import type { ScanEntry, ScanPlan, ScanResult } from '@cordillera/ranges'
 import fc from 'fast-check'
 import { describe, expect, it, vi } from 'vitest'
 import { MergedScan, type MergedScanPlan } from './merged-scan.js'
-import { type AskPage, ScanWalk } from './scan-walk.js'
+import type { PageSource, ReadAhead } from './read-ahead.js'
+import { ScanWalk } from './scan-walk.js'
 
 /**
  * Compares merged scans with a sorted list, for any page sizes, reply order and range boundaries.
@@ -15,11 +16,13 @@ const PREFIXES = ['k\x010', 'k\x011', 'k\x012', 'k\x01f']
 interface Store {
   readonly entries: readonly ScanEntry[]
   /** Range boundaries. No page crosses one. */
-  readonly borders: readonly Key[]
+  borders: readonly Key[]
 }
 
 /** Holds replies until the test releases them, and counts requests. */
-class Pages {
+class Pages implements PageSource {
+  readonly wideWalks = new Set<ReadAhead>()
+  readonly awaited = new Set<unknown>()
   readonly held: (() => void)[] = []
   asked = 0
   entriesRead = 0
@@ -31,21 +34,30 @@ class Pages {
     this.#store = store
   }
 
-  readonly ask: AskPage = (span, _deadlineMs, done) => {
+  tryClip(span: ScanPlan): ScanPlan {
+    const { borders } = this.#store
+    const start = span.reverse ? (borders.findLast((b) => span.end === null || b < span.end) ?? '') : span.start
+    const end = span.reverse ? span.end : (borders.find((b) => b > span.start) ?? null)
+    return {
+      ...span,
+      start: start > span.start ? start : span.start,
+      end: end !== null && (span.end === null || end < span.end) ? end : span.end,
+    }
+  }
+
+  abandon(dones: ReadonlySet<unknown>): void {
+    for (const done of dones) this.awaited.delete(done)
+  }
+
+  readonly askPage: PageSource['askPage'] = (span, _deadlineMs, done) => {
     this.asked++
+    this.awaited.add(done)
+    const clipped = this.tryClip(span)
     this.held.push(() => {
-      if (this.fails) {
-        done(new CordilleraError('SNAPSHOT_EXPIRED'), undefined as never)
-        return
-      }
-      const { borders } = this.#store
-      const start = span.reverse ? (borders.findLast((b) => span.end === null || b < span.end) ?? '') : span.start
-      const end = span.reverse ? span.end : (borders.find((b) => b > span.start) ?? null)
-      const clipped = {
-        ...span,
-        start: start > span.start ? start : span.start,
-        end: end !== null && (span.end === null || end < span.end) ? end : span.end,
-      }
+      this.awaited.delete(done)
+      if (this.fails) return done(new CordilleraError('SNAPSHOT_EXPIRED'), 'moved')
+      if (this.tryClip(clipped).end !== clipped.end || this.tryClip(clipped).start !== clipped.start)
+        return done(undefined, 'moved')
       const inside = this.#store.entries.filter(
         ({ key }) => key >= clipped.start && (clipped.end === null || key < clipped.end),
       )
@@ -73,9 +85,9 @@ function run(plan: MergedScanPlan, pages: Pages, pick: (n: number) => number = (
     plan,
     at: 77,
     deadlineMs: 5,
-    askPage: pages.ask,
+    pages,
     onEnd: (outcome) => {
-      expect(pages.held).toEqual([])
+      expect([pages.awaited.size, pages.wideWalks.size]).toEqual([0, 0])
       outcomes.push(outcome)
     },
   }).begin()
@@ -144,6 +156,25 @@ describe('a merged scan', () => {
     )
   })
 
+  it('matches it too while many small ranges split and merge', () => {
+    const prefix = PREFIXES[0]!
+    const borders = fc.array(suffix, { minLength: 20, maxLength: 60 }).map((all) => all.map((s) => prefix + s).sort())
+    fc.assert(
+      fc.property(fc.array(entry), borders, borders, plan, fc.infiniteStream(fc.nat()), (rows, a, b, parts, picks) => {
+        const store = storeOf(
+          rows.map(([, key, size]) => [prefix, key, size]),
+          a,
+        )
+        const chosen = { ...parts, prefixes: [prefix], at: 0 }
+        const outcome = run(chosen, new Pages(store), (n) => {
+          if (picks.next().value! % 10 === 3) store.borders = store.borders === b ? a : b
+          return picks.next().value! % n
+        })
+        expect(outcome).toEqual(expected(store, chosen))
+      }),
+    )
+  })
+
   const numbered = (count: number, prefixOf: (i: number) => Key, size = 0): Store =>
     storeOf(
       Array.from({ length: count }, (_, i) => [prefixOf(i), String(i).padStart(6, '0'), size] as [Key, Key, number]),
@@ -180,7 +211,7 @@ describe('a merged scan', () => {
     const pages = new Pages(numbered(400, () => PREFIXES[0]!, 1_000))
     const plan = { ...whole, start: PREFIXES[0]!, limit: 1_000, bytesMax: 100_000 }
     const onEnd = vi.fn()
-    new ScanWalk({ plan, at: 77, deadlineMs: 5, askPage: pages.ask, onEnd }).begin()
+    new ScanWalk({ plan, at: 77, deadlineMs: 5, pages, onEnd }).begin()
     pages.held.pop()!()
     expect(onEnd).toHaveBeenCalledWith({ at: 77, entries: expect.objectContaining({ length: 99 }), more: true })
     expect(pages.asked).toBe(1)

@@ -14,8 +14,8 @@ export interface MergedScanPlan extends ScanPlan {
  *
  * Buckets are read in parallel. The first chunk suffices for an even spread and each later one
  * doubles, so the number of rounds is logarithmic in the skew. Besides the result, the scan holds
- * at most 1.5 times `bytesMax` plus one entry per bucket. Even after an error, it ends only when no
- * request is in flight.
+ * at most 1.5 times `bytesMax` plus one entry per bucket. Even after an error, it ends only when the
+ * walks of all buckets have.
  */
 export class MergedScan {
   readonly #options: ScanDeps<MergedScanPlan>
@@ -41,7 +41,7 @@ export class MergedScan {
   }
 
   #read(buckets: readonly Bucket[]): void {
-    const { plan, at, deadlineMs, askPage } = this.#options
+    const { plan, at, deadlineMs, pages } = this.#options
     const { reverse, values } = plan
     const left = plan.limit - this.#entries.length
     this.#inFlight = buckets.length
@@ -49,7 +49,7 @@ export class MergedScan {
       const limit = Math.min(bucket.chunkEntries, left)
       const onEnd = (outcome: ScanResult | CordilleraError): void => this.#onChunk(bucket, outcome)
       const chunk = { start: bucket.start, end: bucket.end, reverse, limit, bytesMax: this.#chunkBytesMax, values, at }
-      new ScanWalk({ plan: chunk, at, deadlineMs, askPage, onEnd }).begin()
+      new ScanWalk({ plan: chunk, at, deadlineMs, pages, onEnd }).begin()
     }
   }
 

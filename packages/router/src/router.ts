@@ -35,7 +35,7 @@ import { diskFull, refuseValue, routerClosed } from './refusals.js'
 import { Reserver } from './reserver.js'
 import { newRouterStats } from './router-stats.js'
 import { scanAtSnapshot } from './scan-at-snapshot.js'
-import { type AskPage, refusePage, refuseSnapshot } from './scan-walk.js'
+import { refusePage, refuseSnapshot } from './scan-walk.js'
 import { StaleReads } from './stale-reads.js'
 import { Transactions, type TransactionsDeps } from './transactions.js'
 import type { Watch, WatchPlan } from './watch.js'
@@ -220,8 +220,7 @@ export class Router {
     const refusal = refusePage(plan) ?? this.admission.tryBegin('')
     if (refusal !== undefined) return Promise.reject(refusal)
     this.stats.scans++
-    const askPage: AskPage = (span, pageDeadlineMs, done) => this.#dispatcher.askPage(span, pageDeadlineMs, done)
-    const scanned = scanAtSnapshot(this.#options.snapshots, plan, { deadlineMs, askPage })
+    const scanned = scanAtSnapshot(this.#options.snapshots, plan, { deadlineMs, pages: this.#dispatcher })
     return scanned.finally(() => this.admission.onAnswered(1))
   }
 
@@ -235,8 +234,7 @@ export class Router {
     const refusal = refuseSnapshot(plan.at) ?? this.admission.tryBegin('')
     if (refusal !== undefined) return Promise.reject(refusal)
     this.stats.scans++
-    const askPage: AskPage = (span, pageDeadlineMs, done) => this.#dispatcher.askPage(span, pageDeadlineMs, done)
-    const counted = countSpan(this.#options.snapshots, plan, { deadlineMs, askPage })
+    const counted = countSpan(this.#options.snapshots, plan, { deadlineMs, pages: this.#dispatcher })
     return counted.finally(() => this.admission.onAnswered(1))
   }
 

@@ -8,7 +8,7 @@ import { type ScanDeps, ScanWalk } from './scan-walk.js'
 export function scanAtSnapshot(
   snapshots: SnapshotSource,
   plan: ScanPlan | MergedScanPlan,
-  deps: Pick<ScanDeps, 'deadlineMs' | 'askPage'>,
+  deps: Pick<ScanDeps, 'deadlineMs' | 'pages'>,
 ): Promise<ScanResult> {
   return new Promise((resolve, reject) => {
     snapshots.open(plan.at, deps.deadlineMs, (error, at) => {

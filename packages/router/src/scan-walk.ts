@@ -1,4 +1,4 @@
-import { CordilleraError, type Done, type Key, type Version } from '@cordillera/base'
+import { CordilleraError, type Key, type Version } from '@cordillera/base'
 import {
   CLIENT_PAGE_BYTES_MAX,
   type Descriptor,
@@ -7,17 +7,14 @@ import {
   type ScanResult,
   shortenBound,
 } from '@cordillera/ranges'
-import type { PageResult } from './batch.js'
-
-/** Reads a page from the first range of the span, or from the last one in a reverse scan. */
-export type AskPage = (span: ScanPlan, deadlineMs: number, done: Done<PageResult>) => void
+import { type PageSource, ReadAhead } from './read-ahead.js'
 
 export interface ScanDeps<Plan = ScanPlan> {
   readonly plan: Plan
   /** An open snapshot. */
   readonly at: Version
   readonly deadlineMs: number
-  readonly askPage: AskPage
+  readonly pages: PageSource
   readonly onEnd: (outcome: ScanResult | CordilleraError) => void
 }
 
@@ -27,6 +24,7 @@ export interface ScanDeps<Plan = ScanPlan> {
  */
 export class ScanWalk {
   readonly #options: ScanDeps
+  readonly #pages: ReadAhead
   readonly #entries: ScanEntry[] = []
   #bytes = 0
   #isFull = false
@@ -35,7 +33,8 @@ export class ScanWalk {
 
   constructor(options: ScanDeps) {
     this.#options = options
-    const { start, end } = options.plan
+    const { start, end, bytesMax } = options.plan
+    this.#pages = new ReadAhead(options.pages, options.deadlineMs, bytesMax)
     this.#start = shortenBound(start)
     this.#end = end === null ? null : shortenBound(end)
   }
@@ -46,7 +45,7 @@ export class ScanWalk {
   }
 
   #ask(): void {
-    const { plan, at, deadlineMs, askPage } = this.#options
+    const { plan, at } = this.#options
     const span: ScanPlan = {
       start: this.#start,
       end: this.#end,
@@ -56,8 +55,8 @@ export class ScanWalk {
       values: plan.values && !this.#isFull,
       at,
     }
-    askPage(plan.isBackground ? { isBackground: true, ...span } : span, deadlineMs, (error, result) => {
-      if (error !== undefined) this.#options.onEnd(error)
+    this.#pages.ask(plan.isBackground ? { isBackground: true, ...span } : span, (error, result) => {
+      if (error !== undefined) this.#report(error)
       else if (result === 'moved') this.#ask()
       else this.#onPage(result.span, result.page.entries, result.page.more)
     })
@@ -106,7 +105,12 @@ export class ScanWalk {
   }
 
   #finish(more: boolean): void {
-    this.#options.onEnd({ at: this.#options.at, entries: this.#entries, more })
+    this.#report({ at: this.#options.at, entries: this.#entries, more })
+  }
+
+  #report(outcome: ScanResult | CordilleraError): void {
+    this.#pages.close()
+    this.#options.onEnd(outcome)
   }
 }
 

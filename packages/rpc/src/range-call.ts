@@ -71,6 +71,8 @@ export interface ScanRequest {
   readonly isBackground?: boolean
   /** See `ScanPlan.isCount`. */
   readonly isCount?: boolean
+  /** See `ScanPlan.isAhead`. */
+  readonly isAhead?: boolean
 }
 
 /**

@@ -31,6 +31,8 @@ export interface ScanPlan extends ScanBounds {
   readonly isBackground?: boolean
   /** For `Router.count`. A page holds only its last entry, and only if there are more. */
   readonly isCount?: boolean
+  /** For reading ahead. If the span exceeds the limits, the page has `more` and only its first key. */
+  readonly isAhead?: boolean
 }
 
 export interface ScanEntry extends VersionedValue {

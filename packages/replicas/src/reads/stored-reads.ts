@@ -1,6 +1,6 @@
 import type { Key, Version } from '@cordillera/base'
-import { type ScanOverrides, scanThrough, spanContains, type VersionedValue } from '@cordillera/ranges'
-import type { ReadRequest, ScanRequest } from '@cordillera/rpc'
+import { type ScanOverrides, type ScanPage, scanThrough, spanContains, type VersionedValue } from '@cordillera/ranges'
+import type { ReadRequest, ScannedReply, ScanRequest } from '@cordillera/rpc'
 import { isReadFailure, ReadWindow, type StateStore } from '@cordillera/storage'
 import type { ReplicaContext } from '../context.js'
 import type { ReplyTo } from '../proposals.js'
@@ -137,11 +137,7 @@ export class StoredReads {
     const read = () => (seen === undefined || seen.size === 0 ? scan(request) : scanThrough(scan, request, seen))
     const scanned = request.isBackground ? shared.state.background.serve(read) : read()
     scanned.then(
-      ({ entries, more }) => {
-        if (request.isCount)
-          reply({ kind: 'scanned', entries: more ? entries.slice(-1) : [], more, count: entries.length })
-        else reply({ kind: 'scanned', entries, more })
-      },
+      (page) => reply(replyOf(request, page)),
       (error) => this.#onReadFailed(error, reply),
     )
   }
@@ -156,6 +152,15 @@ export class StoredReads {
       this.#replica.onFailed(error)
     }
   }
+}
+
+function replyOf({ isCount, isAhead, bytesMax }: ScanRequest, { entries, more }: ScanPage): ScannedReply {
+  if (isCount) return { kind: 'scanned', entries: more ? entries.slice(-1) : [], more, count: entries.length }
+  const [first] = entries
+  // A page may exceed `bytesMax` by its first value, but hundreds of pages must not.
+  if (isAhead && first !== undefined && (more || first.value.length > bytesMax))
+    return { kind: 'scanned', entries: [{ ...first, value: new Uint8Array(0) }], more: true }
+  return { kind: 'scanned', entries, more }
 }
 
 class FailedRead {

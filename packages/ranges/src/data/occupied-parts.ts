@@ -1,0 +1,34 @@
+import type { KeySpan } from '../changes/span-list.js'
+import { spanContains } from '../descriptors/descriptor.js'
+import { CLIENT_PAGE_BYTES_MAX, type ScanBounds, type ScanPage } from './scan.js'
+
+/** With fewer parts, looking first would cost as much as it saves. */
+const PARTS_MIN = 8
+/** One scan crosses this many empty ranges well within its deadline. */
+const PARTS_PER_SCAN = 1_024
+const PAGE = { limit: 256, bytesMax: CLIENT_PAGE_BYTES_MAX, values: false }
+
+/**
+ * Leaves out most of the parts that have no key, for a job that would pay a round trip for each.
+ * The parts are adjacent, and in the order of the scan. It may leave out those after `limit` keys.
+ */
+export async function occupiedParts(
+  parts: readonly KeySpan[],
+  scan: (bounds: ScanBounds) => Promise<ScanPage>,
+  { reverse = false, limit = Number.POSITIVE_INFINITY } = {},
+): Promise<KeySpan[]> {
+  const occupied = new Set<KeySpan>()
+  for (let next = 0; limit > 0; next++) {
+    if (parts.length - next < PARTS_MIN) return [...occupied, ...parts.slice(next)]
+    const last = Math.min(next + PARTS_PER_SCAN, parts.length) - 1
+    const span = { start: parts[reverse ? last : next]!.start, end: parts[reverse ? next : last]!.end }
+    const { entries, more } = await scan({ reverse, ...span, ...PAGE, limit: Math.min(limit, PAGE.limit) })
+    for (const { key } of entries) {
+      while (!spanContains(parts[next]!, key)) next++
+      occupied.add(parts[next]!)
+    }
+    limit -= entries.length
+    if (!more) next = last
+  }
+  return [...occupied]
+}
