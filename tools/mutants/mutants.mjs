@@ -1,6 +1,7 @@
 // @ts-check
 import { accessMutants } from './access.mjs'
 import { backupMutants } from './backup.mjs'
+import { confirmationMutants } from './confirmation.mjs'
 import { containmentMutants } from './containment.mjs'
 import { coordinationMutants } from './coordination.mjs'
 import { dedupMutants } from './dedup.mjs'
@@ -47,6 +48,7 @@ export const mutants = [
   ...slowReadMutants,
   ...staleReadMutants,
   ...stateMutants,
+  ...confirmationMutants,
   ...containmentMutants,
   ...upgradeMutants,
   ...accessMutants,
@@ -58,9 +60,9 @@ export const mutants = [
   {
     name: 'read-without-confirmation',
     row: '11: a deposed leader serves reads',
-    file: 'packages/raft-core/src/reads.ts',
-    find: 'reads.rounds[0]!.round <= confirmed',
-    put: 'reads.rounds[0]!.round <= Math.max(confirmed, reads.round)',
+    file: 'packages/raft-core/src/raft-group.ts',
+    find: 'voter === id || peers.includes(voter)',
+    put: 'true',
     test: 'packages/raft-core/src/scripts',
   },
   {
@@ -326,8 +328,8 @@ export const mutants = [
     name: 'request-keeps-its-memory',
     row: 'rule: the budget ends at zero',
     file: 'packages/rpc/src/served-calls.ts',
-    find: 'answer, memory)\n      memory?.close()',
-    put: 'answer, memory)\n      memory?.release(memory.bytes - 1)',
+    find: 'answer, memory, isUrgent)\n      memory?.close()',
+    put: 'answer, memory, isUrgent)\n      memory?.release(memory.bytes - 1)',
     test: 'packages/simulator/src/scenarios/small-budget',
   },
   {

@@ -16,9 +16,9 @@ export const raftCoreMutants = [
   {
     name: 'read-before-own-commit',
     row: '2: a leader serves reads before it commits in its term',
-    file: 'packages/raft-core/src/reads.ts',
-    find: 'leader.reads.asked.length > 0 && state.commitIndex >= leader.termStartIndex',
-    put: 'leader.reads.asked.length > 0',
+    file: 'packages/raft-core/src/raft-group.ts',
+    find: ' && commitIndex >= role.termStartIndex',
+    put: '',
     test: 'packages/raft-core',
   },
   {

@@ -12,7 +12,6 @@ import { becomeFollower } from './elections.js'
 import { ENTRY_HEADER_BYTES, EntryType, sealEntry } from './entry.js'
 import type { GroupState } from './group-state.js'
 import { PeerProgress } from './progress.js'
-import { applyConfirmedRounds } from './reads.js'
 import { advanceCommit, wantSnapshot } from './replication.js'
 import { type Leader, peerOf } from './role.js'
 
@@ -90,7 +89,6 @@ function updatePeers(state: GroupState, leader: Leader): void {
   leader.replicationDue = true
   // The new quorum may be smaller.
   advanceCommit(state, leader)
-  applyConfirmedRounds(state, leader)
 }
 
 function newPeer(id: ReplicaId, nextIndex: number): PeerProgress {

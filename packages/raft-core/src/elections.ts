@@ -5,7 +5,6 @@ import type { GroupState } from './group-state.js'
 import type { TimeoutNow, VoteReply, VoteRequest } from './message.js'
 import { PeerProgress } from './progress.js'
 import { isQuorum, voteResult } from './quorum.js'
-import { dropReads, pendingReadRound } from './reads.js'
 import { advanceCommit, continueTransfer } from './replication.js'
 import { type Candidate, type Leader, type PreCandidate, peerOf } from './role.js'
 
@@ -21,7 +20,6 @@ import { type Candidate, type Leader, type PreCandidate, peerOf } from './role.j
 /** `leader` is `NONE` if the term has no known leader. */
 export function becomeFollower(state: GroupState, term: Term, leader: ReplicaId): void {
   assert(term >= state.term, 'the term must not decrease')
-  if (state.role.kind === 'leader') dropReads(state, state.role)
   if (term > state.term) {
     state.term = term
     state.vote = NONE
@@ -92,18 +90,10 @@ function becomeLeader(state: GroupState): void {
     peers: peersOf(state.configuration, id).map((peer) => new PeerProgress(peer, termStartIndex)),
     termStartIndex,
     lastChangeIndex: termStartIndex,
-    reads: {
-      asked: [],
-      rounds: [],
-      round: 0,
-      waitingCount: 0,
-      roundOf: (voter) => (voter === id ? leader.reads.round : (peerOf(leader, voter)?.readRound ?? 0)),
-    },
     matchOf: (voter) => (voter === id ? log.durableIndex : (peerOf(leader, voter)?.matchIndex ?? 0)),
     uncommittedBytes: 0,
     heartbeatElapsedTicks: 0,
     heartbeatDue: false,
-    readRoundDue: false,
     replicationDue: true,
     transfer: undefined,
   }
@@ -251,9 +241,7 @@ export function tickLeader(state: GroupState, leader: Leader): void {
     }
     for (const peer of leader.peers) peer.recentlyActive = false
   }
-  const isDue = ++leader.heartbeatElapsedTicks >= heartbeatIntervalTicks
-  // If a read round is still unconfirmed, send it to all peers.
-  if (isDue || pendingReadRound(leader) > 0) leader.heartbeatDue = true
+  if (++leader.heartbeatElapsedTicks >= heartbeatIntervalTicks) leader.heartbeatDue = true
 }
 
 function isQuorumActive({ configuration, id }: GroupState, leader: Leader): boolean {

@@ -44,13 +44,7 @@ export function onHeartbeat(state: GroupState, heartbeat: Heartbeat): void {
     state.quiescent = true
     return
   }
-  state.send({
-    kind: 'heartbeat-reply',
-    from: state.id,
-    to: heartbeat.from,
-    term: state.term,
-    readRound: heartbeat.readRound,
-  })
+  state.send({ kind: 'heartbeat-reply', from: state.id, to: heartbeat.from, term: state.term })
 }
 
 /**

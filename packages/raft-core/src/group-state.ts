@@ -2,7 +2,7 @@ import { type LogIndex, NONE, type ReplicaId, type Term } from '@cordillera/base
 import type { Configuration } from './configuration.js'
 import type { Message } from './message.js'
 import type { RaftOptions } from './options.js'
-import type { ConfirmedRead, Ready } from './ready.js'
+import type { Ready } from './ready.js'
 import type { Role } from './role.js'
 import { UnstableLog } from './unstable-log.js'
 
@@ -33,7 +33,6 @@ export class GroupState {
   /** While the host installs a snapshot, the group neither delivers entries nor campaigns. */
   isRestoring = false
 
-  nextReadId = 1
   readonly outbox = new Outbox()
 
   constructor(options: RaftOptions) {
@@ -79,8 +78,6 @@ export class GroupState {
 class Outbox {
   messages: Message[] = EMPTY
   messagesAfterSync: Message[] = EMPTY
-  reads: ConfirmedRead[] = EMPTY
-  readsDropped: number[] = EMPTY
   /** Peers that need a snapshot. */
   snapshots: ReplicaId[] = EMPTY
   /** The next load to request. Only one load runs at a time. */

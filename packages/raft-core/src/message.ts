@@ -64,15 +64,12 @@ export interface AppendReply extends Addressed {
 export interface Heartbeat extends Addressed {
   readonly kind: 'heartbeat'
   readonly commitIndex: LogIndex
-  /** The read round that a reply will confirm (thesis 6.4), or 0. */
-  readonly readRound: number
   /** The leader is quiescing. A follower does too if its log ends at `commitIndex` in this term. */
   readonly quiesce: boolean
 }
 
 export interface HeartbeatReply extends Addressed {
   readonly kind: 'heartbeat-reply'
-  readonly readRound: number
 }
 
 /** TimeoutNow (thesis 3.10): campaign at once. */

@@ -39,9 +39,6 @@ export const defaultRaftLimits = {
   uncommittedBytesMax: 32 * 1024 * 1024,
 } as const
 
-/** Limit on pending read requests per group. One request usually covers many client reads. */
-export const READS_WAITING_MAX = 4096
-
 export function checkOptions(options: RaftOptions): void {
   const { log, hardState, appliedIndex } = options
   assert(options.replicaId !== NONE, 'a replica must have an id')

@@ -22,14 +22,8 @@ export class PeerProgress {
   hasProbed = false
   /** Send an append even if it is empty. The reply reveals whether earlier appends were lost. */
   forceAppend = false
-  /** The next heartbeat reply starts a check for lost appends. Read rounds do not set this. */
-  isLossCheckDue = false
   /** The peer has replied since the last CheckQuorum (thesis 6.2). */
   recentlyActive = false
-  /** The latest read round that the peer confirmed. Reset to 0 when the peer is unreachable. */
-  readRound = 0
-  /** The latest round for which `sendReadRound` picked this peer. */
-  askedRound = 0
   readonly inflights = new Inflights()
 
   constructor(id: ReplicaId, nextIndex: LogIndex) {

@@ -9,8 +9,8 @@ import type { Configuration } from './configuration.js'
 type Voters = Pick<Configuration, 'voters' | 'outgoing'>
 
 /**
- * The highest index, or read round, that a quorum has reached. This runs on every append reply, so
- * it counts the few voters in quadratic time rather than allocate and sort.
+ * The highest index that a quorum has reached. This runs on every append reply, so it counts the
+ * few voters in quadratic time rather than allocate and sort.
  */
 export function committedIndex(configuration: Voters, matchOf: (voter: ReplicaId) => LogIndex): LogIndex {
   const { voters, outgoing } = configuration

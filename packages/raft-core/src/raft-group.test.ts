@@ -1,7 +1,7 @@
 import { InvariantViolation, SeededRandom } from '@cordillera/base'
 import { describe, expect, it } from 'vitest'
 import { ENTRY_HEADER_BYTES, type Entry, EntryType, sealEntry } from './entry.js'
-import { defaultRaftLimits, READS_WAITING_MAX } from './options.js'
+import { defaultRaftLimits } from './options.js'
 import { PeerProgress } from './progress.js'
 import { RaftGroup } from './raft-group.js'
 import { MemoryLog } from './testing/memory-log.js'
@@ -29,7 +29,7 @@ function follower(seed = 1, voters = [1, 2, 3], log = new MemoryLog()): RaftGrou
     appliedIndex: 0,
     random: new SeededRandom(seed),
   })
-  group.step({ kind: 'heartbeat', from: 2, to: 1, term: 1, commitIndex: 0, readRound: 0, quiesce: false })
+  group.step({ kind: 'heartbeat', from: 2, to: 1, term: 1, commitIndex: 0, quiesce: false })
   return group
 }
 
@@ -146,7 +146,6 @@ describe('RaftGroup', () => {
       to: 1,
       term: 1,
       commitIndex: 0,
-      readRound: 0,
       quiesce: false,
     } as const
     const ticks = Array.from({ length: 50 }, (_, seed) => {
@@ -223,16 +222,6 @@ describe('RaftGroup', () => {
     expect(sent.map(({ bytes }) => bytes === entries[0]!.bytes)).toEqual([true, true])
   })
 
-  it('refuses reads above the limit until earlier ones are confirmed', () => {
-    const cluster = leaderOf([1, 2, 3])
-    const leader = cluster.replica(1)
-    for (let i = 0; i < READS_WAITING_MAX; i++) expect(cluster.read(leader)).toBeTypeOf('number')
-    expect(cluster.read(leader)).toBe('overloaded')
-    cluster.settle()
-    expect(cluster.confirmedReadCount).toBe(READS_WAITING_MAX)
-    expect(cluster.read(leader)).toBeTypeOf('number')
-  })
-
   it('counts the window in bytes as well as in messages', () => {
     const cluster = leaderOf([1, 2], { inflightBytesMax: 50, appendBytesMax: 30 })
     const leader = cluster.replica(1)
@@ -264,7 +253,7 @@ describe('RaftGroup', () => {
       const ready = group.takeReady()
       expect(ready.syncToken).toBe(0)
       expect(ready.hardState ?? ready.load ?? ready.roleChange).toBeUndefined()
-      const lists = [ready.entries, ready.messages, ready.messagesAfterSync, ready.committed, ready.reads]
+      const lists = [ready.entries, ready.messages, ready.messagesAfterSync, ready.committed]
       expect(lists.flat()).toEqual([])
     }
   })
@@ -307,12 +296,12 @@ describe('RaftGroup', () => {
 
   it('ignores messages addressed to another replica', () => {
     const group = follower()
-    group.step({ kind: 'heartbeat', from: 2, to: 3, term: 9, commitIndex: 0, readRound: 0, quiesce: false })
+    group.step({ kind: 'heartbeat', from: 2, to: 3, term: 9, commitIndex: 0, quiesce: false })
     expect(group.term).toBe(1)
   })
 
   it('throws on input that violates an invariant', () => {
-    const beyond = { kind: 'heartbeat', from: 2, to: 1, term: 1, commitIndex: 7, readRound: 0, quiesce: false } as const
+    const beyond = { kind: 'heartbeat', from: 2, to: 1, term: 1, commitIndex: 7, quiesce: false } as const
     expect(() => follower().step(beyond)).toThrow(InvariantViolation)
     const { group } = leaderOf([1, 2, 3]).replica(1)
     expect(() => group.step({ ...beyond, commitIndex: 0 })).toThrow(InvariantViolation)

@@ -21,7 +21,6 @@ import type { AppendReply, AppendRequest, Message } from './message.js'
 import { checkOptions, type RaftOptions } from './options.js'
 import type { ProgressView } from './progress.js'
 import { isQuorum } from './quorum.js'
-import { tryQueueRead } from './reads.js'
 import type { Ready, RoleView } from './ready.js'
 import { onAppendReply, onHeartbeatReply, onSnapshotRequest, sendHeartbeats } from './replication.js'
 import { finishRestore, type Snapshot, tryBeginRestore } from './restoring.js'
@@ -162,23 +161,19 @@ export class RaftGroup {
   }
 
   /**
-   * Requests a linearizable read (thesis 6.4). Its id later appears in `Ready.reads` or
-   * `Ready.readsDropped`. One request can cover all client reads that have already arrived.
+   * A linearizable read waits until this index is applied, and until a quorum has confirmed the
+   * leader (thesis 6.4). Undefined unless we lead and have committed an entry of our own term,
+   * because a new leader may not know the true commit index.
    */
-  requestRead(): ReadResult {
-    const state = this.#state
-    const { role } = state
-    if (role.kind !== 'leader') return { kind: 'refused', reason: 'not-leader', leader: state.leader }
-    const readId = tryQueueRead(state, role)
-    if (readId === undefined) return { kind: 'refused', reason: 'overloaded', leader: state.id }
-    if (state.quiescent) this.wake()
-    return { kind: 'asked', readId }
+  get readIndex(): LogIndex | undefined {
+    const { role, commitIndex } = this.#state
+    return role.kind === 'leader' && commitIndex >= role.termStartIndex ? commitIndex : undefined
   }
 
   /**
-   * Confirms leadership without a read round, as of the moment when `peer` was in `term`. True if
-   * we lead that term and form a quorum with `peer`. A later leader would have needed a vote from
-   * one of us, which would have raised that voter's term. A single voter needs no peer.
+   * Confirms leadership as of the moment when `peer` was in `term`. True if we lead that term and
+   * form a quorum with `peer`. A later leader would have needed a vote from one of us, which would
+   * have raised that voter's term. A single voter needs no peer.
    */
   isConfirmedBy(peer: ReplicaId, term: Term): boolean {
     const state = this.#state
@@ -277,10 +272,7 @@ export class RaftGroup {
     if (role.kind !== 'leader') return
     if (role.transfer?.to === peer) role.transfer = undefined
     const progress = peerOf(role, peer)
-    if (progress === undefined) return
-    progress.readRound = 0
-    role.readRoundDue = true
-    if (progress.state !== 'replicate') return
+    if (progress?.state !== 'replicate') return
     progress.become('probe')
     role.replicationDue = true
   }
@@ -334,7 +326,7 @@ export class RaftGroup {
     if (role.kind !== 'leader' || quiescent || isJoint(configuration)) return false
     const { lastIndex } = log
     if (commitIndex !== lastIndex || appliedIndex !== lastIndex || log.durableIndex !== lastIndex) return false
-    if (log.isSyncing || role.transfer !== undefined || role.reads.waitingCount > 0) return false
+    if (log.isSyncing || role.transfer !== undefined) return false
     return role.peers.every((peer) => peer.isCaughtUp(lastIndex))
   }
 
@@ -357,7 +349,7 @@ export class RaftGroup {
     state.role.heartbeatDue = true
   }
 
-  /** A quiescent group needs no ticks. Proposals, reads and requests from peers wake it. */
+  /** A quiescent group needs no ticks. Proposals and requests from peers wake it. */
   get quiescent(): boolean {
     return this.#state.quiescent
   }
@@ -428,10 +420,6 @@ export type ProposeResult<Reason = never> =
       readonly reason: 'not-leader' | 'overloaded' | 'transferring' | Reason
       readonly leader: ReplicaId
     }
-
-export type ReadResult =
-  | { readonly kind: 'asked'; readonly readId: number }
-  | { readonly kind: 'refused'; readonly reason: 'not-leader' | 'overloaded'; readonly leader: ReplicaId }
 
 const UNREACHABLE_JITTER_TICKS = 3
 const TURN_TICKS = 4

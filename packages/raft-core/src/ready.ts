@@ -31,21 +31,12 @@ export interface Ready {
   readonly messagesAfterSync: readonly Message[]
   /** The next entries to apply. They are committed and locally durable. */
   readonly committed: readonly Entry[]
-  /** Confirmed reads. Serve each one after its `index` is applied. */
-  readonly reads: readonly ConfirmedRead[]
-  /** Reads abandoned when leadership was lost, oldest first. They are safe to retry elsewhere. */
-  readonly readsDropped: readonly number[]
   /** Entries to read from disk, either for a lagging peer or to apply them. */
   readonly load: { readonly from: LogIndex; readonly to: LogIndex; readonly bytesMax: number } | undefined
   /** Peers that need a snapshot. The host sends one to each, then calls `onSnapshotEnded`. */
   readonly snapshots: readonly ReplicaId[]
   /** Set if the term, role or leader changed since the last `Ready`. */
   readonly roleChange: RoleView | undefined
-}
-
-export interface ConfirmedRead {
-  readonly readId: number
-  readonly index: LogIndex
 }
 
 export interface RoleView {

@@ -1,11 +1,9 @@
 import { assert, type LogIndex, NONE } from '@cordillera/base'
-import { isJoint, isVoter } from './configuration.js'
 import type { Entry } from './entry.js'
 import { EMPTY, type GroupState, pushed } from './group-state.js'
 import type { AppendReply, HeartbeatReply, SnapshotRequest } from './message.js'
 import type { PeerProgress } from './progress.js'
 import { committedIndex } from './quorum.js'
-import { onReadRoundConfirmed, pendingReadRound } from './reads.js'
 import { type Leader, peerOf } from './role.js'
 
 /**
@@ -135,15 +133,12 @@ export function onHeartbeatReply(state: GroupState, leader: Leader, reply: Heart
   const peer = peerOf(leader, reply.from)
   if (peer === undefined) return
   peer.recentlyActive = true
-  // Under load, appends are in flight during every read round. That is no sign of a loss.
-  const isCheckDue = peer.isLossCheckDue || peer.paused
-  peer.paused = peer.isLossCheckDue = false
-  if (peer.state === 'probe' || (isCheckDue && peer.matchIndex < state.log.lastIndex)) {
+  peer.paused = false
+  if (peer.state === 'probe' || peer.matchIndex < state.log.lastIndex) {
     // Appends or their replies may have been lost. Find out, even if the window is full.
     peer.forceAppend = true
     leader.replicationDue = true
   }
-  onReadRoundConfirmed(state, leader, reply)
 }
 
 /** Only entries of the current term commit by counting replicas (paper, 5.4.2 and figure 8). */
@@ -154,42 +149,11 @@ export function advanceCommit(state: GroupState, leader: Leader): void {
 
 export function sendHeartbeats(state: GroupState, leader: Leader, quiesce: boolean): void {
   leader.heartbeatDue = false
-  leader.readRoundDue = false
   leader.heartbeatElapsedTicks = 0
-  const readRound = pendingReadRound(leader)
-  for (const peer of leader.peers) {
-    peer.isLossCheckDue = true
-    sendHeartbeat(state, peer, readRound, quiesce)
-  }
+  for (const peer of leader.peers) sendHeartbeat(state, peer, quiesce)
 }
 
-/**
- * Sends the latest read round to just enough voters for a quorum, or to all of them in a joint
- * configuration. Prefers peers that confirmed recent rounds. Ties go to the next id after the
- * leader's, which spreads the load over the nodes. If a peer is silent, the next tick asks all.
- */
-export function sendReadRound(state: GroupState, leader: Leader): void {
-  leader.readRoundDue = false
-  const readRound = pendingReadRound(leader)
-  if (readRound === 0) return
-  const { peers } = leader
-  const { voters } = state.configuration
-  const needed = isJoint(state.configuration) ? peers.length : Math.min(voters.length >>> 1, peers.length)
-  const afterLeader = peers.findIndex(({ id }) => id > state.id)
-  for (let asked = 0; asked < needed; asked++) {
-    let best: PeerProgress | undefined
-    for (let i = 0; i < peers.length; i++) {
-      const peer = peers[(Math.max(afterLeader, 0) + i) % peers.length]!
-      if (peer.askedRound === readRound || !isVoter(state.configuration, peer.id)) continue
-      if (best === undefined || peer.readRound > best.readRound) best = peer
-    }
-    if (best === undefined) return
-    best.askedRound = readRound
-    sendHeartbeat(state, best, readRound, false)
-  }
-}
-
-function sendHeartbeat(state: GroupState, peer: PeerProgress, readRound: number, quiesce: boolean): void {
+function sendHeartbeat(state: GroupState, peer: PeerProgress, quiesce: boolean): void {
   state.send({
     kind: 'heartbeat',
     from: state.id,
@@ -197,7 +161,6 @@ function sendHeartbeat(state: GroupState, peer: PeerProgress, readRound: number,
     term: state.term,
     // Beyond its match index, the peer may have entries that conflict with ours.
     commitIndex: Math.min(peer.matchIndex, state.commitIndex),
-    readRound,
     quiesce,
   })
 }

@@ -36,7 +36,6 @@ export interface Leader {
    * Starts at `termStartIndex`, because any inherited entry could be a change.
    */
   lastChangeIndex: LogIndex
-  readonly reads: ReadQueue
   /** The durable index of a voter, including the leader itself. */
   readonly matchOf: (voter: ReplicaId) => LogIndex
   /** Bytes proposed in this term and not yet delivered to be applied. */
@@ -44,24 +43,9 @@ export interface Leader {
   heartbeatElapsedTicks: number
   /** The next `Ready` sends heartbeats to all peers. */
   heartbeatDue: boolean
-  /** The next `Ready` sends the latest read round to a quorum. */
-  readRoundDue: boolean
   /** The next `Ready` checks every peer for appends to send. */
   replicationDue: boolean
   transfer: Transfer | undefined
-}
-
-/** Reads that wait for a quorum to confirm the leader. See `reads.ts`. */
-interface ReadQueue {
-  /** Ids of reads that are not in a round yet. */
-  asked: number[]
-  /** Unconfirmed rounds, oldest first. */
-  readonly rounds: { readonly round: number; readonly index: LogIndex; readonly readIds: readonly number[] }[]
-  /** The number of the latest round. */
-  round: number
-  waitingCount: number
-  /** The latest round that a voter has confirmed. */
-  readonly roundOf: (voter: ReplicaId) => number
 }
 
 /** A leader transfer in progress (thesis 3.10). */

@@ -2,9 +2,8 @@ import { assert, type LogIndex, NONE } from '@cordillera/base'
 import type { Entry } from './entry.js'
 import { EMPTY, type GroupState } from './group-state.js'
 import type { Message } from './message.js'
-import { hasReadRoundToStart, startReadRound } from './reads.js'
 import type { HardState, Ready, RoleView } from './ready.js'
-import { sendAppends, sendHeartbeats, sendReadRound } from './replication.js'
+import { sendAppends, sendHeartbeats } from './replication.js'
 
 /** A new commit index alone causes no write. It is persisted with the next entries or vote. */
 
@@ -12,10 +11,8 @@ export function hasReady(state: GroupState): boolean {
   const { outbox, role, log } = state
   if (log.hasPending || isHardStateDue(state)) return true
   if (outbox.messages.length > 0 || outbox.messagesAfterSync.length > 0) return true
-  if (outbox.reads.length > 0 || outbox.readsDropped.length > 0 || outbox.snapshots.length > 0) return true
-  if (role.kind === 'leader') {
-    if (role.replicationDue || role.heartbeatDue || role.readRoundDue || hasReadRoundToStart(state, role)) return true
-  }
+  if (outbox.snapshots.length > 0) return true
+  if (role.kind === 'leader' && (role.replicationDue || role.heartbeatDue)) return true
   return isDeliveryDue(state) || isRoleViewDue(state)
 }
 
@@ -23,13 +20,11 @@ export function takeReady(state: GroupState): Ready {
   const { outbox, role, log } = state
   const committed = takeCommitted(state)
   if (role.kind === 'leader') {
-    if (hasReadRoundToStart(state, role)) startReadRound(state, role)
     if (role.replicationDue) {
       role.replicationDue = false
       sendAppends(state, role)
     }
     if (role.heartbeatDue) sendHeartbeats(state, role, false)
-    else if (role.readRoundDue) sendReadRound(state, role)
   }
   const hasEntries = log.hasPending
   const mustWrite = hasEntries || isHardStateDue(state)
@@ -46,8 +41,6 @@ export function takeReady(state: GroupState): Ready {
     messages: mustSync ? outbox.messages : joined(outbox.messages, outbox.messagesAfterSync),
     messagesAfterSync: mustSync ? outbox.messagesAfterSync : EMPTY,
     committed,
-    reads: outbox.reads,
-    readsDropped: outbox.readsDropped,
     load: takeLoad(state),
     snapshots: outbox.snapshots,
     roleChange: takeRoleChange(state),
@@ -56,8 +49,6 @@ export function takeReady(state: GroupState): Ready {
   if (role.kind === 'candidate' && hardState !== undefined) role.voteSyncToken = ready.syncToken
   outbox.messages = EMPTY
   outbox.messagesAfterSync = EMPTY
-  outbox.reads = EMPTY
-  outbox.readsDropped = EMPTY
   outbox.snapshots = EMPTY
   return ready
 }

@@ -7,6 +7,7 @@ import type { AgedTimestamps } from './aged-timestamps.js'
 import type { Elections } from './elections.js'
 import type { PiggybackedTimestamps } from './piggybacked-timestamps.js'
 import type { Proposals } from './proposals.js'
+import type { Confirmations } from './reads/confirmations.js'
 import type { RecentGets } from './recent-gets.js'
 import type { ReplicasCounts, ReplicasOptions } from './replicas-options.js'
 import type { Reservations } from './reservations.js'
@@ -23,6 +24,7 @@ export interface StoreContext extends ReplicasOptions {
   readonly gate: TimestampGate
   readonly aged: AgedTimestamps
   readonly piggybacked: PiggybackedTimestamps
+  readonly confirmations: Confirmations
   readonly gets: RecentGets
   readonly reservations: Reservations
   /** Stops the store. Only the first call has an effect. */

@@ -1,6 +1,6 @@
 import type { NodeId, RangeId } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
-import type { SnapshotMessage } from '@cordillera/rpc'
+import type { RangeReply, SnapshotMessage, TermsRequest } from '@cordillera/rpc'
 import { turnToCampaign } from './campaigns.js'
 import type { StoreContext } from './context.js'
 import type { LeadershipMover } from './leadership-mover.js'
@@ -47,6 +47,19 @@ export class MessageDispatcher {
     } catch (error) {
       replica.onFailed(error)
     }
+  }
+
+  /** Only active replicas answer. Any other may have lost a vote, or been replaced. */
+  onTerms({ rangeIds }: TermsRequest): RangeReply {
+    const { counts } = this.#shared
+    counts.raftMessagesReceived++
+    counts.raftMessagesSent++
+    const peers = rangeIds.map((rangeId) => {
+      const replica = this.#deps.registry.active.get(rangeId)
+      if (replica === undefined || replica.isClosed) return { replicaId: 0, term: 0 }
+      return { replicaId: replica.replicaId, term: replica.term }
+    })
+    return { kind: 'terms', peers }
   }
 
   onSnapshot(from: NodeId, message: SnapshotMessage): void {

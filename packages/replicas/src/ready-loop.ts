@@ -62,6 +62,7 @@ export class ReadyLoop {
         replica.onFailed(error)
       }
     }
+    this.#shared.confirmations.send()
     if (this.#syncing.length > 0) this.#flush()
   }
 

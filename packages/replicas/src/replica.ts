@@ -23,7 +23,7 @@ import {
   type VersionedValue,
   WriteBlockBuilder,
 } from '@cordillera/ranges'
-import type { Asker, RangeRequest, RefusedReply, WriteRequest } from '@cordillera/rpc'
+import type { Asker, RangeRequest, RefusedReply, TermsRequest, WriteRequest } from '@cordillera/rpc'
 import type { GroupLog, ReplicaState } from '@cordillera/storage'
 import { answerTimestamps, type LeadershipCheck, type SystemRange } from '@cordillera/timestamps'
 import { CommittedEntries } from './committed-entries.js'
@@ -34,6 +34,9 @@ import { isAlone, openRaftGroup } from './open-raft-group.js'
 import { type PendingBlock, Proposals, type ReplyTo } from './proposals.js'
 import { ReplicaReads } from './reads/replica-reads.js'
 import { TimestampOrder } from './timestamp-order.js'
+
+/** The store answers a {@link TermsRequest} itself. */
+export type ReplicaRequest = Exclude<RangeRequest, TermsRequest>
 
 /** The parts of the store that a replica reports to. All replicas share one such object. */
 export interface ReplicaHost {
@@ -212,23 +215,26 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
   }
 
   /** Calls `reply` exactly once, possibly before returning. A write's block must be well-formed. */
-  execute(request: RangeRequest, reply: ReplyTo): void {
+  execute(request: ReplicaRequest, reply: ReplyTo): void {
     const refusal = this.#decideRefusal(request)
     if (refusal !== undefined) {
       reply(this.refused(refusal))
       return
     }
-    this.requestsSinceTick++
     if (request.kind === 'read' || (request.kind === 'scan' && !request.isBackground)) this.#onUserWork()
     this.sampler?.onRequest(request)
     switch (request.kind) {
       case 'write':
+        this.requestsSinceTick++
         this.counts.writes += request.count
         if (this.shared.reservations.mayConcern(request)) this.#writeUnreserved(request, reply)
         else this.#write(request, reply)
         return
       case 'timestamps':
         answerTimestamps(request, this, this.shared.oracle, reply)
+        break
+      case 'index':
+        this.#reads.addIndex(request, reply)
         break
       default:
         if (request.kind === 'read' || request.kind === 'scan')
@@ -276,7 +282,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     return transactions.hasIntents && meetsOnlyClosedIntents(decodeWriteBlock(block), transactions)
   }
 
-  #decideRefusal(request: RangeRequest): RefusedReply['reason'] | undefined {
+  #decideRefusal(request: ReplicaRequest): RefusedReply['reason'] | undefined {
     if (this.#closed) return 'closing'
     const mayFollow = (request.kind === 'read' || request.kind === 'scan') && request.byFollower
     if (this.core.role !== 'leader' && !(mayFollow && this.isMember)) return 'not-leader'
@@ -339,8 +345,6 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     else this.#send(ready.messagesAfterSync)
     if (ready.roleChange !== undefined) this.#onRoleChange()
     this.#committed.apply(ready.committed)
-    for (const readId of ready.readsDropped) this.#reads.onDropped(readId)
-    for (const { readId, index } of ready.reads) this.#reads.onConfirmed(readId, index)
     this.#reads.serve()
     if (ready.load !== undefined) this.#load(ready.load)
     this.#campaignIfAlone()

@@ -18,9 +18,10 @@ import { isAlone, removeOrphanedLogs } from './open-raft-group.js'
 import { PiggybackedTimestamps } from './piggybacked-timestamps.js'
 import type { ReplyTo } from './proposals.js'
 import type { Quarantine } from './quarantine.js'
+import { Confirmations } from './reads/confirmations.js'
 import { ReadyLoop } from './ready-loop.js'
 import { RecentGets } from './recent-gets.js'
-import type { Replica, ReplicaObserver } from './replica.js'
+import type { Replica, ReplicaObserver, ReplicaRequest } from './replica.js'
 import { ReplicaLifecycle } from './replica-lifecycle.js'
 import { ReplicaRegistry } from './replica-registry.js'
 import { ReplicasCounts, type ReplicasOptions } from './replicas-options.js'
@@ -94,7 +95,8 @@ export class Replicas {
     const { registry, counts, elections, stores, aged, piggybacked } = this
     const gate = new TimestampGate(options, stores)
     const services = { counts, elections, stores, gate, aged, piggybacked, reservations: new Reservations(clock) }
-    this.#shared = { ...options, phase: 'running', ...services, gets: new RecentGets(), onFatal }
+    const confirmations = new Confirmations(options, counts)
+    this.#shared = { ...options, phase: 'running', ...services, confirmations, gets: new RecentGets(), onFatal }
 
     this.#loop = new ReadyLoop(this.#shared)
     this.#sender = new SnapshotSender(this.#shared, this.snapshotRate)
@@ -148,6 +150,10 @@ export class Replicas {
 
   /** Calls `reply` exactly once, possibly before returning. Only clients have a `user`. */
   execute(request: RangeRequest, reply: ReplyTo, user?: string): void {
+    if (request.kind === 'terms') {
+      reply(this.dispatcher.onTerms(request))
+      return
+    }
     this.#requests++
     if (this.#shared.phase === 'draining') this.#lastRequestAt = this.#shared.clock.now()
     const replica = this.registry.active.get(request.rangeId)
@@ -158,7 +164,7 @@ export class Replicas {
   }
 
   /** A replica that throws answers only the requests that it has queued. */
-  #run(replica: Replica, request: RangeRequest, reply: ReplyTo, user: string | undefined): void {
+  #run(replica: Replica, request: ReplicaRequest, reply: ReplyTo, user: string | undefined): void {
     let isAnswered = false
     let hasFailed = false
     const done: ReplyTo = (answer) => {
@@ -262,6 +268,7 @@ export class Replicas {
       if (this.#shared.phase === 'running') this.campaigns.tick()
       this.#loop.awake.tick(this.#loop.isBehind || this.campaigns.isBusy)
       this.stores.onTick()
+      this.#shared.confirmations.onTick()
       this.leaderships.onTick(this.replicas())
       this.retention.onTick()
       if (this.#ticksUntilSessionCheck > 0 && --this.#ticksUntilSessionCheck === 0)

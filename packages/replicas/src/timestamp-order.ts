@@ -39,6 +39,29 @@ import { assert, type Term, type Version } from '@cordillera/base'
  * The last case does not use the floor, so a new leader need not learn its predecessor's floor. A
  * similar argument extends rule 2 across terms, which `onApplied` asserts.
  *
+ * ## Confirming a leader
+ *
+ * A round asks the peers' nodes for the ids and terms of their replicas (`Confirmations`). It
+ * succeeds if the leader still leads term t, and forms a quorum with the peers that answered t.
+ * Then no later term had a leader when the round began. Suppose that one had, and take the first.
+ * Its voters include a member of that quorum, whose term was above t from its vote on. That member
+ * cannot have answered t. No step uses a clock, or needs a replica to be awake.
+ *
+ * - *Restarts.* A vote counts only once its term is durable. So a crash can only take back a term
+ *   in which the replica has helped to elect nobody, and an answer need not wait for a sync. A
+ *   reply belongs to one request on one connection, so it never reaches a later round.
+ * - *Lost votes.* A quarantined or removed replica does not answer. Its successor on the same node
+ *   has another id, and only the ids in the leader's configuration count.
+ * - *Membership.* The leader has committed in term t, and proposes a change only after it has
+ *   applied the previous one. So the first later leader is elected in the same or an adjacent
+ *   configuration, and the quorums intersect (`raft-core/src/changes.ts`). A joint configuration
+ *   needs both majorities, and learners never count.
+ * - *Transfers.* The target needs votes in a later term, like any other candidate.
+ * - *Splits and merges.* Another range takes over keys only after a split or a freeze has committed
+ *   here. If that was before the round began, the read index covers it, and the read is refused.
+ * - *Unsafe recovery.* The survivor closes, and continues under a new id. So it never confirms the
+ *   old leader. The other old replicas still could, if a quorum of them was not really lost.
+ *
  * ## Several requests in flight
  *
  * Each write belongs to one request, which was sent after the write arrived, and uses only the

@@ -89,6 +89,7 @@ it('a client reaches only the client handlers and causes no link events', async 
 
 it.each<[string, (links: PeerLinks) => void]>([
   ['a Raft message', (links) => links.sendRaft(1, 4, { kind: 'timeout-now', from: 1, to: 2, term: 9 })],
+  ['a request for terms', (links) => links.call(1, { kind: 'terms', rangeId: 4, rangeIds: [4] }, () => {})],
   ['a snapshot message', (links) => links.sendSnapshot(1, { kind: 'snapshot-cancelled', streamId: 1 })],
   [
     'an outdated notice',

@@ -10,7 +10,6 @@ import {
   type Release,
 } from '@cordillera/base'
 import type { AppendRequest, Message } from '@cordillera/raft-core'
-import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { Stream, type StreamId, type WaitingRecord } from './backlog.js'
 import type { ClientAccount } from './client-budget.js'
 import { writeAsk } from './codec/ask-codec.js'
@@ -32,7 +31,13 @@ import { PendingAsks } from './pending-asks.js'
 import { type OnReply, PendingCalls } from './pending-calls.js'
 import type { RangeReply, RangeRequest } from './range-call.js'
 import { RoundTripMeter } from './round-trip-meter.js'
-import { type CallLimits, REFUSED_OVERLOADED, ServedCalls, type ServedCallsDeps } from './served-calls.js'
+import {
+  type CallLimits,
+  isForTimestamps,
+  REFUSED_OVERLOADED,
+  ServedCalls,
+  type ServedCallsDeps,
+} from './served-calls.js'
 import type { SnapshotMessage } from './snapshot-message.js'
 
 export interface PeerLinkLimits extends LivenessLimits, CallLimits {
@@ -189,7 +194,7 @@ export class PeerLink implements RecordSink {
   sendRaft(rangeId: RangeId, message: Message): boolean {
     if (message.kind === 'append-request') return this.#sendAppend(rangeId, message)
     writeMessage(this.frames.out, rangeId, message)
-    this.#endRecord(rangeId === SYSTEM_RANGE_ID && isReadRound(message))
+    this.#endRecord()
     return true
   }
 
@@ -228,7 +233,7 @@ export class PeerLink implements RecordSink {
     writeRequest(this.frames.out, id, request)
     if (request.kind === 'write') this.#endData(Stream.writes(request.rangeId), start)
     else if (items > 0 || request.kind === 'scan') this.#endData(Stream.reads(request.rangeId), start)
-    else this.#endRecord(request.kind === 'timestamps')
+    else this.#endRecord(isForTimestamps(request))
     return true
   }
 
@@ -496,9 +501,4 @@ export class PeerLink implements RecordSink {
 
 function entryBytesOf({ entries }: AppendRequest): number {
   return entries.reduce((sum, { bytes }) => sum + bytes.length, 0)
-}
-
-/** In the system range, these messages confirm the timestamp oracle's leadership. */
-function isReadRound(message: Message): boolean {
-  return (message.kind === 'heartbeat' || message.kind === 'heartbeat-reply') && message.readRound > 0
 }

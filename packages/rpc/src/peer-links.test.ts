@@ -9,15 +9,15 @@ import type { RangeReply, RangeRequest } from './range-call.js'
 import { MemoryNetwork, type MemoryTransport } from './testing/memory-network.js'
 
 const head = EMPTY_HEAD
-const heartbeat = (term: number, readRound = 0): Message => ({
+const heartbeat = (term: number): Message => ({
   kind: 'heartbeat',
   from: 1,
   to: 2,
   term,
   commitIndex: 3,
-  readRound,
   quiesce: false,
 })
+const terms = (rangeId: number): RangeRequest => ({ kind: 'terms', rangeId, rangeIds: [rangeId] })
 const write: RangeRequest = { kind: 'write', rangeId: 4, count: 1, block: Buffer.from('block') }
 const written: RangeReply = { kind: 'written', outcomes: [9] }
 const read = (count: number): RangeRequest => ({
@@ -355,11 +355,10 @@ describe('frames', () => {
       oldestSnapshot: 0,
       hasSnapshots: false,
     }
-    const round = heartbeat(1, 3)
-    const usual = await turnsOf((links) => links.sendRaft(2, 7, round))
+    const usual = await turnsOf((links) => links.call(2, terms(7), () => {}))
     expect(usual).toBeGreaterThan(2)
     expect(await turnsOf((links) => links.call(2, ask, () => {}))).toBe(0)
-    expect(await turnsOf((links) => links.sendRaft(2, 1, round))).toBe(0)
+    expect(await turnsOf((links) => links.call(2, terms(1), () => {}))).toBe(0)
     expect(await turnsOf((links) => links.sendRaft(2, 1, heartbeat(1)))).toBe(usual)
   })
 
@@ -375,7 +374,7 @@ describe('frames', () => {
       if (perTurn.length < 6) clock.defer(count)
     }
     a.links.sendRaft(3, 7, heartbeat(1))
-    a.links.sendRaft(2, 1, heartbeat(1, 3))
+    a.links.call(2, terms(1), () => {})
     count()
     clock.turn()
     expect(perTurn).toEqual([1, 1, 1, 2, 2, 2])
@@ -559,6 +558,11 @@ describe('a range request', () => {
     const large = { ...write, block: Buffer.alloc(200) } as RangeRequest
     expect(a.links.call(2, large, () => {})).toBe(true)
     expect(a.links.call(2, write, () => {})).toBe(false)
+  })
+
+  it('for terms is sent although the link has no room for other requests', async () => {
+    const [a] = await pair({ callsMax: 1 })
+    expect([write, write, terms(4)].map((request) => a.links.call(2, request, () => {}))).toEqual([true, false, true])
   })
 
   it('drops the connection if the reply does not match', async () => {

@@ -28,8 +28,10 @@ export class PendingCalls {
   /** Returns the call id, or undefined at a limit. A lone request may exceed the byte limit. */
   tryAdd(request: RangeRequest, onReply: OnReply): number | undefined {
     const bytes = requestBytes(request)
-    if (this.#calls.size >= this.#countMax) return undefined
-    if (this.#bytes + bytes > this.#bytesMax && this.#calls.size > 0) return undefined
+    const { size } = this.#calls
+    const isFull = size >= this.#countMax || (this.#bytes + bytes > this.#bytesMax && size > 0)
+    // Two nodes could fill their links with reads that all wait for the other's terms.
+    if (isFull && request.kind !== 'terms') return undefined
     const id = ++this.#lastId
     this.#calls.set(id, { onReply, bytes, shape: replyShape(request) })
     this.#bytes += bytes

@@ -2,7 +2,14 @@ import type { Key, LogIndex, NodeId, RangeId, ReplicaId, Term, Version } from '@
 import type { Descriptor, ScanPage, TransactionId, TransactionRecord, VersionedValue } from '@cordillera/ranges'
 
 /** A request to a range's replica. It batches the operations of one event loop turn. */
-export type RangeRequest = WriteRequest | ReadRequest | ScanRequest | TimestampsRequest | IndexRequest | OutcomeRequest
+export type RangeRequest =
+  | WriteRequest
+  | ReadRequest
+  | ScanRequest
+  | TimestampsRequest
+  | IndexRequest
+  | OutcomeRequest
+  | TermsRequest
 
 /** Proposes a write block, which holds the commands and the epoch. */
 export interface WriteRequest {
@@ -45,7 +52,7 @@ export interface ReadRequest {
 
 /**
  * The sender's own replica of the range, and its term at send time. A voter in the leader's term
- * counts towards confirming the leadership, which can save a heartbeat round.
+ * counts towards confirming the leadership, which can save a {@link TermsRequest}.
  */
 export interface Asker {
   readonly replicaId: ReplicaId
@@ -113,6 +120,14 @@ export interface OutcomeRequest {
   readonly transaction: TransactionId
 }
 
+/** Asks a node for the terms of its replicas, to confirm their leaders. It wakes none of them. */
+export interface TermsRequest {
+  readonly kind: 'terms'
+  /** The most urgent of `rangeIds`: the system range if it is among them. */
+  readonly rangeId: RangeId
+  readonly rangeIds: readonly RangeId[]
+}
+
 export type RangeReply =
   | WrittenReply
   | ValuesReply
@@ -120,6 +135,7 @@ export type RangeReply =
   | TimestampsReply
   | IndexedReply
   | DecidedReply
+  | TermsReply
   | RefusedReply
   | UnknownReply
 
@@ -135,6 +151,12 @@ export interface TimestampsReply {
   readonly first: Version
   /** Versions that were superseded at or below this may be collected. Never decreases. */
   readonly safePoint: Version
+}
+
+/** One entry per range. Both fields are 0 if the node has no active replica of it. */
+interface TermsReply {
+  readonly kind: 'terms'
+  readonly peers: readonly Asker[]
 }
 
 interface IndexedReply {

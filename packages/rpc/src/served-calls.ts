@@ -7,6 +7,7 @@ import {
   type Logger,
   type NodeId,
 } from '@cordillera/base'
+import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { Stream } from './backlog.js'
 import { askCost } from './client-costs.js'
 import { writeAnswer, writeAskFailed } from './codec/ask-codec.js'
@@ -48,6 +49,11 @@ export const REFUSED_OVERLOADED: RangeReply = { kind: 'refused', reason: 'overlo
 /** Small calls log in and find ranges. Their number is limited, so they need no login and no room. */
 const ANONYMOUS_BODY_BYTES_MAX = 1024
 
+/** True if the request asks the oracle, or confirms it. All writes of a node may wait for it. */
+export function isForTimestamps({ kind, rangeId }: RangeRequest): boolean {
+  return kind === 'timestamps' || (kind === 'terms' && rangeId === SYSTEM_RANGE_ID)
+}
+
 /** Serves the range requests and typed calls of one link. Each gets one answer while the link lasts. */
 export class ServedCalls implements RequestServer {
   readonly #deps: ServedCallsDeps
@@ -75,6 +81,7 @@ export class ServedCalls implements RequestServer {
 
   serve(callId: number, request: RangeRequest, memory?: CallMemory): void {
     this.#requests++
+    const isUrgent = isForTimestamps(request)
     let isAnswered = false
     let hasFailed = false
     const reply = (answer: RangeReply): void => {
@@ -82,7 +89,7 @@ export class ServedCalls implements RequestServer {
       assert(!isAnswered, 'a request is answered once')
       isAnswered = true
       this.#requests--
-      this.#reply(callId, answer, memory)
+      this.#reply(callId, answer, memory, isUrgent)
       memory?.close()
     }
     try {
@@ -96,13 +103,13 @@ export class ServedCalls implements RequestServer {
   }
 
   /** Queues the reply even if the transport is full, or the peer would wait forever. */
-  #reply(callId: number, reply: RangeReply, memory?: CallMemory): void {
+  #reply(callId: number, reply: RangeReply, memory?: CallMemory, isUrgent = false): void {
     const link = this.#link
     if (link.isClosed) return
     const bytes = reply.kind === 'values' || reply.kind === 'scanned' ? replyBytes(reply) : 0
     const isRefused = bytes > 0 && !link.policy.maySend(Stream.replies(bytes), bytes, memory)
     writeReply(link.frames, callId, isRefused ? REFUSED_OVERLOADED : reply, bytes)
-    link.endAnswer(reply.kind === 'timestamps')
+    link.endAnswer(isUrgent)
   }
 
   /** Checks the login and the budget before it decodes the body. Throws `CORRUPT`. */

@@ -6,7 +6,7 @@ export interface LeadershipCheck {
   /** True if the asker is in this leader's term and the two form a quorum. */
   isConfirmedBy(asker: Asker): boolean
   /**
-   * Starts a ReadIndex round, and waits until all entries committed (or proposed) so far are
+   * Starts a confirmation round, and waits until all entries committed (or proposed) so far are
    * applied. Replies `indexed` on success, and with a refusal otherwise.
    */
   confirm(entries: 'committed' | 'proposed', done: (reply: RangeReply) => void): void

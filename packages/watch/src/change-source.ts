@@ -36,7 +36,7 @@ export class ChangeSource {
     this.#context = context
     this.#index = index
     this.#recorder = recorder
-    this.#closer = new RangeCloser(context)
+    this.#closer = new RangeCloser()
   }
 
   async answer(questions: readonly Question[], terms: readonly CallerTerm[]): Promise<Answer[]> {

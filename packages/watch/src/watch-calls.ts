@@ -35,13 +35,6 @@ export const SLICE = defineCall({
   timeoutMs: PARKED_MS,
 })
 
-/** Returns the id and term of the callee's replica of each range, or two zeros. */
-export const TERMS = defineCall({
-  name: 'terms',
-  request: v.array(schema.rangeId),
-  reply: v.array(v.tuple([schema.count, schema.count])),
-})
-
 /** Asks for the changes in a span list, after each span's `since` and up to an issued timestamp. */
 export type Question = Infer<typeof question>
 const question = v.object({

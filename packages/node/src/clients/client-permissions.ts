@@ -33,6 +33,7 @@ export function authorize(login: Login, request: RangeRequest): RangeRequest | R
     case 'write':
       return refuseWrites(login, decodeWriteBlock(request.block).commands) ?? request
     case 'index':
+    case 'terms':
     case 'outcome':
       return forbidden([0])
     default:

@@ -125,7 +125,7 @@ export class ClientRequests implements ClientHandlers {
     const request = login === undefined ? sent : authorize(login, sent)
     if (request.kind === 'refused') reply(request)
     else if (request.kind === 'write') replicas.execute(request, reply, login?.user)
-    else if (request.kind === 'timestamps' || request.at === 0) replicas.execute(request, reply)
+    else if (!('at' in request) || request.at === 0) replicas.execute(request, reply)
     else this.#atSnapshot(request.at, reply, (done) => replicas.execute(request, done))
   }
 

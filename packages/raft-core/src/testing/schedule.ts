@@ -154,6 +154,7 @@ export type ActionKind = keyof typeof runs
 
 /** One turn of a healthy host: it receives all its messages and completes all its I/O. */
 function turn(cluster: VirtualCluster, replica: VirtualReplica): void {
+  cluster.answerReads(replica)
   for (let at = cluster.network.length - 1; at >= 0; at--) {
     if (cluster.network[at]!.to === replica.id) cluster.deliver(at)
   }
@@ -227,9 +228,10 @@ export function recover(cluster: VirtualCluster): void {
     const result = leader === undefined ? undefined : cluster.propose(leader, 'the last one')
     if (result?.kind === 'proposed') {
       proposed = result
-      cluster.read(leader!)
       cluster.settle()
     }
+    for (const replica of cluster.running) cluster.read(replica)
+    for (const peer of cluster.running) cluster.answerReads(peer)
     const members = membersOf(cluster)
     const isApplied = members.every(({ applied }) => applied[proposed.index - 1]?.term === proposed.term)
     if (!isApplied || cluster.confirmedReadCount === reads) continue

@@ -58,8 +58,6 @@ export class Script {
     if (entries.length > 0) parts.push(`appends ${entriesText(entries)}`)
     if (hardState !== undefined) parts.push(hardStateText(hardState))
     if (committed.length > 0) parts.push(`applies ${entriesText(committed)}`)
-    for (const { readId, index } of ready.reads) parts.push(`read ${readId} confirmed at ${index}`)
-    for (const readId of ready.readsDropped) parts.push(`read ${readId} dropped`)
     for (const to of snapshots) parts.push(`sends a snapshot to ${to}`)
     if (load !== undefined) parts.push(`loads ${load.from}..${load.to}`)
     for (const part of parts) this.print(`${replica.id}: ${part}`)
@@ -192,10 +190,10 @@ const commands: Readonly<Record<string, Command>> = {
     script.print(`${replica.id}: installed a snapshot at ${replica.restoredIndex}`)
   }),
   read: onEach((script, replica) => {
-    const result = script.cluster.read(replica)
-    script.print(
-      typeof result === 'number' ? `${replica.id}: read ${result} asked` : `${replica.id}: read refused, ${result}`,
-    )
+    const read = script.cluster.read(replica)
+    for (const peer of script.cluster.running) script.cluster.answerReads(peer)
+    if (read === undefined) script.print(`${replica.id}: no read index`)
+    else script.print(`${replica.id}: read at ${read.index} ${read.isConfirmed ? 'confirmed' : 'not confirmed'}`)
   }),
   transfer: onOne((script, { id, group }, { ids }) => {
     script.print(`${id}: transfer to ${ids[1]} ${group.transferLeadership(ids[1]!)}`)
@@ -321,9 +319,9 @@ function detailText(message: Message): string {
       if (message.accepted) return ` accepted to ${message.index}`
       return ` rejected ${message.index} hint=${message.hintIndex}/${message.hintTerm}`
     case 'heartbeat':
-      return ` commit=${message.commitIndex} round=${message.readRound}${message.quiesce ? ' quiesce' : ''}`
+      return ` commit=${message.commitIndex}${message.quiesce ? ' quiesce' : ''}`
     case 'heartbeat-reply':
-      return ` round=${message.readRound}`
+      return ''
     case 'timeout-now':
     case 'snapshot-request':
       return ''

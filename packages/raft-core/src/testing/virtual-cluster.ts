@@ -9,6 +9,16 @@ import { Invariants } from './invariants.js'
 import { MemoryLog } from './memory-log.js'
 import { type Limits, VirtualReplica, type VirtualSnapshot } from './virtual-replica.js'
 
+interface VirtualRead {
+  readonly replica: VirtualReplica
+  readonly term: number
+  readonly index: LogIndex
+  /** The cluster's commit index when the read began. */
+  readonly floor: LogIndex
+  readonly agreeing: ReplicaId[]
+  isConfirmed: boolean
+}
+
 /** A group of replicas and the messages between them. Every step checks the {@link Invariants}. */
 export class VirtualCluster {
   readonly replicas: VirtualReplica[]
@@ -20,8 +30,7 @@ export class VirtualCluster {
   readonly cutLinks = new Set<string>()
   /** Replicas that neither run nor receive messages. */
   readonly paused = new Set<ReplicaId>()
-  /** The cluster's commit index at the time when each pending read was requested. */
-  readonly #readFloors = new Map<string, LogIndex>()
+  readonly #reads = new Set<VirtualRead>()
   confirmedReadCount = 0
   /** How many appends each replica has refused. */
   readonly refusals = new Map<ReplicaId, number>()
@@ -78,17 +87,6 @@ export class VirtualCluster {
     for (const to of ready.snapshots) {
       if (this.cutLinks.has(`${replica.id}>${to}`)) replica.group.onSnapshotEnded(to)
       else this.snapshots.push(replica.snapshotFor(to))
-    }
-    for (const { readId, index } of ready.reads) {
-      const key = this.#readKey(replica, readId)
-      const floor = this.#readFloors.get(key)
-      if (floor === undefined) throw new Error('an unknown read was confirmed')
-      if (index < floor) throw new Error(`stale read (index ${index}, known ${floor})`)
-      this.#readFloors.delete(key)
-      this.confirmedReadCount++
-    }
-    for (const readId of ready.readsDropped) {
-      if (!this.#readFloors.delete(this.#readKey(replica, readId))) throw new Error('a read was dropped twice')
     }
     return ready
   }
@@ -155,18 +153,33 @@ export class VirtualCluster {
     return replica.group.proposeChange(steps, entryBytes(JSON.stringify(steps)))
   }
 
-  /** Returns the read's id, or the reason why it was refused. */
-  read(replica: VirtualReplica): number | string {
-    const result = replica.group.requestRead()
-    if (result.kind === 'refused') return result.reason
-    this.#readFloors.set(this.#readKey(replica, result.readId), this.invariants.committedIndex)
-    return result.readId
+  /** Begins a read, unless the replica has no read index. */
+  read(replica: VirtualReplica): VirtualRead | undefined {
+    const { readIndex: index, term } = replica.group
+    if (index === undefined) return undefined
+    const read = { replica, term, index, floor: this.invariants.committedIndex, agreeing: [], isConfirmed: false }
+    this.#reads.add(read)
+    return read
+  }
+
+  /** Tells the term of `peer` to every pending read that can reach it. */
+  answerReads(peer: VirtualReplica): void {
+    for (const read of this.#reads) {
+      const { replica, term, index, floor, agreeing } = read
+      if (this.cutLinks.has(`${replica.id}>${peer.id}`) || this.cutLinks.has(`${peer.id}>${replica.id}`)) continue
+      if (peer.group.term === term && !agreeing.includes(peer.id)) agreeing.push(peer.id)
+      read.isConfirmed = replica.group.isConfirmedByAll(agreeing, term)
+      if (read.isConfirmed || replica.group.term > term) this.#reads.delete(read)
+      if (!read.isConfirmed) continue
+      if (index < floor) throw new Error(`stale read (index ${index}, known ${floor})`)
+      this.confirmedReadCount++
+    }
   }
 
   crash(replica: VirtualReplica): void {
     this.paused.delete(replica.id)
     replica.crash()
-    for (const key of this.#readFloors.keys()) if (key.startsWith(`${replica.id}:`)) this.#readFloors.delete(key)
+    for (const read of this.#reads) if (read.replica === replica) this.#reads.delete(read)
   }
 
   /** Runs the given replicas and delivers their messages in order until they are idle. */
@@ -209,10 +222,6 @@ export class VirtualCluster {
       this.refusals.set(from.id, (this.refusals.get(from.id) ?? 0) + 1)
     }
     if (!this.cutLinks.has(`${message.from}>${message.to}`)) this.network.push(message)
-  }
-
-  #readKey(replica: VirtualReplica, readId: number): string {
-    return `${replica.id}:${readId}`
   }
 }
 

@@ -70,12 +70,7 @@ describe('reads that arrive during a confirmation round', () => {
     ['get their own rounds if the peers are distant', 50, 4],
   ])('%s', async (_, roundTripMs, expected) => {
     const { stores, range, key, leader } = await open()
-    const rounds = new Set<number>()
     stores.roundTripMs = roundTripMs
-    stores.loses = (message) => {
-      if (message.kind === 'heartbeat' && message.readRound > 0) rounds.add(message.readRound)
-      return false
-    }
     const answers = [1, 2, 3, 4].map(() => {
       const answer = ask(leader, range, key, nobody)
       leader.replicas.replica(range.rangeId)!.process()
@@ -84,7 +79,10 @@ describe('reads that arrive during a confirmation round', () => {
     await stores.until(() => answers.flat().length > 0, 'the first answer')
     if (roundTripMs === 0) expect(answers.flat()).toEqual(['old'])
     await stores.pass(20)
-    expect([answers.flat(), rounds.size]).toEqual([['old', 'old', 'old', 'old'], expected])
+    expect([answers.flat(), stores.termsAsked.flatMap(({ rangeIds }) => rangeIds).length]).toEqual([
+      ['old', 'old', 'old', 'old'],
+      expected,
+    ])
   })
 
   it('are refused if the leader loses its quorum', async () => {

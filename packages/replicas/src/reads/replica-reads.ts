@@ -3,6 +3,7 @@ import { type Intent, isFrozen, SYSTEM_RANGE_ID, type VersionedValue } from '@co
 import {
   type Asker,
   DEFERRED,
+  type IndexRequest,
   type OutcomeRequest,
   PACE_MS,
   type RangeReply,
@@ -49,6 +50,8 @@ export class ReplicaReads {
   /** Follower reads that the leader has not been asked about yet. */
   #followerQueue: WaitingRead[] | undefined
   #followerReadsInFlight = 0
+  #announcedIndex: LogIndex = 0
+  #lastReadId = 0
   /** The state has every entry that was committed before this time, by `Clock.upMs`. */
   #completeAtMs = Number.NEGATIVE_INFINITY
 
@@ -76,6 +79,22 @@ export class ReplicaReads {
       const indexMin = request.at > 0 ? core.lastIndex : 0 // Rule 4.
       this.#waiting.add({ request, reply, indexMin, decisions })
     }
+  }
+
+  /**
+   * Gives a follower its read index, and announces that commit, or the follower would wait for the
+   * next heartbeat. A quiescent leader has already announced it.
+   */
+  addIndex(request: IndexRequest, reply: ReplyTo): void {
+    const { core } = this.#replica
+    this.add(request, (answer) => {
+      if (answer.kind === 'indexed' && answer.index > this.#announcedIndex && !core.quiescent) {
+        this.#announcedIndex = answer.index
+        core.announceCommit()
+        this.#replica.markDirty()
+      }
+      reply(answer)
+    })
   }
 
   /** Reads the latest values on the leader. See "Gets" in `TimestampOrder`. */
@@ -159,19 +178,17 @@ export class ReplicaReads {
     if (this.#followerQueue?.length) this.#askLeader(this.#followerQueue.splice(0))
     if (!this.#waiting.hasQueued) return
     if (this.#waiting.hasRoundInFlight && this.#arePeersNear()) return
-    const result = this.#replica.core.requestRead()
-    if (result.kind === 'asked') this.#waiting.onAsked(result.readId)
-    else this.#refuse(this.#waiting.takeDropped(undefined), 'not-leader')
-  }
-
-  onConfirmed(readId: number, index: LogIndex): void {
-    this.#waiting.onConfirmed(readId, index)
-    if (this.#waiting.hasQueued) this.#replica.markDirty()
-  }
-
-  onDropped(readId: number): void {
-    this.#refuse(this.#waiting.takeDropped(readId), 'not-leader')
-    if (this.#waiting.hasQueued) this.#replica.markDirty()
+    const { core, shared } = this.#replica
+    const index = core.readIndex
+    if (core.role !== 'leader') this.#refuse(this.#waiting.takeQueued(), 'not-leader')
+    if (index === undefined) return
+    const readId = ++this.#lastReadId
+    this.#waiting.onAsked(readId)
+    shared.confirmations.begin(this.#replica, () => {
+      this.#waiting.onConfirmed(readId, index)
+      if (this.#waiting.hasQueued) this.#replica.markDirty()
+      this.serve()
+    })
   }
 
   #arePeersNear(): boolean {

@@ -66,7 +66,7 @@ describe('WaitingReads', () => {
     expect(reads.tryTake(20)).toEqual([patient])
   })
 
-  it('returns dropped and queued reads exactly once', () => {
+  it('returns queued and unconfirmed reads exactly once', () => {
     const reads = new WaitingReads()
     const [a, b, c] = [read('a'), read('b'), read('c')]
     reads.add(a)
@@ -74,10 +74,8 @@ describe('WaitingReads', () => {
     reads.add(b)
     reads.onAsked(2)
     reads.add(c)
-    expect(reads.takeDropped(1)).toEqual([a])
-    expect(reads.takeDropped(1)).toEqual([])
-    expect(reads.takeDropped(undefined)).toEqual([c])
-    expect(reads.takeAll()).toEqual([b])
+    expect([reads.takeQueued(), reads.takeQueued(), reads.size]).toEqual([[c], [], 2])
+    expect(reads.takeAll()).toEqual([a, b])
     expect(reads.size).toBe(0)
   })
 })

@@ -97,19 +97,10 @@ export class WaitingReads {
     return next.reads
   }
 
-  /** Takes the reads of a dropped round, or with undefined the reads that have no round yet. */
-  takeDropped(readId: number | undefined): readonly WaitingRead[] {
-    if (readId === undefined) {
-      const reads = this.#queued
-      this.#queued = []
-      this.#size -= reads.length
-      return reads
-    }
-    const at = this.#rounds.findIndex((round) => round.readId === readId)
-    if (at < 0) return []
-    const { reads } = this.#rounds.splice(at, 1)[0]!
-    this.#size -= reads.length
-    return reads
+  /** Takes the reads that have no round yet. */
+  takeQueued(): readonly WaitingRead[] {
+    this.#size -= this.#queued.length
+    return this.#queued.splice(0)
   }
 
   takeAll(): readonly WaitingRead[] {

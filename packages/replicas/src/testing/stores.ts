@@ -17,7 +17,7 @@ import {
   type TransactionStep,
   WriteBlockBuilder,
 } from '@cordillera/ranges'
-import type { DecidedReply, RangeReply, RangeRequest, SnapshotMessage } from '@cordillera/rpc'
+import type { DecidedReply, RangeReply, RangeRequest, SnapshotMessage, WriteRequest } from '@cordillera/rpc'
 import { MemoryDisk, MemoryEngine, RaftLog, StateStore } from '@cordillera/storage'
 import { Replicas } from '../replicas.js'
 import { defaultReplicasLimits, type ReplicasLimits } from '../replicas-options.js'
@@ -45,6 +45,9 @@ export class Stores {
   /** Nodes whose messages are dropped without notice. */
   readonly cutOff = new Set<NodeId>()
   messages = 0
+  readonly termsAsked: { readonly to: NodeId; readonly rangeIds: readonly RangeId[] }[] = []
+  /** Delays the replies to the calls that a node serves. */
+  readonly replyDelaysMs = new Map<NodeId, number>()
   /** The links report this, but are no slower for it. */
   roundTripMs = 0
   askOutcome: (intent: Intent, at: Version) => Promise<DecidedReply> = () =>
@@ -205,9 +208,15 @@ export class Stores {
 
   #call(from: NodeId, to: NodeId, request: RangeRequest, onReply: (reply?: RangeReply) => void): boolean {
     if (!this.#reaches(from, to)) return false
+    if (request.kind === 'terms') this.termsAsked.push({ to, rangeIds: request.rangeIds })
+    const sendReply = (reply: RangeReply): void => {
+      const delayMs = this.replyDelaysMs.get(to)
+      if (delayMs === undefined) this.clock.defer(() => onReply(reply))
+      else this.clock.after(delayMs, () => onReply(reply))
+    }
     this.clock.defer(() => {
       if (!this.#reaches(from, to)) onReply(undefined)
-      else this.stores.get(to)!.replicas.execute(request, (reply) => this.clock.defer(() => onReply(reply)))
+      else this.stores.get(to)!.replicas.execute(request, sendReply)
     })
     return true
   }
@@ -227,7 +236,7 @@ export class Stores {
   }
 }
 
-export function writeOf(descriptor: Descriptor, key: string, value: string): RangeRequest {
+export function writeOf(descriptor: Descriptor, key: string, value: string): WriteRequest {
   const builder = new WriteBlockBuilder(descriptor.epoch.version)
   builder.put(0, key, new TextEncoder().encode(value))
   return { kind: 'write', rangeId: descriptor.rangeId, count: 1, block: builder.take() }

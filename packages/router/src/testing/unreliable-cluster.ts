@@ -86,7 +86,7 @@ export class UnreliableCluster implements RangeCall {
     const mismatch = { kind: 'refused', reason: 'epoch-mismatch', leader: node, descriptors: this.ranges } as const
     if (request.kind === 'write') return this.#write(request, descriptor) ?? mismatch
     if (request.kind === 'timestamps') return { kind: 'timestamps', first: ++this.#version, safePoint: 0 }
-    if (request.kind === 'index') throw new Error('a router asks for no index')
+    if (request.kind === 'index' || request.kind === 'terms') throw new Error(`a router asks for no ${request.kind}`)
     if (request.epochVersion !== descriptor.epoch.version) return mismatch
     if (request.kind === 'outcome') {
       const record = this.#metadataOf(request.rangeId).transactions.recordOf(request.transaction)

@@ -33,8 +33,8 @@ const messages: Message[] = [
     entries: [sealEntry(70_000, 2 ** 33 + 1, 0, Buffer.alloc(20)), sealEntry(70_000, 2 ** 33 + 2, 1, Buffer.alloc(18))],
   },
   { kind: 'append-reply', ...to, accepted: true, index: 8, hintIndex: 9, hintTerm: 10 },
-  { kind: 'heartbeat', ...to, commitIndex: 11, readRound: 12, quiesce: true },
-  { kind: 'heartbeat-reply', ...to, readRound: 12 },
+  { kind: 'heartbeat', ...to, commitIndex: 11, quiesce: true },
+  { kind: 'heartbeat-reply', ...to },
   { kind: 'timeout-now', ...to },
   { kind: 'snapshot-request', ...to, lastIndex: 9 },
 ]
@@ -86,6 +86,7 @@ const requests: RangeRequest[] = [
     byFollower: true,
     isBackground: true,
   },
+  { kind: 'terms', rangeId: 7, rangeIds: [7, 300] },
   { kind: 'index', rangeId: 7, at: 2 ** 41 },
   {
     kind: 'outcome',
@@ -141,6 +142,13 @@ const replies: RangeReply[] = [
   { kind: 'refused', reason: 'forbidden', leader: 0, descriptors: [], denied: [0, 300] },
   { kind: 'refused', reason: 'unauthenticated', leader: 0, descriptors: [] },
   { kind: 'timestamps', first: 2 ** 42, safePoint: 2 ** 41 },
+  {
+    kind: 'terms',
+    peers: [
+      { replicaId: 300, term: 70_000 },
+      { replicaId: 0, term: 0 },
+    ],
+  },
   { kind: 'indexed', index: 2 ** 33 },
   { kind: 'decided', state: 'committed', version: 2 ** 41 },
   { kind: 'decided', state: 'staged', version: 2 ** 41 },
@@ -187,6 +195,7 @@ const ASKED: Record<RangeReply['kind'], RangeRequest['kind']> = {
   refused: 'write',
   timestamps: 'timestamps',
   indexed: 'index',
+  terms: 'terms',
   decided: 'outcome',
   unknown: 'write',
 }

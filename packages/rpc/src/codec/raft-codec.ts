@@ -29,12 +29,11 @@ export function writeMessage(out: ByteWriter, rangeId: RangeId, message: Message
       break
     case 'heartbeat':
       begin(out, RecordKind.heartbeat, rangeId, message)
-      out.varint(message.commitIndex).varint(message.readRound)
+      out.varint(message.commitIndex)
       out.u8(message.quiesce ? QUIESCE : 0)
       break
     case 'heartbeat-reply':
       begin(out, RecordKind.heartbeatReply, rangeId, message)
-      out.varint(message.readRound)
       break
     case 'vote-request':
       begin(out, RecordKind.voteRequest, rangeId, message)
@@ -90,12 +89,11 @@ export function readMessage(reader: ByteReader, kind: number): Message {
     }
     case RecordKind.heartbeat: {
       const commitIndex = reader.varint()
-      const readRound = reader.varint()
       const quiesce = readFlags(reader, QUIESCE) === QUIESCE
-      return { kind: 'heartbeat', from, to, term, commitIndex, readRound, quiesce }
+      return { kind: 'heartbeat', from, to, term, commitIndex, quiesce }
     }
     case RecordKind.heartbeatReply:
-      return { kind: 'heartbeat-reply', from, to, term, readRound: reader.varint() }
+      return { kind: 'heartbeat-reply', from, to, term }
     case RecordKind.voteRequest: {
       const lastIndex = reader.varint()
       const lastTerm = reader.varint()

@@ -11,6 +11,7 @@ import {
 } from '@cordillera/ranges'
 import { Stream, type StreamId } from '../backlog.js'
 import {
+  type Asker,
   DEFERRED,
   type RangeReply,
   type RangeRequest,
@@ -33,6 +34,7 @@ import { malformed, RecordKind, readFlags } from './record.js'
  * - issued: `first, safePoint`; indexed: `index`; decided: `state, version`
  * - refused: `u8 reason, leader, count, count × descriptor`, and `count, count × position` if the
  *   reason is `forbidden`
+ * - termsReply: `replicaId, term` for each range of the request
  * - unknown: empty
  *
  * A reply that does not match its request is `CORRUPT`. Decoded values are views of the frame.
@@ -78,6 +80,13 @@ export function writeReply(target: OutgoingFrames, callId: number, reply: RangeR
     case 'decided':
       writeNumbers(target, callId, RecordKind.decided, STATES.indexOf(reply.state), reply.version)
       break
+    case 'terms': {
+      const { out } = target
+      const bodyAt = beginRecord(out, RecordKind.termsReply, callId, true)
+      for (const { replicaId, term } of reply.peers) out.varint(replicaId).varint(term)
+      endRecord(target, out, bodyAt)
+      break
+    }
     case 'refused':
       writeRefused(target, callId, reply)
       break
@@ -211,7 +220,7 @@ function writeValue(out: ByteWriter, value: VersionedValue | undefined): void {
 /** The reply that a request expects, and the parts of it received so far. */
 export interface ReplyShape {
   readonly kind: RangeRequest['kind']
-  /** The number of results: exact for a write, the maximum for a read or scan. */
+  /** The number of results: exact for a write or terms, the maximum for a read or scan. */
   readonly count: number
   values: (VersionedValue | undefined)[] | undefined
   entries: ScanEntry[] | undefined
@@ -223,6 +232,7 @@ export function replyShape(request: RangeRequest): ReplyShape {
 
 function resultsOf(request: RangeRequest): number {
   if (request.kind === 'read') return request.keys.length
+  if (request.kind === 'terms') return request.rangeIds.length
   if (request.kind === 'index' || request.kind === 'outcome') return 1
   return request.kind === 'scan' ? request.limit : request.count
 }
@@ -246,6 +256,12 @@ export function readReply(reader: ByteReader, kind: number, last: boolean, shape
       const state = STATES[reader.varint()]
       if (shape.kind !== 'outcome' || state === undefined) throw malformed('reply does not match request')
       return { kind: 'decided', state, version: reader.varint() }
+    }
+    case RecordKind.termsReply: {
+      if (shape.kind !== 'terms') throw malformed('reply does not match request')
+      const peers: Asker[] = []
+      while (peers.length < shape.count) peers.push({ replicaId: reader.varint(), term: reader.varint() })
+      return { kind: 'terms', peers }
     }
     case RecordKind.refused:
       return readRefused(reader)

@@ -5,6 +5,7 @@ import type {
   RangeRequest,
   ReadRequest,
   ScanRequest,
+  TermsRequest,
   TimestampsRequest,
   WriteRequest,
 } from '../range-call.js'
@@ -18,6 +19,7 @@ import { malformed, RECORD_BYTES_MAX, RecordKind, readFlags, readId } from './re
  * - scan: `epochVersion, at, u8 flags, key start, [key end], limit, bytesMax`
  * - timestamps: `nodeId, replicaId, term, count, oldestSnapshot, u8 hasSnapshots`
  * - index: `at`
+ * - terms: `count, count × rangeId`
  * - outcome: `epochVersion, at, key primaryKey, nodeId, incarnation, sequence`
  *
  * A decoded block is an unchecked view of the frame. The leader validates it before proposing.
@@ -52,6 +54,7 @@ export function requestBytes(request: RangeRequest): number {
       return request.start.length + (request.end?.length ?? 0)
     case 'timestamps':
     case 'index':
+    case 'terms':
       return 0
     case 'outcome':
       return request.primaryKey.length
@@ -95,6 +98,10 @@ export function writeRequest(out: ByteWriter, callId: number, request: RangeRequ
     case 'index':
       out.u8(RecordKind.index).varint(callId).varint(request.rangeId).varint(request.at)
       break
+    case 'terms':
+      out.u8(RecordKind.terms).varint(callId).varint(request.rangeId).varint(request.rangeIds.length)
+      for (const rangeId of request.rangeIds) out.varint(rangeId)
+      break
     case 'outcome': {
       const { nodeId, incarnation, sequence } = request.transaction
       out.u8(RecordKind.outcome).varint(callId).varint(request.rangeId)
@@ -136,6 +143,7 @@ export function readRequest(reader: ByteReader, kind: number, keysMax = RECORD_B
   if (kind === RecordKind.write) return readWrite(reader, rangeId)
   if (kind === RecordKind.timestamps) return readTimestamps(reader, rangeId)
   if (kind === RecordKind.index) return { kind: 'index', rangeId, at: reader.varint() }
+  if (kind === RecordKind.terms) return readTerms(reader, rangeId)
   if (kind === RecordKind.outcome) return readOutcome(reader, rangeId)
   return kind === RecordKind.read ? readRead(reader, rangeId, keysMax) : readScan(reader, rangeId)
 }
@@ -150,6 +158,12 @@ function readWrite(reader: ByteReader, rangeId: number): WriteRequest {
   return piggyback === undefined
     ? { kind: 'write', rangeId, count, block }
     : { kind: 'write', rangeId, count, block, piggyback }
+}
+
+function readTerms(reader: ByteReader, rangeId: number): TermsRequest {
+  const rangeIds: number[] = []
+  for (let left = reader.varint(); left > 0; left--) rangeIds.push(readId(reader))
+  return { kind: 'terms', rangeId, rangeIds }
 }
 
 function readTimestamps(reader: ByteReader, rangeId: number): TimestampsRequest {

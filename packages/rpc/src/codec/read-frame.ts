@@ -73,10 +73,10 @@ function readRecord(reader: ByteReader, kind: number, sink: RecordSink): void {
   if (kind >= RecordKind.voteRequest && kind <= RecordKind.snapshotRequest) {
     const rangeId = readId(reader)
     sink.onRaft(rangeId, readMessage(reader, kind))
-  } else if (kind >= RecordKind.write && kind <= RecordKind.outcome) {
+  } else if (kind >= RecordKind.write && kind <= RecordKind.terms) {
     const callId = readId(reader)
     sink.onRequest(callId, readRequest(reader, kind, sink.isClient ? CLIENT_KEYS_MAX : undefined))
-  } else if (kind >= RecordKind.written && kind <= RecordKind.decided) {
+  } else if (kind >= RecordKind.termsReply && kind <= RecordKind.decided) {
     readReplyRecord(reader, kind, sink)
   } else if (kind >= RecordKind.snapshotOffer && kind <= RecordKind.snapshotEnded) {
     sink.onSnapshot(readSnapshotMessage(reader, kind))
@@ -100,7 +100,7 @@ function readPiece(outer: ByteReader, sink: RecordSink): void {
 
 function checkClientRecord(kind: number, count: number): void {
   if (count > CLIENT_RECORDS_MAX) throw malformed('too many records')
-  const isRaft = kind >= RecordKind.voteRequest && kind <= RecordKind.snapshotRequest
+  const isRaft = (kind >= RecordKind.voteRequest && kind <= RecordKind.snapshotRequest) || kind === RecordKind.terms
   if (isRaft || (kind >= RecordKind.snapshotOffer && kind <= RecordKind.snapshotEnded)) throw onlyBetweenNodes()
 }
 

@@ -52,6 +52,8 @@ export const RecordKind = {
   timestamps: 35,
   index: 36,
   outcome: 37,
+  terms: 38,
+  termsReply: 39,
   written: 40,
   values: 41,
   scanned: 42,

@@ -39,8 +39,8 @@ const appendRequest = fc
 export const messages: fc.Arbitrary<Message> = fc.oneof(
   appendRequest,
   ofKind('append-reply', { ...addressed, accepted: fc.boolean(), index: number, hintIndex: number, hintTerm: number }),
-  ofKind('heartbeat', { ...addressed, commitIndex: number, readRound: number, quiesce: fc.boolean() }),
-  ofKind('heartbeat-reply', { ...addressed, readRound: number }),
+  ofKind('heartbeat', { ...addressed, commitIndex: number, quiesce: fc.boolean() }),
+  ofKind('heartbeat-reply', addressed),
   ofKind('vote-request', {
     ...addressed,
     pre: fc.boolean(),
@@ -103,6 +103,7 @@ export const requests: fc.Arbitrary<RangeRequest> = fc.oneof(
     oldestSnapshot: number,
     hasSnapshots: fc.boolean(),
   }),
+  ofKind('terms', { rangeId: id, rangeIds: fc.array(id, { maxLength: 10 }) }),
   ofKind('index', { rangeId: id, at: number }),
 )
 
@@ -161,6 +162,8 @@ function successesOf(request: RangeRequest): fc.Arbitrary<RangeReply> {
       const entries = fc.array(entry, { maxLength: Math.min(request.limit, 10) })
       return ofKind('scanned', { entries, more: fc.boolean() })
     }
+    case 'terms':
+      return ofKind('terms', { peers: fc.tuple(...request.rangeIds.map(() => fc.record({ replicaId: number, term }))) })
     case 'index':
       return ofKind('indexed', { index: number })
     case 'outcome': {

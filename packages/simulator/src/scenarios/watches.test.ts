@@ -58,7 +58,7 @@ describe('a watch', { timeout: 60_000 }, () => {
       world.cluster.nodes().find((node) => node !== leader.node),
     )
     await world.pass(1_500)
-    const countPeers = vi.spyOn(world.replicaOf(leader, 'z')!.core, 'isConfirmedByAll')
+    const countPeers = vi.spyOn(world.replicaOf(leader, 'z')!, 'confirm')
     await world.put('1', 'a')
     await world.until(() => watcher.events.length === 1, 50)
     expect(countPeers).not.toHaveBeenCalled()

@@ -1,0 +1,88 @@
+// @ts-check
+
+const test = 'packages/replicas/src/reads/confirmations'
+const stale = { row: '11: a deposed leader serves reads', test }
+const stuck = { row: 'rule: a quiescent leader that cannot be confirmed steps down', test }
+const slow = { row: 'rule: a read waits for no timer while a quorum answers', test }
+const waking = { row: 'rule: a read wakes no group', test }
+
+/** @type {readonly import('./mutants.mjs').Mutant[]} */
+export const confirmationMutants = [
+  {
+    name: 'later-term-confirms',
+    file: 'packages/replicas/src/reads/confirmations.ts',
+    find: 'peer?.term === round.term',
+    put: 'peer !== undefined && peer.term >= round.term',
+    ...stale,
+  },
+  {
+    name: 'answers-counted-without-ids',
+    file: 'packages/replicas/src/reads/confirmations.ts',
+    find: '!leader.core.isConfirmedByAll(agreeing, term)',
+    put: 'agreeing.length < leader.core.configuration.voters.length >>> 1',
+    ...stale,
+  },
+  {
+    name: 'former-leader-confirmed',
+    file: 'packages/replicas/src/reads/confirmations.ts',
+    find: 'if (isLeading) round.onConfirmed()',
+    put: 'round.onConfirmed()',
+    ...stale,
+  },
+  {
+    name: 'reply-confirms-later-rounds',
+    file: 'packages/replicas/src/reads/replica-reads.ts',
+    find: 'onConfirmed(readId, index)',
+    put: 'onConfirmed(this.#lastReadId, index)',
+    ...stale,
+  },
+  {
+    name: 'quarantined-replica-confirms',
+    file: 'packages/replicas/src/message-dispatcher.ts',
+    find: 'if (replica === undefined || replica.isClosed)',
+    put: 'const lost = this.#deps.registry.quarantined.get(rangeId)?.state\nif (lost) return { replicaId: lost.replicaId, term: lost.appliedTerm }\nif (replica === undefined)',
+    ...stale,
+  },
+  {
+    name: 'deposed-leader-sleeps-on',
+    file: 'packages/replicas/src/reads/confirmations.ts',
+    find: 'peer.term > round.term',
+    put: 'false',
+    ...stuck,
+  },
+  {
+    name: 'unconfirmed-leader-sleeps-on',
+    file: 'packages/replicas/src/reads/confirmations.ts',
+    find: '++round.ageTicks',
+    put: 'round.ageTicks',
+    ...stuck,
+  },
+  {
+    name: 'silent-node-asked-first',
+    file: 'packages/replicas/src/reads/confirmations.ts',
+    find: 'lastDelayMs, silentMs,',
+    put: 'lastDelayMs,',
+    ...slow,
+  },
+  {
+    name: 'failed-round-waits-for-a-tick',
+    file: 'packages/replicas/src/reads/confirmations.ts',
+    find: 'if (!round.hasAskedAll) this.#askAll(round)',
+    put: '',
+    ...slow,
+  },
+  {
+    name: 'read-index-not-announced',
+    file: 'packages/replicas/src/reads/replica-reads.ts',
+    find: 'core.announceCommit()',
+    put: '',
+    ...slow,
+  },
+  {
+    name: 'follower-read-wakes-followers',
+    file: 'packages/replicas/src/reads/replica-reads.ts',
+    find: ' && !core.quiescent',
+    put: '',
+    ...waking,
+  },
+]
