@@ -129,6 +129,7 @@ export class PlacementClient {
   async hashes(rangeId: RangeId | undefined): Promise<readonly RangeHashes[]> {
     const { operations, router } = this.#deps
     if (rangeId !== undefined) return [await operations.scrub.compare(rangeId)]
+    await operations.finder.refresh()
     const compared: RangeHashes[] = []
     for (const range of [...router.descriptors()]) {
       try {

@@ -262,7 +262,7 @@ export class CordilleraNode {
       clock,
       random,
       onLost: (rangeId) => this.operations.finder.onLost(rangeId),
-      onMissing: (key) => this.operations.finder.onMissing(key),
+      onMissing: (key) => void this.operations.finder.lookUp(key),
     })
     this.#timestamps = new TimestampClient({
       ranges,
@@ -305,6 +305,7 @@ export class CordilleraNode {
       ...(ports.observer?.replicas && { observer: ports.observer.replicas }),
       onDescriptors: (descriptors) => {
         this.router.learn(descriptors)
+        this.operations.finder.changes.isOutdated = true
         this.#watches.index.invalidate()
         this.#roster.write(this.#state)
       },
@@ -589,7 +590,7 @@ export class CordilleraNode {
         clock,
         protocol,
         welcome,
-        lookUp: (key) => this.operations.finder.onMissing(key),
+        lookUp: (key) => this.operations.finder.lookUp(key),
         trustsClients,
         loginOf,
       }),

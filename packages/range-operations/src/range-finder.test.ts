@@ -1,8 +1,8 @@
 import { setImmediate as turn } from 'node:timers/promises'
 import { ManualClock } from '@cordillera/base'
 import { type Descriptor, decodeDescriptor } from '@cordillera/ranges'
-import { Calls } from '@cordillera/rpc'
-import { expect, it, vi } from 'vitest'
+import { Calls, DescriptorCache } from '@cordillera/rpc'
+import { expect, it } from 'vitest'
 import type { NodeContext } from './node-context.js'
 import { RangeFinder } from './range-finder.js'
 
@@ -24,23 +24,108 @@ it('reports cached ranges that overlap the spans, and rejects malformed or unsor
   }
 })
 
-it('finds a lost range on a node that its cached descriptor does not name', async () => {
-  const [cached, moved] = [2, 3].map((id): Descriptor => {
-    const replicas = [{ replicaId: id, nodeId: id, type: 'voter' as const }]
-    return { rangeId: 7, start: 'a', end: null, epoch: { version: 1, confVersion: id }, replicas }
-  })
-  const tryAsk = async (node: number, { name }: { name: string }) =>
-    node === 3 && name === 'range' ? { replicaId: 3, descriptor: moved } : null
-  const learn = vi.fn()
-  const finder = new RangeFinder({
-    calls: { self: 1, handle: () => {}, tryAsk },
-    clock: new ManualClock(),
-    nodes: () => [1, 2, 3],
-    replicas: { replica: () => undefined },
-    router: { descriptorOf: () => cached, leaderOf: () => 0, learn },
-  } as unknown as NodeContext)
-  expect(finder.nodesOf(7)).toEqual([2])
+const keyOf = (rangeId: number): string => String(rangeId).padStart(5, '0')
+
+function rangeOn(rangeId: number, nodes: readonly number[], confVersion = 1): Descriptor {
+  const replicas = nodes.map((nodeId) => ({ replicaId: nodeId, nodeId, type: 'voter' as const }))
+  return { rangeId, start: keyOf(rangeId), end: keyOf(rangeId + 1), epoch: { version: 1, confVersion }, replicas }
+}
+
+/** Node 1 is the gateway, and holds nothing. */
+function tenNodes() {
+  const clock = new ManualClock()
+  const ids = Array.from({ length: 10 }, (_, i) => i + 1)
+  const cost = { calls: 0, descriptors: 0 }
+  const ask = (to: number, name: string, body: unknown): Promise<unknown> => {
+    cost.calls++
+    return nodes[to - 1]!.calls.onAsk(1, name, body)
+  }
+  function start(nodeId: number, incarnation = 1) {
+    const cache = new DescriptorCache()
+    const held = new Map<number, { descriptor: Descriptor }>()
+    const calls = new Calls(nodeId, { isUp: () => true, ask })
+    const learn = (descriptors: Descriptor[]): void => {
+      cost.descriptors += descriptors.length
+      for (const descriptor of descriptors) cache.tryLearn(descriptor)
+    }
+    const finder = new RangeFinder({
+      calls,
+      clock,
+      identity: { incarnation },
+      nodes: () => ids,
+      replicas: {
+        replica: (rangeId: number) => held.get(rangeId),
+        replicas: () => held.values(),
+        quarantine: { damaged: new Set() },
+      },
+      router: { descriptors: () => cache.all(), descriptorOf: (id: number) => cache.get(id), leaderOf: () => 0, learn },
+    } as unknown as NodeContext)
+    return { calls, cache, held, finder }
+  }
+  const nodes = ids.map((nodeId) => start(nodeId))
+  const place = (descriptor: Descriptor, on = descriptor.replicas.map(({ nodeId }) => nodeId), leader = on[0]) => {
+    for (const nodeId of on) {
+      const core = { role: nodeId === leader ? 'leader' : 'follower' }
+      const replica = { descriptor, replicaId: nodeId, isMember: true, core }
+      nodes[nodeId - 1]!.held.set(descriptor.rangeId, replica)
+      nodes[nodeId - 1]!.finder.changes.isOutdated = true
+    }
+  }
+  const costOf = async (work: () => Promise<unknown>) => {
+    clock.advance(1_000)
+    Object.assign(cost, { calls: 0, descriptors: 0 })
+    await work()
+    return cost
+  }
+  const restartEmpty = (nodeId: number) => nodes.splice(nodeId - 1, 1, start(nodeId, 2))
+  return { ...nodes[0]!, place, costOf, restartEmpty }
+}
+
+it('fetches all descriptors in pages, and later only those that changed', async () => {
+  const { finder, cache, place, costOf, restartEmpty } = tenNodes()
+  const rangeIds = Array.from({ length: 2_500 }, (_, i) => i + 1)
+  for (const rangeId of rangeIds) place(rangeOn(rangeId, [2]))
+  const lookUpAll = () => Promise.all(rangeIds.map((rangeId) => finder.lookUp(keyOf(rangeId))))
+  expect(await costOf(lookUpAll)).toEqual({ calls: 9 + 2, descriptors: 2_500 })
+  expect(cache.all()).toHaveLength(2_500)
+  place(rangeOn(7, [2], 2))
+  expect(await costOf(() => Promise.all([finder.refresh(), finder.refresh()]))).toEqual({ calls: 9, descriptors: 1 })
+  restartEmpty(2)
+  place(rangeOn(7, [2], 3))
+  expect(await costOf(() => finder.refresh())).toEqual({ calls: 9, descriptors: 1 })
+})
+
+it('finds a lost range after all its replicas have moved, and the other moved ranges with it', async () => {
+  const { finder, cache, place } = tenNodes()
+  const moved = [7, 8, 9].map((rangeId) => rangeOn(rangeId, [5, 6, rangeId], 9))
+  for (const descriptor of moved) {
+    cache.tryLearn(rangeOn(descriptor.rangeId, [2, 3, 4]))
+    place(descriptor)
+  }
   finder.onLost(7)
   await turn()
-  expect(learn.mock.calls).toEqual([[[moved]]])
+  expect(cache.all()).toEqual(moved)
+})
+
+it("asks only a range's known nodes while one of them leads it", async () => {
+  const { finder, cache, place, costOf } = tenNodes()
+  const moved = rangeOn(7, [3, 4, 5], 4)
+  cache.tryLearn(rangeOn(7, [2, 3, 4]))
+  place(moved)
+  for (const work of [() => finder.lookUp(keyOf(7)), () => finder.newest(7), () => finder.findHolder(keyOf(7))]) {
+    expect((await costOf(work)).calls).toBe(3)
+    expect(cache.get(7)).toEqual(moved)
+  }
+})
+
+it.each([
+  ['a deposed leader', [2], 2],
+  ['a quorum without a leader', [2, 3], 0],
+])('does not take the word of %s that missed a move', async (_, left, leader) => {
+  const { finder, cache, place } = tenNodes()
+  const [old, moved] = [rangeOn(7, [2, 3, 4]), rangeOn(7, [5, 6, 7], 9)]
+  cache.tryLearn(old)
+  place(old, left, leader)
+  place(moved)
+  expect(await finder.newest(7)).toEqual(moved)
 })

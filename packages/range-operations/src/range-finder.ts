@@ -1,24 +1,35 @@
 import { CordilleraError, type Key, type NodeId, type RangeId } from '@cordillera/base'
 import {
   areInOrder,
+  countBelow,
   type Descriptor,
   encodeDescriptor,
-  firstEndingAfter,
+  isFrozen,
   isNewerDescriptor,
   type Span,
   spanContains,
   spansOverlap,
 } from '@cordillera/ranges'
-import { type KnownDescriptor, newestOf } from '@cordillera/replicas'
-import { type Call, defineCall, schema } from '@cordillera/rpc'
+import { isQuorumOf, type KnownDescriptor, type Replica } from '@cordillera/replicas'
+import { type Call, defineCall, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
+import { DescriptorChanges } from './descriptor-changes.js'
 import type { NodeContext } from './node-context.js'
+
+type Describing<Request> = Call<Request, Described | null>
+type Described = Infer<typeof describedSchema>
+const describedSchema = v.object({
+  replicaId: schema.replicaId,
+  descriptor: schema.descriptor,
+  isDamaged: v.boolean(),
+  isLeader: v.boolean(),
+})
 
 /** Describes the node's active replica. A restart may take it back to an older descriptor. */
 const RANGE = defineCall({
   name: 'range',
   request: schema.id,
-  reply: v.nullable(v.object({ replicaId: schema.replicaId, descriptor: schema.descriptor, isDamaged: v.boolean() })),
+  reply: v.nullable(describedSchema),
   encodeReply: (known, protocol) => known && { ...known, descriptor: encodeDescriptor(known.descriptor, protocol) },
 })
 
@@ -26,12 +37,7 @@ const RANGE = defineCall({
 const DURABLE_RANGE = { ...RANGE, name: 'durable-range' }
 
 /** The node's replica that holds a key. */
-const HOLDER = defineCall({
-  name: 'route',
-  request: v.string(),
-  reply: v.nullable(schema.descriptor),
-  encodeReply: (descriptor, protocol) => descriptor && encodeDescriptor(descriptor, protocol),
-})
+const HOLDER = { name: 'route', request: v.string(), reply: RANGE.reply, encodeReply: RANGE.encodeReply! }
 
 /** The descriptors in the node's routing cache that overlap any of the spans. */
 const CACHED_RANGES = defineCall({
@@ -46,25 +52,27 @@ const CACHED_RANGES = defineCall({
 
 const ABSORBED_BY = defineCall({ name: 'absorbed', request: schema.id, reply: v.nullish(schema.id) })
 
-const RANGE_SEARCH_INTERVAL_MS = 500
-const KEY_SEARCH_INTERVAL_MS = 100
+const LOOKUP_INTERVAL_MS = 100
 
 /** Locates ranges by asking other nodes, and passes their replies to the router as hints. */
 export class RangeFinder {
+  readonly changes: DescriptorChanges
   readonly #deps: NodeContext
-  readonly #searchedAt = new Map<RangeId, number>()
-  #missedAt = Number.NEGATIVE_INFINITY
+  /** The lookups of the current interval. All keys without a known range share the id 0. */
+  readonly #lookups = new Map<RangeId, Promise<void>>()
+  #intervalEndsMs = Number.NEGATIVE_INFINITY
 
   constructor(deps: NodeContext) {
     this.#deps = deps
+    this.changes = new DescriptorChanges(deps)
     const { calls, replicas } = deps
-    calls.handle(RANGE, (rangeId) => this.#describe(rangeId))
+    calls.handle(RANGE, (rangeId) => this.#describeMember(rangeId))
     calls.handle(DURABLE_RANGE, async (rangeId) => {
-      const known = this.#describe(rangeId)
+      const known = this.#describeMember(rangeId)
       if (known !== null) await replicas.replica(rangeId)!.persistDescriptor()
       return known
     })
-    calls.handle(HOLDER, (key) => this.#holderOf(key) ?? null)
+    calls.handle(HOLDER, (key) => this.#describeHolder(key))
     calls.handle(CACHED_RANGES, (spans) => this.#cachedRanges(spans))
     calls.handle(ABSORBED_BY, (rangeId) => replicas.registry.mergedInto.get(rangeId))
   }
@@ -83,61 +91,52 @@ export class RangeFinder {
 
   /** Starts a search for a range that was not at its known location. */
   onLost(rangeId: RangeId): void {
-    const { clock, nodes, logger } = this.#deps
-    const now = clock.now()
-    if (now - (this.#searchedAt.get(rangeId) ?? Number.NEGATIVE_INFINITY) < RANGE_SEARCH_INTERVAL_MS) return
-    this.#searchedAt.set(rangeId, now)
-    this.#search(rangeId, nodes()).catch((error) => {
-      logger.error('range-lookup-failed', { rangeId, error: String(error) })
-    })
+    void this.#lookUpOnce(this.#deps.router.descriptorOf(rangeId))
   }
 
-  /** If no node has the range, it may have been merged into the holder of its first key. */
-  async #search(rangeId: RangeId, nodes: Iterable<NodeId>): Promise<void> {
-    const { replicas, router } = this.#deps
-    const here = replicas.replica(rangeId)
-    if (here !== undefined) router.learn([here.descriptor])
-    if ((await this.#ask(rangeId, nodes)).length > 0) return
-    const start = router.descriptorOf(rangeId)?.start
-    if (start !== undefined) await this.findHolder(start)
+  /** Updates the router's descriptor for the key, or finds one. Never rejects. */
+  lookUp(key: Key): Promise<void> {
+    return this.#lookUpOnce(this.#cachedAt(key))
+  }
+
+  #lookUpOnce(cached: Descriptor | undefined): Promise<void> {
+    const { clock, logger } = this.#deps
+    if (clock.now() >= this.#intervalEndsMs) {
+      this.#intervalEndsMs = clock.now() + LOOKUP_INTERVAL_MS
+      this.#lookups.clear()
+    }
+    const rangeId = cached?.rangeId ?? 0
+    const lookup =
+      this.#lookups.get(rangeId) ??
+      this.#search(cached).catch((error) => logger.error('range-lookup-failed', { rangeId, error: String(error) }))
+    this.#lookups.set(rangeId, lookup)
+    return lookup
+  }
+
+  async #search(cached: Descriptor | undefined): Promise<void> {
+    const known = cached ? await this.#ask(RANGE, cached.rangeId, this.nodesOf(cached.rangeId)) : []
+    // After a split, the range's leader describes only the first part.
+    if (!this.#isCurrent(known) || newestOf(known)!.end !== cached!.end) await this.refresh()
+  }
+
+  /** Updates the router with the descriptors of all replicas on the reachable nodes. */
+  async refresh(nodes: Iterable<NodeId> = this.#deps.nodes()): Promise<void> {
+    await Promise.all(this.#others(nodes).map((node) => this.changes.fetch(node)))
   }
 
   /** The newest range on any reachable node that contains the key. */
-  async findHolder(key: Key): Promise<Descriptor | undefined> {
-    const here = this.#holderOf(key)
-    const reported = await this.#askForHolders(key, this.#deps.nodes())
-    let newest = here
-    for (const one of reported) if (newest === undefined || isNewerDescriptor(one, newest)) newest = one
-    if (newest !== undefined) this.#deps.router.learn([newest])
-    return newest
-  }
-
-  /** Starts a search for a key that has no route. */
-  onMissing(key: Key): void {
-    const { clock, nodes, logger, router } = this.#deps
-    const here = this.#holderOf(key)
-    if (here !== undefined) {
-      router.learn([here])
-      return
-    }
-    const now = clock.now()
-    if (now - this.#missedAt < KEY_SEARCH_INTERVAL_MS) return
-    this.#missedAt = now
-    this.#askForHolders(key, nodes()).catch((error) => logger.error('route-lookup-failed', { error: String(error) }))
+  findHolder(key: Key): Promise<Descriptor | undefined> {
+    return this.#locate(HOLDER, key, this.#cachedAt(key)?.rangeId ?? 0)
   }
 
   /** The local replica's descriptor, or else the newest one on other nodes. */
   async find(rangeId: RangeId): Promise<Descriptor | undefined> {
-    const { replicas, nodes } = this.#deps
-    return replicas.replica(rangeId)?.descriptor ?? newestOf(await this.#ask(rangeId, nodes()))
+    return this.#deps.replicas.replica(rangeId)?.descriptor ?? this.newest(rangeId)
   }
 
   /** The newest descriptor on any reachable node, including this one. */
   async newest(rangeId: RangeId): Promise<Descriptor | undefined> {
-    const { replicas, nodes } = this.#deps
-    const here = replicas.replica(rangeId)
-    const own = here === undefined ? [] : [{ replicaId: here.replicaId, descriptor: here.descriptor }]
-    return newestOf([...own, ...(await this.#ask(rangeId, nodes()))])
+    return (await this.#locate(RANGE, rangeId, rangeId)) ?? this.#deps.replicas.replica(rangeId)?.descriptor
   }
 
   /** Like {@link newest}, but rejects with `NOT_FOUND` if no node has the range. */
@@ -157,70 +156,95 @@ export class RangeFinder {
   /**
    * Updates the router with what other nodes know about the spans, which are sorted and disjoint.
    */
-  survey(spans: readonly Span[], nodes: Iterable<NodeId> = this.#deps.nodes()): Promise<void> {
-    const { router } = this.#deps
-    return this.#askOthers(nodes, CACHED_RANGES, spans, (descriptors) => {
-      for (const descriptor of descriptors) router.learn([descriptor])
-    })
+  async survey(spans: readonly Span[], nodes: Iterable<NodeId> = this.#deps.nodes()): Promise<void> {
+    const { calls, router } = this.#deps
+    const ask = async (node: NodeId) => router.learn((await calls.tryAsk(node, CACHED_RANGES, spans)) ?? [])
+    await Promise.all(this.#others(nodes).map(ask))
+  }
+
+  /** Asks other nodes for descriptors that survive a power loss. Use it before giving up a replica. */
+  askDurable(rangeId: RangeId, nodes: Iterable<NodeId>): Promise<KnownDescriptor[]> {
+    return this.#ask(DURABLE_RANGE, rangeId, this.#others(nodes))
   }
 
   #cachedRanges(spans: readonly Span[]): Descriptor[] {
-    return [...this.#deps.router.descriptors()].filter((descriptor) => {
-      const span = firstEndingAfter(spans, descriptor)
-      return span !== undefined && spansOverlap(span, descriptor)
-    })
+    const cached = this.#deps.router.descriptors()
+    const found = new Set<Descriptor>()
+    for (const span of spans) {
+      for (let i = countBelow(cached, span.start); cached[i] && spansOverlap(cached[i]!, span); i++)
+        found.add(cached[i]!)
+    }
+    return [...found]
   }
 
-  #holderOf(key: Key): Descriptor | undefined {
-    for (const { descriptor } of this.#deps.replicas.replicas()) if (spanContains(descriptor, key)) return descriptor
-    return undefined
+  #cachedAt(key: Key): Descriptor | undefined {
+    const cached = this.#deps.router.descriptors()
+    const descriptor = cached[countBelow(cached, key)]
+    return descriptor && spanContains(descriptor, key) ? descriptor : undefined
   }
 
-  async #askForHolders(key: Key, nodes: Iterable<NodeId>): Promise<Descriptor[]> {
-    const holders: Descriptor[] = []
-    await this.#askOthers(nodes, HOLDER, key, (holder) => {
-      holders.push(holder)
-      this.#deps.router.learn([holder])
-    })
-    return holders
-  }
-
-  #describe(rangeId: RangeId): Required<KnownDescriptor> | null {
+  #describeHolder(key: Key): Described | null {
     const { replicas } = this.#deps
-    const replica = replicas.replica(rangeId)
-    if (replica === undefined || !replica.isMember) return null
-    const { replicaId, descriptor } = replica
-    return { replicaId, descriptor, isDamaged: replicas.quarantine.damaged.has(replica.state) }
+    const likely = replicas.replica(this.#cachedAt(key)?.rangeId ?? 0)
+    if (likely !== undefined && spanContains(likely.descriptor, key)) return this.#describe(likely)
+    // The cache lacks a replica that has missed a split or a merge.
+    for (const replica of replicas.replicas()) if (spanContains(replica.descriptor, key)) return this.#describe(replica)
+    return null
   }
 
-  /** Asks for the descriptors that survive a power loss. Use it before giving up a replica. */
-  askDurable(rangeId: RangeId, nodes: Iterable<NodeId>): Promise<KnownDescriptor[]> {
-    return this.#ask(rangeId, nodes, DURABLE_RANGE)
+  #describeMember(rangeId: RangeId): Described | null {
+    const replica = this.#deps.replicas.replica(rangeId)
+    return replica?.isMember ? this.#describe(replica) : null
   }
 
-  /** Asks other nodes for their view of the range. The router learns the newest one. */
-  async #ask(rangeId: RangeId, nodes: Iterable<NodeId>, call = RANGE): Promise<KnownDescriptor[]> {
-    const known: KnownDescriptor[] = []
-    await this.#askOthers(nodes, call, rangeId, (reply) => {
-      if (reply.descriptor.rangeId === rangeId) known.push(reply)
-    })
-    const newest = newestOf(known)
-    if (newest !== undefined) this.#deps.router.learn([newest])
-    return known
+  #describe({ replicaId, descriptor, state, core }: Replica): Described {
+    const isDamaged = this.#deps.replicas.quarantine.damaged.has(state)
+    return { replicaId, descriptor, isDamaged, isLeader: core.role === 'leader' }
   }
 
-  /** Passes on each reply as it arrives, so that a slow node does not delay routing. */
-  async #askOthers<Request, Reply>(
-    nodes: Iterable<NodeId>,
-    call: Call<Request, Reply>,
+  /** Asks the nodes of the likely range, and all others only if their replies leave a doubt. */
+  async #locate<Request>(
+    call: Describing<Request>,
     request: Request,
-    onReply: (reply: NonNullable<Reply>) => void,
-  ): Promise<void> {
-    const { calls } = this.#deps
-    const asked = Array.from(nodes, async (node) => {
-      const reply = node === calls.self ? undefined : await calls.tryAsk(node, call, request)
-      if (reply) onReply(reply)
-    })
-    await Promise.all(asked)
+    likely: RangeId,
+  ): Promise<Descriptor | undefined> {
+    const near = this.nodesOf(likely)
+    const known = await this.#ask(call, request, near)
+    const far = this.#isCurrent(known) ? [] : [...this.#deps.nodes()].filter((node) => !near.includes(node))
+    return newestOf([...known, ...(await this.#ask(call, request, far))])
   }
+
+  /**
+   * True if a leader and a quorum of its voters have replied, and nothing newer is known. A frozen
+   * range does not count, because its replicas may have missed the merge.
+   */
+  #isCurrent(known: readonly Described[]): boolean {
+    return known.some(({ isLeader, descriptor }) => {
+      const cached = this.#deps.router.descriptorOf(descriptor.rangeId)
+      if (!isLeader || isFrozen(descriptor) || !cached || isNewerDescriptor(cached, descriptor)) return false
+      return isQuorumOf(descriptor, (voter) => known.some(({ replicaId }) => replicaId === voter))
+    })
+  }
+
+  /** The router learns each reply as it arrives, so that a slow node does not delay routing. */
+  async #ask<Request>(call: Describing<Request>, request: Request, nodes: readonly NodeId[]): Promise<Described[]> {
+    const { calls, router } = this.#deps
+    const asked = nodes.map(async (node) => {
+      const reply = await calls.tryAsk(node, call, request)
+      if (reply) router.learn([reply.descriptor])
+      return reply ?? []
+    })
+    return (await Promise.all(asked)).flat()
+  }
+
+  #others(nodes: Iterable<NodeId>): NodeId[] {
+    const { calls } = this.#deps
+    return [...nodes].filter((node) => node !== calls.self && calls.canReach(node))
+  }
+}
+
+function newestOf(known: readonly Described[]): Descriptor | undefined {
+  let newest: Descriptor | undefined
+  for (const { descriptor } of known) if (!newest || isNewerDescriptor(descriptor, newest)) newest = descriptor
+  return newest
 }

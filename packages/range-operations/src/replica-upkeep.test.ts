@@ -27,7 +27,7 @@ it('resumes the replacement of a voter that was destroyed to make room for its s
   // On node 2, voter 2 is destroyed, learner 9 is installed, and learner 10 has yet to arrive.
   const learners = [9, 10].map((replicaId) => ({ replicaId, nodeId: 2, type: 'learner' }))
   const descriptor = { rangeId: 7, replicas: [...replicas, ...learners] }
-  const successor = { replicaId: 9, descriptor, core: { leader: 1 } }
+  const successor = { replicaId: 9, descriptor, state: {}, core: { leader: 1 } }
   const replace = vi.fn()
   const deps = {
     nodeId: 2,

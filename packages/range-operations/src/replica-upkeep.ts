@@ -25,9 +25,9 @@ const REPLACE_MS = 30_000
  */
 export class ReplicaUpkeep {
   readonly #deps: ReplicaUpkeepDeps
-  /** The latest descriptor that other nodes reported for each range. */
-  readonly #reported = new Map<RangeId, Descriptor>()
-  readonly #leaderless = new Map<RangeId, number>()
+  /** The latest descriptor that other nodes reported for each replica's range. */
+  readonly #reported = new WeakMap<ReplicaState, Descriptor>()
+  readonly #leaderless = new WeakMap<ReplicaState, number>()
   readonly #replacing = new InFlight<ReplicaId>()
   readonly #asked = new Set<ReplicaId>()
   readonly #sweeps = new SweepPace()
@@ -94,9 +94,8 @@ export class ReplicaUpkeep {
       reason === 'given-up' && state.descriptor.rangeId === SYSTEM_RANGE_ID
     const suspects = [...replicas.registry.quarantined.values()].filter((one) => !isKept(one)).map(({ state }) => state)
     for (const { descriptor, state, core, replicaId, isRestoring } of replicas.replicas()) {
-      const { rangeId } = descriptor
-      const rounds = core.leader === 0 ? (this.#leaderless.get(rangeId) ?? 0) + 1 : 0
-      this.#leaderless.set(rangeId, rounds)
+      const rounds = core.leader === 0 ? (this.#leaderless.get(state) ?? 0) + 1 : 0
+      this.#leaderless.set(state, rounds)
       // A leaving replica seldom hears that its removal is committed.
       const stays = descriptor.replicas.some((place) => place.replicaId === replicaId && place.type !== 'outgoing')
       if (!isRestoring && (!stays || rounds >= LEADERLESS_ROUNDS)) suspects.push(state)
@@ -120,12 +119,12 @@ export class ReplicaUpkeep {
     const { replicas, logger } = this.#deps
     const { replicaId, descriptor } = state
     const { rangeId } = descriptor
-    const reported = this.#reported.get(rangeId)?.replicas ?? []
+    const reported = this.#reported.get(state)?.replicas ?? []
     const nodes = new Set([...descriptor.replicas, ...reported].map(({ nodeId }) => nodeId))
     const known = await this.#deps.finder.askDurable(rangeId, nodes)
     const newest = newestOf(known)
     const own = { replicaId, descriptor: state.descriptor }
-    if (newest !== undefined) this.#reported.set(rangeId, newest)
+    if (newest !== undefined) this.#reported.set(state, newest)
     // Replicas that missed a merge still report the range as frozen.
     const mayBeMerged = known.every((one) => isFrozen(one.descriptor))
     const isGone = isSurelyRemoved(replicaId, [own, ...known]) || (mayBeMerged && (await this.#isMergedAway(state)))
@@ -134,16 +133,16 @@ export class ReplicaUpkeep {
       return
     }
     logger.info('replica-removed', { rangeId, replicaId })
-    this.#reported.delete(rangeId)
     // A slow deletion must not delay the checks of other replicas.
     replicas.lifecycle.destroy(state).catch((error) => this.#onError(error))
   }
 
   /** All known peers may have left the range. Finds its current nodes for the next round. */
-  async #searchElsewhere({ descriptor: { rangeId, start, epoch } }: ReplicaState): Promise<void> {
-    const holder = await this.#deps.finder.findHolder(start)
-    if (holder === undefined || holder.rangeId !== rangeId || compareEpochs(holder.epoch, epoch) <= 0) return
-    this.#reported.set(rangeId, holder)
+  async #searchElsewhere(state: ReplicaState): Promise<void> {
+    const { rangeId, epoch } = state.descriptor
+    await this.#deps.finder.refresh()
+    const found = this.#deps.router.descriptorOf(rangeId)
+    if (found !== undefined && compareEpochs(found.epoch, epoch) > 0) this.#reported.set(state, found)
   }
 
   /**
@@ -151,8 +150,11 @@ export class ReplicaUpkeep {
    * frozen replica is still needed until the local left replica exists and has applied the merge.
    */
   async #isMergedAway({ descriptor }: ReplicaState): Promise<boolean> {
-    const { finder, replicas, state, nodeId: self } = this.#deps
+    const { finder, replicas, router, state, nodeId: self } = this.#deps
     const { merge, rangeId, start, epoch } = descriptor
+    // In an outage, thousands of replicas get here. They share the refresh.
+    await finder.refresh()
+    if (router.descriptorOf(rangeId) !== undefined) return false
     const holder = await finder.findHolder(start)
     if (holder === undefined || holder.rangeId === rangeId || holder.epoch.version <= epoch.version) return false
     if (merge?.kind !== 'frozen') return true

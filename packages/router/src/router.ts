@@ -125,8 +125,8 @@ export class Router {
     return this.#options.random
   }
 
-  /** The known ranges, in key order. */
-  descriptors(): Iterable<Descriptor> {
+  /** The known ranges, in key order. The array changes whenever the router learns one. */
+  descriptors(): readonly Descriptor[] {
     return this.#options.ranges.cache.all()
   }
 

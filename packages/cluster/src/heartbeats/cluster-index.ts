@@ -1,5 +1,5 @@
-import type { Key, NodeId, RangeId } from '@cordillera/base'
-import { compareEpochs, type Descriptor, firstEndingAfter, type Span } from '@cordillera/ranges'
+import type { NodeId, RangeId } from '@cordillera/base'
+import { compareEpochs, type Descriptor, firstEndingAfter, gapsBetween, type Span } from '@cordillera/ranges'
 import { DescriptorCache } from '@cordillera/rpc'
 import type { Heartbeat, RangeReport } from './heartbeat-call.js'
 import { InheritedLoads } from './inherited-loads.js'
@@ -79,7 +79,7 @@ export class ClusterIndex {
 
   /** The spans that no known range covers. */
   gaps(): Span[] {
-    return this.#uncovered(() => true)
+    return gapsBetween(this.#order.all())
   }
 
   /** True if every gap lies within `except`. */
@@ -95,7 +95,7 @@ export class ClusterIndex {
 
   /** The spans for which no leader has reported. */
   leaderless(): Span[] {
-    return this.#uncovered(({ rangeId }) => this.#ranges.get(rangeId)!.leader !== 0)
+    return gapsBetween(this.#order.all().filter(({ rangeId }) => this.#ranges.get(rangeId)!.leader !== 0))
   }
 
   /** Adds leaderless ranges, which appear in no heartbeat. Never replaces a range with a leader. */
@@ -114,18 +114,6 @@ export class ClusterIndex {
     const replaced = this.#order.tryLearn(descriptor)?.flatMap(({ rangeId }) => this.#ranges.get(rangeId) ?? [])
     for (const range of replaced ?? []) this.#ranges.delete(range.descriptor.rangeId)
     return replaced
-  }
-
-  #uncovered(covers: (descriptor: Descriptor) => boolean): Span[] {
-    const gaps: Span[] = []
-    let at: Key | null = ''
-    for (const one of this.#order.all()) {
-      if (!covers(one)) continue
-      if (at !== null && at < one.start) gaps.push({ start: at, end: one.start })
-      at = one.end
-    }
-    if (at !== null) gaps.push({ start: at, end: null })
-    return gaps
   }
 
   #learn(nodeId: NodeId, { unchangedMs, ...beat }: RangeReport, nowMs: number): void {

@@ -76,7 +76,7 @@ const rangeWithLeader = v.object({ descriptor: schema.descriptor, leader: schema
 
 export const RANGES_MAX = 1_000
 
-/** A page of the node's routing cache, starting with the range that holds the key. */
+/** The page of the node's routing cache that has the key. It serves scans in both directions. */
 export const RANGES = defineCall({
   name: 'ranges',
   request: v.string(),

@@ -175,6 +175,7 @@ describe('a client', () => {
   it('can fetch ranges, addresses and a timestamp, but cannot make node calls', async () => {
     const ranges = v.parse(RANGES.reply, await requests.onAsk(CLIENT, 'ranges', 'c'))
     expect(ranges.map(({ descriptor, leader }) => [descriptor.rangeId, leader])).toEqual([
+      [1, 0],
       [2, 3],
       [3, 0],
     ])

@@ -6,11 +6,13 @@ import {
   type NodeId,
   promised,
   type Version,
+  waitAtMost,
 } from '@cordillera/base'
 import {
   blockProtocol,
   CLIENT_PAGE_BYTES_MAX,
   checkWriteBlock,
+  countBelow,
   grantedEnd,
   keysOfStep,
   type Login,
@@ -48,8 +50,8 @@ export interface ClientRequestsDeps {
   /** Set if clients must log in. Returns undefined once the connection has ended. */
   readonly loginOf?: ((client: NodeId) => Login | undefined) | undefined
   welcome(): Welcome
-  /** Refreshes the router's descriptor for the key, at once or in the background. */
-  lookUp?(key: string): void
+  /** Refreshes the router's descriptor for the key. */
+  lookUp?(key: string): Promise<void>
 }
 
 type Reply = (reply: RangeReply) => void
@@ -57,6 +59,7 @@ type Reply = (reply: RangeReply) => void
 const OPERATIONS_MAX = defaultRouterLimits.requestOperationsMax
 const SCAN_BYTES_MAX = 16 * 1024 * 1024
 const TIMESTAMP_MS = 5_000
+const LOOKUP_MS = 100
 const EXPIRED: RangeReply = { kind: 'refused', reason: 'snapshot-expired', leader: 0, descriptors: [] }
 const NOT_READY: RangeReply = { ...EXPIRED, reason: 'not-ready' }
 
@@ -76,7 +79,7 @@ export class ClientRequests implements ClientHandlers {
     const { calls, welcome } = deps
     calls.handle(NEW_TIMESTAMP, () => this.#newTimestamp())
     calls.handle(WELCOME, welcome)
-    calls.handle(RANGES, (key) => this.#rangesFrom(key))
+    calls.handle(RANGES, (key) => this.#rangesAround(key))
     calls.handle(LOG_IN, (token, client) => {
       const login = this.#loginOf(client)
       login?.replaceToken(token)
@@ -159,17 +162,14 @@ export class ClientRequests implements ClientHandlers {
     return at
   }
 
-  #rangesFrom(key: string): RangeWithLeader[] {
-    const { router, lookUp } = this.#deps
-    // This node's cache may be as stale as the client's, and no request of its own may correct it.
-    lookUp?.(key)
-    const found: RangeWithLeader[] = []
-    for (const descriptor of router.descriptors()) {
-      if (descriptor.end !== null && descriptor.end <= key) continue
-      found.push({ descriptor, leader: router.leaderOf(descriptor.rangeId) })
-      if (found.length === RANGES_MAX) break
-    }
-    return found
+  async #rangesAround(key: string): Promise<RangeWithLeader[]> {
+    const { router, clock, lookUp } = this.#deps
+    // This node's cache may be as stale as the client's. It always follows the system range, though.
+    if (lookUp && key >= SYSTEM_SPAN.end) await waitAtMost(clock, LOOKUP_MS, lookUp(key))
+    const cached = router.descriptors()
+    const from = Math.floor(countBelow(cached, key) / RANGES_MAX) * RANGES_MAX
+    const page = cached.slice(from, from + RANGES_MAX)
+    return page.map((descriptor) => ({ descriptor, leader: router.leaderOf(descriptor.rangeId) }))
   }
 }
 

@@ -17,7 +17,7 @@ import {
 } from '@cordillera/base'
 import { type ConfigCalls, configCalls } from '@cordillera/cluster'
 import { RUNNING_TRANSACTIONS, runningIn, StoredSpans } from '@cordillera/range-operations'
-import type { Span } from '@cordillera/ranges'
+import { gapsBetween, type Span } from '@cordillera/ranges'
 import { Router } from '@cordillera/router'
 import {
   type Call,
@@ -259,16 +259,24 @@ export class ClusterClient {
   #onLost(rangeId: RangeId): void {
     // The range may have moved to a node that has just joined.
     this.#addresses.refreshSoon()
-    for (const descriptor of this.router.descriptors()) {
-      if (descriptor.rangeId === rangeId) this.#onMissing(descriptor.start)
-    }
+    const descriptor = this.#ranges.cache.get(rangeId)
+    if (descriptor !== undefined) this.#onMissing(descriptor.start)
   }
 
   #onMissing(key: Key): void {
     const { clock, logger } = this.#ports
     if (this.#isLeaving || clock.now() - this.#rangesAtMs < RANGES_PAUSE_MS) return
     this.#rangesAtMs = clock.now()
-    this.#learnRanges(key).catch((error) => logger.debug('ranges-unknown', { error: String(error) }))
+    this.#lookUp(key).catch((error) => logger.debug('ranges-unknown', { error: String(error) }))
+  }
+
+  async #lookUp(key: Key): Promise<void> {
+    const { cache } = this.#ranges
+    await this.#learnRanges(key)
+    if (cache.find(key) !== undefined) return
+    // The router reports one key at a time. A lost range must not hide the others that it lacks.
+    const gaps = gapsBetween(cache.all())
+    await this.#learnRanges(gaps[this.#ports.random.below(gaps.length)]!.start)
   }
 
   async #learnRanges(key: Key): Promise<void> {

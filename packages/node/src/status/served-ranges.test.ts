@@ -1,5 +1,5 @@
 import { ManualClock, sleep } from '@cordillera/base'
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { ServedRanges, type ServedRangesDeps } from './served-ranges.js'
 
 /** Node 1 of three, whose replica has just lost its leader. Node 2 leads, if any node does. */
@@ -7,15 +7,17 @@ async function leaderlessFollower() {
   const clock = new ManualClock()
   const world: { local: number; reply: number[] | undefined } = { local: 2, reply: [2] }
   const replicas = [1, 2, 3].map((nodeId) => ({ nodeId }))
+  const range = { rangeId: 2, start: '', end: null as string | null, replicas }
   const isUp = (node: number): boolean => node > 1
+  const findHolder = vi.fn()
   const served = new ServedRanges({
     nodeId: 1,
     clock,
     replicas: { replica: () => ({ core: { role: 'follower' }, nodeOf: () => world.local }) },
-    router: { descriptors: () => [{ rangeId: 2, replicas }], leaderOf: () => 2 },
+    router: { descriptors: () => [range], descriptorOf: () => range, leaderOf: () => 2 },
     calls: { handle: () => {}, canReach: isUp, tryAsk: async () => world.reply },
     links: { isUp },
-    finder: { onLost: () => {} },
+    finder: { refresh: async () => {}, findHolder },
   } as unknown as ServedRangesDeps)
   const isServingAfter = async (seconds: number): Promise<boolean> => {
     for (let second = 0; second < seconds; second++) {
@@ -26,7 +28,7 @@ async function leaderlessFollower() {
   }
   expect(await isServingAfter(1)).toBe(true)
   world.local = 0
-  return { served, world, isServingAfter }
+  return { served, world, range, findHolder, isServingAfter }
 }
 
 it.each([[[0]], [undefined]])('stays ready after a move, until the peers reply %j', async (reply) => {
@@ -42,6 +44,13 @@ it('counts a range as unreachable only once a handover would have ended', async 
   expect(served.countUnreachable()).toBe(0)
   await isServingAfter(5)
   expect(served.countUnreachable()).toBe(1)
+})
+
+it('counts a gap in the routing cache as an unreachable range, and looks for its holder', async () => {
+  const { served, range, findHolder, isServingAfter } = await leaderlessFollower()
+  range.end = 'm'
+  expect([await isServingAfter(5), served.countUnreachable()]).toEqual([false, 1])
+  expect(findHolder).toHaveBeenCalledWith('m')
 })
 
 it('trusts only its own replica once a peer is lost', async () => {

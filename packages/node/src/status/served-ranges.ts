@@ -1,6 +1,6 @@
-import { type Clock, type NodeId, type RangeId, SweepPace } from '@cordillera/base'
+import { type Clock, type NodeId, type RangeId, SweepPace, waitAtMost } from '@cordillera/base'
 import type { RangeFinder } from '@cordillera/range-operations'
-import { type Descriptor, SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { type Descriptor, gapsBetween, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { Replica, Replicas } from '@cordillera/replicas'
 import type { Router } from '@cordillera/router'
 import { type Calls, defineCall, type PeerLinks, schema } from '@cordillera/rpc'
@@ -9,23 +9,26 @@ import * as v from 'valibot'
 export interface ServedRangesDeps {
   readonly nodeId: NodeId
   readonly replicas: Pick<Replicas, 'replica'>
-  readonly router: Pick<Router, 'descriptors' | 'leaderOf'>
+  readonly router: Pick<Router, 'descriptors' | 'descriptorOf' | 'leaderOf'>
   readonly clock: Clock
   readonly calls: Calls
   readonly links: Pick<PeerLinks, 'isUp'>
-  readonly finder: Pick<RangeFinder, 'onLost'>
+  readonly finder: Pick<RangeFinder, 'refresh' | 'findHolder'>
 }
 
 /** Long enough to learn of a new leader, and shorter than a request waits for one. */
 const HANDOVER_MS = 3_000
 /** A node that has just started gets this long to find all leaders, before some are enough. */
 const STARTUP_MS = 30_000
+/** A silent node must not use up the time for a handover. */
+const REFRESH_MS = 500
 
-/** The leader of each range: 0 if it is unknown, or null if the node has no active replica. */
-const LEADERS = defineCall({ name: 'leaders', request: v.array(schema.id), reply: v.array(v.nullable(schema.count)) })
+/** The leader of each range: 0 if it is unknown, or if the node has no active replica. */
+const LEADERS = defineCall({ name: 'leaders', request: v.array(schema.id), reply: v.array(schema.count) })
 
 /**
- * Tracks whether this node can reach the leader of every range, even without client traffic.
+ * Tracks whether this node can reach the leader of every range, even without client traffic. A gap
+ * in the routing cache counts as one range without a leader.
  *
  * A local replica knows its leader. For other ranges, the last known leader counts while its link
  * is up. Otherwise the node asks a reachable replica for its leader. Reaching that replica proves
@@ -40,7 +43,6 @@ export class ServedRanges {
   readonly #reportedLeaders = new Map<RangeId, NodeId>()
   #rounds = 0
   readonly #sweeps = new SweepPace()
-  #rangeCount = 0
   #isAsking = false
   /** Until when a missing leader counts as a handover. Undefined while none is missing. */
   #handoverEndsMs: number | undefined = Number.NEGATIVE_INFINITY
@@ -55,8 +57,8 @@ export class ServedRanges {
   }
 
   get canReachAllLeaders(): boolean {
-    for (const descriptor of this.#deps.router.descriptors()) if (!this.#isServed(descriptor)) return false
-    return true
+    const descriptors = this.#deps.router.descriptors()
+    return descriptors.every((descriptor) => this.#isServed(descriptor)) && gapsBetween(descriptors).length === 0
   }
 
   /**
@@ -78,7 +80,8 @@ export class ServedRanges {
   /** Includes ranges whose replicas are all down, which no replica is left to report. */
   countUnreachable(): number {
     if (this.isServing()) return 0
-    return [...this.#deps.router.descriptors()].filter((descriptor) => !this.#isServed(descriptor)).length
+    const descriptors = this.#deps.router.descriptors()
+    return descriptors.filter((descriptor) => !this.#isServed(descriptor)).length + gapsBetween(descriptors).length
   }
 
   /** A peer has gone without announcing it, so it has handed nothing over. */
@@ -97,32 +100,41 @@ export class ServedRanges {
   }
 
   #canReachSomeLeaders(): boolean {
-    const served = [...this.#deps.router.descriptors()].filter((descriptor) => this.#isServed(descriptor))
+    const served = this.#deps.router.descriptors().filter((descriptor) => this.#isServed(descriptor))
     return served.length > 1 && served.some(({ rangeId }) => rangeId === SYSTEM_RANGE_ID)
   }
 
   onSecond(): void {
-    if (this.#isAsking || !this.#sweeps.isDue(this.#rangeCount)) return
+    const { router } = this.#deps
+    const isDue = this.#handoverEndsMs !== undefined || this.#sweeps.isDue(router.descriptors().length)
+    if (this.#isAsking || !isDue) return
     this.#trackHandover()
-    const descriptors = [...this.#deps.router.descriptors()]
-    const known = new Set(descriptors.map(({ rangeId }) => rangeId))
-    this.#rangeCount = known.size
-    for (const rangeId of this.#reportedLeaders.keys()) if (!known.has(rangeId)) this.#reportedLeaders.delete(rangeId)
-    const lookups = this.#planLookups(descriptors)
-    if (lookups.size === 0) return
+    for (const rangeId of this.#reportedLeaders.keys()) {
+      if (router.descriptorOf(rangeId) === undefined) this.#reportedLeaders.delete(rangeId)
+    }
+    if (this.#planLookups().size === 0 && gapsBetween(router.descriptors()).length === 0) return
     this.#isAsking = true
-    const asked = Array.from(lookups, ([node, rangeIds]) => this.#ask(node, rangeIds))
-    void Promise.all(asked).finally(() => {
+    void this.#findLeaders().finally(() => {
       this.#isAsking = false
       // Otherwise a series of moves would look like one long handover.
       this.#trackHandover()
     })
   }
 
-  #leadersOf(rangeIds: readonly RangeId[]): (NodeId | null)[] {
+  async #findLeaders(): Promise<void> {
+    const { clock, finder, router } = this.#deps
+    this.#rounds++
+    await waitAtMost(clock, REFRESH_MS, finder.refresh())
+    // A recovery can open a gap whose range has not changed, so no refresh would fill it.
+    const gaps = gapsBetween(router.descriptors())
+    if (gaps.length > 0) void finder.findHolder(gaps[this.#rounds % gaps.length]!.start)
+    await Promise.all(Array.from(this.#planLookups(), ([node, rangeIds]) => this.#ask(node, rangeIds)))
+  }
+
+  #leadersOf(rangeIds: readonly RangeId[]): NodeId[] {
     return rangeIds.map((rangeId) => {
       const replica = this.#deps.replicas.replica(rangeId)
-      return replica?.isMember ? this.#leaderAt(replica) : null
+      return replica?.isMember ? this.#leaderAt(replica) : 0
     })
   }
 
@@ -152,12 +164,11 @@ export class ServedRanges {
     return links.isUp(router.leaderOf(rangeId)) || links.isUp(this.#reportedLeaders.get(rangeId) ?? 0)
   }
 
-  /** Picks a node to ask about each range whose leader is unreachable. */
-  #planLookups(descriptors: readonly Descriptor[]): Map<NodeId, RangeId[]> {
-    const { calls, links, finder } = this.#deps
+  /** Picks a node to ask about each range whose leader is unreachable, or 0 if none is up. */
+  #planLookups(): Map<NodeId, RangeId[]> {
+    const { calls, links, router } = this.#deps
     const lookups = new Map<NodeId, RangeId[]>()
-    const round = this.#rounds++
-    for (const descriptor of descriptors) {
+    for (const descriptor of router.descriptors()) {
       const { rangeId, replicas } = descriptor
       const local = this.#localReplica(descriptor)
       if (local !== undefined && (!this.#expectsMoves || calls.canReach(this.#leaderAt(local)))) {
@@ -166,21 +177,15 @@ export class ServedRanges {
       }
       if (local === undefined && this.#canReachRemoteLeader(rangeId)) continue
       const up = replicas.filter(({ nodeId }) => links.isUp(nodeId))
-      const node = up[round % Math.max(1, up.length)]?.nodeId
-      if (node === undefined) finder.onLost(rangeId)
-      else if (lookups.has(node)) lookups.get(node)!.push(rangeId)
+      const node = up[this.#rounds % up.length]?.nodeId ?? 0
+      if (lookups.has(node)) lookups.get(node)!.push(rangeId)
       else lookups.set(node, [rangeId])
     }
     return lookups
   }
 
   async #ask(node: NodeId, rangeIds: readonly RangeId[]): Promise<void> {
-    const { calls, finder } = this.#deps
-    const leaders = await calls.tryAsk(node, LEADERS, rangeIds)
-    for (const [i, rangeId] of rangeIds.entries()) {
-      const leader = leaders?.[i]
-      this.#reportedLeaders.set(rangeId, leader ?? 0)
-      if (leaders !== undefined && typeof leader !== 'number') finder.onLost(rangeId)
-    }
+    const leaders = await this.#deps.calls.tryAsk(node, LEADERS, rangeIds)
+    for (const [i, rangeId] of rangeIds.entries()) this.#reportedLeaders.set(rangeId, leaders?.[i] ?? 0)
   }
 }

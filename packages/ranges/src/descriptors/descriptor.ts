@@ -52,7 +52,24 @@ export function spansOverlap(a: Span, b: Span): boolean {
  * or contains the given span, this one does.
  */
 export function firstEndingAfter(spans: readonly Span[], { start }: Span): Span | undefined {
-  return spans[countWhile(spans, ({ end }) => end !== null && end <= start)]
+  return spans[countBelow(spans, start)]
+}
+
+/** How many of the sorted, disjoint `spans` lie entirely below the key. */
+export function countBelow(spans: readonly Span[], key: Key): number {
+  return countWhile(spans, ({ end }) => end !== null && end <= key)
+}
+
+/** The parts of the key space that the sorted, disjoint `spans` leave out. */
+export function gapsBetween(spans: Iterable<Span>): Span[] {
+  const gaps: Span[] = []
+  let at: Key | null = ''
+  for (const { start, end } of spans) {
+    if (at !== null && at < start) gaps.push({ start: at, end: start })
+    at = end
+  }
+  if (at !== null) gaps.push({ start: at, end: null })
+  return gaps
 }
 
 export function areInOrder(spans: readonly Span[]): boolean {

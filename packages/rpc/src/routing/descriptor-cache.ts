@@ -1,4 +1,4 @@
-import type { Key, RangeId } from '@cordillera/base'
+import { countWhile, type Key, type RangeId } from '@cordillera/base'
 import { type Descriptor, isNewerDescriptor, spansOverlap } from '@cordillera/ranges'
 
 /**
@@ -19,8 +19,7 @@ export class DescriptorCache {
 
   /** The range that holds the keys just below `end` (null: the end of the key space). */
   findBelow(end: Key | null): Descriptor | undefined {
-    const at = (end === null ? this.#sorted.length : this.#startingAbove(end)) - 1
-    const found = this.#sorted[this.#sorted[at]?.start === end ? at - 1 : at]
+    const found = this.#lastStartingBelow(end)
     if (found === undefined || found.end === null) return found
     return end === null || found.end < end ? undefined : found
   }
@@ -30,7 +29,7 @@ export class DescriptorCache {
    * and close to `end`, so one lookup is usually enough however many ranges the gap has.
    */
   missingBelow(end: Key | null): Key {
-    const gapStart = this.#sorted.findLast(({ start }) => end === null || start < end)?.end ?? ''
+    const gapStart = this.#lastStartingBelow(end)?.end ?? ''
     const near = keyNearBelow(end)
     return near > gapStart ? near : gapStart
   }
@@ -40,7 +39,7 @@ export class DescriptorCache {
   }
 
   /** In key order. */
-  all(): Iterable<Descriptor> {
+  all(): readonly Descriptor[] {
     return this.#sorted
   }
 
@@ -63,6 +62,10 @@ export class DescriptorCache {
     for (const known of replaced) this.#byRange.delete(known.rangeId)
     this.#byRange.set(rangeId, descriptor)
     return replaced
+  }
+
+  #lastStartingBelow(end: Key | null): Descriptor | undefined {
+    return this.#sorted[countWhile(this.#sorted, ({ start }) => end === null || start < end) - 1]
   }
 
   /** The index of the first descriptor whose start is above `key`. */

@@ -43,7 +43,7 @@ export interface RangeDirectoryDeps {
 }
 
 export interface RangeListener {
-  /** Called after every `learn`, with the ranges whose descriptors were replaced or removed. */
+  /** Called when the cache changes, with the ranges whose descriptors were replaced or removed. */
   onLearned(outdated: readonly RangeId[]): void
   /** Requests that were waiting for the range's leader may be sent now. */
   onLeaderReady(rangeId: RangeId): void
@@ -131,9 +131,11 @@ export class RangeDirectory {
     // After a split, both halves are probably led by the leader of the original range.
     const formerLeaders = learned.map(({ start }) => this.leaderOf(this.cache.find(start)?.rangeId ?? 0))
     const outdated: RangeId[] = []
+    let hasChanged = false
     for (const [i, descriptor] of learned.entries()) {
       const replaced = this.cache.tryLearn(descriptor)
       if (replaced === undefined) continue
+      hasChanged = true
       for (const { rangeId } of replaced) outdated.push(rangeId)
       const leader = formerLeaders[i]!
       if (descriptor.replicas.some(({ nodeId }) => nodeId === leader)) this.tracker(descriptor.rangeId).guess(leader)
@@ -143,12 +145,12 @@ export class RangeDirectory {
       this.#trackers.get(rangeId)?.close()
       this.#trackers.delete(rangeId)
     }
-    for (const listener of this.#listeners) listener.onLearned(outdated)
+    if (hasChanged) for (const listener of this.#listeners) listener.onLearned(outdated)
   }
 
   /** Takes a hint from a source that should know the leader. */
   learnLeader(rangeId: RangeId, node: NodeId): void {
-    if (this.cache.get(rangeId) !== undefined) this.tracker(rangeId).onLearned(node)
+    if (node !== 0 && this.cache.get(rangeId) !== undefined) this.tracker(rangeId).onLearned(node)
   }
 
   /** Cancels all backoff timers. */
