@@ -244,7 +244,7 @@ export function tickLeader(state: GroupState, leader: Leader): void {
   if (++leader.heartbeatElapsedTicks >= heartbeatIntervalTicks) leader.heartbeatDue = true
 }
 
-function isQuorumActive({ configuration, id }: GroupState, leader: Leader): boolean {
+export function isQuorumActive({ configuration, id }: GroupState, leader: Leader): boolean {
   return isQuorum(configuration, (voter) => voter === id || peerOf(leader, voter)?.recentlyActive === true)
 }
 

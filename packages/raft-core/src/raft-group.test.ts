@@ -100,11 +100,11 @@ describe('RaftGroup', () => {
   it('does not quiesce while it probes a peer', () => {
     const cluster = leaderOf([1, 2, 3])
     const { group } = cluster.replica(1)
-    expect(group.canQuiesce()).toBe(true)
+    expect(group.canQuiesce(() => true)).toBe(true)
     cluster.step(cluster.replica(1), () => group.onPeerUnreachable(2))
-    expect(group.canQuiesce()).toBe(false)
+    expect(group.canQuiesce(() => true)).toBe(false)
     cluster.settle()
-    expect(group.canQuiesce()).toBe(true)
+    expect(group.canQuiesce(() => true)).toBe(true)
   })
 
   it('owes a peer no empty append once that peer has caught up by snapshot', () => {

@@ -4,6 +4,7 @@ import { type ChangeStep, type Configuration, isJoint, isVoter } from './configu
 import {
   becomeFollower,
   isLeaderSticky,
+  isQuorumActive,
   learnCommit,
   onSynced,
   onTimeoutNow,
@@ -19,10 +20,10 @@ import { onAppendRequest, onHeartbeat, refuseFormerLeader } from './following.js
 import { GroupState } from './group-state.js'
 import type { AppendReply, AppendRequest, Message } from './message.js'
 import { checkOptions, type RaftOptions } from './options.js'
-import type { ProgressView } from './progress.js'
+import type { PeerProgress, ProgressView } from './progress.js'
 import { isQuorum } from './quorum.js'
 import type { Ready, RoleView } from './ready.js'
-import { onAppendReply, onHeartbeatReply, onSnapshotRequest, sendHeartbeats } from './replication.js'
+import { onAppendReply, onHeartbeatReply, onSnapshotRequest, sendHeartbeat } from './replication.js'
 import { finishRestore, type Snapshot, tryBeginRestore } from './restoring.js'
 import { type Leader, peerOf } from './role.js'
 import { hasReady, takeReady } from './take-ready.js'
@@ -46,7 +47,7 @@ export class RaftGroup {
   step(message: Message): void {
     const state = this.#state
     if (message.to !== state.id) return
-    if (state.quiescent && wakesGroup(message)) this.wake()
+    if (state.quiescent) this.#onMessageWhileQuiescent(message)
     if (message.kind === 'vote-request' || message.kind === 'vote-reply') learnCommit(state, message)
     if (message.term > state.term) {
       if (message.kind === 'vote-request' && !message.transfer && isLeaderSticky(state)) return
@@ -60,6 +61,19 @@ export class RaftGroup {
       return
     }
     this.#dispatch(message)
+  }
+
+  #onMessageWhileQuiescent(message: Message): void {
+    const state = this.#state
+    const { id, role, leader, term } = state
+    if (role.kind === 'leader') {
+      if (message.kind === 'snapshot-request' || !this.tryQuiescePeer(message.from)) this.wake()
+    } else if (message.term >= term && wakesFollower(message)) {
+      this.wake()
+      // The candidate may be unable to reach the leader, which would then stay silent and be deposed.
+      if (message.kind === 'vote-request' && message.pre)
+        state.send({ kind: 'heartbeat-reply', from: id, to: leader, term })
+    }
   }
 
   #dispatch(message: Message): void {
@@ -152,7 +166,11 @@ export class RaftGroup {
     if (uncommittedBytes > state.options.uncommittedBytesMax && role.uncommittedBytes > 0) {
       return { kind: 'refused', reason: 'overloaded', leader: state.id }
     }
-    if (state.quiescent) this.wake()
+    if (state.quiescent) {
+      this.wake()
+      // The append wakes the followers.
+      role.heartbeatDue = false
+    }
     role.uncommittedBytes = uncommittedBytes
     role.replicationDue = true
     const index = log.lastIndex + 1
@@ -268,11 +286,18 @@ export class RaftGroup {
 
   /** Messages to `peer` may be lost. A leader probes it again and aborts any transfer to it. */
   onPeerUnreachable(peer: ReplicaId): void {
-    const { role } = this.#state
+    const { role, quiescent } = this.#state
     if (role.kind !== 'leader') return
     if (role.transfer?.to === peer) role.transfer = undefined
     const progress = peerOf(role, peer)
-    if (progress?.state !== 'replicate') return
+    if (progress === undefined) return
+    if (quiescent) {
+      // No append is in flight. But the peer is free to vote, so it no longer supports this leader.
+      progress.recentlyActive = false
+      if (!isQuorumActive(this.#state, role)) this.wake()
+      return
+    }
+    if (progress.state !== 'replicate') return
     progress.become('probe')
     role.replicationDue = true
   }
@@ -320,22 +345,42 @@ export class RaftGroup {
     if (role.kind === 'leader') role.replicationDue = true
   }
 
-  /** True on an idle leader whose whole log is durable, applied and replicated to every peer. */
-  canQuiesce(): boolean {
-    const { role, log, commitIndex, appliedIndex, configuration, quiescent } = this.#state
+  /**
+   * True on an idle leader whose whole log is durable and applied. The connected peers must have all
+   * of it, and complete a quorum. They must also have replied lately, or CheckQuorum would never run.
+   */
+  canQuiesce(isConnected: (peer: ReplicaId) => boolean): boolean {
+    const { id, role, log, commitIndex, appliedIndex, configuration, quiescent } = this.#state
     if (role.kind !== 'leader' || quiescent || isJoint(configuration)) return false
     const { lastIndex } = log
     if (commitIndex !== lastIndex || appliedIndex !== lastIndex || log.durableIndex !== lastIndex) return false
     if (log.isSyncing || role.transfer !== undefined) return false
-    return role.peers.every((peer) => peer.isCaughtUp(lastIndex))
+    const isSettled = (peer: PeerProgress): boolean => peer.isCaughtUp(lastIndex) && peer.recentlyActive
+    if (!role.peers.every((peer) => isSettled(peer) || !isConnected(peer.id))) return false
+    return isQuorum(configuration, (voter) => voter === id || isConnected(voter))
   }
 
-  /** Quiesces the leader and tells its followers to do the same. Requires {@link canQuiesce}. */
+  /**
+   * Quiesces the leader and tells its followers to do the same. Requires {@link canQuiesce}. When a
+   * peer connects, the host must call {@link tryQuiescePeer} or {@link wake}.
+   */
   quiesce(): void {
     const state = this.#state
-    assert(this.canQuiesce() && state.role.kind === 'leader', 'only an idle leader can quiesce')
+    const { role } = state
+    assert(role.kind === 'leader', 'only a leader can quiesce its group')
     state.quiescent = true
-    sendHeartbeats(state, state.role, true)
+    role.heartbeatDue = false
+    role.heartbeatElapsedTicks = 0
+    for (const peer of role.peers) if (!this.tryQuiescePeer(peer.id)) peer.recentlyActive = false
+  }
+
+  /** Tells one peer that its leader is quiescent. False if the group must wake to catch it up. */
+  tryQuiescePeer(id: ReplicaId): boolean {
+    const state = this.#state
+    const peer = state.quiescent && state.role.kind === 'leader' ? peerOf(state.role, id) : undefined
+    if (!peer?.isCaughtUp(state.log.lastIndex)) return false
+    sendHeartbeat(state, peer, true)
+    return true
   }
 
   /** Ends quiescence. A leader sends heartbeats, and a follower restarts its election timer. */
@@ -424,8 +469,8 @@ export type ProposeResult<Reason = never> =
 const UNREACHABLE_JITTER_TICKS = 3
 const TURN_TICKS = 4
 
-/** Replies do not wake a group, because they may answer messages sent before it quiesced. */
-function wakesGroup(message: Message): boolean {
+/** Replies do not wake a follower, because they may answer messages sent before it quiesced. */
+function wakesFollower(message: Message): boolean {
   switch (message.kind) {
     case 'vote-request':
     case 'append-request':

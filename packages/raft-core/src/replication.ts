@@ -147,13 +147,13 @@ export function advanceCommit(state: GroupState, leader: Leader): void {
   if (index > state.commitIndex && index >= leader.termStartIndex) state.commitIndex = index
 }
 
-export function sendHeartbeats(state: GroupState, leader: Leader, quiesce: boolean): void {
+export function sendHeartbeats(state: GroupState, leader: Leader): void {
   leader.heartbeatDue = false
   leader.heartbeatElapsedTicks = 0
-  for (const peer of leader.peers) sendHeartbeat(state, peer, quiesce)
+  for (const peer of leader.peers) sendHeartbeat(state, peer, false)
 }
 
-function sendHeartbeat(state: GroupState, peer: PeerProgress, quiesce: boolean): void {
+export function sendHeartbeat(state: GroupState, peer: PeerProgress, quiesce: boolean): void {
   state.send({
     kind: 'heartbeat',
     from: state.id,

@@ -24,7 +24,7 @@ export function takeReady(state: GroupState): Ready {
       role.replicationDue = false
       sendAppends(state, role)
     }
-    if (role.heartbeatDue) sendHeartbeats(state, role, false)
+    if (role.heartbeatDue) sendHeartbeats(state, role)
   }
   const hasEntries = log.hasPending
   const mustWrite = hasEntries || isHardStateDue(state)

@@ -14,6 +14,8 @@ function leading(places: typeof voters) {
     descriptor: { rangeId: 7, replicas: places },
     core: { role: 'leader', progressOf: () => undefined },
     isUsable: true,
+    isResponsive: vi.fn(() => false),
+    wake: vi.fn(),
     proposeChanges: vi.fn(() => ({ kind: 'proposed', index: 1 })),
   }
   const confirm = vi.fn(async () => true)
@@ -44,6 +46,13 @@ it('a replacement is not done if the replica appears during the confirmation', a
   })
   expect(await step()).toBe('running')
   expect(confirm).toHaveBeenCalledOnce()
+})
+
+it('a leader wakes to find out whether the replica to be replaced still replies', async () => {
+  const { leader, step } = leading([...voters, learner])
+  leader.isResponsive.mockReturnValue(true)
+  expect(await step()).toBe('impossible')
+  expect(leader.wake).toHaveBeenCalledOnce()
 })
 
 it('a damaged learner gets a successor on its own node', async () => {

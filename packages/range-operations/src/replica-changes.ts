@@ -55,7 +55,11 @@ export class ReplicaChanges {
       ),
     )
     leaders.handle(REPLACE, async (leader, goal) => {
-      if (isActiveOnTarget(leader, goal)) return 'impossible'
+      if (isActiveOnTarget(leader, goal)) {
+        // A quiescent leader would never notice a quarantine. The replica's node asks again.
+        leader.wake()
+        return 'impossible'
+      }
       const decide = () =>
         isSuperseded(leader.descriptor, goal.replicaId, goal.from)
           ? SUPERSEDED
@@ -169,7 +173,7 @@ export class ReplicaChanges {
 /** An active replica leaves no room for a successor on its own node. */
 function isActiveOnTarget(leader: Replica, { replicaId, nodeId }: ReplacementGoal): boolean {
   const isThere = leader.descriptor.replicas.some((place) => place.replicaId === replicaId && place.nodeId === nodeId)
-  return isThere && (replicaId === leader.replicaId || leader.core.progressOf(replicaId)?.recentlyActive === true)
+  return isThere && (replicaId === leader.replicaId || leader.isResponsive(replicaId))
 }
 
 function isCaughtUp(leader: Replica, peer: ReplicaId): boolean {

@@ -60,6 +60,13 @@ export class Campaigns {
   }
 }
 
+/** Makes a follower campaign in its turn, without waiting for an election timeout. */
+export function abandonLeader(replica: Replica): void {
+  const { core, descriptor, shared } = replica
+  core.onLeaderUnreachable(turnToCampaign(descriptor, shared, shared.stores))
+  replica.markDirty()
+}
+
 /** The number of connected, healthy voters that precede this node in the descriptor. */
 export function turnToCampaign(
   { replicas }: Descriptor,

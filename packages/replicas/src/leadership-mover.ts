@@ -1,4 +1,4 @@
-import type { NodeId, ReplicaId, Term } from '@cordillera/base'
+import { type NodeId, type RangeId, type ReplicaId, SweepPace, type Term } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { StoreContext } from './context.js'
 import type { Replica } from './replica.js'
@@ -31,6 +31,8 @@ export class LeadershipMover {
   readonly #shared: StoreContext
   #attempts = new WeakMap<Replica, Attempt>()
   #wasUnhealthy = false
+  /** Counts ticks instead of seconds. */
+  readonly #sweeps = new SweepPace()
 
   constructor(shared: StoreContext) {
     this.#shared = shared
@@ -67,7 +69,7 @@ export class LeadershipMover {
     // A draining node has no time to pause.
     if (hasFailed && reason !== 'draining' && (target === undefined || to === last.to)) {
       if (nowMs - last.startedAtMs < RETRY_MS) return 'paused'
-      if (reason === 'unhealthy' && core.progressOf(to)?.recentlyActive !== true) return 'impossible'
+      if (reason === 'unhealthy' && !replica.isResponsive(to)) return 'impossible'
     }
     // A transfer blocks proposals, and waits until the successor has all earlier ones.
     if (replica.descriptor.rangeId === SYSTEM_RANGE_ID && core.transferee === 0) this.#shared.oracle.release()
@@ -80,14 +82,19 @@ export class LeadershipMover {
 
   /**
    * Tells a successor to campaign at once, because the leader is about to enter quarantine. There
-   * is no time for a transfer, and quiescent followers would not notice the loss.
+   * is no time for a transfer. A last heartbeat wakes all followers, in case the successor declines.
    */
   resign(replica: Replica): void {
     const { core, replicaId: from, descriptor } = replica
-    const to = core.role === 'leader' ? this.#successor(replica, 'unhealthy', 0) : 0
-    if (to === 0) return
-    const message = { kind: 'timeout-now', from, to, term: core.term } as const
-    this.#shared.links.sendRaft(replica.nodeOf(to), descriptor.rangeId, message)
+    if (core.role !== 'leader') return
+    const { links } = this.#shared
+    const { term } = core
+    const successor = this.#successor(replica, 'unhealthy', 0)
+    for (const { nodeId, replicaId: to } of descriptor.replicas) {
+      if (to === from) continue
+      links.sendRaft(nodeId, descriptor.rangeId, { kind: 'heartbeat', from, to, term, commitIndex: 0, quiesce: false })
+      if (to === successor) links.sendRaft(nodeId, descriptor.rangeId, { kind: 'timeout-now', from, to, term })
+    }
   }
 
   /**
@@ -95,11 +102,12 @@ export class LeadershipMover {
    * range that has a healthy quorum without it. This works with a stalled log, since a transfer
    * needs no sync.
    */
-  onTick(replicas: Iterable<Replica>): void {
+  onTick(replicas: ReadonlyMap<RangeId, Replica>): void {
     const { isUnhealthy } = this.#shared.stores
-    if (!isUnhealthy && !this.#wasUnhealthy) return
+    const isDue = isUnhealthy !== this.#wasUnhealthy || (isUnhealthy && this.#sweeps.isDue(replicas.size))
+    if (!isDue) return
     if (!isUnhealthy) this.#attempts = new WeakMap()
-    for (const replica of replicas) {
+    for (const replica of replicas.values()) {
       const mayLeave = isUnhealthy && this.#shared.stores.canLeave(replica.descriptor)
       replica.core.campaignDelayTicks = mayLeave ? 2 * this.#shared.limits.electionTimeoutTicks : 0
       if (mayLeave) this.move(replica, 'unhealthy')
@@ -119,7 +127,7 @@ export class LeadershipMover {
       const merits = [
         !this.drainingNodes.has(nodeId),
         isHealthy,
-        progress?.recentlyActive === true,
+        replica.isResponsive(replicaId),
         !replica.isOverdue(replicaId),
         replicaId !== failed,
         replicaId === core.transferee,

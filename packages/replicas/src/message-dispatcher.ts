@@ -1,10 +1,10 @@
 import type { NodeId, RangeId } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
 import type { RangeReply, SnapshotMessage, TermsRequest } from '@cordillera/rpc'
-import { turnToCampaign } from './campaigns.js'
+import { abandonLeader } from './campaigns.js'
 import type { StoreContext } from './context.js'
 import type { LeadershipMover } from './leadership-mover.js'
-import { wakeForLink } from './quiescence.js'
+import type { AwakeGroups } from './quiescence.js'
 import type { ReplicaRegistry } from './replica-registry.js'
 import type { SnapshotReceiver } from './snapshots/snapshot-receiver.js'
 import type { SnapshotSender } from './snapshots/snapshot-sender.js'
@@ -12,6 +12,7 @@ import type { LogRetention } from './store/log-retention.js'
 
 interface DispatcherDeps {
   readonly registry: ReplicaRegistry
+  readonly awake: AwakeGroups
   readonly sender: SnapshotSender
   readonly receiver: SnapshotReceiver
   readonly retention: LogRetention
@@ -70,29 +71,33 @@ export class MessageDispatcher {
   }
 
   onLinkUp(node: NodeId): void {
-    const { registry, retention, leaderships } = this.#deps
+    const { registry, retention, leaderships, awake } = this.#deps
     retention.onLinkUp(node)
     leaderships.drainingNodes.delete(node)
-    wakeForLink(registry.active.values(), node)
+    for (const replica of registry.active.values()) awake.onLinkUp(replica, node)
   }
 
   onLinkDown(node: NodeId): void {
     const { registry, sender, receiver } = this.#deps
-    for (const { core, descriptor } of registry.active.values()) {
+    for (const replica of registry.active.values()) {
+      const { core, descriptor } = replica
+      // Other followers must stay quiescent, or they would mistake their leader for a dead one.
+      if (replica.leaderNode === node) {
+        replica.hasLateTimer = core.quiescent
+        replica.wake()
+      }
       if (core.role !== 'leader') continue
       for (const { nodeId, replicaId } of descriptor.replicas) if (nodeId === node) core.onPeerUnreachable(replicaId)
+      if (!core.quiescent) replica.markDirty()
     }
     sender.onLinkDown(node)
     receiver.onLinkDown(node)
-    wakeForLink(registry.active.values(), node)
   }
 
   /** The node's process has ended, so its followers need not wait for an election timeout. */
   onNodeGone(node: NodeId): void {
     for (const replica of this.#deps.registry.active.values()) {
-      if (replica.core.role === 'leader' || replica.leaderNode !== node) continue
-      replica.core.onLeaderUnreachable(turnToCampaign(replica.descriptor, this.#shared, this.#shared.stores))
-      replica.markDirty()
+      if (replica.leaderNode === node) abandonLeader(replica)
     }
   }
 

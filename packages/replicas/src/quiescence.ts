@@ -1,15 +1,18 @@
 import type { NodeId } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { CAMPAIGNS_MAX } from './campaigns.js'
 import type { StoreContext } from './context.js'
 import type { Replica } from './replica.js'
 
 /**
  * Ticks the groups that are awake, and quiesces idle ones so that they cost nothing. A leader stays
- * quiescent while all its peers are connected, and a follower while its leader is.
+ * quiescent while a quorum is connected, and a follower while its leader is (decision 0016).
  */
 export class AwakeGroups {
   readonly #shared: StoreContext
   readonly replicas = new Set<Replica>()
+  /** Quiescent leaders with a peer that has returned and must catch up. */
+  readonly #waking = new Set<Replica>()
   /** Rises with each held tick, and falls with each tick in which the store keeps up. */
   #heldTicks = 0
 
@@ -23,23 +26,46 @@ export class AwakeGroups {
    * ticked.
    */
   tick(isBehind: boolean): void {
-    const { phase, limits } = this.#shared
-    const mayCampaign = phase === 'running' && !this.#holdsElections(isBehind)
+    const mayCampaign = this.#shared.phase === 'running' && !this.#holdsElections(isBehind)
     for (const replica of this.replicas) {
       const { core } = replica
+      if (replica.listedTicks > 0) replica.listedTicks--
       if (core.quiescent) {
         if (this.#mayQuiesce(replica)) {
-          this.replicas.delete(replica)
+          if (replica.listedTicks === 0) this.replicas.delete(replica)
           continue
         }
         core.wake()
       }
+      if (replica.requestsSinceTick === 0) this.#tryQuiesce(replica)
+      replica.requestsSinceTick = 0
       if (mayCampaign || core.role === 'leader') core.tick()
       replica.ageCommits()
-      replica.idleTicks = replica.requestsSinceTick === 0 && replica.isIdle ? replica.idleTicks + 1 : 0
-      replica.requestsSinceTick = 0
-      if (replica.idleTicks >= limits.idleTicksBeforeQuiesce) this.#tryQuiesce(replica)
       if (core.hasReady()) replica.markDirty()
+    }
+    this.#wakeSome()
+  }
+
+  /** The node may have restarted, so each leader with a peer there must make itself known. */
+  onLinkUp(replica: Replica, node: NodeId): void {
+    const { core, descriptor } = replica
+    if (!core.quiescent) return
+    if (replica.leaderNode === node) replica.wake()
+    if (core.role !== 'leader') return
+    for (const { nodeId, replicaId } of descriptor.replicas) {
+      if (nodeId !== node) continue
+      if (core.tryQuiescePeer(replicaId)) replica.markDirty()
+      else this.#waking.add(replica)
+    }
+  }
+
+  /** Catching a peer up costs about as much as an election, so it has the same pace. */
+  #wakeSome(): void {
+    let count = 0
+    for (const replica of this.#waking) {
+      if (++count > CAMPAIGNS_MAX) return
+      this.#waking.delete(replica)
+      if (replica.core.role === 'leader') replica.wake()
     }
   }
 
@@ -56,39 +82,18 @@ export class AwakeGroups {
 
   #tryQuiesce(replica: Replica): void {
     const { core } = replica
-    if (core.role !== 'leader' || !core.canQuiesce() || !this.#mayQuiesce(replica)) return
-    core.quiesce()
-    replica.markDirty()
+    if (core.role !== 'leader' || !replica.isIdle || !this.#mayQuiesce(replica)) return
+    if (core.canQuiesce((peer) => replica.isConnected(peer))) core.quiesce()
   }
 
   /** The system range, merges and unfinished transactions need a leader that is awake. */
   #mayQuiesce(replica: Replica): boolean {
     const { core, descriptor } = replica
-    const { nodeId: self, links, phase } = this.#shared
-    const { rangeId, merge, replicas } = descriptor
-    if (phase !== 'running' || rangeId === SYSTEM_RANGE_ID || merge !== undefined) return false
-    if (core.role === 'leader') {
-      const hasNoTransactions = replica.state.metadata.transactions.isEmpty
-      return hasNoTransactions && replicas.every(({ nodeId }) => nodeId === self || links.isUp(nodeId))
-    }
-    const { leaderNode } = replica
-    return leaderNode !== 0 && links.isUp(leaderNode)
+    const { rangeId, merge } = descriptor
+    if (this.#shared.phase !== 'running' || rangeId === SYSTEM_RANGE_ID || merge !== undefined) return false
+    return core.role === 'leader' ? replica.state.metadata.transactions.isEmpty : replica.isConnected(core.leader)
   }
 }
 
 /** Overload delays an election by about two seconds at most. */
 export const HELD_TICKS_MAX = 20
-
-/**
- * Wakes the leaders with a peer on `node`, and the followers of a leader there. Other followers
- * must stay quiescent, or they would mistake their quiescent leader for a dead one.
- */
-export function wakeForLink(replicas: Iterable<Replica>, node: NodeId): void {
-  for (const replica of replicas) {
-    const { core } = replica
-    const isConcerned = core.role === 'leader' ? replica.replicaOn(node) !== 0 : replica.leaderNode === node
-    if (!isConcerned || !core.quiescent) continue
-    core.wake()
-    replica.markDirty()
-  }
-}

@@ -78,6 +78,8 @@ const LAG_ENTRIES_MAX = 1_024
 const NONE: readonly never[] = []
 /** More than the replicas that join or leave a range at one time. */
 const UNLISTED_PEERS_MAX = 16
+/** Placement looks at `Replicas.awake` once a second. */
+const LISTED_TICKS = 15
 
 /**
  * One member of a Raft group: its core, log and state, and the requests that wait for them.
@@ -114,7 +116,10 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
   #overdueCommit: LogIndex
   #ticksSinceRecentCommit = 0
   requestsSinceTick = 0
-  idleTicks = 0
+  /** How much longer `Replicas.awake` must include this replica, even if it is quiescent. */
+  listedTicks = 0
+  /** The election timer began only when the leader's link went down, not when it fell silent. */
+  hasLateTimer = false
   /** True while the replica is queued in the ready loop. */
   dirty = false
   readonly counts = { reads: 0, writes: 0, entriesApplied: 0 }
@@ -136,8 +141,9 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     return this.state.descriptor
   }
 
-  /** Runs at every tick of a group that is awake. A group quiesces only if no peer is behind. */
+  /** Runs at every tick of a group that is awake. Once it quiesces, all its commits count as old. */
   ageCommits(): void {
+    if (this.core.quiescent) this.#overdueCommit = this.#recentCommit = this.core.commitIndex
     if (++this.#ticksSinceRecentCommit < this.shared.limits.electionTimeoutTicks) return
     this.#ticksSinceRecentCommit = 0
     this.#overdueCommit = this.#recentCommit
@@ -177,6 +183,15 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
       if (node === nodeId && (found === 0 || type === 'voter' || type === 'incoming')) found = replicaId
     }
     return found
+  }
+
+  /** The peer has replied to this leader lately. A quiescent leader can only go by the link. */
+  isResponsive(peer: ReplicaId): boolean {
+    return this.core.quiescent ? this.isConnected(peer) : this.core.progressOf(peer)?.recentlyActive === true
+  }
+
+  isConnected(peer: ReplicaId): boolean {
+    return this.shared.links.isUp(this.nodeOf(peer))
   }
 
   /** 0 if no leader is known. */
@@ -322,6 +337,11 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
 
   campaign(): void {
     this.core.campaign()
+    this.markDirty()
+  }
+
+  wake(): void {
+    this.core.wake()
     this.markDirty()
   }
 
@@ -489,6 +509,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
   }
 
   onRangeChanged(change: RangeChange): void {
+    this.listedTicks = LISTED_TICKS
     if (change.kind === 'split') this.#splitOff = [change.right, ...this.#splitOff.slice(0, SPLIT_OFF_MAX - 1)]
     if (change.kind === 'membership') {
       this.#unlistedPeers = undefined
@@ -547,6 +568,8 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     const { counts, elections, stores, logger, onSystemLeadership } = this.shared
     const { role, term } = this.core
     const { rangeId } = this.descriptor
+    this.listedTicks = LISTED_TICKS
+    this.hasLateTimer = false
     if (role === 'leader') counts.leaderChanges++
     else {
       this.#writes.refuseAll('not-leader')
@@ -575,6 +598,8 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
       const isSent = node !== 0 && links.sendRaft(node, this.descriptor.rangeId, message)
       if (isSent) counts.raftMessagesSent++
       else if (node !== 0) counts.raftMessagesUnsent++
+      // A follower that is not told to quiesce would campaign.
+      if (!isSent && message.kind === 'heartbeat' && links.isUp(node)) this.core.wake()
       if (isSent || !isAppend) continue
       if (node === 0 || !links.isUp(node)) this.core.onPeerUnreachable(message.to)
       else {

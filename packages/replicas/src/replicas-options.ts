@@ -69,7 +69,6 @@ export const defaultReplicasLimits = {
   /** A leader refuses larger values, because each is in memory a dozen times while it is written. */
   valueBytesMax: Number.POSITIVE_INFINITY,
   readsMax: 16_384,
-  idleTicksBeforeQuiesce: 10,
   /** Approximate memtable size and age that trigger a flush. See `flush-schedule.ts`. */
   stateFlushBytes: 32 << 20,
   stateFlushMs: 30_000,

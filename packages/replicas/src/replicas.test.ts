@@ -474,7 +474,7 @@ describe('Replicas', () => {
     expect(quiescent()).toEqual([5, 5, 5])
     stores.stores.get(1)!.replicas.dispatcher.onLinkUp(3)
     stores.stores.get(3)!.replicas.dispatcher.onLinkUp(1)
-    expect(quiescent()).toEqual([0, 5, 0])
+    expect(quiescent()).toEqual([5, 5, 0])
     await stores.pass(1_000)
     expect(quiescent()).toEqual([5, 5, 5])
   })

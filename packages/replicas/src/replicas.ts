@@ -9,7 +9,7 @@ import {
 } from '@cordillera/ranges'
 import type { RangeRequest, WriteRequest } from '@cordillera/rpc'
 import { AgedTimestamps } from './aged-timestamps.js'
-import { Campaigns } from './campaigns.js'
+import { abandonLeader, Campaigns } from './campaigns.js'
 import type { StoreContext } from './context.js'
 import { Elections } from './elections.js'
 import { LeadershipMover } from './leadership-mover.js'
@@ -91,7 +91,7 @@ export class Replicas {
         options.onStoreChanged(report)
       },
     })
-    this.intents = new IntentBudget({ clock, bytesMax: limits.intentBytesMax, replicas: () => this.replicas() })
+    this.intents = new IntentBudget({ clock, bytesMax: limits.intentBytesMax, replicas: () => this.awake() })
     const { registry, counts, elections, stores, aged, piggybacked } = this
     const gate = new TimestampGate(options, stores)
     const services = { counts, elections, stores, gate, aged, piggybacked, reservations: new Reservations(clock) }
@@ -110,6 +110,7 @@ export class Replicas {
     this.#receiver = new SnapshotReceiver(this.#shared, registry, this.lifecycle)
     this.dispatcher = new MessageDispatcher(this.#shared, {
       ...deps,
+      awake: this.#loop.awake,
       receiver: this.#receiver,
       retention: this.retention,
     })
@@ -128,7 +129,7 @@ export class Replicas {
     return this.registry.active.values()
   }
 
-  /** Includes all merging replicas, and all leaders with unfinished transactions. */
+  /** Includes all replicas with a merge, unfinished transactions, or a new leader or descriptor. */
   awake(): Iterable<Replica> {
     return this.#loop.awake.replicas
   }
@@ -172,6 +173,7 @@ export class Replicas {
       if (!hasFailed) reply(answer)
     }
     try {
+      if (replica.hasLateTimer && !replica.isConnected(replica.core.leader)) abandonLeader(replica)
       if (request.kind === 'write' && replica.core.role === 'leader') this.#write(replica, request, done, user)
       else replica.execute(request, done)
     } catch (error) {
@@ -269,7 +271,7 @@ export class Replicas {
       this.#loop.awake.tick(this.#loop.isBehind || this.campaigns.isBusy)
       this.stores.onTick()
       this.#shared.confirmations.onTick()
-      this.leaderships.onTick(this.replicas())
+      this.leaderships.onTick(this.registry.active)
       this.retention.onTick()
       if (this.#ticksUntilSessionCheck > 0 && --this.#ticksUntilSessionCheck === 0)
         shrinkDedupTables([...this.replicas()], this.intents)

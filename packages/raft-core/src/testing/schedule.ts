@@ -115,8 +115,8 @@ const runs = {
   'leader-unreachable': onOne(leaderUnreachable),
   'leaders-unreachable': onAll(leaderUnreachable),
   'peer-unreachable': onOne(({ replica, other }) => replica.group.onPeerUnreachable(other.id)),
-  quiesce: onOne(({ replica: { group } }) => {
-    if (group.canQuiesce()) group.quiesce()
+  quiesce: onOne(({ replica: { group }, other }) => {
+    if (group.canQuiesce((peer) => peer !== other.id)) group.quiesce()
   }),
   evict: onOne(({ replica: { log } }) => {
     log.evictedIndex = log.lastIndex

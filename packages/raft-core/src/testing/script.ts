@@ -259,8 +259,8 @@ const commands: Readonly<Record<string, Command>> = {
   }),
   loaded: onEach((_script, replica) => replica.finishLoad()),
   compact: onOne((_script, replica, { words }) => replica.log.compactTo(Number(words[1]))),
-  quiesce: onOne((script, { id, group }) => {
-    if (group.canQuiesce()) group.quiesce()
+  quiesce: onOne((script, { id, group }, { ids }) => {
+    if (group.canQuiesce((peer) => !ids.includes(peer))) group.quiesce()
     else script.print(`${id}: cannot quiesce`)
   }),
   wake: onEach((_script, { group }) => group.wake()),
