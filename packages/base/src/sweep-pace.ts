@@ -1,4 +1,4 @@
-const RANGES_PER_SEC = 1_000
+export const SWEPT_PER_SEC = 1_000
 
 /** Spaces out sweeps over all ranges, so that their average cost does not grow with the count. */
 export class SweepPace {
@@ -12,7 +12,7 @@ export class SweepPace {
   /** Call once per second. Returns true when it is time to sweep `count` ranges. */
   isDue(count: number): boolean {
     this.#seconds++
-    if (this.#seconds < this.#secondsMin || this.#seconds * RANGES_PER_SEC < count) return false
+    if (this.#seconds < this.#secondsMin || this.#seconds * SWEPT_PER_SEC < count) return false
     this.#seconds = 0
     return true
   }

@@ -1,6 +1,5 @@
 import { ignoreMismatch, type Key, promised, type Version } from '@cordillera/base'
-import { spanContains, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
-import type { Replica } from '@cordillera/replicas'
+import { firstEndingAfter, type Span, spanContains, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { type NodeContext, openSnapshot } from './node-context.js'
 
 const EXPIRY_SCAN_INTERVAL_MS = 10_000
@@ -52,7 +51,7 @@ export class ExpiredEntries {
     do {
       from = await state.background.run('sweep', async () => {
         const { keys, next } = await state.expiredKeys(at, from)
-        await Promise.all(this.#keysLedHere(keys).map((key) => this.#delete(key)))
+        await Promise.all(this.#ledHere(keys).map(([, key]) => this.#delete(key)))
         return next
       })
     } while (from !== undefined)
@@ -68,20 +67,20 @@ export class ExpiredEntries {
       from = page.next
     } while (from !== undefined)
     this.#nextRecordsMs = clock.now() + IDEMPOTENCY_SCAN_INTERVAL_MS
-    if (waiting.length === 0) return
     // Deleting a key only if it does not exist adds a log entry without changing any data.
-    const keys = this.#leaders().map(({ descriptor }) => waiting.find((key) => spanContains(descriptor, key)))
-    await Promise.all(keys.map((key) => key === undefined || this.#delete(key)))
+    const onePerRange = new Map(this.#ledHere(waiting))
+    await Promise.all(Array.from(onePerRange.values(), (key) => this.#delete(key)))
   }
 
-  #keysLedHere(keys: readonly Key[]): readonly Key[] {
-    if (keys.length === 0) return keys
-    const led = this.#leaders()
-    return keys.filter((key) => led.some(({ descriptor }) => spanContains(descriptor, key)))
-  }
-
-  #leaders(): readonly Replica[] {
-    return [...this.#deps.replicas.replicas()].filter(({ isUsable }) => isUsable)
+  /** The keys whose ranges this node leads, each with its range. */
+  #ledHere(keys: readonly Key[]): (readonly [Span, Key])[] {
+    if (keys.length === 0) return []
+    const leaders = [...this.#deps.replicas.replicas()].filter(({ isUsable }) => isUsable)
+    const led = leaders.map(({ descriptor }) => descriptor).sort((a, b) => (a.start < b.start ? -1 : 1))
+    return keys.flatMap((key) => {
+      const range = firstEndingAfter(led, { start: key, end: null })
+      return range !== undefined && spanContains(range, key) ? [[range, key] as const] : []
+    })
   }
 
   /** If the delete fails, the next scan finds the key again. */

@@ -38,6 +38,7 @@ async function destroyed(
   const deps = {
     nodeId: 3,
     replicas: {
+      size: 1,
       registry: { quarantined: new Map() },
       quarantine: { damaged: new Set() },
       replicas: () => [replica],
@@ -46,7 +47,8 @@ async function destroyed(
       lifecycle: { destroy: async ({ replicaId }: { replicaId: number }) => void gone.push(replicaId) },
     },
     state: { replicas: new Map([[103, state]]), mayCreate: (id: number) => id !== 103 },
-    finder: { askDurable: async () => [], findHolder: async () => holder },
+    finder: { askDurable: async () => [], findHolder: async () => holder, refresh: async () => {} },
+    router: { descriptorOf: () => undefined },
     logger: silentLogger,
     replicaChanges: { replace: async () => {} },
   }
@@ -157,6 +159,7 @@ describe('a merge attempt that the left range lost in a recovery', () => {
       replica: (id: number) => (id === descriptor.rangeId ? replica : undefined),
       replicas: () => [replica],
       awake: () => [replica],
+      size: 1,
       registry: { quarantined: new Map() },
       quarantine: { damaged: new Set() },
       confirm: async () => true,
@@ -196,6 +199,7 @@ describe('a merge attempt that the left range lost in a recovery', () => {
     expect(await calls.onAsk(2, 'frozen', ATTEMPT)).toBe(null)
     const whole = {
       replica: () => ({ state: { descriptor: frozen, appliedIndex: 9, flushedIndex: 9 } }),
+      size: 1,
       registry: { quarantined: new Map() },
       quarantine: { damaged: new Set() },
     }

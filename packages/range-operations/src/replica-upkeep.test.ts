@@ -45,3 +45,26 @@ it('resumes the replacement of a voter that was destroyed to make room for its s
   await turn()
   expect(replace.mock.calls).toEqual([[7, 2, 2, expect.any(Number)]])
 })
+
+it.each([1_000, 4_000])('checks 32 removed replicas a second on a store with %i', async (size) => {
+  const descriptor = { rangeId: 7, replicas, epoch: { version: 1, confVersion: 1 } }
+  const removed = Array.from({ length: size }, (_, i) => {
+    const state = { replicaId: 10 + i, descriptor }
+    return { ...state, state, core: { leader: 0 } }
+  })
+  const askDurable = vi.fn(async () => [])
+  const upkeep = new ReplicaUpkeep({
+    replicas: {
+      quarantine: { damaged: [] },
+      size,
+      lifecycle: { destroy: async () => {} },
+      registry: { quarantined: new Map() },
+      replicas: () => removed,
+    },
+    finder: { askDurable, findHolder: async () => undefined, refresh: async () => {} },
+    router: { descriptorOf: () => undefined },
+    logger: silentLogger,
+  } as unknown as ReplicaUpkeepDeps)
+  for (let second = 0; second < 4; second++) await turn(upkeep.onRound())
+  expect(askDurable).toHaveBeenCalledTimes(4 * 32)
+})

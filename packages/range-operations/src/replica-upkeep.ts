@@ -1,4 +1,4 @@
-import { CordilleraError, type RangeId, type ReplicaId, SweepPace } from '@cordillera/base'
+import { CordilleraError, type RangeId, type ReplicaId, SWEPT_PER_SEC, SweepPace } from '@cordillera/base'
 import { compareEpochs, type Descriptor, isFrozen, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { isQuorumOf, isSurelyRemoved, newestOf, type QuarantinedReplica } from '@cordillera/replicas'
 import type { ReplicaState } from '@cordillera/storage'
@@ -13,7 +13,7 @@ export interface ReplicaUpkeepDeps extends OperationDeps {
 /** Rounds without a leader after which a replica asks whether it is still in its range. */
 const LEADERLESS_ROUNDS = 3
 /** At startup, thousands of ranges lack a leader. Checking them all would delay elections. */
-const ASKED_MAX = 32
+const ASKED_PER_SEC = 32
 /** How long to try a replacement before checking that it is still needed. */
 const REPLACE_MS = 30_000
 
@@ -106,11 +106,13 @@ export class ReplicaUpkeep {
   /** Picks the next batch, round robin. */
   #nextBatch(suspects: readonly ReplicaState[]): readonly ReplicaState[] {
     const waiting = suspects.filter(({ replicaId }) => !this.#asked.has(replicaId))
-    if (waiting.length <= ASKED_MAX) {
+    // A store with more replicas sweeps less often.
+    const count = ASKED_PER_SEC * Math.max(1, Math.ceil(this.#deps.replicas.size / SWEPT_PER_SEC))
+    if (waiting.length <= count) {
       this.#asked.clear()
       return waiting
     }
-    const next = waiting.slice(0, ASKED_MAX)
+    const next = waiting.slice(0, count)
     for (const { replicaId } of next) this.#asked.add(replicaId)
     return next
   }

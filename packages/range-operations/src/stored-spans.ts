@@ -1,4 +1,13 @@
-import { CordilleraError, isClientId, isDenial, type Key, type NodeId, retry, Semaphore } from '@cordillera/base'
+import {
+  CordilleraError,
+  isClientId,
+  isDenial,
+  type Key,
+  mapLimited,
+  type NodeId,
+  retry,
+  Semaphore,
+} from '@cordillera/base'
 import { type KeySpan, PREFIXED_KEY_BYTES_MAX, type Span, SYSTEM_SPAN, spansOverlap } from '@cordillera/ranges'
 import type { Replicas } from '@cordillera/replicas'
 import { type Call, type Calls, defineCall, schema } from '@cordillera/rpc'
@@ -36,6 +45,9 @@ export const COMPACT = defineCall({
   // Other compactions may be queued before this one.
   timeoutMs: 600_000,
 })
+
+/** Measuring a range takes a turn. One by one, thousands would take a busy node many seconds. */
+export const MEASUREMENTS_MAX = 16
 
 /** How long a node waits for one split, or for the new ranges to spread. */
 export const PRESPLIT_WAIT_MS = 30_000
@@ -138,13 +150,11 @@ export class LocalSpans {
   }
 
   async #measure(span: KeySpan): Promise<MeasuredPart[]> {
-    const measured: MeasuredPart[] = []
-    for (const replica of [...this.#deps.replicas.replicas()]) {
-      if (replica.isClosed || !replica.isUsable || !spansOverlap(span, replica.descriptor)) continue
-      const part = within(span, replica.descriptor)
-      measured.push([part.start, part.end, await this.#deps.state.approximateBytes(part)])
-    }
-    return measured
+    const parts = [...this.#deps.replicas.replicas()]
+      .filter(({ isClosed, isUsable, descriptor }) => !isClosed && isUsable && spansOverlap(span, descriptor))
+      .map(({ descriptor }) => within(span, descriptor))
+    const sizes = await mapLimited(parts, MEASUREMENTS_MAX, (part) => this.#deps.state.approximateBytes(part))
+    return parts.map(({ start, end }, i) => [start, end, sizes[i]!])
   }
 
   async #compact(span: KeySpan): Promise<Key | null> {

@@ -101,3 +101,12 @@ it('skips a quiescent range until its term, descriptor or load changes', async (
   loads.set(2, { readsPerSec: 100, writesPerSec: 0 })
   expect([await reported(), await reported()]).toEqual([[2], []])
 })
+
+it('leaves out a range that splits or loses its leader while it is measured', async () => {
+  const { beat, replicas } = startedHeartbeats(new Map())
+  const first = beat()
+  replicas[0]!.descriptor = { ...descriptorOf(2), epoch: { version: 2, confVersion: 1 } }
+  replicas[1]!.isUsable = false
+  expect((await first).ranges).toEqual([])
+  expect((await beat()).ranges).toMatchObject([{ descriptor: replicas[0]!.descriptor }])
+})

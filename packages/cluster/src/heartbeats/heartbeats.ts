@@ -3,11 +3,12 @@ import {
   CordilleraError,
   type Incarnation,
   type Logger,
+  mapLimited,
   type NodeId,
   type RangeId,
   type Term,
 } from '@cordillera/base'
-import type { RangeFinder } from '@cordillera/range-operations'
+import { MEASUREMENTS_MAX, type RangeFinder } from '@cordillera/range-operations'
 import { type Descriptor, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { Replica, Replicas } from '@cordillera/replicas'
 import type { Calls } from '@cordillera/rpc'
@@ -127,13 +128,13 @@ export class Heartbeats {
   async #changed(isSweep: boolean): Promise<RangeReport[]> {
     const { replicas } = this.#deps
     const beats: RangeReport[] = []
-    const led = new Set<RangeId>()
-    for (const replica of [...(isSweep ? replicas.replicas() : replicas.awake())]) {
-      if (replica.isClosed || !replica.isUsable) continue
+    const leaders = [...(isSweep ? replicas.replicas() : replicas.awake())].filter(isLeading)
+    const candidates = leaders.filter((replica) => !this.#isStillQuiesced(replica))
+    await mapLimited(candidates, MEASUREMENTS_MAX, async (replica) => {
+      const measured = await this.#measure(replica)
       const { rangeId, epoch } = replica.descriptor
-      led.add(rangeId)
-      if (this.#isStillQuiesced(replica)) continue
-      const beat = this.#describe(replica, await this.#measure(replica))
+      if (!isLeading(replica) || measured.version !== epoch.version) return
+      const beat = this.#describe(replica, measured)
       const { descriptor, term, bytes, isLoadKnown, behind, loadSplit } = beat
       const { version, confVersion } = epoch
       const fingerprint = [term, version, confVersion, isLoadKnown, behind, loadSplit?.kind, loadSplit?.key].join(':')
@@ -142,11 +143,12 @@ export class Heartbeats {
       // A follower can catch up between two heartbeats, and the range is then quiescent again.
       if (isQuiesced && behind.length === 0) this.#quiesced.set(rangeId, { descriptor, term })
       else this.#quiesced.delete(rangeId)
-      if (!hasChanged(this.#reported.get(rangeId), now)) continue
+      if (!hasChanged(this.#reported.get(rangeId), now)) return
       this.#reported.set(rangeId, now)
       beats.push(beat)
-    }
+    })
     if (!isSweep) return beats
+    const led = new Set(leaders.map(({ descriptor }) => descriptor.rangeId))
     for (const known of [this.#reported, this.#quiesced, this.#measured]) {
       for (const rangeId of known.keys()) if (!led.has(rangeId)) known.delete(rangeId)
     }
@@ -210,6 +212,10 @@ export class Heartbeats {
       ...(loadSplit && { loadSplit }),
     }
   }
+}
+
+function isLeading({ isClosed, isUsable }: Replica): boolean {
+  return isUsable && !isClosed
 }
 
 function hasChanged(reported: Reported | undefined, now: Reported): boolean {

@@ -25,11 +25,11 @@ export function placementHealth(
   const isEnabled = nodesOnly.settings.placementEnabled
   if ([...descriptors].every((one) => isComplete(cluster, one))) return { isEnabled, replicas, shortage: null }
   const picture = fullPicture()
-  const suspects = picture.ranges.filter(({ descriptor }) => !isComplete(cluster, descriptor))
-  const { ranges } = new Projection({ ...picture, ranges: suspects, underWay: [] })
+  const suspects = { ...picture, ranges: picture.ranges.filter(({ descriptor }) => !isComplete(cluster, descriptor)) }
+  const { ranges } = new Projection({ ...suspects, underWay: [] })
   const short = ranges.find(({ voters }) => hasQuorum(voters) && liveCount(voters) < Math.max(replicas, voters.length))
   if (short === undefined) return { isEnabled, replicas, shortage: null }
-  const { code, detail } = explainRange(picture, short.rangeId).find(({ kind }) => kind === 'keep-replicas')!
+  const { code, detail } = explainRange(suspects, short.rangeId).find(({ kind }) => kind === 'keep-replicas')!
   return { isEnabled, replicas, shortage: { rangeId: short.rangeId, code, detail } }
 }
 
