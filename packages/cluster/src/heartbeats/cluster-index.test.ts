@@ -144,3 +144,14 @@ describe('the cluster index', () => {
     expect(index.ranges().map(({ readsPerSec }) => readsPerSec)).toEqual([400, 400])
   })
 })
+
+it('a range keeps its age and its peak load when its leader changes', () => {
+  const index = new ClusterIndex()
+  const whole = range(1, '', null)
+  index.onHeartbeat(1, reported(1, true, [beat(whole)]), 1_000)
+  const idle = { ...beat(whole, 2), loadMaxPerSec: 0 }
+  index.onHeartbeat(2, reported(1, true, [idle]), 100_000)
+  expect(index.get(1)).toMatchObject({ leader: 2, lastChangedMs: 900, loadMaxPerSec: 9 })
+  index.onHeartbeat(2, reported(2, true, [{ ...idle, unchangedMs: 300_100 }]), 400_000)
+  expect(index.get(1)).toMatchObject({ lastChangedMs: 900, loadMaxPerSec: 0 })
+})

@@ -3,6 +3,7 @@ import { compareEpochs, type Descriptor, firstEndingAfter, gapsBetween, type Spa
 import { DescriptorCache } from '@cordillera/rpc'
 import type { Heartbeat, RangeReport } from './heartbeat-call.js'
 import { InheritedLoads } from './inherited-loads.js'
+import { PEAK_MINUTES } from './load-meter.js'
 
 export interface IndexedRange extends Omit<RangeReport, 'unchangedMs'> {
   readonly leader: NodeId
@@ -51,6 +52,11 @@ export class ClusterIndex {
 
   get(rangeId: RangeId): IndexedRange | undefined {
     return this.#ranges.get(rangeId)
+  }
+
+  /** In no order, but cheaper than {@link ranges}. */
+  reported(): Iterable<IndexedRange> {
+    return this.#ranges.values()
   }
 
   descriptors(): Iterable<Descriptor> {
@@ -128,6 +134,13 @@ export class ClusterIndex {
     const { isLoadKnown, readsPerSec, writesPerSec } = beat.isLoadKnown ? beat : (former ?? beat)
     const load = { isLoadKnown, readsPerSec, writesPerSec }
     const learned = { leader: nodeId, lastChangedMs: nowMs - unchangedMs, ...beat, ...load }
+    if (isSameSpan) {
+      // A new leader knows nothing of the range's past. A merge often moves a leader first, and
+      // must not wait for another cooldown then.
+      learned.lastChangedMs = Math.min(learned.lastChangedMs, known.lastChangedMs)
+      const knowsPeak = unchangedMs >= (PEAK_MINUTES - 1) * 60_000
+      if (!knowsPeak) learned.loadMaxPerSec = Math.max(learned.loadMaxPerSec, known.loadMaxPerSec)
+    }
     // A full heartbeat mostly repeats itself. Keeping the old objects saves garbage collection.
     if (isKnown && isRepeated(known, learned)) return
     this.#ranges.set(descriptor.rangeId, learned)

@@ -8,7 +8,7 @@ export interface Load {
   readonly writesPerSec: number
 }
 
-const PEAK_MINUTES = 6
+export const PEAK_MINUTES = 6
 /** The window of the moving average in {@link LoadMeter.steadyOf}. */
 const STEADY_SECONDS = 15
 const SHIFTING_SECONDS = 3
