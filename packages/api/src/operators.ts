@@ -55,7 +55,7 @@ export const OperatorSchema = Type.Object(
     reason: Type.String({ description: 'Why it was started.' }),
     step: Type.String({ description: 'The current or last step.' }),
     startedAt: Time,
-    deadline: Type.String({ format: 'date-time', description: 'When the operator times out (ISO 8601, UTC).' }),
+    deadline: Type.String({ format: 'date-time', description: 'When it fails without progress (ISO 8601, UTC).' }),
     endedAt: Type.Union([Time, Type.Null()]),
     error: Type.Optional(
       Type.Object(

@@ -16,7 +16,6 @@ import {
   fingerprintOf,
   isNodeTask,
   type NodeTask,
-  OPERATOR_MS,
   type OperatorRecord,
   type OperatorTask,
   operatorSchema,
@@ -24,6 +23,7 @@ import {
 } from '../operators/operator.js'
 import { operatorRequestSchema } from '../operators/operator-info.js'
 import { conflict, type RangeRequest } from '../operators/operator-plans.js'
+import { BY_COMMAND } from '../operators/operators.js'
 import type { ClusterMembers } from '../tables/node-registry.js'
 import type { PlacementDriver } from './placement-driver.js'
 
@@ -72,16 +72,12 @@ export const commands = {
   systemRecovered: command('system-recovered', v.object({ version: schema.id }), operator, RECOVER_COMMAND_MS),
 }
 
-const BY_COMMAND = 'by command'
 const PAUSE_MS = 200
 /**
  * How long a command waits for a conflicting operator. This is shorter than {@link COMMAND_MS},
  * but long enough for an operator to finish one attempt and notice that it was cancelled.
  */
 const CONFLICT_WAIT_MS = 6_000
-const RECOVERY_MS = 120_000
-const NODE_TASK_MS = 60_000
-const DECOMMISSION_MS = 24 * 3_600_000
 
 export interface DriverCommandsDeps {
   readonly calls: Calls
@@ -114,7 +110,7 @@ export class DriverCommands {
     calls.handle(commands.recover, (request) => this.#recover(request))
     calls.handle(commands.systemRecovered, ({ version }) => {
       const task = { kind: 'recover', rangeId: SYSTEM_RANGE_ID, after: version - 1 } as const
-      return driver.term.operators.start(task, BY_COMMAND, RECOVERY_MS)
+      return driver.term.operators.start(task, BY_COMMAND)
     })
   }
 
@@ -134,7 +130,7 @@ export class DriverCommands {
       const isPinned = planned.kind === 'split' && !('mayMerge' in request)
       const task: OperatorTask = isPinned ? { ...planned, isPinned: true } : planned
       try {
-        return await operators.start(task, BY_COMMAND, timeoutOf(task))
+        return await operators.start(task, BY_COMMAND)
       } catch (error) {
         const other = subjectsOf(task).flatMap((subject) => operators.of(subject) ?? [])[0]
         const isOver = clock.now() >= deadlineMs || (isRangeRequest(request) && other?.reason === BY_COMMAND)
@@ -161,7 +157,7 @@ export class DriverCommands {
       await operators.cancel(other.operatorId).catch(ignoreCoded)
       await operators.await(other.operatorId, CONFLICT_WAIT_MS).catch(ignoreCoded)
     }
-    return await operators.start({ kind: 'recover', rangeId, after }, BY_COMMAND, RECOVERY_MS)
+    return await operators.start({ kind: 'recover', rangeId, after }, BY_COMMAND)
   }
 
   async #isSame(task: OperatorTask, request: OperatorRequest): Promise<boolean> {
@@ -216,9 +212,4 @@ function isSame(task: OperatorTask, request: OperatorRequest): boolean {
   if (task.kind === 'split' && request.kind === 'split') return request.key === undefined || request.key === task.key
   if (task.kind === 'transfer-leader' && request.kind === 'transfer-leader') return task.nodeId === request.nodeId
   return task.kind === 'merge'
-}
-
-function timeoutOf(task: OperatorTask): number {
-  if (task.kind === 'decommission') return DECOMMISSION_MS
-  return isNodeTask(task) ? NODE_TASK_MS : OPERATOR_MS
 }

@@ -16,7 +16,7 @@ import type { Calls } from '@cordillera/rpc'
 import { ClusterIndex } from '../heartbeats/cluster-index.js'
 import type { Heartbeat, HeartbeatAnswer } from '../heartbeats/heartbeat-call.js'
 import { NodeTasks } from '../operators/node-tasks.js'
-import { isNodeTask, OPERATOR_MS, type OperatorTask, type Subject, subjectsOf } from '../operators/operator.js'
+import { isNodeTask, type OperatorTask, type Subject, subjectsOf } from '../operators/operator.js'
 import type { OperatorPlans } from '../operators/operator-plans.js'
 import { type OperatorActions, Operators } from '../operators/operators.js'
 import { abandonRangeTask, performRangeTask } from '../operators/range-tasks.js'
@@ -117,12 +117,15 @@ export class DriverTerm {
       index: this.#index,
       memberships: this.memberships,
       mayBeLive: (nodeId) => this.#mayBeLive(nodeId, clock.now()),
+      isCopying: (rangeId) => this.operators.isCopying(`range ${rangeId}`),
       tryPicture: () => this.#tryPicture(),
       isCurrent: () => !this.#isClosed,
     })
     const actions: OperatorActions = {
-      perform: (task, ms) =>
-        isNodeTask(task) ? this.#nodeTasks.perform(task, ms) : performRangeTask(deps, this.#pins, task, ms),
+      perform: (task, ms) => {
+        this.#pace.wake()
+        return isNodeTask(task) ? this.#nodeTasks.perform(task, ms) : performRangeTask(deps, this.#pins, task, ms)
+      },
       abandon: (task) => (isNodeTask(task) ? this.#nodeTasks.abandon(task) : abandonRangeTask(operations, task)),
     }
     this.operators = new Operators({ ...deps, actions })
@@ -176,7 +179,7 @@ export class DriverTerm {
 
   /**
    * Cancels the operators that wait for a lost node: one that is dead, or down and decommissioned.
-   * They would keep the rules from repairing their ranges until the deadline. A drain times out
+   * They would keep the rules from repairing their ranges for minutes. A stalled drain fails
    * long before a node is dead, so on its ranges no operator may wait for a node that is down.
    */
   #cancelHopeless({ nowMs, settings, nodes, ranges }: ClusterPicture): void {
@@ -205,8 +208,7 @@ export class DriverTerm {
     if (task.kind === 'transfer-leader') return [task.nodeId]
     if (task.kind === 'change-replicas') return [task.add]
     if (task.kind !== 'merge') return []
-    const descriptors = this.#index.ranges().map(({ descriptor }) => descriptor)
-    const both = descriptors.filter(({ rangeId }) => rangeId === task.rangeId || rangeId === task.rightId)
+    const both = [task.rangeId, task.rightId].flatMap((rangeId) => this.#index.get(rangeId)?.descriptor ?? [])
     return both.flatMap(({ replicas }) => replicas.map(({ nodeId }) => nodeId))
   }
 
@@ -223,7 +225,7 @@ export class DriverTerm {
   /** Undefined while the driver is still collecting heartbeats. */
   health(): PlacementHealth | undefined {
     const nodesOnly = this.#tryPicture({ hasRanges: false })
-    return nodesOnly && placementHealth(nodesOnly, this.#index.descriptors(), () => this.#picture())
+    return nodesOnly && placementHealth(nodesOnly, this.#index.reported(), () => this.#picture())
   }
 
   /** A drain or decommission counts as soon as it is accepted, so concurrent commands see it. */
@@ -317,7 +319,7 @@ export class DriverTerm {
       // A range in recovery has no leader, so the rules leave it alone anyway.
       if (isNodeTask(task) || task.kind === 'recover') continue
       // Do not wait for an effect that a later operator may have undone.
-      const isOver = state === 'done' && (!isLast || isInPicture(task, ranges))
+      const isOver = state === 'done' && (!isLast || isInPicture(task, this.#index))
       if (!isOver) underWay.set(task.rangeId, operatorOf(task, this.#index))
     }
     const settings = placementSettings(this.#settings, founded.length)
@@ -390,7 +392,7 @@ export class DriverTerm {
     try {
       const task = await this.#plans.planDecided(operator)
       const isStillWanted = !this.#isClosed && (this.#settings?.placementEnabled === true || code === 'drain')
-      if (isStillWanted) await this.operators.start(task, `${code}: ${detail}`, OPERATOR_MS)
+      if (isStillWanted) await this.operators.start(task, `${code}: ${detail}`)
     } catch (error) {
       this.#deps.logger.debug('operator-not-started', { ...operator, error: String(error) })
     } finally {

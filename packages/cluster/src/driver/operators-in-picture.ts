@@ -1,17 +1,14 @@
-import type { RangeId } from '@cordillera/base'
 import type { ClusterIndex } from '../heartbeats/cluster-index.js'
 import type { RangeTask } from '../operators/operator.js'
-import type { ClusterPicture } from '../rules/cluster-picture.js'
 import type { Operator } from '../rules/operator.js'
 
 type PlacementTask = Exclude<RangeTask, { kind: 'recover' }>
 
 /** True once heartbeats show the task's effect. */
-export function isInPicture(task: PlacementTask, ranges: ClusterPicture['ranges']): boolean {
-  const range = ranges.find(({ descriptor }) => descriptor.rangeId === task.rangeId)
-  const hasRight = (rightId: RangeId): boolean => ranges.some(({ descriptor }) => descriptor.rangeId === rightId)
-  if (task.kind === 'split') return hasRight(task.rightId)
-  if (task.kind === 'merge') return !hasRight(task.rightId)
+export function isInPicture(task: PlacementTask, index: ClusterIndex): boolean {
+  const range = index.get(task.rangeId)
+  if (task.kind === 'split') return index.get(task.rightId) !== undefined
+  if (task.kind === 'merge') return index.get(task.rightId) === undefined
   if (task.kind === 'transfer-leader') return range?.leader === task.nodeId
   const places = range?.descriptor.replicas ?? []
   const isAdded = task.add === undefined || places.some(({ nodeId, type }) => nodeId === task.add && type === 'voter')

@@ -59,10 +59,6 @@ export class ClusterIndex {
     return this.#ranges.values()
   }
 
-  descriptors(): Iterable<Descriptor> {
-    return this.#order.all()
-  }
-
   /**
    * All ranges in key order. An unknown load counts as the mean. Counting it as zero would draw
    * more leaderships to a node that has just received some.

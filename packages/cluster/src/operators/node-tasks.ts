@@ -1,4 +1,4 @@
-import { type Clock, CordilleraError, type NodeId, sleep } from '@cordillera/base'
+import { type Clock, CordilleraError, type NodeId, type RangeId, sleep } from '@cordillera/base'
 import type { ClusterIndex, IndexedRange } from '../heartbeats/cluster-index.js'
 import type { ClusterPicture, Membership } from '../rules/cluster-picture.js'
 import { decideDecommission } from '../rules/decommission.js'
@@ -13,6 +13,7 @@ export interface NodeTasksDeps {
   readonly members: ClusterMembers
   readonly index: ClusterIndex
   mayBeLive(nodeId: NodeId): boolean
+  isCopying(rangeId: RangeId): boolean
   tryPicture(): ClusterPicture | undefined
   /** False once the driver has been deposed. */
   isCurrent(): boolean
@@ -48,9 +49,7 @@ export class NodeTasks {
     if (!isStored) await memberships.set(nodeId, MEMBERSHIPS[kind], incarnation)
     const deadlineMs = clock.now() + timeoutMs
     while (!memberships.hasRestarted(nodeId, incarnation) && !this.#isDone(kind, nodeId)) {
-      if (clock.now() >= deadlineMs || !isCurrent()) {
-        throw new CordilleraError('UNAVAILABLE', { detail: this.#describeRemaining(kind, nodeId) })
-      }
+      if (clock.now() >= deadlineMs || !isCurrent()) throw this.#unfinishedError(kind, nodeId)
       await sleep(clock, PAUSE_MS)
     }
     if (kind === 'decommission') await memberships.set(nodeId, 'decommissioned')
@@ -83,9 +82,9 @@ export class NodeTasks {
     return [nodeId, ...members.nodeIds().filter(isSibling)]
   }
 
-  #rangesLeft(kind: NodeTask['kind'], nodeId: NodeId): number {
+  #rangesLeft(kind: NodeTask['kind'], nodeId: NodeId): IndexedRange[] {
     const nodes = this.#nodesNamedBy(nodeId)
-    return this.#deps.index.ranges().filter((range) => nodes.some((id) => isHeldOn(range, kind, id))).length
+    return [...this.#deps.index.reported()].filter((range) => nodes.some((id) => isHeldOn(range, kind, id)))
   }
 
   /** A live node acknowledges its new membership by sending another heartbeat. */
@@ -96,14 +95,18 @@ export class NodeTasks {
   }
 
   #isClear(kind: NodeTask['kind'], nodeId: NodeId): boolean {
-    return this.#deps.index.isComplete() && this.#rangesLeft(kind, nodeId) === 0
+    return this.#deps.index.isComplete() && this.#rangesLeft(kind, nodeId).length === 0
   }
 
-  #describeRemaining(kind: NodeTask['kind'], nodeId: NodeId): string {
+  #unfinishedError(kind: NodeTask['kind'], nodeId: NodeId): CordilleraError {
     const left = this.#rangesLeft(kind, nodeId)
     const obstacle = this.#obstacle(kind, nodeId)
-    const held = `node ${nodeId} still ${kind === 'drain' ? 'leads' : 'has replicas of'} ${left} ranges`
-    return obstacle === undefined ? held : `${held}: ${obstacle}`
+    const held = `node ${nodeId} still ${kind === 'drain' ? 'leads' : 'has replicas of'} ${left.length} ranges`
+    const detail = obstacle === undefined ? held : `${held}: ${obstacle}`
+    // An incomplete index counts too few, which would hide later progress.
+    const rangesLeft = this.#deps.index.isComplete() ? left.length : undefined
+    const isCopying = left.some(({ descriptor }) => this.#deps.isCopying(descriptor.rangeId))
+    return new CordilleraError('UNAVAILABLE', { detail, details: { rangesLeft, isCopying } })
   }
 
   #obstacle(kind: NodeTask['kind'], nodeId: NodeId): string | undefined {

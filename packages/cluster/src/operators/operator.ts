@@ -49,6 +49,7 @@ export const operatorSchema = v.object({
   step: v.string(),
   /** All times are wall-clock times. */
   startedAtMs: v.number(),
+  /** When it fails unless it makes progress, for display. */
   deadlineMs: v.number(),
   endedAtMs: v.nullable(v.number()),
   isCancelled: v.exactOptional(v.literal(true)),
@@ -61,9 +62,6 @@ export interface OperatorRecord extends Infer<typeof operatorSchema> {}
 export type OperatorTask = Infer<typeof task>
 export type RangeTask = Extract<OperatorTask, { rangeId: RangeId }>
 export type NodeTask = Exclude<OperatorTask, RangeTask>
-
-/** How long an operator on a range may run, unless it waits for data on a slow link. */
-export const OPERATOR_MS = 600_000
 
 export function isNodeTask(task: OperatorTask): task is NodeTask {
   return NODE_TASK_KINDS.some((kind) => kind === task.kind)

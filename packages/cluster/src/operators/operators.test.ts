@@ -1,8 +1,8 @@
 import { CordilleraError, type ErrorCode, type Key, ManualClock, silentLogger, sleep } from '@cordillera/base'
 import type { TableRow } from '@cordillera/router'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import type { NodeTask, OperatorTask } from './operator.js'
-import { Operators } from './operators.js'
+import { BY_COMMAND, Operators } from './operators.js'
 
 /** A system table whose operations take 5 ms. */
 class FakeTable {
@@ -81,11 +81,12 @@ function world() {
   return { clock, table, performed, abandoned, outcomes, operators: driver(), driver }
 }
 
-const DEADLINE_MS = 60_000
+/** How long an operator on a range may stall. */
+const DEADLINE_MS = 600_000
 const transfer = (rangeId: number): OperatorTask => ({ kind: 'transfer-leader', rangeId, nodeId: 2 })
 const merge: OperatorTask = { kind: 'merge', rangeId: 5, rightId: 6, key: 'k', attempt: 1 }
 const onNode = (kind: NodeTask['kind']): NodeTask => ({ kind, nodeId: 3 })
-const start = (operators: Operators, task: OperatorTask) => operators.start(task, 'a test', DEADLINE_MS)
+const start = (operators: Operators, task: OperatorTask) => operators.start(task, 'a test')
 const codeOf = (error: unknown): string => (error instanceof CordilleraError ? error.code : String(error))
 
 describe('operators', () => {
@@ -148,18 +149,40 @@ describe('operators', () => {
 
   it('outlast their deadline while they copy a range over a slow link', async () => {
     const { clock, outcomes, operators } = world()
-    outcomes.push(...new Array<Error>(1_000).fill(new CordilleraError('UNAVAILABLE', { details: { isCopying: true } })))
+    outcomes.push(...new Array<Error>(2_000).fill(new CordilleraError('UNAVAILABLE', { details: { isCopying: true } })))
     const { operatorId } = await clock.run(start(operators, merge))
     expect(await clock.run(operators.await(operatorId, 10 * DEADLINE_MS))).toMatchObject({ state: 'done' })
   })
 
   it('fail at their deadline and undo partial work', async () => {
     const { clock, outcomes, abandoned, operators } = world()
-    outcomes.push(...new Array<ErrorCode>(1_000).fill('UNAVAILABLE'))
+    outcomes.push(...new Array<ErrorCode>(2_000).fill('UNAVAILABLE'))
     const { operatorId } = await clock.run(start(operators, merge))
     const ended = await clock.run(operators.await(operatorId, 2 * DEADLINE_MS))
     expect(ended).toMatchObject({ state: 'failed', error: { code: 'UNAVAILABLE' } })
     expect([abandoned, ended.endedAtMs! - ended.startedAtMs >= DEADLINE_MS]).toEqual([[merge], true])
+  })
+
+  const left = (rangesLeft: number) => new CordilleraError('UNAVAILABLE', { details: { rangesLeft } })
+
+  it.each([
+    ['go on while fewer ranges are left', (attempt: number) => 9 - Math.floor(attempt / 100), 'done'],
+    ['fail if ranges only come and go', (attempt: number) => 9 - (attempt % 2), 'failed'],
+  ])('%s', async (_, rangesLeft, state) => {
+    const { clock, outcomes, operators } = world()
+    outcomes.push(...Array.from({ length: 400 }, (_, attempt) => left(rangesLeft(attempt))))
+    const { operatorId } = await clock.run(start(operators, onNode('drain')))
+    expect(await clock.run(operators.await(operatorId, DEADLINE_MS))).toMatchObject({ state })
+  })
+
+  it('go on under a driver whose wall clock is past the stored deadline', async () => {
+    const { clock, operators, driver } = world()
+    const { operatorId, deadlineMs } = await clock.run(start(operators, onNode('drain')))
+    operators.close()
+    vi.spyOn(clock, 'wallMs').mockReturnValue(deadlineMs + 1)
+    const next = driver()
+    await clock.run(next.load())
+    expect(await clock.run(next.await(operatorId, DEADLINE_MS))).toMatchObject({ state: 'done' })
   })
 
   it('end when they are cancelled', async () => {
@@ -332,4 +355,13 @@ it('a long operator is remembered although hundreds of later ones ended before i
   await clock.run(next.load())
   for (const one of [operators, next])
     expect(await clock.run(one.await(operatorId, 0))).toMatchObject({ state: 'done' })
+})
+
+it('a wave of automatic operators displaces no command, and the rules see all of it', async () => {
+  const { clock, operators } = world()
+  const { operatorId } = await clock.run(operators.start(onNode('undrain'), BY_COMMAND))
+  await clock.run(Promise.all(Array.from({ length: 210 }, (_, i) => start(operators, transfer(i + 2)))))
+  await clock.drain()
+  expect(operators.recent(10_000, 10_000)).toHaveLength(211)
+  expect(await clock.run(operators.await(operatorId, 0))).toMatchObject({ state: 'done' })
 })

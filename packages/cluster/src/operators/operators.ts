@@ -5,6 +5,7 @@ import {
   hasCode,
   ignoreCoded,
   type Logger,
+  roughDuration,
   sleep,
   type Version,
   waitAtMost,
@@ -14,7 +15,10 @@ import type { IdAllocator, SystemTable } from '@cordillera/router'
 import { type OperatorRecord, type OperatorTask, type Subject, subjectsOf, tryReadOperator } from './operator.js'
 
 export interface OperatorActions {
-  /** Makes one attempt. Coded errors are retried, except for {@link FINAL_CODES}. */
+  /**
+   * Makes one attempt. Coded errors are retried, except for {@link FINAL_CODES}. Their details show
+   * progress by `isCopying`, or by fewer `rangesLeft` than ever before.
+   */
   perform(task: OperatorTask, timeoutMs: number): Promise<object | undefined>
   /** Undoes partial work where possible. */
   abandon(task: OperatorTask): Promise<void>
@@ -35,21 +39,23 @@ interface Stored {
 
 interface Running extends Stored {
   readonly ended: Deferred
+  isCopying: boolean
 }
 
+/** The reason of an operator that a user has started. */
+export const BY_COMMAND = 'by command'
 const PREFIX = systemKey('operator')
 /** Cancellation and the deadline are checked between attempts. */
 const ATTEMPT_MS = 5_000
 const PAUSE_MS = 300
-/** An operator that copies a range over a slow link always has this much time left. */
-const COPYING_MS = 60_000
+/** Commands count separately, so that a wave of automatic operators cannot displace them. */
 const FINISHED_MAX = 200
 const FINAL_CODES: readonly string[] = ['CONFLICT', 'BAD_REQUEST', 'NOT_FOUND']
 const BUG = { code: 'INTERNAL', detail: 'internal error; look for operator-failed in the logs of the nodes' }
 
 /**
  * Stores and runs operators. Each is durable before its first attempt, and is retried until it
- * succeeds, fails for good, times out or is cancelled.
+ * succeeds, fails for good, stalls or is cancelled.
  *
  * A deposed driver may keep working briefly. That is safe, because its successor runs the same task
  * and every update of a row is a compare-and-set.
@@ -57,8 +63,12 @@ const BUG = { code: 'INTERNAL', detail: 'internal error; look for operator-faile
 export class Operators {
   readonly #deps: OperatorsDeps
   readonly #running = new Map<number, Running>()
+  /** A subject has several only if a deposed driver stored one late. */
+  readonly #bySubject = new Map<Subject, Running[]>()
   /** In the order of their ends, because a decommission can outlast many later operators. */
-  readonly #finished: OperatorRecord[] = []
+  #finished: OperatorRecord[] = []
+  /** The rules need all that ended lately, however many. {@link recent} drops the others. */
+  readonly #recent = new Map<number, OperatorRecord>()
   /** Reserves the subjects of operators that are not durable yet. */
   readonly #starting = new Map<Subject, OperatorTask>()
   /** Ids whose first write is in flight. */
@@ -78,6 +88,7 @@ export class Operators {
       if (record.state === 'running') this.#run(record, version)
       else this.#finished.push(record)
     }
+    for (const record of this.#finished) this.#recent.set(record.operatorId, record)
     this.#finished.sort((a, b) => (a.endedAtMs ?? 0) - (b.endedAtMs ?? 0))
     await this.#pruneFinished()
   }
@@ -116,7 +127,8 @@ export class Operators {
   }
 
   #knows(id: number): boolean {
-    return this.#running.has(id) || this.#writing.has(id) || this.#finished.some(({ operatorId }) => operatorId === id)
+    if (this.#running.has(id) || this.#writing.has(id) || this.#recent.has(id)) return true
+    return this.#finished.some(({ operatorId }) => operatorId === id)
   }
 
   /** Running and recently finished operators, newest first. */
@@ -126,8 +138,12 @@ export class Operators {
   }
 
   of(subject: Subject): OperatorRecord | undefined {
-    for (const { record } of this.#running.values()) if (subjectsOf(record.task).includes(subject)) return record
-    return undefined
+    return this.#bySubject.get(subject)?.[0]?.record
+  }
+
+  /** True if the subject's operator waits for data on a slow link. */
+  isCopying(subject: Subject): boolean {
+    return this.#bySubject.get(subject)?.[0]?.isCopying === true
   }
 
   /** Unlike {@link of}, includes a task that is not durable yet. */
@@ -144,7 +160,8 @@ export class Operators {
     const isRecent = ({ state, endedAtMs }: OperatorRecord): boolean =>
       // An earlier driver's clock may have been far ahead.
       Math.abs(nowMs - (endedAtMs ?? 0)) < (state === 'done' ? doneMs : failedMs)
-    const records = [...Array.from(this.#running.values(), ({ record }) => record), ...this.#finished.filter(isRecent)]
+    for (const [id, record] of this.#recent) if (!isRecent(record)) this.#recent.delete(id)
+    const records = [...Array.from(this.#running.values(), ({ record }) => record), ...this.#recent.values()]
     const last = new Map<Subject, number>()
     for (const { operatorId, task } of records)
       for (const subject of subjectsOf(task)) last.set(subject, Math.max(operatorId, last.get(subject) ?? 0))
@@ -154,7 +171,7 @@ export class Operators {
   }
 
   /** Resolves once the operator is durable. Rejects with `CONFLICT` if a subject is busy. */
-  async start(task: OperatorTask, reason: string, timeoutMs: number): Promise<OperatorRecord> {
+  async start(task: OperatorTask, reason: string): Promise<OperatorRecord> {
     const subjects = subjectsOf(task)
     for (const subject of subjects) {
       const other = this.of(subject)
@@ -162,7 +179,7 @@ export class Operators {
     }
     for (const subject of subjects) this.#starting.set(subject, task)
     try {
-      return await this.#begin(task, reason, timeoutMs)
+      return await this.#begin(task, reason)
     } finally {
       for (const subject of subjects) this.#starting.delete(subject)
     }
@@ -207,7 +224,7 @@ export class Operators {
     for (const { ended } of this.#running.values()) ended.resolve()
   }
 
-  async #begin(task: OperatorTask, reason: string, timeoutMs: number): Promise<OperatorRecord> {
+  async #begin(task: OperatorTask, reason: string): Promise<OperatorRecord> {
     const { ids, clock, table, logger } = this.#deps
     const startedAtMs = clock.wallMs()
     const operatorId = await ids.allocate(1)
@@ -218,7 +235,7 @@ export class Operators {
       reason,
       step: 'begun',
       startedAtMs,
-      deadlineMs: startedAtMs + timeoutMs,
+      deadlineMs: startedAtMs + stallLimitMs(task),
       endedAtMs: null,
     }
     this.#writing.add(operatorId)
@@ -233,8 +250,10 @@ export class Operators {
   }
 
   #run(record: OperatorRecord, version: Version): void {
-    const running: Running = { record, version, ended: new Deferred() }
+    const running: Running = { record, version, ended: new Deferred(), isCopying: false }
     this.#running.set(record.operatorId, running)
+    for (const subject of subjectsOf(record.task))
+      this.#bySubject.set(subject, [...(this.#bySubject.get(subject) ?? []), running])
     this.#perform(running).catch((error) => {
       this.#deps.logger.error('operator-failed', { operatorId: record.operatorId, error: String(error) })
     })
@@ -242,9 +261,12 @@ export class Operators {
 
   async #perform(running: Running): Promise<void> {
     const { clock, actions, logger } = this.#deps
+    const { task } = running.record
+    // Progress is not stored, so each driver counts from its own start.
+    let stalledAtMs = clock.now() + stallLimitMs(task)
+    let fewestLeft = Number.POSITIVE_INFINITY
     while (!this.#isClosed) {
-      const { task, deadlineMs, isCancelled } = running.record
-      if (isCancelled || clock.wallMs() >= deadlineMs) return this.#giveUp(running)
+      if (running.record.isCancelled || clock.now() >= stalledAtMs) return this.#giveUp(running)
       try {
         const result = await actions.perform(task, ATTEMPT_MS)
         return this.#end(running, { state: 'done', step: 'done', ...(result && { result }) })
@@ -256,8 +278,12 @@ export class Operators {
         }
         const failure = { code: error.code, detail: error.message }
         if (FINAL_CODES.includes(error.code)) return this.#end(running, { state: 'failed', error: failure })
-        const extendedMs = Math.max(deadlineMs, error.details?.isCopying === true ? clock.wallMs() + COPYING_MS : 0)
-        running.record = { ...running.record, step: error.message, deadlineMs: extendedMs }
+        const rangesLeft = Number(error.details?.rangesLeft ?? fewestLeft)
+        running.isCopying = error.details?.isCopying === true
+        if (running.isCopying || rangesLeft < fewestLeft) stalledAtMs = clock.now() + stallLimitMs(task)
+        fewestLeft = Math.min(fewestLeft, rangesLeft)
+        const deadlineMs = clock.wallMs() + stalledAtMs - clock.now()
+        running.record = { ...running.record, step: error.message, deadlineMs }
         logger.debug('operator-retried', { operatorId: running.record.operatorId, ...failure })
       }
       await sleep(clock, PAUSE_MS)
@@ -268,8 +294,8 @@ export class Operators {
     const { record } = running
     await this.#deps.actions.abandon(record.task).catch(ignoreCoded)
     if (record.isCancelled) return this.#end(running, { state: 'cancelled', step: 'cancelled' })
-    const error = { code: 'UNAVAILABLE', detail: `deadline exceeded: ${record.step}` }
-    await this.#end(running, { state: 'failed', error })
+    const detail = `no progress for ${roughDuration(stallLimitMs(record.task))}: ${record.step}`
+    await this.#end(running, { state: 'failed', error: { code: 'UNAVAILABLE', detail } })
   }
 
   /** Retries until the final state is durable, and only then wakes the waiters. */
@@ -293,7 +319,13 @@ export class Operators {
     logger.info('operator-ended', { operatorId, state, error: ended.error?.detail })
     running.record = ended
     this.#running.delete(operatorId)
+    for (const subject of subjectsOf(ended.task)) {
+      const others = this.#bySubject.get(subject)!.filter((one) => one !== running)
+      if (others.length > 0) this.#bySubject.set(subject, others)
+      else this.#bySubject.delete(subject)
+    }
     this.#finished.push(ended)
+    this.#recent.set(operatorId, ended)
     running.ended.resolve()
     await this.#pruneFinished()
   }
@@ -309,9 +341,19 @@ export class Operators {
   }
 
   async #pruneFinished(): Promise<void> {
-    const old = this.#finished.splice(0, Math.max(0, this.#finished.length - FINISHED_MAX))
-    for (const record of old) await this.#deps.table.delete(keyOf(record)).catch(ignoreCoded)
+    const commands = this.#finished.filter(({ reason }) => reason === BY_COMMAND)
+    const automatic = this.#finished.filter(({ reason }) => reason !== BY_COMMAND)
+    const old = [...commands.slice(0, -FINISHED_MAX), ...automatic.slice(0, -FINISHED_MAX)]
+    this.#finished = this.#finished.filter((record) => !old.includes(record))
+    await Promise.all(old.map((record) => this.#deps.table.delete(keyOf(record)).catch(ignoreCoded)))
   }
+}
+
+/** An operator fails after this long without progress. Its total time has no limit. */
+function stallLimitMs(task: OperatorTask): number {
+  if (task.kind === 'decommission') return 24 * 3_600_000
+  if (task.kind === 'recover') return 120_000
+  return 'rangeId' in task ? 600_000 : 60_000
 }
 
 function keyOf({ operatorId }: Pick<OperatorRecord, 'operatorId'>): string {

@@ -87,6 +87,7 @@ export interface PlacementSettings {
   readonly movesPerNodeMax: number
   /** A larger snapshot is still allowed if it is the only one. */
   readonly moveBytesPerNodeMax: number
+  /** This limit and the next two are for a small cluster. See {@link scaleLimits}. */
   readonly transfersPerNodeMax: number
   readonly splitsMax: number
   /** Includes pairs whose replicas are still being aligned. */
@@ -111,4 +112,16 @@ export const defaultPlacementSettings: PlacementSettings = {
   transfersPerNodeMax: 16,
   splitsMax: 16,
   mergesMax: 4,
+}
+
+/** Raises the limits on concurrent operators with the cluster's size. See decision 0010. */
+export function scaleLimits({ settings, nodes, ranges }: ClusterPicture): PlacementSettings {
+  const live = Math.max(1, nodes.filter(({ contact }) => contact.kind === 'up').length)
+  const scale = (limit: number, factor: number): number => limit * Math.max(1, Math.floor(factor))
+  return {
+    ...settings,
+    transfersPerNodeMax: scale(settings.transfersPerNodeMax, ranges.length / live / 48),
+    splitsMax: scale(settings.splitsMax, live / 2),
+    mergesMax: scale(settings.mergesMax, Math.max(live / 2, ranges.length / 256)),
+  }
 }

@@ -1,7 +1,7 @@
 import type { RangeId } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { whyBlocked } from './candidates.js'
-import type { ClusterPicture } from './cluster-picture.js'
+import { type ClusterPicture, scaleLimits } from './cluster-picture.js'
 import { describeAction, describeMissing, describeRefusal } from './describe.js'
 import { balanceFollowers, hasBusyFollowers } from './follower-balance.js'
 import { chooseDrain, chooseRepair, repairUrgency } from './keep-replicas.js'
@@ -50,7 +50,7 @@ class DecisionRound {
   #isRepairing = false
 
   constructor(picture: ClusterPicture) {
-    this.#cluster = new Projection(picture)
+    this.#cluster = new Projection({ ...picture, settings: scaleLimits(picture) })
     if (!picture.settings.placementEnabled) {
       // A drain is an administrator's command, so it still works. A decommission waits.
       this.#ask('drain-leaders', (cluster, range) =>

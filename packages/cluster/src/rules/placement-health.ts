@@ -17,13 +17,13 @@ export interface PlacementHealth {
 /** Every overview asks for this, so it calls `fullPicture` only if a range may be short. */
 export function placementHealth(
   nodesOnly: ClusterPicture,
-  descriptors: Iterable<Descriptor>,
+  reported: Iterable<{ readonly descriptor: Descriptor }>,
   fullPicture: () => ClusterPicture,
 ): PlacementHealth {
   const cluster = new Projection({ ...nodesOnly, underWay: [] })
   const { replicas } = cluster
   const isEnabled = nodesOnly.settings.placementEnabled
-  if ([...descriptors].every((one) => isComplete(cluster, one))) return { isEnabled, replicas, shortage: null }
+  if ([...reported].every((one) => isComplete(cluster, one.descriptor))) return { isEnabled, replicas, shortage: null }
   const picture = fullPicture()
   const suspects = { ...picture, ranges: picture.ranges.filter(({ descriptor }) => !isComplete(cluster, descriptor)) }
   const { ranges } = new Projection({ ...suspects, underWay: [] })

@@ -1,0 +1,35 @@
+import { SeededRandom } from '@cordillera/base'
+import { expect, it } from 'vitest'
+import { VirtualCluster } from './testing/virtual-cluster.js'
+
+function scattered(nodes: number, ranges: number, bytes: number): VirtualCluster {
+  const random = new SeededRandom(1)
+  const cluster = new VirtualCluster(Array(nodes).fill(''), { mergeCooldownMs: 300_000 })
+  for (let i = 0; i < ranges; i++) {
+    const places = new Set([1 + (i % nodes)])
+    while (places.size < 3) places.add(1 + random.below(nodes))
+    cluster.addRange([...places], { bytes })
+  }
+  return cluster
+}
+
+it.each([100, 1_200])('a drain of %i leaders takes at most four rounds', (leaders) => {
+  const cluster = scattered(3, 3 * leaders, 32 << 20)
+  cluster.node(1).membership = 'draining'
+  for (let round = 0; round <= 4; round++) cluster.step()
+  expect(cluster.leadersOf(1)).toBe(0)
+})
+
+it('fifty nodes merge ten pairs of empty ranges a second', () => {
+  const cluster = scattered(50, 800, 0)
+  for (let second = 0; second < 20; second++) cluster.step()
+  expect(cluster.done.get('merge')).toBeGreaterThanOrEqual(200)
+})
+
+it('fifty nodes split more ranges at once than three', () => {
+  const splits = (nodes: number) =>
+    scattered(nodes, 500, 65 << 20)
+      .step()
+      .filter(({ kind }) => kind === 'split')
+  expect([splits(3).length, splits(50).length]).toEqual([16, 400])
+})
