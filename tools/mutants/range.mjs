@@ -20,7 +20,8 @@ export const rangeMutants = [
     file: 'packages/router/src/dispatcher.ts',
     find: 'descriptor?.start ?? cache.missingBelow(end)',
     put: "end ?? ''",
-    test: 'packages/simulator/src/scenarios/stale-caches.test.ts',
+    test: 'packages/router/src/router.test.ts',
+    title: 'a reverse scan looks up',
   },
   {
     name: 'removed-replica-destroyed-too-early',

@@ -10,13 +10,13 @@ import {
   spanContains,
   spansOverlap,
 } from '@cordillera/ranges'
-import { isQuorumOf, type KnownDescriptor, type Replica } from '@cordillera/replicas'
+import { isQuorumOf, type KnownDescriptor, newestOf, type Replica } from '@cordillera/replicas'
 import { type Call, defineCall, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { DescriptorChanges } from './descriptor-changes.js'
 import type { NodeContext } from './node-context.js'
 
-type Describing<Request> = Call<Request, Described | null>
+type Lookup<Request> = Call<Request, Described | null>
 type Described = Infer<typeof describedSchema>
 const describedSchema = v.object({
   replicaId: schema.replicaId,
@@ -169,12 +169,10 @@ export class RangeFinder {
 
   #cachedRanges(spans: readonly Span[]): Descriptor[] {
     const cached = this.#deps.router.descriptors()
-    const found = new Set<Descriptor>()
-    for (const span of spans) {
-      for (let i = countBelow(cached, span.start); cached[i] && spansOverlap(cached[i]!, span); i++)
-        found.add(cached[i]!)
-    }
-    return [...found]
+    return spans.flatMap((span) => {
+      const last = span.end === null ? cached.length : countBelow(cached, span.end)
+      return cached.slice(countBelow(cached, span.start), last + 1).filter((one) => spansOverlap(one, span))
+    })
   }
 
   #cachedAt(key: Key): Descriptor | undefined {
@@ -203,11 +201,7 @@ export class RangeFinder {
   }
 
   /** Asks the nodes of the likely range, and all others only if their replies leave a doubt. */
-  async #locate<Request>(
-    call: Describing<Request>,
-    request: Request,
-    likely: RangeId,
-  ): Promise<Descriptor | undefined> {
+  async #locate<Request>(call: Lookup<Request>, request: Request, likely: RangeId): Promise<Descriptor | undefined> {
     const near = this.nodesOf(likely)
     const known = await this.#ask(call, request, near)
     const far = this.#isCurrent(known) ? [] : [...this.#deps.nodes()].filter((node) => !near.includes(node))
@@ -227,7 +221,7 @@ export class RangeFinder {
   }
 
   /** The router learns each reply as it arrives, so that a slow node does not delay routing. */
-  async #ask<Request>(call: Describing<Request>, request: Request, nodes: readonly NodeId[]): Promise<Described[]> {
+  async #ask<Request>(call: Lookup<Request>, request: Request, nodes: readonly NodeId[]): Promise<Described[]> {
     const { calls, router } = this.#deps
     const asked = nodes.map(async (node) => {
       const reply = await calls.tryAsk(node, call, request)
@@ -241,10 +235,4 @@ export class RangeFinder {
     const { calls } = this.#deps
     return [...nodes].filter((node) => node !== calls.self && calls.canReach(node))
   }
-}
-
-function newestOf(known: readonly Described[]): Descriptor | undefined {
-  let newest: Descriptor | undefined
-  for (const { descriptor } of known) if (!newest || isNewerDescriptor(descriptor, newest)) newest = descriptor
-  return newest
 }

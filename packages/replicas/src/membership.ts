@@ -10,6 +10,7 @@ import {
 import {
   compareEpochs,
   type Descriptor,
+  isNewerDescriptor,
   type ReplicaChange,
   type ReplicaPlace,
   type ReplicaType,
@@ -103,7 +104,7 @@ export function isSurelyRemoved(replicaId: ReplicaId, known: readonly KnownDescr
 export function newestOf(known: readonly KnownDescriptor[]): Descriptor | undefined {
   let newest: Descriptor | undefined
   for (const { descriptor } of known) {
-    if (newest === undefined || compareEpochs(descriptor.epoch, newest.epoch) > 0) newest = descriptor
+    if (newest === undefined || isNewerDescriptor(descriptor, newest)) newest = descriptor
   }
   return newest
 }

@@ -1016,6 +1016,13 @@ describe('ranges that change', () => {
     expect(s.missing.length).toBeLessThan(5)
   })
 
+  test('a reverse scan looks up a key in the gap below its end', async () => {
+    const s = setUp({}, [range({ rangeId: 5, end: 'c' }), range({ rangeId: 6, start: 'm' })])
+    const plan = { start: 'a', end: 'm', reverse: true, limit: 1, bytesMax: 1_000, values: true, at: 0 }
+    await expect(s.clock.run(s.router.scan(plan, s.clock.now() + 100))).rejects.toMatchObject({ code: 'UNAVAILABLE' })
+    expect(s.missing[0]).toMatch(/^l/)
+  })
+
   test('operations wait while their range is looked up', () => {
     const s = setUp({}, [range({ rangeId: 5, end: 'm' })])
     const early = s.put('z', 'v', s.clock.now() + 100)
