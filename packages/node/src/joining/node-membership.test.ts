@@ -25,7 +25,7 @@ class Network {
   /** Undefined while the registry is unavailable. */
   registry: readonly object[] | undefined
 
-  add(nodeId: number): NodeMembership {
+  add(nodeId: number, addresses: readonly string[] = []): NodeMembership {
     const identity = { clusterId, nodeId, incarnation: 2, document, replicasCreated: true }
     const limits = defaultReplicasLimits
     const log = { segmentBytes: 1 << 20, cacheBytesMax: 1 << 20 }
@@ -43,7 +43,7 @@ class Network {
     const node = new NodeMembership({
       config: {
         ...at,
-        founding: { kind: 'none' },
+        founding: { kind: 'join', addresses },
         replicas: limits,
         scrubMs: 1_000,
         log,
@@ -153,6 +153,21 @@ it('sends its location, but no other configuration, when it probes for a missing
   network.add(1).start()
   const location = { peerAddress: 'new-1:1', httpAddress: '', locality: '' }
   expect(network.probes[0]).toEqual({ join: 1, token: '0'.repeat(32), clusterId, seeks: 2, ...location })
+})
+
+it('does not probe the connected nodes of the join list while another node is down', () => {
+  const network = new Network()
+  network.add(2)
+  network.up.add('1 2')
+  network.add(1, ['old-2:1', 'old-3:1']).start()
+  expect(network.probes).toMatchObject([{ seeks: 3 }])
+})
+
+it('builds its list of nodes again only when it learns of a change', () => {
+  const node = new Network().add(1)
+  expect(node.nodeIds()).toBe(node.nodeIds())
+  node.onGossip([{ nodeId: 4, incarnation: 1, peerAddress: 'new-4:1' }])
+  expect(node.nodeIds()).toEqual([1, 2, 3, 4])
 })
 
 it.each([

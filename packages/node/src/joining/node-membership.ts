@@ -48,6 +48,7 @@ export class NodeMembership {
   readonly #finder: PeerFinder
   #distances = new Map<NodeId, number>()
   #machines = new Map<NodeId, NodeId>()
+  #nodeIds: readonly NodeId[] | undefined
   #timers: Timer[] = []
   #nextPeer = 0
   #warnAtMs = 0
@@ -120,8 +121,9 @@ export class NodeMembership {
   }
 
   /** Includes nodes that are only known from gossip. */
-  nodeIds(): NodeId[] {
-    return [this.#deps.identity.nodeId, ...this.#peerAddresses().keys()].sort((a, b) => a - b)
+  nodeIds(): readonly NodeId[] {
+    this.#nodeIds ??= [this.#deps.identity.nodeId, ...this.#peerAddresses().keys()].sort((a, b) => a - b)
+    return this.#nodeIds
   }
 
   machineOf(node: NodeId): NodeId {
@@ -180,8 +182,9 @@ export class NodeMembership {
     // An unregistered node keeps searching, as it may not know the nodes of the system range.
     if (missing.size === 0 && !hasVacancy && this.#isRegistered) return
     this.#warnOfFailedSearch()
-    void this.#finder.probe(missing, () => this.#setPeers())
-    const peers = addresses.map(([nodeId]) => nodeId).filter((nodeId) => !down.has(nodeId))
+    const linked = new Map(addresses.filter(([nodeId]) => !down.has(nodeId)))
+    void this.#finder.probe(missing, () => this.#setPeers(), linked.values())
+    const peers = [...linked.keys()]
     if (peers.length > 0) this.#exchange(peers[this.#nextPeer++ % peers.length]!)
   }
 
@@ -202,6 +205,7 @@ export class NodeMembership {
   }
 
   #setPeers(): void {
+    this.#nodeIds = undefined
     const own = parseLocality(this.#deps.config.locality) ?? []
     this.#machines = new Map(this.registered().map((node) => [node.nodeId, machineOf(node)]))
     this.#distances = new Map(

@@ -28,11 +28,15 @@ export class PeerFinder {
   /**
    * Probes the `--join` addresses and the last address of each missing node. Never rejects. A node
    * with a replaced disk learns from the probe that its cluster still exists.
+   *
+   * Each probe opens a connection, and `--join` may list every node. So it skips the addresses in
+   * `linked`, unless a missing node had the same one.
    */
-  async probe(missing: ReadonlyMap<NodeId, string>, onFound: () => void): Promise<void> {
+  async probe(missing: ReadonlyMap<NodeId, string>, onFound: () => void, linked: Iterable<string> = []): Promise<void> {
     const { transport, identity, addresses, own, logger } = this.#deps
     const { clusterId } = identity.document
     const sought = new Map<string, NodeId | undefined>(addresses.map((address) => [address, undefined]))
+    for (const address of linked) sought.delete(address)
     for (const [nodeId, address] of missing) sought.set(address, nodeId)
     const failures = await Promise.all(
       Array.from(sought, async ([address, seeks]) => {
