@@ -19,6 +19,8 @@ export interface HeatLogDeps {
 }
 
 const RANGES_MAX = 256
+/** Nodes share this limit, because one of them collects all samples. An hour of them takes 6 MB. */
+const CLUSTER_RANGES_MAX = 1_024
 /** Longer bounds are truncated, so that a report fits into one message. */
 const KEY_BYTES_MAX = 256
 /** By then, every node has taken its sample of a step. */
@@ -55,7 +57,7 @@ export class HeatLog {
   }
 
   onSecond(): void {
-    const { clock, replicas, load } = this.#deps
+    const { clock, replicas, load, members, vitals } = this.#deps
     const timeMs = stepOf(clock.wallMs())
     if (this.#samples.at(-1)?.timeMs === timeMs) return
     const busy = []
@@ -65,7 +67,9 @@ export class HeatLog {
       const total = readsPerSec + writesPerSec
       if (total > 0) busy.push({ descriptor, readsPerSec, writesPerSec, total })
     }
-    const busiest = busy.sort((a, b) => b.total - a.total).slice(0, RANGES_MAX)
+    const nodeCount = Math.max(1, members.nodeIds().length - vitals.decommissioned.length)
+    const rangesMax = Math.min(RANGES_MAX, Math.ceil(CLUSTER_RANGES_MAX / nodeCount))
+    const busiest = busy.sort((a, b) => b.total - a.total).slice(0, rangesMax)
     const bounds = busiest.flatMap(({ descriptor }) => [descriptor.start, descriptor.end ?? NO_END])
     const rates = busiest.flatMap(({ readsPerSec, writesPerSec }) => [readsPerSec, writesPerSec])
     if (this.#samples.push({ timeMs, bounds, rates }) > HEAT_COLUMNS_MAX) this.#samples.shift()

@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
-import { joinHeat, NO_END } from './heat.js'
+import { type HeatReport, joinHeat, NO_END } from './heat.js'
+import { HeatLog, type HeatLogDeps } from './heat-log.js'
 
 const sample = (timeMs: number, ...cells: number[]) => ({
   timeMs,
@@ -15,6 +16,23 @@ test('samples of several nodes add up in shared rows, and a time without samples
     readsPerSec: [[0, 2, 9, 2], null, [0, 0, 0, 0]],
     writesPerSec: [[0, 412, 412, 412], null, [0, 0, 0, 0]],
   })
+})
+
+test.each([
+  [3, 256],
+  [64, 16],
+])('each of %i nodes keeps the heat of %i ranges', (nodes, kept) => {
+  const leader = { descriptor: { start: '', end: null }, core: { role: 'leader' } }
+  const handlers: (() => HeatReport)[] = []
+  new HeatLog({
+    clock: { wallMs: () => 0 },
+    calls: { handle: (_: unknown, handler: () => HeatReport) => handlers.push(handler) },
+    replicas: { replicas: () => Array(300).fill(leader) },
+    load: { of: () => ({ readsPerSec: 1, writesPerSec: 0 }) },
+    members: { nodeIds: () => Array(nodes) },
+    vitals: { decommissioned: [] },
+  } as unknown as HeatLogDeps).onSecond()
+  expect(new Float32Array(handlers[0]!().samples[0]!.cells.buffer)).toHaveLength(4 * kept)
 })
 
 test('one hot range among 5,000 shows in one of 512 rows', () => {

@@ -29,7 +29,7 @@ export function overviewRoutes(deps: ServerDeps): ApiRoute[] {
       tag: 'ranges',
       summary: 'Show the load on the keys in the last hour',
       description:
-        'Every ten seconds, each node notes the 256 busiest ranges that it leads. It forgets them when it restarts. All callers share one answer for `stepMs`.',
+        'Every ten seconds, each node notes the 256 busiest ranges that it leads. More than four nodes share a limit of 1,024. A node forgets them when it restarts. All callers share one answer for `stepMs`.',
       answers: { 200: { description: 'A grid of keys and times.', schema: HeatSchema } },
       handle: cachedAnswer(deps, () => gate.node().health.heat(), forOneStep),
     },
