@@ -130,4 +130,14 @@ export interface RangeFilter {
   readonly node?: NodeId
   /** Only ranges that overlap this span. */
   readonly span?: Span
+  /** Only ranges that start at or after this key. */
+  readonly from?: Key
+  readonly limit?: number
+}
+
+/** The node's answer to a {@link RangeFilter}, in key order. */
+export interface RangeList {
+  readonly ranges: RangeInfo[]
+  /** The `from` of the next page. A page may be short although another follows. */
+  readonly next?: Key | undefined
 }

@@ -1,4 +1,4 @@
-import type { ClusterInfo, NodeInfo, RangeFilter, RangeInfo } from '@cordillera/api'
+import type { ClusterInfo, NodeInfo, RangeFilter, RangeList } from '@cordillera/api'
 import {
   CordilleraError,
   Deferred,
@@ -399,7 +399,7 @@ export class CordilleraNode {
     return this.health.nodes()
   }
 
-  ranges(filter: RangeFilter): Promise<{ ranges: RangeInfo[] }> {
+  ranges(filter: RangeFilter): Promise<RangeList> {
     return this.health.ranges(filter)
   }
 

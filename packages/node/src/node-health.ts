@@ -1,4 +1,4 @@
-import type { ClusterInfo, Heat, NodeInfo, Overview, RangeFilter, RangeInfo, Traffic } from '@cordillera/api'
+import type { ClusterInfo, Heat, NodeInfo, Overview, RangeFilter, RangeList, Traffic } from '@cordillera/api'
 import { type Diagnosis, type Finding, InvariantViolation } from '@cordillera/base'
 import type { HeartbeatAnswer } from '@cordillera/cluster'
 import type { NodeConfig, NodePorts } from './config.js'
@@ -8,7 +8,7 @@ import { type MetricSources, type NodeMetrics, readMetrics } from './metrics/met
 import { ReplicaCensus } from './metrics/replica-census.js'
 import { StoreSizes } from './metrics/store-sizes.js'
 import { ClusterDiagnostics } from './status/cluster-diagnostics.js'
-import { describeCluster, describeNode, describeRange, selectDescriptors } from './status/cluster-view.js'
+import { ALL_KEYS, describeCluster, describeNode, describePage, pageSpan } from './status/cluster-view.js'
 import { HeatLog } from './status/heat-log.js'
 import { NodeReports, type NodeReportsDeps } from './status/node-reports.js'
 import { describeOverview } from './status/overview.js'
@@ -85,14 +85,17 @@ export class NodeHealth {
   }
 
   async nodes(): Promise<NodeInfo[]> {
-    const view = await this.#reports.view()
+    const view = await this.#reports.view(ALL_KEYS)
     return view.registered.map((node) => describeNode(view, node))
   }
 
-  async ranges(filter: RangeFilter): Promise<{ ranges: RangeInfo[] }> {
-    const view = await this.#reports.view(filter.rangeId)
-    const selected = selectDescriptors(view.descriptors, filter)
-    return { ranges: selected.map((descriptor) => describeRange(view, descriptor)) }
+  /** Nodes report only on the ranges of the page. */
+  async ranges(filter: RangeFilter): Promise<RangeList> {
+    const { router, finder } = this.#deps
+    const { rangeId } = filter
+    if (rangeId !== undefined && router.descriptorOf(rangeId) === undefined) await finder.newest(rangeId)
+    const page = pageSpan(router.descriptors(), filter)
+    return page === undefined ? { ranges: [] } : describePage(await this.#reports.view(page.span), filter, page.next)
   }
 
   /**
@@ -101,7 +104,7 @@ export class NodeHealth {
    */
   async overview(): Promise<Overview> {
     const { clock, calls } = this.#deps
-    let facts = new Facts(await this.#reports.quickView(), calls.self, clock.wallMs())
+    let facts = new Facts(await this.#reports.view('health'), calls.self, clock.wallMs())
     let last = this.#lastFindings
     if (facts.isClear || last === undefined || clock.now() - last.atMs > FINDINGS_KEPT_MS) {
       if (!facts.isClear) facts = await this.#facts()

@@ -9,7 +9,7 @@ import type {
   RangeExplanation,
   RangeFilter,
   RangeHashes,
-  RangeInfo,
+  RangeList,
   Traffic,
   UpgradeInfo,
 } from '@cordillera/api'
@@ -35,7 +35,7 @@ export interface ServedAdmin {
   doctor(): Promise<Diagnosis>
   nodes(): Promise<readonly NodeInfo[]>
   /** Returns the matching ranges in key order. */
-  ranges(filter: RangeFilter): Promise<{ readonly ranges: readonly RangeInfo[] }>
+  ranges(filter: RangeFilter): Promise<RangeList>
   /** The current values of `HttpServerOptions.nodeMetrics`, by name. */
   metrics(): Readonly<Record<string, number>>
   /** Returns why the node should get no new clients, or undefined if it is ready. */

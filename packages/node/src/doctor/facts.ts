@@ -1,4 +1,4 @@
-import { isoTime, type NodeId } from '@cordillera/base'
+import { isoTime, type NodeId, type ReplicaId } from '@cordillera/base'
 import { machineOf } from '@cordillera/cluster'
 import type { NodeReport } from '../status/admin.js'
 import { type ClusterView, nodesIn } from '../status/cluster-view.js'
@@ -15,6 +15,7 @@ export class Facts {
   /** Undefined without a placement driver. */
   readonly placement: NonNullable<NodeReport['placement']> | undefined
   readonly wallMs: number
+  readonly quarantined: ReadonlySet<ReplicaId>
   readonly #running: ReadonlySet<NodeId>
 
   constructor(view: ClusterView, self: NodeId, wallMs: number) {
@@ -24,6 +25,7 @@ export class Facts {
     this.reports = [...view.reports.values()].sort((a, b) => a.nodeId - b.nodeId)
     this.silent = nodesIn(view, 'dead')
     this.placement = this.reports.flatMap(({ placement }) => placement ?? [])[0]
+    this.quarantined = new Set(this.reports.flatMap(({ quarantined }) => quarantined.map(({ replicaId }) => replicaId)))
     this.#running = new Set(this.reports.flatMap(({ nodeId, vitals }) => [nodeId, ...vitals.hears]))
   }
 

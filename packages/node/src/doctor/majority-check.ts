@@ -1,17 +1,19 @@
-import { type Finding, finding, listIds, type NodeId, type RangeId, roughDuration } from '@cordillera/base'
+import { type Finding, finding, listIds, type NodeId, roughDuration } from '@cordillera/base'
 import { type Descriptor, type ReplicaPlace, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { isQuorumOf } from '@cordillera/replicas'
 import type { Facts } from './facts.js'
 
 /** Several election timeouts. A range that has just started or split needs far less. */
 const LEADERLESS_MS = 5_000
+/** Twenty dead nodes can stop ranges in over a thousand combinations. */
+const FINDINGS_MAX = 10
 
 /** The nodes whose voters cannot take part in a range, by reason. */
 type Faults = Record<'down' | 'damaged' | 'stalled', NodeId[]>
 
-/** Ranges that are stopped by the same faults share a finding. */
+/** Ranges that are stopped by the same faults share a finding. The last one takes all the rest. */
 export function* checkMajorities(facts: Facts): Iterable<Finding> {
-  const stopped = new Map<string, { faults: Faults; ranges: RangeId[] }>()
+  const stopped = new Map<string, Descriptor[]>()
   const leaderless: Descriptor[] = []
   const isAnyLeaderless = facts.reports.some(({ ranges }) => ranges.leaderlessMs.some((ms) => ms >= LEADERLESS_MS))
   for (const descriptor of facts.view.descriptors) {
@@ -19,12 +21,12 @@ export function* checkMajorities(facts: Facts): Iterable<Finding> {
       if (isAnyLeaderless && leaderlessMs(facts, descriptor) >= LEADERLESS_MS) leaderless.push(descriptor)
       continue
     }
-    const faults = faultsOf(facts, descriptor)
-    const key = JSON.stringify([descriptor.rangeId === SYSTEM_RANGE_ID, faults])
-    if (!stopped.has(key)) stopped.set(key, { faults, ranges: [] })
-    stopped.get(key)!.ranges.push(descriptor.rangeId)
+    const faults = JSON.stringify([descriptor.rangeId === SYSTEM_RANGE_ID, faultsOf(facts, [descriptor])])
+    const key = stopped.has(faults) || stopped.size < FINDINGS_MAX - 1 ? faults : 'rest'
+    if (!stopped.has(key)) stopped.set(key, [])
+    stopped.get(key)!.push(descriptor)
   }
-  for (const { faults, ranges } of stopped.values()) yield noMajority(facts, faults, ranges)
+  for (const descriptors of stopped.values()) yield noMajority(facts, descriptors)
   if (leaderless.length > 0) yield noLeader(facts, leaderless)
 }
 
@@ -39,21 +41,22 @@ export function isMajority(descriptor: Descriptor, counts: (place: ReplicaPlace)
 
 function faultOf(facts: Facts, { nodeId, replicaId }: ReplicaPlace): keyof Faults | undefined {
   if (facts.isDown(nodeId)) return 'down'
-  const report = facts.view.reports.get(nodeId)
-  if (report?.quarantined.some((replica) => replica.replicaId === replicaId)) return 'damaged'
-  return report?.store.condition === 'stalled' ? 'stalled' : undefined
+  if (facts.quarantined.has(replicaId)) return 'damaged'
+  return facts.view.reports.get(nodeId)?.store.condition === 'stalled' ? 'stalled' : undefined
 }
 
-function faultsOf(facts: Facts, { replicas }: Descriptor): Faults {
+function faultsOf(facts: Facts, descriptors: readonly Descriptor[]): Faults {
   const faults: Faults = { down: [], damaged: [], stalled: [] }
-  for (const place of [...replicas].sort((a, b) => a.nodeId - b.nodeId)) {
+  for (const place of descriptors.flatMap(({ replicas }) => replicas).sort((a, b) => a.nodeId - b.nodeId)) {
     const fault = place.type === 'learner' ? undefined : faultOf(facts, place)
     if (fault !== undefined && !faults[fault].includes(place.nodeId)) faults[fault].push(place.nodeId)
   }
   return faults
 }
 
-function noMajority(facts: Facts, { down, damaged, stalled }: Faults, ranges: RangeId[]): Finding {
+function noMajority(facts: Facts, descriptors: readonly Descriptor[]): Finding {
+  const { down, damaged, stalled } = faultsOf(facts, descriptors)
+  const ranges = descriptors.map(({ rangeId }) => rangeId)
   const isSystem = ranges[0] === SYSTEM_RANGE_ID
   const about = (nodes: NodeId[], text: string) => (nodes.length === 0 ? [] : [`${text} ${listIds('node', nodes)}`])
   const causes = [

@@ -1,4 +1,5 @@
-import { keyspaceSpan } from '@cordillera/ranges'
+import type { RangeFilter } from '@cordillera/api'
+import { keyspaceSpan, spansOverlap } from '@cordillera/ranges'
 import * as v from 'valibot'
 import { describe, expect, it } from 'vitest'
 import { diagnose } from '../doctor/diagnose.js'
@@ -7,12 +8,16 @@ import { foundingDocument } from '../joining/founding-document.js'
 import { vitalsReportSchema } from '../vitals/vitals-report.js'
 import type { NodeReport } from './admin.js'
 import {
+  ALL_KEYS,
   type ClusterView,
   describeCluster,
   describeNode,
+  describePage,
   describeRange,
   indexReports,
+  pageSpan,
   selectDescriptors,
+  unreportedSpans,
 } from './cluster-view.js'
 import { describeOverview } from './overview.js'
 import { rangeReportsSchema } from './range-reports.js'
@@ -161,6 +166,47 @@ describe('the cluster view', () => {
     expect(starts({ span: keyspaceSpan('default') })).toEqual([2, 3, 4, 5])
     expect(starts({ span: keyspaceSpan('zebra') })).toEqual([5])
     expect(starts({ node: 9 })).toEqual([])
+  })
+
+  it.each([
+    ['is current', descriptors],
+    ['has gaps', [descriptors[1]!, descriptors[4]!]],
+    ['has missed splits', foundingDocument('', nodes, 1).descriptors],
+    ['has missed merges', foundingDocument('', nodes, 13).descriptors],
+  ])('lists each range on exactly one page if the cache %s', (_, cached) => {
+    const listed: number[] = []
+    for (let from: string | undefined = ''; from !== undefined; ) {
+      const filter: RangeFilter = { from, limit: 2 }
+      const { span, next } = pageSpan(cached, filter)!
+      const view = { ...viewOf(), descriptors: descriptors.filter((one) => spansOverlap(one, span)) }
+      const page = describePage(view, filter, next)
+      expect(page.ranges.length).toBeLessThanOrEqual(2)
+      listed.push(...page.ranges.map(({ rangeId }) => rangeId))
+      from = page.next
+    }
+    expect(listed).toEqual([1, 2, 3, 4, 5])
+  })
+
+  it('finds the keys that no report covers', () => {
+    const view = viewOf(reportOf(1, []))
+    const { start, end } = descriptors[2]!
+    expect(unreportedSpans(view, ALL_KEYS)).toEqual([])
+    expect(unreportedSpans({ ...view, descriptors: descriptors.toSpliced(2, 1) }, ALL_KEYS)).toEqual([{ start, end }])
+    expect(unreportedSpans({ ...view, descriptors: [descriptors[2]!] }, { start, end })).toEqual([])
+    expect(unreportedSpans(viewOf(), { start, end })).toEqual([{ start, end }])
+  })
+
+  it('names all stopped ranges in ten findings, however many nodes are down', () => {
+    const registered = Array.from({ length: 30 }, (_, i) => ({ ...nodes[0]!, nodeId: i + 1 }))
+    const view = {
+      ...viewOf(reportOf(1, [])),
+      registered,
+      descriptors: foundingDocument('', registered, 60).descriptors,
+    }
+    const critical = clusterOf(view).findings.filter(({ severity }) => severity === 'critical')
+    expect(critical).toHaveLength(10)
+    expect(critical[0]).toMatchObject({ code: 'SYSTEM_RANGE_DOWN', ranges: [1] })
+    expect(critical.flatMap(({ ranges }) => ranges)).toHaveLength(61)
   })
 
   it('marks hash-partitioned keyspaces and includes the bucket in their bounds', () => {

@@ -1,19 +1,37 @@
-import type { ClusterInfo, NodeInfo, NodeState, RangeFilter, RangeInfo, RangeReplicaInfo } from '@cordillera/api'
-import { type Finding, isoTime, type NodeId, problemSummary, type RangeId, type ReplicaId } from '@cordillera/base'
+import type {
+  ClusterInfo,
+  NodeInfo,
+  NodeState,
+  RangeFilter,
+  RangeInfo,
+  RangeList,
+  RangeReplicaInfo,
+} from '@cordillera/api'
+import {
+  type Finding,
+  isoTime,
+  type Key,
+  type NodeId,
+  problemSummary,
+  type RangeId,
+  type ReplicaId,
+} from '@cordillera/base'
 import { countMachines, type RegisteredNode } from '@cordillera/cluster'
-import { type Descriptor, spanContains, spansOverlap, splitKeyspace } from '@cordillera/ranges'
+import { type Descriptor, gapsBetween, type Span, spanContains, spansOverlap, splitKeyspace } from '@cordillera/ranges'
 import { locationOf } from '../joining/founding-document.js'
 import type { NodeReport } from './admin.js'
 import { type NodeRangeReport, type RangeReports, rangeReportAt } from './range-reports.js'
 
-/** The input from which this file's pure functions build the replies of the admin API. */
+export const ALL_KEYS: Span = { start: '', end: null }
 
+/** The input from which this file's pure functions build the replies of the admin API. */
 export interface ClusterView {
   readonly clusterId: string
   readonly version: string
   /** The time of the newest backup of everything. Undefined or 0 without a backup. */
   readonly lastBackupMs?: number
   readonly registered: readonly RegisteredNode[]
+  /** In key order. */
   readonly descriptors: readonly Descriptor[]
   /** Nodes that did not answer are absent. */
   readonly reports: ReadonlyMap<NodeId, NodeReport>
@@ -123,16 +141,48 @@ export function describeRange(view: ClusterView, descriptor: Descriptor): RangeI
   }
 }
 
-/** Returns the matching descriptors in key order. */
+/** Keeps the order of the descriptors, and ignores `limit`. */
 export function selectDescriptors(descriptors: Iterable<Descriptor>, filter: RangeFilter): Descriptor[] {
-  return [...descriptors]
-    .filter((descriptor) => {
-      if (filter.rangeId !== undefined && descriptor.rangeId !== filter.rangeId) return false
-      if (filter.node !== undefined && !descriptor.replicas.some((place) => place.nodeId === filter.node)) return false
-      if (filter.key !== undefined && !spanContains(descriptor, filter.key)) return false
-      return filter.span === undefined || spansOverlap(descriptor, filter.span)
-    })
-    .sort((a, b) => (a.start < b.start ? -1 : 1))
+  return [...descriptors].filter((descriptor) => {
+    if (filter.from !== undefined && descriptor.start < filter.from) return false
+    if (filter.rangeId !== undefined && descriptor.rangeId !== filter.rangeId) return false
+    if (filter.node !== undefined && !descriptor.replicas.some((place) => place.nodeId === filter.node)) return false
+    if (filter.key !== undefined && !spanContains(descriptor, filter.key)) return false
+    return filter.span === undefined || spansOverlap(descriptor, filter.span)
+  })
+}
+
+/**
+ * The keys that a page needs reports on, and where the next page starts. Undefined if no range can
+ * match. The cached descriptors may be outdated or have gaps, so they only decide where a page ends.
+ */
+export function pageSpan(
+  cached: Iterable<Descriptor>,
+  filter: RangeFilter,
+): { span: Span; next?: Key | undefined } | undefined {
+  const { rangeId, key, span = ALL_KEYS, from = '', limit = Number.POSITIVE_INFINITY } = filter
+  if (key !== undefined) return { span: { start: key, end: `${key}\0` } }
+  const selected = selectDescriptors(cached, filter)
+  if (rangeId !== undefined) return selected[0] && { span: { start: selected[0].start, end: selected[0].end } }
+  const next = selected[limit]?.start
+  return { span: { start: from > span.start ? from : span.start, end: next ?? span.end }, next }
+}
+
+/** `next` comes from {@link pageSpan}. It moves closer if the reports have revealed more ranges. */
+export function describePage(view: ClusterView, filter: RangeFilter, next: Key | undefined): RangeList {
+  const selected = selectDescriptors(view.descriptors, filter)
+  const ranges = selected.slice(0, filter.limit).map((descriptor) => describeRange(view, descriptor))
+  return { ranges, next: selected[ranges.length]?.start ?? next }
+}
+
+/** The parts of the span that have no descriptor, or whose range no node has reported on. */
+export function unreportedSpans({ descriptors, reportOf }: ClusterView, span: Span): Span[] {
+  const reported = descriptors.filter(({ rangeId, replicas }) =>
+    replicas.some(({ nodeId }) => reportOf(nodeId, rangeId)),
+  )
+  return gapsBetween(reported)
+    .filter((gap) => spansOverlap(gap, span))
+    .map(({ start, end }) => ({ start: start || span.start, end: end ?? span.end }))
 }
 
 /** Strips the keyspace prefix. A range that spans several keyspaces is listed under the first. */

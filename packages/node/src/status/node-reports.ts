@@ -1,7 +1,7 @@
-import { type Clock, type Logger, type NodeId, type RangeId, waitAtMost } from '@cordillera/base'
+import { type Clock, type Logger, type NodeId, waitAtMost } from '@cordillera/base'
 import type { ClusterMembers, ConfigRows, Heartbeats, LoadMeter, PlacementDriver, Upgrades } from '@cordillera/cluster'
 import type { RangeFinder } from '@cordillera/range-operations'
-import { compareEpochs } from '@cordillera/ranges'
+import { compareEpochs, type Span, spansOverlap } from '@cordillera/ranges'
 import type { Replica, Replicas } from '@cordillera/replicas'
 import type { Router } from '@cordillera/router'
 import { type Calls, defineCall, schema } from '@cordillera/rpc'
@@ -12,7 +12,7 @@ import type { FoundedIdentity } from '../joining/founding.js'
 import type { ReplicaCensus } from '../metrics/replica-census.js'
 import type { NodeVitals } from '../vitals/node-vitals.js'
 import { type NodeReport, nodeReportSchema } from './admin.js'
-import { type ClusterView, indexReports } from './cluster-view.js'
+import { ALL_KEYS, type ClusterView, indexReports, unreportedSpans } from './cluster-view.js'
 import type { LatencyWindow } from './latency-window.js'
 import type { RangeReports } from './range-reports.js'
 
@@ -23,7 +23,7 @@ export interface NodeReportsDeps {
   readonly router: Router
   readonly calls: Calls
   readonly logger: Logger
-  readonly finder: Pick<RangeFinder, 'newest' | 'survey'>
+  readonly finder: Pick<RangeFinder, 'newest' | 'refresh' | 'survey'>
   readonly load: LoadMeter
   readonly heartbeats: Pick<Heartbeats, 'bytesOf'>
   readonly fsyncs: LatencyWindow
@@ -40,24 +40,23 @@ export interface NodeReportsDeps {
 }
 
 /**
- * `usage` measures the size of every replica. A range id does that for one, and leaves out all
- * others. `health` has only cached sizes, but includes the verdict of placement.
+ * A span asks for the replicas that overlap it, and may wait for the disk to measure them. `health`
+ * covers all replicas, and includes the verdict of placement. It has only cached sizes.
  */
-type Purpose = 'usage' | 'health' | RangeId
+type Purpose = Span | 'health'
 
 const REPORT = defineCall({
   name: 'report',
-  request: v.union([v.picklist(['usage', 'health']), schema.id]),
+  request: v.union([v.literal('health'), schema.span]),
   reply: nodeReportSchema,
 })
 
-const CONCURRENT_LOOKUPS_MAX = 32
+/** A longer report uses the sizes that leaders have measured for their heartbeats. */
+const MEASURED_REPLICAS_MAX = 100
 
 /** Reports on this node, and collects the reports of all nodes that answer in time. */
 export class NodeReports {
   readonly #deps: NodeReportsDeps
-  /** The nodes that had reported when {@link quickView} last asked for all descriptors. */
-  #surveyed = ''
 
   constructor(deps: NodeReportsDeps) {
     this.#deps = deps
@@ -65,16 +64,18 @@ export class NodeReports {
   }
 
   async #own(purpose: Purpose): Promise<NodeReport> {
-    const { identity, replicas, load, fsyncs, membership, driver, oracle, vitals } = this.#deps
+    const { identity, replicas, load, fsyncs, membership, driver, oracle, vitals, state } = this.#deps
     const { readsPerSec, writesPerSec } = load.total
     const ranges = await this.#ownRanges(purpose)
+    const lacksSizes = purpose !== 'health' && ranges.bytes.includes(-1)
+    const sizes = lacksSizes ? [(await state.sizeOf(purpose)).bytes] : ranges.bytes
     return {
       nodeId: identity.nodeId,
       release: this.#deps.version,
       membership: membership(),
       decommissioned: [...new Set([...driver.decommissioned(), ...vitals.decommissioned])],
       store: replicas.stores.report,
-      bytes: ranges.bytes.reduce((sum, bytes) => sum + Math.max(0, bytes), 0),
+      bytes: sizes.reduce((sum, bytes) => sum + Math.max(0, bytes), 0),
       readsPerSec,
       writesPerSec,
       fsyncP50Ms: fsyncs.percentile(0.5),
@@ -104,15 +105,17 @@ export class NodeReports {
 
   async #ownRanges(purpose: Purpose): Promise<RangeReports> {
     const { replicas, state, heartbeats, load, census } = this.#deps
-    const asked = typeof purpose === 'number' ? [replicas.replica(purpose)] : [...replicas.replicas()]
-    const isOpen = (replica: Replica | undefined): replica is Replica => replica?.isClosed === false
+    const span = spanOf(purpose)
+    const asked = [...replicas.replicas()].filter(({ descriptor }) => spansOverlap(descriptor, span))
     const measured = new Map<Replica, number>()
     if (purpose !== 'health') {
-      for (const replica of asked) {
-        if (isOpen(replica)) measured.set(replica, (await state.sizeOf(replica.descriptor)).bytes)
+      for (const replica of asked.length <= MEASURED_REPLICAS_MAX
+        ? asked
+        : asked.filter((one) => this.#lacksSize(one))) {
+        if (!replica.isClosed) measured.set(replica, (await state.sizeOf(replica.descriptor)).bytes)
       }
     }
-    const open = asked.filter(isOpen)
+    const open = asked.filter(({ isClosed }) => !isClosed)
     const loads = open.map(({ descriptor }) => load.of(descriptor.rangeId))
     return {
       rangeId: open.map(({ descriptor }) => descriptor.rangeId),
@@ -131,45 +134,39 @@ export class NodeReports {
     }
   }
 
-  /** With `rangeId`, the reports may cover only that range. */
-  async view(rangeId?: RangeId): Promise<ClusterView> {
-    const reports = new Map<NodeId, NodeReport>()
-    await this.#collect(rangeId ?? 'usage', reports)
-    // Only the reports on its neighbours can show that a range was merged away.
-    const hasLeader = [...reports.values()].some(({ ranges }) => ranges.isLeader[0] === 1)
-    if (rangeId !== undefined && !hasLeader) return this.view()
-    await this.#learnNewer(reports)
-    return this.#viewOf(reports)
+  /** True if no leader can be expected to report the size of the range. */
+  #lacksSize({ core, leaderNode, descriptor }: Replica): boolean {
+    return core.role === 'leader' ? this.#deps.heartbeats.bytesOf(descriptor) === undefined : leaderNode === 0
   }
 
-  /** Like {@link healthView}, but fetches descriptors only if the cached ones may be outdated. */
-  async quickView(): Promise<ClusterView> {
-    const reports = new Map<NodeId, NodeReport>()
-    await this.#collect('health', reports)
-    const nodes = [...reports.keys()].sort().join()
-    if (nodes !== this.#surveyed || this.#newerRanges(reports).length > 0) {
-      this.#surveyed = nodes
-      await this.#deps.finder.survey([{ start: '', end: null }], reports.keys())
-    }
-    return this.#viewOf(reports)
+  /** Descriptors travel only if the reports do not confirm the cached ones. Fills `reports`. */
+  async view(purpose: Purpose, reports: Map<NodeId, NodeReport> = new Map()): Promise<ClusterView> {
+    const span = spanOf(purpose)
+    await this.#collect(purpose, reports)
+    const view = this.#viewOf(reports, span)
+    // A range whose nodes are all silent is known only to routing caches.
+    const unreported = unreportedSpans(view, span)
+    if (unreported.length === 0) return view
+    await this.#deps.finder.survey(unreported, reports.keys())
+    return this.#viewOf(reports, span)
   }
 
-  /** Waits for no disk, and also finds ranges that have no leader. */
+  /** Uses the reports that have arrived when the time is up. */
   async healthView(timeoutMs: number): Promise<ClusterView> {
-    const { clock, finder } = this.#deps
     const reports = new Map<NodeId, NodeReport>()
-    const asked = Promise.all([this.#collect('health', reports), finder.survey([{ start: '', end: null }])])
-    await waitAtMost(clock, timeoutMs, asked)
-    return this.#viewOf(new Map(reports))
+    await waitAtMost(this.#deps.clock, timeoutMs, this.view('health', reports))
+    return this.#viewOf(new Map(reports), ALL_KEYS)
   }
 
   async #collect(purpose: Purpose, reports: Map<NodeId, NodeReport>): Promise<void> {
-    const { calls, logger, members } = this.#deps
+    const { calls, logger, members, finder } = this.#deps
     reports.set(calls.self, await this.#own(purpose))
     const asked = members.nodeIds().map(async (node) => {
       if (node === calls.self || !calls.canReach(node)) return
       try {
-        reports.set(node, await calls.ask(node, REPORT, purpose))
+        const report = await calls.ask(node, REPORT, purpose)
+        reports.set(node, report)
+        if (this.#hasNewerEpoch(report)) await finder.refresh([node])
       } catch (error) {
         logger.debug('report-missing', { node, error: String(error) })
       }
@@ -177,39 +174,29 @@ export class NodeReports {
     await Promise.all(asked)
   }
 
-  #viewOf(reports: ReadonlyMap<NodeId, NodeReport>): ClusterView {
-    const { identity, router, members, version } = this.#deps
-    const [registered, descriptors] = [members.registered(), [...router.descriptors()]]
-    const { lastBackupMs } = this.#deps.backups
+  /** True if any replica is ahead of the router's cache. */
+  #hasNewerEpoch({ ranges }: NodeReport): boolean {
+    return ranges.rangeId.some((rangeId, at) => {
+      const known = this.#deps.router.descriptorOf(rangeId)
+      const epoch = { version: ranges.version[at]!, confVersion: ranges.confVersion[at]! }
+      return known === undefined || compareEpochs(epoch, known.epoch) > 0
+    })
+  }
+
+  #viewOf(reports: ReadonlyMap<NodeId, NodeReport>, span: Span): ClusterView {
+    const { identity, router, members, version, backups } = this.#deps
     return {
       clusterId: identity.clusterId,
       version,
-      lastBackupMs,
-      registered,
-      descriptors,
+      lastBackupMs: backups.lastBackupMs,
+      registered: members.registered(),
+      descriptors: router.descriptors().filter((descriptor) => spansOverlap(descriptor, span)),
       reports,
       reportOf: indexReports(reports),
     }
   }
+}
 
-  async #learnNewer(reports: ReadonlyMap<NodeId, NodeReport>): Promise<void> {
-    const { finder } = this.#deps
-    const left = this.#newerRanges(reports)
-    while (left.length > 0)
-      await Promise.all(left.splice(0, CONCURRENT_LOOKUPS_MAX).map((rangeId) => finder.newest(rangeId)))
-  }
-
-  /** The ranges whose leaders report a newer epoch than the router has cached. */
-  #newerRanges(reports: ReadonlyMap<NodeId, NodeReport>): RangeId[] {
-    const newer = new Set<RangeId>()
-    for (const { ranges } of reports.values()) {
-      ranges.rangeId.forEach((rangeId, at) => {
-        if (ranges.isLeader[at] !== 1) return
-        const known = this.#deps.router.descriptorOf(rangeId)
-        const epoch = { version: ranges.version[at]!, confVersion: ranges.confVersion[at]! }
-        if (known === undefined || compareEpochs(epoch, known.epoch) > 0) newer.add(rangeId)
-      })
-    }
-    return [...newer]
-  }
+function spanOf(purpose: Purpose): Span {
+  return purpose === 'health' ? ALL_KEYS : purpose
 }

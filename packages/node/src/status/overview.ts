@@ -4,7 +4,7 @@ import type { RegisteredNode } from '@cordillera/cluster'
 import type { Descriptor } from '@cordillera/ranges'
 import type { Facts } from '../doctor/facts.js'
 import { isMajority } from '../doctor/majority-check.js'
-import { type ClusterView, describeNode, selectDescriptors } from './cluster-view.js'
+import { type ClusterView, describeNode } from './cluster-view.js'
 import { roughly } from './heat.js'
 import type { NodeRangeReport } from './range-reports.js'
 
@@ -70,7 +70,7 @@ function describeRanges(view: ClusterView): OverviewRanges {
     replicaTypes: [],
     replicaLags: [],
   }
-  for (const descriptor of selectDescriptors(view.descriptors, {})) {
+  for (const descriptor of view.descriptors) {
     const row = rowOf(view, descriptor)
     ranges.rangeId.push(row.rangeId)
     ranges.bounds.push(row.bounds)

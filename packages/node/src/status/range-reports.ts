@@ -41,7 +41,7 @@ export interface NodeRangeReport {
   readonly lastIndex: number
   readonly readsPerSec: number
   readonly writesPerSec: number
-  /** Null in a report on health, unless this is the leader and has measured it. */
+  /** Null unless the node measured it for this report, or for a heartbeat as the leader. */
   readonly bytes: number | null
 }
 

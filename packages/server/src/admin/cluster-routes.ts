@@ -14,7 +14,7 @@ import {
 import { CordilleraError } from '@cordillera/base'
 import type { Gate } from '../gate.js'
 import { type ApiRoute, idOf, route } from '../routing/api-route.js'
-import { findRange, rangeFilterOf, rangesPage, viewRange } from './range-pages.js'
+import { findRange, rangesPage, viewRange } from './range-pages.js'
 
 export function clusterRoutes(gate: Gate): ApiRoute[] {
   return [
@@ -61,8 +61,8 @@ export function clusterRoutes(gate: Gate): ApiRoute[] {
       refusals: ['NOT_FOUND', 'BAD_ENCODING', 'KEY_TOO_LARGE'],
       handle: async (request) => {
         const query = request.query
-        if (query.node !== undefined) await findNode(gate, query.node)
-        return rangesPage((await gate.node().ranges(rangeFilterOf(query))).ranges, query)
+        if (query.node !== undefined && !gate.node().hasNode(query.node)) throw noSuchNode(query.node)
+        return rangesPage(gate.node(), query)
       },
     }),
     {
@@ -122,6 +122,10 @@ function describeScrub({ rangeId, replicas }: RangeHashes): ScrubInfo {
 
 async function findNode(gate: Gate, id: number): Promise<NodeInfo> {
   const node = (await gate.node().nodes()).find(({ nodeId }) => nodeId === id)
-  if (node === undefined) throw new CordilleraError('NOT_FOUND', { detail: `there is no node ${id}` })
+  if (node === undefined) throw noSuchNode(id)
   return node
+}
+
+function noSuchNode(id: number): CordilleraError {
+  return new CordilleraError('NOT_FOUND', { detail: `there is no node ${id}` })
 }

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import type { RangeFilter, RangeInfo, RangesPage, RangesQuery } from '@cordillera/api'
-import { CordilleraError } from '@cordillera/base'
+import { CordilleraError, type Key } from '@cordillera/base'
 import { keyspacePrefix, keyspaceSpan } from '@cordillera/ranges'
 import { invalidCursor } from '../keys/cursor.js'
 import { decodeKey, encodeEntry } from '../keys/key-codec.js'
@@ -9,7 +9,10 @@ import { DEFAULT_PAGE_ENTRIES } from '../limits.js'
 import { badRequest } from '../problem.js'
 import type { ServedAdmin } from '../served-node.js'
 
-export function rangeFilterOf(query: RangesQuery): RangeFilter {
+/** A cursor holds a key, so paging can continue after any split or merge. */
+const CURSOR_PREFIX = 'from:'
+
+function rangeFilterOf(query: RangesQuery): RangeFilter {
   const { key, node, encoding } = query
   const chosen = namedKeyspace(query)
   if (key === undefined && encoding !== undefined) throw badRequest('encoding requires key')
@@ -22,19 +25,18 @@ export function rangeFilterOf(query: RangesQuery): RangeFilter {
   }
 }
 
-export function rangesPage(all: readonly RangeInfo[], query: RangesQuery): RangesPage {
+export async function rangesPage(node: ServedAdmin, query: RangesQuery): Promise<RangesPage> {
+  const filter = rangeFilterOf(query)
   const limit = query.limit ?? DEFAULT_PAGE_ENTRIES
   if (query.sort === 'load') {
     if (query.cursor !== undefined) throw badRequest('sort=load has only one page; raise limit instead of using cursor')
     const loadOf = (range: RangeInfo): number => range.readsPerSec + range.writesPerSec
-    const busiest = [...all].sort((a, b) => loadOf(b) - loadOf(a))
+    const busiest = (await node.ranges(filter)).ranges.toSorted((a, b) => loadOf(b) - loadOf(a))
     return { ranges: busiest.slice(0, limit).map(viewRange) }
   }
-  const from = query.cursor === undefined ? 0 : resumeAt(all, query.cursor)
-  const page = all.slice(from, from + limit)
-  const last = page.at(-1)
-  const ranges = page.map(viewRange)
-  return last === undefined || from + limit >= all.length ? { ranges } : { ranges, cursor: cursorAt(last) }
+  const from = query.cursor === undefined ? '' : decodeCursor(query.cursor)
+  const { ranges, next } = await node.ranges({ ...filter, from, limit })
+  return { ranges: ranges.map(viewRange), ...(next !== undefined && { cursor: encodeCursor(next) }) }
 }
 
 export function viewRange(range: RangeInfo): RangeInfo {
@@ -51,22 +53,14 @@ export function viewRange(range: RangeInfo): RangeInfo {
   }
 }
 
-/** Includes the start key, so paging can continue even if the range is merged away. */
-function cursorAt(range: RangeInfo): string {
-  return Buffer.from(`${range.rangeId}\n${position(range)}`, 'latin1').toString('base64url')
+function encodeCursor(from: Key): string {
+  return Buffer.from(CURSOR_PREFIX + from, 'latin1').toString('base64url')
 }
 
-function resumeAt(all: readonly RangeInfo[], cursor: string): number {
-  const match = /^(\d{1,16})\n(.*)$/s.exec(Buffer.from(cursor, 'base64url').toString('latin1'))
-  if (match === null) throw invalidCursor()
-  const same = all.findIndex((range) => range.rangeId === Number(match[1]))
-  if (same >= 0) return same + 1
-  const next = all.findIndex((range) => position(range) > match[2]!)
-  return next < 0 ? all.length : next
-}
-
-function position(range: RangeInfo): string {
-  return range.keyspace === '' ? '' : keyspacePrefix(range.keyspace, range.spread) + range.start
+function decodeCursor(cursor: string): Key {
+  const text = Buffer.from(cursor, 'base64url').toString('latin1')
+  if (!text.startsWith(CURSOR_PREFIX)) throw invalidCursor()
+  return text.slice(CURSOR_PREFIX.length)
 }
 
 export async function findRange(node: ServedAdmin, rangeId: number): Promise<RangeInfo> {

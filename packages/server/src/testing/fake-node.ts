@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import type { ClusterInfo, NodeInfo, RangeFilter, RangeInfo } from '@cordillera/api'
+import type { ClusterInfo, NodeInfo, RangeFilter, RangeInfo, RangeList } from '@cordillera/api'
 import { type Overview, OverviewSchema } from '@cordillera/api'
 import { CordilleraError, type Diagnosis, type Key, localDiagnosis, type Version } from '@cordillera/base'
 import {
@@ -137,11 +137,13 @@ export class FakeNode implements ServedNode {
     return [node(1), node(2)]
   }
 
-  async ranges(filter: RangeFilter): Promise<{ ranges: RangeInfo[] }> {
+  async ranges({ from = '', limit = Number.POSITIVE_INFINITY, ...filter }: RangeFilter): Promise<RangeList> {
     this.filters.push(filter)
     const { key, rangeId } = filter
     if (rangeId !== undefined) return { ranges: this.rangeList.filter((one) => one.rangeId === rangeId) }
-    return { ranges: key === undefined ? this.rangeList : this.rangeList.filter((one) => holds(one, key)) }
+    const all = this.rangeList.filter((one) => prefixOf(one) + one.start >= from && (!key || holds(one, key)))
+    const next = all[limit]
+    return { ranges: all.slice(0, limit), next: next && prefixOf(next) + next.start }
   }
 
   hasNode(nodeId: number): boolean {
@@ -274,8 +276,12 @@ export function range(rangeId: number, keyspace: string, start: Key, end: Key | 
   }
 }
 
+function prefixOf({ keyspace, spread }: RangeInfo): Key {
+  return keyspace === '' ? '' : keyspacePrefix(keyspace, spread)
+}
+
 function holds(range: RangeInfo, key: Key): boolean {
-  const prefix = range.keyspace === '' ? '' : keyspacePrefix(range.keyspace, range.spread)
+  const prefix = prefixOf(range)
   return key >= prefix + range.start && (range.end === null || key < prefix + range.end)
 }
 
