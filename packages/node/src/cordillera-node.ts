@@ -604,7 +604,7 @@ export class CordilleraNode {
     const failure = this.#log.failure ?? this.#state.failure
     if (failure !== undefined) this.fail(failure)
     if (this.#phase === 'closed') return
-    this.#roster.write(this.#state)
+    this.#roster.onSecond(this.#state)
     const isSweep = this.#sweeps.isDue(this.#replicas.size)
     this.#load.sample(isSweep ? this.#replicas.replicas() : this.#replicas.awake(), isSweep)
     this.#load.sampleGateway(this.router.stats)

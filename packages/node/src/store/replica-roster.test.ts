@@ -3,18 +3,40 @@ import { MemoryDisk, type StateStore } from '@cordillera/storage'
 import { expect, it } from 'vitest'
 import { RosterFile, readRoster } from './replica-roster.js'
 
-it('lists a replica that was created during a write, without waiting for another call', async () => {
+function store() {
   const clock = new ManualClock()
   const disk = new MemoryDisk({ clock })
   const replicas = new Map<number, object>()
   const state = { replicas, removedReplicas: new Set(), isDurable: () => true } as unknown as StateStore
   const roster = new RosterFile(disk, silentLogger, { current: Protocol.first })
-  for (const id of [2, 3]) {
+  const add = (id: number): void => {
     const places = [{ replicaId: id, nodeId: 1, type: 'voter' }]
     const epoch = { version: 1, confVersion: 1 }
     replicas.set(id, { descriptor: { rangeId: id, start: `${id}`, end: `${id + 1}`, epoch, replicas: places } })
+  }
+  const listed = async () => {
+    await clock.run(sleep(clock, 100))
+    return (await clock.run(readRoster(disk)))!.replicas.map(({ replicaId }) => replicaId)
+  }
+  return { state, roster, add, listed }
+}
+
+it('lists a replica that was created during a write, without waiting for another call', async () => {
+  const { state, roster, add, listed } = store()
+  for (const id of [2, 3]) {
+    add(id)
     roster.write(state)
   }
-  await clock.run(sleep(clock, 1_000))
-  expect((await clock.run(readRoster(disk)))?.replicas.map(({ replicaId }) => replicaId)).toEqual([2, 3])
+  expect(await listed()).toEqual([2, 3])
+})
+
+it('puts off a burst of changes in a large store until the next second', async () => {
+  const { state, roster, add, listed } = store()
+  for (let id = 10_000; id < 20_000; id++) add(id)
+  roster.write(state)
+  add(2)
+  roster.write(state)
+  expect((await listed()).length).toBe(10_000)
+  roster.onSecond(state)
+  expect((await listed()).length).toBe(10_001)
 })

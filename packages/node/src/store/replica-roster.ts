@@ -30,6 +30,8 @@ interface RosterEntry {
 
 const FILE = 'replicas'
 const CHECKSUM_BYTES = 4
+/** Each write lists all replicas, so a burst of changes could keep a large store busy with them. */
+const ENTRIES_PER_SEC = 10_000
 
 export class RosterFile {
   readonly #disk: Disk
@@ -37,6 +39,7 @@ export class RosterFile {
   readonly #protocol: CurrentProtocol
   #written = new Map<ReplicaId, RosterEntry>()
   #removedCount = -1
+  #entriesLeft = ENTRIES_PER_SEC
   #isWriting = false
   /** Whether a call arrived during the running write. */
   #wasSkipped = false
@@ -47,13 +50,20 @@ export class RosterFile {
     this.#logger = logger
   }
 
+  /** Writes the changes that were put off, or whose write failed. */
+  onSecond(state: StateStore): void {
+    this.#entriesLeft = ENTRIES_PER_SEC
+    this.write(state)
+  }
+
   /**
-   * Writes the file if the replicas have changed. Call this at every change, and once a second to
-   * retry. After a loss, an unlisted replica depends on its log, so no change waits for the next call.
+   * Writes the file if the replicas have changed. Call this at every change. After a loss, an
+   * unlisted replica depends on its log, so a change waits only beyond {@link ENTRIES_PER_SEC}.
    */
   write(state: StateStore): void {
     this.#wasSkipped = this.#isWriting
-    if (this.#isWriting || this.#isCurrent(state)) return
+    if (this.#isWriting || this.#entriesLeft <= 0 || this.#isCurrent(state)) return
+    this.#entriesLeft -= state.replicas.size
     this.#isWriting = true
     const next = new Map<ReplicaId, RosterEntry>()
     for (const [replicaId, { descriptor }] of state.replicas) {
