@@ -11,6 +11,7 @@ const BENCHMARKS = {
   grow: 'speed, memory and disk as the data grows to 20 million entries',
   backup: 'backup and restore, and what they cost other requests',
   scale: 'nine nodes beside three clusters of three, or the rates of a running cluster',
+  ranges: 'the same work on 6, 2,000 and 10,000 ranges',
   builds: 'this build against other checkouts',
   profile: 'CPU profile of the nodes under load',
 }

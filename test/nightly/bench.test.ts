@@ -17,6 +17,7 @@ test.each([
   { args: ['grow'], row: /^0\.02 +\d/m },
   { args: ['backup'], row: /^restore, entries\/s +\d/m },
   { args: ['scale', '--workloads', 'put,transaction'], row: /^transaction +\d[\s\S]*^3 nodes, puts +█/m },
+  { args: ['ranges'], row: /^one node down, frames\/s +\d/m },
   { args: ['builds', checkout, '--connect', 'batch'], row: /^batch-16-client this +\d/m },
   { args: ['profile'], row: /^ +\d+\.\d+ .*raft-core/m },
 ])('the $args.0 benchmark runs', { timeout: 300_000 }, async ({ args, row }) => {
