@@ -1,8 +1,8 @@
-import { ManualClock, silentLogger } from '@cordillera/base'
+import { ManualClock, silentLogger, sleep } from '@cordillera/base'
 import type { Replicas } from '@cordillera/replicas'
 import { Calls } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { HEARTBEAT, type Heartbeat } from './heartbeat-call.js'
 import { Heartbeats } from './heartbeats.js'
 import type { Load, LoadMeter } from './load-meter.js'
@@ -22,7 +22,7 @@ function startedHeartbeats(loads: Map<number, Load>) {
     return {
       isClosed: false,
       isUsable: true,
-      isCaughtUp: () => true,
+      isCaughtUp: (): boolean => true,
       descriptor: descriptorOf(rangeId),
       term: 1,
       replicaId: rangeId * 10,
@@ -36,14 +36,16 @@ function startedHeartbeats(loads: Map<number, Load>) {
     onHeartbeat(heartbeat)
     return { resync: false, membership: 'member' }
   })
+  const clock = new ManualClock()
+  const sizeOf = vi.fn(async () => ({ bytes: 0, tableBytes: 0 }))
   const heartbeats = new Heartbeats({
     identity: { incarnation: 1 },
     replicas: { replicas: () => replicas.values() } as unknown as Replicas,
-    state: { sizeOf: async () => ({ bytes: 0, tableBytes: 0 }) } as unknown as StateStore,
+    state: { sizeOf } as unknown as StateStore,
     load: load as unknown as LoadMeter,
     loop: { utilization: 0 },
     calls,
-    clock: new ManualClock(),
+    clock,
     logger: silentLogger,
     finder: { nodesOf: () => [1] },
     onAnswer: () => {},
@@ -58,7 +60,7 @@ function startedHeartbeats(loads: Map<number, Load>) {
     await new Promise(setImmediate)
     return heartbeat
   }
-  return { beat, replicas }
+  return { beat, replicas, clock, sizeOf }
 }
 
 it('reports small load changes as drift, and reports a range again once its load is known', async () => {
@@ -86,6 +88,22 @@ it('reports small load changes as drift, and reports a range again once its load
   expect(await reported()).toEqual([[[3, true, 0]], 1.05])
   loads.set(2, { readsPerSec: 400, writesPerSec: 100 })
   expect(await reported()).toEqual([[[2, true, 400]], 1])
+})
+
+it('notices a write to a range that has quiesced again, but does not measure it at once', async () => {
+  const loads = new Map([2, 3].map((rangeId) => [rangeId, { readsPerSec: 0, writesPerSec: 0 }]))
+  const { beat, replicas, clock, sizeOf } = startedHeartbeats(loads)
+  for (const { core } of replicas) core.quiescent = true
+  await beat()
+  sizeOf.mockClear()
+  replicas[0]!.core.appliedIndex += 1
+  replicas[0]!.isCaughtUp = () => false
+  replicas[1]!.core.appliedIndex += 100
+  expect((await beat()).ranges).toMatchObject([{ descriptor: { rangeId: 2 }, behind: [1] }])
+  expect(sizeOf.mock.calls).toEqual([[replicas[1]!.descriptor]])
+  await clock.run(sleep(clock, 100))
+  await beat()
+  expect(sizeOf).toHaveBeenCalledTimes(2)
 })
 
 it('skips a quiescent range until its term, descriptor or load changes', async () => {

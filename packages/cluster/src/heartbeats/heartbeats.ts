@@ -46,6 +46,9 @@ const CHANGE_LOAD_MIN = 5
 const CHANGE_BYTES_MIN = 256 << 10
 /** How often an idle range is measured. Only compactions change its size. */
 const MEASURE_MS = 600_000
+/** Ranges with few new entries share a rate, or scattered puts would each buy a measurement. */
+const FEW_ENTRIES = 32
+const MEASURE_MS_PER_RANGE = 10
 
 interface Measured {
   readonly version: number
@@ -158,6 +161,8 @@ export class Heartbeats {
   #isStillQuiesced({ descriptor, term, core }: Replica): boolean {
     const quiesced = this.#quiesced.get(descriptor.rangeId)
     if (quiesced === undefined || !core.quiescent) return false
+    // A range can wake for a write and quiesce again between two heartbeats.
+    if (this.#measured.get(descriptor.rangeId)?.appliedIndex !== core.appliedIndex) return false
     return quiesced.descriptor === descriptor && quiesced.term === term && this.#loadOf(descriptor.rangeId) === 0
   }
 
@@ -187,6 +192,8 @@ export class Heartbeats {
     const isRough = state.flushing
     const isSameData = isSameSpan && known.appliedIndex === appliedIndex && (isRough || !known.isRough)
     if (isSameData && atMs - known.atMs < MEASURE_MS) return known
+    const isSimilar = isSameSpan && !known.isRough && appliedIndex - known.appliedIndex < FEW_ENTRIES
+    if (isSimilar && atMs - known.atMs < MEASURE_MS_PER_RANGE * this.#measured.size) return known
     const versionSinceMs = isSameSpan ? known.versionSinceMs : atMs
     const { bytes, tableBytes } = await state.sizeOf(descriptor)
     const measured = { version: epoch.version, versionSinceMs, appliedIndex, atMs, bytes, tableBytes, isRough }

@@ -22,6 +22,8 @@ export class PendingFlush {
   readonly #catalog: ReplicaCatalog
   readonly #memtables: Memtables
   #dirty: LiveReplica[] = []
+  /** The dirty replicas that have held intents. The host asks for their size at every tick. */
+  readonly #holders = new Set<LiveReplica>()
   #absorbed: LiveReplica[] = []
   #hasMovedKeys = false
   #excluded: LiveReplica[] = []
@@ -48,7 +50,7 @@ export class PendingFlush {
   /** The size of the intents and transaction records that the next flush would write. */
   get intentBytes(): number {
     let bytes = 0
-    for (const { metadata } of this.#dirty) bytes += metadata.transactions.bytes
+    for (const { metadata } of this.#holders) bytes += metadata.transactions.bytes
     return bytes
   }
 
@@ -59,6 +61,7 @@ export class PendingFlush {
     for (const replica of this.#dirty) replica.dirty = false
     const hasMovedKeys = this.#hasMovedKeys
     this.#dirty = []
+    this.#holders.clear()
     this.#absorbed = []
     this.#hasMovedKeys = false
     this.#excluded = []
@@ -133,6 +136,7 @@ export class PendingFlush {
   }
 
   #markDirty(live: LiveReplica): void {
+    if (live.metadata.transactions.bytes > 0) this.#holders.add(live)
     if (live.dirty) return
     live.dirty = true
     this.#dirty.push(live)
