@@ -40,6 +40,9 @@ export class MessageDispatcher {
     }
     // Two draining nodes would pass a leadership back and forth.
     if (message.kind === 'timeout-now' && phase === 'draining') return
+    // A returning node campaigns in all its ranges, which would wake them out of turn.
+    const isPreVote = message.kind === 'vote-request' && message.pre
+    if (isPreVote && replica.core.role === 'leader' && this.#deps.awake.waking.has(replica)) return
     if (!stores.accepts(replica, message)) return
     // The leader resends dropped entries.
     if (gate.isHoldingWrites && message.kind === 'append-request' && message.entries.length > 0) return

@@ -114,17 +114,21 @@ it('a range quiesces without an absent follower, and reports it as behind until 
   expect(caughtUp()).not.toContain(false)
 })
 
-it('a returning node catches up a few hundred ranges per tick', async () => {
-  const { stores, ranges, on, put } = await startQuiescent(CAMPAIGNS_MAX + 10)
+it('a returning node catches up a few hundred ranges at a time', async () => {
+  const { stores, ranges, on, awake, put } = await startQuiescent(CAMPAIGNS_MAX + 40)
   const behind = () => on(1).filter((leader) => !leader.isCaughtUp(leader.replicaOn(3))).length
   stores.isolate(3)
   for (const range of ranges) await put(range)
   await stores.pass(300)
   await stores.restart(3)
-  await stores.until(() => behind() <= 10, 'the first ranges')
+  const { disk } = stores.stores.get(3)!
+  disk.stallSyncs()
+  for (const replica of on(3)) replica.campaign()
+  await stores.until(() => awake(1) > CAMPAIGNS_MAX, 'the second group of ranges')
   await stores.pass(50)
-  expect(behind()).toBe(10)
-  await stores.pass(100)
+  expect(awake(1)).toBe(CAMPAIGNS_MAX + 32)
+  disk.releaseSyncs()
+  await stores.pass(300)
   expect(behind()).toBe(0)
 })
 

@@ -12,7 +12,8 @@ export class AwakeGroups {
   readonly #shared: StoreContext
   readonly replicas = new Set<Replica>()
   /** Quiescent leaders with a peer that has returned and must catch up. */
-  readonly #waking = new Set<Replica>()
+  readonly waking = new Set<Replica>()
+  #woken: Replica[] = []
   /** Rises with each held tick, and falls with each tick in which the store keeps up. */
   #heldTicks = 0
 
@@ -55,16 +56,18 @@ export class AwakeGroups {
     for (const { nodeId, replicaId } of descriptor.replicas) {
       if (nodeId !== node) continue
       if (core.tryQuiescePeer(replicaId)) replica.markDirty()
-      else this.#waking.add(replica)
+      else this.waking.add(replica)
     }
   }
 
-  /** Catching a peer up costs about as much as an election, so it has the same pace. */
+  /** Follows the pace of the returning node. Ranges that stay awake must not block the others. */
   #wakeSome(): void {
-    let count = 0
-    for (const replica of this.#waking) {
-      if (++count > CAMPAIGNS_MAX) return
-      this.#waking.delete(replica)
+    this.#woken = this.waking.size === 0 ? [] : this.#woken.filter(({ core }) => !core.quiescent)
+    let room = Math.max(WAKES_PER_TICK_MIN, CAMPAIGNS_MAX - this.#woken.length)
+    for (const replica of this.waking) {
+      if (room-- === 0) return
+      this.waking.delete(replica)
+      this.#woken.push(replica)
       if (replica.core.role === 'leader') replica.wake()
     }
   }
@@ -95,5 +98,6 @@ export class AwakeGroups {
   }
 }
 
+const WAKES_PER_TICK_MIN = 32
 /** Overload delays an election by about two seconds at most. */
 export const HELD_TICKS_MAX = 20
