@@ -53,9 +53,9 @@ export const watchMutants = [
   {
     name: 'deposed-leader-closes',
     row: 'rule: closing confirms the leader',
-    file: 'packages/watch/src/range-closer.ts',
-    find: "finish(kind === 'indexed')",
-    put: 'finish(true)',
+    file: 'packages/replicas/src/reads/confirmations.ts',
+    find: 'peer?.term === round.term',
+    put: 'peer !== undefined',
     test: 'packages/simulator/src/scenarios/watch-faults',
   },
   {

@@ -43,6 +43,7 @@ export interface ReplicaContext {
   readonly isServing: boolean
   readonly isClosed: boolean
   markDirty(): void
+  wake(): void
   refused(reason: RefusedReply['reason']): RefusedReply
   onApplied(last: Entry, count: number): void
   onRangeChanged(change: RangeChange): void

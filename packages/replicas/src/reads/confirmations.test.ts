@@ -158,6 +158,15 @@ describe('a leader that was deposed in its sleep', () => {
   })
 })
 
+it('a round in a joint configuration waits for both majorities', async () => {
+  const { stores, replicaOn, send, answersAfter } = await open(5)
+  const idsOn = (...nodes: number[]) => nodes.map((node) => replicaOn(node).replicaId)
+  replicaOn(1).core.onConfiguration({ voters: idsOn(1, 2, 3), outgoing: idsOn(1, 4, 5), learners: [] })
+  stores.replyDelaysMs.set(4, 20).set(5, 20)
+  send()
+  expect([await answersAfter(10), await answersAfter(15)]).toEqual([[], ['values']])
+})
+
 it('a quarantined replica confirms no leader', async () => {
   const { on, replicaOn, send, answersAfter } = await open()
   for (const node of [2, 3]) on(node).quarantine.giveUp(replicaOn(node))

@@ -8,7 +8,7 @@ interface Leader {
   readonly core: RaftGroup
   readonly state: { readonly descriptor: Descriptor }
   readonly isClosed: boolean
-  markDirty(): void
+  wake(): void
   onFailed(error: unknown): void
 }
 
@@ -75,7 +75,7 @@ export class Confirmations {
     for (const round of this.#pending) {
       if (this.#tryEnd(round)) continue
       // Only a leader that is awake steps down without a quorum, and then refuses its reads.
-      if (++round.ageTicks >= this.#options.limits.electionTimeoutTicks / 2) wake(round.leader)
+      if (++round.ageTicks >= this.#options.limits.electionTimeoutTicks / 2) round.leader.wake()
       this.#askAll(round)
     }
     this.send()
@@ -149,7 +149,7 @@ export class Confirmations {
     if (agrees) round.agreeing.push(peer.replicaId)
     if (this.#tryEnd(round) || agrees) return
     // The leader was deposed in its sleep. The replies to its heartbeats will tell it so.
-    if (peer !== undefined && peer.term > round.term) wake(round.leader)
+    if (peer !== undefined && peer.term > round.term) round.leader.wake()
     if (!round.hasAskedAll) this.#askAll(round)
   }
 
@@ -174,9 +174,4 @@ export class Confirmations {
     }
     return node
   }
-}
-
-function wake(leader: Leader): void {
-  leader.core.wake()
-  leader.markDirty()
 }
