@@ -326,6 +326,7 @@ export class CordilleraNode {
       snapshots,
       timestamps: this.#timestamps,
       memoryBytesMax: (config.state?.memoryBytesMax ?? STATE_MEMORY_BYTES) / 2,
+      narrowRangesMax: config.replicas.narrowWatchRangesMax,
     })
     this.#leaderPlacement = new LeaderPlacement(core)
     this.#storeGossip = new StoreGossip(core)

@@ -1,3 +1,4 @@
+import type { RangeId } from '@cordillera/base'
 import type { Ready } from '@cordillera/raft-core'
 import type { StoreContext } from './context.js'
 import { isAlone } from './open-raft-group.js'
@@ -14,6 +15,8 @@ const TURN_REPLICAS_MAX = 512
  */
 export class ReadyLoop {
   readonly awake: AwakeGroups
+  /** The ranges whose replicas were dirty or have closed. Undefined until {@link takeTouched}. */
+  touched: Set<RangeId> | undefined
   readonly #shared: StoreContext
   /** The replicas with `dirty`, each once. A turn is scheduled whenever this is not empty. */
   #dirty: Replica[] = []
@@ -35,7 +38,15 @@ export class ReadyLoop {
     if (replica.dirty) return
     replica.dirty = true
     this.#dirty.push(replica)
+    this.touched?.add(replica.descriptor.rangeId)
     if (!this.#isScheduled) this.#schedule()
+  }
+
+  /** A replica that still waits for its turn may change again without another {@link add}. */
+  takeTouched(): Set<RangeId> | undefined {
+    const { touched } = this
+    this.touched = new Set(this.#dirty.map(({ descriptor }) => descriptor.rangeId))
+    return touched
   }
 
   needSync(replica: Replica, ready: Ready): void {

@@ -182,6 +182,7 @@ export class ReplicaLifecycle {
     const { registry, loop, sender } = this.#deps
     registry.active.delete(replica.descriptor.rangeId)
     loop.awake.replicas.delete(replica)
+    loop.touched?.add(replica.descriptor.rangeId)
     sender.forget(replica)
     replica.close()
     if (replica.descriptor.rangeId === SYSTEM_RANGE_ID) this.#shared.onSystemLeadership(undefined)

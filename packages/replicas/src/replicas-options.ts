@@ -79,6 +79,8 @@ export const defaultReplicasLimits = {
   laggardBytesMax: 16 << 20,
   /** Replaces `laggardBytesMax` while all nodes of the range are connected. */
   connectedLaggardBytesMax: 256 << 20,
+  /** A watch of more ranges spends a round trip on finding those that have changed. */
+  narrowWatchRangesMax: 32,
 }
 
 export class ReplicasCounts {

@@ -134,6 +134,11 @@ export class Replicas {
     return this.#loop.awake.replicas
   }
 
+  /** The ranges whose replica may have changed in any way since the last call. For one caller. */
+  takeTouched(): Iterable<RangeId> {
+    return this.#loop.takeTouched() ?? this.registry.active.keys()
+  }
+
   get size(): number {
     return this.registry.active.size
   }

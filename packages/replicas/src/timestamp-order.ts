@@ -163,19 +163,26 @@ export class TimestampOrder {
   /** The term of the last local proposal. A term's first proposal always follows rule 1. */
   #term: Term = 0
   #lastApplied: Version = 0
+  #sharedFloor: { readonly at: Version } | undefined
 
   /** The newest timestamp that this replica has used, for a read or a write. */
   get newest(): Version {
-    return Math.max(this.#floor, this.#last)
+    return Math.max(this.#floor, this.#sharedFloor?.at ?? 0, this.#last)
   }
 
   raiseFloor(timestamp: Version): void {
     if (timestamp > this.#floor) this.#floor = timestamp
   }
 
+  /** Obeys a floor that rises for many ranges at once, until the next call. */
+  shareFloor(floor: { readonly at: Version } | undefined): void {
+    this.raiseFloor(this.#sharedFloor?.at ?? 0)
+    this.#sharedFloor = floor
+  }
+
   /** Whether timestamps from `first`, requested in term `askedIn`, may be proposed in `term`. */
   admits(first: Version, askedIn: Term, term: Term): boolean {
-    return askedIn === term && first > this.#floor && first > this.#last
+    return askedIn === term && first > this.#floor && first > this.#last && first > (this.#sharedFloor?.at ?? 0)
   }
 
   /** Like {@link admits}, for timestamps that may predate `term` or come from a deposed oracle. */

@@ -134,6 +134,10 @@ export class Router {
     return this.#options.ranges.cache.get(rangeId)
   }
 
+  descriptorAt(key: Key): Descriptor | undefined {
+    return this.#options.ranges.cache.find(key)
+  }
+
   leaderOf(rangeId: RangeId): NodeId {
     return this.#options.ranges.leaderOf(rangeId)
   }

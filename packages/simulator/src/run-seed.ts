@@ -84,6 +84,7 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
       stateFlushMs: state.flushMs,
       stateFlushPatienceMs: state.patienceMs ?? 0,
       laggardEntriesMax: log.laggardEntriesMax,
+      ...(options.seed % 2 === 0 && { narrowWatchRangesMax: 0 }),
     },
     onEvent,
   })

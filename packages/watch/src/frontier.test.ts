@@ -58,3 +58,17 @@ it.each([
   frontier.add(lastNode, answer({ status: 'missing' }), atMs)
   expect(frontier.isCompacted).toBe(true)
 })
+
+it('passes an idle span only if it has its last change, and asks the reported leader once', () => {
+  const frontier = new Frontier([ALL], 4)
+  const idle = [
+    { start: '0', end: '3', since: 4, rangeId: 0, leader: 0 },
+    { start: '3', end: '6', since: 5, rangeId: 7, leader: 2 },
+  ]
+  frontier.passIdle(idle, LAST)
+  const behind = frontier.behind(LAST, 0)
+  expect(behind).toMatchObject([{ start: '3', since: 4, leader: 2 }])
+  behind[0]!.leader = 0
+  frontier.passIdle(idle, LAST)
+  expect(frontier.behind(LAST, 0)).toMatchObject([{ leader: 0 }])
+})

@@ -12,7 +12,8 @@ import {
   subtractSpans,
   withValue,
 } from '@cordillera/ranges'
-import type { HeldBy } from '@cordillera/router'
+import type { HeldBy, Router } from '@cordillera/router'
+import type { IdleSpan } from './idle-spans.js'
 import { bytesOf, itemsOf, type Page } from './page.js'
 import type { Answer, Part } from './watch-calls.js'
 
@@ -21,6 +22,7 @@ const MISSING_MS_MAX = 20_000
 
 /** A span whose changes are known up to `since`. */
 export interface Piece extends SpanSince {
+  /** 0 if it is unknown, or if the piece covers several idle ranges. */
   readonly rangeId: RangeId
   /** The node to ask next, or 0 for all nodes. */
   leader: NodeId
@@ -37,6 +39,7 @@ export interface Piece extends SpanSince {
  * key's piece past its version, which happens exactly once.
  */
 export class Frontier {
+  readonly spans: readonly KeySpan[]
   /** No replica has the next changes of some piece. */
   isCompacted = false
   /** Sorted, disjoint, and together exactly the watched spans. A key's `since` never falls. */
@@ -50,15 +53,8 @@ export class Frontier {
 
   constructor(spans: readonly KeySpan[], since: Version) {
     this.#position = since
-    this.#pieces = spans.map(({ start, end }) => ({
-      start,
-      end,
-      since,
-      rangeId: 0,
-      leader: 0,
-      isLocked: false,
-      missing: undefined,
-    }))
+    this.spans = spans
+    this.#pieces = spans.map((span) => plainPiece(span, since))
   }
 
   get size(): number {
@@ -69,9 +65,10 @@ export class Frontier {
     return this.#pieces.every(({ rangeId }) => rangeId !== 0 && rangeId === this.#pieces[0]!.rangeId)
   }
 
-  get heldBy(): HeldBy {
+  heldBy(router: Router): HeldBy {
     const last = this.#pieces.find(({ since }) => since === this.#position)
-    return { rangeId: last?.rangeId ?? 0, reason: last?.isLocked ? 'transaction' : 'unavailable' }
+    const rangeId = last && (last.rangeId || router.descriptorAt(last.start)?.rangeId)
+    return { rangeId: rangeId ?? 0, reason: last?.isLocked ? 'transaction' : 'unavailable' }
   }
 
   /** The pieces to ask about. With more than `bytesMax` waiting, only those that hold it back. */
@@ -96,6 +93,18 @@ export class Frontier {
     if (changes.length > 0) this.#pending.sort(byVersionAndKey)
   }
 
+  /** Takes a span list that is idle up to `through`. A piece that lacks a change stays behind. */
+  passIdle(spans: readonly IdleSpan[], through: Version): void {
+    const passed = spans.flatMap((idle) =>
+      clipSpans(this.#pieces, idle).map((piece) => {
+        if (idle.since <= piece.since) return plainPiece(piece, Math.max(piece.since, through))
+        // The leader may have changed since the inventory, so it gets only the first question.
+        return piece.rangeId === 0 ? { ...piece, rangeId: idle.rangeId, leader: idle.leader } : piece
+      }),
+    )
+    this.#pieces = coalesce([...subtractSpans(this.#pieces, spans), ...passed].sort(byStart))
+  }
+
   /** The version up to which all pieces are known, but at most `target`. */
   reached(target: Version): Version {
     return this.#pieces.reduce((lowest, { since }) => Math.min(lowest, since), target)
@@ -117,17 +126,8 @@ export class Frontier {
     const { start, end, since } = piece
     const { rangeId, status } = part
     const isLocked = status === 'locked'
-    if (part.since <= since && part.through > since) {
-      return {
-        start,
-        end,
-        since: part.through,
-        rangeId,
-        leader: part.isLeader ? node : 0,
-        isLocked,
-        missing: undefined,
-      }
-    }
+    if (part.since <= since && part.through > since)
+      return { ...plainPiece(piece, part.through), rangeId, leader: part.isLeader ? node : 0, isLocked }
     if (part.since !== since) return piece
     let { missing } = piece
     if (status === 'unrecorded') this.isCompacted = true
@@ -137,6 +137,10 @@ export class Frontier {
     }
     return { start, end, since, rangeId, leader: 0, isLocked, missing }
   }
+}
+
+function plainPiece({ start, end }: KeySpan, since: Version): Piece {
+  return { start, end, since, rangeId: 0, leader: 0, isLocked: false, missing: undefined }
 }
 
 /** Joins the pieces of one range again, for example after a merge. */

@@ -8,6 +8,7 @@ import { Parcels } from './parcels.js'
 import { PromptExpiry } from './prompt-expiry.js'
 import { Questioner } from './questioner.js'
 import { ReplicaIndex } from './replica-index.js'
+import { ReplicaReports } from './replica-reports.js'
 import { SpanRecorder } from './span-recorder.js'
 import { CHANGED, CHANGES } from './watch-calls.js'
 import type { WatchContext } from './watch-context.js'
@@ -34,7 +35,17 @@ export class NodeWatches {
     this.feed = new ChangeFeed(context, this.questioner)
     this.clients = new ClientWatches(context, this.feed, parcels)
     this.#context = { feed: this.feed, cursors: this.cursors, ...context }
-    this.#jobs = [recorder, parcels, this.notices, this.feed, this.clients, new PromptExpiry(context, this.index)]
+    const expiry = new PromptExpiry(context, this.index)
+    this.#jobs = [
+      this.index,
+      recorder,
+      parcels,
+      this.notices,
+      this.feed,
+      this.clients,
+      expiry,
+      new ReplicaReports(context),
+    ]
     context.calls.handle(CHANGES, async ({ questions, terms }, from) =>
       parcels.packAnswers(await source.answer(questions, terms), from),
     )
@@ -52,7 +63,6 @@ export class NodeWatches {
 
   onSecond(): void {
     const { state, replicas, logger } = this.#context
-    this.index.invalidate()
     for (const job of this.#jobs) job.onSecond()
     if (state.changes.bytes === 0 || replicas.stores.report.space === 'out') return
     state

@@ -1,8 +1,9 @@
-import { Deferred, ignoreCoded, type NodeId, Semaphore, type Version, waitAtMost } from '@cordillera/base'
+import { Deferred, ignoreCoded, type NodeId, type Version, waitAtMost } from '@cordillera/base'
 import { joinSpans } from '@cordillera/ranges'
 import { CallQueue } from './call-queue.js'
 import type { ChangeSource } from './change-source.js'
 import type { Frontier, Piece } from './frontier.js'
+import { InventoryTaker } from './inventory-taker.js'
 import { unpackAnswers } from './parcels.js'
 import type { ReplicaIndex } from './replica-index.js'
 import { type Answer, CHANGES, NO_ANSWER, type Question } from './watch-calls.js'
@@ -11,8 +12,6 @@ import type { WatchContext } from './watch-context.js'
 const QUEUE_LIMITS = { callsMax: 8, requestsPerCallMax: 64 }
 /** After this long, a round goes on without a node. Its answer still counts when it comes. */
 const ROUND_MS = 250
-/** Rounds about more pieces than this are paced. */
-const WIDE_PIECES = 100
 
 export interface Round {
   readonly frontier: Frontier
@@ -32,26 +31,20 @@ export class Questioner {
   readonly #queues = new Map<NodeId, CallQueue<Question, Answer>>()
   /** The nodes that still owe a frontier an answer. */
   readonly #owing = new WeakMap<Frontier, Set<NodeId>>()
-  /** A turn includes the pause after its round. */
-  readonly #wideRounds = new Semaphore(1)
+  /** The watched spans that have many ranges. Their rounds begin with an inventory. */
+  readonly #wide = new WeakSet<Frontier['spans']>()
+  readonly #inventory: InventoryTaker
 
   constructor(context: WatchContext, source: ChangeSource, index: ReplicaIndex) {
     this.#context = context
     this.#source = source
     this.#index = index
+    this.#inventory = new InventoryTaker(context)
   }
 
-  ask(round: Round): Promise<unknown> {
-    const { frontier, target, bytesMax } = round
-    const isWide = frontier.size > WIDE_PIECES && frontier.behind(target, bytesMax).length > WIDE_PIECES
-    if (!isWide) return this.#ask(round)
-    return new Promise((resolve, reject) => {
-      const step = () => this.#ask(round).then(resolve, reject)
-      void this.#wideRounds.run(() => this.#context.state.background.run('sweep', step))
-    })
-  }
-
-  #ask({ frontier, target, values, bytesMax }: Round): Promise<unknown> {
+  async ask({ frontier, target, values, bytesMax }: Round): Promise<unknown> {
+    if (this.#wide.has(frontier.spans))
+      frontier.passIdle(await this.#inventory.idleSpans(frontier.reached(target), target), target)
     const { clock, calls, nodes } = this.#context
     const owing = this.#owing.get(frontier) ?? new Set()
     this.#owing.set(frontier, owing)
@@ -66,6 +59,7 @@ export class Questioner {
       owing.delete(node)
       this.changesReceived += answer.changes.length
       frontier.add(node, answer, clock.now())
+      if (frontier.size > this.#context.narrowRangesMax) this.#wide.add(frontier.spans)
       if (frontier.reached(target) === target) end.resolve(undefined)
     }
     Promise.all(nodes().map(askNode)).then(end.resolve, end.reject)

@@ -15,6 +15,11 @@ export class ReplicaIndex {
     this.#sorted = undefined
   }
 
+  /** New and changed replicas are announced, but removed ones are not. */
+  onSecond(): void {
+    if (this.#sorted?.length !== this.#replicas.size) this.invalidate()
+  }
+
   /** The serving replicas that overlap a span list, in key order. */
   within(spans: readonly KeySpan[]): Replica[] {
     this.#sorted ??= [...this.#replicas.replicas()].sort((a, b) => byStart(a.descriptor, b.descriptor))

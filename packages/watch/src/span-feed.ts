@@ -70,10 +70,10 @@ export class SpanFeed {
   }
 
   get heldBy(): HeldBy | undefined {
-    const { clock, timestamps } = this.#context
+    const { clock, timestamps, router } = this.#context
     const isHeld = this.#behindSinceMs !== undefined && clock.now() - this.#behindSinceMs >= HELD_MS
     // A node that is cut off hears of no newer version, so it never seems to be behind.
-    return isHeld ? (this.#frontier?.heldBy ?? OUTAGE) : timestamps.isSilent ? NO_ORACLE : undefined
+    return isHeld ? (this.#frontier?.heldBy(router) ?? OUTAGE) : timestamps.isSilent ? NO_ORACLE : undefined
   }
 
   get isInOneRange(): boolean {
@@ -109,7 +109,8 @@ export class SpanFeed {
   }
 
   onSecond(): void {
-    const nowMs = this.#context.clock.now()
+    const { clock, router } = this.#context
+    const nowMs = clock.now()
     if (this.#readers.size === 0 && nowMs - this.#readAtMs >= FORGOTTEN_MS) this.close(new CordilleraError('CLOSED'))
     const { heldBy } = this
     for (const [since, { sinceMs }] of this.#readers) {
@@ -117,7 +118,7 @@ export class SpanFeed {
       if (page !== undefined) this.#takeReader(since)?.resolve(page)
       if (heldBy === undefined && nowMs - sinceMs < PARKED_MS) continue
       const own = since === null ? undefined : this.#catchingUp.get(since)
-      this.#takeReader(since)?.resolve({ items: [], through: 0, heldBy: heldBy ?? own?.frontier.heldBy })
+      this.#takeReader(since)?.resolve({ items: [], through: 0, heldBy: heldBy ?? own?.frontier.heldBy(router) })
     }
   }
 

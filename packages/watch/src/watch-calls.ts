@@ -86,6 +86,30 @@ export const CHANGES = defineCall({
   timeoutMs: 2 * PARKED_MS,
 })
 
+/** The state of a replica that records changes. Only a leader can be `idle`. */
+export type Report = Infer<typeof report>
+const report = v.object({
+  replicaId: schema.count,
+  term: schema.count,
+  idle: v.optional(v.object({ voters: v.array(schema.count), spans: question.entries.spans })),
+})
+
+/**
+ * Raises the floor of all idle leaders to an issued timestamp. Returns the reports that have
+ * changed since the reply with `ticket`. With `isFirst`, all earlier reports are void instead.
+ */
+export const INVENTORY = defineCall({
+  name: 'inventory',
+  request: v.object({ through: version, ticket: schema.count }),
+  reply: v.object({
+    ticket: schema.count,
+    isFirst: v.boolean(),
+    reports: v.array(v.tuple([schema.rangeId, v.nullable(report)])),
+    hasMore: v.boolean(),
+  }),
+  timeoutMs: 2 * PARKED_MS,
+})
+
 /** A hint that there are changes up to `version`. Null stands for any keys. */
 export type Notice = Pick<Infer<typeof CHANGED.reply>, 'version' | 'keys'>
 

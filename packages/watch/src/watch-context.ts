@@ -19,5 +19,6 @@ export interface WatchContext {
   readonly logger: Logger
   /** For the recent items of all watched spans together. */
   readonly memoryBytesMax: number
+  readonly narrowRangesMax: number
   nodes(): readonly NodeId[]
 }

@@ -7,9 +7,12 @@ import { PREFIX } from '../workloads/requests.js'
 let world: WatchWorld
 afterEach(() => expect(world.cluster.failures).toEqual([]))
 
-describe('a watch under faults', { timeout: 60_000 }, () => {
+describe.each([
+  ['narrow', {}],
+  ['wide', { narrowWatchRangesMax: 0 }],
+])('a %s watch under faults', { timeout: 60_000 }, (_, limits) => {
   it('yields every write once while its ranges split and merge', async () => {
-    world = await WatchWorld.start()
+    world = await WatchWorld.start({ limits })
     const watcher = await world.watch()
     const since = watcher.watch.version
     const versions: number[] = []
@@ -32,7 +35,7 @@ describe('a watch under faults', { timeout: 60_000 }, () => {
   })
 
   it('waits for the intents of a dead coordinator, and reads no other change twice', async () => {
-    world = await WatchWorld.start()
+    world = await WatchWorld.start({ limits })
     const [all, other] = [await world.watch({ progressMs: 500 }), await world.watch({ end: '5' })]
     const client = await world.connect()
     const mutations = ['7', 'z'].map((key) => ({ kind: 'put', key: PREFIX + key, value: Buffer.from('t') }) as const)
@@ -50,7 +53,7 @@ describe('a watch under faults', { timeout: 60_000 }, () => {
   })
 
   it('does not pass a write whose timestamp is still on its way to the leader', async () => {
-    world = await WatchWorld.start({ nodes: 1 })
+    world = await WatchWorld.start({ nodes: 1, limits })
     const watcher = await world.watch()
     const { gate } = world.replicaOf(world.leaderOf('1'), '1')!.shared
     let arrive: (() => void) | undefined
@@ -70,7 +73,7 @@ describe('a watch under faults', { timeout: 60_000 }, () => {
   })
 
   it('does not pass a write that waits for the disk', async () => {
-    world = await WatchWorld.start({ nodes: 1 })
+    world = await WatchWorld.start({ nodes: 1, limits })
     const watcher = await world.watch()
     const machine = world.leaderOf('1')
     machine.stallSyncs()
@@ -81,7 +84,7 @@ describe('a watch under faults', { timeout: 60_000 }, () => {
   })
 
   it('is not misled by a deposed leader, even after its peer has restarted', async () => {
-    world = await WatchWorld.start({ ranges: 1 })
+    world = await WatchWorld.start({ ranges: 1, limits })
     const deposed = world.leaderOf('1')
     const [peer, third] = world.cluster.machines.filter((machine) => machine !== deposed)
     const watcher = await world.watch({}, deposed.node)
@@ -100,6 +103,23 @@ describe('a watch under faults', { timeout: 60_000 }, () => {
     expect(core.role).toBe('leader')
   })
 
+  it('names an idle range that has lost its quorum', async () => {
+    world = await WatchWorld.start({ limits })
+    const [leader, rangeId] = [world.leaderOf('z'), world.rangeOf('z')]
+    const watcher = await world.watch({ progressMs: 500 })
+    await world.pass(3_000)
+    await world.synced(watcher)
+    for (const machine of world.cluster.machines) {
+      if (machine !== leader) world.replicaOf(machine, 'z')!.onFailed(new Error('a defect'))
+    }
+    await world.put('1', 'a')
+    await world.until(() => watcher.items.at(-1)?.heldBy !== undefined, 5_000)
+    expect([watcher.events, watcher.items.at(-1)!.heldBy]).toEqual([[], { rangeId, reason: 'unavailable' }])
+    expect(world.cluster.failures.splice(0)).toEqual(Array(2).fill(expect.stringContaining('a defect')))
+  })
+})
+
+describe('a watch under faults', { timeout: 60_000 }, () => {
   it('gets the history from other replicas when a new one leads', async () => {
     world = await WatchWorld.start({ ranges: 1, nodes: 4 })
     const since = (await world.watch()).watch.version

@@ -207,23 +207,21 @@ describe('the cost of watches', { timeout: 60_000 }, () => {
     expect(pages.map((items) => items![0]!.events.map(({ key }) => key))).toEqual(keys.map((key) => [PREFIX + key]))
   })
 
-  it('watched ranges stay quiescent, and questions about many of them are paced', async () => {
-    world = await WatchWorld.start({ ranges: 110 })
+  it('watched ranges stay quiescent, and a wide watch does not visit them', async () => {
+    world = await WatchWorld.start({ ranges: 40 })
     const watcher = await world.watch()
     const busy = [1, world.rangeOf('1')]
     const idle = world.cluster.machines.flatMap(({ replicas }) =>
       replicas.filter((one) => !busy.includes(one.descriptor.rangeId)),
     )
     await world.until(() => idle.every(({ core }) => core.quiescent))
-    const [sinceMs, before] = [world.cluster.clock.now(), world.sum('watch_questions_total')]
-    let rate = 0
-    void (async () => {
-      for (let i = 0; i < 100; i++) await world.batch(['1'], `${i}`)
-      rate = (world.sum('watch_questions_total') - before) / 3 / (world.cluster.clock.now() - sinceMs)
-    })()
+    await world.synced(watcher)
+    const floors = idle.map(({ order }) => vi.spyOn(order, 'raiseFloor'))
+    for (let i = 1; i <= 20; i++) {
+      await world.put('1', `${i}`)
+      await world.until(() => watcher.events.length === i, 50)
+    }
     expect(await world.cluster.clock.runUntil(() => idle.some(({ core }) => !core.quiescent), 12_000)).toBe(false)
-    expect(watcher.events).toHaveLength(100)
-    // A round takes two round trips of about a millisecond each.
-    expect(rate).toBeLessThan(1 / 12)
+    expect(floors.flatMap(({ mock }) => mock.calls)).toHaveLength(0)
   })
 })
