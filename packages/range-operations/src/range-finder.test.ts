@@ -36,9 +36,10 @@ function tenNodes() {
   const clock = new ManualClock()
   const ids = Array.from({ length: 10 }, (_, i) => i + 1)
   const cost = { calls: 0, descriptors: 0 }
+  const hung = new Set<number>()
   const ask = (to: number, name: string, body: unknown): Promise<unknown> => {
     cost.calls++
-    return nodes[to - 1]!.calls.onAsk(1, name, body)
+    return hung.has(to) ? new Promise(() => {}) : nodes[to - 1]!.calls.onAsk(1, name, body)
   }
   function start(nodeId: number, incarnation = 1) {
     const cache = new DescriptorCache()
@@ -78,7 +79,7 @@ function tenNodes() {
     return cost
   }
   const restartEmpty = (nodeId: number) => nodes.splice(nodeId - 1, 1, start(nodeId, 2))
-  return { ...nodes[0]!, place, costOf, restartEmpty }
+  return { ...nodes[0]!, clock, hung, place, costOf, restartEmpty }
 }
 
 it('fetches all descriptors in pages, and later only those that changed', async () => {
@@ -128,4 +129,16 @@ it.each([
   place(old, left, leader)
   place(moved)
   expect(await finder.newest(7)).toEqual(moved)
+})
+
+it('finds a moved range while one of its former nodes hangs', async () => {
+  const { finder, cache, place, clock, hung } = tenNodes()
+  const moved = rangeOn(7, [5, 6, 7], 9)
+  cache.tryLearn(rangeOn(7, [2, 3, 4]))
+  place(moved)
+  hung.add(2)
+  finder.onLost(7)
+  clock.advance(500)
+  await turn()
+  expect(cache.get(7)).toEqual(moved)
 })

@@ -1,4 +1,4 @@
-import { CordilleraError, type Key, type NodeId, type RangeId } from '@cordillera/base'
+import { CordilleraError, type Key, type NodeId, type RangeId, waitAtMost } from '@cordillera/base'
 import {
   areInOrder,
   countBelow,
@@ -53,6 +53,8 @@ const CACHED_RANGES = defineCall({
 const ABSORBED_BY = defineCall({ name: 'absorbed', request: schema.id, reply: v.nullish(schema.id) })
 
 const LOOKUP_INTERVAL_MS = 100
+/** After this long, a lookup also asks all other nodes, because one of the range's own may hang. */
+const OWN_NODES_MS = 300
 
 /** Locates ranges by asking other nodes, and passes their replies to the router as hints. */
 export class RangeFinder {
@@ -114,9 +116,11 @@ export class RangeFinder {
   }
 
   async #search(cached: Descriptor | undefined): Promise<void> {
-    const known = cached ? await this.#ask(RANGE, cached.rangeId, this.nodesOf(cached.rangeId)) : []
+    if (cached === undefined) return this.refresh()
+    const asked = this.#ask(RANGE, cached.rangeId, this.nodesOf(cached.rangeId))
+    const known = (await waitAtMost(this.#deps.clock, OWN_NODES_MS, asked)) ?? []
     // After a split, the range's leader describes only the first part.
-    if (!this.#isCurrent(known) || newestOf(known)!.end !== cached!.end) await this.refresh()
+    if (!this.#isCurrent(known) || newestOf(known)!.end !== cached.end) await this.refresh()
   }
 
   /** Updates the router with the descriptors of all replicas on the reachable nodes. */
