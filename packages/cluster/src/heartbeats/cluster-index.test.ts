@@ -155,3 +155,22 @@ it('a range keeps its age and its peak load when its leader changes', () => {
   index.onHeartbeat(2, reported(2, true, [{ ...idle, unchangedMs: 300_100 }]), 400_000)
   expect(index.get(1)).toMatchObject({ lastChangedMs: 900, loadMaxPerSec: 0 })
 })
+
+it.each([
+  [0, { lastChangedMs: 900, loadMaxPerSec: 18 }],
+  [7, { lastChangedMs: 399_900 }],
+])('a merge starts a new cooldown unless the result is empty: %i bytes', (bytes, expected) => {
+  const index = new ClusterIndex()
+  const report = (nowMs: number, ...ranges: Descriptor[]): void => {
+    const beats = ranges.map((one) => beat(one, 1, bytes))
+    index.onHeartbeat(1, reported(1, true, beats), nowMs)
+  }
+  report(1_000, range(1, '', 'm'), range(2, 'm', null))
+  const frozen = range(2, 'm', null, 2)
+  report(399_000, frozen)
+  report(400_000, range(1, '', null, 3))
+  report(401_000, range(1, '', null, 3))
+  expect(index.get(1)).toMatchObject(expected)
+  report(500_000, range(1, '', 'm', 4))
+  expect(index.get(1)).toMatchObject({ lastChangedMs: 499_900 })
+})
