@@ -67,6 +67,11 @@ export function abandonLeader(replica: Replica): void {
   replica.markDirty()
 }
 
+/** Makes up for a late election timer, once a request or a candidate needs a leader. */
+export function abandonSilentLeader(replica: Replica): void {
+  if (replica.hasLateTimer && !replica.isConnected(replica.core.leader)) abandonLeader(replica)
+}
+
 /** The number of connected, healthy voters that precede this node in the descriptor. */
 export function turnToCampaign(
   { replicas }: Descriptor,

@@ -1,7 +1,7 @@
 import type { NodeId, RangeId } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
 import type { RangeReply, SnapshotMessage, TermsRequest } from '@cordillera/rpc'
-import { abandonLeader } from './campaigns.js'
+import { abandonLeader, abandonSilentLeader } from './campaigns.js'
 import type { StoreContext } from './context.js'
 import type { LeadershipMover } from './leadership-mover.js'
 import type { AwakeGroups } from './quiescence.js'
@@ -47,6 +47,7 @@ export class MessageDispatcher {
     // The leader resends dropped entries.
     if (gate.isHoldingWrites && message.kind === 'append-request' && message.entries.length > 0) return
     try {
+      if (isPreVote) abandonSilentLeader(replica)
       replica.step(message, from)
     } catch (error) {
       replica.onFailed(error)

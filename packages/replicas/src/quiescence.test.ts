@@ -187,3 +187,23 @@ it('followers replace a quarantined leader even if its successor declines', asyn
   await stores.pass(3_000)
   expect(stores.leaderOf(descriptor.rangeId)).toBeDefined()
 })
+
+it('a range with many reads is in the awake list, so that placement sees its load', async () => {
+  const { stores, ranges, on, awake } = await startQuiescent()
+  const { replicas } = stores.stores.get(1)!
+  const listed = () => on(1).map((replica) => [...replicas.awake()].includes(replica))
+  for (const range of [ranges[1]!, ...Array.from({ length: 100 }, () => ranges[0]!)])
+    replicas.execute(readOf(range, range.start), () => {})
+  await stores.pass(1_100)
+  expect([awake(1), listed()]).toEqual([0, [true, false, false, false]])
+  await stores.pass(1_000)
+  expect(listed()).not.toContain(true)
+})
+
+it('a request to one follower is enough to replace a silent leader early', async () => {
+  const { stores, ranges, on } = await startQuiescent()
+  stores.isolate(1)
+  stores.stores.get(2)!.replicas.execute(readOf(ranges[0]!, ranges[0]!.start), () => {})
+  await stores.pass(400)
+  expect(on(3).map(({ leaderNode }) => leaderNode)).toEqual([2, 1, 1, 1])
+})

@@ -40,7 +40,11 @@ export type ReplicaRequest = Exclude<RangeRequest, TermsRequest>
 
 /** The parts of the store that a replica reports to. All replicas share one such object. */
 export interface ReplicaHost {
-  readonly loop: { add(replica: Replica): void; needSync(replica: Replica, ready: Ready): void }
+  readonly loop: {
+    readonly awake: { readonly replicas: Set<Replica> }
+    add(replica: Replica): void
+    needSync(replica: Replica, ready: Ready): void
+  }
   readonly sender: { send(replica: Replica, peer: ReplicaId): void }
   readonly lifecycle: { onRangeChanged(replica: Replica, change: RangeChange): void }
   readonly quarantine: {
@@ -80,6 +84,7 @@ const NONE: readonly never[] = []
 const UNLISTED_PEERS_MAX = 16
 /** Placement looks at `Replicas.awake` once a second. */
 const LISTED_TICKS = 15
+const READS_PER_LISTING = 64
 
 /**
  * One member of a Raft group: its core, log and state, and the requests that wait for them.
@@ -253,7 +258,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
         break
       default:
         if (request.kind === 'read' || request.kind === 'scan')
-          this.counts.reads += request.kind === 'read' ? request.keys.length : 1
+          this.#countReads(request.kind === 'read' ? request.keys.length : 1)
         if (request.kind === 'read' && request.staleMs !== undefined && request.at === 0) {
           this.#reads.addStale(request, request.staleMs, reply)
           return
@@ -265,6 +270,15 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
         this.#reads.add(request, reply)
     }
     this.markDirty()
+  }
+
+  /** Reads wake no group, but placement must not wait for a sweep to see a hot range. */
+  #countReads(count: number): void {
+    const isDue = (this.counts.reads % READS_PER_LISTING) + count >= READS_PER_LISTING
+    this.counts.reads += count
+    if (!isDue) return
+    this.listedTicks = LISTED_TICKS
+    this.#host.loop.awake.replicas.add(this)
   }
 
   #onUserWork(): void {

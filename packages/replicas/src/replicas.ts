@@ -9,7 +9,7 @@ import {
 } from '@cordillera/ranges'
 import type { RangeRequest, WriteRequest } from '@cordillera/rpc'
 import { AgedTimestamps } from './aged-timestamps.js'
-import { abandonLeader, Campaigns } from './campaigns.js'
+import { abandonSilentLeader, Campaigns } from './campaigns.js'
 import type { StoreContext } from './context.js'
 import { Elections } from './elections.js'
 import { LeadershipMover } from './leadership-mover.js'
@@ -178,7 +178,7 @@ export class Replicas {
       if (!hasFailed) reply(answer)
     }
     try {
-      if (replica.hasLateTimer && !replica.isConnected(replica.core.leader)) abandonLeader(replica)
+      abandonSilentLeader(replica)
       if (request.kind === 'write' && replica.core.role === 'leader') this.#write(replica, request, done, user)
       else replica.execute(request, done)
     } catch (error) {
