@@ -1,4 +1,4 @@
-import { ManualClock, type NodeId, type RangeId, SeededRandom } from '@cordillera/base'
+import { ManualClock, type NodeId, type RangeId, SeededRandom, sleep } from '@cordillera/base'
 import { spanAt } from '@cordillera/ranges'
 import { beforeEach, expect, it } from 'vitest'
 import { InventoryTaker } from './inventory-taker.js'
@@ -29,6 +29,7 @@ class FakeNode {
   link: 'up' | 'down' | 'loses-replies' | 'hangs' = 'up'
   callsLeft = Number.POSITIVE_INFINITY
   replyBytes = 0
+  delayMs = 0
   #touched: RangeId[] = []
   #answer!: (request: unknown, from: NodeId) => unknown
 
@@ -52,6 +53,7 @@ class FakeNode {
   }
 
   async ask(request: unknown): Promise<unknown> {
+    if (this.delayMs > 0) await sleep(clock, this.delayMs)
     if (this.link === 'hangs') return new Promise(() => {})
     if (this.link === 'down' || this.callsLeft-- <= 0) return undefined
     const reply = this.#answer(request, 1)
@@ -115,6 +117,19 @@ it('does not count the old reports of an absent node, and waits for it only once
   third.link = 'up'
   const sinceMs = clock.now()
   expect([await isIdle(2), clock.now()]).toEqual([true, sinceMs])
+})
+
+it('waits for a slow node again only after it has answered in time', async () => {
+  const waitsMs: number[] = []
+  for (const delayMs of [1_500, 1_500, 100, 100]) {
+    peer.delayMs = delayMs
+    const sinceMs = clock.now()
+    await call()
+    waitsMs.push(clock.now() - sinceMs)
+    await clock.run(sleep(clock, delayMs))
+  }
+  expect(waitsMs).toEqual([1_000, 0, 0, 100])
+  expect(await isIdle(2)).toBe(true)
 })
 
 it('learns what a lost reply said', async () => {

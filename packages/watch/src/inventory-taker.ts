@@ -13,6 +13,8 @@ class Copy {
   /** All the reports held at one moment after this version was issued. 0 between pages. */
   through: Version = 0
   isAsked = false
+  /** Inventories do not wait for the node until it has answered in time again. */
+  wasLate = false
   /** Whether the reports counted in the last inventory. */
   isPresent = false
 }
@@ -42,7 +44,11 @@ export class InventoryTaker {
 
   async #callAll(through: Version): Promise<void> {
     const { clock, nodes } = this.#context
-    await waitAtMost(clock, ABSENT_MS, Promise.all(nodes().map((node) => this.#call(node, through))))
+    const calls = nodes().map((node) => {
+      const call = this.#call(node, through)
+      return this.#copies.get(node)!.wasLate ? waitAtMost(clock, 0, call) : call
+    })
+    await waitAtMost(clock, ABSENT_MS, Promise.all(calls))
     for (const copy of this.#copies.values()) {
       const isPresent = copy.through === through
       if (isPresent !== copy.isPresent) for (const rangeId of copy.reports.keys()) this.#undecided.add(rangeId)
@@ -60,6 +66,7 @@ export class InventoryTaker {
     this.#copies.set(node, copy)
     if (copy.isAsked) return
     copy.isAsked = true
+    const lateAtMs = this.#context.clock.now() + ABSENT_MS
     while (copy.through < through) {
       const reply = await this.#context.calls.tryAsk(node, INVENTORY, { through, ticket: copy.ticket })
       if (reply === undefined) break
@@ -69,6 +76,7 @@ export class InventoryTaker {
       copy.through = reply.hasMore ? 0 : through
     }
     copy.isAsked = false
+    copy.wasLate = this.#context.clock.now() >= lateAtMs
   }
 
   #note({ reports }: Copy, rangeId: RangeId, report: Report | null): void {
