@@ -38,6 +38,19 @@ it('does not ask each empty range for a page', async () => {
   expect(await rig.restored()).toEqual(rig.source.dump())
 })
 
+it('goes range by range if every wider scan times out', async () => {
+  const rig = smallRig()
+  const { source } = rig
+  source.boundaries = Array.from({ length: 10 }, (_, i) => `k\0a${i}`)
+  const scan = source.scan.bind(source)
+  source.scan = async (plan) => {
+    if (source.splitByRange({ start: plan.start, end: plan.end! }).length > 1) throw new CordilleraError('UNAVAILABLE')
+    return scan(plan)
+  }
+  await rig.backUp()
+  expect(await rig.restored()).toEqual(source.dump())
+})
+
 it('has the state of one version while writes go on, without system keys and locks', async () => {
   const rig = smallRig()
   rig.source.set({ '\0settings': 's', 'cordillera.locks\0x': 'lock', 'cordillera.locks2\0': '' })

@@ -226,7 +226,8 @@ class ChunkWriter {
     const large = this.#previous.chunks.filter(({ rowsBytes }) => rowsBytes >= KEPT_CHUNK_BYTES_MIN)
     const bounds = large.flatMap(({ start, end }) => [start, end])
     const starts = new Set(large.map(({ start }) => start))
-    const scan = (page: ScanBounds) => scanPage(this.#job, this.#store, page, { ...options, isBackground: false })
+    const scan = (page: ScanBounds) =>
+      this.#job.retry(() => scanPage(this.#store, page, { ...options, isBackground: false }).catch(ignoreCoded))
     const planned: KeySpan[] = []
     for (const span of spansOf(part).flatMap((whole) => cutAt(whole, bounds))) {
       const parts = starts.has(span.start) ? [span] : this.#store.splitByRange(span)

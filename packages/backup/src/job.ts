@@ -193,22 +193,19 @@ export interface ScanOptions {
   onSnapshot?(version: Version): void
 }
 
-/** Reads one page, and repeats that through outages. */
-export function scanPage(job: Job, store: SourceStore, bounds: ScanBounds, options: ScanOptions): Promise<ScanPage> {
+export async function scanPage(store: SourceStore, bounds: ScanBounds, options: ScanOptions): Promise<ScanPage> {
   const { at, isBackground = false } = options
-  const scan = async (): Promise<ScanPage> => {
-    if (at !== undefined) return store.scan({ at, isBackground, ...bounds })
-    const snapshot = await store.openSnapshot()
-    options.onSnapshot?.(snapshot.version)
-    return store.scan({ at: snapshot.version, isBackground, ...bounds }).finally(() => snapshot.close())
-  }
-  return job.retry(scan, at === undefined ? needsNewSnapshot : undefined)
+  if (at !== undefined) return store.scan({ at, isBackground, ...bounds })
+  const snapshot = await store.openSnapshot()
+  options.onSnapshot?.(snapshot.version)
+  return store.scan({ at: snapshot.version, isBackground, ...bounds }).finally(() => snapshot.close())
 }
 
 /** Yields the entries of a span in pages that are not empty. It reads one page ahead. */
 export async function* scanSpan(job: Job, store: SourceStore, span: KeySpan, options: ScanOptions) {
   const page = { end: span.end, reverse: false, limit: PAGE_ENTRIES, bytesMax: job.pageBytes, values: options.values }
-  const read = (start: string) => inBackground(scanPage(job, store, { start, ...page }, options))
+  const alsoOn = options.at === undefined ? needsNewSnapshot : undefined
+  const read = (start: string) => inBackground(job.retry(() => scanPage(store, { start, ...page }, options), alsoOn))
   let next: Promise<ScanPage> | undefined = read(span.start)
   try {
     while (next !== undefined) {

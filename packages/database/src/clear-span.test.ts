@@ -78,6 +78,16 @@ it.each([
   expect(wide.scan.mock.calls.length).toBeLessThan(10)
 })
 
+it('a clear goes range by range if a wider scan times out', async () => {
+  const bounds = keysOf('k', 11)
+  const parts = bounds.slice(1).map((end, i) => ({ start: bounds[i]!, end }))
+  keys = ['k00000', 'k00009']
+  const scan = vi.fn(store.scan).mockRejectedValueOnce(new CordilleraError('UNAVAILABLE'))
+  const plan = { span: { start: 'k00000', end: 'k00010' }, reverse: false, limit: -1, version: async () => 1 }
+  await clearSpan({ ...store, splitByRange: () => parts, scan }, plan)
+  expect(batches.flat()).toEqual(keys)
+})
+
 it('a clear deletes nothing from a page that leaves its span', async () => {
   const broken = { ...store, scan: (plan: ScanPlan) => store.scan({ ...plan, end: 'z' }) }
   const plan = { span: PARTS[0]!, reverse: false, limit: 4_000, version: async () => 1 }

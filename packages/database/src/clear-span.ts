@@ -1,4 +1,4 @@
-import { mapLimited, type Version } from '@cordillera/base'
+import { ignoreCoded, mapLimited, type Version } from '@cordillera/base'
 import { type KeySpan, occupiedParts, type ScanBounds } from '@cordillera/ranges'
 import type { DatabaseStore } from './database-store.js'
 import { PageReader } from './page-reader.js'
@@ -42,7 +42,7 @@ export async function clearSpan(store: DatabaseStore, plan: ClearPlan): Promise<
   const parts = reverse ? store.splitByRange(span).reverse() : store.splitByRange(span)
   const scan = async (bounds: ScanBounds) => {
     signal?.throwIfAborted()
-    return store.scan({ at: await version(), ...bounds })
+    return store.scan({ at: await version(), ...bounds }).catch(ignoreCoded)
   }
   await mapLimited(await occupiedParts(parts, scan, { reverse, limit: left }), limit < 0 ? CONCURRENCY : 1, clearPart)
 }
