@@ -108,9 +108,9 @@ it('averages over the whole interval for ranges that only sweeps visit', () => {
     meter.sample(isSweep ? [busy, quiet] : [busy], isSweep)
   }
   expect(Math.round(meter.of(2).readsPerSec)).toBe(100)
-  expect(meter.of(3).readsPerSec).toBe(9.375)
+  expect(meter.of(3).readsPerSec).toBeCloseTo(10)
   expect(meter.steadyOf(3)?.readsPerSec).toBeCloseTo(10)
-  expect(Math.round(meter.total.readsPerSec)).toBe(109)
+  expect(Math.round(meter.total.readsPerSec)).toBe(110)
 })
 
 it('drops a removed replica from the total at the next sweep', () => {

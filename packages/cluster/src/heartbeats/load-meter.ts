@@ -126,7 +126,7 @@ export class LoadMeter {
       range.sampledAt = now
       range.reads = reads
       range.writes = writes
-      range.load = blend(previous, latest, 0.5)
+      range.load = blend(previous, latest, 1 - 0.5 ** seconds)
       readsPerSec += range.load.readsPerSec - previous.readsPerSec
       writesPerSec += range.load.writesPerSec - previous.writesPerSec
 
