@@ -37,7 +37,7 @@ export const CLUSTER_SETTINGS = {
     default: 300_000,
     minimum: 0,
     maximum: WEEK_MS,
-    description: 'Time after a split or merge before the range may be merged automatically.',
+    description: 'Time after a split or merge before an automatic merge. A merge of empty ranges does not count.',
   },
   rangeSplitLoadPerSec: {
     type: 'integer',

@@ -6,6 +6,8 @@ import { CLIENT_PAGE_BYTES_MAX, type ScanBounds, type ScanPage } from './scan.js
 const PARTS_MIN = 8
 /** One scan usually crosses this many empty ranges well within its deadline. */
 const PARTS_PER_SCAN = 1_024
+/** This many parts after a full page count as occupied. Dense data would need a scan for each. */
+const DENSE_PARTS = 32
 const PAGE = { limit: 256, bytesMax: CLIENT_PAGE_BYTES_MAX, values: false }
 
 /**
@@ -34,6 +36,10 @@ export async function occupiedParts(
     }
     limit -= entries.length
     if (!more) next = last
+    else if (occupied.size >= PARTS_MIN) {
+      for (const part of parts.slice(next + 1, next + 1 + DENSE_PARTS)) occupied.add(part)
+      next += DENSE_PARTS
+    }
   }
   return [...occupied]
 }
