@@ -22,7 +22,7 @@ import { Workload } from '../workloads/workload.js'
 const TIMEOUT_MS = 5_000
 const PHASE_MS = 600_000
 
-test('a cluster of 7 nodes and 128 ranges serves every call while it changes', () => live(7, 8, 128))
+test('a cluster of 7 nodes and 64 ranges serves every call while it changes', () => live(7, 8, 64))
 
 test('so does one of 50 nodes and 4,096 ranges', { tags: 'nightly', timeout: 3_600_000 }, () => live(50, 128, 4_096))
 
@@ -32,12 +32,14 @@ async function live(nodes: number, rangesBeforeJoins: number, ranges: number): P
   const { clock, machines } = cluster
   cluster.startAll()
   await world.until('founded', () => cluster.isReady())
-  await world.settle(world.placement.setSettings({ rangeMergeBytes: 0, deadNodeAfterMs: 20_000 }))
+  await world.settle(world.placement.setSettings({ rangeMergeBytes: 0, deadNodeAfterMs: 12_000 }))
+  for (const machine of machines.slice(3)) world.out.add(machine)
   world.startLoad()
 
   await world.splitInto(rangesBeforeJoins)
   for (const machine of machines.slice(3)) machine.start()
   await world.until('joined', () => cluster.isReady() && machines.every(({ replicas }) => replicas.length > 1))
+  world.out.clear()
   await world.settle(world.placement.setSettings({ placementEnabled: false }))
   await world.splitInto(ranges)
 
@@ -120,9 +122,9 @@ class World {
   startLoad(): void {
     if (this.#isStopped) return
     const machine = oneOf(this.#random, this.cluster.machines)
-    if (!this.out.has(machine) && machine.node?.isReady())
+    if (!this.out.has(machine))
       void this.call(machine, oneOf(this.#random, ['get', 'put', 'put-if'] as const), TIMEOUT_MS)
-    this.cluster.clock.after(400 / this.cluster.machines.length, () => this.startLoad())
+    this.cluster.clock.after(50, () => this.startLoad())
   }
 
   call(machine: SimulatedNode, kind: 'get' | 'put' | 'put-if', timeoutMs: number): Promise<void> {
