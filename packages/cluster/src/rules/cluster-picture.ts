@@ -117,10 +117,12 @@ export const defaultPlacementSettings: PlacementSettings = {
 /** Raises the limits on concurrent operators with the cluster's size. See decision 0010. */
 export function scaleLimits({ settings, nodes, ranges }: ClusterPicture): PlacementSettings {
   const live = Math.max(1, nodes.filter(({ contact }) => contact.kind === 'up').length)
+  const leaders = new Map<NodeId, number>()
+  for (const { leader } of ranges) leaders.set(leader, (leaders.get(leader) ?? 0) + 1)
   const scale = (limit: number, factor: number): number => limit * Math.max(1, Math.floor(factor))
   return {
     ...settings,
-    transfersPerNodeMax: scale(settings.transfersPerNodeMax, ranges.length / live / 48),
+    transfersPerNodeMax: scale(settings.transfersPerNodeMax, Math.max(0, ...leaders.values()) / 48),
     splitsMax: scale(settings.splitsMax, live / 2),
     mergesMax: scale(settings.mergesMax, Math.max(live / 2, ranges.length / 256)),
   }

@@ -20,6 +20,14 @@ it.each([100, 1_200])('a drain of %i leaders takes at most four rounds', (leader
   expect(cluster.leadersOf(1)).toBe(0)
 })
 
+it('a drain is quick even if most other nodes are empty', () => {
+  const cluster = scattered(3, 1_800, 32 << 20)
+  for (let i = 0; i < 47; i++) cluster.addNode('')
+  cluster.node(1).membership = 'draining'
+  for (let round = 0; round <= 6; round++) cluster.step()
+  expect(cluster.leadersOf(1)).toBe(0)
+})
+
 it('fifty nodes merge ten pairs of empty ranges a second', () => {
   const cluster = scattered(50, 800, 0)
   for (let second = 0; second < 20; second++) cluster.step()

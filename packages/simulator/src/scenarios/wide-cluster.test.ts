@@ -57,7 +57,7 @@ async function live(nodes: number, rangesBeforeJoins: number, ranges: number): P
 
   const [dead, retired] = machines.slice(-2) as [SimulatedNode, SimulatedNode]
   const busiest = machines.reduce((a, b) => (leadersOf(b).length > leadersOf(a).length ? b : a))
-  expect(await world.settle(world.operate({ kind: 'drain', nodeId: idOf(busiest) }))).toBe('done')
+  expect(await cluster.settle(world.operate({ kind: 'drain', nodeId: idOf(busiest) }), 30_000)).toBe('done')
   expect(leadersOf(busiest)).toHaveLength(0)
   expect(await world.settle(world.operate({ kind: 'undrain', nodeId: idOf(busiest) }))).toBe('done')
 
