@@ -1,7 +1,8 @@
 import { CordilleraError } from '@cordillera/base'
 import { formatAddress, type importSettings, invalidConfig, type SettingValues } from '@cordillera/runtime'
 import { connect } from '../library/connect.js'
-import { type ImportResult, importLevel } from '../library/import-level.js'
+import type { ImportResult } from '../library/import-job.js'
+import { importLevel } from '../library/import-level.js'
 import type { CommandFlags, CommandIo } from './command-context.js'
 import { entriesText } from './table.js'
 

@@ -1,27 +1,5 @@
-import { join, resolve, sep } from 'node:path'
-import { CordilleraError } from '@cordillera/base'
-import { badRequest, type Cordillera, checkOnlyOptions } from '@cordillera/database'
-import { invalidConfig, isLevelDb, listEntries, withForeignDatabase } from '@cordillera/runtime'
-import { BYTES, checkBytesPerSec, EntryCopier } from './entry-copier.js'
-import { checkLocation, realPath, refuseInMemory } from './local-nodes.js'
-import { fillNewDirectory, pathExists } from './new-directory.js'
-import { open } from './open.js'
-
-export interface ImportOptions {
-  /** The keyspace to fill if the target is a path. Defaults to `'default'`. */
-  readonly keyspace?: string | undefined
-  /** Also import into a keyspace with entries, and replace equal keys. Defaults to false. */
-  readonly overwrite?: boolean | undefined
-  /** Writes at most this many bytes of keys and values a second. No limit by default. */
-  readonly bytesPerSecMax?: number | undefined
-}
-
-export interface ImportResult {
-  /** The number of keys that were copied. */
-  readonly entries: number
-  /** The total size of the keys and values. */
-  readonly bytes: number
-}
+import type { Cordillera } from '@cordillera/database'
+import type { ImportOptions, ImportResult } from './import-job.js'
 
 /**
  * Copies all entries of the closed `classic-level` database in `source`, which it never changes.
@@ -38,56 +16,6 @@ export async function importLevel<K, V>(
   target: string | Cordillera<K, V>,
   options: ImportOptions = {},
 ): Promise<ImportResult> {
-  checkLocation(source)
-  refuseInMemory(target)
-  if (!target) throw new TypeError("The second argument 'target' must be a path or a database")
-  checkOnlyOptions('importLevel()', ['keyspace', 'overwrite', 'bytesPerSecMax'], options)
-  checkBytesPerSec(options.bytesPerSecMax)
-  if (typeof (options.overwrite ?? false) !== 'boolean') throw badRequest('overwrite must be true or false')
-  if (typeof target !== 'string' && (options.keyspace ?? target.keyspace) !== target.keyspace)
-    throw badRequest('keyspace applies only if the target is a path; open the target with that keyspace')
-  const from = realPath(resolve(source))
-  if (!isLevelDb(await listEntries(from))) {
-    throw new CordilleraError('DIRECTORY_INVALID', { detail: `${source} holds no classic-level (LevelDB) database` })
-  }
-  // A sublevel has no `presplit`.
-  if (typeof target !== 'string') return copyEntries(from, target, options, { presplits: 'presplit' in target })
-  const to = realPath(resolve(target))
-  if (join(to, sep).startsWith(join(from, sep))) throw invalidConfig(`choose a target outside of ${source}`)
-  if (!(await pathExists(to))) {
-    return fillNewDirectory(to, 'importing', (staging) => {
-      const db = open(staging, { keyspace: options.keyspace, exclusive: true })
-      return copyEntries(from, db, options, { isStaged: true }).finally(() => db.close())
-    })
-  }
-  const db = open(to, { keyspace: options.keyspace })
-  return copyEntries(from, db, options).finally(() => db.close())
-}
-
-async function copyEntries<K, V>(
-  from: string,
-  db: Cordillera<K, V>,
-  options: ImportOptions,
-  { presplits = false, isStaged = false } = {},
-): Promise<ImportResult> {
-  await db.open().catch((error) => Promise.reject(error.cause ?? error))
-  if (!options.overwrite && (await db.keys({ limit: 1, ...BYTES }).all()).length > 0) {
-    const detail = 'the target already has entries; choose an empty one, or use the option "overwrite"'
-    throw new CordilleraError('CONFLICT', { detail })
-  }
-  return withForeignDatabase(from, async (read) => {
-    const copier = new EntryCopier(read, db as Cordillera<unknown, unknown>, { bytesPerSecMax: options.bytesPerSecMax })
-    await (presplits ? copier.copyInWaves() : copier.copyInOrder()).catch((error) => {
-      throw isStaged ? error : partlyImported(error, copier.copied.entries)
-    })
-    return copier.copied
-  })
-}
-
-/** The error describes only one batch, and may claim that nothing was written. */
-function partlyImported(cause: unknown, entries: number): unknown {
-  if (!(cause instanceof CordilleraError) || (entries === 0 && cause.code !== 'OUTCOME_UNKNOWN')) return cause
-  const detail = `the import stopped, and the target keeps at least ${entries} entries. The next batch failed: ${cause.message}`
-  const remedy = 'remove the cause, then import again with --overwrite'
-  return new CordilleraError(cause.code, { detail, details: { ...cause.details, entries, remedy }, cause })
+  // A plain `open()` loads none of this code.
+  return (await import('./import-job.js')).importInto(source, target, options)
 }
