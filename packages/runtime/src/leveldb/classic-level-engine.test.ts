@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type Clock, silentLogger } from '@cordillera/base'
 import { Write } from '@cordillera/ranges'
-import { StateStore, stateEngineContract } from '@cordillera/storage'
+import { StateStore } from '@cordillera/storage'
 import { ClassicLevel } from 'classic-level'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { ClassicLevelEngine, writePauseMs } from './classic-level-engine.js'
@@ -17,14 +17,6 @@ beforeEach(async () => {
 })
 
 afterEach(() => rm(directory, { recursive: true, force: true }))
-
-stateEngineContract({ describe, it, expect }, 'classic-level', async () => {
-  const own = await mkdtemp(join(tmpdir(), 'cordillera-engine-'))
-  return {
-    open: () => ClassicLevelEngine.open(join(own, 'state')),
-    dispose: () => rm(own, { recursive: true, force: true }),
-  }
-})
 
 it('leaks nothing when an empty batch is abandoned', async () => {
   const engine = await ClassicLevelEngine.open(directory)

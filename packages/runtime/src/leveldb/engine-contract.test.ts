@@ -1,22 +1,16 @@
 import { Buffer } from 'node:buffer'
-import { type Key, SeededRandom } from '@cordillera/base'
-import type { EngineBatch, EngineIterator, EngineRow, StateEngine } from './state-engine.js'
+import { mkdtemp, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { type Key, ManualClock, SeededRandom } from '@cordillera/base'
+import { type EngineBatch, type EngineIterator, MemoryEngine, type StateEngine } from '@cordillera/storage'
+import { describe, expect, it } from 'vitest'
+import { ClassicLevelEngine } from './classic-level-engine.js'
 
-/** The caller passes in its test functions, so that this package needs no test runner. */
-export interface ContractTools {
-  describe(name: string, body: () => void): void
-  it(name: string, body: () => Promise<void>): void
-  expect(actual: unknown): ContractExpectation
-}
-
-export interface ContractExpectation {
-  toBe(expected: unknown): void
-  toEqual(expected: unknown): void
-  readonly rejects: { toThrow(): Promise<void> }
-}
+type EngineRow = Awaited<ReturnType<EngineIterator['next']>>[number]
 
 /** A fresh database for one test. */
-export interface EngineUnderTest {
+interface EngineUnderTest {
   /** May be called again after the previous engine was closed. */
   open(): Promise<StateEngine>
   dispose(): Promise<void>
@@ -24,9 +18,33 @@ export interface EngineUnderTest {
 
 type Test = (engine: StateEngine, database: EngineUnderTest) => Promise<void>
 
+const immediate = new (class extends ManualClock {
+  override defer(callback: () => void): void {
+    Promise.resolve().then(callback)
+  }
+})()
+
+stateEngineContract('memory', async () => {
+  let engine: MemoryEngine | undefined
+  return {
+    open: async () => {
+      engine = engine === undefined ? new MemoryEngine({ clock: immediate }) : engine.reopen()
+      return engine
+    },
+    dispose: async () => {},
+  }
+})
+
+stateEngineContract('classic-level', async () => {
+  const own = await mkdtemp(join(tmpdir(), 'cordillera-engine-'))
+  return {
+    open: () => ClassicLevelEngine.open(join(own, 'state')),
+    dispose: () => rm(own, { recursive: true, force: true }),
+  }
+})
+
 /** The tests that every {@link StateEngine} must pass. Each engine tests crashes separately. */
-export function stateEngineContract(tools: ContractTools, name: string, create: () => Promise<EngineUnderTest>): void {
-  const { describe, it, expect } = tools
+function stateEngineContract(name: string, create: () => Promise<EngineUnderTest>): void {
   const test = (title: string, body: Test): void => {
     it(title, async () => {
       const database = await create()
@@ -40,15 +58,14 @@ export function stateEngineContract(tools: ContractTools, name: string, create: 
     })
   }
   describe(`the state engine contract: ${name}`, () => {
-    testReadsAndWrites(test, expect)
-    testIteration(test, expect)
+    testReadsAndWrites(test)
+    testIteration(test)
   })
 }
 
 type Define = (title: string, body: Test) => void
-type Expect = ContractTools['expect']
 
-function testReadsAndWrites(test: Define, expect: Expect): void {
+function testReadsAndWrites(test: Define): void {
   test('distinguishes a missing key from an empty value', async (engine) => {
     expect(engine.get('a')).toBe(undefined)
     await write(engine, (batch) => batch.put('a', Buffer.alloc(0)))
@@ -157,7 +174,7 @@ function testReadsAndWrites(test: Define, expect: Expect): void {
   })
 }
 
-function testIteration(test: Define, expect: Expect): void {
+function testIteration(test: Define): void {
   const keysOf = async (engine: StateEngine, start: Key, end: Key | null, reverse: boolean): Promise<Key[]> =>
     (await entriesOf(engine, start, end, reverse)).map(([key]) => key)
 
