@@ -1,7 +1,7 @@
 import { afterEach, expect, test } from 'vitest'
 import { SimulatedCluster, type SimulatedClusterOptions } from '../environment/simulated-cluster.js'
+import { CpuBoundClients, type CpuBoundOptions } from '../testing/cpu-bound-clients.js'
 import { turnsOfNode } from '../testing/turns-of-node.js'
-import { CpuBoundClients, type CpuBoundOptions } from '../workloads/cpu-bound-clients.js'
 import { PREFIX } from '../workloads/requests.js'
 
 let cluster: SimulatedCluster

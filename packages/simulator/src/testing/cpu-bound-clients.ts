@@ -4,8 +4,8 @@ import type { Replica } from '@cordillera/replicas'
 import { defaultRouterLimits, joiningCountMin } from '@cordillera/router'
 import type { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
+import { get, put } from '../workloads/requests.js'
 import { BURST_MS, CORES, COSTS, SYNC_MS } from './cost-model.js'
-import { get, put } from './requests.js'
 
 export interface CpuBoundOptions {
   /** Operations in flight. */
