@@ -1,6 +1,6 @@
 import { ByteReader, ByteWriter } from '@cordillera/base'
 import { malformed, readId, readKey, readList } from '../codec.js'
-import type { Descriptor, Epoch, MergeState, ReplicaPlace, ReplicaType } from './descriptor.js'
+import type { Descriptor, Epoch, MergeState, ReplicaPlace, ReplicaType, Span } from './descriptor.js'
 
 const MERGES: readonly MergeState['kind'][] = ['absorbing', 'aborted', 'frozen']
 const TYPES: readonly ReplicaType[] = ['voter', 'learner', 'incoming', 'outgoing']
@@ -20,10 +20,9 @@ export function decodeDescriptor(bytes: Uint8Array): Descriptor {
 
 /** A descriptor inside a message or record has the protocol of that message or record. */
 export function writeDescriptor(writer: ByteWriter, descriptor: Descriptor): void {
-  const { rangeId, start, end, epoch, replicas } = descriptor
-  writer.varint(rangeId).key(start)
-  if (end === null) writer.u8(0)
-  else writer.u8(1).key(end)
+  const { rangeId, epoch, replicas } = descriptor
+  writer.varint(rangeId)
+  writeSpan(writer, descriptor)
   writeEpoch(writer, epoch)
   writer.varint(replicas.length)
   for (const { replicaId, nodeId, type } of replicas) {
@@ -38,10 +37,7 @@ export function writeDescriptor(writer: ByteWriter, descriptor: Descriptor): voi
 /** Throws `CORRUPT` for an empty span, an id of 0 or a duplicate replica. */
 export function readDescriptor(reader: ByteReader): Descriptor {
   const rangeId = readId(reader)
-  const start = readKey(reader)
-  const bounded = reader.u8()
-  if (bounded > 1) throw malformed('descriptor', 'invalid flag for the end key')
-  const end = bounded === 0 ? null : readKey(reader)
+  const { start, end } = readSpan(reader)
   if (end !== null && end <= start) throw malformed('descriptor', 'an empty span')
   const epoch = readEpoch(reader)
   const replicas = readList(reader, readReplica)
@@ -70,6 +66,19 @@ function readReplica(reader: ByteReader): ReplicaPlace {
   const type = TYPES[reader.u8()]
   if (type === undefined) throw malformed('descriptor', 'unknown replica type')
   return { replicaId, nodeId, type }
+}
+
+export function writeSpan(writer: ByteWriter, { start, end }: Span): void {
+  writer.key(start)
+  if (end === null) writer.u8(0)
+  else writer.u8(1).key(end)
+}
+
+export function readSpan(reader: ByteReader): Span {
+  const start = readKey(reader)
+  const bounded = reader.u8()
+  if (bounded > 1) throw malformed('span', 'invalid flag for the end key')
+  return { start, end: bounded === 0 ? null : readKey(reader) }
 }
 
 export function writeEpoch(writer: ByteWriter, { version, confVersion }: Epoch): void {

@@ -1,5 +1,5 @@
 import { assert, assertNever, type ByteReader, type ByteWriter } from '@cordillera/base'
-import { PREFIXED_KEY_BYTES_MAX, type Span } from '@cordillera/ranges'
+import { readSpan, writeSpan } from '@cordillera/ranges'
 import type { SnapshotMessage, SnapshotOutcome } from '../snapshot-message.js'
 import { malformed, RECORD_BYTES_MAX, RecordKind, readFlags, readId } from './record.js'
 
@@ -56,16 +56,4 @@ export function readSnapshotMessage(reader: ByteReader, kind: number): SnapshotM
       return { kind: 'snapshot-ended', streamId, outcome }
     }
   }
-}
-
-function writeSpan(out: ByteWriter, { start, end }: Span): void {
-  out.key(start)
-  if (end === null) out.u8(0)
-  else out.u8(1).key(end)
-}
-
-function readSpan(reader: ByteReader): Span {
-  const start = reader.key(PREFIXED_KEY_BYTES_MAX)
-  const bounded = readFlags(reader, 1)
-  return { start, end: bounded === 0 ? null : reader.key(PREFIXED_KEY_BYTES_MAX) }
 }

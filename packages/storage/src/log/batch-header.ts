@@ -1,6 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { crc32 } from 'node:zlib'
 import type { ReplicaId } from '@cordillera/base'
+import { writeIntegers } from './record.js'
 import { roundUpToSector, SECTOR_BYTES, tryReadU53, writeU53 } from './segment-format.js'
 
 /**
@@ -81,8 +82,8 @@ export function writeBatchHeader(buffer: Buffer, at: number, header: BatchHeader
   buffer.writeUInt32LE(previous?.bodyCrc ?? 0, at + 64)
   buffer.writeUInt32LE(previous?.kind ?? 0, at + 68)
   buffer.writeUInt32LE(previous?.groups.length ?? 0, at + 72)
-  let to = writeGroups(buffer, at + FIXED_BYTES, header.groups)
-  if (previous) to = writeGroups(buffer, to, previous.groups)
+  let to = writeIntegers(buffer, at + FIXED_BYTES, header.groups)
+  if (previous) to = writeIntegers(buffer, to, previous.groups)
   buffer.writeUInt32LE(crc32(buffer.subarray(at, to)), to)
 }
 
@@ -130,15 +131,6 @@ function tryReadPrevious(
   if (byteLength === 0 || byteLength % SECTOR_BYTES !== 0 || headerBytes > byteLength) return undefined
   if (sequence === undefined || groups === undefined || !isBatchKind(kind)) return undefined
   return { sequence, headerBytes, byteLength, bodyCrc: buffer.readUInt32LE(at + 64), kind, groups }
-}
-
-function writeGroups(buffer: Buffer, at: number, groups: readonly ReplicaId[]): number {
-  let to = at
-  for (const group of groups) {
-    writeU53(buffer, to, group)
-    to += 8
-  }
-  return to
 }
 
 function tryReadGroups(buffer: Buffer, at: number, count: number): ReplicaId[] | undefined {

@@ -113,7 +113,7 @@ describe('records', () => {
           }
         } else {
           at = writeRecordHead(buffer, at, kind, numbers.length * 8, group)
-          at = writeIntegers(buffer, at, ...numbers)
+          at = writeIntegers(buffer, at, numbers)
         }
       }
       return buffer.subarray(0, at + RECORD_HEAD_BYTES)

@@ -173,7 +173,7 @@ function layOutState(kind: RecordKind, group: RecordOwner, image: GroupImage, la
 
 function layOutIntegers(layout: Layout, kind: RecordKind, group: RecordOwner, ...values: readonly number[]): void {
   const { buffer, at } = layout
-  const to = writeIntegers(buffer, writeRecordHead(buffer, at, kind, 8 * values.length, group.replicaId), ...values)
+  const to = writeIntegers(buffer, writeRecordHead(buffer, at, kind, 8 * values.length, group.replicaId), values)
   layout.crc = crc32(buffer.subarray(at, to), layout.crc)
   layout.at = to
 }

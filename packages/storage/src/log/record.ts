@@ -81,7 +81,7 @@ export function writeRecordHead(
 }
 
 /** Writes 8 bytes per value and returns the end position. */
-export function writeIntegers(buffer: Buffer, at: number, ...values: readonly number[]): number {
+export function writeIntegers(buffer: Buffer, at: number, values: readonly number[]): number {
   let to = at
   for (const value of values) {
     writeU53(buffer, to, value)

@@ -324,7 +324,7 @@ describe('replay', () => {
     const body = Buffer.alloc(512)
     const { term, vote, commitIndex } = STATE.hardState
     const at = writeRecordHead(body, 80, RecordKind.carriedState, 64, 5)
-    writeIntegers(body, at, term, vote, commitIndex, 2, 1, 2, lastIndex, 0)
+    writeIntegers(body, at, [term, vote, commitIndex, 2, 1, 2, lastIndex, 0])
     const summary = { sequence: 1, headerBytes: 80, byteLength: 512, bodyCrc: 0, kind: BatchKind.data, groups: [5] }
     replay.replayBatch(body, 0, summary, 9)
     replay.finish()

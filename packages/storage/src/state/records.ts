@@ -9,7 +9,7 @@ import {
   type Term,
   type Version,
 } from '@cordillera/base'
-import { type Descriptor, PREFIXED_KEY_BYTES_MAX, readDescriptor, type Span, writeDescriptor } from '@cordillera/ranges'
+import { type Descriptor, readDescriptor, readSpan, type Span, writeDescriptor, writeSpan } from '@cordillera/ranges'
 
 /**
  * Metadata records. Each starts with `u8 protocol` and ends with a CRC-32. Decoders throw
@@ -89,19 +89,6 @@ export function decodeReplicaRecord(bytes: Uint8Array): ReplicaRecord {
     kind === KINDS.live ? { kind: 'live', ...indexes } : { kind: 'installing', ...indexes, clears: readSpan(reader) }
   reader.end()
   return record
-}
-
-function writeSpan(writer: ByteWriter, { start, end }: Span): void {
-  writer.key(start)
-  if (end === null) writer.u8(0)
-  else writer.u8(1).key(end)
-}
-
-function readSpan(reader: ByteReader): Span {
-  const start = reader.key(PREFIXED_KEY_BYTES_MAX)
-  const bounded = reader.u8()
-  if (bounded > 1) throw malformed('replica record', 'its span is malformed')
-  return { start, end: bounded === 0 ? null : reader.key(PREFIXED_KEY_BYTES_MAX) }
 }
 
 export function encodeStoreRecord({ count, digest, safePoint, historyEnd }: StoreRecord, protocol: number): Uint8Array {
