@@ -79,6 +79,15 @@ export const regressionMutants = [
     title: 'however much is written during the transfer',
   },
   {
+    name: 'lost-learner-promoted',
+    row: 'rule: only a learner that replies is promoted',
+    file: 'packages/range-operations/src/replica-changes.ts',
+    find: 'return progress.recentlyActive && ',
+    put: 'return ',
+    test: 'packages/simulator/src/scenarios/catching-up',
+    title: 'dies while its range is quiescent',
+  },
+  {
     name: 'deposed-leader-ends-replacement',
     row: 'rule: only a confirmed leader reports a replacement as done',
     file: 'packages/range-operations/src/replica-changes.ts',

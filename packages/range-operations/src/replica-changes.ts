@@ -176,8 +176,13 @@ function isActiveOnTarget(leader: Replica, { replicaId, nodeId }: ReplacementGoa
   return isThere && (replicaId === leader.replicaId || leader.isResponsive(replicaId))
 }
 
+/** A quiescent leader keeps the progress of a peer that it has lost, so the peer must reply again. */
 function isCaughtUp(leader: Replica, peer: ReplicaId): boolean {
-  return (peer === leader.replicaId || leader.core.progressOf(peer)?.state === 'replicate') && leader.isCaughtUp(peer)
+  if (peer === leader.replicaId) return true
+  const progress = leader.core.progressOf(peer)
+  if (progress?.state !== 'replicate') return false
+  if (!progress.recentlyActive) leader.wake()
+  return progress.recentlyActive && leader.isCaughtUp(peer)
 }
 
 function superseded(rangeId: RangeId, replicaId: ReplicaId): CordilleraError {

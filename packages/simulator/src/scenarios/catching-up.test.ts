@@ -99,3 +99,23 @@ test('a learner that lacks large entries is not promoted', async () => {
   expect(replicaOf(learner)!.core.lastIndex).toBeGreaterThan(VALUES)
   await cluster.settle(added, 60_000)
 })
+
+test('a learner that dies while its range is quiescent is promoted only after it returns', async () => {
+  const { leader, others } = await start(4)
+  const learner = others.find((machine) => replicaOf(machine) === undefined)!
+  const { nodeId } = learner.node!.identity
+  const replica = replicaOf(leader)!
+  const typeThere = () => replica.descriptor.replicas.find((place) => place.nodeId === nodeId)?.type
+  replica.proposeChanges([{ kind: 'add-learner', replicaId: 1_000, nodeId }])
+  await until(() => typeThere() === 'learner' && replica.core.quiescent)
+  learner.crash('killed')
+  await until(() => !replica.isConnected(1_000))
+  const add = (timeoutMs: number) =>
+    leader.node!.operations.replicaChanges.add(replica.descriptor.rangeId, nodeId, timeoutMs).catch(() => {})
+  await cluster.settle(add(2_000), 10_000)
+  expect(typeThere()).toBe('learner')
+  learner.start()
+  await until(() => replica.isConnected(1_000) && replica.core.quiescent)
+  await cluster.settle(add(2_000), 10_000)
+  expect(typeThere()).toBe('voter')
+})
