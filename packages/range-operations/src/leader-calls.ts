@@ -8,7 +8,7 @@ import type { ReplicaIds } from './replica-ids.js'
 
 /**
  * `running` means that the leader is still at work, so the caller must ask again. So does
- * `copying`, but the work waits for data on a slow link.
+ * `copying`, but the work waits for data that is on its way.
  */
 export type Undecided = 'running' | 'copying' | 'not-leader'
 

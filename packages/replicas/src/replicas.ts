@@ -210,13 +210,13 @@ export class Replicas {
     if (admitted !== undefined) leader.execute(request, admitted)
   }
 
-  /** True while a learner lacks data that only waits for the link or the snapshots' rate limit. */
+  /** True while a learner's data is on its way, or only waits for the link or the rate limit. */
   isCopying(leader: Replica): boolean {
     const { rangeId, replicas } = leader.descriptor
     return replicas.some(
       ({ type, nodeId }) =>
         type === 'learner' &&
-        (this.#sender.hasWaitingChunk(leader, nodeId) || this.#shared.links.isWaiting?.(nodeId, 'appends', rangeId)),
+        (this.#sender.isSending(leader, nodeId) || this.#shared.links.isWaiting?.(nodeId, 'appends', rangeId)),
     )
   }
 

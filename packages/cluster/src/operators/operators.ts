@@ -141,7 +141,7 @@ export class Operators {
     return this.#bySubject.get(subject)?.[0]?.record
   }
 
-  /** True if the subject's operator waits for data on a slow link. */
+  /** True if the subject's operator waits for data that is on its way. */
   isCopying(subject: Subject): boolean {
     return this.#bySubject.get(subject)?.[0]?.isCopying === true
   }

@@ -20,6 +20,9 @@ interface Stream {
   readonly node: NodeId
   /** An estimate of the range's size. */
   bytes: number
+  sentBytes: number
+  /** When it last got further than all earlier streams to the peer. */
+  advancedAt?: number
   credits: number
   /** Undefined until the first credit. */
   opening?: Promise<OutgoingSnapshot>
@@ -45,6 +48,8 @@ const IDLE_TIMEOUT_MS = 60_000
 const OFFER_MS = 5_000
 /** How long the entries after an installed snapshot are kept for a receiver that gains no ground. */
 const FOLLOW_MS = 30_000
+/** A stream counts as advancing for this long after a chunk. */
+const ADVANCING_MS = 5_000
 const RETRY_MS = 20
 /** With fewer voters, a range cannot lose one. */
 const SAFE_VOTERS_MIN = 3
@@ -62,6 +67,8 @@ export class SnapshotSender {
   readonly #streams = new Map<number, Stream>()
   /** Peers that have recently installed a snapshot and are catching up from the log. */
   readonly #following = new Map<ReplicaId, Follower>()
+  /** The most that one stream has sent, so that a copy that keeps restarting shows no progress. */
+  readonly #furthest = new WeakMap<Replica, Pick<Stream, 'peer' | 'sentBytes'>>()
   #lastId = 0
 
   constructor(shared: StoreContext, rate: TokenBucket) {
@@ -72,7 +79,8 @@ export class SnapshotSender {
   send(replica: Replica, peer: ReplicaId): void {
     for (const stream of this.#streams.values()) if (stream.replica === replica && stream.peer === peer) return
     const node = replica.nodeOf(peer)
-    const stream: Stream = { id: ++this.#lastId, replica, peer, node, bytes: 0, credits: 0, index: 0, heardAt: 0 }
+    const id = ++this.#lastId
+    const stream: Stream = { id, replica, peer, node, bytes: 0, sentBytes: 0, credits: 0, index: 0, heardAt: 0 }
     this.#streams.set(stream.id, stream)
     void this.#begin(stream)
   }
@@ -125,10 +133,12 @@ export class SnapshotSender {
     }
   }
 
-  /** True if the replica has a chunk for the node that waits for the rate limit or the link. */
-  hasWaitingChunk(replica: Replica, node: NodeId): boolean {
+  /** True if the replica's snapshot for the node advances, or waits for the rate limit or link. */
+  isSending(replica: Replica, node: NodeId): boolean {
+    const sinceMs = this.#shared.clock.now() - ADVANCING_MS
+    const isAdvancing = ({ advancedAt = sinceMs }: Stream): boolean => advancedAt > sinceMs
     return [...this.#streams.values()].some(
-      (one) => one.replica === replica && one.node === node && this.#isHeldUp(one),
+      (one) => one.replica === replica && one.node === node && (isAdvancing(one) || this.#isHeldUp(one)),
     )
   }
 
@@ -235,10 +245,20 @@ export class SnapshotSender {
     while (!stream.isOver) {
       if (links.sendSnapshot(stream.node, message)) {
         counts.snapshotBytesSent += message.chunk.length
+        this.#onSent(stream, message.chunk.length)
         return
       }
       await sleep(clock, RETRY_MS)
     }
+  }
+
+  #onSent(stream: Stream, bytes: number): void {
+    stream.sentBytes += bytes
+    const { replica, peer, sentBytes } = stream
+    const furthest = this.#furthest.get(replica)
+    if (furthest?.peer === peer && furthest.sentBytes >= sentBytes) return
+    this.#furthest.set(replica, { peer, sentBytes })
+    stream.advancedAt = this.#shared.clock.now()
   }
 
   #cancel(stream: Stream): void {

@@ -348,6 +348,27 @@ describe('a new replica', () => {
     expect([...leaving.fatal, ...leader.fatal, ...spare.fatal]).toEqual([])
   })
 
+  it('counts as being copied while its snapshot gets further than before', async () => {
+    const { stores, range, leader } = await open(1)
+    for (let i = 0; i < 16; i++) await stores.execute(writeOf(range, keyIn(range, `k${i}`), 'x'.repeat(300_000)))
+    // A busy receiver stages a chunk only now and then, although the link has room.
+    const { background } = stores.stores.get(4)!.state
+    const run = background.run.bind(background)
+    vi.spyOn(background, 'run').mockImplementation((...args) => sleep(stores.clock, 3_000).then(() => run(...args)))
+    const isCopying = () => leader.replicas.isCopying(replicaAt(leader, range))
+    await propose(stores, range, { kind: 'add-learner', replicaId: 100, nodeId: 4 })
+    await stores.pass(11_000)
+    expect(isCopying()).toBe(true)
+
+    stores.isolate(4)
+    stores.rejoin(4)
+    const sentBefore = leader.replicas.counts.snapshotBytesSent
+    await stores.until(() => leader.replicas.counts.snapshotBytesSent > sentBefore, 'the second attempt')
+    await stores.pass(1_000)
+    expect(isCopying()).toBe(false)
+    await stores.until(isCopying, 'a chunk that the first attempt did not send')
+  })
+
   it('never reuses an id or joins a store that has an active replica of its range', async () => {
     const { stores, range, leader } = await open()
     const other = [...stores.stores.values()].find((store) => store !== leader)!
