@@ -88,7 +88,7 @@ function decodeBytes(text: Key, encoding: Encoding): Key {
     case 'base64url': {
       const digits = text.length % 4 === 0 ? text.replace(/={1,2}$/, '') : text
       const bytes = Buffer.from(digits, 'base64url')
-      if (!BASE64URL.test(digits) || bytes.toString('base64url') !== digits) {
+      if (bytes.toString('base64url') !== digits) {
         throw badEncoding('invalid base64url; see RFC 4648, section 5')
       }
       return bytes.toString('latin1')
@@ -98,7 +98,6 @@ function decodeBytes(text: Key, encoding: Encoding): Key {
 
 const LONE_SURROGATE = /\p{Surrogate}/u
 const HEX = /^[0-9a-fA-F]*$/
-const BASE64URL = /^[A-Za-z0-9_-]*$/
 
 /** Returns -1 for other characters, and for the NaN that `charCodeAt` returns past the end. */
 function hexDigit(code: number): number {
