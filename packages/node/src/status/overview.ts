@@ -51,11 +51,11 @@ function overviewOf(facts: Facts, node: RegisteredNode, bytes: number): Overview
   }
 }
 
-type Row = { readonly [Name in keyof OverviewRanges]: OverviewRanges[Name][number] }
+type Columns = { [Name in keyof OverviewRanges]: OverviewRanges[Name][number][] }
 
 /** Keeps few objects per range, for the reason that `RangeReports` gives. */
 function describeRanges(view: ClusterView): OverviewRanges {
-  const ranges: { [Name in keyof Row]: Row[Name][] } = {
+  const ranges: Columns = {
     rangeId: [],
     bounds: [],
     state: [],
@@ -70,22 +70,7 @@ function describeRanges(view: ClusterView): OverviewRanges {
     replicaTypes: [],
     replicaLags: [],
   }
-  for (const descriptor of view.descriptors) {
-    const row = rowOf(view, descriptor)
-    ranges.rangeId.push(row.rangeId)
-    ranges.bounds.push(row.bounds)
-    ranges.state.push(row.state)
-    ranges.version.push(row.version)
-    ranges.confVersion.push(row.confVersion)
-    ranges.leader.push(row.leader)
-    ranges.term.push(row.term)
-    ranges.bytes.push(row.bytes)
-    ranges.readsPerSec.push(row.readsPerSec)
-    ranges.writesPerSec.push(row.writesPerSec)
-    pushShared(ranges.replicaNodes, row.replicaNodes)
-    pushShared(ranges.replicaTypes, row.replicaTypes)
-    pushShared(ranges.replicaLags, row.replicaLags)
-  }
+  for (const descriptor of view.descriptors) addRange(ranges, view, descriptor)
   return ranges
 }
 
@@ -95,7 +80,7 @@ function pushShared<Item>(column: (readonly Item[])[], list: readonly Item[]): v
   column.push(last?.length === list.length && last.every((item, i) => item === list[i]) ? last : list)
 }
 
-function rowOf(view: ClusterView, descriptor: Descriptor): Row {
+function addRange(ranges: Columns, view: ClusterView, descriptor: Descriptor): void {
   const { rangeId, start, end, epoch, replicas } = descriptor
   const isSorted = replicas.every(({ nodeId }, i) => i === 0 || replicas[i - 1]!.nodeId <= nodeId)
   const places = isSorted ? replicas : replicas.toSorted((a, b) => a.nodeId - b.nodeId)
@@ -118,19 +103,19 @@ function rowOf(view: ClusterView, descriptor: Descriptor): Row {
   const hasMajority = isComplete || isMajority(descriptor, (place) => reports[places.indexOf(place)] !== undefined)
   const state: RangeState = !hasMajority ? 'no-majority' : !leader ? 'no-leader' : isComplete ? 'ok' : 'degraded'
   const bytes = leader?.report.bytes ?? null
-  return {
-    rangeId,
-    bounds: { start, end },
-    state,
-    version: epoch.version,
-    confVersion: epoch.confVersion,
-    leader: leader?.nodeId ?? null,
-    term: term < 0 ? null : term,
-    bytes: bytes === null ? null : roughly(bytes),
-    readsPerSec: leader ? roughly(leader.report.readsPerSec) : null,
-    writesPerSec: leader ? roughly(leader.report.writesPerSec) : null,
-    replicaNodes: places.map(({ nodeId }) => nodeId),
-    replicaTypes: places.map(({ type }) => type),
-    replicaLags: reports.map((report) => (report ? commitIndex - report.appliedIndex : null)),
-  }
+  const lags = reports.map((report) => (report ? commitIndex - report.appliedIndex : null))
+  const [nodes, types] = [places.map(({ nodeId }) => nodeId), places.map(({ type }) => type)]
+  ranges.rangeId.push(rangeId)
+  ranges.bounds.push({ start, end })
+  ranges.state.push(state)
+  ranges.version.push(epoch.version)
+  ranges.confVersion.push(epoch.confVersion)
+  ranges.leader.push(leader?.nodeId ?? null)
+  ranges.term.push(term < 0 ? null : term)
+  ranges.bytes.push(bytes === null ? null : roughly(bytes))
+  ranges.readsPerSec.push(leader ? roughly(leader.report.readsPerSec) : null)
+  ranges.writesPerSec.push(leader ? roughly(leader.report.writesPerSec) : null)
+  pushShared(ranges.replicaNodes, nodes)
+  pushShared(ranges.replicaTypes, types)
+  pushShared(ranges.replicaLags, lags)
 }

@@ -1,4 +1,3 @@
-import type { ReplicaId } from '@cordillera/base'
 import type { Infer } from '@cordillera/rpc'
 import * as v from 'valibot'
 
@@ -31,21 +30,9 @@ export const rangeReportsSchema = v.pipe(
 )
 
 /** One replica's view of its range. */
-export interface NodeRangeReport {
-  readonly replicaId: ReplicaId
-  readonly isLeader: boolean
-  readonly leaderlessMs: number
-  readonly term: number
-  readonly commitIndex: number
-  readonly appliedIndex: number
-  readonly lastIndex: number
-  readonly readsPerSec: number
-  readonly writesPerSec: number
-  /** Null unless the node measured it for this report, or for a heartbeat as the leader. */
-  readonly bytes: number | null
-}
+export type NodeRangeReport = Readonly<ReturnType<typeof rangeReportAt>>
 
-export function rangeReportAt(reports: RangeReports, at: number): NodeRangeReport {
+export function rangeReportAt(reports: RangeReports, at: number) {
   const bytes = reports.bytes[at]!
   return {
     replicaId: reports.replicaId[at]!,
@@ -57,6 +44,7 @@ export function rangeReportAt(reports: RangeReports, at: number): NodeRangeRepor
     lastIndex: reports.lastIndex[at]!,
     readsPerSec: reports.readsPerSec[at]!,
     writesPerSec: reports.writesPerSec[at]!,
+    /** Null unless the node measured it for this report, or for a heartbeat as the leader. */
     bytes: bytes < 0 ? null : bytes,
   }
 }
