@@ -1,5 +1,5 @@
 import type { UpgradeInfo } from '@cordillera/api'
-import { type Clock, type Logger, needProtocol, type RangeId, type Version } from '@cordillera/base'
+import { type Clock, type Logger, needProtocol, type RangeId, Semaphore, type Version } from '@cordillera/base'
 import { systemKey } from '@cordillera/ranges'
 import type { SystemTable } from '@cordillera/router'
 import { parse } from '@cordillera/rpc'
@@ -44,7 +44,7 @@ export class Upgrades {
   #stored = NO_UPGRADE
   /** A divergence that is not in the row yet. */
   #unreported: RangeId | undefined
-  #isBusy = false
+  readonly #steps = new Semaphore(1)
 
   constructor(deps: UpgradesDeps) {
     this.#deps = deps
@@ -108,14 +108,9 @@ export class Upgrades {
     const { protocol, isStandalone, logger } = this.#deps
     const isUnderWay = protocol.release.newest > protocol.current || this.#stored.plan !== null
     const isDue = this.#unreported !== undefined || (leadsSystemRange && isUnderWay)
-    if (this.#isBusy || isStandalone || !isDue) return
-    this.#isBusy = true
-    const step = this.#unreported === undefined ? this.#advance() : this.onDivergence(this.#unreported)
-    step
-      .catch((error) => logger.debug('upgrade-not-advanced', { error: String(error) }))
-      .finally(() => {
-        this.#isBusy = false
-      })
+    if (!this.#steps.isFree || isStandalone || !isDue) return
+    const step = () => (this.#unreported === undefined ? this.#advance() : this.onDivergence(this.#unreported))
+    this.#steps.run<unknown>(step).catch((error) => logger.debug('upgrade-not-advanced', { error: String(error) }))
   }
 
   /** Checks its own copy first, so that the 24 hours cost no messages. */

@@ -1,4 +1,4 @@
-import type { Logger } from '@cordillera/base'
+import { type Logger, Semaphore } from '@cordillera/base'
 import type { Disk } from '@cordillera/storage'
 import * as v from 'valibot'
 import { readSmallFile, replaceSmallFile } from '../small-file.js'
@@ -14,7 +14,7 @@ export class PeerFile {
   readonly #disk: Disk
   readonly #logger: Logger
   #savedText = ''
-  #isWriting = false
+  readonly #writes = new Semaphore(1)
 
   constructor(disk: Disk, logger: Logger) {
     this.#disk = disk
@@ -38,17 +38,11 @@ export class PeerFile {
   /** Writes in the background, unless nothing has changed or a write is in progress. */
   save(peers: readonly NodeAddress[]): void {
     const text = JSON.stringify([...peers].sort((a, b) => a.nodeId - b.nodeId))
-    if (this.#isWriting || text === this.#savedText) return
-    this.#isWriting = true
-    replaceSmallFile(this.#disk, FILE, new TextEncoder().encode(text)).then(
-      () => {
-        this.#isWriting = false
-        this.#savedText = text
-      },
-      (error) => {
-        this.#isWriting = false
-        this.#logger.debug('peers-not-written', { error: String(error) })
-      },
-    )
+    if (!this.#writes.isFree || text === this.#savedText) return
+    const write = async (): Promise<void> => {
+      await replaceSmallFile(this.#disk, FILE, new TextEncoder().encode(text))
+      this.#savedText = text
+    }
+    this.#writes.run(write).catch((error) => this.#logger.debug('peers-not-written', { error: String(error) }))
   }
 }

@@ -1,4 +1,4 @@
-import type { Logger } from '@cordillera/base'
+import { type Logger, Semaphore } from '@cordillera/base'
 import type { Replicas } from '@cordillera/replicas'
 import type { Disk, StateStore } from '@cordillera/storage'
 
@@ -28,7 +28,7 @@ export class Ballast {
   readonly #deps: BallastDeps
   /** Undefined until the file has been checked. */
   #bytes: number | undefined
-  #isBusy = false
+  readonly #steps = new Semaphore(1)
 
   constructor(deps: BallastDeps) {
     this.#deps = deps
@@ -52,13 +52,8 @@ export class Ballast {
   }
 
   #run(step: () => Promise<void>): void {
-    if (this.#isBusy) return
-    this.#isBusy = true
-    step()
-      .catch((error) => this.#deps.logger.debug('ballast-unchanged', { error: String(error) }))
-      .finally(() => {
-        this.#isBusy = false
-      })
+    if (!this.#steps.isFree) return
+    this.#steps.run(step).catch((error) => this.#deps.logger.debug('ballast-unchanged', { error: String(error) }))
   }
 
   async #find(): Promise<void> {

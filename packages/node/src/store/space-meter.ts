@@ -1,4 +1,4 @@
-import type { Logger } from '@cordillera/base'
+import { type Logger, Semaphore } from '@cordillera/base'
 import type { Replicas } from '@cordillera/replicas'
 import type { StateStore } from '@cordillera/storage'
 import type { NodePorts } from '../config.js'
@@ -16,7 +16,7 @@ export interface SpaceMeterDeps {
 export class SpaceMeter {
   readonly #deps: SpaceMeterDeps
   readonly #ballast: Ballast
-  #isMeasuring = false
+  readonly #measuring = new Semaphore(1)
 
   constructor(deps: SpaceMeterDeps) {
     this.#deps = deps
@@ -24,20 +24,14 @@ export class SpaceMeter {
   }
 
   measure(): void {
-    if (this.#isMeasuring) return
-    this.#isMeasuring = true
-    const { ports, logger } = this.#deps
-    ports.logDisk
-      .freeBytes()
-      .then((freeBytes) => this.#onMeasured(freeBytes))
-      .catch((error) => logger.debug('space-unmeasured', { error: String(error) }))
-      .finally(() => {
-        this.#isMeasuring = false
-      })
+    if (!this.#measuring.isFree) return
+    const { logger } = this.#deps
+    this.#measuring.run(() => this.#read()).catch((error) => logger.debug('space-unmeasured', { error: String(error) }))
   }
 
-  #onMeasured(freeBytes: number): void {
-    const { stores, isClosed } = this.#deps
+  async #read(): Promise<void> {
+    const { ports, stores, isClosed } = this.#deps
+    const freeBytes = await ports.logDisk.freeBytes()
     if (isClosed()) return
     stores.onFreeBytes(freeBytes, this.#ballast.bytes)
     this.#ballast.onMeasured()

@@ -1,7 +1,7 @@
 import { Agent, type IncomingMessage, request } from 'node:http'
 import { createServer } from 'node:net'
 import { buffer } from 'node:stream/consumers'
-import { CordilleraError } from '@cordillera/base'
+import { CordilleraError, Semaphore } from '@cordillera/base'
 import { invalidConfig } from '@cordillera/runtime'
 import { problemError } from '../api-client.js'
 import { DemoNode, type DemoNodeOptions } from './demo-node.js'
@@ -32,7 +32,7 @@ export class DemoCluster {
   readonly nodes: DemoNode[] = []
   readonly #options: DemoClusterOptions
   readonly #agent = new Agent({ keepAlive: true })
-  #isAdding = false
+  readonly #adding = new Semaphore(1)
   #isStopping = false
 
   constructor(options: DemoClusterOptions) {
@@ -57,11 +57,8 @@ export class DemoCluster {
   async add(): Promise<DemoNode> {
     const count = this.nodes.length
     if (count >= NODES_MAX) throw conflict(`the demo runs at most ${NODES_MAX} nodes`)
-    if (this.#isAdding) throw conflict('a node is being added; try again')
-    this.#isAdding = true
-    await this.#checkPorts(count).finally(() => {
-      this.#isAdding = false
-    })
+    if (!this.#adding.isFree) throw conflict('a node is being added; try again')
+    await this.#adding.run(() => this.#checkPorts(count))
     if (this.#isStopping) throw conflict('the demo is stopping')
     const node = this.#create(['--join', this.nodes.map((_, i) => `${HOST}:${this.#options.peerPort + i}`).join()])
     node.start()
