@@ -51,13 +51,13 @@ export function jsonBody(body: object): { body: Uint8Array; headers: Record<stri
   return { body: Buffer.from(JSON.stringify(body), 'utf8'), headers: { 'content-type': 'application/json' } }
 }
 
-/** Adds advice to an `OUTCOME_UNKNOWN` error. */
-export async function withRemedy<T>(remedy: string, send: () => Promise<T>): Promise<T> {
+/** Adds advice to an error with this code. */
+export async function withRemedy<T>(remedy: string, send: () => Promise<T>, code = 'OUTCOME_UNKNOWN'): Promise<T> {
   try {
     return await send()
   } catch (cause) {
-    if (!(cause instanceof CordilleraError) || cause.code !== 'OUTCOME_UNKNOWN') throw cause
-    throw new CordilleraError('OUTCOME_UNKNOWN', { detail: cause.message, details: { remedy }, cause })
+    if (!(cause instanceof CordilleraError) || cause.code !== code) throw cause
+    throw new CordilleraError(cause.code, { detail: cause.message, details: { remedy }, cause })
   }
 }
 

@@ -1,18 +1,20 @@
 import { fileURLToPath } from 'node:url'
 import type { ClusterInfo } from '@cordillera/api'
-import { CordilleraError, type Finding, hasCode, ignoreCoded, problemSummary } from '@cordillera/base'
+import { type Finding, ignoreCoded, problemSummary } from '@cordillera/base'
+import { withRemedy } from './api-client.js'
 import { type CommandContext, ExitStatus } from './command-context.js'
 import { examineCluster } from './doctor/examine-cluster.js'
 import { formatDiagnosis, formatFindings } from './doctor/format-diagnosis.js'
 import { formatFields } from './table.js'
 
 const STATUS_TIMEOUT_MS = 10_000
+const ANOTHER_WAY = 'ask another node with --endpoint, or run cordillera doctor --data DIR on its machine'
 
 export async function runDoctor({ client, output, io, flags }: CommandContext): Promise<void> {
   const diagnosis =
     typeof flags.data === 'string'
       ? await (await import('./doctor/examine-directory.js')).examineDirectory(flags.data, client)
-      : await examineCluster(client).catch(suggestAnotherWay)
+      : await withRemedy(ANOTHER_WAY, () => examineCluster(client), 'UNAVAILABLE')
   io.out(output === 'json' ? `${JSON.stringify(diagnosis)}\n` : formatDiagnosis(diagnosis))
   if (output === 'table' && diagnosis.findings.length > 0) {
     io.out(`\nEach finding has a section in ${fileURLToPath(new URL('../../deploy/runbook.md', import.meta.url))}\n`)
@@ -43,10 +45,4 @@ export async function showStatus({ client, output, io }: CommandContext): Promis
 function exitBy([worst]: readonly Finding[]): void {
   if (worst?.severity === 'critical') throw new ExitStatus(3)
   if (worst?.severity === 'warning') throw new ExitStatus(2)
-}
-
-function suggestAnotherWay(cause: Error): never {
-  if (!hasCode(cause, 'UNAVAILABLE')) throw cause
-  const remedy = 'ask another node with --endpoint, or run cordillera doctor --data DIR on its machine'
-  throw new CordilleraError('UNAVAILABLE', { detail: cause.message, details: { remedy }, cause })
 }

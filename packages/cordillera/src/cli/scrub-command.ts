@@ -39,13 +39,8 @@ function rowOf({ rangeId, result, replicas }: ScrubInfo) {
   return [rangeId, result, replicas.map(({ nodeId, hash }) => `${nodeId}=${hash?.slice(0, 8) ?? 'none'}`).join(' ')]
 }
 
-async function listRangeIds({ client }: CommandContext): Promise<number[]> {
-  const rangeIds: number[] = []
-  let cursor: string | undefined
-  do {
-    const page: RangesPage = (await client.json<RangesPage>(`/v1/admin/ranges${queryOf({ cursor })}`)).value
-    rangeIds.push(...page.ranges.map(({ rangeId }) => rangeId))
-    cursor = page.cursor ?? undefined
-  } while (cursor !== undefined)
-  return rangeIds
+async function listRangeIds(context: CommandContext, cursor?: string): Promise<number[]> {
+  const { value: page } = await context.client.json<RangesPage>(`/v1/admin/ranges${queryOf({ cursor })}`)
+  const rest = page.cursor ? await listRangeIds(context, page.cursor) : []
+  return [...page.ranges.map(({ rangeId }) => rangeId), ...rest]
 }

@@ -86,26 +86,18 @@ export class DemoServer {
     const [, nodeId, action] = NODE_PATH.exec(path) ?? []
     if (action === 'kill') return () => this.#node(Number(nodeId)).halt()
     if (action === 'start') return () => this.#node(Number(nodeId)).start()
-    switch (path) {
-      case '/demo/tour/start':
-        return () => tour.start()
-      case '/demo/tour/stop':
-        return () => tour.stop()
-      case '/demo/load/start':
-        return () => load.start()
-      case '/demo/load/stop':
-        return () => load.stop()
-      case '/demo/check':
-        // The state shows a failure.
-        return () => load.check?.state === 'running' || void load.verify(this.#closing.signal).catch(() => {})
-      case '/demo/nodes':
-        return () =>
-          cluster
-            .add()
-            .catch((error) => Promise.reject(hasCode(error, 'CONFIG_INVALID') ? conflict(error.message) : error))
-      default:
-        return undefined
-    }
+    return {
+      '/demo/tour/start': () => tour.start(),
+      '/demo/tour/stop': () => tour.stop(),
+      '/demo/load/start': () => load.start(),
+      '/demo/load/stop': () => load.stop(),
+      // The state shows a failure.
+      '/demo/check': () => load.check?.state === 'running' || void load.verify(this.#closing.signal).catch(() => {}),
+      '/demo/nodes': () =>
+        cluster
+          .add()
+          .catch((error) => Promise.reject(hasCode(error, 'CONFIG_INVALID') ? conflict(error.message) : error)),
+    }[path]
   }
 
   #node(nodeId: number): DemoNode {
