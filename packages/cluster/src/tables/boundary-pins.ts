@@ -58,14 +58,9 @@ export class BoundaryPins {
 }
 
 function withinLimits(pins: readonly Key[]): readonly Key[] {
-  let bytes = 0
-  let first = pins.length
-  while (first > 0 && pins.length - first < PINS_MAX) {
-    bytes += pins[first - 1]!.length
-    if (bytes > PIN_BYTES_MAX) break
-    first--
-  }
-  return pins.slice(first)
+  const kept = pins.slice(-PINS_MAX)
+  while (kept.reduce((bytes, pin) => bytes + pin.length, 0) > PIN_BYTES_MAX) kept.shift()
+  return kept
 }
 
 function readPins(value: unknown): readonly Key[] {
