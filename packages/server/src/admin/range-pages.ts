@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import type { RangeFilter, RangeInfo, RangesPage, RangesQuery } from '@cordillera/api'
-import { CordilleraError, type Key } from '@cordillera/base'
+import { CordilleraError, type Key, keyToText } from '@cordillera/base'
 import { keyspacePrefix, keyspaceSpan } from '@cordillera/ranges'
 import { invalidCursor } from '../keys/cursor.js'
 import { decodeKey, encodeEntry } from '../keys/key-codec.js'
@@ -40,17 +40,10 @@ export async function rangesPage(node: ServedAdmin, query: RangesQuery): Promise
 }
 
 export function viewRange(range: RangeInfo): RangeInfo {
-  const start = encodeEntry(range.start, undefined, 'text')
-  const end = range.end === null ? undefined : encodeEntry(range.end, undefined, 'text')
-  if (start.encoding === undefined && end?.encoding === undefined) {
-    return { ...range, start: start.key, end: end?.key ?? null }
-  }
-  return {
-    ...range,
-    start: encodeEntry(range.start, undefined, 'base64url').key,
-    end: range.end === null ? null : encodeEntry(range.end, undefined, 'base64url').key,
-    encoding: 'base64url',
-  }
+  const { start, end } = range
+  const isText = keyToText(start) !== undefined && keyToText(end ?? '') !== undefined
+  const view = (bound: Key): string => encodeEntry(bound, undefined, isText ? 'text' : 'base64url').key
+  return { ...range, start: view(start), end: end && view(end), ...(!isText && { encoding: 'base64url' }) }
 }
 
 function encodeCursor(from: Key): string {
