@@ -9,7 +9,7 @@ import {
   type OpenStore,
 } from '@cordillera/database'
 import { DEFAULT_KEYSPACE } from '@cordillera/ranges'
-import { MemoryDirectory, RunningClock } from '@cordillera/runtime'
+import { RunningClock } from '@cordillera/runtime'
 import type { Backend } from './backend.js'
 import type { BackendHandle } from './backend-pool.js'
 import { BackendStore } from './backend-store.js'
@@ -19,7 +19,7 @@ import { memoryMiBOf } from './memory-options.js'
 import { checkKeyspace, openKeyspace } from './open-keyspace.js'
 import { ReadOnlyStore } from './read-only-store.js'
 import { backUp } from './restore.js'
-import { startMemoryNode, startReadOnlyNode, startStandaloneNode } from './standalone-node.js'
+import { startStandaloneNode } from './standalone-node.js'
 
 export interface OpenOptions<K, V> extends Omit<DatabaseOptions<K, V>, keyof MemberOptions>, MemberOptions {
   /**
@@ -90,15 +90,16 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
   const sharedWith = exclusive || readOnly ? 'nobody' : isMember ? 'thread' : 'processes'
   if (options.multithreading && (isInMemory || sharedWith !== 'processes'))
     throw badRequest('other threads cannot share this database; remove the option "multithreading"')
-  const start = (path: string): Promise<Backend> => {
-    if (readOnly) return startReadOnlyNode(path, memoryMiB)
+  const start = async (path: string): Promise<Backend> => {
+    if (readOnly) return (await import('./volatile-nodes.js')).startReadOnlyNode(path, memoryMiB)
     if (isMember) return startMemberNode(config)
     return startStandaloneNode(path, { ...config, isShared: !exclusive })
   }
-  const inMemory = isInMemory ? new MemoryDirectory() : undefined
+  let startInMemory: (() => Promise<Backend>) | undefined
   const use = async (createIfMissing: boolean): Promise<BackendHandle> => {
-    if (inMemory === undefined) return useNode(location, { createIfMissing, sharedWith, start })
-    const backend = await startMemoryNode(inMemory, memoryMiB)
+    if (!isInMemory) return useNode(location, { createIfMissing, sharedWith, start })
+    startInMemory ??= (await import('./volatile-nodes.js')).memoryNodeStarter(memoryMiB)
+    const backend = await startInMemory()
     return { backend, release: () => backend.stop() }
   }
   const openStore: OpenStore = async (storeOptions) => {

@@ -3,12 +3,9 @@ import { defaultReplicasLimits } from '@cordillera/replicas'
 import {
   ClassicLevelEngine,
   DataDirectory,
-  directoryError,
   EMBEDDED_MEMORY_MIB,
   type LogLevel,
-  type MemoryDirectory,
   type NodeDirectory,
-  openReadOnlyDirectory,
   planMemory,
   type RunningNode,
   type SystemClock,
@@ -17,7 +14,6 @@ import {
   systemRandom,
 } from '@cordillera/runtime'
 import { type Backend, embedNode, keepingAlive, STANDALONE_PATIENCE } from './backend.js'
-import { IN_MEMORY } from './local-nodes.js'
 import { loggerOf } from './member-node.js'
 import { OwnerTransport } from './sharing/owner-transport.js'
 
@@ -50,30 +46,7 @@ export async function startStandaloneNode(path: string, options: StandaloneOptio
   return embedStandalone((clock) => startWithRepair({ path, acceptsDamage, log: LOG }, logger, () => start(clock)))
 }
 
-/**
- * Starts a node that recovers the directory as its owner would, but keeps all writes in memory.
- * Throws `DIRECTORY_IN_USE` if the directory has an owner, or gets one meanwhile.
- */
-export async function startReadOnlyNode(path: string, memoryMiB: number): Promise<Backend> {
-  const memory = planMemory(memoryMiB)
-  const directory = await openReadOnlyDirectory(path, memory.engine)
-  try {
-    const backend = await embedStandalone((clock) => startOnce(directory, clock, { path, memory, isShared: false }))
-    if (!directory.pin.isGone()) return backend
-    await backend.stop()
-    throw directory.pin.goneError()
-  } catch (error) {
-    // Files that change while they are read look damaged.
-    throw directory.pin.isGone() ? await directoryError(path, directory.pin.goneError()) : error
-  }
-}
-
-export function startMemoryNode(directory: MemoryDirectory, memoryMiB: number): Promise<Backend> {
-  const memory = planMemory(memoryMiB)
-  return embedStandalone((clock) => startOnce(directory, clock, { path: IN_MEMORY, memory, isShared: false }))
-}
-
-async function embedStandalone(start: (clock: SystemClock) => Promise<RunningNode>): Promise<Backend> {
+export async function embedStandalone(start: (clock: SystemClock) => Promise<RunningNode>): Promise<Backend> {
   const backend = await embedNode(start)
   const { syncReads } = backend.node
   await keepingAlive(syncReads.awaitReplay())
@@ -89,7 +62,7 @@ interface StartPlan {
 }
 
 /** Closes the directory if it fails. */
-async function startOnce(directory: NodeDirectory, clock: SystemClock, plan: StartPlan): Promise<RunningNode> {
+export async function startOnce(directory: NodeDirectory, clock: SystemClock, plan: StartPlan): Promise<RunningNode> {
   const { store } = defaultReplicasLimits
   const { path, memory, isShared, diskReserveBytes = store.diskReserveBytes, logger = silentLogger } = plan
   const transport = new OwnerTransport(clock, memory.budgetBytes)

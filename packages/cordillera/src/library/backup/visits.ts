@@ -8,7 +8,7 @@ import { delay, EMBEDDED_MEMORY_MIB, tryReadOwner } from '@cordillera/runtime'
 import type { Backend } from '../backend.js'
 import { ownOrShare, realPath, requireDatabase, tryShare } from '../local-nodes.js'
 import { REDIAL_MS } from '../sharing/sharer-transport.js'
-import { startReadOnlyNode } from '../standalone-node.js'
+import { startReadOnlyNode } from '../volatile-nodes.js'
 
 /** How long a visitor waits for an application that is starting or restarting. */
 const VISIT_WAIT_MS = 5_000

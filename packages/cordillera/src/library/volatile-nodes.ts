@@ -1,0 +1,30 @@
+/** Standalone nodes whose writes stay in memory. A plain `open()` loads none of this code. */
+import { directoryError, MemoryDirectory, openReadOnlyDirectory, planMemory } from '@cordillera/runtime'
+import type { Backend } from './backend.js'
+import { IN_MEMORY } from './local-nodes.js'
+import { embedStandalone, startOnce } from './standalone-node.js'
+
+/**
+ * Starts a node that recovers the directory as its owner would, but keeps all writes in memory.
+ * Throws `DIRECTORY_IN_USE` if the directory has an owner, or gets one meanwhile.
+ */
+export async function startReadOnlyNode(path: string, memoryMiB: number): Promise<Backend> {
+  const memory = planMemory(memoryMiB)
+  const directory = await openReadOnlyDirectory(path, memory.engine)
+  try {
+    const backend = await embedStandalone((clock) => startOnce(directory, clock, { path, memory, isShared: false }))
+    if (!directory.pin.isGone()) return backend
+    await backend.stop()
+    throw directory.pin.goneError()
+  } catch (error) {
+    // Files that change while they are read look damaged.
+    throw directory.pin.isGone() ? await directoryError(path, directory.pin.goneError()) : error
+  }
+}
+
+/** Creates an empty directory in memory, and returns the function that starts a node in it. */
+export function memoryNodeStarter(memoryMiB: number): () => Promise<Backend> {
+  const directory = new MemoryDirectory()
+  const plan = { path: IN_MEMORY, memory: planMemory(memoryMiB), isShared: false }
+  return () => embedStandalone((clock) => startOnce(directory, clock, plan))
+}
