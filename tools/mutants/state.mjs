@@ -7,6 +7,22 @@
  */
 export const stateMutants = [
   {
+    name: 'dead-span-hides-a-later-put',
+    row: 'rule: a put ends the dead span that scans skip',
+    file: 'packages/storage/src/state/memtable/memtables.ts',
+    find: 'this.#deadSpans.onWrites(descriptor, writes)',
+    put: '',
+    test: 'packages/storage/src/state/scan.test.ts',
+  },
+  {
+    name: 'dead-span-hides-a-newer-row',
+    row: 'rule: a dead span has no key that a later snapshot sees',
+    file: 'packages/storage/src/state/scan.ts',
+    find: ' && !newest.hasNewerRows',
+    put: '',
+    test: 'packages/storage/src/state/scan.test.ts',
+  },
+  {
     name: 'value-checksum-not-checked',
     row: 'rule: a read returns the written value or fails',
     file: 'packages/storage/src/state/engine/row-checksum.ts',

@@ -1,4 +1,4 @@
-import { type Clock, type Key, keyAfter, type Version } from '@cordillera/base'
+import { type Clock, type Key, keyAfter } from '@cordillera/base'
 import {
   decodeStoredValue,
   isExpired,
@@ -11,11 +11,14 @@ import {
 import { dataSpan, historySpan, keyOfData, keyOfHistory } from './engine/engine-keys.js'
 import type { EngineIterator, EngineSnapshot, StateEngine } from './engine/state-engine.js'
 import { decodeHistoryAt, findHistory, weightOf } from './history.js'
-import type { Memtables, UnflushedEntry } from './memtable/memtables.js'
+import type { Memtables } from './memtable/memtables.js'
+import { precedes, type UnflushedEntry, type UnflushedScan } from './memtable/unflushed-scan.js'
 import { Page } from './page.js'
 
 /** LevelDB's binding reserves room for a chunk, and keeps it until a full garbage collection. */
 const CHUNK_ROWS_MAX = 256
+/** Each chunk takes a turn, so chunks grow with the rows that a scan has skipped, up to this. */
+const SKIPPING_ROWS_MAX = 1_024
 
 /** After old versions of one key with this weight, a seek is cheaper than reading on. */
 const WEIGHT_BEFORE_SEEK = 100_000
@@ -67,17 +70,24 @@ export async function scanPage(
 ): Promise<ScanPage> {
   const { at, limit, bytesMax, values } = plan
   const page = new Page({ limit, bytesMax, values })
-  const { entries, span } = memtables.collect(plan)
+  const unflushed = memtables.openScan(plan)
+  if (unflushed === undefined) return { entries: [], more: false }
   const snapshot = engine.snapshot()
+  const { span } = unflushed
   let newest: ColumnCursor | undefined
   let older: ColumnCursor | undefined
+  let isSpanKnown = false
   const turn = slots.take()
   if (turn !== undefined) await turn
   try {
-    newest = new ColumnCursor(snapshot, span, 'data', plan)
-    if (at > 0 && hasHistory) older = new ColumnCursor(snapshot, span, 'history', plan)
-    await fillPage(page, entries, newest, older, plan)
+    newest = new ColumnCursor(snapshot, span, 'data', plan, page)
+    if (at > 0 && hasHistory) older = new ColumnCursor(snapshot, span, 'history', plan, page)
+    await fillPage(page, unflushed, newest, older, plan)
+    if (page.entries.length > 0) unflushed.markLive(page.entries[0]!.key)
+    // Either column may hold a version that only later snapshots see.
+    isSpanKnown = older === undefined && !newest.hasNewerRows
   } finally {
+    memtables.closeScan(unflushed, isSpanKnown)
     try {
       await newest?.iterator.close()
       await older?.iterator.close()
@@ -92,16 +102,18 @@ export async function scanPage(
 /** Merges unflushed entries with the engine's rows. For equal keys, the unflushed entry wins. */
 async function fillPage(
   page: Page,
-  unflushed: readonly UnflushedEntry[],
+  scan: UnflushedScan,
   newest: ColumnCursor,
   older: ColumnCursor | undefined,
   { reverse }: ScanPlan,
 ): Promise<void> {
+  const unflushed = scan.entries
   let at = 0
   for (;;) {
     // One extra row shows whether there is more.
     const count = Math.min(Math.max(1, page.room + 1), CHUNK_ROWS_MAX)
     const rows = await (older === undefined ? newest.next(count) : nextMerged(newest, older, count, reverse))
+    scan.copy(rows.at(-1)?.key)
     if (rows.length === 0) break
     for (const { key, version, value, expiresAt } of rows) {
       while (at < unflushed.length && precedes(unflushed[at]!.key, key, reverse)) {
@@ -146,6 +158,7 @@ class ColumnCursor {
   readonly #span: Span
   readonly #column: 'data' | 'history'
   readonly #plan: ScanPlan
+  readonly #page: Page
   #rows: ScanEntry[] = []
   #position = 0
   /** The last key read, visible or not. More versions of it may follow. */
@@ -155,13 +168,16 @@ class ColumnCursor {
   /** The key of the last visible row. */
   #found: Key | undefined
   isAtEnd = false
+  hasNewerRows = false
+  rowsRead = 0
 
-  constructor(snapshot: EngineSnapshot, span: Span, column: 'data' | 'history', plan: ScanPlan) {
+  constructor(snapshot: EngineSnapshot, span: Span, column: 'data' | 'history', plan: ScanPlan, page: Page) {
     this.iterator = snapshot.iterate({ reverse: plan.reverse, ...(column === 'data' ? dataSpan : historySpan)(span) })
     this.#snapshot = snapshot
     this.#span = span
     this.#column = column
     this.#plan = plan
+    this.#page = page
   }
 
   get peek(): ScanEntry | undefined {
@@ -183,13 +199,15 @@ class ColumnCursor {
 
   /** Replaces the buffer with the visible rows, if any, of the next chunk. */
   async fill(count: number): Promise<void> {
-    const chunk = await this.iterator.next(count)
+    const skipped = this.rowsRead - this.#page.entries.length
+    const chunk = await this.iterator.next(Math.max(count, Math.min(skipped, SKIPPING_ROWS_MAX)))
+    this.rowsRead += chunk.length
     const { at } = this.#plan
     const isData = this.#column === 'data'
     this.#rows = []
     this.#position = 0
     for (const [key, bytes] of chunk) {
-      const row = isData ? decodeDataAt(key, bytes, at) : decodeHistoryAt(key, bytes, at)
+      const row = isData ? this.#decodeData(key, bytes) : decodeHistoryAt(key, bytes, at)
       if (row !== undefined) this.#rows.push(row)
     }
     const last = chunk.at(-1)
@@ -219,17 +237,15 @@ class ColumnCursor {
     while (this.#rows.length === 0 && !this.isAtEnd)
     return this.#rows
   }
-}
 
-function decodeDataAt(engineKey: Key, bytes: Uint8Array, at: Version): ScanEntry | undefined {
-  const stored = decodeStoredValue(bytes)
-  const { version, value } = stored
-  const isVisible = at === 0 || (version <= at && !isExpired(stored, at))
-  return isVisible ? withExpiry({ key: keyOfData(engineKey), version, value }, stored.expiresAt) : undefined
-}
-
-function precedes(a: Key, b: Key, reverse: boolean): boolean {
-  return reverse ? a > b : a < b
+  #decodeData(engineKey: Key, bytes: Uint8Array): ScanEntry | undefined {
+    const { at } = this.#plan
+    const stored = decodeStoredValue(bytes)
+    const { version, value } = stored
+    if (version > at) this.hasNewerRows = true
+    const isVisible = at === 0 || (version <= at && !isExpired(stored, at))
+    return isVisible ? withExpiry({ key: keyOfData(engineKey), version, value }, stored.expiresAt) : undefined
+  }
 }
 
 function tryAdd(page: Page, { key, version, value, expiresAt }: UnflushedEntry): boolean {

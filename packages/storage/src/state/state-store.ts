@@ -595,7 +595,7 @@ export class StateStore {
    */
   installSnapshot(staged: StagedSnapshot, absorbed: readonly ReplicaState[] = []): Promise<ReplicaState> {
     const replicas = absorbed.map((replica) => this.#ownReplica(replica))
-    return this.#snapshots.install(staged, replicas)
+    return this.#snapshots.install(staged, replicas).finally(() => this.#deps.memtables.forgetDeadSpans())
   }
 
   get failure(): CordilleraError | undefined {

@@ -1,16 +1,15 @@
-import { assert, type Key, keyAfter, type Version } from '@cordillera/base'
+import { assert, type Key, type Version } from '@cordillera/base'
 import {
   type Descriptor,
-  isExpired,
   type ScanPlan,
   type Span,
+  spansOverlap,
   type VersionedValue,
   type Write,
-  withExpiry,
 } from '@cordillera/ranges'
-import { Page } from '../page.js'
+import { DeadSpans } from './dead-spans.js'
 import { Memtable } from './memtable.js'
-import { lowerBound } from './sorted-runs.js'
+import { openCursors, UnflushedScan } from './unflushed-scan.js'
 import { hashOf, type WriteTable } from './write-table.js'
 
 /**
@@ -30,6 +29,9 @@ export class Memtables {
   #cachedBytes = 0
   /** An evicted table, kept for reuse because fresh pages are expensive. */
   #spare: WriteTable | undefined
+  /** The open scans that did not copy all their entries at once. */
+  readonly #scans = new Set<UnflushedScan>()
+  #deadSpans = new DeadSpans()
 
   /** Unflushed writes have first claim on `memoryBytesMax`. The cache gets the rest. */
   constructor(memoryBytesMax: number, hashSeed: number, cachedMax = CACHED_MEMTABLES_MAX) {
@@ -69,7 +71,7 @@ export class Memtables {
    */
   getAt(key: Key, at: Version): Write | 'engine' | 'history' {
     const hash = hashOf(key, this.#hashSeed)
-    const unflushed = this.#active.find(key, hash, at) ?? this.#immutable?.find(key, hash, at)
+    const unflushed = this.#unflushed(key, hash, at)
     if (unflushed !== undefined) return unflushed
     const flushed = this.#flushed(key, hash)
     if (flushed === undefined) return 'engine'
@@ -81,6 +83,10 @@ export class Memtables {
     return this.#flushed(key, hashOf(key, this.#hashSeed))
   }
 
+  #unflushed(key: Key, hash: number, at?: Version): Write | undefined {
+    return this.#active.find(key, hash, at) ?? this.#immutable?.find(key, hash, at)
+  }
+
   #flushed(key: Key, hash: number): Write | undefined {
     for (const memtable of this.#cached) {
       const write = memtable.find(key, hash)
@@ -90,6 +96,8 @@ export class Memtables {
   }
 
   write(descriptor: Descriptor, writes: readonly Write[], safePoint: Version): void {
+    for (const scan of this.#scans) if (spansOverlap(scan.requested, descriptor)) scan.beforeWrites(writes)
+    this.#deadSpans.onWrites(descriptor, writes)
     this.#active.write(descriptor, writes, safePoint)
     if (this.#cachedBytes > 0) this.#trim()
   }
@@ -106,6 +114,7 @@ export class Memtables {
   onFlushed(): void {
     const immutable = this.#immutable
     assert(immutable !== undefined, 'a flushed memtable is immutable')
+    for (const scan of this.#scans) scan.copy()
     this.#immutable = undefined
     immutable.convertToCache()
     const newest = this.#cached[0]
@@ -122,35 +131,30 @@ export class Memtables {
     this.#cachedBytes = 0
   }
 
-  /**
-   * Returns the span's unflushed entries and tombstones at `at` (0 for the newest), in scan order.
-   * Stops one entry past a full page. Later writes do not affect the result.
-   */
-  collect(plan: ScanPlan): UnflushedPage {
-    const { start, end, at, reverse, limit, bytesMax, values } = plan
-    const memtables = this.#immutable === undefined ? [this.#active] : [this.#active, this.#immutable]
-    const cursors = openCursors(memtables, plan)
-    const page = new Page({ limit, bytesMax, values })
-    const entries: UnflushedEntry[] = []
-    for (;;) {
-      const key = takeNext(cursors, reverse)
-      if (key === undefined) return { entries, span: plan }
-      const hash = hashOf(key, this.#hashSeed)
-      const newest = at === 0 ? undefined : at
-      const seen = this.#active.find(key, hash, newest) ?? this.#immutable?.find(key, hash, newest)
-      if (seen === undefined) continue
-      const { version } = seen
-      const value = at > 0 && isExpired(seen, at) ? undefined : seen.value
-      entries.push(withExpiry({ key, version, value }, seen.expiresAt))
-      if (value === undefined || page.tryAdd(key, version, value)) continue
-      return { entries, span: reverse ? { start: key, end } : { start, end: keyAfter(key) } }
-    }
+  /** Call when the engine has received values that were never in a memtable. */
+  forgetDeadSpans(): void {
+    this.#deadSpans = new DeadSpans()
+    for (const scan of this.#scans) scan.dead = undefined
+  }
+
+  /** Returns undefined if the span is known to be empty. Otherwise, call {@link closeScan} later. */
+  openScan(requested: ScanPlan): UnflushedScan | undefined {
+    const plan = this.#deadSpans.skip(requested)
+    if (plan === undefined) return undefined
+    const find = (key: Key, at?: Version) => this.#unflushed(key, hashOf(key, this.#hashSeed), at)
+    const scan = new UnflushedScan(requested, plan, openCursors([this.#active, this.#immutable], plan), find)
+    if (!scan.isCopied) this.#scans.add(scan)
+    return scan
+  }
+
+  /** `isSpanKnown` means that the scan has marked the first key that any later snapshot can see. */
+  closeScan(scan: UnflushedScan, isSpanKnown: boolean): void {
+    if (this.#scans.delete(scan) && isSpanKnown && scan.hasLongDeadSpan) this.#deadSpans.add(scan.dead!)
   }
 
   /** The span's unflushed keys, in any order and possibly repeated. */
   *unflushedKeys(span: Span): Iterable<Key> {
-    const unflushed = [this.#active, this.#immutable].filter((memtable) => memtable !== undefined)
-    for (const { run, from, to } of openCursors(unflushed, span)) yield* run.slice(from, to)
+    for (const { run, from, to } of openCursors([this.#active, this.#immutable], span)) yield* run.slice(from, to)
   }
 
   #trim(): void {
@@ -165,66 +169,12 @@ export class Memtables {
   }
 }
 
-export interface UnflushedPage {
-  readonly entries: readonly UnflushedEntry[]
-  /** The part of the requested span that the page can reach. */
-  readonly span: Span
-}
-
-export interface UnflushedEntry {
-  readonly expiresAt?: Version | undefined
-  readonly key: Key
-  readonly version: Version
-  /** Undefined if deleted or expired. */
-  readonly value: Uint8Array | undefined
-}
-
 /** Each cached memtable adds a lookup to every cache miss. */
 const CACHED_MEMTABLES_MAX = 4
 /** Larger tables are not reused. A typical table of small values fits. */
 const SPARE_BYTES_MAX = 32 << 20
 /** A memtable up to this size is merged into the newest cached one. */
 const ABSORBED_ENTRIES_MAX = 2048
-
-/** The unread part `[from, to)` of a sorted run. */
-interface Cursor {
-  readonly run: readonly Key[]
-  from: number
-  to: number
-}
-
-function openCursors(memtables: readonly Memtable[], span: Span): Cursor[] {
-  const cursors: Cursor[] = []
-  for (const memtable of memtables) {
-    for (const run of memtable.runsOver(span)) {
-      const from = lowerBound(run, span.start)
-      const to = span.end === null ? run.length : lowerBound(run, span.end)
-      if (from < to) cursors.push({ run, from, to })
-    }
-  }
-  return cursors
-}
-
-/** Returns the next key in scan order, and advances every cursor that has it. */
-function takeNext(cursors: readonly Cursor[], reverse: boolean): Key | undefined {
-  let next: Key | undefined
-  for (const cursor of cursors) {
-    const key = peek(cursor, reverse)
-    if (key !== undefined && (next === undefined || (reverse ? key > next : key < next))) next = key
-  }
-  if (next === undefined) return undefined
-  for (const cursor of cursors) {
-    if (peek(cursor, reverse) !== next) continue
-    if (reverse) cursor.to--
-    else cursor.from++
-  }
-  return next
-}
-
-function peek(cursor: Cursor, reverse: boolean): Key | undefined {
-  if (cursor.from >= cursor.to) return undefined
-  return cursor.run[reverse ? cursor.to - 1 : cursor.from]
-}
 
 /** Returns undefined for a tombstone. */
 export function valueOfWrite({ version, value, expiresAt }: Write): VersionedValue | undefined {

@@ -472,3 +472,13 @@ it('a slow read keeps the value from before an installation, and later reads see
   const found = await other.clock.run(Promise.all([before, other.store.read('b')]))
   expect(found).toMatchObject([{ version: 3 }, { version: 20 }])
 })
+
+it('shows installed keys in a span that scans had found empty', async () => {
+  const [source, target] = [await Fixture.start(1, 0), await Fixture.start(2, 0)]
+  source.apply(1, 1, {})
+  source.apply(1, 2, { b1: 'new' })
+  target.apply(2, 1, Object.fromEntries(Array.from({ length: 200 }, (_, i) => [`b${i}`, null])))
+  expect(await target.rows(5)).toEqual([])
+  await target.install(2, await source.chunks(1))
+  expect(await target.rows(5)).toHaveLength(1)
+})

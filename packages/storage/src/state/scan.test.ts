@@ -1,0 +1,194 @@
+import { Buffer } from 'node:buffer'
+import { type Key, ManualClock, silentLogger } from '@cordillera/base'
+import { type ScanPlan, spanContains, TIMESTAMPS_PER_MS, Write } from '@cordillera/ranges'
+import fc from 'fast-check'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { MemoryEngine } from './engine/memory-engine.js'
+import { Memtable } from './memtable/memtable.js'
+import { StateStore } from './state-store.js'
+
+const keyOf = (number: number): Key => `k${String(number).padStart(5, '0')}`
+
+/** A store with one range. It counts the engine's chunks and rows, and keeps a naive twin. */
+class Fixture {
+  readonly clock = new ManualClock()
+  readonly engine = new MemoryEngine({ clock: this.clock })
+  readonly #twin = new Map<Key, Write[]>()
+  store!: StateStore
+  version = 0
+  read = { chunks: 0, rows: 0 }
+
+  static async start(): Promise<Fixture> {
+    const fixture = new Fixture()
+    const { clock, engine } = fixture
+    const open = engine.snapshot.bind(engine)
+    engine.snapshot = () => {
+      const snapshot = open()
+      const iterate: typeof snapshot.iterate = (span) => {
+        const iterator = snapshot.iterate(span)
+        const next = async (count: number) => {
+          const rows = await iterator.next(count)
+          fixture.read.chunks++
+          fixture.read.rows += rows.length
+          return rows
+        }
+        return { ...iterator, next }
+      }
+      return { ...snapshot, iterate }
+    }
+    fixture.store = await clock.run(StateStore.open({ engine, clock, logger: silentLogger }))
+    const descriptor = { rangeId: 1, start: '', end: null, epoch: { version: 1, confVersion: 1 }, replicas: [] }
+    await clock.run(fixture.store.createReplicas([{ replicaId: 1, descriptor, applied: { index: 0, term: 0 } }]))
+    return fixture
+  }
+
+  /** An `expiring` value is visible only at its own version. */
+  write(kind: 'put' | 'delete' | 'expiring', from: number, count: number): void {
+    const version = ++this.version
+    const value = kind === 'delete' ? undefined : Buffer.from('v')
+    const ttlMs = kind === 'expiring' ? 1 / TIMESTAMPS_PER_MS : undefined
+    const writes = Array.from({ length: count }, (_, i) => Write.of(keyOf(from + i), version, value, ttlMs))
+    for (const write of writes) this.#twin.set(write.key, [write, ...(this.#twin.get(write.key) ?? [])])
+    this.store.apply(this.store.replicas.get(1)!, version, 1, writes)
+  }
+
+  async flush(): Promise<void> {
+    await this.clock.run(this.store.flush())
+  }
+
+  plan(options: Partial<ScanPlan>): ScanPlan {
+    return { start: '', end: null, at: this.version, reverse: false, limit: 1, bytesMax: 1e6, values: true, ...options }
+  }
+
+  async first(options: Partial<ScanPlan> = {}): Promise<Key | undefined> {
+    this.read = { chunks: 0, rows: 0 }
+    return (await this.clock.run(this.store.scan(this.plan(options)))).entries[0]?.key
+  }
+
+  expected(plan: ScanPlan): { entries: { key: Key; version: number }[]; more: boolean } {
+    const all = [...this.#twin.keys()].sort().flatMap((key) => {
+      const seen = this.#twin.get(key)!.find(({ version }) => version <= plan.at)
+      const isVisible = seen?.value !== undefined && (seen.expiresAt ?? Infinity) > plan.at
+      return isVisible && spanContains(plan, key) ? [{ key, version: seen.version }] : []
+    })
+    if (plan.reverse) all.reverse()
+    return { entries: all.slice(0, plan.limit), more: all.length > plan.limit }
+  }
+}
+
+describe.each([false, true])('a scan with reverse: %s', (reverse) => {
+  /** 5,000 flushed keys. The first 4,000 in scan order then get a write of this kind. */
+  async function startQueue(kind: 'put' | 'delete' | 'expiring'): Promise<Fixture> {
+    const fixture = await Fixture.start()
+    fixture.write('put', 0, 5_000)
+    await fixture.flush()
+    fixture.write(kind, reverse ? 1_000 : 0, 4_000)
+    return fixture
+  }
+  const head = keyOf(reverse ? 999 : 4_000)
+
+  it.each(['delete', 'expiring'] as const)('passes dead rows in growing chunks (%s)', async (kind) => {
+    const fixture = await startQueue(kind)
+    if (kind === 'expiring') await fixture.flush()
+    expect(await fixture.first({ reverse, at: fixture.version + 1 })).toBe(head)
+    expect(fixture.read.chunks).toBeLessThan(20)
+  })
+
+  it('passes rows that are newer than its snapshot in growing chunks', async () => {
+    const fixture = await startQueue('put')
+    await fixture.flush()
+    expect(await fixture.first({ reverse, at: 1, start: '' })).toBe(keyOf(reverse ? 4_999 : 0))
+    fixture.write('put', 10_000, 4_000)
+    await fixture.flush()
+    expect(await fixture.first({ reverse, at: 1, start: keyOf(5_000) })).toBeUndefined()
+    expect(fixture.read.chunks).toBeLessThan(20)
+  })
+
+  it('passes the deleted head of a queue only once, until a key returns there', async () => {
+    const fixture = await startQueue('delete')
+    await fixture.first({ reverse })
+    expect([await fixture.first({ reverse }), fixture.read.rows]).toEqual([head, 2])
+    expect(await fixture.first({ reverse, at: 1 })).toBe(keyOf(reverse ? 4_999 : 0))
+    fixture.write('put', 2_500, 1)
+    expect(await fixture.first({ reverse })).toBe(keyOf(2_500))
+  })
+
+  it('does not visit the tombstones after its page', async () => {
+    const fixture = await startQueue('delete')
+    const find = vi.spyOn(Memtable.prototype, 'find')
+    onTestFinished(() => find.mockRestore())
+    expect(await fixture.first({ reverse: !reverse })).toBe(keyOf(reverse ? 0 : 4_999))
+    expect(find.mock.calls.length).toBeLessThan(100)
+  })
+})
+
+it('matches a naive twin while long runs of keys die and return', async () => {
+  const bound = fc.option(fc.nat(300).map(keyOf), { freq: 2 })
+  const write = (kind: 'put' | 'delete' | 'expiring', counts: number[]) =>
+    fc.record({ kind: fc.constant(kind), from: fc.constantFrom(0, 70, 100, 150), count: fc.constantFrom(...counts) })
+  const scan = fc.record({
+    kind: fc.constant('scan' as const),
+    start: bound,
+    end: bound,
+    reverse: fc.boolean(),
+    back: fc.nat(2),
+  })
+  const step = fc.oneof(
+    write('put', [1, 1, 150]),
+    write('expiring', [1, 150]),
+    write('delete', [1, 80, 150]),
+    { weight: 3, arbitrary: scan },
+    { weight: 2, arbitrary: fc.record({ kind: fc.constantFrom('flush' as const, 'turn' as const, 'wait' as const) }) },
+  )
+  const property = fc.asyncProperty(fc.array(step, { maxLength: 40, size: 'max' }), async (steps) => {
+    const fixture = await Fixture.start()
+    const { store, clock } = fixture
+    const running: Promise<unknown>[] = []
+    const pages: unknown[] = []
+    const expected: unknown[] = []
+    for (const each of steps) {
+      if ('count' in each) fixture.write(each.kind, each.from, each.count)
+      else if (each.kind === 'scan') {
+        const at = Math.max(1, store.safePoint, fixture.version - each.back)
+        const plan = fixture.plan({ at, start: each.start ?? '', end: each.end, reverse: each.reverse })
+        const place = expected.push(fixture.expected(plan)) - 1
+        running.push(store.scan(plan).then((page) => (pages[place] = page)))
+      } else if (each.kind === 'flush') {
+        store.advanceSafePoint(fixture.version - 1)
+        running.push(store.flush())
+      } else if (each.kind === 'turn') await clock.next()
+      else await clock.run(Promise.all(running))
+    }
+    await clock.run(Promise.all(running))
+    expect(pages).toMatchObject(expected)
+  })
+  await fc.assert(property, { numRuns: 80 })
+}, 60_000)
+
+it.each(['memtable', 'engine', 'later'])(
+  'does not hide a key that is newer than an earlier scan (%s)',
+  async (where) => {
+    const fixture = await Fixture.start()
+    fixture.write('delete', 0, 200)
+    if (where !== 'later') fixture.write('put', 300, 1)
+    if (where === 'engine') {
+      await fixture.flush()
+      fixture.write('delete', 0, 200)
+    }
+    const earlier = fixture.store.scan(fixture.plan({ at: 1 }))
+    if (where === 'later') fixture.write('put', 300, 1)
+    expect((await fixture.clock.run(earlier)).entries).toEqual([])
+    expect(await fixture.first()).toBe(keyOf(300))
+  },
+)
+
+it('ignores later writes and flushes, although it copies tombstones late', async () => {
+  const fixture = await Fixture.start()
+  fixture.write('put', 0, 500)
+  await fixture.flush()
+  fixture.write('delete', 0, 400)
+  const scan = fixture.store.scan(fixture.plan({ at: 0 }))
+  fixture.write('put', 300, 1)
+  await fixture.flush()
+  expect((await fixture.clock.run(scan)).entries[0]?.key).toBe(keyOf(400))
+})
