@@ -1,4 +1,5 @@
 import { spawn } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
@@ -178,7 +179,8 @@ test('a standalone database grows into a cluster and keeps its data', async () =
   const directory = scratchDirectory()
   const location = join(directory, 'first')
   const keys = Array.from({ length: 500 }, (_, i) => `${i}`.padStart(4, '0'))
-  const value = 'v'.repeat(10_000)
+  // Sizes on disk are checked below, so the value must not compress.
+  const value = randomBytes(7_500).toString('base64')
   const application = async (options: OpenOptions<string, string>, use: (db: Cordillera) => Promise<void>) => {
     const db = open(location, options)
     await db.open()

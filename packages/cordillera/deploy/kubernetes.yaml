@@ -87,7 +87,7 @@ spec:
           ports:
             - { name: http, containerPort: 7070 }
             - { name: peer, containerPort: 7100 }
-          # A node verifies its data before it opens the HTTP port. This allows half an hour.
+          # A node may verify all its data before it opens the HTTP port. This allows half an hour.
           startupProbe:
             httpGet: { path: /livez, port: http, scheme: HTTPS }
             periodSeconds: 2

@@ -144,7 +144,7 @@ export interface DatabaseOptions<K, V> extends AbstractDatabaseOptions<K, V> {
   cacheSize?: number | undefined
   /** Bytes. Only `open()` takes this; see `memoryMiB`. */
   writeBufferSize?: number | undefined
-  /** Data is stored uncompressed, so `true` fails with `BAD_REQUEST`. */
+  /** Defaults to true. Only `open()` takes this, because each node decides for its own disk. */
   compression?: boolean | undefined
   /** Threads share a directory, so `false` fails with `BAD_REQUEST`. Use `exclusive` instead. */
   multithreading?: boolean | undefined

@@ -14,7 +14,7 @@ it('every option of classic-level is honoured, or refused with its name', () => 
     if (name in honoured) check()
     else expect(check).toThrow(coded('BAD_REQUEST', name))
   }
-  checkDatabaseOptions({ compression: false, multithreading: true, blockSize: undefined }, [])
+  checkDatabaseOptions({ compression: true, multithreading: true, blockSize: undefined }, ['compression'])
 })
 
 it('an unknown option makes opening fail, unless a postopen hook may want it', async () => {

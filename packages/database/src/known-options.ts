@@ -1,10 +1,7 @@
 import { CordilleraError, nearest } from '@cordillera/base'
 import { badRequest } from './level-error.js'
 
-const LEVEL_OPTIONS = [
-  ...['keyEncoding', 'valueEncoding', 'createIfMissing', 'errorIfExists', 'passive'],
-  ...['compression', 'multithreading'],
-]
+const LEVEL_OPTIONS = ['keyEncoding', 'valueEncoding', 'createIfMissing', 'errorIfExists', 'passive', 'multithreading']
 const LEVELDB_TUNING = ['blockRestartInterval', 'blockSize', 'maxFileSize', 'maxOpenFiles']
 
 /**
@@ -17,8 +14,8 @@ export function checkDatabaseOptions(options: object, own: readonly string[]): v
   for (const [name, value] of Object.entries(options)) {
     if (value === undefined) continue
     if (LEVELDB_TUNING.includes(name)) throw badRequest(`Cordillera tunes LevelDB itself; remove the option "${name}"`)
-    if (name === 'compression' && value)
-      throw badRequest('Cordillera does not compress; remove the option "compression"')
+    if (name === 'compression' && !own.includes(name))
+      throw badRequest('each node decides whether it compresses its data; remove the option "compression"')
     if (name === 'multithreading' && !value)
       throw badRequest('threads share a database by default; replace "multithreading: false" with "exclusive: true"')
     const meant = known.includes(name) ? undefined : nearest(name, known)

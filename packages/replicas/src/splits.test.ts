@@ -283,7 +283,7 @@ it('a store that applies a split after asking for the right half declines the sn
   const { replicaId } = replicaAt(late, range.rangeId)!
   // An offer waits for the size of its range.
   const offers: ((bytes: number) => void)[] = []
-  vi.spyOn(leader.state, 'approximateBytes').mockImplementation(() => new Promise((resolve) => offers.push(resolve)))
+  vi.spyOn(leader.state, 'uncompressedBytes').mockImplementation(() => new Promise((resolve) => offers.push(resolve)))
   stores.loses = ({ to }) => to === replicaId && offers.length === 0
   await split(stores, range)
   await untilSplit(stores, range)

@@ -9,7 +9,14 @@ export { OverlayEngine } from './state/engine/overlay-engine.js'
 export { isReadFailure } from './state/engine/read-failure.js'
 export { chunksOf } from './state/engine/read-rows.js'
 export { ReadWindow } from './state/engine/read-window.js'
-export type { EngineBatch, EngineIterator, EngineSnapshot, LostKeys, StateEngine } from './state/engine/state-engine.js'
+export type {
+  BoundedSpan,
+  EngineBatch,
+  EngineIterator,
+  EngineSnapshot,
+  LostKeys,
+  StateEngine,
+} from './state/engine/state-engine.js'
 export { SLOW_READS_AT_ONCE } from './state/engine/state-engine.js'
 export { type RepairedRows, repairEngine } from './state/repair-engine.js'
 export type { NewReplica, ReplicaState } from './state/replica-catalog.js'

@@ -19,7 +19,10 @@ import { OperationWindow } from './operation-window.js'
 import { backUp } from './restore.js'
 
 export interface ConnectOptions<K, V>
-  extends Omit<DatabaseOptions<K, V>, 'createIfMissing' | 'errorIfExists' | 'cacheSize' | 'writeBufferSize'> {
+  extends Omit<
+    DatabaseOptions<K, V>,
+    'createIfMissing' | 'errorIfExists' | 'cacheSize' | 'writeBufferSize' | 'compression'
+  > {
   /** The keyspace to use; see `open()`. The first write creates it. Defaults to `'default'`. */
   readonly keyspace?: string | undefined
   /** Use TLS. The directory holds `ca.crt`, and may hold `tls.crt` and `tls.key`. */

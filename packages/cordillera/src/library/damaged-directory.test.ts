@@ -1,4 +1,5 @@
 import { Buffer } from 'node:buffer'
+import { createHash } from 'node:crypto'
 import { cp, mkdtemp, readdir, readFile, rm, truncate, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -7,7 +8,8 @@ import { open } from './open.js'
 
 /** Damages the real files of a standalone node, and checks that no value is lost silently. */
 const KEYS = 60
-const contentOf = (n: number): Buffer => Buffer.alloc(3_000, n)
+/** Incompressible, so that the tests can find a value in a table. */
+const contentOf = (n: number): Buffer => createHash('shake128', { outputLength: 3_000 }).update(`${n}`).digest()
 let root: string
 let whole: string
 /** The state database after the first half of the keys. */

@@ -13,9 +13,10 @@ import { type Backend, embedNode } from './backend.js'
 import type { MemoryOptions } from './memory-options.js'
 
 /**
- * `acceptDamage`, `diskReserveMiB`, `logLevel` and the options for memory also apply to a standalone
- * node. Any other one makes the node listen as a member of a cluster. The options match the flags of
- * `cordillera start`. Addresses are `host:port`, and all switches default to false.
+ * `acceptDamage`, `compression`, `diskReserveMiB`, `logLevel`, `verifyTables` and the options for
+ * memory also apply to a standalone node. Any other one makes the node listen as a member of a
+ * cluster. The options match the flags of `cordillera start`. Addresses are `host:port`. Switches
+ * default to false, except `compression`.
  */
 export interface MemberOptions extends MemoryOptions {
   /** Address to listen on for other nodes and clients. Defaults to `127.0.0.1:7100`. */
@@ -46,6 +47,10 @@ export interface MemberOptions extends MemoryOptions {
   readonly locality?: string | undefined
   /** Refuse puts when less disk space than this is free. Defaults to 256. */
   readonly diskReserveMiB?: number | undefined
+  /** Compress newly written tables with Snappy. Both kinds can always be read. Defaults to true. */
+  readonly compression?: boolean | undefined
+  /** Verify all tables before opening, even those that have passed recently. Defaults to false. */
+  readonly verifyTables?: boolean | undefined
   /**
    * Open what is left of damaged data that no other node can repair. Keys may be missing or have
    * older values. The damaged database is kept beside the repaired one.
@@ -59,7 +64,7 @@ export interface MemberOptions extends MemoryOptions {
 
 export const MEMBER_OPTIONS = Object.keys(startSettings).filter((name) => name !== 'data' && name !== 'processes')
 
-const STANDALONE_OPTIONS = ['acceptDamage', 'diskReserveMiB', 'logLevel', 'memoryMiB']
+const STANDALONE_OPTIONS = ['acceptDamage', 'compression', 'diskReserveMiB', 'logLevel', 'memoryMiB', 'verifyTables']
 
 /** Separates node options from database options. A standalone node uses only a part of `config`. */
 export function splitMemberOptions<Options extends MemberOptions>(

@@ -85,13 +85,13 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
   for (const [name, value] of Object.entries({ exclusive, readOnly })) {
     if (typeof value !== 'boolean') throw badRequest(`the option "${name}" must be true or false`)
   }
-  if (isInMemory) refuseConflicts(`'${IN_MEMORY}'`, options, ['readOnly'])
+  if (isInMemory) refuseConflicts(`'${IN_MEMORY}'`, options, ['readOnly', 'compression', 'verifyTables'])
   if (readOnly) refuseConflicts('readOnly', options, ['exclusive', 'createIfMissing'])
   const sharedWith = exclusive || readOnly ? 'nobody' : isMember ? 'thread' : 'processes'
   if (options.multithreading && (isInMemory || sharedWith !== 'processes'))
     throw badRequest('other threads cannot share this database; remove the option "multithreading"')
   const start = async (path: string): Promise<Backend> => {
-    if (readOnly) return (await import('./volatile-nodes.js')).startReadOnlyNode(path, memoryMiB)
+    if (readOnly) return (await import('./volatile-nodes.js')).startReadOnlyNode(path, memoryMiB, config.verifiesTables)
     if (isMember) return startMemberNode(config)
     return startStandaloneNode(path, { ...config, isShared: !exclusive })
   }
@@ -124,8 +124,8 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
 /** Refuses the `others` unless they are false, and all options of a node that runs on a disk. */
 function refuseConflicts(mode: string, options: object, others: readonly string[]): void {
   for (const [name, value] of Object.entries(options)) {
-    const isRefused = others.includes(name) || name === 'acceptDamage' ? value : MEMBER_OPTIONS.includes(name)
-    if (isRefused && value !== undefined && name !== 'memoryMiB')
-      throw badRequest(`the option "${name}" cannot be combined with ${mode}`)
+    const needsWrites = MEMBER_OPTIONS.includes(name) && !['memoryMiB', 'compression', 'verifyTables'].includes(name)
+    const isRefused = others.includes(name) || name === 'acceptDamage' ? value : needsWrites
+    if (isRefused && value !== undefined) throw badRequest(`the option "${name}" cannot be combined with ${mode}`)
   }
 }

@@ -21,6 +21,8 @@ const LOG = { segmentBytes: 16 << 20, smallSegmentBytes: 256 << 10, prepareAfter
 
 export interface StandaloneOptions {
   readonly acceptsDamage?: boolean | undefined
+  readonly compression?: boolean
+  readonly verifiesTables?: boolean
   readonly diskReserveBytes?: number
   readonly logLevel?: LogLevel
   /** Serve the other processes that open the directory. */
@@ -36,10 +38,11 @@ export async function startStandaloneNode(path: string, options: StandaloneOptio
   const { acceptsDamage = false, isShared = false, diskReserveBytes, logLevel = 'silent' } = options
   const logger = await loggerOf(logLevel)
   const memory = planMemory(options.memoryMiB ?? EMBEDDED_MEMORY_MIB)
+  const engine = { memory: memory.engine, compression: options.compression, verifiesTables: options.verifiesTables }
   const take = (): Promise<NodeDirectory> =>
     DataDirectory.take(path, { http: '', peer: '', isShared }, (state, { mayCreate }) =>
       // There is no other copy, so open what is left. Reads of lost keys fail.
-      ClassicLevelEngine.open(state, { mayCreate, toleratesLoss: !acceptsDamage, memory: memory.engine }),
+      ClassicLevelEngine.open(state, { mayCreate, toleratesLoss: !acceptsDamage, ...engine }),
     )
   const start = async (clock: SystemClock) =>
     startOnce(await take(), clock, { path, memory, isShared, diskReserveBytes, logger })

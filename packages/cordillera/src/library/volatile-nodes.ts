@@ -8,9 +8,9 @@ import { embedStandalone, startOnce } from './standalone-node.js'
  * Starts a node that recovers the directory as its owner would, but keeps all writes in memory.
  * Throws `DIRECTORY_IN_USE` if the directory has an owner, or gets one meanwhile.
  */
-export async function startReadOnlyNode(path: string, memoryMiB: number): Promise<Backend> {
+export async function startReadOnlyNode(path: string, memoryMiB: number, verifiesTables = false): Promise<Backend> {
   const memory = planMemory(memoryMiB)
-  const directory = await openReadOnlyDirectory(path, memory.engine)
+  const directory = await openReadOnlyDirectory(path, { memory: memory.engine, verifiesTables })
   try {
     const backend = await embedStandalone((clock) => startOnce(directory, clock, { path, memory, isShared: false }))
     if (!directory.pin.isGone()) return backend

@@ -28,7 +28,8 @@ export interface SimulateOptions {
   readonly timeoutMs?: number | undefined
 }
 
-export interface SimulatedOptions<K, V> extends Omit<DatabaseOptions<K, V>, 'cacheSize' | 'writeBufferSize'> {
+export interface SimulatedOptions<K, V>
+  extends Omit<DatabaseOptions<K, V>, 'cacheSize' | 'writeBufferSize' | 'compression'> {
   /** Defaults to `'default'`. */
   readonly keyspace?: string | undefined
 }

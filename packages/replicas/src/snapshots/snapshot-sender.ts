@@ -175,7 +175,7 @@ export class SnapshotSender {
   }
 
   async #begin(stream: Stream): Promise<void> {
-    stream.bytes = await this.#shared.state.approximateBytes(stream.replica.descriptor).catch(() => 0)
+    stream.bytes = await this.#shared.state.uncompressedBytes(stream.replica.descriptor).catch(() => 0)
     if (!stream.isOver && !this.#offer(stream)) this.#end(stream)
   }
 

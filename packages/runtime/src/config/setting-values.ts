@@ -30,6 +30,8 @@ export const startSettings = {
     'memory for caches (256; less in a small container)',
     integer(MEMORY_MIB_MIN, MEMORY_MIB_MAX),
   ),
+  compression: withDefault('BOOL', 'compress stored data (true)', parseBoolean, 'true'),
+  verifyTables: toggle('verify all stored data before starting'),
   acceptDamage: toggle('open damaged data and accept the loss'),
   logLevel: withDefault('L', `lowest level to log: ${LOG_LEVELS.join(', ')} (info)`, oneOf(LOG_LEVELS), 'info'),
 } as const

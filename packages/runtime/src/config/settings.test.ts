@@ -56,6 +56,8 @@ describe('precedence', () => {
       diskReserveMiB: ['7', 7],
       drainWaitMs: ['7', 7],
       memoryMiB: ['64', 64],
+      compression: ['false', false],
+      verifyTables: ['true', true],
       acceptDamage: ['true', true],
       logLevel: ['trace', 'trace'],
     }

@@ -25,6 +25,8 @@ export interface StartConfig {
   readonly sibling?: NodeConfig['sibling']
   readonly diskReserveBytes: number
   readonly memoryMiB: number
+  readonly compression?: boolean
+  readonly verifiesTables?: boolean
   /** Open what is left of a damaged state database that no other node can repair. */
   readonly acceptsDamage: boolean
   /** How long a stopping node keeps serving. If unset, it follows the checks of `/readyz`. */
@@ -61,6 +63,8 @@ export function startConfigOf(settings: SettingValues<typeof startSettings>): St
     locality: settings.locality,
     diskReserveBytes: settings.diskReserveMiB * 2 ** 20,
     memoryMiB: settings.memoryMiB ?? serverMemoryMiB(),
+    compression: settings.compression,
+    verifiesTables: settings.verifyTables,
     acceptsDamage: settings.acceptDamage,
     ...(settings.drainWaitMs !== undefined && { drainWaitMs: settings.drainWaitMs }),
     logLevel: settings.logLevel,

@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { fork } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -77,7 +78,7 @@ it('counts each row once on its way from the write buffer into a table', async (
   const memory = { writeBufferSize: 1 << 20, cacheSize: 1 << 20 }
   const engine = await ClassicLevelEngine.open(directory, { mayCreate: true, memory })
   const span = { start: 'k', end: 'l' }
-  const megabytes = async () => ((await engine.bufferedBytes(span)) + (await engine.approximateBytes(span))) / 1e6
+  const megabytes = async () => ((await engine.bufferedBytes(span)) + (await engine.uncompressedBytes(span))) / 1e6
   try {
     for (let round = 1; round <= 5; round++) {
       const batch = engine.batch()
@@ -144,15 +145,15 @@ it('estimates the extra space that a compaction needs', async () => {
   const engine = await ClassicLevelEngine.open(directory)
   expect(engine.compactionBytes()).toBe(0)
   const MIB = 1 << 20
-  const fill = async (byte: number): Promise<void> => {
+  const fill = async (): Promise<void> => {
     const batch = engine.batch()
-    for (let i = 0; i < 12; i++) batch.put(`k${i}`, Buffer.alloc(MIB, byte))
+    for (let i = 0; i < 12; i++) batch.put(`k${i}`, randomBytes(MIB))
     await batch.write()
   }
-  await fill(1)
+  await fill()
   expect(engine.compactionBytes()).toBe(12 * MIB)
   await engine.compact({ start: 'a', end: 'z' })
-  await fill(2)
+  await fill()
   // The memtable, and the tables that it will be merged with.
   expect(engine.compactionBytes()).toBeGreaterThan(34 * MIB)
   expect(engine.compactionBytes()).toBeLessThan(40 * MIB)

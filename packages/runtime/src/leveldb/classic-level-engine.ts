@@ -2,7 +2,14 @@ import type { Buffer } from 'node:buffer'
 import { mkdir, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { CordilleraError, hasCode, type Key, sleep } from '@cordillera/base'
-import { type EngineBatch, type EngineSnapshot, type LostKeys, SizeSample, type StateEngine } from '@cordillera/storage'
+import {
+  type BoundedSpan,
+  type EngineBatch,
+  type EngineSnapshot,
+  type LostKeys,
+  SizeSample,
+  type StateEngine,
+} from '@cordillera/storage'
 import { ClassicLevel, type OpenOptions } from 'classic-level'
 import { isError, messageOf } from '../errors.js'
 import { makePrivate } from '../platform/private-directory.js'
@@ -11,7 +18,7 @@ import { SystemClock } from '../platform/system-clock.js'
 import { HeldFiles } from './held-files.js'
 import { type Database, LevelDbReads, readThreads } from './leveldb-reads.js'
 import { assertNothingLost, clearDamagedBlocks, LOST, readLostKeys, repairTables } from './repair-tables.js'
-import { verifyTables } from './verify-tables.js'
+import { TableVerifier, VERIFIED } from './table-verifier.js'
 import { WriteBuffers } from './write-buffers.js'
 
 /**
@@ -25,6 +32,7 @@ export class ClassicLevelEngine implements StateEngine {
   readonly lostKeys: readonly LostKeys[]
   readonly #db: Database
   readonly #reads: LevelDbReads
+  readonly #verifier: TableVerifier
   readonly #heldFiles: HeldFiles
   readonly #buffers: WriteBuffers
   readonly #reusedBytesMax: number
@@ -42,22 +50,26 @@ export class ClassicLevelEngine implements StateEngine {
    */
   static async open(
     directory: string,
-    { mayCreate, toleratesLoss = false, memory }: EngineOptions = { mayCreate: true },
+    { mayCreate, toleratesLoss = false, memory, compression = true, verifiesTables = false }: EngineOptions = {
+      mayCreate: true,
+    },
   ): Promise<ClassicLevelEngine> {
     await assertUnlocked(directory)
     if (!toleratesLoss) await assertNothingLost(directory)
     let wasRepaired = false
-    await verifyTables(directory).catch(async (damage) => {
+    const verifier = new TableVerifier(directory, backgroundClock)
+    await verifier.verifyClosed(verifiesTables).catch(async (damage) => {
       // Another process may have opened the database meanwhile and compacted a table away.
       await assertUnlocked(directory)
       await repairTables(directory, damage, toleratesLoss).finally(() => assertUnlocked(directory))
-      await verifyTables(directory)
+      await verifier.verifyClosed(true)
       wasRepaired = true
     })
     const lostKeys = await readLostKeys(directory)
-    const db = await openDatabase(directory, { createIfMissing: mayCreate, ...memory })
+    const db = await openDatabase(directory, { createIfMissing: mayCreate, compression, ...memory })
     await makePrivate(directory)
-    const engine = new ClassicLevelEngine(db, lostKeys, memory?.writeBufferSize)
+    await verifier.start()
+    const engine = new ClassicLevelEngine(db, verifier, lostKeys, memory?.writeBufferSize)
     engine.wasRepaired = wasRepaired
     return engine
   }
@@ -76,16 +88,32 @@ export class ClassicLevelEngine implements StateEngine {
       await clearDamagedBlocks(directory)
       await ClassicLevel.repair(directory)
     }
-    await rm(join(directory, LOST), { force: true })
-    return new ClassicLevelEngine(await openDatabase(directory, { createIfMissing: true }), [])
+    for (const name of [LOST, VERIFIED]) await rm(join(directory, name), { force: true })
+    const db = await openDatabase(directory, { createIfMissing: true })
+    const verifier = new TableVerifier(directory, backgroundClock)
+    await verifier.start()
+    return new ClassicLevelEngine(db, verifier, [])
   }
 
-  private constructor(db: Database, lostKeys: readonly LostKeys[], writeBufferBytes = 4 * MIB) {
+  private constructor(
+    db: Database,
+    verifier: TableVerifier,
+    lostKeys: readonly LostKeys[],
+    writeBufferBytes = 4 * MIB,
+  ) {
     this.#db = db
+    this.#verifier = verifier
     this.#reads = new LevelDbReads(db)
+    this.#reads.onError = (error) => {
+      if (isDamage(messageOf(error))) verifier.suspect()
+      throw error
+    }
     this.#buffers = new WriteBuffers(db.location)
-    const clock = new SystemClock({ holdsProcess: false })
-    this.#heldFiles = new HeldFiles({ directory: db.location, clock, inPool: (call) => readThreads.run(call) })
+    this.#heldFiles = new HeldFiles({
+      directory: db.location,
+      clock: backgroundClock,
+      inPool: (call) => readThreads.run(call),
+    })
     this.#reusedBytesMax = Math.max(REUSED_BATCH_BYTES_MIN, 3 * writeBufferBytes)
     this.lostKeys = lostKeys
   }
@@ -94,8 +122,20 @@ export class ClassicLevelEngine implements StateEngine {
     return this.#reads.isSlow
   }
 
+  get failure(): CordilleraError | undefined {
+    return this.#verifier.failure
+  }
+
+  onDamagedRow(): void {
+    this.#verifier.suspect()
+  }
+
   get(key: Key): Uint8Array | undefined {
-    return this.#reads.get(key)
+    try {
+      return this.#reads.get(key)
+    } catch (error) {
+      return this.#reads.onError(error)
+    }
   }
 
   snapshot(): EngineSnapshot {
@@ -156,10 +196,11 @@ export class ClassicLevelEngine implements StateEngine {
   /** `_write` leaves the batch open. It has no guards, so the database must stay open meanwhile. */
   async #write(batch: Batch, bytes: number): Promise<void> {
     if (this.#isClosing) throw new CordilleraError('CLOSED')
+    this.#verifier.maySave = true
     if (bytes >= LARGE_BATCH_BYTES) this.#heldFiles.expectCompactions()
     const writing = batch._write(DURABLY)
     this.#writes.add(writing)
-    await writing.finally(() => this.#writes.delete(writing))
+    await writing.catch(this.#reads.onError).finally(() => this.#writes.delete(writing))
     if (this.#spareBatches.length === SPARE_BATCHES_MAX || bytes > this.#reusedBytesMax) return batch.close()
     batch._clear()
     this.#spareBatches.push(batch)
@@ -167,6 +208,10 @@ export class ClassicLevelEngine implements StateEngine {
 
   approximateBytes({ start, end }: { readonly start: Key; readonly end: Key }): Promise<number> {
     return this.#reads.approximateBytes(start, end)
+  }
+
+  async uncompressedBytes(span: BoundedSpan): Promise<number> {
+    return this.#verifier.uncompressedBytes(span, await this.approximateBytes(span))
   }
 
   bufferedBytes(span: { readonly start: Key; readonly end: Key }): Promise<number> {
@@ -192,6 +237,7 @@ export class ClassicLevelEngine implements StateEngine {
     this.#isClosing = true
     await Promise.allSettled(this.#writes)
     await this.#heldFiles.close()
+    await this.#verifier.close()
     await this.#db.close()
   }
 }
@@ -211,18 +257,22 @@ interface Batch {
 export interface EngineOptions {
   readonly mayCreate: boolean
   readonly toleratesLoss?: boolean
+  /** Applies to new tables. Defaults to true. */
+  readonly compression?: boolean | undefined
+  /** Verify all tables before opening, even those that have passed recently. */
+  readonly verifiesTables?: boolean | undefined
   /** Defaults to the sizes of `classic-level`. */
   readonly memory?: { readonly writeBufferSize: number; readonly cacheSize: number }
 }
 
 const MIB = 1 << 20
+const backgroundClock = new SystemClock({ holdsProcess: false })
 
 /** Measured; see `packages/storage/decisions/state/0004-classic-level-options.md`. */
 const OPTIONS = {
   keyEncoding: 'utf8',
   valueEncoding: 'buffer',
   maxFileSize: 8 * MIB,
-  compression: false,
 } as const
 
 /** A memtable can exceed the largest `writeBufferSize` by one batch. */

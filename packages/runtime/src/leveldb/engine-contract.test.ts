@@ -1,4 +1,5 @@
 import { Buffer } from 'node:buffer'
+import { randomBytes } from 'node:crypto'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -220,7 +221,7 @@ function testIteration(test: Define): void {
     const span = { start: 'k', end: 'l' }
     const keys = Array.from({ length: 100 }, (_, i) => `k${100 + i}`)
     await write(engine, (batch) => {
-      for (const key of [...keys, 'j', 'l']) batch.put(key, Buffer.alloc(5000, 1))
+      for (const key of [...keys, 'j', 'l']) batch.put(key, randomBytes(5000))
     })
     await engine.compact(span)
     const bytes = await engine.approximateBytes(span)

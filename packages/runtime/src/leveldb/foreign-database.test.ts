@@ -49,9 +49,9 @@ it.each(['ldb', 'sst', 'log'] as const)('reads a healthy .%s file, and refuses a
   await expect(countEntries(source)).rejects.toMatchObject(refusalOf(path))
 })
 
-it('still counts a compressed index as damage in our own tables', async () => {
+it('reads a compressed index', async () => {
   const { path } = await sourceWith('ldb')
-  expect(findDamagedBlocks(readFileSync(path))).toEqual([{ first: undefined, last: undefined }])
+  expect(findDamagedBlocks(readFileSync(path))).toEqual([])
 })
 
 it('names a table that is cut off or missing, and a damaged manifest', async () => {

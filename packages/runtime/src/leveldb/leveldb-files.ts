@@ -20,7 +20,7 @@ export interface KeyBytes {
   readonly last: Buffer | undefined
 }
 
-const LOG_BLOCK_BYTES = 32 << 10
+export const LOG_BLOCK_BYTES = 32 << 10
 const LOG_HEADER_BYTES = 7
 const BLOCK_TRAILER_BYTES = 5
 const SNAPPY_BLOCK_TYPE = 1
@@ -30,8 +30,7 @@ const TABLE_MAGIC = Buffer.from('57fb808b247547db', 'hex')
 const KEY_TRAILER_BYTES = 8
 
 /** Yields undefined for an invalid fragment. Its length may be wrong, so the next byte is tried. */
-function* readLogFragments(file: Buffer): Generator<{ readonly type: number; readonly data: Buffer } | undefined> {
-  let at = 0
+function* readLogFragments(file: Buffer, at = 0): Generator<{ type: number; data: Buffer; end: number } | undefined> {
   while (at + LOG_HEADER_BYTES <= file.length) {
     const left = LOG_BLOCK_BYTES - (at % LOG_BLOCK_BYTES)
     if (left < LOG_HEADER_BYTES) {
@@ -42,19 +41,19 @@ function* readLogFragments(file: Buffer): Generator<{ readonly type: number; rea
     const type = file[at + 6]!
     const fits = type >= 1 && type <= 4 && end <= Math.min(file.length, at + left)
     const isValid = fits && unmask(file.readUInt32LE(at)) === crc32c(file.subarray(at + 6, end))
-    yield isValid ? { type, data: file.subarray(at + LOG_HEADER_BYTES, end) } : undefined
+    yield isValid ? { type, data: file.subarray(at + LOG_HEADER_BYTES, end), end } : undefined
     at = isValid ? end : at + 1
   }
 }
 
 /** Stops at the first invalid record, such as a torn tail. LevelDB reports other damage itself. */
-function* readLogRecords(file: Buffer): Generator<Buffer> {
+function* readLogRecords(file: Buffer, from: number): Generator<{ record: Buffer; end: number }> {
   let parts: Buffer[] = []
-  for (const fragment of readLogFragments(file)) {
+  for (const fragment of readLogFragments(file, from)) {
     if (fragment === undefined) return
     parts.push(fragment.data)
     if (fragment.type === 1 || fragment.type === 4) {
-      yield parts.length === 1 ? parts[0]! : Buffer.concat(parts)
+      yield { record: Buffer.concat(parts), end: fragment.end }
       parts = []
     }
   }
@@ -74,21 +73,27 @@ export interface Manifest {
   /** The number of the oldest log that the database needs. */
   readonly logNumber: number
   readonly tables: readonly TableFile[]
+  /** The offset after the last complete record. */
+  readonly end: number
 }
 
-/** Returns undefined for a `MANIFEST` in an unknown format, such as that of RocksDB. */
-export function tryReadManifest(file: Buffer): Manifest | undefined {
+/**
+ * Applies the records from the offset `from` on to the tables `known`. Returns undefined for a
+ * `MANIFEST` in an unknown format, such as that of RocksDB.
+ */
+export function tryReadManifest(file: Buffer, from = 0, known: readonly TableFile[] = []): Manifest | undefined {
   try {
-    return readManifest(file)
+    return readManifest(file, from, known)
   } catch {
     return undefined
   }
 }
 
-function readManifest(file: Buffer): Manifest {
-  const tables = new Map<number, TableFile>()
+function readManifest(file: Buffer, from: number, known: readonly TableFile[]): Manifest {
+  const tables = new Map(known.map((table) => [table.number, table]))
   let logNumber = 0
-  for (const record of readLogRecords(file)) {
+  for (const { record, end } of readLogRecords(file, from)) {
+    from = end
     const reader = new ByteReader(record)
     while (reader.remaining > 0) {
       const tag = reader.varint()
@@ -109,17 +114,12 @@ function readManifest(file: Buffer): Manifest {
       } else throw corrupt(`unknown manifest tag ${tag}`)
     }
   }
-  return { logNumber, tables: [...tables.values()] }
+  return { logNumber, tables: [...tables.values()], end: from }
 }
 
 /** The key spans of a table's damaged blocks, or the span of all keys if they are unknown. */
 export function findDamagedBlocks(file: Buffer): readonly KeyBytes[] {
-  return inspectBlocks(file, (offset, bytes) => isBlockIntact(file, offset, bytes))
-}
-
-/** Unlike our own tables, those of other programs may have a compressed index. */
-export function isForeignTableIntact(file: Buffer): boolean {
-  return inspectBlocks(file, (offset, bytes) => isBlockIntact(file, offset, bytes), { allowsSnappy: true }).length === 0
+  return inspectBlocks(file)
 }
 
 /**
@@ -135,38 +135,44 @@ export function repairTable(file: Buffer): readonly KeyBytes[] {
   })
 }
 
-function inspectBlocks(
-  file: Buffer,
-  isIntact: (offset: number, bytes: number) => boolean,
-  { allowsSnappy = false } = {},
-): readonly KeyBytes[] {
-  const damaged: KeyBytes[] = []
-  const readBlock = (handle: ByteReader): Buffer => {
-    const [offset, bytes] = [handle.varint(), handle.varint()]
-    if (!isIntact(offset, bytes)) throw corrupt('a block is damaged')
-    const [block, type] = [file.subarray(offset, offset + bytes), file[offset + bytes]]
-    if (allowsSnappy && type === SNAPPY_BLOCK_TYPE) return decompressSnappy(block)
-    if (type !== 0) throw corrupt('an index is compressed')
-    return block
-  }
+type BlockCheck = (offset: number, bytes: number) => boolean
+
+function inspectBlocks(file: Buffer, check?: BlockCheck): readonly KeyBytes[] {
   try {
-    const footer = file.subarray(file.length - FOOTER_BYTES)
-    if (file.length < FOOTER_BYTES || !footer.subarray(-8).equals(TABLE_MAGIC)) throw corrupt('the table has no footer')
-    const handles = new ByteReader(footer)
-    // This is the Bloom filter.
-    for (const { value } of readBlockEntries(readBlock(handles))) readBlock(new ByteReader(value))
-    let first: Buffer | undefined
-    for (const { key, value } of readBlockEntries(readBlock(handles))) {
-      const last = key.subarray(0, -KEY_TRAILER_BYTES)
-      const handle = new ByteReader(value)
-      if (!isIntact(handle.varint(), handle.varint())) damaged.push({ first, last })
-      first = last
-    }
+    return [...readBlocks(file, check)].filter(({ isIntact }) => !isIntact).map(({ first, last }) => ({ first, last }))
   } catch (error) {
     if (!(error instanceof CordilleraError)) throw error
     return [{ first: undefined, last: undefined }]
   }
-  return damaged
+}
+
+/** Checks and yields each block of rows. Throws `CORRUPT` if another part of the table is damaged. */
+export function* readBlocks(file: Buffer, check: BlockCheck = (offset, bytes) => isBlockIntact(file, offset, bytes)) {
+  const readBlock = (handle: ByteReader): Buffer => {
+    const [offset, bytes] = [handle.varint(), handle.varint()]
+    if (!check(offset, bytes)) throw corrupt('a block is damaged')
+    const [block, type] = [file.subarray(offset, offset + bytes), file[offset + bytes]]
+    if (type === SNAPPY_BLOCK_TYPE) return decompressSnappy(block)
+    if (type !== 0) throw corrupt('a block has an unknown compression')
+    return block
+  }
+  const footer = file.subarray(file.length - FOOTER_BYTES)
+  if (file.length < FOOTER_BYTES || !footer.subarray(-8).equals(TABLE_MAGIC)) throw corrupt('the table has no footer')
+  const handles = new ByteReader(footer)
+  // This is the Bloom filter.
+  for (const { value } of readBlockEntries(readBlock(handles))) readBlock(new ByteReader(value))
+  let first: Buffer | undefined
+  for (const { key, value } of readBlockEntries(readBlock(handles))) {
+    const last = key.subarray(0, -KEY_TRAILER_BYTES)
+    const handle = new ByteReader(value)
+    const [offset, bytes] = [handle.varint(), handle.varint()]
+    const isIntact = check(offset, bytes)
+    // A Snappy block starts with its uncompressed length.
+    const isSnappy = isIntact && file[offset + bytes] === SNAPPY_BLOCK_TYPE
+    const savedBytes = isSnappy ? new ByteReader(file, offset).varint() - bytes : 0
+    yield { first, last, isIntact, end: offset + bytes + BLOCK_TRAILER_BYTES, savedBytes }
+    first = last
+  }
 }
 
 function isBlockIntact(file: Buffer, offset: number, bytes: number): boolean {

@@ -25,6 +25,10 @@ export const readThreads = new ReadThreads(process.env.UV_THREADPOOL_SIZE)
 
 /** The reading half of `ClassicLevelEngine`. It times its calls to notice when LevelDB is slow. */
 export class LevelDbReads {
+  /** Sees the error of each failed read, and throws it. */
+  onError = (error: unknown): never => {
+    throw error
+  }
   readonly #db: Database
   readonly #stalls: ReadStalls
   readonly #keyBytes = Buffer.allocUnsafeSlow(512)
@@ -58,7 +62,7 @@ export class LevelDbReads {
     const db = this.#db
     const snapshot = this.#timed(() => db.snapshot())
     // Without a snapshot, `getMany` would take one on the event loop, which needs the mutex.
-    const getMany = (keys: Key[]) => db.getMany(keys, { snapshot })
+    const getMany = (keys: Key[]) => db.getMany(keys, { snapshot }).catch(this.onError)
     return {
       getMany: (keys) => readThreads.lookUp(getMany, keys),
       iterate: ({ start, end, reverse, isBulk }) => {
@@ -104,7 +108,7 @@ export class LevelDbReads {
       if (iterator === undefined && this.#stalls.isContended) await this.#awaitMutex()
       iterator ??= this.#timed(open)
       const startMs = monotonicMs()
-      rows = await this.#limited(() => iterator!.nextv(count))
+      rows = await this.#limited(() => iterator!.nextv(count)).catch(this.onError)
       const elapsedMs = monotonicMs() - startMs
       if (elapsedMs >= CHUNK_STALL_MS) this.#stalls.onRead(elapsedMs)
       return rows

@@ -11,9 +11,11 @@ import { nameOf } from './verify-tables.js'
 
 /** Tables never change, so links suffice. The other files are small, and are copied. */
 const TABLE = /^\d+\.ldb$/
-const OTHER_FILE = /^(?:CURRENT|LOST|MANIFEST-\d+|\d+\.log)$/
+const OTHER_FILE = /^(?:CURRENT|LOST|VERIFIED|MANIFEST-\d+|\d+\.log)$/
 /** More file numbers than a compaction that is already running could use. */
 const BLOCKED_NAMES = 32
+
+export type ReadOptions = Pick<EngineOptions, 'memory' | 'verifiesTables'>
 
 /** The temporary directories that are in use. A process may end without closing its databases. */
 const scratches = new Set<string>()
@@ -25,14 +27,14 @@ const scratches = new Set<string>()
  * `source` must be an absolute path. If it changes, reads may fail or miss rows. Throws what
  * `ClassicLevelEngine.open` throws, or `CONFIG_INVALID` if there is no temporary directory.
  */
-export async function openReadOnlyEngine(source: string, memory: EngineOptions['memory']): Promise<StateEngine> {
+export async function openReadOnlyEngine(source: string, options: ReadOptions): Promise<StateEngine> {
   const scratch = await createScratch()
   const state = join(scratch, 'state')
   let base: StateEngine | undefined
   try {
     await mkdir(state)
     await linkFiles(source, state)
-    base = await ClassicLevelEngine.open(state, { mayCreate: false, toleratesLoss: true, ...(memory && { memory }) })
+    base = await ClassicLevelEngine.open(state, { mayCreate: false, toleratesLoss: true, ...options })
     await blockCompactions(state)
     return new ScratchEngine(base, scratch)
   } catch (error) {

@@ -94,7 +94,7 @@ function overlaps({ firstKey, lastKey }: TableFile, first: Buffer, last: Buffer)
 }
 
 /** Replaces a file atomically: after a crash it has the old or the new content. */
-async function replaceFile(path: string, content: Uint8Array): Promise<void> {
+export async function replaceFile(path: string, content: Uint8Array): Promise<void> {
   const file = await open(`${path}.new`, 'w')
   try {
     await file.writeFile(content)

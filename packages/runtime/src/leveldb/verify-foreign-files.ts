@@ -1,7 +1,7 @@
 import { readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
-import { isForeignTableIntact, isLogDamaged, tryReadManifest } from './leveldb-files.js'
+import { findDamagedBlocks, isLogDamaged, tryReadManifest } from './leveldb-files.js'
 import { nameOf } from './verify-tables.js'
 
 const RESTORE = 'Restore the database from a backup'
@@ -33,7 +33,7 @@ export async function verifyForeignFiles(copy: string, source: string): Promise<
   for (const { number, bytes } of tables) {
     // Before version 1.14, LevelDB named its tables `.sst`.
     const name = [nameOf(number), nameOf(number, 'sst')].find((name) => names.has(name)) ?? nameOf(number)
-    if (!isForeignTableIntact((await read(name)).subarray(0, bytes))) throw refusal(name, 'damaged')
+    if (findDamagedBlocks((await read(name)).subarray(0, bytes)).length > 0) throw refusal(name, 'damaged')
   }
   for (const name of names) {
     const isLiveLog = name.endsWith('.log') && Number.parseInt(name, 10) >= logNumber

@@ -1,4 +1,5 @@
 import { Buffer } from 'node:buffer'
+import { createHash } from 'node:crypto'
 import { mkdir, mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -16,11 +17,15 @@ beforeEach(async () => {
 })
 afterEach(() => rm(root, { recursive: true, force: true }))
 
-/** Creates a database with one table of several blocks, and returns the table's path. */
+const noise = (bytes: number, seed: number) =>
+  createHash('shake128', { outputLength: bytes }).update(`${seed}`).digest()
+const halfNoise = (seed: number) => Buffer.concat([noise(25, seed), Buffer.alloc(25)])
+
+/** Creates a database with one table of compressed blocks, and returns the table's path. */
 async function writeTable(): Promise<string> {
   const engine = await ClassicLevelEngine.open(directory)
   const batch = engine.batch()
-  for (let i = 0; i < 200; i++) batch.put(`key ${String(i).padStart(3, '0')}`, Buffer.alloc(50, i))
+  for (let i = 0; i < 200; i++) batch.put(`key ${String(i).padStart(3, '0')}`, halfNoise(i))
   await batch.write()
   await engine.close()
   // LevelDB moves its log into a table.
@@ -37,6 +42,7 @@ it('computes the CRC-32C test vectors', () => {
 
 it('finds a flipped bit anywhere in a table, and names the affected keys', async () => {
   const file = await readFile(await writeTable())
+  expect(file.length).toBeLessThan(200 * 50)
   expect(findDamagedBlocks(file)).toEqual([])
   const handles = 48 - 8
   for (let at = 0; at < file.length; at++) {
@@ -85,7 +91,7 @@ it('corrects any single flipped bit of a block', async () => {
 it('finds a damaged key in the oldest table of a large database before it opens', async () => {
   const oldest = await writeTable()
   const engine = await ClassicLevelEngine.open(directory)
-  const value = Buffer.alloc(8 << 20)
+  const value = noise(8 << 20, 0)
   // Ascending keys keep the tables disjoint, so no compaction rewrites the oldest one.
   for (let i = 10; i < 50; i++) {
     const batch = engine.batch()
@@ -123,7 +129,7 @@ it('repairs a database with any sector of a table zeroed', async () => {
     const engine = await ClassicLevelEngine.repair(directory, async () => {})
     const iterator = engine.snapshot().iterate({ start: '', end: null, reverse: false })
     for (const [key, value] of await iterator.next(1000)) {
-      expect(value).toEqual(Buffer.alloc(50, Number(key.slice(4))))
+      expect(value).toEqual(halfNoise(Number(key.slice(4))))
     }
     await engine.close()
     for (const name of await readdir(directory)) await rm(join(directory, name), { recursive: true })
@@ -135,7 +141,7 @@ it('remembers which keys a damaged block had, and no others', async () => {
   const first = await ClassicLevelEngine.open(directory)
   const batch = first.batch()
   // The large value ends its block, which puts a block boundary between 0x7f and 0x80.
-  for (let n = 0; n < 200; n++) batch.put(keyOf(n), Buffer.alloc(n === 99 ? 5000 : 500, n))
+  for (let n = 0; n < 200; n++) batch.put(keyOf(n), noise(n === 99 ? 5000 : 500, n))
   await batch.write()
   await first.close()
   await (await ClassicLevelEngine.open(directory)).close()
@@ -143,7 +149,7 @@ it('remembers which keys a damaged block had, and no others', async () => {
   const path = join(directory, name!)
   const file = await readFile(path)
   for (const n of [3, 99, 100, 199]) {
-    const at = file.indexOf(Buffer.alloc(500, n))
+    const at = file.indexOf(noise(500, n))
     await writeFile(path, Buffer.from(file).fill(0xff, at + 10, at + 30))
     const engine = await ClassicLevelEngine.open(directory, { mayCreate: false, toleratesLoss: true })
     const missing = Array.from({ length: 200 }, (_, i) => keyOf(i)).filter((key) => engine.get(key) === undefined)

@@ -1,41 +1,43 @@
 import type { Buffer } from 'node:buffer'
 import { readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { CordilleraError } from '@cordillera/base'
+import { CordilleraError, hasCode } from '@cordillera/base'
 import { splitKeyspace } from '@cordillera/ranges'
 import { isOutOfDescriptors, type LostKeys } from '@cordillera/storage'
+import { setImmediate } from '../platform/host-timers.js'
 import { awaitSpareDescriptors } from '../platform/spare-descriptors.js'
-import { findDamagedBlocks, type TableFile, tryReadManifest } from './leveldb-files.js'
+import { readBlocks, type TableFile, tryReadManifest } from './leveldb-files.js'
+import type { TableSizes } from './table-sizes.js'
+
+/** The uncompressed size of a part. Each takes one turn of the event loop. */
+const PART_BYTES = 2 << 20
 
 /**
- * Verifies every table of a closed LevelDB database. Throws `STATE_DAMAGED` with the name of the
- * first damaged file and the keys that it may have lost.
- *
- * This must finish before LevelDB opens, because LevelDB does not verify its tables. A damaged key
- * would read as missing, and the next compaction would give it a valid checksum.
- *
- * Holds two tables in memory at a time, and yields to the event loop between tables.
+ * Verifies a table, and measures its compression on the way. Throws `STATE_DAMAGED` with the name
+ * of the file and the keys that it may have lost.
  */
-export async function verifyTables(directory: string): Promise<void> {
-  const tables = await listTables(directory)
-  let reading = tables[0] && readTable(directory, tables[0])
-  for (const [index, table] of tables.entries()) {
-    const file = await reading
-    const next = tables[index + 1]
-    reading = next && readTable(directory, next)
-    verifyTable(table, file)
-  }
-}
-
-function verifyTable({ number, bytes, firstKey }: TableFile, file: Buffer | undefined): void {
+export async function verifyTable(table: TableFile, file: Buffer | undefined): Promise<TableSizes> {
+  const { number, bytes, firstKey, lastKey } = table
   const name = nameOf(number)
   if (file === undefined) throw damaged(name, 'is missing or cannot be read')
   if (file.length !== bytes) throw damaged(name, `has ${file.length} bytes instead of ${bytes}`)
-  const [span] = findDamagedBlocks(file)
-  if (span === undefined) return
-  const { first, last } = span
-  if (last === undefined) throw damaged(name, 'is damaged')
-  throw damaged(name, `is damaged: ${describeSpan({ first: (first ?? firstKey).toString(), last: last.toString() })}`)
+  const parts: TableSizes['parts'][number][] = []
+  let [start, saved] = [0, 0]
+  try {
+    for (const { first = firstKey, last, isIntact, end, savedBytes } of readBlocks(file)) {
+      if (!isIntact) throw damaged(name, `is damaged: ${describeSpan({ first: `${first}`, last: `${last}` })}`)
+      saved += savedBytes
+      if (end - start + saved < PART_BYTES || last.compare(lastKey) >= 0) continue
+      parts.push([last.toString('latin1'), end - start, end - start + saved])
+      start = end
+      saved = 0
+      await new Promise((resolve) => setImmediate(resolve))
+    }
+  } catch (error) {
+    throw hasCode(error, 'STATE_DAMAGED') ? error : damaged(name, 'is damaged')
+  }
+  parts.push([lastKey.toString('latin1'), bytes - start, bytes - start + saved])
+  return { first: firstKey.toString('latin1'), parts }
 }
 
 export function describeSpan({ first, last }: LostKeys): string {
@@ -85,7 +87,7 @@ export function nameOf(number: number, type = 'ldb'): string {
   return `${String(number).padStart(6, '0')}.${type}`
 }
 
-function damaged(file: string, what: string): CordilleraError {
+export function damaged(file: string, what: string): CordilleraError {
   return new CordilleraError('STATE_DAMAGED', {
     detail: `the file ${file} of the state database ${what}`,
     details: { file },

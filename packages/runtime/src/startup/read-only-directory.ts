@@ -7,8 +7,7 @@ import { directoryError } from '../directory/claim-directory.js'
 import { isOwnEntry, LOG, refuseForeignContents, refuseSiblingStores, STATE } from '../directory/directory-contents.js'
 import { lockDirectory } from '../directory/directory-lock.js'
 import { tryReadOwner } from '../directory/owner-file.js'
-import type { EngineOptions } from '../leveldb/classic-level-engine.js'
-import { openReadOnlyEngine } from '../leveldb/read-only-engine.js'
+import { openReadOnlyEngine, type ReadOptions } from '../leveldb/read-only-engine.js'
 import { NodeDisk } from '../platform/node-disk.js'
 import { release } from '../version.js'
 import type { NodeDirectory } from './data-directory.js'
@@ -20,7 +19,7 @@ import type { NodeDirectory } from './data-directory.js'
  *
  * `path` must be absolute. Throws `DIRECTORY_IN_USE` while the directory has an owner.
  */
-export async function openReadOnlyDirectory(path: string, memory: EngineOptions['memory']): Promise<NodeDirectory> {
+export async function openReadOnlyDirectory(path: string, options: ReadOptions): Promise<NodeDirectory> {
   const identityFiles = NodeDisk.forReading(path)
   const logFiles = NodeDisk.forReading(join(path, LOG))
   let pin: NodeDirectory['pin'] | undefined
@@ -39,7 +38,7 @@ export async function openReadOnlyDirectory(path: string, memory: EngineOptions[
     const identityDisk = await OverlayDisk.over(identityFiles, isOwnEntry)
     await readProtocol(identityDisk, release)
     const logDisk = existsSync(join(path, LOG)) ? await OverlayDisk.over(logFiles) : new OverlayDisk()
-    const opening = openReadOnlyEngine(join(path, STATE), memory)
+    const opening = openReadOnlyEngine(join(path, STATE), options)
     engine = opening
     // The node explains damage, and never replaces the database of a range without other replicas.
     await opening.catch((error) => (hasCode(error, 'STATE_DAMAGED') ? undefined : Promise.reject(error)))

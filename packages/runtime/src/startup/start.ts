@@ -81,8 +81,9 @@ async function startOnce(
   const authenticator = tls && new Authenticator({ clock, logger, hashToken, auditsWrites: config.auditsWrites })
   if (config.isInsecure)
     logger.warn('insecure', { detail: 'anybody who can reach this node can read and change all data; use --tls-dir' })
+  const { compression, verifiesTables } = config
   const directory = await DataDirectory.take(config.dataPath, addresses, (state, { mayCreate }) =>
-    ClassicLevelEngine.open(state, { mayCreate, memory: memory.engine }),
+    ClassicLevelEngine.open(state, { mayCreate, memory: memory.engine, compression, verifiesTables }),
   )
   const { openFilesMax, httpConnectionsMax, peerConnectionsMax } = descriptorLimits()
   if (openFilesMax < OPEN_FILES_WANTED) logger.warn('few-descriptors', { openFilesMax, wanted: OPEN_FILES_WANTED })

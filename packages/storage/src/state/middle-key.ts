@@ -2,7 +2,7 @@ import { type BackgroundBudget, type Key, keyAfter } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 import { dataSpan, keyOfData } from './engine/engine-keys.js'
 import { edgeKey } from './engine/read-rows.js'
-import type { StateEngine } from './engine/state-engine.js'
+import { type StateEngine, uncompressedBytes } from './engine/state-engine.js'
 
 const ROWS_MAX = 512
 /** With this many samples, the result is off by at most 1/256 of the span. */
@@ -19,7 +19,7 @@ const PROBES_MAX = 64
 export async function estimateMiddleKey(engine: StateEngine, span: Span): Promise<Key | undefined> {
   const { start, end } = dataSpan(span)
   const [total, first, last] = await Promise.all([
-    engine.approximateBytes({ start, end }),
+    uncompressedBytes(engine, { start, end }),
     edgeKey(engine, { start, end, reverse: false }),
     edgeKey(engine, { start, end, reverse: true }),
   ])
@@ -28,7 +28,7 @@ export async function estimateMiddleKey(engine: StateEngine, span: Span): Promis
   let [low, high] = [first, last]
   for (let probes = 0; probes < PROBES_MAX && low < high; probes++) {
     const probe = keyBetween(low, high)
-    const excess = (await engine.approximateBytes({ start, end: probe })) / total - 1 / 2
+    const excess = (await uncompressedBytes(engine, { start, end: probe })) / total - 1 / 2
     if (excess > TOLERANCE) {
       const before = await edgeKey(engine, { start, end: probe, reverse: true })
       if (before === undefined || before <= first) break

@@ -468,11 +468,17 @@ export class StateStore {
     return this.#deps.engine.approximateBytes(dataSpan(span))
   }
 
-  /** `bytes` adds the recent writes to `tableBytes`. A running flush may count twice. */
+  /** Like {@link approximateBytes}, but before compression: what a scan or a snapshot carries. */
+  uncompressedBytes(span: Span): Promise<number> {
+    if (this.#deps.writer.refusal() !== undefined) return Promise.resolve(0)
+    return this.#deps.engine.uncompressedBytes(dataSpan(span))
+  }
+
+  /** Uncompressed. `bytes` adds the recent writes to `tableBytes`. A running flush may count twice. */
   async sizeOf(span: Span): Promise<{ readonly bytes: number; readonly tableBytes: number }> {
     const { engine, memtables } = this.#deps
     const recentBytes = memtables.bytesIn(span) + (await engine.bufferedBytes(dataSpan(span)))
-    const tableBytes = await this.approximateBytes(span)
+    const tableBytes = await this.uncompressedBytes(span)
     return { bytes: tableBytes + recentBytes, tableBytes }
   }
 
@@ -503,7 +509,7 @@ export class StateStore {
   /** A key that roughly halves the span's bytes. Undefined with fewer than two keys. */
   async middleKey(span: Span): Promise<Key | undefined> {
     const { engine } = this.#deps
-    if ((await this.approximateBytes(span)) > SCANNED_BYTES_MAX) {
+    if ((await this.uncompressedBytes(span)) > SCANNED_BYTES_MAX) {
       this.#assertServing()
       const estimate = await this.#track(estimateMiddleKey(engine, span))
       if (estimate !== undefined) return estimate
@@ -599,7 +605,7 @@ export class StateStore {
   }
 
   get failure(): CordilleraError | undefined {
-    return this.#deps.writer.failure
+    return this.#deps.writer.failure ?? this.#deps.engine.failure
   }
 
   /**

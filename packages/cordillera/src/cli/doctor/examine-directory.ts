@@ -193,7 +193,7 @@ function unresponsive(pid: number, http: string): Finding {
     code: 'NODE_DOWN',
     severity: 'warning',
     title: 'The node does not answer',
-    cause: `Process ${pid} exists, but there is no answer at ${http}. After a start, it verifies its data first.`,
+    cause: `Process ${pid} exists, but there is no answer at ${http}. After a start, it may verify its data first.`,
     next: `see whether it is frozen or waits for its disk: ps -o stat,cmd -p ${pid}`,
   })
 }

@@ -15,6 +15,7 @@ import type {
   LostKeys,
   StateEngine,
 } from './state-engine.js'
+import { uncompressedBytes } from './state-engine.js'
 
 /**
  * Wraps an engine that may lose or alter data, so that such reads throw `STATE_DAMAGED`.
@@ -53,7 +54,7 @@ export class CheckedEngine implements StateEngine {
     for await (const rows of chunksOf(engine, BATCHES)) {
       for (const [key, row] of rows) {
         numbers.push(numberOfBatch(key))
-        first = Number(asBuffer(openRow(key, row)).toString())
+        first = Number(asBuffer(openRowOf(engine, key, row)).toString())
       }
     }
     const last = numbers.at(-1) ?? 0
@@ -75,6 +76,10 @@ export class CheckedEngine implements StateEngine {
     this.#garbage = garbage
     this.#first = next
     this.#next = next
+  }
+
+  get failure(): CordilleraError | undefined {
+    return this.#engine.failure
   }
 
   get isSlow(): boolean {
@@ -138,6 +143,10 @@ export class CheckedEngine implements StateEngine {
     return this.#engine.approximateBytes(span)
   }
 
+  uncompressedBytes(span: BoundedSpan): Promise<number> {
+    return uncompressedBytes(this.#engine, span)
+  }
+
   async bufferedBytes(span: BoundedSpan): Promise<number> {
     return this.#engine.bufferedBytes?.(span) ?? 0
   }
@@ -176,7 +185,7 @@ export class CheckedEngine implements StateEngine {
 
   #check(key: Key, row: Uint8Array | undefined): Uint8Array | undefined {
     if (row !== undefined) {
-      const value = openRow(key, row)
+      const value = openRowOf(this.#engine, key, row)
       return value.length === 0 && this.#isLost(key, key) ? undefined : value
     }
     if (this.#isLost(key, key)) throw lostKeys(key)
@@ -188,7 +197,7 @@ export class CheckedEngine implements StateEngine {
     const next = async (count: number): Promise<readonly EngineRow[]> => {
       // Update the rows in place, because a scan has thousands.
       const rows = (await iterator.next(count)) as [Key, Uint8Array][]
-      for (const row of rows) row[1] = openRow(row[0], row[1])
+      for (const row of rows) row[1] = openRowOf(this.#engine, row[0], row[1])
       if (this.#lost.length === 0) return rows
       const reached = rows.at(-1)?.[0]
       const [first, last] = reverse ? [reached ?? start, end] : [start, reached ?? end]
@@ -242,6 +251,15 @@ const SETTLED_BATCHES = 64
 /** The most markers that one batch deletes. */
 const GARBAGE_MAX = 1024
 const DELETES_PER_TURN = 256
+
+function openRowOf(engine: StateEngine, key: Key, row: Uint8Array): Uint8Array {
+  try {
+    return openRow(key, row)
+  } catch (error) {
+    engine.onDamagedRow?.()
+    throw error
+  }
+}
 
 function lostKeys(engineKey: Key): CordilleraError {
   const detail = 'the data stored here was lost when the state database was damaged'

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import type { Clock, Key } from '@cordillera/base'
+import type { Clock, CordilleraError, Key } from '@cordillera/base'
 import { MemoryEngine } from './memory-engine.js'
 import type {
   BoundedSpan,
@@ -25,6 +25,10 @@ export class OverlayEngine implements StateEngine {
     this.lostKeys = base.lostKeys ?? []
     this.#base = base
     this.#changes = new MemoryEngine({ clock })
+  }
+
+  get failure(): CordilleraError | undefined {
+    return this.#base.failure
   }
 
   get isSlow(): boolean {

@@ -1,4 +1,4 @@
-import type { Key } from '@cordillera/base'
+import type { CordilleraError, Key } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 
 /**
@@ -10,6 +10,10 @@ export interface StateEngine {
   readonly wasRepaired?: boolean
   /** Key spans in which rows were lost. If a key there has no row, its value is unknown. */
   readonly lostKeys?: readonly LostKeys[]
+  /** Set once the engine has found damage in its open files. The store must then stop. */
+  readonly failure?: CordilleraError | undefined
+  /** Reports a row with a wrong checksum, so that the engine can look for the damaged file. */
+  onDamagedRow?(): void
   /** True while {@link get} is likely to block. Read through a snapshot then (decision 0002). */
   readonly isSlow: boolean
   /** Synchronous, because that is much cheaper. The caller owns the buffer. */
@@ -19,6 +23,8 @@ export interface StateEngine {
   batch(): EngineBatch
   /** The span's size on disk. May omit recent writes. */
   approximateBytes(span: BoundedSpan): Promise<number>
+  /** {@link approximateBytes} before compression, if the engine compresses. Equally cheap. */
+  uncompressedBytes?(span: BoundedSpan): Promise<number>
   /** The size of the recent writes that {@link approximateBytes} omits, if it omits any. */
   bufferedBytes?(span: BoundedSpan): Promise<number>
   /** Frees the disk space of the span's deleted and overwritten values. */
@@ -27,6 +33,10 @@ export interface StateEngine {
   compactionBytes(): number
   /** Lets started writes finish. Idempotent. */
   close(): Promise<void>
+}
+
+export function uncompressedBytes(engine: StateEngine, span: BoundedSpan): Promise<number> {
+  return engine.uncompressedBytes?.(span) ?? engine.approximateBytes(span)
 }
 
 /** Slow reads queue for threads. A reader starts only this many, so that others get their turn. */

@@ -1,0 +1,196 @@
+import { Buffer } from 'node:buffer'
+import { randomBytes } from 'node:crypto'
+import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import * as files from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { silentLogger } from '@cordillera/base'
+import { StateStore } from '@cordillera/storage'
+import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
+import { SystemClock } from '../platform/system-clock.js'
+import { ClassicLevelEngine, type EngineOptions } from './classic-level-engine.js'
+import { VERIFIED } from './table-verifier.js'
+
+vi.mock('node:fs/promises', { spy: true })
+
+const DAY_MS = 24 * 3_600_000
+const ALL = { start: '', end: 'z' }
+let directory: string
+let aheadMs: number
+let pass: () => void
+
+beforeEach(() => {
+  directory = mkdtempSync(join(tmpdir(), 'cordillera-verifier-'))
+  aheadMs = 60_000
+  const { after } = SystemClock.prototype
+  const spies = [
+    vi.spyOn(SystemClock.prototype, 'wallMs').mockImplementation(() => Date.now() + aheadMs),
+    vi.spyOn(SystemClock.prototype, 'after').mockImplementation(function (this: SystemClock, delayMs, callback) {
+      if (delayMs !== 5_000) return after.call(this, delayMs, callback)
+      pass = callback
+      return { cancel: () => {} }
+    }),
+  ]
+  onTestFinished(() => {
+    for (const spy of spies) spy.mockRestore()
+  })
+})
+afterEach(() => rmSync(directory, { recursive: true, force: true }))
+
+const open = (options: Partial<EngineOptions> = {}) =>
+  ClassicLevelEngine.open(directory, { mayCreate: true, ...options })
+const tables = () =>
+  readdirSync(directory)
+    .filter((name) => name.endsWith('.ldb'))
+    .sort()
+
+async function runPass(): Promise<void> {
+  const current = pass
+  current()
+  await expect.poll(() => pass !== current, { timeout: 10_000 }).toBe(true)
+}
+
+async function addTable(engine: ClassicLevelEngine, prefix: string, value = randomBytes(1_000)): Promise<void> {
+  const batch = engine.batch()
+  batch.put(prefix, value)
+  await batch.write()
+  await engine.compact({ start: 'y', end: 'z' })
+}
+
+async function closedWith(...prefixes: string[]): Promise<void> {
+  const engine = await open()
+  for (const prefix of prefixes) await addTable(engine, prefix)
+  await engine.close()
+}
+
+async function tablesReadBy(action: () => Promise<unknown>): Promise<number> {
+  vi.mocked(files.readFile).mockClear()
+  await action()
+  return vi.mocked(files.readFile).mock.calls.filter(([path]) => `${path}`.endsWith('.ldb')).length
+}
+
+const readAtStart = (options = {}) => tablesReadBy(async () => (await open(options)).close())
+
+function damage(name: string, bits = 3): void {
+  const file = readFileSync(join(directory, name))
+  file[100]! ^= bits
+  writeFileSync(join(directory, name), file)
+}
+
+it('a start reads only tables that are changed, due or unknown, unless it is asked for all', async () => {
+  await closedWith('a', 'b', 'c')
+  expect(await readAtStart()).toBe(0)
+  expect(await readAtStart({ verifiesTables: true })).toBe(3)
+  damage(tables()[0]!, 0)
+  expect(await readAtStart()).toBe(1)
+  aheadMs += 2 * DAY_MS
+  expect([await readAtStart(), await readAtStart()]).toEqual([3, 0])
+  const path = join(directory, VERIFIED)
+  writeFileSync(path, readFileSync(path, 'utf8').replaceAll('"first":"a"', '"first":"b"'))
+  expect(await readAtStart()).toBe(1)
+})
+
+it('a start limits the bytes of due tables, but not of expired ones', async () => {
+  const engine = await open({ compression: false })
+  for (const prefix of 'abc') await addTable(engine, prefix, Buffer.alloc(32 << 20))
+  await engine.close()
+  aheadMs += 2 * DAY_MS
+  expect([await readAtStart(), await readAtStart()]).toEqual([2, 1])
+  aheadMs += 31 * DAY_MS
+  expect(await readAtStart()).toBe(3)
+})
+
+it('verifies new tables once and due ones in turn, and writes nothing while idle', async () => {
+  const engine = await open()
+  for (const prefix of 'ab') await addTable(engine, prefix)
+  expect([await tablesReadBy(runPass), await tablesReadBy(runPass)]).toEqual([2, 0])
+  const { size } = statSync(join(directory, VERIFIED))
+  aheadMs += 2 * DAY_MS
+  for (const count of [1, 1, 0]) expect(await tablesReadBy(runPass)).toBe(count)
+  expect(statSync(join(directory, VERIFIED)).size).toBe(size)
+  await engine.close()
+  expect(await readAtStart()).toBe(0)
+})
+
+it('follows a manifest of many blocks, and keeps its own file short', async () => {
+  const engine = await open()
+  for (let i = 0; i < 80; i++) {
+    const batch = engine.batch()
+    batch.put('a'.repeat(1_000), randomBytes(10))
+    await batch.write()
+    await engine.compact(ALL)
+    await engine.uncompressedBytes({ start: '', end: 'z' })
+    if (i % 20 === 0) await runPass()
+  }
+  await engine.close()
+  expect([engine.failure, await readAtStart()]).toEqual([undefined, 0])
+  expect(readFileSync(join(directory, VERIFIED), 'utf8').split('\n').length).toBeLessThan(70)
+})
+
+it('damage in an open database fails the store, and the next start repairs it', async () => {
+  const engine = await open()
+  const store = await StateStore.open({ engine, clock: new SystemClock(), logger: silentLogger })
+  await addTable(engine, 'a')
+  await runPass()
+  damage(tables()[0]!, 1)
+  aheadMs += 2 * DAY_MS
+  await runPass()
+  expect(store.failure).toMatchObject({ code: 'STATE_DAMAGED' })
+  await store.close()
+  const repaired = await open()
+  onTestFinished(() => {
+    for (const name of readdirSync(tmpdir()))
+      if (join(tmpdir(), name).startsWith(`${directory}.damaged`)) rmSync(join(tmpdir(), name), { recursive: true })
+  })
+  expect(repaired.wasRepaired).toBe(true)
+  await repaired.close()
+  expect(await readAtStart()).toBe(0)
+})
+
+it('refuses to open if a compaction has copied a table that was found damaged', async () => {
+  const engine = await open()
+  await addTable(engine, 'a')
+  damage(tables()[0]!)
+  await runPass()
+  await addTable(engine, 'a')
+  await engine.compact(ALL)
+  await engine.close()
+  await expect(open()).rejects.toThrow('a compaction has copied')
+  await (await ClassicLevelEngine.repair(directory, async () => {})).close()
+  await (await open()).close()
+})
+
+it('a row with a wrong checksum makes the next start verify all tables', async () => {
+  // This is the key of a batch marker, and its value has no checksum.
+  await closedWith('a', 'b1')
+  const engine = await open()
+  const opening = StateStore.open({ engine, clock: new SystemClock(), logger: silentLogger })
+  await expect(opening).rejects.toMatchObject({ code: 'STATE_DAMAGED' })
+  await engine.close()
+  expect(await readAtStart()).toBe(2)
+})
+
+it('measures spans before compression, even where a table mixes kinds of values', async () => {
+  let engine = await open({ memory: { writeBufferSize: 64 << 20, cacheSize: 1 << 20 } })
+  const store = await StateStore.open({ engine, clock: new SystemClock(), logger: silentLogger })
+  const batch = engine.batch()
+  for (let i = 1_000; i < 3_000; i++) {
+    batch.put(`d\xe0${i}`, Buffer.alloc(10_000))
+    batch.put(`d\xe1${i}`, randomBytes(2_500))
+  }
+  await batch.write()
+  await engine.compact(ALL)
+  const zeros = { start: 'd\xe0', end: 'd\xe1' }
+  const expectSizes = async (): Promise<void> => {
+    const spans = [zeros, { start: 'd\xe02000', end: 'd\xe02100' }, { start: 'd\xe1', end: 'e' }]
+    for (const [i, bytes] of [20e6, 1e6, 5e6].entries())
+      expect(Math.abs((await engine.uncompressedBytes(spans[i]!)) / bytes - 1)).toBeLessThan(0.25)
+  }
+  expect(await engine.approximateBytes(zeros)).toBeLessThan(2e6)
+  await expectSizes()
+  expect((await store.sizeOf({ start: '', end: null })).tableBytes / 25e6).toBeCloseTo(1, 1)
+  await store.close()
+  engine = await open()
+  expect(await tablesReadBy(expectSizes)).toBe(0)
+  await engine.close()
+})

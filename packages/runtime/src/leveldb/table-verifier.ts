@@ -1,0 +1,232 @@
+import { Buffer } from 'node:buffer'
+import { appendFile, open, readFile, rm, stat } from 'node:fs/promises'
+import { join } from 'node:path'
+import { type Clock, type CordilleraError, hasCode, mapLimited, type Timer } from '@cordillera/base'
+import type { BoundedSpan } from '@cordillera/storage'
+import { crc32c } from './crc32c.js'
+import { LOG_BLOCK_BYTES, type TableFile, tryReadManifest } from './leveldb-files.js'
+import { replaceFile } from './repair-tables.js'
+import { estimateSize, type TableSizes } from './table-sizes.js'
+import { damaged, listTables, nameOf, readTable, verifyTable } from './verify-tables.js'
+
+/** Each line has a checksum and a {@link Check}. The last line of a table counts. */
+export const VERIFIED = 'VERIFIED'
+
+interface Check extends TableSizes {
+  readonly number: number
+  /** The file's size, inode and change time, or `DAMAGED`. */
+  readonly stamp: string
+  readonly atMs: number
+}
+
+const DAMAGED = 'damaged'
+/** Under load, compactions replace many tables within this time. Those are never read. */
+const PASS_MS = 5_000
+const DUE_MS = 24 * 3_600_000
+const EXPIRED_MS = 30 * DUE_MS
+const DUE_BYTES_PER_START = 64 << 20
+/** Two changes within this time may leave the same change time. */
+const FILE_TIME_MS = 2_000
+
+/** Decides when to verify each table, and remembers the results. See decision 0010. */
+export class TableVerifier {
+  /** Set once a table of the open database is found damaged. */
+  failure: CordilleraError | undefined
+  /** Repeated checks are saved only along with other writes, so an idle database writes nothing. */
+  maySave = false
+  readonly #directory: string
+  readonly #clock: Clock
+  readonly #checks = new Map<number, Check>()
+  readonly #unsaved = new Set<Check>()
+  #savedLines = 0
+  #tables: readonly TableFile[] = []
+  #manifest: { readonly path: string; readonly inode: bigint; end: number } | undefined
+  #last: Promise<void> = Promise.resolve()
+  #timer: Timer | undefined
+  #isSuspect = false
+  #isClosed = false
+
+  constructor(directory: string, clock: Clock) {
+    this.#directory = directory
+    this.#clock = clock
+  }
+
+  /** Call before LevelDB opens. Writes nothing. Throws `STATE_DAMAGED`. */
+  async verifyClosed(verifiesAll: boolean): Promise<void> {
+    const tables = await listTables(this.#directory)
+    await this.#load()
+    for (const { number, stamp } of this.#checks.values()) {
+      if (stamp === DAMAGED && !tables.some((table) => table.number === number))
+        throw damaged(nameOf(number), 'was damaged, and a compaction has copied its rows')
+    }
+    let bytesLeft = DUE_BYTES_PER_START
+    const oldestFirst = tables.toSorted((a, b) => this.#ageOf(b) - this.#ageOf(a))
+    await mapLimited(oldestFirst, 2, async (table) => {
+      const { stamp, changedMs } = await this.#stat(table)
+      const check = this.#checks.get(table.number)
+      if (!verifiesAll && check?.stamp === stamp && this.#ageOf(table) < EXPIRED_MS) {
+        const isDue = this.#ageOf(table) >= DUE_MS || check.atMs - changedMs < FILE_TIME_MS
+        if (!isDue || bytesLeft <= 0) return
+        bytesLeft -= table.bytes
+      }
+      await this.#verify(table)
+    })
+  }
+
+  /** Call once LevelDB is open. It keeps one manifest until it closes. */
+  start(): Promise<void> {
+    this.#schedule()
+    return this.#enqueue(async () => {
+      const path = join(this.#directory, (await readFile(join(this.#directory, 'CURRENT'), 'utf8')).trim())
+      this.#manifest = { path, inode: (await stat(path, { bigint: true })).ino, end: 0 }
+      this.maySave = true
+      await this.#verifyNew()
+    })
+  }
+
+  /** Scales the span's size on disk by the ratios of its tables. Reads only unverified tables. */
+  async uncompressedBytes(span: BoundedSpan, diskBytes: number): Promise<number> {
+    const estimate = estimateSize(this.#checks.values(), span, diskBytes)
+    if (estimate.isReliable) return estimate.bytes
+    await this.#enqueue(() => this.#verifyNew())
+    return estimateSize(this.#checks.values(), span, diskBytes).bytes
+  }
+
+  /** Expires all checks, because a read or a compaction has met damage in some table. */
+  suspect(): void {
+    if (this.#isSuspect) return
+    this.#isSuspect = true
+    void this.#enqueue(async () => {
+      for (const check of this.#checks.values()) this.#remember({ ...check, atMs: 0 })
+      this.maySave = true
+    })
+  }
+
+  /** Verifies the newest tables while they are still cached, which spares the next start. */
+  close(): Promise<void> {
+    this.#timer?.cancel()
+    this.maySave = true
+    void this.#enqueue(() => this.#verifyNew())
+    this.#isClosed = true
+    return this.#last
+  }
+
+  #schedule(): void {
+    if (this.#isClosed) return
+    const pass = async (): Promise<void> => {
+      await this.#verifyNew()
+      const [oldest] = this.#tables.toSorted((a, b) => this.#ageOf(b) - this.#ageOf(a))
+      if (oldest !== undefined && this.#ageOf(oldest) >= DUE_MS) await this.#verifyOpen(oldest)
+    }
+    this.#timer = this.#clock.after(PASS_MS, () => void this.#enqueue(pass).then(() => this.#schedule()))
+  }
+
+  /** Never rejects. If the manifest cannot be read, the tables wait for a later pass or start. */
+  #enqueue(step: () => Promise<void>): Promise<void> {
+    const run = async (): Promise<void> => {
+      if (this.failure === undefined) await step().finally(() => this.#save())
+    }
+    if (!this.#isClosed) this.#last = this.#last.then(run).catch(() => {})
+    return this.#last
+  }
+
+  async #verifyNew(): Promise<void> {
+    await this.#readManifest()
+    const tables = this.#tables
+    for (const table of tables) {
+      if (this.#checks.has(table.number)) continue
+      await this.#verifyOpen(table)
+      this.maySave = true
+    }
+    const live = new Set(tables.map(({ number }) => number))
+    for (const number of this.#checks.keys()) if (!live.has(number)) this.#checks.delete(number)
+  }
+
+  async #verifyOpen(table: TableFile): Promise<void> {
+    try {
+      await this.#verify(table)
+    } catch (error) {
+      if (!hasCode(error, 'STATE_DAMAGED')) throw error
+      this.failure = error as CordilleraError
+      this.#remember({ number: table.number, stamp: DAMAGED, atMs: 0, first: '', parts: [] })
+      this.maySave = true
+      throw error
+    }
+  }
+
+  async #verify(table: TableFile): Promise<void> {
+    const [{ stamp }, atMs] = [await this.#stat(table), this.#clock.wallMs()]
+    const file = await readTable(this.#directory, table)
+    if (file === undefined && this.#manifest !== undefined) {
+      // LevelDB removes a table from the manifest before it deletes the file.
+      await this.#readManifest()
+      if (!this.#tables.includes(table)) return
+    }
+    this.#remember({ number: table.number, stamp, atMs, ...(await verifyTable(table, file)) })
+  }
+
+  #remember(check: Check): void {
+    this.#unsaved.delete(this.#checks.get(check.number)!)
+    this.#checks.set(check.number, check)
+    this.#unsaved.add(check)
+  }
+
+  /** A check from the future ages too, because one of the clocks was wrong. */
+  #ageOf({ number }: TableFile): number {
+    return Math.abs(this.#clock.wallMs() - (this.#checks.get(number)?.atMs ?? 0))
+  }
+
+  async #stat({ number }: TableFile): Promise<{ stamp: string; changedMs: number }> {
+    const file = await stat(join(this.#directory, nameOf(number)), { bigint: true }).catch(() => undefined)
+    return { stamp: file ? `${file.size} ${file.ino} ${file.ctimeNs}` : '', changedMs: Number(file?.ctimeMs) }
+  }
+
+  /** Reads only the new records, because the manifest grows with every compaction. */
+  async #readManifest(): Promise<void> {
+    const manifest = this.#manifest!
+    const { ino, size } = await stat(manifest.path, { bigint: true })
+    if (ino !== manifest.inode) throw new Error('the directory was replaced')
+    if (Number(size) <= manifest.end) return
+    const position = manifest.end - (manifest.end % LOG_BLOCK_BYTES)
+    const file = await open(manifest.path)
+    const { buffer } = await file
+      .read({ buffer: Buffer.alloc(Number(size) - position), position })
+      .finally(() => file.close())
+    const { tables, end } = tryReadManifest(buffer, manifest.end - position, this.#tables)!
+    this.#tables = tables
+    manifest.end = position + end
+  }
+
+  async #load(): Promise<void> {
+    const lines = (await readFile(join(this.#directory, VERIFIED), 'utf8').catch(() => '')).split('\n')
+    this.#savedLines = lines.length
+    for (const line of lines) {
+      const json = line.slice(line.indexOf(' ') + 1)
+      if (line !== withChecksum(json)) continue
+      const check: Check = JSON.parse(json)
+      this.#checks.set(check.number, check)
+    }
+  }
+
+  async #save(): Promise<void> {
+    if (!this.maySave || this.#unsaved.size === 0) return
+    const path = join(this.#directory, VERIFIED)
+    const isRewrite = this.#savedLines > 2 * this.#checks.size + 64
+    const checks = [...(isRewrite ? this.#checks.values() : this.#unsaved)]
+    // The line break comes first, so that a torn line does not spoil the next one.
+    const text = Buffer.from(checks.map((check) => `\n${withChecksum(JSON.stringify(check))}`).join(''))
+    try {
+      await (isRewrite ? replaceFile(path, text) : appendFile(path, text, { flush: this.failure !== undefined }))
+      this.#savedLines = checks.length + (isRewrite ? 0 : this.#savedLines)
+      this.#unsaved.clear()
+    } catch {
+      // The next start must not trust the older checks. Deleting works on a full disk too.
+      if (this.failure !== undefined || this.#isSuspect) await rm(path, { force: true })
+    }
+    this.maySave = false
+  }
+}
+
+function withChecksum(json: string): string {
+  return `${crc32c(Buffer.from(json))} ${json}`
+}
