@@ -8,14 +8,27 @@ const WARM_UP = { logMiB: 4 * 64, minutes: 10 }
 const HALF_MINUTES_MIN = 10
 
 /**
- * How far each measure may rise from the first half to the second, in MiB. The disk's margin is two
- * log segments. At the usual pace, a log that is never cut grows by twice that.
+ * The *floor* of a measure is a low `quantile` of its samples. It may rise by `riseMax` from the
+ * first half to the second.
+ *
+ * The disk's margin is two log segments. At the usual pace, a log that is never cut grows by more
+ * than twice that. Between two cleanings, a scan may come to cost many times its margin, so its
+ * floor is closer to the minimum.
  */
-export const RISE_MIB_MAX = { 'node memory': 64, 'node heap': 16, 'node disk': 128, 'client heap': 16 }
+export const MEASURES = {
+  'node memory': { unit: 'MiB', riseMax: 64, quantile: 0.25 },
+  'node heap': { unit: 'MiB', riseMax: 16, quantile: 0.25 },
+  'node disk': { unit: 'MiB', riseMax: 128, quantile: 0.25 },
+  'client heap': { unit: 'MiB', riseMax: 16, quantile: 0.25 },
+  'queue scan': { unit: 'ms', riseMax: 5, quantile: 0.1 },
+  'cache scan': { unit: 'ms', riseMax: 5, quantile: 0.1 },
+  'series scan': { unit: 'ms', riseMax: 5, quantile: 0.1 },
+}
 
 /**
- * Compares the floors of the two halves. Garbage and compactions make peaks, but only a leak lifts
- * the floor. Returns undefined if the run is too short to judge.
+ * Compares the floors of the two halves. Garbage, faults and compactions make peaks, and a moved
+ * range makes a dip, but only a leak lifts the floor. Returns undefined if the run is too short to
+ * judge.
  *
  * @param {Record<string, number>[]} samples of one process, with `minutes`, `logMiB` and the measures
  */
@@ -26,13 +39,13 @@ export function judgeFlatness(samples) {
   const halfMinutes = warm.length === 0 ? 0 : (warm.at(-1).minutes - warm[0].minutes) / 2
   if (halfMinutes < HALF_MINUTES_MIN) return undefined
   const middle = warm.findIndex(({ minutes }) => minutes > warm[0].minutes + halfMinutes)
-  return Object.entries(RISE_MIB_MAX).map(([measure, riseMax]) => {
+  return Object.entries(MEASURES).map(([measure, { riseMax }]) => {
     const [first, second] = [warm.slice(0, middle), warm.slice(middle)].map((half) => floorOf(half, measure))
     return { measure, first, second, isFlat: second - first <= riseMax }
   })
 }
 
-/** The lower quartile. */
 function floorOf(samples, measure) {
-  return samples.map((sample) => sample[measure]).sort((a, b) => a - b)[samples.length >> 2]
+  const sorted = samples.map((sample) => sample[measure]).sort((a, b) => a - b)
+  return sorted[Math.floor(sorted.length * MEASURES[measure].quantile)]
 }

@@ -1,6 +1,7 @@
 import { checkLinearizable } from '../../packages/simulator/dist/checkers/linearizability.js'
 import { checkTransactions } from '../../packages/simulator/dist/checkers/transaction-checker.js'
 import { checkWatches } from '../../packages/simulator/dist/checkers/watch-checker.js'
+import { AgeingChecker } from './ageing-checker.mjs'
 
 export const TTL_MS = 3_000
 const TIMESTAMPS_PER_MS = 1_000
@@ -8,6 +9,8 @@ const TIMESTAMPS_PER_MS = 1_000
 /** The first character spreads the keys of each kind over all ranges. */
 export const keyOf = (kind, i) => `${((i * 7) % 36).toString(36)}-${kind}-${i}`
 export const kindOf = (key) => key.split('-')[1]
+export const hasTtl = (key) => ['ttl', 'cache'].includes(kindOf(key))
+const ttlOf = (key) => (hasTtl(key) ? TTL_MS * TIMESTAMPS_PER_MS : Infinity)
 /** A value is the id of its write, followed by numbers or padding. This cuts the padding short. */
 export const textOf = (value) => value?.toString('latin1', 0, 64)
 export const numbersOf = (text) => text?.split(' ').slice(1).map(Number) ?? [0, 0]
@@ -32,6 +35,7 @@ export class History {
   attempts = []
   /** For each counter: how many additions were acknowledged, and how many are in doubt. */
   counters = new Map()
+  ageing = new AgeingChecker(ttlOf)
   #lastId = 0
 
   /** Registers a put before it is sent. */
@@ -65,6 +69,7 @@ export class History {
       this.#checkFeed(items, scan),
       this.#checkRegisters(),
       ...items.flatMap((item) => this.#apply(item)),
+      ...this.ageing.checkPagesBefore(this.model, Infinity),
       ...this.#checkTransactions(before, items),
       ...this.#checkTotals(),
     ]
@@ -82,7 +87,6 @@ export class History {
       items: [{ version: this.version, events }, ...items],
       through: items.at(-1).version,
     }
-    const ttlOf = (key) => (kindOf(key) === 'ttl' ? TTL_MS * TIMESTAMPS_PER_MS : Infinity)
     return checkWatches([log], { scans: [scan], acknowledged: this.deletes, ttlOf })
   }
 
@@ -95,10 +99,11 @@ export class History {
   }
 
   #apply({ version, events }) {
-    const problems = []
+    const problems = this.ageing.checkPagesBefore(this.model, version)
     let moneyMade = 0
     for (const { type, key, value } of events) {
       const [text, previous] = [textOf(value), textOf(this.model.get(key)?.value)]
+      problems.push(this.ageing.checkRemoval(this.model, { type, key }, version))
       if (type === 'put') this.model.set(key, { value, version })
       else this.model.delete(key)
       if (type !== 'put' || kindOf(key) === 'counter') continue

@@ -10,7 +10,7 @@ import { oneOf } from '../../packages/simulator/dist/random-choice.js'
 import { launchChromium } from '../chromium.mjs'
 import { bin } from '../local-cluster.mjs'
 import { until, within } from './cluster.mjs'
-import { kindOf, textOf } from './history.mjs'
+import { hasTtl, textOf } from './history.mjs'
 
 const linesOf = ({ version, events }) => events.map(({ type, key }) => `${version} ${type} ${key}`)
 
@@ -106,7 +106,7 @@ export class Backup {
     for (const key of new Set([...model.keys(), ...restored.keys()])) {
       const [expected, found] = [model.get(key)?.value, restored.get(key)]
       // An entry that has ended since that moment is not restored.
-      if (found === undefined ? kindOf(key) === 'ttl' : expected?.equals(found)) continue
+      if (found === undefined ? hasTtl(key) : expected?.equals(found)) continue
       onViolation(`The backup at ${version} restores ${key} as "${textOf(found)}", not "${textOf(expected)}".`)
     }
     rmSync(path, { recursive: true })

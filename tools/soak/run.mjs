@@ -10,11 +10,12 @@ import { runInNewContext } from 'node:vm'
 import { SeededRandom } from '../../packages/base/dist/index.js'
 import { connect } from '../../packages/cordillera/dist/index.js'
 import { sample } from '../../packages/simulator/dist/random-choice.js'
+import { ageingWorkloads, measureScans } from './ageing-workloads.mjs'
 import { SoakCluster, until, within } from './cluster.mjs'
 import { etcdWorkloads } from './etcd-clients.mjs'
 import { FAULTS, mendLinks } from './faults.mjs'
-import { judgeFlatness, RISE_MIB_MAX } from './flatness.mjs'
-import { History, kindOf, textOf } from './history.mjs'
+import { judgeFlatness, MEASURES } from './flatness.mjs'
+import { History, hasTtl, textOf } from './history.mjs'
 import { Backup, HttpWatch, OpenConsole } from './observers.mjs'
 import { dataWorkloads, OUTAGE, placementWorkloads } from './workloads.mjs'
 
@@ -92,8 +93,10 @@ async function setUp() {
   void httpWatch.run(world, history.version, track('watch events, HTTP'))
   backup.start()
   await openConsole.open(world, witness(), track('console refreshes'))
+  /** @type {[string, any][]} */
   const workloads = Object.entries({
     ...dataWorkloads(world),
+    ...ageingWorkloads(world),
     ...(await etcdWorkloads(world)),
     ...placementWorkloads(world),
   })
@@ -189,7 +192,8 @@ async function checkWindow() {
   const items = history.items.splice(0)
   await until('the watch over HTTP to catch up', () => httpWatch.version >= items.at(-1).version)
   const { reads, attempts, deletes } = history
-  const evidence = { writes: [...history.writes.values()], reads, attempts, deletes, items, scanned }
+  const { pages } = history.ageing
+  const evidence = { writes: [...history.writes.values()], reads, attempts, deletes, pages, items, scanned }
   const problems = [httpWatch.compare(items) ?? [], history.check(items, scanned)].flat()
   if (problems.length === 0) return
   problems.forEach(onViolation)
@@ -217,7 +221,8 @@ async function measure() {
   }
   if (!Object.values(bytes).every((count) => count > 0)) throw new Error(`A measure is missing: ${inspect(bytes)}`)
   const measured = Object.fromEntries(Object.entries(bytes).map(([name, count]) => [name, Math.round(count / MIB)]))
-  samples.push({ minutes: elapsedMinutes(), ...measured })
+  const scans = await measureScans(world, witness())
+  samples.push({ minutes: elapsedMinutes(), ...measured, ...scans })
   appendFileSync(join(directory, 'samples.jsonl'), `${JSON.stringify(samples.at(-1))}\n`)
 }
 
@@ -225,8 +230,8 @@ async function audit() {
   await cluster.audit()
   await backup.verify(history)
   restores++
-  const sizes = Object.keys(RISE_MIB_MAX).map((name) => `${name} ${samples.at(-1)[name]}`)
-  say(`compared replicas and restored ${history.model.size} keys; MiB of ${sizes.join(', ')}`)
+  const sizes = Object.entries(MEASURES).map(([name, { unit }]) => `${name} ${samples.at(-1)[name]} ${unit}`)
+  say(`compared replicas and restored ${history.model.size} keys; ${sizes.join(', ')}`)
 }
 
 /** Each pass has every fault once. The first pass always ends, however short the run. */
@@ -245,8 +250,7 @@ async function soak() {
     }
     await audit()
   }
-  const hasTtl = () => [...history.model.keys()].some((key) => kindOf(key) === 'ttl')
-  await until('all TTLs to expire', () => checkWindow().then(() => !hasTtl()))
+  await until('all TTLs to expire', () => checkWindow().then(() => ![...history.model.keys()].some(hasTtl)))
 }
 
 function summarize() {
@@ -260,9 +264,10 @@ function summarize() {
   }
   const verdicts = judgeFlatness(samples)
   const logged = `${samples.at(-1)?.logMiB ?? 0} MiB`
-  if (verdicts === undefined) console.log(`Memory and disk were NOT JUDGED: too short a run, with ${logged} of log.`)
+  if (verdicts === undefined) console.log(`Growth was NOT JUDGED: too short a run, with ${logged} of log.`)
   for (const { measure, first, second, isFlat } of verdicts ?? []) {
-    const text = `The floor of ${measure} went from ${first} to ${second} MiB, and may rise by ${RISE_MIB_MAX[measure]}.`
+    const { unit, riseMax } = MEASURES[measure]
+    const text = `The floor of ${measure} went from ${first} to ${second} ${unit}, and may rise by ${riseMax}.`
     console.log(isFlat ? text : `VIOLATION: ${text}`)
     if (!isFlat) violations.push(text)
   }

@@ -16,16 +16,21 @@ const BLOB_BYTES = 256 * 1024
 const RANGES = { min: 4, max: 8 }
 /** An HTTP client gives up early, which leaves writes with an unknown outcome. */
 const IMPATIENT = { timeoutMs: 3_000 }
-const WAIT = 'wait=true&timeoutMs=12000'
+export const WAIT = 'wait=true&timeoutMs=12000'
 
 /** A call may fail with these during a fault. Any other error is a violation. */
 export const OUTAGE = ['UNAVAILABLE', 'OVERLOADED', 'OUTCOME_UNKNOWN', 'SNAPSHOT_EXPIRED']
 
 /** Calls `write` with the option `onVersion`, and resolves to that version. */
-async function versionOf(write) {
+export async function versionOf(write) {
   let found
   await write((version) => (found = version))
   return found
+}
+
+export function paddingOf(random, bytes) {
+  const from = random.below(PADDING.length - bytes)
+  return PADDING.slice(from, from + bytes)
 }
 
 /**
@@ -168,8 +173,8 @@ export function dataWorkloads({ cluster, history, dbs, random, onViolation }) {
       clients: 3,
       everyMs: 1_600,
       async step() {
-        const [db, key, from] = [any(dbs), any(BLOBS), random.below(PADDING.length - BLOB_BYTES)]
-        if (random.below(10) > 0) return put(db, key, PADDING.slice(from, from + BLOB_BYTES))
+        const [db, key] = [any(dbs), any(BLOBS)]
+        if (random.below(10) > 0) return put(db, key, paddingOf(random, BLOB_BYTES))
         history.deletes.push({ key, version: await versionOf((onVersion) => db.del(key, { onVersion })) })
       },
     },

@@ -1,0 +1,50 @@
+/** No other key of the soak begins with `w-`, so these three usually share a range. */
+export const PREFIXES = { queue: 'w-job-', cache: 'w-cache-', series: 'w-point-' }
+
+/**
+ * The rules of the queue, the cache and the time series. `History` applies them while it replays
+ * the feed. It has already checked that the feed has exactly the puts that took effect.
+ */
+export class AgeingChecker {
+  /** The jobs that a worker has tried to delete, until the feed shows them deleted. */
+  claimedJobs = new Set()
+  /** Retention has been asked to delete the points before this key. */
+  cutoff = ''
+  /** Unchecked scans. Each has `at`, `prefix`, `limit`, `reverse` and the `entries` it found. */
+  pages = []
+  #ttlOf
+
+  /** `ttlOf` returns the TTL of a key, in timestamps. */
+  constructor(ttlOf) {
+    this.#ttlOf = ttlOf
+  }
+
+  /** Returns a violation if the key should have stayed. `model` is the state before the event. */
+  checkRemoval(model, { type, key }, version) {
+    const what = `${key} was deleted at ${version}`
+    if (type !== 'del') return undefined
+    if (key.startsWith(PREFIXES.cache)) return `${what}, but it should only expire`
+    if (key.startsWith(PREFIXES.series) && key >= this.cutoff) return `${what}, but retention keeps it`
+    if (!key.startsWith(PREFIXES.queue)) return undefined
+    const isClaimed = this.claimedJobs.delete(key)
+    if (!model.has(key)) return `${what}, but that job was not in the queue`
+    return isClaimed ? undefined : `${what}, but no worker took that job`
+  }
+
+  /** Checks and forgets the pages from before `version`. `model` has all changes before it. */
+  checkPagesBefore(model, version) {
+    const due = this.pages.filter(({ at }) => at < version)
+    if (due.length > 0) this.pages = this.pages.filter(({ at }) => at >= version)
+    return due.flatMap((page) => this.#checkPage(model, page) ?? [])
+  }
+
+  #checkPage(model, { at, prefix, limit, reverse, entries }) {
+    const isLive = (key) => at < model.get(key).version + this.#ttlOf(key)
+    const keys = [...model.keys()].filter((key) => key.startsWith(prefix) && isLive(key)).sort()
+    if (reverse) keys.reverse()
+    const expected = keys.slice(0, limit).map((key) => `${key} of ${model.get(key).version}`)
+    const found = entries.map(({ key, version }) => `${key} of ${version}`)
+    const i = [...expected, undefined].findIndex((line, i) => line !== found[i])
+    return i < 0 ? undefined : `a scan of ${prefix} at ${at} has ${found[i]} where the feed has ${expected[i]}`
+  }
+}
