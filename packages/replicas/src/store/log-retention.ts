@@ -34,7 +34,7 @@ export class LogRetention {
     this.#byRange = byRange
     this.#sender = sender
     this.#lastFlushAt = shared.clock.now()
-    this.#reclaimer = new SpaceReclaimer(shared, byRange)
+    this.#reclaimer = new SpaceReclaimer(shared)
   }
 
   onTick(): void {

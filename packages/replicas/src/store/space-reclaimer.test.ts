@@ -1,118 +1,135 @@
-import { ManualClock, silentLogger } from '@cordillera/base'
-import type { Span } from '@cordillera/ranges'
+import { BackgroundBudget, ManualClock, silentLogger, sleep } from '@cordillera/base'
+import type { StateStore } from '@cordillera/storage'
 import { expect, it } from 'vitest'
-import type { Replica } from '../replica.js'
 import { SpaceReclaimer } from './space-reclaimer.js'
 
 const MIB = 1 << 20
 
 class World {
   readonly clock = new ManualClock()
-  readonly compacted: string[] = []
   readonly stores = { isShort: false, canFlush: true, freeBytes: 100 * MIB, isRoomWanted: false }
-  readonly patience: (number | undefined)[] = []
-  sizeBytes = 40 * MIB
-  holdsHistory = false
-  compactionBytes = 50 * MIB
-  readonly ranges = ['a', 'b', 'c', 'd'].map((start, i) => ({
-    replicaId: i,
-    descriptor: { start, end: start === 'd' ? null : 'bcd'[i]! },
-    state: { deletes: 0 },
-  }))
-  readonly reclaimer: SpaceReclaimer
-
-  constructor() {
-    const world = this
-    const state = {
-      flush: async (patienceMs?: number) => {
-        world.patience.push(patienceMs)
-        return new Map()
+  readonly jobs: string[] = []
+  /** Steps that the next plan will find. */
+  unplanned = 0
+  planned = 0
+  historyPages = 0
+  compactionMs = 0
+  readonly state = {
+    background: new BackgroundBudget(this.clock),
+    compactionBytes: 50 * MIB,
+    holdsHistory: false,
+    hasUnflushedDeletes: false,
+    garbage: {
+      hasSteps: false,
+      isPlanDue: (isShort: boolean, isResting: boolean) => this.unplanned > 0 && (isShort || !isResting),
+      takeStep: () => {
+        this.state.garbage.hasSteps = --this.planned > 0
+        return {}
       },
-      approximateBytes: async () => world.sizeBytes,
-      compactFlushed: async ({ start, end }: Span) => void world.compacted.push(`${start}-${end ?? ''}`),
-      get holdsHistory() {
-        return world.holdsHistory
-      },
-      get compactionBytes() {
-        return world.compactionBytes
-      },
-    }
-    const onFatal = (error: unknown): void => expect.fail(String(error))
-    const byRange = new Map(this.ranges.map((range, i) => [i, range as unknown as Replica]))
-    const { clock, stores } = this
-    this.reclaimer = new SpaceReclaimer({ clock, logger: silentLogger, state, stores, onFatal }, byRange)
+    },
+    flush: async (patienceMs: number) => {
+      this.jobs.push(`flush ${patienceMs}`)
+      this.state.hasUnflushedDeletes = false
+    },
+    planCompactions: async () => {
+      this.jobs.push('plan')
+      this.planned += this.unplanned
+      this.unplanned = 0
+      this.state.garbage.hasSteps = true
+    },
+    compactStep: async () => {
+      this.jobs.push('compact')
+      if (this.compactionMs > 0) await sleep(this.clock, this.compactionMs)
+    },
+    collectHistory: async () => {
+      this.jobs.push('sweep')
+      return --this.historyPages > 0
+    },
   }
+  readonly reclaimer = new SpaceReclaimer({
+    clock: this.clock,
+    logger: silentLogger,
+    state: this.state as unknown as StateStore,
+    stores: this.stores,
+    onFatal: (error) => expect.fail(String(error)),
+  })
 
-  /** The spans that are compacted in ten seconds. */
-  async run(): Promise<string[]> {
-    this.compacted.length = 0
-    for (let tick = 0; tick < 100; tick++) {
-      this.clock.after(100, () => this.reclaimer.onTick())
-      await this.clock.next()
+  /** Returns the jobs that begin meanwhile. */
+  async run(seconds = 10): Promise<string[]> {
+    for (let tick = 0; tick < 10 * seconds; tick++) {
+      this.reclaimer.onTick()
+      await this.clock.run(sleep(this.clock, 100))
     }
-    return [...this.compacted]
+    return this.jobs.splice(0)
   }
 }
 
-it('compacts every range once when space runs low, small neighbours together', async () => {
+it('compacts while space is ample, and rests between two plans', async () => {
   const w = new World()
   expect(await w.run()).toEqual([])
-  w.stores.isShort = true
-  expect(await w.run()).toEqual(['a-c', 'c-'])
-  expect(await w.run()).toEqual([])
-  // The flush waits for the safe point, so deleted values are not written again.
-  expect(w.patience).toEqual([120_000])
+  w.unplanned = 2
+  expect(await w.run()).toEqual(['plan', 'compact', 'compact'])
+  w.unplanned = 1
+  expect(await w.run(4)).toEqual([])
+  expect(await w.run(2)).toEqual(['plan', 'compact'])
 })
 
-it('compacts a range again after deletes, and all ranges when space runs low again', async () => {
+it('takes an eighth of the time, and more while space is short', async () => {
   const w = new World()
-  w.stores.isShort = true
+  w.unplanned = 100
+  w.compactionMs = 500
+  expect(await w.run()).toEqual(['plan', 'compact', 'compact', 'compact'])
   await w.run()
-  w.ranges[1]!.state.deletes++
-  expect(await w.run()).toEqual(['b-c'])
-  w.stores.isShort = false
-  w.ranges[0]!.state.deletes++
+  w.stores.isShort = true
+  expect((await w.run()).length).toBeGreaterThanOrEqual(8)
+})
+
+it('flushes deletes early only while space is short, and waits for the safe point', async () => {
+  const w = new World()
+  w.state.hasUnflushedDeletes = true
   expect(await w.run()).toEqual([])
   w.stores.isShort = true
-  expect(await w.run()).toEqual(['a-c', 'c-'])
+  expect(await w.run()).toEqual(['flush 120000'])
 })
 
 it('waits while a compaction would not fit, and while nothing may be flushed', async () => {
   const w = new World()
   w.stores.isShort = true
   w.stores.freeBytes = 49 * MIB
-  expect(await w.run()).toEqual([])
+  await w.run()
+  // Without garbage, removing the ballast would not help.
+  expect(w.stores.isRoomWanted).toBe(false)
+  w.unplanned = 1
+  expect([await w.run(), w.stores.isRoomWanted]).toEqual([['plan'], true])
   w.stores.freeBytes = 100 * MIB
   w.stores.canFlush = false
-  expect(await w.run()).toEqual([])
-  // Without deletes, removing the ballast would not help.
-  expect(w.stores.isRoomWanted).toBe(false)
-  w.ranges[2]!.state.deletes++
-  expect(await w.run()).toEqual([])
-  expect(w.stores.isRoomWanted).toBe(true)
+  w.state.hasUnflushedDeletes = true
+  w.state.holdsHistory = true
+  expect([await w.run(), w.stores.isRoomWanted]).toEqual([[], true])
   w.stores.canFlush = true
-  expect(await w.run()).toEqual(['a-c', 'c-'])
+  expect(new Set(await w.run())).toEqual(new Set(['flush 120000', 'compact', 'sweep']))
+  expect(w.stores.isRoomWanted).toBe(false)
 })
 
-it('retries data that old snapshots still need, less and less often', async () => {
+it('sweeps the history of a store that does not flush, in turns with compactions', async () => {
   const w = new World()
-  w.holdsHistory = true
-  w.stores.isShort = true
-  const passes: number[] = []
-  for (let i = 0; i < 12; i++) passes.push((await w.run()).filter((span) => span === 'a-c').length)
-  expect(passes[0]).toBeGreaterThan(1)
-  expect(passes.slice(6).reduce((sum, count) => sum + count)).toBe(1)
-  w.holdsHistory = false
-  for (let i = 0; i < 7; i++) await w.run()
-  expect(await w.run()).toEqual([])
+  w.state.holdsHistory = true
+  w.historyPages = 3
+  w.unplanned = 2
+  expect(await w.run()).toEqual(['plan', 'compact', 'sweep', 'compact', 'sweep', 'sweep'])
+  // A snapshot still needs some of it.
+  expect(await w.run()).toEqual(['sweep'])
+  w.state.holdsHistory = false
+  expect([...(await w.run()), ...(await w.run())]).toEqual([])
 })
 
 it('asks for the ballast if another program fills the disk while a flush is waiting', () => {
-  const { stores, reclaimer, patience } = new World()
+  const { stores, state, reclaimer, jobs } = new World()
   stores.isShort = true
+  state.hasUnflushedDeletes = true
   reclaimer.onTick()
   reclaimer.onTick()
-  expect([patience.length, stores.isRoomWanted]).toEqual([1, false])
+  expect([jobs.length, stores.isRoomWanted]).toEqual([1, false])
   stores.freeBytes = 0
   reclaimer.onTick()
   expect(stores.isRoomWanted).toBe(true)

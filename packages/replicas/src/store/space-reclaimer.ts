@@ -1,21 +1,11 @@
-import {
-  type Clock,
-  CordilleraError,
-  type Key,
-  type Logger,
-  type RangeId,
-  type ReplicaId,
-  sleep,
-} from '@cordillera/base'
-import type { Span } from '@cordillera/ranges'
+import { type Clock, CordilleraError, type Logger } from '@cordillera/base'
 import type { StateStore } from '@cordillera/storage'
-import type { Replica } from '../replica.js'
 import type { StoreMonitor } from './store-monitor.js'
 
 interface SpaceReclaimerDeps {
   readonly clock: Clock
   readonly logger: Logger
-  readonly state: Pick<StateStore, 'flush' | 'approximateBytes' | 'compactFlushed' | 'compactionBytes' | 'holdsHistory'>
+  readonly state: StateStore
   readonly stores: Pick<StoreMonitor, 'isShort' | 'canFlush' | 'freeBytes' | 'isRoomWanted'>
   readonly onFatal: (error: unknown) => void
 }
@@ -25,107 +15,100 @@ interface SpaceReclaimerDeps {
  * old versions, and deletes would use space instead of freeing it.
  */
 export const SHORT_PATIENCE_MS = 60_000
-/** Adjacent ranges are compacted together up to this size. */
-const STEP_BYTES = 64 << 20
 const FULL_BYTES = 1 << 20
-const PAUSE_MS_MIN = 500
-const PAUSE_MS_MAX = 60_000
+/** `restMs` separates two plans, or two sweeps of the history. A pause follows each job. */
+const AMPLE = { restMs: 15_000, pauseFactor: 7, pauseMsMax: 10_000 }
+const SHORT = { restMs: 2_000, pauseFactor: 1, pauseMsMax: 500 }
 
 /**
- * Compacts the state database while the disk is short of space.
+ * Frees the space of dead rows in the state database (`storage` decision 0013).
  *
- * LevelDB keeps deleted and overwritten values until it happens to merge their tables. The first
- * pass compacts all ranges, and later passes those with new deletes. Each step is followed by a
- * pause at least as long.
+ * A dead value passes up to three stages. A flush writes its deletion, a sweep deletes its copy in
+ * the history, and a compaction drops it from LevelDB's tables. These jobs take turns.
  */
 export class SpaceReclaimer {
   readonly #deps: SpaceReclaimerDeps
-  readonly #byRange: ReadonlyMap<RangeId, Replica>
-  /** Each replica's delete count at its last compaction. */
-  #seen = new Map<ReplicaId, number>()
+  /** Each returns undefined if it has nothing to do. */
+  readonly #jobs = [this.#tryFlush, this.#tryPlan, this.#tryCompact, this.#trySweep]
   #isRunning = false
-  #pauseMs = PAUSE_MS_MIN
+  #pausedUntilMs = Number.NEGATIVE_INFINITY
+  #plannedAtMs = Number.NEGATIVE_INFINITY
+  #sweptAtMs = Number.NEGATIVE_INFINITY
 
-  constructor(deps: SpaceReclaimerDeps, byRange: ReadonlyMap<RangeId, Replica>) {
+  constructor(deps: SpaceReclaimerDeps) {
     this.#deps = deps
-    this.#byRange = byRange
   }
 
   onTick(): void {
-    const { clock, stores, onFatal } = this.#deps
+    const { clock, state, stores } = this.#deps
     if (this.#isRunning) {
-      // Another program has filled the disk during the pass, whose next write would stop the store.
+      // Another program has filled the disk during the job, whose next write would stop the store.
       if (stores.freeBytes < FULL_BYTES) stores.isRoomWanted = true
       return
     }
-    if (!stores.isShort) {
-      if (this.#seen.size > 0) this.#seen = new Map()
-      stores.isRoomWanted = false
-      return
+    const hasWork = state.hasUnflushedDeletes || state.garbage?.hasSteps === true
+    stores.isRoomWanted = stores.isShort && hasWork && !this.#hasRoom
+    const nowMs = clock.now()
+    for (let tries = 0; tries < this.#jobs.length && !this.#isRunning && nowMs >= this.#pausedUntilMs; tries++) {
+      this.#jobs.push(this.#jobs.shift()!)
+      const job = this.#jobs.at(-1)!.call(this)
+      if (job !== undefined) void this.#await(job, nowMs)
     }
-    const hasRoom = this.#hasRoom()
-    stores.isRoomWanted = !hasRoom && this.#hasNew(0)
-    if (!hasRoom || !this.#hasNew(undefined)) return
+  }
+
+  async #await(job: Promise<unknown>, beganAtMs: number): Promise<void> {
+    const { clock, state, onFatal } = this.#deps
     this.#isRunning = true
-    this.#pass()
-      .catch((error) => {
-        // The state is closed, or reports its failure itself.
-        if (!(error instanceof CordilleraError)) onFatal(error)
-      })
-      .finally(() => {
-        clock.after(this.#pauseMs, () => {
-          this.#isRunning = false
-        })
-      })
+    await job.catch((error) => {
+      // The state is closed, or reports its failure itself.
+      if (!(error instanceof CordilleraError)) onFatal(error)
+    })
+    // The ticks end the pause, because a timer this long would delay the exit of the process.
+    await state.background.pay('sweep', beganAtMs, 0)
+    const { pauseFactor, pauseMsMax } = this.#pace
+    this.#pausedUntilMs = clock.now() + Math.min(pauseFactor * (clock.now() - beganAtMs), pauseMsMax)
+    this.#isRunning = false
   }
 
-  /** `unseen` is the delete count assumed for replicas that were never compacted. */
-  #hasNew(unseen: number | undefined): boolean {
-    for (const { replicaId, state } of this.#byRange.values()) {
-      if ((this.#seen.get(replicaId) ?? unseen) !== state.deletes) return true
-    }
-    return false
-  }
-
-  async #pass(): Promise<void> {
-    const { clock, logger, state, stores } = this.#deps
-    const due = [...this.#byRange.values()]
-      .filter((replica) => this.#seen.get(replica.replicaId) !== replica.state.deletes)
-      .sort((a, b) => (a.descriptor.start < b.descriptor.start ? -1 : 1))
-    const deletes = due.map((replica) => [replica.replicaId, replica.state.deletes] as const)
+  #tryFlush(): Promise<unknown> | undefined {
+    const { state, stores } = this.#deps
+    if (!stores.isShort || !state.hasUnflushedDeletes || !this.#hasRoom) return undefined
     // A flush that is already under way for the log keeps its own timeout.
-    await state.flush(2 * SHORT_PATIENCE_MS)
-    const { freeBytes } = stores
-    const spans = due.map(({ descriptor }) => descriptor)
-    for (let from = 0; from < due.length && stores.isShort && this.#hasRoom(); ) {
-      const { span, to } = await this.#nextStep(spans, from)
-      const beganAt = clock.now()
-      await state.compactFlushed(span)
-      for (const [replicaId, count] of deletes.slice(from, to)) this.#seen.set(replicaId, count)
-      from = to
-      await sleep(clock, Math.max(PAUSE_MS_MIN, clock.now() - beganAt))
-    }
-    // Old snapshots still need the deleted values. Another pass is needed once they are closed.
-    this.#pauseMs = state.holdsHistory ? Math.min(4 * this.#pauseMs, PAUSE_MS_MAX) : PAUSE_MS_MIN
-    if (state.holdsHistory) for (const [replicaId] of deletes) this.#seen.delete(replicaId)
-    logger.info('space-reclaimed', { ranges: due.length, before: freeBytes, after: stores.freeBytes })
+    return state.flush(2 * SHORT_PATIENCE_MS)
   }
 
-  #hasRoom(): boolean {
+  #tryPlan(): Promise<void> | undefined {
+    const { clock, state, stores } = this.#deps
+    if (!state.garbage?.isPlanDue(stores.isShort, this.#isResting(this.#plannedAtMs))) return undefined
+    this.#plannedAtMs = clock.now()
+    return state.planCompactions(stores.isShort)
+  }
+
+  #tryCompact(): Promise<void> | undefined {
+    const { logger, state } = this.#deps
+    const step = state.garbage?.hasSteps && this.#hasRoom ? state.garbage.takeStep() : undefined
+    return step && state.compactStep(step).then(() => logger.debug('space-reclaimed', { bytes: step.bytes }))
+  }
+
+  /** Flushes sweep too, but a quiet store has few. */
+  #trySweep(): Promise<void> | undefined {
+    const { clock, state } = this.#deps
+    if (!state.garbage || !state.holdsHistory || this.#isResting(this.#sweptAtMs) || !this.#hasRoom) return undefined
+    return state.collectHistory().then((hasMore) => {
+      if (!hasMore) this.#sweptAtMs = clock.now()
+    })
+  }
+
+  #isResting(sinceMs: number): boolean {
+    return this.#deps.clock.now() - sinceMs < this.#pace.restMs
+  }
+
+  get #pace(): typeof AMPLE {
+    return this.#deps.stores.isShort ? SHORT : AMPLE
+  }
+
+  get #hasRoom(): boolean {
     const { stores, state } = this.#deps
     return stores.canFlush && stores.freeBytes > state.compactionBytes
-  }
-
-  async #nextStep(spans: readonly Span[], from: number): Promise<{ readonly span: Span; readonly to: number }> {
-    const { start } = spans[from]!
-    let end: Key | null = start
-    let bytes = 0
-    let to = from
-    while (to < spans.length && spans[to]!.start === end && bytes < STEP_BYTES) {
-      bytes += await this.#deps.state.approximateBytes(spans[to]!)
-      end = spans[to]!.end
-      to++
-    }
-    return { span: { start, end }, to }
   }
 }

@@ -160,6 +160,18 @@ it('estimates the extra space that a compaction needs', async () => {
   await engine.close()
 })
 
+it('compacts values that went into one table together with their deletions', async () => {
+  const engine = await ClassicLevelEngine.open(directory)
+  const batch = engine.batch()
+  for (let i = 0; i < 100; i++) batch.put(`k${i}`, randomBytes(10_000))
+  for (let i = 1; i < 100; i++) batch.delete(`k${i}`)
+  await batch.write()
+  await engine.compact({ start: 'k', end: 'l' })
+  expect(await engine.approximateBytes({ start: 'k', end: 'l' })).toBeLessThan(20_000)
+  expect(engine.get('k0')).toHaveLength(10_000)
+  await engine.close()
+})
+
 describe('a state store on classic-level', () => {
   const clock: Clock = {
     now: () => performance.now(),

@@ -29,6 +29,7 @@ import { WriteBuffers } from './write-buffers.js'
  */
 export class ClassicLevelEngine implements StateEngine {
   wasRepaired = false
+  readonly keepsGarbage = true
   readonly lostKeys: readonly LostKeys[]
   readonly #db: Database
   readonly #reads: LevelDbReads
@@ -220,6 +221,10 @@ export class ClassicLevelEngine implements StateEngine {
 
   async compact({ start, end }: { readonly start: Key; readonly end: Key }): Promise<void> {
     await awaitSpareDescriptors()
+    // LevelDB rewrites a table of the last level only if a newer one overlaps it. So first turn the
+    // write buffer into a table, and then delete two impossible keys at the ends of the span.
+    await this.#db.compactRange('', '')
+    await this.#db.batch([start, end].map((bound) => ({ type: 'del', key: `${bound}\0\u0100` })))
     await this.#db.compactRange(start, end)
     await this.#buffers.refresh()
   }

@@ -66,6 +66,11 @@ export class History {
     return this.#mayHaveRecords
   }
 
+  /** True if {@link collect} has stopped before the end of the column. */
+  get isSweeping(): boolean {
+    return this.#sweep.start !== HISTORY.start
+  }
+
   /** If this is false, a read at `at` can skip the history column. */
   mayHaveRecordsAt(at: Version): boolean {
     return this.#mayHaveRecords && at < this.#catalog.historyEnd
@@ -77,7 +82,7 @@ export class History {
     this.#addedWeight += count * RECORD_WEIGHT + bytes
     this.#mayHaveRecords = true
     // A running sweep may already have passed their keys.
-    if (this.#sweep.start !== HISTORY.start) this.#sweep.hasKept = true
+    if (this.isSweeping) this.#sweep.hasKept = true
   }
 
   /**

@@ -34,8 +34,6 @@ export interface ReplicaState {
   readonly flushedIndex: LogIndex
   /** The caller updates it for each entry before calling `StateStore.apply`. */
   readonly metadata: RangeMetadata
-  /** Keys deleted since the store was opened. */
-  readonly deletes: number
 }
 
 export type ReplicaIdentity = Pick<ReplicaState, 'replicaId' | 'descriptor'>
@@ -52,7 +50,6 @@ export interface LiveReplica extends ReplicaState {
   appliedTerm: Term
   flushedIndex: LogIndex
   metadata: RangeMetadata
-  deletes: number
   /** Has applied an entry since the last flush started. */
   dirty: boolean
   /** Is being removed or replaced, and must not apply entries. */
@@ -197,7 +194,6 @@ export function liveReplica(record: LiveRecord, metadata: RangeMetadata): LiveRe
     appliedTerm,
     flushedIndex: appliedIndex,
     metadata,
-    deletes: 0,
     dirty: false,
     sealed: false,
     excluded: false,

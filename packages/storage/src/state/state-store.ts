@@ -34,8 +34,9 @@ import { RecentExpiries } from './changes/recent-expiries.js'
 import { CheckedEngine } from './engine/checked-engine.js'
 import { dataKey, dataSpan, metadataKey, RANGE_COLUMNS } from './engine/engine-keys.js'
 import { EngineWriter } from './engine/engine-writer.js'
+import type { Garbage } from './engine/garbage.js'
 import { readFailure } from './engine/read-failure.js'
-import type { StateEngine } from './engine/state-engine.js'
+import type { BoundedSpan, StateEngine } from './engine/state-engine.js'
 import { type DueExpiries, ExpiryIndex } from './expiry-index.js'
 import { Flusher, type StoreDeps } from './flush/flusher.js'
 import { PendingFlush } from './flush/pending-flush.js'
@@ -487,6 +488,31 @@ export class StateStore {
     return this.#deps.history.mayHaveRecords
   }
 
+  /** Undefined if the engine keeps no dead rows. */
+  get garbage(): Pick<Garbage, 'isPlanDue' | 'hasSteps' | 'takeStep'> | undefined {
+    return this.#deps.engine.garbage
+  }
+
+  planCompactions(isShort: boolean): Promise<void> {
+    return this.#track(this.#deps.engine.garbage!.plan(isShort))
+  }
+
+  /** Compacts a step of {@link garbage}. */
+  compactStep(step: BoundedSpan): Promise<void> {
+    return this.#track(this.#deps.engine.compact(step))
+  }
+
+  get hasUnflushedDeletes(): boolean {
+    return this.#deps.pending.hasDeletes
+  }
+
+  /** Collects some old versions, as each flush does. Returns false once it has seen all. */
+  async collectHistory(): Promise<boolean> {
+    const { history, writer } = this.#deps
+    await writer.enqueue(() => history.collect(writer), true)
+    return history.isSweeping
+  }
+
   /** See `StateEngine.compactionBytes`. 0 once closed. */
   get compactionBytes(): number {
     return this.#deps.writer.refusal() === undefined ? this.#deps.engine.compactionBytes() : 0
@@ -495,10 +521,6 @@ export class StateStore {
   /** Flushes, collects the span's obsolete history, and frees its unused disk space. */
   async compact(span: Span): Promise<void> {
     await this.flush()
-    await this.compactFlushed(span)
-  }
-
-  async compactFlushed(span: Span): Promise<void> {
     await this.#track(this.#deps.history.collectAll(span, this.#deps.writer))
     const compactColumns = async (): Promise<void> => {
       for (const { spanOf } of RANGE_COLUMNS) await this.#deps.engine.compact(spanOf(span))

@@ -55,7 +55,6 @@ const KEPT_MS_MIN = 15_000
 const GRACE_MS = 60_000
 /** Processes that never live through the grace period still remove runs that are this overdue. */
 const OVERDUE_MS_MAX = 86_400_000
-const COMPACTION_BYTES_MIN = 16 << 20
 
 /**
  * The recent changes in the recorded spans of all replicas of a store (decision 0011).
@@ -83,7 +82,6 @@ export class ChangeLog {
   /** The manifest was lost, so rows may exist that no run owns. */
   #hasOrphans = false
   #isCollecting = false
-  #bytesToCompact = 0
 
   constructor(deps: ChangeLogDeps) {
     this.#deps = deps
@@ -245,10 +243,6 @@ export class ChangeLog {
       await writer.write(batch)
     }, true)
     this.#isCollecting = false
-    // While changes keep coming, the engine's own compactions free the space.
-    if (this.#bytesToCompact < COMPACTION_BYTES_MIN || !(isShort || this.#manifest.runs.length === 0)) return
-    this.#bytesToCompact = 0
-    await engine.compact(CHANGES)
   }
 
   #countObsolete(bytesMax: number): number {
@@ -275,10 +269,7 @@ export class ChangeLog {
     for (const run of this.#manifest.runs.splice(0, count)) {
       this.#giveUp(run)
       if (run.blocks === 0) this.bytesToFlush -= run.bytes
-      else {
-        run.delete(batch)
-        this.#bytesToCompact += run.bytes
-      }
+      else run.delete(batch)
     }
     this.#putManifest(batch)
   }

@@ -2,7 +2,8 @@ import { Buffer } from 'node:buffer'
 import { asBuffer, CordilleraError, type Key, keyAfter, NO_BYTES } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 import { CachingSnapshot } from './caching-snapshot.js'
-import { BATCHES, batchKey, LOST_KEYS_KEY, numberOfBatch } from './engine-keys.js'
+import { BATCHES, batchKey, GARBAGE_KEY, isData, LOST_KEYS_KEY, numberOfBatch } from './engine-keys.js'
+import { Garbage, KeySampler } from './garbage.js'
 import { chunksOf } from './read-rows.js'
 import { openRow, RowSealer } from './row-checksum.js'
 import type {
@@ -32,6 +33,8 @@ import { uncompressedBytes } from './state-engine.js'
 export class CheckedEngine implements StateEngine {
   /** Memory for the rows of slow reads. */
   cacheBytesMax = 0
+  /** Undefined if the engine keeps none. */
+  readonly garbage: Garbage | undefined
   readonly #engine: StateEngine
   #shared: CachingSnapshot | undefined
   readonly #sealer = new RowSealer()
@@ -41,7 +44,7 @@ export class CheckedEngine implements StateEngine {
   /** The first batch whose marker must exist. */
   #first: number
   /** Markers from here up to `#first` are waiting to be deleted. */
-  #garbage: number
+  #obsolete: number
   /** Bytes written since opening, and that count at each batch from `#first` on. */
   #bytes = 0
   #writtenAt: number[] = []
@@ -70,10 +73,11 @@ export class CheckedEngine implements StateEngine {
     return checked
   }
 
-  private constructor(engine: StateEngine, garbage: number, next: number) {
+  private constructor(engine: StateEngine, obsolete: number, next: number) {
     this.#engine = engine
     this.#lost = engine.lostKeys ?? []
-    this.#garbage = garbage
+    this.garbage = engine.keepsGarbage ? new Garbage(engine) : undefined
+    this.#obsolete = obsolete
     this.#first = next
     this.#next = next
   }
@@ -120,22 +124,33 @@ export class CheckedEngine implements StateEngine {
   /** Write only one batch at a time. */
   batch(): EngineBatch {
     const batch = this.#engine.batch()
+    const { garbage } = this
+    const deletes = new KeySampler(1, 256)
+    const puts = new KeySampler(64, 4_096)
     let bytes = 0
+    const write = (): Promise<void> => {
+      const row = garbage?.takeRow()
+      if (row !== undefined) batch.put(GARBAGE_KEY, this.#sealer.seal(GARBAGE_KEY, row))
+      this.#putMarker(batch, bytes)
+      return batch.write().finally(() => {
+        if (garbage !== undefined) garbage.batches++
+        this.#retireShared()
+      })
+    }
     return {
       put: (key, value) => {
+        if (isData(key)) puts.add(key)
         bytes += key.length + value.length
         batch.put(key, this.#sealer.seal(key, value))
       },
       delete: (key) => {
+        deletes.add(key)
         bytes += key.length
         // Among lost keys a missing row means "unknown", so an empty row is the tombstone.
         if (this.#isLost(key, key)) batch.put(key, this.#sealer.seal(key, NO_BYTES))
         else batch.delete(key)
       },
-      write: () => {
-        this.#putMarker(batch, bytes)
-        return batch.write().finally(() => this.#retireShared())
-      },
+      write: () => garbage?.measure(deletes, puts).then(write) ?? write(),
     }
   }
 
@@ -152,6 +167,7 @@ export class CheckedEngine implements StateEngine {
   }
 
   compact(span: BoundedSpan): Promise<void> {
+    this.garbage?.onCompacting(span)
     return this.#engine.compact(span)
   }
 
@@ -176,10 +192,14 @@ export class CheckedEngine implements StateEngine {
 
   #newSnapshot(): EngineSnapshot {
     const snapshot = this.#engine.snapshot()
+    const onClosed = this.garbage?.onSnapshot()
     return {
       getMany: async (keys) => (await snapshot.getMany(keys)).map((row, i) => this.#check(keys[i]!, row)),
       iterate: (span) => this.#verify(snapshot.iterate(span), span),
-      close: () => snapshot.close(),
+      close: () => {
+        onClosed?.()
+        return snapshot.close()
+      },
     }
   }
 
@@ -198,10 +218,10 @@ export class CheckedEngine implements StateEngine {
       // Update the rows in place, because a scan has thousands.
       const rows = (await iterator.next(count)) as [Key, Uint8Array][]
       for (const row of rows) row[1] = openRowOf(this.#engine, row[0], row[1])
-      if (this.#lost.length === 0) return rows
       const reached = rows.at(-1)?.[0]
       const [first, last] = reverse ? [reached ?? start, end] : [start, reached ?? end]
       if (this.#isLost(first, last)) throw lostKeys(first)
+      this.garbage?.onIterated({ start: first, end: last })
       if (reverse) end = reached ?? end
       else start = reached ?? start
       return rows
@@ -237,8 +257,8 @@ export class CheckedEngine implements StateEngine {
       this.#writtenAt = this.#writtenAt.slice(settled)
       this.#first += settled
     }
-    const end = Math.min(this.#first, this.#garbage + GARBAGE_MAX)
-    while (this.#garbage < end) batch.delete(batchKey(this.#garbage++))
+    const end = Math.min(this.#first, this.#obsolete + OBSOLETE_MAX)
+    while (this.#obsolete < end) batch.delete(batchKey(this.#obsolete++))
     const key = batchKey(this.#next++)
     batch.put(key, this.#sealer.seal(key, Buffer.from(String(this.#first))))
   }
@@ -249,7 +269,7 @@ const SETTLED_BYTES = 256 << 20
 /** Markers are retired in groups of at least this size. */
 const SETTLED_BATCHES = 64
 /** The most markers that one batch deletes. */
-const GARBAGE_MAX = 1024
+const OBSOLETE_MAX = 1024
 const DELETES_PER_TURN = 256
 
 function openRowOf(engine: StateEngine, key: Key, row: Uint8Array): Uint8Array {

@@ -16,6 +16,7 @@ import type { BoundedSpan } from './state-engine.js'
  * | `p` + replica id + chunk number | a chunk of a staged snapshot |
  * | `r` + replica id | the replica's record or tombstone |
  * | `s` | the store record |
+ * | `u` | where the engine has dead rows; see `Garbage` |
  * | `w` | the manifest of the change log |
  * | `w` + run id + row number | recorded changes; see `ChangeRun` |
  * | `x` + expiry + key | empty; see `ExpiryIndex` |
@@ -45,6 +46,7 @@ export const RANGE_COLUMNS = [
 
 export const LOST_KEYS_KEY: Key = 'l'
 export const STORE_RECORD_KEY: Key = 's'
+export const GARBAGE_KEY: Key = 'u'
 
 export const REPLICA_RECORDS: Span = { start: REPLICA_TAG, end: 's' }
 export const HISTORY = { start: HISTORY_TAG, end: 'i' }

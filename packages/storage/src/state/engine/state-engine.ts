@@ -27,6 +27,8 @@ export interface StateEngine {
   uncompressedBytes?(span: BoundedSpan): Promise<number>
   /** The size of the recent writes that {@link approximateBytes} omits, if it omits any. */
   bufferedBytes?(span: BoundedSpan): Promise<number>
+  /** True if deleted and overwritten values take space until a compaction. */
+  readonly keepsGarbage?: boolean
   /** Frees the disk space of the span's deleted and overwritten values. */
   compact(span: BoundedSpan): Promise<void>
   /** The most that compactions may write before they free any space. Must be cheap to call. */

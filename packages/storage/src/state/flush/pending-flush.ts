@@ -19,6 +19,7 @@ export interface FlushContents {
 
 /** Applies entries to the replicas in memory, and tracks the changes for the next flush. */
 export class PendingFlush {
+  hasDeletes = false
   readonly #catalog: ReplicaCatalog
   readonly #memtables: Memtables
   #dirty: LiveReplica[] = []
@@ -60,6 +61,7 @@ export class PendingFlush {
     const excluded = this.#excluded.map(({ descriptor }) => descriptor.rangeId)
     for (const replica of this.#dirty) replica.dirty = false
     const hasMovedKeys = this.#hasMovedKeys
+    this.hasDeletes = false
     this.#dirty = []
     this.#holders.clear()
     this.#absorbed = []
@@ -79,7 +81,7 @@ export class PendingFlush {
     if (writes.length > 0) {
       for (const { key, isDeletion } of writes) {
         assert(spanContains(live.descriptor, key), 'a replica writes within its span')
-        if (isDeletion) live.deletes++
+        if (isDeletion) this.hasDeletes = true
       }
       this.#memtables.write(live.descriptor, writes, this.#catalog.safePoint)
     }
