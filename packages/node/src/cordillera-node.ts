@@ -158,7 +158,7 @@ export class CordilleraNode {
     const hashSeed = ports.random.u32()
     // The state database opens first, because it locks the directory.
     const opened = await openState(ports, (engine) =>
-      StateStore.open({ engine, clock, logger, protocol, hashSeed, ...config.state }),
+      StateStore.open({ engine, disk: ports.logDisk, clock, logger, protocol, hashSeed, ...config.state }),
     )
     const { state } = opened
     const fsyncs = new LatencyWindow()

@@ -53,6 +53,10 @@ export class Quarantine {
     else this.#resignAndAdd(replica, 'log-damaged')
   }
 
+  onSnapshotLost(replica: Replica): void {
+    if (!replica.isClosed) this.#resignAndAdd(replica, 'state-damaged')
+  }
+
   /** Quarantines an active replica, durably. The range must have a quorum without it. */
   async add(rangeId: RangeId, replicaId: ReplicaId, reason: 'diverged' | 'state-damaged'): Promise<void> {
     const replica = this.#deps.registry.active.get(rangeId)

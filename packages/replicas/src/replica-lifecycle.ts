@@ -43,7 +43,7 @@ export class ReplicaLifecycle {
     if (isRightHalf(state) && !log.groups.has(replicaId) && !log.hasUnattributedDamage) beginSplitLog(log, replicaId)
     const group = log.groups.get(replicaId)
     if (group !== undefined && isPartialSplitLog(state, group)) beginSplitLog(log, replicaId)
-    if (group === undefined || group.damaged || isOutdated(state, group)) {
+    if (group === undefined || group.damaged || state.isLost || isOutdated(state, group)) {
       this.quarantine.addDamaged(state, !group ? 'log-missing' : group.damaged ? 'log-damaged' : 'state-damaged')
       return undefined
     }

@@ -15,7 +15,7 @@ export async function repairLogs(
   { identityDisk, logDisk, clock, logger }: Pick<NodePorts, 'identityDisk' | 'logDisk' | 'clock' | 'logger'>,
 ): Promise<number> {
   const protocol = { current: (await readIdentity(identityDisk))?.mark?.protocol ?? Protocol.first }
-  const state = await StateStore.open({ engine, protocol, clock, logger })
+  const state = await StateStore.open({ engine, disk: logDisk, protocol, clock, logger })
   const log = await RaftLog.open({ disk: logDisk, clock, logger, ...options })
   try {
     const damaged = [...state.replicas.values()].filter((replica) => hasLostLog(replica, log))

@@ -178,6 +178,8 @@ export class SnapshotReceiver {
   async #stage(stream: Stream, chunk: Uint8Array): Promise<void> {
     const { staged } = stream
     if (stream.phase !== 'receiving' || staged === undefined) return
+    // The offer's size was an estimate. The file must not take the room that the log needs.
+    if (!this.#shared.stores.hasRoomForRanges(0)) return this.#refuse(stream, 'failed')
     const isFirst = staged.head === undefined
     await this.#shared.state.background.run(staged.priority, () => staged.add(chunk))
     if (!this.#isReceiving(stream)) return
@@ -266,9 +268,10 @@ export class SnapshotReceiver {
     // The snapshot's term must be durable before the snapshot is.
     await log.flush()
     if (replica.isClosed) return false
-    await this.#installAndMerge(staged)
-    replica.finishRestore()
-    return true
+    const { isLost } = await this.#installAndMerge(staged)
+    if (isLost) this.#lifecycle.quarantine.onSnapshotLost(replica)
+    else replica.finishRestore()
+    return !isLost
   }
 
   /** The same write removes the neighbours that have merged into the range. */
@@ -295,16 +298,17 @@ export class SnapshotReceiver {
     const { hardState } = group
     if (head.term > hardState.term) group.append([], { term: head.term, vote: 0, commitIndex: hardState.commitIndex })
     await log.flush()
-    this.#lifecycle.openCreated(await this.#installAndMerge(staged))
-    return true
+    const installed = await this.#installAndMerge(staged)
+    this.#lifecycle.openCreated(installed)
+    return !installed.isLost
   }
 
   #onError(stream: Stream, error: unknown): void {
     if (stream.phase === 'over') return
     const code = error instanceof CordilleraError ? error.code : undefined
     const { logger } = this.#shared
-    if (code === 'CORRUPT' && stream.phase === 'receiving') {
-      logger.warn('snapshot-corrupt', { rangeId: stream.rangeId, from: stream.node, detail: String(error) })
+    if ((code === 'CORRUPT' || code === 'DISK_FAILED') && stream.phase === 'receiving') {
+      logger.warn('snapshot-not-staged', { rangeId: stream.rangeId, from: stream.node, detail: String(error) })
       this.#refuse(stream, 'failed')
       return
     }

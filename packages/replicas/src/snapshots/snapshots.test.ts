@@ -139,6 +139,42 @@ describe('a lagging follower', () => {
     await untilEqual(stores, range, leader, laggard)
   })
 
+  it.each([
+    ['open', 'EMFILE'],
+    ['write', 'ENOSPC'],
+    ['sync', 'EIO'],
+  ] as const)('gets another snapshot if the %s of the staged file fails with %s', async (operation, code) => {
+    const { stores, range, leader, laggard } = await withLaggard()
+    laggard.disk.fail({ operation, code, name: `staged-snapshot-${replicaAt(laggard, range).replicaId}` })
+    stores.rejoin(laggard.nodeId)
+    await untilEqual(stores, range, leader, laggard)
+    expect(stores.snapshotMessages).toContainEqual(expect.objectContaining({ outcome: 'failed' }))
+    expect(laggard.fatal).toEqual([])
+    await stores.until(() => !laggard.disk.names().some((name) => name.startsWith('staged')), 'the removal')
+  })
+
+  it('is quarantined if its staged snapshot is unreadable, also after a restart', async () => {
+    const { stores, range, laggard } = await withLaggard()
+    const name = `staged-snapshot-${replicaAt(laggard, range).replicaId}`
+    const reason = () => stores.stores.get(laggard.nodeId)!.replicas.registry.quarantined.get(range.rangeId)?.reason
+    laggard.disk.fail({ operation: 'read', code: 'EIO', name })
+    stores.rejoin(laggard.nodeId)
+    await stores.until(() => reason() === 'state-damaged' && !laggard.disk.names().includes(name), 'the quarantine')
+    expect([laggard.fatal, laggard.replicas.size]).toEqual([[], 2])
+    await stores.clock.run(laggard.disk.syncDirectory())
+    await stores.restart(laggard.nodeId)
+    expect(reason()).toBe('state-damaged')
+  })
+
+  it('gives a snapshot up when the disk runs short', async () => {
+    const { stores, laggard } = await withLaggard()
+    stores.rejoin(laggard.nodeId)
+    await stores.until(() => stores.snapshotMessages.some(({ kind }) => kind === 'snapshot-credit'), 'a credit')
+    laggard.replicas.stores.onFreeBytes(defaultStoreLimits.diskReserveBytes - 1)
+    await stores.until(() => stores.snapshotMessages.some(({ kind }) => kind === 'snapshot-ended'), 'the end')
+    expect(laggard.replicas.counts.snapshotsInstalled).toBe(0)
+  })
+
   it('restarts a snapshot that a lost link interrupted', async () => {
     const { stores, range, leader, laggard } = await withLaggard()
     stores.rejoin(laggard.nodeId)

@@ -154,7 +154,7 @@ export class Stores {
     const engine = durable?.engine ?? new MemoryEngine({ clock })
     const opening = async (): Promise<void> => {
       const log = await RaftLog.open({ disk, clock, logger: silentLogger, segmentBytes: 1 << 20 })
-      const state = await StateStore.open({ engine, clock, logger: silentLogger })
+      const state = await StateStore.open({ engine, disk, clock, logger: silentLogger })
       if (durable === undefined)
         await state.createReplicas(
           this.descriptors.flatMap((descriptor) => {

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type Clock, silentLogger } from '@cordillera/base'
 import { Write } from '@cordillera/ranges'
-import { StateStore } from '@cordillera/storage'
+import { OverlayDisk, StateStore } from '@cordillera/storage'
 import { ClassicLevel } from 'classic-level'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { ClassicLevelEngine, writePauseMs } from './classic-level-engine.js'
@@ -186,7 +186,12 @@ describe('a state store on classic-level', () => {
 
   it('scans across memtable and disk, and keeps its data after reopening', async () => {
     const open = async (): Promise<StateStore> =>
-      StateStore.open({ engine: await ClassicLevelEngine.open(directory), clock, logger: silentLogger })
+      StateStore.open({
+        engine: await ClassicLevelEngine.open(directory),
+        disk: new OverlayDisk(),
+        clock,
+        logger: silentLogger,
+      })
     let store = await open()
     const descriptor = {
       rangeId: 1,

@@ -5,7 +5,7 @@ import * as files from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { silentLogger } from '@cordillera/base'
-import { StateStore } from '@cordillera/storage'
+import { OverlayDisk, StateStore } from '@cordillera/storage'
 import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import { SystemClock } from '../platform/system-clock.js'
 import { ClassicLevelEngine, type EngineOptions } from './classic-level-engine.js'
@@ -129,7 +129,12 @@ it('follows a manifest of many blocks, and keeps its own file short', async () =
 
 it('damage in an open database fails the store, and the next start repairs it', async () => {
   const engine = await open()
-  const store = await StateStore.open({ engine, clock: new SystemClock(), logger: silentLogger })
+  const store = await StateStore.open({
+    engine,
+    disk: new OverlayDisk(),
+    clock: new SystemClock(),
+    logger: silentLogger,
+  })
   await addTable(engine, 'a')
   await runPass()
   damage(tables()[0]!, 1)
@@ -164,7 +169,7 @@ it('a row with a wrong checksum makes the next start verify all tables', async (
   // This is the key of a batch marker, and its value has no checksum.
   await closedWith('a', 'b1')
   const engine = await open()
-  const opening = StateStore.open({ engine, clock: new SystemClock(), logger: silentLogger })
+  const opening = StateStore.open({ engine, disk: new OverlayDisk(), clock: new SystemClock(), logger: silentLogger })
   await expect(opening).rejects.toMatchObject({ code: 'STATE_DAMAGED' })
   await engine.close()
   expect(await readAtStart()).toBe(2)
@@ -172,7 +177,12 @@ it('a row with a wrong checksum makes the next start verify all tables', async (
 
 it('measures spans before compression, even where a table mixes kinds of values', async () => {
   let engine = await open({ memory: { writeBufferSize: 64 << 20, cacheSize: 1 << 20 } })
-  const store = await StateStore.open({ engine, clock: new SystemClock(), logger: silentLogger })
+  const store = await StateStore.open({
+    engine,
+    disk: new OverlayDisk(),
+    clock: new SystemClock(),
+    logger: silentLogger,
+  })
   const batch = engine.batch()
   for (let i = 1_000; i < 3_000; i++) {
     batch.put(`d\xe0${i}`, Buffer.alloc(10_000))

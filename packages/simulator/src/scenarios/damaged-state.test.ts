@@ -93,6 +93,31 @@ test('a replica that the roster does not list yet returns after the state is los
   await expectValues(cluster)
 })
 
+test('a replica whose staged snapshot is unreadable is replaced', async () => {
+  const cluster = await founded(3)
+  const machine = cluster.machines[1]!
+  const { nodeId } = machine.node!.identity
+  const before = machine.replicas.length
+  machine.rotState(cluster.fork(), 'lost')
+  machine.start()
+  const staged = () => machine.logDisk.names().find((name) => name.startsWith('staged-snapshot-'))
+  expect(await cluster.clock.runUntil(() => staged() !== undefined, 60_000)).toBe(true)
+  const name = staged()!
+  const lostId = Number(name.split('-').at(-1))
+  machine.logDisk.fail({ operation: 'read', code: 'EIO', name })
+  expect(await cluster.clock.runUntil(() => staged() !== name, 60_000)).toBe(true)
+  const isReplaced = (): boolean =>
+    machine.replicas.length === before &&
+    cluster.isReady() &&
+    machine.descriptors.every(({ replicas }) => replicas.length === 3 && replicas.every(({ type }) => type === 'voter'))
+  expect(await cluster.clock.runUntil(isReplaced, 120_000)).toBe(true)
+  expect(machine.replicas.map(({ replicaId }) => replicaId)).not.toContain(lostId)
+  for (const { rangeId } of machine.descriptors) {
+    await cluster.settle(cluster.nodes()[0]!.operations.replicaChanges.transfer(rangeId, nodeId, 10_000), 20_000)
+  }
+  await expectValues(cluster)
+})
+
 test.each(kinds)('a lone node with damaged state (%s) always refuses to start', async (kind) => {
   const cluster = await founded(1)
   const machine = cluster.machines[0]!

@@ -2,6 +2,7 @@ import { Buffer } from 'node:buffer'
 import { type Key, ManualClock, nextTurn, silentLogger, sleep } from '@cordillera/base'
 import { type Descriptor, type VersionedValue, Write } from '@cordillera/ranges'
 import { describe, expect, it, vi } from 'vitest'
+import { OverlayDisk } from '../log/overlay-disk.js'
 import { HISTORY } from './engine/engine-keys.js'
 import { MemoryEngine } from './engine/memory-engine.js'
 import type { ReplicaState } from './replica-catalog.js'
@@ -34,7 +35,9 @@ class Fixture {
   async open(): Promise<void> {
     const { engine, clock } = this
     // Disable the cache, so that reads of flushed keys reach the engine.
-    this.store = await clock.run(StateStore.open({ engine, clock, logger: silentLogger, memoryBytesMax: 0 }))
+    this.store = await clock.run(
+      StateStore.open({ engine, disk: new OverlayDisk(), clock, logger: silentLogger, memoryBytesMax: 0 }),
+    )
   }
 
   get replica(): ReplicaState {

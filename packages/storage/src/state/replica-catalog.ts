@@ -34,6 +34,8 @@ export interface ReplicaState {
   readonly flushedIndex: LogIndex
   /** The caller updates it for each entry before calling `StateStore.apply`. */
   readonly metadata: RangeMetadata
+  /** Its staged snapshot was damaged after the old rows were gone. It is empty and must not run. */
+  readonly isLost?: boolean
 }
 
 export type ReplicaIdentity = Pick<ReplicaState, 'replicaId' | 'descriptor'>
@@ -89,7 +91,7 @@ export class ReplicaCatalog {
     if (stored === undefined) {
       const rows = await firstRows(engine, { start: '', end: null }, 1)
       if (rows.length > 0) throw corrupt('the store record is missing')
-      // Write the record now. A crash could otherwise leave staged snapshot chunks without it.
+      // Write the record now. A crash could otherwise leave other rows without it.
       await catalog.write(engine.batch(), [])
       return catalog
     }

@@ -3,6 +3,7 @@ import { type Key, ManualClock, silentLogger } from '@cordillera/base'
 import { type ScanPlan, spanContains, TIMESTAMPS_PER_MS, Write } from '@cordillera/ranges'
 import fc from 'fast-check'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { OverlayDisk } from '../log/overlay-disk.js'
 import { MemoryEngine } from './engine/memory-engine.js'
 import { Memtable } from './memtable/memtable.js'
 import { StateStore } from './state-store.js'
@@ -36,7 +37,7 @@ class Fixture {
       }
       return { ...snapshot, iterate }
     }
-    fixture.store = await clock.run(StateStore.open({ engine, clock, logger: silentLogger }))
+    fixture.store = await clock.run(StateStore.open({ engine, disk: new OverlayDisk(), clock, logger: silentLogger }))
     const descriptor = { rangeId: 1, start: '', end: null, epoch: { version: 1, confVersion: 1 }, replicas: [] }
     await clock.run(fixture.store.createReplicas([{ replicaId: 1, descriptor, applied: { index: 0, term: 0 } }]))
     return fixture

@@ -2,6 +2,7 @@ import { Buffer } from 'node:buffer'
 import { type Key, ManualClock, silentLogger } from '@cordillera/base'
 import { type Descriptor, Write } from '@cordillera/ranges'
 import { expect, it, vi } from 'vitest'
+import { OverlayDisk } from '../log/overlay-disk.js'
 import { dataKey } from './engine/engine-keys.js'
 import { MemoryEngine } from './engine/memory-engine.js'
 import { StateStore } from './state-store.js'
@@ -19,7 +20,9 @@ async function open() {
   const clock = new ManualClock()
   const engine = new MemoryEngine({ clock, writeDelayMs: 5 })
   const memory = { cachedMemtablesMax: 0, memoryBytesMax: 1 << 20 }
-  const store = await clock.run(StateStore.open({ engine, clock, logger: silentLogger, ...memory }))
+  const store = await clock.run(
+    StateStore.open({ engine, disk: new OverlayDisk(), clock, logger: silentLogger, ...memory }),
+  )
   await clock.run(store.createReplicas([{ replicaId: 1, descriptor, applied: { index: 0, term: 0 } }]))
   const replica = store.replicas.get(1)!
   const write = (keys: readonly Key[], version: number, ttlMs?: number) => {

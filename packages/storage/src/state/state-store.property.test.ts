@@ -11,6 +11,7 @@ import {
 } from '@cordillera/ranges'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
+import { OverlayDisk } from '../log/overlay-disk.js'
 import { HISTORY } from './engine/engine-keys.js'
 import { MemoryEngine } from './engine/memory-engine.js'
 import { firstRows } from './engine/read-rows.js'
@@ -168,6 +169,7 @@ class History {
   async open(): Promise<void> {
     const options = {
       engine: this.#engine,
+      disk: new OverlayDisk(),
       clock: this.clock,
       logger: silentLogger,
       memoryBytesMax: this.#memoryBytesMax,

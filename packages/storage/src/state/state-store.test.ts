@@ -2,6 +2,7 @@ import { Buffer } from 'node:buffer'
 import { type Key, ManualClock, silentLogger } from '@cordillera/base'
 import { type Descriptor, type ScanPlan, Write } from '@cordillera/ranges'
 import { describe, expect, it, vi } from 'vitest'
+import { OverlayDisk } from '../log/overlay-disk.js'
 import { dataKey, metadataKey, replicaRecordKey, STORE_RECORD_KEY } from './engine/engine-keys.js'
 import { MemoryEngine } from './engine/memory-engine.js'
 import type { NewReplica, ReplicaState } from './replica-catalog.js'
@@ -32,7 +33,14 @@ class Fixture {
   async open(memoryBytesMax = 1 << 20, flushPartBytesMax = 1 << 20): Promise<void> {
     const { engine, clock } = this
     this.store = await this.clock.run(
-      StateStore.open({ engine, clock, logger: silentLogger, memoryBytesMax, flushPartBytesMax }),
+      StateStore.open({
+        engine,
+        disk: new OverlayDisk(),
+        clock,
+        logger: silentLogger,
+        memoryBytesMax,
+        flushPartBytesMax,
+      }),
     )
   }
 

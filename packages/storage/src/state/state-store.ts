@@ -29,6 +29,7 @@ import {
   WHOLE_BATCH_LIMITS,
   type Write,
 } from '@cordillera/ranges'
+import type { Disk } from '../log/disk.js'
 import { ChangeLog } from './changes/change-log.js'
 import { RecentExpiries } from './changes/recent-expiries.js'
 import { CheckedEngine } from './engine/checked-engine.js'
@@ -63,6 +64,8 @@ import type { StagedSnapshot } from './snapshots/staged-snapshot.js'
 export interface StateStoreOptions {
   /** The store takes ownership and closes it. */
   readonly engine: StateEngine
+  /** For the files of staged snapshots. The log may use the same one. */
+  readonly disk: Disk
   readonly clock: Clock
   readonly logger: Logger
   readonly protocol?: CurrentProtocol
@@ -128,7 +131,7 @@ export class StateStore {
         expiries: await ExpiryIndex.open(engine),
         idempotency: await IdempotencyRecords.open(engine),
       }
-      const store = new StateStore(deps, options.flushPartBytesMax ?? FLUSH_PART_BYTES_MAX, memoryBytesMax)
+      const store = new StateStore(deps, options, memoryBytesMax)
       await store.#snapshots.recover()
       return store
     } catch (error) {
@@ -138,12 +141,12 @@ export class StateStore {
     }
   }
 
-  private constructor(deps: StoreDeps, flushPartBytesMax: number, memoryBytesMax: number) {
+  private constructor(deps: StoreDeps, options: StateStoreOptions, memoryBytesMax: number) {
     this.#deps = deps
     this.background = deps.background
     this.#scanSlots = new ScanSlots(memoryBytesMax, deps.clock)
-    this.#flusher = new Flusher(deps, flushPartBytesMax, this.stats)
-    this.#snapshots = new RaftSnapshots(deps, this.#flusher)
+    this.#flusher = new Flusher(deps, options.flushPartBytesMax ?? FLUSH_PART_BYTES_MAX, this.stats)
+    this.#snapshots = new RaftSnapshots(deps, this.#flusher, options.disk, options.logger)
     this.#removals = new ReplicaRemovals(deps, this.#flusher)
   }
 
@@ -620,6 +623,7 @@ export class StateStore {
   /**
    * Atomically replaces or creates a replica from a complete snapshot, which must be ahead of it.
    * Also removes `absorbed`, the replicas that were merged into the range. No others may overlap.
+   * The caller must check the result's `isLost`.
    */
   installSnapshot(staged: StagedSnapshot, absorbed: readonly ReplicaState[] = []): Promise<ReplicaState> {
     const replicas = absorbed.map((replica) => this.#ownReplica(replica))

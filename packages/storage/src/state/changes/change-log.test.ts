@@ -2,6 +2,7 @@ import { Buffer } from 'node:buffer'
 import { type Key, ManualClock, nextTurn, silentLogger, sleep } from '@cordillera/base'
 import { type Descriptor, Write } from '@cordillera/ranges'
 import { expect, it, vi } from 'vitest'
+import { OverlayDisk } from '../../log/overlay-disk.js'
 import { CHANGE_MANIFEST_KEY, CHANGES, changeRunKey } from '../engine/engine-keys.js'
 import { MemoryEngine } from '../engine/memory-engine.js'
 import { firstRows } from '../engine/read-rows.js'
@@ -31,7 +32,9 @@ class Fixture {
   async restart(): Promise<void> {
     this.engine = this.engine.crash()
     const { engine, clock } = this
-    this.store = await clock.run(StateStore.open({ engine, clock, logger: silentLogger, flushPartBytesMax: 1 }))
+    this.store = await clock.run(
+      StateStore.open({ engine, disk: new OverlayDisk(), clock, logger: silentLogger, flushPartBytesMax: 1 }),
+    )
   }
 
   put(key: Key, version: number, bytes = 1, ttlMs?: number): void {

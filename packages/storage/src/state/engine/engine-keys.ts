@@ -7,30 +7,31 @@ import type { BoundedSpan } from './state-engine.js'
  *
  * | key | value |
  * | --- | --- |
- * | `b` + batch number | marker of a written batch; see `CheckedEngine` |
  * | `d` + key | the key's newest value |
  * | `h` + escaped key + inverted version | an older value; see `History` |
  * | `i` + escaped key + 16-byte id | the outcome of a request with an idempotency key |
  * | `l` | a copy of the engine's list of lost keys |
  * | `m` + replica id | the replica's metadata |
- * | `p` + replica id + chunk number | a chunk of a staged snapshot |
  * | `r` + replica id | the replica's record or tombstone |
  * | `s` | the store record |
+ * | `t` + batch number | marker of a written batch; see `CheckedEngine` |
  * | `u` | where the engine has dead rows; see `Garbage` |
  * | `w` | the manifest of the change log |
  * | `w` + run id + row number | recorded changes; see `ChangeRun` |
  * | `x` + expiry + key | empty; see `ExpiryIndex` |
  *
+ * No column sorts before the data. Every batch has small rows, and with some on each side, each new
+ * LevelDB table would overlap all others (decision 0012).
+ *
  * Data keys contain no replica id, so a split moves nothing. Escaping turns `\x00` into `\x00\xff`
  * and appends `\x00\x01`. This preserves order, and no escaped key is a prefix of another.
  */
-const BATCH_TAG = 'b'
 const DATA_TAG = 'd'
 const HISTORY_TAG = 'h'
 const IDEMPOTENCY_TAG = 'i'
 const METADATA_TAG = 'm'
-const STAGED_TAG = 'p'
 const REPLICA_TAG = 'r'
+const BATCH_TAG = 't'
 const CHANGE_TAG = 'w'
 const EXPIRY_TAG = 'x'
 const ID_DIGITS = 14
@@ -51,7 +52,7 @@ export const GARBAGE_KEY: Key = 'u'
 export const REPLICA_RECORDS: Span = { start: REPLICA_TAG, end: 's' }
 export const HISTORY = { start: HISTORY_TAG, end: 'i' }
 
-export const BATCHES = { start: BATCH_TAG, end: 'c' }
+export const BATCHES = { start: BATCH_TAG, end: 'u' }
 
 export function batchKey(number: number): Key {
   return BATCH_TAG + hex(number)
@@ -129,16 +130,6 @@ export function expiryKey(expiresAt: Version, key: Key): Key {
 export function readExpiryKey(engineKey: Key): { readonly expiresAt: Version; readonly key: Key } {
   const keyAt = 1 + ID_DIGITS
   return { expiresAt: Number.parseInt(engineKey.slice(1, keyAt), 16), key: engineKey.slice(keyAt) }
-}
-
-export const STAGED: Span = { start: STAGED_TAG, end: 'q' }
-
-export function stagedKey(replicaId: ReplicaId, chunk: number): Key {
-  return STAGED_TAG + hex(replicaId) + hex(chunk)
-}
-
-export function stagedSpan(replicaId: ReplicaId): Span {
-  return { start: STAGED_TAG + hex(replicaId), end: STAGED_TAG + hex(replicaId + 1) }
 }
 
 export function metadataKey(replicaId: ReplicaId): Key {

@@ -3,16 +3,19 @@ import { createHash } from 'node:crypto'
 import { type Key, ManualClock, PROTOCOL_NEWEST, silentLogger, sleep } from '@cordillera/base'
 import { type Descriptor, STORED_VALUE_HEADER_BYTES_MAX, Write, writeStoredValue } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
-import { dataKey, replicaRecordKey, STAGED, stagedKey } from '../engine/engine-keys.js'
+import { MemoryDisk } from '../../log/memory-disk.js'
+import { dataKey, replicaRecordKey, STORE_RECORD_KEY } from '../engine/engine-keys.js'
 import { MemoryEngine } from '../engine/memory-engine.js'
 import type { ReplicaState } from '../replica-catalog.js'
 import { StateStore } from '../state-store.js'
 import { CHUNK_BYTES, SnapshotEncoder, type SnapshotHead } from './snapshot-codec.js'
+import { SnapshotFiles } from './snapshot-files.js'
 
 /** A store with replicas of `[a, m)` and `[m, ∞)`. An id of 0 omits the replica. */
 class Fixture {
   readonly clock = new ManualClock()
   engine = new MemoryEngine({ clock: this.clock, writeDelayMs: 1 })
+  readonly disk = new MemoryDisk({ clock: this.clock })
   store!: StateStore
 
   static async start(left: number, right: number): Promise<Fixture> {
@@ -28,12 +31,13 @@ class Fixture {
   }
 
   async open(): Promise<void> {
-    const { engine, clock } = this
-    this.store = await this.clock.run(StateStore.open({ engine, clock, logger: silentLogger }))
+    const { engine, disk, clock } = this
+    this.store = await this.clock.run(StateStore.open({ engine, disk, clock, logger: silentLogger }))
   }
 
   async crash(how: 'crash' | 'kill' = 'crash'): Promise<void> {
     this.engine = this.engine[how]()
+    this.disk.crash({ keep: how === 'kill' ? 'all' : 'none' })
     await this.open()
   }
 
@@ -77,12 +81,8 @@ class Fixture {
   }
 
   async stagedCount(): Promise<number> {
-    const snapshot = this.engine.snapshot()
-    const iterator = snapshot.iterate({ ...STAGED, reverse: false })
-    const { length } = await this.clock.run(iterator.next(1_000))
-    await iterator.close()
-    await snapshot.close()
-    return length
+    await this.clock.run(sleep(this.clock, 1))
+    return this.disk.names().length
   }
 }
 
@@ -103,6 +103,21 @@ async function source(): Promise<{ fixture: Fixture; chunks: Uint8Array[] }> {
   fixture.apply(2, 25, { z: 'of another range' })
   fixture.apply(1, 30, { f: 'x' })
   return { fixture, chunks: await fixture.chunks(1) }
+}
+
+const FILE = 'staged-snapshot-4'
+
+async function killedWhileInstalling(chunks: readonly Uint8Array[]): Promise<Fixture> {
+  const other = await Fixture.start(0, 9)
+  other.apply(9, 5, { y: 'stays' })
+  await other.clock.run(other.store.flush())
+  const staged = other.store.stageSnapshot(4)
+  for (const chunk of chunks) await other.clock.run(staged.add(chunk))
+  other.store.installSnapshot(staged).catch(() => undefined)
+  while (other.engine.get(replicaRecordKey(4)) === undefined) await other.clock.next()
+  other.engine = other.engine.kill()
+  other.disk.crash({ keep: 'all' })
+  return other
 }
 
 it('middleKey waits a few seconds for the safe point before it flushes', async () => {
@@ -184,6 +199,7 @@ describe('a snapshot of a range', () => {
     const { chunks } = await source()
     const other = new Fixture()
     await other.open()
+    expect(other.engine.get(STORE_RECORD_KEY)).toBeDefined()
     await other.clock.run(other.store.stageSnapshot(4).add(chunks[0]!))
     expect(await other.stagedCount()).toBeGreaterThan(0)
     await other.crash('kill')
@@ -262,20 +278,57 @@ describe('a snapshot of a range', () => {
     await expect(stage('b', value, Buffer.from('not a dedup table'))).rejects.toEqual(refused)
   })
 
-  it('keeps the store from opening if a chunk is lost during installation', async () => {
-    const { chunks } = await source()
-    const other = await Fixture.start(0, 9)
-    const staged = other.store.stageSnapshot(4)
-    for (const chunk of chunks) await other.clock.run(staged.add(chunk))
-    other.store.installSnapshot(staged).catch(() => undefined)
-    while (other.engine.get(replicaRecordKey(4)) === undefined) {
-      await other.clock.next()
+  it('loses only its replica if the file is damaged during installation', async () => {
+    const { fixture, chunks } = await source()
+    fixture.apply(1, 40, { b: 'later' })
+    const later = await fixture.chunks(1)
+    const size = chunks.reduce((sum, { length }) => sum + 4 + length, 0)
+    const damages: ((other: Fixture) => unknown)[] = [
+      ({ clock, disk }) => clock.run(disk.remove(FILE)),
+      ({ disk }) => disk.fail({ operation: 'read', code: 'EIO' }),
+      ({ disk }) => disk.place(FILE, Buffer.alloc(size)),
+      ({ clock, disk }) => {
+        const files = new SnapshotFiles(disk)
+        return clock.run(Promise.all(later.map((chunk) => files.append(4, chunk, false))))
+      },
+    ]
+    for (let at = 0; at < size; at++) {
+      damages.push(({ disk }) => disk.flipBit(FILE, at, at % 8))
+      if (at % 7 === 0) damages.push(({ disk }) => disk.truncateFile(FILE, at))
     }
-    other.engine = other.engine.kill()
-    const batch = other.engine.batch()
-    batch.delete(stagedKey(4, 1))
-    await other.clock.run(batch.write())
-    await expect(other.open()).rejects.toMatchObject({ code: 'STATE_DAMAGED' })
+    for (const damage of damages) {
+      const other = await killedWhileInstalling(chunks)
+      await damage(other)
+      await other.open()
+      expect(other.replica(4)).toMatchObject({ isLost: true, appliedIndex: 0 })
+      expect(await other.rows()).toEqual(['y@5=stays'])
+      expect(await other.stagedCount()).toBe(0)
+    }
+  })
+
+  it('loses nothing if a start has no descriptor for the file', async () => {
+    const other = await killedWhileInstalling((await source()).chunks)
+    other.disk.fail({ operation: 'open', code: 'EMFILE' })
+    await expect(other.open()).rejects.toThrow('EMFILE')
+    await other.open()
+    expect(other.replica(4).appliedIndex).toBe(3)
+  })
+
+  it('stays lost after a restart, and spares the replica that took a part of its old span', async () => {
+    const { fixture } = await source()
+    const epoch = { version: 2, confVersion: 1 }
+    const right = { replicaId: 5, descriptor: { ...descriptor(11, 'd', 'm'), epoch }, applied: { index: 1, term: 1 } }
+    fixture.store.applySplit(fixture.replica(1), 4, 3, { ...leftRange, end: 'd', epoch }, right)
+    const other = await Fixture.start(4, 9)
+    other.disk.fail({ operation: 'read', code: 'EIO' })
+    expect(await other.install(4, await fixture.chunks(1))).toMatchObject({ isLost: true })
+    await other.install(6, await fixture.chunks(5))
+    await other.crash()
+    expect(other.replica(4).isLost).toBe(true)
+    expect(await other.rows()).toEqual(['d\x00e@20=', 'f@30=x'])
+    await other.clock.run(other.store.removeReplica(other.replica(4)))
+    await other.crash()
+    expect([...other.store.replicas.keys()]).toEqual([6, 9])
   })
 
   it('has bounded chunks even with large values', async () => {

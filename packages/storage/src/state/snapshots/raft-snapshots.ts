@@ -1,5 +1,15 @@
-import { assert, CordilleraError, type Key, keyAfter, NO_BYTES, type ReplicaId } from '@cordillera/base'
+import {
+  assert,
+  CordilleraError,
+  hasCode,
+  type Key,
+  keyAfter,
+  type Logger,
+  NO_BYTES,
+  type ReplicaId,
+} from '@cordillera/base'
 import { type Epoch, expiryOfStored, RangeMetadata, type Span } from '@cordillera/ranges'
+import { type Disk, isOutOfDescriptors } from '../../log/disk.js'
 import {
   isData,
   isHistory,
@@ -8,46 +18,53 @@ import {
   metadataKey,
   RANGE_COLUMNS,
   replicaRecordKey,
-  STAGED,
-  stagedKey,
-  stagedSpan,
 } from '../engine/engine-keys.js'
-import { chunksOf, firstRowsIn } from '../engine/read-rows.js'
+import { firstRowsIn } from '../engine/read-rows.js'
+import type { EngineRow } from '../engine/state-engine.js'
 import type { Flusher, StoreDeps } from '../flush/flusher.js'
 import { readSupersededAt } from '../history.js'
 import { decodeReplicaRecord, type InstallingRecord, type LiveRecord, metadataChecksum, tombstone } from '../records.js'
-import { type LiveReplica, liveReplica, type ReplicaState } from '../replica-catalog.js'
+import { type LiveReplica, liveReplica, newRecord, type ReplicaState } from '../replica-catalog.js'
 import { OutgoingSnapshot } from './outgoing-snapshot.js'
 import { readRows, SnapshotDecoder } from './snapshot-codec.js'
+import { SnapshotFiles } from './snapshot-files.js'
 import { StagedSnapshot } from './staged-snapshot.js'
 
 const DELETES_PER_STEP = 512
+/** A step takes chunks until it has this many rows or bytes. Each step costs a sync and a pause. */
+const PUTS_PER_STEP = { rows: 768, bytes: 1 << 20 }
 
 /**
  * Reads and installs Raft snapshots. Installation is atomic, although it takes many batches:
  *
- * 1. Stage the chunks in the engine. A restart discards them.
+ * 1. Stage the chunks in a file, and sync it. A restart discards it.
  * 2. Set the replica's record to `installing`. From here on, a restart finishes the job.
  * 3. Delete the old rows and write the new ones, in small batches with pauses.
- * 4. In one batch, set the record to `live`, write the metadata and delete the chunks.
+ * 4. In one batch, set the record to `live` and write the metadata. Then delete the file.
+ *
+ * If the file is unreadable in step 3, the replica is lost; see `ReplicaState.isLost`.
  */
 export class RaftSnapshots {
   readonly #deps: StoreDeps
   readonly #flusher: Flusher
+  readonly #files: SnapshotFiles
+  readonly #logger: Logger
   readonly #staged = new Map<ReplicaId, StagedSnapshot>()
   readonly #outgoing = new Set<OutgoingSnapshot>()
   readonly #installing = new Map<ReplicaId, StagedSnapshot>()
 
-  constructor(deps: StoreDeps, flusher: Flusher) {
+  constructor(deps: StoreDeps, flusher: Flusher, disk: Disk, logger: Logger) {
     this.#deps = deps
     this.#flusher = flusher
+    this.#files = new SnapshotFiles(disk)
+    this.#logger = logger
   }
 
-  /** Finishes interrupted installations and deletes all other staged chunks. */
+  /** Finishes interrupted installations and deletes all staged files. */
   async recover(): Promise<void> {
     const { catalog } = this.#deps
     for (const record of catalog.installing.splice(0)) await this.#finish(record, undefined)
-    await this.#deleteAll(STAGED)
+    await this.#files.removeAll()
   }
 
   /** See `StateStore.openSnapshot`. */
@@ -98,19 +115,18 @@ export class RaftSnapshots {
   }
 
   stage(replicaId: ReplicaId): StagedSnapshot {
-    const { writer, engine } = this.#deps
+    assert(!this.isInstalling(replicaId), 'a file is not overwritten while it is installed')
     this.#staged.get(replicaId)?.abandon()
-    const put = (chunk: Uint8Array, number: number): Promise<void> =>
-      writer.enqueue(() => {
-        const batch = engine.batch()
-        batch.put(stagedKey(replicaId, number), chunk)
-        return writer.write(batch)
-      })
+    this.#files.remove(replicaId)
+    const put = async (chunk: Uint8Array, isLast: boolean): Promise<void> => {
+      const refusal = this.#deps.writer.refusal()
+      if (refusal !== undefined) throw refusal
+      await this.#files.append(replicaId, chunk, isLast)
+    }
     const onAbandoned = (): void => {
       if (this.#staged.get(replicaId) !== staged) return
       this.#staged.delete(replicaId)
-      // The writer records a failure itself.
-      writer.enqueue(() => this.#deleteIn(stagedSpan(replicaId))).catch(() => undefined)
+      this.#files.remove(replicaId)
     }
     const staged = new StagedSnapshot(replicaId, put, onAbandoned)
     this.#staged.set(replicaId, staged)
@@ -163,6 +179,7 @@ export class RaftSnapshots {
 
   async close(): Promise<void> {
     for (const outgoing of [...this.#outgoing]) await outgoing.close()
+    await this.#files.close()
   }
 
   /** Steps 3 and 4. Safe to repeat after a crash. */
@@ -170,8 +187,15 @@ export class RaftSnapshots {
     const { catalog, writer, engine } = this.#deps
     const { clears, ...indexes } = installing
     const { replicaId } = indexes
-    for (const { spanOf } of RANGE_COLUMNS) await this.#deleteAll(spanOf(clears))
-    const { head, bytes, historyEnd } = await this.#putRows(installing)
+    await this.#deleteRows(clears)
+    const staged = await this.#putRows(installing).catch((error) => {
+      const isUnreadable =
+        hasCode(error, 'CORRUPT') || (hasCode(error, 'DISK_FAILED') && !isOutOfDescriptors(error.cause))
+      if (!isUnreadable || writer.refusal() !== undefined) throw error
+      this.#logger.warn('staged-snapshot-damaged', { replicaId, detail: error.message })
+    })
+    if (staged === undefined) return this.#lose(installing, live)
+    const { head, bytes, historyEnd } = staged
     const record: LiveRecord = { ...indexes, kind: 'live' }
     const metadata = bytes.length === 0 ? new RangeMetadata() : RangeMetadata.decode(bytes)
     return writer.enqueue(async () => {
@@ -179,28 +203,54 @@ export class RaftSnapshots {
       catalog.safePoint = Math.max(catalog.safePoint, head.safePoint)
       if (bytes.length === 0) batch.delete(metadataKey(replicaId))
       else batch.put(metadataKey(replicaId), bytes)
-      await engine.deleteSpan(batch, stagedSpan(replicaId))
       if (metadata.recording !== undefined) this.#deps.changes.putGap(batch, metadata.recording, live)
       if (historyEnd > 0) this.#deps.history.onPut(historyEnd)
       await catalog.write(batch, [record], writer)
-      const fresh = liveReplica(record, metadata)
-      const replica = live === undefined ? fresh : Object.assign(live, fresh)
-      catalog.live.set(replicaId, replica)
-      return replica
+      return this.#publish(liveReplica(record, metadata), live)
     })
   }
 
-  /** Verifies the staged chunks again, because the engine may have lost some. */
-  async #putRows({ replicaId, descriptor }: InstallingRecord) {
+  /**
+   * The record stays `installing` until the replica is removed, so a restart tries again. It must
+   * then clear only the replica's own span, because other replicas may take the rest.
+   */
+  async #lose(installing: InstallingRecord, live: LiveReplica | undefined): Promise<ReplicaState> {
+    const { catalog, writer, engine } = this.#deps
+    const { replicaId, descriptor } = installing
+    await this.#deleteRows(descriptor)
+    return writer.enqueue(async () => {
+      await catalog.write(engine.batch(), [{ ...installing, clears: descriptor }], writer)
+      const empty = liveReplica(
+        newRecord({ replicaId, descriptor, applied: { index: 0, term: 0 } }),
+        new RangeMetadata(),
+      )
+      return this.#publish({ ...empty, isLost: true, sealed: true }, live)
+    })
+  }
+
+  #publish(fresh: LiveReplica, live: LiveReplica | undefined): ReplicaState {
+    const replica = live === undefined ? fresh : Object.assign(live, fresh)
+    this.#deps.catalog.live.set(replica.replicaId, replica)
+    this.#files.remove(replica.replicaId)
+    return replica
+  }
+
+  /** Verifies the chunks again. Damage may show only at the end, after its rows were written. */
+  async #putRows({ replicaId, descriptor, appliedIndex }: InstallingRecord) {
     const { writer, engine, expiries, idempotency } = this.#deps
     const decoder = new SnapshotDecoder()
     let historyEnd = 0
-    for await (const [row] of chunksOf(engine, stagedSpan(replicaId), 1)) {
-      const [, chunk] = row!
+    const rows: EngineRow[] = []
+    let bytes = 0
+    for await (const chunk of this.#files.chunks(replicaId)) {
       decoder.add(chunk)
+      for (const row of readRows(chunk, descriptor)) rows.push(row)
+      bytes += chunk.length
+      if (!decoder.isComplete && rows.length < PUTS_PER_STEP.rows && bytes < PUTS_PER_STEP.bytes) continue
+      bytes = 0
       await this.#step(() => {
         const batch = engine.batch()
-        for (const [key, value] of readRows(chunk, descriptor)) {
+        for (const [key, value] of rows.splice(0)) {
           batch.put(key, value)
           if (isHistory(key)) historyEnd = Math.max(historyEnd, readSupersededAt(value))
           if (isIdempotencyKey(key)) idempotency.onPut(0)
@@ -211,17 +261,20 @@ export class RaftSnapshots {
       })
     }
     const { head } = decoder
-    if (!decoder.isComplete || head === undefined) {
+    // An older copy of the engine may meet the file of a later snapshot.
+    if (!decoder.isComplete || head?.index !== appliedIndex) {
       throw new CordilleraError('CORRUPT', { detail: `the staged snapshot of replica ${replicaId} is incomplete` })
     }
     return { head, bytes: decoder.metadata, historyEnd }
   }
 
-  async #deleteAll(span: Span): Promise<void> {
-    // Resume after the deleted keys, because their tombstones slow iterators down.
-    for (let start: string | undefined = span.start; start !== undefined; ) {
-      const rest: Span = { start, end: span.end }
-      start = await this.#step(() => this.#deleteIn(rest, DELETES_PER_STEP))
+  async #deleteRows(span: Span): Promise<void> {
+    for (const { spanOf } of RANGE_COLUMNS) {
+      // Resume after the deleted keys, because their tombstones slow iterators down.
+      for (let start: string | undefined = spanOf(span).start; start !== undefined; ) {
+        const rest: Span = { start, end: spanOf(span).end }
+        start = await this.#step(() => this.#deleteIn(rest))
+      }
     }
   }
 
@@ -231,13 +284,13 @@ export class RaftSnapshots {
     return background.run(isRepair ? 'repair' : 'normal', () => writer.enqueue(task))
   }
 
-  /** Deletes about `max` rows in a writer task. Returns where to resume, if any may be left. */
-  async #deleteIn(span: Span, max = Infinity): Promise<string | undefined> {
+  /** Deletes some rows in a writer task. Returns where to resume, if any may be left. */
+  async #deleteIn(span: Span): Promise<string | undefined> {
     const { engine, writer } = this.#deps
     const batch = engine.batch()
-    const { count, next } = await engine.deleteSpan(batch, span, max)
+    const { count, next } = await engine.deleteSpan(batch, span, DELETES_PER_STEP)
     if (count > 0) await writer.write(batch)
-    return count >= max ? next : undefined
+    return count >= DELETES_PER_STEP ? next : undefined
   }
 }
 

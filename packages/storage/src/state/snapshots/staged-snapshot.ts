@@ -1,7 +1,7 @@
 import { CordilleraError, type Priority, type ReplicaId } from '@cordillera/base'
 import { SnapshotDecoder, type SnapshotHead } from './snapshot-codec.js'
 
-type PutChunk = (chunk: Uint8Array, number: number) => Promise<void>
+type PutChunk = (chunk: Uint8Array, isLast: boolean) => Promise<void>
 
 /** An incoming Raft snapshot, stored on disk until it is installed. */
 export class StagedSnapshot {
@@ -11,8 +11,7 @@ export class StagedSnapshot {
   readonly #decoder = new SnapshotDecoder()
   readonly #put: PutChunk
   readonly #onAbandoned: () => void
-  #count = 0
-  #stored = 0
+  #isComplete = false
   #isAbandoned = false
 
   constructor(replicaId: ReplicaId, put: PutChunk, onAbandoned: () => void) {
@@ -31,18 +30,21 @@ export class StagedSnapshot {
 
   /** Whether all chunks are verified and durable. */
   get isComplete(): boolean {
-    return this.#decoder.isComplete && this.#stored === this.#count
+    return this.#isComplete
   }
 
-  /** Stores the next chunk durably. Rejects with `CORRUPT` if it is malformed or out of order. */
+  /**
+   * Stores the next chunk. Calls must not overlap. Rejects with `CORRUPT` if it is malformed or out
+   * of order, and with `DISK_FAILED` if it cannot be written. Abandon the snapshot then.
+   */
   async add(chunk: Uint8Array): Promise<void> {
     if (this.#isAbandoned) throw new CordilleraError('CLOSED', { detail: 'the snapshot was abandoned' })
     this.#decoder.add(chunk)
-    await this.#put(chunk, this.#count++)
-    this.#stored++
+    await this.#put(chunk, this.#decoder.isComplete)
+    this.#isComplete = this.#decoder.isComplete
   }
 
-  /** Deletes the chunks, unless installation has started. */
+  /** Deletes the file, unless installation has started. */
   abandon(): void {
     this.#isAbandoned = true
     this.#onAbandoned()
