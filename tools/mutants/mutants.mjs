@@ -14,6 +14,7 @@ import { rangeMutants } from './range.mjs'
 import { regressionMutants } from './regressions.mjs'
 import { roundTripMutants } from './round-trip.mjs'
 import { slowReadMutants } from './slow-read.mjs'
+import { spanHoldMutants } from './span-holds.mjs'
 import { staleReadMutants } from './stale-read.mjs'
 import { stateMutants } from './state.mjs'
 import { transactionMutants } from './transaction.mjs'
@@ -43,6 +44,7 @@ export const mutants = [
   ...transactionMutants,
   ...dedupMutants,
   ...oneOrderMutants,
+  ...spanHoldMutants,
   ...regressionMutants,
   ...roundTripMutants,
   ...slowReadMutants,

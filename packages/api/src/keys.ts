@@ -27,7 +27,7 @@ export const ScanQuery = StrictObject({
   resumable: Type.Optional(
     Type.Boolean({
       description:
-        'false: return about 1 MiB at most, and `more` instead of a `cursor`. A cursor keeps its snapshot for five minutes, which slows writes.',
+        'false: return about 1 MiB at most, and `more` instead of a `cursor`. A cursor keeps its snapshot for five minutes, which slows writes to its span.',
     }),
   ),
   cursor: Type.Optional(CursorSchema),

@@ -11,7 +11,14 @@ import {
   type Version,
 } from '@cordillera/base'
 import type { BackupInfo, CopyOptions } from '@cordillera/database'
-import { type KeySpan, occupiedParts, type ScanBounds, type ScanEntry, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
+import {
+  type KeySpan,
+  occupiedParts,
+  type ScanBounds,
+  type ScanEntry,
+  SYSTEM_SPAN,
+  TIMESTAMPS_PER_MS,
+} from '@cordillera/ranges'
 import { inSeries, listBackups } from './catalog.js'
 import {
   bytesOf,
@@ -196,7 +203,8 @@ class ChunkWriter {
   /** Resolves to the configuration, and to the newest snapshot that was read. */
   async copy(part: Part, isBase: boolean): Promise<{ config: string | null; to: Version }> {
     const [job, store] = [this.#job, this.#store]
-    let snapshot = await job.retry(() => store.openSnapshot())
+    const spans = part === null ? [SYSTEM_SPAN, ...spansOf(part)] : spansOf(part)
+    let snapshot = await job.retry(() => store.openSnapshot(undefined, spans))
     const { version } = snapshot
     let to = version
     const onSnapshot = (read: Version): void => {

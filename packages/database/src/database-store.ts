@@ -48,9 +48,10 @@ export interface DatabaseStore {
   scan(plan: ScanPlan): Promise<ScanPage>
   /**
    * Sees all writes acknowledged before the call, and none that start after it resolves. Its
-   * version is unique, unless it is `shared`. The gets of shared snapshots travel in batches.
+   * version is unique, unless it is `shared`. The gets of shared snapshots travel in batches. With
+   * `spans`, it keeps old versions only there, and other reads may find it expired.
    */
-  openSnapshot(sharing?: 'shared'): Promise<OpenSnapshot>
+  openSnapshot(sharing?: 'shared', spans?: readonly KeySpan[]): Promise<OpenSnapshot>
   /** The caller must close the watch before the store. */
   watch(plan: WatchPlan): StoreWatch
   /** Waits for pending operations. */

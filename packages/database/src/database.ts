@@ -621,7 +621,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
     const span = spanOf(this.#span, options)
     const isEmpty = isEmptySpan(span) || options.limit === 0
     const snapshot =
-      borrowSnapshot(options, store) ?? (isEmpty ? NO_SNAPSHOT : ownSnapshot(this.#calls.openSnapshot(span)))
+      borrowSnapshot(options, store) ?? (isEmpty ? NO_SNAPSHOT : ownSnapshot(this.#calls.openSnapshot(span, [span])))
     const scope = this[SCOPE]
     const scan: DatabaseStore['scan'] = (plan) =>
       traced(this, 'scan', undefined, () => (scope ? scope.wait(store.scan(plan)) : store.scan(plan)))

@@ -167,7 +167,7 @@ export class OrderedCalls {
     })
     // An earlier snapshot would show the keys that earlier calls of `clear` are deleting.
     await free
-    const snapshot = borrowSnapshot(options, store) ?? ownSnapshot(store.openSnapshot())
+    const snapshot = borrowSnapshot(options, store) ?? ownSnapshot(store.openSnapshot(undefined, [span]))
     try {
       const { reverse, limit, signal } = options
       await clearSpan(store, { span, reverse, limit, signal, version: () => snapshot.version() })
@@ -190,13 +190,13 @@ export class OrderedCalls {
   }
 
   /** Later writes to the span wait until the snapshot has its version. */
-  openSnapshot({ start, end }: KeySpan): Promise<OpenSnapshot> {
+  openSnapshot({ start, end }: KeySpan, readable?: readonly KeySpan[]): Promise<OpenSnapshot> {
     const store = this.#opened()
     // A transaction's snapshot exists at once. A hold would only add a check to each later write.
     if (this.#isInTransaction) return store.openSnapshot()
     const hold = this.#order.beginSpan(start, end)
     const release = (): void => this.#order.endSpan(hold)
-    const opening = store.openSnapshot('shared')
+    const opening = store.openSnapshot('shared', readable)
     opening.then(release, release)
     return opening
   }

@@ -6,7 +6,7 @@ import type { EtcdNode, Reader, Store } from './store.js'
 
 /** How often a gateway advances its snapshot, or asks whether the history has begun. */
 const REFRESH_MS = 2_000
-/** Advancing takes several round trips. While it fails, no store collects old versions. */
+/** Advancing takes several round trips. While it fails, no store collects old revisions. */
 const ADVANCE_MS = 30_000
 
 /** The revisions that a request may name. */
@@ -76,7 +76,7 @@ export class History {
   }
 
   close(): void {
-    if (this.hasBegun && !this.#isClosed) this.#store.snapshots.close(this.#held, false)
+    if (this.hasBegun && !this.#isClosed) this.#store.close(this.#held)
     this.#isClosed = true
     this.#timer.cancel()
   }
@@ -111,9 +111,9 @@ export class History {
     const oldest = Math.max(first, compacted - 1, now - this.#node.watchHistoryMs * TIMESTAMPS_PER_MS)
     await this.#store.open(oldest, deadlineMs)
     const before = this.#held
-    if (this.#isClosed || oldest <= before) return this.#store.snapshots.close(oldest, false)
+    if (this.#isClosed || oldest <= before) return this.#store.close(oldest)
     this.#held = oldest
-    if (before > 0) this.#store.snapshots.close(before, false)
+    if (before > 0) this.#store.close(before)
     else this.#onBegun()
   }
 }

@@ -1,13 +1,14 @@
 import { type Clock, type Key, keyAfter, promised, type Version } from '@cordillera/base'
-import type {
-  CallKeys,
-  CallKind,
-  KeySpan,
-  ScanEntry,
-  ScanPage,
-  ScanPlan,
-  VersionedValue,
-  WriteGuard,
+import {
+  type CallKeys,
+  type CallKind,
+  ETCD_SPANS,
+  type KeySpan,
+  type ScanEntry,
+  type ScanPage,
+  type ScanPlan,
+  type VersionedValue,
+  type WriteGuard,
 } from '@cordillera/ranges'
 import { type Router, runTransaction, type TransactionHost, type TransactionView } from '@cordillera/router'
 import type { Snapshots } from '@cordillera/timestamps'
@@ -33,12 +34,12 @@ const PAGE_BYTES = 1 << 20
 /** The engine's calls as promises. They fail like those of the router, and check no grants. */
 export class Store {
   readonly router: Router
-  readonly snapshots: Snapshots
+  readonly #snapshots: Snapshots
   readonly clock: Clock
 
   constructor({ router, snapshots }: EtcdNode, clock: Clock) {
     this.router = router
-    this.snapshots = snapshots
+    this.#snapshots = snapshots
     this.clock = clock
   }
 
@@ -60,16 +61,20 @@ export class Store {
     try {
       return await act(this.readerAt(opened, deadlineMs))
     } finally {
-      this.snapshots.close(opened, false)
+      this.close(opened)
     }
   }
 
-  /** The caller must close the snapshot. */
+  /** The caller must close the snapshot. It holds only the keyspaces of the etcd API. */
   open(at: Version, deadlineMs: number): Promise<Version> {
-    const { snapshots } = this
+    const snapshots = this.#snapshots
     return promised((done) =>
-      at === 0 ? snapshots.openShared(deadlineMs, done) : snapshots.open(at, deadlineMs, done),
+      at === 0 ? snapshots.openShared(deadlineMs, done, ETCD_SPANS) : snapshots.open(at, deadlineMs, done, ETCD_SPANS),
     )
+  }
+
+  close(at: Version): void {
+    this.#snapshots.close(at, false, ETCD_SPANS)
   }
 
   /** `at` must have been issued. Unless an older snapshot is open, reads may find it expired. */
@@ -108,7 +113,7 @@ export class Store {
       openSnapshot: async () => {
         const version = await this.open(0, deadlineMs)
         revision = version
-        return { version, close: () => this.snapshots.close(version, false) }
+        return { version, close: () => this.close(version) }
       },
       get: (key, at) => router.getAt(key, at, deadlineMs),
       scan: (plan) => router.scan({ isLastPage: true, ...plan }, deadlineMs),

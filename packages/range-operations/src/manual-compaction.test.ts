@@ -1,4 +1,5 @@
 import { ManualClock } from '@cordillera/base'
+import { SafePoint } from '@cordillera/ranges'
 import { Calls } from '@cordillera/rpc'
 import { expect, test, vi } from 'vitest'
 import { ManualCompaction, type ManualCompactionDeps } from './manual-compaction.js'
@@ -10,7 +11,7 @@ function storeWith(freeBytes: number) {
   const clock = new ManualClock()
   const calls = new Calls(1, { isUp: () => false, ask: () => expect.unreachable() })
   calls.handle(COMPACT, () => 'g')
-  const state = { safePoint: 1, compactionBytes: 10 }
+  const state = { safePoint: SafePoint.of(1), compactionBytes: 10 }
   const snapshots = { open: vi.fn((_at, _deadlineMs, done) => done(undefined, 7)), close: vi.fn() }
   const deps = { clock, calls, state, snapshots, replicas: { stores: { canFlush: true, freeBytes } } }
   return { ...deps, compaction: new ManualCompaction(deps as unknown as ManualCompactionDeps) }

@@ -34,7 +34,7 @@ export class ManualCompaction {
 
   async #onStep(span: KeySpan, isFirst: boolean): Promise<Key | null> {
     const { calls, replicas, state } = this.#deps
-    if (isFirst) await this.#awaitSafePoint()
+    if (isFirst) await this.#awaitSafePoint(span)
     if (!replicas.stores.canFlush || replicas.stores.freeBytes <= state.compactionBytes) {
       throw new CordilleraError('DISK_FULL', { detail: 'a compaction could fill the disk; free some space first' })
     }
@@ -42,12 +42,12 @@ export class ManualCompaction {
   }
 
   /** A deleted value stays on disk until the safe point has passed its deletion. */
-  async #awaitSafePoint(): Promise<void> {
+  async #awaitSafePoint(span: KeySpan): Promise<void> {
     const { clock, snapshots, state } = this.#deps
     const deadlineMs = clock.now() + SAFE_POINT_WAIT_MS
     const now = await new Promise<Version>((resolve) => snapshots.open(0, deadlineMs, (_, at) => resolve(at)))
     if (now === 0) return
     snapshots.close(now, false)
-    while (state.safePoint < now && clock.now() < deadlineMs) await sleep(clock, POLL_MS)
+    while (state.safePoint.lowestIn(span) < now && clock.now() < deadlineMs) await sleep(clock, POLL_MS)
   }
 }

@@ -9,6 +9,7 @@ import {
   type ReplicaId,
   type Version,
 } from '@cordillera/base'
+import type { Span } from '@cordillera/ranges'
 import type { Replicas } from '@cordillera/replicas'
 import type { Router } from '@cordillera/router'
 import type { Calls } from '@cordillera/rpc'
@@ -43,6 +44,6 @@ export interface NodeContext {
 const SNAPSHOT_TIMEOUT_MS = 5_000
 
 /** Opens a snapshot at a fresh timestamp. The caller must close it. */
-export function openSnapshot({ snapshots, clock }: NodeContext): Promise<Version> {
-  return promised((done) => snapshots.open(0, clock.now() + SNAPSHOT_TIMEOUT_MS, done))
+export function openSnapshot({ snapshots, clock }: NodeContext, spans?: readonly Span[]): Promise<Version> {
+  return promised((done) => snapshots.open(0, clock.now() + SNAPSHOT_TIMEOUT_MS, done, spans))
 }

@@ -112,13 +112,14 @@ export class RangeScrub {
   async #hashVoters(rangeId: RangeId): Promise<VoterHash[]> {
     const { finder, snapshots } = this.#deps
     const descriptor = await finder.require(rangeId)
-    const at = await openSnapshot(this.#deps)
+    const spans = [descriptor]
+    const at = await openSnapshot(this.#deps, spans)
     try {
       const places = descriptor.replicas.filter(({ type }) => type !== 'learner')
       const asked = places.map(async (place) => ({ place, hash: await this.#tryHash(descriptor, place, at) }))
       return await Promise.all(asked)
     } finally {
-      snapshots.close(at, false)
+      snapshots.close(at, false, spans)
     }
   }
 

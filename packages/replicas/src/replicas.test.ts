@@ -1,4 +1,5 @@
 import { CordilleraError } from '@cordillera/base'
+import { SafePoint } from '@cordillera/ranges'
 import type { RangeReply } from '@cordillera/rpc'
 import { describe, expect, it, vi } from 'vitest'
 import { CAMPAIGNS_MAX } from './campaigns.js'
@@ -360,7 +361,7 @@ describe('Replicas', () => {
     await stores.pass(200)
     expect(stores.oracle.inFlight).toBe(3)
     stores.oracle.deliver()
-    for (const { state } of stores.stores.values()) state.advanceSafePoint(stores.oracle.next)
+    for (const { state } of stores.stores.values()) state.advanceSafePoint(SafePoint.of(stores.oracle.next))
     await stores.pass(1_000)
     stores.oracle.isHolding = true
     await stores.pass(200)

@@ -1,5 +1,5 @@
 import type { Version } from '@cordillera/base'
-import type { Descriptor } from '@cordillera/ranges'
+import { type Descriptor, SafePoint } from '@cordillera/ranges'
 import type { RangeReply, RangeRequest } from '@cordillera/rpc'
 import { describe, expect, it, vi } from 'vitest'
 import { keyIn, readOf, type Store, Stores, writeOf } from './testing/stores.js'
@@ -109,10 +109,31 @@ describe('two reads at one timestamp agree', () => {
     const { stores, descriptor, key, leader } = await open()
     await stores.execute(writeOf(descriptor, key, 'v'))
     const at = stores.oracle.take()
-    leader.state.advanceSafePoint(at)
+    leader.state.advanceSafePoint(SafePoint.of(at))
     expect(textOf(await stores.execute(readOf(descriptor, key, at)))).toBe('v')
-    leader.state.advanceSafePoint(at + 1)
+    leader.state.advanceSafePoint(SafePoint.of(at + 1))
     expect(await stores.execute(readOf(descriptor, key, at))).toMatchObject({ reason: 'snapshot-expired' })
+  })
+
+  it('and are refused if any of their keys is outside a held span, even if that ends midway', async () => {
+    const { stores, descriptor, key, leader } = await open()
+    await stores.execute(writeOf(descriptor, key, 'v'))
+    const at = stores.oracle.take()
+    const held = { start: key, end: `${key}z` }
+    leader.state.advanceSafePoint(SafePoint.of(at + 1).holding(at, [held]))
+    const { rangeId, epoch } = descriptor
+    const read = { rangeId, epochVersion: epoch.version, at, byFollower: false }
+    const scan = { kind: 'scan', ...read, ...held, reverse: false, limit: 1, bytesMax: 100, values: true } as const
+    const expired = { reason: 'snapshot-expired' }
+    expect(textOf(await stores.execute(readOf(descriptor, key, at)))).toBe('v')
+    expect(await stores.execute({ kind: 'read', ...read, keys: [key, held.end] })).toMatchObject(expired)
+    expect(await stores.execute(scan)).toMatchObject({ entries: [{ key }] })
+    expect(await stores.execute({ ...scan, end: `${held.end}z` })).toMatchObject(expired)
+    vi.spyOn(leader.state, 'scan').mockImplementationOnce(async () => {
+      leader.state.advanceSafePoint(SafePoint.of(at + 1))
+      return { entries: [], more: false }
+    })
+    expect(await stores.execute(scan)).toMatchObject(expired)
   })
 })
 
@@ -177,7 +198,9 @@ describe('the leader of the system range', () => {
     const leader = stores.leaderOf(1)!
     const { term } = leader.replicas.replica(1)!.core
     const other = [...stores.stores.values()].find((store) => store !== leader)!
-    expect(begin(leader, ask(other.nodeId, term))).toEqual([{ kind: 'timestamps', first: 1000, safePoint: 7 }])
+    expect(begin(leader, ask(other.nodeId, term))).toEqual([
+      { kind: 'timestamps', first: 1000, safePoint: SafePoint.of(7) },
+    ])
     for (const request of [ask(leader.nodeId, term), ask(other.nodeId, term - 1), ask(99, term)]) {
       const replies = begin(leader, request)
       expect(replies).toEqual([])

@@ -17,7 +17,8 @@ export async function countSpan(
   { deadlineMs, pages }: Pick<ScanDeps, 'deadlineMs' | 'pages'>,
 ): Promise<number> {
   const end = plan.end === null ? null : shortenBound(plan.end)
-  const at = await promised<Version>((done) => snapshots.open(plan.at, deadlineMs, done))
+  const spans = [plan]
+  const at = await promised<Version>((done) => snapshots.open(plan.at, deadlineMs, done, spans))
   const ahead = new ReadAhead(pages, deadlineMs, PAGE.bytesMax)
   try {
     let count = 0
@@ -32,6 +33,6 @@ export async function countSpan(
     return count
   } finally {
     ahead.close()
-    snapshots.close(at, false)
+    snapshots.close(at, false, spans)
   }
 }

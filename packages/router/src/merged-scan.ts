@@ -1,5 +1,5 @@
 import { type CordilleraError, type Key, prefixEnd } from '@cordillera/base'
-import type { ScanEntry, ScanPlan, ScanResult } from '@cordillera/ranges'
+import type { ScanEntry, ScanPlan, ScanResult, Span } from '@cordillera/ranges'
 import { type ScanDeps, ScanWalk } from './scan-walk.js'
 
 /** `start` and `end` are relative to each prefix. */
@@ -159,6 +159,12 @@ function firstChunk(limit: number, buckets: number): number {
 
 function bytesOf({ key, value }: ScanEntry): number {
   return key.length + value.length
+}
+
+/** One span that covers the plan's span in every bucket. */
+export function spanOfBuckets({ prefixes, start, end }: Pick<MergedScanPlan, 'prefixes' | 'start' | 'end'>): Span {
+  const sorted = prefixes.toSorted()
+  return { start: sorted[0] + start, end: spanEnd(sorted.at(-1)!, end) }
 }
 
 function spanEnd(prefix: Key, end: Key | null): Key {

@@ -1,5 +1,12 @@
 import type { Key, LogIndex, NodeId, RangeId, ReplicaId, Term, Version } from '@cordillera/base'
-import type { Descriptor, ScanPage, TransactionId, TransactionRecord, VersionedValue } from '@cordillera/ranges'
+import type {
+  Descriptor,
+  SafePoint,
+  ScanPage,
+  TransactionId,
+  TransactionRecord,
+  VersionedValue,
+} from '@cordillera/ranges'
 
 /** A request to a range's replica. It batches the operations of one event loop turn. */
 export type RangeRequest =
@@ -91,8 +98,10 @@ export interface TimestampsRequest extends Asker {
   readonly rangeId: RangeId
   readonly nodeId: NodeId
   readonly count: number
-  /** Lower bound for all present and future snapshots of the sender. 2^53-1 if it is leaving. */
+  /** Lower bound for present and future snapshots, except `holds`. 2^53-1 if the sender leaves. */
   readonly oldestSnapshot: Version
+  /** The snapshots that read only some spans. */
+  readonly holds?: SafePoint | undefined
   /** True if a snapshot is open or requested. The oracle then waits longer for a silent sender. */
   readonly hasSnapshots: boolean
 }
@@ -150,7 +159,7 @@ export interface TimestampsReply {
   readonly kind: 'timestamps'
   readonly first: Version
   /** Versions that were superseded at or below this may be collected. Never decreases. */
-  readonly safePoint: Version
+  readonly safePoint: SafePoint
 }
 
 /** One entry per range. Both fields are 0 if the node has no active replica of it. */

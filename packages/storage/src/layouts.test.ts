@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import { createHash } from 'node:crypto'
 import { ManualClock, PROTOCOLS, silentLogger } from '@cordillera/base'
 import { EntryType, sealEntry } from '@cordillera/raft-core'
-import { type Descriptor, encodeStoredValue } from '@cordillera/ranges'
+import { type Descriptor, encodeStoredValue, SafePoint } from '@cordillera/ranges'
 import { expect, it } from 'vitest'
 import { MemoryDisk } from './log/memory-disk.js'
 import { RaftLog } from './log/raft-log.js'
@@ -56,11 +56,14 @@ it.each(PROTOCOLS)('writes the recorded bytes of protocol %i, and reads them', a
   for (const record of Object.values(records))
     decodeReplicaRecord(recorded(record.kind, encodeReplicaRecord(record, protocol)))
   decodeStoreRecord(
-    recorded('store', encodeStoreRecord({ count: 2, digest: 3, safePoint: 2 ** 40, historyEnd: 2 ** 41 }, protocol)),
+    recorded(
+      'store',
+      encodeStoreRecord({ count: 2, digest: 3, safePoint: SafePoint.of(2 ** 40), historyEnd: 2 ** 41 }, protocol),
+    ),
   )
 
   const [encoder, decoder] = [new SnapshotEncoder(protocol), new SnapshotDecoder()]
-  decoder.add(recorded('snapshot head', encoder.head({ descriptor, index: 300, term: 5, safePoint: 9 })))
+  decoder.add(recorded('snapshot head', encoder.head({ descriptor, index: 300, term: 5, safePoint: SafePoint.of(9) })))
   decoder.add(recorded('snapshot rows', encoder.rows(0, [[dataKey('k'), encodeStoredValue(8, Buffer.from('v'))]])))
   decoder.add(recorded('snapshot end', encoder.end()))
   expect(decoder.isComplete).toBe(true)

@@ -1,9 +1,10 @@
+import { SafePoint } from '@cordillera/ranges'
 import type { RangeReply, TimestampsRequest } from '@cordillera/rpc'
 import { expect, test } from 'vitest'
 import { answerTimestamps, type LeadershipCheck } from './answer-timestamps.js'
 
 const TERM = 4
-const ISSUED = { kind: 'timestamps', first: 9, safePoint: 2 }
+const ISSUED = { kind: 'timestamps', first: 9, safePoint: SafePoint.of(2) }
 
 function askInTerm(term: number, whenDue = (send: () => void): void => send()) {
   const rounds: ((reply: RangeReply) => void)[] = []

@@ -1,7 +1,8 @@
 import { ByteReader, ByteWriter, CordilleraError, type NodeId, type Version } from '@cordillera/base'
+import { SafePoint } from '@cordillera/ranges'
 
 /**
- * Layout: `u8 format, u53 bound, u53 safePoint, u53 bound, u53 safePoint, u8 count,
+ * Layout: `u8 format, u53 bound, safePoint, u53 bound, safePoint, u8 count,
  * count × (u53 after, u53 before), varint holders…`.
  *
  * The second copies detect corruption, which could make the oracle issue a timestamp twice. A
@@ -10,7 +11,7 @@ import { ByteReader, ByteWriter, CordilleraError, type NodeId, type Version } fr
 export interface OracleRecord {
   /** No issued timestamp is above the bound. */
   readonly bound: Version
-  readonly safePoint: Version
+  readonly safePoint: SafePoint
   /** Clients may have open snapshots, so the next oracle must wait for their reports. */
   readonly hasClients: boolean
   /** The nodes with open snapshots. */
@@ -27,7 +28,8 @@ const FORMAT_WITH_CLIENTS = 2
 
 export function encodeOracleRecord({ bound, safePoint, hasClients, holders, skipped }: OracleRecord): Uint8Array {
   const format = hasClients ? FORMAT_WITH_CLIENTS : FORMAT
-  const out = new ByteWriter(40).u8(format).u53(bound).u53(safePoint).u53(bound).u53(safePoint)
+  const out = new ByteWriter(40).u8(format)
+  for (let copy = 0; copy < 2; copy++) safePoint.write(out.u53(bound))
   out.u8(skipped.length)
   for (const { after, before } of skipped) out.u53(after).u53(before)
   for (const nodeId of holders) out.varint(nodeId)
@@ -38,8 +40,8 @@ export function decodeOracleRecord(bytes: Uint8Array): OracleRecord {
   const reader = new ByteReader(bytes)
   const format = reader.u8()
   if (format !== FORMAT && format !== FORMAT_WITH_CLIENTS) throw corrupt()
-  const [bound, safePoint] = [reader.u53(), reader.u53()]
-  if (reader.u53() !== bound || reader.u53() !== safePoint) throw corrupt()
+  const [bound, safePoint] = [reader.u53(), SafePoint.read(reader)]
+  if (reader.u53() !== bound || !SafePoint.read(reader).equals(safePoint)) throw corrupt()
   const skipped = Array.from({ length: reader.u8() }, () => ({ after: reader.u53(), before: reader.u53() }))
   const holders: NodeId[] = []
   while (reader.remaining > 0) holders.push(reader.varint())

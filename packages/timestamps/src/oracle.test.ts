@@ -1,5 +1,5 @@
 import { CLIENT_IDS_FROM, type Key, ManualClock, silentLogger, type Version } from '@cordillera/base'
-import type { VersionedValue } from '@cordillera/ranges'
+import { SafePoint, type VersionedValue } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
 import { hurrySafePoint } from './hurry-safe-point.js'
 import { CLIENT_TIMESTAMPS_MAX, ORACLE_KEY, Oracle, type SystemRange } from './oracle.js'
@@ -205,7 +205,7 @@ describe('the oracle', () => {
 
   it('rejects a record that is corrupt or not within its own bound', () => {
     const range = new FakeRange()
-    const record = { bound: 50, safePoint: 3, hasClients: true, holders: [], skipped: [] }
+    const record = { bound: 50, safePoint: SafePoint.of(3), hasClients: true, holders: [], skipped: [] }
     const bytes = encodeOracleRecord(record)
     expect(decodeOracleRecord(bytes)).toEqual(record)
     for (let at = 0; at < bytes.length; at++) {
@@ -405,6 +405,31 @@ describe('timestamps', () => {
 })
 
 describe('the safe point', () => {
+  it('stays low only in held spans, also after an election, and lets an idle oracle rest', async () => {
+    const range = new FakeRange()
+    range.nodes = [1]
+    const oracle = range.oracle(1000)
+    const span = { start: 'a', end: 'b' }
+    const holds = SafePoint.UNHELD.holding(40, [span])
+    const report = (oldest: Version) => oracle.issue({ holds, ...ask(0, 1, oldest) })!
+    oracle.onLeading(range.leadership(1))
+    oracle.issue({ holds, ...ask(500, 1, 90) })
+    await range.pass(1_000)
+    oracle.onLeading(range.leadership(2))
+    expect(report(95).safePoint).toEqual(SafePoint.of(90).holding(40, [span]))
+    const idle = async (): Promise<Version> => {
+      for (let i = 0; i < 5; i++) {
+        report(report(0).first)
+        await range.pass(1_000)
+      }
+      return range.stored!.version
+    }
+    expect(await idle()).toBe(await idle())
+    expect(range.record.safePoint.lowest).toBe(40)
+    oracle.issue(ask(0, CLIENT_IDS_FROM, 95))
+    expect(oracle.issue(ask(0, CLIENT_IDS_FROM, 95))!.safePoint).toEqual(SafePoint.of(40))
+  })
+
   it('is the oldest reported snapshot, is durable before it is announced, and never goes back', async () => {
     const range = new FakeRange()
     range.nodes = [1, 2]
@@ -412,20 +437,20 @@ describe('the safe point', () => {
     oracle.onLeading(range.leadership(1))
     oracle.issue(ask(500, 1, 90))
     await range.pass(3_000)
-    expect(oracle.issue(ask(0, 1, 90))!.safePoint).toBe(0)
+    expect(oracle.issue(ask(0, 1, 90))!.safePoint.highest).toBe(0)
     range.isPrompt = false
     oracle.issue(ask(0, 2, 40))
     await range.pass(1_500)
-    expect(oracle.issue(ask(0, 1, 90))!.safePoint).toBe(0)
+    expect(oracle.issue(ask(0, 1, 90))!.safePoint.highest).toBe(0)
     range.isPrompt = true
     range.proposals[0]!.end(true)
-    expect(oracle.issue(ask(0, 1, 90))!.safePoint).toBe(40)
+    expect(oracle.issue(ask(0, 1, 90))!.safePoint.highest).toBe(40)
     oracle.issue(ask(0, 2, 30))
     await range.pass(3_000)
-    expect(oracle.issue(ask(0, 2, 80))!.safePoint).toBe(40)
+    expect(oracle.issue(ask(0, 2, 80))!.safePoint.highest).toBe(40)
     await range.pass(3_000)
-    expect(oracle.issue(ask(0, 1, 90))!.safePoint).toBe(80)
-    expect(range.record.safePoint).toBe(80)
+    expect(oracle.issue(ask(0, 1, 90))!.safePoint.highest).toBe(80)
+    expect(range.record.safePoint.highest).toBe(80)
   })
 
   it('waits a limited time for every node after an election, and drops silent nodes', async () => {
@@ -440,7 +465,7 @@ describe('the safe point', () => {
     }
     oracle.issue(ask(1, 1, 70))
     await range.pass(2_000)
-    expect(oracle.issue(ask(1, 1, 70))!.safePoint).toBe(70)
+    expect(oracle.issue(ask(1, 1, 70))!.safePoint.highest).toBe(70)
     oracle.issue(ask(1, 2, 75))
     for (let ms = 0; ms < SILENT_MS; ms += 2_000) {
       oracle.issue(ask(1, 1, 90))
@@ -448,7 +473,7 @@ describe('the safe point', () => {
     }
     oracle.issue(ask(1, 1, 90))
     await range.pass(2_000)
-    expect(oracle.issue(ask(1, 1, 90))!.safePoint).toBe(90)
+    expect(oracle.issue(ask(1, 1, 90))!.safePoint.highest).toBe(90)
   })
 
   it('waits only briefly for a silent node without snapshots, even after an election', async () => {
@@ -460,11 +485,11 @@ describe('the safe point', () => {
     oracle.issue(ask(0, 2, 40, false))
     oracle.issue(ask(0, 3, 60, true))
     await range.pass(1_000)
-    expect(range.record).toMatchObject({ safePoint: 40, holders: [3] })
+    expect(range.record).toMatchObject({ safePoint: SafePoint.of(40), holders: [3] })
     await range.pass(SILENT_EMPTY_MS)
     oracle.issue(ask(1, 1, 90, false))
     await range.pass(1_000)
-    expect(range.record.safePoint).toBe(60)
+    expect(range.record.safePoint.highest).toBe(60)
 
     oracle.onLeadingEnded()
     oracle = range.oracle(1000)
@@ -474,11 +499,11 @@ describe('the safe point', () => {
       oracle.issue(ask(1, 1, newest, false))
       await range.pass(1_000)
     }
-    expect(range.record).toMatchObject({ safePoint: 60, holders: [3] })
+    expect(range.record).toMatchObject({ safePoint: SafePoint.of(60), holders: [3] })
     await range.pass(3_000)
     oracle.issue(ask(1, 1, newest, false))
     await range.pass(1_000)
-    expect(range.record).toMatchObject({ safePoint: newest, holders: [] })
+    expect(range.record).toMatchObject({ safePoint: SafePoint.of(newest), holders: [] })
 
     range.nodes = [1, 2]
     oracle.onLeading(range.leadership(3))
@@ -487,10 +512,10 @@ describe('the safe point', () => {
       oracle.issue(ask(1, 1, last, false))
       await range.pass(1_000)
     }
-    expect(range.record.safePoint).toBe(newest)
+    expect(range.record.safePoint.highest).toBe(newest)
     oracle.issue(ask(1, 1, last, false))
     await range.pass(2_000)
-    expect(range.record.safePoint).toBe(last)
+    expect(range.record.safePoint.highest).toBe(last)
   })
 
   it('waits for returning cursors after an election', async () => {
@@ -499,9 +524,9 @@ describe('the safe point', () => {
     oracle.onLeading(range.leadership(1))
     oracle.issue(ask(500, 1, 70))
     await range.pass(4_000)
-    expect(oracle.issue(ask(1, 1, 70))!.safePoint).toBe(0)
+    expect(oracle.issue(ask(1, 1, 70))!.safePoint.highest).toBe(0)
     await range.pass(2_000)
-    expect(oracle.issue(ask(1, 1, 70))!.safePoint).toBe(70)
+    expect(oracle.issue(ask(1, 1, 70))!.safePoint.highest).toBe(70)
   })
 
   it('is held by a client across elections, until the client times out', async () => {
@@ -524,7 +549,7 @@ describe('the safe point', () => {
     oracle.onLeading(range.leadership(2))
     let newest = oracle.issue(ask(1))!.first
     await range.pass(UNHEARD_MS - 2_000)
-    expect(oracle.issue(ask(1, 1, newest))!.safePoint).toBeLessThanOrEqual(held)
+    expect(oracle.issue(ask(1, 1, newest))!.safePoint.highest).toBeLessThanOrEqual(held)
     oracle.issue(ask(0, client, held))
     const pass = async (ms: number): Promise<void> => {
       for (let at = 0; at < ms; at += 2_000) {
@@ -533,9 +558,9 @@ describe('the safe point', () => {
       }
     }
     await pass(SILENT_MS - 4_000)
-    expect(range.record.safePoint).toBe(held)
+    expect(range.record.safePoint.highest).toBe(held)
     await pass(8_000)
-    expect(range.record.safePoint).toBeGreaterThan(held)
+    expect(range.record.safePoint.highest).toBeGreaterThan(held)
     await pass(SILENT_MS)
     expect(range.record.hasClients).toBe(false)
   })
@@ -550,8 +575,8 @@ describe('the safe point', () => {
     oracle.issue(ask(1, client, 2 ** 50))
     await range.pass(3_000)
     const { first, safePoint } = oracle.issue(ask(1, client, 2 ** 50))!
-    expect(safePoint).toBeGreaterThan(0)
-    expect(safePoint).toBeLessThanOrEqual(first)
+    expect(safePoint.highest).toBeGreaterThan(0)
+    expect(safePoint.highest).toBeLessThanOrEqual(first)
   })
 
   it('is not written while the cluster is idle', async () => {
@@ -568,7 +593,7 @@ describe('the safe point', () => {
       return range.proposed - before
     }
     await idle()
-    expect(range.record.safePoint).toBeGreaterThan(5)
+    expect(range.record.safePoint.highest).toBeGreaterThan(5)
     expect(await idle()).toBe(0)
   })
 })
@@ -585,7 +610,7 @@ describe('hurrying the safe point', () => {
       const answer = (waiter: TimestampWaiter): void => {
         const claim = waiter.claim()!
         const reply = oracle.issue(ask(claim.count, 1, oldestSnapshot))!
-        safePoints.push(reply.safePoint)
+        safePoints.push(reply.safePoint.highest)
         claim.grant(reply.first)
       }
       hurrySafePoint(oracle, { ask: answer })

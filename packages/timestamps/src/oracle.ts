@@ -9,7 +9,7 @@ import {
   type Timer,
   type Version,
 } from '@cordillera/base'
-import { systemKey, TIMESTAMPS_PER_MS, type VersionedValue } from '@cordillera/ranges'
+import { SafePoint, systemKey, TIMESTAMPS_PER_MS, type VersionedValue } from '@cordillera/ranges'
 import type { TimestampsReply, TimestampsRequest } from '@cordillera/rpc'
 import { decodeOracleRecord, encodeOracleRecord, type OracleRecord } from './oracle-record.js'
 import { SafePointKeeper } from './safe-point-keeper.js'
@@ -28,7 +28,7 @@ export interface SystemRange {
 }
 
 export type TimestampIssuer = Pick<Oracle, 'issue' | 'issueForWrites' | 'whenDue' | 'advanceSafePoint' | 'release'>
-type TimestampsWanted = Pick<TimestampsRequest, 'nodeId' | 'count' | 'oldestSnapshot' | 'hasSnapshots'>
+type TimestampsWanted = Pick<TimestampsRequest, 'nodeId' | 'count' | 'oldestSnapshot' | 'holds' | 'hasSnapshots'>
 type TimestampsIssued = Omit<TimestampsReply, 'kind'>
 
 export interface OracleDeps {
@@ -106,7 +106,7 @@ export class Oracle {
   onLeading(range: SystemRange): void {
     this.onLeadingEnded()
     const stored = range.get(ORACLE_KEY)
-    const none = { bound: 0, safePoint: 0, hasClients: false, holders: [], skipped: [] }
+    const none = { bound: 0, safePoint: SafePoint.ZERO, hasClients: false, holders: [], skipped: [] }
     const record = stored === undefined ? none : decodeOracleRecord(stored.value)
     assert(record.bound >= (stored?.version ?? 0), "the oracle's record is within its own bound")
     this.#state = {
@@ -153,7 +153,7 @@ export class Oracle {
    * The caller must have confirmed leadership; see `answerTimestamps`. Returns undefined if the
    * record must be written first, or if callers have exceeded their rate.
    */
-  issue({ nodeId, count, oldestSnapshot, hasSnapshots }: TimestampsWanted): TimestampsIssued | undefined {
+  issue({ nodeId, count, oldestSnapshot, holds, hasSnapshots }: TimestampsWanted): TimestampsIssued | undefined {
     const state = this.#state
     if (state === undefined || state.bound === 0) return undefined
     if (isClientId(nodeId) && state.clients !== 'recorded') {
@@ -164,16 +164,18 @@ export class Oracle {
     }
     // Clients are not trusted: a report from the future must not push the safe point there.
     const isInFuture = isClientId(nodeId) && oldestSnapshot > state.next && oldestSnapshot < Number.MAX_SAFE_INTEGER
-    state.keeper.onReport(nodeId, isInFuture ? state.next : oldestSnapshot, hasSnapshots, this.#deps.clock.now())
+    state.keeper.onReport(nodeId, isInFuture ? state.next : oldestSnapshot, hasSnapshots, this.#deps.clock.now(), holds)
+    // A client has no store, and must not learn which keys others are reading.
+    const safePoint = isClientId(nodeId) ? SafePoint.of(state.safePoint.lowest) : state.safePoint
     // The next oracle starts just above the bound, so nothing above it may count as issued.
-    if (count === 0) return { first: Math.min(state.next, state.bound + 1), safePoint: state.safePoint }
+    if (count === 0) return { first: Math.min(state.next, state.bound + 1), safePoint }
     this.#advanceToClock(state)
     const clientsUntilMs = Math.max(state.clientsUntilMs, state.atMs) + (2 * count) / TIMESTAMPS_PER_MS
     if (isClientId(nodeId) && clientsUntilMs > state.atMs + CLIENTS_AHEAD_MS) return undefined
     const first = this.#take(state, count)
     if (first === 0) return undefined
     if (isClientId(nodeId)) state.clientsUntilMs = clientsUntilMs
-    return { first, safePoint: state.safePoint }
+    return { first, safePoint }
   }
 
   /**
@@ -223,7 +225,7 @@ export class Oracle {
     if (state === undefined) return
     const candidate = state.keeper.candidate(this.#deps.knownNodes(), this.#deps.clock.now())
     // An idle cluster stops writing once the safe point has passed all issued timestamps.
-    const isBehind = candidate > state.safePoint && state.lastIssued >= state.safePoint
+    const isBehind = state.safePoint.advancedTo(candidate.min(SafePoint.of(state.lastIssued + 1))) !== state.safePoint
     const isOutdated = isBehind || state.keeper.holders().join() !== state.holders.join()
     if (state.bound !== 0 && isOutdated) this.#persist(state, onDurable)
   }
@@ -328,7 +330,7 @@ export class Oracle {
     state.writing = version
     const startedMs = state.atMs
     const candidate = state.keeper.candidate(this.#deps.knownNodes(), this.#deps.clock.now())
-    const safePoint = Math.max(state.safePoint, candidate)
+    const safePoint = state.safePoint.advancedTo(candidate)
     const hasClients = state.clients === 'met' || state.keeper.hasClients(this.#deps.clock.now())
     if (!hasClients) state.clients = 'none'
     const holders = state.keeper.holders()
@@ -401,7 +403,7 @@ interface LeaderState {
   bound: Version
   /** The bound is raised once `next` passes this. */
   renewAt: number
-  safePoint: Version
+  safePoint: SafePoint
   readonly keeper: SafePointKeeper
   holders: readonly NodeId[]
   skipped: OracleRecord['skipped']

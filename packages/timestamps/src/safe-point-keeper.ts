@@ -1,4 +1,5 @@
 import { isClientId, type NodeId, type Version } from '@cordillera/base'
+import { SafePoint } from '@cordillera/ranges'
 
 /** A node or client loses its snapshots after this long without a report. */
 export const SILENT_MS = 60_000
@@ -21,11 +22,12 @@ export interface SafePointKeeperOptions {
 
 interface Report {
   readonly oldest: Version
+  readonly holds?: SafePoint | undefined
   readonly hasSnapshots: boolean
   readonly atMs: number
 }
 
-/** Works out how far the safe point may advance: to the oldest snapshot in any live report. */
+/** Works out how far the safe point may advance: at each key, to the oldest live hold on it. */
 export class SafePointKeeper {
   readonly #sinceMs: number
   readonly #expectsClients: boolean
@@ -58,30 +60,36 @@ export class SafePointKeeper {
 
   /** The node or client with the oldest open snapshot. Leaves out those that have not reported. */
   oldestSnapshot(): { holder: NodeId; at: Version } | undefined {
-    const open = [...this.#reports].filter(([, { hasSnapshots, oldest }]) => hasSnapshots && oldest > 1)
-    return open.map(([holder, { oldest }]) => ({ holder, at: oldest })).sort((a, b) => a.at - b.at)[0]
+    return [...this.#reports]
+      .filter(([, { hasSnapshots, oldest }]) => hasSnapshots && oldest > 1)
+      .map(([holder, { oldest, holds }]) => ({ holder, at: Math.min(oldest, holds?.lowest ?? oldest) }))
+      .sort((a, b) => a.at - b.at)[0]
   }
 
   /** A reporter that is leaving passes the highest possible version as `oldest`. */
-  onReport(nodeId: NodeId, oldest: Version, hasSnapshots: boolean, nowMs: number): void {
+  onReport(nodeId: NodeId, oldest: Version, hasSnapshots: boolean, nowMs: number, holds?: SafePoint): void {
     if (!isClientId(nodeId)) this.#heard.add(nodeId)
     if (oldest === Number.MAX_SAFE_INTEGER) this.#reports.delete(nodeId)
-    else this.#reports.set(nodeId, { oldest, hasSnapshots, atMs: nowMs })
+    else this.#reports.set(nodeId, { oldest, holds, hasSnapshots, atMs: nowMs })
   }
 
   /** Returns 0 if it is too early to say. The result may go down, but the safe point must not. */
-  candidate(known: Iterable<NodeId>, nowMs: number): Version {
+  candidate(known: Iterable<NodeId>, nowMs: number): SafePoint {
     const ageMs = nowMs - this.#sinceMs
-    if (ageMs < this.#returnMs) return 0
-    if (this.#expectsClients && ageMs < UNHEARD_MS) return 0
+    if (ageMs < this.#returnMs) return SafePoint.ZERO
+    if (this.#expectsClients && ageMs < UNHEARD_MS) return SafePoint.ZERO
     if (ageMs < UNHEARD_MS) {
-      for (const nodeId of known) if (!this.#heard.has(nodeId)) return 0
+      for (const nodeId of known) if (!this.#heard.has(nodeId)) return SafePoint.ZERO
     }
     let least = Number.POSITIVE_INFINITY
-    for (const [nodeId, { oldest, hasSnapshots, atMs }] of this.#reports) {
+    const held: SafePoint[] = []
+    for (const [nodeId, { oldest, holds, hasSnapshots, atMs }] of this.#reports) {
       if (nowMs - atMs >= (hasSnapshots ? SILENT_MS : SILENT_EMPTY_MS)) this.#reports.delete(nodeId)
-      else if (oldest < least) least = oldest
+      else {
+        least = Math.min(least, oldest)
+        if (holds !== undefined) held.push(holds)
+      }
     }
-    return least === Number.POSITIVE_INFINITY ? 0 : least
+    return held.reduce((all, holds) => all.min(holds), SafePoint.of(least === Number.POSITIVE_INFINITY ? 0 : least))
   }
 }

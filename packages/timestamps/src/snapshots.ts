@@ -1,10 +1,15 @@
 import { type Clock, CordilleraError, type Version } from '@cordillera/base'
+import { SafePoint, type Span } from '@cordillera/ranges'
 import type { TimestampsRequest } from '@cordillera/rpc'
 import type { TimestampClaim, TimestampSource } from './timestamp-source.js'
 
 export const IDLE_MS = 300_000
-const IDLE_MAX = 100_000
+const RECOUNT_MS = 1_000
+const ALL_KEYS: Spans = [{ start: '', end: null }]
+/** For a caller that only needs a timestamp, or checks that one was issued. */
+export const NO_KEYS: Spans = []
 
+type Spans = readonly Span[]
 type Done = (error: CordilleraError | undefined, at: Version) => void
 
 type Client = TimestampSource & { readonly newestKnown: Version }
@@ -12,20 +17,24 @@ type Client = TimestampSource & { readonly newestKnown: Version }
 export type SnapshotSource = Pick<Snapshots, 'open' | 'close'>
 
 /**
- * Tracks this process's snapshots. Reporting the oldest one holds back the safe point.
+ * Tracks this process's snapshots. Each holds back the safe point in the spans that it names, or
+ * else everywhere. A read outside these spans may fail with SNAPSHOT_EXPIRED.
  *
  * A snapshot stays open while it is in use, and for {@link IDLE_MS} afterwards if a cursor may
- * return to it. A closed or evicted snapshot remains readable until the safe point passes it.
+ * return to it. A closed snapshot remains readable until the safe point passes it.
  */
 export class Snapshots {
   readonly #clock: Clock
   readonly #client: Client
-  readonly #uses = new Map<Version, number>()
-  /** When each idle snapshot was last used, least recent first. */
-  readonly #idle = new Map<Version, number>()
-  /** A lower bound on all open snapshots. */
+  /** The spans of each user of a snapshot. */
+  readonly #uses = new Map<Version, Spans[]>()
+  /** The idle snapshots, merged by the second in which they expire. */
+  readonly #idle = new Map<number, SafePoint>()
+  /** Together with `#oldest`, a lower bound on all open snapshots at each key. */
+  #held = SafePoint.UNHELD
+  /** New snapshots hold all keys until the next recount. That is cheaper, and most close sooner. */
   #oldest: Version = Number.POSITIVE_INFINITY
-  #oldestAtMs = Number.NEGATIVE_INFINITY
+  #recountedAtMs = Number.NEGATIVE_INFINITY
   /** Snapshots that are waiting for the oracle. */
   readonly #opening = new Set<Done>()
   /** The callers of {@link openShared} for which no request has been sent yet. */
@@ -41,17 +50,17 @@ export class Snapshots {
     return this.#uses.size + this.#idle.size
   }
 
-  report(): Pick<TimestampsRequest, 'oldestSnapshot' | 'hasSnapshots'> {
-    return { oldestSnapshot: this.#oldestSnapshot(), hasSnapshots: this.size + this.#opening.size > 0 }
-  }
-
-  #oldestSnapshot(): Version {
+  report(): Pick<TimestampsRequest, 'oldestSnapshot' | 'holds' | 'hasSnapshots'> {
     const nowMs = this.#clock.now()
-    if (nowMs - this.#oldestAtMs >= 1_000) {
-      this.#oldestAtMs = nowMs
+    if (nowMs - this.#recountedAtMs >= RECOUNT_MS) {
+      this.#recountedAtMs = nowMs
       this.#recount(nowMs)
     }
-    return Math.min(this.#oldest, this.#client.newestKnown + 1)
+    return {
+      oldestSnapshot: Math.min(this.#oldest, this.#held.highest, this.#client.newestKnown + 1),
+      holds: this.#held.bounds.length > 0 ? this.#held : undefined,
+      hasSnapshots: this.size + this.#opening.size > 0,
+    }
   }
 
   /**
@@ -59,13 +68,13 @@ export class Snapshots {
    * acknowledged before this call. Its timestamp is unique, so it can name a session or a backup.
    * Fails with UNAVAILABLE at the deadline, or with BAD_REQUEST if `at` is in the future.
    */
-  open(at: Version, deadlineMs: number, done: Done): void {
+  open(at: Version, deadlineMs: number, done: Done, spans: Spans = ALL_KEYS): void {
     if (at > 0 && at <= this.#client.newestKnown) {
-      this.#use(at)
+      this.#use(at, spans)
       done(undefined, at)
       return
     }
-    const answer = this.#awaitOracle(deadlineMs, done)
+    const answer = this.#awaitOracle(deadlineMs, done, spans)
     // For an existing snapshot, the fresh timestamp only proves that `at` is in the past.
     const grant = (first: Version): void => {
       if (at === 0) answer(undefined, first)
@@ -81,8 +90,8 @@ export class Snapshots {
    * Opens a new snapshot, like {@link open}. But all callers that wait for the same request get the
    * same timestamp, so the router can batch their reads. Each of them must close it.
    */
-  openShared(deadlineMs: number, done: Done): void {
-    const answer = this.#awaitOracle(deadlineMs, done)
+  openShared(deadlineMs: number, done: Done, spans: Spans = ALL_KEYS): void {
+    const answer = this.#awaitOracle(deadlineMs, done, spans)
     this.#sharing ??= this.#askForShared()
     this.#sharing.push(answer)
   }
@@ -102,11 +111,14 @@ export class Snapshots {
   }
 
   /** Returns the function that ends the wait. Only its first call has an effect. */
-  #awaitOracle(deadlineMs: number, done: Done): Done {
+  #awaitOracle(deadlineMs: number, done: Done, spans: Spans): Done {
     const answer: Done = (error, opened) => {
       if (!this.#opening.delete(answer)) return
       timer.cancel()
-      if (error === undefined) this.#use(opened)
+      if (error === undefined) {
+        this.#oldest = Math.min(this.#oldest, opened)
+        this.#use(opened, spans)
+      }
       done(error, opened)
     }
     const timer = this.#clock.after(Math.max(0, deadlineMs - this.#clock.now()), () => answer(noTimestamp(), 0))
@@ -115,17 +127,17 @@ export class Snapshots {
     return answer
   }
 
-  close(at: Version, mayResume: boolean): void {
-    const uses = this.#uses.get(at) ?? 0
-    if (uses > 1) {
-      this.#uses.set(at, uses - 1)
-      return
-    }
+  /** `spans` must be the array with which the snapshot was opened. */
+  close(at: Version, mayResume: boolean, spans: Spans = ALL_KEYS): void {
+    const uses = this.#uses.get(at) ?? []
+    const index = uses.lastIndexOf(spans)
+    if (index >= 0) uses.splice(index, 1)
+    // The pages of an iterator leave no idle hold, because the iterator has its own.
+    if (uses.length > 0) return
     this.#uses.delete(at)
     if (!mayResume) return
-    this.#idle.delete(at)
-    this.#idle.set(at, this.#clock.now())
-    if (this.#idle.size > IDLE_MAX) this.#idle.delete(this.#idle.keys().next().value!)
+    const untilMs = Math.ceil(this.#clock.now() / RECOUNT_MS) * RECOUNT_MS + IDLE_MS
+    this.#idle.set(untilMs, (this.#idle.get(untilMs) ?? SafePoint.UNHELD).holding(at, spans))
   }
 
   /** Fails all calls that need the oracle, now and later. They may have no deadline. */
@@ -139,19 +151,21 @@ export class Snapshots {
     for (const answer of [...this.#opening]) answer(error, 0)
   }
 
-  #use(at: Version): void {
-    this.#uses.set(at, (this.#uses.get(at) ?? 0) + 1)
-    if (at < this.#oldest) this.#oldest = at
+  #use(at: Version, spans: Spans): void {
+    const uses = this.#uses.get(at)
+    if (uses === undefined) this.#uses.set(at, [spans])
+    else uses.push(spans)
+    if (at < this.#oldest) this.#held = this.#held.holding(at, spans)
   }
 
   #recount(nowMs: number): void {
-    for (const [at, sinceMs] of this.#idle) {
-      if (nowMs - sinceMs < IDLE_MS) break
-      this.#idle.delete(at)
+    this.#held = SafePoint.UNHELD
+    for (const [untilMs, held] of this.#idle) {
+      if (nowMs >= untilMs) this.#idle.delete(untilMs)
+      else this.#held = this.#held.min(held)
     }
+    for (const [at, uses] of this.#uses) for (const spans of uses) this.#held = this.#held.holding(at, spans)
     this.#oldest = Number.POSITIVE_INFINITY
-    for (const at of this.#uses.keys()) if (at < this.#oldest) this.#oldest = at
-    for (const at of this.#idle.keys()) if (at < this.#oldest) this.#oldest = at
   }
 }
 

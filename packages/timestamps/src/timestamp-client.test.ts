@@ -1,5 +1,5 @@
 import { CLIENT_IDS_FROM, ManualClock, type NodeId, SeededRandom, type Version } from '@cordillera/base'
-import { type Descriptor, SYSTEM_SPAN } from '@cordillera/ranges'
+import { type Descriptor, SafePoint, SYSTEM_SPAN } from '@cordillera/ranges'
 import {
   type RangeCall,
   RangeDirectory,
@@ -46,7 +46,7 @@ function setUp(descriptors = [systemRange([1, 2, 3])], { self = 1, roundTripMs =
         node,
         request,
         reply,
-        answer: (first, safePoint = 0) => reply({ kind: 'timestamps', first, safePoint }),
+        answer: (first, safePoint = 0) => reply({ kind: 'timestamps', first, safePoint: SafePoint.of(safePoint) }),
       })
       return true
     },
@@ -64,7 +64,7 @@ function setUp(descriptors = [systemRange([1, 2, 3])], { self = 1, roundTripMs =
     clock,
     arrivals,
     systemReplica: () => ({ replicaId: 1, term: 4 }),
-    onSafePoint: (safePoint) => safePoints.push(safePoint),
+    onSafePoint: (safePoint) => safePoints.push(safePoint.highest),
     onSilent: () => silences.push(clock.now()),
   })
   /** Runs the clock until the request with this index has been sent. */
@@ -396,6 +396,28 @@ describe('snapshots', () => {
     expect(await oldest(s)).toBe(91)
     expect(s.snapshots.size).toBe(0)
     expect(s.snapshots.report()).toMatchObject({ hasSnapshots: false })
+  })
+
+  it('hold only their spans, which every report covers until they close or have been idle', async () => {
+    const s = setUp()
+    const [first, second] = [[{ start: 'a', end: 'b' }], [{ start: 'c', end: 'd' }]]
+    const held = (): Version[] => {
+      const { oldestSnapshot, holds = SafePoint.UNHELD } = s.snapshots.report()
+      return ['a', 'b', 'c'].map((key) => Math.min(oldestSnapshot, holds.at(key)))
+    }
+    s.snapshots.open(0, 1_000, () => {}, first)
+    s.sent(0).answer(50)
+    expect(held()).toEqual([50, 50, 50])
+    await s.pass(1_000)
+    expect(held()).toEqual([50, 51, 51])
+    s.snapshots.open(30, 2_000, () => {}, second)
+    expect(held()).toEqual([50, 51, 30])
+    s.snapshots.close(30, true, second)
+    s.snapshots.close(50, false, first)
+    await s.pass(IDLE_MS - 2_000)
+    expect(held()).toEqual([51, 51, 30])
+    await s.pass(4_000)
+    expect(s.snapshots.report()).toEqual({ oldestSnapshot: 51, holds: undefined, hasSnapshots: false })
   })
 
   const openShared = (s: ReturnType<typeof setUp>, deadlineMs = 1_000) => {

@@ -1,5 +1,5 @@
 import { type Clock, CordilleraError, isClientId, type NodeId, type Timer, type Version } from '@cordillera/base'
-import { SYSTEM_RANGE_ID, SYSTEM_SPAN } from '@cordillera/ranges'
+import { type SafePoint, SYSTEM_RANGE_ID, SYSTEM_SPAN } from '@cordillera/ranges'
 import {
   type Asker,
   type LeaderTracker,
@@ -23,7 +23,7 @@ export interface TimestampClientDeps {
   readonly systemReplica?: () => Asker | undefined
   /** Counts the work that has reached this node. Without it, no request is put off. */
   readonly arrivals?: () => number
-  readonly onSafePoint?: (safePoint: Version) => void
+  readonly onSafePoint?: (safePoint: SafePoint) => void
   /** Called at every refresh while the oracle is silent. */
   readonly onSilent?: () => void
 }
@@ -37,7 +37,7 @@ const CHECK_MS = 50
 export const BUSY_INTERVAL_MS = 15
 export const BUSY_TURNS_MAX = 4
 const NO_REPLICA: Asker = { replicaId: 0, term: 0 }
-const LEAVING = { oldestSnapshot: Number.MAX_SAFE_INTEGER, hasSnapshots: false }
+const LEAVING = { oldestSnapshot: Number.MAX_SAFE_INTEGER, holds: undefined, hasSnapshots: false }
 
 interface Claimed {
   readonly waiter: TimestampWaiter
@@ -237,7 +237,7 @@ export class TimestampClient implements TimestampSource {
       count += claim.count
     }
     const { replicaId, term } = this.#deps.systemReplica?.() ?? NO_REPLICA
-    const { oldestSnapshot, hasSnapshots } = this.#isLeaving ? LEAVING : this.snapshots.report()
+    const { oldestSnapshot, holds, hasSnapshots } = this.#isLeaving ? LEAVING : this.snapshots.report()
     return {
       kind: 'timestamps',
       rangeId: SYSTEM_RANGE_ID,
@@ -246,6 +246,7 @@ export class TimestampClient implements TimestampSource {
       term,
       count,
       oldestSnapshot,
+      holds,
       hasSnapshots,
     }
   }

@@ -1,5 +1,5 @@
 import { isTransient, type Key, keyAfter, sleep, type Timer, type Version, waitAtMost } from '@cordillera/base'
-import { withExpiry } from '@cordillera/ranges'
+import { type Span, withExpiry } from '@cordillera/ranges'
 import type { Router, WatchItem, WatchPlan } from '@cordillera/router'
 import type { TimestampDeps } from './waiting.js'
 import { BACKED_UP_MS_MAX } from './watch-calls.js'
@@ -19,16 +19,18 @@ export class ExistingEntries {
   readonly #deps: Deps
   readonly #plan: WatchPlan
   readonly #at: Version
+  readonly #spans: readonly Span[]
   #next: Key | undefined
   #page: ReturnType<Router['scanMerged']> | undefined
   /** Undefined once the snapshot is released. */
   #idle: Timer | undefined
 
-  /** Takes over the open snapshot `at`. */
-  constructor(deps: Deps, plan: WatchPlan, at: Version) {
+  /** Takes over the open snapshot `at`, which holds `spans`. */
+  constructor(deps: Deps, plan: WatchPlan, at: Version, spans: readonly Span[]) {
     this.#deps = deps
     this.#plan = plan
     this.#at = at
+    this.#spans = spans
     this.#hold()
   }
 
@@ -61,7 +63,7 @@ export class ExistingEntries {
     if (this.#idle === undefined) return
     this.#idle.cancel()
     this.#idle = undefined
-    this.#deps.snapshots.close(this.#at, false)
+    this.#deps.snapshots.close(this.#at, false, this.#spans)
   }
 
   #hold(): void {

@@ -1,5 +1,6 @@
 import type { Clock, Version } from '@cordillera/base'
-import type { SnapshotSource } from '@cordillera/timestamps'
+import type { Span } from '@cordillera/ranges'
+import { NO_KEYS, type SnapshotSource } from '@cordillera/timestamps'
 
 const TIMESTAMP_MS = 2_000
 
@@ -14,17 +15,24 @@ export interface TimestampDeps {
 }
 
 /** Like `Snapshots.open`, but resolves to 0 if the oracle does not answer in time. */
-export function tryOpenSnapshot({ snapshots, clock }: TimestampDeps, at: Version = 0): Promise<Version> {
+export function tryOpenSnapshot(
+  { snapshots, clock }: TimestampDeps,
+  spans: readonly Span[],
+  at: Version = 0,
+): Promise<Version> {
   return new Promise((resolve, reject) => {
-    snapshots.open(at, clock.now() + TIMESTAMP_MS, (error, opened) =>
-      error === undefined || error.code === 'UNAVAILABLE' ? resolve(opened) : reject(error),
+    snapshots.open(
+      at,
+      clock.now() + TIMESTAMP_MS,
+      (error, opened) => (error === undefined || error.code === 'UNAVAILABLE' ? resolve(opened) : reject(error)),
+      spans,
     )
   })
 }
 
 /** Gets a fresh timestamp, or checks that `at` was issued. Resolves to 0 during an outage. */
 export async function tryTimestamp(deps: TimestampDeps, at: Version = 0): Promise<Version> {
-  const opened = await tryOpenSnapshot(deps, at)
-  if (opened > 0) deps.snapshots.close(opened, false)
+  const opened = await tryOpenSnapshot(deps, NO_KEYS, at)
+  if (opened > 0) deps.snapshots.close(opened, false, NO_KEYS)
   return opened
 }

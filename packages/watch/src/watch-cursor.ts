@@ -10,7 +10,7 @@ import {
   type Version,
 } from '@cordillera/base'
 import { joinSpans, type KeySpan, shortenBound } from '@cordillera/ranges'
-import type { HeldBy, Router, Watch, WatchItem, WatchPlan } from '@cordillera/router'
+import { type HeldBy, type Router, spanOfBuckets, type Watch, type WatchItem, type WatchPlan } from '@cordillera/router'
 import { ExistingEntries } from './existing-entries.js'
 import { NO_PROGRESS, OUTAGE, type Page, type PageSource } from './page.js'
 import { type TimestampDeps, tryOpenSnapshot, tryTimestamp } from './waiting.js'
@@ -146,8 +146,9 @@ export class WatchCursor implements Watch {
   }
 
   async #yieldExistingEntries(): Promise<void> {
-    const at = await this.#timestamp(tryOpenSnapshot)
-    const entries = new ExistingEntries(this.#deps, this.#plan, at)
+    const spans = [spanOfBuckets(this.#plan)]
+    const at = await this.#timestamp((deps) => tryOpenSnapshot(deps, spans))
+    const entries = new ExistingEntries(this.#deps, this.#plan, at, spans)
     this.#entries = entries
     this.#started.resolve(at)
     try {

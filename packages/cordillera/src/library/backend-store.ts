@@ -213,14 +213,16 @@ export class BackendStore implements DatabaseStore {
     return this.#run([plan], 0, () => this.#backend.node.router.scan(plan, this.#deadlineMs()))
   }
 
-  openSnapshot(sharing?: 'shared'): Promise<OpenSnapshot> {
+  openSnapshot(sharing?: 'shared', spans?: readonly KeySpan[]): Promise<OpenSnapshot> {
     const { snapshots } = this.#backend.node
     return this.#run([], 0, async () => {
       const deadlineMs = this.#deadlineMs()
       const version = await promised<Version>((done) =>
-        sharing === 'shared' ? snapshots.openShared(deadlineMs, done) : snapshots.open(0, deadlineMs, done),
+        sharing === 'shared'
+          ? snapshots.openShared(deadlineMs, done, spans)
+          : snapshots.open(0, deadlineMs, done, spans),
       )
-      return { version, close: () => snapshots.close(version, false) }
+      return { version, close: () => snapshots.close(version, false, spans) }
     })
   }
 

@@ -7,7 +7,7 @@ import {
   type StoreWatch,
   type WriteDone,
 } from '@cordillera/database'
-import type { ScanPage, ScanPlan, VersionedValue } from '@cordillera/ranges'
+import type { KeySpan, ScanPage, ScanPlan, VersionedValue } from '@cordillera/ranges'
 import type { TransactionHost, WatchPlan } from '@cordillera/router'
 import type { Backend } from './backend.js'
 import { BackendStore } from './backend-store.js'
@@ -66,9 +66,9 @@ export class ReadOnlyStore extends BackendStore {
     return this.#checked(super.scan(plan))
   }
 
-  override async openSnapshot(sharing?: 'shared'): Promise<OpenSnapshot> {
+  override async openSnapshot(sharing?: 'shared', spans?: readonly KeySpan[]): Promise<OpenSnapshot> {
     this.#throwIfChanged()
-    return super.openSnapshot(sharing)
+    return super.openSnapshot(sharing, spans)
   }
 
   override watch(plan: WatchPlan): StoreWatch {

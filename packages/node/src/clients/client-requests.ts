@@ -24,7 +24,7 @@ import {
 import type { Replicas } from '@cordillera/replicas'
 import { defaultRouterLimits, type Router } from '@cordillera/router'
 import type { Calls, ClientHandlers, RangeReply, RangeRequest, TimestampsRequest, WriteRequest } from '@cordillera/rpc'
-import { CLIENT_TIMESTAMPS_MAX, type Snapshots } from '@cordillera/timestamps'
+import { CLIENT_TIMESTAMPS_MAX, NO_KEYS, type Snapshots } from '@cordillera/timestamps'
 import {
   CHECK_WRITABLE,
   LOG_IN,
@@ -129,22 +129,22 @@ export class ClientRequests implements ClientHandlers {
     if (request.kind === 'refused') reply(request)
     else if (request.kind === 'write') replicas.execute(request, reply, login?.user)
     else if (!('at' in request) || request.at === 0) replicas.execute(request, reply)
-    else this.#atSnapshot(request.at, reply, (done) => replicas.execute(request, done))
+    else this.#ifIssued(request.at, reply, () => replicas.execute(request, reply))
   }
 
   /**
-   * Holds a snapshot open during the read, which also checks that the oracle has issued `at`. A
-   * range never writes below a version it has served, so a future one would block it forever.
+   * Checks that the oracle has issued `at`. A range never writes below a version it has served, so
+   * a future one would block it forever. The client itself holds the spans that it reads.
    */
-  #atSnapshot(at: Version, reply: Reply, read: (done: Reply) => void): void {
+  #ifIssued(at: Version, reply: Reply, read: () => void): void {
     const { snapshots, clock } = this.#deps
-    snapshots.open(at, clock.now() + TIMESTAMP_MS, (error) => {
-      if (error !== undefined) return reply(error.code === 'BAD_REQUEST' ? EXPIRED : NOT_READY)
-      read((answer) => {
-        snapshots.close(at, false)
-        reply(answer)
-      })
-    })
+    const onOpen = (error: CordilleraError | undefined): void => {
+      if (error === undefined) {
+        snapshots.close(at, false, NO_KEYS)
+        read()
+      } else reply(error.code === 'BAD_REQUEST' ? EXPIRED : NOT_READY)
+    }
+    snapshots.open(at, clock.now() + TIMESTAMP_MS, onOpen, NO_KEYS)
   }
 
   /** Undefined only if this node has no logins. */

@@ -149,7 +149,7 @@ export function* checkSnapshots(facts: Facts): Iterable<Finding> {
       code: 'SNAPSHOT_HELD',
       severity: 'warning',
       title: `A snapshot has been open for ${roughDuration(ageMs)}`,
-      cause: `It belongs to ${where}. Overwritten and deleted values stay on every disk until it is closed.`,
+      cause: `It belongs to ${where}. The old values that it can read stay on disk until it is closed.`,
       next: 'close the iterator, snapshot or transaction, or restart the process that holds it',
       nodes: isClientId(holder) ? [] : [holder],
       since: facts.timeAgo(ageMs),

@@ -357,7 +357,7 @@ export function readMetrics(sources: MetricSources): NodeMetrics {
 
 /** Does not use the clock, because the safe point of an idle cluster stands still. */
 function safePointAgeSeconds({ state: { safePoint }, timestamps }: MetricSources): number {
-  return safePoint === 0 ? 0 : Math.max(0, timestamps.newestKnown - safePoint) / TIMESTAMPS_PER_MS / 1_000
+  return safePoint.lowest === 0 ? 0 : Math.max(0, timestamps.newestKnown - safePoint.lowest) / TIMESTAMPS_PER_MS / 1_000
 }
 
 function counter<Name extends string>(name: Name, help: string, read: Metric<Name>['read']): Metric<Name> {

@@ -136,7 +136,7 @@ export class SystemRecovering {
     // Only the dedup tables remember timestamps from before the last restart.
     for (const { metadata } of state.replicas.values()) used.push(metadata.dedupTable.newestUse)
     return {
-      timestamp: highest([newestTimestamp(), state.safePoint, ...used]),
+      timestamp: highest([newestTimestamp(), state.safePoint.highest, ...used]),
       rangeId: highest(descriptors.map(({ rangeId }) => rangeId)),
       replicaId: highest([...places.map(({ replicaId }) => replicaId), ...state.replicas.keys()]),
       nodeId: highest([...nodes(), ...places.map(({ nodeId }) => nodeId)]),

@@ -1,5 +1,5 @@
 import type { Key, NodeId, RangeId, ReplicaId, Version } from '@cordillera/base'
-import { type RangeRecovery, systemKey, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
+import { type RangeRecovery, SafePoint, systemKey, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { decodeOracleRecord, encodeOracleRecord, ORACLE_KEY, type OracleRecord } from '@cordillera/timestamps'
 import { decodeRecoveries, RECOVERIES_KEY } from './recoveries.js'
 
@@ -90,4 +90,4 @@ function text(value: string): Uint8Array {
   return new TextEncoder().encode(value)
 }
 
-const NO_RECORD: OracleRecord = { bound: 0, safePoint: 0, hasClients: false, holders: [], skipped: [] }
+const NO_RECORD: OracleRecord = { bound: 0, safePoint: SafePoint.ZERO, hasClients: false, holders: [], skipped: [] }

@@ -9,6 +9,7 @@ export const ETCD_SPAN = keyspaceSpan(ETCD_KEYSPACE)
 /** Holds the leases and the bounds of the history. Its values have no header. */
 export const ETCD_META_KEYSPACE = 'cordillera.etcd-meta'
 export const ETCD_META_SPAN = keyspaceSpan(ETCD_META_KEYSPACE)
+export const ETCD_SPANS = [ETCD_SPAN, ETCD_META_SPAN]
 
 /** A native write would lack the header, or miss the index of a lease. Restores keep both. */
 export function refuseNativeWrite(key: Key): CordilleraError | undefined {

@@ -23,7 +23,7 @@ import {
   isChanging,
   seenThrough,
 } from './intent-decisions.js'
-import { StoredReads } from './stored-reads.js'
+import { isBelowSafePoint, StoredReads } from './stored-reads.js'
 import { type WaitingRead, WaitingReads } from './waiting-reads.js'
 
 type ValuesRequest = ReadRequest | ScanRequest
@@ -271,7 +271,7 @@ export class ReplicaReads {
     // A scan outlives its caller's timeout, so retries could queue minutes of useless work.
     const isUserScan = request.kind === 'scan' && request.rangeId !== SYSTEM_RANGE_ID
     if (isUserScan && shared.state.hasScanBacklog) return this.#replica.refused('overloaded')
-    const isLate = request.kind !== 'outcome' && request.at > 0 && request.at < shared.state.safePoint
+    const isLate = request.kind !== 'outcome' && isBelowSafePoint(request, shared.state)
     return isLate ? this.#replica.refused('snapshot-expired') : undefined
   }
 

@@ -137,7 +137,11 @@ export class StoredReads {
     const read = () => (seen === undefined || seen.size === 0 ? scan(request) : scanThrough(scan, request, seen))
     const scanned = request.isBackground ? shared.state.background.serve(read) : read()
     scanned.then(
-      (page) => reply(replyOf(request, page)),
+      // Old versions may have been collected while the scan waited for its turn.
+      (page) =>
+        reply(
+          isBelowSafePoint(request, shared.state) ? this.#replica.refused('snapshot-expired') : replyOf(request, page),
+        ),
       (error) => this.#onReadFailed(error, reply),
     )
   }
@@ -152,6 +156,15 @@ export class StoredReads {
       this.#replica.onFailed(error)
     }
   }
+}
+
+/** True if a version that the read should see may have been collected, at any of its keys. */
+export function isBelowSafePoint(request: ReadRequest | ScanRequest, { safePoint }: StateStore): boolean {
+  const { at } = request
+  if (at === 0 || at >= safePoint.highest) return false
+  return request.kind === 'scan'
+    ? at < safePoint.highestIn(request)
+    : request.keys.some((key) => at < safePoint.at(key))
 }
 
 function replyOf({ isCount, isAhead, bytesMax }: ScanRequest, { entries, more }: ScanPage): ScannedReply {

@@ -58,7 +58,7 @@ export class SyncReads {
   getAt(key: Key, at: Version): VersionedValue | undefined | 'history' {
     const replica = this.#replicaOf(key)
     const { state } = replica.shared
-    if (at < state.safePoint) throw new CordilleraError('SNAPSHOT_EXPIRED')
+    if (at < state.safePoint.at(key)) throw new CordilleraError('SNAPSHOT_EXPIRED')
     const seen = this.#seenThroughIntents(replica, key, at)
     return seen.has(key) ? seen.get(key) : state.tryGetAt(key, at)
   }

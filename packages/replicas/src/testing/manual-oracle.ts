@@ -1,4 +1,5 @@
 import type { Clock, Version } from '@cordillera/base'
+import { SafePoint } from '@cordillera/ranges'
 import type { SystemRange, TimestampIssuer, TimestampSource, TimestampWaiter } from '@cordillera/timestamps'
 
 /** A timestamp oracle whose replies a test can delay. */
@@ -81,10 +82,10 @@ export class FakeIssuer implements TimestampIssuer {
     return this.issue({ count })?.first ?? 0
   }
 
-  issue({ count }: { readonly count: number }): { first: Version; safePoint: Version } | undefined {
+  issue({ count }: { readonly count: number }): { first: Version; safePoint: SafePoint } | undefined {
     if (this.leadership === undefined) return undefined
     const first = this.next
     this.next += count
-    return { first, safePoint: 7 }
+    return { first, safePoint: SafePoint.of(7) }
   }
 }

@@ -5,6 +5,7 @@ import {
   type Descriptor,
   joinBlocks,
   RangeMetadata,
+  SafePoint,
   type ScanEntry,
   spanContains,
 } from '@cordillera/ranges'
@@ -85,7 +86,7 @@ export class UnreliableCluster implements RangeCall {
     const descriptor = this.ranges.find(({ rangeId }) => rangeId === request.rangeId)!
     const mismatch = { kind: 'refused', reason: 'epoch-mismatch', leader: node, descriptors: this.ranges } as const
     if (request.kind === 'write') return this.#write(request, descriptor) ?? mismatch
-    if (request.kind === 'timestamps') return { kind: 'timestamps', first: ++this.#version, safePoint: 0 }
+    if (request.kind === 'timestamps') return { kind: 'timestamps', first: ++this.#version, safePoint: SafePoint.ZERO }
     if (request.kind === 'index' || request.kind === 'terms') throw new Error(`a router asks for no ${request.kind}`)
     if (request.epochVersion !== descriptor.epoch.version) return mismatch
     if (request.kind === 'outcome') {

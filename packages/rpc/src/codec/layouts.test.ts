@@ -1,6 +1,6 @@
 import { CordilleraError, PROTOCOL_REHEARSAL, PROTOCOLS, Protocol } from '@cordillera/base'
 import { type Message, sealEntry } from '@cordillera/raft-core'
-import type { Descriptor } from '@cordillera/ranges'
+import { type Descriptor, SafePoint } from '@cordillera/ranges'
 import { expect, it } from 'vitest'
 import { DEFERRED, type RangeReply, type RangeRequest } from '../range-call.js'
 import type { SnapshotMessage } from '../snapshot-message.js'
@@ -104,6 +104,7 @@ const requests: RangeRequest[] = [
     term: 70_000,
     count: 9,
     oldestSnapshot: 2 ** 41,
+    holds: SafePoint.UNHELD.holding(2 ** 40, [{ start: 'a', end: 'b' }]),
     hasSnapshots: true,
   },
 ] as const
@@ -141,7 +142,7 @@ const replies: RangeReply[] = [
   ).map((reason): RangeReply => ({ kind: 'refused', reason, leader: 3, descriptors: [descriptor] })),
   { kind: 'refused', reason: 'forbidden', leader: 0, descriptors: [], denied: [0, 300] },
   { kind: 'refused', reason: 'unauthenticated', leader: 0, descriptors: [] },
-  { kind: 'timestamps', first: 2 ** 42, safePoint: 2 ** 41 },
+  { kind: 'timestamps', first: 2 ** 42, safePoint: SafePoint.of(2 ** 41) },
   {
     kind: 'terms',
     peers: [

@@ -3,6 +3,7 @@ import {
   type Descriptor,
   PREFIXED_KEY_BYTES_MAX,
   readDescriptor,
+  SafePoint,
   type ScanEntry,
   VALUE_BYTES_MAX,
   type VersionedValue,
@@ -71,9 +72,11 @@ export function writeReply(target: OutgoingFrames, callId: number, reply: RangeR
     case 'scanned':
       writeScanned(target, Stream.replies(bytes), callId, reply)
       break
-    case 'timestamps':
-      writeNumbers(target, callId, RecordKind.issued, reply.first, reply.safePoint)
+    case 'timestamps': {
+      const bodyAt = beginRecord(target.out, RecordKind.issued, callId, true)
+      endRecord(target, reply.safePoint.write(target.out.varint(reply.first)), bodyAt)
       break
+    }
     case 'indexed':
       writeNumbers(target, callId, RecordKind.indexed, reply.index)
       break
@@ -248,7 +251,7 @@ export function readReply(reader: ByteReader, kind: number, last: boolean, shape
       return readScanned(reader, last, shape)
     case RecordKind.issued:
       if (shape.kind !== 'timestamps') throw malformed('reply does not match request')
-      return { kind: 'timestamps', first: reader.varint(), safePoint: reader.varint() }
+      return { kind: 'timestamps', first: reader.varint(), safePoint: SafePoint.read(reader) }
     case RecordKind.indexed:
       if (shape.kind !== 'index') throw malformed('reply does not match request')
       return { kind: 'indexed', index: reader.varint() }

@@ -1,5 +1,5 @@
 import { assert, assertNever, type ByteReader, type ByteWriter, type Key, PROTOCOL_REHEARSAL } from '@cordillera/base'
-import { PREFIXED_KEY_BYTES_MAX } from '@cordillera/ranges'
+import { HELD_BOUNDS_MAX, PREFIXED_KEY_BYTES_MAX, SafePoint } from '@cordillera/ranges'
 import type {
   OutcomeRequest,
   RangeRequest,
@@ -17,7 +17,7 @@ import { malformed, RECORD_BYTES_MAX, RecordKind, readFlags, readId } from './re
  * - write: `count, replicaId, [term, first], bytes block`
  * - read: `epochVersion, at, u8 flags, [replicaId, term], [staleMs], count, count × key`
  * - scan: `epochVersion, at, u8 flags, key start, [key end], limit, bytesMax`
- * - timestamps: `nodeId, replicaId, term, count, oldestSnapshot, u8 hasSnapshots`
+ * - timestamps: `nodeId, replicaId, term, count, oldestSnapshot, u8 flags, [holds]`
  * - index: `at`
  * - terms: `count, count × rangeId`
  * - outcome: `epochVersion, at, key primaryKey, nodeId, incarnation, sequence`
@@ -25,6 +25,8 @@ import { malformed, RECORD_BYTES_MAX, RecordKind, readFlags, readId } from './re
  * A decoded block is an unchecked view of the frame. The leader validates it before proposing.
  */
 
+const HAS_SNAPSHOTS = 1
+const HAS_HOLDS = 2
 const HAS_END = 1
 const REVERSE = 2
 const VALUES = 4
@@ -93,7 +95,8 @@ export function writeRequest(out: ByteWriter, callId: number, request: RangeRequ
       out.u8(RecordKind.timestamps).varint(callId).varint(request.rangeId)
       out.varint(request.nodeId).varint(request.replicaId).varint(request.term)
       out.varint(request.count).varint(request.oldestSnapshot)
-      out.u8(request.hasSnapshots ? 1 : 0)
+      out.u8((request.hasSnapshots ? HAS_SNAPSHOTS : 0) | (request.holds === undefined ? 0 : HAS_HOLDS))
+      request.holds?.write(out)
       break
     case 'index':
       out.u8(RecordKind.index).varint(callId).varint(request.rangeId).varint(request.at)
@@ -172,8 +175,10 @@ function readTimestamps(reader: ByteReader, rangeId: number): TimestampsRequest 
   const term = reader.varint()
   const count = reader.varint()
   const oldestSnapshot = reader.varint()
-  const hasSnapshots = reader.u8() !== 0
-  return { kind: 'timestamps', rangeId, nodeId, replicaId, term, count, oldestSnapshot, hasSnapshots }
+  const flags = readFlags(reader, HAS_SNAPSHOTS | HAS_HOLDS)
+  const hasSnapshots = (flags & HAS_SNAPSHOTS) !== 0
+  const holds = flags & HAS_HOLDS ? SafePoint.read(reader, HELD_BOUNDS_MAX) : undefined
+  return { kind: 'timestamps', rangeId, nodeId, replicaId, term, count, oldestSnapshot, holds, hasSnapshots }
 }
 
 function readOutcome(reader: ByteReader, rangeId: number): OutcomeRequest {

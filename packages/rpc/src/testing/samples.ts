@@ -1,5 +1,5 @@
 import { EntryType, type Message, sealEntry } from '@cordillera/raft-core'
-import type { Descriptor } from '@cordillera/ranges'
+import { type Descriptor, SafePoint } from '@cordillera/ranges'
 import fc from 'fast-check'
 import { type RangeReply, type RangeRequest, REFUSAL_REASONS } from '../range-call.js'
 import type { SnapshotMessage } from '../snapshot-message.js'
@@ -10,6 +10,9 @@ const number = fc.oneof(fc.nat(300), fc.maxSafeNat())
 const term = fc.oneof(fc.nat(300), fc.nat(2 ** 47))
 const key = fc.uint8Array({ maxLength: 40 }).map((bytes) => Buffer.from(bytes).toString('latin1'))
 const value = fc.uint8Array({ maxLength: 200 }).map((bytes) => Buffer.from(bytes))
+const safePoint = fc
+  .tuple(number, number, key)
+  .map(([base, at, start]) => SafePoint.of(base).holding(at, [{ start, end: 'm' }]))
 const addressed = { from: id, to: id, term: number }
 const versioned = fc.record({ version: id, value })
 
@@ -101,6 +104,7 @@ export const requests: fc.Arbitrary<RangeRequest> = fc.oneof(
     term,
     count: number,
     oldestSnapshot: number,
+    holds: fc.option(safePoint, { nil: undefined }),
     hasSnapshots: fc.boolean(),
   }),
   ofKind('terms', { rangeId: id, rangeIds: fc.array(id, { maxLength: 10 }) }),
@@ -171,7 +175,7 @@ function successesOf(request: RangeRequest): fc.Arbitrary<RangeReply> {
       return ofKind('decided', { state, version: number })
     }
     case 'timestamps':
-      return ofKind('timestamps', { first: id, safePoint: number })
+      return ofKind('timestamps', { first: id, safePoint })
   }
 }
 

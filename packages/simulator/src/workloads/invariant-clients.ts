@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
-import { CordilleraError, type Key, type Version } from '@cordillera/base'
+import { CordilleraError, type Key, keyAfter, promised, type Version } from '@cordillera/base'
 import type { CordilleraNode } from '@cordillera/node'
-import { keyAtFraction, type WriteGuard } from '@cordillera/ranges'
+import { keyAtFraction, keyspacePrefix, type WriteGuard } from '@cordillera/ranges'
 import { checkCounter, checkSnapshot } from '../checkers/invariants.js'
 import { checkPage } from '../checkers/scan-page.js'
 import type { SimulatedCluster } from '../environment/simulated-cluster.js'
@@ -10,6 +10,7 @@ import { FULL_SCAN, get, PREFIX, put, type Seen } from './requests.js'
 
 /** Think time. Shorter pauses mean more operations and therefore slower runs. */
 const PAUSE_MS_MAX = 150
+const HELD_KEYS = ['a', 'b', 'c'].map((key) => keyspacePrefix('held') + key)
 const LOST = new Error('the request or its answer was lost')
 
 /**
@@ -18,6 +19,8 @@ const LOST = new Error('the request or its answer was lost')
  * - A writer visits keys in different ranges in order, and writes n to each in round n.
  * - Scanners read those keys in either direction, at once or page by page. They must see n … n, n-1
  *   … n-1, including every write acknowledged before the scan began.
+ * - A holder keeps a snapshot for one key of another keyspace, and overwrites that key and its
+ *   neighbours. A later read of any of them at the snapshot must fail, or agree with the first.
  * - Counters increment one key with conditional, idempotent writes, and retry until they know the
  *   outcome. The final value must equal the number of acknowledged increments.
  */
@@ -44,6 +47,7 @@ export class InvariantClients extends ClientGroup {
     void this.#run(() => this.#writeRound())
     void this.#run(() => this.#scan(false))
     void this.#run(() => this.#scan(true))
+    void this.#run(() => this.#holdSpan())
     for (let i = 0; i < 3; i++) void this.#run(() => this.#increment())
   }
 
@@ -105,6 +109,31 @@ export class InvariantClients extends ClientGroup {
     const values = this.#keys.map((key) => seen.get(key) ?? 0)
     const detail = checkSnapshot(values, before)
     if (detail !== undefined) this.violations.push(`a snapshot at ${at} ${detail}`)
+  }
+
+  async #holdSpan(): Promise<void> {
+    const { clock } = this.cluster
+    const start = HELD_KEYS[this.random.below(HELD_KEYS.length)]!
+    const spans = [{ start, end: keyAfter(start) }]
+    let close = (): void => {}
+    const at = await this.#attempt(async ({ snapshots }) => {
+      const opened = await promised<Version>((done) => snapshots.open(0, clock.now() + 1_000, done, spans))
+      close = () => snapshots.close(opened, false, spans)
+      return opened
+    })
+    const versions = new Map<Key, Version>()
+    for (let round = 0; round < 3 && !(at instanceof Error) && !this.isStopped; round++) {
+      for (const key of HELD_KEYS) {
+        const found = await this.#attempt(({ router }) => router.getAt(key, at, clock.now() + 1_000))
+        if (found instanceof Error) continue
+        const version = found?.version ?? 0
+        if (version !== (versions.get(key) ?? version)) this.violations.push(`two reads at ${at} disagree`)
+        versions.set(key, version)
+        await this.#put(key, 'v', {})
+      }
+      await this.sleep(this.random.below(2_000))
+    }
+    close()
   }
 
   async #increment(): Promise<void> {

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { type Key, ManualClock, nextTurn, silentLogger, sleep } from '@cordillera/base'
-import { type Descriptor, type VersionedValue, Write } from '@cordillera/ranges'
+import { type Descriptor, SafePoint, type VersionedValue, Write } from '@cordillera/ranges'
 import { describe, expect, it, vi } from 'vitest'
 import { OverlayDisk } from '../log/overlay-disk.js'
 import { HISTORY } from './engine/engine-keys.js'
@@ -180,9 +180,9 @@ describe('older versions', () => {
     it('are not kept once the safe point has passed them', async () => {
       const { fixture, flush } = await begin()
       await fixture.clock.run(sleep(fixture.clock, 4_000))
-      fixture.store.advanceSafePoint(19)
+      fixture.store.advanceSafePoint(SafePoint.of(19))
       expect([fixture.store.flushing, await fixture.at('a', 19)]).toEqual([true, 'one'])
-      fixture.store.advanceSafePoint(20)
+      fixture.store.advanceSafePoint(SafePoint.of(20))
       await fixture.clock.run(flush)
       expect([fixture.clock.now(), await fixture.records(), await fixture.at('a', 20)]).toEqual([4_000, 0, 'two'])
     })
@@ -228,7 +228,7 @@ describe('older versions', () => {
     fixture.write(10, 'a', 'one')
     await fixture.flush()
     fixture.write(20, 'a', 'two')
-    fixture.store.advanceSafePoint(20)
+    fixture.store.advanceSafePoint(SafePoint.of(20))
     const get = vi.spyOn(fixture.engine, 'get')
     await fixture.flush()
     expect(get).not.toHaveBeenCalled()
@@ -245,7 +245,7 @@ describe('older versions', () => {
     const once = overwrite(1)
     await fixture.clock.run(fixture.store.flush(1_000))
     expect(overwrite(11)).toBe(10 * once)
-    fixture.store.advanceSafePoint(20)
+    fixture.store.advanceSafePoint(SafePoint.of(20))
     await fixture.clock.run(fixture.store.flush(1_000))
     expect(overwrite(21)).toBe(once)
   })
@@ -256,7 +256,7 @@ describe('older versions', () => {
     await fixture.flush()
     const flushOneKey = (round: number): Promise<void> => {
       fixture.write(3_000 + round, `z${round}`, 'x')
-      fixture.store.advanceSafePoint(round)
+      fixture.store.advanceSafePoint(SafePoint.of(round))
       return fixture.flush()
     }
     await flushOneKey(1)
@@ -270,7 +270,7 @@ describe('older versions', () => {
     const perFlush = 40_000
     for (let round = 0; round < 3; round++) {
       for (let i = 1; i <= perFlush; i++) fixture.write(round * perFlush + i, `k${i % 100}`, 'x')
-      fixture.store.advanceSafePoint(round * perFlush)
+      fixture.store.advanceSafePoint(SafePoint.of(round * perFlush))
       await fixture.flush()
     }
     expect(await fixture.records()).toBe(perFlush)
@@ -283,14 +283,14 @@ describe('older versions', () => {
     for (let i = 0; i < 30_000; i++) fixture.write(40_000 + i, `k${i}`, 'second')
     await fixture.flush()
     expect(await fixture.records()).toBe(30_000)
-    fixture.store.advanceSafePoint(45_000)
+    fixture.store.advanceSafePoint(SafePoint.of(45_000))
     for (let round = 0; round < 3; round++) {
       fixture.write(80_000 + round, 'z', 'x')
       await fixture.flush()
     }
     expect(await fixture.records()).toBe(30_000 - 5_001 + 2)
     expect(await fixture.at('k29999', 50_000)).toBe('first')
-    fixture.store.advanceSafePoint(90_000)
+    fixture.store.advanceSafePoint(SafePoint.of(90_000))
     for (let round = 0; round < 3; round++) {
       fixture.write(100_000 + round, 'z', 'x')
       await fixture.flush()
@@ -305,13 +305,13 @@ describe('older versions', () => {
     await fixture.flush()
     for (const [i, key] of keys.entries()) fixture.write(60_000 + i, key, null)
     await fixture.flush()
-    fixture.store.advanceSafePoint(60_000 + 49_998)
+    fixture.store.advanceSafePoint(SafePoint.of(60_000 + 49_998))
     await fixture.clock.run(fixture.store.compact({ start: 'k', end: 'l' }))
     expect(await fixture.records()).toBe(2)
     expect([await fixture.at('k49999', 109_998), await fixture.at('m', 109_998)]).toEqual(['first', 'first'])
     fixture.engine = fixture.engine.crash()
     await fixture.open()
-    expect(fixture.store.safePoint).toBe(109_998)
+    expect(fixture.store.safePoint.highest).toBe(109_998)
   })
 
   it('are removed with their replica', async () => {
@@ -328,27 +328,75 @@ describe('older versions', () => {
     const fixture = await Fixture.start()
     fixture.write(1, 'hot', 'x')
     for (let version = 2; version < 20_000; version++) {
-      if (version % 100 === 0) fixture.store.advanceSafePoint(version - 500)
+      if (version % 100 === 0) fixture.store.advanceSafePoint(SafePoint.of(version - 500))
       fixture.write(version, 'hot', 'x')
     }
-    const { safePoint } = fixture.store
+    const safePoint = fixture.store.safePoint.highest
     await fixture.flush()
     expect(await fixture.records()).toBe(19_999 - safePoint)
+  })
+})
+
+describe('a held span', () => {
+  const heldAt = (at: number, base: number) => SafePoint.of(base).holding(at, [{ start: 'h', end: 'i' }])
+
+  it('alone keeps old versions, through memtables, flushes, sweeps and a crash', async () => {
+    const fixture = await Fixture.start()
+    for (let version = 10; version <= 60; version += 10) {
+      fixture.store.advanceSafePoint(heldAt(10, version))
+      for (const key of ['a', 'h', 'i']) fixture.write(version, key, `${version}`)
+      // The flush must not wait for the held span.
+      if (version % 30 === 0) await fixture.clock.run(fixture.store.flush(5_000))
+    }
+    fixture.engine = fixture.engine.crash()
+    await fixture.open()
+    expect([fixture.clock.now(), fixture.store.safePoint, await fixture.records()]).toEqual([0, heldAt(10, 60), 5])
+    expect([await fixture.at('h', 10), await fixture.at('h', 45)]).toEqual(['10', '40'])
+    fixture.store.advanceSafePoint(heldAt(40, 70))
+    fixture.write(70, 'a', '70')
+    await fixture.flush()
+    expect([await fixture.records(), await fixture.at('h', 45)]).toEqual([2, '40'])
+  })
+
+  it('counts its overwrites towards bytesToFlush', async () => {
+    const fixture = await Fixture.start()
+    fixture.store.advanceSafePoint(heldAt(0, 1))
+    for (let version = 1; version <= 10; version++) fixture.write(version, 'a', 'x')
+    const once = fixture.store.bytesToFlush
+    for (let version = 1; version <= 10; version++) fixture.write(version, 'h', 'x')
+    expect(fixture.store.bytesToFlush).toBe(11 * once)
+  })
+
+  it('is not swept again while it stands still, unlike the keys after it', async () => {
+    const fixture = await Fixture.start()
+    for (let version = 1; version <= 5_001; version++) fixture.write(version, 'h', 'x')
+    const flushAt = (version: number, safePoint: SafePoint): Promise<void> => {
+      fixture.write(version, 'z', 'x')
+      fixture.store.advanceSafePoint(safePoint)
+      return fixture.flush()
+    }
+    for (const version of [6_000, 6_001]) await flushAt(version, heldAt(1, version - 1))
+    const rows = countRows(fixture.engine)
+    await flushAt(6_002, heldAt(1, 6_002))
+    expect(rows.read).toBeLessThan(1_000)
+    expect([await fixture.records(), await fixture.at('h', 1)]).toEqual([5_000, 'x'])
+    await flushAt(6_003, SafePoint.of(6_003))
+    expect(await fixture.records()).toBe(0)
   })
 })
 
 describe('the safe point', () => {
   it('never goes back, and is durable with the next flush', async () => {
     const fixture = await Fixture.start()
-    fixture.store.advanceSafePoint(7)
-    fixture.store.advanceSafePoint(5)
-    expect(fixture.store.safePoint).toBe(7)
+    fixture.store.advanceSafePoint(SafePoint.of(7))
+    fixture.store.advanceSafePoint(SafePoint.of(5))
+    expect(fixture.store.safePoint.highest).toBe(7)
     fixture.write(10, 'a', 'x')
     await fixture.flush()
-    fixture.store.advanceSafePoint(9)
+    fixture.store.advanceSafePoint(SafePoint.of(9))
     fixture.engine = fixture.engine.crash()
     await fixture.open()
-    expect(fixture.store.safePoint).toBe(7)
+    expect(fixture.store.safePoint.highest).toBe(7)
   })
 
   it('keeps the database within 3× the live data during an hour of overwrites', {
@@ -367,7 +415,7 @@ describe('the safe point', () => {
       for (let i = 0; i < 30_000; i += 3) {
         version += 3
         fixture.write(version, `k${String((version * 7) % keys).padStart(5, '0')}`, value)
-        if (i % 999 === 0) fixture.store.advanceSafePoint(version - 2_000)
+        if (i % 999 === 0) fixture.store.advanceSafePoint(SafePoint.of(version - 2_000))
       }
       await fixture.flush()
       largest = Math.max(largest, await fixture.engine.approximateBytes({ start: '', end: '\xff' }))
@@ -515,7 +563,7 @@ describe.each([null, 'small'])('a flush that replaces many large values with %s'
 
   it('keeps the history if a crash has lost the first attempt for good', async () => {
     const fixture = await crashBetweenBatches()
-    fixture.store.advanceSafePoint(6)
+    fixture.store.advanceSafePoint(SafePoint.of(6))
     for (const key of keys) fixture.write(7, key, value)
     await fixture.flush()
     expect(await oldKeys(fixture, 6)).toEqual(keys)

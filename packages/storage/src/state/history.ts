@@ -3,6 +3,7 @@ import { asBuffer, CordilleraError, type Key, keyAfter, type Version } from '@co
 import {
   decodeStoredValue,
   isExpired,
+  SafePoint,
   type Span,
   STORED_VALUE_HEADER_BYTES_MAX,
   type VersionedValue,
@@ -48,7 +49,7 @@ export class History {
   readonly #catalog: ReplicaCatalog
   #sweep: Sweep = { hasKept: false, ...HISTORY }
   /** The safe point at the end of the last sweep. The next sweep waits until it has moved. */
-  #sweptAt: Version = 0
+  #sweptAt = SafePoint.ZERO
   #mayHaveRecords: boolean
   #addedWeight = 0
 
@@ -145,16 +146,26 @@ export class History {
   }
 
   /** Adds to `garbage`. Returns false once the sweep has reached its end. */
-  async #advance(sweep: Sweep, garbage: Key[], safePoint: Version, weightMax: number): Promise<boolean> {
+  async #advance(sweep: Sweep, garbage: Key[], safePoint: SafePoint, weightMax: number): Promise<boolean> {
     let weight = 0
     for await (const rows of chunksOf(this.#engine, sweep, CHUNK_RECORDS)) {
       for (const [key, bytes] of rows) {
-        if (readSupersededAt(bytes) <= safePoint) garbage.push(key)
+        const oldest = safePoint.bounds.length === 0 ? safePoint.highest : safePoint.at(keyOfHistory(key))
+        if (readSupersededAt(bytes) <= oldest) garbage.push(key)
         else sweep.hasKept = true
       }
       weight += weightOf(rows)
       sweep.start = keyAfter(rows.at(-1)![0])
       if (weight >= weightMax) return true
+      if (sweep !== this.#sweep || safePoint.bounds.length === 0) continue
+      // A held span may have gigabytes of records, and no new garbage until its safe point moves.
+      const last = keyOfHistory(rows.at(-1)![0])
+      if (safePoint.at(last) !== this.#sweptAt.at(last)) continue
+      const end = safePoint.endOfStep(last)
+      sweep.hasKept = true
+      if (end === undefined) return false
+      sweep.start = historySpan({ start: end, end: null }).start
+      return this.#advance(sweep, garbage, safePoint, weightMax - weight)
     }
     return false
   }

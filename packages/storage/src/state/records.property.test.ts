@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { CordilleraError, PROTOCOL_NEWEST } from '@cordillera/base'
+import { SafePoint } from '@cordillera/ranges'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
@@ -33,7 +34,7 @@ const record: fc.Arbitrary<ReplicaRecord> = fc.oneof(
 const storeRecord = fc.record({
   count: fc.nat(),
   digest: fc.nat(),
-  safePoint: fc.maxSafeNat(),
+  safePoint: fc.maxSafeNat().map((version) => SafePoint.of(version).holding(1, [{ start: 'a', end: 'b' }])),
   historyEnd: fc.maxSafeNat(),
 })
 const damage = fc.record({ at: fc.nat(), flip: fc.integer({ min: 1, max: 255 }) })

@@ -9,7 +9,15 @@ import {
   type Term,
   type Version,
 } from '@cordillera/base'
-import { type Descriptor, readDescriptor, readSpan, type Span, writeDescriptor, writeSpan } from '@cordillera/ranges'
+import {
+  type Descriptor,
+  readDescriptor,
+  readSpan,
+  SafePoint,
+  type Span,
+  writeDescriptor,
+  writeSpan,
+} from '@cordillera/ranges'
 
 /**
  * Metadata records. Each starts with `u8 protocol` and ends with a CRC-32. Decoders throw
@@ -18,7 +26,7 @@ import { type Descriptor, readDescriptor, readSpan, type Span, writeDescriptor, 
  * - Removed replica: `u8 kind, varint replicaId`.
  * - Live replica: adds `varint appliedIndex, varint appliedTerm, u32 metadataChecksum, descriptor`.
  * - Installing replica: further adds the span to clear, `key start, u8 bounded, [key end]`.
- * - Store: `varint count, u32 digest, varint safePoint, varint historyEnd`.
+ * - Store: `varint count, u32 digest, safePoint, varint historyEnd`.
  */
 const KINDS = { live: 1, removed: 2, installing: 3 } as const
 const CHECKSUM_BYTES = 4
@@ -53,7 +61,7 @@ export interface StoreRecord {
   readonly count: number
   /** Sum of their checksums, modulo 2^32. */
   readonly digest: number
-  readonly safePoint: Version
+  readonly safePoint: SafePoint
   readonly historyEnd: Version
 }
 
@@ -92,7 +100,7 @@ export function decodeReplicaRecord(bytes: Uint8Array): ReplicaRecord {
 }
 
 export function encodeStoreRecord({ count, digest, safePoint, historyEnd }: StoreRecord, protocol: number): Uint8Array {
-  return seal(new ByteWriter(32, protocol).stamp().varint(count).u32(digest).varint(safePoint).varint(historyEnd))
+  return seal(safePoint.write(new ByteWriter(32, protocol).stamp().varint(count).u32(digest)).varint(historyEnd))
 }
 
 export function decodeStoreRecord(bytes: Uint8Array): StoreRecord {
@@ -100,7 +108,7 @@ export function decodeStoreRecord(bytes: Uint8Array): StoreRecord {
   const record = {
     count: reader.varint(),
     digest: reader.u32(),
-    safePoint: reader.varint(),
+    safePoint: SafePoint.read(reader),
     historyEnd: reader.varint(),
   }
   reader.end()

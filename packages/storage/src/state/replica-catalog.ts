@@ -7,7 +7,7 @@ import {
   type Term,
   type Version,
 } from '@cordillera/base'
-import { type Descriptor, RangeMetadata, type Span, spansOverlap } from '@cordillera/ranges'
+import { type Descriptor, RangeMetadata, SafePoint, type Span, spansOverlap } from '@cordillera/ranges'
 import { metadataKey, REPLICA_RECORDS, replicaRecordKey, STORE_RECORD_KEY } from './engine/engine-keys.js'
 import type { EngineWriter } from './engine/engine-writer.js'
 import { chunksOf, firstRows } from './engine/read-rows.js'
@@ -78,7 +78,7 @@ export class ReplicaCatalog {
   readonly #checksums = new Map<ReplicaId, number>()
   #digest = 0
   /** Saved by every {@link write}. See `StateStore.safePoint`. */
-  safePoint: Version = 0
+  safePoint = SafePoint.ZERO
   /** No history record is visible at or above this version. Saved like the safe point. */
   historyEnd: Version = 0
 

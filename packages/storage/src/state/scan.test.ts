@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { type Key, ManualClock, silentLogger } from '@cordillera/base'
-import { type ScanPlan, spanContains, TIMESTAMPS_PER_MS, Write } from '@cordillera/ranges'
+import { SafePoint, type ScanPlan, spanContains, TIMESTAMPS_PER_MS, Write } from '@cordillera/ranges'
 import fc from 'fast-check'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { OverlayDisk } from '../log/overlay-disk.js'
@@ -150,12 +150,12 @@ it('matches a naive twin while long runs of keys die and return', async () => {
     for (const each of steps) {
       if ('count' in each) fixture.write(each.kind, each.from, each.count)
       else if (each.kind === 'scan') {
-        const at = Math.max(1, store.safePoint, fixture.version - each.back)
+        const at = Math.max(1, store.safePoint.highest, fixture.version - each.back)
         const plan = fixture.plan({ at, start: each.start ?? '', end: each.end, reverse: each.reverse })
         const place = expected.push(fixture.expected(plan)) - 1
         running.push(store.scan(plan).then((page) => (pages[place] = page)))
       } else if (each.kind === 'flush') {
-        store.advanceSafePoint(fixture.version - 1)
+        store.advanceSafePoint(SafePoint.of(fixture.version - 1))
         running.push(store.flush())
       } else if (each.kind === 'turn') await clock.next()
       else await clock.run(Promise.all(running))

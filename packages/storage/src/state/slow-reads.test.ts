@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { type Key, ManualClock, silentLogger } from '@cordillera/base'
-import { type Descriptor, Write } from '@cordillera/ranges'
+import { type Descriptor, SafePoint, Write } from '@cordillera/ranges'
 import { expect, it, vi } from 'vitest'
 import { OverlayDisk } from '../log/overlay-disk.js'
 import { dataKey } from './engine/engine-keys.js'
@@ -53,7 +53,7 @@ it('answers as of the call, although the history and the replica are deleted mea
   await clock.run(write(['a'], 20))
   engine.readDelayMs = () => 1_000
   const [newest, older] = [store.read('a'), store.getAt('a', 15)]
-  store.advanceSafePoint(30)
+  store.advanceSafePoint(SafePoint.of(30))
   await clock.run(write(['a'], 30))
   await clock.run(store.removeReplica(replica))
   expect(clock.now()).toBeLessThan(1_000)

@@ -3,8 +3,10 @@ import { type Key, ManualClock, PROTOCOL_NEWEST, silentLogger } from '@cordiller
 import {
   type Descriptor,
   type IdempotencyRecord,
+  SafePoint,
   type ScanPage,
   type ScanPlan,
+  type Span,
   TIMESTAMPS_PER_MS,
   type VersionedValue,
   Write,
@@ -54,7 +56,7 @@ type Step =
   | { readonly kind: 'turns'; readonly count: number }
   | { readonly kind: 'get'; readonly key: number; readonly back: number }
   | { readonly kind: 'slow-reads'; readonly back: number; readonly delayMs: number }
-  | { readonly kind: 'safe-point'; readonly back: number }
+  | { readonly kind: 'safe-point'; readonly back: number; readonly held: readonly [number, number] }
   | { readonly kind: 'scan'; readonly scan: ScanSpec }
 /** Key, value and lifetime in versions (0 for unlimited). */
 type Chosen = readonly [number, string | null, number]
@@ -105,7 +107,14 @@ const step: fc.Arbitrary<Step> = fc.oneof(
     weight: 3,
     arbitrary: fc.record({ kind: fc.constant('get' as const), key: fc.nat(KEYS.length - 1), back: fc.nat(40) }),
   },
-  { weight: 1, arbitrary: fc.record({ kind: fc.constant('safe-point' as const), back: fc.nat(40) }) },
+  {
+    weight: 2,
+    arbitrary: fc.record({
+      kind: fc.constant('safe-point' as const),
+      back: fc.nat(40),
+      held: fc.tuple(fc.nat(23), fc.nat(23)),
+    }),
+  },
   {
     weight: 4,
     arbitrary: fc.record({
@@ -196,7 +205,7 @@ class History {
 
   /** With the safe point ahead of everything, the history is empty after a flush. */
   async #collectAll(): Promise<void> {
-    this.#store.advanceSafePoint(this.#version + 1)
+    this.#store.advanceSafePoint(SafePoint.of(this.#version + 1))
     this.#apply(1, [])
     await this.clock.run(this.#store.flush())
     expect(await this.clock.run(firstRows(this.#engine, HISTORY, 1))).toEqual([])
@@ -234,9 +243,9 @@ class History {
     else if (each.kind === 'split') this.#split(this.#idAt(each.replica), KEYS[each.key]!)
     else if (each.kind === 'merge') this.#merge(this.#idAt(each.replica))
     else if (each.kind === 'get') {
-      await this.#check(KEYS[each.key]!, this.#timestamp(each.back))
+      await this.#check(KEYS[each.key]!, this.#timestamp(each.back, spanOfKey(KEYS[each.key]!)))
       this.#checkRecords()
-    } else if (each.kind === 'safe-point') this.#store.advanceSafePoint(this.#timestamp(each.back))
+    } else if (each.kind === 'safe-point') this.#advanceSafePoint(each.back, each.held)
     else if (each.kind === 'slow-reads') this.#readSlowly(this.#timestamp(each.back), each.delayMs)
     else if (each.kind === 'scan') this.#scan(each.scan)
     else if (each.kind === 'flush') this.#flush()
@@ -339,9 +348,15 @@ class History {
     this.#moments.add(textOf(this.#indexes()))
   }
 
-  /** A timestamp at or above the safe point. */
-  #timestamp(back: number): number {
-    return Math.max(1, this.#store.safePoint, this.#version + 1 - back)
+  /** Leaves the keys between two indexes where they are. Half of these spans are empty. */
+  #advanceSafePoint(back: number, [from, to]: readonly [number, number]): void {
+    const held = { start: KEYS[from]!, end: KEYS[to]! }
+    this.#store.advanceSafePoint(SafePoint.of(this.#timestamp(back)).holding(0, [held]))
+  }
+
+  /** A timestamp at or above the safe point of the span. */
+  #timestamp(back: number, span: Span = { start: '', end: null }): number {
+    return Math.max(1, this.#store.safePoint.highestIn(span), this.#version + 1 - back)
   }
 
   #flush(): void {
@@ -402,7 +417,7 @@ class History {
     )
     this.#moments = new Set([textOf(recovered)])
     this.#acknowledged = recovered
-    for (const key of KEYS) await this.#check(key, this.#timestamp(20))
+    for (const key of KEYS) await this.#check(key, this.#timestamp(20, spanOfKey(key)))
     this.#checkRecords()
     for (const back of [null, 0, 20]) {
       this.#scan({ start: 0, end: null, reverse: false, limit: 100, bytesMax: 10_000, values: true, back })
@@ -460,12 +475,8 @@ class History {
   }
 
   #scan(spec: ScanSpec): void {
-    const request: ScanPlan = {
-      ...spec,
-      start: KEYS[spec.start] ?? '\xff',
-      end: spec.end === null ? null : (KEYS[spec.end] ?? '\xff'),
-      at: spec.back === null ? 0 : this.#timestamp(spec.back),
-    }
+    const span = { start: KEYS[spec.start] ?? '\xff', end: spec.end === null ? null : (KEYS[spec.end] ?? '\xff') }
+    const request: ScanPlan = { ...spec, ...span, at: spec.back === null ? 0 : this.#timestamp(spec.back, span) }
     this.#scans.push({ result: this.#store.scan(request), expected: naiveScan(this.#twin, request) })
   }
 
@@ -475,6 +486,10 @@ class History {
     this.#scans = []
     for (const [read, row] of this.#reads.splice(0)) expect(readableRow(await this.#found(read))).toEqual(row)
   }
+}
+
+function spanOfKey(key: Key): Span {
+  return { start: key, end: `${key}\0` }
 }
 
 function lastIndex({ base, log }: Model): number {

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { type Key, ManualClock, silentLogger } from '@cordillera/base'
-import { type Descriptor, type ScanPlan, Write } from '@cordillera/ranges'
+import { type Descriptor, SafePoint, type ScanPlan, Write } from '@cordillera/ranges'
 import { describe, expect, it, vi } from 'vitest'
 import { OverlayDisk } from '../log/overlay-disk.js'
 import { dataKey, metadataKey, replicaRecordKey, STORE_RECORD_KEY } from './engine/engine-keys.js'
@@ -557,7 +557,7 @@ describe('removing a replica in the background', () => {
     await fixture.flush()
     fixture.apply(1, { c: 'unflushed' })
     fixture.apply(2, { m: 'stays' })
-    fixture.store.advanceSafePoint(6)
+    fixture.store.advanceSafePoint(SafePoint.of(6))
     const removal = fixture.store.removeReplica(fixture.replica(1), { isBackground: true })
     removal.catch(() => {})
     return { fixture, removal }

@@ -20,6 +20,7 @@ import {
   isExpired,
   RangeMetadata,
   type Recording,
+  type SafePoint,
   type ScanPage,
   type ScanPlan,
   type Span,
@@ -277,16 +278,16 @@ export class StateStore {
 
   /**
    * Versions visible only below the safe point may be gone, so the host must refuse such reads. It
-   * only advances, and becomes durable with the next flush or history collection.
+   * only advances at each key, and becomes durable with the next flush or history collection.
    */
-  get safePoint(): Version {
+  get safePoint(): SafePoint {
     return this.#deps.catalog.safePoint
   }
 
-  advanceSafePoint(to: Version): void {
-    if (to <= this.#deps.catalog.safePoint) return
-    this.#deps.catalog.safePoint = to
-    this.#flusher.onSafePoint(to)
+  advanceSafePoint(to: SafePoint): void {
+    const { catalog } = this.#deps
+    catalog.safePoint = catalog.safePoint.max(to)
+    this.#flusher.onSafePoint(catalog.safePoint.highest)
   }
 
   /** A lower bound on the expiries of flushed values, or Infinity. */

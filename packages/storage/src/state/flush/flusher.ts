@@ -11,6 +11,7 @@ import {
 } from '@cordillera/base'
 import {
   isExpired,
+  type SafePoint,
   STORED_VALUE_HEADER_BYTES_MAX,
   spanContains,
   type Write,
@@ -183,12 +184,13 @@ export class Flusher {
     const parts = divideFlush(contents, memtable, this.#partBytesMax).map((part) => this.#startBatch(part))
 
     const version = memtable.newestVersion
-    if (waitMsMax > 0 && version > catalog.safePoint && !writer.hasUrgentTask) {
+    // A span that is held lower may stay so for minutes, so the flush does not wait for it.
+    if (waitMsMax > 0 && version > catalog.safePoint.highest && !writer.hasUrgentTask) {
       await new Promise<void>((resolve) => {
         this.#waiting = { version, resolve, timer: clock.after(waitMsMax, () => this.#endWait()) }
       })
     }
-    if (waitMsMax > 0) this.#isSafePointLagging = version > catalog.safePoint
+    if (waitMsMax > 0) this.#isSafePointLagging = version > catalog.safePoint.highest
 
     await history.collect(writer)
     const hasAllRanges = parts.length === 1 && contents.excluded.length === 0
@@ -203,7 +205,8 @@ export class Flusher {
       await this.#putUnreadHistory(part, part.unread.overwritten, new ReadWindow(FETCHED_KEYS_MAX), safePoint)
       // Deletes take little room in the memtable, so it may hold thousands for large values.
       await this.#putUnreadHistory(part, part.unread.deleted, new ReadWindow(), safePoint)
-      for (const [key, supersededAt] of part.lost) await history.putLost(batch, key, supersededAt, catalog.safePoint)
+      for (const [key, supersededAt] of part.lost)
+        await history.putLost(batch, key, supersededAt, catalog.safePoint.at(key))
       part.historyCount += part.lost.length
       if (part.historyCount > 0) history.onPut(version, part.historyCount, part.historyBytes)
       const ranges = hasAllRanges ? undefined : records.map(({ descriptor }) => descriptor.rangeId)
@@ -251,7 +254,7 @@ export class Flusher {
    * Fills the batch in slices, yielding in between. Slices grow with the load. Otherwise each flush
    * could be larger than the last, until memory runs out.
    */
-  async #putWrites(part: PartBatch, writes: WriteTable, safePoint: Version): Promise<void> {
+  async #putWrites(part: PartBatch, writes: WriteTable, safePoint: SafePoint): Promise<void> {
     const { clock, engine, memtables, expiries, background } = this.#deps
     const { batch } = part
     let scratch = Buffer.allocUnsafeSlow(4096)
@@ -260,12 +263,13 @@ export class Flusher {
     let bytesMin = 0
     let sliceStartMs = clock.now()
     for (const list of part.slots) {
-      if (list.length >= GAP_KEYS_MIN && writes.versionOf(list.at(-1)!) > safePoint)
+      if (list.length >= GAP_KEYS_MIN && writes.versionOf(list.at(-1)!) > safePoint.at(writes.keyOf(list.at(-1)!)))
         part.gap = await findGap(engine, writes.keyOf(list[0]!), writes.keyOf(list.at(-1)!))
       for (const slot of list) {
         const key = writes.keyOf(slot)
         const { version, value, expiresAt } = writes.writeOf(slot, key)
-        if (version > safePoint) bytes += this.#putHistory(part, writes, slot, key, safePoint)
+        const oldest = safePoint.at(key)
+        if (version > oldest) bytes += this.#putHistory(part, writes, slot, key, oldest)
         if (value === undefined) {
           batch.delete(dataKey(key))
         } else {
@@ -336,7 +340,7 @@ export class Flusher {
     part: PartBatch,
     unread: Superseded[],
     window: ReadWindow,
-    safePoint: Version,
+    safePoint: SafePoint,
   ): Promise<void> {
     const { engine, writer } = this.#deps
     while (unread.length > 0) {
@@ -349,7 +353,7 @@ export class Flusher {
         const values = isSlow ? await fetchReplaced(engine, keys) : getFirstReplaced(engine, keys)
         const fetched = unread.splice(0, values.length)
         window.onRead(Math.max(...values.map((older) => (typeof older === 'object' ? older.value.length : 0))))
-        for (const [i, [key, at]] of fetched.entries()) putOlder(part, batch, key, values[i], at, safePoint)
+        for (const [i, [key, at]] of fetched.entries()) putOlder(part, batch, key, values[i], at, safePoint.at(key))
         if (!isSlow) await this.#endSlice()
       } while (unread.length > 0 && part.historyBytes < fullAtBytes)
       if (isAhead) await writer.write(batch)

@@ -1,5 +1,5 @@
 import { assert, type Key, type RangeId, type Version } from '@cordillera/base'
-import { type Descriptor, type Span, spansOverlap, type Write } from '@cordillera/ranges'
+import { type Descriptor, type SafePoint, type Span, spansOverlap, type Write } from '@cordillera/ranges'
 import { SizeSample } from '../size-sample.js'
 import { SortedRuns } from './sorted-runs.js'
 import { hashOf, NO_SLOT, type Slot, WriteTable } from './write-table.js'
@@ -43,7 +43,7 @@ export class Memtable {
     return Math.max(this.#bytes, this.#pinnedBytes - PINNED_BYTES_FREE)
   }
 
-  /** The size of each key's newest version, which is the least that a flush writes. */
+  /** The least that a flush writes: each key's newest version, and all versions in held spans. */
   get distinctBytes(): number {
     return this.#distinctBytes
   }
@@ -52,7 +52,7 @@ export class Memtable {
     return this.#newestVersion
   }
 
-  write(descriptor: Descriptor, writes: readonly Write[], safePoint: Version): void {
+  write(descriptor: Descriptor, writes: readonly Write[], safePoint: SafePoint): void {
     const table = this.writes
     const order = this.#order(descriptor)
     const hashes = hashesOf(writes, this.#hashSeed)
@@ -68,8 +68,10 @@ export class Memtable {
         order.slots.push(table.add(key, hash, newest))
         this.sizes.add(key, key.length + newest.valueLength)
       } else {
-        overwrittenBytes += ENTRY_OVERHEAD_BYTES + key.length + table.valueLengthOf(slot)
-        this.#overwrite(slot, newest, safePoint)
+        const oldest = safePoint.at(key)
+        if (oldest === safePoint.highest)
+          overwrittenBytes += ENTRY_OVERHEAD_BYTES + key.length + table.valueLengthOf(slot)
+        this.#overwrite(slot, newest, oldest)
       }
       if (version > this.#newestVersion) this.#newestVersion = version
       bytes += ENTRY_OVERHEAD_BYTES + key.length + newest.valueLength

@@ -1,6 +1,7 @@
 import { assert, type Key, type Version } from '@cordillera/base'
 import {
   type Descriptor,
+  type SafePoint,
   type ScanPlan,
   type Span,
   spansOverlap,
@@ -95,7 +96,7 @@ export class Memtables {
     return undefined
   }
 
-  write(descriptor: Descriptor, writes: readonly Write[], safePoint: Version): void {
+  write(descriptor: Descriptor, writes: readonly Write[], safePoint: SafePoint): void {
     for (const scan of this.#scans) if (spansOverlap(scan.requested, descriptor)) scan.beforeWrites(writes)
     this.#deadSpans.onWrites(descriptor, writes)
     this.#active.write(descriptor, writes, safePoint)

@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { createHash } from 'node:crypto'
 import { type Key, ManualClock, PROTOCOL_NEWEST, silentLogger, sleep } from '@cordillera/base'
-import { type Descriptor, STORED_VALUE_HEADER_BYTES_MAX, Write, writeStoredValue } from '@cordillera/ranges'
+import { type Descriptor, SafePoint, STORED_VALUE_HEADER_BYTES_MAX, Write, writeStoredValue } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
 import { MemoryDisk } from '../../log/memory-disk.js'
 import { dataKey, replicaRecordKey, STORE_RECORD_KEY } from '../engine/engine-keys.js'
@@ -128,13 +128,24 @@ it('middleKey waits a few seconds for the safe point before it flushes', async (
     fixture.apply(1, 20, { b: 'new', c: 'new' })
     const middle = fixture.store.middleKey(leftRange)
     await fixture.clock.run(sleep(fixture.clock, 1_000))
-    if (isPassed) fixture.store.advanceSafePoint(20)
+    if (isPassed) fixture.store.advanceSafePoint(SafePoint.of(20))
     expect(await fixture.clock.run(middle)).toBe('c')
     expect(fixture.store.stats.historyFlushed).toBe(isPassed ? 0 : 2)
   }
 })
 
 describe('a snapshot of a range', () => {
+  it('brings the safe point of each key, so that a held span stays readable', async () => {
+    const { fixture } = await source()
+    const safePoint = SafePoint.of(30).holding(10, [{ start: 'b', end: 'c' }])
+    fixture.store.advanceSafePoint(safePoint)
+    fixture.apply(1, 40, { g: 'x' })
+    const other = await Fixture.start(0, 9)
+    await other.install(5, await fixture.chunks(1))
+    await other.crash()
+    expect([other.store.safePoint, await other.rows(10)]).toEqual([safePoint, ['b@10=old']])
+  })
+
   it('creates a replica with data, history and dedup table', async () => {
     const { fixture, chunks } = await source()
     const other = await Fixture.start(0, 9)
@@ -260,7 +271,7 @@ describe('a snapshot of a range', () => {
 
   it('is rejected if its checksum is valid but its contents are malformed', async () => {
     const other = await Fixture.start(0, 9)
-    const head = { descriptor: leftRange, index: 3, term: 3, safePoint: 0 }
+    const head = { descriptor: leftRange, index: 3, term: 3, safePoint: SafePoint.of(0) }
     const refused = expect.objectContaining({ code: 'CORRUPT' })
     const stage = async (key: Key, value: Uint8Array, metadata?: Uint8Array): Promise<void> => {
       const encoder = new SnapshotEncoder(PROTOCOL_NEWEST)

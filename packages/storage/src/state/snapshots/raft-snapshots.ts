@@ -200,7 +200,7 @@ export class RaftSnapshots {
     const metadata = bytes.length === 0 ? new RangeMetadata() : RangeMetadata.decode(bytes)
     return writer.enqueue(async () => {
       const batch = engine.batch()
-      catalog.safePoint = Math.max(catalog.safePoint, head.safePoint)
+      catalog.safePoint = catalog.safePoint.max(head.safePoint)
       if (bytes.length === 0) batch.delete(metadataKey(replicaId))
       else batch.put(metadataKey(replicaId), bytes)
       if (metadata.recording !== undefined) this.#deps.changes.putGap(batch, metadata.recording, live)

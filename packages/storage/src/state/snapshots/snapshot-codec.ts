@@ -1,12 +1,13 @@
 import { Buffer } from 'node:buffer'
 import { crc32 } from 'node:zlib'
-import { ByteReader, ByteWriter, CordilleraError, type LogIndex, type Term, type Version } from '@cordillera/base'
+import { ByteReader, ByteWriter, CordilleraError, type LogIndex, type Term } from '@cordillera/base'
 import {
   type Descriptor,
   decodeIdempotencyRecord,
   decodeStoredValue,
   RangeMetadata,
   readDescriptor,
+  SafePoint,
   type Span,
   spanContains,
   writeDescriptor,
@@ -18,7 +19,7 @@ import { decodeHistory, isLostHistory } from '../history.js'
 /**
  * A snapshot is a sequence of chunks. Each starts with `u8 kind`:
  *
- * - 1, head: `u8 protocol, descriptor, varint index, varint term, varint safePoint`.
+ * - 1, head: `u8 protocol, descriptor, varint index, varint term, safePoint`.
  * - 4, metadata: a piece of the encoded metadata, if the range has any.
  * - 2, rows: repeated `u8 column, key, bytes value`, in engine order, with untagged keys.
  * - 3, end: `varint chunks, u32 checksum`, the count and CRC-32 of all earlier chunks.
@@ -31,7 +32,7 @@ export interface SnapshotHead {
   readonly index: LogIndex
   readonly term: Term
   /** Versions that are visible only below this may be missing. */
-  readonly safePoint: Version
+  readonly safePoint: SafePoint
 }
 
 export const CHUNK_BYTES = 256 << 10
@@ -52,7 +53,7 @@ export class SnapshotEncoder {
 
   head({ descriptor, index, term, safePoint }: SnapshotHead): Uint8Array {
     writeDescriptor(this.#out.u8(HEAD).stamp(), descriptor)
-    this.#out.varint(index).varint(term).varint(safePoint)
+    safePoint.write(this.#out.varint(index).varint(term))
     return this.#take()
   }
 
@@ -145,7 +146,7 @@ function checkRows(chunk: Uint8Array, span: Span): void {
 
 function readHead(reader: ByteReader): SnapshotHead {
   const descriptor = readDescriptor(reader.stamp())
-  const head = { descriptor, index: reader.varint(), term: reader.varint(), safePoint: reader.varint() }
+  const head = { descriptor, index: reader.varint(), term: reader.varint(), safePoint: SafePoint.read(reader) }
   reader.end()
   return head
 }

@@ -1,0 +1,149 @@
+import { type ByteReader, type ByteWriter, countWhile, type Key, prefixEnd, type Version } from '@cordillera/base'
+import { malformed } from '../codec.js'
+import type { Span } from '../descriptors/descriptor.js'
+
+/** Room for eight spans. Every request for timestamps carries these bounds. */
+export const HELD_BOUNDS_MAX = 16
+/** A longer bound is cut, which widens its span. */
+const BOUND_BYTES_MAX = 128
+
+/**
+ * The oldest readable version of each key, as an immutable step function. It usually has one step.
+ * The snapshots that a process holds have the same form: the highest safe point that they allow.
+ *
+ * The invariants are in `timestamps/decisions/0005-holds-name-their-spans.md`.
+ */
+export class SafePoint {
+  static readonly ZERO = SafePoint.of(0)
+  static readonly UNHELD = SafePoint.of(Number.MAX_SAFE_INTEGER)
+  /** Every key can be read at this version and above. */
+  readonly highest: Version
+  readonly lowest: Version
+
+  /** Step `i` has `versions[i]`, and ends before `bounds[i]`. The last step has no end. */
+  private constructor(
+    readonly bounds: readonly Key[],
+    readonly versions: readonly Version[],
+  ) {
+    this.highest = Math.max(...versions)
+    this.lowest = Math.min(...versions)
+  }
+
+  static of(version: Version): SafePoint {
+    return new SafePoint([], [version])
+  }
+
+  /** Throws `CORRUPT`. */
+  static read(reader: ByteReader, boundsMax = 1_024): SafePoint {
+    const count = reader.varint()
+    if (count > boundsMax) throw malformed('safe point', 'too many steps')
+    const bounds: Key[] = []
+    const versions = [reader.varint()]
+    while (bounds.length < count) {
+      const bound = reader.key(BOUND_BYTES_MAX)
+      if (bound <= (bounds.at(-1) ?? '')) throw malformed('safe point', 'steps out of order')
+      bounds.push(bound)
+      versions.push(reader.varint())
+    }
+    return new SafePoint(bounds, versions)
+  }
+
+  /** Layout: `count, version, count × (key bound, version)`. */
+  write(out: ByteWriter): ByteWriter {
+    out.varint(this.bounds.length).varint(this.versions[0]!)
+    for (let i = 0; i < this.bounds.length; i++) out.key(this.bounds[i]!).varint(this.versions[i + 1]!)
+    return out
+  }
+
+  at(key: Key): Version {
+    return this.bounds.length === 0 ? this.highest : this.versions[this.#stepOf(key)]!
+  }
+
+  /** The first key after the step of `key`, or undefined in the last step. */
+  endOfStep(key: Key): Key | undefined {
+    return this.bounds[this.#stepOf(key)]
+  }
+
+  /** The oldest version at which the whole span can be read. */
+  highestIn(span: Span): Version {
+    return Math.max(0, ...this.#versionsIn(span))
+  }
+
+  lowestIn(span: Span): Version {
+    return Math.min(...this.#versionsIn(span))
+  }
+
+  equals({ bounds, versions }: SafePoint): boolean {
+    const isSame = (version: Version, i: number) => version === versions[i] && this.bounds[i] === bounds[i]
+    return this.versions.every(isSame)
+  }
+
+  /** The higher of the two at each key. Returns `this` if no key rises. */
+  max(other: SafePoint): SafePoint {
+    if (other.highest <= this.lowest || this.equals(other)) return this
+    if (other.lowest >= this.highest) return other
+    return this.rebuilt([...this.bounds, ...other.bounds], ({ start }) => Math.max(this.at(start), other.at(start)))
+  }
+
+  /** Like {@link max}, but stays lower where that would take too many steps. It never goes back. */
+  advancedTo(other: SafePoint): SafePoint {
+    const exact = this.max(other)
+    if (exact.bounds.length <= 2 * HELD_BOUNDS_MAX) return exact
+    return this.rebuilt(this.bounds, (step) => Math.max(this.at(step.start), other.lowestIn(step)))
+  }
+
+  /** The lower of the two at each key, or lower still where that would take too many steps. */
+  min(other: SafePoint): SafePoint {
+    if (other.lowest >= this.highest) return this
+    const both = [...this.bounds, ...other.bounds]
+    const exact = this.rebuilt(both, ({ start }) => Math.min(this.at(start), other.at(start)))
+    const { bounds } = exact
+    if (bounds.length <= HELD_BOUNDS_MAX) return exact
+    // Drop bounds with close neighbours first, so that a hold rarely spreads to another keyspace.
+    const ranked = bounds.map((bound, i) => ({ bound, nearness: commonBytes(bounds[i - 1], bounds[i + 1]) }))
+    const kept = ranked.sort((a, b) => a.nearness - b.nearness).slice(0, HELD_BOUNDS_MAX)
+    return exact.rebuilt(
+      kept.map(({ bound }) => bound),
+      (step) => exact.lowestIn(step),
+    )
+  }
+
+  /** Lowers the spans to `version`, within the limits of {@link min}. */
+  holding(version: Version, spans: readonly Span[]): SafePoint {
+    return spans.reduce<SafePoint>((held, span) => {
+      if (held.highestIn(span) <= version) return held
+      const start = span.start.slice(0, BOUND_BYTES_MAX)
+      const isLong = span.end !== null && span.end.length > BOUND_BYTES_MAX
+      const end = (isLong ? prefixEnd(span.end.slice(0, BOUND_BYTES_MAX)) : span.end) ?? ''
+      const versionOf = (step: Span) => (step.start === start ? version : Number.MAX_SAFE_INTEGER)
+      return held.min(SafePoint.UNHELD.rebuilt([start, end], versionOf))
+    }, this)
+  }
+
+  #stepOf(key: Key): number {
+    return countWhile(this.bounds, (bound) => bound <= key)
+  }
+
+  #versionsIn({ start, end }: Span): Version[] {
+    if (end !== null && end <= start) return []
+    return this.versions.slice(this.#stepOf(start), countWhile(this.bounds, (bound) => end === null || bound < end) + 1)
+  }
+
+  /**
+   * Cuts the key space at `cuts`, and joins equal steps. Returns `this` if nothing changes.
+   * If a `#` method names the class, TypeScript emits code in which the static fields fail.
+   */
+  private rebuilt(cuts: readonly Key[], versionOf: (step: Span) => Version): SafePoint {
+    const starts = [...new Set(['', ...cuts])].sort()
+    const versions = starts.map((start, i) => versionOf({ start, end: starts[i + 1] ?? null }))
+    const isStep = (_: unknown, i: number): boolean => versions[i] !== versions[i - 1]
+    const result = new SafePoint(starts.filter(isStep).slice(1), versions.filter(isStep))
+    return this.equals(result) ? this : result
+  }
+}
+
+function commonBytes(a: Key = '', b: Key = ''): number {
+  let count = 0
+  while (count < a.length && a[count] === b[count]) count++
+  return count
+}
