@@ -188,10 +188,10 @@ describe('Replicas', () => {
   })
 
   it('stops instead of throwing if log compaction fails', async () => {
-    const stores = await Stores.open(1, 1, { stateFlushBytes: 1 })
+    const stores = await Stores.open(3, 1, { stateFlushBytes: 1 })
     await stores.untilLed()
-    const { fatal, replicas } = stores.stores.get(1)!
     const descriptor = stores.descriptors[1]!
+    const { fatal, replicas } = stores.leaderOf(descriptor.rangeId)!
     const { log } = replicas.replica(descriptor.rangeId)!
     log.compactTo = () => {
       throw new CordilleraError('DISK_FAILED')

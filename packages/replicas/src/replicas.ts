@@ -117,6 +117,8 @@ export class Replicas {
 
     removeOrphanedLogs(log, state)
     for (const replica of state.replicas.values()) this.lifecycle.open(replica)
+    // A short run never flushes until it closes. The only segment could not be freed anyway.
+    if (log.stats.segments > 1) this.retention.compactFlushed()
     this.campaigns.onOpened(this.replicas())
     this.#ticks = everyTick(clock, limits.tickMs, (lateMs) => this.#tick(lateMs))
   }

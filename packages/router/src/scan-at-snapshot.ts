@@ -12,6 +12,10 @@ export function scanAtSnapshot(
 ): Promise<ScanResult> {
   const spans = ['prefixes' in plan ? spanOfBuckets(plan) : { start: plan.start, end: plan.end }]
   return new Promise((resolve, reject) => {
+    if (!('prefixes' in plan) && plan.skipsSnapshot) {
+      const onEnd = (end: ScanResult | CordilleraError): void => (end instanceof Error ? reject(end) : resolve(end))
+      return new ScanWalk({ plan, at: 0, onEnd, ...deps }).begin()
+    }
     const onOpen = (error: CordilleraError | undefined, at: Version): void => {
       if (error !== undefined) {
         reject(error)

@@ -48,7 +48,7 @@ export class SystemTable {
     const { router, clock } = this.#deps
     const span = { start: prefix, end: prefixEnd(prefix)! }
     const plan = { ...span, reverse: false, limit: ROWS_MAX, bytesMax: BYTES_MAX, values: true, at: 0 }
-    const { entries } = await router.scan(plan, clock.now() + TIMEOUT_MS)
+    const { entries } = await router.scan({ skipsSnapshot: true, ...plan }, clock.now() + TIMEOUT_MS)
     return entries.map(({ key, version, value }) => ({ key, version, value: tryParseJson(value) }))
   }
 }

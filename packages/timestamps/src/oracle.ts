@@ -290,7 +290,9 @@ export class Oracle {
     state.atMs = nowMs
   }
 
-  #wallTime({ next }: LeaderState): Version {
+  #wallTime(state: LeaderState): Version {
+    // Idle time is not a leap.
+    const next = state.next + (this.#deps.clock.now() - state.atMs) * TIMESTAMPS_PER_MS
     const time = Math.floor(this.#deps.clock.wallMs() * TIMESTAMPS_PER_MS)
     if (time >= TIME_MAX) return 0
     const peerMs = time - next > LEAP_MAX ? this.#deps.peerWallMs?.() : undefined

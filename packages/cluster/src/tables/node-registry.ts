@@ -113,7 +113,7 @@ export class NodeRegistry {
     const span = { start: PREFIX, end: prefixEnd(PREFIX)! }
     const plan = { ...span, reverse: false, limit: NODES_MAX, values: true, bytesMax: 8 << 20, at: 0 }
     const number = ++this.#readsBegun
-    const { entries } = await this.#deps.router.scan(plan, deadlineMs)
+    const { entries } = await this.#deps.router.scan({ skipsSnapshot: true, ...plan }, deadlineMs)
     if (this.#isClosed || number < this.#newestRead) return
     this.#newestRead = number
     this.#known = entries.flatMap((entry) => tryReadRegistration(entry.key, entry.value) ?? [])

@@ -25,6 +25,8 @@ export interface ScanPlan extends ScanBounds {
    * newest versions, including expired ones.
    */
   readonly at: Version
+  /** For the system range: reads the newest versions. A timestamp would make the oracle write. */
+  readonly skipsSnapshot?: boolean
   /** No cursor will continue this page, so the router need not keep its snapshot. */
   readonly isLastPage?: boolean
   /** Nodes count the scan against their budget for background work, and may delay its pages. */

@@ -1,10 +1,14 @@
 import type { LogIndex, NodeId, RangeId, ReplicaId } from '@cordillera/base'
+import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { hurrySafePoint } from '@cordillera/timestamps'
 import type { StoreContext } from '../context.js'
 import type { Replica } from '../replica.js'
 import type { SnapshotSender } from '../snapshots/snapshot-sender.js'
 import { isFlushDue, WAITING_FLUSHES_MAX } from './flush-schedule.js'
 import { SHORT_PATIENCE_MS, SpaceReclaimer } from './space-reclaimer.js'
+
+/** Room for the records that the oracle writes during and after a flush. */
+const IDLE_BYTES_MAX = 4 << 10
 
 /**
  * Flushes the state database and compacts the Raft logs (decision 0001).
@@ -27,6 +31,7 @@ export class LogRetention {
   /** This class runs at most one flush at a time. */
   #flushing = false
   #lastFlushAt: number
+  #flushesAtLastWait = -1
   #overfull: ReadonlySet<ReplicaId> = new Set()
 
   constructor(shared: StoreContext, byRange: ReadonlyMap<RangeId, Replica>, sender: SnapshotSender) {
@@ -38,13 +43,13 @@ export class LogRetention {
   }
 
   onTick(): void {
-    const { state, limits, clock, nodeId, oracle, timestamps } = this.#shared
+    const { state, limits, clock, nodeId } = this.#shared
     const isOverfull = this.#overfull.size > 0
     const { isShort, canFlush } = this.#shared.stores
     const isUrgent = isOverfull && !isShort
     const isFull = state.isFull || state.unflushedBytes >= WAITING_FLUSHES_MAX * limits.stateFlushBytes
     if (this.#flushing && (isUrgent || isFull)) state.hurry()
-    if (state.isAwaitingSafePoint) hurrySafePoint(oracle, timestamps)
+    if (state.isAwaitingSafePoint) this.#onWaiting()
     this.#reclaimer.onTick()
     if (this.#flushing || !canFlush) return
     const { bytesToFlush, unflushedBytes, stats } = state
@@ -53,7 +58,35 @@ export class LogRetention {
     if (!isUrgent && state.flushing) return
     if (!isOverfull && state.isFlushWasteful) return
     if (!(isOverfull || state.isFull || isFlushDue(nodeId, limits, unflushed))) return
-    this.#flush(isUrgent ? 0 : isShort ? SHORT_PATIENCE_MS : limits.stateFlushPatienceMs)
+    if (!isOverfull && this.#isIdle()) this.compactFlushed()
+    else this.#flush(isUrgent ? 0 : isShort ? SHORT_PATIENCE_MS : limits.stateFlushPatienceMs)
+  }
+
+  /** The safe point passes the oracle's own last record only after a newer timestamp is issued. */
+  #onWaiting(): void {
+    const { state, oracle, timestamps } = this.#shared
+    const isFirst = this.#flushesAtLastWait !== state.stats.flushes
+    this.#flushesAtLastWait = state.stats.flushes
+    if (isFirst) timestamps.ask({ claim: () => ({ count: 1, grant: () => {}, release: () => {} }) })
+    hurrySafePoint(oracle, timestamps)
+  }
+
+  /** A flush makes the oracle write. Its records stay in the log, or each flush would cause the next. */
+  #isIdle(): boolean {
+    const { unflushedBytes, holdsHistory, replicas } = this.#shared.state
+    if (unflushedBytes > IDLE_BYTES_MAX || holdsHistory) return false
+    return [...replicas.values()].every(
+      ({ descriptor, appliedIndex, flushedIndex }) =>
+        descriptor.rangeId === SYSTEM_RANGE_ID || appliedIndex === flushedIndex,
+    )
+  }
+
+  /** Catches up with the flushes of others, including the one that ended the previous run. */
+  compactFlushed(): void {
+    this.#lastFlushAt = this.#shared.clock.now()
+    this.#compactAll(
+      new Map(Array.from(this.#byRange.values(), ({ replicaId, state }) => [replicaId, state.flushedIndex])),
+    )
   }
 
   /** Called when the log is too large, with the groups that pin its oldest segment. */
@@ -126,15 +159,19 @@ export class LogRetention {
   #onFlushed(flushed: ReadonlyMap<ReplicaId, LogIndex>): void {
     const { clock, logger } = this.#shared
     this.#flushing = false
-    this.#flushed = flushed
     logger.debug('state-flushed', { ms: Math.round(clock.now() - this.#lastFlushAt) })
+    this.#compactAll(flushed)
+    this.#overfull = new Set()
+    this.#shared.gate.releaseWrites()
+  }
+
+  #compactAll(flushed: ReadonlyMap<ReplicaId, LogIndex>): void {
+    this.#flushed = flushed
     for (const replica of this.#byRange.values()) {
       const index = flushed.get(replica.replicaId)
       if (index !== undefined && index <= replica.log.lastIndex) replica.log.recordFlushed(index)
     }
     for (const rangeId of this.#byRange.keys()) this.#compact(rangeId)
-    this.#overfull = new Set()
-    this.#shared.gate.releaseWrites()
   }
 
   #compact(rangeId: RangeId): void {
@@ -154,7 +191,7 @@ export class LogRetention {
   }
 
   #compactableIndex(replica: Replica): LogIndex {
-    if (this.#overfull.has(replica.replicaId)) return replica.log.lastIndex
+    if (this.#overfull.has(replica.replicaId) || replica.descriptor.replicas.length === 1) return replica.log.lastIndex
     const { laggardEntriesMax } = this.#shared.limits
     const laggardBytesMax = this.#laggardBytesMax(replica)
     const replicated = this.#replicated.get(replica.descriptor.rangeId) ?? 0

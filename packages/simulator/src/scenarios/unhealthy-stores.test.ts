@@ -129,6 +129,9 @@ test('a store whose sync hangs stops itself, and rejoins after a restart', async
   const victim = world.machines[1]!
   victim.hasBadDisk = true
   victim.stallSyncs()
+  // An idle store does not sync.
+  const deadlineMs = world.cluster.clock.now() + 5_000
+  world.machines[0]!.node!.router.put(KEYS[0]!, Buffer.from('v'), deadlineMs, () => {})
   await world.pass(25_000)
   expect(victim.status.kind).toBe('up')
   await world.until(() => victim.status.kind === 'failed', 10_000)
