@@ -41,6 +41,22 @@ const CertificateSchema = Type.Object(
   { description: 'The certificate in use. Absent without TLS, or if the node did not answer.' },
 )
 
+const DiskUseSchema = Type.Object(
+  {
+    data: Type.Number({ description: 'Tables of keys and values, including dead ones.' }),
+    history: Type.Number({ description: 'Tables of older versions, for snapshots.' }),
+    changes: Type.Number({ description: 'Tables of changes, for watches.' }),
+    expiries: Type.Number({ description: 'Tables of the index of TTLs.' }),
+    idempotency: Type.Number({ description: 'Tables of the outcomes of requests with idempotency keys.' }),
+    stateLog: Type.Number({ description: "LevelDB's log of writes that are not in a table yet." }),
+    raftLog: Type.Number(),
+    spareSegments: Type.Number({ description: 'Files that are ready for the Raft log.' }),
+    reserved: Type.Number({ description: 'The file `reserved-space`.' }),
+  },
+  { description: 'Estimated bytes on disk, by use. Absent if the node did not answer.' },
+)
+export type DiskUse = Info<typeof DiskUseSchema>
+
 export const NodeSchema = Type.Object({
   nodeId: Count,
   machine: Type.Optional(
@@ -54,6 +70,7 @@ export const NodeSchema = Type.Object({
   replicas: Count,
   leaders: Count,
   bytes: Type.Number(),
+  disk: Type.Optional(DiskUseSchema),
   readsPerSec: Type.Number(),
   writesPerSec: Type.Number(),
   fsyncP50Ms: Type.Number(),

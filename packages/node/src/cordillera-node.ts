@@ -383,6 +383,7 @@ export class CordilleraNode {
       scrub: operations.scrub,
       watches: this.#watches,
       backups,
+      space: this.#space,
       membership: () => (this.#phase === 'draining' ? 'draining' : this.#membership),
     })
     calls.handle(DRAINING, (_, from) => void replicas.leaderships.drainingNodes.add(from))
@@ -499,7 +500,8 @@ export class CordilleraNode {
     await this.protocol.close()
     await this.#damage.save()
     // A process in another container may take the directory as soon as the state database closes.
-    await this.#state.close(!this.#replicas.stores.isShort, () => this.#log.close())
+    const hasRoom = !this.#replicas.stores.isShort
+    await this.#state.close(hasRoom, () => this.#log.close({ isTrimming: hasRoom }))
     this.#ports.logger.info('closed')
   }
 
@@ -606,6 +608,8 @@ export class CordilleraNode {
     if (failure !== undefined) this.fail(failure)
     if (this.#phase === 'closed') return
     this.#roster.onSecond(this.#state)
+    // On a full disk, the log could not get its space back.
+    if (!this.#replicas.stores.isShort) this.#log.shrinkIfQuiet()
     const isSweep = this.#sweeps.isDue(this.#replicas.size)
     this.#load.sample(isSweep ? this.#replicas.replicas() : this.#replicas.awake(), isSweep)
     this.#load.sampleGateway(this.router.stats)

@@ -6,7 +6,7 @@ import { collectFacts } from './doctor/collect-facts.js'
 import { Facts } from './doctor/facts.js'
 import { type MetricSources, type NodeMetrics, readMetrics } from './metrics/metric-list.js'
 import { ReplicaCensus } from './metrics/replica-census.js'
-import { StoreSizes } from './metrics/store-sizes.js'
+import { StoreSizes, type StoreSizesDeps } from './metrics/store-sizes.js'
 import { ClusterDiagnostics } from './status/cluster-diagnostics.js'
 import { ALL_KEYS, describeCluster, describeNode, describePage, pageSpan } from './status/cluster-view.js'
 import { HeatLog } from './status/heat-log.js'
@@ -21,6 +21,7 @@ type Derived = 'census' | 'vitals' | 'sizes' | 'version' | 'logLinesDropped'
 export type NodeHealthDeps = Omit<NodeVitalsDeps & NodeReportsDeps & MetricSources, Derived> & {
   readonly config: NodeConfig
   readonly ports: NodePorts
+  readonly space: StoreSizesDeps['space']
 }
 
 /** How long an overview may repeat findings while it is unclear whether a node is down. */
@@ -42,14 +43,20 @@ export class NodeHealth {
   #lastFindings: { readonly findings: readonly Finding[]; readonly atMs: number } | undefined
 
   constructor(deps: NodeHealthDeps) {
-    const { config, ports, state, logger } = deps
+    const { config, ports } = deps
     const vitals = new NodeVitals(deps)
     this.#deps = deps
     this.vitals = vitals
     this.diagnostics = new ClusterDiagnostics(deps.calls, ports.diagnostics)
     this.#census = new ReplicaCensus({ ...deps, vitals })
-    this.#sizes = new StoreSizes({ disk: ports.logDisk, state, logger })
-    this.#reports = new NodeReports({ ...deps, vitals, census: this.#census, version: config.release.name })
+    this.#sizes = new StoreSizes({ ...deps, disk: ports.logDisk })
+    this.#reports = new NodeReports({
+      ...deps,
+      vitals,
+      census: this.#census,
+      sizes: this.#sizes,
+      version: config.release.name,
+    })
     this.#heat = new HeatLog({ ...deps, vitals })
     this.#traffic = new TrafficLog({ ...deps, requests: () => ports.diagnostics?.requests() })
   }

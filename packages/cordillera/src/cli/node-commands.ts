@@ -61,9 +61,10 @@ export function nodeShow(context: CommandContext): Promise<void> {
   return show<{ nodes: NodeInfo[] }>(context, nodePath(context), ({ nodes }) =>
     nodes
       .map(withUnknowns)
-      .map(({ nodeId, certificate, ...fields }) =>
+      .map(({ nodeId, certificate, disk = {}, ...fields }) =>
         formatFields(['NODE', nodeId], {
           ...fields,
+          ...Object.fromEntries(Object.entries(disk).map(([use, bytes]) => [`disk.${use}`, bytes])),
           certificateExpiresAt: certificate && isoTime(certificate.expiresAtMs),
         }),
       )

@@ -1,3 +1,4 @@
+import type { DiskUse } from '@cordillera/api'
 import type { OwnProtocol } from '@cordillera/base'
 import { type ConfigRows, isOnHold, type Upgrades } from '@cordillera/cluster'
 import type { RangeOperations } from '@cordillera/range-operations'
@@ -42,6 +43,9 @@ interface Metric<Name extends string> {
 
 const CONDITIONS: Readonly<Record<StoreCondition, number>> = { healthy: 0, slow: 1, stalled: 2, dead: 3 }
 const LEVELS: Readonly<Record<SpaceLevel, number>> = { ample: 0, short: 1, out: 2 }
+const DISK_USES = 'data history changes expiries idempotency stateLog raftLog spareSegments reserved'.split(
+  ' ',
+) as (keyof DiskUse)[]
 const ERRORS_HELP = 'Reads and writes that failed, by error code'
 
 /**
@@ -74,6 +78,9 @@ export const NODE_METRICS = [
   gauge('store_free_bytes', 'Free space on the file system of the data directory', ({ stores }) => stores.freeBytes),
   gauge('store_size_bytes', 'Size of the file system of the data directory', ({ sizes }) => sizes.diskBytes),
   gauge('store_data_bytes', 'Estimated size of the stored keys and values', ({ sizes }) => sizes.dataBytes),
+  ...DISK_USES.map((use) =>
+    gauge(`store_used_bytes{use="${use}"}`, 'Estimated bytes on disk, by use', ({ sizes }) => sizes.used?.[use] ?? 0),
+  ),
   counter(
     'leaderships_shed_total',
     'Leaderships transferred because this store was unhealthy',

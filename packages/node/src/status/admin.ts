@@ -18,6 +18,7 @@ export const nodeReportSchema = v.object({
   decommissioned: v.array(schema.id),
   store: storeReportSchema,
   ...usage,
+  disk: v.optional(v.record(v.string(), v.number())),
   fsyncP50Ms: v.number(),
   fsyncP99Ms: v.number(),
   ranges: rangeReportsSchema,

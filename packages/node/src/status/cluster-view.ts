@@ -1,5 +1,6 @@
 import type {
   ClusterInfo,
+  DiskUse,
   NodeInfo,
   NodeState,
   RangeFilter,
@@ -89,6 +90,7 @@ export function describeNode(view: ClusterView, node: RegisteredNode): NodeInfo 
     replicas: report?.ranges.rangeId.length ?? placed().length,
     leaders: report?.ranges.isLeader.reduce((sum, one) => sum + one, 0) ?? 0,
     bytes: report?.bytes ?? 0,
+    ...(report?.disk && { disk: report.disk as DiskUse }),
     readsPerSec: rounded(report?.readsPerSec),
     writesPerSec: rounded(report?.writesPerSec),
     fsyncP50Ms: rounded(report?.fsyncP50Ms),

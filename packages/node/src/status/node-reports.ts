@@ -10,6 +10,7 @@ import type { Oracle } from '@cordillera/timestamps'
 import * as v from 'valibot'
 import type { FoundedIdentity } from '../joining/founding.js'
 import type { ReplicaCensus } from '../metrics/replica-census.js'
+import type { StoreSizes } from '../metrics/store-sizes.js'
 import type { NodeVitals } from '../vitals/node-vitals.js'
 import { type NodeReport, nodeReportSchema } from './admin.js'
 import { ALL_KEYS, type ClusterView, indexReports, unreportedSpans } from './cluster-view.js'
@@ -32,6 +33,7 @@ export interface NodeReportsDeps {
   readonly driver: Pick<PlacementDriver, 'decommissioned' | 'health'>
   readonly oracle: Pick<Oracle, 'oldestSnapshot' | 'aheadMs'>
   readonly census: ReplicaCensus
+  readonly sizes: StoreSizes
   readonly vitals: NodeVitals
   readonly upgrades: Pick<Upgrades, 'progress'>
   readonly backups: Pick<ConfigRows, 'lastBackupMs' | 'followLags'>
@@ -66,6 +68,7 @@ export class NodeReports {
   async #own(purpose: Purpose): Promise<NodeReport> {
     const { identity, replicas, load, fsyncs, membership, driver, oracle, vitals, state } = this.#deps
     const { readsPerSec, writesPerSec } = load.total
+    const disk = purpose === 'health' ? undefined : await this.#deps.sizes.measureUse()
     const ranges = await this.#ownRanges(purpose)
     const lacksSizes = purpose !== 'health' && ranges.bytes.includes(-1)
     const sizes = lacksSizes ? [(await state.sizeOf(purpose)).bytes] : ranges.bytes
@@ -76,6 +79,7 @@ export class NodeReports {
       decommissioned: [...new Set([...driver.decommissioned(), ...vitals.decommissioned])],
       store: replicas.stores.report,
       bytes: sizes.reduce((sum, bytes) => sum + Math.max(0, bytes), 0),
+      disk,
       readsPerSec,
       writesPerSec,
       fsyncP50Ms: fsyncs.percentile(0.5),

@@ -56,11 +56,19 @@ it('is removed when deletes need the room, and returns later', async () => {
   expect(await w.measure('ample', 10)).toBe(8)
 })
 
-it('shrinks with the database when room is short', async () => {
+it('shrinks to what a much smaller database needs', async () => {
+  const w = new World()
+  await w.measure('ample', 10)
+  w.state.compactionBytes = 3 * MIB
+  expect(await w.measure('ample', 3)).toBe(8)
+  w.state.compactionBytes = 1 * MIB
+  expect(await w.measure('ample', 3)).toBe(1)
+})
+
+it('is removed if the database has shrunk and room is short', async () => {
   const w = new World()
   await w.measure('ample', 10)
   w.state.compactionBytes = 1 * MIB
-  expect(await w.measure('ample')).toBe(8)
   expect(await w.measure('short')).toBe(0)
 })
 

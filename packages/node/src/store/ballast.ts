@@ -22,7 +22,7 @@ const PLENTY_FACTOR = 2
  *
  * Opening the state database, flushing deletes and compacting all write before they free space. The
  * ballast is removed when one of them does not fit. While space is plentiful, it grows in small
- * steps to the size that a compaction needs, up to a limit.
+ * steps to the size that a compaction needs, up to a limit. It shrinks with the database.
  */
 export class Ballast {
   readonly #deps: BallastDeps
@@ -44,10 +44,10 @@ export class Ballast {
     const { freeBytes, isShort, isRoomWanted } = stores
     const wantedBytes = Math.min(state.compactionBytes, BYTES_MAX)
     const hasPlenty = !isShort && freeBytes > PLENTY_FACTOR * wantedBytes
+    const isTooLarge = this.bytes > 2 * wantedBytes + STEP_BYTES
     // If the database has shrunk, releasing the surplus may let the node accept writes again.
-    const isTooLarge = isShort && this.bytes > 2 * wantedBytes + STEP_BYTES
-    if ((isRoomWanted && this.#bytes !== 0) || isTooLarge) this.#run(() => this.#release())
-    else if (hasPlenty && this.bytes < wantedBytes) this.#run(() => this.#grow(wantedBytes))
+    if ((isRoomWanted && this.#bytes !== 0) || (isTooLarge && isShort)) this.#run(() => this.#release())
+    else if (isTooLarge || (hasPlenty && this.bytes < wantedBytes)) this.#run(() => this.#resize(wantedBytes))
     else if (this.#bytes === undefined) this.#run(() => this.#find())
   }
 
@@ -67,10 +67,14 @@ export class Ballast {
     if (bytes > 0) logger.warn('ballast-released', { bytes })
   }
 
-  async #grow(wantedBytes: number): Promise<void> {
+  async #resize(wantedBytes: number): Promise<void> {
     const file = await this.#deps.disk.open(NAME, { create: true })
     try {
       this.#bytes = await file.size()
+      if (this.#bytes > wantedBytes + STEP_BYTES) {
+        await file.truncate(wantedBytes)
+        this.#bytes = wantedBytes
+      }
       if (this.#bytes >= wantedBytes) return
       const stepBytes = wantedBytes < STEP_BYTES ? SMALL_STEP_BYTES : STEP_BYTES
       await file.write([new Uint8Array(stepBytes)], this.#bytes)

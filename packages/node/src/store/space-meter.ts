@@ -23,6 +23,10 @@ export class SpaceMeter {
     this.#ballast = new Ballast({ ...deps, disk: deps.ports.identityDisk })
   }
 
+  get ballastBytes(): number {
+    return this.#ballast.bytes
+  }
+
   measure(): void {
     if (!this.#measuring.isFree) return
     const { logger } = this.#deps

@@ -71,7 +71,7 @@ export class LogRetention {
     hurrySafePoint(oracle, timestamps)
   }
 
-  /** A flush makes the oracle write. Its records stay in the log, or each flush would cause the next. */
+  /** The oracle's last records stay unflushed, or each flush would cause the next. */
   #isIdle(): boolean {
     const { unflushedBytes, holdsHistory, replicas } = this.#shared.state
     if (unflushedBytes > IDLE_BYTES_MAX || holdsHistory) return false

@@ -153,9 +153,10 @@ it('estimates the extra space that a compaction needs', async () => {
   await fill()
   expect(engine.compactionBytes()).toBe(12 * MIB)
   await engine.compact({ start: 'a', end: 'z' })
+  expect(engine.compactionBytes()).toBeLessThan(14 * MIB)
   await fill()
   // The memtable, and the tables that it will be merged with.
-  expect(engine.compactionBytes()).toBeGreaterThan(34 * MIB)
+  expect(engine.compactionBytes()).toBeGreaterThan(24 * MIB)
   expect(engine.compactionBytes()).toBeLessThan(40 * MIB)
   await engine.close()
 })

@@ -223,7 +223,9 @@ export class ClassicLevelEngine implements StateEngine {
     await awaitSpareDescriptors()
     // LevelDB rewrites a table of the last level only if a newer one overlaps it. So first turn the
     // write buffer into a table, and then delete two impossible keys at the ends of the span.
+    const writtenBytes = this.#writtenBytes
     await this.#db.compactRange('', '')
+    this.#writtenBytes = Math.max(0, this.#writtenBytes - writtenBytes)
     await this.#db.batch([start, end].map((bound) => ({ type: 'del', key: `${bound}\0\u0100` })))
     await this.#db.compactRange(start, end)
     await this.#buffers.refresh()

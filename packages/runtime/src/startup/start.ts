@@ -34,7 +34,7 @@ export interface StartedNode extends RunningNode {
   leaveBalancers(fallback: 0 | 'auto'): Promise<void>
 }
 
-const LOG = { segmentBytes: 64 << 20 }
+const LOG = { segmentBytes: 64 << 20, smallSegmentBytes: 8 << 20 }
 
 const OPEN_FILES_WANTED = 4_096
 

@@ -14,7 +14,7 @@ import type { Recovered } from './recovery.js'
 import type { Run } from './run-table.js'
 import { roundUpToSector, SEGMENT_HEADER_BYTES } from './segment-format.js'
 import type { SegmentPool } from './segment-pool.js'
-import type { SegmentTable } from './segment-table.js'
+import { type SegmentTable, truncateSegment } from './segment-table.js'
 
 /** Describes one synced write. */
 export interface SyncSample {
@@ -45,6 +45,10 @@ const BATCH_GROUPS_MAX = 4096
 const KEPT_BUFFER_BYTES_MAX = 16 * 1024 * 1024
 /** A log that fills a small segment this quickly is busy, and gets segments of the full size. */
 const BUSY_FILL_MS = 10_000
+/** So is one that must keep this many, because each takes file descriptors. */
+const SMALL_SEGMENTS_MAX = 16
+/** A log is quiet this long after it was busy. Growing is costly, so each growth doubles the time. */
+const QUIET_MS = { first: 30_000, max: 16 * 60_000 }
 
 /**
  * Writes batches. A batch starts only after the previous one is durable.
@@ -59,9 +63,12 @@ export class BatchWriter {
   #number: number
   #previous: BatchSummary | undefined
   #declaredHead = 0
-  /** The bytes written since `#windowStartMs`. Only counted while segments are small. */
+  /** The bytes written since `#windowStartMs`. */
   #windowBytes = 0
   #windowStartMs = 0
+  readonly #openedAtMs: number
+  #busyAtMs: number
+  #quietMs = QUIET_MS.first
   /** Start time of the current write, or of the wait for its segment. */
   writingSince: number | undefined
 
@@ -70,6 +77,7 @@ export class BatchWriter {
     this.#position = start.position ?? SEGMENT_HEADER_BYTES
     this.#number = start.nextNumber
     this.#previous = start.previous
+    this.#openedAtMs = this.#busyAtMs = options.clock.now()
   }
 
   /** The number of the last durable batch, or 0. */
@@ -79,6 +87,18 @@ export class BatchWriter {
 
   get isSealed(): boolean {
     return this.#previous === undefined || this.#previous.kind !== BatchKind.data
+  }
+
+  get isQuiet(): boolean {
+    return this.#options.clock.now() - this.#busyAtMs >= this.#quietMs
+  }
+
+  /** Frees unused space after the last write. A short run keeps it, because the next may need it. */
+  async trim(): Promise<void> {
+    const { clock, pool, segments, segmentBytes } = this.#options
+    if (pool.smallBytes === segmentBytes || clock.now() - this.#openedAtMs < BUSY_FILL_MS) return
+    pool.shrink()
+    await truncateSegment(segments.active, this.#position + pool.smallBytes)
   }
 
   /** False while the run's batch is laid out but not yet on disk. */
@@ -106,12 +126,17 @@ export class BatchWriter {
   /** Appends an empty batch, so that damage to the previous one cannot pass for a torn write. */
   async seal(): Promise<void> {
     const bytes = emptyBatchBytes(this.#previous?.groups.length ?? 0) + emptyBatchBytes(0)
-    if (bytes > this.#room || this.#isSmallAndFull()) await this.#rollOver()
+    if (bytes > this.#room || this.hasOutgrownSegment) await this.#rollOver()
     else await this.#write(BatchKind.seal, [], bytes, 0, () => {})
   }
 
+  /** A small file grows only if it must, because that would fail on a full disk. */
   get #room(): number {
-    return this.#options.segmentBytes - this.#position
+    const { segments, pool, segmentBytes } = this.#options
+    const { sequence, allocatedBytes } = segments.active
+    const canLeave =
+      pool.targetBytes < segmentBytes && this.#position > SEGMENT_HEADER_BYTES && pool.isReady(sequence + 1)
+    return (canLeave ? Math.min(allocatedBytes, segmentBytes) : segmentBytes) - this.#position
   }
 
   /**
@@ -122,23 +147,29 @@ export class BatchWriter {
     const { segments, pool } = this.#options
     const { active } = segments
     const isPartial = active.allocatedBytes < pool.targetBytes && this.#position > SEGMENT_HEADER_BYTES
-    return (isPartial && pool.isReady(active.sequence + 1)) || this.#isSmallAndFull()
+    return (isPartial && pool.isReady(active.sequence + 1)) || this.hasOutgrownSegment
   }
 
-  #isSmallAndFull(): boolean {
+  get hasOutgrownSegment(): boolean {
     const { segments, pool } = this.#options
-    return this.#position >= pool.targetBytes && pool.isReady(segments.active.sequence + 1)
+    return (
+      (this.#position >= pool.targetBytes || pool.isOversized(segments.active)) &&
+      pool.isReady(segments.active.sequence + 1)
+    )
   }
 
   #growIfBusy(byteLength: number): void {
-    const { pool, clock } = this.#options
+    const { pool, clock, segments } = this.#options
     const nowMs = clock.now()
     if (nowMs - this.#windowStartMs > BUSY_FILL_MS) {
       this.#windowStartMs = nowMs
       this.#windowBytes = 0
     }
     this.#windowBytes += byteLength
-    if (this.#windowBytes >= pool.targetBytes) pool.grow()
+    if (this.#windowBytes < pool.smallBytes && segments.count <= SMALL_SEGMENTS_MAX) return
+    this.#busyAtMs = nowMs
+    if (pool.targetBytes === pool.smallBytes) this.#quietMs = Math.min(2 * this.#quietMs, QUIET_MS.max)
+    pool.grow()
   }
 
   /** Selects the records of the next batch, leaving room for the segment's end mark. */
@@ -193,7 +224,7 @@ export class BatchWriter {
     this.writingSince = undefined
     this.#position += byteLength
     active.allocatedBytes = Math.max(active.allocatedBytes, this.#position)
-    if (this.#options.pool.targetBytes < this.#options.segmentBytes) this.#growIfBusy(byteLength)
+    if (this.#options.pool.smallBytes < this.#options.segmentBytes) this.#growIfBusy(byteLength)
     this.#number++
     this.#previous = summary
     for (const segment of segments.takeBefore(this.#declaredHead)) this.#options.pool.offer(segment)

@@ -4,6 +4,7 @@ import { type EntryLoader, type GroupRun, neighboursEnd } from './entry-loader.j
 import type { LoggedGroup } from './logged-group.js'
 import { type PendingRecord, pendingBytes } from './pending-record.js'
 import { RECORD_HEAD_BYTES, RecordKind } from './record.js'
+import type { SegmentPool } from './segment-pool.js'
 import type { Segment, SegmentTable } from './segment-table.js'
 
 export interface CarryForwardOptions {
@@ -11,7 +12,7 @@ export interface CarryForwardOptions {
   readonly groups: ReadonlyMap<number, LoggedGroup>
   readonly loader: EntryLoader
   readonly logger: Logger
-  readonly segmentBytes: number
+  readonly pool: SegmentPool
   readonly enqueue: (record: PendingRecord) => void
   readonly flush: () => Promise<void>
   readonly onFailure: (error: unknown) => void
@@ -45,11 +46,11 @@ export class CarryForward {
 
   tryBegin(): void {
     if (this.#running || this.#isStopped) return
-    const { segments, segmentBytes } = this.#options
+    const { segments, pool } = this.#options
     const oldest = segments.find(segments.headSequence)
-    if (segments.active.sequence - oldest.sequence + 1 < SEGMENTS_KEPT || oldest.sequence === this.#stuckSequence)
-      return
-    if (oldest.liveBytes > segmentBytes * LIVE_SHARE_MAX) return
+    const kept = pool.isOversized(oldest) ? 2 : SEGMENTS_KEPT
+    if (segments.active.sequence - oldest.sequence + 1 < kept || oldest.sequence === this.#stuckSequence) return
+    if (oldest.liveBytes > Math.max(oldest.allocatedBytes, pool.targetBytes) * LIVE_SHARE_MAX) return
     this.#running = this.#carry(oldest).finally(() => {
       this.#running = undefined
     })

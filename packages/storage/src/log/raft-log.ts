@@ -21,7 +21,7 @@ export interface RaftLogOptions {
   readonly logger: Logger
   /** Segment file size (64 MiB). Every entry must fit in one segment. */
   readonly segmentBytes?: number
-  /** Segments end at about this size until the log first gets busy; see decision 0006 (none). */
+  /** Segments end at about this size while the log is quiet; see decision 0006 (none). */
   readonly smallSegmentBytes?: number
   /** Cache for durable entries (16 MiB). A larger one burdens the garbage collector. */
   readonly cacheBytesMax?: number
@@ -58,6 +58,8 @@ export interface RaftLogStats {
   readonly loads: number
   readonly segments: number
   readonly logBytes: number
+  /** The files that wait to become segments. */
+  readonly spareBytes: number
   readonly cacheBytes: number
   /** Age of the current write, or of the wait for a segment. 0 when idle. */
   readonly writingForMs: number
@@ -70,6 +72,10 @@ export interface RaftLogStats {
 type Settings = ReturnType<typeof parse>
 
 const MIB = 1024 * 1024
+/** A quiet log needs no more than this many small files. */
+const QUIET_FILES_MAX = 6
+/** About the size of a group's carried state. */
+const GROUP_BYTES = 100
 
 /**
  * The log that all Raft groups of a store share, so that one synced write serves them all. The
@@ -160,7 +166,7 @@ export class RaftLog {
       groups: this.#groups,
       loader: this.#loader,
       logger: settings.logger,
-      segmentBytes,
+      pool,
       enqueue: this.#services.enqueue,
       flush: () => this.#commit.flush(),
       onFailure: (error) => this.#commit.fail(error),
@@ -218,9 +224,24 @@ export class RaftLog {
     if (!this.#closing) this.#commit.probe()
   }
 
+  /** Takes a step towards small segments, if there is one (decision 0006). Call it every second. */
+  shrinkIfQuiet(): void {
+    const { smallBytes, spareBytes } = this.#pool
+    const segments = this.#segments
+    if (this.#closing || this.failure || !this.#writer.isQuiet || smallBytes === this.#settings.segmentBytes) return
+    if (segments.allocatedBytes + spareBytes <= QUIET_FILES_MAX * smallBytes) return
+    // Compactions count only once they are written. A failure is reported by `onFailure`.
+    this.#commit.flush().catch(() => {})
+    const liveBytes = [...segments].reduce((sum, { liveBytes }) => sum + liveBytes, this.#groups.size * GROUP_BYTES)
+    if (liveBytes > smallBytes / 2) return
+    this.#pool.shrink()
+    this.#carry.tryBegin()
+    if (this.#writer.hasOutgrownSegment || segments.tryFind(segments.headSequence - 1)) this.#commit.probe()
+  }
+
   /** Flushes, seals and closes. Idempotent. Rejects with `DISK_FAILED` if the disk has failed. */
-  close(): Promise<void> {
-    this.#closing ??= this.#close()
+  close({ isTrimming } = { isTrimming: false }): Promise<void> {
+    this.#closing ??= this.#close(isTrimming)
     return this.#closing
   }
 
@@ -237,6 +258,7 @@ export class RaftLog {
       loads: this.#loader.loads,
       segments: this.#segments.count,
       logBytes: this.#segments.allocatedBytes,
+      spareBytes: this.#pool.spareBytes,
       cacheBytes: this.#cache.bytes,
       writingForMs: writingSince === undefined ? 0 : this.#settings.clock.now() - writingSince,
       spaceShort: this.#pool.spaceShort,
@@ -254,10 +276,11 @@ export class RaftLog {
     await this.#commit.seal()
   }
 
-  async #close(): Promise<void> {
+  async #close(isTrimming: boolean): Promise<void> {
     try {
       await this.#carry.stop()
       await this.#commit.close()
+      if (isTrimming) await this.#writer.trim()
     } finally {
       await this.#pool.close()
       for (const segment of this.#segments) await closeWhenIdle(segment)

@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import { type Clock, Deferred, type Logger, nextTurn, waitAtMost } from '@cordillera/base'
 import { type Disk, type DiskFile, isOutOfDescriptors } from './disk.js'
 import { encodeSegmentHeader, SEGMENT_HEADER_BYTES, segmentName } from './segment-format.js'
-import { newSegment, type Segment } from './segment-table.js'
+import { newSegment, type Segment, truncateSegment } from './segment-table.js'
 
 export interface SegmentPoolOptions {
   readonly disk: Disk
@@ -25,7 +25,8 @@ export interface Spare {
 
 interface Preparation {
   readonly sequence: number
-  isReady: boolean
+  /** Set once it is ready. */
+  segment: Segment | undefined
   isUrgent: boolean
   wake: (() => void) | undefined
 }
@@ -44,11 +45,12 @@ export class SegmentPool {
   readonly #options: SegmentPoolOptions
   readonly #spares: Spare[] = []
   readonly #slots = new Set<number>()
-  #preparation: (Preparation & { readonly done: Promise<Segment | undefined> }) | undefined
+  #preparation: (Preparation & { done: Promise<Segment | undefined> }) | undefined
   #closed = false
   #removals: Promise<void> = Promise.resolve()
-  /** The size to which new segments are zeroed. It only grows, and is at most `segmentBytes`. */
+  /** The size to which new segments are zeroed. It is `smallBytes` or `segmentBytes`. */
   targetBytes: number
+  readonly smallBytes: number
   recycled = 0
   unpreparedBytes = 0
   spaceShort = false
@@ -56,12 +58,34 @@ export class SegmentPool {
 
   constructor(options: SegmentPoolOptions) {
     this.#options = options
-    this.targetBytes = Math.min(options.smallSegmentBytes ?? options.segmentBytes, options.segmentBytes)
+    this.smallBytes = Math.min(options.smallSegmentBytes ?? options.segmentBytes, options.segmentBytes)
+    this.targetBytes = this.smallBytes
   }
 
   /** From now on, prepares segments of the full size. */
   grow(): void {
     this.targetBytes = this.#options.segmentBytes
+  }
+
+  /** From now on, prepares small segments. Removes the spares, and cuts the next segment to size. */
+  shrink(): void {
+    this.targetBytes = this.smallBytes
+    for (const spare of this.#spares.splice(0)) this.#discard(spare)
+    const preparation = this.#preparation
+    if (!preparation?.segment || preparation.isUrgent || !this.isOversized(preparation.segment)) return
+    preparation.done = truncateSegment(preparation.segment, this.smallBytes)
+    preparation.done.catch((error: unknown) => this.#options.onFailure(error))
+  }
+
+  /** A small file may grow a little while the next one is not ready. */
+  isOversized({ allocatedBytes }: Spare): boolean {
+    return allocatedBytes > 2 * this.targetBytes
+  }
+
+  /** The size of the next segment and of the spares. */
+  get spareBytes(): number {
+    const nextBytes = this.#preparation?.segment?.allocatedBytes ?? 0
+    return this.#spares.reduce((sum, spare) => sum + spare.allocatedBytes, nextBytes)
   }
 
   claimSlot(slot: number): void {
@@ -70,14 +94,14 @@ export class SegmentPool {
 
   /** Prepares the segment in the background. {@link take} ends the delay. */
   prepare(sequence: number, delayMs = 0): void {
-    const preparation: Preparation = { sequence, isReady: false, isUrgent: false, wake: undefined }
+    const preparation: Preparation = { sequence, segment: undefined, isUrgent: false, wake: undefined }
     const done = this.#prepare(preparation, delayMs)
     done.catch((error: unknown) => this.#options.onFailure(error))
     this.#preparation = Object.assign(preparation, { done })
   }
 
   isReady(sequence: number): boolean {
-    return this.#preparation?.sequence === sequence && this.#preparation.isReady
+    return this.#preparation?.sequence === sequence && this.#preparation.segment !== undefined
   }
 
   /** Cuts zeroing short, and returns the segment once its header is durable. */
@@ -99,7 +123,8 @@ export class SegmentPool {
       return
     }
     segment.onIdle = undefined
-    this.addSpare(segment)
+    if (this.isOversized(segment)) this.#discard(segment)
+    else this.addSpare(segment)
   }
 
   addSpare(spare: Spare): void {
@@ -134,8 +159,8 @@ export class SegmentPool {
     }
     await file.write([encodeSegmentHeader(preparation.sequence)], 0)
     await file.sync()
-    preparation.isReady = true
-    return newSegment(preparation.sequence, slot, file, Math.max(allocatedBytes, SEGMENT_HEADER_BYTES))
+    preparation.segment = newSegment(preparation.sequence, slot, file, Math.max(allocatedBytes, SEGMENT_HEADER_BYTES))
+    return preparation.segment
   }
 
   /** Waits for disk space or a file descriptor if necessary. Returns undefined once closed. */

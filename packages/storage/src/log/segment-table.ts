@@ -93,6 +93,14 @@ export class SegmentTable {
   }
 }
 
+/** Frees the space after `bytes`, where the segment must have no batch. */
+export async function truncateSegment(segment: Segment, bytes: number): Promise<Segment> {
+  segment.allocatedBytes = Math.min(segment.allocatedBytes, bytes)
+  await segment.file.truncate(segment.allocatedBytes)
+  await segment.file.sync()
+  return segment
+}
+
 /** Closes the file once its reads are done. */
 export async function closeWhenIdle(segment: Segment): Promise<void> {
   if (segment.readers > 0) {

@@ -1,6 +1,7 @@
+import { SeededRandom } from '@cordillera/base'
 import { expect, it } from 'vitest'
 import { RaftLog } from './raft-log.js'
-import { entry, type Fixture, openFixture, readAll } from './testing/log-fixture.js'
+import { entry, type Fixture, openCopy, openFixture, readAll } from './testing/log-fixture.js'
 
 const SMALL_BYTES = 16 << 10
 const SIZES = { segmentBytes: 256 << 10, smallSegmentBytes: SMALL_BYTES }
@@ -40,4 +41,77 @@ it('a busy log gets segments of the full size, and keeps them after a restart', 
   await write(fixture, 50, 2_000)
   expect(fixture.log.stats.logBytes).toBeGreaterThanOrEqual(SIZES.segmentBytes)
   expect(fixture.log.stats.recycledSegments).toBeLessThanOrEqual(recycledSegments + 1)
+})
+
+async function idle({ log, clock }: Fixture, seconds: number): Promise<void> {
+  for (let i = 0; i < seconds; i++) {
+    clock.advance(1_000)
+    log.shrinkIfQuiet()
+    await clock.drain(20)
+  }
+}
+
+/** A busy log with an idle group in its oldest segment. */
+async function openGrown(): Promise<Fixture> {
+  const fixture = await openFixture(SIZES)
+  fixture.log.createGroup(2).append([entry(1, 7)], { term: 7, vote: 3, commitIndex: 1 })
+  await write(fixture, 100, 0)
+  expect(fixture.disk.usedBytes).toBeGreaterThan(2 * SIZES.segmentBytes)
+  return fixture
+}
+
+it('a log shrinks when it gets quiet, writes nothing more, and waits longer the next time', async () => {
+  const fixture = await openGrown()
+  await idle(fixture, 70)
+  expect(fixture.disk.usedBytes).toBeLessThanOrEqual(6 * SMALL_BYTES)
+  const counts = { ...fixture.disk.counts }
+  await idle(fixture, 10)
+  expect(fixture.disk.counts).toEqual(counts)
+  await write(fixture, 100, 0)
+  await idle(fixture, 70)
+  expect(fixture.disk.usedBytes).toBeGreaterThan(2 * SIZES.segmentBytes)
+  await idle(fixture, 60)
+  expect(fixture.disk.usedBytes).toBeLessThanOrEqual(6 * SMALL_BYTES)
+})
+
+it('a power failure at any step of shrinking loses nothing', async () => {
+  const fixture = await openGrown()
+  const { clock, log } = fixture
+  clock.advance(60_000)
+  for (let step = 0; step < 60; step++) {
+    if (step % 10 === 0) log.shrinkIfQuiet()
+    clock.step()
+    for (let i = 0; i < 60; i++) await undefined
+    const copy = await openCopy(fixture, (disk) => disk.crash({ keep: new SeededRandom(step) }))
+    expect(copy.log.hasUnattributedDamage).toBe(false)
+    expect(copy.log.groups.get(1)).toMatchObject({ damaged: false, lastIndex: 100 })
+    expect(copy.log.groups.get(2)).toMatchObject({ damaged: false, hardState: { term: 7, vote: 3 } })
+    expect(await readAll(copy, 2)).toHaveLength(1)
+  }
+  expect(fixture.disk.usedBytes).toBeLessThanOrEqual(6 * SMALL_BYTES)
+})
+
+it.each([0, 4])("a shrunken log takes a segment's worth on a full disk, after %i writes", async (earlier) => {
+  const fixture = await openGrown()
+  await idle(fixture, 70)
+  await write(fixture, earlier, 2_000)
+  fixture.disk.capacityBytes = fixture.disk.usedBytes
+  // A segment has room for seven writes, each with its compaction and seal.
+  await write(fixture, 7, 2_000)
+  expect(fixture.log.failure).toBeUndefined()
+})
+
+it('a quiet log that must keep many entries stays large, and does not copy them', async () => {
+  const fixture = await openGrown()
+  fixture.log.createGroup(3).append([entry(1, 1, SMALL_BYTES)], undefined)
+  await idle(fixture, 130)
+  expect(fixture.log.stats.spareBytes).toBeGreaterThanOrEqual(SIZES.segmentBytes)
+})
+
+it('closing after a long run frees the space that holds no records', async () => {
+  const fixture = await openGrown()
+  fixture.clock.advance(10_000)
+  await fixture.clock.run(fixture.log.close({ isTrimming: true }))
+  expect(fixture.disk.usedBytes).toBeLessThan(SIZES.segmentBytes)
+  expect((await readAll(await openCopy(fixture), 1)).at(-1)?.index).toBe(100)
 })

@@ -34,7 +34,7 @@ import type { Disk } from '../log/disk.js'
 import { ChangeLog } from './changes/change-log.js'
 import { RecentExpiries } from './changes/recent-expiries.js'
 import { CheckedEngine } from './engine/checked-engine.js'
-import { dataKey, dataSpan, metadataKey, RANGE_COLUMNS } from './engine/engine-keys.js'
+import { COLUMNS, dataKey, dataSpan, metadataKey, RANGE_COLUMNS } from './engine/engine-keys.js'
 import { EngineWriter } from './engine/engine-writer.js'
 import type { Garbage } from './engine/garbage.js'
 import { readFailure } from './engine/read-failure.js'
@@ -485,6 +485,17 @@ export class StateStore {
     const recentBytes = memtables.bytesIn(span) + (await engine.bufferedBytes(dataSpan(span)))
     const tableBytes = await this.uncompressedBytes(span)
     return { bytes: tableBytes + recentBytes, tableBytes }
+  }
+
+  /** Estimates the tables of each column, and the engine's own log. Reads no rows. 0 once closed. */
+  async diskBytes(): Promise<Record<keyof typeof COLUMNS | 'stateLog', number>> {
+    const { engine, writer } = this.#deps
+    const bytes = { data: 0, history: 0, changes: 0, expiries: 0, idempotency: 0, stateLog: 0 }
+    for (const [name, span] of Object.entries(COLUMNS) as [keyof typeof COLUMNS, typeof COLUMNS.data][]) {
+      if (writer.refusal() === undefined) bytes[name] = await engine.approximateBytes(span)
+      if (writer.refusal() === undefined) bytes.stateLog += Math.round(await engine.bufferedBytes(span))
+    }
+    return bytes
   }
 
   /** Whether the engine may contain older versions. */

@@ -123,6 +123,15 @@ export function changeRunKey(runId: number, row: number): Key {
 
 export const EXPIRIES = { start: EXPIRY_TAG, end: 'y' }
 
+/** The columns that can grow large. */
+export const COLUMNS = {
+  data: dataSpan({ start: '', end: null }),
+  history: HISTORY,
+  changes: CHANGES,
+  expiries: EXPIRIES,
+  idempotency: IDEMPOTENCY_RECORDS,
+}
+
 export function expiryKey(expiresAt: Version, key: Key): Key {
   return EXPIRY_TAG + hex(expiresAt) + key
 }
