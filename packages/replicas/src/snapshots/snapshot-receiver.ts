@@ -181,7 +181,9 @@ export class SnapshotReceiver {
     // The offer's size was an estimate. The file must not take the room that the log needs.
     if (!this.#shared.stores.hasRoomForRanges(0)) return this.#refuse(stream, 'failed')
     const isFirst = staged.head === undefined
-    await this.#shared.state.background.run(staged.priority, () => staged.add(chunk))
+    // Pay only for checking the chunk. Waiting for its write takes no time from requests.
+    const startedAtMs = this.#shared.clock.now()
+    await Promise.all([staged.add(chunk), this.#shared.state.background.pay(staged.priority, startedAtMs)])
     if (!this.#isReceiving(stream)) return
     if (isFirst && !this.#isWanted(stream, staged.head!)) this.#refuse(stream, 'unwanted')
     else if (staged.isComplete) await this.#install(stream, staged)

@@ -196,9 +196,9 @@ describe('a lagging follower', () => {
     const { stores, range, leader, laggard } = await withLaggard()
     for (const name of 'abcd') await stores.execute(writeOf(range, keyIn(range, name), name.repeat(300_000)))
     const { background } = laggard.state
-    const run = background.run.bind(background)
+    const pay = background.pay.bind(background)
     const stalled = sleep(stores.clock, 10_000)
-    vi.spyOn(background, 'run').mockImplementation((...work) => stalled.then(() => run(...work)))
+    vi.spyOn(background, 'pay').mockImplementation((...work) => stalled.then(() => pay(...work)))
     const countChunks = (): number => stores.snapshotMessages.filter(({ kind }) => kind === 'snapshot-chunk').length
     stores.rejoin(laggard.nodeId)
     await stores.pass(9_000)
@@ -389,8 +389,8 @@ describe('a new replica', () => {
     for (let i = 0; i < 16; i++) await stores.execute(writeOf(range, keyIn(range, `k${i}`), 'x'.repeat(300_000)))
     // A busy receiver stages a chunk only now and then, although the link has room.
     const { background } = stores.stores.get(4)!.state
-    const run = background.run.bind(background)
-    vi.spyOn(background, 'run').mockImplementation((...args) => sleep(stores.clock, 3_000).then(() => run(...args)))
+    const pay = background.pay.bind(background)
+    vi.spyOn(background, 'pay').mockImplementation((...args) => sleep(stores.clock, 3_000).then(() => pay(...args)))
     const isCopying = () => leader.replicas.isCopying(replicaAt(leader, range))
     await propose(stores, range, { kind: 'add-learner', replicaId: 100, nodeId: 4 })
     await stores.pass(11_000)

@@ -3,7 +3,8 @@ import { RANGE_COLUMNS } from '../engine/engine-keys.js'
 import type { EngineIterator, EngineRow, EngineSnapshot } from '../engine/state-engine.js'
 import { CHUNK_BYTES, SnapshotEncoder, type SnapshotHead } from './snapshot-codec.js'
 
-const ROWS_MAX = 512
+/** Large rows fill several chunks per read, and only the first of them waits for the engine. */
+const ROWS_MAX = 768
 
 /** Reads a Raft snapshot from the engine, one chunk at a time. */
 export class OutgoingSnapshot {
@@ -32,7 +33,11 @@ export class OutgoingSnapshot {
     this.#metadata = metadata
     this.#onClosed = onClosed
     this.#columns = RANGE_COLUMNS.map(({ spanOf }, column) => {
-      return { column, iterator: snapshot.iterate({ ...spanOf(head.descriptor), reverse: false }), rows: [] }
+      return {
+        column,
+        iterator: snapshot.iterate({ ...spanOf(head.descriptor), reverse: false, isBulk: true }),
+        rows: [],
+      }
     })
   }
 

@@ -118,17 +118,12 @@ export class RaftSnapshots {
     assert(!this.isInstalling(replicaId), 'a file is not overwritten while it is installed')
     this.#staged.get(replicaId)?.abandon()
     this.#files.remove(replicaId)
-    const put = async (chunk: Uint8Array, isLast: boolean): Promise<void> => {
-      const refusal = this.#deps.writer.refusal()
-      if (refusal !== undefined) throw refusal
-      await this.#files.append(replicaId, chunk, isLast)
-    }
     const onAbandoned = (): void => {
       if (this.#staged.get(replicaId) !== staged) return
       this.#staged.delete(replicaId)
       this.#files.remove(replicaId)
     }
-    const staged = new StagedSnapshot(replicaId, put, onAbandoned)
+    const staged = new StagedSnapshot(replicaId, this.#files, onAbandoned)
     this.#staged.set(replicaId, staged)
     return staged
   }

@@ -1,7 +1,6 @@
 import { CordilleraError, type Priority, type ReplicaId } from '@cordillera/base'
 import { SnapshotDecoder, type SnapshotHead } from './snapshot-codec.js'
-
-type PutChunk = (chunk: Uint8Array, isLast: boolean) => Promise<void>
+import type { SnapshotFiles } from './snapshot-files.js'
 
 /** An incoming Raft snapshot, stored on disk until it is installed. */
 export class StagedSnapshot {
@@ -9,14 +8,14 @@ export class StagedSnapshot {
   /** Applies to each further step of the installation. */
   priority: Priority = 'normal'
   readonly #decoder = new SnapshotDecoder()
-  readonly #put: PutChunk
+  readonly #files: SnapshotFiles
   readonly #onAbandoned: () => void
   #isComplete = false
   #isAbandoned = false
 
-  constructor(replicaId: ReplicaId, put: PutChunk, onAbandoned: () => void) {
+  constructor(replicaId: ReplicaId, files: SnapshotFiles, onAbandoned: () => void) {
     this.replicaId = replicaId
-    this.#put = put
+    this.#files = files
     this.#onAbandoned = onAbandoned
   }
 
@@ -40,7 +39,7 @@ export class StagedSnapshot {
   async add(chunk: Uint8Array): Promise<void> {
     if (this.#isAbandoned) throw new CordilleraError('CLOSED', { detail: 'the snapshot was abandoned' })
     this.#decoder.add(chunk)
-    await this.#put(chunk, this.#decoder.isComplete)
+    await this.#files.append(this.replicaId, chunk, this.#decoder.isComplete)
     this.#isComplete = this.#decoder.isComplete
   }
 
