@@ -21,7 +21,7 @@ const SLOW = [
   'packages/replicas/src/{replicas,snapshots/snapshots}.test.ts',
   'packages/router/src/transaction-view.test.ts',
   'packages/rpc/src/sockets/web-socket-transport.test.ts',
-  'packages/runtime/src/{leveldb/{classic-level-engine,engine-contract,verify-tables},startup/start,tls/tls}.test.ts',
+  'packages/runtime/src/{leveldb/{classic-level-engine,engine-contract,*verif*},startup/start,tls/tls}.test.ts',
   'packages/server/src/{access/logins,hostile-clients,http-server,keys/batch-route,watch/watch-route}.test.ts',
   'packages/simulator/src/{checkers/linearizability,run-seed,scenarios/**/*}.test.ts',
   'packages/storage/src/{log/recovery,state/history}.test.ts',

@@ -78,11 +78,11 @@ it('counts each row once on its way from the write buffer into a table', async (
   const memory = { writeBufferSize: 1 << 20, cacheSize: 1 << 20 }
   const engine = await ClassicLevelEngine.open(directory, { mayCreate: true, memory })
   const span = { start: 'k', end: 'l' }
-  const megabytes = async () => ((await engine.bufferedBytes(span)) + (await engine.uncompressedBytes(span))) / 1e6
+  const megabytes = async () => ((await engine.bufferedBytes(span)) + (await engine.approximateBytes(span))) / 1e6
   try {
     for (let round = 1; round <= 5; round++) {
       const batch = engine.batch()
-      for (const prefix of 'jk') for (let i = 0; i < 300; i++) batch.put(`${prefix}${round}.${i}`, Buffer.alloc(990))
+      for (const prefix of 'jk') for (let i = 0; i < 300; i++) batch.put(`${prefix}${round}.${i}`, randomBytes(990))
       await batch.write()
       await expect.poll(megabytes, { timeout: 10_000 }).toBeCloseTo(0.3 * round, 1)
     }

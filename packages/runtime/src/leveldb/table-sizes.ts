@@ -9,8 +9,8 @@ export interface TableSizes {
 
 /**
  * Estimates the uncompressed size of a span that takes `diskBytes`. Parts inside the span count
- * first. The remaining bytes get the ratio of the parts that cross its bounds. The result is
- * unreliable if the parts leave over an eighth of the bytes unexplained.
+ * first, then those that cross its bounds. Any remaining bytes are in unverified tables, and get
+ * the same ratio. The result is unreliable if those are the majority.
  */
 export function estimateSize(tables: Iterable<TableSizes>, span: BoundedSpan, diskBytes: number) {
   const [start, end] = [span.start, span.end].map((key) => Buffer.from(key).toString('latin1')) as [string, string]
@@ -32,5 +32,6 @@ export function estimateSize(tables: Iterable<TableSizes>, span: BoundedSpan, di
     if (disk > 0) bytes += saved * Math.min(1, left / disk)
     left = Math.max(0, left - disk)
   }
-  return { bytes: Math.round(bytes), isReliable: left <= diskBytes / 8 }
+  if (left < diskBytes) bytes += ((bytes - diskBytes) * left) / (diskBytes - left)
+  return { bytes: Math.round(bytes), isReliable: left <= diskBytes / 2 }
 }
