@@ -1,11 +1,19 @@
 // @ts-check
 
 /**
- * Bugs planted in the detection of damaged data.
+ * Bugs planted in the state database, mostly in its detection of damaged data.
  *
  * @type {readonly import('./mutants.mjs').Mutant[]}
  */
 export const stateMutants = [
+  {
+    name: 'expiry-row-is-deleted-unchecked',
+    row: 'rule: every expiring value keeps its index row',
+    file: 'packages/storage/src/state/expiry-index.ts',
+    find: 'isStale && this.delete(',
+    put: 'this.delete(',
+    test: 'packages/storage/src/state/state-store.test.ts',
+  },
   {
     name: 'dead-span-hides-a-later-put',
     row: 'rule: a put ends the dead span that scans skip',

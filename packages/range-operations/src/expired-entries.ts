@@ -3,8 +3,12 @@ import { firstEndingAfter, type Span, spanContains, TIMESTAMPS_PER_MS } from '@c
 import { type NodeContext, openSnapshot } from './node-context.js'
 
 const EXPIRY_SCAN_INTERVAL_MS = 10_000
+const BUSY_INTERVAL_MS = 3_000
 const IDEMPOTENCY_SCAN_INTERVAL_MS = 300_000
 const TIMEOUT_MS = 5_000
+/** A scan checks this many index rows per expiring write. Some of them were checked before. */
+const PACE = 4
+const PAGE_ROWS = { min: 256, max: 16_384 }
 
 /**
  * Frees the disk space of expired entries, which readers already ignore.
@@ -34,27 +38,36 @@ export class ExpiredEntries {
     const hasRecords = nowMs >= this.#nextRecordsMs && state.earliestIdempotencyRecord < Number.POSITIVE_INFINITY
     if (state.earliestExpiry > now && !hasRecords) return
     this.#isBusy = true
+    this.#nextMs = nowMs + EXPIRY_SCAN_INTERVAL_MS
     this.#collect(hasRecords)
       .catch((error) => logger.debug('expired-entries-not-deleted', { error: String(error) }))
       .finally(() => {
         this.#isBusy = false
-        this.#nextMs = clock.now() + EXPIRY_SCAN_INTERVAL_MS
       })
   }
 
   async #collect(hasRecords: boolean): Promise<void> {
-    const { state, replicas, snapshots } = this.#deps
+    const { clock, state, replicas, snapshots } = this.#deps
     const at = await openSnapshot(this.#deps)
     snapshots.close(at, false)
     if (hasRecords) await this.#collectRecords(replicas.aged.note(at))
     let from: Key | undefined
+    let writes = state.expiringWrites
+    let expired: readonly Key[] = []
+    const deleteExpired = () => Promise.all(this.#ledHere(expired).map(([, key]) => this.#delete(key)))
     do {
-      from = await state.background.run('sweep', async () => {
-        const { keys, next } = await state.expiredKeys(at, from)
-        await Promise.all(this.#ledHere(keys).map(([, key]) => this.#delete(key)))
-        return next
-      })
+      const owed = PACE * (state.expiringWrites - writes)
+      writes = state.expiringWrites
+      const startMs = clock.now()
+      const count = Math.min(PAGE_ROWS.min + owed, PAGE_ROWS.max)
+      const [page] = await Promise.all([state.expiredKeys(at, from, count), deleteExpired()])
+      expired = page.keys
+      from = page.next
+      // While writes outrun the scan, pauses would only make its pages larger.
+      if (owed < PAGE_ROWS.min) await state.background.pay('sweep', startMs)
+      else this.#nextMs = Math.min(this.#nextMs, startMs + BUSY_INTERVAL_MS)
     } while (from !== undefined)
+    await deleteExpired()
   }
 
   async #collectRecords(tenMinutesAgo: Version): Promise<void> {

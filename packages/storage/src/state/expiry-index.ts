@@ -7,6 +7,8 @@ import { isReadFailure, readFailure } from './engine/read-failure.js'
 import { firstRows } from './engine/read-rows.js'
 import { type EngineBatch, SLOW_READS_AT_ONCE } from './engine/state-engine.js'
 
+type Row = ReturnType<typeof readExpiryKey>
+
 export interface DueExpiries {
   /** Keys whose newest value is flushed and has expired. */
   readonly keys: readonly Key[]
@@ -14,16 +16,21 @@ export interface DueExpiries {
   readonly next: Key | undefined
 }
 
-/** Each row costs a point read, possibly all in one turn of the event loop. */
-const ROWS_AT_ONCE = 256
+/** Each row costs a point read, possibly all in one turn. So large values end a page early. */
+const PAGE_BYTES_MAX = 16 << 20
+/** On request, the index is compacted if its deleted rows make up this share. */
+const DEAD_SHARE_MIN = 1 / 8
 
 /**
- * Indexes the engine's expiring values by expiry. Every such value has an index row. A row may
- * outlive its value, and is then deleted when it comes due.
+ * Indexes the engine's expiring values by expiry. Every such value has an index row. A flush deletes
+ * the row if the value is deleted or gets another expiry. Other stale rows go when they come due.
  */
 export class ExpiryIndex {
   readonly #engine: CheckedEngine
   #earliest: Version = Number.POSITIVE_INFINITY
+  /** Becomes `#earliest` when the current walk through the due rows ends. */
+  #nextEarliest: Version = Number.POSITIVE_INFINITY
+  #deadBytes = 0
 
   static async open(engine: CheckedEngine): Promise<ExpiryIndex> {
     const index = new ExpiryIndex(engine)
@@ -46,49 +53,80 @@ export class ExpiryIndex {
     this.#note(expiresAt)
   }
 
+  delete(batch: EngineBatch, key: Key, expiresAt: Version): void {
+    const row = expiryKey(expiresAt, key)
+    batch.delete(row)
+    this.#deadBytes += row.length
+  }
+
+  /** The index is not in key order, so it can only be compacted as a whole. */
+  async compact(): Promise<void> {
+    if (this.#deadBytes <= DEAD_SHARE_MIN * (await this.#engine.approximateBytes(EXPIRIES))) return
+    this.#deadBytes = 0
+    await this.#engine.compact(EXPIRIES)
+  }
+
   /**
-   * Returns a page of keys that have expired at `at`, and deletes stale index rows. Must run as a
-   * writer task, so that no value changes between the check and the deletion.
+   * Returns the keys that have expired at `at` among the next `count` rows, and deletes stale rows.
+   * It reads outside the writer, or a busy store would get only one page per flush.
    */
   async due(
     writer: EngineWriter,
     at: Version,
     from: Key | undefined,
+    count: number,
     newestOf: (key: Key) => VersionedValue | undefined | Promise<VersionedValue | undefined>,
   ): Promise<DueExpiries> {
-    if (from === undefined) this.#earliest = Number.POSITIVE_INFINITY
-    const rows = await firstRows(this.#engine, { start: from ?? EXPIRIES.start, end: EXPIRIES.end }, ROWS_AT_ONCE)
-    const keys: Key[] = []
-    const stale: Key[] = []
-    const due = rows.map(([row]) => ({ row, ...readExpiryKey(row) })).filter(({ expiresAt }) => expiresAt <= at)
+    // Between writer tasks, the engine has every row that was noted so far.
+    if (from === undefined) await writer.enqueue(async () => (this.#nextEarliest = Number.POSITIVE_INFINITY))
+    const rows = await firstRows(this.#engine, { start: from ?? EXPIRIES.start, end: EXPIRIES.end }, count)
+    const due = rows.map(([row]) => readExpiryKey(row)).filter(({ expiresAt }) => expiresAt <= at)
     if (due.length < rows.length) this.#note(readExpiryKey(rows[due.length]![0]).expiresAt)
-    const isEnd = due.length < ROWS_AT_ONCE
-    const check = async ({ row, key, expiresAt }: (typeof due)[number]): Promise<void> => {
+    const keys: Key[] = []
+    const stale: Row[] = []
+    const checked = await this.#check(due, async (row, isStale) => {
+      if (isStale) return stale.push(row)
+      this.#note(row.expiresAt)
+      const found = newestOf(row.key)
+      return isExpired((found instanceof Promise ? await found : found) ?? {}, at) && keys.push(row.key)
+    })
+    if (stale.length > 0) await writer.enqueue(() => this.#deleteStale(writer, stale))
+    if (checked === count || checked < due.length) return { keys, next: keyAfter(rows[checked - 1]![0]) }
+    this.#earliest = this.#nextEarliest
+    return { keys, next: undefined }
+  }
+
+  /** Checks again, because a flush may since have written a value with the same key and expiry. */
+  async #deleteStale(writer: EngineWriter, rows: readonly Row[]): Promise<void> {
+    const batch = this.#engine.batch()
+    const deleteIfStale = (row: Row, isStale: boolean) => isStale && this.delete(batch, row.key, row.expiresAt)
+    for (let done = 0; done < rows.length; ) done += await this.#check(rows.slice(done), deleteIfStale)
+    await writer.write(batch)
+  }
+
+  /** Compares the first rows with their stored values. Returns how many. */
+  async #check(rows: readonly Row[], onChecked: (row: Row, isStale: boolean) => unknown): Promise<number> {
+    let bytes = 0
+    const check = async (row: Row): Promise<void> => {
       try {
         // Awaiting a plain value would keep the values of all checks in memory at once.
-        const read = this.#engine.read(dataKey(key))
+        const read = this.#engine.read(dataKey(row.key))
         const stored = read instanceof Promise ? await read : read
-        if (stored !== undefined && expiryOfStored(stored) === expiresAt) {
-          this.#note(expiresAt)
-          const found = newestOf(key)
-          const newest = found instanceof Promise ? await found : found
-          if (newest !== undefined && isExpired(newest, at)) keys.push(key)
-        } else stale.push(row)
+        bytes += stored?.length ?? 0
+        await onChecked(row, stored === undefined || expiryOfStored(stored) !== row.expiresAt)
       } catch (error) {
         // Keep the row until the damaged value is overwritten.
         if (!isReadFailure(readFailure(error))) throw error
       }
     }
-    while (due.length > 0) await Promise.all(due.splice(0, SLOW_READS_AT_ONCE).map(check))
-    if (stale.length > 0) {
-      const batch = this.#engine.batch()
-      for (const row of stale) batch.delete(row)
-      await writer.write(batch)
-    }
-    return { keys, next: isEnd ? undefined : keyAfter(rows.at(-1)![0]) }
+    let done = 0
+    for (; done < rows.length && bytes < PAGE_BYTES_MAX; done += SLOW_READS_AT_ONCE)
+      await Promise.all(rows.slice(done, done + SLOW_READS_AT_ONCE).map(check))
+    return Math.min(done, rows.length)
   }
 
   #note(expiresAt: Version): void {
-    if (expiresAt < this.#earliest) this.#earliest = expiresAt
+    this.#earliest = Math.min(this.#earliest, expiresAt)
+    this.#nextEarliest = Math.min(this.#nextEarliest, expiresAt)
   }
 }

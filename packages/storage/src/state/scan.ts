@@ -169,7 +169,7 @@ class ColumnCursor {
   #found: Key | undefined
   isAtEnd = false
   hasNewerRows = false
-  rowsRead = 0
+  #rowsRead = 0
 
   constructor(snapshot: EngineSnapshot, span: Span, column: 'data' | 'history', plan: ScanPlan, page: Page) {
     this.iterator = snapshot.iterate({ reverse: plan.reverse, ...(column === 'data' ? dataSpan : historySpan)(span) })
@@ -199,9 +199,9 @@ class ColumnCursor {
 
   /** Replaces the buffer with the visible rows, if any, of the next chunk. */
   async fill(count: number): Promise<void> {
-    const skipped = this.rowsRead - this.#page.entries.length
+    const skipped = this.#rowsRead - this.#page.entries.length
     const chunk = await this.iterator.next(Math.max(count, Math.min(skipped, SKIPPING_ROWS_MAX)))
-    this.rowsRead += chunk.length
+    this.#rowsRead += chunk.length
     const { at } = this.#plan
     const isData = this.#column === 'data'
     this.#rows = []

@@ -1,10 +1,18 @@
 import { Buffer } from 'node:buffer'
-import { type Key, ManualClock, silentLogger } from '@cordillera/base'
-import { type Descriptor, SafePoint, type ScanPlan, Write } from '@cordillera/ranges'
+import { type Key, ManualClock, silentLogger, sleep } from '@cordillera/base'
+import { type Descriptor, ExpiringWrite, SafePoint, type ScanPlan, Write } from '@cordillera/ranges'
 import { describe, expect, it, vi } from 'vitest'
 import { OverlayDisk } from '../log/overlay-disk.js'
-import { dataKey, metadataKey, replicaRecordKey, STORE_RECORD_KEY } from './engine/engine-keys.js'
+import {
+  dataKey,
+  EXPIRIES,
+  metadataKey,
+  readExpiryKey,
+  replicaRecordKey,
+  STORE_RECORD_KEY,
+} from './engine/engine-keys.js'
 import { MemoryEngine } from './engine/memory-engine.js'
+import { firstRows } from './engine/read-rows.js'
 import type { NewReplica, ReplicaState } from './replica-catalog.js'
 import { StateStore } from './state-store.js'
 
@@ -188,6 +196,55 @@ it('finds all expired keys and idempotency records when the engine returns short
   expect.soft(await fixture.clock.run(fixture.store.expiredKeys(1e12))).toEqual({ keys, next: undefined })
   await fixture.clock.run(fixture.store.collectIdempotencyRecords(2))
   expect(keys.filter((key) => fixture.store.idempotencyRecordOf(key, id))).toEqual([])
+})
+
+describe('the expiry index', () => {
+  function putUntil(fixture: Fixture, expiresAt: number, keys: Key[], value = Buffer.from('x')): void {
+    const version = fixture.replica(1).appliedIndex + 1
+    const writes = keys.map((key) => new ExpiringWrite(key, version, value, 0, value.length, expiresAt))
+    fixture.store.apply(fixture.replica(1), version, 3, writes)
+  }
+
+  it.each([false, true])('has one row for a renewed value, and none for a deleted one (slow: %s)', async (isSlow) => {
+    const fixture = await Fixture.start()
+    fixture.engine.isSlow = isSlow
+    for (const expiresAt of [1_000, 2_000, 2_000]) {
+      putUntil(fixture, expiresAt, ['b', 'c'])
+      fixture.store.advanceSafePoint(SafePoint.of(Number(fixture.replica(1).appliedIndex)))
+      await fixture.flush()
+    }
+    fixture.apply(1, { c: null })
+    await fixture.flush()
+    const rows = await fixture.clock.run(firstRows(fixture.engine, EXPIRIES, 10))
+    expect(rows.map(([row]) => readExpiryKey(row))).toEqual([{ key: 'b', expiresAt: 2_000 }])
+    expect(fixture.engine.blockingReads).toBe(0)
+  })
+
+  it('keeps a stale row that a flush makes valid again during the walk', async () => {
+    const fixture = await Fixture.start()
+    putUntil(fixture, 1_000, ['b', 'c'])
+    await fixture.flush()
+    fixture.apply(1, { c: 'permanent' })
+    await fixture.flush()
+    const { next } = await fixture.clock.run(fixture.store.expiredKeys(5_000, undefined, 1))
+    putUntil(fixture, 1_000, ['c'])
+    fixture.engine.stallWrites()
+    const both = Promise.all([fixture.store.flush(), fixture.store.expiredKeys(5_000, next)])
+    await fixture.clock.run(sleep(fixture.clock, 100))
+    fixture.engine.releaseWrites()
+    await fixture.clock.run(both)
+    expect((await fixture.clock.run(fixture.store.expiredKeys(5_000))).keys).toEqual(['b', 'c'])
+  })
+
+  it('ends a page early after large values', async () => {
+    const fixture = await Fixture.start()
+    const keys = Array.from({ length: 70 }, (_, i) => `b${100 + i}`)
+    putUntil(fixture, 1_000, keys, Buffer.alloc(300_000))
+    await fixture.flush()
+    const first = await fixture.clock.run(fixture.store.expiredKeys(5_000))
+    const second = await fixture.clock.run(fixture.store.expiredKeys(5_000, first.next))
+    expect([first.keys, second.keys]).toEqual([keys.slice(0, 64), keys.slice(64)])
+  })
 })
 
 describe('applied entries', () => {

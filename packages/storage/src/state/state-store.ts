@@ -99,6 +99,8 @@ const SCANNED_BYTES_MAX = 4 << 20
 export class StateStore {
   /** Totals since opening. `engineReads` counts the point reads that missed all memtables. */
   readonly stats = { flushes: 0, entriesFlushed: 0, bytesFlushed: 0, historyFlushed: 0, engineReads: 0, slowReads: 0 }
+  /** Counts the applied writes that have an expiry. */
+  expiringWrites = 0
   /** Shared by all background jobs of the node. The host tells it about users and delays. */
   readonly background: BackgroundBudget
   readonly #deps: StoreDeps
@@ -296,9 +298,10 @@ export class StateStore {
   }
 
   /** Returns a page of flushed keys that have expired at `at`. Does not delete them. */
-  expiredKeys(at: Version, from?: Key): Promise<DueExpiries> {
+  async expiredKeys(at: Version, from?: Key, count = 256): Promise<DueExpiries> {
+    this.#assertServing()
     const { writer, expiries } = this.#deps
-    return writer.enqueue(() => expiries.due(writer, at, from, (key) => this.read(key)))
+    return this.#track(expiries.due(writer, at, from, count, (key) => this.read(key)))
   }
 
   /** The caller must check whether the record has expired. */
@@ -336,6 +339,7 @@ export class StateStore {
   ): void {
     this.#assertServing()
     if (idempotencyRecords.length > 0) this.#deps.idempotency.add(descriptor.rangeId, idempotencyRecords)
+    for (const { expiresAt } of writes) if (expiresAt !== undefined) this.expiringWrites++
     this.#deps.pending.apply(this.#ownReplica(replica), index, term, writes, descriptor)
   }
 
@@ -539,6 +543,7 @@ export class StateStore {
     await this.#track(this.#deps.history.collectAll(span, this.#deps.writer))
     const compactColumns = async (): Promise<void> => {
       for (const { spanOf } of RANGE_COLUMNS) await this.#deps.engine.compact(spanOf(span))
+      await this.#deps.expiries.compact()
     }
     await this.#track(compactColumns())
   }

@@ -201,6 +201,7 @@ export class Flusher {
       const { batch, records } = part
       const { safePoint } = catalog
       for (const [key, bytes] of part.metadata.splice(0)) batch.put(key, bytes)
+      await this.#deleteExpiryRows(part, memtable.writes)
       await this.#putWrites(part, memtable.writes, safePoint)
       await this.#putUnreadHistory(part, part.unread.overwritten, new ReadWindow(FETCHED_KEYS_MAX), safePoint)
       // Deletes take little room in the memtable, so it may hold thousands for large values.
@@ -248,6 +249,35 @@ export class Flusher {
       historyCount: 0,
       historyBytes: 0,
     }
+  }
+
+  /**
+   * Call before the new rows are put, which may be the same ones. A put without an expiry leaves the
+   * old row, because otherwise one expiring value would cost every put of the store a read.
+   */
+  async #deleteExpiryRows({ batch, slots }: PartBatch, writes: WriteTable): Promise<void> {
+    const { expiries } = this.#deps
+    if (expiries.earliest === Number.POSITIVE_INFINITY) return
+    const unread = slots.flat().filter((slot) => !writes.isPermanent(slot))
+    const window = new ReadWindow(FETCHED_KEYS_MAX)
+    for (let done = 0; done < unread.length; ) {
+      const keys = unread.slice(done, done + window.keys).map((slot) => writes.keyOf(slot))
+      const values = await this.#readReplaced(keys, window)
+      for (const [i, older] of values.entries())
+        if (typeof older === 'object' && older.expiresAt !== undefined)
+          expiries.delete(batch, keys[i]!, older.expiresAt)
+      done += values.length
+    }
+  }
+
+  /** Reads the stored values of the first keys, and yields to the event loop. */
+  async #readReplaced(keys: readonly Key[], window: ReadWindow): Promise<ReplacedValue[]> {
+    const { engine } = this.#deps
+    const { isSlow } = engine
+    const values = isSlow ? await fetchReplaced(engine, keys.slice(0, window.keys)) : getFirstReplaced(engine, keys)
+    window.onRead(Math.max(...values.map((older) => (typeof older === 'object' ? older.value.length : 0))))
+    if (!isSlow) await this.#endSlice()
+    return values
   }
 
   /**
@@ -348,13 +378,10 @@ export class Flusher {
       const batch = isAhead ? engine.batch() : part.batch
       const fullAtBytes = (isAhead ? part.historyBytes : 0) + this.#partBytesMax
       do {
-        const { isSlow } = engine
-        const keys = unread.slice(0, isSlow ? window.keys : FETCHED_KEYS_MAX).map(([key]) => key)
-        const values = isSlow ? await fetchReplaced(engine, keys) : getFirstReplaced(engine, keys)
+        const keys = unread.slice(0, FETCHED_KEYS_MAX).map(([key]) => key)
+        const values = await this.#readReplaced(keys, window)
         const fetched = unread.splice(0, values.length)
-        window.onRead(Math.max(...values.map((older) => (typeof older === 'object' ? older.value.length : 0))))
         for (const [i, [key, at]] of fetched.entries()) putOlder(part, batch, key, values[i], at, safePoint.at(key))
-        if (!isSlow) await this.#endSlice()
       } while (unread.length > 0 && part.historyBytes < fullAtBytes)
       if (isAhead) await writer.write(batch)
     }

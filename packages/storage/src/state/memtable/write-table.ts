@@ -177,6 +177,11 @@ export class WriteTable {
     return Math.max(0, this.#fields[field + END]! - this.#fields[field + START]!)
   }
 
+  /** Whether the write is a put without an expiry. */
+  isPermanent(slot: Slot): boolean {
+    return this.#fields[2 * slot + SOURCE] !== NO_SLOT && !this.#expiries.has(slot)
+  }
+
   olderOf(slot: Slot): Slot {
     return this.#fields[2 * slot + OLDER]!
   }
