@@ -1,5 +1,5 @@
 import { promised } from '@cordillera/base'
-import { keyspacePrefix, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
+import { keyspacePrefix, SYSTEM_RANGE_ID, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import { turnsOfNode } from '../testing/turns-of-node.js'
@@ -32,6 +32,11 @@ test.each([1, 3])('an idle cluster of %i stops writing, and its versions keep ri
   const writes = () => metrics().map((each) => [each.log_fsync_total, each.state_flushes_total])
   const before = writes()
   expect(before.map(([, flushes]) => flushes)).not.toContain(0)
+  // Peers that are behind must not make the oracle take its idle time for a leap.
+  for (const { clock, replicas } of cluster.machines) {
+    if (!replicas.some(({ descriptor, isUsable }) => descriptor.rangeId === SYSTEM_RANGE_ID && isUsable))
+      clock.jump(-100_000)
+  }
   await clock.run(70_000)
   expect(writes()).toEqual(before)
 
