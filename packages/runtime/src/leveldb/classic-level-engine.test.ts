@@ -1,12 +1,13 @@
 import { Buffer } from 'node:buffer'
 import { fork } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
-import { mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { statSync } from 'node:fs'
+import { mkdtemp, readdir, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type Clock, silentLogger } from '@cordillera/base'
-import { Write } from '@cordillera/ranges'
-import { OverlayDisk, StateStore } from '@cordillera/storage'
+import { SafePoint, Write } from '@cordillera/ranges'
+import { OverlayDisk, type ReplicaState, StateStore } from '@cordillera/storage'
 import { ClassicLevel } from 'classic-level'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { ClassicLevelEngine, writePauseMs } from './classic-level-engine.js'
@@ -184,6 +185,48 @@ describe('a state store on classic-level', () => {
     },
     defer: (callback) => void setImmediate(callback),
   }
+
+  it('frees the space of a removed replica and of old versions, even after a restart', async () => {
+    const open = async (): Promise<StateStore> => {
+      const engine = await ClassicLevelEngine.open(directory)
+      return StateStore.open({ engine, disk: new OverlayDisk(), clock, logger: silentLogger })
+    }
+    let store = await open()
+    const [left, kept, cleared] = await store.createReplicas(
+      ['a', 'b', 'c'].map((start, i) => {
+        const replicas = [{ replicaId: i + 1, nodeId: 1, type: 'voter' as const }]
+        const descriptor = { rangeId: i + 1, start, end: `${start}~`, epoch: { version: 1, confVersion: 1 }, replicas }
+        return { replicaId: i + 1, descriptor, applied: { index: 0, term: 0 } }
+      }),
+    )
+    const write = (replica: ReplicaState, index: number, count: number, value?: Buffer): void => {
+      const keys = Array.from({ length: count }, (_, i) => `${replica.descriptor.start}${100 + i}`)
+      store.apply(
+        replica,
+        index,
+        1,
+        keys.map((key) => Write.of(key, index, value)),
+      )
+    }
+    const value = randomBytes(100_000)
+    write(left!, 1, 60, value)
+    write(kept!, 1, 10, value)
+    write(cleared!, 1, 60, value)
+    await store.flush()
+    write(cleared!, 2, 60)
+    await store.removeReplica(left!)
+    await store.close()
+
+    store = await open()
+    store.advanceSafePoint(SafePoint.of(2))
+    while (await store.collectHistory());
+    await store.planCompactions(false)
+    while (store.garbage!.hasSteps) await store.compactStep(store.garbage!.takeStep()!)
+    expect(store.get('b100')!.value).toHaveLength(value.length)
+    await store.close()
+    const tables = (await readdir(directory)).filter((name) => name.endsWith('.ldb'))
+    expect(tables.reduce((sum, name) => sum + statSync(join(directory, name)).size, 0)).toBeLessThan(2e6)
+  })
 
   it('scans across memtable and disk, and keeps its data after reopening', async () => {
     const open = async (): Promise<StateStore> =>

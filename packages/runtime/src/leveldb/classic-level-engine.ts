@@ -228,6 +228,8 @@ export class ClassicLevelEngine implements StateEngine {
     this.#writtenBytes = Math.max(0, this.#writtenBytes - writtenBytes)
     await this.#db.batch([start, end].map((bound) => ({ type: 'del', key: `${bound}\0\u0100` })))
     await this.#db.compactRange(start, end)
+    // Tables that an iterator was using are deleted only after the next compaction.
+    await this.#db.compactRange('', '')
     await this.#buffers.refresh()
   }
 

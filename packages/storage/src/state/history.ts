@@ -105,11 +105,11 @@ export class History {
   }
 
   /** Deletes a bounded amount of garbage. A flush calls it before it writes any new record. */
-  async collect(writer: EngineWriter): Promise<void> {
+  async collect(writer: EngineWriter, isSmall = false): Promise<void> {
     const { safePoint } = this.#catalog
     const garbage: Key[] = []
-    const weight = Math.max(SWEEP_WEIGHT_MIN, SWEEP_PACE * this.#addedWeight)
-    this.#addedWeight = 0
+    const weight = Math.max(SWEEP_WEIGHT_MIN, isSmall ? 0 : SWEEP_PACE * this.#addedWeight)
+    this.#addedWeight = Math.max(0, this.#addedWeight - weight / SWEEP_PACE)
     if (!this.#mayHaveRecords || safePoint === this.#sweptAt) return
     try {
       if (await this.#advance(this.#sweep, garbage, safePoint, weight)) return

@@ -525,10 +525,10 @@ export class StateStore {
     return this.#deps.pending.hasDeletes
   }
 
-  /** Collects some old versions, as each flush does. Returns false once it has seen all. */
+  /** Takes a small step of the sweep that flushes run. Returns false at the end of the history. */
   async collectHistory(): Promise<boolean> {
     const { history, writer } = this.#deps
-    await writer.enqueue(() => history.collect(writer), true)
+    await writer.enqueue(() => history.collect(writer, true), true)
     return history.isSweeping
   }
 
