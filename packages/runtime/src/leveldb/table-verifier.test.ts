@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { silentLogger } from '@cordillera/base'
 import { OverlayDisk, StateStore } from '@cordillera/storage'
+import { ClassicLevel } from 'classic-level'
 import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import { SystemClock } from '../platform/system-clock.js'
 import { ClassicLevelEngine, type EngineOptions } from './classic-level-engine.js'
@@ -54,7 +55,12 @@ async function addTable(engine: ClassicLevelEngine, prefix: string, value = rand
   const batch = engine.batch()
   batch.put(prefix, value)
   await batch.write()
-  await engine.compact({ start: 'y', end: 'z' })
+  // The engine's own compaction would add a table of tombstones.
+  const measure = vi.spyOn(ClassicLevel.prototype, 'approximateSize')
+  await engine.approximateBytes(ALL)
+  const db = measure.mock.contexts[0] as ClassicLevel
+  measure.mockRestore()
+  await db.compactRange('', '')
 }
 
 async function closedWith(...prefixes: string[]): Promise<void> {
