@@ -80,3 +80,14 @@ it('advances in other keyspaces, however many spans of two keyspaces are held', 
     expect(current.lowestIn(keyspaceSpan('logs'))).toBeGreaterThan(1_000 * (round - 1))
   }
 })
+
+it('passes no hold when it runs out of steps', () => {
+  let current = SafePoint.ZERO
+  // Each round leaves one more key behind, at its own version.
+  for (const [i, key] of SHORT_KEYS.entries()) {
+    const before = current.at(key)
+    current = current.advancedTo(SafePoint.of(i + 1).holding(0, [{ start: '', end: `${key}\0` }]))
+    expect(current.at(key)).toBe(before)
+  }
+  expect(current.bounds).toHaveLength(2 * HELD_BOUNDS_MAX)
+})
