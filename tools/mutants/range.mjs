@@ -176,6 +176,22 @@ export const rangeMutants = [
     test: 'packages/storage/src/state',
   },
   {
+    name: 'small-segment-grows-on-a-full-disk',
+    row: 'rule: the log uses its prepared space before it extends a file',
+    file: 'packages/storage/src/log/batch-writer.ts',
+    find: 'canLeave ? Math.min(allocatedBytes, segmentBytes) : segmentBytes',
+    put: 'segmentBytes',
+    test: 'packages/storage/src/log/small-segments',
+  },
+  {
+    name: 'idle-time-is-a-leap',
+    row: "rule: peers' clocks hold back only a jump of the oracle's clock",
+    file: 'packages/timestamps/src/oracle.ts',
+    find: 'state.next + (this.#deps.clock.now() - state.atMs) * TIMESTAMPS_PER_MS',
+    put: 'state.next',
+    test: 'packages/simulator/src/scenarios/idle-stores',
+  },
+  {
     name: 'full-for-good',
     row: '24: a disk still counts as full after space was freed',
     file: 'packages/storage/src/log/segment-pool.ts',
