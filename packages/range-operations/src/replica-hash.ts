@@ -1,4 +1,3 @@
-import { Buffer } from 'node:buffer'
 import {
   ByteWriter,
   CordilleraError,
@@ -12,7 +11,6 @@ import {
 import type { ScanEntry } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
 import type { RangeReply, ScannedReply } from '@cordillera/rpc'
-import { sha256 } from '@noble/hashes/sha2.js'
 import type { NodeContext } from './node-context.js'
 
 interface HashRequest {
@@ -56,7 +54,8 @@ export class ReplicaHasher {
   }
 
   async #hash(request: HashRequest): Promise<ReplicaHash> {
-    const hash = sha256.create()
+    // biome-ignore lint/style/noRestrictedGlobals: a hash is pure, and `open()` must not load this module
+    const hash = process.getBuiltinModule('node:crypto').createHash('sha256')
     const { end, start: first } = this.#replicaOf(request).descriptor
     for (let start: Key | undefined = first; start !== undefined; ) {
       const { entries, more } = await this.#page(request, start, end)
@@ -64,7 +63,7 @@ export class ReplicaHasher {
       start = more ? `${entries[entries.length - 1]!.key}\x00` : undefined
     }
     const { appliedIndex } = this.#replicaOf(request).state
-    return { appliedIndex, hash: Buffer.from(hash.digest()).toString('hex') }
+    return { appliedIndex, hash: hash.digest('hex') }
   }
 
   #replicaOf({ rangeId, replicaId }: HashRequest): Replica {

@@ -1,5 +1,5 @@
 export { ELECTIONS_WINDOW_MS } from './elections.js'
-export { isQuorumOf, isSurelyRemoved, type KnownDescriptor, newestOf } from './membership.js'
+export { isMajority, isQuorumOf, isSurelyRemoved, type KnownDescriptor, newestOf } from './membership.js'
 export { isAlone, isOutdated, isPartialSplitLog, isRightHalf } from './open-raft-group.js'
 export { SyncReads } from './reads/sync-reads.js'
 export type { FirstWrite, LogTail } from './recovery-log.js'

@@ -74,6 +74,11 @@ export function isQuorumOf(descriptor: Descriptor, counts: (replicaId: ReplicaId
   return isQuorum(configurationOf(descriptor), counts)
 }
 
+/** Like {@link isQuorumOf}, for callers that judge replicas by their place. */
+export function isMajority(descriptor: Descriptor, counts: (place: ReplicaPlace) => boolean): boolean {
+  return isQuorumOf(descriptor, (id) => descriptor.replicas.some((place) => place.replicaId === id && counts(place)))
+}
+
 /** The durable descriptor that an active replica has reported. */
 export interface KnownDescriptor {
   readonly replicaId: ReplicaId

@@ -1,8 +1,8 @@
 import { type Finding, finding, mebibytes, type NodeId, roughDuration } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { isMajority } from '@cordillera/replicas'
 import type { VitalsReport } from '../vitals/vitals-report.js'
 import type { Facts } from './facts.js'
-import { isMajority } from './majority-check.js'
 
 const FILLING_MS = 4 * 3_600_000
 /** After a restart, the failure before it is a warning at first, and then a note. */

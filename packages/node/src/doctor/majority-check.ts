@@ -1,6 +1,6 @@
 import { type Finding, finding, listIds, type NodeId, roughDuration } from '@cordillera/base'
 import { type Descriptor, type ReplicaPlace, SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import { isQuorumOf } from '@cordillera/replicas'
+import { isMajority } from '@cordillera/replicas'
 import type { Facts } from './facts.js'
 
 /** Several election timeouts. A range that has just started or split needs far less. */
@@ -33,10 +33,6 @@ export function* checkMajorities(facts: Facts): Iterable<Finding> {
 export function hasMajority(facts: Facts, descriptor: Descriptor): boolean {
   const isSound = (place: ReplicaPlace): boolean => faultOf(facts, place) === undefined
   return descriptor.replicas.every(isSound) || isMajority(descriptor, isSound)
-}
-
-export function isMajority(descriptor: Descriptor, counts: (place: ReplicaPlace) => boolean): boolean {
-  return isQuorumOf(descriptor, (id) => descriptor.replicas.some((place) => place.replicaId === id && counts(place)))
 }
 
 function faultOf(facts: Facts, { nodeId, replicaId }: ReplicaPlace): keyof Faults | undefined {
