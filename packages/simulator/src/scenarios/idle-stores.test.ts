@@ -37,7 +37,7 @@ test.each([1, 3])('an idle cluster of %i stops writing, and its versions keep ri
     if (!replicas.some(({ descriptor, isUsable }) => descriptor.rangeId === SYSTEM_RANGE_ID && isUsable))
       clock.jump(-100_000)
   }
-  await clock.run(70_000)
+  await clock.run(140_000)
   expect(writes()).toEqual(before)
 
   const second = await put(10)
