@@ -43,7 +43,9 @@ export class PromptExpiry {
     const { clock, state, timestamps } = this.#context
     const version = timestamps.newestKnown
     if (version > this.#newest.version) this.#newest = { version, seenAtMs: clock.now() }
-    const now = version + (clock.now() - this.#newest.seenAtMs + LAG_MS) * TIMESTAMPS_PER_MS
+    const guess = version + (clock.now() - this.#newest.seenAtMs + LAG_MS) * TIMESTAMPS_PER_MS
+    // A timestamp from an idle oracle may be hours old when this node first hears of it.
+    const now = Math.max(guess, clock.wallMs() * TIMESTAMPS_PER_MS)
     if (this.#retried.length > 0 || state.earliestRecordedExpiry <= now) return true
     return state.earliestExpiry <= now && [...state.replicas.values()].some(({ metadata }) => metadata.recording)
   }
