@@ -133,15 +133,22 @@ export class StoredReads {
       reply(this.#replica.refused('epoch-mismatch'))
       return
     }
-    const scan = (part: Parameters<StateStore['scan']>[0]): ReturnType<StateStore['scan']> => shared.state.scan(part)
+    // A removal or a Raft snapshot may delete rows between the pages of a scan through intents.
+    let isIntact = true
+    const scan = (part: Parameters<StateStore['scan']>[0]): ReturnType<StateStore['scan']> => {
+      isIntact &&= this.#replica.isServing
+      return shared.state.scan(part)
+    }
     const read = () => (seen === undefined || seen.size === 0 ? scan(request) : scanThrough(scan, request, seen))
     const scanned = request.isBackground ? shared.state.background.serve(read) : read()
     scanned.then(
-      // Old versions may have been collected while the scan waited for its turn.
-      (page) =>
+      (page) => {
+        if (!isIntact) return reply(this.#replica.refused(this.#replica.isClosed ? 'closing' : 'not-ready'))
+        // Old versions may have been collected while the scan waited for its turn.
         reply(
           isBelowSafePoint(request, shared.state) ? this.#replica.refused('snapshot-expired') : replyOf(request, page),
-        ),
+        )
+      },
       (error) => this.#onReadFailed(error, reply),
     )
   }
