@@ -1,4 +1,5 @@
 import { execFileSync } from 'node:child_process'
+import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { ClassicLevel } from 'classic-level'
@@ -6,28 +7,32 @@ import { open } from 'cordillera'
 import { cpuSecondsOf } from '../tools/local-cluster.mjs'
 import { compare } from './support/compare.mjs'
 import { readFlags } from './support/flags.mjs'
-import { anyOf, KEY_KINDS, randomValues } from './support/keys.mjs'
+import { anyOf, KEY_KINDS } from './support/keys.mjs'
 import { makeRunDirectory } from './support/run-directory.mjs'
 import { formatRows, median } from './support/summary.mjs'
+import { diskBytes } from './support/usage.mjs'
+import { VALUE_KINDS, valuePool } from './support/values.mjs'
 
 /**
- * Compares an embedded database with `classic-level` (`sync: true`) on the same disk and the same
- * keys and values.
+ * Compares an embedded database with `classic-level` on the same disk and the same keys and values.
+ * Both have their default options, and sync every measured write.
  */
 const flags = readFlags('embedded', {
   rounds: { help: 'number of rounds', default: 3, quick: 1 },
   seconds: { help: 'length of each measurement', default: 1, quick: 0.2 },
   keys: { help: 'number of keys', default: 100_000, quick: 2_000 },
   entries: { help: 'number of entries for measuring memory', default: 3_000_000, quick: 10_000 },
+  stored: { help: 'number of entries for measuring the disk', default: 1_000_000, quick: 5_000 },
+  values: { help: 'values for rates and disk', oneOf: Object.keys(VALUE_KINDS), default: 'json' },
   only: {
     help: 'what to measure',
-    listOf: ['put', 'batch', 'get', 'iterate', 'start', 'memory'],
-    default: 'put,batch,get,iterate,start,memory',
+    listOf: ['put', 'batch', 'get', 'iterate', 'start', 'memory', 'disk'],
+    default: 'put,batch,get,iterate,start,memory,disk',
   },
   alone: { help: 'measure no rates of classic-level, for --cpu-prof', default: false },
 })
 
-const VALUES = randomValues()
+const { values: VALUES, meanBytes } = valuePool(flags.values)
 const CHAINS = 256
 const BATCH = 100
 const DURABLY = { sync: true }
@@ -65,7 +70,7 @@ const COST_COLUMNS = [
 
 async function main() {
   const directory = makeRunDirectory(flags.data)
-  const costs = measureCosts(directory)
+  const costs = [...measureCosts(directory), ...(flags.only.includes('disk') ? measureDisk(directory) : [])]
   const rates = SCENARIOS.some(isSelected) ? await measureRates(directory) : []
   if (rates.length > 0) console.log(`\n${formatRows(rates, RATE_COLUMNS)}`)
   if (costs.length > 0) console.log(`\n${formatRows(costs, COST_COLUMNS)}`)
@@ -113,6 +118,30 @@ function measureCosts(directory) {
     const [ours, theirs] = [0, 1].map((side) => median(pairs.map((pair) => pair[side])))
     return { name, ours, theirs, ratio: ours / theirs }
   })
+}
+
+/** Loads each database in one process, and opens it again in another. */
+function measureDisk(directory) {
+  const script = fileURLToPath(new URL('embedded/disk-process.mjs', import.meta.url))
+  const [ours, theirs] = ['cordillera', 'classic-level'].map((library) => {
+    const path = join(directory, library, 'disk')
+    const run = (...args) => Number(execFileSync(process.execPath, [script, library, path, ...args]))
+    const written = run(flags.values, `${flags.stored}`)
+    const bytes = {
+      'keys and values': flags.stored * (KEY_KINDS.user(0).length + meanBytes),
+      'on disk': diskBytes(path),
+      'written by the load': written,
+      'read to open': run(),
+    }
+    rmSync(path, { recursive: true })
+    return bytes
+  })
+  return Object.keys(ours).map((name) => ({
+    name: `${name} (MB)`,
+    ours: ours[name] / 1e6,
+    theirs: theirs[name] / 1e6,
+    ratio: ours[name] / theirs[name],
+  }))
 }
 
 async function fill(db, keys) {

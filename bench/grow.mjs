@@ -4,10 +4,10 @@ import { cpuSecondsOf, LocalCluster } from '../tools/local-cluster.mjs'
 import { KEY_BYTES, KEY_ORDERS } from './grow/keys.mjs'
 import { readFlags } from './support/flags.mjs'
 import { JobProcess } from './support/job-process.mjs'
-import { VALUE_BYTES } from './support/keys.mjs'
 import { makeRunDirectory } from './support/run-directory.mjs'
 import { formatRows } from './support/summary.mjs'
-import { anonymousMiB, diskBytes, readBytes, writtenBytes } from './support/usage.mjs'
+import { anonymousMiB, diskBytes, readBytes, requestedBytes, writtenBytes } from './support/usage.mjs'
+import { VALUE_KINDS, valuePool } from './support/values.mjs'
 
 /**
  * Fills one store after the other, and measures it at each size. It needs about 25 GB of disk.
@@ -15,18 +15,30 @@ import { anonymousMiB, diskBytes, readBytes, writtenBytes } from './support/usag
  * - `gets rest` are gets per second after the disk has come to rest, which took `settle s`.
  * - `p99 load` and `p99 rest` are milliseconds, for 100 gets a second during and after the load.
  * - `anon MiB` is the peak anonymous memory of the largest process.
+ *
+ * At the last size, it restarts the store. `start s` and `MB read` count until the first get has
+ * returned. The page cache stays warm, and `MB read` is that of the process that read most.
  */
 const flags = readFlags('grow', {
-  millions: { help: 'sizes, in millions of entries', default: '1,3,6,10,20', quick: '0.01,0.02' },
+  millions: { help: 'sizes, in millions of entries', default: '0.3,1,3,6', quick: '0.01,0.02' },
   order: { help: 'order of the keys', oneOf: Object.keys(KEY_ORDERS), default: 'ascending' },
-  stores: { help: 'what to fill', listOf: ['cluster', 'open', 'classic-level'], default: 'cluster,classic-level' },
+  values: { help: 'documents of 1 kB, or 256 bytes', oneOf: Object.keys(VALUE_KINDS), default: 'json' },
+  stores: {
+    help: 'what to fill',
+    listOf: ['cluster', 'node', 'open', 'classic-level'],
+    default: 'cluster,classic-level',
+  },
   ranges: { help: 'spread random keys over this many ranges, without placement', default: 0 },
   seconds: { help: 'length of each measurement', default: 5, quick: 0.2 },
   rate: { help: 'limit the load to this many entries a second', default: 0 },
   rest: { help: 'most seconds to wait for the disk to come to rest', default: 240, quick: 0 },
 })
 
-const ENTRY_BYTES = KEY_BYTES + VALUE_BYTES
+const ENTRY_BYTES = KEY_BYTES + valuePool(flags.values).meanBytes
+/** The other stores run in the client's process. */
+const NODE_COUNTS = { cluster: 3, node: 1 }
+/** A slow start is a result, so the benchmark waits for it. */
+const RESTART_MS_MAX = 3_600_000
 const SAMPLE_MS = 250
 /** The stores are at rest once they read and write less than this in `REST_SECONDS` of gets. */
 const REST_BYTES_MAX = 8 << 20
@@ -46,11 +58,20 @@ const COLUMNS = [
   ['p99 load', 'loadP99Ms', 1],
   ['p99 rest', 'restP99Ms', 1],
   ['anon MiB', 'memoryMiB', 0],
+  ['raw GB', 'rawGB', 2],
   ['disk GB', 'diskGB', 2],
   ['of raw', 'diskRatio', 2],
 ]
+const RESTART_COLUMNS = [
+  ['', 'name'],
+  ['start s', 'startSec', 2],
+  ['MB read', 'readMB', 1],
+  ['gets/s', 'perSec', 0],
+  ['p99 ms', 'p99Ms', 1],
+  ['anon MiB', 'memoryMiB', 0],
+]
 
-const { order, stores, ranges, seconds, rate, rest } = flags
+const { order, values, stores, ranges, seconds, rate, rest } = flags
 const sizes = flags.millions.split(',').map((millions) => Math.round(millions * 1e6))
 if (!sizes.every((size, i) => size > (sizes[i - 1] ?? 1))) throw new Error('--millions must be rising numbers')
 if (ranges > 0 && order !== 'random') throw new Error('--ranges needs --order random')
@@ -63,29 +84,71 @@ async function main() {
 async function grow(store, path) {
   // Hexadecimal keys fall into the first half of the initial ranges.
   const initialRanges = 2 * ranges || undefined
-  const cluster = store === 'cluster' ? await LocalCluster.create({ directory: path, initialRanges }) : undefined
-  const client = JobProcess.fork(new URL('grow/client.mjs', import.meta.url))
+  const nodes = NODE_COUNTS[store]
+  const cluster = nodes && (await LocalCluster.create({ directory: path, nodes, initialRanges }))
+  const place = { store, path, addresses: cluster?.nodes.map((node) => node.peerAddress) }
+  let client = await startClient()
   try {
     await cluster?.start()
     if (cluster !== undefined && ranges > 0) await stopPlacement(cluster.nodes[0])
-    const addresses = cluster?.nodes.map((node) => node.peerAddress)
-    await client.do({ kind: 'open', store, order, addresses, path })
-    // Each of these processes holds one copy of the data.
-    const pids = cluster?.nodes.map((node) => node.pid) ?? [client.pid]
-    console.log(`\n${store}, ${order} keys\n${formatRows([], COLUMNS)}`)
+    await client.do({ kind: 'open', entries: 0, ...place })
+    const pids = holdersOf(cluster, client)
+    console.log(`\n${store}, ${order} keys, ${values} values\n${formatRows([], COLUMNS)}`)
     for (const [i, entries] of sizes.entries()) {
       const loading = await measureLoad(client, pids, sizes[i - 1] ?? 0, entries)
       const serving = await measureOperations(client, pids)
-      const bytes = diskBytes(path)
-      const disk = { diskGB: bytes / 1e9, diskRatio: bytes / (entries * ENTRY_BYTES * pids.length) }
+      const [bytes, rawBytes] = [diskBytes(path), entries * ENTRY_BYTES]
+      const disk = { rawGB: rawBytes / 1e9, diskGB: bytes / 1e9, diskRatio: bytes / (rawBytes * pids.length) }
       const row = { millions: entries / 1e6, ...loading, ...serving, ...disk }
       console.log(formatRows([row], COLUMNS).split('\n')[1])
     }
+    await client.do({ kind: 'close' })
+    client.stop()
+    await Promise.all(cluster?.nodes.map((node) => node.stop()) ?? [])
+    client = await startClient()
+    console.log(`\n${formatRows([await measureRestart(cluster, client, place)], RESTART_COLUMNS)}`)
   } finally {
     client.stop()
     await cluster?.close()
     rmSync(path, { recursive: true, force: true, maxRetries: 5 })
   }
+}
+
+async function startClient() {
+  const client = JobProcess.fork(new URL('grow/client.mjs', import.meta.url))
+  await client.do({ kind: 'prepare', order, values })
+  return client
+}
+
+/** Each of these processes holds one copy of the data. */
+function holdersOf(cluster, client) {
+  return cluster?.nodes.map((node) => node.pid) ?? [client.pid]
+}
+
+/** The nodes are stopped, and the client is a new process. */
+async function measureRestart(cluster, client, place) {
+  const readBefore = cluster === undefined ? requestedBytes(client.pid) : 0
+  const startedAt = performance.now()
+  for (const node of cluster?.nodes ?? []) node.start()
+  await cluster?.waitUntilReady(RESTART_MS_MAX)
+  await client.do({ kind: 'open', entries: sizes.at(-1), ...place })
+  const startSec = (performance.now() - startedAt) / 1_000
+  const pids = holdersOf(cluster, client)
+  const readMB = (Math.max(...pids.map(requestedBytes)) - readBefore) / 1e6
+  const gets = await withPeakMemory(pids, client.do({ kind: 'get', seconds }))
+  return { name: 'restart', startSec, readMB, ...gets }
+}
+
+/** Adds `memoryMiB` to the figures that `job` resolves to. */
+async function withPeakMemory(pids, job) {
+  let memoryMiB = 0
+  const sample = () => {
+    memoryMiB = Math.max(memoryMiB, ...pids.map(anonymousMiB))
+  }
+  const timer = setInterval(sample, SAMPLE_MS)
+  const figures = await job.finally(() => clearInterval(timer))
+  sample()
+  return { ...figures, memoryMiB }
 }
 
 async function stopPlacement(node) {
@@ -101,17 +164,11 @@ async function stopPlacement(node) {
 async function measureLoad(client, pids, from, entries) {
   const total = (read) => pids.reduce((sum, pid) => sum + read(pid), 0)
   const [cpuBefore, writtenBefore] = [total(cpuSecondsOf), total(writtenBytes)]
-  let memoryMiB = 0
-  const sample = () => {
-    memoryMiB = Math.max(memoryMiB, ...pids.map(anonymousMiB))
-  }
-  const timer = setInterval(sample, SAMPLE_MS)
-  const figures = await client.do({ kind: 'load', entries, rate }).finally(() => clearInterval(timer))
-  sample()
+  const figures = await withPeakMemory(pids, client.do({ kind: 'load', entries, rate }))
   const copies = (entries - from) * pids.length
   const cpuMicros = ((total(cpuSecondsOf) - cpuBefore) * 1e6) / copies
   const writtenRatio = (total(writtenBytes) - writtenBefore) / (copies * ENTRY_BYTES)
-  return { ...figures, cpuMicros, writtenRatio, memoryMiB }
+  return { ...figures, cpuMicros, writtenRatio }
 }
 
 /** Starts right after the load, so the compactions that it has left over count. */

@@ -8,7 +8,7 @@ const BENCHMARKS = {
   latency: 'round trips per operation on a slow network, beside etcd',
   failover: 'how long writes wait when a node is killed or stops',
   overload: 'more writes than the cluster can handle',
-  grow: 'speed, memory and disk as the data grows to 20 million entries',
+  grow: 'speed, memory and disk as the data grows, and a restart at the end',
   backup: 'backup and restore, and what they cost other requests',
   scale: 'nine nodes beside three clusters of three, or the rates of a running cluster',
   ranges: 'the same work on 6, 2,000 and 10,000 ranges',

@@ -1,10 +1,9 @@
-import { randomBytes } from 'node:crypto'
 import { setTimeout as pause } from 'node:timers/promises'
 import { ClassicLevel } from 'classic-level'
 import { connect, open } from 'cordillera'
 import { serveJobs } from '../support/job-process.mjs'
-import { VALUE_BYTES } from '../support/keys.mjs'
 import { Latencies } from '../support/latencies.mjs'
+import { valuePool } from '../support/values.mjs'
 import { KEY_ORDERS } from './keys.mjs'
 
 /** The application of the `grow` benchmark. It runs the same code against every store. */
@@ -14,28 +13,36 @@ const IN_FLIGHT = 64
 const SCAN_ENTRIES = 10_000
 const PROBE_MS = 10
 const SYNCED = { sync: true }
-/** Values are slices of this, so that they do not compress. */
-const NOISE = randomBytes(4 << 20)
 
+const connectTo = ({ addresses }) => connect(addresses, { valueEncoding: 'buffer' })
 const OPENERS = {
-  cluster: ({ addresses }) => connect(addresses, { valueEncoding: 'buffer' }),
+  cluster: connectTo,
+  node: connectTo,
   open: ({ path }) => open(path, { valueEncoding: 'buffer' }),
   'classic-level': ({ path }) => new ClassicLevel(path, { valueEncoding: 'buffer' }),
 }
 
 let db
 let keyOf
+let valueAt
 /** All entries below this number have been written. */
 let loaded = 0
 
 serveJobs({
-  async open({ store, order, ...place }) {
+  prepare({ order, values }) {
     keyOf = KEY_ORDERS[order]
+    valueAt = valuePool(values).valueAt
+  },
+
+  /** The store already has `entries`. Returns once it has served a request. */
+  async open({ store, entries, ...place }) {
     db = OPENERS[store](place)
     await db.open()
-    await writeBatch(0, 1)
-    loaded = 1
+    await (entries === 0 ? writeBatch(0, 1) : get(entries - 1))
+    loaded = Math.max(1, entries)
   },
+
+  close: () => db.close(),
 
   async load({ entries, rate }) {
     const [from, startedAt] = [loaded, performance.now()]
@@ -122,9 +129,4 @@ async function put(i) {
 
 async function scan(i) {
   return (await db.iterator({ gte: keyOf(i), limit: SCAN_ENTRIES }).all()).length
-}
-
-function valueAt(i) {
-  const start = (i * (VALUE_BYTES + 1)) % (NOISE.length - VALUE_BYTES)
-  return NOISE.subarray(start, start + VALUE_BYTES)
 }

@@ -16,6 +16,11 @@ export function readBytes(pid) {
   return Number(/^read_bytes: (\d+)/m.exec(readFileSync(`/proc/${pid}/io`, 'utf8'))[1])
 }
 
+/** The bytes of all read calls, even from the page cache or a socket. Mapped files do not count. */
+export function requestedBytes(pid) {
+  return Number(/^rchar: (\d+)/m.exec(readFileSync(`/proc/${pid}/io`, 'utf8'))[1])
+}
+
 export function diskBytes(directory) {
   let bytes = 0
   for (const entry of readdirSync(directory, { withFileTypes: true })) {

@@ -10,11 +10,12 @@ const checkout = fileURLToPath(new URL('../..', import.meta.url))
 
 test.each([
   { args: ['etcd'], row: /^get-4-client etcd +\d[\s\S]*^get-4-all cordillera +\d/m },
-  { args: ['embedded'], row: /^iterate-all \(entries\) cordillera +\d/m },
+  { args: ['embedded'], row: /^iterate-all \(entries\) cordillera +\d[\s\S]*^on disk \(MB\) +\d/m },
   { args: ['latency'], row: /^put, oracle, 12 clients +\d/m },
   { args: ['failover'], row: /^stop +1 +\d/m },
   { args: ['overload'], row: /^after +\d/m },
-  { args: ['grow'], row: /^0\.02 +\d/m },
+  { args: ['grow'], row: /^0\.02 +\d[\s\S]*^restart +\d/m },
+  { args: ['grow', '--stores', 'node,open', '--values', 'random'], row: /^restart +\d[\s\S]*^restart +\d/m },
   { args: ['backup'], row: /^restore, entries\/s +\d/m },
   { args: ['scale', '--workloads', 'put,transaction'], row: /^transaction +\d[\s\S]*^3 nodes, puts +█/m },
   { args: ['ranges'], row: /^one node down, frames\/s +\d/m },
