@@ -74,8 +74,8 @@ export const stateMutants = [
     name: 'compacted-damage-forgotten',
     row: 'rule: a compaction does not hide damage that was found',
     file: 'packages/runtime/src/leveldb/table-verifier.ts',
-    find: 'if (stamp === DAMAGED &&',
-    put: 'if (false &&',
+    find: 'if (!tables.some((table) => table.number === number))',
+    put: 'if (false)',
     test: 'packages/runtime/src/leveldb/table-verifier.test.ts',
   },
   {

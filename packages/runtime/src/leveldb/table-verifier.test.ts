@@ -171,6 +171,43 @@ it('refuses to open if a compaction has copied a table that was found damaged', 
   await (await open()).close()
 })
 
+it.each(['EBUSY', 'EACCES', 'ENOMEM', 'EMFILE'])('%s only postpones the check of an open database', async (code) => {
+  const engine = await open()
+  await addTable(engine, 'a')
+  vi.mocked(files.readFile).mockRejectedValueOnce(Object.assign(new Error(code), { code }))
+  await runPass()
+  expect([engine.failure, await tablesReadBy(runPass)]).toEqual([undefined, 1])
+  await engine.close()
+})
+
+it('a table that is missing from an open database is damage', async () => {
+  const engine = await open()
+  await addTable(engine, 'a')
+  rmSync(join(directory, tables()[0]!))
+  await runPass()
+  expect(engine.failure).toMatchObject({ code: 'STATE_DAMAGED' })
+  await engine.close()
+})
+
+it('a table that has passed again may be compacted, even if that check is never saved', async () => {
+  let engine = await open()
+  await addTable(engine, 'a')
+  damage(tables()[0]!)
+  await runPass()
+  await engine.close()
+  // This flips the bits back.
+  damage(tables()[0]!)
+  vi.mocked(files.appendFile).mockRejectedValue(new Error('ENOSPC'))
+  try {
+    engine = await open()
+    await engine.compact(ALL)
+    await engine.close()
+  } finally {
+    vi.mocked(files.appendFile).mockReset()
+  }
+  await (await open()).close()
+})
+
 it('a row with a wrong checksum makes the next start verify all tables', async () => {
   // This is the key of a batch marker, and its value has no checksum.
   await closedWith('a', 'b1')

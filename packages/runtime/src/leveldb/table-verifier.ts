@@ -51,12 +51,13 @@ export class TableVerifier {
     this.#clock = clock
   }
 
-  /** Call before LevelDB opens. Writes nothing. Throws `STATE_DAMAGED`. */
+  /** Call before LevelDB opens. Changes nothing if it throws `STATE_DAMAGED`. */
   async verifyClosed(verifiesAll: boolean): Promise<void> {
     const tables = await listTables(this.#directory)
     await this.#load()
-    for (const { number, stamp } of this.#checks.values()) {
-      if (stamp === DAMAGED && !tables.some((table) => table.number === number))
+    const failed = [...this.#checks.values()].filter(({ stamp }) => stamp === DAMAGED)
+    for (const { number } of failed) {
+      if (!tables.some((table) => table.number === number))
         throw damaged(nameOf(number), 'was damaged, and a compaction has copied its rows')
     }
     let bytesLeft = DUE_BYTES_PER_START
@@ -69,8 +70,10 @@ export class TableVerifier {
         if (!isDue || bytesLeft <= 0) return
         bytesLeft -= table.bytes
       }
-      await this.#verify(table)
+      await this.#verify(table, readTable)
     })
+    // These tables have passed now. A compaction may replace them before that is saved.
+    if (failed.length > 0) await rm(join(this.#directory, VERIFIED), { force: true })
   }
 
   /** Call once LevelDB is open. It keeps one manifest until it closes. */
@@ -121,7 +124,7 @@ export class TableVerifier {
     this.#timer = this.#clock.after(PASS_MS, () => void this.#enqueue(pass).then(() => this.#schedule()))
   }
 
-  /** Never rejects. If the manifest cannot be read, the tables wait for a later pass or start. */
+  /** Never rejects. If a file cannot be read, the tables wait for a later pass or start. */
   #enqueue(step: () => Promise<void>): Promise<void> {
     const run = async (): Promise<void> => {
       if (this.failure === undefined) await step().finally(() => this.#save())
@@ -144,7 +147,7 @@ export class TableVerifier {
 
   async #verifyOpen(table: TableFile): Promise<void> {
     try {
-      await this.#verify(table)
+      await this.#verify(table, readOpenTable)
     } catch (error) {
       if (!hasCode(error, 'STATE_DAMAGED')) throw error
       this.failure = error as CordilleraError
@@ -154,9 +157,9 @@ export class TableVerifier {
     }
   }
 
-  async #verify(table: TableFile): Promise<void> {
+  async #verify(table: TableFile, read: typeof readTable): Promise<void> {
     const [{ stamp }, atMs] = [await this.#stat(table), this.#clock.wallMs()]
-    const file = await readTable(this.#directory, table)
+    const file = await read(this.#directory, table)
     if (file === undefined && this.#manifest !== undefined) {
       // LevelDB removes a table from the manifest before it deletes the file.
       await this.#readManifest()
@@ -225,6 +228,14 @@ export class TableVerifier {
     }
     this.maySave = false
   }
+}
+
+/** Other errors only postpone the check. A backup program may have locked the file, for example. */
+function readOpenTable(directory: string, { number }: TableFile): Promise<Buffer | undefined> {
+  return readFile(join(directory, nameOf(number))).catch((error) => {
+    if (error.code !== 'ENOENT' && error.code !== 'EIO') throw error
+    return undefined
+  })
 }
 
 function withChecksum(json: string): string {
