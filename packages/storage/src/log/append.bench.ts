@@ -11,7 +11,7 @@ import { join } from 'node:path'
 import { crc32 } from 'node:zlib'
 import { type Clock, silentLogger } from '@cordillera/base'
 import { ENTRY_HEADER_BYTES, type Entry, EntryType, sealEntry } from '@cordillera/raft-core'
-import type { Disk, DiskFile } from './disk.js'
+import type { Disk, DiskFile } from '../disk/disk.js'
 import { RaftLog } from './raft-log.js'
 
 const clock: Clock = {

@@ -1,8 +1,9 @@
 import { Buffer } from 'node:buffer'
 import { crc32 } from 'node:zlib'
 import type { ReplicaId } from '@cordillera/base'
+import { SECTOR_BYTES } from '../disk/disk.js'
 import { writeIntegers } from './record.js'
-import { roundUpToSector, SECTOR_BYTES, tryReadU53, writeU53 } from './segment-format.js'
+import { roundUpToSector, tryReadU53, writeU53 } from './segment-format.js'
 
 /**
  * The header of a batch, the unit of one synced write. The next batch's header repeats it, so

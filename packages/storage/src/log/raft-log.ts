@@ -1,7 +1,7 @@
 import { assert, type Clock, CordilleraError, type Logger, type ReplicaId } from '@cordillera/base'
+import type { Disk } from '../disk/disk.js'
 import { BatchWriter, entryBytesMax, type SyncSample } from './batch-writer.js'
 import { CarryForward } from './carry-forward.js'
-import type { Disk } from './disk.js'
 import { EntryCache } from './entry-cache.js'
 import { EntryLoader } from './entry-loader.js'
 import { GroupCommit } from './group-commit.js'

@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { assert, CordilleraError, hasCode, type Logger, type ReplicaId } from '@cordillera/base'
+import type { Disk } from '../disk/disk.js'
 import { BatchKind, type BatchSummary, tryReadBatchHeader } from './batch-header.js'
-import type { Disk } from './disk.js'
 import type { GroupImage } from './group-image.js'
 import { Replay } from './replay.js'
 import { openSegmentFiles, type SegmentFile, SegmentReader } from './segment-files.js'

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { CordilleraError } from '@cordillera/base'
-import type { Disk, DiskFile } from './disk.js'
+import type { Disk, DiskFile } from '../disk/disk.js'
 import { SEGMENT_HEADER_BYTES, segmentSlot, tryDecodeSegmentHeader } from './segment-format.js'
 import { highestSequence } from './segment-walk.js'
 

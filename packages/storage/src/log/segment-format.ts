@@ -1,6 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { crc32 } from 'node:zlib'
 import { CordilleraError, Protocol } from '@cordillera/base'
+import { SECTOR_BYTES } from '../disk/disk.js'
 
 /**
  * A segment file starts with two copies of its header, 2 KiB apart. Sector-aligned batches follow.
@@ -8,7 +9,6 @@ import { CordilleraError, Protocol } from '@cordillera/base'
  * The header's sequence number orders the segments; file names do not. Every batch repeats that
  * number, which distinguishes it from stale batches in a recycled file.
  */
-export const SECTOR_BYTES = 512
 export const SEGMENT_HEADER_BYTES = 4096
 /** The protocol that introduced this layout. The entries in a segment have their own. */
 const FORMAT_VERSION = Protocol.first

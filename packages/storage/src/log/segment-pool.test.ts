@@ -1,6 +1,6 @@
 import { ManualClock, silentLogger } from '@cordillera/base'
 import { expect, it } from 'vitest'
-import { MemoryDisk } from './memory-disk.js'
+import { MemoryDisk } from '../disk/memory-disk.js'
 import { SegmentPool } from './segment-pool.js'
 
 it('clears the space shortage when the next segment is a recycled file', async () => {

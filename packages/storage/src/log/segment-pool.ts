@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { type Clock, Deferred, type Logger, nextTurn, waitAtMost } from '@cordillera/base'
-import { type Disk, type DiskFile, isOutOfDescriptors } from './disk.js'
+import { type Disk, type DiskFile, isOutOfDescriptors } from '../disk/disk.js'
 import { encodeSegmentHeader, SEGMENT_HEADER_BYTES, segmentName } from './segment-format.js'
 import { newSegment, type Segment, truncateSegment } from './segment-table.js'
 

@@ -1,5 +1,5 @@
 import { assert } from '@cordillera/base'
-import type { DiskFile } from './disk.js'
+import type { DiskFile } from '../disk/disk.js'
 
 export interface Segment {
   readonly sequence: number

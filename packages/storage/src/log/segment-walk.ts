@@ -1,6 +1,7 @@
 import type { Buffer } from 'node:buffer'
+import { SECTOR_BYTES } from '../disk/disk.js'
 import { type BatchHeader, BatchKind, type BatchSummary, isBodyIntact, tryReadBatchHeader } from './batch-header.js'
-import { SECTOR_BYTES, SEGMENT_HEADER_BYTES } from './segment-format.js'
+import { SEGMENT_HEADER_BYTES } from './segment-format.js'
 
 export type WalkStep =
   | {

@@ -1,6 +1,6 @@
 import { ManualClock } from '@cordillera/base'
 import { describe, expect, it } from 'vitest'
-import { MemoryDisk } from './memory-disk.js'
+import { MemoryDisk } from '../disk/memory-disk.js'
 import { entries, type Fixture, openCopy, openFixture, readAll, terms } from './testing/log-fixture.js'
 
 /** Appends and compacts, so that the log moves through many segments. */

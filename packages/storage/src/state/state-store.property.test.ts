@@ -13,7 +13,7 @@ import {
 } from '@cordillera/ranges'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { OverlayDisk } from '../log/overlay-disk.js'
+import { OverlayDisk } from '../disk/overlay-disk.js'
 import { HISTORY } from './engine/engine-keys.js'
 import { MemoryEngine } from './engine/memory-engine.js'
 import { firstRows } from './engine/read-rows.js'

@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import { type Key, ManualClock, silentLogger, sleep } from '@cordillera/base'
 import { type Descriptor, ExpiringWrite, SafePoint, type ScanPlan, Write } from '@cordillera/ranges'
 import { describe, expect, it, vi } from 'vitest'
-import { OverlayDisk } from '../log/overlay-disk.js'
+import { OverlayDisk } from '../disk/overlay-disk.js'
 import {
   dataKey,
   EXPIRIES,

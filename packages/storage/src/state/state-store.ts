@@ -30,7 +30,7 @@ import {
   WHOLE_BATCH_LIMITS,
   type Write,
 } from '@cordillera/ranges'
-import type { Disk } from '../log/disk.js'
+import type { Disk } from '../disk/disk.js'
 import { ChangeLog } from './changes/change-log.js'
 import { RecentExpiries } from './changes/recent-expiries.js'
 import { CheckedEngine } from './engine/checked-engine.js'

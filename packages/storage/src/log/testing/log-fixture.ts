@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { ManualClock, silentLogger } from '@cordillera/base'
 import { ENTRY_HEADER_BYTES, type Entry, EntryType, sealEntry } from '@cordillera/raft-core'
-import { MemoryDisk } from '../memory-disk.js'
+import { MemoryDisk } from '../../disk/memory-disk.js'
 import { RaftLog, type RaftLogOptions } from '../raft-log.js'
 
 export interface Fixture {

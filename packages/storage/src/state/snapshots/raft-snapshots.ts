@@ -9,7 +9,7 @@ import {
   type ReplicaId,
 } from '@cordillera/base'
 import { type Epoch, expiryOfStored, RangeMetadata, type Span } from '@cordillera/ranges'
-import { type Disk, isOutOfDescriptors } from '../../log/disk.js'
+import { type Disk, isOutOfDescriptors } from '../../disk/disk.js'
 import {
   isData,
   isHistory,

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { CordilleraError, type ReplicaId, Semaphore } from '@cordillera/base'
-import type { Disk, DiskFile } from '../../log/disk.js'
+import type { Disk, DiskFile } from '../../disk/disk.js'
 
 const PREFIX = 'staged-snapshot-'
 const LENGTH_BYTES = 4

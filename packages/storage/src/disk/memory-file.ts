@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import type { Random } from '@cordillera/base'
-import { SECTOR_BYTES } from './segment-format.js'
+import { SECTOR_BYTES } from './disk.js'
 
 const PAGE_BYTES = 4096
 const SECTORS_PER_PAGE = PAGE_BYTES / SECTOR_BYTES

@@ -38,3 +38,6 @@ export function isOutOfDescriptors(error: unknown): boolean {
   const { code } = error as { code?: unknown }
   return code === 'EMFILE' || code === 'ENFILE'
 }
+
+/** A power failure keeps or loses each sector as a whole. */
+export const SECTOR_BYTES = 512
