@@ -1,4 +1,5 @@
 import type { Clock, Logger, NodeId, Random, Release } from '@cordillera/base'
+import type { NodeContext } from '@cordillera/range-operations'
 import type { Authenticator } from '@cordillera/ranges'
 import type { ReplicaObserver, ReplicasLimits } from '@cordillera/replicas'
 import type { RouterOptions } from '@cordillera/router'
@@ -76,9 +77,11 @@ export interface NodePorts {
   readonly random: Random
   /** The total time that the event loop has worked, or that the process has used its CPU limit. */
   readonly busyMs: () => number
+  /** Starts a hash. It is passed in so that only a scrub loads its code. */
+  readonly sha256: NodeContext['sha256']
   /** Holds the identity and other small files. */
   readonly identityDisk: Disk
-  /** Holds only the segments of the Raft log. */
+  /** Holds the segments of the Raft log, and staged snapshots. */
   readonly logDisk: Disk
   /**
    * Opens the state database. Rejects with `STATE_DAMAGED` if it is damaged, or missing from a

@@ -338,6 +338,7 @@ export class CordilleraNode {
       ...firstFreeIds(document),
       snapshots,
       scrubMs: config.scrubMs,
+      sha256: ports.sha256,
       onDivergence: (rangeId) => this.upgrades.onDivergence(rangeId),
       newestTimestamp: () => this.#timestamps.newestKnown,
     })

@@ -33,6 +33,7 @@ export interface NodeContext {
   readonly clock: Clock
   readonly random: Random
   readonly logger: Logger
+  sha256(): { update(bytes: Uint8Array): unknown; digest(): Uint8Array }
   /** All known nodes of the cluster. */
   nodes(): Iterable<NodeId>
   /** Reports replicas that differ. Resolves to false if the majority may be the wrong side. */

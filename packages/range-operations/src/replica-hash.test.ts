@@ -1,3 +1,4 @@
+import { createHash } from 'node:crypto'
 import { BackgroundBudget, ManualClock, SeededRandom } from '@cordillera/base'
 import { expect, it } from 'vitest'
 import type { NodeContext } from './node-context.js'
@@ -11,6 +12,7 @@ function hashWhileBusy(busyMs: number) {
   const hasher = new ReplicaHasher({
     random: new SeededRandom(1),
     clock,
+    sha256: () => createHash('sha256'),
     replicas: { replica: () => replica, execute },
     state: { background: new BackgroundBudget(clock) },
   } as unknown as NodeContext)

@@ -1,3 +1,4 @@
+import { Buffer } from 'node:buffer'
 import {
   ByteWriter,
   CordilleraError,
@@ -54,8 +55,7 @@ export class ReplicaHasher {
   }
 
   async #hash(request: HashRequest): Promise<ReplicaHash> {
-    // biome-ignore lint/style/noRestrictedGlobals: a hash is pure, and `open()` must not load this module
-    const hash = process.getBuiltinModule('node:crypto').createHash('sha256')
+    const hash = this.#deps.sha256()
     const { end, start: first } = this.#replicaOf(request).descriptor
     for (let start: Key | undefined = first; start !== undefined; ) {
       const { entries, more } = await this.#page(request, start, end)
@@ -63,7 +63,7 @@ export class ReplicaHasher {
       start = more ? `${entries[entries.length - 1]!.key}\x00` : undefined
     }
     const { appliedIndex } = this.#replicaOf(request).state
-    return { appliedIndex, hash: hash.digest('hex') }
+    return { appliedIndex, hash: Buffer.from(hash.digest()).toString('hex') }
   }
 
   #replicaOf({ rangeId, replicaId }: HashRequest): Replica {

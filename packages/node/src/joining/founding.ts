@@ -45,7 +45,7 @@ export interface FoundedIdentity {
 export type Admit = (token: string) => Promise<NodeId>
 
 type FoundingOptions = Pick<NodeConfig, 'founding' | 'peerAddress' | 'httpAddress' | 'locality' | 'release'>
-type FoundingPorts = Omit<NodePorts, 'busyMs' | 'logDisk' | 'openEngine'>
+type FoundingPorts = Omit<NodePorts, 'busyMs' | 'sha256' | 'logDisk' | 'openEngine'>
 
 const FOUNDER: NodeId = 1
 const ASK_MS = 500

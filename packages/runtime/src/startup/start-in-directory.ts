@@ -26,7 +26,7 @@ const CLOSE_TIMEOUT_MS = 3_000
 export async function startInDirectory(
   directory: NodeDirectory,
   config: Omit<NodeConfig, 'scrubMs' | 'release'>,
-  ports: Omit<NodePorts, 'busyMs' | 'identityDisk' | 'logDisk' | 'openEngine'>,
+  ports: Omit<NodePorts, 'busyMs' | 'sha256' | 'identityDisk' | 'logDisk' | 'openEngine'>,
 ): Promise<RunningNode> {
   const { identityDisk, logDisk, pin } = directory
   const knownBatch = await restoreProgress(identityDisk)
@@ -46,6 +46,7 @@ export async function startInDirectory(
     {
       ...ports,
       busyMs: busyMeter(),
+      sha256: () => process.getBuiltinModule('node:crypto').createHash('sha256'),
       logLinesDropped,
       observer,
       identityDisk,

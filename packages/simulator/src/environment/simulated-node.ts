@@ -3,6 +3,7 @@ import { CordilleraNode, diagnose, type FoundingConfig, IDENTITY_FILE } from '@c
 import type { Descriptor } from '@cordillera/ranges'
 import type { Replica, ReplicaObserver, ReplicasLimits } from '@cordillera/replicas'
 import { MemoryDisk, MemoryEngine, type WrittenAt } from '@cordillera/storage'
+import { sha256 } from '@noble/hashes/sha2.js'
 import type { RaftChecker } from '../checkers/raft-checker.js'
 import type { UpgradeChecker } from '../checkers/upgrade-checker.js'
 import { MachineClock } from './machine-clock.js'
@@ -177,6 +178,7 @@ export class SimulatedNode {
       {
         clock: process,
         busyMs: () => this.processor.busyMs,
+        sha256: () => sha256.create(),
         random: new SeededRandom(random.u32()),
         identityDisk: this.identityDisk,
         logDisk: this.logDisk,
