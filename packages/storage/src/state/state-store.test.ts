@@ -220,6 +220,22 @@ describe('the expiry index', () => {
     expect(fixture.engine.blockingReads).toBe(0)
   })
 
+  // Turns are long on a busy node, and a merge aborts unless a flush ends within seconds.
+  it('costs a flush as few turns for 200 small values as for one', async () => {
+    const fixture = await Fixture.start()
+    const defer = vi.spyOn(fixture.clock, 'defer')
+    const turnsToFlush = async (keys: Key[]): Promise<number> => {
+      putUntil(fixture, 1_000, keys)
+      fixture.store.advanceSafePoint(SafePoint.of(Number(fixture.replica(1).appliedIndex)))
+      defer.mockClear()
+      await fixture.flush()
+      return defer.mock.calls.length
+    }
+    await turnsToFlush(['b'])
+    const turns = await turnsToFlush(['b'])
+    expect(await turnsToFlush(Array.from({ length: 200 }, (_, i) => `b${i}`))).toBe(turns)
+  })
+
   it('keeps a stale row that a flush makes valid again during the walk', async () => {
     const fixture = await Fixture.start()
     putUntil(fixture, 1_000, ['b', 'c'])

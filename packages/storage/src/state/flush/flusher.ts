@@ -261,7 +261,7 @@ export class Flusher {
     const unread = slots.flat().filter((slot) => !writes.isPermanent(slot))
     const window = new ReadWindow(FETCHED_KEYS_MAX)
     for (let done = 0; done < unread.length; ) {
-      const keys = unread.slice(done, done + window.keys).map((slot) => writes.keyOf(slot))
+      const keys = unread.slice(done, done + FETCHED_KEYS_MAX).map((slot) => writes.keyOf(slot))
       const values = await this.#readReplaced(keys, window)
       for (const [i, older] of values.entries())
         if (typeof older === 'object' && older.expiresAt !== undefined)
