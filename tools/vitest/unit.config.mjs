@@ -21,14 +21,14 @@ const SLOW = [
   'packages/replicas/src/{replicas,snapshots/snapshots}.test.ts',
   'packages/router/src/transaction-view.test.ts',
   'packages/rpc/src/sockets/web-socket-transport.test.ts',
-  'packages/runtime/src/{leveldb/{classic-level-engine,engine-contract,*verif*},startup/start,tls/tls}.test.ts',
+  'packages/runtime/src/{leveldb/{classic-level-engine,engine-contract,verify-*},startup/start,tls/tls}.test.ts',
   'packages/server/src/{access/logins,hostile-clients,http-server,keys/batch-route,watch/watch-route}.test.ts',
   'packages/simulator/src/{checkers/linearizability,run-seed,scenarios/**/*}.test.ts',
   'packages/storage/src/{log/recovery,state/history}.test.ts',
   'bench/**/*.test.mjs',
 ]
 /** These mock modules or change the state of the process, so each file needs a process of its own. */
-const ISOLATED = ['packages/*/src/**/{backend,foreign-database,held-files,heap-growth,pauses}.test.ts']
+const ISOLATED = ['packages/*/src/**/{backend,foreign-database,held-files,heap-growth,pauses,table-verifier}.test.ts']
 
 /** Unit tests run against the sources, so they need no build. */
 export default defineConfig({
