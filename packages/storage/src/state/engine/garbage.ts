@@ -66,7 +66,7 @@ export class Garbage {
   /** The open snapshots of the engine, oldest first. They keep the rows of later batches alive. */
   readonly #snapshots = new Set<{ readonly batch: number }>()
   #unsavedBytes = 0
-  /** What was added since the last plan. */
+  /** The garbage added since the last plan. */
   #new = { bytes: 0, skippedBytes: 0 }
   #limits = AMPLE
 

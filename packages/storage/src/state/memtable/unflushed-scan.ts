@@ -31,7 +31,7 @@ export class UnflushedScan {
   #next: Key | undefined
   /** The key at which the first {@link copy} stopped. */
   readonly #pausedAt: Key | undefined
-  /** What the scan sees of the keys that were written since its start. */
+  /** The earlier writes of keys that have changed since the scan began. */
   readonly #overwritten = new Map<Key, Write | undefined>()
 
   constructor(
