@@ -75,7 +75,7 @@ describe('the handshake refuses', () => {
       peer.logged.some((fields) => fields.code === 'HANDSHAKE_REFUSED' && fields.by === 'peer'),
     )
     expect(peer.ups).toBe(0)
-    expect(node.process.log(1e6)).toContain('HANDSHAKE_REFUSED')
+    await eventually('the node logs the refusal', () => node.process.log(1e6).includes('HANDSHAKE_REFUSED'))
     await node.expectUnharmed()
   })
 })
