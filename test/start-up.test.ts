@@ -23,7 +23,8 @@ test('open() loads only the core of the bundle', async () => {
   const consoleFiles = files.filter((file) => readFileSync(file, 'latin1').includes('gzipBase64'))
   expect(consoleFiles).toEqual([])
   expect(files.reduce((bytes, file) => bytes + statSync(file).size, 0)).toBeLessThan(1_850_000)
-  const unneeded = /VirtualClock|replaceGlobals|class ClusterClient|function startNode|function diagnose\(/
+  const unneeded =
+    /VirtualClock|replaceGlobals|class ClusterClient|function startNode|function diagnose\(|NodeHealth = class/
   expect(files.filter((file) => unneeded.test(readFileSync(file, 'utf8')))).toEqual([])
   expect(builtIn).toContain('NativeModule fs')
   expect(builtIn.filter((name) => /^NativeModule (?:crypto|https?|tls)$/.test(name))).toEqual([])

@@ -5,7 +5,6 @@ import type { ReplicaObserver, ReplicasLimits } from '@cordillera/replicas'
 import type { RouterOptions } from '@cordillera/router'
 import type { Transport } from '@cordillera/rpc'
 import type { Disk, StateEngine, StateStoreOptions, SyncSample } from '@cordillera/storage'
-import type { diagnose } from './doctor/diagnose.js'
 import type { JoinStatus } from './joining/join-answers.js'
 import type { LastFailure, MemoryReport, SecurityReport } from './vitals/vitals-report.js'
 
@@ -95,8 +94,6 @@ export interface NodePorts {
   readonly authenticator?: Authenticator | undefined
   /** A standalone database has none. */
   readonly diagnostics?: Diagnostics
-  /** The checks of `doctor`. They are passed in so that a standalone database need not load them. */
-  readonly diagnose?: typeof diagnose
   /** For `doctor` and the metrics. */
   readonly security?: () => SecurityReport
   readonly memory?: () => MemoryReport

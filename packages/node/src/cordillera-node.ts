@@ -1,5 +1,6 @@
 import type { ClusterInfo, NodeInfo, RangeFilter, RangeList } from '@cordillera/api'
 import {
+  assert,
   CordilleraError,
   Deferred,
   type Diagnosis,
@@ -59,7 +60,7 @@ import type { NodeAddress } from './joining/join-messages.js'
 import { NodeMembership } from './joining/node-membership.js'
 import { PeerFile } from './joining/peer-file.js'
 import type { NodeMetrics } from './metrics/metric-list.js'
-import { NodeHealth } from './node-health.js'
+import type { NodeHealth } from './node-health.js'
 import { nodeRangeCall } from './node-range-call.js'
 import { ReplicatedIndexes } from './replicated-indexes.js'
 import { LatencyWindow } from './status/latency-window.js'
@@ -115,7 +116,7 @@ export class CordilleraNode {
   readonly failed: Promise<Error>
   /** The same cause. It is set before pending operations fail. */
   failure: Error | undefined
-  readonly health: NodeHealth
+  readonly #health: NodeHealth | undefined
   readonly #ports: NodePorts
   readonly #log: RaftLog
   readonly #state: StateStore
@@ -147,8 +148,11 @@ export class CordilleraNode {
   #phase: 'running' | 'draining' | 'closed' = 'running'
   readonly #failed = new Deferred<Error>()
 
-  /** Resolves once the node belongs to a cluster and its replicas are open. Has no timeout. */
-  static async start(config: NodeConfig, given: NodePorts): Promise<CordilleraNode> {
+  /**
+   * Resolves once the node belongs to a cluster and its replicas are open. Has no timeout.
+   * Nobody can ask a standalone node for its health. It passes no `Health`, and so does not load it.
+   */
+  static async start(config: NodeConfig, given: NodePorts, Health?: typeof NodeHealth): Promise<CordilleraNode> {
     const damage = await DamageHistory.open(given.identityDisk, given.clock)
     const ports = { ...given, logger: damage.wrap(given.logger) }
     const { clock, logger, transport } = ports
@@ -203,19 +207,8 @@ export class CordilleraNode {
       await createFoundingReplicas({ state, log, founding }, identity)
       const peerFile = new PeerFile(ports.identityDisk, logger)
       const remembered = await peerFile.read()
-      const node = new CordilleraNode({
-        config,
-        ports,
-        identity,
-        protocol,
-        state,
-        log,
-        links,
-        fsyncs,
-        peerFile,
-        remembered,
-        damage,
-      })
+      const parts = { config, ports, identity, protocol, state, log, links, fsyncs, peerFile, remembered, damage }
+      const node = new CordilleraNode(parts, Health)
       replicas = node.#replicas
       node.#attach(founding, config)
       node.#begin()
@@ -227,7 +220,7 @@ export class CordilleraNode {
     }
   }
 
-  private constructor(deps: OpenedParts) {
+  private constructor(deps: OpenedParts, Health: typeof NodeHealth | undefined) {
     const { config, ports, identity, protocol, state, log, links, fsyncs, peerFile, remembered, damage } = deps
     const { clock, random, logger, transport } = ports
     this.identity = identity
@@ -253,7 +246,7 @@ export class CordilleraNode {
       logger,
       onFatal: (error) => this.fail(error),
       knownNodes: nodes,
-      peerWallMs: () => this.health.vitals.clockMonitor.peerWallMs(),
+      peerWallMs: () => this.#health?.vitals.clockMonitor.peerWallMs(),
       returnMs,
     })
     const ranges = new RangeDirectory({
@@ -319,7 +312,7 @@ export class CordilleraNode {
     const { stores } = replicas
     this.syncReads = new SyncReads(replicas, this.#oracle, clock)
     const core = { nodeId, identity, clock, random, logger, links, calls, router, replicas, stores, state, nodes }
-    const decommissioned = () => this.health.vitals.decommissioned
+    const decommissioned = () => this.#health?.vitals.decommissioned ?? []
     this.#members = new NodeMembership({ ...core, config, transport, peerFile, remembered, decommissioned })
     this.#watches = new NodeWatches({
       ...core,
@@ -365,29 +358,35 @@ export class CordilleraNode {
       onAnswer: (answer) => this.#onHeartbeatAnswer(answer),
     })
     this.#served = new ServedRanges(cluster)
-    this.health = new NodeHealth({
-      ...cluster,
-      config,
-      ports,
-      protocol,
-      log,
-      fsyncs,
-      damage,
-      transport,
-      loop: this.#utilization,
-      oracle: this.#oracle,
-      timestamps: this.#timestamps,
-      heartbeats: this.#heartbeats,
-      served: this.#served,
-      driver: this.driver,
-      upgrades: this.upgrades,
-      scrub: operations.scrub,
-      watches: this.#watches,
-      backups,
-      space: this.#space,
-      membership: () => (this.#phase === 'draining' ? 'draining' : this.#membership),
-    })
-    calls.handle(DRAINING, (_, from) => void replicas.leaderships.drainingNodes.add(from))
+    this.#health =
+      Health &&
+      new Health({
+        ...cluster,
+        config,
+        ports,
+        protocol,
+        log,
+        fsyncs,
+        damage,
+        transport,
+        loop: this.#utilization,
+        oracle: this.#oracle,
+        timestamps: this.#timestamps,
+        heartbeats: this.#heartbeats,
+        served: this.#served,
+        driver: this.driver,
+        upgrades: this.upgrades,
+        scrub: operations.scrub,
+        watches: this.#watches,
+        backups,
+        space: this.#space,
+        membership: () => (this.#phase === 'draining' ? 'draining' : this.#membership),
+      })
+  }
+
+  get health(): NodeHealth {
+    assert(this.#health !== undefined, 'a standalone node does not report its health')
+    return this.#health
   }
 
   cluster(): Promise<ClusterInfo> {
@@ -517,8 +516,8 @@ export class CordilleraNode {
     this.#timers = [
       everyTick(clock, SECOND_MS, () => this.#onSecond()),
       everyTick(clock, SPACE_CHECK_MS, () => this.#space.measure()),
-      this.health.vitals.start(),
     ]
+    if (this.#health !== undefined) this.#timers.push(this.#health.vitals.start())
     if (Number.isFinite(this.#replicas.intents.bytesMax))
       this.#timers.push(everyTick(clock, INTENT_GOSSIP_MS, () => this.#intentGossip.broadcast()))
     this.#members.start()
@@ -565,6 +564,7 @@ export class CordilleraNode {
     const loginOf = authenticator && ((client: NodeId) => transport.loginOf?.(client))
     const replicas = this.#replicas
     const calls = this.#calls
+    calls.handle(DRAINING, (_, from) => void replicas.leaderships.drainingNodes.add(from))
     const welcome = (): Welcome => {
       const members = this.#members.servingAddresses()
       const hears = members
@@ -618,7 +618,7 @@ export class CordilleraNode {
     this.#heartbeats.onSecond(isSweep)
     this.#replicatedIndexes.onSecond()
     this.#served.onSecond()
-    this.health.onSecond()
+    this.#health?.onSecond()
     void this.#damage.save()
     this.driver.onRound()
     this.#rows.onSecond()
@@ -632,8 +632,8 @@ export class CordilleraNode {
   #onLinkUp(node: NodeId, incarnation: Incarnation): void {
     // Recoveries must be the first thing that the peer hears.
     this.operations.recoveryMonitor.onLinkUp(node)
-    this.health.vitals.clockMonitor.onLinkUp(node)
-    this.health.vitals.linkMonitor.onLinkUp(node, incarnation)
+    this.#health?.vitals.clockMonitor.onLinkUp(node)
+    this.#health?.vitals.linkMonitor.onLinkUp(node, incarnation)
     this.#replicas.dispatcher.onLinkUp(node)
     this.#members.onLinkUp(node)
     this.access.onLinkUp()
@@ -648,7 +648,7 @@ export class CordilleraNode {
     this.#replicas.dispatcher.onLinkDown(node)
     this.#intentGossip.onLinkDown(node)
     const isAnnounced = this.#replicas.leaderships.drainingNodes.has(node)
-    this.health.vitals.onLinkDown(node, isAnnounced)
+    this.#health?.vitals.onLinkDown(node, isAnnounced)
     if (!isAnnounced) this.#served.onPeerLost()
   }
 
@@ -658,7 +658,7 @@ export class CordilleraNode {
 
   #onHeartbeatAnswer(answer: HeartbeatAnswer): void {
     const { membership, settings, wantsSplitKeys, isLoadShifting } = answer
-    this.health.onHeartbeatAnswer(answer)
+    this.#health?.onHeartbeatAnswer(answer)
     this.#membership = membership
     this.#load.isLoadShifting = isLoadShifting === true
     if (settings !== undefined) {

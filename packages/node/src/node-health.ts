@@ -1,8 +1,9 @@
 import type { ClusterInfo, Heat, NodeInfo, Overview, RangeFilter, RangeList, Traffic } from '@cordillera/api'
-import { type Diagnosis, type Finding, InvariantViolation } from '@cordillera/base'
+import type { Diagnosis, Finding } from '@cordillera/base'
 import type { HeartbeatAnswer } from '@cordillera/cluster'
 import type { NodeConfig, NodePorts } from './config.js'
 import { collectFacts } from './doctor/collect-facts.js'
+import { diagnose } from './doctor/diagnose.js'
 import { Facts } from './doctor/facts.js'
 import { type MetricSources, type NodeMetrics, readMetrics } from './metrics/metric-list.js'
 import { ReplicaCensus } from './metrics/replica-census.js'
@@ -62,11 +63,8 @@ export class NodeHealth {
   }
 
   onSecond(): void {
-    const { peerAddress, httpAddress } = this.#deps.config
     this.#census.onSecond()
     this.vitals.onSecond()
-    // Nobody can ask a standalone database for its heat or traffic.
-    if (peerAddress === '' && httpAddress === '') return
     this.#heat.onSecond()
     this.#traffic.onSecond()
   }
@@ -84,11 +82,11 @@ export class NodeHealth {
 
   async cluster(): Promise<ClusterInfo> {
     const facts = await this.#facts()
-    return describeCluster(facts.view, this.#diagnose(facts).findings)
+    return describeCluster(facts.view, diagnose(facts).findings)
   }
 
   async doctor(): Promise<Diagnosis> {
-    return this.#diagnose(await this.#facts())
+    return diagnose(await this.#facts())
   }
 
   async nodes(): Promise<NodeInfo[]> {
@@ -115,7 +113,7 @@ export class NodeHealth {
     let last = this.#lastFindings
     if (facts.isClear || last === undefined || clock.now() - last.atMs > FINDINGS_KEPT_MS) {
       if (!facts.isClear) facts = await this.#facts()
-      last = { findings: this.#diagnose(facts).findings, atMs: clock.now() }
+      last = { findings: diagnose(facts).findings, atMs: clock.now() }
       this.#lastFindings = last
     }
     return describeOverview(facts, describeCluster(facts.view, last.findings))
@@ -127,12 +125,6 @@ export class NodeHealth {
 
   traffic(): Promise<Traffic> {
     return this.#traffic.collect()
-  }
-
-  #diagnose(facts: Facts): Diagnosis {
-    const { diagnose } = this.#deps.ports
-    if (diagnose === undefined) throw new InvariantViolation('a standalone database has no doctor')
-    return diagnose(facts)
   }
 
   #facts(): Promise<Facts> {

@@ -1,5 +1,5 @@
 import { everyTick, waitAtMost } from '@cordillera/base'
-import { CordilleraNode, type NodeConfig, type NodePorts } from '@cordillera/node'
+import { CordilleraNode, type NodeConfig, type NodeHealth, type NodePorts } from '@cordillera/node'
 import type { SyncSample } from '@cordillera/storage'
 import { busyMeter } from '../platform/available-cores.js'
 import { logLinesDropped } from '../platform/log-output.js'
@@ -27,6 +27,7 @@ export async function startInDirectory(
   directory: NodeDirectory,
   config: Omit<NodeConfig, 'scrubMs' | 'release'>,
   ports: Omit<NodePorts, 'busyMs' | 'sha256' | 'identityDisk' | 'logDisk' | 'openEngine'>,
+  Health?: typeof NodeHealth,
 ): Promise<RunningNode> {
   const { identityDisk, logDisk, pin } = directory
   const knownBatch = await restoreProgress(identityDisk)
@@ -53,6 +54,7 @@ export async function startInDirectory(
       logDisk,
       openEngine: (how) => directory.openEngine(how),
     },
+    Health,
   )
   onProgress = await trackProgress(identityDisk, node, ports.clock)
   const checkDirectory = (): void => {

@@ -1,5 +1,5 @@
 import { Budget, CordilleraError, type Logger } from '@cordillera/base'
-import { diagnose, isGreeting, NODE_METRICS } from '@cordillera/node'
+import { isGreeting, NODE_METRICS, NodeHealth } from '@cordillera/node'
 import { Authenticator } from '@cordillera/ranges'
 import { defaultReplicasLimits } from '@cordillera/replicas'
 import {
@@ -168,8 +168,8 @@ async function startOnce(
         memory: () => memoryMonitor.report(),
         authenticator,
         diagnostics: recorder,
-        diagnose,
       },
+      NodeHealth,
     )
     const { node, pin } = running
     server.gate.serve(node)

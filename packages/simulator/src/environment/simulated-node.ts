@@ -1,5 +1,5 @@
 import { Budget, CordilleraError, type LogFields, type Logger, type Random, SeededRandom } from '@cordillera/base'
-import { CordilleraNode, diagnose, type FoundingConfig, IDENTITY_FILE } from '@cordillera/node'
+import { CordilleraNode, type FoundingConfig, IDENTITY_FILE, NodeHealth } from '@cordillera/node'
 import type { Descriptor } from '@cordillera/ranges'
 import type { Replica, ReplicaObserver, ReplicasLimits } from '@cordillera/replicas'
 import { MemoryDisk, MemoryEngine, type WrittenAt } from '@cordillera/storage'
@@ -191,10 +191,10 @@ export class SimulatedNode {
         },
         transport: new VirtualTransport({ host, clock: process, budget: this.budget }),
         logger: this.#logger(process),
-        diagnose,
         // Rolled-back replicas have lost durable data by design, so the checker skips them.
         ...(this.isOutdated ? {} : { observer: { replicas: this.#observer(checks) } }),
       },
+      NodeHealth,
     ).then(
       (node) => this.#onStarted(process, node),
       (error) => this.#onFailed(process, error),
