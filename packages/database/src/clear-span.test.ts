@@ -1,5 +1,6 @@
+import { setImmediate } from 'node:timers/promises'
 import { CordilleraError, type Key } from '@cordillera/base'
-import type { ScanPlan } from '@cordillera/ranges'
+import { type KeySpan, type ScanPlan, spanContains } from '@cordillera/ranges'
 import { beforeEach, describe, expect, it, vi } from 'vitest'
 import { clearSpan } from './clear-span.js'
 import type { DatabaseStore, WriteOperation } from './database-store.js'
@@ -76,6 +77,29 @@ it.each([
   await clearSpan(wide, { span: { start: 'k00000', end: 'k03000' }, reverse, limit, version: async () => 1 })
   expect(batches.flat().sort()).toEqual(reverse ? keys.slice(-count) : keys.slice(0, count))
   expect(wide.scan.mock.calls.length).toBeLessThan(10)
+})
+
+it.each([false, true])('a clear holds what it will read, but not what it deletes (reverse: %s)', async (reverse) => {
+  const bounds = [...keysOf('h', 10_000).filter((_, i) => i < 5 || i === 9_995), 'z']
+  const parts = bounds.map((end, i) => ({ start: bounds[i - 1] ?? 'a', end }))
+  const held: KeySpan[] = [{ start: 'a', end: 'z' }]
+  const isHeld = (key: Key) => held.some((span) => spanContains(span, key))
+  const checked: DatabaseStore = {
+    ...store,
+    splitByRange: () => [...parts],
+    scan: async (plan) => {
+      const page = await store.scan(plan)
+      await setImmediate()
+      expect(keys.filter((key) => spanContains(plan, key)).every(isHeld)).toBe(true)
+      return page
+    },
+    write: (operations) => {
+      expect(operations.some(({ key }) => isHeld(key))).toBe(false)
+      return store.write(operations)
+    },
+  }
+  await clearSpan(checked, { span: held[0]!, reverse, limit: -1, version: async () => 1, held })
+  expect(batches.flat().sort()).toEqual(keys)
 })
 
 it('a clear goes range by range if a wider scan times out', async () => {

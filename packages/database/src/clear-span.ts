@@ -11,6 +11,8 @@ export interface ClearPlan {
   /** Once it is aborted, no further batch is sent. */
   readonly signal?: AbortSignal | null | undefined
   readonly version: () => Promise<Version>
+  /** The snapshot's spans. They shrink, or flushes would keep every deleted value for it. */
+  readonly held?: KeySpan[]
 }
 
 /** Applying a batch of this size blocks a replica for a few milliseconds. */
@@ -26,17 +28,23 @@ export async function clearSpan(store: DatabaseStore, plan: ClearPlan): Promise<
   // Nodes check each delete, but a denied call should not delete the allowed part.
   if (store.checkWritable !== undefined) await store.checkWritable(span)
   let left = limit < 0 ? Number.POSITIVE_INFINITY : limit
+  let unstarted = span
+  const readers = new Set<PageReader>()
   const clearPart = async (part: KeySpan): Promise<void> => {
+    unstarted = reverse ? { start: span.start, end: part.start } : { start: part.end, end: span.end }
     const pages = { values: false, limit: left, pageEntries: BATCH_KEYS_MAX }
     const reader = new PageReader({ store, span: part, reverse, version, ...pages })
+    readers.add(reader)
     try {
       for (let page = await reader.next(1); page.length > 0; page = await reader.next(1)) {
         signal?.throwIfAborted()
         left -= page.length
+        plan.held?.splice(0, plan.held.length, unstarted, ...Array.from(readers, ({ remaining }) => remaining))
         await store.write(page.map(({ key }) => ({ key, value: undefined })))
       }
     } finally {
       await reader.close()
+      readers.delete(reader)
     }
   }
   const parts = reverse ? store.splitByRange(span).reverse() : store.splitByRange(span)

@@ -167,10 +167,11 @@ export class OrderedCalls {
     })
     // An earlier snapshot would show the keys that earlier calls of `clear` are deleting.
     await free
-    const snapshot = borrowSnapshot(options, store) ?? ownSnapshot(store.openSnapshot(undefined, [span]))
+    const held = [span]
+    const snapshot = borrowSnapshot(options, store) ?? ownSnapshot(store.openSnapshot(undefined, held))
     try {
       const { reverse, limit, signal } = options
-      await clearSpan(store, { span, reverse, limit, signal, version: () => snapshot.version() })
+      await clearSpan(store, { span, reverse, limit, signal, held, version: () => snapshot.version() })
     } finally {
       this.#order.endClear(hold)
       await snapshot.close()

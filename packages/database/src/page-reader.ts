@@ -43,6 +43,11 @@ export class PageReader {
     this.#pageEntries = options.pageEntries ?? FIRST_PAGE_ENTRIES
   }
 
+  /** Includes a page that is still being read. */
+  get remaining(): KeySpan {
+    return this.#remaining
+  }
+
   /** Returns an empty page at the end. `wanted` is a hint, not a limit. */
   async next(wanted: number): Promise<readonly ScanEntry[]> {
     const prefetched = this.#prefetched

@@ -26,7 +26,7 @@ export type SnapshotSource = Pick<Snapshots, 'open' | 'close'>
 export class Snapshots {
   readonly #clock: Clock
   readonly #client: Client
-  /** The spans of each user of a snapshot. */
+  /** The spans of each user of a snapshot. A user may shrink its array, so never copy that. */
   readonly #uses = new Map<Version, Spans[]>()
   /** The idle snapshots, merged by the second in which they expire. */
   readonly #idle = new Map<number, SafePoint>()

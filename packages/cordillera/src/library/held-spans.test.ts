@@ -2,6 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { SafePoint } from '@cordillera/ranges'
 import { expect, it, vi } from 'vitest'
 import { simulate } from '../simulate.js'
+import { BackendStore } from './backend-store.js'
 
 it("a client's slow iterator keeps its snapshot, and holds only its own sublevel", () =>
   simulate({ seeds: '1', faults: [] }, async (sim) => {
@@ -25,4 +26,27 @@ it("a client's slow iterator keeps its snapshot, and holds only its own sublevel
     max.mockRestore()
     expect(safePoint.at('default\0!jobs!a')).toBeLessThan(safePoint.at('default\0!logs!a'))
     await iterator.close()
+  }))
+
+it('a slow clear holds only the keys that it has yet to read', () =>
+  simulate({ seeds: '1', faults: [] }, async (sim) => {
+    const db = sim.connect()
+    const keys = Array.from({ length: 4_100 }, (_, i) => `${i}`.padStart(4, '0'))
+    await db.batch(keys.map((key) => ({ type: 'put', key, value: '' })))
+    const { restore } = BackendStore.prototype
+    const slow = vi.spyOn(BackendStore.prototype, 'restore').mockImplementation(function (this: BackendStore, ...args) {
+      return sleep(4_000).then(() => restore.apply(this, args))
+    })
+    const max = vi.spyOn(SafePoint.prototype, 'max')
+    const clearing = db.clear()
+    await sleep(500)
+    // The safe point advances only with new timestamps.
+    await sim.connect().put('other', '')
+    await sleep(3_000)
+    const [safePoint] = max.mock.lastCall!
+    max.mockRestore()
+    await clearing
+    slow.mockRestore()
+    expect(safePoint.at('default\x004099')).toBeLessThan(safePoint.at('default\x000000'))
+    expect(await db.keys().all()).toEqual(['other'])
   }))
