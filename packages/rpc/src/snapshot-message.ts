@@ -37,7 +37,7 @@ export interface SnapshotCancelled extends StreamMessage {
 
 export interface SnapshotCredit extends StreamMessage {
   readonly kind: 'snapshot-credit'
-  /** The number of additional chunks that the sender may send. */
+  /** The number of additional chunks that the sender may send. 0 while queued or installing. */
   readonly chunks: number
 }
 

@@ -121,6 +121,9 @@ export class SnapshotReceiver {
       earlier.heardAt = this.#shared.clock.now()
       earlier.span = span
       earlier.isRepair = isRepair
+      // An empty credit tells the sender that only other snapshots keep it waiting.
+      const isQueued = earlier.phase === 'waiting' && [...this.#streams].some(({ phase }) => phase !== 'waiting')
+      if (isQueued && !this.#isOccupied(earlier, span)) this.#tryGrant(earlier, 0)
       return
     }
     const isKnown = this.#registry.active.get(rangeId)?.replicaId === to

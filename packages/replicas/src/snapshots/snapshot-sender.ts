@@ -21,7 +21,7 @@ interface Stream {
   /** An estimate of the range's size. */
   bytes: number
   sentBytes: number
-  /** When it last got further than all earlier streams to the peer. */
+  /** When it last got further than all earlier streams to the peer, or had a reason to wait. */
   advancedAt?: number
   credits: number
   /** Undefined until the first credit. */
@@ -48,8 +48,10 @@ const IDLE_TIMEOUT_MS = 60_000
 const OFFER_MS = 5_000
 /** How long the entries after an installed snapshot are kept for a receiver that gains no ground. */
 const FOLLOW_MS = 30_000
-/** A stream counts as advancing for this long after a chunk. */
-const ADVANCING_MS = 5_000
+/** A stream counts as advancing for this long after a chunk or an empty credit. */
+const ADVANCING_MS = 2 * OFFER_MS
+/** After this many attempts, waiting no longer counts as progress. */
+const ATTEMPTS_MAX = 3
 const RETRY_MS = 20
 /** With fewer voters, a range cannot lose one. */
 const SAFE_VOTERS_MIN = 3
@@ -57,7 +59,7 @@ const SAFE_VOTERS_MIN = 3
 /**
  * Streams snapshots to peers that cannot catch up from the log, one stream per peer.
  *
- * The sender repeats its offer until the first credit arrives, and only then opens the snapshot.
+ * The sender repeats its offer until it may send a chunk, and only then opens the snapshot.
  * While a chunk waits for the rate limit or the link, the offer doubles as a keep-alive. However
  * the stream ends, Raft goes back to probing the peer.
  */
@@ -68,7 +70,7 @@ export class SnapshotSender {
   /** Peers that have recently installed a snapshot and are catching up from the log. */
   readonly #following = new Map<ReplicaId, Follower>()
   /** The most that one stream has sent, so that a copy that keeps restarting shows no progress. */
-  readonly #furthest = new WeakMap<Replica, Pick<Stream, 'peer' | 'sentBytes'>>()
+  readonly #furthest = new WeakMap<Replica, { peer: ReplicaId; sentBytes: number; attempts: number }>()
   #lastId = 0
 
   constructor(shared: StoreContext, rate: TokenBucket) {
@@ -96,7 +98,8 @@ export class SnapshotSender {
     stream.heardAt = this.#shared.clock.now()
     if (message.kind === 'snapshot-credit') {
       stream.credits += message.chunks
-      void this.#pump(stream)
+      if (message.chunks > 0) void this.#pump(stream)
+      else if (this.#mayWait(stream)) stream.advancedAt = stream.heardAt
       return
     }
     const { logger, counts } = this.#shared
@@ -133,12 +136,13 @@ export class SnapshotSender {
     }
   }
 
-  /** True if the replica's snapshot for the node advances, or waits for the rate limit or link. */
+  /** True if the replica's snapshot for the node advances, or waits for a busy node or link. */
   isSending(replica: Replica, node: NodeId): boolean {
     const sinceMs = this.#shared.clock.now() - ADVANCING_MS
     const isAdvancing = ({ advancedAt = sinceMs }: Stream): boolean => advancedAt > sinceMs
+    const isHeldUp = (one: Stream): boolean => this.#isHeldUp(one) && this.#mayWait(one)
     return [...this.#streams.values()].some(
-      (one) => one.replica === replica && one.node === node && (isAdvancing(one) || this.#isHeldUp(one)),
+      (one) => one.replica === replica && one.node === node && (isAdvancing(one) || isHeldUp(one)),
     )
   }
 
@@ -166,6 +170,11 @@ export class SnapshotSender {
 
   #isHeldUp({ release, node, id }: Stream): boolean {
     return release !== undefined || this.#shared.links.isWaiting?.(node, 'chunks', id) === true
+  }
+
+  #mayWait({ replica, peer }: Stream): boolean {
+    const furthest = this.#furthest.get(replica)
+    return furthest?.peer !== peer || furthest.attempts <= ATTEMPTS_MAX
   }
 
   #checkProgress(peer: ReplicaId, { replica, index, lag: lagBefore, until }: Follower): void {
@@ -201,6 +210,9 @@ export class SnapshotSender {
     stream.isPumping = true
     try {
       if (stream.opening === undefined) {
+        const earlier = this.#furthest.get(stream.replica)
+        if (earlier?.peer === stream.peer) earlier.attempts++
+        else this.#furthest.set(stream.replica, { peer: stream.peer, sentBytes: 0, attempts: 1 })
         // Pin the log now. The snapshot will be at or after this index.
         stream.index = stream.replica.state.flushedIndex
         stream.opening = this.#shared.state.openSnapshot(stream.replica.state, {
@@ -257,7 +269,7 @@ export class SnapshotSender {
     const { replica, peer, sentBytes } = stream
     const furthest = this.#furthest.get(replica)
     if (furthest?.peer === peer && furthest.sentBytes >= sentBytes) return
-    this.#furthest.set(replica, { peer, sentBytes })
+    if (furthest?.peer === peer) furthest.sentBytes = sentBytes
     stream.advancedAt = this.#shared.clock.now()
   }
 

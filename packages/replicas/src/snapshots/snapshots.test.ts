@@ -405,6 +405,43 @@ describe('a new replica', () => {
     await stores.until(isCopying, 'a chunk that the first attempt did not send')
   })
 
+  it('counts as being copied while it is installed, or queued behind another snapshot', async () => {
+    const { stores, range } = await open(1)
+    const { state } = stores.stores.get(4)!
+    const install = state.installSnapshot.bind(state)
+    vi.spyOn(state, 'installSnapshot').mockImplementationOnce((...args) =>
+      sleep(stores.clock, 60_000).then(() => install(...args)),
+    )
+    const ranges = [range, stores.descriptors[0]!]
+    for (const [i, one] of ranges.entries())
+      await propose(stores, one, { kind: 'add-learner', replicaId: 100 + i, nodeId: 4 })
+    await stores.pass(10_000)
+    for (let second = 0; second < 30; second++) {
+      await stores.pass(1_000)
+      for (const one of ranges) {
+        const leader = stores.leaderOf(one.rangeId)!
+        expect(leader.replicas.isCopying(replicaAt(leader, one))).toBe(true)
+      }
+    }
+    await stores.pass(30_000)
+    expect(state.replicas.size).toBe(2)
+  })
+
+  it('stops counting as being copied if it keeps restarting at the rate limit', async () => {
+    const { stores, range, leader } = await open(1)
+    leader.replicas.snapshotRate.bytesPerSec = 1_000
+    leader.replicas.snapshotRate.claim(1_000_000, stores.clock.now())
+    await propose(stores, range, { kind: 'add-learner', replicaId: 100, nodeId: 4 })
+    const answers: boolean[] = []
+    for (let attempt = 0; attempt < 5; attempt++) {
+      await stores.pass(10_000)
+      answers.push(leader.replicas.isCopying(replicaAt(leader, range)))
+      stores.isolate(4)
+      stores.rejoin(4)
+    }
+    expect(answers).toEqual([true, true, true, false, false])
+  })
+
   it('never reuses an id or joins a store that has an active replica of its range', async () => {
     const { stores, range, leader } = await open()
     const other = [...stores.stores.values()].find((store) => store !== leader)!
