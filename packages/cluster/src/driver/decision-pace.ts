@@ -1,4 +1,4 @@
-const PAUSE_MS_PER_RANGE = 0.5
+export const PAUSE_MS_PER_RANGE = 0.5
 const IDLE_MS_PER_RANGE = 32 * PAUSE_MS_PER_RANGE
 const IDLE_MS_MAX = 180_000
 

@@ -41,7 +41,7 @@ import { BoundaryPins } from '../tables/boundary-pins.js'
 import { readSettings } from '../tables/cluster-settings.js'
 import { inheritMembership, Memberships } from '../tables/memberships.js'
 import type { ClusterMembers } from '../tables/node-registry.js'
-import { DecisionPace } from './decision-pace.js'
+import { DecisionPace, PAUSE_MS_PER_RANGE } from './decision-pace.js'
 import { isInPicture, operatorOf } from './operators-in-picture.js'
 
 export interface PlacementDriverDeps {
@@ -94,6 +94,7 @@ export class DriverTerm {
   #settings: ClusterSettings | undefined
   #refreshedAtMs = Number.NEGATIVE_INFINITY
   #shiftingUntilMs = Number.NEGATIVE_INFINITY
+  #extraRoundFromMs = Number.NEGATIVE_INFINITY
   #readsStarted = 0
   #newestRead = 0
   #surveyAtMs: number | undefined
@@ -128,7 +129,9 @@ export class DriverTerm {
       },
       abandon: (task) => (isNodeTask(task) ? this.#nodeTasks.abandon(task) : abandonRangeTask(operations, task)),
     }
-    this.operators = new Operators({ ...deps, actions })
+    // Start the next copy at once, instead of leaving both nodes idle until the next round.
+    const onMoved = () => clock.now() >= this.#extraRoundFromMs && this.onRound()
+    this.operators = new Operators({ ...deps, actions, onMoved })
     void this.#load()
   }
 
@@ -164,6 +167,7 @@ export class DriverTerm {
     const picture = this.#tryPicture()
     if (picture === undefined) return
     this.#cancelHopeless(picture)
+    this.#extraRoundFromMs = nowMs + PAUSE_MS_PER_RANGE * picture.ranges.length
     const decisions = decide(picture)
     for (const decision of decisions) void this.#startOperator(decision)
     if (decisions.some(({ operator, code }) => code === 'load' && operator.kind !== 'transfer-leader'))
@@ -302,6 +306,8 @@ export class DriverTerm {
         startIsPinned: this.#initialStarts.has(start) || this.#pins.has(start) || followsGap,
       }
     })
+    // A node that appears in a later picture has just joined, and gets its grace period.
+    const isFirstPicture = this.#contacts.size === 0
     const nodes = members.registered().map(({ nodeId, machine, cores, peerAddress, locality }) => ({
       nodeId,
       machine,
@@ -309,21 +315,23 @@ export class DriverTerm {
       peerAddress,
       locality: parseLocality(locality) ?? [],
       membership: this.membershipOf(nodeId),
-      contact: this.#contact(nodeId, nowMs),
+      contact: this.#contact(nodeId, nowMs, isFirstPicture),
       isUnhealthy: !stores.isHealthy(nodeId),
       utilization: this.#index.utilizationOf(nodeId),
       isGateway: this.#index.isGateway(nodeId),
     }))
     const underWay = new Map(this.#planning)
+    const copied = new Set<RangeId>()
     for (const { task, state, isLast } of this.operators.recent(REPORT_DELAY_MS, BACK_OFF_MS)) {
       // A range in recovery has no leader, so the rules leave it alone anyway.
       if (isNodeTask(task) || task.kind === 'recover') continue
       // Do not wait for an effect that a later operator may have undone.
       const isOver = state === 'done' && (!isLast || isInPicture(task, this.#index))
       if (!isOver) underWay.set(task.rangeId, operatorOf(task, this.#index))
+      if (!isOver && state === 'done') copied.add(task.rangeId)
     }
     const settings = placementSettings(this.#settings, founded.length)
-    return { nowMs, settings, nodes, ranges, underWay: [...underWay.values()] }
+    return { nowMs, settings, nodes, ranges, underWay: [...underWay.values()], copied }
   }
 
   #canShareLoad(): boolean {
@@ -376,11 +384,11 @@ export class DriverTerm {
     return this.#deps.calls.canReach(nodeId) && nowMs - heardAtMs < SILENT_MS
   }
 
-  #contact(nodeId: NodeId, nowMs: number): NodePicture['contact'] {
+  #contact(nodeId: NodeId, nowMs: number, isFirstPicture: boolean): NodePicture['contact'] {
     const kind = this.#isLive(nodeId, nowMs) ? 'up' : 'down'
     const known = this.#contacts.get(nodeId)
     if (known?.kind === kind) return known
-    const contact = { kind, sinceMs: known === undefined ? this.#startedAtMs : nowMs } as const
+    const contact = { kind, sinceMs: isFirstPicture ? this.#startedAtMs : nowMs } as const
     this.#contacts.set(nodeId, contact)
     return contact
   }

@@ -30,6 +30,7 @@ export interface OperatorsDeps {
   readonly actions: OperatorActions
   readonly clock: Clock
   readonly logger: Logger
+  onMoved?(): void
 }
 
 interface Stored {
@@ -327,6 +328,7 @@ export class Operators {
     this.#finished.push(ended)
     this.#recent.set(operatorId, ended)
     running.ended.resolve()
+    if (state === 'done' && ended.task.kind === 'change-replicas') this.#deps.onMoved?.()
     await this.#pruneFinished()
   }
 

@@ -1,4 +1,4 @@
-import type { Key, NodeId } from '@cordillera/base'
+import type { Key, NodeId, RangeId } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
 import type { Locality } from './locality.js'
 import type { OnMachine } from './machines.js'
@@ -14,6 +14,8 @@ export interface ClusterPicture {
   readonly ranges: readonly RangePicture[]
   /** At most one per range. Each stays listed until `ranges` shows its effect or it fails. */
   readonly underWay: readonly Operator[]
+  /** Ranges whose operator is listed although it has succeeded. It sends no more data. */
+  readonly copied?: ReadonlySet<RangeId>
 }
 
 /** A `draining` node gives up leaderships; a `decommissioning` node its replicas too. */

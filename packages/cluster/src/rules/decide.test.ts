@@ -40,6 +40,14 @@ describe('the number of replicas', () => {
     expect(decided({ nodes: flat(3), ranges: [[1, 2]] })).toEqual(['under-replicated: add 2 to 3'])
   })
 
+  it('grows on idle nodes first, but not at the cost of a more urgent repair', () => {
+    const ranges = [[1], [1, 2], [1, 3]]
+    const underWay: Operator[] = [{ kind: 'add-replica', rangeId: 2, to: 3 }]
+    expect(decided({ nodes: flat(3), ranges, underWay })[0]).toBe('under-replicated: add 4 to 2')
+    const leaving: SmallPicture = { nodes: flat(4), states: { 4: 'decommissioning' }, underWay, ranges: [] }
+    expect(decided({ ...leaving, ranges: [[1], [1, 2], [1, 3, 4]] })[0]).toBe('under-replicated: add 3 to 3')
+  })
+
   it('does not become even unless it can become odd again', () => {
     const small: SmallPicture = { nodes: flat(3), states: { 3: 'down' }, ranges: [[1]] }
     expect(decided(small)).toEqual([])

@@ -113,10 +113,16 @@ class DecisionRound {
       const urgency = repairUrgency(this.#cluster, range)
       if (urgency !== undefined) byUrgency[urgency]!.push(range)
     }
-    for (const range of byUrgency.flat()) {
+    // A node receives one snapshot at a time, so a sender's few moves go to idle nodes first.
+    for (const ranges of byUrgency) for (const mayQueue of [false, true]) this.#repairAll(ranges, mayQueue)
+  }
+
+  #repairAll(ranges: readonly ProjectedRange[], mayQueue: boolean): void {
+    const isQueued = ({ operator }: Action) => 'to' in operator && this.#cluster.node(operator.to)!.receiving.moves > 0
+    for (const range of ranges) {
       const choice = chooseRepair(this.#cluster, range)
       if (choice === 'enough-under-way' || choice === 'leads') this.#isRepairing = true
-      if (typeof choice !== 'string') this.#take('keep-replicas', choice)
+      if (typeof choice !== 'string' && (mayQueue || !isQueued(choice))) this.#take('keep-replicas', choice)
     }
   }
 

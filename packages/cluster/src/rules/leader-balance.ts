@@ -238,7 +238,8 @@ export class LeaderBalance {
     // The range may split as soon as the new node may lead, and then only a part is copied.
     if (!to.mayLead && this.#isLarge(range)) return false
     if (range.leader !== from) return isWorthwhile(gain, this.gainOfShift(range.followerLoad, from, to))
-    if (!to.mayLead) return true
+    // Machines often join together. With one more, the range would be copied back to `from`.
+    if (!to.mayLead) return from.machine === to.machine
     return isWorthwhile(gain, this.#gainOfCount(from, to), this.gainOfShift(range.load, from, to))
   }
 

@@ -255,7 +255,8 @@ export class Projection {
     }
   }
 
-  #send({ leader, picture }: ProjectedRange, to: NodeId): void {
+  #send({ rangeId, leader, picture }: ProjectedRange, to: NodeId): void {
+    if (this.picture.copied?.has(rangeId)) return
     for (const traffic of [leader?.sending, this.#nodeOrUnknown(to).receiving]) {
       if (traffic === undefined) continue
       traffic.moves++
