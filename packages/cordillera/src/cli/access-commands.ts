@@ -3,51 +3,40 @@ import { listIds } from '@cordillera/base'
 import { parseDurationMs } from '@cordillera/runtime'
 import { Argument, type Command, Option } from 'commander'
 import { jsonBody, withRemedy } from './api-client.js'
-import { type CommandContext, type OnCluster, show } from './command-context.js'
+import { type AddCommand, type CommandContext, show } from './command-context.js'
 import { formatTable } from './table.js'
 
 const TARGET = '/v1/admin/access'
 
-export function addUserCommands(user: Command, onCluster: OnCluster): void {
-  onCluster(user.command('ls').description('list users, their roles and tokens'), (context) =>
-    show(context, TARGET, formatUsers),
+export function addUserCommands(add: AddCommand): void {
+  add('ls', 'list users, their roles and tokens', (context) => show(context, TARGET, formatUsers))
+  add('set <USER>', 'create a user, or replace their roles', setUser).option(
+    '--role <NAME,…>',
+    'admin, viewer or your own; may be repeated',
+    (names, earlier?: string) => (earlier === undefined ? names : `${earlier},${names}`),
   )
-  const set = user
-    .command('set <USER>')
-    .description('create a user, or replace their roles')
-    .option('--role <NAME,…>', 'admin, viewer or your own; may be repeated', (names, earlier?: string) =>
-      earlier === undefined ? names : `${earlier},${names}`,
-    )
-  onCluster(set, setUser)
-  const token = user
-    .command('token <USER>')
-    .description('print a new token, or revoke tokens')
+  add('token <USER>', 'print a new token, or revoke tokens', changeTokens)
     .option('--expires <duration>', 'lifetime of the token, such as 90d (unlimited)')
     .addOption(new Option('--revoke [ID]', 'revoke this token, or all tokens').conflicts('expires'))
-  onCluster(token, changeTokens)
-  onCluster(user.command('rm <USER>').description('remove a user and their tokens'), (context) =>
+  add('rm <USER>', 'remove a user and their tokens', (context) =>
     change(context, { action: 'remove-user', user: context.args[0]! }, `Removed user ${context.args[0]}.`),
   )
 }
 
-export function addRoleCommands(role: Command, onCluster: OnCluster): void {
-  onCluster(role.command('ls').description('list roles and their grants'), (context) =>
-    show(context, TARGET, formatRoles),
-  )
-  const grant = role
-    .command('grant <ROLE>')
-    .description('give a new or existing role access to keys')
-    .addArgument(new Argument('<ACCESS>', 'write includes read').choices(['read', 'write']))
-  onCluster(withKeys(grant), (context) => {
+export function addRoleCommands(add: AddCommand): void {
+  add('ls', 'list roles and their grants', (context) => show(context, TARGET, formatRoles))
+  const grant = add('grant <ROLE>', 'give a new or existing role access to keys', (context) => {
     const [name, access] = context.args as [string, 'read' | 'write']
     const { keys, text } = keysOf(context)
     return change(context, { action: 'grant', role: name, access, ...keys }, `Role ${name} may ${access} ${text}.`)
   })
-  onCluster(withKeys(role.command('revoke <ROLE>').description('remove one grant of a role')), (context) => {
+  withKeys(grant).addArgument(new Argument('<ACCESS>', 'write includes read').choices(['read', 'write']))
+  const revoke = add('revoke <ROLE>', 'remove one grant of a role', (context) => {
     const { keys, text } = keysOf(context)
     return change(context, { action: 'revoke', role: context.args[0]!, ...keys }, `Revoked the grant for ${text}.`)
   })
-  onCluster(role.command('rm <ROLE>').description('remove a role; its users lose it'), (context) =>
+  withKeys(revoke)
+  add('rm <ROLE>', 'remove a role; its users lose it', (context) =>
     change(context, { action: 'remove-role', role: context.args[0]! }, `Removed role ${context.args[0]}.`),
   )
 }

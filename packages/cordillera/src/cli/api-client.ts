@@ -36,15 +36,9 @@ export class ApiClient {
     throw problemError(answer.status, answer.body)
   }
 
-  async json<T>(target: string, options: ApiRequest = {}): Promise<JsonResponse<T>> {
-    const text = Buffer.from((await this.request(target, options)).body).toString('utf8')
-    return { value: JSON.parse(text) as T, text }
+  async json<T>(target: string, options: ApiRequest = {}): Promise<T> {
+    return JSON.parse(Buffer.from((await this.request(target, options)).body).toString('utf8'))
   }
-}
-
-export interface JsonResponse<T> {
-  readonly value: T
-  readonly text: string
 }
 
 export function jsonBody(body: object): { body: Uint8Array; headers: Record<string, string> } {

@@ -1,7 +1,4 @@
-import { once } from 'node:events'
 import { resolve } from 'node:path'
-import { createInterface } from 'node:readline'
-import { Readable } from 'node:stream'
 import {
   createBackup,
   describePart,
@@ -34,7 +31,15 @@ import { connect } from '../library/connect.js'
 import { realPath } from '../library/local-nodes.js'
 import { ReadOnlyStore } from '../library/read-only-store.js'
 import type { RestoreOptions } from '../library/restore-options.js'
-import { type CommandFlags, type CommandIo, ExitStatus, parseId } from './command-context.js'
+import {
+  ask,
+  type CommandFlags,
+  type CommandIo,
+  ExitStatus,
+  type Output,
+  outputOf,
+  parseId,
+} from './command-context.js'
 import { asCommandError } from './import-command.js'
 import { progressLines } from './progress-lines.js'
 import { cellText, entriesText, formatTable } from './table.js'
@@ -46,12 +51,9 @@ interface BackupContext {
   readonly io: CommandIo
 }
 
-interface Context extends BackupContext {
-  readonly isJson: boolean
+interface Context extends BackupContext, Output {
   /** Aborted by Ctrl-C or SIGTERM. */
   readonly signal: AbortSignal
-  /** Prints one result to standard output. */
-  print(json: object, text: string): void
 }
 
 const ACTIONS = { create, list, verify, restore, follow, import: importEtcd }
@@ -61,8 +63,7 @@ const STOP_MS = 8_000
 /** The first signal ends the command in order, and a second one at once. */
 export async function runBackupCommand(action: keyof typeof ACTIONS, context: BackupContext): Promise<void> {
   const { flags, settings, io } = context
-  const isJson = flags.json === true || settings.output === 'json'
-  const print = (json: object, text: string): void => io.out(isJson ? `${JSON.stringify(json)}\n` : text)
+  const output = outputOf(io, flags.json === true || settings.output === 'json')
   const stop = new AbortController()
   const reportInterrupt = (): number => {
     io.err(`cordillera: ${action === 'import' ? 'etcd' : 'backup'} ${action} was interrupted, and is not complete\n`)
@@ -79,7 +80,7 @@ export async function runBackupCommand(action: keyof typeof ACTIONS, context: Ba
   }
   process.on('SIGINT', onSignal).on('SIGTERM', onSignal)
   try {
-    await keepingAlive(ACTIONS[action]({ ...context, isJson, print, signal: stop.signal }))
+    await keepingAlive(ACTIONS[action]({ ...context, ...output, signal: stop.signal }))
   } catch (error) {
     if ((error as { code?: string }).code !== 'LEVEL_ABORTED') throw asCommandError(error)
     throw new ExitStatus(reportInterrupt())
@@ -89,9 +90,9 @@ export async function runBackupCommand(action: keyof typeof ACTIONS, context: Ba
 }
 
 async function create(context: Context): Promise<void> {
-  const { location, flags, io, isJson, signal } = context
+  const { location, flags, signal } = context
   const keep = flags.keep === undefined ? undefined : parseId('--keep', flags.keep)
-  const options = { ...copyOptions(context), keep, onProgress: progressLines(io, 'backing up', isJson) }
+  const options = { ...copyOptions(context), keep, onProgress: progressLines(context, 'backing up') }
   const startedMs = performance.now()
   const info = await withStore(context, visitDirectory, (store) =>
     backUp(store, location, options, { keyspace: DEFAULT_KEYSPACE, closing: signal }),
@@ -140,8 +141,9 @@ function describeProblem({ path, detail }: { path: string; detail: string }): st
   return cellText(`${path}: ${detail}`)
 }
 
-async function verify({ location, io, isJson, signal, print }: Context): Promise<void> {
-  const onProgress = progressLines(io, 'verifying', isJson)
+async function verify(context: Context): Promise<void> {
+  const { location, signal, print } = context
+  const onProgress = progressLines(context, 'verifying')
   const result = await verifyBackups(nodeHost(), realPath(resolve(location)), { signal, onProgress })
   const { backups, files, problems } = result
   const lines = problems.map((problem) => `${describeProblem(problem)}\n`)
@@ -155,7 +157,7 @@ async function verify({ location, io, isJson, signal, print }: Context): Promise
 }
 
 async function restore(context: Context): Promise<void> {
-  const { location, flags, io, isJson } = context
+  const { location, flags } = context
   const dryRun = flags.dryRun === true
   const options = {
     ...copyOptions(context),
@@ -165,12 +167,12 @@ async function restore(context: Context): Promise<void> {
     config: flags.clusterConfig,
     dryRun,
     ignoreClock: flags.ignoreClock,
-    onProgress: progressLines(io, dryRun ? 'comparing' : 'restoring', isJson),
+    onProgress: progressLines(context, dryRun ? 'comparing' : 'restoring'),
   } as RestoreOptions
   const path = dataPath(context)
   if ([options.existing, options.config].includes('replace') && !dryRun && !flags.yes) await confirm(context)
   const run = (target: string | Cordillera) =>
-    restoreInto(location, target, options, progressLines(io, 'verifying', isJson))
+    restoreInto(location, target, options, progressLines(context, 'verifying'))
   const startedMs = performance.now()
   const result = await (path === undefined ? withClient(context, run) : run(path))
   const { at, written, deleted, kept, config, configAt } = result
@@ -198,16 +200,16 @@ async function restore(context: Context): Promise<void> {
  * source fails or compacts, and a slow target does not prolong the reading.
  */
 async function importEtcd(context: Context): Promise<void> {
-  const { location: endpoint, flags, io, isJson } = context
+  const { location: endpoint, flags } = context
   const path = dataPath(context)
   if (flags.existing === 'replace' && !flags.yes) await confirm(context)
   const { withEtcd } = await import('./etcd-client.js')
   const options = { ...copyOptions(context), keyspace: ETCD_KEYSPACE }
   const copy = async (target: string | Cordillera) => {
-    const found = await withEtcd(endpoint, flags, async (ask) => {
-      const { store, keyCount: keys, leaseCount: leases } = await openEtcdSource(ask)
+    const found = await withEtcd(endpoint, flags, async (askEtcd) => {
+      const { store, keyCount: keys, leaseCount: leases } = await openEtcdSource(askEtcd)
       if (keys + leases === 0) throw invalidConfig(`${endpoint} is empty, so there is nothing to import`)
-      const print = progressLines(io, 'reading', isJson)
+      const print = progressLines(context, 'reading')
       const { at } = await createBackup(nodeHost(), store, folder.path, {
         ...options,
         part: { keyspace: ETCD_KEYSPACE, prefix: '' },
@@ -215,7 +217,7 @@ async function importEtcd(context: Context): Promise<void> {
       })
       return { keys, leases, revision: at }
     })
-    const onProgress = progressLines(io, 'writing', isJson)
+    const onProgress = progressLines(context, 'writing')
     await restoreInto(folder.path, target, { ...options, existing: flags.existing, onProgress } as RestoreOptions)
     return found
   }
@@ -231,14 +233,8 @@ async function importEtcd(context: Context): Promise<void> {
 async function confirm({ io, signal }: Context): Promise<void> {
   const warning = 'replace overwrites and deletes what the target has, and writes of running clients may be lost'
   if (!io.isTerminal) throw invalidConfig(`${warning}. Try --dry-run first, and add --yes to go on`)
-  io.err(`Careful: ${warning}. Type "yes" to go on: `)
-  const input = Readable.from(io.stdin)
-  const lines = createInterface({ input, signal })
-  const [answer] = await Promise.race([once(lines, 'line'), once(lines, 'close')])
-  lines.close()
-  // An open terminal would keep the process alive.
-  ;(io.stdin as Partial<Readable>).destroy?.()
-  if (answer?.trim() !== 'yes') throw invalidConfig('nothing was restored, because the answer was not "yes"')
+  const answer = await ask(io, `Careful: ${warning}. Type "yes" to go on: `, signal)
+  if (answer !== 'yes') throw invalidConfig('nothing was restored, because the answer was not "yes"')
 }
 
 /** A time must name its zone. A guess could restore the wrong hour. */
@@ -252,14 +248,14 @@ function parseMoment(text: string | undefined): Date | number | undefined {
 }
 
 async function follow(context: Context): Promise<void> {
-  const { flags, settings, io, isJson, signal } = context
+  const { flags, settings, signal } = context
   const duration = (flag: string, text: string | boolean): number => {
     const ms = parseDurationMs(flag, String(text))
     // `--keep 7` counts backups for `create`, and must not mean seven seconds here.
     if (ms >= 10 && /[a-z]$/.test(String(text))) return ms
     throw invalidConfig(`${flag} must be a duration with a unit, like 10s or 14d, not "${text}"`)
   }
-  let onProgress = progressLines(io, 'base', isJson)
+  let onProgress = progressLines(context, 'base')
   const options = {
     keyspace: flags.keyspace === undefined ? undefined : checkBackedUpKeyspace(String(flags.keyspace)),
     keepMs: flags.keep === undefined ? undefined : duration('--keep', flags.keep),
@@ -269,7 +265,7 @@ async function follow(context: Context): Promise<void> {
     signal,
     onProgress: (progress: Parameters<typeof onProgress>[0]) => onProgress(progress),
     onEvent: (event: FollowEvent) => {
-      if (event.kind === 'base' || event.kind === 'gap') onProgress = progressLines(io, 'base', isJson)
+      if (event.kind === 'base' || event.kind === 'gap') onProgress = progressLines(context, 'base')
       printEvent(context, event)
     },
   }

@@ -3,7 +3,7 @@ import { gzipSync } from 'node:zlib'
 import { invalidConfig, messageOf, parseDurationMs } from '@cordillera/runtime'
 import type { CommandContext } from './command-context.js'
 
-export async function debugBundle({ client, args, flags, output, io }: CommandContext): Promise<void> {
+export async function debugBundle({ client, args, flags, print }: CommandContext): Promise<void> {
   const profileMs = flags.profile === undefined ? undefined : shortDuration('--profile', flags.profile)
   const timeoutMs = shortDuration('--timeout', flags.timeout)
   const [{ Bundle }, { packTar }] = await Promise.all([import('./debug-bundle/bundle.js'), import('modern-tar')])
@@ -20,8 +20,7 @@ export async function debugBundle({ client, args, flags, output, io }: CommandCo
     throw invalidConfig(`cannot write ${file}: ${messageOf(cause)}`, cause)
   })
   const { missing } = bundle
-  if (output === 'json') io.out(`${JSON.stringify({ file, missing })}\n`)
-  else io.out(`${missing.map((line) => `missing ${line}\n`).join('')}wrote ${file}\n`)
+  print({ file, missing }, `${missing.map((line) => `missing ${line}\n`).join('')}wrote ${file}\n`)
 }
 
 function shortDuration(flag: string, text: string | boolean | undefined): number {

@@ -8,7 +8,7 @@ import { formatTable } from './table.js'
 const FILES = ['ca.crt', 'tls.crt', 'node/tls.crt', 'admin/tls.crt']
 
 export async function certShow(context: CommandContext): Promise<void> {
-  const { args, flags, client, output, io } = context
+  const { args, flags, client, print } = context
   if (flags.cluster) {
     if (args[0] !== undefined) throw invalidConfig('--cluster takes no directory; name yours with --tls-dir')
     return show(context, '/v1/admin/nodes', formatNodes)
@@ -19,7 +19,7 @@ export async function certShow(context: CommandContext): Promise<void> {
   if (certificates.length === 0) throw invalidConfig(`${directory} has no certificates; run cordillera cert create`)
   const rows = certificates.map(({ hosts, ...fields }) => [...Object.values(fields), hosts.join(',')])
   const headings = ['FILE', 'NAME', 'SERIAL', 'EXPIRES', 'ISSUER', 'HOSTS']
-  io.out(output === 'json' ? `${JSON.stringify({ certificates })}\n` : formatTable(headings, rows))
+  print({ certificates }, formatTable(headings, rows))
 }
 
 async function describeFile(directory: string, name: string) {

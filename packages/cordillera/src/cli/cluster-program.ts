@@ -1,6 +1,6 @@
 import { type Command, Option } from 'commander'
 import { addRoleCommands, addUserCommands } from './access-commands.js'
-import type { OnCluster } from './command-context.js'
+import type { AddCommand, ClusterAction } from './command-context.js'
 import { compact } from './compact-command.js'
 import { runDoctor, showStatus } from './health-commands.js'
 import { kvAdd, kvClear, kvDel, kvGet, kvKeyspaces, kvPut, kvScan, kvTouch } from './kv-commands.js'
@@ -21,75 +21,61 @@ import {
 import { scrub } from './scrub-command.js'
 import { settingsSet, settingsShow } from './settings-commands.js'
 import { upgradeCommand, upgradeStatus } from './upgrade-commands.js'
-import { addWaitCommand, waitForState } from './wait-command.js'
+import { addWaitCommand } from './wait-command.js'
 import { kvWatch } from './watch-command.js'
 
 const EXIT_HELP = '\nExit status: 0 nothing serious, 2 warnings, 3 critical, 1 the command failed.'
 
-export function addClusterCommands(program: Command, onCluster: OnCluster): void {
-  onCluster(
-    program.command('status').description('show health, and count nodes and ranges').addHelpText('after', EXIT_HELP),
-    showStatus,
-  )
-  const doctor = program
-    .command('doctor')
-    .description('say what is wrong and what to do next')
+export function addClusterCommands(program: Command, addTo: (parent: Command) => AddCommand): void {
+  const add = addTo(program)
+  const group = (name: string, description: string) => addTo(program.command(name).description(description))
+  add('status', 'show health, and count nodes and ranges', showStatus).addHelpText('after', EXIT_HELP)
+  add('doctor', 'say what is wrong and what to do next', runDoctor)
     .option('--data <DIR>', 'examine the directory of a node that is not running')
-  onCluster(doctor.addHelpText('after', EXIT_HELP), runDoctor)
-  onCluster(addWaitCommand(program), waitForState)
-  addNodes(program.command('node').description('list, drain and remove nodes'), onCluster)
-  addRanges(program.command('range').description('list, split, merge, move and recover ranges'), onCluster)
-  addOperators(program.command('operator').description('show running and recent changes of placement'), onCluster)
-  addSettings(program.command('settings').description('show and change cluster settings'), onCluster)
-  addUpgrade(program.command('upgrade').description('follow, hold and finalize a rolling upgrade'), onCluster)
-  addUserCommands(program.command('user').description('manage users and their tokens'), onCluster)
-  addRoleCommands(program.command('role').description('grant and revoke access to keys'), onCluster)
-  addKv(program.command('kv').description('read and write keys'), onCluster)
-  addLockCommands(program.command('lock').description('run a command under a lock; show and break locks'), onCluster)
-  addMaintenance(program, onCluster)
+    .addHelpText('after', EXIT_HELP)
+  addWaitCommand(add)
+  addNodes(group('node', 'list, drain and remove nodes'))
+  addRanges(group('range', 'list, split, merge, move and recover ranges'))
+  addOperators(group('operator', 'show running and recent changes of placement'))
+  addSettings(group('settings', 'show and change cluster settings'))
+  addUpgrade(group('upgrade', 'follow, hold and finalize a rolling upgrade'))
+  addUserCommands(group('user', 'manage users and their tokens'))
+  addRoleCommands(group('role', 'grant and revoke access to keys'))
+  addKv(group('kv', 'read and write keys'))
+  addLockCommands(group('lock', 'run a command under a lock; show and break locks'))
+  addMaintenance(add)
+  addDebug(group('debug', 'collect information about an incident'))
 }
 
-function addMaintenance(program: Command, onCluster: OnCluster): void {
-  const compaction = program
-    .command('compact')
-    .description('free the disk space of deleted and overwritten values')
+function addMaintenance(add: AddCommand): void {
+  add('compact', 'free the disk space of deleted and overwritten values', compact)
     .option('--node <id>', 'only on this node')
     .option('--keyspace <name>', 'only this keyspace')
     .option('--spread', 'use the hash-partitioned keyspace of this name')
-  onCluster(compaction, compact)
-  const scrubbing = program
-    .command('scrub')
-    .description('verify all replicas, and replace damaged ones')
-    .option('--range <id>', 'only this range')
-  onCluster(scrubbing, scrub)
-  const debug = program.command('debug').description('collect information about an incident')
-  const bundle = debug
-    .command('bundle [FILE]')
-    .description('write findings, logs and metrics to a .tar.gz')
+  add('scrub', 'verify all replicas, and replace damaged ones', scrub).option('--range <id>', 'only this range')
+}
+
+function addDebug(add: AddCommand): void {
+  const debugBundle: ClusterAction = async (context) => (await import('./bundle-command.js')).debugBundle(context)
+  add('bundle [FILE]', 'write findings, logs and metrics to a .tar.gz', debugBundle)
     .option('--profile <duration>', 'profile each node this long, such as 10s')
     .option('--with-keys', 'do not replace keys with hashes')
     .option('--timeout <duration>', 'how long to wait for each part', '5s')
-  onCluster(bundle, async (context) => (await import('./bundle-command.js')).debugBundle(context))
 }
 
-function addNodes(node: Command, onCluster: OnCluster): void {
-  onCluster(
-    node.command('ls').description('list the nodes').option('--all', 'list each process of a machine'),
-    nodeList,
-  )
-  onCluster(node.command('show <NODE>').description('show one node'), nodeShow)
-  const add = (name: Parameters<typeof nodeCommand>[0], description: string): void =>
-    onCluster(withWait(node.command(`${name} <NODE>`).description(description)), nodeCommand(name))
-  add('drain', 'move leaderships away until the node restarts')
-  add('undrain', 'let a drained node lead again')
-  add('decommission', 'move all replicas away to remove a node for good')
-  add('recommission', 'undo decommission')
+function addNodes(add: AddCommand): void {
+  const change = (name: Parameters<typeof nodeCommand>[0], description: string) =>
+    withWait(add(`${name} <NODE>`, description, nodeCommand(name)))
+  add('ls', 'list the nodes', nodeList).option('--all', 'list each process of a machine')
+  add('show <NODE>', 'show one node', nodeShow)
+  change('drain', 'move leaderships away until the node restarts')
+  change('undrain', 'let a drained node lead again')
+  change('decommission', 'move all replicas away to remove a node for good')
+  change('recommission', 'undo decommission')
 }
 
-function addRanges(range: Command, onCluster: OnCluster): void {
-  const list = range
-    .command('ls')
-    .description('list ranges with their size and load')
+function addRanges(add: AddCommand): void {
+  add('ls', 'list ranges with their size and load', rangeList)
     .option('--key <key>', 'only the range of this key')
     .addOption(keyEncoding())
     .option('--node <id>', 'only ranges with a replica on this node')
@@ -97,42 +83,26 @@ function addRanges(range: Command, onCluster: OnCluster): void {
     .option('--spread', 'use the hash-partitioned keyspace of this name')
     .option('--limit <n>', 'maximum number of ranges')
     .option('--cursor <cursor>', 'continue a previous list')
-  onCluster(list, rangeList)
-  const hot = range
-    .command('hot')
-    .description('list the busiest ranges')
+  add('hot', 'list the busiest ranges', rangeHot)
     .option('--node <id>', 'only ranges with a replica on this node')
     .option('--limit <n>', 'maximum number of ranges', '10')
-  onCluster(hot, rangeHot)
-  onCluster(range.command('show <RANGE>').description('show one range'), rangeShow)
-  onCluster(range.command('explain <RANGE>').description('explain the placement of a range'), rangeExplain)
-  const split = range
-    .command('split <RANGE>')
-    .description('split a range in two')
+  add('show <RANGE>', 'show one range', rangeShow)
+  add('explain <RANGE>', 'explain the placement of a range', rangeExplain)
+  const split = add('split <RANGE>', 'split a range in two', rangeSplit)
     .option('--key <key>', 'first key of the right half; by default, in the middle')
     .addOption(keyEncoding())
     .option('--keyspace <name>', "keyspace of the key, if not the range's own")
     .option('--spread', 'use a hash-partitioned keyspace; --key begins with a bucket, as in range ls')
-  onCluster(withWait(withAtVersion(split)), rangeSplit)
-  const merge = range.command('merge <RANGE>').description('merge a range with its right neighbour')
-  onCluster(withWait(withAtVersion(merge)), rangeMerge)
-  const transfer = range
-    .command('transfer-leader <RANGE>')
-    .description('make another replica the leader')
-    .requiredOption('--to <NODE>', 'a node with a voting replica')
-  onCluster(withWait(transfer), rangeTransferLeader)
-  const move = range
-    .command('move <RANGE>')
-    .description('move a replica from one node to another')
+  const merge = add('merge <RANGE>', 'merge a range with its right neighbour', rangeMerge)
+  const transfer = add('transfer-leader <RANGE>', 'make another replica the leader', rangeTransferLeader)
+  transfer.requiredOption('--to <NODE>', 'a node with a voting replica')
+  const move = add('move <RANGE>', 'move a replica from one node to another', rangeMove)
     .requiredOption('--from <NODE>', 'node that has the replica')
     .requiredOption('--to <NODE>', 'node that receives it')
-  onCluster(withWait(move), rangeMove)
-  const recover = range
-    .command('recover <RANGE>')
-    .description('recover a range that lost most of its replicas')
+  const recover = add('recover <RANGE>', 'recover a range that lost most of its replicas', rangeRecover)
     .option('--unsafe', 'accept that writes may be lost; asks first')
     .option('--yes', 'do not ask')
-  onCluster(withWait(recover), rangeRecover)
+  for (const command of [withAtVersion(split), withAtVersion(merge), transfer, move, recover]) withWait(command)
 }
 
 /** `--at-version` keeps a repeated command from splitting or merging twice. */
@@ -140,56 +110,49 @@ function withAtVersion(command: Command): Command {
   return command.option('--at-version <N>', 'only at this version (first number of EPOCH in range ls)')
 }
 
-function addOperators(operator: Command, onCluster: OnCluster): void {
-  onCluster(operator.command('ls').description('list operators, newest first'), operatorList)
-  onCluster(operator.command('show <OPERATOR>').description('show one operator'), operatorShow)
-  const cancel = operator.command('cancel <OPERATOR>').description('cancel an operator if it can still be undone')
-  onCluster(cancel, operatorCancel)
+function addOperators(add: AddCommand): void {
+  add('ls', 'list operators, newest first', operatorList)
+  add('show <OPERATOR>', 'show one operator', operatorShow)
+  add('cancel <OPERATOR>', 'cancel an operator if it can still be undone', operatorCancel)
 }
 
-function addSettings(settings: Command, onCluster: OnCluster): void {
-  onCluster(settings.command('show').description('show all settings'), settingsShow)
-  onCluster(settings.command('set <name=value...>').description('change settings'), settingsSet)
+function addSettings(add: AddCommand): void {
+  add('show', 'show all settings', settingsShow)
+  add('set <name=value...>', 'change settings', settingsSet)
 }
 
-function addUpgrade(upgrade: Command, onCluster: OnCluster): void {
-  onCluster(upgrade.command('status').description('show the releases in use and the next step'), upgradeStatus)
-  onCluster(upgrade.command('hold').description('keep the way back open until you finalize'), upgradeCommand('hold'))
-  onCluster(
-    upgrade.command('finalize').description('switch to the new formats; there is no way back'),
-    upgradeCommand('finalize'),
-  )
+function addUpgrade(add: AddCommand): void {
+  add('status', 'show the releases in use and the next step', upgradeStatus)
+  add('hold', 'keep the way back open until you finalize', upgradeCommand('hold'))
+  add('finalize', 'switch to the new formats; there is no way back', upgradeCommand('finalize'))
 }
 
-function addKv(kv: Command, onCluster: OnCluster): void {
-  const command = (syntax: string, description: string): Command =>
-    kv
-      .command(syntax)
-      .description(description)
+function addKv(add: AddCommand): void {
+  const onKeys: AddCommand = (...command) =>
+    add(...command)
       .option('--keyspace <name>', 'use this keyspace')
       .option('--spread', 'use the hash-partitioned keyspace of this name')
       .addOption(keyEncoding())
-  const write = (syntax: string, description: string): Command =>
-    command(syntax, description)
+  const write: AddCommand = (...command) =>
+    onKeys(...command)
       .option('--if-match <version>', 'only if the key has this version; *: if it exists')
       .option('--idempotency-key <key>', 'retries with the same key within 10 minutes run once')
       .addOption(whileLocked())
-  const ifNoneMatch = new Option('--if-none-match', 'only if the key does not exist').conflicts('ifMatch')
-  const get = command('get <key>', 'print the value of a key').addOption(whileLocked())
-  onCluster(get.option('--max-staleness-ms <ms>', 'ask the nearest replica, which may lag this much'), kvGet)
-  const put = write('put <key> [value]', 'write a key; without a value, read standard input')
-    .addOption(ifNoneMatch)
+  onKeys('get <key>', 'print the value of a key', kvGet)
+    .addOption(whileLocked())
+    .option('--max-staleness-ms <ms>', 'ask the nearest replica, which may lag this much')
+  write('put <key> [value]', 'write a key; without a value, read standard input', kvPut)
+    .addOption(new Option('--if-none-match', 'only if the key does not exist').conflicts('ifMatch'))
     .option('--ttl-ms <ms>', 'delete the key after this many milliseconds')
     .addOption(
       new Option('--expires-at <ms>', 'delete the key at this time, in milliseconds since 1970').conflicts('ttlMs'),
     )
-  onCluster(put, kvPut)
-  onCluster(write('del <key>', 'delete a key'), kvDel)
-  const add = write('add <key> [number]', 'add to a counter and print the sum; by default 1')
-  onCluster(add.option('--ttl-ms <ms>', 'time to live, if this creates the counter'), kvAdd)
-  const touch = write('touch <key>', 'give a key a new time to live')
-  onCluster(touch.requiredOption('--ttl-ms <ms>', 'delete the key after this many milliseconds'), kvTouch)
-  const scan = command('scan', 'list keys in order')
+  write('del <key>', 'delete a key', kvDel)
+  const count = write('add <key> [number]', 'add to a counter and print the sum; by default 1', kvAdd)
+  count.option('--ttl-ms <ms>', 'time to live, if this creates the counter')
+  const touch = write('touch <key>', 'give a key a new time to live', kvTouch)
+  touch.requiredOption('--ttl-ms <ms>', 'delete the key after this many milliseconds')
+  onKeys('scan', 'list keys in order', kvScan)
     .option('--prefix <prefix>', 'only keys with this prefix')
     .option('--start <key>', 'begin at this key')
     .option('--end <key>', 'end before this key')
@@ -197,13 +160,11 @@ function addKv(kv: Command, onCluster: OnCluster): void {
     .option('--reverse', 'list in descending order')
     .option('--no-values', 'print only keys and versions')
     .option('--cursor <cursor>', 'continue a previous list')
-  onCluster(scan, kvScan)
-  const clear = command('clear', 'delete the keys with a prefix')
+  onKeys('clear', 'delete the keys with a prefix', kvClear)
     .option('--prefix <prefix>', 'delete the keys with this prefix')
     .option('--all', 'delete every key of the keyspace')
-  onCluster(clear, kvClear)
-  onCluster(kv.command('keyspaces').description('list the keyspaces that have entries'), kvKeyspaces)
-  const watch = command('watch', 'print changes as they happen')
+  add('keyspaces', 'list the keyspaces that have entries', kvKeyspaces)
+  onKeys('watch', 'print changes as they happen', kvWatch)
     .option('--key <key>', 'only this key')
     .option('--prefix <prefix>', 'only keys with this prefix')
     .option('--start <key>', 'begin at this key')
@@ -211,7 +172,6 @@ function addKv(kv: Command, onCluster: OnCluster): void {
     .option('--since <version>', 'begin after this version')
     .option('--initial', 'begin with the existing entries')
     .option('--no-values', 'print only keys and versions')
-  onCluster(watch, kvWatch)
 }
 
 function withWait(command: Command): Command {

@@ -1,3 +1,6 @@
+import { once } from 'node:events'
+import { createInterface } from 'node:readline'
+import { Readable } from 'node:stream'
 import { invalidConfig } from '@cordillera/runtime'
 import type { Command } from 'commander'
 import type { ApiClient, ApiRequest } from './api-client.js'
@@ -15,10 +18,19 @@ export interface CommandIo {
   err(text: string): void
 }
 
-export interface CommandContext {
-  readonly client: ApiClient
-  readonly output: 'table' | 'json'
+export interface Output {
   readonly io: CommandIo
+  readonly isJson: boolean
+  /** Prints one result to standard output, in the form that the user has chosen. */
+  print(json: unknown, text: string): void
+}
+
+export function outputOf(io: CommandIo, isJson: boolean): Output {
+  return { io, isJson, print: (json, text) => io.out(isJson ? `${JSON.stringify(json)}\n` : text) }
+}
+
+export interface CommandContext extends Output {
+  readonly client: ApiClient
   /** Positional arguments, with variadic ones flattened. */
   readonly args: readonly (string | undefined)[]
   readonly flags: CommandFlags
@@ -28,8 +40,8 @@ export type CommandFlags = Readonly<Record<string, string | boolean | undefined>
 
 export type ClusterAction = (context: CommandContext) => Promise<void>
 
-/** Makes `run` the action of a command that talks to a node. */
-export type OnCluster = (command: Command, run: ClusterAction) => void
+/** Adds a command that talks to a node, and returns it for its own options. */
+export type AddCommand = (syntax: string, description: string, run: ClusterAction) => Command
 
 /** Ends a command that has printed its result with a status other than 0. */
 export class ExitStatus extends Error {
@@ -43,17 +55,28 @@ export class ExitStatus extends Error {
 
 /** Fetches `target`, and prints it with `format`, or unchanged with `--output json`. */
 export async function show<T>(
-  { client, output, io }: CommandContext,
+  { client, isJson, print }: CommandContext,
   target: string,
   format: (value: T) => string | Promise<string>,
   request?: ApiRequest,
 ): Promise<void> {
-  const { value, text } = await client.json<T>(target, request)
-  io.out(output === 'json' ? `${text}\n` : await format(value))
+  const value = await client.json<T>(target, request)
+  print(value, isJson ? '' : await format(value))
 }
 
 export function parseId(name: string, text: string | boolean | undefined): number {
   const id = typeof text === 'string' && /^[1-9]\d{0,15}$/.test(text) ? Number(text) : Number.NaN
   if (Number.isSafeInteger(id)) return id
   throw invalidConfig(`${name} must be a whole number of at least 1, not "${text}"`)
+}
+
+/** Prints the question, and reads one line. Standard input is closed afterwards. */
+export async function ask(io: CommandIo, question: string, signal?: AbortSignal): Promise<string | undefined> {
+  io.err(question)
+  const lines = createInterface({ input: Readable.from(io.stdin), signal })
+  const [answer] = await Promise.race([once(lines, 'line'), once(lines, 'close')])
+  lines.close()
+  // An open terminal would keep the process alive.
+  ;(io.stdin as Partial<Readable>).destroy?.()
+  return answer?.trim()
 }

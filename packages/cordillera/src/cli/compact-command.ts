@@ -1,14 +1,14 @@
 import type { NodeInfo } from '@cordillera/api'
 import { CordilleraError } from '@cordillera/base'
-import { type JsonResponse, queryOf } from './api-client.js'
+import { queryOf } from './api-client.js'
 import { type CommandContext, parseId } from './command-context.js'
 import { formatTable } from './table.js'
 
 /** Compacts one node at a time, so that the other replicas of each range keep a quiet disk. */
 export async function compact(context: CommandContext): Promise<void> {
-  const { client, flags, output, io } = context
+  const { client, flags, print } = context
   const target = `/v1/admin/nodes${flags.node === undefined ? '' : `/${parseId('--node', flags.node)}`}`
-  const list = async () => (await client.json<{ nodes: NodeInfo[] }>(target)).value.nodes
+  const list = async () => (await client.json<{ nodes: NodeInfo[] }>(target)).nodes
   const compacted: NodeInfo[] = []
   const failures: CordilleraError[] = []
   for (const node of await list()) {
@@ -27,8 +27,7 @@ export async function compact(context: CommandContext): Promise<void> {
     const bytesAfter = after.find((node) => node.nodeId === nodeId && node.state !== 'dead')?.bytes ?? null
     return { nodeId, bytesBefore: bytes, bytesAfter }
   })
-  if (output === 'json') io.out(`${JSON.stringify({ nodes })}\n`)
-  else io.out(formatTable(['NODE', 'BYTES BEFORE', 'BYTES AFTER'], nodes.map(Object.values)))
+  print({ nodes }, formatTable(['NODE', 'BYTES BEFORE', 'BYTES AFTER'], nodes.map(Object.values)))
   if (failures.length === 0) return
   const detail = failures.map(({ message }) => message).join('; ')
   throw new CordilleraError(failures[0]!.code, { detail, details: { remedy: 'repeat the command with --node' } })
@@ -39,8 +38,7 @@ async function compactNode({ client, flags }: CommandContext, { nodeId, state }:
   const { keyspace, spread } = flags
   let cursor: string | undefined
   do {
-    const target = `/v1/admin/nodes/${nodeId}/compact${queryOf({ keyspace, spread, cursor })}`
-    const step: JsonResponse<{ cursor?: string }> = await client.json(target, { method: 'POST' })
-    cursor = step.value.cursor
+    const target: string = `/v1/admin/nodes/${nodeId}/compact${queryOf({ keyspace, spread, cursor })}`
+    cursor = (await client.json<{ cursor?: string }>(target, { method: 'POST' })).cursor
   } while (cursor !== undefined)
 }

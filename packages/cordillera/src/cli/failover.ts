@@ -49,9 +49,6 @@ export class Failover {
   }
 
   #tryGet<T>(client: ApiClient, target: string): Promise<T | undefined> {
-    return client.json<T>(target, { signal: this.#closing.signal, silenceMs: SILENCE_MS }).then(
-      ({ value }) => value,
-      () => undefined,
-    )
+    return client.json<T>(target, { signal: this.#closing.signal, silenceMs: SILENCE_MS }).catch(() => undefined)
   }
 }

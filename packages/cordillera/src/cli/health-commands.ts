@@ -10,21 +10,20 @@ import { formatFields } from './table.js'
 const STATUS_TIMEOUT_MS = 10_000
 const ANOTHER_WAY = 'ask another node with --endpoint, or run cordillera doctor --data DIR on its machine'
 
-export async function runDoctor({ client, output, io, flags }: CommandContext): Promise<void> {
+export async function runDoctor({ client, print, flags }: CommandContext): Promise<void> {
   const diagnosis =
     typeof flags.data === 'string'
       ? await (await import('./doctor/examine-directory.js')).examineDirectory(flags.data, client)
       : await withRemedy(ANOTHER_WAY, () => examineCluster(client), 'UNAVAILABLE')
-  io.out(output === 'json' ? `${JSON.stringify(diagnosis)}\n` : formatDiagnosis(diagnosis))
-  if (output === 'table' && diagnosis.findings.length > 0) {
-    io.out(`\nEach finding has a section in ${fileURLToPath(new URL('../../deploy/runbook.md', import.meta.url))}\n`)
-  }
+  const runbook = fileURLToPath(new URL('../../deploy/runbook.md', import.meta.url))
+  const hint = diagnosis.findings.length === 0 ? '' : `\nEach finding has a section in ${runbook}\n`
+  print(diagnosis, formatDiagnosis(diagnosis) + hint)
   exitBy(diagnosis.findings)
 }
 
-export async function showStatus({ client, output, io }: CommandContext): Promise<void> {
+export async function showStatus({ client, print }: CommandContext): Promise<void> {
   const request = { signal: AbortSignal.timeout(STATUS_TIMEOUT_MS) }
-  let { value: info } = await client.json<ClusterInfo>('/v1/admin/cluster', request)
+  let info = await client.json<ClusterInfo>('/v1/admin/cluster', request)
   // A node cannot tell a partition from dead peers, but `doctor` can.
   if (info.findings?.some(({ code }) => code === 'NODE_DOWN')) {
     const { findings } = (await examineCluster(client).catch(ignoreCoded)) ?? info
@@ -32,13 +31,8 @@ export async function showStatus({ client, output, io }: CommandContext): Promis
     if (health !== undefined) info = { ...info, health, findings }
   }
   const { clusterId: cluster, version, nodeCount: nodes, rangeCount: ranges, healthy, health, findings = [] } = info
-  if (output === 'json') io.out(`${JSON.stringify(info)}\n`)
-  else {
-    io.out(
-      formatFields(['CLUSTER', ''], { cluster, version, nodes, processes: info.processCount, ranges, healthy, health }),
-    )
-    if (findings.length > 0) io.out(`\n${formatFindings(findings)}`)
-  }
+  const fields = { cluster, version, nodes, processes: info.processCount, ranges, healthy, health }
+  print(info, formatFields(['CLUSTER', ''], fields) + (findings.length === 0 ? '' : `\n${formatFindings(findings)}`))
   exitBy(findings)
 }
 

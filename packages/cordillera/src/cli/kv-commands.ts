@@ -7,11 +7,11 @@ import { type ApiRequest, keyTarget, queryOf, withRemedy } from './api-client.js
 import type { CommandContext, CommandFlags, CommandIo } from './command-context.js'
 import { formatTable } from './table.js'
 
-export async function kvGet({ client, output, io, args: [key], flags }: CommandContext): Promise<void> {
+export async function kvGet({ client, isJson, print, io, args: [key], flags }: CommandContext): Promise<void> {
   const { body, headers } = await client.request(keyTarget(key!, flags))
-  if (output !== 'json') return io.out(body)
+  if (!isJson) return io.out(body)
   const expiresAt = headers['expires-at'] && Number(headers['expires-at'])
-  io.out(`${JSON.stringify({ ...entryOf(key!, body, versionOf(headers.etag), flags), expiresAt })}\n`)
+  print({ ...entryOf(key!, body, versionOf(headers.etag), flags), expiresAt }, '')
 }
 
 export async function kvPut(context: CommandContext): Promise<void> {
@@ -25,13 +25,13 @@ export function kvDel(context: CommandContext): Promise<void> {
   return write(context, { method: 'DELETE', headers: headersOf(context.flags) })
 }
 
-export async function kvAdd({ client, output, io, args: [key, add = '1'], flags }: CommandContext): Promise<void> {
+export async function kvAdd({ client, print, args: [key, add = '1'], flags }: CommandContext): Promise<void> {
   const { body } = await client.request(keyTarget(key!, { ...flags, add }), {
     method: 'POST',
     headers: headersOf(flags),
   })
   const sum = Buffer.from(body).toString()
-  io.out(output === 'json' ? `${JSON.stringify({ value: Number(sum) })}\n` : `${sum}\n`)
+  print({ value: Number(sum) }, `${sum}\n`)
 }
 
 export function kvTouch(context: CommandContext): Promise<void> {
@@ -39,43 +39,42 @@ export function kvTouch(context: CommandContext): Promise<void> {
   return write({ ...context, flags: { ...flags, touch: ttlMs } }, { method: 'POST', headers: headersOf(flags) })
 }
 
-async function write({ client, output, io, args: [key], flags }: CommandContext, request: ApiRequest): Promise<void> {
+async function write({ client, print, args: [key], flags }: CommandContext, request: ApiRequest): Promise<void> {
   const { headers } = await client.request(keyTarget(key!, flags), request)
   const version = versionOf(headers.etag)
-  io.out(output === 'json' ? `${JSON.stringify({ version })}\n` : `version ${version}\n`)
+  print({ version }, `version ${version}\n`)
 }
 
-export async function kvScan({ client, output, io, flags }: CommandContext): Promise<void> {
+export async function kvScan({ client, isJson, print, io, flags }: CommandContext): Promise<void> {
   const { keyspace, spread, prefix, start, end, limit, reverse, values, cursor, encoding } = flags
   // commander defaults `values` to true. Sending that would contradict the options in a cursor.
   const skipped = values === false ? false : undefined
   const query = queryOf({ keyspace, spread, prefix, start, end, limit, reverse, values: skipped, cursor, encoding })
-  const { value, text } = await client.json<ScanAnswer>(`/v1/kv${query}`)
-  if (output === 'json') return io.out(`${text}\n`)
+  const value = await client.json<ScanAnswer>(`/v1/kv${query}`)
   const rows = value.entries.map((entry) => {
     const expires = entry.expiresAt === undefined ? null : isoTime(entry.expiresAt)
     return [entry.key, entry.version, expires, shorten(entry.value), entry.encoding ?? '']
   })
-  io.out(formatTable(['KEY', 'VERSION', 'EXPIRES', 'VALUE', 'ENCODING'], rows))
-  if (value.cursor !== undefined) io.err(`To see more, add --cursor ${value.cursor}\n`)
+  print(value, formatTable(['KEY', 'VERSION', 'EXPIRES', 'VALUE', 'ENCODING'], rows))
+  if (value.cursor !== undefined && !isJson) io.err(`To see more, add --cursor ${value.cursor}\n`)
 }
 
-export async function kvClear({ client, output, io, flags }: CommandContext): Promise<void> {
+export async function kvClear({ client, print, flags }: CommandContext): Promise<void> {
   const { keyspace, spread, prefix, all, encoding } = flags
   if (all === true ? prefix !== undefined : !prefix) {
     throw invalidConfig('give either a --prefix that is not empty, or --all to delete every key of the keyspace')
   }
   const target = `/v1/kv${queryOf({ keyspace, spread, prefix, all, encoding })}`
-  const { value, text } = await withRemedy('some keys may be left; run the command again', () =>
+  const value = await withRemedy('some keys may be left; run the command again', () =>
     client.json<{ deleted: number }>(target, { method: 'DELETE' }),
   )
-  io.out(output === 'json' ? `${text}\n` : `deleted ${value.deleted}\n`)
+  print(value, `deleted ${value.deleted}\n`)
 }
 
-export async function kvKeyspaces({ client, output, io }: CommandContext): Promise<void> {
-  const { value, text } = await client.json<Keyspaces>('/v1/keyspaces')
+export async function kvKeyspaces({ client, print }: CommandContext): Promise<void> {
+  const value = await client.json<Keyspaces>('/v1/keyspaces')
   const rows = value.keyspaces.map(({ name, spread }) => [name, spread ? 'spread' : 'plain'])
-  io.out(output === 'json' ? `${text}\n` : formatTable(['KEYSPACE', 'KIND'], rows))
+  print(value, formatTable(['KEYSPACE', 'KIND'], rows))
 }
 
 const VALUE_CHARS_SHOWN = 60

@@ -1,8 +1,7 @@
 import type { BrokenLock, LockInfo, LockList } from '@cordillera/api'
 import { isoTime } from '@cordillera/base'
-import type { Command } from 'commander'
 import { queryOf } from './api-client.js'
-import { type CommandContext, type OnCluster, show } from './command-context.js'
+import { type AddCommand, type CommandContext, show } from './command-context.js'
 import { formatTable } from './table.js'
 
 const RUN_HELP = `
@@ -12,19 +11,19 @@ The lock is held until the command's children have ended too.
 If renewals fail, the job gets SIGTERM and then SIGKILL, before the lock can pass on.
 Exit status: that of the command; 75 if the lock was held or lost; 1 for other errors.`
 
-export function addLockCommands(lock: Command, onCluster: OnCluster): void {
-  const command = (syntax: string, description: string): Command =>
-    lock.command(syntax).description(description).option('--keyspace <name>', 'use the locks of this keyspace')
-  const run = command('run <NAME> <COMMAND...>', 'run a command while holding a lock')
+export function addLockCommands(add: AddCommand): void {
+  const onLocks: AddCommand = (...command) =>
+    add(...command).option('--keyspace <name>', 'use the locks of this keyspace')
+  const lockRun = async (context: CommandContext) => (await import('./lock-run.js')).lockRun(context)
+  onLocks('run <NAME> <COMMAND...>', 'run a command while holding a lock', lockRun)
     .usage('[options] <NAME> -- <COMMAND...>')
     .option('--ttl-ms <ms>', 'how long the lock outlives this process', '15000')
     .option('--wait-ms <ms>', 'give up after this long; by default never')
     .option('--value <value>', 'the value that observers see')
     .addHelpText('after', RUN_HELP)
-  onCluster(run, async (context) => (await import('./lock-run.js')).lockRun(context))
-  onCluster(command('ls [PREFIX]', 'list the locks'), lockList)
-  onCluster(command('show <NAME>', 'show the holder and the waiters'), lockShow)
-  onCluster(command('break <NAME>', 'take a lock from its holder'), lockBreak)
+  onLocks('ls [PREFIX]', 'list the locks', lockList)
+  onLocks('show <NAME>', 'show the holder and the waiters', lockShow)
+  onLocks('break <NAME>', 'take a lock from its holder', lockBreak)
 }
 
 function lockList(context: CommandContext): Promise<void> {

@@ -217,7 +217,7 @@ class HttpLock {
     })
     const silenceMs = token === undefined ? waitMs + 10_000 : Math.max(SILENCE_MS, this.ttlMs / 10)
     const request = { method: 'POST', body: this.#value, signal, silenceMs }
-    const { value } = await this.#failover.client.json<GrantedLock>(`/v1/locks${query}`, request)
+    const value = await this.#failover.client.json<GrantedLock>(`/v1/locks${query}`, request)
     this.#token = value.token
     this.#renewedAt = value.until - value.ttlMs * TIMESTAMPS_PER_MS
     this.#sentAtMs = sentAtMs

@@ -1,7 +1,7 @@
 import type { OperatorInfo } from '@cordillera/api'
 import { CordilleraError, type ErrorCode, errorKinds, isInterruption, retry } from '@cordillera/base'
 import { messageOf, SystemClock, systemRandom } from '@cordillera/runtime'
-import { type JsonResponse, jsonBody, withRemedy } from './api-client.js'
+import { jsonBody, withRemedy } from './api-client.js'
 import { type CommandContext, parseId, show } from './command-context.js'
 import { type Cell, formatFields, formatTable } from './table.js'
 
@@ -32,14 +32,13 @@ export async function runOperator(
   context: CommandContext,
   command: { readonly target: string; readonly body?: object; readonly isRepeatable?: boolean },
 ): Promise<void> {
-  const { client, output, io, flags } = context
+  const { client, print, flags } = context
   const request = { method: 'POST', ...jsonBody(command.body ?? {}) }
   const remedy = command.isRepeatable === false ? RETRY_IS_UNSAFE : RETRY_IS_SAFE
   const initial = await withRemedy(remedy, () => client.json<OperatorResponse>(command.target, request))
-  const { value, text } = flags.wait === false ? initial : await follow(context, initial)
-  const { operator } = value
-  throwIfFailed(operator)
-  io.out(output === 'json' ? `${text}\n` : formatOperators([operator]))
+  const answer = flags.wait === false ? initial : await follow(context, initial)
+  throwIfFailed(answer.operator)
+  print(answer, formatOperators([answer.operator]))
 }
 
 export const RETRY_IS_SAFE = 'check with "cordillera operator ls"; repeating the command is safe'
@@ -57,19 +56,16 @@ const WAIT_MS = 30_000
 const FAILURES_MAX = 10
 const FAILURE_PAUSE_MS = 500
 
-async function follow(
-  context: CommandContext,
-  initial: JsonResponse<OperatorResponse>,
-): Promise<JsonResponse<OperatorResponse>> {
-  const { client, output, io } = context
-  const { operatorId, kind } = initial.value.operator
+async function follow(context: CommandContext, initial: OperatorResponse): Promise<OperatorResponse> {
+  const { client, isJson, io } = context
+  const { operatorId, kind } = initial.operator
   const target = `/v1/admin/operators/${operatorId}?wait=true&timeoutMs=${WAIT_MS}`
   const host = { clock: new SystemClock(), random: systemRandom() }
   let answer = initial
   let lastStep = ''
-  while (answer.value.operator.state === 'running') {
-    const { step } = answer.value.operator
-    if (output === 'table' && step !== lastStep) io.err(`operator ${operatorId} (${kind}): ${step}\n`)
+  while (answer.operator.state === 'running') {
+    const { step } = answer.operator
+    if (!isJson && step !== lastStep) io.err(`operator ${operatorId} (${kind}): ${step}\n`)
     lastStep = step
     let failures = 0
     const on = (error: unknown) => ++failures < FAILURES_MAX && isInterruption(error)
@@ -98,18 +94,8 @@ function formatOperators(operators: readonly OperatorInfo[]): string {
   return formatTable(
     ['OPERATOR', 'KIND', 'RANGE', 'NODE', 'GOAL', 'STATE', 'STARTED', 'DETAIL', 'REASON'],
     operators.map((operator): Cell[] => {
-      const { operatorId, kind, rangeId, nodeId, state, startedAt, reason } = operator
-      return [
-        operatorId,
-        kind,
-        rangeId,
-        nodeId,
-        summarize(operator.goal),
-        state,
-        startedAt,
-        outcomeOf(operator),
-        reason,
-      ]
+      const { operatorId, kind, rangeId, nodeId, goal, state, startedAt, reason } = operator
+      return [operatorId, kind, rangeId, nodeId, summarize(goal), state, startedAt, outcomeOf(operator), reason]
     }),
   )
 }

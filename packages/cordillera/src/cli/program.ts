@@ -21,7 +21,14 @@ import { ApiClient } from './api-client.js'
 import { addBackupCommands } from './backup-program.js'
 import { addCertCommands } from './cert-commands.js'
 import { addClusterCommands } from './cluster-program.js'
-import { type ClusterAction, type CommandFlags, type CommandIo, ExitStatus } from './command-context.js'
+import {
+  type AddCommand,
+  type CommandContext,
+  type CommandFlags,
+  type CommandIo,
+  ExitStatus,
+  outputOf,
+} from './command-context.js'
 import { refuseEmptyArguments } from './empty-arguments.js'
 import { errorLine } from './print-error.js'
 
@@ -54,12 +61,22 @@ export function buildProgram(io: CommandIo): Command {
     return (flags: CommandFlags) => readSettings(table, flags, io)
   }
   addBackupCommands(program, withSettings, io)
-  addClusterCommands(program, (command, run) => onCluster(command, run, io))
+  const clusterCommands: Command[] = []
+  function addTo(parent: Command): AddCommand {
+    return (syntax, description, run) => {
+      const command = parent.command(syntax).description(description)
+      clusterCommands.push(command)
+      return command.action(() => run(contextOf(command, io)))
+    }
+  }
+  addClusterCommands(program, addTo)
   const cert = program.command('cert').description('create, renew and show TLS certificates')
   addCertCommands(cert, io)
-  const show = cert.command('show [DIR]').description('list certificates and their expiry dates')
-  const certShow: ClusterAction = async (context) => (await import('./cert-show.js')).certShow(context)
-  onCluster(show.option('--cluster', 'show what each node uses and trusts'), certShow, io)
+  const certShow = async (context: CommandContext) => (await import('./cert-show.js')).certShow(context)
+  const show = addTo(cert)('show [DIR]', 'list certificates and their expiry dates', certShow)
+  show.option('--cluster', 'show what each node uses and trusts')
+  // These come last, so that the help begins with a command's own options.
+  for (const command of clusterCommands) addOptions(command, clientSettings)
   return program
 }
 
@@ -90,18 +107,11 @@ function addNodeCommands(program: Command, io: CommandIo): void {
     })
 }
 
-function onCluster(command: Command, run: ClusterAction, io: CommandIo): void {
-  addOptions(command, clientSettings).action(async () => {
-    const flags: CommandFlags = command.opts()
-    const { endpoint, tlsDir, tokenFile, output } = readSettings(clientSettings, flags, io)
-    await run({
-      client: new ApiClient(endpoint, tlsDir, tokenFile),
-      output,
-      io,
-      args: command.processedArgs.flat(),
-      flags,
-    })
-  })
+function contextOf(command: Command, io: CommandIo): CommandContext {
+  const flags: CommandFlags = command.opts()
+  const { endpoint, tlsDir, tokenFile, output } = readSettings(clientSettings, flags, io)
+  const client = new ApiClient(endpoint, tlsDir, tokenFile)
+  return { client, args: command.processedArgs.flat(), flags, ...outputOf(io, output === 'json') }
 }
 
 function addOptions(command: Command, table: SettingTable): Command {

@@ -1,6 +1,6 @@
 import type { Progress } from '@cordillera/backup'
 import { mebibytes, roughDuration } from '@cordillera/base'
-import type { CommandIo } from './command-context.js'
+import type { Output } from './command-context.js'
 import { entriesText } from './table.js'
 
 const FIRST_LINE_MS = 1_000
@@ -8,7 +8,7 @@ const FIRST_LINE_MS = 1_000
 const PAUSE_MS_MAX = 30_000
 
 /** Prints the progress of one step to standard error, with its rate and the time left. */
-export function progressLines(io: CommandIo, step: string, isJson: boolean, now = () => performance.now()) {
+export function progressLines({ io, isJson }: Output, step: string, now = () => performance.now()) {
   let first: { readonly atMs: number; readonly bytes: number } | undefined
   let dueMs = 0
   return ({ entries, bytes, totalBytes }: Progress): void => {

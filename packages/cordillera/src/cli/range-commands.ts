@@ -2,25 +2,25 @@ import type { RangeExplanation, RangeInfo, RangesPage } from '@cordillera/api'
 import { CordilleraError } from '@cordillera/base'
 import { invalidConfig } from '@cordillera/runtime'
 import { type ApiClient, jsonBody, queryOf, withRemedy } from './api-client.js'
-import { type CommandContext, type CommandIo, parseId, show } from './command-context.js'
+import { ask, type CommandContext, parseId, show } from './command-context.js'
 import { RETRY_IS_SAFE, runOperator } from './operator-commands.js'
 import { type Cell, formatFields, formatTable } from './table.js'
 
 /** A table without `--limit` includes all pages. JSON output is always a single page. */
-export async function rangeList({ client, output, io, flags }: CommandContext): Promise<void> {
+export async function rangeList({ client, isJson, print, io, flags }: CommandContext): Promise<void> {
   const { key, encoding, node, keyspace, spread, limit, cursor } = flags
   const list = (at: string | boolean | undefined) =>
     client.json<RangesPage>(`/v1/admin/ranges${queryOf({ key, encoding, node, keyspace, spread, limit, cursor: at })}`)
   let page = await list(cursor)
-  if (output === 'json') return io.out(`${page.text}\n`)
-  const ranges = [...page.value.ranges]
-  while (page.value.cursor !== undefined && limit === undefined) {
-    page = await list(page.value.cursor)
-    ranges.push(...page.value.ranges)
+  if (isJson) return print(page, '')
+  const ranges = [...page.ranges]
+  while (page.cursor !== undefined && limit === undefined) {
+    page = await list(page.cursor)
+    ranges.push(...page.ranges)
   }
   io.out(formatTable(RANGE_HEADINGS, ranges.map(rangeCells)))
   if (ranges.some((range) => range.encoding !== undefined)) io.err(ENCODING_HINT)
-  if (page.value.cursor !== undefined) io.err(`To see more, add --cursor ${page.value.cursor}\n`)
+  if (page.cursor !== undefined) io.err(`To see more, add --cursor ${page.cursor}\n`)
 }
 
 export function rangeHot(context: CommandContext): Promise<void> {
@@ -111,7 +111,7 @@ export async function rangeRecover(context: CommandContext): Promise<void> {
   }
   const target = `/v1/admin/ranges/${rangeId}/recover`
   io.err(`What may be lost: ${await lossOf(client, target)}\n`)
-  if (flags.yes !== true) await confirm(io, rangeId)
+  if (flags.yes !== true) await confirm(context, rangeId)
   await runOperator(context, { target, body: { acceptDataLoss: true } })
 }
 
@@ -128,19 +128,9 @@ async function lossOf(client: ApiClient, target: string): Promise<string> {
   throw new CordilleraError('INTERNAL', { detail: 'the node started the recovery without a confirmation' })
 }
 
-async function confirm(io: CommandIo, rangeId: number): Promise<void> {
+async function confirm({ io }: CommandContext, rangeId: number): Promise<void> {
   if (!io.isTerminal)
     throw invalidConfig('nothing was done; confirm with --yes, because standard input is not a terminal')
-  io.err(`Type the range id (${rangeId}) to accept the loss: `)
-  if ((await readLine(io.stdin)).trim() !== String(rangeId))
-    throw invalidConfig('nothing was done; the answer does not match')
-}
-
-async function readLine(stdin: AsyncIterable<Uint8Array>): Promise<string> {
-  let text = ''
-  for await (const chunk of stdin) {
-    text += Buffer.from(chunk).toString('utf8')
-    if (text.includes('\n')) break
-  }
-  return text.split('\n', 1)[0]!
+  const answer = await ask(io, `Type the range id (${rangeId}) to accept the loss: `)
+  if (answer !== String(rangeId)) throw invalidConfig('nothing was done; the answer does not match')
 }

@@ -6,7 +6,7 @@ import { formatTable } from './table.js'
 
 /** Scrubs one range at a time, so that the disks stay free for clients. */
 export async function scrub(context: CommandContext): Promise<void> {
-  const { client, flags, output, io } = context
+  const { client, flags, print } = context
   const isAll = flags.range === undefined
   const ranges: ScrubInfo[] = []
   const seen = new Set<number>()
@@ -15,7 +15,7 @@ export async function scrub(context: CommandContext): Promise<void> {
     for (const rangeId of due) {
       seen.add(rangeId)
       try {
-        ranges.push((await client.json<ScrubInfo>(`/v1/admin/ranges/${rangeId}/scrub`, { method: 'POST' })).value)
+        ranges.push(await client.json(`/v1/admin/ranges/${rangeId}/scrub`, { method: 'POST' }))
       } catch (error) {
         // The range may have been merged away.
         if (!isAll || !hasCode(error, 'NOT_FOUND')) throw error
@@ -25,13 +25,9 @@ export async function scrub(context: CommandContext): Promise<void> {
     due = isAll ? (await listRangeIds(context)).filter((rangeId) => !seen.has(rangeId)) : []
   }
   const faulty = ranges.filter(({ result }) => result !== 'consistent')
-  if (output === 'json') io.out(`${JSON.stringify({ ranges })}\n`)
-  else {
-    io.out(`Ranges scrubbed: ${ranges.length}. Consistent: ${ranges.length - faulty.length}.\n`)
-    if (faulty.length > 0) {
-      io.out(`\n${formatTable(['RANGE', 'RESULT', 'HASH BY NODE'], faulty.map(rowOf))}\nNext: cordillera doctor\n`)
-    }
-  }
+  const summary = `Ranges scrubbed: ${ranges.length}. Consistent: ${ranges.length - faulty.length}.\n`
+  const table = formatTable(['RANGE', 'RESULT', 'HASH BY NODE'], faulty.map(rowOf))
+  print({ ranges }, faulty.length === 0 ? summary : `${summary}\n${table}\nNext: cordillera doctor\n`)
   if (faulty.length > 0) throw new ExitStatus(2)
 }
 
@@ -40,7 +36,7 @@ function rowOf({ rangeId, result, replicas }: ScrubInfo) {
 }
 
 async function listRangeIds(context: CommandContext, cursor?: string): Promise<number[]> {
-  const { value: page } = await context.client.json<RangesPage>(`/v1/admin/ranges${queryOf({ cursor })}`)
+  const page = await context.client.json<RangesPage>(`/v1/admin/ranges${queryOf({ cursor })}`)
   const rest = page.cursor ? await listRangeIds(context, page.cursor) : []
   return [...page.ranges.map(({ rangeId }) => rangeId), ...rest]
 }

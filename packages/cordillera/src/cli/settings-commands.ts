@@ -31,8 +31,8 @@ type SettingSchemas = Readonly<Record<string, SettingSchema>>
 
 /** Uses the node's OpenAPI document, so that an older command works with a newer node. */
 async function fetchSchemas(client: ApiClient): Promise<SettingSchemas> {
-  const { value } = await client.json<OpenApiDocument>('/v1/openapi.json')
-  return value.components?.schemas?.ClusterSettings?.properties ?? {}
+  const { components } = await client.json<OpenApiDocument>('/v1/openapi.json')
+  return components?.schemas?.ClusterSettings?.properties ?? {}
 }
 
 interface OpenApiDocument {

@@ -1,7 +1,7 @@
 import { CordilleraError, hasCode, retry } from '@cordillera/base'
 import { messageOf, parseDurationMs, SystemClock, systemRandom } from '@cordillera/runtime'
-import { Argument, type Command } from 'commander'
-import type { CommandContext } from './command-context.js'
+import { Argument } from 'commander'
+import type { AddCommand, CommandContext } from './command-context.js'
 
 const CHECKS = {
   alive: { method: 'GET', path: '/livez', pauseMs: 200 },
@@ -15,16 +15,14 @@ const MISTAKES = ['BAD_REQUEST', 'CONFIG_INVALID', 'HANDSHAKE_REFUSED', 'UNAUTHE
 const CHECK_MS_MIN = 1_000
 const CHECK_MS_MAX = 10_000
 
-export function addWaitCommand(program: Command): Command {
-  return program
-    .command('wait')
-    .description('wait until a node is alive, ready or safe to stop')
+export function addWaitCommand(add: AddCommand): void {
+  add('wait', 'wait until a node is alive, ready or safe to stop', waitForState)
     .addArgument(new Argument('<STATE>', 'the state to wait for').choices(Object.keys(CHECKS)))
     .option('--timeout <duration>', 'give up after this long; 0 checks once', '60s')
 }
 
 /** Polls a health check until it passes. After the timeout, fails with the node's last reason. */
-export async function waitForState({ client, io, output, args, flags }: CommandContext): Promise<void> {
+async function waitForState({ client, print, args, flags }: CommandContext): Promise<void> {
   const state = args[0] as keyof typeof CHECKS
   const { method, path, pauseMs } = CHECKS[state]
   const clock = new SystemClock()
@@ -41,5 +39,5 @@ export async function waitForState({ client, io, output, args, flags }: CommandC
       throw new CordilleraError('UNAVAILABLE', { detail: `the node is not ${state}: ${reason}` })
     })
   })
-  io.out(`${output === 'json' ? JSON.stringify({ state }) : state}\n`)
+  print({ state }, `${state}\n`)
 }

@@ -24,7 +24,7 @@ export async function kvWatch(context: CommandContext): Promise<void> {
   await follow(context, failover).finally(() => failover.close())
 }
 
-async function follow({ output, io, flags }: CommandContext, failover: Failover): Promise<never> {
+async function follow({ isJson, io, flags }: CommandContext, failover: Failover): Promise<never> {
   const { keyspace, spread, key, prefix, start, end, initial, values, encoding } = flags
   let { since } = flags
   let hasStarted = false
@@ -40,7 +40,7 @@ async function follow({ output, io, flags }: CommandContext, failover: Failover)
       for await (const text of linesOf(response)) {
         const line: Line = JSON.parse(text)
         if (line.error === undefined) {
-          io.out(output === 'json' ? `${text}\n` : format(line))
+          io.out(isJson ? `${text}\n` : format(line))
           since = line.more ? undefined : String(line.version)
           await io.drained()
         } else failure = problemError(line.error.status, Buffer.from(JSON.stringify(line.error)))

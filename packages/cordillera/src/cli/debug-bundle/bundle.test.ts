@@ -13,7 +13,7 @@ test('a bundle asks the placement driver for one explanation at a time', async (
       running--
     }
     const history = { events: [], metrics: { names: [], samples: [] } }
-    return { value: { nodes: [], ranges: [], findings: [{ ranges: [2, 3, 4] }], ...history } }
+    return { nodes: [], ranges: [], findings: [{ ranges: [2, 3, 4] }], ...history }
   }
   await new Bundle({ json } as unknown as ApiClient, {
     withKeys: false,

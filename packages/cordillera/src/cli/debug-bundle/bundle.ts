@@ -130,7 +130,7 @@ export class Bundle {
   ): Promise<T | undefined> {
     const signal = AbortSignal.timeout(timeoutMs)
     try {
-      return (await this.#client.json<T>(`/v1/admin/${target}`, { signal, ...request })).value
+      return await this.#client.json<T>(`/v1/admin/${target}`, { signal, ...request })
     } catch (cause) {
       const detail = `no answer within ${timeoutMs} ms; try another --endpoint or a longer --timeout`
       const error = signal.aborted ? new CordilleraError('UNAVAILABLE', { detail }) : cause

@@ -34,8 +34,8 @@ function withOwnFinding(down: Finding, { title, next }: Finding, address: string
   return { ...down, cause: `The process at its address, ${address}, reports: ${title}.`, next: `on that node: ${next}` }
 }
 
-async function ask(client: ApiClient, timeoutMs: number): Promise<Diagnosis> {
-  return (await client.json<Diagnosis>('/v1/admin/doctor', { signal: AbortSignal.timeout(timeoutMs) })).value
+function ask(client: ApiClient, timeoutMs: number): Promise<Diagnosis> {
+  return client.json('/v1/admin/doctor', { signal: AbortSignal.timeout(timeoutMs) })
 }
 
 function idOf({ checkedBy }: Diagnosis): NodeId {

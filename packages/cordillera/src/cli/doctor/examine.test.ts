@@ -10,7 +10,7 @@ import { examineCluster } from './examine-cluster.js'
 import { examineDirectory } from './examine-directory.js'
 
 const answering = (value: Diagnosis, other?: ApiClient) =>
-  ({ json: async () => ({ value }), at: () => other }) as unknown as ApiClient
+  ({ json: async () => value, at: () => other }) as unknown as ApiClient
 
 test('doctor does not ask to start a node that is already starting', async () => {
   const common = { severity: 'warning', cause: '' } as const

@@ -13,7 +13,7 @@ import {
 import { dirname, join } from 'node:path'
 import { Readable } from 'node:stream'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import type { CommandIo } from '../../cli/command-context.js'
+import { type CommandIo, outputOf } from '../../cli/command-context.js'
 import { runProgram } from '../../cli/program.js'
 import { progressLines } from '../../cli/progress-lines.js'
 import { open, restore } from '../../index.js'
@@ -202,12 +202,8 @@ it('the commands create, list and restore, and ask before they replace', async (
 it('shows progress with a rate and the time left', () => {
   const lines: string[] = []
   let nowMs = 0
-  const show = progressLines(
-    { err: (text: string) => void lines.push(text) } as CommandIo,
-    'restoring',
-    false,
-    () => nowMs,
-  )
+  const io = { err: (text: string) => void lines.push(text) } as CommandIo
+  const show = progressLines(outputOf(io, false), 'restoring', () => nowMs)
   for (; nowMs <= 1_500; nowMs += 500) show({ entries: nowMs, bytes: (nowMs * 2 ** 20) / 500, totalBytes: 62 << 20 })
   expect(lines).toEqual(['restoring: 1000 entries, 2 MiB, 2 MiB/s, about 30 s left\n'])
 })
