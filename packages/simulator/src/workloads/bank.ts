@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import type { CordilleraError, Version } from '@cordillera/base'
+import { CordilleraError, type Version } from '@cordillera/base'
 import type { CordilleraNode } from '@cordillera/node'
 import { keyAtFraction, type Mutation } from '@cordillera/ranges'
 import { wrongSum } from '../checkers/invariants.js'
@@ -94,8 +94,8 @@ export class Bank extends ClientGroup {
   /** Reads all accounts at one snapshot and checks their sum. */
   async #audit(client: number, machine: SimulatedNode, deadlineMs: number): Promise<readonly Account[] | undefined> {
     const invokedAt = this.historyTime()
-    const page = await this.#answer(machine, (node) => node.router.scan(FULL_SCAN, deadlineMs))
-    if (page === undefined || page instanceof Error) return undefined
+    const page = await this.attempt((node) => node.router.scan(FULL_SCAN, deadlineMs), machine)
+    if (page instanceof Error) return undefined
     const returnedAt = this.historyTime()
     const entries = new Map(page.entries.map((entry) => [entry.key, entry]))
     const accounts = this.#keys.map((key): Account => {
@@ -116,8 +116,8 @@ export class Bank extends ClientGroup {
   async #readOne(client: number, machine: SimulatedNode, deadlineMs: number): Promise<void> {
     const key = oneOf(this.random, this.#keys)
     const invokedAt = this.historyTime()
-    const seen = await this.#answer(machine, (node) => get(node, PREFIX + key, deadlineMs))
-    if (seen === undefined || seen instanceof Error) return
+    const seen = await this.attempt((node) => get(node, PREFIX + key, deadlineMs), machine)
+    if (seen instanceof Error) return
     this.counts.audits++
     this.#history.push({ client, key, kind: 'get', value: seen.value, invokedAt, returnedAt: this.historyTime() })
   }
@@ -136,12 +136,12 @@ export class Bank extends ClientGroup {
       return { kind: 'put', key: PREFIX + key, value: Buffer.from(values[i]!), guard }
     })
     const invokedAt = this.historyTime()
-    const answer = await this.#answer(machine, (node) =>
+    const write = (node: CordilleraNode) =>
       accounts.length > 1
         ? node.router.transactions.write(mutations, deadlineMs)
-        : put(node, PREFIX + accounts[0]!.key, values[0]!, deadlineMs, { ifVersion: accounts[0]!.version }),
-    )
-    const outcome = answer === undefined ? 'lost' : answer instanceof Error ? answer.code : 'ok'
+        : put(node, PREFIX + accounts[0]!.key, values[0]!, deadlineMs, { ifVersion: accounts[0]!.version })
+    const answer = await this.attempt(write, machine)
+    const outcome = answer instanceof CordilleraError ? answer.code : answer instanceof Error ? 'lost' : 'ok'
     this.cluster.trace.noteText(`${this.cluster.clock.now()} ${client} bank ${tag} ${outcome} ${answer}`)
     const isUnknown = outcome === 'lost' || outcome === 'OUTCOME_UNKNOWN'
     if (outcome === 'ok') this.counts.transfers++
@@ -153,14 +153,6 @@ export class Bank extends ClientGroup {
     for (const [i, { key, stored: expected }] of accounts.entries()) {
       this.#history.push({ client, key, kind: 'put', value: values[i]!, expected, invokedAt, returnedAt })
     }
-  }
-
-  /** Resolves with the result or the error, or with undefined if the gateway dies. */
-  #answer<T>(machine: SimulatedNode, ask: (node: CordilleraNode) => Promise<T>) {
-    return new Promise<T | CordilleraError | undefined>((resolve) => {
-      const end = this.watchGateway<T | CordilleraError | undefined>(machine, undefined, resolve)
-      ask(machine.node!).then(end, end)
-    })
   }
 }
 

@@ -1,9 +1,12 @@
-import { type Random, sleep } from '@cordillera/base'
+import { CordilleraError, type Random, sleep } from '@cordillera/base'
+import type { CordilleraNode } from '@cordillera/node'
 import type { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
 import { oneOf } from '../random-choice.js'
 
 const GATEWAY_POLL_MS = 20
+
+export const LOST = new Error('the request or its answer was lost')
 
 /** Concurrent clients that run one workload and collect the violations they observe. */
 export abstract class ClientGroup {
@@ -28,6 +31,28 @@ export abstract class ClientGroup {
   /** Starts no new operations. Running operations continue until they finish. */
   stop(): void {
     this.isStopped = true
+  }
+
+  /** Runs one client until the group stops. */
+  protected async repeat(act: () => Promise<void>): Promise<void> {
+    this.busy++
+    while (!this.isStopped) await act()
+    this.busy--
+  }
+
+  /**
+   * Resolves with the result or the error of `act`, or with {@link LOST} if there is no gateway or
+   * it dies first. An error without a code is a violation.
+   */
+  protected attempt<T>(act: (node: CordilleraNode) => Promise<T>, machine = this.pickGateway()): Promise<T | Error> {
+    if (machine === undefined) return Promise.resolve(LOST)
+    return new Promise((resolve) => {
+      const end = this.watchGateway<T | Error>(machine, LOST, resolve)
+      act(machine.node!).then(end, (error) => {
+        if (!(error instanceof CordilleraError)) this.violations.push(`a request failed: ${error.stack}`)
+        end(error)
+      })
+    })
   }
 
   protected pickGateway(): SimulatedNode | undefined {

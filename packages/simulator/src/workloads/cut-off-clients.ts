@@ -34,7 +34,7 @@ export class CutOffClients extends ClientGroup {
 
   start(): void {
     for (const [host, client] of this.#clients) {
-      void this.#keepAdding(client)
+      void this.repeat(() => this.#addDuringGet(client))
       void this.#keepCutting(host)
     }
   }
@@ -59,17 +59,13 @@ export class CutOffClients extends ClientGroup {
     }
   }
 
-  async #keepAdding(client: ClusterClient): Promise<void> {
-    this.busy++
-    while (!this.isStopped) {
-      const key = oneOf(this.random, COUNTERS)
-      // In a small budget, the add waits while the get holds room for its reply.
-      const get = new Promise((done) => client.router.get(key, this.cluster.clock.now() + TIMEOUT_MS, done))
-      await this.sleep(0.1)
-      await Promise.all([get, this.#add(client, key, TIMEOUT_MS)])
-      await this.sleep(this.randomMs(THINK_MS_MAX))
-    }
-    this.busy--
+  async #addDuringGet(client: ClusterClient): Promise<void> {
+    const key = oneOf(this.random, COUNTERS)
+    // In a small budget, the add waits while the get holds room for its reply.
+    const get = new Promise((done) => client.router.get(key, this.cluster.clock.now() + TIMEOUT_MS, done))
+    await this.sleep(0.1)
+    await Promise.all([get, this.#add(client, key, TIMEOUT_MS)])
+    await this.sleep(this.randomMs(THINK_MS_MAX))
   }
 
   async #keepCutting(host: string): Promise<void> {

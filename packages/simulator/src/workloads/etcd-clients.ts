@@ -124,13 +124,11 @@ export class EtcdClients extends ClientGroup {
     }
   }
 
-  async #repeat(act: () => Promise<void>): Promise<void> {
-    this.busy++
-    while (!this.isStopped) {
+  #repeat(act: () => Promise<void>): Promise<void> {
+    return this.repeat(async () => {
       if (this.#logs.length > 0) await act()
       await this.sleep(this.random.below(4) === 0 ? this.randomMs(1_500) : 1)
-    }
-    this.busy--
+    })
   }
 
   #drawKeys(): Keys {

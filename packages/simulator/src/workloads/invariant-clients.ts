@@ -1,17 +1,16 @@
 import { Buffer } from 'node:buffer'
-import { CordilleraError, type Key, keyAfter, promised, type Version } from '@cordillera/base'
+import { hasCode, type Key, keyAfter, promised, type Version } from '@cordillera/base'
 import type { CordilleraNode } from '@cordillera/node'
 import { keyAtFraction, keyspacePrefix, type WriteGuard } from '@cordillera/ranges'
 import { checkCounter, checkSnapshot } from '../checkers/invariants.js'
 import { checkPage } from '../checkers/scan-page.js'
 import type { SimulatedCluster } from '../environment/simulated-cluster.js'
-import { ClientGroup } from './client-group.js'
+import { ClientGroup, LOST } from './client-group.js'
 import { FULL_SCAN, get, PREFIX, put, type Seen } from './requests.js'
 
 /** Think time. Shorter pauses mean more operations and therefore slower runs. */
 const PAUSE_MS_MAX = 150
 const HELD_KEYS = ['a', 'b', 'c'].map((key) => keyspacePrefix('held') + key)
-const LOST = new Error('the request or its answer was lost')
 
 /**
  * Clients whose results can be checked without a linearizability search.
@@ -58,13 +57,11 @@ export class InvariantClients extends ClientGroup {
     if (detail !== undefined) this.violations.push(detail)
   }
 
-  async #run(act: () => Promise<void>): Promise<void> {
-    this.busy++
-    while (!this.isStopped) {
+  #run(act: () => Promise<void>): Promise<void> {
+    return this.repeat(async () => {
       await act()
       await this.sleep(this.random.below(PAUSE_MS_MAX))
-    }
-    this.busy--
+    })
   }
 
   async #writeRound(): Promise<void> {
@@ -88,7 +85,7 @@ export class InvariantClients extends ClientGroup {
       const plan = { start, end, reverse, limit: isSlow ? 2 : 100, bytesMax: 1 << 20, values: true, at }
       const page = await this.#attempt((node) => node.router.scan(plan, deadlineMs))
       if (page instanceof Error) {
-        if (page instanceof CordilleraError && page.code === 'SNAPSHOT_EXPIRED') return
+        if (hasCode(page, 'SNAPSHOT_EXPIRED')) return
         if (this.isStopped) return
         await this.sleep(30)
         continue
@@ -146,7 +143,7 @@ export class InvariantClients extends ClientGroup {
         this.#increments++
         return
       }
-      if (answer instanceof CordilleraError && answer.code === 'VERSION_MISMATCH') return
+      if (hasCode(answer, 'VERSION_MISMATCH')) return
       await this.sleep(this.random.below(50))
     }
   }
@@ -172,16 +169,12 @@ export class InvariantClients extends ClientGroup {
   }
 
   /** Sends a request through a random gateway, and drops one answer in ten. */
-  #attempt<T>(act: (node: CordilleraNode) => Promise<T>): Promise<T | Error> {
+  async #attempt<T>(act: (node: CordilleraNode) => Promise<T>): Promise<T | Error> {
     const machine = this.pickGateway()
-    if (machine === undefined) return Promise.resolve(LOST)
+    if (machine === undefined) return LOST
     const isDropped = this.random.below(10) === 0 && !this.isStopped
-    return new Promise((resolve) => {
-      const end = this.watchGateway<T | Error>(machine, LOST, (result) => {
-        if (!(result instanceof Error)) this.operations++
-        resolve(isDropped ? LOST : result)
-      })
-      act(machine.node!).then(end, (error) => end(error instanceof Error ? error : new Error(String(error))))
-    })
+    const result = await this.attempt(act, machine)
+    if (!(result instanceof Error)) this.operations++
+    return isDropped ? LOST : result
   }
 }

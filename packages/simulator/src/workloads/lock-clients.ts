@@ -116,7 +116,7 @@ export class LockClients extends ClientGroup {
   }
 
   start(): void {
-    for (const process of this.#processes) void this.#run(process)
+    for (const process of this.#processes) void this.repeat(() => this.#run(process))
   }
 
   override stop(): void {
@@ -154,18 +154,14 @@ export class LockClients extends ClientGroup {
 
   async #run(process: LockProcess): Promise<void> {
     const { signal } = this.#stopping
-    this.busy++
-    while (!this.isStopped) {
-      const waitMs = oneOf(this.random, [0, 1_000, Number.POSITIVE_INFINITY])
-      const lock = await process.session.lock(QUEUE, { value: NO_BYTES, waitMs, signal }).catch(ignoreCoded)
-      if (lock !== undefined)
-        await this.#increment(process, lock)
-          .catch(ignoreCoded)
-          .then(() => lock.release())
-      await this.#add(process)
-      await sleep(process.clock, this.randomMs(1_000))
-    }
-    this.busy--
+    const waitMs = oneOf(this.random, [0, 1_000, Number.POSITIVE_INFINITY])
+    const lock = await process.session.lock(QUEUE, { value: NO_BYTES, waitMs, signal }).catch(ignoreCoded)
+    if (lock !== undefined)
+      await this.#increment(process, lock)
+        .catch(ignoreCoded)
+        .then(() => lock.release())
+    await this.#add(process)
+    await sleep(process.clock, this.randomMs(1_000))
   }
 
   async #increment(process: LockProcess, lock: LockLease): Promise<void> {

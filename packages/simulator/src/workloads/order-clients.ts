@@ -7,13 +7,12 @@ import { type Call, checkOneOrder } from '../checkers/one-order.js'
 import type { SimulatedCluster } from '../environment/simulated-cluster.js'
 import { oneOf, sample } from '../random-choice.js'
 import { ClientGroup } from './client-group.js'
-import { FULL_SCAN, get, PREFIX, put, type Seen, seenOf } from './requests.js'
+import { FULL_SCAN, get, PREFIX, put, type Seen, seenOf, transactionHost } from './requests.js'
 
 const THINK_MS_MAX = 300
 const TIMEOUT_MS = 1_000
 const RETRY_MS = 50
 const FOREVER = Number.POSITIVE_INFINITY
-const LOST = new Error('the gateway died')
 const KEYS = [0.05, 0.35, 0.4, 0.65, 0.95].map((fraction) => `${PREFIX}${keyAtFraction(fraction)}ordered`)
 const COUNTER = `${PREFIX}${keyAtFraction(0.2)}ordered-sum`
 
@@ -51,7 +50,7 @@ export class OrderClients extends ClientGroup {
   }
 
   start(): void {
-    for (let i = 0; i < this.#clients; i++) void this.#work()
+    for (let i = 0; i < this.#clients; i++) void this.repeat(() => this.#race())
   }
 
   /** Call once the clients are idle. */
@@ -67,25 +66,18 @@ export class OrderClients extends ClientGroup {
     if (violation !== undefined) this.violations.push(`not strictly serializable: ${violation}`)
   }
 
-  async #work(): Promise<void> {
-    this.busy++
-    while (!this.isStopped) {
-      const running = new Set<Key>()
-      const race = async (key: Key): Promise<void> => {
-        running.add(key)
-        await this.#act(key)
-        running.delete(key)
-        this.counts.racingGets += running.size
-        await Promise.all((running.size > 0 ? [...running] : [key]).map((other) => this.#get(other)))
-      }
-      await Promise.all(
-        sample(this.random, [...KEYS, COUNTER])
-          .slice(0, 3)
-          .map(race),
-      )
-      await this.sleep(this.randomMs(THINK_MS_MAX))
+  async #race(): Promise<void> {
+    const running = new Set<Key>()
+    const race = async (key: Key): Promise<void> => {
+      running.add(key)
+      await this.#act(key)
+      running.delete(key)
+      this.counts.racingGets += running.size
+      await Promise.all((running.size > 0 ? [...running] : [key]).map((other) => this.#get(other)))
     }
-    this.busy--
+    const keys = sample(this.random, [...KEYS, COUNTER]).slice(0, 3)
+    await Promise.all(keys.map(race))
+    await this.sleep(this.randomMs(THINK_MS_MAX))
   }
 
   #act(key: Key): Promise<void> {
@@ -164,17 +156,11 @@ export class OrderClients extends ClientGroup {
   /** Reads both keys and writes the first. */
   async #transact(key: Key, other: Key): Promise<void> {
     const call = this.#begin('transaction')
-    const hostOf = ({ router, snapshots }: CordilleraNode, deadlineMs: number): TransactionHost => ({
-      now: () => this.cluster.clock.now(),
+    const hostOf = (node: CordilleraNode, deadlineMs: number): TransactionHost => ({
+      ...transactionHost(node, this.cluster.clock, deadlineMs),
       backOff: async () => false,
-      get: (asked, at) => router.getAt(asked, at, deadlineMs),
-      scan: (plan) => router.scan(plan, deadlineMs),
-      openSnapshot: async () => {
-        const version = await promised<number>((done) => snapshots.openShared(deadlineMs, done))
-        return { version, close: () => snapshots.close(version, false) }
-      },
       commit: async (change) => {
-        call.at = await router.transactions.commit(change, deadlineMs)
+        call.at = await node.router.transactions.commit(change, deadlineMs)
         return call.at
       },
     })
@@ -224,15 +210,7 @@ export class OrderClients extends ClientGroup {
   }
 
   #attempt<T>(act: Act<T>): Promise<T | Error> {
-    const machine = this.pickGateway()
-    if (machine === undefined) return Promise.resolve(LOST)
-    return new Promise((resolve) => {
-      const end = this.watchGateway<T | Error>(machine, LOST, resolve)
-      act(machine.node!, this.cluster.clock.now() + TIMEOUT_MS).then(end, (error) => {
-        if (!(error instanceof CordilleraError)) this.violations.push(`one order: ${String(error)}`)
-        end(error)
-      })
-    })
+    return this.attempt((node) => act(node, this.cluster.clock.now() + TIMEOUT_MS))
   }
 }
 

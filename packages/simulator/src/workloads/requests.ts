@@ -1,6 +1,7 @@
 import { type Clock, type Key, promised, silentLogger, type Version } from '@cordillera/base'
 import { ClusterClient, type CordilleraNode } from '@cordillera/node'
 import { keyspacePrefix, type VersionedValue, type WriteGuard } from '@cordillera/ranges'
+import type { TransactionHost } from '@cordillera/router'
 import type { VirtualCluster } from '../environment/simulated-cluster.js'
 import { ProcessClock } from '../environment/virtual-clock.js'
 import { VirtualTransport } from '../environment/virtual-transport.js'
@@ -48,4 +49,22 @@ export function get({ router }: Gateway, key: Key, deadlineMs: number): Promise<
 
 export function put({ router }: Gateway, key: Key, value: string, deadlineMs: number, guard: WriteGuard) {
   return promised<Version>((done) => router.put(key, Buffer.from(value), deadlineMs, done, guard))
+}
+
+/** The workload adds `commit`, because it records the outcome. */
+type Host = Omit<TransactionHost, 'commit'>
+
+/** Runs transactions on a node. */
+export function transactionHost({ router, snapshots }: CordilleraNode, clock: Clock, deadlineMs: number): Host {
+  return {
+    now: () => clock.now(),
+    backOff: async (tries, sinceMs) => clock.now() < deadlineMs && router.transactions.backOff(tries, sinceMs),
+    reserve: (plan) => router.reserver.reserve(plan),
+    get: (key, at) => router.getAt(key, at, deadlineMs),
+    scan: (plan) => router.scan(plan, deadlineMs),
+    openSnapshot: async () => {
+      const version = await promised<Version>((done) => snapshots.openShared(deadlineMs, done))
+      return { version, close: () => snapshots.close(version, false) }
+    },
+  }
 }

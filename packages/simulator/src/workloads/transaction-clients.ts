@@ -10,7 +10,7 @@ import type { SimulatedNode } from '../environment/simulated-node.js'
 import { sample } from '../random-choice.js'
 import { type BankOptions, balanceOf, OPENING_BALANCE } from './bank.js'
 import { ClientGroup } from './client-group.js'
-import { FULL_SCAN, PREFIX } from './requests.js'
+import { FULL_SCAN, PREFIX, transactionHost } from './requests.js'
 
 const THINK_MS_MAX = 200
 /** Keeps the receipts within the single page that the final check reads. */
@@ -103,11 +103,9 @@ export class TransactionClients extends ClientGroup {
       attempt = this.#begin(view.at, isolation)
       return this.#act(view, attempt)
     })
-    const error = await this.#errorOf(machine, running)
-    if (error === 'dead') this.counts.unknown++
-    else if (error === undefined) this.counts.committed++
-    else if (!(error instanceof CordilleraError)) this.violations.push(`transactions: ${String(error)}`)
-    else if (error.code === 'OUTCOME_UNKNOWN') this.counts.unknown++
+    const error = await this.attempt(() => running, machine)
+    if (error === undefined) this.counts.committed++
+    else if (!(error instanceof CordilleraError) || error.code === 'OUTCOME_UNKNOWN') this.counts.unknown++
     else if (error.code === 'TRANSACTION_CONFLICT') this.counts.conflicts++
     else this.counts.unavailable++
   }
@@ -141,11 +139,9 @@ export class TransactionClients extends ClientGroup {
         [...this.#resetting].map(({ receipt }) => this.#probeReceipt(receipt, version, node, deadlineMs)),
       )
     })
-    const error = await this.#errorOf(machine, writing)
+    const error = await this.attempt(() => writing, machine)
     this.#resetting.delete(attempt)
     if (error === undefined) this.counts.resets++
-    else if (error !== 'dead' && !(error instanceof CordilleraError))
-      this.violations.push(`transactions: ${String(error)}`)
     else if (error instanceof CordilleraError && error.code !== 'OUTCOME_UNKNOWN') attempt.reported ??= 0
   }
 
@@ -156,26 +152,14 @@ export class TransactionClients extends ClientGroup {
     if (isMissing) this.#missed.push({ receipt, since })
   }
 
-  #host({ router, snapshots }: CordilleraNode, deadlineMs: number, current: () => Attempt): TransactionHost {
-    const { clock } = this.cluster
+  #host(node: CordilleraNode, deadlineMs: number, current: () => Attempt): TransactionHost {
     return {
-      now: () => clock.now(),
-      backOff: async (tries, sinceMs) => clock.now() < deadlineMs && router.transactions.backOff(tries, sinceMs),
-      reserve: (plan) => router.reserver.reserve(plan),
-      get: (key, at) => router.getAt(key, at, deadlineMs),
-      scan: (plan) => router.scan(plan, deadlineMs),
-      openSnapshot: () =>
-        new Promise((resolve, reject) => {
-          snapshots.openShared(deadlineMs, (error, version) => {
-            if (error !== undefined) return reject(error)
-            resolve({ version, close: () => snapshots.close(version, false) })
-          })
-        }),
+      ...transactionHost(node, this.cluster.clock, deadlineMs),
       commit: async (change) => {
         const attempt = current()
         attempt.reported = undefined
         try {
-          attempt.reported = await router.transactions.commit(change, deadlineMs)
+          attempt.reported = await node.router.transactions.commit(change, deadlineMs)
           return attempt.reported
         } catch (error) {
           if (error instanceof CordilleraError && error.code !== 'OUTCOME_UNKNOWN') attempt.reported = 0
@@ -231,14 +215,6 @@ export class TransactionClients extends ClientGroup {
       this.violations.push(`transactions: at ${view.at} the accounts hold ${sum}: ${JSON.stringify([...balances])}`)
     }
     return balances
-  }
-
-  /** Resolves with the error of `running`, undefined on success, or `dead` if the gateway dies. */
-  #errorOf(machine: SimulatedNode, running: Promise<unknown>): Promise<unknown> {
-    return new Promise((resolve) => {
-      const end = this.watchGateway<unknown>(machine, 'dead', resolve)
-      running.then(() => end(undefined), end)
-    })
   }
 }
 

@@ -132,11 +132,7 @@ export class WatchClients extends ClientGroup {
   }
 
   async #attempt<T>(act: (node: CordilleraNode, deadlineMs: number) => Promise<T>): Promise<T | undefined> {
-    const machine = this.pickGateway()
-    if (machine === undefined) return undefined
-    return new Promise((resolve) => {
-      const end = this.watchGateway<T | undefined>(machine, undefined, resolve)
-      act(machine.node!, this.cluster.clock.now() + 1_000).then(end, () => end(undefined))
-    })
+    const result = await this.attempt((node) => act(node, this.cluster.clock.now() + 1_000))
+    return result instanceof Error ? undefined : result
   }
 }
