@@ -5,18 +5,18 @@ export { VirtualCluster } from './environment/simulated-cluster.js'
 export type { SimulatedNode } from './environment/simulated-node.js'
 export { ProcessClock, turnsBy, VirtualClock } from './environment/virtual-clock.js'
 export { VirtualTransport } from './environment/virtual-transport.js'
-export { FaultSchedule } from './faults/fault-schedule.js'
-export { oneOf, sample } from './random-choice.js'
-export { runSeed, type SeedReport } from './run-seed.js'
 export {
   COMMANDS,
-  drawOptions,
   FAULT_KINDS,
   type FaultKind,
   NETWORK_FAULTS,
   PROCESS_FAULTS,
   PROFILES,
-  type SeedOptions,
   UPGRADE_STEPS,
-} from './seed-options.js'
+} from './faults/fault-kinds.js'
+export { FaultSchedule } from './faults/fault-schedule.js'
+export { oneOf, sample } from './random-choice.js'
+export type { SeedOptions } from './read-options.js'
+export { runSeed, type SeedReport } from './run-seed.js'
+export { drawOptions } from './seed-options.js'
 export { shrink } from './shrink.js'

@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
+import { PROFILES } from './faults/fault-kinds.js'
 import { readOptions } from './read-options.js'
-import { drawOptions, PROFILES } from './seed-options.js'
+import { drawOptions } from './seed-options.js'
 
 const drawn = drawOptions(7, 'swarm')
 

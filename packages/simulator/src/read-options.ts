@@ -1,60 +1,76 @@
-import { type TSchema, Type } from 'typebox'
+import { type Static, type TProperties, Type } from 'typebox'
 import { Value } from 'typebox/value'
-import { FAULT_KINDS, PROFILES, type SeedOptions } from './seed-options.js'
+import { FAULT_KINDS, type FaultKind, PROFILES } from './faults/fault-kinds.js'
 import { FIRST_REQUESTS } from './workloads/sleeping-clients.js'
 
-const count = (minimum: number, maximum: number): TSchema => Type.Integer({ minimum, maximum })
-const ms = (minimum: number): TSchema => Type.Number({ minimum, maximum: 3_600_000 })
-const closed = { additionalProperties: false } as const
-const share = Type.Optional(count(0, 1_000))
-const accounts = Type.Object({ clients: count(0, 100), accounts: count(3, 1_000) }, closed)
+const count = (minimum: number, maximum: number) => Type.Integer({ minimum, maximum })
+const ms = (minimum: number) => Type.Number({ minimum, maximum: 3_600_000 })
+const closed = <Properties extends TProperties>(fields: Properties) =>
+  Type.Object(fields, { additionalProperties: false })
+const shares = closed(Object.fromEntries(FAULT_KINDS.map((kind) => [kind, Type.Optional(count(0, 1_000))])))
+const accounts = closed({ clients: count(0, 100), accounts: count(3, 1_000) })
 
-const SeedOptionsSchema = Type.Object(
-  {
-    seed: count(0, Number.MAX_SAFE_INTEGER - 2 ** 40),
-    profile: Type.Union(PROFILES.map((name) => Type.Literal(name))),
-    nodes: count(1, 9),
-    late: Type.Optional(count(0, 9)),
-    ranges: count(1, 64),
-    faultsMs: ms(0),
-    faults: Type.Object(
-      {
-        shares: Type.Object(Object.fromEntries(FAULT_KINDS.map((kind) => [kind, share])), closed),
-        pauseMsMax: count(1, 3_600_000),
-        durationMsMax: count(1, 3_600_000),
-        leftOut: Type.Optional(Type.Array(count(0, 1_000_000))),
-        splitKeys: Type.Optional(Type.Array(Type.String())),
-      },
-      closed,
-    ),
-    workload: Type.Object(
-      {
-        clients: count(0, 1_000),
-        keys: count(1, 10_000),
-        hotShare: Type.Number({ minimum: 0, maximum: 1 }),
-        thinkMsMax: ms(0.001),
-        staleMsMax: Type.Optional(count(1, 60_000)),
-        timeoutMsMax: count(1, 3_600_000),
-      },
-      closed,
-    ),
-    bank: Type.Optional(accounts),
-    transactions: Type.Optional(accounts),
-    order: Type.Optional(Type.Object({ clients: count(1, 100) }, closed)),
-    watches: Type.Optional(Type.Object({ clients: count(1, 100) }, closed)),
-    locks: Type.Optional(Type.Object({ clients: count(1, 100), mishapEvery: count(1, 1_000_000) }, closed)),
-    etcd: Type.Optional(Type.Object({ clients: count(1, 100), keys: count(3, 26) }, closed)),
-    sleepers: Type.Optional(Type.Array(Type.Union(FIRST_REQUESTS.map((name) => Type.Literal(name))))),
-    hasCutOffClients: Type.Optional(Type.Boolean()),
-    upgrade: Type.Optional(Type.Object({ finalizeAfterMs: ms(0) }, closed)),
-    budgetBytes: Type.Optional(count(64 << 10, 1 << 30)),
-    slowReadMsMax: Type.Optional(count(1, 10_000)),
-    delays: Type.Object({ minMs: ms(0), maxMs: ms(0), rareEvery: count(1, 1_000_000), rareMs: ms(0) }, closed),
-    log: Type.Object({ segmentBytes: count(16 << 10, 1 << 30), laggardEntriesMax: count(1, 1_000_000) }, closed),
-    state: Type.Object({ flushBytes: count(1, 1 << 30), flushMs: ms(1), patienceMs: Type.Optional(ms(0)) }, closed),
-  },
-  closed,
-)
+/** The full description of a run, as plain JSON. Equal options give identical runs. */
+export type SeedOptions = DeepReadonly<Static<typeof SeedOptionsSchema>>
+/** The options of one part of a run. */
+export type OptionsOf<Part extends keyof SeedOptions> = NonNullable<SeedOptions[Part]>
+type DeepReadonly<T> = { readonly [Name in keyof T]: DeepReadonly<T[Name]> }
+
+const SeedOptionsSchema = closed({
+  seed: count(0, Number.MAX_SAFE_INTEGER - 2 ** 40),
+  profile: Type.Enum([...PROFILES]),
+  nodes: count(1, 9),
+  /** Number of extra machines that join during the faults. Default: 0. */
+  late: Type.Optional(count(0, 9)),
+  /** Initial ranges besides the system range. */
+  ranges: count(1, 64),
+  /** Virtual time during which faults are injected. */
+  faultsMs: ms(0),
+  faults: closed({
+    /** Relative frequencies. Omitted kinds never occur. */
+    shares: Type.Unsafe<Partial<Record<FaultKind, number>>>(shares),
+    /** Longest time between the starts of two faults. */
+    pauseMsMax: count(1, 3_600_000),
+    durationMsMax: count(1, 3_600_000),
+    /** Zero-based positions of faults to skip. The others keep their times and random sources. */
+    leftOut: Type.Optional(Type.Array(count(0, 1_000_000))),
+    /** Where ranges split. By default, anywhere in the default keyspace. */
+    splitKeys: Type.Optional(Type.Array(Type.String())),
+  }),
+  workload: closed({
+    clients: count(0, 1_000),
+    /** Number of keys, spread over the ranges. Fewer keys mean more contention. */
+    keys: count(1, 10_000),
+    /** Fraction of the operations that are directed at the first key. */
+    hotShare: Type.Number({ minimum: 0, maximum: 1 }),
+    thinkMsMax: ms(0.001),
+    /** If set, half of the gets accept a random staleness up to this bound. */
+    staleMsMax: Type.Optional(count(1, 60_000)),
+    timeoutMsMax: count(1, 3_600_000),
+  }),
+  bank: Type.Optional(accounts),
+  transactions: Type.Optional(accounts),
+  order: Type.Optional(closed({ clients: count(1, 100) })),
+  watches: Type.Optional(closed({ clients: count(1, 100) })),
+  /** One in `mishapEvery` holders is paused or cut off for about its time to live, or is broken. */
+  locks: Type.Optional(closed({ clients: count(1, 100), mishapEvery: count(1, 1_000_000) })),
+  /** `clients` send transactions. Two more hold leases, and three watch. The keys are letters. */
+  etcd: Type.Optional(closed({ clients: count(1, 100), keys: count(3, 26) })),
+  /** The first request of each client that sleeps through the faults. */
+  sleepers: Type.Optional(Type.Array(Type.Enum([...FIRST_REQUESTS]))),
+  /** Adds clients that keep losing their links to some of the machines. */
+  hasCutOffClients: Type.Optional(Type.Boolean()),
+  /** If set, the run ends with a finalized upgrade. */
+  upgrade: Type.Optional(closed({ finalizeAfterMs: ms(0) })),
+  /** The memory for the clients of each node. By default, no call has to wait. */
+  budgetBytes: Type.Optional(count(64 << 10, 1 << 30)),
+  /** If set, the engines are slow most of the time, and a read takes up to this long. */
+  slowReadMsMax: Type.Optional(count(1, 10_000)),
+  delays: closed({ minMs: ms(0), maxMs: ms(0), rareEvery: count(1, 1_000_000), rareMs: ms(0) }),
+  /** A low `laggardEntriesMax` makes returning nodes catch up from snapshots. */
+  log: closed({ segmentBytes: count(16 << 10, 1 << 30), laggardEntriesMax: count(1, 1_000_000) }),
+  state: closed({ flushBytes: count(1, 1 << 30), flushMs: ms(1), patienceMs: Type.Optional(ms(0)) }),
+})
 
 /** Parses and validates the JSON of `--options`. Throws an error that names the bad field. */
 export function readOptions(json: string): SeedOptions {

@@ -1,90 +1,18 @@
-import { type Key, SeededRandom } from '@cordillera/base'
+import { SeededRandom } from '@cordillera/base'
 import { ETCD_META_SPAN, ETCD_SPAN } from '@cordillera/ranges'
-import type { Delays } from './environment/virtual-network.js'
+import {
+  DISK_FAULTS,
+  FAULT_KINDS,
+  type FaultKind,
+  NETWORK_FAULTS,
+  PROCESS_FAULTS,
+  type Profile,
+  SLOW_NETWORK_FAULTS,
+  UPGRADE_STEPS,
+} from './faults/fault-kinds.js'
 import { oneOf } from './random-choice.js'
-import type { BankOptions } from './workloads/bank.js'
-import type { EtcdOptions } from './workloads/etcd-clients.js'
-import type { LockOptions } from './workloads/lock-clients.js'
+import type { SeedOptions } from './read-options.js'
 import { FIRST_REQUESTS } from './workloads/sleeping-clients.js'
-import type { WorkloadOptions } from './workloads/workload.js'
-
-/** The full description of a run, as plain JSON. Equal options give identical runs. */
-export interface SeedOptions {
-  readonly seed: number
-  readonly profile: Profile
-  readonly nodes: number
-  /** Number of extra machines that join during the faults. Default: 0. */
-  readonly late?: number
-  /** Initial ranges besides the system range. */
-  readonly ranges: number
-  /** Virtual time during which faults are injected. */
-  readonly faultsMs: number
-  readonly faults: FaultMix
-  readonly workload: WorkloadOptions
-  readonly bank?: BankOptions
-  readonly transactions?: BankOptions
-  readonly watches?: { readonly clients: number }
-  readonly order?: { readonly clients: number }
-  readonly locks?: LockOptions
-  readonly etcd?: EtcdOptions
-  /** The first request of each client that sleeps through the faults. */
-  readonly sleepers?: readonly (typeof FIRST_REQUESTS)[number][]
-  /** Adds clients that keep losing their links to some of the machines. */
-  readonly hasCutOffClients?: boolean
-  /** If set, the run ends with a finalized upgrade. */
-  readonly upgrade?: { readonly finalizeAfterMs: number }
-  /** If set, the engines are slow most of the time, and a read takes up to this long. */
-  readonly slowReadMsMax?: number
-  /** The memory for the clients of each node. By default, no call has to wait. */
-  readonly budgetBytes?: number
-  readonly delays: Delays
-  /** A low `laggardEntriesMax` makes returning nodes catch up from snapshots. */
-  readonly log: { readonly segmentBytes: number; readonly laggardEntriesMax: number }
-  readonly state: { readonly flushBytes: number; readonly flushMs: number; readonly patienceMs?: number }
-}
-
-export interface FaultMix {
-  /** Relative frequencies. Omitted kinds never occur. */
-  readonly shares: Partial<Record<FaultKind, number>>
-  /** Longest time between the starts of two faults. */
-  readonly pauseMsMax: number
-  readonly durationMsMax: number
-  /** Zero-based positions of faults to skip. The others keep their times and random sources. */
-  readonly leftOut?: readonly number[]
-  /** Where ranges split. By default, anywhere in the default keyspace. */
-  readonly splitKeys?: readonly Key[]
-}
-
-/** The package's README describes each kind of fault. */
-export const NETWORK_FAULTS = ['partition', 'halves', 'bridge', 'one-way', 'isolate', 'slow', 'clog', 'reset'] as const
-export const SLOW_NETWORK_FAULTS = ['narrow', 'slow-lookup'] as const
-export const PROCESS_FAULTS = ['kill', 'kill-all', 'close', 'pause', 'drift', 'clock-jump'] as const
-export const DISK_FAULTS = [
-  'power-loss',
-  'power-loss-all',
-  'stall',
-  'slow-disk',
-  'disk-error',
-  'disk-full',
-  'rot',
-  'wipe',
-  'old-image',
-  'state-error',
-  'state-stall',
-  'identity-error',
-  'state-rot',
-] as const
-export const COMMANDS = ['move', 'split', 'merge', 'decommission', 'transfer'] as const
-export const UPGRADE_STEPS = ['upgrade', 'step-back', 'hold', 'finalize'] as const
-export const FAULT_KINDS = [
-  ...NETWORK_FAULTS,
-  ...PROCESS_FAULTS,
-  ...DISK_FAULTS,
-  ...COMMANDS,
-  ...UPGRADE_STEPS,
-  ...SLOW_NETWORK_FAULTS,
-] as const
-export type FaultKind = (typeof FAULT_KINDS)[number]
 
 const FAULTS_BY_PROFILE = {
   calm: [],
@@ -92,9 +20,6 @@ const FAULTS_BY_PROFILE = {
   disk: DISK_FAULTS,
   crash: [...PROCESS_FAULTS, 'power-loss', 'power-loss-all'],
 } as const satisfies Record<string, readonly FaultKind[]>
-
-export type Profile = keyof typeof FAULTS_BY_PROFILE | 'swarm' | 'upgrade' | 'locks' | 'etcd'
-export const PROFILES: readonly Profile[] = ['calm', 'network', 'disk', 'crash', 'swarm', 'upgrade', 'locks', 'etcd']
 
 /**
  * Derives options from a seed. The `swarm` profile enables a random half of all fault kinds (Groce

@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest'
-import { drawOptions, type SeedOptions } from './seed-options.js'
+import type { SeedOptions } from './read-options.js'
+import { drawOptions } from './seed-options.js'
 import { shrink } from './shrink.js'
 
 const FAULTS_DRAWN = 13

@@ -4,7 +4,7 @@ import { type Descriptor, keyAtFraction, keyspacePrefix, SYSTEM_RANGE_ID } from 
 import type { VirtualCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
 import { oneOf } from '../random-choice.js'
-import type { COMMANDS } from '../seed-options.js'
+import type { COMMANDS } from './fault-kinds.js'
 
 type Command = (typeof COMMANDS)[number]
 

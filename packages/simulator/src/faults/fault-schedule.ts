@@ -2,16 +2,16 @@ import { hasCode, type Random, SeededRandom } from '@cordillera/base'
 import type { VirtualCluster } from '../environment/simulated-cluster.js'
 import type { Crash, DiskImage, SimulatedNode } from '../environment/simulated-node.js'
 import { oneOf } from '../random-choice.js'
+import type { OptionsOf } from '../read-options.js'
+import { Commands } from './commands.js'
 import {
   COMMANDS,
   type DISK_FAULTS,
   type FaultKind,
-  type FaultMix,
   NETWORK_FAULTS,
   PROCESS_FAULTS,
   UPGRADE_STEPS,
-} from '../seed-options.js'
-import { Commands } from './commands.js'
+} from './fault-kinds.js'
 import { takeUpgradeStep } from './rollout.js'
 
 const SUPERVISED_MS = 5_000
@@ -34,7 +34,7 @@ export type OnFault = (kind: FaultKind, where: string, durationMs: number | unde
 export class FaultSchedule {
   readonly #cluster: VirtualCluster
   readonly #random: Random
-  readonly #mix: FaultMix
+  readonly #mix: OptionsOf<'faults'>
   readonly #deck: readonly FaultKind[]
   readonly #victim: SimulatedNode
   /** Number of faults drawn, including those left out. */
@@ -46,7 +46,7 @@ export class FaultSchedule {
   readonly #commands: Commands
   readonly #onFault: OnFault | undefined
 
-  constructor(cluster: VirtualCluster, mix: FaultMix, onFault?: OnFault) {
+  constructor(cluster: VirtualCluster, mix: OptionsOf<'faults'>, onFault?: OnFault) {
     this.#onFault = onFault
     this.#cluster = cluster
     this.#random = cluster.fork()

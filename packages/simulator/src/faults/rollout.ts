@@ -3,7 +3,7 @@ import { NEXT_RELEASE, THIS_RELEASE } from '../environment/releases.js'
 import type { VirtualCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
 import { oneOf } from '../random-choice.js'
-import type { UPGRADE_STEPS } from '../seed-options.js'
+import type { UPGRADE_STEPS } from './fault-kinds.js'
 
 const FINISH_MS = 30_000
 

@@ -8,13 +8,9 @@ import type { Operation } from '../checkers/operation.js'
 import type { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
 import { oneOf, sample } from '../random-choice.js'
+import type { OptionsOf } from '../read-options.js'
 import { ClientGroup } from './client-group.js'
 import { FULL_SCAN, get, PREFIX, put, seenOf } from './requests.js'
-
-export interface BankOptions {
-  readonly clients: number
-  readonly accounts: number
-}
 
 export const OPENING_BALANCE = 100
 const THINK_MS_MAX = 150
@@ -34,12 +30,12 @@ interface Account {
  */
 export class Bank extends ClientGroup {
   readonly counts = { transfers: 0, conflicts: 0, unknown: 0, refused: 0, audits: 0 }
-  readonly #options: BankOptions
+  readonly #options: OptionsOf<'bank'>
   readonly #keys: readonly string[]
   readonly #history: Operation[] = []
   #tags = 0
 
-  constructor(cluster: SimulatedCluster, options: BankOptions) {
+  constructor(cluster: SimulatedCluster, options: OptionsOf<'bank'>) {
     super(cluster)
     this.#options = options
     this.#keys = Array.from(

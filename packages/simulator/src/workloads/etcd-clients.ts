@@ -18,16 +18,10 @@ import { EtcdGateways } from '../environment/etcd-gateways.js'
 import type { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
 import { oneOf, sample } from '../random-choice.js'
+import type { OptionsOf } from '../read-options.js'
 import { ClientGroup } from './client-group.js'
 import { entryOf, rangeRequest, sendTxn, watchRequest } from './etcd-requests.js'
 import { FULL_SCAN } from './requests.js'
-
-export interface EtcdOptions {
-  /** Those that send transactions. Two more hold leases, and three watch. */
-  readonly clients: number
-  /** The keys are the first letters of the alphabet. */
-  readonly keys: number
-}
 
 /** Times are true times, which no fault changes. */
 interface LeaseRecord {
@@ -69,7 +63,7 @@ export class EtcdClients extends ClientGroup {
   #ids = 0
 
   /** A lease may be short by `clockRateMax`, the speed of the fastest monotonic clock. */
-  constructor(cluster: SimulatedCluster, { clients, keys }: EtcdOptions, clockRateMax: number) {
+  constructor(cluster: SimulatedCluster, { clients, keys }: OptionsOf<'etcd'>, clockRateMax: number) {
     super(cluster)
     this.#gateways = new EtcdGateways(cluster)
     this.#clients = clients

@@ -13,17 +13,9 @@ import { type Fence, keyAtFraction, keyspacePrefix } from '@cordillera/ranges'
 import { MachineClock } from '../environment/machine-clock.js'
 import type { SimulatedCluster } from '../environment/simulated-cluster.js'
 import { oneOf } from '../random-choice.js'
+import type { OptionsOf } from '../read-options.js'
 import { ClientGroup } from './client-group.js'
 import { connect, PREFIX, put, seenOf } from './requests.js'
-
-export interface LockOptions {
-  readonly clients: number
-  /**
-   * One in this many holders is paused or cut off for about its time to live, or has its lock
-   * broken.
-   */
-  readonly mishapEvery: number
-}
 
 const QUEUE = queuePrefix('default', 'number')
 /** In two ranges, unless they merge. */
@@ -90,7 +82,7 @@ export class LockProcess {
 export class LockClients extends ClientGroup {
   /** `refused` counts the writes that only the fence has stopped. */
   readonly counts = { holds: 0, writes: 0, refused: 0, unknown: 0, mishaps: 0, sums: 0 }
-  readonly #options: LockOptions
+  readonly #options: OptionsOf<'locks'>
   readonly #trustsTime: boolean
   readonly #processes: LockProcess[] = []
   readonly #stopping = new AbortController()
@@ -100,7 +92,7 @@ export class LockClients extends ClientGroup {
   #holder: LockLease | undefined
 
   /** With `trustsTime`, a holder must also know of its loss before the next one begins. */
-  constructor(cluster: SimulatedCluster, options: LockOptions, trustsTime: boolean) {
+  constructor(cluster: SimulatedCluster, options: OptionsOf<'locks'>, trustsTime: boolean) {
     super(cluster)
     this.#options = options
     this.#trustsTime = trustsTime

@@ -8,7 +8,8 @@ import { checkTransactions, type RecordedTransaction } from '../checkers/transac
 import type { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
 import { sample } from '../random-choice.js'
-import { type BankOptions, balanceOf, OPENING_BALANCE } from './bank.js'
+import type { OptionsOf } from '../read-options.js'
+import { balanceOf, OPENING_BALANCE } from './bank.js'
 import { ClientGroup } from './client-group.js'
 import { FULL_SCAN, PREFIX, transactionHost } from './requests.js'
 
@@ -39,13 +40,13 @@ interface Missed {
  */
 export class TransactionClients extends ClientGroup {
   readonly counts = { committed: 0, conflicts: 0, unknown: 0, unavailable: 0, resets: 0 }
-  readonly #options: BankOptions
+  readonly #options: OptionsOf<'transactions'>
   readonly #accounts: readonly Key[]
   readonly #attempts: Attempt[] = []
   readonly #missed: Missed[] = []
   readonly #resetting = new Set<Attempt>()
 
-  constructor(cluster: SimulatedCluster, options: BankOptions) {
+  constructor(cluster: SimulatedCluster, options: OptionsOf<'transactions'>) {
     super(cluster)
     this.#options = options
     this.#accounts = Array.from({ length: options.accounts }, (_, i) => keyAt((i + 0.5) / options.accounts, 'purse'))

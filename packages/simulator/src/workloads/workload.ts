@@ -8,20 +8,9 @@ import { checkPage, isCovered } from '../checkers/scan-page.js'
 import type { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
 import { oneOf } from '../random-choice.js'
+import type { OptionsOf } from '../read-options.js'
 import { ClientGroup } from './client-group.js'
 import { FULL_SCAN, PREFIX, type Seen, seenOf } from './requests.js'
-
-export interface WorkloadOptions {
-  readonly clients: number
-  /** Number of keys, spread over the ranges. Fewer keys mean more contention. */
-  readonly keys: number
-  /** Fraction of the operations that are directed at the first key. */
-  readonly hotShare: number
-  readonly thinkMsMax: number
-  readonly timeoutMsMax: number
-  /** If set, half of the gets accept a random staleness up to this bound. */
-  readonly staleMsMax?: number
-}
 
 type OperationKind = Operation['kind'] | 'put-if'
 
@@ -54,7 +43,7 @@ export class Workload extends ClientGroup {
   readonly acknowledged: { readonly key: Key; readonly version: Version }[] = []
   /** Number of operations with a definite answer. */
   operations = 0
-  readonly #options: WorkloadOptions
+  readonly #options: OptionsOf<'workload'>
   readonly #keys: readonly string[]
   readonly #lastSeen = new Map<string, Seen>()
   readonly #valueOf = new Map<Version, string>()
@@ -64,7 +53,7 @@ export class Workload extends ClientGroup {
   #values = 0
   #scans = 0
 
-  constructor(cluster: SimulatedCluster, options: WorkloadOptions) {
+  constructor(cluster: SimulatedCluster, options: OptionsOf<'workload'>) {
     super(cluster)
     this.#options = options
     this.#keys = Array.from({ length: options.keys }, (_, i) => keyAtFraction(i / options.keys))
