@@ -1,29 +1,22 @@
-export interface RouterLimits {
+export type RouterLimits = Readonly<typeof defaultRouterLimits>
+
+export const defaultRouterLimits = {
   /**
    * Maximum number of unanswered calls: about a second of work for a busy node. A client that
    * is refused early can go elsewhere, while one that times out is left with an unknown outcome.
    */
-  readonly operationsMax: number
+  operationsMax: 5_000,
   /** Total size of their keys and values. */
-  readonly operationBytesMax: number
-  readonly requestOperationsMax: number
+  operationBytesMax: 64 * 1024 * 1024,
+  requestOperationsMax: 512,
   /** Size of the keys and values in one request. A single operation may exceed it. */
-  readonly requestBytesMax: number
+  requestBytesMax: 1024 * 1024,
   /**
    * Per range, for writes and for reads. Lower values give larger batches but longer waits. A
    * distant range gets more (`RangeDirectory.extraRequests`).
    */
-  readonly requestsInFlightMax: number
-  /** The same for scans, snapshot reads and transaction lookups, which share fewer requests. */
-  readonly pastRequestsInFlightMax: number
-}
-
-export const defaultRouterLimits: RouterLimits = {
-  operationsMax: 5_000,
-  operationBytesMax: 64 * 1024 * 1024,
-  requestOperationsMax: 512,
-  requestBytesMax: 1024 * 1024,
   requestsInFlightMax: 2,
+  /** The same for scans, snapshot reads and transaction lookups, which share fewer requests. */
   pastRequestsInFlightMax: 32,
 }
 

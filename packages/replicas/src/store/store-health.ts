@@ -10,23 +10,16 @@
  */
 export type StoreCondition = 'healthy' | 'slow' | 'stalled' | 'dead'
 
-export interface StoreHealthLimits {
-  /** Above a good disk's sync time under load, and well below an election timeout. */
-  readonly slowSyncMs: number
-  /** The bucket level at which a store is slow. */
-  readonly slowLevelMs: number
-  readonly stalledSyncMs: number
-  readonly deadSyncMs: number
-  /** The hold period doubles with every relapse, up to the maximum. */
-  readonly holdMsMin: number
-  readonly holdMsMax: number
-}
+export type StoreHealthLimits = Readonly<typeof defaultStoreHealthLimits>
 
-export const defaultStoreHealthLimits: StoreHealthLimits = {
+export const defaultStoreHealthLimits = {
+  /** Above a good disk's sync time under load, and well below an election timeout. */
   slowSyncMs: 250,
+  /** The bucket level at which a store is slow. */
   slowLevelMs: 1_000,
   stalledSyncMs: 1_000,
   deadSyncMs: 30_000,
+  /** The hold period doubles with every relapse, up to the maximum. */
   holdMsMin: 5_000,
   holdMsMax: 300_000,
 }

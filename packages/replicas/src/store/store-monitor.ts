@@ -4,19 +4,16 @@ import { type Descriptor, entryHoldsPut, holdsPut, SYSTEM_RANGE_ID } from '@cord
 import type { RangeRequest, RefusedReply } from '@cordillera/rpc'
 import type { RaftLog } from '@cordillera/storage'
 import { isQuorumOf } from '../membership.js'
-import { defaultStoreHealthLimits, type StoreCondition, StoreHealth, type StoreHealthLimits } from './store-health.js'
+import { defaultStoreHealthLimits, type StoreCondition, StoreHealth } from './store-health.js'
 import { type SpaceLevel, type SpaceNeeds, StoreSpace } from './store-space.js'
 
-export interface StoreLimits extends StoreHealthLimits {
-  /** Puts are refused below this much free space, or earlier. See `SpaceLevel`. */
-  readonly diskReserveBytes: number
-  /** How long a node stays unhealthy after it has kept losing its links. */
-  readonly flappingHoldMs: number
-}
+export type StoreLimits = Readonly<typeof defaultStoreLimits>
 
-export const defaultStoreLimits: StoreLimits = {
+export const defaultStoreLimits = {
   ...defaultStoreHealthLimits,
+  /** Puts are refused below this much free space, or earlier. See `SpaceLevel`. */
   diskReserveBytes: 256 << 20,
+  /** How long a node stays unhealthy after it has kept losing its links. */
   flappingHoldMs: 60_000,
 }
 

@@ -6,31 +6,22 @@ import type { Address } from './address.js'
 import type { ClientToken } from './client-login.js'
 import type { ThrottledLog } from './throttled-log.js'
 
-export interface TransportLimits {
-  /** Unsent bytes per connection, above which `send` refuses. A lone frame may exceed it. */
-  readonly queueBytesMax: number
-  /** Timeout for connecting, and again for the handshake. */
-  readonly handshakeMs: number
-  /** Concurrent incoming handshakes. The same limit applies to guests that await an answer. */
-  readonly handshakesMax: number
-  /** Incoming connections of all kinds. */
-  readonly connectionsMax: number
-  readonly clientsMax: number
-  /** The first redial is immediate. Later delays double from this value, and half is jitter. */
-  readonly backoffMinMs: number
-  readonly backoffMaxMs: number
-  /** How long `close` waits for queued frames. */
-  readonly closeMs: number
-}
+export type TransportLimits = Readonly<typeof defaultTransportLimits>
 
-export const defaultTransportLimits: TransportLimits = {
+export const defaultTransportLimits = {
+  /** Unsent bytes per connection, above which `send` refuses. A lone frame may exceed it. */
   queueBytesMax: 64 * 1024 * 1024,
+  /** Timeout for connecting, and again for the handshake. */
   handshakeMs: 3_000,
+  /** Concurrent incoming handshakes. The same limit applies to guests that await an answer. */
   handshakesMax: 128,
+  /** Incoming connections of all kinds. */
   connectionsMax: 4_096,
   clientsMax: 1_024,
+  /** The first redial is immediate. Later delays double from this value, and half is jitter. */
   backoffMinMs: 100,
   backoffMaxMs: 2_000,
+  /** How long `close` waits for queued frames. */
   closeMs: 500,
 }
 
