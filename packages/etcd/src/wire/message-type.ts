@@ -5,12 +5,15 @@ import { EtcdError, Status } from '../errors.js'
  * `number` is an int64 that is rounded beyond 53 bits, whereas `int64` and `uint64` are bigints.
  * An enum is a `number` with names.
  */
-type Scalar = 'bool' | 'number' | 'int64' | 'uint64' | 'bytes' | 'string'
+type Scalars = { bool: boolean; number: number; int64: bigint; uint64: bigint; bytes: Uint8Array; string: string }
+type Scalar = keyof Scalars
 
 interface FieldOptions {
   readonly isRepeated?: boolean
   /** No message of etcd has more than one `oneof`. */
   readonly isOneof?: boolean
+  /** Cordillera does not always set it. */
+  readonly isOptional?: boolean
   readonly names?: Readonly<Record<string, number>>
   /** The name in etcd's `.proto` file, unless that is the property in snake case. */
   readonly name?: string
@@ -18,6 +21,15 @@ interface FieldOptions {
 
 /** A function defers the type of a recursive message. */
 type FieldSpec = readonly [number: number, type: Scalar | MessageType | (() => MessageType), options?: FieldOptions]
+
+type Item<Type> = Type extends Scalar ? Scalars[Type] : MessageOf<Type extends () => infer Deferred ? Deferred : Type>
+type Value<Spec extends FieldSpec> = Spec[2] extends { isRepeated: true } ? readonly Item<Spec[1]>[] : Item<Spec[1]>
+type Optional = readonly [number, unknown, { isOneof: true } | { isOptional: true }]
+type Described<Specs extends Record<string, FieldSpec>> = {
+  readonly [Name in keyof Specs as Specs[Name] extends Optional ? never : Name]: Value<Specs[Name]>
+} & { readonly [Name in keyof Specs as Specs[Name] extends Optional ? Name : never]?: Value<Specs[Name]> | undefined }
+
+export type MessageOf<Type> = Type extends MessageType<infer Message> ? Message : never
 
 export interface Field {
   readonly number: number
@@ -52,7 +64,7 @@ export const FIELD_BYTES = 128
 const NO_ITEMS: readonly unknown[] = Object.freeze([])
 const ZEROS = { bool: false, number: 0, int64: 0n, uint64: 0n, bytes: NO_BYTES, string: '', message: undefined }
 
-export function message<Message>(specs: Record<keyof Message, FieldSpec>): MessageType<Message> {
+export function message<const Specs extends Record<string, FieldSpec>>(specs: Specs): MessageType<Described<Specs>> {
   const fields = Object.entries<FieldSpec>(specs).map(
     ([property, [number, type, options]]): Field => ({
       number,
@@ -69,7 +81,7 @@ export function message<Message>(specs: Record<keyof Message, FieldSpec>): Messa
   for (const field of fields) byNumber[field.number] = field
   const zeroOf = ({ isRepeated, isOneof, kind }: Field) => (isRepeated ? NO_ITEMS : isOneof ? undefined : ZEROS[kind])
   const empty = Object.fromEntries(fields.map((field) => [field.property, zeroOf(field)]))
-  return { fields, byNumber, empty: empty as Message }
+  return { fields, byNumber, empty: empty as Described<Specs> }
 }
 
 /** Both encodings leave out zeros, except in a `oneof`. */
