@@ -42,7 +42,7 @@ export async function startStandaloneNode(path: string, options: StandaloneOptio
   const take = (): Promise<NodeDirectory> =>
     DataDirectory.take(path, { http: '', peer: '', isShared }, (state, { mayCreate }) =>
       // There is no other copy, so open what is left. Reads of lost keys fail.
-      ClassicLevelEngine.open(state, { mayCreate, toleratesLoss: !acceptsDamage, ...engine }),
+      ClassicLevelEngine.open(state, { mayCreate, toleratesLoss: !acceptsDamage, logger, ...engine }),
     )
   const start = async (clock: SystemClock) =>
     startOnce(await take(), clock, { path, memory, isShared, diskReserveBytes, logger })

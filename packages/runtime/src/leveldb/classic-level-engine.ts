@@ -1,7 +1,7 @@
 import type { Buffer } from 'node:buffer'
 import { mkdir, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { CordilleraError, hasCode, type Key, sleep } from '@cordillera/base'
+import { CordilleraError, hasCode, type Key, type Logger, sleep } from '@cordillera/base'
 import {
   type BoundedSpan,
   type EngineBatch,
@@ -51,14 +51,14 @@ export class ClassicLevelEngine implements StateEngine {
    */
   static async open(
     directory: string,
-    { mayCreate, toleratesLoss = false, memory, compression = true, verifiesTables = false }: EngineOptions = {
+    { mayCreate, toleratesLoss = false, memory, compression = true, verifiesTables = false, logger }: EngineOptions = {
       mayCreate: true,
     },
   ): Promise<ClassicLevelEngine> {
     await assertUnlocked(directory)
     if (!toleratesLoss) await assertNothingLost(directory)
     let wasRepaired = false
-    const verifier = new TableVerifier(directory, backgroundClock)
+    const verifier = new TableVerifier(directory, backgroundClock, logger)
     await verifier.verifyClosed(verifiesTables).catch(async (damage) => {
       // Another process may have opened the database meanwhile and compacted a table away.
       await assertUnlocked(directory)
@@ -270,6 +270,7 @@ export interface EngineOptions {
   readonly compression?: boolean | undefined
   /** Verify all tables before opening, even those that have passed recently. */
   readonly verifiesTables?: boolean | undefined
+  readonly logger?: Logger
   /** Defaults to the sizes of `classic-level`. */
   readonly memory?: { readonly writeBufferSize: number; readonly cacheSize: number }
 }

@@ -180,6 +180,37 @@ it.each(['EBUSY', 'EACCES', 'ENOMEM', 'EMFILE'])('%s only postpones the check of
   await engine.close()
 })
 
+it('an unreadable table is reported, and the other new and due tables are still checked', async () => {
+  const warn = vi.fn()
+  const engine = await open({ logger: { ...silentLogger, warn } })
+  for (const prefix of 'ab') await addTable(engine, prefix)
+  await runPass()
+  for (const prefix of 'cd') await addTable(engine, prefix)
+  const [a, b, c, d] = tables().map((name) => join(directory, name))
+  const readFile = vi.mocked(files.readFile)
+  onTestFinished(() => void readFile.mockReset())
+  readFile.mockClear().mockImplementation(async (path) => {
+    if (path === a || path === c) throw Object.assign(new Error(`EACCES ${path}`), { code: 'EACCES' })
+    return readFileSync(path as string)
+  })
+  aheadMs += 2 * DAY_MS
+  for (let i = 0; i < 2; i++) await runPass()
+  expect(readFile.mock.calls.map(([path]) => path)).toEqual([c, d, a, c, b])
+  expect(warn.mock.calls).toEqual([['verification-postponed', { error: `Error: EACCES ${c}` }]])
+  expect(engine.failure).toBeUndefined()
+  await engine.close()
+})
+
+it('an idle pass looks at the age of one table only', async () => {
+  const engine = await open()
+  for (const prefix of 'abc') await addTable(engine, prefix)
+  await runPass()
+  const wallMs = vi.mocked(SystemClock.prototype.wallMs).mockClear()
+  await runPass()
+  expect(wallMs).toHaveBeenCalledOnce()
+  await engine.close()
+})
+
 it('a table that is missing from an open database is damage', async () => {
   const engine = await open()
   await addTable(engine, 'a')

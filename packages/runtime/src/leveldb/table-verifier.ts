@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { appendFile, open, readFile, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
-import { type Clock, type CordilleraError, hasCode, mapLimited, type Timer } from '@cordillera/base'
+import { type Clock, type CordilleraError, hasCode, type Logger, mapLimited, type Timer } from '@cordillera/base'
 import type { BoundedSpan } from '@cordillera/storage'
 import { crc32c } from './crc32c.js'
 import { LOG_BLOCK_BYTES, type TableFile, tryReadManifest } from './leveldb-files.js'
@@ -27,6 +27,7 @@ const EXPIRED_MS = 30 * DUE_MS
 const DUE_BYTES_PER_START = 64 << 20
 /** Two changes within this time may leave the same change time. */
 const FILE_TIME_MS = 2_000
+const WARNING_INTERVAL_MS = 600_000
 
 /** Decides when to verify each table, and remembers the results. See decision 0010. */
 export class TableVerifier {
@@ -36,19 +37,25 @@ export class TableVerifier {
   maySave = false
   readonly #directory: string
   readonly #clock: Clock
+  readonly #logger: Logger | undefined
+  /** In the order in which the tables are checked again. */
   readonly #checks = new Map<number, Check>()
   readonly #unsaved = new Set<Check>()
   #savedLines = 0
   #tables: readonly TableFile[] = []
+  /** Equals `#tables` while none of them is new. */
+  #checkedTables: readonly TableFile[] | undefined
+  #warnedAtMs = Number.NEGATIVE_INFINITY
   #manifest: { readonly path: string; readonly inode: bigint; end: number } | undefined
   #last: Promise<void> = Promise.resolve()
   #timer: Timer | undefined
   #isSuspect = false
   #isClosed = false
 
-  constructor(directory: string, clock: Clock) {
+  constructor(directory: string, clock: Clock, logger?: Logger) {
     this.#directory = directory
     this.#clock = clock
+    this.#logger = logger
   }
 
   /** Call before LevelDB opens. Changes nothing if it throws `STATE_DAMAGED`. */
@@ -100,7 +107,7 @@ export class TableVerifier {
     if (this.#isSuspect) return
     this.#isSuspect = true
     void this.#enqueue(async () => {
-      for (const check of this.#checks.values()) this.#remember({ ...check, atMs: 0 })
+      for (const check of [...this.#checks.values()]) this.#remember({ ...check, atMs: 0 })
       this.maySave = true
     })
   }
@@ -118,8 +125,12 @@ export class TableVerifier {
     if (this.#isClosed) return
     const pass = async (): Promise<void> => {
       await this.#verifyNew()
-      const [oldest] = this.#tables.toSorted((a, b) => this.#ageOf(b) - this.#ageOf(a))
-      if (oldest !== undefined && this.#ageOf(oldest) >= DUE_MS) await this.#verifyOpen(oldest)
+      const [oldest] = this.#checks.values()
+      if (oldest === undefined || this.#ageOf(oldest) < DUE_MS) return
+      // An unreadable table must not keep the others from their turn.
+      this.#remember(oldest)
+      const table = this.#tables.find(({ number }) => number === oldest.number)
+      if (table !== undefined) await this.#verifyOpen(table)
     }
     this.#timer = this.#clock.after(PASS_MS, () => void this.#enqueue(pass).then(() => this.#schedule()))
   }
@@ -129,13 +140,20 @@ export class TableVerifier {
     const run = async (): Promise<void> => {
       if (this.failure === undefined) await step().finally(() => this.#save())
     }
-    if (!this.#isClosed) this.#last = this.#last.then(run).catch(() => {})
+    if (!this.#isClosed) this.#last = this.#last.then(run).catch((error) => this.#warn(error))
     return this.#last
+  }
+
+  #warn(error: unknown): void {
+    if (this.failure !== undefined || this.#clock.now() - this.#warnedAtMs < WARNING_INTERVAL_MS) return
+    this.#warnedAtMs = this.#clock.now()
+    this.#logger?.warn('verification-postponed', { error: String(error) })
   }
 
   async #verifyNew(): Promise<void> {
     await this.#readManifest()
     const tables = this.#tables
+    if (tables === this.#checkedTables) return
     for (const table of tables) {
       if (this.#checks.has(table.number)) continue
       await this.#verifyOpen(table)
@@ -143,13 +161,14 @@ export class TableVerifier {
     }
     const live = new Set(tables.map(({ number }) => number))
     for (const number of this.#checks.keys()) if (!live.has(number)) this.#checks.delete(number)
+    if (this.#checks.size === live.size) this.#checkedTables = tables
   }
 
   async #verifyOpen(table: TableFile): Promise<void> {
     try {
       await this.#verify(table, readOpenTable)
     } catch (error) {
-      if (!hasCode(error, 'STATE_DAMAGED')) throw error
+      if (!hasCode(error, 'STATE_DAMAGED')) return this.#warn(error)
       this.failure = error as CordilleraError
       this.#remember({ number: table.number, stamp: DAMAGED, atMs: 0, first: '', parts: [] })
       this.maySave = true
@@ -170,12 +189,13 @@ export class TableVerifier {
 
   #remember(check: Check): void {
     this.#unsaved.delete(this.#checks.get(check.number)!)
+    this.#checks.delete(check.number)
     this.#checks.set(check.number, check)
     this.#unsaved.add(check)
   }
 
   /** A check from the future ages too, because one of the clocks was wrong. */
-  #ageOf({ number }: TableFile): number {
+  #ageOf({ number }: TableFile | Check): number {
     return Math.abs(this.#clock.wallMs() - (this.#checks.get(number)?.atMs ?? 0))
   }
 
@@ -205,10 +225,9 @@ export class TableVerifier {
     this.#savedLines = lines.length
     for (const line of lines) {
       const json = line.slice(line.indexOf(' ') + 1)
-      if (line !== withChecksum(json)) continue
-      const check: Check = JSON.parse(json)
-      this.#checks.set(check.number, check)
+      if (line === withChecksum(json)) this.#remember(JSON.parse(json))
     }
+    this.#unsaved.clear()
   }
 
   async #save(): Promise<void> {

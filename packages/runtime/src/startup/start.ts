@@ -83,7 +83,7 @@ async function startOnce(
     logger.warn('insecure', { detail: 'anybody who can reach this node can read and change all data; use --tls-dir' })
   const { compression, verifiesTables } = config
   const directory = await DataDirectory.take(config.dataPath, addresses, (state, { mayCreate }) =>
-    ClassicLevelEngine.open(state, { mayCreate, memory: memory.engine, compression, verifiesTables }),
+    ClassicLevelEngine.open(state, { mayCreate, memory: memory.engine, compression, verifiesTables, logger }),
   )
   const { openFilesMax, httpConnectionsMax, peerConnectionsMax } = descriptorLimits()
   if (openFilesMax < OPEN_FILES_WANTED) logger.warn('few-descriptors', { openFilesMax, wanted: OPEN_FILES_WANTED })
