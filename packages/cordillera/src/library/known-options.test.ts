@@ -29,3 +29,12 @@ it('open() takes the options of classic-level that it can honour', async () => {
   await db.open()
   await db.close()
 })
+
+it.each([{ compression: true }, { verifyTables: true }, { acceptDamage: true }, { diskReserveMiB: 1 }])(
+  '%o is refused where there is no disk',
+  async (options) => {
+    expect(() => open(':memory:', options)).toThrow('cannot be combined')
+    const connecting = async () => connect('nowhere:1', options as object).open()
+    expect(await connecting().catch((error) => error.cause ?? error)).toMatchObject({ code: 'BAD_REQUEST' })
+  },
+)

@@ -49,7 +49,7 @@ export interface MemberOptions extends MemoryOptions {
   readonly diskReserveMiB?: number | undefined
   /** Compress newly written tables with Snappy. Both kinds can always be read. Defaults to true. */
   readonly compression?: boolean | undefined
-  /** Verify all tables before opening, even those that have passed recently. Defaults to false. */
+  /** Verify all tables before opening. The directory must not be open yet. Defaults to false. */
   readonly verifyTables?: boolean | undefined
   /**
    * Open what is left of damaged data that no other node can repair. Keys may be missing or have

@@ -6,6 +6,7 @@ import {
   createDatabase,
   type DatabaseDeps,
   type DatabaseOptions,
+  LevelError,
   type OpenStore,
 } from '@cordillera/database'
 import { DEFAULT_KEYSPACE } from '@cordillera/ranges'
@@ -95,9 +96,11 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
     if (isMember) return startMemberNode(config)
     return startStandaloneNode(path, { ...config, isShared: !exclusive })
   }
+  let started: Backend | undefined
+  const startHere = async (path: string): Promise<Backend> => (started = await start(path))
   let startInMemory: (() => Promise<Backend>) | undefined
   const use = async (createIfMissing: boolean): Promise<BackendHandle> => {
-    if (!isInMemory) return useNode(location, { createIfMissing, sharedWith, start })
+    if (!isInMemory) return useNode(location, { createIfMissing, sharedWith, start: startHere })
     startInMemory ??= (await import('./volatile-nodes.js')).memoryNodeStarter(memoryMiB)
     const backend = await startInMemory()
     return { backend, release: () => backend.stop() }
@@ -107,6 +110,8 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
     const { backend, release } = await use(createIfMissing)
     const store = readOnly ? new ReadOnlyStore(backend, release) : new BackendStore(backend, release)
     try {
+      if (config.verifiesTables && backend !== started)
+        throw new LevelError('LEVEL_LOCKED', `${location} is open; close it first, or remove the option "verifyTables"`)
       await openKeyspace(store, { ...storeOptions, createIfMissing }, readOnly)
       return store
     } catch (error) {

@@ -48,6 +48,30 @@ it('compacts and measures through a takeover', async () => {
   expect(await db.approximateSize('x', 'z')).toBe(0)
 })
 
+it('refuses verifyTables unless it starts the node', async () => {
+  const owner = await opened(open, scratchPath(), { verifyTables: true })
+  for (const create of [open, openInCopy]) {
+    const cause = { code: 'LEVEL_LOCKED', message: expect.stringContaining('"verifyTables"') }
+    await expect(opened(create, owner.location, { verifyTables: true })).rejects.toMatchObject({ cause })
+    await (await opened(create, owner.location)).close()
+  }
+  await owner.close()
+  await opened(openInCopy, owner.location, { verifyTables: true })
+})
+
+it("follows the owner's compression, and its own after a takeover", async () => {
+  const owner = await opened(open, scratchPath())
+  const db = await opened(openInCopy, owner.location, { compression: false })
+  const sizeOfNew = async (key: string): Promise<number> => {
+    await db.batch(Array.from({ length: 100 }, (_, i) => ({ type: 'put', key: key + i, value: 'x'.repeat(10_000) })))
+    await db.compactRange(key, `${key}z`)
+    return db.approximateSize(key, `${key}z`)
+  }
+  expect(await sizeOfNew('a')).toSatisfy((bytes) => bytes > 0 && bytes < 2e5)
+  await owner.close()
+  expect(await sizeOfNew('b')).toBeGreaterThan(9e5)
+})
+
 it('answers although the application blocks every turn', async () => {
   const owner = await opened(open, scratchPath())
   const db = await opened(openInCopy, owner.location)
