@@ -57,6 +57,15 @@ export const spanHoldMutants = [
     test: 'packages/storage/src/state/snapshots/raft-snapshots.test',
     title: 'brings the safe point of each key',
   },
+  {
+    name: 'cursor-loses-its-hold-to-another-scan',
+    row: 'rule: a cursor stays readable while it is idle',
+    file: 'packages/timestamps/src/snapshots.ts',
+    find: 'if (!mayResume) return',
+    put: 'if (!mayResume || uses.length > 0) return',
+    test: 'packages/timestamps/src/timestamp-client.test',
+    title: 'another scan at that timestamp',
+  },
   { name: 'merged-holds-take-the-higher', ...steps, find: 'exact.lowestIn(step)', put: 'exact.highestIn(step)' },
   { name: 'crowded-safe-point-passes-a-hold', ...steps, find: 'other.lowestIn(step)', put: 'other.highestIn(step)' },
 ]

@@ -111,7 +111,7 @@ export class Router {
       isLone: () => ranges.cache.get(SYSTEM_RANGE_ID)?.replicas.length === 1,
       rangeOf: (key) => ranges.cache.find(key)?.rangeId ?? 0,
       get: (key, at, deadlineMs) => this.getAt(key, at, deadlineMs),
-      scan: (plan, deadlineMs) => this.scan(plan, deadlineMs),
+      scan: (plan, deadlineMs) => this.scan({ isLastPage: true, ...plan }, deadlineMs),
       askOutcome: (query, deadlineMs, done) => {
         if (admission.isClosed) done(routerClosed(), undefined)
         else dispatcher.askOutcome(query, deadlineMs, done)

@@ -132,9 +132,7 @@ export class Snapshots {
     const uses = this.#uses.get(at) ?? []
     const index = uses.lastIndexOf(spans)
     if (index >= 0) uses.splice(index, 1)
-    // The pages of an iterator leave no idle hold, because the iterator has its own.
-    if (uses.length > 0) return
-    this.#uses.delete(at)
+    if (uses.length === 0) this.#uses.delete(at)
     if (!mayResume) return
     const untilMs = Math.ceil(this.#clock.now() / RECOUNT_MS) * RECOUNT_MS + IDLE_MS
     this.#idle.set(untilMs, (this.#idle.get(untilMs) ?? SafePoint.UNHELD).holding(at, spans))

@@ -420,6 +420,16 @@ describe('snapshots', () => {
     expect(s.snapshots.report()).toEqual({ oldestSnapshot: 51, holds: undefined, hasSnapshots: false })
   })
 
+  it('stay open for a cursor although another scan at that timestamp ends later', async () => {
+    const s = setUp()
+    open(s, 0)
+    s.sent(0).answer(50)
+    open(s, 50)
+    s.snapshots.close(50, true)
+    s.snapshots.close(50, false)
+    expect(await oldest(s)).toBe(50)
+  })
+
   const openShared = (s: ReturnType<typeof setUp>, deadlineMs = 1_000) => {
     const answers: unknown[] = []
     s.snapshots.openShared(s.clock.now() + deadlineMs, (error, opened) => answers.push(error?.code ?? opened))

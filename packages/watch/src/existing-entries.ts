@@ -7,7 +7,7 @@ import { BACKED_UP_MS_MAX } from './watch-calls.js'
 type Deps = TimestampDeps & { readonly router: Router }
 
 /** Small, because thousands of watches may begin at once. */
-const PAGE = { limit: 1_000, bytesMax: 256 << 10, reverse: false }
+const PAGE = { limit: 1_000, bytesMax: 256 << 10, reverse: false, isLastPage: true }
 /** A slower page counts as an outage. It is still awaited, because a second copy would be slower. */
 const LATE_MS = 5_000
 const RETRY_MS = 100

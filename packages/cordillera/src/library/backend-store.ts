@@ -209,8 +209,9 @@ export class BackendStore implements DatabaseStore {
     return starts.map((from, i) => ({ start: from, end: starts[i + 1] ?? end }))
   }
 
+  /** A caller that reads several pages must hold their snapshot. */
   scan(plan: ScanPlan): Promise<ScanPage> {
-    return this.#run([plan], 0, () => this.#backend.node.router.scan(plan, this.#deadlineMs()))
+    return this.#run([plan], 0, () => this.#backend.node.router.scan({ isLastPage: true, ...plan }, this.#deadlineMs()))
   }
 
   openSnapshot(sharing?: 'shared', spans?: readonly KeySpan[]): Promise<OpenSnapshot> {

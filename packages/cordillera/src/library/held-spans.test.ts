@@ -50,3 +50,17 @@ it('a slow clear holds only the keys that it has yet to read', () =>
     expect(safePoint.at('default\x004099')).toBeLessThan(safePoint.at('default\x000000'))
     expect(await db.keys().all()).toEqual(['other'])
   }))
+
+it('an iterator that is closed before its end leaves no hold', () =>
+  simulate({ seeds: '1', faults: [] }, async (sim) => {
+    const db = sim.connect()
+    await db.batch(['a', 'b'].map((key) => ({ type: 'put', key, value: 'old' })))
+    await db.keys({ limit: 1 }).all()
+    await db.transaction((tx) => tx.keys({ limit: 1 }).all())
+    await db.put('a', 'new')
+    const max = vi.spyOn(SafePoint.prototype, 'max')
+    await sleep(5_000)
+    const [safePoint] = max.mock.lastCall!
+    max.mockRestore()
+    expect(safePoint.lowest).toBeGreaterThanOrEqual((await db.getEntry('a'))!.version)
+  }))

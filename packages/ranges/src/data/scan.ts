@@ -27,7 +27,7 @@ export interface ScanPlan extends ScanBounds {
   readonly at: Version
   /** For the system range: reads the newest versions. A timestamp would make the oracle write. */
   readonly skipsSnapshot?: boolean
-  /** No cursor will continue this page, so the router need not keep its snapshot. */
+  /** The router need not keep the snapshot, because no page follows or the caller holds it. */
   readonly isLastPage?: boolean
   /** Nodes count the scan against their budget for background work, and may delay its pages. */
   readonly isBackground?: boolean
