@@ -13,6 +13,7 @@ class World {
   unplanned = 0
   planned = 0
   historyPages = 0
+  historyBytes = 0
   compactionMs = 0
   readonly state = {
     background: new BackgroundBudget(this.clock),
@@ -31,6 +32,7 @@ class World {
       this.jobs.push(`flush ${patienceMs}`)
       this.state.hasUnflushedDeletes = false
     },
+    diskBytes: async () => ({ history: this.historyBytes }),
     planCompactions: async () => {
       this.jobs.push('plan')
       this.planned += this.unplanned
@@ -121,6 +123,19 @@ it('sweeps the history of a store that does not flush, in turns with compactions
   expect(await w.run()).toEqual(['sweep'])
   w.state.holdsHistory = false
   expect([...(await w.run()), ...(await w.run())]).toEqual([])
+})
+
+it('asks for the ballast if only the history can be freed, unless that is small', async () => {
+  const w = new World()
+  w.stores.isShort = true
+  w.stores.freeBytes = 49 * MIB
+  w.state.holdsHistory = true
+  w.historyBytes = 10_000
+  expect([await w.run(), w.stores.isRoomWanted]).toEqual([[], false])
+  w.historyBytes = 100 * MIB
+  expect([await w.run(), w.stores.isRoomWanted]).toEqual([[], true])
+  w.stores.freeBytes = 100 * MIB
+  expect([await w.run(), w.stores.isRoomWanted]).toEqual([expect.arrayContaining(['sweep']), false])
 })
 
 it('asks for the ballast if another program fills the disk while a flush is waiting', () => {

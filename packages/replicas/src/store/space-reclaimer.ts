@@ -34,6 +34,8 @@ export class SpaceReclaimer {
   #pausedUntilMs = Number.NEGATIVE_INFINITY
   #plannedAtMs = Number.NEGATIVE_INFINITY
   #sweptAtMs = Number.NEGATIVE_INFINITY
+  /** Measured only while a sweep does not fit. */
+  #historyBytes = 0
 
   constructor(deps: SpaceReclaimerDeps) {
     this.#deps = deps
@@ -46,7 +48,9 @@ export class SpaceReclaimer {
       if (stores.freeBytes < FULL_BYTES) stores.isRoomWanted = true
       return
     }
-    const hasWork = state.hasUnflushedDeletes || state.garbage?.hasSteps === true
+    // Most stores have a little history, and that is not worth the ballast.
+    const hasHistory = state.holdsHistory && this.#historyBytes >= FULL_BYTES
+    const hasWork = hasHistory || state.hasUnflushedDeletes || state.garbage?.hasSteps === true
     stores.isRoomWanted = stores.isShort && hasWork && !this.#hasRoom
     const nowMs = clock.now()
     for (let tries = 0; tries < this.#jobs.length && !this.#isRunning && nowMs >= this.#pausedUntilMs; tries++) {
@@ -93,10 +97,17 @@ export class SpaceReclaimer {
   /** Flushes sweep too, but a quiet store has few. */
   #trySweep(): Promise<void> | undefined {
     const { clock, state } = this.#deps
-    if (!state.garbage || !state.holdsHistory || this.#isResting(this.#sweptAtMs) || !this.#hasRoom) return undefined
+    if (!state.garbage || !state.holdsHistory || this.#isResting(this.#sweptAtMs)) return undefined
+    if (!this.#hasRoom) return void this.#measureHistory().catch(() => {})
+    this.#historyBytes = 0
     return state.collectHistory().then((hasMore) => {
       if (!hasMore) this.#sweptAtMs = clock.now()
     })
+  }
+
+  async #measureHistory(): Promise<void> {
+    this.#sweptAtMs = this.#deps.clock.now()
+    this.#historyBytes = (await this.#deps.state.diskBytes()).history
   }
 
   #isResting(sinceMs: number): boolean {
