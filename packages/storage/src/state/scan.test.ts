@@ -44,13 +44,12 @@ class Fixture {
   }
 
   /** An `expiring` value is visible only at its own version. */
-  write(kind: 'put' | 'delete' | 'expiring', from: number, count: number): void {
-    const version = ++this.version
+  write(kind: 'put' | 'delete' | 'expiring', from: number, count: number, version = this.version + 1): void {
     const value = kind === 'delete' ? undefined : Buffer.from('v')
     const ttlMs = kind === 'expiring' ? 1 / TIMESTAMPS_PER_MS : undefined
     const writes = Array.from({ length: count }, (_, i) => Write.of(keyOf(from + i), version, value, ttlMs))
     for (const write of writes) this.#twin.set(write.key, [write, ...(this.#twin.get(write.key) ?? [])])
-    this.store.apply(this.store.replicas.get(1)!, version, 1, writes)
+    this.store.apply(this.store.replicas.get(1)!, ++this.version, 1, writes)
   }
 
   async flush(): Promise<void> {
@@ -174,7 +173,8 @@ it.each(['memtable', 'engine', 'later'])(
     if (where !== 'later') fixture.write('put', 300, 1)
     if (where === 'engine') {
       await fixture.flush()
-      fixture.write('delete', 0, 200)
+      // A transaction may be resolved after newer writes were flushed.
+      fixture.write('delete', 0, 200, 1)
     }
     const earlier = fixture.store.scan(fixture.plan({ at: 1 }))
     if (where === 'later') fixture.write('put', 300, 1)

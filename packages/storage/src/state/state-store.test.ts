@@ -252,6 +252,18 @@ describe('the expiry index', () => {
     expect((await fixture.clock.run(fixture.store.expiredKeys(5_000))).keys).toEqual(['b', 'c'])
   })
 
+  it('keeps the row of a value that became permanent until it is due, and then only drops the row', async () => {
+    const fixture = await Fixture.start()
+    const countRows = async () => (await fixture.clock.run(firstRows(fixture.engine, EXPIRIES, 10))).length
+    putUntil(fixture, 1_000, ['b'])
+    await fixture.flush()
+    fixture.apply(1, { b: 'permanent' })
+    await fixture.flush()
+    expect(await countRows()).toBe(1)
+    expect((await fixture.clock.run(fixture.store.expiredKeys(5_000))).keys).toEqual([])
+    expect(await countRows()).toBe(0)
+  })
+
   it('ends a page early after large values', async () => {
     const fixture = await Fixture.start()
     const keys = Array.from({ length: 70 }, (_, i) => `b${100 + i}`)
