@@ -8,7 +8,7 @@ import { BatchKind, batchHeaderBytes, bodySeed, tryReadBatchHeader, writeBatchHe
 import { RaftLog } from './raft-log.js'
 import { RECORD_HEAD_BYTES, RecordKind, writeIntegers, writeRecordHead } from './record.js'
 import { Replay } from './replay.js'
-import { encodeSegmentHeader, roundUpToSector, tryDecodeSegmentHeader } from './segment-format.js'
+import { encodeSegmentHeader, encodeUnusedMark, roundUpToSector, tryDecodeSegmentHeader } from './segment-format.js'
 import { newSegment, SegmentTable } from './segment-table.js'
 import { walkSegment } from './segment-walk.js'
 import { entries, entry, type Fixture, openCopy, openFixture, readAll, terms } from './testing/log-fixture.js'
@@ -232,6 +232,51 @@ describe('recovery', () => {
         expect(copy.log.hasUnattributedDamage, `segment ${each} also in ${name}`).toBe(false)
         expect(await logsOf(copy)).toEqual(expected)
       }
+    }
+  })
+
+  it('reads each segment of the log once, and not the prepared one', async () => {
+    const { fixture } = await openWithBatches()
+    await fixture.clock.drain(40)
+    let readBytes = 0
+    const copy = await openCopy(fixture, (disk) => {
+      const open = disk.open.bind(disk)
+      disk.open = async (...args) => {
+        const file = await open(...args)
+        const read: DiskFile['read'] = (target, position) => {
+          readBytes += target.length
+          return file.read(target, position)
+        }
+        return { ...file, read }
+      }
+    })
+    expect(fixture.log.stats.spareBytes).toBeGreaterThanOrEqual(64 << 10)
+    expect(readBytes).toBeLessThan(copy.log.stats.logBytes + (20 << 10))
+  })
+
+  it('finds the newest segment although its first batch and the end mark before it are damaged', async () => {
+    const { fixture, batches } = await openWithBatches()
+    const first = batchesOf(fixture.disk).find(({ sequence }) => sequence === batches[0]!.sequence)!
+    const end = batchesOf(fixture.disk).find(({ number }) => number === first.number - 1)!
+    const copy = await openCopy(fixture, (disk) => {
+      for (const { name, at } of [end, first]) disk.overwrite(name, at, Buffer.alloc(SECTOR_BYTES))
+    })
+    expect([copy.log.recoveredBatch, copy.log.hasUnattributedDamage]).toEqual([fixture.log.durableBatch, true])
+  })
+
+  it('finds the newest segment although a lost write has left it marked as unused', async () => {
+    const fixture = await openFixture({ sparesMax: 0 })
+    const group = fixture.log.createGroup(1)
+    for (let index = 1; index < 40; index++) {
+      group.append([entry(index, 1, 8_000)], undefined)
+      if (index > 10) group.compactTo(index - 10)
+      await fixture.clock.run(fixture.log.flush())
+      await fixture.clock.drain(5)
+      const { name, at, sequence, number } = batchesOf(fixture.disk).at(-1)!
+      // Damage to the last batch passes for a torn write.
+      if (at === 4096) continue
+      const copy = await openCopy(fixture, (disk) => disk.overwrite(name, 4096, encodeUnusedMark(sequence)))
+      expect([copy.log.recoveredBatch, copy.log.hasUnattributedDamage]).toEqual([number, false])
     }
   })
 

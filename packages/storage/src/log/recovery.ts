@@ -34,16 +34,18 @@ export interface Recovered {
 export async function recover(disk: Disk, logger: Logger): Promise<Recovered> {
   const reader = new SegmentReader()
   const files = await openSegmentFiles(disk, reader)
-  const newest = await findNewest(files, reader)
+  const bySequence = await filesBySequence(files, reader)
+  const used = [...bySequence].filter(([, file]) => !file.hasUnusedMark)
+  let newest = await findNewest(used, reader)
+  // A lost write can leave the mark in a used segment. Then the previous one has ended, or is gone.
+  if (!newest || newest.lastSequence !== newest.file.sequence) newest = await findNewest([...bySequence], reader)
   if (!newest) return emptyLog(files)
-  const inLog = new Map<number, SegmentFile>()
-  for (const [sequence, file] of newest.bySequence) {
-    if (sequence >= newest.headSequence && sequence <= newest.lastSequence) inLog.set(sequence, file)
-  }
+  const { headSequence, lastSequence } = newest
+  const inLog = new Map([...bySequence].filter(([sequence]) => sequence >= headSequence && sequence <= lastSequence))
   const spares = files.filter((file) => inLog.get(file.sequence ?? 0) !== file)
-  const reading = new LogRecovery(inLog, reader, logger)
-  for (let sequence = newest.headSequence; sequence <= newest.lastSequence; sequence++) await reading.read(sequence)
-  return reading.finish(newest.lastSequence, spares)
+  const reading = new LogRecovery(inLog, newest, logger)
+  for (let sequence = headSequence; sequence <= lastSequence; sequence++) await reading.read(sequence)
+  return reading.finish(lastSequence, spares)
 }
 
 function emptyLog(files: readonly SegmentFile[]): Recovered {
@@ -66,21 +68,22 @@ function emptyLog(files: readonly SegmentFile[]): Recovered {
 }
 
 interface Newest {
-  readonly bySequence: ReadonlyMap<number, SegmentFile>
+  readonly file: SegmentFile
+  /** Kept for the replay, which would otherwise read the file again. */
+  readonly bytes: Buffer
   readonly headSequence: number
   readonly lastSequence: number
 }
 
-async function findNewest(files: readonly SegmentFile[], reader: SegmentReader): Promise<Newest | undefined> {
-  const bySequence = await filesBySequence(files, reader)
-  const newestFirst = [...bySequence].sort(([a], [b]) => b - a)
-  for (const [sequence, file] of newestFirst) {
-    const walk = walkSegment(await reader.read(file), sequence, undefined)
+async function findNewest(files: [number, SegmentFile][], reader: SegmentReader): Promise<Newest | undefined> {
+  for (const [sequence, file] of files.sort(([a], [b]) => b - a)) {
+    const bytes = await reader.read(file)
+    const walk = walkSegment(bytes, sequence, undefined)
     let headSequence: number | undefined
     let step = walk.next()
     for (; !step.done; step = walk.next()) headSequence = step.value.headSequence ?? headSequence
     if (headSequence === undefined) continue
-    return { bySequence, headSequence, lastSequence: step.value.isEnded ? sequence + 1 : sequence }
+    return { file, bytes, headSequence, lastSequence: step.value.isEnded ? sequence + 1 : sequence }
   }
   return undefined
 }
@@ -109,14 +112,15 @@ class LogRecovery {
   readonly #files: ReadonlyMap<number, SegmentFile>
   readonly #segments = new SegmentTable()
   readonly #replay = new Replay(this.#segments)
-  readonly #reader: SegmentReader
+  readonly #reader = new SegmentReader()
+  readonly #newest: Newest
   readonly #logger: Logger
   #end: WalkEnd = { at: SEGMENT_HEADER_BYTES, nextNumber: undefined, isEnded: true }
   #last: { file: SegmentFile; step: WalkStep } | undefined
 
-  constructor(files: ReadonlyMap<number, SegmentFile>, reader: SegmentReader, logger: Logger) {
+  constructor(files: ReadonlyMap<number, SegmentFile>, newest: Newest, logger: Logger) {
     this.#files = files
-    this.#reader = reader
+    this.#newest = newest
     this.#logger = logger
   }
 
@@ -128,7 +132,7 @@ class LogRecovery {
       return
     }
     this.#segments.push(newSegment(sequence, file.slot, file.file, file.bytes))
-    const bytes = await this.#reader.read(file)
+    const bytes = file === this.#newest.file ? this.#newest.bytes : await this.#reader.read(file)
     if (!this.#end.isEnded) this.#endPrevious(sequence, bytes)
     const walk = walkSegment(bytes, sequence, this.#end.nextNumber)
     let next = walk.next()

@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { CordilleraError } from '@cordillera/base'
-import type { Disk, DiskFile } from '../disk/disk.js'
-import { SEGMENT_HEADER_BYTES, segmentSlot, tryDecodeSegmentHeader } from './segment-format.js'
+import { type Disk, type DiskFile, SECTOR_BYTES } from '../disk/disk.js'
+import { encodeUnusedMark, SEGMENT_HEADER_BYTES, segmentSlot, tryDecodeSegmentHeader } from './segment-format.js'
 import { highestSequence } from './segment-walk.js'
 
 export interface SegmentFile {
@@ -10,6 +10,7 @@ export interface SegmentFile {
   readonly bytes: number
   /** From the file's header, or else from its batches. Undefined if neither is readable. */
   readonly sequence: number | undefined
+  readonly hasUnusedMark: boolean
 }
 
 /** Segments are read into memory, so larger files are rejected. */
@@ -26,9 +27,11 @@ export async function openSegmentFiles(disk: Disk, reader: SegmentReader): Promi
       throw new CordilleraError('DIRECTORY_INVALID', { detail: `${name} is larger than any log segment` })
     }
     const found = { slot, file, bytes }
-    const header = Buffer.alloc(Math.min(bytes, SEGMENT_HEADER_BYTES))
+    const header = Buffer.alloc(Math.min(bytes, SEGMENT_HEADER_BYTES + SECTOR_BYTES))
     await file.read(header, 0)
-    files.push({ ...found, sequence: tryDecodeSegmentHeader(header) ?? highestSequence(await reader.read(found)) })
+    const sequence = tryDecodeSegmentHeader(header) ?? highestSequence(await reader.read(found))
+    const hasUnusedMark = header.subarray(SEGMENT_HEADER_BYTES).equals(encodeUnusedMark(sequence ?? 0))
+    files.push({ ...found, sequence, hasUnusedMark })
   }
   return files
 }

@@ -40,6 +40,14 @@ export function encodeSegmentHeader(sequence: number): Buffer {
 }
 
 /**
+ * A prepared segment has this sector in the place of its first batch, so that recovery need not
+ * search the file for batches. Zeros would not do, because damage can produce them.
+ */
+export function encodeUnusedMark(sequence: number): Buffer {
+  return encodeSegmentHeader(sequence).subarray(0, SECTOR_BYTES)
+}
+
+/**
  * Returns the sequence number from an intact copy, if any. If a torn rewrite left two different
  * ones, the higher wins. Throws `DIRECTORY_INVALID` for another format version.
  */

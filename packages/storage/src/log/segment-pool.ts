@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { type Clock, Deferred, type Logger, nextTurn, waitAtMost } from '@cordillera/base'
 import { type Disk, type DiskFile, isOutOfDescriptors } from '../disk/disk.js'
-import { encodeSegmentHeader, SEGMENT_HEADER_BYTES, segmentName } from './segment-format.js'
+import { encodeSegmentHeader, encodeUnusedMark, SEGMENT_HEADER_BYTES, segmentName } from './segment-format.js'
 import { newSegment, type Segment, truncateSegment } from './segment-table.js'
 
 export interface SegmentPoolOptions {
@@ -157,7 +157,7 @@ export class SegmentPool {
       await file.close()
       return undefined
     }
-    await file.write([encodeSegmentHeader(preparation.sequence)], 0)
+    await file.write([encodeSegmentHeader(preparation.sequence), encodeUnusedMark(preparation.sequence)], 0)
     await file.sync()
     preparation.segment = newSegment(preparation.sequence, slot, file, Math.max(allocatedBytes, SEGMENT_HEADER_BYTES))
     return preparation.segment
