@@ -184,11 +184,20 @@ export const rangeMutants = [
     test: 'packages/storage/src/log/small-segments',
   },
   {
+    name: 'unused-mark-hides-a-segment',
+    row: 'rule: damage to the log is told apart from a torn tail',
+    file: 'packages/storage/src/log/recovery.ts',
+    find: ' || newest.lastSequence !== newest.file.sequence',
+    put: '',
+    test: 'packages/storage/src/log/recovery',
+    title: 'marked as unused',
+  },
+  {
     name: 'idle-time-is-a-leap',
     row: "rule: peers' clocks hold back only a jump of the oracle's clock",
     file: 'packages/timestamps/src/oracle.ts',
-    find: 'state.next + (this.#deps.clock.now() - state.atMs) * TIMESTAMPS_PER_MS',
-    put: 'state.next',
+    find: ', Math.floor(state.clockTime + elapsed)',
+    put: '',
     test: 'packages/simulator/src/scenarios/idle-stores',
   },
   {

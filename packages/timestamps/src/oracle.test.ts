@@ -257,6 +257,15 @@ describe('timestamps', () => {
     expect(read()).toBeCloseTo(0, 0)
   })
 
+  it('do not follow a clock that jumps back while they are idle, so its correction is no leap', async () => {
+    const { range, read } = timed()
+    await range.pass(600_000)
+    range.wallMs -= 60_000
+    const version = read() + range.clock.wallMs()
+    range.wallMs += 60_000
+    expect(read() + range.clock.wallMs() - version).toBeCloseTo(0, 0)
+  })
+
   it('never go back under a new leader, and jump by at most three seconds', () => {
     const { range, read } = timed()
     const last = read() + range.clock.wallMs()

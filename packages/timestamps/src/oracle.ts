@@ -114,6 +114,7 @@ export class Oracle {
       next: record.bound + 1,
       lastIssued: record.bound,
       onTime: record.bound + 1,
+      clockTime: 0,
       sinceMs: this.#deps.clock.now(),
       atMs: this.#deps.clock.now(),
       writeMs: 0,
@@ -286,13 +287,14 @@ export class Oracle {
     const elapsed = (nowMs - state.atMs) * TIMESTAMPS_PER_MS
     state.onTime = Math.max(time, Math.min(state.onTime, state.next) + elapsed)
     const slow = Math.floor(Math.min(state.next + elapsed / 2, state.onTime))
-    state.next = Math.max(state.next, slow, time)
+    // Idle time counts in full, even if the clock has stepped back or peers doubt it. Otherwise time
+    // would catch up later, and end new TTLs early.
+    state.next = Math.max(state.next, slow, time, Math.floor(state.clockTime + elapsed))
+    state.clockTime = time
     state.atMs = nowMs
   }
 
-  #wallTime(state: LeaderState): Version {
-    // Idle time is not a leap.
-    const next = state.next + (this.#deps.clock.now() - state.atMs) * TIMESTAMPS_PER_MS
+  #wallTime({ next }: LeaderState): Version {
     const time = Math.floor(this.#deps.clock.wallMs() * TIMESTAMPS_PER_MS)
     if (time >= TIME_MAX) return 0
     const peerMs = time - next > LEAP_MAX ? this.#deps.peerWallMs?.() : undefined
@@ -396,6 +398,8 @@ interface LeaderState {
   readonly sinceMs: number
   /** When `next` was last advanced to the clock. */
   atMs: number
+  /** The clock's time at `atMs`, or 0. */
+  clockTime: Version
   /** Duration of the last write of the record. */
   writeMs: number
   /** How many bounds in a row had already expired when a request arrived. */
