@@ -33,7 +33,7 @@ export interface RaftLogOptions {
   readonly sealAfterMs?: number
   /** If false, the log pauses after a batch only if the next one is waiting already (true). */
   readonly hasPeers?: boolean
-  /** Old files kept for reuse, besides the next segment (1). */
+  /** Old files kept for reuse, besides the next segment (2). */
   readonly sparesMax?: number
   /** Bytes zeroed per sync in a new segment (1 MiB). */
   readonly zeroChunkBytes?: number
@@ -342,7 +342,7 @@ function parse(options: RaftLogOptions) {
     batchBytesMax: 8 * MIB,
     logBytesMax: 2048 * MIB,
     sealAfterMs: 100,
-    sparesMax: 1,
+    sparesMax: 2,
     zeroChunkBytes: MIB,
     freeBytesMin: () => 0,
     ...options,

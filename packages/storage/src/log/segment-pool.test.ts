@@ -85,3 +85,24 @@ it('respects the disk reserve, and hands out a partly zeroed file on demand', as
   expect(pool.isReady(2)).toBe(true)
   await clock.run(pool.close())
 })
+
+it('zeroes in small writes, and stops between two of them when the log needs the file', async () => {
+  const clock = new ManualClock()
+  const disk = new MemoryDisk({ clock })
+  const pool = new SegmentPool({
+    disk,
+    clock,
+    logger: silentLogger,
+    segmentBytes: 2 << 20,
+    zeroChunkBytes: 1 << 20,
+    sparesMax: 1,
+    freeBytesMin: () => 0,
+    onFailure: (error) => expect.fail(String(error)),
+  })
+  pool.prepare(1)
+  while (disk.usedBytes === 0) await clock.drain(1)
+  const { allocatedBytes } = await clock.run(pool.take(1))
+  expect(allocatedBytes).toBeLessThan(1 << 20)
+  expect(allocatedBytes).toBe(disk.usedBytes)
+  await clock.run(pool.close())
+})

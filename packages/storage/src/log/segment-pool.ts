@@ -33,6 +33,11 @@ interface Preparation {
 
 const SPACE_RETRY_MS = 1000
 const DESCRIPTOR_RETRY_MS = 100
+/**
+ * Linux may cache a file in units as large as the writes that created it. Each later sync then pays
+ * for a whole unit, however few of its bytes have changed.
+ */
+const ZERO_WRITE_BYTES = 64 << 10
 
 /**
  * Prepares the next segment in the background (decision 0004).
@@ -199,7 +204,7 @@ export class SegmentPool {
   /** Returns how far the file is allocated. */
   async #zero(file: DiskFile, from: number, preparation: Preparation): Promise<number> {
     const { zeroChunkBytes, freeBytesMin, disk, clock } = this.#options
-    const zeros = Buffer.alloc(Math.min(zeroChunkBytes, this.targetBytes))
+    const zeros = Buffer.alloc(Math.min(zeroChunkBytes, ZERO_WRITE_BYTES))
     let at = from
     while (at < this.targetBytes && !preparation.isUrgent && !this.#closed) {
       this.unpreparedBytes = this.targetBytes - at
@@ -208,10 +213,15 @@ export class SegmentPool {
         continue
       }
       try {
-        const chunk = zeros.subarray(0, Math.min(zeros.length, this.targetBytes - at))
-        await file.write([chunk], at)
+        const end = Math.min(at + zeroChunkBytes, this.targetBytes)
+        let written = at
+        while (written < end && !preparation.isUrgent) {
+          const piece = zeros.subarray(0, end - written)
+          await file.write([piece], written)
+          written += piece.length
+        }
         await file.sync()
-        at += chunk.length
+        at = written
         await nextTurn(clock)
       } catch (error) {
         await this.#waitForRoom(error, preparation, at)

@@ -1,5 +1,5 @@
 import { ManualClock } from '@cordillera/base'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { MemoryDisk } from '../disk/memory-disk.js'
 import { entries, type Fixture, openCopy, openFixture, readAll, terms } from './testing/log-fixture.js'
 
@@ -36,6 +36,19 @@ describe('space', () => {
       expect(idle).toMatchObject({ damaged: false, compactedIndex: 1, recoveredFlushedIndex: 1 })
       expect(idle.hardState).toEqual({ term: id, vote: 3, commitIndex: 2 })
     }
+  })
+
+  it('reuses both files when a compaction frees two segments at once', async () => {
+    const { log, clock, disk } = await openFixture()
+    const remove = vi.spyOn(disk, 'remove')
+    const group = log.createGroup(1)
+    for (let round = 1; round <= 60; round++) {
+      group.append(entries(group.lastIndex + 1, group.lastIndex + 4, 1, 4000), undefined)
+      if (round % 6 === 0) group.compactTo(group.lastIndex - 1)
+      await clock.run(log.flush())
+    }
+    expect(log.stats.recycledSegments).toBeGreaterThan(5)
+    expect(remove).not.toHaveBeenCalled()
   })
 
   it('carries entries without truncating later ones', async () => {
