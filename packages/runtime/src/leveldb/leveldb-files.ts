@@ -208,10 +208,11 @@ function emptyBlock(file: Buffer, offset: number, bytes: number): void {
 function* readBlockEntries(block: Buffer): Generator<{ readonly key: Buffer; readonly value: Buffer }> {
   const restarts = block.readUInt32LE(block.length - 4)
   const reader = new ByteReader(block, 0, block.length - 4 * (restarts + 1))
-  let key = Buffer.alloc(0)
+  let key: Buffer = Buffer.alloc(0)
   while (reader.remaining > 0) {
     const [shared, unshared, valueBytes] = [reader.varint(), reader.varint(), reader.varint()]
-    key = Buffer.concat([key.subarray(0, shared), reader.raw(unshared)])
+    // The keys of an index share nothing, and verifying a table reads thousands of them.
+    key = shared === 0 ? reader.raw(unshared) : Buffer.concat([key.subarray(0, shared), reader.raw(unshared)])
     yield { key, value: reader.raw(valueBytes) }
   }
 }
