@@ -10,7 +10,7 @@ import { SafePoint, Write } from '@cordillera/ranges'
 import { OverlayDisk, type ReplicaState, StateStore } from '@cordillera/storage'
 import { ClassicLevel } from 'classic-level'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
-import { ClassicLevelEngine, writePauseMs } from './classic-level-engine.js'
+import { ClassicLevelEngine, mergedBytes, writePauseMs } from './classic-level-engine.js'
 
 let directory: string
 
@@ -160,6 +160,28 @@ it('estimates the extra space that a compaction needs', async () => {
   expect(engine.compactionBytes()).toBeGreaterThan(24 * MIB)
   expect(engine.compactionBytes()).toBeLessThan(40 * MIB)
   await engine.close()
+})
+
+it('sizes the largest compaction by the tables, even if an earlier run wrote larger ones', () => {
+  const MIB = 1 << 20
+  const stats = (tables: number) => `Level  Files Size(MB)\n  0 2 3 0\n  1 0 0 0\n  3 ${tables} 800 0\n`
+  expect(mergedBytes(stats(250), 4 * MIB)).toBe(64 * MIB)
+  expect(mergedBytes(stats(100), 4 * MIB)).toBe(128 * MIB)
+  expect(mergedBytes(stats(250), 8 * MIB)).toBe(128 * MIB)
+})
+
+it('has small tables and needs less extra space with a small write buffer', async () => {
+  const MIB = 1 << 20
+  const memory = { writeBufferSize: 2 * MIB, cacheSize: MIB }
+  const engine = await ClassicLevelEngine.open(directory, { mayCreate: true, memory })
+  const batch = engine.batch()
+  for (let i = 0; i < 120; i++) batch.put(`k${i}`, randomBytes(100_000))
+  await batch.write()
+  expect(engine.compactionBytes()).toBe(10 * MIB)
+  await engine.compact({ start: 'a', end: 'z' })
+  await engine.close()
+  const tables = (await readdir(directory)).filter((name) => name.endsWith('.ldb'))
+  expect(Math.max(...tables.map((name) => statSync(join(directory, name)).size))).toBeLessThan(5 * MIB)
 })
 
 it('compacts values that went into one table together with their deletions', async () => {

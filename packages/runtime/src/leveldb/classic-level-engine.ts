@@ -36,7 +36,7 @@ export class ClassicLevelEngine implements StateEngine {
   readonly #verifier: TableVerifier
   readonly #heldFiles: HeldFiles
   readonly #buffers: WriteBuffers
-  readonly #reusedBytesMax: number
+  readonly #writeBufferBytes: number
   readonly #writes = new Set<Promise<void>>()
   #writtenBytes = 0
   readonly #spareBatches: Batch[] = []
@@ -67,7 +67,8 @@ export class ClassicLevelEngine implements StateEngine {
       wasRepaired = true
     })
     const lostKeys = await readLostKeys(directory)
-    const db = await openDatabase(directory, { createIfMissing: mayCreate, compression, ...memory })
+    const maxFileSize = tableBytes(memory?.writeBufferSize)
+    const db = await openDatabase(directory, { createIfMissing: mayCreate, compression, maxFileSize, ...memory })
     await makePrivate(directory)
     await verifier.start()
     const engine = new ClassicLevelEngine(db, verifier, lostKeys, memory?.writeBufferSize)
@@ -90,7 +91,7 @@ export class ClassicLevelEngine implements StateEngine {
       await ClassicLevel.repair(directory)
     }
     for (const name of [LOST, VERIFIED]) await rm(join(directory, name), { force: true })
-    const db = await openDatabase(directory, { createIfMissing: true })
+    const db = await openDatabase(directory, { createIfMissing: true, maxFileSize: tableBytes() })
     const verifier = new TableVerifier(directory, backgroundClock)
     await verifier.start()
     return new ClassicLevelEngine(db, verifier, [])
@@ -100,7 +101,7 @@ export class ClassicLevelEngine implements StateEngine {
     db: Database,
     verifier: TableVerifier,
     lostKeys: readonly LostKeys[],
-    writeBufferBytes = 4 * MIB,
+    writeBufferBytes = WRITE_BUFFER_BYTES,
   ) {
     this.#db = db
     this.#verifier = verifier
@@ -115,7 +116,7 @@ export class ClassicLevelEngine implements StateEngine {
       clock: backgroundClock,
       inPool: (call) => readThreads.run(call),
     })
-    this.#reusedBytesMax = Math.max(REUSED_BATCH_BYTES_MIN, 3 * writeBufferBytes)
+    this.#writeBufferBytes = writeBufferBytes
     this.lostKeys = lostKeys
   }
 
@@ -202,7 +203,8 @@ export class ClassicLevelEngine implements StateEngine {
     const writing = batch._write(DURABLY)
     this.#writes.add(writing)
     await writing.catch(this.#reads.onError).finally(() => this.#writes.delete(writing))
-    if (this.#spareBatches.length === SPARE_BATCHES_MAX || bytes > this.#reusedBytesMax) return batch.close()
+    const reusedBytesMax = Math.max(REUSED_BATCH_BYTES_MIN, 3 * this.#writeBufferBytes)
+    if (this.#spareBatches.length === SPARE_BATCHES_MAX || bytes > reusedBytesMax) return batch.close()
     batch._clear()
     this.#spareBatches.push(batch)
   }
@@ -234,12 +236,8 @@ export class ClassicLevelEngine implements StateEngine {
   }
 
   compactionBytes(): number {
-    const levels = levelBytes(this.#reads.stats())
-    const total = levels.reduce((sum, bytes) => sum + bytes)
-    // Tables of level 0 overlap, so all of them are merged at once. On other levels, one table is
-    // merged with the overlapping ones of the next level.
-    const merged = Math.max(levels[0]! + levels[1]!, MERGED_BYTES_MAX)
-    return Math.min(total, merged) + Math.min(this.#writtenBytes, MEMTABLE_BYTES_MAX)
+    const memtableBytes = Math.min(this.#writtenBytes, this.#writeBufferBytes + BATCH_BYTES)
+    return mergedBytes(this.#reads.stats(), tableBytes(this.#writeBufferBytes)) + memtableBytes
   }
 
   async close(): Promise<void> {
@@ -278,20 +276,18 @@ export interface EngineOptions {
 const MIB = 1 << 20
 const backgroundClock = new SystemClock({ holdsProcess: false })
 
-/** Measured; see `packages/storage/decisions/state/0004-classic-level-options.md`. */
-const OPTIONS = {
-  keyEncoding: 'utf8',
-  valueEncoding: 'buffer',
-  maxFileSize: 8 * MIB,
-} as const
+const OPTIONS = { keyEncoding: 'utf8', valueEncoding: 'buffer' } as const
+/** The default of `classic-level`. */
+const WRITE_BUFFER_BYTES = 4 * MIB
+const TABLE_BYTES = { min: 4 * MIB, max: 8 * MIB }
 
-/** A memtable can exceed the largest `writeBufferSize` by one batch. */
-const MEMTABLE_BYTES_MAX = 40 * MIB
+/** A memtable can exceed `writeBufferSize` by one batch. */
+const BATCH_BYTES = 8 * MIB
 /**
  * Upper bound for a compaction beyond level 0. LevelDB limits each table's overlap with the next
  * level to ten tables, and adds more inputs only if the overlap does not grow.
  */
-const MERGED_BYTES_MAX = 16 * OPTIONS.maxFileSize
+const MERGED_TABLES_MAX = 16
 
 const DURABLY = { sync: true } as const
 /** A flush may write history ahead while its own batch is open. */
@@ -323,13 +319,30 @@ export async function assertUnlocked(directory: string): Promise<void> {
   }
 }
 
-/** Parses `leveldb.stats`, whose first columns are level, files and size in rounded MiB. */
-function levelBytes(stats: string): number[] {
+/**
+ * Each compaction of level 0 rewrites up to two old tables, so a small write buffer needs small
+ * tables. See `packages/storage/decisions/state/0004-classic-level-options.md`.
+ */
+function tableBytes(writeBufferBytes = WRITE_BUFFER_BYTES): number {
+  return Math.min(Math.max(2 * writeBufferBytes, TABLE_BYTES.min), TABLE_BYTES.max)
+}
+
+/**
+ * The most that one compaction writes, given `leveldb.stats`. Its first columns are level, files
+ * and size in rounded MiB.
+ */
+export function mergedBytes(stats: string, newTableBytes: number): number {
   const levels = [0, 0, 0, 0, 0, 0, 0]
-  for (const [, level, files, size] of stats.matchAll(/^ +(\d) +(\d+) +(\d+) /gm)) {
-    if (files !== '0') levels[Number(level)] = (Number(size) + 0.5) * MIB
+  let largest = newTableBytes
+  for (const [, level, files, size] of stats.matchAll(/^ +(\d) +([1-9]\d*) +(\d+) /gm)) {
+    levels[Number(level)] = (Number(size) + 0.5) * MIB
+    // An earlier run with more memory may have left larger tables.
+    largest = Math.max(largest, Math.min((Number(size) * MIB) / Number(files), TABLE_BYTES.max))
   }
-  return levels
+  const total = levels.reduce((sum, bytes) => sum + bytes)
+  // Tables of level 0 overlap, so all of them are merged at once. On other levels, one table is
+  // merged with the overlapping ones of the next level.
+  return Math.min(total, Math.max(levels[0]! + levels[1]!, Math.ceil(MERGED_TABLES_MAX * largest)))
 }
 
 /** How long a batch waits for compactions, given `leveldb.stats`. */
