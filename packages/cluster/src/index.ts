@@ -1,4 +1,5 @@
 export { AccessTable } from './access/access-table.js'
+export type { ClusterContext } from './cluster-context.js'
 export { DriverCommands } from './driver/driver-commands.js'
 export { PlacementDriver } from './driver/placement-driver.js'
 export type { HeartbeatAnswer } from './heartbeats/heartbeat-call.js'

@@ -7,7 +7,6 @@ import type {
   RangeHashes,
 } from '@cordillera/api'
 import {
-  type Clock,
   CordilleraError,
   hasCode,
   ignoreCoded,
@@ -16,23 +15,17 @@ import {
   type NodeId,
   type RangeId,
 } from '@cordillera/base'
-import type { RangeOperations } from '@cordillera/range-operations'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import type { Router, SystemTable } from '@cordillera/router'
-import type { Call, Calls } from '@cordillera/rpc'
+import type { Call } from '@cordillera/rpc'
+import type { ClusterContext } from './cluster-context.js'
 import { COMMAND_MS, commands } from './driver/driver-commands.js'
 import { NOT_HERE } from './driver/placement-driver.js'
 import { describeOperator } from './operators/operator-info.js'
 import type { RollCall } from './roll-call.js'
 import { changeSettings, readSettings } from './tables/cluster-settings.js'
 
-export interface PlacementClientDeps {
-  readonly calls: Calls
-  readonly operations: RangeOperations
-  readonly router: Pick<Router, 'descriptors'>
+export interface PlacementClientDeps extends ClusterContext {
   readonly rollCall: RollCall
-  readonly table: SystemTable
-  readonly clock: Clock
 }
 
 const PAUSE_MS = 200

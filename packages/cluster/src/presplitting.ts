@@ -1,14 +1,9 @@
-import { type Clock, CordilleraError, type Key, sleep } from '@cordillera/base'
-import { AWAIT_SPREAD, PRESPLIT, PRESPLIT_WAIT_MS, type RangeFinder } from '@cordillera/range-operations'
-import type { Calls } from '@cordillera/rpc'
+import { CordilleraError, type Key, sleep } from '@cordillera/base'
+import { AWAIT_SPREAD, PRESPLIT, PRESPLIT_WAIT_MS } from '@cordillera/range-operations'
+import type { ClusterContext } from './cluster-context.js'
 import type { PlacementClient } from './placement-client.js'
-import type { ClusterMembers } from './tables/node-registry.js'
 
-export interface PresplittingDeps {
-  readonly calls: Calls
-  readonly clock: Clock
-  readonly finder: Pick<RangeFinder, 'findHolder'>
-  readonly members: ClusterMembers
+export interface PresplittingDeps extends ClusterContext {
   readonly placement: PlacementClient
 }
 

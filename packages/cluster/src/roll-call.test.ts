@@ -1,6 +1,7 @@
 import { ManualClock } from '@cordillera/base'
 import { expect, it } from 'vitest'
-import { RollCall, type RollCallDeps } from './roll-call.js'
+import type { ClusterContext } from './cluster-context.js'
+import { RollCall } from './roll-call.js'
 
 /** Node 1 leads every range, and node 3 needs `catchUpMs` for the last entry of each. */
 async function lagging(catchUpMs: number): Promise<readonly number[]> {
@@ -23,7 +24,7 @@ async function lagging(catchUpMs: number): Promise<readonly number[]> {
     members: { nodeIds: () => [1] },
     replicas: { replicas: () => leaders, registry: { quarantined: new Map() } },
   }
-  return (await clock.run(new RollCall(deps as unknown as RollCallDeps).absences())).lagging
+  return (await clock.run(new RollCall(deps as unknown as ClusterContext).absences())).lagging
 }
 
 it('a node that needs more than a second for its backlog has not caught up', async () => {
@@ -43,7 +44,7 @@ it('all processes of a machine keep its permit, so that it outlives one of them'
     const members = { nodeIds: () => [1, 2, 3], machineOf: (node: number) => (node === 2 ? 1 : node) }
     const replicas = { replicas: () => [], registry: { quarantined: new Map() } }
     const links = { isUp: () => true, isRelayed: () => false }
-    return new RollCall({ calls, clock, members, replicas, links } as unknown as RollCallDeps)
+    return new RollCall({ calls, clock, members, replicas, links } as unknown as ClusterContext)
   })
   await first!.takePermit(async () => undefined)
   expect((await other!.absences()).permitted).toEqual([1, 2])

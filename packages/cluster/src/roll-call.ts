@@ -1,17 +1,8 @@
-import { type Clock, type NodeId, type ReplicaId, sleep } from '@cordillera/base'
-import type { Replicas } from '@cordillera/replicas'
-import { type Calls, defineCall, type PeerLinks, schema } from '@cordillera/rpc'
+import { type NodeId, type ReplicaId, sleep } from '@cordillera/base'
+import { defineCall, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
+import type { ClusterContext } from './cluster-context.js'
 import type { Absences } from './rules/stop-obstacle.js'
-import type { ClusterMembers } from './tables/node-registry.js'
-
-export interface RollCallDeps {
-  readonly calls: Calls
-  readonly clock: Clock
-  readonly members: ClusterMembers
-  readonly replicas: Pick<Replicas, 'registry' | 'replicas'>
-  readonly links: Pick<PeerLinks, 'isUp' | 'isRelayed'>
-}
 
 /** A follower that needs longer for its backlog would make writes wait for as long. */
 const CATCH_UP_MS = 1_000
@@ -38,12 +29,12 @@ const SHARE_PERMIT = defineCall({
 export class RollCall {
   /** This node is about to stop, though it may still serve requests. */
   isStopping = false
-  readonly #deps: RollCallDeps
+  readonly #deps: ClusterContext
   /** The running attempts to take the stop permit. Other nodes see them as the permit itself. */
   #claims = 0
   #permitEndsMs = Number.NEGATIVE_INFINITY
 
-  constructor(deps: RollCallDeps) {
+  constructor(deps: ClusterContext) {
     this.#deps = deps
     deps.calls.handle(ROLL_CALL, async () => ({
       lagging: await this.#lagging(),

@@ -376,7 +376,6 @@ export class CordilleraNode {
         served: this.#served,
         driver: this.driver,
         upgrades: this.upgrades,
-        scrub: operations.scrub,
         watches: this.#watches,
         backups,
         space: this.#space,

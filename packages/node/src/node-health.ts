@@ -1,29 +1,20 @@
 import type { ClusterInfo, Heat, NodeInfo, Overview, RangeFilter, RangeList, Traffic } from '@cordillera/api'
 import type { Diagnosis, Finding } from '@cordillera/base'
 import type { HeartbeatAnswer } from '@cordillera/cluster'
-import type { NodeConfig, NodePorts } from './config.js'
 import { collectFacts } from './doctor/collect-facts.js'
 import { diagnose } from './doctor/diagnose.js'
 import { Facts } from './doctor/facts.js'
-import { type MetricSources, type NodeMetrics, readMetrics } from './metrics/metric-list.js'
+import type { HealthContext } from './health-context.js'
+import { type NodeMetrics, readMetrics } from './metrics/metric-list.js'
 import { ReplicaCensus } from './metrics/replica-census.js'
-import { StoreSizes, type StoreSizesDeps } from './metrics/store-sizes.js'
+import { StoreSizes } from './metrics/store-sizes.js'
 import { ClusterDiagnostics } from './status/cluster-diagnostics.js'
 import { ALL_KEYS, describeCluster, describeNode, describePage, pageSpan } from './status/cluster-view.js'
 import { HeatLog } from './status/heat-log.js'
-import { NodeReports, type NodeReportsDeps } from './status/node-reports.js'
+import { NodeReports } from './status/node-reports.js'
 import { describeOverview } from './status/overview.js'
 import { TrafficLog } from './status/traffic-log.js'
-import { NodeVitals, type NodeVitalsDeps } from './vitals/node-vitals.js'
-
-/** The members that {@link NodeHealth} builds itself, or takes from `config` and `ports`. */
-type Derived = 'census' | 'vitals' | 'sizes' | 'version' | 'logLinesDropped'
-
-export type NodeHealthDeps = Omit<NodeVitalsDeps & NodeReportsDeps & MetricSources, Derived> & {
-  readonly config: NodeConfig
-  readonly ports: NodePorts
-  readonly space: StoreSizesDeps['space']
-}
+import { NodeVitals } from './vitals/node-vitals.js'
 
 /** How long an overview may repeat findings while it is unclear whether a node is down. */
 const FINDINGS_KEPT_MS = 5_000
@@ -35,7 +26,7 @@ const FINDINGS_KEPT_MS = 5_000
 export class NodeHealth {
   readonly vitals: NodeVitals
   readonly diagnostics: ClusterDiagnostics
-  readonly #deps: NodeHealthDeps
+  readonly #deps: HealthContext
   readonly #census: ReplicaCensus
   readonly #sizes: StoreSizes
   readonly #reports: NodeReports
@@ -43,21 +34,15 @@ export class NodeHealth {
   readonly #traffic: TrafficLog
   #lastFindings: { readonly findings: readonly Finding[]; readonly atMs: number } | undefined
 
-  constructor(deps: NodeHealthDeps) {
-    const { config, ports } = deps
+  constructor(deps: HealthContext) {
+    const { ports } = deps
     const vitals = new NodeVitals(deps)
     this.#deps = deps
     this.vitals = vitals
     this.diagnostics = new ClusterDiagnostics(deps.calls, ports.diagnostics)
     this.#census = new ReplicaCensus({ ...deps, vitals })
-    this.#sizes = new StoreSizes({ ...deps, disk: ports.logDisk })
-    this.#reports = new NodeReports({
-      ...deps,
-      vitals,
-      census: this.#census,
-      sizes: this.#sizes,
-      version: config.release.name,
-    })
+    this.#sizes = new StoreSizes(deps)
+    this.#reports = new NodeReports({ ...deps, vitals, census: this.#census, sizes: this.#sizes })
     this.#heat = new HeatLog({ ...deps, vitals })
     this.#traffic = new TrafficLog({ ...deps, requests: () => ports.diagnostics?.requests() })
   }
@@ -77,7 +62,7 @@ export class NodeHealth {
   metrics(): NodeMetrics {
     void this.#sizes.refresh()
     const own = { census: this.#census.count(), vitals: this.vitals, sizes: this.#sizes }
-    return readMetrics({ ...own, logLinesDropped: this.#deps.ports.logLinesDropped, ...this.#deps })
+    return readMetrics({ ...own, ...this.#deps })
   }
 
   async cluster(): Promise<ClusterInfo> {

@@ -1,17 +1,9 @@
 import type { OperatorRequest } from '@cordillera/api'
-import {
-  type Clock,
-  CordilleraError,
-  hasCode,
-  type Incarnation,
-  ignoreCoded,
-  type NodeId,
-  sleep,
-} from '@cordillera/base'
-import type { RangeOperations } from '@cordillera/range-operations'
+import { CordilleraError, hasCode, type Incarnation, ignoreCoded, type NodeId, sleep } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import { type Call, type Calls, type Infer, schema } from '@cordillera/rpc'
+import { type Call, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
+import type { ClusterContext } from '../cluster-context.js'
 import {
   fingerprintOf,
   isNodeTask,
@@ -24,7 +16,6 @@ import {
 import { operatorRequestSchema } from '../operators/operator-info.js'
 import { conflict, type RangeRequest } from '../operators/operator-plans.js'
 import { BY_COMMAND } from '../operators/operators.js'
-import type { ClusterMembers } from '../tables/node-registry.js'
 import type { PlacementDriver } from './placement-driver.js'
 
 export const COMMAND_MS = 8_000
@@ -79,12 +70,8 @@ const PAUSE_MS = 200
  */
 const CONFLICT_WAIT_MS = 6_000
 
-export interface DriverCommandsDeps {
-  readonly calls: Calls
+export interface DriverCommandsDeps extends ClusterContext {
   readonly driver: PlacementDriver
-  readonly members: ClusterMembers
-  readonly operations: RangeOperations
-  readonly clock: Clock
 }
 
 /** Handles users' commands on the node that runs the placement driver. */

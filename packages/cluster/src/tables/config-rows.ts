@@ -1,9 +1,10 @@
-import { type Clock, CordilleraError, type Key, prefixEnd, type Version } from '@cordillera/base'
+import { CordilleraError, type Key, prefixEnd, type Version } from '@cordillera/base'
 import { type AccessRecord, isKeyspaceName, systemKey, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
-import { type Router, type SystemTable, tryParseJson } from '@cordillera/router'
-import { type Call, type Calls, defineCall, type Infer, parse, schema } from '@cordillera/rpc'
+import { tryParseJson } from '@cordillera/router'
+import { type Call, defineCall, type Infer, parse, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { ACCESS_KEY, type AccessTable, checkAccessRecord } from '../access/access-table.js'
+import type { ClusterContext } from '../cluster-context.js'
 import { checkSettings, SETTINGS_KEY } from './cluster-settings.js'
 import { retryOnConflict } from './retry-on-conflict.js'
 import type { RowMonitor } from './row-monitor.js'
@@ -78,19 +79,9 @@ export function configCalls(clusterId: string, ask: Ask, nodeCount: () => number
 
 export type ConfigCalls = ReturnType<typeof configCalls>
 
-export interface ConfigRowsDeps {
-  readonly calls: Calls
-  readonly clock: Clock
-  readonly router: Pick<Router, 'getAt' | 'scan'>
-  readonly table: SystemTable
+export interface ConfigRowsDeps extends ClusterContext {
   readonly rows: RowMonitor
   readonly access: AccessTable
-  readonly state: {
-    readonly changes: {
-      readonly limits: { readonly watchHistoryMs: number; readonly watchHistoryBytesMax: number }
-      bytesAfter(version: Version): number
-    }
-  }
   /** A standalone node has no findings or metrics, and should not wake up to poll for them. */
   readonly isStandalone: boolean
 }

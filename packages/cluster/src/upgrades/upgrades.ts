@@ -1,12 +1,12 @@
 import type { UpgradeInfo } from '@cordillera/api'
-import { type Clock, type Logger, needProtocol, type RangeId, Semaphore, type Version } from '@cordillera/base'
+import { needProtocol, type OwnProtocol, type RangeId, Semaphore, type Version } from '@cordillera/base'
 import { systemKey } from '@cordillera/ranges'
-import type { SystemTable } from '@cordillera/router'
 import { parse } from '@cordillera/rpc'
+import type { ClusterContext } from '../cluster-context.js'
 import type { PlacementClient } from '../placement-client.js'
 import { retryOnConflict } from '../tables/retry-on-conflict.js'
 import type { RowMonitor } from '../tables/row-monitor.js'
-import { countClients, ReleaseSurvey, type ReleaseSurveyDeps } from './release-survey.js'
+import { countClients, ReleaseSurvey } from './release-survey.js'
 import { describeUpgrade, type UpgradeProgress } from './upgrade-info.js'
 import {
   decideAutomatic,
@@ -18,12 +18,10 @@ import {
   upgradeRowSchema,
 } from './upgrade-rules.js'
 
-export interface UpgradesDeps extends ReleaseSurveyDeps {
-  readonly table: SystemTable
+export interface UpgradesDeps extends ClusterContext {
+  readonly protocol: OwnProtocol
   readonly rows: RowMonitor
   readonly placement: Pick<PlacementClient, 'stopObstacle'>
-  readonly clock: Clock
-  readonly logger: Logger
   /** How long the way back stays open after the last node was upgraded. Default: 24 hours. */
   readonly finalizeAfterMs: number | undefined
   /** A standalone database. It finalizes only when a feature needs it. */

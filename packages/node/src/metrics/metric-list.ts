@@ -1,37 +1,16 @@
 import type { DiskUse } from '@cordillera/api'
-import type { OwnProtocol } from '@cordillera/base'
-import { type ConfigRows, isOnHold, type Upgrades } from '@cordillera/cluster'
-import type { RangeOperations } from '@cordillera/range-operations'
+import { isOnHold } from '@cordillera/cluster'
 import { TIMESTAMPS_PER_MS } from '@cordillera/ranges'
-import type { Replicas, SpaceLevel, StoreCondition } from '@cordillera/replicas'
-import type { Router } from '@cordillera/router'
-import type { PeerLinks } from '@cordillera/rpc'
-import type { RaftLog, StateStore } from '@cordillera/storage'
-import type { TimestampClient } from '@cordillera/timestamps'
-import type { NodeWatches } from '@cordillera/watch'
-import type { ServedRanges } from '../status/served-ranges.js'
+import type { SpaceLevel, StoreCondition } from '@cordillera/replicas'
+import type { HealthContext } from '../health-context.js'
 import type { NodeVitals } from '../vitals/node-vitals.js'
-import type { ReplicaCounts } from './replica-census.js'
+import type { ReplicaCensus } from './replica-census.js'
 import type { StoreSizes } from './store-sizes.js'
 
-export interface MetricSources {
-  readonly log: RaftLog
-  readonly state: StateStore
-  readonly replicas: Replicas
-  readonly stores: Replicas['stores']
-  readonly router: Router
-  readonly timestamps: TimestampClient
-  readonly links: PeerLinks
-  readonly scrub: RangeOperations['scrub']
-  readonly census: ReplicaCounts
-  readonly served: ServedRanges
+export interface MetricSources extends HealthContext {
+  readonly census: ReturnType<ReplicaCensus['count']>
   readonly vitals: NodeVitals
   readonly sizes: StoreSizes
-  readonly logLinesDropped: (() => number) | undefined
-  readonly protocol: OwnProtocol
-  readonly upgrades: Upgrades
-  readonly watches: NodeWatches
-  readonly backups: ConfigRows
 }
 
 interface Metric<Name extends string> {
@@ -135,7 +114,7 @@ export const NODE_METRICS = [
   counter(
     'replicas_diverged_total',
     'Scrubs by this node that found replicas with different data',
-    ({ scrub }) => scrub.counts.diverged,
+    ({ operations }) => operations.scrub.counts.diverged,
   ),
   gauge(
     'damage_incidents',
@@ -145,7 +124,7 @@ export const NODE_METRICS = [
   counter(
     'output_lines_dropped_total',
     'Log and audit lines that could not be written',
-    ({ logLinesDropped }) => logLinesDropped?.() ?? 0,
+    ({ ports }) => ports.logLinesDropped?.() ?? 0,
   ),
 
   counter('raft_messages_sent_total', 'Raft messages sent', ({ replicas }) => replicas.counts.raftMessagesSent),

@@ -1,23 +1,10 @@
-import type { Clock } from '@cordillera/base'
-import { type ClusterMembers, effectiveReplicas } from '@cordillera/cluster'
-import type { Replica, Replicas } from '@cordillera/replicas'
-import type { Calls } from '@cordillera/rpc'
+import { effectiveReplicas } from '@cordillera/cluster'
+import type { Replica } from '@cordillera/replicas'
+import type { HealthContext } from '../health-context.js'
 import type { NodeVitals } from '../vitals/node-vitals.js'
 
-export interface ReplicaCounts {
-  leaders: number
-  quiescent: number
-  withoutLeader: number
-  underReplicated: number
-  lagEntriesMax: number
-}
-
-interface ReplicaCensusDeps {
-  readonly replicas: Pick<Replicas, 'replicas' | 'awake'>
-  readonly calls: Pick<Calls, 'canReach'>
-  readonly clock: Clock
-  readonly vitals: Pick<NodeVitals, 'decommissioned'>
-  readonly members: ClusterMembers
+interface ReplicaCensusDeps extends HealthContext {
+  readonly vitals: NodeVitals
 }
 
 /** Longer than an ordinary election. */
@@ -50,7 +37,7 @@ export class ReplicaCensus {
     return sinceMs === undefined || replica.leaderNode !== 0 ? 0 : this.#deps.clock.now() - sinceMs
   }
 
-  count(): ReplicaCounts {
+  count() {
     const { replicas, clock, members, vitals } = this.#deps
     const staying = members.nodeIds().filter((nodeId) => !vitals.decommissioned.includes(nodeId))
     const machines = new Set(staying.map((nodeId) => members.machineOf(nodeId)))

@@ -1,24 +1,15 @@
 import type { DiskUse } from '@cordillera/api'
-import type { Logger } from '@cordillera/base'
-import type { Disk, RaftLog, StateStore } from '@cordillera/storage'
-
-export interface StoreSizesDeps {
-  readonly disk: Disk
-  readonly state: Pick<StateStore, 'sizeOf' | 'diskBytes'>
-  readonly log: Pick<RaftLog, 'stats'>
-  readonly space: { readonly ballastBytes: number }
-  readonly logger: Logger
-}
+import type { HealthContext } from '../health-context.js'
 
 /** The last measured sizes. A scrape never waits for them, because the disk may be stalled. */
 export class StoreSizes {
   diskBytes = 0
   dataBytes = 0
   used: DiskUse | undefined
-  readonly #deps: StoreSizesDeps
+  readonly #deps: HealthContext
   #isMeasuring = false
 
-  constructor(deps: StoreSizesDeps) {
+  constructor(deps: HealthContext) {
     this.#deps = deps
   }
 
@@ -32,9 +23,9 @@ export class StoreSizes {
   async refresh(): Promise<void> {
     if (this.#isMeasuring) return
     this.#isMeasuring = true
-    const { disk, state, logger } = this.#deps
+    const { ports, state, logger } = this.#deps
     try {
-      this.diskBytes = await disk.sizeBytes()
+      this.diskBytes = await ports.logDisk.sizeBytes()
       this.dataBytes = (await state.sizeOf({ start: '', end: null })).bytes
       await this.measureUse()
     } catch (error) {

@@ -1,21 +1,13 @@
 import type { Heat } from '@cordillera/api'
-import type { Clock, Key } from '@cordillera/base'
-import type { ClusterMembers, LoadMeter } from '@cordillera/cluster'
-import type { Replicas } from '@cordillera/replicas'
-import type { Router } from '@cordillera/router'
-import { type Calls, defineCall, schema } from '@cordillera/rpc'
+import type { Key } from '@cordillera/base'
+import { defineCall, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
+import type { HealthContext } from '../health-context.js'
 import type { NodeVitals } from '../vitals/node-vitals.js'
 import { HEAT_COLUMNS_MAX, HEAT_STEP_MS, type HeatReport, joinHeat, NO_END } from './heat.js'
 
-export interface HeatLogDeps {
-  readonly clock: Clock
-  readonly calls: Calls
-  readonly replicas: Pick<Replicas, 'replicas'>
-  readonly router: Pick<Router, 'descriptors'>
-  readonly load: Pick<LoadMeter, 'of'>
-  readonly members: Pick<ClusterMembers, 'nodeIds'>
-  readonly vitals: Pick<NodeVitals, 'decommissioned'>
+export interface HeatLogDeps extends HealthContext {
+  readonly vitals: NodeVitals
 }
 
 const RANGES_MAX = 256

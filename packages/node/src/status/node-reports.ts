@@ -1,44 +1,20 @@
-import { type Clock, type Logger, type NodeId, waitAtMost } from '@cordillera/base'
-import type { ClusterMembers, ConfigRows, Heartbeats, LoadMeter, PlacementDriver, Upgrades } from '@cordillera/cluster'
-import type { RangeFinder } from '@cordillera/range-operations'
+import { type NodeId, waitAtMost } from '@cordillera/base'
 import { compareEpochs, type Span, spansOverlap } from '@cordillera/ranges'
-import type { Replica, Replicas } from '@cordillera/replicas'
-import type { Router } from '@cordillera/router'
-import { type Calls, defineCall, schema } from '@cordillera/rpc'
-import type { StateStore } from '@cordillera/storage'
-import type { Oracle } from '@cordillera/timestamps'
+import type { Replica } from '@cordillera/replicas'
+import { defineCall, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
-import type { FoundedIdentity } from '../joining/founding.js'
+import type { HealthContext } from '../health-context.js'
 import type { ReplicaCensus } from '../metrics/replica-census.js'
 import type { StoreSizes } from '../metrics/store-sizes.js'
 import type { NodeVitals } from '../vitals/node-vitals.js'
 import { type NodeReport, nodeReportSchema } from './admin.js'
 import { ALL_KEYS, type ClusterView, indexReports, unreportedSpans } from './cluster-view.js'
-import type { LatencyWindow } from './latency-window.js'
 import type { RangeReports } from './range-reports.js'
 
-export interface NodeReportsDeps {
-  readonly identity: FoundedIdentity
-  readonly replicas: Replicas
-  readonly state: StateStore
-  readonly router: Router
-  readonly calls: Calls
-  readonly logger: Logger
-  readonly finder: Pick<RangeFinder, 'newest' | 'refresh' | 'survey'>
-  readonly load: LoadMeter
-  readonly heartbeats: Pick<Heartbeats, 'bytesOf'>
-  readonly fsyncs: LatencyWindow
-  readonly version: string
-  readonly members: ClusterMembers
-  readonly driver: Pick<PlacementDriver, 'decommissioned' | 'health'>
-  readonly oracle: Pick<Oracle, 'oldestSnapshot' | 'aheadMs'>
+export interface NodeReportsDeps extends HealthContext {
   readonly census: ReplicaCensus
   readonly sizes: StoreSizes
   readonly vitals: NodeVitals
-  readonly upgrades: Pick<Upgrades, 'progress'>
-  readonly backups: Pick<ConfigRows, 'lastBackupMs' | 'followLags'>
-  readonly clock: Clock
-  membership(): string
 }
 
 /**
@@ -74,7 +50,7 @@ export class NodeReports {
     const sizes = lacksSizes ? [(await state.sizeOf(purpose)).bytes] : ranges.bytes
     return {
       nodeId: identity.nodeId,
-      release: this.#deps.version,
+      release: this.#deps.config.release.name,
       membership: membership(),
       decommissioned: [...new Set([...driver.decommissioned(), ...vitals.decommissioned])],
       store: replicas.stores.report,
@@ -188,10 +164,10 @@ export class NodeReports {
   }
 
   #viewOf(reports: ReadonlyMap<NodeId, NodeReport>, span: Span): ClusterView {
-    const { identity, router, members, version, backups } = this.#deps
+    const { identity, router, members, config, backups } = this.#deps
     return {
       clusterId: identity.clusterId,
-      version,
+      version: config.release.name,
       lastBackupMs: backups.lastBackupMs,
       registered: members.registered(),
       descriptors: router.descriptors().filter((descriptor) => spansOverlap(descriptor, span)),

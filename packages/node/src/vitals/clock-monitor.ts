@@ -1,6 +1,7 @@
-import type { Clock, NodeId } from '@cordillera/base'
-import { type Calls, defineCall } from '@cordillera/rpc'
+import type { NodeId } from '@cordillera/base'
+import { defineCall } from '@cordillera/rpc'
 import * as v from 'valibot'
+import type { HealthContext } from '../health-context.js'
 
 /** A smaller offset or jump is not worth reporting. */
 export const CLOCK_OFF_MS = 500
@@ -16,27 +17,20 @@ interface Reading {
   readonly atMs: number
 }
 
-export interface ClockMonitorDeps {
-  readonly clock: Clock
-  readonly calls: Calls
-  readonly members: { machineOf(node: NodeId): NodeId }
-  nodes(): readonly NodeId[]
-}
-
 /**
  * Compares this node's wall clock with those of its peers, and notices jumps. The *origin* of a
  * wall clock is its reading minus this node's monotonic time. It only changes if that clock is set.
  */
 export class ClockMonitor {
   lastJump: { readonly byMs: number; readonly atMs: number } | undefined
-  readonly #deps: ClockMonitorDeps
+  readonly #deps: HealthContext
   readonly #readings = new Map<NodeId, Reading>()
   /** These include slow answers, and count by `upMs` so that they stay right through a pause. */
   readonly #roughReadings = new Map<NodeId, Reading>()
   #originMs: number
   #seconds = 0
 
-  constructor(deps: ClockMonitorDeps) {
+  constructor(deps: HealthContext) {
     const { clock, calls } = deps
     this.#deps = deps
     this.#originMs = clock.wallMs() - clock.now()

@@ -1,18 +1,8 @@
-import type { Clock, Incarnation, Logger, NodeId } from '@cordillera/base'
-import type { Replicas } from '@cordillera/replicas'
-import { type Calls, defineCall, type PeerLinks, schema } from '@cordillera/rpc'
+import type { Incarnation, NodeId } from '@cordillera/base'
+import { defineCall, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
+import type { HealthContext } from '../health-context.js'
 import type { LinkReport } from './vitals-report.js'
-
-export interface LinkMonitorDeps {
-  readonly clock: Clock
-  readonly logger: Logger
-  readonly calls: Calls
-  readonly links: Pick<PeerLinks, 'flush' | 'isRelayed' | 'roundTripMs' | 'stuckLinks' | 'takeSample'>
-  readonly stores: Pick<Replicas['stores'], 'onFlapping' | 'flappingHoldMs'>
-  readonly members: { machineOf(node: NodeId): NodeId }
-  nodes(): readonly NodeId[]
-}
 
 /** The state of this node's CPU. A slow process looks like a slow network to its peers. */
 export interface OwnLoad {
@@ -66,14 +56,14 @@ class Peer {
  * *flapping* if it keeps losing its links, or many packets, to most other machines.
  */
 export class LinkMonitor {
-  readonly #deps: LinkMonitorDeps
+  readonly #deps: HealthContext
   readonly #load: () => OwnLoad
   readonly #peers = new Map<NodeId, Peer>()
   readonly #busySeconds: boolean[] = []
   #flappingUntilMs = Number.NEGATIVE_INFINITY
   #seconds = 0
 
-  constructor(deps: LinkMonitorDeps, load: () => OwnLoad) {
+  constructor(deps: HealthContext, load: () => OwnLoad) {
     this.#deps = deps
     this.#load = load
     deps.calls.handle(LINK_HEALTH, ({ flappingForMs, isOverloaded }, from) => {

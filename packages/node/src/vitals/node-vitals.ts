@@ -1,17 +1,12 @@
 import { everyTick, type NodeId, type Timer } from '@cordillera/base'
-import type { Replicas } from '@cordillera/replicas'
-import type { PeerLinks, Transport } from '@cordillera/rpc'
-import type { RaftLog } from '@cordillera/storage'
-import type { LatencyWindow } from '../status/latency-window.js'
-import { ClockMonitor, type ClockMonitorDeps } from './clock-monitor.js'
-import type { DamageHistory } from './damage-history.js'
-import { LinkMonitor, type LinkMonitorDeps, type OwnLoad } from './link-monitor.js'
+import type { HealthContext } from '../health-context.js'
+import { ClockMonitor } from './clock-monitor.js'
+import { LinkMonitor, type OwnLoad } from './link-monitor.js'
 import { LoopLateness } from './loop-lateness.js'
 import { SpaceTrend } from './space-trend.js'
 import {
   DAMAGE_ALERT_MS,
   KILL_ALERT_MS,
-  type LastFailure,
   type MemoryReport,
   type SecurityReport,
   type VitalsReport,
@@ -30,26 +25,13 @@ const BUSY_LATE_MS = 30
 const BUSY_UTILIZATION = 0.8
 const RELAYED_HOSTS_MAX = 16
 
-export interface NodeVitalsDeps extends ClockMonitorDeps, LinkMonitorDeps {
-  readonly links: LinkMonitorDeps['links'] & Pick<PeerLinks, 'isUp'>
-  readonly transport: Pick<Transport, 'slowLookUp' | 'relayedClients'>
-  readonly loop: { readonly utilization: number }
-  readonly replicas: Pick<Replicas, 'elections' | 'stores'>
-  readonly log: Pick<RaftLog, 'stats'>
-  readonly fsyncs: LatencyWindow
-  readonly damage: Pick<DamageHistory, 'recent'>
-  readonly members: LinkMonitorDeps['members'] & { readonly failedSearch: string | undefined }
-  readonly config: { readonly lastFailure?: LastFailure | undefined }
-  readonly ports: { readonly memory?: () => MemoryReport; readonly security?: () => SecurityReport }
-}
-
 /** A node's measurements of its own health, for metrics and `doctor`. They need no quorum. */
 export class NodeVitals {
   /** From the placement driver's last heartbeat reply. These nodes may be switched off. */
   decommissioned: readonly NodeId[] = []
   readonly clockMonitor: ClockMonitor
   readonly linkMonitor: LinkMonitor
-  readonly #deps: NodeVitalsDeps
+  readonly #deps: HealthContext
   readonly #lateness = new LoopLateness()
   readonly #space = new SpaceTrend()
   readonly #startedAtMs: number
@@ -60,7 +42,7 @@ export class NodeVitals {
   #diskUnhealthySinceMs: number | undefined
   #diskSlowAtMs: number | undefined
 
-  constructor(deps: NodeVitalsDeps) {
+  constructor(deps: HealthContext) {
     this.#deps = deps
     this.clockMonitor = new ClockMonitor(deps)
     const nodes = () => deps.nodes().filter((node) => !this.decommissioned.includes(node))

@@ -1,0 +1,25 @@
+import type { Clock, Logger, NodeId } from '@cordillera/base'
+import type { RangeFinder, RangeOperations } from '@cordillera/range-operations'
+import type { Replicas } from '@cordillera/replicas'
+import type { Router, SystemTable } from '@cordillera/router'
+import type { Calls, PeerLinks } from '@cordillera/rpc'
+import type { StateStore } from '@cordillera/storage'
+import type { LoadMeter } from './heartbeats/load-meter.js'
+import type { ClusterMembers } from './tables/node-registry.js'
+
+/** The parts of a node that this package uses. */
+export interface ClusterContext {
+  readonly clock: Clock
+  readonly logger: Logger
+  readonly calls: Calls
+  readonly links: PeerLinks
+  readonly state: StateStore
+  readonly replicas: Replicas
+  readonly router: Router
+  readonly table: SystemTable
+  readonly operations: RangeOperations
+  readonly finder: RangeFinder
+  readonly members: ClusterMembers
+  readonly load: LoadMeter
+  nodes(): readonly NodeId[]
+}

@@ -1,0 +1,36 @@
+import type { OwnProtocol } from '@cordillera/base'
+import type { ClusterContext, ConfigRows, Heartbeats, PlacementDriver, Upgrades } from '@cordillera/cluster'
+import type { Transport } from '@cordillera/rpc'
+import type { RaftLog } from '@cordillera/storage'
+import type { Oracle, TimestampClient } from '@cordillera/timestamps'
+import type { NodeWatches } from '@cordillera/watch'
+import type { NodeConfig, NodePorts } from './config.js'
+import type { FoundedIdentity } from './joining/founding.js'
+import type { LatencyWindow } from './status/latency-window.js'
+import type { ServedRanges } from './status/served-ranges.js'
+import type { DamageHistory } from './vitals/damage-history.js'
+
+/** The parts of a node that its vitals, metrics and reports look at. */
+export interface HealthContext extends ClusterContext {
+  readonly identity: FoundedIdentity
+  readonly config: NodeConfig
+  readonly ports: NodePorts
+  readonly protocol: OwnProtocol
+  readonly transport: Transport
+  readonly members: ClusterContext['members'] & { readonly failedSearch: string | undefined }
+  readonly log: RaftLog
+  readonly stores: ClusterContext['replicas']['stores']
+  readonly fsyncs: LatencyWindow
+  readonly damage: DamageHistory
+  readonly space: { readonly ballastBytes: number }
+  readonly loop: { readonly utilization: number }
+  readonly oracle: Oracle
+  readonly timestamps: TimestampClient
+  readonly heartbeats: Heartbeats
+  readonly served: ServedRanges
+  readonly driver: PlacementDriver
+  readonly upgrades: Upgrades
+  readonly watches: NodeWatches
+  readonly backups: ConfigRows
+  membership(): string
+}
