@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { waitAtMost } from './clock.js'
 import { CordilleraError } from './errors.js'
 import { ManualClock } from './manual-clock.js'
-import { Deferred, promised } from './promises.js'
+import { Deferred, promised, SingleFlight } from './promises.js'
 
 it('turns a result, an error and an exception into a promise', async () => {
   const error = new CordilleraError('CLOSED')
@@ -18,4 +18,13 @@ it('waits for the work or the time, and leaves no timer', async () => {
   work.resolve(7)
   expect(await waitAtMost(clock, 10, work.promise)).toBe(7)
   expect([clock.now(), clock.pendingTimers]).toEqual([10, 0])
+})
+
+it('calls share the running task, and the next call after a failure starts a new one', async () => {
+  const flight = new SingleFlight<string>()
+  const shared = [flight.run(() => Promise.reject(new Error('first'))), flight.run(async () => 'skipped')]
+  expect(flight.isRunning).toBe(true)
+  for (const outcome of shared) await expect(outcome).rejects.toThrow('first')
+  expect(await flight.run(async () => 'next')).toBe('next')
+  expect(flight.isRunning).toBe(false)
 })

@@ -7,6 +7,22 @@ export function promised<Result>(start: (done: Done<Result>) => void): Promise<R
   return new Promise((resolve, reject) => start((error, result) => (error ? reject(error) : resolve(result))))
 }
 
+/** Runs one task at a time. A call that arrives meanwhile shares the running task instead. */
+export class SingleFlight<Result = void> {
+  #running: Promise<Result> | undefined
+
+  get isRunning(): boolean {
+    return this.#running !== undefined
+  }
+
+  run(task: () => Promise<Result>): Promise<Result> {
+    this.#running ??= task().finally(() => {
+      this.#running = undefined
+    })
+    return this.#running
+  }
+}
+
 /** A promise that is settled from outside. Its rejection may go unhandled. */
 export class Deferred<T = void> {
   resolve!: (value: T) => void

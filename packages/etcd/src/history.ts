@@ -1,4 +1,12 @@
-import { CordilleraError, ignoreCoded, ignoreMismatch, type Timer, type Version, withinWait } from '@cordillera/base'
+import {
+  CordilleraError,
+  ignoreCoded,
+  ignoreMismatch,
+  SingleFlight,
+  type Timer,
+  type Version,
+  withinWait,
+} from '@cordillera/base'
 import { ETCD_SPAN, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { etcdError } from './errors.js'
 import { COMPACTED_ROW, decodeNumber, encodeNumber, FIRST_ROW } from './rows.js'
@@ -29,7 +37,7 @@ export class History {
   readonly #node: EtcdNode
   readonly #onBegun: () => void
   #held: Version = 0
-  #beginning: Promise<void> | undefined
+  readonly #beginning = new SingleFlight()
   #timer: Timer
   #isClosed = false
 
@@ -52,11 +60,7 @@ export class History {
 
   /** Must resolve before the gateway hands out a revision. */
   async begin(deadlineMs: number): Promise<void> {
-    if (this.hasBegun) return
-    this.#beginning ??= this.#begin(deadlineMs).finally(() => {
-      this.#beginning = undefined
-    })
-    await this.#beginning
+    if (!this.hasBegun) await this.#beginning.run(() => this.#begin(deadlineMs))
   }
 
   /** The bounds at a new snapshot. */

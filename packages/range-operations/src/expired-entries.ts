@@ -1,4 +1,4 @@
-import { ignoreMismatch, type Key, promised, type Version } from '@cordillera/base'
+import { ignoreMismatch, type Key, promised, SingleFlight, type Version } from '@cordillera/base'
 import { firstEndingAfter, type Span, spanContains, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { type NodeContext, openSnapshot } from './node-context.js'
 
@@ -21,7 +21,7 @@ const PAGE_ROWS = { min: 256, max: 16_384 }
  */
 export class ExpiredEntries {
   readonly #deps: NodeContext
-  #isBusy = false
+  readonly #scan = new SingleFlight()
   #nextMs = 0
   #nextRecordsMs = 0
 
@@ -32,18 +32,15 @@ export class ExpiredEntries {
   onRound(): void {
     const { clock, state, logger } = this.#deps
     const nowMs = clock.now()
-    if (this.#isBusy || nowMs < this.#nextMs) return
+    if (this.#scan.isRunning || nowMs < this.#nextMs) return
     // The wall clock only triggers a scan. The oracle's timestamp decides what has expired.
     const now = clock.wallMs() * TIMESTAMPS_PER_MS
     const hasRecords = nowMs >= this.#nextRecordsMs && state.earliestIdempotencyRecord < Number.POSITIVE_INFINITY
     if (state.earliestExpiry > now && !hasRecords) return
-    this.#isBusy = true
     this.#nextMs = nowMs + EXPIRY_SCAN_INTERVAL_MS
-    this.#collect(hasRecords)
+    this.#scan
+      .run(() => this.#collect(hasRecords))
       .catch((error) => logger.debug('expired-entries-not-deleted', { error: String(error) }))
-      .finally(() => {
-        this.#isBusy = false
-      })
   }
 
   async #collect(hasRecords: boolean): Promise<void> {

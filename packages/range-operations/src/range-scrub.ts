@@ -1,5 +1,5 @@
 import type { RangeHashes } from '@cordillera/api'
-import { CordilleraError, type RangeId, SweepPace } from '@cordillera/base'
+import { CordilleraError, type RangeId, SingleFlight, SweepPace } from '@cordillera/base'
 import type { Descriptor, ReplicaPlace } from '@cordillera/ranges'
 import { defineCall, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
@@ -40,7 +40,7 @@ export class RangeScrub {
   readonly #deps: OperationDeps
   readonly #dueMs = new Map<RangeId, number>()
   readonly #sweeps = new SweepPace()
-  #isBusy = false
+  readonly #scrubbing = new SingleFlight<RangeHashes>()
 
   constructor(deps: OperationDeps) {
     this.#deps = deps
@@ -53,15 +53,12 @@ export class RangeScrub {
   onRound(): void {
     if (!this.#sweeps.isDue(this.#deps.replicas.size)) return
     const rangeId = this.#nextDue()
-    if (rangeId === undefined || this.#isBusy) return
+    if (rangeId === undefined || this.#scrubbing.isRunning) return
     const { clock, logger, scrubMs } = this.#deps
-    this.#isBusy = true
     this.#dueMs.set(rangeId, clock.now() + scrubMs)
-    this.compare(rangeId)
+    this.#scrubbing
+      .run(() => this.compare(rangeId))
       .catch((error) => logger.debug('range-not-scrubbed', { rangeId, error: String(error) }))
-      .finally(() => {
-        this.#isBusy = false
-      })
   }
 
   /** Rejects with `NOT_FOUND`, or with `UNAVAILABLE` if it cannot open a snapshot. */

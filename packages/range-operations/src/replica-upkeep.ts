@@ -1,4 +1,4 @@
-import { CordilleraError, type RangeId, type ReplicaId, SWEPT_PER_SEC, SweepPace } from '@cordillera/base'
+import { CordilleraError, type RangeId, type ReplicaId, SingleFlight, SWEPT_PER_SEC, SweepPace } from '@cordillera/base'
 import { compareEpochs, type Descriptor, isFrozen, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { isQuorumOf, isSurelyRemoved, newestOf, type QuarantinedReplica } from '@cordillera/replicas'
 import type { ReplicaState } from '@cordillera/storage'
@@ -31,7 +31,7 @@ export class ReplicaUpkeep {
   readonly #replacing = new InFlight<ReplicaId>()
   readonly #asked = new Set<ReplicaId>()
   readonly #sweeps = new SweepPace()
-  #isAsking = false
+  readonly #asking = new SingleFlight<unknown>()
 
   constructor(deps: ReplicaUpkeepDeps) {
     this.#deps = deps
@@ -45,15 +45,12 @@ export class ReplicaUpkeep {
     for (const [rangeId, replicaId] of this.#dead()) {
       this.#replacing.run(replicaId, () => this.#replace(rangeId, replicaId)).catch((error) => this.#onError(error))
     }
-    if (this.#isAsking) return
+    if (this.#asking.isRunning) return
     const suspects = this.#nextBatch(this.#suspects())
     if (suspects.length === 0) return
-    this.#isAsking = true
-    Promise.all(suspects.map((state) => this.#check(state)))
+    this.#asking
+      .run(() => Promise.all(suspects.map((state) => this.#check(state))))
       .catch((error) => this.#onError(error))
-      .finally(() => {
-        this.#isAsking = false
-      })
   }
 
   /**

@@ -1,4 +1,4 @@
-import { type Key, keyAfter, type Version } from '@cordillera/base'
+import { type Key, keyAfter, SingleFlight, type Version } from '@cordillera/base'
 import { isExpired, spanAt, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import type { ReplicaIndex } from './replica-index.js'
 import { tryTimestamp } from './waiting.js'
@@ -21,7 +21,7 @@ export class PromptExpiry {
   /** Expired keys that may still be there. Followers keep them too, in case they come to lead. */
   #retried: Key[] = []
   #newest = { version: 0, seenAtMs: 0 }
-  #isBusy = false
+  readonly #scan = new SingleFlight()
 
   constructor(context: WatchContext, index: ReplicaIndex) {
     this.#context = context
@@ -29,13 +29,10 @@ export class PromptExpiry {
   }
 
   onSecond(): void {
-    if (this.#isBusy || !this.#isDue()) return
-    this.#isBusy = true
-    this.#run()
+    if (this.#scan.isRunning || !this.#isDue()) return
+    this.#scan
+      .run(() => this.#run())
       .catch((error) => this.#context.logger.debug('expired-entries-not-deleted', { error: String(error) }))
-      .finally(() => {
-        this.#isBusy = false
-      })
   }
 
   /** Guesses the oracle's time, because asking for it would keep an idle cluster writing. */

@@ -1,4 +1,4 @@
-import { CordilleraError, type Version } from '@cordillera/base'
+import { CordilleraError, SingleFlight, type Version } from '@cordillera/base'
 import { decodeOracleRecord, ORACLE_KEY, type OracleRecord } from '@cordillera/timestamps'
 import { tryTimestamp } from './waiting.js'
 import type { WatchContext } from './watch-context.js'
@@ -15,7 +15,7 @@ const READ_MS = 2_000
 export class SkippedVersions {
   readonly #context: WatchContext
   #skipped: OracleRecord['skipped'] | undefined
-  #loading: Promise<boolean> | undefined
+  readonly #loading = new SingleFlight<boolean>()
 
   constructor(context: WatchContext) {
     this.#context = context
@@ -27,10 +27,7 @@ export class SkippedVersions {
 
   /** Resolves to false during an outage. */
   tryLoad(): Promise<boolean> {
-    this.#loading ??= this.#tryLoad().finally(() => {
-      this.#loading = undefined
-    })
-    return this.#loading
+    return this.#loading.run(() => this.#tryLoad())
   }
 
   /** Throws `COMPACTED` for a version that was never issued, or is too many restarts old to tell. */

@@ -1,4 +1,5 @@
 import type { DiskUse } from '@cordillera/api'
+import { SingleFlight } from '@cordillera/base'
 import type { HealthContext } from '../health-context.js'
 
 /** The last measured sizes. A scrape never waits for them, because the disk may be stalled. */
@@ -7,7 +8,7 @@ export class StoreSizes {
   dataBytes = 0
   used: DiskUse | undefined
   readonly #deps: HealthContext
-  #isMeasuring = false
+  readonly #measuring = new SingleFlight()
 
   constructor(deps: HealthContext) {
     this.#deps = deps
@@ -20,17 +21,13 @@ export class StoreSizes {
     return this.used
   }
 
-  async refresh(): Promise<void> {
-    if (this.#isMeasuring) return
-    this.#isMeasuring = true
+  refresh(): Promise<void> {
     const { ports, state, logger } = this.#deps
-    try {
+    const measure = async (): Promise<void> => {
       this.diskBytes = await ports.logDisk.sizeBytes()
       this.dataBytes = (await state.sizeOf({ start: '', end: null })).bytes
       await this.measureUse()
-    } catch (error) {
-      logger.debug('store-size-unknown', { error: String(error) })
     }
-    this.#isMeasuring = false
+    return this.#measuring.run(measure).catch((error) => logger.debug('store-size-unknown', { error: String(error) }))
   }
 }

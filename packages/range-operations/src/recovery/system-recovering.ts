@@ -1,4 +1,4 @@
-import { type Clock, CordilleraError, type Key, sleep } from '@cordillera/base'
+import { type Clock, CordilleraError, type Key, SingleFlight, sleep } from '@cordillera/base'
 import {
   type RangeRecovery,
   recoveredVersion,
@@ -53,11 +53,11 @@ const SEEN = defineCall({
  */
 export class SystemRecovering {
   readonly #deps: SystemRecoveringDeps
-  #running: Promise<number> | undefined
+  readonly #recovering = new SingleFlight<number>()
 
   constructor(deps: SystemRecoveringDeps) {
     this.#deps = deps
-    deps.calls.handle(RECOVER, () => this.#recoverOnce())
+    deps.calls.handle(RECOVER, () => this.#recovering.run(() => this.#recoverHere()))
     deps.calls.handle(SEEN, () => this.#seenHere())
   }
 
@@ -81,13 +81,6 @@ export class SystemRecovering {
     const silent = [...survey.reachable].filter((nodeId) => !survey.answered.has(nodeId))
     if (silent.length > 0) throw unavailable(`node ${silent.join(', ')} can be reached but did not answer; try again`)
     return { survivor, detail }
-  }
-
-  #recoverOnce(): Promise<number> {
-    this.#running ??= this.#recoverHere().finally(() => {
-      this.#running = undefined
-    })
-    return this.#running
   }
 
   async #recoverHere(): Promise<number> {

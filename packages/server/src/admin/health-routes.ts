@@ -1,5 +1,5 @@
 import { StrictObject } from '@cordillera/api'
-import { CordilleraError } from '@cordillera/base'
+import { CordilleraError, SingleFlight } from '@cordillera/base'
 import type { FastifyReply } from 'fastify'
 import { Type } from 'typebox'
 import type { ServerMetrics } from '../metrics/server-metrics.js'
@@ -24,7 +24,7 @@ export function checkReadiness(
 export function healthRoutes(deps: ServerDeps, metrics: ServerMetrics): ApiRoute[] {
   const { gate, machine } = deps
   // Concurrent requests share a check, because it involves every node.
-  let stopCheck: Promise<string | undefined> | undefined
+  const stopCheck = new SingleFlight<string | undefined>()
   const health = {
     method: 'GET',
     tag: 'health',
@@ -65,10 +65,7 @@ export function healthRoutes(deps: ServerDeps, metrics: ServerMetrics): ApiRoute
         // A node that has not joined holds no replica, and may need a restart to correct its flags.
         if (gate.joinStatus !== undefined) return sendHealth(reply, undefined)
         const { placement } = gate.node()
-        stopCheck ??= placement.stopObstacle().finally(() => {
-          stopCheck = undefined
-        })
-        return sendHealth(reply, await stopCheck)
+        return sendHealth(reply, await stopCheck.run(() => placement.stopObstacle()))
       },
     },
     {

@@ -1,4 +1,4 @@
-import { hasCode, type NodeId, Semaphore, waitAtMost } from '@cordillera/base'
+import { hasCode, type NodeId, Semaphore, SingleFlight, waitAtMost } from '@cordillera/base'
 import {
   AlarmAction,
   EtcdError,
@@ -66,7 +66,8 @@ export class Services {
   readonly #node: ServedEtcdNode
   readonly #clusterId: bigint
   readonly #routes = new Map<string | undefined, Route>()
-  #reloading: Promise<void> | undefined
+  /** Callers share one read, because anybody may ask. */
+  readonly #reloading = new SingleFlight()
 
   constructor(deps: EtcdDeps, node: ServedEtcdNode) {
     const etcd = new EtcdGateway({ node, clock: deps.clock, logger: deps.logger, budget: deps.etcdBudget })
@@ -192,14 +193,7 @@ export class Services {
     const isTrusted = login === undefined || login.user !== undefined
     if (isLinearizable && !isTrusted) throw etcdError('userEmpty')
     if (isLinearizable) await members.reload(deadlineMs)
-    else {
-      // Callers share one read, because anybody may ask.
-      const onEnded = (): void => {
-        this.#reloading = undefined
-      }
-      this.#reloading ??= members.reload(clock.now() + MEMBERS_TIMEOUT_MS).then(onEnded, onEnded)
-      await this.#reloading
-    }
+    else await this.#reloading.run(() => members.reload(clock.now() + MEMBERS_TIMEOUT_MS)).catch(() => {})
     const secure = tls === undefined ? '' : 's'
     const listed = members
       .serving()
