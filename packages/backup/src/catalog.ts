@@ -1,4 +1,4 @@
-import { CordilleraError, type Version } from '@cordillera/base'
+import { type CordilleraError, conflict, notFound, type Version } from '@cordillera/base'
 import type { CopyOptions } from '@cordillera/database'
 import { FOLDER_NAME, MANIFEST, type Manifest, timeOf, totalOf } from './format.js'
 import { Job } from './job.js'
@@ -121,8 +121,7 @@ function clusterIdsOf(backups: readonly Backup[]): Set<string> {
 }
 
 export function ambiguous(reason: string): CordilleraError {
-  const detail = `${reason}. Choose a backup with "cordillera backup ls", and give its folder as the location`
-  return new CordilleraError('CONFLICT', { detail })
+  return conflict(`${reason}. Choose a backup with "cordillera backup ls", and give its folder as the location`)
 }
 
 /** The periods that can be restored, oldest first. A plain backup is a period of one version. */
@@ -146,10 +145,6 @@ function describeTimes(backups: readonly Backup[]): string {
 
 export function noBackups(location: string): CordilleraError {
   return notFound(`there is no backup in ${location}`)
-}
-
-function notFound(detail: string): CordilleraError {
-  return new CordilleraError('NOT_FOUND', { detail })
 }
 
 /** Reads every file of every backup and log in full. Rejects only if there is no backup. */

@@ -1,4 +1,4 @@
-import { CordilleraError, type Key, prefixEnd } from '@cordillera/base'
+import { type CordilleraError, type Key, notFound, prefixEnd } from '@cordillera/base'
 import type { KeySpan } from '@cordillera/ranges'
 import { bucketPrefixes, ETCD_KEYSPACE, ETCD_META_SPAN, keyspacePrefix, LOCKS_KEYSPACE } from '@cordillera/ranges'
 
@@ -56,7 +56,5 @@ export function describePart(part: Part): string {
 }
 
 export function emptyPart(holder: string, part: Part, remedy = 'check the spelling'): CordilleraError {
-  return new CordilleraError('NOT_FOUND', {
-    detail: `${holder} has no entries in ${describePart(part)}; ${remedy}`,
-  })
+  return notFound(`${holder} has no entries in ${describePart(part)}; ${remedy}`)
 }

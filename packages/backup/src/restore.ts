@@ -8,6 +8,7 @@ import {
   type Key,
   keyAfter,
   needsNewSnapshot,
+  notFound,
   roughDuration,
   type Version,
 } from '@cordillera/base'
@@ -405,8 +406,7 @@ class Copy {
     const { config } = manifest
     if (mode === 'skip') return []
     if (config === null) {
-      const detail = `the backup holds ${describePart(manifest.part)}, and no users or settings`
-      throw new CordilleraError('NOT_FOUND', { detail })
+      throw notFound(`the backup holds ${describePart(manifest.part)}, and no users or settings`)
     }
     const write = (isDryRun: boolean) =>
       this.#job.retry(

@@ -90,6 +90,15 @@ export class CordilleraError extends Error {
   }
 }
 
+function withCode(code: ErrorCode) {
+  return (detail: string, cause?: unknown): CordilleraError => new CordilleraError(code, { detail, cause })
+}
+
+export const badRequest = withCode('BAD_REQUEST')
+export const conflict = withCode('CONFLICT')
+export const notFound = withCode('NOT_FOUND')
+export const unavailable = withCode('UNAVAILABLE')
+
 export function hasCode(error: unknown, code: ErrorCode): boolean {
   return error instanceof CordilleraError && error.code === code
 }

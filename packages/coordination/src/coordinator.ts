@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { CordilleraError, jittered, type Key, type Random, sleep } from '@cordillera/base'
+import { badRequest, CordilleraError, jittered, type Key, type Random, sleep } from '@cordillera/base'
 import { MODIFIED_BYTES_MAX } from '@cordillera/ranges'
 import { KeyLease, type OnKeyLost } from './key-lease.js'
 import { LeaseKeeper } from './lease.js'
@@ -86,8 +86,7 @@ export class LeaseSession {
     }
     if (!this.#keys.has(key)) {
       if (this.#keys.size >= SESSION_KEYS_MAX) {
-        const detail = `a session keeps at most ${SESSION_KEYS_MAX} keys; open another one`
-        throw new CordilleraError('BAD_REQUEST', { detail })
+        throw badRequest(`a session keeps at most ${SESSION_KEYS_MAX} keys; open another one`)
       }
       this.#keys.set(key, new KeyLease(this.#coordinator.keeper, this.#ttlMs, key, () => this.#keys.delete(key)))
     }

@@ -2,6 +2,7 @@ import { Buffer } from 'node:buffer'
 import {
   asBuffer,
   assert,
+  badRequest,
   CordilleraError,
   ignoreMismatch,
   type Key,
@@ -46,8 +47,7 @@ const HEADER_BYTES_MAX = 64
 export function queuePrefix(keyspace: string, name: Key): Key {
   if (name !== '' && name.length <= LOCK_NAME_BYTES_MAX && !name.includes('\x00'))
     return `${locksPrefix(keyspace)}${name}\x00`
-  const detail = `the name of a lock must have 1 to ${LOCK_NAME_BYTES_MAX} bytes, and none of them may be zero`
-  throw new CordilleraError('BAD_REQUEST', { detail })
+  throw badRequest(`the name of a lock must have 1 to ${LOCK_NAME_BYTES_MAX} bytes, and none of them may be zero`)
 }
 
 export function idOf({ key }: Pick<LockEntry, 'key'>): string {

@@ -1,7 +1,7 @@
 // biome-ignore-all lint/suspicious/noExplicitAny: Keyv 5 and 6 declare different types for values
 import { EventEmitter } from 'node:events'
-import { hasCode } from '@cordillera/base'
-import { badRequest, type Sublevel } from '@cordillera/database'
+import { badRequest, hasCode } from '@cordillera/base'
+import type { Sublevel } from '@cordillera/database'
 import { type AdapterOptions, type AnyLevel, adapterLevel, EXPIRED, ttlOf } from './adapters/adapter-level.js'
 import { KeyOrder } from './adapters/key-order.js'
 

@@ -1,5 +1,6 @@
 import { types } from 'node:util'
-import { badRequest, type Sublevel } from '@cordillera/database'
+import { badRequest } from '@cordillera/base'
+import type { Sublevel } from '@cordillera/database'
 import type { Driver, TransactionOptions, WatchCallback } from 'unstorage'
 import { type AdapterOptions, type AnyLevel, adapterLevel, ttlOf } from './adapters/adapter-level.js'
 

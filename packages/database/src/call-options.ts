@@ -1,5 +1,4 @@
-import { nearest } from '@cordillera/base'
-import { badRequest } from './level-error.js'
+import { badRequest, nearest } from '@cordillera/base'
 
 /** Hints of `classic-level` and `leveldown`, which cannot change a result. */
 const HINTS = ['sync', 'fillCache', 'highWaterMarkBytes', 'highWaterMark']

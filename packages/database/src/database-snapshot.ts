@@ -1,8 +1,7 @@
-import type { Version } from '@cordillera/base'
+import { badRequest, type Version } from '@cordillera/base'
 import { AbstractSnapshot } from 'abstract-level'
 import type { IteratorSnapshot } from './database-iterator.js'
 import type { DatabaseStore, OpenSnapshot } from './database-store.js'
-import { badRequest } from './level-error.js'
 
 /** The published types of `abstract-level` omit the constructor. */
 const Snapshot: new (options: object) => AbstractSnapshot = AbstractSnapshot

@@ -1,4 +1,4 @@
-import type { Clock, Key } from '@cordillera/base'
+import { badRequest, type Clock, type Key } from '@cordillera/base'
 import {
   type KeySpan,
   type Keyspace,
@@ -47,7 +47,7 @@ import {
 } from './guarded-level.js'
 import { isEmptySpan, type RangeBounds, spanOf } from './key-span.js'
 import { checkOpenOptions } from './known-options.js'
-import { badRequest, LevelError, notInTransaction } from './level-error.js'
+import { LevelError, notInTransaction } from './level-error.js'
 import { Mirror } from './mirror.js'
 import { type ClearOptions, OrderedCalls } from './ordered-calls.js'
 import { noteWrite } from './outer-writes.js'

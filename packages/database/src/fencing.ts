@@ -1,7 +1,6 @@
-import { CordilleraError, type Version } from '@cordillera/base'
+import { badRequest, CordilleraError, type Version } from '@cordillera/base'
 import type { Fence } from '@cordillera/ranges'
 import type { OpenSnapshot } from './database-store.js'
-import { badRequest } from './level-error.js'
 import { LEASE, Lock, SOURCE } from './lock.js'
 
 /** An option of reads, writes, `add`, `touch` and `transaction`. See `docs/coordination.md`. */

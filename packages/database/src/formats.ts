@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
-import { asBuffer, CordilleraError, type Key, keyFromBytes, keyFromText, keyToText } from '@cordillera/base'
+import { asBuffer, badRequest, CordilleraError, type Key, keyFromBytes, keyFromText, keyToText } from '@cordillera/base'
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '@cordillera/ranges'
-import { badRequest, LevelError } from './level-error.js'
+import { LevelError } from './level-error.js'
 
 /** The formats of `abstract-level`. Internally, keys are byte strings and values are bytes. */
 export type Format = 'utf8' | 'buffer' | 'view'

@@ -1,7 +1,7 @@
+import { badRequest } from '@cordillera/base'
 import { AbstractChainedBatch } from 'abstract-level'
 import { checkOnlyOptions, checkOptions, hasBound, OPTIONS } from './call-options.js'
 import { type Encodings, encodePrefix } from './formats.js'
-import { badRequest } from './level-error.js'
 import { isTraced, trace } from './tracing.js'
 import type { TransactionScope } from './transaction-scope.js'
 import { afterOpening, type Lifecycle, untilAborted } from './waiting.js'

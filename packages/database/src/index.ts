@@ -30,7 +30,7 @@ export {
 } from './database-store.js'
 export type { WhileLocked } from './fencing.js'
 export { asBadRequest, checkDatabaseOptions } from './known-options.js'
-export { AbortError, badRequest, LevelError, noSyncRead } from './level-error.js'
+export { AbortError, LevelError, noSyncRead } from './level-error.js'
 export { Lock } from './lock.js'
 export { Mirror } from './mirror.js'
 export type { CallOptions, DatabaseEntry, KeyPrefix, Staleness } from './read-options.js'

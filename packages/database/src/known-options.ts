@@ -1,5 +1,4 @@
-import { CordilleraError, nearest } from '@cordillera/base'
-import { badRequest } from './level-error.js'
+import { badRequest, CordilleraError, nearest } from '@cordillera/base'
 
 const LEVEL_OPTIONS = ['keyEncoding', 'valueEncoding', 'createIfMissing', 'errorIfExists', 'passive', 'multithreading']
 const LEVELDB_TUNING = ['blockRestartInterval', 'blockSize', 'maxFileSize', 'maxOpenFiles']

@@ -1,5 +1,3 @@
-import { CordilleraError } from '@cordillera/base'
-
 /** An error with a `LEVEL_*` code. `abstract-level` does not export its own class. */
 export class LevelError extends Error {
   readonly code: string
@@ -16,11 +14,6 @@ export class AbortError extends LevelError {
   constructor(cause?: unknown) {
     super('LEVEL_ABORTED', 'Operation has been aborted', cause)
   }
-}
-
-/** The one error for an option that the library refuses. */
-export function badRequest(detail: string, cause?: unknown): CordilleraError {
-  return new CordilleraError('BAD_REQUEST', { detail, cause })
 }
 
 export function noSyncRead(reason: string): LevelError {

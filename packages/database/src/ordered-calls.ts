@@ -1,4 +1,4 @@
-import { type Key, type Version, waitAtMost } from '@cordillera/base'
+import { badRequest, type Key, type Version, waitAtMost } from '@cordillera/base'
 import type { Fence, KeySpan } from '@cordillera/ranges'
 import type { WatchPlan } from '@cordillera/router'
 import { CallOrder, type ClearHold } from './call-order.js'
@@ -17,7 +17,6 @@ import {
 import { type Fencing, fencingOf, type WhileLocked } from './fencing.js'
 import { type Formatted, keyOf } from './formats.js'
 import { coveringSpan, isEmptySpan, type RangeBounds, spanOf } from './key-span.js'
-import { badRequest } from './level-error.js'
 import { holdsLock } from './lock.js'
 import { noteWrite } from './outer-writes.js'
 import { checkWholeNumber, type Staleness } from './read-options.js'

@@ -1,4 +1,4 @@
-import { badRequest } from './level-error.js'
+import { badRequest } from '@cordillera/base'
 
 /** An option of `get`, `has` and `getEntry`, also on sublevels. */
 export interface Staleness {

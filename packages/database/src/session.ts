@@ -1,4 +1,4 @@
-import { type Clock, CordilleraError, type Key, NO_BYTES, withinWait } from '@cordillera/base'
+import { badRequest, type Clock, CordilleraError, type Key, NO_BYTES, withinWait } from '@cordillera/base'
 import {
   type Coordinator,
   LeaseSession,
@@ -11,7 +11,7 @@ import { refuseNativeWrite } from '@cordillera/ranges'
 import { checkOnlyOptions } from './call-options.js'
 import type { DatabaseStore } from './database-store.js'
 import { boundOf, type Encoding, type Encodings, formatValue, ownBytesOf } from './formats.js'
-import { AbortError, badRequest, LevelError, notInTransaction } from './level-error.js'
+import { AbortError, LevelError, notInTransaction } from './level-error.js'
 import { Lock } from './lock.js'
 import type { SublevelOf } from './read-options.js'
 import { afterOpening, type Lifecycle, untilAborted } from './waiting.js'

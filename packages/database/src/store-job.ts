@@ -1,5 +1,5 @@
+import { badRequest } from '@cordillera/base'
 import type { DatabaseStore } from './database-store.js'
-import { badRequest } from './level-error.js'
 import { type Lifecycle, untilAborted } from './waiting.js'
 
 /** Selects keys by the rules of a grant: in both the plain and the spread keyspace of the name. */

@@ -1,4 +1,5 @@
 // biome-ignore-all lint/suspicious/noExplicitAny: a parent may have any key and value types.
+import { badRequest } from '@cordillera/base'
 import {
   type AbstractBatchOperation,
   type AbstractBatchOptions,
@@ -13,7 +14,6 @@ import { checkOptions, OPTIONS } from './call-options.js'
 import type { EntryIterator } from './database-iterator.js'
 import type { Formatted } from './formats.js'
 import { guarded, type Level, RESOLVE, SCOPE } from './guarded-level.js'
-import { badRequest } from './level-error.js'
 import type { Mirror } from './mirror.js'
 import type { DatabaseEntry } from './read-options.js'
 import type { ObserveOptions, Observer, Session, SessionOptions } from './session.js'

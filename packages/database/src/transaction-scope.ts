@@ -1,7 +1,6 @@
-import { type Clock, nextTurn } from '@cordillera/base'
+import { badRequest, type Clock, nextTurn } from '@cordillera/base'
 import type { Isolation } from '@cordillera/router'
 import type { WhileLocked } from './fencing.js'
-import { badRequest } from './level-error.js'
 import type { VersionListener } from './write-options.js'
 
 /** These apply to the whole transaction. Calls on `tx` refuse `while` and `onVersion`. */

@@ -1,4 +1,4 @@
-import type { Clock, CordilleraError, Key, Version } from '@cordillera/base'
+import { badRequest, type Clock, type CordilleraError, type Key, type Version } from '@cordillera/base'
 import type { KeySpan, ScanPage, ScanPlan } from '@cordillera/ranges'
 import type { TransactionView, Written } from '@cordillera/router'
 import type {
@@ -9,7 +9,7 @@ import type {
   WriteOperation,
   WriteOptions,
 } from './database-store.js'
-import { badRequest, LevelError, noSyncRead, notInTransaction } from './level-error.js'
+import { LevelError, noSyncRead, notInTransaction } from './level-error.js'
 
 /**
  * The store under `tx`. It buffers copies of all writes until the commit. A snapshot captures the

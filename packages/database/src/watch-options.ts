@@ -1,4 +1,4 @@
-import { type Key, keyAfter, prefixEnd } from '@cordillera/base'
+import { badRequest, type Key, keyAfter, prefixEnd } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 import type { WatchEvent, WatchPlan } from '@cordillera/router'
 import type { AbstractIteratorOptions } from 'abstract-level'
@@ -13,7 +13,7 @@ import {
   formatValue,
   requireKey,
 } from './formats.js'
-import { badRequest, LevelError } from './level-error.js'
+import { LevelError } from './level-error.js'
 import { checkWholeNumber, type SublevelOf } from './read-options.js'
 
 type FromIterators = 'gt' | 'gte' | 'lt' | 'lte' | 'values' | 'signal' | 'keyEncoding' | 'valueEncoding'

@@ -1,7 +1,7 @@
+import { badRequest } from '@cordillera/base'
 import { EXPIRES_AT_MS_MAX, isCounter, type ModifyStep, TIMESTAMPS_PER_MS, TTL_MS_MAX } from '@cordillera/ranges'
 import type { WriteOptions } from './database-store.js'
 import type { WhileLocked } from './fencing.js'
-import { badRequest } from './level-error.js'
 import type { KeyCallOptions } from './read-options.js'
 
 /** An option of `put`, `del` and batch operations, also on sublevels. */

@@ -1,4 +1,4 @@
-import { CordilleraError, type NodeId, type RangeId, type ReplicaId } from '@cordillera/base'
+import { type CordilleraError, conflict, type NodeId, type RangeId, type ReplicaId } from '@cordillera/base'
 import type { ReplicaChange } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
 import { schema } from '@cordillera/rpc'
@@ -187,8 +187,4 @@ function isCaughtUp(leader: Replica, peer: ReplicaId): boolean {
 
 function superseded(rangeId: RangeId, replicaId: ReplicaId): CordilleraError {
   return conflict(`a repair has replaced replica ${replicaId} of range ${rangeId} on the same node; try again`)
-}
-
-function conflict(detail: string): CordilleraError {
-  return new CordilleraError('CONFLICT', { detail })
 }

@@ -1,4 +1,4 @@
-import { type Clock, CordilleraError, type Key, nextTurn } from '@cordillera/base'
+import { badRequest, type Clock, type Key, nextTurn } from '@cordillera/base'
 import { type BatchLimits, isConditional, type Mutation, userKeyBytes, valueLengthOf } from '@cordillera/ranges'
 import { partsOf, storedBytesOf } from './batch-parts.js'
 import { refuseBatch, refuseKey, refuseValue } from './refusals.js'
@@ -38,13 +38,11 @@ function add(distinct: Map<Key, Mutation>, mutation: Mutation): void {
   const refusal = refuseKey(key.length) ?? refuseValue(valueLengthOf(mutation))
   if (refusal !== undefined) throw refusal
   if (mutation.kind === 'check' && distinct.has(key)) {
-    throw new CordilleraError('BAD_REQUEST', {
-      detail: 'a checked key occurs twice in the batch; put ifVersion on its write instead',
-    })
+    throw badRequest('a checked key occurs twice in the batch; put ifVersion on its write instead')
   }
   const before = distinct.get(key)?.guard
   if (before !== undefined && isConditional(before)) {
-    throw new CordilleraError('BAD_REQUEST', { detail: 'a key with a condition is written again in the same batch' })
+    throw badRequest('a key with a condition is written again in the same batch')
   }
   distinct.set(key, mutation)
 }

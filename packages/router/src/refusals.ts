@@ -1,4 +1,4 @@
-import { CordilleraError, type NodeId } from '@cordillera/base'
+import { CordilleraError, conflict, type NodeId } from '@cordillera/base'
 import {
   type BatchLimits,
   expiryOfOutcome,
@@ -118,7 +118,7 @@ export function outcomeError(outcome: OutcomeCode, batch: AnyBatch): CordilleraE
         details: { expiresAt: expiryOfOutcome(outcome) },
       })
     case 'aborted':
-      return new CordilleraError('CONFLICT', { detail: 'the transaction was aborted; nothing was written' })
+      return conflict('the transaction was aborted; nothing was written')
     case 'unreadable': {
       const detail = `the stored value is damaged, so its version is unknown; nothing was written. Write or delete the key without a condition to repair it`
       return new CordilleraError('STATE_DAMAGED', { detail, details: { rangeId } })
@@ -137,9 +137,7 @@ export function outcomeError(outcome: OutcomeCode, batch: AnyBatch): CordilleraE
       return new CordilleraError('IDEMPOTENCY_KEY_REUSED')
     case 'forgotten':
       if (!mayBeProposed) {
-        return new CordilleraError('CONFLICT', {
-          detail: 'the range no longer knows this session; nothing was written',
-        })
+        return conflict('the range no longer knows this session; nothing was written')
       }
       return unknownOutcome(batch)
     case 'table-full': {

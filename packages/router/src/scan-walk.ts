@@ -1,4 +1,4 @@
-import { CordilleraError, type Key, type Version } from '@cordillera/base'
+import { badRequest, type CordilleraError, type Key, type Version } from '@cordillera/base'
 import {
   CLIENT_PAGE_BYTES_MAX,
   type Descriptor,
@@ -127,8 +127,4 @@ export function refusePage(plan: ScanPlan): CordilleraError | undefined {
 
 export function refuseSnapshot(at: Version): CordilleraError | undefined {
   return Number.isSafeInteger(at) && at >= 0 ? undefined : badRequest('the snapshot must be a valid timestamp')
-}
-
-function badRequest(detail: string): CordilleraError {
-  return new CordilleraError('BAD_REQUEST', { detail })
 }

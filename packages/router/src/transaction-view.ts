@@ -1,4 +1,4 @@
-import { CordilleraError, type Key, type Version } from '@cordillera/base'
+import { badRequest, type Key, type Version } from '@cordillera/base'
 import {
   expiryOfPut,
   type Fence,
@@ -97,9 +97,7 @@ export class TransactionView {
     writes: readonly (readonly [key: Key, value: Uint8Array | undefined, lifetime?: Lifetime | undefined])[],
   ): void {
     if (this.#hasEnded) {
-      throw new CordilleraError('BAD_REQUEST', {
-        detail: 'the transaction has already ended; this write was not applied',
-      })
+      throw badRequest('the transaction has already ended; this write was not applied')
     }
     // Only the last write of a key counts.
     const changes = writes.length === 1 ? writes : new Map(writes.map(([key, value]) => [key, value]))

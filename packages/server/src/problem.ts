@@ -10,10 +10,6 @@ import { RETRY_AFTER_MS } from './limits.js'
 
 export const PROBLEM_TYPE = 'application/problem+json'
 
-export function badRequest(detail: string): CordilleraError {
-  return new CordilleraError('BAD_REQUEST', { detail })
-}
-
 /** Quotes a client's input for an error message, and truncates it. */
 export function shown(value: unknown): string {
   const json = JSON.stringify(value)

@@ -1,4 +1,4 @@
-import { CordilleraError } from '@cordillera/base'
+import { badRequest, CordilleraError, conflict, notFound } from '@cordillera/base'
 import {
   type AccessChange,
   type AccessRecord,
@@ -102,7 +102,3 @@ function checkName(name: string): string {
   if (NAME.test(name)) return name
   throw badRequest('a name must be a letter or digit, followed by up to 63 letters, digits, dots, @, - or _')
 }
-
-const badRequest = (detail: string) => new CordilleraError('BAD_REQUEST', { detail })
-const notFound = (detail: string) => new CordilleraError('NOT_FOUND', { detail })
-const conflict = (detail: string) => new CordilleraError('CONFLICT', { detail })

@@ -1,5 +1,5 @@
 import type { OperatorRequest } from '@cordillera/api'
-import { CordilleraError, hasCode, type Incarnation, ignoreCoded, type NodeId, sleep } from '@cordillera/base'
+import { CordilleraError, conflict, hasCode, type Incarnation, ignoreCoded, type NodeId, sleep } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { type Call, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
@@ -14,7 +14,7 @@ import {
   subjectsOf,
 } from '../operators/operator.js'
 import { operatorRequestSchema } from '../operators/operator-info.js'
-import { conflict, type RangeRequest } from '../operators/operator-plans.js'
+import type { RangeRequest } from '../operators/operator-plans.js'
 import { BY_COMMAND } from '../operators/operators.js'
 import type { PlacementDriver } from './placement-driver.js'
 

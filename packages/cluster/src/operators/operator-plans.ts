@@ -1,5 +1,5 @@
 import type { OperatorRequest } from '@cordillera/api'
-import { CordilleraError, type Key, type NodeId, type RangeId } from '@cordillera/base'
+import { CordilleraError, conflict, type Key, type NodeId, type RangeId } from '@cordillera/base'
 import type { RangeOperations } from '@cordillera/range-operations'
 import { type Descriptor, type ReplicaPlace, SYSTEM_RANGE_ID, spanContains } from '@cordillera/ranges'
 import type { Membership } from '../rules/cluster-picture.js'
@@ -172,8 +172,4 @@ export function assertMachineIsFree(
   throw conflict(
     `range ${rangeId} already has a replica on the machine of node ${nodeId}: move the one on node ${sibling.nodeId} instead`,
   )
-}
-
-export function conflict(detail: string): CordilleraError {
-  return new CordilleraError('CONFLICT', { detail })
 }

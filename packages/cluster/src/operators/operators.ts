@@ -5,6 +5,7 @@ import {
   hasCode,
   ignoreCoded,
   type Logger,
+  notFound,
   roughDuration,
   sleep,
   type Version,
@@ -120,8 +121,7 @@ export class Operators {
     const row = await this.#deps.table.get(keyOf({ operatorId }))
     const record = tryReadOperator(row?.value)
     if (row === undefined || record === undefined) {
-      const detail = `there is no operator ${operatorId}; the cluster remembers the last ${FINISHED_MAX} that ended`
-      throw new CordilleraError('NOT_FOUND', { detail })
+      throw notFound(`there is no operator ${operatorId}; the cluster remembers the last ${FINISHED_MAX} that ended`)
     }
     this.#adopt(record, row.version)
     return this.#running.get(operatorId) ?? { record, version: row.version }

@@ -1,4 +1,4 @@
-import { CordilleraError } from '@cordillera/base'
+import { badRequest, CordilleraError } from '@cordillera/base'
 import { CLUSTER_SETTINGS, type ClusterSettings, DEFAULT_SETTINGS, systemKey } from '@cordillera/ranges'
 import type { SystemTable } from '@cordillera/router'
 import { retryOnConflict } from './retry-on-conflict.js'
@@ -15,8 +15,7 @@ export function changeSettings(table: SystemTable, patch: Partial<ClusterSetting
     const row = await table.get(SETTINGS_KEY)
     const next = { ...withDefaults(row?.value), ...patch }
     if (wouldSplitAgain(next)) {
-      const detail = 'rangeMergeBytes must be at most half of rangeSplitBytes, or merged ranges would split again'
-      throw new CordilleraError('BAD_REQUEST', { detail })
+      throw badRequest('rangeMergeBytes must be at most half of rangeSplitBytes, or merged ranges would split again')
     }
     // Keep the settings that only a later release knows.
     await table.put(SETTINGS_KEY, { ...asRecord(row?.value), ...next }, row?.version ?? 0)

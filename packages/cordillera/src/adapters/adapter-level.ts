@@ -1,4 +1,5 @@
-import { badRequest, type Cordillera, type Sublevel, type TimeToLive } from '@cordillera/database'
+import { badRequest } from '@cordillera/base'
+import type { Cordillera, Sublevel, TimeToLive } from '@cordillera/database'
 import { TTL_MS_MAX } from '@cordillera/ranges'
 
 /** A database from `open()` or `connect()`, or one of its sublevels. */

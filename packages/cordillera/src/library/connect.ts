@@ -1,12 +1,6 @@
 import { resolve } from 'node:path'
-import { silentLogger } from '@cordillera/base'
-import {
-  badRequest,
-  type Cordillera,
-  checkDatabaseOptions,
-  createDatabase,
-  type DatabaseOptions,
-} from '@cordillera/database'
+import { badRequest, silentLogger } from '@cordillera/base'
+import { type Cordillera, checkDatabaseOptions, createDatabase, type DatabaseOptions } from '@cordillera/database'
 import { loadClusterClient } from '@cordillera/node'
 import { DEFAULT_KEYSPACE } from '@cordillera/ranges'
 import { loadWebSocketTransport } from '@cordillera/rpc'

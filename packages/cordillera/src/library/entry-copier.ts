@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
-import { Brake, CordilleraError, type ErrorCode, hasCode, mapLimited } from '@cordillera/base'
-import { badRequest, type Cordillera } from '@cordillera/database'
+import { Brake, badRequest, CordilleraError, type ErrorCode, hasCode, mapLimited } from '@cordillera/base'
+import type { Cordillera } from '@cordillera/database'
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '@cordillera/ranges'
 import { delay, type ForeignSpan, type ReadPages, SystemClock } from '@cordillera/runtime'
 

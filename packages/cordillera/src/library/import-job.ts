@@ -1,6 +1,6 @@
 import { join, resolve, sep } from 'node:path'
-import { CordilleraError } from '@cordillera/base'
-import { badRequest, type Cordillera, checkOnlyOptions } from '@cordillera/database'
+import { badRequest, CordilleraError, conflict } from '@cordillera/base'
+import { type Cordillera, checkOnlyOptions } from '@cordillera/database'
 import { invalidConfig, isLevelDb, listEntries, withForeignDatabase } from '@cordillera/runtime'
 import { BYTES, checkBytesPerSec, EntryCopier } from './entry-copier.js'
 import { checkLocation, realPath, refuseInMemory } from './local-nodes.js'
@@ -62,8 +62,7 @@ async function copyEntries<K, V>(
 ): Promise<ImportResult> {
   await db.open().catch((error) => Promise.reject(error.cause ?? error))
   if (!options.overwrite && (await db.keys({ limit: 1, ...BYTES }).all()).length > 0) {
-    const detail = 'the target already has entries; choose an empty one, or use the option "overwrite"'
-    throw new CordilleraError('CONFLICT', { detail })
+    throw conflict('the target already has entries; choose an empty one, or use the option "overwrite"')
   }
   return withForeignDatabase(from, async (read) => {
     const copier = new EntryCopier(read, db as Cordillera<unknown, unknown>, { bytesPerSecMax: options.bytesPerSecMax })

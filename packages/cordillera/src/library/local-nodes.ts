@@ -1,7 +1,7 @@
 import { realpathSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
-import { CordilleraError, hasCode } from '@cordillera/base'
-import { badRequest, LevelError } from '@cordillera/database'
+import { badRequest, CordilleraError, hasCode } from '@cordillera/base'
+import { LevelError } from '@cordillera/database'
 import {
   delay,
   describeOwner,

@@ -1,12 +1,5 @@
-import {
-  badRequest,
-  type DatabaseStore,
-  firstKey,
-  getAt,
-  LevelError,
-  type StoreOptions,
-  writeKey,
-} from '@cordillera/database'
+import { badRequest } from '@cordillera/base'
+import { type DatabaseStore, firstKey, getAt, LevelError, type StoreOptions, writeKey } from '@cordillera/database'
 import { isKeyspaceName, keyspaceSpan, systemKey } from '@cordillera/ranges'
 import { missing } from './local-nodes.js'
 

@@ -1,6 +1,6 @@
+import { badRequest } from '@cordillera/base'
 import {
   asBadRequest,
-  badRequest,
   type Cordillera,
   checkDatabaseOptions,
   createDatabase,

@@ -1,5 +1,6 @@
 import { inspect } from 'node:util'
-import { badRequest, checkOnlyOptions } from '@cordillera/database'
+import { badRequest } from '@cordillera/base'
+import { checkOnlyOptions } from '@cordillera/database'
 import { setTimeout as hostSetTimeout, invalidConfig, isError, messageOf } from '@cordillera/runtime'
 import { FAULT_GROUPS } from './random-faults.js'
 import { type Failure, Run, type RunOptions } from './run.js'

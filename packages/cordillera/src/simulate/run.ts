@@ -1,5 +1,4 @@
-import { CordilleraError, nextTurn, sleep } from '@cordillera/base'
-import { badRequest } from '@cordillera/database'
+import { badRequest, CordilleraError, nextTurn, sleep, unavailable } from '@cordillera/base'
 import { setImmediate as hostSetImmediate, invalidConfig, messageOf } from '@cordillera/runtime'
 import { type SimulatedNode, turnsBy, VirtualCluster } from '@cordillera/simulator'
 import { RandomFaults } from './random-faults.js'
@@ -196,8 +195,7 @@ export class Run {
       const members = cluster.machines.filter(({ isWiped, status }) => !isWiped || status.kind !== 'failed')
       if (members.length > 0 && members.every(({ node }) => node?.isReady())) return
     }
-    const detail = 'the cluster did not recover; it cannot if most replicas of a range have lost their disks'
-    throw new CordilleraError('UNAVAILABLE', { detail })
+    throw unavailable('the cluster did not recover; it cannot if most replicas of a range have lost their disks')
   }
 
   #machineOf(node: SimulatedNode): SimulatedMachine {

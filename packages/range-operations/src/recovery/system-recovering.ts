@@ -1,4 +1,4 @@
-import { type Clock, CordilleraError, type Key, SingleFlight, sleep } from '@cordillera/base'
+import { type Clock, type Key, SingleFlight, sleep, unavailable } from '@cordillera/base'
 import {
   type RangeRecovery,
   recoveredVersion,
@@ -163,8 +163,4 @@ function rowsFor(store: StateStore, tail: LogTail, seen: readonly SeenByStore[],
 /** There may be too many numbers to spread into `Math.max`. */
 function highest(numbers: readonly number[]): number {
   return numbers.reduce((most, one) => Math.max(most, one), 0)
-}
-
-function unavailable(detail: string): CordilleraError {
-  return new CordilleraError('UNAVAILABLE', { detail })
 }

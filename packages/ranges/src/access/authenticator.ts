@@ -1,4 +1,4 @@
-import { type CertificateName, type Clock, CordilleraError } from '@cordillera/base'
+import { type CertificateName, type Clock, CordilleraError, unavailable } from '@cordillera/base'
 import type { AccessRecord, User } from './access-record.js'
 import { AuditLog, type AuditOptions } from './audit-log.js'
 import { type Grant, Grants } from './grants.js'
@@ -75,8 +75,7 @@ export class Authenticator {
   /** Audits and explains why {@link find} has failed. */
   refuse({ tokenHash, address }: Credentials): CordilleraError {
     if (tokenHash !== undefined && !this.isLoaded) {
-      const detail = 'this node has not read the list of users yet; until then, only certificates can log in'
-      return new CordilleraError('UNAVAILABLE', { detail })
+      return unavailable('this node has not read the list of users yet; until then, only certificates can log in')
     }
     const user = this.#tokens?.get(tokenHash ?? '')?.user.name
     const fault = user === undefined ? 'is unknown or was revoked' : 'has expired'

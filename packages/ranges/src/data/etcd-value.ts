@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { asBuffer, CordilleraError, type Key, type Version } from '@cordillera/base'
+import { asBuffer, badRequest, type CordilleraError, type Key, type Version } from '@cordillera/base'
 import { malformed } from '../codec.js'
 import { keyspaceSpan } from './keyspace.js'
 
@@ -14,8 +14,7 @@ export const ETCD_SPANS = [ETCD_SPAN, ETCD_META_SPAN]
 /** A native write would lack the header, or miss the index of a lease. Restores keep both. */
 export function refuseNativeWrite(key: Key): CordilleraError | undefined {
   if (!key.startsWith(ETCD_SPAN.start) && !key.startsWith(ETCD_META_SPAN.start)) return undefined
-  const detail = 'this keyspace belongs to the etcd API; change it with an etcd client, such as etcdctl'
-  return new CordilleraError('BAD_REQUEST', { detail })
+  return badRequest('this keyspace belongs to the etcd API; change it with an etcd client, such as etcdctl')
 }
 
 /** The value as its client wrote it. Values of other keyspaces stay as they are. */

@@ -1,4 +1,4 @@
-import { CordilleraError } from '@cordillera/base'
+import { CordilleraError, unavailable } from '@cordillera/base'
 import { type DialDeps, dial } from './dial.js'
 import { Handshake, type HandshakeFailure } from './handshake.js'
 import { decodeAnswer, encodeQuestion, GUEST } from './hello.js'
@@ -97,8 +97,4 @@ function handshakeError(address: string, failure: HandshakeFailure): CordilleraE
 function slowLookUp(address: string, timeoutMs: number): CordilleraError {
   const detail = `${address}: the DNS look-up takes more than ${timeoutMs} ms`
   return new CordilleraError('UNAVAILABLE', { detail, details: { reason: 'slow-lookup' } })
-}
-
-function unavailable(detail: string, cause?: unknown): CordilleraError {
-  return new CordilleraError('UNAVAILABLE', { detail, cause })
 }

@@ -12,8 +12,8 @@ import {
   TransferLeaderBody,
   WaitQuery,
 } from '@cordillera/api'
+import { badRequest } from '@cordillera/base'
 import type { TObject } from 'typebox'
-import { badRequest } from '../problem.js'
 import { type ApiRequest, type ApiRoute, idOf, route } from '../routing/api-route.js'
 import type { ServedAdmin } from '../served-node.js'
 import type { ServerDeps } from '../server-deps.js'

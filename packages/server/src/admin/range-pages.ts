@@ -1,12 +1,11 @@
 import { Buffer } from 'node:buffer'
 import type { RangeFilter, RangeInfo, RangesPage, RangesQuery } from '@cordillera/api'
-import { CordilleraError, type Key, keyToText } from '@cordillera/base'
+import { badRequest, CordilleraError, type Key, keyToText } from '@cordillera/base'
 import { keyspacePrefix, keyspaceSpan } from '@cordillera/ranges'
 import { invalidCursor } from '../keys/cursor.js'
 import { decodeKey, encodeEntry } from '../keys/key-codec.js'
 import { DEFAULT_CHOICE, namedKeyspace, storedKey } from '../keys/keyspace-parameter.js'
 import { DEFAULT_PAGE_ENTRIES } from '../limits.js'
-import { badRequest } from '../problem.js'
 import type { ServedAdmin } from '../served-node.js'
 
 /** A cursor holds a key, so paging can continue after any split or merge. */

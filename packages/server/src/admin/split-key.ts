@@ -1,9 +1,8 @@
 import type { RangeInfo, SplitQuery } from '@cordillera/api'
-import type { Key } from '@cordillera/base'
+import { badRequest, type Key } from '@cordillera/base'
 import { BUCKET_BYTES, isSpreadBound, KEY_BYTES_MAX, keyspacePrefix } from '@cordillera/ranges'
 import { decodeKey, type Encoding, utf8Of } from '../keys/key-codec.js'
 import { DEFAULT_CHOICE, type KeyspaceChoice, namedKeyspace } from '../keys/keyspace-parameter.js'
-import { badRequest } from '../problem.js'
 import type { ServedAdmin } from '../served-node.js'
 import { findRange } from './range-pages.js'
 

@@ -1,8 +1,8 @@
 import type { IncomingMessage } from 'node:http'
 import { isIP, isIPv6 } from 'node:net'
-import type { CordilleraError } from '@cordillera/base'
+import { badRequest, type CordilleraError } from '@cordillera/base'
 import { isConsoleVisit } from '../console-files.js'
-import { badRequest, shown } from '../problem.js'
+import { shown } from '../problem.js'
 
 /**
  * Keeps a malicious web page from using a visitor's browser to reach a node.

@@ -1,9 +1,9 @@
 import type { Buffer } from 'node:buffer'
 import type { IncomingMessage, Server, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
-import { outOfMemory, SMALL_BYTES } from '@cordillera/base'
+import { badRequest, outOfMemory, SMALL_BYTES } from '@cordillera/base'
 import { SocketBytes } from '../load/socket-bytes.js'
-import { badRequest, closeWithProblem } from '../problem.js'
+import { closeWithProblem } from '../problem.js'
 import type { ServerDeps } from '../server-deps.js'
 import { lateRequest } from './request-head.js'
 

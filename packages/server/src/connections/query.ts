@@ -1,6 +1,6 @@
-import type { Key } from '@cordillera/base'
+import { badRequest, type Key } from '@cordillera/base'
 import { decodePercent } from '../keys/key-codec.js'
-import { badRequest, shown } from '../problem.js'
+import { shown } from '../problem.js'
 
 /** Parses a query into byte strings, and refuses repeated names. As in forms, `+` is a space. */
 export function parseQuery(query: string): Record<string, Key> {

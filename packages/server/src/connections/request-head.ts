@@ -1,11 +1,11 @@
 import { Buffer } from 'node:buffer'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
-import { CordilleraError } from '@cordillera/base'
+import { badRequest, CordilleraError } from '@cordillera/base'
 import { KEY_BYTES_MAX } from '@cordillera/ranges'
 import type { ConnectionError } from 'fastify'
 import { HEADERS_MAX } from '../limits.js'
-import { badRequest, closeWithProblem } from '../problem.js'
+import { closeWithProblem } from '../problem.js'
 import { type AllowedHosts, crossSiteRefusal } from './cross-site.js'
 import { incompleteRequest } from './request-body.js'
 

@@ -1,12 +1,11 @@
 import type { Buffer } from 'node:buffer'
 import { ExpiresAtSchema, StrictObject, TtlSchema } from '@cordillera/api'
-import { asBuffer, CordilleraError } from '@cordillera/base'
+import { asBuffer, badRequest, CordilleraError } from '@cordillera/base'
 import { BATCH_LIMITS, VALUE_BYTES_MAX } from '@cordillera/ranges'
 import { type Static, Type } from 'typebox'
 import { Compile } from 'typebox/compile'
 import { COMMAND_BODY_BYTES_MAX } from '../limits.js'
 import type { TimeSlices } from '../load/time-slices.js'
-import { badRequest } from '../problem.js'
 import {
   BACKSLASH,
   CLOSING_BRACE,

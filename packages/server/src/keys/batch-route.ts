@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { createHash } from 'node:crypto'
 import { EncodingSchema, KeyspaceSchema, SpreadSchema, StrictObject, TimeoutSchema, WhileSchema } from '@cordillera/api'
-import { type CallMemory, CordilleraError } from '@cordillera/base'
+import { badRequest, type CallMemory, CordilleraError } from '@cordillera/base'
 import {
   BATCH_LIMITS,
   BUCKET_BYTES,
@@ -17,7 +17,7 @@ import { Type } from 'typebox'
 import { type BodyLimit, readBody } from '../connections/request-body.js'
 import { BATCH_BODY_BYTES_MAX, DEFAULT_TIMEOUT_MS } from '../limits.js'
 import type { TimeSlices } from '../load/time-slices.js'
-import { badRequest, shown } from '../problem.js'
+import { shown } from '../problem.js'
 import { type ApiRequest, type ApiRoute, route } from '../routing/api-route.js'
 import type { ServerDeps } from '../server-deps.js'
 import { BatchBody, type BatchOp, operationLimit, operationsOf } from './batch-body.js'

@@ -1,7 +1,6 @@
 import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
-import type { CordilleraError, Key, Version } from '@cordillera/base'
+import { badRequest, type CordilleraError, type Key, type Version } from '@cordillera/base'
 import { guardedBy, type WriteGuard } from '@cordillera/ranges'
-import { badRequest } from '../problem.js'
 import {
   type EntityTag,
   isWeak,

@@ -1,9 +1,17 @@
 import { Buffer } from 'node:buffer'
 import { crc32 } from 'node:zlib'
 import { PAGE_ENTRIES_MAX } from '@cordillera/api'
-import { assert, ByteReader, ByteWriter, CordilleraError, type Key, Protocol, type Version } from '@cordillera/base'
+import {
+  assert,
+  ByteReader,
+  ByteWriter,
+  badRequest,
+  CordilleraError,
+  type Key,
+  Protocol,
+  type Version,
+} from '@cordillera/base'
 import { isKeyspaceName, KEY_BYTES_MAX, KEYSPACE_NAME_BYTES_MAX } from '@cordillera/ranges'
-import { badRequest } from '../problem.js'
 import type { Encoding } from './key-codec.js'
 
 /**

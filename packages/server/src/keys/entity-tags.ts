@@ -1,5 +1,4 @@
-import type { Version } from '@cordillera/base'
-import { badRequest } from '../problem.js'
+import { badRequest, type Version } from '@cordillera/base'
 
 /** An entity tag (RFC 9110, 8.8.3) such as `"7"` or `W/"7"`. Our tags are quoted versions. */
 export type EntityTag = string

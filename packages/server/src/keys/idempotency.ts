@@ -1,7 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { createHash } from 'node:crypto'
-import type { Key } from '@cordillera/base'
-import { badRequest } from '../problem.js'
+import { badRequest, type Key } from '@cordillera/base'
 
 const HALF_BYTES = 16
 const IDEMPOTENCY_KEY_CHARS_MAX = 255

@@ -1,6 +1,5 @@
-import type { Key } from '@cordillera/base'
+import { badRequest, type Key } from '@cordillera/base'
 import { DEFAULT_KEYSPACE, isKeyspaceName, spreadKey } from '@cordillera/ranges'
-import { badRequest } from '../problem.js'
 
 /** A spread (hash-partitioned) keyspace is separate from the plain keyspace of the same name. */
 export interface KeyspaceChoice {

@@ -2,6 +2,7 @@ import { Buffer } from 'node:buffer'
 import type { ServerResponse } from 'node:http'
 import { TIMEOUT_MS_MAX } from '@cordillera/api'
 import {
+  badRequest,
   type CallMemory,
   CordilleraError,
   type Key,
@@ -29,7 +30,7 @@ import { type BodyLimit, collectBody, discardBody, hasBody, refusalOfLength } fr
 import { closingWith, endInPieces } from '../connections/response.js'
 import type { Gate } from '../gate.js'
 import { DEFAULT_TIMEOUT_MS } from '../limits.js'
-import { badRequest, clientError, problemOf, sendProblem, shown } from '../problem.js'
+import { clientError, problemOf, sendProblem, shown } from '../problem.js'
 import type { ReadDone, ServedRouter, WriteDone } from '../served-node.js'
 import type { ServerDeps } from '../server-deps.js'
 import { decideRead, guardOf, readConditionsOf, refuseTrailers, writeConditionsOf } from './conditions.js'

@@ -1,5 +1,5 @@
 import type { ScanQuery } from '@cordillera/api'
-import { assert, type Key, prefixEnd, SMALL_BYTES } from '@cordillera/base'
+import { assert, badRequest, type Key, prefixEnd, SMALL_BYTES } from '@cordillera/base'
 import {
   BUCKET_BYTES,
   bucketPrefixes,
@@ -11,7 +11,6 @@ import {
   withoutEtcdHeader,
 } from '@cordillera/ranges'
 import { DEFAULT_PAGE_ENTRIES } from '../limits.js'
-import { badRequest } from '../problem.js'
 import type { ServedRouter } from '../served-node.js'
 import { decodeCursor, encodeCursor, type ScanState } from './cursor.js'
 import { decodeKey, type EncodedEntry, type Encoding, encodeEntry } from './key-codec.js'

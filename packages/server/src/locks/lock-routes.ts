@@ -14,6 +14,7 @@ import {
 } from '@cordillera/api'
 import {
   asBuffer,
+  badRequest,
   type CallMemory,
   CordilleraError,
   type Key,
@@ -46,7 +47,6 @@ import type { FastifyReply } from 'fastify'
 import { type BodyLimit, readBody } from '../connections/request-body.js'
 import { refuseTrailers } from '../keys/conditions.js'
 import { checkKeyspace } from '../keys/keyspace-parameter.js'
-import { badRequest } from '../problem.js'
 import { type ApiRequest, type ApiRoute, route } from '../routing/api-route.js'
 import type { ServerDeps } from '../server-deps.js'
 

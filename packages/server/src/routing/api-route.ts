@@ -1,5 +1,5 @@
 import { StrictObject } from '@cordillera/api'
-import { type CallMemory, CordilleraError, type ErrorCode } from '@cordillera/base'
+import { badRequest, type CallMemory, CordilleraError, type ErrorCode } from '@cordillera/base'
 import { withoutTokens } from '@cordillera/ranges'
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { type Static, type TObject, type TSchema, Type } from 'typebox'
@@ -9,7 +9,7 @@ import { type BodyLimit, hasBody, readBody } from '../connections/request-body.j
 import { closingWith } from '../connections/response.js'
 import { refuseConditions, refuseTrailers } from '../keys/conditions.js'
 import { COMMAND_BODY_BYTES_MAX, DEFAULT_TIMEOUT_MS } from '../limits.js'
-import { badRequest, problemOf, sendProblem } from '../problem.js'
+import { problemOf, sendProblem } from '../problem.js'
 import type { ServerDeps } from '../server-deps.js'
 import { checkedBody, parseJsonBody, type RouteBody, refusalOfParameter } from './json-body.js'
 

@@ -1,8 +1,8 @@
 import { isUtf8 } from 'node:buffer'
-import { asBuffer, type CordilleraError } from '@cordillera/base'
+import { asBuffer, badRequest, type CordilleraError } from '@cordillera/base'
 import type { TObject, TSchema } from 'typebox'
 import { Value } from 'typebox/value'
-import { badRequest, shown } from '../problem.js'
+import { shown } from '../problem.js'
 
 export interface RouteBody<Schema extends TObject = TObject> {
   readonly schema: Schema

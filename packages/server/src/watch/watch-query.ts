@@ -1,10 +1,9 @@
 import type { WatchQuery } from '@cordillera/api'
-import { keyAfter } from '@cordillera/base'
+import { badRequest, keyAfter } from '@cordillera/base'
 import { BUCKET_BYTES, bucketPrefixes, keyspacePrefix, spreadKey } from '@cordillera/ranges'
 import type { WatchPlan } from '@cordillera/router'
 import { decodeKey, nonEmpty } from '../keys/key-codec.js'
 import { scanOf } from '../keys/scan.js'
-import { badRequest } from '../problem.js'
 
 const DEFAULT_PROGRESS_MS = 10_000
 /** A stream that an outage holds back this long ends, so that its client can try another node. */

@@ -1,7 +1,7 @@
 import { Agent, type IncomingMessage, request } from 'node:http'
 import { createServer } from 'node:net'
 import { buffer } from 'node:stream/consumers'
-import { CordilleraError, Semaphore } from '@cordillera/base'
+import { CordilleraError, conflict, Semaphore } from '@cordillera/base'
 import { invalidConfig } from '@cordillera/runtime'
 import { problemError } from '../api-client.js'
 import { DemoNode, type DemoNodeOptions } from './demo-node.js'
@@ -121,10 +121,6 @@ export async function chooseEtcdPort(): Promise<number> {
     if (checks.every(({ status }) => status === 'fulfilled')) return first
   }
   return ETCD_PORT
-}
-
-export function conflict(detail: string): CordilleraError {
-  return new CordilleraError('CONFLICT', { detail })
 }
 
 export function noNodeRuns(): CordilleraError {

@@ -8,11 +8,10 @@ import {
   restoreBackup,
   type Target,
 } from '@cordillera/backup'
-import { keyFromBytes, keyFromText } from '@cordillera/base'
+import { badRequest, keyFromBytes, keyFromText } from '@cordillera/base'
 import {
   type BackupInfo,
   type BackupOptions,
-  badRequest,
   type CopyOptions,
   Cordillera,
   checkOnlyOptions,

@@ -3,7 +3,7 @@
  * start as a sharer, without `getSync` and its own options, or fail to start at all.
  */
 import { resolve } from 'node:path'
-import { CordilleraError, hasCode } from '@cordillera/base'
+import { CordilleraError, hasCode, unavailable } from '@cordillera/base'
 import { delay, EMBEDDED_MEMORY_MIB, tryReadOwner } from '@cordillera/runtime'
 import type { Backend } from '../backend.js'
 import { ownOrShare, realPath, requireDatabase, tryShare } from '../local-nodes.js'
@@ -23,8 +23,7 @@ export async function visitOwner<T>(location: string, visit: Visit<T>): Promise<
   await requireDatabase(path, location)
   const backend = await tryAwaitOwner(path, Number.POSITIVE_INFINITY)
   if (backend !== undefined) return visit(backend).finally(() => backend.stop())
-  const detail = `no application shares ${location}. Start the application first, or use --connect for a server`
-  throw new CordilleraError('UNAVAILABLE', { detail })
+  throw unavailable(`no application shares ${location}. Start the application first, or use --connect for a server`)
 }
 
 /**
