@@ -27,17 +27,26 @@ const DISK_USES = 'data history changes expiries idempotency stateLog raftLog sp
 ) as (keyof DiskUse)[]
 const ERRORS_HELP = 'Reads and writes that failed, by error code'
 
+const logStat = fieldOf(({ log }) => log.stats)
+const stateStat = fieldOf(({ state }) => state.stats)
+const replicaCount = fieldOf(({ replicas }) => replicas.counts)
+const linkStat = fieldOf(({ links }) => links.stats)
+const routerStat = fieldOf(({ router }) => router.stats)
+const censusCount = fieldOf(({ census }) => census)
+const vital = fieldOf(({ vitals }) => vitals)
+const feedStat = fieldOf(({ watches }) => watches.feed)
+
 /**
  * Every metric of a node. The server adds the prefix `cordillera_`. Units are seconds and bytes,
  * and nothing is per range. A metric with labels has one adjacent entry for each series.
  */
 export const NODE_METRICS = [
-  counter('log_fsync_total', 'Syncs of the Raft log to disk', ({ log }) => log.stats.syncs),
-  counter('log_entries_total', 'Entries made durable in the Raft log', ({ log }) => log.stats.entries),
-  counter('log_records_total', 'Records appended to the Raft log', ({ log }) => log.stats.records),
-  counter('log_bytes_total', 'Bytes written to the Raft log', ({ log }) => log.stats.bytes),
-  gauge('log_segments', 'Segment files of the Raft log', ({ log }) => log.stats.segments),
-  gauge('log_cache_bytes', 'Memory used to cache log entries', ({ log }) => log.stats.cacheBytes),
+  counter('log_fsync_total', 'Syncs of the Raft log to disk', logStat('syncs')),
+  counter('log_entries_total', 'Entries made durable in the Raft log', logStat('entries')),
+  counter('log_records_total', 'Records appended to the Raft log', logStat('records')),
+  counter('log_bytes_total', 'Bytes written to the Raft log', logStat('bytes')),
+  gauge('log_segments', 'Segment files of the Raft log', logStat('segments')),
+  gauge('log_cache_bytes', 'Memory used to cache log entries', logStat('cacheBytes')),
   gauge(
     'log_write_age_seconds',
     'Age of the running log write, or 0 when idle',
@@ -76,20 +85,20 @@ export const NODE_METRICS = [
     'Size of the memtables: writes that are not in the state database yet',
     ({ state }) => state.unflushedBytes,
   ),
-  counter('state_flushes_total', 'Flushes of the memtables', ({ state }) => state.stats.flushes),
-  counter('state_entries_flushed_total', 'Rows written by flushes', ({ state }) => state.stats.entriesFlushed),
+  counter('state_flushes_total', 'Flushes of the memtables', stateStat('flushes')),
+  counter('state_entries_flushed_total', 'Rows written by flushes', stateStat('entriesFlushed')),
   counter(
     'state_history_flushed_total',
     'Older versions written by flushes, for open snapshots',
-    ({ state }) => state.stats.historyFlushed,
+    stateStat('historyFlushed'),
   ),
-  counter('state_engine_reads_total', 'Point reads that reached LevelDB', ({ state }) => state.stats.engineReads),
-  counter('state_slow_reads_total', 'Point reads that used the thread pool', ({ state }) => state.stats.slowReads),
+  counter('state_engine_reads_total', 'Point reads that reached LevelDB', stateStat('engineReads')),
+  counter('state_slow_reads_total', 'Point reads that used the thread pool', stateStat('slowReads')),
   gauge('safe_point_age_seconds', 'Time from the oldest readable version to the newest one', safePointAgeSeconds),
 
   gauge('replicas', 'Active replicas on this node', ({ replicas }) => replicas.size),
-  gauge('leaders', 'Replicas that lead their ranges', ({ census }) => census.leaders),
-  gauge('quiescent_replicas', 'Idle replicas that send no heartbeats', ({ census }) => census.quiescent),
+  gauge('leaders', 'Replicas that lead their ranges', censusCount('leaders')),
+  gauge('quiescent_replicas', 'Idle replicas that send no heartbeats', censusCount('quiescent')),
   gauge(
     'replicas_quarantined',
     'Damaged or abandoned replicas, which neither vote nor answer',
@@ -98,73 +107,45 @@ export const NODE_METRICS = [
   gauge(
     'replicas_without_leader',
     'Replicas that have had no reachable leader for 10 seconds',
-    ({ census }) => census.withoutLeader,
+    censusCount('withoutLeader'),
   ),
   gauge('ranges_unreachable', 'Ranges whose leader this node cannot reach', ({ served }) => served.countUnreachable()),
   gauge(
     'ranges_under_replicated',
     'Ranges led by this node that have too few reachable voters',
-    ({ census }) => census.underReplicated,
+    censusCount('underReplicated'),
   ),
   gauge(
     'replica_lag_entries',
     'Largest lag of a follower in the ranges that this node leads',
-    ({ census }) => census.lagEntriesMax,
+    censusCount('lagEntriesMax'),
   ),
   counter(
     'replicas_diverged_total',
     'Scrubs by this node that found replicas with different data',
     ({ operations }) => operations.scrub.counts.diverged,
   ),
-  gauge(
-    'damage_incidents',
-    'Times that this node found damaged data in the last 24 hours',
-    ({ vitals }) => vitals.damageIncidents,
-  ),
+  gauge('damage_incidents', 'Times that this node found damaged data in the last 24 hours', vital('damageIncidents')),
   counter(
     'output_lines_dropped_total',
     'Log and audit lines that could not be written',
     ({ ports }) => ports.logLinesDropped?.() ?? 0,
   ),
 
-  counter('raft_messages_sent_total', 'Raft messages sent', ({ replicas }) => replicas.counts.raftMessagesSent),
-  counter(
-    'raft_messages_received_total',
-    'Raft messages received',
-    ({ replicas }) => replicas.counts.raftMessagesReceived,
-  ),
+  counter('raft_messages_sent_total', 'Raft messages sent', replicaCount('raftMessagesSent')),
+  counter('raft_messages_received_total', 'Raft messages received', replicaCount('raftMessagesReceived')),
   counter(
     'raft_messages_unsent_total',
     'Raft messages dropped because the peer was unreachable or congested',
-    ({ replicas }) => replicas.counts.raftMessagesUnsent,
+    replicaCount('raftMessagesUnsent'),
   ),
-  counter(
-    'leader_changes_total',
-    'Elections won by replicas on this node',
-    ({ replicas }) => replicas.counts.leaderChanges,
-  ),
-  counter('snapshots_sent_total', 'Raft snapshots sent', ({ replicas }) => replicas.counts.snapshotsSent),
-  counter(
-    'snapshots_installed_total',
-    'Raft snapshots installed',
-    ({ replicas }) => replicas.counts.snapshotsInstalled,
-  ),
-  counter(
-    'snapshot_bytes_sent_total',
-    'Bytes of Raft snapshots sent',
-    ({ replicas }) => replicas.counts.snapshotBytesSent,
-  ),
-  counter(
-    'ready_loop_turns_total',
-    'Iterations of the loop that drives all Raft groups',
-    ({ replicas }) => replicas.counts.turns,
-  ),
+  counter('leader_changes_total', 'Elections won by replicas on this node', replicaCount('leaderChanges')),
+  counter('snapshots_sent_total', 'Raft snapshots sent', replicaCount('snapshotsSent')),
+  counter('snapshots_installed_total', 'Raft snapshots installed', replicaCount('snapshotsInstalled')),
+  counter('snapshot_bytes_sent_total', 'Bytes of Raft snapshots sent', replicaCount('snapshotBytesSent')),
+  counter('ready_loop_turns_total', 'Iterations of the loop that drives all Raft groups', replicaCount('turns')),
 
-  gauge(
-    'ranges_unstable',
-    'Ranges on this node with 4 or more elections in 15 minutes',
-    ({ vitals }) => vitals.rangesUnstable,
-  ),
+  gauge('ranges_unstable', 'Ranges on this node with 4 or more elections in 15 minutes', vital('rangesUnstable')),
   gauge(
     'clock_offset_seconds',
     'How far the clock is ahead of the median of the cluster',
@@ -192,11 +173,7 @@ export const NODE_METRICS = [
     ({ vitals }) => vitals.memory?.heapUsedBytes ?? 0,
   ),
   gauge('heap_limit_bytes', "V8's limit for the JavaScript heap", ({ vitals }) => vitals.memory?.heapLimitBytes ?? 0),
-  gauge(
-    'out_of_memory_kills',
-    'Times that this node ran out of memory in the last hour',
-    ({ vitals }) => vitals.memoryKills,
-  ),
+  gauge('out_of_memory_kills', 'Times that this node ran out of memory in the last hour', vital('memoryKills')),
 
   gauge('insecure', '1 if other machines can reach this node without TLS', ({ vitals }) =>
     Number(vitals.security.isInsecure),
@@ -209,55 +186,39 @@ export const NODE_METRICS = [
   gauge('certificate_rejected', '1 if this node cannot use the files in its TLS directory', ({ vitals }) =>
     vitals.security.certificate?.reloadError ? 1 : 0,
   ),
-  gauge('links_down', 'Members that this node cannot reach directly', ({ vitals }) => vitals.linksDown),
-  gauge('peer_links_up', 'Nodes that this node is connected to', ({ links }) => links.stats.linksUp),
-  gauge(
-    'peer_links_relayed',
-    'Nodes that are reached only through other nodes',
-    ({ links }) => links.stats.linksRelayed,
-  ),
-  gauge(
-    'clients_relayed',
-    'Clients that reach this node only through other nodes',
-    ({ vitals }) => vitals.clientsRelayed,
-  ),
-  gauge('peer_backlog_bytes', 'Bytes that wait for the links to other nodes', ({ links }) => links.stats.backlogBytes),
-  counter('peer_frames_sent_total', 'Frames sent to other nodes', ({ links }) => links.stats.framesSent),
-  counter('peer_bytes_sent_total', 'Bytes sent to other nodes', ({ links }) => links.stats.bytesSent),
-  counter('peer_frames_received_total', 'Frames received from other nodes', ({ links }) => links.stats.framesReceived),
-  counter('peer_bytes_received_total', 'Bytes received from other nodes', ({ links }) => links.stats.bytesReceived),
+  gauge('links_down', 'Members that this node cannot reach directly', vital('linksDown')),
+  gauge('peer_links_up', 'Nodes that this node is connected to', linkStat('linksUp')),
+  gauge('peer_links_relayed', 'Nodes that are reached only through other nodes', linkStat('linksRelayed')),
+  gauge('clients_relayed', 'Clients that reach this node only through other nodes', vital('clientsRelayed')),
+  gauge('peer_backlog_bytes', 'Bytes that wait for the links to other nodes', linkStat('backlogBytes')),
+  counter('peer_frames_sent_total', 'Frames sent to other nodes', linkStat('framesSent')),
+  counter('peer_bytes_sent_total', 'Bytes sent to other nodes', linkStat('bytesSent')),
+  counter('peer_frames_received_total', 'Frames received from other nodes', linkStat('framesReceived')),
+  counter('peer_bytes_received_total', 'Bytes received from other nodes', linkStat('bytesReceived')),
 
-  gauge(
-    'router_operations_waiting',
-    'Operations accepted and not answered yet',
-    ({ router }) => router.stats.operationsWaiting,
-  ),
+  gauge('router_operations_waiting', 'Operations accepted and not answered yet', routerStat('operationsWaiting')),
   gauge(
     'router_operation_bytes_waiting',
     'Bytes of keys and values of the waiting operations',
-    ({ router }) => router.stats.operationBytesWaiting,
+    routerStat('operationBytesWaiting'),
   ),
   gauge(
     'router_operations_leaderless',
     'Operations that wait for a range without a leader',
-    ({ router }) => router.stats.operationsLeaderless,
+    routerStat('operationsLeaderless'),
   ),
-  counter('router_writes_total', 'Writes accepted', ({ router }) => router.stats.writes),
-  counter('router_reads_total', 'Reads accepted', ({ router }) => router.stats.reads),
-  counter('router_scans_total', 'Scans accepted', ({ router }) => router.stats.scans),
-  counter('router_write_requests_total', 'Write requests sent to leaders', ({ router }) => router.stats.writeRequests),
-  counter('router_read_requests_total', 'Read requests sent to leaders', ({ router }) => router.stats.readRequests),
-  counter('router_scan_requests_total', 'Scan requests sent to leaders', ({ router }) => router.stats.scanRequests),
+  counter('router_writes_total', 'Writes accepted', routerStat('writes')),
+  counter('router_reads_total', 'Reads accepted', routerStat('reads')),
+  counter('router_scans_total', 'Scans accepted', routerStat('scans')),
+  counter('router_write_requests_total', 'Write requests sent to leaders', routerStat('writeRequests')),
+  counter('router_read_requests_total', 'Read requests sent to leaders', routerStat('readRequests')),
+  counter('router_scan_requests_total', 'Scan requests sent to leaders', routerStat('scanRequests')),
   counter(
     'router_timestamp_requests_total',
     'Requests for timestamps',
     ({ timestamps }) => timestamps.stats.timestampRequests,
   ),
-  counter(
-    'router_outcome_requests_total',
-    'Requests for the outcome of a transaction',
-    ({ router }) => router.stats.outcomeRequests,
-  ),
+  counter('router_outcome_requests_total', 'Requests for the outcome of a transaction', routerStat('outcomeRequests')),
   counter(
     'router_local_requests_total',
     'Requests that this node answered itself',
@@ -273,24 +234,16 @@ export const NODE_METRICS = [
     'Retries that followed a hint to the leader',
     ({ router, timestamps }) => router.stats.redirects + timestamps.stats.redirects,
   ),
-  counter('operation_errors_total{code="OVERLOADED"}', ERRORS_HELP, ({ router }) => router.stats.overloaded),
-  counter('operation_errors_total{code="DISK_FULL"}', ERRORS_HELP, ({ router }) => router.stats.diskFull),
-  counter('operation_errors_total{code="UNAVAILABLE"}', ERRORS_HELP, ({ router }) => router.stats.unavailable),
-  counter('operation_errors_total{code="OUTCOME_UNKNOWN"}', ERRORS_HELP, ({ router }) => router.stats.outcomeUnknown),
+  counter('operation_errors_total{code="OVERLOADED"}', ERRORS_HELP, routerStat('overloaded')),
+  counter('operation_errors_total{code="DISK_FULL"}', ERRORS_HELP, routerStat('diskFull')),
+  counter('operation_errors_total{code="UNAVAILABLE"}', ERRORS_HELP, routerStat('unavailable')),
+  counter('operation_errors_total{code="OUTCOME_UNKNOWN"}', ERRORS_HELP, routerStat('outcomeUnknown')),
 
   gauge('watches', 'Open watches in this process, including HTTP streams', ({ watches }) => watches.cursors.size),
   gauge('watch_clients', 'Library clients that watch through this node', ({ watches }) => watches.clients.size),
-  gauge('watch_spans', 'Different spans that this node follows for watches', ({ watches }) => watches.feed.spans),
-  gauge(
-    'watch_spans_held',
-    'Watched spans that a transaction or an outage holds back',
-    ({ watches }) => watches.feed.heldSpans,
-  ),
-  gauge(
-    'watch_buffer_bytes',
-    'Memory used for the recent changes of watched spans',
-    ({ watches }) => watches.feed.bytes,
-  ),
+  gauge('watch_spans', 'Different spans that this node follows for watches', feedStat('spans')),
+  gauge('watch_spans_held', 'Watched spans that a transaction or an outage holds back', feedStat('heldSpans')),
+  gauge('watch_buffer_bytes', 'Memory used for the recent changes of watched spans', feedStat('bytes')),
   gauge(
     'watch_history_bytes',
     'Size of the changes that this store keeps for watches',
@@ -344,6 +297,11 @@ export function readMetrics(sources: MetricSources): NodeMetrics {
 /** Does not use the clock, because the safe point of an idle cluster stands still. */
 function safePointAgeSeconds({ state: { safePoint }, timestamps }: MetricSources): number {
   return safePoint.lowest === 0 ? 0 : Math.max(0, timestamps.newestKnown - safePoint.lowest) / TIMESTAMPS_PER_MS / 1_000
+}
+
+function fieldOf<Source>(sourceIn: (sources: MetricSources) => Source) {
+  type Field = { [Name in keyof Source]: Source[Name] extends number ? Name : never }[keyof Source]
+  return (field: Field) => (sources: MetricSources) => sourceIn(sources)[field] as number
 }
 
 function counter<Name extends string>(name: Name, help: string, read: Metric<Name>['read']): Metric<Name> {
