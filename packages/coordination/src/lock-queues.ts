@@ -1,4 +1,4 @@
-import { assert, type Key, keyAfter, nextTurn, prefixEnd, type Timer } from '@cordillera/base'
+import { assert, getOrAdd, type Key, keyAfter, nextTurn, prefixEnd, type Timer } from '@cordillera/base'
 import { WAITERS_MAX } from './limits.js'
 import { holderOf, type LockEntry, type Queue, readEntry, readQueue } from './lock-entry.js'
 import { QueueView } from './queue-view.js'
@@ -176,15 +176,12 @@ export class LockQueues {
 
   /** Callers share a scan only if it has not begun, so it sees their earlier writes. */
   #scan(prefix: Key): Promise<Queue> {
-    let scan = this.#nextScans.get(prefix)
-    if (scan === undefined) {
-      scan = nextTurn(this.#store.clock).then(() => {
+    return getOrAdd(this.#nextScans, prefix, () =>
+      nextTurn(this.#store.clock).then(() => {
         this.#nextScans.delete(prefix)
         return readQueue(this.#store, prefix)
-      })
-      this.#nextScans.set(prefix, scan)
-    }
-    return scan
+      }),
+    )
   }
 }
 

@@ -1,4 +1,4 @@
-import { isClientId, type NodeId, type RangeId } from '@cordillera/base'
+import { getOrAdd, isClientId, type NodeId, type RangeId } from '@cordillera/base'
 import {
   type Intent,
   idOf,
@@ -131,8 +131,7 @@ export class AbandonedTransactions {
 
   /** After a restart, a node may run another transaction with this number. That only delays the abort. */
   async #isRunning({ nodeId, sequence }: TransactionId): Promise<boolean> {
-    const running = this.#running.get(nodeId) ?? this.#deps.calls.tryAsk(nodeId, RUNNING_TRANSACTIONS, null)
-    this.#running.set(nodeId, running)
+    const running = getOrAdd(this.#running, nodeId, () => this.#deps.calls.tryAsk(nodeId, RUNNING_TRANSACTIONS, null))
     return (await running)?.includes(sequence) === true
   }
 

@@ -1,4 +1,4 @@
-import { countWhile, type NodeId, sleep } from '@cordillera/base'
+import { countWhile, getOrAdd, type NodeId, sleep } from '@cordillera/base'
 import { type Descriptor, encodeDescriptor } from '@cordillera/ranges'
 import { defineCall, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
@@ -45,8 +45,7 @@ export class DescriptorChanges {
 
   /** Resolves once the router knows all that the node holds now, or the node has not answered. */
   fetch(node: NodeId): Promise<void> {
-    const source = this.#sources.get(node) ?? { cursor: { incarnation: 0, sequence: 0 }, dueMs: 0 }
-    this.#sources.set(node, source)
+    const source = getOrAdd(this.#sources, node, () => ({ cursor: { incarnation: 0, sequence: 0 }, dueMs: 0 }))
     source.next ??= this.#fetchNext(node, source)
     return source.next
   }

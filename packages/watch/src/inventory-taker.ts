@@ -1,4 +1,4 @@
-import { type NodeId, type RangeId, Semaphore, type Version, waitAtMost } from '@cordillera/base'
+import { getOrAdd, type NodeId, type RangeId, Semaphore, type Version, waitAtMost } from '@cordillera/base'
 import { type IdleSpan, IdleSpans } from './idle-spans.js'
 import { INVENTORY, type Report } from './watch-calls.js'
 import type { WatchContext } from './watch-context.js'
@@ -62,8 +62,7 @@ export class InventoryTaker {
   }
 
   async #call(node: NodeId, through: Version): Promise<void> {
-    const copy = this.#copies.get(node) ?? new Copy()
-    this.#copies.set(node, copy)
+    const copy = getOrAdd(this.#copies, node, () => new Copy())
     if (copy.isAsked) return
     copy.isAsked = true
     const lateAtMs = this.#context.clock.now() + ABSENT_MS

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { assert, hasCode, type Key, keyAfter, type Version } from '@cordillera/base'
+import { assert, getOrAdd, hasCode, type Key, keyAfter, type Version } from '@cordillera/base'
 import {
   decodeEtcdValue,
   ETCD_SPAN,
@@ -226,15 +226,12 @@ export class TxnAttempt {
   /** Most transactions name one key several times. */
   #get(key: Key): Promise<VersionedValue | undefined> {
     const { view, countBytes } = this.#deps
-    let got = this.#gets.get(key)
-    if (got === undefined) {
-      got = view.get(key).then((found) => {
+    return getOrAdd(this.#gets, key, () =>
+      view.get(key).then((found) => {
         countBytes(found?.value.length ?? 0)
         return found
-      })
-      this.#gets.set(key, got)
-    }
-    return got
+      }),
+    )
   }
 
   #cachedSource(): RangeSource {

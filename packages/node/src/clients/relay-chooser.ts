@@ -1,4 +1,4 @@
-import { type Clock, type Incarnation, type Logger, type NodeId, waitAtMost } from '@cordillera/base'
+import { type Clock, getOrAdd, type Incarnation, type Logger, type NodeId, waitAtMost } from '@cordillera/base'
 import type { RangeCall } from '@cordillera/rpc'
 import type { NodeAddress } from '../joining/join-messages.js'
 
@@ -194,11 +194,6 @@ export class RelayChooser {
   }
 
   #target(node: NodeId): Target {
-    let target = this.#targets.get(node)
-    if (target === undefined) {
-      target = new Target()
-      this.#targets.set(node, target)
-    }
-    return target
+    return getOrAdd(this.#targets, node, () => new Target())
   }
 }

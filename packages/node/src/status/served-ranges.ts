@@ -1,4 +1,4 @@
-import { type Clock, type NodeId, type RangeId, SweepPace, waitAtMost } from '@cordillera/base'
+import { type Clock, getOrAdd, type NodeId, type RangeId, SweepPace, waitAtMost } from '@cordillera/base'
 import type { RangeFinder } from '@cordillera/range-operations'
 import { type Descriptor, gapsBetween, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { Replica, Replicas } from '@cordillera/replicas'
@@ -178,8 +178,7 @@ export class ServedRanges {
       if (local === undefined && this.#canReachRemoteLeader(rangeId)) continue
       const up = replicas.filter(({ nodeId }) => links.isUp(nodeId))
       const node = up[this.#rounds % up.length]?.nodeId ?? 0
-      if (lookups.has(node)) lookups.get(node)!.push(rangeId)
-      else lookups.set(node, [rangeId])
+      getOrAdd(lookups, node, () => []).push(rangeId)
     }
     return lookups
   }

@@ -1,4 +1,4 @@
-import type { Incarnation, NodeId } from '@cordillera/base'
+import { getOrAdd, type Incarnation, type NodeId } from '@cordillera/base'
 import { defineCall, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { HealthContext } from '../health-context.js'
@@ -195,8 +195,7 @@ export class LinkMonitor {
   }
 
   #peer(node: NodeId): Peer {
-    if (!this.#peers.has(node)) this.#peers.set(node, new Peer())
-    return this.#peers.get(node)!
+    return getOrAdd(this.#peers, node, () => new Peer())
   }
 }
 

@@ -1,5 +1,5 @@
 import type { Buffer } from 'node:buffer'
-import { Deferred, isClientId, NONE, type NodeId, type Random, waitAtMost } from '@cordillera/base'
+import { Deferred, getOrAdd, isClientId, NONE, type NodeId, type Random, waitAtMost } from '@cordillera/base'
 import type { NodeIdentity } from '../transport-port.js'
 import { tryParseAddress } from './address.js'
 import { clientPathTo } from './client-relay.js'
@@ -236,12 +236,7 @@ export class Mesh {
   }
 
   #peer(nodeId: NodeId): MeshPeer {
-    let peer = this.#peers.get(nodeId)
-    if (peer === undefined) {
-      peer = new MeshPeer(nodeId)
-      this.#peers.set(nodeId, peer)
-    }
-    return peer
+    return getOrAdd(this.#peers, nodeId, () => new MeshPeer(nodeId))
   }
 }
 

@@ -1,4 +1,4 @@
-import { hasCode, type NodeId, Semaphore, SingleFlight, waitAtMost } from '@cordillera/base'
+import { getOrAdd, hasCode, type NodeId, Semaphore, SingleFlight, waitAtMost } from '@cordillera/base'
 import {
   AlarmAction,
   EtcdError,
@@ -152,8 +152,7 @@ export class Services {
     const turnsByUser = new Map<string | undefined, Semaphore>()
     this.#unary(method, 'user', (request, call) => {
       if (!lists(request)) return handle(request, call)
-      const turns = turnsByUser.get(call.login?.user) ?? new Semaphore(LISTS_AT_ONCE)
-      turnsByUser.set(call.login?.user, turns)
+      const turns = getOrAdd(turnsByUser, call.login?.user, () => new Semaphore(LISTS_AT_ONCE))
       return this.#inTurn(turns, call, () => handle(request, call))
     })
   }

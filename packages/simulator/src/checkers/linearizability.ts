@@ -1,3 +1,4 @@
+import { getOrAdd } from '@cordillera/base'
 import type { Operation } from './operation.js'
 import { RegisterSearch } from './register-search.js'
 
@@ -12,11 +13,7 @@ export type Verdict = { readonly ok: true } | { readonly ok: false; readonly key
  */
 export function checkLinearizable(history: readonly Operation[]): Verdict {
   const byKey = new Map<string, Operation[]>()
-  for (const operation of history) {
-    const operations = byKey.get(operation.key)
-    if (operations === undefined) byKey.set(operation.key, [operation])
-    else operations.push(operation)
-  }
+  for (const operation of history) getOrAdd(byKey, operation.key, () => []).push(operation)
   for (const [key, operations] of byKey) {
     const detail = new RegisterSearch(operations).run()
     if (detail !== undefined) return { ok: false, key, detail }

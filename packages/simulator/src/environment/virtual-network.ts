@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { assert, type Clock, type Random } from '@cordillera/base'
+import { assert, type Clock, getOrAdd, type Random } from '@cordillera/base'
 import type { Trace } from './trace.js'
 
 interface VirtualNetworkOptions {
@@ -98,12 +98,7 @@ export class VirtualNetwork {
 
   /** Returns the host at the address, creating it if needed. */
   host(address: string): VirtualHost {
-    let host = this.#hosts.get(address)
-    if (host === undefined) {
-      host = new VirtualHost(this, address)
-      this.#hosts.set(address, host)
-    }
-    return host
+    return getOrAdd(this.#hosts, address, () => new VirtualHost(this, address))
   }
 
   /** Holds back messages in one direction until {@link unblock}. */
@@ -190,12 +185,7 @@ export class VirtualNetwork {
 
   #link(from: string, to: string): Link {
     const name = `${from}>${to}`
-    let link = this.#links.get(name)
-    if (link === undefined) {
-      link = { name, from: this.host(from), to: this.host(to), ...HEALTHY }
-      this.#links.set(name, link)
-    }
-    return link
+    return getOrAdd(this.#links, name, () => ({ name, from: this.host(from), to: this.host(to), ...HEALTHY }))
   }
 }
 

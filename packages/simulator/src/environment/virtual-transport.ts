@@ -3,6 +3,7 @@ import {
   type Budget,
   type Clock,
   CordilleraError,
+  getOrAdd,
   type Incarnation,
   isClientId,
   type NodeId,
@@ -198,12 +199,7 @@ export class VirtualTransport implements Transport {
   }
 
   #peer(nodeId: NodeId): Peer {
-    let peer = this.#peers.get(nodeId)
-    if (peer === undefined) {
-      peer = { redialMs: REDIAL_MIN_MS }
-      this.#peers.set(nodeId, peer)
-    }
-    return peer
+    return getOrAdd(this.#peers, nodeId, () => ({ redialMs: REDIAL_MIN_MS }))
   }
 
   #onAccepted(socket: VirtualSocket): void {
