@@ -2,43 +2,18 @@ import { resolve } from 'node:path'
 import { FOUNDER_LISTEN_MS, type FoundingConfig, foundingFromList, type NodeConfig } from '@cordillera/node'
 import { type Address, formatAddress, isLoopback } from '@cordillera/rpc'
 import { invalidConfig } from '../errors.js'
-import type { LogLevel } from './log-level.js'
 import { serverMemoryMiB } from './memory-plan.js'
 import type { startSettings } from './setting-values.js'
 import type { SettingValues } from './settings.js'
 
 /** The validated configuration of a node. Paths are absolute. */
-export interface StartConfig {
-  readonly dataPath: string
-  readonly http: Address
-  /** Host names that HTTP requests may use, besides IP addresses and names without a dot. */
-  readonly httpHostNames: readonly string[]
-  readonly etcd?: Address
-  readonly peer: Address
-  readonly advertise: Address
-  readonly tlsPath?: string | undefined
-  readonly auditsWrites?: boolean
-  /** True if other machines can reach the node without TLS. */
-  readonly isInsecure?: boolean
-  readonly founding: FoundingConfig
-  readonly locality: string
-  readonly sibling?: NodeConfig['sibling']
-  readonly diskReserveBytes: number
-  readonly memoryMiB: number
-  readonly compression?: boolean
-  readonly verifiesTables?: boolean
-  /** Open what is left of a damaged state database that no other node can repair. */
-  readonly acceptsDamage: boolean
-  /** How long a stopping node keeps serving. If unset, it follows the checks of `/readyz`. */
-  readonly drainWaitMs?: number
-  readonly logLevel: LogLevel
-}
+export type StartConfig = Readonly<ReturnType<typeof startConfigOf> & Pick<NodeConfig, 'sibling'>>
 
 const INITIAL_NODES = 1
 const INITIAL_RANGES = 1
 
 /** Throws `CONFIG_INVALID` if settings contradict each other. */
-export function startConfigOf(settings: SettingValues<typeof startSettings>): StartConfig {
+export function startConfigOf(settings: SettingValues<typeof startSettings>) {
   const { data, http, httpHost = [], etcd, peer, advertise = peer, tlsDir, insecure } = settings
   if (data === undefined) throw invalidConfig('--data is missing; name a directory for the data')
   if (isUnspecified(advertise.host)) {
@@ -52,12 +27,14 @@ export function startConfigOf(settings: SettingValues<typeof startSettings>): St
   return {
     dataPath: resolve(data),
     http,
+    /** Host names that HTTP requests may use, besides IP addresses and names without a dot. */
     httpHostNames: [...httpHost, http.host, advertise.host, ...(etcd ? [etcd.host] : [])],
     ...(etcd && { etcd }),
     peer,
     advertise,
     tlsPath: tlsDir === undefined ? undefined : resolve(tlsDir),
     ...(settings.auditWrites && { auditsWrites: true }),
+    /** True if other machines can reach the node without TLS. */
     isInsecure: insecure && exposed !== undefined,
     founding: foundingOf(settings, advertise),
     locality: settings.locality,
@@ -65,7 +42,9 @@ export function startConfigOf(settings: SettingValues<typeof startSettings>): St
     memoryMiB: settings.memoryMiB ?? serverMemoryMiB(),
     compression: settings.compression,
     verifiesTables: settings.verifyTables,
+    /** Open what is left of a damaged state database that no other node can repair. */
     acceptsDamage: settings.acceptDamage,
+    /** How long a stopping node keeps serving. If unset, it follows the checks of `/readyz`. */
     ...(settings.drainWaitMs !== undefined && { drainWaitMs: settings.drainWaitMs }),
     logLevel: settings.logLevel,
   }
