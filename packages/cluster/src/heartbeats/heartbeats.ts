@@ -6,6 +6,7 @@ import {
   mapLimited,
   type NodeId,
   type RangeId,
+  SingleFlight,
   type Term,
 } from '@cordillera/base'
 import { MEASUREMENTS_MAX, type RangeFinder } from '@cordillera/range-operations'
@@ -72,7 +73,7 @@ export class Heartbeats {
   #driver: NodeId = 0
   #sequence = 0
   #beatsToFull = 0
-  #isInFlight = false
+  readonly #beating = new SingleFlight()
 
   constructor(deps: HeartbeatsDeps) {
     this.#deps = deps
@@ -80,15 +81,12 @@ export class Heartbeats {
 
   /** Only sweeps and full heartbeats visit quiescent ranges. */
   onSecond(isSweep = true): void {
-    if (this.#isInFlight) return
-    this.#isInFlight = true
-    this.#beat(isSweep)
+    if (this.#beating.isRunning) return
+    this.#beating
+      .run(() => this.#beat(isSweep))
       .catch((error) => {
         if (!(error instanceof CordilleraError)) this.#deps.logger.error('heartbeat-failed', { error: String(error) })
         this.#driver = 0
-      })
-      .finally(() => {
-        this.#isInFlight = false
       })
   }
 
