@@ -1,7 +1,6 @@
 import { InvariantViolation } from '@cordillera/base'
 import { checkSpans, compareReplicas, endBalancing, LIVENESS_MS, probe, repair } from './checkers/after-healing.js'
 import { REPLICAS } from './checkers/invariants.js'
-import type { Operation } from './checkers/operation.js'
 import { SimulatedCluster } from './environment/simulated-cluster.js'
 import type { RunTurns } from './environment/virtual-clock.js'
 import { FaultSchedule } from './faults/fault-schedule.js'
@@ -24,30 +23,7 @@ interface RunSeedOptions {
   readonly onEvent?: (text: string) => void
 }
 
-export interface SeedReport {
-  readonly options: SeedOptions
-  readonly violations: readonly string[]
-  readonly history: readonly Operation[]
-  readonly bank: Bank['counts'] | undefined
-  readonly transactions: TransactionClients['counts'] | undefined
-  readonly watches: WatchClients['counts'] | undefined
-  readonly order: OrderClients['counts'] | undefined
-  readonly locks: LockClients['counts'] | undefined
-  readonly etcd: EtcdClients['counts'] | undefined
-  /** Number of answered operations, not counting interactive transactions. */
-  readonly operations: number
-  readonly faults: ReadonlyMap<string, number>
-  /** Number of faults drawn, including those left out. */
-  readonly faultsDrawn: number
-  /** Number of asynchronous point reads. */
-  readonly slowReads: number
-  /** Number of requests that waited for memory, in the last process of each machine. */
-  readonly memoryWaits: number
-  readonly traceHash: string
-  /** Number of callbacks that ran. */
-  readonly events: number
-  readonly virtualMs: number
-}
+export type SeedReport = Readonly<Awaited<ReturnType<typeof runSeed>>>
 
 const FOUNDING_TIMEOUT_MS = 30_000
 /** A watch waits 20 seconds for a replica that may have its history. */
@@ -65,7 +41,7 @@ const SCRUB_MS = 4_000
 const OPERATIONS_PER_SECOND_MIN = 1
 
 /** Founds a cluster, runs clients while injecting faults, heals it and checks its guarantees. */
-export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): Promise<SeedReport> {
+export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions) {
   const { seed, nodes, ranges, faultsMs, log, state, late = 0 } = options
   const cluster = new SimulatedCluster({
     seed,
@@ -185,12 +161,17 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
     order: order?.counts,
     locks: locks?.counts,
     etcd: etcd?.counts,
+    /** Number of answered operations, not counting interactive transactions. */
     operations: answered,
     faults: faults.counts,
+    /** Number of faults drawn, including those left out. */
     faultsDrawn: faults.faultsDrawn,
+    /** Number of asynchronous point reads. */
     slowReads: cluster.machines.reduce((sum, { slowReads }) => sum + slowReads, 0),
+    /** Number of requests that waited for memory, in the last process of each machine. */
     memoryWaits: cluster.machines.reduce((sum, { budget }) => sum + (budget?.port('peer').stats.delayed ?? 0), 0),
     traceHash: cluster.trace.hash,
+    /** Number of callbacks that ran. */
     events: clock.turns,
     virtualMs: clock.now(),
   }
