@@ -39,3 +39,12 @@ export const DiagnosisSchema = Type.Object({
     { description: 'The last ten within 15 minutes, newest first. They explain "not leader" errors.' },
   ),
 })
+
+/** Why a node does not belong to a cluster yet, with the last answer of each address it asks. */
+export interface JoinStatus {
+  /** For people. It includes every answer. */
+  readonly reason: string
+  /** When the node began to wait, by the wall clock. */
+  readonly sinceMs: number
+  readonly answers: readonly { readonly address: string; readonly kind: string; readonly detail: string }[]
+}

@@ -1,3 +1,4 @@
+import type { JoinStatus } from '@cordillera/api'
 import type { Clock, Logger, NodeId, Random, Release } from '@cordillera/base'
 import type { NodeContext } from '@cordillera/range-operations'
 import type { Authenticator } from '@cordillera/ranges'
@@ -5,7 +6,6 @@ import type { ReplicaObserver, ReplicasLimits } from '@cordillera/replicas'
 import type { RouterOptions } from '@cordillera/router'
 import type { Transport } from '@cordillera/rpc'
 import type { Disk, StateEngine, StateStoreOptions, SyncSample } from '@cordillera/storage'
-import type { JoinStatus } from './joining/join-answers.js'
 import type { LastFailure, MemoryReport, SecurityReport } from './vitals/vitals-report.js'
 
 export interface NodeConfig {

@@ -1,8 +1,9 @@
+import type { JoinStatus } from '@cordillera/api'
 import { CordilleraError } from '@cordillera/base'
 import { type CallKeys, type CallKind, firstKeyOf, refuseNativeWrite } from '@cordillera/ranges'
 import { GuardedRouter } from './access/guarded-router.js'
 import type { Caller, Logins } from './access/logins.js'
-import type { JoinStatus, ServedAdmin, ServedNode, ServedRouter } from './served-node.js'
+import type { ServedAdmin, ServedNode, ServedRouter } from './served-node.js'
 
 /** A draining node still serves requests, but reports that it is not ready. `failed` is final. */
 type GateState =

@@ -71,14 +71,6 @@ export interface MetricInfo {
   readonly help: string
 }
 
-/** Why a node does not belong to a cluster yet, with the last answer of each address it asks. */
-export interface JoinStatus {
-  readonly reason: string
-  /** By the wall clock. */
-  readonly sinceMs: number
-  readonly answers: readonly { readonly address: string; readonly kind: string; readonly detail: string }[]
-}
-
 /** All methods reject with NOT_FOUND for an unknown range, node or operator. */
 export interface ServedPlacement {
   /**

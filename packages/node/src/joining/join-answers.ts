@@ -1,15 +1,6 @@
 import { CordilleraError } from '@cordillera/base'
 import type { JoinReply } from './join-messages.js'
 
-/** Why a node does not belong to a cluster yet. */
-export interface JoinStatus {
-  /** For people. It includes every answer. */
-  readonly reason: string
-  /** When the node began to wait, by the wall clock. */
-  readonly sinceMs: number
-  readonly answers: readonly JoinAnswer[]
-}
-
 /** The last outcome of asking one address. */
 export interface JoinAnswer {
   readonly address: string
