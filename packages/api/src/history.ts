@@ -1,4 +1,4 @@
-import { type Static, Type } from 'typebox'
+import { Type } from 'typebox'
 import { Count, type Info, Nullable, StoredKeySchema, StrictObject } from './parameters.js'
 
 const SinceSchema = Type.Integer({
@@ -55,7 +55,6 @@ export const MetricsQuery = StrictObject({
   ),
   sinceMs: Type.Optional(SinceSchema),
 })
-export type MetricsQuery = Static<typeof MetricsQuery>
 
 /** `GET /v1/admin/metrics`: a sample for every ten seconds, for six hours or since the node started. */
 export type MetricHistory = Info<typeof MetricHistorySchema>

@@ -157,7 +157,6 @@ const ReplicaHashSchema = Type.Object({
 })
 
 export const HashQuery = StrictObject({ range: Type.Optional(Id) })
-export type HashQuery = Static<typeof HashQuery>
 
 export const HashesSchema = Type.Object({
   ranges: Type.Array(

@@ -24,7 +24,7 @@ import type { ServerDeps } from '../server-deps.js'
 import { AcceptQueue } from './accept-queue.js'
 import type { PacedConnections } from './paced-connection.js'
 import { type PlainRequest, readPlainRequest } from './plain-request.js'
-import { incompleteRequest } from './request-body.js'
+import { ignore, incompleteRequest } from './request-body.js'
 
 /** A request that stays incomplete for longer goes to `node:http`, which has the timeouts. */
 const INCOMPLETE_MS = 250
@@ -480,5 +480,3 @@ function answerOf(key: Key, { value: stored, version, expiresAt }: VersionedValu
   const body = bytes.length <= SMALL_BYTES ? bytes.toString('latin1') : bytes
   return { status: 200, head: `${type}ETag: ${etagOf(version)}\r\n${expiry}`, body }
 }
-
-function ignore(): void {}

@@ -130,4 +130,4 @@ export function discardBody(req: IncomingMessage): void {
   })
 }
 
-function ignore(): void {}
+export function ignore(): void {}

@@ -3,6 +3,7 @@ import { createServer, type IncomingHttpHeaders, type ServerHttp2Session, type S
 import type { Socket } from 'node:net'
 import { type Clock, SMALL_BYTES } from '@cordillera/base'
 import { decodeRequest, EtcdError, encodeFrame, FrameReader, malformed, Status } from '@cordillera/etcd'
+import { ignore } from '../connections/request-body.js'
 import {
   type CallHead,
   type EtcdDeps,
@@ -184,5 +185,3 @@ function sendStatus(clock: Clock, stream: ServerHttp2Stream, error: EtcdError | 
 function firstValue(header: string | string[] | undefined): string | undefined {
   return header?.toString().split(',', 1)[0]
 }
-
-function ignore(): void {}
