@@ -4,7 +4,7 @@ import { defineCall, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { HealthContext } from '../health-context.js'
 import type { NodeVitals } from '../vitals/node-vitals.js'
-import { HEAT_COLUMNS_MAX, HEAT_STEP_MS, type HeatReport, joinHeat, NO_END } from './heat.js'
+import { HEAT_COLUMNS_MAX, HEAT_STEP_MS, type HeatReport, joinHeat, NO_END, stepOf } from './heat.js'
 
 export interface HeatLogDeps extends HealthContext {
   readonly vitals: NodeVitals
@@ -50,7 +50,7 @@ export class HeatLog {
 
   onSecond(): void {
     const { clock, replicas, load, members, vitals } = this.#deps
-    const timeMs = stepOf(clock.wallMs())
+    const timeMs = stepOf(clock.wallMs(), HEAT_STEP_MS)
     if (this.#samples.at(-1)?.timeMs === timeMs) return
     const busy = []
     for (const { descriptor, core } of replicas.replicas()) {
@@ -71,7 +71,7 @@ export class HeatLog {
   async collect(): Promise<Heat> {
     const { calls, members, vitals, router, clock } = this.#deps
     const nodes = [...new Set([calls.self, ...members.nodeIds()])]
-    const lastMs = stepOf(clock.wallMs() - SETTLE_MS)
+    const lastMs = stepOf(clock.wallMs() - SETTLE_MS, HEAT_STEP_MS)
     const replies = await Promise.all(nodes.map((node) => calls.tryAsk(node, HEAT, null)))
     return joinHeat(
       replies.filter((reply): reply is HeatReport => reply !== undefined),
@@ -97,8 +97,4 @@ export class HeatLog {
     })
     return { keys: Array.from(indexes.keys(), (key) => key.slice(0, KEY_BYTES_MAX)), samples }
   }
-}
-
-function stepOf(wallMs: number): number {
-  return Math.floor(wallMs / HEAT_STEP_MS) * HEAT_STEP_MS
 }

@@ -66,6 +66,10 @@ function chooseRows(bounds: readonly Key[]): Key[] {
   return Array.from({ length: ROWS_MAX }, (_, row) => keys[Math.floor((row * keys.length) / ROWS_MAX)]!)
 }
 
+export function stepOf(wallMs: number, stepMs: number): number {
+  return Math.floor(wallMs / stepMs) * stepMs
+}
+
 /** Keeps three digits and at most one decimal. More would only make the answers larger. */
 export function roughly(value: number): number {
   if (value < 100) return Math.round(value * 10) / 10

@@ -4,7 +4,7 @@ import type { ClusterMembers, LoadMeter } from '@cordillera/cluster'
 import { type Calls, defineCall, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { RequestTotals } from '../config.js'
-import { roughly } from './heat.js'
+import { roughly, stepOf } from './heat.js'
 
 export interface TrafficLogDeps {
   readonly clock: Pick<Clock, 'now' | 'wallMs'>
@@ -40,7 +40,7 @@ export class TrafficLog {
 
   onSecond(): void {
     const { clock, load, requests } = this.#deps
-    const timeMs = stepOf(clock.wallMs())
+    const timeMs = stepOf(clock.wallMs(), STEP_MS)
     const before = this.#last
     const atMs = clock.now()
     if (this.#samples.at(-1)?.timeMs === timeMs || atMs === before.atMs) return
@@ -57,7 +57,7 @@ export class TrafficLog {
   /** Adds up the samples of all nodes that answer. Needs no quorum. */
   async collect(): Promise<Traffic> {
     const { calls, members, clock, requests } = this.#deps
-    const lastMs = stepOf(clock.wallMs() - SETTLE_MS)
+    const lastMs = stepOf(clock.wallMs() - SETTLE_MS, STEP_MS)
     const nodes = [...new Set([calls.self, ...members.nodeIds()])]
     const replies = await Promise.all(nodes.map((node) => calls.tryAsk(node, TRAFFIC, null)))
     const sums = new Map<number, number[]>()
@@ -89,8 +89,4 @@ function percentile(share: number, buckets: readonly number[], boundsMs: readonl
     rank -= count
   }
   return null
-}
-
-function stepOf(wallMs: number): number {
-  return Math.floor(wallMs / STEP_MS) * STEP_MS
 }
