@@ -1,4 +1,13 @@
-import { ByteReader, type Incarnation, isClientId, type Logger, NO_BYTES, NONE, type NodeId } from '@cordillera/base'
+import {
+  ByteReader,
+  getOrAdd,
+  type Incarnation,
+  isClientId,
+  type Logger,
+  NO_BYTES,
+  NONE,
+  type NodeId,
+} from '@cordillera/base'
 import { FRAME_HEAD_BYTES, malformed, RecordKind } from '../codec/record.js'
 import type { NodeIdentity, Transport, TransportHandlers } from '../transport-port.js'
 import { LinkMap } from './link-map.js'
@@ -355,12 +364,7 @@ export class Connections {
   }
 
   #peer(node: NodeId): Peer {
-    let peer = this.#peers.get(node)
-    if (peer === undefined) {
-      peer = new Peer(node)
-      this.#peers.set(node, peer)
-    }
-    return peer
+    return getOrAdd(this.#peers, node, () => new Peer(node))
   }
 }
 
