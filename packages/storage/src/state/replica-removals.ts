@@ -1,12 +1,11 @@
 import { Semaphore } from '@cordillera/base'
 import { RANGE_COLUMNS } from './engine/engine-keys.js'
 import type { EngineBatch } from './engine/state-engine.js'
-import type { Flusher, StoreDeps } from './flush/flusher.js'
+import { type Flusher, SAFE_POINT_WAIT_MS, type StoreDeps } from './flush/flusher.js'
 import { tombstone } from './records.js'
 import type { LiveReplica } from './replica-catalog.js'
 
 const DELETES_PER_STEP = 512
-const SAFE_POINT_WAIT_MS = 2_000
 
 /**
  * Deletes replicas. One atomic batch deletes the rows and writes the tombstone. Until then the

@@ -47,6 +47,7 @@ const PACE = 2
 const FETCHED_KEYS_MAX = 1_024
 /** Fewer keys of one range are not worth the search for a gap. */
 const GAP_KEYS_MIN = 4_096
+export const SAFE_POINT_WAIT_MS = 2_000
 
 /** The components of a store, shared by flushes and snapshots. */
 export interface StoreDeps {

@@ -134,6 +134,25 @@ it('middleKey waits a few seconds for the safe point before it flushes', async (
   }
 })
 
+it.each([true, false])('only the flush for a move waits for the safe point (move: %s)', async (isBackground) => {
+  const fixture = await Fixture.start(1, 2)
+  const { store, clock } = fixture
+  fixture.apply(1, 10, { b: 'old', c: 'old' })
+  await clock.run(store.flush())
+  fixture.apply(1, 20, { b: 'new', c: 'new' })
+  const replica = fixture.replica(1)
+  const { descriptor, appliedIndex, appliedTerm } = replica
+  store.apply(replica, appliedIndex + 1, appliedTerm, [], {
+    ...descriptor,
+    epoch: { ...descriptor.epoch, confVersion: 9 },
+  })
+  const opening = store.openSnapshot(replica, { isBackground })
+  await clock.run(sleep(clock, 1_000))
+  store.advanceSafePoint(SafePoint.of(20))
+  await clock.run(opening)
+  expect(store.stats.historyFlushed).toBe(isBackground ? 0 : 2)
+})
+
 describe('a snapshot of a range', () => {
   it('brings the safe point of each key, so that a held span stays readable', async () => {
     const { fixture } = await source()

@@ -21,7 +21,7 @@ import {
 } from '../engine/engine-keys.js'
 import { firstRowsIn } from '../engine/read-rows.js'
 import type { EngineRow } from '../engine/state-engine.js'
-import type { Flusher, StoreDeps } from '../flush/flusher.js'
+import { type Flusher, SAFE_POINT_WAIT_MS, type StoreDeps } from '../flush/flusher.js'
 import { readSupersededAt } from '../history.js'
 import { decodeReplicaRecord, type InstallingRecord, type LiveRecord, metadataChecksum, tombstone } from '../records.js'
 import { type LiveReplica, liveReplica, newRecord, type ReplicaState } from '../replica-catalog.js'
@@ -72,11 +72,11 @@ export class RaftSnapshots {
     const flushed = await this.#openFlushed(replicaId, epoch)
     if (flushed !== undefined) return flushed
     return this.#deps.writer.enqueue(async () => {
-      await this.#flusher.flushNow(0, isBackground)
+      await this.#flusher.flushNow(isBackground ? SAFE_POINT_WAIT_MS : 0, isBackground)
       const fresh = await this.#openFlushed(replicaId, epoch)
       if (fresh === undefined) throw new CordilleraError('CLOSED', { detail: 'the replica is being replaced' })
       return fresh
-    })
+    }, isBackground)
   }
 
   /**
