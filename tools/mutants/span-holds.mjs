@@ -66,6 +66,14 @@ export const spanHoldMutants = [
     test: 'packages/timestamps/src/timestamp-client.test',
     title: 'another scan at that timestamp',
   },
+  {
+    name: 'clear-releases-unread-ranges',
+    row: 'rule: a clear holds every key that it has yet to read',
+    file: 'packages/database/src/clear-span.ts',
+    find: 'plan.held.length, unstarted, ',
+    put: 'plan.held.length, ',
+    test: 'packages/database/src/clear-span.test',
+  },
   { name: 'merged-holds-take-the-higher', ...steps, find: 'exact.lowestIn(step)', put: 'exact.highestIn(step)' },
   { name: 'crowded-safe-point-passes-a-hold', ...steps, find: 'other.lowestIn(step)', put: 'other.highestIn(step)' },
 ]

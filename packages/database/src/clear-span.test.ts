@@ -84,17 +84,19 @@ it.each([false, true])('a clear holds what it will read, but not what it deletes
   const parts = bounds.map((end, i) => ({ start: bounds[i - 1] ?? 'a', end }))
   const held: KeySpan[] = [{ start: 'a', end: 'z' }]
   const isHeld = (key: Key) => held.some((span) => spanContains(span, key))
+  const unread = new Set(keys)
   const checked: DatabaseStore = {
     ...store,
     splitByRange: () => [...parts],
     scan: async (plan) => {
       const page = await store.scan(plan)
       await setImmediate()
-      expect(keys.filter((key) => spanContains(plan, key)).every(isHeld)).toBe(true)
+      for (const { key } of page.entries) unread.delete(key)
       return page
     },
     write: (operations) => {
       expect(operations.some(({ key }) => isHeld(key))).toBe(false)
+      expect([...unread].every(isHeld)).toBe(true)
       return store.write(operations)
     },
   }
