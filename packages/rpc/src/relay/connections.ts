@@ -1,13 +1,4 @@
-import {
-  ByteReader,
-  getOrAdd,
-  type Incarnation,
-  isClientId,
-  type Logger,
-  NO_BYTES,
-  NONE,
-  type NodeId,
-} from '@cordillera/base'
+import { ByteReader, type Incarnation, isClientId, type Logger, NO_BYTES, NONE, type NodeId } from '@cordillera/base'
 import { FRAME_HEAD_BYTES, malformed, RecordKind } from '../codec/record.js'
 import type { NodeIdentity, Transport, TransportHandlers } from '../transport-port.js'
 import { LinkMap } from './link-map.js'
@@ -364,7 +355,12 @@ export class Connections {
   }
 
   #peer(node: NodeId): Peer {
-    return getOrAdd(this.#peers, node, () => new Peer(node))
+    let peer = this.#peers.get(node)
+    if (peer === undefined) {
+      peer = new Peer(node)
+      this.#peers.set(node, peer)
+    }
+    return peer
   }
 }
 
