@@ -22,3 +22,8 @@ test('memory for transactions follows the heap and the container, whichever is t
   // Node.js gives a machine with 8 GiB a heap of 2 GiB.
   expect([mibOf(512, 256), mibOf(600, 4_096), mibOf(8_192, 2_048)]).toEqual([64, 100, 896])
 })
+
+test('a small container keeps fewer tables open, because their indexes take memory', () => {
+  const tablesOf = (mib: number) => planMemory(16, { bytes: mib * MIB, heapBytes: 256 * MIB }).engine.maxOpenFiles
+  expect([512, 1_024, 2_048, 65_536].map(tablesOf)).toEqual([256, 512, 1_000, 1_000])
+})

@@ -55,7 +55,7 @@ export function planMemory(memoryMiB: number, available = processMemory()) {
   return {
     replicas: { stateFlushBytes: flushBytes, intentBytesMax: limits.intents },
     state: { memoryBytesMax: limits.memtables },
-    engine: { writeBufferSize: flushBytes, cacheSize: limits.blockCache },
+    engine: { writeBufferSize: flushBytes, cacheSize: limits.blockCache, maxOpenFiles: openTablesMax(available) },
     logCacheBytes: limits.logCache,
     router: routerLimitsWithin(limits.router),
     budgetBytes: limits.clients,
@@ -66,6 +66,14 @@ export function planMemory(memoryMiB: number, available = processMemory()) {
     httpConnectionsMax: Math.floor(available.bytes / (256 * 1024)),
     peerConnectionsMax: Math.floor(available.bytes / (512 * 1024)),
   }
+}
+
+/**
+ * An open table keeps its index in memory, outside the block cache. At 160 KiB each, the indexes
+ * take a twelfth of the memory. Beyond 1,000 tables, LevelDB would need a file descriptor for each.
+ */
+function openTablesMax({ bytes }: ProcessMemory): number {
+  return Math.min(Math.floor(bytes / (2 * MIB)), 1_000)
 }
 
 /** The memory of the container, or else of the machine. */

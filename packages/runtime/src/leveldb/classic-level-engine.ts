@@ -270,7 +270,7 @@ export interface EngineOptions {
   readonly verifiesTables?: boolean | undefined
   readonly logger?: Logger
   /** Defaults to the sizes of `classic-level`. */
-  readonly memory?: { readonly writeBufferSize: number; readonly cacheSize: number }
+  readonly memory?: { readonly writeBufferSize: number; readonly cacheSize: number; readonly maxOpenFiles?: number }
 }
 
 const MIB = 1 << 20
