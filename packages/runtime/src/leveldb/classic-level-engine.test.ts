@@ -32,11 +32,25 @@ it('leaks nothing when an empty batch is abandoned', async () => {
   }
 })
 
-const statsWith = (tables: number) => `Level  Files Size(MB)\n  0 ${tables} 0 0\n  1 50 400 0\n`
+const statsWith = (tables: number) => `Level  Files Size(MB)\n  0 ${tables} 0 0\n  1 2 16 0\n`
 
 it('pauses a batch by its size, and by the tables on level 0', () => {
   expect([0, 5, 6, 11].map((tables) => writePauseMs(statsWith(tables), 64 << 20))).toEqual([0, 0, 500, 3_000])
   expect(writePauseMs(statsWith(7), 4 << 20)).toBe(125)
+})
+
+it('pauses a batch while a deeper level keeps LevelDB from compacting level 0', () => {
+  const pauseMs = (tables: number, ...mibs: number[]) => {
+    const levels = mibs.map((mib, i) => `  ${i + 1} ${Math.ceil(mib / 8)} ${mib} 0\n`)
+    return writePauseMs(`Level  Files Size(MB)\n  0 ${tables} 0 0\n${levels.join('')}`, 32 << 20)
+  }
+  // A large store in good shape, and one that has just merged four tables into level 1.
+  expect(pauseMs(5, 20, 200, 2_000, 20_000, 50_000)).toBe(0)
+  expect(pauseMs(1, 148, 100, 1_000)).toBe(0)
+  // Merging level 0 into level 1 only moves the backlog.
+  expect(pauseMs(0, 20 + 8 * 32)).toBe(pauseMs(8, 20))
+  expect(pauseMs(4, 10, 264, 2_064)).toBe(1_500)
+  expect(pauseMs(11, 10, 100, 1_000, 29_000)).toBe(7_000)
 })
 
 it('holds a large batch back until compactions have caught up', async () => {

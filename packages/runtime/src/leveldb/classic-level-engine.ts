@@ -295,8 +295,10 @@ const SPARE_BATCHES_MAX = 2
 const REUSED_BATCH_BYTES_MIN = 16 * MIB
 /** Smaller batches fill LevelDB's write buffer too slowly to cause frequent compactions. */
 const LARGE_BATCH_BYTES = MIB
-/** A batch of this size or more pauses this long for each further table on level 0. */
+/** A batch of this size or more pauses this long for each further table that awaits compaction. */
 const WRITE_PAUSE = { freeTables: 5, bytes: 32 * MIB, ms: 500 }
+/** Paying off a deep level can take minutes, and the pauses must stay shorter than a request. */
+const BACKLOG_TABLES_MAX = 8
 const PAUSE_STEP_MS = 50
 
 async function openDatabase(directory: string, options: OpenOptions): Promise<Database> {
@@ -345,9 +347,20 @@ export function mergedBytes(stats: string, newTableBytes: number): number {
   return Math.min(total, Math.max(levels[0]! + levels[1]!, Math.ceil(MERGED_TABLES_MAX * largest)))
 }
 
-/** How long a batch waits for compactions, given `leveldb.stats`. */
+/**
+ * How long a batch waits for compactions, given `leveldb.stats`.
+ *
+ * Level n aims at 10^n MiB. While any level has three times that, LevelDB does not compact even a
+ * full level 0. So the bytes beyond twice a level's target count like tables on level 0.
+ */
 export function writePauseMs(stats: string, bytes: number): number {
-  const tables = Number(/^ +0 +(\d+) /m.exec(stats)?.[1] ?? 0)
+  let tables = 0
+  let backlogBytes = 0
+  for (const [, level, files, size] of stats.matchAll(/^ +(\d) +(\d+) +(\d+) /gm)) {
+    if (level === '0') tables = Number(files)
+    else backlogBytes += Math.max(0, Number(size) - 2 * 10 ** Number(level)) * MIB
+  }
+  tables += Math.min(backlogBytes / WRITE_PAUSE.bytes, BACKLOG_TABLES_MAX)
   return Math.max(0, tables - WRITE_PAUSE.freeTables) * Math.min(1, bytes / WRITE_PAUSE.bytes) * WRITE_PAUSE.ms
 }
 
