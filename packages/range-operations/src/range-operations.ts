@@ -2,7 +2,6 @@ import { IdAllocator, SystemTable } from '@cordillera/router'
 import { AbandonedTransactions } from './abandoned-transactions.js'
 import { ExpiredEntries } from './expired-entries.js'
 import { LeaderCalls } from './leader-calls.js'
-import { ManualCompaction } from './manual-compaction.js'
 import type { NodeContext } from './node-context.js'
 import { RangeFinder } from './range-finder.js'
 import { RangeMerging } from './range-merging.js'
@@ -29,7 +28,6 @@ export class RangeOperations {
   readonly recovering: RangeRecovering
   readonly systemRecovering: SystemRecovering
   readonly scrub: RangeScrub
-  readonly compaction: ManualCompaction
   readonly spans: StoredSpans
   readonly #background: readonly { onRound(): void }[]
 
@@ -47,7 +45,6 @@ export class RangeOperations {
     this.merging = new RangeMerging(shared)
     this.replicaChanges = new ReplicaChanges(shared)
     this.scrub = new RangeScrub(shared)
-    this.compaction = new ManualCompaction(deps)
     this.spans = new StoredSpans(deps)
     new LocalSpans(deps)
 

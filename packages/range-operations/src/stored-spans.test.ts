@@ -3,7 +3,7 @@ import type { Span } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
 import { Calls } from '@cordillera/rpc'
 import { beforeEach, describe, expect, it } from 'vitest'
-import { LocalSpans, StoredSpans } from './stored-spans.js'
+import { LocalSpans, type LocalSpansDeps, StoredSpans } from './stored-spans.js'
 
 /** Three nodes hold every range. A span's size is its width in letters times the node id. */
 const RANGES: readonly Span[] = [
@@ -13,17 +13,24 @@ const RANGES: readonly Span[] = [
 ]
 const NODES = [1, 2, 3]
 
+/** The timestamp of every snapshot. */
+const NOW = 7
+
 let clock: ManualClock
 /** The nodes that claim to lead each range. */
 let leaders: NodeId[][]
 let down: NodeId[]
 let compacted: string[]
+let freeBytes: number
+let safePoint: number
 let spans: StoredSpans
 beforeEach(() => {
   clock = new ManualClock()
   leaders = [[1], [2], [1]]
   down = []
   compacted = []
+  freeBytes = 11
+  safePoint = NOW
   const stores = new Map(NODES.map((node) => [node, storeOf(node)]))
   spans = new StoredSpans({
     random: new SeededRandom(1),
@@ -44,11 +51,23 @@ function storeOf(node: NodeId): Calls {
     RANGES.map((descriptor, i) => ({ descriptor, isUsable: leaders[i]!.includes(node) }) as Replica).reverse()
   const width = ({ start, end }: Span): number => end!.charCodeAt(0) - start.charCodeAt(0)
   const state = {
+    compactionBytes: 10,
+    safePoint: { lowestIn: () => safePoint },
     approximateBytes: async (span: Span) => node * width(span),
     compact: async ({ start, end }: Span) => void compacted.push(`${node} ${start}-${end}`),
   }
   const calls = new Calls(node, { isUp: () => false, ask: () => expect.unreachable() })
-  new LocalSpans({ calls, replicas: { replicas }, state })
+  const stores = {
+    canFlush: true,
+    get freeBytes() {
+      return freeBytes
+    },
+  }
+  const snapshots = {
+    open: (_at: 0, _ms: 0, done: (_: unknown, at: number) => void) => done(undefined, NOW),
+    close() {},
+  }
+  new LocalSpans({ calls, clock, replicas: { replicas, stores }, snapshots, state } as unknown as LocalSpansDeps)
   return calls
 }
 
@@ -90,6 +109,19 @@ describe('compact', () => {
     expect(compacted).toHaveLength(6)
   })
 
+  it('is refused if it could fill the disk', async () => {
+    freeBytes = 10
+    await expect(spans.compact({ start: 'b', end: 'p' })).rejects.toMatchObject({ code: 'DISK_FULL' })
+    expect(compacted).toEqual([])
+  })
+
+  it('waits once for a held safe point, but not for ever', async () => {
+    safePoint = NOW - 1
+    const startMs = clock.now()
+    await clock.run(spans.compact({ start: 'b', end: 'p' }))
+    expect([compacted.length, clock.now() - startMs]).toEqual([9, 5_000])
+  })
+
   it('fails if no store is reachable', async () => {
     down = NODES
     await expect(spans.compact({ start: 'b', end: 'p' })).rejects.toMatchObject({ code: 'UNAVAILABLE' })
@@ -98,8 +130,9 @@ describe('compact', () => {
 
 it.each(['bytes', 'compact'])('"%s" refuses malformed spans, and system keys from a client', async (name) => {
   const system = { start: '', end: 'b' }
-  await storeOf(1).onAsk(2, name, system)
-  for (const body of [system, { start: 'b', end: 'a' }, { start: 'a', end: null }, 'a', null]) {
-    await expect(storeOf(1).onAsk(CLIENT_IDS_FROM, name, body)).rejects.toMatchObject({ code: 'BAD_REQUEST' })
+  const request = (span: unknown) => (name === 'bytes' ? span : { span, isFirst: true })
+  await storeOf(1).onAsk(2, name, request(system))
+  for (const span of [system, { start: 'b', end: 'a' }, { start: 'a', end: null }, 'a', null]) {
+    await expect(storeOf(1).onAsk(CLIENT_IDS_FROM, name, request(span))).rejects.toMatchObject({ code: 'BAD_REQUEST' })
   }
 })

@@ -7,11 +7,11 @@ import {
   type NodeId,
   retry,
   Semaphore,
+  sleep,
+  type Version,
 } from '@cordillera/base'
 import { type KeySpan, PREFIXED_KEY_BYTES_MAX, type Span, SYSTEM_SPAN, spansOverlap } from '@cordillera/ranges'
-import type { Replicas } from '@cordillera/replicas'
-import { type Call, type Calls, defineCall, schema } from '@cordillera/rpc'
-import type { StateStore } from '@cordillera/storage'
+import { type Call, defineCall, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { NodeContext } from './node-context.js'
 
@@ -37,11 +37,11 @@ const MEASURE = defineCall({
  * Compacts the node's first range in the span, and replies with the start of its next one. A store
  * therefore stops compacting soon after the caller stops asking.
  */
-export const COMPACT = defineCall({
+const COMPACT = defineCall({
   name: 'compact',
-  request: keySpan,
+  request: v.object({ span: keySpan, isFirst: v.boolean() }),
   reply: v.nullable(v.string()),
-  needs: (span) => ({ access: 'write', ...span }),
+  needs: ({ span }) => ({ access: 'write', ...span }),
   // Other compactions may be queued before this one.
   timeoutMs: 600_000,
 })
@@ -63,6 +63,8 @@ export const PRESPLIT = defineCall({
 export const AWAIT_SPREAD = defineCall({ name: 'await-spread', request: v.null(), ...forAdministrators })
 
 const PAUSE_MS = 50
+/** An open snapshot or a lost quorum can hold the safe point back for much longer. */
+const SAFE_POINT_WAIT_MS = 5_000
 
 /** Measures, compacts and splits key spans across the cluster. Nodes and clients both use it. */
 export class StoredSpans {
@@ -88,15 +90,21 @@ export class StoredSpans {
     })
   }
 
-  /** Rejects with `UNAVAILABLE` if no store could compact the span. */
+  /** Rejects with `DISK_FULL` or `UNAVAILABLE` if no store could compact the span. */
   async compact(span: KeySpan): Promise<void> {
     const asked = Array.from(this.#deps.nodes(), (node) => this.#compactOn(node, span))
     const failures = (await Promise.allSettled(asked)).flatMap((one) => (one.status === 'rejected' ? [one.reason] : []))
     if (failures.length < asked.length) return
     throw (
       failures.find(isDenial) ??
+      failures.find(({ code }) => code === 'DISK_FULL') ??
       new CordilleraError('UNAVAILABLE', { detail: 'no node could compact its data', cause: failures[0] })
     )
+  }
+
+  /** Compacts the node's first range in the span. Returns the start of its next one, if any. */
+  compactStep(node: NodeId, span: KeySpan, isFirst: boolean): Promise<Key | null> {
+    return this.#deps.calls.ask(node, COMPACT, { span, isFirst })
   }
 
   /** Starts a range at each key, and waits for the ranges to spread. Rejects with `UNAVAILABLE`. */
@@ -126,17 +134,13 @@ export class StoredSpans {
 
   async #compactOn(node: NodeId, { start, end }: KeySpan): Promise<void> {
     for (let from = start; from < end; ) {
-      const next = await this.#deps.calls.ask(node, COMPACT, { start: from, end })
+      const next = await this.compactStep(node, { start: from, end }, from === start)
       from = typeof next === 'string' && next > from ? next : end
     }
   }
 }
 
-interface LocalSpansDeps {
-  readonly calls: Calls
-  readonly replicas: Pick<Replicas, 'replicas'>
-  readonly state: Pick<StateStore, 'approximateBytes' | 'compact'>
-}
+export type LocalSpansDeps = Pick<NodeContext, 'calls' | 'clock' | 'replicas' | 'snapshots' | 'state'>
 
 /** Handles the calls of {@link StoredSpans} for this node's store. */
 export class LocalSpans {
@@ -146,7 +150,7 @@ export class LocalSpans {
   constructor(deps: LocalSpansDeps) {
     this.#deps = deps
     deps.calls.handle(MEASURE, (span, from) => this.#measure(authorize(span, from)))
-    deps.calls.handle(COMPACT, (span, from) => this.#compact(authorize(span, from)))
+    deps.calls.handle(COMPACT, ({ span, isFirst }, from) => this.#compact(authorize(span, from), isFirst))
   }
 
   async #measure(span: KeySpan): Promise<MeasuredPart[]> {
@@ -157,15 +161,31 @@ export class LocalSpans {
     return parts.map(({ start, end }, i) => [start, end, sizes[i]!])
   }
 
-  async #compact(span: KeySpan): Promise<Key | null> {
-    const here = Array.from(this.#deps.replicas.replicas(), ({ descriptor }) => descriptor)
+  /** Often the disk is nearly full, and data has just been deleted. */
+  async #compact(span: KeySpan, isFirst: boolean): Promise<Key | null> {
+    const { replicas, state } = this.#deps
+    if (isFirst) await this.#awaitSafePoint(span)
+    if (!replicas.stores.canFlush || replicas.stores.freeBytes <= state.compactionBytes) {
+      throw new CordilleraError('DISK_FULL', { detail: 'a compaction could fill the disk; free some space first' })
+    }
+    const here = Array.from(replicas.replicas(), ({ descriptor }) => descriptor)
       .filter((descriptor) => spansOverlap(span, descriptor))
       .map((descriptor) => within(span, descriptor))
       .sort((a, b) => (a.start < b.start ? -1 : 1))
     const [first, second] = here
     if (first === undefined) return null
-    await this.#compactions.run(() => this.#deps.state.compact(first))
+    await this.#compactions.run(() => state.compact(first))
     return second?.start ?? null
+  }
+
+  /** A deleted value stays on disk until the safe point has passed its deletion. */
+  async #awaitSafePoint(span: KeySpan): Promise<void> {
+    const { clock, snapshots, state } = this.#deps
+    const deadlineMs = clock.now() + SAFE_POINT_WAIT_MS
+    const now = await new Promise<Version>((resolve) => snapshots.open(0, deadlineMs, (_, at) => resolve(at)))
+    if (now === 0) return
+    snapshots.close(now, false)
+    while (state.safePoint.lowestIn(span) < now && clock.now() < deadlineMs) await sleep(clock, PAUSE_MS)
   }
 }
 

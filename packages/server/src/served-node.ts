@@ -29,7 +29,7 @@ export interface ServedNode extends ServedAdmin {
 export interface ServedAdmin {
   readonly access: AccessStore
   readonly health: ServedHealth
-  readonly operations: { readonly compaction: ServedCompaction }
+  readonly operations: { readonly spans: ServedCompaction }
   hasNode(node: NodeId): boolean
   cluster(): Promise<ClusterInfo>
   doctor(): Promise<Diagnosis>
@@ -61,7 +61,7 @@ export interface ServedDiagnostics {
 
 export interface ServedCompaction {
   /** Compacts the node's first range in the span. Returns the start of its next one, if any. */
-  step(node: NodeId, span: { readonly start: Key; readonly end: Key }, isFirst: boolean): Promise<Key | null>
+  compactStep(node: NodeId, span: { readonly start: Key; readonly end: Key }, isFirst: boolean): Promise<Key | null>
 }
 
 export interface MetricInfo {

@@ -1,4 +1,5 @@
-import { cpSync, existsSync, mkdtempSync, rmSync } from 'node:fs'
+import { randomBytes } from 'node:crypto'
+import { cpSync, existsSync, mkdtempSync, readdirSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
@@ -16,6 +17,18 @@ beforeEach(async () => {
 afterEach(async () => {
   await db.close()
   rmSync(root, { recursive: true })
+})
+
+it('frees the space of keys that were cleared just before compactRange', async () => {
+  await db.batch(
+    Array.from({ length: 100 }, (_, i) => ({ type: 'put', key: `k${i}`, value: randomBytes(5e3).toString('hex') })),
+  )
+  await db.compactRange('a', 'z')
+  await db.clear()
+  await db.compactRange('a', 'z')
+  const state = join(db.location, 'state')
+  const tables = readdirSync(state).filter((name) => name.endsWith('.ldb'))
+  expect(tables.reduce((sum, name) => sum + statSync(join(state, name)).size, 0)).toBeLessThan(1e5)
 })
 
 it('can be extended and destroyed like the class of classic-level', async () => {

@@ -95,8 +95,8 @@ export function maintenanceRoutes({ gate, history }: ServerDeps): ApiRoute[] {
       refusals: ['NOT_FOUND', 'DISK_FULL', 'OUTCOME_UNKNOWN'],
       handle: async (request) => {
         const query = request.query
-        const { compaction } = gatewayTo(gate, idOf(request)).operations
-        const next = await compaction.step(idOf(request), spanToCompact(query), query.cursor === undefined)
+        const { spans } = gatewayTo(gate, idOf(request)).operations
+        const next = await spans.compactStep(idOf(request), spanToCompact(query), query.cursor === undefined)
         return next === null ? {} : { cursor: Buffer.from(next, 'latin1').toString('base64url') }
       },
     }),

@@ -69,7 +69,7 @@ export class FakeNode implements ServedNode {
       return { stepMs: 10_000, rows: [''], silent: [], ...columns }
     },
   }
-  readonly operations = { compaction: { step: async () => null } }
+  readonly operations = { spans: { compactStep: async () => null } }
   isOverloaded = (_keys: CallKeys, _kind: CallKind): boolean => false
   readonly load = { operationsWaiting: 0, operationsLeaderless: 0 }
   readonly router: ServedNode['router'] = {
