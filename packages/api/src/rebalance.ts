@@ -1,0 +1,73 @@
+import { type Static, Type } from 'typebox'
+import { Count, type Info, Nullable, StrictObject } from './parameters.js'
+import { SettingsPatchSchema } from './settings.js'
+
+const PLAN_NODES_MAX = 100
+
+const ShareSchema = Type.Object({
+  replicas: Count,
+  leaders: Count,
+  bytes: Type.Number({ description: 'The estimated size of its replicas.' }),
+  load: Type.Number({ description: 'The CPU time of its leaders and followers, in reads per second.' }),
+})
+
+const RebalanceNodeSchema = Type.Object({
+  nodeId: Type.Integer({ description: 'A node that a plan adds gets the next free id.' }),
+  state: Type.Enum(['live', 'down', 'draining', 'decommissioning', 'new']),
+  now: ShareSchema,
+  target: Type.Object(ShareSchema.properties, { description: 'What it will hold when the placement rules rest.' }),
+})
+export type RebalanceNode = Info<typeof RebalanceNodeSchema>
+
+const BlockerSchema = Type.Object({
+  code: Type.String({
+    description: 'For example `paused`, `node-down`, `no-quorum`, `too-few-nodes` or `disk-space`.',
+  }),
+  detail: Type.String({ description: 'What is wrong, and what to do.' }),
+})
+export type RebalanceBlocker = Info<typeof BlockerSchema>
+
+const forecast = {
+  nodes: Type.Array(RebalanceNodeSchema),
+  moves: Type.Integer({ description: 'Replicas that have yet to be copied or removed.' }),
+  bytes: Type.Number({ description: 'The estimated size of those copies.' }),
+  transfers: Type.Integer({ description: 'Leaderships that have yet to move.' }),
+  bytesPerSec: Type.Number({ description: 'The expected rate of all copies together: `bytes` in `durationMs`.' }),
+  durationMs: Type.Number({ description: 'The estimated time that this work needs, once nothing blocks it.' }),
+  isRateMeasured: Type.Boolean({ description: 'false: the driver has timed no copy yet, and assumes 32 MiB/s.' }),
+  isComplete: Type.Boolean({ description: 'false: the forecast reached its limit, so more work may follow.' }),
+  blockers: Type.Array(BlockerSchema),
+}
+
+/** `GET /v1/admin/rebalance` */
+export type RebalanceStatus = Info<typeof RebalanceStatusSchema>
+export const RebalanceStatusSchema = Type.Object({
+  balanced: Type.Boolean({ description: 'No work is left, and no replica or leader is missing.' }),
+  pause: Nullable(
+    Type.Object({ until: Nullable(Type.String(), 'ISO 8601. Null if it lasts until it is resumed.') }),
+    'Null unless rebalancing is paused.',
+  ),
+  ...forecast,
+  movesDone: Type.Integer({ description: 'Since the cluster was last balanced, or the placement driver moved.' }),
+  bytesDone: Type.Number({ description: 'The estimated size of those moves.' }),
+  stalledMs: Type.Number({ description: 'How long work has been left without progress. 0 during a pause.' }),
+})
+
+/** The body of `POST /v1/admin/rebalance/plan` */
+export type RebalancePlanRequest = Static<typeof RebalancePlanRequestSchema>
+export const RebalancePlanRequestSchema = StrictObject({
+  add: Type.Optional(Type.Integer({ minimum: 0, maximum: PLAN_NODES_MAX, description: 'How many nodes join.' })),
+  locality: Type.Optional(
+    Type.String({ description: 'Of the nodes that join. By default each joins the zone with the fewest nodes.' }),
+  ),
+  remove: Type.Optional(
+    Type.Array(Type.Integer({ minimum: 1 }), { maxItems: PLAN_NODES_MAX, description: 'Nodes to decommission.' }),
+  ),
+  set: Type.Optional(SettingsPatchSchema),
+})
+
+export type RebalancePlan = Info<typeof RebalancePlanSchema>
+export const RebalancePlanSchema = Type.Object({
+  feasible: Type.Boolean({ description: 'false if the change cannot work. `blockers` says why.' }),
+  ...forecast,
+})
