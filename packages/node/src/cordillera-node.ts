@@ -355,6 +355,7 @@ export class CordilleraNode {
     this.#heartbeats = new Heartbeats({
       ...cluster,
       loop: this.#utilization,
+      space: this.#space,
       onAnswer: (answer) => this.#onHeartbeatAnswer(answer),
     })
     this.#served = new ServedRanges(cluster)

@@ -319,6 +319,7 @@ export class DriverTerm {
       isUnhealthy: !stores.isHealthy(nodeId),
       utilization: this.#index.utilizationOf(nodeId),
       isGateway: this.#index.isGateway(nodeId),
+      disk: this.#index.diskOf(nodeId),
     }))
     const underWay = new Map(this.#planning)
     const copied = new Set<RangeId>()

@@ -21,19 +21,16 @@ const UNKNOWN_LOAD = { isLoadKnown: false, readsPerSec: 0, writesPerSec: 0, load
 export class ClusterIndex {
   readonly #order = new DescriptorCache()
   readonly #ranges = new Map<RangeId, IndexedRange>()
-  readonly #beats = new Map<
-    NodeId,
-    Pick<Heartbeat, 'sequence' | 'loadDrift' | 'utilization' | 'isGateway'> & { readonly atMs: number }
-  >()
+  readonly #beats = new Map<NodeId, Omit<Heartbeat, 'isFull' | 'ranges'> & { readonly atMs: number }>()
   readonly #inherited = new InheritedLoads()
   changes = 0
 
   /** Returns false after a gap in the sequence. The node must then send a full heartbeat. */
   onHeartbeat(nodeId: NodeId, heartbeat: Heartbeat, nowMs: number): boolean {
-    const { sequence, isFull, ranges, loadDrift, utilization, isGateway } = heartbeat
+    const { isFull, ranges, ...figures } = heartbeat
     const known = this.#beats.get(nodeId)
-    if (!isFull && known?.sequence !== sequence - 1) return false
-    this.#beats.set(nodeId, { sequence, loadDrift, utilization, isGateway, atMs: nowMs })
+    if (!isFull && known?.sequence !== figures.sequence - 1) return false
+    this.#beats.set(nodeId, { ...figures, atMs: nowMs })
     for (const beat of ranges) this.#learn(nodeId, beat, nowMs)
     return true
   }
@@ -48,6 +45,10 @@ export class ClusterIndex {
 
   isGateway(nodeId: NodeId): boolean {
     return this.#beats.get(nodeId)?.isGateway === true
+  }
+
+  diskOf(nodeId: NodeId): Heartbeat['disk'] {
+    return this.#beats.get(nodeId)?.disk
   }
 
   get(rangeId: RangeId): IndexedRange | undefined {

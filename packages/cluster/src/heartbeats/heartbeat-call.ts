@@ -2,7 +2,7 @@ import type { Incarnation, NodeId, Term } from '@cordillera/base'
 import { type Descriptor, encodeDescriptor, spanContains } from '@cordillera/ranges'
 import { defineCall, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
-import type { LoadSplit } from '../rules/cluster-picture.js'
+import type { DiskPicture, LoadSplit } from '../rules/cluster-picture.js'
 
 /** A leader's report on one range. `RangePicture` explains the shared fields. */
 export interface RangeReport {
@@ -35,6 +35,7 @@ export interface Heartbeat {
   readonly utilization: number
   /** See `NodePicture.isGateway`. */
   readonly isGateway?: boolean | undefined
+  readonly disk?: DiskPicture | undefined
 }
 
 const { amount } = schema
@@ -84,6 +85,7 @@ export const HEARTBEAT = defineCall({
     loadDrift: v.pipe(amount, v.finite()),
     utilization: v.pipe(amount, v.maxValue(1)),
     isGateway: v.optional(v.boolean()),
+    disk: v.optional(v.object({ capacityBytes: amount, freeBytes: amount })),
   }),
   encodeRequest: (heartbeat, protocol) => ({
     ...heartbeat,

@@ -44,6 +44,7 @@ function startedHeartbeats(loads: Map<number, Load>) {
     state: { sizeOf } as unknown as StateStore,
     load: load as unknown as LoadMeter,
     loop: { utilization: 0 },
+    space: {},
     calls,
     clock,
     logger: silentLogger,

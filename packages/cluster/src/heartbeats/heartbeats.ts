@@ -14,7 +14,7 @@ import { type Descriptor, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { Replica, Replicas } from '@cordillera/replicas'
 import type { Calls } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
-import { HEARTBEAT, type HeartbeatAnswer, type RangeReport } from './heartbeat-call.js'
+import { HEARTBEAT, type Heartbeat, type HeartbeatAnswer, type RangeReport } from './heartbeat-call.js'
 import type { LoadMeter } from './load-meter.js'
 import type { UtilizationMeter } from './utilization-meter.js'
 
@@ -24,6 +24,7 @@ export interface HeartbeatsDeps {
   readonly state: StateStore
   readonly load: LoadMeter
   readonly loop: Pick<UtilizationMeter, 'utilization'>
+  readonly space: Pick<Heartbeat, 'disk'>
   readonly calls: Calls
   readonly finder: Pick<RangeFinder, 'nodesOf'>
   readonly clock: Clock
@@ -114,6 +115,7 @@ export class Heartbeats {
       loadDrift: this.#loadDrift(),
       utilization,
       isGateway: this.#deps.load.isGateway,
+      disk: this.#deps.space.disk,
     }
     const answer = await calls.ask(driver, HEARTBEAT, heartbeat)
     if (answer.resync) this.#driver = 0

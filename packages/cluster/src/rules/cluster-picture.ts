@@ -34,6 +34,14 @@ export interface NodePicture extends OnMachine {
   readonly utilization: number
   /** Its own router accepts about as many operations as its leaders serve, or more. */
   readonly isGateway?: boolean
+  /** Absent until it is measured, or if the disk is unlimited. Siblings share one disk. */
+  readonly disk?: DiskPicture | undefined
+}
+
+/** Both figures leave out the store's reserve, so a disk with no free bytes is nearly full. */
+export interface DiskPicture {
+  readonly capacityBytes: number
+  readonly freeBytes: number
 }
 
 export interface RangePicture {
@@ -65,6 +73,8 @@ export interface LoadSplit {
 
 export interface PlacementSettings {
   readonly placementEnabled: boolean
+  /** The rest of a pause of rebalancing: 0 without one, and infinite if it has no end. */
+  readonly pausedForMs: number
   /** The desired replication factor; see `effectiveReplicas`. */
   readonly replicas: number
   readonly rangeSplitBytes: number
@@ -98,6 +108,7 @@ export interface PlacementSettings {
 
 export const defaultPlacementSettings: PlacementSettings = {
   placementEnabled: true,
+  pausedForMs: 0,
   replicas: 3,
   rangeSplitBytes: 64 << 20,
   rangeMergeBytes: 16 << 20,

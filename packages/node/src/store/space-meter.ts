@@ -14,6 +14,8 @@ export interface SpaceMeterDeps {
 
 /** Measures free space, one call at a time so that calls do not pile up on a stalled disk. */
 export class SpaceMeter {
+  /** For the placement rules, without the reserve. Undefined for an unlimited disk. */
+  disk: { readonly capacityBytes: number; readonly freeBytes: number } | undefined
   readonly #deps: SpaceMeterDeps
   readonly #ballast: Ballast
   readonly #measuring = new Semaphore(1)
@@ -35,9 +37,12 @@ export class SpaceMeter {
 
   async #read(): Promise<void> {
     const { ports, stores, isClosed } = this.#deps
-    const freeBytes = await ports.logDisk.freeBytes()
+    const [freeBytes, sizeBytes] = await Promise.all([ports.logDisk.freeBytes(), ports.logDisk.sizeBytes()])
     if (isClosed()) return
     stores.onFreeBytes(freeBytes, this.#ballast.bytes)
     this.#ballast.onMeasured()
+    const usable = (bytes: number): number => Math.max(0, bytes - stores.shortBytes)
+    const isLimited = Number.isFinite(sizeBytes)
+    this.disk = isLimited ? { capacityBytes: usable(sizeBytes), freeBytes: usable(freeBytes) } : undefined
   }
 }
