@@ -18,6 +18,7 @@ import {
   rangeSplit,
   rangeTransferLeader,
 } from './range-commands.js'
+import { addRebalanceCommands } from './rebalance-commands.js'
 import { scrub } from './scrub-command.js'
 import { settingsSet, settingsShow } from './settings-commands.js'
 import { upgradeCommand, upgradeStatus } from './upgrade-commands.js'
@@ -36,6 +37,7 @@ export function addClusterCommands(program: Command, addTo: (parent: Command) =>
   addWaitCommand(add)
   addNodes(group('node', 'list, drain and remove nodes'))
   addRanges(group('range', 'list, split, merge, move and recover ranges'))
+  addRebalanceCommands(group('rebalance', 'plan, watch and pause rebalancing'))
   addOperators(group('operator', 'show running and recent changes of placement'))
   addSettings(group('settings', 'show and change cluster settings'))
   addUpgrade(group('upgrade', 'follow, hold and finalize a rolling upgrade'))

@@ -16,6 +16,8 @@ export interface CommandIo {
   /** For an endless command that only prints. Others go on, and their output is dropped. */
   exitWhenOutputCloses?(): void
   err(text: string): void
+  /** The width of standard error, if that is a terminal. */
+  errColumns?(): number | undefined
 }
 
 export interface Output {

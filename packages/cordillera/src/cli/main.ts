@@ -24,6 +24,7 @@ void runProgram(process.argv.slice(2), {
     exitsWithOutput = true
   },
   err: (text) => void process.stderr.write(text),
+  errColumns: () => (process.env.TERM === 'dumb' ? undefined : process.stderr.columns),
 }).then((status) => {
   process.exitCode = status
 })

@@ -1,8 +1,18 @@
-import type { OperatorInfo } from '@cordillera/api'
-import { CordilleraError, type ErrorCode, errorKinds, isInterruption, retry } from '@cordillera/base'
+import type { OperatorInfo, RebalanceStatus } from '@cordillera/api'
+import {
+  CordilleraError,
+  type ErrorCode,
+  errorKinds,
+  ignoreCoded,
+  isInterruption,
+  retry,
+  roughDuration,
+} from '@cordillera/base'
 import { messageOf, SystemClock, systemRandom } from '@cordillera/runtime'
 import { jsonBody, withRemedy } from './api-client.js'
 import { type CommandContext, parseId, show } from './command-context.js'
+import { type ProgressBar, progressBar } from './progress-lines.js'
+import { counted, REBALANCE_PATH } from './rebalance-commands.js'
 import { type Cell, formatFields, formatTable } from './table.js'
 
 export function operatorList(context: CommandContext): Promise<void> {
@@ -36,7 +46,8 @@ export async function runOperator(
   const request = { method: 'POST', ...jsonBody(command.body ?? {}) }
   const remedy = command.isRepeatable === false ? RETRY_IS_UNSAFE : RETRY_IS_SAFE
   const initial = await withRemedy(remedy, () => client.json<OperatorResponse>(command.target, request))
-  const answer = flags.wait === false ? initial : await follow(context, initial)
+  const bar = progressBar(context)
+  const answer = flags.wait === false ? initial : await follow(context, initial, bar).finally(bar.clear)
   throwIfFailed(answer.operator)
   print(answer, formatOperators([answer.operator]))
 }
@@ -52,27 +63,41 @@ interface OperatorResponse {
 
 /** Duration of one long poll. The API allows up to a minute. */
 const WAIT_MS = 30_000
+const REDRAW_MS = 1_000
 /** Enough retries to outlast an election or a restart. */
 const FAILURES_MAX = 10
 const FAILURE_PAUSE_MS = 500
 
-async function follow(context: CommandContext, initial: OperatorResponse): Promise<OperatorResponse> {
-  const { client, isJson, io } = context
+async function follow(context: CommandContext, initial: OperatorResponse, bar: ProgressBar): Promise<OperatorResponse> {
+  const { client, isJson } = context
   const { operatorId, kind } = initial.operator
-  const target = `/v1/admin/operators/${operatorId}?wait=true&timeoutMs=${WAIT_MS}`
+  const hasBar = !isJson && (kind === 'drain' || kind === 'decommission')
+  const target = `/v1/admin/operators/${operatorId}?wait=true&timeoutMs=${hasBar ? REDRAW_MS : WAIT_MS}`
   const host = { clock: new SystemClock(), random: systemRandom() }
   let answer = initial
-  let lastStep = ''
   while (answer.operator.state === 'running') {
     const { step } = answer.operator
-    if (!isJson && step !== lastStep) io.err(`operator ${operatorId} (${kind}): ${step}\n`)
-    lastStep = step
+    const work = hasBar ? await workOf(context, answer.operator).catch(ignoreCoded) : undefined
+    // Without figures, or without progress, the step says what the operator waits for.
+    if (work?.isMoving !== true) bar.note(`operator ${operatorId} (${kind}): ${step}`)
+    if (work !== undefined) bar.update(work)
     let failures = 0
     const on = (error: unknown) => ++failures < FAILURES_MAX && isInterruption(error)
     const polled = retry(host, { pauseMs: FAILURE_PAUSE_MS, on }, () => client.json<OperatorResponse>(target))
     answer = await polled.catch((error) => Promise.reject(pollingError(operatorId, error)))
   }
   return answer
+}
+
+/** Counts all nodes in the same state, because a machine's processes leave together. */
+async function workOf({ client }: CommandContext, { kind, nodeId }: OperatorInfo) {
+  const { nodes, blockers, durationMs, stalledMs } = await client.json<RebalanceStatus>(REBALANCE_PATH)
+  const [state, noun] = kind === 'drain' ? (['draining', 'leader'] as const) : (['decommissioning', 'replica'] as const)
+  const leaving = nodes.filter((node) => node.nodeId === nodeId || node.state === state)
+  const left = leaving.reduce((sum, { now }) => sum + now[`${noun}s`], 0)
+  const isMoving = blockers.length === 0 && stalledMs < WAIT_MS
+  const time = isMoving && kind === 'decommission' ? `, about ${roughDuration(durationMs)}` : ''
+  return { left, text: `${counted(left, noun)} left${time}`, isMoving }
 }
 
 function pollingError(operatorId: number, error: unknown): CordilleraError {

@@ -16,7 +16,7 @@ import {
   startSettings,
   version,
 } from '@cordillera/runtime'
-import { Command, CommanderError } from 'commander'
+import { Command, CommanderError, Option } from 'commander'
 import { ApiClient } from './api-client.js'
 import { addBackupCommands } from './backup-program.js'
 import { addCertCommands } from './cert-commands.js'
@@ -76,7 +76,10 @@ export function buildProgram(io: CommandIo): Command {
   const show = addTo(cert)('show [DIR]', 'list certificates and their expiry dates', certShow)
   show.option('--cluster', 'show what each node uses and trusts')
   // These come last, so that the help begins with a command's own options.
-  for (const command of clusterCommands) addOptions(command, clientSettings)
+  for (const command of clusterCommands) {
+    const json = new Option('--json', 'print JSON; the same as --output json').conflicts('output')
+    addOptions(command, clientSettings).addOption(json)
+  }
   return program
 }
 
@@ -111,7 +114,12 @@ function contextOf(command: Command, io: CommandIo): CommandContext {
   const flags: CommandFlags = command.opts()
   const { endpoint, tlsDir, tokenFile, output } = readSettings(clientSettings, flags, io)
   const client = new ApiClient(endpoint, tlsDir, tokenFile)
-  return { client, args: command.processedArgs.flat(), flags, ...outputOf(io, output === 'json') }
+  return {
+    client,
+    args: command.processedArgs.flat(),
+    flags,
+    ...outputOf(io, flags.json === true || output === 'json'),
+  }
 }
 
 function addOptions(command: Command, table: SettingTable): Command {

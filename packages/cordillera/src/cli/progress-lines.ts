@@ -1,11 +1,15 @@
 import type { Progress } from '@cordillera/backup'
 import { mebibytes, roughDuration } from '@cordillera/base'
 import type { Output } from './command-context.js'
-import { entriesText } from './table.js'
+import { cellText, entriesText } from './table.js'
 
 const FIRST_LINE_MS = 1_000
 /** Lines become rarer, so that a log of several hours stays readable. */
 const PAUSE_MS_MAX = 30_000
+const BAR_WIDTH = 20
+const CLEAR_LINE = '\r\x1b[K'
+
+const pauseAfter = (elapsedMs: number): number => Math.min(PAUSE_MS_MAX, Math.max(FIRST_LINE_MS, elapsedMs / 5))
 
 /** Prints the progress of one step to standard error, with its rate and the time left. */
 export function progressLines({ io, isJson }: Output, step: string, now = () => performance.now()) {
@@ -19,7 +23,7 @@ export function progressLines({ io, isJson }: Output, step: string, now = () => 
     }
     if (nowMs < dueMs) return
     const elapsedMs = nowMs - first.atMs
-    dueMs = nowMs + Math.min(PAUSE_MS_MAX, Math.max(FIRST_LINE_MS, elapsedMs / 5))
+    dueMs = nowMs + pauseAfter(elapsedMs)
     const bytesPerSec = Math.round((1_000 * (bytes - first.bytes)) / elapsedMs)
     const leftMs =
       totalBytes === undefined || bytesPerSec === 0 ? null : Math.round((1_000 * (totalBytes - bytes)) / bytesPerSec)
@@ -27,4 +31,48 @@ export function progressLines({ io, isJson }: Output, step: string, now = () => 
     const text = `${step}: ${entriesText(entries)}, ${mebibytes(bytes)}, ${mebibytes(bytesPerSec)}/s, ${left}`
     io.err(`${isJson ? JSON.stringify({ step, entries, bytes, bytesPerSec, leftMs }) : text}\n`)
   }
+}
+
+interface Work {
+  /** `left` and `done` have any one unit. `done` includes work from before the command began. */
+  readonly left: number
+  readonly done?: number
+  readonly text: string
+}
+
+export type ProgressBar = ReturnType<typeof progressBar>
+
+/** Redraws a bar on a terminal, and prints plain lines elsewhere. With JSON, it prints nothing. */
+export function progressBar({ io, isJson }: Output, now = () => performance.now()) {
+  const startMs = now()
+  let [total, dueMs, isDrawn] = [0, startMs, false]
+  let printedNotes: readonly string[] = []
+  /** Call this before any other output. */
+  function clear(): void {
+    if (isDrawn) io.err(CLEAR_LINE)
+    isDrawn = false
+  }
+  /** Prints the notes that the last call did not have, each on a line of its own. */
+  function note(...notes: readonly string[]): void {
+    clear()
+    for (const text of notes) if (!isJson && !printedNotes.includes(text)) io.err(`${cellText(text)}\n`)
+    printedNotes = notes
+  }
+  function update({ left, done = 0, text }: Work): void {
+    if (isJson) return
+    clear()
+    total = Math.max(total, done + left)
+    const share = total === 0 ? 0 : (total - left) / total
+    const line = `${Math.floor(100 * share)} %, ${text}`
+    const columns = io.errColumns?.()
+    if (columns) {
+      // A line that wraps cannot be redrawn.
+      io.err(`[${'#'.repeat(Math.floor(BAR_WIDTH * share)).padEnd(BAR_WIDTH, '.')}] ${line}`.slice(0, columns - 1))
+      isDrawn = true
+    } else if (now() >= dueMs) {
+      dueMs = now() + pauseAfter(now() - startMs)
+      io.err(`${line}\n`)
+    }
+  }
+  return { update, note, clear }
 }

@@ -20,6 +20,11 @@ export async function settingsSet(context: CommandContext): Promise<void> {
   await withRemedy(RETRY_IS_SAFE, () => show(context, TARGET, format, request))
 }
 
+/** Parses `name=value` pairs. */
+export async function settingsPatch(client: ApiClient, pairs: readonly string[]): Promise<object> {
+  return patchOf(pairs, await fetchSchemas(client))
+}
+
 interface SettingSchema {
   readonly description?: string
   readonly type?: string

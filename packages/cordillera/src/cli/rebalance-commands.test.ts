@@ -1,0 +1,94 @@
+import type { RebalanceStatus } from '@cordillera/api'
+import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
+import { FakeNode, json, problem } from '../testing/fake-node.js'
+import { type CommandIo, outputOf } from './command-context.js'
+import { progressBar } from './progress-lines.js'
+
+const node = new FakeNode()
+beforeAll(() => node.listen())
+afterAll(() => node.close())
+beforeEach(() => node.forget())
+
+const MIB = 2 ** 20
+const share = (replicas: number) => ({ replicas, leaders: 2, bytes: replicas * MIB, load: 0.4 })
+const busy: RebalanceStatus = {
+  balanced: false,
+  pause: null,
+  nodes: [
+    { nodeId: 1, state: 'live', now: share(6), target: share(9) },
+    { nodeId: 2, state: 'decommissioning', now: share(3), target: share(0) },
+  ],
+  moves: 3,
+  bytes: 3 * MIB,
+  transfers: 0,
+  bytesPerSec: MIB,
+  durationMs: 3_000,
+  isRateMeasured: true,
+  isComplete: true,
+  blockers: [],
+  movesDone: 1,
+  bytesDone: MIB,
+  stalledMs: 0,
+}
+const blockers = [{ code: 'node-down', detail: 'node 3 is down' }]
+
+it('rebalance status shows the work, the blockers and the targets', async () => {
+  const status = { ...busy, pause: { until: 'noon' }, blockers }
+  node.answer = json(status)
+  const { out } = await node.run(['rebalance', 'status'])
+  expect(out).toMatch(/^BALANCED +no\npaused +until noon\n.*\nleft +3 moves \(3 MiB\).*\n.*about 3 s at 1 MiB\/s\n/)
+  expect(out).toMatch(/\nnode-down: node 3 is down\n.* 1 +live +6 -> 9 +2 +6 MiB -> 9 MiB +0\n/s)
+  expect(JSON.parse((await node.run(['rebalance', 'status', '--json'])).out)).toEqual(status)
+  expect((await node.run(['rebalance', 'status', '--json', '-o', 'table'])).err).toContain('CONFIG_INVALID')
+})
+
+it('rebalance plan sends the change, and exits with 2 if it cannot work', async () => {
+  const components = { schemas: { ClusterSettings: { properties: { replicas: { type: 'integer' } } } } }
+  node.answer = json({ ...busy, feasible: false, blockers, components })
+  const { status, out } = await node.run('rebalance plan --add 2 --remove 1 --remove 3 --set replicas=5'.split(' '))
+  expect(JSON.parse(node.received.at(-1)!.body)).toEqual({ add: 2, remove: [1, 3], set: { replicas: 5 } })
+  expect([status, out]).toEqual([2, expect.stringMatching(/^FEASIBLE +no\n\nnode-down: /)])
+  expect((await node.run(['rebalance', 'plan', '--remove', 'x'])).err).toMatch(/CONFIG_INVALID: --remove/)
+})
+
+it('wait balanced reports progress, and outlasts a move of the driver', async () => {
+  const answers = [json(busy), problem(503, 'UNAVAILABLE'), json({ ...busy, balanced: true })]
+  node.answer = (res, req) => answers.shift()!(res, req)
+  expect(await node.run(['wait', 'balanced'])).toEqual({
+    status: 0,
+    out: 'balanced\n',
+    err: '25 %, 3 moves (3 MiB), 0 leader transfers left, about 3 s\nthe detail\n',
+  })
+})
+
+it('wait balanced names the blockers when it gives up', async () => {
+  node.answer = json({ ...busy, blockers })
+  const { status, err } = await node.run(['wait', 'balanced', '--timeout', '0', '--json'])
+  expect([status, err]).toEqual([1, expect.stringMatching(/^cordillera: .*not balanced: 3 moves.*; node 3 is down/)])
+})
+
+it.each([
+  ['the replicas that are left', json(busy), '0 %, 3 replicas left, about 3 s\n'],
+  ['only its step while there is no status', problem(503, 'UNAVAILABLE'), 'operator 7 (decommission): begun\n'],
+])('a decommission shows %s', async (_, status, err) => {
+  const operator = { operatorId: 7, kind: 'decommission', nodeId: 2, state: 'running', step: 'begun' }
+  const answers = [json({ operator }), status, json({ operator: { ...operator, state: 'done' } })]
+  node.answer = (res, req) => answers.shift()!(res, req)
+  expect(await node.run(['node', 'decommission', '2'])).toMatchObject({ status: 0, err })
+})
+
+it('on a terminal, the bar fits its line, prints a note once, and leaves nothing behind', () => {
+  let err = ''
+  const io = { err: (text: string) => (err += text), errColumns: () => 32 } as unknown as CommandIo
+  const bar = progressBar(outputOf(io, false))
+  for (const left of [4, 1]) {
+    bar.note('slow')
+    bar.update({ left, text: 'a long text' })
+  }
+  bar.clear()
+  expect(err.split('\r\x1b[K')).toEqual([
+    'slow\n[....................] 0 %, a l',
+    '[###############.....] 75 %, a ',
+    '',
+  ])
+})
