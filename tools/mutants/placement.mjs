@@ -23,6 +23,14 @@ export const placementMutants = [
     test: 'packages/cluster/src/rules/decide.test',
   },
   {
+    name: 'shed-until-space-returns',
+    row: '32: a balanced cluster keeps moving replicas or leaders',
+    file: 'packages/cluster/src/rules/disks.ts',
+    find: 'isAbove(OVERFULL, disk, 0, disk.releasedBytes)',
+    put: 'isAbove(OVERFULL, disk, 0, 0)',
+    test: 'packages/cluster/src/rules/disks',
+  },
+  {
     name: 'balance-without-tolerance',
     row: '32: a balanced cluster keeps moving replicas or leaders',
     file: 'packages/cluster/src/rules/bands.ts',

@@ -19,6 +19,7 @@ import { injectIntoLog, SmallDisk, whyNoTracing } from './disk-faults.mjs'
 
 const MIB = 1 << 20
 const RESERVE_MIB = 64
+const DEFAULT_RESERVE_MIB = 256
 /** Two log segments alone take 128 MiB. */
 const DISK_MIB = 320
 
@@ -41,13 +42,15 @@ class Trial {
     this.written = 0
   }
 
-  /** @param {string} name @param {{ small?: boolean }} [options] */
-  static async begin(name, { small = false } = {}) {
+  /** @param {string} name @param {{ small?: boolean, nodes?: number }} [options] */
+  static async begin(name, { small = false, nodes = 3 } = {}) {
     const directory = join(scratch, name)
     mkdirSync(directory)
-    const disks = small ? [1, 2, 3].map((i) => new SmallDisk(join(directory, `node-${i}`), DISK_MIB)) : []
-    const flags = ['--disk-reserve-mib', String(small ? RESERVE_MIB : 1)]
-    const cluster = await LocalCluster.create({ directory, nodes: 3, initialRanges: 12, flags })
+    // Beside three ordinary disks, one is small.
+    const sizes = !small ? [] : nodes === 3 ? [DISK_MIB, DISK_MIB, DISK_MIB] : [4 * DISK_MIB]
+    const disks = sizes.map((size, i) => new SmallDisk(join(directory, `node-${i + 1}`), size))
+    const flags = ['--disk-reserve-mib', String(!small ? 1 : nodes === 3 ? RESERVE_MIB : DEFAULT_RESERVE_MIB)]
+    const cluster = await LocalCluster.create({ directory, nodes, initialRanges: 12, flags })
     const trial = new Trial(cluster, disks)
     try {
       await cluster.start()
@@ -266,6 +269,40 @@ async function fullDisks(trial) {
 }
 
 /**
+ * Another program takes most of one disk. The node sheds replicas, and they stay away.
+ *
+ * @param {Trial} trial
+ */
+async function oneSmallDisk(trial) {
+  const [[disk], [node]] = [trial.disks, trial.nodes]
+  if (disk === undefined || node === undefined) throw new Error('expected a disk')
+  const value = randomBytes(192 << 10).toString('base64')
+  for (let i = 0; i < 720; i++) {
+    const { status } = await trial.request(1, 'PUT', `${keyAtFraction(((i % 12) + 0.5) / 12)}-big-${i}`, value)
+    expect(status === 204, `a put returned ${status}`)
+  }
+  const replicas = async () => (await node.metrics()).get('cordillera_replicas') ?? 0
+  const hasShed = async () => JSON.stringify(await node.json('/v1/admin/operators')).includes('disk-space:')
+  // The rules count a range's bytes once they are flushed.
+  await pause(15_000)
+  expect(!(await hasShed()), 'a disk with room shed replicas')
+  const before = await replicas()
+  disk.fill((DEFAULT_RESERVE_MIB + 20) * MIB)
+  await trial.until(async () => (await hasShed()) && (await replicas()) < before, 60_000, 'the node sheds a replica')
+  let left = before
+  // Longer than the driver counts the space of departed replicas as free.
+  for (let round = 0; round < 30; round++) {
+    await pause(5_000)
+    expectAll(await trial.put(1), 204, 8_000)
+    const now = await replicas()
+    expect(now <= left, 'a replica came back')
+    left = now
+  }
+  expect(left >= before / 2, `the node kept only ${left} of ${before} replicas`)
+  return `kept ${left} of ${before} replicas; ${await trial.checkAcknowledged()}`
+}
+
+/**
  * Fills the disks with values, restarts all nodes, and frees space by deleting.
  *
  * @param {Trial} trial
@@ -350,7 +387,7 @@ async function row(row, name, why, run) {
 
 /**
  * @param {string} name
- * @param {{ small?: boolean }} options
+ * @param {{ small?: boolean, nodes?: number }} options
  * @param {(trial: Trial) => Promise<string>} act
  */
 async function withCluster(name, options, act) {
@@ -383,6 +420,8 @@ try {
   await row('24', 'disks are full', noSmallDisks, () => withCluster('out', { small: true }, completelyFullDisks))
   const ofValues = 'disks are full of values'
   await row('24', ofValues, noSmallDisks, () => withCluster('values', { small: true }, disksFullOfValues))
+  const mixed = { small: true, nodes: 4 }
+  await row('24', 'one disk is small', noSmallDisks, () => withCluster('small', mixed, oneSmallDisk))
   await row('25', 'a log is corrupted', undefined, () => processTest('test/repair.test.ts', 'damaged'))
   await row('26', 'an old image', undefined, () => processTest('test/directory.test.ts', 'older'))
 } finally {

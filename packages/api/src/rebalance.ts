@@ -3,6 +3,7 @@ import { Count, type Info, Nullable, StrictObject } from './parameters.js'
 import { SettingsPatchSchema } from './settings.js'
 
 const PLAN_NODES_MAX = 100
+const PAUSE_MS_MAX = 30 * 24 * 3_600_000
 
 const ShareSchema = Type.Object({
   replicas: Count,
@@ -39,14 +40,24 @@ const forecast = {
   blockers: Type.Array(BlockerSchema),
 }
 
-/** `GET /v1/admin/rebalance` */
-export type RebalanceStatus = Info<typeof RebalanceStatusSchema>
-export const RebalanceStatusSchema = Type.Object({
-  balanced: Type.Boolean({ description: 'No work is left, and no replica or leader is missing.' }),
+/** The body of `POST /v1/admin/rebalance/pause` */
+export const PauseRequestSchema = StrictObject({
+  durationMs: Type.Optional(Type.Integer({ minimum: 1_000, maximum: PAUSE_MS_MAX, description: 'Default: no end.' })),
+})
+
+export type PauseState = Info<typeof PauseStateSchema>
+export const PauseStateSchema = Type.Object({
   pause: Nullable(
     Type.Object({ until: Nullable(Type.String(), 'ISO 8601. Null if it lasts until it is resumed.') }),
     'Null unless rebalancing is paused.',
   ),
+})
+
+/** `GET /v1/admin/rebalance` */
+export type RebalanceStatus = Info<typeof RebalanceStatusSchema>
+export const RebalanceStatusSchema = Type.Object({
+  balanced: Type.Boolean({ description: 'No work is left, and no replica or leader is missing.' }),
+  ...PauseStateSchema.properties,
   ...forecast,
   movesDone: Type.Integer({ description: 'Since the cluster was last balanced, or the placement driver moved.' }),
   bytesDone: Type.Number({ description: 'The estimated size of those moves.' }),

@@ -325,7 +325,7 @@ export class CordilleraNode {
     this.#storeGossip = new StoreGossip(core)
     this.#intentGossip = new IntentGossip(core)
     this.#replicatedIndexes = new ReplicatedIndexes(calls, replicas)
-    this.#space = new SpaceMeter({ ...core, ports, isClosed: () => this.#phase === 'closed' })
+    this.#space = new SpaceMeter({ ...core, ports, config, isClosed: () => this.#phase === 'closed' })
     this.operations = new RangeOperations({
       ...core,
       ...firstFreeIds(document),

@@ -81,6 +81,13 @@ export const CLUSTER_SETTINGS = {
     maximum: 1,
     description: 'Imbalance between nodes that triggers a move: 0.05 is 5 %.',
   },
+  rebalancePausedUntilMs: {
+    type: 'integer',
+    default: 0,
+    minimum: 0,
+    maximum: Number.MAX_SAFE_INTEGER,
+    description: 'The end of a pause, in ms since 1970; the maximum: no end. Set by rebalance pause and resume.',
+  },
   watchHistoryMs: {
     type: 'integer',
     default: 600_000,

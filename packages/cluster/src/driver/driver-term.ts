@@ -276,7 +276,13 @@ export class DriverTerm {
     const nodes = members
       .registered()
       .map(({ nodeId }) => [nodeId, this.membershipOf(nodeId), this.#isLive(nodeId, nowMs), stores.isHealthy(nodeId)])
-    return JSON.stringify([this.#index.changes, this.#settings, nodes])
+    return JSON.stringify([this.#index.changes, this.#settings, this.#pausedForMs() > 0, nodes])
+  }
+
+  #pausedForMs(): number {
+    const untilMs = this.#settings?.rebalancePausedUntilMs ?? 0
+    if (untilMs === Number.MAX_SAFE_INTEGER) return Number.POSITIVE_INFINITY
+    return Math.max(0, untilMs - this.#deps.clock.wallMs())
   }
 
   #picture(): ClusterPicture {
@@ -317,9 +323,7 @@ export class DriverTerm {
       membership: this.membershipOf(nodeId),
       contact: this.#contact(nodeId, nowMs, isFirstPicture),
       isUnhealthy: !stores.isHealthy(nodeId),
-      utilization: this.#index.utilizationOf(nodeId),
-      isGateway: this.#index.isGateway(nodeId),
-      disk: this.#index.diskOf(nodeId),
+      ...this.#index.figuresOf(nodeId),
     }))
     const underWay = new Map(this.#planning)
     const copied = new Set<RangeId>()
@@ -331,7 +335,7 @@ export class DriverTerm {
       if (!isOver) underWay.set(task.rangeId, operatorOf(task, this.#index))
       if (!isOver && state === 'done') copied.add(task.rangeId)
     }
-    const settings = placementSettings(this.#settings, founded.length)
+    const settings = { ...placementSettings(this.#settings, founded.length), pausedForMs: this.#pausedForMs() }
     return { nowMs, settings, nodes, ranges, underWay: [...underWay.values()], copied }
   }
 

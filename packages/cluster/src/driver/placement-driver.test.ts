@@ -30,6 +30,7 @@ function beat(at: number, bytes = 0): RangeReport {
 /** The driver of a single-node cluster. */
 function startDriver(): {
   readonly driver: PlacementDriver
+  readonly clock: ManualClock
   readonly rows: TableRow[]
   readonly counts: { pictures: number; surveys: number }
   readonly store: { isHealthy: boolean }
@@ -80,7 +81,7 @@ function startDriver(): {
     return counts.pictures - before
   }
   driver.onLeading()
-  return { driver, rows, counts, store, roundsIn }
+  return { driver, clock, rows, counts, store, roundsIn }
 }
 
 it('tells the health of complete ranges without a picture of them', async () => {
@@ -90,7 +91,7 @@ it('tells the health of complete ranges without a picture of them', async () => 
     Array.from({ length: RANGES }, (_, at) => beat(at)),
   )
   const before = counts.pictures
-  expect(driver.health()).toEqual({ isEnabled: true, replicas: 1, shortage: null })
+  expect(driver.health()).toEqual({ isEnabled: true, isPaused: false, replicas: 1, shortage: null })
   expect(counts.pictures).toBe(before)
 })
 
@@ -115,6 +116,19 @@ it('pauses in proportion to the number of ranges, and longer while nothing chang
   await roundsIn(64)
   rows.push({ key: systemKey('membership', 1), version: 1, value: { nodeId: 1, membership: 'draining' } })
   expect(await roundsIn(7)).toBe(1)
+})
+
+it('runs the rules as soon as a pause of rebalancing ends, although nothing else changes', async () => {
+  const { driver, clock, rows, roundsIn } = startDriver()
+  rows.push({ key: systemKey('settings'), version: 1, value: { rebalancePausedUntilMs: clock.wallMs() + 30_000 } })
+  await roundsIn(
+    20,
+    Array.from({ length: RANGES }, (_, at) => beat(at)),
+  )
+  expect(await roundsIn(9)).toBe(0)
+  expect(driver.health()?.isPaused).toBe(true)
+  expect(await roundsIn(3)).toBe(1)
+  expect(driver.health()?.isPaused).toBe(false)
 })
 
 it('surveys leaderless ranges, but not while a starting cluster is electing leaders', async () => {

@@ -36,6 +36,16 @@ describe('the cluster index', () => {
     expect(index.ranges()[0]).toMatchObject({ leader: 1, lastChangedMs: 900, bytes: 7, behind: [3] })
   })
 
+  it('remembers for two minutes how many bytes have left a node', () => {
+    const index = new ClusterIndex()
+    const moved = { ...range(1, '', null, 1, 2), replicas: [{ replicaId: 11, nodeId: 2, type: 'voter' as const }] }
+    index.onHeartbeat(1, reported(1, true, [beat(range(1, '', null))]), 0)
+    for (const nowMs of [1_000, 120_000]) index.onHeartbeat(2, reported(1, true, [beat(moved)]), nowMs)
+    expect([index.figuresOf(1).releasedBytes, index.figuresOf(2).releasedBytes]).toEqual([7, 0])
+    index.onHeartbeat(2, reported(2, false, []), 121_000)
+    expect(index.figuresOf(1).releasedBytes).toBe(0)
+  })
+
   it('prefers newer epochs, then higher terms, and never holds overlapping ranges', () => {
     const index = new ClusterIndex()
     const full = (nodeId: number, ...ranges: RangeReport[]): boolean =>

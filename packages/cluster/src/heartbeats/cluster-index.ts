@@ -12,6 +12,8 @@ export interface IndexedRange extends Omit<RangeReport, 'unchangedMs'> {
 
 /** Network delays make `lastChangedMs` vary between reports. */
 const JITTER_MS = 5_000
+/** A store has usually freed the space of a removed replica within this time. */
+const RELEASE_MS = 120_000
 const UNKNOWN_LOAD = { isLoadKnown: false, readsPerSec: 0, writesPerSec: 0, loadMaxPerSec: 0 }
 
 /**
@@ -23,6 +25,8 @@ export class ClusterIndex {
   readonly #ranges = new Map<RangeId, IndexedRange>()
   readonly #beats = new Map<NodeId, Omit<Heartbeat, 'isFull' | 'ranges'> & { readonly atMs: number }>()
   readonly #inherited = new InheritedLoads()
+  /** Replicas that were recently removed, oldest first. */
+  readonly #released: { readonly nodeId: NodeId; readonly bytes: number; readonly atMs: number }[] = []
   changes = 0
 
   /** Returns false after a gap in the sequence. The node must then send a full heartbeat. */
@@ -31,6 +35,7 @@ export class ClusterIndex {
     const known = this.#beats.get(nodeId)
     if (!isFull && known?.sequence !== figures.sequence - 1) return false
     this.#beats.set(nodeId, { ...figures, atMs: nowMs })
+    while (nowMs - (this.#released[0]?.atMs ?? nowMs) >= RELEASE_MS) this.#released.shift()
     for (const beat of ranges) this.#learn(nodeId, beat, nowMs)
     return true
   }
@@ -39,16 +44,11 @@ export class ClusterIndex {
     return this.#beats.get(nodeId)?.atMs
   }
 
-  utilizationOf(nodeId: NodeId): number {
-    return this.#beats.get(nodeId)?.utilization ?? 0
-  }
-
-  isGateway(nodeId: NodeId): boolean {
-    return this.#beats.get(nodeId)?.isGateway === true
-  }
-
-  diskOf(nodeId: NodeId): Heartbeat['disk'] {
-    return this.#beats.get(nodeId)?.disk
+  /** The part of a node's picture that comes from heartbeats. */
+  figuresOf(nodeId: NodeId) {
+    const { utilization = 0, isGateway = false, disk } = this.#beats.get(nodeId) ?? {}
+    const releasedBytes = this.#released.reduce((sum, one) => (one.nodeId === nodeId ? sum + one.bytes : sum), 0)
+    return { utilization, isGateway, disk, releasedBytes }
   }
 
   get(rangeId: RangeId): IndexedRange | undefined {
@@ -127,6 +127,10 @@ export class ClusterIndex {
     const replaced = isKnown ? [] : this.#tryInsert(descriptor)
     if (replaced === undefined) return
     const isSameSpan = known?.descriptor.epoch.version === descriptor.epoch.version
+    for (const { nodeId } of isSameSpan && !isKnown ? known.descriptor.replicas : []) {
+      const hasLeft = descriptor.replicas.every((place) => place.nodeId !== nodeId)
+      if (hasLeft) this.#released.push({ nodeId, bytes: beat.bytes, atMs: nowMs })
+    }
     const former = isSameSpan ? known : this.#inherited.take(descriptor, replaced)
     const { isLoadKnown, readsPerSec, writesPerSec } = beat.isLoadKnown ? beat : (former ?? beat)
     const load = { isLoadKnown, readsPerSec, writesPerSec }

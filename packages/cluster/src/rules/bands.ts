@@ -100,8 +100,10 @@ export function gainOfMove(band: Band, from: number, to: number): number {
   return costOf(band, from) + costOf(band, to) - costOf(band, from - 1) - costOf(band, to + 1)
 }
 
-export function replicaBand({ receivers, picture }: Projection): Band {
+/** Leaves out tight disks, which cannot take their share. */
+export function replicaBand({ receivers, disks, picture }: Projection): Band {
+  const roomy = receivers.filter((node) => !disks.isTight(node))
   let total = 0
-  for (const { replicas } of receivers) total += replicas
-  return countBand(total, receivers.length, picture.settings.balanceTolerance)
+  for (const { replicas } of roomy) total += replicas
+  return countBand(total, roomy.length, picture.settings.balanceTolerance)
 }

@@ -55,30 +55,33 @@ export function canTakeOver(range: ProjectedRange, node: ProjectedNode): boolean
 
 /**
  * Picks the node for a new replica: the furthest from the voters other than `except`, then the
- * emptiest. Waits rather than use a nearer node, from which the replica would have to move again.
+ * emptiest. Waits rather than use a nearer node or an overfull disk, from which the replica would
+ * have to move again.
  */
 export function chooseTarget(
   cluster: Projection,
   range: ProjectedRange,
   except?: ProjectedNode,
+  candidates = cluster.receivers,
 ): ProjectedNode | 'no-target' | 'enough-under-way' {
   let furthest = -1
+  let isBestOverfull = false
   let best: ProjectedNode | undefined
-  for (const node of cluster.receivers) {
+  for (const node of candidates) {
     if (!mayHold(range, node, except)) continue
     const distance = cluster.distanceTo(node, range.voters, except)
-    if (distance < furthest) continue
-    if (distance > furthest) {
-      furthest = distance
-      best = undefined
-    }
-    if (canReceive(cluster, node, range) && (best === undefined || isEmptier(range.rangeId, node, best))) best = node
+    const isOverfull = cluster.disks.isOverfull(node)
+    const lead = distance - furthest || Number(isBestOverfull) - Number(isOverfull)
+    if (lead < 0) continue
+    if (lead > 0) [furthest, isBestOverfull, best] = [distance, isOverfull, undefined]
+    if (canReceive(cluster, node, range) && (best === undefined || isEmptier(cluster, range, node, best))) best = node
   }
   if (furthest < 0) return 'no-target'
   return best ?? 'enough-under-way'
 }
 
-function isEmptier(rangeId: RangeId, a: ProjectedNode, b: ProjectedNode): boolean {
+function isEmptier({ disks }: Projection, { rangeId }: ProjectedRange, a: ProjectedNode, b: ProjectedNode): boolean {
+  if (a.machine !== b.machine && (disks.isTight(a) || disks.isTight(b))) return disks.roomOf(a) > disks.roomOf(b)
   return (
     a.replicas < b.replicas || (a.replicas === b.replicas && tieBreak(rangeId, a.nodeId) < tieBreak(rangeId, b.nodeId))
   )

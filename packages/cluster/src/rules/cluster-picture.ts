@@ -36,6 +36,8 @@ export interface NodePicture extends OnMachine {
   readonly isGateway?: boolean
   /** Absent until it is measured, or if the disk is unlimited. Siblings share one disk. */
   readonly disk?: DiskPicture | undefined
+  /** The size of the replicas that left so recently that their space may not be free yet. */
+  readonly releasedBytes?: number
 }
 
 /** Both figures leave out the store's reserve, so a disk with no free bytes is nearly full. */

@@ -10,7 +10,7 @@ import { chooseEarlyLoadSplit, chooseLoadSplit } from './load-splits.js'
 import type { Action, Choice, Decision, DecisionKind, Explanation } from './operator.js'
 import { type ProjectedNode, type ProjectedRange, Projection } from './projection.js'
 import { REASONS, type RefusalCode, verdictOf } from './reasons.js'
-import { ReplicaBalance } from './replica-balance.js'
+import { chooseShed, ReplicaBalance } from './replica-balance.js'
 import { chooseMerge, chooseSizeSplit, pairForMerges } from './split-and-merge.js'
 import { chooseSpread } from './spread-replicas.js'
 
@@ -58,14 +58,16 @@ class DecisionRound {
       )
       return
     }
-    pairForMerges(this.#cluster)
+    if (picture.settings.pausedForMs === 0) pairForMerges(this.#cluster)
     this.#repair()
     this.#ask('drain-leaders', chooseDrain)
     this.#ask('split', chooseSizeSplit)
+    const mayMoveReplicas = !this.#isRepairing && !this.#isNodeSilent()
+    if (mayMoveReplicas) this.#ask('balance-replicas', chooseShed)
+    if (picture.settings.pausedForMs > 0) return
     this.#ask('spread-replicas', chooseSpread)
     this.#ask('split', chooseEarlyLoadSplit)
     const leaders = new LeaderBalance(this.#cluster)
-    const mayMoveReplicas = !this.#isRepairing && !this.#isNodeSilent()
     if (mayMoveReplicas) {
       new ReplicaBalance(this.#cluster, leaders).decide((action) => this.#take('balance-replicas', action))
     }
@@ -78,14 +80,15 @@ class DecisionRound {
   explain(rangeId: RangeId): Explanation[] {
     const range = this.#cluster.range(rangeId)!
     const bySize = chooseSizeSplit(this.#cluster, range)
+    const paused = this.#cluster.picture.settings.pausedForMs > 0 ? 'paused' : undefined
     const answers: readonly (readonly [DecisionKind, Choice])[] = [
       ['keep-replicas', chooseRepair(this.#cluster, range)],
-      ['spread-replicas', chooseSpread(this.#cluster, range)],
-      ['balance-replicas', this.#whyReplicasStay(range)],
+      ['spread-replicas', paused ?? chooseSpread(this.#cluster, range)],
+      ['balance-replicas', paused ?? this.#whyReplicasStay(range)],
       ['drain-leaders', chooseDrain(this.#cluster, range)],
-      ['balance-leaders', this.#whyLeaderStays(range)],
-      ['split', bySize === 'below-limits' ? chooseLoadSplit(this.#cluster, range) : bySize],
-      ['merge', chooseMerge(this.#cluster, range)],
+      ['balance-leaders', paused ?? this.#whyLeaderStays(range)],
+      ['split', bySize === 'below-limits' ? (paused ?? chooseLoadSplit(this.#cluster, range)) : bySize],
+      ['merge', paused ?? chooseMerge(this.#cluster, range)],
     ]
     return answers.map(([kind, choice]) => {
       const decision = this.decisions.find((made) => made.kind === kind && made.operator.rangeId === rangeId)
@@ -138,6 +141,7 @@ class DecisionRound {
     const counts = new ReplicaBalance(this.#cluster, loads)
     const isUneven = (node: ProjectedNode): boolean =>
       counts.isOutside(node) || (hasBusyFollowers(range) && node !== range.leader && loads.isOverloaded(node))
+    if (range.voters.some((node) => this.#cluster.disks.isOverfull(node))) return 'overfull-disk'
     if (!this.#cluster.receivers.some(isUneven)) return 'balanced'
     if (this.#isRepairing) return 'repairs-first'
     if (this.#isNodeSilent()) return 'node-down'

@@ -46,6 +46,7 @@ function whyMoved({ picture, meanLoad }: Projection, code: ActionCode, from: Pro
     drain: `node ${from.nodeId} is draining`,
     'failure-domain': 'the replicas can be spread more widely over failure domains',
     'align-for-merge': 'a merge needs the replicas on the same nodes as the left neighbour',
+    'disk-space': `the disk of node ${from.nodeId} is filling up, and that of node ${to.nodeId} has much more room`,
     'replica-count': `node ${from.nodeId} holds ${from.replicas} replicas and node ${to.nodeId} holds ${to.replicas}`,
     'leader-count': `node ${from.nodeId} leads ${from.leaders} ranges and node ${to.nodeId} leads ${to.leaders}`,
     load: `the replicas on node ${from.nodeId} take ${percent(from.load / meanLoad)} of the mean CPU time, and those on node ${to.nodeId} take ${percent(to.load / meanLoad)}`,

@@ -32,7 +32,7 @@ function bestMoveFrom(
       const forCount = gainOfMove(counts, from.replicas, to.replicas)
       const gain = forLoad + forCount
       if (forLoad <= 0 || !isWorthwhile(forLoad, forCount) || gain <= (best?.gain ?? 0)) continue
-      if (!mayHold(range, to, from) || !canReceive(cluster, to, range)) continue
+      if (!mayHold(range, to, from) || cluster.disks.isTight(to) || !canReceive(cluster, to, range)) continue
       if (cluster.diversityGain(range, from, to) >= 0) best = { range, to, gain }
     }
   }

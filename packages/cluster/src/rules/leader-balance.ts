@@ -246,7 +246,8 @@ export class LeaderBalance {
   /** Sheds load to a node without a replica, which replaces a follower and then leads. */
   #bestMoveFrom(node: ProjectedNode): Action | undefined {
     let best: { range: ProjectedRange; follower: ProjectedNode; to: ProjectedNode; total: number } | undefined
-    const targets = this.#cluster.leading.filter((to) => this.#loadOf(to) <= this.#loads.share)
+    const { leading, disks } = this.#cluster
+    const targets = leading.filter((to) => this.#loadOf(to) <= this.#loads.share && !disks.isTight(to))
     for (const range of node.held) {
       if (range.leader !== node || range.state !== 'free' || range.partner !== undefined) continue
       if (range.load < this.#marginPerSec / 2 || !canSend(this.#cluster, range)) continue

@@ -8,6 +8,7 @@ import { Projection } from './projection.js'
 /** The placement driver's part of a diagnosis. */
 export interface PlacementHealth {
   readonly isEnabled: boolean
+  readonly isPaused: boolean
   /** The number of voters that every range should have. */
   readonly replicas: number
   /** The rules' explanation for one range that has a majority, but lacks replicas. */
@@ -22,15 +23,16 @@ export function placementHealth(
 ): PlacementHealth {
   const cluster = new Projection({ ...nodesOnly, underWay: [] })
   const { replicas } = cluster
-  const isEnabled = nodesOnly.settings.placementEnabled
-  if ([...reported].every((one) => isComplete(cluster, one.descriptor))) return { isEnabled, replicas, shortage: null }
+  const { placementEnabled, pausedForMs } = nodesOnly.settings
+  const health = { isEnabled: placementEnabled, isPaused: pausedForMs > 0, replicas, shortage: null }
+  if ([...reported].every((one) => isComplete(cluster, one.descriptor))) return health
   const picture = fullPicture()
   const suspects = { ...picture, ranges: picture.ranges.filter(({ descriptor }) => !isComplete(cluster, descriptor)) }
   const { ranges } = new Projection({ ...suspects, underWay: [] })
   const short = ranges.find(({ voters }) => hasQuorum(voters) && liveCount(voters) < Math.max(replicas, voters.length))
-  if (short === undefined) return { isEnabled, replicas, shortage: null }
+  if (short === undefined) return health
   const { code, detail } = explainRange(suspects, short.rangeId).find(({ kind }) => kind === 'keep-replicas')!
-  return { isEnabled, replicas, shortage: { rangeId: short.rangeId, code, detail } }
+  return { ...health, shortage: { rangeId: short.rangeId, code, detail } }
 }
 
 /** True if the range has enough replicas, and each is a voter on a live node of its own. */

@@ -2,6 +2,7 @@ import { assert, type NodeId, type RangeId } from '@cordillera/base'
 import { type ReplicaPlace, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { ClusterPicture, NodePicture, RangePicture } from './cluster-picture.js'
 import { followerLoad, leaderLoad, oracleLoad } from './cpu-cost.js'
+import { Disks } from './disks.js'
 import { effectiveReplicas, systemReplicas } from './initial-placement.js'
 import { pairDiversity } from './locality.js'
 import { countMachines, isSameHost, machineOf, type OnMachine } from './machines.js'
@@ -69,6 +70,7 @@ export class Projection {
   readonly receivers: readonly ProjectedNode[]
   readonly leading: readonly ProjectedNode[]
   readonly ranges: readonly ProjectedRange[]
+  readonly disks: Disks
   /** The target number of voters for data ranges. */
   readonly replicas: number
   /** Counts nodes that are still decommissioning, so that ranges do not shrink as they leave. */
@@ -93,6 +95,7 @@ export class Projection {
     this.nodes = nodes
     this.#distances = distancesBetween(picture.nodes)
     this.receivers = nodes.filter((node) => node.receives)
+    this.disks = new Disks(picture, this.receivers)
     this.leading = nodes.filter((node) => node.mayLead)
     const { replicas } = picture.settings
     const registered = countMachines(picture.nodes.filter(({ membership }) => membership !== 'decommissioned'))
@@ -193,6 +196,7 @@ export class Projection {
       member.replicas++
       member.load += range.followerLoad
       member.held.push(range)
+      this.disks.add(member, 'heldBytes', picture.bytes)
     }
     if (range.leader !== undefined) this.#lead(range.leader, range, 1)
     return range
@@ -257,6 +261,7 @@ export class Projection {
 
   #send({ rangeId, leader, picture }: ProjectedRange, to: NodeId): void {
     if (this.picture.copied?.has(rangeId)) return
+    this.disks.add(this.#nodeOrUnknown(to), 'freeBytes', -picture.bytes)
     for (const traffic of [leader?.sending, this.#nodeOrUnknown(to).receiving]) {
       if (traffic === undefined) continue
       traffic.moves++
@@ -272,6 +277,7 @@ export class Projection {
     node.replicas++
     node.load += range.followerLoad
     node.held.push(range)
+    this.disks.add(node, 'heldBytes', range.picture.bytes)
   }
 
   #dropMember(range: ProjectedRange, nodeId: NodeId): void {
@@ -281,6 +287,8 @@ export class Projection {
     range.members = range.members.filter((member) => member !== node)
     node.replicas--
     node.load -= range.followerLoad
+    this.disks.add(node, 'heldBytes', -range.picture.bytes)
+    this.disks.add(node, 'releasedBytes', range.picture.bytes)
   }
 
   #transfer(range: ProjectedRange, to: NodeId): void {

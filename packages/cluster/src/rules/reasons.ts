@@ -1,5 +1,6 @@
 /** Obstacles that clear by themselves, with the sentences shown to administrators. */
 const WAIT_REASONS = {
+  paused: 'rebalancing is paused; to end the pause, run cordillera rebalance resume',
   decided: 'another change to this range comes first',
   joint: 'a membership change is in progress',
   'local-repair': 'a node is replacing its own replica',
@@ -23,6 +24,7 @@ export const REASONS = {
   'well-spread': 'the replicas are spread over failure domains as widely as possible',
   balanced: 'the nodes are balanced within the tolerance',
   'no-better-node': 'no available move would help enough',
+  'overfull-disk': 'a replica is on a disk that is filling up; it moves only to a disk with much more room',
   'in-place': 'the leader is not on a draining node',
   'one-hot-key': 'most requests go to one key, so a split would not help',
   'moving-keys':

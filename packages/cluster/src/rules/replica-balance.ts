@@ -1,9 +1,23 @@
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { type Band, gainOfMove, isOutside, isOutsideInner, isWorthwhile, replicaBand } from './bands.js'
-import { canReceive, canSend, mayHold, replacement, tieBreak, whyBlocked } from './candidates.js'
+import { canReceive, canSend, chooseTarget, mayHold, replacement, tieBreak, whyBlocked } from './candidates.js'
 import type { LeaderBalance } from './leader-balance.js'
-import type { Action } from './operator.js'
+import type { Action, Choice } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
+
+/** Moves a replica off an overfull disk, to one with much more room. */
+export function chooseShed(cluster: Projection, range: ProjectedRange): Choice {
+  const { rangeId, picture, voters } = range
+  if (rangeId === SYSTEM_RANGE_ID || picture.bytes === 0 || range.partner !== undefined) return 'no-better-node'
+  for (const from of voters) {
+    if (!cluster.disks.isOverfull(from) || whyBlocked(range) !== undefined || !canSend(cluster, range)) continue
+    const roomier = cluster.receivers.filter((to) => cluster.disks.relieves(from, to, picture.bytes))
+    const to = chooseTarget(cluster, range, from, roomier)
+    if (typeof to === 'string' || cluster.diversityGain(range, from, to) < 0) continue
+    if (voters.every(({ isUp }) => isUp)) return { code: 'disk-space', operator: replacement(range, from, to) }
+  }
+  return 'no-better-node'
+}
 
 /** Evens out replica counts by moving followers, without reducing any range's diversity. */
 export class ReplicaBalance {
@@ -19,7 +33,8 @@ export class ReplicaBalance {
   }
 
   isOutside(node: ProjectedNode): boolean {
-    return node.receives && isOutside(this.#band, node.replicas)
+    if (!node.receives) return false
+    return this.#cluster.disks.isTight(node) ? node.replicas > this.#band.high : isOutside(this.#band, node.replicas)
   }
 
   decide(take: (choice: Action) => void): void {
@@ -70,7 +85,7 @@ export class ReplicaBalance {
   }
 
   #gains(from: ProjectedNode, to: ProjectedNode): boolean {
-    return from.replicas - to.replicas >= 2 && isWorthwhile(this.#gain(from, to))
+    return from.replicas - to.replicas >= 2 && !this.#cluster.disks.isTight(to) && isWorthwhile(this.#gain(from, to))
   }
 
   #gain(from: ProjectedNode, to: ProjectedNode): number {

@@ -51,6 +51,15 @@ it('rebalance plan sends the change, and exits with 2 if it cannot work', async 
   expect((await node.run(['rebalance', 'plan', '--remove', 'x'])).err).toMatch(/CONFIG_INVALID: --remove/)
 })
 
+it('rebalance pause sends its duration, and resume ends it', async () => {
+  node.answer = json({ pause: { until: 'noon' } })
+  expect((await node.run(['rebalance', 'pause', '--for', '1h'])).out).toBe('rebalancing is paused until noon\n')
+  expect(JSON.parse(node.received.at(-1)!.body)).toEqual({ durationMs: 3_600_000 })
+  expect((await node.run(['rebalance', 'pause', '--for', 'lunch'])).err).toMatch(/CONFIG_INVALID: --for/)
+  node.answer = json({ pause: null })
+  expect((await node.run(['rebalance', 'resume'])).out).toBe('rebalancing is on\n')
+})
+
 it('wait balanced reports progress, and outlasts a move of the driver', async () => {
   const answers = [json(busy), problem(503, 'UNAVAILABLE'), json({ ...busy, balanced: true })]
   node.answer = (res, req) => answers.shift()!(res, req)

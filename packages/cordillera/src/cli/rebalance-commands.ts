@@ -1,11 +1,13 @@
-import type { RebalanceNode, RebalancePlan, RebalanceStatus } from '@cordillera/api'
+import type { PauseState, RebalanceNode, RebalancePlan, RebalanceStatus } from '@cordillera/api'
 import { mebibytes, roughDuration } from '@cordillera/base'
+import { parseDurationMs } from '@cordillera/runtime'
 import { jsonBody } from './api-client.js'
 import { type AddCommand, type CommandContext, ExitStatus, parseId, show } from './command-context.js'
 import { settingsPatch } from './settings-commands.js'
 import { cellText, formatFields, formatTable } from './table.js'
 
 export const REBALANCE_PATH = '/v1/admin/rebalance'
+const RESUME = '"cordillera rebalance resume"'
 
 export function addRebalanceCommands(add: AddCommand): void {
   add('status', 'show the work that is left, and what blocks it', rebalanceStatus)
@@ -15,13 +17,23 @@ export function addRebalanceCommands(add: AddCommand): void {
     .option('--remove <NODE...>', 'nodes to decommission')
     .option('--set <name=value...>', 'settings to change, such as replicas=5')
     .addHelpText('after', '\nExit status: 0 the change can work, 2 it cannot, 1 the command failed.')
+  add('pause', 'stop balancing; repairs go on', post('pause')).option('--for <duration>', 'resume after it, such as 1h')
+  add('resume', 'end a pause', post('resume'))
+}
+
+function post(command: 'pause' | 'resume') {
+  return async ({ client, flags, print }: CommandContext): Promise<void> => {
+    const body = jsonBody({ durationMs: flags.for && parseDurationMs('--for', String(flags.for)) })
+    const { pause } = await client.json<PauseState>(`${REBALANCE_PATH}/${command}`, { method: 'POST', ...body })
+    print({ pause }, pause === null ? 'rebalancing is on\n' : `rebalancing is paused until ${pause.until ?? RESUME}\n`)
+  }
 }
 
 function rebalanceStatus(context: CommandContext): Promise<void> {
   return show<RebalanceStatus>(context, REBALANCE_PATH, (status) => {
     const { balanced, pause, movesDone, bytesDone, stalledMs } = status
     const summary = formatFields(['BALANCED', balanced ? 'yes' : 'no'], {
-      paused: pause === null ? undefined : `until ${pause.until ?? '"cordillera rebalance resume"'}`,
+      paused: pause === null ? undefined : `until ${pause.until ?? RESUME}`,
       ...(!balanced && {
         done: `${counted(movesDone, 'move')} (${mebibytes(bytesDone)})`,
         left: workText(status),

@@ -88,6 +88,15 @@ export function* checkDamageHistory(facts: Facts): Iterable<Finding> {
 }
 
 export function* checkPlacement({ placement }: Facts): Iterable<Finding> {
+  if (placement?.isPaused) {
+    yield finding({
+      code: 'REBALANCE_PAUSED',
+      severity: 'info',
+      title: 'Rebalancing is paused',
+      cause: 'An administrator paused it. Repairs go on, but new and restarted nodes get no share of the work.',
+      next: 'cordillera rebalance resume, or see when it ends: cordillera rebalance status',
+    })
+  }
   if (placement?.isEnabled !== false) return
   yield finding({
     code: 'PLACEMENT_OFF',

@@ -34,6 +34,7 @@ export const nodeReportSchema = v.object({
   placement: v.nullable(
     v.object({
       isEnabled: v.boolean(),
+      isPaused: v.boolean(),
       replicas: schema.count,
       shortage: v.nullable(v.object({ rangeId: schema.rangeId, code: v.string(), detail: v.string() })),
     }),

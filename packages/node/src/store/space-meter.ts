@@ -1,7 +1,7 @@
 import { type Logger, Semaphore } from '@cordillera/base'
 import type { Replicas } from '@cordillera/replicas'
 import type { StateStore } from '@cordillera/storage'
-import type { NodePorts } from '../config.js'
+import type { NodeConfig, NodePorts } from '../config.js'
 import { Ballast } from './ballast.js'
 
 export interface SpaceMeterDeps {
@@ -9,6 +9,7 @@ export interface SpaceMeterDeps {
   readonly logger: Logger
   readonly stores: Replicas['stores']
   readonly state: StateStore
+  readonly config: Pick<NodeConfig, 'replicas'>
   isClosed(): boolean
 }
 
@@ -36,12 +37,12 @@ export class SpaceMeter {
   }
 
   async #read(): Promise<void> {
-    const { ports, stores, isClosed } = this.#deps
+    const { ports, config, stores, isClosed } = this.#deps
     const [freeBytes, sizeBytes] = await Promise.all([ports.logDisk.freeBytes(), ports.logDisk.sizeBytes()])
     if (isClosed()) return
     stores.onFreeBytes(freeBytes, this.#ballast.bytes)
     this.#ballast.onMeasured()
-    const usable = (bytes: number): number => Math.max(0, bytes - stores.shortBytes)
+    const usable = (bytes: number): number => Math.max(0, bytes - config.replicas.store.diskReserveBytes)
     const isLimited = Number.isFinite(sizeBytes)
     this.disk = isLimited ? { capacityBytes: usable(sizeBytes), freeBytes: usable(freeBytes) } : undefined
   }

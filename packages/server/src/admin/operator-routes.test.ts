@@ -323,6 +323,19 @@ describe('explanations and hashes', () => {
   })
 })
 
+it('a pause takes an optional duration, and refuses an absurd one', async () => {
+  const post = (name: string, body = '') => served.send({ method: 'POST', path: `/v1/admin/rebalance/${name}`, body })
+  expect((await post('pause')).json()).toEqual({ pause: { until: null } })
+  const untilMs = () => served.node.placement.current.rebalancePausedUntilMs
+  expect(untilMs()).toBe(Number.MAX_SAFE_INTEGER)
+  const timed = (await post('pause', '{"durationMs":60000}')).json()
+  for (const body of ['{"durationMs":0}', '{"durationMs":1e15}', '{"durationMs":"1h"}', '{"for":1}'])
+    expect((await post('pause', body)).json()).toMatchObject({ code: 'BAD_REQUEST' })
+  expect(timed).toEqual({ pause: { until: new Date(untilMs()).toISOString() } })
+  expect((await post('resume')).json()).toEqual({ pause: null })
+  expect(untilMs()).toBe(0)
+})
+
 describe('settings', () => {
   const put = (body: string) => served.send({ method: 'PUT', path: '/v1/admin/settings', body })
 

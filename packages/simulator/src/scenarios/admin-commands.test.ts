@@ -258,6 +258,27 @@ describe('settings', () => {
   })
 })
 
+describe('a pause of rebalancing', () => {
+  it('survives a restart of all nodes, lets a decommission finish, and ends on time', async () => {
+    const isPaused = async () => (await settle(placement().explain(2))).decisions.some(({ code }) => code === 'PAUSED')
+    const endMs = cluster.clock.now() + 90_000
+    await settle(placement(3).setSettings({ rebalancePausedUntilMs: Math.round(cluster.clock.wallMs()) + 90_000 }))
+    expect(await isPaused()).toBe(true)
+    const { nodeId } = cluster.machines[3]!.node!.identity
+    const { operatorId } = await settle(placement().startOperator({ kind: 'decommission', nodeId }))
+    expect(await settle(outcomeOf(placement().awaitOperator(operatorId, 19_000)))).toBe('done')
+    const back = await settle(placement().startOperator({ kind: 'recommission', nodeId }))
+    await settle(placement().awaitOperator(back.operatorId, 19_000))
+    for (const machine of cluster.machines) machine.crash('killed')
+    for (const machine of cluster.machines) machine.start()
+    await cluster.clock.run(endMs - 5_000 - cluster.clock.now())
+    expect(await isPaused()).toBe(true)
+    expect(cluster.machines[3]!.replicas).toHaveLength(0)
+    expect(await cluster.clock.runUntil(() => cluster.machines[3]!.replicas.length > 0, 10_000)).toBe(true)
+    expect(await isPaused()).toBe(false)
+  })
+})
+
 describe('removing a replica', () => {
   it('fails if the remaining replicas have no reachable majority', async () => {
     await settle(placement().setSettings({ placementEnabled: false }))

@@ -286,8 +286,11 @@ test('a snapshot that stays open for an hour is traced to its node', async () =>
   await world.finds()
 })
 
-test('placement that is switched off is found', async () => {
+test('a pause of rebalancing, and placement that is switched off, are found', async () => {
   const world = await World.ready()
+  await world.settle(world.first.placement.setSettings({ rebalancePausedUntilMs: Number.MAX_SAFE_INTEGER }), 9_000)
+  await world.finds('REBALANCE_PAUSED')
+  await world.settle(world.first.placement.setSettings({ rebalancePausedUntilMs: 0 }), 9_000)
   await world.settle(world.first.placement.setSettings({ placementEnabled: false }), 9_000)
   await world.finds('PLACEMENT_OFF')
 })

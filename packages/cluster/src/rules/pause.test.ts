@@ -1,0 +1,27 @@
+import { expect, test } from 'vitest'
+import { decide, explainRange } from './decide.js'
+import { type SmallPicture, smallPicture } from './testing/small-picture.js'
+
+const nodes = ['', '', '', '']
+const on = [1, 2, 3]
+const busy = { on, readsPerSec: 9_000, loadSplit: { kind: 'key', key: 'k' } } as const
+
+test.each<[string, boolean, SmallPicture]>([
+  ['dead-node', true, { nodes, states: { 3: 'dead' }, ranges: [on] }],
+  ['under-replicated', true, { nodes, ranges: [[1, 2]] }],
+  ['decommission', true, { nodes, states: { 1: 'decommissioning' }, ranges: [on] }],
+  ['drain', true, { nodes, states: { 1: 'draining' }, ranges: [on] }],
+  ['size', true, { nodes, ranges: [{ on, bytes: 1 << 30 }] }],
+  ['replica-count', false, { nodes, ranges: Array(8).fill(on) }],
+  ['leader-count', false, { nodes: ['', '', ''], ranges: Array(8).fill(on) }],
+  ['failure-domain', false, { nodes: ['zone=a', 'zone=a', 'zone=b', 'zone=c'], ranges: [on] }],
+  ['small-and-cold', false, { nodes: ['', '', ''], ranges: [on, [2, 1, 3]].map((on) => ({ on, bytes: 1 })) }],
+  ['load', false, { nodes, settings: { rangeSplitEagerly: true }, ranges: [busy] }],
+])('%s goes on during a pause: %s', (code, goesOn, small) => {
+  const picture = smallPicture(small)
+  const paused = { ...picture, settings: { ...picture.settings, pausedForMs: 1 } }
+  const decision = decide(picture).find((one) => one.code === code)!
+  expect(decide(paused)).toEqual(goesOn ? [decision] : [])
+  const explained = explainRange(paused, decision.operator.rangeId).find(({ kind }) => kind === decision.kind)
+  expect(explained).toMatchObject(goesOn ? { verdict: 'do', code } : { verdict: 'wait', code: 'paused' })
+})
