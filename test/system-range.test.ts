@@ -10,11 +10,11 @@ import { newCluster, newNode } from './support/scratch.js'
  * Two of three nodes are lost, so the system range has no majority. After the recovery, one of them
  * returns with its old disk and a new node replaces the other.
  */
-function recover({ url }: NodeProcess, rangeId: number) {
-  return runScript(bin, ['range', 'recover', `${rangeId}`, '--unsafe', '--yes', '--endpoint', url])
+function recover({ url }: NodeProcess) {
+  return runScript(bin, ['range', 'recover', '--all', '--unsafe', '--yes', '--endpoint', url])
 }
 
-test('`range recover` revives a cluster that lost its system range', { timeout: 240_000 }, async () => {
+test('`range recover --all` revives a cluster that lost its system range', { timeout: 240_000 }, async () => {
   const cluster = await newCluster({ nodes: 3, initialRanges: 1 })
   for (const node of cluster.nodes) node.start()
   await cluster.waitUntilReady(90_000)
@@ -24,14 +24,14 @@ test('`range recover` revives a cluster that lost its system range', { timeout: 
   await Promise.all([returning.kill(), gone.kill()])
   rmSync(gone.dataPath, { recursive: true })
 
-  for (const rangeId of [1, 2]) {
-    const isDone = async (): Promise<true> => {
-      const { code, err } = await recover(left, rangeId)
-      expect(code, err).toBe(0)
-      return true
-    }
-    await eventually('the range is recovered', isDone, 90_000)
+  const isListed = async (): Promise<boolean> => {
+    const { ranges } = await left.json('/v1/admin/recovery')
+    return ranges.filter((range: object) => 'fingerprint' in range).length === 2
   }
+  await eventually('both ranges can be recovered', isListed, 90_000)
+  const { code, err } = await recover(left)
+  expect([code, err]).toEqual([0, expect.stringMatching(/^range 1 would continue .*\nrange 2 would continue/)])
+  expect(await recover(left)).toMatchObject({ code: 0, err: expect.stringContaining('without a majority: 0.') })
   expect(await get(left.url, 'key')).toBe('before')
   await put(left.url, 'key', 'after')
 

@@ -265,6 +265,22 @@ export const rangeMutants = [
     test: 'packages/range-operations/src/recovery/recovery-assessment',
   },
   {
+    name: 'recovery-of-unconfirmed-survivor',
+    row: 'rule: a recovery continues only from the replica that was confirmed',
+    file: 'packages/range-operations/src/recovery/recovery-assessment.ts',
+    find: 'refusalOf(newest, members, survivor, survey) ?? change',
+    put: 'refusalOf(newest, members, survivor, survey)',
+    test: 'packages/range-operations/src/recovery/range-recovering',
+  },
+  {
+    name: 'recovery-decided-twice',
+    row: 'rule: only one of two concurrent recoveries of the same keys is recorded',
+    file: 'packages/range-operations/src/recovery/range-recovering.ts',
+    find: 'recoveries.slice(knownCount)',
+    put: 'recoveries.slice(0, 0)',
+    test: 'packages/range-operations/src/recovery/range-recovering',
+  },
+  {
     name: 'last-copy-destroyed-by-first-key',
     row: 'rule: an abandoned replica is kept until newer ranges cover all its keys',
     file: 'packages/range-operations/src/recovery/recovery-monitor.ts',

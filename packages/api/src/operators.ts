@@ -128,12 +128,40 @@ export const ReplicasBody = Type.Object(
 )
 export type ReplicasBody = Static<typeof ReplicasBody>
 
+const Fingerprint = Type.String({ maxLength: 100, description: 'Names the state of the replica that would survive.' })
+
 export const RecoverBody = StrictObject({
+  fingerprint: Type.Optional(Fingerprint),
   acceptDataLoss: Type.Optional(
     Type.Boolean({ description: 'Must be true. Otherwise nothing happens, and the error says what may be lost.' }),
   ),
 })
-export type RecoverBody = Static<typeof RecoverBody>
+
+export const LostRangesQuery = StrictObject({ range: Type.Optional(Id) })
+export const LostRangesSchema = Type.Object({
+  ranges: Type.Array(
+    Type.Object({
+      rangeId: Id,
+      fingerprint: Type.Optional(Fingerprint),
+      detail: Type.String({ description: 'What may be lost. Without `fingerprint`, why it cannot be recovered.' }),
+    }),
+  ),
+  gaps: Type.Integer({ description: 'Spans of keys for which this node knows no range at all.' }),
+})
+export type LostRanges = Info<typeof LostRangesSchema>
+
+/** The limit keeps a request short, and its operators among those that the cluster remembers. */
+export const RecoveryBody = StrictObject({
+  acceptDataLoss: Type.Literal(true),
+  ranges: Type.Array(StrictObject({ rangeId: Id, fingerprint: Fingerprint }), { maxItems: 100 }),
+})
+export type ConfirmedRange = Info<typeof RecoveryBody>['ranges'][number]
+
+const RecoveryState = Type.Enum([...OPERATOR_STATES, 'unknown'])
+export const RecoveriesSchema = Type.Object({
+  ranges: Type.Array(Type.Object({ rangeId: Id, state: RecoveryState, detail: Type.String() })),
+})
+export type RecoveryOutcome = Info<typeof RecoveriesSchema>['ranges'][number]
 
 const DecisionSchema = Type.Object({
   at: Time,

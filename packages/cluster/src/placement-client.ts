@@ -1,10 +1,13 @@
 import type {
   ClusterSettings,
+  ConfirmedRange,
+  LostRanges,
   OperatorInfo,
   OperatorRequest,
   RangeDecision,
   RangeExplanation,
   RangeHashes,
+  RecoveryOutcome,
 } from '@cordillera/api'
 import {
   CordilleraError,
@@ -12,10 +15,11 @@ import {
   ignoreCoded,
   isInterruption,
   isoTime,
+  mapLimited,
   type NodeId,
   type RangeId,
 } from '@cordillera/base'
-import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { gapsBetween, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { Call } from '@cordillera/rpc'
 import type { ClusterContext } from './cluster-context.js'
 import { COMMAND_MS, commands } from './driver/driver-commands.js'
@@ -31,6 +35,9 @@ export interface PlacementClientDeps extends ClusterContext {
 const PAUSE_MS = 200
 /** The longest wait within one call. It must stay below {@link COMMAND_MS}. */
 const AWAIT_ROUND_MS = 5_000
+/** Each survey of a range asks every node twice. */
+const SURVEYS_MAX = 16
+const RECOVERY_WAIT_MS = 60_000
 
 /** The admin commands of any node. Most go to the driver, on the leader of the system range. */
 export class PlacementClient {
@@ -139,14 +146,42 @@ export class PlacementClient {
    * Recovers a range that has lost its majority. Without `acceptDataLoss`, it changes nothing and
    * rejects with a `BAD_REQUEST` that describes the possible loss.
    */
-  async recoverRange(rangeId: RangeId, acceptDataLoss: boolean): Promise<OperatorInfo> {
+  async recoverRange(rangeId: RangeId, acceptDataLoss: boolean, fingerprint?: string): Promise<OperatorInfo> {
     if (rangeId !== SYSTEM_RANGE_ID) {
-      return describeOperator(await this.#ask(commands.recover, { rangeId, acceptDataLoss }))
+      return describeOperator(await this.#ask(commands.recover, { rangeId, acceptDataLoss, fingerprint }))
     }
     // Operators live in the system range, so this one is recorded only after the recovery.
     const { systemRecovering } = this.#deps.operations
-    if (!acceptDataLoss) throw new CordilleraError('BAD_REQUEST', { detail: await systemRecovering.assess() })
-    return describeOperator(await this.#ask(commands.systemRecovered, { version: await systemRecovering.recover() }))
+    if (!acceptDataLoss) throw new CordilleraError('BAD_REQUEST', { detail: (await systemRecovering.assess()).detail })
+    const version = await systemRecovering.recover(fingerprint)
+    return describeOperator(await this.#ask(commands.systemRecovered, { version }))
+  }
+
+  /** Says what a recovery of each range may lose. It changes nothing, and needs no driver. */
+  async assessRanges(rangeIds: readonly RangeId[]): Promise<LostRanges> {
+    const { recovering, systemRecovering } = this.#deps.operations
+    const ranges = await mapLimited(rangeIds, SURVEYS_MAX, (rangeId) =>
+      (rangeId === SYSTEM_RANGE_ID ? systemRecovering.assess() : recovering.survivorOf(rangeId)).then(
+        ({ fingerprint, detail }) => ({ rangeId, fingerprint, detail }),
+        (error) => ({ rangeId, detail: ignoreCoded(error) ?? error.message }),
+      ),
+    )
+    return { ranges, gaps: gapsBetween(this.#deps.router.descriptors()).length }
+  }
+
+  /** Recovers the ranges that are still as {@link assessRanges} found them. Each may fail alone. */
+  async recoverRanges(ranges: readonly ConfirmedRange[]): Promise<RecoveryOutcome[]> {
+    const recover = ({ rangeId, fingerprint }: ConfirmedRange): Promise<RecoveryOutcome> =>
+      this.recoverRange(rangeId, true, fingerprint)
+        .then(({ operatorId }) => this.awaitOperator(operatorId, RECOVERY_WAIT_MS))
+        .then(({ state, error, step }) => ({ rangeId, state, detail: error?.detail ?? step }))
+        .catch((error) => {
+          const detail = ignoreCoded(error) ?? error.message
+          return { rangeId, state: hasCode(error, 'CONFLICT') ? 'failed' : 'unknown', detail }
+        })
+    // The others need the driver, and the driver needs the system range.
+    const first = await Promise.all(ranges.filter(({ rangeId }) => rangeId === SYSTEM_RANGE_ID).map(recover))
+    return [...first, ...(await Promise.all(ranges.filter(({ rangeId }) => rangeId !== SYSTEM_RANGE_ID).map(recover)))]
   }
 
   #ask<Request, Reply>(call: Call<Request, Reply>, request: NoInfer<Request>): Promise<Reply> {

@@ -1,7 +1,9 @@
 import type {
   ClusterInfo,
   ClusterSettings,
+  ConfirmedRange,
   Heat,
+  LostRanges,
   NodeInfo,
   OperatorInfo,
   OperatorRequest,
@@ -10,6 +12,7 @@ import type {
   RangeFilter,
   RangeHashes,
   RangeList,
+  RecoveryOutcome,
   Traffic,
   UpgradeInfo,
 } from '@cordillera/api'
@@ -98,7 +101,9 @@ export interface ServedPlacement {
    * Recovers a range that lost its quorum; CONFLICT if it did not. Without `acceptDataLoss`, it
    * only rejects with a BAD_REQUEST that describes the possible loss.
    */
-  recoverRange(rangeId: number, acceptDataLoss: boolean): Promise<OperatorInfo>
+  recoverRange(rangeId: number, acceptDataLoss: boolean, fingerprint?: string): Promise<OperatorInfo>
+  assessRanges(rangeIds: readonly number[]): Promise<LostRanges>
+  recoverRanges(ranges: readonly ConfirmedRange[]): Promise<RecoveryOutcome[]>
 }
 
 interface RouterLoad {

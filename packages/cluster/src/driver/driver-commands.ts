@@ -36,7 +36,7 @@ function command<Request, Reply>(
 const operator: v.GenericSchema<unknown, OperatorRecord> = operatorSchema
 const operatorList = v.object({ fingerprint: v.string(), records: v.array(operator) })
 const explanation = v.object({ kind: v.string(), verdict: v.string(), code: v.string(), detail: v.string() })
-const recovery = v.object({ rangeId: v.number(), acceptDataLoss: v.boolean() })
+const recovery = v.object({ rangeId: v.number(), acceptDataLoss: v.boolean(), fingerprint: v.optional(v.string()) })
 const ids = v.pipe(v.array(schema.id), v.readonly())
 const brokenLinks = v.pipe(v.array(v.object({ from: schema.id, to: schema.id })), v.readonly())
 const stopCheck = v.object({
@@ -130,21 +130,21 @@ export class DriverCommands {
   }
 
   /** Cancels any other operator on the range, because it cannot finish without a leader. */
-  async #recover({ rangeId, acceptDataLoss }: Infer<typeof recovery>): Promise<OperatorRecord> {
+  async #recover({ rangeId, acceptDataLoss, fingerprint }: Infer<typeof recovery>): Promise<OperatorRecord> {
     const { operators } = this.#deps.driver.term
     const running = operators.of(`range ${rangeId}`)
     if (running?.task.kind === 'recover') {
       if (acceptDataLoss) return running
       throw conflict(`a recovery of range ${rangeId} is running: operator ${running.operatorId}`)
     }
-    const { detail, after } = await this.#deps.operations.recovering.assess(rangeId)
+    const { detail, after } = await this.#deps.operations.recovering.assess(rangeId, fingerprint)
     if (!acceptDataLoss) throw new CordilleraError('BAD_REQUEST', { detail })
     const other = operators.of(`range ${rangeId}`)
     if (other !== undefined) {
       await operators.cancel(other.operatorId).catch(ignoreCoded)
       await operators.await(other.operatorId, CONFLICT_WAIT_MS).catch(ignoreCoded)
     }
-    return await operators.start({ kind: 'recover', rangeId, after }, BY_COMMAND)
+    return await operators.start({ kind: 'recover', rangeId, after, fingerprint }, BY_COMMAND)
   }
 
   async #isSame(task: OperatorTask, request: OperatorRequest): Promise<boolean> {

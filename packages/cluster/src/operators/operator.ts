@@ -33,7 +33,7 @@ const task = v.variant('kind', [
     votersLeft: v.exactOptional(id),
   }),
   // `after` is the version of the range's previous recovery, or 0.
-  v.object({ kind: v.literal('recover'), rangeId, after: schema.count }),
+  v.object({ kind: v.literal('recover'), rangeId, after: schema.count, fingerprint: v.optional(v.string()) }),
   // A drain applies to one incarnation of the node, so a restart ends it.
   v.object({ kind: v.picklist(NODE_TASK_KINDS), nodeId, incarnation: v.exactOptional(id) }),
 ])

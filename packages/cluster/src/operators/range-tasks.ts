@@ -37,7 +37,7 @@ export async function performRangeTask(
         await operations.replicaChanges.transfer(task.rangeId, task.nodeId, timeoutMs)
         return undefined
       case 'recover':
-        return await operations.recovering.recover(task.rangeId, task.after)
+        return await operations.recovering.recover(task.rangeId, task.after, task.fingerprint)
       case 'change-replicas':
         await changeReplicas(deps, task, timeoutMs)
         return undefined

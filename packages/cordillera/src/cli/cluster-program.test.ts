@@ -243,13 +243,13 @@ describe('a command', () => {
 })
 
 describe('range recover', () => {
-  const loss = problem(400, 'BAD_REQUEST', 'three entries')
+  const loss = json({ ranges: [{ rangeId: 2, fingerprint: 'f', detail: 'three entries' }], gaps: 0 })
   const recover = (options: { stdin?: string; isTerminal?: boolean }, ...flags: readonly string[]) => {
     node.answer = inTurn(loss, json({ operator: operator({ kind: 'recover', state: 'done' }) }))
     return node.run(['range', 'recover', '2', ...flags], options)
   }
-  const asked = 'POST /v1/admin/ranges/2/recover {"acceptDataLoss":false}'
-  const confirmed = 'POST /v1/admin/ranges/2/recover {"acceptDataLoss":true}'
+  const asked = 'GET /v1/admin/recovery?range=2'
+  const confirmed = 'POST /v1/admin/ranges/2/recover {"acceptDataLoss":true,"fingerprint":"f"}'
 
   it('says what may be lost, and asks for the range id', async () => {
     const { status, err } = await recover({ isTerminal: true, stdin: '2\n' }, '--unsafe')
@@ -279,6 +279,64 @@ describe('range recover', () => {
     node.answer = problem(404, 'NOT_FOUND')
     expect((await node.run(['range', 'recover', '2', '--unsafe', '--yes'])).err).toContain('NOT_FOUND')
     expect(node.received).toHaveLength(1)
+  })
+
+  it('says why a range cannot be recovered', async () => {
+    node.answer = json({ ranges: [{ rangeId: 2, detail: 'it has a leader' }], gaps: 0 })
+    expect((await node.run(['range', 'recover', '2', '--unsafe', '--yes'])).err).toContain('CONFLICT: it has a leader')
+    expect(requests()).toEqual([asked])
+  })
+
+  it.each([[[]], [['2', '--all']], [['--all', '--no-wait']]])('sends nothing for %j', async (flags) => {
+    expect([(await node.run(['range', 'recover', '--unsafe', '--yes', ...flags])).status, requests()]).toEqual([1, []])
+  })
+})
+
+describe('range recover --all', () => {
+  const ids = (count: number) => Array.from({ length: count }, (_, i) => i + 1)
+  const lost = (count: number, more: object[] = [], gaps = 0) =>
+    json({ ranges: [...ids(count).map((rangeId) => ({ rangeId, fingerprint: 'f', detail: 'a loss' })), ...more], gaps })
+  const ended = (count: number, state: string) =>
+    json({ ranges: ids(count).map((rangeId) => ({ rangeId, state, detail: state })) })
+  const all = ['range', 'recover', '--all']
+  const listed = 'GET /v1/admin/recovery'
+
+  it('only lists without --unsafe', async () => {
+    node.answer = lost(1, [{ rangeId: 9, detail: 'no replica' }])
+    const out = 'a loss\nNot recoverable: no replica\nRanges without a majority: 2. Recoverable: 1.\n'
+    expect(await node.run([...all, '--yes'])).toMatchObject({ status: 0, out })
+    expect(requests()).toEqual([listed])
+  })
+
+  it.each([
+    { isTerminal: true, stdin: 'yes\n' },
+    { isTerminal: false, stdin: '2\n' },
+  ])('does nothing for %j', async (input) => {
+    node.answer = lost(2)
+    expect((await node.run([...all, '--unsafe'], input)).err).toMatch(/^a loss\n.*nothing was done/s)
+    expect(requests()).toEqual([listed])
+  })
+
+  it('asks for the number of ranges, and sends them a hundred at a time', async () => {
+    node.answer = inTurn(lost(101), ended(100, 'done'), ended(1, 'done'))
+    expect(await node.run([...all, '--unsafe'], { isTerminal: true, stdin: '101\n' })).toMatchObject({ status: 0 })
+    const last = 'POST /v1/admin/recovery {"acceptDataLoss":true,"ranges":[{"rangeId":101,"fingerprint":"f"}]}'
+    expect(requests()).toEqual([listed, expect.stringContaining('"rangeId":100,'), last])
+  })
+
+  it('stops after a request in which every range failed', async () => {
+    node.answer = inTurn(lost(101), ended(100, 'failed'))
+    expect([(await node.run([...all, '--unsafe', '--yes'])).status, requests().length]).toEqual([1, 2])
+  })
+
+  it.each([
+    [0, lost(1), 'done'],
+    [1, lost(1), 'running'],
+    [1, lost(1, [{ rangeId: 9, detail: 'no replica' }]), 'done'],
+    [1, lost(1, [], 1), 'done'],
+  ])('succeeds only if no keys are left without a majority (%#)', async (status, list, state) => {
+    node.answer = inTurn(list, ended(1, state))
+    expect(await node.run([...all, '--unsafe', '--yes'])).toMatchObject({ status, out: expect.stringContaining(state) })
   })
 })
 

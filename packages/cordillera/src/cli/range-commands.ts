@@ -1,7 +1,7 @@
-import type { RangeExplanation, RangeInfo, RangesPage } from '@cordillera/api'
-import { CordilleraError } from '@cordillera/base'
+import type { LostRanges, RangeExplanation, RangeInfo, RangesPage, RecoveryOutcome } from '@cordillera/api'
+import { conflict } from '@cordillera/base'
 import { invalidConfig } from '@cordillera/runtime'
-import { type ApiClient, jsonBody, queryOf, withRemedy } from './api-client.js'
+import { jsonBody, queryOf, withRemedy } from './api-client.js'
 import { ask, type CommandContext, parseId, show } from './command-context.js'
 import { RETRY_IS_SAFE, runOperator } from './operator-commands.js'
 import { type Cell, formatFields, formatTable } from './table.js'
@@ -105,32 +105,49 @@ const rangePath = ({ args }: CommandContext): string => `/v1/admin/ranges/${pars
 /** Recovers a range that has lost its quorum, after the user has confirmed the possible loss. */
 export async function rangeRecover(context: CommandContext): Promise<void> {
   const { client, io, args, flags } = context
+  if ((flags.all === true) === (args[0] !== undefined)) throw invalidConfig('give either a RANGE or --all')
+  if (flags.all === true) return recoverAll(context)
   const rangeId = parseId('RANGE', args[0])
-  if (flags.unsafe !== true) {
-    throw invalidConfig('acknowledged writes may be lost; add --unsafe to see which and to confirm')
-  }
-  const target = `/v1/admin/ranges/${rangeId}/recover`
-  io.err(`What may be lost: ${await lossOf(client, target)}\n`)
-  if (flags.yes !== true) await confirm(context, rangeId)
-  await runOperator(context, { target, body: { acceptDataLoss: true } })
+  if (flags.unsafe !== true) throw invalidConfig('writes may be lost; add --unsafe to see which and to confirm')
+  const { fingerprint, detail } = (await client.json<LostRanges>(`/v1/admin/recovery?range=${rangeId}`)).ranges[0]!
+  if (fingerprint === undefined) throw conflict(detail)
+  io.err(`What may be lost: ${detail}\n`)
+  await confirm(context, 'the range id', rangeId)
+  await runOperator(context, { target: `${rangePath(context)}/recover`, body: { acceptDataLoss: true, fingerprint } })
 }
 
-/** The node refuses an unconfirmed recovery with a message that describes the loss. */
-async function lossOf(client: ApiClient, target: string): Promise<string> {
-  try {
-    await withRemedy(RETRY_IS_SAFE, () =>
-      client.request(target, { method: 'POST', ...jsonBody({ acceptDataLoss: false }) }),
-    )
-  } catch (error) {
-    if (error instanceof CordilleraError && error.code === 'BAD_REQUEST') return error.message
-    throw error
+/** The most ranges that the API takes in one request. */
+const RECOVERIES_MAX = 100
+
+async function recoverAll(context: CommandContext): Promise<void> {
+  const { client, io, print, flags } = context
+  if (flags.wait === false) throw invalidConfig('--all always waits; drop --no-wait')
+  const lost = await client.json<LostRanges>('/v1/admin/recovery')
+  const listed = lost.ranges.flatMap(({ rangeId, fingerprint }) => (fingerprint ? [{ rangeId, fingerprint }] : []))
+  const lines = lost.ranges.map(({ fingerprint, detail }) => `${fingerprint ? '' : 'Not recoverable: '}${detail}\n`)
+  if (lost.gaps > 0) lines.push('Not recoverable: some keys belong to no range that a reachable node knows\n')
+  const text = `${lines.join('')}Ranges without a majority: ${lost.ranges.length}. Recoverable: ${listed.length}.\n`
+  if (flags.unsafe !== true) return print(lost, text)
+  io.err(text)
+  if (listed.length > 0) await confirm(context, 'the number of ranges', listed.length)
+  const ranges: RecoveryOutcome[] = []
+  for (let i = 0; i < listed.length; i += RECOVERIES_MAX) {
+    const body = jsonBody({ acceptDataLoss: true, ranges: listed.slice(i, i + RECOVERIES_MAX) })
+    const send = () => client.json<{ ranges: RecoveryOutcome[] }>('/v1/admin/recovery', { method: 'POST', ...body })
+    ranges.push(...(await withRemedy(RETRY_IS_SAFE, send)).ranges)
+    io.err(`Tried ${ranges.length} of ${listed.length}.\n`)
+    // The driver is missing or busy, or the nodes are back. The rest would fare no better.
+    if (ranges.slice(i).every(({ state }) => state !== 'done')) break
   }
-  throw new CordilleraError('INTERNAL', { detail: 'the node started the recovery without a confirmation' })
+  print({ ranges }, formatTable(['RANGE', 'STATE', 'DETAIL'], ranges.map(Object.values)))
+  if (ranges.filter(({ state }) => state === 'done').length === lines.length) return
+  throw conflict('not everything was recovered; run the command again to see what is left')
 }
 
-async function confirm({ io }: CommandContext, rangeId: number): Promise<void> {
+async function confirm({ io, flags }: CommandContext, name: string, expected: number): Promise<void> {
+  if (flags.yes === true) return
   if (!io.isTerminal)
     throw invalidConfig('nothing was done; confirm with --yes, because standard input is not a terminal')
-  const answer = await ask(io, `Type the range id (${rangeId}) to accept the loss: `)
-  if (answer !== String(rangeId)) throw invalidConfig('nothing was done; the answer does not match')
+  const answer = await ask(io, `Type ${name} (${expected}) to accept the loss: `)
+  if (answer !== String(expected)) throw invalidConfig('nothing was done; the answer does not match')
 }

@@ -65,8 +65,7 @@ function noMajority(facts: Facts, descriptors: readonly Descriptor[]): Finding {
     ...about(stalled, 'check the disk of'),
     ...about(damaged, 'check the disk and then restart'),
   ]
-  const recover = `cordillera range recover ${ranges[0]} --unsafe${ranges.length > 1 ? ', and likewise for the others' : ''}`
-  const lastResort = stalled.length > 0 ? '' : `. Only if their data is lost for good: ${recover}`
+  const lastResort = '. Only if their data is lost for good: cordillera range recover --all --unsafe'
   const search = isSystem ? facts.view.reports.get(facts.self)?.vitals.failedSearch : undefined
   const moved = search ? `. Since node ${facts.self} started, ${search}` : ''
   return finding({
@@ -76,7 +75,7 @@ function noMajority(facts: Facts, descriptors: readonly Descriptor[]): Finding {
       ? 'Nothing can be written: range 1, which issues timestamps, has no majority'
       : `${listIds('Range', ranges)} cannot serve without a majority`,
     cause: `Too few replicas are left to elect a leader: ${causes.join('; ')}.`,
-    next: steps.join(', ') + moved + lastResort,
+    next: steps.join(', ') + moved + (stalled.length > 0 ? '' : lastResort),
     nodes: [...new Set([...down, ...damaged, ...stalled])],
     ranges,
     since:

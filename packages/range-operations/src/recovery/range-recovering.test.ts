@@ -13,6 +13,7 @@ class World {
   readonly clock = new ManualClock()
   readonly lost = new Set([3, 4, 5])
   record: { value: readonly RangeRecovery[]; version: number } | undefined
+  onPut = (): void => {}
   #replicaId = 100
 
   /** A node's reply to a survey. Node 9 has no replica. */
@@ -38,6 +39,7 @@ class World {
     const table = {
       get: async () => this.record && { key: '', ...this.record },
       put: async (_key: string, value: unknown, ifVersion: number) => {
+        this.onPut()
         if (ifVersion !== (this.record?.version ?? 0)) throw new CordilleraError('VERSION_MISMATCH')
         this.record = { value: value as readonly RangeRecovery[], version: ifVersion + 1 }
         return ifVersion + 1
@@ -62,9 +64,9 @@ class World {
   }
 
   /** Runs one attempt and returns its error code, or `done`. */
-  async try(driver: RangeRecovering, after = 0): Promise<string> {
+  async try(driver: RangeRecovering, after = 0, fingerprint?: string): Promise<string> {
     let code: string | undefined
-    driver.recover(7, after).then(
+    driver.recover(7, after, fingerprint).then(
       () => {
         code = 'done'
       },
@@ -85,10 +87,18 @@ describe('the decision to recover a range', () => {
     const world = new World()
     const [first, second] = [world.driver(), world.driver()]
     const codes = await Promise.all([world.try(first), world.try(second)])
-    expect(codes.sort()).toEqual(['UNAVAILABLE', 'VERSION_MISMATCH'])
+    expect(codes.sort()).toEqual(['UNAVAILABLE', 'UNAVAILABLE'])
     expect(world.record).toMatchObject({ version: 1, value: [{ survivor: 11, nodeId: 1, from: 5, version: 2 ** 20 }] })
     expect(await world.try(second)).toBe('UNAVAILABLE')
     expect(world.record!.version).toBe(1)
+  })
+
+  it('does not overwrite a row that another driver has just written', async () => {
+    const world = new World()
+    world.onPut = () => {
+      world.record = { value: [], version: 1 }
+    }
+    expect(await world.try(world.driver())).toBe('VERSION_MISMATCH')
   })
 
   it('is replaced only on a new request, even if the survivor is lost', async () => {
@@ -106,6 +116,52 @@ describe('the decision to recover a range', () => {
     await world.try(world.driver())
     expect(await world.try(world.driver(), 2 ** 20)).toBe('UNAVAILABLE')
     expect(world.record!.version).toBe(1)
+  })
+
+  it('is not recorded if a decision on the same keys was recorded between the surveys', async () => {
+    const world = new World()
+    const other = {
+      rangeId: 8,
+      start: 'k',
+      end: 'p',
+      from: 6,
+      version: 2 ** 20,
+      survivor: 22,
+      nodeId: 2,
+      successor: 99,
+    }
+    world.clock.after(1_000, () => {
+      world.record = { value: [other], version: 1 }
+    })
+    expect(await world.try(world.driver())).toBe('UNAVAILABLE')
+    expect(world.record!.value).toEqual([other])
+  })
+
+  it('follows a decision on other keys without starting over', async () => {
+    const world = new World()
+    const other = {
+      rangeId: 8,
+      start: 'p',
+      end: 'q',
+      from: 6,
+      version: 2 ** 20,
+      survivor: 22,
+      nodeId: 2,
+      successor: 99,
+    }
+    world.clock.after(1_000, () => {
+      world.record = { value: [other], version: 1 }
+    })
+    await world.try(world.driver())
+    expect(world.record!.value).toMatchObject([other, { rangeId: 7, version: 2 ** 21 }])
+  })
+
+  it('is not recorded if the confirmed survivor is lost, and another one is left', async () => {
+    const world = new World()
+    const { fingerprint } = await world.driver().survivorOf(7)
+    world.lost.add(1)
+    expect(await world.try(world.driver(), 0, fingerprint)).toBe('CONFLICT')
+    expect(world.record).toBeUndefined()
   })
 
   it('is not recorded if the majority returns between the surveys', async () => {

@@ -1,11 +1,11 @@
-import { CordilleraError, type RangeId, sleep } from '@cordillera/base'
+import { CordilleraError, type RangeId, type ReplicaId, Semaphore, sleep, unavailable } from '@cordillera/base'
 import { encodeDescriptor, isSurvivor, type RangeRecovery, recoveredVersion, spansOverlap } from '@cordillera/ranges'
 import { newestOf } from '@cordillera/replicas'
 import type { SystemTable } from '@cordillera/router'
 import { defineCall, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { OperationDeps } from '../leader-calls.js'
-import { decideRecovery, type KnownRecoveries, RECOVERIES_KEY, readRecoveries } from './recoveries.js'
+import { decideRecovery, RECOVERIES_KEY, readRecoveries } from './recoveries.js'
 import {
   assessRecovery,
   type RecoveryAssessment,
@@ -36,7 +36,7 @@ const SURVEY = defineCall({
     others: others.map((one) => encodeDescriptor(one, protocol)),
   }),
 })
-type PossibleRecovery = Extract<RecoveryAssessment, { kind: 'possible' }>
+export type PossibleRecovery = Extract<RecoveryAssessment, { kind: 'possible' }>
 type SurveyRequest = Infer<typeof SURVEY.request>
 type SurveyReply = Infer<typeof SURVEY.reply>
 
@@ -51,6 +51,9 @@ const GRACE_MS = 3_000
  */
 export class RangeRecovering {
   readonly #deps: RangeRecoveringDeps
+  /** All decisions share one row, so concurrent writers would make each other start over. */
+  readonly #writing = new Semaphore(1)
+  readonly #choices: { survivor: SurveyedReplica; successor: ReplicaId; knownCount: number }[] = []
 
   constructor(deps: RangeRecoveringDeps) {
     this.#deps = deps
@@ -59,26 +62,26 @@ export class RangeRecovering {
 
   /**
    * Describes the possible loss, and returns the `after` for {@link recover}. Rejects with
-   * `NOT_FOUND`, or with `CONFLICT` if the range must not be recovered.
+   * `NOT_FOUND`, or with `CONFLICT` if the range must not be recovered or has another fingerprint.
    */
-  async assess(rangeId: RangeId): Promise<{ readonly detail: string; readonly after: number }> {
+  async assess(rangeId: RangeId, fingerprint?: string): Promise<{ readonly detail: string; readonly after: number }> {
     const { recoveries } = await readRecoveries(this.#deps.table)
-    const { detail } = await this.survivorOf(rangeId)
+    const { detail } = await this.survivorOf(rangeId, fingerprint)
     return { detail, after: lastOf(recoveries, rangeId)?.version ?? 0 }
   }
 
   /** Surveys the cluster and picks the survivor. Rejects like {@link assess}. */
-  async survivorOf(rangeId: RangeId): Promise<PossibleRecovery & { readonly survey: RecoverySurvey }> {
+  async survivorOf(rangeId: RangeId, fingerprint?: string): Promise<PossibleRecovery & { survey: RecoverySurvey }> {
     const survey = await this.#survey(rangeId)
-    return { ...requirePossible(rangeId, survey), survey }
+    return { ...requirePossible(rangeId, survey, fingerprint), survey }
   }
 
   /**
    * Resolves once the recovered range has a leader, and rejects with `UNAVAILABLE` until then. A
    * decision newer than `after` belongs to this request. Also rejects like {@link assess}.
    */
-  async recover(rangeId: RangeId, after: number): Promise<object> {
-    const { table, monitor } = this.#deps
+  async recover(rangeId: RangeId, after: number, fingerprint?: string): Promise<object> {
+    const { table, monitor, clock, replicaIds } = this.#deps
     const known = await readRecoveries(table)
     monitor.learn(known.recoveries)
     const decided = lastOf(known.recoveries, rangeId)
@@ -90,12 +93,15 @@ export class RangeRecovering {
       const isThere = survey.replicas.some(({ replicaId, descriptor }) => isSurvivor(replicaId, descriptor, decided))
       if (decided.version > after || isThere) throw inProgress(decided)
     }
-    const recovery = await this.#decide(rangeId, known, requirePossible(rangeId, survey).survivor)
-    const recoveries = [...known.recoveries, recovery]
-    // Rejects with `VERSION_MISMATCH` if `known` is stale.
-    await table.put(RECOVERIES_KEY, recoveries, known.recordVersion)
-    monitor.learn(recoveries)
-    throw inProgress(recovery)
+    const first = requirePossible(rangeId, survey, fingerprint)
+    const successor = await replicaIds.allocate(1)
+    await sleep(clock, GRACE_MS)
+    const { survivor, fingerprint: again } = await this.survivorOf(rangeId)
+    if (again !== first.fingerprint) throw unavailable(`the survivor of range ${rangeId} has changed; try again`)
+    this.#choices.push({ survivor, successor, knownCount: known.recoveries.length })
+    await this.#writing.run(() => this.#record())
+    // The next attempt finds the decision, or starts over.
+    throw inProgress({ rangeId, nodeId: survivor.nodeId })
   }
 
   #onSurvey({ rangeId, span }: SurveyRequest): SurveyReply {
@@ -157,18 +163,21 @@ export class RangeRecovering {
     return (await Promise.all(asked)).filter((reply) => reply !== undefined)
   }
 
-  /** Builds the decision if a second survey picks the same survivor. */
-  async #decide(rangeId: RangeId, known: KnownRecoveries, survivor: SurveyedReplica): Promise<RangeRecovery> {
-    const { clock, replicaIds } = this.#deps
-    const { replicaId, descriptor } = survivor
-    const successor = await replicaIds.allocate(1)
-    await sleep(clock, GRACE_MS)
-    const again = (await this.survivorOf(rangeId)).survivor
-    if (again.replicaId !== replicaId || again.descriptor.epoch.version !== descriptor.epoch.version) {
-      throw new CordilleraError('UNAVAILABLE', { detail: `the survivor of range ${rangeId} has changed; try again` })
+  /** Records all waiting choices in one write, unless a newer decision covers some of their keys. */
+  async #record(): Promise<void> {
+    const { table, monitor } = this.#deps
+    const choices = this.#choices.splice(0)
+    if (choices.length === 0) return
+    const known = await readRecoveries(table)
+    const recoveries = [...known.recoveries]
+    for (const { survivor, successor, knownCount } of choices) {
+      if (recoveries.slice(knownCount).some((newer) => spansOverlap(newer, survivor.descriptor))) continue
+      const version = recoveredVersion(survivor.descriptor.epoch.version, recoveries)
+      recoveries.push(decideRecovery(survivor, { successor, version }, recoveries))
     }
-    const version = recoveredVersion(descriptor.epoch.version, known.recoveries)
-    return decideRecovery(survivor, { successor, version }, known.recoveries)
+    // Rejects with `VERSION_MISMATCH` if another driver has written the row.
+    if (recoveries.length > known.recoveries.length) await table.put(RECOVERIES_KEY, recoveries, known.recordVersion)
+    monitor.learn(recoveries)
   }
 }
 
@@ -180,12 +189,12 @@ function hasLeader({ replicas }: RecoverySurvey, { version }: RangeRecovery): bo
   return replicas.some(({ leads, descriptor }) => leads && descriptor.epoch.version >= version)
 }
 
-function requirePossible(rangeId: RangeId, survey: RecoverySurvey): PossibleRecovery {
-  const assessed = assessRecovery(rangeId, survey)
+function requirePossible(rangeId: RangeId, survey: RecoverySurvey, fingerprint?: string): PossibleRecovery {
+  const assessed = assessRecovery(rangeId, survey, fingerprint)
   if (assessed.kind === 'refused') throw new CordilleraError(assessed.code, { detail: assessed.detail })
   return assessed
 }
 
-function inProgress({ rangeId, nodeId }: RangeRecovery): CordilleraError {
-  return new CordilleraError('UNAVAILABLE', { detail: `range ${rangeId} is being recovered on node ${nodeId}` })
+function inProgress({ rangeId, nodeId }: Pick<RangeRecovery, 'rangeId' | 'nodeId'>): CordilleraError {
+  return unavailable(`range ${rangeId} is being recovered on node ${nodeId}`)
 }

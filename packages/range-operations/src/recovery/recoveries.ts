@@ -1,4 +1,4 @@
-import { assert, type ReplicaId, type Version } from '@cordillera/base'
+import { assert, type ReplicaId } from '@cordillera/base'
 import { isAbandoned, type RangeRecovery, systemKey } from '@cordillera/ranges'
 import { type SystemTable, tryParseJson } from '@cordillera/router'
 import { parse, schema } from '@cordillera/rpc'
@@ -42,13 +42,8 @@ export function decideRecovery(
   return decided
 }
 
-export interface KnownRecoveries {
-  readonly recoveries: readonly RangeRecovery[]
-  /** Zero if the row does not exist. */
-  readonly recordVersion: Version
-}
-
-export async function readRecoveries(table: SystemTable): Promise<KnownRecoveries> {
+/** `recordVersion` is zero if the row does not exist. */
+export async function readRecoveries(table: SystemTable) {
   const row = await table.get(RECOVERIES_KEY)
   return { recoveries: row === undefined ? [] : parseRecoveries(row.value), recordVersion: row?.version ?? 0 }
 }

@@ -36,13 +36,19 @@ export interface RecoverySurvey {
 
 export type RecoveryAssessment =
   | { readonly kind: 'refused'; readonly code: 'NOT_FOUND' | 'CONFLICT'; readonly detail: string }
-  | { readonly kind: 'possible'; readonly survivor: SurveyedReplica; readonly detail: string }
+  | {
+      readonly kind: 'possible'
+      readonly survivor: SurveyedReplica
+      readonly fingerprint: string
+      readonly detail: string
+    }
 
 /**
  * Picks the survivor and describes the possible loss. Refuses if the range may still elect a
- * leader, or if its keys may belong to another live range.
+ * leader, or if its keys may belong to another live range. Also refuses unless the fingerprint is
+ * the `confirmed` one. It changes with the survivor, its log, and every split, merge or recovery.
  */
-export function assessRecovery(rangeId: RangeId, survey: RecoverySurvey): RecoveryAssessment {
+export function assessRecovery(rangeId: RangeId, survey: RecoverySurvey, confirmed?: string): RecoveryAssessment {
   const { replicas } = survey
   const newest = newestOf(replicas)
   // A replica that was removed may be reported until it is destroyed.
@@ -52,9 +58,11 @@ export function assessRecovery(rangeId: RangeId, survey: RecoverySurvey): Recove
     return { kind: 'refused', code: 'NOT_FOUND', detail }
   }
   const survivor = mostUpToDate(members)
-  const refusal = refusalOf(newest, members, survivor, survey)
+  const fingerprint = [survivor.replicaId, newest.epoch.version, survivor.lastTerm, survivor.lastIndex].join('-')
+  const change = (confirmed ?? fingerprint) === fingerprint ? undefined : 'has changed since it was listed; try again'
+  const refusal = refusalOf(newest, members, survivor, survey) ?? change
   if (refusal !== undefined) return { kind: 'refused', code: 'CONFLICT', detail: `range ${rangeId} ${refusal}` }
-  return { kind: 'possible', survivor, detail: describeLoss(newest, survivor, survey) }
+  return { kind: 'possible', survivor, fingerprint, detail: describeLoss(newest, survivor, survey) }
 }
 
 /** Follows Raft's log order (section 5.4.1), except that diverged replicas come last. */

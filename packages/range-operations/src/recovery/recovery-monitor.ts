@@ -31,6 +31,8 @@ export class RecoveryMonitor {
   readonly #acknowledged = new Map<NodeId, number>()
   readonly #sending = new InFlight<NodeId>()
   readonly #busy = new InFlight<ReplicaId>()
+  /** The list that was found not to affect a replica. It may have thousands of decisions. */
+  readonly #unaffectedBy = new WeakMap<Descriptor, readonly RangeRecovery[]>()
 
   constructor(deps: OperationDeps) {
     this.#deps = deps
@@ -93,9 +95,10 @@ export class RecoveryMonitor {
     const here = [...replicas.replicas()].map(({ state }) => state)
     for (const { state } of replicas.registry.quarantined.values()) here.push(state)
     for (const state of here) {
-      if (this.#busy.has(state.replicaId)) continue
+      if (this.#busy.has(state.replicaId) || this.#unaffectedBy.get(state.descriptor) === this.#known) continue
       const action = this.#tryStartAction(state)?.catch((error) => this.#onError(error))
-      if (action !== undefined) void this.#busy.run(state.replicaId, () => action)
+      if (action === undefined) this.#unaffectedBy.set(state.descriptor, this.#known)
+      else void this.#busy.run(state.replicaId, () => action)
     }
   }
 

@@ -11,9 +11,8 @@ import { defineCall, schema } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
 import * as v from 'valibot'
 import type { NodeContext } from '../node-context.js'
-import type { RangeRecovering } from './range-recovering.js'
+import type { PossibleRecovery, RangeRecovering } from './range-recovering.js'
 import { decideRecovery, recoveriesSchema } from './recoveries.js'
-import type { SurveyedReplica } from './recovery-assessment.js'
 import type { RecoveryMonitor } from './recovery-monitor.js'
 import { idMargin, rowsAfterRecovery, type SeenByStore, type SystemRows } from './system-rows.js'
 
@@ -25,10 +24,10 @@ export interface SystemRecoveringDeps extends NodeContext {
 /** Longer than a restart, because a restarting majority needs no recovery. */
 const GRACE_MS = 10_000
 
-/** Sent to the survivor's node. The reply is the new version of the range. */
+/** Takes the survivor's fingerprint to its node. The reply is the new version of the range. */
 const RECOVER = defineCall({
   name: 'recover-system',
-  request: v.null(),
+  request: v.string(),
   reply: schema.id,
   timeoutMs: GRACE_MS + 20_000,
 })
@@ -57,41 +56,36 @@ export class SystemRecovering {
 
   constructor(deps: SystemRecoveringDeps) {
     this.#deps = deps
-    deps.calls.handle(RECOVER, () => this.#recovering.run(() => this.#recoverHere()))
+    deps.calls.handle(RECOVER, (fingerprint) => this.#recovering.run(() => this.#recoverHere(fingerprint)))
     deps.calls.handle(SEEN, () => this.#seenHere())
-  }
-
-  /** Describes the possible loss. Rejects like {@link RangeRecovering.assess}. */
-  async assess(): Promise<string> {
-    const { detail } = await this.#survey()
-    return `${detail} ${LOSS}`
   }
 
   /**
    * Resolves to the range's new version once the survivor has taken over. Rejects like {@link
    * assess}. Retry after `UNAVAILABLE` or `OUTCOME_UNKNOWN`.
    */
-  async recover(): Promise<number> {
-    const { survivor } = await this.#survey()
-    return this.#deps.calls.ask(survivor.nodeId, RECOVER, null)
+  async recover(confirmed?: string): Promise<number> {
+    const { survivor, fingerprint } = await this.assess(confirmed)
+    return this.#deps.calls.ask(survivor.nodeId, RECOVER, fingerprint)
   }
 
-  async #survey(): Promise<{ readonly survivor: SurveyedReplica; readonly detail: string }> {
-    const { survivor, detail, survey } = await this.#deps.recovering.survivorOf(SYSTEM_RANGE_ID)
+  /** Describes the possible loss. Rejects like {@link RangeRecovering.assess}. */
+  async assess(fingerprint?: string): Promise<PossibleRecovery> {
+    const { survey, ...possible } = await this.#deps.recovering.survivorOf(SYSTEM_RANGE_ID, fingerprint)
     const silent = [...survey.reachable].filter((nodeId) => !survey.answered.has(nodeId))
     if (silent.length > 0) throw unavailable(`node ${silent.join(', ')} can be reached but did not answer; try again`)
-    return { survivor, detail }
+    return { ...possible, detail: `${possible.detail} ${LOSS}` }
   }
 
-  async #recoverHere(): Promise<number> {
+  async #recoverHere(fingerprint: string): Promise<number> {
     const { nodeId: self, clock, replicas, state: store, logger, monitor } = this.#deps
-    const before = (await this.#survey()).survivor
+    await this.assess(fingerprint)
     await sleep(clock, GRACE_MS)
     const seen = await this.#seen()
-    const { survivor } = await this.#survey()
+    const { survivor } = await this.assess(fingerprint)
     const { replicaId, descriptor } = survivor
     const state = store.replicas.get(replicaId)
-    if (survivor.nodeId !== self || replicaId !== before.replicaId || state === undefined) {
+    if (survivor.nodeId !== self || state === undefined) {
       throw unavailable('the survivor of the system range has changed; try again')
     }
     const known = seen.flatMap((one) => one.recoveries)
@@ -139,7 +133,7 @@ export class SystemRecovering {
 }
 
 const LOSS =
-  'This is the system range. The latest changes of settings, operators and registrations may be lost. Recover other ranges without a majority afterwards, one by one. Continue only if the unreachable nodes are gone for good. If most of them still run, there are two clusters until they meet, and the changes of the other side are then lost.'
+  'This is the system range. The latest changes of settings, operators and registrations may be lost. Other ranges can be recovered only after it. Continue only if the unreachable nodes are gone for good. If most of them still run, there are two clusters until they meet, and the changes of the other side are then lost.'
 
 /**
  * Uses the wall clock, so that a later recovery wins over an earlier one that it never heard of.

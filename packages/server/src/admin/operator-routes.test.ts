@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
-import type { OperatorInfo } from '@cordillera/api'
-import { CordilleraError } from '@cordillera/base'
+import type { LostRanges, OperatorInfo } from '@cordillera/api'
+import { CordilleraError, finding } from '@cordillera/base'
 import { afterAll, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import { FakeNode, range } from '../testing/fake-node.js'
 import { type Answer, type Served, serveFake } from '../testing/http-client.js'
@@ -277,6 +277,37 @@ describe('recovery', () => {
     }
     expect(served.node.placement.list).toEqual([])
     expect(operatorOf(await post('/ranges/2/recover', { acceptDataLoss: true })).kind).toBe('recover')
+  })
+
+  it('lists the ranges that the doctor finds without a majority, or the given one', async () => {
+    const texts = { severity: 'critical', title: '', cause: '', next: '' } as const
+    const findings = [
+      finding({ ...texts, code: 'RANGE_NO_MAJORITY', ranges: [10, 2] }),
+      finding({ ...texts, code: 'SYSTEM_RANGE_DOWN', ranges: [1] }),
+      finding({ ...texts, code: 'UNDER_REPLICATED', ranges: [3] }),
+    ]
+    vi.spyOn(served.node, 'doctor').mockResolvedValueOnce({ ...(await new FakeNode().doctor()), findings })
+    const list = async (query: string) => {
+      const { ranges } = (await served.send({ method: 'GET', path: `/v1/admin/recovery${query}` })).json<LostRanges>()
+      return ranges.map(({ rangeId }) => rangeId)
+    }
+    expect([await list(''), await list('?range=7')]).toEqual([[1, 2, 10], [7]])
+  })
+
+  it('recovers only a confirmed list of limited length, with fingerprints', async () => {
+    const one = { rangeId: 2, fingerprint: 'f' }
+    for (const body of [
+      { ranges: [one] },
+      { acceptDataLoss: false, ranges: [one] },
+      { acceptDataLoss: true },
+      { acceptDataLoss: true, ranges: [{ rangeId: 2 }] },
+      { acceptDataLoss: true, ranges: Array(101).fill(one) },
+    ]) {
+      expect((await post('/recovery', body)).json()).toMatchObject({ code: 'BAD_REQUEST' })
+    }
+    expect(served.node.placement.list).toEqual([])
+    const answer = await post('/recovery', { acceptDataLoss: true, ranges: [one] })
+    expect(answer.json()).toMatchObject({ ranges: [{ rangeId: 2 }] })
   })
 })
 

@@ -1,4 +1,6 @@
 import {
+  LostRangesQuery,
+  LostRangesSchema,
   MergeBody,
   NODE_COMMANDS,
   type NodeCommand,
@@ -6,6 +8,8 @@ import {
   type OperatorInfo,
   OperatorsSchema,
   RecoverBody,
+  RecoveriesSchema,
+  RecoveryBody,
   ReplicasBody,
   SplitBody,
   SplitQuery,
@@ -54,7 +58,7 @@ function command<Body extends TObject, Query extends TObject = typeof WaitQuery>
 }
 
 export function operatorRoutes(deps: ServerDeps): ApiRoute[] {
-  return [...[...nodeCommands, ...rangeCommands].map((routeOf) => routeOf(deps)), ...operators(deps)]
+  return [...[...nodeCommands, ...rangeCommands].map((routeOf) => routeOf(deps)), ...recovery(deps), ...operators(deps)]
 }
 
 const NODE_COMMAND_SUMMARIES: Readonly<Record<NodeCommand, string>> = {
@@ -117,9 +121,10 @@ const rangeCommands = [
     operationId: 'recoverRange',
     summary: 'Recover a range that lost most of its replicas',
     description:
-      'The range continues from its most up-to-date replica that can be reached. Acknowledged writes may be lost. Without `"acceptDataLoss": true`, nothing happens, and the error says what may be lost. The answer is CONFLICT if the range has a leader, may still elect one, or is being merged, and NOT_FOUND if no replica can be reached. Recover range 1, the system range, first.',
+      'The range continues from its most up-to-date replica that can be reached. Acknowledged writes may be lost. Without `"acceptDataLoss": true`, nothing happens, and the error says what may be lost. The answer is CONFLICT if the range has a leader, may still elect one, or is being merged, and NOT_FOUND if no replica can be reached. Recover range 1, the system range, first. With a `fingerprint` from `GET /v1/admin/recovery`, a range that has changed since is refused too.',
     body: { schema: RecoverBody, examples: { confirmed: { acceptDataLoss: true } } },
-    start: (node, rangeId, { body }) => node.placement.recoverRange(rangeId, body.acceptDataLoss === true),
+    start: (node, rangeId, { body }) =>
+      node.placement.recoverRange(rangeId, body.acceptDataLoss === true, body.fingerprint),
   }),
 ]
 
@@ -136,6 +141,37 @@ async function startSplit(
   const stray = (['encoding', 'keyspace', 'spread'] as const).find((name) => query[name] !== undefined)
   if (stray === undefined) return node.placement.startOperator({ kind: 'split', rangeId, ...expected })
   throw badRequest(`${stray} requires key`)
+}
+
+function recovery({ gate }: ServerDeps): ApiRoute[] {
+  const both = { path: '/v1/admin/recovery', tag: 'ranges' } as const
+  return [
+    route({
+      ...both,
+      method: 'GET',
+      audience: 'viewer',
+      operationId: 'listLostRanges',
+      summary: 'List the ranges without a majority, and what their recovery may lose',
+      query: LostRangesQuery,
+      answers: { 200: { description: 'The ranges by id, so the system range is first.', schema: LostRangesSchema } },
+      handle: async ({ query }) => {
+        if (query.range !== undefined) return gate.node().placement.assessRanges([query.range])
+        const { findings } = await gate.node().doctor()
+        const lost = findings.filter(({ code }) => code === 'SYSTEM_RANGE_DOWN' || code === 'RANGE_NO_MAJORITY')
+        return gate.node().placement.assessRanges(lost.flatMap(({ ranges }) => ranges).sort((a, b) => a - b))
+      },
+    }),
+    route({
+      ...both,
+      method: 'POST',
+      audience: 'admin',
+      operationId: 'recoverRanges',
+      summary: 'Recover listed ranges, unless they have changed since',
+      body: { schema: RecoveryBody, examples: { nothing: { acceptDataLoss: true, ranges: [] } } },
+      answers: { 200: { description: 'The outcome for each range. Repeating is safe.', schema: RecoveriesSchema } },
+      handle: async ({ body }) => ({ ranges: await gate.node().placement.recoverRanges(body.ranges) }),
+    }),
+  ]
 }
 
 function operators(deps: ServerDeps): ApiRoute[] {

@@ -1,4 +1,13 @@
-import type { ClusterSettings, OperatorInfo, OperatorRequest, RangeExplanation, RangeHashes } from '@cordillera/api'
+import type {
+  ClusterSettings,
+  ConfirmedRange,
+  LostRanges,
+  OperatorInfo,
+  OperatorRequest,
+  RangeExplanation,
+  RangeHashes,
+  RecoveryOutcome,
+} from '@cordillera/api'
 import { CordilleraError } from '@cordillera/base'
 import { DEFAULT_SETTINGS } from '@cordillera/ranges'
 import type { ServedPlacement } from '../served-node.js'
@@ -51,6 +60,14 @@ export class FakePlacement implements ServedPlacement {
     this.#check(rangeId, [])
     if (acceptDataLoss) return this.#add('recover', rangeId, null)
     throw new CordilleraError('BAD_REQUEST', { detail: 'the last 3 entries of node 2 may be lost' })
+  }
+
+  async assessRanges(rangeIds: readonly number[]): Promise<LostRanges> {
+    return { ranges: rangeIds.map((rangeId) => ({ rangeId, fingerprint: '5-1-2-9', detail: 'some writes' })), gaps: 0 }
+  }
+
+  async recoverRanges(ranges: readonly ConfirmedRange[]): Promise<RecoveryOutcome[]> {
+    return ranges.map(({ rangeId }) => ({ rangeId, state: this.#add('recover', rangeId, null).state, detail: 'begun' }))
   }
 
   find(operatorId: number): OperatorInfo {

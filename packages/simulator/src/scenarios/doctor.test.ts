@@ -121,7 +121,7 @@ test('a lost majority is found without the system range, and recovered', async (
   for (const nodeId of [2, 3]) world.machine(nodeId).crash('killed')
   const [system, range] = await world.finds('SYSTEM_RANGE_DOWN', 'RANGE_NO_MAJORITY', 'NODE_DOWN', 'NODE_DOWN')
   expect(system).toMatchObject({ severity: 'critical', nodes: [2, 3], ranges: [1] })
-  expect(range!.next).toMatch(/^start node 2 .* Only if .*: cordillera range recover 2 --unsafe$/)
+  expect(range!.next).toMatch(/^start node 2 .* Only if .*: cordillera range recover --all --unsafe$/)
 
   await world.clock.run(15_000)
   for (const rangeId of [1, 2]) await world.finish(world.first.placement.recoverRange(rangeId, true))
