@@ -15,6 +15,14 @@ export const placementMutants = [
     test: 'packages/replicas/src/snapshots/snapshots',
   },
   {
+    name: 'presplit-of-system-range',
+    row: 'rule: the system range never splits',
+    file: 'packages/range-operations/src/stored-spans.ts',
+    find: 'v.check((key) => key >= SYSTEM_SPAN.end)',
+    put: 'v.check(() => true)',
+    test: 'packages/simulator/src/scenarios/clients.test',
+  },
+  {
     name: 'merge-on-momentary-load',
     row: '32: a brief lull merges busy ranges',
     file: 'packages/cluster/src/rules/split-and-merge.ts',

@@ -17,8 +17,6 @@ export type OperatorRequest =
       readonly key?: Key
       /** The expected `epoch.version`. */
       readonly version?: number
-      /** Leaves the new boundary unpinned. */
-      readonly mayMerge?: true
     }
   | { readonly kind: 'merge'; readonly rangeId: number; readonly version?: number }
   | { readonly kind: 'transfer-leader'; readonly rangeId: number; readonly nodeId: number }
@@ -113,6 +111,17 @@ export const SplitBody = StrictObject({
   ),
 })
 export type SplitBody = Static<typeof SplitBody>
+
+export const ScatterQuery = StrictObject({
+  keyspace: Type.Optional(Type.String({ description: 'By default `default`.' })),
+  spread: Type.Optional(SpreadSchema),
+  encoding: Type.Optional(EncodingSchema),
+})
+export const ScatterBody = StrictObject({
+  keys: Type.Optional(Type.Array(Type.String(), { minItems: 1, maxItems: 1_000, description: 'Where to split.' })),
+  prefix: Type.Optional(Type.String({ description: 'Without `keys`: only ranges that can hold such keys.' })),
+})
+export const ScatterSchema = Type.Object({ done: Type.Boolean({ description: 'false: ranges are still moving.' }) })
 
 export const TransferLeaderBody = StrictObject({
   node: Type.Integer({ ...Id, description: 'A node that has a voting replica of the range.' }),

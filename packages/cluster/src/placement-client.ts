@@ -18,6 +18,7 @@ import {
   mapLimited,
   type NodeId,
   type RangeId,
+  sleep,
 } from '@cordillera/base'
 import { gapsBetween, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { Call } from '@cordillera/rpc'
@@ -26,6 +27,7 @@ import { COMMAND_MS, commands } from './driver/driver-commands.js'
 import { NOT_HERE } from './driver/placement-driver.js'
 import { describeOperator } from './operators/operator-info.js'
 import type { RollCall } from './roll-call.js'
+import type { Scatter } from './rules/scatter.js'
 import { changeSettings, readSettings } from './tables/cluster-settings.js'
 
 export interface PlacementClientDeps extends ClusterContext {
@@ -74,6 +76,13 @@ export class PlacementClient {
       const operator = await this.#ask(commands.await, { operatorId, timeoutMs: Math.min(leftMs, AWAIT_ROUND_MS) })
       if (operator.state !== 'running' || leftMs === 0) return describeOperator(operator)
     }
+  }
+
+  /** Asks the driver for round after round. False if the scatter has not ended by the deadline. */
+  async scatter(request: Scatter, deadlineMs: number): Promise<boolean> {
+    for (const { clock } = this.#deps; !(await this.#ask(commands.scatter, request)); await sleep(clock, 2 * PAUSE_MS))
+      if (clock.now() >= deadlineMs) return false
+    return true
   }
 
   async cancelOperator(operatorId: number): Promise<OperatorInfo> {

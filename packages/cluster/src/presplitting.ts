@@ -1,56 +1,63 @@
-import { CordilleraError, type Key, sleep } from '@cordillera/base'
-import { AWAIT_SPREAD, PRESPLIT, PRESPLIT_WAIT_MS } from '@cordillera/range-operations'
+import { CordilleraError, hasCode, isTransient, type Key, type Random, retry, Semaphore } from '@cordillera/base'
+import { PRESPLIT, PRESPLIT_WAIT_MS } from '@cordillera/range-operations'
 import type { ClusterContext } from './cluster-context.js'
 import type { PlacementClient } from './placement-client.js'
+import type { Scatter } from './rules/scatter.js'
 
 export interface PresplittingDeps extends ClusterContext {
   readonly placement: PlacementClient
+  readonly random: Random
 }
 
-const POLL_MS = 500
-/** The driver hears of a change and reacts to it within this time. */
-const REACTION_MS = 2_500
+const RUNS_PER_NODE = 3
+const SPLIT_RETRY = { pauseMs: 50, on: (error: unknown) => isTransient(error) || hasCode(error, 'CONFLICT') }
 
-/** Handles the calls of `db.presplit()`. See decision 0007. */
+/** Splits at many keys, and has the driver scatter the ranges. See decision 0007. */
 export class Presplitting {
   readonly #deps: PresplittingDeps
+  readonly #splits = new Semaphore(32)
 
   constructor(deps: PresplittingDeps) {
     this.#deps = deps
-    deps.calls.handle(PRESPLIT, (key, _, login) => {
+    deps.calls.handle(PRESPLIT, async (keys, _, login) => {
       login?.requireRole('admin', 'presplit')
       login?.audit('admin-command', { command: 'presplit' })
-      return this.#split(key)
-    })
-    deps.calls.handle(AWAIT_SPREAD, (_request, _, login) => {
-      login?.requireRole('admin', 'presplit')
-      return this.#awaitSpread()
+      await this.scatter({ keys })
     })
   }
 
-  async #split(key: Key): Promise<undefined> {
-    const { finder, placement } = this.#deps
+  /** False if ranges are still moving after 30 seconds. An unfinished split is `UNAVAILABLE`. */
+  async scatter(wanted: Scatter): Promise<boolean> {
+    const { clock, finder, members, placement } = this.#deps
+    const deadlineMs = clock.now() + PRESPLIT_WAIT_MS
+    const nodes = members.nodeIds().length
+    // The driver must know from the start, or it would balance the new ranges with full ones.
+    const run = (keys: readonly Key[]) =>
+      Promise.all([nodes === 1 || placement.scatter({ ...wanted, keys }, deadlineMs), this.#bisect(keys)])
+    // Even an empty range takes a second to move. So a few runs of keys move first, and then split.
+    const keys = [...new Set(wanted.keys)].sort()
+    const startsRun = (_: Key, i: number) => (i * RUNS_PER_NODE * nodes) % keys.length < RUNS_PER_NODE * nodes
+    const inner = keys.find((key, i) => !startsRun(key, i))
+    if (inner !== undefined && (await finder.findHolder(inner))?.start !== inner) await run(keys.filter(startsRun))
+    return (await run(keys))[0]
+  }
+
+  /** A range takes one split at a time. After the middle key, both halves can split at once. */
+  async #bisect(keys: readonly Key[]): Promise<void> {
+    if (keys.length === 0) return
+    const middle = keys.length >> 1
+    const plan = { ...SPLIT_RETRY, deadlineMs: this.#deps.clock.now() + PRESPLIT_WAIT_MS }
+    await retry(this.#deps, plan, () => this.#splits.run(() => this.#split(keys[middle]!)))
+    await Promise.all([this.#bisect(keys.slice(0, middle)), this.#bisect(keys.slice(middle + 1))])
+  }
+
+  /** Needs no operator, because a split is one atomic step that leaves nothing to resume. */
+  async #split(key: Key): Promise<void> {
+    const { finder, splitting, rangeIds } = this.#deps.operations
     const range = await finder.findHolder(key)
     if (range === undefined) throw new CordilleraError('UNAVAILABLE', { detail: 'the range could not be found' })
     if (range.start === key) return
-    const { operatorId } = await placement.startOperator({ kind: 'split', rangeId: range.rangeId, key, mayMerge: true })
-    const { state, error, step } = await placement.awaitOperator(operatorId, PRESPLIT_WAIT_MS)
-    if (state !== 'done') throw new CordilleraError('UNAVAILABLE', { detail: error?.detail ?? step })
-  }
-
-  /** Waits until placement is at rest. A busy cluster never is, so this gives up silently. */
-  async #awaitSpread(): Promise<undefined> {
-    const { clock, members, placement } = this.#deps
-    if (members.nodeIds().length === 1) return
-    const deadlineMs = clock.now() + PRESPLIT_WAIT_MS
-    let activeAtMs = clock.now()
-    let newestId: number | undefined
-    while (clock.now() < Math.min(deadlineMs, activeAtMs + REACTION_MS)) {
-      const operators = await placement.operators()
-      const isActive = operators[0]?.operatorId !== newestId || operators.some(({ state }) => state === 'running')
-      if (isActive) activeAtMs = clock.now()
-      newestId = operators[0]?.operatorId
-      await sleep(clock, POLL_MS)
-    }
+    const rightId = await rangeIds.allocate()
+    await splitting.split({ rangeId: range.rangeId, version: range.epoch.version, key, rightId }, 5_000)
   }
 }

@@ -108,6 +108,7 @@ export class CordilleraNode {
   readonly syncReads: SyncReads
   readonly operations: RangeOperations
   readonly placement: PlacementClient
+  readonly presplitting: Presplitting
   readonly upgrades: Upgrades
   readonly access: AccessTable
   /** Active only while this node leads the system range. */
@@ -345,7 +346,7 @@ export class CordilleraNode {
     new DriverCommands({ ...cluster, driver: this.driver })
     this.#rollCall = new RollCall(cluster)
     this.placement = new PlacementClient({ ...cluster, rollCall: this.#rollCall })
-    new Presplitting({ ...cluster, placement: this.placement })
+    this.presplitting = new Presplitting({ ...cluster, placement: this.placement })
     this.#rows = new RowMonitor(core)
     this.access = new AccessTable({ table, rows: this.#rows, authenticator: ports.authenticator })
     const { finalizeAfterMs } = config

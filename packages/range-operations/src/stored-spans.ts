@@ -11,7 +11,7 @@ import {
   type Version,
 } from '@cordillera/base'
 import { type KeySpan, PREFIXED_KEY_BYTES_MAX, type Span, SYSTEM_SPAN, spansOverlap } from '@cordillera/ranges'
-import { type Call, defineCall, schema } from '@cordillera/rpc'
+import { defineCall, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { NodeContext } from './node-context.js'
 
@@ -49,18 +49,26 @@ const COMPACT = defineCall({
 /** Measuring a range takes a turn. One by one, thousands would take a busy node many seconds. */
 export const MEASUREMENTS_MAX = 16
 
-/** How long a node waits for one split, or for the new ranges to spread. */
+/** How long a node waits for the splits of one call, and for the new ranges to spread. */
 export const PRESPLIT_WAIT_MS = 30_000
-const forAdministrators = { reply: schema.nothing, allowed: 'all-clients', timeoutMs: 2 * PRESPLIT_WAIT_MS } as const
+/** Even a busy cluster splits at this many keys within that time. */
+const PRESPLIT_KEYS_MAX = 256
+const splitKey = v.pipe(
+  v.string(),
+  v.maxLength(PREFIXED_KEY_BYTES_MAX),
+  v.regex(/^[^\u0100-\uffff]*$/),
+  // The system range must never split.
+  v.check((key) => key >= SYSTEM_SPAN.end),
+)
 
-/** Makes the key the start of a range, unless it already is. The `cluster` package handles it. */
+/** Starts a range at each key, and scatters these ranges. The `cluster` package handles it. */
 export const PRESPLIT = defineCall({
   name: 'presplit',
-  request: v.pipe(v.string(), v.maxLength(PREFIXED_KEY_BYTES_MAX), v.regex(/^[^\u0100-\uffff]*$/)),
-  ...forAdministrators,
+  request: v.pipe(v.array(splitKey), v.maxLength(PRESPLIT_KEYS_MAX)),
+  reply: schema.nothing,
+  allowed: 'all-clients',
+  timeoutMs: 2 * PRESPLIT_WAIT_MS,
 })
-
-export const AWAIT_SPREAD = defineCall({ name: 'await-spread', request: v.null(), ...forAdministrators })
 
 const PAUSE_MS = 50
 /** An open snapshot or a lost quorum can hold the safe point back for much longer. */
@@ -109,19 +117,18 @@ export class StoredSpans {
 
   /** Starts a range at each key, and waits for the ranges to spread. Rejects with `UNAVAILABLE`. */
   async presplit(keys: readonly Key[]): Promise<void> {
-    // The left half keeps its leader, so no split has to wait for an election.
-    for (const key of [...new Set(keys)].sort().reverse()) await this.#askAny(PRESPLIT, key)
-    if (keys.length > 0) await this.#askAny(AWAIT_SPREAD, null)
+    const left = [...new Set(keys)].sort()
+    while (left.length > 0) await this.#presplitOnAny(left.splice(0, PRESPLIT_KEYS_MAX))
   }
 
-  async #askAny<Request>(call: Call<Request, unknown>, request: Request): Promise<unknown> {
+  async #presplitOnAny(keys: Key[]): Promise<void> {
     const { calls, clock, nodes } = this.#deps
     const deadlineMs = clock.now() + PRESPLIT_WAIT_MS
     let cause: unknown
     return retry(this.#deps, { pauseMs: PAUSE_MS, deadlineMs }, async () => {
       for (const node of nodes()) {
         try {
-          return await calls.ask(node, call, request)
+          return await calls.ask(node, PRESPLIT, keys)
         } catch (error) {
           if (isDenial(error)) throw error
           cause = error

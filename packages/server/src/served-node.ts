@@ -17,7 +17,7 @@ import type {
   UpgradeInfo,
 } from '@cordillera/api'
 import type { Diagnosis, Done, Key, NodeId, Version } from '@cordillera/base'
-import type { AccessStore, Fence, Mutation, VersionedValue } from '@cordillera/ranges'
+import type { AccessStore, Fence, Mutation, Span, VersionedValue } from '@cordillera/ranges'
 import type { Admission, Router, Watch, WatchPlan } from '@cordillera/router'
 
 /**
@@ -44,6 +44,8 @@ export interface ServedAdmin {
   /** Returns why the node should get no new clients, or undefined if it is ready. */
   whyUnready(needsAllRanges?: boolean): string | undefined
   readonly placement: ServedPlacement
+  /** Splits at the keys, and scatters those ranges or the span's. False if they are still moving. */
+  readonly presplitting: { scatter(wanted: { keys: readonly Key[]; span?: Span }): Promise<boolean> }
   readonly upgrades: Readonly<Record<'status' | 'hold' | 'finalize', () => Promise<UpgradeInfo>>>
 }
 

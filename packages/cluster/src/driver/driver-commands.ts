@@ -37,6 +37,7 @@ const operator: v.GenericSchema<unknown, OperatorRecord> = operatorSchema
 const operatorList = v.object({ fingerprint: v.string(), records: v.array(operator) })
 const explanation = v.object({ kind: v.string(), verdict: v.string(), code: v.string(), detail: v.string() })
 const recovery = v.object({ rangeId: v.number(), acceptDataLoss: v.boolean(), fingerprint: v.optional(v.string()) })
+const scatter = v.object({ keys: v.pipe(v.array(v.string()), v.readonly()), span: v.exactOptional(schema.span) })
 const ids = v.pipe(v.array(schema.id), v.readonly())
 const brokenLinks = v.pipe(v.array(v.object({ from: schema.id, to: schema.id })), v.readonly())
 const stopCheck = v.object({
@@ -58,6 +59,7 @@ export const commands = {
   cancel: command('cancel-operator', v.number(), operator),
   explain: command('explain-range', schema.id, v.array(explanation)),
   stopObstacle: command('stop-obstacle', stopCheck, v.object({ obstacle: v.nullable(v.string()) }), STOP_CHECK_MS),
+  scatter: command('scatter', scatter, v.boolean()),
   refresh: command('refresh-settings', v.null(), schema.nothing),
   recover: command('recover-range', recovery, operator, RECOVER_COMMAND_MS),
   systemRecovered: command('system-recovered', v.object({ version: schema.id }), operator, RECOVER_COMMAND_MS),
@@ -93,6 +95,7 @@ export class DriverCommands {
     calls.handle(commands.stopObstacle, ({ nodeId, ...absences }) => ({
       obstacle: driver.term.stopObstacle(nodeId, absences) ?? null,
     }))
+    calls.handle(commands.scatter, (request) => driver.term.scatter(request))
     calls.handle(commands.refresh, () => driver.term.refresh())
     calls.handle(commands.recover, (request) => this.#recover(request))
     calls.handle(commands.systemRecovered, ({ version }) => {
@@ -114,8 +117,7 @@ export class DriverCommands {
       const running = operators.of(isRangeRequest(request) ? `range ${request.rangeId}` : `node ${request.nodeId}`)
       if (running !== undefined && (await this.#isSame(running.task, request))) return running
       const planned = isRangeRequest(request) ? await driver.plans.plan(request) : this.#planNodeTask(request, drained)
-      const isPinned = planned.kind === 'split' && !('mayMerge' in request)
-      const task: OperatorTask = isPinned ? { ...planned, isPinned: true } : planned
+      const task: OperatorTask = planned.kind === 'split' ? { ...planned, isPinned: true } : planned
       try {
         return await operators.start(task, BY_COMMAND)
       } catch (error) {

@@ -36,6 +36,7 @@ import { parseLocality } from '../rules/locality.js'
 import { isSameHost } from '../rules/machines.js'
 import type { Decision, Explanation, Operator } from '../rules/operator.js'
 import { type PlacementHealth, placementHealth } from '../rules/placement-health.js'
+import { decideScatter, type Scatter } from '../rules/scatter.js'
 import { type Absences, stopObstacle } from '../rules/stop-obstacle.js'
 import { BoundaryPins } from '../tables/boundary-pins.js'
 import { readSettings } from '../tables/cluster-settings.js'
@@ -94,6 +95,8 @@ export class DriverTerm {
   #settings: ClusterSettings | undefined
   #refreshedAtMs = Number.NEGATIVE_INFINITY
   #shiftingUntilMs = Number.NEGATIVE_INFINITY
+  /** A scatter pauses rebalancing. */
+  #scatteringUntilMs = Number.NEGATIVE_INFINITY
   #extraRoundFromMs = Number.NEGATIVE_INFINITY
   #readsStarted = 0
   #newestRead = 0
@@ -222,6 +225,17 @@ export class DriverTerm {
     this.#pace.wake()
   }
 
+  /** Runs one round of a scatter. True if nothing is left to do, or if placement is off. */
+  scatter(request: Scatter): boolean {
+    this.#scatteringUntilMs = this.#deps.clock.now() + REPORT_DELAY_MS
+    const picture = this.#tryPicture()
+    const operators = picture ? decideScatter(picture, request) : []
+    if (operators === 'done' || this.#settings?.placementEnabled === false) return true
+    const reason = { kind: 'balance-replicas', code: 'scatter', detail: 'by command, import or restore' } as const
+    for (const operator of operators) void this.#startOperator({ ...reason, operator })
+    return false
+  }
+
   explain(rangeId: RangeId): Explanation[] {
     return explainRange(this.#picture(), rangeId)
   }
@@ -282,7 +296,7 @@ export class DriverTerm {
   #pausedForMs(): number {
     const untilMs = this.#settings?.rebalancePausedUntilMs ?? 0
     if (untilMs === Number.MAX_SAFE_INTEGER) return Number.POSITIVE_INFINITY
-    return Math.max(0, untilMs - this.#deps.clock.wallMs())
+    return Math.max(0, untilMs - this.#deps.clock.wallMs(), this.#scatteringUntilMs - this.#deps.clock.now())
   }
 
   #picture(): ClusterPicture {

@@ -8,10 +8,9 @@ import { isNodeTask, NODE_TASK_KINDS, type OperatorRecord, type OperatorTask } f
 const rangeId = v.number()
 const nodeId = v.number()
 const version = v.exactOptional(v.number())
-const mayMerge = v.exactOptional(v.literal(true))
 
 export const operatorRequestSchema: v.GenericSchema<OperatorRequest> = v.variant('kind', [
-  v.object({ kind: v.literal('split'), rangeId, key: v.exactOptional(v.string()), version, mayMerge }),
+  v.object({ kind: v.literal('split'), rangeId, key: v.exactOptional(v.string()), version }),
   v.object({ kind: v.literal('merge'), rangeId, version }),
   v.object({ kind: v.literal('transfer-leader'), rangeId, nodeId }),
   v.object({

@@ -56,6 +56,7 @@ export type ActionCode =
   | 'leader-count'
   | 'load'
   | 'drain'
+  | 'scatter'
   | 'size'
   | 'small-and-cold'
   | 'align-for-merge'

@@ -1,6 +1,6 @@
 /** Obstacles that clear by themselves, with the sentences shown to administrators. */
 const WAIT_REASONS = {
-  paused: 'rebalancing is paused; to end the pause, run cordillera rebalance resume',
+  paused: 'rebalancing is paused, or waits for a scatter; to end a pause, run cordillera rebalance resume',
   decided: 'another change to this range comes first',
   joint: 'a membership change is in progress',
   'local-repair': 'a node is replacing its own replica',

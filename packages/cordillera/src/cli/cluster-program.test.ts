@@ -157,6 +157,15 @@ describe('a command', () => {
     expect(node.receivedHeaders[0]!['content-type']).toBe('application/json')
   })
 
+  it('range scatter repeats its request until the ranges are scattered', async () => {
+    node.answer = inTurn(json({ done: false }), json({ done: true }))
+    const result = await node.run('range scatter g p --keyspace a -o json'.split(' '))
+    expect(result).toEqual({ status: 0, out: '{"done":true}\n', err: '' })
+    await node.run('range scatter --prefix u'.split(' '))
+    const atKeys = 'POST /v1/admin/ranges/scatter?keyspace=a {"keys":["g","p"]}'
+    expect(requests()).toEqual([atKeys, atKeys, 'POST /v1/admin/ranges/scatter {"prefix":"u"}'])
+  })
+
   it('waits for its operator and reports progress', async () => {
     const steps = [operator(), operator({ step: 'b' }), operator({ step: 'b' }), done]
     node.answer = inTurn(...steps.map((step) => json({ operator: step })))

@@ -14,6 +14,7 @@ import {
   rangeMerge,
   rangeMove,
   rangeRecover,
+  rangeScatter,
   rangeShow,
   rangeSplit,
   rangeTransferLeader,
@@ -95,6 +96,11 @@ function addRanges(add: AddCommand): void {
     .addOption(keyEncoding())
     .option('--keyspace <name>', "keyspace of the key, if not the range's own")
     .option('--spread', 'use a hash-partitioned keyspace; --key begins with a bucket, as in range ls')
+  add('scatter [KEY...]', 'split at many keys, and spread ranges over the nodes', rangeScatter)
+    .option('--prefix <prefix>', 'without keys: only the ranges of this prefix')
+    .addOption(keyEncoding())
+    .option('--keyspace <name>', 'use this keyspace instead of "default"')
+    .option('--spread', 'use a hash-partitioned keyspace; keys begin with a bucket')
   const merge = add('merge <RANGE>', 'merge a range with its right neighbour', rangeMerge)
   const transfer = add('transfer-leader <RANGE>', 'make another replica the leader', rangeTransferLeader)
   transfer.requiredOption('--to <NODE>', 'a node with a voting replica')

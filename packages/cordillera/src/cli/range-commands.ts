@@ -79,6 +79,16 @@ export function rangeSplit(context: CommandContext): Promise<void> {
   return runOperator(context, { target, body, isRepeatable: key !== undefined || body.version !== undefined })
 }
 
+/** The driver gives a scatter up unless it is asked for again. */
+export async function rangeScatter({ client, io, isJson, print, args, flags }: CommandContext): Promise<void> {
+  const { prefix, encoding, keyspace, spread } = flags
+  const target = `/v1/admin/ranges/scatter${queryOf({ encoding, keyspace, spread })}`
+  const request = { method: 'POST', ...jsonBody({ prefix, ...(args.length > 0 && { keys: args }) }) }
+  while (!(await client.json<{ done: boolean }>(target, request)).done)
+    if (!isJson) io.err('still moving ranges; "cordillera range explain RANGE" says what one waits for\n')
+  print({ done: true }, 'The ranges are scattered.\n')
+}
+
 export function rangeMerge(context: CommandContext): Promise<void> {
   const target = `${rangePath(context)}/merge`
   const version = expectedVersion(context)

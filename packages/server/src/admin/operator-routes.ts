@@ -11,12 +11,15 @@ import {
   RecoveriesSchema,
   RecoveryBody,
   ReplicasBody,
+  ScatterBody,
+  ScatterQuery,
+  ScatterSchema,
   SplitBody,
   SplitQuery,
   TransferLeaderBody,
   WaitQuery,
 } from '@cordillera/api'
-import { badRequest } from '@cordillera/base'
+import { badRequest, conflict } from '@cordillera/base'
 import type { TObject } from 'typebox'
 import { type ApiRequest, type ApiRoute, idOf, route } from '../routing/api-route.js'
 import type { ServedAdmin } from '../served-node.js'
@@ -30,7 +33,7 @@ import {
   viewOperator,
   waitMsOf,
 } from './operator-answers.js'
-import { splitKeyOf } from './split-key.js'
+import { scatterOf, splitKeyOf } from './split-key.js'
 
 /** A route that starts an operator for the node or range in its path. */
 interface Command<Query extends TObject, Body extends TObject>
@@ -58,7 +61,8 @@ function command<Body extends TObject, Query extends TObject = typeof WaitQuery>
 }
 
 export function operatorRoutes(deps: ServerDeps): ApiRoute[] {
-  return [...[...nodeCommands, ...rangeCommands].map((routeOf) => routeOf(deps)), ...recovery(deps), ...operators(deps)]
+  const commands = [...nodeCommands, ...rangeCommands].map((routeOf) => routeOf(deps))
+  return [...commands, scatter(deps), ...recovery(deps), ...operators(deps)]
 }
 
 const NODE_COMMAND_SUMMARIES: Readonly<Record<NodeCommand, string>> = {
@@ -172,6 +176,26 @@ function recovery({ gate }: ServerDeps): ApiRoute[] {
       handle: async ({ body }) => ({ ranges: await gate.node().placement.recoverRanges(body.ranges) }),
     }),
   ]
+}
+
+function scatter({ gate }: ServerDeps): ApiRoute {
+  return route({
+    method: 'POST',
+    path: '/v1/admin/ranges/scatter',
+    audience: 'admin',
+    operationId: 'scatterRanges',
+    tag: 'ranges',
+    summary: 'Split at many keys, and spread those ranges, or those of a prefix, over the nodes',
+    query: ScatterQuery,
+    body: { schema: ScatterBody, examples: { 'new ranges': { keys: ['g', 'p'] }, 'a prefix': { prefix: 'user/' } } },
+    answers: { 200: { description: 'Moves run for 30 s. Repeat the request until `done`.', schema: ScatterSchema } },
+    refusals: ['CONFLICT', 'BAD_ENCODING', 'KEY_TOO_LARGE'],
+    handle: async ({ query, body }) => {
+      const [wanted, node] = [scatterOf(body, query), gate.node()]
+      if ((await node.placement.settings()).placementEnabled) return { done: await node.presplitting.scatter(wanted) }
+      throw conflict('placementEnabled is off; turn it on, and pause rebalancing instead')
+    },
+  })
 }
 
 function operators(deps: ServerDeps): ApiRoute[] {

@@ -1,5 +1,5 @@
 import type { RangeInfo, SplitQuery } from '@cordillera/api'
-import { badRequest, type Key } from '@cordillera/base'
+import { badRequest, type Key, prefixEnd } from '@cordillera/base'
 import { BUCKET_BYTES, isSpreadBound, KEY_BYTES_MAX, keyspacePrefix } from '@cordillera/ranges'
 import { decodeKey, type Encoding, utf8Of } from '../keys/key-codec.js'
 import { DEFAULT_CHOICE, type KeyspaceChoice, namedKeyspace } from '../keys/keyspace-parameter.js'
@@ -10,6 +10,15 @@ import { findRange } from './range-pages.js'
 export async function splitKeyOf(node: ServedAdmin, rangeId: number, text: string, query: SplitQuery): Promise<Key> {
   const { keyspace, spread } = namedKeyspace(query) ?? keyspaceOf(await findRange(node, rangeId))
   return keyspacePrefix(keyspace, spread) + boundOf(text, query, spread)
+}
+
+/** Turns the keys or the prefix of a scatter into stored keys. */
+export function scatterOf({ keys, prefix }: { keys?: string[]; prefix?: string }, query: SplitQuery) {
+  const { keyspace, spread } = namedKeyspace(query) ?? DEFAULT_CHOICE
+  if (prefix !== undefined && (keys || spread)) throw badRequest('prefix cannot be combined with keys or spread')
+  const stored = (text: string) => keyspacePrefix(keyspace, spread) + boundOf(text, query, spread)
+  const start = stored(prefix ?? '')
+  return keys ? { keys: keys.map(stored) } : { keys: [], span: { start, end: prefixEnd(start)! } }
 }
 
 function keyspaceOf({ keyspace, spread = false }: RangeInfo): KeyspaceChoice {

@@ -43,6 +43,14 @@ export class FakeNode implements ServedNode {
   expireAfterPages = Number.POSITIVE_INFINITY
   rangeList: RangeInfo[] = [range(1, '', '', '\x01'), range(2, 'default', '', '8'), range(3, 'default', '8', null)]
   upgrades = { status: noUpgrade, hold: noUpgrade, finalize: noUpgrade }
+  readonly scatters: unknown[] = []
+  isScattered = true
+  readonly presplitting = {
+    scatter: async (wanted: object) => {
+      this.scatters.push(wanted)
+      return this.isScattered
+    },
+  }
   placement = new FakePlacement(() => this.rangeList.map(({ rangeId }) => rangeId))
   #version = 0
   readonly #operations = new Map<string, Operation>()

@@ -20,7 +20,6 @@ test('a client can make only a few of the calls that a node handles', async () =
     if (!hasCode(error, 'NOT_FOUND')) allowed.push(name)
   }
   expect(allowed.sort()).toEqual([
-    'await-spread',
     'bytes',
     'check-writable',
     'compact',

@@ -204,3 +204,36 @@ it('a presplit spreads empty ranges over the nodes, and they merge again if they
   await cluster.clock.runUntil(() => false, 30_000)
   expect((await listRanges()).length).toBeLessThan(20)
 })
+
+it('a presplit refuses a key of the system range', async () => {
+  const { spans } = (await new Client().connect()).core
+  const refusal = spans.presplit(['\x00m']).catch((error) => error)
+  await cluster.clock.run(35_000)
+  expect(await refusal).toMatchObject({ cause: { code: 'BAD_REQUEST' } })
+})
+
+it('a scatter goes on under the next driver, and moves no other range', async () => {
+  cluster = new SimulatedCluster({ seed: 5, runTurns: turnsOfNode, nodes: 5, ranges: 10 })
+  cluster.startAll()
+  expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
+  await cluster.clock.run(10_000)
+  const node = cluster.machines[0]!.node!
+  const listRanges = async () => (await until(node.ranges({}))).ranges
+  const nodesOf = ({ replicas }: { replicas: readonly { nodeId: number }[] }) => replicas.map(({ nodeId }) => nodeId)
+  const before = await listRanges()
+  const keys = Array.from({ length: 40 }, (_, i) => `${keyspacePrefix('default')}~${10 + i}`)
+  const scattered = node.presplitting.scatter({ keys })
+  await cluster.clock.run(2_000)
+  await until(
+    node.placement.startOperator({ kind: 'transfer-leader', rangeId: 1, nodeId: (before[0]!.leader! % 5) + 1 }),
+  )
+  await cluster.clock.run(20_000)
+  expect(await until(scattered)).toBe(true)
+  const after = await listRanges()
+  expect(after[0]!.leader).not.toBe(before[0]!.leader)
+  expect(after.slice(0, -40).map(nodesOf)).toEqual(before.map(nodesOf))
+  for (const id of [1, 2, 3, 4, 5]) {
+    expect(after.slice(-40).filter((range) => nodesOf(range).includes(id))).toHaveLength(24)
+    expect(after.slice(-40).filter(({ leader }) => leader === id).length).toBeLessThanOrEqual(16)
+  }
+})

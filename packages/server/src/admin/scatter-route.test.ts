@@ -1,0 +1,41 @@
+import { afterEach, beforeEach, expect, it } from 'vitest'
+import { type Served, serveFake } from '../testing/http-client.js'
+
+let served: Served
+beforeEach(async () => {
+  served = await serveFake()
+})
+afterEach(() => served.close())
+
+const post = (query: string, body: object) =>
+  served.send({ method: 'POST', path: `/v1/admin/ranges/scatter${query}`, body: JSON.stringify(body) })
+
+it.for([
+  ['', { keys: ['m', 'é'] }, { keys: ['default\0m', 'default\0\xc3\xa9'] }],
+  ['?keyspace=a&spread=true', { keys: ['8'] }, { keys: ['a\x018'] }],
+  ['?encoding=hex', { prefix: '61ff' }, { keys: [], span: { start: 'default\0a\xff', end: 'default\0b' } }],
+  ['?keyspace=a&spread=true', {}, { keys: [], span: { start: 'a\x01', end: 'a\x02' } }],
+] as const)('scatters stored keys for %s %j', async ([query, body, wanted]) => {
+  const answer = await post(query, body)
+  expect([answer.status, answer.json()]).toEqual([200, { done: true }])
+  expect(served.node.scatters).toMatchObject([wanted])
+})
+
+it('says so while ranges are still moving', async () => {
+  served.node.isScattered = false
+  const answer = await post('', {})
+  expect([answer.status, answer.json()]).toEqual([200, { done: false }])
+})
+
+it('a refused request changes nothing', async () => {
+  const codeOf = async (query: string, body: object) => (await post(query, body)).json().code
+  expect(await codeOf('', { keys: [] })).toBe('BAD_REQUEST')
+  expect(await codeOf('', { keys: Array(1_001).fill('a') })).toBe('BAD_REQUEST')
+  expect(await codeOf('', { keys: ['a'], prefix: 'a' })).toBe('BAD_REQUEST')
+  expect(await codeOf('', { keys: ['a', 'b'.repeat(20_000)] })).toBe('KEY_TOO_LARGE')
+  expect(await codeOf('?keyspace=a&spread=true', { keys: ['8', 'm'] })).toBe('BAD_REQUEST')
+  expect(await codeOf('?keyspace=a&spread=true', { prefix: 'a' })).toBe('BAD_REQUEST')
+  await served.node.placement.setSettings({ placementEnabled: false })
+  expect(await codeOf('', { keys: ['a'] })).toBe('CONFLICT')
+  expect(served.node.scatters).toEqual([])
+})
