@@ -19,6 +19,11 @@ const EXAMPLES: Record<string, { metric: string; firing: string[]; quiet: string
   CordilleraNotReady: { metric: 'cordillera_ready', firing: ['0x30'], quiet: ['0x3 1x30'] },
   CordilleraNoLeader: { metric: 'cordillera_replicas_without_leader', firing: ['0x25 2x5'], quiet: ['0x10 2 0x20'] },
   CordilleraUnderReplicated: { metric: 'cordillera_ranges_under_replicated', firing: ['3x30'], quiet: ['3x10 0x20'] },
+  CordilleraRebalanceStuck: {
+    metric: 'cordillera_rebalance_stalled_seconds',
+    firing: ['0+60x30'],
+    quiet: ['0x30', '0+60x14 0+60x15'],
+  },
   CordilleraLeadersUnstable: { metric: 'cordillera_ranges_unstable', firing: ['1x30'], quiet: ['1x2 0x30'] },
   CordilleraLinkDown: { metric: 'cordillera_peer_links_relayed', firing: ['1x30'], quiet: ['1x2 0x30'] },
   CordilleraOverloaded: { metric: 'cordillera_event_loop_lateness_seconds', firing: ['0.3x30'], quiet: ['0.05x30'] },

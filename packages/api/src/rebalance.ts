@@ -3,6 +3,7 @@ import { Count, type Info, Nullable, StrictObject } from './parameters.js'
 import { SettingsPatchSchema } from './settings.js'
 
 const PLAN_NODES_MAX = 100
+const { replicas, balanceTolerance, movesPerNodeMax, snapshotBytesPerSecMax } = SettingsPatchSchema.properties
 const PAUSE_MS_MAX = 30 * 24 * 3_600_000
 
 const ShareSchema = Type.Object({
@@ -35,7 +36,7 @@ const forecast = {
   transfers: Type.Integer({ description: 'Leaderships that have yet to move.' }),
   bytesPerSec: Type.Number({ description: 'The expected rate of all copies together: `bytes` in `durationMs`.' }),
   durationMs: Type.Number({ description: 'The estimated time that this work needs, once nothing blocks it.' }),
-  isRateMeasured: Type.Boolean({ description: 'false: the driver has timed no copy yet, and assumes 32 MiB/s.' }),
+  isRateMeasured: Type.Boolean({ description: 'false: the driver has timed no copy yet, and assumes full speed.' }),
   isComplete: Type.Boolean({ description: 'false: the forecast reached its limit, so more work may follow.' }),
   blockers: Type.Array(BlockerSchema),
 }
@@ -74,7 +75,7 @@ export const RebalancePlanRequestSchema = StrictObject({
   remove: Type.Optional(
     Type.Array(Type.Integer({ minimum: 1 }), { maxItems: PLAN_NODES_MAX, description: 'Nodes to decommission.' }),
   ),
-  set: Type.Optional(SettingsPatchSchema),
+  set: Type.Optional(StrictObject({ replicas, balanceTolerance, movesPerNodeMax, snapshotBytesPerSecMax })),
 })
 
 export type RebalancePlan = Info<typeof RebalancePlanSchema>

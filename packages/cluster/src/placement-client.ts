@@ -51,18 +51,18 @@ export class PlacementClient {
   }
 
   async startOperator(request: OperatorRequest): Promise<OperatorInfo> {
-    const record = await this.#ask(commands.start, request)
+    const record = await this.ask(commands.start, request)
     // A drain often deposes the driver, which may store the next command after its successor has
     // read the table. Asking for that operator makes the successor judge later commands by it.
     if (!('rangeId' in request))
-      await this.#ask(commands.await, { operatorId: record.operatorId, timeoutMs: 0 }).catch(ignoreCoded)
+      await this.ask(commands.await, { operatorId: record.operatorId, timeoutMs: 0 }).catch(ignoreCoded)
     return describeOperator(record)
   }
 
   /** Always asks the driver, but returns the same array for as long as nothing has changed. */
   async operators(): Promise<readonly OperatorInfo[]> {
     const known = this.#lastList
-    const changed = await this.#ask(commands.list, known?.fingerprint ?? null)
+    const changed = await this.ask(commands.list, known?.fingerprint ?? null)
     if (changed === null) return known?.operators ?? []
     this.#lastList = { fingerprint: changed.fingerprint, operators: changed.records.map(describeOperator) }
     return this.#lastList.operators
@@ -73,26 +73,26 @@ export class PlacementClient {
     const deadlineMs = clock.now() + timeoutMs
     for (;;) {
       const leftMs = Math.max(0, deadlineMs - clock.now())
-      const operator = await this.#ask(commands.await, { operatorId, timeoutMs: Math.min(leftMs, AWAIT_ROUND_MS) })
+      const operator = await this.ask(commands.await, { operatorId, timeoutMs: Math.min(leftMs, AWAIT_ROUND_MS) })
       if (operator.state !== 'running' || leftMs === 0) return describeOperator(operator)
     }
   }
 
   /** Asks the driver for round after round. False if the scatter has not ended by the deadline. */
   async scatter(request: Scatter, deadlineMs: number): Promise<boolean> {
-    for (const { clock } = this.#deps; !(await this.#ask(commands.scatter, request)); await sleep(clock, 2 * PAUSE_MS))
+    for (const { clock } = this.#deps; !(await this.ask(commands.scatter, request)); await sleep(clock, 2 * PAUSE_MS))
       if (clock.now() >= deadlineMs) return false
     return true
   }
 
   async cancelOperator(operatorId: number): Promise<OperatorInfo> {
-    return describeOperator(await this.#ask(commands.cancel, operatorId))
+    return describeOperator(await this.ask(commands.cancel, operatorId))
   }
 
   /** The current verdict of each rule, then the range's operators, newest first. */
   async explain(rangeId: RangeId): Promise<RangeExplanation> {
     await this.#deps.operations.finder.require(rangeId)
-    const [rules, all] = await Promise.all([this.#ask(commands.explain, rangeId), this.operators()])
+    const [rules, all] = await Promise.all([this.ask(commands.explain, rangeId), this.operators()])
     const at = isoTime(this.#deps.clock.wallMs())
     const now = rules.map(({ kind, verdict, code, detail }): RangeDecision => {
       const upperCode = code.toUpperCase().replaceAll('-', '_')
@@ -111,7 +111,7 @@ export class PlacementClient {
   async stopObstacle(nodeId: NodeId = this.#deps.calls.self): Promise<string | undefined> {
     const absences = await this.#deps.rollCall.absences()
     try {
-      return (await this.#ask(commands.stopObstacle, { nodeId, ...absences })).obstacle ?? undefined
+      return (await this.ask(commands.stopObstacle, { nodeId, ...absences })).obstacle ?? undefined
     } catch (error) {
       if (!(error instanceof CordilleraError)) throw error
       return `cannot tell whether every range would keep a majority: ${error.message}`
@@ -130,7 +130,7 @@ export class PlacementClient {
   async setSettings(patch: Partial<ClusterSettings>): Promise<ClusterSettings> {
     const changed = await changeSettings(this.#deps.table, patch)
     // The driver polls the settings. Make it read them now, so that it stops using the old ones.
-    await this.#ask(commands.refresh, null).catch(ignoreCoded)
+    await this.ask(commands.refresh, null).catch(ignoreCoded)
     return changed
   }
 
@@ -157,13 +157,13 @@ export class PlacementClient {
    */
   async recoverRange(rangeId: RangeId, acceptDataLoss: boolean, fingerprint?: string): Promise<OperatorInfo> {
     if (rangeId !== SYSTEM_RANGE_ID) {
-      return describeOperator(await this.#ask(commands.recover, { rangeId, acceptDataLoss, fingerprint }))
+      return describeOperator(await this.ask(commands.recover, { rangeId, acceptDataLoss, fingerprint }))
     }
     // Operators live in the system range, so this one is recorded only after the recovery.
     const { systemRecovering } = this.#deps.operations
     if (!acceptDataLoss) throw new CordilleraError('BAD_REQUEST', { detail: (await systemRecovering.assess()).detail })
     const version = await systemRecovering.recover(fingerprint)
-    return describeOperator(await this.#ask(commands.systemRecovered, { version }))
+    return describeOperator(await this.ask(commands.systemRecovered, { version }))
   }
 
   /** Says what a recovery of each range may lose. It changes nothing, and needs no driver. */
@@ -193,7 +193,7 @@ export class PlacementClient {
     return [...first, ...(await Promise.all(ranges.filter(({ rangeId }) => rangeId !== SYSTEM_RANGE_ID).map(recover)))]
   }
 
-  #ask<Request, Reply>(call: Call<Request, Reply>, request: NoInfer<Request>): Promise<Reply> {
+  ask<Request, Reply>(call: Call<Request, Reply>, request: NoInfer<Request>): Promise<Reply> {
     const { calls, operations } = this.#deps
     let detail = 'the placement driver could not be reached in time'
     return operations.leaders.search<Reply>({

@@ -65,6 +65,16 @@ groups:
           summary: "{{ $value }} ranges have too few replicas"
           runbook_url: runbook.md#under_replicated
 
+      - alert: CordilleraRebalanceStuck
+        # The gauge stays at 0 during a pause, and while placement is off.
+        expr: max by (job) (cordillera_rebalance_stalled_seconds) > 900
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The cluster is not balanced, and no replica has moved for 20 minutes"
+          runbook_url: runbook.md#rebalance-stuck
+
       - alert: CordilleraLeadersUnstable
         expr: max by (job) (cordillera_ranges_unstable) > 0
         for: 5m

@@ -340,8 +340,7 @@ export class CordilleraNode {
     const { operations } = this
     const table = new SystemTable({ router, clock })
     const ids = new IdAllocator({ router, clock, name: 'operator', first: 1 })
-    const { finder } = operations
-    const cluster = { ...core, operations, finder, table, members: this.#members, load: this.#load }
+    const cluster = { ...core, operations, finder: operations.finder, table, members: this.#members, load: this.#load }
     this.driver = new PlacementDriver({ ...cluster, ids, founded: document.descriptors })
     new DriverCommands({ ...cluster, driver: this.driver })
     this.#rollCall = new RollCall(cluster)
@@ -377,6 +376,7 @@ export class CordilleraNode {
         heartbeats: this.#heartbeats,
         served: this.#served,
         driver: this.driver,
+        placement: this.placement,
         upgrades: this.upgrades,
         watches: this.#watches,
         backups,

@@ -1,5 +1,5 @@
 import type { OwnProtocol } from '@cordillera/base'
-import type { ClusterContext, ConfigRows, Heartbeats, PlacementDriver, Upgrades } from '@cordillera/cluster'
+import type { ClusterContext, ConfigRows, Heartbeats, RebalancesDeps, Upgrades } from '@cordillera/cluster'
 import type { Transport } from '@cordillera/rpc'
 import type { RaftLog } from '@cordillera/storage'
 import type { Oracle, TimestampClient } from '@cordillera/timestamps'
@@ -11,7 +11,7 @@ import type { ServedRanges } from './status/served-ranges.js'
 import type { DamageHistory } from './vitals/damage-history.js'
 
 /** The parts of a node that its vitals, metrics and reports look at. */
-export interface HealthContext extends ClusterContext {
+export interface HealthContext extends RebalancesDeps {
   readonly identity: FoundedIdentity
   readonly config: NodeConfig
   readonly ports: NodePorts
@@ -28,7 +28,6 @@ export interface HealthContext extends ClusterContext {
   readonly timestamps: TimestampClient
   readonly heartbeats: Heartbeats
   readonly served: ServedRanges
-  readonly driver: PlacementDriver
   readonly upgrades: Upgrades
   readonly watches: NodeWatches
   readonly backups: ConfigRows

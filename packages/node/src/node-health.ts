@@ -1,6 +1,6 @@
 import type { ClusterInfo, Heat, NodeInfo, Overview, RangeFilter, RangeList, Traffic } from '@cordillera/api'
 import type { Diagnosis, Finding } from '@cordillera/base'
-import type { HeartbeatAnswer } from '@cordillera/cluster'
+import { type HeartbeatAnswer, Rebalances } from '@cordillera/cluster'
 import { collectFacts } from './doctor/collect-facts.js'
 import { diagnose } from './doctor/diagnose.js'
 import { Facts } from './doctor/facts.js'
@@ -26,6 +26,7 @@ const FINDINGS_KEPT_MS = 5_000
 export class NodeHealth {
   readonly vitals: NodeVitals
   readonly diagnostics: ClusterDiagnostics
+  readonly rebalances: Rebalances
   readonly #deps: HealthContext
   readonly #census: ReplicaCensus
   readonly #sizes: StoreSizes
@@ -40,6 +41,7 @@ export class NodeHealth {
     this.#deps = deps
     this.vitals = vitals
     this.diagnostics = new ClusterDiagnostics(deps.calls, ports.diagnostics)
+    this.rebalances = new Rebalances(deps)
     this.#census = new ReplicaCensus({ ...deps, vitals })
     this.#sizes = new StoreSizes(deps)
     this.#reports = new NodeReports({ ...deps, vitals, census: this.#census, sizes: this.#sizes })
@@ -62,7 +64,7 @@ export class NodeHealth {
   metrics(): NodeMetrics {
     void this.#sizes.refresh()
     const own = { census: this.#census.count(), vitals: this.vitals, sizes: this.#sizes }
-    return readMetrics({ ...own, ...this.#deps })
+    return readMetrics({ ...own, rebalance: this.rebalances.sample(), ...this.#deps })
   }
 
   async cluster(): Promise<ClusterInfo> {

@@ -12,6 +12,9 @@ import type {
   RangeFilter,
   RangeHashes,
   RangeList,
+  RebalancePlan,
+  RebalancePlanRequest,
+  RebalanceStatus,
   RecoveryOutcome,
   Traffic,
   UpgradeInfo,
@@ -51,6 +54,7 @@ export interface ServedAdmin {
 
 export interface ServedHealth {
   readonly diagnostics: ServedDiagnostics
+  readonly rebalances: { status(): Promise<RebalanceStatus>; plan(of: RebalancePlanRequest): Promise<RebalancePlan> }
   overview(): Promise<Overview>
   heat(): Promise<Heat>
   traffic(): Promise<Traffic>

@@ -24,7 +24,7 @@ const RECOVER_COMMAND_MS = 20_000
 /** Short, because a health check waits for it. */
 const STOP_CHECK_MS = 2_000
 
-function command<Request, Reply>(
+export function command<Request, Reply>(
   name: string,
   request: v.GenericSchema<unknown, Request>,
   reply: v.GenericSchema<unknown, Reply>,

@@ -13,10 +13,10 @@ import type { Descriptor, Span } from '@cordillera/ranges'
 import type { Replicas } from '@cordillera/replicas'
 import type { IdAllocator, Router, SystemTable } from '@cordillera/router'
 import type { Calls } from '@cordillera/rpc'
-import { ClusterIndex } from '../heartbeats/cluster-index.js'
+import { ClusterIndex, type IndexedRange } from '../heartbeats/cluster-index.js'
 import type { Heartbeat, HeartbeatAnswer } from '../heartbeats/heartbeat-call.js'
 import { NodeTasks } from '../operators/node-tasks.js'
-import { isNodeTask, type OperatorTask, type Subject, subjectsOf } from '../operators/operator.js'
+import { isNodeTask, type OperatorRecord, type OperatorTask, type Subject, subjectsOf } from '../operators/operator.js'
 import type { OperatorPlans } from '../operators/operator-plans.js'
 import { type OperatorActions, Operators } from '../operators/operators.js'
 import { abandonRangeTask, performRangeTask } from '../operators/range-tasks.js'
@@ -58,6 +58,9 @@ export interface PlacementDriverDeps {
   readonly clock: Clock
   readonly logger: Logger
 }
+
+/** Hears of each operator on a range that succeeds. */
+export type OnDone = (record: OperatorRecord, range: IndexedRange, settings: ClusterSettings) => void
 
 const RETRY_MS = 500
 const REFRESH_MS = 5_000
@@ -106,7 +109,7 @@ export class DriverTerm {
   #missing: readonly Span[] = []
   #isClosed = false
 
-  constructor(deps: PlacementDriverDeps, plans: OperatorPlans) {
+  constructor(deps: PlacementDriverDeps, plans: OperatorPlans, report: OnDone) {
     const { table, clock, operations, members, founded } = deps
     this.#deps = deps
     this.#plans = plans
@@ -132,9 +135,13 @@ export class DriverTerm {
       },
       abandon: (task) => (isNodeTask(task) ? this.#nodeTasks.abandon(task) : abandonRangeTask(operations, task)),
     }
-    // Start the next copy at once, instead of leaving both nodes idle until the next round.
-    const onMoved = () => clock.now() >= this.#extraRoundFromMs && this.onRound()
-    this.operators = new Operators({ ...deps, actions, onMoved })
+    const onDone = (record: OperatorRecord): void => {
+      const range = isNodeTask(record.task) ? undefined : this.#index.get(record.task.rangeId)
+      if (range !== undefined && this.#settings !== undefined) report(record, range, this.#settings)
+      // Start the next copy at once, instead of leaving both nodes idle until the next round.
+      if (record.task.kind === 'change-replicas' && clock.now() >= this.#extraRoundFromMs) this.onRound()
+    }
+    this.operators = new Operators({ ...deps, actions, onDone })
     void this.#load()
   }
 
@@ -165,7 +172,7 @@ export class DriverTerm {
     if (nowMs - this.#refreshedAtMs >= REFRESH_MS) {
       this.#readTables().catch((error) => logger.debug('settings-not-read', { error: String(error) }))
     }
-    if (!this.#pace.isDue(nowMs, () => this.#fingerprint(nowMs))) return
+    if (!this.#pace.isDue(nowMs, () => this.fingerprint(nowMs))) return
     this.#survey(nowMs)
     const picture = this.#tryPicture()
     if (picture === undefined) return
@@ -181,7 +188,7 @@ export class DriverTerm {
       const mayLead = contact.kind === 'up' && nowMs - contact.sinceMs >= picture.settings.leaderGraceMs
       return mayLead || membership === 'decommissioned'
     })
-    this.#pace.pause(nowMs, picture.ranges.length, isStable ? this.#fingerprint(nowMs) : undefined)
+    this.#pace.pause(nowMs, picture.ranges.length, isStable ? this.fingerprint(nowMs) : undefined)
   }
 
   /**
@@ -237,13 +244,13 @@ export class DriverTerm {
   }
 
   explain(rangeId: RangeId): Explanation[] {
-    return explainRange(this.#picture(), rangeId)
+    return explainRange(this.picture(), rangeId)
   }
 
   /** Undefined while the driver is still collecting heartbeats. */
   health(): PlacementHealth | undefined {
     const nodesOnly = this.#tryPicture({ hasRanges: false })
-    return nodesOnly && placementHealth(nodesOnly, this.#index.reported(), () => this.#picture())
+    return nodesOnly && placementHealth(nodesOnly, this.#index.reported(), () => this.picture())
   }
 
   /** A drain or decommission counts as soon as it is accepted, so concurrent commands see it. */
@@ -266,26 +273,31 @@ export class DriverTerm {
   }
 
   drainObstacle(nodeId: NodeId): string | undefined {
-    return drainObstacle(this.#picture(), nodeId)
+    return drainObstacle(this.picture(), nodeId)
   }
 
   stopObstacle(nodeId: NodeId, absences?: Absences): string | undefined {
-    return stopObstacle(this.#picture(), nodeId, absences)
+    return stopObstacle(this.picture(), nodeId, absences)
   }
 
   /** Throws `UNAVAILABLE` instead of refusing if a node that has just joined might make room. */
   decommissionOf(nodeId: NodeId): DecommissionAnswer {
-    const { members, calls } = this.#deps
-    const answer = decideDecommission(this.#picture(), nodeId)
-    const registered = new Set(members.registered().map((node) => node.nodeId))
-    const isNew = (id: NodeId): boolean => !registered.has(id) || this.#index.lastHeartbeatMs(id) === undefined
-    const newcomer = members.nodeIds().find((id) => calls.canReach(id) && isNew(id))
+    const answer = decideDecommission(this.picture(), nodeId)
+    const newcomer = this.newcomer()
     if (answer.verdict !== 'blocked' || newcomer === undefined) return answer
     throw new CordilleraError('UNAVAILABLE', { detail: `node ${newcomer} has just joined: ${answer.detail}` })
   }
 
+  /** A node that can be reached, but has not registered or reported yet. */
+  newcomer(): NodeId | undefined {
+    const { members, calls } = this.#deps
+    const registered = new Set(members.registered().map((node) => node.nodeId))
+    const isNew = (id: NodeId): boolean => !registered.has(id) || this.#index.lastHeartbeatMs(id) === undefined
+    return members.nodeIds().find((id) => calls.canReach(id) && isNew(id))
+  }
+
   /** Changes whenever a range, a node or a setting does. */
-  #fingerprint(nowMs: number): string {
+  fingerprint(nowMs: number): string {
     const { members, stores } = this.#deps
     const nodes = members
       .registered()
@@ -299,8 +311,8 @@ export class DriverTerm {
     return Math.max(0, untilMs - this.#deps.clock.wallMs(), this.#scatteringUntilMs - this.#deps.clock.now())
   }
 
-  #picture(): ClusterPicture {
-    const picture = this.#tryPicture()
+  picture(parts?: { hasRanges: boolean }): ClusterPicture {
+    const picture = this.#tryPicture(parts)
     if (picture !== undefined) return picture
     throw new CordilleraError('UNAVAILABLE', { detail: 'the placement driver is still collecting heartbeats' })
   }

@@ -2,13 +2,14 @@ import { CordilleraError, type NodeId } from '@cordillera/base'
 import { HEARTBEAT, type Heartbeat, type HeartbeatAnswer } from '../heartbeats/heartbeat-call.js'
 import { OperatorPlans } from '../operators/operator-plans.js'
 import type { PlacementHealth } from '../rules/placement-health.js'
-import { DriverTerm, type PlacementDriverDeps } from './driver-term.js'
+import { DriverTerm, type OnDone, type PlacementDriverDeps } from './driver-term.js'
 
 export const NOT_HERE = 'the placement driver is not on this node, or has just started'
 
 /** Exists on every node, and runs a {@link DriverTerm} while the node leads the system range. */
 export class PlacementDriver {
   readonly plans: OperatorPlans
+  onDone: OnDone = () => {}
   readonly #deps: PlacementDriverDeps
   #term: DriverTerm | undefined
 
@@ -26,7 +27,7 @@ export class PlacementDriver {
 
   onLeading(): void {
     this.onLeadingEnded()
-    this.#term = new DriverTerm(this.#deps, this.plans)
+    this.#term = new DriverTerm(this.#deps, this.plans, (...done) => this.onDone(...done))
   }
 
   onLeadingEnded(): void {

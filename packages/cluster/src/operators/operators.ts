@@ -31,7 +31,7 @@ export interface OperatorsDeps {
   readonly actions: OperatorActions
   readonly clock: Clock
   readonly logger: Logger
-  onMoved?(): void
+  onDone?(record: OperatorRecord): void
 }
 
 interface Stored {
@@ -328,7 +328,7 @@ export class Operators {
     this.#finished.push(ended)
     this.#recent.set(operatorId, ended)
     running.ended.resolve()
-    if (state === 'done' && ended.task.kind === 'change-replicas') this.#deps.onMoved?.()
+    if (state === 'done') this.#deps.onDone?.(ended)
     await this.#pruneFinished()
   }
 

@@ -99,6 +99,7 @@ export interface PlacementSettings {
   readonly balanceLoadMinPerSec: number
   /** Concurrent snapshots. Limits per node apply to each direction separately. */
   readonly movesPerNodeMax: number
+  readonly snapshotBytesPerSecMax: number
   /** A larger snapshot is still allowed if it is the only one. */
   readonly moveBytesPerNodeMax: number
   /** This limit and the next two are for a small cluster. See {@link scaleLimits}. */
@@ -123,6 +124,7 @@ export const defaultPlacementSettings: PlacementSettings = {
   balanceTolerance: 0.1,
   balanceLoadMinPerSec: 100,
   movesPerNodeMax: 2,
+  snapshotBytesPerSecMax: 32 << 20,
   moveBytesPerNodeMax: 256 << 20,
   transfersPerNodeMax: 16,
   splitsMax: 16,

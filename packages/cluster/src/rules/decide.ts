@@ -14,11 +14,15 @@ import { chooseShed, ReplicaBalance } from './replica-balance.js'
 import { chooseMerge, chooseSizeSplit, pairForMerges } from './split-and-merge.js'
 import { chooseSpread } from './spread-replicas.js'
 
+const STEP_RANGES = 256
+
 /** Returns the next operators, most urgent first, for ranges that have none running. */
 export function decide(picture: ClusterPicture): Decision[] {
   const { settings, nodes } = picture
   const hasWork = settings.placementEnabled || nodes.some(({ membership }) => membership === 'draining')
-  return hasWork ? new DecisionRound(picture).decisions : []
+  const round = hasWork ? new DecisionRound(picture) : undefined
+  for (const _ of round?.steps() ?? []);
+  return round?.decisions ?? []
 }
 
 /** Runs the same round as {@link decide}, and reports what each rule says about one range. */
@@ -44,40 +48,48 @@ function explainDrain(picture: ClusterPicture, rangeId: RangeId): Explanation[] 
     .map(({ kind, code, detail }) => ({ kind, verdict: 'do', code, detail }))
 }
 
-class DecisionRound {
+export class DecisionRound {
   readonly decisions: Decision[] = []
   readonly #cluster: Projection
   #isRepairing = false
 
   constructor(picture: ClusterPicture) {
     this.#cluster = new Projection({ ...picture, settings: scaleLimits(picture) })
+  }
+
+  /** Runs the round in short steps, so that a forecast need not hold up the event loop. */
+  *steps(): Generator<void> {
+    const { picture } = this.#cluster
     if (!picture.settings.placementEnabled) {
       // A drain is an administrator's command, so it still works. A decommission waits.
-      this.#ask('drain-leaders', (cluster, range) =>
+      yield* this.#ask('drain-leaders', (cluster, range) =>
         range.leader?.isLeaving ? 'placement-off' : chooseDrain(cluster, range),
       )
       return
     }
     if (picture.settings.pausedForMs === 0) pairForMerges(this.#cluster)
-    this.#repair()
-    this.#ask('drain-leaders', chooseDrain)
-    this.#ask('split', chooseSizeSplit)
+    yield* this.#repair()
+    yield* this.#ask('drain-leaders', chooseDrain)
+    yield* this.#ask('split', chooseSizeSplit)
     const mayMoveReplicas = !this.#isRepairing && !this.#isNodeSilent()
-    if (mayMoveReplicas) this.#ask('balance-replicas', chooseShed)
+    if (mayMoveReplicas) yield* this.#ask('balance-replicas', chooseShed)
     if (picture.settings.pausedForMs > 0) return
-    this.#ask('spread-replicas', chooseSpread)
-    this.#ask('split', chooseEarlyLoadSplit)
+    yield* this.#ask('spread-replicas', chooseSpread)
+    yield* this.#ask('split', chooseEarlyLoadSplit)
     const leaders = new LeaderBalance(this.#cluster)
     if (mayMoveReplicas) {
       new ReplicaBalance(this.#cluster, leaders).decide((action) => this.#take('balance-replicas', action))
     }
+    yield
     leaders.decide((action) => this.#take('balance-leaders', action), mayMoveReplicas)
+    yield
     if (mayMoveReplicas) balanceFollowers(this.#cluster, leaders, (action) => this.#take('balance-replicas', action))
-    this.#ask('split', chooseLoadSplit)
-    this.#ask('merge', chooseMerge)
+    yield* this.#ask('split', chooseLoadSplit)
+    yield* this.#ask('merge', chooseMerge)
   }
 
   explain(rangeId: RangeId): Explanation[] {
+    for (const _ of this.steps());
     const range = this.#cluster.range(rangeId)!
     const bySize = chooseSizeSplit(this.#cluster, range)
     const paused = this.#cluster.picture.settings.pausedForMs > 0 ? 'paused' : undefined
@@ -103,26 +115,28 @@ class DecisionRound {
     this.#cluster.apply(action.operator, 'decided')
   }
 
-  #ask(kind: DecisionKind, choose: (cluster: Projection, range: ProjectedRange) => Choice): void {
+  *#ask(kind: DecisionKind, choose: (cluster: Projection, range: ProjectedRange) => Choice): Generator<void> {
     for (const range of this.#cluster.ranges) {
+      if (range.at % STEP_RANGES === 0) yield
       const choice = choose(this.#cluster, range)
       if (typeof choice !== 'string') this.#take(kind, choice)
     }
   }
 
-  #repair(): void {
+  *#repair(): Generator<void> {
     const byUrgency: ProjectedRange[][] = [[], [], [], []]
     for (const range of this.#cluster.ranges) {
       const urgency = repairUrgency(this.#cluster, range)
       if (urgency !== undefined) byUrgency[urgency]!.push(range)
     }
     // A node receives one snapshot at a time, so a sender's few moves go to idle nodes first.
-    for (const ranges of byUrgency) for (const mayQueue of [false, true]) this.#repairAll(ranges, mayQueue)
+    for (const ranges of byUrgency) for (const mayQueue of [false, true]) yield* this.#repairAll(ranges, mayQueue)
   }
 
-  #repairAll(ranges: readonly ProjectedRange[], mayQueue: boolean): void {
+  *#repairAll(ranges: readonly ProjectedRange[], mayQueue: boolean): Generator<void> {
     const isQueued = ({ operator }: Action) => 'to' in operator && this.#cluster.node(operator.to)!.receiving.moves > 0
     for (const range of ranges) {
+      if (range.at % STEP_RANGES === 0) yield
       const choice = chooseRepair(this.#cluster, range)
       if (choice === 'enough-under-way' || choice === 'leads') this.#isRepairing = true
       if (typeof choice !== 'string' && (mayQueue || !isQueued(choice))) this.#take('keep-replicas', choice)

@@ -24,12 +24,15 @@ export class ReplicaBalance {
   readonly #cluster: Projection
   readonly #leaders: LeaderBalance
   readonly #band: Band
+  /** The nodes that were below the outer band when the round began, such as new ones. */
+  readonly #lacking: readonly ProjectedNode[]
   readonly #movable = new Map<ProjectedNode, readonly ProjectedRange[]>()
 
   constructor(cluster: Projection, leaders: LeaderBalance) {
     this.#cluster = cluster
     this.#leaders = leaders
     this.#band = replicaBand(cluster)
+    this.#lacking = cluster.receivers.filter(({ replicas }) => replicas < this.#band.low)
   }
 
   isOutside(node: ProjectedNode): boolean {
@@ -84,7 +87,10 @@ export class ReplicaBalance {
     return best && { code: 'replica-count', operator: replacement(best, from, to) }
   }
 
+  /** Filling a new node evens out the others too, so moves between them meanwhile are wasted. */
   #gains(from: ProjectedNode, to: ProjectedNode): boolean {
+    if (to.replicas >= this.#band.low && this.#lacking.some((node) => node !== to && node.receiving.moves > 0))
+      return false
     return from.replicas - to.replicas >= 2 && !this.#cluster.disks.isTight(to) && isWorthwhile(this.#gain(from, to))
   }
 

@@ -1,4 +1,4 @@
-import type { DiskUse } from '@cordillera/api'
+import type { DiskUse, RebalanceStatus } from '@cordillera/api'
 import { isOnHold } from '@cordillera/cluster'
 import { TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import type { SpaceLevel, StoreCondition } from '@cordillera/replicas'
@@ -11,6 +11,8 @@ export interface MetricSources extends HealthContext {
   readonly census: ReturnType<ReplicaCensus['count']>
   readonly vitals: NodeVitals
   readonly sizes: StoreSizes
+  /** Only on the node of the placement driver. */
+  readonly rebalance: RebalanceStatus | undefined
 }
 
 interface Metric<Name extends string> {
@@ -34,6 +36,7 @@ const linkStat = fieldOf(({ links }) => links.stats)
 const routerStat = fieldOf(({ router }) => router.stats)
 const censusCount = fieldOf(({ census }) => census)
 const vital = fieldOf(({ vitals }) => vitals)
+const rebalanceStat = fieldOf(({ rebalance }) => rebalance ?? { moves: 0, bytes: 0, stalledMs: 0 })
 const feedStat = fieldOf(({ watches }) => watches.feed)
 
 /**
@@ -275,6 +278,10 @@ export const NODE_METRICS = [
     'The share of the watch history that backup follow has not saved; a gap may begin at 1',
     ({ backups }) => Math.max(0, ...backups.followLags().map(({ share }) => share)),
   ),
+
+  gauge('rebalance_moves', 'Replica moves that are left', rebalanceStat('moves')),
+  gauge('rebalance_bytes', 'Bytes that those moves have yet to copy', rebalanceStat('bytes')),
+  gauge('rebalance_stalled_seconds', 'Time unbalanced without progress', (s) => rebalanceStat('stalledMs')(s) / 1e3),
 
   gauge('protocol', 'The protocol that this node writes', ({ protocol }) => protocol.current),
   gauge('protocol_newest', 'The newest protocol that this release reads', ({ protocol }) => protocol.release.newest),

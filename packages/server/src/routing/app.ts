@@ -8,7 +8,7 @@ import { healthRoutes } from '../admin/health-routes.js'
 import { maintenanceRoutes } from '../admin/maintenance-routes.js'
 import { operatorRoutes } from '../admin/operator-routes.js'
 import { overviewRoutes } from '../admin/overview-routes.js'
-import { pauseRoutes } from '../admin/pause-routes.js'
+import { rebalanceRoutes } from '../admin/rebalance-routes.js'
 import { settingsRoutes } from '../admin/settings-routes.js'
 import { upgradeRoutes } from '../admin/upgrade-routes.js'
 import { answerUnparsable } from '../connections/request-head.js'
@@ -83,7 +83,7 @@ export function addApiRoutes(app: FastifyInstance, deps: ServerDeps, metrics: Se
     ...overviewRoutes(deps),
     ...operatorRoutes(deps),
     ...maintenanceRoutes(deps),
-    ...pauseRoutes(deps),
+    ...rebalanceRoutes(deps),
     ...settingsRoutes(deps.gate),
     ...upgradeRoutes(deps.gate),
     ...accessRoutes(deps),

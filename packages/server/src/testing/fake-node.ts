@@ -58,6 +58,10 @@ export class FakeNode implements ServedNode {
   readonly access = { read: async () => ({ users: [], roles: [] }), change: async () => [] }
   readonly health: ServedNode['health'] = {
     diagnostics: { history: async () => '{}', metrics: async () => '{}', profile: async () => '{}' },
+    rebalances: {
+      status: async () => ({ balanced: true, pause: null, ...NO_WORK, movesDone: 0, bytesDone: 0, stalledMs: 0 }),
+      plan: async () => ({ feasible: true, ...NO_WORK }),
+    },
     overview: async () => {
       const ranges = Object.fromEntries(
         Object.keys(OverviewSchema.properties.ranges.properties).map((name) => [name, []]),
@@ -305,4 +309,16 @@ async function noUpgrade() {
     nodes: [],
     clients: [],
   }
+}
+
+const NO_WORK = {
+  nodes: [],
+  moves: 0,
+  bytes: 0,
+  transfers: 0,
+  bytesPerSec: 0,
+  durationMs: 0,
+  isRateMeasured: false,
+  isComplete: true,
+  blockers: [],
 }

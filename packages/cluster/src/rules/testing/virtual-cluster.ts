@@ -1,4 +1,4 @@
-import type { NodeId, RangeId, ReplicaId } from '@cordillera/base'
+import type { NodeId, RangeId } from '@cordillera/base'
 import type { Descriptor, ReplicaPlace } from '@cordillera/ranges'
 import {
   type ClusterPicture,
@@ -8,6 +8,7 @@ import {
   type RangePicture,
 } from '../cluster-picture.js'
 import { decide } from '../decide.js'
+import { afterMove } from '../forecast.js'
 import { parseLocality } from '../locality.js'
 import type { Decision, Operator } from '../operator.js'
 
@@ -200,26 +201,9 @@ export class VirtualCluster {
       case 'merge':
         this.#merge(range)
         break
-      case 'transfer-leader':
-        range.leader = operator.to
-        break
-      case 'add-replica':
-        this.#change(range, undefined, operator.to)
-        break
-      case 'remove-replica':
-        this.#change(range, operator.replicaId, undefined)
-        break
-      case 'replace-replica':
-        this.#change(range, operator.replicaId, operator.to)
-        if (operator.leads) range.leader = operator.to
+      default:
+        Object.assign(range, afterMove(range, operator, this.#newId()))
     }
-  }
-
-  #change(range: VirtualRange, removed: ReplicaId | undefined, to: NodeId | undefined): void {
-    const { descriptor } = range
-    const replicas = descriptor.replicas.filter(({ replicaId }) => replicaId !== removed)
-    if (to !== undefined) replicas.push({ nodeId: to, replicaId: this.#newId(), type: 'voter' })
-    range.descriptor = { ...descriptor, replicas }
   }
 
   #split(range: VirtualRange, key: string | undefined): void {

@@ -1,0 +1,197 @@
+import { ManualClock, type NodeId, SeededRandom } from '@cordillera/base'
+import { DEFAULT_SETTINGS } from '@cordillera/ranges'
+import { expect, it } from 'vitest'
+import type { OnDone } from '../driver/driver-term.js'
+import type { OperatorRecord } from '../operators/operator.js'
+import type { DiskPicture } from '../rules/cluster-picture.js'
+import { VirtualCluster } from '../rules/testing/virtual-cluster.js'
+import { Rebalances, type RebalancesDeps } from './rebalances.js'
+
+const MIB = 1 << 20
+
+/** A balanced cluster, and a driver that sees it. */
+function setUp(localities: number | string[], ranges: number) {
+  const names = typeof localities === 'number' ? Array<string>(localities).fill('') : localities
+  const cluster = new VirtualCluster(names)
+  const random = new SeededRandom(1)
+  for (let i = 0; i < ranges; i++) {
+    const places = new Set([1 + (i % names.length)])
+    while (places.size < 3) places.add(1 + random.below(names.length))
+    cluster.addRange([...places], { bytes: (24 + random.below(32)) * MIB })
+  }
+  cluster.settle()
+  const clock = new ManualClock()
+  const driver = {
+    changes: 0,
+    pictures: 0,
+    joining: undefined as NodeId | undefined,
+    disk: undefined as DiskPicture | undefined,
+    operators: { isCopying: () => false },
+    fingerprint: () => `${driver.changes}`,
+    newcomer: () => driver.joining,
+    picture(parts = { hasRanges: true }) {
+      if (parts.hasRanges) driver.pictures++
+      const picture = cluster.picture()
+      return { ...picture, nodes: picture.nodes.map((node) => ({ ...node, disk: driver.disk })) }
+    },
+  }
+  const handlers = new Map<unknown, (request: unknown) => unknown>()
+  const placementDriver = { term: driver, onDone: (() => {}) as OnDone }
+  const calls = { handle: handlers.set.bind(handlers) }
+  const placement = { ask: (call: unknown, request: unknown) => handlers.get(call)!(request) }
+  const rebalances = new Rebalances({ clock, calls, placement, driver: placementDriver } as unknown as RebalancesDeps)
+  /** Reports a copy to node 4 that ends after `ms`. */
+  const copy = (bytes: number, ms: number): void => {
+    const record = { task: { kind: 'change-replicas', rangeId: 2, add: 4 }, startedAtMs: clock.wallMs() }
+    clock.advance(ms)
+    placementDriver.onDone(record as OperatorRecord, { leader: 1, bytes } as Parameters<OnDone>[1], DEFAULT_SETTINGS)
+  }
+  return { cluster, clock, driver, rebalances, copy, placementDriver }
+}
+
+const codesOf = ({ blockers }: { blockers: readonly { code: string }[] }) => blockers.map(({ code }) => code)
+
+function settleAndCount(cluster: VirtualCluster): { moves: number; bytes: number } {
+  const done = { moves: 0, bytes: 0 }
+  for (let quiet = 0; quiet < 10; quiet = cluster.running.length === 0 ? quiet + 1 : 0) {
+    for (const { operator } of cluster.step()) {
+      if (operator.kind === 'transfer-leader') continue
+      done.moves++
+      done.bytes += cluster.ranges.find(({ descriptor }) => descriptor.rangeId === operator.rangeId)!.bytes
+    }
+  }
+  return done
+}
+
+it.each([
+  [3, 300],
+  [7, 420],
+  [50, 1_000],
+])('on %i nodes with %i ranges, the plans of a join and a decommission come true', async (nodes, ranges) => {
+  const { cluster, rebalances } = setUp(nodes, ranges)
+  for (const request of [{ add: 1 }, { remove: [2] }]) {
+    const plan = await rebalances.plan(request)
+    expect(plan).toMatchObject({ feasible: true, isComplete: true, blockers: [] })
+    if (request.add) cluster.addNode('')
+    else cluster.node(2).membership = 'decommissioning'
+    const { moves, bytes } = settleAndCount(cluster)
+    expect(Math.abs(plan.moves / moves - 1)).toBeLessThan(0.1)
+    expect(Math.abs(plan.bytes / bytes - 1)).toBeLessThan(0.1)
+    if (request.add) expect(moves).toBeLessThan((1.2 * 3 * ranges) / (nodes + 1))
+    expect((await rebalances.status()).balanced).toBe(true)
+  }
+})
+
+it('a plan follows its settings, and changes nothing', async () => {
+  const { cluster, rebalances } = setUp(5, 50)
+  const before = cluster.picture()
+  const plan = await rebalances.plan({ set: { replicas: 5 } })
+  expect(plan).toMatchObject({ feasible: true, moves: 100 })
+  expect(plan.nodes.map(({ target }) => target.replicas)).toEqual([50, 50, 50, 50, 50])
+  const slower = await rebalances.plan({ set: { replicas: 5, snapshotBytesPerSecMax: MIB } })
+  expect(slower.durationMs).toBeGreaterThan(10 * plan.durationMs)
+  expect(await rebalances.plan({ set: { replicas: 1 } })).toMatchObject({ feasible: true, bytes: 0 })
+  expect(cluster.picture()).toEqual(before)
+})
+
+it('a plan says why it cannot work', async () => {
+  const why = async ({ rebalances }: ReturnType<typeof setUp>, request: object) => {
+    const plan = await rebalances.plan(request)
+    expect(plan.feasible).toBe(plan.blockers.length === 0)
+    return codesOf(plan)
+  }
+  const three = setUp(3, 30)
+  expect(await why(three, { remove: [1] })).toEqual(['too-few-nodes'])
+  expect(await why(three, { remove: [1], add: 1 })).toEqual([])
+  expect(await why(three, { set: { replicas: 5 } })).toEqual(['too-few-nodes'])
+  expect(await why(three, { set: { replicas: 5 }, add: 2 })).toEqual([])
+  const zones = setUp(['zone=a', 'zone=a', 'zone=b', 'zone=b', 'zone=c'], 30)
+  expect(await why(zones, { remove: [1] })).toEqual([])
+  expect(await why(zones, { remove: [5] })).toEqual(['too-few-zones'])
+  expect(await why(zones, { remove: [5], add: 1 })).toEqual([])
+  expect(await why(zones, { remove: [5], add: 1, locality: 'zone=a' })).toEqual(['too-few-zones'])
+  const small = setUp(4, 40)
+  small.driver.disk = { capacityBytes: 1_400 * MIB, freeBytes: 200 * MIB }
+  expect(await why(small, { remove: [1] })).toContain('disk-space')
+  expect(await why(small, { remove: [1], add: 2 })).toEqual([])
+})
+
+it('a wrong plan gets a coded error', async () => {
+  const { rebalances } = setUp(3, 30)
+  await expect(rebalances.plan({ remove: [9] })).rejects.toMatchObject({ code: 'NOT_FOUND' })
+  for (const request of [{ add: 1, locality: 'a' }, { locality: 'zone=a' }])
+    await expect(rebalances.plan(request)).rejects.toMatchObject({ code: 'BAD_REQUEST' })
+})
+
+it('a cluster is not balanced while a node joins or waits out its grace period', async () => {
+  const { cluster, driver, rebalances } = setUp(3, 30)
+  expect((await rebalances.status()).balanced).toBe(true)
+  driver.joining = 4
+  expect(await rebalances.status()).toMatchObject({ balanced: false, blockers: [{ code: 'node-joining' }] })
+  driver.joining = undefined
+  cluster.setUp([3], false)
+  expect(codesOf(await rebalances.status())).toEqual(['node-down'])
+  cluster.setUp([3], true)
+  expect(cluster.step()).toEqual([])
+  expect(await rebalances.status()).toMatchObject({ balanced: false, moves: 0, blockers: [] })
+  settleAndCount(cluster)
+  expect((await rebalances.status()).balanced).toBe(true)
+})
+
+it('the status of an idle cluster costs nothing until a range changes', async () => {
+  const { clock, driver, rebalances } = setUp(3, 30)
+  for (let i = 0; i < 3; i++, clock.advance(60_000)) await rebalances.status()
+  expect(driver.pictures).toBe(1)
+  driver.changes++
+  await rebalances.status()
+  expect(driver.pictures).toBe(2)
+})
+
+it('lost nodes stall a rebalance, but a pause does not', async () => {
+  const { cluster, clock, rebalances } = setUp(3, 30)
+  await rebalances.status()
+  clock.advance(3_600_000)
+  cluster.setUp([3], false)
+  cluster.nowMs += cluster.settings.deadAfterMs
+  expect(await rebalances.status()).toMatchObject({ stalledMs: 0, blockers: [{ code: 'no-target' }] })
+  clock.advance(60_000)
+  cluster.setUp([2], false)
+  expect(await rebalances.status()).toMatchObject({ stalledMs: 60_000 })
+  expect(codesOf(await rebalances.status())).toContain('no-quorum')
+
+  const paused = setUp(3, 30)
+  Object.assign(paused.cluster.settings, { pausedForMs: 5_000 })
+  expect(await paused.rebalances.status()).toMatchObject({ balanced: true, blockers: [] })
+  paused.cluster.addNode('')
+  await paused.rebalances.status()
+  paused.clock.advance(60_000)
+  const status = await paused.rebalances.status()
+  expect(status).toMatchObject({ balanced: false, stalledMs: 0, blockers: [{ code: 'paused' }] })
+  expect(Date.parse(status.pause!.until!)).toBe(paused.clock.wallMs() + 5_000)
+  expect(status.moves).toBeGreaterThan(15)
+})
+
+it('the time follows recent copies, and empty ones do not speed up full ones', async () => {
+  const { cluster, rebalances, copy } = setUp(3, 100)
+  cluster.addNode('')
+  const assumed = await rebalances.status()
+  expect(assumed.isRateMeasured).toBe(false)
+  for (let i = 0; i < 8; i++) copy(0, 10)
+  expect((await rebalances.status()).bytesPerSec).toBeLessThan(32 * MIB)
+  for (let i = 0; i < 100; i++) copy(40 * MIB, 10_000)
+  const measured = await rebalances.status()
+  expect(measured).toMatchObject({ isRateMeasured: true, movesDone: 108, bytesDone: 4_000 * MIB })
+  expect(measured.bytesPerSec / (4 * MIB)).toBeCloseTo(1, 1)
+})
+
+it('a forecast lets other work run, refuses a second one, and ends with its driver', async () => {
+  const { clock, driver, rebalances, placementDriver } = setUp(3, 100)
+  const now = clock.now.bind(clock)
+  let spentMs = 0
+  clock.now = () => now() + spentMs++
+  const plan = rebalances.plan({ add: 1 })
+  await expect(rebalances.plan({ add: 1 })).rejects.toThrow('busy')
+  placementDriver.term = { ...driver }
+  clock.advance(10_000)
+  expect((await plan).isComplete).toBe(false)
+})
