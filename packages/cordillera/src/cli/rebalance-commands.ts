@@ -21,12 +21,10 @@ export function addRebalanceCommands(add: AddCommand): void {
   add('resume', 'end a pause', post('resume'))
 }
 
-function post(command: 'pause' | 'resume') {
-  return async ({ client, flags, print }: CommandContext): Promise<void> => {
-    const body = jsonBody({ durationMs: flags.for && parseDurationMs('--for', String(flags.for)) })
-    const { pause } = await client.json<PauseState>(`${REBALANCE_PATH}/${command}`, { method: 'POST', ...body })
-    print({ pause }, pause === null ? 'rebalancing is on\n' : `rebalancing is paused until ${pause.until ?? RESUME}\n`)
-  }
+const post = (command: 'pause' | 'resume') => async (context: CommandContext) => {
+  const body = jsonBody({ durationMs: context.flags.for && parseDurationMs('--for', String(context.flags.for)) })
+  const { pause } = await context.client.json<PauseState>(`${REBALANCE_PATH}/${command}`, { method: 'POST', ...body })
+  context.print({ pause }, `rebalancing is ${pause === null ? 'on' : `paused until ${pause.until ?? RESUME}`}\n`)
 }
 
 function rebalanceStatus(context: CommandContext): Promise<void> {
