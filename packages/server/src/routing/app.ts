@@ -84,7 +84,7 @@ export function addApiRoutes(app: FastifyInstance, deps: ServerDeps, metrics: Se
     ...operatorRoutes(deps),
     ...maintenanceRoutes(deps),
     ...rebalanceRoutes(deps),
-    ...settingsRoutes(deps),
+    ...settingsRoutes(deps.gate),
     ...upgradeRoutes(deps.gate),
     ...accessRoutes(deps),
     ...healthRoutes(deps, metrics),
