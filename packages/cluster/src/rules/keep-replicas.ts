@@ -57,9 +57,9 @@ function replace(cluster: Projection, range: ProjectedRange, from: ProjectedNode
 
 /** An even number of voters adds no fault tolerance, so grow only if an odd one is in reach. */
 function chooseAddition(cluster: Projection, range: ProjectedRange): Choice {
-  if (!canSend(cluster, range)) return 'enough-under-way'
   const free = countMachines(cluster.receivers.filter((node) => mayHold(range, node)))
   if (free < (range.voters.length % 2 === 0 ? 1 : 2)) return 'no-target'
+  if (!canSend(cluster, range)) return 'enough-under-way'
   const to = chooseTarget(cluster, range)
   if (typeof to === 'string') return to
   return { code: 'under-replicated', operator: { kind: 'add-replica', rangeId: range.rangeId, to: to.nodeId } }
