@@ -61,8 +61,8 @@ export async function send(path: string, options: RequestOptions = {}): Promise<
   throw new RequestError({ code: 'NO_ANSWER', detail: `the answer had status ${status}`, ...problem, status })
 }
 
-export async function getJson<T>(path: string, params: Params = {}): Promise<T> {
-  return (await send(path, { params })).json()
+export async function getJson<T>(path: string, params: Params = {}, timeoutMs = TIMEOUT_MS): Promise<T> {
+  return (await send(path, { params, signal: AbortSignal.timeout(timeoutMs) })).json()
 }
 
 export async function sendJson<T>(
@@ -70,7 +70,9 @@ export async function sendJson<T>(
   path: string,
   body: object = {},
   params: Params = {},
+  timeoutMs = TIMEOUT_MS,
 ): Promise<T> {
   const headers = { 'Content-Type': 'application/json' }
-  return (await send(path, { method, params, headers, body: JSON.stringify(body) })).json()
+  const signal = AbortSignal.timeout(timeoutMs)
+  return (await send(path, { method, params, headers, signal, body: JSON.stringify(body) })).json()
 }

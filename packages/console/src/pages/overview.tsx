@@ -1,4 +1,4 @@
-import type { Traffic } from '@cordillera/api'
+import type { RebalanceNode, RebalanceStatus, Traffic } from '@cordillera/api'
 import { Activity, ArrowRight } from 'lucide-react'
 import { isDemo } from '../data/http.js'
 import { useOperators, usePoll } from '../data/queries.js'
@@ -9,9 +9,11 @@ import { MARKS, marksOf, mergeTraffic, withGaps } from '../model/traffic.js'
 import { Card, Emblem, Empty, Loaded, PageHead, Stat, TONE_ICONS } from '../parts/basics.js'
 import { Chart } from '../parts/chart.js'
 import { Findings } from '../parts/cluster-parts.js'
+import { REBALANCE_PATH, StatusCard, Targets } from '../parts/forecast.js'
 import { OperatorList } from '../parts/operators.js'
 
 const OPERATORS_SHOWN = 4
+const NODES_SHOWN = 3
 const TRAFFIC_POLL_MS = 2_000
 const TITLES = {
   good: 'The cluster is healthy',
@@ -55,11 +57,31 @@ export function OverviewPage({ cluster }: { cluster: Cluster }) {
           {lastBackupAt ? formatAge(atMs - Date.parse(lastBackupAt)) : UNKNOWN}
         </Stat>
       </dl>
+      {!isMapFirst && <Rebalance />}
       <RangeMap cluster={cluster} />
       {isMapFirst && findings}
+      {isMapFirst && <Rebalance />}
       <TrafficCharts />
       <RecentOperators atMs={atMs} />
     </>
+  )
+}
+
+/** Shows only while there is work or a pause. The findings say why a status is missing. */
+function Rebalance() {
+  const { data: status, error } = usePoll<RebalanceStatus>(REBALANCE_PATH)
+  if (status === undefined || error !== undefined || (status.balanced && status.pause === null)) return null
+  const gap = ({ now, target }: RebalanceNode): number => Math.abs(target.replicas - now.replicas)
+  const furthest = status.nodes.filter(gap).sort((a, b) => gap(b) - gap(a))
+  const all = (
+    <a className="button quiet" href="#/rebalance">
+      Details <ArrowRight />
+    </a>
+  )
+  return (
+    <StatusCard status={status} tools={all}>
+      {furthest.length > 0 && <Targets label="Furthest from target" nodes={furthest.slice(0, NODES_SHOWN)} />}
+    </StatusCard>
   )
 }
 

@@ -1,11 +1,12 @@
 import type { OperatorInfo } from '@cordillera/api'
 import { useMutation, useQuery } from '@tanstack/react-query'
+import { LoaderCircle } from 'lucide-react'
 import { type ReactNode, useLayoutEffect, useRef } from 'react'
 import { getJson, sendJson } from '../data/http.js'
 import { queryClient } from '../data/queries.js'
 import { createStore } from '../data/store.js'
 import { capitalize } from '../model/format.js'
-import { Badge, Button, Command, Failure } from './basics.js'
+import { Badge, Button, Command, Failure, Notice } from './basics.js'
 import { OPERATOR_TONES, OperatorEmblem, OperatorTitle } from './operators.js'
 
 /** The open dialog. It keeps the props that it was opened with, so it sends the versions shown. */
@@ -39,8 +40,8 @@ interface ActionProps {
   readonly verb: string
   readonly isDangerous?: boolean
   readonly isReady?: boolean
-  /** The dialog follows the operator that this starts, or closes if there is none. */
-  run(): Promise<Started | undefined>
+  /** The dialog follows the operator that this starts, or shows the outcome, or else closes. */
+  run(): Promise<Started | { readonly outcome: string } | undefined>
   readonly children?: ReactNode
 }
 
@@ -81,13 +82,14 @@ export function ActionDialog({
           <Command text={`cordillera ${command}`} />
           {error && <Failure error={error} />}
           <div className="progress stack" aria-live="polite">
-            {data && <Progress started={data.operator} />}
+            {data && ('outcome' in data ? <Notice tone="good">{data.outcome}</Notice> : <Progress started={data.operator} />)}
           </div>
         </div>
         <footer className="row">
           <Button onClick={closeDialog}>Close</Button>
           {data === undefined && (
             <Button type="submit" kind={isDangerous ? 'danger' : 'primary'} disabled={!canRun}>
+              {isPending && <LoaderCircle className="spin" />}
               {verb}
             </Button>
           )}

@@ -1,5 +1,5 @@
 import type { Whoami } from '@cordillera/api'
-import { Activity, Flame, KeyRound, Layers, LayoutGrid, Server, SlidersHorizontal } from 'lucide-react'
+import { Activity, Flame, KeyRound, Layers, LayoutGrid, Scale, Server, SlidersHorizontal } from 'lucide-react'
 import { mayReadKeys } from '../model/rights.js'
 
 export const PLACES = [
@@ -7,6 +7,7 @@ export const PLACES = [
   { page: 'ranges', label: 'Ranges', icon: Layers },
   { page: 'heatmap', label: 'Heatmap', icon: Flame },
   { page: 'nodes', label: 'Nodes', icon: Server },
+  { page: 'rebalance', label: 'Rebalance', icon: Scale },
   { page: 'activity', label: 'Activity', icon: Activity },
   { page: 'keys', label: 'Keys', icon: KeyRound },
   { page: 'settings', label: 'Settings', icon: SlidersHorizontal },

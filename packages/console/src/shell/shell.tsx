@@ -13,6 +13,7 @@ import { NodePage, NodesPage } from '../pages/nodes.js'
 import { OverviewPage } from '../pages/overview.js'
 import { RangePage } from '../pages/range.js'
 import { RangesPage } from '../pages/ranges.js'
+import { RebalancePage } from '../pages/rebalance.js'
 import { SettingsPage } from '../pages/settings.js'
 import { Brand, Button, Empty, Failure, Loaded, Notice, PageHead } from '../parts/basics.js'
 import { ConsoleLink, Findings } from '../parts/cluster-parts.js'
@@ -97,6 +98,8 @@ function Page({ cluster, page, id }: { cluster: Cluster } & Pick<Route, 'page' |
       return <HeatmapPage cluster={cluster} />
     case 'nodes':
       return id ? <NodePage cluster={cluster} id={id} /> : <NodesPage cluster={cluster} />
+    case 'rebalance':
+      return <RebalancePage cluster={cluster} />
     case 'activity':
       return <ActivityPage cluster={cluster} />
     case 'settings':
