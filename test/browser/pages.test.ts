@@ -1,3 +1,4 @@
+import type { LostRanges, RebalanceStatus } from '@cordillera/api'
 import { connect } from 'cordillera'
 import { expect, test } from 'vitest'
 import { manyRanges, overviewOf } from '../../packages/console/src/testing/overviews.js'
@@ -125,13 +126,14 @@ test('each user sees only what the roles allow, and a revoked token leads back t
   const buttons = () =>
     page
       .getByRole('main')
-      .getByRole('button', { name: /Split|Merge|Move|Transfer|Drain|Decommission|Edit|Delete|New key|Log$/ })
+      .getByRole('button', { name: /Split|Merge|Move|Transfer|Drain|Decommission|Pause|Plan|Edit|Delete|New key|Log$/ })
       .count()
 
   await logIn('ada', 'viewer')
   for (const [address, text] of Object.entries({
     'ranges/2': 'Commit index',
     nodes: 'Sync p99',
+    rebalance: 'Leaders',
     'activity?view=log': 'Finished',
   })) {
     await tab.visit(address, text)
@@ -222,5 +224,83 @@ test('with 5,000 ranges, the pages stay small, and one broken range can be found
   await page.getByRole('region', { name: 'Table of ranges' }).evaluate((table) => table.scrollTo(0, table.scrollHeight))
   await tab.sees('No majority')
   expect(await elements()).toBeLessThan(2_000)
+  tab.expectNoFaults()
+})
+
+test('a rebalance can be planned, paused and watched, and lost ranges are recovered as listed', async () => {
+  const node = await startNode()
+  const tab = await ConsolePage.open(node.url)
+  const { page, dialog } = tab
+  await tab.visit('rebalance', /^Balanced$/)
+  await page.getByLabel('Nodes to add').fill('2')
+  await tab.press('Plan')
+  await tab.sees('Node 3', page.getByRole('region', { name: 'Node in the plan' }))
+  await page.getByLabel('Ids of nodes to remove').fill('9')
+  await tab.press('Plan')
+  await tab.sees('NOT_FOUND')
+
+  await tab.press('Split and scatter')
+  await dialog.getByLabel('Keys').fill('user/a\nuser/b')
+  await tab.sees('cordillera range scatter --keyspace default user/a user/b', dialog)
+  await tab.confirm('Scatter', 'The ranges are scattered')
+  expect((await node.json('/v1/admin/ranges?key=user/b')).ranges).toMatchObject([{ start: 'user/b' }])
+
+  await tab.press('Pause')
+  await dialog.getByRole('textbox').fill('2 h')
+  await tab.press('Pause', dialog)
+  await tab.sees(/^until /)
+  await tab.visit('', /^Paused$/)
+  await tab.visit('rebalance', /^Paused$/)
+  await tab.press('Resume')
+  await tab.press('Resume', dialog)
+  await tab.sees(/^Balanced$/)
+
+  // One node stands in for fifty, which have lost 151 of 10,000 ranges.
+  const [first] = (await node.json('/v1/admin/overview')).nodes
+  const ids = Array.from({ length: 50 }, (_, i) => i + 1)
+  const overview = overviewOf(
+    manyRanges(10_000, (i) => ({ leader: 1 + (i % 47), nodes: [0, 1, 2].map((j) => 1 + (i % 47) + j) })),
+    ids.map((nodeId) => ({ ...first, nodeId })),
+  )
+  const texts = { severity: 'critical', title: 'Ranges have no majority', cause: '', next: 'recover them' }
+  const findings = [{ ...texts, code: 'RANGE_NO_MAJORITY', nodes: [], ranges: [], since: null }]
+  const share = (replicas: number) => ({ replicas, leaders: replicas / 3, bytes: replicas * 2 ** 25, load: 0 })
+  const status: RebalanceStatus = {
+    ...(await node.json('/v1/admin/rebalance')),
+    ...{ balanced: false, moves: 450, movesDone: 150, transfers: 0, bytes: 450 * 2 ** 25, durationMs: 450_000 },
+    nodes: ids.map((nodeId) => ({ nodeId, state: 'live', now: share(nodeId === 50 ? 150 : 609), target: share(600) })),
+    blockers: [{ code: 'node-down', detail: 'node 7 is down' }],
+  }
+  const listed = Array.from({ length: 150 }, (_, i) => ({ rangeId: i + 2, fingerprint: `f${i}` }))
+  const lost: LostRanges = {
+    ranges: [...listed.map((one) => ({ ...one, detail: 'some writes' })), { rangeId: 999, detail: 'no replica' }],
+    gaps: 0,
+  }
+  const confirmed: object[] = []
+  const json = { ...overview, cluster: { ...overview.cluster, findings } }
+  await page.route('**/v1/admin/overview', (route) => route.fulfill({ json }))
+  await page.route('**/v1/admin/rebalance', (route) => route.fulfill({ json: status }))
+  await page.route('**/v1/admin/recovery', (route) => {
+    const ranges: object[] | undefined = route.request().postDataJSON()?.ranges
+    confirmed.push(...(ranges ?? []))
+    return route.fulfill({ json: ranges ? { ranges: ranges.map((one) => ({ ...one, state: 'done' })) } : lost })
+  })
+  await tab.visit('', '10,001')
+  await tab.sees('Node 7 is down')
+  expect(await page.getByRole('progressbar').getAttribute('aria-valuenow')).toBe('25')
+  const furthest = page.getByRole('region', { name: 'Furthest from target' }).getByRole('link')
+  expect(await furthest.allInnerTexts()).toEqual(['Node 50', 'Node 1', 'Node 2'])
+  expect(await page.locator('*').count()).toBeLessThan(2_000)
+
+  await tab.visit('rebalance', '150 → 600')
+  await tab.expectAccessible()
+  await tab.press('Recover ranges')
+  await tab.sees('Not recoverable', dialog)
+  expect(await dialog.getByRole('button', { name: 'Recover' }).isDisabled()).toBe(true)
+  await dialog.getByRole('textbox').fill('150')
+  await tab.confirm('Recover', 'Recovered 150 ranges')
+  expect(confirmed).toEqual(listed)
+  await page.setViewportSize({ width: 360, height: 740 })
+  expect(await page.evaluate(() => document.documentElement.scrollWidth)).toBe(360)
   tab.expectNoFaults()
 })
