@@ -239,12 +239,6 @@ test('a rebalance can be planned, paused and watched, and lost ranges are recove
   await tab.press('Plan')
   await tab.sees('NOT_FOUND')
 
-  await tab.press('Split and scatter')
-  await dialog.getByLabel('Keys').fill('user/a\nuser/b')
-  await tab.sees('cordillera range scatter --keyspace default user/a user/b', dialog)
-  await tab.confirm('Scatter', 'The ranges are scattered')
-  expect((await node.json('/v1/admin/ranges?key=user/b')).ranges).toMatchObject([{ start: 'user/b' }])
-
   await tab.press('Pause')
   await dialog.getByRole('textbox').fill('2 h')
   await tab.press('Pause', dialog)
@@ -254,6 +248,12 @@ test('a rebalance can be planned, paused and watched, and lost ranges are recove
   await tab.press('Resume')
   await tab.press('Resume', dialog)
   await tab.sees(/^Balanced$/)
+
+  await tab.press('Split and scatter')
+  await dialog.getByLabel('Keys, one').fill('user/a\nuser/b')
+  await tab.sees('cordillera range scatter --keyspace default user/a user/b', dialog)
+  await tab.confirm('Scatter', 'The ranges are scattered')
+  expect((await node.json('/v1/admin/ranges?key=user/b')).ranges).toMatchObject([{ start: 'user/b' }])
 
   // One node stands in for fifty, which have lost 151 of 10,000 ranges.
   const [first] = (await node.json('/v1/admin/overview')).nodes

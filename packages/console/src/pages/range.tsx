@@ -52,7 +52,7 @@ export function RangePage({ cluster, id }: { cluster: Cluster; id: number }) {
         <Notice tone="neutral">
           <div className="stack">
             Start the silent nodes. Only if they are lost for good, this command says what a recovery may lose:
-            <Command text={`cordillera range recover ${id}`} />
+            <Command text="cordillera range recover --all" />
           </div>
         </Notice>
       )}

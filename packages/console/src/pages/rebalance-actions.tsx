@@ -17,7 +17,11 @@ const LONG_TIMEOUT_MS = 300_000
 
 function useText(initial = '') {
   const [value, setValue] = useState(initial)
-  return { className: 'input mono', value, onChange: (event: { target: { value: string } }) => setValue(event.target.value) }
+  return {
+    className: 'input mono',
+    value,
+    onChange: (event: { target: { value: string } }) => setValue(event.target.value),
+  }
 }
 
 export function PauseDialog() {
@@ -96,7 +100,8 @@ export function RecoverDialog() {
   // The list is never refreshed, so the user confirms exactly the fingerprints that are sent.
   const queryFn = () => getJson<LostRanges>(RECOVERY_PATH, {}, LONG_TIMEOUT_MS)
   const query = useQuery({ queryKey: [RECOVERY_PATH], queryFn, staleTime: 'static', gcTime: 0 })
-  const listed = query.data?.ranges.flatMap(({ rangeId, fingerprint }) => (fingerprint ? { rangeId, fingerprint } : [])) ?? []
+  const listed =
+    query.data?.ranges.flatMap(({ rangeId, fingerprint }) => (fingerprint ? { rangeId, fingerprint } : [])) ?? []
   const typed = useText()
   async function run() {
     const left: RecoveryOutcome[] = []

@@ -82,7 +82,8 @@ export function ActionDialog({
           <Command text={`cordillera ${command}`} />
           {error && <Failure error={error} />}
           <div className="progress stack" aria-live="polite">
-            {data && ('outcome' in data ? <Notice tone="good">{data.outcome}</Notice> : <Progress started={data.operator} />)}
+            {data &&
+              ('outcome' in data ? <Notice tone="good">{data.outcome}</Notice> : <Progress started={data.operator} />)}
           </div>
         </div>
         <footer className="row">

@@ -49,7 +49,7 @@ export function Work({ forecast }: { forecast: Omit<RebalancePlan, 'feasible'> }
         </Stat>
         <Stat label="Leader transfers">{formatCount(transfers)}</Stat>
         <Stat label={isRateMeasured ? 'Rate' : 'Assumed rate'} note="/s">
-          {moves === 0 ? UNKNOWN : formatBytes(bytesPerSec)}
+          {bytes === 0 ? UNKNOWN : formatBytes(bytesPerSec)}
         </Stat>
         <Stat label="Time needed" note={more}>
           {moves + transfers === 0 ? UNKNOWN : formatAge(durationMs)}
@@ -90,7 +90,9 @@ export function Targets({ label, nodes }: { label: string; nodes: readonly Rebal
         <tbody>
           {nodes.map(({ nodeId, state, now, target }) => (
             <tr key={nodeId}>
-              <th>{state === 'new' ? `Node ${nodeId}` : <IdLink kind="node" id={nodeId} label={`Node ${nodeId}`} />}</th>
+              <th>
+                {state === 'new' ? `Node ${nodeId}` : <IdLink kind="node" id={nodeId} label={`Node ${nodeId}`} />}
+              </th>
               <td className="muted">{state}</td>
               {FIGURES.map(([, name, format]) => (
                 <td key={name} className="number">

@@ -35,7 +35,7 @@ function rebalanceStatus(context: CommandContext): Promise<void> {
       ...(!balanced && {
         done: `${counted(movesDone, 'move')} (${mebibytes(bytesDone)})`,
         left: workText(status),
-        'time left': timeText(status),
+        'time left': status.durationMs === 0 ? undefined : timeText(status),
         'last progress': stalledMs < STALL_SHOWN_MS ? undefined : `${roughDuration(stalledMs)} ago`,
       }),
     })
@@ -68,9 +68,9 @@ export function workText({ moves, bytes, transfers, isComplete }: Forecast): str
   return isComplete ? work : `at least ${work}`
 }
 
-function timeText({ moves, durationMs, bytesPerSec, isRateMeasured }: Forecast): string {
+function timeText({ bytes, durationMs, bytesPerSec, isRateMeasured }: Forecast): string {
   const rate = ` at ${mebibytes(bytesPerSec)}/s${isRateMeasured ? '' : ' (no copy has been timed yet)'}`
-  return `about ${roughDuration(durationMs)}${moves === 0 ? '' : rate}`
+  return `about ${roughDuration(durationMs)}${bytes === 0 ? '' : rate}`
 }
 
 /** The blockers, and each node's figures with their targets. */
