@@ -11,7 +11,7 @@ import {
 import { messageOf, SystemClock, systemRandom } from '@cordillera/runtime'
 import { jsonBody, withRemedy } from './api-client.js'
 import { type CommandContext, parseId, show } from './command-context.js'
-import { type ProgressBar, progressBar } from './progress-lines.js'
+import { progressBar } from './progress-lines.js'
 import { counted, REBALANCE_PATH } from './rebalance-commands.js'
 import { type Cell, formatFields, formatTable } from './table.js'
 
@@ -68,7 +68,7 @@ const REDRAW_MS = 1_000
 const FAILURES_MAX = 10
 const FAILURE_PAUSE_MS = 500
 
-async function follow(context: CommandContext, initial: OperatorResponse, bar: ProgressBar): Promise<OperatorResponse> {
+async function follow(context: CommandContext, initial: OperatorResponse, bar: ReturnType<typeof progressBar>) {
   const { client, isJson } = context
   const { operatorId, kind } = initial.operator
   const hasBar = !isJson && (kind === 'drain' || kind === 'decommission')
@@ -80,7 +80,7 @@ async function follow(context: CommandContext, initial: OperatorResponse, bar: P
     const work = hasBar ? await workOf(context, answer.operator).catch(ignoreCoded) : undefined
     // Without figures, or without progress, the step says what the operator waits for.
     if (work?.isMoving !== true) bar.note(`operator ${operatorId} (${kind}): ${step}`)
-    if (work !== undefined) bar.update(work)
+    if (work !== undefined) bar.update(work.text, work.left)
     let failures = 0
     const on = (error: unknown) => ++failures < FAILURES_MAX && isInterruption(error)
     const polled = retry(host, { pauseMs: FAILURE_PAUSE_MS, on }, () => client.json<OperatorResponse>(target))

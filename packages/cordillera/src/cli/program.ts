@@ -76,10 +76,8 @@ export function buildProgram(io: CommandIo): Command {
   const show = addTo(cert)('show [DIR]', 'list certificates and their expiry dates', certShow)
   show.option('--cluster', 'show what each node uses and trusts')
   // These come last, so that the help begins with a command's own options.
-  for (const command of clusterCommands) {
-    const json = new Option('--json', 'print JSON; the same as --output json').conflicts('output')
-    addOptions(command, clientSettings).addOption(json)
-  }
+  const json = new Option('--json', 'print JSON; the same as --output json').conflicts('output')
+  for (const command of clusterCommands) addOptions(command, clientSettings).addOption(json)
   return program
 }
 

@@ -33,15 +33,6 @@ export function progressLines({ io, isJson }: Output, step: string, now = () => 
   }
 }
 
-interface Work {
-  /** `left` and `done` have any one unit. `done` includes work from before the command began. */
-  readonly left: number
-  readonly done?: number
-  readonly text: string
-}
-
-export type ProgressBar = ReturnType<typeof progressBar>
-
 /** Redraws a bar on a terminal, and prints plain lines elsewhere. With JSON, it prints nothing. */
 export function progressBar({ io, isJson }: Output, now = () => performance.now()) {
   const startMs = now()
@@ -58,7 +49,8 @@ export function progressBar({ io, isJson }: Output, now = () => performance.now(
     for (const text of notes) if (!isJson && !printedNotes.includes(text)) io.err(`${cellText(text)}\n`)
     printedNotes = notes
   }
-  function update({ left, done = 0, text }: Work): void {
+  /** `left` and `done` have any one unit. `done` is work from before the command began. */
+  function update(text: string, left: number, done = 0): void {
     if (isJson) return
     clear()
     total = Math.max(total, done + left)

@@ -92,7 +92,7 @@ it('on a terminal, the bar fits its line, prints a note once, and leaves nothing
   const bar = progressBar(outputOf(io, false))
   for (const left of [4, 1]) {
     bar.note('slow')
-    bar.update({ left, text: 'a long text' })
+    bar.update('a long text', left)
   }
   bar.clear()
   expect(err.split('\r\x1b[K')).toEqual([

@@ -3,10 +3,11 @@ import { mebibytes, roughDuration } from '@cordillera/base'
 import { parseDurationMs } from '@cordillera/runtime'
 import { jsonBody } from './api-client.js'
 import { type AddCommand, type CommandContext, ExitStatus, parseId, show } from './command-context.js'
-import { settingsPatch } from './settings-commands.js'
+import { fetchSchemas, patchOf } from './settings-commands.js'
 import { cellText, formatFields, formatTable } from './table.js'
 
 export const REBALANCE_PATH = '/v1/admin/rebalance'
+const STALL_SHOWN_MS = 10_000
 const RESUME = '"cordillera rebalance resume"'
 
 export function addRebalanceCommands(add: AddCommand): void {
@@ -32,18 +33,14 @@ function rebalanceStatus(context: CommandContext): Promise<void> {
     const { balanced, pause, movesDone, bytesDone, stalledMs } = status
     const summary = formatFields(['BALANCED', balanced ? 'yes' : 'no'], {
       paused: pause === null ? undefined : `until ${pause.until ?? RESUME}`,
-      ...(!balanced && {
-        done: `${counted(movesDone, 'move')} (${mebibytes(bytesDone)})`,
-        left: workText(status),
-        'time left': status.durationMs === 0 ? undefined : timeText(status),
-        'last progress': stalledMs < STALL_SHOWN_MS ? undefined : `${roughDuration(stalledMs)} ago`,
-      }),
+      done: balanced ? undefined : `${counted(movesDone, 'move')} (${mebibytes(bytesDone)})`,
+      left: balanced ? undefined : workText(status),
+      'time left': status.durationMs === 0 ? undefined : timeText(status),
+      'last progress': stalledMs < STALL_SHOWN_MS ? undefined : `${roughDuration(stalledMs)} ago`,
     })
     return summary + formatDetails(status)
   })
 }
-
-const STALL_SHOWN_MS = 10_000
 
 async function rebalancePlan({ client, flags, print }: CommandContext): Promise<void> {
   const { remove, set } = flags as { remove?: string[]; set?: string[] }
@@ -51,7 +48,7 @@ async function rebalancePlan({ client, flags, print }: CommandContext): Promise<
     add: flags.add === undefined ? undefined : parseId('--add', flags.add),
     locality: flags.locality,
     remove: remove?.map((node) => parseId('--remove', node)),
-    set: set && (await settingsPatch(client, set)),
+    set: set && patchOf(set, await fetchSchemas(client)),
   }
   const plan = await client.json<RebalancePlan>(`${REBALANCE_PATH}/plan`, { method: 'POST', ...jsonBody(body) })
   const fields = plan.feasible ? { work: workText(plan), time: timeText(plan) } : {}

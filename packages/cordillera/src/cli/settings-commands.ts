@@ -20,11 +20,6 @@ export async function settingsSet(context: CommandContext): Promise<void> {
   await withRemedy(RETRY_IS_SAFE, () => show(context, TARGET, format, request))
 }
 
-/** Parses `name=value` pairs. */
-export async function settingsPatch(client: ApiClient, pairs: readonly string[]): Promise<object> {
-  return patchOf(pairs, await fetchSchemas(client))
-}
-
 interface SettingSchema {
   readonly description?: string
   readonly type?: string
@@ -35,7 +30,7 @@ interface SettingSchema {
 type SettingSchemas = Readonly<Record<string, SettingSchema>>
 
 /** Uses the node's OpenAPI document, so that an older command works with a newer node. */
-async function fetchSchemas(client: ApiClient): Promise<SettingSchemas> {
+export async function fetchSchemas(client: ApiClient): Promise<SettingSchemas> {
   const { components } = await client.json<OpenApiDocument>('/v1/openapi.json')
   return components?.schemas?.ClusterSettings?.properties ?? {}
 }
@@ -57,7 +52,7 @@ function boundsOf({ type, minimum, maximum }: SettingSchema): string {
   return minimum === undefined || maximum === undefined ? '' : `${minimum} … ${maximum}`
 }
 
-function patchOf(pairs: readonly string[], schemas: SettingSchemas): Record<string, boolean | number> {
+export function patchOf(pairs: readonly string[], schemas: SettingSchemas): Record<string, boolean | number> {
   const patch: Record<string, boolean | number> = {}
   for (const pair of pairs) {
     const [, name = '', text = ''] = /^(\w+)=(.*)$/s.exec(pair) ?? []

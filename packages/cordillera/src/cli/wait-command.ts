@@ -15,7 +15,6 @@ const CHECKS = {
 }
 /** Waiting does not help with these. */
 const MISTAKES = ['BAD_REQUEST', 'CONFIG_INVALID', 'HANDSHAKE_REFUSED', 'UNAUTHENTICATED', 'PERMISSION_DENIED'] as const
-const isMistake = (error: unknown): boolean => MISTAKES.some((code) => hasCode(error, code))
 /** Even the last check gets this long, so that `--timeout 0` checks once. */
 const CHECK_MS_MIN = 1_000
 const CHECK_MS_MAX = 10_000
@@ -36,32 +35,28 @@ async function waitForState(context: CommandContext): Promise<void> {
   const timeout = flags.timeout ?? (state === 'balanced' ? undefined : '60s')
   const deadlineMs = timeout === undefined ? Infinity : clock.now() + parseDurationMs('--timeout', String(timeout))
   const bar = progressBar(context)
-  async function check(signal: AbortSignal): Promise<unknown> {
-    if (state !== 'balanced') return client.request(path, { method, signal })
-    const status = await client.json<RebalanceStatus>(path, { signal }).catch((error) => {
-      // Without a timeout, the user would never learn that the node does not answer.
-      if (!isMistake(error)) bar.note(messageOf(error))
-      throw error
-    })
+  function expectBalanced(status: RebalanceStatus): void {
     if (status.balanced) return
     const notes = status.blockers.map(({ detail }) => detail)
     const text = `${workText(status)} left${notes.length > 0 ? '' : `, about ${roughDuration(status.durationMs)}`}`
     bar.note(...notes)
-    bar.update({ left: status.moves + status.transfers, done: status.movesDone, text })
-    throw new CordilleraError('UNAVAILABLE', { detail: [text, ...notes].join('; ') })
+    bar.update(text, status.moves + status.transfers, status.movesDone)
+    throw new CordilleraError('UNAVAILABLE', { detail: `the cluster is not balanced: ${[text, ...notes].join('; ')}` })
   }
   let reason: string | undefined
   // Two nodes that ask for the permit together may both be refused, until jitter separates them.
   await retry({ clock, random: systemRandom() }, { pauseMs, deadlineMs }, async () => {
     const leftMs = Math.ceil(deadlineMs - clock.now())
     const signal = AbortSignal.timeout(Math.min(CHECK_MS_MAX, Math.max(CHECK_MS_MIN, leftMs)))
-    await check(signal).catch((error) => {
-      if (isMistake(error)) throw error
+    const { body } = await client.request(path, { method, signal }).catch((error) => {
+      if (MISTAKES.some((code) => hasCode(error, code))) throw error
       // An earlier answer says more than a check that was cut short.
       if (reason === undefined || !signal.aborted) reason = messageOf(error)
-      const subject = state === 'balanced' ? 'cluster' : 'node'
-      throw new CordilleraError('UNAVAILABLE', { detail: `the ${subject} is not ${state}: ${reason}` })
+      // Without a timeout, the user would never learn that the node does not answer.
+      if (timeout === undefined) bar.note(reason)
+      throw new CordilleraError('UNAVAILABLE', { detail: `the node is not ${state}: ${reason}` })
     })
+    if (state === 'balanced') expectBalanced(JSON.parse(Buffer.from(body).toString()))
   }).finally(bar.clear)
   print({ state }, `${state}\n`)
 }
