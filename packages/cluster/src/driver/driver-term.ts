@@ -329,6 +329,7 @@ export class DriverTerm {
         descriptor: range.descriptor,
         leader: this.#isLive(range.leader, nowMs) ? range.leader : 0,
         bytes: range.bytes,
+        unflushedBytes: range.unflushedBytes,
         readsPerSec: range.readsPerSec,
         writesPerSec: range.writesPerSec,
         loadMaxPerSec: range.loadMaxPerSec,

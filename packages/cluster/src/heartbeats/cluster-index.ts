@@ -159,6 +159,7 @@ function isRepeated(known: IndexedRange, reported: IndexedRange): boolean {
     known.leader === reported.leader &&
     known.term === reported.term &&
     known.bytes === reported.bytes &&
+    known.unflushedBytes === reported.unflushedBytes &&
     known.isLoadKnown === reported.isLoadKnown &&
     known.readsPerSec === reported.readsPerSec &&
     known.writesPerSec === reported.writesPerSec &&

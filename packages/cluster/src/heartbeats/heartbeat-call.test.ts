@@ -12,6 +12,7 @@ const beat: RangeReport = {
   writesPerSec: 4,
   loadMaxPerSec: 5,
   unchangedMs: 6,
+  unflushedBytes: 7,
   behind: [7],
 }
 const heartbeat: Heartbeat = {

@@ -9,6 +9,7 @@ export interface RangeReport {
   readonly descriptor: Descriptor
   readonly term: Term
   readonly bytes: number
+  readonly unflushedBytes?: number | undefined
   /** False for a new leader. The driver then keeps the load that was last reported. */
   readonly isLoadKnown: boolean
   readonly readsPerSec: number
@@ -44,7 +45,7 @@ const { amount } = schema
 const rangeReport = v.pipe(
   v.tuple([
     schema.descriptor,
-    v.tuple([amount, amount, amount, amount, amount, amount]),
+    v.tuple([amount, amount, amount, amount, amount, amount, amount]),
     v.boolean(),
     v.array(schema.id),
     v.nullish(
@@ -56,8 +57,9 @@ const rangeReport = v.pipe(
     ),
   ]),
   v.transform(([descriptor, figures, isLoadKnown, behind, loadSplit]): RangeReport => {
-    const [term, bytes, readsPerSec, writesPerSec, loadMaxPerSec, unchangedMs] = figures
-    const beat = { descriptor, term, bytes, isLoadKnown, readsPerSec, writesPerSec, loadMaxPerSec, unchangedMs, behind }
+    const [term, bytes, readsPerSec, writesPerSec, loadMaxPerSec, unchangedMs, unflushedBytes] = figures
+    const load = { isLoadKnown, readsPerSec, writesPerSec, loadMaxPerSec }
+    const beat = { descriptor, term, bytes, unflushedBytes, unchangedMs, behind, ...load }
     return loadSplit ? { ...beat, loadSplit } : beat
   }),
   v.check(hasValidSplit),
@@ -65,6 +67,7 @@ const rangeReport = v.pipe(
 
 function encodeRangeReport(beat: RangeReport, protocol: number): unknown {
   const figures = [beat.term, beat.bytes, beat.readsPerSec, beat.writesPerSec, beat.loadMaxPerSec, beat.unchangedMs]
+  figures.push(beat.unflushedBytes ?? 0)
   return [encodeDescriptor(beat.descriptor, protocol), figures, beat.isLoadKnown, beat.behind, beat.loadSplit]
 }
 

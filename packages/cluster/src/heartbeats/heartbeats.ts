@@ -35,6 +35,7 @@ export interface HeartbeatsDeps {
 interface Reported {
   readonly fingerprint: string
   readonly bytes: number
+  readonly tableBytes: number
   readonly load: number
 }
 
@@ -138,10 +139,11 @@ export class Heartbeats {
       const { rangeId, epoch } = replica.descriptor
       if (!isLeading(replica) || measured.version !== epoch.version) return
       const beat = this.#describe(replica, measured)
-      const { descriptor, term, bytes, isLoadKnown, behind, loadSplit } = beat
+      const { descriptor, term, isLoadKnown, behind, loadSplit } = beat
       const { version, confVersion } = epoch
       const fingerprint = [term, version, confVersion, isLoadKnown, behind, loadSplit?.kind, loadSplit?.key].join(':')
-      const now = { fingerprint, bytes, load: beat.readsPerSec + beat.writesPerSec }
+      const { bytes, tableBytes } = measured
+      const now = { fingerprint, bytes, tableBytes, load: beat.readsPerSec + beat.writesPerSec }
       const isQuiesced = replica.core.quiescent && isLoadKnown && now.load === 0 && loadSplit === undefined
       // A follower can catch up between two heartbeats, and the range is then quiescent again.
       if (isQuiesced && behind.length === 0) this.#quiesced.set(rangeId, { descriptor, term })
@@ -201,7 +203,7 @@ export class Heartbeats {
     return measured
   }
 
-  #describe(replica: Replica, { tableBytes, versionSinceMs }: Measured): RangeReport {
+  #describe(replica: Replica, { bytes, tableBytes, versionSinceMs }: Measured): RangeReport {
     const { clock, load } = this.#deps
     const { descriptor, term } = replica
     const steady = load.steadyOf(descriptor.rangeId)
@@ -210,6 +212,7 @@ export class Heartbeats {
       descriptor,
       term,
       bytes: tableBytes,
+      unflushedBytes: bytes - tableBytes,
       isLoadKnown: steady !== undefined,
       readsPerSec: steady?.readsPerSec ?? 0,
       writesPerSec: steady?.writesPerSec ?? 0,
@@ -229,7 +232,8 @@ function hasChanged(reported: Reported | undefined, now: Reported): boolean {
   if (reported === undefined || reported.fingerprint !== now.fingerprint) return true
   const differs = (before: number, after: number, min: number): boolean =>
     Math.abs(after - before) > Math.max(min, CHANGE_SHARE_MIN * Math.max(before, after))
-  return differs(reported.bytes, now.bytes, CHANGE_BYTES_MIN) || differs(reported.load, now.load, CHANGE_LOAD_MIN)
+  const hasResized = (size: 'bytes' | 'tableBytes') => differs(reported[size], now[size], CHANGE_BYTES_MIN)
+  return hasResized('bytes') || hasResized('tableBytes') || differs(reported.load, now.load, CHANGE_LOAD_MIN)
 }
 
 function fullBeats(ranges: number): number {

@@ -195,3 +195,14 @@ it('a forecast lets other work run, refuses a second one, and ends with its driv
   clock.advance(10_000)
   expect((await plan).isComplete).toBe(false)
 })
+
+it('counts the bytes that have not reached the tables yet', async () => {
+  const { driver, rebalances } = setUp(3, 8)
+  const { picture } = driver
+  driver.picture = (parts) => {
+    const whole = picture(parts)
+    return { ...whole, ranges: whole.ranges.map((range) => ({ ...range, bytes: 0, unflushedBytes: MIB })) }
+  }
+  const { moves, bytes, nodes } = await rebalances.plan({ add: 1 })
+  expect([moves, bytes, nodes[0]!.now.bytes]).toEqual([6, 6 * MIB, 8 * MIB])
+})

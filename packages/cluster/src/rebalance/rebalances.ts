@@ -6,7 +6,7 @@ import { command } from '../driver/driver-commands.js'
 import type { OnDone } from '../driver/driver-term.js'
 import type { PlacementDriver } from '../driver/placement-driver.js'
 import type { PlacementClient } from '../placement-client.js'
-import type { PlacementSettings } from '../rules/cluster-picture.js'
+import { copiedBytes, type PlacementSettings } from '../rules/cluster-picture.js'
 import { CopySpeed } from '../rules/copy-speed.js'
 import { Forecast } from '../rules/forecast.js'
 import { type ProjectedNode, Projection } from '../rules/projection.js'
@@ -132,7 +132,7 @@ export class Rebalances {
     return { feasible, nodes, moves, bytes: copies.bytes, transfers, ...rate, isComplete, blockers }
   }
 
-  readonly #onDone: OnDone = ({ task, startedAtMs }, { leader, bytes }, limits) => {
+  readonly #onDone: OnDone = ({ task, startedAtMs }, range, limits) => {
     const { clock } = this.#deps
     // Leaders that follow the load must not hide that no replica moves.
     const { moves = 0, blockers = [] } = this.#known?.plan ?? {}
@@ -141,9 +141,9 @@ export class Rebalances {
     this.#progressAtMs = clock.now()
     this.#done.movesDone++
     if (task.add === undefined) return
-    this.#done.bytesDone += bytes
+    this.#done.bytesDone += copiedBytes(range)
     const startMs = clock.now() - Math.max(1, clock.wallMs() - startedAtMs)
-    this.#speed.onCopied(startMs, clock.now(), leader, task.add, bytes, limits)
+    this.#speed.onCopied(startMs, clock.now(), range.leader, task.add, copiedBytes(range), limits)
   }
 }
 
@@ -152,5 +152,6 @@ function holdOf({ placementEnabled, pausedForMs }: PlacementSettings) {
 }
 
 function shareOf({ replicas, leaders, load, held }: ProjectedNode): RebalanceNode['now'] {
-  return { replicas, leaders, bytes: held.reduce((sum, { picture }) => sum + picture.bytes, 0), load: Math.round(load) }
+  const bytes = held.reduce((sum, { picture }) => sum + copiedBytes(picture), 0)
+  return { replicas, leaders, bytes, load: Math.round(load) }
 }

@@ -50,7 +50,10 @@ export interface RangePicture {
   readonly descriptor: Descriptor
   /** 0 when unknown. */
   readonly leader: NodeId
+  /** In tables, before compression. The rules count only these. */
   readonly bytes: number
+  /** Still in memory. See {@link copiedBytes}. */
+  readonly unflushedBytes?: number | undefined
   readonly readsPerSec: number
   readonly writesPerSec: number
   /** The peak of recent minutes, so that a brief stall does not make the range look cold. */
@@ -63,6 +66,11 @@ export interface RangePicture {
   readonly behind?: readonly NodeId[]
   /** The start key was set by hand or when the cluster was created. Merges leave it in place. */
   readonly startIsPinned?: boolean
+}
+
+/** The bytes that a move of the range sends. */
+export function copiedBytes({ bytes, unflushedBytes = 0 }: Pick<RangePicture, 'bytes' | 'unflushedBytes'>): number {
+  return bytes + unflushedBytes
 }
 
 export interface LoadSplit {

@@ -1,5 +1,5 @@
 import type { ReplicaId } from '@cordillera/base'
-import type { ClusterPicture, NodePicture, RangePicture } from './cluster-picture.js'
+import { type ClusterPicture, copiedBytes, type NodePicture, type RangePicture } from './cluster-picture.js'
 import { Copies } from './copy-speed.js'
 import { DecisionRound } from './decide.js'
 import { machineOf } from './machines.js'
@@ -55,7 +55,7 @@ export class Forecast {
       if (operator.kind === 'transfer-leader') this.transfers++
       else if (!copied?.has(operator.rangeId)) {
         this.moves++
-        if ('to' in operator) this.copies.add(range.leader, operator.to, range.bytes, settings)
+        if ('to' in operator) this.copies.add(range.leader, operator.to, copiedBytes(range), settings)
         if ('to' in operator) nodes = withData(nodes, operator.to, range.bytes)
         if ('from' in operator) nodes = withData(nodes, operator.from, -range.bytes)
       }
