@@ -18,7 +18,11 @@ export function changeSettings(table: SystemTable, patch: Partial<ClusterSetting
       throw badRequest('rangeMergeBytes must be at most half of rangeSplitBytes, or merged ranges would split again')
     }
     // Keep the settings that only a later release knows.
-    await table.put(SETTINGS_KEY, { ...asRecord(row?.value), ...next }, row?.version ?? 0)
+    await table.put(
+      SETTINGS_KEY,
+      { ...asRecord(row?.value), ...(isOnlyPause(patch) ? patch : next) },
+      row?.version ?? 0,
+    )
     return next
   })
 }
@@ -35,6 +39,16 @@ export function checkSettings(stored: unknown): object {
   })
   if (areInBounds && !wouldSplitAgain(settings)) return asRecord(stored)
   throw new CordilleraError('CORRUPT', { detail: 'the settings are not valid' })
+}
+
+/** A pause does not count as a change of settings, or it would keep a restore from writing them. */
+export function isOnlyPause(stored: unknown): boolean {
+  return Object.keys(asRecord(stored)).join() === 'rebalancePausedUntilMs'
+}
+
+/** A pause belongs to its cluster, so a restore neither brings one along nor ends one. */
+export function withPauseOf(stored: unknown, restored: object): object {
+  return { ...restored, rebalancePausedUntilMs: withDefaults(stored).rebalancePausedUntilMs }
 }
 
 function wouldSplitAgain({ rangeMergeBytes, rangeSplitBytes }: ClusterSettings): boolean {

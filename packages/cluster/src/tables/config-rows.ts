@@ -5,7 +5,7 @@ import { type Call, defineCall, type Infer, parse, schema } from '@cordillera/rp
 import * as v from 'valibot'
 import { ACCESS_KEY, type AccessTable, checkAccessRecord } from '../access/access-table.js'
 import type { ClusterContext } from '../cluster-context.js'
-import { checkSettings, SETTINGS_KEY } from './cluster-settings.js'
+import { checkSettings, isOnlyPause, SETTINGS_KEY, withPauseOf } from './cluster-settings.js'
 import { retryOnConflict } from './retry-on-conflict.js'
 import type { RowMonitor } from './row-monitor.js'
 
@@ -170,7 +170,8 @@ export class ConfigRows {
       retryOnConflict(async () => {
         const row = await table.get(key)
         if (row !== undefined && !mayReplace(row.value)) return false
-        if (!isDryRun) await table.put(key, value, row?.version ?? 0)
+        const next = key === SETTINGS_KEY ? withPauseOf(row?.value, value) : value
+        if (!isDryRun) await table.put(key, next, row?.version ?? 0)
         return true
       })
     for (let from = 0; from < given.keyspaces.length; from += ROWS_AT_ONCE) {
@@ -180,7 +181,8 @@ export class ConfigRows {
       )
       written.push(...names.filter((_, i) => areNew[i]).map((name) => `keyspace ${name}`))
     }
-    if ((settings !== null || replaces) && (await set(SETTINGS_KEY, settings ?? {}, () => replaces))) {
+    const hasSettings = settings !== null && !isOnlyPause(settings)
+    if ((hasSettings || replaces) && (await set(SETTINGS_KEY, settings ?? {}, (old) => replaces || isOnlyPause(old)))) {
       written.push('settings')
     }
     const next = record ?? { users: [], roles: [] }

@@ -188,6 +188,17 @@ it('carries settings and users, merges nothing, and tells every node when it was
   expect((await again('replace')).config).toEqual(['settings', 'role r', 'user ada'])
   expect(await next.settle(next.node.placement.settings())).toMatchObject({ watchHistoryMs: 3_600_000 })
 
+  // A restore neither brings a pause along nor ends one, and a pause is no change of settings.
+  const config = JSON.stringify({ settings: { replicas: 5, rebalancePausedUntilMs: 7 }, access: null, keyspaces: [] })
+  const restored = async (config: string, replaces: boolean) => {
+    await next.settle(store.config.writeConfig({ config, replaces, isDryRun: false }))
+    return next.settle(next.node.placement.settings())
+  }
+  expect(await restored(config, true)).toMatchObject({ replicas: 5, rebalancePausedUntilMs: 0 })
+  await restored('{"settings":null,"access":null,"keyspaces":[]}', true)
+  await next.settle(next.node.placement.setSettings({ rebalancePausedUntilMs: 9 }))
+  expect(await restored(config, false)).toMatchObject({ replicas: 5, rebalancePausedUntilMs: 9 })
+
   const valid = { settings: null, access: null, keyspaces: [] }
   const admin = { users: [], roles: [{ name: 'admin', grants: [] }] }
   for (const crafted of [
