@@ -40,6 +40,8 @@ const AWAIT_ROUND_MS = 5_000
 /** Each survey of a range asks every node twice. */
 const SURVEYS_MAX = 16
 const RECOVERY_WAIT_MS = 60_000
+/** The driver forgets a scatter after four seconds without a round. */
+const SCATTER_PAUSE_MS_MAX = 2_000
 
 /** The admin commands of any node. Most go to the driver, on the leader of the system range. */
 export class PlacementClient {
@@ -80,8 +82,12 @@ export class PlacementClient {
 
   /** Asks the driver for round after round. False if the scatter has not ended by the deadline. */
   async scatter(request: Scatter, deadlineMs: number): Promise<boolean> {
-    for (const { clock } = this.#deps; !(await this.ask(commands.scatter, request)); await sleep(clock, 2 * PAUSE_MS))
+    const { clock } = this.#deps
+    for (let startMs = clock.now(); !(await this.ask(commands.scatter, request)); startMs = clock.now()) {
       if (clock.now() >= deadlineMs) return false
+      // A round over thousands of ranges holds up the oracle, so slow rounds come less often.
+      await sleep(clock, Math.min(SCATTER_PAUSE_MS_MAX, Math.max(2 * PAUSE_MS, 10 * (clock.now() - startMs))))
+    }
     return true
   }
 
