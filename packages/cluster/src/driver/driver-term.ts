@@ -75,6 +75,8 @@ const REPORT_DELAY_MS = 4_000
 const BACK_OFF_MS = 30_000
 /** After a split or a replica move for load, throughput rises within this time. */
 const SHIFTING_MS = 15_000
+/** A pause until this time or later has no end. A `Date` reaches only a little further. */
+const NEVER_MS = 8e15
 
 /**
  * The placement driver during one leadership of the system range. It needs nothing from its
@@ -98,7 +100,6 @@ export class DriverTerm {
   #settings: ClusterSettings | undefined
   #refreshedAtMs = Number.NEGATIVE_INFINITY
   #shiftingUntilMs = Number.NEGATIVE_INFINITY
-  /** A scatter pauses rebalancing. */
   #scatteringUntilMs = Number.NEGATIVE_INFINITY
   #extraRoundFromMs = Number.NEGATIVE_INFINITY
   #readsStarted = 0
@@ -302,13 +303,15 @@ export class DriverTerm {
     const nodes = members
       .registered()
       .map(({ nodeId }) => [nodeId, this.membershipOf(nodeId), this.#isLive(nodeId, nowMs), stores.isHealthy(nodeId)])
-    return JSON.stringify([this.#index.changes, this.#settings, this.#pausedForMs() > 0, nodes])
+    const { pausedForMs, isScattering } = this.#pauses()
+    return JSON.stringify([this.#index.changes, this.#settings, pausedForMs > 0, isScattering, nodes])
   }
 
-  #pausedForMs(): number {
+  #pauses(): Pick<PlacementSettings, 'pausedForMs' | 'isScattering'> {
+    const { clock } = this.#deps
     const untilMs = this.#settings?.rebalancePausedUntilMs ?? 0
-    if (untilMs === Number.MAX_SAFE_INTEGER) return Number.POSITIVE_INFINITY
-    return Math.max(0, untilMs - this.#deps.clock.wallMs(), this.#scatteringUntilMs - this.#deps.clock.now())
+    const pausedForMs = untilMs >= NEVER_MS ? Number.POSITIVE_INFINITY : Math.max(0, untilMs - clock.wallMs())
+    return { pausedForMs, isScattering: clock.now() < this.#scatteringUntilMs }
   }
 
   picture(parts?: { hasRanges: boolean }): ClusterPicture {
@@ -362,7 +365,7 @@ export class DriverTerm {
       if (!isOver) underWay.set(task.rangeId, operatorOf(task, this.#index))
       if (!isOver && state === 'done') copied.add(task.rangeId)
     }
-    const settings = { ...placementSettings(this.#settings, founded.length), pausedForMs: this.#pausedForMs() }
+    const settings = { ...placementSettings(this.#settings, founded.length), ...this.#pauses() }
     return { nowMs, settings, nodes, ranges, underWay: [...underWay.values()], copied }
   }
 

@@ -206,3 +206,24 @@ it('counts the bytes that have not reached the tables yet', async () => {
   const { moves, bytes, nodes } = await rebalances.plan({ add: 1 })
   expect([moves, bytes, nodes[0]!.now.bytes]).toEqual([6, 6 * MIB, 8 * MIB])
 })
+
+it('a cluster is not balanced during a scatter, which does not show as a pause', async () => {
+  const { cluster, rebalances } = setUp(3, 30)
+  Object.assign(cluster.settings, { isScattering: true })
+  expect(await rebalances.status()).toMatchObject({ balanced: false, pause: null, blockers: [{ code: 'scattering' }] })
+  const plan = await rebalances.plan({ add: 1 })
+  expect(plan.feasible).toBe(true)
+  expect(plan.moves).toBeGreaterThan(15)
+})
+
+it('a cluster is not balanced while large ranges split, unless they never do', async () => {
+  const { cluster, clock, rebalances } = setUp(3, 30)
+  Object.assign(cluster.settings, { rangeSplitBytes: 16 * MIB })
+  for (let i = 0; i < 3; i++, clock.advance(20_000)) {
+    expect(codesOf(await rebalances.status())).toContain('splitting')
+    for (const count = cluster.ranges.length; cluster.ranges.length === count; ) cluster.step()
+  }
+  await rebalances.status()
+  clock.advance(30_000)
+  expect(codesOf(await rebalances.status())).not.toContain('splitting')
+})

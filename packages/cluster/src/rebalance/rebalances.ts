@@ -1,13 +1,15 @@
 import type { RebalanceNode, RebalancePlan, RebalancePlanRequest, RebalanceStatus } from '@cordillera/api'
 import { CordilleraError, isoTime, sleep, waitAtMost } from '@cordillera/base'
+import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import * as v from 'valibot'
 import type { ClusterContext } from '../cluster-context.js'
 import { command } from '../driver/driver-commands.js'
 import type { OnDone } from '../driver/driver-term.js'
 import type { PlacementDriver } from '../driver/placement-driver.js'
 import type { PlacementClient } from '../placement-client.js'
-import { copiedBytes, type PlacementSettings } from '../rules/cluster-picture.js'
+import { type ClusterPicture, copiedBytes, type PlacementSettings } from '../rules/cluster-picture.js'
 import { CopySpeed } from '../rules/copy-speed.js'
+import { listRanges } from '../rules/describe.js'
 import { Forecast } from '../rules/forecast.js'
 import { type ProjectedNode, Projection } from '../rules/projection.js'
 import { REASONS } from '../rules/reasons.js'
@@ -25,8 +27,10 @@ const SLICE_MS = 4
 /** A status is kept this many times as long as it took, so polling costs 5 % of a core at most. */
 const KEPT_FACTOR = 10
 const SAMPLE_MS = 5_000
+/** A large range that has not split after this long may have no split key. */
+const SPLIT_MS = 30_000
 /** Blockers that end by themselves or with one command. No plan fails on them. */
-const PASSING = ['paused', 'placement-off', 'node-down', 'node-joining', 'no-leader']
+const PASSING = ['paused', 'placement-off', 'node-down', 'node-joining', 'no-leader', 'scattering', 'splitting']
 
 /** The routes check requests and filter answers, and only nodes may make these calls. */
 const checked = <T>() => v.custom<T>((value) => typeof value === 'object' && value !== null)
@@ -44,6 +48,7 @@ export class Rebalances {
   #isBusy = false
   #done = { movesDone: 0, bytesDone: 0 }
   #progressAtMs = 0
+  #large = { key: '', sinceMs: 0 }
 
   constructor(deps: RebalancesDeps) {
     this.#deps = deps
@@ -117,6 +122,9 @@ export class Rebalances {
     const end = new Projection(forecast.picture)
     blockers.push(...obstacles(now, end))
     if (newcomer !== undefined) blockers.push({ code: 'node-joining', detail: `node ${newcomer} has just joined` })
+    if (picture.settings.isScattering) blockers.push({ code: 'scattering', detail: REASONS.scattering })
+    const large = this.#aboutToSplit(present)
+    if (large.length > 0) blockers.push({ code: 'splitting', detail: `${listRanges(large)}: waiting to split by size` })
     const hold = moves + transfers > 0 && holdOf(picture.settings)
     if (hold) blockers.unshift({ code: hold, detail: REASONS[hold] })
     const slowdown = this.#speed.slowdownOf(copies)
@@ -132,11 +140,23 @@ export class Rebalances {
     return { feasible, nodes, moves, bytes: copies.bytes, transfers, ...rate, isComplete, blockers }
   }
 
+  /** The model does not split, but the halves will have to be balanced too. */
+  #aboutToSplit({ ranges, settings }: ClusterPicture) {
+    const nowMs = this.#deps.clock.now()
+    const large = ranges
+      .filter(({ bytes, descriptor }) => bytes > settings.rangeSplitBytes && descriptor.rangeId !== SYSTEM_RANGE_ID)
+      .map(({ descriptor }) => descriptor)
+    const key = large.map(({ rangeId, epoch }) => `${rangeId}:${epoch.version}`).join()
+    if (key !== this.#large.key) this.#large = { key, sinceMs: nowMs }
+    return nowMs - this.#large.sinceMs < SPLIT_MS ? large : []
+  }
+
   readonly #onDone: OnDone = ({ task, startedAtMs }, range, limits) => {
     const { clock } = this.#deps
-    // Leaders that follow the load must not hide that no replica moves.
+    // Splits, and leaders that follow the load, must not hide that no replica moves.
     const { moves = 0, blockers = [] } = this.#known?.plan ?? {}
-    if (task.kind === 'transfer-leader' && moves + blockers.length === 0) this.#progressAtMs = clock.now()
+    const isBlocked = blockers.some(({ code }) => code !== 'splitting' && code !== 'scattering')
+    if (moves === 0 && !isBlocked) this.#progressAtMs = clock.now()
     if (task.kind !== 'change-replicas') return
     this.#progressAtMs = clock.now()
     this.#done.movesDone++

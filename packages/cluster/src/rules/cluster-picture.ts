@@ -85,6 +85,8 @@ export interface PlacementSettings {
   readonly placementEnabled: boolean
   /** The rest of a pause of rebalancing: 0 without one, and infinite if it has no end. */
   readonly pausedForMs: number
+  /** A scatter stops the same rules as a pause. */
+  readonly isScattering: boolean
   /** The desired replication factor; see `effectiveReplicas`. */
   readonly replicas: number
   readonly rangeSplitBytes: number
@@ -120,6 +122,7 @@ export interface PlacementSettings {
 export const defaultPlacementSettings: PlacementSettings = {
   placementEnabled: true,
   pausedForMs: 0,
+  isScattering: false,
   replicas: 3,
   rangeSplitBytes: 64 << 20,
   rangeMergeBytes: 16 << 20,

@@ -51,10 +51,13 @@ function explainDrain(picture: ClusterPicture, rangeId: RangeId): Explanation[] 
 export class DecisionRound {
   readonly decisions: Decision[] = []
   readonly #cluster: Projection
+  readonly #pause: 'paused' | 'scattering' | undefined
   #isRepairing = false
 
   constructor(picture: ClusterPicture) {
     this.#cluster = new Projection({ ...picture, settings: scaleLimits(picture) })
+    const { pausedForMs, isScattering } = picture.settings
+    this.#pause = pausedForMs > 0 ? 'paused' : isScattering ? 'scattering' : undefined
   }
 
   /** Runs the round in short steps, so that a forecast need not hold up the event loop. */
@@ -67,13 +70,13 @@ export class DecisionRound {
       )
       return
     }
-    if (picture.settings.pausedForMs === 0) pairForMerges(this.#cluster)
+    if (this.#pause === undefined) pairForMerges(this.#cluster)
     yield* this.#repair()
     yield* this.#ask('drain-leaders', chooseDrain)
     yield* this.#ask('split', chooseSizeSplit)
     const mayMoveReplicas = !this.#isRepairing && !this.#isNodeSilent()
     if (mayMoveReplicas) yield* this.#ask('balance-replicas', chooseShed)
-    if (picture.settings.pausedForMs > 0) return
+    if (this.#pause !== undefined) return
     yield* this.#ask('spread-replicas', chooseSpread)
     yield* this.#ask('split', chooseEarlyLoadSplit)
     const leaders = new LeaderBalance(this.#cluster)
@@ -92,7 +95,7 @@ export class DecisionRound {
     for (const _ of this.steps());
     const range = this.#cluster.range(rangeId)!
     const bySize = chooseSizeSplit(this.#cluster, range)
-    const paused = this.#cluster.picture.settings.pausedForMs > 0 ? 'paused' : undefined
+    const paused = this.#pause
     const answers: readonly (readonly [DecisionKind, Choice])[] = [
       ['keep-replicas', chooseRepair(this.#cluster, range)],
       ['spread-replicas', paused ?? chooseSpread(this.#cluster, range)],

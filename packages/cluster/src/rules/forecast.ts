@@ -8,7 +8,7 @@ import type { Operator } from './operator.js'
 /** After this many real rounds, each round of the model stands for one more of them. */
 const ROUNDS_PER_STRIDE = 16
 const ROUNDS_MAX = 1_000
-const UNHINDERED = { placementEnabled: true, pausedForMs: 0, leaderGraceMs: 0, splitsMax: 0, mergesMax: 0 }
+const UNHINDERED = { placementEnabled: true, pausedForMs: 0, isScattering: false, leaderGraceMs: 0 }
 
 type Placed = Pick<RangePicture, 'descriptor' | 'leader'>
 
@@ -24,7 +24,8 @@ export class Forecast {
     const contact = { kind: 'up', sinceMs: 0 } as const
     const nodes = picture.nodes.map((node) => (isSilent(picture, node) ? { ...node, contact } : node))
     const ranges = picture.ranges.map((range) => (range.behind?.length ? { ...range, behind: [] } : range))
-    this.picture = { ...picture, settings: { ...picture.settings, ...UNHINDERED }, nodes, ranges }
+    const settings = { ...picture.settings, ...UNHINDERED, splitsMax: 0, mergesMax: 0 }
+    this.picture = { ...picture, settings, nodes, ranges }
     this.#apply(picture.underWay)
   }
 

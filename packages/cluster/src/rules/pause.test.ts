@@ -24,4 +24,5 @@ test.each<[string, boolean, SmallPicture]>([
   expect(decide(paused)).toEqual(goesOn ? [decision] : [])
   const explained = explainRange(paused, decision.operator.rangeId).find(({ kind }) => kind === decision.kind)
   expect(explained).toMatchObject(goesOn ? { verdict: 'do', code } : { verdict: 'wait', code: 'paused' })
+  expect(decide({ ...picture, settings: { ...picture.settings, isScattering: true } })).toEqual(decide(paused))
 })

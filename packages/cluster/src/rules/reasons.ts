@@ -1,6 +1,7 @@
 /** Obstacles that clear by themselves, with the sentences shown to administrators. */
 const WAIT_REASONS = {
-  paused: 'rebalancing is paused, or waits for a scatter; to end a pause, run cordillera rebalance resume',
+  paused: 'rebalancing is paused; to end the pause, run cordillera rebalance resume',
+  scattering: 'a command, an import or a restore is scattering ranges; balancing waits for it',
   decided: 'another change to this range comes first',
   joint: 'a membership change is in progress',
   'local-repair': 'a node is replacing its own replica',

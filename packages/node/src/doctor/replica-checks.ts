@@ -93,7 +93,7 @@ export function* checkPlacement({ placement }: Facts): Iterable<Finding> {
       code: 'REBALANCE_PAUSED',
       severity: 'info',
       title: 'Rebalancing is paused',
-      cause: 'An administrator or a scatter paused it. Repairs go on, but new and restarted nodes get no work.',
+      cause: 'An administrator paused it. Repairs go on, but new and restarted nodes get no work.',
       next: 'cordillera rebalance resume, or see when it ends: cordillera rebalance status',
     })
   }

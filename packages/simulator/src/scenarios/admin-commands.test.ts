@@ -1,3 +1,4 @@
+import { keyspacePrefix } from '@cordillera/ranges'
 import { Calls } from '@cordillera/rpc'
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
@@ -259,6 +260,20 @@ describe('settings', () => {
 })
 
 describe('a pause of rebalancing', () => {
+  it('neither begins nor ends with a scatter, and may be absurdly long', async () => {
+    const { presplitting, health } = cluster.machines[0]!.node!
+    for (const [at, pause] of [null, { until: null }].entries()) {
+      await settle(placement().setSettings({ rebalancePausedUntilMs: pause ? 9e15 : 0 }))
+      const keys = [...'abcdefgh'].map((key) => `${keyspacePrefix('default')}~${at}${key}`)
+      expect(await settle(presplitting.scatter({ keys }))).toBe(true)
+      expect(await settle(health.rebalances.status())).toMatchObject({ balanced: false, pause })
+      await cluster.clock.run(5_000)
+      const status = await settle(health.rebalances.status())
+      expect(status.pause).toEqual(pause)
+      expect(status.blockers.map(({ code }) => code)).not.toContain('scattering')
+    }
+  })
+
   it('survives a restart of all nodes, lets a decommission finish, and ends on time', async () => {
     const isPaused = async () => (await settle(placement().explain(2))).decisions.some(({ code }) => code === 'PAUSED')
     const endMs = cluster.clock.now() + 90_000
