@@ -25,7 +25,7 @@ async function joinAndLeave(nodes: number, ranges: number): Promise<void> {
   const { clock, machines } = cluster
   const settle = <T>(promise: Promise<T>) => cluster.settle(promise, PHASE_MS)
   cluster.startAll()
-  expect(await clock.runUntil(() => cluster.isReady(), PHASE_MS)).toBe(true)
+  await untilReady()
   const { placement, health, router } = cluster.nodes()[0]!
   await settle(placement.setSettings({ snapshotBytesPerSecMax: 64 << 10 }))
   // A leader measures a range after a write, and counts only what has been flushed by then.
@@ -42,6 +42,12 @@ async function joinAndLeave(nodes: number, ranges: number): Promise<void> {
   const follower = system!.replicas.find(({ nodeId }) => nodeId !== system!.leader)!
   await settle(placement.startOperator({ kind: 'transfer-leader', rangeId: 1, nodeId: follower.nodeId }))
   await clock.run(10_000)
+
+  /** `runUntil` would ask before every event, and a node looks at all ranges to answer. */
+  async function untilReady(): Promise<void> {
+    for (const endMs = clock.now() + PHASE_MS; !cluster.isReady(); await clock.run(100))
+      expect(clock.now()).toBeLessThan(endMs)
+  }
 
   async function untilBalanced(): Promise<(RebalanceStatus & { atMs: number })[]> {
     const seen = []
@@ -72,12 +78,13 @@ async function joinAndLeave(nodes: number, ranges: number): Promise<void> {
   await untilBalanced()
   const join = await settle(health.rebalances.plan({ add: 1 }))
   machines[nodes]!.start()
-  expect(await clock.runUntil(() => machines[nodes]!.node?.isReady() === true, PHASE_MS)).toBe(true)
+  await untilReady()
   expect(await expectToHappen(join)).toBeLessThanOrEqual((1.2 * 3 * ranges) / (nodes + 1))
 
-  const { nodeId } = machines[nodes - 1]!.node!.identity
-  const leave = await settle(health.rebalances.plan({ remove: [nodeId] }))
-  await settle(placement.startOperator({ kind: 'decommission', nodeId }))
+  // One node of 50 is empty after about three copies' time, and forecasts count only whole copies.
+  const remove = machines.slice(nodes - Math.ceil(nodes / 10), nodes).map(({ node }) => node!.identity.nodeId)
+  const leave = await settle(health.rebalances.plan({ remove }))
+  for (const nodeId of remove) await settle(placement.startOperator({ kind: 'decommission', nodeId }))
   await expectToHappen(leave)
-  expect(cluster.failures).toEqual([])
+  expect([...cluster.failures, ...cluster.checker.violations]).toEqual([])
 }
