@@ -44,7 +44,7 @@ export function withChange(present: ClusterPicture, { add = 0, locality, remove 
   for (const nodeId of remove) {
     if (!present.nodes.some((node) => node.nodeId === nodeId)) throw notFound(`there is no node ${nodeId}`)
     const { verdict, code, detail } = decideDecommission({ ...bare, nodes }, nodeId)
-    if (verdict === 'blocked') blockers.push({ code, detail })
+    if (verdict === 'blocked') blockers.push({ code, detail: `node ${nodeId} must stay: ${detail}` })
     if (verdict !== 'possible') continue
     nodes = nodes.map((node) => (isNamedBy(node, nodeId) ? { ...node, membership: 'decommissioning' } : node))
   }

@@ -75,7 +75,11 @@ export function checkedBody({ schema, required }: RouteBody, body: unknown): obj
   }
   for (const [name, value] of members) {
     const member = schema.properties[name]!
-    if (!Value.Check(member, value)) throw refusalOf(name, member, value)
+    if (Value.Check(member, value)) continue
+    // Name the bad member of a nested object.
+    if ('properties' in member && value?.constructor === Object)
+      checkedBody({ schema: member as TObject, examples: {} }, value)
+    throw refusalOf(name, member, value)
   }
   return body
 }
@@ -147,6 +151,7 @@ function expectation(member: TSchema): string {
   const { type, minimum, maximum } = member as { type?: string; minimum?: number; maximum?: number }
   if ('enum' in member) return `one of ${(member.enum as string[]).join(', ')}`
   if ('const' in member) return String(member.const)
+  if (type === 'object') return 'an object'
   if (type === 'boolean') return 'true or false'
   if (type === 'string') return 'pattern' in member ? `a string that matches ${member.pattern}` : 'a string'
   const noun = type === 'integer' ? 'an integer' : 'a number'
