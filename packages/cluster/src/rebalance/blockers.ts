@@ -11,7 +11,7 @@ import { type Locality, parseLocality } from '../rules/locality.js'
 import { isNamedBy } from '../rules/machines.js'
 import { type ProjectedRange, Projection } from '../rules/projection.js'
 
-/** What stands in the way now, and what the rules leave undone in `end`, where they rest. */
+/** Lists the present blockers, and the work that the rules leave undone when they rest in `end`. */
 export function* obstacles(now: Projection, end: Projection): Generator<RebalanceBlocker> {
   function* refusal(cluster: Projection, code: 'no-quorum' | 'no-leader' | 'no-target', ranges: ProjectedRange[]) {
     if (ranges.length === 0) return
