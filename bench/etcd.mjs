@@ -65,10 +65,11 @@ const GROUPS = [
   { name: 'bulk', isGrpc: true, loads: operations.filter((one) => one === BULK).map(grpcLoad) },
 ]
 
-const rows = []
-for (const group of GROUPS) if (group.loads.length > 0) rows.push(...(await measure(group)))
-console.log(`\nMedians of ${rounds} rounds of ${seconds} s${version === undefined ? '' : `, beside etcd ${version}`}\n`)
-console.log(formatRows(rows, version === undefined ? COLUMNS.slice(0, -3) : COLUMNS))
+const title = `Medians of ${rounds} rounds of ${seconds} s${version === undefined ? '' : `, beside etcd ${version}`}`
+const columns = version === undefined ? COLUMNS.slice(0, -3) : COLUMNS
+for (const group of GROUPS) {
+  if (group.loads.length > 0) console.log(`\n${title}\n\n${formatRows(await measure(group), columns)}\n`)
+}
 
 async function measure({ name, isGrpc, loads }) {
   const place = { directory: join(directory, name) }

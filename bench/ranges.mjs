@@ -47,8 +47,9 @@ for (const [i, initialRanges] of counts.entries()) {
   } finally {
     await cluster.close()
   }
+  // A larger cluster may fail, so print what is known.
+  report(results)
 }
-report(results)
 
 async function measureCluster({ nodes }) {
   // Splits for load would change the number of ranges.
@@ -168,10 +169,9 @@ function report(all) {
     }
     return row
   })
-  const columns = counts.flatMap((count, i) => [
-    [`${count}`, `value${i}`],
-    ...(i > 0 ? [['ratio', `ratio${i}`, 2]] : []),
-  ])
+  const columns = counts
+    .slice(0, all.length)
+    .flatMap((count, i) => [[`${count}`, `value${i}`], ...(i > 0 ? [['ratio', `ratio${i}`, 2]] : [])])
   console.log(`\n${flags.nodes} nodes; ratios to ${counts[0]} ranges\n`)
   console.log(formatRows(rows, [['ranges', 'name'], ...columns]))
 }
