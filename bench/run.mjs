@@ -14,6 +14,7 @@ const BENCHMARKS = {
   ranges: 'the same work on 6, 2,000 and 10,000 ranges',
   builds: 'this build against other checkouts',
   profile: 'CPU profile of the nodes under load',
+  results: 'every command whose figures the documents cite',
 }
 
 const args = process.argv.slice(2)

@@ -30,7 +30,7 @@ export function project(rounds) {
   }
 }
 
-/** The chart in the README. */
+/** The chart in `RESULTS.md`. */
 export function formatChart(rows, size) {
   const bar = (label, gain, block) =>
     `${label.padEnd(24)}${block.repeat(Math.round(gain * BAR_PER_GAIN))} ${gain.toFixed(1)}`

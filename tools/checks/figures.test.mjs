@@ -1,0 +1,32 @@
+import { readdirSync, readFileSync } from 'node:fs'
+import { expect, test } from 'vitest'
+import { COMMANDS } from '../../bench/results/commands.mjs'
+
+/** Decision records keep the figures of their time, so they are not checked. */
+const root = new URL('../../', import.meta.url)
+const GUIDES = 'packages/cordillera/docs/'
+const guides = readdirSync(new URL(GUIDES, root)).filter((name) => name.endsWith('.md'))
+const PAGES = [
+  'README.md',
+  'bench/README.md',
+  'bench/RESULTS.md',
+  'packages/cordillera/README.md',
+  ...guides.map((name) => GUIDES + name),
+]
+
+const read = (path) => readFileSync(new URL(path, root), 'utf8')
+const matchesIn = (path, pattern) => Array.from(read(path).matchAll(pattern), ([, match]) => match)
+const commandsIn = (path) => matchesIn(path, /npm run bench -- ([^`#\n]*[^`#\s])/g)
+
+test('the documents cite just one commit', () => {
+  const commits = PAGES.flatMap((path) => matchesIn(path, /`([0-9a-f]{7,12}|[0-9a-f]{40})`/g))
+  expect([...new Set(commits)]).toHaveLength(1)
+})
+
+test('the documents name every command that the results run', () => {
+  expect(PAGES.flatMap(commandsIn)).toEqual(expect.arrayContaining(COMMANDS))
+})
+
+test('the page of results names no other command', () => {
+  expect([...COMMANDS, 'results']).toEqual(expect.arrayContaining(commandsIn('bench/RESULTS.md')))
+})
