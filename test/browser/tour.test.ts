@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto'
-import type { OperatorInfo, Overview } from '@cordillera/api'
+import type { DemoState, OperatorInfo, Overview } from '@cordillera/api'
 import { expect, test } from 'vitest'
 import { demoFlags, startDemo } from '../support/demo.js'
 import { eventually } from '../support/eventually.js'
@@ -28,6 +28,8 @@ test('the tour loses no write, every action works, and an outage is explained', 
   await tab.sees(/^0 writes lost\. [\d,]{5,} acknowledged/)
   page.setDefaultTimeout(WAIT_MS)
   await tab.sees('The cluster is healthy')
+  const { check, load } = (await (await fetch(`${url}/demo/state`)).json()) as DemoState
+  expect([load.isRunning, check?.checkedWrites]).toEqual([false, load.acknowledgedWrites])
   await page.getByRole('img', { name: 'HTTP latency over time' }).waitFor()
   const { nodes, ranges } = await overview()
   expect(nodes.map(({ state }) => state)).toEqual(['live', 'live', 'live', 'live'])

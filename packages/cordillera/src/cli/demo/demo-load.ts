@@ -70,6 +70,12 @@ export class DemoLoad {
     this.#timer = undefined
   }
 
+  /** Stops the load and waits for its last answers, so that a check then covers every write. */
+  async finish(signal: AbortSignal): Promise<void> {
+    this.stop()
+    while (this.#pending > 0) await delay(TICK_MS, undefined, { signal })
+  }
+
   async fill(signal: AbortSignal): Promise<void> {
     for (let from = 0; from < SLOTS; from += SLOTS_PER_BATCH) {
       const ops = Array.from({ length: SLOTS_PER_BATCH }, (_, i) => {

@@ -105,3 +105,26 @@ test('the check counts acknowledged writes that are missing or differ', async ()
   stored.set(second!, 'other')
   expect((await load.verify(signal)).lostWrites).toBe(2)
 })
+
+test('a check after the load has finished covers the writes that were still in flight', async () => {
+  const entries: { key: string; value: unknown }[] = []
+  let answer = (): void => {}
+  const answered = new Promise<void>((resolve) => {
+    answer = resolve
+  })
+  const send = async (path: string, { body }: { body?: unknown } = {}) => {
+    if (body === undefined) return ''
+    entries.push({ key: path.slice('/v1/kv/'.length, path.indexOf('?')), value: body })
+    await answered
+    return ''
+  }
+  const load = new DemoLoad({ running: [], send, json: vi.fn().mockResolvedValue({ entries }) })
+  closers.push(() => load.stop())
+  const { signal } = new AbortController()
+  load.start()
+  await expect.poll(() => entries.length).toBeGreaterThan(0)
+  const checked = load.finish(signal).then(() => load.verify(signal))
+  setImmediate(answer)
+  expect(await checked).toEqual({ state: 'done', checkedWrites: entries.length, lostWrites: 0 })
+  expect(load.state).toMatchObject({ isRunning: false, acknowledgedWrites: entries.length })
+})

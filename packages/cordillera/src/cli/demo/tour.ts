@@ -191,6 +191,7 @@ export class Tour {
   async #recover(victim: DemoNode, signal: AbortSignal): Promise<void> {
     victim.start()
     await this.#until(signal, 'the return of the node', (overview) => (infoOf(victim, overview)?.leaders ?? 0) > 0)
+    await this.#options.load.finish(signal)
     const { checkedWrites, lostWrites } = await this.#options.load.verify(signal)
     this.#options.print(`Tour: ${checkedWrites} acknowledged writes read back, ${lostWrites} writes lost.`)
     if (lostWrites > 0) throw new Error(`${lostWrites} acknowledged writes are missing or differ`)
