@@ -1,5 +1,5 @@
 import { execFile, spawn } from 'node:child_process'
-import { cpSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
@@ -83,18 +83,21 @@ async function publishNext(npm: Npm, app: string): Promise<void> {
     )
     writeFileSync(join(bundle, name), code)
   }
-  await npm(next, 'publish')
+  await npm(next, 'publish', '--ignore-scripts')
 }
 
 test('a release installs and runs, and a cluster under load moves to the next one and back', async () => {
   const npm = await confinedNpm(scratchDirectory(), await startRegistry(scratchDirectory()))
   const { version } = manifestIn(repository)
+  // `npm start` builds no types, so packing must.
+  rmSync(join(repository, 'packages/cordillera/dist/types'), { recursive: true, force: true })
   const { stderr } = await npm(repository, 'run', 'release')
   expect(stderr, 'npm has nothing to correct in the manifest').not.toContain('npm warn')
 
   const app = scratchDirectory()
   writeFileSync(join(app, 'package.json'), '{ "private": true }')
   await npm(app, 'install', '--engine-strict', 'cordillera')
+  expect(readdirSync(join(packageIn(app), 'dist/types'))).toContain('index.d.ts')
   expect((await npm(app, 'exec', '--no', '--', 'cordillera', '--version')).stdout).toBe(`${version}\n`)
   const demo = await startDemo(await demoFlags(3), {}, commandIn(app))
   expect(await (await fetch(`${demo.url}/console/`)).text()).toContain('<title>Cordillera</title>')

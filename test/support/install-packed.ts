@@ -14,11 +14,15 @@ export async function install(app: string, packages: readonly string[], flags: r
   await run('npm', ['install', '--prefer-offline', '--no-audit', '--no-fund', ...flags, ...packages], { cwd: app })
 }
 
-/** Runs `npm pack`, and returns the path of its file in a hidden folder of `app`. */
+/**
+ * Runs `npm pack`, and returns the path of its file in a hidden folder of `app`. It packs the
+ * existing build, because a new one would replace files that other tests are running.
+ */
 export async function pack(app: string): Promise<string> {
   const packs = join(app, '.packs')
   mkdirSync(packs, { recursive: true })
-  await run('npm', ['pack', '--workspace=cordillera', '--silent', '--pack-destination', packs], { cwd: repository })
+  const flags = ['--workspace=cordillera', '--ignore-scripts', '--silent', '--pack-destination', packs]
+  await run('npm', ['pack', ...flags], { cwd: repository })
   return join(packs, readdirSync(packs)[0]!)
 }
 

@@ -1,5 +1,7 @@
 // Makes the same random calls on each adapter and on its framework's own store, in virtual time.
+import { execFile } from 'node:child_process'
 import { createRequire } from 'node:module'
+import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { MemoryStore as MemoryLimits, type Options, type Store } from 'express-rate-limit'
@@ -17,8 +19,16 @@ import { simulate } from '../simulate.js'
 import { scratchPath } from '../testing/scratch-path.js'
 import { cordilleraDriver } from '../unstorage.js'
 
-// These tests call only methods that both versions have.
-const Keyv6: typeof Keyv5 = createRequire(import.meta.url)('keyv6').Keyv
+/**
+ * Keyv 6 asks for Node.js 22, so as a dependency it would make `npm ci` warn on 20. Needs npm's
+ * cache or the registry. These tests call only methods that both versions have.
+ */
+async function installKeyv6(): Promise<typeof Keyv5> {
+  const app = scratchPath('app')
+  const flags = ['--prefix', app, '--prefer-offline', '--ignore-scripts', '--no-audit', '--no-fund']
+  await promisify(execFile)('npm', ['install', ...flags, 'keyv@6.2.0', 'hookified@3.3.1'])
+  return createRequire(join(app, 'package.json'))('keyv').Keyv
+}
 
 /** All calls are made near multiples of this, and all entries end halfway between two. */
 const PAUSE_MS = 10_000
@@ -63,10 +73,11 @@ const lifeMs = fc.constantFrom(undefined, -PAUSE_MS, 0.5 * PAUSE_MS, 1.5 * PAUSE
 
 it.each([
   // Keyv 5 itself mistakes a key that begins with its namespace.
-  [5, Keyv5, 'c'],
-  [6, Keyv6, 'logins::a'],
-])('two caches of Keyv %i on one database behave like two with a Map each', (_, Keyv, thirdKey) =>
-  simulated(async (db) => {
+  [5, async () => Keyv5, 'c'],
+  [6, installKeyv6, 'logins::a'],
+])('two caches of Keyv %i on one database behave like two with a Map each', async (_, load, thirdKey) => {
+  const Keyv = await load()
+  await simulated(async (db) => {
     const key = fc.constantFrom('a', 'b', thirdKey)
     const keys = fc.uniqueArray(key, { maxLength: 3 })
     const caches = (store: () => object) => [{}, { namespace: 'logins' }].map((own) => new Keyv({ ...own, ...store() }))
@@ -110,8 +121,8 @@ it.each([
       on(list),
     ])
     for (const cache of pair[0]) await cache.disconnect()
-  }),
-)
+  })
+})
 
 it('the session store behaves like the MemoryStore of express-session', () =>
   simulated((db) => {
