@@ -76,23 +76,25 @@ test("the README's example runs, and its commands work beside the demo", async (
   const [, example] = /^```js\n([\s\S]*?)^```$/m.exec(readme)!
   expect((await run(process.execPath, ['--input-type=module', '-e', example!], { cwd })).stdout).toBe('[ 70, 30 ]\n')
 
-  const flags = await demoFlags(3)
-  await startDemo(flags)
-  const [http, peer] = ['--http-port', '--peer-port'].map((flag) => Number(flags[flags.indexOf(flag) + 1]))
-  const [extraHttp, extraPeer] = await freePorts(2)
-  const ports: Record<string, unknown> = { 7070: http, 7071: http! + 1, 7079: extraHttp, 7100: peer, 7109: extraPeer }
+  const flags = await demoFlags(4)
+  const { url } = await startDemo(flags)
+  const http = flags[flags.indexOf('--http-port') + 1]
+  const ports: Record<string, unknown> = { 7070: http, 7080: new URL(url).port }
   const options = { cwd, env: { ...process.env, CORDILLERA_ENDPOINT: `127.0.0.1:${http}` } }
   const shell = (line: string) => run('sh', ['-c', line.replace('npx cordillera', `node "${bin}"`)], options)
   const lines = readme.replace(/\b7[01]\d\d\b/g, (port) => String(ports[port])).match(/^(?:curl|npx) .*/gm)!
-  const joining = lines.pop()!
   await shell('npx cordillera range split 2 --keyspace tour --key 5') // as the tour leaves it
   for (const line of lines) {
-    const { stdout } = await shell(line.replace(/-c 64 -d \d+/, '-c 4 -a 40 --json'))
+    const { stdout } = await shell(line.replace(/-c 64 -d \d+/, '-c 4 -a 40 --json').replace(/^curl/, 'curl --fail'))
     if (line.includes('autocannon')) expect(JSON.parse(stdout)).toMatchObject({ '2xx': 40 })
+    if (line.includes('/split')) expect(JSON.parse(stdout)).toMatchObject({ operator: { state: 'done' } })
+    if (line.includes('/plan')) expect(JSON.parse(stdout)).toMatchObject({ feasible: true })
+    if (line.includes('/demo/nodes')) {
+      await eventually(
+        'the new node is ready',
+        async () => (await fetch(`http://127.0.0.1:${Number(http) + 3}/readyz`)).ok,
+      )
+    }
   }
   expect(JSON.parse((await shell('npx cordillera kv scan -o json')).stdout).entries).toHaveLength(41)
-
-  const node = spawn(process.execPath, [bin, ...joining.split(' ').slice(2)], { ...options, stdio: 'ignore' })
-  afterTest(() => stop(node, 'SIGKILL'))
-  await eventually('the new node is ready', async () => (await fetch(`http://127.0.0.1:${extraHttp}/readyz`)).ok)
 })
