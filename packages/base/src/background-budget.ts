@@ -27,9 +27,9 @@ const IDLE_AFTER_TICKS = 10
 const REQUESTS_MAX = 8
 
 /**
- * Limits all background jobs of a node together to a share of its time. A job pays for each step
+ * Limits the background jobs of a node together to a share of its time. A job pays for each step
  * with a pause, which begins when the earlier steps of all jobs are paid for. Repairs and sweeps
- * go first, so several of them at once can exceed the share.
+ * go first, so several of them at once can exceed the share. Compactions have their own pauses.
  */
 export class BackgroundBudget {
   readonly #clock: Clock
