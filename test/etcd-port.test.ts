@@ -65,7 +65,7 @@ async function watchJson(node: NodeProcess, key: string) {
 test('the JSON gateway answers as etcd does, and a stop ends all streams', async () => {
   const node = await startNode()
   const post = async (path: string, body: object) => (await postJson(node, path, body)).body
-  expect(await node.json('/version', { origin: node.etcdUrl })).toEqual({ etcdserver: '3.5.13', etcdcluster: '3.5.0' })
+  expect(await node.json('/version', { origin: node.etcdUrl })).toEqual({ etcdserver: '3.5.24', etcdcluster: '3.5.0' })
   expect(await node.json('/health', { origin: node.etcdUrl })).toMatchObject({ health: 'true' })
   const [key, value] = [btoa('a'), btoa('1')]
   const next = await watchJson(node, key)

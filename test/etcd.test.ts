@@ -21,7 +21,7 @@ test('the etcd3 client puts, compares, watches and holds a lease', async () => {
   expect([String(deleted.key), String(previous.value)]).toEqual(['app/b', 'leased'])
   await watcher.cancel()
 
-  expect(await etcd.maintenance.status()).toMatchObject({ version: '3.5.13', leader: '1' })
+  expect(await etcd.maintenance.status()).toMatchObject({ version: '3.5.24', leader: '1' })
   expect((await etcd.cluster.memberList({})).members).toMatchObject([{ ID: '1', clientURLs: [node.etcdUrl] }])
   await expect(etcd.getUsers()).rejects.toThrow('use cordillera user')
 })

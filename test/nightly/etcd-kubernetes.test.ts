@@ -1,4 +1,4 @@
-import { readFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { prepareKubernetes } from '../support/control-plane.js'
@@ -180,6 +180,25 @@ test('a control plane works during splits, moves and kills', async () => {
     await historyLastsUntilCompaction(kubernetes)
   })
   expect(logged(BROKEN)).toEqual([])
+})
+
+test('kubeadm accepts a node as its external etcd', async () => {
+  const [node] = await startEtcdNodes({ nodes: 1 })
+  const cwd = scratchDirectory()
+  const apiVersion = 'kubeadm.k8s.io/v1beta4'
+  const endpoints = [node!.etcdUrl]
+  const documents = [
+    { apiVersion, kind: 'InitConfiguration', localAPIEndpoint: { advertiseAddress: '192.0.2.1' } },
+    { apiVersion, kind: 'ClusterConfiguration', kubernetesVersion: 'v1.34.0', etcd: { external: { endpoints } } },
+  ]
+  writeFileSync(join(cwd, 'kubeadm.yaml'), documents.map((document) => JSON.stringify(document)).join('\n---\n'))
+  // Other checks may fail, such as the one for a container runtime.
+  const log = await shell('kubeadm init phase preflight --dry-run -v=1 --config kubeadm.yaml 2>&1 || true', {
+    cwd,
+    env: { ...process.env, KUBEADM_INIT_DRYRUN_DIR: cwd },
+  })
+  expect(log).toContain('external etcd version')
+  expect(log).not.toContain('ExternalEtcd')
 })
 
 test('10,000 objects are watched and listed in pages during splits, moves and kills', async () => {

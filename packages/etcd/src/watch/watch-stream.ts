@@ -79,12 +79,13 @@ export class WatchStream {
     this.#watchers.set(id, watcher)
     hub.watches++
     outbox.send(id, position, { created: true })
-    if (startRevision !== 0 && startRevision < compacted) this.#cancel(id, { compactRevision: compacted || first })
+    if (startRevision !== 0 && startRevision < compacted) this.#cancel(id, { compactRevision: compacted })
     else this.#serve(id, watcher).catch((error) => this.#fail(error))
   }
 
-  #refusalOf({ watchId, filters }: WatchCreateRequest, { start, end }: KeySpan): string | undefined {
+  #refusalOf({ watchId, filters, startRevision }: WatchCreateRequest, { start, end }: KeySpan): string | undefined {
     const { hub, caller } = this.#context
+    if (startRevision < 0) return etcdError('compacted').message
     if (start >= end) return 'mvcc: watcher range is empty'
     try {
       caller.login?.requireAccess('read', start, end)

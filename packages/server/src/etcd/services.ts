@@ -21,8 +21,11 @@ import type { Audience } from '../access/logins.js'
 import { shown } from '../problem.js'
 import { CALL_TIMEOUT_MS, type EtcdDeps, type Exchange, type Route, type StreamHandler } from './exchange.js'
 
-/** Kubernetes asks no earlier release of 3.5 for the progress of its watches. */
-export const ETCD_VERSION = '3.5.13'
+/**
+ * The release of etcd whose KV, Watch and Lease services we follow. `kubeadm` accepts no older one.
+ * From 3.5.13 on, Kubernetes relies on progress requests. We lack the methods and fields of 3.6.
+ */
+export const ETCD_VERSION = '3.5.24'
 /** A Go client renews all its leases on one stream. */
 const RENEWALS_AT_ONCE = 64
 /** The lists that one user runs at once. After `LIST_TURN_MS`, a slow one lets the next begin. */
