@@ -11,7 +11,7 @@ const buildsOn = {
   replicas: ['storage', 'timestamps'],
   'range-operations': ['api', 'router', 'replicas'],
   cluster: ['range-operations'],
-  watch: ['router', 'replicas'],
+  watch: ['range-operations'],
   node: ['cluster', 'watch'],
   coordination: ['router'],
   etcd: ['router'],

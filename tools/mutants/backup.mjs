@@ -3,6 +3,14 @@
 /** @type {readonly import('./mutants.mjs').Mutant[]} */
 export const backupMutants = [
   {
+    name: 'restore-keeps-foreign-watches',
+    row: "rule: a restore of another database's backup ends the watches of its keys",
+    file: 'packages/backup/src/restore.ts',
+    find: 'if (manifest.clusterId !== store.config.clusterId && !isDryRun) await this.#resetHistory()',
+    put: '',
+    test: 'packages/simulator/src/scenarios/backups',
+  },
+  {
     name: 'log-jumps-over-a-hole',
     row: 'rule: a base restores only as far as its log is unbroken',
     file: 'packages/backup/src/log.ts',

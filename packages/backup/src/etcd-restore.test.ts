@@ -5,6 +5,7 @@ import { ETCD_KEYSPACE, ETCD_SPAN, encodeEtcdValue } from '@cordillera/ranges'
 import { expect, it } from 'vitest'
 import { createBackup } from './create.js'
 import { type AskEtcd, openEtcdSource } from './etcd-source.js'
+import { spansOf } from './part.js'
 import { LOCATION, type ModelStore, Rig } from './testing/model-store.js'
 
 const WHOLE = { keyspace: ETCD_KEYSPACE, prefix: '' }
@@ -93,4 +94,5 @@ it('copies another etcd at one revision, in pages that it can send', async () =>
   const target = rig.newStore()
   await rig.restore(target, { part: WHOLE })
   expectRows(rig, target, Object.assign(lease(-1n), ...names.map((name) => entry(name, -1n, 3))))
+  expect(target.resets).toEqual(spansOf(WHOLE))
 })

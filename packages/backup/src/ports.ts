@@ -13,7 +13,7 @@ export interface SourceStore extends Pick<DatabaseStore, 'openSnapshot' | 'scan'
 
 /** A database that can also be followed and restored. */
 export interface Store extends SourceStore, Pick<DatabaseStore, 'checkWritable' | 'watch'> {
-  readonly spans: Pick<StoredSpans, 'approximateBytes' | 'presplit'>
+  readonly spans: Pick<StoredSpans, 'approximateBytes' | 'presplit' | 'resetHistory'>
   readonly config: ClusterConfig
   /** Writes a batch, even to the keyspaces of the etcd API. */
   readonly restore: DatabaseStore['write']

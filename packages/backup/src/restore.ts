@@ -289,14 +289,28 @@ class Copy {
           this.#fill(subtractSpans(range, [ETCD_META_SPAN])),
         )
       }
-      if (this.#hasEtcdKeys && !isDryRun) await compactEtcd(job, store)
       const { at, manifest } = this.#source.chosen
+      if (manifest.clusterId !== store.config.clusterId && !isDryRun) await this.#resetHistory()
+      if (this.#hasEtcdKeys && !isDryRun) await compactEtcd(job, store)
       const config = await this.#writeConfig(isDryRun)
       // A log holds only entries, so the configuration is that of its base.
       const isConfigOlder = config.length > 0 && manifest.from < at
       return { at, ...this.#counts, config, ...(isConfigOlder && { configAt: manifest.from }) }
     } catch (error) {
       throw this.#hasWritten && error instanceof CordilleraError ? this.#stopped(error) : error
+    }
+  }
+
+  /**
+   * A watch may have resumed here at a version of the backup's database. The target's changes never
+   * delete the keys that only that database had, so the watch must start over.
+   */
+  async #resetHistory(): Promise<void> {
+    const before = await freshVersion(this.#job, this.#store)
+    for (const span of spansOf(this.#source.chosen.part)) {
+      const reset = this.#job.retry(() => this.#store.spans.resetHistory(this.#inTarget(span), before))
+      // Only an administrator may end the watches of other users.
+      await reset.catch((error) => (hasCode(error, 'PERMISSION_DENIED') ? undefined : Promise.reject(error)))
     }
   }
 

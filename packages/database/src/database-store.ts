@@ -61,11 +61,12 @@ export interface DatabaseStore {
 
 export type StoreWatch = Omit<Watch, 'version'>
 
-/** See `approximateSize`, `compactRange` and `presplit` of `Cordillera`. */
+/** See `approximateSize`, `compactRange` and `presplit` of `Cordillera`. Restores use the last. */
 export interface StoredSpans {
   approximateBytes(span: KeySpan): Promise<number>
   compact(span: KeySpan): Promise<void>
   presplit(keys: readonly Key[]): Promise<void>
+  resetHistory(span: KeySpan, before: Version): Promise<void>
 }
 
 export type ReadDone = (error: CordilleraError | undefined, found: VersionedValue | undefined) => void

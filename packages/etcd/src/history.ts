@@ -17,9 +17,14 @@ const REFRESH_MS = 2_000
 /** Advancing takes several round trips. While it fails, no store collects old revisions. */
 const ADVANCE_MS = 30_000
 
+/** A new etcd is empty at this revision, so clients use it to mean the beginning. */
+const EMPTY_REVISION = 1
+/** A client that counts or rounds revisions may start a watch this far in the future. */
+const AHEAD_MAX = 10_000 * TIMESTAMPS_PER_MS
+
 /** The revisions that a request may name. */
 export interface Bounds {
-  /** The history begins here. Older revisions mean this one. */
+  /** The history begins here. Older revisions are those of another cluster, or `EMPTY_REVISION`. */
   readonly first: Version
   /** Older revisions are refused. 0 before the first compaction. */
   readonly compacted: Version
@@ -125,8 +130,13 @@ export class History {
 /** The snapshot that a read of `revision` uses. Throws if it is compacted or in the future. */
 export function snapshotFor(revision: number, { first, compacted, now }: Bounds): Version {
   if (revision > now) throw etcdError('futureRevision')
-  if (revision < compacted) throw etcdError('compacted')
+  if (revision < compacted || (revision > EMPTY_REVISION && revision < first)) throw etcdError('compacted')
   return Math.max(revision, first)
+}
+
+/** False if the start is compacted, or if the client can have it only from another cluster. */
+export function canWatchFrom(start: number, { first, compacted, now }: Bounds): boolean {
+  return start >= compacted && (start >= first || start <= EMPTY_REVISION + 1) && start <= now + AHEAD_MAX
 }
 
 export async function boundsAt(reader: Reader): Promise<Bounds> {

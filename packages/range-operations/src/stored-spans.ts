@@ -33,6 +33,14 @@ const MEASURE = defineCall({
   timeoutMs: 5_000,
 })
 
+/** Replies like `MEASURE`, but only for the ranges that are done. The `watch` package handles it. */
+export const RESET_HISTORY = defineCall({
+  name: 'reset-history',
+  request: v.object({ span: keySpan, before: schema.count }),
+  reply: MEASURE.reply,
+  allowed: 'all-clients',
+})
+
 /**
  * Compacts the node's first range in the span, and replies with the start of its next one. A store
  * therefore stops compacting soon after the caller stops asking.
@@ -74,7 +82,7 @@ const PAUSE_MS = 50
 /** An open snapshot or a lost quorum can hold the safe point back for much longer. */
 const SAFE_POINT_WAIT_MS = 5_000
 
-/** Measures, compacts and splits key spans across the cluster. Nodes and clients both use it. */
+/** Operations on key spans across the cluster. Nodes and clients both use it. */
 export class StoredSpans {
   readonly #deps: StoredSpansDeps
 
@@ -86,13 +94,21 @@ export class StoredSpans {
    * Estimates the disk space of one copy of the span's newest flushed values. Rejects with
    * `UNAVAILABLE` unless all leaders reply by the deadline.
    */
-  async approximateBytes({ start, end }: KeySpan, deadlineMs: number): Promise<number> {
-    const { nodes, calls } = this.#deps
-    const measure = (node: NodeId): Promise<readonly MeasuredPart[]> =>
-      calls.ask(node, MEASURE, { start, end }).catch((error) => (isDenial(error) ? Promise.reject(error) : []))
+  approximateBytes({ start, end }: KeySpan, deadlineMs: number): Promise<number> {
+    return this.#askLeaders({ start, end }, deadlineMs, (node) => this.#deps.calls.ask(node, MEASURE, { start, end }))
+  }
+
+  /** Ends the span's watches from before an issued version with `COMPACTED`. Needs `admin`. */
+  async resetHistory(span: KeySpan, before: Version, deadlineMs: number): Promise<void> {
+    await this.#askLeaders(span, deadlineMs, (node) => this.#deps.calls.ask(node, RESET_HISTORY, { span, before }))
+  }
+
+  /** Asks all nodes until their parts cover the span, and adds up the sizes. */
+  #askLeaders(span: KeySpan, deadlineMs: number, ask: (node: NodeId) => Promise<readonly MeasuredPart[]>) {
+    const tryAsk = (node: NodeId) => ask(node).catch((error) => (isDenial(error) ? Promise.reject(error) : []))
     return retry(this.#deps, { pauseMs: PAUSE_MS, deadlineMs }, async () => {
-      const measured = await Promise.all(Array.from(nodes(), measure))
-      const bytes = sumOf(measured.flat(), { start, end })
+      const measured = await Promise.all(Array.from(this.#deps.nodes(), tryAsk))
+      const bytes = sumOf(measured.flat(), span)
       if (bytes !== undefined) return bytes
       throw new CordilleraError('UNAVAILABLE', { detail: 'a range in the span has no reachable leader' })
     })

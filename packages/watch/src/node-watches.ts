@@ -1,4 +1,6 @@
 import { CordilleraError } from '@cordillera/base'
+import { RESET_HISTORY } from '@cordillera/range-operations'
+import { clipSpans } from '@cordillera/ranges'
 import type { Watch, WatchPlan } from '@cordillera/router'
 import { ChangeFeed } from './change-feed.js'
 import { ChangeSource } from './change-source.js'
@@ -54,6 +56,11 @@ export class NodeWatches {
       const notice = await this.notices.park(from, spans, isFirst)
       const answers = await source.tryAnswerStanding(standing, notice)
       return { version: notice.version, keys: notice.keys, answers: answers && parcels.packAnswers(answers, from) }
+    })
+    context.calls.handle(RESET_HISTORY, ({ span, before }, _, login) => {
+      login?.requireRole('admin', 'reset-history')
+      const done = this.index.within([span]).filter((one) => one.isUsable && recorder.tryReset(one, span, before))
+      return done.flatMap((one) => clipSpans([span], one.descriptor)).map(({ start, end }) => [start, end, 0] as const)
     })
   }
 

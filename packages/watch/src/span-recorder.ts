@@ -1,3 +1,4 @@
+import type { Version } from '@cordillera/base'
 import {
   clipSpans,
   ETCD_SPAN,
@@ -5,6 +6,7 @@ import {
   type KeySpan,
   LOCKS_SPAN,
   NO_SESSION,
+  spansOverlap,
   subtractSpans,
   WriteBlockBuilder,
 } from '@cordillera/ranges'
@@ -14,6 +16,7 @@ import type { WatchContext } from './watch-context.js'
 
 /** Beyond this many spans, a range records all its keys. */
 const SPANS_MAX = 16
+const CLIPPED_SPANS_MAX = 128
 const WATCHED_SPANS_MAX = 1_024
 /** Each step wakes its range, so a wide watch starts on a few ranges at a time. */
 const STEPS_MAX = 256
@@ -47,6 +50,17 @@ export class SpanRecorder {
     if (added.length === 0 || this.#steps.size >= STEPS_MAX) return undefined
     if (recorded.length + added.length <= SPANS_MAX) return this.#propose(leader, added, [])
     return this.#propose(leader, clipSpans([ALL_KEYSPACES], leader.descriptor), [])
+  }
+
+  /** Records a span as if it had just begun. True once the range has no history from `before`. */
+  tryReset(leader: Replica, span: KeySpan, before: Version): boolean {
+    const recorded = leader.state.metadata.recording?.spans ?? []
+    const old = recorded.filter((one) => one.since < before && spansOverlap(one, span))
+    if (old.length === 0) return true
+    // Clipping spares the watches of other keys, but leaves more spans each time.
+    const reset = recorded.length < CLIPPED_SPANS_MAX ? clipSpans(old, span) : old
+    if (!this.#steps.has(leader) && this.#steps.size < STEPS_MAX) void this.#propose(leader, reset, reset)
+    return false
   }
 
   /** At the end of each period, drops the spans that nobody has watched during it. */

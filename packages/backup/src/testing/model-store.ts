@@ -26,12 +26,14 @@ export class ModelStore implements Store {
   onCall: (name: 'scan' | 'write') => unknown = () => {}
   readonly items: WatchItem[] = []
   readonly presplits: (readonly Key[])[] = []
+  readonly resets: KeySpan[] = []
   readonly configWrites: string[] = []
   readonly recorded: Version[] = []
   readonly spans = {
     approximateBytes: async (span: KeySpan) =>
       this.#entries(span).reduce((sum, { value }) => sum + value.length / 2, 0),
     presplit: async (keys: readonly Key[]) => void this.presplits.push(keys),
+    resetHistory: async (span: KeySpan) => void this.resets.push(span),
   }
   readonly config: Store['config']
   readonly #clock: ManualClock

@@ -46,6 +46,8 @@ export class BackendStore implements DatabaseStore {
       this.#run([], 0, () => this.#backend.spans.approximateBytes(span, this.#backend.clock.now() + TIMEOUT_MS)),
     compact: (span) => this.#run([], 0, () => this.#backend.spans.compact(span)),
     presplit: (keys) => this.#run([], 0, () => this.#backend.spans.presplit(keys)),
+    resetHistory: (span, before) =>
+      this.#run([], 0, () => this.#backend.spans.resetHistory(span, before, this.#backend.clock.now() + TIMEOUT_MS)),
   }
   readonly transactions: TransactionHost = {
     openSnapshot: () => this.openSnapshot('shared'),

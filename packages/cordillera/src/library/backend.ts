@@ -9,7 +9,7 @@ export interface Backend {
   readonly node: Pick<CordilleraNode, 'router' | 'snapshots' | 'config'>
   /** Only a standalone node in this thread has these. */
   readonly syncReads?: CordilleraNode['syncReads'] | undefined
-  readonly spans: Pick<StoredSpans, 'approximateBytes' | 'compact' | 'presplit'>
+  readonly spans: Pick<StoredSpans, 'approximateBytes' | 'compact' | 'presplit' | 'resetHistory'>
   /** Only a client with a token has these. */
   readonly grants?: Pick<ClusterClient, 'checkWritable' | 'readableSpans'> | undefined
   readonly clock: Clock

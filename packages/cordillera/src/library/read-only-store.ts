@@ -31,6 +31,7 @@ export class ReadOnlyStore extends BackendStore {
       approximateBytes: (span) => this.#checked(spans.approximateBytes(span)),
       compact: refuse,
       presplit: refuse,
+      resetHistory: refuse,
     }
     this.transactions = { ...transactions, get: (key, at) => this.#checked(transactions.get(key, at)), commit: refuse }
   }

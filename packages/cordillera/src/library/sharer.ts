@@ -43,6 +43,7 @@ export class Sharer implements Backend {
     approximateBytes: (span) => this.#untilAnswered(() => this.#client!.spans.approximateBytes(span, 0)),
     compact: (span) => this.#untilAnswered(() => this.#client!.spans.compact(span)),
     presplit: (keys) => this.#client!.spans.presplit(keys),
+    resetHistory: (span, before) => this.#untilAnswered(() => this.#client!.spans.resetHistory(span, before, 0)),
   }
   readonly #path: string
   readonly #ifOwnerless: IfOwnerless

@@ -40,6 +40,7 @@ export class FakeStore implements DatabaseStore {
     approximateBytes: async (span) => this.spanCalls.push(span),
     compact: async (span) => void this.spanCalls.push(span),
     presplit: async (keys) => void this.spanCalls.push(keys),
+    resetHistory: async (span) => void this.spanCalls.push(span),
   }
 
   readonly transactions: TransactionHost = {

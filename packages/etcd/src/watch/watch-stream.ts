@@ -2,6 +2,7 @@ import { type CallMemory, hasCode, keyFromBytes, keyToBytes, Semaphore } from '@
 import { type KeySpan, shortenBound } from '@cordillera/ranges'
 import type { Caller } from '../call.js'
 import { etcdError, Status, toEtcdError } from '../errors.js'
+import { canWatchFrom } from '../history.js'
 import { type WatchCreateRequest, WatchFilter, type WatchRequest, type WatchResponse } from '../messages.js'
 import { spanOf } from '../rows.js'
 import { Outbox, type WatchSink } from './outbox.js'
@@ -79,8 +80,9 @@ export class WatchStream {
     this.#watchers.set(id, watcher)
     hub.watches++
     outbox.send(id, position, { created: true })
-    if (startRevision !== 0 && startRevision < compacted) this.#cancel(id, { compactRevision: compacted })
-    else this.#serve(id, watcher).catch((error) => this.#fail(error))
+    const isKnown = startRevision === 0 || canWatchFrom(startRevision, { first, compacted, now })
+    if (isKnown) this.#serve(id, watcher).catch((error) => this.#fail(error))
+    else this.#cancel(id, { compactRevision: Math.max(compacted, first) })
   }
 
   #refusalOf({ watchId, filters, startRevision }: WatchCreateRequest, { start, end }: KeySpan): string | undefined {

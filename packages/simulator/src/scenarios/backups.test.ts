@@ -21,6 +21,7 @@ function storeOf(world: WatchWorld, { router, snapshots, spans, config }: Cluste
     spans: {
       approximateBytes: (span) => spans.approximateBytes(span, world.deadlineMs),
       presplit: (keys) => spans.presplit(keys),
+      resetHistory: (span, before) => spans.resetHistory(span, before, world.deadlineMs),
     },
     splitByRange: (span) => [span],
     scan: (plan) => router.scan(plan, world.deadlineMs),
@@ -128,6 +129,49 @@ it('a backup and a log restore exactly, through transfers, a large batch, a spli
     const balances = restored.flatMap((entry) => /^default\0.=(-?\d+)@/.exec(entry)?.[1] ?? [])
     expect(balances.reduce((sum, balance) => sum + Number(balance), 0)).toBe(1_300)
   }
+})
+
+it("a restore of another cluster's backup ends the watches of its keys, and one of its own does not", async () => {
+  const [old, world] = [await WatchWorld.start({ nodes: 1 }), await WatchWorld.start({ seed: 9 })]
+  const [oldHost, host] = [new MemoryHost(old.cluster.clock), new MemoryHost(world.cluster.clock)]
+  const client = await world.connect()
+  const store = storeOf(world, client)
+  // This watch makes the new cluster record, so a version of the old one seems to be its own.
+  const neighbour = await world.watch({ start: 'z' })
+  const stop = new AbortController()
+  const kinds: string[] = []
+  const onEvent = ({ kind }: { kind: string }) => kinds.push(kind)
+  const following = followChanges(host, store, '/f', {
+    intervalMs: 1_000,
+    baseEveryMs: 1e9,
+    signal: stop.signal,
+    onEvent,
+  })
+  await world.until(() => kinds.includes('base'))
+  await old.pass(world.cluster.clock.now() + 1_000 - old.cluster.clock.now())
+  await old.put('1a', 'saved')
+  await old.settle(createBackup(oldHost, storeOf(old, await old.connect()), '/b', { part: null }))
+  const since = await old.put('1b', 'lost')
+  for (const [path, bytes] of oldHost.paths) host.paths.set(path, bytes)
+  await world.pass(old.cluster.clock.now() + 2_000 - world.cluster.clock.now())
+  // The restore writes no key of the second watch.
+  const stale = [await world.watch({ since }), await world.watch({ since, start: '1b', end: '1c' }, client)]
+  const request = { ...RESTORE, part: { keyspace: 'default', prefix: '1' } }
+  await world.settle(restoreBackup(host, '/b', store, request))
+  for (const watcher of stale) await expect(world.synced(watcher)).rejects.toMatchObject({ code: 'COMPACTED' })
+  await expect(world.watch({ since })).rejects.toMatchObject({ code: 'COMPACTED' })
+  await world.until(() => kinds.includes('gap') && kinds.lastIndexOf('base') > kinds.indexOf('gap'))
+  await world.put('z', 'new')
+  expect(await world.synced(neighbour)).toEqual(['put z=new'])
+
+  const watcher = await world.watch()
+  await world.settle(createBackup(host, store, '/own', { part: null }))
+  await world.put('1b', 'late')
+  await world.settle(restoreBackup(host, '/own', store, { ...request, existing: 'replace' }))
+  expect(await world.synced(watcher)).toEqual(['put 1b=late', 'del 1b'])
+  stop.abort()
+  await world.settle(following)
+  expect(world.cluster.failures).toEqual([])
 })
 
 it('a backup that garbage collection overtakes fails, and leaves nothing', async () => {

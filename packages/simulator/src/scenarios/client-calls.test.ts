@@ -31,6 +31,7 @@ test('a client can make only a few of the calls that a node handles', async () =
     'readable-spans',
     'record-backup',
     'record-follow',
+    'reset-history',
     'timestamp',
     'watch',
     'welcome',

@@ -1,6 +1,7 @@
 import { etcdBudgetOf, WatchFilter } from '@cordillera/etcd'
 import { expect, test } from 'vitest'
 import { ALL, EtcdWorld, loginWith, RecordedStream } from '../testing/etcd-world.js'
+import { rangeRequest, sendTxn } from '../workloads/etcd-requests.js'
 
 const LONE = { nodes: 1, segmentBytes: 4 << 20 }
 
@@ -47,6 +48,53 @@ test('a watch from a future revision is silent until then', async () => {
   expect(client.of(0n)).toEqual([])
   await etcd.put('a', '3')
   expect(await client.synced(0n)).toEqual(['a:2>3'])
+})
+
+test('a revision of another cluster counts as compacted, although nobody has compacted', async () => {
+  const etcd = await EtcdWorld.start(LONE)
+  const revision = await etcd.put('a', '1')
+  const client = new RecordedStream(etcd)
+  // An etcd that counts its revisions, an earlier cluster, and one whose clock was ahead.
+  const foreign = [3, revision - 60_000_000, revision + 60_000_000]
+  for (const [id, startRevision] of foreign.entries()) {
+    await client.create(ALL, { startRevision })
+    expect(client.of(BigInt(id))).toMatchObject([{ canceled: true, events: [] }])
+    const read = etcd.ask(({ kv }, call) => kv.range(rangeRequest(ALL, startRevision), call))
+    await expect(read).rejects.toThrow(startRevision > revision ? 'future' : 'compacted')
+  }
+  for (const startRevision of [2, client.of(0n)[0]!.compactRevision]) {
+    expect(await client.synced((await client.create(ALL, { startRevision })).watchId)).toEqual(['a:>1'])
+  }
+})
+
+test('a recovery that loses a write ends the watches that have seen it', async () => {
+  const etcd = await EtcdWorld.start()
+  const { world } = etcd
+  const [survivor, ...lost] = world.cluster.machines
+  await etcd.put('a', 'kept')
+  const open = new RecordedStream(etcd)
+  await open.create(ALL)
+  await world.pass(2_000)
+  // The survivor misses the write, and later the timestamps that a client has seen.
+  for (const { address } of lost) world.cluster.network.block(address, survivor!.address)
+  await world.pass(15_000)
+  const write = { kind: 'put', key: 'a', value: 'lost', lease: 0, prevKv: false } as const
+  const txn = { compare: [], success: [write], failure: [] }
+  const { revision } = await etcd.ask((gateway, call) => sendTxn(gateway, txn, call), lost[0])
+  for (const machine of lost) machine.crash('power-lost')
+  await world.pass(20_000)
+  const rangeIds = survivor!.replicas.map(({ descriptor }) => descriptor.rangeId).sort()
+  for (const rangeId of rangeIds) {
+    const { operatorId } = await world.settle(world.node.placement.recoverRange(rangeId, true))
+    await world.settle(world.node.placement.awaitOperator(operatorId, 30_000))
+  }
+  const resumed = new RecordedStream(etcd)
+  await resumed.create(ALL, { startRevision: revision + 1 })
+  for (const client of [open, resumed]) {
+    await world.until(() => client.of(0n).length > 0)
+    expect(client.of(0n)).toMatchObject([{ canceled: true, events: [] }])
+    expect(client.of(0n)[0]!.compactRevision).toBeGreaterThan(revision)
+  }
 })
 
 test.for(['Compact', 'age'])('a watch of history that is lost to %s names a start that works', async (cause) => {
