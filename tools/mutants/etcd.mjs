@@ -22,6 +22,15 @@ export const etcdMutants = [
     profile: 'etcd',
   },
   {
+    name: 'bookmark-covers-event',
+    row: 'rule: a bookmark begins at the last event of its watch',
+    file: 'packages/etcd/src/watch/watcher.ts',
+    find: 'this.#quietSince = last',
+    put: '',
+    test: 'packages/simulator/src/scenarios/etcd-history',
+    title: 'no other skips an event',
+  },
+  {
     name: 'etcd-txn-not-serializable',
     row: 'rule: the comparisons and leases of an etcd transaction still hold at its commit',
     file: 'packages/etcd/src/store.ts',

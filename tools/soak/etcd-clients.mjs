@@ -158,6 +158,17 @@ export async function etcdWorkloads({ cluster, random, onViolation }) {
     checkEnd()
   }
 
+  /** The watch's revision at the last call of `compact`. */
+  let compactable = 0
+
+  /** Like Kubernetes, it compacts what it saw the time before. Until then, stores keep all changes. */
+  async function compact() {
+    const revision = compactable
+    if (view.revision === revision) return
+    compactable = view.revision
+    if (revision > 0) await ask(METHODS.compact, { revision })
+  }
+
   await until('the etcd keys to span two ranges', async () => {
     const [[gateway], keyspace] = [cluster.nodes, 'keyspace=cordillera.etcd']
     const { ranges } = await cluster.admin(gateway, `ranges?${keyspace}`)
@@ -168,5 +179,6 @@ export async function etcdWorkloads({ cluster, random, onViolation }) {
     'etcd, compare-and-put': { clients: 3, everyMs: 1_000, step: compareAndPut },
     'etcd, watches': { isSteady: true, everyMs: WATCH_MS, step: watch },
     'etcd, leases': { isRare: true, everyMs: 20_000, refusals: ['LEASE_NOT_FOUND'], step: useLease },
+    'etcd, compactions': { isRare: true, everyMs: 20_000, step: compact },
   }
 }

@@ -32,7 +32,7 @@ export interface Bounds {
 }
 
 /**
- * Keeps old revisions readable, like an etcd that compacts them after `watchHistoryMs`.
+ * Keeps old revisions readable for `watchHistoryMs`, and their events until a `Compact`.
  *
  * The cluster's first etcd request makes the keyspace record its changes, and then stores the row
  * `first`. From then on, every gateway holds a snapshot at the oldest revision that clients need.
@@ -117,7 +117,9 @@ export class History {
   async advance(deadlineMs: number): Promise<void> {
     const { first, compacted, now } = await this.bounds(deadlineMs)
     // The previous values of the events at `compacted` are one revision older.
-    const oldest = Math.max(first, compacted - 1, now - this.#node.watchHistoryMs * TIMESTAMPS_PER_MS)
+    const floor = Math.max(first, compacted - 1)
+    this.#node.keepChangesAfter(floor)
+    const oldest = Math.max(floor, now - this.#node.watchHistoryMs * TIMESTAMPS_PER_MS)
     await this.#store.open(oldest, deadlineMs)
     const before = this.#held
     if (this.#isClosed || oldest <= before) return this.#store.close(oldest)

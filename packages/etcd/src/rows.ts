@@ -38,6 +38,7 @@ export function toKeyValue(stored: Key, entry: VersionedValue): KeyValue {
 export const FIRST_ROW: Key = `${ETCD_META_SPAN.start}first`
 export const COMPACTED_ROW: Key = `${ETCD_META_SPAN.start}compacted`
 export const ELECTED_ROW: Key = `${ETCD_META_SPAN.start}elected`
+export const BOOKMARK_ROWS = spanUnder(`${ETCD_META_SPAN.start}bookmark/`)
 export const LEASE_ROWS = spanUnder(`${ETCD_META_SPAN.start}lease/`)
 export const RENEWED_ROWS = spanUnder(`${ETCD_META_SPAN.start}renewed/`)
 
@@ -69,6 +70,11 @@ const ATTACHED_PREFIX_BYTES = attachedRows(0n).start.length
 
 export function keyOfAttachedRow(row: Key): Key {
   return ETCD_SPAN.start + row.slice(ATTACHED_PREFIX_BYTES)
+}
+
+/** Holds a revision up to which such a watch has no event after `since`. The key may be too long. */
+export function bookmarkRow({ start, end }: KeySpan, filters: ReadonlySet<number>, since: number): Key {
+  return `${BOOKMARK_ROWS.start}${since}/${JSON.stringify([start, end, ...filters])}`
 }
 
 /** Rows hold numbers as decimal text, so that the console can show them. */

@@ -19,6 +19,7 @@ export interface EtcdNode {
   readonly snapshots: Snapshots
   /** The current value of the cluster setting. */
   readonly watchHistoryMs: number
+  keepChangesAfter(version: Version): void
 }
 
 /** Reads one snapshot. A `TransactionView` is a reader too. */

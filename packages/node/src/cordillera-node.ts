@@ -433,6 +433,10 @@ export class CordilleraNode {
     return this.#state.changes.limits.watchHistoryMs
   }
 
+  keepChangesAfter(version: number): void {
+    this.#state.changes.keepAfter(version)
+  }
+
   get durableBatch(): number {
     return this.#log.durableBatch
   }

@@ -75,7 +75,7 @@ it.each(PROTOCOLS)('writes the recorded bytes of protocol %i, and reads them', a
   const limits = { watchHistoryMs: 5, watchHistoryBytesMax: 6 }
   const gaps = [{ start: 'a', end: 'b', since: 4, through: 7 }]
   const former = [{ start: 'a', end: 'c', since: 3, through: 8, rangeId: 5, gaps }]
-  const manifest = { limits, collected: 2, gaps, former, runs: [run] }
+  const manifest = { limits, collected: 2, keptAfter: 9, gaps, former, runs: [run] }
   expect(decodeManifest(recorded('change manifest', encodeManifest(manifest, protocol)))).toEqual(manifest)
 
   recorded('log', await writeLog(protocol))

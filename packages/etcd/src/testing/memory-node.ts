@@ -42,6 +42,7 @@ export class MemoryNode {
 
   readonly node = {
     watchHistoryMs: 600_000,
+    keepChangesAfter() {},
     snapshots: {
       openShared: (_: number, done: Done) => this.#answer(done, () => this.#hold(this.now())),
       open: (at: Version, _: number, done: Done) => this.#answer(done, () => this.#hold(at)),

@@ -81,7 +81,7 @@ export class WatchStream {
     hub.watches++
     outbox.send(id, position, { created: true })
     const isKnown = startRevision === 0 || canWatchFrom(startRevision, { first, compacted, now })
-    if (isKnown) this.#serve(id, watcher).catch((error) => this.#fail(error))
+    if (isKnown) this.#serve(id, watcher, now).catch((error) => this.#fail(error))
     else this.#cancel(id, { compactRevision: Math.max(compacted, first) })
   }
 
@@ -109,8 +109,8 @@ export class WatchStream {
     return this.#nextId++
   }
 
-  async #serve(id: bigint, watcher: Watcher): Promise<void> {
-    const error = await watcher.run().catch((error: unknown) => error)
+  async #serve(id: bigint, watcher: Watcher, now: number): Promise<void> {
+    const error = await watcher.run(now).catch((error: unknown) => error)
     if (this.#watchers.get(id) !== watcher) return
     const reason = await this.#reasonOf(error)
     if (this.#watchers.get(id) === watcher) this.#cancel(id, reason)

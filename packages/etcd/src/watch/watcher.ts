@@ -10,11 +10,12 @@ import {
   SMALL_BYTES,
   type Version,
 } from '@cordillera/base'
-import { ETCD_SPAN, type KeySpan } from '@cordillera/ranges'
+import { ETCD_SPAN, type KeySpan, PREFIXED_KEY_BYTES_MAX, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import type { Watch } from '@cordillera/router'
 import type { Caller, CountBytes, EtcdBudget } from '../call.js'
 import type { History } from '../history.js'
 import type { Event } from '../messages.js'
+import { bookmarkRow, decodeNumber, encodeNumber } from '../rows.js'
 import type { Store } from '../store.js'
 import { eventBytes, eventsOf, firstMessage, firstMessageWithPrevious, fragmentsOf } from './events.js'
 import type { Outbox } from './outbox.js'
@@ -25,6 +26,8 @@ const PROGRESS_MS = 5_000
 const READERS_MAX = 16
 const READ_MS = 5_000
 const RETRY_MS = 200
+/** A watch saves a bookmark after `quietMs` without an event. With many watches, it waits longer. */
+const BOOKMARK = { quietMs: 5_000, quietMsPerWatch: 10, ttlMs: 3_600_000 }
 
 /** The state that all watches of a node share. */
 export class WatchHub {
@@ -78,6 +81,9 @@ export class Watcher {
   #watch: Watch | undefined
   #pending: readonly Event[] = []
   #sentAtMs: number
+  /** No event lies between this and `position`. The client resumes after it, or one later. */
+  #quietSince: Version
+  #bookmarked: Version = 0
   /** The position that answers a progress request. Infinite until it is known. */
   #progressAt: Version | undefined
   /** A request came too late for `#progressAt`. All such requests share the next answer. */
@@ -89,6 +95,8 @@ export class Watcher {
     this.#plan = plan
     this.#memory = context.hub.budget.answers.open(context.caller.login?.user, SMALL_BYTES)
     this.position = position
+    // Without a start, the position is the timestamp of a read. No event has that revision.
+    this.#quietSince = plan.startRevision === 0 ? position - 1 : Math.max(position, plan.startRevision - 1)
     this.#sentAtMs = context.hub.store.clock.now()
   }
 
@@ -97,13 +105,15 @@ export class Watcher {
   }
 
   /** Sends events until it fails like a `Watch`, a read or a check of grants, or with CLOSED. */
-  async run(): Promise<never> {
+  async run(now: Version): Promise<never> {
+    if (now - this.position >= BOOKMARK.quietMs * TIMESTAMPS_PER_MS) await this.#skipToBookmark()
     for (;;) {
       await this.#read()
       while (this.#pending.length > 0) await this.#sendInTurn()
       this.#requireAccess()
       this.position = Math.max(this.position, this.#watch!.version)
       this.#reportProgress()
+      this.#saveBookmark()
     }
   }
 
@@ -142,6 +152,27 @@ export class Watcher {
     })
     if (this.#isProgressWanted) this.requestProgress()
     this.#pending = eventsOf((await this.#watch.next()) ?? [], startRevision, filters)
+  }
+
+  /** Lets the client resume without older history (decision 0005). A failed write does no harm. */
+  #saveBookmark(): void {
+    const { store, watches } = this.#context.hub
+    const quietMs = (this.position - Math.max(this.#quietSince, this.#bookmarked)) / TIMESTAMPS_PER_MS
+    if (quietMs < Math.max(BOOKMARK.quietMs, watches * BOOKMARK.quietMsPerWatch)) return
+    this.#bookmarked = this.position
+    const row = bookmarkRow(this.span, this.#plan.filters, this.#quietSince)
+    const guard = { ttlMs: BOOKMARK.ttlMs }
+    store.write(row, encodeNumber(this.position), store.clock.now() + READ_MS, guard).catch(ignoreCoded)
+  }
+
+  /** A bookmark with an older start could hide that a restore has undone the client's revision. */
+  async #skipToBookmark(): Promise<void> {
+    for (const since of [this.position, this.position - 1]) {
+      const row = bookmarkRow(this.span, this.#plan.filters, since)
+      if (row.length > PREFIXED_KEY_BYTES_MAX) return
+      const saved = await throughOutages(this.#context, (deadlineMs) => this.#context.hub.store.get(row, deadlineMs))
+      if (saved !== undefined) this.position = Math.max(this.position, decodeNumber(saved.value))
+    }
   }
 
   #dropWatch(): void {
@@ -195,6 +226,7 @@ export class Watcher {
     assert(message[0]!.kv.modRevision > this.position, 'a watch sends only events after its position')
     assert(this.#pending[0]?.kv.modRevision !== last, 'a message does not divide a revision')
     this.position = last
+    this.#quietSince = last
     this.#sentAtMs = hub.store.clock.now()
     hub.eventsSent += message.length
     // The Go client loses events if another message comes between two fragments.
@@ -216,6 +248,7 @@ export class Watcher {
     this.#sentAtMs = nowMs
     // A client would resume from this position, and get events from before its start.
     if (this.position >= startRevision - 1) outbox.send(id, this.position)
+    this.#quietSince = Math.max(this.#quietSince, this.position - 1)
     if (this.#isProgressWanted) this.requestProgress()
   }
 

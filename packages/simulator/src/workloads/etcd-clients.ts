@@ -1,5 +1,6 @@
 import { countWhile, type Version } from '@cordillera/base'
 import {
+  BOOKMARK_ROWS,
   type Call,
   ELECTED_ROW,
   EtcdError,
@@ -12,7 +13,7 @@ import {
   WatchFilter,
   type WatchResponse,
 } from '@cordillera/etcd'
-import { ETCD_META_SPAN } from '@cordillera/ranges'
+import { ETCD_META_SPAN, spanContains } from '@cordillera/ranges'
 import { EtcdModel, type Keys, type Step, type Txn, type TxnRecord, type WatchRecord } from '../checkers/etcd-model.js'
 import { EtcdGateways } from '../environment/etcd-gateways.js'
 import type { SimulatedCluster } from '../environment/simulated-cluster.js'
@@ -88,7 +89,9 @@ export class EtcdClients extends ClientGroup {
       await this.sleep(POLL_MS)
       const plan = { ...FULL_SCAN, ...ETCD_META_SPAN }
       const rows = await this.#ask((_, { deadlineMs }, { node }) => node!.router.scan(plan, deadlineMs))
-      if (!(rows instanceof EtcdError) && rows.entries.every(({ key }) => key === FIRST_ROW || key === ELECTED_ROW))
+      const outlastsLeases = (key: string) =>
+        key === FIRST_ROW || key === ELECTED_ROW || spanContains(BOOKMARK_ROWS, key)
+      if (!(rows instanceof EtcdError) && rows.entries.every(({ key }) => outlastsLeases(key)))
         this.#lastRevision = rows.at
     }
     const last = await this.#list(EVERYTHING, 0)

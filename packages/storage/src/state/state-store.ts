@@ -370,6 +370,7 @@ export class StateStore {
     ChangeLog,
     | 'formerSpans'
     | 'keepHistoryOf'
+    | 'keepAfter'
     | 'isCollected'
     | 'read'
     | 'completeThrough'

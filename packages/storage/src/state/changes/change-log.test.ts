@@ -117,6 +117,25 @@ it('tells a reader whose runs are collected while it reads, and frees their rows
   expect(await log.clock.run(firstRows(log.engine, CHANGES, 9))).toHaveLength(1)
 })
 
+it('keeps old changes on request, also after a restart, but only in a limited number of runs', async () => {
+  const log = await Fixture.start()
+  log.store.changes.limits = { watchHistoryMs: 0, watchHistoryBytesMax: 2 ** 30 }
+  log.store.changes.keepAfter(1)
+  for (const version of [1, 2]) {
+    log.put('b', version)
+    await log.flush()
+  }
+  await log.restart()
+  for (let version = 3; version <= 4_097; version++) {
+    log.put('x', version)
+    await log.clock.run(log.store.collectChanges(false))
+  }
+  expect([0, 1].map((since) => log.store.changes.isCollected(since))).toEqual([true, false])
+  log.put('x', 4_098)
+  await log.flush()
+  expect([1, 2].map((since) => log.store.changes.isCollected(since))).toEqual([true, false])
+})
+
 it('stays within its size in processes that only live for one flush', async () => {
   const log = await Fixture.start()
   log.store.changes.limits = { ...log.store.changes.limits, watchHistoryBytesMax: 2_500 }

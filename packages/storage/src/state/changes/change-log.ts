@@ -45,6 +45,8 @@ export interface ChangeQuery {
 }
 
 const FORMER_SPANS_MAX = 4_096
+/** Every flush rewrites the list of runs. Beyond this many, {@link ChangeLog.keepAfter} gives way. */
+const KEPT_RUNS_MAX = 4_096
 const RUN_BYTES = 1 << 20
 const SLAB_BYTES = 64 << 10
 const RUNS_PER_TURN = 4
@@ -96,6 +98,11 @@ export class ChangeLog {
 
   set limits(limits: ChangeLimits) {
     this.#manifest.limits = limits
+  }
+
+  /** Exempts the later changes from the limit of age. It is stored with the next changes. */
+  keepAfter(version: Version): void {
+    this.#manifest.keptAfter = version
   }
 
   get unflushedBytes(): number {
@@ -248,9 +255,10 @@ export class ChangeLog {
   #countObsolete(bytesMax: number): number {
     const { clock } = this.#deps
     const { watchHistoryMs } = this.limits
+    const { runs, keptAfter } = this.#manifest
     let { bytes } = this
     let count = 0
-    for (const run of this.#manifest.runs) {
+    for (const run of runs) {
       if (run === this.#open) break
       const isInherited = run.sealedAtMs === undefined
       const keptMs = clock.now() - (run.sealedAtMs ?? this.#openedAtMs)
@@ -258,7 +266,8 @@ export class ChangeLog {
       const isOld =
         keptMs >= watchHistoryMs || (keptMs >= GRACE_MS && overdueMs > 0) || (isInherited && overdueMs > OVERDUE_MS_MAX)
       const isSurplus = bytes > bytesMax && (isInherited || keptMs >= KEPT_MS_MIN)
-      if (!isOld && !isSurplus) break
+      const isKept = keptAfter > 0 && run.newest > keptAfter && runs.length - count <= KEPT_RUNS_MAX
+      if ((isKept || !isOld) && !isSurplus) break
       bytes -= run.bytes
       count++
     }
@@ -348,7 +357,7 @@ export class ChangeLog {
       collected = Math.max(collected, metadata.recording?.lastChange ?? 0)
     }
     this.#hasOrphans = collected > 0
-    return { limits: WATCH_HISTORY, collected, gaps: [], former: [], runs: [] }
+    return { limits: WATCH_HISTORY, collected, keptAfter: 0, gaps: [], former: [], runs: [] }
   }
 }
 

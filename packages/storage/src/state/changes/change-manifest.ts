@@ -26,6 +26,8 @@ export interface ChangeManifest {
   limits: ChangeLimits
   /** Changes up to this version may have been removed. */
   collected: Version
+  /** Later changes do not go for their age. 0 if all do. */
+  keptAfter: Version
   /** They may overlap. */
   gaps: Gap[]
   /** Newest first. They may overlap. */
@@ -36,11 +38,11 @@ export interface ChangeManifest {
 
 /** Leaves out the runs that are not stored yet. */
 export function encodeManifest(
-  { limits, collected, gaps, former, runs }: ChangeManifest,
+  { limits, collected, keptAfter, gaps, former, runs }: ChangeManifest,
   protocol: number,
 ): Uint8Array {
   const writer = new ByteWriter(256, protocol).stamp()
-  writer.varint(limits.watchHistoryMs).varint(limits.watchHistoryBytesMax).varint(collected)
+  writer.varint(limits.watchHistoryMs).varint(limits.watchHistoryBytesMax).varint(collected).varint(keptAfter)
   writeSpansThrough(writer, gaps)
   writeSpansThrough(writer, former)
   for (const span of former) writeSpansThrough(writer.varint(span.rangeId), span.gaps)
@@ -53,14 +55,14 @@ export function encodeManifest(
 export function decodeManifest(bytes: Uint8Array): ChangeManifest {
   const reader = new ByteReader(bytes).stamp()
   const limits = { watchHistoryMs: reader.varint(), watchHistoryBytesMax: reader.varint() }
-  const collected = reader.varint()
+  const [collected, keptAfter] = [reader.varint(), reader.varint()]
   const gaps = readSpansThrough(reader)
   const former = readSpansThrough(reader).map((span) => ({
     rangeId: reader.varint(),
     gaps: readSpansThrough(reader),
     ...span,
   }))
-  const manifest: ChangeManifest = { limits, collected, gaps, former, runs: [] }
+  const manifest: ChangeManifest = { limits, collected, keptAfter, gaps, former, runs: [] }
   while (reader.remaining > 0) {
     const run = new ChangeRun(reader.varint())
     run.oldest = reader.varint()
