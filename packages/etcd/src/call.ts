@@ -11,6 +11,10 @@ export interface Caller {
 export interface Call extends Caller {
   /** An absolute time on the gateway's clock. */
   readonly deadlineMs: number
+  /** A `Range` in key order that exceeds this is sent in pages. By default, none is. */
+  readonly listBytesMax?: number
+  /** The deadline for the next page of a list or count. Throws if the client has left. */
+  pageDeadlineMs?(): number
   /**
    * Runs `read`, which counts the bytes that it keeps for the answer. If they do not fit, it runs
    * again once there is room, as in `CallMemory.holdGrowing`. The server releases them.

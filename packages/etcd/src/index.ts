@@ -1,6 +1,7 @@
 export * from './call.js'
 export * from './errors.js'
 export { EtcdGateway } from './gateway.js'
+export type { ListResponse } from './kv/large-list.js'
 export * from './messages.js'
 export * from './rows.js'
 export type { EtcdNode } from './store.js'

@@ -79,11 +79,11 @@ export class Store {
   }
 
   /** `at` must have been issued. Unless an older snapshot is open, reads may find it expired. */
-  readerAt(at: Version, deadlineMs: number): Reader {
+  readerAt(at: Version, deadlineMs: number, pageDeadlineMs = () => deadlineMs): Reader {
     return {
       at,
       get: (key) => this.router.getAt(key, at, deadlineMs),
-      scan: (plan) => this.router.scan({ at, isLastPage: true, ...plan }, deadlineMs),
+      scan: async (plan) => this.router.scan({ at, isLastPage: true, ...plan }, pageDeadlineMs()),
     }
   }
 

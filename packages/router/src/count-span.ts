@@ -2,8 +2,7 @@ import { type Key, keyAfter, promised, type Version } from '@cordillera/base'
 import { CLIENT_PAGE_BYTES_MAX, type ScanPlan, shortenBound } from '@cordillera/ranges'
 import type { SnapshotSource } from '@cordillera/timestamps'
 import type { PageResult } from './batch.js'
-import { ReadAhead } from './read-ahead.js'
-import type { ScanDeps } from './scan-walk.js'
+import { type PageSource, ReadAhead } from './read-ahead.js'
 
 export type CountPlan = Pick<ScanPlan, 'start' | 'end' | 'at'>
 
@@ -14,16 +13,18 @@ const PAGE = { isCount: true, reverse: false, limit: 4_096, bytesMax: CLIENT_PAG
 export async function countSpan(
   snapshots: SnapshotSource,
   plan: CountPlan,
-  { deadlineMs, pages }: Pick<ScanDeps, 'deadlineMs' | 'pages'>,
+  pages: PageSource,
+  deadlineMs: () => number,
 ): Promise<number> {
   const end = plan.end === null ? null : shortenBound(plan.end)
   const spans = [plan]
-  const at = await promised<Version>((done) => snapshots.open(plan.at, deadlineMs, done, spans))
-  const ahead = new ReadAhead(pages, deadlineMs, PAGE.bytesMax)
+  const at = await promised<Version>((done) => snapshots.open(plan.at, deadlineMs(), done, spans))
+  const ahead = new ReadAhead(pages, 0, PAGE.bytesMax)
   try {
     let count = 0
     let start: Key | null = shortenBound(plan.start)
     while (start !== null && (end === null || start < end)) {
+      ahead.deadlineMs = deadlineMs()
       const rest: ScanPlan = { start, end, at, ...PAGE }
       const result = await promised<PageResult>((done) => ahead.ask(rest, done))
       if (result === 'moved') continue

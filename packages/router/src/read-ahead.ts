@@ -23,8 +23,9 @@ export interface PageSource {
  * reached, and never sees its errors. See decision 0008.
  */
 export class ReadAhead {
+  /** For the pages that are asked from now on. */
+  deadlineMs: number
   readonly #source: PageSource
-  readonly #deadlineMs: number
   readonly #bytesMax: number
   /** In the order of the walk. */
   readonly #pages: PageAhead[] = []
@@ -32,7 +33,7 @@ export class ReadAhead {
 
   constructor(source: PageSource, deadlineMs: number, bytesMax: number) {
     this.#source = source
-    this.#deadlineMs = deadlineMs
+    this.deadlineMs = deadlineMs
     this.#bytesMax = Math.min(bytesMax, CLIENT_PAGE_BYTES_MAX)
   }
 
@@ -42,7 +43,7 @@ export class ReadAhead {
       if (isWhole(result)) this.#crossed++
       done(error, result)
     }
-    const askNow = (): void => this.#source.askPage(rest, this.#deadlineMs, onPage)
+    const askNow = (): void => this.#source.askPage(rest, this.deadlineMs, onPage)
     const ahead = this.#tryTake(rest)
     if (ahead === undefined) askNow()
     if (this.#crossed > 1) this.#askAhead(rest)
@@ -71,7 +72,7 @@ export class ReadAhead {
       if (span === undefined) return
       const page = new PageAhead(span)
       this.#pages.push(page)
-      source.askPage(span, this.#deadlineMs, page.done)
+      source.askPage(span, this.deadlineMs, page.done)
     }
   }
 

@@ -233,12 +233,12 @@ export class Router {
     return this.scan(plan, deadlineMs)
   }
 
-  /** Like {@link scan}, but counts the keys. The leaders read the span, and send only numbers. */
-  count(plan: CountPlan, deadlineMs: number): Promise<number> {
+  /** The leaders count the keys. `deadlineMs` runs before each page, and may throw to stop that. */
+  count(plan: CountPlan, deadlineMs: () => number): Promise<number> {
     const refusal = refuseSnapshot(plan.at) ?? this.admission.tryBegin('')
     if (refusal !== undefined) return Promise.reject(refusal)
     this.stats.scans++
-    const counted = countSpan(this.#options.snapshots, plan, { deadlineMs, pages: this.#dispatcher })
+    const counted = countSpan(this.#options.snapshots, plan, this.#dispatcher, deadlineMs)
     return counted.finally(() => this.admission.onAnswered(1))
   }
 

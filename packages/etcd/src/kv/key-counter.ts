@@ -19,7 +19,7 @@ export class KeyCounter {
     this.#router = router
   }
 
-  async count({ start, end }: KeySpan, at: Version, reverse: boolean, deadlineMs: number): Promise<number> {
+  async count({ start, end }: KeySpan, at: Version, reverse: boolean, deadlineMs: () => number): Promise<number> {
     if (start >= end) return 0
     const list = reverse ? `${at}<${start}` : `${at}>${end}`
     const last = this.#lists.get(list)

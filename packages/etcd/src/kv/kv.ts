@@ -3,19 +3,20 @@ import { decodeEtcdValue, ETCD_SPAN, type KeySpan, type Mutation, spanContains }
 import type { Call, CountBytes } from '../call.js'
 import { etcdError, Status, toEtcdError } from '../errors.js'
 import { boundsAt, type History, snapshotFor } from '../history.js'
-import type {
-  CompactionRequest,
-  DeleteRangeRequest,
-  DeleteRangeResponse,
-  KeyRange,
-  PutRequest,
-  PutResponse,
-  RangeRequest,
-  RangeResponse,
-  Response,
-  ResponseOp,
-  TxnRequest,
-  TxnResponse,
+import {
+  type CompactionRequest,
+  type DeleteRangeRequest,
+  type DeleteRangeResponse,
+  type KeyRange,
+  type PutRequest,
+  type PutResponse,
+  type RangeRequest,
+  type RangeResponse,
+  type Response,
+  type ResponseOp,
+  SortTarget,
+  type TxnRequest,
+  type TxnResponse,
 } from '../messages.js'
 import { leaseRow, spanOf, storedKey, toKeyValue } from '../rows.js'
 import type { Store } from '../store.js'
@@ -23,6 +24,7 @@ import { bytesOf, CONCURRENT_READS, readEach } from './call-memory.js'
 import { checkRange, checkTxn } from './check-request.js'
 import { tryDirectWrite } from './direct-write.js'
 import { KeyCounter } from './key-counter.js'
+import { type HeldSource, type ListResponse, measureList } from './large-list.js'
 import { type RangeSource, readRange } from './read-range.js'
 import { TxnAttempt } from './txn-attempt.js'
 
@@ -42,18 +44,39 @@ export class Kv {
   }
 
   /** A `serializable` read is linearizable too. */
-  async range(request: RangeRequest, call: Call): Promise<RangeResponse> {
+  async range(request: RangeRequest, call: Call): Promise<ListResponse> {
     checkRange(request, call)
-    return await call.withMemory((count) =>
+    const read = await call.withMemory((count) =>
       this.#store.admit([keyOrSpanOf(request)], 'past', () => this.#range(request, call, count)),
     )
+    if (!('reader' in read)) return read
+    const measured = call.withMemory((count) => measureList(request, read, call, count))
+    measured.catch(read.close)
+    return measured
   }
 
-  async #range(request: RangeRequest, { deadlineMs }: Call, count: CountBytes): Promise<RangeResponse> {
+  /** Gives up on a large list, and returns a source that holds its revision. */
+  async #range(request: RangeRequest, call: Call, count: CountBytes): Promise<RangeResponse | HeldSource> {
+    const { deadlineMs, listBytesMax = Number.POSITIVE_INFINITY } = call
     if (!this.#history.hasBegun) await this.#history.begin(deadlineMs)
     return this.#store.read(0, deadlineMs, async (now) => {
       const at = request.revision > 0 ? snapshotFor(request.revision, await boundsAt(now)) : now.at
-      return readRange(request, this.#sourceAt(at, deadlineMs), count, now.at)
+      const source = this.#sourceAt(at, call)
+      const hasPages = request.rangeEnd.length > 0 && request.sortTarget === SortTarget.KEY
+      let held = 0
+      const countIfSmall = (bytes: number): void => {
+        if (hasPages && held + bytes > listBytesMax) throw TOO_LARGE
+        held += bytes
+        count(bytes)
+      }
+      try {
+        return await readRange(request, source, countIfSmall, now.at)
+      } catch (error) {
+        if (error !== TOO_LARGE) throw error
+        count(-held)
+        await this.#store.open(at, deadlineMs)
+        return { ...source, revision: now.at, close: () => this.#store.close(at) }
+      }
     })
   }
 
@@ -136,7 +159,7 @@ export class Kv {
 
   async #transact(request: TxnRequest, call: Call, count: CountBytes, onSnapshot: () => void): Promise<Outcome> {
     const { login, deadlineMs } = call
-    const sourceAt = (at: Version): RangeSource => this.#sourceAt(at, deadlineMs)
+    const sourceAt = (at: Version): RangeSource => this.#sourceAt(at, call)
     let attemptBytes = 0
     const countBytes = (bytes: number): void => {
       attemptBytes += bytes
@@ -158,13 +181,16 @@ export class Kv {
     return (count) => result.respond(revision, count)
   }
 
-  #sourceAt(at: Version, deadlineMs: number): RangeSource {
+  #sourceAt(at: Version, call: Call): RangeSource {
+    const deadlineMs = (): number => call.pageDeadlineMs?.() ?? call.deadlineMs
     return {
-      reader: this.#store.readerAt(at, deadlineMs),
+      reader: this.#store.readerAt(at, call.deadlineMs, deadlineMs),
       count: (span, reverse) => this.#counter.count(span, at, reverse, deadlineMs),
     }
   }
 }
+
+const TOO_LARGE = new Error('the list is too large to hold')
 
 /** A function reads the response of a committed write. It waits for memory outside the admission. */
 type Outcome = TxnResponse | ((count: CountBytes) => Promise<TxnResponse>)

@@ -13,12 +13,16 @@ export interface RangeSource {
   count(span: KeySpan, reverse: boolean): Promise<number>
 }
 
+/** Takes the entries of a list in key order, so the response has none. The next read waits for it. */
+export type OnPage = (kvs: KeyValue[]) => Promise<void>
+
 /** Answers a valid `Range` from a source that is at the requested revision. */
 export async function readRange(
   request: RangeRequest,
   { reader, count }: RangeSource,
   countBytes: CountBytes,
   revision: number,
+  onPage?: OnPage,
 ): Promise<RangeResponse> {
   const span = spanOf(request)
   const selection = new Selection(request, countBytes)
@@ -32,6 +36,7 @@ export async function readRange(
   let scanned = 0
   for await (const entries of pagesOf(reader, span, { reverse, limit: selection.entriesNeeded })) {
     selection.add(entries)
+    if (onPage) await selection.handOver(onPage)
     scanned += entries.length
     if (!selection.isComplete) continue
     const { key } = entries.at(-1)!
@@ -57,6 +62,7 @@ class Selection {
   readonly #isSparse: boolean
   readonly #kvs: KeyValue[] = []
   #matches = 0
+  #taken = 0
 
   constructor(request: RangeRequest, countBytes: CountBytes) {
     this.#request = request
@@ -86,6 +92,12 @@ class Selection {
     this.#countBytes(bytesOf(kvs))
     this.#matches += kvs.length
     if (this.#kvs.push(...kvs) > 2 * this.#limit) this.#trim()
+  }
+
+  async handOver(onPage: OnPage): Promise<void> {
+    const kvs = this.#kvs.splice(0).slice(0, this.#limit - this.#taken)
+    this.#taken += kvs.length
+    if (kvs.length > 0) await onPage(kvs)
   }
 
   respond(revision: number, count: number): RangeResponse {

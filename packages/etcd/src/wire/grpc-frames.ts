@@ -12,10 +12,11 @@ const NO_MESSAGE = Buffer.alloc(0)
 /** A buffer is at most this many times what has arrived, so a prefix alone causes no garbage. */
 const GROWTH = 16
 
-export function encodeFrame(type: MessageType, message: object): Buffer {
+/** The message may go on with `restBytes` of further fields, which the caller sends next. */
+export function encodeFrame(type: MessageType, message: object, restBytes = 0): Buffer {
   const frame = encode(type, message, PREFIX_BYTES)
   frame[0] = 0
-  frame.writeUInt32BE(frame.length - PREFIX_BYTES, 1)
+  frame.writeUInt32BE(frame.length - PREFIX_BYTES + restBytes, 1)
   return frame
 }
 

@@ -12,6 +12,7 @@ const FAULTS: readonly Outcome[] = [Status.RESOURCE_EXHAUSTED, Status.INTERNAL, 
 
 /** Counts the calls of the etcd port by method and outcome. */
 export class CallMeter {
+  loggedAtMs = Number.NEGATIVE_INFINITY
   readonly #requests: RequestMeter
   readonly #rows = new Map(KEY_METHODS.map((method) => [method, newRow(true)]))
 

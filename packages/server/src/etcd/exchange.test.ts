@@ -6,7 +6,18 @@ import { type AddressInfo, createServer } from 'node:net'
 import type { Readable, Writable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { Budget, ManualClock, STALLED_CLIENT_MS, silentLogger } from '@cordillera/base'
-import { encodeFrame, etcdBudgetOf, METHODS, type RangeRequest, toJson } from '@cordillera/etcd'
+import {
+  decode,
+  encode,
+  encodeFrame,
+  etcdBudgetOf,
+  etcdError,
+  type KeyValue,
+  type ListResponse,
+  METHODS,
+  type RangeRequest,
+  toJson,
+} from '@cordillera/etcd'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { createServerDeps } from '../server-deps.js'
 import { testClock } from '../testing/http-client.js'
@@ -37,7 +48,8 @@ function open(call: Exchange) {
 async function serve(protocol: string) {
   const clock = Object.assign(new ManualClock(), { defer: testClock.defer })
   const budget = new Budget(clock, 256 * MIB)
-  const shared = createServerDeps({ clock, logger: silentLogger, budget })
+  const warn = vi.fn()
+  const shared = createServerDeps({ clock, logger: { ...silentLogger, warn }, budget })
   const unary = vi.fn(answer)
   const deps: EtcdDeps = {
     ...shared,
@@ -99,7 +111,25 @@ async function serve(protocol: string) {
     sent.write(bytes)
     await until(() => (sockets()[0]?.bytesRead ?? 0) >= wanted)
   }
-  return { clock, budget, answers: deps.etcdBudget.answers, grpc, unary, sockets, bytesOf, begin, call, write }
+  return { clock, budget, answers: deps.etcdBudget.answers, grpc, unary, sockets, bytesOf, begin, call, write, warn }
+}
+
+/** A list of `pages` values of 1 MiB, which throws `failure` instead of its last page. */
+function largeList(pages: number, failure?: Error) {
+  const kvs = [{ value: Buffer.alloc(MIB, 'v') } as unknown as KeyValue]
+  const pageBytes = encode(METHODS.range.response, { kvs }).length
+  const state = { pagesRead: 0, isDone: false }
+  const sendPages: ListResponse['sendPages'] = async (sendPage) => {
+    try {
+      while (++state.pagesRead <= pages) {
+        if (failure && state.pagesRead === pages) throw failure
+        await sendPage(kvs, (pages - state.pagesRead) * pageBytes)
+      }
+    } finally {
+      state.isDone = true
+    }
+  }
+  return { state, response: { kvs: [], count: pages, sendPages } }
 }
 
 describe.each(['gRPC', 'JSON'])('over %s', (protocol) => {
@@ -121,6 +151,53 @@ describe.each(['gRPC', 'JSON'])('over %s', (protocol) => {
       clock.advance(STALLED_CLIENT_MS)
       return sockets()[0]!.destroyed
     })
+  })
+
+  it('a large list arrives as one message, also after the default deadline', async () => {
+    const { clock, call, unary, warn } = await serve(protocol)
+    unary.mockResolvedValueOnce(largeList(3).response)
+    const { body } = await call('unary', {})
+    clock.advance(10_000)
+    const bytes = await buffer(body)
+    const isGrpc = protocol === 'gRPC'
+    if (isGrpc) expect(bytes.readUInt32BE(1)).toBe(bytes.length - 5)
+    const { kvs, count } = isGrpc ? decode(METHODS.range.response, bytes.subarray(5)) : JSON.parse(`${bytes}`)
+    expect([kvs.length, Number(count), warn.mock.calls]).toEqual([3, 3, []])
+  })
+
+  it('a large list waits for its client, and stops when the client leaves', async () => {
+    const { clock, budget, call, unary } = await serve(protocol)
+    const { state, response } = largeList(200)
+    unary.mockResolvedValueOnce(response)
+    const { body } = await call('unary', {})
+    const exchange = unary.mock.lastCall![1]
+    clock.advance(10_000)
+    expect(exchange.pageDeadlineMs()).toBe(clock.now() + 7_000)
+    body.on('error', ignore).destroy()
+    await until(() => state.isDone && budget.bytes === 0)
+    expect(state.pagesRead).toBeLessThan(LARGE / MIB)
+    expect(() => exchange.pageDeadlineMs()).toThrow('timed out')
+  })
+
+  it('a list that fails in the middle of its message fails for the client, and is logged', async () => {
+    const { begin, bytesOf, unary, warn } = await serve(protocol)
+    unary.mockResolvedValueOnce(largeList(3, etcdError('timeout')).response)
+    const { sent, response } = begin('unary')
+    sent.end(bytesOf({}))
+    const { body } = await response
+    if (protocol === 'JSON') await expect(buffer(body)).rejects.toThrow('aborted')
+    else expect((await once(body.resume(), 'trailers'))[0]['grpc-status']).toBe('14')
+    const fields = { method: 'unary', reason: 'etcdserver: request timed out' }
+    expect(warn.mock.calls).toEqual([['etcd-large-call-failed', fields]])
+  })
+
+  it('answers that can never fit are refused, and logged once a second', async () => {
+    const { clock, call, warn } = await serve(protocol)
+    for (const pauseMs of [0, 0, 1_000]) {
+      clock.advance(pauseMs)
+      expect((await call('unary', { limit: 100 * MIB })).isOk).toBe(false)
+    }
+    expect(warn).toHaveBeenCalledTimes(2)
   })
 
   it('a slow, steady sender is served, and keeps the whole default deadline', async () => {

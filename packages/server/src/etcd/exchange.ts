@@ -1,12 +1,13 @@
 import type { Buffer } from 'node:buffer'
 import type { Socket } from 'node:net'
-import { type CallMemory, outOfMemory, SMALL_BYTES, type Timer } from '@cordillera/base'
+import { type CallMemory, hasCode, outOfMemory, SMALL_BYTES, type Timer } from '@cordillera/base'
 import {
   type Call,
   type CountBytes,
   type EtcdBudget,
   EtcdError,
   etcdError,
+  type ListResponse,
   type Method,
   malformed,
   Status,
@@ -66,6 +67,8 @@ export interface Transport extends Output {
   /** The peak memory for encoding a response, as a multiple of its size in protobuf. */
   readonly expansion: number
   encode(response: object): Buffer
+  /** Encodes a part of a large list. The first comes with `head`, the other fields of the response. */
+  encodePage(kvs: object[], restBytes: number, head: object | undefined): Buffer
 }
 
 /**
@@ -80,6 +83,7 @@ export class Exchange implements Call {
   readonly head: CallHead
   readonly login: Call['login']
   readonly requests: CallMemory
+  readonly listBytesMax: number
   /** No further message is received or sent. */
   isEnded = false
   /** Renewed once the request has arrived, so that a slow upload does not use up the default. */
@@ -95,6 +99,8 @@ export class Exchange implements Call {
   readonly #lasting: CallMemory | undefined
   /** The transport and each running handler. */
   #holders = 1
+  /** Ends the wait for the client. Defined once a large list has begun to leave. */
+  #onPageSent: (() => void) | undefined
 
   /** Throws if the call is refused. Otherwise the transport must call {@link onClosed} once. */
   constructor(deps: EtcdDeps, route: Route, head: CallHead, transport: Transport) {
@@ -114,6 +120,7 @@ export class Exchange implements Call {
     const part = route.name === 'LeaseKeepAlive' ? 'etcd-renewals' : 'etcd-requests'
     this.requests = memoryOf(head.socket, part, exemptBytes)
     this.#answers = memoryOf(head.socket, 'etcd-answers', exemptBytes)
+    this.listBytesMax = this.#answers.port.callBytesMax / 16
     this.reserve(CALL_BYTES + (head.bytes ?? 0))
     if (route.isStream) {
       this.#lasting = memoryOf(head.socket, 'etcd-streams', 0)
@@ -138,6 +145,11 @@ export class Exchange implements Call {
       throw outOfMemory()
     }
     this.requests.charge(bytes)
+  }
+
+  pageDeadlineMs(): number {
+    if (this.isEnded) throw etcdError('timeout')
+    return this.#deadlineFrom(this.#deps.clock.now())
   }
 
   withMemory<Result>(read: (count: CountBytes) => Promise<Result>): Promise<Result> {
@@ -171,6 +183,7 @@ export class Exchange implements Call {
   end(failure?: unknown): void {
     if (this.isEnded) return
     const error = failure === undefined ? undefined : clientErrorOf(failure, this.#deps)
+    if (error && (this.#onPageSent || hasCode(error.cause, 'BATCH_TOO_LARGE'))) this.#logFailure(error)
     this.#stop(error?.code ?? 'OK')
     this.#sender.end(error)
   }
@@ -197,7 +210,9 @@ export class Exchange implements Call {
         this.deadlineMs = this.#deadlineFrom(this.#deps.clock.now())
         const response = await this.route.answer(requests[0], this)
         const readBytes = this.#answers.bytes
-        this.send(response)
+        const { sendPages } = response as ListResponse
+        if (sendPages === undefined) this.send(response)
+        else await sendPages((kvs, restBytes) => this.#sendPage(kvs, restBytes, response))
         this.#answers.release(readBytes)
         this.end()
       }
@@ -220,6 +235,26 @@ export class Exchange implements Call {
     this.#release()
   }
 
+  /** The list has reserved the memory for one page. */
+  async #sendPage(kvs: object[], restBytes: number, response: object): Promise<void> {
+    if (this.isEnded) throw etcdError('timeout')
+    const page = this.#transport.encodePage(kvs, restBytes, this.#onPageSent ? undefined : response)
+    await new Promise<void>((resolve) => {
+      this.#onPageSent = resolve
+      this.#sender.send(page, resolve)
+    })
+    // An unsent page must stay charged until the transport closes.
+    if (this.isEnded) throw etcdError('timeout')
+  }
+
+  /** At most once a second, so that no client floods the log. */
+  #logFailure(error: EtcdError): void {
+    const { calls, clock, logger } = this.#deps
+    if (clock.now() - calls.loggedAtMs < 1_000) return
+    calls.loggedAtMs = clock.now()
+    logger.warn('etcd-large-call-failed', { method: this.route.name, reason: error.message })
+  }
+
   #deadlineFrom(nowMs: number): number {
     const { timeoutMs } = this.head
     if (timeoutMs === undefined) return nowMs + CALL_TIMEOUT_MS
@@ -231,6 +266,7 @@ export class Exchange implements Call {
     this.isEnded = true
     this.#timer?.cancel()
     this.#answers.cancelWaits()
+    this.#onPageSent?.()
     this.#connection.receiving.set(this, false)
     this.#stream?.close()
     calls.record(this.route.name, outcome, this.route.isStream ? undefined : clock.now() - this.#startMs)

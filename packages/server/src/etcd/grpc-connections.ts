@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import { createServer, type IncomingHttpHeaders, type ServerHttp2Session, type ServerHttp2Stream } from 'node:http2'
 import type { Socket } from 'node:net'
 import { type Clock, SMALL_BYTES } from '@cordillera/base'
-import { decodeRequest, EtcdError, encodeFrame, FrameReader, malformed, Status } from '@cordillera/etcd'
+import { decodeRequest, EtcdError, encode, encodeFrame, FrameReader, malformed, Status } from '@cordillera/etcd'
 import { ignore } from '../connections/request-body.js'
 import {
   type CallHead,
@@ -116,6 +116,12 @@ class GrpcCall implements Transport {
 
   encode(response: object): Buffer {
     return encodeFrame(this.#route.response, response)
+  }
+
+  /** Protobuf allows fields in any order. */
+  encodePage(kvs: object[], restBytes: number, head: object | undefined): Buffer {
+    const type = this.#route.response
+    return head ? encodeFrame(type, { ...head, kvs }, restBytes) : encode(type, { kvs })
   }
 
   write(piece: Buffer, onSent: () => void): void {

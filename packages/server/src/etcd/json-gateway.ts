@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { type IncomingMessage, type ServerResponse, STATUS_CODES } from 'node:http'
-import { EtcdError, malformed, parseRequests, Status, toJson } from '@cordillera/etcd'
+import { EtcdError, KeyValue, malformed, parseRequests, Status, toJson } from '@cordillera/etcd'
 import { checkReadiness } from '../admin/health-routes.js'
 import { splitTarget } from '../connections/query.js'
 import { collectBody, discardBody } from '../connections/request-body.js'
@@ -81,6 +81,12 @@ function startCall(deps: EtcdDeps, route: Route, head: CallHead, res: ServerResp
         res.writeHead(200, route.isStream ? HEADERS : { 'Content-Length': bytes.length, ...HEADERS })
       return bytes
     },
+    encodePage(kvs, restBytes, head) {
+      if (head) res.writeHead(200, HEADERS)
+      const start = head ? `${JSON.stringify(toJson(route.response, head)).slice(0, -1)},"kvs":[` : ','
+      const entries = kvs.map((kv) => JSON.stringify(toJson(KeyValue, kv))).join()
+      return Buffer.from(start + entries + (restBytes === 0 ? ']}\n' : ''))
+    },
     write: (piece, onSent) => res.write(piece, onSent),
     finish: (error) => (error === undefined ? res.end() : sendError(res, error, route)),
   })
@@ -98,6 +104,8 @@ function startCall(deps: EtcdDeps, route: Route, head: CallHead, res: ServerResp
 }
 
 function sendError(res: ServerResponse, { code, message }: EtcdError, route: Route | undefined): void {
+  // A list has begun with status 200. Only a broken connection tells the client that it failed.
+  if (res.headersSent && !route?.isStream) return void res.destroy()
   const status = HTTP_STATUSES[code]
   if (code === Status.DEADLINE_EXCEEDED) res.shouldKeepAlive = false
   // A stream can no longer send `Connection: close`, and a stopping node must not wait for it.

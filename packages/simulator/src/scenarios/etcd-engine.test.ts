@@ -59,7 +59,7 @@ it('every node counts across pages and ranges', async () => {
   await settle(write(0, ['y', 'z', ...Array.from({ length: 4_100 }, (_, i) => `a${i}`)]))
   for (let i = 0; i < 3; i++) {
     const count = (start: string, end: string) =>
-      settle(nodeOf(i).router.count({ start: PREFIX + start, end: PREFIX + end, at: 0 }, NEVER))
+      settle(nodeOf(i).router.count({ start: PREFIX + start, end: PREFIX + end, at: 0 }, () => NEVER))
     expect([await count('', '~'), await count('a1', 'z'), await count('b', 'y'), await count('z', 'a')]).toEqual([
       4_102, 4_100, 0, 0,
     ])

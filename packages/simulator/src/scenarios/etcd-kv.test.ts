@@ -7,11 +7,13 @@ import {
   CompareResult,
   CompareTarget,
   EtcdGateway,
+  encode,
   etcdBudgetOf,
   type KeyValue,
   leaseRow,
   type PutRequest,
   type RangeRequest,
+  RangeResponse,
   type RequestOp,
   SortOrder,
   SortTarget,
@@ -19,8 +21,9 @@ import {
   type TxnRequest,
   toEtcdError,
 } from '@cordillera/etcd'
-import { Authenticator, ETCD_KEYSPACE, Login, spanContains } from '@cordillera/ranges'
+import { Authenticator, ETCD_KEYSPACE, ETCD_SPANS, Login, spanContains } from '@cordillera/ranges'
 import { expect, it, vi } from 'vitest'
+import { loginWith } from '../testing/etcd-world.js'
 import { WatchWorld } from '../testing/watch-world.js'
 
 const bytes = (text: string) => Buffer.from(text, 'latin1')
@@ -72,6 +75,7 @@ async function start(options: { segmentBytes?: number } = {}) {
   const call = (): Call => ({
     login: undefined,
     deadlineMs: world.deadlineMs,
+    pageDeadlineMs: () => world.deadlineMs,
     withMemory: (read) => read(() => {}),
     ...overrides,
   })
@@ -95,7 +99,7 @@ async function start(options: { segmentBytes?: number } = {}) {
           world.deadlineMs,
         ),
       ),
-    attached: (id: bigint) => settle(world.node.router.count({ ...attachedRows(id), at: 0 }, world.deadlineMs)),
+    attached: (id: bigint) => settle(world.node.router.count({ ...attachedRows(id), at: 0 }, () => world.deadlineMs)),
   }
 }
 
@@ -316,6 +320,103 @@ it('holds no admission while a read waits for memory', async () => {
   expect(admitted.mock.settledResults.map(({ type }) => type)).toEqual(['rejected', 'rejected'])
   other.close()
   await world.settle(Promise.all([range, txn]))
+})
+
+/** Makes every list large. Three values fill more than a page. */
+async function startWithLargeLists() {
+  const etcd = await start({ segmentBytes: 4 << 20 })
+  const revisions: number[] = []
+  for (const key of 'xbnac') revisions.push(await etcd.write(put(key, key.repeat(600_000))))
+  const snapshots = etcd.world.node.snapshots
+  const [opened, closed] = [vi.spyOn(snapshots, 'open'), vi.spyOn(snapshots, 'close')]
+  const at = revisions.at(-1)!
+  const holds = () =>
+    opened.mock.calls.filter(([version, , , spans]) => version === at && spans === ETCD_SPANS).length -
+    closed.mock.calls.filter(([version, , spans]) => version === at && spans === ETCD_SPANS).length
+  etcd.callWith({ listBytesMax: 100 })
+  return { ...etcd, revisions, at, holds }
+}
+
+it('sends a large list in pages that add up to the whole answer', async () => {
+  const { world, callWith, range, revisions } = await startWithLargeLists()
+  const cases: Partial<RangeRequest>[] = [
+    {},
+    { limit: 3 },
+    { limit: 5 },
+    { limit: 1, keysOnly: true },
+    { limit: 4, sortOrder: SortOrder.DESCEND },
+    { limit: 2, maxModRevision: revisions[2]! },
+    { minCreateRevision: revisions[3]! },
+    { revision: revisions[1]! },
+  ]
+  const brief = (kvs: readonly KeyValue[]) => kvs.map((kv) => ({ ...kv, value: kv.value.length }))
+  for (const options of cases) {
+    callWith({ listBytesMax: Number.POSITIVE_INFINITY })
+    const whole = await range('a-z', options)
+    callWith({ listBytesMax: 100 })
+    const { sendPages, more, count } = await range('a-z', options)
+    const kvs: KeyValue[] = []
+    await world.settle(
+      sendPages!(async (page, restBytes) => {
+        kvs.push(...page)
+        expect(restBytes).toBe(encode(RangeResponse, { kvs: whole.kvs.slice(kvs.length) }).length)
+      }),
+    )
+    expect([brief(kvs), more, count]).toEqual([brief(whole.kvs), whole.more, whole.count])
+  }
+  expect((await range('a-z', { sortTarget: SortTarget.MOD })).kvs).toHaveLength(5)
+  expect((await range('a')).kvs).toHaveLength(1)
+})
+
+it('keeps the revision of a large list through a compaction, until the list has left', async () => {
+  const { world, range, write, compact, at, holds } = await startWithLargeLists()
+  const { sendPages } = await range('a-z', { revision: at })
+  expect(holds()).toBe(1)
+  await write(del('a-z'))
+  await compact(await write(put('b')))
+  const untilMs = world.cluster.clock.now() + 15_000
+  await world.until(() => world.cluster.clock.now() > untilMs)
+  const kvs: KeyValue[] = []
+  await world.settle(sendPages!(async (page) => void kvs.push(...page)))
+  expect([kvs.map(({ value }) => value.length), holds()]).toEqual([Array(5).fill(600_000), 0])
+})
+
+it('releases the revision of a large list that fails, or loses its grant', async () => {
+  const { world, callWith, range, at, holds } = await startWithLargeLists()
+  let isAllowed = true
+  callWith({ login: loginWith(() => isAllowed) })
+  const { sendPages } = await range('a-z', { revision: at })
+  const sendPage = vi.fn(async () => {
+    isAllowed = false
+  })
+  await expect(world.settle(sendPages!(sendPage))).rejects.toMatchObject({ code: 'PERMISSION_DENIED' })
+  expect([sendPage.mock.calls.length, holds()]).toEqual([1, 0])
+  callWith({
+    login: undefined,
+    withMemory: (read) =>
+      read((size) => {
+        if (size > 0) throw new CordilleraError('OVERLOADED')
+      }),
+  })
+  await expect(range('a-z', { revision: at })).rejects.toThrow('too many requests')
+  expect(holds()).toBe(0)
+})
+
+it('stops a count whose client has left, also inside a Txn', async () => {
+  const { callWith, write, range, txn } = await start()
+  await write(put('a'), put('x'))
+  const options = { countOnly: true }
+  for (const count of [() => range('a-z', options), () => txn({ success: [get('a-y', options)] })]) {
+    // The count opens its snapshot, and reads the first of two ranges.
+    let stepsLeft = 2
+    callWith({
+      pageDeadlineMs() {
+        if (stepsLeft-- === 0) throw new CordilleraError('CLOSED')
+        return Number.POSITIVE_INFINITY
+      },
+    })
+    await expect(count()).rejects.toThrow('server stopped')
+  }
 })
 
 it('stops a list whose client has left', async () => {
