@@ -22,6 +22,7 @@ const PARTS = {
   memory: 'node tools/nightly/memory.mjs',
   'hostile-clients': 'node tools/nightly/hostile-clients.mjs',
   'etcd-large': 'node tools/nightly/etcd-large.mjs',
+  'etcd-lists': 'node tools/nightly/etcd-lists.mjs',
   'bug-bank': 'npm run bug-bank',
   'bug-search': 'npm run bug-bank -- --by-seeds',
 }
