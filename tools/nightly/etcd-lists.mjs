@@ -27,7 +27,6 @@ const keyOf = (i) => Buffer.from(`/secrets/${String(i).padStart(9, '0')}`)
 /** Reproducible, and impossible to compress. */
 const bytesOf = (i) =>
   createCipheriv('aes-256-ctr', createHash('sha256').update(`${i}`).digest(), ZEROS.subarray(0, 16)).update(ZEROS)
-const ALL = { key: keyOf(0), range_end: keyOf(keyCount) }
 
 function checkEntry({ key, value }, i) {
   assert(key.equals(keyOf(i)) && value.equals(bytesOf(i)), `entry ${i} is wrong`)
@@ -43,9 +42,11 @@ async function load() {
   await Promise.all(Array.from({ length: PUTS_IN_FLIGHT }, write))
 }
 
+/** The node has to count as many keys as it lists, if there are more. */
 async function list(from, limit) {
-  const { kvs, count, more } = await kv.range({ ...ALL, key: keyOf(from), limit })
-  assert.deepEqual([kvs.length, Number(count), more], [limit, keyCount - from, from + limit < keyCount])
+  const end = Math.min(keyCount, from + 2 * limit)
+  const { kvs, count, more } = await kv.range({ key: keyOf(from), range_end: keyOf(end), limit })
+  assert.deepEqual([kvs.length, Number(count), more], [limit, end - from, from + limit < end])
   for (const [i, entry] of kvs.entries()) checkEntry(entry, from + i)
 }
 
@@ -56,7 +57,7 @@ function listConcurrently() {
 
 /** The last key is overwritten and compacted once the answer has begun. */
 async function listJson() {
-  const body = JSON.stringify({ key: ALL.key.toString('base64'), range_end: ALL.range_end.toString('base64') })
+  const body = JSON.stringify({ key: keyOf(0).toString('base64'), range_end: keyOf(keyCount).toString('base64') })
   const [response] = await once(request(`${node.etcdUrl}/v3/kv/range`, { method: 'POST' }).end(body), 'response')
   assert.equal(response.statusCode, 200)
   const { header } = await kv.put({ key: keyOf(keyCount - 1), value: Buffer.from('changed') })
@@ -76,12 +77,12 @@ async function listJson() {
 }
 
 async function measure(name, step) {
-  const [startMs, cpuSeconds] = [performance.now(), node.cpuSeconds()]
+  const startMs = performance.now()
   let peakBytes = 0
   const timer = setInterval(() => (peakBytes = Math.max(peakBytes, anonymousBytes(group.path))), 20)
   await step().finally(() => clearInterval(timer))
-  const [seconds, cpu] = [(performance.now() - startMs) / 1_000, node.cpuSeconds() - cpuSeconds]
-  console.log(`${name}: ${seconds.toFixed(1)} s, ${cpu.toFixed(1)} s of CPU, peak ${Math.round(peakBytes / MIB)} MiB`)
+  const seconds = Math.round((performance.now() - startMs) / 1_000)
+  console.log(`${name}: ${seconds} s, and at most ${Math.round(peakBytes / MIB)} MiB without the file cache`)
 }
 
 const directory = mkdtempSync(join(tmpdir(), 'cordillera-etcd-lists-'))

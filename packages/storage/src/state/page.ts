@@ -1,7 +1,7 @@
 import { type Key, NO_BYTES, type Version } from '@cordillera/base'
 import { type ScanEntry, type ScanPlan, withExpiry } from '@cordillera/ranges'
 
-type PageLimits = Pick<ScanPlan, 'limit' | 'bytesMax' | 'values'>
+type PageLimits = Pick<ScanPlan, 'limit' | 'bytesMax' | 'values' | 'isCount'>
 
 /** The guess until the page has an entry. */
 const ENTRY_BYTES = 256
@@ -33,8 +33,9 @@ export class Page {
   }
 
   tryAdd(key: Key, version: Version, value: Uint8Array, expiresAt?: Version): boolean {
-    const { limit, bytesMax, values } = this.#limits
-    const bytes = this.#bytes + key.length + (values ? value.length : 0)
+    const { limit, bytesMax, values, isCount } = this.#limits
+    // A count drops its values, but reads them. Otherwise one page could take a whole range.
+    const bytes = this.#bytes + key.length + (values ? value.length : isCount ? value.length / 8 : 0)
     const { entries } = this
     if (this.#full || (entries.length > 0 && (entries.length >= limit || bytes > bytesMax))) {
       this.#full = true

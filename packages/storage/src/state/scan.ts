@@ -68,8 +68,8 @@ export async function scanPage(
   hasHistory: boolean,
   slots: ScanSlots,
 ): Promise<ScanPage> {
-  const { at, limit, bytesMax, values } = plan
-  const page = new Page({ limit, bytesMax, values })
+  const { at, limit, bytesMax, values, isCount = false } = plan
+  const page = new Page({ limit, bytesMax, values, isCount })
   const unflushed = memtables.openScan(plan)
   if (unflushed === undefined) return { entries: [], more: false }
   const snapshot = engine.snapshot()
