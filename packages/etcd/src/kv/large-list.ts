@@ -11,7 +11,7 @@ const RESERVED_BYTES = 2 << 20
 
 /** `restBytes` is the size of all later pages in protobuf. */
 type SendPage = (kvs: KeyValue[], restBytes: number) => Promise<void>
-/** A large list has no `kvs`. Instead, the caller must call `sendPages`, once. See decision 0006. */
+/** A large list has no `kvs`. The caller must call `sendPages` once instead. See decision 0006. */
 export type ListResponse = RangeResponse & { sendPages?(sendPage: SendPage): Promise<void> }
 /** `close` releases the snapshot of the source. `revision` is for the header. */
 export type HeldSource = RangeSource & { readonly revision: Version; close(): void }

@@ -13,7 +13,7 @@ export interface RangeSource {
   count(span: KeySpan, reverse: boolean): Promise<number>
 }
 
-/** Takes the entries of a list in key order, so the response has none. The next read waits for it. */
+/** Takes the entries of a list in key order, so the response has none. The next read waits. */
 export type OnPage = (kvs: KeyValue[]) => Promise<void>
 
 /** Answers a valid `Range` from a source that is at the requested revision. */

@@ -67,7 +67,7 @@ export interface Transport extends Output {
   /** The peak memory for encoding a response, as a multiple of its size in protobuf. */
   readonly expansion: number
   encode(response: object): Buffer
-  /** Encodes a part of a large list. The first comes with `head`, the other fields of the response. */
+  /** Encodes a part of a large list. The first comes with `head`, the rest of the response. */
   encodePage(kvs: object[], restBytes: number, head: object | undefined): Buffer
 }
 
