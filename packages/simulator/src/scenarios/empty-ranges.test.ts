@@ -37,7 +37,7 @@ test('scans and counts cross empty and sparse ranges in a few round trips', asyn
   expect(await scan({ limit: 1 })).toMatchObject({ entries: [{ key: keyIn(70) }], more: true })
   expect(await scan({ limit: 1, reverse: true })).toMatchObject({ entries: [{ key: keyIn(129) }], more: true })
   expect(await scan({ limit: 60 })).toMatchObject({ entries: keysIn(70, 60).map((key) => ({ key })), more: false })
-  expect(await settle(router().count(FULL_SCAN, cluster.clock.now() + TIMEOUT_MS))).toBe(60)
+  expect(await settle(router().count(FULL_SCAN, () => cluster.clock.now() + TIMEOUT_MS))).toBe(60)
 })
 
 test('a silent range after the last key of a page does not delay it', async () => {
