@@ -22,6 +22,8 @@ import type { Outbox } from './outbox.js'
 
 /** An idle watch checks its grants this often, and reports its position if the client wants that. */
 const PROGRESS_MS = 5_000
+/** Kubernetes' lists wait for progress, but it asks only every 100 ms. So a watch fills that gap. */
+const FOLLOW_UP = { forMs: 100, pauseMs: 10 }
 /** Keeps the reads of previous values from crowding out other requests. */
 const READERS_MAX = 16
 const READ_MS = 5_000
@@ -88,6 +90,7 @@ export class Watcher {
   #progressAt: Version | undefined
   /** A request came too late for `#progressAt`. All such requests share the next answer. */
   #isProgressWanted = false
+  #askedAtMs = Number.NEGATIVE_INFINITY
   #isClosed = false
 
   constructor(context: StreamContext, plan: WatcherPlan, position: Version) {
@@ -118,7 +121,8 @@ export class Watcher {
   }
 
   /** Reports a position that includes every write acknowledged before this call. */
-  requestProgress(): void {
+  requestProgress(askedAtMs = this.#context.hub.store.clock.now()): void {
+    this.#askedAtMs = askedAtMs
     const watch = this.#watch
     this.#isProgressWanted = true
     if (watch === undefined || this.#progressAt !== undefined) return
@@ -150,7 +154,7 @@ export class Watcher {
       progressMs: PROGRESS_MS,
       stallMs: this.#context.stallMs,
     })
-    if (this.#isProgressWanted) this.requestProgress()
+    if (this.#isProgressWanted) this.requestProgress(this.#askedAtMs)
     this.#pending = eventsOf((await this.#watch.next()) ?? [], startRevision, filters)
   }
 
@@ -249,7 +253,10 @@ export class Watcher {
     // A client would resume from this position, and get events from before its start.
     if (this.position >= startRevision - 1) outbox.send(id, this.position)
     this.#quietSince = Math.max(this.#quietSince, this.position - 1)
-    if (this.#isProgressWanted) this.requestProgress()
+    const askedAtMs = this.#askedAtMs
+    if (this.#isProgressWanted) this.requestProgress(askedAtMs)
+    else if (progressNotify && outbox.isReady && nowMs - askedAtMs < FOLLOW_UP.forMs)
+      hub.store.clock.after(FOLLOW_UP.pauseMs, () => askedAtMs === this.#askedAtMs && this.requestProgress(askedAtMs))
   }
 
   /** Also throws CLOSED, which ends `run` after any wait. */

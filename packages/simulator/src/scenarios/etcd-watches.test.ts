@@ -128,6 +128,22 @@ test('progress passes writes to other keys, and filtered events do not delay it'
   expect(client.of(0n)[0]!.header.revision).toBeGreaterThan(revision)
 })
 
+test('progress keeps coming until Kubernetes may ask again, for the watches that want it', async () => {
+  const etcd = await EtcdWorld.start()
+  const client = new RecordedStream(etcd)
+  for (const progressNotify of [true, false]) await client.create({ key: 'a' }, { progressNotify })
+  await etcd.world.pass(500)
+  await client.synced(0n)
+  for (const machine of etcd.up.slice(1)) {
+    const revision = await etcd.ask((gateway, call) => gateway.revision(call), machine)
+    await etcd.world.until(() => client.of(0n).at(-1)!.header.revision >= revision, 40)
+  }
+  await etcd.world.pass(200)
+  const { length } = client.messages
+  await etcd.world.pass(2_000)
+  expect([client.messages.length, client.of(1n).length]).toEqual([length, 1])
+})
+
 test('a large revision is divided only on request, and nothing comes between its fragments', async () => {
   const etcd = await EtcdWorld.start(LONE)
   for (const key of 'abc') await etcd.put(key, 'x'.repeat(400_000))
