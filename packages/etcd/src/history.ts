@@ -41,6 +41,7 @@ export class History {
   readonly #store: Store
   readonly #node: EtcdNode
   readonly #onBegun: () => void
+  /** This gateway's snapshot. Older revisions may have been collected. */
   #held: Version = 0
   readonly #beginning = new SingleFlight()
   #timer: Timer
@@ -56,11 +57,6 @@ export class History {
 
   get hasBegun(): boolean {
     return this.#held > 0
-  }
-
-  /** This gateway's snapshot. Older revisions may have been collected. */
-  get held(): Version {
-    return this.#held
   }
 
   /** Must resolve before the gateway hands out a revision. */

@@ -1,8 +1,9 @@
-import { type Clock, type Key, keyAfter, promised, type Version } from '@cordillera/base'
+import { type Clock, CordilleraError, hasCode, type Key, keyAfter, promised, type Version } from '@cordillera/base'
 import {
   type CallKeys,
   type CallKind,
   ETCD_SPANS,
+  type Fence,
   type KeySpan,
   type ScanEntry,
   type ScanPage,
@@ -102,14 +103,15 @@ export class Store {
 
   /**
    * Runs a serializable transaction, and repeats it after conflicts until the deadline. `revision`
-   * is that of the commit, or of the snapshot if `act` wrote nothing.
+   * is that of the commit, or of the snapshot if `act` wrote nothing. Missing the fence is a conflict.
    */
   async transact<Result>(
     deadlineMs: number,
-    act: (view: TransactionView) => Promise<Result>,
+    act: (view: TransactionView, limits: { fence?: Fence | undefined }) => Promise<Result>,
   ): Promise<{ result: Result; revision: Version }> {
     const { router, clock } = this
     let revision = 0
+    const limits = {}
     const host: TransactionHost = {
       openSnapshot: async () => {
         const version = await this.open(0, deadlineMs)
@@ -119,14 +121,16 @@ export class Store {
       get: (key, at) => router.getAt(key, at, deadlineMs),
       scan: (plan) => router.scan({ isLastPage: true, ...plan }, deadlineMs),
       commit: async (change) => {
-        revision = await router.transactions.commit(change, deadlineMs)
+        revision = await router.transactions.commit({ ...change, ...limits }, deadlineMs).catch((cause) => {
+          throw hasCode(cause, 'LOCK_LOST') ? new CordilleraError('TRANSACTION_CONFLICT', { cause }) : cause
+        })
         return revision
       },
       backOff: async (tries, sinceMs) => clock.now() < deadlineMs && router.transactions.backOff(tries, sinceMs),
       reserve: (plan) => router.reserver.reserve(plan),
       now: () => clock.now(),
     }
-    const result = await runTransaction(host, 'serializable', act)
+    const result = await runTransaction(host, 'serializable', (view) => act(view, limits))
     return { result, revision }
   }
 }

@@ -1,7 +1,7 @@
-import { ignoreMismatch, type Key, type Version } from '@cordillera/base'
-import { decodeEtcdValue, ETCD_SPAN, type KeySpan, type Mutation, spanContains } from '@cordillera/ranges'
+import { hasCode, ignoreMismatch, type Key, type Version } from '@cordillera/base'
+import { ETCD_SPAN, type Fence, type KeySpan, type Mutation, spanContains } from '@cordillera/ranges'
 import type { Call, CountBytes } from '../call.js'
-import { etcdError, Status, toEtcdError } from '../errors.js'
+import { EtcdError, etcdError, Status, toEtcdError } from '../errors.js'
 import { boundsAt, type History, snapshotFor } from '../history.js'
 import {
   type CompactionRequest,
@@ -26,7 +26,7 @@ import { tryDirectWrite } from './direct-write.js'
 import { KeyCounter } from './key-counter.js'
 import { type HeldSource, type ListResponse, measureList } from './large-list.js'
 import { type RangeSource, readRange } from './read-range.js'
-import { TxnAttempt } from './txn-attempt.js'
+import { TxnAttempt, type TxnAttemptDeps } from './txn-attempt.js'
 
 /**
  * etcd's KV service. Each call takes effect at the revision in its header. After an error that
@@ -103,14 +103,16 @@ export class Kv {
 
   async #txn(request: TxnRequest, call: Call, count: CountBytes, keyCount: number): Promise<Outcome> {
     if (!this.#history.hasBegun) await this.#history.begin(call.deadlineMs)
-    const put = request.compare.length === 0 ? request.success[0]?.requestPut : undefined
-    const lease = put?.lease && (await this.#keepsLease(put, call.deadlineMs)) ? put.lease : 0n
-    const mutations = tryDirectWrite(request, lease)
-    const revision = mutations && (await this.#write(mutations, call).catch(ignoreMismatch))
-    if (revision === undefined) {
-      const onSnapshot = this.#store.router.admission.expectParts(Math.min(keyCount, CONCURRENT_READS))
-      return this.#transact(request, call, count, onSnapshot).finally(onSnapshot)
-    }
+    const mutations = tryDirectWrite(request, 0n)
+    const outcome = mutations && (await this.#tryDirect(request, mutations, call))
+    if (outcome !== undefined) return outcome
+    const onSnapshot = this.#store.router.admission.expectParts(Math.min(keyCount, CONCURRENT_READS))
+    return this.#transact(request, call, count, onSnapshot).finally(onSnapshot)
+  }
+
+  async #tryDirect(request: TxnRequest, mutations: readonly Mutation[], call: Call): Promise<Outcome | undefined> {
+    const revision = await this.#write(mutations, call).catch(ignoreMismatch)
+    if (revision === undefined) return undefined
     const header = { revision }
     const respond = (responses: ResponseOp[]): TxnResponse => ({ header, succeeded: true, responses })
     return request.success.some((op) => op.requestPut!.prevKv)
@@ -130,20 +132,32 @@ export class Kv {
     return { header }
   }
 
-  /** Such a put leaves the index alone, so it need not conflict with other puts of its key. */
-  async #keepsLease({ key, lease }: PutRequest, deadlineMs: number): Promise<boolean> {
-    const [found, granted] = await readEach([storedKey(key), leaseRow(lease)], (row) =>
-      this.#store.get(row, deadlineMs),
-    )
-    return found !== undefined && granted !== undefined && decodeEtcdValue(found.value, found.version).lease === lease
+  /** Plans with the newest values, which saves a timestamp. Returns undefined if it wrote nothing. */
+  async #tryWithoutSnapshot(request: TxnRequest, call: Call, deps: Omit<TxnAttemptDeps, 'view'>) {
+    // No guard can protect a scan. Other refusals may come from reads of different states.
+    const view = { ...deps.sourceAt(0).reader, scan: () => Promise.reject(etcdError('timeout')) }
+    const attempt = new TxnAttempt({ view, ...deps })
+    const writes = await attempt.plan(request).catch((e) => (e instanceof EtcdError ? [] : Promise.reject(e)))
+    if (writes.length === 0) return undefined
+    // Puts that keep their lease leave the index alone, so they need not conflict with other puts.
+    const keepsLease = writes.length === request.success.length && request.compare.length === 0
+    const direct = keepsLease && tryDirectWrite(request, request.success[0]!.requestPut?.lease ?? 0n)
+    if (direct) return this.#tryDirect(request, direct, call)
+    const mutations = await attempt.guard(writes)
+    // Across ranges, a check locks its row. All puts with one lease would take turns.
+    const { steps } = this.#store.router.transactions
+    if (mutations.some(({ kind }) => kind === 'check') && !steps.isLocal(mutations)) return undefined
+    const written = this.#write(mutations, call, attempt.fence)
+    const revision = await written.catch((error) => (hasCode(error, 'LOCK_LOST') ? undefined : ignoreMismatch(error)))
+    return revision === undefined ? undefined : (count: CountBytes) => attempt.respond(revision, count)
   }
 
-  #write(mutations: readonly Mutation[], { login, deadlineMs }: Call): Promise<Version> {
-    for (const { kind, key } of mutations) login?.auditWrite(kind, key)
+  #write(mutations: readonly Mutation[], { login, deadlineMs }: Call, fence?: Fence): Promise<Version> {
+    for (const { kind, key } of mutations) if (spanContains(ETCD_SPAN, key)) login?.auditWrite(kind, key)
     const first = mutations[0]!
     return mutations.length === 1 && first.kind === 'put'
       ? this.#store.write(first.key, first.value, deadlineMs, first.guard)
-      : this.#store.router.transactions.write(mutations, deadlineMs)
+      : this.#store.router.transactions.write(mutations, deadlineMs, undefined, fence)
   }
 
   #readPrevious({ success }: TxnRequest, revision: Version, call: Call, count: CountBytes): Promise<ResponseOp[]> {
@@ -165,13 +179,18 @@ export class Kv {
       attemptBytes += bytes
       count(bytes)
     }
-    const { result, revision } = await this.#store.transact(deadlineMs, async (view) => {
+    // A direct write that has failed suggests a false comparison, which needs a snapshot.
+    const isPromising = request.success.some((op) => !op.requestRange) && !tryDirectWrite(request, 0n)
+    const outcome = isPromising && (await this.#tryWithoutSnapshot(request, call, { login, sourceAt, countBytes }))
+    if (outcome) return outcome
+    const { result, revision } = await this.#store.transact(deadlineMs, async (view, limits) => {
       onSnapshot()
       countBytes(-attemptBytes)
       const attempt = new TxnAttempt({ login, view, sourceAt, countBytes })
       const writes = await attempt.plan(request)
       if (writes.length === 0) return attempt.respond(view.at, countBytes)
       view.writeAll(writes)
+      limits.fence = attempt.fence
       for (const [key, value] of writes) {
         if (spanContains(ETCD_SPAN, key)) login?.auditWrite(value === undefined ? 'delete' : 'put', key)
       }

@@ -4,7 +4,9 @@ import {
   decodeEtcdValue,
   ETCD_SPAN,
   encodeEtcdValue,
+  type Fence,
   type KeySpan,
+  type Mutation,
   type ScanEntry,
   type VersionedValue,
 } from '@cordillera/ranges'
@@ -12,6 +14,7 @@ import { TransactionView, type Written } from '@cordillera/router'
 import type { Caller, CountBytes } from '../call.js'
 import { etcdError } from '../errors.js'
 import { boundsAt, snapshotFor } from '../history.js'
+import { expiryOf, ttlOf } from '../lease/revocation.js'
 import {
   type Compare,
   CompareResult,
@@ -32,6 +35,7 @@ import {
   keyOfAttachedRow,
   leaseRow,
   NO_BYTES,
+  renewedRow,
   spanOf,
   storedKey,
   toKeyValue,
@@ -73,6 +77,8 @@ export interface TxnAttemptDeps extends Caller {
  * commit, with the branch's earlier writes on top.
  */
 export class TxnAttempt {
+  /** The commit must be below this: the first expiry among the leases that get a new key. */
+  fence: Fence | undefined
   readonly #deps: TxnAttemptDeps
   readonly #gets = new Map<Key, Promise<VersionedValue | undefined>>()
   readonly #steps: Step[] = []
@@ -84,9 +90,12 @@ export class TxnAttempt {
     this.#deps = deps
   }
 
-  /** Returns the writes to keys and to the indexes of their leases. No key occurs twice. */
+  /** Returns the writes to keys and to the rows of their leases. Only `lease/ID` may occur twice. */
   async plan(request: TxnRequest): Promise<Write[]> {
-    this.#root = await this.#choose(request)
+    const put = request.success[0]?.requestPut
+    // These reads share a round trip with the comparisons. If one fails, `#planPut` reports it.
+    const early = put?.lease ? this.#readForPut(put).catch(() => {}) : undefined
+    this.#root = await this.#choose(request).finally(() => early)
     const steps = this.#steps
     // No other step writes the key of a put, so only the deletes depend on their order.
     await readEach(
@@ -101,6 +110,15 @@ export class TxnAttempt {
     const isUndone = (step: Step): boolean => step.kind === 'put' && this.#deleted.has(step.writes[0]![0])
     assert(!steps.some(isUndone), 'a valid Txn does not put a key that it deletes')
     return steps.flatMap(({ writes }) => writes)
+  }
+
+  /** For a view without a snapshot: the writes, on condition that no row has changed since its read. */
+  async guard(writes: readonly Write[]): Promise<Mutation[]> {
+    const all = new Map<Key, Mutation>()
+    for (const [key, value] of writes) all.set(key, value ? { kind: 'put', key, value } : { kind: 'delete', key })
+    for (const [key, found] of this.#gets)
+      all.set(key, { kind: 'check', key, ...all.get(key), guard: { ifVersion: (await found)?.version ?? 0 } })
+    return [...all.values()]
   }
 
   /** `revision` is that of the commit, or of the snapshot if there were no writes. Repeatable. */
@@ -169,8 +187,7 @@ export class TxnAttempt {
   async #planPut(step: Step & { kind: 'put' }): Promise<void> {
     const { request, writes } = step
     const key = storedKey(request.key)
-    const rows = request.lease === 0n ? [key] : [key, leaseRow(request.lease)]
-    const [found, granted] = await readEach(rows, (row) => this.#get(row))
+    const [found, granted, renewed] = await this.#readForPut(request)
     if (found === undefined && (request.ignoreValue || request.ignoreLease)) throw etcdError('keyNotFound')
     if (granted === undefined && request.lease !== 0n) throw etcdError('leaseNotFound')
     const old = found === undefined ? ABSENT : toKeyValue(key, found)
@@ -186,6 +203,17 @@ export class TxnAttempt {
     if (lease === 0n) return
     await this.#requireOwnLease(lease)
     writes.push([attachedRow(lease, key), NO_BYTES])
+    // The reaper does not validate the index of an expired lease. See `tryRevoke`.
+    const expiry = expiryOf(renewed?.version ?? 0, ttlOf(renewed))
+    if (this.#deps.view.at >= expiry) writes.push([leaseRow(lease), granted!.value])
+    else if (expiry <= (this.fence?.until ?? expiry)) this.fence = { until: expiry }
+  }
+
+  /** The renewal is not validated, because a later one only moves the expiry further away. */
+  #readForPut({ key, lease }: PutRequest): Promise<(VersionedValue | undefined)[]> {
+    const { reader } = this.#deps.sourceAt(this.#deps.view.at)
+    const rows = lease === 0n ? [storedKey(key)] : [storedKey(key), leaseRow(lease), renewedRow(lease)]
+    return readEach(rows, (row) => this.#get(row, row === rows[2] ? reader : undefined))
   }
 
   /** Revoking needs a grant for every attached key, so a stranger's key would block the owner. */
@@ -224,11 +252,10 @@ export class TxnAttempt {
   }
 
   /** Most transactions name one key several times. */
-  #get(key: Key): Promise<VersionedValue | undefined> {
-    const { view, countBytes } = this.#deps
+  #get(key: Key, reader = this.#deps.view): Promise<VersionedValue | undefined> {
     return getOrAdd(this.#gets, key, () =>
-      view.get(key).then((found) => {
-        countBytes(found?.value.length ?? 0)
+      reader.get(key).then((found) => {
+        this.#deps.countBytes(found?.value.length ?? 0)
         return found
       }),
     )

@@ -146,7 +146,7 @@ describe('another write just before the commit', () => {
 
   test('shows up in the ranges of the branch, without a conflict', async () => {
     etcd.cluster.beforeCommit = () => etcd.put('waiter-1')
-    const { responses } = await etcd.run(put('waiter-2'), get('waiter-..'))
+    const { responses } = await etcd.run(put('waiter-2'), get('waiter-..'), del('x..y'))
     expect(pairs(responses[1]!.responseRange!.kvs)).toEqual(['waiter-1=', 'waiter-2='])
     expect(etcd.cluster.conflicts).toBe(0)
   })

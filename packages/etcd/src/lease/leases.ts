@@ -33,7 +33,7 @@ const ELEMENT_BYTES = 128
 /**
  * The Lease service. Its whole state is in rows, so every gateway gives the same answers.
  *
- * A live lease has two rows with its TTL. Attaching a key reads `lease/ID`, and a renewal rewrites
+ * A live lease has two rows with its TTL. Attaching a key validates `lease/ID`, and a renewal rewrites
  * `renewed/ID`, so the two never conflict.
  */
 export class Leases {
@@ -118,7 +118,7 @@ export class Leases {
           keys.push(clientKey(key))
         })
       }
-      const ttl = Math.max(0, Math.floor(grantedTtl - secondsBetween(row.version, reader.at)))
+      const ttl = Math.max(0, Math.floor(grantedTtl - (reader.at - row.version) / TIMESTAMPS_PER_MS / 1_000))
       return { header, id, ttl, grantedTtl, keys }
     })
   }
@@ -153,11 +153,6 @@ export class Leases {
     if (login?.isWriter === false) login.requireAccess('write', leaseRow(id))
     return this.#history.begin(deadlineMs)
   }
-}
-
-/** By the clock of the timestamp oracle. */
-export function secondsBetween(earlier: Version, later: Version): number {
-  return (later - earlier) / TIMESTAMPS_PER_MS / 1_000
 }
 
 async function forEachKey(reader: Reader, id: bigint, visit: (key: Key) => void): Promise<void> {

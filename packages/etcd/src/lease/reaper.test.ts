@@ -1,4 +1,5 @@
-import { beforeEach, expect, test } from 'vitest'
+import { sleep } from '@cordillera/base'
+import { beforeEach, expect, test, vi } from 'vitest'
 import { leaseRow, renewedRow } from '../rows.js'
 import { Store } from '../store.js'
 import type { MemoryNode } from '../testing/memory-node.js'
@@ -58,6 +59,27 @@ test('a long pause counts as one second at most', async () => {
   await cluster.pass(2_900)
   expect(await etcd.timeToLive(lease)).toEqual({ ttl: 0, grantedTtl: 5, keys: ['a'] })
   await cluster.pass(2_100)
+  expect(await etcd.all()).toEqual([])
+})
+
+test('a lease keeps its pace if a timestamp takes 700 ms, and the watch as long again', async () => {
+  const { router } = cluster.node
+  const open = router.watch
+  vi.spyOn(router, 'watch').mockImplementation((plan) => {
+    const watch = open(plan)
+    const { sync, next } = watch
+    const slowly =
+      <Result>(act: () => Promise<Result>) =>
+      () =>
+        act().finally(() => sleep(cluster.clock, 700))
+    return Object.assign(watch, { sync: () => sleep(cluster.clock, 700).then(sync), next: slowly(next) })
+  })
+  await etcd.close()
+  etcd = new TestGateway(cluster)
+  await etcd.put('a', '', { lease: await etcd.grant(30) })
+  await cluster.pass(29_999)
+  expect(await etcd.all()).toEqual(['a='])
+  await cluster.pass(3_000)
   expect(await etcd.all()).toEqual([])
 })
 

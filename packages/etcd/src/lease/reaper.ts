@@ -1,16 +1,16 @@
-import { CordilleraError, type Key, type Logger, Semaphore, sleep, type Version, waitAtMost } from '@cordillera/base'
+import type { Key, Logger, Timer, Version } from '@cordillera/base'
+import { CordilleraError, every, ignoreCoded, Semaphore, sleep, waitAtMost } from '@cordillera/base'
 import type { ScanEntry } from '@cordillera/ranges'
 import type { Watch } from '@cordillera/router'
 import { EtcdError } from '../errors.js'
 import { leaseOfRow, RENEWED_ROWS } from '../rows.js'
 import { pagesOf, type Store } from '../store.js'
 import { Election } from './election.js'
-import { secondsBetween } from './leases.js'
-import { tryRevoke, ttlOf } from './revocation.js'
+import { expiryOf, tryRevoke, ttlOf } from './revocation.js'
 
 const ROUND_MS = 250
-/** A longer round has met an outage or a pause, in which clients could not renew either. */
-const COUNTED_ROUND_MS_MAX = 1_000
+/** A longer silence of the watch is an outage or a pause, in which clients could not renew either. */
+const SILENCE_MS = 1_000
 /** The gateway that has ended a large lease gets this long to delete its keys undisturbed. */
 const TAKEOVER_SECONDS = 5
 const REVOCATIONS_MAX = 64
@@ -23,7 +23,7 @@ const READ_ALL_MS = 60_000
 interface Countdown {
   readonly renewedAt: Version
   readonly ttl: number
-  /** In counted time. It is set at the end of the round that saw the renewal. */
+  /** In counted time. The first round after the renewal was seen sets it. */
   dueMs: number | undefined
   isRevoking: boolean
 }
@@ -47,6 +47,9 @@ export class Reaper {
   #countdowns = new Map<Key, Countdown>()
   /** Never runs faster than the clock. */
   #countedMs = 0
+  #countedAtMs = 0
+  /** When the watch last advanced, which takes the oracle and the ranges of the leases. */
+  #heardAtMs = Number.NEGATIVE_INFINITY
   #isClosed = false
 
   constructor(store: Store, logger: Logger) {
@@ -87,22 +90,36 @@ export class Reaper {
     const { router, clock } = this.#store
     const watch = router.watch({ prefixes: [RENEWED_ROWS.start], start: '', end: null, values: true })
     this.#watch = watch
+    let rounds: Timer | undefined
+    let [now, isAsking] = [0, false]
+    // A round does not wait for the watch to catch up, so a slow cluster is still heard from often.
+    const round = async (): Promise<void> => {
+      this.#revokeDue(now)
+      if (isAsking) return
+      isAsking = true
+      now = (await watch.sync().catch(ignoreCoded)) ?? now
+      isAsking = false
+    }
     try {
       await watch.started
       await this.#readAll()
-      for (let beganMs = clock.now(); this.isElected; ) {
-        await (this.#countdowns.size === 0 ? this.#readRenewals(watch) : sleep(clock, ROUND_MS))
-        // A round ends only if the oracle and the ranges of the leases answer.
-        const now = await watch.sync()
-        while (watch.version < now) await this.#readRenewals(watch)
-        const endedMs = clock.now()
-        this.#countedMs += Math.min(endedMs - beganMs, COUNTED_ROUND_MS_MAX)
-        beganMs = endedMs
-        this.#revokeDue(now)
+      while (this.isElected) {
+        this.#countTime()
+        this.#heardAtMs = clock.now()
+        if (this.#countdowns.size > 0) rounds ??= every(clock, ROUND_MS, round)
+        else rounds = void rounds?.cancel()
+        await this.#readRenewals(watch)
       }
     } finally {
+      rounds?.cancel()
       watch.close()
     }
+  }
+
+  #countTime(): void {
+    const nowMs = this.#store.clock.now()
+    this.#countedMs += Math.max(0, Math.min(nowMs, this.#heardAtMs + SILENCE_MS) - this.#countedAtMs)
+    this.#countedAtMs = nowMs
   }
 
   /** The `initial` entries of a watch would lack their versions. */
@@ -134,10 +151,11 @@ export class Reaper {
   }
 
   #revokeDue(now: Version): void {
+    this.#countTime()
     for (const [row, countdown] of this.#countdowns) {
       const { renewedAt, ttl, isRevoking } = countdown
       countdown.dueMs ??= this.#countedMs + ttl * 1_000
-      if (isRevoking || this.#countedMs < countdown.dueMs || secondsBetween(renewedAt, now) < ttl) continue
+      if (isRevoking || this.#countedMs < countdown.dueMs || now < expiryOf(renewedAt, ttl)) continue
       countdown.isRevoking = true
       void this.#revocations.run(async () => {
         const { clock, router } = this.#store
@@ -156,12 +174,8 @@ export class Reaper {
   async #revoke(row: Key, seenAt: Version): Promise<void> {
     if (!this.isElected) throw new CordilleraError('CLOSED')
     const deadlineMs = this.#store.clock.now() + REVOKE_MS
-    const revision = await tryRevoke(
-      this.#store,
-      leaseOfRow(row),
-      deadlineMs,
-      async (renewedAt) => renewedAt === seenAt,
-    )
+    const isUnrenewed = async (renewedAt: Version): Promise<boolean> => renewedAt === seenAt
+    const revision = await tryRevoke(this.#store, leaseOfRow(row), deadlineMs, isUnrenewed, 'expired')
     if (revision !== undefined) this.expired++
   }
 

@@ -1,5 +1,5 @@
 import { ignoreMismatch, type Version } from '@cordillera/base'
-import type { Mutation, ScanPage, VersionedValue } from '@cordillera/ranges'
+import { type Mutation, type ScanPage, TIMESTAMPS_PER_MS, type VersionedValue } from '@cordillera/ranges'
 import { etcdError } from '../errors.js'
 import { attachedRows, decodeNumber, encodeNumber, keyOfAttachedRow, leaseRow, renewedRow } from '../rows.js'
 import type { Reader, Store } from '../store.js'
@@ -13,6 +13,11 @@ export function ttlOf(row: Pick<VersionedValue, 'value'> | undefined): number {
   return row === undefined ? 0 : decodeNumber(row.value)
 }
 
+/** The timestamp at which the TTL of a renewal has passed. */
+export function expiryOf(renewedAt: Version, ttl: number): Version {
+  return Math.min(renewedAt + ttl * 1_000 * TIMESTAMPS_PER_MS, Number.MAX_SAFE_INTEGER)
+}
+
 /**
  * Ends a lease and deletes its keys, if `shouldEnd` agrees. That function gets the version of the
  * last renewal and the transaction's snapshot. Resolves to the revision at which all keys are gone,
@@ -20,15 +25,21 @@ export function ttlOf(row: Pick<VersionedValue, 'value'> | undefined): number {
  *
  * A lease with too many keys ends first, so that none is added. Its `renewed/` row stays, with a
  * TTL of 0, until the last key is gone. So the reaper finishes the work if this gateway fails.
+ *
+ * For `expired`, `shouldEnd` may only agree to a renewal whose expiry had passed before this call.
+ * Any later attachment rewrites `lease/ID`. So the commit need not validate the index, which would
+ * take two more writes.
  */
 export async function tryRevoke(
   store: Store,
   id: bigint,
   deadlineMs: number,
   shouldEnd: (renewedAt: Version, at: Version) => Promise<boolean>,
+  reason: 'expired' | 'revoked' = 'revoked',
 ): Promise<Version | undefined> {
   const { result, revision } = await store.transact(deadlineMs, async (view) => {
-    const [row, { entries, more }] = await readLease(view, id, KEYS_MAX)
+    const reader = reason === 'expired' ? store.readerAt(view.at, deadlineMs) : view
+    const [row, { entries, more }] = await readLease(reader, id, KEYS_MAX)
     if (row === undefined || !(await shouldEnd(row.version, view.at))) return 'unchanged'
     if (ttlOf(row) === 0) return 'has-keys'
     view.write(renewedRow(id), more ? encodeNumber(0) : undefined)

@@ -66,6 +66,7 @@ export class MemoryNode {
       transactions: {
         write: (mutations: readonly Mutation[]) => this.#ifUp(() => this.#apply(mutations)),
         commit: (change: TransactionChange) => this.#commit(change),
+        steps: { isLocal: () => false },
         backOff: async () => true,
       },
       watch: (plan: WatchPlan) => this.#watch(plan),

@@ -1,5 +1,6 @@
-import { CordilleraError, keyFromBytes, sleep } from '@cordillera/base'
+import { CordilleraError, Deferred, keyFromBytes, sleep } from '@cordillera/base'
 import { ETCD_META_SPAN } from '@cordillera/ranges'
+import type { Router } from '@cordillera/router'
 import { expect, test, vi } from 'vitest'
 import type { Step } from '../checkers/etcd-model.js'
 import { ALL, EtcdWorld, loginWith, RecordedStream } from '../testing/etcd-world.js'
@@ -24,6 +25,22 @@ function untilExpired(etcd: EtcdWorld, timeoutMs: number): Promise<void> {
     () => etcd.up.some((machine) => etcd.gateways.of(machine).streamStats.leasesExpired > 0),
     timeoutMs,
   )
+}
+
+type Method = 'write' | 'commit'
+
+/** Attaches `b`. With a delete of a range, that takes a snapshot and a `commit`. */
+function txnFor(method: Method) {
+  const scan: Step[] = method === 'commit' ? [{ kind: 'delete', key: 'x', end: 'y', prevKv: false }] : []
+  return { compare: [], success: [attach('b'), ...scan], failure: [] }
+}
+
+/** Delays the next call of the method until `act` has run. */
+function runBefore(transactions: Router['transactions'], method: Method, act: () => Promise<unknown>): void {
+  vi.spyOn(transactions, method).mockImplementationOnce(async (...args: unknown[]) => {
+    await act()
+    return Reflect.apply(transactions[method], transactions, args)
+  })
 }
 
 async function countRows({ world }: EtcdWorld): Promise<number> {
@@ -144,6 +161,46 @@ test('with round trips of 500 ms, a new reaper ends a lease, and history expires
   await expectHistoryToExpire(etcd)
 })
 
+test('an expired lease and its key end with one write', async () => {
+  const etcd = await withLease(3)
+  const steps = vi.spyOn(etcd.reaper!.node!.router.transactions.steps, 'send')
+  await untilExpired(etcd, 5_000)
+  expect(steps.mock.calls.map(([, { step }]) => step)).toEqual(['group'])
+})
+
+test.for([
+  ['before', 'write'],
+  ['before', 'commit'],
+  ['after', 'commit'],
+] as const)('an expiry deletes a last key that was planned %s it, for a %s', async ([when, method]) => {
+  const etcd = await withLease(4)
+  const other = etcd.up.find((machine) => machine !== etcd.reaper)!
+  const [reaping, attaching] = [etcd.reaper!.node!.router.transactions, other.node!.router.transactions]
+  const hasRead = new Deferred<void>()
+  const put = () => etcd.gateways.call(other, 20_000, (gateway, call) => sendTxn(gateway, txnFor(method), call))
+  runBefore(attaching, method, () => hasRead.promise)
+  const early = when === 'before' ? put() : undefined
+  let answer: unknown
+  runBefore(reaping, 'commit', async () => {
+    hasRead.resolve()
+    answer = await (early ?? put())
+  })
+  await untilExpired(etcd, 10_000)
+  expect(answer).toMatchObject({ succeeded: true })
+  expect(await etcd.keys()).toEqual([])
+})
+
+test('taking and releasing a lock needs no snapshot, and one round of reads each', async () => {
+  const etcd = await withLease(60, 1)
+  const { router, snapshots } = etcd.world.node
+  const opened = vi.spyOn(snapshots, 'openShared')
+  const { readRequests } = router.stats
+  const compare = [{ key: 'b', modRevision: 0 }]
+  await etcd.ask((gateway, call) => sendTxn(gateway, { compare, success: [attach('b')], failure: [] }, call))
+  await etcd.delete({ key: 'b' })
+  expect([opened.mock.calls.length, router.stats.readRequests - readRequests]).toEqual([0, 2])
+})
+
 test('history expires although each of its reads takes three seconds', async () => {
   const etcd = await withLease(600)
   const { world } = etcd
@@ -173,15 +230,13 @@ test('a renewal that the reaper has not seen yet saves the lease', async () => {
   await untilExpired(etcd, 5_000)
 })
 
-test('a transaction attaches no key to a lease that ends just before the commit', async () => {
+test.for(['write', 'commit'] as const)('no key joins a lease that ends just before the %s', async (method) => {
   const etcd = await withLease(60, 1)
   const machine = etcd.up[0]!
-  const { transactions } = machine.node!.router
-  vi.spyOn(transactions, 'commit').mockImplementationOnce(async (...attachment) => {
-    await etcd.gateways.call(machine, 5_000, ({ leases }, call) => leases.revoke(LEASE, call))
-    return transactions.commit(...attachment)
-  })
-  await expect(etcd.run(attach('b'), attach('c'))).rejects.toThrow('lease not found')
+  runBefore(machine.node!.router.transactions, method, () =>
+    etcd.gateways.call(machine, 5_000, ({ leases }, call) => leases.revoke(LEASE, call)),
+  )
+  await expect(etcd.run(...txnFor(method).success)).rejects.toThrow('lease not found')
   expect(await etcd.keys()).toEqual([])
 })
 
