@@ -11,8 +11,6 @@ import type { KeyRange, KeyValue } from './messages.js'
 
 /** Where this package stores what. The README has the table. Every `Key` here has its prefix. */
 
-export const NO_BYTES: Uint8Array = new Uint8Array(0)
-
 export function storedKey(key: Uint8Array): Key {
   return ETCD_SPAN.start + keyFromBytes(key)
 }

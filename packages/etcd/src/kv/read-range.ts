@@ -1,9 +1,9 @@
 import { Buffer } from 'node:buffer'
-import { keyAfter } from '@cordillera/base'
+import { keyAfter, NO_BYTES } from '@cordillera/base'
 import type { KeySpan, ScanEntry } from '@cordillera/ranges'
 import type { CountBytes } from '../call.js'
 import { type KeyValue, type RangeRequest, type RangeResponse, SortOrder, SortTarget } from '../messages.js'
-import { NO_BYTES, spanOf, toKeyValue } from '../rows.js'
+import { spanOf, toKeyValue } from '../rows.js'
 import { pagesOf, type Reader } from '../store.js'
 import { bytesOf } from './call-memory.js'
 

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { assert, getOrAdd, hasCode, type Key, keyAfter, type Version } from '@cordillera/base'
+import { assert, getOrAdd, hasCode, type Key, keyAfter, NO_BYTES, type Version } from '@cordillera/base'
 import {
   decodeEtcdValue,
   ETCD_SPAN,
@@ -34,7 +34,6 @@ import {
   attachedRows,
   keyOfAttachedRow,
   leaseRow,
-  NO_BYTES,
   renewedRow,
   spanOf,
   storedKey,

@@ -1,8 +1,8 @@
-import type { Key, Version } from '@cordillera/base'
+import { type Key, NO_BYTES, type Version } from '@cordillera/base'
 import type { WatchItem } from '@cordillera/router'
 import type { CountBytes } from '../call.js'
 import { type Event, EventType, type KeyValue, WatchFilter } from '../messages.js'
-import { clientKey, NO_BYTES, storedKey, toKeyValue } from '../rows.js'
+import { clientKey, storedKey, toKeyValue } from '../rows.js'
 import type { Reader } from '../store.js'
 
 /** The usual size of a message. Most clients refuse more than 4 MiB. */
