@@ -250,6 +250,20 @@ it('a call may wait for its turn while others on its connection move bytes', asy
   expect((await buffer(body)).length).toBeGreaterThan(MIB)
 })
 
+it('an unread list ends after ten minutes, even if its connection moves other bytes', async () => {
+  const { clock, call, unary, sockets } = await serve('gRPC')
+  const { state, response } = largeList(3)
+  unary.mockResolvedValueOnce(response)
+  const { body } = await call('unary', {})
+  for (let i = 0; i < 40; i++) {
+    expect(state.isDone).toBe(false)
+    clock.advance(15_000)
+    await buffer((await call('unary', { limit: 1 })).body)
+  }
+  expect([state.isDone, sockets()[0]!.destroyed]).toEqual([true, false])
+  expect((await once(body.resume(), 'trailers'))[0]['grpc-status']).toBe('4')
+})
+
 it('a reset without an error code frees an unread answer', async () => {
   const { budget, begin, bytesOf } = await serve('gRPC')
   const { stream, response } = begin('stream')

@@ -23,6 +23,8 @@ export const REQUEST_BYTES_MAX = 4 << 20
 /** For a call without a deadline, as in etcd. */
 export const CALL_TIMEOUT_MS = 7_000
 const CALL_TIMEOUT_MS_MAX = 60_000
+/** An unread list keeps old revisions, and other calls can keep its connection alive for ever. */
+const PAGE_UNREAD_MS_MAX = 600_000
 /** Estimates of the memory that a call and a queued message take, besides their bytes. */
 const CALL_BYTES = 8 * 1024
 const MESSAGE_BYTES = 1024
@@ -239,10 +241,14 @@ export class Exchange implements Call {
   async #sendPage(kvs: object[], restBytes: number, response: object): Promise<void> {
     if (this.isEnded) throw etcdError('timeout')
     const page = this.#transport.encodePage(kvs, restBytes, this.#onPageSent ? undefined : response)
+    const timer = this.#deps.clock.after(PAGE_UNREAD_MS_MAX, () =>
+      this.end(new EtcdError(Status.DEADLINE_EXCEEDED, 'cordillera: the client stopped reading the list')),
+    )
     await new Promise<void>((resolve) => {
       this.#onPageSent = resolve
       this.#sender.send(page, resolve)
     })
+    timer.cancel()
     // An unsent page must stay charged until the transport closes.
     if (this.isEnded) throw etcdError('timeout')
   }
