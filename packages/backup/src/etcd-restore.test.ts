@@ -61,6 +61,13 @@ it('writes no key that is unchanged', async () => {
   expect(await rig.restore(rig.source, { existing: 'replace' })).toMatchObject({ written: 0, deleted: 0 })
 })
 
+it('rewrites the lease of a key in the same batch, so that a running reaper meets a conflict', async () => {
+  const { rig, target } = await backedUp()
+  await rig.restore(target, {})
+  const batches = target.items.map(({ events }) => events.map(({ key }) => key))
+  expect(batches.find((keys) => keys.includes(`${ETCD_SPAN.start}a`))).toContain(leaseRow(1n))
+})
+
 it.each(['lives', 'has ended', 'ends meanwhile'])('restores a prefix whose lease %s', async (fate) => {
   const { rig, at, target } = await backedUp()
   if (fate !== 'has ended') target.set(lease(1n))

@@ -6,7 +6,7 @@
  * - The index of a lease changes in the same batch as its keys, so it is never stale.
  * - The history is the target's own. It ends with a compaction, so that clients list again.
  */
-import { type Key, keyAfter, NO_BYTES, needsNewSnapshot, type Version } from '@cordillera/base'
+import { type Key, keyAfter, NO_BYTES, needsNewSnapshot } from '@cordillera/base'
 import type { WriteOperation } from '@cordillera/database'
 import { attachedRow, COMPACTED_ROW, encodeNumber, LEASE_ROWS, leaseRow } from '@cordillera/etcd'
 import {
@@ -42,28 +42,29 @@ export async function compactEtcd(job: Job, store: Store): Promise<void> {
 
 /** The leases of one batch of rows, as the target has them. */
 export class TargetLeases {
-  /** The version of each lease's row, or 0 if it is absent. */
-  readonly #versions = new Map<bigint, Version>()
+  /** The row of each lease, or undefined if it is absent. */
+  readonly #rows = new Map<bigint, Row | undefined>()
   /** The leases of the entries that the batch may replace. */
   readonly #replaced = new Map<Key, bigint>()
 
   /** A pair is a row of the backup, and the target's entry with the same key. */
   constructor(pairs: Iterable<readonly [Row | undefined, Row | undefined]>) {
     for (const [row, stored] of pairs) {
-      if (leaseOf(row) !== 0n) this.#versions.set(leaseOf(row), 0)
+      if (leaseOf(row) !== 0n) this.#rows.set(leaseOf(row), undefined)
       if (leaseOf(stored) !== 0n) this.#replaced.set(stored!.key, leaseOf(stored))
     }
   }
 
   async read(job: Job, store: Store): Promise<void> {
-    await job.inLanes(LOOK_UPS_AT_ONCE, [...this.#versions.keys()], async (id) => {
+    await job.inLanes(LOOK_UPS_AT_ONCE, [...this.#rows.keys()], async (id) => {
       const span = { start: leaseRow(id), end: keyAfter(leaseRow(id)) }
-      for await (const [row] of scanSpan(job, store, span, { values: false })) this.#versions.set(id, row!.version)
+      for await (const [row] of scanSpan(job, store, span, { values: true })) this.#rows.set(id, row)
     })
   }
 
   hasEnded(entry: Pick<Row, 'key' | 'value'>): boolean {
-    return this.#versions.get(leaseOf(entry)) === 0
+    const id = leaseOf(entry)
+    return this.#rows.has(id) && this.#rows.get(id) === undefined
   }
 
   /** Adds the changes of the index, and the condition that the leases still exist. */
@@ -75,8 +76,9 @@ export class TargetLeases {
       if (before !== 0n && before !== after) all.push({ key: attachedRow(before, key), value: undefined })
       if (after !== 0n) all.push({ key: attachedRow(after, key), value: NO_BYTES })
     }
-    for (const [id, ifVersion] of this.#versions)
-      all.push({ key: leaseRow(id), value: undefined, isCheck: true, ifVersion })
+    // A check would not conflict with the reaper, which could then leave the new keys behind.
+    for (const [id, row] of this.#rows)
+      all.push({ key: leaseRow(id), value: row?.value, ifVersion: row?.version ?? 0, ...(!row && { isCheck: true }) })
     return all
   }
 }
