@@ -34,6 +34,31 @@ test('a stream and a node refuse watches beyond their limits', async () => {
   expect(budget.bytes).toBe(0)
 })
 
+test('watches that are due together save their bookmarks a few at a time', async () => {
+  const watch = () => {
+    const answers = [Promise.resolve([])]
+    return { version: 60_000_000, next: () => answers.pop() ?? new Promise(() => {}), close() {} }
+  }
+  const writes: (() => void)[] = []
+  const write = () => new Promise<void>((resolve) => writes.push(resolve))
+  const hub = new WatchHub(
+    { clock: new ManualClock(), router: { watch }, write } as unknown as Store,
+    { begin() {}, bounds: () => ({ first: 1, compacted: 0, now: 2 }) } as unknown as History,
+    etcdBudgetOf(new Budget(new ManualClock(), 512 << 20)),
+  )
+  const flags = { progressNotify: false, prevKv: false, fragment: false }
+  const createRequest = { key: NO_BYTES, rangeEnd: NO_BYTES, startRevision: 0, filters: [], watchId: 0n, ...flags }
+  const stream = new WatchStream(hub, { send: () => true, fail() {} }, { login: undefined }, false)
+  for (let i = 0; i < 100; i++) await stream.receive({ createRequest })
+  const finishWrites = async (): Promise<number> => {
+    await new Promise(setImmediate)
+    return writes.splice(0).map((finish) => finish()).length
+  }
+  expect([await finishWrites(), await finishWrites()]).toEqual([16, 16])
+  stream.close()
+  expect(await finishWrites()).toBe(0)
+})
+
 test('large previous values end a message early, and one revision cannot read them all', async () => {
   const value = encodeEtcdValue({ createRevision: 0, writeCount: 1, lease: 0n, value: new Uint8Array(600_000) })
   let reads = 0

@@ -30,10 +30,13 @@ const READ_MS = 5_000
 const RETRY_MS = 200
 /** A watch saves a bookmark after `quietMs` without an event. With many watches, it waits longer. */
 const BOOKMARK = { quietMs: 5_000, quietMsPerWatch: 10, ttlMs: 3_600_000 }
+/** Watches that began together become due together. Their writes must not crowd out the clients'. */
+const BOOKMARK_WRITERS_MAX = 16
 
 /** The state that all watches of a node share. */
 export class WatchHub {
   readonly readers = new Semaphore(READERS_MAX)
+  readonly bookmarkWriters = new Semaphore(BOOKMARK_WRITERS_MAX)
   watches = 0
   eventsSent = 0
 
@@ -85,6 +88,7 @@ export class Watcher {
   #sentAtMs: number
   /** No event lies between this and `position`. The client resumes after it, or one later. */
   #quietSince: Version
+  /** Infinite while a bookmark waits for its turn. */
   #bookmarked: Version = 0
   /** The position that answers a progress request. Infinite until it is known. */
   #progressAt: Version | undefined
@@ -160,13 +164,17 @@ export class Watcher {
 
   /** Lets the client resume without older history (decision 0005). A failed write does no harm. */
   #saveBookmark(): void {
-    const { store, watches } = this.#context.hub
+    const { store, watches, bookmarkWriters } = this.#context.hub
     const quietMs = (this.position - Math.max(this.#quietSince, this.#bookmarked)) / TIMESTAMPS_PER_MS
     if (quietMs < Math.max(BOOKMARK.quietMs, watches * BOOKMARK.quietMsPerWatch)) return
-    this.#bookmarked = this.position
-    const row = bookmarkRow(this.span, this.#plan.filters, this.#quietSince)
-    const guard = { ttlMs: BOOKMARK.ttlMs }
-    store.write(row, encodeNumber(this.position), store.clock.now() + READ_MS, guard).catch(ignoreCoded)
+    this.#bookmarked = Number.POSITIVE_INFINITY
+    void bookmarkWriters.run(async () => {
+      if (this.#isClosed) return
+      this.#bookmarked = this.position
+      const row = bookmarkRow(this.span, this.#plan.filters, this.#quietSince)
+      const guard = { ttlMs: BOOKMARK.ttlMs }
+      await store.write(row, encodeNumber(this.position), store.clock.now() + READ_MS, guard).catch(ignoreCoded)
+    })
   }
 
   /** A bookmark with an older start could hide that a restore has undone the client's revision. */
