@@ -145,8 +145,9 @@ describe('another write just before the commit', () => {
   })
 
   test('shows up in the ranges of the branch, without a conflict', async () => {
+    const lease = await etcd.grant(60)
     etcd.cluster.beforeCommit = () => etcd.put('waiter-1')
-    const { responses } = await etcd.run(put('waiter-2'), get('waiter-..'), del('x..y'))
+    const { responses } = await etcd.run(put('waiter-2', '', { lease }), get('waiter-..'))
     expect(pairs(responses[1]!.responseRange!.kvs)).toEqual(['waiter-1=', 'waiter-2='])
     expect(etcd.cluster.conflicts).toBe(0)
   })

@@ -53,6 +53,23 @@ test('a renewal just before the revocation commits saves the lease', async () =>
   expect(cluster.conflicts).toBe(1)
 })
 
+test.each([true, false])('no key outlives a lease that it joins during the expiry; one range: %s', async (isOne) => {
+  cluster.isOneRange = isOne
+  await cluster.pass(4_000)
+  // The put reads before the expiry. It commits between the reaper's reads and the reaper's commit.
+  cluster.beforeCommit = () =>
+    new Promise<void>((resumePut) => {
+      cluster.beforeCommit = () => {
+        resumePut()
+        return late
+      }
+    })
+  const late: Promise<number> = etcd.put('late', '', { lease })
+  await cluster.pass(3_000)
+  await late
+  expect(await etcd.all()).toEqual([])
+})
+
 test('a long pause counts as one second at most', async () => {
   await cluster.pass(1_000)
   cluster.clock.stall(60_000)

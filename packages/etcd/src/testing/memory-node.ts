@@ -1,5 +1,6 @@
 import { CordilleraError, type Key, ManualClock, NO_BYTES, SeededRandom, type Version } from '@cordillera/base'
 import {
+  type Fence,
   inheritHeader,
   type KeySpan,
   keepsLease,
@@ -31,6 +32,8 @@ export class MemoryNode {
   readonly held: Version[] = []
   /** While true, reads, writes and snapshots fail with UNAVAILABLE. */
   isDown = false
+  /** If true, more transactions commit without a snapshot. */
+  isOneRange = true
   /** A watch from an older version fails with COMPACTED. */
   changesFrom: Version = 0
   conflicts = 0
@@ -64,9 +67,10 @@ export class MemoryNode {
       delete: (key: Key, _: number, done: Done, guard: WriteGuard = {}) =>
         this.#answer(done, () => this.#apply([{ kind: 'delete', key, guard }])),
       transactions: {
-        write: (mutations: readonly Mutation[]) => this.#ifUp(() => this.#apply(mutations)),
+        write: (mutations: readonly Mutation[], _: number, __: unknown, fence?: Fence) =>
+          this.#commit({ at: Number.POSITIVE_INFINITY, reads: [], mutations, fence }),
         commit: (change: TransactionChange) => this.#commit(change),
-        steps: { isLocal: () => false },
+        steps: { isLocal: () => this.isOneRange },
         backOff: async () => true,
       },
       watch: (plan: WatchPlan) => this.#watch(plan),
@@ -124,13 +128,14 @@ export class MemoryNode {
     return { at: plan.at, entries: all.slice(0, plan.limit), more: all.length > plan.limit }
   }
 
-  async #commit({ at, reads, mutations }: TransactionChange): Promise<Version> {
+  async #commit({ at, reads, mutations, fence }: TransactionChange): Promise<Version> {
     const { beforeCommit } = this
     this.beforeCommit = undefined
     await beforeCommit?.()
     const isUsed = ({ key }: WatchEvent): boolean =>
       reads.some((span) => spanContains(span, key)) || mutations.some((mutation) => mutation.key === key)
     return this.#ifUp(() => {
+      if (fence !== undefined && this.now() >= fence.until) throw new CordilleraError('LOCK_LOST')
       if (!this.log.some(({ version, events }) => version > at && events.some(isUsed))) return this.#apply(mutations)
       this.conflicts++
       throw new CordilleraError('TRANSACTION_CONFLICT')
