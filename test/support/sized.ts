@@ -1,5 +1,5 @@
 /** True in `npm run nightly -- full-size`. */
-export const IS_FULL_SIZE = process.env.CORDILLERA_FULL_SIZE !== undefined
+export const IS_FULL_SIZE = process.env.TEST_FULL_SIZE !== undefined
 
 /** Chooses how often a test repeats its steps. The small size must still reach every step. */
 export function sized<T>(small: T, full: T): T {

@@ -15,6 +15,6 @@ for (let round = 1; process.connected; round++) {
   if (found.some((one) => one !== value)) throw new Error(`round ${round} read ${found}`)
   if (process.connected) process.send?.(round)
   // Without a pause, the clients take all CPU time from the nodes that are restarting.
-  if (process.env.CORDILLERA_FULL_SIZE === undefined) await pause(100)
+  if (process.env.TEST_FULL_SIZE === undefined) await pause(100)
 }
 await db.close()
