@@ -194,7 +194,10 @@ export function placementWorkloads({ cluster, random }) {
       const { ranges } = await cluster.admin(gateway, `ranges?keyspace=${any(keyspaces)}`)
       const { range, action, query = '', body } = await choose(ranges, gateway)
       if (range === undefined) throw codedError('NOT_NOW', 'no range fits')
-      const { operator } = await cluster.admin(gateway, `ranges/${range.rangeId}/${action}?${WAIT}${query}`, body)
+      let { operator } = await cluster.admin(gateway, `ranges/${range.rangeId}/${action}?${WAIT}${query}`, body)
+      // A merge first moves replicas together, so it can outlast one wait.
+      while (operator.state === 'running')
+        operator = (await cluster.admin(gateway, `operators/${operator.operatorId}?${WAIT}`)).operator
       if (operator.state !== 'done') throw codedError('OUTCOME_UNKNOWN', `${action} is ${operator.state}`)
     },
   })
