@@ -21,6 +21,15 @@ export const etcdKvMutants = [
     test: SCENARIOS,
   },
   {
+    name: 'etcd-lease-of-a-lock-unchecked',
+    row: 'rule: a delete without a read requires that the key still has the guessed lease',
+    file: 'packages/etcd/src/kv/kv.ts',
+    find: 'key: row, guard: { ifPresent: true }',
+    put: 'key: row',
+    test: 'packages/simulator/src/scenarios/etcd-leases',
+    title: 'moved to another lease',
+  },
+  {
     name: 'etcd-nested-txn-unchecked',
     row: 'rule: a Txn needs the grants for all its branches',
     file: 'packages/etcd/src/kv/check-request.ts',

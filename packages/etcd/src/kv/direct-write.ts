@@ -39,6 +39,14 @@ export function tryDirectWrite({ compare, success }: TxnRequest, lease: bigint):
   return mutations
 }
 
+/** True if the only write creates the compared key with a lease, as in etcd's `Mutex`. */
+export function takesLock({ compare, success, failure }: TxnRequest): boolean {
+  const put = success[0]?.requestPut
+  if (!put?.lease || compare.length !== 1 || tryExactVersion(compare[0]!) !== 0) return false
+  const onlyReads = [...success.slice(1), ...failure].every((op) => op.requestRange)
+  return onlyReads && storedKey(put.key) === storedKey(compare[0]!.key)
+}
+
 /** 0 means that the key must be absent. */
 function tryExactVersion(compare: Compare): Version | undefined {
   const { target, modRevision = 0, createRevision = 0, version = 0 } = compare

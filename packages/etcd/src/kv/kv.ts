@@ -18,15 +18,15 @@ import {
   type TxnRequest,
   type TxnResponse,
 } from '../messages.js'
-import { leaseRow, spanOf, storedKey, toKeyValue } from '../rows.js'
+import { attachedRow, leaseRow, spanOf, storedKey, toKeyValue } from '../rows.js'
 import type { Store } from '../store.js'
 import { bytesOf, CONCURRENT_READS, readEach } from './call-memory.js'
 import { checkRange, checkTxn } from './check-request.js'
-import { tryDirectWrite } from './direct-write.js'
+import { takesLock, tryDirectWrite } from './direct-write.js'
 import { KeyCounter } from './key-counter.js'
 import { type HeldSource, type ListResponse, measureList } from './large-list.js'
 import { type RangeSource, readRange } from './read-range.js'
-import { TxnAttempt, type TxnAttemptDeps } from './txn-attempt.js'
+import { type Gets, TxnAttempt, type TxnAttemptDeps } from './txn-attempt.js'
 
 /**
  * etcd's KV service. Each call takes effect at the revision in its header. After an error that
@@ -36,6 +36,8 @@ export class Kv {
   readonly #store: Store
   readonly #history: History
   readonly #counter: KeyCounter
+  /** The locks that were taken through this gateway. They are guesses, which each commit checks. */
+  readonly #locks = new Map<Key, { lease: bigint; gets: Gets; readAtMs: number }>()
 
   constructor(store: Store, history: History) {
     this.#store = store
@@ -104,7 +106,7 @@ export class Kv {
   async #txn(request: TxnRequest, call: Call, count: CountBytes, keyCount: number): Promise<Outcome> {
     if (!this.#history.hasBegun) await this.#history.begin(call.deadlineMs)
     const mutations = tryDirectWrite(request, 0n)
-    const outcome = mutations && (await this.#tryDirect(request, mutations, call))
+    const outcome = await (mutations ? this.#tryDirect(request, mutations, call) : this.#tryUnlock(request, call))
     if (outcome !== undefined) return outcome
     const onSnapshot = this.#store.router.admission.expectParts(Math.min(keyCount, CONCURRENT_READS))
     return this.#transact(request, call, count, onSnapshot).finally(onSnapshot)
@@ -118,6 +120,20 @@ export class Kv {
     return request.success.some((op) => op.requestPut!.prevKv)
       ? (count) => this.#readPrevious(request, revision, call, count).then(respond)
       : respond(Array<ResponseOp>(request.success.length).fill({ responsePut: { header } }))
+  }
+
+  /** Deletes a known lock without a read. Its row in the index proves that it still has the lease. */
+  async #tryUnlock({ compare, success }: TxnRequest, call: Call): Promise<Outcome | undefined> {
+    const request = compare.length === 0 && success.length === 1 && success[0]!.requestDeleteRange
+    if (!request || request.prevKv || request.rangeEnd.length > 0) return undefined
+    const key = storedKey(request.key)
+    const lock = this.#locks.get(key)
+    if (lock === undefined) return undefined
+    const deleteRow = (row: Key): Mutation => ({ kind: 'delete', key: row, guard: { ifPresent: true } })
+    const revision = await this.#write([key, attachedRow(lock.lease, key)].map(deleteRow), call).catch(ignoreMismatch)
+    if (revision === undefined) return void this.#locks.delete(key)
+    const header = { revision }
+    return { header, succeeded: true, responses: [{ responseDeleteRange: { header, deleted: 1, prevKvs: [] } }] }
   }
 
   /**
@@ -136,7 +152,9 @@ export class Kv {
   async #tryWithoutSnapshot(request: TxnRequest, call: Call, deps: Omit<TxnAttemptDeps, 'view'>) {
     // No guard can protect a scan. Other refusals may come from reads of different states.
     const view = { ...deps.sourceAt(0).reader, scan: () => Promise.reject(etcdError('timeout')) }
-    const attempt = new TxnAttempt({ view, ...deps })
+    const put = takesLock(request) ? request.success[0]!.requestPut : undefined
+    const lock = put && this.#takeGuess(put)
+    const attempt = new TxnAttempt({ view, ...deps }, lock?.gets)
     const writes = await attempt.plan(request).catch((e) => (e instanceof EtcdError ? [] : Promise.reject(e)))
     if (writes.length === 0) return undefined
     // Puts that keep their lease leave the index alone, so they need not conflict with other puts.
@@ -149,7 +167,16 @@ export class Kv {
     if (mutations.some(({ kind }) => kind === 'check') && !steps.isLocal(mutations)) return undefined
     const written = this.#write(mutations, call, attempt.fence)
     const revision = await written.catch((error) => (hasCode(error, 'LOCK_LOST') ? undefined : ignoreMismatch(error)))
+    if (lock && revision !== undefined) this.#locks.set(storedKey(put.key), lock)
     return revision === undefined ? undefined : (count: CountBytes) => attempt.respond(revision, count)
+  }
+
+  /** Only a commit puts the guess back, so a wrong one fails once. */
+  #takeGuess({ key, lease }: PutRequest) {
+    const [last, nowMs] = [this.#locks.get(storedKey(key)), this.#store.clock.now()]
+    if (!this.#locks.delete(storedKey(key)) && this.#locks.size >= LOCKS.max) this.#locks.clear()
+    const isFresh = last?.lease === lease && nowMs - last.readAtMs < LOCKS.freshMs
+    return isFresh ? last : { lease, gets: new Map(), readAtMs: nowMs }
   }
 
   #write(mutations: readonly Mutation[], { login, deadlineMs }: Call, fence?: Fence): Promise<Version> {
@@ -209,6 +236,8 @@ export class Kv {
   }
 }
 
+/** After `freshMs`, the rows of a lock are read again, because its lease may have been renewed. */
+const LOCKS = { max: 1_024, freshMs: 1_000 }
 const TOO_LARGE = new Error('the list is too large to hold')
 
 /** A function reads the response of a committed write. It waits for memory outside the admission. */

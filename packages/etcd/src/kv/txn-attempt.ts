@@ -59,6 +59,9 @@ interface Branch {
   readonly children: readonly (Step | Branch)[]
 }
 
+/** The rows that an attempt has read. It may begin with guesses, because `guard` checks them all. */
+export type Gets = Map<Key, Promise<VersionedValue | undefined>>
+
 export interface TxnAttemptDeps extends Caller {
   /** Reads the transaction's snapshot. The commit fails if any of these reads has changed. */
   readonly view: Reader
@@ -79,14 +82,15 @@ export class TxnAttempt {
   /** The commit must be below this: the first expiry among the leases that get a new key. */
   fence: Fence | undefined
   readonly #deps: TxnAttemptDeps
-  readonly #gets = new Map<Key, Promise<VersionedValue | undefined>>()
+  readonly #gets: Gets
   readonly #steps: Step[] = []
   readonly #deleted = new Set<Key>()
   readonly #checkedLeases = new Set<bigint>()
   #root!: Branch
 
-  constructor(deps: TxnAttemptDeps) {
+  constructor(deps: TxnAttemptDeps, gets: Gets = new Map()) {
     this.#deps = deps
+    this.#gets = gets
   }
 
   /** Returns the writes to keys and to the rows of their leases. Only `lease/ID` may occur twice. */

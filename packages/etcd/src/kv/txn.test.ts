@@ -163,3 +163,50 @@ test('a failure after the commit does not claim that nothing was written', async
   expect(await refusalOf(() => etcd.kv.put(requestPut, call))).toBe('etcdserver: request timed out')
   expect(await etcd.all()).toEqual(['a=new'])
 })
+
+describe('a lock that the gateway remembers', () => {
+  const lock = (lease = 7n, gateway = etcd) =>
+    gateway.kv.txn(txn([compare('l', 'createRevision', '=', 0)], [put('l', '', { lease }), get('l..')]), etcd.call())
+  const unlock = (prevKv = false) => etcd.kv.deleteRange(del('l', { prevKv }).requestDeleteRange, etcd.call())
+
+  beforeEach(async () => {
+    await etcd.grant(60, 7n)
+    await lock()
+    await unlock()
+  })
+
+  test('is taken and released with the usual answers', async () => {
+    const { header, responses } = await lock()
+    expect(responses[1]!.responseRange!.kvs).toMatchObject([{ createRevision: header.revision, version: 1, lease: 7n }])
+    expect(await etcd.timeToLive(7n)).toMatchObject({ keys: ['l'] })
+    expect(await unlock()).toMatchObject({ deleted: 1 })
+    expect(await etcd.timeToLive(7n)).toMatchObject({ keys: [] })
+    await lock()
+    expect(pairs((await unlock(true)).prevKvs)).toEqual(['l='])
+  })
+
+  test('is not deleted twice', async () => {
+    const { length } = etcd.cluster.log
+    expect(await unlock()).toMatchObject({ deleted: 0 })
+    expect(etcd.cluster.log).toHaveLength(length)
+  })
+
+  test('cannot be taken while it is held through another gateway', async () => {
+    await lock(await etcd.grant(60), new TestGateway(etcd.cluster))
+    expect(await lock()).toMatchObject({ succeeded: false })
+  })
+
+  test('cannot be taken after its lease has ended', async () => {
+    await etcd.leases.revoke({ id: 7n }, etcd.call())
+    await expect(lock()).rejects.toThrow('lease not found')
+  })
+
+  test('can be taken after a renewal, and with another lease', async () => {
+    await etcd.leases.keepAlive({ id: 7n }, etcd.call())
+    for (const lease of [7n, 7n, await etcd.grant(60)]) {
+      await lock(lease)
+      expect(await etcd.entry('l')).toMatchObject({ lease })
+      await unlock()
+    }
+  })
+})

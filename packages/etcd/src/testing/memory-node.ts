@@ -162,6 +162,7 @@ export class MemoryNode {
     const old = this.get(key)
     const version = old?.version ?? 0
     if ((guard?.ifVersion ?? version) !== version) throw new CordilleraError('VERSION_MISMATCH')
+    if (guard?.ifPresent && old === undefined) throw new CordilleraError('VERSION_MISMATCH')
     if (mutation.kind !== 'put') return mutation.kind === 'delete' ? [{ type: 'del', key, value: NO_BYTES }] : []
     const value = Buffer.from(mutation.value)
     if (guard?.inherits) {

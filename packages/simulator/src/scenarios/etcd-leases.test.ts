@@ -190,15 +190,28 @@ test.for([
   expect(await etcd.keys()).toEqual([])
 })
 
-test('taking and releasing a lock needs no snapshot, and one round of reads each', async () => {
+const LOCK = { compare: [{ key: 'b', modRevision: 0 }], success: [attach('b')], failure: [] }
+
+test('a lock needs no snapshot, and reads only when it is first taken', async () => {
   const etcd = await withLease(60, 1)
   const { router, snapshots } = etcd.world.node
   const opened = vi.spyOn(snapshots, 'openShared')
   const { readRequests } = router.stats
-  const compare = [{ key: 'b', modRevision: 0 }]
-  await etcd.ask((gateway, call) => sendTxn(gateway, { compare, success: [attach('b')], failure: [] }, call))
+  for (let turn = 0; turn < 3; turn++) {
+    expect(await etcd.ask((gateway, call) => sendTxn(gateway, LOCK, call))).toMatchObject({ succeeded: true })
+    await etcd.delete({ key: 'b' })
+  }
+  expect([opened.mock.calls.length, router.stats.readRequests - readRequests]).toEqual([0, 1])
+})
+
+test('deleting a lock that has moved to another lease removes it from that lease', async () => {
+  const etcd = await withLease(60)
+  await etcd.ask(({ leases }, call) => leases.grant({ ttl: 60, id: 8n }, call))
+  await etcd.ask((gateway, call) => sendTxn(gateway, LOCK, call))
+  await etcd.put('b', '', 8)
   await etcd.delete({ key: 'b' })
-  expect([opened.mock.calls.length, router.stats.readRequests - readRequests]).toEqual([0, 2])
+  const { keys } = await etcd.ask(({ leases }, call) => leases.timeToLive({ id: 8n, keys: true }, call))
+  expect([keys, await etcd.keys()]).toEqual([[], ['a']])
 })
 
 test('history expires although each of its reads takes three seconds', async () => {
