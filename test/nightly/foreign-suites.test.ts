@@ -56,7 +56,8 @@ const ipfsSuite = (kind: string): string => `
   let stores = 0
   interface${kind}Tests({
     async setup() {
-      const store = new Level${kind}('store-' + ++stores)
+      const options = process.env.LEVEL_MODE === 'connect()' ? { compression: undefined } : {}
+      const store = new Level${kind}('store-' + ++stores, options)
       await store.open()
       return store
     },

@@ -78,6 +78,7 @@ export interface StoreOptions {
   readonly keyspace: string
   readonly createIfMissing: boolean
   readonly errorIfExists: boolean
+  readonly compression?: boolean | undefined
 }
 
 export interface DatabaseDeps {
@@ -534,13 +535,13 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
     }
   }
 
-  #openStore(options: AbstractOpenOptions): Promise<DatabaseStore> {
+  #openStore(options: AbstractOpenOptions & Pick<StoreOptions, 'compression'>): Promise<DatabaseStore> {
     const { keyspace, openStore, optionNames, isRemote } = this.#deps
     if (optionNames !== undefined) checkOpenOptions(options, optionNames, hasFunctions(this.hooks.postopen))
-    const { createIfMissing = true, errorIfExists = false } = options
+    const { createIfMissing = true, errorIfExists = false, compression } = options
     if (isRemote && (!createIfMissing || errorIfExists))
       throw badRequest('connect() supports neither createIfMissing nor errorIfExists; remove the option')
-    return openStore({ keyspace, createIfMissing, errorIfExists })
+    return openStore({ keyspace, createIfMissing, errorIfExists, compression })
   }
 
   /** @internal */

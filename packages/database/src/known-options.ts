@@ -24,12 +24,13 @@ export function checkDatabaseOptions(options: object, own: readonly string[]): v
 
 /**
  * Checks the options with which a database opens. Those in `own` took effect when it was created,
- * so `db.open()` cannot honour them. Level lets an application pass any name to a `postopen` hook.
+ * so `db.open()` cannot honour them. The exception is `compression`, which IPFS's stores pass there.
+ * Level lets an application pass any name to a `postopen` hook.
  */
 export function checkOpenOptions(options: object, own: readonly string[], hasPostopenHook: boolean): void {
   checkDatabaseOptions(options, own)
   for (const [name, value] of Object.entries(options)) {
-    if (value === undefined || LEVEL_OPTIONS.includes(name)) continue
+    if (value === undefined || LEVEL_OPTIONS.includes(name) || name === 'compression') continue
     if (own.includes(name)) throw badRequest(`db.open() has no option "${name}"; pass it when you create the database`)
     if (!hasPostopenHook) throw badRequest(`unknown option "${name}"; remove it`)
   }

@@ -42,6 +42,19 @@ it('can be extended and destroyed like the class of classic-level', async () => 
   expect(existsSync(counters.location)).toBe(false)
 })
 
+it('takes compression in db.open(), where the stores of IPFS pass it', async () => {
+  const sizeWith = async (options: object): Promise<number> => {
+    await db.close()
+    await db.open(options)
+    await db.batch(Array.from({ length: 100 }, (_, i) => ({ type: 'put', key: `k${i}`, value: 'x'.repeat(10_000) })))
+    await db.compactRange('a', 'z')
+    return db.approximateSize('a', 'z')
+  }
+  expect(await sizeWith({ compression: false })).toBeGreaterThan(9e5)
+  expect(await sizeWith({})).toBeLessThan(2e5)
+  await expect(sizeWith({ compression: 'no' })).rejects.toMatchObject({ cause: { code: 'BAD_REQUEST' } })
+})
+
 it('tells a waiting operation why the database did not open', async () => {
   const missing = new ClassicLevel(join(root, 'missing'), { createIfMissing: false })
   await expect(missing.get('a')).rejects.toMatchObject({ cause: { code: 'LEVEL_MISSING' } })

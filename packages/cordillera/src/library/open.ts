@@ -83,18 +83,17 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
   const { config, isMember, rest } = asBadRequest(() => splitMemberOptions(location, { ...others, memoryMiB }))
   const { keyspace = DEFAULT_KEYSPACE, exclusive = false, readOnly = false, ...database } = rest
   checkKeyspace(keyspace)
-  for (const [name, value] of Object.entries({ exclusive, readOnly })) {
-    if (typeof value !== 'boolean') throw badRequest(`the option "${name}" must be true or false`)
-  }
+  checkBooleans({ exclusive, readOnly })
   if (isInMemory) refuseConflicts(`'${IN_MEMORY}'`, options, ['readOnly', 'compression', 'verifyTables'])
   if (readOnly) refuseConflicts('readOnly', options, ['exclusive', 'createIfMissing'])
   const sharedWith = exclusive || readOnly ? 'nobody' : isMember ? 'thread' : 'processes'
   if (options.multithreading && (isInMemory || sharedWith !== 'processes'))
     throw badRequest('other threads cannot share this database; remove the option "multithreading"')
+  let { compression } = config
   const start = async (path: string): Promise<Backend> => {
     if (readOnly) return (await import('./volatile-nodes.js')).startReadOnlyNode(path, memoryMiB, config.verifiesTables)
-    if (isMember) return startMemberNode(config)
-    return startStandaloneNode(path, { ...config, isShared: !exclusive })
+    if (isMember) return startMemberNode({ ...config, compression })
+    return startStandaloneNode(path, { ...config, compression, isShared: !exclusive })
   }
   let started: Backend | undefined
   const startHere = async (path: string): Promise<Backend> => (started = await start(path))
@@ -106,6 +105,9 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
     return { backend, release: () => backend.stop() }
   }
   const openStore: OpenStore = async (storeOptions) => {
+    compression = storeOptions.compression ?? config.compression
+    checkBooleans({ compression })
+    if (isInMemory) refuseConflicts(`'${IN_MEMORY}'`, storeOptions, ['compression'])
     const createIfMissing = storeOptions.createIfMissing && !readOnly
     const { backend, release } = await use(createIfMissing)
     const store = readOnly ? new ReadOnlyStore(backend, release) : new BackendStore(backend, release)
@@ -124,6 +126,12 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
     { keyspace, location, openStore, clock, backUp, optionNames: OPEN_OPTIONS, isStandalone: !isMember },
     database,
   ]
+}
+
+function checkBooleans(options: object): void {
+  for (const [name, value] of Object.entries(options)) {
+    if (typeof value !== 'boolean') throw badRequest(`the option "${name}" must be true or false`)
+  }
 }
 
 /** Refuses the `others` unless they are false, and all options of a node that runs on a disk. */
