@@ -30,9 +30,10 @@ test('an import splits a new cluster first, and copies every entry', { timeout: 
   await promisify(execFile)(process.execPath, [bin, 'import', source.location, '--connect', node.peerAddress])
   console.log(`The import took ${Math.round(performance.now() - startedAt)} ms.`)
 
-  const { operators }: { operators: { kind: string; reason: string }[] } = await node.json('/v1/admin/operators')
-  const splits = operators.filter(({ kind }) => kind === 'split')
-  expect(splits.map(({ reason }) => reason)).toEqual(Array(5).fill('by command'))
+  expect((await node.json('/v1/admin/ranges?keyspace=default')).ranges).toHaveLength(6)
+  // The import's own splits need no operator, so any would be a range that had grown too large.
+  const { operators }: { operators: { kind: string }[] } = await node.json('/v1/admin/operators')
+  expect(operators.filter(({ kind }) => kind === 'split')).toEqual([])
   const db = connect(node.peerAddress)
   afterTest(() => db.close())
   let count = 0

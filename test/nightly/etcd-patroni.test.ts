@@ -90,6 +90,8 @@ test('Patroni keeps its primary during splits, moves and kills, and replaces it 
     await first.crash()
     const startMs = performance.now()
     await expect.poll(() => second.is('primary'), SOON).toBe(true)
+    // Patroni says so as soon as it has asked PostgreSQL to leave recovery.
+    await expect.poll(() => second.sql('select pg_is_in_recovery()'), SOON).toBe('f')
     console.log(`The failover took ${Math.round((performance.now() - startMs) / 1_000)} s.`)
     expect(await second.sql('delete from visits')).toBe(`DELETE ${rows}`)
   })
