@@ -40,7 +40,7 @@ export const confirmationMutants = [
     name: 'quarantined-replica-confirms',
     file: 'packages/replicas/src/message-dispatcher.ts',
     find: 'if (replica === undefined || replica.isClosed)',
-    put: 'const lost = this.#deps.registry.quarantined.get(rangeId)?.state\nif (lost) return { replicaId: lost.replicaId, term: lost.appliedTerm }\nif (replica === undefined)',
+    put: 'const lost = this.#deps.registry.quarantined.get(rangeId)\nif (lost?.log) return { replicaId: lost.state.replicaId, term: lost.log.hardState.term }\nif (replica === undefined)',
     ...stale,
   },
   {

@@ -49,7 +49,10 @@ describe('reads of quiescent ranges', () => {
   })
 
   it('wake no replica, whatever their kind', async () => {
-    const { range, send, answersAfter, isAsleep } = await open()
+    const { stores, range, send, answersAfter, isAsleep } = await open()
+    // Without an entry, a follower read would have no commit to announce.
+    await stores.execute(writeOf(range, keyIn(range, 'k'), 'v'))
+    await stores.until(isAsleep, 'quiescence')
     const get = getOf(range)
     const page = { start: range.start, end: range.end, reverse: false, limit: 1, bytesMax: 100, values: true }
     send(get)
