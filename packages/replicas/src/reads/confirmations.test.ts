@@ -49,10 +49,11 @@ describe('reads of quiescent ranges', () => {
   })
 
   it('wake no replica, whatever their kind', async () => {
-    const { stores, range, send, answersAfter, isAsleep } = await open()
+    const { stores, range, replicaOn, send, answersAfter, isAsleep } = await open()
     // Without an entry, a follower read would have no commit to announce.
     await stores.execute(writeOf(range, keyIn(range, 'k'), 'v'))
     await stores.until(isAsleep, 'quiescence')
+    const onRaftMessage = vi.spyOn(stores, 'loses')
     const get = getOf(range)
     const page = { start: range.start, end: range.end, reverse: false, limit: 1, bytesMax: 100, values: true }
     send(get)
@@ -62,6 +63,7 @@ describe('reads of quiescent ranges', () => {
     send({ ...get, byFollower: true, staleMs: 100 }, 3)
     expect((await answersAfter(10)).sort()).toEqual(['scanned', 'values', 'values', 'values', 'values'])
     expect(isAsleep()).toBe(true)
+    expect(onRaftMessage.mock.calls.filter(([{ from }]) => from === replicaOn(1).replicaId)).toEqual([])
   })
 
   it('wait one tick for a silent node, and then all ranges avoid it', async () => {
