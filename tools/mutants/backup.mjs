@@ -6,7 +6,7 @@ export const backupMutants = [
     name: 'restore-keeps-foreign-watches',
     row: "rule: a restore of another database's backup ends the watches of its keys",
     file: 'packages/backup/src/restore.ts',
-    find: 'if (manifest.clusterId !== store.config.clusterId && !isDryRun) await this.#resetHistory()',
+    find: 'if (!isDryRun) await this.#resetHistory()',
     put: '',
     test: 'packages/simulator/src/scenarios/backups',
   },

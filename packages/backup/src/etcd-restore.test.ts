@@ -61,6 +61,12 @@ it('writes no key that is unchanged', async () => {
   expect(await rig.restore(rig.source, { existing: 'replace' })).toMatchObject({ written: 0, deleted: 0 })
 })
 
+it("ends etcd's watches even if the backup is the database's own", async () => {
+  const { rig } = await backedUp()
+  await rig.restore(rig.source, { existing: 'replace' })
+  expect(rig.source.resets).toEqual([ETCD_SPAN])
+})
+
 it('rewrites the lease of a key in the same batch, so that a running reaper meets a conflict', async () => {
   const { rig, target } = await backedUp()
   await rig.restore(target, {})

@@ -290,7 +290,7 @@ class Copy {
         )
       }
       const { at, manifest } = this.#source.chosen
-      if (manifest.clusterId !== store.config.clusterId && !isDryRun) await this.#resetHistory()
+      if (!isDryRun) await this.#resetHistory()
       if (this.#hasEtcdKeys && !isDryRun) await compactEtcd(job, store)
       const config = await this.#writeConfig(isDryRun)
       // A log holds only entries, so the configuration is that of its base.
@@ -304,11 +304,17 @@ class Copy {
   /**
    * A watch may have resumed here at a version of the backup's database. The target's changes never
    * delete the keys that only that database had, so the watch must start over.
+   *
+   * etcd's watches always must. Kubernetes refuses the event of a key that returns with its old
+   * `create_revision`, and resumes after that revision, without the rest of its events.
    */
   async #resetHistory(): Promise<void> {
+    const { manifest, part } = this.#source.chosen
+    const isForeign = manifest.clusterId !== this.#store.config.clusterId
+    if (!isForeign && !this.#hasEtcdKeys) return
     const before = await freshVersion(this.#job, this.#store)
-    for (const span of spansOf(this.#source.chosen.part)) {
-      const reset = this.#job.retry(() => this.#store.spans.resetHistory(this.#inTarget(span), before))
+    for (const span of isForeign ? spansOf(part).map((one) => this.#inTarget(one)) : [ETCD_SPAN]) {
+      const reset = this.#job.retry(() => this.#store.spans.resetHistory(span, before))
       // Only an administrator may end the watches of other users.
       await reset.catch((error) => (hasCode(error, 'PERMISSION_DENIED') ? undefined : Promise.reject(error)))
     }
