@@ -135,8 +135,6 @@ test(`${RANGES} watched ranges stay quiescent`, { timeout: 900_000 }, async () =
   const { nodes } = cluster
   for (const node of nodes) node.start()
   await cluster.waitUntilReady(300_000)
-  // After uneven elections, the driver would move hundreds of leaderships, which wakes their ranges.
-  await nodes[0]!.json('/v1/admin/settings', { method: 'PUT', body: '{"placementEnabled":false}' })
   const quiescent = async (): Promise<number> => {
     await pause(200)
     const all = await Promise.all(nodes.map((node) => node.metrics()))
