@@ -32,7 +32,7 @@ jobs:
         with: { node-version: 20, cache: npm }
       - run: sudo apt-get update && sudo apt-get install --yes etcd-server golang-go golang-etcd-server-dev nftables nginx prometheus strace
       - if: matrix.part == 'etcd'
-        run: sudo apt-get install --yes etcd-client patroni postgresql python3-etcd python3-etcd3
+        run: sudo apt-get install --yes etcd-client patroni postgresql python3-etcd python3-etcd3 python3-idna
       - if: matrix.part == 'processes' || matrix.part == 'etcd'
         run: |
           "$CONDA/bin/conda" create --yes --prefix "$RUNNER_TEMP/kubernetes" --override-channels \
