@@ -237,5 +237,6 @@ export const watchMutants = [
     find: 'replica.order.raiseFloor(at)',
     put: 'replica.order.raiseFloor(at)\n    core.wake()',
     test: 'packages/simulator/src/scenarios/watches',
+    title: 'without waking it',
   },
 ]

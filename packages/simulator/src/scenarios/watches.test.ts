@@ -224,4 +224,19 @@ describe('the cost of watches', { timeout: 60_000 }, () => {
     expect(await world.cluster.clock.runUntil(() => idle.some(({ core }) => !core.quiescent), 12_000)).toBe(false)
     expect(floors.flatMap(({ mock }) => mock.calls)).toHaveLength(0)
   })
+
+  it('closes a quiescent range without waking it', async () => {
+    world = await WatchWorld.start()
+    const watcher = await world.watch({ start: 'x', end: 'z' })
+    const idle = world.cluster.machines.flatMap(({ replicas }) =>
+      replicas.filter((one) => one.descriptor.rangeId === world.rangeOf('x')),
+    )
+    await world.until(() => idle.every(({ core }) => core.quiescent))
+    const floors = idle.map(({ order }) => vi.spyOn(order, 'raiseFloor'))
+    const wakes = idle.map(({ core }) => vi.spyOn(core, 'wake'))
+    await world.put('1', 'in another range')
+    await world.synced(watcher)
+    expect(floors.flatMap(({ mock }) => mock.calls)).not.toEqual([])
+    expect(wakes.flatMap(({ mock }) => mock.calls)).toEqual([])
+  })
 })
