@@ -171,6 +171,19 @@ test('noise moves nothing in a balanced cluster, and little in one that cannot b
   expect(balanced).toBeGreaterThan(numRuns / 4)
 })
 
+test('a range that noise makes hot now and then sends no leadership back and forth', () => {
+  // An even share is 1,955. The node with the range of 1,976 leads too few, unless that range is hot.
+  const loads = [122, 820, 6, 1837, 1338, 8, 1386, 868, 1469, 60, 10, 1976, 1833]
+  const picks = [1, 0, 0, 4, 0, 0, 4, 0, 3, 0, 0, 0, 2]
+  const cluster = build({ racks: 1, nodeCount: 6, ranges: loads.length, setting: 3, picks, loads })
+  settle(cluster)
+  const random = new SeededRandom(0)
+  cluster.observed = (load) => load * (1 + (random.below(51) - 25) / 1000)
+  const decisions = Array.from({ length: 120 }, () => cluster.step()).flat()
+  const moved = decisions.map(({ operator }) => operator.rangeId)
+  expect(moved).toEqual([...new Set(moved)])
+})
+
 test('each replica of a dead node is replaced exactly once', () => {
   fc.assert(
     fc.property(shape, fc.nat(), (drawn, pick) => {

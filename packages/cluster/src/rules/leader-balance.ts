@@ -31,6 +31,8 @@ export class LeaderBalance {
   readonly #replicas: Band
   /** A receiver must end this far below the giver's old load, so noise cannot undo the move. */
   readonly #marginPerSec: number
+  /** The ranges that are hot, or that noise may show as hot in the next round. */
+  readonly #nearlyHot: readonly ProjectedRange[]
 
   constructor(cluster: Projection) {
     this.#cluster = cluster
@@ -41,6 +43,7 @@ export class LeaderBalance {
     this.#loads = loadBand(led, leading.length, balanceTolerance, balanceLoadMinPerSec)
     this.#replicas = replicaBand(cluster)
     this.#marginPerSec = (this.#loads.innerHigh - this.#loads.innerLow) / 2
+    this.#nearlyHot = led.filter(({ load }) => load * (1 + NOISE) > this.#loads.mean)
   }
 
   /** Tries single transfers, then exchanges. Moves replicas only once no transfer is running. */
@@ -107,8 +110,8 @@ export class LeaderBalance {
   }
 
   /** A node that leads a hot range needs no other leaderships. */
-  #countsOf(node: ProjectedNode): Band {
-    return this.#hotLoadOf(node) === 0 ? this.#counts : { ...this.#counts, low: 0, innerLow: 0 }
+  #countsOf(node: ProjectedNode, leadsHotRange = this.#hotLoadOf(node) > 0): Band {
+    return leadsHotRange ? { ...this.#counts, low: 0, innerLow: 0 } : this.#counts
   }
 
   #hotLoadOf(node: ProjectedNode): number {
@@ -117,10 +120,12 @@ export class LeaderBalance {
     return largest
   }
 
+  /** A receiver with a nearly hot range gains nothing. It would shed the leadership once that is hot. */
   #gainOfCount(from: ProjectedNode, to: ProjectedNode): number {
-    const saved = (node: ProjectedNode, change: number): number =>
-      costOf(this.#countsOf(node), node.leaders) - costOf(this.#countsOf(node), node.leaders + change)
-    return saved(from, -1) + saved(to, 1)
+    const saved = ({ leaders }: ProjectedNode, band: Band, change: number): number =>
+      costOf(band, leaders) - costOf(band, leaders + change)
+    const isFull = this.#nearlyHot.some(({ leader }) => leader === to)
+    return saved(from, this.#countsOf(from), -1) + saved(to, this.#countsOf(to, isFull), 1)
   }
 
   /** Transfers to and from the node, best first, until it is in the inner band. */
