@@ -20,7 +20,7 @@ import type {
   UpgradeInfo,
 } from '@cordillera/api'
 import type { Diagnosis, Done, Key, NodeId, Version } from '@cordillera/base'
-import type { AccessStore, Fence, Mutation, Span, VersionedValue } from '@cordillera/ranges'
+import type { AccessStore, KeySpan, Span, VersionedValue } from '@cordillera/ranges'
 import type { Admission, Router, Watch, WatchPlan } from '@cordillera/router'
 
 /**
@@ -28,14 +28,17 @@ import type { Admission, Router, Watch, WatchPlan } from '@cordillera/router'
  * `CordilleraError`s; clients see any other error as INTERNAL.
  */
 export interface ServedNode extends ServedAdmin {
-  readonly router: ServedRouter & RouterLoad
+  readonly router: ServedRouter & {
+    readonly stats: Readonly<Pick<Router['stats'], 'operationsWaiting' | 'operationsLeaderless'>>
+    readonly admission: Pick<Admission, 'refusal'>
+  }
 }
 
 /** The part that needs no grant. Handlers reach keys only through `Gate.router`. */
 export interface ServedAdmin {
   readonly access: AccessStore
   readonly health: ServedHealth
-  readonly operations: { readonly spans: ServedCompaction }
+  readonly operations: { readonly spans: { compactStep: CompactStep } }
   hasNode(node: NodeId): boolean
   cluster(): Promise<ClusterInfo>
   doctor(): Promise<Diagnosis>
@@ -53,24 +56,17 @@ export interface ServedAdmin {
 }
 
 export interface ServedHealth {
-  readonly diagnostics: ServedDiagnostics
+  /** All methods resolve to JSON. */
+  readonly diagnostics: {
+    history(node: NodeId): Promise<string>
+    /** By default those of this node. Without `names`, it lists the names. */
+    metrics(node: NodeId | undefined, names: readonly string[] | null, sinceMs: number): Promise<string>
+    profile(node: NodeId, durationMs: number): Promise<string>
+  }
   readonly rebalances: { status(): Promise<RebalanceStatus>; plan(of: RebalancePlanRequest): Promise<RebalancePlan> }
   overview(): Promise<Overview>
   heat(): Promise<Heat>
   traffic(): Promise<Traffic>
-}
-
-/** All methods resolve to JSON. */
-export interface ServedDiagnostics {
-  history(node: NodeId): Promise<string>
-  /** By default those of this node. Without `names`, it lists the names. */
-  metrics(node: NodeId | undefined, names: readonly string[] | null, sinceMs: number): Promise<string>
-  profile(node: NodeId, durationMs: number): Promise<string>
-}
-
-export interface ServedCompaction {
-  /** Compacts the node's first range in the span. Returns the start of its next one, if any. */
-  compactStep(node: NodeId, span: { readonly start: Key; readonly end: Key }, isFirst: boolean): Promise<Key | null>
 }
 
 export interface MetricInfo {
@@ -112,11 +108,6 @@ export interface ServedPlacement {
   recoverRanges(ranges: readonly ConfirmedRange[]): Promise<RecoveryOutcome[]>
 }
 
-interface RouterLoad {
-  readonly stats: { readonly operationsWaiting: number; readonly operationsLeaderless: number }
-  readonly admission: Pick<Admission, 'refusal'>
-}
-
 /** Deadlines use the server's clock. Keys include their keyspace prefix. */
 export interface ServedRouter
   extends Pick<Router, 'put' | 'delete' | 'modify' | 'get' | 'getStale' | 'getMany' | 'scan' | 'scanMerged'> {
@@ -124,11 +115,9 @@ export interface ServedRouter
   watch(plan: WatchPlan): ServedWatch
 }
 
-export interface ServedTransactions {
-  /** Applies all mutations or none. If a key occurs twice, the last mutation wins. */
-  write(mutations: readonly Mutation[], deadlineMs: number, idempotency?: Uint8Array, fence?: Fence): Promise<Version>
-}
-
+export type ServedTransactions = Pick<Router['transactions'], 'write'>
+/** Compacts the node's first range in the span. Returns the start of its next one, if any. */
+type CompactStep = (node: NodeId, span: KeySpan, isFirst: boolean) => Promise<Key | null>
 export type ServedWatch = Pick<Watch, 'started' | 'next' | 'close'>
 export type WriteDone = Done<Version>
 export type ReadDone = Done<VersionedValue | undefined>
