@@ -26,19 +26,23 @@ const WEIGHT_BEFORE_SEEK = 100_000
 const SCANS_MIN = 8
 const BYTES_PER_SCAN = 4 << 20
 const BACKLOG_MS = 1_000
+/** After a row of n times `bytes`, only an nth of the scans may run for `ms`. */
+const LARGE_ROW = { bytes: 1 << 20, ms: 30_000, scansMin: 2 }
 
 /**
- * Limits the scans that have iterators. An iterator holds whole blocks of the engine, so one over
- * large values takes megabytes, however small its page is. Further scans wait in order.
+ * Limits the scans that have iterators. An iterator holds a decompressed block of each table that
+ * it merges, so it can take ten times the largest row, however small its page. Others wait in order.
  */
 export class ScanSlots {
   readonly #clock: Clock
-  #free: number
+  readonly #slots: number
+  #running = 0
+  #reduced = { slots: 0, untilMs: Number.NEGATIVE_INFINITY }
   readonly #waiting = new Set<{ readonly sinceMs: number; resolve(): void }>()
 
   constructor(memoryBytesMax: number, clock: Clock) {
     this.#clock = clock
-    this.#free = Math.max(SCANS_MIN, Math.floor(memoryBytesMax / BYTES_PER_SCAN))
+    this.#slots = Math.max(SCANS_MIN, Math.floor(memoryBytesMax / BYTES_PER_SCAN))
   }
 
   get hasBacklog(): boolean {
@@ -46,17 +50,30 @@ export class ScanSlots {
     return oldest !== undefined && this.#clock.now() - oldest.sinceMs >= BACKLOG_MS
   }
 
+  get #limit(): number {
+    return this.#clock.now() < this.#reduced.untilMs ? this.#reduced.slots : this.#slots
+  }
+
+  onRow(bytes: number): void {
+    if (bytes <= LARGE_ROW.bytes) return
+    const slots = Math.max(LARGE_ROW.scansMin, Math.round((this.#slots * LARGE_ROW.bytes) / bytes))
+    if (slots <= this.#limit) this.#reduced = { slots, untilMs: this.#clock.now() + LARGE_ROW.ms }
+  }
+
   /** Returns a promise only if the scan must wait. */
   take(): Promise<void> | undefined {
-    if (this.#free-- > 0) return undefined
+    if (this.#waiting.size === 0 && this.#running < this.#limit) return void this.#running++
     return new Promise((resolve) => this.#waiting.add({ sinceMs: this.#clock.now(), resolve }))
   }
 
   release(): void {
-    if (this.#free++ >= 0) return
-    const [next] = this.#waiting
-    this.#waiting.delete(next!)
-    next!.resolve()
+    this.#running--
+    for (const next of this.#waiting) {
+      if (this.#running >= this.#limit) return
+      this.#running++
+      this.#waiting.delete(next)
+      next.resolve()
+    }
   }
 }
 

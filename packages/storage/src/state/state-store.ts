@@ -148,6 +148,7 @@ export class StateStore {
     this.#deps = deps
     this.background = deps.background
     this.#scanSlots = new ScanSlots(memoryBytesMax, deps.clock)
+    deps.engine.onRow = (bytes) => this.#scanSlots.onRow(bytes)
     this.#flusher = new Flusher(deps, options.flushPartBytesMax ?? FLUSH_PART_BYTES_MAX, this.stats)
     this.#snapshots = new RaftSnapshots(deps, this.#flusher, options.disk, options.logger)
     this.#removals = new ReplicaRemovals(deps, this.#flusher)

@@ -33,6 +33,8 @@ import { uncompressedBytes } from './state-engine.js'
 export class CheckedEngine implements StateEngine {
   /** Memory for the rows of slow reads. */
   cacheBytesMax = 0
+  /** Sees the size of each value that is put, and of each chunk's last row, where a large one would be. */
+  onRow = (_bytes: number): void => {}
   /** Undefined if the engine keeps none. */
   readonly garbage: Garbage | undefined
   readonly #engine: StateEngine
@@ -139,7 +141,10 @@ export class CheckedEngine implements StateEngine {
     }
     return {
       put: (key, value) => {
-        if (isData(key)) puts.add(key)
+        if (isData(key)) {
+          puts.add(key)
+          this.onRow(value.length)
+        }
         bytes += key.length + value.length
         batch.put(key, this.#sealer.seal(key, value))
       },
@@ -218,7 +223,8 @@ export class CheckedEngine implements StateEngine {
       // Update the rows in place, because a scan has thousands.
       const rows = (await iterator.next(count)) as [Key, Uint8Array][]
       for (const row of rows) row[1] = openRowOf(this.#engine, row[0], row[1])
-      const reached = rows.at(-1)?.[0]
+      const [reached, lastRow = NO_BYTES] = rows.at(-1) ?? []
+      this.onRow(lastRow.length)
       const [first, last] = reverse ? [reached ?? start, end] : [start, reached ?? end]
       if (this.#isLost(first, last)) throw lostKeys(first)
       this.garbage?.onIterated({ start: first, end: last })
