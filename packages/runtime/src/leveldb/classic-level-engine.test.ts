@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import { fork } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { statSync } from 'node:fs'
-import { mkdtemp, readdir, rm, writeFile } from 'node:fs/promises'
+import { mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type Clock, silentLogger } from '@cordillera/base'
@@ -208,6 +208,27 @@ it('compacts values that went into one table together with their deletions', asy
   expect(await engine.approximateBytes({ start: 'k', end: 'l' })).toBeLessThan(20_000)
   expect(engine.get('k0')).toHaveLength(10_000)
   await engine.close()
+})
+
+it('ends a compaction while writes keep adding tables to level 0', async () => {
+  const memory = { writeBufferSize: 64 << 10, cacheSize: 1 << 20 }
+  const engine = await ClassicLevelEngine.open(directory, { mayCreate: true, memory })
+  // Like a store's batches, each has the first and the last key.
+  const write = (n: number, rows: number): Promise<void> => {
+    const batch = engine.batch()
+    for (let i = 0; i < rows; i++) batch.put(`d${i}-${n}`, randomBytes(70_000))
+    for (const key of ['a', 'z']) batch.put(key, Buffer.from(`${n}`))
+    return batch.write()
+  }
+  for (let n = 0; n < 4; n++) await write(-n, 30)
+  let isCompacting = true
+  const compacting = engine.compact({ start: 'd', end: 'e' }).finally(() => (isCompacting = false))
+  for (let n = 1; n < 300 && isCompacting; n++) await write(n, 1)
+  await compacting
+  await engine.close()
+  const log = await readFile(join(directory, 'LOG'), 'latin1')
+  const rounds = log.match(/Manual compaction at level-0 .* will stop at '/g)
+  expect(rounds?.length).toBeLessThanOrEqual(2)
 })
 
 describe('a state store on classic-level', () => {

@@ -41,6 +41,9 @@ export class ClassicLevelEngine implements StateEngine {
   #writtenBytes = 0
   readonly #spareBatches: Batch[] = []
   #isClosing = false
+  #compactions = 0
+  /** Keeps its 16 digits, so it falls as text too. */
+  #countdown = Number.MAX_SAFE_INTEGER
 
   /**
    * Verifies and opens the database, and corrects single flipped bits. With `toleratesLoss`, it
@@ -200,6 +203,9 @@ export class ClassicLevelEngine implements StateEngine {
     if (this.#isClosing) throw new CordilleraError('CLOSED')
     this.#verifier.maySave = true
     if (bytes >= LARGE_BATCH_BYTES) this.#heldFiles.expectCompactions()
+    // LevelDB repeats a manual compaction of level 0 while a new table reaches the last key of the old
+    // ones. Under load it would never end. So each batch ends with a lower, impossible key.
+    if (this.#compactions > 0) batch._del(`\u0100${this.#countdown--}`)
     const writing = batch._write(DURABLY)
     this.#writes.add(writing)
     await writing.catch(this.#reads.onError).finally(() => this.#writes.delete(writing))
@@ -229,7 +235,8 @@ export class ClassicLevelEngine implements StateEngine {
     await this.#db.compactRange('', '')
     this.#writtenBytes = Math.max(0, this.#writtenBytes - writtenBytes)
     await this.#db.batch([start, end].map((bound) => ({ type: 'del', key: `${bound}\0\u0100` })))
-    await this.#db.compactRange(start, end)
+    this.#compactions++
+    await this.#db.compactRange(start, end).finally(() => this.#compactions--)
     // Tables that an iterator was using are deleted only after the next compaction.
     await this.#db.compactRange('', '')
     await this.#buffers.refresh()
