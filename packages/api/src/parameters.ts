@@ -17,34 +17,22 @@ export function StrictObject<Properties extends TProperties>(properties: Propert
   return Type.Object(properties, { additionalProperties: false })
 }
 
+const positiveUpTo = (maximum: number, description: string) => Type.Integer({ minimum: 1, maximum, description })
+
 export const Count = Type.Integer({ minimum: 0 })
 export const CursorSchema = Type.String({ description: 'Continues after the previous page.' })
-export const LimitSchema = Type.Integer({
-  minimum: 1,
-  maximum: PAGE_ENTRIES_MAX,
-  description: 'Entries per page; by default 1,000.',
-})
+export const LimitSchema = positiveUpTo(PAGE_ENTRIES_MAX, 'Entries per page; by default 1,000.')
 export const KeyspaceSchema = Type.String({ description: 'The keyspace; by default `default`.' })
-export const TimeoutSchema = Type.Integer({
-  minimum: 1,
-  maximum: TIMEOUT_MS_MAX,
-  description: 'Timeout in milliseconds; by default 5,000.',
-})
-export const TtlSchema = Type.Integer({
-  minimum: 1,
-  maximum: TTL_MS_MAX,
-  description: 'The entry expires after this many milliseconds; by default never.',
-})
-export const ExpiresAtSchema = Type.Integer({
-  minimum: 1,
-  maximum: EXPIRES_AT_MS_MAX,
-  description: 'When the entry expires, in milliseconds since 1970 on the clock of the cluster.',
-})
-export const WhileSchema = Type.Integer({
-  minimum: 1,
-  maximum: Number.MAX_SAFE_INTEGER,
-  description: 'The `until` of a lock. The request takes effect before anybody else can get that lock, or never.',
-})
+export const TimeoutSchema = positiveUpTo(TIMEOUT_MS_MAX, 'Timeout in milliseconds; by default 5,000.')
+export const TtlSchema = positiveUpTo(TTL_MS_MAX, 'The entry expires after this many milliseconds; by default never.')
+export const ExpiresAtSchema = positiveUpTo(
+  EXPIRES_AT_MS_MAX,
+  'When the entry expires, in milliseconds since 1970 on the clock of the cluster.',
+)
+export const WhileSchema = positiveUpTo(
+  Number.MAX_SAFE_INTEGER,
+  'The `until` of a lock. The request takes effect before anybody else can get that lock, or never.',
+)
 export const EncodingSchema = Type.Enum(['hex', 'base64url'], {
   description: 'Encoding of the keys; by default text.',
 })
