@@ -203,18 +203,21 @@ it('notices a log that was cut off or deleted after a crash', async () => {
   const db = open<string, Buffer>(running, { valueEncoding: 'buffer' })
   for (let n = 0; n < KEYS; n++) await db.put(`key ${n}`, contentOf(n))
   await untilProgressIsSaved(running)
+  // The running database soon flushes, and then no longer needs its log.
+  const crashed = join(root, 'before-the-flush')
+  await cp(running, crashed, { recursive: true })
+  await db.close()
   const cutOff = async (path: string): Promise<void> => {
     const at = (await readFile(path)).indexOf(contentOf(45))
     if (at >= 0) await truncate(path, at)
   }
   for (const how of [cutOff, corrupt.remove]) {
     const copy = join(root, how.name)
-    await cp(running, copy, { recursive: true })
+    await cp(crashed, copy, { recursive: true })
     for (const name of await readdir(join(copy, 'log'))) await how(join(copy, 'log', name))
     for (let i = 0; i < 2; i++) expect(await outcome(copy)).toBe('LOG_DAMAGED')
     expect(await outcome(copy, true)).toBe(how === cutOff ? '45 left' : '0 left')
   }
-  await db.close()
 })
 
 it('accepts writes after an older identity file was restored', async () => {
