@@ -28,10 +28,7 @@ import type { Admission, Router, Watch, WatchPlan } from '@cordillera/router'
  * `CordilleraError`s; clients see any other error as INTERNAL.
  */
 export interface ServedNode extends ServedAdmin {
-  readonly router: ServedRouter & {
-    readonly stats: Readonly<Pick<Router['stats'], 'operationsWaiting' | 'operationsLeaderless'>>
-    readonly admission: Pick<Admission, 'refusal'>
-  }
+  readonly router: ServedRouter & RouterLoad
 }
 
 /** The part that needs no grant. Handlers reach keys only through `Gate.router`. */
@@ -56,17 +53,19 @@ export interface ServedAdmin {
 }
 
 export interface ServedHealth {
-  /** All methods resolve to JSON. */
-  readonly diagnostics: {
-    history(node: NodeId): Promise<string>
-    /** By default those of this node. Without `names`, it lists the names. */
-    metrics(node: NodeId | undefined, names: readonly string[] | null, sinceMs: number): Promise<string>
-    profile(node: NodeId, durationMs: number): Promise<string>
-  }
+  readonly diagnostics: ServedDiagnostics
   readonly rebalances: { status(): Promise<RebalanceStatus>; plan(of: RebalancePlanRequest): Promise<RebalancePlan> }
   overview(): Promise<Overview>
   heat(): Promise<Heat>
   traffic(): Promise<Traffic>
+}
+
+/** All methods resolve to JSON. */
+export interface ServedDiagnostics {
+  history(node: NodeId): Promise<string>
+  /** By default those of this node. Without `names`, it lists the names. */
+  metrics(node: NodeId | undefined, names: readonly string[] | null, sinceMs: number): Promise<string>
+  profile(node: NodeId, durationMs: number): Promise<string>
 }
 
 export interface MetricInfo {
@@ -106,6 +105,11 @@ export interface ServedPlacement {
   recoverRange(rangeId: number, acceptDataLoss: boolean, fingerprint?: string): Promise<OperatorInfo>
   assessRanges(rangeIds: readonly number[]): Promise<LostRanges>
   recoverRanges(ranges: readonly ConfirmedRange[]): Promise<RecoveryOutcome[]>
+}
+
+interface RouterLoad {
+  readonly stats: Readonly<Pick<Router['stats'], 'operationsWaiting' | 'operationsLeaderless'>>
+  readonly admission: Pick<Admission, 'refusal'>
 }
 
 /** Deadlines use the server's clock. Keys include their keyspace prefix. */
