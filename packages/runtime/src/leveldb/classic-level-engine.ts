@@ -42,7 +42,7 @@ export class ClassicLevelEngine implements StateEngine {
   readonly #spareBatches: Batch[] = []
   #isClosing = false
   #compactions = 0
-  /** Keeps its 16 digits, so it falls as text too. */
+  /** Numbers the impossible keys of `#write`. It keeps 16 digits, so they sort like their numbers. */
   #countdown = Number.MAX_SAFE_INTEGER
 
   /**
@@ -203,8 +203,8 @@ export class ClassicLevelEngine implements StateEngine {
     if (this.#isClosing) throw new CordilleraError('CLOSED')
     this.#verifier.maySave = true
     if (bytes >= LARGE_BATCH_BYTES) this.#heldFiles.expectCompactions()
-    // LevelDB repeats a manual compaction of level 0 while a new table reaches the last key of the old
-    // ones. Under load it would never end. So each batch ends with a lower, impossible key.
+    // A manual compaction of level 0 repeats for ever if new tables keep reaching the old tables' last
+    // key. So each batch deletes an impossible key: above all real keys, and below the previous one.
     if (this.#compactions > 0) batch._del(`\u0100${this.#countdown--}`)
     const writing = batch._write(DURABLY)
     this.#writes.add(writing)

@@ -30,8 +30,8 @@ const BACKLOG_MS = 1_000
 const LARGE_ROW = { bytes: 1 << 20, ms: 30_000, scansMin: 2 }
 
 /**
- * Limits the scans that have iterators. An iterator holds a decompressed block of each table that
- * it merges, so it can take ten times the largest row, however small its page. Others wait in order.
+ * Limits the scans that have iterators, and queues the others. An iterator holds a decompressed
+ * block of each table that it merges, so even a small page can cost many times the largest row.
  */
 export class ScanSlots {
   readonly #clock: Clock

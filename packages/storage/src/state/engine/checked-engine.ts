@@ -33,7 +33,7 @@ import { uncompressedBytes } from './state-engine.js'
 export class CheckedEngine implements StateEngine {
   /** Memory for the rows of slow reads. */
   cacheBytesMax = 0
-  /** Sees the size of each value that is put, and of each chunk's last row, where a large one would be. */
+  /** Gets the size of each written value, and of each chunk's last row. A large row ends its chunk. */
   onRow = (_bytes: number): void => {}
   /** Undefined if the engine keeps none. */
   readonly garbage: Garbage | undefined
