@@ -218,7 +218,7 @@ class ChunkWriter {
         snapshot = { version, close: () => {} }
       }
       this.#estimate.begin(spansOf(part))
-      const scan = { at: isBase ? undefined : version, values: true, isBackground: true, onSnapshot }
+      const scan = { at: isBase ? undefined : version, values: true, isBackground: true, isVerified: true, onSnapshot }
       await job.inLanes(store.isStandalone ? 1 : LANES, await this.#plan(part, scan), (span) =>
         this.#copySpan(span, scanSpan(job, store, span, scan)),
       )

@@ -1,4 +1,4 @@
-import { ManualClock, type RangeId, sleep } from '@cordillera/base'
+import { CordilleraError, ManualClock, type RangeId, silentLogger, sleep } from '@cordillera/base'
 import { describe, expect, it } from 'vitest'
 import type { OperationDeps } from './leader-calls.js'
 import { outliers, RangeScrub, type VoterHash } from './range-scrub.js'
@@ -59,4 +59,29 @@ it('scrubs the most overdue range first', async () => {
     await clock.run(sleep(clock, 1_000))
   }
   expect(scrubbed).toEqual([2, 3, 1])
+})
+
+it('replaces no replica on the word of a voter whose tables are damaged', async () => {
+  const places = voters('', '', '').map(({ place }) => place)
+  const asked: string[] = []
+  // The third replica was copied from the second, which hides a row.
+  const ask = async (nodeId: number, call: { name: string }, { isVerified }: { isVerified?: boolean }) => {
+    asked.push(call.name)
+    if (nodeId === 12 && isVerified) throw new CordilleraError('UNAVAILABLE')
+    return { appliedIndex: 7, hash: nodeId === 11 ? 'right' : 'wrong' }
+  }
+  const scrub = new RangeScrub({
+    clock: new ManualClock(),
+    calls: { handle: () => {}, ask },
+    finder: { require: async () => ({ rangeId: 2, start: 'a', end: null, epoch: { version: 1 }, replicas: places }) },
+    snapshots: {
+      open: (_at: number, _deadlineMs: number, done: (error: undefined, at: number) => void) => done(undefined, 5),
+      close: () => {},
+    },
+    onDivergence: async () => true,
+    logger: silentLogger,
+  } as unknown as OperationDeps)
+  const { replicas } = await scrub.compare(2)
+  expect(replicas.map(({ hash }) => hash)).toEqual(['right', null, 'wrong'])
+  expect(asked).not.toContain('quarantine')
 })

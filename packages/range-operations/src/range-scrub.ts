@@ -5,11 +5,17 @@ import { defineCall, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { OperationDeps } from './leader-calls.js'
 import { openSnapshot } from './node-context.js'
-import { type ReplicaHash, ReplicaHasher } from './replica-hash.js'
+import { type HashRequest, type ReplicaHash, ReplicaHasher } from './replica-hash.js'
 
 const HASH = defineCall({
   name: 'hash',
-  request: v.object({ rangeId: schema.rangeId, replicaId: schema.replicaId, version: schema.id, at: schema.id }),
+  request: v.object({
+    rangeId: schema.rangeId,
+    replicaId: schema.replicaId,
+    version: schema.id,
+    at: schema.id,
+    isVerified: v.boolean(),
+  }),
   reply: v.object({ appliedIndex: schema.count, hash: v.string() }),
   // A node hashes one replica at a time, and 64 MiB take about ten seconds.
   timeoutMs: 120_000,
@@ -31,9 +37,10 @@ export interface VoterHash {
  * Compares replicas to detect silent data loss and divergence. Each node scrubs the ranges that it
  * leads, one at a time.
  *
- * All voters hash the range at one snapshot. A voter that differs from the majority twice in a row
- * is quarantined, so a good majority always remains. If no majority agrees, the scrub only logs.
- * During an upgrade, it holds the upgrade and quarantines nothing.
+ * All voters hash the range at one snapshot. If they differ, they verify their tables and hash it
+ * again, so that a voter with a damaged table does not count. A voter that differs from the majority
+ * both times is quarantined, so a good majority always remains. If no majority agrees, the scrub
+ * only logs. During an upgrade, it holds the upgrade and quarantines nothing.
  */
 export class RangeScrub {
   readonly counts = { diverged: 0 }
@@ -63,9 +70,9 @@ export class RangeScrub {
 
   /** Rejects with `NOT_FOUND`, or with `UNAVAILABLE` if it cannot open a snapshot. */
   async compare(rangeId: RangeId): Promise<RangeHashes> {
-    const first = await this.#hashVoters(rangeId)
+    const first = await this.#hashVoters(rangeId, { isVerified: false })
     const suspects = outliers(first).map(({ replicaId }) => replicaId)
-    const voters = suspects.length > 0 ? await this.#hashVoters(rangeId) : first
+    const voters = areDifferent(first) ? await this.#hashVoters(rangeId, { isVerified: true }) : first
     if (areDifferent(voters)) {
       this.counts.diverged++
       this.#deps.logger.error('replicas-diverged', { rangeId, hashes: voters.map(describe) })
@@ -106,25 +113,32 @@ export class RangeScrub {
     return next
   }
 
-  async #hashVoters(rangeId: RangeId): Promise<VoterHash[]> {
+  async #hashVoters(rangeId: RangeId, { isVerified }: Pick<HashRequest, 'isVerified'>): Promise<VoterHash[]> {
     const { finder, snapshots } = this.#deps
     const descriptor = await finder.require(rangeId)
     const spans = [descriptor]
     const at = await openSnapshot(this.#deps, spans)
     try {
       const places = descriptor.replicas.filter(({ type }) => type !== 'learner')
-      const asked = places.map(async (place) => ({ place, hash: await this.#tryHash(descriptor, place, at) }))
+      const asked = places.map(async (place) => ({
+        place,
+        hash: await this.#tryHash(descriptor, place, { at, isVerified }),
+      }))
       return await Promise.all(asked)
     } finally {
       snapshots.close(at, false, spans)
     }
   }
 
-  async #tryHash({ rangeId, epoch }: Descriptor, place: ReplicaPlace, at: number): Promise<ReplicaHash | undefined> {
+  async #tryHash(
+    { rangeId, epoch }: Descriptor,
+    place: ReplicaPlace,
+    read: Pick<HashRequest, 'at' | 'isVerified'>,
+  ): Promise<ReplicaHash | undefined> {
     const { calls, logger } = this.#deps
     const { nodeId, replicaId } = place
     try {
-      return await calls.ask(nodeId, HASH, { rangeId, replicaId, version: epoch.version, at })
+      return await calls.ask(nodeId, HASH, { rangeId, replicaId, version: epoch.version, ...read })
     } catch (error) {
       if (!(error instanceof CordilleraError)) throw error
       logger.debug('replica-not-hashed', { rangeId, replicaId, nodeId, detail: error.message })

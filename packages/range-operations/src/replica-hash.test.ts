@@ -16,7 +16,7 @@ function hashWhileBusy(busyMs: number) {
     replicas: { replica: () => replica, execute },
     state: { background: new BackgroundBudget(clock) },
   } as unknown as NodeContext)
-  return clock.run(hasher.hash({ rangeId: 2, replicaId: 1, version: 1, at: 5 }))
+  return clock.run(hasher.hash({ rangeId: 2, replicaId: 1, version: 1, at: 5, isVerified: false }))
 }
 
 it('waits for a store that refuses scans, but not for ever', async () => {

@@ -14,13 +14,15 @@ import type { Replica } from '@cordillera/replicas'
 import type { RangeReply, ScannedReply } from '@cordillera/rpc'
 import type { NodeContext } from './node-context.js'
 
-interface HashRequest {
+export interface HashRequest {
   readonly rangeId: RangeId
   readonly replicaId: ReplicaId
   /** The epoch version, which fixes the span. */
   readonly version: number
   /** An open snapshot. */
   readonly at: Version
+  /** See `ScanPlan.isVerified`. */
+  readonly isVerified: boolean
 }
 
 export interface ReplicaHash {
@@ -73,13 +75,13 @@ export class ReplicaHasher {
   }
 
   async #page(request: HashRequest, start: Key, end: Key | null): Promise<ScannedReply> {
-    const { rangeId, version: epochVersion, at } = request
+    const { rangeId, version: epochVersion, at, isVerified } = request
     const limits = { reverse: false, limit: PAGE_ENTRIES, bytesMax: PAGE_BYTES, values: true }
     const deadlineMs = this.#deps.clock.now() + PAGE_WAIT_MS
     const on = (error: unknown) => error instanceof CordilleraError && error.details?.why === 'overloaded'
     return retry(this.#deps, { pauseMs: RETRY_MS, deadlineMs, on }, async () => {
       const reply = await new Promise<RangeReply>((resolve) => {
-        const span = { start, end, at, isBackground: true, ...limits }
+        const span = { start, end, at, isBackground: true, isVerified, ...limits }
         this.#deps.replicas.execute({ kind: 'scan', rangeId, epochVersion, byFollower: true, ...span }, resolve)
       })
       // Throws if the replica was replaced during the scan.

@@ -55,7 +55,8 @@ export class ScanWalk {
       values: plan.values && !this.#isFull,
       at,
     }
-    this.#pages.ask(plan.isBackground ? { isBackground: true, ...span } : span, (error, result) => {
+    const page = plan.isVerified ? { isVerified: true, ...span } : span
+    this.#pages.ask(plan.isBackground ? { isBackground: true, ...page } : page, (error, result) => {
       if (error !== undefined) this.#report(error)
       else if (result === 'moved') this.#ask()
       else this.#onPage(result.span, result.page.entries, result.page.more)

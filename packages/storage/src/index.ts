@@ -6,18 +6,19 @@ export type { GroupLog } from './log/group-log.js'
 export { RaftLog } from './log/raft-log.js'
 export { MemoryEngine } from './state/engine/memory-engine.js'
 export { OverlayEngine } from './state/engine/overlay-engine.js'
-export { isReadFailure } from './state/engine/read-failure.js'
+export { isReadFailure, readFailure } from './state/engine/read-failure.js'
 export { chunksOf } from './state/engine/read-rows.js'
 export { ReadWindow } from './state/engine/read-window.js'
 export type {
   BoundedSpan,
   EngineBatch,
   EngineIterator,
+  EngineOwner,
   EngineSnapshot,
   LostKeys,
   StateEngine,
 } from './state/engine/state-engine.js'
-export { SLOW_READS_AT_ONCE } from './state/engine/state-engine.js'
+export { SLOW_READS_AT_ONCE, spanOfKey } from './state/engine/state-engine.js'
 export { type RepairedRows, repairEngine } from './state/repair-engine.js'
 export type { NewReplica, ReplicaState } from './state/replica-catalog.js'
 export { SizeSample } from './state/size-sample.js'

@@ -1,4 +1,4 @@
-import { CordilleraError, type Key, prefixEnd, type Version } from '@cordillera/base'
+import { CordilleraError, type Key, keyAfter, prefixEnd, type Version } from '@cordillera/base'
 import { type AccessRecord, isKeyspaceName, systemKey, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { tryParseJson } from '@cordillera/router'
 import { type Call, defineCall, type Infer, parse, schema } from '@cordillera/rpc'
@@ -145,11 +145,10 @@ export class ConfigRows {
     const { router, clock } = this.#deps
     const deadlineMs = clock.now() + TIMEOUT_MS / 2
     const span = { start: KEYSPACE_PREFIX, end: prefixEnd(KEYSPACE_PREFIX)! }
-    const plan = { ...span, reverse: false, limit: KEYSPACES_MAX, bytesMax: CONFIG_CHARS_MAX, values: false, at }
-    // The scan comes first, because it refuses a version that was never issued.
-    const { entries, more } = await router.scan(plan, deadlineMs)
+    const plan = { at, isVerified: true, reverse: false, limit: KEYSPACES_MAX, bytesMax: CONFIG_CHARS_MAX }
+    const { entries, more } = await router.scan({ values: false, ...span, ...plan }, deadlineMs)
     const read = async (key: Key): Promise<unknown> => {
-      const found = await router.getAt(key, at, deadlineMs)
+      const [found] = (await router.scan({ start: key, end: keyAfter(key), values: true, ...plan }, deadlineMs)).entries
       return found === undefined ? null : tryParseJson(found.value)
     }
     const keyspaces = entries.map(({ key }) => key.slice(KEYSPACE_PREFIX.length))

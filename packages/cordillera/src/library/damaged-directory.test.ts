@@ -259,3 +259,26 @@ async function untilProgressIsSaved(directory: string): Promise<void> {
   const saved = async () => Number((await readFile(join(directory, 'progress'), 'utf8')).split(' ')[1])
   await expect.poll(saved).toBeGreaterThanOrEqual(KEYS)
 }
+
+it('a backup fails if a flipped bit hides a row of the open database', async () => {
+  const directory = join(root, 'hidden-row')
+  const openPlain = () => open(directory, { compression: false })
+  const filled = openPlain()
+  await filled.batch(['a', 'b', 'c'].map((key) => ({ type: 'put', key: `row-${key}`, value: `the value ${key}` })))
+  await filled.close()
+  const db = openPlain()
+  await db.open()
+  const table = join(
+    directory,
+    'state',
+    (await readdir(join(directory, 'state'))).find((name) => name.endsWith('.ldb'))!,
+  )
+  const bytes = await readFile(table)
+  // The row's key shares all but its last letter with the one before. Its type follows, 1 for a value.
+  const type = bytes.lastIndexOf('b\x01', bytes.indexOf('the value b')) + 1
+  bytes[type] = 0
+  await writeFile(table, bytes, { flag: 'r+' })
+  expect(await db.keys().all()).toEqual(['row-a', 'row-c'])
+  await expect(db.backup(join(root, 'hidden-row-backups'))).rejects.toMatchObject({ code: 'STATE_DAMAGED' })
+  await db.close()
+})

@@ -22,10 +22,18 @@ export async function openState(
 ): Promise<OpenedState> {
   const roster = await readExpectedReplicas(identityDisk)
   let state: StateStore | undefined
-  try {
-    const engine = await openEngine({ replace: false })
+  const openStore = async ({ replace }: { readonly replace: boolean }): Promise<StateStore> => {
+    const engine = await openEngine({ replace })
     if (engine.wasRepaired) logger.warn('tables-repaired')
-    state = await open(engine)
+    const store = await open(engine)
+    engine.allowRepairs?.({
+      hasPeers: () => ![...store.replicas.values()].some(isAlone),
+      onRepaired: (file) => logger.warn('tables-repaired', { file }),
+    })
+    return store
+  }
+  try {
+    state = await openStore({ replace: false })
     if (!state.isEmpty && (await readIdentity(identityDisk)) === undefined) {
       await state.close()
       throw new CordilleraError('DIRECTORY_INVALID', {
@@ -48,7 +56,7 @@ export async function openState(
     }
     logger.error('state-damaged', { detail: error.message, replicas: roster.replicas.length })
     // Reuse the empty database if an earlier start crashed after creating it.
-    state ??= await open(await openEngine({ replace: true }))
+    state ??= await openStore({ replace: true })
     return { state, lost: roster }
   }
 }

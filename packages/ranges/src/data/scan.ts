@@ -31,6 +31,8 @@ export interface ScanPlan extends ScanBounds {
   readonly isLastPage?: boolean
   /** Nodes count the scan against their budget for background work, and may delay its pages. */
   readonly isBackground?: boolean
+  /** Nodes verify the tables that each page came from, so that damage cannot hide a row. */
+  readonly isVerified?: boolean
   /** For `Router.count`. A page holds only its last entry, and only if there are more. */
   readonly isCount?: boolean
   /** For reading ahead. If the span exceeds the limits, the page has `more` and only its first key. */

@@ -1,5 +1,5 @@
 import { type Clock, CordilleraError, type Logger } from '@cordillera/base'
-import type { StateStore } from '@cordillera/storage'
+import { isReadFailure, type StateStore } from '@cordillera/storage'
 import type { StoreMonitor } from './store-monitor.js'
 
 interface SpaceReclaimerDeps {
@@ -16,6 +16,7 @@ interface SpaceReclaimerDeps {
  */
 export const SHORT_PATIENCE_MS = 60_000
 const FULL_BYTES = 1 << 20
+const WARNING_INTERVAL_MS = 600_000
 /** `restMs` separates two plans, or two sweeps of the history. A pause follows each job. */
 const AMPLE = { restMs: 15_000, pauseFactor: 7, pauseMsMax: 10_000 }
 const SHORT = { restMs: 2_000, pauseFactor: 1, pauseMsMax: 500 }
@@ -34,6 +35,7 @@ export class SpaceReclaimer {
   #pausedUntilMs = Number.NEGATIVE_INFINITY
   #plannedAtMs = Number.NEGATIVE_INFINITY
   #sweptAtMs = Number.NEGATIVE_INFINITY
+  #warnedAtMs = Number.NEGATIVE_INFINITY
   /** Measured only while a sweep does not fit. */
   #historyBytes = 0
 
@@ -61,11 +63,14 @@ export class SpaceReclaimer {
   }
 
   async #await(job: Promise<unknown>, beganAtMs: number): Promise<void> {
-    const { clock, state, onFatal } = this.#deps
+    const { clock, state, logger, onFatal } = this.#deps
     this.#isRunning = true
     await job.catch((error) => {
-      // The state is closed, or reports its failure itself.
       if (!(error instanceof CordilleraError)) onFatal(error)
+      // After other errors, the state is closed or reports its failure itself.
+      if (!isReadFailure(error) || clock.now() - this.#warnedAtMs < WARNING_INTERVAL_MS) return
+      this.#warnedAtMs = clock.now()
+      logger.warn('cleaning-postponed', { detail: error.message })
     })
     // The ticks end the pause, because a timer this long would delay the exit of the process.
     await state.background.pay('sweep', beganAtMs, 0)

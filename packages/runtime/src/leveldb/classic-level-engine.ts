@@ -2,13 +2,16 @@ import type { Buffer } from 'node:buffer'
 import { mkdir, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { CordilleraError, hasCode, type Key, type Logger, sleep } from '@cordillera/base'
+import type { Span } from '@cordillera/ranges'
 import {
   type BoundedSpan,
   type EngineBatch,
+  type EngineOwner,
   type EngineSnapshot,
   type LostKeys,
   SizeSample,
   type StateEngine,
+  spanOfKey,
 } from '@cordillera/storage'
 import { ClassicLevel, type OpenOptions } from 'classic-level'
 import { isError, messageOf } from '../errors.js'
@@ -109,10 +112,7 @@ export class ClassicLevelEngine implements StateEngine {
     this.#db = db
     this.#verifier = verifier
     this.#reads = new LevelDbReads(db)
-    this.#reads.onError = (error) => {
-      if (isDamage(messageOf(error))) verifier.suspect()
-      throw error
-    }
+    this.#reads.onUnreadable = (spans) => verifier.suspect(spans)
     this.#buffers = new WriteBuffers(db.location)
     this.#heldFiles = new HeldFiles({
       directory: db.location,
@@ -131,16 +131,20 @@ export class ClassicLevelEngine implements StateEngine {
     return this.#verifier.failure
   }
 
-  onDamagedRow(): void {
-    this.#verifier.suspect()
+  onDamagedRow(key: Key): void {
+    this.#verifier.suspect([spanOfKey(key)])
+  }
+
+  verify(spans: readonly Span[]): Promise<void> {
+    return this.#verifier.verify(spans)
+  }
+
+  allowRepairs(owner: EngineOwner): void {
+    this.#verifier.owner = owner
   }
 
   get(key: Key): Uint8Array | undefined {
-    try {
-      return this.#reads.get(key)
-    } catch (error) {
-      return this.#reads.onError(error)
-    }
+    return this.#reads.get(key)
   }
 
   snapshot(): EngineSnapshot {
@@ -208,11 +212,19 @@ export class ClassicLevelEngine implements StateEngine {
     if (this.#compactions > 0) batch._del(`\u0100${this.#countdown--}`)
     const writing = batch._write(DURABLY)
     this.#writes.add(writing)
-    await writing.catch(this.#reads.onError).finally(() => this.#writes.delete(writing))
+    await writing.catch((error) => this.#onWriteFailed(error)).finally(() => this.#writes.delete(writing))
     const reusedBytesMax = Math.max(REUSED_BATCH_BYTES_MIN, 3 * this.#writeBufferBytes)
     if (this.#spareBatches.length === SPARE_BATCHES_MAX || bytes > reusedBytesMax) return batch.close()
     batch._clear()
     this.#spareBatches.push(batch)
+  }
+
+  /** Once a compaction has met a damaged block, LevelDB refuses every write. */
+  #onWriteFailed(cause: unknown): never {
+    if (!isDamage(messageOf(cause))) throw cause
+    this.#verifier.suspect([])
+    const detail = `the state database cannot be written, because a table is damaged: ${messageOf(cause)}`
+    throw new CordilleraError('STATE_DAMAGED', { detail, cause })
   }
 
   approximateBytes({ start, end }: { readonly start: Key; readonly end: Key }): Promise<number> {
@@ -234,7 +246,9 @@ export class ClassicLevelEngine implements StateEngine {
     const writtenBytes = this.#writtenBytes
     await this.#db.compactRange('', '')
     this.#writtenBytes = Math.max(0, this.#writtenBytes - writtenBytes)
-    await this.#db.batch([start, end].map((bound) => ({ type: 'del', key: `${bound}\0\u0100` })))
+    await this.#db
+      .batch([start, end].map((bound) => ({ type: 'del', key: `${bound}\0\u0100` })))
+      .catch((error) => this.#onWriteFailed(error))
     this.#compactions++
     await this.#db.compactRange(start, end).finally(() => this.#compactions--)
     // Tables that an iterator was using are deleted only after the next compaction.

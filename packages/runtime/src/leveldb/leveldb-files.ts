@@ -151,10 +151,7 @@ export function* readBlocks(file: Buffer, check: BlockCheck = (offset, bytes) =>
   const readBlock = (handle: ByteReader): Buffer => {
     const [offset, bytes] = [handle.varint(), handle.varint()]
     if (!check(offset, bytes)) throw corrupt('a block is damaged')
-    const [block, type] = [file.subarray(offset, offset + bytes), file[offset + bytes]]
-    if (type === SNAPPY_BLOCK_TYPE) return decompressSnappy(block)
-    if (type !== 0) throw corrupt('a block has an unknown compression')
-    return block
+    return decodeBlock(file, offset, bytes)
   }
   const footer = file.subarray(file.length - FOOTER_BYTES)
   if (file.length < FOOTER_BYTES || !footer.subarray(-8).equals(TABLE_MAGIC)) throw corrupt('the table has no footer')
@@ -170,9 +167,61 @@ export function* readBlocks(file: Buffer, check: BlockCheck = (offset, bytes) =>
     // A Snappy block starts with its uncompressed length.
     const isSnappy = isIntact && file[offset + bytes] === SNAPPY_BLOCK_TYPE
     const savedBytes = isSnappy ? new ByteReader(file, offset).varint() - bytes : 0
-    yield { first, last, isIntact, end: offset + bytes + BLOCK_TRAILER_BYTES, savedBytes }
+    yield { first, last, isIntact, start: offset, end: offset + bytes + BLOCK_TRAILER_BYTES, savedBytes }
     first = last
   }
+}
+
+/** Throws `CORRUPT` where LevelDB would fail too. */
+function decodeBlock(file: Buffer, offset: number, bytes: number): Buffer {
+  const [block, type] = [file.subarray(offset, offset + bytes), file[offset + bytes]]
+  if (type === SNAPPY_BLOCK_TYPE) return decompressSnappy(block)
+  if (type !== 0) throw corrupt('a block has an unknown compression')
+  return block
+}
+
+/** One flipped bit in a block of rows. */
+export interface FlippedBit extends KeyBytes {
+  /** Where the bit's byte is in the file, and its right value. */
+  readonly position: number
+  readonly byte: number
+  /** What LevelDB gets wrong if it reads the block. It gets nothing from an undecodable block. */
+  readonly alters: 'nothing' | 'values' | 'keys'
+}
+
+/** Explains all damage of a table by one flipped bit per block of rows, or returns undefined. */
+export function findFlippedBits(file: Buffer): FlippedBit[] | undefined {
+  const flips: FlippedBit[] = []
+  try {
+    for (const { first, last, isIntact, start, end } of readBlocks(file)) {
+      if (isIntact) continue
+      const damaged = file.subarray(start, end)
+      const corrected = Buffer.from(damaged)
+      if (!tryCorrectBit(corrected, 0, end - start - BLOCK_TRAILER_BYTES)) return undefined
+      const at = corrected.findIndex((byte, i) => byte !== damaged[i])
+      flips.push({ first, last, position: start + at, byte: corrected[at]!, alters: compareRows(damaged, corrected) })
+    }
+    return flips
+  } catch (error) {
+    if (!(error instanceof CordilleraError)) throw error
+    return undefined
+  }
+}
+
+/** Takes two versions of a block, with their trailers. */
+function compareRows(damaged: Buffer, corrected: Buffer): FlippedBit['alters'] {
+  const bytes = corrected.length - BLOCK_TRAILER_BYTES
+  const right = decodeBlock(corrected, 0, bytes)
+  let wrong: Buffer
+  try {
+    wrong = Buffer.from(decodeBlock(damaged, 0, bytes))
+  } catch {
+    return 'nothing'
+  }
+  if (wrong.equals(right)) return 'nothing'
+  if (wrong.length !== right.length) return 'keys'
+  for (const { value } of readBlockEntries(right)) value.copy(wrong, value.byteOffset - right.byteOffset)
+  return wrong.equals(right) ? 'values' : 'keys'
 }
 
 function isBlockIntact(file: Buffer, offset: number, bytes: number): boolean {

@@ -1,9 +1,11 @@
 import { Buffer } from 'node:buffer'
-import { CordilleraError, type Key } from '@cordillera/base'
-import type { EngineIterator, EngineSnapshot } from '@cordillera/storage'
+import { CordilleraError, hasCode, type Key } from '@cordillera/base'
+import type { Span } from '@cordillera/ranges'
+import { type EngineIterator, type EngineSnapshot, readFailure, spanOfKey } from '@cordillera/storage'
 import type { ClassicLevel, Iterator } from 'classic-level'
 import { monotonicMs } from '../platform/host-timers.js'
 import { SystemClock } from '../platform/system-clock.js'
+import { IteratorStatus } from './iterator-status.js'
 import { readAhead } from './read-ahead.js'
 import { ReadStalls, systemEvidence } from './read-stalls.js'
 import { ReadThreads } from './read-threads.js'
@@ -14,7 +16,6 @@ type Unguarded = { _getSync(key: Buffer, options: typeof BYTES): Buffer | undefi
 type RowIterator = Iterator<Database, Key, Buffer>
 
 const BYTES = { keyEncoding: 'buffer', valueEncoding: 'buffer' } as const
-const KEPT_ROWS_BYTES_MAX = 32 << 10
 /** A chunk from memory usually takes less, including its trip through the thread pool. */
 const CHUNK_STALL_MS = 2
 const READ_AHEAD_BYTES = 256 << 10
@@ -25,10 +26,8 @@ export const readThreads = new ReadThreads(process.env.UV_THREADPOOL_SIZE)
 
 /** The reading half of `ClassicLevelEngine`. It times its calls to notice when LevelDB is slow. */
 export class LevelDbReads {
-  /** Sees the error of each failed read, and throws it. */
-  onError = (error: unknown): never => {
-    throw error
-  }
+  /** Learns which keys a read was looking for, if it failed with `STATE_DAMAGED`. */
+  onUnreadable = (_spans: readonly Span[]): void => {}
   readonly #db: Database
   readonly #stalls: ReadStalls
   readonly #keyBytes = Buffer.allocUnsafeSlow(512)
@@ -51,7 +50,12 @@ export class LevelDbReads {
     if (this.#db.status !== 'open') throw new CordilleraError('CLOSED')
     const bytes = this.#encode(key)
     const startMs = monotonicMs()
-    const row = (this.#db as Database & Unguarded)._getSync(bytes, BYTES)
+    let row: Buffer | undefined
+    try {
+      row = (this.#db as Database & Unguarded)._getSync(bytes, BYTES)
+    } catch (error) {
+      this.#fail(error, [spanOfKey(key)])
+    }
     const elapsedMs = monotonicMs() - startMs
     this.#stalls.onRead(elapsedMs)
     this.#stalls.onBlocked(elapsedMs)
@@ -62,13 +66,15 @@ export class LevelDbReads {
     const db = this.#db
     const snapshot = this.#timed(() => db.snapshot())
     // Without a snapshot, `getMany` would take one on the event loop, which needs the mutex.
-    const getMany = (keys: Key[]) => db.getMany(keys, { snapshot }).catch(this.onError)
+    const getMany = (keys: Key[]) =>
+      db.getMany(keys, { snapshot }).catch((error) => this.#fail(error, keys.map(spanOfKey)))
     return {
       getMany: (keys) => readThreads.lookUp(getMany, keys),
       iterate: ({ start, end, reverse, isBulk }) => {
-        const span = end === null ? { gte: start } : { gte: start, lt: end }
+        const bounds = end === null ? { gte: start } : { gte: start, lt: end }
         const highWaterMarkBytes = isBulk ? BULK_READ_AHEAD_BYTES : READ_AHEAD_BYTES
-        return this.#iterate(() => db.iterator({ reverse, snapshot, highWaterMarkBytes, ...span }))
+        const open = (signal: AbortSignal) => db.iterator({ reverse, snapshot, highWaterMarkBytes, signal, ...bounds })
+        return this.#iterate(open, { start, end })
       },
       close: () => snapshot.close(),
     }
@@ -101,35 +107,42 @@ export class LevelDbReads {
   }
 
   /** Opening and closing an iterator take the mutex on the event loop. */
-  #iterate(open: () => RowIterator): EngineIterator {
+  #iterate(open: (signal: AbortSignal) => RowIterator, span: Span): EngineIterator {
+    const status = new IteratorStatus()
     let iterator: RowIterator | undefined
-    let rows: [Key, Buffer][] = []
+    /** Kept for `close`, because the caller may never ask for the chunk that failed. */
+    let failure: unknown
+    let isClosed = false
+    const onError = (error: unknown): never => {
+      failure = error
+      return this.#fail(error, [span])
+    }
     const next = async (count: number): Promise<[Key, Buffer][]> => {
       if (iterator === undefined && this.#stalls.isContended) await this.#awaitMutex()
-      iterator ??= this.#timed(open)
+      iterator ??= this.#timed(() => open(status.signal))
       const startMs = monotonicMs()
-      rows = await this.#limited(() => iterator!.nextv(count)).catch(this.onError)
+      const rows = await this.#limited(() => iterator!.nextv(count)).catch(onError)
       const elapsedMs = monotonicMs() - startMs
       if (elapsedMs >= CHUNK_STALL_MS) this.#stalls.onRead(elapsedMs)
       return rows
     }
     const close = async (): Promise<void> => {
-      if (iterator === undefined) return
-      const bytes = rows.reduce((sum, [key, value]) => sum + key.length + value.length, 0)
-      rows = []
-      if (bytes > KEPT_ROWS_BYTES_MAX) await this.#dropLastRows(iterator).catch(() => {})
+      if (iterator === undefined || isClosed) return
+      isClosed = true
+      failure ??= await status.take(iterator)
       if (this.#stalls.isContended) await this.#awaitMutex()
       await iterator.close()
+      if (failure !== undefined) this.#fail(failure, [span])
     }
     return readAhead({ next, close })
   }
 
-  /** A closed iterator keeps a native copy of its last rows until a full garbage collection. */
-  async #dropLastRows(iterator: RowIterator): Promise<void> {
-    // A seek reads on the event loop, and only an iterator at its end needs one.
-    if (this.isSlow && (await readThreads.run(() => iterator.nextv(1))).length > 0) return
-    iterator.seek('')
-    await iterator.nextv(1)
+  /** Gives LevelDB's error its code, and throws it. */
+  #fail(error: unknown, spans: readonly Span[]): never {
+    if (this.#db.status !== 'open') throw new CordilleraError('CLOSED', { cause: error })
+    const failure = readFailure(error)
+    if (hasCode(failure, 'STATE_DAMAGED')) this.onUnreadable(spans)
+    throw failure
   }
 
   /** Takes the mutex in the thread pool. Right afterwards, it is very likely free. */

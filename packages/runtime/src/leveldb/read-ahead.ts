@@ -17,7 +17,7 @@ export function readAhead(iterator: EngineIterator): EngineIterator {
     }
     rowsRead += rows.length
     ahead = rows.length === count && rowsRead >= LONG_SCAN_ROWS ? iterator.next(count) : undefined
-    // A failure matters only if the caller asks for that chunk.
+    // The caller gets a failure when it asks for that chunk, or closes the iterator.
     ahead?.catch(() => {})
     return rows
   }

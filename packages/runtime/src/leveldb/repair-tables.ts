@@ -5,7 +5,7 @@ import { CordilleraError, type Key } from '@cordillera/base'
 import type { LostKeys } from '@cordillera/storage'
 import { syncDirectory } from '../platform/node-disk.js'
 import { copyDatabase } from './copy-database.js'
-import { repairTable, type TableFile } from './leveldb-files.js'
+import { type FlippedBit, findFlippedBits, repairTable, type TableFile } from './leveldb-files.js'
 import { describeSpan, listTables, nameOf, readTable } from './verify-tables.js'
 
 /** This file lists the key spans of emptied blocks, so that reads fail there; see decision 0009. */
@@ -40,6 +40,31 @@ export async function repairTables(directory: string, damage: CordilleraError, t
   await copyDatabase(directory)
   if (lost.length > 0) await replaceFile(join(directory, LOST), Buffer.from(JSON.stringify(lost)))
   for (const [name, file] of repaired) await replaceFile(join(directory, name), file)
+}
+
+/**
+ * Corrects flipped bits in a table that LevelDB has open. Returns false and changes nothing if the
+ * store cannot safely go on afterwards.
+ *
+ * LevelDB may already have cached a damaged block, or copied it in a compaction. That is harmless
+ * if its rows are unchanged. A changed value fails its row's checksum, so it costs one replica,
+ * which needs peers. But nothing would reveal a changed key.
+ */
+export async function tryRepairOpenTable(directory: string, table: TableFile, hasPeers: boolean): Promise<boolean> {
+  const isContained = ({ alters, first = table.firstKey, last = table.lastKey }: FlippedBit): boolean =>
+    alters === 'nothing' || (alters === 'values' && hasPeers && isUserData(first, last))
+  const file = await readTable(directory, table)
+  const flips = file?.length === table.bytes ? findFlippedBits(file) : undefined
+  if (flips === undefined || flips.length === 0 || !flips.every(isContained)) return false
+  // LevelDB keeps the file open, so it would not see a replacement.
+  const handle = await open(join(directory, nameOf(table.number)), 'r+')
+  try {
+    for (const { position, byte } of flips) await handle.write(Buffer.of(byte), 0, 1, position)
+    await handle.datasync()
+  } finally {
+    await handle.close()
+  }
+  return true
 }
 
 /**

@@ -239,14 +239,16 @@ it('a table that has passed again may be compacted, even if that check is never 
   await (await open()).close()
 })
 
-it('a row with a wrong checksum makes the next start verify all tables', async () => {
+it('a row with a wrong checksum has its table verified at once, and the others by the next start', async () => {
   // This is the key of a batch marker, and its value has no checksum.
   await closedWith('a', 'b1')
   const engine = await open()
   const opening = StateStore.open({ engine, disk: new OverlayDisk(), clock: new SystemClock(), logger: silentLogger })
-  await expect(opening).rejects.toMatchObject({ code: 'STATE_DAMAGED' })
-  await engine.close()
-  expect(await readAtStart()).toBe(2)
+  const failAndClose = () =>
+    expect(opening)
+      .rejects.toMatchObject({ code: 'STATE_DAMAGED' })
+      .then(() => engine.close())
+  expect([await tablesReadBy(failAndClose), await readAtStart()]).toEqual([1, 1])
 })
 
 it('measures spans before compression, even where a table mixes kinds of values', async () => {

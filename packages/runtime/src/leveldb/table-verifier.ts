@@ -1,11 +1,12 @@
 import { Buffer } from 'node:buffer'
 import { appendFile, open, readFile, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
-import { type Clock, type CordilleraError, hasCode, type Logger, mapLimited, type Timer } from '@cordillera/base'
-import type { BoundedSpan } from '@cordillera/storage'
+import { type Clock, CordilleraError, hasCode, type Logger, mapLimited, type Timer } from '@cordillera/base'
+import type { Span } from '@cordillera/ranges'
+import type { BoundedSpan, EngineOwner } from '@cordillera/storage'
 import { crc32c } from './crc32c.js'
 import { LOG_BLOCK_BYTES, type TableFile, tryReadManifest } from './leveldb-files.js'
-import { replaceFile } from './repair-tables.js'
+import { replaceFile, tryRepairOpenTable } from './repair-tables.js'
 import { estimateSize, type TableSizes } from './table-sizes.js'
 import { damaged, listTables, nameOf, readTable, verifyTable } from './verify-tables.js'
 
@@ -24,6 +25,8 @@ const DAMAGED = 'damaged'
 const PASS_MS = 5_000
 const DUE_MS = 24 * 3_600_000
 const EXPIRED_MS = 30 * DUE_MS
+/** How long a check counts for `verify`. Otherwise each page of a backup would read whole tables. */
+const FRESH_MS = 10_000
 const DUE_BYTES_PER_START = 64 << 20
 /** Two changes within this time may leave the same change time. */
 const FILE_TIME_MS = 2_000
@@ -35,6 +38,8 @@ export class TableVerifier {
   failure: CordilleraError | undefined
   /** Repeated checks are saved only along with other writes, so an idle database writes nothing. */
   maySave = false
+  /** Without an owner, the tables of the open database are never repaired. */
+  owner: EngineOwner | undefined
   readonly #directory: string
   readonly #clock: Clock
   readonly #logger: Logger | undefined
@@ -50,6 +55,8 @@ export class TableVerifier {
   #last: Promise<void> = Promise.resolve()
   #timer: Timer | undefined
   #isSuspect = false
+  /** True until the tables of the last failed read are verified. */
+  #isInvestigating = false
   #isClosed = false
 
   constructor(directory: string, clock: Clock, logger?: Logger) {
@@ -102,13 +109,37 @@ export class TableVerifier {
     return estimateSize(this.#checks.values(), span, diskBytes).bytes
   }
 
-  /** Expires all checks, because a read or a compaction has met damage in some table. */
-  suspect(): void {
-    if (this.#isSuspect) return
+  /** See `StateEngine.verify`. */
+  async verify(spans: readonly Span[]): Promise<void> {
+    let isComplete = false
+    await this.#enqueue(async () => {
+      isComplete = await this.#verifySpans(spans)
+    })
+    if (this.failure !== undefined) throw this.failure
+    if (isComplete) return
+    if (this.#isClosed) throw new CordilleraError('CLOSED')
+    const detail = 'a table of the state database cannot be verified; see "verification-postponed" in the log'
+    throw new CordilleraError('UNAVAILABLE', { detail })
+  }
+
+  /**
+   * Call when a read or a compaction has met damage. The tables of `spans` are verified at once.
+   * The damage may lie elsewhere, so the first call also makes all tables due.
+   */
+  suspect(spans: readonly Span[]): void {
+    if (this.#isInvestigating) return
+    this.#isInvestigating = true
+    const isFirst = !this.#isSuspect
     this.#isSuspect = true
-    void this.#enqueue(async () => {
-      for (const check of [...this.#checks.values()]) this.#remember({ ...check, atMs: 0 })
-      this.maySave = true
+    const investigate = async (): Promise<void> => {
+      if (isFirst) {
+        for (const check of [...this.#checks.values()]) this.#remember({ ...check, atMs: 0 })
+        this.maySave = true
+      }
+      await this.#verifySpans(spans)
+    }
+    void this.#enqueue(investigate).then(() => {
+      this.#isInvestigating = false
     })
   }
 
@@ -164,16 +195,43 @@ export class TableVerifier {
     if (this.#checks.size === live.size) this.#checkedTables = tables
   }
 
-  async #verifyOpen(table: TableFile): Promise<void> {
+  /** Returns false if a table could not be read. */
+  async #verifySpans(spans: readonly Span[]): Promise<boolean> {
+    await this.#readManifest()
+    let isComplete = true
+    for (const table of overlapping(this.#tables, spans)) {
+      const check = this.#checks.get(table.number)
+      const isFresh = this.#ageOf(table) < FRESH_MS && check?.stamp === (await this.#stat(table)).stamp
+      if (!isFresh && !(await this.#verifyOpen(table))) isComplete = false
+    }
+    return isComplete
+  }
+
+  /** Returns false if the table could not be read. */
+  async #verifyOpen(table: TableFile): Promise<boolean> {
     try {
-      await this.#verify(table, readOpenTable)
+      await this.#verify(table, readOpenTable).catch((error) => this.#repair(table, error))
+      return true
     } catch (error) {
-      if (!hasCode(error, 'STATE_DAMAGED')) return this.#warn(error)
+      if (!hasCode(error, 'STATE_DAMAGED')) {
+        this.#warn(error)
+        return false
+      }
       this.failure = error as CordilleraError
       this.#remember({ number: table.number, stamp: DAMAGED, atMs: 0, first: '', parts: [] })
       this.maySave = true
       throw error
     }
+  }
+
+  /** Throws `error` again unless the table is intact afterwards. */
+  async #repair(table: TableFile, error: unknown): Promise<void> {
+    const { owner } = this
+    if (owner === undefined || !hasCode(error, 'STATE_DAMAGED')) throw error
+    const isRepaired = await tryRepairOpenTable(this.#directory, table, owner.hasPeers()).catch(() => false)
+    if (!isRepaired) throw error
+    await this.#verify(table, readTable)
+    owner.onRepaired(nameOf(table.number))
   }
 
   async #verify(table: TableFile, read: typeof readTable): Promise<void> {
@@ -255,6 +313,16 @@ function readOpenTable(directory: string, { number }: TableFile): Promise<Buffer
     if (error.code !== 'ENOENT' && error.code !== 'EIO') throw error
     return undefined
   })
+}
+
+function overlapping(tables: readonly TableFile[], spans: readonly Span[]): TableFile[] {
+  const bounds = spans.map(({ start, end }) => ({
+    start: Buffer.from(start),
+    end: end === null ? null : Buffer.from(end),
+  }))
+  return tables.filter(({ firstKey, lastKey }) =>
+    bounds.some(({ start, end }) => lastKey.compare(start) >= 0 && (end === null || firstKey.compare(end) < 0)),
+  )
 }
 
 function withChecksum(json: string): string {

@@ -1,7 +1,7 @@
 import { type BackgroundBudget, type Key, keyAfter } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 import { dataSpan, keyOfData } from './engine/engine-keys.js'
-import { edgeKey } from './engine/read-rows.js'
+import { closeAll, edgeKey } from './engine/read-rows.js'
 import { type StateEngine, uncompressedBytes } from './engine/state-engine.js'
 
 const ROWS_MAX = 512
@@ -84,8 +84,7 @@ export async function scanForMiddleKey(
       }
     }
   } finally {
-    await iterator.close()
-    await snapshot.close()
+    await closeAll(iterator, snapshot)
   }
   const distance = (sample: Sample): number => Math.abs(sample.bytes - bytes / 2)
   return samples.sort((a, b) => distance(a) - distance(b))[0]?.key

@@ -1,5 +1,6 @@
 import { Semaphore } from '@cordillera/base'
-import { RANGE_COLUMNS } from './engine/engine-keys.js'
+import { rangeSpans } from './engine/engine-keys.js'
+import { isReadFailure } from './engine/read-failure.js'
 import type { EngineBatch } from './engine/state-engine.js'
 import { type Flusher, SAFE_POINT_WAIT_MS, type StoreDeps } from './flush/flusher.js'
 import { tombstone } from './records.js'
@@ -81,11 +82,20 @@ export class ReplicaRemovals {
     await this.#flusher.flushNow(isBackground ? SAFE_POINT_WAIT_MS : 0, isBackground)
   }
 
-  async #fillBatch(replica: LiveReplica): Promise<EngineBatch> {
+  /** The replica is sealed, and nothing would try again. So a failed read stops the store. */
+  #fillBatch(replica: LiveReplica): Promise<EngineBatch> {
+    return this.#deleteRows(replica).catch((error) => {
+      throw isReadFailure(error) ? this.#deps.writer.fail(error) : error
+    })
+  }
+
+  async #deleteRows(replica: LiveReplica): Promise<EngineBatch> {
     const { engine, background } = this.#deps
+    const spans = rangeSpans(replica.descriptor)
+    // A damaged block would fail the removal, and a hidden row would outlive it.
+    await engine.tryVerify(spans)
     const batch = engine.batch()
-    for (const { spanOf } of RANGE_COLUMNS) {
-      let { start, end } = spanOf(replica.descriptor)
+    for (let { start, end } of spans) {
       while (this.#inBackground.has(replica)) {
         const step = await background.run('normal', () => engine.deleteSpan(batch, { start, end }, DELETES_PER_STEP))
         start = step.next

@@ -9,6 +9,7 @@ import {
   withExpiry,
 } from '@cordillera/ranges'
 import { dataSpan, historySpan, keyOfData, keyOfHistory } from './engine/engine-keys.js'
+import { closeAll } from './engine/read-rows.js'
 import type { EngineIterator, EngineSnapshot, StateEngine } from './engine/state-engine.js'
 import { decodeHistoryAt, findHistory, weightOf } from './history.js'
 import type { Memtables } from './memtable/memtables.js'
@@ -104,16 +105,28 @@ export async function scanPage(
     // Either column may hold a version that only later snapshots see.
     isSpanKnown = older === undefined && !newest.hasNewerRows
   } finally {
-    memtables.closeScan(unflushed, isSpanKnown)
+    let isIntact = false
     try {
-      await newest?.iterator.close()
-      await older?.iterator.close()
-      await snapshot.close()
+      await closeAll(newest?.iterator, older?.iterator, snapshot)
+      isIntact = true
     } finally {
+      memtables.closeScan(unflushed, isSpanKnown && isIntact)
       slots.release()
     }
   }
   return { entries: page.entries, more: page.full }
+}
+
+/** Passes a page on once the tables that it came from are verified. See `ScanPlan.isVerified`. */
+export async function verifyPage(
+  engine: StateEngine,
+  { start, end, reverse }: ScanPlan,
+  page: ScanPage,
+): Promise<ScanPage> {
+  const last = page.more ? page.entries.at(-1)?.key : undefined
+  const read = last === undefined ? { start, end } : reverse ? { start: last, end } : { start, end: keyAfter(last) }
+  await engine.verify?.([dataSpan(read), historySpan(read)])
+  return page
 }
 
 /** Merges unflushed entries with the engine's rows. For equal keys, the unflushed entry wins. */

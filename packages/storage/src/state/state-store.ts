@@ -57,7 +57,7 @@ import {
   type ReplicaState,
 } from './replica-catalog.js'
 import { ReplicaRemovals } from './replica-removals.js'
-import { ScanSlots, scanPage } from './scan.js'
+import { ScanSlots, scanPage, verifyPage } from './scan.js'
 import type { OutgoingSnapshot } from './snapshots/outgoing-snapshot.js'
 import { RaftSnapshots } from './snapshots/raft-snapshots.js'
 import type { StagedSnapshot } from './snapshots/staged-snapshot.js'
@@ -416,7 +416,8 @@ export class StateStore {
     const refusal = this.#deps.writer.refusal()
     if (refusal !== undefined) return Promise.reject(refusal)
     const { engine, memtables, history } = this.#deps
-    return this.#track(scanPage(engine, memtables, request, history.mayHaveRecordsAt(request.at), this.#scanSlots))
+    const reading = scanPage(engine, memtables, request, history.mayHaveRecordsAt(request.at), this.#scanSlots)
+    return this.#track(request.isVerified ? reading.then((page) => verifyPage(engine, request, page)) : reading)
   }
 
   /** While this is true, the host should refuse scans, because they would only wait. */

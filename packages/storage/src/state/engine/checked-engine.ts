@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { asBuffer, CordilleraError, type Key, keyAfter, NO_BYTES } from '@cordillera/base'
+import { asBuffer, CordilleraError, hasCode, type Key, keyAfter, NO_BYTES } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 import { CachingSnapshot } from './caching-snapshot.js'
 import { BATCHES, batchKey, GARBAGE_KEY, isData, LOST_KEYS_KEY, numberOfBatch } from './engine-keys.js'
@@ -171,8 +171,21 @@ export class CheckedEngine implements StateEngine {
     return this.#engine.bufferedBytes?.(span) ?? 0
   }
 
-  compact(span: BoundedSpan): Promise<void> {
+  async verify(spans: readonly Span[]): Promise<void> {
+    await this.#engine.verify?.(spans)
+  }
+
+  /** Like {@link verify}, for local work that should not wait for a file that cannot be read. */
+  async tryVerify(spans: readonly Span[]): Promise<void> {
+    await this.#engine.verify?.(spans).catch((error) => {
+      if (!hasCode(error, 'UNAVAILABLE')) throw error
+    })
+  }
+
+  /** Verifies first, because a compaction gives damaged rows a new, valid block checksum. */
+  async compact(span: BoundedSpan): Promise<void> {
     this.garbage?.onCompacting(span)
+    await this.tryVerify([span])
     return this.#engine.compact(span)
   }
 
@@ -282,7 +295,7 @@ function openRowOf(engine: StateEngine, key: Key, row: Uint8Array): Uint8Array {
   try {
     return openRow(key, row)
   } catch (error) {
-    engine.onDamagedRow?.()
+    engine.onDamagedRow?.(key)
     throw error
   }
 }

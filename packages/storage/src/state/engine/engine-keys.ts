@@ -45,6 +45,11 @@ export const RANGE_COLUMNS = [
   { tag: IDEMPOTENCY_TAG, spanOf: idempotencySpan, keyOf: (engineKey: Key) => readIdempotencyKey(engineKey).key },
 ] as const
 
+/** The engine's spans that hold the rows of a range with this span. */
+export function rangeSpans(span: Span): BoundedSpan[] {
+  return RANGE_COLUMNS.map(({ spanOf }) => spanOf(span))
+}
+
 export const LOST_KEYS_KEY: Key = 'l'
 export const STORE_RECORD_KEY: Key = 's'
 export const GARBAGE_KEY: Key = 'u'

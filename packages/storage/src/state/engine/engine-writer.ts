@@ -1,9 +1,10 @@
-import { CordilleraError, type Logger } from '@cordillera/base'
+import { CordilleraError, hasCode, type Logger } from '@cordillera/base'
 import type { EngineBatch } from './state-engine.js'
 
 /**
  * Runs the tasks that write to the engine, one at a time. After a failed write, all tasks are
- * refused with `DISK_FAILED`. After {@link end}, new ones are refused with `CLOSED`.
+ * refused with `DISK_FAILED`, or `STATE_DAMAGED` if that was the cause. After {@link end}, new ones
+ * are refused with `CLOSED`.
  */
 export class EngineWriter {
   readonly #logger: Logger
@@ -63,7 +64,9 @@ export class EngineWriter {
   /** Stops the store, and returns the error for all callers. */
   fail(cause: unknown): CordilleraError {
     if (this.#failure === undefined) {
-      this.#failure = new CordilleraError('DISK_FAILED', { detail: 'the state database could not be written', cause })
+      this.#failure = hasCode(cause, 'STATE_DAMAGED')
+        ? (cause as CordilleraError)
+        : new CordilleraError('DISK_FAILED', { detail: 'the state database could not be written', cause })
       this.#logger.error('state-write-failed', { cause: String(cause) })
     }
     return this.#failure

@@ -1,17 +1,26 @@
 import type { Key } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
-import type { DirectedSpan, EngineRow, EngineSnapshot, StateEngine } from './state-engine.js'
+import type { DirectedSpan, EngineIterator, EngineRow, EngineSnapshot, StateEngine } from './state-engine.js'
 
-/** Iterates over a snapshot of the span, in non-empty chunks of at most `count` rows. */
+/**
+ * Iterates over a snapshot of the span, in non-empty chunks of at most `count` rows. Damage may show
+ * only when the loop ends or is left, so write nothing that depends on the rows before then.
+ */
 export async function* chunksOf(engine: StateEngine, span: Span, count = 1000): AsyncGenerator<readonly EngineRow[]> {
   const snapshot = engine.snapshot()
   const iterator = snapshot.iterate({ start: span.start, end: span.end, reverse: false, isBulk: true })
   try {
     for (let rows = await iterator.next(count); rows.length > 0; rows = await iterator.next(count)) yield rows
   } finally {
-    await iterator.close()
-    await snapshot.close()
+    await closeAll(iterator, snapshot)
   }
+}
+
+/** Closes each in turn, and then throws the first error. See `EngineIterator.close`. */
+export async function closeAll(...opened: readonly (EngineIterator | EngineSnapshot | undefined)[]): Promise<void> {
+  const errors: unknown[] = []
+  for (const one of opened) await one?.close().catch((error) => errors.push(error))
+  if (errors.length > 0) throw errors[0]
 }
 
 /** The span's first `count` rows as of the call. Returns fewer only at the end of the span. */
@@ -46,7 +55,6 @@ export async function edgeKey(engine: StateEngine, span: DirectedSpan): Promise<
   try {
     return (await iterator.next(1))[0]?.[0]
   } finally {
-    await iterator.close()
-    await snapshot.close()
+    await closeAll(iterator, snapshot)
   }
 }

@@ -1,9 +1,10 @@
-import type { CordilleraError, Key } from '@cordillera/base'
+import { type CordilleraError, type Key, keyAfter } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 
 /**
  * An ordered key-value database: `classic-level` in production, `MemoryEngine` in tests. Keys are
- * in byte order. Disk failures surface as the platform's errors.
+ * in byte order. A failed read throws a read failure (see `isReadFailure`), and a failed write the
+ * platform's error.
  */
 export interface StateEngine {
   /** True if opening found damaged files and rewrote them. */
@@ -13,7 +14,15 @@ export interface StateEngine {
   /** Set once the engine has found damage in its open files. The store must then stop. */
   readonly failure?: CordilleraError | undefined
   /** Reports a row with a wrong checksum, so that the engine can look for the damaged file. */
-  onDamagedRow?(): void
+  onDamagedRow?(key: Key): void
+  /**
+   * Checks the files that hold the spans, unless they have just passed. This finds damage that
+   * reads cannot notice, such as a hidden row. Rejects with `STATE_DAMAGED`, which is then the
+   * {@link failure}, or with `UNAVAILABLE` if a file cannot be read right now.
+   */
+  verify?(spans: readonly Span[]): Promise<void>
+  /** From now on, the engine repairs damage in its open files where that is safe. */
+  allowRepairs?(owner: EngineOwner): void
   /** True while {@link get} is likely to block. Read through a snapshot then (decision 0002). */
   readonly isSlow: boolean
   /** Synchronous, because that is much cheaper. The caller owns the buffer. */
@@ -35,6 +44,17 @@ export interface StateEngine {
   compactionBytes(): number
   /** Lets started writes finish. Idempotent. */
   close(): Promise<void>
+}
+
+/** The store that an engine belongs to. */
+export interface EngineOwner {
+  /** Whether every replica could be replaced by a copy from another store. */
+  hasPeers(): boolean
+  onRepaired(file: string): void
+}
+
+export function spanOfKey(key: Key): BoundedSpan {
+  return { start: key, end: keyAfter(key) }
 }
 
 export function uncompressedBytes(engine: StateEngine, span: BoundedSpan): Promise<number> {
@@ -78,5 +98,9 @@ export interface EngineSnapshot {
 export interface EngineIterator {
   /** Returns 1 to `count` rows, owned by the caller, or none at the end. Calls must not overlap. */
   next(count: number): Promise<readonly EngineRow[]>
+  /**
+   * Rejects if the iterator has skipped damaged data, but closes it all the same. Rows may be missing
+   * or outdated then. So trust them only once this has resolved, or `next` has reached the end.
+   */
   close(): Promise<void>
 }

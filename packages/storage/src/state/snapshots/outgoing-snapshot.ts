@@ -6,11 +6,24 @@ import { CHUNK_BYTES, SnapshotEncoder, type SnapshotHead } from './snapshot-code
 /** Large rows fill several chunks per read, and only the first of them waits for the engine. */
 const ROWS_MAX = 768
 
+export interface OutgoingSnapshotOptions {
+  /** Closed along with the outgoing snapshot. */
+  readonly snapshot: EngineSnapshot
+  readonly head: SnapshotHead
+  /** The range's encoded metadata. */
+  readonly metadata: Uint8Array
+  readonly protocol: number
+  /** Rejects if the rows may be wrong. A receiver installs nothing without the last chunk. */
+  verify(): Promise<void>
+  onClosed(): void
+}
+
 /** Reads a Raft snapshot from the engine, one chunk at a time. */
 export class OutgoingSnapshot {
   readonly head: SnapshotHead
   readonly #encoder: SnapshotEncoder
   readonly #snapshot: EngineSnapshot
+  readonly #verify: () => Promise<void>
   readonly #onClosed: () => void
   readonly #columns: Column[]
   /** The unsent part of the encoded table. */
@@ -20,17 +33,12 @@ export class OutgoingSnapshot {
   readonly #reads = new Semaphore(1)
   #closing: Promise<void> | undefined
 
-  constructor(
-    snapshot: EngineSnapshot,
-    head: SnapshotHead,
-    metadata: Uint8Array,
-    onClosed: () => void,
-    protocol: number,
-  ) {
+  constructor({ snapshot, head, metadata, protocol, verify, onClosed }: OutgoingSnapshotOptions) {
     this.#encoder = new SnapshotEncoder(protocol)
     this.head = head
     this.#snapshot = snapshot
     this.#metadata = metadata
+    this.#verify = verify
     this.#onClosed = onClosed
     this.#columns = RANGE_COLUMNS.map(({ spanOf }, column) => {
       return {
@@ -70,13 +78,15 @@ export class OutgoingSnapshot {
       await first.iterator.close()
     }
     if (this.#isEnded) return undefined
+    await this.#verify()
     this.#isEnded = true
     return this.#encoder.end()
   }
 
   async #close(): Promise<void> {
     await this.#reads.pass()
-    for (const { iterator } of this.#columns.splice(0)) await iterator.close()
+    // The copy is incomplete if a column is left, so its damage does not matter.
+    for (const { iterator } of this.#columns.splice(0)) await iterator.close().catch(() => {})
     await this.#snapshot.close()
     this.#onClosed()
   }

@@ -1,13 +1,4 @@
-import {
-  assert,
-  CordilleraError,
-  hasCode,
-  type Key,
-  keyAfter,
-  type Logger,
-  NO_BYTES,
-  type ReplicaId,
-} from '@cordillera/base'
+import { assert, CordilleraError, hasCode, type Key, type Logger, NO_BYTES, type ReplicaId } from '@cordillera/base'
 import { type Epoch, expiryOfStored, RangeMetadata, type Span } from '@cordillera/ranges'
 import { type Disk, isOutOfDescriptors } from '../../disk/disk.js'
 import {
@@ -16,11 +7,11 @@ import {
   isIdempotencyKey,
   keyOfData,
   metadataKey,
-  RANGE_COLUMNS,
+  rangeSpans,
   replicaRecordKey,
 } from '../engine/engine-keys.js'
 import { firstRowsIn } from '../engine/read-rows.js'
-import type { EngineRow } from '../engine/state-engine.js'
+import { type EngineRow, spanOfKey } from '../engine/state-engine.js'
 import { type Flusher, SAFE_POINT_WAIT_MS, type StoreDeps } from '../flush/flusher.js'
 import { readSupersededAt } from '../history.js'
 import { decodeReplicaRecord, type InstallingRecord, type LiveRecord, metadataChecksum, tombstone } from '../records.js'
@@ -68,7 +59,9 @@ export class RaftSnapshots {
   }
 
   /** See `StateStore.openSnapshot`. */
-  async open({ replicaId, descriptor: { epoch } }: ReplicaState, isBackground: boolean): Promise<OutgoingSnapshot> {
+  async open({ replicaId, descriptor }: ReplicaState, isBackground: boolean): Promise<OutgoingSnapshot> {
+    const { epoch } = descriptor
+    await this.#verify(replicaId, descriptor)
     const flushed = await this.#openFlushed(replicaId, epoch)
     if (flushed !== undefined) return flushed
     return this.#deps.writer.enqueue(async () => {
@@ -77,6 +70,15 @@ export class RaftSnapshots {
       if (fresh === undefined) throw new CordilleraError('CLOSED', { detail: 'the replica is being replaced' })
       return fresh
     }, isBackground)
+  }
+
+  /**
+   * A copy would turn a hidden row into a missing one, and then outvote the healthy replica. So the
+   * tables are verified before the first chunk, and again before the last.
+   */
+  #verify(replicaId: ReplicaId, span: Span): Promise<void> {
+    const records = [replicaRecordKey(replicaId), metadataKey(replicaId)].map(spanOfKey)
+    return this.#deps.engine.verify([...rangeSpans(span), ...records])
   }
 
   /**
@@ -89,7 +91,7 @@ export class RaftSnapshots {
     // At least as high as any safe point that history was collected for.
     const { safePoint } = catalog
     const get = async (key: Key): Promise<Uint8Array | undefined> =>
-      (await firstRowsIn(snapshot, { start: key, end: keyAfter(key) }, 1))[0]?.[1]
+      (await firstRowsIn(snapshot, spanOfKey(key), 1))[0]?.[1]
     let outgoing: OutgoingSnapshot | undefined
     try {
       const bytes = await get(replicaRecordKey(replicaId))
@@ -99,14 +101,14 @@ export class RaftSnapshots {
       const { version, confVersion } = descriptor.epoch
       if (version < epoch.version || confVersion < epoch.confVersion) return undefined
       const metadata = (await get(metadataKey(replicaId))) ?? NO_BYTES
-      const onClosed = (): boolean => this.#outgoing.delete(outgoing!)
-      outgoing = new OutgoingSnapshot(
+      outgoing = new OutgoingSnapshot({
         snapshot,
-        { descriptor, index, term, safePoint },
+        head: { descriptor, index, term, safePoint },
         metadata,
-        onClosed,
-        catalog.protocol.current,
-      )
+        protocol: catalog.protocol.current,
+        verify: () => this.#verify(replicaId, descriptor),
+        onClosed: () => this.#outgoing.delete(outgoing!),
+      })
       this.#outgoing.add(outgoing)
       return outgoing
     } finally {
@@ -264,10 +266,13 @@ export class RaftSnapshots {
   }
 
   async #deleteRows(span: Span): Promise<void> {
-    for (const { spanOf } of RANGE_COLUMNS) {
+    const columns = rangeSpans(span)
+    // A hidden row would survive, and be part of the new replica once its table is repaired.
+    await this.#deps.engine.tryVerify(columns)
+    for (const column of columns) {
       // Resume after the deleted keys, because their tombstones slow iterators down.
-      for (let start: string | undefined = spanOf(span).start; start !== undefined; ) {
-        const rest: Span = { start, end: spanOf(span).end }
+      for (let start: string | undefined = column.start; start !== undefined; ) {
+        const rest: Span = { start, end: column.end }
         start = await this.#step(() => this.#deleteIn(rest))
       }
     }
