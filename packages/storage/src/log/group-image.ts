@@ -33,6 +33,8 @@ export class GroupImage {
   addEntries(run: Run, segments: SegmentTable): void {
     this.runs.truncateFrom(run.from, segments)
     this.runs.push(run, segments)
+    // The truncation may have left only the compacted part of a run, which nothing would carry.
+    this.runs.dropThrough(this.compactedIndex, segments)
   }
 
   carryEntries(run: Run, segments: SegmentTable): void {

@@ -68,6 +68,7 @@ export class Replay {
       const contiguousEnd = endOfContiguous(image)
       if (!hasBase || contiguousEnd < image.lastIndex || image.lastIndex < expectedLastIndex) image.damaged = true
       if (contiguousEnd < image.lastIndex) image.runs.truncateFrom(contiguousEnd + 1, this.#segments)
+      image.runs.dropThrough(image.compactedIndex, this.#segments)
     }
   }
 

@@ -38,6 +38,18 @@ describe('space', () => {
     }
   })
 
+  it('frees a segment whose entries were partly compacted and partly replaced', async () => {
+    const fixture = await openFixture()
+    const idle = fixture.log.createGroup(1)
+    idle.append(entries(1, 10, 1), undefined)
+    idle.compactTo(5)
+    await keepBusy(fixture, 1000, 6)
+    idle.append(entries(6, 6, 2), undefined)
+    await keepBusy(fixture, 1000, 120)
+    expect(fixture.log.stats.segments).toBeLessThanOrEqual(6)
+    expect(terms(await readAll(await openCopy(fixture), 1))).toBe('6@2')
+  })
+
   it('reuses both files when a compaction frees two segments at once', async () => {
     const { log, clock, disk } = await openFixture()
     const remove = vi.spyOn(disk, 'remove')
