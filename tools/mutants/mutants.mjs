@@ -7,6 +7,7 @@ import { coordinationMutants } from './coordination.mjs'
 import { dedupMutants } from './dedup.mjs'
 import { etcdMutants } from './etcd.mjs'
 import { etcdKvMutants } from './etcd-kv.mjs'
+import { logMutants } from './log.mjs'
 import { oneOrderMutants } from './one-order.mjs'
 import { placementMutants } from './placement.mjs'
 import { raftCoreMutants } from './raft-core.mjs'
@@ -49,6 +50,7 @@ export const mutants = [
   ...roundTripMutants,
   ...slowReadMutants,
   ...staleReadMutants,
+  ...logMutants,
   ...stateMutants,
   ...confirmationMutants,
   ...containmentMutants,

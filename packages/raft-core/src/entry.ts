@@ -79,9 +79,22 @@ export function decodeEntry(bytes: Uint8Array, offset = 0): Entry {
     throw new CordilleraError('CORRUPT', { detail: 'invalid entry header' })
   }
   return {
-    term: buffer.readUInt16LE(offset + 6) * 0x1_0000_0000 + buffer.readUInt32LE(offset + 8),
-    index: buffer.readUInt16LE(offset + 12) * 0x1_0000_0000 + buffer.readUInt32LE(offset + 14),
+    term: readU48(buffer, offset + 6),
+    index: readU48(buffer, offset + 12),
     type: type as EntryType,
     bytes: buffer.subarray(offset, end),
   }
+}
+
+/** Whether the header at `offset` has the entry's length, term and index. Allocates nothing. */
+export function matchesHeader({ term, index, bytes }: Entry, buffer: Buffer, offset: number): boolean {
+  return (
+    ENTRY_HEADER_BYTES + buffer.readUInt32LE(offset) === bytes.length &&
+    readU48(buffer, offset + 6) === term &&
+    readU48(buffer, offset + 12) === index
+  )
+}
+
+function readU48(buffer: Buffer, at: number): number {
+  return buffer.readUInt16LE(at) * 0x1_0000_0000 + buffer.readUInt32LE(at + 2)
 }

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { crc32 } from 'node:zlib'
-import type { ReplicaId } from '@cordillera/base'
+import { assert, type ReplicaId } from '@cordillera/base'
 import { SECTOR_BYTES } from '../disk/disk.js'
 import { writeIntegers } from './record.js'
 import { roundUpToSector, tryReadU53, writeU53 } from './segment-format.js'
@@ -85,6 +85,7 @@ export function writeBatchHeader(buffer: Buffer, at: number, header: BatchHeader
   buffer.writeUInt32LE(previous?.groups.length ?? 0, at + 72)
   let to = writeIntegers(buffer, at + FIXED_BYTES, header.groups)
   if (previous) to = writeIntegers(buffer, to, previous.groups)
+  assert(to + CRC_BYTES === at + header.headerBytes, 'a header ends where the body begins')
   buffer.writeUInt32LE(crc32(buffer.subarray(at, to)), to)
 }
 

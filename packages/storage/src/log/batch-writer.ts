@@ -1,6 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { crc32 } from 'node:zlib'
 import { assert, type Clock } from '@cordillera/base'
+import { SECTOR_BYTES } from '../disk/disk.js'
 import {
   BatchKind,
   type BatchSummary,
@@ -14,7 +15,7 @@ import type { Recovered } from './recovery.js'
 import type { Run } from './run-table.js'
 import { roundUpToSector, SEGMENT_HEADER_BYTES } from './segment-format.js'
 import type { SegmentPool } from './segment-pool.js'
-import { type SegmentTable, truncateSegment } from './segment-table.js'
+import { type Segment, type SegmentTable, truncateSegment } from './segment-table.js'
 
 /** Describes one synced write. */
 export interface SyncSample {
@@ -37,6 +38,8 @@ export interface BatchWriterOptions {
   readonly segmentBytes: number
   readonly batchBytesMax: number
   readonly onSync: (sample: SyncSample) => void
+  /** Called before the file of a segment that has left the log is recycled or removed. */
+  readonly onFreed: (segment: Segment) => void
 }
 
 /** Limits the size of a header and of its copy. */
@@ -62,7 +65,9 @@ export class BatchWriter {
   #position: number
   #number: number
   #previous: BatchSummary | undefined
+  /** The oldest segment that the last batch names. 0 until this writer has written one. */
   #declaredHead = 0
+  #isWriting = false
   /** The bytes written since `#windowStartMs`. */
   #windowBytes = 0
   #windowStartMs = 0
@@ -71,6 +76,8 @@ export class BatchWriter {
   #quietMs = QUIET_MS.first
   /** Start time of the current write, or of the wait for its segment. */
   writingSince: number | undefined
+  /** The records written since the log was opened. */
+  durableRecords = 0
 
   constructor(options: BatchWriterOptions, start: Recovered) {
     this.#options = options
@@ -83,6 +90,11 @@ export class BatchWriter {
   /** The number of the last durable batch, or 0. */
   get durableBatch(): number {
     return this.#number - 1
+  }
+
+  /** The offset of the next batch in the active segment. */
+  get position(): number {
+    return this.#position
   }
 
   get isSealed(): boolean {
@@ -117,7 +129,10 @@ export class BatchWriter {
     }
     const { groups, end, bytesMax } = plan
     await this.#write(BatchKind.data, groups, bytesMax, end - start, (layout) => {
+      const pendingBefore = pendingRecordsOf(groups)
       for (let i = start; i < end; i++) layOut(records[i]!, layout)
+      // Recovery blames damage on the groups in the header. Any other would lose records silently.
+      assert(pendingBefore - pendingRecordsOf(groups) === end - start, 'a header names the group of every record')
     })
     if (this.#buffer.length > KEPT_BUFFER_BYTES_MAX) this.#buffer = Buffer.allocUnsafeSlow(KEPT_BUFFER_BYTES_MAX)
     return { taken: end - start, groups }
@@ -206,30 +221,58 @@ export class BatchWriter {
     const { segments, clock } = this.#options
     const { active } = segments
     const { sequence } = active
+    this.#assertFollowsPrevious(sequence)
+    this.#isWriting = true
     const headerBytes = batchHeaderBytes(groups.length, this.#previous?.groups.length ?? 0)
     const buffer = this.#reserve(bytesMax)
     const crc = bodySeed(sequence, this.#number)
     const layout: Layout = { buffer, sequence, position: this.#position, segments, at: headerBytes, crc, entries: 0 }
     fill(layout)
     const byteLength = roundUpToSector(layout.at)
+    assert(byteLength <= bytesMax, 'a batch is no larger than planned')
+    // An end mark is exempt, because the log may have been written with larger segments.
+    const hasRoom = this.#position + byteLength + emptyBatchBytes(groups.length) <= this.#options.segmentBytes
+    assert(hasRoom || kind === BatchKind.end, 'a batch leaves room for the end mark')
     buffer.fill(0, layout.at, byteLength)
     const bodyCrc = crc32(buffer.subarray(layout.at, byteLength), layout.crc)
     const ids = groups.map((group) => group.replicaId)
     const summary = { sequence, headerBytes, byteLength, bodyCrc, kind, groups: ids }
     const { headSequence } = segments
+    assert(headSequence >= this.#declaredHead, 'a segment that was declared unnecessary stays so')
     writeBatchHeader(buffer, 0, { number: this.#number, headSequence, previous: this.#previous, ...summary })
     this.writingSince = clock.now()
     await active.file.writeThrough([buffer.subarray(0, byteLength)], this.#position)
     const durationMs = clock.now() - this.writingSince
     this.writingSince = undefined
+    this.#isWriting = false
+    this.durableRecords += records
     this.#position += byteLength
     active.allocatedBytes = Math.max(active.allocatedBytes, this.#position)
     if (this.#options.pool.smallBytes < this.#options.segmentBytes) this.#growIfBusy(byteLength)
     this.#number++
     this.#previous = summary
-    for (const segment of segments.takeBefore(this.#declaredHead)) this.#options.pool.offer(segment)
+    for (const segment of segments.takeBefore(this.#declaredHead)) this.#free(segment)
     this.#declaredHead = headSequence
     this.#options.onSync({ durationMs, records, entries: layout.entries, groups: groups.length, bytes: byteLength })
+  }
+
+  /** Recovery tells a torn write from damage only if batches follow each other like this. */
+  #assertFollowsPrevious(sequence: number): void {
+    assert(!this.#isWriting, 'a batch starts after the previous one is durable')
+    const offset = this.#position - SEGMENT_HEADER_BYTES
+    assert(offset >= 0 && offset % SECTOR_BYTES === 0, 'a batch shares no sector with an earlier write')
+    // The batch before the first one comes from recovery, and may be damaged or missing.
+    if (this.#declaredHead === 0) return
+    const previous = this.#previous!
+    const isFirst = previous.kind === BatchKind.end
+    assert(sequence === previous.sequence + (isFirst ? 1 : 0), 'an end mark leads to the next segment')
+    assert(isFirst === (offset === 0), 'a segment is written from its start, once')
+  }
+
+  #free(segment: Segment): void {
+    assert(segment.sequence < this.#declaredHead, 'a segment is freed after two batches have declared it unnecessary')
+    this.#options.onFreed(segment)
+    this.#options.pool.offer(segment)
   }
 
   /**
@@ -253,6 +296,12 @@ export class BatchWriter {
     }
     return this.#buffer
   }
+}
+
+function pendingRecordsOf(groups: readonly RecordOwner[]): number {
+  let records = 0
+  for (const group of groups) records += group.pendingRecords
+  return records
 }
 
 /** The size of the largest entry that fits in a segment. */

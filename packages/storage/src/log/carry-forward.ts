@@ -1,5 +1,5 @@
 import type { Buffer } from 'node:buffer'
-import { CordilleraError, type Logger } from '@cordillera/base'
+import { assert, CordilleraError, type Logger } from '@cordillera/base'
 import { type EntryLoader, type GroupRun, neighboursEnd } from './entry-loader.js'
 import type { LoggedGroup } from './logged-group.js'
 import { type PendingRecord, pendingBytes } from './pending-record.js'
@@ -66,6 +66,8 @@ export class CarryForward {
       await this.#carryStates(segment.sequence)
       await this.#carryEntries(segment.sequence)
       await this.#options.flush()
+      const isStuck = segment.sequence === this.#stuckSequence
+      assert(segment.references === 0 || isStuck, 'carrying leaves nothing live in a segment')
     } catch (error) {
       // A failed or closing log has already notified its callers.
       if (!(error instanceof CordilleraError)) this.#options.onFailure(error)

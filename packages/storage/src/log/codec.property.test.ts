@@ -171,7 +171,7 @@ describe('a log with randomly damaged files', () => {
             else disk.truncateFile(name, at)
           }
         }).catch((error: unknown) => {
-          expect(error).toBeInstanceOf(CordilleraError)
+          expect(error).toMatchObject({ code: 'LOG_DAMAGED' })
           return undefined
         })
         for (const group of opened?.log.groups.values() ?? []) {

@@ -1,4 +1,4 @@
-import type { LogIndex } from '@cordillera/base'
+import { assert, type LogIndex } from '@cordillera/base'
 import type { Entry } from '@cordillera/raft-core'
 
 /** Estimated memory per entry, in addition to its bytes. */
@@ -135,11 +135,13 @@ export class EntryCache {
 
   /** Shrinks to the limit, as far as pinned entries allow. */
   evict(): void {
+    assert(this.#tailBytes >= 0 && this.#windowBytes >= 0, 'the cache frees no more than it has counted')
     let pinnedTails = 0
     while (this.bytes > this.#bytesMax && pinnedTails < this.#tails.size) {
       const tail: EntryTail = this.#tails.values().next().value!
       const bytes = tail.evict()
       this.#tailBytes -= bytes
+      assert(tail.firstIndex <= tail.pinnedFrom, 'pinned entries stay in memory')
       pinnedTails = bytes === 0 ? pinnedTails + 1 : 0
       this.#tails.delete(tail)
       if (tail.count > 0) this.#tails.add(tail)

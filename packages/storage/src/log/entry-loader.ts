@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { crc32 } from 'node:zlib'
-import { type Clock, CordilleraError, type LogIndex } from '@cordillera/base'
+import { assert, type Clock, CordilleraError, type LogIndex } from '@cordillera/base'
 import { decodeEntry, type Entry } from '@cordillera/raft-core'
 import { cachedBytes, type EntryCache } from './entry-cache.js'
 import type { LoggedGroup } from './logged-group.js'
@@ -63,6 +63,7 @@ export class EntryLoader {
       const { changes } = group
       const last = Math.min(to, group.lastIndex, group.tail.firstIndex - 1)
       if (from <= group.compactedIndex || from > last || this.#cache.findWindow(group, from)) return
+      assert(group.isRemoved || group.image.runs.find(from) >= 0, 'an entry that has left memory is on disk')
       const entries = await this.#read(selectRuns(group, from, last, bytesMax), from, last, bytesMax)
       if (group.changes !== changes || entries.length === 0) return
       const bytes = cachedBytes(entries, 0)
@@ -120,6 +121,8 @@ export class EntryLoader {
           at += entry.bytes.length
           if (entry.index < from || entry.index < run.from) continue
           if (entry.index > to || entry.index >= run.from + run.count) break
+          // The record has passed its checksum, so only a wrong run can break this.
+          assert(entry.index === from + entries.length && entry.term === run.term, 'a run describes its record')
           bytes += entry.bytes.length
           if (bytes > bytesMax && entries.length > 0) return entries
           entries.push(entry)

@@ -1,5 +1,6 @@
-import { type Clock, CordilleraError, Deferred, type Timer } from '@cordillera/base'
+import { assert, type Clock, type CordilleraError, Deferred, type Timer } from '@cordillera/base'
 import type { BatchWriter } from './batch-writer.js'
+import { logFailure } from './log-failure.js'
 import type { PendingRecord, RecordOwner } from './pending-record.js'
 
 export interface GroupCommitOptions {
@@ -22,7 +23,8 @@ const TURNS_BETWEEN_BATCHES = 4
  * Records enqueued during a write share the next batch and its promise. An idle log starts after
  * the queued microtasks, so groups that append in the same turn also share a batch.
  *
- * A failure is final: a failed fsync may drop pages that a retry would then report as written.
+ * A failure is final: a failed fsync may drop pages that a retry would then report as written. A
+ * broken invariant is such a failure too, so it never reaches a timer or the event loop.
  */
 export class GroupCommit {
   readonly #options: GroupCommitOptions
@@ -36,6 +38,7 @@ export class GroupCommit {
   /** Forces a seal even if the log is already sealed. */
   #isProbeDue = false
   #commits = 0
+  #enqueuedRecords = 0
 
   constructor(options: GroupCommitOptions) {
     this.#options = options
@@ -47,6 +50,8 @@ export class GroupCommit {
 
   enqueue(record: PendingRecord): void {
     this.#pending.push(record)
+    this.#enqueuedRecords++
+    record.group.pendingRecords++
   }
 
   flush(): Promise<void> {
@@ -81,7 +86,7 @@ export class GroupCommit {
 
   fail(cause: unknown): void {
     if (this.#failure) return
-    const error = new CordilleraError('DISK_FAILED', { detail: 'a write to the Raft log failed', cause })
+    const error = logFailure('a write to the Raft log failed', cause)
     this.#failure = error
     this.#sealTimer?.cancel()
     this.#current?.reject(error)
@@ -121,6 +126,8 @@ export class GroupCommit {
       done += taken
       this.#options.onDurable(groups)
     }
+    const coveredRecords = this.#enqueuedRecords - this.#pending.length
+    assert(this.#options.writer.durableRecords === coveredRecords, 'a flush covers every earlier record')
     this.#current = undefined
     waiters.resolve()
   }

@@ -29,6 +29,16 @@ export class GroupImage {
     return Math.max(this.runs.lastIndex, this.compactedIndex)
   }
 
+  /** Whether a record says where the log begins: a creation, compaction, reset or carried state. */
+  get hasBase(): boolean {
+    return this.#baseSequence > 0
+  }
+
+  /** The segment of each live record, other than entries. */
+  get stateSequences(): number[] {
+    return [this.#hardStateSequence, this.#flushedSequence, this.#baseSequence].filter((sequence) => sequence > 0)
+  }
+
   /** Replaces all entries from the run's first index on. */
   addEntries(run: Run, segments: SegmentTable): void {
     this.runs.truncateFrom(run.from, segments)
@@ -91,6 +101,11 @@ export class GroupImage {
     return this.#hardStateSequence === sequence || this.#flushedSequence === sequence || this.#baseSequence === sequence
   }
 
+  /** Whether the segment holds any live record of this group. */
+  needs(sequence: number): boolean {
+    return this.needsStateIn(sequence) || this.runs.hasRunIn(sequence)
+  }
+
   runsIn(sequence: number): Run[] {
     const runs: Run[] = []
     for (let i = 0; i < this.runs.count; i++) {
@@ -102,15 +117,13 @@ export class GroupImage {
 
   release(segments: SegmentTable): void {
     this.runs.clear(segments)
-    for (const sequence of [this.#hardStateSequence, this.#flushedSequence, this.#baseSequence]) {
-      if (sequence > 0) segments.release(sequence, 0)
-    }
+    for (const sequence of this.stateSequences) segments.release(sequence, 0)
     this.#hardStateSequence = this.#flushedSequence = this.#baseSequence = 0
   }
 }
 
 function repin(from: number, to: number, segments: SegmentTable): number {
-  assert(to > 0, 'segments are numbered from 1')
+  assert(to > 0 && to >= from, 'a record is superseded only by a later one')
   if (from === to) return to
   if (from > 0) segments.release(from, 0)
   segments.retain(to, 0)

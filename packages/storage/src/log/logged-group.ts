@@ -28,6 +28,7 @@ export class LoggedGroup implements GroupLog {
   /** Counts truncations and resets, so that a running load notices them. */
   changes = 0
   isRemoved = false
+  pendingRecords = 0
   readonly tail: EntryTail
   readonly #services: LogServices
   #compactedTerm: Term
@@ -86,14 +87,15 @@ export class LoggedGroup implements GroupLog {
 
   append(entries: readonly Entry[], hardState: HardState | undefined): void {
     this.#beginWrite()
+    // A refused append changes nothing, so that it stops only its replica.
+    if (hardState) this.#assertKeepsVote(hardState)
+    this.#assertContinuesLog(entries)
     if (hardState) {
       this.hardState = hardState
       this.#services.enqueue({ kind: RecordKind.hardState, group: this, hardState })
     }
     const first = entries[0]
     if (!first) return
-    assert(first.index > this.compactedIndex, 'compacted entries are not replaced')
-    assert(first.index <= this.lastIndex + 1, 'entries follow the log without a gap')
     if (first.index <= this.lastIndex) this.#truncateFrom(first.index)
     this.#enqueueEntries(entries)
     const { cache } = this.#services
@@ -160,6 +162,10 @@ export class LoggedGroup implements GroupLog {
     const { tail } = this
     tail.pinnedFrom = Math.max(tail.pinnedFrom, this.#laidOutThrough + 1)
     if (tail.pinnedFrom > this.lastIndex) tail.pinnedFrom = Number.MAX_SAFE_INTEGER
+    if (this.isRemoved) return
+    assert(tail.firstIndex + tail.count === this.lastIndex + 1, 'the tail ends where the log does')
+    if (this.pendingRecords === 0) this.#assertEqualsImage()
+    else assert(this.#isInImage(Math.min(tail.pinnedFrom - 1, this.lastIndex)), 'only durable entries may be evicted')
   }
 
   onDamageFound(): void {
@@ -185,6 +191,44 @@ export class LoggedGroup implements GroupLog {
     this.#services.enqueue({ kind: RecordKind.creation, group: this })
   }
 
+  #assertKeepsVote({ term, vote }: HardState): void {
+    const known = this.hardState
+    assert(term >= known.term, 'the term never goes back')
+    assert(term > known.term || known.vote === 0 || vote === known.vote, 'a vote stands for its whole term')
+  }
+
+  #assertContinuesLog(entries: readonly Entry[]): void {
+    const first = entries[0]
+    if (!first) return
+    assert(first.index > this.compactedIndex, 'compacted entries are not replaced')
+    assert(first.index <= this.lastIndex + 1, 'entries follow the log without a gap')
+    const { entryBytesMax } = this.#services
+    for (let i = 0; i < entries.length; i++) {
+      const { index, bytes } = entries[i]!
+      assert(index === first.index + i, 'entries are contiguous')
+      assert(bytes.length <= entryBytesMax, 'an entry fits in a segment')
+    }
+  }
+
+  /** With no record pending, a restart must find exactly what the group's replica sees now. */
+  #assertEqualsImage(): void {
+    const { image, hardState, lastIndex } = this
+    assert(hardState.term === image.hardState.term && hardState.vote === image.hardState.vote, 'the vote is on disk')
+    assert(
+      this.compactedIndex === image.compactedIndex && this.#compactedTerm === image.compactedTerm,
+      'the log on disk begins where the group does',
+    )
+    assert(lastIndex === image.lastIndex && this.#isInImage(lastIndex), 'the log on disk ends where the group does')
+    assert(this.#reportedFlushedIndex === image.flushedIndex, 'the flushed index is on disk')
+    assert(this.tail.pinnedFrom > lastIndex, 'durable entries are not pinned in memory')
+  }
+
+  #isInImage(index: LogIndex): boolean {
+    if (index <= this.compactedIndex) return true
+    const term = this.image.runs.termAt(index)
+    return term !== undefined && term === this.termAt(index)
+  }
+
   #truncateFrom(index: LogIndex): void {
     const { cache } = this.#services
     this.changes++
@@ -195,16 +239,12 @@ export class LoggedGroup implements GroupLog {
 
   /** Starts a new record whenever the term changes or the record is full. */
   #enqueueEntries(entries: readonly Entry[]): void {
-    const { entryBytesMax } = this.#services
-    const recordBytesMax = Math.min(ENTRIES_RECORD_BYTES_MAX, entryBytesMax)
-    const firstIndex = entries[0]!.index
+    const recordBytesMax = Math.min(ENTRIES_RECORD_BYTES_MAX, this.#services.entryBytesMax)
     let start = 0
     let byteLength = 0
     for (let i = 0; i < entries.length; i++) {
       const entry = entries[i]!
       const { length } = entry.bytes
-      assert(entry.index === firstIndex + i, 'entries are contiguous')
-      assert(length <= entryBytesMax, 'an entry fits in a segment')
       if (i > start && (entry.term !== entries[start]!.term || byteLength + length > recordBytesMax)) {
         this.#services.enqueue({ kind: RecordKind.entries, group: this, entries, start, end: i, byteLength })
         start = i

@@ -1,7 +1,7 @@
 import type { Buffer } from 'node:buffer'
 import { crc32 } from 'node:zlib'
-import type { LogIndex, ReplicaId, Term } from '@cordillera/base'
-import type { Entry, HardState } from '@cordillera/raft-core'
+import { assert, type LogIndex, type ReplicaId, type Term } from '@cordillera/base'
+import { decodeEntry, type Entry, type HardState, matchesHeader } from '@cordillera/raft-core'
 import type { GroupImage } from './group-image.js'
 import { PAYLOAD_BYTES, RECORD_HEAD_BYTES, RecordKind, sliceEntries, writeIntegers, writeRecordHead } from './record.js'
 import type { Run } from './run-table.js'
@@ -11,6 +11,8 @@ import type { SegmentTable } from './segment-table.js'
 export interface RecordOwner {
   readonly replicaId: ReplicaId
   readonly image: GroupImage
+  /** Records that are enqueued but not yet laid out. */
+  pendingRecords: number
   onLaidOut(entries: readonly Entry[], start: number, end: number): void
   onDurable(): void
 }
@@ -86,6 +88,32 @@ export interface Layout {
 
 /** Encodes the record and advances `layout.at`. */
 export function layOut(record: PendingRecord, layout: Layout): void {
+  assertFollowsImage(record)
+  record.group.pendingRecords--
+  encodeAndApply(record, layout)
+}
+
+/**
+ * Checks the record against the group's earlier records. Replay shares the image's methods, but not
+ * these checks, because it also meets the records that follow lost ones.
+ */
+function assertFollowsImage(record: PendingRecord): void {
+  const { image } = record.group
+  if (record.kind === RecordKind.creation) assert(!image.hasBase, 'a group has one creation record')
+  // A damaged group may have lost its base. Its mark gives it a new one.
+  else if (record.kind !== RecordKind.carriedState || !image.damaged) {
+    assert(image.hasBase, 'a record lies between the creation and the removal of its group')
+  }
+  if (record.kind === RecordKind.entries) {
+    const { index } = record.entries[record.start]!
+    assert(index > image.compactedIndex && index <= image.lastIndex + 1, 'a record of entries continues the log')
+  } else if (record.kind === RecordKind.compaction) {
+    const { index, term } = record
+    assert(index > image.compactedIndex && image.runs.termAt(index) === term, 'a compaction names an entry of the log')
+  }
+}
+
+function encodeAndApply(record: PendingRecord, layout: Layout): void {
   const { group } = record
   const { image } = group
   const { sequence, segments } = layout
@@ -136,7 +164,12 @@ function layOutEntries(record: PendingRecord & { kind: typeof RecordKind.entries
     buffer.set(bytes, to)
     to += bytes.length
   }
+  assert(to - at === RECORD_HEAD_BYTES + record.byteLength, 'a record is as long as its head says')
   const first = entries[start]!
+  const last = entries[end - 1]!
+  assert(last.term === first.term, 'a record has entries of one term')
+  // The checksum would bless bytes that their owner has reused since the append.
+  assert(matchesHeader(last, buffer, to - last.bytes.length), 'an entry has not changed since it was appended')
   group.image.addEntries(finishRun(layout, to, first.index, end - start, first.term), layout.segments)
   group.onLaidOut(entries, start, end)
   layout.entries += end - start
@@ -155,10 +188,14 @@ function layOutCarriedEntries(
   const current = image.runs.at(position)
   const to = Math.min(last, current.from + current.count - 1)
   const payload = sliceEntries(record.payload, from, to)
+  const first = decodeEntry(payload)
+  assert(first.index === from && first.term === current.term, 'carried entries are those that the image has')
   const { buffer, at } = layout
   const body = writeRecordHead(buffer, at, RecordKind.carriedEntries, payload.length, record.group.replicaId)
   buffer.set(payload, body)
+  const { lastIndex } = image
   image.carryEntries(finishRun(layout, body + payload.length, from, to - from + 1, current.term), layout.segments)
+  assert(image.lastIndex === lastIndex, 'carrying neither extends nor truncates a log')
 }
 
 function layOutState(kind: RecordKind, group: RecordOwner, image: GroupImage, layout: Layout): void {

@@ -1,5 +1,6 @@
 import { assert, type Clock, CordilleraError, type Logger, type ReplicaId } from '@cordillera/base'
 import type { Disk } from '../disk/disk.js'
+import { auditImages } from './audit.js'
 import { BatchWriter, entryBytesMax, type SyncSample } from './batch-writer.js'
 import { CarryForward } from './carry-forward.js'
 import { EntryCache } from './entry-cache.js'
@@ -7,13 +8,14 @@ import { EntryLoader } from './entry-loader.js'
 import { GroupCommit } from './group-commit.js'
 import { GroupImage } from './group-image.js'
 import type { GroupLog } from './group-log.js'
+import { logFailure } from './log-failure.js'
 import { LoggedGroup, type LogServices } from './logged-group.js'
 import type { PendingRecord, RecordOwner } from './pending-record.js'
 import { RecordKind } from './record.js'
 import { type Recovered, recover } from './recovery.js'
 import { SEGMENT_HEADER_BYTES } from './segment-format.js'
 import { SegmentPool } from './segment-pool.js'
-import { closeWhenIdle, type SegmentTable } from './segment-table.js'
+import { closeWhenIdle, type Segment, type SegmentTable } from './segment-table.js'
 
 export interface RaftLogOptions {
   readonly disk: Disk
@@ -80,6 +82,7 @@ const GROUP_BYTES = 100
 /**
  * The log that all Raft groups of a store share, so that one synced write serves them all. The
  * caller must lock the directory. After a disk failure, every write fails with `DISK_FAILED`.
+ * After a broken invariant, every write fails with `INTERNAL`.
  */
 export class RaftLog {
   readonly #settings: Settings
@@ -105,7 +108,7 @@ export class RaftLog {
 
   /**
    * Recovers the log (see decision 0002). Throws `LOG_DAMAGED` if no batch of a used log is
-   * readable, `DIRECTORY_INVALID` for another format, and `DISK_FAILED` on I/O errors.
+   * usable, `DIRECTORY_INVALID` for another format, and `DISK_FAILED` on I/O errors.
    */
   static async open(options: RaftLogOptions): Promise<RaftLog> {
     const settings = parse(options)
@@ -122,7 +125,7 @@ export class RaftLog {
       return log
     } catch (error) {
       if (error instanceof CordilleraError) throw error
-      throw new CordilleraError('DISK_FAILED', { detail: 'the Raft log could not be opened', cause: error })
+      throw logFailure('the Raft log could not be opened', error)
     }
   }
 
@@ -140,7 +143,15 @@ export class RaftLog {
     this.hasUnattributedDamage = recovered.hasUnattributedDamage
     this.recoveredBatch = recovered.nextNumber - 1
     this.#writer = new BatchWriter(
-      { clock, segments, pool, segmentBytes, batchBytesMax: settings.batchBytesMax, onSync: (s) => this.#onSync(s) },
+      {
+        clock,
+        segments,
+        pool,
+        segmentBytes,
+        batchBytesMax: settings.batchBytesMax,
+        onSync: (sample) => this.#onSync(sample),
+        onFreed: (segment) => this.#assertUnneeded(segment),
+      },
       recovered,
     )
     this.#commit = new GroupCommit({
@@ -280,11 +291,27 @@ export class RaftLog {
     try {
       await this.#carry.stop()
       await this.#commit.close()
+      this.#audit()
       if (isTrimming) await this.#writer.trim()
     } finally {
       await this.#pool.close()
       for (const segment of this.#segments) await closeWhenIdle(segment)
     }
+  }
+
+  #audit(): void {
+    try {
+      const images = [...this.#groups.values()].filter(({ isCreated }) => isCreated).map(({ image }) => image)
+      auditImages(images, this.#segments, this.#writer.position)
+    } catch (error) {
+      this.#commit.fail(error)
+      throw this.#commit.failure
+    }
+  }
+
+  /** Asks the groups themselves, because a wrong reference count would destroy their records. */
+  #assertUnneeded({ sequence }: Segment): void {
+    for (const { image } of this.#groups.values()) assert(!image.needs(sequence), 'no group needs a freed segment')
   }
 
   async #load(group: LoggedGroup, from: number, to: number, bytesMax: number): Promise<void> {
@@ -313,7 +340,7 @@ export class RaftLog {
     this.#reportedSequence = headSequence
     const groups: ReplicaId[] = []
     for (const { replicaId, image } of this.#groups.values()) {
-      if (image.needsStateIn(headSequence) || image.runsIn(headSequence).length > 0) groups.push(replicaId)
+      if (image.needs(headSequence)) groups.push(replicaId)
     }
     this.#settings.onLogBytesMax?.(groups)
   }

@@ -315,6 +315,14 @@ describe('recovery', () => {
     await expect(newer).rejects.toMatchObject({ code: 'DIRECTORY_INVALID' })
   })
 
+  it('rejects a log whose last batch starts it in a later segment', async () => {
+    const { fixture, batches } = await openWithBatches()
+    const { name, at, byteLength, sequence, number } = batches[3]!
+    const batch = makeBatch(sequence, number + 1, 1, 6, sequence + 1)
+    const opened = openCopy(fixture, (disk) => disk.overwrite(name, at + byteLength, batch))
+    await expect(opened).rejects.toMatchObject({ code: 'LOG_DAMAGED' })
+  })
+
   it('rewrites the last batch, which may never have been synced', async () => {
     const { fixture } = await openWithBatches()
     const log = fixture.log.groups.get(3)!
@@ -391,7 +399,7 @@ describe('replay', () => {
 })
 
 /** A valid batch with one entry of term 4. */
-function makeBatch(sequence: number, number: number, group: number, index: number): Buffer {
+function makeBatch(sequence: number, number: number, group: number, index: number, headSequence = 1): Buffer {
   const { bytes } = entry(index, 4)
   const headerBytes = batchHeaderBytes(1, 0)
   const byteLength = roundUpToSector(headerBytes + RECORD_HEAD_BYTES + bytes.length)
@@ -399,7 +407,7 @@ function makeBatch(sequence: number, number: number, group: number, index: numbe
   batch.set(bytes, writeRecordHead(batch, headerBytes, RecordKind.entries, bytes.length, group))
   const bodyCrc = crc32(batch.subarray(headerBytes), bodySeed(sequence, number))
   const summary = { sequence, headerBytes, byteLength, bodyCrc, kind: BatchKind.data, groups: [group] }
-  writeBatchHeader(batch, 0, { ...summary, number, headSequence: 1, previous: undefined })
+  writeBatchHeader(batch, 0, { ...summary, number, headSequence, previous: undefined })
   expect(tryReadBatchHeader(batch, 0)?.number).toBe(number)
   return batch
 }

@@ -1,6 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { assert, CordilleraError, hasCode, type Logger, type ReplicaId } from '@cordillera/base'
 import type { Disk } from '../disk/disk.js'
+import { auditImages } from './audit.js'
 import { BatchKind, type BatchSummary, tryReadBatchHeader } from './batch-header.js'
 import type { GroupImage } from './group-image.js'
 import { Replay } from './replay.js'
@@ -137,6 +138,7 @@ class LogRecovery {
     const walk = walkSegment(bytes, sequence, this.#end.nextNumber)
     let next = walk.next()
     for (; !next.done; next = walk.next()) {
+      assert(this.#last?.file !== file || this.#last.step.at <= next.value.at, 'batches are replayed in order')
       this.#onStep(sequence, bytes, next.value)
       this.#last = { file, step: next.value }
     }
@@ -145,15 +147,27 @@ class LogRecovery {
 
   async finish(nextSequence: number, spares: readonly SegmentFile[]): Promise<Recovered> {
     this.#replay.finish()
-    await this.#rewriteLast()
     const { nextNumber, at } = this.#end
-    assert(nextNumber !== undefined, 'a log that was found has a batch')
+    if (nextNumber === undefined) {
+      throw new CordilleraError('LOG_DAMAGED', { detail: 'the segments of the Raft log contradict each other' })
+    }
     const { images, hasUnattributedDamage } = this.#replay
     const position = this.#segments.tryFind(nextSequence) ? at : undefined
     const previous = this.#last?.step.summary
     const segments = this.#segments
+    auditImages(images.values(), segments, position)
+    for (const { file } of segments) assert(!spares.some((spare) => spare.file === file), 'no segment is also a spare')
+    this.#assertContinuesAfterLast(position, nextSequence)
+    await this.#rewriteLast()
     this.#logger.info('log-recovered', { segments: segments.count, groups: images.size, batch: nextNumber - 1 })
     return { segments, images, position, nextSequence, nextNumber, previous, hasUnattributedDamage, spares }
+  }
+
+  #assertContinuesAfterLast(position: number | undefined, sequence: number): void {
+    if (this.#last?.step.kind !== 'batch' || position === undefined) return
+    const { at, summary } = this.#last.step
+    const isAfter = summary.sequence < sequence || at + summary.byteLength <= position
+    assert(isAfter, 'writing continues after the last intact batch')
   }
 
   /** Handles a previous segment that lacks its end mark. */

@@ -73,6 +73,13 @@ export class RunTable {
     return this.#cells[c + 3] === sequence && this.#cells[c + 4] === offset ? position : -1
   }
 
+  hasRunIn(sequence: number): boolean {
+    for (let position = 0; position < this.#count; position++) {
+      if (this.#cells[position * CELLS + 3] === sequence) return true
+    }
+    return false
+  }
+
   /** The last index before the newest runs that fit in `bytesMax`, or 0 if all fit. */
   lastBefore(bytesMax: number): LogIndex {
     let position = this.count - 1

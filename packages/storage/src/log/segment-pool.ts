@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { type Clock, Deferred, type Logger, nextTurn, waitAtMost } from '@cordillera/base'
+import { assert, type Clock, Deferred, type Logger, nextTurn, waitAtMost } from '@cordillera/base'
 import { type Disk, type DiskFile, isOutOfDescriptors } from '../disk/disk.js'
 import { encodeSegmentHeader, encodeUnusedMark, SEGMENT_HEADER_BYTES, segmentName } from './segment-format.js'
 import { newSegment, type Segment, truncateSegment } from './segment-table.js'
@@ -99,6 +99,7 @@ export class SegmentPool {
 
   /** Prepares the segment in the background. {@link take} ends the delay. */
   prepare(sequence: number, delayMs = 0): void {
+    assert(this.#preparation === undefined, 'one segment is prepared at a time')
     const preparation: Preparation = { sequence, segment: undefined, isUrgent: false, wake: undefined }
     const done = this.#prepare(preparation, delayMs)
     done.catch((error: unknown) => this.#options.onFailure(error))
@@ -134,6 +135,7 @@ export class SegmentPool {
 
   addSpare(spare: Spare): void {
     const { sparesMax, segmentBytes } = this.#options
+    assert(!this.#spares.some(({ file }) => file === spare.file), 'a file becomes one segment at a time')
     const isWanted = !this.#closed && this.#spares.length < sparesMax && spare.allocatedBytes <= segmentBytes
     if (isWanted) this.#spares.push(spare)
     else this.#discard(spare)

@@ -1,0 +1,11 @@
+import { CordilleraError, InvariantViolation } from '@cordillera/base'
+
+/** The error with which the log stops. A bug must not send an administrator to check the disk. */
+export function logFailure(diskDetail: string, cause: unknown): CordilleraError {
+  return cause instanceof InvariantViolation
+    ? new CordilleraError('INTERNAL', {
+        detail: `the Raft log broke its invariant "${cause.message}". Please report this bug`,
+        cause,
+      })
+    : new CordilleraError('DISK_FAILED', { detail: diskDetail, cause })
+}
