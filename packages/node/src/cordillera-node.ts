@@ -161,9 +161,10 @@ export class CordilleraNode {
     const stored = await readProtocol(ports.identityDisk, config.release)
     const protocol = new OwnProtocol(config.release, stored, (raised) => founding.storeProtocol(raised))
     const hashSeed = ports.random.u32()
+    const budget = transport.clientBudget?.port.node
     // The state database opens first, because it locks the directory.
     const opened = await openState(ports, (engine) =>
-      StateStore.open({ engine, disk: ports.logDisk, clock, logger, protocol, hashSeed, ...config.state }),
+      StateStore.open({ engine, disk: ports.logDisk, clock, logger, protocol, hashSeed, budget, ...config.state }),
     )
     const { state } = opened
     const fsyncs = new LatencyWindow()

@@ -143,7 +143,7 @@ it('refuses scans while earlier ones have waited a second for their turn', async
     const snapshot = takeSnapshot()
     return { ...snapshot, close: () => sleep(stores.clock, COLD_MS).then(snapshot.close) }
   })
-  engine.isSlow = false
+  Object.assign(engine, { isSlow: false, iteratorBytes: () => 4 << 20 })
   const scan = scanOf(range)
   for (let i = 0; i < 45 && replies.length === 0; i++) await begin(scan)
   expect(replies).toMatchObject([{ reason: 'overloaded' }])

@@ -11,6 +11,7 @@ export { chunksOf } from './state/engine/read-rows.js'
 export { ReadWindow } from './state/engine/read-window.js'
 export type {
   BoundedSpan,
+  DirectedSpan,
   EngineBatch,
   EngineIterator,
   EngineOwner,

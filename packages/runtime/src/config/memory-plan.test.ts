@@ -3,11 +3,12 @@ import { memoryLimits, planMemory, serverMemoryMiB } from './memory-plan.js'
 
 const MIB = 2 ** 20
 
-test.for([512, 600, 768, 1_024, 1_536, 2_048, 4_096, 65_536])('all limits leave a quarter of %i MiB free', (mib) => {
+test.for([512, 600, 768, 1_024, 1_536, 2_048, 4_096, 65_536])('all limits leave a sixth of %i MiB free', (mib) => {
   const bytes = mib * MIB
   // Node.js gives the heap up to half of a container.
-  const limits = memoryLimits(serverMemoryMiB(bytes), { bytes, heapBytes: bytes / 2 })
-  expect(Object.values(limits).reduce((sum, limit) => sum + limit)).toBeLessThanOrEqual(bytes * 0.75)
+  const { tableIndexes, ...others } = memoryLimits(serverMemoryMiB(bytes), { bytes, heapBytes: bytes / 2 })
+  expect(Object.values(others).reduce((sum, limit) => sum + limit)).toBeLessThanOrEqual(bytes * 0.75)
+  expect(tableIndexes).toBeLessThanOrEqual(bytes / 12)
 })
 
 test.for([16, 33, 256, 16_384])('the caches stay within %i MiB', (mib) => {

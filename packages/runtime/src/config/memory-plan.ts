@@ -11,6 +11,10 @@ export const EMBEDDED_MEMORY_MIB = 16
 const SERVER_MEMORY_MIB = 256
 /** The rest is for the JavaScript heap, requests, and garbage that is not collected yet. */
 const SERVER_SHARE = 1 / 8
+/** Measured for a table of 8 MiB with JSON documents. */
+const TABLE_INDEX_BYTES = 160 * 1024
+/** Beyond this, LevelDB would need a file descriptor for each table. */
+const OPEN_TABLES_MAX = 1_000
 
 /** The memory that one process may use. */
 interface ProcessMemory {
@@ -25,7 +29,7 @@ export function processMemory(processes = 1): ProcessMemory {
 
 /**
  * Every limit on the memory of a node, in bytes. With a server's defaults and at least 512 MiB,
- * they leave a quarter for Node.js, connections and garbage. See decision 0016.
+ * they leave a sixth for Node.js, connections and garbage. See decision 0016.
  */
 export function memoryLimits(memoryMiB: number, { bytes, heapBytes }: ProcessMemory) {
   const caches = memoryMiB * MIB
@@ -37,9 +41,11 @@ export function memoryLimits(memoryMiB: number, { bytes, heapBytes }: ProcessMem
     writeBuffers: Math.min(caches / 4, 64 * MIB),
     blockCache: Math.min((caches * 3) / 16, 1024 * MIB),
     logCache: Math.min(caches / 16, 16 * MIB),
+    /** An open table keeps its index in memory, outside the block cache. */
+    tableIndexes: Math.min(Math.floor(bytes / (2 * MIB)), OPEN_TABLES_MAX) * TABLE_INDEX_BYTES,
     intents,
     dedupTables: intents * SESSIONS_SHARE,
-    /** The `Budget` of all ports. The floor fits a call with the largest value. */
+    /** The `Budget` of all ports, and of scans. The floor fits a call with the largest value. */
     clients: Math.max(2 * caches, clamp(bytes / 4, 128 * MIB, 256 * MIB)),
     /** Operations that wait for their range. */
     router: clamp(bytes / 16, 64 * MIB, 160 * MIB),
@@ -52,10 +58,11 @@ export function memoryLimits(memoryMiB: number, { bytes, heapBytes }: ProcessMem
 export function planMemory(memoryMiB: number, available = processMemory()) {
   const limits = memoryLimits(memoryMiB, available)
   const flushBytes = limits.writeBuffers / 2
+  const maxOpenFiles = limits.tableIndexes / TABLE_INDEX_BYTES
   return {
     replicas: { stateFlushBytes: flushBytes, intentBytesMax: limits.intents },
     state: { memoryBytesMax: limits.memtables },
-    engine: { writeBufferSize: flushBytes, cacheSize: limits.blockCache, maxOpenFiles: openTablesMax(available) },
+    engine: { writeBufferSize: flushBytes, cacheSize: limits.blockCache, maxOpenFiles },
     logCacheBytes: limits.logCache,
     router: routerLimitsWithin(limits.router),
     budgetBytes: limits.clients,
@@ -66,14 +73,6 @@ export function planMemory(memoryMiB: number, available = processMemory()) {
     httpConnectionsMax: Math.floor(available.bytes / (256 * 1024)),
     peerConnectionsMax: Math.floor(available.bytes / (512 * 1024)),
   }
-}
-
-/**
- * An open table keeps its index in memory, outside the block cache. At 160 KiB each, the indexes
- * take a twelfth of the memory. Beyond 1,000 tables, LevelDB would need a file descriptor for each.
- */
-function openTablesMax({ bytes }: ProcessMemory): number {
-  return Math.min(Math.floor(bytes / (2 * MIB)), 1_000)
 }
 
 /** The memory of the container, or else of the machine. */

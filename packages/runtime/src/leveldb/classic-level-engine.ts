@@ -5,6 +5,7 @@ import { CordilleraError, hasCode, type Key, type Logger, sleep } from '@cordill
 import type { Span } from '@cordillera/ranges'
 import {
   type BoundedSpan,
+  type DirectedSpan,
   type EngineBatch,
   type EngineOwner,
   type EngineSnapshot,
@@ -19,6 +20,7 @@ import { makePrivate } from '../platform/private-directory.js'
 import { awaitSpareDescriptors, hasSpareDescriptors } from '../platform/spare-descriptors.js'
 import { SystemClock } from '../platform/system-clock.js'
 import { HeldFiles } from './held-files.js'
+import { type Extent, IteratorMemory, joinExtents, LARGE_ROW_BYTES } from './iterator-memory.js'
 import { type Database, LevelDbReads, readThreads } from './leveldb-reads.js'
 import { assertNothingLost, clearDamagedBlocks, LOST, readLostKeys, repairTables } from './repair-tables.js'
 import { TableVerifier, VERIFIED } from './table-verifier.js'
@@ -39,6 +41,7 @@ export class ClassicLevelEngine implements StateEngine {
   readonly #verifier: TableVerifier
   readonly #heldFiles: HeldFiles
   readonly #buffers: WriteBuffers
+  readonly #iteratorMemory: IteratorMemory
   readonly #writeBufferBytes: number
   readonly #writes = new Set<Promise<void>>()
   #writtenBytes = 0
@@ -114,6 +117,7 @@ export class ClassicLevelEngine implements StateEngine {
     this.#reads = new LevelDbReads(db)
     this.#reads.onUnreadable = (spans) => verifier.suspect(spans)
     this.#buffers = new WriteBuffers(db.location)
+    this.#iteratorMemory = new IteratorMemory(verifier)
     this.#heldFiles = new HeldFiles({
       directory: db.location,
       clock: backgroundClock,
@@ -151,16 +155,23 @@ export class ClassicLevelEngine implements StateEngine {
     return this.#reads.snapshot()
   }
 
+  iteratorBytes(span: DirectedSpan): number {
+    return this.#iteratorMemory.bytesOf(span)
+  }
+
   batch(): EngineBatch {
     // Created on first use, because the database holds on to every batch until it is written.
     let batch: Batch | undefined
     let bytes = 0
     const sizes = new SizeSample()
+    let largeRows: Extent | undefined
     return {
       put: (key, value) => {
         this.#writtenBytes += value.length
         bytes += key.length + value.length
         sizes.add(key, key.length + value.length)
+        if (value.length >= LARGE_ROW_BYTES)
+          largeRows = joinExtents(largeRows, { first: key, last: key, bytes: value.length })
         batch ??= this.#takeBatch()
         batch._put(key, value)
       },
@@ -177,6 +188,7 @@ export class ClassicLevelEngine implements StateEngine {
         batch = undefined
         await this.#write(full, bytes)
         await this.#buffers.onWritten(sizes)
+        if (largeRows !== undefined) this.#iteratorMemory.onWritten(this.#buffers.logNumber, largeRows)
       },
     }
   }

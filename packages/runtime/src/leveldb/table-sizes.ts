@@ -5,6 +5,8 @@ import type { BoundedSpan } from '@cordillera/storage'
 export interface TableSizes {
   readonly first: string
   readonly parts: readonly (readonly [last: string, diskBytes: number, uncompressedBytes: number])[]
+  /** The uncompressed size of the largest block. */
+  readonly blockBytes?: number
 }
 
 /**

@@ -5,6 +5,7 @@ import { type Clock, CordilleraError, hasCode, type Logger, mapLimited, type Tim
 import type { Span } from '@cordillera/ranges'
 import type { BoundedSpan, EngineOwner } from '@cordillera/storage'
 import { crc32c } from './crc32c.js'
+import type { VerifiedTables } from './iterator-memory.js'
 import { LOG_BLOCK_BYTES, type TableFile, tryReadManifest } from './leveldb-files.js'
 import { replaceFile, tryRepairOpenTable } from './repair-tables.js'
 import { estimateSize, type TableSizes } from './table-sizes.js'
@@ -40,6 +41,8 @@ export class TableVerifier {
   maySave = false
   /** Without an owner, the tables of the open database are never repaired. */
   owner: EngineOwner | undefined
+  /** Replaced by each pass that finds new tables. */
+  verified: VerifiedTables = { tables: [], logNumber: 0 }
   readonly #directory: string
   readonly #clock: Clock
   readonly #logger: Logger | undefined
@@ -48,6 +51,7 @@ export class TableVerifier {
   readonly #unsaved = new Set<Check>()
   #savedLines = 0
   #tables: readonly TableFile[] = []
+  #logNumber = 0
   /** Equals `#tables` while none of them is new. */
   #checkedTables: readonly TableFile[] | undefined
   #warnedAtMs = Number.NEGATIVE_INFINITY
@@ -183,7 +187,7 @@ export class TableVerifier {
 
   async #verifyNew(): Promise<void> {
     await this.#readManifest()
-    const tables = this.#tables
+    const [tables, logNumber] = [this.#tables, this.#logNumber]
     if (tables === this.#checkedTables) return
     for (const table of tables) {
       if (this.#checks.has(table.number)) continue
@@ -193,6 +197,8 @@ export class TableVerifier {
     const live = new Set(tables.map(({ number }) => number))
     for (const number of this.#checks.keys()) if (!live.has(number)) this.#checks.delete(number)
     if (this.#checks.size === live.size) this.#checkedTables = tables
+    const sized = tables.map((table) => ({ blockBytes: this.#checks.get(table.number)?.blockBytes ?? 0, ...table }))
+    this.verified = { tables: sized, logNumber }
   }
 
   /** Returns false if a table could not be read. */
@@ -273,8 +279,9 @@ export class TableVerifier {
     const { buffer } = await file
       .read({ buffer: Buffer.alloc(Number(size) - position), position })
       .finally(() => file.close())
-    const { tables, end } = tryReadManifest(buffer, manifest.end - position, this.#tables)!
+    const { tables, logNumber, end } = tryReadManifest(buffer, manifest.end - position, this.#tables)!
     this.#tables = tables
+    this.#logNumber = Math.max(this.#logNumber, logNumber)
     manifest.end = position + end
   }
 

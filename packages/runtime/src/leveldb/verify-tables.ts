@@ -23,10 +23,13 @@ export async function verifyTable(table: TableFile, file: Buffer | undefined): P
   if (file.length !== bytes) throw damaged(name, `has ${file.length} bytes instead of ${bytes}`)
   const parts: TableSizes['parts'][number][] = []
   let [start, saved] = [0, 0]
+  let [blockStart, blockBytes] = [0, 0]
   try {
     for (const { first = firstKey, last, isIntact, end, savedBytes } of readBlocks(file)) {
       if (!isIntact) throw damaged(name, `is damaged: ${describeSpan({ first: `${first}`, last: `${last}` })}`)
       saved += savedBytes
+      blockBytes = Math.max(blockBytes, end - blockStart + savedBytes)
+      blockStart = end
       if (end - start + saved < PART_BYTES || last.compare(lastKey) >= 0) continue
       parts.push([last.toString('latin1'), end - start, end - start + saved])
       start = end
@@ -37,7 +40,7 @@ export async function verifyTable(table: TableFile, file: Buffer | undefined): P
     throw hasCode(error, 'STATE_DAMAGED') ? error : damaged(name, 'is damaged')
   }
   parts.push([lastKey.toString('latin1'), bytes - start, bytes - start + saved])
-  return { first: firstKey.toString('latin1'), parts }
+  return { first: firstKey.toString('latin1'), parts, blockBytes }
 }
 
 export function describeSpan({ first, last }: LostKeys): string {

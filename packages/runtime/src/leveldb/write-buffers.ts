@@ -15,9 +15,14 @@ export class WriteBuffers {
     this.#directory = directory
   }
 
+  /** The number of the log that takes new writes. */
+  get logNumber(): number {
+    return Math.max(...this.#samples.keys())
+  }
+
   async onWritten(batch: SizeSample): Promise<void> {
     await this.refresh()
-    this.#samples.get(Math.max(...this.#samples.keys()))?.addAll(batch)
+    this.#samples.get(this.logNumber)?.addAll(batch)
   }
 
   async bytesIn(span: Span): Promise<number> {

@@ -1,43 +1,57 @@
 import { Buffer } from 'node:buffer'
-import { type Key, ManualClock, silentLogger } from '@cordillera/base'
-import { SafePoint, type ScanPlan, spanContains, TIMESTAMPS_PER_MS, Write } from '@cordillera/ranges'
+import { Budget, Deferred, type Key, keyAfter, ManualClock, silentLogger } from '@cordillera/base'
+import { SafePoint, type ScanPlan, type Span, spanContains, TIMESTAMPS_PER_MS, Write } from '@cordillera/ranges'
 import fc from 'fast-check'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { OverlayDisk } from '../disk/overlay-disk.js'
+import { dataKey } from './engine/engine-keys.js'
 import { MemoryEngine } from './engine/memory-engine.js'
 import { Memtable } from './memtable/memtable.js'
 import { StateStore } from './state-store.js'
 
+const MIB = 1 << 20
 const keyOf = (number: number): Key => `k${String(number).padStart(5, '0')}`
 
 /** A store with one range. It counts the engine's chunks and rows, and keeps a naive twin. */
 class Fixture {
   readonly clock = new ManualClock()
   readonly engine = new MemoryEngine({ clock: this.clock })
+  readonly budget = new Budget(this.clock, 128 * MIB)
   readonly #twin = new Map<Key, Write[]>()
+  #pause: Promise<void> | undefined
+  lastSpan: Span | undefined
   store!: StateStore
   version = 0
   read = { chunks: 0, rows: 0 }
+  iterators = { open: 0, most: 0 }
 
   static async start(): Promise<Fixture> {
     const fixture = new Fixture()
-    const { clock, engine } = fixture
+    const { clock, engine, budget, iterators } = fixture
+    Object.assign(engine, { keepsGarbage: true })
     const open = engine.snapshot.bind(engine)
     engine.snapshot = () => {
       const snapshot = open()
       const iterate: typeof snapshot.iterate = (span) => {
         const iterator = snapshot.iterate(span)
+        fixture.lastSpan = span
+        const pause = fixture.#pause
+        fixture.#pause = undefined
         const next = async (count: number) => {
+          await pause
           const rows = await iterator.next(count)
           fixture.read.chunks++
           fixture.read.rows += rows.length
           return rows
         }
-        return { ...iterator, next }
+        iterators.most = Math.max(iterators.most, ++iterators.open)
+        return { next, close: () => iterator.close().finally(() => iterators.open--) }
       }
       return { ...snapshot, iterate }
     }
-    fixture.store = await clock.run(StateStore.open({ engine, disk: new OverlayDisk(), clock, logger: silentLogger }))
+    fixture.store = await clock.run(
+      StateStore.open({ engine, disk: new OverlayDisk(), clock, logger: silentLogger, budget }),
+    )
     const descriptor = { rangeId: 1, start: '', end: null, epoch: { version: 1, confVersion: 1 }, replicas: [] }
     await clock.run(fixture.store.createReplicas([{ replicaId: 1, descriptor, applied: { index: 0, term: 0 } }]))
     return fixture
@@ -50,6 +64,13 @@ class Fixture {
     const writes = Array.from({ length: count }, (_, i) => Write.of(keyOf(from + i), version, value, ttlMs))
     for (const write of writes) this.#twin.set(write.key, [write, ...(this.#twin.get(write.key) ?? [])])
     this.store.apply(this.store.replicas.get(1)!, ++this.version, 1, writes)
+  }
+
+  /** Returns a function that lets the iterator read, or makes it fail. */
+  pauseNextIterator(): (error?: Error) => void {
+    const pause = new Deferred()
+    this.#pause = pause.promise
+    return (error) => (error === undefined ? pause.resolve() : pause.reject(error))
   }
 
   async flush(): Promise<void> {
@@ -113,12 +134,106 @@ describe.each([false, true])('a scan with reverse: %s', (reverse) => {
     expect(await fixture.first({ reverse })).toBe(keyOf(2_500))
   })
 
+  it.each(['delete', 'expiring'] as const)(
+    'lets one of many concurrent scans pass the dead rows (%s)',
+    async (kind) => {
+      const fixture = await startQueue(kind)
+      if (kind === 'expiring') await fixture.flush()
+      const at = fixture.version + 1
+      const scans = Array.from({ length: 8 }, (_, i) => fixture.store.scan(fixture.plan({ reverse, at: at + i })))
+      const pages = await fixture.clock.run(Promise.all(scans))
+      expect(pages.map(({ entries }) => entries[0]?.key)).toEqual(new Array(8).fill(head))
+      expect(fixture.read.rows).toBeLessThan(5_100)
+      expect([await fixture.first({ reverse, at: at + 8 }), fixture.read.rows]).toEqual([head, 2])
+    },
+  )
+
+  it('remembers a head whose tombstones the engine skips by itself', async () => {
+    const fixture = await startQueue('delete')
+    await fixture.flush()
+    await fixture.first({ reverse })
+    await fixture.first({ reverse })
+    expect(fixture.lastSpan).toMatchObject(reverse ? { end: dataKey(keyAfter(head)) } : { start: dataKey(head) })
+  })
+
+  it('does not let each waiting scan copy the tombstones of a flush', async () => {
+    const fixture = await startQueue('delete')
+    const resume = fixture.pauseNextIterator()
+    const scans = Array.from({ length: 8 }, () => fixture.store.scan(fixture.plan({ reverse })))
+    const find = vi.spyOn(Memtable.prototype, 'find')
+    onTestFinished(() => find.mockRestore())
+    await fixture.flush()
+    expect(find.mock.calls.length).toBeLessThan(4 * 4_000)
+    // This ends the dead span early, so the waiting scans need their tombstones after all.
+    fixture.write('put', 2_500, 1)
+    resume()
+    const pages = await fixture.clock.run(Promise.all(scans))
+    expect(pages.map(({ entries }) => entries[0]?.key)).toEqual(new Array(8).fill(head))
+  })
+
+  it('does not wait for a slow scan of another span, or of a later snapshot', async () => {
+    const fixture = await startQueue('delete')
+    const resume = fixture.pauseNextIterator()
+    const slow = fixture.store.scan(fixture.plan({ reverse }))
+    expect(await fixture.first({ reverse, start: keyOf(5_000) })).toBeUndefined()
+    expect(await fixture.first({ reverse, at: 1 })).toBe(keyOf(reverse ? 4_999 : 0))
+    resume()
+    await fixture.clock.run(slow)
+  })
+
+  it('goes on by itself if the scan that it waits for fails', async () => {
+    const fixture = await startQueue('delete')
+    const resume = fixture.pauseNextIterator()
+    const scans = [1, 2].map(() => fixture.store.scan(fixture.plan({ reverse })))
+    resume(new Error('unreadable'))
+    const outcomes = await fixture.clock.run(Promise.allSettled(scans))
+    expect(outcomes).toMatchObject([{ status: 'rejected' }, { value: { entries: [{ key: head }] } }])
+  })
+
+  it('shares no dead span that a damaged block may have caused', async () => {
+    const fixture = await startQueue('delete')
+    const { engine, store, clock } = fixture
+    const damaged = { next: async () => [], close: () => Promise.reject(new Error('a block is damaged')) }
+    const snapshot = engine.snapshot()
+    vi.spyOn(engine, 'snapshot').mockReturnValueOnce({ ...snapshot, iterate: () => damaged })
+    const outcomes = await clock.run(Promise.allSettled([1, 2].map(() => store.scan(fixture.plan({ reverse })))))
+    expect(outcomes).toMatchObject([{ status: 'rejected' }, { value: { entries: [{ key: head }] } }])
+    expect(await fixture.first({ reverse })).toBe(head)
+  })
+
   it('does not visit the tombstones after its page', async () => {
     const fixture = await startQueue('delete')
     const find = vi.spyOn(Memtable.prototype, 'find')
     onTestFinished(() => find.mockRestore())
     expect(await fixture.first({ reverse: !reverse })).toBe(keyOf(reverse ? 0 : 4_999))
     expect(find.mock.calls.length).toBeLessThan(100)
+  })
+})
+
+describe('the memory of scans', () => {
+  /** Runs 40 scans of different spans, and returns how many had an iterator at once. */
+  async function mostIterators({ store, clock, iterators }: Fixture, plan: ScanPlan): Promise<number> {
+    iterators.most = 0
+    await clock.run(Promise.all(Array.from({ length: 40 }, (_, i) => store.scan({ ...plan, start: keyOf(i) }))))
+    return iterators.most
+  }
+
+  it('is charged to the budget before they read, and released afterwards', async () => {
+    const fixture = await Fixture.start()
+    expect(await mostIterators(fixture, fixture.plan({}))).toBe(21)
+    Object.assign(fixture.engine, { iteratorBytes: () => 16 * MIB })
+    expect(await mostIterators(fixture, fixture.plan({}))).toBe(2)
+    expect(fixture.budget.bytes).toBe(0)
+  })
+
+  it('lets one scan run, even if it is too large or the budget is used up', async () => {
+    const fixture = await Fixture.start()
+    const calls = fixture.budget.port('http').open(undefined)
+    calls.charge(fixture.budget.bytesMax)
+    expect(await mostIterators(fixture, fixture.plan({}))).toBe(1)
+    calls.close()
+    Object.assign(fixture.engine, { iteratorBytes: () => 1_000 * MIB })
+    expect(await mostIterators(fixture, fixture.plan({}))).toBe(1)
   })
 })
 
@@ -132,6 +247,7 @@ it('matches a naive twin while long runs of keys die and return', async () => {
     end: bound,
     reverse: fc.boolean(),
     back: fc.nat(2),
+    repeatsSpan: fc.boolean(),
   })
   const step = fc.oneof(
     write('put', [1, 1, 150]),
@@ -146,11 +262,13 @@ it('matches a naive twin while long runs of keys die and return', async () => {
     const running: Promise<unknown>[] = []
     const pages: unknown[] = []
     const expected: unknown[] = []
+    let previous: Partial<ScanPlan> = {}
     for (const each of steps) {
       if ('count' in each) fixture.write(each.kind, each.from, each.count)
       else if (each.kind === 'scan') {
         const at = Math.max(1, store.safePoint.highest, fixture.version - each.back)
-        const plan = fixture.plan({ at, start: each.start ?? '', end: each.end, reverse: each.reverse })
+        if (!each.repeatsSpan) previous = { start: each.start ?? '', end: each.end, reverse: each.reverse }
+        const plan = fixture.plan({ at, ...previous })
         const place = expected.push(fixture.expected(plan)) - 1
         running.push(store.scan(plan).then((page) => (pages[place] = page)))
       } else if (each.kind === 'flush') {

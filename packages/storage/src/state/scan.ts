@@ -1,4 +1,4 @@
-import { type Clock, type Key, keyAfter } from '@cordillera/base'
+import { type CallMemory, type Key, keyAfter } from '@cordillera/base'
 import {
   decodeStoredValue,
   isExpired,
@@ -8,13 +8,16 @@ import {
   type Span,
   withExpiry,
 } from '@cordillera/ranges'
+import type { CheckedEngine } from './engine/checked-engine.js'
 import { dataSpan, historySpan, keyOfData, keyOfHistory } from './engine/engine-keys.js'
 import { closeAll } from './engine/read-rows.js'
 import type { EngineIterator, EngineSnapshot, StateEngine } from './engine/state-engine.js'
 import { decodeHistoryAt, findHistory, weightOf } from './history.js'
+import { LONG_DEAD_SPAN_KEYS } from './memtable/dead-spans.js'
 import type { Memtables } from './memtable/memtables.js'
 import { precedes, type UnflushedEntry, type UnflushedScan } from './memtable/unflushed-scan.js'
 import { Page } from './page.js'
+import type { ScanQueue } from './scan-queue.js'
 
 /** LevelDB's binding reserves room for a chunk, and keeps it until a full garbage collection. */
 const CHUNK_ROWS_MAX = 256
@@ -24,97 +27,71 @@ const SKIPPING_ROWS_MAX = 1_024
 /** After old versions of one key with this weight, a seek is cheaper than reading on. */
 const WEIGHT_BEFORE_SEEK = 100_000
 
-const SCANS_MIN = 8
-const BYTES_PER_SCAN = 4 << 20
-const BACKLOG_MS = 1_000
-/** After a row of n times `bytes`, only an nth of the scans may run for `ms`. */
-const LARGE_ROW = { bytes: 1 << 20, ms: 30_000, scansMin: 2 }
-
-/**
- * Limits the scans that have iterators, and queues the others. An iterator holds a decompressed
- * block of each table that it merges, so even a small page can cost many times the largest row.
- */
-export class ScanSlots {
-  readonly #clock: Clock
-  readonly #slots: number
-  #running = 0
-  #reduced = { slots: 0, untilMs: Number.NEGATIVE_INFINITY }
-  readonly #waiting = new Set<{ readonly sinceMs: number; resolve(): void }>()
-
-  constructor(memoryBytesMax: number, clock: Clock) {
-    this.#clock = clock
-    this.#slots = Math.max(SCANS_MIN, Math.floor(memoryBytesMax / BYTES_PER_SCAN))
-  }
-
-  get hasBacklog(): boolean {
-    const [oldest] = this.#waiting
-    return oldest !== undefined && this.#clock.now() - oldest.sinceMs >= BACKLOG_MS
-  }
-
-  get #limit(): number {
-    return this.#clock.now() < this.#reduced.untilMs ? this.#reduced.slots : this.#slots
-  }
-
-  onRow(bytes: number): void {
-    if (bytes <= LARGE_ROW.bytes) return
-    const slots = Math.max(LARGE_ROW.scansMin, Math.round((this.#slots * LARGE_ROW.bytes) / bytes))
-    if (slots <= this.#limit) this.#reduced = { slots, untilMs: this.#clock.now() + LARGE_ROW.ms }
-  }
-
-  /** Returns a promise only if the scan must wait. */
-  take(): Promise<void> | undefined {
-    if (this.#waiting.size === 0 && this.#running < this.#limit) return void this.#running++
-    return new Promise((resolve) => this.#waiting.add({ sinceMs: this.#clock.now(), resolve }))
-  }
-
-  release(): void {
-    this.#running--
-    for (const next of this.#waiting) {
-      if (this.#running >= this.#limit) return
-      this.#running++
-      this.#waiting.delete(next)
-      next.resolve()
-    }
-  }
-}
+/** The memory of a scan over small rows: a usual page, and the copies of its current chunks. */
+const SCAN_BYTES = 2 << 20
 
 /** Reads a page. Captures the memtables and the engine before its first await, so they agree. */
 export async function scanPage(
-  engine: StateEngine,
+  engine: CheckedEngine,
   memtables: Memtables,
   plan: ScanPlan,
   hasHistory: boolean,
-  slots: ScanSlots,
+  queue: ScanQueue,
 ): Promise<ScanPage> {
   const { at, limit, bytesMax, values, isCount = false } = plan
   const page = new Page({ limit, bytesMax, values, isCount })
-  const unflushed = memtables.openScan(plan)
+  const readsHistory = at > 0 && hasHistory
+  const unflushed = memtables.openScan(plan, readsHistory)
   if (unflushed === undefined) return { entries: [], more: false }
-  const snapshot = engine.snapshot()
-  const { span } = unflushed
+  let snapshot: EngineSnapshot | undefined
+  let memory: CallMemory | undefined
   let newest: ColumnCursor | undefined
   let older: ColumnCursor | undefined
-  let isSpanKnown = false
-  const turn = slots.take()
-  if (turn !== undefined) await turn
+  let isHeadKnown = false
+  /** Ends the dead span at the first key. If it is short, other scans need not wait for it. */
+  const onHeadFound = (): void => {
+    const { dead } = unflushed
+    if (dead === undefined || isHeadKnown) return
+    isHeadKnown = true
+    for (const key of [page.entries[0]?.key, newest!.firstNewerKey]) if (key !== undefined) unflushed.markLive(key)
+    const isLong =
+      unflushed.hasLongDeadSpan ||
+      newest!.leadingDeadRows >= LONG_DEAD_SPAN_KEYS ||
+      engine.garbage?.slowsIterators(dataSpan(dead)) === true
+    if (!isLong) memtables.dismissScout(unflushed)
+  }
   try {
+    snapshot = engine.snapshot()
+    if (unflushed.waiting !== undefined) await unflushed.waiting.ended.promise
+    const { span } = unflushed
+    if (span.end !== null && span.start >= span.end) return { entries: [], more: false }
+    const turn = queue.take(memoryOf(engine, plan, span, readsHistory))
+    memory = turn instanceof Promise ? await turn : turn
     newest = new ColumnCursor(snapshot, span, 'data', plan, page)
-    if (at > 0 && hasHistory) older = new ColumnCursor(snapshot, span, 'history', plan, page)
-    await fillPage(page, unflushed, newest, older, plan)
-    if (page.entries.length > 0) unflushed.markLive(page.entries[0]!.key)
-    // Either column may hold a version that only later snapshots see.
-    isSpanKnown = older === undefined && !newest.hasNewerRows
+    if (readsHistory) older = new ColumnCursor(snapshot, span, 'history', plan, page)
+    await fillPage(page, unflushed, newest, older, plan, onHeadFound)
+    onHeadFound()
   } finally {
     let isIntact = false
     try {
+      // Only closing tells whether an iterator has skipped a damaged block, and so live keys.
       await closeAll(newest?.iterator, older?.iterator, snapshot)
       isIntact = true
     } finally {
-      memtables.closeScan(unflushed, isSpanKnown && isIntact)
-      slots.release()
+      memtables.closeScan(unflushed, isHeadKnown && isIntact)
+      if (memory !== undefined) queue.release(memory)
     }
   }
   return { entries: page.entries, more: page.full }
+}
+
+/** Estimates the memory of a scan while it has iterators. Afterwards its caller counts the page. */
+function memoryOf(engine: CheckedEngine, plan: ScanPlan, span: Span, readsHistory: boolean): number {
+  const { reverse, limit, bytesMax } = plan
+  const dataBytes = engine.iteratorBytes({ reverse, ...dataSpan(span) })
+  const historyBytes = readsHistory ? engine.iteratorBytes({ reverse, ...historySpan(span) }) : 0
+  const largeRowBytes = dataBytes + historyBytes
+  return SCAN_BYTES + largeRowBytes + Math.min(bytesMax, limit * largeRowBytes)
 }
 
 /** Passes a page on once the tables that it came from are verified. See `ScanPlan.isVerified`. */
@@ -136,6 +113,7 @@ async function fillPage(
   newest: ColumnCursor,
   older: ColumnCursor | undefined,
   { reverse }: ScanPlan,
+  onEntries: () => void,
 ): Promise<void> {
   const unflushed = scan.entries
   let at = 0
@@ -153,6 +131,7 @@ async function fillPage(
       const fits = isHidden ? tryAdd(page, unflushed[at++]!) : page.tryAdd(key, version, value, expiresAt)
       if (!fits) return
     }
+    if (page.entries.length > 0) onEntries()
   }
   while (at < unflushed.length) if (!tryAdd(page, unflushed[at++]!)) return
 }
@@ -198,7 +177,10 @@ class ColumnCursor {
   /** The key of the last visible row. */
   #found: Key | undefined
   isAtEnd = false
-  hasNewerRows = false
+  /** The first row that only later snapshots see. */
+  firstNewerKey: Key | undefined
+  /** The expired rows before the first live one, not counting its chunk. */
+  leadingDeadRows = 0
   #rowsRead = 0
 
   constructor(snapshot: EngineSnapshot, span: Span, column: 'data' | 'history', plan: ScanPlan, page: Page) {
@@ -245,6 +227,7 @@ class ColumnCursor {
     this.#repeatedWeight = reached === this.#reached ? this.#repeatedWeight + weightOf(chunk) : 0
     this.#reached = reached
     this.#found = this.#rows.at(-1)?.key ?? this.#found
+    if ((this.#found ?? this.firstNewerKey) === undefined) this.leadingDeadRows = this.#rowsRead
     this.isAtEnd = last === undefined
     if (reached !== undefined && this.#repeatedWeight >= WEIGHT_BEFORE_SEEK) await this.#seekPast(reached)
   }
@@ -272,7 +255,7 @@ class ColumnCursor {
     const { at } = this.#plan
     const stored = decodeStoredValue(bytes)
     const { version, value } = stored
-    if (version > at) this.hasNewerRows = true
+    if (version > at) this.firstNewerKey ??= keyOfData(engineKey)
     const isVisible = at === 0 || (version <= at && !isExpired(stored, at))
     return isVisible ? withExpiry({ key: keyOfData(engineKey), version, value }, stored.expiresAt) : undefined
   }

@@ -150,42 +150,6 @@ it('flushes faster than new writes arrive', async () => {
   expect(fixture.store.unflushedBytes).toBeLessThan(bytes)
 })
 
-it('runs fewer scans at once for a while after it has written or read a large value', async () => {
-  const fixture = await Fixture.start()
-  const mostIterators = async (start: Key): Promise<number> => {
-    const { engine, store, clock } = fixture
-    const snapshot = engine.snapshot.bind(engine)
-    let [open, most] = [0, 0]
-    const spy = vi.spyOn(engine, 'snapshot').mockImplementation(() => {
-      const real = snapshot()
-      const iterate: typeof real.iterate = (span) => {
-        const iterator = real.iterate(span)
-        most = Math.max(most, ++open)
-        return { ...iterator, close: () => iterator.close().finally(() => open--) }
-      }
-      return { ...real, iterate }
-    })
-    await clock.run(Promise.all(Array.from({ length: 20 }, () => store.scan({ ...everything, start }))))
-    spy.mockRestore()
-    return most
-  }
-  const pass = (ms: number) => fixture.clock.run(sleep(fixture.clock, ms))
-  fixture.apply(1, { b: 'x'.repeat(1 << 20), c: 'small' })
-  await fixture.flush()
-  expect(await mostIterators('')).toBe(8)
-
-  // A scan of other keys may hold the large value's block too.
-  fixture.apply(1, { d: 'x'.repeat(4 << 20) })
-  await fixture.flush()
-  expect(await mostIterators('m')).toBe(2)
-  await pass(30_000)
-  expect(await mostIterators('m')).toBe(8)
-
-  await fixture.reopen()
-  await fixture.scan({ start: 'd' })
-  expect(await mostIterators('m')).toBe(2)
-})
-
 it('evicts cached entries for new writes, and reports when memory is full', async () => {
   const fixture = await Fixture.start()
   await fixture.reopen(10_000)

@@ -1,6 +1,7 @@
 import {
   assert,
   BackgroundBudget,
+  Budget,
   type Clock,
   CordilleraError,
   type CurrentProtocol,
@@ -57,7 +58,8 @@ import {
   type ReplicaState,
 } from './replica-catalog.js'
 import { ReplicaRemovals } from './replica-removals.js'
-import { ScanSlots, scanPage, verifyPage } from './scan.js'
+import { scanPage, verifyPage } from './scan.js'
+import { ScanQueue } from './scan-queue.js'
 import type { OutgoingSnapshot } from './snapshots/outgoing-snapshot.js'
 import { RaftSnapshots } from './snapshots/raft-snapshots.js'
 import type { StagedSnapshot } from './snapshots/staged-snapshot.js'
@@ -72,6 +74,8 @@ export interface StateStoreOptions {
   readonly protocol?: CurrentProtocol
   /** Memory for unflushed writes (128 MiB). The unused part caches flushed values. */
   readonly memoryBytesMax?: number
+  /** The node's memory budget, which scans are charged to (256 MiB of their own). */
+  readonly budget?: Budget | undefined
   /** The most flushed memtables that stay cached (4). With 0, tests reach the engine sooner. */
   readonly cachedMemtablesMax?: number
   /** Target size of one flush batch (8 MiB). A replica is never divided. */
@@ -83,6 +87,7 @@ export interface StateStoreOptions {
 type Found = VersionedValue | undefined
 
 export const STATE_MEMORY_BYTES = 128 << 20
+const BUDGET_BYTES = 256 << 20
 const FLUSH_PART_BYTES_MAX = 8 << 20
 /** Long enough for the safe point to pass the newest writes, unless a snapshot holds it back. */
 const MIDDLE_KEY_WAIT_MS = 4_000
@@ -107,7 +112,7 @@ export class StateStore {
   readonly #flusher: Flusher
   readonly #snapshots: RaftSnapshots
   readonly #removals: ReplicaRemovals
-  readonly #scanSlots: ScanSlots
+  readonly #scans: ScanQueue
   readonly #reads = new Set<Promise<unknown>>()
   #closing: Promise<void> | undefined
 
@@ -134,7 +139,7 @@ export class StateStore {
         expiries: await ExpiryIndex.open(engine),
         idempotency: await IdempotencyRecords.open(engine),
       }
-      const store = new StateStore(deps, options, memoryBytesMax)
+      const store = new StateStore(deps, options)
       await store.#snapshots.recover()
       return store
     } catch (error) {
@@ -144,11 +149,10 @@ export class StateStore {
     }
   }
 
-  private constructor(deps: StoreDeps, options: StateStoreOptions, memoryBytesMax: number) {
+  private constructor(deps: StoreDeps, options: StateStoreOptions) {
     this.#deps = deps
     this.background = deps.background
-    this.#scanSlots = new ScanSlots(memoryBytesMax, deps.clock)
-    deps.engine.onRow = (bytes) => this.#scanSlots.onRow(bytes)
+    this.#scans = new ScanQueue(options.budget ?? new Budget(deps.clock, BUDGET_BYTES))
     this.#flusher = new Flusher(deps, options.flushPartBytesMax ?? FLUSH_PART_BYTES_MAX, this.stats)
     this.#snapshots = new RaftSnapshots(deps, this.#flusher, options.disk, options.logger)
     this.#removals = new ReplicaRemovals(deps, this.#flusher)
@@ -416,13 +420,13 @@ export class StateStore {
     const refusal = this.#deps.writer.refusal()
     if (refusal !== undefined) return Promise.reject(refusal)
     const { engine, memtables, history } = this.#deps
-    const reading = scanPage(engine, memtables, request, history.mayHaveRecordsAt(request.at), this.#scanSlots)
+    const reading = scanPage(engine, memtables, request, history.mayHaveRecordsAt(request.at), this.#scans)
     return this.#track(request.isVerified ? reading.then((page) => verifyPage(engine, request, page)) : reading)
   }
 
   /** While this is true, the host should refuse scans, because they would only wait. */
   get hasScanBacklog(): boolean {
-    return this.#scanSlots.hasBacklog
+    return this.#scans.hasBacklog
   }
 
   /** Makes {@link close} wait for the read, and classifies its errors. */

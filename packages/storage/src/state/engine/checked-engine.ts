@@ -33,8 +33,6 @@ import { uncompressedBytes } from './state-engine.js'
 export class CheckedEngine implements StateEngine {
   /** Memory for the rows of slow reads. */
   cacheBytesMax = 0
-  /** Gets the size of each written value, and of each chunk's last row. A large row ends its chunk. */
-  onRow = (_bytes: number): void => {}
   /** Undefined if the engine keeps none. */
   readonly garbage: Garbage | undefined
   readonly #engine: StateEngine
@@ -107,6 +105,10 @@ export class CheckedEngine implements StateEngine {
     return this.#engine.isSlow ? this.#share().borrow() : this.#newSnapshot()
   }
 
+  iteratorBytes(span: DirectedSpan): number {
+    return this.#engine.iteratorBytes?.(span) ?? 0
+  }
+
   /**
    * Adds deletions of the span's rows to the batch, even if they are damaged. Stops at about `max`
    * rows. Returns their number and the key to resume from.
@@ -141,10 +143,7 @@ export class CheckedEngine implements StateEngine {
     }
     return {
       put: (key, value) => {
-        if (isData(key)) {
-          puts.add(key)
-          this.onRow(value.length)
-        }
+        if (isData(key)) puts.add(key)
         bytes += key.length + value.length
         batch.put(key, this.#sealer.seal(key, value))
       },
@@ -236,8 +235,7 @@ export class CheckedEngine implements StateEngine {
       // Update the rows in place, because a scan has thousands.
       const rows = (await iterator.next(count)) as [Key, Uint8Array][]
       for (const row of rows) row[1] = openRowOf(this.#engine, row[0], row[1])
-      const [reached, lastRow = NO_BYTES] = rows.at(-1) ?? []
-      this.onRow(lastRow.length)
+      const reached = rows.at(-1)?.[0]
       const [first, last] = reverse ? [reached ?? start, end] : [start, reached ?? end]
       if (this.#isLost(first, last)) throw lostKeys(first)
       this.garbage?.onIterated({ start: first, end: last })

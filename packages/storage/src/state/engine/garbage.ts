@@ -118,6 +118,11 @@ export class Garbage {
     return () => this.#snapshots.delete(snapshot)
   }
 
+  /** Whether an iterator over the span has to skip much garbage. */
+  slowsIterators({ start, end }: Span): boolean {
+    return sumOf(this.#samples.slice(this.#indexOf(start), this.#indexOf(end))) >= SKIPPED.bytes
+  }
+
   /** An iterator has passed the span, and so had to skip its garbage. */
   onIterated({ start, end }: Span): void {
     const passed = this.#samples.slice(this.#indexOf(start), this.#indexOf(end))

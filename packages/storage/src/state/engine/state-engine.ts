@@ -29,6 +29,8 @@ export interface StateEngine {
   get(key: Key): Uint8Array | undefined
   /** A consistent view as of this call. Close its iterators before closing it. */
   snapshot(): EngineSnapshot
+  /** Estimates the memory that large rows would cost an iterator over the span. Cheap to call. */
+  iteratorBytes?(span: DirectedSpan): number
   batch(): EngineBatch
   /** The span's size on disk. May omit recent writes. */
   approximateBytes(span: BoundedSpan): Promise<number>

@@ -3,6 +3,8 @@ import { type ScanPlan, type Span, spanContains, spansOverlap, type Write } from
 
 /** Each span adds two comparisons to the puts of its range. */
 const SPANS_MAX = 16
+/** A span with fewer dead keys is not worth remembering. */
+export const LONG_DEAD_SPAN_KEYS = 64
 
 /** A span in which no reader at or above `at` sees a key. It begins where its scan began. */
 export interface DeadSpan {

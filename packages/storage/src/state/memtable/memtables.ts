@@ -30,7 +30,7 @@ export class Memtables {
   #cachedBytes = 0
   /** An evicted table, kept for reuse because fresh pages are expensive. */
   #spare: WriteTable | undefined
-  /** The open scans that did not copy all their entries at once. */
+  /** The open scans that need to hear of writes: scouts, and those with entries left to copy. */
   readonly #scans = new Set<UnflushedScan>()
   #deadSpans = new DeadSpans()
 
@@ -115,7 +115,8 @@ export class Memtables {
   onFlushed(): void {
     const immutable = this.#immutable
     assert(immutable !== undefined, 'a flushed memtable is immutable')
-    for (const scan of this.#scans) scan.copy()
+    // A scout comes before the scans that wait for it.
+    for (const scan of this.#scans) scan.copyRest()
     this.#immutable = undefined
     immutable.convertToCache()
     const newest = this.#cached[0]
@@ -138,19 +139,38 @@ export class Memtables {
     for (const scan of this.#scans) scan.dead = undefined
   }
 
-  /** Returns undefined if the span is known to be empty. Otherwise, call {@link closeScan} later. */
-  openScan(requested: ScanPlan): UnflushedScan | undefined {
+  /**
+   * Returns undefined if the span is known to be empty. Otherwise, call {@link closeScan} later.
+   *
+   * The first scan of a span is its *scout*. Scans of the same span wait for the scout, and then skip
+   * the dead keys that it has passed.
+   */
+  openScan(requested: ScanPlan, readsHistory: boolean): UnflushedScan | undefined {
     const plan = this.#deadSpans.skip(requested)
     if (plan === undefined) return undefined
     const find = (key: Key, at?: Version) => this.#unflushed(key, hashOf(key, this.#hashSeed), at)
     const scan = new UnflushedScan(requested, plan, openCursors([this.#active, this.#immutable], plan), find)
-    if (!scan.isCopied) this.#scans.add(scan)
+    // The history may hold a version that only later snapshots see.
+    const mayScout = !readsHistory && (!scan.isCopied || this.#scans.size < SCOUTS_MAX)
+    for (const earlier of this.#scans) if (scan.tryFollow(earlier)) break
+    if (!mayScout) scan.dead = undefined
+    if (!scan.isCopied || scan.dead !== undefined) this.#scans.add(scan)
     return scan
   }
 
-  /** `isSpanKnown` means that the scan has marked the first key that any later snapshot can see. */
-  closeScan(scan: UnflushedScan, isSpanKnown: boolean): void {
-    if (this.#scans.delete(scan) && isSpanKnown && scan.hasLongDeadSpan) this.#deadSpans.add(scan.dead!)
+  /** Lets the scans that wait for this one go on, without skipping anything. */
+  dismissScout(scan: UnflushedScan): void {
+    scan.dead = undefined
+    scan.endScouting()
+    if (scan.isCopied) this.#scans.delete(scan)
+  }
+
+  /** `isHeadKnown` means that the scan has marked the first key that any later snapshot can see. */
+  closeScan(scan: UnflushedScan, isHeadKnown: boolean): void {
+    this.#scans.delete(scan)
+    if (!isHeadKnown) scan.dead = undefined
+    if (scan.dead !== undefined) this.#deadSpans.add(scan.dead)
+    scan.endScouting()
   }
 
   /** The span's unflushed keys, in any order and possibly repeated. */
@@ -170,6 +190,8 @@ export class Memtables {
   }
 }
 
+/** Each scout looks at all writes of its range, so their number is limited if they seem short. */
+const SCOUTS_MAX = 32
 /** Each cached memtable adds a lookup to every cache miss. */
 const CACHED_MEMTABLES_MAX = 4
 /** Larger tables are not reused. A typical table of small values fits. */

@@ -1,12 +1,9 @@
-import { type Key, keyAfter, type Version } from '@cordillera/base'
+import { countWhile, Deferred, type Key, keyAfter, type Version } from '@cordillera/base'
 import { isExpired, type ScanPlan, type Span, spanContains, type Write, withExpiry } from '@cordillera/ranges'
 import { Page } from '../page.js'
-import { cutAt, type DeadSpan } from './dead-spans.js'
+import { cutAt, type DeadSpan, LONG_DEAD_SPAN_KEYS } from './dead-spans.js'
 import type { Memtable } from './memtable.js'
 import { lowerBound } from './sorted-runs.js'
-
-/** A scan passes this many invisible keys before it knows how far the engine's rows take it. */
-const SKIPPED_AT_ONCE = 64
 
 export interface UnflushedEntry {
   readonly expiresAt?: Version | undefined
@@ -22,11 +19,17 @@ export interface UnflushedEntry {
  */
 export class UnflushedScan {
   /** In scan order. Grows with each {@link copy}. */
-  readonly entries: UnflushedEntry[] = []
+  entries: UnflushedEntry[] = []
   /** The part of the requested span that the page can reach. */
   span: Span
-  /** Starts as the requested span, and is cut at each key that is visible, or may become so. */
+  /**
+   * Set while this scan is a scout. Starts as the requested span, and is cut at each key that is
+   * visible, or may become so.
+   */
   dead: DeadSpan | undefined
+  /** The scout that this scan waits for, and a promise that resolves when it may go on. */
+  waiting: { readonly scout: UnflushedScan; readonly ended: Deferred } | undefined
+  readonly #followers: UnflushedScan[] = []
   readonly #page: Page
   #next: Key | undefined
   /** The key at which the first {@link copy} stopped. */
@@ -45,7 +48,8 @@ export class UnflushedScan {
     this.dead = at === 0 ? undefined : { start, end, at, reverse }
     this.#page = new Page({ limit, bytesMax, values })
     this.#next = takeNext(cursors, reverse)
-    this.copy(undefined, SKIPPED_AT_ONCE)
+    // The engine's rows may fill the page before the scan reaches further tombstones.
+    this.copy(undefined, LONG_DEAD_SPAN_KEYS)
     this.#pausedAt = this.#next
   }
 
@@ -54,12 +58,46 @@ export class UnflushedScan {
   }
 
   get hasLongDeadSpan(): boolean {
-    return this.dead !== undefined && spanContains(this.dead, this.#pausedAt!)
+    return this.dead !== undefined && this.#pausedAt !== undefined && spanContains(this.dead, this.#pausedAt)
+  }
+
+  /** Waits for `scout` if its dead span will hold for this scan, which must have begun later. */
+  tryFollow(scout: UnflushedScan): boolean {
+    const [own, other] = [this.plan, scout.plan]
+    const isSameSpan = own.start === other.start && own.end === other.end && own.reverse === other.reverse
+    if (!isSameSpan || scout.dead === undefined || own.at < other.at) return false
+    this.waiting = { scout, ended: new Deferred() }
+    this.dead = undefined
+    scout.#followers.push(this)
+    return true
+  }
+
+  /** Lets the waiting scans go on, after the dead span if there is one. */
+  endScouting(): void {
+    for (const follower of this.#followers.splice(0)) {
+      if (this.dead !== undefined) follower.#skip(this.dead)
+      follower.waiting!.ended.resolve()
+      follower.waiting = undefined
+    }
+    this.dead = undefined
+  }
+
+  /** Copies all that the page may need. A waiting scan takes the tombstones from its scout. */
+  copyRest(): void {
+    const scout = this.waiting?.scout
+    const dead = scout?.dead
+    if (scout !== undefined && dead !== undefined && !this.isCopied) {
+      const count = countWhile(scout.entries, ({ key }) => spanContains(dead, key))
+      this.#dropEntriesIn(dead)
+      this.entries = scout.entries.slice(0, count).concat(this.entries)
+    }
+    this.copy()
   }
 
   /** Copies the entries up to and including `last`, or all that the page may need. */
   copy(last?: Key, skippedMax = Number.POSITIVE_INFINITY): void {
-    const { start, end, at, reverse } = this.plan
+    const { at, reverse } = this.plan
+    const { start, end } = this.span
     for (let skipped = 0; this.#next !== undefined && skipped < skippedMax; ) {
       const key = this.#next
       if (last !== undefined && precedes(last, key, reverse)) return
@@ -68,7 +106,8 @@ export class UnflushedScan {
       const value = seen === undefined || (at > 0 && isExpired(seen, at)) ? undefined : seen.value
       if (seen !== undefined) this.entries.push(withExpiry({ key, version: seen.version, value }, seen.expiresAt))
       if (value === undefined) skipped++
-      else if (!this.#page.tryAdd(key, seen!.version, value)) {
+      else this.markLive(key)
+      if (value !== undefined && !this.#page.tryAdd(key, seen!.version, value)) {
         this.span = reverse ? { start: key, end } : { start, end: keyAfter(key) }
         this.#next = undefined
       }
@@ -84,6 +123,25 @@ export class UnflushedScan {
 
   markLive(key: Key): void {
     if (this.dead !== undefined) cutAt(this.dead, key)
+  }
+
+  #skip(dead: DeadSpan): void {
+    this.#dropEntriesIn(dead)
+    const { start, end } = this.span
+    if (dead.reverse) this.span = { start, end: end !== null && end < dead.start ? end : dead.start }
+    else if (dead.end === null) this.span = { start, end: start }
+    else this.span = { start: start > dead.end ? start : dead.end, end }
+  }
+
+  /** Forgets the keys of a span at the beginning of this scan, whether copied or not. */
+  #dropEntriesIn(dead: DeadSpan): void {
+    this.entries = this.entries.slice(countWhile(this.entries, ({ key }) => spanContains(dead, key)))
+    if (this.#next === undefined || !spanContains(dead, this.#next)) return
+    for (const cursor of this.cursors) {
+      if (dead.reverse) cursor.to = Math.min(cursor.to, lowerBound(cursor.run, dead.start))
+      else cursor.from = dead.end === null ? cursor.to : Math.max(cursor.from, lowerBound(cursor.run, dead.end))
+    }
+    this.#next = takeNext(this.cursors, dead.reverse)
   }
 
   #see(key: Key): Write | undefined {

@@ -1,0 +1,64 @@
+import type { Budget, CallMemory, PortBudget } from '@cordillera/base'
+
+/** Scans may take this part of the budget. The rest stays for the calls that they answer. */
+const SCANS_SHARE = 1 / 2
+const BACKLOG_MS = 1_000
+
+interface WaitingScan {
+  readonly bytes: number
+  readonly sinceMs: number
+  start(memory: CallMemory): void
+}
+
+/**
+ * Starts scans in order of arrival, as the node's budget has room for them.
+ *
+ * One scan may always run, even if it cannot be counted. Its caller already holds memory for the
+ * answer, so callers could otherwise use up the budget and wait for their scans for ever.
+ */
+export class ScanQueue {
+  readonly #port: PortBudget
+  readonly #waiting = new Set<WaitingScan>()
+  #running = 0
+
+  constructor(budget: Budget) {
+    this.#port = budget.port('scans', SCANS_SHARE)
+  }
+
+  get hasBacklog(): boolean {
+    // Other ports may have released memory since the last scan ended.
+    this.#startWaiting()
+    const [oldest] = this.#waiting
+    return oldest !== undefined && this.#port.node.clock.now() - oldest.sinceMs >= BACKLOG_MS
+  }
+
+  /** Returns a promise only if the scan must wait. Pass the result to {@link release}. */
+  take(bytes: number): CallMemory | Promise<CallMemory> {
+    const memory = this.#waiting.size === 0 ? this.#tryStart(bytes) : undefined
+    if (memory !== undefined) return memory
+    this.#port.stats.delayed++
+    return new Promise((start) => this.#waiting.add({ bytes, sinceMs: this.#port.node.clock.now(), start }))
+  }
+
+  release(memory: CallMemory): void {
+    this.#running--
+    memory.close()
+    this.#startWaiting()
+  }
+
+  #startWaiting(): void {
+    for (const next of this.#waiting) {
+      const memory = this.#tryStart(next.bytes)
+      if (memory === undefined) return
+      this.#waiting.delete(next)
+      next.start(memory)
+    }
+  }
+
+  #tryStart(bytes: number): CallMemory | undefined {
+    const memory = this.#port.open(undefined)
+    if (!memory.tryHold(Math.min(bytes, this.#port.callBytesMax)) && this.#running > 0) return undefined
+    this.#running++
+    return memory
+  }
+}
