@@ -201,6 +201,14 @@ export const rangeMutants = [
     test: 'packages/simulator/src/scenarios/idle-stores',
   },
   {
+    name: 'slow-clock-holds-time-back',
+    row: 'rule: an oracle whose clock is slow follows the median of all clocks',
+    file: 'packages/timestamps/src/oracle.ts',
+    find: 'agreed - time > LAG_MAX && ',
+    put: 'false && ',
+    test: 'packages/simulator/src/scenarios/wrong-clocks',
+  },
+  {
     name: 'full-for-good',
     row: '24: a disk still counts as full after space was freed',
     file: 'packages/storage/src/log/segment-pool.ts',

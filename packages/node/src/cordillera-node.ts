@@ -248,7 +248,7 @@ export class CordilleraNode {
       logger,
       onFatal: (error) => this.fail(error),
       knownNodes: nodes,
-      peerWallMs: () => this.#health?.vitals.clockMonitor.peerWallMs(),
+      peerClocks: () => this.#health?.vitals.clockMonitor,
       returnMs,
     })
     const ranges = new RangeDirectory({

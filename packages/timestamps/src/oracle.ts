@@ -31,6 +31,14 @@ export type TimestampIssuer = Pick<Oracle, 'issue' | 'issueForWrites' | 'whenDue
 type TimestampsWanted = Pick<TimestampsRequest, 'nodeId' | 'count' | 'oldestSnapshot' | 'holds' | 'hasSnapshots'>
 type TimestampsIssued = Omit<TimestampsReply, 'kind'>
 
+/** Both times are undefined while no other machine's clock is known. */
+interface PeerClocks {
+  /** The time on the other machine whose clock is furthest ahead. */
+  peerWallMs(): number | undefined
+  /** The median of all machines' clocks. `issuedMs` helps to break a tie. */
+  agreedWallMs(issuedMs: number): number | undefined
+}
+
 export interface OracleDeps {
   readonly clock: Clock
   readonly logger: Logger
@@ -38,8 +46,7 @@ export interface OracleDeps {
   readonly onFatal: (error: unknown) => void
   /** A new oracle waits for reports from these nodes before it moves the safe point. */
   readonly knownNodes: () => Iterable<NodeId>
-  /** The time on the other machine whose clock is furthest ahead, if any is known. */
-  readonly peerWallMs?: () => number | undefined
+  readonly peerClocks?: () => PeerClocks | undefined
   /** See `SafePointKeeperOptions.returnMs`. Defaults to 0. */
   readonly returnMs?: number
   /** How far ahead the bound is set. Timestamps may jump this far after a crash. */
@@ -62,6 +69,8 @@ const WAIT_MS_MAX = 500
 const TIME_MAX = 2 ** 52
 /** Time never comes back, so a longer leap needs the clock of a second machine. */
 const LEAP_MAX = 60_000 * TIMESTAMPS_PER_MS
+/** A clock that is further behind the median is not used. Readings of other clocks are rough. */
+const LAG_MAX = 1_000 * TIMESTAMPS_PER_MS
 /**
  * Clients share a budget of one timestamp per two microseconds, and may spend it this far ahead.
  * So they alone never make a reply wait.
@@ -294,10 +303,19 @@ export class Oracle {
     state.atMs = nowMs
   }
 
+  /** Time must not stay behind with a slow clock. It would catch up later, and end new TTLs early. */
   #wallTime({ next }: LeaderState): Version {
+    const time = this.#timeWithoutLeap(next)
+    const agreedMs = this.#deps.peerClocks?.()?.agreedWallMs(next / TIMESTAMPS_PER_MS) ?? 0
+    const agreed = Math.floor(agreedMs * TIMESTAMPS_PER_MS)
+    return agreed - time > LAG_MAX && agreed < TIME_MAX ? agreed : time
+  }
+
+  /** This node's time, unless it is a leap that no other machine confirms. */
+  #timeWithoutLeap(next: Version): Version {
     const time = Math.floor(this.#deps.clock.wallMs() * TIMESTAMPS_PER_MS)
     if (time >= TIME_MAX) return 0
-    const peerMs = time - next > LEAP_MAX ? this.#deps.peerWallMs?.() : undefined
+    const peerMs = time - next > LEAP_MAX ? this.#deps.peerClocks?.()?.peerWallMs() : undefined
     if (peerMs === undefined) return time
     const peerTime = Math.floor(peerMs * TIMESTAMPS_PER_MS)
     // A clock that is far behind the issued timestamps is wrong itself, and must not hold time back.
