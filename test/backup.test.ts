@@ -5,9 +5,10 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
-import { connect, open } from 'cordillera'
+import { connect, open, restore } from 'cordillera'
 import { expect, test } from 'vitest'
 import { bin, type NodeProcess } from '../tools/local-cluster.mjs'
+import { etcdClient } from './support/etcd.js'
 import { eventually } from './support/eventually.js'
 import { afterTest, scratchDirectory, startCluster } from './support/scratch.js'
 
@@ -59,6 +60,64 @@ test('after all disks are lost, an old token reads its keys in a new cluster, an
   expect(await after.get('ada/name')).toBe('Ada')
   await expect(after.get('bob/name')).rejects.toMatchObject({ code: 'PERMISSION_DENIED' })
   expect(JSON.stringify(await nodes[2]!.json('/v1/admin/settings'))).toContain('"watchHistoryMs":3600000')
+})
+
+test('a restore without the role admin ends the watches of its keys, and no others', async () => {
+  const [backups, tokenFile] = ['backups', 'token'].map((name) => join(scratchDirectory(), name)) as [string, string]
+  const node = (await startCluster({ nodes: 1, initialRanges: 1, tls: true })).nodes[0]!
+  const change = (body: object) => node.json('/v1/admin/access', { method: 'POST', body: JSON.stringify(body) })
+  await change({ action: 'grant', role: 'own', access: 'write', keyspace: 'default', prefix: 'ada/' })
+  await change({ action: 'set-user', user: 'ada', roles: ['own'] })
+  writeFileSync(tokenFile, (await change({ action: 'create-token', user: 'ada' })).token)
+  const ada = closedAfterTest(connect(node.peerAddress, { tlsDir: join(node.certs!, 'client'), tokenFile }))
+  const admin = closedAfterTest(connect(node.peerAddress, { tlsDir: join(node.certs!, 'admin') }))
+  const keysUntil = async (prefix: string, since: number, last: string) => {
+    const keys: string[] = []
+    for await (const { events } of admin.watch({ prefix, since })) {
+      keys.push(...events.map(({ key }) => key))
+      if (keys.includes(last)) break
+    }
+    return keys
+  }
+  // This makes the cluster record, so that a version of the lost database seems to be its own.
+  await admin.watch({ initial: true })[Symbol.asyncIterator]().next()
+
+  const lost = closedAfterTest(open(scratchDirectory()))
+  await lost.put('ada/saved', 'v')
+  await lost.backup(backups)
+  await lost.put('ada/lost', 'v')
+  const since = (await lost.getEntry('ada/lost'))!.version
+  await eventually('a later time', () => Date.now() > since / 1_000 + 1)
+
+  await restore(backups, ada, { prefix: 'ada/' })
+  await expect(keysUntil('ada/', since, 'ada/saved')).rejects.toMatchObject({ code: 'COMPACTED' })
+  await admin.put('bob/name', 'Bob')
+  expect(await keysUntil('bob/', since, 'bob/name')).toEqual(['bob/name'])
+})
+
+test("a restore without the role admin ends etcd's watches", async () => {
+  const [backups, tokenFile] = ['backups', 'token'].map((name) => join(scratchDirectory(), name)) as [string, string]
+  const node = (await startCluster({ nodes: 1, initialRanges: 1, tls: true, etcd: true })).nodes[0]!
+  const change = (body: object) => node.json('/v1/admin/access', { method: 'POST', body: JSON.stringify(body) })
+  for (const keyspace of ['cordillera.etcd', 'cordillera.etcd-meta']) {
+    await change({ action: 'grant', role: 'etcd', access: 'write', keyspace })
+  }
+  await change({ action: 'set-user', user: 'ada', roles: ['etcd'] })
+  writeFileSync(tokenFile, (await change({ action: 'create-token', user: 'ada' })).token)
+  const ada = closedAfterTest(connect(node.peerAddress, { tlsDir: join(node.certs!, 'client'), tokenFile }))
+  const etcd = etcdClient(node)
+  await etcd.put('pod').value('1')
+  await ada.backup(backups, { keyspace: 'cordillera.etcd' })
+  await etcd.delete().key('pod')
+  const watcher = await etcd.watch().key('pod').create()
+  let endedBy: unknown
+  watcher.on('error', (error) => {
+    endedBy = error
+  })
+
+  await restore(backups, ada, { keyspace: 'cordillera.etcd', existing: 'replace' })
+  expect(String(await eventually('the watch to end', () => endedBy))).toMatch(/cancel/i)
+  expect(await etcd.get('pod')).toBe('1')
 })
 
 test('follow outlives a kill, and undoes a clear of one prefix while the rest stays live', async () => {

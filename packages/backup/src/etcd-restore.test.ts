@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { CordilleraError } from '@cordillera/base'
 import { attachedRow, COMPACTED_ROW, FIRST_ROW, leaseRow, type RangeRequest, renewedRow } from '@cordillera/etcd'
-import { ETCD_KEYSPACE, ETCD_SPAN, encodeEtcdValue } from '@cordillera/ranges'
+import { ETCD_KEYSPACE, ETCD_SPAN, encodeEtcdValue, type KeySpan } from '@cordillera/ranges'
 import { expect, it } from 'vitest'
 import { createBackup } from './create.js'
 import { type AskEtcd, openEtcdSource } from './etcd-source.js'
@@ -65,6 +65,16 @@ it("ends etcd's watches even if the backup is the database's own", async () => {
   const { rig } = await backedUp()
   await rig.restore(rig.source, { existing: 'replace' })
   expect(rig.source.resets).toEqual([ETCD_SPAN])
+})
+
+it("writes nothing for a user who could not end etcd's watches afterwards", async () => {
+  const { rig, target } = await backedUp()
+  const checkWritable = async ({ start }: KeySpan) => {
+    if (start === ETCD_SPAN.start) throw new CordilleraError('PERMISSION_DENIED')
+  }
+  const restoring = rig.restore(Object.assign(target, { checkWritable }), { part: { ...WHOLE, prefix: 'a' } })
+  await expect(restoring).rejects.toMatchObject({ code: 'PERMISSION_DENIED' })
+  expect(target.items).toEqual([])
 })
 
 it('rewrites the lease of a key in the same batch, so that a running reaper meets a conflict', async () => {

@@ -5,6 +5,7 @@ import { spreadKey } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
 import { verifyBackups } from './catalog.js'
 import { bytesOf, type Row, writeRow } from './format.js'
+import { spansOf } from './part.js'
 import { LOCATION, Rig } from './testing/model-store.js'
 
 const SPREAD = spreadKey('k\x01', 'user:1')
@@ -185,6 +186,7 @@ it('presplits wave by wave, writes the configuration last, and says how to go on
     ],
     [],
   ])
+  expect(target.resets, 'watches end although the restore failed').toEqual(spansOf(null))
   target.onCall = () => {}
   expect(await rig.restore(target, { limits, existing: 'replace' })).toMatchObject({
     written: 1,
@@ -192,6 +194,13 @@ it('presplits wave by wave, writes the configuration last, and says how to go on
     config: ['settings'],
   })
   expect([target.dump(), target.configWrites]).toEqual([rig.source.dump(), ['config of a']])
+})
+
+it('fails if it may not end the watches', async () => {
+  const rig = await backedUp()
+  const target = rig.newStore()
+  target.spans.resetHistory = () => Promise.reject(new CordilleraError('PERMISSION_DENIED'))
+  await expect(rig.restore(target)).rejects.toMatchObject({ code: 'PERMISSION_DENIED' })
 })
 
 it('restores the moment that was asked for, or names those that it has', async () => {

@@ -11,6 +11,7 @@ import {
   notFound,
   roughDuration,
   type Version,
+  waitAtMost,
 } from '@cordillera/base'
 import { type CopyOptions, firstKey, type RestoreResult, type WriteOperation } from '@cordillera/database'
 import type { KeySpan } from '@cordillera/ranges'
@@ -74,6 +75,8 @@ const LIMITS = {
 const LANES_MIN = 4
 const BATCHES_PER_LANE = 2
 const CLOCK_BEHIND_MS_MAX = 60_000
+/** A failed restore waits this long for the watches to end. It must fit into the job's wind-down. */
+const LAST_RESET_MS = 1_000
 const UNTOUCHED = 'Nothing was restored; choose another backup'
 
 /** Checks every file that it needs, and only then writes to the target. */
@@ -251,9 +254,10 @@ class Copy {
       throw ambiguous(`${backup.path} is from another database, and the target has its own backups beside it`)
     }
     await this.#writeConfig(true)
-    if (part?.keyspace === ETCD_KEYSPACE) await job.retry(async () => store.checkWritable?.(ETCD_META_SPAN))
+    // A restore that could write, but not end the watches afterwards, must not begin.
+    const etcdSpans = part?.keyspace === ETCD_KEYSPACE ? [ETCD_SPAN, ETCD_META_SPAN] : []
+    for (const span of [...etcdSpans, ...this.#targetSpans()]) await job.retry(async () => store.checkWritable?.(span))
     for (const span of subtractSpans(spansOf(part), [ETCD_DERIVED]).map((span) => this.#inTarget(span))) {
-      await job.retry(async () => store.checkWritable?.(span))
       const key = this.#request.existing === 'refuse' ? await this.#firstKey(span) : undefined
       if (key === undefined) continue
       const detail = `the target already has entries in keyspace ${splitKeyspace(key)?.keyspace}. Choose an empty target, or set "existing" to keep or replace`
@@ -297,6 +301,13 @@ class Copy {
       const isConfigOlder = config.length > 0 && manifest.from < at
       return { at, ...this.#counts, config, ...(isConfigOlder && { configAt: manifest.from }) }
     } catch (error) {
+      // The watches have seen a part of the restore. The caller needs the first error, not this one.
+      if (this.#hasWritten)
+        await waitAtMost(
+          job.host.clock,
+          LAST_RESET_MS,
+          this.#resetHistoryOnce().catch(() => {}),
+        )
       throw this.#hasWritten && error instanceof CordilleraError ? this.#stopped(error) : error
     }
   }
@@ -308,16 +319,26 @@ class Copy {
    * etcd's watches always must. Kubernetes refuses the event of a key that returns with its old
    * `create_revision`, and resumes after that revision, without the rest of its events.
    */
+  #spansWithWrongWatches(): KeySpan[] {
+    const isForeign = this.#source.chosen.manifest.clusterId !== this.#store.config.clusterId
+    if (isForeign) return this.#targetSpans()
+    return this.#hasEtcdKeys ? [ETCD_SPAN] : []
+  }
+
   async #resetHistory(): Promise<void> {
-    const { manifest, part } = this.#source.chosen
-    const isForeign = manifest.clusterId !== this.#store.config.clusterId
-    if (!isForeign && !this.#hasEtcdKeys) return
+    const spans = this.#spansWithWrongWatches()
+    if (spans.length === 0) return
     const before = await freshVersion(this.#job, this.#store)
-    for (const span of isForeign ? spansOf(part).map((one) => this.#inTarget(one)) : [ETCD_SPAN]) {
-      const reset = this.#job.retry(() => this.#store.spans.resetHistory(span, before))
-      // Only an administrator may end the watches of other users.
-      await reset.catch((error) => (hasCode(error, 'PERMISSION_DENIED') ? undefined : Promise.reject(error)))
-    }
+    for (const span of spans) await this.#job.retry(() => this.#store.spans.resetHistory(span, before))
+  }
+
+  /** Bypasses the job, which refuses all calls once it has failed. */
+  async #resetHistoryOnce(): Promise<void> {
+    const spans = this.#spansWithWrongWatches()
+    if (spans.length === 0) return
+    const snapshot = await this.#store.openSnapshot()
+    snapshot.close()
+    for (const span of spans) await this.#store.spans.resetHistory(span, snapshot.version)
   }
 
   /** The error describes one batch, and may claim that nothing was written. */
@@ -448,6 +469,10 @@ class Copy {
 
   #firstKey(span: KeySpan): Promise<Key | undefined> {
     return this.#job.retry(() => firstKey(this.#store, span), needsNewSnapshot)
+  }
+
+  #targetSpans(): KeySpan[] {
+    return spansOf(this.#source.chosen.part).map((span) => this.#inTarget(span))
   }
 
   #inTarget({ start, end }: KeySpan): KeySpan {

@@ -38,7 +38,7 @@ export const RESET_HISTORY = defineCall({
   name: 'reset-history',
   request: v.object({ span: keySpan, before: schema.count }),
   reply: MEASURE.reply,
-  allowed: 'all-clients',
+  needs: ({ span }) => ({ access: 'write', ...span }),
 })
 
 /**
@@ -98,7 +98,7 @@ export class StoredSpans {
     return this.#askLeaders({ start, end }, deadlineMs, (node) => this.#deps.calls.ask(node, MEASURE, { start, end }))
   }
 
-  /** Ends the span's watches from before an issued version with `COMPACTED`. Needs `admin`. */
+  /** Ends the span's watches from before an issued version with `COMPACTED`. Needs a write grant. */
   async resetHistory(span: KeySpan, before: Version, deadlineMs: number): Promise<void> {
     await this.#askLeaders(span, deadlineMs, (node) => this.#deps.calls.ask(node, RESET_HISTORY, { span, before }))
   }

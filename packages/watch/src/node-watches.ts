@@ -1,6 +1,7 @@
 import { CordilleraError } from '@cordillera/base'
 import { RESET_HISTORY } from '@cordillera/range-operations'
 import { clipSpans } from '@cordillera/ranges'
+import type { Replica } from '@cordillera/replicas'
 import type { Watch, WatchPlan } from '@cordillera/router'
 import { ChangeFeed } from './change-feed.js'
 import { ChangeSource } from './change-source.js'
@@ -58,8 +59,9 @@ export class NodeWatches {
       return { version: notice.version, keys: notice.keys, answers: answers && parcels.packAnswers(answers, from) }
     })
     context.calls.handle(RESET_HISTORY, ({ span, before }, _, login) => {
-      login?.requireRole('admin', 'reset-history')
-      const done = this.index.within([span]).filter((one) => one.isUsable && recorder.tryReset(one, span, before))
+      const granted = login && (login.principal?.grants.spanAround('write', span.start) ?? span)
+      const isReset = (one: Replica) => one.isUsable && recorder.tryReset(one, span, before, granted)
+      const done = this.index.within([span]).filter(isReset)
       return done.flatMap((one) => clipSpans([span], one.descriptor)).map(({ start, end }) => [start, end, 0] as const)
     })
   }

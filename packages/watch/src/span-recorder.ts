@@ -52,13 +52,16 @@ export class SpanRecorder {
     return this.#propose(leader, clipSpans([ALL_KEYSPACES], leader.descriptor), [])
   }
 
-  /** Records a span as if it had just begun. True once the range has no history from `before`. */
-  tryReset(leader: Replica, span: KeySpan, before: Version): boolean {
+  /**
+   * Records a span as if it had just begun. True once the range has no history from `before`. It may
+   * reset more than the span, but nothing outside of `granted`.
+   */
+  tryReset(leader: Replica, span: KeySpan, before: Version, granted = ALL_KEYSPACES): boolean {
     const recorded = leader.state.metadata.recording?.spans ?? []
     const old = recorded.filter((one) => one.since < before && spansOverlap(one, span))
     if (old.length === 0) return true
     // Clipping spares the watches of other keys, but leaves more spans each time.
-    const reset = recorded.length < CLIPPED_SPANS_MAX ? clipSpans(old, span) : old
+    const reset = clipSpans(old, recorded.length < CLIPPED_SPANS_MAX ? span : granted)
     if (!this.#steps.has(leader) && this.#steps.size < STEPS_MAX) void this.#propose(leader, reset, reset)
     return false
   }

@@ -52,9 +52,15 @@ export class Grants {
   /** True if every stored key in `[start, end)` is granted. A reversed span never is. */
   allows(access: Access, start: Key, end: Key | null): boolean {
     if (end !== null && end <= start) return end === start
-    const spans = this.#spans[access]
-    const granted = spans[countWhile(spans, (span) => span.start <= start) - 1]
+    const granted = this.spanAround(access, start)
     return granted !== undefined && (end ?? NO_END) <= granted.end
+  }
+
+  /** The widest granted span that contains the key. */
+  spanAround(access: Access, key: Key): KeySpan | undefined {
+    const spans = this.#spans[access]
+    const granted = spans[countWhile(spans, (span) => span.start <= key) - 1]
+    return granted !== undefined && key < granted.end ? granted : undefined
   }
 }
 
