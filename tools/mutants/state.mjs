@@ -126,4 +126,28 @@ export const stateMutants = [
     put: 'if (!state.isEmpty || roster.replicas.length >= 0)',
     test: 'packages/simulator/src/scenarios/damaged-state.test.ts',
   },
+  {
+    name: 'iterator-status-unread',
+    row: '56: an iterator steps over a block that it cannot read',
+    file: 'packages/runtime/src/leveldb/leveldb-reads.ts',
+    find: 'if (failure !== undefined) this.#fail(failure, [span])',
+    put: '',
+    test: 'packages/runtime/src/leveldb/damaged-blocks',
+  },
+  {
+    name: 'copy-without-verifying',
+    row: '57: a copy of a damaged replica outvotes the healthy one',
+    file: 'packages/storage/src/state/snapshots/raft-snapshots.ts',
+    find: 'return this.#deps.engine.verify([...rangeSpans(span), ...records])',
+    put: 'return Promise.resolve()',
+    test: 'packages/runtime/src/leveldb/damaged-blocks',
+  },
+  {
+    name: 'scrub-without-verifying',
+    row: '57: a copy of a damaged replica outvotes the healthy one',
+    file: 'packages/range-operations/src/range-scrub.ts',
+    find: '{ isVerified: true }',
+    put: '{ isVerified: false }',
+    test: 'packages/range-operations/src/range-scrub',
+  },
 ]

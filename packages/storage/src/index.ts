@@ -12,6 +12,7 @@ export { ReadWindow } from './state/engine/read-window.js'
 export type {
   BoundedSpan,
   DirectedSpan,
+  DirectedSpan,
   EngineBatch,
   EngineIterator,
   EngineOwner,

@@ -77,6 +77,24 @@ it.each([false, true])('a page that ends after a skipped block fails (reverse: %
   await expect(store.scan({ ...PAGE, reverse })).rejects.toMatchObject(DAMAGED)
 })
 
+it.each([1, 10, 100])('a page of %i rows that begins with a skipped block fails', async (limit) => {
+  const { store, spoilBlock } = await openStore()
+  spoilBlock()
+  await expect(store.scan({ ...PAGE, start: VICTIM, limit })).rejects.toMatchObject(DAMAGED)
+})
+
+it.each([false, true])('an iterator reads on after a short first chunk (reverse: %s)', async (reverse) => {
+  const { engine } = await openStore()
+  const snapshot = engine.snapshot()
+  const iterator = snapshot.iterate({ start: 'd', end: 'e', reverse })
+  const keys: string[] = []
+  for (let rows = await iterator.next(10); rows.length > 0; rows = await iterator.next(300))
+    keys.push(...rows.map(([key]) => key.slice(1)))
+  await iterator.close()
+  await snapshot.close()
+  expect(keys).toEqual(reverse ? KEYS.toReversed() : KEYS)
+})
+
 it('an iterator reports a skipped block even if only its read-ahead has met the end', async () => {
   const { engine, spoilBlock } = await openStore()
   spoilBlock()

@@ -1,23 +1,33 @@
 import { Buffer } from 'node:buffer'
-import { CordilleraError, hasCode, type Key } from '@cordillera/base'
+import { CordilleraError, hasCode, type Key, keyAfter } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
-import { type EngineIterator, type EngineSnapshot, readFailure, spanOfKey } from '@cordillera/storage'
-import type { ClassicLevel, Iterator } from 'classic-level'
+import {
+  type DirectedSpan,
+  type EngineIterator,
+  type EngineSnapshot,
+  readFailure,
+  spanOfKey,
+} from '@cordillera/storage'
+import type { ClassicLevel } from 'classic-level'
 import { monotonicMs } from '../platform/host-timers.js'
 import { SystemClock } from '../platform/system-clock.js'
-import { IteratorStatus } from './iterator-status.js'
 import { readAhead } from './read-ahead.js'
 import { ReadStalls, systemEvidence } from './read-stalls.js'
 import { ReadThreads } from './read-threads.js'
+import { StatusIterator, type UnguardedIterator } from './status-iterator.js'
 
 export type Database = ClassicLevel<Key, Buffer>
 /** Part of the interface that `abstract-level` documents for implementers. */
 type Unguarded = { _getSync(key: Buffer, options: typeof BYTES): Buffer | undefined }
-type RowIterator = Iterator<Database, Key, Buffer>
+type Snapshot = ReturnType<Database['snapshot']>
 
 const BYTES = { keyEncoding: 'buffer', valueEncoding: 'buffer' } as const
 /** A chunk from memory usually takes less, including its trip through the thread pool. */
 const CHUNK_STALL_MS = 2
+/** A reader of a single row may have chosen it to avoid the dead keys that follow. */
+const SHORT_CHUNK_ROWS = { min: 2, max: 64 }
+/** An iterator that has reached its limit keeps its rows until a full garbage collection. */
+const SHORT_READ_AHEAD_BYTES = 32 << 10
 const READ_AHEAD_BYTES = 256 << 10
 const BULK_READ_AHEAD_BYTES = 4 << 20
 
@@ -70,12 +80,7 @@ export class LevelDbReads {
       db.getMany(keys, { snapshot }).catch((error) => this.#fail(error, keys.map(spanOfKey)))
     return {
       getMany: (keys) => readThreads.lookUp(getMany, keys),
-      iterate: ({ start, end, reverse, isBulk }) => {
-        const bounds = end === null ? { gte: start } : { gte: start, lt: end }
-        const highWaterMarkBytes = isBulk ? BULK_READ_AHEAD_BYTES : READ_AHEAD_BYTES
-        const open = (signal: AbortSignal) => db.iterator({ reverse, snapshot, highWaterMarkBytes, signal, ...bounds })
-        return this.#iterate(open, { start, end })
-      },
+      iterate: (span) => this.#iterate(snapshot, span),
       close: () => snapshot.close(),
     }
   }
@@ -106,35 +111,53 @@ export class LevelDbReads {
     return this.#keyViews[length]
   }
 
-  /** Opening and closing an iterator take the mutex on the event loop. */
-  #iterate(open: (signal: AbortSignal) => RowIterator, span: Span): EngineIterator {
-    const status = new IteratorStatus()
-    let iterator: RowIterator | undefined
-    /** Kept for `close`, because the caller may never ask for the chunk that failed. */
-    let failure: unknown
-    let isClosed = false
-    const onError = (error: unknown): never => {
-      failure = error
-      return this.#fail(error, [span])
-    }
-    const next = async (count: number): Promise<[Key, Buffer][]> => {
-      if (iterator === undefined && this.#stalls.isContended) await this.#awaitMutex()
-      iterator ??= this.#timed(() => open(status.signal))
-      const startMs = monotonicMs()
-      const rows = await this.#limited(() => iterator!.nextv(count)).catch(onError)
-      const elapsedMs = monotonicMs() - startMs
-      if (elapsedMs >= CHUNK_STALL_MS) this.#stalls.onRead(elapsedMs)
-      return rows
-    }
+  /**
+   * Most short scans need only their first chunk. So that chunk gets an iterator with a limit, which
+   * is the cheaper kind to close; see `StatusIterator`. Another one reads on if necessary.
+   */
+  #iterate(snapshot: Snapshot, span: DirectedSpan): EngineIterator {
+    let iterator: StatusIterator | undefined
+    let lastKey: Key | undefined
     const close = async (): Promise<void> => {
-      if (iterator === undefined || isClosed) return
-      isClosed = true
-      failure ??= await status.take(iterator)
+      const closing = iterator
+      if (closing === undefined) return
+      iterator = undefined
+      const failure = await closing.end()
       if (this.#stalls.isContended) await this.#awaitMutex()
-      await iterator.close()
+      await closing.close()
       if (failure !== undefined) this.#fail(failure, [span])
     }
+    const next = async (count: number): Promise<[Key, Buffer][]> => {
+      if (iterator?.isAtLimit) await close()
+      if (iterator === undefined && this.#stalls.isContended) await this.#awaitMutex()
+      const isShort = lastKey === undefined && count >= SHORT_CHUNK_ROWS.min && count <= SHORT_CHUNK_ROWS.max
+      iterator ??= this.#open(snapshot, restOf(span, lastKey), isShort ? count : Number.POSITIVE_INFINITY)
+      const startMs = monotonicMs()
+      const rows = await this.#limited(() => iterator!.next(count)).catch((error) => this.#fail(error, [span]))
+      const elapsedMs = monotonicMs() - startMs
+      if (elapsedMs >= CHUNK_STALL_MS) this.#stalls.onRead(elapsedMs)
+      lastKey = rows.at(-1)?.[0] ?? lastKey
+      return rows
+    }
     return readAhead({ next, close })
+  }
+
+  /** Opening and closing an iterator take the mutex on the event loop. */
+  #open(snapshot: Snapshot, { start, end, reverse, isBulk }: DirectedSpan, rowsMax: number): StatusIterator {
+    if (this.#db.status !== 'open') throw new CordilleraError('CLOSED')
+    const bounds = end === null ? { gte: start } : { gte: start, lt: end }
+    const isShort = rowsMax <= SHORT_CHUNK_ROWS.max
+    const highWaterMarkBytes = isBulk ? BULK_READ_AHEAD_BYTES : isShort ? SHORT_READ_AHEAD_BYTES : READ_AHEAD_BYTES
+    const open = (limit: number, signal: AbortSignal) =>
+      this.#db.iterator({
+        reverse,
+        snapshot,
+        highWaterMarkBytes,
+        limit,
+        signal,
+        ...bounds,
+      }) as unknown as UnguardedIterator
+    return this.#timed(() => new StatusIterator(rowsMax, open))
   }
 
   /** Gives LevelDB's error its code, and throws it. */
@@ -164,4 +187,10 @@ export class LevelDbReads {
     this.#stalls.onBlocked(monotonicMs() - startMs)
     return result
   }
+}
+
+/** The part of the span that an iterator has not passed. */
+function restOf(span: DirectedSpan, lastKey: Key | undefined): DirectedSpan {
+  if (lastKey === undefined) return span
+  return span.reverse ? { ...span, end: lastKey } : { ...span, start: keyAfter(lastKey) }
 }
