@@ -12,7 +12,6 @@ export { ReadWindow } from './state/engine/read-window.js'
 export type {
   BoundedSpan,
   DirectedSpan,
-  DirectedSpan,
   EngineBatch,
   EngineIterator,
   EngineOwner,
