@@ -1,4 +1,4 @@
-import type { Key, Version } from '@cordillera/base'
+import { CordilleraError, type Key, type Version } from '@cordillera/base'
 import { type Descriptor, OUTCOME_UNREADABLE, WriteBlockBuilder, type WriteGuard } from '@cordillera/ranges'
 import type { RangeReply, RangeRequest } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
@@ -83,6 +83,17 @@ describe('a value that one of three replicas cannot read', () => {
     await stores.restart(1)
     expect(stores.stores.get(1)!.replicas.replica(descriptor.rangeId)).toBeUndefined()
     expect(fatal).toEqual([])
+  })
+
+  it('costs no replica if the whole store has failed, because its next start may repair it', async () => {
+    const { stores, descriptor } = await withFlushed(3, (of) => [keyIn(of, 'bad')])
+    const { replicas, engine } = stores.stores.get(1)!
+    await damage(stores, 1, keyIn(descriptor, 'bad'))
+    Object.defineProperty(engine, 'failure', { value: new CordilleraError('STATE_DAMAGED') })
+    const replies: RangeReply[] = []
+    replicas.execute(readOf(descriptor, keyIn(descriptor, 'bad')), (reply) => replies.push(reply))
+    await stores.until(() => replies.length > 0, 'the refusal')
+    expect([replies[0]!.kind, replicas.quarantine.damaged.size]).toEqual(['refused', 0])
   })
 
   it('is retried after a temporary shortage', async () => {

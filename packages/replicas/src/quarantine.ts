@@ -79,7 +79,8 @@ export class Quarantine {
    */
   onUnreadable(replica: Replica, error: CordilleraError): RefusedReply['reason'] {
     const isDamaged = error.code === 'STATE_DAMAGED'
-    if (isDamaged) this.#noteDamage(replica.state, error)
+    // A store that is about to stop refuses all reads, also those of its intact replicas.
+    if (isDamaged && this.#shared.state.failure === undefined) this.#noteDamage(replica.state, error)
     if (replica.core.role !== 'leader') return 'not-leader'
     if (this.#deps.leaderships.move(replica, 'unhealthy') !== 'impossible') return 'not-ready'
     return isDamaged ? 'damaged' : 'unreadable'

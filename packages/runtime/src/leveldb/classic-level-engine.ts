@@ -116,6 +116,7 @@ export class ClassicLevelEngine implements StateEngine {
     this.#verifier = verifier
     this.#reads = new LevelDbReads(db)
     this.#reads.onUnreadable = (spans) => verifier.suspect(spans)
+    this.#reads.assertReadable = () => this.#assertIntact()
     this.#buffers = new WriteBuffers(db.location)
     this.#iteratorMemory = new IteratorMemory(verifier)
     this.#heldFiles = new HeldFiles({
@@ -133,6 +134,15 @@ export class ClassicLevelEngine implements StateEngine {
 
   get failure(): CordilleraError | undefined {
     return this.#verifier.failure
+  }
+
+  /**
+   * The store stops within a second of a failure. Until then, a read could be wrong. And both reads
+   * and writes start compactions, which would copy a table that the next start can still correct.
+   */
+  #assertIntact(): void {
+    const { failure } = this.#verifier
+    if (failure !== undefined) throw failure
   }
 
   onDamagedRow(key: Key): void {
@@ -217,6 +227,7 @@ export class ClassicLevelEngine implements StateEngine {
   /** `_write` leaves the batch open. It has no guards, so the database must stay open meanwhile. */
   async #write(batch: Batch, bytes: number): Promise<void> {
     if (this.#isClosing) throw new CordilleraError('CLOSED')
+    this.#assertIntact()
     this.#verifier.maySave = true
     if (bytes >= LARGE_BATCH_BYTES) this.#heldFiles.expectCompactions()
     // A manual compaction of level 0 repeats for ever if new tables keep reaching the old tables' last
@@ -265,6 +276,7 @@ export class ClassicLevelEngine implements StateEngine {
     await this.#db.compactRange(start, end).finally(() => this.#compactions--)
     // Tables that an iterator was using are deleted only after the next compaction.
     await this.#db.compactRange('', '')
+    await this.#verifier.onCompacted()
     await this.#buffers.refresh()
   }
 

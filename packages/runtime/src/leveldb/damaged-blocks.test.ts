@@ -9,6 +9,7 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { SystemClock } from '../platform/system-clock.js'
 import { ClassicLevelEngine } from './classic-level-engine.js'
 import { findFlippedBits, readBlocks } from './leveldb-files.js'
+import { TableVerifier } from './table-verifier.js'
 
 const DAMAGED = { code: 'STATE_DAMAGED' }
 const keyOf = (i: number): string => `key-${String(i).padStart(4, '0')}`
@@ -25,7 +26,8 @@ const PAGE: ScanPlan = { start: 'k', end: null, at: 0, reverse: false, limit: 1_
 
 /** An open store with all keys in one table, and ways to flip a bit near `VICTIM`. */
 async function openStore({ hasPeers = false, compression = false } = {}) {
-  const directory = mkdtempSync(join(tmpdir(), 'cordillera-blocks-'))
+  const root = mkdtempSync(join(tmpdir(), 'cordillera-blocks-'))
+  const directory = join(root, 'state')
   const open = async () => {
     const engine = await ClassicLevelEngine.open(directory, { mayCreate: true, compression })
     const ports = { disk: new OverlayDisk(), clock: new SystemClock(), logger: silentLogger }
@@ -42,7 +44,7 @@ async function openStore({ hasPeers = false, compression = false } = {}) {
   await first.store.close()
 
   const { engine, store } = await open()
-  onTestFinished(() => store.close(false).then(() => rmSync(directory, { recursive: true })))
+  onTestFinished(() => store.close(false).then(() => rmSync(root, { recursive: true })))
   const onRepaired = vi.fn()
   engine.allowRepairs({ hasPeers: () => hasPeers, onRepaired })
   const path = readdirSync(directory)
@@ -60,6 +62,7 @@ async function openStore({ hasPeers = false, compression = false } = {}) {
     store,
     replica: store.replicas.get(1)!,
     onRepaired,
+    open,
     intact,
     block,
     isIntact: () => readFileSync(path).equals(intact),
@@ -68,6 +71,8 @@ async function openStore({ hasPeers = false, compression = false } = {}) {
     /** Turns the row into a deletion. Its type starts the eight bytes between key and value. */
     hideRow: () => flip(intact.indexOf(row) - 8, 1),
     alterValue: () => flip(intact.indexOf(row) + 20, 1),
+    /** The Bloom filter follows the last block of rows. */
+    alterFilter: () => flip([...readBlocks(intact)].at(-1)!.end + 100, 1),
   }
 }
 
@@ -175,6 +180,52 @@ it('a manual compaction does not make a hidden row look intact', async () => {
   const { store, hideRow } = await openStore()
   hideRow()
   await expect(store.compact(RANGE)).rejects.toMatchObject(DAMAGED)
+})
+
+it('a store that has found a hidden row neither reads nor writes, so the next start corrects the bit', async () => {
+  const { engine, store, replica, hideRow, open } = await openStore()
+  store.apply(replica, 2, 1, [Write.of('key-new', 2, Buffer.from('value'))])
+  hideRow()
+  await expect(store.scan({ ...PAGE, isVerified: true })).rejects.toMatchObject(DAMAGED)
+  expect(() => store.get(VICTIM)).toThrow(expect.objectContaining(DAMAGED))
+  await expect(store.scan(PAGE)).rejects.toMatchObject(DAMAGED)
+  const snapshot = engine.snapshot()
+  await expect(snapshot.getMany([`d${VICTIM}`]).finally(() => snapshot.close())).rejects.toMatchObject(DAMAGED)
+  await expect(engine.batch().write()).rejects.toMatchObject(DAMAGED)
+  await store.close()
+  const { store: repaired } = await open()
+  expect(repaired.get(VICTIM)).toBeDefined()
+  await repaired.close()
+})
+
+/** Leaves the verifier unaware, as LevelDB's own compactions do. */
+async function compactUnseen(engine: ClassicLevelEngine): Promise<void> {
+  const onCompacted = vi.spyOn(TableVerifier.prototype, 'onCompacted').mockResolvedValue()
+  await engine.compact({ start: 'd', end: 'e' }).finally(() => onCompacted.mockRestore())
+}
+
+it('a row that was hidden before a compaction still fails verified scans and Raft snapshots', async () => {
+  const { engine, store, replica, hideRow } = await openStore({ hasPeers: true })
+  hideRow()
+  await compactUnseen(engine)
+  await expect(store.scan({ ...PAGE, isVerified: true })).rejects.toThrow('a compaction has copied')
+  await expect(store.openSnapshot(replica)).rejects.toMatchObject(DAMAGED)
+})
+
+it('a database does not open again after a compaction has copied a hidden row', async () => {
+  const { engine, store, hideRow, open } = await openStore()
+  hideRow()
+  await compactUnseen(engine)
+  await store.close(false)
+  await expect(open()).rejects.toThrow('a compaction has copied')
+})
+
+it.each(['alterValue', 'alterFilter'] as const)('a store goes on if a compaction hid no row: %s', async (damage) => {
+  const { engine, store, [damage]: alter } = await openStore()
+  alter()
+  await compactUnseen(engine)
+  await engine.verify([{ start: 'd', end: 'e' }])
+  expect(store.get(keyOf(0))).toBeDefined()
 })
 
 it('finds a flipped bit anywhere in a compressed block, and tells what it alters', async () => {

@@ -128,11 +128,32 @@ export function findDamagedBlocks(file: Buffer): readonly KeyBytes[] {
  * of all keys if the table cannot be repaired.
  */
 export function repairTable(file: Buffer): readonly KeyBytes[] {
+  if (!canReadIndex(file)) tryCorrectFooter(file)
   return inspectBlocks(file, (offset, bytes) => {
     if (isBlockIntact(file, offset, bytes) || tryCorrectBit(file, offset, bytes)) return true
     if (offset + bytes + BLOCK_TRAILER_BYTES <= file.length) emptyBlock(file, offset, bytes)
     return false
   })
+}
+
+/** The footer has no checksum, but a right one leads to blocks whose checksums are valid. */
+function tryCorrectFooter(file: Buffer): void {
+  const footer = file.subarray(-FOOTER_BYTES)
+  for (let bit = 0; bit < 8 * footer.length; bit++) {
+    footer[bit >> 3]! ^= 1 << (bit & 7)
+    if (canReadIndex(file)) return
+    footer[bit >> 3]! ^= 1 << (bit & 7)
+  }
+}
+
+function canReadIndex(file: Buffer): boolean {
+  try {
+    readBlocks(file).next()
+    return true
+  } catch (error) {
+    if (!(error instanceof CordilleraError)) throw error
+    return false
+  }
 }
 
 type BlockCheck = (offset: number, bytes: number) => boolean
@@ -147,7 +168,11 @@ function inspectBlocks(file: Buffer, check?: BlockCheck): readonly KeyBytes[] {
 }
 
 /** Checks and yields each block of rows. Throws `CORRUPT` if another part of the table is damaged. */
-export function* readBlocks(file: Buffer, check: BlockCheck = (offset, bytes) => isBlockIntact(file, offset, bytes)) {
+export function* readBlocks(
+  file: Buffer,
+  check: BlockCheck = (offset, bytes) => isBlockIntact(file, offset, bytes),
+  { checksFilter } = { checksFilter: true },
+) {
   const readBlock = (handle: ByteReader): Buffer => {
     const [offset, bytes] = [handle.varint(), handle.varint()]
     if (!check(offset, bytes)) throw corrupt('a block is damaged')
@@ -156,8 +181,9 @@ export function* readBlocks(file: Buffer, check: BlockCheck = (offset, bytes) =>
   const footer = file.subarray(file.length - FOOTER_BYTES)
   if (file.length < FOOTER_BYTES || !footer.subarray(-8).equals(TABLE_MAGIC)) throw corrupt('the table has no footer')
   const handles = new ByteReader(footer)
-  // This is the Bloom filter.
-  for (const { value } of readBlockEntries(readBlock(handles))) readBlock(new ByteReader(value))
+  // The first handle, an offset and a size, leads to the Bloom filter.
+  if (checksFilter) for (const { value } of readBlockEntries(readBlock(handles))) readBlock(new ByteReader(value))
+  else for (let i = 0; i < 2; i++) handles.varint()
   let first: Buffer | undefined
   for (const { key, value } of readBlockEntries(readBlock(handles))) {
     const last = key.subarray(0, -KEY_TRAILER_BYTES)
@@ -190,10 +216,10 @@ export interface FlippedBit extends KeyBytes {
 }
 
 /** Explains all damage of a table by one flipped bit per block of rows, or returns undefined. */
-export function findFlippedBits(file: Buffer): FlippedBit[] | undefined {
+export function findFlippedBits(file: Buffer, parts = { checksFilter: true }): FlippedBit[] | undefined {
   const flips: FlippedBit[] = []
   try {
-    for (const { first, last, isIntact, start, end } of readBlocks(file)) {
+    for (const { first, last, isIntact, start, end } of readBlocks(file, undefined, parts)) {
       if (isIntact) continue
       const damaged = file.subarray(start, end)
       const corrected = Buffer.from(damaged)

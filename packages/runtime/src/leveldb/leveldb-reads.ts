@@ -38,6 +38,8 @@ export const readThreads = new ReadThreads(process.env.UV_THREADPOOL_SIZE)
 export class LevelDbReads {
   /** Learns which keys a read was looking for, if it failed with `STATE_DAMAGED`. */
   onUnreadable = (_spans: readonly Span[]): void => {}
+  /** Throws if the database must no longer be read. */
+  assertReadable = (): void => {}
   readonly #db: Database
   readonly #stalls: ReadStalls
   readonly #keyBytes = Buffer.allocUnsafeSlow(512)
@@ -58,6 +60,7 @@ export class LevelDbReads {
   /** Bypasses the encoding layer of `getSync`. That saves as much time as the clock reads cost. */
   get(key: Key): Uint8Array | undefined {
     if (this.#db.status !== 'open') throw new CordilleraError('CLOSED')
+    this.assertReadable()
     const bytes = this.#encode(key)
     const startMs = monotonicMs()
     let row: Buffer | undefined
@@ -76,8 +79,10 @@ export class LevelDbReads {
     const db = this.#db
     const snapshot = this.#timed(() => db.snapshot())
     // Without a snapshot, `getMany` would take one on the event loop, which needs the mutex.
-    const getMany = (keys: Key[]) =>
-      db.getMany(keys, { snapshot }).catch((error) => this.#fail(error, keys.map(spanOfKey)))
+    const getMany = async (keys: Key[]) => {
+      this.assertReadable()
+      return db.getMany(keys, { snapshot }).catch((error) => this.#fail(error, keys.map(spanOfKey)))
+    }
     return {
       getMany: (keys) => readThreads.lookUp(getMany, keys),
       iterate: (span) => this.#iterate(snapshot, span),
@@ -128,6 +133,7 @@ export class LevelDbReads {
       if (failure !== undefined) this.#fail(failure, [span])
     }
     const next = async (count: number): Promise<[Key, Buffer][]> => {
+      this.assertReadable()
       if (iterator?.isAtLimit) await close()
       if (iterator === undefined && this.#stalls.isContended) await this.#awaitMutex()
       const isShort = lastKey === undefined && count >= SHORT_CHUNK_ROWS.min && count <= SHORT_CHUNK_ROWS.max

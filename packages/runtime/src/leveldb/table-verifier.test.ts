@@ -161,9 +161,9 @@ it('damage in an open database fails the store, and the next start repairs it', 
 it('refuses to open if a compaction has copied a table that was found damaged', async () => {
   const engine = await open()
   await addTable(engine, 'a')
+  await addTable(engine, 'a')
   damage(tables()[0]!)
   await runPass()
-  await addTable(engine, 'a')
   await engine.compact(ALL)
   await engine.close()
   await expect(open()).rejects.toThrow('a compaction has copied')

@@ -4,9 +4,10 @@ import { join } from 'node:path'
 import { type Clock, CordilleraError, hasCode, type Logger, mapLimited, type Timer } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 import type { BoundedSpan, EngineOwner } from '@cordillera/storage'
+import { CompactionInputs } from './compaction-inputs.js'
 import { crc32c } from './crc32c.js'
 import type { VerifiedTables } from './iterator-memory.js'
-import { LOG_BLOCK_BYTES, type TableFile, tryReadManifest } from './leveldb-files.js'
+import { findFlippedBits, LOG_BLOCK_BYTES, type TableFile, tryReadManifest } from './leveldb-files.js'
 import { replaceFile, tryRepairOpenTable } from './repair-tables.js'
 import { estimateSize, type TableSizes } from './table-sizes.js'
 import { damaged, listTables, nameOf, readTable, verifyTable } from './verify-tables.js'
@@ -22,6 +23,7 @@ interface Check extends TableSizes {
 }
 
 const DAMAGED = 'damaged'
+const COPIED = 'was damaged, and a compaction has copied its rows'
 /** Under load, compactions replace many tables within this time. Those are never read. */
 const PASS_MS = 5_000
 const DUE_MS = 24 * 3_600_000
@@ -46,6 +48,7 @@ export class TableVerifier {
   readonly #directory: string
   readonly #clock: Clock
   readonly #logger: Logger | undefined
+  readonly #inputs: CompactionInputs
   /** In the order in which the tables are checked again. */
   readonly #checks = new Map<number, Check>()
   readonly #unsaved = new Set<Check>()
@@ -67,6 +70,7 @@ export class TableVerifier {
     this.#directory = directory
     this.#clock = clock
     this.#logger = logger
+    this.#inputs = new CompactionInputs(directory)
   }
 
   /** Call before LevelDB opens. Changes nothing if it throws `STATE_DAMAGED`. */
@@ -75,8 +79,7 @@ export class TableVerifier {
     await this.#load()
     const failed = [...this.#checks.values()].filter(({ stamp }) => stamp === DAMAGED)
     for (const { number } of failed) {
-      if (!tables.some((table) => table.number === number))
-        throw damaged(nameOf(number), 'was damaged, and a compaction has copied its rows')
+      if (!tables.some((table) => table.number === number)) throw damaged(nameOf(number), COPIED)
     }
     let bytesLeft = DUE_BYTES_PER_START
     const oldestFirst = tables.toSorted((a, b) => this.#ageOf(b) - this.#ageOf(a))
@@ -111,6 +114,11 @@ export class TableVerifier {
     if (estimate.isReliable) return estimate.bytes
     await this.#enqueue(() => this.#verifyNew())
     return estimateSize(this.#checks.values(), span, diskBytes).bytes
+  }
+
+  /** Call after a manual compaction, so that its space is free when it ends. Never rejects. */
+  onCompacted(): Promise<void> {
+    return this.#enqueue(() => this.#readManifest().then(() => this.#verifyReplaced()))
   }
 
   /** See `StateEngine.verify`. */
@@ -153,7 +161,7 @@ export class TableVerifier {
     this.maySave = true
     void this.#enqueue(() => this.#verifyNew())
     this.#isClosed = true
-    return this.#last
+    return this.#last.then(() => this.#inputs.close())
   }
 
   #schedule(): void {
@@ -189,6 +197,8 @@ export class TableVerifier {
     await this.#readManifest()
     const [tables, logNumber] = [this.#tables, this.#logNumber]
     if (tables === this.#checkedTables) return
+    await this.#verifyReplaced()
+    await this.#inputs.keep(tables)
     for (const table of tables) {
       if (this.#checks.has(table.number)) continue
       await this.#verifyOpen(table)
@@ -210,7 +220,32 @@ export class TableVerifier {
       const isFresh = this.#ageOf(table) < FRESH_MS && check?.stamp === (await this.#stat(table)).stamp
       if (!isFresh && !(await this.#verifyOpen(table))) isComplete = false
     }
+    // This comes last, because a compaction may have taken one of those tables meanwhile.
+    await this.#verifyReplaced()
     return isComplete
+  }
+
+  /**
+   * Verifies the tables that compactions have copied. The store can go on after a wrong value, which
+   * fails its row's checksum in the copy too. A compaction does not read the Bloom filter.
+   */
+  async #verifyReplaced(): Promise<void> {
+    const hasJustPassed = (table: TableFile): boolean => this.#ageOf(table) < FRESH_MS
+    for await (const { table, read } of this.#inputs.takeReplaced(this.#tables, hasJustPassed)) {
+      const file = await read()
+      if (await verifyTable(table, file).catch(() => undefined)) continue
+      const flips = findFlippedBits(file, { checksFilter: false })
+      const name = nameOf(table.number)
+      if (flips === undefined || flips.some(({ alters }) => alters === 'keys')) this.#fail(table, damaged(name, COPIED))
+      this.#logger?.warn('damaged-table-compacted', { file: name })
+    }
+  }
+
+  #fail({ number }: TableFile, error: CordilleraError): never {
+    this.failure = error
+    this.#remember({ number, stamp: DAMAGED, atMs: 0, first: '', parts: [] })
+    this.maySave = true
+    throw error
   }
 
   /** Returns false if the table could not be read. */
@@ -223,10 +258,7 @@ export class TableVerifier {
         this.#warn(error)
         return false
       }
-      this.failure = error as CordilleraError
-      this.#remember({ number: table.number, stamp: DAMAGED, atMs: 0, first: '', parts: [] })
-      this.maySave = true
-      throw error
+      this.#fail(table, error as CordilleraError)
     }
   }
 

@@ -80,6 +80,11 @@ it('corrects any single flipped bit of a block', async () => {
   const path = await writeTable()
   const file = await readFile(path)
   const footerBytes = 48
+  for (let bit = 8 * (file.length - footerBytes); bit < 8 * file.length; bit++) {
+    const corrupted = Buffer.from(file)
+    corrupted[bit >> 3]! ^= 1 << (bit & 7)
+    expect([repairTable(corrupted), findDamagedBlocks(corrupted)]).toEqual([[], []])
+  }
   for (let at = 0; at < file.length - footerBytes; at += 37) {
     const corrupted = Buffer.from(file)
     corrupted[at]! ^= 1 << (at & 7)

@@ -3,8 +3,8 @@ import { descriptorLimits } from './descriptor-limits.js'
 
 it('leaves descriptors for the log, the state database and peers, however few there are', () => {
   for (const openFilesMax of [256, 400, 1_024, 4_096, 65_536]) {
-    const { httpConnectionsMax, peerConnectionsMax } = descriptorLimits(openFilesMax)
-    expect(httpConnectionsMax + peerConnectionsMax).toBeLessThanOrEqual(openFilesMax - 160)
+    const { httpConnectionsMax, peerConnectionsMax, keptTablesMax } = descriptorLimits(openFilesMax)
+    expect(httpConnectionsMax + peerConnectionsMax + keptTablesMax).toBeLessThanOrEqual(openFilesMax - 160)
     expect(peerConnectionsMax).toBeGreaterThanOrEqual(16)
   }
   expect(descriptorLimits(Number.POSITIVE_INFINITY)).toMatchObject({

@@ -5,11 +5,13 @@ export interface DescriptorLimits {
   readonly openFilesMax: number
   readonly httpConnectionsMax: number
   readonly peerConnectionsMax: number
+  /** For `CompactionInputs`. They come out of HTTP's share. */
+  readonly keptTablesMax: number
 }
 
 /**
  * Covers Node.js (about 25), two for each of the log's 33 segments, LevelDB and some spare ones.
- * LevelDB's tables need none, because it maps them into memory.
+ * LevelDB needs none for its tables, because it maps them into memory.
  */
 const RESERVED = 160
 /** Assumed if the limit is unknown. Node.js raises its soft limit to the hard one at startup. */
@@ -17,14 +19,18 @@ const OPEN_FILES_MAX = 4_096
 const HTTP_CONNECTIONS_MAX = 20_000
 const PEER_CONNECTIONS_MAX = 4_096
 const CONNECTIONS_MIN = 16
+/** Tables get this share of the descriptors above a minimum. */
+const KEPT_TABLES = { above: 2_048, share: 1 / 8, max: 65_536 }
 
 export function descriptorLimits(openFilesMax = readOpenFilesMax()): DescriptorLimits {
   const free = openFilesMax - RESERVED
-  const share = (part: number, max: number): number => Math.max(CONNECTIONS_MIN, Math.min(max, Math.floor(free * part)))
+  const clamp = (count: number, min: number, max: number): number => Math.max(min, Math.min(max, Math.floor(count)))
+  const keptTablesMax = clamp((openFilesMax - KEPT_TABLES.above) * KEPT_TABLES.share, 0, KEPT_TABLES.max)
   return {
     openFilesMax,
-    httpConnectionsMax: share(0.75, HTTP_CONNECTIONS_MAX),
-    peerConnectionsMax: share(0.25, PEER_CONNECTIONS_MAX),
+    httpConnectionsMax: clamp(0.75 * free - keptTablesMax, CONNECTIONS_MIN, HTTP_CONNECTIONS_MAX),
+    peerConnectionsMax: clamp(0.25 * free, CONNECTIONS_MIN, PEER_CONNECTIONS_MAX),
+    keptTablesMax,
   }
 }
 

@@ -671,7 +671,7 @@ export class StateStore {
 
   async #close(isFlushing: boolean, lastStep?: () => Promise<void>): Promise<void> {
     try {
-      if (isFlushing && this.#deps.writer.failure === undefined) await this.flush()
+      if (isFlushing && this.failure === undefined) await this.flush()
     } finally {
       await this.#removals.close()
       await this.#deps.writer.idle()

@@ -11,7 +11,7 @@ export interface StateEngine {
   readonly wasRepaired?: boolean
   /** Key spans in which rows were lost. If a key there has no row, its value is unknown. */
   readonly lostKeys?: readonly LostKeys[]
-  /** Set once the engine has found damage in its open files. The store must then stop. */
+  /** Set once the engine has found damage in its open files. It then refuses all reads and writes. */
   readonly failure?: CordilleraError | undefined
   /** Reports a row with a wrong checksum, so that the engine can look for the damaged file. */
   onDamagedRow?(key: Key): void
