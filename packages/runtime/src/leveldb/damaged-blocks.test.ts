@@ -198,6 +198,21 @@ it('a store that has found a hidden row neither reads nor writes, so the next st
   await repaired.close()
 })
 
+it.each([false, true])('a scan fails if LevelDB returns a row twice (reverse: %s)', async (reverse) => {
+  const { engine, store } = await openStore()
+  const snapshot = engine.snapshot()
+  const iterate: typeof snapshot.iterate = (span) => {
+    const iterator = snapshot.iterate(span)
+    const next = async (count: number) =>
+      (await iterator.next(count)).flatMap(([key, row]) =>
+        Array.from({ length: key === `d${VICTIM}` ? 2 : 1 }, (): [string, Uint8Array] => [key, row]),
+      )
+    return { next, close: () => iterator.close() }
+  }
+  vi.spyOn(engine, 'snapshot').mockReturnValueOnce({ ...snapshot, iterate })
+  await expect(store.scan({ ...PAGE, reverse })).rejects.toThrow('out of order')
+})
+
 /** Leaves the verifier unaware, as LevelDB's own compactions do. */
 async function compactUnseen(engine: ClassicLevelEngine): Promise<void> {
   const onCompacted = vi.spyOn(TableVerifier.prototype, 'onCompacted').mockResolvedValue()

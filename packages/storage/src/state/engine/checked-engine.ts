@@ -231,10 +231,16 @@ export class CheckedEngine implements StateEngine {
 
   /** Wraps the iterator so that it fails at a damaged row, or when it reaches lost keys. */
   #verify(iterator: EngineIterator, { start, end, reverse }: DirectedSpan): EngineIterator {
+    let previous: Key | undefined
     const next = async (count: number): Promise<readonly EngineRow[]> => {
       // Update the rows in place, because a scan has thousands.
       const rows = (await iterator.next(count)) as [Key, Uint8Array][]
-      for (const row of rows) row[1] = openRowOf(this.#engine, row[0], row[1])
+      for (const row of rows) {
+        const key = row[0]
+        row[1] = openRowOf(this.#engine, key, row[1])
+        if (previous !== undefined && (reverse ? key >= previous : key <= previous)) this.#failOutOfOrder(key)
+        previous = key
+      }
       const reached = rows.at(-1)?.[0]
       const [first, last] = reverse ? [reached ?? start, end] : [start, reached ?? end]
       if (this.#isLost(first, last)) throw lostKeys(first)
@@ -244,6 +250,12 @@ export class CheckedEngine implements StateEngine {
       return rows
     }
     return { next, close: () => iterator.close() }
+  }
+
+  /** A damaged key that is never returned can still make LevelDB repeat its intact neighbours. */
+  #failOutOfOrder(engineKey: Key): never {
+    this.#engine.onDamagedRow?.(engineKey)
+    throw new CordilleraError('STATE_DAMAGED', { detail: 'the stored keys are out of order', details: { engineKey } })
   }
 
   /** The engine's list may only grow. A copy in a row reveals if it was altered or deleted. */
