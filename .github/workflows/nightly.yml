@@ -46,3 +46,9 @@ jobs:
       - if: matrix.part == 'coverage'
         uses: actions/upload-artifact@v4
         with: { name: coverage, path: coverage }
+      # A seed replays only on the tables that it failed with.
+      - if: failure() && matrix.part == 'flips'
+        run: sudo sh -c 'tar --create --gzip --file flips.tar.gz /tmp/cordillera-flips-*/prepared'
+      - if: failure() && matrix.part == 'flips'
+        uses: actions/upload-artifact@v4
+        with: { name: flips, path: flips.tar.gz }

@@ -18,6 +18,7 @@ const PARTS = {
   processes: 'TEST_FULL_SIZE=1 npm run process:nightly -- --exclude "test/nightly/etcd-*"',
   etcd: 'npm run process:nightly -- test/nightly/etcd-',
   disk: 'node tools/nightly/disk.mjs',
+  flips: 'node tools/flips/run.mjs --seeds 1..1000',
   network: 'node tools/nightly/network.mjs',
   memory: 'node tools/nightly/memory.mjs',
   'hostile-clients': 'node tools/nightly/hostile-clients.mjs',

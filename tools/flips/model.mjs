@@ -1,0 +1,74 @@
+import { createHash } from 'node:crypto'
+
+/** The data of every flip, and what a read of it may return. */
+
+export const KEY_COUNT = 1_200
+export const keyOf = (i) => `user:${String(i).padStart(6, '0')}`
+const INDEXES = Array.from({ length: KEY_COUNT }, (_, i) => i)
+
+/** JSON that compresses about as well as an application's. */
+function documentOf(id, revision) {
+  const hash = createHash('sha256').update(`${id} ${revision}`).digest('hex')
+  return JSON.stringify({
+    id,
+    revision,
+    name: `name-${hash.slice(0, 8)}`,
+    email: `${hash.slice(8, 16)}@example.com`,
+    plan: ['free', 'pro', 'team'][id % 3],
+    createdAt: 1_700_000_000_000 + id * 7_919,
+    address: { street: `${id % 977} Main Street`, city: 'Springfield', country: 'US' },
+  })
+}
+
+const put = (i, revision) => ({ type: /** @type {const} */ ('put'), key: keyOf(i), value: documentOf(i, revision) })
+const del = (i) => ({ type: /** @type {const} */ ('del'), key: keyOf(i), value: undefined })
+const isDeleted = (i) => (i >= 200 && i < 450) || i % 11 === 0
+
+/** Each batch becomes one table. A row that is lost from the second uncovers one of the first. */
+export const BATCHES = [
+  INDEXES.map((i) => put(i, 1)),
+  INDEXES.flatMap((i) => (isDeleted(i) ? del(i) : i % 3 === 0 ? put(i, 2) : [])),
+]
+
+const ORIGINAL = new Map(BATCHES[0].map(({ key, value }) => [key, value]))
+/** A deleted key has the value undefined. */
+const LATEST = new Map(BATCHES.flat().map(({ key, value }) => [key, value]))
+
+/** @typedef {{ gte?: string, lt?: string, lte?: string }} Span */
+
+/** @param {Span} span @param {string} key */
+function contains({ gte = '', lt, lte }, key) {
+  return key >= gte && (lt === undefined || key < lt) && (lte === undefined || key <= lte)
+}
+
+export class Model {
+  /** Keys that a clear may or may not have deleted. */
+  #doubtful = new Set()
+
+  /** A clear can fail halfway, and it misses a row that is hidden from it. @param {Span} span */
+  onClearing(span) {
+    for (const key of LATEST.keys()) if (contains(span, key)) this.#doubtful.add(key)
+  }
+
+  /** Returns the keys of the span that `found` has wrong. @param {Map<string, string>} found */
+  wrongKeys(found, span = {}) {
+    const expected = [...LATEST.keys()].filter((key) => contains(span, key))
+    const strays = [...found.keys()].filter((key) => !LATEST.has(key) || !contains(span, key))
+    return [...expected.filter((key) => !this.isRight(key, found.get(key))), ...strays]
+  }
+
+  isRight(key, value) {
+    return value === LATEST.get(key) || (value === undefined && this.#doubtful.has(key))
+  }
+
+  /** @param {Span} span */
+  isRightCount(span, count) {
+    const keys = [...LATEST.keys()].filter((key) => contains(span, key) && LATEST.get(key) !== undefined)
+    return count <= keys.length && count >= keys.filter((key) => !this.#doubtful.has(key)).length
+  }
+}
+
+/** A hidden row can bring back an older value, but never one that nobody wrote. */
+export function wasWritten(key, value) {
+  return value === undefined || value === ORIGINAL.get(key) || value === LATEST.get(key)
+}
