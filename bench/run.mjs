@@ -1,5 +1,5 @@
-import { execFileSync } from 'node:child_process'
 import { cpus } from 'node:os'
+import { commit } from './support/commit.mjs'
 
 /** `npm run bench -- [NAME] [options]` runs one benchmark. `--list` shows them all. */
 const BENCHMARKS = {
@@ -11,6 +11,7 @@ const BENCHMARKS = {
   grow: 'speed, memory and disk as the data grows, and a restart at the end',
   backup: 'backup and restore, and what they cost other requests',
   scale: 'nine nodes beside three clusters of three, or the rates of a running cluster',
+  'scale-out': 'a cluster grows under load, with a slow link for each node, beside etcd',
   ranges: 'the same work on 6, 2,000 and 10,000 ranges',
   builds: 'this build against other checkouts',
   profile: 'CPU profile of the nodes under load',
@@ -21,7 +22,7 @@ const args = process.argv.slice(2)
 const name = args[0] === undefined || args[0].startsWith('-') ? 'etcd' : process.argv.splice(2, 1)[0]
 if (args[0] === '--list' || args[0] === '--help') {
   console.log('npm run bench -- NAME [options | --help]')
-  for (const [each, what] of Object.entries(BENCHMARKS)) console.log(`  ${each.padEnd(10)}${what}`)
+  for (const [each, what] of Object.entries(BENCHMARKS)) console.log(`  ${each.padEnd(11)}${what}`)
 } else if (Object.hasOwn(BENCHMARKS, name)) {
   // Exit handlers end the nodes and delete their data.
   for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => process.exit(1))
@@ -30,13 +31,4 @@ if (args[0] === '--list' || args[0] === '--help') {
 } else {
   console.error(`Unknown benchmark "${name}". Use --list to see all benchmarks.`)
   process.exitCode = 1
-}
-
-function commit() {
-  try {
-    const options = ['--always', '--abbrev=8', '--dirty= with changes']
-    return `${execFileSync('git', ['describe', ...options], { cwd: new URL('.', import.meta.url), stdio: 'pipe' })}`.trim()
-  } catch {
-    return 'unknown'
-  }
 }

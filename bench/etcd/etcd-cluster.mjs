@@ -17,14 +17,14 @@ export function etcdVersion() {
 
 const START_TIMEOUT_MS = 30_000
 
-/** Three etcd nodes on loopback, with default settings. */
+/** Nodes of etcd, with default settings unless the caller gives flags. */
 export class EtcdCluster {
   constructor(nodes) {
     /** After {@link start}, the first node is the leader. */
     this.nodes = nodes
   }
 
-  /** `advertisedPort` can put a proxy in front of a node's peer port. */
+  /** Three nodes on loopback. `advertisedPort` can put a proxy in front of a node's peer port. */
   static async create({ directory, advertisedPort = (port) => port }) {
     const count = 3
     const ports = await freePorts(2 * count)
@@ -36,6 +36,19 @@ export class EtcdCluster {
       peerUrl: `http://127.0.0.1:${advertised[i]}`,
     })
     const places = Array.from({ length: count }, (_, i) => place(i))
+    return EtcdCluster.#at(places, directory)
+  }
+
+  /** One node on each of these hosts of the network lab. */
+  static onHosts({ directory, hosts, flags }) {
+    const places = hosts.map(({ name, ip, launcher }) => {
+      const peerUrl = `http://${ip}:2380`
+      return { name: `etcd-${name}`, url: `http://${ip}:2379`, listenUrl: peerUrl, peerUrl, launcher, flags }
+    })
+    return EtcdCluster.#at(places, directory)
+  }
+
+  static #at(places, directory) {
     const initial = places.map(({ name, peerUrl }) => `${name}=${peerUrl}`).join(',')
     return new EtcdCluster(places.map((one) => new EtcdProcess(one, directory, initial)))
   }
@@ -74,7 +87,8 @@ class EtcdProcess {
   #child
   #exited
 
-  constructor({ name, url, listenUrl, peerUrl }, directory, initialCluster) {
+  constructor({ name, url, listenUrl, peerUrl, launcher = [], flags = {} }, directory, initialCluster) {
+    this.launcher = launcher
     this.name = name
     this.url = url
     this.logPath = join(directory, `${name}.log`)
@@ -87,13 +101,15 @@ class EtcdProcess {
       'initial-advertise-peer-urls': peerUrl,
       'initial-cluster': initialCluster,
       'initial-cluster-state': 'new',
+      ...flags,
     }
   }
 
   start() {
     const output = openSync(this.logPath, 'a')
     const flags = Object.entries(this.flags).flatMap(([flag, value]) => [`--${flag}`, value])
-    this.#child = spawn('etcd', flags, { stdio: ['ignore', output, output] })
+    const [file, ...args] = [...this.launcher, 'etcd', ...flags]
+    this.#child = spawn(file, args, { stdio: ['ignore', output, output] })
     closeSync(output)
     this.#exited = once(this.#child, 'exit')
     // This must run before the handler that deletes the data.

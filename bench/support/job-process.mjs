@@ -1,4 +1,5 @@
 import { spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { writeSync } from 'node:fs'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
@@ -48,6 +49,12 @@ export class JobProcess {
       if (event === undefined) return result
       onEvent(event)
     }
+  }
+
+  /** Ends the child's input, and waits until it has exited. */
+  async finish() {
+    this.#child.stdin.end()
+    if (this.#child.exitCode === null && this.#child.signalCode === null) await once(this.#child, 'exit')
   }
 
   stop() {

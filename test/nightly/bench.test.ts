@@ -4,7 +4,7 @@ import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
 import { scratchDirectory } from '../support/scratch.js'
 
-/** Smoke tests, which judge no speed. They need the packages that `bench/README.md` names. */
+/** Smoke tests, which judge no speed. They need root, and the packages in `bench/README.md`. */
 const bench = fileURLToPath(new URL('../../bench/run.mjs', import.meta.url))
 const checkout = fileURLToPath(new URL('../..', import.meta.url))
 
@@ -18,6 +18,7 @@ test.each([
   { args: ['grow', '--stores', 'node,open', '--values', 'random'], row: /^restart +\d[\s\S]*^restart +\d/m },
   { args: ['backup'], row: /^restore, entries\/s +\d/m },
   { args: ['scale', '--workloads', 'put,transaction'], row: /^transaction +\d[\s\S]*^3 nodes, puts +█/m },
+  { args: ['scale-out', '--cases', 'put,get-http'], row: /^etcd, 6 members +\d[\s\S]*^cordillera, 6 nodes +\d/m },
   { args: ['ranges'], row: /^one node down, frames\/s +\d/m },
   { args: ['builds', checkout, '--connect', 'batch'], row: /^batch-16-client this +\d/m },
   { args: ['profile'], row: /^ +\d+\.\d+ .*raft-core/m },

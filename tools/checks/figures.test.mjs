@@ -1,6 +1,7 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
 import { COMMANDS } from '../../bench/results/commands.mjs'
+import { publicationOf, publishedRecords } from '../../bench/scale-out/publication.mjs'
 
 /** Decision records keep the figures of their time, so they are not checked. */
 const root = new URL('../../', import.meta.url)
@@ -29,4 +30,8 @@ test('the documents name every command that the results run', () => {
 
 test('the page of results names no other command', () => {
   expect([...COMMANDS, 'results']).toEqual(expect.arrayContaining(commandsIn('bench/RESULTS.md')))
+})
+
+test('the table, chart and caption of scale-out follow from its records', () => {
+  for (const [path, text] of Object.entries(publicationOf(publishedRecords()))) expect(read(path), path).toBe(text)
 })

@@ -1,0 +1,144 @@
+import { execFileSync } from 'node:child_process'
+import { copyFileSync, mkdirSync, readdirSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as pause } from 'node:timers/promises'
+import { connect } from 'cordillera'
+import { NodeProcess } from '../../tools/local-cluster.mjs'
+import { createHosts, limitLink } from '../../tools/nightly/network-lab.mjs'
+import { until } from '../../tools/soak/cluster.mjs'
+import { EtcdCluster } from '../etcd/etcd-cluster.mjs'
+import { serveJobs } from '../support/job-process.mjs'
+import { FIRST_NODES } from './cases.mjs'
+import { preload, startClientLoad, startHttpLoad } from './loads.mjs'
+import { Meter } from './meter.mjs'
+
+/**
+ * Runs one cluster and its load, and sends an event for each step. This is the first process of
+ * new network, mount and process namespaces, so all hosts and nodes end with it. It sits on the
+ * bridge, so the load has no limit of its own.
+ */
+const SYSTEM_RANGE_ID = 1
+const REPLICAS = 3
+/** A full link can delay heartbeats beyond the default of a second. Elections would hurt etcd. */
+const ETCD_FLAGS = { 'election-timeout': '5000' }
+
+serveJobs({ cordillera: inLab(growCordillera), etcd: inLab(loadEtcd) })
+
+function inLab(run) {
+  return async ({ plan, nodes, directory, logsPath }, sendStep) => {
+    if (plan.isInMemory) execFileSync('mount', ['-t', 'tmpfs', 'tmpfs', directory])
+    try {
+      return await run({ plan, hosts: createHosts({ count: nodes, mtu: plan.mtu }), directory, sendStep })
+    } finally {
+      mkdirSync(logsPath, { recursive: true })
+      const logs = readdirSync(directory).filter((name) => name.endsWith('.log'))
+      for (const name of logs) copyFileSync(join(directory, name), join(logsPath, name))
+    }
+  }
+}
+
+async function growCordillera({ plan, hosts, directory, sendStep }) {
+  const nodes = hosts.map(({ name, ip, launcher }) =>
+    Object.assign(new NodeProcess({ name, directory, host: ip, httpPort: 7070, peerPort: 7100 }), { launcher }),
+  )
+  const founders = nodes.slice(0, FIRST_NODES)
+  const peers = founders.map((node) => node.peerAddress)
+  const start = (some) => Promise.all(some.map((node) => startNode(node, peers)))
+  await start(founders)
+  if (Object.keys(plan.settings).length > 0) {
+    const headers = { 'content-type': 'application/json' }
+    await nodes[0].json('/v1/admin/settings', { method: 'PUT', headers, body: JSON.stringify(plan.settings) })
+  }
+  const db = connect(peers, { valueEncoding: 'buffer' })
+  await preload(plan, db)
+  // The first admin call loads much code, which should not count.
+  await placementOf(nodes)
+
+  const meter = limitLinks(plan, hosts)
+  const loadGateways = (some) =>
+    startHttpLoad(
+      plan,
+      some.map((node) => node.url),
+      meter,
+    )
+  const stopLoad = plan.via === 'http' ? loadGateways(founders) : startClientLoad(plan, db, meter)
+  const grow = async () => {
+    await start(nodes.slice(FIRST_NODES))
+    // `connect()` finds new nodes by itself, but autocannon must be told.
+    if (plan.via !== 'http') return
+    await stopLoad()
+    loadGateways(nodes)
+  }
+
+  const watch = watcher(plan, meter, sendStep, () => placementOf(nodes))
+  await watch(plan.beforeSeconds)
+  await Promise.all([grow(), watch(plan.afterSeconds)])
+  const ended = nodes.find((node) => !node.isRunning)
+  if (ended !== undefined) throw new Error(`${ended.name} has exited.\n${ended.log()}`)
+}
+
+async function startNode(node, peers) {
+  node.start(['--join', peers.join(), '--insecure'])
+  await until(`${node.name} to be ready`, async () => !node.isRunning || (await node.fetch('/readyz')).ok)
+  if (!node.isRunning) throw new Error(`${node.name} exited during start-up.\n${node.log()}`)
+}
+
+/** Counts the users' ranges, and those of each host. Returns undefined if the node cannot tell. */
+async function placementOf(nodes) {
+  const ask = (path) => nodes[0].json(`/v1/admin/${path}`)
+  const answers = await Promise.all([ask('ranges?limit=1000'), ask('nodes')]).catch(() => undefined)
+  if (answers === undefined) return undefined
+  const ranges = answers[0].ranges.filter(({ rangeId }) => rangeId !== SYSTEM_RANGE_ID)
+  const ids = nodes.map(
+    (node) => answers[1].nodes.find(({ peerAddress }) => peerAddress === node.peerAddress)?.nodeId ?? -1,
+  )
+  return {
+    ranges: ranges.length,
+    moving: ranges.filter(({ replicas }) => replicas.length > REPLICAS).length,
+    leaders: ids.map((id) => ranges.filter(({ leader }) => leader === id).length),
+    replicas: ids.map((id) => ranges.filter(({ replicas }) => replicas.some(({ nodeId }) => nodeId === id)).length),
+  }
+}
+
+/** etcd gets the load in the way that suits it best: puts at its leader, and gets at all members. */
+async function loadEtcd({ plan, hosts, directory, sendStep }) {
+  const cluster = EtcdCluster.onHosts({ directory, hosts, flags: ETCD_FLAGS })
+  await cluster.start()
+  const { Etcd3 } = await import('etcd3')
+  const clients = cluster.nodes.map(({ url }) => new Etcd3({ hosts: url }))
+  let turn = 0
+  const store = {
+    put: (key, value) => clients[0].put(key).value(value).exec(),
+    get: (key) => clients[turn++ % clients.length].get(key).buffer(),
+  }
+  await preload(plan, store)
+  const meter = limitLinks(plan, hosts)
+  const stopLoad = startClientLoad(plan, store, meter)
+  await watcher(plan, meter, sendStep)(plan.etcdSeconds)
+  await stopLoad()
+  await cluster.checkLeader()
+}
+
+/** Returns a meter whose first step begins now. */
+function limitLinks({ linksMbit, queueMs }, hosts) {
+  for (const [i, host] of hosts.entries()) limitLink(host, { mbitPerSec: linksMbit[i], queueMs })
+  return new Meter(hosts, linksMbit)
+}
+
+/** Returns a function that goes on for a number of seconds, and sends each step. */
+function watcher({ stepSeconds }, meter, sendStep, readPlacement = async () => undefined) {
+  const startMs = performance.now()
+  let atSeconds = 0
+  const pauseUntil = (seconds) => pause(Math.max(0, startMs + seconds * 1_000 - performance.now()))
+  return async (seconds) => {
+    for (const endSeconds = atSeconds + seconds; atSeconds < endSeconds; ) {
+      atSeconds += stepSeconds
+      // The answer crosses a full link. A step does not wait for it, so that all steps are equal.
+      await pauseUntil(atSeconds - stepSeconds / 2)
+      let placement
+      readPlacement().then((answer) => (placement = answer))
+      await pauseUntil(atSeconds)
+      sendStep({ atSeconds, ...meter.takeStep(), placement })
+    }
+  }
+}
