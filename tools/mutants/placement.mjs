@@ -33,9 +33,9 @@ export const placementMutants = [
   {
     name: 'shed-until-space-returns',
     row: '32: a balanced cluster keeps moving replicas or leaders',
-    file: 'packages/cluster/src/rules/disks.ts',
-    find: 'isAbove(OVERFULL, disk, 0, disk.releasedBytes)',
-    put: 'isAbove(OVERFULL, disk, 0, 0)',
+    file: 'packages/cluster/src/rules/shares.ts',
+    find: 'soonBytes: roomWith(releasedBytes)',
+    put: 'soonBytes: roomWith(0)',
     test: 'packages/cluster/src/rules/disks',
   },
   {
@@ -43,7 +43,7 @@ export const placementMutants = [
     row: '32: a balanced cluster keeps moving replicas or leaders',
     file: 'packages/cluster/src/rules/bands.ts',
     find: 'return value < band.low || value > band.high',
-    put: 'return value < band.mean || value > band.mean',
+    put: 'return value < band.target || value > band.target',
     test: 'packages/cluster/src/rules/decide',
   },
   {

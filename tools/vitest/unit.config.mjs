@@ -10,7 +10,7 @@ const ALL = ['packages/*/src/**/*.test.{ts,tsx}', '{tools,bench}/**/*.test.mjs']
 const SLOW = [
   'packages/*/src/**/*.property.test.ts',
   'packages/backup/src/follow.test.ts',
-  'packages/cluster/src/rules/scale-out.test.ts',
+  'packages/cluster/src/rules/{bottlenecks,scale-out}.test.ts',
   'packages/consensus-lab/src/**/*.test.ts',
   'packages/cordillera/src/adapters/adapters.test.ts',
   'packages/cordillera/src/cli/{lock-commands,wait-command}.test.ts',

@@ -94,6 +94,7 @@ interface OpenedParts {
   readonly log: RaftLog
   readonly links: PeerLinks
   readonly fsyncs: LatencyWindow
+  readonly resources: UtilizationMeter
   readonly peerFile: PeerFile
   readonly remembered: readonly NodeAddress[]
   readonly damage: DamageHistory
@@ -168,6 +169,7 @@ export class CordilleraNode {
     )
     const { state } = opened
     const fsyncs = new LatencyWindow()
+    const resources = new UtilizationMeter({ clock, busyMs: ports.busyMs })
     // The log opens before the replicas exist.
     let replicas: Replicas | undefined
     const log = await RaftLog.open({
@@ -179,6 +181,7 @@ export class CordilleraNode {
       ...config.log,
       syncObserver: (sample) => {
         fsyncs.add(sample.durationMs)
+        resources.onSync(sample.durationMs, sample.bytes)
         replicas?.stores.onSync(sample.durationMs)
         ports.observer?.onLogSync?.(sample)
       },
@@ -209,7 +212,7 @@ export class CordilleraNode {
       await createFoundingReplicas({ state, log, founding }, identity)
       const peerFile = new PeerFile(ports.identityDisk, logger)
       const remembered = await peerFile.read()
-      const parts = { config, ports, identity, protocol, state, log, links, fsyncs, peerFile, remembered, damage }
+      const parts = { config, ports, identity, protocol, state, log, links, fsyncs, resources, peerFile, remembered, damage }
       const node = new CordilleraNode(parts, Health)
       replicas = node.#replicas
       node.#attach(founding, config)
@@ -234,7 +237,7 @@ export class CordilleraNode {
     this.#links = links
     this.#roster = new RosterFile(ports.identityDisk, logger, protocol)
     this.#load = new LoadMeter(random)
-    this.#utilization = new UtilizationMeter(clock, ports.busyMs)
+    this.#utilization = deps.resources
     this.failed = this.#failed.promise
     const { nodeId, document } = identity
     const calls = new Calls(nodeId, links, links.protocolFor)
@@ -355,7 +358,7 @@ export class CordilleraNode {
     this.upgrades = new Upgrades({ ...rowUsers, protocol, placement: this.placement, finalizeAfterMs })
     this.#heartbeats = new Heartbeats({
       ...cluster,
-      loop: this.#utilization,
+      resources: this.#utilization,
       space: this.#space,
       onAnswer: (answer) => this.#onHeartbeatAnswer(answer),
     })
@@ -371,7 +374,7 @@ export class CordilleraNode {
         fsyncs,
         damage,
         transport,
-        loop: this.#utilization,
+        resources: this.#utilization,
         oracle: this.#oracle,
         timestamps: this.#timestamps,
         heartbeats: this.#heartbeats,
@@ -620,7 +623,12 @@ export class CordilleraNode {
     const isSweep = this.#sweeps.isDue(this.#replicas.size)
     this.#load.sample(isSweep ? this.#replicas.replicas() : this.#replicas.awake(), isSweep)
     this.#load.sampleGateway(this.router.stats)
-    this.#utilization.onSecond()
+    const { snapshotBytesSent, snapshotBytesReceived } = this.#replicas.counts
+    this.#utilization.onSecond({
+      isLinkQueued: this.#health?.vitals.linkMonitor.isQueued === true,
+      readBytesPerSec: this.#load.total.readBytesPerSec,
+      copiedBytes: snapshotBytesSent + snapshotBytesReceived,
+    })
     this.#heartbeats.onSecond(isSweep)
     this.#replicatedIndexes.onSecond()
     this.#served.onSecond()

@@ -1,5 +1,5 @@
 import type { OwnProtocol } from '@cordillera/base'
-import type { ClusterContext, ConfigRows, Heartbeats, RebalancesDeps, Upgrades } from '@cordillera/cluster'
+import type { ClusterContext, ConfigRows, Heartbeats, RebalancesDeps, Upgrades, UtilizationMeter } from '@cordillera/cluster'
 import type { Transport } from '@cordillera/rpc'
 import type { RaftLog } from '@cordillera/storage'
 import type { Oracle, TimestampClient } from '@cordillera/timestamps'
@@ -23,7 +23,7 @@ export interface HealthContext extends RebalancesDeps {
   readonly fsyncs: LatencyWindow
   readonly damage: DamageHistory
   readonly space: { readonly ballastBytes: number }
-  readonly loop: { readonly utilization: number }
+  readonly resources: Pick<UtilizationMeter, 'utilization'>
   readonly oracle: Oracle
   readonly timestamps: TimestampClient
   readonly heartbeats: Heartbeats

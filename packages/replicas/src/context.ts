@@ -38,6 +38,8 @@ export interface ReplicaContext {
   readonly state: ReplicaState
   readonly order: TimestampOrder
   readonly proposals: Proposals
+  /** Placement derives the range's load from these totals. */
+  readonly counts: { readBytes: number }
   readonly leaderNode: NodeId
   readonly isUsable: boolean
   readonly isServing: boolean

@@ -127,7 +127,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
   hasLateTimer = false
   /** True while the replica is queued in the ready loop. */
   dirty = false
-  readonly counts = { reads: 0, writes: 0, entriesApplied: 0 }
+  readonly counts = { reads: 0, writes: 0, readBytes: 0, writeBytes: 0, entriesApplied: 0 }
   sampler: RequestSampler | undefined
 
   constructor(state: ReplicaState, log: GroupLog, shared: StoreContext, host: ReplicaHost) {
@@ -247,6 +247,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
       case 'write':
         this.requestsSinceTick++
         this.counts.writes += request.count
+        this.counts.writeBytes += request.block.length
         if (this.shared.reservations.mayConcern(request)) this.#writeUnreserved(request, reply)
         else this.#write(request, reply)
         return

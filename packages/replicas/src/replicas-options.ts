@@ -92,4 +92,5 @@ export class ReplicasCounts {
   snapshotsSent = 0
   snapshotsInstalled = 0
   snapshotBytesSent = 0
+  snapshotBytesReceived = 0
 }

@@ -24,10 +24,10 @@ import {
   type ClusterPicture,
   defaultPlacementSettings,
   type Membership,
-  type NodePicture,
   type PlacementSettings,
   type RangePicture,
 } from '../rules/cluster-picture.js'
+import { type Contact, isTrusted, nextContact } from '../rules/contact.js'
 import { decide, explainRange } from '../rules/decide.js'
 import { type DecommissionAnswer, decideDecommission } from '../rules/decommission.js'
 import { drainObstacle } from '../rules/drain-obstacle.js'
@@ -37,6 +37,7 @@ import { isSameHost } from '../rules/machines.js'
 import type { Decision, Explanation, Operator } from '../rules/operator.js'
 import { type PlacementHealth, placementHealth } from '../rules/placement-health.js'
 import { decideScatter, type Scatter } from '../rules/scatter.js'
+import { SteadyLoads } from '../rules/steady-loads.js'
 import { type Absences, stopObstacle } from '../rules/stop-obstacle.js'
 import { BoundaryPins } from '../tables/boundary-pins.js'
 import { readSettings } from '../tables/cluster-settings.js'
@@ -94,12 +95,14 @@ export class DriverTerm {
   readonly #startedAtMs: number
   readonly #index = new ClusterIndex()
   readonly #pace = new DecisionPace()
-  readonly #contacts = new Map<NodeId, NodePicture['contact']>()
+  readonly #contacts = new Map<NodeId, Contact>()
+  readonly #steady = new SteadyLoads()
   /** Decisions whose operators are not durable yet. */
   readonly #planning = new Map<RangeId, Operator>()
   #settings: ClusterSettings | undefined
   #refreshedAtMs = Number.NEGATIVE_INFINITY
   #shiftingUntilMs = Number.NEGATIVE_INFINITY
+  #bytesLimitAtMs = Number.NEGATIVE_INFINITY
   #scatteringUntilMs = Number.NEGATIVE_INFINITY
   #extraRoundFromMs = Number.NEGATIVE_INFINITY
   #readsStarted = 0
@@ -154,13 +157,17 @@ export class DriverTerm {
   onHeartbeat(nodeId: NodeId, heartbeat: Heartbeat): HeartbeatAnswer {
     this.memberships.onIncarnation(nodeId, heartbeat.incarnation)
     const resync = !this.#index.onHeartbeat(nodeId, heartbeat, this.#deps.clock.now())
+    const nowMs = this.#deps.clock.now()
+    // A full link or disk is relieved by splitting ranges on all nodes, so all of them sample.
+    if (heartbeat.limits.some((limit) => limit !== 'cpu')) this.#bytesLimitAtMs = nowMs
+    const isBusy = heartbeat.utilization.cpu >= SAMPLING_UTILIZATION || nowMs - this.#bytesLimitAtMs < SILENT_MS
     const wantsSplitKeys =
       this.#settings?.rangeSplitEagerly === true ||
-      (heartbeat.utilization >= SAMPLING_UTILIZATION && this.#canShareLoad())
+      (isBusy && this.#canShareLoad())
     return {
       resync,
       wantsSplitKeys,
-      isLoadShifting: this.#deps.clock.now() < this.#shiftingUntilMs,
+      isLoadShifting: nowMs < this.#shiftingUntilMs,
       membership: this.#nodeTasks.notify(nodeId),
       ...(this.#settings && { settings: this.#settings, decommissioned: this.decommissioned() }),
     }
@@ -185,10 +192,9 @@ export class DriverTerm {
       this.#shiftingUntilMs = nowMs + SHIFTING_MS
     if (decisions.length > 0 || picture.underWay.length > 0) return
     // Keep pauses short while a node may soon leave its grace period or be declared dead.
-    const isStable = picture.nodes.every(({ membership, contact }) => {
-      const mayLead = contact.kind === 'up' && nowMs - contact.sinceMs >= picture.settings.leaderGraceMs
-      return mayLead || membership === 'decommissioned'
-    })
+    const isStable = picture.nodes.every(
+      ({ membership, contact }) => isTrusted(contact, nowMs, picture.settings.leaderGraceMs) || membership === 'decommissioned',
+    )
     this.#pace.pause(nowMs, picture.ranges.length, isStable ? this.fingerprint(nowMs) : undefined)
   }
 
@@ -324,7 +330,7 @@ export class DriverTerm {
     const { clock, members, stores, founded } = this.#deps
     const nowMs = clock.now()
     if (this.#settings === undefined || !this.#hasAllReports(nowMs)) return undefined
-    const ranges = (hasRanges ? this.#index.ranges() : []).map((range, i, all): RangePicture => {
+    const reported = (hasRanges ? this.#index.ranges() : []).map((range, i, all): RangePicture => {
       const { start } = range.descriptor
       const followsGap = all[i - 1]?.descriptor.end !== start
       // Spreading would take most of the time of a picture with thousands of ranges.
@@ -332,9 +338,12 @@ export class DriverTerm {
         descriptor: range.descriptor,
         leader: this.#isLive(range.leader, nowMs) ? range.leader : 0,
         bytes: range.bytes,
+        diskBytes: range.diskBytes,
         unflushedBytes: range.unflushedBytes,
         readsPerSec: range.readsPerSec,
         writesPerSec: range.writesPerSec,
+        readBytesPerSec: range.readBytesPerSec,
+        writeBytesPerSec: range.writeBytesPerSec,
         loadMaxPerSec: range.loadMaxPerSec,
         lastChangedMs: range.lastChangedMs,
         loadSplit: range.loadSplit,
@@ -342,6 +351,7 @@ export class DriverTerm {
         startIsPinned: this.#initialStarts.has(start) || this.#pins.has(start) || followsGap,
       }
     })
+    const ranges = hasRanges ? this.#steady.smooth(reported, nowMs) : []
     // A node that appears in a later picture has just joined, and gets its grace period.
     const isFirstPicture = this.#contacts.size === 0
     const nodes = members.registered().map(({ nodeId, machine, cores, peerAddress, locality }) => ({
@@ -419,11 +429,10 @@ export class DriverTerm {
     return this.#deps.calls.canReach(nodeId) && nowMs - heardAtMs < SILENT_MS
   }
 
-  #contact(nodeId: NodeId, nowMs: number, isFirstPicture: boolean): NodePicture['contact'] {
+  #contact(nodeId: NodeId, nowMs: number, isFirstPicture: boolean): Contact {
     const kind = this.#isLive(nodeId, nowMs) ? 'up' : 'down'
     const known = this.#contacts.get(nodeId)
-    if (known?.kind === kind) return known
-    const contact = { kind, sinceMs: isFirstPicture ? this.#startedAtMs : nowMs } as const
+    const contact = known ? nextContact(known, kind, nowMs) : ({ kind, sinceMs: isFirstPicture ? this.#startedAtMs : nowMs } as const)
     this.#contacts.set(nodeId, contact)
     return contact
   }

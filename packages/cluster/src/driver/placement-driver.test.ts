@@ -1,3 +1,4 @@
+import { IDLE, NO_RATES } from '../rules/resources.js'
 import { type Key, ManualClock, silentLogger, sleep } from '@cordillera/base'
 import type { RangeOperations } from '@cordillera/range-operations'
 import { type Descriptor, systemKey } from '@cordillera/ranges'
@@ -23,7 +24,7 @@ function beat(at: number, bytes = 0): RangeReport {
     epoch: { version: 1, confVersion: 1 },
     replicas: [{ replicaId: at + 1, nodeId: 1, type: 'voter' }],
   }
-  const load = { isLoadKnown: true, readsPerSec: 0, writesPerSec: 0, loadMaxPerSec: 0 }
+  const load = { isLoadKnown: true, ...NO_RATES, loadMaxPerSec: 0 }
   return { descriptor, term: 1, bytes, ...load, unchangedMs: 0, behind: [] }
 }
 
@@ -73,7 +74,7 @@ function startDriver(): {
         isFull: sequence === 1,
         ranges: changes,
         loadDrift: 1,
-        utilization: 0,
+        utilization: IDLE, limits: [],
       })
       driver.onRound()
       await clock.run(sleep(clock, 1_000))
@@ -156,7 +157,7 @@ it('uses new settings once a refresh resolves, even if a later one is still read
     isFull: false,
     ranges: [],
     loadDrift: 1,
-    utilization: 0,
+    utilization: IDLE, limits: [],
   })
   expect(settings?.rangeSplitLoadPerSec).toBe(7)
 })

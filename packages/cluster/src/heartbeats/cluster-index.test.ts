@@ -1,3 +1,4 @@
+import { IDLE, NO_RATES } from '../rules/resources.js'
 import type { Descriptor } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
 import { ClusterIndex } from './cluster-index.js'
@@ -9,12 +10,12 @@ function range(rangeId: number, start: string, end: string | null, version = 1, 
 }
 
 function beat(descriptor: Descriptor, term = 1, bytes = 7): RangeReport {
-  const load = { isLoadKnown: true, readsPerSec: 1.5, writesPerSec: 2, loadMaxPerSec: 9 }
+  const load = { ...NO_RATES, isLoadKnown: true, readsPerSec: 1.5, writesPerSec: 2, loadMaxPerSec: 9 }
   return { descriptor, term, bytes, ...load, unchangedMs: 100, behind: [3] }
 }
 
 function reported(sequence: number, isFull: boolean, ranges: readonly RangeReport[], loadDrift = 1): Heartbeat {
-  return { incarnation: 1, sequence, isFull, ranges, loadDrift, utilization: 0 }
+  return { incarnation: 1, sequence, isFull, ranges, loadDrift, utilization: IDLE, limits: [] }
 }
 
 function idsOf(index: ClusterIndex): number[] {

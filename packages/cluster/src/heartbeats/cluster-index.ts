@@ -1,6 +1,8 @@
 import type { NodeId, RangeId } from '@cordillera/base'
 import { compareEpochs, type Descriptor, firstEndingAfter, gapsBetween, type Span } from '@cordillera/ranges'
 import { DescriptorCache } from '@cordillera/rpc'
+import { diskBytesOf } from '../rules/cluster-picture.js'
+import { activityOf, addRates, IDLE, NO_RATES, scaleRates } from '../rules/resources.js'
 import type { Heartbeat, RangeReport } from './heartbeat-call.js'
 import { InheritedLoads } from './inherited-loads.js'
 import { PEAK_MINUTES } from './load-meter.js'
@@ -14,7 +16,7 @@ export interface IndexedRange extends Omit<RangeReport, 'unchangedMs'> {
 const JITTER_MS = 5_000
 /** A store has usually freed the space of a removed replica within this time. */
 const RELEASE_MS = 120_000
-const UNKNOWN_LOAD = { isLoadKnown: false, readsPerSec: 0, writesPerSec: 0, loadMaxPerSec: 0 }
+const UNKNOWN_LOAD = { isLoadKnown: false, loadMaxPerSec: 0, ...NO_RATES }
 
 /**
  * The driver's in-memory view of all ranges, built from heartbeats. Its ranges never overlap. A
@@ -46,9 +48,9 @@ export class ClusterIndex {
 
   /** The part of a node's picture that comes from heartbeats. */
   figuresOf(nodeId: NodeId) {
-    const { utilization = 0, isGateway = false, disk } = this.#beats.get(nodeId) ?? {}
+    const { utilization = IDLE, limits = [], isGateway = false, disk } = this.#beats.get(nodeId) ?? {}
     const releasedBytes = this.#released.reduce((sum, one) => (one.nodeId === nodeId ? sum + one.bytes : sum), 0)
-    return { utilization, isGateway, disk, releasedBytes }
+    return { utilization, limits, isGateway, disk, releasedBytes }
   }
 
   get(rangeId: RangeId): IndexedRange | undefined {
@@ -67,17 +69,15 @@ export class ClusterIndex {
   ranges(): IndexedRange[] {
     const ranges = Array.from(this.#order.all(), ({ rangeId }) => this.#ranges.get(rangeId)!)
     const known = ranges.filter(({ isLoadKnown }) => isLoadKnown)
-    const meanOf = (figure: 'readsPerSec' | 'writesPerSec'): number =>
-      known.reduce((sum, range) => sum + range[figure], 0) / Math.max(1, known.length)
-    const mean = { readsPerSec: meanOf('readsPerSec'), writesPerSec: meanOf('writesPerSec') }
+    const busy = known.filter((range) => activityOf(range) > 0)
+    const mean = scaleRates(busy.reduce(addRates, NO_RATES), 1 / Math.max(1, known.length))
     return ranges.map((range) => (range.isLoadKnown ? this.#withDrift(range) : { ...range, ...mean }))
   }
 
   #withDrift(range: IndexedRange): IndexedRange {
-    const { readsPerSec, writesPerSec } = range
     const { loadDrift = 1 } = this.#beats.get(range.leader) ?? {}
-    if (loadDrift === 1 || readsPerSec + writesPerSec === 0) return range
-    return { ...range, readsPerSec: readsPerSec * loadDrift, writesPerSec: writesPerSec * loadDrift }
+    if (loadDrift === 1 || activityOf(range) === 0) return range
+    return { ...range, ...scaleRates(range, loadDrift) }
   }
 
   /** The spans that no known range covers. */
@@ -129,11 +129,11 @@ export class ClusterIndex {
     const isSameSpan = known?.descriptor.epoch.version === descriptor.epoch.version
     for (const { nodeId } of isSameSpan && !isKnown ? known.descriptor.replicas : []) {
       const hasLeft = descriptor.replicas.every((place) => place.nodeId !== nodeId)
-      if (hasLeft) this.#released.push({ nodeId, bytes: beat.bytes, atMs: nowMs })
+      if (hasLeft) this.#released.push({ nodeId, bytes: diskBytesOf(beat), atMs: nowMs })
     }
     const former = isSameSpan ? known : this.#inherited.take(descriptor, replaced)
-    const { isLoadKnown, readsPerSec, writesPerSec } = beat.isLoadKnown ? beat : (former ?? beat)
-    const load = { isLoadKnown, readsPerSec, writesPerSec }
+    const measured = beat.isLoadKnown ? beat : (former ?? beat)
+    const load = { isLoadKnown: measured.isLoadKnown, ...scaleRates(measured, 1) }
     const learned = { leader: nodeId, lastChangedMs: nowMs - unchangedMs, ...beat, ...load }
     if (isSameSpan) {
       // A new leader knows nothing of the range's past. A merge often moves a leader first, and
@@ -163,6 +163,8 @@ function isRepeated(known: IndexedRange, reported: IndexedRange): boolean {
     known.isLoadKnown === reported.isLoadKnown &&
     known.readsPerSec === reported.readsPerSec &&
     known.writesPerSec === reported.writesPerSec &&
+    known.diskBytes === reported.diskBytes &&
+    activityOf(known) === activityOf(reported) &&
     known.loadMaxPerSec === reported.loadMaxPerSec &&
     known.behind.length + reported.behind.length === 0 &&
     known.loadSplit === undefined &&

@@ -10,6 +10,9 @@ const beat: RangeReport = {
   isLoadKnown: true,
   readsPerSec: 3,
   writesPerSec: 4,
+  readBytesPerSec: 8,
+  writeBytesPerSec: 9,
+  diskBytes: 10,
   loadMaxPerSec: 5,
   unchangedMs: 6,
   unflushedBytes: 7,
@@ -21,7 +24,8 @@ const heartbeat: Heartbeat = {
   isFull: true,
   ranges: [beat],
   loadDrift: 1.05,
-  utilization: 0.5,
+  utilization: { cpu: 0.5, link: 1, disk: 0 },
+  limits: ['link'],
 }
 const withSplit = (kind: string, key: unknown) =>
   ({ ...heartbeat, ranges: [{ ...beat, loadSplit: { kind, key } }] }) as Heartbeat

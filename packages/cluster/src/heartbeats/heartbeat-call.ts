@@ -3,17 +3,17 @@ import { type Descriptor, encodeDescriptor, spanContains } from '@cordillera/ran
 import { defineCall, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { DiskPicture, LoadSplit } from '../rules/cluster-picture.js'
+import { RESOURCES, type Rates, type Resource, type Utilization } from '../rules/resources.js'
 
 /** A leader's report on one range. `RangePicture` explains the shared fields. */
-export interface RangeReport {
+export interface RangeReport extends Rates {
   readonly descriptor: Descriptor
   readonly term: Term
   readonly bytes: number
+  readonly diskBytes?: number | undefined
   readonly unflushedBytes?: number | undefined
   /** False for a new leader. The driver then keeps the load that was last reported. */
   readonly isLoadKnown: boolean
-  readonly readsPerSec: number
-  readonly writesPerSec: number
   readonly loadMaxPerSec: number
   /** How long the leader has seen the range without a split or merge. */
   readonly unchangedMs: number
@@ -32,20 +32,23 @@ export interface Heartbeat {
    * but they add up when the whole cluster gets busier.
    */
   readonly loadDrift: number
-  /** See `NodePicture.utilization`. */
-  readonly utilization: number
+  readonly utilization: Utilization
+  /** See `NodePicture.limits`. */
+  readonly limits: readonly Resource[]
   /** See `NodePicture.isGateway`. */
   readonly isGateway?: boolean | undefined
   readonly disk?: DiskPicture | undefined
 }
 
 const { amount } = schema
+const share = v.pipe(amount, v.maxValue(1))
 
 /** A heartbeat can list thousands of ranges, so each travels as a tuple without member names. */
 const rangeReport = v.pipe(
   v.tuple([
     schema.descriptor,
-    v.tuple([amount, amount, amount, amount, amount, amount, amount]),
+    v.tuple([amount, amount, amount, amount, amount, amount]),
+    v.tuple([amount, amount, amount, amount]),
     v.boolean(),
     v.array(schema.id),
     v.nullish(
@@ -56,19 +59,21 @@ const rangeReport = v.pipe(
       }),
     ),
   ]),
-  v.transform(([descriptor, figures, isLoadKnown, behind, loadSplit]): RangeReport => {
-    const [term, bytes, readsPerSec, writesPerSec, loadMaxPerSec, unchangedMs, unflushedBytes] = figures
-    const load = { isLoadKnown, readsPerSec, writesPerSec, loadMaxPerSec }
-    const beat = { descriptor, term, bytes, unflushedBytes, unchangedMs, behind, ...load }
+  v.transform(([descriptor, figures, rates, isLoadKnown, behind, loadSplit]): RangeReport => {
+    const [term, bytes, diskBytes, unflushedBytes, loadMaxPerSec, unchangedMs] = figures
+    const [readsPerSec, writesPerSec, readBytesPerSec, writeBytesPerSec] = rates
+    const load = { isLoadKnown, readsPerSec, writesPerSec, readBytesPerSec, writeBytesPerSec, loadMaxPerSec }
+    const beat = { descriptor, term, bytes, diskBytes, unflushedBytes, unchangedMs, behind, ...load }
     return loadSplit ? { ...beat, loadSplit } : beat
   }),
   v.check(hasValidSplit),
 )
 
 function encodeRangeReport(beat: RangeReport, protocol: number): unknown {
-  const figures = [beat.term, beat.bytes, beat.readsPerSec, beat.writesPerSec, beat.loadMaxPerSec, beat.unchangedMs]
-  figures.push(beat.unflushedBytes ?? 0)
-  return [encodeDescriptor(beat.descriptor, protocol), figures, beat.isLoadKnown, beat.behind, beat.loadSplit]
+  const { term, bytes, diskBytes = bytes, unflushedBytes = 0, loadMaxPerSec, unchangedMs } = beat
+  const figures = [term, bytes, diskBytes, unflushedBytes, loadMaxPerSec, unchangedMs]
+  const rates = [beat.readsPerSec, beat.writesPerSec, beat.readBytesPerSec, beat.writeBytesPerSec]
+  return [encodeDescriptor(beat.descriptor, protocol), figures, rates, beat.isLoadKnown, beat.behind, beat.loadSplit]
 }
 
 function hasValidSplit({ descriptor, loadSplit }: RangeReport): boolean {
@@ -86,7 +91,8 @@ export const HEARTBEAT = defineCall({
     isFull: v.boolean(),
     ranges: v.array(rangeReport),
     loadDrift: v.pipe(amount, v.finite()),
-    utilization: v.pipe(amount, v.maxValue(1)),
+    utilization: v.object({ cpu: share, link: share, disk: share }),
+    limits: v.array(v.picklist(RESOURCES)),
     isGateway: v.optional(v.boolean()),
     disk: v.optional(v.object({ capacityBytes: amount, freeBytes: amount })),
   }),

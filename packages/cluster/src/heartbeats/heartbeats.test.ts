@@ -1,3 +1,4 @@
+import { IDLE, NO_RATES, type Rates } from '../rules/resources.js'
 import { ManualClock, silentLogger, sleep } from '@cordillera/base'
 import type { Replicas } from '@cordillera/replicas'
 import { Calls } from '@cordillera/rpc'
@@ -5,7 +6,7 @@ import type { StateStore } from '@cordillera/storage'
 import { expect, it, vi } from 'vitest'
 import { HEARTBEAT, type Heartbeat } from './heartbeat-call.js'
 import { Heartbeats } from './heartbeats.js'
-import type { Load, LoadMeter } from './load-meter.js'
+import type { LoadMeter } from './load-meter.js'
 
 const descriptorOf = (rangeId: number) => ({
   rangeId,
@@ -16,7 +17,7 @@ const descriptorOf = (rangeId: number) => ({
 })
 
 /** A node that leads ranges 2 and 3. */
-function startedHeartbeats(loads: Map<number, Load>) {
+function startedHeartbeats(loads: Map<number, Rates>) {
   const replicas = [2, 3].map((rangeId) => {
     const core = { appliedIndex: 5, lastIndex: 5, quiescent: false }
     return {
@@ -37,13 +38,13 @@ function startedHeartbeats(loads: Map<number, Load>) {
     return { resync: false, membership: 'member' }
   })
   const clock = new ManualClock()
-  const sizeOf = vi.fn(async () => ({ bytes: 0, tableBytes: 0 }))
+  const sizeOf = vi.fn(async () => ({ bytes: 0, tableBytes: 0, diskBytes: 0 }))
   const heartbeats = new Heartbeats({
     identity: { incarnation: 1 },
     replicas: { replicas: () => replicas.values() } as unknown as Replicas,
     state: { sizeOf } as unknown as StateStore,
     load: load as unknown as LoadMeter,
-    loop: { utilization: 0 },
+    resources: { utilization: IDLE, limits: [] },
     space: {},
     calls,
     clock,
@@ -65,7 +66,7 @@ function startedHeartbeats(loads: Map<number, Load>) {
 }
 
 it('reports small load changes as drift, and reports a range again once its load is known', async () => {
-  const loads = new Map([[2, { readsPerSec: 300, writesPerSec: 100 }]])
+  const loads = new Map([[2, { ...NO_RATES, readsPerSec: 300, writesPerSec: 100 }]])
   const { beat } = startedHeartbeats(loads)
   const reported = async (): Promise<unknown> => {
     const { ranges, loadDrift } = await beat()
@@ -83,16 +84,16 @@ it('reports small load changes as drift, and reports a range again once its load
     ],
     1,
   ])
-  loads.set(2, { readsPerSec: 320, writesPerSec: 100 })
+  loads.set(2, { ...NO_RATES, readsPerSec: 320, writesPerSec: 100 })
   expect(await reported()).toEqual([[], 1.05])
-  loads.set(3, { readsPerSec: 0, writesPerSec: 0 })
+  loads.set(3, { ...NO_RATES, readsPerSec: 0, writesPerSec: 0 })
   expect(await reported()).toEqual([[[3, true, 0]], 1.05])
-  loads.set(2, { readsPerSec: 400, writesPerSec: 100 })
+  loads.set(2, { ...NO_RATES, readsPerSec: 400, writesPerSec: 100 })
   expect(await reported()).toEqual([[[2, true, 400]], 1])
 })
 
 it('notices a write to a range that has quiesced again, but does not measure it at once', async () => {
-  const loads = new Map([2, 3].map((rangeId) => [rangeId, { readsPerSec: 0, writesPerSec: 0 }]))
+  const loads = new Map([2, 3].map((rangeId) => [rangeId, { ...NO_RATES, readsPerSec: 0, writesPerSec: 0 }]))
   const { beat, replicas, clock, sizeOf } = startedHeartbeats(loads)
   for (const { core } of replicas) core.quiescent = true
   await beat()
@@ -108,7 +109,7 @@ it('notices a write to a range that has quiesced again, but does not measure it 
 })
 
 it('skips a quiescent range until its term, descriptor or load changes', async () => {
-  const loads = new Map([2, 3].map((rangeId) => [rangeId, { readsPerSec: 0, writesPerSec: 0 }]))
+  const loads = new Map([2, 3].map((rangeId) => [rangeId, { ...NO_RATES, readsPerSec: 0, writesPerSec: 0 }]))
   const { beat, replicas } = startedHeartbeats(loads)
   const reported = async (): Promise<number[]> => (await beat()).ranges.map(({ descriptor }) => descriptor.rangeId)
   for (const { core } of replicas) core.quiescent = true
@@ -117,7 +118,7 @@ it('skips a quiescent range until its term, descriptor or load changes', async (
   expect([await reported(), await reported()]).toEqual([[2], []])
   replicas[1]!.descriptor = { ...descriptorOf(3), epoch: { version: 2, confVersion: 1 } }
   expect([await reported(), await reported()]).toEqual([[3], []])
-  loads.set(2, { readsPerSec: 100, writesPerSec: 0 })
+  loads.set(2, { ...NO_RATES, readsPerSec: 100, writesPerSec: 0 })
   expect([await reported(), await reported()]).toEqual([[2], []])
 })
 

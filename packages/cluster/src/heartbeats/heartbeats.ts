@@ -14,6 +14,7 @@ import { type Descriptor, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { Replica, Replicas } from '@cordillera/replicas'
 import type { Calls } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
+import { activityOf, NO_RATES } from '../rules/resources.js'
 import { HEARTBEAT, type Heartbeat, type HeartbeatAnswer, type RangeReport } from './heartbeat-call.js'
 import type { LoadMeter } from './load-meter.js'
 import type { UtilizationMeter } from './utilization-meter.js'
@@ -23,7 +24,7 @@ export interface HeartbeatsDeps {
   readonly replicas: Replicas
   readonly state: StateStore
   readonly load: LoadMeter
-  readonly loop: Pick<UtilizationMeter, 'utilization'>
+  readonly resources: Pick<UtilizationMeter, 'utilization' | 'limits'>
   readonly space: Pick<Heartbeat, 'disk'>
   readonly calls: Calls
   readonly finder: Pick<RangeFinder, 'nodesOf'>
@@ -61,6 +62,7 @@ interface Measured {
   readonly bytes: number
   /** Placement counts only these, because a split finds its key in the tables. */
   readonly tableBytes: number
+  readonly diskBytes: number
   /** A flush was running, whose rows may have counted twice. */
   readonly isRough: boolean
 }
@@ -106,7 +108,7 @@ export class Heartbeats {
     const isFull = this.#reported.size === 0
     const ranges = await this.#changed(isSweep || isFull)
     if (isFull) this.#beatsToFull = fullBeats(ranges.length)
-    const { utilization } = this.#deps.loop
+    const { utilization, limits } = this.#deps.resources
     const { incarnation } = this.#deps.identity
     const heartbeat = {
       incarnation,
@@ -115,6 +117,7 @@ export class Heartbeats {
       ranges,
       loadDrift: this.#loadDrift(),
       utilization,
+      limits,
       isGateway: this.#deps.load.isGateway,
       disk: this.#deps.space.disk,
     }
@@ -143,7 +146,7 @@ export class Heartbeats {
       const { version, confVersion } = epoch
       const fingerprint = [term, version, confVersion, isLoadKnown, behind, loadSplit?.kind, loadSplit?.key].join(':')
       const { bytes, tableBytes } = measured
-      const now = { fingerprint, bytes, tableBytes, load: beat.readsPerSec + beat.writesPerSec }
+      const now = { fingerprint, bytes, tableBytes, load: activityOf(beat) }
       const isQuiesced = replica.core.quiescent && isLoadKnown && now.load === 0 && loadSplit === undefined
       // A follower can catch up between two heartbeats, and the range is then quiescent again.
       if (isQuiesced && behind.length === 0) this.#quiesced.set(rangeId, { descriptor, term })
@@ -169,8 +172,7 @@ export class Heartbeats {
   }
 
   #loadOf(rangeId: RangeId): number {
-    const { readsPerSec = 0, writesPerSec = 0 } = this.#deps.load.steadyOf(rangeId) ?? {}
-    return readsPerSec + writesPerSec
+    return activityOf(this.#deps.load.steadyOf(rangeId) ?? NO_RATES)
   }
 
   /** Ignores nearly idle ranges, whose load can multiply without being reported. */
@@ -197,13 +199,13 @@ export class Heartbeats {
     const isSimilar = isSameSpan && !known.isRough && appliedIndex - known.appliedIndex < FEW_ENTRIES
     if (isSimilar && atMs - known.atMs < MEASURE_MS_PER_RANGE * this.#measured.size) return known
     const versionSinceMs = isSameSpan ? known.versionSinceMs : atMs
-    const { bytes, tableBytes } = await state.sizeOf(descriptor)
-    const measured = { version: epoch.version, versionSinceMs, appliedIndex, atMs, bytes, tableBytes, isRough }
+    const size = await state.sizeOf(descriptor)
+    const measured = { version: epoch.version, versionSinceMs, appliedIndex, atMs, isRough, ...size }
     this.#measured.set(rangeId, measured)
     return measured
   }
 
-  #describe(replica: Replica, { bytes, tableBytes, versionSinceMs }: Measured): RangeReport {
+  #describe(replica: Replica, { bytes, tableBytes, diskBytes, versionSinceMs }: Measured): RangeReport {
     const { clock, load } = this.#deps
     const { descriptor, term } = replica
     const steady = load.steadyOf(descriptor.rangeId)
@@ -212,10 +214,10 @@ export class Heartbeats {
       descriptor,
       term,
       bytes: tableBytes,
+      diskBytes,
       unflushedBytes: bytes - tableBytes,
       isLoadKnown: steady !== undefined,
-      readsPerSec: steady?.readsPerSec ?? 0,
-      writesPerSec: steady?.writesPerSec ?? 0,
+      ...(steady ?? NO_RATES),
       loadMaxPerSec: load.maxOf(descriptor.rangeId),
       unchangedMs: Math.max(0, clock.now() - versionSinceMs),
       behind: descriptor.replicas.flatMap(({ replicaId, nodeId }) => (replica.isCaughtUp(replicaId) ? [] : nodeId)),

@@ -1,8 +1,10 @@
 import type { Key } from '@cordillera/base'
 import { type Span, spanContains } from '@cordillera/ranges'
-import type { RangeReport } from './heartbeat-call.js'
+import { addRates, type Rates, scaleRates } from '../rules/resources.js'
 
-type RangeLoad = Pick<RangeReport, 'isLoadKnown' | 'readsPerSec' | 'writesPerSec'>
+interface RangeLoad extends Rates {
+  readonly isLoadKnown: boolean
+}
 
 /**
  * Estimates the load of a range after a split or merge, until its leader has measured it. Otherwise
@@ -36,14 +38,10 @@ function startOfRest(whole: Span, taken: Span): Key | undefined {
   return taken.end !== null && spanContains(whole, taken.end) ? taken.end : undefined
 }
 
-function half({ isLoadKnown, readsPerSec, writesPerSec }: RangeLoad): RangeLoad {
-  return { isLoadKnown, readsPerSec: readsPerSec / 2, writesPerSec: writesPerSec / 2 }
+function half(load: RangeLoad): RangeLoad {
+  return { isLoadKnown: load.isLoadKnown, ...scaleRates(load, 1 / 2) }
 }
 
 function sum(a: RangeLoad, b: RangeLoad): RangeLoad {
-  return {
-    isLoadKnown: a.isLoadKnown && b.isLoadKnown,
-    readsPerSec: a.readsPerSec + b.readsPerSec,
-    writesPerSec: a.writesPerSec + b.writesPerSec,
-  }
+  return { isLoadKnown: a.isLoadKnown && b.isLoadKnown, ...addRates(a, b) }
 }

@@ -8,7 +8,7 @@ interface FakeReplica {
   descriptor: Pick<Descriptor, 'rangeId' | 'start' | 'end' | 'epoch'>
   isUsable: boolean
   sampler: Replica['sampler']
-  counts: { reads: number; writes: number }
+  counts: { reads: number; writes: number; readBytes: number; writeBytes: number }
 }
 
 it('samples leaders above half the split threshold, and starts over after a split', () => {
@@ -17,7 +17,7 @@ it('samples leaders above half the split threshold, and starts over after a spli
     descriptor: { rangeId: 2, start: '', end: null, epoch },
     isUsable: true,
     sampler: undefined,
-    counts: { reads: 0, writes: 0 },
+    counts: { reads: 0, writes: 0, readBytes: 0, writeBytes: 0 },
   }
   const replica = one as unknown as Replica
   const meter = new LoadMeter(new SeededRandom(1))
@@ -64,7 +64,7 @@ it('has a steady load after five full seconds as leader, and dampens spikes', ()
     descriptor: { rangeId: 2, start: '', end: null, epoch: { version: 1, confVersion: 1 } },
     isUsable: false,
     sampler: undefined,
-    counts: { reads: 0, writes: 0 },
+    counts: { reads: 0, writes: 0, readBytes: 0, writeBytes: 0 },
   }
   const held: (typeof one)[] = [one]
   const meter = new LoadMeter(new SeededRandom(1))
@@ -97,7 +97,7 @@ it('averages over the whole interval for ranges that only sweeps visit', () => {
     descriptor: { rangeId, start: '', end: null, epoch: { version: 1, confVersion: 1 } },
     isUsable: true,
     sampler: undefined,
-    counts: { reads: 0, writes: 0 },
+    counts: { reads: 0, writes: 0, readBytes: 0, writeBytes: 0 },
   })) as unknown as [Replica, Replica]
   const meter = new LoadMeter(new SeededRandom(1))
   meter.sample([busy, quiet], true)
@@ -114,7 +114,7 @@ it('averages over the whole interval for ranges that only sweeps visit', () => {
 })
 
 it('drops a removed replica from the total at the next sweep', () => {
-  const replica = { descriptor: { rangeId: 2, epoch: { version: 1 } }, counts: { reads: 0, writes: 0 } } as Replica
+  const replica = { descriptor: { rangeId: 2, epoch: { version: 1 } }, counts: { reads: 0, writes: 0, readBytes: 0, writeBytes: 0 } } as Replica
   const meter = new LoadMeter(new SeededRandom(1))
   meter.sample([replica], true)
   replica.counts.reads += 100
@@ -126,7 +126,7 @@ it('drops a removed replica from the total at the next sweep', () => {
 
 it('forgets the steady load of a range that has split', () => {
   const epoch = { version: 1 }
-  const replica = { descriptor: { rangeId: 2, epoch }, isUsable: true, counts: { reads: 0, writes: 0 } } as Replica
+  const replica = { descriptor: { rangeId: 2, epoch }, isUsable: true, counts: { reads: 0, writes: 0, readBytes: 0, writeBytes: 0 } } as Replica
   const meter = new LoadMeter(new SeededRandom(1))
   const second = (reads: number): number | undefined => {
     replica.counts.reads += reads

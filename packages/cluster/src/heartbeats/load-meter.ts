@@ -1,12 +1,8 @@
 import type { Random, RangeId } from '@cordillera/base'
 import type { Replica } from '@cordillera/replicas'
 import type { LoadSplit } from '../rules/cluster-picture.js'
+import { activityOf, addRates, combineRates, NO_RATES, type Rates } from '../rules/resources.js'
 import { LoadSampler } from './load-sampler.js'
-
-export interface Load {
-  readonly readsPerSec: number
-  readonly writesPerSec: number
-}
 
 export const PEAK_MINUTES = 6
 /** The window of the moving average in {@link LoadMeter.steadyOf}. */
@@ -16,17 +12,17 @@ const SHIFTING_SECONDS = 3
 const WARM_UP_SECONDS = 5
 /** With clients spread over all nodes, a leader that is worth relieving stays below two thirds. */
 const GATEWAY_SHARE_MIN = 0.8
-const NO_LOAD: Load = { readsPerSec: 0, writesPerSec: 0 }
-const UNMEASURED = { load: NO_LOAD, steady: NO_LOAD, ledSeconds: undefined }
+const UNMEASURED = { load: NO_RATES, steady: NO_RATES, ledSeconds: undefined }
+
+type Counts = Pick<Replica['counts'], 'reads' | 'writes' | 'readBytes' | 'writeBytes'>
 
 interface Measured {
   sampledAt: number
   /** The epoch's version. A split or merge restarts the steady average. */
   version: number
-  reads: number
-  writes: number
-  load: Load
-  steady: Load
+  counts: Counts
+  load: Rates
+  steady: Rates
   /** Counts only whole intervals. Undefined if the replica did not lead at the last sample. */
   ledSeconds: number | undefined
   /** The peak of each minute, oldest first. */
@@ -54,13 +50,13 @@ export class LoadMeter {
   #seconds = 0
   #accepted = 0
   #acceptedPerSec = 0
-  #total: Load = NO_LOAD
+  #total: Rates = NO_RATES
 
   constructor(random: Random) {
     this.#random = random
   }
 
-  get total(): Load {
+  get total(): Rates {
     return this.#total
   }
 
@@ -76,17 +72,17 @@ export class LoadMeter {
     this.#accepted = accepted
   }
 
-  of(rangeId: RangeId): Load {
-    return this.#byRange.get(rangeId)?.load ?? NO_LOAD
+  of(rangeId: RangeId): Rates {
+    return this.#byRange.get(rangeId)?.load ?? NO_RATES
   }
 
   /** A slow average for balancing. Undefined until this node has led the range for a while. */
-  steadyOf(rangeId: RangeId): Load | undefined {
+  steadyOf(rangeId: RangeId): Rates | undefined {
     const { steady, ledSeconds = 0 } = this.#byRange.get(rangeId) ?? {}
     return ledSeconds < WARM_UP_SECONDS ? undefined : steady
   }
 
-  /** Peak requests per second in the last {@link PEAK_MINUTES} minutes. */
+  /** The peak activity in the last {@link PEAK_MINUTES} minutes. */
   maxOf(rangeId: RangeId): number {
     return Math.max(0, ...(this.#byRange.get(rangeId)?.maxima ?? []))
   }
@@ -101,17 +97,16 @@ export class LoadMeter {
   sample(replicas: Iterable<Replica>, isSweep: boolean): void {
     const now = ++this.#seconds
     const window = this.isLoadShifting ? SHIFTING_SECONDS : STEADY_SECONDS
-    let { readsPerSec, writesPerSec } = this.#total
+    let total = this.#total
     for (const replica of replicas) {
       const { rangeId, epoch } = replica.descriptor
-      const { reads, writes } = replica.counts
+      const { counts } = replica
       const range = this.#byRange.get(rangeId)
       if (range === undefined) {
         this.#byRange.set(rangeId, {
           sampledAt: now,
           version: epoch.version,
-          reads,
-          writes,
+          counts: { ...counts },
           maxima: [0],
           ...UNMEASURED,
         })
@@ -119,52 +114,44 @@ export class LoadMeter {
       }
       const { maxima, load: previous, sampledAt } = range
       const seconds = now - sampledAt
-      const isIdle = reads === range.reads && writes === range.writes
-      const latest = isIdle
-        ? NO_LOAD
-        : { readsPerSec: (reads - range.reads) / seconds, writesPerSec: (writes - range.writes) / seconds }
+      const latest = ratesBetween(range.counts, counts, seconds)
       range.sampledAt = now
-      range.reads = reads
-      range.writes = writes
+      if (latest !== NO_RATES) range.counts = { ...counts }
       range.load = blend(previous, latest, 1 - 0.5 ** seconds)
-      readsPerSec += range.load.readsPerSec - previous.readsPerSec
-      writesPerSec += range.load.writesPerSec - previous.writesPerSec
+      if (range.load !== previous) total = addRates(total, combineRates(range.load, previous, (now, before) => now - before))
 
       if (range.version !== epoch.version) range.ledSeconds = undefined
       range.version = epoch.version
       // The first interval does not count, because the replica led for only part of it.
       const led = range.ledSeconds === undefined || !replica.isUsable ? 0 : range.ledSeconds + seconds
       range.ledSeconds = replica.isUsable ? led : undefined
-      range.steady = led === 0 ? NO_LOAD : blend(range.steady, latest, Math.min(1, seconds / Math.min(led, window)))
+      range.steady = led === 0 ? NO_RATES : blend(range.steady, latest, Math.min(1, seconds / Math.min(led, window)))
 
-      const loadPerSec = range.load.readsPerSec + range.load.writesPerSec
-      recordPeak(maxima, Math.floor(now / 60) - Math.floor(sampledAt / 60), loadPerSec)
-      this.#updateSampler(replica, loadPerSec)
+      recordPeak(maxima, Math.floor(now / 60) - Math.floor(sampledAt / 60), activityOf(range.load))
+      this.#updateSampler(replica, range.load)
     }
-    this.#total = { readsPerSec, writesPerSec }
+    this.#total = total
     if (isSweep) this.#endSweep()
   }
 
   /** Forgets removed replicas, and recomputes the total to clear rounding errors. */
   #endSweep(): void {
-    let readsPerSec = 0
-    let writesPerSec = 0
+    let total = NO_RATES
     for (const [rangeId, { sampledAt, load }] of this.#byRange) {
       if (sampledAt !== this.#seconds) {
         this.#byRange.delete(rangeId)
         continue
       }
-      readsPerSec += load.readsPerSec
-      writesPerSec += load.writesPerSec
+      if (load !== NO_RATES) total = addRates(total, load)
     }
-    this.#total = { readsPerSec, writesPerSec }
+    this.#total = total
   }
 
-  #updateSampler(replica: Replica, loadPerSec: number): void {
+  #updateSampler(replica: Replica, load: Rates): void {
     const { version } = replica.descriptor.epoch
     const { splitLoadPerSec } = this
     // Start at half the threshold, so that samples are ready when a split is due.
-    if (splitLoadPerSec === 0 || !replica.isUsable || loadPerSec <= splitLoadPerSec / 2) {
+    if (splitLoadPerSec === 0 || !replica.isUsable || activityOf(load) <= splitLoadPerSec / 2) {
       if (replica.sampler === undefined) return
       replica.sampler = undefined
       this.#samplings.delete(replica)
@@ -176,7 +163,7 @@ export class LoadMeter {
       this.#samplings.set(replica, sampling)
       replica.sampler = sampling.sampler
     }
-    sampling.sampler.loadPerSec = loadPerSec
+    sampling.sampler.onSecond(load.readsPerSec + load.writesPerSec)
   }
 }
 
@@ -185,11 +172,21 @@ function recordPeak(maxima: number[], minutesPassed: number, loadPerSec: number)
   maxima[maxima.length - 1] = Math.max(maxima.at(-1)!, loadPerSec)
 }
 
+function ratesBetween(before: Counts, now: Counts, seconds: number): Rates {
+  if (now.reads === before.reads && now.writes === before.writes) return NO_RATES
+  return {
+    readsPerSec: (now.reads - before.reads) / seconds,
+    writesPerSec: (now.writes - before.writes) / seconds,
+    readBytesPerSec: (now.readBytes - before.readBytes) / seconds,
+    writeBytesPerSec: (now.writeBytes - before.writeBytes) / seconds,
+  }
+}
+
 /** One step of a moving average. Allocates nothing for an idle range. */
-function blend(average: Load, latest: Load, weight: number): Load {
-  const readsPerSec = zeroIfTiny(average.readsPerSec + (latest.readsPerSec - average.readsPerSec) * weight)
-  const writesPerSec = zeroIfTiny(average.writesPerSec + (latest.writesPerSec - average.writesPerSec) * weight)
-  return readsPerSec + writesPerSec === 0 ? NO_LOAD : { readsPerSec, writesPerSec }
+function blend(average: Rates, latest: Rates, weight: number): Rates {
+  if (average === NO_RATES && latest === NO_RATES) return NO_RATES
+  const blended = combineRates(average, latest, (before, now) => zeroIfTiny(before + (now - before) * weight))
+  return blended.readsPerSec + blended.writesPerSec === 0 ? NO_RATES : blended
 }
 
 function zeroIfTiny(perSec: number): number {

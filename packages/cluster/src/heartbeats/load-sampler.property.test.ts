@@ -29,7 +29,7 @@ function write(...keys: Key[]): RangeRequest {
 function sample(count: number, request: (i: number, random: SeededRandom) => RangeRequest, seed = 1, loadPerSec = 0) {
   const sampler = new LoadSampler(new SeededRandom(seed))
   const random = new SeededRandom(seed + 1)
-  sampler.loadPerSec = loadPerSec
+  sampler.onSecond(loadPerSec)
   for (let i = 0; i < count; i++) sampler.onRequest(request(i, random))
   return sampler
 }

@@ -86,7 +86,7 @@ it('samples about 80 keys a second, evenly across large requests', () => {
   const write = { kind: 'write', rangeId: 2, count: keys.length, block: block.take() } as const
   for (const request of [write, read(...keys)]) {
     const sampler = new LoadSampler(new SeededRandom(5))
-    sampler.loadPerSec = 10_000
+    sampler.onSecond(10_000)
     // Ten seconds of load yield about 800 samples.
     for (let i = 0; i < 100; i++) sampler.onRequest(request)
     const verdict = sampler.verdict(span)
@@ -95,7 +95,7 @@ it('samples about 80 keys a second, evenly across large requests', () => {
     expect(at).toBeGreaterThan(350)
     expect(at).toBeLessThan(650)
     const sooner = new LoadSampler(new SeededRandom(5))
-    sooner.loadPerSec = 10_000
+    sooner.onSecond(10_000)
     for (let i = 0; i < 50; i++) sooner.onRequest(request)
     expect(sooner.verdict(span)).toBeUndefined()
   }

@@ -5,8 +5,9 @@ import type { RangeRequest } from '@cordillera/rpc'
 import type { LoadSplit } from '../rules/cluster-picture.js'
 
 const SAMPLES = 512
-const HALF = SAMPLES / 2
 export const SAMPLES_PER_SEC = 80
+/** A few large requests a second can fill a link. Their range must not wait a minute for its split. */
+const SAMPLES_MIN = 64
 const SIDE_SHARE_MIN = 0.35
 const THIRD_SHARE_MIN = 0.25
 const HOT_SHARE_MIN = 0.5
@@ -25,6 +26,7 @@ export class LoadSampler implements RequestSampler {
   readonly #starts: Key[] = []
   readonly #ends: (Key | null)[] = []
   #oldest = 0
+  #seconds = 0
   /** The mean number of requests per sample. */
   #stride = 1
   /** Requests until the next sample. */
@@ -34,8 +36,9 @@ export class LoadSampler implements RequestSampler {
     this.#random = random
   }
 
-  set loadPerSec(loadPerSec: number) {
-    this.#stride = Math.max(1, Math.round(loadPerSec / SAMPLES_PER_SEC))
+  onSecond(requestsPerSec: number): void {
+    this.#seconds++
+    this.#stride = Math.max(1, Math.round(requestsPerSec / SAMPLES_PER_SEC))
   }
 
   onRequest(request: RangeRequest): void {
@@ -60,24 +63,26 @@ export class LoadSampler implements RequestSampler {
 
   /** Returns a split key strictly inside `span`, or else the obstacle, if the samples show one. */
   verdict(span: Span): LoadSplit | undefined {
-    if (this.#starts.length < SAMPLES) return undefined
+    const count = this.#starts.length
+    if (count < (this.#seconds * SAMPLES_PER_SEC > SAMPLES ? SAMPLES_MIN : SAMPLES)) return undefined
+    const half = count >> 1
     const oldest = this.#oldest
     const starts = inOrder(this.#starts, oldest)
     const ends = inOrder(this.#ends, oldest)
-    const older = smallerSide(starts.slice(0, HALF), ends.slice(0, HALF))
-    const newer = smallerSide(starts.slice(HALF), ends.slice(HALF))
-    let best = { key: '', least: SIDE_SHARE_MIN * HALF }
+    const older = smallerSide(starts.slice(0, half), ends.slice(0, half))
+    const newer = smallerSide(starts.slice(half), ends.slice(half))
+    let best = { key: '', least: SIDE_SHARE_MIN * half }
     // Keys nearer to either end leave too little load on that side.
     const sorted = [...starts].sort()
-    const middle = sorted.slice(SIDE_SHARE_MIN * SAMPLES, SAMPLES - SIDE_SHARE_MIN * SAMPLES + 1)
+    const middle = sorted.slice(SIDE_SHARE_MIN * count, count - SIDE_SHARE_MIN * count + 1)
     for (const key of new Set(middle)) {
       if (!maySplit(span, key)) continue
       const least = Math.min(older(key), newer(key))
       if (least > best.least) best = { key, least }
     }
     if (best.key !== '') {
-      const third = sorted[Math.floor(SAMPLES / 3)]!
-      const isThird = maySplit(span, third) && Math.min(older(third), newer(third)) > THIRD_SHARE_MIN * HALF
+      const third = sorted[Math.floor(count / 3)]!
+      const isThird = maySplit(span, third) && Math.min(older(third), newer(third)) > THIRD_SHARE_MIN * half
       return isThird ? { kind: 'key', key: best.key, third } : { kind: 'key', key: best.key }
     }
     const hot = hotKey(starts, ends)
@@ -119,8 +124,9 @@ function smallerSide(starts: Key[], ends: readonly (Key | null)[]): (key: Key) =
 
 /** True if most of the newer samples lie on one side of most of the older ones. */
 function hasMoved(starts: readonly Key[]): boolean {
-  const [older, newer] = [starts.slice(0, HALF).sort(), starts.slice(HALF).sort()]
-  const [low, high] = [HALF / 4, HALF - HALF / 4]
+  const half = starts.length >> 1
+  const [older, newer] = [starts.slice(0, half).sort(), starts.slice(half).sort()]
+  const [low, high] = [half >> 2, half - (half >> 2)]
   return older[high]! < newer[low]! || newer[high]! < older[low]!
 }
 
@@ -129,7 +135,7 @@ function hotKey(starts: readonly Key[], ends: readonly (Key | null)[]): Key | un
   for (const [i, key] of starts.entries()) {
     if (ends[i] !== keyAfter(key)) continue
     const count = (counts.get(key) ?? 0) + 1
-    if (count > HOT_SHARE_MIN * SAMPLES) return key
+    if (count > HOT_SHARE_MIN * starts.length) return key
     counts.set(key, count)
   }
   return undefined

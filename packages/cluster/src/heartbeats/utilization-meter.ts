@@ -1,25 +1,105 @@
 import type { Clock } from '@cordillera/base'
+import { FULL_UTILIZATION, IDLE, RESOURCES, type Resource, type Utilization } from '../rules/resources.js'
 
-/** Tracks the share of time that the process is busy, averaged over the last few seconds. */
+export interface UtilizationMeterDeps {
+  readonly clock: Clock
+  /** The total time that the event loop has worked, or that the process has used its CPU limit. */
+  busyMs(): number
+}
+
+/** What the node has seen in the last second, apart from its CPU time and its syncs. */
+export interface Traffic {
+  /** Its pings to other machines have all met a queue. */
+  readonly isLinkQueued: boolean
+  readonly readBytesPerSec: number
+  /** The total size of the Raft snapshots that it has sent and received. */
+  readonly copiedBytes: number
+}
+
+/** The weight of the latest second. Links and disks are noisier, so they need six seconds to fill. */
+const CPU_WEIGHT = 1 / 2
+const SLOW_WEIGHT = 1 / 4
+/** A resource stays a limit this long after it was full. Otherwise its relief would be undone. */
+const LIMIT_MS = 600_000
+/** Once the load is spread, queues come and go, although the resource still sets the pace. */
+const STILL_LIMIT_UTILIZATION = 0.5
+/** A sync has waited for bandwidth if it took this many times as long as the quickest, plus a margin. */
+const SLOW_SYNC = { factor: 4, marginMs: 5 }
+/** The quickest sync is forgotten at this rate per second, so that it doubles in about an hour. */
+const QUICKEST_GROWTH = 1.0002
+/** Less traffic fills no link or disk. A delay then has another cause, and no split would end it. */
+const TRAFFIC_BYTES_MIN = 32_000
+
+/**
+ * Measures how full a node's resources are. A link or a disk has no known capacity, so it counts as
+ * full while work queues for it. That needs no setting, whatever its speed. See decision 0014.
+ */
 export class UtilizationMeter {
-  utilization = 0
-  readonly #clock: Clock
-  readonly #busyMs: () => number
-  #sampledAtMs: number
-  #sampledBusyMs: number
+  utilization: Utilization = IDLE
+  readonly #deps: UtilizationMeterDeps
+  readonly #fullAtMs = new Map<Resource, number>()
+  #slowCpu = 0
+  #sampled: { readonly atMs: number; readonly busyMs: number; readonly copiedBytes: number }
+  #quickestSyncMs = Number.POSITIVE_INFINITY
+  /** A sync can last several seconds, so this may be carried over. */
+  #slowSyncMs = 0
+  #syncedBytes = 0
+  readonly #bytesPerSec = { requests: 0, copies: 0 }
 
-  constructor(clock: Clock, busyMs: () => number) {
-    this.#clock = clock
-    this.#busyMs = busyMs
-    this.#sampledAtMs = clock.now()
-    this.#sampledBusyMs = busyMs()
+  constructor(deps: UtilizationMeterDeps) {
+    this.#deps = deps
+    this.#sampled = { atMs: deps.clock.now(), busyMs: deps.busyMs(), copiedBytes: 0 }
   }
 
-  onSecond(): void {
-    const [nowMs, busyMs] = [this.#clock.now(), this.#busyMs()]
-    const latest = (busyMs - this.#sampledBusyMs) / Math.max(1, nowMs - this.#sampledAtMs)
-    this.utilization = (this.utilization + Math.min(1, Math.max(0, latest))) / 2
-    this.#sampledAtMs = nowMs
-    this.#sampledBusyMs = busyMs
+  /** See `NodePicture.limits`. */
+  get limits(): Resource[] {
+    const nowMs = this.#deps.clock.now()
+    return RESOURCES.filter((resource) => nowMs - (this.#fullAtMs.get(resource) ?? Number.NEGATIVE_INFINITY) < LIMIT_MS)
   }
+
+  /**
+   * Under any steady load the log syncs all the time, and more load only makes its batches larger.
+   * So only syncs that take much longer than the quickest show that the disk is full.
+   */
+  onSync(durationMs: number, bytes: number): void {
+    this.#syncedBytes += bytes
+    this.#quickestSyncMs = Math.min(this.#quickestSyncMs, durationMs)
+    if (durationMs > SLOW_SYNC.factor * this.#quickestSyncMs + SLOW_SYNC.marginMs) this.#slowSyncMs += durationMs
+  }
+
+  onSecond({ isLinkQueued, readBytesPerSec, copiedBytes }: Traffic): void {
+    const before = this.#sampled
+    this.#sampled = { atMs: this.#deps.clock.now(), busyMs: this.#deps.busyMs(), copiedBytes }
+    const elapsedMs = Math.max(1, this.#sampled.atMs - before.atMs)
+    const cpu = Math.min(1, Math.max(0, (this.#sampled.busyMs - before.busyMs) / elapsedMs))
+    const slowSyncMs = Math.min(this.#slowSyncMs, elapsedMs)
+    this.#slowSyncMs -= slowSyncMs
+    this.#quickestSyncMs *= QUICKEST_GROWTH
+
+    const rates = this.#bytesPerSec
+    const perSec = (bytes: number): number => (1_000 * bytes) / elapsedMs
+    rates.requests = blend(rates.requests, perSec(this.#syncedBytes) + readBytesPerSec, SLOW_WEIGHT)
+    rates.copies = blend(rates.copies, perSec(copiedBytes - before.copiedBytes), SLOW_WEIGHT)
+    this.#syncedBytes = 0
+    // A busy event loop makes pings and syncs look late. And a queue of snapshots ends by itself.
+    const isDueToRequests = cpu < FULL_UTILIZATION && rates.requests >= Math.max(TRAFFIC_BYTES_MIN, rates.copies)
+
+    this.utilization = {
+      cpu: blend(this.utilization.cpu, cpu, CPU_WEIGHT),
+      link: blend(this.utilization.link, isDueToRequests && isLinkQueued ? 1 : 0, SLOW_WEIGHT),
+      disk: blend(this.utilization.disk, isDueToRequests ? slowSyncMs / elapsedMs : 0, SLOW_WEIGHT),
+    }
+    // Every start keeps the CPU busy for a few seconds, which does not make it a limit.
+    this.#slowCpu = blend(this.#slowCpu, cpu, SLOW_WEIGHT)
+    const lasting = { ...this.utilization, cpu: this.#slowCpu }
+    const { limits } = this
+    for (const resource of RESOURCES) {
+      const threshold = limits.includes(resource) ? STILL_LIMIT_UTILIZATION : FULL_UTILIZATION
+      if (lasting[resource] >= threshold) this.#fullAtMs.set(resource, this.#sampled.atMs)
+    }
+  }
+}
+
+function blend(average: number, latest: number, weight: number): number {
+  return average + (latest - average) * weight
 }

@@ -10,6 +10,7 @@ import { chooseDrain, chooseRepair } from '../rules/keep-replicas.js'
 import { type Locality, parseLocality } from '../rules/locality.js'
 import { isNamedBy } from '../rules/machines.js'
 import { type ProjectedRange, Projection } from '../rules/projection.js'
+import { IDLE } from '../rules/resources.js'
 
 /** Lists the present blockers, and the work that the rules leave undone when they rest in `end`. */
 export function* obstacles(now: Projection, end: Projection): Generator<RebalanceBlocker> {
@@ -65,6 +66,6 @@ function newNode(nodes: readonly NodePicture[], locality: Locality | undefined):
   const { disk, locality: tiers } = staying[sizes.indexOf(Math.min(...sizes))]!
   const peerAddress = `new-${nodeId}`
   locality ??= tiers.map((tier) => (tier.key === 'host' ? { ...tier, value: peerAddress } : tier))
-  const idle = { isUnhealthy: false, utilization: 0, disk: disk && { ...disk, freeBytes: disk.capacityBytes } }
+  const idle = { isUnhealthy: false, utilization: IDLE, limits: [], disk: disk && { ...disk, freeBytes: disk.capacityBytes } }
   return { nodeId, peerAddress, locality, membership: 'member', contact: { kind: 'up', sinceMs: 0 }, ...idle }
 }

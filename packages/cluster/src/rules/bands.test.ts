@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { costOf, countBand, gainOfMove, isOutside, isWorthwhile, loadBand, movableLoad } from './bands.js'
+import { costOf, countBand, isOutside, isWorthwhile, loadBand, movableLoad } from './bands.js'
 import { Projection } from './projection.js'
 import { smallPicture } from './testing/small-picture.js'
 
@@ -10,23 +10,25 @@ function loads(...perSec: readonly number[]) {
 
 describe('a count band', () => {
   it('includes the tolerance and the integers next to the mean', () => {
-    const few = countBand(17, 3, 0.1)
+    const few = countBand(17 / 3, 0.1)
     expect([4, 5, 6, 7].map((count) => isOutside(few, count))).toEqual([true, false, false, true])
-    const many = countBand(1000, 10, 0.1)
+    const many = countBand(100, 0.1)
     expect([89, 90, 110, 111].map((count) => isOutside(many, count))).toEqual([true, false, false, true])
     expect([94, 95, 105, 106].map((count) => costOf(many, count) === 0)).toEqual([false, true, true, false])
   })
 
-  it('accepts 0 when the total is 0', () => {
-    expect(isOutside(countBand(0, 3, 0.1), 0)).toBe(false)
-    expect(isOutside(countBand(0, 0, 0.1), 0)).toBe(false)
+  it('accepts 0 and has finite costs when the target is 0', () => {
+    expect(isOutside(countBand(0, 0.1), 0)).toBe(false)
+    expect(costOf(countBand(0, 0.1), 120)).toBeLessThan(Number.POSITIVE_INFINITY)
   })
 
   it('gains most from a move between the extremes', () => {
-    const band = countBand(300, 3, 0.1)
-    expect(gainOfMove(band, 130, 70)).toBeGreaterThan(gainOfMove(band, 120, 80))
-    expect(gainOfMove(band, 104, 96)).toBe(0)
-    expect(gainOfMove(band, 100, 105)).toBeLessThan(0)
+    const band = countBand(100, 0.1)
+    const gainOfMove = (from: number, to: number): number =>
+      costOf(band, from) + costOf(band, to) - costOf(band, from - 1) - costOf(band, to + 1)
+    expect(gainOfMove(130, 70)).toBeGreaterThan(gainOfMove(120, 80))
+    expect(gainOfMove(104, 96)).toBe(0)
+    expect(gainOfMove(100, 105)).toBeLessThan(0)
   })
 })
 
@@ -34,7 +36,7 @@ describe('a load band', () => {
   it('sets hot ranges aside repeatedly as the share shrinks', () => {
     const band = loadBand(loads(10_000, 4_000, 1_000, 1_000, 1_000), 5, 0.1, 100)
     expect([...band.hotRanges].map(({ load }) => load)).toEqual([10_000, 4_000])
-    expect(band.share).toBe(1_000)
+    expect(band.target).toBe(1_000)
     expect(movableLoad(band, 10_500, 10_000)).toBe(1_500)
     expect(movableLoad(band, 900, 800)).toBe(900)
   })

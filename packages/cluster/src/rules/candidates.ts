@@ -55,8 +55,8 @@ export function canTakeOver(range: ProjectedRange, node: ProjectedNode): boolean
 
 /**
  * Picks the node for a new replica: the furthest from the voters other than `except`, then the
- * emptiest. Waits rather than use a nearer node or an overfull disk, from which the replica would
- * have to move again.
+ * emptiest. Waits rather than use a node from which a replica would have to move again: a nearer
+ * one, one without room, or one that has its share. An urgent repair does not wait for the last.
  */
 export function chooseTarget(
   cluster: Projection,
@@ -64,27 +64,26 @@ export function chooseTarget(
   except?: ProjectedNode,
   candidates = cluster.receivers,
 ): ProjectedNode | 'no-target' | 'enough-under-way' {
+  const { shares } = cluster
+  const isUrgent = except?.isUp !== true
   let furthest = -1
-  let isBestOverfull = false
+  let bestFit = 0
   let best: ProjectedNode | undefined
   for (const node of candidates) {
     if (!mayHold(range, node, except)) continue
     const distance = cluster.distanceTo(node, range.voters, except)
-    const isOverfull = cluster.disks.isOverfull(node)
-    const lead = distance - furthest || Number(isBestOverfull) - Number(isOverfull)
+    const fit = !shares.hasRoomFor(node, range) ? 0 : isUrgent || shares.excessOf(node) < 0 ? 2 : 1
+    const lead = distance - furthest || fit - bestFit
     if (lead < 0) continue
-    if (lead > 0) [furthest, isBestOverfull, best] = [distance, isOverfull, undefined]
+    if (lead > 0) [furthest, bestFit, best] = [distance, fit, undefined]
     if (canReceive(cluster, node, range) && (best === undefined || isEmptier(cluster, range, node, best))) best = node
   }
   if (furthest < 0) return 'no-target'
   return best ?? 'enough-under-way'
 }
 
-function isEmptier({ disks }: Projection, { rangeId }: ProjectedRange, a: ProjectedNode, b: ProjectedNode): boolean {
-  if (a.machine !== b.machine && (disks.isTight(a) || disks.isTight(b))) return disks.roomOf(a) > disks.roomOf(b)
-  return (
-    a.replicas < b.replicas || (a.replicas === b.replicas && tieBreak(rangeId, a.nodeId) < tieBreak(rangeId, b.nodeId))
-  )
+function isEmptier({ shares }: Projection, { rangeId }: ProjectedRange, a: ProjectedNode, b: ProjectedNode): boolean {
+  return (shares.excessOf(a) - shares.excessOf(b) || tieBreak(rangeId, a.nodeId) - tieBreak(rangeId, b.nodeId)) < 0
 }
 
 /** A hash that breaks ties deterministically, but differently for each range. */

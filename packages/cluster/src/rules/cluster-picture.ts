@@ -1,8 +1,10 @@
 import type { Key, NodeId, RangeId } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
+import type { Contact } from './contact.js'
 import type { Locality } from './locality.js'
 import type { OnMachine } from './machines.js'
 import type { Operator } from './operator.js'
+import type { Rates, Resource, Utilization } from './resources.js'
 
 /** Everything that the placement rules know about the cluster. Figures may be seconds old. */
 export interface ClusterPicture {
@@ -27,16 +29,17 @@ export interface NodePicture extends OnMachine {
   readonly peerAddress: string
   readonly locality: Locality
   readonly membership: Membership
-  readonly contact: { readonly kind: 'up' | 'down'; readonly sinceMs: number }
+  readonly contact: Contact
   /** Its disk is slow or nearly full, or its links flap. It gets no replicas or leaderships. */
   readonly isUnhealthy: boolean
-  /** The share of time that its event loop works, or of its CPU limit if that is more. */
-  readonly utilization: number
+  readonly utilization: Utilization
+  /** The resources that have been full in the last minutes. */
+  readonly limits: readonly Resource[]
   /** Its own router accepts about as many operations as its leaders serve, or more. */
   readonly isGateway?: boolean
   /** Absent until it is measured, or if the disk is unlimited. Siblings share one disk. */
   readonly disk?: DiskPicture | undefined
-  /** The size of the replicas that left so recently that their space may not be free yet. */
+  /** The size on disk of replicas that left so recently that their space may not be free yet. */
   readonly releasedBytes?: number
 }
 
@@ -46,17 +49,17 @@ export interface DiskPicture {
   readonly freeBytes: number
 }
 
-export interface RangePicture {
+export interface RangePicture extends Rates {
   readonly descriptor: Descriptor
   /** 0 when unknown. */
   readonly leader: NodeId
-  /** In tables, before compression. The rules count only these. */
+  /** In tables, before compression. Splits and merges go by these. */
   readonly bytes: number
+  /** The space that those tables take. Defaults to `bytes`. */
+  readonly diskBytes?: number | undefined
   /** Still in memory. See {@link copiedBytes}. */
   readonly unflushedBytes?: number | undefined
-  readonly readsPerSec: number
-  readonly writesPerSec: number
-  /** The peak of recent minutes, so that a brief stall does not make the range look cold. */
+  /** The peak activity of recent minutes, so that a brief stall does not make the range look cold. */
   readonly loadMaxPerSec: number
   /** When the range was last created, split or merged. */
   readonly lastChangedMs: number
@@ -71,6 +74,11 @@ export interface RangePicture {
 /** The bytes that a move of the range sends. */
 export function copiedBytes({ bytes, unflushedBytes = 0 }: Pick<RangePicture, 'bytes' | 'unflushedBytes'>): number {
   return bytes + unflushedBytes
+}
+
+/** The space that a replica of the range takes. */
+export function diskBytesOf({ bytes, diskBytes = bytes }: Pick<RangePicture, 'bytes' | 'diskBytes'>): number {
+  return diskBytes
 }
 
 export interface LoadSplit {
@@ -93,7 +101,7 @@ export interface PlacementSettings {
   /** Neighbours may merge if both are smaller than this. */
   readonly rangeMergeBytes: number
   readonly mergeCooldownMs: number
-  /** Only ranges above this rate may split for load. */
+  /** Only ranges with more activity may split for load. See `activityOf`. */
   readonly splitLoadPerSec: number
   /** Such ranges split until each node can lead a part, even if that does not pay. */
   readonly rangeSplitEagerly: boolean
@@ -103,9 +111,9 @@ export interface PlacementSettings {
   readonly deadAfterMs: number
   /** How long a node must be up before leaderships are balanced onto it. */
   readonly leaderGraceMs: number
-  /** How far a node's replicas, leaders and load may be from the mean, as a fraction of it. */
+  /** How far a node's replicas, data, leaders and load may be from its share, as a fraction of it. */
   readonly balanceTolerance: number
-  /** Smaller differences in load are not worth a move. The unit is one read. */
+  /** Smaller differences in load are not worth a move. The unit is one small request. */
   readonly balanceLoadMinPerSec: number
   /** Concurrent snapshots. Limits per node apply to each direction separately. */
   readonly movesPerNodeMax: number

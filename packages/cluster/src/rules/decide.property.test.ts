@@ -96,7 +96,7 @@ function settle(cluster: VirtualCluster, secondsMax = 300): number {
 function expectEvenReplicas(cluster: VirtualCluster): void {
   const counts = cluster.nodes.map(({ nodeId }) => cluster.replicasOf(nodeId))
   const total = counts.reduce((a, b) => a + b, 0)
-  const band = countBand(total, counts.length, cluster.settings.balanceTolerance)
+  const band = countBand(total / counts.length, cluster.settings.balanceTolerance)
   const isEven = counts.every((count) => !isOutside(band, count))
   if (!isEven) expect(Math.max(...counts) - Math.min(...counts), `${counts}`).toBeLessThanOrEqual(2)
 }

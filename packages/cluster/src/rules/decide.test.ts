@@ -128,7 +128,7 @@ describe('placement leaves alone', () => {
     expect(detail(2_500)).toMatchObject({
       code: 'below-limits',
       detail: expect.stringMatching(
-        /^\S+ MiB in tables and 0 requests\/s are below the limits of 64 MiB and 2500 requests\/s$/,
+        /^\S+ MiB in tables and 0 requests\/s are below the limits of 64 MiB and 2500 requests\/s or 640 kB\/s$/,
       ),
     })
     expect(detail(Number.POSITIVE_INFINITY)).toMatchObject({

@@ -155,10 +155,10 @@ export class DecisionRound {
     const blocked = whyBlocked(range)
     if (blocked !== undefined) return blocked
     const loads = new LeaderBalance(this.#cluster)
-    const counts = new ReplicaBalance(this.#cluster, loads)
+    const { shares } = this.#cluster
     const isUneven = (node: ProjectedNode): boolean =>
-      counts.isOutside(node) || (hasBusyFollowers(range) && node !== range.leader && loads.isOverloaded(node))
-    if (range.voters.some((node) => this.#cluster.disks.isOverfull(node))) return 'overfull-disk'
+      shares.isOutside(node) || (hasBusyFollowers(range) && node !== range.leader && loads.isOverloaded(node))
+    if (range.voters.some((node) => shares.isOverfull(node))) return 'overfull-disk'
     if (!this.#cluster.receivers.some(isUneven)) return 'balanced'
     if (this.#isRepairing) return 'repairs-first'
     if (this.#isNodeSilent()) return 'node-down'

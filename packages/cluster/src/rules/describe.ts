@@ -1,12 +1,16 @@
 import { mebibytes, roughDuration } from '@cordillera/base'
+import { findBottleneck } from './bottleneck.js'
 import { liveCount } from './candidates.js'
-import { BUSY_UTILIZATION, ledLoad, SPLIT_COST, splitOutlook } from './load-splits.js'
+import { isLimitedByBytes, ledLoad, SPLIT_COST, splitOutlook } from './load-splits.js'
 import { countMachines } from './machines.js'
 import type { Action, ActionCode, DecisionKind } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
 import { REASONS, type RefusalCode } from './reasons.js'
+import { BYTES_PER_REQUEST, FULL_UTILIZATION, type Resource } from './resources.js'
 
 const LISTED_RANGES_MAX = 5
+const RESOURCE_NAMES: Record<Resource, string> = { cpu: 'CPU', link: 'network link', disk: 'disk' }
+const LOAD_NAMES: Record<Resource, string> = { cpu: 'CPU time', link: 'network traffic', disk: 'disk writes' }
 
 /** Says why an operator was chosen. Call it before the projection includes that operator. */
 export function describeAction(cluster: Projection, { code, operator }: Action): string {
@@ -16,8 +20,7 @@ export function describeAction(cluster: Projection, { code, operator }: Action):
     case 'split':
       if (code !== 'size' && rangeSplitEagerly)
         return `serves ${rate(range.requests)}, more than one node's share, and rangeSplitEagerly is on`
-      if (code !== 'size')
-        return `serves ${rate(range.requests)} on a node that is ${percent(range.leader!.utilization)} busy; ${describeOutlook(cluster, range)}`
+      if (code !== 'size') return `${describeWork(range)}, and ${describeBottleneck(cluster, range)}; ${describeOutlook(cluster, range)}`
       return `holds ${mebibytes(range.picture.bytes)}, more than the limit of ${mebibytes(rangeSplitBytes)}`
     case 'merge':
       return `range ${operator.rangeId} and range ${operator.rightId} are small and cold`
@@ -35,21 +38,37 @@ export function describeAction(cluster: Projection, { code, operator }: Action):
 }
 
 function describeOutlook(cluster: Projection, range: ProjectedRange): string {
+  if (isLimitedByBytes(cluster, range)) return `it takes ${percent(range.load / cluster.meanLoad)} of a node's share`
   const { gain } = splitOutlook(cluster, range, ledLoad(cluster, range.leader!))
   return `an even load would allow ${percent(gain)} more requests, and smaller batches would cost ${percent(SPLIT_COST)}`
 }
 
-function whyMoved({ picture, meanLoad }: Projection, code: ActionCode, from: ProjectedNode, to: ProjectedNode): string {
+/** Names the bytes only if they count for more than the requests. */
+function describeWork({ requests, activity }: ProjectedRange): string {
+  return `serves ${rate(requests)}${activity > requests ? ` with ${byteRate(activity)}` : ''}`
+}
+
+/** Names the resource that a split of the range would have to relieve. */
+function describeBottleneck(cluster: Projection, range: ProjectedRange): string {
+  const bottleneck = isLimitedByBytes(cluster, range) ? findBottleneck(cluster.picture.nodes, ['link', 'disk']) : undefined
+  const { nodeId, utilization } = range.leader!
+  if (bottleneck === undefined) return `the CPU of node ${nodeId} is ${percent(utilization.cpu)} busy`
+  const state = bottleneck.utilization >= FULL_UTILIZATION ? 'is full' : 'was full in the last minutes'
+  return `the ${RESOURCE_NAMES[bottleneck.resource]} of node ${bottleneck.nodeId} ${state}`
+}
+
+function whyMoved({ picture, meanLoad, limits }: Projection, code: ActionCode, from: ProjectedNode, to: ProjectedNode): string {
   const reasons: Partial<Record<ActionCode, string>> = {
     'dead-node': `node ${from.nodeId} has been unreachable for more than ${picture.settings.deadAfterMs / 1000} s`,
     decommission: `node ${from.nodeId} is being decommissioned`,
     drain: `node ${from.nodeId} is draining`,
     'failure-domain': 'the replicas can be spread more widely over failure domains',
     'align-for-merge': 'a merge needs the replicas on the same nodes as the left neighbour',
-    'disk-space': `the disk of node ${from.nodeId} is filling up, and that of node ${to.nodeId} has much more room`,
+    'disk-space': `the disk of node ${from.nodeId} is filling up, and that of node ${to.nodeId} has more room`,
+    'data-size': `node ${from.nodeId} holds ${mebibytes(from.diskBytes)} and node ${to.nodeId} holds ${mebibytes(to.diskBytes)}`,
     'replica-count': `node ${from.nodeId} holds ${from.replicas} replicas and node ${to.nodeId} holds ${to.replicas}`,
     'leader-count': `node ${from.nodeId} leads ${from.leaders} ranges and node ${to.nodeId} leads ${to.leaders}`,
-    load: `the replicas on node ${from.nodeId} take ${percent(from.load / meanLoad)} of the mean CPU time, and those on node ${to.nodeId} take ${percent(to.load / meanLoad)}`,
+    load: `the replicas on node ${from.nodeId} take ${percent(from.load / meanLoad)} of the mean ${limits.map((limit) => LOAD_NAMES[limit]).join(' or ')}, and those on node ${to.nodeId} take ${percent(to.load / meanLoad)}`,
   }
   return reasons[code] ?? code
 }
@@ -78,15 +97,21 @@ export function describeRefusal(
     case 'enough-replicas':
       return describeReplicas(cluster, range)
     case 'hot-range':
-      return `serves ${rate(range.requests)}, more than any node's fair share: moving it would not help`
+      return `${describeWork(range)}, more than any node's fair share: moving it would not help`
     case 'below-limits': {
       const [size, limit] = [`${mebibytes(range.picture.bytes)} in tables`, mebibytes(settings.rangeSplitBytes)]
       return settings.splitLoadPerSec === Number.POSITIVE_INFINITY
         ? `${size} is below the limit of ${limit}; splitting by load is off because rangeSplitLoadPerSec is 0`
-        : `${size} and ${rate(range.requests)} are below the limits of ${limit} and ${rate(settings.splitLoadPerSec)}`
+        : `${size} and ${rate(range.requests)} are below the limits of ${limit} and ${rate(settings.splitLoadPerSec)} or ${byteRate(settings.splitLoadPerSec)}`
     }
     case 'leader-not-busy':
-      return `serves ${rate(range.requests)}, but its leader is only ${percent(range.leader!.utilization)} busy; splits for load start at ${percent(BUSY_UTILIZATION)}`
+      return `${describeWork(range)}, but no link or disk is full, and ${describeBottleneck(cluster, range)}; splits for load start at ${percent(FULL_UTILIZATION)}`
+    case 'load-is-even':
+    case 'no-room':
+    case 'movable-whole':
+    case 'one-hot-key':
+    case 'moving-keys':
+      return settings.rangeSplitEagerly ? REASONS[code] : `${describeBottleneck(cluster, range)}, but ${REASONS[code]}`
     case 'would-not-pay':
       return `a split would not pay: ${describeOutlook(cluster, range)}; followers do much of the work of a write, so add nodes`
     case 'cooldown': {
@@ -129,6 +154,10 @@ export function describeMissing(cluster: Projection, range: ProjectedRange): str
 
 function percent(share: number): string {
   return `${Math.max(0, Math.floor(share * 100 + 1e-9))} %`
+}
+
+function byteRate(activity: number): string {
+  return `${Math.round((activity * BYTES_PER_REQUEST) / 1_000)} kB/s`
 }
 
 function rate(perSec: number): string {

@@ -1,180 +1,235 @@
-import { type NodeId, SeededRandom } from '@cordillera/base'
+import { SeededRandom } from '@cordillera/base'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import type { ClusterPicture } from './cluster-picture.js'
-import { decide } from './decide.js'
 import type { Decision } from './operator.js'
+import { Projection } from './projection.js'
 import { VirtualCluster } from './testing/virtual-cluster.js'
 
 const numRuns = Number(process.env.CORDILLERA_RUNS ?? 15)
 const RANGE_BYTES = 32 << 20
-const RETURN_MS = 60_000
-const RELEASE_MS = 120_000
 
-/** A cluster whose disks compress, and free a replica's space a minute after it has left. */
-class World {
-  readonly cluster: VirtualCluster
-  /** By disk, in units of an uncompressed range. */
-  sizes: number[]
-  readonly foreign: number[] = []
-  diskOf = (nodeId: NodeId): number => nodeId - 1
-  compression = 1
-  noise = (): number => 0
-  pausedForMs = 0
-  readonly #left: { nodeId: NodeId; bytes: number; atMs: number }[] = []
+/** Sizes are in ranges of `RANGE_BYTES`. */
+const diskOf = (size: number, foreign = 0) => ({ capacityBytes: size * RANGE_BYTES, foreignBytes: foreign * RANGE_BYTES })
 
-  constructor(sizes: number[], ranges: number, { racks = 1, draw = (_: number) => ({ bytes: RANGE_BYTES }) } = {}) {
-    this.sizes = sizes
-    this.cluster = new VirtualCluster(sizes.map((_, i) => `rack=${i % racks}`))
-    for (let i = 0; i < ranges; i++)
-      this.cluster.addRange(
-        [0, 1, 2].map((at) => 1 + ((i + at) % sizes.length)),
-        draw(i),
-      )
+type Draw = (index: number) => Parameters<VirtualCluster['addRange']>[1]
+
+/** Each range is on three consecutive nodes. */
+function withDisks(sizes: readonly number[], ranges: number, draw: Draw = () => ({}), racks = 1): VirtualCluster {
+  const cluster = new VirtualCluster(sizes.map((_, i) => `rack=${i % racks}`))
+  for (const [i, size] of sizes.entries()) cluster.nodes[i]!.disk = diskOf(size)
+  for (let i = 0; i < ranges; i++) cluster.addRange([0, 1, 2].map((at) => 1 + ((i + at) % sizes.length)), draw(i))
+  return cluster
+}
+
+function run(cluster: VirtualCluster, seconds: number): Decision[] {
+  return Array.from({ length: seconds }, () => cluster.step()).flat()
+}
+
+/** Runs until nothing has moved for longer than space takes to come back. Returns the replica moves. */
+function settle(cluster: VirtualCluster): Decision[] {
+  const all: Decision[] = []
+  for (let made = run(cluster, 130); made.length > 0; made = run(cluster, 130)) {
+    all.push(...made)
+    expect(all.length).toBeLessThan(8 * cluster.ranges.length + 20)
   }
-
-  run(seconds: number): Decision[] {
-    const { cluster } = this
-    return Array.from({ length: seconds }, () => {
-      const before = cluster.ranges.map(({ descriptor }) => descriptor.replicas)
-      return cluster.step((picture) => {
-        for (const [at, { descriptor, bytes }] of picture.ranges.entries()) {
-          const gone = before[at]!.filter(({ nodeId }) => descriptor.replicas.every((one) => one.nodeId !== nodeId))
-          for (const { nodeId } of gone) this.#left.push({ nodeId, bytes, atMs: cluster.nowMs })
-        }
-        return decide(this.#withDisks(picture))
-      })
-    }).flat()
-  }
-
-  /** Runs until nothing has moved for longer than space takes to come back. */
-  settle(): Decision[] {
-    const all: Decision[] = []
-    for (let made = this.run(130); made.length > 0; made = this.run(130)) {
-      all.push(...made)
-      expect(all.length).toBeLessThan(8 * this.cluster.ranges.length + 20)
-    }
-    return all
-  }
-
-  fillOf(nodeId: NodeId): number {
-    const disk = this.diskOf(nodeId)
-    let bytes = 0
-    for (const range of this.cluster.ranges)
-      for (const place of range.descriptor.replicas) if (this.diskOf(place.nodeId) === disk) bytes += range.bytes
-    bytes += this.#leftBytes((id) => this.diskOf(id) === disk, RETURN_MS)
-    return (bytes / this.compression / RANGE_BYTES + (this.foreign[disk] ?? 0)) / this.sizes[disk]!
-  }
-
-  #leftBytes(matches: (nodeId: NodeId) => boolean, withinMs: number): number {
-    const recent = this.#left.filter(({ nodeId, atMs }) => matches(nodeId) && this.cluster.nowMs - atMs < withinMs)
-    return recent.reduce((sum, { bytes }) => sum + bytes, 0)
-  }
-
-  #withDisks(picture: ClusterPicture): ClusterPicture {
-    const nodes = picture.nodes.map((node) => {
-      const capacityBytes = this.sizes[this.diskOf(node.nodeId)]! * RANGE_BYTES
-      const freeBytes = capacityBytes * Math.max(0, 1 - this.fillOf(node.nodeId) - this.noise())
-      const releasedBytes = this.#leftBytes((id) => id === node.nodeId, RELEASE_MS)
-      return { ...node, disk: { capacityBytes, freeBytes }, releasedBytes }
-    })
-    return { ...picture, nodes, settings: { ...picture.settings, pausedForMs: this.pausedForMs } }
-  }
+  return copies(all)
 }
 
 const copies = (decisions: Decision[]) => decisions.filter(({ operator }) => operator.kind === 'replace-replica')
+const movesTo = (nodeId: number, moves: Decision[]) => moves.filter(({ operator }) => 'to' in operator && operator.to === nodeId)
+const movesFrom = (nodeId: number, moves: Decision[]) => moves.filter(({ operator }) => 'from' in operator && operator.from === nodeId)
 
 test.each([1, 3])('a small disk sheds just enough, and gets nothing back (compression %d)', (compression) => {
-  const world = new World([63 / compression, 500, 500, 500], 80)
-  world.compression = compression
-  const moves = copies(world.settle())
-  expect(moves.map(({ code }) => code)).toEqual(Array(10).fill('disk-space'))
-  expect(world.fillOf(1)).toBeCloseTo(0.79, 1)
+  const cluster = withDisks([63 / compression, 500, 500, 500], 80, () => ({ compression }))
+  const moves = settle(cluster)
+  expect([movesFrom(1, moves).length, moves[0]!.code]).toEqual([moves.length, 'disk-space'])
+  expect(cluster.fillOf(1)).toBeCloseTo(0.79, 1)
+})
+
+test('a disk sheds although it is so full that its node is unhealthy', () => {
+  const cluster = withDisks([60, 500, 500, 500], 80)
+  expect(cluster.picture().nodes[0]!.isUnhealthy).toBe(true)
+  settle(cluster)
+  expect(cluster.fillOf(1)).toBeLessThan(0.83)
 })
 
 test('a disk sheds during a pause, also the ranges that it leads', () => {
-  const world = new World([63, 500, 500, 500], 80)
-  world.pausedForMs = 1
-  for (const range of world.cluster.ranges)
-    if (range.descriptor.replicas.some(({ nodeId }) => nodeId === 1)) range.leader = 1
-  expect(world.settle()).toHaveLength(10)
+  const cluster = withDisks([63, 500, 500, 500], 80)
+  Object.assign(cluster.settings, { pausedForMs: 1 })
+  for (const range of cluster.ranges) if (range.descriptor.replicas.some(({ nodeId }) => nodeId === 1)) range.leader = 1
+  expect(settle(cluster).map(({ code }) => code)).toEqual(Array(9).fill('disk-space'))
 })
 
-test('a small disk that joins is filled only until it is tight', () => {
-  const world = new World([500, 500, 500], 80)
-  world.sizes.push(30)
-  world.cluster.addNode('rack=0')
-  expect(copies(world.settle()).filter(({ operator }) => 'from' in operator && operator.from === 4)).toEqual([])
-  expect(world.fillOf(4)).toBeGreaterThan(0.6)
-  expect(world.fillOf(4)).toBeLessThanOrEqual(0.7)
+test('a small disk that joins is filled to about three quarters', () => {
+  const cluster = withDisks([500, 500, 500], 80)
+  cluster.addNode('rack=0').disk = diskOf(30)
+  expect(movesFrom(4, settle(cluster))).toEqual([])
+  expect(cluster.fillOf(4)).toBeGreaterThan(0.65)
+  expect(cluster.fillOf(4)).toBeLessThan(0.8)
+})
+
+test('a large disk attracts no more than an equal share', () => {
+  const cluster = withDisks([200, 200, 200], 80)
+  cluster.addNode('rack=0').disk = diskOf(20_000)
+  settle(cluster)
+  expect(cluster.replicasOf(4)).toBeLessThanOrEqual(60)
+})
+
+test.each([0.5, 0.71, 0.75, 0.79, 0.85, 0.95, 0.99])('a node that joins disks with a fill of %d gets its share', (fill) => {
+  const cluster = withDisks(Array(3).fill(120 / fill), 120)
+  cluster.addNode('rack=0').disk = diskOf(120 / fill)
+  const moves = settle(cluster)
+  expect(movesTo(4, moves)).toHaveLength(moves.length)
+  expect(cluster.bytesOn(4) / (90 * RANGE_BYTES)).toBeGreaterThanOrEqual(0.89)
+})
+
+test('data is even, although most ranges are empty', () => {
+  // Halves of a split stay on their nodes, so the large ranges start together.
+  const cluster = withDisks(Array(12).fill(1_000), 1_000, () => ({ bytes: 0 }))
+  for (let i = 0; i < 100; i++) cluster.addRange([1, 2, 3], { bytes: (32 + (i % 32)) << 20 })
+  cluster.settle()
+  const bytes = cluster.nodes.map(({ nodeId }) => cluster.bytesOn(nodeId))
+  expect(Math.max(...bytes) / Math.min(...bytes)).toBeLessThan(1.3)
+})
+
+test('space counts after compression', () => {
+  const cluster = withDisks(Array(6).fill(1_000), 0)
+  for (let i = 0; i < 60; i++) cluster.addRange([1, 2, 3], { compression: 4 })
+  for (let i = 0; i < 60; i++) cluster.addRange([4, 5, 6])
+  cluster.settle()
+  const bytes = cluster.nodes.map(({ nodeId }) => cluster.bytesOn(nodeId))
+  expect(Math.max(...bytes) / Math.min(...bytes)).toBeLessThan(1.3)
+})
+
+test('a nearly empty cluster moves nothing for its data', () => {
+  const cluster = withDisks(Array(6).fill(1_000), 12, (i) => ({ bytes: i === 0 ? 30 << 20 : 0 }))
+  expect(settle(cluster)).toEqual([])
+})
+
+test.each([6, 12])('replacing one of %i machines copies little more than its replicas', (nodes) => {
+  const cluster = withDisks(Array(nodes).fill(1_000), 50 * nodes)
+  const held = cluster.replicasOf(nodes)
+  cluster.addNode('rack=0').disk = diskOf(1_000)
+  cluster.node(nodes).membership = 'decommissioning'
+  cluster.settle()
+  expect(cluster.replicasOf(nodes)).toBe(0)
+  expect(cluster.done.get('replace-replica')! / held).toBeLessThanOrEqual(1.2)
 })
 
 test('nodes on one full disk shed nothing, and a new one still gets its share', () => {
-  const world = new World([0, 0, 0, 0], 80)
-  Object.assign(world, { sizes: [270], diskOf: () => 0 })
-  expect(world.settle()).toEqual([])
-  world.cluster.addNode('rack=0')
-  expect(world.settle().filter(({ code }) => code === 'disk-space')).toEqual([])
-  expect(world.cluster.replicasOf(5)).toBeGreaterThanOrEqual(44)
+  const cluster = withDisks([0, 0, 0, 0], 80)
+  const disk = diskOf(270)
+  for (const node of cluster.nodes) node.disk = disk
+  expect(settle(cluster)).toEqual([])
+  cluster.addNode('rack=0').disk = disk
+  expect(settle(cluster).filter(({ code }) => code === 'disk-space')).toEqual([])
+  expect(cluster.replicasOf(5)).toBeGreaterThanOrEqual(44)
 })
 
 test('siblings fill their disk together, and shed to other machines', () => {
-  const world = new World([63, 500, 500, 500], 80)
-  world.cluster.addNode('rack=0', 0).machine = 1
-  world.diskOf = (nodeId) => (nodeId - 1) % 4
-  world.sizes[0] = 500
-  world.settle()
-  expect(world.cluster.replicasOf(5)).toBeGreaterThan(30)
-  world.sizes[0] = 63
-  world.settle()
-  expect(world.fillOf(1)).toBeLessThanOrEqual(0.8)
-  expect(world.fillOf(1)).toBeGreaterThan(0.75)
+  const cluster = withDisks([500, 500, 500, 500], 80)
+  cluster.addNode('rack=0', 0).machine = 1
+  settle(cluster)
+  expect(cluster.replicasOf(5)).toBeGreaterThan(30)
+  cluster.node(1).disk = diskOf(63)
+  settle(cluster)
+  expect(cluster.fillOf(1)).toBeLessThan(0.83)
+  expect(cluster.fillOf(1)).toBeGreaterThan(0.7)
 })
 
 test("other programs' files make a disk shed only when the ranges lack room", () => {
-  const world = new World([5_000, 5_000, 5_000, 5_000], 80)
-  world.foreign[0] = 4_800
-  expect(world.settle()).toEqual([])
-  world.foreign[0] = 4_935
-  expect(copies(world.settle())).toHaveLength(8)
+  const cluster = withDisks([5_000, 5_000, 5_000, 5_000], 80)
+  cluster.node(1).disk = diskOf(5_000, 4_800)
+  expect(settle(cluster)).toEqual([])
+  cluster.node(1).disk = diskOf(5_000, 4_935)
+  const moves = settle(cluster)
+  expect(movesFrom(1, moves)).toHaveLength(moves.length)
+  // 65 ranges would fill it, and it had 60.
+  expect(cluster.replicasOf(1)).toBeGreaterThanOrEqual(48)
+  expect(cluster.replicasOf(1)).toBeLessThanOrEqual(53)
 })
 
-test('a repair prefers a disk with room, but uses an overfull one if it must', () => {
-  for (const [sizes, added] of [
-    [[500, 500, 500, 500, 56], 0],
-    [[500, 500, 500, 100], 20],
-  ] as const) {
-    const world = new World([...sizes], 80)
-    const small = sizes.length
-    world.foreign[3] = added === 0 ? 0 : 28
-    world.cluster.setUp([1], false)
-    world.cluster.nowMs += world.cluster.settings.deadAfterMs
-    const toSmall = copies(world.settle()).filter(({ operator }) => 'to' in operator && operator.to === small)
-    expect(world.cluster.replicasOf(1)).toBe(0)
-    expect(toSmall).toHaveLength(added)
+test('a repair prefers a disk with room, but uses a full one if it must', () => {
+  const repairsToLast = (cluster: VirtualCluster): number => {
+    cluster.setUp([1], false)
+    cluster.nowMs += cluster.settings.deadAfterMs
+    const moves = settle(cluster)
+    expect(cluster.replicasOf(1)).toBe(0)
+    return movesTo(cluster.nodes.length, moves).length
   }
+  expect(repairsToLast(withDisks([500, 500, 500, 500, 56], 80))).toBe(0)
+  expect(repairsToLast(withDisks([500, 500, 500, 85], 80))).toBe(20)
 })
+
+const shape = fc.record({
+  sizes: fc.array(fc.integer({ min: 15, max: 120 }), { minLength: 4, maxLength: 7 }),
+  ranges: fc.integer({ min: 5, max: 50 }),
+  racks: fc.integer({ min: 1, max: 3 }),
+  seed: fc.integer(),
+})
+
+/** Ranges are empty, tiny or large, and compress differently. */
+function drawCluster({ sizes, ranges, racks, seed }: typeof shape extends fc.Arbitrary<infer T> ? T : never, loadMax: number) {
+  const random = new SeededRandom(seed)
+  const draw = () => ({
+    bytes: random.below(64) << [0, 10, 20, 20][random.below(4)]!,
+    compression: [0.7, 1, 3][random.below(3)]!,
+    load: random.below(loadMax + 1),
+  })
+  const cluster = withDisks(sizes, ranges, draw, racks)
+  for (const node of cluster.nodes) {
+    const held = Math.ceil(cluster.bytesOn(node.nodeId) / RANGE_BYTES)
+    const size = Math.max(held, sizes[node.nodeId - 1]!)
+    node.disk = diskOf(size, random.below(2) * random.below(size - held + 1))
+  }
+  return { cluster, random }
+}
 
 test('any mix of disks, racks, sizes and loads settles, and noise in the free space sheds little', () => {
-  const shape = fc.record({
-    sizes: fc.array(fc.integer({ min: 15, max: 120 }), { minLength: 4, maxLength: 7 }),
-    ranges: fc.integer({ min: 5, max: 50 }),
-    racks: fc.integer({ min: 1, max: 3 }),
-    compression: fc.constantFrom(0.7, 1, 3),
-    seed: fc.integer(),
-  })
   fc.assert(
-    fc.property(shape, ({ sizes, ranges, racks, compression, seed }) => {
-      const random = new SeededRandom(seed)
-      const draw = () => ({ bytes: random.below(64) << 20, load: random.below(200) })
-      const world = new World(sizes, ranges, { racks, draw })
-      world.compression = compression
-      for (const [at, size] of sizes.entries()) world.foreign[at] = random.below(2) * random.below(size)
-      world.settle()
-      world.noise = () => random.below(20) / 1_000
-      const moves = copies(world.run(300)).map(({ operator }) => JSON.stringify({ ...operator, replicaId: 0 }))
+    fc.property(shape, (drawn) => {
+      const { cluster, random } = drawCluster(drawn, 200)
+      settle(cluster)
+      cluster.diskNoise = () => random.below(20) / 1_000
+      const moves = copies(run(cluster, 300)).map(({ operator }) => JSON.stringify({ ...operator, replicaId: 0 }))
       expect(new Set(moves).size, 'no move is repeated').toBe(moves.length)
-      expect(moves.length).toBeLessThanOrEqual(ranges)
+      expect(moves.length).toBeLessThanOrEqual(drawn.ranges)
+    }),
+    { numRuns },
+  )
+})
+
+test('every cost is finite, and an empty node with room always receives', () => {
+  fc.assert(
+    fc.property(shape, (drawn) => {
+      const { cluster } = drawCluster({ ...drawn, racks: 1 }, 200)
+      const added = cluster.addNode('rack=0')
+      added.disk = diskOf(500)
+      const { ranges, receivers, shares } = new Projection(cluster.picture())
+      for (const range of ranges) {
+        const gains = receivers.map((to) => shares.gainOfMove(range, range.voters[0]!, to))
+        expect(gains.filter((gain) => !Number.isFinite(gain))).toEqual([])
+      }
+      settle(cluster)
+      expect(cluster.replicasOf(added.nodeId)).toBeGreaterThan(0)
+    }),
+    { numRuns },
+  )
+})
+
+test('at rest, no single move would relieve a disk that is too full', () => {
+  fc.assert(
+    fc.property(shape, (drawn) => {
+      const { cluster } = drawCluster({ ...drawn, racks: 1 }, 0)
+      settle(cluster)
+      const freeOf = (nodeId: number) => Math.max(0, 1 - cluster.fillOf(nodeId)) * cluster.node(nodeId).disk!.capacityBytes
+      const fillWith = (nodeId: number, bytes: number) => (cluster.bytesOn(nodeId) + bytes) / (cluster.bytesOn(nodeId) + freeOf(nodeId))
+      for (const { descriptor, bytes, compression } of cluster.ranges) {
+        const [diskBytes, holders] = [bytes / compression, descriptor.replicas.map(({ nodeId }) => nodeId)]
+        if (diskBytes < 1 << 20 || holders.every((nodeId) => fillWith(nodeId, 0) < 0.9)) continue
+        const roomy = cluster.nodes.filter(({ nodeId }) => !holders.includes(nodeId) && fillWith(nodeId, diskBytes) < 0.6)
+        expect(roomy).toEqual([])
+      }
     }),
     { numRuns },
   )

@@ -1,38 +1,35 @@
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import { type Band, gainOfMove, isWorthwhile, replicaBand } from './bands.js'
+import { isWorthwhile } from './bands.js'
 import { canReceive, canSend, mayHold, replacement, whyBlocked } from './candidates.js'
 import type { LeaderBalance } from './leader-balance.js'
 import type { Action } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
+import { addUsage, loadOf } from './resources.js'
 
 /**
  * Moves followers off overloaded nodes. Every replica does most of the work of a write, so writes
  * gain from more nodes only if the followers spread out too. See decision 0008.
  */
 export function balanceFollowers(cluster: Projection, loads: LeaderBalance, take: (action: Action) => void): void {
-  const counts = replicaBand(cluster)
   for (const node of cluster.leading.filter((one) => loads.isOverloaded(one)).sort((a, b) => b.load - a.load)) {
-    const action = bestMoveFrom(cluster, loads, counts, node)
+    const action = bestMoveFrom(cluster, loads, node)
     if (action !== undefined) take(action)
   }
 }
 
-function bestMoveFrom(
-  cluster: Projection,
-  loads: LeaderBalance,
-  counts: Band,
-  from: ProjectedNode,
-): Action | undefined {
+function bestMoveFrom(cluster: Projection, loads: LeaderBalance, from: ProjectedNode): Action | undefined {
+  const { shares } = cluster
   let best: { range: ProjectedRange; to: ProjectedNode; gain: number } | undefined
   for (const range of from.held) {
     if (!isMovable(cluster, range, from)) continue
+    const { asFollower, followerLoad } = range
     for (const to of cluster.leading) {
-      if (!loads.isWorthSnapshot(range.followerLoad, from.load - to.load - range.followerLoad)) continue
-      const forLoad = loads.gainOfShift(range.followerLoad, from, to)
-      const forCount = gainOfMove(counts, from.replicas, to.replicas)
-      const gain = forLoad + forCount
-      if (forLoad <= 0 || !isWorthwhile(forLoad, forCount) || gain <= (best?.gain ?? 0)) continue
-      if (!mayHold(range, to, from) || cluster.disks.isTight(to) || !canReceive(cluster, to, range)) continue
+      if (!loads.isWorthSnapshot(followerLoad, from.load - loadOf(addUsage(to.usage, asFollower)))) continue
+      const forLoad = loads.gainOfShift(asFollower, from, to)
+      const forShares = shares.gainOfMove(range, from, to)
+      const gain = forLoad + forShares
+      if (forLoad <= 0 || !isWorthwhile(forLoad, forShares) || gain <= (best?.gain ?? 0)) continue
+      if (!mayHold(range, to, from) || !shares.hasRoomFor(to, range) || !canReceive(cluster, to, range)) continue
       if (cluster.diversityGain(range, from, to) >= 0) best = { range, to, gain }
     }
   }

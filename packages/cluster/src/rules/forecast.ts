@@ -1,5 +1,5 @@
 import type { ReplicaId } from '@cordillera/base'
-import { type ClusterPicture, copiedBytes, type NodePicture, type RangePicture } from './cluster-picture.js'
+import { type ClusterPicture, copiedBytes, diskBytesOf, type NodePicture, type RangePicture } from './cluster-picture.js'
 import { Copies } from './copy-speed.js'
 import { DecisionRound } from './decide.js'
 import { machineOf } from './machines.js'
@@ -22,7 +22,7 @@ export class Forecast {
 
   constructor(picture: ClusterPicture) {
     const contact = { kind: 'up', sinceMs: 0 } as const
-    const nodes = picture.nodes.map((node) => (isSilent(picture, node) ? { ...node, contact } : node))
+    const nodes = picture.nodes.map((node) => (node.contact.kind === 'up' || isSilent(picture, node) ? { ...node, contact } : node))
     const ranges = picture.ranges.map((range) => (range.behind?.length ? { ...range, behind: [] } : range))
     const settings = { ...picture.settings, ...UNHINDERED, splitsMax: 0, mergesMax: 0 }
     this.picture = { ...picture, settings, nodes, ranges }
@@ -57,8 +57,8 @@ export class Forecast {
       else if (!copied?.has(operator.rangeId)) {
         this.moves++
         if ('to' in operator) this.copies.add(range.leader, operator.to, copiedBytes(range), settings)
-        if ('to' in operator) nodes = withData(nodes, operator.to, range.bytes)
-        if ('from' in operator) nodes = withData(nodes, operator.from, -range.bytes)
+        if ('to' in operator) nodes = withData(nodes, operator.to, diskBytesOf(range))
+        if ('from' in operator) nodes = withData(nodes, operator.from, -diskBytesOf(range))
       }
       const replicaId = Math.max(...range.descriptor.replicas.map((place) => place.replicaId)) + 1
       return { ...range, ...afterMove(range, operator, replicaId) }

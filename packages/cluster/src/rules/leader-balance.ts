@@ -3,19 +3,19 @@ import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import {
   type Band,
   costOf,
+  costOfUsage,
   countBand,
-  gainOfMove,
   isOutside,
   isOutsideInner,
   isWorthwhile,
   type LoadBand,
   loadBand,
   movableLoad,
-  replicaBand,
 } from './bands.js'
 import { canReceive, canSend, canTakeOver, canTransfer, mayHold, replacement, transfer } from './candidates.js'
 import type { Action, ActionCode } from './operator.js'
-import { leadershipLoad, type ProjectedNode, type ProjectedRange, type Projection } from './projection.js'
+import { leadershipUsage, type ProjectedNode, type ProjectedRange, type Projection } from './projection.js'
+import { addUsage, loadOf, type Usage } from './resources.js'
 
 /**
  * Balances leader counts and load together, by one sum of costs. See decision 0004. The rules that
@@ -28,7 +28,6 @@ export class LeaderBalance {
   readonly #cluster: Projection
   readonly #counts: Band
   readonly #loads: LoadBand
-  readonly #replicas: Band
   /** A receiver must end this far below the giver's old load, so noise cannot undo the move. */
   readonly #marginPerSec: number
   /** The ranges that are hot, or that noise may show as hot in the next round. */
@@ -39,11 +38,10 @@ export class LeaderBalance {
     const { leading, ranges, picture } = cluster
     const { balanceTolerance, balanceLoadMinPerSec } = picture.settings
     const led = ranges.filter(({ leader }) => leader?.mayLead === true)
-    this.#counts = countBand(led.length, leading.length, balanceTolerance)
+    this.#counts = countBand(led.length / Math.max(1, leading.length), balanceTolerance)
     this.#loads = loadBand(led, leading.length, balanceTolerance, balanceLoadMinPerSec)
-    this.#replicas = replicaBand(cluster)
     this.#marginPerSec = (this.#loads.innerHigh - this.#loads.innerLow) / 2
-    this.#nearlyHot = led.filter(({ load }) => load * (1 + NOISE) > this.#loads.mean)
+    this.#nearlyHot = led.filter(({ load }) => load * (1 + NOISE) > this.#loads.unit)
   }
 
   /** Tries single transfers, then exchanges. Moves replicas only once no transfer is running. */
@@ -77,10 +75,14 @@ export class LeaderBalance {
     return load >= this.#marginPerSec / 2 && difference >= 2 * this.#marginPerSec + load * NOISE
   }
 
-  /** The cost saved by moving this much load. A hot range counts in full, so nothing joins it. */
-  gainOfShift(load: number, from: ProjectedNode, to: ProjectedNode, added = load): number {
-    const before = costOf(this.#loads, from.load) + costOf(this.#loads, to.load)
-    return LOAD_WEIGHT * (before - costOf(this.#loads, from.load - load) - costOf(this.#loads, to.load + added))
+  /** The cost saved by moving this usage. A hot range counts in full, so nothing joins it. */
+  gainOfShift(taken: Usage, from: ProjectedNode, to: ProjectedNode, added = taken): number {
+    const after = this.#costOfBoth(addUsage(from.usage, taken, -1), addUsage(to.usage, added))
+    return LOAD_WEIGHT * (this.#costOfBoth(from.usage, to.usage) - after)
+  }
+
+  #costOfBoth(one: Usage, other: Usage): number {
+    return costOfUsage(this.#loads, one) + costOfUsage(this.#loads, other)
   }
 
   isHot(range: ProjectedRange): boolean {
@@ -102,7 +104,7 @@ export class LeaderBalance {
 
   /** True above half of a node's even share. */
   #isLarge({ load }: ProjectedRange): boolean {
-    return load > Math.max(this.#loads.share / 2, this.#cluster.picture.settings.balanceLoadMinPerSec)
+    return load > Math.max(this.#loads.target / 2, this.#cluster.picture.settings.balanceLoadMinPerSec)
   }
 
   #loadOf(node: ProjectedNode): number {
@@ -177,7 +179,7 @@ export class LeaderBalance {
       if (given.leader !== node || !canTakeOver(given, other)) continue
       const above = countWhile(takeable, (range) => leadershipLoad(range) < leadershipLoad(given) - wanted)
       for (const taken of takeable.slice(Math.max(0, above - 1), above + 1)) {
-        const gain = this.#gainOfExchange(node, other, leadershipLoad(given) - leadershipLoad(taken))
+        const gain = this.#gainOfExchange(node, other, addUsage(leadershipUsage(given), leadershipUsage(taken), -1))
         if (gain > (best?.gain ?? 0)) best = { given, taken, gain }
       }
     }
@@ -195,12 +197,13 @@ export class LeaderBalance {
   }
 
   /** Returns 0 unless the exchange halves the cost and keeps the margin. */
-  #gainOfExchange(node: ProjectedNode, other: ProjectedNode, difference: number): number {
-    const [load, otherLoad] = [node.load, other.load]
-    const left = difference > 0 ? load - (otherLoad + difference) : otherLoad - (load - difference)
-    if (left < this.#marginPerSec || Math.abs(difference) < this.#marginPerSec / 2) return 0
-    const before = costOf(this.#loads, load) + costOf(this.#loads, otherLoad)
-    const after = costOf(this.#loads, load - difference) + costOf(this.#loads, otherLoad + difference)
+  #gainOfExchange(node: ProjectedNode, other: ProjectedNode, shifted: Usage): number {
+    const [usage, otherUsage] = [addUsage(node.usage, shifted, -1), addUsage(other.usage, shifted)]
+    const [giver, given, received] = node.load > other.load ? [node, usage, otherUsage] : [other, otherUsage, usage]
+    const relief = giver.load - loadOf(given)
+    if (giver.load - loadOf(received) < this.#marginPerSec || relief < this.#marginPerSec / 2) return 0
+    const before = this.#costOfBoth(node.usage, other.usage)
+    const after = this.#costOfBoth(usage, otherUsage)
     return after * 2 < before ? before - after : 0
   }
 
@@ -225,47 +228,49 @@ export class LeaderBalance {
     if (range.rangeId === SYSTEM_RANGE_ID) return undefined
     const counts = this.#gainOfCount(from, to)
     // A sole voter leaves nothing behind.
-    const load = range.voters.length === 1 ? range.load : leadershipLoad(range)
-    const added = range.members.includes(to) ? load : range.load
-    const loads = this.gainOfShift(load, from, to, added)
-    const difference = from.load - to.load - added
+    const taken = range.voters.length === 1 ? range.asLeader : leadershipUsage(range)
+    const added = range.members.includes(to) ? taken : range.asLeader
+    const loads = this.gainOfShift(taken, from, to, added)
     if (!isWorthwhile(counts, loads)) return undefined
+    const load = loadOf(taken)
+    const loadAfter = loadOf(addUsage(to.usage, added))
+    const difference = from.load - loadAfter
     const isForLoad = loads > 0 && difference >= this.#marginPerSec + load * NOISE
     // Even counts are not worth overloading a node. That would undo a split for load.
-    const overloads = loads < 0 && load >= this.#marginPerSec && to.load + added > this.#loads.high
+    const overloads = loads < 0 && load >= this.#marginPerSec && loadAfter > this.#loads.high
     const isForCount = !overloads && counts > 0 && from.leaders - to.leaders >= 2
     if (!isForLoad && !isForCount) return undefined
     return { total: counts + loads, difference, code: isForLoad && loads >= counts ? 'load' : 'leader-count' }
   }
 
-  /** True if a replica move that evens out counts by `gain` still pays with the load that it moves. */
+  /** True if a replica move that evens out shares by `gain` still pays with the load that it moves. */
   mayMoveReplica(range: ProjectedRange, from: ProjectedNode, to: ProjectedNode, gain: number): boolean {
     // The range may split as soon as the new node may lead, and then only a part is copied.
     if (!to.mayLead && this.#isLarge(range)) return false
-    if (range.leader !== from) return isWorthwhile(gain, this.gainOfShift(range.followerLoad, from, to))
+    if (range.leader !== from) return isWorthwhile(gain, this.gainOfShift(range.asFollower, from, to))
     // Machines often join together. With one more, the range would be copied back to `from`.
     if (!to.mayLead) return from.machine === to.machine
-    return isWorthwhile(gain, this.#gainOfCount(from, to), this.gainOfShift(range.load, from, to))
+    return isWorthwhile(gain, this.#gainOfCount(from, to), this.gainOfShift(range.asLeader, from, to))
   }
 
   /** Sheds load to a node without a replica, which replaces a follower and then leads. */
   #bestMoveFrom(node: ProjectedNode): Action | undefined {
     let best: { range: ProjectedRange; follower: ProjectedNode; to: ProjectedNode; total: number } | undefined
-    const { leading, disks } = this.#cluster
-    const targets = leading.filter((to) => this.#loadOf(to) <= this.#loads.share && !disks.isTight(to))
+    const { leading, shares } = this.#cluster
+    const targets = leading.filter((to) => this.#loadOf(to) <= this.#loads.target)
     for (const range of node.held) {
       if (range.leader !== node || range.state !== 'free' || range.partner !== undefined) continue
       if (range.load < this.#marginPerSec / 2 || !canSend(this.#cluster, range)) continue
       if (!range.voters.every(({ isUp, at }) => isUp && at >= 0)) continue
       for (const to of targets) {
-        if (range.members.includes(to) || !canReceive(this.#cluster, to, range)) continue
+        if (range.members.includes(to) || !canReceive(this.#cluster, to, range) || !shares.hasRoomFor(to, range)) continue
         const gain = this.#gainOf(range, node, to)
         if (gain?.code !== 'load' || !this.isWorthSnapshot(range.load, gain.difference)) continue
         const follower = this.#followerToReplace(range, to)
         if (follower === undefined) continue
-        const replicas = gainOfMove(this.#replicas, follower.replicas, to.replicas)
-        const total = gain.total + replicas
-        if (isWorthwhile(gain.total, replicas) && (best === undefined || total > best.total))
+        const forShares = shares.gainOfMove(range, follower, to)
+        const total = gain.total + forShares
+        if (isWorthwhile(gain.total, forShares) && (best === undefined || total > best.total))
           best = { range, follower, to, total }
       }
     }
@@ -282,6 +287,10 @@ export class LeaderBalance {
     }
     return best
   }
+}
+
+function leadershipLoad(range: ProjectedRange): number {
+  return loadOf(leadershipUsage(range))
 }
 
 /** Load weighs more than leader counts, which only predict future load. */

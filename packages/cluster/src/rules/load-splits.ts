@@ -1,61 +1,73 @@
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { whyBlocked } from './candidates.js'
+import { countMachines } from './machines.js'
 import type { Choice } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
 import type { RefusalCode } from './reasons.js'
+import { FULL_UTILIZATION } from './resources.js'
+import { SETTLING_MS } from './steady-loads.js'
 
-/** A node is busy at this utilization. */
-export const BUSY_UTILIZATION = 0.8
 /** A node that copies replicas must be saturated. Waiting for all copies could take hours. */
 const COPYING_UTILIZATION = 0.95
 /** Sampling starts earlier, so that a brief dip does not discard the samples. */
 export const SAMPLING_UTILIZATION = 0.7
-/** A leader measures the load of a new range and samples its keys within this time. */
-const SETTLING_MS = 9_000
 /** A node has room if its utilization is this far below the busy node's. */
 const ROOM_MIN = 0.15
 /** Halves have smaller batches, so each operation takes more CPU time. This is the share. */
 export const SPLIT_COST = 0.3
-/** A split must promise this much more throughput after its cost, because balance is never exact. */
+/** A split must promise this much more throughput after that cost, because balance is never exact. */
 const GAIN_MIN = 0.15
 /** A range that has stayed whole this long needs more, or noise would split it sooner or later. */
 const CALM_MS = 60_000
 const CALM_GAIN_MIN = 0.25
+/** If bytes are the limit, no range keeps more than this part of a node's share. */
+const BYTES_PART_MAX = 1 / 3
 
 /**
- * Splits a range if that pays, and another host or a sibling with a free core can take a part. Ask
- * after balancing, because moving an existing range is cheaper. See decisions 0006 and 0008.
+ * Splits a range if that relieves a full resource. What it takes depends on the resource:
+ *
+ * - Smaller ranges cost *CPU time*, so there a split must promise more than it costs, and comes after
+ *   balancing (decisions 0006 and 0008).
+ * - They cost a *link* or a *disk* nothing. A range's batches cross one link after the other, so each
+ *   node even needs several ranges to keep its link busy (decision 0014).
  */
 export function chooseLoadSplit(cluster: Projection, range: ProjectedRange): Choice {
   const { rangeId, leader, picture } = range
   const { splitLoadPerSec, splitsMax, rangeSplitEagerly } = cluster.picture.settings
   if (rangeId === SYSTEM_RANGE_ID) return 'system-range'
-  if (range.requests <= splitLoadPerSec) return 'below-limits'
+  if (range.activity <= splitLoadPerSec) return 'below-limits'
   if (leader === undefined) return 'no-leader'
+  const isForBytes = isLimitedByBytes(cluster, range)
   const reason =
     whyBlocked(range) ??
     (rangeSplitEagerly
       ? whyWithinShare(cluster, range)
-      : (whyNoRoom(cluster, leader) ?? whyNoGain(cluster, range, leader) ?? whyNotDivided(cluster, leader)))
+      : isForBytes
+        ? whyNotForBytes(cluster, range, leader)
+        : (whyNoRoom(cluster, leader) ?? whyNoGain(cluster, range, leader) ?? whyNotDivided(cluster, leader)))
   if (reason !== undefined) return reason
   if (picture.loadSplit?.kind !== 'key') return picture.loadSplit?.kind ?? 'no-sample'
   if (cluster.splits >= splitsMax) return 'enough-under-way'
   const { key, third = key } = picture.loadSplit
-  return {
-    code: 'load',
-    operator: { kind: 'split', rangeId, key: !rangeSplitEagerly && wantsThirds(cluster, range) ? third : key },
-  }
+  const isThird = !rangeSplitEagerly && !isForBytes && wantsThirds(cluster, range)
+  return { code: 'load', operator: { kind: 'split', rangeId, key: isThird ? third : key } }
 }
 
 /** Splits before balancing if no move could make the range fit. Only the parts are then copied. */
 export function chooseEarlyLoadSplit(cluster: Projection, range: ProjectedRange): Choice {
+  if (range.load === 0) return 'below-limits'
   const isTooBusy = range.load > cluster.meanLoad && splitOutlook(cluster, range, range.load).pays
-  return isTooBusy ? chooseLoadSplit(cluster, range) : 'below-limits'
+  return isTooBusy || isLimitedByBytes(cluster, range) ? chooseLoadSplit(cluster, range) : 'below-limits'
+}
+
+/** True if a link or a disk has lately been full, and none of the range's nodes is short of CPU time. */
+export function isLimitedByBytes({ limits }: Projection, { voters }: ProjectedRange): boolean {
+  return limits.some((limit) => limit !== 'cpu') && !voters.some(isShortOfCpu)
 }
 
 /** `gain` is the share by which throughput would grow if `load`, the bottleneck, fell to the mean. */
 export function splitOutlook(cluster: Projection, range: ProjectedRange, load: number) {
-  const gain = load / cluster.meanLoad - 1
+  const gain = cluster.meanLoad === 0 ? 0 : load / cluster.meanLoad - 1
   const isCalm = cluster.picture.nowMs - Math.max(range.picture.lastChangedMs, cluster.lastUpMs) >= CALM_MS
   return { gain, pays: 1 + gain >= (1 + SPLIT_COST) * (1 + (isCalm ? CALM_GAIN_MIN : GAIN_MIN)) }
 }
@@ -63,6 +75,18 @@ export function splitOutlook(cluster: Projection, range: ProjectedRange, load: n
 /** The load that only a split can divide. The node's followers can move away without one. */
 export function ledLoad({ ranges }: Projection, node: ProjectedNode): number {
   return ranges.reduce((sum, { leader, load }) => (leader === node ? sum + load : sum), 0)
+}
+
+function isShortOfCpu({ utilization }: ProjectedNode): boolean {
+  return utilization.cpu >= FULL_UTILIZATION
+}
+
+/** The number of ranges follows from the number of nodes alone, so no slow peer or client can raise it. */
+function whyNotForBytes(cluster: Projection, range: ProjectedRange, leader: ProjectedNode): RefusalCode | undefined {
+  if (cluster.leading.every((node) => cluster.shareHost(node, leader))) return 'one-machine'
+  // Another leader would send less, but write just as much.
+  if (!cluster.limits.includes('link') && countMachines(cluster.leading) <= range.voters.length) return 'no-room'
+  return range.load > BYTES_PART_MAX * cluster.meanLoad ? undefined : 'movable-whole'
 }
 
 /** An eager split asks only whether one node would have more than its share of the requests. */
@@ -75,7 +99,7 @@ function whyWithinShare({ requests, leading, picture }: Projection, range: Proje
 function whyNotDivided({ picture }: Projection, leader: ProjectedNode): RefusalCode | undefined {
   if (picture.nodes[leader.at]?.isGateway === true) return 'leader-is-gateway'
   const isCopying = leader.sending.moves + leader.receiving.moves > 0
-  return isCopying && leader.utilization < COPYING_UTILIZATION ? 'leader-copying' : undefined
+  return isCopying && leader.utilization.cpu < COPYING_UTILIZATION ? 'leader-copying' : undefined
 }
 
 function whyNoRoom(cluster: Projection, leader: ProjectedNode): RefusalCode | undefined {
@@ -83,10 +107,10 @@ function whyNoRoom(cluster: Projection, leader: ProjectedNode): RefusalCode | un
   const isSibling = (node: ProjectedNode): boolean =>
     !node.isLeaving && node !== leader && node.machine === leader.machine
   if (!cluster.nodes.some((node) => isElsewhere(node) || isSibling(node))) return 'one-machine'
-  if (leader.utilization < BUSY_UTILIZATION) return 'leader-not-busy'
+  if (!isShortOfCpu(leader)) return 'leader-not-busy'
   const siblingsHelp = hasFreeCore(cluster, leader)
   const hasRoom = (node: ProjectedNode): boolean =>
-    node.utilization <= leader.utilization - ROOM_MIN && (isElsewhere(node) || (siblingsHelp && isSibling(node)))
+    node.utilization.cpu <= leader.utilization.cpu - ROOM_MIN && (isElsewhere(node) || (siblingsHelp && isSibling(node)))
   return cluster.leading.some(hasRoom) ? undefined : 'no-room'
 }
 
@@ -117,5 +141,5 @@ function wantsThirds({ meanLoad }: Projection, { load, followerLoad, voters }: P
 function hasFreeCore(cluster: Projection, leader: ProjectedNode): boolean {
   const here = cluster.nodes.filter((node) => node.isUp && cluster.shareHost(node, leader))
   const cores = Math.max(0, ...here.map(({ at }) => cluster.picture.nodes[at]!.cores ?? 0))
-  return here.filter(({ utilization }) => utilization >= BUSY_UTILIZATION).length < cores
+  return here.filter(isShortOfCpu).length < cores
 }

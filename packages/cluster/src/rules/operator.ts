@@ -22,7 +22,7 @@ export type Operator =
 
 /**
  * Adds a learner and swaps it in by one joint change, so the number of voters never drops. Replaces
- * the leader only if it is alone or short of disk space. With `leads`, the new replica takes over.
+ * the leader only if it is alone or has too much data. With `leads`, the new replica takes over.
  */
 export interface ReplaceReplica {
   readonly kind: 'replace-replica'
@@ -52,6 +52,7 @@ export type ActionCode =
   | 'stray-learner'
   | 'failure-domain'
   | 'disk-space'
+  | 'data-size'
   | 'replica-count'
   | 'leader-count'
   | 'load'

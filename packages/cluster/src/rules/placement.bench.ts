@@ -111,7 +111,7 @@ function benchZipf(): void {
   const hotRanges = [...band.hotRanges]
   const off = projection.nodes.map((node) => {
     const largest = Math.max(0, ...hotRanges.filter(({ leader }) => leader === node).map(({ load }) => load))
-    return movableLoad(band, node.load, largest) / band.share - 1
+    return movableLoad(band, node.load, largest) / band.target - 1
   })
   const explained = hotRanges.filter(({ rangeId }) =>
     explainRange(cluster.picture(), rangeId).some(({ code }) => code === 'hot-range'),

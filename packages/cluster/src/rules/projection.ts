@@ -1,12 +1,14 @@
 import { assert, type NodeId, type RangeId } from '@cordillera/base'
 import { type ReplicaPlace, SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import type { ClusterPicture, NodePicture, RangePicture } from './cluster-picture.js'
-import { followerLoad, leaderLoad, oracleLoad } from './cpu-cost.js'
-import { Disks } from './disks.js'
+import { bottlenecksOf } from './bottleneck.js'
+import { type ClusterPicture, diskBytesOf, type NodePicture, type RangePicture } from './cluster-picture.js'
+import { isTrusted } from './contact.js'
 import { effectiveReplicas, systemReplicas } from './initial-placement.js'
 import { pairDiversity } from './locality.js'
 import { countMachines, isSameHost, machineOf, type OnMachine } from './machines.js'
 import type { Operator } from './operator.js'
+import { activityOf, addUsage, followerUsage, IDLE, leaderUsage, loadOf, NO_USAGE, oracleUsage, RESOURCES, type Resource, type Usage, type Utilization, type Weights, weigh, weightsOf } from './resources.js'
+import { Shares } from './shares.js'
 
 export interface ProjectedNode {
   readonly nodeId: NodeId
@@ -19,10 +21,12 @@ export interface ProjectedNode {
   /** True if the node may be given replicas. */
   readonly receives: boolean
   readonly mayLead: boolean
-  readonly utilization: number
+  readonly utilization: Utilization
   replicas: number
+  diskBytes: number
   leaders: number
-  /** The CPU time of its leaders and followers; see `cpu-cost.ts`. */
+  /** What its leaders and followers use of the cluster's limits, and the largest part of that. */
+  usage: Usage
   load: number
   /** Includes ranges that are moving away. Check `range.members`. */
   readonly held: ProjectedRange[]
@@ -48,7 +52,13 @@ export interface ProjectedRange {
   readonly at: number
   /** Reads and writes per second. */
   readonly requests: number
-  /** The load of its leader, and of each other replica. */
+  /** Like `requests`, but a large one counts as several. */
+  readonly activity: number
+  readonly diskBytes: number
+  /** The weighted usage of its leader, and of each other replica. */
+  readonly asLeader: Usage
+  readonly asFollower: Usage
+  /** The loads of those two. */
   readonly load: number
   readonly followerLoad: number
   state: RangeState
@@ -70,7 +80,9 @@ export class Projection {
   readonly receivers: readonly ProjectedNode[]
   readonly leading: readonly ProjectedNode[]
   readonly ranges: readonly ProjectedRange[]
-  readonly disks: Disks
+  readonly shares: Shares
+  /** The resources that load is measured in: those that were lately full, or else CPU time. */
+  readonly limits: readonly Resource[]
   /** The target number of voters for data ranges. */
   readonly replicas: number
   /** Counts nodes that are still decommissioning, so that ranges do not shrink as they leave. */
@@ -95,7 +107,6 @@ export class Projection {
     this.nodes = nodes
     this.#distances = distancesBetween(picture.nodes)
     this.receivers = nodes.filter((node) => node.receives)
-    this.disks = new Disks(picture, this.receivers)
     this.leading = nodes.filter((node) => node.mayLead)
     const { replicas } = picture.settings
     const registered = countMachines(picture.nodes.filter(({ membership }) => membership !== 'decommissioned'))
@@ -104,11 +115,14 @@ export class Projection {
     this.replicas = effectiveReplicas(replicas, staying)
     this.replicasMax = effectiveReplicas(replicas, registered)
     this.#systemReplicas = Math.max(this.replicas, systemReplicas(replicas, { staying, living }))
-    this.ranges = picture.ranges.map((range, at) => this.#place(range, at))
+    this.limits = limitsOf(picture.nodes)
+    const weights = this.#weigh()
+    this.ranges = picture.ranges.map((range, at) => this.#place(range, at, weights))
+    this.shares = new Shares(this)
     for (const operator of picture.underWay) this.apply(operator, 'under-way')
     this.lastUpMs = Math.max(0, ...picture.nodes.map(({ contact }) => (contact.kind === 'up' ? contact.sinceMs : 0)))
     this.requests = this.ranges.reduce((sum, { requests }) => sum + requests, 0)
-    this.meanLoad = nodes.reduce((sum, { load }) => sum + load, 0) / Math.max(1, this.leading.length)
+    this.meanLoad = loadOf(nodes.reduce((sum, { usage }) => addUsage(sum, usage), NO_USAGE)) / Math.max(1, this.leading.length)
   }
 
   replicasOf(range: ProjectedRange): number {
@@ -170,20 +184,37 @@ export class Projection {
     return best
   }
 
-  #place(picture: RangePicture, at: number): ProjectedRange {
+  #weigh(): Weights {
+    const { ranges, settings } = this.picture
+    const followers = this.replicas - 1
+    let total = NO_USAGE
+    for (const range of ranges) total = addUsage(addUsage(total, leaderUsage(range, followers)), followerUsage(range), followers)
+    const mean = addUsage(NO_USAGE, total, 1 / Math.max(1, this.leading.length))
+    return weightsOf(this.limits, mean, Math.max(1, settings.balanceLoadMinPerSec))
+  }
+
+  #place(picture: RangePicture, at: number, weights: Weights): ProjectedRange {
     const { descriptor, leader, readsPerSec, writesPerSec } = picture
     const { rangeId, replicas } = descriptor
     const state = stateOf(replicas)
     const isPlain = replicas.every(({ type }) => type === 'voter')
     const members = this.#nodesOf(isPlain ? replicas : replicas.filter(({ type }) => type !== 'outgoing'))
+    const oracle = rangeId === SYSTEM_RANGE_ID ? oracleUsage(this.picture.ranges, members.length) : NO_USAGE
+    // A learner takes the place of another follower soon, so it does not count.
+    const asLeader = weigh(addUsage(leaderUsage(picture, this.replicas - 1), oracle), weights)
+    // Eager splits are there to spread leaders. With followers, writes would look even already.
+    const asFollower = this.picture.settings.rangeSplitEagerly ? NO_USAGE : weigh(followerUsage(picture), weights)
     const range: ProjectedRange = {
       picture,
       rangeId,
       at,
       requests: readsPerSec + writesPerSec,
-      load: leaderLoad(picture) + (rangeId === SYSTEM_RANGE_ID ? oracleLoad(this.picture.ranges, members.length) : 0),
-      // Eager splits are there to spread leaders. With followers, writes would look even already.
-      followerLoad: this.picture.settings.rangeSplitEagerly ? 0 : followerLoad(picture),
+      activity: activityOf(picture),
+      diskBytes: diskBytesOf(picture),
+      asLeader,
+      asFollower,
+      load: loadOf(asLeader),
+      followerLoad: loadOf(asFollower),
       state,
       voters: isPlain ? members : this.#nodesOf(replicas.filter(({ type }) => type === 'voter' || type === 'incoming')),
       members,
@@ -193,10 +224,8 @@ export class Projection {
     assert(!this.#rangeById.has(rangeId), 'a range is in the picture once')
     this.#rangeById.set(rangeId, range)
     for (const member of range.members) {
-      member.replicas++
-      member.load += range.followerLoad
+      hold(member, range, 1)
       member.held.push(range)
-      this.disks.add(member, 'heldBytes', picture.bytes)
     }
     if (range.leader !== undefined) this.#lead(range.leader, range, 1)
     return range
@@ -215,15 +244,15 @@ export class Projection {
   #nodeOrUnknown(nodeId: NodeId): ProjectedNode {
     const known = this.#nodeById.get(nodeId)
     if (known !== undefined) return known
-    const status = { isUp: true, isDead: false, isLeaving: false, receives: false, mayLead: false, utilization: 0 }
-    const unknown = newNode({ nodeId }, -1, status)
+    const status = { isUp: true, isDead: false, isLeaving: false, receives: false, mayLead: false }
+    const unknown = newNode({ nodeId }, -1, { utilization: IDLE, ...status })
     this.#nodeById.set(nodeId, unknown)
     return unknown
   }
 
   #lead(node: ProjectedNode, range: ProjectedRange, sign: 1 | -1): void {
     node.leaders += sign
-    node.load += sign * leadershipLoad(range)
+    use(node, leadershipUsage(range), sign)
   }
 
   apply(operator: Operator, state: 'under-way' | 'decided'): void {
@@ -261,7 +290,6 @@ export class Projection {
 
   #send({ rangeId, leader, picture }: ProjectedRange, to: NodeId): void {
     if (this.picture.copied?.has(rangeId)) return
-    this.disks.add(this.#nodeOrUnknown(to), 'freeBytes', -picture.bytes)
     for (const traffic of [leader?.sending, this.#nodeOrUnknown(to).receiving]) {
       if (traffic === undefined) continue
       traffic.moves++
@@ -274,10 +302,8 @@ export class Projection {
     if (!range.voters.includes(node)) range.voters = [...range.voters, node]
     if (range.members.includes(node)) return
     range.members = [...range.members, node]
-    node.replicas++
-    node.load += range.followerLoad
+    hold(node, range, 1)
     node.held.push(range)
-    this.disks.add(node, 'heldBytes', range.picture.bytes)
   }
 
   #dropMember(range: ProjectedRange, nodeId: NodeId): void {
@@ -285,10 +311,7 @@ export class Projection {
     range.voters = range.voters.filter((voter) => voter !== node)
     if (!range.members.includes(node)) return
     range.members = range.members.filter((member) => member !== node)
-    node.replicas--
-    node.load -= range.followerLoad
-    this.disks.add(node, 'heldBytes', -range.picture.bytes)
-    this.disks.add(node, 'releasedBytes', range.picture.bytes)
+    hold(node, range, -1)
   }
 
   #transfer(range: ProjectedRange, to: NodeId): void {
@@ -298,9 +321,27 @@ export class Projection {
   }
 }
 
-/** The load that a transfer moves. Both nodes keep their replicas. */
-export function leadershipLoad({ load, followerLoad }: ProjectedRange): number {
-  return load - followerLoad
+/** The usage that a transfer moves. Both nodes keep their replicas. */
+export function leadershipUsage({ asLeader, asFollower }: ProjectedRange): Usage {
+  return addUsage(asLeader, asFollower, -1)
+}
+
+/** Counts a replica of the range on the node, or no longer counts it. */
+function hold(node: ProjectedNode, range: ProjectedRange, sign: 1 | -1): void {
+  node.replicas += sign
+  node.diskBytes += sign * range.diskBytes
+  use(node, range.asFollower, sign)
+}
+
+function use(node: ProjectedNode, usage: Usage, sign: 1 | -1): void {
+  node.usage = addUsage(node.usage, usage, sign)
+  node.load = loadOf(node.usage)
+}
+
+function limitsOf(nodes: readonly NodePicture[]): Resource[] {
+  const bottlenecks = bottlenecksOf(nodes)
+  const limits = RESOURCES.filter((limit) => bottlenecks.some(({ resource }) => resource === limit))
+  return limits.length > 0 ? limits : ['cpu']
 }
 
 function projectNode(picture: ClusterPicture, node: NodePicture, at: number): ProjectedNode {
@@ -312,7 +353,7 @@ function projectNode(picture: ClusterPicture, node: NodePicture, at: number): Pr
     isDead: !isUp && picture.nowMs - contact.sinceMs >= picture.settings.deadAfterMs,
     isLeaving: membership === 'decommissioning' || membership === 'decommissioned',
     receives,
-    mayLead: receives && picture.nowMs - contact.sinceMs >= picture.settings.leaderGraceMs,
+    mayLead: receives && isTrusted(contact, picture.nowMs, picture.settings.leaderGraceMs),
     utilization: node.utilization,
   })
 }
@@ -326,7 +367,9 @@ function newNode(node: OnMachine, at: number, status: NodeStatus): ProjectedNode
     at,
     ...status,
     replicas: 0,
+    diskBytes: 0,
     leaders: 0,
+    usage: NO_USAGE,
     load: 0,
     held: [],
     sending: { moves: 0, bytes: 0 },

@@ -25,16 +25,16 @@ export const REASONS = {
   'well-spread': 'the replicas are spread over failure domains as widely as possible',
   balanced: 'the nodes are balanced within the tolerance',
   'no-better-node': 'no available move would help enough',
-  'overfull-disk': 'a replica is on a disk that is filling up; it moves only to a disk with much more room',
+  'overfull-disk': 'a replica is on a disk that is filling up; it moves only to a disk with room',
   'in-place': 'the leader is not on a draining node',
   'one-hot-key': 'most requests go to one key, so a split would not help',
   'moving-keys':
     'the busy keys keep moving, as with sequential inserts, so a split would not help; use a spread keyspace',
   'one-machine':
     'all nodes share one machine, so a split for load would not help; if they do not, set --locality host=NAME',
-  'no-room': 'the leader is busy, but no node with a core of its own has room; add a node',
+  'no-room': 'no other node could take that work; add a node',
   'load-is-even':
-    'the leader is busy, but its ranges cost no more than those of the other nodes; spread the clients over all nodes',
+    'its ranges cost no more than those of the other nodes; spread the clients over all nodes',
   'leader-is-gateway':
     'most requests enter the cluster at the leader, and a split would not divide that work; spread the clients over all nodes',
   'within-share': "the range serves no more than one node's share of the requests",

@@ -1,135 +1,159 @@
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import { type Band, gainOfMove, isOutside, isOutsideInner, isWorthwhile, replicaBand } from './bands.js'
+import { isWorthwhile } from './bands.js'
 import { canReceive, canSend, chooseTarget, mayHold, replacement, tieBreak, whyBlocked } from './candidates.js'
 import type { LeaderBalance } from './leader-balance.js'
-import type { Action, Choice } from './operator.js'
+import type { Action, ActionCode, Choice } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
+import type { Shares } from './shares.js'
 
-/** Moves a replica off an overfull disk, to one with much more room. */
+interface Candidate {
+  readonly range: ProjectedRange
+  readonly gain: number
+}
+
+/** Moves a replica off a disk that is too full. That cannot wait, and need not even anything out. */
 export function chooseShed(cluster: Projection, range: ProjectedRange): Choice {
-  const { rangeId, picture, voters } = range
-  if (rangeId === SYSTEM_RANGE_ID || picture.bytes === 0 || range.partner !== undefined) return 'no-better-node'
+  const { rangeId, diskBytes, voters } = range
+  if (rangeId === SYSTEM_RANGE_ID || diskBytes === 0 || range.partner !== undefined) return 'no-better-node'
   for (const from of voters) {
-    if (!cluster.disks.isOverfull(from) || whyBlocked(range) !== undefined || !canSend(cluster, range)) continue
-    const roomier = cluster.receivers.filter((to) => cluster.disks.relieves(from, to, picture.bytes))
-    const to = chooseTarget(cluster, range, from, roomier)
+    if (!cluster.shares.isOverfull(from) || whyBlocked(range) !== undefined || !canSend(cluster, range)) continue
+    const roomy = cluster.receivers.filter((to) => cluster.shares.hasRoomFor(to, range))
+    const to = chooseTarget(cluster, range, from, roomy)
     if (typeof to === 'string' || cluster.diversityGain(range, from, to) < 0) continue
     if (voters.every(({ isUp }) => isUp)) return { code: 'disk-space', operator: replacement(range, from, to) }
   }
   return 'no-better-node'
 }
 
-/** Evens out replica counts by moving followers, without reducing any range's diversity. */
+/** Brings each node's replicas and data to its share, without reducing any range's diversity. */
 export class ReplicaBalance {
   readonly #cluster: Projection
+  readonly #shares: Shares
   readonly #leaders: LeaderBalance
-  readonly #band: Band
-  /** The nodes that were below the outer band when the round began, such as new ones. */
+  /** The nodes that were below a band when the round began, such as new ones. */
   readonly #lacking: readonly ProjectedNode[]
   readonly #movable = new Map<ProjectedNode, readonly ProjectedRange[]>()
 
   constructor(cluster: Projection, leaders: LeaderBalance) {
     this.#cluster = cluster
+    this.#shares = cluster.shares
     this.#leaders = leaders
-    this.#band = replicaBand(cluster)
-    this.#lacking = cluster.receivers.filter(({ replicas }) => replicas < this.#band.low)
+    this.#lacking = cluster.receivers.filter((node) => this.#isBelow(node))
   }
 
-  isOutside(node: ProjectedNode): boolean {
-    if (!node.receives) return false
-    return this.#cluster.disks.isTight(node) ? node.replicas > this.#band.high : isOutside(this.#band, node.replicas)
-  }
-
+  /** A node inside its bands starts no move, so noise in the free space cannot undo one. */
   decide(take: (choice: Action) => void): void {
-    if (!this.#cluster.receivers.some((node) => this.isOutside(node))) return
-    const fullestFirst = this.#byReplicas(-1)
-    for (const node of fullestFirst) {
-      if (node.replicas <= this.#band.innerHigh) break
-      this.#even(node, () => this.#moveFrom(node), take)
-    }
-    for (const node of fullestFirst.reverse()) {
-      if (node.replicas >= this.#band.innerLow) break
-      this.#even(node, () => this.#moveTo(node), take)
-    }
+    if (!this.#cluster.receivers.some((node) => this.#shares.isOutside(node))) return
+    for (const node of this.#fullestFirst()) repeat(() => (this.#isAbove(node) ? this.#moveFrom(node) : undefined), take)
+    for (const node of this.#fullestFirst().reverse()) repeat(() => (this.#isBelow(node) ? this.#moveTo(node) : undefined), take)
   }
 
-  #even(node: ProjectedNode, next: () => Action | undefined, take: (choice: Action) => void): void {
-    while (isOutsideInner(this.#band, node.replicas)) {
-      const choice = next()
-      if (choice === undefined) return
-      take(choice)
-    }
+  #isAbove(node: ProjectedNode): boolean {
+    const { replicas, data } = this.#shares.of(node)
+    return node.replicas > replicas.high || node.diskBytes > data.high
+  }
+
+  #isBelow(node: ProjectedNode): boolean {
+    const { replicas, data } = this.#shares.of(node)
+    return node.replicas < replicas.low || node.diskBytes < data.low
+  }
+
+  #fullestFirst(): ProjectedNode[] {
+    const nodes = this.#cluster.receivers.map((node) => ({ node, excess: this.#shares.excessOf(node) }))
+    return nodes.sort((a, b) => b.excess - a.excess || a.node.nodeId - b.node.nodeId).map(({ node }) => node)
   }
 
   #moveFrom(from: ProjectedNode): Action | undefined {
-    const movable = this.#movableFrom(from)
-    return firstOf(movable.length === 0 ? [] : this.#byReplicas(1), (to) => this.#move(movable, from, to))
+    return firstOf(this.#fullestFirst().reverse(), (to) => this.#move(from, to))
   }
 
   #moveTo(to: ProjectedNode): Action | undefined {
-    return firstOf(this.#byReplicas(-1), (from) =>
-      this.#gains(from, to) ? this.#move(this.#movableFrom(from), from, to) : undefined,
+    return firstOf(this.#fullestFirst(), (from) => this.#move(from, to))
+  }
+
+  /** Picks by hash among the ranges that gain about the most, so that load does not bias the choice. */
+  #move(from: ProjectedNode, to: ProjectedNode): Action | undefined {
+    if (!this.#mayGain(from, to)) return undefined
+    const candidates: Candidate[] = []
+    for (const range of this.#movableFrom(from)) {
+      const gain = this.#gainOf(range, from, to)
+      if (gain !== undefined) candidates.push({ range, gain })
+    }
+    // A follower moves with less disturbance than a leader.
+    const followers = candidates.filter(({ range }) => range.leader !== from)
+    const best = pickAmongBest(followers.length > 0 ? followers : candidates, to)
+    return best && { code: this.#codeOf(best, from, to), operator: replacement(best.range, from, to) }
+  }
+
+  #codeOf({ range, gain }: Candidate, from: ProjectedNode, to: ProjectedNode): ActionCode {
+    return this.#shares.gainForData(range, from, to) > (gain * 2) / 3 ? 'data-size' : 'replica-count'
+  }
+
+  /** Rules most pairs of nodes out without a look at their ranges. */
+  #mayGain(from: ProjectedNode, to: ProjectedNode): boolean {
+    if (from === to || to.receiving.moves >= this.#cluster.picture.settings.movesPerNodeMax) return false
+    // Filling a new node evens out the others too, so moves between them meanwhile are wasted.
+    if (!this.#isBelow(to) && this.#lacking.some((node) => node !== to && node.receiving.moves > 0)) return false
+    const [giver, taker] = [this.#shares.of(from), this.#shares.of(to)]
+    return (
+      from.replicas - giver.replicas.target - (to.replicas - taker.replicas.target) > 1 ||
+      (from.diskBytes - giver.data.target > to.diskBytes - taker.data.target &&
+        (from.diskBytes > giver.data.innerHigh || to.diskBytes < taker.data.innerLow))
     )
   }
 
-  #byReplicas(sign: 1 | -1): ProjectedNode[] {
-    return [...this.#cluster.receivers].sort((a, b) => sign * (a.replicas - b.replicas) || a.nodeId - b.nodeId)
-  }
-
-  /** Picks a range by hash, so that the choice is not biased by size or load. */
-  #move(movable: readonly ProjectedRange[], from: ProjectedNode, to: ProjectedNode): Action | undefined {
-    if (!this.#gains(from, to) || to.receiving.moves >= this.#cluster.picture.settings.movesPerNodeMax) return undefined
-    let best: ProjectedRange | undefined
-    for (const range of movable) {
-      if (best !== undefined && tieBreak(range.rangeId, to.nodeId) >= tieBreak(best.rangeId, to.nodeId)) continue
-      if (this.#mayMove(range, from, to)) best = range
-    }
-    return best && { code: 'replica-count', operator: replacement(best, from, to) }
-  }
-
-  /** Filling a new node evens out the others too, so moves between them meanwhile are wasted. */
-  #gains(from: ProjectedNode, to: ProjectedNode): boolean {
-    if (to.replicas >= this.#band.low && this.#lacking.some((node) => node !== to && node.receiving.moves > 0))
-      return false
-    return from.replicas - to.replicas >= 2 && !this.#cluster.disks.isTight(to) && isWorthwhile(this.#gain(from, to))
-  }
-
-  #gain(from: ProjectedNode, to: ProjectedNode): number {
-    return gainOfMove(this.#band, from.replicas, to.replicas)
-  }
-
-  /** Cached for the round, so `#mayMove` must check the range's state again. */
+  /** Cached for the round, so `#gainOf` must check the range's state again. */
   #movableFrom(from: ProjectedNode): readonly ProjectedRange[] {
     let movable = this.#movable.get(from)
     if (movable === undefined) {
       movable = from.held.filter((range) => {
-        const { voters, leader, partner } = range
+        const { voters, partner } = range
         if (whyBlocked(range) !== undefined || partner !== undefined || !voters.includes(from)) return false
-        return (leader !== from || voters.length === 1) && voters.every(({ isUp }) => isUp)
+        return voters.every(({ isUp }) => isUp)
       })
       this.#movable.set(from, movable)
     }
     return movable
   }
 
+  /** Returns undefined unless the replica can move, and that pays. */
+  #gainOf(range: ProjectedRange, from: ProjectedNode, to: ProjectedNode): number | undefined {
+    const cluster = this.#cluster
+    if (range.state !== 'free' || !canSend(cluster, range) || !mayHold(range, to, from)) return undefined
+    if (!canReceive(cluster, to, range) || !this.#shares.hasRoomFor(to, range)) return undefined
+    const gain = this.#shares.gainOfMove(range, from, to) - this.#shares.priceOfMove(range, from, to)
+    if (!isWorthwhile(gain) || cluster.diversityGain(range, from, to) < 0) return undefined
+    if (range.leader === from && !this.#mayMoveLeader(range, from, to)) return undefined
+    return this.#leaders.mayMoveReplica(range, from, to, gain) ? gain : undefined
+  }
+
+  /** Leaderships follow the load, which knows nothing of data. So a node may lead all of its large ranges. */
+  #mayMoveLeader(range: ProjectedRange, from: ProjectedNode, to: ProjectedNode): boolean {
+    if (range.voters.length === 1) return from.machine !== to.machine || !this.#staysWithOracle(range, from)
+    const hasTooMuch = from.diskBytes > this.#shares.of(from).data.high
+    return range.rangeId !== SYSTEM_RANGE_ID && hasTooMuch && this.#shares.gainForData(range, from, to) > 0
+  }
+
   /** Moving the oracle delays all writes. A range beside it gets timestamps without a hop. */
   #staysWithOracle(range: ProjectedRange, node: ProjectedNode): boolean {
     const system = this.#cluster.range(SYSTEM_RANGE_ID)
-    return range.leader === node && system?.leader === node && (range === system || node.replicas === 2)
+    return system?.leader === node && (range === system || node.replicas === 2)
   }
+}
 
-  /** A replica takes its load along, and a sole voter its leadership, so their costs count too. */
-  #mayMove(range: ProjectedRange, from: ProjectedNode, to: ProjectedNode): boolean {
-    if (from.machine === to.machine && this.#staysWithOracle(range, from)) return false
-    return (
-      range.state === 'free' &&
-      canSend(this.#cluster, range) &&
-      mayHold(range, to, from) &&
-      canReceive(this.#cluster, to, range) &&
-      this.#cluster.diversityGain(range, from, to) >= 0 &&
-      this.#leaders.mayMoveReplica(range, from, to, this.#gain(from, to))
-    )
+function pickAmongBest(candidates: readonly Candidate[], to: ProjectedNode): Candidate | undefined {
+  const hashOf = ({ range }: Candidate): number => tieBreak(range.rangeId, to.nodeId)
+  const most = candidates.reduce((largest, one) => Math.max(largest, one.gain), 0)
+  let best: Candidate | undefined
+  for (const one of candidates) {
+    if (one.gain >= most / 2 && (best === undefined || hashOf(one) < hashOf(best))) best = one
   }
+  return best
+}
+
+/** Takes actions until there is none. */
+function repeat(next: () => Action | undefined, take: (choice: Action) => void): void {
+  for (let choice = next(); choice !== undefined; choice = next()) take(choice)
 }
 
 function firstOf<T>(nodes: readonly ProjectedNode[], find: (node: ProjectedNode) => T | undefined): T | undefined {

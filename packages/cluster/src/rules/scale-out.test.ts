@@ -14,27 +14,16 @@ function founded(writeShare: number, zones = 1): VirtualCluster {
   system.descriptor = { ...system.descriptor, rangeId: 1, start: '' }
   cluster.addRange([2, 1, 3], { load: 1_000, bytes: 16 << 20 })
   cluster.writeShare = writeShare
+  cluster.capacity = { cpu: CAPACITY }
   return cluster
-}
-
-/** Clients in a closed loop raise the rate until one node is saturated. Returns that rate. */
-function saturate(cluster: VirtualCluster): number {
-  const { observed } = cluster
-  cluster.observed = (load) => load
-  const loads = new Projection({ ...cluster.picture(), underWay: [] }).nodes.map(({ load }) => load)
-  cluster.observed = observed
-  const most = Math.max(...loads)
-  for (const [i, node] of cluster.nodes.entries()) node.utilization = loads[i]! / most
-  for (const range of cluster.ranges) range.load *= CAPACITY / most
-  return cluster.ranges.reduce((sum, { load }) => sum + load, 0)
 }
 
 function run(cluster: VirtualCluster, seconds: number) {
   const decisions: Decision[] = []
-  const rates = [saturate(cluster)]
+  const rates = [cluster.saturate()]
   for (let second = 0; second < seconds; second++) {
     decisions.push(...cluster.step())
-    rates.push(saturate(cluster))
+    rates.push(cluster.saturate())
   }
   return { decisions, rate: rates.at(-1)!, lowest: Math.min(...rates) }
 }

@@ -16,7 +16,7 @@ export function chooseSpread(cluster: Projection, range: ProjectedRange): Choice
     if (from === leader && voters.length > 1) continue
     const before = cluster.distanceTo(from, voters)
     for (const to of cluster.receivers) {
-      if (!mayHold(range, to, from) || cluster.disks.isOverfull(to)) continue
+      if (!mayHold(range, to, from) || !cluster.shares.hasRoomFor(to, range)) continue
       const gain = cluster.distanceTo(to, voters, from) - before
       if (gain <= 0 || (best !== undefined && gain < best.gain)) continue
       const move = { from, to, gain, canStart: canReceive(cluster, to, range) }

@@ -1,7 +1,9 @@
 import { getOrAdd, type Incarnation, type NodeId } from '@cordillera/base'
-import { defineCall, schema } from '@cordillera/rpc'
+import { isSameHost, parseLocality } from '@cordillera/cluster'
+import { defineCall, type LinkSample, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { HealthContext } from '../health-context.js'
+import { DATA_BYTES_MIN, isLinkQueued, type PeerSecond } from './link-queue.js'
 import type { LinkReport } from './vitals-report.js'
 
 /** The state of this node's CPU. A slow process looks like a slow network to its peers. */
@@ -20,9 +22,10 @@ export const SAMPLES = 30
 export const BAD_SECONDS_MIN = 8
 /** TCP resends a lost packet after 200 ms at the earliest. */
 const DELAYED_MS = 150
-/** A link is full if it carries this much in a second, and even its quickest ping has queued. */
-const FULL_BYTES = 32_000
+/** `doctor` reports a link that carries data, if even its quickest ping has queued this long. */
 const QUEUED_MS = 30
+/** On a fuller link, the queue of other traffic delays the pings of a quiet peer too. */
+const RENEWING_UTILIZATION_MAX = 0.5
 const ANNOUNCE_SECONDS = 5
 
 const LINK_HEALTH = defineCall({
@@ -41,6 +44,8 @@ class Peer {
   readonly seconds: (number | boolean)[] = []
   /** The round trip without a queue. */
   idleMs = Number.POSITIVE_INFINITY
+  /** False while the link has only existed behind this node's own queue, which `idleMs` then includes. */
+  isIdleKnown = false
   flappingUntilMs = Number.NEGATIVE_INFINITY
   overloadedAtMs = Number.NEGATIVE_INFINITY
   /** Known only while its pings are often late. */
@@ -56,6 +61,8 @@ class Peer {
  * *flapping* if it keeps losing its links, or many packets, to most other machines.
  */
 export class LinkMonitor {
+  /** True if the node's own link had a standing queue in the last second. */
+  isQueued = false
   readonly #deps: HealthContext
   readonly #load: () => OwnLoad
   readonly #peers = new Map<NodeId, Peer>()
@@ -104,7 +111,7 @@ export class LinkMonitor {
     const { calls, nodes, stores } = this.#deps
     const { isBusy, isOverloaded } = this.#load()
     keep(this.#busySeconds, isBusy)
-    for (const node of nodes()) if (node !== calls.self) keep(this.#peer(node).seconds, this.#judgeSecond(node))
+    this.#judgeLinks(nodes().filter((node) => node !== calls.self))
     if (this.#seconds++ % ANNOUNCE_SECONDS === 0) {
       const delayed = nodes().filter((node) => this.#isLossy(this.#peer(node), 0))
       for (const [node, peer] of this.#peers) if (!delayed.includes(node)) peer.busySeconds = undefined
@@ -132,16 +139,36 @@ export class LinkMonitor {
     }).filter((link) => link.breaks + link.delayedSeconds + link.fullSeconds > 0 || link.isPeerOverloaded)
   }
 
-  #judgeSecond(node: NodeId): number | boolean {
+  #judgeLinks(nodes: readonly NodeId[]): void {
     const { links } = this.#deps
-    const sample = links.takeSample(node)
-    if (sample === undefined || links.isRelayed(node)) return false
+    const remote = this.#nodesOnOtherHosts()
+    const witnesses: PeerSecond[] = []
+    for (const node of nodes) {
+      const peer = this.#peer(node)
+      const sample = links.takeSample(node)
+      const isDirect = sample !== undefined && !links.isRelayed(node)
+      keep(peer.seconds, isDirect && this.#judgeSecond(node, sample))
+      peer.isIdleKnown ||= isDirect && !this.isQueued && Number.isFinite(sample.leastMs)
+      if (isDirect && peer.isIdleKnown && remote.has(node)) witnesses.push({ idleMs: peer.idleMs, ...sample })
+    }
+    this.isQueued = isLinkQueued(witnesses)
+  }
+
+  #judgeSecond(node: NodeId, sample: LinkSample): number | boolean {
     const peer = this.#peer(node)
-    const isQuiet = sample.bytes < FULL_BYTES
+    const isQuiet = sample.bytes < DATA_BYTES_MIN
     // The link's own estimate follows a change of route, but also a queue that never drains.
-    peer.idleMs = Math.min(isQuiet ? Number.POSITIVE_INFINITY : peer.idleMs, links.roundTripMs(node))
+    const isRenewed = isQuiet && this.#deps.resources.utilization.link < RENEWING_UTILIZATION_MAX
+    peer.idleMs = Math.min(isRenewed ? Number.POSITIVE_INFINITY : peer.idleMs, this.#deps.links.roundTripMs(node))
     if (!isQuiet && sample.leastMs - peer.idleMs >= QUEUED_MS) return sample.bytes
     return sample.mostMs - peer.idleMs >= DELAYED_MS
+  }
+
+  #nodesOnOtherHosts(): Set<NodeId> {
+    const { calls, members } = this.#deps
+    const nodes = members.registered().map((node) => ({ ...node, locality: parseLocality(node.locality) ?? [] }))
+    const self = nodes.find(({ nodeId }) => nodeId === calls.self)
+    return new Set(nodes.filter((node) => self !== undefined && !isSameHost(self, node)).map(({ nodeId }) => nodeId))
   }
 
   #isLossy(peer: Peer, busySecondsThere = peer.busySeconds ?? SAMPLES): boolean {

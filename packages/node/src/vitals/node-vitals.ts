@@ -156,10 +156,10 @@ export class NodeVitals {
   }
 
   #load(): OwnLoad {
-    const { clock, loop } = this.#deps
+    const { clock, resources } = this.#deps
     const hasPaused = this.#pause !== undefined && clock.now() - this.#pause.atMs < AFTER_PAUSE_MS
     return {
-      isBusy: this.#lateness.latestMs >= BUSY_LATE_MS || loop.utilization >= BUSY_UTILIZATION,
+      isBusy: this.#lateness.latestMs >= BUSY_LATE_MS || resources.utilization.cpu >= BUSY_UTILIZATION,
       isOverloaded: hasPaused || this.loopLateMs >= OVERLOADED_MS,
     }
   }

@@ -60,7 +60,7 @@ export class StoredReads {
       if (bytes > VALUES_BYTES_MAX && values.length > 0) break
       values.push(value)
     }
-    reply({ kind: 'values', values })
+    this.#replyWith(values, bytes, reply)
   }
 
   /**
@@ -85,7 +85,7 @@ export class StoredReads {
       if (this.#replica.isClosed) reply(this.#replica.refused('closing'))
       else if (values.some((value) => value?.expiresAt !== undefined)) this.onExpiring(request, reply)
       else if (added instanceof FailedRead) this.#onReadFailed(added.error, reply, values)
-      else reply({ kind: 'values', values })
+      else this.#replyWith(values, added, reply)
     }
     Promise.all(lookUps)
       .then(onRead)
@@ -110,6 +110,11 @@ export class StoredReads {
       if (added instanceof FailedRead) return this.#onReadFailed(added.error, reply, values)
       bytes = added
     }
+    this.#replyWith(values, bytes, reply)
+  }
+
+  #replyWith(values: Values, bytes: number, reply: ReplyTo): void {
+    this.#replica.counts.readBytes += bytes
     reply({ kind: 'values', values })
   }
 
@@ -145,9 +150,11 @@ export class StoredReads {
       (page) => {
         if (!isIntact) return reply(this.#replica.refused(this.#replica.isClosed ? 'closing' : 'not-ready'))
         // Old versions may have been collected while the scan waited for its turn.
-        reply(
-          isBelowSafePoint(request, shared.state) ? this.#replica.refused('snapshot-expired') : replyOf(request, page),
-        )
+        if (isBelowSafePoint(request, shared.state)) return reply(this.#replica.refused('snapshot-expired'))
+        const answer = replyOf(request, page)
+        // Backups and scrubs pass, so no range should split or move for them.
+        if (!request.isBackground) this.#replica.counts.readBytes += bytesOf(answer.entries)
+        reply(answer)
       },
       (error) => this.#onReadFailed(error, reply),
     )
@@ -181,6 +188,12 @@ function replyOf({ isCount, isAhead, bytesMax }: ScanRequest, { entries, more }:
   if (isAhead && first !== undefined && (more || first.value.length > bytesMax))
     return { kind: 'scanned', entries: [{ ...first, value: new Uint8Array(0) }], more: true }
   return { kind: 'scanned', entries, more }
+}
+
+function bytesOf(entries: ScannedReply['entries']): number {
+  let bytes = 0
+  for (const { key, value } of entries) bytes += key.length + value.length
+  return bytes
 }
 
 class FailedRead {

@@ -74,8 +74,12 @@ export class SnapshotReceiver {
       if (message.kind === 'snapshot-chunk') this.#answer(from, message.streamId, 'failed')
       return
     }
-    if (message.kind === 'snapshot-cancelled') this.#giveUp(stream)
-    else this.#onChunk(stream, message.chunk)
+    if (message.kind === 'snapshot-cancelled') {
+      this.#giveUp(stream)
+      return
+    }
+    this.#shared.counts.snapshotBytesReceived += message.chunk.length
+    this.#onChunk(stream, message.chunk)
   }
 
   onLinkDown(node: NodeId): void {

@@ -84,6 +84,15 @@ export interface StateStoreOptions {
   readonly hashSeed?: number
 }
 
+export interface SpanSize {
+  /** Before compression, with the recent writes that are in no table yet. */
+  readonly bytes: number
+  /** The data in tables, before compression. */
+  readonly tableBytes: number
+  /** The space that the data in tables takes. */
+  readonly diskBytes: number
+}
+
 type Found = VersionedValue | undefined
 
 export const STATE_MEMORY_BYTES = 128 << 20
@@ -490,12 +499,12 @@ export class StateStore {
     return this.#deps.engine.uncompressedBytes(dataSpan(span))
   }
 
-  /** Uncompressed. `bytes` adds the recent writes to `tableBytes`. A running flush may count twice. */
-  async sizeOf(span: Span): Promise<{ readonly bytes: number; readonly tableBytes: number }> {
+  /** A running flush may count twice. */
+  async sizeOf(span: Span): Promise<SpanSize> {
     const { engine, memtables } = this.#deps
     const recentBytes = memtables.bytesIn(span) + (await engine.bufferedBytes(dataSpan(span)))
-    const tableBytes = await this.uncompressedBytes(span)
-    return { bytes: tableBytes + recentBytes, tableBytes }
+    const [tableBytes, diskBytes] = await Promise.all([this.uncompressedBytes(span), this.approximateBytes(span)])
+    return { bytes: tableBytes + recentBytes, tableBytes, diskBytes }
   }
 
   /** Estimates the tables of each column, and the engine's own log. Reads no rows. 0 once closed. */

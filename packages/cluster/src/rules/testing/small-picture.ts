@@ -9,13 +9,14 @@ import {
 } from '../cluster-picture.js'
 import { parseLocality } from '../locality.js'
 import type { Operator } from '../operator.js'
+import { IDLE, NO_RATES, type Utilization } from '../resources.js'
 
 /** Shorthand for tests. Nodes count from 1. A range is a list of nodes, leader first. */
 export interface SmallPicture {
   /** One locality per node. */
   readonly nodes: readonly string[]
-  /** One per node. The default is 0. */
-  readonly utilizations?: readonly number[]
+  /** One per node. A number stands for the CPU. The default is 0. */
+  readonly utilizations?: readonly (number | Partial<Utilization>)[]
   /** By node: the first node of its machine. */
   readonly machines?: Readonly<Record<number, NodeId>>
   readonly cores?: number
@@ -58,7 +59,7 @@ export function smallPicture({
   }
 }
 
-function nodePicture(nodeId: NodeId, locality: string, state: string | undefined, utilization = 0): NodePicture {
+function nodePicture(nodeId: NodeId, locality: string, state: string | undefined, utilization: number | Partial<Utilization> = 0): NodePicture {
   const isDown = state === 'down' || state === 'dead'
   return {
     nodeId,
@@ -67,7 +68,8 @@ function nodePicture(nodeId: NodeId, locality: string, state: string | undefined
     contact: { kind: isDown ? 'down' : 'up', sinceMs: state === 'down' ? NOW_MS - 1000 : 0 },
     isUnhealthy: false,
     peerAddress: `node-${nodeId}:7100`,
-    utilization,
+    utilization: { ...IDLE, ...(typeof utilization === 'number' ? { cpu: utilization } : utilization) },
+    limits: [],
   }
 }
 
@@ -83,8 +85,7 @@ function rangePicture({ on, rangeId: given, start, types, ...rest }: SmallRange,
     descriptor: { rangeId, start: start ?? `default\x00${String.fromCharCode(97 + at)}`, end: null, epoch, replicas },
     leader: on[0]!,
     bytes: 32 << 20,
-    readsPerSec: 0,
-    writesPerSec: 0,
+    ...NO_RATES,
     loadMaxPerSec: 0,
     lastChangedMs: 0,
     ...rest,

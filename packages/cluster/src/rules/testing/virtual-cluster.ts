@@ -1,31 +1,54 @@
 import type { NodeId, RangeId } from '@cordillera/base'
-import type { Descriptor, ReplicaPlace } from '@cordillera/ranges'
+import { type Descriptor, type ReplicaPlace, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import {
   type ClusterPicture,
   defaultPlacementSettings,
   type Membership,
+  type NodePicture,
   type PlacementSettings,
   type RangePicture,
 } from '../cluster-picture.js'
+import { type Contact, nextContact } from '../contact.js'
 import { decide } from '../decide.js'
 import { afterMove } from '../forecast.js'
 import { parseLocality } from '../locality.js'
+import { machineOf } from '../machines.js'
 import type { Decision, Operator } from '../operator.js'
+import { FULL_UTILIZATION, followerUsage, IDLE, leaderUsage, oracleUsage, addUsage, BYTES_PER_REQUEST, NO_USAGE, RESOURCES, type Rates, type Resource, type Utilization } from '../resources.js'
+import { SteadyLoads } from '../steady-loads.js'
 
 export interface VirtualNode {
   readonly nodeId: NodeId
   readonly locality: string
   machine?: NodeId
   membership: Membership
-  isUp: boolean
-  sinceMs: number
-  utilization?: number
+  contact: Contact
+  readonly isUp: boolean
+  /** Unlimited if absent. Nodes may share one, and siblings share that of their first node. */
+  disk?: VirtualDisk
+  /** Replaces the cluster's capacity. */
+  capacity?: Capacity
+  /** Set by {@link VirtualCluster.saturate}. */
+  utilization: Utilization
+  readonly fullAtMs: Partial<Record<Resource, number>>
 }
+
+export interface VirtualDisk {
+  capacityBytes: number
+  /** The files of other programs. */
+  foreignBytes: number
+}
+
+/** Per second: small reads for the CPU, and bytes for the disk and for each direction of the link. */
+export type Capacity = Readonly<Partial<Record<Resource, number>>>
 
 export interface VirtualRange {
   descriptor: Descriptor
   leader: NodeId
   bytes: number
+  /** Its bytes divided by the space that they take. */
+  compression: number
+  /** Requests per second. */
   load: number
   loadMaxPerSec: number
   lastChangedMs: number
@@ -39,9 +62,15 @@ export interface Running {
 const STEP_MS = 1000
 const LATENCY_MS = 200
 const SAMPLING_MS = 7_000
+/** A store frees the space of a departed replica after the first, and the driver expects it within the second. */
+const RELEASE_MS = { real: 60_000, expected: 120_000 }
+const LIMIT_MS = 600_000
 const LOAD_SPLIT = { kind: 'key', key: 'half', third: 'third' } as const
 
-/** A model in virtual time. Operators take time, and fail if their nodes go down meanwhile. */
+/**
+ * A model in virtual time. Operators take time, and fail if their nodes go down meanwhile. Nodes can
+ * have disks that fill, and limits on their CPU time, link and disk bandwidth.
+ */
 export class VirtualCluster {
   readonly nodes: VirtualNode[] = []
   ranges: VirtualRange[] = []
@@ -52,10 +81,20 @@ export class VirtualCluster {
   observed: (load: number, rangeId: RangeId) => number = (load) => load
   /** The share of all requests that are writes. */
   writeShare = 0
+  /** The size of each request's value. */
+  valueBytes = 0
+  /** Of each node. See {@link saturate}. */
+  capacity: Capacity = {}
+  /** Returns the share of a store's room that its flushes and compactions take right now. */
+  diskNoise = (): number => 0
+  /** Where a split by load cuts, given the share of the load that it aims at. */
+  splitShare = (wanted: number): number => wanted
   nowMs = 1_000_000
   running: Running[] = []
   readonly done = new Map<Operator['kind'], number>()
   #lastId = 1_000_000
+  readonly #steady = new SteadyLoads()
+  #departed: { readonly nodeId: NodeId; readonly bytes: number; readonly atMs: number }[] = []
 
   constructor(localities: readonly string[], settings: Partial<PlacementSettings> = {}) {
     for (const locality of localities) this.addNode(locality, 0)
@@ -63,14 +102,14 @@ export class VirtualCluster {
   }
 
   /** Appends a range, led by the first node. */
-  addRange(nodes: readonly NodeId[], { bytes = 32 << 20, load = 0 } = {}): VirtualRange {
+  addRange(nodes: readonly NodeId[], { bytes = 32 << 20, load = 0, compression = 1 } = {}): VirtualRange {
     const rangeId = this.ranges.length + 2
     const replicas = nodes.map((nodeId): ReplicaPlace => ({ nodeId, replicaId: this.#newId(), type: 'voter' }))
     const start = keyOf(rangeId)
     const descriptor = { rangeId, start, end: null, epoch: { version: 1, confVersion: 1 }, replicas }
     const last = this.ranges.at(-1)
     if (last !== undefined) last.descriptor = { ...last.descriptor, end: start }
-    const range = { descriptor, leader: nodes[0]!, bytes, load, loadMaxPerSec: load, lastChangedMs: 0 }
+    const range = { descriptor, leader: nodes[0]!, bytes, compression, load, loadMaxPerSec: load, lastChangedMs: 0 }
     this.ranges.push(range)
     return range
   }
@@ -80,13 +119,24 @@ export class VirtualCluster {
   }
 
   addNode(locality: string, sinceMs = this.nowMs): VirtualNode {
-    const node: VirtualNode = { nodeId: this.nodes.length + 1, locality, membership: 'member', isUp: true, sinceMs }
+    const node: VirtualNode = {
+      nodeId: this.nodes.length + 1,
+      locality,
+      membership: 'member',
+      contact: { kind: 'up', sinceMs },
+      get isUp() {
+        return this.contact.kind === 'up'
+      },
+      utilization: IDLE,
+      fullAtMs: {},
+    }
     this.nodes.push(node)
     return node
   }
 
   setUp(nodeIds: readonly NodeId[], isUp: boolean): void {
-    for (const nodeId of nodeIds) Object.assign(this.node(nodeId), { isUp, sinceMs: this.nowMs })
+    for (const node of nodeIds.map((nodeId) => this.node(nodeId)))
+      node.contact = nextContact(node.contact, isUp ? 'up' : 'down', this.nowMs)
     this.#elect()
   }
 
@@ -94,16 +144,7 @@ export class VirtualCluster {
     return {
       nowMs: this.nowMs,
       settings: this.settings,
-      nodes: this.nodes.map(({ nodeId, machine, locality, membership, isUp, sinceMs, utilization = 0 }) => ({
-        nodeId,
-        machine,
-        locality: parseLocality(locality)!,
-        membership,
-        contact: { kind: isUp ? 'up' : 'down', sinceMs },
-        isUnhealthy: false,
-        peerAddress: `node-${nodeId}:7100`,
-        utilization,
-      })),
+      nodes: this.nodes.map((node) => this.#pictureOfNode(node)),
       ranges: this.ranges.map((range) => this.#pictureOf(range)),
       underWay: this.running.map(({ operator }) => operator),
     }
@@ -114,7 +155,8 @@ export class VirtualCluster {
     this.nowMs += STEP_MS
     this.#finish()
     this.#elect()
-    const decisions = decideFor(this.picture())
+    const picture = this.picture()
+    const decisions = decideFor({ ...picture, ranges: this.#steady.smooth(picture.ranges, this.nowMs) })
     for (const { operator } of decisions)
       this.running.push({ operator, doneAtMs: this.nowMs + this.durationMs(operator) })
     return decisions
@@ -138,7 +180,7 @@ export class VirtualCluster {
   }
 
   replicasOf(nodeId: NodeId): number {
-    return this.ranges.filter(({ descriptor }) => descriptor.replicas.some((place) => place.nodeId === nodeId)).length
+    return this.ranges.filter((range) => isOn(range, nodeId)).length
   }
 
   leadersOf(nodeId: NodeId): number {
@@ -151,13 +193,90 @@ export class VirtualCluster {
     return load
   }
 
-  #pictureOf(range: VirtualRange): RangePicture {
-    const load = this.observed(range.load, range.descriptor.rangeId)
-    const { descriptor, leader, bytes, loadMaxPerSec, lastChangedMs } = range
+  /** The space that the node's replicas take. */
+  bytesOn(nodeId: NodeId): number {
+    let bytes = 0
+    for (const range of this.ranges) if (isOn(range, nodeId)) bytes += range.bytes / range.compression
+    return bytes
+  }
+
+  /** The used share of the node's disk, which it must have. */
+  fillOf(nodeId: NodeId): number {
+    const disk = this.#diskOf(this.node(nodeId))!
+    let bytes = disk.foreignBytes
+    for (const other of this.nodes) {
+      if (this.#diskOf(other) === disk) bytes += this.bytesOn(other.nodeId) + this.#departedBytes(other.nodeId, RELEASE_MS.real)
+    }
+    return bytes / disk.capacityBytes
+  }
+
+  /** Clients in a closed loop raise their rate until a resource of some node is full. Returns that rate. */
+  saturate(): number {
+    const shares = this.#sharesOfCapacity()
+    const most = Math.max(...shares.flatMap((share) => Object.values(share)))
+    for (const [i, node] of this.nodes.entries()) {
+      const { cpu, link, disk } = shares[i]!
+      // Nodes measure a link or a disk by its queue, so they see nothing until it is nearly full.
+      const byQueue = (share: number): number => (share / most > 0.95 ? 1 : 0)
+      node.utilization = { cpu: cpu / most, link: byQueue(link), disk: byQueue(disk) }
+      for (const resource of RESOURCES) if (node.utilization[resource] >= FULL_UTILIZATION) node.fullAtMs[resource] = this.nowMs
+    }
+    for (const range of this.ranges) range.load /= most
+    return this.ranges.reduce((sum, { load }) => sum + load, 0)
+  }
+
+  #sharesOfCapacity(): Utilization[] {
+    const usages = this.nodes.map(() => NO_USAGE)
+    const allRates = this.ranges.map(({ load }) => this.#ratesOf(load))
+    for (const [i, { descriptor, leader }] of this.ranges.entries()) {
+      const { rangeId, replicas } = descriptor
+      const oracle = rangeId === SYSTEM_RANGE_ID ? oracleUsage(allRates, replicas.length) : NO_USAGE
+      const asLeader = addUsage(leaderUsage(allRates[i]!, replicas.length - 1), oracle)
+      for (const { nodeId } of replicas)
+        usages[nodeId - 1] = addUsage(usages[nodeId - 1]!, nodeId === leader ? asLeader : followerUsage(allRates[i]!))
+    }
+    return usages.map(({ cpu, written, sent }, i) => {
+      const capacity = { ...UNLIMITED, ...this.capacity, ...this.nodes[i]!.capacity }
+      const link = (Math.max(written, sent) * BYTES_PER_REQUEST) / capacity.link
+      return { cpu: cpu / capacity.cpu, link, disk: (written * BYTES_PER_REQUEST) / capacity.disk }
+    })
+  }
+
+  #ratesOf(load: number): Rates {
     const writesPerSec = load * this.writeShare
     const readsPerSec = load - writesPerSec
+    const { valueBytes } = this
+    return { readsPerSec, writesPerSec, readBytesPerSec: readsPerSec * valueBytes, writeBytesPerSec: writesPerSec * valueBytes }
+  }
+
+  #diskOf(node: VirtualNode): VirtualDisk | undefined {
+    return this.node(machineOf(node)).disk
+  }
+
+  #departedBytes(nodeId: NodeId, withinMs: number): number {
+    const recent = this.#departed.filter((one) => one.nodeId === nodeId && this.nowMs - one.atMs < withinMs)
+    return recent.reduce((sum, { bytes }) => sum + bytes, 0)
+  }
+
+  #pictureOfNode(node: VirtualNode): NodePicture {
+    const { nodeId, machine, membership, contact, utilization, fullAtMs } = node
+    const limits = RESOURCES.filter((resource) => this.nowMs - (fullAtMs[resource] ?? Number.NEGATIVE_INFINITY) < LIMIT_MS)
+    const place = { nodeId, machine, peerAddress: `node-${nodeId}:7100`, locality: parseLocality(node.locality)! }
+    const picture = { ...place, membership, contact, utilization, limits, isUnhealthy: false }
+    const disk = this.#diskOf(node)
+    if (disk === undefined) return picture
+    const { capacityBytes, foreignBytes } = disk
+    const noiseBytes = this.diskNoise() * (capacityBytes - foreignBytes)
+    const freeBytes = Math.max(0, capacityBytes * (1 - this.fillOf(nodeId)) - noiseBytes)
+    const releasedBytes = this.#departedBytes(nodeId, RELEASE_MS.expected)
+    return { ...picture, disk: { capacityBytes, freeBytes }, releasedBytes, isUnhealthy: freeBytes === 0 }
+  }
+
+  #pictureOf(range: VirtualRange): RangePicture {
+    const { descriptor, leader, bytes, compression, loadMaxPerSec, lastChangedMs } = range
+    const rates = this.#ratesOf(this.observed(range.load, descriptor.rangeId))
     const loadSplit = this.nowMs - lastChangedMs < SAMPLING_MS ? undefined : LOAD_SPLIT
-    const picture = { descriptor, leader, bytes, readsPerSec, writesPerSec, loadMaxPerSec, lastChangedMs }
+    const picture = { descriptor, leader, bytes, diskBytes: bytes / compression, loadMaxPerSec, lastChangedMs, ...rates }
     return loadSplit === undefined ? picture : { loadSplit, ...picture }
   }
 
@@ -202,6 +321,10 @@ export class VirtualCluster {
         this.#merge(range)
         break
       default:
+        if (operator.kind === 'replace-replica' || operator.kind === 'remove-replica') {
+          this.#departed = this.#departed.filter(({ atMs }) => this.nowMs - atMs < RELEASE_MS.expected)
+          this.#departed.push({ nodeId: operator.from, bytes: range.bytes / range.compression, atMs: this.nowMs })
+        }
         Object.assign(range, afterMove(range, operator, this.#newId()))
     }
   }
@@ -215,7 +338,7 @@ export class VirtualCluster {
       load: range.load * share,
       lastChangedMs: this.nowMs,
     })
-    const leftShare = key === LOAD_SPLIT.third ? 1 / 3 : 1 / 2
+    const leftShare = this.splitShare(key === LOAD_SPLIT.third ? 1 / 3 : 1 / 2)
     const right = { ...range, ...part(1 - leftShare), descriptor: { ...range.descriptor, rangeId, start } }
     Object.assign(range, part(leftShare))
     range.descriptor = { ...range.descriptor, end: start }
@@ -236,6 +359,12 @@ export class VirtualCluster {
   #newId(): number {
     return ++this.#lastId
   }
+}
+
+const UNLIMITED = { cpu: Number.POSITIVE_INFINITY, link: Number.POSITIVE_INFINITY, disk: Number.POSITIVE_INFINITY }
+
+function isOn({ descriptor }: VirtualRange, nodeId: NodeId): boolean {
+  return descriptor.replicas.some((place) => place.nodeId === nodeId)
 }
 
 function keyOf(n: number): string {

@@ -1,0 +1,29 @@
+/** Whether the driver hears a node, and since when. */
+export interface Contact {
+  readonly kind: 'up' | 'down'
+  readonly sinceMs: number
+  /** Set from the first time that the node goes down. */
+  readonly hasFailed?: boolean
+  /** It must stay up this long before it may lead again, if that exceeds `leaderGraceMs`. */
+  readonly probationMs?: number
+}
+
+/** A node that stays up this long after an outage is trusted again. */
+const PROBATION_MS_MAX = 120_000
+
+/**
+ * A node that fails again soon after an outage must stay up twice as long as it did, before it leads.
+ * Otherwise each of its returns would end in elections. One restart costs no probation.
+ */
+export function nextContact(known: Contact, kind: Contact['kind'], nowMs: number): Contact {
+  if (known.kind === kind) return known
+  if (kind === 'up') return { ...known, kind, sinceMs: nowMs }
+  const upMs = nowMs - known.sinceMs
+  const isRelapse = known.hasFailed === true && upMs < PROBATION_MS_MAX
+  return { kind, sinceMs: nowMs, hasFailed: true, probationMs: isRelapse ? Math.min(2 * upMs, PROBATION_MS_MAX) : 0 }
+}
+
+/** True if the node has been up long enough to be given leaderships. */
+export function isTrusted({ kind, sinceMs, probationMs = 0 }: Contact, nowMs: number, graceMs: number): boolean {
+  return kind === 'up' && nowMs - sinceMs >= Math.max(graceMs, probationMs)
+}

@@ -1,0 +1,184 @@
+import { getOrAdd, type NodeId } from '@cordillera/base'
+import { type Band, bandAround, costOf, countBand, isOutside } from './bands.js'
+import type { ClusterPicture } from './cluster-picture.js'
+import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
+
+/** A disk takes an equal share only up to this fill. The rest is for its log and compactions. */
+const FILL_MAX = 0.75
+/** Smaller differences in data do not matter, as a share of `rangeSplitBytes`. */
+const DATA_SLACK = 1 / 2
+/** A smaller range is not worth a move for its data, as a share of `rangeSplitBytes`. */
+const DATA_MOVE_MIN = 1 / 64
+
+/** What one node should hold. */
+interface Share {
+  readonly replicas: Band
+  /** In bytes on disk. */
+  readonly data: Band
+  /** True if the disk has no room for an equal share. */
+  readonly isLimited: boolean
+  /** The node is given no more data than this, whatever the reason for a move. */
+  readonly bytesMax: number
+}
+
+/** The bytes that a node's replicas could take. Other programs' files make a disk smaller. */
+interface Room {
+  readonly nowBytes: number
+  /** Includes the space of departed replicas, which takes a minute or two to come back. */
+  readonly soonBytes: number
+}
+
+/**
+ * Divides the replicas and their data among the nodes that accept them. All get the same share,
+ * but none more than three quarters of its room. If the data does not fit then, all disks fill
+ * alike. So a large disk attracts nothing, and an empty one always has a share. See decision 0014.
+ */
+export class Shares {
+  readonly #byNode = new Map<ProjectedNode, Share>()
+  readonly #moveBytesMin: number
+  readonly #tolerance: number
+
+  /** Call before the projection includes any operator. Moves change neither totals nor rooms. */
+  constructor({ picture, nodes, receivers }: Pick<Projection, 'picture' | 'nodes' | 'receivers'>) {
+    const { balanceTolerance, rangeSplitBytes } = picture.settings
+    this.#moveBytesMin = DATA_MOVE_MIN * rangeSplitBytes
+    this.#tolerance = balanceTolerance
+    const rooms = roomsOf(picture, nodes)
+    // A node that is briefly down keeps its replicas.
+    const holders = nodes.filter(({ isUp, isLeaving, isDead }) => isUp || isLeaving || isDead)
+    const totalBytes = sum(holders.map(({ diskBytes }) => diskBytes))
+    const totalRoomBytes = sum([...rooms.values()].map(({ soonBytes }) => soonBytes))
+    const fill = Math.max(FILL_MAX, totalBytes / Math.max(1, totalRoomBytes))
+    const capOf = (node: ProjectedNode): number => fill * rooms.get(node)!.soonBytes
+    const addShare = (node: ProjectedNode, bytes: number, replicas: number, isLimited: boolean): void => {
+      const { nowBytes, soonBytes } = rooms.get(node)!
+      const slackBytes = Math.max(balanceTolerance * bytes, DATA_SLACK * rangeSplitBytes)
+      // The band must end well before the disk does.
+      const widthBytes = Math.max(0, Math.min(slackBytes, (soonBytes - bytes) / 2))
+      // Departed replicas count twice once their space is free, and a tight disk would fetch them back.
+      const isSettling = soonBytes > nowBytes && fill * nowBytes < bytes + widthBytes
+      this.#byNode.set(node, {
+        replicas: countBand(replicas, balanceTolerance),
+        data: bandAround(bytes, widthBytes, slackBytes / balanceTolerance),
+        isLimited,
+        bytesMax: isSettling ? Number.NEGATIVE_INFINITY : fill * nowBytes,
+      })
+    }
+
+    // An unhealthy or draining node gets nothing, and keeps as much as its disk has room for.
+    let restBytes = totalBytes
+    let restReplicas = sum(holders.map(({ replicas }) => replicas))
+    for (const node of rooms.keys()) {
+      if (node.receives) continue
+      const isLimited = capOf(node) < node.diskBytes
+      const kept = isLimited ? capOf(node) / node.diskBytes : 1
+      addShare(node, kept * node.diskBytes, kept * node.replicas, isLimited)
+      restBytes -= kept * node.diskBytes
+      restReplicas -= kept * node.replicas
+    }
+
+    const evenBytes = findEvenShare(restBytes, receivers.map(capOf))
+    const bytesOf = (node: ProjectedNode): number => Math.min(evenBytes, capOf(node))
+    const placedBytes = sum(receivers.map(bytesOf))
+    for (const node of receivers) {
+      const part = placedBytes < 1 ? 1 / receivers.length : bytesOf(node) / placedBytes
+      addShare(node, bytesOf(node), part * restReplicas, bytesOf(node) < evenBytes)
+    }
+  }
+
+  /** The node must be up, and must not be leaving. */
+  of(node: ProjectedNode): Share {
+    return this.#byNode.get(node)!
+  }
+
+  isOutside(node: ProjectedNode): boolean {
+    if (!node.receives) return false
+    const { replicas, data } = this.of(node)
+    return isOutside(replicas, node.replicas) || isOutside(data, node.diskBytes)
+  }
+
+  /** True if the node has too much data for its disk, and not just more than the others. */
+  isOverfull(node: ProjectedNode): boolean {
+    const share = this.#byNode.get(node)
+    return share !== undefined && share.isLimited && node.diskBytes > share.data.high
+  }
+
+  hasRoomFor(node: ProjectedNode, { diskBytes }: ProjectedRange): boolean {
+    return node.diskBytes + diskBytes <= this.of(node).bytesMax
+  }
+
+  /** How far the node is above its share, or below it if negative. It orders nodes. */
+  excessOf(node: ProjectedNode): number {
+    const { replicas, data } = this.of(node)
+    return (node.replicas - replicas.target) / replicas.unit + (node.diskBytes - data.target) / data.unit
+  }
+
+  /** The cost that a move of a replica saves. A node that is leaving or down has none. */
+  gainOfMove(range: ProjectedRange, from: ProjectedNode, to: ProjectedNode): number {
+    return this.#gainOfCount(from, -1) + this.#gainOfCount(to, 1) + this.gainForData(range, from, to)
+  }
+
+  /**
+   * The least gain that a move for shares alone needs. It is what the move would gain if one share
+   * were off by a quarter of the tolerance, as shares can be when the free space changes.
+   */
+  priceOfMove({ diskBytes }: ProjectedRange, from: ProjectedNode, to: ProjectedNode): number {
+    const stepOf = ({ replicas, data }: Share): number => 1 / replicas.unit + diskBytes / data.unit
+    return (this.#tolerance / 4) * (stepOf(this.of(from)) + stepOf(this.of(to)))
+  }
+
+  /** The part of {@link gainOfMove} that comes from the data. */
+  gainForData({ diskBytes }: ProjectedRange, from: ProjectedNode, to: ProjectedNode): number {
+    const gain = this.#gainOfBytes(from, -diskBytes) + this.#gainOfBytes(to, diskBytes)
+    return diskBytes < this.#moveBytesMin ? Math.min(0, gain) : gain
+  }
+
+  #gainOfCount(node: ProjectedNode, change: number): number {
+    const band = this.#byNode.get(node)?.replicas
+    return band === undefined ? 0 : costOf(band, node.replicas) - costOf(band, node.replicas + change)
+  }
+
+  #gainOfBytes(node: ProjectedNode, change: number): number {
+    const band = this.#byNode.get(node)?.data
+    return band === undefined ? 0 : costOf(band, node.diskBytes) - costOf(band, node.diskBytes + change)
+  }
+}
+
+/** For each node that is up and stays. Siblings divide their disk, and an unmeasured one has no limit. */
+function roomsOf(picture: ClusterPicture, nodes: readonly ProjectedNode[]): Map<ProjectedNode, Room> {
+  const isStaying = ({ isUp, isLeaving }: ProjectedNode): boolean => isUp && !isLeaving
+  const machines = new Map<NodeId, { heldBytes: number; releasedBytes: number; siblings: number }>()
+  for (const node of nodes) {
+    const machine = getOrAdd(machines, node.machine, () => ({ heldBytes: 0, releasedBytes: 0, siblings: 0 }))
+    machine.releasedBytes += picture.nodes[node.at]!.releasedBytes ?? 0
+    machine.heldBytes += node.diskBytes
+    if (isStaying(node)) machine.siblings++
+  }
+  const rooms = new Map<ProjectedNode, Room>()
+  for (const node of nodes.filter(isStaying)) {
+    const { disk = UNLIMITED } = picture.nodes[node.at]!
+    const { heldBytes, releasedBytes, siblings } = machines.get(node.machine)!
+    const roomWith = (moreBytes: number): number =>
+      Math.min(disk.capacityBytes, heldBytes + disk.freeBytes + moreBytes) / siblings
+    rooms.set(node, { nowBytes: roomWith(0), soonBytes: roomWith(releasedBytes) })
+  }
+  return rooms
+}
+
+const UNLIMITED = { capacityBytes: Number.MAX_SAFE_INTEGER, freeBytes: Number.MAX_SAFE_INTEGER }
+
+/** The share at which all data has a place, if each node takes that much or its cap. */
+function findEvenShare(totalBytes: number, caps: readonly number[]): number {
+  let restBytes = totalBytes
+  const ascending = caps.toSorted((a, b) => a - b)
+  for (const [i, cap] of ascending.entries()) {
+    const evenBytes = restBytes / (ascending.length - i)
+    if (evenBytes <= cap) return evenBytes
+    restBytes -= cap
+  }
+  return ascending.at(-1) ?? 0
+}
+
+function sum(values: readonly number[]): number {
+  return values.reduce((total, value) => total + value, 0)
+}
