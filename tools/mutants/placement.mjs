@@ -62,4 +62,28 @@ export const placementMutants = [
     put: "if (record.state !== 'done' || this.#isClosed",
     test: 'packages/cluster/src/operators',
   },
+  {
+    name: 'data-is-not-balanced',
+    row: '58: a new node gets nothing',
+    file: 'packages/cluster/src/rules/shares.ts',
+    find: ' + this.gainForData(range, from, to)',
+    put: '',
+    test: 'packages/cluster/src/rules/disks',
+  },
+  {
+    name: 'link-is-no-limit',
+    row: '58: a new node gets nothing',
+    file: 'packages/cluster/src/rules/projection.ts',
+    find: "return limits.length > 0 ? limits : ['cpu']",
+    put: "return ['cpu']",
+    test: 'packages/cluster/src/rules/bottlenecks',
+  },
+  {
+    name: 'noise-moves-leaders',
+    row: '32: a balanced cluster keeps moving replicas or leaders',
+    file: 'packages/cluster/src/rules/steady-loads.ts',
+    find: 'const JUMP_FACTOR = 2',
+    put: 'const JUMP_FACTOR = 1',
+    test: 'packages/cluster/src/rules/bottlenecks',
+  },
 ]

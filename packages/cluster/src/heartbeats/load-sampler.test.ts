@@ -111,3 +111,17 @@ it('never picks a bound that is too long for a split command', () => {
 it('reports no hot key outside the range, which would make the heartbeat invalid', () => {
   expect(sampled(512, () => read('other\x00k')).verdict(span)).toBeUndefined()
 })
+
+it('a range with few requests gets a split key from fewer samples, after the usual time', () => {
+  const random = new SeededRandom(3)
+  const sampler = new LoadSampler(random)
+  const kindsBySecond = Array.from({ length: 8 }, () => {
+    sampler.onSecond(20)
+    for (let i = 0; i < 20; i++) {
+      const keys = [String(100 + random.below(900))]
+      sampler.onRequest({ kind: 'read', rangeId: 2, epochVersion: 1, at: 0, byFollower: false, keys })
+    }
+    return sampler.verdict({ start: '', end: null })?.kind
+  })
+  expect(kindsBySecond.indexOf('key')).toBe(6)
+})

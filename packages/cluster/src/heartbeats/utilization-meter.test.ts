@@ -1,0 +1,65 @@
+import { ManualClock, sleep } from '@cordillera/base'
+import { expect, it } from 'vitest'
+import { UtilizationMeter } from './utilization-meter.js'
+
+interface Second {
+  readonly cpu?: number
+  readonly isLinkQueued?: boolean
+  /** The log syncs all the time, and each sync takes this long. */
+  readonly syncMs?: number
+  readonly writtenBytes?: number
+  readonly readBytes?: number
+  readonly copiedBytes?: number
+}
+
+/** The node's quickest sync has taken 1 ms. */
+function startMeter() {
+  const clock = new ManualClock()
+  const totals = { busyMs: 0, copiedBytes: 0 }
+  const meter = new UtilizationMeter({ clock, busyMs: () => totals.busyMs })
+  meter.onSync(1, 0)
+  const pass = async (seconds: number, second: Second): Promise<void> => {
+    const { cpu = 0.1, isLinkQueued = false, syncMs = 1, writtenBytes = 0, readBytes = 0, copiedBytes = 0 } = second
+    for (let i = 0; i < seconds; i++) {
+      await clock.run(sleep(clock, 1_000))
+      for (let ms = 0; ms < 1_000; ms += syncMs) meter.onSync(syncMs, (writtenBytes * syncMs) / 1_000)
+      totals.busyMs += 1_000 * cpu
+      totals.copiedBytes += copiedBytes
+      meter.onSecond({ isLinkQueued, readBytesPerSec: readBytes, copiedBytes: totals.copiedBytes })
+    }
+  }
+  return { meter, pass }
+}
+
+it.each<[string, Second, string[]]>([
+  ['a queue on a link of 8 Mbit/s', { isLinkQueued: true, readBytes: 1e6 }, ['link']],
+  ['a queue on a link of 10 Gbit/s', { isLinkQueued: true, writtenBytes: 6e8 }, ['link']],
+  ['slow syncs', { syncMs: 50, writtenBytes: 1e8 }, ['disk']],
+  ['a log that syncs all the time, but quickly', { syncMs: 4, writtenBytes: 1e7 }, []],
+  ['a busy event loop, which delays pings and syncs', { cpu: 1, isLinkQueued: true, syncMs: 50, writtenBytes: 1e7 }, ['cpu']],
+  ['delays without traffic', { isLinkQueued: true, syncMs: 50, writtenBytes: 1e3 }, []],
+  ['queues of Raft snapshots', { isLinkQueued: true, syncMs: 50, writtenBytes: 1e5, copiedBytes: 1e6 }, []],
+])('judges %s', async (_, second, limits) => {
+  const { meter, pass } = startMeter()
+  await pass(10, second)
+  expect(meter.limits).toEqual(limits)
+})
+
+it('a few busy seconds make no limit', async () => {
+  const { meter, pass } = startMeter()
+  await pass(4, { cpu: 1 })
+  await pass(4, { isLinkQueued: true, readBytes: 1e6 })
+  expect(meter.limits).toEqual([])
+})
+
+it('a limit lasts ten minutes after its relief, and longer while queues come and go', async () => {
+  const { meter, pass } = startMeter()
+  const queued = { isLinkQueued: true, readBytes: 1e6, syncMs: 5 }
+  await pass(10, queued)
+  await pass(500, { syncMs: 5 })
+  await pass(3, queued)
+  await pass(590, { syncMs: 5 })
+  expect(meter.limits).toEqual(['link'])
+  await pass(20, { syncMs: 5 })
+  expect(meter.limits).toEqual([])
+})

@@ -1,0 +1,26 @@
+import { expect, it } from 'vitest'
+import { SteadyLoads } from './steady-loads.js'
+import { NOW_MS, smallPicture } from './testing/small-picture.js'
+
+/** Reports two ranges of 1,000 reads a second for two minutes, and then the given rates once. */
+function afterCalm(...rates: number[]): number[] {
+  const steady = new SteadyLoads()
+  const report = (second: number, reported: number[]) => {
+    const { ranges } = smallPicture({ nodes: [''], ranges: reported.map((readsPerSec) => ({ on: [1], readsPerSec })) })
+    return steady.smooth(ranges, NOW_MS + 1_000 * second).map(({ readsPerSec }) => Math.round(readsPerSec))
+  }
+  for (let second = 0; second < 120; second++) report(second, [1_000, 1_000])
+  return report(120, rates)
+}
+
+it('damps noise', () => {
+  expect(afterCalm(1_300, 700)).toEqual([1_005, 995])
+})
+
+it('follows at once when all ranges speed up', () => {
+  expect(afterCalm(1_500, 1_500)).toEqual([1_500, 1_500])
+})
+
+it('follows at once when a share falls to less than half', () => {
+  expect(afterCalm(200, 1_800)[0]).toBe(200)
+})
