@@ -212,7 +212,20 @@ export class CordilleraNode {
       await createFoundingReplicas({ state, log, founding }, identity)
       const peerFile = new PeerFile(ports.identityDisk, logger)
       const remembered = await peerFile.read()
-      const parts = { config, ports, identity, protocol, state, log, links, fsyncs, resources, peerFile, remembered, damage }
+      const parts = {
+        config,
+        ports,
+        identity,
+        protocol,
+        state,
+        log,
+        links,
+        fsyncs,
+        resources,
+        peerFile,
+        remembered,
+        damage,
+      }
       const node = new CordilleraNode(parts, Health)
       replicas = node.#replicas
       node.#attach(founding, config)

@@ -1,5 +1,12 @@
 import type { OwnProtocol } from '@cordillera/base'
-import type { ClusterContext, ConfigRows, Heartbeats, RebalancesDeps, Upgrades, UtilizationMeter } from '@cordillera/cluster'
+import type {
+  ClusterContext,
+  ConfigRows,
+  Heartbeats,
+  RebalancesDeps,
+  Upgrades,
+  UtilizationMeter,
+} from '@cordillera/cluster'
 import type { Transport } from '@cordillera/rpc'
 import type { RaftLog } from '@cordillera/storage'
 import type { Oracle, TimestampClient } from '@cordillera/timestamps'

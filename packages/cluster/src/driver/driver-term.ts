@@ -161,9 +161,7 @@ export class DriverTerm {
     // A full link or disk is relieved by splitting ranges on all nodes, so all of them sample.
     if (heartbeat.limits.some((limit) => limit !== 'cpu')) this.#bytesLimitAtMs = nowMs
     const isBusy = heartbeat.utilization.cpu >= SAMPLING_UTILIZATION || nowMs - this.#bytesLimitAtMs < SILENT_MS
-    const wantsSplitKeys =
-      this.#settings?.rangeSplitEagerly === true ||
-      (isBusy && this.#canShareLoad())
+    const wantsSplitKeys = this.#settings?.rangeSplitEagerly === true || (isBusy && this.#canShareLoad())
     return {
       resync,
       wantsSplitKeys,
@@ -193,7 +191,8 @@ export class DriverTerm {
     if (decisions.length > 0 || picture.underWay.length > 0) return
     // Keep pauses short while a node may soon leave its grace period or be declared dead.
     const isStable = picture.nodes.every(
-      ({ membership, contact }) => isTrusted(contact, nowMs, picture.settings.leaderGraceMs) || membership === 'decommissioned',
+      ({ membership, contact }) =>
+        isTrusted(contact, nowMs, picture.settings.leaderGraceMs) || membership === 'decommissioned',
     )
     this.#pace.pause(nowMs, picture.ranges.length, isStable ? this.fingerprint(nowMs) : undefined)
   }
@@ -432,7 +431,9 @@ export class DriverTerm {
   #contact(nodeId: NodeId, nowMs: number, isFirstPicture: boolean): Contact {
     const kind = this.#isLive(nodeId, nowMs) ? 'up' : 'down'
     const known = this.#contacts.get(nodeId)
-    const contact = known ? nextContact(known, kind, nowMs) : ({ kind, sinceMs: isFirstPicture ? this.#startedAtMs : nowMs } as const)
+    const contact = known
+      ? nextContact(known, kind, nowMs)
+      : ({ kind, sinceMs: isFirstPicture ? this.#startedAtMs : nowMs } as const)
     this.#contacts.set(nodeId, contact)
     return contact
   }

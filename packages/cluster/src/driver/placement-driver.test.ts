@@ -1,4 +1,3 @@
-import { IDLE, NO_RATES } from '../rules/resources.js'
 import { type Key, ManualClock, silentLogger, sleep } from '@cordillera/base'
 import type { RangeOperations } from '@cordillera/range-operations'
 import { type Descriptor, systemKey } from '@cordillera/ranges'
@@ -7,6 +6,7 @@ import { Calls } from '@cordillera/rpc'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { RangeReport } from '../heartbeats/heartbeat-call.js'
 import type { OperatorRecord } from '../operators/operator.js'
+import { IDLE, NO_RATES } from '../rules/resources.js'
 import { BoundaryPins } from '../tables/boundary-pins.js'
 import { PlacementDriver } from './placement-driver.js'
 
@@ -74,7 +74,8 @@ function startDriver(): {
         isFull: sequence === 1,
         ranges: changes,
         loadDrift: 1,
-        utilization: IDLE, limits: [],
+        utilization: IDLE,
+        limits: [],
       })
       driver.onRound()
       await clock.run(sleep(clock, 1_000))
@@ -157,7 +158,8 @@ it('uses new settings once a refresh resolves, even if a later one is still read
     isFull: false,
     ranges: [],
     loadDrift: 1,
-    utilization: IDLE, limits: [],
+    utilization: IDLE,
+    limits: [],
   })
   expect(settings?.rangeSplitLoadPerSec).toBe(7)
 })

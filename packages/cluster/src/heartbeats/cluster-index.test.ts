@@ -1,6 +1,6 @@
-import { IDLE, NO_RATES } from '../rules/resources.js'
 import type { Descriptor } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
+import { IDLE, NO_RATES } from '../rules/resources.js'
 import { ClusterIndex } from './cluster-index.js'
 import type { Heartbeat, RangeReport } from './heartbeat-call.js'
 

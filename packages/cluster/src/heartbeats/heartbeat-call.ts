@@ -3,7 +3,7 @@ import { type Descriptor, encodeDescriptor, spanContains } from '@cordillera/ran
 import { defineCall, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { DiskPicture, LoadSplit } from '../rules/cluster-picture.js'
-import { RESOURCES, type Rates, type Resource, type Utilization } from '../rules/resources.js'
+import { type Rates, RESOURCES, type Resource, type Utilization } from '../rules/resources.js'
 
 /** A leader's report on one range. `RangePicture` explains the shared fields. */
 export interface RangeReport extends Rates {

@@ -4,7 +4,13 @@ import { InheritedLoads } from './inherited-loads.js'
 const whole = { start: 'a', end: null }
 const left = { start: 'a', end: 'm' }
 const right = { start: 'm', end: null }
-const load = (perSec: number) => ({ isLoadKnown: true, readsPerSec: perSec, writesPerSec: 2 * perSec, readBytesPerSec: 4 * perSec, writeBytesPerSec: 8 * perSec })
+const load = (perSec: number) => ({
+  isLoadKnown: true,
+  readsPerSec: perSec,
+  writesPerSec: 2 * perSec,
+  readBytesPerSec: 4 * perSec,
+  writeBytesPerSec: 8 * perSec,
+})
 
 it.each([
   [left, right],

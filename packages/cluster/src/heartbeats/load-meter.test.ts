@@ -114,7 +114,10 @@ it('averages over the whole interval for ranges that only sweeps visit', () => {
 })
 
 it('drops a removed replica from the total at the next sweep', () => {
-  const replica = { descriptor: { rangeId: 2, epoch: { version: 1 } }, counts: { reads: 0, writes: 0, readBytes: 0, writeBytes: 0 } } as Replica
+  const replica = {
+    descriptor: { rangeId: 2, epoch: { version: 1 } },
+    counts: { reads: 0, writes: 0, readBytes: 0, writeBytes: 0 },
+  } as Replica
   const meter = new LoadMeter(new SeededRandom(1))
   meter.sample([replica], true)
   replica.counts.reads += 100
@@ -126,7 +129,11 @@ it('drops a removed replica from the total at the next sweep', () => {
 
 it('forgets the steady load of a range that has split', () => {
   const epoch = { version: 1 }
-  const replica = { descriptor: { rangeId: 2, epoch }, isUsable: true, counts: { reads: 0, writes: 0, readBytes: 0, writeBytes: 0 } } as Replica
+  const replica = {
+    descriptor: { rangeId: 2, epoch },
+    isUsable: true,
+    counts: { reads: 0, writes: 0, readBytes: 0, writeBytes: 0 },
+  } as Replica
   const meter = new LoadMeter(new SeededRandom(1))
   const second = (reads: number): number | undefined => {
     replica.counts.reads += reads

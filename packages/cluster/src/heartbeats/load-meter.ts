@@ -118,7 +118,11 @@ export class LoadMeter {
       range.sampledAt = now
       if (latest !== NO_RATES) range.counts = { ...counts }
       range.load = blend(previous, latest, 1 - 0.5 ** seconds)
-      if (range.load !== previous) total = addRates(total, combineRates(range.load, previous, (now, before) => now - before))
+      if (range.load !== previous)
+        total = addRates(
+          total,
+          combineRates(range.load, previous, (now, before) => now - before),
+        )
 
       if (range.version !== epoch.version) range.ledSeconds = undefined
       range.version = epoch.version

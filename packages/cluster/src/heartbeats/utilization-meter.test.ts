@@ -36,7 +36,11 @@ it.each<[string, Second, string[]]>([
   ['a queue on a link of 10 Gbit/s', { isLinkQueued: true, writtenBytes: 6e8 }, ['link']],
   ['slow syncs', { syncMs: 50, writtenBytes: 1e8 }, ['disk']],
   ['a log that syncs all the time, but quickly', { syncMs: 4, writtenBytes: 1e7 }, []],
-  ['a busy event loop, which delays pings and syncs', { cpu: 1, isLinkQueued: true, syncMs: 50, writtenBytes: 1e7 }, ['cpu']],
+  [
+    'a busy event loop, which delays pings and syncs',
+    { cpu: 1, isLinkQueued: true, syncMs: 50, writtenBytes: 1e7 },
+    ['cpu'],
+  ],
   ['delays without traffic', { isLinkQueued: true, syncMs: 50, writtenBytes: 1e3 }, []],
   ['queues of Raft snapshots', { isLinkQueued: true, syncMs: 50, writtenBytes: 1e5, copiedBytes: 1e6 }, []],
 ])('judges %s', async (_, second, limits) => {

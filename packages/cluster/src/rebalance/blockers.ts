@@ -66,6 +66,11 @@ function newNode(nodes: readonly NodePicture[], locality: Locality | undefined):
   const { disk, locality: tiers } = staying[sizes.indexOf(Math.min(...sizes))]!
   const peerAddress = `new-${nodeId}`
   locality ??= tiers.map((tier) => (tier.key === 'host' ? { ...tier, value: peerAddress } : tier))
-  const idle = { isUnhealthy: false, utilization: IDLE, limits: [], disk: disk && { ...disk, freeBytes: disk.capacityBytes } }
+  const idle = {
+    isUnhealthy: false,
+    utilization: IDLE,
+    limits: [],
+    disk: disk && { ...disk, freeBytes: disk.capacityBytes },
+  }
   return { nodeId, peerAddress, locality, membership: 'member', contact: { kind: 'up', sinceMs: 0 }, ...idle }
 }

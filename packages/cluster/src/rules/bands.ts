@@ -1,4 +1,3 @@
-import type { ProjectedRange } from './projection.js'
 import { addUsage, loadOf, NO_USAGE, type Usage } from './resources.js'
 
 /**
@@ -58,19 +57,27 @@ export function costOfUsage(band: Band, usage: Usage): number {
   return load <= band.innerHigh ? costOf(band, load) : above(usage.cpu) + above(usage.written) + above(usage.sent)
 }
 
-/** Its target is the load per node, leaving out hot ranges and their leaders. */
-export interface LoadBand extends Band {
-  /** Ranges that exceed an even share on their own. */
-  readonly hotRanges: ReadonlySet<ProjectedRange>
+/** The part of a `ProjectedRange` that makes its load. */
+interface RangeLoad {
+  readonly asLeader: Usage
+  readonly asFollower: Usage
+  readonly load: number
+  readonly members: { readonly length: number }
 }
 
-export function loadBand(
-  ranges: readonly ProjectedRange[],
+/** Its target is the load per node, leaving out hot ranges and their leaders. */
+export interface LoadBand<Range> extends Band {
+  /** Ranges that exceed an even share on their own. */
+  readonly hotRanges: ReadonlySet<Range>
+}
+
+export function loadBand<Range extends RangeLoad>(
+  ranges: readonly Range[],
   nodes: number,
   tolerance: number,
   loadMinPerSec: number,
-): LoadBand {
-  const hotRanges = new Set<ProjectedRange>()
+): LoadBand<Range> {
+  const hotRanges = new Set<Range>()
   let rest = NO_USAGE
   for (const { asLeader, asFollower, members } of ranges)
     rest = addUsage(addUsage(rest, asLeader), asFollower, members.length - 1)
@@ -91,7 +98,7 @@ export function loadBand(
 }
 
 /** A node's load, counting its largest range as at most one even share. */
-export function movableLoad({ target }: LoadBand, load: number, largest: number): number {
+export function movableLoad({ target }: Band, load: number, largest: number): number {
   return load - Math.max(0, largest - target)
 }
 

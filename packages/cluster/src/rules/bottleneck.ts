@@ -19,7 +19,10 @@ export function bottlenecksOf(nodes: readonly NodePicture[]): Bottleneck[] {
 }
 
 /** The fullest of the bottlenecks, if there is one. */
-export function findBottleneck(nodes: readonly NodePicture[], among: readonly Resource[] = RESOURCES): Bottleneck | undefined {
+export function findBottleneck(
+  nodes: readonly NodePicture[],
+  among: readonly Resource[] = RESOURCES,
+): Bottleneck | undefined {
   const bottlenecks = bottlenecksOf(nodes).filter(({ resource }) => among.includes(resource))
   return bottlenecks.sort((a, b) => b.utilization - a.utilization)[0]
 }

@@ -75,7 +75,9 @@ test('full disks make no splits while every node holds every range', () => {
 
 test('a split for a full link names that link', () => {
   const cluster = founded({ link: bytesPerSecOf(8) }, 1, 16 << 10)
-  expect(run(cluster, 1)[0]!.detail).toMatch(/^serves 3\d requests\/s with \d+ kB\/s, and the network link of node 2 is full/)
+  expect(run(cluster, 1)[0]!.detail).toMatch(
+    /^serves 3\d requests\/s with \d+ kB\/s, and the network link of node 2 is full/,
+  )
 })
 
 test.each([
@@ -86,7 +88,11 @@ test.each([
   const random = new SeededRandom(1)
   const cluster = new VirtualCluster(Array(nodes).fill(''))
   cluster.writeShare = 0.2
-  for (let i = 0; i < ranges; i++) cluster.addRange([0, 1, 2].map((at) => 1 + ((i + at) % nodes)), { load: 500 + random.below(1_000) })
+  for (let i = 0; i < ranges; i++)
+    cluster.addRange(
+      [0, 1, 2].map((at) => 1 + ((i + at) % nodes)),
+      { load: 500 + random.below(1_000) },
+    )
   cluster.settle()
   cluster.observed = (load) => load * (0.7 + random.below(601) / 1_000)
   const decisions = Array.from({ length: 1_800 }, () => cluster.step()).flat()

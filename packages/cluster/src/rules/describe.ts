@@ -20,7 +20,8 @@ export function describeAction(cluster: Projection, { code, operator }: Action):
     case 'split':
       if (code !== 'size' && rangeSplitEagerly)
         return `serves ${rate(range.requests)}, more than one node's share, and rangeSplitEagerly is on`
-      if (code !== 'size') return `${describeWork(range)}, and ${describeBottleneck(cluster, range)}; ${describeOutlook(cluster, range)}`
+      if (code !== 'size')
+        return `${describeWork(range)}, and ${describeBottleneck(cluster, range)}; ${describeOutlook(cluster, range)}`
       return `holds ${mebibytes(range.picture.bytes)}, more than the limit of ${mebibytes(rangeSplitBytes)}`
     case 'merge':
       return `range ${operator.rangeId} and range ${operator.rightId} are small and cold`
@@ -50,14 +51,21 @@ function describeWork({ requests, activity }: ProjectedRange): string {
 
 /** Names the resource that a split of the range would have to relieve. */
 function describeBottleneck(cluster: Projection, range: ProjectedRange): string {
-  const bottleneck = isLimitedByBytes(cluster, range) ? findBottleneck(cluster.picture.nodes, ['link', 'disk']) : undefined
+  const bottleneck = isLimitedByBytes(cluster, range)
+    ? findBottleneck(cluster.picture.nodes, ['link', 'disk'])
+    : undefined
   const { nodeId, utilization } = range.leader!
   if (bottleneck === undefined) return `the CPU of node ${nodeId} is ${percent(utilization.cpu)} busy`
   const state = bottleneck.utilization >= FULL_UTILIZATION ? 'is full' : 'was full in the last minutes'
   return `the ${RESOURCE_NAMES[bottleneck.resource]} of node ${bottleneck.nodeId} ${state}`
 }
 
-function whyMoved({ picture, meanLoad, limits }: Projection, code: ActionCode, from: ProjectedNode, to: ProjectedNode): string {
+function whyMoved(
+  { picture, meanLoad, limits }: Projection,
+  code: ActionCode,
+  from: ProjectedNode,
+  to: ProjectedNode,
+): string {
   const reasons: Partial<Record<ActionCode, string>> = {
     'dead-node': `node ${from.nodeId} has been unreachable for more than ${picture.settings.deadAfterMs / 1000} s`,
     decommission: `node ${from.nodeId} is being decommissioned`,

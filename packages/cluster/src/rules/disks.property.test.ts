@@ -9,7 +9,10 @@ const numRuns = Number(process.env.CORDILLERA_RUNS ?? 15)
 const RANGE_BYTES = 32 << 20
 
 /** Sizes are in ranges of `RANGE_BYTES`. */
-const diskOf = (size: number, foreign = 0) => ({ capacityBytes: size * RANGE_BYTES, foreignBytes: foreign * RANGE_BYTES })
+const diskOf = (size: number, foreign = 0) => ({
+  capacityBytes: size * RANGE_BYTES,
+  foreignBytes: foreign * RANGE_BYTES,
+})
 
 type Draw = (index: number) => Parameters<VirtualCluster['addRange']>[1]
 
@@ -17,7 +20,11 @@ type Draw = (index: number) => Parameters<VirtualCluster['addRange']>[1]
 function withDisks(sizes: readonly number[], ranges: number, draw: Draw = () => ({}), racks = 1): VirtualCluster {
   const cluster = new VirtualCluster(sizes.map((_, i) => `rack=${i % racks}`))
   for (const [i, size] of sizes.entries()) cluster.nodes[i]!.disk = diskOf(size)
-  for (let i = 0; i < ranges; i++) cluster.addRange([0, 1, 2].map((at) => 1 + ((i + at) % sizes.length)), draw(i))
+  for (let i = 0; i < ranges; i++)
+    cluster.addRange(
+      [0, 1, 2].map((at) => 1 + ((i + at) % sizes.length)),
+      draw(i),
+    )
   return cluster
 }
 
@@ -36,8 +43,10 @@ function settle(cluster: VirtualCluster): Decision[] {
 }
 
 const copies = (decisions: Decision[]) => decisions.filter(({ operator }) => operator.kind === 'replace-replica')
-const movesTo = (nodeId: number, moves: Decision[]) => moves.filter(({ operator }) => 'to' in operator && operator.to === nodeId)
-const movesFrom = (nodeId: number, moves: Decision[]) => moves.filter(({ operator }) => 'from' in operator && operator.from === nodeId)
+const movesTo = (nodeId: number, moves: Decision[]) =>
+  moves.filter(({ operator }) => 'to' in operator && operator.to === nodeId)
+const movesFrom = (nodeId: number, moves: Decision[]) =>
+  moves.filter(({ operator }) => 'from' in operator && operator.from === nodeId)
 
 test.each([1, 3])('a small disk sheds just enough, and gets nothing back (compression %d)', (compression) => {
   const cluster = withDisks([63 / compression, 500, 500, 500], 80, () => ({ compression }))
@@ -75,13 +84,16 @@ test('a large disk attracts no more than an equal share', () => {
   expect(cluster.replicasOf(4)).toBeLessThanOrEqual(60)
 })
 
-test.each([0.5, 0.71, 0.75, 0.79, 0.85, 0.95, 0.99])('a node that joins disks with a fill of %d gets its share', (fill) => {
-  const cluster = withDisks(Array(3).fill(120 / fill), 120)
-  cluster.addNode('rack=0').disk = diskOf(120 / fill)
-  const moves = settle(cluster)
-  expect(movesTo(4, moves)).toHaveLength(moves.length)
-  expect(cluster.bytesOn(4) / (90 * RANGE_BYTES)).toBeGreaterThanOrEqual(0.89)
-})
+test.each([0.5, 0.71, 0.75, 0.79, 0.85, 0.95, 0.99])(
+  'a node that joins disks with a fill of %d gets its share',
+  (fill) => {
+    const cluster = withDisks(Array(3).fill(120 / fill), 120)
+    cluster.addNode('rack=0').disk = diskOf(120 / fill)
+    const moves = settle(cluster)
+    expect(movesTo(4, moves)).toHaveLength(moves.length)
+    expect(cluster.bytesOn(4) / (90 * RANGE_BYTES)).toBeGreaterThanOrEqual(0.89)
+  },
+)
 
 test('data is even, although most ranges are empty', () => {
   // Halves of a split stay on their nodes, so the large ranges start together.
@@ -169,7 +181,10 @@ const shape = fc.record({
 })
 
 /** Ranges are empty, tiny or large, and compress differently. */
-function drawCluster({ sizes, ranges, racks, seed }: typeof shape extends fc.Arbitrary<infer T> ? T : never, loadMax: number) {
+function drawCluster(
+  { sizes, ranges, racks, seed }: typeof shape extends fc.Arbitrary<infer T> ? T : never,
+  loadMax: number,
+) {
   const random = new SeededRandom(seed)
   const draw = () => ({
     bytes: random.below(64) << [0, 10, 20, 20][random.below(4)]!,
@@ -222,12 +237,16 @@ test('at rest, no single move would relieve a disk that is too full', () => {
     fc.property(shape, (drawn) => {
       const { cluster } = drawCluster({ ...drawn, racks: 1 }, 0)
       settle(cluster)
-      const freeOf = (nodeId: number) => Math.max(0, 1 - cluster.fillOf(nodeId)) * cluster.node(nodeId).disk!.capacityBytes
-      const fillWith = (nodeId: number, bytes: number) => (cluster.bytesOn(nodeId) + bytes) / (cluster.bytesOn(nodeId) + freeOf(nodeId))
+      const freeOf = (nodeId: number) =>
+        Math.max(0, 1 - cluster.fillOf(nodeId)) * cluster.node(nodeId).disk!.capacityBytes
+      const fillWith = (nodeId: number, bytes: number) =>
+        (cluster.bytesOn(nodeId) + bytes) / (cluster.bytesOn(nodeId) + freeOf(nodeId))
       for (const { descriptor, bytes, compression } of cluster.ranges) {
         const [diskBytes, holders] = [bytes / compression, descriptor.replicas.map(({ nodeId }) => nodeId)]
         if (diskBytes < 1 << 20 || holders.every((nodeId) => fillWith(nodeId, 0) < 0.9)) continue
-        const roomy = cluster.nodes.filter(({ nodeId }) => !holders.includes(nodeId) && fillWith(nodeId, diskBytes) < 0.6)
+        const roomy = cluster.nodes.filter(
+          ({ nodeId }) => !holders.includes(nodeId) && fillWith(nodeId, diskBytes) < 0.6,
+        )
         expect(roomy).toEqual([])
       }
     }),

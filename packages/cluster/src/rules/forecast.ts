@@ -1,5 +1,11 @@
 import type { ReplicaId } from '@cordillera/base'
-import { type ClusterPicture, copiedBytes, diskBytesOf, type NodePicture, type RangePicture } from './cluster-picture.js'
+import {
+  type ClusterPicture,
+  copiedBytes,
+  diskBytesOf,
+  type NodePicture,
+  type RangePicture,
+} from './cluster-picture.js'
 import { Copies } from './copy-speed.js'
 import { DecisionRound } from './decide.js'
 import { machineOf } from './machines.js'
@@ -22,7 +28,9 @@ export class Forecast {
 
   constructor(picture: ClusterPicture) {
     const contact = { kind: 'up', sinceMs: 0 } as const
-    const nodes = picture.nodes.map((node) => (node.contact.kind === 'up' || isSilent(picture, node) ? { ...node, contact } : node))
+    const nodes = picture.nodes.map((node) =>
+      node.contact.kind === 'up' || isSilent(picture, node) ? { ...node, contact } : node,
+    )
     const ranges = picture.ranges.map((range) => (range.behind?.length ? { ...range, behind: [] } : range))
     const settings = { ...picture.settings, ...UNHINDERED, splitsMax: 0, mergesMax: 0 }
     this.picture = { ...picture, settings, nodes, ranges }

@@ -27,7 +27,7 @@ import { addUsage, loadOf, type Usage } from './resources.js'
 export class LeaderBalance {
   readonly #cluster: Projection
   readonly #counts: Band
-  readonly #loads: LoadBand
+  readonly #loads: LoadBand<ProjectedRange>
   /** A receiver must end this far below the giver's old load, so noise cannot undo the move. */
   readonly #marginPerSec: number
   /** The ranges that are hot, or that noise may show as hot in the next round. */
@@ -263,7 +263,8 @@ export class LeaderBalance {
       if (range.load < this.#marginPerSec / 2 || !canSend(this.#cluster, range)) continue
       if (!range.voters.every(({ isUp, at }) => isUp && at >= 0)) continue
       for (const to of targets) {
-        if (range.members.includes(to) || !canReceive(this.#cluster, to, range) || !shares.hasRoomFor(to, range)) continue
+        if (range.members.includes(to) || !canReceive(this.#cluster, to, range) || !shares.hasRoomFor(to, range))
+          continue
         const gain = this.#gainOf(range, node, to)
         if (gain?.code !== 'load' || !this.isWorthSnapshot(range.load, gain.difference)) continue
         const follower = this.#followerToReplace(range, to)

@@ -60,7 +60,9 @@ it('says what a split would gain and cost', () => {
   const detailWith = (nodes: string[]) =>
     explainRange(pictureOf({ nodes, ranges }), 2).find(({ kind }) => kind === 'split')!.detail
   expect(detailWith(['', '', ''])).toMatch(/^a split would not pay: .* 20 % more requests, .* cost 30 %; .* add nodes$/)
-  expect(detailWith(['', '', '', '', '', ''])).toMatch(/^serves 9000 requests\/s, and the CPU of node 1 is 95 % busy; .* 140 % more requests/)
+  expect(detailWith(['', '', '', '', '', ''])).toMatch(
+    /^serves 9000 requests\/s, and the CPU of node 1 is 95 % busy; .* 140 % more requests/,
+  )
 })
 
 it('cuts off a third if the range has three shares of the load, and a half if it has two', () => {

@@ -110,7 +110,8 @@ function whyNoRoom(cluster: Projection, leader: ProjectedNode): RefusalCode | un
   if (!isShortOfCpu(leader)) return 'leader-not-busy'
   const siblingsHelp = hasFreeCore(cluster, leader)
   const hasRoom = (node: ProjectedNode): boolean =>
-    node.utilization.cpu <= leader.utilization.cpu - ROOM_MIN && (isElsewhere(node) || (siblingsHelp && isSibling(node)))
+    node.utilization.cpu <= leader.utilization.cpu - ROOM_MIN &&
+    (isElsewhere(node) || (siblingsHelp && isSibling(node)))
   return cluster.leading.some(hasRoom) ? undefined : 'no-room'
 }
 

@@ -7,7 +7,23 @@ import { effectiveReplicas, systemReplicas } from './initial-placement.js'
 import { pairDiversity } from './locality.js'
 import { countMachines, isSameHost, machineOf, type OnMachine } from './machines.js'
 import type { Operator } from './operator.js'
-import { activityOf, addUsage, followerUsage, IDLE, leaderUsage, loadOf, NO_USAGE, oracleUsage, RESOURCES, type Resource, type Usage, type Utilization, type Weights, weigh, weightsOf } from './resources.js'
+import {
+  activityOf,
+  addUsage,
+  followerUsage,
+  IDLE,
+  leaderUsage,
+  loadOf,
+  NO_USAGE,
+  oracleUsage,
+  RESOURCES,
+  type Resource,
+  type Usage,
+  type Utilization,
+  type Weights,
+  weigh,
+  weightsOf,
+} from './resources.js'
 import { Shares } from './shares.js'
 
 export interface ProjectedNode {
@@ -118,11 +134,12 @@ export class Projection {
     this.limits = limitsOf(picture.nodes)
     const weights = this.#weigh()
     this.ranges = picture.ranges.map((range, at) => this.#place(range, at, weights))
-    this.shares = new Shares(this)
+    this.shares = new Shares(picture, nodes)
     for (const operator of picture.underWay) this.apply(operator, 'under-way')
     this.lastUpMs = Math.max(0, ...picture.nodes.map(({ contact }) => (contact.kind === 'up' ? contact.sinceMs : 0)))
     this.requests = this.ranges.reduce((sum, { requests }) => sum + requests, 0)
-    this.meanLoad = loadOf(nodes.reduce((sum, { usage }) => addUsage(sum, usage), NO_USAGE)) / Math.max(1, this.leading.length)
+    this.meanLoad =
+      loadOf(nodes.reduce((sum, { usage }) => addUsage(sum, usage), NO_USAGE)) / Math.max(1, this.leading.length)
   }
 
   replicasOf(range: ProjectedRange): number {
@@ -188,7 +205,8 @@ export class Projection {
     const { ranges, settings } = this.picture
     const followers = this.replicas - 1
     let total = NO_USAGE
-    for (const range of ranges) total = addUsage(addUsage(total, leaderUsage(range, followers)), followerUsage(range), followers)
+    for (const range of ranges)
+      total = addUsage(addUsage(total, leaderUsage(range, followers)), followerUsage(range), followers)
     const mean = addUsage(NO_USAGE, total, 1 / Math.max(1, this.leading.length))
     return weightsOf(this.limits, mean, Math.max(1, settings.balanceLoadMinPerSec))
   }

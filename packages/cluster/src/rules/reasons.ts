@@ -33,8 +33,7 @@ export const REASONS = {
   'one-machine':
     'all nodes share one machine, so a split for load would not help; if they do not, set --locality host=NAME',
   'no-room': 'no other node could take that work; add a node',
-  'load-is-even':
-    'its ranges cost no more than those of the other nodes; spread the clients over all nodes',
+  'load-is-even': 'its ranges cost no more than those of the other nodes; spread the clients over all nodes',
   'leader-is-gateway':
     'most requests enter the cluster at the leader, and a split would not divide that work; spread the clients over all nodes',
   'within-share': "the range serves no more than one node's share of the requests",

@@ -44,8 +44,10 @@ export class ReplicaBalance {
   /** A node inside its bands starts no move, so noise in the free space cannot undo one. */
   decide(take: (choice: Action) => void): void {
     if (!this.#cluster.receivers.some((node) => this.#shares.isOutside(node))) return
-    for (const node of this.#fullestFirst()) repeat(() => (this.#isAbove(node) ? this.#moveFrom(node) : undefined), take)
-    for (const node of this.#fullestFirst().reverse()) repeat(() => (this.#isBelow(node) ? this.#moveTo(node) : undefined), take)
+    for (const node of this.#fullestFirst())
+      repeat(() => (this.#isAbove(node) ? this.#moveFrom(node) : undefined), take)
+    for (const node of this.#fullestFirst().reverse())
+      repeat(() => (this.#isBelow(node) ? this.#moveTo(node) : undefined), take)
   }
 
   #isAbove(node: ProjectedNode): boolean {

@@ -92,7 +92,11 @@ const CPU_MICROS = {
 function usageOf(requestMicros: number, writtenBytes: number, sentBytes: number): Usage {
   if (requestMicros + writtenBytes + sentBytes === 0) return NO_USAGE
   const micros = requestMicros + (CPU_MICROS.kibibyte * (writtenBytes + sentBytes)) / 1024
-  return { cpu: micros / CPU_MICROS.read, written: writtenBytes / BYTES_PER_REQUEST, sent: sentBytes / BYTES_PER_REQUEST }
+  return {
+    cpu: micros / CPU_MICROS.read,
+    written: writtenBytes / BYTES_PER_REQUEST,
+    sent: sentBytes / BYTES_PER_REQUEST,
+  }
 }
 
 export function leaderUsage(rates: Rates, followers: number): Usage {

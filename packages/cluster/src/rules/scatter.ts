@@ -52,7 +52,8 @@ function bestMove(cluster: Projection, range: ProjectedRange, replicas: readonly
   ))
     for (const to of cluster.receivers) {
       const [gap, total] = [replicas[from.at]! - replicas[to.at]!, from.replicas - to.replicas]
-      if (gap < 2 || (best && (gap - best.gap || total - best.total) <= 0) || !cluster.shares.hasRoomFor(to, range)) continue
+      if (gap < 2 || (best && (gap - best.gap || total - best.total) <= 0) || !cluster.shares.hasRoomFor(to, range))
+        continue
       if (mayHold(range, to, from) && cluster.diversityGain(range, from, to) >= 0) best = { from, to, gap, total }
     }
   return best

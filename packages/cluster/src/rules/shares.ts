@@ -1,7 +1,6 @@
 import { getOrAdd, type NodeId } from '@cordillera/base'
 import { type Band, bandAround, costOf, countBand, isOutside } from './bands.js'
 import type { ClusterPicture } from './cluster-picture.js'
-import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
 
 /** A disk takes an equal share only up to this fill. The rest is for its log and compactions. */
 const FILL_MAX = 0.75
@@ -9,6 +8,23 @@ const FILL_MAX = 0.75
 const DATA_SLACK = 1 / 2
 /** A smaller range is not worth a move for its data, as a share of `rangeSplitBytes`. */
 const DATA_MOVE_MIN = 1 / 64
+
+/** The part of a `ProjectedNode` that shares depend on. Its figures change with the projection. */
+interface Holder {
+  readonly at: number
+  readonly machine: NodeId
+  readonly isUp: boolean
+  readonly isDead: boolean
+  readonly isLeaving: boolean
+  readonly receives: boolean
+  readonly replicas: number
+  readonly diskBytes: number
+}
+
+/** A range, of which one replica takes this space. */
+interface Sized {
+  readonly diskBytes: number
+}
 
 /** What one node should hold. */
 interface Share {
@@ -34,12 +50,13 @@ interface Room {
  * alike. So a large disk attracts nothing, and an empty one always has a share. See decision 0014.
  */
 export class Shares {
-  readonly #byNode = new Map<ProjectedNode, Share>()
+  readonly #byNode = new Map<Holder, Share>()
   readonly #moveBytesMin: number
   readonly #tolerance: number
 
   /** Call before the projection includes any operator. Moves change neither totals nor rooms. */
-  constructor({ picture, nodes, receivers }: Pick<Projection, 'picture' | 'nodes' | 'receivers'>) {
+  constructor(picture: ClusterPicture, nodes: readonly Holder[]) {
+    const receivers = nodes.filter(({ receives }) => receives)
     const { balanceTolerance, rangeSplitBytes } = picture.settings
     this.#moveBytesMin = DATA_MOVE_MIN * rangeSplitBytes
     this.#tolerance = balanceTolerance
@@ -49,8 +66,8 @@ export class Shares {
     const totalBytes = sum(holders.map(({ diskBytes }) => diskBytes))
     const totalRoomBytes = sum([...rooms.values()].map(({ soonBytes }) => soonBytes))
     const fill = Math.max(FILL_MAX, totalBytes / Math.max(1, totalRoomBytes))
-    const capOf = (node: ProjectedNode): number => fill * rooms.get(node)!.soonBytes
-    const addShare = (node: ProjectedNode, bytes: number, replicas: number, isLimited: boolean): void => {
+    const capOf = (node: Holder): number => fill * rooms.get(node)!.soonBytes
+    const addShare = (node: Holder, bytes: number, replicas: number, isLimited: boolean): void => {
       const { nowBytes, soonBytes } = rooms.get(node)!
       const slackBytes = Math.max(balanceTolerance * bytes, DATA_SLACK * rangeSplitBytes)
       // The band must end well before the disk does.
@@ -78,7 +95,7 @@ export class Shares {
     }
 
     const evenBytes = findEvenShare(restBytes, receivers.map(capOf))
-    const bytesOf = (node: ProjectedNode): number => Math.min(evenBytes, capOf(node))
+    const bytesOf = (node: Holder): number => Math.min(evenBytes, capOf(node))
     const placedBytes = sum(receivers.map(bytesOf))
     for (const node of receivers) {
       const part = placedBytes < 1 ? 1 / receivers.length : bytesOf(node) / placedBytes
@@ -87,34 +104,34 @@ export class Shares {
   }
 
   /** The node must be up, and must not be leaving. */
-  of(node: ProjectedNode): Share {
+  of(node: Holder): Share {
     return this.#byNode.get(node)!
   }
 
-  isOutside(node: ProjectedNode): boolean {
+  isOutside(node: Holder): boolean {
     if (!node.receives) return false
     const { replicas, data } = this.of(node)
     return isOutside(replicas, node.replicas) || isOutside(data, node.diskBytes)
   }
 
   /** True if the node has too much data for its disk, and not just more than the others. */
-  isOverfull(node: ProjectedNode): boolean {
+  isOverfull(node: Holder): boolean {
     const share = this.#byNode.get(node)
-    return share !== undefined && share.isLimited && node.diskBytes > share.data.high
+    return share?.isLimited === true && node.diskBytes > share.data.high
   }
 
-  hasRoomFor(node: ProjectedNode, { diskBytes }: ProjectedRange): boolean {
+  hasRoomFor(node: Holder, { diskBytes }: Sized): boolean {
     return node.diskBytes + diskBytes <= this.of(node).bytesMax
   }
 
   /** How far the node is above its share, or below it if negative. It orders nodes. */
-  excessOf(node: ProjectedNode): number {
+  excessOf(node: Holder): number {
     const { replicas, data } = this.of(node)
     return (node.replicas - replicas.target) / replicas.unit + (node.diskBytes - data.target) / data.unit
   }
 
   /** The cost that a move of a replica saves. A node that is leaving or down has none. */
-  gainOfMove(range: ProjectedRange, from: ProjectedNode, to: ProjectedNode): number {
+  gainOfMove(range: Sized, from: Holder, to: Holder): number {
     return this.#gainOfCount(from, -1) + this.#gainOfCount(to, 1) + this.gainForData(range, from, to)
   }
 
@@ -122,31 +139,31 @@ export class Shares {
    * The least gain that a move for shares alone needs. It is what the move would gain if one share
    * were off by a quarter of the tolerance, as shares can be when the free space changes.
    */
-  priceOfMove({ diskBytes }: ProjectedRange, from: ProjectedNode, to: ProjectedNode): number {
+  priceOfMove({ diskBytes }: Sized, from: Holder, to: Holder): number {
     const stepOf = ({ replicas, data }: Share): number => 1 / replicas.unit + diskBytes / data.unit
     return (this.#tolerance / 4) * (stepOf(this.of(from)) + stepOf(this.of(to)))
   }
 
   /** The part of {@link gainOfMove} that comes from the data. */
-  gainForData({ diskBytes }: ProjectedRange, from: ProjectedNode, to: ProjectedNode): number {
+  gainForData({ diskBytes }: Sized, from: Holder, to: Holder): number {
     const gain = this.#gainOfBytes(from, -diskBytes) + this.#gainOfBytes(to, diskBytes)
     return diskBytes < this.#moveBytesMin ? Math.min(0, gain) : gain
   }
 
-  #gainOfCount(node: ProjectedNode, change: number): number {
+  #gainOfCount(node: Holder, change: number): number {
     const band = this.#byNode.get(node)?.replicas
     return band === undefined ? 0 : costOf(band, node.replicas) - costOf(band, node.replicas + change)
   }
 
-  #gainOfBytes(node: ProjectedNode, change: number): number {
+  #gainOfBytes(node: Holder, change: number): number {
     const band = this.#byNode.get(node)?.data
     return band === undefined ? 0 : costOf(band, node.diskBytes) - costOf(band, node.diskBytes + change)
   }
 }
 
 /** For each node that is up and stays. Siblings divide their disk, and an unmeasured one has no limit. */
-function roomsOf(picture: ClusterPicture, nodes: readonly ProjectedNode[]): Map<ProjectedNode, Room> {
-  const isStaying = ({ isUp, isLeaving }: ProjectedNode): boolean => isUp && !isLeaving
+function roomsOf(picture: ClusterPicture, nodes: readonly Holder[]): Map<Holder, Room> {
+  const isStaying = ({ isUp, isLeaving }: Holder): boolean => isUp && !isLeaving
   const machines = new Map<NodeId, { heldBytes: number; releasedBytes: number; siblings: number }>()
   for (const node of nodes) {
     const machine = getOrAdd(machines, node.machine, () => ({ heldBytes: 0, releasedBytes: 0, siblings: 0 }))
@@ -154,7 +171,7 @@ function roomsOf(picture: ClusterPicture, nodes: readonly ProjectedNode[]): Map<
     machine.heldBytes += node.diskBytes
     if (isStaying(node)) machine.siblings++
   }
-  const rooms = new Map<ProjectedNode, Room>()
+  const rooms = new Map<Holder, Room>()
   for (const node of nodes.filter(isStaying)) {
     const { disk = UNLIMITED } = picture.nodes[node.at]!
     const { heldBytes, releasedBytes, siblings } = machines.get(node.machine)!

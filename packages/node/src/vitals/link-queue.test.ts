@@ -1,7 +1,11 @@
 import { expect, it } from 'vitest'
 import { isLinkQueued, type PeerSecond } from './link-queue.js'
 
-const peer = (bytes: number, queueMs: number, idleMs = 0.2): PeerSecond => ({ bytes, idleMs, leastMs: idleMs + queueMs })
+const peer = (bytes: number, queueMs: number, idleMs = 0.2): PeerSecond => ({
+  bytes,
+  idleMs,
+  leastMs: idleMs + queueMs,
+})
 
 it.each<[string, PeerSecond[], boolean]>([
   ['writes queue for both followers', [peer(5e5, 40), peer(5e5, 60)], true],

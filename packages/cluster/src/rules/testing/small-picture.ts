@@ -59,7 +59,12 @@ export function smallPicture({
   }
 }
 
-function nodePicture(nodeId: NodeId, locality: string, state: string | undefined, utilization: number | Partial<Utilization> = 0): NodePicture {
+function nodePicture(
+  nodeId: NodeId,
+  locality: string,
+  state: string | undefined,
+  utilization: number | Partial<Utilization> = 0,
+): NodePicture {
   const isDown = state === 'down' || state === 'dead'
   return {
     nodeId,

@@ -14,7 +14,20 @@ import { afterMove } from '../forecast.js'
 import { parseLocality } from '../locality.js'
 import { machineOf } from '../machines.js'
 import type { Decision, Operator } from '../operator.js'
-import { FULL_UTILIZATION, followerUsage, IDLE, leaderUsage, oracleUsage, addUsage, BYTES_PER_REQUEST, NO_USAGE, RESOURCES, type Rates, type Resource, type Utilization } from '../resources.js'
+import {
+  addUsage,
+  BYTES_PER_REQUEST,
+  FULL_UTILIZATION,
+  followerUsage,
+  IDLE,
+  leaderUsage,
+  NO_USAGE,
+  oracleUsage,
+  type Rates,
+  RESOURCES,
+  type Resource,
+  type Utilization,
+} from '../resources.js'
 import { SteadyLoads } from '../steady-loads.js'
 
 export interface VirtualNode {
@@ -205,7 +218,8 @@ export class VirtualCluster {
     const disk = this.#diskOf(this.node(nodeId))!
     let bytes = disk.foreignBytes
     for (const other of this.nodes) {
-      if (this.#diskOf(other) === disk) bytes += this.bytesOn(other.nodeId) + this.#departedBytes(other.nodeId, RELEASE_MS.real)
+      if (this.#diskOf(other) === disk)
+        bytes += this.bytesOn(other.nodeId) + this.#departedBytes(other.nodeId, RELEASE_MS.real)
     }
     return bytes / disk.capacityBytes
   }
@@ -219,7 +233,8 @@ export class VirtualCluster {
       // Nodes measure a link or a disk by its queue, so they see nothing until it is nearly full.
       const byQueue = (share: number): number => (share / most > 0.95 ? 1 : 0)
       node.utilization = { cpu: cpu / most, link: byQueue(link), disk: byQueue(disk) }
-      for (const resource of RESOURCES) if (node.utilization[resource] >= FULL_UTILIZATION) node.fullAtMs[resource] = this.nowMs
+      for (const resource of RESOURCES)
+        if (node.utilization[resource] >= FULL_UTILIZATION) node.fullAtMs[resource] = this.nowMs
     }
     for (const range of this.ranges) range.load /= most
     return this.ranges.reduce((sum, { load }) => sum + load, 0)
@@ -246,7 +261,12 @@ export class VirtualCluster {
     const writesPerSec = load * this.writeShare
     const readsPerSec = load - writesPerSec
     const { valueBytes } = this
-    return { readsPerSec, writesPerSec, readBytesPerSec: readsPerSec * valueBytes, writeBytesPerSec: writesPerSec * valueBytes }
+    return {
+      readsPerSec,
+      writesPerSec,
+      readBytesPerSec: readsPerSec * valueBytes,
+      writeBytesPerSec: writesPerSec * valueBytes,
+    }
   }
 
   #diskOf(node: VirtualNode): VirtualDisk | undefined {
@@ -260,7 +280,9 @@ export class VirtualCluster {
 
   #pictureOfNode(node: VirtualNode): NodePicture {
     const { nodeId, machine, membership, contact, utilization, fullAtMs } = node
-    const limits = RESOURCES.filter((resource) => this.nowMs - (fullAtMs[resource] ?? Number.NEGATIVE_INFINITY) < LIMIT_MS)
+    const limits = RESOURCES.filter(
+      (resource) => this.nowMs - (fullAtMs[resource] ?? Number.NEGATIVE_INFINITY) < LIMIT_MS,
+    )
     const place = { nodeId, machine, peerAddress: `node-${nodeId}:7100`, locality: parseLocality(node.locality)! }
     const picture = { ...place, membership, contact, utilization, limits, isUnhealthy: false }
     const disk = this.#diskOf(node)
@@ -276,7 +298,15 @@ export class VirtualCluster {
     const { descriptor, leader, bytes, compression, loadMaxPerSec, lastChangedMs } = range
     const rates = this.#ratesOf(this.observed(range.load, descriptor.rangeId))
     const loadSplit = this.nowMs - lastChangedMs < SAMPLING_MS ? undefined : LOAD_SPLIT
-    const picture = { descriptor, leader, bytes, diskBytes: bytes / compression, loadMaxPerSec, lastChangedMs, ...rates }
+    const picture = {
+      descriptor,
+      leader,
+      bytes,
+      diskBytes: bytes / compression,
+      loadMaxPerSec,
+      lastChangedMs,
+      ...rates,
+    }
     return loadSplit === undefined ? picture : { loadSplit, ...picture }
   }
 
