@@ -83,3 +83,20 @@ test('a scatter avoids a node that is down, and moves no replica of a range that
   expect(fresh.flatMap(nodesOf)).not.toContain(6)
   expect(mostOf(fresh.flatMap(nodesOf))).toBe(120)
 })
+
+test.for([
+  { nodes: 6, ranges: 12 },
+  { nodes: 6, ranges: 18 },
+  { nodes: 9, ranges: 18 },
+  { nodes: 12, ranges: 30 },
+  { nodes: 50, ranges: 200 },
+])('a scatter of $ranges ranges on $nodes nodes leaves the leaders even', ({ nodes, ranges }) => {
+  for (let seed = 1; seed <= 10; seed++) {
+    const random = new SeededRandom(seed)
+    const cluster = new VirtualCluster(Array(nodes).fill(''))
+    for (let i = 0; i < ranges; i++) cluster.addRange([1, 2, 3], { bytes: random.below(64 << 20) })
+    run(cluster, { keys: cluster.ranges.map(({ descriptor }) => descriptor.start) })
+    const leaders = cluster.nodes.map(({ nodeId }) => cluster.leadersOf(nodeId))
+    expect(Math.max(...leaders) - Math.min(...leaders), `seed ${seed}: ${leaders}`).toBeLessThanOrEqual(1)
+  }
+})

@@ -27,21 +27,62 @@ export function decideScatter(picture: ClusterPicture, { keys, span }: Scatter):
   const widest = ranges.reduce((gap, range) => Math.max(gap, bestMove(cluster, range, replicas)?.gap ?? 0), 0)
   const free = ranges.filter(({ state, leader }) => state === 'free' && leader !== undefined)
   const operators: Operator[] = []
+  const take = (range: ProjectedRange, operator: Operator): void => {
+    operators.push(operator)
+    count(range, -1)
+    cluster.apply(operator, 'decided')
+    count(range, 1)
+  }
   for (const range of free) {
     const leader = range.leader!
     const relieves = ({ mayLead, at }: ProjectedNode) => mayLead && leaders[leader.at]! - leaders[at]! >= 2
     const heir = range.voters.find((to) => relieves(to) && canTakeOver(range, to) && canTransfer(cluster, leader, to))
     const move = canSend(cluster, range) && range.voters.every(({ isUp }) => isUp) && bestMove(cluster, range, replicas)
     if (move && move.gap >= widest / 2 && canReceive(cluster, move.to, range))
-      operators.push(replacement(range, move.from, move.to, move.from === leader || relieves(move.to)))
-    else if (heir !== undefined) operators.push(transfer(range, leader, heir))
-    else continue
-    count(range, -1)
-    cluster.apply(operators.at(-1)!, 'decided')
-    count(range, 1)
+      take(range, replacement(range, move.from, move.to, move.from === leader || relieves(move.to)))
+    else if (heir !== undefined) take(range, transfer(range, leader, heir))
+  }
+  // Moves shift leaderships too, so chains wait for the last of them.
+  if (widest === 0 && free.length === ranges.length) {
+    const chosen = new Set(ranges)
+    for (const from of cluster.nodes.toSorted((a, b) => leaders[b.at]! - leaders[a.at]!))
+      for (const { range, to } of findChain(cluster, chosen, from, leaders))
+        take(range, transfer(range, range.leader!, to))
   }
   const isWaiting = widest > 0 || free.length < ranges.length || cluster.leading.length < cluster.receivers.length
   return isWaiting || operators.length > 0 ? operators : 'done'
+}
+
+interface Handover {
+  readonly range: ProjectedRange
+  readonly to: ProjectedNode
+}
+
+/**
+ * The shortest chain of transfers from `start` to a node with two leaderships fewer, or else none.
+ * The two may share no range. Each node between them gains one leadership and gives up another.
+ */
+function findChain(
+  cluster: Projection,
+  ranges: ReadonlySet<ProjectedRange>,
+  start: ProjectedNode,
+  leaders: readonly number[],
+): readonly Handover[] {
+  const isEnd = ({ at }: ProjectedNode): boolean => leaders[start.at]! - leaders[at]! >= 2
+  if (!cluster.leading.some(isEnd)) return []
+  // The loop also visits the entries that it adds, which makes it a breadth-first search.
+  const chains = new Map<ProjectedNode, readonly Handover[]>([[start, []]])
+  for (const [from, chain] of chains) {
+    if (isEnd(from)) return chain
+    for (const range of from.held) {
+      if (range.leader !== from || range.state !== 'free' || !ranges.has(range)) continue
+      for (const to of range.voters) {
+        if (!chains.has(to) && to.mayLead && canTakeOver(range, to) && canTransfer(cluster, from, to))
+          chains.set(to, [...chain, { range, to }])
+      }
+    }
+  }
+  return []
 }
 
 /** Closes the widest gap in `replicas`. It needs a gap of two, so a scatter terminates. */
