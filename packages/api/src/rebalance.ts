@@ -10,7 +10,10 @@ const ShareSchema = Type.Object({
   replicas: Count,
   leaders: Count,
   bytes: Type.Number({ description: 'The estimated size of its replicas.' }),
-  load: Type.Number({ description: 'The CPU time of its leaders and followers, in reads per second.' }),
+  load: Type.Number({
+    description:
+      'What its replicas use of the resource that has lately been full, or else of CPU time. CPU time is in small reads per second, and a link or a disk in 256 bytes per second. If several were full, it only compares nodes.',
+  }),
 })
 
 const RebalanceNodeSchema = Type.Object({
@@ -28,6 +31,17 @@ const BlockerSchema = Type.Object({
   detail: Type.String({ description: 'What is wrong, and what to do.' }),
 })
 export type RebalanceBlocker = Info<typeof BlockerSchema>
+
+const BottleneckSchema = Type.Object({
+  nodeId: Type.Integer(),
+  resource: Type.Enum(['cpu', 'link', 'disk'], { description: '`disk` means its bandwidth, not its space.' }),
+  utilization: Type.Number({ description: 'The share of the last seconds in which work waited for it, from 0 to 1.' }),
+  isFull: Type.Boolean({ description: 'false: it was full in the last minutes, but is not now.' }),
+  otherNodes: Type.Array(Type.Integer(), { description: 'The other nodes on which that resource is or was full.' }),
+  detail: Type.String({ description: 'The same in words.' }),
+  remedy: Type.String({ description: 'For example `relieving`, `add-nodes`, `one-hot-key` or `paused`.' }),
+  advice: Type.String({ description: 'What would help.' }),
+})
 
 const forecast = {
   nodes: Type.Array(RebalanceNodeSchema),
@@ -57,8 +71,9 @@ export const PauseStateSchema = Type.Object({
 /** `GET /v1/admin/rebalance` */
 export type RebalanceStatus = Info<typeof RebalanceStatusSchema>
 export const RebalanceStatusSchema = Type.Object({
-  balanced: Type.Boolean({ description: 'No work is left, and no replica or leader is missing.' }),
+  balanced: Type.Boolean({ description: 'No move or split is due, and no replica or leader is missing.' }),
   ...PauseStateSchema.properties,
+  bottleneck: Nullable(BottleneckSchema, 'The fullest resource of any node. Null if none has lately been full.'),
   ...forecast,
   movesDone: Type.Integer({ description: 'Since the cluster was last balanced, or the placement driver moved.' }),
   bytesDone: Type.Number({ description: 'The estimated size of those moves.' }),

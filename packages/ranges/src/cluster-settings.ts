@@ -45,7 +45,7 @@ export const CLUSTER_SETTINGS = {
     minimum: 0,
     maximum: 10_000_000,
     description:
-      'Split ranges with more reads and writes per second than this, if their leader is busy, another machine or core has room, and the split pays; 0: never.',
+      'Split ranges with more requests per second than this, if that relieves a full CPU, link or disk. 256 bytes also count as one request; 0: never.',
   },
   rangeSplitEagerly: {
     type: 'boolean',
@@ -79,7 +79,7 @@ export const CLUSTER_SETTINGS = {
     default: 0.1,
     minimum: 0,
     maximum: 1,
-    description: 'Imbalance between nodes that triggers a move: 0.05 is 5 %.',
+    description: 'Imbalance in replicas, data, leaders or load that triggers a move: 0.05 is 5 %.',
   },
   rebalancePausedUntilMs: {
     type: 'integer',

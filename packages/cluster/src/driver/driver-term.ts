@@ -20,6 +20,7 @@ import { isNodeTask, type OperatorRecord, type OperatorTask, type Subject, subje
 import type { OperatorPlans } from '../operators/operator-plans.js'
 import { type OperatorActions, Operators } from '../operators/operators.js'
 import { abandonRangeTask, performRangeTask } from '../operators/range-tasks.js'
+import { findBottleneck } from '../rules/bottleneck.js'
 import {
   type ClusterPicture,
   defaultPlacementSettings,
@@ -36,6 +37,7 @@ import { parseLocality } from '../rules/locality.js'
 import { isSameHost } from '../rules/machines.js'
 import type { Decision, Explanation, Operator } from '../rules/operator.js'
 import { type PlacementHealth, placementHealth } from '../rules/placement-health.js'
+import { type BottleneckReport, reportBottleneck } from '../rules/remedy.js'
 import { decideScatter, type Scatter } from '../rules/scatter.js'
 import { SteadyLoads } from '../rules/steady-loads.js'
 import { type Absences, stopObstacle } from '../rules/stop-obstacle.js'
@@ -65,6 +67,7 @@ export type OnDone = (record: OperatorRecord, range: IndexedRange, settings: Clu
 
 const RETRY_MS = 500
 const REFRESH_MS = 5_000
+const BOTTLENECK_KEPT_MS_PER_RANGE = 2
 /** A node counts as down after this long without a heartbeat. */
 const SILENT_MS = 6_000
 const SURVEY_MS = 5_000
@@ -102,6 +105,7 @@ export class DriverTerm {
   #settings: ClusterSettings | undefined
   #refreshedAtMs = Number.NEGATIVE_INFINITY
   #shiftingUntilMs = Number.NEGATIVE_INFINITY
+  #bottleneck: { readonly report: BottleneckReport | null; readonly untilMs: number } = { report: null, untilMs: 0 }
   #bytesLimitAtMs = Number.NEGATIVE_INFINITY
   #scatteringUntilMs = Number.NEGATIVE_INFINITY
   #extraRoundFromMs = Number.NEGATIVE_INFINITY
@@ -256,7 +260,20 @@ export class DriverTerm {
   /** Undefined while the driver is still collecting heartbeats. */
   health(): PlacementHealth | undefined {
     const nodesOnly = this.#tryPicture({ hasRanges: false })
-    return nodesOnly && placementHealth(nodesOnly, this.#index.reported(), () => this.picture())
+    if (nodesOnly === undefined) return undefined
+    const health = placementHealth(nodesOnly, this.#index.reported(), () => this.picture())
+    return { ...health, bottleneck: this.bottleneck(nodesOnly) }
+  }
+
+  /** Every overview and status asks for this, so a large cluster keeps the answer for a while. */
+  bottleneck({ nodes, nowMs }: ClusterPicture): BottleneckReport | null {
+    if (findBottleneck(nodes) === undefined) return null
+    if (nowMs >= this.#bottleneck.untilMs) {
+      const picture = this.picture()
+      const untilMs = nowMs + BOTTLENECK_KEPT_MS_PER_RANGE * picture.ranges.length
+      this.#bottleneck = { report: reportBottleneck(picture), untilMs }
+    }
+    return this.#bottleneck.report
   }
 
   /** A drain or decommission counts as soon as it is accepted, so concurrent commands see it. */

@@ -93,7 +93,7 @@ it('tells the health of complete ranges without a picture of them', async () => 
     Array.from({ length: RANGES }, (_, at) => beat(at)),
   )
   const before = counts.pictures
-  expect(driver.health()).toEqual({ isEnabled: true, isPaused: false, replicas: 1, shortage: null })
+  expect(driver.health()).toEqual({ isEnabled: true, isPaused: false, replicas: 1, shortage: null, bottleneck: null })
   expect(counts.pictures).toBe(before)
 })
 

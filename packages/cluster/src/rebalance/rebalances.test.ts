@@ -4,6 +4,7 @@ import { expect, it } from 'vitest'
 import type { OnDone } from '../driver/driver-term.js'
 import type { OperatorRecord } from '../operators/operator.js'
 import type { DiskPicture } from '../rules/cluster-picture.js'
+import { reportBottleneck } from '../rules/remedy.js'
 import { VirtualCluster } from '../rules/testing/virtual-cluster.js'
 import { Rebalances, type RebalancesDeps } from './rebalances.js'
 
@@ -29,6 +30,7 @@ function setUp(localities: number | string[], ranges: number) {
     operators: { isCopying: () => false },
     fingerprint: () => `${driver.changes}`,
     newcomer: () => driver.joining,
+    bottleneck: () => reportBottleneck(cluster.picture()),
     picture(parts = { hasRanges: true }) {
       if (parts.hasRanges) driver.pictures++
       const picture = cluster.picture()
@@ -226,4 +228,58 @@ it('a cluster is not balanced while large ranges split, unless they never do', a
   await rebalances.status()
   clock.advance(30_000)
   expect(codesOf(await rebalances.status())).not.toContain('splitting')
+})
+
+/** Three nodes and one range, whose puts will fill its leader's link. */
+function withBusyRange() {
+  const parts = setUp(3, 1)
+  Object.assign(parts.cluster, { capacity: { link: 1e6 }, writeShare: 1, valueBytes: 16 << 10 })
+  parts.cluster.ranges[0]!.load = 1
+  return parts
+}
+
+it('a cluster is not balanced until the last split for a full link', async () => {
+  const { cluster, clock, driver, rebalances } = withBusyRange()
+  expect(await rebalances.status()).toMatchObject({ balanced: true, bottleneck: null })
+  cluster.saturate()
+  expect(await rebalances.status()).toMatchObject({
+    balanced: false,
+    blockers: [{ code: 'splitting', detail: 'range 2: waiting to split for load' }],
+    bottleneck: { nodeId: 1, resource: 'link', remedy: 'relieving' },
+  })
+  const advance = (): number => {
+    clock.advance(1_000)
+    driver.changes++
+    const decided = cluster.step().length
+    cluster.saturate()
+    return decided
+  }
+  for (let seconds = 0; !(await rebalances.status()).balanced; advance()) expect(seconds++).toBeLessThan(120)
+  expect((await rebalances.status()).bottleneck).toMatchObject({ remedy: 'add-nodes' })
+  expect(Array.from({ length: 60 }, advance)).toEqual(Array(60).fill(0))
+})
+
+it('a split for a full disk is due as soon as a node joins', async () => {
+  const { cluster, rebalances } = withBusyRange()
+  cluster.capacity = { disk: 1e6 }
+  cluster.saturate()
+  expect(await rebalances.status()).toMatchObject({ balanced: true, bottleneck: { remedy: 'add-nodes' } })
+  cluster.addNode('')
+  expect(codesOf(await rebalances.status())).toEqual(['splitting'])
+})
+
+it('a pause blocks a split for a full link', async () => {
+  const { cluster, rebalances } = withBusyRange()
+  Object.assign(cluster.settings, { pausedForMs: 5_000 })
+  cluster.saturate()
+  expect(codesOf(await rebalances.status())).toEqual(['paused', 'splitting'])
+})
+
+it('a busy range that never finds a split key does not keep a cluster unbalanced', async () => {
+  const { cluster, clock, rebalances } = withBusyRange()
+  cluster.saturate()
+  cluster.ranges[0]!.lastChangedMs = cluster.nowMs
+  expect(await rebalances.status()).toMatchObject({ balanced: false, bottleneck: { remedy: 'no-sample' } })
+  clock.advance(60_000)
+  expect(await rebalances.status()).toMatchObject({ balanced: true, bottleneck: { remedy: 'no-sample' } })
 })

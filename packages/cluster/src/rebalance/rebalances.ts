@@ -6,13 +6,16 @@ import type { ClusterContext } from '../cluster-context.js'
 import { command } from '../driver/driver-commands.js'
 import type { OnDone } from '../driver/driver-term.js'
 import type { PlacementDriver } from '../driver/placement-driver.js'
+import { SAMPLES_MIN } from '../heartbeats/load-sampler.js'
 import type { PlacementClient } from '../placement-client.js'
+import { bottlenecksOf } from '../rules/bottleneck.js'
 import { type ClusterPicture, copiedBytes, type PlacementSettings } from '../rules/cluster-picture.js'
 import { CopySpeed } from '../rules/copy-speed.js'
 import { listRanges } from '../rules/describe.js'
 import { Forecast } from '../rules/forecast.js'
-import { type ProjectedNode, Projection } from '../rules/projection.js'
+import { type ProjectedNode, type ProjectedRange, Projection } from '../rules/projection.js'
 import { REASONS } from '../rules/reasons.js'
+import { dueLoadSplits } from '../rules/remedy.js'
 import { obstacles, withChange } from './blockers.js'
 
 export interface RebalancesDeps extends ClusterContext {
@@ -49,6 +52,8 @@ export class Rebalances {
   #done = { movesDone: 0, bytesDone: 0 }
   #progressAtMs = 0
   #large = { key: '', sinceMs: 0 }
+  /** Since when each range that should split for load has lacked a key, by id and version. */
+  #keylessSinceMs = new Map<string, number>()
 
   constructor(deps: RebalancesDeps) {
     this.#deps = deps
@@ -69,11 +74,13 @@ export class Rebalances {
 
   async #status(): Promise<RebalanceStatus> {
     const { clock, driver } = this.#deps
-    const { nodes, settings, underWay } = driver.term.picture({ hasRanges: false })
+    const nodesOnly = driver.term.picture({ hasRanges: false })
+    const { nodes, settings, underWay } = nodesOnly
+    const bottleneck = driver.term.bottleneck(nodesOnly)
     const states = nodes.map(({ membership, contact, isUnhealthy }) => [membership, contact, isUnhealthy])
     const key = JSON.stringify([states, { ...settings, pausedForMs: settings.pausedForMs > 0 }, driver.term.newcomer()])
     let known = this.#known?.key === key ? this.#known : undefined
-    const isIdle = known?.balanced && known.state === driver.term.fingerprint(clock.now()) && underWay.length === 0
+    const isIdle = known?.balanced && known.state === this.#state() && underWay.length === 0
     if (known === undefined || (!isIdle && clock.now() >= known.untilMs)) {
       // Old figures are better than a long wait, but `balanced` must never be an old one.
       if (known?.balanced !== false) known = await this.#refresh(key)
@@ -85,12 +92,19 @@ export class Rebalances {
     const until = Number.isFinite(settings.pausedForMs) ? isoTime(clock.wallMs() + settings.pausedForMs) : null
     const progress = { ...this.#done, stalledMs: Math.round(clock.now() - this.#progressAtMs) }
     if (balanced) this.#done = { movesDone: 0, bytesDone: 0 }
-    return { balanced, pause: settings.pausedForMs > 0 ? { until } : null, ...work, ...progress }
+    return { balanced, pause: settings.pausedForMs > 0 ? { until } : null, bottleneck, ...work, ...progress }
+  }
+
+  /** A resource that fills can make a split due, although no range has changed. */
+  #state(): string {
+    const { clock, driver } = this.#deps
+    const bottlenecks = bottlenecksOf(driver.term.picture({ hasRanges: false }).nodes)
+    return driver.term.fingerprint(clock.now()) + bottlenecks.map(({ nodeId, resource }) => `${nodeId}:${resource}`)
   }
 
   async #refresh(key: string) {
-    const { clock, driver } = this.#deps
-    const [startMs, state] = [clock.now(), driver.term.fingerprint(clock.now())]
+    const { clock } = this.#deps
+    const [startMs, state] = [clock.now(), this.#state()]
     const plan = await this.#forecast({})
     const balanced = plan.isComplete && plan.moves + plan.transfers + plan.blockers.length === 0
     // Nobody may have asked for hours, or another node was the driver meanwhile.
@@ -108,6 +122,7 @@ export class Rebalances {
     const [present, newcomer] = [term.picture(), term.newcomer()]
     const { picture, blockers } = withChange(present, request)
     const now = new Projection({ ...picture, underWay: [] })
+    const busy = this.#aboutToSplitForLoad(picture)
     const forecast = new Forecast(picture)
     const deadlineMs = clock.now() + FORECAST_MS_MAX
     for (const _ of forecast.run()) {
@@ -125,7 +140,8 @@ export class Rebalances {
     if (picture.settings.isScattering) blockers.push({ code: 'scattering', detail: REASONS.scattering })
     const large = this.#aboutToSplit(present)
     if (large.length > 0) blockers.push({ code: 'splitting', detail: `${listRanges(large)}: waiting to split by size` })
-    const hold = moves + transfers > 0 && holdOf(picture.settings)
+    if (busy.length > 0) blockers.push({ code: 'splitting', detail: `${listRanges(busy)}: waiting to split for load` })
+    const hold = moves + transfers + busy.length > 0 && holdOf(picture.settings)
     if (hold) blockers.unshift({ code: hold, detail: REASONS[hold] })
     const slowdown = this.#speed.slowdownOf(copies)
     const durationMs = Math.ceil(Math.max(copies.fullSpeedMs * (slowdown ?? 1), moves + transfers > 0 ? 1_000 : 0))
@@ -149,6 +165,19 @@ export class Rebalances {
     const key = large.map(({ rangeId, epoch }) => `${rangeId}:${epoch.version}`).join()
     if (key !== this.#large.key) this.#large = { key, sinceMs: nowMs }
     return nowMs - this.#large.sinceMs < SPLIT_MS ? large : []
+  }
+
+  /** Leaves out a range whose samples have had time to show a split key, because it may have none. */
+  #aboutToSplitForLoad(cluster: ClusterPicture): ProjectedRange[] {
+    const [nowMs, former] = [this.#deps.clock.now(), this.#keylessSinceMs]
+    this.#keylessSinceMs = new Map()
+    return dueLoadSplits(cluster).filter(({ rangeId, requests, picture }) => {
+      if (picture.loadSplit?.kind === 'key') return true
+      const key = `${rangeId}:${picture.descriptor.epoch.version}`
+      const sinceMs = former.get(key) ?? nowMs
+      this.#keylessSinceMs.set(key, sinceMs)
+      return nowMs - sinceMs < SPLIT_MS + (1_000 * SAMPLES_MIN) / requests
+    })
   }
 
   readonly #onDone: OnDone = ({ task, startedAtMs }, range, limits) => {

@@ -1,5 +1,5 @@
 import { mebibytes, roughDuration } from '@cordillera/base'
-import { findBottleneck } from './bottleneck.js'
+import { type Bottleneck, findBottleneck } from './bottleneck.js'
 import { liveCount } from './candidates.js'
 import { isLimitedByBytes, ledLoad, SPLIT_COST, splitOutlook } from './load-splits.js'
 import { countMachines } from './machines.js'
@@ -10,6 +10,8 @@ import { BYTES_PER_REQUEST, FULL_UTILIZATION, type Resource } from './resources.
 
 const LISTED_RANGES_MAX = 5
 const RESOURCE_NAMES: Record<Resource, string> = { cpu: 'CPU', link: 'network link', disk: 'disk' }
+/** A "full" disk would mean one without space. */
+const FULL_WORDS: Record<Resource, string> = { cpu: 'saturated', link: 'full', disk: 'saturated with writes' }
 const LOAD_NAMES: Record<Resource, string> = { cpu: 'CPU time', link: 'network traffic', disk: 'disk writes' }
 
 /** Says why an operator was chosen. Call it before the projection includes that operator. */
@@ -56,8 +58,19 @@ function describeBottleneck(cluster: Projection, range: ProjectedRange): string 
     : undefined
   const { nodeId, utilization } = range.leader!
   if (bottleneck === undefined) return `the CPU of node ${nodeId} is ${percent(utilization.cpu)} busy`
-  const state = bottleneck.utilization >= FULL_UTILIZATION ? 'is full' : 'was full in the last minutes'
-  return `the ${RESOURCE_NAMES[bottleneck.resource]} of node ${bottleneck.nodeId} ${state}`
+  return describeFullness(bottleneck)
+}
+
+export function describeFullness({ nodeId, resource, utilization }: Bottleneck): string {
+  const full = FULL_WORDS[resource]
+  const state = utilization >= FULL_UTILIZATION ? `is ${full}` : `was ${full} in the last minutes`
+  return `the ${RESOURCE_NAMES[resource]} of node ${nodeId} ${state}`
+}
+
+/** Without the bottleneck, a rule that rests would seem to say that all is well. */
+function despiteBottleneck({ picture }: Projection, reason: string): string {
+  const bottleneck = findBottleneck(picture.nodes)
+  return bottleneck === undefined ? reason : `${describeFullness(bottleneck)}, but ${reason}`
 }
 
 function whyMoved(
@@ -120,6 +133,10 @@ export function describeRefusal(
     case 'one-hot-key':
     case 'moving-keys':
       return settings.rangeSplitEagerly ? REASONS[code] : `${describeBottleneck(cluster, range)}, but ${REASONS[code]}`
+    case 'balanced':
+    case 'no-better-node':
+    case 'one-machine':
+      return despiteBottleneck(cluster, REASONS[code])
     case 'would-not-pay':
       return `a split would not pay: ${describeOutlook(cluster, range)}; followers do much of the work of a write, so add nodes`
     case 'cooldown': {

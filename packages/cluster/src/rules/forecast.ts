@@ -14,7 +14,8 @@ import type { Operator } from './operator.js'
 /** After this many real rounds, each round of the model stands for one more of them. */
 const ROUNDS_PER_STRIDE = 16
 const ROUNDS_MAX = 1_000
-const UNHINDERED = { placementEnabled: true, pausedForMs: 0, isScattering: false, leaderGraceMs: 0 }
+/** The settings with which the rules do at once what they would do after every wait. */
+export const UNHINDERED = { placementEnabled: true, pausedForMs: 0, isScattering: false, leaderGraceMs: 0 }
 
 type Placed = Pick<RangePicture, 'descriptor' | 'leader'>
 

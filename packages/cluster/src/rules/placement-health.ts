@@ -4,6 +4,7 @@ import { hasQuorum, liveCount } from './candidates.js'
 import type { ClusterPicture } from './cluster-picture.js'
 import { explainRange } from './decide.js'
 import { Projection } from './projection.js'
+import type { BottleneckReport } from './remedy.js'
 
 /** The placement driver's part of a diagnosis. */
 export interface PlacementHealth {
@@ -13,6 +14,7 @@ export interface PlacementHealth {
   readonly replicas: number
   /** The rules' explanation for one range that has a majority, but lacks replicas. */
   readonly shortage: { readonly rangeId: RangeId; readonly code: string; readonly detail: string } | null
+  readonly bottleneck: BottleneckReport | null
 }
 
 /** Every overview asks for this, so it calls `fullPicture` only if a range may be short. */
@@ -20,7 +22,7 @@ export function placementHealth(
   nodesOnly: ClusterPicture,
   reported: Iterable<{ readonly descriptor: Descriptor }>,
   fullPicture: () => ClusterPicture,
-): PlacementHealth {
+): Omit<PlacementHealth, 'bottleneck'> {
   const cluster = new Projection({ ...nodesOnly, underWay: [] })
   const { replicas } = cluster
   const { placementEnabled, pausedForMs } = nodesOnly.settings

@@ -8,7 +8,7 @@ export const REBALANCE_PATH = '/v1/admin/rebalance'
 
 /** The state of the rebalance, and its progress while work is left. */
 export function StatusCard(props: { status: RebalanceStatus; tools?: ReactNode; children: ReactNode }) {
-  const { balanced, pause, moves, movesDone, transfers, blockers } = props.status
+  const { balanced, pause, bottleneck, moves, movesDone, transfers, blockers } = props.status
   const label = pause ? 'Paused' : balanced ? 'Balanced' : blockers.length > 0 ? 'Blocked' : 'Moving'
   const percent = Math.floor((100 * movesDone) / Math.max(1, movesDone + moves + transfers))
   const tools = (
@@ -29,6 +29,11 @@ export function StatusCard(props: { status: RebalanceStatus; tools?: ReactNode; 
           </div>
           <Work forecast={props.status} />
         </>
+      )}
+      {bottleneck && (
+        <p className="card-body">
+          Bottleneck: {bottleneck.detail}. What helps: <Advice text={bottleneck.advice} />
+        </p>
       )}
       {props.children}
     </Card>

@@ -14,6 +14,7 @@ const share = (replicas: number) => ({ replicas, leaders: 2, bytes: replicas * M
 const busy: RebalanceStatus = {
   balanced: false,
   pause: null,
+  bottleneck: null,
   nodes: [
     { nodeId: 1, state: 'live', now: share(6), target: share(9) },
     { nodeId: 2, state: 'decommissioning', now: share(3), target: share(0) },
@@ -40,6 +41,12 @@ it('rebalance status shows the work, the blockers and the targets', async () => 
   expect(out).toMatch(/\nnode-down: node 3 is down\n.* 1 +live +6 -> 9 +2 +6 MiB -> 9 MiB +0\n/s)
   expect(JSON.parse((await node.run(['rebalance', 'status', '--json'])).out)).toEqual(status)
   expect((await node.run(['rebalance', 'status', '--json', '-o', 'table'])).err).toContain('CONFIG_INVALID')
+})
+
+it('rebalance status names the bottleneck of a balanced cluster too', async () => {
+  node.answer = json({ ...busy, balanced: true, bottleneck: { detail: 'a link is full', advice: 'add nodes' } })
+  const { out } = await node.run(['rebalance', 'status'])
+  expect(out).toMatch(/^BALANCED +yes\n.*bottleneck +a link is full\nwhat helps +add nodes\n/s)
 })
 
 it('rebalance plan sends the change, and exits with 2 if it cannot work', async () => {

@@ -30,13 +30,15 @@ const post = (command: 'pause' | 'resume') => async (context: CommandContext) =>
 
 function rebalanceStatus(context: CommandContext): Promise<void> {
   return show<RebalanceStatus>(context, REBALANCE_PATH, (status) => {
-    const { balanced, pause, movesDone, bytesDone, stalledMs } = status
+    const { balanced, pause, bottleneck, movesDone, bytesDone, stalledMs } = status
     const summary = formatFields(['BALANCED', balanced ? 'yes' : 'no'], {
       paused: pause === null ? undefined : `until ${pause.until ?? RESUME}`,
       done: balanced ? undefined : `${counted(movesDone, 'move')} (${mebibytes(bytesDone)})`,
       left: balanced ? undefined : workText(status),
       'time left': status.durationMs === 0 ? undefined : timeText(status),
       'last progress': stalledMs < STALL_SHOWN_MS ? undefined : `${roughDuration(stalledMs)} ago`,
+      bottleneck: bottleneck?.detail,
+      'what helps': bottleneck?.advice,
     })
     return summary + formatDetails(status)
   })

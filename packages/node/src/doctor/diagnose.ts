@@ -2,6 +2,7 @@ import { type Diagnosis, type Finding, type LeaderChange, type NodeId, worstFirs
 import { ELECTIONS_WINDOW_MS } from '@cordillera/replicas'
 import { lastBackupOf } from '../status/cluster-view.js'
 import { checkBackup, checkFollows } from './backup-check.js'
+import { checkBottleneck } from './bottleneck-check.js'
 import { checkDiskSpace, checkDiskSpeed, checkLastExits } from './disk-checks.js'
 import type { Facts } from './facts.js'
 import { checkMajorities } from './majority-check.js'
@@ -35,6 +36,7 @@ export const CHECKS: readonly ((facts: Facts) => Iterable<Finding>)[] = [
   checkLookUps,
   checkRelayedClients,
   checkLoad,
+  checkBottleneck,
   checkMemory,
   checkClocks,
   checkClusterTime,

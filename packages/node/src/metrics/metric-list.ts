@@ -1,5 +1,5 @@
 import type { DiskUse, RebalanceStatus } from '@cordillera/api'
-import { isOnHold } from '@cordillera/cluster'
+import { isOnHold, RESOURCES } from '@cordillera/cluster'
 import { TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import type { SpaceLevel, StoreCondition } from '@cordillera/replicas'
 import type { HealthContext } from '../health-context.js'
@@ -158,6 +158,13 @@ export const NODE_METRICS = [
     'event_loop_lateness_seconds',
     'Timers were at least this late in 5 of the last 10 seconds',
     ({ vitals }) => vitals.loopLateMs / 1_000,
+  ),
+  ...RESOURCES.map((resource) =>
+    gauge(
+      `utilization_ratio{resource="${resource}"}`,
+      'Share of the last seconds in which work waited for the resource; full from 0.8',
+      ({ resources }) => resources.utilization[resource],
+    ),
   ),
 
   gauge(

@@ -1,4 +1,4 @@
-import { upgradeProgressSchema } from '@cordillera/cluster'
+import { RESOURCES, upgradeProgressSchema } from '@cordillera/cluster'
 import { type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { storeReportSchema } from '../store/store-gossip.js'
@@ -37,6 +37,18 @@ export const nodeReportSchema = v.object({
       isPaused: v.boolean(),
       replicas: schema.count,
       shortage: v.nullable(v.object({ rangeId: schema.rangeId, code: v.string(), detail: v.string() })),
+      bottleneck: v.nullable(
+        v.object({
+          nodeId: schema.nodeId,
+          resource: v.picklist(RESOURCES),
+          utilization: v.number(),
+          isFull: v.boolean(),
+          otherNodes: v.array(schema.nodeId),
+          detail: v.string(),
+          remedy: v.string(),
+          advice: v.string(),
+        }),
+      ),
     }),
   ),
 })

@@ -59,7 +59,15 @@ export class FakeNode implements ServedNode {
   readonly health: ServedNode['health'] = {
     diagnostics: { history: async () => '{}', metrics: async () => '{}', profile: async () => '{}' },
     rebalances: {
-      status: async () => ({ balanced: true, pause: null, ...NO_WORK, movesDone: 0, bytesDone: 0, stalledMs: 0 }),
+      status: async () => ({
+        balanced: true,
+        pause: null,
+        bottleneck: null,
+        ...NO_WORK,
+        movesDone: 0,
+        bytesDone: 0,
+        stalledMs: 0,
+      }),
       plan: async () => ({ feasible: true, ...NO_WORK }),
     },
     overview: async () => {

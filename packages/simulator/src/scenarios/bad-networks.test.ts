@@ -122,7 +122,10 @@ test('doctor finds a full link, but not a busy one', async () => {
   expect(await titles(b)).toEqual([])
   cluster.network.narrowHost(a.address, 190)
   await write(b, 40_000, 15_000)
-  expect(await findings(b)).toMatchObject([{ code: 'LINK_FULL', nodes: expect.arrayContaining([idOf(a)]) }])
+  expect(await findings(b)).toMatchObject([
+    { code: 'LINK_FULL', nodes: expect.arrayContaining([idOf(a)]), next: expect.stringContaining('placement') },
+    { code: 'BOTTLENECK', nodes: [idOf(a)] },
+  ])
 })
 
 test('with look-ups of five seconds, nodes reconnect and restart, and doctor says so', async () => {

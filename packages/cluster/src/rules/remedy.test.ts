@@ -1,0 +1,80 @@
+import { expect, test } from 'vitest'
+import { explainRange } from './decide.js'
+import { reportBottleneck } from './remedy.js'
+import { type SmallPicture, type SmallRange, smallPicture } from './testing/small-picture.js'
+
+const key = 'default\x00m'
+const GETS = { readsPerSec: 500, readBytesPerSec: 1e6 }
+const PUTS = { writesPerSec: 60, writeBytesPerSec: 1e6 }
+
+function ledBy(leader: number, rest: Partial<SmallRange> = GETS, kind: 'key' | 'one-hot-key' | 'moving-keys' = 'key') {
+  return { on: [1, 2, 3], leader, loadSplit: { kind, key }, ...rest }
+}
+
+const EVEN = Array.from({ length: 12 }, (_, i) => ledBy(1 + (i % 3)))
+
+function pictureOf(changes: Partial<SmallPicture>) {
+  return smallPicture({ nodes: ['', '', ''], utilizations: [{ link: 1 }], ranges: [ledBy(1)], ...changes })
+}
+
+/** The link of node 1 was full, but is not now. */
+function pictureAfter(changes: Partial<SmallPicture>) {
+  const picture = pictureOf({ utilizations: [], ...changes })
+  return { ...picture, nodes: picture.nodes.with(0, { ...picture.nodes[0]!, limits: ['link' as const] }) }
+}
+
+test.each<[string, string, Partial<SmallPicture>]>([
+  ['relieving', 'a range is about to split', {}],
+  ['relieving', 'leaders are about to move', { ranges: EVEN.map(() => ledBy(1)) }],
+  ['paused', 'a split waits for a pause', { settings: { pausedForMs: 1_000 } }],
+  ['placement-off', 'placement is off', { settings: { placementEnabled: false } }],
+  ['splits-off', 'splits for load are off', { settings: { splitLoadPerSec: Number.POSITIVE_INFINITY } }],
+  ['no-sample', 'the split key is unknown', { ranges: [{ on: [1, 2, 3], ...GETS }] }],
+  ['one-hot-key', 'one key fills a link', { ranges: [ledBy(1, GETS, 'one-hot-key')] }],
+  ['one-hot-key', 'one key fills a disk', { utilizations: [{ disk: 1 }], ranges: [ledBy(1, PUTS, 'one-hot-key')] }],
+  ['moving-keys', 'keys are sequential', { ranges: [ledBy(1, PUTS, 'moving-keys')] }],
+  ['one-machine', 'all nodes share a host', { nodes: ['host=a', 'host=a', 'host=a'] }],
+  [
+    'other-work',
+    'the full node has no busy range',
+    { ranges: [ledBy(2, GETS, 'one-hot-key')], nodes: ['', '', '', ''], utilizations: [0, 0, 0, { link: 1 }] },
+  ],
+  ['spread-clients', 'one CPU is full under an even load', { utilizations: [0.95, 0.3, 0.3], ranges: EVEN }],
+  ['add-nodes', 'all CPUs are full', { utilizations: [0.95, 0.9, 0.9], ranges: EVEN }],
+  ['add-nodes', 'the load is even', { ranges: EVEN }],
+  ['add-nodes', 'a pause holds nothing up', { ranges: EVEN, settings: { pausedForMs: 1_000 } }],
+  ['add-nodes', 'a hot key is a small part of the load', { ranges: EVEN.with(0, ledBy(1, GETS, 'one-hot-key')) }],
+  ['add-nodes', 'every disk takes every write', { utilizations: [{ disk: 1 }], ranges: [ledBy(1, PUTS)] }],
+])('the remedy is %s if %s', (remedy, _, changes) => {
+  expect(reportBottleneck(pictureOf(changes))).toMatchObject({ remedy, isFull: true })
+})
+
+test('the report names the fullest node, and the others that lack the same resource', () => {
+  const utilizations = [{ link: 0.85 }, { link: 0.95 }, { cpu: 0.9 }]
+  expect(reportBottleneck(pictureOf({ utilizations, ranges: EVEN }))).toMatchObject({
+    nodeId: 2,
+    otherNodes: [1],
+    detail: 'the network link of node 2 is full',
+  })
+})
+
+test('a bottleneck of the last minutes is named, but asks for nothing once the load has ended', () => {
+  expect(reportBottleneck(pictureAfter({ ranges: EVEN }))).toMatchObject({
+    isFull: false,
+    detail: 'the network link of node 1 was full in the last minutes',
+    advice: expect.stringMatching(/^if requests are still slow, add nodes/),
+  })
+  expect(reportBottleneck(pictureAfter({ ranges: [[1, 2, 3]] }))).toMatchObject({ remedy: 'none' })
+})
+
+test('there is no bottleneck if nothing is full, or only the CPU of a cluster without requests', () => {
+  expect(reportBottleneck(pictureOf({ utilizations: [0.7] }))).toBeNull()
+  expect(reportBottleneck(pictureOf({ utilizations: [1], ranges: [[1, 2, 3]] }))).toBeNull()
+})
+
+test('the rules that could relieve a bottleneck name it when they rest', () => {
+  const naming = explainRange(pictureOf({ ranges: EVEN }), 2).filter(({ detail }) =>
+    detail.startsWith('the network link of node 1 is full, but '),
+  )
+  expect(naming.map(({ kind }) => kind)).toEqual(['balance-replicas', 'balance-leaders', 'split'])
+})
