@@ -36,7 +36,8 @@ const ADVICE = {
   'no-sample': () => REASONS['no-sample'],
   'one-hot-key': () => `${REASONS['one-hot-key']}; cache that key, or divide it into several`,
   'moving-keys': () => REASONS['moving-keys'],
-  'one-machine': () => `add a machine: ${REASONS['one-machine']}`,
+  'one-machine': (resource: Resource) =>
+    `add a machine${resource === 'cpu' ? ', or use idle cores with --processes' : ''}: ${REASONS['one-machine']}`,
   'spread-clients': () => 'spread the clients over all nodes, because other nodes have CPU time to spare',
   'other-work': () => "its ranges serve few requests; look for the node's other work, such as forwarding for clients",
   'add-nodes': (resource: Resource) => `add nodes, or give them ${UPGRADES[resource]}: no split or move would help`,
