@@ -4,6 +4,7 @@ import { type CommitBounds, commitBoundsOf, joinBlocks } from '@cordillera/range
 import type { RefusedReply } from '@cordillera/rpc'
 import type { TimestampClaim, TimestampWaiter } from '@cordillera/timestamps'
 import type { ReplicaContext } from './context.js'
+import { LearnerPace } from './learner-pace.js'
 import { keysWrittenBy, type PendingBlock } from './proposals.js'
 
 /** A claim takes one spare timestamp for each transaction record, up to this many. */
@@ -28,6 +29,7 @@ const ENTRY_COMMANDS_MAX = 2_048
  * `TimestampOrder`.
  */
 export class LeaderWrites implements TimestampWaiter {
+  readonly pace = new LearnerPace(() => this.#ask())
   readonly #replica: ReplicaContext
   /** A waiting block is in exactly one of `#queued`, `#claims` and `#commits`. */
   #queued: PendingBlock[] = []
@@ -79,10 +81,12 @@ export class LeaderWrites implements TimestampWaiter {
    * lock steps too. So spares that are requested now are new enough, and arrive with the commit.
    */
   onApplied(): void {
-    const { recordsBegun } = this.#replica.state.metadata.transactions
+    const { core, state, shared } = this.#replica
+    if (this.pace.isHolding && core.commitIndex === core.lastIndex) this.pace.onAllCommitted(shared.clock)
+    const { recordsBegun } = state.metadata.transactions
     if (recordsBegun === this.#recordsBegun) return
     this.#recordsBegun = recordsBegun
-    this.#wantsSpares = this.#replica.core.role === 'leader'
+    this.#wantsSpares = core.role === 'leader'
     this.#ask()
   }
 
@@ -92,7 +96,7 @@ export class LeaderWrites implements TimestampWaiter {
    */
   addWithTimestamps(block: PendingBlock, first: Version): void {
     const { order, core, shared } = this.#replica
-    const mayGo = this.#late === undefined && !shared.gate.isHoldingWrites
+    const mayGo = this.#late === undefined && !shared.gate.isHoldingWrites && !this.pace.isHolding
     if (mayGo && order.admitsOlder(first, core.term) && !this.#mayBeMissed(block)) {
       this.propose(first, block.count, [block])
       return
@@ -166,6 +170,7 @@ export class LeaderWrites implements TimestampWaiter {
     if (result.kind === 'proposed') {
       order.onProposed(first, first + count - 1, result.term)
       proposals.add(result.index, result.term, blocks)
+      this.pace.onProposed(shared.clock)
       this.#replica.markDirty()
       return
     }
@@ -229,7 +234,7 @@ export class LeaderWrites implements TimestampWaiter {
   }
 
   #ask(): void {
-    if (this.#isAsking || (this.#queued.length === 0 && !this.#wantsSpares)) return
+    if (this.#isAsking || this.pace.isHolding || (this.#queued.length === 0 && !this.#wantsSpares)) return
     this.#isAsking = this.#replica.shared.gate.askForWrites(this)
     if (!this.#isAsking) this.refuseAll('no-timestamps')
   }

@@ -153,6 +153,18 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     this.#ticksSinceRecentCommit = 0
     this.#overdueCommit = this.#recentCommit
     this.#recentCommit = this.core.commitIndex
+    if (this.core.role === 'leader') this.#writes.pace.onLag(this.#learnerLagBytes())
+  }
+
+  /** Leaves out a learner that is caught up, or that gets no entries. */
+  #learnerLagBytes(): number {
+    let bytes = 0
+    for (const { replicaId, type } of this.descriptor.replicas) {
+      const progress = type === 'learner' ? this.core.progressOf(replicaId) : undefined
+      if (progress?.state !== 'replicate' || !this.isConnected(replicaId) || this.isCaughtUp(replicaId)) continue
+      bytes += this.log.bytesAfter(progress.matchIndex)
+    }
+    return bytes
   }
 
   /**
@@ -482,6 +494,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
   close(): void {
     this.#closed = true
     this.#writes.refuseAll('closing')
+    this.#writes.pace.reset()
     this.#reads.refuseAll('closing')
     this.proposals.abandon()
   }
@@ -588,6 +601,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     if (role === 'leader') counts.leaderChanges++
     else {
       this.#writes.refuseAll('not-leader')
+      this.#writes.pace.reset()
       this.#reads.refuseAll('not-leader')
       // A replica that cannot apply may never learn the outcomes. The new leader knows them.
       if (this.#committed.isBlocked || stores.report.condition === 'stalled') this.proposals.abandon()

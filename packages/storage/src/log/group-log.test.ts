@@ -124,6 +124,16 @@ describe('a group’s log', () => {
     expect(again.termAt(6)).toBe(3)
   })
 
+  it('adds up the bytes after an index', async () => {
+    const fixture = await openFixture()
+    const group = fixture.log.createGroup(1)
+    for (let index = 1; index <= 4; index++) {
+      group.append(entries(index, index, 1, 10_000), undefined)
+      await flushed(fixture)
+    }
+    expect([0, 3, 4].map((index) => Math.round(group.bytesAfter(index) / 10_000))).toEqual([4, 1, 0])
+  })
+
   it('computes the retention index from entry and byte limits', async () => {
     const fixture = await openFixture()
     const group = fixture.log.createGroup(1)

@@ -25,6 +25,8 @@ export interface GroupLog extends LogReader {
   compactTo(index: LogIndex): void
   /** How far the log must be compacted to fit both limits. */
   retentionIndex(entriesMax: number, bytesMax: number): LogIndex
+  /** The size of the written records that hold entries after `index`. */
+  bytesAfter(index: LogIndex): number
   /** Records that the state database is durable through `index`. */
   recordFlushed(index: LogIndex): void
   /** Empties the log and continues after `(index, term)`, for example after a snapshot. */

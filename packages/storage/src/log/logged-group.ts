@@ -123,6 +123,10 @@ export class LoggedGroup implements GroupLog {
     return Math.max(byEntries, Math.min(this.lastIndex, this.image.runs.lastBefore(bytesMax)))
   }
 
+  bytesAfter(index: LogIndex): number {
+    return this.image.runs.bytesAfter(index)
+  }
+
   recordFlushed(index: LogIndex): void {
     this.#beginWrite()
     if (index <= this.#reportedFlushedIndex) return

@@ -60,6 +60,12 @@ export class RunTable {
     return position < this.count && this.#cells[position * CELLS]! <= index ? position : -1
   }
 
+  bytesAfter(index: LogIndex): number {
+    let bytes = 0
+    for (let at = this.#lowerBound(index + 1); at < this.#count; at++) bytes += this.#cells[at * CELLS + 5]!
+    return bytes
+  }
+
   termAt(index: LogIndex): Term | undefined {
     const position = this.find(index)
     return position < 0 ? undefined : this.#cells[position * CELLS + 2]

@@ -1,0 +1,44 @@
+import { ManualClock } from '@cordillera/base'
+import { expect, test } from 'vitest'
+import { LearnerPace } from './learner-pace.js'
+
+function setUp() {
+  const clock = new ManualClock()
+  const counts = { opened: 0 }
+  const pace = new LearnerPace(() => counts.opened++)
+  pace.onLag(1_000)
+  /** Ends a round with this lag, and returns whether a proposal then holds later writes back. */
+  const isSlowedAfter = (lagBytes: number): boolean => {
+    for (let check = 0; check < 10; check++) pace.onLag(lagBytes)
+    pace.onProposed(clock)
+    return pace.isHolding
+  }
+  return { clock, counts, pace, isSlowedAfter }
+}
+
+test('writes keep their speed while the learner gains ground', () => {
+  expect([800, 600, 300].map(setUp().isSlowedAfter)).toEqual([false, false, false])
+})
+
+test('after a burst, writes pause for as long as it took to commit', async () => {
+  const { clock, counts, pace, isSlowedAfter } = setUp()
+  expect(isSlowedAfter(1_000)).toBe(true)
+  await clock.advance(40)
+  pace.onAllCommitted(clock)
+  await clock.advance(39)
+  expect([pace.isHolding, counts.opened]).toEqual([true, 0])
+  await clock.advance(1)
+  expect([pace.isHolding, counts.opened]).toEqual([false, 1])
+})
+
+test('held writes go on at once when the learner has caught up', () => {
+  const { counts, isSlowedAfter } = setUp()
+  expect([1_000, 990, 0].map(isSlowedAfter)).toEqual([true, true, false])
+  expect(counts.opened).toBe(1)
+})
+
+test('a learner that falls behind anyway slows one round in seven', () => {
+  const { isSlowedAfter } = setUp()
+  const rounds = Array.from({ length: 15 }, (_, round) => round)
+  expect(rounds.filter((round) => isSlowedAfter(2_000 + round))).toEqual([0, 7, 14])
+})
