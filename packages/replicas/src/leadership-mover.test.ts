@@ -72,6 +72,14 @@ it('settles for an unhealthy successor, unless poor health is the reason to move
   expect(mover.move(replica, 'draining')).toBe('moving')
 })
 
+it('blocks no writes for a named node that would decline to lead', async () => {
+  const { replicas, mover, replica, target } = await ledByFirst()
+  replicas.stores.onPeer(2, SLOW)
+  expect([mover.move(replica, 'operator', 2), target()]).toEqual(['paused', 0])
+  replicas.stores.onPeer(3, SLOW)
+  expect([mover.move(replica, 'operator', 2), target()]).toEqual(['moving', 2])
+})
+
 it('does not prolong the transfer of an unhealthy leader when the ranking of peers changes', async () => {
   const { mover, replica, target } = await ledByFirst()
   mover.move(replica, 'unhealthy')

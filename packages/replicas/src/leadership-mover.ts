@@ -43,7 +43,8 @@ export class LeadershipMover {
    * so callers repeat the call for as long as they want the move.
    *
    * - `moving`: a transfer is running. If it has a stronger reason, it keeps its own target.
-   * - `paused`: the last attempt failed, and it is too early for the next. Or `target` is behind.
+   * - `paused`: the last attempt failed, and it is too early for the next. Or `target` is behind,
+   *   or would decline.
    * - `impossible`: the replica does not lead, or no peer can take over.
    */
   move(replica: Replica, reason: MoveReason, target?: NodeId): 'moving' | 'paused' | 'impossible' {
@@ -65,6 +66,7 @@ export class LeadershipMover {
 
     // The transfer would block writes for an election timeout, and then fail.
     if (target !== undefined && replica.isOverdue(to)) return 'paused'
+    if (target !== undefined && this.#shared.stores.wouldDecline(replica.descriptor, target)) return 'paused'
     const nowMs = this.#shared.clock.now()
     // A draining node has no time to pause.
     if (hasFailed && reason !== 'draining' && (target === undefined || to === last.to)) {

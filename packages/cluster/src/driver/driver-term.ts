@@ -55,7 +55,7 @@ export interface PlacementDriverDeps {
   readonly operations: RangeOperations
   readonly members: ClusterMembers
   readonly router: Pick<Router, 'descriptors'>
-  readonly stores: Pick<Replicas['stores'], 'isHealthy'>
+  readonly stores: Pick<Replicas['stores'], 'isHealthy' | 'isOnlySlow'>
   /** The initial ranges of the cluster. Automatic merges keep their boundaries. */
   readonly founded: readonly Descriptor[]
   readonly clock: Clock
@@ -379,6 +379,7 @@ export class DriverTerm {
       membership: this.membershipOf(nodeId),
       contact: this.#contact(nodeId, nowMs, isFirstPicture),
       isUnhealthy: !stores.isHealthy(nodeId),
+      isOnlySlow: stores.isOnlySlow(nodeId),
       ...this.#index.figuresOf(nodeId),
     }))
     const underWay = new Map(this.#planning)

@@ -59,7 +59,7 @@ function startDriver(): {
       machineOf: (nodeId: number) => nodeId,
       nodeIds: () => [1],
     },
-    stores: { isHealthy: () => store.isHealthy },
+    stores: { isHealthy: () => store.isHealthy, isOnlySlow: () => false },
     router: { descriptors: () => [] },
     operations: { finder: { survey: async () => counts.surveys++ } } as unknown as RangeOperations,
     founded: Array.from({ length: RANGES - 1 }, (_, at) => beat(at + 1).descriptor),

@@ -50,7 +50,17 @@ export function canTransfer({ picture }: Projection, from: ProjectedNode, to: Pr
 }
 
 export function canTakeOver(range: ProjectedRange, node: ProjectedNode): boolean {
-  return node !== range.leader && range.voters.includes(node) && range.picture.behind?.includes(node.nodeId) !== true
+  if (node === range.leader || !range.voters.includes(node) || wouldDecline(range, node)) return false
+  return range.picture.behind?.includes(node.nodeId) !== true
+}
+
+/**
+ * An unhealthy store declines to lead if the other voters have a healthy quorum, and the transfer
+ * then blocks writes until it times out. `replaced` is the voter that makes room for `node`.
+ */
+export function wouldDecline({ voters }: ProjectedRange, node: ProjectedNode, replaced?: ProjectedNode): boolean {
+  if (!node.isUnhealthy) return false
+  return voters.filter((voter) => voter !== replaced && voter.isUp && !voter.isUnhealthy).length * 2 > voters.length
 }
 
 /**
@@ -102,10 +112,11 @@ export function replacement(
   range: ProjectedRange,
   from: ProjectedNode,
   to: ProjectedNode,
-  leads = range.leader === from,
+  shouldLead = range.leader === from,
 ) {
   const { rangeId } = range
   const replicaId = voterOn(range, from)
+  const leads = shouldLead && !wouldDecline(range, to, from)
   return { kind: 'replace-replica', rangeId, replicaId, from: from.nodeId, to: to.nodeId, leads } as const
 }
 

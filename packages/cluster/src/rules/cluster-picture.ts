@@ -32,6 +32,8 @@ export interface NodePicture extends OnMachine {
   readonly contact: Contact
   /** Its disk is slow or nearly full, or its links flap. It gets no replicas or leaderships. */
   readonly isUnhealthy: boolean
+  /** It is unhealthy only because its disk is slow. That is excused if its load is the cause. */
+  readonly isOnlySlow?: boolean
   readonly utilization: Utilization
   /** The resources that have been full in the last minutes. */
   readonly limits: readonly Resource[]

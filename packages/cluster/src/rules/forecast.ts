@@ -100,6 +100,7 @@ function withData(nodes: readonly NodePicture[], nodeId: number, bytes: number):
   return nodes.map((node) => {
     if (node.disk === undefined || machineOf(node) !== machine) return node
     const freeBytes = node.disk.freeBytes - bytes
-    return { ...node, disk: { ...node.disk, freeBytes }, isUnhealthy: node.isUnhealthy || freeBytes <= 0 }
+    const health = freeBytes <= 0 && { isUnhealthy: true, isOnlySlow: false }
+    return { ...node, disk: { ...node.disk, freeBytes }, ...health }
   })
 }

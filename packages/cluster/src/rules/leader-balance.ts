@@ -12,7 +12,16 @@ import {
   loadBand,
   movableLoad,
 } from './bands.js'
-import { canReceive, canSend, canTakeOver, canTransfer, mayHold, replacement, transfer } from './candidates.js'
+import {
+  canReceive,
+  canSend,
+  canTakeOver,
+  canTransfer,
+  mayHold,
+  replacement,
+  transfer,
+  wouldDecline,
+} from './candidates.js'
 import type { Action, ActionCode } from './operator.js'
 import { leadershipUsage, type ProjectedNode, type ProjectedRange, type Projection } from './projection.js'
 import { addUsage, loadOf, type Usage } from './resources.js'
@@ -268,7 +277,7 @@ export class LeaderBalance {
         const gain = this.#gainOf(range, node, to)
         if (gain?.code !== 'load' || !this.isWorthSnapshot(range.load, gain.difference)) continue
         const follower = this.#followerToReplace(range, to)
-        if (follower === undefined) continue
+        if (follower === undefined || wouldDecline(range, to, follower)) continue
         const forShares = shares.gainOfMove(range, follower, to)
         const total = gain.total + forShares
         if (isWorthwhile(gain.total, forShares) && (best === undefined || total > best.total))

@@ -25,6 +25,7 @@ import {
   weightsOf,
 } from './resources.js'
 import { Shares } from './shares.js'
+import { findOverworked } from './slow-disks.js'
 
 export interface ProjectedNode {
   readonly nodeId: NodeId
@@ -37,6 +38,8 @@ export interface ProjectedNode {
   /** True if the node may be given replicas. */
   readonly receives: boolean
   readonly mayLead: boolean
+  /** An unhealthy node that `receives` still declines some leaderships. See `wouldDecline`. */
+  readonly isUnhealthy: boolean
   readonly utilization: Utilization
   replicas: number
   diskBytes: number
@@ -118,7 +121,8 @@ export class Projection {
 
   constructor(picture: ClusterPicture) {
     this.picture = picture
-    const nodes = picture.nodes.map((node, at) => projectNode(picture, node, at))
+    const overworked = findOverworked(picture)
+    const nodes = picture.nodes.map((node, at) => projectNode(picture, node, at, overworked.has(node.nodeId)))
     for (const node of nodes) this.#nodeById.set(node.nodeId, node)
     this.nodes = nodes
     this.#distances = distancesBetween(picture.nodes)
@@ -262,7 +266,7 @@ export class Projection {
   #nodeOrUnknown(nodeId: NodeId): ProjectedNode {
     const known = this.#nodeById.get(nodeId)
     if (known !== undefined) return known
-    const status = { isUp: true, isDead: false, isLeaving: false, receives: false, mayLead: false }
+    const status = { isUp: true, isDead: false, isLeaving: false, receives: false, mayLead: false, isUnhealthy: false }
     const unknown = newNode({ nodeId }, -1, { utilization: IDLE, ...status })
     this.#nodeById.set(nodeId, unknown)
     return unknown
@@ -362,21 +366,25 @@ function limitsOf(nodes: readonly NodePicture[]): Resource[] {
   return limits.length > 0 ? limits : ['cpu']
 }
 
-function projectNode(picture: ClusterPicture, node: NodePicture, at: number): ProjectedNode {
+function projectNode(picture: ClusterPicture, node: NodePicture, at: number, isOverworked: boolean): ProjectedNode {
   const { membership, contact, isUnhealthy } = node
   const isUp = contact.kind === 'up'
-  const receives = isUp && !isUnhealthy && membership === 'member'
+  const receives = isUp && (!isUnhealthy || isOverworked) && membership === 'member'
   return newNode(node, at, {
     isUp,
     isDead: !isUp && picture.nowMs - contact.sinceMs >= picture.settings.deadAfterMs,
     isLeaving: membership === 'decommissioning' || membership === 'decommissioned',
     receives,
     mayLead: receives && isTrusted(contact, picture.nowMs, picture.settings.leaderGraceMs),
+    isUnhealthy,
     utilization: node.utilization,
   })
 }
 
-type NodeStatus = Pick<ProjectedNode, 'isUp' | 'isDead' | 'isLeaving' | 'receives' | 'mayLead' | 'utilization'>
+type NodeStatus = Pick<
+  ProjectedNode,
+  'isUp' | 'isDead' | 'isLeaving' | 'receives' | 'mayLead' | 'isUnhealthy' | 'utilization'
+>
 
 function newNode(node: OnMachine, at: number, status: NodeStatus): ProjectedNode {
   return {

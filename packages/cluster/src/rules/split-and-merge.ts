@@ -1,5 +1,5 @@
 import { SYSTEM_RANGE_ID, splitKeyspace } from '@cordillera/ranges'
-import { canReceive, canSend, mayHold, replacement, transfer, whyBlocked } from './candidates.js'
+import { canReceive, canSend, mayHold, replacement, transfer, whyBlocked, wouldDecline } from './candidates.js'
 import type { PlacementSettings } from './cluster-picture.js'
 import type { Choice } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
@@ -101,7 +101,7 @@ function chooseAlignment(cluster: Projection, left: ProjectedRange, right: Proje
 
 function handOver(right: ProjectedRange): Choice {
   const { leader, voters, partner } = right
-  const to = voters.find((node) => partner?.members.includes(node) && node.mayLead)
+  const to = voters.find((node) => partner?.members.includes(node) && node.mayLead && !wouldDecline(right, node))
   if (to === undefined || leader === undefined) return 'no-target'
   return { code: 'align-for-merge', operator: transfer(right, leader, to) }
 }

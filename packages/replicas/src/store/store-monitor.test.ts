@@ -163,6 +163,16 @@ describe('disk space', () => {
 })
 
 describe('store health', () => {
+  it('tells a store that is only slow from one with other trouble', async () => {
+    const w = new World()
+    await w.ticks(12, true)
+    w.peer(2, 'ample', 'slow')
+    w.peer(3, 'short', 'slow')
+    w.peer(4, 'ample', 'slow')
+    w.monitor.onFlapping([4])
+    expect([1, 2, 3, 4, 5].filter((node) => w.monitor.isOnlySlow(node))).toEqual([1, 2])
+  })
+
   it('gives up leaderships only if the other healthy, connected stores form a quorum', async () => {
     const w = new World()
     const range = descriptorOf(2, [1, 2, 3])

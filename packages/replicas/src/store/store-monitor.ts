@@ -158,10 +158,22 @@ export class StoreMonitor {
     return node === this.#deps.nodeId ? !this.isUnhealthy : !this.#peers.has(node) && !this.#flapping.includes(node)
   }
 
+  /** Whether slow syncs are all that is wrong with the node. Too many writes can cause those. */
+  isOnlySlow(node: NodeId): boolean {
+    const { condition, space } = node === this.#deps.nodeId ? this.#report : (this.#peers.get(node) ?? HEALTHY)
+    return (condition === 'slow' || condition === 'stalled') && space === 'ample' && !this.#flapping.includes(node)
+  }
+
   /** Whether the other connected, healthy stores form a quorum of the range. */
-  canLeave(descriptor: Descriptor): boolean {
-    const { nodeId } = this.#deps
-    return this.#isQuorum(descriptor, (node) => node !== nodeId && this.#deps.links.isUp(node) && this.isHealthy(node))
+  canLeave(descriptor: Descriptor, leaver = this.#deps.nodeId): boolean {
+    const { nodeId, links } = this.#deps
+    const isConnected = (node: NodeId): boolean => node === nodeId || links.isUp(node)
+    return this.#isQuorum(descriptor, (node) => node !== leaver && isConnected(node) && this.isHealthy(node))
+  }
+
+  /** Whether the node would decline the range's leadership, as {@link accepts} does here. */
+  wouldDecline(descriptor: Descriptor, node: NodeId): boolean {
+    return !this.isHealthy(node) && this.canLeave(descriptor, node)
   }
 
   /**

@@ -75,6 +75,8 @@ export class SimulatedNode {
   readonly clock: MachineClock
   readonly processor: Processor
   syncExtraMs = 0
+  /** The log and the engine share this bandwidth, and wait for it in one queue. */
+  diskBytesPerMs = Number.POSITIVE_INFINITY
   slowReads = 0
   /** A disk fault was injected, so the node may stop itself or some of its replicas. */
   hasBadDisk = false
@@ -93,6 +95,7 @@ export class SimulatedNode {
   readonly #options: SimulatedNodeOptions
   readonly #newDisk: () => MemoryDisk
   #engineAtStart: MemoryEngine | undefined
+  #diskFreeAtMs = 0
   #process: ProcessClock
   #status: NodeStatus = { kind: 'down' }
   #replicas: Replica[] = []
@@ -103,7 +106,8 @@ export class SimulatedNode {
     this.address = host.address
     this.processor = options.processor
     this.clock = new MachineClock(clock, random.below(100_000) / 1_000)
-    const latencyMs = (operation: string): number => {
+    const latencyMs = (operation: string, bytes: number): number => {
+      if (operation === 'write') return random.below(100) / 1_000 + this.#queueForDisk(bytes)
       if (operation !== 'sync' && operation !== 'syncDirectory') return random.below(100) / 1_000
       return 0.5 + random.below(3_000) / 1_000 + (random.below(300) === 0 ? 100 : 0) + this.syncExtraMs
     }
@@ -185,6 +189,7 @@ export class SimulatedNode {
         openEngine: async ({ replace }) => {
           if (replace) this.engine = this.#newEngine()
           this.engine.settleBatches()
+          this.engine.queueMs = (bytes) => this.#queueForDisk(bytes)
           this.#engineAtStart = this.engine.clone()
           this.#slowDownReads(process)
           return this.engine
@@ -386,6 +391,14 @@ export class SimulatedNode {
       process.after(1 + random.below(400), change)
     }
     change()
+  }
+
+  /** Returns the time until a write of this size has passed the queue. */
+  #queueForDisk(bytes: number): number {
+    if (this.diskBytesPerMs === Number.POSITIVE_INFINITY) return 0
+    const nowMs = this.#options.clock.now()
+    this.#diskFreeAtMs = Math.max(this.#diskFreeAtMs, nowMs) + bytes / this.diskBytesPerMs
+    return this.#diskFreeAtMs - nowMs
   }
 
   #newEngine(): MemoryEngine {

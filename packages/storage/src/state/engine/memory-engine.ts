@@ -21,6 +21,8 @@ export class MemoryEngine implements StateEngine {
   isSlow = false
   /** How long an asynchronous point read takes. 0 means one turn. */
   readDelayMs: (keys: readonly Key[]) => number = () => 0
+  /** How long a batch of this size waits for the disk, in addition to `writeDelayMs`. */
+  queueMs: (bytes: number) => number = () => 0
   /** Counts the synchronous reads while the engine was slow. */
   blockingReads = 0
   readonly #clock: Clock
@@ -204,7 +206,10 @@ export class MemoryEngine implements StateEngine {
         this.#batches.push({ before: this.#visible, writes })
         if (this.#batches.length > BATCHES_MAX) this.#batches.shift()
         this.#visible = merged(this.#visible, writes)
-        if (this.#writeDelayMs > 0) this.#clock.after(this.#writeDelayMs, onDurable)
+        let bytes = 0
+        for (const [key, value] of writes) bytes += key.length + (value?.length ?? 0)
+        const delayMs = this.#writeDelayMs + this.queueMs(bytes)
+        if (delayMs > 0) this.#clock.after(delayMs, onDurable)
         else this.#clock.defer(onDurable)
       })
       if (this.#stalled === undefined) begin()

@@ -1,0 +1,23 @@
+import type { NodeId } from '@cordillera/base'
+import type { ClusterPicture } from './cluster-picture.js'
+
+/**
+ * Finds the nodes whose disks are slow because of their load. Placement treats them as healthy,
+ * since only moves can relieve them. A disk is at fault itself if a healthy node keeps up with
+ * about as many bytes. See decision 0015.
+ */
+export function findOverworked({ nodes, ranges, settings }: ClusterPicture): ReadonlySet<NodeId> {
+  const slow = nodes.filter(({ isOnlySlow }) => isOnlySlow === true)
+  if (slow.length === 0) return new Set()
+  const written = new Map<NodeId, number>()
+  const writtenBy = (nodeId: NodeId): number => written.get(nodeId) ?? 0
+  for (const { descriptor, writeBytesPerSec } of ranges) {
+    for (const { nodeId, type } of descriptor.replicas) {
+      if (type !== 'learner') written.set(nodeId, writtenBy(nodeId) + writeBytesPerSec)
+    }
+  }
+  const healthy = nodes.filter(({ contact, isUnhealthy }) => contact.kind === 'up' && !isUnhealthy)
+  const isOutdone = (nodeId: NodeId): boolean =>
+    healthy.some((other) => writtenBy(other.nodeId) * (1 + settings.balanceTolerance) >= writtenBy(nodeId))
+  return new Set(slow.map(({ nodeId }) => nodeId).filter((nodeId) => !isOutdone(nodeId)))
+}
