@@ -100,6 +100,8 @@ export async function flipInCluster({ prepared, scratch, random, report, ports }
       trial.fail(`${error.message}${error.cause ? `: ${error.cause.message}` : ''}`)
     }
     for (const member of [witness, leaving, spare]) expectUnharmed(trial, member)
+    // If a compaction has met the damage, an idle node learns of that only from its last flush.
+    await victim.stop().catch((error) => victim.failures.push(error))
     for (const failure of victim.failures) trial.onStopped(failure)
     if (victim.damageEvents.length > 0) trial.outcome.noticed.push(victim.damageEvents[0].event)
   })

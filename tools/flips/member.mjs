@@ -69,10 +69,11 @@ export class Member {
     })
   }
 
-  /** Skips the drain, because the other nodes stop too. */
+  /** Skips the drain, because the other nodes stop too. Only the first call has an effect. */
   async stop() {
     await this.#restarting
-    await this.#running?.node.close()
-    await this.#running?.stop()
+    const running = this.#running
+    this.#running = undefined
+    await running?.node.close().finally(() => running.stop())
   }
 }
