@@ -319,6 +319,17 @@ export class PeerLink implements RecordSink {
     this.frames.out.u8(RecordKind.pong).varint(sequence).varint(heldMs)
   }
 
+  /** Call after a tick. Sends the ping now that would otherwise wait for the next frame. */
+  probe(): void {
+    if (!this.isUp || !this.#isPingHalfDue) return
+    this.#ping()
+    this.#endRecord()
+  }
+
+  get #isPingHalfDue(): boolean {
+    return this.liveness.sincePingMs * 2 >= this.#deps.limits.pingIntervalMs
+  }
+
   /** Sends the open frame, adding a pending pong and a ping that is at least half due. */
   #sendFrame(): void {
     if (!this.frames.isEmpty) this.#writeKeepalives()
@@ -328,7 +339,7 @@ export class PeerLink implements RecordSink {
 
   #writeKeepalives(): void {
     if (this.#pendingPong > 0) this.#pong(this.#pendingPong)
-    if (this.liveness.sincePingMs * 2 >= this.#deps.limits.pingIntervalMs) this.#ping()
+    if (this.#isPingHalfDue) this.#ping()
   }
 
   #endData(stream: StreamId, start: number): void {

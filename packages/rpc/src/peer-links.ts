@@ -72,6 +72,11 @@ export const STUCK_LINKS_MIN = 2
  * is full. All outstanding calls on a link are settled before `onLinkDown` runs.
  */
 export class PeerLinks {
+  /**
+   * Pings to these nodes leave on time, in frames of their own. A ping that waits for another frame
+   * can miss a queue, because requests often arrive just when the last replies have left.
+   */
+  probed: ReadonlySet<NodeId> = new Set()
   readonly clientBudget: ClientBudget
   readonly #transport: Transport
   readonly #connections: Connections
@@ -132,6 +137,7 @@ export class PeerLinks {
       for (const link of [...this.#links.values()]) {
         if (!this.isRelayed(link.node)) link.liveness.onBytesRead(this.#transport.bytesRead?.(link.node) ?? 0)
         link.tick(TICK_MS, lateMs)
+        if (this.probed.has(link.node)) link.probe()
       }
       this.#connections.tick()
     })

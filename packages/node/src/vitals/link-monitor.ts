@@ -140,8 +140,10 @@ export class LinkMonitor {
   }
 
   #judgeLinks(nodes: readonly NodeId[]): void {
-    const { links } = this.#deps
+    const { links, load } = this.#deps
     const remote = this.#nodesOnOtherHosts()
+    // Writes queue on the links to peers themselves, but replies to clients show only in pings.
+    links.probed = load.total.readBytesPerSec >= DATA_BYTES_MIN ? remote : new Set()
     const witnesses: PeerSecond[] = []
     for (const node of nodes) {
       const peer = this.#peer(node)

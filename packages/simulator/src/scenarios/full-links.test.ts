@@ -26,15 +26,16 @@ async function start(nodes: number) {
 
   const random = new SeededRandom(1)
   const outcomes = { done: 0, failed: 0 }
-  const repeat = async (): Promise<never> => {
+  const get = (key: Key) => promised((done) => router.get(key, clock.now() + 30_000, done))
+  const repeat = async (call: (key: Key) => Promise<unknown>): Promise<never> => {
     for (;;)
-      await put(KEYS[random.below(KEYS.length)]!).then(
+      await call(KEYS[random.below(KEYS.length)]!).then(
         () => outcomes.done++,
         () => outcomes.failed++,
       )
   }
-  const startLoad = (): void => {
-    for (let i = 0; i < IN_FLIGHT; i++) void repeat()
+  const startLoad = (kind: 'puts' | 'gets' = 'puts'): void => {
+    for (let i = 0; i < IN_FLIGHT; i++) void repeat(kind === 'puts' ? put : get)
   }
   const putsPerSec = async (seconds: number): Promise<number> => {
     const before = outcomes.done
@@ -61,6 +62,14 @@ test('puts on full links gain from growing to six nodes', { timeout: 300_000 }, 
   expect(await putsPerSec(20)).toBeGreaterThan(1.1 * limitOfThree)
   expect(outcomes.failed).toBe(0)
   expect(userRanges()).toBeLessThanOrEqual(4 * 6)
+})
+
+test('gets that fill a link split their range, although its queue drains between batches', async () => {
+  const { cluster, startLoad, userRanges } = await start(3)
+  for (const { address } of cluster.machines) cluster.network.narrowHost(address, LINK_BYTES_PER_MS, { queueMs: 250 })
+  startLoad('gets')
+  await cluster.clock.run(30_000)
+  expect(userRanges()).toBeGreaterThan(1)
 })
 
 test.each(['client', 'follower'])('the slow link of one %s causes no splits', async (slow) => {
