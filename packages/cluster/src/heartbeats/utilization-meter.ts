@@ -7,7 +7,7 @@ export interface UtilizationMeterDeps {
   busyMs(): number
 }
 
-/** What the node has seen in the last second, apart from its CPU time and its syncs. */
+/** The node's traffic in the last second, apart from the syncs of its log. */
 export interface Traffic {
   /** Its pings to other machines have all met a queue. */
   readonly isLinkQueued: boolean

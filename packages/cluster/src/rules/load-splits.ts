@@ -24,7 +24,7 @@ const CALM_GAIN_MIN = 0.25
 const BYTES_PART_MAX = 1 / 3
 
 /**
- * Splits a range if that relieves a full resource. What it takes depends on the resource:
+ * Splits a range if that relieves a full resource. The conditions depend on the resource:
  *
  * - Smaller ranges cost *CPU time*, so there a split must promise more than it costs, and comes after
  *   balancing (decisions 0006 and 0008).

@@ -44,7 +44,7 @@ export interface ProjectedNode {
   replicas: number
   diskBytes: number
   leaders: number
-  /** What its leaders and followers use of the cluster's limits, and the largest part of that. */
+  /** The weighted usage of its leaders and followers, and the largest part of that. */
   usage: Usage
   load: number
   /** Includes ranges that are moving away. Check `range.members`. */

@@ -153,7 +153,7 @@ function pickAmongBest(candidates: readonly Candidate[], to: ProjectedNode): Can
   return best
 }
 
-/** Takes actions until there is none. */
+/** Takes each action, until `next` returns undefined. */
 function repeat(next: () => Action | undefined, take: (choice: Action) => void): void {
   for (let choice = next(); choice !== undefined; choice = next()) take(choice)
 }

@@ -1,6 +1,6 @@
 /**
- * What a node can run out of while it serves requests, and what requests use of it. A node is as
- * full as its fullest resource. See decision 0014. Disk space is the subject of `shares.ts`.
+ * The resources that requests use up. A node is as full as its fullest one; see decision 0014.
+ * `disk` means its bandwidth. Disk space is the subject of `shares.ts`.
  */
 export const RESOURCES = ['cpu', 'link', 'disk'] as const
 export type Resource = (typeof RESOURCES)[number]
@@ -53,7 +53,7 @@ export function activityOf({ readsPerSec, writesPerSec, readBytesPerSec, writeBy
   return Math.max(readsPerSec + writesPerSec, (readBytesPerSec + writeBytesPerSec) / BYTES_PER_REQUEST)
 }
 
-/** What replicas use of their node each second. The unit is one small request. */
+/** The work that replicas cause their node each second. The unit is one small request. */
 export interface Usage {
   readonly cpu: number
   /** The bytes that enter the node and go to its disk. */

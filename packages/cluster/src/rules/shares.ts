@@ -26,7 +26,7 @@ interface Sized {
   readonly diskBytes: number
 }
 
-/** What one node should hold. */
+/** The replicas and the data that one node should hold. */
 interface Share {
   readonly replicas: Band
   /** In bytes on disk. */

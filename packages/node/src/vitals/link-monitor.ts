@@ -44,7 +44,7 @@ class Peer {
   readonly seconds: (number | boolean)[] = []
   /** The round trip without a queue. */
   idleMs = Number.POSITIVE_INFINITY
-  /** False while the link has only existed behind this node's own queue, which `idleMs` then includes. */
+  /** False if this node's own link has had a queue ever since this one came up. `idleMs` includes it. */
   isIdleKnown = false
   flappingUntilMs = Number.NEGATIVE_INFINITY
   overloadedAtMs = Number.NEGATIVE_INFINITY
