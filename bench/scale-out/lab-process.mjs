@@ -100,7 +100,9 @@ async function placementOf(nodes) {
   }
 }
 
-/** etcd gets the load in the way that suits it best: puts at its leader, and gets at all members. */
+/**
+ * etcd gets the load in the way that suits it best: puts at its leader, and gets at all members.
+ */
 async function loadEtcd({ plan, hosts, directory, sendStep }) {
   const cluster = EtcdCluster.onHosts({ directory, hosts, flags: ETCD_FLAGS })
   await cluster.start()

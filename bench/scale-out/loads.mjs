@@ -50,7 +50,9 @@ export function startClientLoad(plan, store, meter) {
   }
 }
 
-/** autocannon deals its connections to the URLs in turn. Stopping it drops the requests in flight. */
+/**
+ * autocannon deals its connections to the URLs in turn. Stopping it drops the requests in flight.
+ */
 export function startHttpLoad(plan, urls, meter) {
   const [nextKey, nextValue] = [keyChooser(plan), valueChooser(plan)]
   const setupRequest = (request) => ({

@@ -135,7 +135,9 @@ async function count({ trial, witness }) {
     await trial.onWrongRead('count', span, `${counted.result} keys`)
 }
 
-/** Moves a healthy replica. If the new one were a copy of the damage, it would outvote the other. */
+/**
+ * Moves a healthy replica. If the new one were a copy of the damage, it would outvote the other.
+ */
 async function move(roles) {
   const { witness, leaving, spare } = roles
   const change = { kind: 'change-replicas', add: spare.nodeId, remove: leaving.nodeId }

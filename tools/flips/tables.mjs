@@ -55,8 +55,8 @@ export function spanAround(intactDirectory, { table, bit }) {
 }
 
 /**
- * Names the part that LevelDB reads wrongly after the flip: `nothing`, `keys`, the `values` of entries, or
- * the store's other `records`. A bit outside the blocks of rows can hide any key.
+ * Names the part that LevelDB reads wrongly after the flip: `nothing`, `keys`, the `values` of
+ * entries, or the store's other `records`. A bit outside the blocks of rows can hide any key.
  */
 export function effectOf(intactDirectory, { table, bit }) {
   const file = readFileSync(join(stateOf(intactDirectory), table))

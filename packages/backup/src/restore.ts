@@ -75,7 +75,9 @@ const LIMITS = {
 const LANES_MIN = 4
 const BATCHES_PER_LANE = 2
 const CLOCK_BEHIND_MS_MAX = 60_000
-/** A failed restore waits this long for the watches to end. It must fit into the job's wind-down. */
+/**
+ * A failed restore waits this long for the watches to end. It must fit into the job's wind-down.
+ */
 const LAST_RESET_MS = 1_000
 const UNTOUCHED = 'Nothing was restored; choose another backup'
 
@@ -301,7 +303,8 @@ class Copy {
       const isConfigOlder = config.length > 0 && manifest.from < at
       return { at, ...this.#counts, config, ...(isConfigOlder && { configAt: manifest.from }) }
     } catch (error) {
-      // The watches have seen a part of the restore. The caller needs the first error, not this one.
+      // The watches have seen a part of the restore. The caller needs the first error, not this
+      // one.
       if (this.#hasWritten)
         await waitAtMost(
           job.host.clock,

@@ -38,9 +38,9 @@ export interface VoterHash {
  * leads, one at a time.
  *
  * All voters hash the range at one snapshot. If they differ, they verify their tables and hash it
- * again, so that a voter with a damaged table does not count. A voter that differs from the majority
- * both times is quarantined, so a good majority always remains. If no majority agrees, the scrub
- * only logs. During an upgrade, it holds the upgrade and quarantines nothing.
+ * again, so that a voter with a damaged table does not count. A voter that differs from the
+ * majority both times is quarantined, so a good majority always remains. If no majority agrees, the
+ * scrub only logs. During an upgrade, it holds the upgrade and quarantines nothing.
  */
 export class RangeScrub {
   readonly counts = { diverged: 0 }

@@ -98,7 +98,9 @@ export class StoredSpans {
     return this.#askLeaders({ start, end }, deadlineMs, (node) => this.#deps.calls.ask(node, MEASURE, { start, end }))
   }
 
-  /** Ends the span's watches from before an issued version with `COMPACTED`. Needs a write grant. */
+  /**
+   * Ends the span's watches from before an issued version with `COMPACTED`. Needs a write grant.
+   */
   async resetHistory(span: KeySpan, before: Version, deadlineMs: number): Promise<void> {
     await this.#askLeaders(span, deadlineMs, (node) => this.#deps.calls.ask(node, RESET_HISTORY, { span, before }))
   }

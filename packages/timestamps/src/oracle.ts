@@ -303,7 +303,9 @@ export class Oracle {
     state.atMs = nowMs
   }
 
-  /** Time must not stay behind with a slow clock. It would catch up later, and end new TTLs early. */
+  /**
+   * Time must not stay behind with a slow clock. It would catch up later, and end new TTLs early.
+   */
   #wallTime({ next }: LeaderState): Version {
     const time = this.#timeWithoutLeap(next)
     const agreedMs = this.#deps.peerClocks?.()?.agreedWallMs(next / TIMESTAMPS_PER_MS) ?? 0

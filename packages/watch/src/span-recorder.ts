@@ -53,8 +53,8 @@ export class SpanRecorder {
   }
 
   /**
-   * Records a span as if it had just begun. True once the range has no history from `before`. It may
-   * reset more than the span, but nothing outside of `granted`.
+   * Records a span as if it had just begun. True once the range has no history from `before`. It
+   * may reset more than the span, but nothing outside of `granted`.
    */
   tryReset(leader: Replica, span: KeySpan, before: Version, granted = ALL_KEYSPACES): boolean {
     const recorded = leader.state.metadata.recording?.spans ?? []

@@ -6,7 +6,9 @@ import type { LoadSplit } from '../rules/cluster-picture.js'
 
 const SAMPLES = 512
 export const SAMPLES_PER_SEC = 80
-/** A few large requests a second can fill a link. Their range must not wait a minute for its split. */
+/**
+ * A few large requests a second can fill a link. Their range must not wait a minute for its split.
+ */
 export const SAMPLES_MIN = 64
 const SIDE_SHARE_MIN = 0.35
 const THIRD_SHARE_MIN = 0.25

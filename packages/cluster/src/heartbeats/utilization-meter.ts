@@ -16,18 +16,25 @@ export interface Traffic {
   readonly copiedBytes: number
 }
 
-/** The weight of the latest second. Links and disks are noisier, so they need six seconds to fill. */
+/**
+ * The weight of the latest second. Links and disks are noisier, so they need six seconds to fill.
+ */
 const CPU_WEIGHT = 1 / 2
 const SLOW_WEIGHT = 1 / 4
 /** A resource stays a limit this long after it was full. Otherwise its relief would be undone. */
 const LIMIT_MS = 600_000
 /** Once the load is spread, queues come and go, although the resource still sets the pace. */
 const STILL_LIMIT_UTILIZATION = 0.5
-/** A sync has waited for bandwidth if it took this many times as long as the quickest, plus a margin. */
+/**
+ * A sync has waited for bandwidth if it took this many times as long as the quickest, plus a
+ * margin.
+ */
 const SLOW_SYNC = { factor: 4, marginMs: 5 }
 /** The quickest sync is forgotten at this rate per second, so that it doubles in about an hour. */
 const QUICKEST_GROWTH = 1.0002
-/** Less traffic fills no link or disk. A delay then has another cause, and no split would end it. */
+/**
+ * Less traffic fills no link or disk. A delay then has another cause, and no split would end it.
+ */
 const TRAFFIC_BYTES_MIN = 32_000
 
 /**

@@ -167,7 +167,9 @@ export class Rebalances {
     return nowMs - this.#large.sinceMs < SPLIT_MS ? large : []
   }
 
-  /** Leaves out a range whose samples have had time to show a split key, because it may have none. */
+  /**
+   * Leaves out a range whose samples have had time to show a split key, because it may have none.
+   */
   #aboutToSplitForLoad(cluster: ClusterPicture): ProjectedRange[] {
     const [nowMs, former] = [this.#deps.clock.now(), this.#keylessSinceMs]
     this.#keylessSinceMs = new Map()

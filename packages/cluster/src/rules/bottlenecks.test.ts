@@ -6,7 +6,9 @@ import { type Capacity, VirtualCluster } from './testing/virtual-cluster.js'
 
 const bytesPerSecOf = (megabits: number): number => (megabits * 1e6) / 8
 
-/** Three nodes with one range. Splits miss their aim by up to a tenth, and loads have some noise. */
+/**
+ * Three nodes with one range. Splits miss their aim by up to a tenth, and loads have some noise.
+ */
 function founded(capacity: Capacity, writeShare: number, valueBytes: number, seed = 1): VirtualCluster {
   const random = new SeededRandom(seed)
   const off = (percent: number): number => 1 + (random.below(2 * percent + 1) - percent) / 100

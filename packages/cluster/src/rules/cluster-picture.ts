@@ -61,7 +61,9 @@ export interface RangePicture extends Rates {
   readonly diskBytes?: number | undefined
   /** Still in memory. See {@link copiedBytes}. */
   readonly unflushedBytes?: number | undefined
-  /** The peak activity of recent minutes, so that a brief stall does not make the range look cold. */
+  /**
+   * The peak activity of recent minutes, so that a brief stall does not make the range look cold.
+   */
   readonly loadMaxPerSec: number
   /** When the range was last created, split or merged. */
   readonly lastChangedMs: number
@@ -113,7 +115,9 @@ export interface PlacementSettings {
   readonly deadAfterMs: number
   /** How long a node must be up before leaderships are balanced onto it. */
   readonly leaderGraceMs: number
-  /** How far a node's replicas, data, leaders and load may be from its share, as a fraction of it. */
+  /**
+   * How far a node's replicas, data, leaders and load may be from its share, as a fraction of it.
+   */
   readonly balanceTolerance: number
   /** Smaller differences in load are not worth a move. The unit is one small request. */
   readonly balanceLoadMinPerSec: number

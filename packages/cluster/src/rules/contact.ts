@@ -12,8 +12,8 @@ export interface Contact {
 const PROBATION_MS_MAX = 120_000
 
 /**
- * A node that fails again soon after an outage must stay up twice as long as it did, before it leads.
- * Otherwise each of its returns would end in elections. One restart costs no probation.
+ * A node that fails again soon after an outage must stay up twice as long as it did, before it
+ * leads. Otherwise each of its returns would end in elections. One restart costs no probation.
  */
 export function nextContact(known: Contact, kind: Contact['kind'], nowMs: number): Contact {
   if (known.kind === kind) return known

@@ -32,7 +32,9 @@ function run(cluster: VirtualCluster, seconds: number): Decision[] {
   return Array.from({ length: seconds }, () => cluster.step()).flat()
 }
 
-/** Runs until nothing has moved for longer than space takes to come back. Returns the replica moves. */
+/**
+ * Runs until nothing has moved for longer than space takes to come back. Returns the replica moves.
+ */
 function settle(cluster: VirtualCluster): Decision[] {
   const all: Decision[] = []
   for (let made = run(cluster, 130); made.length > 0; made = run(cluster, 130)) {

@@ -252,7 +252,9 @@ export class LeaderBalance {
     return { total: counts + loads, difference, code: isForLoad && loads >= counts ? 'load' : 'leader-count' }
   }
 
-  /** True if a replica move that evens out shares by `gain` still pays with the load that it moves. */
+  /**
+   * True if a replica move that evens out shares by `gain` still pays with the load that it moves.
+   */
   mayMoveReplica(range: ProjectedRange, from: ProjectedNode, to: ProjectedNode, gain: number): boolean {
     // The range may split as soon as the new node may lead, and then only a part is copied.
     if (!to.mayLead && this.#isLarge(range)) return false

@@ -15,7 +15,9 @@ export const SAMPLING_UTILIZATION = 0.7
 const ROOM_MIN = 0.15
 /** Halves have smaller batches, so each operation takes more CPU time. This is the share. */
 export const SPLIT_COST = 0.3
-/** A split must promise this much more throughput after that cost, because balance is never exact. */
+/**
+ * A split must promise this much more throughput after that cost, because balance is never exact.
+ */
 const GAIN_MIN = 0.15
 /** A range that has stayed whole this long needs more, or noise would split it sooner or later. */
 const CALM_MS = 60_000
@@ -60,7 +62,10 @@ export function chooseEarlyLoadSplit(cluster: Projection, range: ProjectedRange)
   return isTooBusy || isLimitedByBytes(cluster, range) ? chooseLoadSplit(cluster, range) : 'below-limits'
 }
 
-/** True if a link or a disk has lately been full, and none of the range's nodes is short of CPU time. */
+/**
+ * True if a link or a disk has lately been full, and none of the range's nodes is short of CPU
+ * time.
+ */
 export function isLimitedByBytes({ limits }: Projection, { voters }: ProjectedRange): boolean {
   return limits.some((limit) => limit !== 'cpu') && !voters.some(isShortOfCpu)
 }
@@ -81,7 +86,10 @@ function isShortOfCpu({ utilization }: ProjectedNode): boolean {
   return utilization.cpu >= FULL_UTILIZATION
 }
 
-/** The number of ranges follows from the number of nodes alone, so no slow peer or client can raise it. */
+/**
+ * The number of ranges follows from the number of nodes alone, so no slow peer or client can raise
+ * it.
+ */
 function whyNotForBytes(cluster: Projection, range: ProjectedRange, leader: ProjectedNode): RefusalCode | undefined {
   if (cluster.leading.every((node) => cluster.shareHost(node, leader))) return 'one-machine'
   // Another leader would send less, but write just as much.

@@ -47,7 +47,8 @@ const ADVICE = {
 /** Costs a round of the rules if there is a bottleneck. */
 export function reportBottleneck(picture: ClusterPicture): BottleneckReport | null {
   const cluster = new Projection({ ...unhindered(picture), underWay: [] })
-  // A start or a backup keeps a CPU busy too. That limits nothing while there are hardly any requests.
+  // A start or a backup keeps a CPU busy too. That limits nothing while there are hardly any
+  // requests.
   const among = RESOURCES.filter((resource) => resource !== 'cpu' || !isQuiet(cluster, cluster.ranges))
   const bottleneck = findBottleneck(picture.nodes, among)
   if (bottleneck === undefined) return null

@@ -11,7 +11,9 @@ interface Candidate {
   readonly gain: number
 }
 
-/** Moves a replica off a disk that is too full. That cannot wait, and need not even anything out. */
+/**
+ * Moves a replica off a disk that is too full. That cannot wait, and need not even anything out.
+ */
 export function chooseShed(cluster: Projection, range: ProjectedRange): Choice {
   const { rangeId, diskBytes, voters } = range
   if (rangeId === SYSTEM_RANGE_ID || diskBytes === 0 || range.partner !== undefined) return 'no-better-node'
@@ -73,7 +75,9 @@ export class ReplicaBalance {
     return firstOf(this.#fullestFirst(), (from) => this.#move(from, to))
   }
 
-  /** Picks by hash among the ranges that gain about the most, so that load does not bias the choice. */
+  /**
+   * Picks by hash among the ranges that gain about the most, so that load does not bias the choice.
+   */
   #move(from: ProjectedNode, to: ProjectedNode): Action | undefined {
     if (!this.#mayGain(from, to)) return undefined
     const candidates: Candidate[] = []
@@ -129,7 +133,10 @@ export class ReplicaBalance {
     return this.#leaders.mayMoveReplica(range, from, to, gain) ? gain : undefined
   }
 
-  /** Leaderships follow the load, which knows nothing of data. So a node may lead all of its large ranges. */
+  /**
+   * Leaderships follow the load, which knows nothing of data. So a node may lead all of its large
+   * ranges.
+   */
   #mayMoveLeader(range: ProjectedRange, from: ProjectedNode, to: ProjectedNode): boolean {
     if (range.voters.length === 1) return from.machine !== to.machine || !this.#staysWithOracle(range, from)
     const hasTooMuch = from.diskBytes > this.#shares.of(from).data.high

@@ -43,8 +43,8 @@ export function addRates(a: Rates, b: Rates): Rates {
 }
 
 /**
- * Thresholds in requests per second hold for bytes too, at this many bytes a request. So the default
- * of 250 for splits is 64 kB/s, a sixteenth of a link of 8 Mbit/s.
+ * Thresholds in requests per second hold for bytes too, at this many bytes a request. So the
+ * default of 250 for splits is 64 kB/s, a sixteenth of a link of 8 Mbit/s.
  */
 export const BYTES_PER_REQUEST = 256
 

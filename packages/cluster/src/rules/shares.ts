@@ -72,7 +72,8 @@ export class Shares {
       const slackBytes = Math.max(balanceTolerance * bytes, DATA_SLACK * rangeSplitBytes)
       // The band must end well before the disk does.
       const widthBytes = Math.max(0, Math.min(slackBytes, (soonBytes - bytes) / 2))
-      // Departed replicas count twice once their space is free, and a tight disk would fetch them back.
+      // Departed replicas count twice once their space is free, and a tight disk would fetch them
+      // back.
       const isSettling = soonBytes > nowBytes && fill * nowBytes < bytes + widthBytes
       this.#byNode.set(node, {
         replicas: countBand(replicas, balanceTolerance),
@@ -161,7 +162,10 @@ export class Shares {
   }
 }
 
-/** For each node that is up and stays. Siblings divide their disk, and an unmeasured one has no limit. */
+/**
+ * For each node that is up and stays. Siblings divide their disk, and an unmeasured one has no
+ * limit.
+ */
 function roomsOf(picture: ClusterPicture, nodes: readonly Holder[]): Map<Holder, Room> {
   const isStaying = ({ isUp, isLeaving }: Holder): boolean => isUp && !isLeaving
   const machines = new Map<NodeId, { heldBytes: number; releasedBytes: number; siblings: number }>()

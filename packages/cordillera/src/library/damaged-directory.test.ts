@@ -274,7 +274,8 @@ it('a backup fails if a flipped bit hides a row of the open database', async () 
     (await readdir(join(directory, 'state'))).find((name) => name.endsWith('.ldb'))!,
   )
   const bytes = await readFile(table)
-  // The row's key shares all but its last letter with the one before. Its type follows, 1 for a value.
+  // The row's key shares all but its last letter with the one before. Its type follows, 1 for a
+  // value.
   const type = bytes.lastIndexOf('b\x01', bytes.indexOf('the value b')) + 1
   bytes[type] = 0
   await writeFile(table, bytes, { flag: 'r+' })

@@ -1,7 +1,10 @@
 import { type Finding, finding, listIds } from '@cordillera/base'
 import type { Facts } from './facts.js'
 
-/** Only a note: clients that send as fast as they can always fill something, in a healthy cluster too. */
+/**
+ * Only a note: clients that send as fast as they can always fill something, in a healthy cluster
+ * too.
+ */
 export function* checkBottleneck({ placement }: Facts): Iterable<Finding> {
   if (!placement?.bottleneck) return
   const { nodeId, otherNodes, utilization, detail, advice } = placement.bottleneck

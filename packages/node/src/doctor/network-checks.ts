@@ -54,7 +54,8 @@ export function* checkNetwork(facts: Facts): Iterable<Finding> {
     const common = ends.filter((end) => links.every((link) => isOn(link, end)))
     const isOneMachine = new Set(common.map((node) => facts.machineOf(node))).size === 1
     const nodes = isOneMachine ? common : ends
-    // Placement knows better if requests fill a node's own link. It does not see copies, or a slow path.
+    // Placement knows better if requests fill a node's own link. It does not see copies, or a slow
+    // path.
     const bottleneck = facts.placement?.bottleneck
     const isOfRequests = trouble === 'full' && bottleneck?.resource === 'link' && bottleneck.isFull
     yield finding({

@@ -47,13 +47,16 @@ export class ClockMonitor {
   readonly #deps: HealthContext
   readonly #readings = new Map<NodeId, Reading>()
   /**
-   * These include slow answers, which make a clock seem behind but never ahead. They count by `upMs`,
-   * so that they stay right through a pause.
+   * These include slow answers, which make a clock seem behind but never ahead. They count by
+   * `upMs`, so that they stay right through a pause.
    */
   readonly #roughReadings = new Map<NodeId, RoughReading>()
   /** Kept until the next reading, because the oracle needs it for every request. */
   #others: OtherMachines | undefined
-  /** The newest known timestamp, and the origin by `upMs` of the cluster's time that follows from it. */
+  /**
+   * The newest known timestamp, and the origin by `upMs` of the cluster's time that follows from
+   * it.
+   */
   #heard = { version: 0, originMs: Number.NEGATIVE_INFINITY }
   #originMs: number
   #seconds = 0

@@ -44,7 +44,10 @@ class Peer {
   readonly seconds: (number | boolean)[] = []
   /** The round trip without a queue. */
   idleMs = Number.POSITIVE_INFINITY
-  /** False if this node's own link has had a queue ever since this one came up. `idleMs` includes it. */
+  /**
+   * False if this node's own link has had a queue ever since this one came up. `idleMs` includes
+   * it.
+   */
   isIdleKnown = false
   flappingUntilMs = Number.NEGATIVE_INFINITY
   overloadedAtMs = Number.NEGATIVE_INFINITY

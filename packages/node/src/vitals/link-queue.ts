@@ -15,11 +15,11 @@ const QUEUE_MS_MIN = 2
 const QUEUE_SHARE_MIN = 1 / 4
 
 /**
- * True if the node's own network link has a standing queue: even the quickest ping has waited, as in
- * CoDel (Nichols and Jacobson, 2012). Traffic of clients makes the pings of peers wait too.
+ * True if the node's own network link has a standing queue: even the quickest ping has waited, as
+ * in CoDel (Nichols and Jacobson, 2012). Traffic of clients makes the pings of peers wait too.
  *
- * A queue on one path may be the peer's, so it takes all paths, and at least two. Idle paths are left
- * out if enough others carry data, because fair queueing lets their pings pass.
+ * A queue on one path may be the peer's, so it takes all paths, and at least two. Idle paths are
+ * left out if enough others carry data, because fair queueing lets their pings pass.
  */
 export function isLinkQueued(peers: readonly PeerSecond[]): boolean {
   const busy = peers.filter(({ bytes }) => bytes >= DATA_BYTES_MIN)

@@ -211,7 +211,9 @@ export interface FlippedBit extends KeyBytes {
   /** Where the bit's byte is in the file, and its right value. */
   readonly position: number
   readonly byte: number
-  /** The part of the rows that LevelDB would read wrongly. It reads none from an undecodable block. */
+  /**
+   * The part of the rows that LevelDB would read wrongly. It reads none from an undecodable block.
+   */
   readonly alters: 'nothing' | 'values' | 'keys'
 }
 

@@ -117,8 +117,8 @@ export class LevelDbReads {
   }
 
   /**
-   * Most short scans need only their first chunk. So that chunk gets an iterator with a limit, which
-   * is the cheaper kind to close; see `StatusIterator`. Another one reads on if necessary.
+   * Most short scans need only their first chunk. So that chunk gets an iterator with a limit,
+   * which is the cheaper kind to close; see `StatusIterator`. Another one reads on if necessary.
    */
   #iterate(snapshot: Snapshot, span: DirectedSpan): EngineIterator {
     let iterator: StatusIterator | undefined

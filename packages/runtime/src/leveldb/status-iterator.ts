@@ -10,7 +10,8 @@ export interface UnguardedIterator {
 }
 
 /**
- * One iterator of `classic-level`, whose status is read even if it stops before the end of its span.
+ * One iterator of `classic-level`, whose status is read even if it stops before the end of its
+ * span.
  *
  * LevelDB skips a block that it cannot read, and only notes that in the iterator's status.
  * `classic-level` looks at the status when an iterator ends. There are two ways to end one early:
@@ -56,9 +57,9 @@ export class StatusIterator {
   }
 
   /**
-   * Resolves to LevelDB's error, or to undefined if it has skipped nothing. This also frees the native
-   * copy of the last rows of an iterator that had not ended, which would stay until a full garbage
-   * collection.
+   * Resolves to LevelDB's error, or to undefined if it has skipped nothing. This also frees the
+   * native copy of the last rows of an iterator that had not ended, which would stay until a full
+   * garbage collection.
    */
   async end(): Promise<unknown> {
     this.#abort()

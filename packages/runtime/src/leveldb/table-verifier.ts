@@ -28,7 +28,9 @@ const COPIED = 'was damaged, and a compaction has copied its rows'
 const PASS_MS = 5_000
 const DUE_MS = 24 * 3_600_000
 const EXPIRED_MS = 30 * DUE_MS
-/** How long a check counts for `verify`. Otherwise each page of a backup would read whole tables. */
+/**
+ * How long a check counts for `verify`. Otherwise each page of a backup would read whole tables.
+ */
 const FRESH_MS = 10_000
 const DUE_BYTES_PER_START = 64 << 20
 /** Two changes within this time may leave the same change time. */
@@ -226,8 +228,8 @@ export class TableVerifier {
   }
 
   /**
-   * Verifies the tables that compactions have copied. The store can go on after a wrong value, which
-   * fails its row's checksum in the copy too. A compaction does not read the Bloom filter.
+   * Verifies the tables that compactions have copied. The store can go on after a wrong value,
+   * which fails its row's checksum in the copy too. A compaction does not read the Bloom filter.
    */
   async #verifyReplaced(): Promise<void> {
     const hasJustPassed = (table: TableFile): boolean => this.#ageOf(table) < FRESH_MS

@@ -11,7 +11,10 @@ const VALUE = Buffer.alloc(64 << 10)
 const KEYS = Array.from({ length: 64 }, (_, i) => PREFIX + keyAtFraction(i / 64))
 const IN_FLIGHT = 48
 
-/** Three nodes hold one range. `fillLinks` narrows their links to 8 Mbit/s, and starts a client's gets. */
+/**
+ * Three nodes hold one range. `fillLinks` narrows their links to 8 Mbit/s, and starts a client's
+ * gets.
+ */
 async function start() {
   const cluster = new VirtualCluster({ seed: 1, runTurns: turnsOfNode, nodes: 3, ranges: 1, segmentBytes: 1 << 20 })
   const { clock } = cluster

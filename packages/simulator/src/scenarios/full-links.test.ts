@@ -12,7 +12,10 @@ const VALUE = Buffer.alloc(16 << 10)
 const KEYS = Array.from({ length: 256 }, (_, i) => PREFIX + keyAtFraction(i / 256))
 const IN_FLIGHT = 48
 
-/** Three nodes with default settings hold one range, and a client is connected. The other nodes have not started. */
+/**
+ * Three nodes with default settings hold one range, and a client is connected. The other nodes have
+ * not started.
+ */
 async function start(nodes: number) {
   const sizes = { nodes: 3, late: nodes - 3, ranges: 1, segmentBytes: 1 << 20 }
   const cluster = new VirtualCluster({ seed: 1, runTurns: turnsOfNode, ...sizes })

@@ -52,7 +52,9 @@ export interface VirtualDisk {
   foreignBytes: number
 }
 
-/** Per second: small reads for the CPU, and bytes for the disk and for each direction of the link. */
+/**
+ * Per second: small reads for the CPU, and bytes for the disk and for each direction of the link.
+ */
 export type Capacity = Readonly<Partial<Record<Resource, number>>>
 
 export interface VirtualRange {
@@ -75,14 +77,17 @@ export interface Running {
 const STEP_MS = 1000
 const LATENCY_MS = 200
 const SAMPLING_MS = 7_000
-/** A store frees the space of a departed replica after the first, and the driver expects it within the second. */
+/**
+ * A store frees the space of a departed replica after the first, and the driver expects it within
+ * the second.
+ */
 const RELEASE_MS = { real: 60_000, expected: 120_000 }
 const LIMIT_MS = 600_000
 const LOAD_SPLIT = { kind: 'key', key: 'half', third: 'third' } as const
 
 /**
- * A model in virtual time. Operators take time, and fail if their nodes go down meanwhile. Nodes can
- * have disks that fill, and limits on their CPU time, link and disk bandwidth.
+ * A model in virtual time. Operators take time, and fail if their nodes go down meanwhile. Nodes
+ * can have disks that fill, and limits on their CPU time, link and disk bandwidth.
  */
 export class VirtualCluster {
   readonly nodes: VirtualNode[] = []
@@ -224,7 +229,10 @@ export class VirtualCluster {
     return bytes / disk.capacityBytes
   }
 
-  /** Clients in a closed loop raise their rate until a resource of some node is full. Returns that rate. */
+  /**
+   * Clients in a closed loop raise their rate until a resource of some node is full. Returns that
+   * rate.
+   */
   saturate(): number {
     const shares = this.#sharesOfCapacity()
     const most = Math.max(...shares.flatMap((share) => Object.values(share)))

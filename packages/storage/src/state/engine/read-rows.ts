@@ -3,8 +3,8 @@ import type { Span } from '@cordillera/ranges'
 import type { DirectedSpan, EngineIterator, EngineRow, EngineSnapshot, StateEngine } from './state-engine.js'
 
 /**
- * Iterates over a snapshot of the span, in non-empty chunks of at most `count` rows. Damage may show
- * only when the loop ends or is left, so write nothing that depends on the rows before then.
+ * Iterates over a snapshot of the span, in non-empty chunks of at most `count` rows. Damage may
+ * show only when the loop ends or is left, so write nothing that depends on the rows before then.
  */
 export async function* chunksOf(engine: StateEngine, span: Span, count = 1000): AsyncGenerator<readonly EngineRow[]> {
   const snapshot = engine.snapshot()

@@ -11,7 +11,9 @@ export interface StateEngine {
   readonly wasRepaired?: boolean
   /** Key spans in which rows were lost. If a key there has no row, its value is unknown. */
   readonly lostKeys?: readonly LostKeys[]
-  /** Set once the engine has found damage in its open files. It then refuses all reads and writes. */
+  /**
+   * Set once the engine has found damage in its open files. It then refuses all reads and writes.
+   */
   readonly failure?: CordilleraError | undefined
   /** Reports a row with a wrong checksum, so that the engine can look for the damaged file. */
   onDamagedRow?(key: Key): void
@@ -101,8 +103,9 @@ export interface EngineIterator {
   /** Returns 1 to `count` rows, owned by the caller, or none at the end. Calls must not overlap. */
   next(count: number): Promise<readonly EngineRow[]>
   /**
-   * Rejects if the iterator has skipped damaged data, but closes it all the same. Rows may be missing
-   * or outdated then. So trust them only once this has resolved, or `next` has reached the end.
+   * Rejects if the iterator has skipped damaged data, but closes it all the same. Rows may be
+   * missing or outdated then. So trust them only once this has resolved, or `next` has reached the
+   * end.
    */
   close(): Promise<void>
 }

@@ -142,8 +142,8 @@ export class Memtables {
   /**
    * Returns undefined if the span is known to be empty. Otherwise, call {@link closeScan} later.
    *
-   * The first scan of a span is its *scout*. Scans of the same span wait for the scout, and then skip
-   * the dead keys that it has passed.
+   * The first scan of a span is its *scout*. Scans of the same span wait for the scout, and then
+   * skip the dead keys that it has passed.
    */
   openScan(requested: ScanPlan, readsHistory: boolean): UnflushedScan | undefined {
     const plan = this.#deadSpans.skip(requested)
