@@ -1,5 +1,5 @@
 import { CordilleraError, Deferred, keyFromBytes, sleep } from '@cordillera/base'
-import { ETCD_META_SPAN } from '@cordillera/ranges'
+import { ETCD_META_SPAN, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { Router } from '@cordillera/router'
 import { expect, test, vi } from 'vitest'
 import type { Step } from '../checkers/etcd-model.js'
@@ -125,7 +125,15 @@ test('a jump of all wall clocks does not end a lease', async () => {
 
 test('a reaper whose timers run fast does not end a lease', async () => {
   const etcd = await withLease(10)
-  etcd.reaper!.clock.drift(1.5)
+  // The oracle's clock protects the lease, so it must be on another machine.
+  const reaper = etcd.reaper!
+  if (reaper.node!.driver.currentTerm !== undefined) {
+    const { nodeId } = etcd.up.find((machine) => machine !== reaper)!.node!.identity
+    await etcd.world.settle(reaper.node!.operations.replicaChanges.transfer(SYSTEM_RANGE_ID, nodeId, 10_000))
+  }
+  await etcd.ask(({ leases }, call) => leases.keepAlive(LEASE, call))
+  expect([etcd.reaper === reaper, reaper.node!.driver.currentTerm]).toEqual([true, undefined])
+  reaper.clock.drift(1.5)
   await etcd.world.pass(9_500)
   expect(await etcd.keys()).toEqual(['a'])
 })
