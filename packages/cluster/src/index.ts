@@ -1,6 +1,7 @@
 export { AccessTable } from './access/access-table.js'
 export type { ClusterContext } from './cluster-context.js'
 export { DriverCommands } from './driver/driver-commands.js'
+export { DriverReports } from './driver/driver-reports.js'
 export { PlacementDriver } from './driver/placement-driver.js'
 export type { HeartbeatAnswer } from './heartbeats/heartbeat-call.js'
 export { Heartbeats } from './heartbeats/heartbeats.js'

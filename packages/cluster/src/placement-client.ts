@@ -23,7 +23,7 @@ import {
 import { gapsBetween, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { Call } from '@cordillera/rpc'
 import type { ClusterContext } from './cluster-context.js'
-import { COMMAND_MS, commands } from './driver/driver-commands.js'
+import { COMMAND_MS, commands } from './driver/commands.js'
 import { NOT_HERE } from './driver/placement-driver.js'
 import { describeOperator } from './operators/operator-info.js'
 import type { RollCall } from './roll-call.js'

@@ -18,7 +18,6 @@ import {
   type ConfigCalls,
   ConfigRows,
   configCalls,
-  DriverCommands,
   type HeartbeatAnswer,
   Heartbeats,
   JoinerIds,
@@ -359,7 +358,6 @@ export class CordilleraNode {
     const ids = new IdAllocator({ router, clock, name: 'operator', first: 1 })
     const cluster = { ...core, operations, finder: operations.finder, table, members: this.#members, load: this.#load }
     this.driver = new PlacementDriver({ ...cluster, ids, founded: document.descriptors })
-    new DriverCommands({ ...cluster, driver: this.driver })
     this.#rollCall = new RollCall(cluster)
     this.placement = new PlacementClient({ ...cluster, rollCall: this.#rollCall })
     this.presplitting = new Presplitting({ ...cluster, placement: this.placement })

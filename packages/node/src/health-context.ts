@@ -18,7 +18,7 @@ import type { ServedRanges } from './status/served-ranges.js'
 import type { DamageHistory } from './vitals/damage-history.js'
 
 /** The parts of a node that its vitals, metrics and reports look at. */
-export interface HealthContext extends RebalancesDeps {
+export interface HealthContext extends Omit<RebalancesDeps, 'driverReports'> {
   readonly identity: FoundedIdentity
   readonly config: NodeConfig
   readonly ports: NodePorts

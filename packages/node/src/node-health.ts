@@ -1,6 +1,6 @@
 import type { ClusterInfo, Heat, NodeInfo, Overview, RangeFilter, RangeList, Traffic } from '@cordillera/api'
 import type { Diagnosis, Finding } from '@cordillera/base'
-import { type HeartbeatAnswer, Rebalances } from '@cordillera/cluster'
+import { DriverCommands, DriverReports, type HeartbeatAnswer, Rebalances } from '@cordillera/cluster'
 import { collectFacts } from './doctor/collect-facts.js'
 import { diagnose } from './doctor/diagnose.js'
 import { Facts } from './doctor/facts.js'
@@ -21,7 +21,8 @@ const FINDINGS_KEPT_MS = 5_000
 
 /**
  * The entry to the folders `vitals`, `metrics`, `status` and `doctor`: everything that a node can
- * tell about itself and its cluster. None of it needs a quorum.
+ * tell about itself and its cluster. None of it needs a quorum. It also lets the placement
+ * driver answer commands. A standalone database needs neither, and does not load this file.
  */
 export class NodeHealth {
   readonly vitals: NodeVitals
@@ -41,10 +42,12 @@ export class NodeHealth {
     this.#deps = deps
     this.vitals = vitals
     this.diagnostics = new ClusterDiagnostics(deps.calls, ports.diagnostics)
-    this.rebalances = new Rebalances(deps)
+    const driverReports = new DriverReports(deps.driver)
+    new DriverCommands(deps)
+    this.rebalances = new Rebalances({ ...deps, driverReports })
     this.#census = new ReplicaCensus({ ...deps, vitals })
     this.#sizes = new StoreSizes(deps)
-    this.#reports = new NodeReports({ ...deps, vitals, census: this.#census, sizes: this.#sizes })
+    this.#reports = new NodeReports({ ...deps, vitals, driverReports, census: this.#census, sizes: this.#sizes })
     this.#heat = new HeatLog({ ...deps, vitals })
     this.#traffic = new TrafficLog({ ...deps, requests: () => ports.diagnostics?.requests() })
   }

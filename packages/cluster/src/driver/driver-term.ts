@@ -20,7 +20,6 @@ import { isNodeTask, type OperatorRecord, type OperatorTask, type Subject, subje
 import type { OperatorPlans } from '../operators/operator-plans.js'
 import { type OperatorActions, Operators } from '../operators/operators.js'
 import { abandonRangeTask, performRangeTask } from '../operators/range-tasks.js'
-import { findBottleneck } from '../rules/bottleneck.js'
 import {
   type ClusterPicture,
   defaultPlacementSettings,
@@ -36,11 +35,8 @@ import { SAMPLING_UTILIZATION } from '../rules/load-splits.js'
 import { parseLocality } from '../rules/locality.js'
 import { isSameHost } from '../rules/machines.js'
 import type { Decision, Explanation, Operator } from '../rules/operator.js'
-import { type PlacementHealth, placementHealth } from '../rules/placement-health.js'
-import { type BottleneckReport, reportBottleneck } from '../rules/remedy.js'
 import { decideScatter, type Scatter } from '../rules/scatter.js'
 import { SteadyLoads } from '../rules/steady-loads.js'
-import { type Absences, stopObstacle } from '../rules/stop-obstacle.js'
 import { BoundaryPins } from '../tables/boundary-pins.js'
 import { readSettings } from '../tables/cluster-settings.js'
 import { inheritMembership, Memberships } from '../tables/memberships.js'
@@ -67,7 +63,6 @@ export type OnDone = (record: OperatorRecord, range: IndexedRange, settings: Clu
 
 const RETRY_MS = 500
 const REFRESH_MS = 5_000
-const BOTTLENECK_KEPT_MS_PER_RANGE = 2
 /** A node counts as down after this long without a heartbeat. */
 const SILENT_MS = 6_000
 const SURVEY_MS = 5_000
@@ -105,7 +100,6 @@ export class DriverTerm {
   #settings: ClusterSettings | undefined
   #refreshedAtMs = Number.NEGATIVE_INFINITY
   #shiftingUntilMs = Number.NEGATIVE_INFINITY
-  #bottleneck: { readonly report: BottleneckReport | null; readonly untilMs: number } = { report: null, untilMs: 0 }
   #bytesLimitAtMs = Number.NEGATIVE_INFINITY
   #scatteringUntilMs = Number.NEGATIVE_INFINITY
   #extraRoundFromMs = Number.NEGATIVE_INFINITY
@@ -133,7 +127,7 @@ export class DriverTerm {
       memberships: this.memberships,
       mayBeLive: (nodeId) => this.#mayBeLive(nodeId, clock.now()),
       isCopying: (rangeId) => this.operators.isCopying(`range ${rangeId}`),
-      tryPicture: () => this.#tryPicture(),
+      tryPicture: () => this.tryPicture(),
       isCurrent: () => !this.#isClosed,
     })
     const actions: OperatorActions = {
@@ -184,7 +178,7 @@ export class DriverTerm {
     }
     if (!this.#pace.isDue(nowMs, () => this.fingerprint(nowMs))) return
     this.#survey(nowMs)
-    const picture = this.#tryPicture()
+    const picture = this.tryPicture()
     if (picture === undefined) return
     this.#cancelHopeless(picture)
     this.#extraRoundFromMs = nowMs + PAUSE_MS_PER_RANGE * picture.ranges.length
@@ -245,7 +239,7 @@ export class DriverTerm {
   /** Runs one round of a scatter. True if nothing is left to do, or if placement is off. */
   scatter(request: Scatter): boolean {
     this.#scatteringUntilMs = this.#deps.clock.now() + REPORT_DELAY_MS
-    const picture = this.#tryPicture()
+    const picture = this.tryPicture()
     const operators = picture ? decideScatter(picture, request) : []
     if (operators === 'done' || this.#settings?.placementEnabled === false) return true
     const reason = { kind: 'balance-replicas', code: 'scatter', detail: 'by command, import or restore' } as const
@@ -257,23 +251,9 @@ export class DriverTerm {
     return explainRange(this.picture(), rangeId)
   }
 
-  /** Undefined while the driver is still collecting heartbeats. */
-  health(): PlacementHealth | undefined {
-    const nodesOnly = this.#tryPicture({ hasRanges: false })
-    if (nodesOnly === undefined) return undefined
-    const health = placementHealth(nodesOnly, this.#index.reported(), () => this.picture())
-    return { ...health, bottleneck: this.bottleneck(nodesOnly) }
-  }
-
-  /** Every overview and status asks for this, so a large cluster keeps the answer for a while. */
-  bottleneck({ nodes, nowMs }: ClusterPicture): BottleneckReport | null {
-    if (findBottleneck(nodes) === undefined) return null
-    if (nowMs >= this.#bottleneck.untilMs) {
-      const picture = this.picture()
-      const untilMs = nowMs + BOTTLENECK_KEPT_MS_PER_RANGE * picture.ranges.length
-      this.#bottleneck = { report: reportBottleneck(picture), untilMs }
-    }
-    return this.#bottleneck.report
+  /** The ranges as their leaders last reported them, without the cost of a picture. */
+  reportedRanges(): Iterable<IndexedRange> {
+    return this.#index.reported()
   }
 
   /** A drain or decommission counts as soon as it is accepted, so concurrent commands see it. */
@@ -297,10 +277,6 @@ export class DriverTerm {
 
   drainObstacle(nodeId: NodeId): string | undefined {
     return drainObstacle(this.picture(), nodeId)
-  }
-
-  stopObstacle(nodeId: NodeId, absences?: Absences): string | undefined {
-    return stopObstacle(this.picture(), nodeId, absences)
   }
 
   /** Throws `UNAVAILABLE` instead of refusing if a node that has just joined might make room. */
@@ -337,12 +313,13 @@ export class DriverTerm {
   }
 
   picture(parts?: { hasRanges: boolean }): ClusterPicture {
-    const picture = this.#tryPicture(parts)
+    const picture = this.tryPicture(parts)
     if (picture !== undefined) return picture
     throw new CordilleraError('UNAVAILABLE', { detail: 'the placement driver is still collecting heartbeats' })
   }
 
-  #tryPicture({ hasRanges } = { hasRanges: true }): ClusterPicture | undefined {
+  /** Undefined while the driver is still collecting heartbeats. */
+  tryPicture({ hasRanges } = { hasRanges: true }): ClusterPicture | undefined {
     const { clock, members, stores, founded } = this.#deps
     const nowMs = clock.now()
     if (this.#settings === undefined || !this.#hasAllReports(nowMs)) return undefined

@@ -8,6 +8,7 @@ import type { RangeReport } from '../heartbeats/heartbeat-call.js'
 import type { OperatorRecord } from '../operators/operator.js'
 import { IDLE, NO_RATES } from '../rules/resources.js'
 import { BoundaryPins } from '../tables/boundary-pins.js'
+import { DriverReports } from './driver-reports.js'
 import { PlacementDriver } from './placement-driver.js'
 
 const RANGES = 4_000
@@ -93,7 +94,13 @@ it('tells the health of complete ranges without a picture of them', async () => 
     Array.from({ length: RANGES }, (_, at) => beat(at)),
   )
   const before = counts.pictures
-  expect(driver.health()).toEqual({ isEnabled: true, isPaused: false, replicas: 1, shortage: null, bottleneck: null })
+  expect(new DriverReports(driver).health()).toEqual({
+    isEnabled: true,
+    isPaused: false,
+    replicas: 1,
+    shortage: null,
+    bottleneck: null,
+  })
   expect(counts.pictures).toBe(before)
 })
 
@@ -128,9 +135,9 @@ it('runs the rules as soon as a pause of rebalancing ends, although nothing else
     Array.from({ length: RANGES }, (_, at) => beat(at)),
   )
   expect(await roundsIn(9)).toBe(0)
-  expect(driver.health()?.isPaused).toBe(true)
+  expect(new DriverReports(driver).health()?.isPaused).toBe(true)
   expect(await roundsIn(3)).toBe(1)
-  expect(driver.health()?.isPaused).toBe(false)
+  expect(new DriverReports(driver).health()?.isPaused).toBe(false)
 })
 
 it('surveys leaderless ranges, but not while a starting cluster is electing leaders', async () => {

@@ -1,7 +1,6 @@
 import { CordilleraError, type NodeId } from '@cordillera/base'
 import { HEARTBEAT, type Heartbeat, type HeartbeatAnswer } from '../heartbeats/heartbeat-call.js'
 import { OperatorPlans } from '../operators/operator-plans.js'
-import type { PlacementHealth } from '../rules/placement-health.js'
 import { DriverTerm, type OnDone, type PlacementDriverDeps } from './driver-term.js'
 
 export const NOT_HERE = 'the placement driver is not on this node, or has just started'
@@ -25,6 +24,11 @@ export class PlacementDriver {
     return this.#term
   }
 
+  /** Undefined unless this node leads. The term may not have loaded the operators yet. */
+  get currentTerm(): DriverTerm | undefined {
+    return this.#term
+  }
+
   onLeading(): void {
     this.onLeadingEnded()
     this.#term = new DriverTerm(this.#deps, this.plans, (...done) => this.onDone(...done))
@@ -43,10 +47,6 @@ export class PlacementDriver {
   /** Call about once a second. */
   onRound(): void {
     if (this.#term?.isLoaded) this.#term.onRound()
-  }
-
-  health(): PlacementHealth | undefined {
-    return this.#term?.health()
   }
 
   decommissioned(): NodeId[] {

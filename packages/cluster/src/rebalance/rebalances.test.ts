@@ -30,7 +30,6 @@ function setUp(localities: number | string[], ranges: number) {
     operators: { isCopying: () => false },
     fingerprint: () => `${driver.changes}`,
     newcomer: () => driver.joining,
-    bottleneck: () => reportBottleneck(cluster.picture()),
     picture(parts = { hasRanges: true }) {
       if (parts.hasRanges) driver.pictures++
       const picture = cluster.picture()
@@ -41,7 +40,9 @@ function setUp(localities: number | string[], ranges: number) {
   const placementDriver = { term: driver, onDone: (() => {}) as OnDone }
   const calls = { handle: handlers.set.bind(handlers) }
   const placement = { ask: (call: unknown, request: unknown) => handlers.get(call)!(request) }
-  const rebalances = new Rebalances({ clock, calls, placement, driver: placementDriver } as unknown as RebalancesDeps)
+  const driverReports = { bottleneck: () => reportBottleneck(cluster.picture()) }
+  const deps = { clock, calls, placement, driver: placementDriver, driverReports }
+  const rebalances = new Rebalances(deps as unknown as RebalancesDeps)
   /** Reports a copy to node 4 that ends after `ms`. */
   const copy = (bytes: number, ms: number): void => {
     const record = { task: { kind: 'change-replicas', rangeId: 2, add: 4 }, startedAtMs: clock.wallMs() }

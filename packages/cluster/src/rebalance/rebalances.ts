@@ -3,7 +3,8 @@ import { CordilleraError, isoTime, sleep, waitAtMost } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import * as v from 'valibot'
 import type { ClusterContext } from '../cluster-context.js'
-import { command } from '../driver/driver-commands.js'
+import { command } from '../driver/commands.js'
+import type { DriverReports } from '../driver/driver-reports.js'
 import type { OnDone } from '../driver/driver-term.js'
 import type { PlacementDriver } from '../driver/placement-driver.js'
 import { SAMPLES_MIN } from '../heartbeats/load-sampler.js'
@@ -20,6 +21,7 @@ import { obstacles, withChange } from './blockers.js'
 
 export interface RebalancesDeps extends ClusterContext {
   readonly driver: PlacementDriver
+  readonly driverReports: Pick<DriverReports, 'bottleneck'>
   readonly placement: PlacementClient
 }
 
@@ -76,7 +78,7 @@ export class Rebalances {
     const { clock, driver } = this.#deps
     const nodesOnly = driver.term.picture({ hasRanges: false })
     const { nodes, settings, underWay } = nodesOnly
-    const bottleneck = driver.term.bottleneck(nodesOnly)
+    const bottleneck = this.#deps.driverReports.bottleneck(driver.term, nodesOnly)
     const states = nodes.map(({ membership, contact, isUnhealthy }) => [membership, contact, isUnhealthy])
     const key = JSON.stringify([states, { ...settings, pausedForMs: settings.pausedForMs > 0 }, driver.term.newcomer()])
     let known = this.#known?.key === key ? this.#known : undefined

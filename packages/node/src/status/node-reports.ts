@@ -1,4 +1,5 @@
 import { type NodeId, waitAtMost } from '@cordillera/base'
+import type { DriverReports } from '@cordillera/cluster'
 import { compareEpochs, type Span, spansOverlap } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
 import { defineCall, schema } from '@cordillera/rpc'
@@ -13,6 +14,7 @@ import type { RangeReports } from './range-reports.js'
 
 export interface NodeReportsDeps extends HealthContext {
   readonly census: ReplicaCensus
+  readonly driverReports: DriverReports
   readonly sizes: StoreSizes
   readonly vitals: NodeVitals
 }
@@ -69,7 +71,7 @@ export class NodeReports {
       followLags: this.#deps.backups.followLags(),
       timeAheadMs: oracle.aheadMs(),
       oldestSnapshot: this.#oldestSnapshot(),
-      placement: (purpose === 'health' && driver.health()) || null,
+      placement: (purpose === 'health' && this.#deps.driverReports.health()) || null,
     }
   }
 
