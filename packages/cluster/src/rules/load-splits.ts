@@ -1,4 +1,5 @@
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { findBottleneck } from './bottleneck.js'
 import { whyBlocked } from './candidates.js'
 import { countMachines } from './machines.js'
 import type { Choice } from './operator.js'
@@ -92,8 +93,10 @@ function isShortOfCpu({ utilization }: ProjectedNode): boolean {
  */
 function whyNotForBytes(cluster: Projection, range: ProjectedRange, leader: ProjectedNode): RefusalCode | undefined {
   if (cluster.leading.every((node) => cluster.shareHost(node, leader))) return 'one-machine'
-  // Another leader would send less, but write just as much.
-  if (!cluster.limits.includes('link') && countMachines(cluster.leading) <= range.voters.length) return 'no-room'
+  // If every machine has a replica, each receives and writes as much after a split as before. Only
+  // what the leader sends can be shared.
+  const isLeaderLinkLimit = findBottleneck([cluster.picture.nodes[leader.at]!], ['link']) !== undefined
+  if (!isLeaderLinkLimit && countMachines(cluster.leading) <= range.voters.length) return 'no-room'
   return range.load > BYTES_PART_MAX * cluster.meanLoad ? undefined : 'movable-whole'
 }
 
