@@ -7,7 +7,7 @@ import type { PlacementDriver } from './placement-driver.js'
 
 const BOTTLENECK_KEPT_MS_PER_RANGE = 2
 
-/** What the placement driver tells `doctor`, overviews and the status of rebalancing. */
+/** Reports on placement for `doctor`, overviews and the status of rebalancing. */
 export class DriverReports {
   readonly #driver: PlacementDriver
   readonly #kept = new WeakMap<DriverTerm, { readonly report: BottleneckReport | null; readonly untilMs: number }>()
