@@ -41,7 +41,10 @@ export class NodeHealth {
     const vitals = new NodeVitals(deps)
     this.#deps = deps
     this.vitals = vitals
-    this.diagnostics = new ClusterDiagnostics(deps.calls, ports.diagnostics)
+    this.diagnostics = new ClusterDiagnostics(
+      { calls: deps.calls, clock: ports.clock, random: ports.random },
+      ports.diagnostics,
+    )
     const driverReports = new DriverReports(deps.driver)
     new DriverCommands(deps)
     this.rebalances = new Rebalances({ ...deps, driverReports })

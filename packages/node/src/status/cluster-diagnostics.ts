@@ -1,4 +1,4 @@
-import type { NodeId } from '@cordillera/base'
+import { type Clock, isTransientOrUnknown, type NodeId, type Random, retry } from '@cordillera/base'
 import { type Calls, defineCall, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { Diagnostics } from '../config.js'
@@ -10,30 +10,64 @@ const METRICS = defineCall({
   request: v.object({ names: v.nullable(v.array(v.string())), sinceMs: schema.amount }),
   reply: v.string(),
 })
-const PROFILE = defineCall({ name: 'profile', request: v.pipe(schema.count, v.maxValue(60_000)), reply: v.string() })
+/** A repeated call with the same `id` gets the same profile. */
+const PROFILE = defineCall({
+  name: 'profile',
+  request: v.object({ id: schema.count, durationMs: v.pipe(schema.count, v.maxValue(60_000)) }),
+  reply: v.string(),
+})
+/** Starting and stopping the profiler each pause a node, for seconds if its cores are busy. */
+const PROFILE_SLACK_MS = 15_000
+const PROFILE_RETRY_MS = 200
+
+export interface ClusterDiagnosticsDeps {
+  readonly calls: Calls
+  readonly clock: Clock
+  readonly random: Random
+}
 
 /** Reads the {@link Diagnostics} of any node, so that a debug bundle needs only one address. */
 export class ClusterDiagnostics {
-  readonly #calls: Calls
+  readonly #deps: ClusterDiagnosticsDeps
+  /** The running profile, and those whose caller may still ask again. */
+  readonly #profiles = new Map<number, Promise<string>>()
 
-  constructor(calls: Calls, own: Diagnostics | undefined) {
-    this.#calls = calls
+  constructor(deps: ClusterDiagnosticsDeps, own: Diagnostics | undefined) {
+    const { calls } = deps
+    this.#deps = deps
     if (own === undefined) return
     calls.handle(HISTORY, () => own.history())
     calls.handle(METRICS, ({ names, sinceMs }) => own.metrics(names, sinceMs))
-    calls.handle(PROFILE, (durationMs) => own.profile(durationMs))
+    calls.handle(PROFILE, ({ id, durationMs }) => this.#profiles.get(id) ?? this.#startProfile(own, id, durationMs))
   }
 
   history(node: NodeId): Promise<string> {
-    return this.#calls.ask(node, HISTORY, null)
+    return this.#deps.calls.ask(node, HISTORY, null)
   }
 
   metrics(node: NodeId | undefined, names: readonly string[] | null, sinceMs: number): Promise<string> {
-    return this.#calls.ask(node ?? this.#calls.self, METRICS, { names, sinceMs })
+    const { calls } = this.#deps
+    return calls.ask(node ?? calls.self, METRICS, { names, sinceMs })
   }
 
-  /** Allows extra time, because starting and stopping the profiler are both slow. */
+  /**
+   * The profiler's pauses can cost a node its links. That may be the profiled node, or this one after
+   * a profile of its own. So the call is repeated until the link is back.
+   */
   profile(node: NodeId, durationMs: number): Promise<string> {
-    return this.#calls.ask(node, { ...PROFILE, timeoutMs: durationMs + 5 * TIMEOUT_MS }, durationMs)
+    const { calls, clock, random } = this.#deps
+    const request = { id: random.below(2 ** 31), durationMs }
+    const deadlineMs = clock.now() + durationMs + PROFILE_SLACK_MS
+    return retry(this.#deps, { pauseMs: PROFILE_RETRY_MS, deadlineMs, on: isTransientOrUnknown }, () =>
+      calls.ask(node, { ...PROFILE, timeoutMs: Math.ceil(deadlineMs - clock.now()) }, request),
+    )
+  }
+
+  #startProfile(own: Diagnostics, id: number, durationMs: number): Promise<string> {
+    const profile = own.profile(durationMs)
+    this.#profiles.set(id, profile)
+    const forgetLater = () => this.#deps.clock.after(PROFILE_SLACK_MS, () => this.#profiles.delete(id))
+    profile.then(forgetLater, forgetLater)
+    return profile
   }
 }
