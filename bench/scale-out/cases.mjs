@@ -22,7 +22,7 @@ export const CASES = {
 }
 
 export const FIRST_NODES = 3
-const IN_FLIGHT_PER_NODE = 8
+export const IN_FLIGHT_PER_NODE = 8
 
 /** Combines a case with the command line. The plan holds everything that shapes a run. */
 export function planOf(name, flags) {

@@ -8,7 +8,7 @@ import { createHosts, limitLink } from '../../tools/nightly/network-lab.mjs'
 import { until } from '../../tools/soak/cluster.mjs'
 import { EtcdCluster } from '../etcd/etcd-cluster.mjs'
 import { serveJobs } from '../support/job-process.mjs'
-import { FIRST_NODES } from './cases.mjs'
+import { FIRST_NODES, IN_FLIGHT_PER_NODE } from './cases.mjs'
 import { preload, startClientLoad, startHttpLoad } from './loads.mjs'
 import { Meter } from './meter.mjs'
 
@@ -102,6 +102,7 @@ async function placementOf(nodes) {
 
 /**
  * etcd gets the load in the way that suits it best: puts at its leader, and gets at all members.
+ * A few puts in flight fill the leader's link. With 48, the rate of six members fell to a third.
  */
 async function loadEtcd({ plan, hosts, directory, sendStep }) {
   const cluster = EtcdCluster.onHosts({ directory, hosts, flags: ETCD_FLAGS })
@@ -115,7 +116,8 @@ async function loadEtcd({ plan, hosts, directory, sendStep }) {
   }
   await preload(plan, store)
   const meter = limitLinks(plan, hosts)
-  const stopLoad = startClientLoad(plan, store, meter)
+  const inFlight = plan.operation === 'put' ? IN_FLIGHT_PER_NODE : plan.inFlight
+  const stopLoad = startClientLoad({ ...plan, inFlight }, store, meter)
   await watcher(plan, meter, sendStep)(plan.etcdSeconds)
   await stopLoad()
   await cluster.checkLeader()
