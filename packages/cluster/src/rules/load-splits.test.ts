@@ -20,6 +20,12 @@ it('splits at the sampled key if the leader is busy and another machine has room
   expect(operatorsOf({})).toEqual([{ kind: 'split', rangeId: 2, key }])
 })
 
+it('decides a split for a full link although the leader is too new for the picture', () => {
+  const ranges = [ledBy(5, 500, { on: [5, 1, 2], readBytesPerSec: 1e6 })]
+  const changes = { nodes: ['', '', '', ''], utilizations: [{ link: 1 }], ranges }
+  expect(operatorsOf(changes)).toEqual([{ kind: 'split', rangeId: 2, key }])
+})
+
 it.each<[string, Partial<SmallPicture>]>([
   ['no below-limits', { ranges: [ledBy(1, 100)] }],
   ['no one-machine', { nodes: ['host=a', 'host=a', 'host=a'] }],

@@ -95,7 +95,8 @@ function whyNotForBytes(cluster: Projection, range: ProjectedRange, leader: Proj
   if (cluster.leading.every((node) => cluster.shareHost(node, leader))) return 'one-machine'
   // If every machine has a replica, each receives and writes as much after a split as before. Only
   // what the leader sends can be shared.
-  const isLeaderLinkLimit = findBottleneck([cluster.picture.nodes[leader.at]!], ['link']) !== undefined
+  const known = cluster.picture.nodes[leader.at]
+  const isLeaderLinkLimit = known !== undefined && findBottleneck([known], ['link']) !== undefined
   if (!isLeaderLinkLimit && countMachines(cluster.leading) <= range.voters.length) return 'no-room'
   return range.load > BYTES_PART_MAX * cluster.meanLoad ? undefined : 'movable-whole'
 }
