@@ -106,8 +106,9 @@ test('data is even, although most ranges are empty', () => {
   expect(Math.max(...bytes) / Math.min(...bytes)).toBeLessThan(1.3)
 })
 
-test('space counts after compression', () => {
+test.each([0, 0.001, 0.1])('space counts after compression, at a tolerance of %d', (balanceTolerance) => {
   const cluster = withDisks(Array(6).fill(1_000), 0)
+  Object.assign(cluster.settings, { balanceTolerance })
   for (let i = 0; i < 60; i++) cluster.addRange([1, 2, 3], { compression: 4 })
   for (let i = 0; i < 60; i++) cluster.addRange([4, 5, 6])
   cluster.settle()

@@ -1,5 +1,6 @@
 import { SeededRandom } from '@cordillera/base'
-import { expect, it } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { Shares } from './shares.js'
 import { VirtualCluster } from './testing/virtual-cluster.js'
 
 function scattered(nodes: number, ranges: number, bytes: number): VirtualCluster {
@@ -40,4 +41,27 @@ it('fifty nodes split more ranges at once than three', () => {
       .step()
       .filter(({ kind }) => kind === 'split')
   expect([splits(3).length, splits(50).length]).toEqual([16, 400])
+})
+
+/** The number of replica moves whose gain one round computes. */
+function movesWeighedIn(cluster: VirtualCluster): number {
+  const gainOfMove = vi.spyOn(Shares.prototype, 'gainOfMove')
+  onTestFinished(() => gainOfMove.mockRestore())
+  cluster.step()
+  return gainOfMove.mock.calls.length
+}
+
+it('zones of unequal size do not make a round weigh each replica for each node', () => {
+  const cluster = new VirtualCluster([2, 4, 8].flatMap((size, zone) => Array(size).fill(`zone=${zone}`)))
+  for (let i = 0; i < 400; i++) cluster.addRange([1 + (i % 2), 3 + (i % 4), 7 + (i % 8)])
+  expect(movesWeighedIn(cluster)).toBeLessThan(400)
+})
+
+it('a round does not weigh empty ranges for nodes that lack only data', () => {
+  const cluster = new VirtualCluster(Array(12).fill(''))
+  for (let i = 0; i < 600; i++) {
+    const nodes = [0, 1, 2].map((at) => 1 + ((i + at) % 12))
+    cluster.addRange(nodes, { bytes: nodes[0] === 1 ? 32 << 20 : 0 })
+  }
+  expect(movesWeighedIn(cluster)).toBeLessThan(600)
 })

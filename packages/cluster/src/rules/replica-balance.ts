@@ -1,10 +1,11 @@
+import { getOrAdd } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { isWorthwhile } from './bands.js'
 import { canReceive, canSend, chooseTarget, mayHold, replacement, tieBreak, whyBlocked } from './candidates.js'
 import type { LeaderBalance } from './leader-balance.js'
 import type { Action, ActionCode, Choice } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
-import type { Shares } from './shares.js'
+import type { Shares, Sized } from './shares.js'
 
 interface Candidate {
   readonly range: ProjectedRange
@@ -34,7 +35,8 @@ export class ReplicaBalance {
   readonly #leaders: LeaderBalance
   /** The nodes that were below a band when the round began, such as new ones. */
   readonly #lacking: readonly ProjectedNode[]
-  readonly #movable = new Map<ProjectedNode, readonly ProjectedRange[]>()
+  /** By the giver, and by the locality of the taker. */
+  readonly #movable = new Map<ProjectedNode, Map<string, readonly ProjectedRange[]>>()
 
   constructor(cluster: Projection, leaders: LeaderBalance) {
     this.#cluster = cluster
@@ -81,7 +83,9 @@ export class ReplicaBalance {
   #move(from: ProjectedNode, to: ProjectedNode): Action | undefined {
     if (!this.#mayGain(from, to)) return undefined
     const candidates: Candidate[] = []
-    for (const range of this.#movableFrom(from)) {
+    const mayBeSmall = isWorthwhile(this.#netGainOf({ diskBytes: 0 }, from, to))
+    for (const range of this.#movableBetween(from, to)) {
+      if (!mayBeSmall && this.#shares.isSmall(range)) continue
       const gain = this.#gainOf(range, from, to)
       if (gain !== undefined) candidates.push({ range, gain })
     }
@@ -108,18 +112,25 @@ export class ReplicaBalance {
     )
   }
 
-  /** Cached for the round, so `#gainOf` must check the range's state again. */
-  #movableFrom(from: ProjectedNode): readonly ProjectedRange[] {
-    let movable = this.#movable.get(from)
-    if (movable === undefined) {
-      movable = from.held.filter((range) => {
+  /**
+   * Cached for the round, so `#gainOf` must check the range's state again. Zones of unequal size
+   * keep nodes outside their bands for good, and every round then asks for most pairs of nodes.
+   */
+  #movableBetween(from: ProjectedNode, to: ProjectedNode): readonly ProjectedRange[] {
+    const cluster = this.#cluster
+    const byLocality = getOrAdd(this.#movable, from, () => new Map())
+    return getOrAdd(byLocality, JSON.stringify(cluster.picture.nodes[to.at]!.locality), () =>
+      from.held.filter((range) => {
         const { voters, partner } = range
+        if (cluster.diversityGain(range, from, to) < 0 || !canSend(cluster, range)) return false
         if (whyBlocked(range) !== undefined || partner !== undefined || !voters.includes(from)) return false
         return voters.every(({ isUp }) => isUp)
-      })
-      this.#movable.set(from, movable)
-    }
-    return movable
+      }),
+    )
+  }
+
+  #netGainOf(range: Sized, from: ProjectedNode, to: ProjectedNode): number {
+    return this.#shares.gainOfMove(range, from, to) - this.#shares.priceOfMove(range, from, to)
   }
 
   /** Returns undefined unless the replica can move, and that pays. */
@@ -127,8 +138,8 @@ export class ReplicaBalance {
     const cluster = this.#cluster
     if (range.state !== 'free' || !canSend(cluster, range) || !mayHold(range, to, from)) return undefined
     if (!canReceive(cluster, to, range) || !this.#shares.hasRoomFor(to, range)) return undefined
-    const gain = this.#shares.gainOfMove(range, from, to) - this.#shares.priceOfMove(range, from, to)
-    if (!isWorthwhile(gain) || cluster.diversityGain(range, from, to) < 0) return undefined
+    const gain = this.#netGainOf(range, from, to)
+    if (!isWorthwhile(gain)) return undefined
     if (range.leader === from && !this.#mayMoveLeader(range, from, to)) return undefined
     return this.#leaders.mayMoveReplica(range, from, to, gain) ? gain : undefined
   }

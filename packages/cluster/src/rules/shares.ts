@@ -6,6 +6,8 @@ import type { ClusterPicture } from './cluster-picture.js'
 const FILL_MAX = 0.75
 /** Smaller differences in data do not matter, as a share of `rangeSplitBytes`. */
 const DATA_SLACK = 1 / 2
+/** The least unit of the data's cost, as a multiple of `rangeSplitBytes`. See `Band.unit`. */
+const DATA_UNIT_MIN = 5
 /** A smaller range is not worth a move for its data, as a share of `rangeSplitBytes`. */
 const DATA_MOVE_MIN = 1 / 64
 
@@ -22,7 +24,7 @@ interface Holder {
 }
 
 /** A range, of which one replica takes this space. */
-interface Sized {
+export interface Sized {
   readonly diskBytes: number
 }
 
@@ -77,7 +79,7 @@ export class Shares {
       const isSettling = soonBytes > nowBytes && fill * nowBytes < bytes + widthBytes
       this.#byNode.set(node, {
         replicas: countBand(replicas, balanceTolerance),
-        data: bandAround(bytes, widthBytes, slackBytes / balanceTolerance),
+        data: bandAround(bytes, widthBytes, Math.max(bytes, DATA_UNIT_MIN * rangeSplitBytes)),
         isLimited,
         bytesMax: isSettling ? Number.NEGATIVE_INFINITY : fill * nowBytes,
       })
@@ -146,9 +148,14 @@ export class Shares {
   }
 
   /** The part of {@link gainOfMove} that comes from the data. */
-  gainForData({ diskBytes }: Sized, from: Holder, to: Holder): number {
-    const gain = this.#gainOfBytes(from, -diskBytes) + this.#gainOfBytes(to, diskBytes)
-    return diskBytes < this.#moveBytesMin ? Math.min(0, gain) : gain
+  gainForData(range: Sized, from: Holder, to: Holder): number {
+    const gain = this.#gainOfBytes(from, -range.diskBytes) + this.#gainOfBytes(to, range.diskBytes)
+    return this.isSmall(range) ? Math.min(0, gain) : gain
+  }
+
+  /** The move of a small range never gains more than that of an empty one. */
+  isSmall({ diskBytes }: Sized): boolean {
+    return diskBytes < this.#moveBytesMin
   }
 
   #gainOfCount(node: Holder, change: number): number {
