@@ -18,7 +18,7 @@ import type { Heartbeat, HeartbeatAnswer } from '../heartbeats/heartbeat-call.js
 import { NodeTasks } from '../operators/node-tasks.js'
 import { isNodeTask, type OperatorRecord, type OperatorTask, type Subject, subjectsOf } from '../operators/operator.js'
 import type { OperatorPlans } from '../operators/operator-plans.js'
-import { type OperatorActions, Operators } from '../operators/operators.js'
+import { BY_COMMAND, type OperatorActions, Operators } from '../operators/operators.js'
 import { abandonRangeTask, performRangeTask } from '../operators/range-tasks.js'
 import {
   type ClusterPicture,
@@ -51,7 +51,7 @@ export interface PlacementDriverDeps {
   readonly operations: RangeOperations
   readonly members: ClusterMembers
   readonly router: Pick<Router, 'descriptors'>
-  readonly stores: Pick<Replicas['stores'], 'isHealthy' | 'isOnlySlow'>
+  readonly stores: Pick<Replicas['stores'], 'isHealthy' | 'isOnlySlow' | 'wouldDecline'>
   /** The initial ranges of the cluster. Automatic merges keep their boundaries. */
   readonly founded: readonly Descriptor[]
   readonly clock: Clock
@@ -181,6 +181,7 @@ export class DriverTerm {
     const picture = this.tryPicture()
     if (picture === undefined) return
     this.#cancelHopeless(picture)
+    this.#cancelDeclined()
     this.#extraRoundFromMs = nowMs + PAUSE_MS_PER_RANGE * picture.ranges.length
     const decisions = decide(picture)
     for (const decision of decisions) void this.#startOperator(decision)
@@ -218,6 +219,21 @@ export class DriverTerm {
       const node = (blocksDrain ? down : lost).find(({ nodeId }) => needed.includes(nodeId))
       if (node === undefined) continue
       this.#deps.logger.info('operator-needs-lost-node', { operatorId, nodeId: node.nodeId })
+      this.operators.cancel(operatorId).catch(ignoreCoded)
+    }
+  }
+
+  /**
+   * Cancels the rules' transfers to nodes that have become unhealthy since. Their ranges could not
+   * be repaired, split or drained meanwhile. An administrator's transfer keeps waiting.
+   */
+  #cancelDeclined(): void {
+    const { stores, logger } = this.#deps
+    for (const { operatorId, task, state, isCancelled, reason } of this.operators.list()) {
+      if (task.kind !== 'transfer-leader' || state !== 'running' || isCancelled || reason === BY_COMMAND) continue
+      const range = this.#index.get(task.rangeId)
+      if (range === undefined || !stores.wouldDecline(range.descriptor, task.nodeId)) continue
+      logger.info('operator-needs-unhealthy-node', { operatorId, nodeId: task.nodeId })
       this.operators.cancel(operatorId).catch(ignoreCoded)
     }
   }

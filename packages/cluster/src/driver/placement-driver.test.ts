@@ -6,6 +6,7 @@ import { Calls } from '@cordillera/rpc'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { RangeReport } from '../heartbeats/heartbeat-call.js'
 import type { OperatorRecord } from '../operators/operator.js'
+import { BY_COMMAND } from '../operators/operators.js'
 import { IDLE, NO_RATES } from '../rules/resources.js'
 import { BoundaryPins } from '../tables/boundary-pins.js'
 import { DriverReports } from './driver-reports.js'
@@ -60,7 +61,7 @@ function startDriver(): {
       machineOf: (nodeId: number) => nodeId,
       nodeIds: () => [1],
     },
-    stores: { isHealthy: () => store.isHealthy, isOnlySlow: () => false },
+    stores: { isHealthy: () => store.isHealthy, isOnlySlow: () => false, wouldDecline: () => !store.isHealthy },
     router: { descriptors: () => [] },
     operations: { finder: { survey: async () => counts.surveys++ } } as unknown as RangeOperations,
     founded: Array.from({ length: RANGES - 1 }, (_, at) => beat(at + 1).descriptor),
@@ -188,4 +189,23 @@ it('does not wait for the effect of a transfer that a later one has undone', asy
   expect(driver.term.explain(5)).not.toEqual(idle)
   recent.mockReturnValue([transfer(2, false), transfer(1, true)])
   expect(driver.term.explain(5)).toEqual(idle)
+})
+
+it("cancels the rules' transfer to a node that would decline it, but not an administrator's", async () => {
+  const { driver, store, roundsIn } = startDriver()
+  await roundsIn(
+    3,
+    Array.from({ length: RANGES }, (_, at) => beat(at)),
+  )
+  const transfers = ['load: uneven', BY_COMMAND].map((reason, operatorId) => {
+    const task = { kind: 'transfer-leader', rangeId: 5 + operatorId, nodeId: 1 }
+    return { operatorId, reason, state: 'running', task } as OperatorRecord
+  })
+  vi.spyOn(driver.term.operators, 'list').mockReturnValue(transfers)
+  const cancel = vi.spyOn(driver.term.operators, 'cancel').mockResolvedValue(transfers[0]!)
+  expect(await roundsIn(2)).toBe(1)
+  expect(cancel).not.toHaveBeenCalled()
+  store.isHealthy = false
+  await roundsIn(2)
+  expect(cancel.mock.calls).toEqual([[0]])
 })

@@ -1,6 +1,6 @@
 import type { Descriptor } from '@cordillera/ranges'
-import { expect, it } from 'vitest'
-import { nextAlignment } from './range-tasks.js'
+import { expect, it, vi } from 'vitest'
+import { nextAlignment, performRangeTask } from './range-tasks.js'
 
 const TYPES = { v: 'voter', l: 'learner', i: 'incoming', o: 'outgoing' } as const
 
@@ -22,4 +22,21 @@ it.each([
 ])('aligning two ranges for a merge %s', (_, left, right, expected) => {
   const { rangeId, add, remove } = nextAlignment({ machineOf: (node) => node }, rangeOf(2, left), rangeOf(3, right))
   expect([rangeId, add, remove]).toEqual(expected)
+})
+
+it.each([
+  ['hands the leadership to a healthy node', true, false, 1],
+  ['hands the leadership to an unhealthy node that accepts it', false, false, 1],
+  ['ends without the leadership if the node would decline it', false, true, 0],
+])('a move %s', async (_, isHealthy, wouldDecline, transfers) => {
+  const replicaChanges = { replace: vi.fn(), transfer: vi.fn() }
+  const deps = {
+    operations: { replicaChanges, finder: { require: async () => rangeOf(2, 'v1 v2 v4') } },
+    members: { registered: () => [] },
+    stores: { isHealthy: () => isHealthy, wouldDecline: () => wouldDecline },
+  }
+  const task = { kind: 'change-replicas', rangeId: 2, add: 4, remove: 23, leads: true } as const
+  await performRangeTask(deps as never, undefined as never, task, 1_000)
+  expect(replicaChanges.replace).toHaveBeenCalledOnce()
+  expect(replicaChanges.transfer).toHaveBeenCalledTimes(transfers)
 })

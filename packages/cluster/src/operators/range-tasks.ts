@@ -1,6 +1,7 @@
 import { CordilleraError, hasCode, type NodeId } from '@cordillera/base'
 import type { RangeOperations } from '@cordillera/range-operations'
 import { areAligned, type Descriptor } from '@cordillera/ranges'
+import type { Replicas } from '@cordillera/replicas'
 import type { BoundaryPins } from '../tables/boundary-pins.js'
 import type { ClusterMembers } from '../tables/node-registry.js'
 import type { RangeTask } from './operator.js'
@@ -9,6 +10,7 @@ import { assertMachineIsFree } from './operator-plans.js'
 interface RangeTaskDeps {
   readonly operations: RangeOperations
   readonly members: ClusterMembers
+  readonly stores: Pick<Replicas['stores'], 'isHealthy' | 'wouldDecline'>
 }
 
 type Task<Kind> = Omit<Extract<RangeTask, { kind: Kind }>, 'kind'>
@@ -55,7 +57,7 @@ export async function abandonRangeTask({ merging }: RangeOperations, task: Range
 }
 
 async function changeReplicas(
-  { operations: { replicaChanges, finder }, members }: RangeTaskDeps,
+  { operations: { replicaChanges, finder }, members, stores }: RangeTaskDeps,
   { rangeId, add, remove, from, leads, votersLeft = 1 }: Task<'change-replicas'>,
   timeoutMs: number,
 ): Promise<void> {
@@ -68,7 +70,10 @@ async function changeReplicas(
   if (add !== undefined && remove !== undefined) await replicaChanges.replace(rangeId, remove, add, timeoutMs, from)
   else if (add !== undefined) await replicaChanges.add(rangeId, add, timeoutMs)
   else if (remove !== undefined) await replicaChanges.remove(rangeId, remove, votersLeft, timeoutMs, from)
-  if (leads && add !== undefined) await replicaChanges.transfer(rangeId, add, timeoutMs)
+  if (!leads || add === undefined) return
+  // The copy itself can make a disk slow. A move that waited for it would hold up the next ones.
+  if (!stores.isHealthy(add) && stores.wouldDecline(await finder.require(rangeId), add)) return
+  await replicaChanges.transfer(rangeId, add, timeoutMs)
 }
 
 /** Moves the right range to the nodes of the left one, one replica per attempt, and then merges. */
