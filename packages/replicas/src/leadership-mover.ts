@@ -65,7 +65,10 @@ export class LeadershipMover {
     if (running?.reason === reason && (running.to === to || reason === 'unhealthy')) return 'moving'
 
     // The transfer would block writes for an election timeout, and then fail.
-    if (target !== undefined && replica.isOverdue(to)) return 'paused'
+    if (target !== undefined && replica.isOverdue(to)) {
+      replica.awaitSuccessor(to)
+      return 'paused'
+    }
     if (target !== undefined && this.#shared.stores.wouldDecline(replica.descriptor, target)) return 'paused'
     const nowMs = this.#shared.clock.now()
     // A draining node has no time to pause.

@@ -109,6 +109,8 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
   #transferTerm: Term = 0
   /** The last term in which a candidate asked this replica for its vote. */
   #voteTerm: Term = 0
+  /** The follower that should take over once it has caught up. Each check of the lag clears it. */
+  #awaitedSuccessor: ReplicaId = 0
   #closed = false
   #loading = false
   #isRestoring = false
@@ -153,14 +155,21 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     this.#ticksSinceRecentCommit = 0
     this.#overdueCommit = this.#recentCommit
     this.#recentCommit = this.core.commitIndex
-    if (this.core.role === 'leader') this.#writes.pace.onLag(this.#learnerLagBytes())
+    if (this.core.role === 'leader') this.#writes.pace.onLag(this.#awaitedLagBytes())
+    this.#awaitedSuccessor = 0
   }
 
-  /** Leaves out a learner that is caught up, or that gets no entries. */
-  #learnerLagBytes(): number {
+  /** Lets writes yield to a follower, as they do to a learner. Repeat the call while it applies. */
+  awaitSuccessor(peer: ReplicaId): void {
+    this.#awaitedSuccessor = peer
+  }
+
+  /** What the learners and the successor lack, unless they are caught up or get no entries. */
+  #awaitedLagBytes(): number {
     let bytes = 0
     for (const { replicaId, type } of this.descriptor.replicas) {
-      const progress = type === 'learner' ? this.core.progressOf(replicaId) : undefined
+      const isAwaited = type === 'learner' || replicaId === this.#awaitedSuccessor
+      const progress = isAwaited ? this.core.progressOf(replicaId) : undefined
       if (progress?.state !== 'replicate' || !this.isConnected(replicaId) || this.isCaughtUp(replicaId)) continue
       bytes += this.log.bytesAfter(progress.matchIndex)
     }

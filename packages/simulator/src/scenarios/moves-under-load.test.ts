@@ -83,3 +83,20 @@ test('the range that fills its leader’s link can still move', async () => {
   await cluster.settle(move, 160_000)
   expect([outcomes.failed, cluster.failures]).toEqual([0, []])
 })
+
+test('a leadership gets through a full link to a follower that has fallen behind', async () => {
+  const { cluster, outcomes, startLoad } = await start(0, 256)
+  const { clock, machines, network } = cluster
+  await cluster.settle(machines[0]!.node!.placement.setSettings({ placementEnabled: false }), 10_000)
+  for (const { address } of machines) network.narrowHost(address, 2 * BYTES_PER_MS, { queueMs: 20 })
+  const leader = machines.find((machine) => dataOf(machine)[0]!.core.role === 'leader')!
+  const target = machines.findLast((machine) => machine !== leader)!
+  startLoad(48)
+  network.narrow(leader.address, target.address, BYTES_PER_MS / 4)
+  await clock.run(8_000)
+  network.narrow(leader.address, target.address, Number.POSITIVE_INFINITY)
+  const { operations, identity } = target.node!
+  const { rangeId } = dataOf(target)[0]!.descriptor
+  await cluster.settle(operations.replicaChanges.transfer(rangeId, identity.nodeId, 60_000), 70_000)
+  expect([outcomes.failed, cluster.failures]).toEqual([0, []])
+})
