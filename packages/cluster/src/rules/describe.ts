@@ -46,9 +46,13 @@ function describeOutlook(cluster: Projection, range: ProjectedRange): string {
   return `an even load would allow ${percent(gain)} more requests, and smaller batches would cost ${percent(SPLIT_COST)}`
 }
 
+function describeWork(range: ProjectedRange): string {
+  return `serves ${describeRates(range)}`
+}
+
 /** Names the bytes only if they count for more than the requests. */
-function describeWork({ requests, activity }: ProjectedRange): string {
-  return `serves ${rate(requests)}${activity > requests ? ` with ${byteRate(activity)}` : ''}`
+function describeRates({ requests, activity }: ProjectedRange): string {
+  return `${rate(requests)}${activity > requests ? ` with ${byteRate(activity)}` : ''}`
 }
 
 /** Names the resource that a split of the range would have to relieve. */
@@ -123,7 +127,7 @@ export function describeRefusal(
       const [size, limit] = [`${mebibytes(range.picture.bytes)} in tables`, mebibytes(settings.rangeSplitBytes)]
       return settings.splitLoadPerSec === Number.POSITIVE_INFINITY
         ? `${size} is below the limit of ${limit}; splitting by load is off because rangeSplitLoadPerSec is 0`
-        : `${size} and ${rate(range.requests)} are below the limits of ${limit} and ${rate(settings.splitLoadPerSec)} or ${byteRate(settings.splitLoadPerSec)}`
+        : `${size} and ${describeRates(range)} are below the limits of ${limit} and ${rate(settings.splitLoadPerSec)} or ${byteRate(settings.splitLoadPerSec)}`
     }
     case 'leader-not-busy':
       return `${describeWork(range)}, but no link or disk is full, and ${describeBottleneck(cluster, range)}; splits for load start at ${percent(FULL_UTILIZATION)}`
@@ -134,6 +138,10 @@ export function describeRefusal(
     case 'moving-keys':
       return settings.rangeSplitEagerly ? REASONS[code] : `${describeBottleneck(cluster, range)}, but ${REASONS[code]}`
     case 'balanced':
+      // A hot range is left out of the balance, so its node may have far more load than the others.
+      return findBottleneck(picture.nodes) === undefined
+        ? REASONS[code]
+        : despiteBottleneck(cluster, 'the load that can move is balanced within the tolerance')
     case 'no-better-node':
     case 'one-machine':
       return despiteBottleneck(cluster, REASONS[code])
@@ -186,5 +194,6 @@ function byteRate(activity: number): string {
 }
 
 function rate(perSec: number): string {
-  return `${Math.round(perSec)} requests/s`
+  const rounded = Math.round(perSec)
+  return `${rounded} ${rounded === 1 ? 'request' : 'requests'}/s`
 }

@@ -78,3 +78,32 @@ test('the rules that could relieve a bottleneck name it when they rest', () => {
   )
   expect(naming.map(({ kind }) => kind)).toEqual(['balance-replicas', 'balance-leaders', 'split'])
 })
+
+test('the advice for a hot key says whose load it is, and that a cache only helps reads', () => {
+  expect(reportBottleneck(pictureOf({ ranges: [ledBy(1, PUTS, 'one-hot-key')] }))?.advice).toMatch(
+    /^range 2 causes most of the load on node 1, and .*; divide that key into several, or cache it if it is mostly read$/,
+  )
+})
+
+test.each<[string, Partial<SmallPicture>]>([
+  ['cordillera wait balanced', {}],
+  ['cordillera range split', { ranges: [{ on: [1, 2, 3], ...GETS }] }],
+])('advice to wait names the command %s', (command, changes) => {
+  expect(reportBottleneck(pictureOf(changes))?.advice).toContain(command)
+})
+
+test('nodes are not called balanced while a hot key fills one of them', () => {
+  const decisions = explainRange(pictureOf({ ranges: [ledBy(1, GETS, 'one-hot-key')] }), 2)
+  expect(decisions.find(({ kind }) => kind === 'balance-replicas')).toMatchObject({
+    code: 'balanced',
+    detail: 'the network link of node 1 is full, but the load that can move is balanced within the tolerance',
+  })
+})
+
+test('a range with large values shows its bytes beside the limit on them', () => {
+  const ranges = [ledBy(1, { writesPerSec: 1, writeBytesPerSec: 16_000 })]
+  const decisions = explainRange(pictureOf({ ranges, settings: { splitLoadPerSec: 250 } }), 2)
+  expect(decisions.find(({ kind }) => kind === 'split')?.detail).toMatch(
+    / and 1 request\/s with 16 kB\/s are below the limits of 64 MiB and 250 requests\/s or 64 kB\/s$/,
+  )
+})

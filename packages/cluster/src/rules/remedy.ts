@@ -29,12 +29,13 @@ interface Remedy {
 const UPGRADES: Record<Resource, string> = { cpu: 'more CPU', link: 'faster links', disk: 'faster disks' }
 
 const ADVICE = {
-  relieving: () => 'wait: placement is splitting or moving busy ranges',
+  relieving: () => 'placement is splitting or moving busy ranges; run cordillera wait balanced',
   paused: () => REASONS.paused,
   'placement-off': () => `${REASONS['placement-off']}; run cordillera settings set placementEnabled=true`,
   'splits-off': () => 'rangeSplitLoadPerSec keeps it from splitting; restore the default of that setting',
-  'no-sample': () => REASONS['no-sample'],
-  'one-hot-key': () => `${REASONS['one-hot-key']}; cache that key, or divide it into several`,
+  'no-sample': () =>
+    'wait until a busy range has found a split key; if it finds none, run cordillera range split RANGE',
+  'one-hot-key': () => `${REASONS['one-hot-key']}; divide that key into several, or cache it if it is mostly read`,
   'moving-keys': () => REASONS['moving-keys'],
   'one-machine': (resource: Resource) =>
     `add a machine${resource === 'cpu' ? ', or use idle cores with --processes' : ''}: ${REASONS['one-machine']}`,
@@ -62,7 +63,7 @@ export function reportBottleneck(picture: ClusterPicture): BottleneckReport | nu
     ? { remedy: 'none' }
     : (remedyOfPlacement(picture, cluster) ?? remedyAtRest(cluster, cluster.node(nodeId)!))
   const condition = !isFull && remedy === 'add-nodes' ? 'if requests are still slow, ' : ''
-  const subject = range === undefined ? '' : `range ${range.rangeId} has most of its load, and `
+  const subject = range === undefined ? '' : `range ${range.rangeId} causes most of the load on node ${nodeId}, and `
   const advice = condition + subject + ADVICE[remedy](resource)
   return { ...bottleneck, isFull, otherNodes, detail: describeFullness(bottleneck), remedy, advice }
 }

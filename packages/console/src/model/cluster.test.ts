@@ -67,6 +67,10 @@ it('finds the commands in advice', () => {
   expect(splitAdvice(advice).join('')).toBe(advice)
 })
 
+it.each(['cordillera wait balanced', 'cordillera rebalance resume'])('offers the whole of %s to copy', (command) => {
+  expect(splitAdvice(`run ${command}`)[1]).toBe(command)
+})
+
 it('derives rates from counters, but not across a restart', () => {
   const series = [
     { name: 'a_sum{kind="x"}', values: [0, 1, 0, 0] },

@@ -109,7 +109,7 @@ export function healthTone({ cluster }: Cluster): Exclude<Tone, 'neutral'> {
 }
 
 const COMMAND =
-  /(cordillera (?:(?:node|range|settings|cert|upgrade|operator|debug|user) [a-z-]+|[a-z]+)(?: (?:--[a-z-]+|\d+|[A-Z]{2,}|\w+=\w+|certs)\b)*)/
+  /(cordillera (?:(?:node|range|settings|cert|upgrade|operator|debug|user|rebalance|wait) [a-z-]+|[a-z]+)(?: (?:--[a-z-]+|\d+|[A-Z]{2,}|\w+=\w+|certs)\b)*)/
 
 /** Splits the advice of a finding. The parts with odd indexes are commands. */
 export const splitAdvice = (advice: string): string[] => advice.split(COMMAND)
