@@ -18,11 +18,16 @@ export function bottlenecksOf(nodes: readonly NodePicture[]): Bottleneck[] {
   )
 }
 
-/** The fullest of the bottlenecks, if there is one. */
+/**
+ * The fullest of the bottlenecks, if there is one. Among those that are not full now, a CPU comes
+ * last, because only its utilization stays above 0 while nothing waits for it.
+ */
 export function findBottleneck(
   nodes: readonly NodePicture[],
   among: readonly Resource[] = RESOURCES,
 ): Bottleneck | undefined {
   const bottlenecks = bottlenecksOf(nodes).filter(({ resource }) => among.includes(resource))
-  return bottlenecks.sort((a, b) => b.utilization - a.utilization)[0]
+  const rank = ({ resource, utilization }: Bottleneck): number =>
+    resource === 'cpu' && utilization < FULL_UTILIZATION ? utilization - 1 : utilization
+  return bottlenecks.sort((a, b) => rank(b) - rank(a))[0]
 }

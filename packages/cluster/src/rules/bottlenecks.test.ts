@@ -82,6 +82,20 @@ test('a split for a full link names that link', () => {
   )
 })
 
+test('a move for a full link names a direction in which the giver carries more', () => {
+  const moves = [1, 2, 3].flatMap((seed) => {
+    const cluster = founded({ link: bytesPerSecOf(8) }, 1, 16 << 10, seed)
+    grow(cluster, 6)
+    return run(cluster, 120).filter(({ kind, code }) => kind !== 'split' && code === 'load')
+  })
+  const gaps = moves.map(({ detail }) => {
+    const [, giver, taker] = /take (\d+) % of the mean bytes (?:sent|written), .* take (\d+) %/.exec(detail)!
+    return Number(giver) - Number(taker)
+  })
+  expect(gaps).not.toEqual([])
+  expect(Math.min(...gaps)).toBeGreaterThan(0)
+})
+
 test.each([
   { nodes: 5, ranges: 20 },
   { nodes: 6, ranges: 60 },

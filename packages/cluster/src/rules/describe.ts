@@ -6,13 +6,13 @@ import { countMachines } from './machines.js'
 import type { Action, ActionCode, DecisionKind } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
 import { REASONS, type RefusalCode } from './reasons.js'
-import { BYTES_PER_REQUEST, FULL_UTILIZATION, type Resource } from './resources.js'
+import { BYTES_PER_REQUEST, FULL_UTILIZATION, type Resource, type Usage } from './resources.js'
 
 const LISTED_RANGES_MAX = 5
 const RESOURCE_NAMES: Record<Resource, string> = { cpu: 'CPU', link: 'network link', disk: 'disk' }
 /** A "full" disk would mean one without space. */
 const FULL_WORDS: Record<Resource, string> = { cpu: 'saturated', link: 'full', disk: 'saturated with writes' }
-const LOAD_NAMES: Record<Resource, string> = { cpu: 'CPU time', link: 'network traffic', disk: 'disk writes' }
+const USAGE_NAMES: Record<keyof Usage, string> = { cpu: 'CPU time', written: 'bytes written', sent: 'bytes sent' }
 
 /** Says why an operator was chosen. Call it before the projection includes that operator. */
 export function describeAction(cluster: Projection, { code, operator }: Action): string {
@@ -77,12 +77,19 @@ function despiteBottleneck({ picture }: Projection, reason: string): string {
   return bottleneck === undefined ? reason : `${describeFullness(bottleneck)}, but ${reason}`
 }
 
-function whyMoved(
-  { picture, meanLoad, limits }: Projection,
-  code: ActionCode,
-  from: ProjectedNode,
-  to: ProjectedNode,
-): string {
+/** Names the usage in which the nodes differ most. Their loads can be equal, if another is larger. */
+function compareUsage({ nodes, leading }: Projection, from: ProjectedNode, to: ProjectedNode): string {
+  const gap = (part: keyof Usage): number => from.usage[part] - to.usage[part]
+  const parts = (['cpu', 'written', 'sent'] as const).filter((part) => from.usage[part] > 0)
+  const part = parts.sort((a, b) => gap(b) - gap(a))[0] ?? 'cpu'
+  const mean = nodes.reduce((sum, { usage }) => sum + usage[part], 0) / Math.max(1, leading.length)
+  const share = ({ usage }: ProjectedNode): string => percent(usage[part] / (mean || 1))
+  return `the replicas on node ${from.nodeId} take ${share(from)} of the mean ${USAGE_NAMES[part]}, and those on node ${to.nodeId} take ${share(to)}`
+}
+
+function whyMoved(cluster: Projection, code: ActionCode, from: ProjectedNode, to: ProjectedNode): string {
+  if (code === 'load') return compareUsage(cluster, from, to)
+  const { picture } = cluster
   const reasons: Partial<Record<ActionCode, string>> = {
     'dead-node': `node ${from.nodeId} has been unreachable for more than ${picture.settings.deadAfterMs / 1000} s`,
     decommission: `node ${from.nodeId} is being decommissioned`,
@@ -93,7 +100,6 @@ function whyMoved(
     'data-size': `node ${from.nodeId} holds ${mebibytes(from.diskBytes)} and node ${to.nodeId} holds ${mebibytes(to.diskBytes)}`,
     'replica-count': `node ${from.nodeId} holds ${from.replicas} replicas and node ${to.nodeId} holds ${to.replicas}`,
     'leader-count': `node ${from.nodeId} leads ${from.leaders} ranges and node ${to.nodeId} leads ${to.leaders}`,
-    load: `the replicas on node ${from.nodeId} take ${percent(from.load / meanLoad)} of the mean ${limits.map((limit) => LOAD_NAMES[limit]).join(' or ')}, and those on node ${to.nodeId} take ${percent(to.load / meanLoad)}`,
   }
   return reasons[code] ?? code
 }

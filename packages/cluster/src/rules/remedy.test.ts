@@ -107,3 +107,23 @@ test('a range with large values shows its bytes beside the limit on them', () =>
     / and 1 request\/s with 16 kB\/s are below the limits of 64 MiB and 250 requests\/s or 64 kB\/s$/,
   )
 })
+
+test('an idle link that was full comes before an idle CPU that was', () => {
+  const picture = pictureAfter({ ranges: EVEN, utilizations: [0, 0.2] })
+  const nodes = picture.nodes.with(1, { ...picture.nodes[1]!, limits: ['cpu'] })
+  expect(reportBottleneck({ ...picture, nodes })).toMatchObject({ nodeId: 1, resource: 'link' })
+})
+
+test('a link is suspected of being slower only if no other has been full', () => {
+  const adviceFor = (utilizations: { link: number }[]) =>
+    reportBottleneck(pictureOf({ ranges: EVEN, utilizations }))!.advice
+  expect(adviceFor([{ link: 1 }])).toContain('if the link of node 1 is slower')
+  expect(adviceFor([{ link: 1 }, { link: 1 }])).not.toContain('slower')
+})
+
+test('no advice rules out splits while another node has a range that will split', () => {
+  const large = { on: [1, 2, 3], leader: 2, readsPerSec: 2_000, readBytesPerSec: 4e6 }
+  const ranges = [...EVEN.filter(({ leader }) => leader !== 2), large]
+  const changes = { ranges, utilizations: [{ link: 1 }, { link: 0.9 }], settings: { balanceTolerance: 0.9 } }
+  expect(reportBottleneck(pictureOf(changes))).toMatchObject({ nodeId: 1, remedy: 'no-sample' })
+})

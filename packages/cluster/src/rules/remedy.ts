@@ -64,7 +64,10 @@ export function reportBottleneck(picture: ClusterPicture): BottleneckReport | nu
     : (remedyOfPlacement(picture, cluster) ?? remedyAtRest(cluster, cluster.node(nodeId)!))
   const condition = !isFull && remedy === 'add-nodes' ? 'if requests are still slow, ' : ''
   const subject = range === undefined ? '' : `range ${range.rangeId} causes most of the load on node ${nodeId}, and `
-  const advice = condition + subject + ADVICE[remedy](resource)
+  // Placement counts all nodes as equally fast, so one slow node sets the pace of all.
+  const isAlone = remedy === 'add-nodes' && resource !== 'cpu' && otherNodes.length === 0
+  const suspicion = isAlone ? `; if the ${resource} of node ${nodeId} is slower than the others, replace it first` : ''
+  const advice = condition + subject + ADVICE[remedy](resource) + suspicion
   return { ...bottleneck, isFull, otherNodes, detail: describeFullness(bottleneck), remedy, advice }
 }
 
@@ -72,10 +75,12 @@ export function reportBottleneck(picture: ClusterPicture): BottleneckReport | nu
 export function dueLoadSplits(picture: ClusterPicture): ProjectedRange[] {
   if (findBottleneck(picture.nodes) === undefined) return []
   const cluster = new Projection({ ...unhindered(picture), underWay: [] })
-  return cluster.ranges.filter((range) => {
-    const choice = chooseLoadSplit(cluster, range)
-    return typeof choice !== 'string' || choice === 'no-sample' || choice === 'load-is-moving'
-  })
+  return cluster.ranges.filter((range) => isAboutToSplit(cluster, range))
+}
+
+function isAboutToSplit(cluster: Projection, range: ProjectedRange): boolean {
+  const choice = chooseLoadSplit(cluster, range)
+  return typeof choice !== 'string' || choice === 'no-sample' || choice === 'load-is-moving'
 }
 
 /** Undefined if the rules have nothing left to do for a busy range. */
@@ -105,7 +110,9 @@ function remedyAtRest(cluster: Projection, node: ProjectedNode): Remedy {
   }
   if (choice === 'no-sample') return { remedy: 'no-sample' }
   if (choice === 'leader-is-gateway' || choice === 'load-is-even') return { remedy: 'spread-clients' }
-  return { remedy: typeof choice !== 'string' || verdictOf(choice) === 'wait' ? 'relieving' : 'add-nodes' }
+  if (typeof choice !== 'string' || verdictOf(choice) === 'wait') return { remedy: 'relieving' }
+  // The status would otherwise wait for a split, and also say that no split would help.
+  return { remedy: cluster.ranges.some((other) => isAboutToSplit(cluster, other)) ? 'no-sample' : 'add-nodes' }
 }
 
 function unhindered(picture: ClusterPicture): ClusterPicture {
