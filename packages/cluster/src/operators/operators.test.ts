@@ -163,6 +163,13 @@ describe('operators', () => {
     expect([abandoned, ended.endedAtMs! - ended.startedAtMs >= DEADLINE_MS]).toEqual([[merge], true])
   })
 
+  it('give up a transfer after two minutes, so that its range is free again', async () => {
+    const { clock, outcomes, operators } = world()
+    outcomes.push(...new Array<ErrorCode>(2_000).fill('UNAVAILABLE'))
+    const { operatorId } = await clock.run(start(operators, transfer(5)))
+    expect(await clock.run(operators.await(operatorId, 125_000))).toMatchObject({ state: 'failed' })
+  })
+
   const left = (rangesLeft: number) => new CordilleraError('UNAVAILABLE', { details: { rangesLeft } })
 
   it.each([

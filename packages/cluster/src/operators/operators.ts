@@ -354,7 +354,8 @@ export class Operators {
 /** An operator fails after this long without progress. Its total time has no limit. */
 function stallLimitMs(task: OperatorTask): number {
   if (task.kind === 'decommission') return 24 * 3_600_000
-  if (task.kind === 'recover') return 120_000
+  // A transfer to a follower that cannot catch up must not keep its range from being repaired.
+  if (task.kind === 'recover' || task.kind === 'transfer-leader') return 120_000
   return 'rangeId' in task ? 600_000 : 60_000
 }
 
