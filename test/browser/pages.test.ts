@@ -267,7 +267,7 @@ test('a rebalance can be planned, paused and watched, and lost ranges are recove
   const share = (replicas: number) => ({ replicas, leaders: replicas / 3, bytes: replicas * 2 ** 25, load: 0 })
   const status: RebalanceStatus = {
     ...(await node.json('/v1/admin/rebalance')),
-    ...{ balanced: false, moves: 450, movesDone: 150, transfers: 0, bytes: 450 * 2 ** 25, durationMs: 450_000 },
+    ...{ balanced: false, moves: 450, movesDone: 150, transfers: 0, bytes: 450 * 2 ** 25, durationMsMin: 450_000 },
     nodes: ids.map((nodeId) => ({ nodeId, state: 'live', now: share(nodeId === 50 ? 150 : 609), target: share(600) })),
     blockers: [{ code: 'node-down', detail: 'node 7 is down' }],
   }

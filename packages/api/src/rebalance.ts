@@ -48,9 +48,10 @@ const forecast = {
   moves: Type.Integer({ description: 'Replicas that have yet to be copied or removed.' }),
   bytes: Type.Number({ description: 'The estimated size of those copies.' }),
   transfers: Type.Integer({ description: 'Leaderships that have yet to move.' }),
-  bytesPerSec: Type.Number({ description: 'The expected rate of all copies together: `bytes` in `durationMs`.' }),
-  durationMs: Type.Number({ description: 'The estimated time that this work needs, once nothing blocks it.' }),
-  isRateMeasured: Type.Boolean({ description: 'false: the driver has timed no copy yet, and assumes full speed.' }),
+  durationMsMin: Type.Number({
+    description:
+      'The least time in which `snapshotBytesPerSecMax` and `movesPerNodeMax` allow the copies that have not begun. It is no estimate: links, disks and requests can make the work take far longer.',
+  }),
   isComplete: Type.Boolean({ description: 'false: the forecast reached its limit, so more work may follow.' }),
   blockers: Type.Array(BlockerSchema),
 }

@@ -59,7 +59,7 @@ export interface PlacementDriverDeps {
 }
 
 /** Hears of each operator on a range that succeeds. */
-export type OnDone = (record: OperatorRecord, range: IndexedRange, settings: ClusterSettings) => void
+export type OnDone = (record: OperatorRecord, range: IndexedRange) => void
 
 const RETRY_MS = 500
 const REFRESH_MS = 5_000
@@ -139,7 +139,7 @@ export class DriverTerm {
     }
     const onDone = (record: OperatorRecord): void => {
       const range = isNodeTask(record.task) ? undefined : this.#index.get(record.task.rangeId)
-      if (range !== undefined && this.#settings !== undefined) report(record, range, this.#settings)
+      if (range !== undefined) report(record, range)
       // Start the next copy at once, instead of leaving both nodes idle until the next round.
       if (record.task.kind === 'change-replicas' && clock.now() >= this.#extraRoundFromMs) this.onRound()
     }

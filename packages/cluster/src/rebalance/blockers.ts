@@ -1,76 +1,125 @@
 import type { RebalanceBlocker, RebalancePlanRequest } from '@cordillera/api'
-import { badRequest, notFound } from '@cordillera/base'
+import { listIds, type NodeId, notFound, type RangeId } from '@cordillera/base'
 import { hasQuorum } from '../rules/candidates.js'
-import type { ClusterPicture, NodePicture } from '../rules/cluster-picture.js'
+import type { ClusterPicture, NodePicture, PlacementSettings } from '../rules/cluster-picture.js'
 import { decideDecommission } from '../rules/decommission.js'
 import { describeRefusal, listRanges } from '../rules/describe.js'
-import { isSilent, isStaying } from '../rules/forecast.js'
+import { isSilent } from '../rules/forecast.js'
 import { effectiveReplicas } from '../rules/initial-placement.js'
 import { chooseDrain, chooseRepair } from '../rules/keep-replicas.js'
-import { type Locality, parseLocality } from '../rules/locality.js'
 import { isNamedBy } from '../rules/machines.js'
 import { type ProjectedRange, Projection } from '../rules/projection.js'
-import { IDLE } from '../rules/resources.js'
+import { REASONS } from '../rules/reasons.js'
+import { withAddedNodes } from './added-nodes.js'
 
-/** Lists the present blockers, and the work that the rules leave undone when they rest in `end`. */
-export function* obstacles(now: Projection, end: Projection): Generator<RebalanceBlocker> {
-  function* refusal(cluster: Projection, code: 'no-quorum' | 'no-leader' | 'no-target', ranges: ProjectedRange[]) {
-    if (ranges.length === 0) return
-    const kind = chooseDrain(cluster, ranges[0]!) === code ? 'drain-leaders' : 'keep-replicas'
-    yield { code, detail: `${listRanges(ranges)}: ${describeRefusal(cluster, kind, code, ranges[0]!)}` }
-  }
-  const lost = now.ranges.filter(({ voters }) => !hasQuorum(voters))
-  const leaderless = now.ranges.filter(({ voters, leader }) => leader === undefined && hasQuorum(voters))
-  const stuck = end.ranges.filter((range) => [chooseRepair(end, range), chooseDrain(end, range)].includes('no-target'))
-  for (const [at, node] of now.picture.nodes.entries()) {
-    if (isSilent(now.picture, node))
-      yield { code: 'node-down', detail: `node ${node.nodeId} is unreachable, and does not count as dead yet` }
-    const { freeBytes = 1 } = end.picture.nodes[at]!.disk ?? {}
-    if (freeBytes <= 0 && (stuck.length > 0 || freeBytes < node.disk!.freeBytes))
-      yield { code: 'disk-space', detail: `node ${node.nodeId} runs out of disk space: add a node or free space` }
-  }
-  yield* refusal(now, 'no-quorum', lost)
-  yield* refusal(now, 'no-leader', leaderless)
-  yield* refusal(end, 'no-target', stuck)
+/** Blockers that end by themselves or with one command. */
+const PASSING = ['paused', 'placement-off', 'node-down', 'node-joining', 'no-leader', 'scattering', 'splitting']
+
+/** A plan fails on a lasting blocker, and on no other. */
+export function isLasting({ code }: RebalanceBlocker): boolean {
+  return !PASSING.includes(code)
 }
 
-/** The picture just after the change of a plan, and why that change cannot work. */
-export function withChange(present: ClusterPicture, { add = 0, locality, remove = [], set }: RebalancePlanRequest) {
-  const tiers = locality === undefined || add === 0 ? undefined : parseLocality(locality)
-  if (locality !== undefined && !tiers) throw badRequest('locality needs nodes to add, and a form like zone=a')
-  const bare = { ...present, settings: { ...present.settings, ...set, placementEnabled: true }, ranges: [] }
+export interface PlannedChange {
+  /** The cluster just after the change, before anything has moved. */
+  readonly picture: ClusterPicture
+  /** Why the change cannot work, as far as the nodes and settings show without a forecast. */
+  readonly blockers: RebalanceBlocker[]
+}
+
+/** Makes the change of a plan in a picture. A node that cannot leave stays, with a blocker. */
+export function withChange(present: ClusterPicture, request: RebalancePlanRequest): PlannedChange {
+  const { remove = [], set } = request
+  const settings = { ...present.settings, ...set }
   const blockers: RebalanceBlocker[] = []
-  let { nodes } = present
-  for (let i = 0; i < add; i++) nodes = [...nodes, newNode(nodes, tiers)]
+  let nodes = withAddedNodes(present.nodes, request)
   for (const nodeId of remove) {
     if (!present.nodes.some((node) => node.nodeId === nodeId)) throw notFound(`there is no node ${nodeId}`)
-    const { verdict, code, detail } = decideDecommission({ ...bare, nodes }, nodeId)
+    const { verdict, code, detail } = decideDecommission(layoutOf({ ...present, settings, nodes }), nodeId)
     if (verdict === 'blocked') blockers.push({ code, detail: `node ${nodeId} must stay: ${detail}` })
-    if (verdict !== 'possible') continue
-    nodes = nodes.map((node) => (isNamedBy(node, nodeId) ? { ...node, membership: 'decommissioning' } : node))
+    if (verdict === 'possible') nodes = nodes.map((node) => (isNamedBy(node, nodeId) ? asLeaving(node) : node))
   }
-  const [before, after] = [new Projection(bare), new Projection({ ...bare, nodes })]
-  if (after.replicas < effectiveReplicas(set?.replicas ?? 1, Number.POSITIVE_INFINITY))
+  const picture = { ...present, settings, nodes }
+  const after = new Projection(layoutOf(picture))
+  if (set?.replicas !== undefined && after.replicas < effectiveReplicas(set.replicas, Number.POSITIVE_INFINITY)) {
     blockers.push({ code: 'too-few-nodes', detail: 'each replica of a range needs a node of its own: add nodes' })
-  if (blockers.length === 0 && after.bestDiversity(before.replicas) < before.bestDiversity(before.replicas))
+  }
+  const before = new Projection(layoutOf({ ...present, settings }))
+  if (blockers.length === 0 && after.bestDiversity(before.replicas) < before.bestDiversity(before.replicas)) {
     blockers.push({ code: 'too-few-zones', detail: 'a failure domain would be left empty: add a node in it first' })
-  return { picture: { ...present, settings: { ...present.settings, ...set }, nodes }, blockers }
+  }
+  return { picture, blockers }
 }
 
-/** A host of its own, with an empty disk like that of a node in the zone that has the fewest. */
-function newNode(nodes: readonly NodePicture[], locality: Locality | undefined): NodePicture {
-  const nodeId = Math.max(...nodes.map((node) => node.nodeId)) + 1
-  const staying = nodes.filter(isStaying)
-  const zones = staying.map((node) => JSON.stringify(node.locality.filter(({ key }) => key !== 'host')))
-  const sizes = zones.map((zone) => zones.filter((other) => other === zone).length)
-  const { disk, locality: tiers } = staying[sizes.indexOf(Math.min(...sizes))]!
-  const peerAddress = `new-${nodeId}`
-  locality ??= tiers.map((tier) => (tier.key === 'host' ? { ...tier, value: peerAddress } : tier))
-  const idle = {
-    isUnhealthy: false,
-    utilization: IDLE,
-    limits: [],
-    disk: disk && { ...disk, freeBytes: disk.capacityBytes },
+/** Only the nodes and settings. Ranges, and placement that is off, have blockers of their own. */
+function layoutOf(picture: ClusterPicture): ClusterPicture {
+  return { ...picture, settings: { ...picture.settings, placementEnabled: true }, ranges: [] }
+}
+
+function asLeaving(node: NodePicture): NodePicture {
+  return { ...node, membership: 'decommissioning' }
+}
+
+/** Lists the present faults, and the work that the rules leave undone when they rest in `end`. */
+export function* obstacles(now: Projection, end: Projection): Iterable<RebalanceBlocker> {
+  const lost = now.ranges.filter(({ voters }) => !hasQuorum(voters))
+  const leaderless = now.ranges.filter(({ voters, leader }) => leader === undefined && hasQuorum(voters))
+  const stuck = end.ranges.filter((range) => lacksTarget(end, range))
+  for (const [at, node] of now.picture.nodes.entries()) {
+    if (isSilent(now.picture, node)) {
+      yield { code: 'node-down', detail: `node ${node.nodeId} is unreachable, and does not count as dead yet` }
+    }
+    if (lacksSpace(node, end.picture.nodes[at]!, stuck)) {
+      yield { code: 'disk-space', detail: `node ${node.nodeId} runs out of disk space: add a node or free space` }
+    }
   }
-  return { nodeId, peerAddress, locality, membership: 'member', contact: { kind: 'up', sinceMs: 0 }, ...idle }
+  if (lost.length > 0) yield rangeBlocker(now, 'no-quorum', lost)
+  if (leaderless.length > 0) yield rangeBlocker(now, 'no-leader', leaderless)
+  if (stuck.length > 0) yield rangeBlocker(end, 'no-target', stuck)
+}
+
+/** True if a replica or the leadership of the range must move, and no node can take it. */
+function lacksTarget(cluster: Projection, range: ProjectedRange): boolean {
+  return chooseRepair(cluster, range) === 'no-target' || chooseDrain(cluster, range) === 'no-target'
+}
+
+/** A disk that is full already blocks nothing, unless ranges are stuck for lack of a target. */
+function lacksSpace(now: NodePicture, end: NodePicture, stuck: readonly ProjectedRange[]): boolean {
+  if (now.disk === undefined || end.disk === undefined || end.disk.freeBytes > 0) return false
+  return end.disk.freeBytes < now.disk.freeBytes || stuck.length > 0
+}
+
+/** Names all the ranges, and gives the rules' reason for the first. */
+function rangeBlocker(
+  cluster: Projection,
+  code: 'no-quorum' | 'no-leader' | 'no-target',
+  ranges: readonly ProjectedRange[],
+): RebalanceBlocker {
+  const first = ranges[0]!
+  const rule = chooseDrain(cluster, first) === code ? 'drain-leaders' : 'keep-replicas'
+  return { code, detail: `${listRanges(ranges)}: ${describeRefusal(cluster, rule, code, first)}` }
+}
+
+/** The ranges that are about to split. */
+export interface Splits {
+  readonly bySize: readonly RangeId[]
+  readonly forLoad: readonly RangeId[]
+}
+
+/** Lists the events that will bring work which a forecast cannot see yet. */
+export function* waits(
+  { isScattering }: PlacementSettings,
+  newcomer: NodeId | undefined,
+  { bySize, forLoad }: Splits,
+): Iterable<RebalanceBlocker> {
+  if (newcomer !== undefined) yield { code: 'node-joining', detail: `node ${newcomer} has just joined` }
+  if (isScattering) yield { code: 'scattering', detail: REASONS.scattering }
+  if (bySize.length > 0) yield { code: 'splitting', detail: `${listIds('range', bySize)}: waiting to split by size` }
+  if (forLoad.length > 0) yield { code: 'splitting', detail: `${listIds('range', forLoad)}: waiting to split for load` }
+}
+
+/** The switch with which an administrator holds the work back, if there is one. */
+export function holdOf({ placementEnabled, pausedForMs }: PlacementSettings): RebalanceBlocker | undefined {
+  if (!placementEnabled) return { code: 'placement-off', detail: REASONS['placement-off'] }
+  return pausedForMs > 0 ? { code: 'paused', detail: REASONS.paused } : undefined
 }

@@ -1,5 +1,4 @@
 import { ManualClock, type NodeId, SeededRandom } from '@cordillera/base'
-import { DEFAULT_SETTINGS } from '@cordillera/ranges'
 import { expect, it } from 'vitest'
 import type { OnDone } from '../driver/driver-term.js'
 import type { OperatorRecord } from '../operators/operator.js'
@@ -43,11 +42,10 @@ function setUp(localities: number | string[], ranges: number) {
   const driverReports = { bottleneck: () => reportBottleneck(cluster.picture()) }
   const deps = { clock, calls, placement, driver: placementDriver, driverReports }
   const rebalances = new Rebalances(deps as unknown as RebalancesDeps)
-  /** Reports a copy to node 4 that ends after `ms`. */
-  const copy = (bytes: number, ms: number): void => {
-    const record = { task: { kind: 'change-replicas', rangeId: 2, add: 4 }, startedAtMs: clock.wallMs() }
-    clock.advance(ms)
-    placementDriver.onDone(record as OperatorRecord, { leader: 1, bytes } as Parameters<OnDone>[1], DEFAULT_SETTINGS)
+  /** Reports a finished copy to node 4. */
+  const copy = (bytes: number): void => {
+    const record = { task: { kind: 'change-replicas', rangeId: 2, add: 4 } }
+    placementDriver.onDone(record as OperatorRecord, { leader: 1, bytes } as Parameters<OnDone>[1])
   }
   return { cluster, clock, driver, rebalances, copy, placementDriver }
 }
@@ -92,7 +90,7 @@ it('a plan follows its settings, and changes nothing', async () => {
   expect(plan).toMatchObject({ feasible: true, moves: 100 })
   expect(plan.nodes.map(({ target }) => target.replicas)).toEqual([50, 50, 50, 50, 50])
   const slower = await rebalances.plan({ set: { replicas: 5, snapshotBytesPerSecMax: MIB } })
-  expect(slower.durationMs).toBeGreaterThan(10 * plan.durationMs)
+  expect(slower.durationMsMin).toBeGreaterThan(10 * plan.durationMsMin)
   expect(await rebalances.plan({ set: { replicas: 1 } })).toMatchObject({ feasible: true, bytes: 0 })
   expect(cluster.picture()).toEqual(before)
 })
@@ -174,17 +172,39 @@ it('lost nodes stall a rebalance, but a pause does not', async () => {
   expect(status.moves).toBeGreaterThan(15)
 })
 
-it('the time follows recent copies, and empty ones do not speed up full ones', async () => {
+it('the least time follows from the bytes and the limits, whatever was copied before', async () => {
   const { cluster, rebalances, copy } = setUp(3, 100)
+  Object.assign(cluster.settings, { snapshotBytesPerSecMax: MIB })
   cluster.addNode('')
-  const assumed = await rebalances.status()
-  expect(assumed.isRateMeasured).toBe(false)
-  for (let i = 0; i < 8; i++) copy(0, 10)
-  expect((await rebalances.status()).bytesPerSec).toBeLessThan(32 * MIB)
-  for (let i = 0; i < 100; i++) copy(40 * MIB, 10_000)
-  const measured = await rebalances.status()
-  expect(measured).toMatchObject({ isRateMeasured: true, movesDone: 108, bytesDone: 4_000 * MIB })
-  expect(measured.bytesPerSec / (4 * MIB)).toBeCloseTo(1, 1)
+  const { bytes, durationMsMin } = await rebalances.status()
+  // The new node receives two copies at once.
+  expect(durationMsMin).toBe((1_000 * bytes) / (2 * MIB))
+  for (const size of [0, 0, 0, 0, 40 * MIB]) copy(size)
+  expect(await rebalances.status()).toMatchObject({ durationMsMin, movesDone: 5, bytesDone: 40 * MIB })
+  // With more at once, the cap of each of the four nodes is the limit.
+  const wide = await rebalances.plan({ set: { movesPerNodeMax: 8 } })
+  expect(wide.durationMsMin).toBe((1_000 * wide.bytes) / (4 * MIB))
+})
+
+it.each([
+  ['leaders report', 3],
+  ['only the disks show', 1],
+])('plans count the compression that %s', async (_, compression) => {
+  const { cluster, driver, rebalances } = setUp(4, 100)
+  for (const range of cluster.ranges) range.compression = compression
+  // Each node holds about 3,000 MiB, which take 1,000 MiB of its disk.
+  driver.disk = { capacityBytes: 1_800 * MIB, freeBytes: 800 * MIB }
+  expect(await rebalances.plan({ remove: [4] })).toMatchObject({ feasible: true, blockers: [] })
+  const { nodes, blockers } = await rebalances.plan({ add: 1 })
+  expect(blockers).toEqual([])
+  expect(nodes.at(-1)!.target.replicas).toBeGreaterThanOrEqual(54)
+})
+
+it('a blocker lists its ranges in order', async () => {
+  const { cluster, rebalances } = setUp(3, 3)
+  cluster.ranges.reverse()
+  cluster.setUp([2, 3], false)
+  expect((await rebalances.status()).blockers.at(-1)!.detail).toMatch(/^ranges 2, 3 and 4: /)
 })
 
 it('a forecast lets other work run, refuses a second one, and ends with its driver', async () => {

@@ -1,4 +1,4 @@
-import { mebibytes, roughDuration } from '@cordillera/base'
+import { listIds, mebibytes, roughDuration } from '@cordillera/base'
 import { type Bottleneck, findBottleneck } from './bottleneck.js'
 import { liveCount } from './candidates.js'
 import { isLimitedByBytes, ledLoad, SPLIT_COST, splitOutlook } from './load-splits.js'
@@ -8,7 +8,6 @@ import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
 import { REASONS, type RefusalCode } from './reasons.js'
 import { BYTES_PER_REQUEST, FULL_UTILIZATION, type Resource, type Usage } from './resources.js'
 
-const LISTED_RANGES_MAX = 5
 const RESOURCE_NAMES: Record<Resource, string> = { cpu: 'CPU', link: 'network link', disk: 'disk' }
 /** A "full" disk would mean one without space. */
 const FULL_WORDS: Record<Resource, string> = { cpu: 'saturated', link: 'full', disk: 'saturated with writes' }
@@ -166,9 +165,8 @@ export function describeRefusal(
 }
 
 export function listRanges(ranges: readonly Pick<ProjectedRange, 'rangeId'>[]): string {
-  const ids = ranges.slice(0, LISTED_RANGES_MAX).map(({ rangeId }) => rangeId)
-  const more = ranges.length > ids.length ? ` and ${ranges.length - ids.length} more` : ''
-  return `range ${ids.join(', ')}${more}`
+  const ids = ranges.map(({ rangeId }) => rangeId)
+  return listIds('range', ids)
 }
 
 function describeReplicas(cluster: Projection, range: ProjectedRange): string {

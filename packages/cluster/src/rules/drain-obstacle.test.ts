@@ -15,7 +15,7 @@ describe('draining a node', () => {
     expect(why({ nodes: nodes(3), ranges })).toBeUndefined()
     expect(why({ nodes: nodes(3), ranges, states: { 2: 'draining' } })).toBeUndefined()
     expect(why({ nodes: nodes(3), ranges, states: { 2: 'draining', 3: 'down' } })).toBe(
-      'no other node could lead range 2, 3: undrain one that has a replica, bring one back, or add a replica first',
+      'no other node could lead ranges 2 and 3: undrain one that has a replica, bring one back, or add a replica first',
     )
   })
 

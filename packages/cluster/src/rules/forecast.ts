@@ -1,4 +1,4 @@
-import type { ReplicaId } from '@cordillera/base'
+import type { NodeId, ReplicaId } from '@cordillera/base'
 import {
   type ClusterPicture,
   copiedBytes,
@@ -6,7 +6,7 @@ import {
   type NodePicture,
   type RangePicture,
 } from './cluster-picture.js'
-import { Copies } from './copy-speed.js'
+import { Copies } from './copies.js'
 import { DecisionRound } from './decide.js'
 import { machineOf } from './machines.js'
 import type { Operator } from './operator.js'
@@ -24,8 +24,11 @@ export class Forecast {
   picture: ClusterPicture
   readonly copies = new Copies()
   moves = 0
+  /** The size of all copies before compression, including those that are running. */
+  bytes = 0
   transfers = 0
   isComplete = false
+  readonly #diskScale: number
 
   constructor(picture: ClusterPicture) {
     const contact = { kind: 'up', sinceMs: 0 } as const
@@ -35,7 +38,8 @@ export class Forecast {
     const ranges = picture.ranges.map((range) => (range.behind?.length ? { ...range, behind: [] } : range))
     const settings = { ...picture.settings, ...UNHINDERED, splitsMax: 0, mergesMax: 0 }
     this.picture = { ...picture, settings, nodes, ranges }
-    this.#apply(picture.underWay)
+    this.#diskScale = diskScaleOf(picture)
+    this.#apply(picture.underWay, 'under-way')
   }
 
   /** Yields often, so that the caller can let other work run, or give up. */
@@ -50,13 +54,13 @@ export class Forecast {
       const next = new DecisionRound({ ...this.picture, settings })
       yield* next.steps()
       this.isComplete = next.decisions.length === 0
-      this.#apply(next.decisions.map(({ operator }) => operator))
+      this.#apply(next.decisions.map(({ operator }) => operator), 'decided')
       yield
     }
   }
 
-  #apply(operators: readonly Operator[]): void {
-    const { settings, copied } = this.picture
+  #apply(operators: readonly Operator[], state: 'under-way' | 'decided'): void {
+    const { copied } = this.picture
     const byRange = new Map(operators.map((operator) => [operator.rangeId, operator]))
     let { nodes } = this.picture
     const ranges = this.picture.ranges.map((range) => {
@@ -65,9 +69,14 @@ export class Forecast {
       if (operator.kind === 'transfer-leader') this.transfers++
       else if (!copied?.has(operator.rangeId)) {
         this.moves++
-        if ('to' in operator) this.copies.add(range.leader, operator.to, copiedBytes(range), settings)
-        if ('to' in operator) nodes = withData(nodes, operator.to, diskBytesOf(range))
-        if ('from' in operator) nodes = withData(nodes, operator.from, -diskBytesOf(range))
+        const diskBytes = this.#diskScale * diskBytesOf(range)
+        if ('to' in operator) {
+          this.bytes += copiedBytes(range)
+          // A running copy may be nearly done.
+          if (state === 'decided') this.copies.add(operator.to, copiedBytes(range))
+          nodes = withData(nodes, operator.to, diskBytes)
+        }
+        if ('from' in operator) nodes = withData(nodes, operator.from, -diskBytes)
       }
       const replicaId = Math.max(...range.descriptor.replicas.map((place) => place.replicaId)) + 1
       return { ...range, ...afterMove(range, operator, replicaId) }
@@ -93,6 +102,27 @@ export function isSilent({ nowMs, settings }: ClusterPicture, node: NodePicture)
 }
 
 export const isStaying = ({ membership }: NodePicture): boolean => membership === 'member' || membership === 'draining'
+
+/**
+ * Corrects the ranges' sizes on disk if together they exceed the space that is in use. The file
+ * system may compress too, and a follower may be more compact than the leader that measures. Other
+ * files fill disks as well, so the result is never above 1.
+ */
+function diskScaleOf({ nodes, ranges }: ClusterPicture): number {
+  const measured = new Set<NodeId>()
+  const usedByMachine = new Map<NodeId, number>()
+  for (const node of nodes) {
+    if (node.disk === undefined) continue
+    measured.add(node.nodeId)
+    usedByMachine.set(machineOf(node), node.disk.capacityBytes - node.disk.freeBytes)
+  }
+  let reportedBytes = 0
+  for (const range of ranges) {
+    for (const { nodeId } of range.descriptor.replicas) if (measured.has(nodeId)) reportedBytes += diskBytesOf(range)
+  }
+  const usedBytes = [...usedByMachine.values()].reduce((sum, bytes) => sum + bytes, 0)
+  return reportedBytes > usedBytes ? usedBytes / reportedBytes : 1
+}
 
 /** Siblings share a disk. A node whose disk has filled up reports itself as unhealthy. */
 function withData(nodes: readonly NodePicture[], nodeId: number, bytes: number): NodePicture[] {

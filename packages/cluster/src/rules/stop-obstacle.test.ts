@@ -20,7 +20,7 @@ it('ranges in which the node does not vote do not matter', () => {
 
 it('the obstacle names the ranges and the voters that do not count', () => {
   expect(why({ ranges: [on, on, { on: [1, 2, 4], behind: [4] }], states: { 3: 'down' } })).toBe(
-    'node 1 is needed for the majority of range 2, 3: node 3 is down; and of range 4: node 4 is still catching up',
+    'node 1 is needed for the majority of ranges 2 and 3: node 3 is down; and of range 4: node 4 is still catching up',
   )
   expect(why({ ranges: [on] }, { silent: [2], stopping: [3] })).toContain('node 2 is down and node 3 is stopping')
   expect(why({ ranges: [on] }, { quarantined: [203] })).toContain('node 3 is quarantined')

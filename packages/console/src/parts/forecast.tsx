@@ -1,10 +1,12 @@
 import type { RebalanceNode, RebalancePlan, RebalanceStatus } from '@cordillera/api'
 import type { ReactNode } from 'react'
-import { formatAge, formatBytes, formatCount, formatDate, formatRate, UNKNOWN } from '../model/format.js'
+import { formatAge, formatBytes, formatCount, formatDate, formatRate } from '../model/format.js'
 import { Badge, Card, Notice, Scroll, Stat } from './basics.js'
 import { Advice, IdLink } from './cluster-parts.js'
 
 export const REBALANCE_PATH = '/v1/admin/rebalance'
+/** A lower bound below this says nothing, because the cap on speed is then not the limit. */
+const TIME_SHOWN_MS_MIN = 10_000
 
 /** The state of the rebalance, and its progress while work is left. */
 export function StatusCard(props: { status: RebalanceStatus; tools?: ReactNode; children: ReactNode }) {
@@ -41,7 +43,7 @@ export function StatusCard(props: { status: RebalanceStatus; tools?: ReactNode; 
 }
 
 export function Work({ forecast }: { forecast: Omit<RebalancePlan, 'feasible'> }) {
-  const { moves, bytes, transfers, bytesPerSec, durationMs, isRateMeasured, isComplete, blockers } = forecast
+  const { moves, bytes, transfers, durationMsMin, isComplete, blockers } = forecast
   const more = isComplete ? undefined : 'or more'
   return (
     <div className="forecast">
@@ -53,12 +55,11 @@ export function Work({ forecast }: { forecast: Omit<RebalancePlan, 'feasible'> }
           {formatBytes(bytes)}
         </Stat>
         <Stat label="Leader transfers">{formatCount(transfers)}</Stat>
-        <Stat label={isRateMeasured ? 'Rate' : 'Assumed rate'} note="/s">
-          {bytes === 0 ? UNKNOWN : formatBytes(bytesPerSec)}
-        </Stat>
-        <Stat label="Time needed" note={more}>
-          {moves + transfers === 0 ? UNKNOWN : formatAge(durationMs)}
-        </Stat>
+        {durationMsMin >= TIME_SHOWN_MS_MIN && (
+          <Stat label="Time needed" note="or more">
+            {formatAge(durationMsMin)}
+          </Stat>
+        )}
       </dl>
       {blockers.map(({ code, detail }) => (
         <Notice key={`${code} ${detail}`} tone="warning">

@@ -6,7 +6,6 @@ import {
   ignoreCoded,
   isInterruption,
   retry,
-  roughDuration,
 } from '@cordillera/base'
 import { messageOf, SystemClock, systemRandom } from '@cordillera/runtime'
 import { jsonBody, withRemedy } from './api-client.js'
@@ -91,13 +90,12 @@ async function follow(context: CommandContext, initial: OperatorResponse, bar: R
 
 /** Counts all nodes in the same state, because a machine's processes leave together. */
 async function workOf({ client }: CommandContext, { kind, nodeId }: OperatorInfo) {
-  const { nodes, blockers, durationMs, stalledMs } = await client.json<RebalanceStatus>(REBALANCE_PATH)
+  const { nodes, blockers, stalledMs } = await client.json<RebalanceStatus>(REBALANCE_PATH)
   const [state, noun] = kind === 'drain' ? (['draining', 'leader'] as const) : (['decommissioning', 'replica'] as const)
   const leaving = nodes.filter((node) => node.nodeId === nodeId || node.state === state)
   const left = leaving.reduce((sum, { now }) => sum + now[`${noun}s`], 0)
   const isMoving = blockers.length === 0 && stalledMs < WAIT_MS
-  const time = isMoving && kind === 'decommission' ? `, about ${roughDuration(durationMs)}` : ''
-  return { left, text: `${counted(left, noun)} left${time}`, isMoving }
+  return { left, text: `${counted(left, noun)} left`, isMoving }
 }
 
 function pollingError(operatorId: number, error: unknown): CordilleraError {

@@ -22,9 +22,7 @@ const busy: RebalanceStatus = {
   moves: 3,
   bytes: 3 * MIB,
   transfers: 0,
-  bytesPerSec: MIB,
-  durationMs: 3_000,
-  isRateMeasured: true,
+  durationMsMin: 30_000,
   isComplete: true,
   blockers: [],
   movesDone: 1,
@@ -37,7 +35,7 @@ it('rebalance status shows the work, the blockers and the targets', async () => 
   const status = { ...busy, pause: { until: 'noon' }, blockers }
   node.answer = json(status)
   const { out } = await node.run(['rebalance', 'status'])
-  expect(out).toMatch(/^BALANCED +no\npaused +until noon\n.*\nleft +3 moves \(3 MiB\).*\n.*about 3 s at 1 MiB\/s\n/)
+  expect(out).toMatch(/^BALANCED +no\npaused +until noon\n.*\nleft +3 moves \(3 MiB\)\n.*at least 30 s, /)
   expect(out).toMatch(/\nnode-down: node 3 is down\n.* 1 +live +6 -> 9 +2 +6 MiB -> 9 MiB +0\n/s)
   expect(JSON.parse((await node.run(['rebalance', 'status', '--json'])).out)).toEqual(status)
   expect((await node.run(['rebalance', 'status', '--json', '-o', 'table'])).err).toContain('CONFIG_INVALID')
@@ -58,6 +56,15 @@ it('rebalance plan sends the change, and exits with 2 if it cannot work', async 
   expect((await node.run(['rebalance', 'plan', '--remove', 'x'])).err).toMatch(/CONFIG_INVALID: --remove/)
 })
 
+it.each([
+  [{ moves: 0, bytes: 0 }, 'nothing to move'],
+  [{ moves: 0, bytes: 0, transfers: 1 }, '1 leader transfer'],
+  [{ moves: 2, bytes: 900 }, '2 moves'],
+])('rebalance plan prints no zeros, and no time of a moment: %j', async (work, text) => {
+  node.answer = json({ ...busy, feasible: true, durationMsMin: 1_998, ...work })
+  expect((await node.run(['rebalance', 'plan'])).out).toMatch(new RegExp(`^FEASIBLE +yes\\nwork +${text}\\n\\nNODE`))
+})
+
 it('rebalance pause sends its duration, and resume ends it', async () => {
   node.answer = json({ pause: { until: 'noon' } })
   expect((await node.run(['rebalance', 'pause', '--for', '1h'])).out).toBe('rebalancing is paused until noon\n')
@@ -73,7 +80,7 @@ it('wait balanced reports progress, and outlasts a move of the driver', async ()
   expect(await node.run(['wait', 'balanced'])).toEqual({
     status: 0,
     out: 'balanced\n',
-    err: '25 %, 3 moves (3 MiB), 0 leader transfers left, about 3 s\nthe detail\n',
+    err: '25 %, 3 moves (3 MiB) left, at least 30 s\nthe detail\n',
   })
 })
 
@@ -84,7 +91,7 @@ it('wait balanced names the blockers when it gives up', async () => {
 })
 
 it.each([
-  ['the replicas that are left', json(busy), '0 %, 3 replicas left, about 3 s\n'],
+  ['the replicas that are left', json(busy), '0 %, 3 replicas left\n'],
   ['only its step while there is no status', problem(503, 'UNAVAILABLE'), 'operator 7 (decommission): begun\n'],
 ])('a decommission shows %s', async (_, status, err) => {
   const operator = { operatorId: 7, kind: 'decommission', nodeId: 2, state: 'running', step: 'begun' }

@@ -8,6 +8,10 @@ import { cellText, formatFields, formatTable } from './table.js'
 
 export const REBALANCE_PATH = '/v1/admin/rebalance'
 const STALL_SHOWN_MS = 10_000
+/** A lower bound below this says nothing, because the cap on speed is then not the limit. */
+const TIME_SHOWN_MS_MIN = 10_000
+/** A smaller size would be printed as 0 MiB. */
+const SIZE_SHOWN_BYTES_MIN = 0.05 * 2 ** 20
 const RESUME = '"cordillera rebalance resume"'
 
 export function addRebalanceCommands(add: AddCommand): void {
@@ -33,9 +37,9 @@ function rebalanceStatus(context: CommandContext): Promise<void> {
     const { balanced, pause, bottleneck, movesDone, bytesDone, stalledMs } = status
     const summary = formatFields(['BALANCED', balanced ? 'yes' : 'no'], {
       paused: pause === null ? undefined : `until ${pause.until ?? RESUME}`,
-      done: balanced ? undefined : `${counted(movesDone, 'move')} (${mebibytes(bytesDone)})`,
+      done: balanced ? undefined : movesText(movesDone, bytesDone),
       left: balanced ? undefined : workText(status),
-      'time left': status.durationMs === 0 ? undefined : timeText(status),
+      'time left': timeText(status),
       'last progress': stalledMs < STALL_SHOWN_MS ? undefined : `${roughDuration(stalledMs)} ago`,
       bottleneck: bottleneck?.detail,
       'what helps': bottleneck?.advice,
@@ -53,7 +57,7 @@ async function rebalancePlan({ client, flags, print }: CommandContext): Promise<
     set: set && patchOf(set, await fetchSchemas(client)),
   }
   const plan = await client.json<RebalancePlan>(`${REBALANCE_PATH}/plan`, { method: 'POST', ...jsonBody(body) })
-  const fields = plan.feasible ? { work: workText(plan), time: timeText(plan) } : {}
+  const fields = plan.feasible ? { work: workText(plan) ?? 'nothing to move', time: timeText(plan) } : {}
   print(plan, formatFields(['FEASIBLE', plan.feasible ? 'yes' : 'no'], fields) + formatDetails(plan))
   if (!plan.feasible) throw new ExitStatus(2)
 }
@@ -62,14 +66,27 @@ type Forecast = Omit<RebalancePlan, 'feasible'>
 
 export const counted = (count: number, noun: string): string => `${count} ${noun}${count === 1 ? '' : 's'}`
 
-export function workText({ moves, bytes, transfers, isComplete }: Forecast): string {
-  const work = `${counted(moves, 'move')} (${mebibytes(bytes)}), ${counted(transfers, 'leader transfer')}`
+/** Leaves out the parts that are zero. Undefined if all of them are. */
+export function workText({ moves, bytes, transfers, isComplete }: Forecast): string | undefined {
+  const parts = [movesText(moves, bytes), transfers === 0 ? undefined : counted(transfers, 'leader transfer')]
+  const work = parts.filter((part) => part !== undefined).join(', ')
+  if (work === '') return undefined
   return isComplete ? work : `at least ${work}`
 }
 
-function timeText({ bytes, durationMs, bytesPerSec, isRateMeasured }: Forecast): string {
-  const rate = ` at ${mebibytes(bytesPerSec)}/s${isRateMeasured ? '' : ' (no copy has been timed yet)'}`
-  return `about ${roughDuration(durationMs)}${bytes === 0 ? '' : rate}`
+function movesText(moves: number, bytes: number): string | undefined {
+  if (moves === 0) return undefined
+  return bytes < SIZE_SHOWN_BYTES_MIN ? counted(moves, 'move') : `${counted(moves, 'move')} (${mebibytes(bytes)})`
+}
+
+/** For a line of progress: the work that is left, and its least time if that is worth telling. */
+export function withTime(left: string, { durationMsMin }: Forecast): string {
+  return durationMsMin < TIME_SHOWN_MS_MIN ? left : `${left}, at least ${roughDuration(durationMsMin)}`
+}
+
+function timeText({ durationMsMin }: Forecast): string | undefined {
+  if (durationMsMin < TIME_SHOWN_MS_MIN) return undefined
+  return `at least ${roughDuration(durationMsMin)}, at the speed that snapshotBytesPerSecMax allows`
 }
 
 /** The blockers, and each node's figures with their targets. */

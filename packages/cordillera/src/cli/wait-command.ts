@@ -1,10 +1,10 @@
 import type { RebalanceStatus } from '@cordillera/api'
-import { CordilleraError, hasCode, retry, roughDuration } from '@cordillera/base'
+import { CordilleraError, hasCode, retry } from '@cordillera/base'
 import { messageOf, parseDurationMs, SystemClock, systemRandom } from '@cordillera/runtime'
 import { Argument } from 'commander'
 import type { AddCommand, CommandContext } from './command-context.js'
 import { progressBar } from './progress-lines.js'
-import { REBALANCE_PATH, workText } from './rebalance-commands.js'
+import { REBALANCE_PATH, withTime, workText } from './rebalance-commands.js'
 
 const CHECKS = {
   alive: { method: 'GET', path: '/livez', pauseMs: 200 },
@@ -38,7 +38,8 @@ async function waitForState(context: CommandContext): Promise<void> {
   function expectBalanced(status: RebalanceStatus): void {
     if (status.balanced) return
     const notes = status.blockers.map(({ detail }) => detail)
-    const text = `${workText(status)} left${notes.length > 0 ? '' : `, about ${roughDuration(status.durationMs)}`}`
+    const work = workText(status)
+    const text = work === undefined ? 'nothing to move yet' : withTime(`${work} left`, status)
     bar.note(...notes)
     bar.update(text, status.moves + status.transfers, status.movesDone)
     throw new CordilleraError('UNAVAILABLE', { detail: `the cluster is not balanced: ${[text, ...notes].join('; ')}` })

@@ -324,9 +324,7 @@ const NO_WORK = {
   moves: 0,
   bytes: 0,
   transfers: 0,
-  bytesPerSec: 0,
-  durationMs: 0,
-  isRateMeasured: false,
+  durationMsMin: 0,
   isComplete: true,
   blockers: [],
 }

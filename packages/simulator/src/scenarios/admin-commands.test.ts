@@ -178,7 +178,7 @@ describe('a drain', () => {
     const drain = (nodeId: number) => settle(outcomeOf(placement().startOperator({ kind: 'drain', nodeId })))
     expect(await drain(nodes[0]!)).toBe('running')
     expect(await drain(nodes[1]!)).toBe('running')
-    expect(await drain(nodes[2]!)).toMatch(/^CONFLICT: no other node could lead range 1/)
+    expect(await drain(nodes[2]!)).toMatch(/^CONFLICT: no other node could lead ranges? 1/)
     expect(await settle(outcomeOf(placement().startOperator({ kind: 'undrain', nodeId: nodes[0]! })))).toBe('running')
   })
 })

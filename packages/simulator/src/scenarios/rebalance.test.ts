@@ -59,15 +59,16 @@ async function joinAndLeave(nodes: number, ranges: number): Promise<void> {
   }
 
   async function expectToHappen(plan: RebalancePlan): Promise<number> {
+    const startMs = clock.now()
     const seen = await untilBalanced()
-    const [first, last] = [seen[0]!, seen.at(-1)!]
+    const last = seen.at(-1)!
     const { movesDone, bytesDone } = last
-    const half = seen.find(({ atMs }) => atMs >= (first.atMs + last.atMs) / 2)!
-    const timeRatio = half.durationMs / (last.atMs - half.atMs)
     expect(plan.bytes).toBeGreaterThan(0)
     expect(Math.abs(plan.moves / movesDone - 1)).toBeLessThanOrEqual(0.1)
     expect(Math.abs(plan.bytes / bytesDone - 1)).toBeLessThanOrEqual(0.1)
-    expect(Math.max(timeRatio, 1 / timeRatio)).toBeLessThan(1.5)
+    expect(plan.durationMsMin).toBeGreaterThan(0)
+    expect(plan.durationMsMin).toBeLessThanOrEqual(last.atMs - startMs)
+    for (const { durationMsMin, atMs } of seen) expect(durationMsMin).toBeLessThanOrEqual(last.atMs - atMs)
     // `balanced` did not come early.
     const operators = await settle(placement.operators())
     await clock.run(15_000)
@@ -81,7 +82,6 @@ async function joinAndLeave(nodes: number, ranges: number): Promise<void> {
   await untilReady()
   expect(await expectToHappen(join)).toBeLessThanOrEqual((1.2 * 3 * ranges) / (nodes + 1))
 
-  // One node of 50 is empty after about three copies' time, and forecasts count only whole copies.
   const remove = machines.slice(nodes - Math.ceil(nodes / 10), nodes).map(({ node }) => node!.identity.nodeId)
   const leave = await settle(health.rebalances.plan({ remove }))
   for (const nodeId of remove) await settle(placement.startOperator({ kind: 'decommission', nodeId }))

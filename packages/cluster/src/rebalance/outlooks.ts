@@ -1,0 +1,117 @@
+import type { RebalancePlan } from '@cordillera/api'
+import { type Clock, type NodeId, waitAtMost } from '@cordillera/base'
+import type { PlacementDriver } from '../driver/placement-driver.js'
+import { bottlenecksOf } from '../rules/bottleneck.js'
+import type { ClusterPicture, Membership, PlacementSettings } from '../rules/cluster-picture.js'
+import type { Contact } from '../rules/contact.js'
+import type { Resource } from '../rules/resources.js'
+import type { Planner } from './planner.js'
+
+/** An outlook is kept this many times as long as it took, so polling costs 5 % of a core at most. */
+const KEPT_FACTOR = 10
+/** While work is left, a status waits this long for a new outlook, and then uses the old one. */
+const PATIENCE_MS = 1_000
+
+/** The work that is left if the administrator changes nothing. */
+export interface Outlook {
+  readonly plan: RebalancePlan
+  readonly isBalanced: boolean
+}
+
+interface KeptOutlook extends Outlook {
+  readonly premises: Premises
+  readonly activity: Activity
+  readonly freshUntilMs: number
+}
+
+/** An outlook is void as soon as one of these changes, however young it is. */
+interface Premises {
+  readonly nodes: readonly (Contact & { readonly membership: Membership; readonly isUnhealthy: boolean })[]
+  readonly settings: Omit<PlacementSettings, 'pausedForMs'> & { readonly isPaused: boolean }
+  readonly newcomer: NodeId | undefined
+}
+
+/** These change all the time in a busy cluster. A balanced one stays so while they do not. */
+interface Activity {
+  /** See `DriverTerm.fingerprint`. */
+  readonly fingerprint: string
+  /** A resource that fills can make a split due, although no range has changed. */
+  readonly bottlenecks: readonly { readonly nodeId: NodeId; readonly resource: Resource }[]
+}
+
+/** Keeps the latest outlook, because consoles and commands poll and a forecast can take seconds. */
+export class Outlooks {
+  readonly #clock: Clock
+  readonly #driver: PlacementDriver
+  readonly #planner: Planner
+  #kept: KeptOutlook | undefined
+
+  constructor(clock: Clock, driver: PlacementDriver, planner: Planner) {
+    this.#clock = clock
+    this.#driver = driver
+    this.#planner = planner
+  }
+
+  /** It may be out of date. */
+  get latest(): Outlook | undefined {
+    return this.#kept
+  }
+
+  async current(nodesOnly: ClusterPicture): Promise<Outlook> {
+    const kept = this.#kept
+    const premises = premisesOf(nodesOnly, this.#driver.term.newcomer())
+    if (kept === undefined || !areSamePremises(kept.premises, premises)) return this.#renew(nodesOnly, premises)
+    if (this.#clock.now() < kept.freshUntilMs) return kept
+    if (kept.isBalanced) {
+      const isIdle = nodesOnly.underWay.length === 0 && isSameActivity(kept.activity, this.#activityOf(nodesOnly))
+      return isIdle ? kept : this.#renew(nodesOnly, premises)
+    }
+    // Old figures are better than a long wait. That is safe only because they do not say "balanced".
+    if (this.#planner.isBusy) return kept
+    return (await waitAtMost(this.#clock, PATIENCE_MS, this.#renew(nodesOnly, premises))) ?? kept
+  }
+
+  async #renew(nodesOnly: ClusterPicture, premises: Premises): Promise<Outlook> {
+    const startMs = this.#clock.now()
+    const activity = this.#activityOf(nodesOnly)
+    const plan = await this.#planner.plan({})
+    const isBalanced = plan.isComplete && plan.moves === 0 && plan.transfers === 0 && plan.blockers.length === 0
+    const endMs = this.#clock.now()
+    this.#kept = { plan, isBalanced, premises, activity, freshUntilMs: endMs + KEPT_FACTOR * (endMs - startMs) }
+    return this.#kept
+  }
+
+  #activityOf({ nodes }: ClusterPicture): Activity {
+    return {
+      fingerprint: this.#driver.term.fingerprint(this.#clock.now()),
+      bottlenecks: bottlenecksOf(nodes).map(({ nodeId, resource }) => ({ nodeId, resource })),
+    }
+  }
+}
+
+function premisesOf({ nodes, settings }: ClusterPicture, newcomer: NodeId | undefined): Premises {
+  const { pausedForMs, ...steady } = settings
+  return {
+    nodes: nodes.map(({ contact, membership, isUnhealthy }) => ({ ...contact, membership, isUnhealthy })),
+    settings: { ...steady, isPaused: pausedForMs > 0 },
+    newcomer,
+  }
+}
+
+function areSamePremises(a: Premises, b: Premises): boolean {
+  return a.newcomer === b.newcomer && hasSameFields(a.settings, b.settings) && hasSameRows(a.nodes, b.nodes)
+}
+
+function isSameActivity(a: Activity, b: Activity): boolean {
+  return a.fingerprint === b.fingerprint && hasSameRows(a.bottlenecks, b.bottlenecks)
+}
+
+function hasSameRows<Row extends object>(a: readonly Row[], b: readonly Row[]): boolean {
+  return a.length === b.length && a.every((row, at) => hasSameFields(row, b[at]!))
+}
+
+/** Compares one level deep. */
+function hasSameFields<Row extends object>(a: Row, b: Row): boolean {
+  const names = Object.keys({ ...a, ...b }) as (keyof Row)[]
+  return names.every((name) => a[name] === b[name])
+}
