@@ -21,7 +21,12 @@ export type OperatorRequest =
   | { readonly kind: 'merge'; readonly rangeId: number; readonly version?: number }
   | { readonly kind: 'transfer-leader'; readonly rangeId: number; readonly nodeId: number }
   | { readonly kind: 'change-replicas'; readonly rangeId: number; readonly add?: number; readonly remove?: number }
-  | { readonly kind: NodeCommand; readonly nodeId: number }
+  | {
+      readonly kind: NodeCommand
+      readonly nodeId: number
+      /** For a decommission: go ahead although its plan fails. */
+      readonly force?: boolean
+    }
 
 const OPERATOR_KINDS = ['split', 'merge', 'transfer-leader', 'change-replicas', ...NODE_COMMANDS, 'recover'] as const
 const OPERATOR_STATES = ['running', 'done', 'failed', 'cancelled'] as const
@@ -84,6 +89,13 @@ const waitParameters = {
 
 export const WaitQuery = StrictObject(waitParameters)
 export type WaitQuery = Static<typeof WaitQuery>
+
+const forceParameter = {
+  force: Type.Optional(Type.Boolean({ description: 'Make the change even if its plan says that it is not feasible.' })),
+}
+
+export const ForceQuery = StrictObject(forceParameter)
+export const DecommissionQuery = StrictObject({ ...waitParameters, ...forceParameter })
 
 export const SplitQuery = StrictObject({
   ...waitParameters,

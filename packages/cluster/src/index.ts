@@ -16,6 +16,7 @@ export { effectiveReplicas, initialPlacement, systemReplicas } from './rules/ini
 export { pairDiversity, parseLocality } from './rules/locality.js'
 export { countMachines, isSameHost, machineOf } from './rules/machines.js'
 export { RESOURCES } from './rules/resources.js'
+export { Zones } from './rules/zones.js'
 export { type ConfigCalls, ConfigRows, configCalls } from './tables/config-rows.js'
 export { JoinerIds } from './tables/joiner-ids.js'
 export { type ClusterMembers, NodeRegistry, type RegisteredNode } from './tables/node-registry.js'

@@ -54,10 +54,17 @@ export interface ServedAdmin {
 
 export interface ServedHealth {
   readonly diagnostics: ServedDiagnostics
-  readonly rebalances: { status(): Promise<RebalanceStatus>; plan(of: RebalancePlanRequest): Promise<RebalancePlan> }
+  readonly rebalances: ServedRebalances
   overview(): Promise<Overview>
   heat(): Promise<Heat>
   traffic(): Promise<Traffic>
+}
+
+interface ServedRebalances {
+  status(): Promise<RebalanceStatus>
+  plan(change: RebalancePlanRequest): Promise<RebalancePlan>
+  /** Rejects with `CONFLICT` if the plan of the change is not feasible. */
+  check(change: RebalancePlanRequest): Promise<void>
 }
 
 /** All methods resolve to JSON. */

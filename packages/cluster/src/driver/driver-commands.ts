@@ -12,6 +12,7 @@ import {
 } from '../operators/operator.js'
 import type { RangeRequest } from '../operators/operator-plans.js'
 import { BY_COMMAND } from '../operators/operators.js'
+import { assertFeasible, withChange } from '../rebalance/blockers.js'
 import { stopObstacle } from '../rules/stop-obstacle.js'
 import { commands, type RecoveryRequest } from './commands.js'
 import type { PlacementDriver } from './placement-driver.js'
@@ -22,6 +23,8 @@ const PAUSE_MS = 200
  * but long enough for an operator to finish one attempt and notice that it was cancelled.
  */
 const CONFLICT_WAIT_MS = 6_000
+
+type NodeRequest = Exclude<OperatorRequest, RangeRequest>
 
 export interface DriverCommandsDeps extends ClusterContext {
   readonly driver: PlacementDriver
@@ -120,7 +123,7 @@ export class DriverCommands {
     throw conflict(`node ${nodeId} is a process on the machine of node ${machine}: ${kind} node ${machine} instead`)
   }
 
-  #planNodeTask({ kind, nodeId }: NodeTask, incarnation: Incarnation | undefined): NodeTask {
+  #planNodeTask({ kind, nodeId, force }: NodeRequest, incarnation: Incarnation | undefined): NodeTask {
     const { driver } = this.#deps
     driver.plans.assertNode(nodeId)
     this.#assertApplies(kind, nodeId)
@@ -137,8 +140,16 @@ export class DriverCommands {
     if (kind === 'decommission' && membership !== 'decommissioned') {
       const { verdict, code, detail } = driver.term.decommissionOf(nodeId)
       if (verdict === 'blocked') throw conflict(`${detail} (${code})`)
+      if (force !== true) this.#assertZonesHold(nodeId)
     }
     return { kind, nodeId, ...(incarnation !== undefined && { incarnation }) }
+  }
+
+  /** Repeats the quick part of the command's plan, because another may have started since. */
+  #assertZonesHold(nodeId: NodeId): void {
+    const { term } = this.#deps.driver
+    const { blockers } = withChange(term.picture({ hasRanges: false }), { remove: [nodeId] })
+    assertFeasible(blockers, term.newcomer())
   }
 }
 

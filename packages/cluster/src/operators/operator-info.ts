@@ -19,7 +19,7 @@ export const operatorRequestSchema: v.GenericSchema<OperatorRequest> = v.variant
     add: v.exactOptional(nodeId),
     remove: v.exactOptional(nodeId),
   }),
-  v.object({ kind: v.picklist(NODE_TASK_KINDS), nodeId }),
+  v.object({ kind: v.picklist(NODE_TASK_KINDS), nodeId, force: v.exactOptional(v.boolean()) }),
 ])
 
 export function describeOperator(record: OperatorRecord): OperatorInfo {

@@ -1,5 +1,5 @@
 import type { RebalanceBlocker, RebalancePlanRequest } from '@cordillera/api'
-import { listIds, type NodeId, notFound, type RangeId } from '@cordillera/base'
+import { CordilleraError, conflict, listIds, type NodeId, notFound, type RangeId } from '@cordillera/base'
 import { hasQuorum } from '../rules/candidates.js'
 import type { ClusterPicture, NodePicture, PlacementSettings } from '../rules/cluster-picture.js'
 import { decideDecommission } from '../rules/decommission.js'
@@ -11,13 +11,27 @@ import { isNamedBy } from '../rules/machines.js'
 import { type ProjectedRange, Projection } from '../rules/projection.js'
 import { REASONS } from '../rules/reasons.js'
 import { withAddedNodes } from './added-nodes.js'
+import { zoneBlocker } from './zone-blocker.js'
 
 /** Blockers that end by themselves or with one command. */
 const PASSING = ['paused', 'placement-off', 'node-down', 'node-joining', 'no-leader', 'scattering', 'splitting']
 
+/** A refusal names this many blockers. The plan lists all. */
+const REASONS_MAX = 3
+
 /** A plan fails on a lasting blocker, and on no other. */
 export function isLasting({ code }: RebalanceBlocker): boolean {
   return !PASSING.includes(code)
+}
+
+/** Refuses a command whose plan fails, but lets it wait for a node that has just joined. */
+export function assertFeasible(blockers: readonly RebalanceBlocker[], newcomer: NodeId | undefined): void {
+  const lasting = blockers.filter(isLasting)
+  if (lasting.length === 0) return
+  const reasons = lasting.slice(0, REASONS_MAX).map(({ code, detail }) => `${detail} (${code})`)
+  const detail = reasons.join('; ')
+  if (newcomer === undefined) throw conflict(`${detail}; to go ahead anyway, use --force, or force=true over HTTP`)
+  throw new CordilleraError('UNAVAILABLE', { detail: `node ${newcomer} has just joined: ${detail}` })
 }
 
 export interface PlannedChange {
@@ -40,15 +54,13 @@ export function withChange(present: ClusterPicture, request: RebalancePlanReques
     if (verdict === 'possible') nodes = nodes.map((node) => (isNamedBy(node, nodeId) ? asLeaving(node) : node))
   }
   const picture = { ...present, settings, nodes }
-  const after = new Projection(layoutOf(picture))
-  if (set?.replicas !== undefined && after.replicas < effectiveReplicas(set.replicas, Number.POSITIVE_INFINITY)) {
+  const { replicas } = new Projection(layoutOf(picture))
+  if (set?.replicas !== undefined && replicas < effectiveReplicas(set.replicas, Number.POSITIVE_INFINITY)) {
     blockers.push({ code: 'too-few-nodes', detail: 'each replica of a range needs a node of its own: add nodes' })
   }
-  const before = new Projection(layoutOf({ ...present, settings }))
-  if (blockers.length === 0 && after.bestDiversity(before.replicas) < before.bestDiversity(before.replicas)) {
-    blockers.push({ code: 'too-few-zones', detail: 'a failure domain would be left empty: add a node in it first' })
-  }
-  return { picture, blockers }
+  if (blockers.length > 0) return { picture, blockers }
+  const ofZones = zoneBlocker(layoutOf(present), layoutOf(picture))
+  return { picture, blockers: ofZones === undefined ? [] : [ofZones] }
 }
 
 /** Only the nodes and settings. Ranges, and placement that is off, have blockers of their own. */

@@ -3,6 +3,7 @@ import { expect, it } from 'vitest'
 import type { OnDone } from '../driver/driver-term.js'
 import type { OperatorRecord } from '../operators/operator.js'
 import type { DiskPicture } from '../rules/cluster-picture.js'
+import { decideDecommission } from '../rules/decommission.js'
 import { reportBottleneck } from '../rules/remedy.js'
 import { VirtualCluster } from '../rules/testing/virtual-cluster.js'
 import { Rebalances, type RebalancesDeps } from './rebalances.js'
@@ -29,6 +30,8 @@ function setUp(localities: number | string[], ranges: number) {
     operators: { isCopying: () => false },
     fingerprint: () => `${driver.changes}`,
     newcomer: () => driver.joining,
+    membershipOf: (nodeId: NodeId) => cluster.node(nodeId).membership,
+    decommissionOf: (nodeId: NodeId) => decideDecommission(cluster.picture(), nodeId),
     picture(parts = { hasRanges: true }) {
       if (parts.hasRanges) driver.pictures++
       const picture = cluster.picture()
@@ -115,6 +118,47 @@ it('a plan says why it cannot work', async () => {
   small.driver.disk = { capacityBytes: 1_400 * MIB, freeBytes: 200 * MIB }
   expect(await why(small, { remove: [1] })).toContain('disk-space')
   expect(await why(small, { remove: [1], add: 2 })).toEqual([])
+})
+
+const inZones = (names: string): string[] => [...names].map((name) => `zone=${name}`)
+
+it.each([
+  ['aabc', { remove: [4] }, 'a failure domain would be left empty'],
+  ['aabc', { remove: [1] }, undefined],
+  ['aabb', { remove: [1] }, undefined],
+  ['aaabbc', { remove: [4] }, 'the system range would no longer survive'],
+  ['aaabc', { set: { replicas: 5 } }, 'ranges with 5 replicas would no longer survive'],
+  ['aabbc', { set: { replicas: 5 } }, undefined],
+  ['abc', { set: { replicas: 5 } }, 'needs a node of its own'],
+  ['abc', { set: { replicas: 1 } }, undefined],
+])('in the zones %s, the command for %j agrees with its plan', async (zones, request, reason) => {
+  const { rebalances } = setUp(inZones(zones), 12)
+  expect((await rebalances.plan(request)).feasible).toBe(reason === undefined)
+  if (reason === undefined) return await rebalances.check(request)
+  const message = expect.stringMatching(`${reason}.*--force`)
+  await expect(rebalances.check(request)).rejects.toMatchObject({ code: 'CONFLICT', message })
+})
+
+it('a command is refused if a disk would fill up, but waits for a node that is joining', async () => {
+  const { cluster, driver, rebalances } = setUp(5, 50)
+  driver.disk = { capacityBytes: 1_400 * MIB, freeBytes: 200 * MIB }
+  for (const request of [{ remove: [1] }, { set: { replicas: 5 } }])
+    await expect(rebalances.check(request)).rejects.toThrow('(disk-space)')
+  driver.joining = 6
+  await expect(rebalances.check({ remove: [1] })).rejects.toMatchObject({ code: 'UNAVAILABLE' })
+  // A decommission that was forced can be repeated without force.
+  cluster.node(1).membership = 'decommissioning'
+  await rebalances.check({ remove: [1] })
+})
+
+it('the last node of a zone counts while it is drained or down, but not once it is dead', async () => {
+  const { cluster, rebalances } = setUp(inZones('aabc'), 12)
+  cluster.node(4).membership = 'draining'
+  await expect(rebalances.check({ remove: [4] })).rejects.toThrow('too-few-zones')
+  cluster.setUp([4], false)
+  await expect(rebalances.check({ remove: [4] })).rejects.toThrow('too-few-zones')
+  cluster.nowMs += cluster.settings.deadAfterMs
+  await rebalances.check({ remove: [4] })
 })
 
 it('a wrong plan gets a coded error', async () => {

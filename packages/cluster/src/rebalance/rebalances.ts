@@ -1,5 +1,6 @@
 import type { RebalancePlan, RebalancePlanRequest, RebalanceStatus } from '@cordillera/api'
-import { isoTime } from '@cordillera/base'
+import { isoTime, type NodeId } from '@cordillera/base'
+import { schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { ClusterContext } from '../cluster-context.js'
 import { command } from '../driver/commands.js'
@@ -7,7 +8,7 @@ import type { DriverReports } from '../driver/driver-reports.js'
 import type { PlacementDriver } from '../driver/placement-driver.js'
 import type { PlacementClient } from '../placement-client.js'
 import type { PlacementSettings } from '../rules/cluster-picture.js'
-import { holdOf } from './blockers.js'
+import { assertFeasible, holdOf } from './blockers.js'
 import { Outlooks } from './outlooks.js'
 import { FORECAST_MS_MAX, Planner } from './planner.js'
 import { Progress } from './progress.js'
@@ -27,6 +28,7 @@ const PLAN_MS_MAX = 2 * FORECAST_MS_MAX
 const checked = <T>() => v.custom<T>((value) => typeof value === 'object' && value !== null)
 const STATUS = command('rebalance-status', v.null(), checked<RebalanceStatus>())
 const PLAN = command('rebalance-plan', checked<RebalancePlanRequest>(), checked<RebalancePlan>(), PLAN_MS_MAX)
+const CHECK = command('rebalance-check', checked<RebalancePlanRequest>(), schema.nothing, PLAN_MS_MAX)
 
 /** Any node takes questions about rebalancing here, and the placement driver answers them. */
 export class Rebalances {
@@ -45,6 +47,7 @@ export class Rebalances {
     this.#progress = new Progress(clock)
     calls.handle(STATUS, () => this.#answerStatus())
     calls.handle(PLAN, (request) => this.#planner.plan(request))
+    calls.handle(CHECK, (request) => this.#answerCheck(request))
     driver.onDone = ({ task }, range) => this.#progress.onDone(task, range, this.#outlooks.latest?.plan)
   }
 
@@ -54,6 +57,11 @@ export class Rebalances {
 
   plan(request: RebalancePlanRequest): Promise<RebalancePlan> {
     return this.#deps.placement.ask(PLAN, request)
+  }
+
+  /** Rejects with `CONFLICT` if the plan of a change fails. Commands ask this unless forced. */
+  async check(request: RebalancePlanRequest): Promise<void> {
+    await this.#deps.placement.ask(CHECK, request)
   }
 
   /** For metrics: returns an earlier status, and starts on the next. Only the driver has one. */
@@ -80,6 +88,24 @@ export class Rebalances {
     const progress = this.#progress.report({ isBalanced, isCopying, isHeld: holdOf(settings) !== undefined })
     const { feasible, ...work } = plan
     return { balanced: isBalanced, pause: this.#pauseOf(settings), bottleneck, ...work, ...progress }
+  }
+
+  async #answerCheck(request: RebalancePlanRequest): Promise<undefined> {
+    if (request.remove?.every((nodeId) => !this.#couldBeginToLeave(nodeId))) return
+    const newcomer = this.#deps.driver.term.newcomer()
+    const { blockers } = await this.#planner.plan(request)
+    assertFeasible(blockers, newcomer)
+  }
+
+  /**
+   * False if the node is leaving already, so that its command can be repeated. Also false if no
+   * force could empty it, which the command then says itself.
+   */
+  #couldBeginToLeave(nodeId: NodeId): boolean {
+    const { term } = this.#deps.driver
+    const membership = term.membershipOf(nodeId)
+    if (membership === 'decommissioning' || membership === 'decommissioned') return false
+    return term.decommissionOf(nodeId).verdict === 'possible'
   }
 
   #pauseOf({ pausedForMs }: PlacementSettings): RebalanceStatus['pause'] {

@@ -20,6 +20,7 @@ import { Badge, Button, Choice, Emblem, Empty, Field, Loaded, PageHead, Stat } f
 import { Chart } from '../parts/chart.js'
 import { ConsoleLink, Findings } from '../parts/cluster-parts.js'
 import { ActionDialog, dialog } from '../parts/dialog.js'
+import { ForceChoice, PLANNED_TIMEOUT_MS } from '../parts/force.js'
 
 export function NodesPage({ cluster }: { cluster: Cluster }) {
   const machines = cluster.members.filter(({ machine }) => machine === undefined)
@@ -156,16 +157,18 @@ function Actions({ node: { nodeId, state } }: { node: OverviewNode }) {
 
 function NodeDialog({ nodeId, kind }: { nodeId: number; kind: NodeCommand }) {
   const [typed, setTyped] = useState('')
+  const [isForced, setForced] = useState(false)
   const isDangerous = kind === 'decommission'
+  const params = isForced ? { force: 'true' } : {}
   return (
     <ActionDialog
       title={`${capitalize(kind)} node ${nodeId}`}
       effect={EFFECTS[kind]}
-      command={`node ${kind} ${nodeId}`}
+      command={`node ${kind} ${nodeId}${isForced ? ' --force' : ''}`}
       verb={capitalize(kind)}
       isDangerous={isDangerous}
       isReady={!isDangerous || typed.trim() === `${nodeId}`}
-      run={() => sendJson('POST', `/v1/admin/nodes/${nodeId}/${kind}`)}
+      run={() => sendJson('POST', `/v1/admin/nodes/${nodeId}/${kind}`, {}, params, isDangerous ? PLANNED_TIMEOUT_MS : undefined)}
     >
       {isDangerous && (
         <Field label={`Type the node’s id, ${nodeId}, to confirm`}>
@@ -177,6 +180,7 @@ function NodeDialog({ nodeId, kind }: { nodeId: number; kind: NodeCommand }) {
           />
         </Field>
       )}
+      {isDangerous && <ForceChoice isForced={isForced} onChange={setForced} />}
     </ActionDialog>
   )
 }

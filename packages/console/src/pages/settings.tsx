@@ -9,6 +9,7 @@ import { formatDate, formatSetting, parseSetting, plural } from '../model/format
 import { Badge, Button, Card, Command, Empty, Loaded, PageHead } from '../parts/basics.js'
 import { Advice, IdLink } from '../parts/cluster-parts.js'
 import { ActionDialog, dialog } from '../parts/dialog.js'
+import { ForceChoice, PLANNED_TIMEOUT_MS } from '../parts/force.js'
 
 const PATH = '/v1/admin/settings'
 
@@ -135,14 +136,18 @@ function Form({ schemas, settings }: { schemas: Schemas; settings: Settings }) {
 
 function SaveDialog({ before, changes, onSaved }: { before: Settings; changes: Settings; onSaved(): void }) {
   const entries = Object.entries(changes)
+  const [isForced, setForced] = useState(false)
+  const isPlanned = 'replicas' in changes
   return (
     <ActionDialog
       title={`Change ${plural(entries.length, 'setting')}`}
       effect="All nodes use the new values at once. Placement may then split, merge or move ranges."
-      command={`settings set ${entries.map(([name, value]) => `${name}=${value}`).join(' ')}`}
+      command={`settings set ${entries.map(([name, value]) => `${name}=${value}`).join(' ')}${isForced ? ' --force' : ''}`}
       verb="Save"
       run={async () => {
-        queryClient.setQueryData([PATH, {}], await sendJson('PUT', PATH, changes))
+        const params = isForced ? { force: 'true' } : {}
+        const saved = await sendJson('PUT', PATH, changes, params, isPlanned ? PLANNED_TIMEOUT_MS : undefined)
+        queryClient.setQueryData([PATH, {}], saved)
         onSaved()
         return undefined
       }}
@@ -157,6 +162,7 @@ function SaveDialog({ before, changes, onSaved }: { before: Settings; changes: S
           </div>
         ))}
       </dl>
+      {isPlanned && <ForceChoice isForced={isForced} onChange={setForced} />}
     </ActionDialog>
   )
 }

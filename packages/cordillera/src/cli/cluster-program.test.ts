@@ -139,6 +139,7 @@ describe('a command', () => {
     ['node drain 3', '/nodes/3/drain', {}],
     ['node undrain 3', '/nodes/3/undrain', {}],
     ['node decommission 3', '/nodes/3/decommission', {}],
+    ['node decommission 3 --force', '/nodes/3/decommission?force=true', {}],
     ['node recommission 3', '/nodes/3/recommission', {}],
     ['range split 2', '/ranges/2/split', {}],
     ['range split 2 --key m', '/ranges/2/split', { key: 'm' }],

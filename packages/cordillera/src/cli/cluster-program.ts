@@ -73,7 +73,7 @@ function addNodes(add: AddCommand): void {
   add('show <NODE>', 'show one node', nodeShow)
   change('drain', 'move leaderships away until the node restarts')
   change('undrain', 'let a drained node lead again')
-  change('decommission', 'move all replicas away to remove a node for good')
+  change('decommission', 'move all replicas away to remove a node for good').option('--force', 'even if zones or disk space do not suffice')
   change('recommission', 'undo decommission')
 }
 
@@ -127,7 +127,7 @@ function addOperators(add: AddCommand): void {
 
 function addSettings(add: AddCommand): void {
   add('show', 'show all settings', settingsShow)
-  add('set <name=value...>', 'change settings', settingsSet)
+  add('set <name=value...>', 'change settings', settingsSet).option('--force', 'change replicas even if the plan fails')
 }
 
 function addUpgrade(add: AddCommand): void {

@@ -73,7 +73,10 @@ export function nodeShow(context: CommandContext): Promise<void> {
 }
 
 export function nodeCommand(name: 'drain' | 'undrain' | 'decommission' | 'recommission'): ClusterAction {
-  return (context) => runOperator(context, { target: `${nodePath(context)}/${name}` })
+  return (context) => {
+    const query = context.flags.force ? '?force=true' : ''
+    return runOperator(context, { target: `${nodePath(context)}/${name}${query}` })
+  }
 }
 
 const nodePath = ({ args }: CommandContext): string => `/v1/admin/nodes/${parseId('NODE', args[0])}`

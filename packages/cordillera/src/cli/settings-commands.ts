@@ -17,7 +17,8 @@ export async function settingsSet(context: CommandContext): Promise<void> {
   const schemas = await fetchSchemas(context.client)
   const request = { method: 'PUT', ...jsonBody(patchOf(context.args.map(String), schemas)) }
   const format = (values: ClusterSettings) => formatSettings(values, schemas)
-  await withRemedy(RETRY_IS_SAFE, () => show(context, TARGET, format, request))
+  const target = context.flags.force ? `${TARGET}?force=true` : TARGET
+  await withRemedy(RETRY_IS_SAFE, () => show(context, target, format, request))
 }
 
 interface SettingSchema {

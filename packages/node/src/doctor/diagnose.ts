@@ -21,12 +21,14 @@ import { checkDamageHistory, checkPlacement, checkQuarantines, checkReplication 
 import { checkCertificates, checkInsecure } from './security-checks.js'
 import { checkStability } from './stability-check.js'
 import { checkUpgrade } from './upgrade-check.js'
+import { checkZones } from './zone-check.js'
 
 /** A new finding needs a check here, a code in `FINDING_CODES`, and a section in the runbook. */
 export const CHECKS: readonly ((facts: Facts) => Iterable<Finding>)[] = [
   checkMajorities,
   checkStability,
   checkReplication,
+  checkZones,
   checkQuarantines,
   checkDamageHistory,
   checkPlacement,

@@ -47,6 +47,25 @@ describe('commands', () => {
     expect(answer.headers.location).toBe('/v1/admin/operators/1')
   })
 
+  it('a decommission and a change of replicas obey their plans, unless they are forced', async () => {
+    const refusal = new CordilleraError('CONFLICT', { detail: 'too few zones' })
+    const check = vi.spyOn(served.node.health.rebalances, 'check').mockRejectedValue(refusal)
+    const put = (query: string, body: object) =>
+      served.send({ method: 'PUT', path: `/v1/admin/settings${query}`, body: JSON.stringify(body) })
+    const { replicas } = await served.node.placement.settings()
+    expect((await post('/nodes/1/decommission')).status).toBe(409)
+    expect((await put('', { replicas: 7 })).status).toBe(409)
+    expect((await put('', { replicas })).status).toBe(200)
+    expect([requests(), (await served.node.placement.settings()).replicas]).toEqual([[], replicas])
+
+    expect((await post('/nodes/1/decommission?force=true')).status).toBe(202)
+    expect(requests()).toEqual([{ kind: 'decommission', nodeId: 1, force: true }])
+    expect((await put('?force=true', { replicas: 7 })).json()).toMatchObject({ replicas: 7 })
+    expect((await post('/nodes/2/drain?force=true')).status).toBe(400)
+    expect(check.mock.calls).toEqual([[{ remove: [1] }], [{ set: { replicas: 7 } }]])
+    check.mockRestore()
+  })
+
   it('return the running operator when repeated', async () => {
     const first = operatorOf(await post('/nodes/2/drain'))
     expect(operatorOf(await post('/nodes/2/drain'))).toEqual(first)

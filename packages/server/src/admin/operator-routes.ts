@@ -1,4 +1,5 @@
 import {
+  DecommissionQuery,
   LostRangesQuery,
   LostRangesSchema,
   MergeBody,
@@ -72,15 +73,30 @@ const NODE_COMMAND_SUMMARIES: Readonly<Record<NodeCommand, string>> = {
   recommission: 'Undo decommission',
 }
 
-const nodeCommands = NODE_COMMANDS.map((kind) =>
-  command({
+const MACHINE_NOTE = 'With `--processes`, the id of the first process stands for the whole machine.'
+
+const decommission = command({
+  path: '/v1/admin/nodes/{nodeId}/decommission',
+  operationId: 'decommissionNode',
+  summary: NODE_COMMAND_SUMMARIES.decommission,
+  description: `${MACHINE_NOTE} The answer is CONFLICT if the plan to remove the node is not feasible. \`force\` overrides that for zones and disk space, but not if too few nodes would be left.`,
+  query: DecommissionQuery,
+  start: async (node, nodeId, { query: { force } }) => {
+    if (!force) await node.health.rebalances.check({ remove: [nodeId] })
+    return node.placement.startOperator({ kind: 'decommission', nodeId, ...(force && { force }) })
+  },
+})
+
+const nodeCommands = NODE_COMMANDS.map((kind) => {
+  if (kind === 'decommission') return decommission
+  return command({
     path: `/v1/admin/nodes/{nodeId}/${kind}`,
     operationId: `${kind}Node`,
     summary: NODE_COMMAND_SUMMARIES[kind],
-    description: 'With `--processes`, the id of the first process stands for the whole machine.',
+    description: MACHINE_NOTE,
     start: (node, nodeId) => node.placement.startOperator({ kind, nodeId }),
-  }),
-)
+  })
+})
 
 const rangeCommands = [
   command({

@@ -1,4 +1,4 @@
-import { ClusterSettingsSchema, SettingsPatchSchema } from '@cordillera/api'
+import { ClusterSettingsSchema, ForceQuery, SettingsPatchSchema } from '@cordillera/api'
 import type { Gate } from '../gate.js'
 import { type ApiRoute, route } from '../routing/api-route.js'
 
@@ -20,9 +20,18 @@ export function settingsRoutes(gate: Gate): ApiRoute[] {
       audience: 'admin',
       operationId: 'setSettings',
       summary: 'Change some settings',
-      refusals: ['OUTCOME_UNKNOWN'],
+      description: 'A change of `replicas` gets CONFLICT if its plan is not feasible, unless it is forced.',
+      query: ForceQuery,
+      refusals: ['CONFLICT', 'OUTCOME_UNKNOWN'],
       body: { schema: SettingsPatchSchema, required: true, examples: { off: { placementEnabled: false } } },
-      handle: (request) => gate.node().placement.setSettings(request.body),
+      handle: async ({ query, body }) => {
+        const { placement, health } = gate.node()
+        const { replicas } = body
+        if (replicas !== undefined && !query.force && replicas !== (await placement.settings()).replicas) {
+          await health.rebalances.check({ set: { replicas } })
+        }
+        return placement.setSettings(body)
+      },
     }),
   ]
 }

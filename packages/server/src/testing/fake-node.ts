@@ -59,6 +59,7 @@ export class FakeNode implements ServedNode {
   readonly health: ServedNode['health'] = {
     diagnostics: { history: async () => '{}', metrics: async () => '{}', profile: async () => '{}' },
     rebalances: {
+      check: async (): Promise<void> => {},
       status: async () => ({
         balanced: true,
         pause: null,

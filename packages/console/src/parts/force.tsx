@@ -1,0 +1,12 @@
+/** The cluster plans such a change before it accepts it, and a plan may take this long. */
+export const PLANNED_TIMEOUT_MS = 65_000
+
+/** Lets an administrator make a change whose plan fails. */
+export function ForceChoice({ isForced, onChange }: { isForced: boolean; onChange(isForced: boolean): void }) {
+  return (
+    <label className="row">
+      <input className="switch" type="checkbox" checked={isForced} onChange={() => onChange(!isForced)} />
+      Force it, even if zones or disk space do not suffice
+    </label>
+  )
+}
