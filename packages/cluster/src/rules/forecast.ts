@@ -54,7 +54,10 @@ export class Forecast {
       const next = new DecisionRound({ ...this.picture, settings })
       yield* next.steps()
       this.isComplete = next.decisions.length === 0
-      this.#apply(next.decisions.map(({ operator }) => operator), 'decided')
+      this.#apply(
+        next.decisions.map(({ operator }) => operator),
+        'decided',
+      )
       yield
     }
   }

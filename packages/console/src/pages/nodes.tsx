@@ -168,7 +168,9 @@ function NodeDialog({ nodeId, kind }: { nodeId: number; kind: NodeCommand }) {
       verb={capitalize(kind)}
       isDangerous={isDangerous}
       isReady={!isDangerous || typed.trim() === `${nodeId}`}
-      run={() => sendJson('POST', `/v1/admin/nodes/${nodeId}/${kind}`, {}, params, isDangerous ? PLANNED_TIMEOUT_MS : undefined)}
+      run={() =>
+        sendJson('POST', `/v1/admin/nodes/${nodeId}/${kind}`, {}, params, isDangerous ? PLANNED_TIMEOUT_MS : undefined)
+      }
     >
       {isDangerous && (
         <Field label={`Type the node’s id, ${nodeId}, to confirm`}>

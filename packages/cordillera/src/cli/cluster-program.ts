@@ -73,7 +73,10 @@ function addNodes(add: AddCommand): void {
   add('show <NODE>', 'show one node', nodeShow)
   change('drain', 'move leaderships away until the node restarts')
   change('undrain', 'let a drained node lead again')
-  change('decommission', 'move all replicas away to remove a node for good').option('--force', 'even if zones or disk space do not suffice')
+  change('decommission', 'move all replicas away to remove a node for good').option(
+    '--force',
+    'even if zones or disk space do not suffice',
+  )
   change('recommission', 'undo decommission')
 }
 

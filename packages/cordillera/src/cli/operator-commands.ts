@@ -1,12 +1,5 @@
 import type { OperatorInfo, RebalanceStatus } from '@cordillera/api'
-import {
-  CordilleraError,
-  type ErrorCode,
-  errorKinds,
-  ignoreCoded,
-  isInterruption,
-  retry,
-} from '@cordillera/base'
+import { CordilleraError, type ErrorCode, errorKinds, ignoreCoded, isInterruption, retry } from '@cordillera/base'
 import { messageOf, SystemClock, systemRandom } from '@cordillera/runtime'
 import { jsonBody, withRemedy } from './api-client.js'
 import { type CommandContext, parseId, show } from './command-context.js'
