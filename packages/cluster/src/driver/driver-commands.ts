@@ -13,6 +13,7 @@ import {
 import type { RangeRequest } from '../operators/operator-plans.js'
 import { BY_COMMAND } from '../operators/operators.js'
 import { assertFeasible, withChange } from '../rebalance/blockers.js'
+import { explainRange } from '../rules/explain.js'
 import { stopObstacle } from '../rules/stop-obstacle.js'
 import { commands, type RecoveryRequest } from './commands.js'
 import type { PlacementDriver } from './placement-driver.js'
@@ -45,7 +46,7 @@ export class DriverCommands {
     })
     calls.handle(commands.await, ({ operatorId, timeoutMs }) => driver.term.operators.await(operatorId, timeoutMs))
     calls.handle(commands.cancel, (operatorId) => driver.term.operators.cancel(operatorId))
-    calls.handle(commands.explain, (rangeId) => driver.term.explain(rangeId))
+    calls.handle(commands.explain, (rangeId) => explainRange(driver.term.picture(), rangeId))
     calls.handle(commands.stopObstacle, ({ nodeId, ...absences }) => ({
       obstacle: stopObstacle(driver.term.picture(), nodeId, absences) ?? null,
     }))

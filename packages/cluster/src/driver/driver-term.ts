@@ -28,13 +28,13 @@ import {
   type RangePicture,
 } from '../rules/cluster-picture.js'
 import { type Contact, isTrusted, nextContact } from '../rules/contact.js'
-import { decide, explainRange } from '../rules/decide.js'
+import { decide } from '../rules/decide.js'
 import { type DecommissionAnswer, decideDecommission } from '../rules/decommission.js'
 import { drainObstacle } from '../rules/drain-obstacle.js'
 import { SAMPLING_UTILIZATION } from '../rules/load-splits.js'
 import { parseLocality } from '../rules/locality.js'
 import { isSameHost } from '../rules/machines.js'
-import type { Decision, Explanation, Operator } from '../rules/operator.js'
+import type { Decision, Operator } from '../rules/operator.js'
 import { decideScatter, type Scatter } from '../rules/scatter.js'
 import { SteadyLoads } from '../rules/steady-loads.js'
 import { BoundaryPins } from '../tables/boundary-pins.js'
@@ -261,10 +261,6 @@ export class DriverTerm {
     const reason = { kind: 'balance-replicas', code: 'scatter', detail: 'by command, import or restore' } as const
     for (const operator of operators) void this.#startOperator({ ...reason, operator })
     return false
-  }
-
-  explain(rangeId: RangeId): Explanation[] {
-    return explainRange(this.picture(), rangeId)
   }
 
   /** The ranges as their leaders last reported them, without the cost of a picture. */

@@ -7,6 +7,7 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import type { RangeReport } from '../heartbeats/heartbeat-call.js'
 import type { OperatorRecord } from '../operators/operator.js'
 import { BY_COMMAND } from '../operators/operators.js'
+import { explainRange } from '../rules/explain.js'
 import { IDLE, NO_RATES } from '../rules/resources.js'
 import { BoundaryPins } from '../tables/boundary-pins.js'
 import { DriverReports } from './driver-reports.js'
@@ -183,12 +184,12 @@ it('does not wait for the effect of a transfer that a later one has undone', asy
     const record = { state: 'done', task: { kind: 'transfer-leader', rangeId: 5, nodeId } } as OperatorRecord
     return { ...record, isLast }
   }
-  const idle = driver.term.explain(5)
+  const idle = explainRange(driver.term.picture(), 5)
   // The heartbeats say that node 1 leads.
   recent.mockReturnValue([transfer(2, true)])
-  expect(driver.term.explain(5)).not.toEqual(idle)
+  expect(explainRange(driver.term.picture(), 5)).not.toEqual(idle)
   recent.mockReturnValue([transfer(2, false), transfer(1, true)])
-  expect(driver.term.explain(5)).toEqual(idle)
+  expect(explainRange(driver.term.picture(), 5)).toEqual(idle)
 })
 
 it("cancels the rules' transfer to a node that would decline it, but not an administrator's", async () => {

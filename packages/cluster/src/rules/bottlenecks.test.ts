@@ -1,6 +1,6 @@
 import { SeededRandom } from '@cordillera/base'
 import { expect, test } from 'vitest'
-import { explainRange } from './decide.js'
+import { explainRange } from './explain.js'
 import type { Decision } from './operator.js'
 import { type Capacity, VirtualCluster } from './testing/virtual-cluster.js'
 

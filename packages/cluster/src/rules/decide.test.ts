@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest'
-import { decide, explainRange } from './decide.js'
+import { decide } from './decide.js'
+import { explainRange } from './explain.js'
 import type { DecisionKind, Operator } from './operator.js'
 import { NOW_MS, type SmallPicture, smallPicture } from './testing/small-picture.js'
 

@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest'
-import { decide, explainRange } from './decide.js'
+import { decide } from './decide.js'
 import { decideDecommission } from './decommission.js'
+import { explainRange } from './explain.js'
 import { type SmallPicture, smallPicture } from './testing/small-picture.js'
 
 const nodes = (count: number): string[] => Array.from({ length: count }, () => '')

@@ -1,11 +1,9 @@
-import { listIds, mebibytes, roughDuration } from '@cordillera/base'
+import { listIds, mebibytes } from '@cordillera/base'
 import { type Bottleneck, findBottleneck } from './bottleneck.js'
 import { liveCount } from './candidates.js'
 import { isLimitedByBytes, ledLoad, SPLIT_COST, splitOutlook } from './load-splits.js'
-import { countMachines } from './machines.js'
-import type { Action, ActionCode, DecisionKind } from './operator.js'
+import type { Action, ActionCode } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
-import { REASONS, type RefusalCode } from './reasons.js'
 import { BYTES_PER_REQUEST, FULL_UTILIZATION, type Resource, type Usage } from './resources.js'
 
 const RESOURCE_NAMES: Record<Resource, string> = { cpu: 'CPU', link: 'network link', disk: 'disk' }
@@ -39,23 +37,23 @@ export function describeAction(cluster: Projection, { code, operator }: Action):
   }
 }
 
-function describeOutlook(cluster: Projection, range: ProjectedRange): string {
+export function describeOutlook(cluster: Projection, range: ProjectedRange): string {
   if (isLimitedByBytes(cluster, range)) return `it takes ${percent(range.load / cluster.meanLoad)} of a node's share`
   const { gain } = splitOutlook(cluster, range, ledLoad(cluster, range.leader!))
   return `an even load would allow ${percent(gain)} more requests, and smaller batches would cost ${percent(SPLIT_COST)}`
 }
 
-function describeWork(range: ProjectedRange): string {
+export function describeWork(range: ProjectedRange): string {
   return `serves ${describeRates(range)}`
 }
 
 /** Names the bytes only if they count for more than the requests. */
-function describeRates({ requests, activity }: ProjectedRange): string {
+export function describeRates({ requests, activity }: ProjectedRange): string {
   return `${rate(requests)}${activity > requests ? ` with ${byteRate(activity)}` : ''}`
 }
 
 /** Names the resource that a split of the range would have to relieve. */
-function describeBottleneck(cluster: Projection, range: ProjectedRange): string {
+export function describeBottleneck(cluster: Projection, range: ProjectedRange): string {
   const bottleneck = isLimitedByBytes(cluster, range)
     ? findBottleneck(cluster.picture.nodes, ['link', 'disk'])
     : undefined
@@ -68,12 +66,6 @@ export function describeFullness({ nodeId, resource, utilization }: Bottleneck):
   const full = FULL_WORDS[resource]
   const state = utilization >= FULL_UTILIZATION ? `is ${full}` : `was ${full} in the last minutes`
   return `the ${RESOURCE_NAMES[resource]} of node ${nodeId} ${state}`
-}
-
-/** Without the bottleneck, a rule that rests would seem to say that all is well. */
-function despiteBottleneck({ picture }: Projection, reason: string): string {
-  const bottleneck = findBottleneck(picture.nodes)
-  return bottleneck === undefined ? reason : `${describeFullness(bottleneck)}, but ${reason}`
 }
 
 /** Names the usage in which the nodes differ most. Their loads can be equal, if another is larger. */
@@ -103,101 +95,26 @@ function whyMoved(cluster: Projection, code: ActionCode, from: ProjectedNode, to
   return reasons[code] ?? code
 }
 
-/** Says why a rule leaves a range alone. */
-export function describeRefusal(
-  cluster: Projection,
-  kind: DecisionKind,
-  code: RefusalCode,
-  range: ProjectedRange,
-): string {
-  const { ranges, nodes, receivers, picture } = cluster
-  const { settings, nowMs, underWay } = picture
-  switch (code) {
-    case 'under-way': {
-      const operator = underWay.find(({ rangeId }) => rangeId === range.rangeId)
-      return operator === undefined ? 'it is merging with a neighbour' : `its ${operator.kind} operator is running`
-    }
-    case 'no-quorum':
-      return `only ${liveCount(range.voters)} of ${range.voters.length} voters are reachable: bring nodes back or, if they are lost for good, run range recover --unsafe`
-    case 'no-target':
-      if (kind === 'drain-leaders') return 'no other replica can take over: all are unreachable, draining or lagging'
-      return `no node is free: ${countMachines(receivers)} of ${countMachines(nodes)} accept replicas, and the range needs ${cluster.replicasOf(range)}; add a node or lower the replicas setting`
-    case 'replica-missing':
-      return `a replica is replaced after ${roughDuration(settings.deadAfterMs)} (deadNodeAfterMs), if a node is free`
-    case 'enough-replicas':
-      return describeReplicas(cluster, range)
-    case 'hot-range':
-      return `${describeWork(range)}, more than any node's fair share: moving it would not help`
-    case 'below-limits': {
-      const [size, limit] = [`${mebibytes(range.picture.bytes)} in tables`, mebibytes(settings.rangeSplitBytes)]
-      return settings.splitLoadPerSec === Number.POSITIVE_INFINITY
-        ? `${size} is below the limit of ${limit}; splitting by load is off because rangeSplitLoadPerSec is 0`
-        : `${size} and ${describeRates(range)} are below the limits of ${limit} and ${rate(settings.splitLoadPerSec)} or ${byteRate(settings.splitLoadPerSec)}`
-    }
-    case 'leader-not-busy':
-      return `${describeWork(range)}, but no link or disk is full, and ${describeBottleneck(cluster, range)}; splits for load start at ${percent(FULL_UTILIZATION)}`
-    case 'load-is-even':
-    case 'no-room':
-    case 'movable-whole':
-    case 'one-hot-key':
-    case 'moving-keys':
-      return settings.rangeSplitEagerly ? REASONS[code] : `${describeBottleneck(cluster, range)}, but ${REASONS[code]}`
-    case 'balanced':
-      // A hot range is left out of the balance, so its node may have far more load than the others.
-      return findBottleneck(picture.nodes) === undefined
-        ? REASONS[code]
-        : despiteBottleneck(cluster, 'the load that can move is balanced within the tolerance')
-    case 'no-better-node':
-    case 'one-machine':
-      return despiteBottleneck(cluster, REASONS[code])
-    case 'would-not-pay':
-      return `a split would not pay: ${describeOutlook(cluster, range)}; followers do much of the work of a write, so add nodes`
-    case 'cooldown': {
-      const changedMs = Math.max(range.picture.lastChangedMs, ranges[range.at + 1]?.picture.lastChangedMs ?? 0)
-      const agoSec = Math.round((nowMs - changedMs) / 1000)
-      return `it or its right neighbour changed ${agoSec} s ago; merges wait ${settings.mergeCooldownMs / 1000} s`
-    }
-    case 'few-ranges':
-      return `the cluster has ${ranges.length} ranges, and merges stop at ${settings.rangesMin}`
-    default:
-      return REASONS[code]
-  }
-}
-
 export function listRanges(ranges: readonly Pick<ProjectedRange, 'rangeId'>[]): string {
   const ids = ranges.map(({ rangeId }) => rangeId)
   return listIds('range', ids)
 }
 
-function describeReplicas(cluster: Projection, range: ProjectedRange): string {
+export function describeReplicas(cluster: Projection, range: ProjectedRange): string {
   const wanted = cluster.replicasOf(range)
   const why = wanted > cluster.replicas ? ', so that the system range survives more lost nodes' : ''
   return `has ${liveCount(range.voters)} of ${wanted} replicas${why}`
 }
 
-/** Says which voters are unreachable and for how long. Undefined if all of them are up. */
-export function describeMissing(cluster: Projection, range: ProjectedRange): string | undefined {
-  const { nodes, nowMs } = cluster.picture
-  const missing = range.voters.flatMap(({ isUp, nodeId, at }) => {
-    if (isUp) return []
-    const sinceMs = nodes[at]?.contact.sinceMs
-    if (sinceMs === undefined) return `node ${nodeId} has not reported`
-    return `node ${nodeId} has been unreachable for ${roughDuration(nowMs - sinceMs)}`
-  })
-  return missing.length === 0
-    ? undefined
-    : `has ${liveCount(range.voters)} of ${cluster.replicasOf(range)} replicas: ${missing.join(', ')}`
-}
-
-function percent(share: number): string {
+export function percent(share: number): string {
   return `${Math.max(0, Math.floor(share * 100 + 1e-9))} %`
 }
 
-function byteRate(activity: number): string {
+export function byteRate(activity: number): string {
   return `${Math.round((activity * BYTES_PER_REQUEST) / 1_000)} kB/s`
 }
 
-function rate(perSec: number): string {
+export function rate(perSec: number): string {
   const rounded = Math.round(perSec)
   return `${rounded} ${rounded === 1 ? 'request' : 'requests'}/s`
 }

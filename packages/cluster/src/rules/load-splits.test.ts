@@ -1,5 +1,6 @@
 import { expect, it } from 'vitest'
-import { decide, explainRange } from './decide.js'
+import { decide } from './decide.js'
+import { explainRange } from './explain.js'
 import { parseLocality } from './locality.js'
 import { isSameHost } from './machines.js'
 import { type SmallPicture, type SmallRange, smallPicture } from './testing/small-picture.js'

@@ -1,7 +1,8 @@
 import { expect, test } from 'vitest'
-import { decide, explainRange } from './decide.js'
+import { decide } from './decide.js'
 import { decideDecommission } from './decommission.js'
 import { drainObstacle } from './drain-obstacle.js'
+import { explainRange } from './explain.js'
 import { stopObstacle } from './stop-obstacle.js'
 import { smallPicture } from './testing/small-picture.js'
 

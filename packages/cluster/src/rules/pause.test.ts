@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
-import { decide, explainRange } from './decide.js'
+import { decide } from './decide.js'
+import { explainRange } from './explain.js'
 import { type SmallPicture, smallPicture } from './testing/small-picture.js'
 
 const nodes = ['', '', '', '']

@@ -2,7 +2,7 @@ import type { RangeId } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
 import { hasQuorum, liveCount } from './candidates.js'
 import type { ClusterPicture } from './cluster-picture.js'
-import { explainRange } from './decide.js'
+import { explainRange } from './explain.js'
 import { Projection } from './projection.js'
 import type { BottleneckReport } from './remedy.js'
 

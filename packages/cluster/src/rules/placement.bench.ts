@@ -10,7 +10,8 @@
  */
 import { SeededRandom } from '@cordillera/base'
 import { loadBand, movableLoad } from './bands.js'
-import { decide, explainRange } from './decide.js'
+import { decide } from './decide.js'
+import { explainRange } from './explain.js'
 import { Projection } from './projection.js'
 import { VirtualCluster } from './testing/virtual-cluster.js'
 

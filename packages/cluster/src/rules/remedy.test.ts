@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { explainRange } from './decide.js'
+import { explainRange } from './explain.js'
 import { reportBottleneck } from './remedy.js'
 import { type SmallPicture, type SmallRange, smallPicture } from './testing/small-picture.js'
 

@@ -59,7 +59,7 @@ test('a new placement driver is ready within five seconds if every range has a l
   await clock.run(10_000)
   machines.find(({ replicas }) => replicas.some(isSystemLeader))!.crash('killed')
   expect(await clock.runUntil(() => driverOf(cluster) !== undefined, 10_000)).toBe(true)
-  expect(await clock.runUntil(() => explainedBy(cluster, 2) !== undefined, 5_000)).toBe(true)
+  expect(await clock.runUntil(() => hasPicture(cluster), 5_000)).toBe(true)
 })
 
 test('a new placement driver is ready within ten seconds despite many unknown, leaderless ranges', async () => {
@@ -92,13 +92,15 @@ test('a new placement driver is ready within ten seconds despite many unknown, l
   await clock.run(5_000)
   for (const machine of [driver, others[0]!]) machine.crash('killed')
   expect(await clock.runUntil(() => driverOf(cluster) !== undefined, 10_000)).toBe(true)
-  expect(await clock.runUntil(() => explainedBy(cluster, rangeId) !== undefined, 10_000)).toBe(true)
+  expect(await clock.runUntil(() => hasPicture(cluster), 10_000)).toBe(true)
   const leaderless = machines
     .flatMap(({ node, replicas }) => (node === undefined ? [] : replicas))
     .filter(({ core }) => core.leader === 0)
   expect(leaderless.length).toBeGreaterThan(9)
-  const verdicts = new Set(leaderless.flatMap(({ descriptor }) => explainedBy(cluster, descriptor.rangeId)!))
-  expect([...verdicts].filter((verdict) => verdict === 'do')).toEqual([])
+  const gateway = machines.find(({ node }) => node !== undefined)!.node!
+  const explaining = Promise.all(leaderless.map(({ descriptor }) => gateway.placement.explain(descriptor.rangeId)))
+  const decisions = (await cluster.settle(explaining, 30_000)).flatMap((explanation) => explanation.decisions)
+  expect(decisions.filter(({ verdict, code }) => verdict === 'yes' && code !== 'DONE')).toEqual([])
   expect(cluster.failures).toEqual([])
 })
 
@@ -106,14 +108,12 @@ function driverOf({ machines }: SimulatedCluster) {
   return machines.find(({ node, replicas }) => node !== undefined && replicas.some(isSystemLeader))?.node?.driver
 }
 
-/** The driver's verdicts for the range, or undefined if no driver is ready. */
-function explainedBy(cluster: SimulatedCluster, rangeId: number): string[] | undefined {
+function hasPicture(cluster: SimulatedCluster): boolean {
   try {
-    return driverOf(cluster)
-      ?.term.explain(rangeId)
-      .map(({ verdict }) => verdict)
+    return driverOf(cluster)?.term.tryPicture() !== undefined
   } catch {
-    return undefined
+    // The driver has not begun its term.
+    return false
   }
 }
 

@@ -1,0 +1,182 @@
+import { mebibytes, type RangeId, roughDuration } from '@cordillera/base'
+import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { findBottleneck } from './bottleneck.js'
+import { liveCount, whyBlocked } from './candidates.js'
+import type { ClusterPicture } from './cluster-picture.js'
+import { DecisionRound, decide } from './decide.js'
+import {
+  byteRate,
+  describeBottleneck,
+  describeFullness,
+  describeOutlook,
+  describeRates,
+  describeReplicas,
+  describeWork,
+  percent,
+  rate,
+} from './describe.js'
+import { hasBusyFollowers } from './follower-balance.js'
+import { chooseDrain, chooseRepair } from './keep-replicas.js'
+import { LeaderBalance } from './leader-balance.js'
+import { chooseLoadSplit } from './load-splits.js'
+import { countMachines } from './machines.js'
+import type { Choice, DecisionKind, Explanation } from './operator.js'
+import { type ProjectedNode, type ProjectedRange, Projection } from './projection.js'
+import { REASONS, type RefusalCode, verdictOf } from './reasons.js'
+import { FULL_UTILIZATION } from './resources.js'
+import { chooseMerge, chooseSizeSplit } from './split-and-merge.js'
+import { chooseSpread } from './spread-replicas.js'
+
+/** Runs the same round as {@link decide}, and reports what each rule says about one range. */
+export function explainRange(picture: ClusterPicture, rangeId: RangeId): Explanation[] {
+  // A replica is missing until its replacement is complete, so running operators do not count.
+  const present = new Projection({ ...picture, underWay: [] })
+  const range = present.range(rangeId)
+  const code = range === undefined ? 'unknown-range' : 'placement-off'
+  const answers: Explanation[] =
+    range !== undefined && picture.settings.placementEnabled
+      ? explainRound(new DecisionRound(picture), rangeId)
+      : [{ kind: 'keep-replicas', verdict: 'no', code, detail: REASONS[code] }, ...explainDrain(picture, rangeId)]
+  const missing = range && describeMissing(present, range)
+  if (missing === undefined) return answers
+  return answers.map((one) =>
+    one.kind === 'keep-replicas' && one.verdict !== 'do' ? { ...one, detail: `${missing}; ${one.detail}` } : one,
+  )
+}
+
+function explainDrain(picture: ClusterPicture, rangeId: RangeId): Explanation[] {
+  return decide(picture)
+    .filter(({ operator }) => operator.rangeId === rangeId)
+    .map(({ kind, code, detail }) => ({ kind, verdict: 'do', code, detail }))
+}
+
+function explainRound(round: DecisionRound, rangeId: RangeId): Explanation[] {
+  for (const _ of round.steps());
+  const { cluster, pause: paused } = round
+  const range = cluster.range(rangeId)!
+  const bySize = chooseSizeSplit(cluster, range)
+  const answers: readonly (readonly [DecisionKind, Choice])[] = [
+    ['keep-replicas', chooseRepair(cluster, range)],
+    ['spread-replicas', paused ?? chooseSpread(cluster, range)],
+    ['balance-replicas', paused ?? whyReplicasStay(round, range)],
+    ['drain-leaders', chooseDrain(cluster, range)],
+    ['balance-leaders', paused ?? whyLeaderStays(cluster, range)],
+    ['split', bySize === 'below-limits' ? (paused ?? chooseLoadSplit(cluster, range)) : bySize],
+    ['merge', paused ?? chooseMerge(cluster, range)],
+  ]
+  return answers.map(([kind, choice]) => {
+    const decision = round.decisions.find((made) => made.kind === kind && made.operator.rangeId === rangeId)
+    if (decision !== undefined) return { kind, verdict: 'do', code: decision.code, detail: decision.detail }
+    const code = typeof choice === 'string' ? choice : 'enough-under-way'
+    return { kind, verdict: verdictOf(code), code, detail: describeRefusal(cluster, kind, code, range) }
+  })
+}
+
+function whyReplicasStay(round: DecisionRound, range: ProjectedRange): RefusalCode {
+  const { cluster } = round
+  const blocked = whyBlocked(range)
+  if (blocked !== undefined) return blocked
+  const loads = new LeaderBalance(cluster)
+  const { shares } = cluster
+  const isUneven = (node: ProjectedNode): boolean =>
+    shares.isOutside(node) || (hasBusyFollowers(range) && node !== range.leader && loads.isOverloaded(node))
+  if (range.voters.some((node) => shares.isOverfull(node))) return 'overfull-disk'
+  if (!cluster.receivers.some(isUneven)) return 'balanced'
+  const wait = round.whyReplicasWait()
+  if (wait !== undefined) return wait
+  if (range.partner !== undefined) return 'may-merge'
+  return range.members.some(isUneven) ? 'no-better-node' : 'balanced'
+}
+
+function whyLeaderStays(cluster: Projection, range: ProjectedRange): RefusalCode {
+  if (range.rangeId === SYSTEM_RANGE_ID) return 'system-range'
+  const balance = new LeaderBalance(cluster)
+  if (balance.isHot(range)) return 'hot-range'
+  const blocked = whyBlocked(range)
+  if (blocked !== undefined) return blocked
+  const isUneven = range.voters.some((node) => node.mayLead && balance.isOutside(node))
+  if (!isUneven) return 'balanced'
+  const { transfersPerNodeMax } = cluster.picture.settings
+  return (range.leader?.transfersFrom ?? 0) >= transfersPerNodeMax ? 'enough-under-way' : 'no-better-node'
+}
+
+/** Says why a rule leaves a range alone. */
+export function describeRefusal(
+  cluster: Projection,
+  kind: DecisionKind,
+  code: RefusalCode,
+  range: ProjectedRange,
+): string {
+  const { ranges, nodes, receivers, picture } = cluster
+  const { settings, nowMs, underWay } = picture
+  switch (code) {
+    case 'under-way': {
+      const operator = underWay.find(({ rangeId }) => rangeId === range.rangeId)
+      return operator === undefined ? 'it is merging with a neighbour' : `its ${operator.kind} operator is running`
+    }
+    case 'no-quorum':
+      return `only ${liveCount(range.voters)} of ${range.voters.length} voters are reachable: bring nodes back or, if they are lost for good, run range recover --unsafe`
+    case 'no-target':
+      if (kind === 'drain-leaders') return 'no other replica can take over: all are unreachable, draining or lagging'
+      return `no node is free: ${countMachines(receivers)} of ${countMachines(nodes)} accept replicas, and the range needs ${cluster.replicasOf(range)}; add a node or lower the replicas setting`
+    case 'replica-missing':
+      return `a replica is replaced after ${roughDuration(settings.deadAfterMs)} (deadNodeAfterMs), if a node is free`
+    case 'enough-replicas':
+      return describeReplicas(cluster, range)
+    case 'hot-range':
+      return `${describeWork(range)}, more than any node's fair share: moving it would not help`
+    case 'below-limits': {
+      const [size, limit] = [`${mebibytes(range.picture.bytes)} in tables`, mebibytes(settings.rangeSplitBytes)]
+      return settings.splitLoadPerSec === Number.POSITIVE_INFINITY
+        ? `${size} is below the limit of ${limit}; splitting by load is off because rangeSplitLoadPerSec is 0`
+        : `${size} and ${describeRates(range)} are below the limits of ${limit} and ${rate(settings.splitLoadPerSec)} or ${byteRate(settings.splitLoadPerSec)}`
+    }
+    case 'leader-not-busy':
+      return `${describeWork(range)}, but no link or disk is full, and ${describeBottleneck(cluster, range)}; splits for load start at ${percent(FULL_UTILIZATION)}`
+    case 'load-is-even':
+    case 'no-room':
+    case 'movable-whole':
+    case 'one-hot-key':
+    case 'moving-keys':
+      return settings.rangeSplitEagerly ? REASONS[code] : `${describeBottleneck(cluster, range)}, but ${REASONS[code]}`
+    case 'balanced':
+      // A hot range is left out of the balance, so its node may have far more load than the others.
+      return findBottleneck(picture.nodes) === undefined
+        ? REASONS[code]
+        : despiteBottleneck(cluster, 'the load that can move is balanced within the tolerance')
+    case 'no-better-node':
+    case 'one-machine':
+      return despiteBottleneck(cluster, REASONS[code])
+    case 'would-not-pay':
+      return `a split would not pay: ${describeOutlook(cluster, range)}; followers do much of the work of a write, so add nodes`
+    case 'cooldown': {
+      const changedMs = Math.max(range.picture.lastChangedMs, ranges[range.at + 1]?.picture.lastChangedMs ?? 0)
+      const agoSec = Math.round((nowMs - changedMs) / 1000)
+      return `it or its right neighbour changed ${agoSec} s ago; merges wait ${settings.mergeCooldownMs / 1000} s`
+    }
+    case 'few-ranges':
+      return `the cluster has ${ranges.length} ranges, and merges stop at ${settings.rangesMin}`
+    default:
+      return REASONS[code]
+  }
+}
+
+/** Without the bottleneck, a rule that rests would seem to say that all is well. */
+function despiteBottleneck({ picture }: Projection, reason: string): string {
+  const bottleneck = findBottleneck(picture.nodes)
+  return bottleneck === undefined ? reason : `${describeFullness(bottleneck)}, but ${reason}`
+}
+
+/** Says which voters are unreachable and for how long. Undefined if all of them are up. */
+function describeMissing(cluster: Projection, range: ProjectedRange): string | undefined {
+  const { nodes, nowMs } = cluster.picture
+  const missing = range.voters.flatMap(({ isUp, nodeId, at }) => {
+    if (isUp) return []
+    const sinceMs = nodes[at]?.contact.sinceMs
+    if (sinceMs === undefined) return `node ${nodeId} has not reported`
+    return `node ${nodeId} has been unreachable for ${roughDuration(nowMs - sinceMs)}`
+  })
+  return missing.length === 0
+    ? undefined
+    : `has ${liveCount(range.voters)} of ${cluster.replicasOf(range)} replicas: ${missing.join(', ')}`
+}
