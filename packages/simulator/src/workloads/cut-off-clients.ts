@@ -42,10 +42,9 @@ export class CutOffClients extends ClientGroup {
   /** Call once the clients are idle. No request is repeated, and each has `timeoutMs`. */
   async check(timeoutMs: number): Promise<void> {
     for (const [host, client] of this.#clients) {
-      const { address: only } = oneOf(
-        this.random,
-        this.cluster.machines.filter(({ node }) => node?.isReady()),
-      )
+      // Not `isReady`, which is false on all nodes while any leadership is being transferred.
+      const serving = this.cluster.machines.filter(({ node }) => node !== undefined && node.whyUnready() === undefined)
+      const { address: only } = oneOf(this.random, serving)
       this.#cut(host, (address) => address !== only)
       for (const key of COUNTERS) {
         const error = await this.#add(client, key, timeoutMs)
