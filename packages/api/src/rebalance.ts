@@ -50,7 +50,7 @@ const forecast = {
   transfers: Type.Integer({ description: 'Leaderships that have yet to move.' }),
   durationMsMin: Type.Number({
     description:
-      'The least time in which `snapshotBytesPerSecMax` and `movesPerNodeMax` allow the copies that have not begun. It is no estimate: links, disks and requests can make the work take far longer.',
+      'The least time in which `snapshotBytesPerSecMax` and `movesPerNodeMax` allow the copies that have not begun, apart from repairs. It is no estimate: links, disks and requests can make the work take far longer.',
   }),
   isComplete: Type.Boolean({ description: 'false: the forecast reached its limit, so more work may follow.' }),
   blockers: Type.Array(BlockerSchema),

@@ -230,6 +230,14 @@ it('the least time follows from the bytes and the limits, whatever was copied be
   expect(wide.durationMsMin).toBe((1_000 * wide.bytes) / (4 * MIB))
 })
 
+it('repairs do not count for the least time', async () => {
+  const { cluster, rebalances } = setUp(4, 20)
+  cluster.setUp([4], false)
+  cluster.nowMs += cluster.settings.deadAfterMs
+  const { bytes, durationMsMin } = await rebalances.status()
+  expect([bytes > 0, durationMsMin]).toEqual([true, 0])
+})
+
 it.each([
   ['leaders report', 3],
   ['only the disks show', 1],

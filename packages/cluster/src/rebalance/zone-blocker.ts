@@ -15,7 +15,7 @@ export function zoneBlocker(present: ClusterPicture, changed: ClusterPicture): R
   const before = new Projection({ ...present, nodes })
   const after = new Projection(changed)
   const code = 'too-few-zones'
-  // One replica survives no loss at all, and whoever asks for it knows that.
+  // A single replica survives no loss at all, so zones make no difference.
   if (after.replicas === 1) return undefined
   if (after.bestDiversity(after.replicas) < before.bestDiversity(after.replicas)) {
     return { code, detail: 'a failure domain would be left empty: add a node in it first' }

@@ -1,7 +1,7 @@
 import type { NodeId } from '@cordillera/base'
 import type { ClusterPicture } from './cluster-picture.js'
 
-/** The snapshots of a forecast that have yet to begin. */
+/** The snapshots of a forecast that have yet to begin, apart from repairs. */
 export class Copies {
   readonly #bytesByReceiver = new Map<NodeId, number>()
 

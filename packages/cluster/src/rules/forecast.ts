@@ -14,6 +14,8 @@ import type { Operator } from './operator.js'
 /** After this many real rounds, each round of the model stands for one more of them. */
 const ROUNDS_PER_STRIDE = 16
 const ROUNDS_MAX = 1_000
+/** With fewer replicas, a range cannot lose one. */
+const SAFE_REPLICAS_MIN = 3
 /** The settings with which the rules do at once what they would do after every wait. */
 export const UNHINDERED = { placementEnabled: true, pausedForMs: 0, isScattering: false, leaderGraceMs: 0 }
 
@@ -29,6 +31,8 @@ export class Forecast {
   transfers = 0
   isComplete = false
   readonly #diskScale: number
+  /** The nodes that are down now, although the model lets some of them return. */
+  readonly #down: ReadonlySet<NodeId>
 
   constructor(picture: ClusterPicture) {
     const contact = { kind: 'up', sinceMs: 0 } as const
@@ -38,6 +42,7 @@ export class Forecast {
     const ranges = picture.ranges.map((range) => (range.behind?.length ? { ...range, behind: [] } : range))
     const settings = { ...picture.settings, ...UNHINDERED, splitsMax: 0, mergesMax: 0 }
     this.picture = { ...picture, settings, nodes, ranges }
+    this.#down = new Set(picture.nodes.filter((node) => node.contact.kind === 'down').map(({ nodeId }) => nodeId))
     this.#diskScale = diskScaleOf(picture)
     this.#apply(picture.underWay, 'under-way')
   }
@@ -75,8 +80,8 @@ export class Forecast {
         const diskBytes = this.#diskScale * diskBytesOf(range)
         if ('to' in operator) {
           this.bytes += copiedBytes(range)
-          // A running copy may be nearly done.
-          if (state === 'decided') this.copies.add(operator.to, copiedBytes(range))
+          // A running copy may be nearly done, and a repair may be faster than the cap.
+          if (state === 'decided' && !this.#lacksReplica(range)) this.copies.add(operator.to, copiedBytes(range))
           nodes = withData(nodes, operator.to, diskBytes)
         }
         if ('from' in operator) nodes = withData(nodes, operator.from, -diskBytes)
@@ -85,6 +90,11 @@ export class Forecast {
       return { ...range, ...afterMove(range, operator, replicaId) }
     })
     this.picture = { ...this.picture, nodes, ranges, underWay: [], copied: new Set() }
+  }
+
+  #lacksReplica({ descriptor: { replicas } }: RangePicture): boolean {
+    const isShort = replicas.length < Math.min(SAFE_REPLICAS_MIN, this.picture.settings.replicas)
+    return isShort || replicas.some(({ nodeId }) => this.#down.has(nodeId))
   }
 }
 
