@@ -1,5 +1,5 @@
 import type { Progress } from '@cordillera/backup'
-import { mebibytes, roughDuration } from '@cordillera/base'
+import { estimatedDuration, mebibytes } from '@cordillera/base'
 import type { Output } from './command-context.js'
 import { cellText, entriesText } from './table.js'
 
@@ -15,6 +15,7 @@ const pauseAfter = (elapsedMs: number): number => Math.min(PAUSE_MS_MAX, Math.ma
 export function progressLines({ io, isJson }: Output, step: string, now = () => performance.now()) {
   let first: { readonly atMs: number; readonly bytes: number } | undefined
   let dueMs = 0
+  let lastLine = ''
   return ({ entries, bytes, totalBytes }: Progress): void => {
     const nowMs = now()
     if (first === undefined) {
@@ -27,9 +28,11 @@ export function progressLines({ io, isJson }: Output, step: string, now = () => 
     const bytesPerSec = Math.round((1_000 * (bytes - first.bytes)) / elapsedMs)
     const leftMs =
       totalBytes === undefined || bytesPerSec === 0 ? null : Math.round((1_000 * (totalBytes - bytes)) / bytesPerSec)
-    const left = leftMs === null ? 'time left not known yet' : `about ${roughDuration(leftMs)} left`
+    const left = leftMs === null ? 'time left not known yet' : `${estimatedDuration(leftMs)} left`
     const text = `${step}: ${entriesText(entries)}, ${mebibytes(bytes)}, ${mebibytes(bytesPerSec)}/s, ${left}`
-    io.err(`${isJson ? JSON.stringify({ step, entries, bytes, bytesPerSec, leftMs }) : text}\n`)
+    const line = isJson ? JSON.stringify({ step, entries, bytes, bytesPerSec, leftMs }) : text
+    if (line !== lastLine) io.err(`${line}\n`)
+    lastLine = line
   }
 }
 
@@ -37,17 +40,20 @@ export function progressLines({ io, isJson }: Output, step: string, now = () => 
 export function progressBar({ io, isJson }: Output, now = () => performance.now()) {
   const startMs = now()
   let [total, dueMs, isDrawn] = [0, startMs, false]
-  let printedNotes: readonly string[] = []
+  let lastLine = ''
+  const printedNotes = new Set<string>()
   /** Call this before any other output. */
   function clear(): void {
     if (isDrawn) io.err(CLEAR_LINE)
     isDrawn = false
   }
-  /** Prints the notes that the last call did not have, each on a line of its own. */
+  /** Prints each note once, on a line of its own. */
   function note(...notes: readonly string[]): void {
     clear()
-    for (const text of notes) if (!isJson && !printedNotes.includes(text)) io.err(`${cellText(text)}\n`)
-    printedNotes = notes
+    for (const text of notes) {
+      if (!isJson && !printedNotes.has(text)) io.err(`${cellText(text)}\n`)
+      printedNotes.add(text)
+    }
   }
   /** `left` and `done` have any one unit. `done` is work from before the command began. */
   function update(text: string, left: number, done = 0): void {
@@ -61,7 +67,8 @@ export function progressBar({ io, isJson }: Output, now = () => performance.now(
       // A line that wraps cannot be redrawn.
       io.err(`[${'#'.repeat(Math.floor(BAR_WIDTH * share)).padEnd(BAR_WIDTH, '.')}] ${line}`.slice(0, columns - 1))
       isDrawn = true
-    } else if (now() >= dueMs) {
+    } else if (now() >= dueMs && line !== lastLine) {
+      lastLine = line
       dueMs = now() + pauseAfter(now() - startMs)
       io.err(`${line}\n`)
     }

@@ -4,6 +4,7 @@ import { invalidConfig } from '@cordillera/runtime'
 import { jsonBody, queryOf, withRemedy } from './api-client.js'
 import { ask, type CommandContext, parseId, show } from './command-context.js'
 import { RETRY_IS_SAFE, runOperator } from './operator-commands.js'
+import { progressBar } from './progress-lines.js'
 import { type Cell, formatFields, formatTable } from './table.js'
 
 /** A table without `--limit` includes all pages. JSON output is always a single page. */
@@ -80,12 +81,14 @@ export function rangeSplit(context: CommandContext): Promise<void> {
 }
 
 /** The driver gives a scatter up unless it is asked for again. */
-export async function rangeScatter({ client, io, isJson, print, args, flags }: CommandContext): Promise<void> {
+export async function rangeScatter(context: CommandContext): Promise<void> {
+  const { client, print, args, flags } = context
   const { prefix, encoding, keyspace, spread } = flags
   const target = `/v1/admin/ranges/scatter${queryOf({ encoding, keyspace, spread })}`
   const request = { method: 'POST', ...jsonBody({ prefix, ...(args.length > 0 && { keys: args }) }) }
+  const { note } = progressBar(context)
   while (!(await client.json<{ done: boolean }>(target, request)).done)
-    if (!isJson) io.err('still moving ranges; "cordillera range explain RANGE" says what one waits for\n')
+    note('still moving ranges; "cordillera range explain RANGE" says what one waits for')
   print({ done: true }, 'The ranges are scattered.\n')
 }
 

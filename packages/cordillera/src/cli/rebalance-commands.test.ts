@@ -80,14 +80,26 @@ it('wait balanced reports progress, and outlasts a move of the driver', async ()
   expect(await node.run(['wait', 'balanced'])).toEqual({
     status: 0,
     out: 'balanced\n',
-    err: '25 %, 3 moves (3 MiB) left, at least 30 s\nthe detail\n',
+    err: '25 %, 3 moves (3 MiB) left, at least 30 s\ncannot tell whether the cluster is balanced: the detail\n',
   })
 })
 
 it('wait balanced names the blockers when it gives up', async () => {
   node.answer = json({ ...busy, blockers })
   const { status, err } = await node.run(['wait', 'balanced', '--timeout', '0', '--json'])
-  expect([status, err]).toEqual([1, expect.stringMatching(/^cordillera: .*not balanced: 3 moves.*; node 3 is down/)])
+  expect([status, err]).toEqual([1, 'cordillera: the cluster is not balanced: 3 moves (3 MiB) left, at least 30 s; node 3 is down\n'])
+})
+
+it('without a terminal, the bar repeats neither a line nor a note', () => {
+  let [err, nowMs] = ['', 0]
+  const io = { err: (text: string) => (err += text) } as unknown as CommandIo
+  const bar = progressBar(outputOf(io, false), () => nowMs)
+  for (const [left, ...notes] of [[4, 'slow'], [4], [4, 'slow'], [1]] as const) {
+    nowMs += 60_000
+    bar.note(...notes)
+    bar.update(`${left} left`, left)
+  }
+  expect(err).toBe('slow\n0 %, 4 left\n75 %, 1 left\n')
 })
 
 it.each([

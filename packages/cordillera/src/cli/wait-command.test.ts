@@ -19,7 +19,17 @@ it.each([
 it('wait fails with the last reason, even if the node then hangs', async () => {
   node.answer = (res, req) => node.received.length < 2 && problem(503, 'UNAVAILABLE', 'node 2 is down')(res, req)
   const { status, err } = await node.run(['wait', 'stoppable', '--timeout', '500ms'])
-  expect([status, err]).toEqual([1, expect.stringContaining('not stoppable: node 2 is down')])
+  expect([status, err]).toEqual([1, 'cordillera: gave up after 500ms: the node is not stoppable: node 2 is down\n'])
+})
+
+it.each([
+  ['alive', 'the node is not alive'],
+  ['ready', 'the node is not ready'],
+  ['balanced', 'cannot tell whether the cluster is balanced'],
+])('wait %s gives its reason, and no advice to ask another node', async (state, failure) => {
+  node.answer = problem(503, 'UNAVAILABLE')
+  const err = `cordillera: ${failure}: the detail\n`
+  expect(await node.run(['wait', state, '--timeout', '0'])).toEqual({ status: 1, out: '', err })
 })
 
 it('wait stoppable gives up at once without the right to take the permit', async () => {

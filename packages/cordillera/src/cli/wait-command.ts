@@ -1,8 +1,8 @@
 import type { RebalanceStatus } from '@cordillera/api'
-import { CordilleraError, hasCode, retry } from '@cordillera/base'
+import { hasCode, retry, unavailable } from '@cordillera/base'
 import { messageOf, parseDurationMs, SystemClock, systemRandom } from '@cordillera/runtime'
 import { Argument } from 'commander'
-import type { AddCommand, CommandContext } from './command-context.js'
+import { type AddCommand, type CommandContext, ExitStatus } from './command-context.js'
 import { progressBar } from './progress-lines.js'
 import { REBALANCE_PATH, withTime, workText } from './rebalance-commands.js'
 
@@ -27,7 +27,7 @@ export function addWaitCommand(add: AddCommand): void {
 
 /** Polls a health check until it passes. After the timeout, fails with the node's last reason. */
 async function waitForState(context: CommandContext): Promise<void> {
-  const { client, print, args, flags } = context
+  const { client, io, print, args, flags } = context
   const state = args[0] as keyof typeof CHECKS
   const { method, path, pauseMs } = CHECKS[state]
   const clock = new SystemClock()
@@ -35,6 +35,7 @@ async function waitForState(context: CommandContext): Promise<void> {
   const timeout = flags.timeout ?? (state === 'balanced' ? undefined : '60s')
   const deadlineMs = timeout === undefined ? Infinity : clock.now() + parseDurationMs('--timeout', String(timeout))
   const bar = progressBar(context)
+  let reason: string | undefined
   function expectBalanced(status: RebalanceStatus): void {
     if (status.balanced) return
     const notes = status.blockers.map(({ detail }) => detail)
@@ -42,20 +43,27 @@ async function waitForState(context: CommandContext): Promise<void> {
     const text = work === undefined ? 'nothing to move yet' : withTime(`${work} left`, status)
     bar.note(...notes)
     bar.update(text, status.moves + status.transfers, status.movesDone)
-    throw new CordilleraError('UNAVAILABLE', { detail: `the cluster is not balanced: ${[text, ...notes].join('; ')}` })
+    reason = `the cluster is not balanced: ${[text, ...notes].join('; ')}`
+    throw unavailable(reason)
   }
-  let reason: string | undefined
+  // The advice that goes with UNAVAILABLE, to ask another node, would be wrong here.
+  function giveUp(): ExitStatus {
+    bar.clear()
+    io.err(`cordillera: ${timeout === '0' ? '' : `gave up after ${timeout}: `}${reason}\n`)
+    return new ExitStatus(1)
+  }
+  const failure = state === 'balanced' ? 'cannot tell whether the cluster is balanced' : `the node is not ${state}`
   // Two nodes that ask for the permit together may both be refused, until jitter separates them.
-  await retry({ clock, random: systemRandom() }, { pauseMs, deadlineMs }, async () => {
+  await retry({ clock, random: systemRandom() }, { pauseMs, deadlineMs, giveUp }, async () => {
     const leftMs = Math.ceil(deadlineMs - clock.now())
     const signal = AbortSignal.timeout(Math.min(CHECK_MS_MAX, Math.max(CHECK_MS_MIN, leftMs)))
     const { body } = await client.request(path, { method, signal }).catch((error) => {
       if (MISTAKES.some((code) => hasCode(error, code))) throw error
       // An earlier answer says more than a check that was cut short.
-      if (reason === undefined || !signal.aborted) reason = messageOf(error)
+      if (reason === undefined || !signal.aborted) reason = `${failure}: ${messageOf(error)}`
       // Without a timeout, the user would never learn that the node does not answer.
       if (timeout === undefined) bar.note(reason)
-      throw new CordilleraError('UNAVAILABLE', { detail: `the node is not ${state}: ${reason}` })
+      throw unavailable(reason)
     })
     if (state === 'balanced') expectBalanced(JSON.parse(Buffer.from(body).toString()))
   }).finally(bar.clear)

@@ -1,4 +1,4 @@
-import { type Finding, finding, mebibytes, type NodeId, roughDuration } from '@cordillera/base'
+import { estimatedDuration, type Finding, finding, mebibytes, type NodeId, roughDuration } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { isMajority } from '@cordillera/replicas'
 import type { VitalsReport } from '../vitals/vitals-report.js'
@@ -32,7 +32,7 @@ export function* checkDiskSpace(facts: Facts): Iterable<Finding> {
         since: unhealthySince(facts, vitals),
       })
     } else if (leftMs < FILLING_MS) {
-      const title = `The disk of node ${nodeId} will be full in about ${roughDuration(leftMs)}`
+      const title = `The disk of node ${nodeId} will be full in ${estimatedDuration(leftMs)}`
       const cause = `${mebibytes(freeBytes)} is free, and free space shrinks by ${mebibytes(fillBytesPerSec * 60)} a minute.`
       yield finding({ code: 'DISK_FILLING', severity: 'warning', title, cause, next, nodes })
     }
