@@ -120,7 +120,11 @@ export const RangeSchema = Type.Object({
 export type RangeInfo = Info<typeof RangeSchema>
 export type RangeReplicaInfo = Info<typeof RangeReplicaSchema>
 export type RangesPage = Info<typeof RangesSchema>
-export const RangesSchema = Type.Object({ ranges: Type.Array(RangeSchema), cursor: Type.Optional(CursorSchema) })
+export const RangesSchema = Type.Object({
+  ranges: Type.Array(RangeSchema),
+  cursor: Type.Optional(CursorSchema),
+  incomplete: Type.Optional(Type.Boolean({ description: 'Ranges are missing, because their nodes do not answer.' })),
+})
 
 export const RangesQuery = StrictObject({
   key: Type.Optional(Type.String({ description: 'Only the range of this key.' })),
@@ -157,4 +161,6 @@ export interface RangeList {
   readonly ranges: RangeInfo[]
   /** The `from` of the next page. A page may be short although another follows. */
   readonly next?: Key | undefined
+  /** No node that answers knows the ranges of some keys. */
+  readonly incomplete?: boolean
 }

@@ -165,8 +165,10 @@ export const LostRangesSchema = Type.Object({
       rangeId: Id,
       fingerprint: Type.Optional(Fingerprint),
       detail: Type.String({ description: 'What may be lost. Without `fingerprint`, why it cannot be recovered.' }),
+      undecided: Type.Optional(Type.Boolean({ description: 'A node has not answered or caught up yet. Ask again.' })),
     }),
   ),
+  warning: Type.Optional(Type.String({ description: 'What the recovery of any of these ranges may lose.' })),
   gaps: Type.Integer({ description: 'Spans of keys for which this node knows no range at all.' }),
 })
 export type LostRanges = Info<typeof LostRangesSchema>

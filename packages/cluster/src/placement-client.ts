@@ -19,6 +19,7 @@ import {
   type NodeId,
   type RangeId,
   sleep,
+  unavailable,
 } from '@cordillera/base'
 import { gapsBetween, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { Call } from '@cordillera/rpc'
@@ -145,6 +146,7 @@ export class PlacementClient {
     const { operations, router } = this.#deps
     if (rangeId !== undefined) return [await operations.scrub.compare(rangeId)]
     await operations.finder.refresh()
+    if (gapsBetween(router.descriptors()).length > 0) throw unavailable('no node that answers has some of the keys')
     const compared: RangeHashes[] = []
     for (const range of [...router.descriptors()]) {
       try {
@@ -167,7 +169,10 @@ export class PlacementClient {
     }
     // Operators live in the system range, so this one is recorded only after the recovery.
     const { systemRecovering } = this.#deps.operations
-    if (!acceptDataLoss) throw new CordilleraError('BAD_REQUEST', { detail: (await systemRecovering.assess()).detail })
+    if (!acceptDataLoss) {
+      const { detail, warning } = await systemRecovering.assess()
+      throw new CordilleraError('BAD_REQUEST', { detail: `${detail} ${warning}` })
+    }
     const version = await systemRecovering.recover(fingerprint)
     return describeOperator(await this.ask(commands.systemRecovered, { version }))
   }
@@ -175,13 +180,18 @@ export class PlacementClient {
   /** Says what a recovery of each range may lose. It changes nothing, and needs no driver. */
   async assessRanges(rangeIds: readonly RangeId[]): Promise<LostRanges> {
     const { recovering, systemRecovering } = this.#deps.operations
-    const ranges = await mapLimited(rangeIds, SURVEYS_MAX, (rangeId) =>
-      (rangeId === SYSTEM_RANGE_ID ? systemRecovering.assess() : recovering.survivorOf(rangeId)).then(
-        ({ fingerprint, detail }) => ({ rangeId, fingerprint, detail }),
-        (error) => ({ rangeId, detail: ignoreCoded(error) ?? error.message }),
-      ),
-    )
-    return { ranges, gaps: gapsBetween(this.#deps.router.descriptors()).length }
+    let warning: string | undefined
+    const ranges = await mapLimited(rangeIds, SURVEYS_MAX, async (rangeId) => {
+      try {
+        const found = await (rangeId === SYSTEM_RANGE_ID ? systemRecovering.assess() : recovering.survivorOf(rangeId))
+        warning = found.warning
+        return { rangeId, fingerprint: found.fingerprint, detail: found.detail }
+      } catch (error) {
+        if (!(error instanceof CordilleraError)) throw error
+        return { rangeId, detail: error.message, ...(isInterruption(error) && { undecided: true }) }
+      }
+    })
+    return { ranges, gaps: gapsBetween(this.#deps.router.descriptors()).length, ...(warning && { warning }) }
   }
 
   /** Recovers the ranges that are still as {@link assessRanges} found them. Each may fail alone. */

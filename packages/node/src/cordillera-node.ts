@@ -425,10 +425,6 @@ export class CordilleraNode {
     return this.health.metrics()
   }
 
-  hasNode(node: NodeId): boolean {
-    return this.#members.nodeIds().includes(node)
-  }
-
   get members(): Pick<NodeMembership, 'machineOf' | 'serving' | 'reload'> {
     return this.#members
   }

@@ -13,6 +13,7 @@ import type { Oracle, TimestampClient } from '@cordillera/timestamps'
 import type { NodeWatches } from '@cordillera/watch'
 import type { NodeConfig, NodePorts } from './config.js'
 import type { FoundedIdentity } from './joining/founding.js'
+import type { NodeMembership } from './joining/node-membership.js'
 import type { LatencyWindow } from './status/latency-window.js'
 import type { ServedRanges } from './status/served-ranges.js'
 import type { DamageHistory } from './vitals/damage-history.js'
@@ -24,7 +25,7 @@ export interface HealthContext extends Omit<RebalancesDeps, 'driverReports'> {
   readonly ports: NodePorts
   readonly protocol: OwnProtocol
   readonly transport: Transport
-  readonly members: ClusterContext['members'] & { readonly failedSearch: string | undefined }
+  readonly members: ClusterContext['members'] & Pick<NodeMembership, 'failedSearch' | 'reload'>
   readonly log: RaftLog
   readonly stores: ClusterContext['replicas']['stores']
   readonly fsyncs: LatencyWindow

@@ -1,6 +1,7 @@
 import type { ClusterInfo, Heat, NodeInfo, Overview, RangeFilter, RangeList, Traffic } from '@cordillera/api'
-import type { Diagnosis, Finding } from '@cordillera/base'
+import { type Diagnosis, type Finding, isInterruption, type NodeId, notFound, unavailable } from '@cordillera/base'
 import { DriverCommands, DriverReports, type HeartbeatAnswer, Rebalances } from '@cordillera/cluster'
+import { gapsBetween, spansOverlap } from '@cordillera/ranges'
 import { collectFacts } from './doctor/collect-facts.js'
 import { diagnose } from './doctor/diagnose.js'
 import { Facts } from './doctor/facts.js'
@@ -18,6 +19,7 @@ import { NodeVitals } from './vitals/node-vitals.js'
 
 /** How long an overview may repeat findings while it is unclear whether a node is down. */
 const FINDINGS_KEPT_MS = 5_000
+const REGISTRY_READ_MS = 3_000
 
 /**
  * The entry to the folders `vitals`, `metrics`, `status` and `doctor`: everything that a node can
@@ -91,9 +93,27 @@ export class NodeHealth {
   async ranges(filter: RangeFilter): Promise<RangeList> {
     const { router, finder } = this.#deps
     const { rangeId } = filter
-    if (rangeId !== undefined && router.descriptorOf(rangeId) === undefined) await finder.newest(rangeId)
+    if (rangeId !== undefined && router.descriptorOf(rangeId) === undefined) await finder.newestOrAbsent(rangeId)
     const page = pageSpan(router.descriptors(), filter)
-    return page === undefined ? { ranges: [] } : describePage(await this.#reports.view(page.span), filter, page.next)
+    if (page === undefined) return { ranges: [] }
+    const view = await this.#reports.view(page.span)
+    const list = describePage(view, filter, page.next)
+    if (!gapsBetween(view.descriptors).some((gap) => spansOverlap(gap, page.span))) return list
+    if (filter.key !== undefined) throw unavailable('no node that answers knows the range of this key')
+    return rangeId === undefined ? { ...list, incomplete: true } : list
+  }
+
+  /**
+   * Rejects with `NOT_FOUND` unless the node is a member. This node may have missed a join, so it
+   * reads the registry before it says so, and rejects with `UNAVAILABLE` if it cannot.
+   */
+  async requireNode(nodeId: NodeId): Promise<void> {
+    const { members, clock } = this.#deps
+    if (members.nodeIds().includes(nodeId)) return
+    await members.reload(clock.now() + REGISTRY_READ_MS).catch((error) => {
+      throw isInterruption(error) ? unavailable(`cannot tell whether there is a node ${nodeId}: ${error.message}`) : error
+    })
+    if (!members.nodeIds().includes(nodeId)) throw notFound(`there is no node ${nodeId}`)
   }
 
   /**

@@ -36,7 +36,7 @@ interface LeaderSearch<Reply> {
   /** The pause after each pass over the range's nodes. */
   readonly pauseMs: number
   ask(node: NodeId): Promise<Reply | Undecided>
-  timeoutDetail(): string
+  timeoutDetail(last: Undecided): string
 }
 
 interface LeaderCallsDeps extends NodeContext {
@@ -50,6 +50,8 @@ export interface OperationDeps extends NodeContext {
 }
 
 const STEP_PAUSE_MS = 50
+
+export const noLeaderAnswers = (rangeId: RangeId): string => `no leader of range ${rangeId} answers`
 
 /** Carries calls to the leader of a range, whichever node that is. */
 export class LeaderCalls {
@@ -85,7 +87,10 @@ export class LeaderCalls {
       timeoutMs,
       pauseMs: STEP_PAUSE_MS,
       ask: async (node) => (await this.#deps.calls.tryAsk(node, step, request)) ?? 'not-leader',
-      timeoutDetail: () => `range ${rangeId} has not finished "${step.name}" yet`,
+      timeoutDetail: (last) => {
+        if (last === 'copying') return `range ${rangeId} is being copied to its new replica`
+        return last === 'running' ? `range ${rangeId} has not finished "${step.name}" yet` : noLeaderAnswers(rangeId)
+      },
     })
   }
 
@@ -110,7 +115,7 @@ export class LeaderCalls {
       if (this.#isClosed) throw new CordilleraError('CLOSED')
       if (clock.now() >= deadlineMs) {
         const copying = status === 'copying' && { details: { isCopying: true } }
-        throw new CordilleraError('UNAVAILABLE', { detail: timeoutDetail(), ...copying })
+        throw new CordilleraError('UNAVAILABLE', { detail: timeoutDetail(status), ...copying })
       }
       await sleep(clock, pauseMs)
     }

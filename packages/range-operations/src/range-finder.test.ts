@@ -142,3 +142,12 @@ it('finds a moved range while one of its former nodes hangs', async () => {
   await turn()
   expect(cache.get(7)).toEqual(moved)
 })
+
+it('says that a range does not exist only if it knows the ranges of all keys', async () => {
+  const { finder, place, clock } = tenNodes()
+  place({ ...rangeOn(7, [2, 3, 4]), start: '' })
+  await expect(finder.require(9)).rejects.toMatchObject({ code: 'UNAVAILABLE' })
+  place({ ...rangeOn(8, [5, 6, 7]), end: null })
+  clock.advance(1_000)
+  await expect(finder.require(9)).rejects.toMatchObject({ code: 'NOT_FOUND' })
+})

@@ -1,9 +1,10 @@
-import { CordilleraError, type Key, type NodeId, type RangeId, waitAtMost } from '@cordillera/base'
+import { type Key, type NodeId, notFound, type RangeId, unavailable, waitAtMost } from '@cordillera/base'
 import {
   areInOrder,
   countBelow,
   type Descriptor,
   encodeDescriptor,
+  gapsBetween,
   isFrozen,
   isNewerDescriptor,
   type Span,
@@ -143,10 +144,27 @@ export class RangeFinder {
     return (await this.#locate(RANGE, rangeId, rangeId)) ?? this.#deps.replicas.replica(rangeId)?.descriptor
   }
 
-  /** Like {@link newest}, but rejects with `NOT_FOUND` if no node has the range. */
-  async require(rangeId: RangeId): Promise<Descriptor> {
+  /**
+   * Like {@link newest}, but undefined means that the range does not exist. Rejects with
+   * `UNAVAILABLE` if it may exist on nodes that do not answer.
+   */
+  async newestOrAbsent(rangeId: RangeId): Promise<Descriptor | undefined> {
     const range = await this.newest(rangeId)
-    if (range === undefined) throw new CordilleraError('NOT_FOUND', { detail: `there is no range ${rangeId}` })
+    if (range !== undefined) return range
+    const { calls, router } = this.#deps
+    await this.refresh()
+    const cached = router.descriptors()
+    // A range that no node answers for may have split since it was cached.
+    const mayHideIt = (one: Descriptor): boolean =>
+      one.rangeId === rangeId || !one.replicas.some(({ nodeId }) => calls.canReach(nodeId))
+    if (gapsBetween(cached).length === 0 && !cached.some(mayHideIt)) return undefined
+    throw unavailable(`no node that answers has range ${rangeId}; it may be on nodes that are down`)
+  }
+
+  /** Like {@link newestOrAbsent}, but rejects with `NOT_FOUND` if the range does not exist. */
+  async require(rangeId: RangeId): Promise<Descriptor> {
+    const range = await this.newestOrAbsent(rangeId)
+    if (range === undefined) throw notFound(`there is no range ${rangeId}`)
     return range
   }
 

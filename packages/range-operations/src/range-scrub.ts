@@ -68,7 +68,7 @@ export class RangeScrub {
       .catch((error) => logger.debug('range-not-scrubbed', { rangeId, error: String(error) }))
   }
 
-  /** Rejects with `NOT_FOUND`, or with `UNAVAILABLE` if it cannot open a snapshot. */
+  /** Rejects with `NOT_FOUND`, or with `UNAVAILABLE` if it finds no replica or snapshot. */
   async compare(rangeId: RangeId): Promise<RangeHashes> {
     const first = await this.#hashVoters(rangeId, { isVerified: false })
     const suspects = outliers(first).map(({ replicaId }) => replicaId)

@@ -4,7 +4,7 @@ import type { Replica } from '@cordillera/replicas'
 import { defineCall, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { InFlight } from './in-flight.js'
-import { defineStep, type OperationDeps, type Undecided } from './leader-calls.js'
+import { defineStep, noLeaderAnswers, type OperationDeps, type Undecided } from './leader-calls.js'
 
 type SplitGoal = Infer<typeof SPLIT.request>
 
@@ -18,7 +18,15 @@ const SPLIT = defineStep({
   rangeOf: ({ rangeId }) => rangeId,
 })
 
-const MIDDLE_KEY = defineCall({ name: 'middle', request: schema.id, reply: v.nullish(v.string()), timeoutMs: 10_000 })
+/** Only the leader replies with an object. Its `key` is null if the range has too little data. */
+const MIDDLE_KEY = defineCall({
+  name: 'middle',
+  request: schema.id,
+  reply: v.nullable(v.object({ key: v.nullable(v.string()) })),
+  timeoutMs: 10_000,
+})
+/** Long enough for most elections, and well within the time that a command may take. */
+const LEADER_SEARCH = { timeoutMs: 3_000, pauseMs: 100 }
 
 /**
  * Splits ranges. A split names an epoch version and raises it, so it happens at most once. The id
@@ -32,9 +40,11 @@ export class RangeSplitting {
   constructor(deps: OperationDeps) {
     this.#deps = deps
     deps.leaders.handle(SPLIT, (leader, goal) => this.#step(leader, goal))
-    deps.calls.handle(MIDDLE_KEY, (rangeId) => {
+    deps.calls.handle(MIDDLE_KEY, async (rangeId) => {
       const replica = deps.replicas.replica(rangeId)
-      return replica?.core.role === 'leader' ? this.#findMiddleKey(replica) : null
+      // A new leader may not have applied the range's data yet.
+      if (replica?.core.role !== 'leader' || !replica.isUsable) return null
+      return { key: (await this.#findMiddleKey(replica)) ?? null }
     })
   }
 
@@ -51,14 +61,19 @@ export class RangeSplitting {
     throw conflict(`range ${rangeId} has changed and no longer has version ${version}`)
   }
 
-  /** A key that splits the range's bytes about in half, if its leader can name one. */
+  /**
+   * A key that splits the range's bytes about in half, or undefined if it has too little data.
+   * Rejects with `UNAVAILABLE` if no leader answers.
+   */
   async middleKey(rangeId: RangeId): Promise<Key | undefined> {
-    const { calls, finder } = this.#deps
-    for (const node of finder.nodesOf(rangeId)) {
-      const key = await calls.tryAsk(node, MIDDLE_KEY, rangeId)
-      if (typeof key === 'string') return key
-    }
-    return undefined
+    const { calls, leaders } = this.#deps
+    const { key } = await leaders.search<{ key: Key | null }>({
+      rangeId,
+      ...LEADER_SEARCH,
+      ask: async (node) => (await calls.tryAsk(node, MIDDLE_KEY, rangeId)) ?? 'not-leader',
+      timeoutDetail: () => noLeaderAnswers(rangeId),
+    })
+    return key ?? undefined
   }
 
   /** A caller that timed out asks again. It must join the search, or searches would pile up. */

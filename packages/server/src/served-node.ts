@@ -36,7 +36,6 @@ export interface ServedAdmin {
   readonly access: AccessStore
   readonly health: ServedHealth
   readonly operations: { readonly spans: { compactStep: CompactStep } }
-  hasNode(node: NodeId): boolean
   cluster(): Promise<ClusterInfo>
   doctor(): Promise<Diagnosis>
   nodes(): Promise<readonly NodeInfo[]>
@@ -55,6 +54,8 @@ export interface ServedAdmin {
 export interface ServedHealth {
   readonly diagnostics: ServedDiagnostics
   readonly rebalances: ServedRebalances
+  /** Rejects with NOT_FOUND for an unknown node, or with UNAVAILABLE if it cannot tell. */
+  requireNode(node: NodeId): Promise<void>
   overview(): Promise<Overview>
   heat(): Promise<Heat>
   traffic(): Promise<Traffic>

@@ -1,5 +1,5 @@
 import type { OperatorRequest } from '@cordillera/api'
-import { CordilleraError, conflict, hasCode, type Incarnation, ignoreCoded, type NodeId, sleep } from '@cordillera/base'
+import { CordilleraError, conflict, hasCode, type Incarnation, ignoreCoded, type NodeId, sleep, unavailable } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { ClusterContext } from '../cluster-context.js'
 import {
@@ -77,8 +77,8 @@ export class DriverCommands {
         return await operators.start(task, BY_COMMAND)
       } catch (error) {
         const other = subjectsOf(task).flatMap((subject) => operators.of(subject) ?? [])[0]
-        const isOver = clock.now() >= deadlineMs || (isRangeRequest(request) && other?.reason === BY_COMMAND)
-        if (isOver || !hasCode(error, 'CONFLICT')) throw error
+        if (!hasCode(error, 'CONFLICT') || (isRangeRequest(request) && other?.reason === BY_COMMAND)) throw error
+        if (clock.now() >= deadlineMs) rejectAsPassing(error)
         if (other !== undefined && isNodeTask(other.task)) await operators.cancel(other.operatorId).catch(ignoreCoded)
         if (other !== undefined) await operators.await(other.operatorId, deadlineMs - clock.now()).catch(ignoreCoded)
       }
@@ -101,7 +101,7 @@ export class DriverCommands {
       await operators.cancel(other.operatorId).catch(ignoreCoded)
       await operators.await(other.operatorId, CONFLICT_WAIT_MS).catch(ignoreCoded)
     }
-    return await operators.start({ kind: 'recover', rangeId, after, fingerprint }, BY_COMMAND)
+    return await operators.start({ kind: 'recover', rangeId, after, fingerprint }, BY_COMMAND).catch(rejectAsPassing)
   }
 
   async #isSame(task: OperatorTask, request: OperatorRequest): Promise<boolean> {
@@ -152,6 +152,11 @@ export class DriverCommands {
     const { blockers } = withChange(term.picture({ hasRanges: false }), { remove: [nodeId] })
     assertFeasible(blockers, term.newcomer())
   }
+}
+
+/** An operator that is automatic, or was cancelled, ends by itself. The command can then succeed. */
+function rejectAsPassing(error: unknown): never {
+  throw hasCode(error, 'CONFLICT') ? unavailable((error as Error).message, error) : error
 }
 
 function isRangeRequest(request: OperatorRequest): request is RangeRequest {

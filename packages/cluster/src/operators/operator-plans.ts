@@ -1,5 +1,5 @@
 import type { OperatorRequest } from '@cordillera/api'
-import { CordilleraError, conflict, type Key, type NodeId, type RangeId } from '@cordillera/base'
+import { CordilleraError, conflict, type Key, type NodeId, type RangeId, unavailable } from '@cordillera/base'
 import type { RangeOperations } from '@cordillera/range-operations'
 import { type Descriptor, type ReplicaPlace, SYSTEM_RANGE_ID, spanContains } from '@cordillera/ranges'
 import type { Membership } from '../rules/cluster-picture.js'
@@ -26,7 +26,10 @@ export class OperatorPlans {
     this.#deps = deps
   }
 
-  /** Rejects an invalid request with `NOT_FOUND`, `BAD_REQUEST` or `CONFLICT`. */
+  /**
+   * Rejects an invalid request with `NOT_FOUND`, `BAD_REQUEST` or `CONFLICT`.
+   * Rejects with `UNAVAILABLE` if the nodes that could tell do not answer.
+   */
   async plan(request: RangeRequest): Promise<RangeTask> {
     const range = await this.#deps.operations.finder.require(request.rangeId)
     if (range.rangeId === SYSTEM_RANGE_ID && (request.kind === 'split' || request.kind === 'merge')) {
@@ -85,7 +88,9 @@ export class OperatorPlans {
   }
 
   assertNode(nodeId: NodeId): void {
-    if (this.#deps.members.registered().some((node) => node.nodeId === nodeId)) return
+    const { members } = this.#deps
+    if (members.registered().some((node) => node.nodeId === nodeId)) return
+    if (members.nodeIds().includes(nodeId)) throw unavailable(`node ${nodeId} has not finished joining`)
     throw new CordilleraError('NOT_FOUND', { detail: `there is no node ${nodeId}` })
   }
 

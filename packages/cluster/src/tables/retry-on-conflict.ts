@@ -1,4 +1,4 @@
-import { hasCode } from '@cordillera/base'
+import { ignoreMismatch, unavailable } from '@cordillera/base'
 
 const RETRIES_MAX = 10
 
@@ -8,7 +8,8 @@ export async function retryOnConflict<T>(update: () => Promise<T>): Promise<T> {
     try {
       return await update()
     } catch (error) {
-      if (!hasCode(error, 'VERSION_MISMATCH') || retries >= RETRIES_MAX) throw error
+      ignoreMismatch(error)
+      if (retries >= RETRIES_MAX) throw unavailable('other changes kept coming first; nothing was written', error)
     }
   }
 }

@@ -125,16 +125,17 @@ export function RecoverDialog() {
       run={run}
     >
       <Loaded query={query}>
-        {({ ranges, gaps }) => (
+        {({ ranges, gaps, warning }) => (
           <>
             <Scroll label="What may be lost" className="losses">
-              {ranges.map(({ rangeId, fingerprint, detail }) => (
+              {ranges.map(({ rangeId, fingerprint, detail, undecided }) => (
                 <p key={rangeId}>
-                  {!fingerprint && <strong>Not recoverable: </strong>}
+                  {!fingerprint && <strong>{undecided ? 'Not known yet' : 'Not recoverable'}: </strong>}
                   {capitalize(detail)}
                 </p>
               ))}
             </Scroll>
+            {warning !== undefined && <Notice tone="warning">{warning}</Notice>}
             {gaps > 0 && <Notice tone="warning">Some keys belong to no range that a reachable node knows.</Notice>}
             <Field label={`Type the number of recoverable ranges, ${listed.length}, to confirm`}>
               <input {...typed} inputMode="numeric" />

@@ -291,6 +291,12 @@ describe('range recover', () => {
     expect(node.received).toHaveLength(1)
   })
 
+  it('does not report a node that is slow to answer as a refusal', async () => {
+    node.answer = json({ ranges: [{ rangeId: 2, detail: 'no answer', undecided: true }], gaps: 0 })
+    expect((await node.run(['range', 'recover', '2', '--unsafe', '--yes'])).err).toContain('UNAVAILABLE: no answer')
+    expect((await node.run(['range', 'recover', '--all'])).out).toContain('Not known yet: no answer')
+  })
+
   it('says why a range cannot be recovered', async () => {
     node.answer = json({ ranges: [{ rangeId: 2, detail: 'it has a leader' }], gaps: 0 })
     expect((await node.run(['range', 'recover', '2', '--unsafe', '--yes'])).err).toContain('CONFLICT: it has a leader')
@@ -310,6 +316,12 @@ describe('range recover --all', () => {
     json({ ranges: ids(count).map((rangeId) => ({ rangeId, state, detail: state })) })
   const all = ['range', 'recover', '--all']
   const listed = 'GET /v1/admin/recovery'
+
+  it('says the warning once, after the ranges', async () => {
+    const ranges = ids(2).map((rangeId) => ({ rangeId, fingerprint: 'f', detail: 'a loss' }))
+    node.answer = json({ ranges, gaps: 0, warning: 'Beware.' })
+    expect((await node.run(all)).out).toBe('a loss\na loss\nBeware.\nRanges without a majority: 2. Recoverable: 2.\n')
+  })
 
   it('only lists without --unsafe', async () => {
     node.answer = lost(1, [{ rangeId: 9, detail: 'no replica' }])
@@ -394,4 +406,10 @@ describe('settings', () => {
     expect(err).toContain(word)
     expect(requests()).toEqual(['GET /v1/openapi.json'].slice(0, node.received.length))
   })
+})
+
+it('a list that lacks ranges says so, and a scrub of it fails', async () => {
+  node.answer = json({ ranges: [], incomplete: true })
+  expect((await node.run(['range', 'ls'])).err).toContain('Some ranges are missing')
+  expect(await node.run(['scrub'])).toMatchObject({ status: 1, err: expect.stringContaining('UNAVAILABLE') })
 })

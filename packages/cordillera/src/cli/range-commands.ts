@@ -1,5 +1,5 @@
 import type { LostRanges, RangeExplanation, RangeInfo, RangesPage, RecoveryOutcome } from '@cordillera/api'
-import { conflict } from '@cordillera/base'
+import { conflict, unavailable } from '@cordillera/base'
 import { invalidConfig } from '@cordillera/runtime'
 import { jsonBody, queryOf, withRemedy } from './api-client.js'
 import { ask, type CommandContext, parseId, show } from './command-context.js'
@@ -15,12 +15,15 @@ export async function rangeList({ client, isJson, print, io, flags }: CommandCon
   let page = await list(cursor)
   if (isJson) return print(page, '')
   const ranges = [...page.ranges]
+  let { incomplete } = page
   while (page.cursor !== undefined && limit === undefined) {
     page = await list(page.cursor)
     ranges.push(...page.ranges)
+    incomplete ||= page.incomplete
   }
   io.out(formatTable(RANGE_HEADINGS, ranges.map(rangeCells)))
   if (ranges.some((range) => range.encoding !== undefined)) io.err(ENCODING_HINT)
+  if (incomplete) io.err('Some ranges are missing, because their nodes do not answer\n')
   if (page.cursor !== undefined) io.err(`To see more, add --cursor ${page.cursor}\n`)
 }
 
@@ -122,11 +125,19 @@ export async function rangeRecover(context: CommandContext): Promise<void> {
   if (flags.all === true) return recoverAll(context)
   const rangeId = parseId('RANGE', args[0])
   if (flags.unsafe !== true) throw invalidConfig('writes may be lost; add --unsafe to see which and to confirm')
-  const { fingerprint, detail } = (await client.json<LostRanges>(`/v1/admin/recovery?range=${rangeId}`)).ranges[0]!
-  if (fingerprint === undefined) throw conflict(detail)
-  io.err(`What may be lost: ${detail}\n`)
+  const lost = await client.json<LostRanges>(`/v1/admin/recovery?range=${rangeId}`)
+  const { fingerprint, detail, undecided } = lost.ranges[0]!
+  if (fingerprint === undefined) throw undecided ? unavailable(detail) : conflict(detail)
+  io.err(`What may be lost: ${detail}\n${warningLine(lost)}`)
   await confirm(context, 'the range id', rangeId)
   await runOperator(context, { target: `${rangePath(context)}/recover`, body: { acceptDataLoss: true, fingerprint } })
+}
+
+const warningLine = ({ warning }: LostRanges): string => (warning === undefined ? '' : `${warning}\n`)
+
+function lostRangeLine({ fingerprint, detail, undecided }: LostRanges['ranges'][number]): string {
+  if (fingerprint !== undefined) return `${detail}\n`
+  return `${undecided ? 'Not known yet' : 'Not recoverable'}: ${detail}\n`
 }
 
 /** The most ranges that the API takes in one request. */
@@ -137,9 +148,10 @@ async function recoverAll(context: CommandContext): Promise<void> {
   if (flags.wait === false) throw invalidConfig('--all always waits; drop --no-wait')
   const lost = await client.json<LostRanges>('/v1/admin/recovery')
   const listed = lost.ranges.flatMap(({ rangeId, fingerprint }) => (fingerprint ? [{ rangeId, fingerprint }] : []))
-  const lines = lost.ranges.map(({ fingerprint, detail }) => `${fingerprint ? '' : 'Not recoverable: '}${detail}\n`)
+  const lines = lost.ranges.map(lostRangeLine)
   if (lost.gaps > 0) lines.push('Not recoverable: some keys belong to no range that a reachable node knows\n')
-  const text = `${lines.join('')}Ranges without a majority: ${lost.ranges.length}. Recoverable: ${listed.length}.\n`
+  const summary = `Ranges without a majority: ${lost.ranges.length}. Recoverable: ${listed.length}.\n`
+  const text = lines.join('') + warningLine(lost) + summary
   if (flags.unsafe !== true) return print(lost, text)
   io.err(text)
   if (listed.length > 0) await confirm(context, 'the number of ranges', listed.length)

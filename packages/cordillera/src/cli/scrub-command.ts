@@ -1,5 +1,5 @@
 import type { RangesPage, ScrubInfo } from '@cordillera/api'
-import { hasCode } from '@cordillera/base'
+import { hasCode, unavailable } from '@cordillera/base'
 import { queryOf } from './api-client.js'
 import { type CommandContext, ExitStatus, parseId } from './command-context.js'
 import { formatTable } from './table.js'
@@ -37,6 +37,7 @@ function rowOf({ rangeId, result, replicas }: ScrubInfo) {
 
 async function listRangeIds(context: CommandContext, cursor?: string): Promise<number[]> {
   const page = await context.client.json<RangesPage>(`/v1/admin/ranges${queryOf({ cursor })}`)
+  if (page.incomplete) throw unavailable('some ranges cannot be listed, because their nodes do not answer')
   const rest = page.cursor ? await listRangeIds(context, page.cursor) : []
   return [...page.ranges.map(({ rangeId }) => rangeId), ...rest]
 }

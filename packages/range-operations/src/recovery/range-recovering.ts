@@ -63,11 +63,12 @@ export class RangeRecovering {
   /**
    * Describes the possible loss, and returns the `after` for {@link recover}. Rejects with
    * `NOT_FOUND`, or with `CONFLICT` if the range must not be recovered or has another fingerprint.
+   * Rejects with `UNAVAILABLE` if a node that is up has not answered, or has not caught up.
    */
   async assess(rangeId: RangeId, fingerprint?: string): Promise<{ readonly detail: string; readonly after: number }> {
     const { recoveries } = await readRecoveries(this.#deps.table)
-    const { detail } = await this.survivorOf(rangeId, fingerprint)
-    return { detail, after: lastOf(recoveries, rangeId)?.version ?? 0 }
+    const { detail, warning } = await this.survivorOf(rangeId, fingerprint)
+    return { detail: `${detail} ${warning}`, after: lastOf(recoveries, rangeId)?.version ?? 0 }
   }
 
   /** Surveys the cluster and picks the survivor. Rejects like {@link assess}. */

@@ -32,12 +32,10 @@ describe('a possible recovery', () => {
     const assessed = assess([replicaOn(1)])
     expect(assessed).toMatchObject({ kind: 'possible', survivor: { replicaId: 11 } })
     expect(assessed.detail).toBe(
-      'range 7 would continue from replica 11 on node 1, whose log ends with entry 20 of term 4. ' +
-        'Writes that were acknowledged without it are lost, even if clients have read them. ' +
-        'Its last 2 entries may never have been acknowledged, but will take effect. ' +
-        'The replicas on nodes 2, 3 are abandoned. ' +
-        'Unreachable: nodes 2, 3. If any of them comes back, its copy of this range is deleted.',
+      'range 7 would continue from replica 11 on node 1, whose log ends with entry 20 of term 4, without nodes 2, 3. ' +
+        'Its last 2 entries may never have been acknowledged, but will take effect.',
     )
+    expect(assessed).toMatchObject({ warning: expect.stringMatching(/^Writes .* are lost.* Unreachable: nodes 2, 3\./) })
   })
 
   it('prefers a later term, then a longer log', () => {
@@ -92,6 +90,11 @@ describe('a possible recovery', () => {
 
 describe('recovery is refused', () => {
   const refused = (detail: string) => ({ kind: 'refused', code: 'CONFLICT', detail: expect.stringContaining(detail) })
+  const putOff = (detail: string) => ({ ...refused(detail), code: 'UNAVAILABLE' })
+
+  it('for now, if a node that may have a replica did not reply', () => {
+    expect(assess([], { reachable: new Set([1, 3, 4]) })).toEqual(putOff('may be on node 3'))
+  })
 
   it('if no replica is left', () => expect(assess([])).toMatchObject({ code: 'NOT_FOUND' }))
 
@@ -115,7 +118,7 @@ describe('recovery is refused', () => {
   })
 
   it('if a reachable voter did not reply', () => {
-    expect(assess([replicaOn(1)], { reachable: new Set([1, 3, 4]) })).toEqual(refused('node 3, which can be reached'))
+    expect(assess([replicaOn(1)], { reachable: new Set([1, 3, 4]) })).toEqual(putOff('node 3, which can be reached'))
   })
 
   it('during a merge, or if a newer range holds some of the keys', () => {
@@ -129,6 +132,6 @@ describe('recovery is refused', () => {
   })
 
   it('until the survivor has applied all committed entries', () => {
-    expect(assess([replicaOn(1, { commitIndex: 19 })])).toEqual(refused('try again'))
+    expect(assess([replicaOn(1, { commitIndex: 19 })])).toEqual(putOff('has not applied'))
   })
 })

@@ -35,12 +35,15 @@ export interface RecoverySurvey {
 }
 
 export type RecoveryAssessment =
-  | { readonly kind: 'refused'; readonly code: 'NOT_FOUND' | 'CONFLICT'; readonly detail: string }
+  | { readonly kind: 'refused'; readonly code: 'NOT_FOUND' | 'CONFLICT' | 'UNAVAILABLE'; readonly detail: string }
   | {
       readonly kind: 'possible'
       readonly survivor: SurveyedReplica
       readonly fingerprint: string
+      /** What is particular to this range. */
       readonly detail: string
+      /** What holds for every range, so that a list needs to say it only once. */
+      readonly warning: string
     }
 
 /**
@@ -54,15 +57,31 @@ export function assessRecovery(rangeId: RangeId, survey: RecoverySurvey, confirm
   // A replica that was removed may be reported until it is destroyed.
   const members = replicas.filter(({ replicaId }) => newest?.replicas.some((place) => place.replicaId === replicaId))
   if (newest === undefined || members.length === 0) {
+    const silent = [...survey.reachable].filter((node) => !survey.answered.has(node))
+    if (silent.length > 0) return refuse(rangeId, notYet(`may be on ${listNodes(silent)}, which did not answer`))
     const detail = `no reachable node has a replica of range ${rangeId}`
     return { kind: 'refused', code: 'NOT_FOUND', detail }
   }
   const survivor = mostUpToDate(members)
   const fingerprint = [survivor.replicaId, newest.epoch.version, survivor.lastTerm, survivor.lastIndex].join('-')
-  const change = (confirmed ?? fingerprint) === fingerprint ? undefined : 'has changed since it was listed; try again'
-  const refusal = refusalOf(newest, members, survivor, survey) ?? change
-  if (refusal !== undefined) return { kind: 'refused', code: 'CONFLICT', detail: `range ${rangeId} ${refusal}` }
-  return { kind: 'possible', survivor, fingerprint, detail: describeLoss(newest, survivor, survey) }
+  const refusal = refusalOf(newest, members, survivor, survey)
+  if (refusal !== undefined) return refuse(rangeId, refusal)
+  if ((confirmed ?? fingerprint) !== fingerprint) return refuse(rangeId, no('has changed since it was listed; list it again'))
+  const detail = describeLoss(newest, survivor, survey)
+  return { kind: 'possible', survivor, fingerprint, detail, warning: warningOf(survey) }
+}
+
+interface Refusal {
+  readonly code: 'CONFLICT' | 'UNAVAILABLE'
+  /** Continues the words "range 7". */
+  readonly reason: string
+}
+
+const no = (reason: string): Refusal => ({ code: 'CONFLICT', reason })
+const notYet = (reason: string): Refusal => ({ code: 'UNAVAILABLE', reason })
+
+function refuse(rangeId: RangeId, { code, reason }: Refusal): RecoveryAssessment {
+  return { kind: 'refused', code, detail: `range ${rangeId} ${reason}` }
 }
 
 /** Follows Raft's log order (section 5.4.1), except that diverged replicas come last. */
@@ -83,60 +102,63 @@ function refusalOf(
   members: readonly SurveyedReplica[],
   survivor: SurveyedReplica,
   { replicas, answered, reachable, others }: RecoverySurvey,
-): string | undefined {
+): Refusal | undefined {
   const leader = replicas.find(({ leads }) => leads)
-  if (leader !== undefined) return `has a leader on node ${leader.nodeId}; there is nothing to recover`
+  if (leader !== undefined) return no(`has a leader on node ${leader.nodeId}; there is nothing to recover`)
   const active = members.filter(({ isActive }) => isActive)
   if (isQuorumOf(newest, (voter) => active.some(({ replicaId }) => replicaId === voter))) {
-    return 'has most of its replicas and will soon elect a leader'
+    return no('has most of its replicas and will soon elect a leader')
   }
   const silent = newest.replicas.find(({ nodeId, type }) => {
     return type !== 'learner' && reachable.has(nodeId) && !answered.has(nodeId)
   })
   if (silent !== undefined)
-    return `has a voter on node ${silent.nodeId}, which can be reached but did not answer; try again`
-  if (newest.merge !== undefined) return 'is being merged, and the lost nodes may have completed the merge'
+    return notYet(`has a voter on node ${silent.nodeId}, which can be reached but did not answer`)
+  if (newest.merge !== undefined) return no('is being merged, and the lost nodes may have completed the merge')
   const part = others.find((one) => {
     const isOther = one.rangeId !== newest.rangeId && spansOverlap(one, newest)
     return isOther && one.epoch.version > newest.epoch.version
   })
-  if (part !== undefined) return `has keys that now belong to range ${part.rangeId}`
+  if (part !== undefined) return no(`has keys that now belong to range ${part.rangeId}`)
   const isAsNew = survivor.descriptor.epoch.version === newest.epoch.version
   const committed = Math.max(...active.map(({ commitIndex }) => commitIndex), 0)
   const isLagging = survivor.isActive && survivor.appliedIndex < Math.min(committed, survivor.lastIndex)
-  if (!isAsNew || isLagging) return 'has not applied all committed entries yet; try again in a moment'
+  if (!isAsNew || isLagging) return notYet('has not applied all committed entries yet')
   return undefined
 }
 
 function describeLoss(
   newest: Descriptor,
   survivor: SurveyedReplica,
-  { answered, nodes, others }: RecoverySurvey,
+  { others }: RecoverySurvey,
 ): string {
   const { nodeId, replicaId, isDamaged, lastTerm, lastIndex, appliedIndex } = survivor
   const voters = newest.replicas.filter(({ type }) => type !== 'learner')
   const lost = voters.filter((place) => place.replicaId !== replicaId)
-  const gone = nodes.filter((node) => !answered.has(node))
   const base = isDamaged
-    ? `the data of replica ${replicaId} on node ${nodeId}, which has applied entry ${lastIndex}; its log is damaged`
+    ? `the data of replica ${replicaId} on node ${nodeId}, which has applied entry ${lastIndex} but has a damaged log`
     : `replica ${replicaId} on node ${nodeId}, whose log ends with entry ${lastIndex} of term ${lastTerm}`
+  const without = lost.length === 0 ? '' : `, without ${listNodes(lost.map((place) => place.nodeId))}`
   const unapplied = lastIndex - appliedIndex
   const entries = unapplied === 1 ? '1 entry' : `${unapplied} entries`
   const frozen = others.filter(({ merge }) => merge?.kind === 'frozen' && merge.leftId === newest.rangeId)
   return [
-    `range ${newest.rangeId} would continue from ${base}.`,
+    `range ${newest.rangeId} would continue from ${base}${without}.`,
     ...(survivor.isDiverged ? ['That replica differs from the others, so its data may be wrong.'] : []),
-    'Writes that were acknowledged without it are lost, even if clients have read them.',
     ...(spansOverlap(newest, LOCKS_SPAN) ? ['A lock may have two holders until its time to live is over.'] : []),
     ...(unapplied > 0 ? [`Its last ${entries} may never have been acknowledged, but will take effect.`] : []),
     ...[...new Set(frozen.map(({ rangeId }) => rangeId))].map((rightId) => {
       return `Range ${rightId} is frozen by a merge with it. If the lost nodes completed the merge, their later writes to its keys are lost.`
     }),
-    `The replicas on ${listNodes(lost.map((place) => place.nodeId))} are abandoned.`,
-    ...(gone.length === 0
-      ? []
-      : [`Unreachable: ${listNodes(gone)}. If any of them comes back, its copy of this range is deleted.`]),
   ].join(' ')
+}
+
+function warningOf({ answered, nodes }: RecoverySurvey): string {
+  const loss =
+    'Writes that were acknowledged without the surviving replica are lost, even if clients have read them. The other replicas are abandoned.'
+  const gone = nodes.filter((node) => !answered.has(node))
+  if (gone.length === 0) return loss
+  return `${loss} Unreachable: ${listNodes(gone)}. If any of them comes back, its copies of recovered ranges are deleted.`
 }
 
 function listNodes(nodes: readonly NodeId[]): string {

@@ -11,7 +11,7 @@ import {
   type ScrubInfo,
   ScrubSchema,
 } from '@cordillera/api'
-import { CordilleraError } from '@cordillera/base'
+import { unavailable } from '@cordillera/base'
 import type { Gate } from '../gate.js'
 import { type ApiRoute, idOf, route } from '../routing/api-route.js'
 import { findRange, rangesPage, viewRange } from './range-pages.js'
@@ -61,7 +61,7 @@ export function clusterRoutes(gate: Gate): ApiRoute[] {
       refusals: ['NOT_FOUND', 'BAD_ENCODING', 'KEY_TOO_LARGE'],
       handle: async (request) => {
         const query = request.query
-        if (query.node !== undefined && !gate.node().hasNode(query.node)) throw noSuchNode(query.node)
+        if (query.node !== undefined) await gate.node().health.requireNode(query.node)
         return rangesPage(gate.node(), query)
       },
     }),
@@ -121,11 +121,8 @@ function describeScrub({ rangeId, replicas }: RangeHashes): ScrubInfo {
 }
 
 async function findNode(gate: Gate, id: number): Promise<NodeInfo> {
+  await gate.node().health.requireNode(id)
   const node = (await gate.node().nodes()).find(({ nodeId }) => nodeId === id)
-  if (node === undefined) throw noSuchNode(id)
+  if (node === undefined) throw unavailable(`node ${id} has not finished joining`)
   return node
-}
-
-function noSuchNode(id: number): CordilleraError {
-  return new CordilleraError('NOT_FOUND', { detail: `there is no node ${id}` })
 }

@@ -7,7 +7,7 @@ import {
   SpreadSchema,
   StrictObject,
 } from '@cordillera/api'
-import { CordilleraError } from '@cordillera/base'
+import { hasCode, unavailable } from '@cordillera/base'
 import { keyspaceSpan, spanContains } from '@cordillera/ranges'
 import { type Static, Type } from 'typebox'
 import type { Gate } from '../gate.js'
@@ -44,10 +44,10 @@ export function maintenanceRoutes({ gate, history }: ServerDeps): ApiRoute[] {
       description: 'Events may contain keys. Each row of `metrics.samples` has the values of `metrics.names`.',
       query: HistoryQuery,
       answers: { 200: { description: '`events` and `metrics`, oldest first.', mediaTypes: [JSON_TYPE] } },
-      refusals: ['NOT_FOUND', 'OUTCOME_UNKNOWN'],
+      refusals: ['NOT_FOUND'],
       handle: async (request, reply) => {
         const { node } = request.query
-        const text = node === undefined ? history() : await gatewayTo(gate, node).health.diagnostics.history(node)
+        const text = node === undefined ? history() : await askNode(gate, node, ({ health }) => health.diagnostics.history(node))
         return reply.type(JSON_TYPE).send(text)
       },
     }),
@@ -61,10 +61,10 @@ export function maintenanceRoutes({ gate, history }: ServerDeps): ApiRoute[] {
       description: 'A node keeps a sample for every ten seconds, for six hours or until it restarts.',
       query: MetricsQuery,
       answers: { 200: { description: 'The series.', schema: MetricHistorySchema } },
-      refusals: ['NOT_FOUND', 'OUTCOME_UNKNOWN'],
+      refusals: ['NOT_FOUND'],
       handle: async ({ query: { node, names, sinceMs = 0 } }, reply) => {
-        const { diagnostics } = (node === undefined ? gate.node() : gatewayTo(gate, node)).health
-        return reply.type(JSON_TYPE).send(await diagnostics.metrics(node, names?.split(',') ?? null, sinceMs))
+        const read = ({ health }: ServedAdmin) => health.diagnostics.metrics(node, names?.split(',') ?? null, sinceMs)
+        return reply.type(JSON_TYPE).send(await (node === undefined ? read(gate.node()) : askNode(gate, node, read)))
       },
     }),
     route({
@@ -76,10 +76,11 @@ export function maintenanceRoutes({ gate, history }: ServerDeps): ApiRoute[] {
       summary: 'Record a CPU profile of a node',
       query: ProfileQuery,
       answers: { 200: { description: 'A `.cpuprofile` for Chrome DevTools.', mediaTypes: [JSON_TYPE] } },
-      refusals: ['NOT_FOUND', 'CONFLICT', 'OUTCOME_UNKNOWN'],
+      refusals: ['NOT_FOUND', 'CONFLICT'],
       handle: async (request, reply) => {
         const { durationMs = 10_000 } = request.query
-        const text = await gatewayTo(gate, idOf(request)).health.diagnostics.profile(idOf(request), durationMs)
+        const node = idOf(request)
+        const text = await askNode(gate, node, ({ health }) => health.diagnostics.profile(node, durationMs))
         return reply.type(JSON_TYPE).send(text)
       },
     }),
@@ -92,22 +93,25 @@ export function maintenanceRoutes({ gate, history }: ServerDeps): ApiRoute[] {
       summary: 'Free the disk space of deleted and overwritten values, one range per request',
       query: CompactQuery,
       answers: { 200: { description: 'Repeat the request while it returns a `cursor`.', schema: CompactedSchema } },
-      refusals: ['NOT_FOUND', 'DISK_FULL', 'OUTCOME_UNKNOWN'],
+      refusals: ['NOT_FOUND', 'DISK_FULL'],
       handle: async (request) => {
-        const query = request.query
-        const { spans } = gatewayTo(gate, idOf(request)).operations
-        const next = await spans.compactStep(idOf(request), spanToCompact(query), query.cursor === undefined)
+        const [node, query] = [idOf(request), request.query]
+        const next = await askNode(gate, node, ({ operations }) =>
+          operations.spans.compactStep(node, spanToCompact(query), query.cursor === undefined),
+        )
         return next === null ? {} : { cursor: Buffer.from(next, 'latin1').toString('base64url') }
       },
     }),
   ]
 }
 
-/** Returns this node, after checking that the target belongs to its cluster. */
-function gatewayTo(gate: Gate, target: number): ServedAdmin {
-  const node = gate.node()
-  if (!node.hasNode(target)) throw new CordilleraError('NOT_FOUND', { detail: `there is no node ${target}` })
-  return node
+/** These calls change no data, so a client may repeat one that the target has not answered. */
+async function askNode<T>(gate: Gate, target: number, ask: (gateway: ServedAdmin) => Promise<T>): Promise<T> {
+  const gateway = gate.node()
+  await gateway.health.requireNode(target)
+  return ask(gateway).catch((error) => {
+    throw hasCode(error, 'OUTCOME_UNKNOWN') ? unavailable(`node ${target} did not answer: ${error.message}`, error) : error
+  })
 }
 
 function spanToCompact({ cursor, ...choice }: Static<typeof CompactQuery>) {

@@ -30,12 +30,13 @@ export async function rangesPage(node: ServedAdmin, query: RangesQuery): Promise
   if (query.sort === 'load') {
     if (query.cursor !== undefined) throw badRequest('sort=load has only one page; raise limit instead of using cursor')
     const loadOf = (range: RangeInfo): number => range.readsPerSec + range.writesPerSec
-    const busiest = (await node.ranges(filter)).ranges.toSorted((a, b) => loadOf(b) - loadOf(a))
-    return { ranges: busiest.slice(0, limit).map(viewRange) }
+    const { ranges, incomplete } = await node.ranges(filter)
+    const busiest = ranges.toSorted((a, b) => loadOf(b) - loadOf(a))
+    return { ranges: busiest.slice(0, limit).map(viewRange), ...(incomplete && { incomplete }) }
   }
   const from = query.cursor === undefined ? '' : decodeCursor(query.cursor)
-  const { ranges, next } = await node.ranges({ ...filter, from, limit })
-  return { ranges: ranges.map(viewRange), ...(next !== undefined && { cursor: encodeCursor(next) }) }
+  const { ranges, next, incomplete } = await node.ranges({ ...filter, from, limit })
+  return { ranges: ranges.map(viewRange), ...(next !== undefined && { cursor: encodeCursor(next) }), ...(incomplete && { incomplete }) }
 }
 
 export function viewRange(range: RangeInfo): RangeInfo {

@@ -58,6 +58,9 @@ export class FakeNode implements ServedNode {
   readonly access = { read: async () => ({ users: [], roles: [] }), change: async () => [] }
   readonly health: ServedNode['health'] = {
     diagnostics: { history: async () => '{}', metrics: async () => '{}', profile: async () => '{}' },
+    requireNode: async (nodeId) => {
+      if (nodeId > 2) throw new CordilleraError('NOT_FOUND', { detail: `there is no node ${nodeId}` })
+    },
     rebalances: {
       check: async (): Promise<void> => {},
       status: async () => ({
@@ -165,10 +168,6 @@ export class FakeNode implements ServedNode {
     const all = this.rangeList.filter((one) => prefixOf(one) + one.start >= from && (!key || holds(one, key)))
     const next = all[limit]
     return { ranges: all.slice(0, limit), next: next && prefixOf(next) + next.start }
-  }
-
-  hasNode(nodeId: number): boolean {
-    return nodeId <= 2
   }
 
   metrics(): Record<string, number> {

@@ -90,6 +90,8 @@ test('two of nine nodes are lost, and one request recovers all their ranges', as
 
   const listed = await world.list()
   expect(idsOf(listed)).toEqual(idsOf(stopped))
+  const { ranges, warning } = await world.settle(world.gateway.placement.assessRanges(idsOf(listed)), 30_000)
+  expect([JSON.stringify(ranges).includes('are lost'), warning?.includes('are lost')]).toEqual([false, true])
   const startedMs = world.clock.now()
   expect(statesOf(await world.recover(listed))).toEqual(['done'])
   // In simulated time, this is less than two grace periods. So no range has started over.
