@@ -5,6 +5,8 @@ import { send } from './support/http-client.js'
 test('the commands that the demo prints work, and Ctrl-C stops all nodes', async () => {
   const demo = await startDemo(await demoFlags(3))
   const commands = curlLines(demo.printed())
+  const listed = [...demo.printed().matchAll(/^ +node (\d) .*node-(\d)\.log$/gm)]
+  expect(listed.map(([, id, log]) => `${id} ${log}`)).toEqual(['1 1', '2 2', '3 3'])
 
   for (const { method, url, body } of commands) {
     const { origin } = new URL(url)

@@ -89,12 +89,7 @@ test("the README's example runs, and its commands work beside the demo", async (
     if (line.includes('autocannon')) expect(JSON.parse(stdout)).toMatchObject({ '2xx': 40 })
     if (line.includes('/split')) expect(JSON.parse(stdout)).toMatchObject({ operator: { state: 'done' } })
     if (line.includes('/plan')) expect(JSON.parse(stdout)).toMatchObject({ feasible: true })
-    if (line.includes('/demo/nodes')) {
-      await eventually(
-        'the new node is ready',
-        async () => (await fetch(`http://127.0.0.1:${Number(http) + 3}/readyz`)).ok,
-      )
-    }
+    if (line.includes('/rebalance ')) expect(JSON.parse(stdout).nodes).toHaveLength(4)
   }
   expect(JSON.parse((await shell('npx cordillera kv scan -o json')).stdout).entries).toHaveLength(41)
 })

@@ -1,7 +1,7 @@
 /**
  * The routes of `cordillera demo`. Only its supervisor serves them, and it marks all of its answers
- * with the header `Cordillera-Demo: 1`. No request has a body. Each answers at once with a
- * {@link DemoState}, or with a problem.
+ * with the header `Cordillera-Demo: 1`. No request has a body. Each answers with a
+ * {@link DemoState}, or with a problem. Only the addition of a node takes a few seconds.
  *
  * | request                          | effect                                                   |
  * | -------------------------------- | -------------------------------------------------------- |
@@ -11,11 +11,12 @@
  * | `POST /demo/load/start`          | starts 500 operations a second on the keyspace `tour`    |
  * | `POST /demo/load/stop`           | stops them                                               |
  * | `POST /demo/check`               | reads every acknowledged write back                      |
- * | `POST /demo/nodes`               | adds a node; `CONFLICT` at `nodesMax`                    |
+ * | `POST /demo/nodes`               | adds a node, and waits until the cluster knows it        |
  * | `POST /demo/nodes/{id}/kill`     | kills it with SIGKILL; it stays down until it is started |
  * | `POST /demo/nodes/{id}/start`    | starts a node that is down                               |
  *
- * While the tour runs, all other commands are refused with `CONFLICT`.
+ * While the tour runs, all other commands are refused with `CONFLICT`. So is a node beyond
+ * `nodesMax`.
  */
 import { Type } from 'typebox'
 import { Count, type Info, Nullable } from './parameters.js'

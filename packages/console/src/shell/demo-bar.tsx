@@ -8,12 +8,17 @@ import { formatCount, plural } from '../model/format.js'
 import { Button, Failure } from '../parts/basics.js'
 
 const STATE_PATH = '/demo/state'
+/** The demo waits up to a minute for a new node to join. */
+const COMMAND_TIMEOUT_MS = 70_000
 
 /** The buttons and captions of `cordillera demo`. Only its supervisor has these routes. */
 export function DemoBar() {
   const { data: state } = usePoll<DemoState>(STATE_PATH)
   const { mutate: post, error } = useMutation({
-    mutationFn: async (path: string) => (await send(`/demo/${path}`, { method: 'POST' })).json(),
+    mutationFn: async (path: string) => {
+      const signal = AbortSignal.timeout(COMMAND_TIMEOUT_MS)
+      return (await send(`/demo/${path}`, { method: 'POST', signal })).json()
+    },
     onSuccess: (next: DemoState) => queryClient.setQueryData([STATE_PATH, {}], next),
   })
   const isWaiting = state?.tour.state === 'waiting'

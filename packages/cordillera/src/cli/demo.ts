@@ -1,9 +1,8 @@
 import { spawn } from 'node:child_process'
 import { mkdir, readdir } from 'node:fs/promises'
 import { join, relative, resolve } from 'node:path'
-import { setTimeout as delay } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
-import { CordilleraError } from '@cordillera/base'
+import type { CordilleraError } from '@cordillera/base'
 import { type demoSettings, invalidConfig, type SettingValues } from '@cordillera/runtime'
 import type { CommandIo } from './command-context.js'
 import { chooseEtcdPort, DemoCluster, HOST, NODES_MAX } from './demo/demo-cluster.js'
@@ -15,8 +14,6 @@ import { Tour } from './demo/tour.js'
 const BIN = fileURLToPath(new URL('../bin.js', import.meta.url))
 const NODES = 3
 const DEFAULT_DATA = join('data', 'demo')
-const READY_TIMEOUT_MS = 60_000
-const READY_POLL_MS = 20
 
 /** Runs a local cluster with one process per node. Its data survives between runs. */
 export async function runDemo(settings: SettingValues<typeof demoSettings>, io: CommandIo): Promise<void> {
@@ -44,8 +41,7 @@ export async function runDemo(settings: SettingValues<typeof demoSettings>, io: 
   try {
     const { consolePort, httpPort } = settings
     const port = await server.listen(consolePort ?? httpPort + NODES_MAX + 1, consolePort !== undefined)
-    for (const node of cluster.nodes) node.start()
-    await Promise.all(cluster.nodes.map((node) => untilReady(node, ending.signal)))
+    await cluster.start(found === 0, ending.signal)
     if (ending.signal.aborted) return
     isReady = true
     await tour.restoreSettings()
@@ -71,18 +67,6 @@ async function countNodes(root: string, wanted: number | undefined): Promise<num
     )
   }
   return found
-}
-
-async function untilReady(node: DemoNode, ending: AbortSignal): Promise<void> {
-  const deadlineMs = performance.now() + READY_TIMEOUT_MS
-  while (performance.now() < deadlineMs) {
-    if (node.failure !== undefined) throw node.failure
-    if (node.isReady || ending.aborted || !node.isRunning) return
-    await delay(READY_POLL_MS)
-  }
-  throw new CordilleraError('UNAVAILABLE', {
-    detail: `node ${node.number} is not ready after ${READY_TIMEOUT_MS / 1000} s; see ${displayPath(node.logPath)}`,
-  })
 }
 
 /** On one machine no split for load pays, so placement would never show one. */
@@ -120,8 +104,7 @@ function openBrowser(url: string, { environment }: CommandIo): void {
 
 function welcome(nodes: readonly DemoNode[], root: string, consoleUrl: string, etcdPort: number): string {
   const [first, second = first, third = second] = nodes.map((node) => `http://${node.http}`)
-  const byId = [...nodes].sort((a, b) => a.nodeId! - b.nodeId!)
-  const list = byId.map(
+  const list = nodes.map(
     (node) => `  node ${node.nodeId}  http://${node.http}  pid ${node.pid}  ${displayPath(node.logPath)}`,
   )
   return `

@@ -1,7 +1,9 @@
+import { mkdir } from 'node:fs/promises'
 import { Agent, type IncomingMessage, request } from 'node:http'
 import { createServer } from 'node:net'
 import { buffer } from 'node:stream/consumers'
-import { CordilleraError, conflict, Semaphore } from '@cordillera/base'
+import type { RebalanceStatus } from '@cordillera/api'
+import { CordilleraError, conflict, ignoreCoded, Semaphore, unavailable } from '@cordillera/base'
 import { invalidConfig } from '@cordillera/runtime'
 import { problemError } from '../api-client.js'
 import { DemoNode, type DemoNodeOptions } from './demo-node.js'
@@ -33,6 +35,8 @@ export class DemoCluster {
   readonly #options: DemoClusterOptions
   readonly #agent = new Agent({ keepAlive: true })
   readonly #adding = new Semaphore(1)
+  #joining: DemoNode | undefined
+  #hasStarted = false
   #isStopping = false
 
   constructor(options: DemoClusterOptions) {
@@ -54,15 +58,38 @@ export class DemoCluster {
     }
   }
 
-  async add(): Promise<DemoNode> {
-    const count = this.nodes.length
-    if (count >= NODES_MAX) throw conflict(`the demo runs at most ${NODES_MAX} nodes`)
-    if (!this.#adding.isFree) throw conflict('a node is being added; try again')
-    await this.#adding.run(() => this.#checkPorts(count))
-    if (this.#isStopping) throw conflict('the demo is stopping')
-    const node = this.#create(['--join', this.nodes.map((_, i) => `${HOST}:${this.#options.peerPort + i}`).join()])
-    node.start()
-    return node
+  /**
+   * Starts the first nodes, and waits until they are ready. A new cluster assigns ids in the order
+   * of joining, so its nodes join one by one. Node N then has the Nth ports and `node-N.log`.
+   */
+  async start(isNew: boolean, signal: AbortSignal): Promise<void> {
+    // The next run counts these directories, even if this one is interrupted.
+    for (const node of this.nodes) await mkdir(node.dataPath, { recursive: true, mode: 0o700 })
+    for (const node of this.nodes) {
+      if (signal.aborted) return
+      node.start()
+      const isAwaited = isNew && node !== this.nodes[0] && node !== this.nodes.at(-1)
+      if (isAwaited) await node.until('in touch with node 1', () => this.#hasPlace(node), signal)
+    }
+    await Promise.all(this.nodes.map((node) => node.until('ready', () => node.isReady || !node.isRunning, signal)))
+    this.#hasStarted = true
+  }
+
+  /**
+   * Resolves once the status of rebalancing includes the new node, so that `wait balanced` waits
+   * for its share. If an earlier call has failed, this one continues with the same node.
+   */
+  add(signal: AbortSignal): Promise<DemoNode> {
+    return this.#adding.run(async () => {
+      if (!this.#hasStarted) throw unavailable('the demo is still starting')
+      const node = this.#joining ?? (await this.#createJoiner())
+      this.#joining = node
+      node.start()
+      await node.until('a member', () => this.#isInStatus(node, signal), signal)
+      signal.throwIfAborted()
+      this.#joining = undefined
+      return node
+    })
   }
 
   async stop(): Promise<void> {
@@ -95,6 +122,25 @@ export class DemoCluster {
 
   async json<T>(path: string, options?: DemoRequest): Promise<T> {
     return JSON.parse(await this.send(path, options))
+  }
+
+  #hasPlace(node: DemoNode): Promise<boolean> {
+    const { failure } = this.nodes[0]!
+    return failure === undefined ? node.hasReachedFounder() : Promise.reject(failure)
+  }
+
+  async #isInStatus({ nodeId }: DemoNode, signal: AbortSignal): Promise<boolean> {
+    if (nodeId === undefined) return false
+    const status = await this.json<RebalanceStatus>('/v1/admin/rebalance', { signal }).catch(ignoreCoded)
+    return status?.nodes.some((node) => node.nodeId === nodeId && node.state !== 'down') === true
+  }
+
+  async #createJoiner(): Promise<DemoNode> {
+    const count = this.nodes.length
+    if (count >= NODES_MAX) throw conflict(`the demo runs at most ${NODES_MAX} nodes`)
+    await this.#checkPorts(count)
+    if (this.#isStopping) throw conflict('the demo is stopping')
+    return this.#create(['--join', this.nodes.map((_, i) => `${HOST}:${this.#options.peerPort + i}`).join()])
   }
 
   #create(founding: readonly string[]): DemoNode {

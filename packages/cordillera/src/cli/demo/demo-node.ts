@@ -3,7 +3,7 @@ import { closeSync, openSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { NodeInfo } from '@cordillera/api'
-import { CordilleraError, type Diagnosis, type ErrorCode, errorKinds, ignoreCoded } from '@cordillera/base'
+import { CordilleraError, type Diagnosis, type ErrorCode, errorKinds, ignoreCoded, unavailable } from '@cordillera/base'
 import { allocatorVariables } from '../relaunch.js'
 import { sendRequest } from '../send-request.js'
 
@@ -25,14 +25,19 @@ const RESTART_DELAY_MS = 1_000
 /** A node that exits sooner has failed to start, and is not restarted. */
 const STARTED_AFTER_MS = 5_000
 const READY_POLL_MS = 100
+const START_POLL_MS = 50
+const START_TIMEOUT_MS = 60_000
 const STOP_TIMEOUT_MS = 20_000
+/** From the reason that `/readyz` gives. A node that has not joined reports nothing else. */
+const FOUNDER_HAS_ANSWERED = 'cannot admit this node yet'
 
 /** A child process that runs `cordillera start`, and restarts if killed; see decision 0002. */
 export class DemoNode {
   readonly number: number
   readonly http: string
+  readonly dataPath: string
   readonly logPath: string
-  /** Known once it has been ready. It can differ from `number`, because nodes join in any order. */
+  /** Known once it has been ready. It is `number`, unless range 1 was recovered before the join. */
   nodeId: number | undefined
   /** The current process has been ready. */
   isReady = false
@@ -49,6 +54,7 @@ export class DemoNode {
   constructor(options: DemoNodeOptions) {
     this.number = options.number
     this.http = options.http
+    this.dataPath = join(options.root, `node-${options.number}`)
     this.logPath = join(options.root, `node-${options.number}.log`)
     this.#options = options
   }
@@ -66,14 +72,13 @@ export class DemoNode {
     if (this.#wanted === 'stopped') return
     this.#wanted = 'up'
     if (this.#child !== undefined) return
-    const { bin, root, args, environment } = this.#options
+    const { bin, args, environment } = this.#options
     const log = openSync(this.logPath, 'a')
-    const data = join(root, `node-${this.number}`)
     this.startedMs = performance.now()
     this.failure = undefined
     // The demo's own settings must not leak into its nodes.
     const inherited = Object.entries(environment).filter(([name]) => !name.startsWith('CORDILLERA_'))
-    const child = spawn(process.execPath, [bin, 'start', '--data', data, '--http', this.http, ...args], {
+    const child = spawn(process.execPath, [bin, 'start', '--data', this.dataPath, '--http', this.http, ...args], {
       detached: true,
       stdio: ['ignore', log, log, 'ipc'],
       env: { ...Object.fromEntries(inherited), ...allocatorVariables() },
@@ -100,6 +105,22 @@ export class DemoNode {
   halt(): void {
     if (this.#wanted === 'up') this.#wanted = 'down'
     this.#child?.kill('SIGKILL')
+  }
+
+  /** True once the founder of a new cluster has answered this node, which fixes the node's id. */
+  async hasReachedFounder(): Promise<boolean> {
+    return this.isReady || String((await this.#get('/readyz'))?.body).includes(FOUNDER_HAS_ANSWERED)
+  }
+
+  /** Rejects if the node fails, or if `holds` stays false for a minute. An abort ends the wait. */
+  async until(state: string, holds: () => boolean | Promise<boolean>, signal: AbortSignal): Promise<void> {
+    const deadlineMs = performance.now() + START_TIMEOUT_MS
+    while (performance.now() < deadlineMs) {
+      if (this.failure !== undefined) throw this.failure
+      if (signal.aborted || (await holds())) return
+      await delay(START_POLL_MS)
+    }
+    throw unavailable(`node ${this.number} is not ${state} after ${START_TIMEOUT_MS / 1_000} s; see ${this.logPath}`)
   }
 
   async #awaitReadiness(child: ChildProcess): Promise<void> {

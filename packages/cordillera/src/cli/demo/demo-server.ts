@@ -95,7 +95,7 @@ export class DemoServer {
       '/demo/check': () => load.check?.state === 'running' || void load.verify(this.#closing.signal).catch(() => {}),
       '/demo/nodes': () =>
         cluster
-          .add()
+          .add(this.#closing.signal)
           .catch((error) => Promise.reject(hasCode(error, 'CONFIG_INVALID') ? conflict(error.message) : error)),
     }[path]
   }

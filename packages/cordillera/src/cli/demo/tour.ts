@@ -167,7 +167,7 @@ export class Tour {
     const { cluster } = this.#options
     const before = await this.#until(signal, 'the overview', () => true)
     const members = cluster.nodes.filter((node) => !isSetAside(infoOf(node, before) ?? { state: 'live' }))
-    while (members.length < NODES) members.push(await cluster.add())
+    while (members.length < NODES) members.push(await cluster.add(signal))
     const newest = members.at(-1)!
     await this.#until(signal, 'the moves to the new node', (overview) => {
       const { rangeId, replicaTypes } = overview.ranges
