@@ -7,7 +7,6 @@ import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
 import { bin, freePorts } from '../tools/local-cluster.mjs'
 import { demoFlags, startDemo } from './support/demo.js'
-import { eventually } from './support/eventually.js'
 import { afterTest, scratchDirectory } from './support/scratch.js'
 
 const repository = fileURLToPath(new URL('..', import.meta.url))
