@@ -111,7 +111,9 @@ export class NodeHealth {
     const { members, clock } = this.#deps
     if (members.nodeIds().includes(nodeId)) return
     await members.reload(clock.now() + REGISTRY_READ_MS).catch((error) => {
-      throw isInterruption(error) ? unavailable(`cannot tell whether there is a node ${nodeId}: ${error.message}`) : error
+      throw isInterruption(error)
+        ? unavailable(`cannot tell whether there is a node ${nodeId}: ${error.message}`)
+        : error
     })
     if (!members.nodeIds().includes(nodeId)) throw notFound(`there is no node ${nodeId}`)
   }

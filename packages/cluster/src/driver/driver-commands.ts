@@ -1,5 +1,14 @@
 import type { OperatorRequest } from '@cordillera/api'
-import { CordilleraError, conflict, hasCode, type Incarnation, ignoreCoded, type NodeId, sleep, unavailable } from '@cordillera/base'
+import {
+  CordilleraError,
+  conflict,
+  hasCode,
+  type Incarnation,
+  ignoreCoded,
+  type NodeId,
+  sleep,
+  unavailable,
+} from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { ClusterContext } from '../cluster-context.js'
 import {

@@ -81,7 +81,8 @@ async function merge(deps: RangeTaskDeps, task: Task<'merge'>, timeoutMs: number
   const { finder, merging } = deps.operations
   const [left, right] = await Promise.all([finder.newest(task.rangeId), finder.newest(task.rightId)])
   // The left leader would take a neighbour that does not answer for one that is gone.
-  if (right === undefined && left?.end === task.key && left.merge === undefined) await finder.newestOrAbsent(task.rightId)
+  if (right === undefined && left?.end === task.key && left.merge === undefined)
+    await finder.newestOrAbsent(task.rightId)
   const isPending = left?.merge === undefined && right !== undefined && right.merge === undefined
   if (left !== undefined && isPending && left.end === task.key && !areAligned(left, right)) {
     await changeReplicas(deps, nextAlignment(deps.members, left, right), timeoutMs)

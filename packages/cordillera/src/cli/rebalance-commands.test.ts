@@ -87,7 +87,10 @@ it('wait balanced reports progress, and outlasts a move of the driver', async ()
 it('wait balanced names the blockers when it gives up', async () => {
   node.answer = json({ ...busy, blockers })
   const { status, err } = await node.run(['wait', 'balanced', '--timeout', '0', '--json'])
-  expect([status, err]).toEqual([1, 'cordillera: the cluster is not balanced: 3 moves (3 MiB) left, at least 30 s; node 3 is down\n'])
+  expect([status, err]).toEqual([
+    1,
+    'cordillera: the cluster is not balanced: 3 moves (3 MiB) left, at least 30 s; node 3 is down\n',
+  ])
 })
 
 it('without a terminal, the bar repeats neither a line nor a note', () => {

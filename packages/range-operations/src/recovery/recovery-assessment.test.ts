@@ -35,7 +35,9 @@ describe('a possible recovery', () => {
       'range 7 would continue from replica 11 on node 1, whose log ends with entry 20 of term 4, without nodes 2, 3. ' +
         'Its last 2 entries may never have been acknowledged, but will take effect.',
     )
-    expect(assessed).toMatchObject({ warning: expect.stringMatching(/^Writes .* are lost.* Unreachable: nodes 2, 3\./) })
+    expect(assessed).toMatchObject({
+      warning: expect.stringMatching(/^Writes .* are lost.* Unreachable: nodes 2, 3\./),
+    })
   })
 
   it('prefers a later term, then a longer log', () => {

@@ -66,7 +66,8 @@ export function assessRecovery(rangeId: RangeId, survey: RecoverySurvey, confirm
   const fingerprint = [survivor.replicaId, newest.epoch.version, survivor.lastTerm, survivor.lastIndex].join('-')
   const refusal = refusalOf(newest, members, survivor, survey)
   if (refusal !== undefined) return refuse(rangeId, refusal)
-  if ((confirmed ?? fingerprint) !== fingerprint) return refuse(rangeId, no('has changed since it was listed; list it again'))
+  if ((confirmed ?? fingerprint) !== fingerprint)
+    return refuse(rangeId, no('has changed since it was listed; list it again'))
   const detail = describeLoss(newest, survivor, survey)
   return { kind: 'possible', survivor, fingerprint, detail, warning: warningOf(survey) }
 }
@@ -127,11 +128,7 @@ function refusalOf(
   return undefined
 }
 
-function describeLoss(
-  newest: Descriptor,
-  survivor: SurveyedReplica,
-  { others }: RecoverySurvey,
-): string {
+function describeLoss(newest: Descriptor, survivor: SurveyedReplica, { others }: RecoverySurvey): string {
   const { nodeId, replicaId, isDamaged, lastTerm, lastIndex, appliedIndex } = survivor
   const voters = newest.replicas.filter(({ type }) => type !== 'learner')
   const lost = voters.filter((place) => place.replicaId !== replicaId)

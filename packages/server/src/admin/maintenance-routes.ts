@@ -47,7 +47,8 @@ export function maintenanceRoutes({ gate, history }: ServerDeps): ApiRoute[] {
       refusals: ['NOT_FOUND'],
       handle: async (request, reply) => {
         const { node } = request.query
-        const text = node === undefined ? history() : await askNode(gate, node, ({ health }) => health.diagnostics.history(node))
+        const text =
+          node === undefined ? history() : await askNode(gate, node, ({ health }) => health.diagnostics.history(node))
         return reply.type(JSON_TYPE).send(text)
       },
     }),
@@ -110,7 +111,9 @@ async function askNode<T>(gate: Gate, target: number, ask: (gateway: ServedAdmin
   const gateway = gate.node()
   await gateway.health.requireNode(target)
   return ask(gateway).catch((error) => {
-    throw hasCode(error, 'OUTCOME_UNKNOWN') ? unavailable(`node ${target} did not answer: ${error.message}`, error) : error
+    throw hasCode(error, 'OUTCOME_UNKNOWN')
+      ? unavailable(`node ${target} did not answer: ${error.message}`, error)
+      : error
   })
 }
 

@@ -36,7 +36,11 @@ export async function rangesPage(node: ServedAdmin, query: RangesQuery): Promise
   }
   const from = query.cursor === undefined ? '' : decodeCursor(query.cursor)
   const { ranges, next, incomplete } = await node.ranges({ ...filter, from, limit })
-  return { ranges: ranges.map(viewRange), ...(next !== undefined && { cursor: encodeCursor(next) }), ...(incomplete && { incomplete }) }
+  return {
+    ranges: ranges.map(viewRange),
+    ...(next !== undefined && { cursor: encodeCursor(next) }),
+    ...(incomplete && { incomplete }),
+  }
 }
 
 export function viewRange(range: RangeInfo): RangeInfo {

@@ -14,7 +14,13 @@ async function started(nodes: number, ranges: number) {
   await cluster.clock.run(5_000)
   const machineOf = (nodeId: number) => cluster.machines.find(({ node }) => node?.identity.nodeId === nodeId)!
   const listed = (await settle(cluster.nodes()[0]!.ranges({}))).ranges
-  const codeOf = (promise: Promise<unknown>) => settle(promise.then(() => 'ok', (error) => error.code))
+  const codeOf = (promise: Promise<unknown>) =>
+    settle(
+      promise.then(
+        () => 'ok',
+        (error) => error.code,
+      ),
+    )
   return { cluster, settle, machineOf, listed, codeOf }
 }
 
@@ -27,7 +33,8 @@ test('a split in half waits for a new leader, and refuses only a range that is e
   expect(await split()).toBe('CONFLICT')
 
   const { start } = gateway.router.descriptorOf(rangeId)!
-  for (const suffix of ['!a', '!b', '!c']) await settle(put(gateway, start + suffix, 'value', cluster.clock.now() + 9_000, {}))
+  for (const suffix of ['!a', '!b', '!c'])
+    await settle(put(gateway, start + suffix, 'value', cluster.clock.now() + 9_000, {}))
   machineOf(leader!).crash('power-lost')
   expect(await split()).toBe('ok')
   expect(cluster.failures).toEqual([])
@@ -35,9 +42,11 @@ test('a split in half waits for a new leader, and refuses only a range that is e
 
 test('a range whose nodes are all down is unavailable, not unknown', async () => {
   const { cluster, machineOf, listed, codeOf } = await started(9, 12)
-  const nodesOf = (rangeId: number) => listed.find((one) => one.rangeId === rangeId)!.replicas.map(({ nodeId }) => nodeId)
+  const nodesOf = (rangeId: number) =>
+    listed.find((one) => one.rangeId === rangeId)!.replicas.map(({ nodeId }) => nodeId)
   const system = nodesOf(1)
-  const sparesSystem = (rangeId: number) => nodesOf(rangeId).filter((id) => system.includes(id)).length < system.length / 2
+  const sparesSystem = (rangeId: number) =>
+    nodesOf(rangeId).filter((id) => system.includes(id)).length < system.length / 2
   const { rangeId } = listed.find((range) => sparesSystem(range.rangeId))!
   const down = nodesOf(rangeId)
   const { placement } = machineOf(system.find((id) => !down.includes(id))!).node!
