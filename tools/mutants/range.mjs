@@ -276,8 +276,8 @@ export const rangeMutants = [
     name: 'recovery-of-unconfirmed-survivor',
     row: 'rule: a recovery continues only from the replica that was confirmed',
     file: 'packages/range-operations/src/recovery/recovery-assessment.ts',
-    find: 'refusalOf(newest, members, survivor, survey) ?? change',
-    put: 'refusalOf(newest, members, survivor, survey)',
+    find: '(confirmed ?? fingerprint) !== fingerprint',
+    put: 'false',
     test: 'packages/range-operations/src/recovery/range-recovering',
   },
   {

@@ -40,9 +40,9 @@ export type RecoveryAssessment =
       readonly kind: 'possible'
       readonly survivor: SurveyedReplica
       readonly fingerprint: string
-      /** What is particular to this range. */
+      /** Describes the survivor, and the risks of this range alone. */
       readonly detail: string
-      /** What holds for every range, so that a list needs to say it only once. */
+      /** The same for every range, so a list needs to say it only once. */
       readonly warning: string
     }
 
