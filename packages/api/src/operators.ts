@@ -131,7 +131,9 @@ export const ScatterQuery = StrictObject({
 })
 export const ScatterBody = StrictObject({
   keys: Type.Optional(Type.Array(Type.String(), { minItems: 1, maxItems: 1_000, description: 'Where to split.' })),
-  prefix: Type.Optional(Type.String({ description: 'Without `keys`: only ranges that can hold such keys.' })),
+  prefix: Type.Optional(
+    Type.String({ description: 'Instead of `keys`: the ranges that can hold such keys. Empty for all.' }),
+  ),
 })
 export const ScatterSchema = Type.Object({ done: Type.Boolean({ description: 'false: ranges are still moving.' }) })
 

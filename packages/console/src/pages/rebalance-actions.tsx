@@ -59,7 +59,7 @@ export function ResumeDialog() {
 export function ScatterDialog() {
   const [lines, prefix, keyspace] = [useText(), useText(), useText(DEFAULT_KEYSPACE.name)]
   const keys = lines.value.split('\n').filter(Boolean).map(parseKey)
-  const isPrefix = keys.length === 0 && prefix.value !== ''
+  const isPrefix = keys.length === 0
   const given = isPrefix ? [parseKey(prefix.value)] : keys
   const isHex = given.some((key) => shellKey(key).endsWith(' --encoding hex'))
   const words = given.map((key) => (isHex ? toHex(key).replaceAll(' ', '') : shellKey(key)))

@@ -100,7 +100,7 @@ function addRanges(add: AddCommand): void {
     .option('--keyspace <name>', "keyspace of the key, if not the range's own")
     .option('--spread', 'use a hash-partitioned keyspace; --key begins with a bucket, as in range ls')
   add('scatter [KEY...]', 'split at many keys, and spread ranges over the nodes', rangeScatter)
-    .option('--prefix <prefix>', 'without keys: only the ranges of this prefix')
+    .option('--prefix <prefix>', "instead of keys: the ranges of this prefix; '' for all")
     .addOption(keyEncoding())
     .option('--keyspace <name>', 'use this keyspace instead of "default"')
     .option('--spread', 'use a hash-partitioned keyspace; keys begin with a bucket')

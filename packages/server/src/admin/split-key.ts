@@ -15,7 +15,11 @@ export async function splitKeyOf(node: ServedAdmin, rangeId: number, text: strin
 /** Turns the keys or the prefix of a scatter into stored keys. */
 export function scatterOf({ keys, prefix }: { keys?: string[]; prefix?: string }, query: SplitQuery) {
   const { keyspace, spread } = namedKeyspace(query) ?? DEFAULT_CHOICE
-  if (prefix !== undefined && (keys || spread)) throw badRequest('prefix cannot be combined with keys or spread')
+  if (keys === undefined && prefix === undefined) {
+    throw badRequest('a scatter needs keys or a prefix; to scatter the whole keyspace, give an empty prefix')
+  }
+  if (keys !== undefined && prefix !== undefined) throw badRequest('prefix cannot be combined with keys')
+  if (spread && prefix) throw badRequest('in a spread keyspace, the prefix must be empty')
   const stored = (text: string) => keyspacePrefix(keyspace, spread) + boundOf(text, query, spread)
   const start = stored(prefix ?? '')
   return keys ? { keys: keys.map(stored) } : { keys: [], span: { start, end: prefixEnd(start)! } }
