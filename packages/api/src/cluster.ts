@@ -67,6 +67,7 @@ export const NodeSchema = Type.Object({
   etcdAddress: Type.Optional(Type.String({ description: 'Only with `--etcd`.' })),
   locality: Type.String(),
   state: Type.Enum([...NODE_STATES]),
+  silentSince: Type.Optional(Nullable(Type.String(), 'For a `dead` node: when any node last heard it (ISO 8601).')),
   replicas: Count,
   leaders: Count,
   bytes: Type.Number(),

@@ -371,6 +371,7 @@ export class CordilleraNode {
       ...cluster,
       resources: this.#utilization,
       space: this.#space,
+      silences: () => this.#health?.vitals.silences() ?? [],
       onAnswer: (answer) => this.#onHeartbeatAnswer(answer),
     })
     this.#served = new ServedRanges(cluster)
@@ -684,7 +685,6 @@ export class CordilleraNode {
     this.#load.isLoadShifting = isLoadShifting === true
     if (settings !== undefined) {
       this.#load.splitLoadPerSec = wantsSplitKeys ? settings.rangeSplitLoadPerSec : 0
-      this.#replicas.snapshotRate.bytesPerSec = settings.snapshotBytesPerSecMax
       this.#state.changes.limits = settings
     }
   }

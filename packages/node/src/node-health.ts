@@ -1,6 +1,13 @@
 import type { ClusterInfo, Heat, NodeInfo, Overview, RangeFilter, RangeList, Traffic } from '@cordillera/api'
 import { type Diagnosis, type Finding, isInterruption, type NodeId, notFound, unavailable } from '@cordillera/base'
-import { DriverCommands, DriverReports, type HeartbeatAnswer, Rebalances } from '@cordillera/cluster'
+import {
+  countMachines,
+  DriverCommands,
+  DriverReports,
+  effectiveReplicas,
+  type HeartbeatAnswer,
+  Rebalances,
+} from '@cordillera/cluster'
 import { gapsBetween, spansOverlap } from '@cordillera/ranges'
 import { collectFacts } from './doctor/collect-facts.js'
 import { diagnose } from './doctor/diagnose.js'
@@ -66,7 +73,14 @@ export class NodeHealth {
 
   onHeartbeatAnswer({ decommissioned, settings }: HeartbeatAnswer): void {
     if (decommissioned !== undefined) this.vitals.decommissioned = decommissioned
-    if (settings !== undefined) this.#census.replicasSetting = settings.replicas
+    if (settings === undefined) return
+    this.#census.replicasSetting = settings.replicas
+    const { members, replicas } = this.#deps
+    const staying = members.registered().filter(({ nodeId }) => !this.vitals.decommissioned.includes(nodeId))
+    replicas.limitSnapshots(
+      settings.snapshotBytesPerSecMax,
+      effectiveReplicas(settings.replicas, countMachines(staying)),
+    )
   }
 
   metrics(): NodeMetrics {
@@ -86,7 +100,11 @@ export class NodeHealth {
 
   async nodes(): Promise<NodeInfo[]> {
     const view = await this.#reports.view(ALL_KEYS)
-    return view.registered.map((node) => describeNode(view, node))
+    const facts = new Facts(view, this.#deps.calls.self, this.#deps.clock.wallMs())
+    return view.registered.map((node) => {
+      const silentSince = facts.silentSince(node.nodeId)
+      return { ...describeNode(view, node), ...(silentSince !== null && { silentSince }) }
+    })
   }
 
   /** Nodes report only on the ranges of the page. */

@@ -72,7 +72,7 @@ export const CLUSTER_SETTINGS = {
     default: 32 << 20,
     minimum: 64 * 1024,
     maximum: 10 * GIB,
-    description: 'Maximum bandwidth that one node uses to send Raft snapshots.',
+    description: 'Maximum bandwidth that one node uses to copy replicas. Repairs may always use 32 MiB/s.',
   },
   balanceTolerance: {
     type: 'number',

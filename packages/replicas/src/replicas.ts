@@ -27,7 +27,7 @@ import { ReplicaRegistry } from './replica-registry.js'
 import { ReplicasCounts, type ReplicasOptions } from './replicas-options.js'
 import { Reservations } from './reservations.js'
 import { SnapshotReceiver } from './snapshots/snapshot-receiver.js'
-import { SnapshotSender } from './snapshots/snapshot-sender.js'
+import { REPAIR_BYTES_PER_SEC_MIN, SnapshotSender } from './snapshots/snapshot-sender.js'
 import { IntentBudget } from './store/intent-budget.js'
 import { LogRetention } from './store/log-retention.js'
 import { shrinkDedupTables } from './store/session-budget.js'
@@ -57,8 +57,8 @@ export class Replicas {
   readonly intents: IntentBudget
   readonly piggybacked: PiggybackedTimestamps
   readonly aged: AgedTimestamps
-  /** Limits all outgoing snapshots together. A cluster setting replaces this default. */
-  readonly snapshotRate = new TokenBucket(32 << 20)
+  /** Limits all outgoing snapshots together. See {@link limitSnapshots}. */
+  readonly snapshotRate = new TokenBucket(REPAIR_BYTES_PER_SEC_MIN)
   readonly #shared: StoreContext
   readonly #loop: ReadyLoop
   readonly #sender: SnapshotSender
@@ -210,6 +210,12 @@ export class Replicas {
     this.#ticksUntilSessionCheck ||= SESSION_CHECK_TICKS
     const admitted = this.intents.admit(leader, request, reply, user)
     if (admitted !== undefined) leader.execute(request, admitted)
+  }
+
+  /** Caps the speed of outgoing snapshots. `voters` is the number that each range should have. */
+  limitSnapshots(bytesPerSec: number, voters: number): void {
+    this.snapshotRate.bytesPerSec = Math.max(bytesPerSec, REPAIR_BYTES_PER_SEC_MIN)
+    this.#sender.limitMoves(bytesPerSec, voters)
   }
 
   /** True while a learner's data is on its way, or only waits for the link or the rate limit. */

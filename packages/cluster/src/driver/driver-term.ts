@@ -27,7 +27,7 @@ import {
   type PlacementSettings,
   type RangePicture,
 } from '../rules/cluster-picture.js'
-import { type Contact, isTrusted, nextContact } from '../rules/contact.js'
+import { isTrusted } from '../rules/contact.js'
 import { decide } from '../rules/decide.js'
 import { type DecommissionAnswer, decideDecommission } from '../rules/decommission.js'
 import { drainObstacle } from '../rules/drain-obstacle.js'
@@ -41,6 +41,7 @@ import { BoundaryPins } from '../tables/boundary-pins.js'
 import { readSettings } from '../tables/cluster-settings.js'
 import { inheritMembership, Memberships } from '../tables/memberships.js'
 import type { ClusterMembers } from '../tables/node-registry.js'
+import { Contacts } from './contacts.js'
 import { DecisionPace, PAUSE_MS_PER_RANGE } from './decision-pace.js'
 import { isInPicture, operatorOf } from './operators-in-picture.js'
 
@@ -93,7 +94,7 @@ export class DriverTerm {
   readonly #startedAtMs: number
   readonly #index = new ClusterIndex()
   readonly #pace = new DecisionPace()
-  readonly #contacts = new Map<NodeId, Contact>()
+  readonly #contacts: Contacts
   readonly #steady = new SteadyLoads()
   /** Decisions whose operators are not durable yet. */
   readonly #planning = new Map<RangeId, Operator>()
@@ -144,6 +145,8 @@ export class DriverTerm {
       if (record.task.kind === 'change-replicas' && clock.now() >= this.#extraRoundFromMs) this.onRound()
     }
     this.operators = new Operators({ ...deps, actions, onDone })
+    const canReach = (nodeId: NodeId): boolean => deps.calls.canReach(nodeId)
+    this.#contacts = new Contacts({ clock, index: this.#index, operators: this.operators, canReach })
     void this.#load()
   }
 
@@ -206,7 +209,7 @@ export class DriverTerm {
     if (down.length === 0) return
     const lost = down.filter(({ contact, membership }) => {
       const isLeaving = membership === 'decommissioning' || membership === 'decommissioned'
-      return isLeaving || nowMs - contact.sinceMs >= settings.deadAfterMs
+      return isLeaving || contact.writtenOff === 'lost' || nowMs - contact.sinceMs >= settings.deadAfterMs
     })
     const draining = nodes.filter(({ membership }) => membership === 'draining').map(({ nodeId }) => nodeId)
     const toDrain = new Set<Subject>()
@@ -357,16 +360,17 @@ export class DriverTerm {
       }
     })
     const ranges = hasRanges ? this.#steady.smooth(reported, nowMs) : []
-    // A node that appears in a later picture has just joined, and gets its grace period.
-    const isFirstPicture = this.#contacts.size === 0
-    const nodes = members.registered().map(({ nodeId, machine, cores, peerAddress, locality }) => ({
+    const registered = members.registered()
+    const nodeIds = registered.map(({ nodeId }) => nodeId)
+    const contacts = this.#contacts.update(nodeIds, (nodeId) => this.#isLive(nodeId, nowMs))
+    const nodes = registered.map(({ nodeId, machine, cores, peerAddress, locality }, at) => ({
       nodeId,
       machine,
       cores,
       peerAddress,
       locality: parseLocality(locality) ?? [],
       membership: this.membershipOf(nodeId),
-      contact: this.#contact(nodeId, nowMs, isFirstPicture),
+      contact: contacts[at]!,
       isUnhealthy: !stores.isHealthy(nodeId),
       isOnlySlow: stores.isOnlySlow(nodeId),
       ...this.#index.figuresOf(nodeId),
@@ -433,16 +437,6 @@ export class DriverTerm {
   #mayBeLive(nodeId: NodeId, nowMs: number): boolean {
     const heardAtMs = this.#index.lastHeartbeatMs(nodeId) ?? this.#startedAtMs
     return this.#deps.calls.canReach(nodeId) && nowMs - heardAtMs < SILENT_MS
-  }
-
-  #contact(nodeId: NodeId, nowMs: number, isFirstPicture: boolean): Contact {
-    const kind = this.#isLive(nodeId, nowMs) ? 'up' : 'down'
-    const known = this.#contacts.get(nodeId)
-    const contact = known
-      ? nextContact(known, kind, nowMs)
-      : ({ kind, sinceMs: isFirstPicture ? this.#startedAtMs : nowMs } as const)
-    this.#contacts.set(nodeId, contact)
-    return contact
   }
 
   async #startOperator({ operator, code, detail }: Decision): Promise<void> {

@@ -46,6 +46,10 @@ export class ClusterIndex {
     return this.#beats.get(nodeId)?.atMs
   }
 
+  witnessOf(nodeId: NodeId): Heartbeat['witness'] {
+    return this.#beats.get(nodeId)?.witness
+  }
+
   /** The part of a node's picture that comes from heartbeats. */
   figuresOf(nodeId: NodeId) {
     const { utilization = IDLE, limits = [], isGateway = false, disk } = this.#beats.get(nodeId) ?? {}

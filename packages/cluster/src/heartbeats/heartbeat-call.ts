@@ -4,6 +4,7 @@ import { defineCall, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { DiskPicture, LoadSplit } from '../rules/cluster-picture.js'
 import { type Rates, RESOURCES, type Resource, type Utilization } from '../rules/resources.js'
+import { type Silences, silencesSchema } from './silences.js'
 
 /** A leader's report on one range. `RangePicture` explains the shared fields. */
 export interface RangeReport extends Rates {
@@ -38,6 +39,14 @@ export interface Heartbeat {
   /** See `NodePicture.isGateway`. */
   readonly isGateway?: boolean | undefined
   readonly disk?: DiskPicture | undefined
+  readonly witness?: Witness | undefined
+}
+
+/** One node's account of the nodes that are down. */
+interface Witness {
+  readonly silences: Silences
+  /** How long drivers have answered this node without a long gap. */
+  readonly inTouchMs: number
 }
 
 const { amount } = schema
@@ -95,6 +104,7 @@ export const HEARTBEAT = defineCall({
     limits: v.array(v.picklist(RESOURCES)),
     isGateway: v.optional(v.boolean()),
     disk: v.optional(v.object({ capacityBytes: amount, freeBytes: amount })),
+    witness: v.optional(v.object({ silences: silencesSchema, inTouchMs: amount })),
   }),
   encodeRequest: (heartbeat, protocol) => ({
     ...heartbeat,

@@ -50,6 +50,7 @@ function startedHeartbeats(loads: Map<number, Rates>) {
     clock,
     logger: silentLogger,
     finder: { nodesOf: () => [1] },
+    silences: () => [],
     onAnswer: () => {},
   })
   const beat = async (): Promise<Heartbeat> => {

@@ -17,6 +17,7 @@ import type { StateStore } from '@cordillera/storage'
 import { activityOf, NO_RATES } from '../rules/resources.js'
 import { HEARTBEAT, type Heartbeat, type HeartbeatAnswer, type RangeReport } from './heartbeat-call.js'
 import type { LoadMeter } from './load-meter.js'
+import type { Silences } from './silences.js'
 import type { UtilizationMeter } from './utilization-meter.js'
 
 export interface HeartbeatsDeps {
@@ -30,6 +31,7 @@ export interface HeartbeatsDeps {
   readonly finder: Pick<RangeFinder, 'nodesOf'>
   readonly clock: Clock
   readonly logger: Logger
+  silences(): Silences
   onAnswer(answer: HeartbeatAnswer): void
 }
 
@@ -53,6 +55,8 @@ const MEASURE_MS = 600_000
 /** Ranges with few new entries share a rate, or scattered puts would each buy a measurement. */
 const FEW_ENTRIES = 32
 const MEASURE_MS_PER_RANGE = 10
+/** A longer time without an answer is an outage, and not just a change of the driver. */
+const OUTAGE_MS = 30_000
 
 interface Measured {
   readonly version: number
@@ -77,6 +81,8 @@ export class Heartbeats {
   #driver: NodeId = 0
   #sequence = 0
   #beatsToFull = 0
+  #answeredAtMs = Number.NEGATIVE_INFINITY
+  #inTouchSinceMs = 0
   readonly #beating = new SingleFlight()
 
   constructor(deps: HeartbeatsDeps) {
@@ -101,7 +107,7 @@ export class Heartbeats {
   }
 
   async #beat(isSweep: boolean): Promise<void> {
-    const { calls, finder, onAnswer } = this.#deps
+    const { calls, clock, finder, silences, onAnswer } = this.#deps
     const driver = finder.nodesOf(SYSTEM_RANGE_ID).find((node) => calls.canReach(node)) ?? 0
     if (driver === 0) return
     if (driver !== this.#driver || this.#beatsToFull-- <= 0) this.#resync(driver)
@@ -110,6 +116,8 @@ export class Heartbeats {
     if (isFull) this.#beatsToFull = fullBeats(ranges.length)
     const { utilization, limits } = this.#deps.resources
     const { incarnation } = this.#deps.identity
+    const nowMs = clock.now()
+    if (nowMs - this.#answeredAtMs > OUTAGE_MS) this.#inTouchSinceMs = nowMs
     const heartbeat = {
       incarnation,
       sequence: ++this.#sequence,
@@ -120,8 +128,10 @@ export class Heartbeats {
       limits,
       isGateway: this.#deps.load.isGateway,
       disk: this.#deps.space.disk,
+      witness: { silences: silences(), inTouchMs: nowMs - this.#inTouchSinceMs },
     }
     const answer = await calls.ask(driver, HEARTBEAT, heartbeat)
+    this.#answeredAtMs = nowMs
     if (answer.resync) this.#driver = 0
     onAnswer(answer)
   }

@@ -80,7 +80,7 @@ export function* obstacles(now: Projection, end: Projection): Iterable<Rebalance
   const stuck = end.ranges.filter((range) => lacksTarget(end, range))
   for (const [at, node] of now.picture.nodes.entries()) {
     if (isSilent(now.picture, node)) {
-      yield { code: 'node-down', detail: `node ${node.nodeId} is unreachable, and does not count as dead yet` }
+      yield { code: 'node-down', detail: `node ${node.nodeId} is down; placement waits up to deadNodeAfterMs` }
     }
     if (lacksSpace(node, end.picture.nodes[at]!, stuck)) {
       yield { code: 'disk-space', detail: `node ${node.nodeId} runs out of disk space: add a node or free space` }

@@ -6,6 +6,13 @@ export interface Contact {
   readonly hasFailed?: boolean
   /** It must stay up this long before it may lead again, if that exceeds `leaderGraceMs`. */
   readonly probationMs?: number
+  /** Why nothing waits for a node that is down: a recovery gave it up, or it has no voters. */
+  readonly writtenOff?: 'lost' | 'empty'
+}
+
+/** True for a node that is down, and that the rules no longer wait for. */
+export function isDead({ kind, sinceMs, writtenOff }: Contact, nowMs: number, deadAfterMs: number): boolean {
+  return kind === 'down' && (writtenOff !== undefined || nowMs - sinceMs >= deadAfterMs)
 }
 
 /** A node that stays up this long after an outage is trusted again. */

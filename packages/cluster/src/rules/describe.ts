@@ -82,7 +82,10 @@ function whyMoved(cluster: Projection, code: ActionCode, from: ProjectedNode, to
   if (code === 'load') return compareUsage(cluster, from, to)
   const { picture } = cluster
   const reasons: Partial<Record<ActionCode, string>> = {
-    'dead-node': `node ${from.nodeId} has been unreachable for more than ${picture.settings.deadAfterMs / 1000} s`,
+    'dead-node':
+      picture.nodes[from.at]?.contact.writtenOff === 'lost'
+        ? `node ${from.nodeId} was given up in a recovery`
+        : `node ${from.nodeId} has been unreachable for more than ${picture.settings.deadAfterMs / 1000} s`,
     decommission: `node ${from.nodeId} is being decommissioned`,
     drain: `node ${from.nodeId} is draining`,
     'failure-domain': 'the replicas can be spread more widely over failure domains',

@@ -6,6 +6,7 @@ import {
   type NodePicture,
   type RangePicture,
 } from './cluster-picture.js'
+import { isDead } from './contact.js'
 import { Copies } from './copies.js'
 import { DecisionRound } from './decide.js'
 import { machineOf } from './machines.js'
@@ -111,7 +112,7 @@ export function afterMove({ descriptor, leader }: Placed, operator: Operator, re
 
 /** True for a node that is down, and that the rules still wait for. */
 export function isSilent({ nowMs, settings }: ClusterPicture, node: NodePicture): boolean {
-  return isStaying(node) && node.contact.kind === 'down' && nowMs - node.contact.sinceMs < settings.deadAfterMs
+  return isStaying(node) && node.contact.kind === 'down' && !isDead(node.contact, nowMs, settings.deadAfterMs)
 }
 
 export const isStaying = ({ membership }: NodePicture): boolean => membership === 'member' || membership === 'draining'

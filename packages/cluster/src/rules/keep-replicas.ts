@@ -1,5 +1,5 @@
 import type { NodeId, ReplicaId } from '@cordillera/base'
-import type { ReplicaPlace } from '@cordillera/ranges'
+import { type ReplicaPlace, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import {
   canSend,
   canTakeOver,
@@ -40,6 +40,14 @@ export function chooseRepair(cluster: Projection, range: ProjectedRange): Choice
   }
   if (voters.length > cluster.replicasMaxOf(range)) return chooseRemoval(cluster, range)
   const dead = voters.find(({ isDead }) => isDead)
+  const lost = voters.find(({ isUp, isLeaving }) => isLeaving && !isUp)
+  if (lost !== undefined) {
+    const choice = replace(cluster, range, lost, lost.isDead ? 'dead-node' : 'decommission')
+    if (choice !== 'no-target' || voters.length <= cluster.replicas || range.rangeId !== SYSTEM_RANGE_ID) return choice
+    // The system range has voters to spare, and gains nothing from one that is gone for good.
+    const operator = removal(cluster, range, voterOn(range, lost), lost.nodeId)
+    return { code: 'decommission', operator: { ...operator, votersLeft: voters.length - 1 } }
+  }
   if (dead !== undefined) return replace(cluster, range, dead, 'dead-node')
   if (voters.length < cluster.replicasOf(range)) return chooseAddition(cluster, range)
   const leaving = voters.filter(({ isLeaving }) => isLeaving)

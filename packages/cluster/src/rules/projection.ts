@@ -2,7 +2,7 @@ import { assert, type NodeId, type RangeId } from '@cordillera/base'
 import { type ReplicaPlace, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { bottlenecksOf } from './bottleneck.js'
 import { type ClusterPicture, diskBytesOf, type NodePicture, type RangePicture } from './cluster-picture.js'
-import { isTrusted } from './contact.js'
+import { isDead, isTrusted } from './contact.js'
 import { effectiveReplicas, systemReplicas } from './initial-placement.js'
 import { pairDiversity } from './locality.js'
 import { countMachines, isSameHost, machineOf, type OnMachine } from './machines.js'
@@ -372,7 +372,7 @@ function projectNode(picture: ClusterPicture, node: NodePicture, at: number, isO
   const receives = isUp && (!isUnhealthy || isOverworked) && membership === 'member'
   return newNode(node, at, {
     isUp,
-    isDead: !isUp && picture.nowMs - contact.sinceMs >= picture.settings.deadAfterMs,
+    isDead: isDead(contact, picture.nowMs, picture.settings.deadAfterMs),
     isLeaving: membership === 'decommissioning' || membership === 'decommissioned',
     receives,
     mayLead: receives && isTrusted(contact, picture.nowMs, picture.settings.leaderGraceMs),

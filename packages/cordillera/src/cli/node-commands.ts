@@ -21,19 +21,26 @@ const NODE_COLUMNS = {
 
 export function nodeList(context: CommandContext): Promise<void> {
   return show<{ nodes: NodeInfo[] }>(context, '/v1/admin/nodes', ({ nodes }) => {
-    const headings = Object.keys(NODE_COLUMNS)
-    if (context.flags.all)
-      return formatTable(
-        [...headings, 'MACHINE'],
-        nodes.map((node) => [...rowOf(node), node.machine ?? node.nodeId]),
-      )
-    const firsts = nodes.filter(({ machine }) => machine === undefined)
-    if (firsts.length === nodes.length) return formatTable(headings, nodes.map(rowOf))
-    return formatTable(
-      [...headings, 'PROCESSES'],
-      firsts.map((first) => machineRow(first, nodes)),
+    const notes = nodes.flatMap(({ nodeId, silentSince }) =>
+      silentSince ? `Node ${nodeId} has been down since ${silentSince}.\n` : [],
     )
+    return formatNodes(nodes, Boolean(context.flags.all)) + (notes.length > 0 ? `\n${notes.join('')}` : '')
   })
+}
+
+function formatNodes(nodes: readonly NodeInfo[], showsProcesses: boolean): string {
+  const headings = Object.keys(NODE_COLUMNS)
+  if (showsProcesses)
+    return formatTable(
+      [...headings, 'MACHINE'],
+      nodes.map((node) => [...rowOf(node), node.machine ?? node.nodeId]),
+    )
+  const firsts = nodes.filter(({ machine }) => machine === undefined)
+  if (firsts.length === nodes.length) return formatTable(headings, nodes.map(rowOf))
+  return formatTable(
+    [...headings, 'PROCESSES'],
+    firsts.map((first) => machineRow(first, nodes)),
+  )
 }
 
 /** The API has 0 for these figures of a node that does not answer. */

@@ -1,5 +1,5 @@
 import { isoTime, type NodeId, type ReplicaId } from '@cordillera/base'
-import { machineOf } from '@cordillera/cluster'
+import { downForMs, machineOf } from '@cordillera/cluster'
 import type { NodeReport } from '../status/admin.js'
 import { type ClusterView, nodesIn } from '../status/cluster-view.js'
 
@@ -41,10 +41,14 @@ export class Facts {
 
   /** The time since any node last heard it. A lower bound if they have all restarted since. */
   downForMs(nodeId: NodeId): number {
-    const all = this.reports.map(({ vitals }) => vitals)
-    const losses = all.flatMap(({ linkLosses }) => linkLosses.filter((link) => link.nodeId === nodeId))
-    if (losses.length > 0) return Math.min(...losses.map(({ agoMs }) => agoMs))
-    return Math.max(...all.map(({ unlinked }) => unlinked.find((link) => link.nodeId === nodeId)?.forMs ?? 0))
+    const witnesses = this.reports.map(({ vitals }) => vitals.silences)
+    return downForMs(nodeId, witnesses)
+  }
+
+  /** Null unless the node is down, and some node knows since when. */
+  silentSince(nodeId: NodeId): string | null {
+    const forMs = this.silent.includes(nodeId) ? this.downForMs(nodeId) : 0
+    return forMs > 0 ? this.timeAgo(forMs) : null
   }
 
   /** For example, "node 2 (10.0.0.2:7100)". */

@@ -63,7 +63,7 @@ function reportOf(nodeId: number, leads: readonly number[]): NodeReport {
       lastFailure: null,
       hears: [],
       unlinked: [],
-      linkLosses: [],
+      silences: [],
       clockOffsetMs: 0,
       clockJump: null,
       loopLateMs: 0,

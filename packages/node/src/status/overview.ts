@@ -34,8 +34,7 @@ function overviewOf(facts: Facts, node: RegisteredNode, bytes: number): Overview
   const info = describeNode(facts.view, node)
   const report = facts.view.reports.get(node.nodeId)
   if (report === undefined) {
-    const downForMs = info.state === 'dead' && facts.isDown(node.nodeId) ? facts.downForMs(node.nodeId) : 0
-    const silentSince = downForMs > 0 ? facts.timeAgo(downForMs) : null
+    const silentSince = facts.silentSince(node.nodeId)
     return { ...info, isSilent: true, silentSince, startedAt: null, release: null, disk: null, memory: null }
   }
   const { uptimeMs, disk, memory } = report.vitals

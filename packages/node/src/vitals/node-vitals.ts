@@ -1,4 +1,5 @@
 import { everyTick, type NodeId, type Timer } from '@cordillera/base'
+import type { Silences } from '@cordillera/cluster'
 import type { HealthContext } from '../health-context.js'
 import { ClockMonitor } from './clock-monitor.js'
 import { LinkMonitor, type OwnLoad } from './link-monitor.js'
@@ -76,6 +77,16 @@ export class NodeVitals {
     this.#lostAtMs.set(node, this.#deps.clock.now())
   }
 
+  silences(): Silences {
+    const { clock, links } = this.#deps
+    const nowMs = clock.now()
+    const silent = this.#unlinked().filter((nodeId) => !links.isUp(nodeId))
+    return silent.map((nodeId) => {
+      const sinceMs = this.#lostAtMs.get(nodeId) ?? this.#unlinkedSinceMs.get(nodeId) ?? nowMs
+      return { nodeId, forMs: nowMs - sinceMs, isExact: this.#lostAtMs.has(nodeId) }
+    })
+  }
+
   /** The number of members that this node cannot reach, or only through another node. */
   get linksDown(): number {
     return this.#unlinked().length
@@ -128,7 +139,7 @@ export class NodeVitals {
       failedSearch: this.#deps.members.failedSearch ?? null,
       hears: nodes().filter((node) => links.isUp(node)),
       unlinked: this.#unlinked().map((nodeId) => ({ nodeId, forMs: ageOf(this.#unlinkedSinceMs.get(nodeId)) ?? 0 })),
-      linkLosses: Array.from(this.#lostAtMs, ([nodeId, atMs]) => ({ nodeId, agoMs: nowMs - atMs })),
+      silences: this.silences(),
       suddenLosses: Array.from(this.#suddenlyLostAtMs, ([nodeId, atMs]) => ({ nodeId, agoMs: nowMs - atMs })),
       links: this.linkMonitor.report(),
       busySeconds: this.linkMonitor.busySeconds,

@@ -1,3 +1,4 @@
+import { silencesSchema } from '@cordillera/cluster'
 import { type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 
@@ -74,9 +75,8 @@ export const vitalsReportSchema = v.object({
   hears: v.array(nodeId),
   /** The peers without a direct link. */
   unlinked: v.array(v.object({ nodeId, forMs: amount })),
-  /** When the link to each peer last broke. */
-  linkLosses: v.array(v.object({ nodeId, agoMs: amount })),
-  /** Like `linkLosses`, but leaves out clean stops. */
+  silences: silencesSchema,
+  /** When the link to each peer last broke, apart from clean stops. */
   suddenLosses: v.optional(v.array(v.object({ nodeId, agoMs: amount })), []),
   links: v.optional(v.array(link), []),
   /** In how many of the seconds that `links` covers the node's CPU may have caused delays. */

@@ -5,7 +5,7 @@ import {
   type NodeId,
   type ReplicaId,
   sleep,
-  type TokenBucket,
+  TokenBucket,
   waitAtMost,
 } from '@cordillera/base'
 import type { SnapshotCredit, SnapshotEnded, SnapshotMessage } from '@cordillera/rpc'
@@ -55,6 +55,8 @@ const ATTEMPTS_MAX = 3
 const RETRY_MS = 20
 /** With fewer voters, a range cannot lose one. */
 const SAFE_VOTERS_MIN = 3
+/** A lower cap applies only to moves, or it could leave ranges short of replicas for hours. */
+export const REPAIR_BYTES_PER_SEC_MIN = 32 << 20
 
 /**
  * Streams snapshots to peers that cannot catch up from the log, one stream per peer.
@@ -66,6 +68,9 @@ const SAFE_VOTERS_MIN = 3
 export class SnapshotSender {
   readonly #shared: StoreContext
   readonly #rate: TokenBucket
+  /** Moves wait for this limit as well. */
+  readonly #moveRate = new TokenBucket(Number.POSITIVE_INFINITY)
+  #votersWanted = SAFE_VOTERS_MIN
   readonly #streams = new Map<number, Stream>()
   /** Peers that have recently installed a snapshot and are catching up from the log. */
   readonly #following = new Map<ReplicaId, Follower>()
@@ -76,6 +81,11 @@ export class SnapshotSender {
   constructor(shared: StoreContext, rate: TokenBucket) {
     this.#shared = shared
     this.#rate = rate
+  }
+
+  limitMoves(bytesPerSec: number, votersWanted: number): void {
+    this.#moveRate.bytesPerSec = bytesPerSec
+    this.#votersWanted = votersWanted
   }
 
   send(replica: Replica, peer: ReplicaId): void {
@@ -202,7 +212,9 @@ export class SnapshotSender {
     const { links, nodeId: self } = this.#shared
     const voters = replica.descriptor.replicas.filter(({ type }) => type !== 'learner')
     const isMissing = (nodeId: NodeId): boolean => nodeId === node || !(nodeId === self || links.isUp(nodeId))
-    return voters.length < SAFE_VOTERS_MIN || voters.some(({ nodeId }) => isMissing(nodeId))
+    return (
+      voters.length < Math.min(SAFE_VOTERS_MIN, this.#votersWanted) || voters.some(({ nodeId }) => isMissing(nodeId))
+    )
   }
 
   async #pump(stream: Stream): Promise<void> {
@@ -242,7 +254,8 @@ export class SnapshotSender {
 
   async #hold(stream: Stream, bytes: number): Promise<void> {
     const { clock } = this.#shared
-    const delayMs = this.#rate.claim(bytes, clock.now())
+    const moveDelayMs = this.#isRepair(stream) ? 0 : this.#moveRate.claim(bytes, clock.now())
+    const delayMs = Math.max(moveDelayMs, this.#rate.claim(bytes, clock.now()))
     if (delayMs === 0 || stream.isOver) return
     const released = new Deferred()
     stream.release = released.resolve

@@ -1,0 +1,73 @@
+import type { Clock, NodeId } from '@cordillera/base'
+import type { ClusterIndex } from '../heartbeats/cluster-index.js'
+import { downForMs } from '../heartbeats/silences.js'
+import type { Operators } from '../operators/operators.js'
+import { type Contact, nextContact } from '../rules/contact.js'
+
+export interface ContactsDeps {
+  readonly clock: Clock
+  readonly index: ClusterIndex
+  readonly operators: Pick<Operators, 'list'>
+  canReach(nodeId: NodeId): boolean
+}
+
+/** Heartbeats are up to this old, so smaller corrections of a time would be noise. */
+const JITTER_MS = 2_000
+
+/** Tells the driver since when each node has been up or down. See decision 0016. */
+export class Contacts {
+  readonly #deps: ContactsDeps
+  readonly #known = new Map<NodeId, Contact>()
+  readonly #startedAtMs: number
+
+  constructor(deps: ContactsDeps) {
+    this.#deps = deps
+    this.#startedAtMs = deps.clock.now()
+  }
+
+  /** Call once for each picture, with all nodes. */
+  update(nodeIds: readonly NodeId[], isLive: (nodeId: NodeId) => boolean): Contact[] {
+    const nowMs = this.#deps.clock.now()
+    // A node that appears in a later picture has just joined, and gets its grace period.
+    const sinceMs = this.#known.size === 0 ? this.#startedAtMs : nowMs
+    const live = nodeIds.filter(isLive)
+    return nodeIds.map((nodeId) => {
+      const kind = isLive(nodeId) ? 'up' : 'down'
+      const contact = nextContact(this.#known.get(nodeId) ?? { kind, sinceMs }, kind, nowMs)
+      this.#known.set(nodeId, contact)
+      return kind === 'up' ? contact : this.#judgeDown(nodeId, contact, live)
+    })
+  }
+
+  #judgeDown(nodeId: NodeId, own: Contact, live: readonly NodeId[]): Contact {
+    const { clock, index } = this.#deps
+    const witnesses = live.flatMap((id) => index.witnessOf(id) ?? [])
+    const silences = witnesses.map((witness) => witness.silences)
+    const silentMs = downForMs(nodeId, silences)
+    // After an outage of the whole cluster, some nodes are back before the others.
+    const inTouchMs = Math.max(0, ...witnesses.map((witness) => witness.inTouchMs))
+    const sinceMs = clock.now() - Math.min(silentMs, inTouchMs)
+    const contact = sinceMs < own.sinceMs - JITTER_MS ? { ...own, sinceMs } : own
+    this.#known.set(nodeId, contact)
+    if (this.#hasRecoveredWithin(silentMs)) return { ...contact, writtenOff: 'lost' }
+    return this.#isEmpty(nodeId) ? { ...contact, writtenOff: 'empty' } : contact
+  }
+
+  /** Operators are stored, so every driver knows of a recovery. */
+  #hasRecoveredWithin(ms: number): boolean {
+    const wallMs = this.#deps.clock.wallMs()
+    return this.#deps.operators.list().some(
+      // An earlier driver's clock may have been far ahead.
+      ({ task, state, startedAtMs }) =>
+        task.kind === 'recover' && state === 'done' && Math.abs(wallMs - startedAtMs) < ms,
+    )
+  }
+
+  /** False for a node that has just joined, and is about to report. */
+  #isEmpty(nodeId: NodeId): boolean {
+    for (const { descriptor } of this.#deps.index.reported()) {
+      if (descriptor.replicas.some((place) => place.nodeId === nodeId && place.type !== 'learner')) return false
+    }
+    return !this.#deps.canReach(nodeId)
+  }
+}
