@@ -59,6 +59,11 @@ describe('read-only commands', () => {
     expect((await node.run(['node', 'ls'])).out).toMatch(/ 13 +0( +-){5}\n/)
   })
 
+  it('node ls says since when a node has been down', async () => {
+    node.answer = json({ nodes: [{ nodeId: 1, state: 'dead', silentSince: '2026-01-02T03:04:05.000Z' }] })
+    expect((await node.run(['node', 'ls'])).out).toContain('\n\nNode 1 has been down since 2026-01-02T03:04:05.000Z.\n')
+  })
+
   it('range ls shows size and load, and fetches all pages', async () => {
     const range = (rangeId: number) => ({
       rangeId,
