@@ -29,14 +29,15 @@ test('a split in half waits for a new leader, and refuses only a range that is e
   const driver = listed.find(({ rangeId }) => rangeId === 1)!.leader!
   const { rangeId, leader } = listed.find((range) => range.rangeId > 2 && range.leader !== driver)!
   const gateway = machineOf(driver).node!
-  const split = () => codeOf(gateway.placement.startOperator({ kind: 'split', rangeId }))
-  expect(await split()).toBe('CONFLICT')
+  const split = () => gateway.placement.startOperator({ kind: 'split', rangeId })
+  expect(await codeOf(split())).toBe('CONFLICT')
 
   const { start } = gateway.router.descriptorOf(rangeId)!
   for (const suffix of ['!a', '!b', '!c'])
     await settle(put(gateway, start + suffix, 'value', cluster.clock.now() + 9_000, {}))
   machineOf(leader!).crash('power-lost')
-  expect(await split()).toBe('ok')
+  const { operatorId } = await settle(split())
+  expect(await settle(gateway.placement.awaitOperator(operatorId, 5_000))).toMatchObject({ state: 'done' })
   expect(cluster.failures).toEqual([])
 })
 
