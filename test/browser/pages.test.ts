@@ -2,6 +2,7 @@ import type { LostRanges, RebalanceStatus } from '@cordillera/api'
 import { connect } from 'cordillera'
 import { expect, test } from 'vitest'
 import { manyRanges, overviewOf } from '../../packages/console/src/testing/overviews.js'
+import { copyOf, nodeOf } from '../../packages/console/src/testing/rebalances.js'
 import { startCluster } from '../support/scratch.js'
 import { ConsolePage } from './console-page.js'
 
@@ -264,11 +265,19 @@ test('a rebalance can be planned, paused and watched, and lost ranges are recove
   )
   const texts = { severity: 'critical', title: 'Ranges have no majority', cause: '', next: 'recover them' }
   const findings = [{ ...texts, code: 'RANGE_NO_MAJORITY', nodes: [], ranges: [], since: null }]
-  const share = (replicas: number) => ({ replicas, leaders: replicas / 3, bytes: replicas * 2 ** 25, load: 0 })
+  const share = (replicas: number) => ({ replicas, leaders: replicas / 3, bytes: replicas * 2 ** 25 })
   const status: RebalanceStatus = {
     ...(await node.json('/v1/admin/rebalance')),
     ...{ balanced: false, moves: 450, movesDone: 150, transfers: 0, bytes: 450 * 2 ** 25, durationMsMin: 450_000 },
-    nodes: ids.map((nodeId) => ({ nodeId, state: 'live', now: share(nodeId === 50 ? 150 : 609), target: share(600) })),
+    nodes: ids.map((nodeId) => ({
+      ...nodeOf(nodeId, share(nodeId === 50 ? 150 : 609), share(600)),
+      locality: `zone=${'abc'[nodeId % 3]},host=${nodeId}`,
+    })),
+    copies: [copyOf(2), copyOf(3, { stage: 'unknown' })],
+    bottleneck: {
+      ...{ nodeId: 9, resource: 'link', utilization: 1, isFull: true, otherNodes: [8] },
+      ...{ detail: 'the link of node 9 is full', remedy: 'add-nodes', advice: 'add nodes' },
+    },
     blockers: [{ code: 'node-down', detail: 'node 7 is down' }],
   }
   const listed = Array.from({ length: 150 }, (_, i) => ({ rangeId: i + 2, fingerprint: `f${i}` }))
@@ -293,6 +302,8 @@ test('a rebalance can be planned, paused and watched, and lost ranges are recove
   expect(await page.locator('*').count()).toBeLessThan(2_000)
 
   await tab.visit('rebalance', '150 → 600')
+  await tab.sees('Bottleneck', page.locator('tbody', { hasText: 'zone=a' }).getByRole('row', { name: 'Node 9' }))
+  expect(await page.getByRole('progressbar', { name: 'Copy of range 2' }).getAttribute('aria-valuenow')).toBe('25')
   await tab.expectAccessible()
   await tab.press('Recover ranges')
   await tab.sees('Not recoverable', dialog)

@@ -34,7 +34,7 @@ const { output } = await build({
 const [{ code: script, moduleIds }] = output
 const style = [
   readFileSync(fileURLToPath(import.meta.resolve('uplot/dist/uPlot.min.css')), 'utf8'),
-  ...['base', 'shell', 'parts', 'pages'].map((name) => read(`styles/${name}.css`)),
+  ...['base', 'shell', 'parts', 'pages', 'rebalance'].map((name) => read(`styles/${name}.css`)),
 ].join('\n')
 
 const integrity = `sha256-${sha256(script, 'base64')}`

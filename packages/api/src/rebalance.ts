@@ -9,16 +9,21 @@ const PAUSE_MS_MAX = 30 * 24 * 3_600_000
 const ShareSchema = Type.Object({
   replicas: Count,
   leaders: Count,
-  bytes: Type.Number({ description: 'The estimated size of its replicas.' }),
-  load: Type.Number({
-    description:
-      'What its replicas use of the resource that has lately been full, or else of CPU time. CPU time is in small reads per second, and a link or a disk in 256 bytes per second. If several were full, it only compares nodes.',
-  }),
+  bytes: Type.Number({ description: 'The estimated size of its replicas, without those that are still being copied.' }),
+  diskFill: Nullable(
+    Type.Number(),
+    'The used share of its disk, without the reserve. Above 1 if the data would not fit. Null if it is not measured.',
+  ),
+  load: Nullable(
+    Type.Number(),
+    'Its use of the `loadResources`, where 1 is the mean of the nodes that are up and stay. Null on all nodes while the load is too low to be balanced.',
+  ),
 })
 
 const RebalanceNodeSchema = Type.Object({
   nodeId: Type.Integer({ description: 'A node that a plan adds gets the next free id.' }),
   state: Type.Enum(['live', 'down', 'draining', 'decommissioning', 'new']),
+  locality: Type.String({ description: 'For example `zone=a,host=b`. Empty if it has none.' }),
   now: ShareSchema,
   target: Type.Object(ShareSchema.properties, { description: 'What it will hold when the placement rules rest.' }),
 })
@@ -32,9 +37,11 @@ const BlockerSchema = Type.Object({
 })
 export type RebalanceBlocker = Info<typeof BlockerSchema>
 
+const ResourceSchema = Type.Enum(['cpu', 'link', 'disk'], { description: '`disk` means its bandwidth, not its space.' })
+
 const BottleneckSchema = Type.Object({
   nodeId: Type.Integer(),
-  resource: Type.Enum(['cpu', 'link', 'disk'], { description: '`disk` means its bandwidth, not its space.' }),
+  resource: ResourceSchema,
   utilization: Type.Number({ description: 'The share of the last seconds in which work waited for it, from 0 to 1.' }),
   isFull: Type.Boolean({ description: 'false: it was full in the last minutes, but is not now.' }),
   otherNodes: Type.Array(Type.Integer(), { description: 'The other nodes on which that resource is or was full.' }),
@@ -43,8 +50,26 @@ const BottleneckSchema = Type.Object({
   advice: Type.String({ description: 'What would help.' }),
 })
 
+const CopySchema = Type.Object({
+  operatorId: Type.Integer(),
+  rangeId: Type.Integer(),
+  from: Nullable(Type.Integer(), 'The node that loses its replica afterwards. Null if none does.'),
+  to: Type.Integer({ description: 'The node that gets the copy.' }),
+  startedAt: Type.String({ format: 'date-time' }),
+  stage: Type.Enum(['waiting', 'sending', 'finishing', 'unknown'], {
+    description: '`finishing`: the snapshot has arrived. `unknown`: the leader of the range did not answer.',
+  }),
+  bytes: Type.Number({ description: 'The estimated size of the range.' }),
+  bytesSent: Type.Number({ description: 'Only counted while it is `sending`. It can exceed the estimate.' }),
+})
+export type RebalanceCopy = Info<typeof CopySchema>
+
 const forecast = {
   nodes: Type.Array(RebalanceNodeSchema),
+  loadResources: Type.Array(ResourceSchema, {
+    description:
+      'What `load` measures: the resources that have lately been full, or else CPU time. Of several, the one that a node uses most counts.',
+  }),
   moves: Type.Integer({ description: 'Replicas that have yet to be copied or removed.' }),
   bytes: Type.Number({ description: 'The estimated size of those copies.' }),
   transfers: Type.Integer({ description: 'Leaderships that have yet to move.' }),
@@ -76,6 +101,10 @@ export const RebalanceStatusSchema = Type.Object({
   ...PauseStateSchema.properties,
   bottleneck: Nullable(BottleneckSchema, 'The fullest resource of any node. Null if none has lately been full.'),
   ...forecast,
+  copies: Type.Array(CopySchema, { description: 'The replicas that are being copied now, oldest first.' }),
+  bytesPerSecMax: Type.Number({
+    description: 'The setting `snapshotBytesPerSecMax`, which caps the moves that each node sends.',
+  }),
   movesDone: Type.Integer({ description: 'Since the cluster was last balanced, or the placement driver moved.' }),
   bytesDone: Type.Number({ description: 'The estimated size of those moves.' }),
   stalledMs: Type.Number({ description: 'How long work has been left without progress. 0 during a pause.' }),

@@ -1,4 +1,4 @@
-import { everyTick, type RangeId, type ReplicaId, sleep, type Timer, TokenBucket } from '@cordillera/base'
+import { everyTick, type NodeId, type RangeId, type ReplicaId, sleep, type Timer, TokenBucket } from '@cordillera/base'
 import {
   checkWriteBlock,
   type Descriptor,
@@ -226,6 +226,11 @@ export class Replicas {
         type === 'learner' &&
         (this.#sender.isSending(leader, nodeId) || this.#shared.links.isWaiting?.(nodeId, 'appends', rangeId)),
     )
+  }
+
+  /** The progress of the snapshot for the node. Undefined unless one is running. */
+  snapshotBytesSent(leader: Replica, node: NodeId): number | undefined {
+    return this.#sender.sentBytes(leader, node)
   }
 
   /** Resolves to true if the local replica still leads and has applied all earlier commits. */

@@ -74,11 +74,13 @@ function asLeaving(node: NodePicture): NodePicture {
 }
 
 /** Lists the present faults, and the work that the rules leave undone when they rest in `end`. */
-export function* obstacles(now: Projection, end: Projection): Iterable<RebalanceBlocker> {
+export function* obstacles(now: Projection, end: Projection, newcomer: NodeId | undefined): Iterable<RebalanceBlocker> {
   const lost = now.ranges.filter(({ voters }) => !hasQuorum(voters))
   const leaderless = now.ranges.filter(({ voters, leader }) => leader === undefined && hasQuorum(voters))
   const stuck = end.ranges.filter((range) => lacksTarget(end, range))
   for (const [at, node] of now.picture.nodes.entries()) {
+    // It counts as down until its first heartbeat, which is no fault.
+    if (node.nodeId === newcomer) continue
     if (isSilent(now.picture, node)) {
       yield { code: 'node-down', detail: `node ${node.nodeId} is down; placement waits up to deadNodeAfterMs` }
     }

@@ -1,25 +1,67 @@
 import type { RebalanceNode } from '@cordillera/api'
+import type { NodeId } from '@cordillera/base'
 import { type ClusterPicture, copiedBytes, type NodePicture } from '../rules/cluster-picture.js'
-import type { ProjectedNode, Projection } from '../rules/projection.js'
+import type { Projection } from '../rules/projection.js'
 
 /**
  * The figures of each node now, and when the rules rest in `end`. Both projections list the nodes
  * of `present` in its order, and then those that a plan adds.
  */
-export function nodeFigures(present: ClusterPicture, now: Projection, end: Projection): RebalanceNode[] {
+export function nodeFigures(
+  present: ClusterPicture,
+  now: Projection,
+  end: Projection,
+  newcomer: NodeId | undefined,
+): RebalanceNode[] {
+  const loadUnit = findLoadUnit(now)
   return now.picture.nodes.flatMap((node, at) => {
-    const state = at < present.nodes.length ? stateOf(node) : 'new'
+    const state = at < present.nodes.length ? stateOf(node, newcomer) : 'new'
     if (state === 'decommissioned') return []
-    return { nodeId: node.nodeId, state, now: shareOf(now.nodes[at]!), target: shareOf(end.nodes[at]!) }
+    return {
+      nodeId: node.nodeId,
+      state,
+      locality: node.locality.map(({ key, value }) => `${key}=${value}`).join(','),
+      now: shareOf(now, at, loadUnit),
+      target: shareOf(end, at, loadUnit),
+    }
   })
 }
 
-function stateOf({ membership, contact }: NodePicture): RebalanceNode['state'] | 'decommissioned' {
+function stateOf(
+  { nodeId, membership, contact }: NodePicture,
+  newcomer: NodeId | undefined,
+): RebalanceNode['state'] | 'decommissioned' {
   if (membership !== 'member') return membership
-  return contact.kind === 'up' ? 'live' : 'down'
+  return contact.kind === 'up' || nodeId === newcomer ? 'live' : 'down'
 }
 
-function shareOf({ replicas, leaders, load, held }: ProjectedNode): RebalanceNode['now'] {
-  const bytes = held.reduce((sum, { picture }) => sum + copiedBytes(picture), 0)
-  return { replicas, leaders, bytes, load: Math.round(load) }
+/**
+ * The load that counts as 1: the mean of the nodes that are up and stay. The present and the
+ * target share it, so a join shows how much it relieves the others. Undefined if placement would
+ * ignore even the busiest node's load, because percentages of a trickle are noise.
+ */
+function findLoadUnit({ nodes, picture }: Projection): number | undefined {
+  const loads = nodes.map(({ load }) => load)
+  if (Math.max(...loads) < Math.max(1, picture.settings.balanceLoadMinPerSec)) return undefined
+  const staying = nodes.filter(({ isUp, isLeaving }) => isUp && !isLeaving)
+  return loads.reduce((sum, load) => sum + load, 0) / Math.max(1, staying.length)
+}
+
+function shareOf({ nodes, picture }: Projection, at: number, loadUnit: number | undefined): RebalanceNode['now'] {
+  const node = nodes[at]!
+  const { replicas, leaders, load, held } = node
+  const arrived = held.filter(({ voters }) => voters.includes(node))
+  const { disk } = picture.nodes[at]!
+  return {
+    replicas,
+    leaders,
+    bytes: arrived.reduce((sum, range) => sum + copiedBytes(range.picture), 0),
+    diskFill: disk === undefined || disk.capacityBytes <= 0 ? null : toShare(1 - disk.freeBytes / disk.capacityBytes),
+    load: loadUnit === undefined ? null : toShare(load / loadUnit),
+  }
+}
+
+/** Estimates and sums of fractions can end just below 0. */
+function toShare(value: number): number {
+  return Math.max(0, Math.round(1_000 * value) / 1_000)
 }

@@ -53,12 +53,13 @@ export class Planner {
     const blockers = [
       ...(hold === undefined ? [] : [hold]),
       ...change.blockers,
-      ...obstacles(now, end),
+      ...obstacles(now, end, newcomer),
       ...waits(settings, newcomer, splits),
     ]
     return {
       feasible: !blockers.some(isLasting),
-      nodes: nodeFigures(present, now, end),
+      nodes: nodeFigures(present, now, end, newcomer),
+      loadResources: now.limits,
       moves,
       bytes,
       transfers,

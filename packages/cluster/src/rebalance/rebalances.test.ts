@@ -27,7 +27,7 @@ function setUp(localities: number | string[], ranges: number) {
     pictures: 0,
     joining: undefined as NodeId | undefined,
     disk: undefined as DiskPicture | undefined,
-    operators: { isCopying: () => false },
+    operators: { isCopying: () => false, list: () => [] },
     fingerprint: () => `${driver.changes}`,
     newcomer: () => driver.joining,
     membershipOf: (nodeId: NodeId) => cluster.node(nodeId).membership,
@@ -181,6 +181,15 @@ it('a cluster is not balanced while a node joins or waits out its grace period',
   expect(await rebalances.status()).toMatchObject({ balanced: false, moves: 0, blockers: [] })
   settleAndCount(cluster)
   expect((await rebalances.status()).balanced).toBe(true)
+})
+
+it('a node that has joined is not called down before its first heartbeat', async () => {
+  const { cluster, driver, rebalances } = setUp(3, 30)
+  cluster.addNode('')
+  cluster.setUp([4], false)
+  driver.joining = 4
+  const status = await rebalances.status()
+  expect([codesOf(status), status.nodes[3]!.state]).toEqual([['node-joining'], 'live'])
 })
 
 it('the status of an idle cluster costs nothing until a range changes', async () => {
@@ -355,4 +364,40 @@ it('a busy range that never finds a split key does not keep a cluster unbalanced
   expect(await rebalances.status()).toMatchObject({ balanced: false, bottleneck: { remedy: 'no-sample' } })
   clock.advance(60_000)
   expect(await rebalances.status()).toMatchObject({ balanced: true, bottleneck: { remedy: 'no-sample' } })
+})
+
+it('a plan gives each load as a share of one mean, so that a join shows its relief', async () => {
+  const { cluster, rebalances } = setUp(3, 30)
+  expect((await rebalances.plan({ add: 1 })).nodes.map(({ now }) => now.load)).toEqual([null, null, null, null])
+  for (const range of cluster.ranges) range.load = 200
+  const { nodes, loadResources } = await rebalances.plan({ add: 1 })
+  expect(loadResources).toEqual(['cpu'])
+  expect(nodes.map(({ now }) => now.load)).toEqual([4 / 3, 4 / 3, 4 / 3, 0].map((load) => expect.closeTo(load, 0.5)))
+  for (const { target } of nodes) expect(target.load).toBeCloseTo(1, 0.5)
+})
+
+it('a plan gives the zone of each node, and how full its disk is and will be', async () => {
+  const { driver, rebalances } = setUp(['zone=a', 'zone=b', 'zone=c'], 30)
+  expect((await rebalances.plan({})).nodes[0]).toMatchObject({ locality: 'zone=a', now: { diskFill: null } })
+  driver.disk = { capacityBytes: 4_000 * MIB, freeBytes: 2_000 * MIB }
+  const { nodes } = await rebalances.plan({ add: 1, locality: 'zone=a' })
+  expect(nodes.map(({ now }) => now.diskFill)).toEqual([0.5, 0.5, 0.5, 0])
+  for (const { now, target } of nodes)
+    expect(target.diskFill! - now.diskFill!).toBeCloseTo((target.bytes - now.bytes) / (4_000 * MIB))
+  expect(nodes[3]!.target.diskFill).toBeGreaterThan(0.1)
+})
+
+it('the data of a copy counts for its node only once it has arrived', async () => {
+  const { cluster, driver, rebalances } = setUp(3, 30)
+  cluster.addNode('')
+  const { picture } = driver
+  driver.picture = (parts) => {
+    const whole = picture(parts)
+    const ranges = whole.ranges.map((range, at) => {
+      const replicas = [...range.descriptor.replicas, { nodeId: 4, replicaId: 9_999, type: 'learner' } as const]
+      return at === 1 ? { ...range, descriptor: { ...range.descriptor, replicas } } : range
+    })
+    return { ...whole, ranges }
+  }
+  expect((await rebalances.plan({})).nodes[3]!.now).toMatchObject({ replicas: 1, bytes: 0 })
 })

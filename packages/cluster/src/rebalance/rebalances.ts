@@ -12,6 +12,7 @@ import { assertFeasible, holdOf } from './blockers.js'
 import { Outlooks } from './outlooks.js'
 import { FORECAST_MS_MAX, Planner } from './planner.js'
 import { Progress } from './progress.js'
+import { RunningCopies } from './running-copies.js'
 
 export interface RebalancesDeps extends ClusterContext {
   readonly driver: PlacementDriver
@@ -36,6 +37,7 @@ export class Rebalances {
   readonly #planner: Planner
   readonly #outlooks: Outlooks
   readonly #progress: Progress
+  readonly #copies: RunningCopies
   #sample: RebalanceStatus | undefined
   #nextSampleAtMs = 0
 
@@ -45,6 +47,7 @@ export class Rebalances {
     this.#planner = new Planner(clock, driver)
     this.#outlooks = new Outlooks(clock, driver, this.#planner)
     this.#progress = new Progress(clock)
+    this.#copies = new RunningCopies(deps)
     calls.handle(STATUS, () => this.#answerStatus())
     calls.handle(PLAN, (request) => this.#planner.plan(request))
     calls.handle(CHECK, (request) => this.#answerCheck(request))
@@ -87,7 +90,8 @@ export class Rebalances {
     const isCopying = underWay.some(({ rangeId }) => driver.term.operators.isCopying(`range ${rangeId}`))
     const progress = this.#progress.report({ isBalanced, isCopying, isHeld: holdOf(settings) !== undefined })
     const { feasible, ...work } = plan
-    return { balanced: isBalanced, pause: this.#pauseOf(settings), bottleneck, ...work, ...progress }
+    const copying = { copies: await this.#copies.list(driver.term), bytesPerSecMax: settings.snapshotBytesPerSecMax }
+    return { balanced: isBalanced, pause: this.#pauseOf(settings), bottleneck, ...work, ...copying, ...progress }
   }
 
   async #answerCheck(request: RebalancePlanRequest): Promise<undefined> {

@@ -21,11 +21,12 @@ export function withGaps({ samples, stepMs }: Traffic): (Partial<Traffic['sample
   })
 }
 
+/** From the rarest kind to the most frequent. Where marks crowd, the earlier kind stays. */
 export const MARKS = [
   { kind: 'split', symbol: '▼', label: 'Split' },
   { kind: 'merge', symbol: '▲', label: 'Merge' },
-  { kind: 'transfer-leader', symbol: '●', label: 'Leader moved' },
   { kind: 'change-replicas', symbol: '■', label: 'Replica moved' },
+  { kind: 'transfer-leader', symbol: '●', label: 'Leader moved' },
 ] as const satisfies readonly { kind: OperatorInfo['kind']; symbol: string; label: string }[]
 
 export interface Mark {
@@ -41,4 +42,13 @@ export function marksOf(operators: readonly Pick<OperatorInfo, 'kind' | 'state' 
       ? { timeMs: Date.parse(startedAt), symbol: mark.symbol }
       : []
   })
+}
+
+/** Leaves out each mark that is within `gapMs` of a rarer or an earlier one, so that none overlap. */
+export function thinMarks(marks: readonly Mark[], gapMs: number): Mark[] {
+  const rank = ({ symbol }: Mark): number => MARKS.findIndex((mark) => mark.symbol === symbol)
+  const kept: Mark[] = []
+  for (const mark of marks.toSorted((a, b) => rank(a) - rank(b) || a.timeMs - b.timeMs))
+    if (kept.every(({ timeMs }) => Math.abs(timeMs - mark.timeMs) >= gapMs)) kept.push(mark)
+  return kept
 }

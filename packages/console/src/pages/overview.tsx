@@ -1,15 +1,17 @@
-import type { RebalanceNode, RebalanceStatus, Traffic } from '@cordillera/api'
+import type { RebalanceStatus, Traffic } from '@cordillera/api'
 import { Activity, ArrowRight } from 'lucide-react'
 import { isDemo } from '../data/http.js'
 import { useOperators, usePoll } from '../data/queries.js'
 import { RangeMap } from '../map/range-map.js'
 import { type Cluster, healthTone, total } from '../model/cluster.js'
 import { capitalize, formatAge, formatBytes, formatCount, formatMs, formatRate, UNKNOWN } from '../model/format.js'
+import { furthestFromTarget } from '../model/rebalance.js'
 import { MARKS, marksOf, mergeTraffic, withGaps } from '../model/traffic.js'
 import { Card, Emblem, Empty, Loaded, PageHead, Stat, TONE_ICONS } from '../parts/basics.js'
 import { Chart } from '../parts/chart.js'
 import { Findings } from '../parts/cluster-parts.js'
-import { REBALANCE_PATH, StatusCard, Targets } from '../parts/forecast.js'
+import { REBALANCE_PATH, StatusCard } from '../parts/forecast.js'
+import { NodeBars } from '../parts/node-bars.js'
 import { OperatorList } from '../parts/operators.js'
 
 const OPERATORS_SHOWN = 4
@@ -71,8 +73,7 @@ export function OverviewPage({ cluster }: { cluster: Cluster }) {
 function Rebalance() {
   const { data: status, error } = usePoll<RebalanceStatus>(REBALANCE_PATH)
   if (status === undefined || error !== undefined || (status.balanced && status.pause === null)) return null
-  const gap = ({ now, target }: RebalanceNode): number => Math.abs(target.replicas - now.replicas)
-  const furthest = status.nodes.filter(gap).sort((a, b) => gap(b) - gap(a))
+  const furthest = furthestFromTarget(status.nodes, NODES_SHOWN)
   const all = (
     <a className="button quiet" href="#/rebalance">
       Details <ArrowRight />
@@ -80,7 +81,9 @@ function Rebalance() {
   )
   return (
     <StatusCard status={status} tools={all}>
-      {furthest.length > 0 && <Targets label="Furthest from target" nodes={furthest.slice(0, NODES_SHOWN)} />}
+      {furthest.length > 0 && (
+        <NodeBars label="Furthest from target" forecast={status} bottleneck={status.bottleneck} only={furthest} />
+      )}
     </StatusCard>
   )
 }

@@ -6,8 +6,10 @@ import { useMe, usePoll } from '../data/queries.js'
 import type { Cluster } from '../model/cluster.js'
 import { Badge, Button, Card, Failure, Field, Loaded, PageHead } from '../parts/basics.js'
 import { Findings } from '../parts/cluster-parts.js'
+import { RunningCopies } from '../parts/copies.js'
 import { dialog } from '../parts/dialog.js'
-import { REBALANCE_PATH, StatusCard, Targets, Work } from '../parts/forecast.js'
+import { REBALANCE_PATH, StatusCard, Work } from '../parts/forecast.js'
+import { BarLegend, NodeBars } from '../parts/node-bars.js'
 import { PauseDialog, RecoverDialog, ResumeDialog, ScatterDialog } from './rebalance-actions.js'
 
 const PLAN_TIMEOUT_MS = 65_000
@@ -32,9 +34,13 @@ export function RebalancePage({ cluster }: { cluster: Cluster }) {
       <Findings findings={lost} atMs={cluster.atMs} />
       <Loaded query={query}>
         {(status) => (
-          <StatusCard status={status}>
-            <Targets label="Node" nodes={status.nodes} />
-          </StatusCard>
+          <>
+            <StatusCard status={status} />
+            <Card title="Nodes" tools={<BarLegend />}>
+              <NodeBars label="Node" forecast={status} bottleneck={status.bottleneck} />
+            </Card>
+            <RunningCopies copies={status.copies} bytesPerSecMax={status.bytesPerSecMax} atMs={cluster.atMs} />
+          </>
         )}
       </Loaded>
       {isAdmin && <Plan />}
@@ -78,7 +84,7 @@ function Plan() {
       </form>
       {error && <Failure error={error} />}
       {data && <Work forecast={data} />}
-      {data && <Targets label="Node in the plan" nodes={data.nodes} />}
+      {data && <NodeBars label="Node in the plan" forecast={data} />}
     </Card>
   )
 }

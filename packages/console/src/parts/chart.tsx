@@ -3,7 +3,7 @@ import uPlot from 'uplot'
 import { colorsOf, isDark, useWidth } from '../data/browser.js'
 import { formatBytes, formatClock, formatPercent, formatRate } from '../model/format.js'
 import type { Values } from '../model/series.js'
-import { MARKS, type Mark } from '../model/traffic.js'
+import { type Mark, thinMarks } from '../model/traffic.js'
 import { Card } from './basics.js'
 
 interface ChartProps {
@@ -16,6 +16,10 @@ interface ChartProps {
 }
 
 const HEIGHT = 170
+/** Marks have a lane of their own above the plot, so they never cover a line. */
+const LANE_HEIGHT = 16
+const MARK_SIZE = 9
+const MARK_GAP = 11
 const SPAN_MIN_SECONDS = 60
 const POWERS_OF_TWO = Array.from({ length: 50 }, (_, i) => 2 ** i)
 
@@ -58,19 +62,16 @@ export function Chart({ title, timesMs, lines, format, marks }: ChartProps) {
   )
 }
 
-/** Each kind of mark has its own row, so that a split stays visible beside the moves after it. */
 function drawMarks(plot: uPlot, marks: readonly Mark[]): void {
   const { ctx, bbox } = plot
-  const { muted, line } = colorsOf('muted', 'line')
-  const size = 8 * devicePixelRatio
-  const shown = marks
-    .map(({ timeMs, symbol }) => ({ symbol, x: Math.round(plot.valToPos(timeMs / 1_000, 'x', true)) }))
-    .filter(({ x }) => x >= bbox.left && x <= bbox.left + bbox.width)
+  const msAt = (x: number): number => 1_000 * plot.posToVal(x, 'x')
+  const font = `${MARK_SIZE * devicePixelRatio}px sans-serif`
   ctx.save()
-  ctx.fillStyle = line
-  for (const { x } of shown) ctx.fillRect(x, bbox.top, devicePixelRatio, bbox.height)
-  Object.assign(ctx, { fillStyle: muted, font: `${size}px sans-serif`, textAlign: 'center', textBaseline: 'top' })
-  for (const { x, symbol } of shown) ctx.fillText(symbol, x, size * MARKS.findIndex((mark) => mark.symbol === symbol))
+  Object.assign(ctx, { fillStyle: colorsOf('muted').muted, font, textAlign: 'center', textBaseline: 'top' })
+  for (const { timeMs, symbol } of thinMarks(marks, msAt(MARK_GAP) - msAt(0))) {
+    const x = Math.round(plot.valToPos(timeMs / 1_000, 'x', true))
+    if (x >= bbox.left && x <= bbox.left + bbox.width) ctx.fillText(symbol, x, devicePixelRatio)
+  }
   ctx.restore()
 }
 
@@ -91,7 +92,7 @@ function optionsOf(lineCount: number, format: ChartProps['format'], dark: boolea
   ]
   return {
     legend: { show: false },
-    padding: [8, 24, 0, 0],
+    padding: [LANE_HEIGHT, 24, 0, 0],
     cursor: { y: false, drag: { x: false } },
     scales: {
       // uPlot's own bounds would stretch a single sample over a day.

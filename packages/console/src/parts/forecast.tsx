@@ -1,41 +1,45 @@
-import type { RebalanceNode, RebalancePlan, RebalanceStatus } from '@cordillera/api'
+import type { RebalancePlan, RebalanceStatus } from '@cordillera/api'
 import type { ReactNode } from 'react'
-import { formatAge, formatBytes, formatCount, formatDate, formatRate } from '../model/format.js'
-import { Badge, Card, Notice, Scroll, Stat } from './basics.js'
-import { Advice, IdLink } from './cluster-parts.js'
+import { formatAge, formatBytes, formatCount, formatDate, plural } from '../model/format.js'
+import { phaseOf, toneOfBlocker } from '../model/rebalance.js'
+import { Badge, Card, Notice, Stat } from './basics.js'
+import { Advice } from './cluster-parts.js'
 
 export const REBALANCE_PATH = '/v1/admin/rebalance'
 /** A lower bound below this says nothing, because the cap on speed is then not the limit. */
 const TIME_SHOWN_MS_MIN = 10_000
 
 /** The state of the rebalance, and its progress while work is left. */
-export function StatusCard(props: { status: RebalanceStatus; tools?: ReactNode; children: ReactNode }) {
-  const { balanced, pause, bottleneck, moves, movesDone, transfers, blockers } = props.status
-  const label = pause ? 'Paused' : balanced ? 'Balanced' : blockers.length > 0 ? 'Blocked' : 'Moving'
+export function StatusCard(props: { status: RebalanceStatus; tools?: ReactNode; children?: ReactNode }) {
+  const { balanced, pause, bottleneck, moves, movesDone, transfers } = props.status
   const percent = Math.floor((100 * movesDone) / Math.max(1, movesDone + moves + transfers))
   const tools = (
     <>
       {pause?.until && <span className="muted">until {formatDate(Date.parse(pause.until))}</span>}
-      <Badge tone={pause || blockers.length > 0 ? 'warning' : 'good'} label={label} />
+      <Badge {...phaseOf(props.status)} />
       {props.tools}
     </>
   )
   return (
     <Card title="Rebalance" tools={tools}>
+      {balanced && !bottleneck && <p className="card-body muted">No move or split is due.</p>}
       {!balanced && (
         <>
-          <div className="card-body">
+          <div className="card-body moves-done">
             <span className="meter" role="progressbar" aria-label="Moves done" aria-valuenow={percent}>
               <i style={{ width: `${percent}%` }} />
             </span>
+            <span className="muted">{plural(movesDone, 'move')} done</span>
           </div>
           <Work forecast={props.status} />
         </>
       )}
       {bottleneck && (
-        <p className="card-body">
-          Bottleneck: {bottleneck.detail}. What helps: <Advice text={bottleneck.advice} />
-        </p>
+        <div className="bottleneck">
+          <Notice tone={bottleneck.isFull ? 'warning' : 'neutral'}>
+            <strong>Bottleneck:</strong> {bottleneck.detail}. What helps: <Advice text={bottleneck.advice} />
+          </Notice>
+        </div>
       )}
       {props.children}
     </Card>
@@ -61,55 +65,11 @@ export function Work({ forecast }: { forecast: Omit<RebalancePlan, 'feasible'> }
           </Stat>
         )}
       </dl>
-      {blockers.map(({ code, detail }) => (
-        <Notice key={`${code} ${detail}`} tone="warning">
-          <Advice text={detail} /> <code className="toned">{code}</code>
+      {blockers.map((blocker) => (
+        <Notice key={`${blocker.code} ${blocker.detail}`} tone={toneOfBlocker(blocker)}>
+          <Advice text={blocker.detail} /> <code className="toned">{blocker.code}</code>
         </Notice>
       ))}
     </div>
-  )
-}
-
-const FIGURES = [
-  ['Replicas', 'replicas', formatCount],
-  ['Leaders', 'leaders', formatCount],
-  ['Data', 'bytes', formatBytes],
-  ['Load', 'load', formatRate],
-] as const
-
-/** Each figure as it is now, and its target if that differs. */
-export function Targets({ label, nodes }: { label: string; nodes: readonly RebalanceNode[] }) {
-  return (
-    <Scroll label={label} className="targets">
-      <table>
-        <thead>
-          <tr>
-            <th>{label}</th>
-            <th>State</th>
-            {FIGURES.map(([heading]) => (
-              <th key={heading} className="number">
-                {heading}
-              </th>
-            ))}
-          </tr>
-        </thead>
-        <tbody>
-          {nodes.map(({ nodeId, state, now, target }) => (
-            <tr key={nodeId}>
-              <th>
-                {state === 'new' ? `Node ${nodeId}` : <IdLink kind="node" id={nodeId} label={`Node ${nodeId}`} />}
-              </th>
-              <td className="muted">{state}</td>
-              {FIGURES.map(([, name, format]) => (
-                <td key={name} className="number">
-                  {format(now[name])}
-                  {format(target[name]) !== format(now[name]) && <strong> → {format(target[name])}</strong>}
-                </td>
-              ))}
-            </tr>
-          ))}
-        </tbody>
-      </table>
-    </Scroll>
   )
 }

@@ -10,15 +10,18 @@ afterAll(() => node.close())
 beforeEach(() => node.forget())
 
 const MIB = 2 ** 20
-const share = (replicas: number) => ({ replicas, leaders: 2, bytes: replicas * MIB, load: 0.4 })
+const share = (replicas: number) => ({ replicas, leaders: 2, bytes: replicas * MIB, diskFill: null, load: 0.4 })
 const busy: RebalanceStatus = {
   balanced: false,
   pause: null,
   bottleneck: null,
   nodes: [
-    { nodeId: 1, state: 'live', now: share(6), target: share(9) },
-    { nodeId: 2, state: 'decommissioning', now: share(3), target: share(0) },
+    { nodeId: 1, state: 'live', locality: '', now: share(6), target: share(9) },
+    { nodeId: 2, state: 'decommissioning', locality: '', now: share(3), target: share(0) },
   ],
+  loadResources: ['link'],
+  copies: [],
+  bytesPerSecMax: MIB,
   moves: 3,
   bytes: 3 * MIB,
   transfers: 0,
@@ -36,7 +39,8 @@ it('rebalance status shows the work, the blockers and the targets', async () => 
   node.answer = json(status)
   const { out } = await node.run(['rebalance', 'status'])
   expect(out).toMatch(/^BALANCED +no\npaused +until noon\n.*\nleft +3 moves \(3 MiB\)\n.*at least 30 s, /)
-  expect(out).toMatch(/\nnode-down: node 3 is down\n.* 1 +live +6 -> 9 +2 +6 MiB -> 9 MiB +0\n/s)
+  expect(out).toMatch(/\nnode-down: node 3 is down\n.* 1 +live +6 -> 9 +2 +6 MiB -> 9 MiB +40 %\n/s)
+  expect(out).toContain('LOAD is the use of the link. The mean of the nodes is 100 %.')
   expect(JSON.parse((await node.run(['rebalance', 'status', '--json'])).out)).toEqual(status)
   expect((await node.run(['rebalance', 'status', '--json', '-o', 'table'])).err).toContain('CONFIG_INVALID')
 })

@@ -89,13 +89,26 @@ function timeText({ durationMsMin }: Forecast): string | undefined {
   return `at least ${roughDuration(durationMsMin)}, at the speed that snapshotBytesPerSecMax allows`
 }
 
+const RESOURCE_NAMES = { cpu: 'CPU time', link: 'the link', disk: "the disk's bandwidth" } as const
+
 /** The blockers, and each node's figures with their targets. */
-function formatDetails({ blockers, nodes }: Forecast): string {
+function formatDetails({ blockers, nodes, loadResources }: Forecast): string {
   const rows = nodes.map(({ nodeId, state, now, target }) => {
-    const change = (name: keyof RebalanceNode['now'], format = (value: number) => `${Math.round(value)}`) =>
-      [...new Set([format(now[name]), format(target[name])])].join(' -> ')
-    return [nodeId, state, change('replicas'), change('leaders'), change('bytes', mebibytes), change('load')]
+    const change = (format: (figures: RebalanceNode['now']) => string | number) =>
+      [...new Set([format(now), format(target)])].join(' -> ')
+    return [
+      nodeId,
+      state,
+      change(({ replicas }) => replicas),
+      change(({ leaders }) => leaders),
+      change(({ bytes }) => mebibytes(bytes)),
+      change(({ load }) => (load === null ? '-' : `${Math.round(100 * load)} %`)),
+    ]
   })
   const blocked = blockers.map(({ code, detail }) => `${cellText(`${code}: ${detail}`)}\n`).join('')
-  return `${blocked && `\n${blocked}`}\n${formatTable(['NODE', 'STATE', 'REPLICAS', 'LEADERS', 'SIZE', 'LOAD'], rows)}`
+  const table = formatTable(['NODE', 'STATE', 'REPLICAS', 'LEADERS', 'SIZE', 'LOAD'], rows)
+  const resources = loadResources.map((resource) => RESOURCE_NAMES[resource]).join(' or ')
+  const hasLoad = nodes.some(({ now }) => now.load !== null)
+  const unit = hasLoad ? `\nLOAD is the use of ${resources}. The mean of the nodes is 100 %.\n` : ''
+  return `${blocked && `\n${blocked}`}\n${table}${unit}`
 }

@@ -156,6 +156,10 @@ export class SnapshotSender {
     )
   }
 
+  sentBytes(replica: Replica, node: NodeId): number | undefined {
+    return [...this.#streams.values()].find((one) => one.replica === replica && one.node === node)?.sentBytes
+  }
+
   /** Receivers of this replica's snapshots still need the entries after the returned index. */
   pinnedIndex(replica: Replica): LogIndex | undefined {
     let least: LogIndex | undefined

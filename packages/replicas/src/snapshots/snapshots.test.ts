@@ -395,6 +395,8 @@ describe('a new replica', () => {
     await propose(stores, range, { kind: 'add-learner', replicaId: 100, nodeId: 4 })
     await stores.pass(11_000)
     expect(isCopying()).toBe(true)
+    const sentTo = (node: number) => leader.replicas.snapshotBytesSent(replicaAt(leader, range), node)
+    expect([sentTo(4), sentTo(3)]).toEqual([leader.replicas.counts.snapshotBytesSent, undefined])
 
     stores.isolate(4)
     stores.rejoin(4)

@@ -68,6 +68,8 @@ export class FakeNode implements ServedNode {
         pause: null,
         bottleneck: null,
         ...NO_WORK,
+        copies: [],
+        bytesPerSecMax: 1 << 20,
         movesDone: 0,
         bytesDone: 0,
         stalledMs: 0,
@@ -321,6 +323,7 @@ async function noUpgrade() {
 
 const NO_WORK = {
   nodes: [],
+  loadResources: [],
   moves: 0,
   bytes: 0,
   transfers: 0,
