@@ -20,7 +20,9 @@ describe('draining a node', () => {
   })
 
   it('is blocked if it is the only node', () => {
-    expect(why({ nodes: nodes(1), ranges: Array.from({ length: 7 }, () => [1]) })).toContain('2, 3, 4, 5, 6, 7 and 1 more')
+    expect(why({ nodes: nodes(1), ranges: Array.from({ length: 7 }, () => [1]) })).toContain(
+      '2, 3, 4, 5, 6, 7 and 1 more',
+    )
   })
 
   it('ignores ranges in which the node is not a voter', () => {
