@@ -164,7 +164,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     this.#awaitedSuccessor = peer
   }
 
-  /** What the learners and the successor lack, unless they are caught up or get no entries. */
+  /** Sums the lag of learners and the successor, unless they are caught up or get no entries. */
   #awaitedLagBytes(): number {
     let bytes = 0
     for (const { replicaId, type } of this.descriptor.replicas) {
