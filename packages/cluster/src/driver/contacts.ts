@@ -19,6 +19,8 @@ export class Contacts {
   readonly #deps: ContactsDeps
   readonly #known = new Map<NodeId, Contact>()
   readonly #startedAtMs: number
+  /** Found once for each picture, because decommissioned nodes are down in all of them. */
+  #withVoters: ReadonlySet<NodeId> | undefined
 
   constructor(deps: ContactsDeps) {
     this.#deps = deps
@@ -30,6 +32,7 @@ export class Contacts {
     const nowMs = this.#deps.clock.now()
     // A node that appears in a later picture has just joined, and gets its grace period.
     const sinceMs = this.#known.size === 0 ? this.#startedAtMs : nowMs
+    this.#withVoters = undefined
     const live = nodeIds.filter(isLive)
     return nodeIds.map((nodeId) => {
       const kind = isLive(nodeId) ? 'up' : 'down'
@@ -65,9 +68,15 @@ export class Contacts {
 
   /** False for a node that has just joined, and is about to report. */
   #isEmpty(nodeId: NodeId): boolean {
-    for (const { descriptor } of this.#deps.index.reported()) {
-      if (descriptor.replicas.some((place) => place.nodeId === nodeId && place.type !== 'learner')) return false
-    }
-    return !this.#deps.canReach(nodeId)
+    this.#withVoters ??= nodesWithVoters(this.#deps.index)
+    return !this.#withVoters.has(nodeId) && !this.#deps.canReach(nodeId)
   }
+}
+
+function nodesWithVoters(index: ClusterIndex): Set<NodeId> {
+  const nodeIds = new Set<NodeId>()
+  for (const { descriptor } of index.reported()) {
+    for (const { nodeId, type } of descriptor.replicas) if (type !== 'learner') nodeIds.add(nodeId)
+  }
+  return nodeIds
 }
