@@ -1,7 +1,9 @@
-import { conflict, ManualClock } from '@cordillera/base'
+import { conflict, ManualClock, type NodeId, unavailable } from '@cordillera/base'
 import { Calls } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
 import { BY_COMMAND } from '../operators/operators.js'
+import { decideDecommission } from '../rules/decommission.js'
+import { VirtualCluster } from '../rules/testing/virtual-cluster.js'
 import { commands } from './commands.js'
 import { DriverCommands, type DriverCommandsDeps } from './driver-commands.js'
 
@@ -16,4 +18,27 @@ it.each([
   const driver = { term: { operators }, plans: { plan: async (request: object) => request } }
   new DriverCommands({ calls, clock, driver } as unknown as DriverCommandsDeps)
   await expect(clock.run(calls.ask(1, commands.start, { kind: 'split', rangeId: 2 }))).rejects.toMatchObject({ code })
+})
+
+it('of two decommissions that would empty a zone together, the second needs force', async () => {
+  const clock = new ManualClock()
+  const calls = new Calls(1, { isUp: () => false, ask: () => expect.unreachable() })
+  const cluster = new VirtualCluster([...'aabbcc'].map((zone) => `zone=${zone}`))
+  const term = {
+    operators: { of: () => undefined, start: () => Promise.reject(unavailable('accepted')) },
+    picture: () => cluster.picture(),
+    newcomer: () => undefined,
+    membershipOf: (nodeId: NodeId) => cluster.node(nodeId).membership,
+    decommissionOf: (nodeId: NodeId) => decideDecommission(cluster.picture(), nodeId),
+  }
+  const members = { machineOf: (nodeId: NodeId) => nodeId }
+  const driver = { term, plans: { assertNode: () => {} } }
+  new DriverCommands({ calls, clock, members, driver } as unknown as DriverCommandsDeps)
+  const decommission = (nodeId: NodeId, force = false) =>
+    clock.run(calls.ask(1, commands.start, { kind: 'decommission', nodeId, force }))
+
+  await expect(decommission(5)).rejects.toThrow('accepted')
+  cluster.node(5).membership = 'decommissioning'
+  await expect(decommission(6)).rejects.toThrow('too-few-zones')
+  await expect(decommission(6, true)).rejects.toThrow('accepted')
 })
