@@ -1,5 +1,5 @@
 import type { RebalanceBlocker, RebalancePlanRequest } from '@cordillera/api'
-import { CordilleraError, conflict, listIds, type NodeId, notFound, type RangeId } from '@cordillera/base'
+import { CordilleraError, conflict, listIds, type NodeId, type RangeId } from '@cordillera/base'
 import { hasQuorum } from '../rules/candidates.js'
 import type { ClusterPicture, NodePicture, PlacementSettings } from '../rules/cluster-picture.js'
 import { decideDecommission } from '../rules/decommission.js'
@@ -49,7 +49,6 @@ export function withChange(present: ClusterPicture, request: RebalancePlanReques
   const blockers: RebalanceBlocker[] = []
   let nodes = withAddedNodes(present.nodes, request)
   for (const nodeId of remove) {
-    if (!present.nodes.some((node) => node.nodeId === nodeId)) throw notFound(`there is no node ${nodeId}`)
     const { verdict, code, detail } = decideDecommission(layoutOf({ ...present, settings, nodes }), nodeId)
     if (verdict === 'blocked') blockers.push({ code, detail: `node ${nodeId} must stay: ${detail}` })
     if (verdict === 'possible') nodes = nodes.map((node) => (isNamedBy(node, nodeId) ? asLeaving(node) : node))
@@ -81,7 +80,9 @@ export function* obstacles(now: Projection, end: Projection, newcomer: NodeId | 
   for (const [at, node] of now.picture.nodes.entries()) {
     // It counts as down until its first heartbeat, which is no fault.
     if (node.nodeId === newcomer) continue
-    if (isSilent(now.picture, node)) {
+    // The rules do not wait for a node without voters, but the copies that have begun do.
+    const holdsUpCopies = node.contact.writtenOff === 'empty' && now.nodes[at]!.replicas > 0
+    if (isSilent(now.picture, node) || holdsUpCopies) {
       yield { code: 'node-down', detail: `node ${node.nodeId} is down; placement waits up to deadNodeAfterMs` }
     }
     if (lacksSpace(node, end.picture.nodes[at]!, stuck)) {

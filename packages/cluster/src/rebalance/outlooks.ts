@@ -74,7 +74,7 @@ export class Outlooks {
   async #renew(nodesOnly: ClusterPicture, premises: Premises): Promise<Outlook> {
     const startMs = this.#clock.now()
     const activity = this.#activityOf(nodesOnly)
-    const plan = await this.#planner.plan({})
+    const plan = await this.#planner.workLeft()
     const isBalanced = plan.isComplete && plan.moves === 0 && plan.transfers === 0 && plan.blockers.length === 0
     const endMs = this.#clock.now()
     this.#kept = { plan, isBalanced, premises, activity, freshUntilMs: endMs + KEPT_FACTOR * (endMs - startMs) }

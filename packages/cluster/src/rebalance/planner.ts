@@ -1,8 +1,9 @@
 import type { RebalancePlan, RebalancePlanRequest } from '@cordillera/api'
-import { type Clock, CordilleraError, sleep } from '@cordillera/base'
+import { type Clock, CordilleraError, type NodeId, sleep } from '@cordillera/base'
 import type { DriverTerm } from '../driver/driver-term.js'
 import type { PlacementDriver } from '../driver/placement-driver.js'
-import { Forecast } from '../rules/forecast.js'
+import type { ClusterPicture } from '../rules/cluster-picture.js'
+import { Forecast, isSilent } from '../rules/forecast.js'
 import { Projection } from '../rules/projection.js'
 import { holdOf, isLasting, obstacles, waits, withChange } from './blockers.js'
 import { DueSplits } from './due-splits.js'
@@ -13,7 +14,7 @@ export const FORECAST_MS_MAX = 25_000
 /** A forecast works for this long at a time, and then rests as long as it has worked. */
 const SLICE_MS = 4
 
-/** Works out what the rules would do after a change. The status is the plan of no change. */
+/** Works out what the rules would do, now or after a change. */
 export class Planner {
   readonly #clock: Clock
   readonly #driver: PlacementDriver
@@ -31,11 +32,22 @@ export class Planner {
     return this.#isBusy
   }
 
+  /** Assumes that a node that is down returns, so that a restart does not fail the plan. */
+  plan(request: RebalancePlanRequest): Promise<RebalancePlan> {
+    return this.#plan(request, 'plan')
+  }
+
+  /** The plan of no change, in which nothing moves onto a node that is down. */
+  workLeft(): Promise<RebalancePlan> {
+    return this.#plan({}, 'status')
+  }
+
   /** Makes one plan at a time. Callers retry after `UNAVAILABLE`, so there is no queue. */
-  async plan(request: RebalancePlanRequest): Promise<RebalancePlan> {
+  async #plan(request: RebalancePlanRequest, purpose: 'plan' | 'status'): Promise<RebalancePlan> {
     if (this.#isBusy) throw new CordilleraError('UNAVAILABLE', { detail: 'the driver is busy with another forecast' })
     const startMs = this.#clock.now()
-    const { term } = this.#driver
+    const { term, plans } = this.#driver
+    for (const nodeId of request.remove ?? []) plans.assertNode(nodeId)
     const present = term.picture()
     const newcomer = term.newcomer()
     const change = withChange(present, request)
@@ -43,17 +55,19 @@ export class Planner {
     const now = new Projection({ ...change.picture, underWay: [] })
     const splits = { bySize: this.#dueSplits.bySize(present), forLoad: this.#dueSplits.forLoad(change.picture) }
 
-    const forecast = new Forecast(change.picture)
+    const forecast = new Forecast(purpose === 'status' ? withoutDownTargets(present, newcomer) : change.picture)
     await this.#runInSlices(forecast, term, startMs)
     const { moves, bytes, transfers, isComplete } = forecast
     const end = new Projection(forecast.picture)
 
     const hasWork = moves + transfers + splits.forLoad.length > 0
     const hold = hasWork ? holdOf(settings) : undefined
+    // Fewer replicas need no new ones, and are a way out for a cluster that is short of nodes.
+    const onlyRemovesReplicas = settings.replicas < present.settings.replicas && !request.remove?.length
     const blockers = [
       ...(hold === undefined ? [] : [hold]),
       ...change.blockers,
-      ...obstacles(now, end, newcomer),
+      ...[...obstacles(now, end, newcomer)].filter(({ code }) => code !== 'no-target' || !onlyRemovesReplicas),
       ...waits(settings, newcomer, splits),
     ]
     return {
@@ -86,4 +100,12 @@ export class Planner {
       this.#isBusy = false
     }
   }
+}
+
+/** A forecast lets nodes return. As unhealthy ones, they keep their replicas and get no more. */
+function withoutDownTargets(picture: ClusterPicture, newcomer: NodeId | undefined): ClusterPicture {
+  const nodes = picture.nodes.map((node) =>
+    isSilent(picture, node) && node.nodeId !== newcomer ? { ...node, isUnhealthy: true, isOnlySlow: false } : node,
+  )
+  return { ...picture, nodes }
 }

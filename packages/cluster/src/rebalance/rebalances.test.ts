@@ -1,7 +1,9 @@
 import { ManualClock, type NodeId, SeededRandom } from '@cordillera/base'
+import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { expect, it } from 'vitest'
 import type { OnDone } from '../driver/driver-term.js'
 import type { OperatorRecord } from '../operators/operator.js'
+import { OperatorPlans, type OperatorPlansDeps } from '../operators/operator-plans.js'
 import type { DiskPicture } from '../rules/cluster-picture.js'
 import { decideDecommission } from '../rules/decommission.js'
 import { reportBottleneck } from '../rules/remedy.js'
@@ -39,7 +41,12 @@ function setUp(localities: number | string[], ranges: number) {
     },
   }
   const handlers = new Map<unknown, (request: unknown) => unknown>()
-  const placementDriver = { term: driver, onDone: (() => {}) as OnDone }
+  const members = {
+    registered: () => cluster.nodes,
+    nodeIds: () => [...cluster.nodes.map(({ nodeId }) => nodeId), driver.joining],
+  }
+  const plans = new OperatorPlans({ members } as unknown as OperatorPlansDeps)
+  const placementDriver = { term: driver, plans, onDone: (() => {}) as OnDone }
   const calls = { handle: handlers.set.bind(handlers) }
   const placement = { ask: (call: unknown, request: unknown) => handlers.get(call)!(request) }
   const driverReports = { bottleneck: () => reportBottleneck(cluster.picture()) }
@@ -168,6 +175,51 @@ it('a wrong plan gets a coded error', async () => {
     await expect(rebalances.plan(request)).rejects.toMatchObject({ code: 'BAD_REQUEST' })
 })
 
+it('a plan to remove a node that has not registered yet can be repeated', async () => {
+  const { driver, rebalances } = setUp(3, 3)
+  driver.joining = 4
+  await expect(rebalances.plan({ remove: [4] })).rejects.toMatchObject({ code: 'UNAVAILABLE' })
+})
+
+it('three nodes can go down to one replica, and then remove a dead node', async () => {
+  const { cluster, rebalances } = setUp(3, 6)
+  const system = cluster.ranges[0]!
+  system.descriptor = { ...system.descriptor, rangeId: SYSTEM_RANGE_ID }
+  cluster.setUp([3], false)
+  cluster.nowMs += cluster.settings.deadAfterMs
+  expect((await rebalances.plan({ set: { replicas: 1 } })).feasible).toBe(true)
+  await rebalances.check({ set: { replicas: 1 } })
+  Object.assign(cluster.settings, { replicas: 1 })
+  expect(await rebalances.plan({ remove: [3] })).toMatchObject({ feasible: true, blockers: [] })
+})
+
+it('the status moves nothing onto a node that is down, although a plan expects it back', async () => {
+  const { cluster, rebalances } = setUp(3, 30)
+  cluster.addNode('')
+  cluster.addNode('')
+  cluster.setUp([4], false)
+  const status = await rebalances.status()
+  expect(codesOf(status)).toEqual(['node-down'])
+  expect(status.nodes[3]).toMatchObject({ state: 'down', target: { replicas: 0, leaders: 0 } })
+  expect(status.nodes[4]!.target.replicas).toBeGreaterThan(15)
+  expect((await rebalances.plan({ add: 1 })).nodes[3]!.target.replicas).toBeGreaterThan(10)
+})
+
+it('the status moves nothing off a node that may still return', async () => {
+  const { cluster, rebalances } = setUp(5, 50)
+  cluster.setUp([4], false)
+  expect(await rebalances.status()).toMatchObject({ balanced: false, moves: 0, blockers: [{ code: 'node-down' }] })
+})
+
+it('the status names a node that went down during its first copy', async () => {
+  const { cluster, rebalances } = setUp(3, 30)
+  cluster.addNode('').contact = { kind: 'down', sinceMs: cluster.nowMs, writtenOff: 'empty' }
+  const range = cluster.ranges[0]!
+  const learner = { nodeId: 4, replicaId: 9_999, type: 'learner' } as const
+  range.descriptor = { ...range.descriptor, replicas: [...range.descriptor.replicas, learner] }
+  expect(codesOf(await rebalances.status())).toEqual(['node-down'])
+})
+
 it('a cluster is not balanced while a node joins or waits out its grace period', async () => {
   const { cluster, driver, rebalances } = setUp(3, 30)
   expect((await rebalances.status()).balanced).toBe(true)
@@ -190,6 +242,7 @@ it('a node that has joined is not called down before its first heartbeat', async
   driver.joining = 4
   const status = await rebalances.status()
   expect([codesOf(status), status.nodes[3]!.state]).toEqual([['node-joining'], 'live'])
+  expect(status.nodes[3]!.target.replicas).toBeGreaterThan(15)
 })
 
 it('the status of an idle cluster costs nothing until a range changes', async () => {
