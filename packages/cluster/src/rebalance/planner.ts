@@ -102,7 +102,7 @@ export class Planner {
   }
 }
 
-/** A forecast lets nodes return. As unhealthy ones, they keep their replicas and get no more. */
+/** A forecast lets nodes return. As unhealthy ones, they keep their replicas but receive none. */
 function withoutDownTargets(picture: ClusterPicture, newcomer: NodeId | undefined): ClusterPicture {
   const nodes = picture.nodes.map((node) =>
     isSilent(picture, node) && node.nodeId !== newcomer ? { ...node, isUnhealthy: true, isOnlySlow: false } : node,
