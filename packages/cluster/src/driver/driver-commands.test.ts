@@ -20,10 +20,9 @@ it.each([
   await expect(clock.run(calls.ask(1, commands.start, { kind: 'split', rangeId: 2 }))).rejects.toMatchObject({ code })
 })
 
-it('of two decommissions that would empty a zone together, the second needs force', async () => {
+function decommissionIn(cluster: VirtualCluster) {
   const clock = new ManualClock()
   const calls = new Calls(1, { isUp: () => false, ask: () => expect.unreachable() })
-  const cluster = new VirtualCluster([...'aabbcc'].map((zone) => `zone=${zone}`))
   const term = {
     operators: { of: () => undefined, start: () => Promise.reject(unavailable('accepted')) },
     picture: () => cluster.picture(),
@@ -34,9 +33,23 @@ it('of two decommissions that would empty a zone together, the second needs forc
   const members = { machineOf: (nodeId: NodeId) => nodeId }
   const driver = { term, plans: { assertNode: () => {} } }
   new DriverCommands({ calls, clock, members, driver } as unknown as DriverCommandsDeps)
-  const decommission = (nodeId: NodeId, force = false) =>
+  return (nodeId: NodeId, force = false) =>
     clock.run(calls.ask(1, commands.start, { kind: 'decommission', nodeId, force }))
+}
 
+it('a decommission is refused for good only once the node that it needs counts as dead', async () => {
+  const cluster = new VirtualCluster(['', '', '', ''])
+  const decommission = decommissionIn(cluster)
+  const message = expect.stringContaining('bring back node 2')
+  cluster.setUp([2], false)
+  await expect(decommission(4)).rejects.toMatchObject({ code: 'UNAVAILABLE', message })
+  for (let ms = 0; ms <= cluster.settings.deadAfterMs; ms += 1_000) cluster.step()
+  await expect(decommission(4)).rejects.toMatchObject({ code: 'CONFLICT', message })
+})
+
+it('of two decommissions that would empty a zone together, the second needs force', async () => {
+  const cluster = new VirtualCluster([...'aabbcc'].map((zone) => `zone=${zone}`))
+  const decommission = decommissionIn(cluster)
   await expect(decommission(5)).rejects.toThrow('accepted')
   cluster.node(5).membership = 'decommissioning'
   await expect(decommission(6)).rejects.toThrow('too-few-zones')

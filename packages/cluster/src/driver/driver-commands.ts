@@ -22,7 +22,9 @@ import {
 import type { RangeRequest } from '../operators/operator-plans.js'
 import { BY_COMMAND } from '../operators/operators.js'
 import { assertFeasible, withChange } from '../rebalance/blockers.js'
+import type { DecommissionAnswer } from '../rules/decommission.js'
 import { explainRange } from '../rules/explain.js'
+import { isSilent } from '../rules/forecast.js'
 import { stopObstacle } from '../rules/stop-obstacle.js'
 import { commands, type RecoveryRequest } from './commands.js'
 import type { PlacementDriver } from './placement-driver.js'
@@ -148,11 +150,19 @@ export class DriverCommands {
     const obstacle = kind === 'drain' && membership === 'member' ? driver.term.drainObstacle(nodeId) : undefined
     if (obstacle !== undefined) throw conflict(obstacle)
     if (kind === 'decommission' && membership !== 'decommissioned') {
-      const { verdict, code, detail } = driver.term.decommissionOf(nodeId)
-      if (verdict === 'blocked') throw conflict(`${detail} (${code})`)
+      const answer = driver.term.decommissionOf(nodeId)
+      if (answer.verdict === 'blocked') throw this.#refusalOf(answer)
       if (force !== true) this.#assertZonesHold(nodeId)
     }
     return { kind, nodeId, ...(incarnation !== undefined && { incarnation }) }
+  }
+
+  /** A refusal is not final if it is due to a node that is down, and does not count as dead yet. */
+  #refusalOf({ code, detail }: DecommissionAnswer): CordilleraError {
+    const picture = this.#deps.driver.term.picture({ hasRanges: false })
+    const needsLiveNodes = code === 'too-few-live-nodes' || code === 'no-quorum'
+    const mayPass = needsLiveNodes && picture.nodes.some((node) => isSilent(picture, node))
+    return new CordilleraError(mayPass ? 'UNAVAILABLE' : 'CONFLICT', { detail: `${detail} (${code})` })
   }
 
   /** Repeats the quick part of the command's plan, because another may have started since. */

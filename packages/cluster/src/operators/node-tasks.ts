@@ -101,7 +101,8 @@ export class NodeTasks {
   #unfinishedError(kind: NodeTask['kind'], nodeId: NodeId): CordilleraError {
     const left = this.#rangesLeft(kind, nodeId)
     const obstacle = this.#obstacle(kind, nodeId)
-    const held = `node ${nodeId} still ${kind === 'drain' ? 'leads' : 'has replicas of'} ${left.length} ranges`
+    const ranges = left.length === 1 ? '1 range' : `${left.length} ranges`
+    const held = `node ${nodeId} still ${kind === 'drain' ? 'leads' : 'has replicas of'} ${ranges}`
     const detail = obstacle === undefined ? held : `${held}: ${obstacle}`
     // An incomplete index counts too few, which would hide later progress.
     const rangesLeft = this.#deps.index.isComplete() ? left.length : undefined

@@ -20,7 +20,10 @@ export function operatorShow(context: CommandContext): Promise<void> {
 }
 
 export function operatorCancel(context: CommandContext): Promise<void> {
-  const format = ({ operator }: OperatorResponse): string => formatOperators([operator])
+  const format = ({ operator }: OperatorResponse): string =>
+    operator.state === 'running'
+      ? `Operator ${operator.operatorId} is cancelled. It ends after its current attempt.\n`
+      : formatOperators([operator])
   return withRemedy(RETRY_IS_SAFE, () => show(context, operatorPath(context), format, { method: 'DELETE' }))
 }
 

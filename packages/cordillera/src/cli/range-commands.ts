@@ -164,7 +164,7 @@ async function recoverAll(context: CommandContext): Promise<void> {
     // The driver is missing or busy, or the nodes are back. The rest would fare no better.
     if (ranges.slice(i).every(({ state }) => state !== 'done')) break
   }
-  print({ ranges }, formatTable(['RANGE', 'STATE', 'DETAIL'], ranges.map(Object.values)))
+  print({ ranges }, ranges.length === 0 ? '' : formatTable(['RANGE', 'STATE', 'DETAIL'], ranges.map(Object.values)))
   if (ranges.filter(({ state }) => state === 'done').length === lines.length) return
   throw conflict('not everything was recovered; run the command again to see what is left')
 }

@@ -42,7 +42,8 @@ async function waitForState(context: CommandContext): Promise<void> {
     const work = workText(status)
     const text = work === undefined ? 'nothing to move yet' : withTime(`${work} left`, status)
     bar.note(...notes)
-    bar.update(text, status.moves + status.transfers, status.movesDone)
+    // Without work, the bar would be full although the wait goes on. The notes say why it does.
+    if (work !== undefined) bar.update(text, status.moves + status.transfers, status.movesDone)
     reason = `the cluster is not balanced: ${[text, ...notes].join('; ')}`
     throw unavailable(reason)
   }
