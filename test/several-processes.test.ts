@@ -1,8 +1,8 @@
 import { type ChildProcess, fork } from 'node:child_process'
 import { type EventEmitter, once } from 'node:events'
-import { cpSync, readFileSync } from 'node:fs'
+import { cpSync, readdirSync, readFileSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
-import { join } from 'node:path'
+import { extname, join } from 'node:path'
 import { Worker } from 'node:worker_threads'
 import { open } from 'cordillera'
 import { expect, test } from 'vitest'
@@ -41,7 +41,7 @@ test('writes have one effect while one owner after another is killed', async () 
   const alive = new Set(await Promise.all([1, 2, 3, 4].map(() => startProcess(location))))
   for (const child of alive) await run(child, 'write')
   while (alive.size > 1) {
-    const { pid } = JSON.parse(readFileSync(join(location, 'run', 'owner.json'), 'utf8'))
+    const { pid } = JSON.parse(readFileSync(join(location, 'run', 'owner'), 'utf8'))
     const owner = [...alive].find((child) => child.pid === pid)!
     alive.delete(owner)
     owner.kill('SIGKILL')
@@ -49,6 +49,14 @@ test('writes have one effect while one owner after another is killed', async () 
   }
   for (const child of alive) await run(child, 'close')
   expect(await openHere(location).get('count')).toBe(3 + 2 + 1)
+})
+
+test('no file in a shared directory has an ending that watchers follow', async () => {
+  const location = scratchDirectory()
+  await startProcess(location)
+  await openHere(location).put('count', 1)
+  const endings = new Set(readdirSync(location, { recursive: true, encoding: 'utf8' }).map((name) => extname(name)))
+  expect(['', '.ldb', '.log', '.next', '.old', '.sock']).toEqual(expect.arrayContaining([...endings]))
 })
 
 test('an owner that is done exits, although others keep it busy', async () => {

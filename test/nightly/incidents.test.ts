@@ -97,7 +97,7 @@ test("a node whose heap reached V8's limit says so, before and after its restart
   await node.waitUntilReady()
   await node.end('SIGUSR2')
   expect(await cordillera(node, 'doctor', '--data', node.dataPath)).toMatchObject(printed(3, /OUT_OF_MEMORY.*V8/s))
-  expect(statSync(join(node.dataPath, 'run', 'fatal-error.json')).mode & 0o077).toBe(0)
+  expect(statSync(join(node.dataPath, 'run', 'fatal-error')).mode & 0o077).toBe(0)
   node.start()
   await node.waitUntilReady()
   expect(await cordillera(node, 'doctor')).toMatchObject(printed(2, /OUT_OF_MEMORY.*V8/s))

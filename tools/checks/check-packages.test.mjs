@@ -123,6 +123,15 @@ describe('manifests', () => {
   })
 })
 
+test.each([
+  ["const OWNER = join(RUN, 'owner.json')", true],
+  ["const OWNER = join(RUN, 'owner')", false],
+  ["import { a } from './a.js'", false],
+])('%s names a watched file: %s', async (text, isWatched) => {
+  await addPackage('storage', { 'src/index.ts': `${text}\n` })
+  expect(rules().includes('watched-name')).toBe(isWatched)
+})
+
 test('reports a broken link', async () => {
   await write('test/README.md', '[here](../packages/base/README.md) [web](https://example.org/a) [gone](gone.test.ts)')
   expect(problems()).toEqual([expect.objectContaining({ rule: 'link', at: 'test/README.md' })])

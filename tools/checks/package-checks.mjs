@@ -1,6 +1,6 @@
 import { posix } from 'node:path'
 import { bannedNames, IMPURE, mayImport, PUBLISHED, packageName, tryPackageDirectory, walls } from './package-table.mjs'
-import { codeOnly, importsOf, linesWith, packageOf, withoutStrings } from './source-text.mjs'
+import { codeOnly, importsOf, linesWith, packageOf, withoutComments, withoutStrings } from './source-text.mjs'
 
 /**
  * Checks the rules that the compiler and the linter do not enforce. Yields `{ rule, at, detail }`
@@ -147,8 +147,17 @@ const FORBIDDEN_COMMENTS = [
 ]
 const API_VALUES = /\b(?:import|export)\s+(?!type\b)[\w$*\s{},]+?from\s*'@cordillera\/api'/
 const VAGUE_TYPE = /\b(?:class|interface|type|enum)\s+\w*(?:Manager|Helper|Helpers|Util|Utils|Impl)\b/
+/** The packages that write into data directories. */
+const WRITES_DATA = /^packages\/(?:storage|node|runtime|cordillera)\/src\/(?!cli\/debug-bundle)/
+/** nodemon follows the first four by default, and Vite reloads its pages for `.html`. */
+const WATCHED_NAME = /(?<!(?:from|import) |(?:import|URL)\()['`](?!\/v1\/|ws\/|index\.js)[^'`\s]*\.(?:json|[cm]?js|ts|html)['`]/
 
 function* checkText(file, path, directory) {
+  if (WRITES_DATA.test(path) && /\.ts$/.test(path) && !file.isTest) {
+    const detail = 'a file with this ending in a data directory makes watchers restart the application'
+    for (const line of linesWith(withoutComments(file.text), WATCHED_NAME))
+      yield { rule: 'watched-name', at: `${path}:${line}`, detail }
+  }
   if (directory !== undefined && directory !== 'server' && !file.isTest) {
     const detail = 'use `import type`: only server may load typebox, which would slow open() down'
     for (const line of linesWith(file.text, API_VALUES)) yield { rule: 'import-table', at: `${path}:${line}`, detail }

@@ -20,7 +20,7 @@ export interface Owner extends OwnerAddresses {
   readonly started: string
 }
 
-const OWNER = join(RUN, 'owner.json')
+const OWNER = join(RUN, 'owner')
 export const SHARING = join(RUN, 'sharing')
 
 export async function writeOwner(path: string, addresses: OwnerAddresses): Promise<void> {

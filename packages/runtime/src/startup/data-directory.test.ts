@@ -74,16 +74,16 @@ describe('a data directory', () => {
 
   it('stays locked if the owner file is missing or damaged', async () => {
     await take(root)
-    await rm(join(root, 'run', 'owner.json'))
+    await rm(join(root, 'run', 'owner'))
     await expect(take(root)).rejects.toThrow('another process')
-    await writeFile(join(root, 'run', 'owner.json'), '{"pid":')
+    await writeFile(join(root, 'run', 'owner'), '{"pid":')
     await expect(take(root)).rejects.toThrow('another process')
   })
 
   it('can be taken once it is unlocked, despite a stale owner file', async () => {
     await take(root)
     await open.pop()!.close()
-    await writeFile(join(root, 'run', 'owner.json'), JSON.stringify({ pid: process.pid }))
+    await writeFile(join(root, 'run', 'owner'), JSON.stringify({ pid: process.pid }))
     await expect(take(root)).resolves.toBeInstanceOf(DataDirectory)
   })
 

@@ -6,7 +6,7 @@ import { IDENTITY_FILE, type LastFailure } from '@cordillera/node'
 import { RUN, userAtRiskFromRoot } from '../directory/directory-contents.js'
 import { causeChain, messageOf } from '../errors.js'
 
-/** The contents of `run/last-exit.json`: how `cordillera start` last ended in this directory. */
+/** The contents of `run/last-exit`: how `cordillera start` last ended in this directory. */
 export interface LastExit extends Partial<LastFailure> {
   /** The last event in the log. Only a failure also has a `code` and a `detail`. */
   readonly event?: string
@@ -27,7 +27,7 @@ export class LastExitFile {
 
   constructor(dataPath: string) {
     this.#dataPath = dataPath
-    this.#path = join(dataPath, RUN, 'last-exit.json')
+    this.#path = join(dataPath, RUN, 'last-exit')
   }
 
   async read(): Promise<LastExit> {

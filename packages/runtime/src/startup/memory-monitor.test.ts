@@ -47,7 +47,7 @@ describe.each(VERSIONS)('with control groups v$version', ({ membership, pod, fil
     write(`${pod}/memory.stat`, stat(usedMiB * MIB))
     write(`${pod}/node/${files.limit}`, unlimited)
     write(`${pod}/node/memory.stat`, stat(MIB))
-    write('data/run/owner.json', '')
+    write('data/run/owner', '')
     write(`data/${IDENTITY_FILE}`, '')
     setKills(5, 1)
     boot('first')
@@ -130,7 +130,7 @@ describe.each(VERSIONS)('with control groups v$version', ({ membership, pod, fil
   it("V8's report counts once", async () => {
     const machine = newMachine()
     await machine.start()
-    machine.write('data/run/fatal-error.json', '{ "header": { "trigger": "OOMError",')
+    machine.write('data/run/fatal-error', '{ "header": { "trigger": "OOMError",')
     await machine.start()
     expect((await machine.start()).report().kills).toEqual({
       agoMs: [expect.any(Number)],
@@ -140,7 +140,7 @@ describe.each(VERSIONS)('with control groups v$version', ({ membership, pod, fil
 
   it.each(['', 'null', '{"killsAtMs":[null],"running":{}}'])('the damaged file %j is ignored', async (text) => {
     const machine = newMachine()
-    machine.write('data/run/memory.json', text)
+    machine.write('data/run/memory', text)
     expect((await machine.start()).report().kills.agoMs).toEqual([])
   })
 })

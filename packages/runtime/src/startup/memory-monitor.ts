@@ -7,7 +7,7 @@ import { RUN } from '../directory/directory-contents.js'
 import { type KillCounts, MemoryMeter } from '../platform/memory-use.js'
 import { encodeInPlace, LastExitFile } from './last-exit.js'
 
-/** The contents of `run/memory.json`. Its times only feed reports. */
+/** The contents of `run/memory`. Its times only feed reports. */
 interface MemoryFile {
   /** When each kill was noticed, oldest first. */
   readonly killsAtMs: readonly number[]
@@ -23,8 +23,8 @@ interface Sample {
   readonly counts: KillCounts | undefined
 }
 
-const FILE = 'memory.json'
-const FATAL_ERROR_FILE = 'fatal-error.json'
+const FILE = 'memory'
+const FATAL_ERROR_FILE = 'fatal-error'
 const SAMPLE_MS = 1_000
 /** The lowest of this many samples counts as the size of the heap. It has the least garbage. */
 const HEAP_SAMPLES = 10

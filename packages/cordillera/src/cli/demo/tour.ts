@@ -65,7 +65,7 @@ export class Tour {
 
   constructor(options: TourOptions) {
     this.#options = options
-    this.#savedPath = join(options.root, 'settings-before-tour.json')
+    this.#savedPath = join(options.root, 'settings-before-tour')
     this.state = { state: options.isWaiting ? 'waiting' : 'idle', steps: STEPS, step: null, error: null }
   }
 

@@ -48,11 +48,11 @@ test('doctor names the store that ran out of memory while it started, and not an
   const sibling = join(path, 'process-1')
   for (const store of [path, sibling]) await mkdir(join(store, RUN), { recursive: true })
   await mkdir(join(path, 'state'))
-  await writeFile(join(path, RUN, 'last-exit.json'), '{"at":"2020-01-01T00:00:00.000Z","event":"stopped"}')
+  await writeFile(join(path, RUN, 'last-exit'), '{"at":"2020-01-01T00:00:00.000Z","event":"stopped"}')
   await writeOwner(path, { http: '', peer: '' })
   const running = { startedAtMs: 1, use: { heapLimitBytes: 2 ** 28 } }
-  await writeFile(join(sibling, RUN, 'memory.json'), JSON.stringify({ killsAtMs: [Date.now()], running }))
-  await writeFile(join(sibling, RUN, 'fatal-error.json'), '"trigger": "OOMError"')
+  await writeFile(join(sibling, RUN, 'memory'), JSON.stringify({ killsAtMs: [Date.now()], running }))
+  await writeFile(join(sibling, RUN, 'fatal-error'), '"trigger": "OOMError"')
   const { findings } = await examineDirectory(path, {} as ApiClient)
   expect(findings.filter(({ code }) => code !== 'DISK_FULL')).toMatchObject([
     { severity: 'critical', title: 'Process 1 ran out of memory 2 times in the last 24 hours' },
