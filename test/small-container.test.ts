@@ -24,8 +24,7 @@ async function started(node: NodeProcess): Promise<NodeProcess> {
 }
 
 /** The process that runs the node, whichever was started. */
-const ownerOf = ({ dataPath }: NodeProcess): number =>
-  JSON.parse(readFileSync(`${dataPath}/run/owner`, 'utf8')).pid
+const ownerOf = ({ dataPath }: NodeProcess): number => JSON.parse(readFileSync(`${dataPath}/run/owner`, 'utf8')).pid
 const isTuned = (pid: number) => readFileSync(`/proc/${pid}/environ`, 'utf8').includes('MALLOC_MMAP_THRESHOLD_=')
 
 describe.runIf(header.glibcVersionRuntime)('a node with little memory', () => {

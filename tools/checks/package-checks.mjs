@@ -150,9 +150,16 @@ const VAGUE_TYPE = /\b(?:class|interface|type|enum)\s+\w*(?:Manager|Helper|Helpe
 /** The packages that write into data directories. */
 const WRITES_DATA = /^packages\/(?:storage|node|runtime|cordillera)\/src\/(?!cli\/debug-bundle)/
 /** nodemon follows the first four by default, and Vite reloads its pages for `.html`. */
-const WATCHED_NAME = /(?<!(?:from|import) |(?:import|URL)\()['`](?!\/v1\/|ws\/|index\.js)[^'`\s]*\.(?:json|[cm]?js|ts|html)['`]/
+const WATCHED_NAME =
+  /(?<!(?:from|import) |(?:import|URL)\()['`](?!\/v1\/|ws\/|index\.js)[^'`\s]*\.(?:json|[cm]?js|ts|html)['`]/
+const BARE_IMPORT = /(?<!loadLazily\(\s*\(\) =>\s+|typeof )\bimport\((?!'node:)/
 
 function* checkText(file, path, directory) {
+  if (directory !== undefined && directory !== 'console' && !file.isTest) {
+    const detail = 'write loadLazily(() => import(…)): after an upgrade in place, the file is gone'
+    for (const line of linesWith(withoutComments(file.text), BARE_IMPORT))
+      yield { rule: 'lazy-load', at: `${path}:${line}`, detail }
+  }
   if (WRITES_DATA.test(path) && /\.ts$/.test(path) && !file.isTest) {
     const detail = 'a file with this ending in a data directory makes watchers restart the application'
     for (const line of linesWith(withoutComments(file.text), WATCHED_NAME))

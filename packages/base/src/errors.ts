@@ -54,6 +54,8 @@ const kinds = {
   JOIN_REFUSED: { status: 409, retry: 'never', title: 'The cluster refused this node' },
   HANDSHAKE_REFUSED: { status: 403, retry: 'never', title: 'The peer refused the connection' },
   CONFIG_INVALID: { status: 400, retry: 'never', title: 'The configuration is not valid' },
+  TOO_MANY_OPEN_FILES: { status: 500, retry: 'never', title: 'The process has reached its limit of open files' },
+  RESTART_NEEDED: { status: 500, retry: 'never', title: 'The files of the package have changed; restart the process' },
   CLOSED: { status: 503, retry: 'other-node', title: 'The node is closing' },
 } as const satisfies Record<string, ErrorKind>
 
@@ -98,6 +100,18 @@ export const badRequest = withCode('BAD_REQUEST')
 export const conflict = withCode('CONFLICT')
 export const notFound = withCode('NOT_FOUND')
 export const unavailable = withCode('UNAVAILABLE')
+
+/** `what` says what has failed. */
+export function tooManyOpenFiles(what: string, cause?: unknown): CordilleraError {
+  const detail = `${what}, because this process has too many open files. Close some databases or files, or raise the limit (ulimit -n)`
+  return new CordilleraError('TOO_MANY_OPEN_FILES', { detail, cause })
+}
+
+/** For an error of the operating system. */
+export function isOutOfDescriptors(error: unknown): boolean {
+  const { code } = error as { code?: unknown }
+  return code === 'EMFILE' || code === 'ENFILE'
+}
 
 export function hasCode(error: unknown, code: ErrorCode): boolean {
   return error instanceof CordilleraError && error.code === code

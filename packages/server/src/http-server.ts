@@ -1,6 +1,6 @@
 import type { IncomingMessage, Server, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
-import { badRequest, sleep, type TlsAcceptor } from '@cordillera/base'
+import { badRequest, loadLazily, sleep, type TlsAcceptor } from '@cordillera/base'
 import type { FastifyInstance } from 'fastify'
 import { checkReadiness } from './admin/health-routes.js'
 import { FastPath } from './connections/fast-path.js'
@@ -38,7 +38,7 @@ export class HttpServer {
   #connectionCount = 0
 
   static async create(options: HttpServerOptions): Promise<HttpServer> {
-    const etcd = options.servesEtcd ? await import('./etcd/etcd-server.js') : undefined
+    const etcd = options.servesEtcd ? await loadLazily(() => import('./etcd/etcd-server.js')) : undefined
     const server = new HttpServer(createServerDeps(options), etcd?.EtcdServer)
     await server.#app.ready()
     return server

@@ -12,7 +12,7 @@ import {
   timeOf,
   verifyBackups,
 } from '@cordillera/backup'
-import { CordilleraError, keyToText, mebibytes, roughDuration } from '@cordillera/base'
+import { CordilleraError, keyToText, loadLazily, mebibytes, roughDuration } from '@cordillera/base'
 import { type BackupInfo, type Cordillera, runJob } from '@cordillera/database'
 import { DEFAULT_KEYSPACE, ETCD_KEYSPACE, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import {
@@ -203,7 +203,7 @@ async function importEtcd(context: Context): Promise<void> {
   const { location: endpoint, flags } = context
   const path = dataPath(context)
   if (flags.existing === 'replace' && !flags.yes) await confirm(context)
-  const { withEtcd } = await import('./etcd-client.js')
+  const { withEtcd } = await loadLazily(() => import('./etcd-client.js'))
   const options = { ...copyOptions(context), keyspace: ETCD_KEYSPACE }
   const copy = async (target: string | Cordillera) => {
     const found = await withEtcd(endpoint, flags, async (askEtcd) => {

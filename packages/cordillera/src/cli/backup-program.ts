@@ -1,3 +1,4 @@
+import { loadLazily } from '@cordillera/base'
 import { backupSettings, type SettingTable } from '@cordillera/runtime'
 import type { Command } from 'commander'
 import type { CommandFlags, CommandIo } from './command-context.js'
@@ -14,7 +15,12 @@ export function addBackupCommands(program: Command, withSettings: WithSettings, 
     const readSettings = withSettings(command, table)
     return command.option('--json', 'print JSON; the same as --output json').action(async (location: string, flags) => {
       const settings = readSettings(flags)
-      await (await import('./backup-commands.js')).runBackupCommand(action, { location, settings, flags, io })
+      await (await loadLazily(() => import('./backup-commands.js'))).runBackupCommand(action, {
+        location,
+        settings,
+        flags,
+        io,
+      })
     })
   }
   const withPart = (command: Command): Command =>

@@ -1,12 +1,16 @@
 import { open } from 'node:fs/promises'
 import { gzipSync } from 'node:zlib'
+import { loadLazily } from '@cordillera/base'
 import { invalidConfig, messageOf, parseDurationMs } from '@cordillera/runtime'
 import type { CommandContext } from './command-context.js'
 
 export async function debugBundle({ client, args, flags, print }: CommandContext): Promise<void> {
   const profileMs = flags.profile === undefined ? undefined : shortDuration('--profile', flags.profile)
   const timeoutMs = shortDuration('--timeout', flags.timeout)
-  const [{ Bundle }, { packTar }] = await Promise.all([import('./debug-bundle/bundle.js'), import('modern-tar')])
+  const [{ Bundle }, { packTar }] = await Promise.all([
+    loadLazily(() => import('./debug-bundle/bundle.js')),
+    loadLazily(() => import('modern-tar')),
+  ])
   const bundle = new Bundle(client, { withKeys: flags.withKeys === true, profileMs, timeoutMs })
   await bundle.collect()
 

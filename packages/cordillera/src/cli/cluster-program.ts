@@ -1,3 +1,4 @@
+import { loadLazily } from '@cordillera/base'
 import { type Command, Option } from 'commander'
 import { addRoleCommands, addUserCommands } from './access-commands.js'
 import type { AddCommand, ClusterAction } from './command-context.js'
@@ -59,7 +60,8 @@ function addMaintenance(add: AddCommand): void {
 }
 
 function addDebug(add: AddCommand): void {
-  const debugBundle: ClusterAction = async (context) => (await import('./bundle-command.js')).debugBundle(context)
+  const debugBundle: ClusterAction = async (context) =>
+    (await loadLazily(() => import('./bundle-command.js'))).debugBundle(context)
   add('bundle [FILE]', 'write findings, logs and metrics to a .tar.gz', debugBundle)
     .option('--profile <duration>', 'profile each node this long, such as 10s')
     .option('--with-keys', 'do not replace keys with hashes')

@@ -1,6 +1,6 @@
 import { fileURLToPath } from 'node:url'
 import type { ClusterInfo } from '@cordillera/api'
-import { type Finding, ignoreCoded, problemSummary } from '@cordillera/base'
+import { type Finding, ignoreCoded, loadLazily, problemSummary } from '@cordillera/base'
 import { withRemedy } from './api-client.js'
 import { type CommandContext, ExitStatus } from './command-context.js'
 import { examineCluster } from './doctor/examine-cluster.js'
@@ -13,7 +13,7 @@ const ANOTHER_WAY = 'ask another node with --endpoint, or run cordillera doctor 
 export async function runDoctor({ client, print, flags }: CommandContext): Promise<void> {
   const diagnosis =
     typeof flags.data === 'string'
-      ? await (await import('./doctor/examine-directory.js')).examineDirectory(flags.data, client)
+      ? await (await loadLazily(() => import('./doctor/examine-directory.js'))).examineDirectory(flags.data, client)
       : await withRemedy(ANOTHER_WAY, () => examineCluster(client), 'UNAVAILABLE')
   const runbook = fileURLToPath(new URL('../../deploy/runbook.md', import.meta.url))
   const hint = diagnosis.findings.length === 0 ? '' : `\nEach finding has a section in ${runbook}\n`

@@ -1,5 +1,5 @@
 import type { BrokenLock, LockInfo, LockList } from '@cordillera/api'
-import { isoTime } from '@cordillera/base'
+import { isoTime, loadLazily } from '@cordillera/base'
 import { queryOf } from './api-client.js'
 import { type AddCommand, type CommandContext, show } from './command-context.js'
 import { formatTable } from './table.js'
@@ -14,7 +14,7 @@ Exit status: that of the command; 75 if the lock was held or lost; 1 for other e
 export function addLockCommands(add: AddCommand): void {
   const onLocks: AddCommand = (...command) =>
     add(...command).option('--keyspace <name>', 'use the locks of this keyspace')
-  const lockRun = async (context: CommandContext) => (await import('./lock-run.js')).lockRun(context)
+  const lockRun = async (context: CommandContext) => (await loadLazily(() => import('./lock-run.js'))).lockRun(context)
   onLocks('run <NAME> <COMMAND...>', 'run a command while holding a lock', lockRun)
     .usage('[options] <NAME> -- <COMMAND...>')
     .option('--ttl-ms <ms>', 'how long the lock outlives this process', '15000')

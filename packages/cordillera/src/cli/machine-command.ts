@@ -1,5 +1,6 @@
 import cluster from 'node:cluster'
 import { fileURLToPath } from 'node:url'
+import { loadLazily } from '@cordillera/base'
 import {
   availableBytes,
   availableCores,
@@ -20,7 +21,8 @@ export async function runMachine(config: StartConfig, settings: MachineSettings)
   refuseInnerStore(config.dataPath)
   const hardware = { cores: availableCores(), memoryBytes: availableBytes() }
   const plan = planMachine(config, settings, hardware, await listSiblingStores(config.dataPath))
-  if (plan.count === 1 && plan.surplus.length === 0) return (await import('./start-command.js')).runStart(config)
+  if (plan.count === 1 && plan.surplus.length === 0)
+    return (await loadLazily(() => import('./start-command.js'))).runStart(config)
   if (!cluster.isPrimary)
     throw invalidConfig(
       '--processes cannot run in a worker of node:cluster; turn off the cluster mode of your process manager',

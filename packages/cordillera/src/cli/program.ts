@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs'
-import type { CordilleraError } from '@cordillera/base'
+import { type CordilleraError, loadLazily } from '@cordillera/base'
 import {
   CONFIG_SETTING,
   clientSettings,
@@ -72,7 +72,8 @@ export function buildProgram(io: CommandIo): Command {
   addClusterCommands(program, addTo)
   const cert = program.command('cert').description('create, renew and show TLS certificates')
   addCertCommands(cert, io)
-  const certShow = async (context: CommandContext) => (await import('./cert-show.js')).certShow(context)
+  const certShow = async (context: CommandContext) =>
+    (await loadLazily(() => import('./cert-show.js'))).certShow(context)
   const show = addTo(cert)('show [DIR]', 'list certificates and their expiry dates', certShow)
   show.option('--cluster', 'show what each node uses and trusts')
   // These come last, so that the help begins with a command's own options.
@@ -88,14 +89,14 @@ function addNodeCommands(program: Command, io: CommandIo): void {
     const config = startConfigOf(settings)
     const { processes, memoryMiB } = settings
     if (processes !== undefined)
-      return (await import('./machine-command.js')).runMachine(config, { processes, memoryMiB })
-    const { runStart } = await import('./start-command.js')
+      return (await loadLazily(() => import('./machine-command.js'))).runMachine(config, { processes, memoryMiB })
+    const { runStart } = await loadLazily(() => import('./start-command.js'))
     await runStart(config)
   })
   const demo = program.command('demo').description('run a local cluster with a process for each node')
   addOptions(demo, demoSettings).action(async (flags: CommandFlags) => {
     const settings = readSettings(demoSettings, flags, io)
-    const { runDemo } = await import('./demo.js')
+    const { runDemo } = await loadLazily(() => import('./demo.js'))
     await runDemo(settings, io)
   })
   const importing = program.command('import <SOURCE>').description('copy the entries of a classic-level directory')
@@ -103,7 +104,7 @@ function addNodeCommands(program: Command, io: CommandIo): void {
     .option('--keyspace <NAME>', 'target keyspace ("default")')
     .option('--overwrite', 'import even if the keyspace has entries')
     .action(async (source: string, flags: CommandFlags) => {
-      const { runImport } = await import('./import-command.js')
+      const { runImport } = await loadLazily(() => import('./import-command.js'))
       await runImport(source, readSettings(importSettings, flags, io), flags, io)
     })
 }

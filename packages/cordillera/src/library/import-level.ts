@@ -1,3 +1,4 @@
+import { loadLazily } from '@cordillera/base'
 import type { Cordillera } from '@cordillera/database'
 import type { ImportOptions, ImportResult } from './import-job.js'
 
@@ -17,5 +18,5 @@ export async function importLevel<K, V>(
   options: ImportOptions = {},
 ): Promise<ImportResult> {
   // A plain `open()` loads none of this code.
-  return (await import('./import-job.js')).importInto(source, target, options)
+  return (await loadLazily(() => import('./import-job.js'))).importInto(source, target, options)
 }

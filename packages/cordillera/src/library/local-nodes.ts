@@ -1,6 +1,6 @@
 import { realpathSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
-import { badRequest, CordilleraError, hasCode } from '@cordillera/base'
+import { badRequest, CordilleraError, hasCode, loadLazily } from '@cordillera/base'
 import { LevelError } from '@cordillera/database'
 import {
   delay,
@@ -77,7 +77,7 @@ export async function tryShare(path: string, ifOwnerless: IfOwnerless): Promise<
     const socket = await tryConnect(path)
     if (socket === undefined) return undefined
     socket.destroy()
-    const { Sharer } = await import('./sharer.js')
+    const { Sharer } = await loadLazily(() => import('./sharer.js'))
     return await Sharer.connect(path, ifOwnerless, OWNER_WAIT_MS)
   } catch (error) {
     if (hasCode(error, 'UNAVAILABLE')) throw await unreachable(path, 'it does not answer')

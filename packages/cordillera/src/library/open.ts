@@ -1,4 +1,4 @@
-import { badRequest } from '@cordillera/base'
+import { badRequest, loadLazily } from '@cordillera/base'
 import {
   asBadRequest,
   type Cordillera,
@@ -91,7 +91,12 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
     throw badRequest('other threads cannot share this database; remove the option "multithreading"')
   let { compression } = config
   const start = async (path: string): Promise<Backend> => {
-    if (readOnly) return (await import('./volatile-nodes.js')).startReadOnlyNode(path, memoryMiB, config.verifiesTables)
+    if (readOnly)
+      return (await loadLazily(() => import('./volatile-nodes.js'))).startReadOnlyNode(
+        path,
+        memoryMiB,
+        config.verifiesTables,
+      )
     if (isMember) return startMemberNode({ ...config, compression })
     return startStandaloneNode(path, { ...config, compression, isShared: !exclusive })
   }
@@ -100,7 +105,7 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
   let startInMemory: (() => Promise<Backend>) | undefined
   const use = async (createIfMissing: boolean): Promise<BackendHandle> => {
     if (!isInMemory) return useNode(location, { createIfMissing, sharedWith, start: startHere })
-    startInMemory ??= (await import('./volatile-nodes.js')).memoryNodeStarter(memoryMiB)
+    startInMemory ??= (await loadLazily(() => import('./volatile-nodes.js'))).memoryNodeStarter(memoryMiB)
     const backend = await startInMemory()
     return { backend, release: () => backend.stop() }
   }

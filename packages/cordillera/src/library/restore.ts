@@ -1,8 +1,9 @@
+import { loadLazily } from '@cordillera/base'
 import type { Cordillera, DatabaseDeps, RestoreResult } from '@cordillera/database'
 import type { RestoreOptions } from './restore-options.js'
 
 /** A plain `open()` loads none of this code. */
-const load = () => import('./backup/jobs.js')
+const load = () => loadLazily(() => import('./backup/jobs.js'))
 
 /**
  * Restores a backup from `location`: the folder that `db.backup()` was given, or one backup in it.

@@ -1,2 +1,4 @@
+import { loadLazily } from '@cordillera/base'
+
 /** The owner of an embedded database needs no client. */
-export const loadClusterClient = async () => (await import('./cluster-client.js')).ClusterClient
+export const loadClusterClient = async () => (await loadLazily(() => import('./cluster-client.js'))).ClusterClient

@@ -1,2 +1,5 @@
+import { loadLazily } from '@cordillera/base'
+
 /** Loads `ws` and `node:http` only now, because a standalone database needs neither. */
-export const loadWebSocketTransport = async () => (await import('./web-socket-transport.js')).WebSocketTransport
+export const loadWebSocketTransport = async () =>
+  (await loadLazily(() => import('./web-socket-transport.js'))).WebSocketTransport

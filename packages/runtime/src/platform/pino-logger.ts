@@ -1,5 +1,5 @@
 import { openSync } from 'node:fs'
-import type { Logger } from '@cordillera/base'
+import { type Logger, loadLazily } from '@cordillera/base'
 import type { LogLevel } from '../config/log-level.js'
 import { logOutputTo } from './log-output.js'
 
@@ -9,7 +9,7 @@ import { logOutputTo } from './log-output.js'
  */
 export async function createPinoLogger(level: LogLevel, target: number | string = 1): Promise<Logger> {
   // Most users of the library log nothing, and should not wait for pino to load.
-  const { pino, stdSerializers, stdTimeFunctions } = (await import('pino')).default
+  const { pino, stdSerializers, stdTimeFunctions } = (await loadLazily(() => import('pino'))).default
   const sink = logOutputTo(typeof target === 'number' ? target : openSync(target, 'a', 0o600))
   const log = pino(
     {

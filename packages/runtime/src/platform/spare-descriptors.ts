@@ -1,6 +1,6 @@
 import { closeSync, openSync } from 'node:fs'
 import { devNull } from 'node:os'
-import { isOutOfDescriptors } from '@cordillera/storage'
+import { isOutOfDescriptors } from '@cordillera/base'
 import { delay } from './host-timers.js'
 
 /** LevelDB may need a log, a manifest and two compaction outputs. The others are a margin. */

@@ -1,4 +1,4 @@
-import { CordilleraError, type Logger } from '@cordillera/base'
+import { CordilleraError, type Logger, loadLazily } from '@cordillera/base'
 import type { RepairOptions } from './repair-directory.js'
 
 /**
@@ -18,7 +18,7 @@ export async function startWithRepair<Started>(
       // Each kind of damage is repaired only once.
       if (!(error instanceof CordilleraError) || !repairable.delete(error.code)) throw error
       logger.warn('damage-accepted', { detail: String(error) })
-      const { repairDirectory } = await import('./repair-directory.js')
+      const { repairDirectory } = await loadLazily(() => import('./repair-directory.js'))
       await repairDirectory(error.code === 'LOG_DAMAGED' ? 'log' : 'state', options, logger)
     }
   }

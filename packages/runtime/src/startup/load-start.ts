@@ -1,2 +1,4 @@
+import { loadLazily } from '@cordillera/base'
+
 /** A standalone node needs none of the code that starts a server. */
-export const loadStartNode = async () => (await import('./start.js')).startNode
+export const loadStartNode = async () => (await loadLazily(() => import('./start.js'))).startNode

@@ -1,4 +1,4 @@
-import { Budget, CordilleraError, type Logger } from '@cordillera/base'
+import { Budget, CordilleraError, type Logger, loadLazily } from '@cordillera/base'
 import { isGreeting, NODE_METRICS, NodeHealth } from '@cordillera/node'
 import { Authenticator } from '@cordillera/ranges'
 import { defaultReplicasLimits } from '@cordillera/replicas'
@@ -69,7 +69,7 @@ async function startOnce(
   siblings: Siblings | undefined,
 ): Promise<StartedNode> {
   // The server takes as long to load as everything else, and most library users never need it.
-  const { HttpServer, hashToken } = await import('@cordillera/server')
+  const { HttpServer, hashToken } = await loadLazily(() => import('@cordillera/server'))
   const WebSocketTransport = await loadWebSocketTransport()
   logger.info('starting', { version, data: config.dataPath, node: process.version, memoryMiB: config.memoryMiB })
   const memory = planMemory(config.memoryMiB, processMemory(siblings?.plan.count))
@@ -100,7 +100,7 @@ async function startOnce(
     machine: siblings,
     servesEtcd: config.etcd !== undefined,
     history: () => recorder.history(),
-    loadConsole: () => import('@cordillera/console'),
+    loadConsole: () => loadLazily(() => import('@cordillera/console')),
     limits: {
       connectionsMax: Math.min(httpConnectionsMax, memory.httpConnectionsMax),
     },

@@ -34,10 +34,5 @@ export interface DiskFile {
   close(): Promise<void>
 }
 
-export function isOutOfDescriptors(error: unknown): boolean {
-  const { code } = error as { code?: unknown }
-  return code === 'EMFILE' || code === 'ENFILE'
-}
-
 /** A power failure keeps or loses each sector as a whole. */
 export const SECTOR_BYTES = 512

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
-import { assert, type Clock, Deferred, type Logger, nextTurn, waitAtMost } from '@cordillera/base'
-import { type Disk, type DiskFile, isOutOfDescriptors } from '../disk/disk.js'
+import { assert, type Clock, Deferred, isOutOfDescriptors, type Logger, nextTurn, waitAtMost } from '@cordillera/base'
+import type { Disk, DiskFile } from '../disk/disk.js'
 import { encodeSegmentHeader, encodeUnusedMark, SEGMENT_HEADER_BYTES, segmentName } from './segment-format.js'
 import { newSegment, type Segment, truncateSegment } from './segment-table.js'
 

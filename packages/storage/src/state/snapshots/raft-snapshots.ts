@@ -1,6 +1,15 @@
-import { assert, CordilleraError, hasCode, type Key, type Logger, NO_BYTES, type ReplicaId } from '@cordillera/base'
+import {
+  assert,
+  CordilleraError,
+  hasCode,
+  isOutOfDescriptors,
+  type Key,
+  type Logger,
+  NO_BYTES,
+  type ReplicaId,
+} from '@cordillera/base'
 import { type Epoch, expiryOfStored, RangeMetadata, type Span } from '@cordillera/ranges'
-import { type Disk, isOutOfDescriptors } from '../../disk/disk.js'
+import type { Disk } from '../../disk/disk.js'
 import {
   isData,
   isHistory,
