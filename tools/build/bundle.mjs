@@ -44,32 +44,60 @@ const libraries = Object.keys(manifest.exports)
   .map((path) => (path === '.' ? 'index' : path.slice('./'.length)))
 const programs = { bin: 'src/cli/main.ts', 'process-main': 'src/cli/process-main.ts' }
 
+/** The chunks that start a command, if they need no node. */
+const LIGHT_COMMANDS = ['bin', 'lock-run', 'machine-command']
+
+/** One build for all entry points, so that they share one copy of each class. */
+async function bundle({ write, ...outputOptions }) {
+  const { output } = await build({
+    cwd: root,
+    input: { ...Object.fromEntries(libraries.map((name) => [name, `src/${name}.ts`])), ...programs },
+    platform: 'node',
+    external,
+    plugins: [fromSources],
+    preserveEntrySignatures: 'allow-extension',
+    write,
+    output: {
+      dir: join(dist, 'bundle'),
+      format: 'cjs',
+      strict: true,
+      exports: 'named',
+      comments: false,
+      entryFileNames: '[name].cjs',
+      chunkFileNames: '[name]-[hash].cjs',
+      // Jest cannot run `import()` by default.
+      dynamicImportInCjs: false,
+      ...outputOptions,
+    },
+  })
+  return output.filter((file) => file.type === 'chunk')
+}
+
+/** The modules in the other chunks that the named ones load at once. */
+function modulesLoadedBy(names, chunks) {
+  const loaded = new Set(names.map((name) => chunks.find((chunk) => chunk.name === name)))
+  for (const { imports } of loaded) for (const chunk of chunks) if (imports.includes(chunk.fileName)) loaded.add(chunk)
+  return new Set([...loaded].slice(names.length).flatMap(({ moduleIds }) => moduleIds))
+}
+
+// Left alone, the bundler makes a chunk for each combination of entry points, and the library loads
+// dozens. A trial run finds their modules. They go into two files, and light commands need only one.
+const trial = await bundle({ write: false })
+const ofLibrary = modulesLoadedBy(['index'], trial)
+const ofCommands = modulesLoadedBy(LIGHT_COMMANDS, trial)
+const groups = [
+  { name: 'core', test: (id) => ofLibrary.has(id) && ofCommands.has(id) },
+  { name: 'engine', test: (id) => ofLibrary.has(id) },
+]
 rmSync(join(dist, 'bundle'), { recursive: true, force: true })
-// One build, so that all entry points share one copy of each class.
-const { output } = await build({
-  cwd: root,
-  input: { ...Object.fromEntries(libraries.map((name) => [name, `src/${name}.ts`])), ...programs },
-  platform: 'node',
-  external,
-  plugins: [fromSources],
-  output: {
-    dir: join(dist, 'bundle'),
-    format: 'cjs',
-    strict: true,
-    exports: 'named',
-    comments: false,
-    // Every entry point needs these two packages, which would otherwise form a dozen small files.
-    codeSplitting: { groups: [{ name: 'core', test: /packages.(base|ranges).src/ }] },
-    // This only escapes characters beyond ASCII, which make Node.js decode a whole file more slowly.
-    minify: { compress: false, mangle: false, codegen: { removeWhitespace: false, asciiOnly: true } },
-    entryFileNames: '[name].cjs',
-    chunkFileNames: '[name]-[hash].cjs',
-    // Jest cannot run `import()` by default.
-    dynamicImportInCjs: false,
-  },
+const chunks = await bundle({
+  write: true,
+  // Otherwise a group would take in everything that a package's `index.ts` exports.
+  codeSplitting: { groups, includeDependenciesRecursively: false },
+  // This only escapes characters beyond ASCII, which make Node.js decode a whole file more slowly.
+  minify: { compress: false, mangle: false, codegen: { removeWhitespace: false, asciiOnly: true } },
 })
 
-const chunks = output.filter((file) => file.type === 'chunk')
 const write = (name, text) => writeFileSync(join(dist, name), text)
 for (const name of libraries) {
   const names = chunks.find(({ fileName }) => fileName === `${name}.cjs`).exports
