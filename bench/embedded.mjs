@@ -51,6 +51,7 @@ const SCENARIOS = [
 const COSTS = [
   { name: 'start-new (ms)', rounds: 3 * flags.rounds, folder: (round) => `new-${round}` },
   { name: 'start-again (ms)', rounds: 3 * flags.rounds, folder: () => 'again' },
+  { name: 'start-many (ms)', rounds: 1, folder: () => 'many', script: 'many-starts', args: [`${30 * flags.rounds}`] },
   { name: 'memory (MiB)', rounds: 1, folder: () => 'memory', args: [`${flags.entries}`] },
 ]
 
@@ -107,10 +108,10 @@ async function measureRates(directory) {
 
 /** Lower is better. Each figure comes from a new process. */
 function measureCosts(directory) {
-  const script = fileURLToPath(new URL('embedded/fresh-process.mjs', import.meta.url))
-  return COSTS.filter(isSelected).map(({ name, rounds, folder, args = [] }) => {
+  return COSTS.filter(isSelected).map(({ name, rounds, folder, script = 'fresh-process', args = [] }) => {
+    const file = fileURLToPath(new URL(`embedded/${script}.mjs`, import.meta.url))
     const costOf = (library, round) =>
-      Number(execFileSync(process.execPath, [script, library, join(directory, library, folder(round)), ...args]))
+      Number(execFileSync(process.execPath, [file, library, join(directory, library, folder(round)), ...args]))
     const pairs = Array.from({ length: rounds }, (_, round) => [
       costOf('cordillera', round),
       costOf('classic-level', round),

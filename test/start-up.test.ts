@@ -20,14 +20,42 @@ test('open() loads only the core of the bundle', async () => {
   expect(isSame, 'import and require share one copy').toBe(true)
   const expected = /cordillera.dist.*\.cjs$|node_modules.(?:msgpackr|murmurhash|fastest-levenshtein)[\\/]/
   expect(files.filter((file) => !expected.test(file))).toEqual([])
+  expect(files.filter((file) => /cordillera.dist.bundle/.test(file)).length).toBeLessThanOrEqual(5)
   const consoleFiles = files.filter((file) => readFileSync(file, 'latin1').includes('gzipBase64'))
   expect(consoleFiles).toEqual([])
-  expect(files.reduce((bytes, file) => bytes + statSync(file).size, 0)).toBeLessThan(1_850_000)
+  expect(files.reduce((bytes, file) => bytes + statSync(file).size, 0)).toBeLessThan(1_900_000)
   const unneeded =
     /VirtualClock|replaceGlobals|class ClusterClient|function startNode|function diagnose\(|NodeHealth = class/
   expect(files.filter((file) => unneeded.test(readFileSync(file, 'utf8')))).toEqual([])
   expect(builtIn).toContain('NativeModule fs')
   expect(builtIn.filter((name) => /^NativeModule (?:crypto|https?|tls)$/.test(name))).toEqual([])
+})
+
+const WORK_PROGRAM = `
+  const { constants, promises } = require('node:fs')
+  const { basename } = require('node:path')
+  const { open, rename } = promises
+  const [replaced, writtenThrough] = [[], []]
+  promises.rename = (from, to) => (replaced.push(basename(to)), rename(from, to))
+  promises.open = (path, flags, mode) => {
+    if (flags & constants.O_DSYNC) writtenThrough.push(basename(path))
+    return open(path, flags, mode)
+  }
+  const db = require('cordillera').open(process.argv[1], { logLevel: 'info' })
+  db.put('a', '1').then(() => db.close()).then(() => console.error(JSON.stringify({ replaced, writtenThrough })))`
+
+test('a standalone database stores its identity twice when it is new, and does not register', async () => {
+  const directory = scratchDirectory()
+  for (const identityWrites of [2, 1]) {
+    const { out, err } = await runScript('--eval', [WORK_PROGRAM, directory])
+    const { replaced, writtenThrough }: { replaced: string[]; writtenThrough: string[] } = JSON.parse(err)
+    expect(replaced.filter((name) => name === 'identity')).toHaveLength(identityWrites)
+    expect(out).toContain('node-started')
+    expect(out).not.toContain('node-registered')
+    // Only the log gets a second descriptor for each file.
+    expect(writtenThrough.filter((name) => !name.startsWith('raft-log-'))).toEqual([])
+    if (process.platform === 'linux') expect(writtenThrough).toContain('raft-log-1')
+  }
 })
 
 const VERSION_PROGRAM = `

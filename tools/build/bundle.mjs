@@ -44,9 +44,6 @@ const libraries = Object.keys(manifest.exports)
   .map((path) => (path === '.' ? 'index' : path.slice('./'.length)))
 const programs = { bin: 'src/cli/main.ts', 'process-main': 'src/cli/process-main.ts' }
 
-/** The chunks that start a command, if they need no node. */
-const LIGHT_COMMANDS = ['bin', 'lock-run', 'machine-command']
-
 /** One build for all entry points, so that they share one copy of each class. */
 async function bundle({ write, ...outputOptions }) {
   const { output } = await build({
@@ -81,12 +78,15 @@ function modulesLoadedBy(names, chunks) {
 }
 
 // Left alone, the bundler makes a chunk for each combination of entry points, and the library loads
-// dozens. A trial run finds their modules. They go into two files, and light commands need only one.
+// dozens. A trial run finds their modules. They go into three files, of which most commands
+// need only the first. The supervisor and `lock run` also need the second.
 const trial = await bundle({ write: false })
 const ofLibrary = modulesLoadedBy(['index'], trial)
-const ofCommands = modulesLoadedBy(LIGHT_COMMANDS, trial)
+const ofCommand = modulesLoadedBy(['bin'], trial)
+const ofLaunchers = modulesLoadedBy(['machine-command', 'lock-run'], trial)
 const groups = [
-  { name: 'core', test: (id) => ofLibrary.has(id) && ofCommands.has(id) },
+  { name: 'core', test: (id) => ofLibrary.has(id) && ofCommand.has(id) },
+  { name: 'host', test: (id) => ofLibrary.has(id) && ofLaunchers.has(id) },
   { name: 'engine', test: (id) => ofLibrary.has(id) },
 ]
 rmSync(join(dist, 'bundle'), { recursive: true, force: true })

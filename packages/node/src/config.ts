@@ -123,3 +123,8 @@ export interface NodeObserver {
   onWaiting?(status: JoinStatus): void
   readonly replicas?: ReplicaObserver
 }
+
+/** True for the node of a plain `open()`. No other node can reach it. */
+export function isStandalone({ peerAddress }: Pick<NodeConfig, 'peerAddress'>): boolean {
+  return peerAddress === ''
+}

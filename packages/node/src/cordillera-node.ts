@@ -50,7 +50,7 @@ import { NodeWatches } from '@cordillera/watch'
 import * as v from 'valibot'
 import { encodeWelcome, isGreeting, type Welcome } from './clients/client-messages.js'
 import { ClientRequests } from './clients/client-requests.js'
-import type { NodeConfig, NodePorts } from './config.js'
+import { isStandalone, type NodeConfig, type NodePorts } from './config.js'
 import { type FoundedIdentity, Founding } from './joining/founding.js'
 import { firstFreeIds } from './joining/founding-document.js'
 import { createFoundingReplicas } from './joining/founding-replicas.js'
@@ -176,7 +176,7 @@ export class CordilleraNode {
       clock,
       logger,
       freeBytesMin: () => replicas?.stores.shortBytes ?? config.replicas.store.diskReserveBytes,
-      hasPeers: config.peerAddress !== '',
+      hasPeers: !isStandalone(config),
       ...config.log,
       syncObserver: (sample) => {
         fsyncs.add(sample.durationMs)
@@ -356,7 +356,8 @@ export class CordilleraNode {
     const { operations } = this
     const table = new SystemTable({ router, clock })
     const ids = new IdAllocator({ router, clock, name: 'operator', first: 1 })
-    const cluster = { ...core, operations, finder: operations.finder, table, members: this.#members, load: this.#load }
+    const own = { members: this.#members, load: this.#load, isStandalone: isStandalone(config) }
+    const cluster = { ...core, ...own, operations, finder: operations.finder, table }
     this.driver = new PlacementDriver({ ...cluster, ids, founded: document.descriptors })
     this.#rollCall = new RollCall(cluster)
     this.placement = new PlacementClient({ ...cluster, rollCall: this.#rollCall })
@@ -364,7 +365,7 @@ export class CordilleraNode {
     this.#rows = new RowMonitor(core)
     this.access = new AccessTable({ table, rows: this.#rows, authenticator: ports.authenticator })
     const { finalizeAfterMs } = config
-    const rowUsers = { ...cluster, rows: this.#rows, isStandalone: config.peerAddress === '' }
+    const rowUsers = { ...cluster, rows: this.#rows }
     const backups = new ConfigRows({ ...rowUsers, access: this.access })
     this.upgrades = new Upgrades({ ...rowUsers, protocol, placement: this.placement, finalizeAfterMs })
     this.#heartbeats = new Heartbeats({

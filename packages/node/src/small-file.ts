@@ -5,8 +5,10 @@ const BYTES_MAX = 64 << 20
 
 /** Returns undefined if the file is missing. Throws `CORRUPT` if it is too large or truncated. */
 export async function readSmallFile(disk: Disk, name: string): Promise<Uint8Array | undefined> {
-  if (!(await disk.list()).includes(name)) return undefined
-  const file = await disk.open(name, { create: false })
+  const file = await disk.open(name, { create: false }).catch((error) => {
+    if (error.code !== 'ENOENT') throw error
+  })
+  if (file === undefined) return undefined
   try {
     const size = await file.size()
     if (size > BYTES_MAX) throw new CordilleraError('CORRUPT', { detail: 'it is too large' })

@@ -1,4 +1,4 @@
-export type { Disk, DiskFile } from './disk/disk.js'
+export type { Disk, DiskFile, OpenFileOptions } from './disk/disk.js'
 export { type CrashKeeps, MemoryDisk, type WrittenAt } from './disk/memory-disk.js'
 export { OverlayDisk } from './disk/overlay-disk.js'
 export type { SyncSample } from './log/batch-writer.js'

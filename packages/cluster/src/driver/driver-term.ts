@@ -55,6 +55,8 @@ export interface PlacementDriverDeps {
   readonly stores: Pick<Replicas['stores'], 'isHealthy' | 'isOnlySlow' | 'wouldDecline'>
   /** The initial ranges of the cluster. Automatic merges keep their boundaries. */
   readonly founded: readonly Descriptor[]
+  /** A standalone node takes no commands, so its term can wait for the first heartbeat. */
+  readonly isStandalone?: boolean
   readonly clock: Clock
   readonly logger: Logger
 }

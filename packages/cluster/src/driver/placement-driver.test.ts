@@ -32,7 +32,7 @@ function beat(at: number, bytes = 0): RangeReport {
 }
 
 /** The driver of a single-node cluster. */
-function startDriver(): {
+function startDriver({ isStandalone = false } = {}): {
   readonly driver: PlacementDriver
   readonly clock: ManualClock
   readonly rows: TableRow[]
@@ -66,6 +66,7 @@ function startDriver(): {
     router: { descriptors: () => [] },
     operations: { finder: { survey: async () => counts.surveys++ } } as unknown as RangeOperations,
     founded: Array.from({ length: RANGES - 1 }, (_, at) => beat(at + 1).descriptor),
+    isStandalone,
   })
   let sequence = 0
   const roundsIn = async (seconds: number, changes: readonly RangeReport[] = []): Promise<number> => {
@@ -88,6 +89,18 @@ function startDriver(): {
   driver.onLeading()
   return { driver, clock, rows, counts, store, roundsIn }
 }
+
+it('starts with the first heartbeat on a standalone node', async () => {
+  const { driver, counts, roundsIn } = startDriver({ isStandalone: true })
+  expect(driver.currentTerm).toBeUndefined()
+  await roundsIn(
+    4,
+    Array.from({ length: RANGES }, (_, at) => beat(at)),
+  )
+  expect(counts.pictures).toBeGreaterThan(0)
+  driver.onLeadingEnded()
+  await expect(roundsIn(1)).rejects.toMatchObject({ code: 'UNAVAILABLE' })
+})
 
 it('tells the health of complete ranges without a picture of them', async () => {
   const { driver, counts, roundsIn } = startDriver()

@@ -10,6 +10,7 @@ export class PlacementDriver {
   readonly plans: OperatorPlans
   onDone: OnDone = () => {}
   readonly #deps: PlacementDriverDeps
+  #isLeading = false
   #term: DriverTerm | undefined
 
   constructor(deps: PlacementDriverDeps) {
@@ -24,24 +25,26 @@ export class PlacementDriver {
     return this.#term
   }
 
-  /** Undefined unless this node leads. The term may not have loaded the operators yet. */
+  /** Undefined unless a term has begun. It may not have loaded the operators yet. */
   get currentTerm(): DriverTerm | undefined {
     return this.#term
   }
 
   onLeading(): void {
     this.onLeadingEnded()
-    this.#term = new DriverTerm(this.#deps, this.plans, (...done) => this.onDone(...done))
+    this.#isLeading = true
+    if (!this.#deps.isStandalone) this.#beginTerm()
   }
 
   onLeadingEnded(): void {
+    this.#isLeading = false
     this.#term?.close()
     this.#term = undefined
   }
 
   onHeartbeat(nodeId: NodeId, heartbeat: Heartbeat): HeartbeatAnswer {
-    if (this.#term === undefined) throw new CordilleraError('UNAVAILABLE', { detail: NOT_HERE })
-    return this.#term.onHeartbeat(nodeId, heartbeat)
+    if (!this.#isLeading) throw new CordilleraError('UNAVAILABLE', { detail: NOT_HERE })
+    return this.#beginTerm().onHeartbeat(nodeId, heartbeat)
   }
 
   /** Call about once a second. */
@@ -51,5 +54,10 @@ export class PlacementDriver {
 
   decommissioned(): NodeId[] {
     return this.#term?.decommissioned() ?? []
+  }
+
+  #beginTerm(): DriverTerm {
+    this.#term ??= new DriverTerm(this.#deps, this.plans, (...done) => this.onDone(...done))
+    return this.#term
   }
 }

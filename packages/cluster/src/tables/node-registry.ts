@@ -42,8 +42,9 @@ const NODES_MAX = 10_000
 const PREFIX = systemKey('node')
 
 /**
- * The nodes' addresses, in the rows `node/<id>`. A node registers at every start. It writes only
- * its own row, and its starts are ordered, so it needs no compare-and-set.
+ * The nodes' addresses, in the rows `node/<id>`. A node registers at every start, unless it is
+ * standalone. It writes only its own row, and its starts are ordered, so it needs no
+ * compare-and-set.
  */
 export class NodeRegistry {
   readonly #deps: NodeRegistryDeps

@@ -11,7 +11,7 @@ import {
   waitAtMost,
 } from '@cordillera/base'
 import * as v from 'valibot'
-import type { NodeConfig, NodePorts } from '../config.js'
+import { isStandalone, type NodeConfig, type NodePorts } from '../config.js'
 import {
   type FoundingDocument,
   foundingDocument,
@@ -101,7 +101,10 @@ export class Founding {
     checkLocation(this.#config)
     const former = await readIdentity(this.#ports.identityDisk)
     this.#mark = former?.mark ?? this.#mark
-    await this.#write(startingIdentity(former, this.#config.founding, this.#ports.random))
+    const starting = startingIdentity(former, this.#config.founding, this.#ports.random)
+    // No other node can hear of a new standalone node before it has stored its founding document.
+    if (former === undefined && isStandalone(this.#config)) this.#identity = starting
+    else await this.#write(starting)
     if (former !== undefined && !followsFlags(former, this.#config.founding)) this.#logIgnoredFlags()
     this.#loaded.resolve()
     if (this.#identity!.phase === 'founding') await this.#foundOrJoin()
@@ -330,7 +333,10 @@ export class Founding {
     // node might have joined an existing cluster, whose protocol it must not raise.
     const { name, newest } = this.#config.release
     this.#mark = { protocol: Math.min(newest, ...places.map((place) => place.newest ?? Protocol.first)), release: name }
-    await this.#write({ phase: 'prepared', incarnation, nodeId: FOUNDER, document, places })
+    const prepared: Identity = { phase: 'prepared', incarnation, nodeId: FOUNDER, document, places }
+    // Without joiners, nobody has to confirm the document, and one write stores both steps.
+    if (places.length === 0) this.#identity = prepared
+    else await this.#write(prepared)
     await this.#tryFound()
   }
 

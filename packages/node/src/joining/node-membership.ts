@@ -2,7 +2,7 @@ import { type Clock, every, type Logger, type NodeId, type Timer } from '@cordil
 import { machineOf, NodeRegistry, pairDiversity, parseLocality, type RegisteredNode } from '@cordillera/cluster'
 import type { Router } from '@cordillera/router'
 import { type Calls, defineCall, type PeerLinks, type Transport } from '@cordillera/rpc'
-import type { NodeConfig } from '../config.js'
+import { isStandalone, type NodeConfig } from '../config.js'
 import { addressesOf, type FoundedIdentity } from './founding.js'
 import { locationOf } from './founding-document.js'
 import { membersSchema, type NodeAddress } from './join-messages.js'
@@ -67,10 +67,19 @@ export class NodeMembership {
 
   /** Registers this node and starts to search for peers. Call `links.identify` first. */
   start(): void {
-    const { identity, config, clock } = this.#deps
-    const { nodeId, incarnation } = identity
+    const { config, clock } = this.#deps
     this.#warnAtMs = clock.now() + FIRST_WARNING_MS
     this.#setPeers()
+    // A standalone node has no address to announce. It registers when it starts as a member.
+    if (isStandalone(config)) this.#isRegistered = true
+    else this.#register()
+    this.#timers = [every(clock, REGISTRY_MS, () => this.#refresh()), every(clock, FIND_MS, () => this.#find())]
+    this.#find()
+  }
+
+  #register(): void {
+    const { identity, config } = this.#deps
+    const { nodeId, incarnation } = identity
     this.#registry.register(
       {
         nodeId,
@@ -85,11 +94,9 @@ export class NodeMembership {
         this.#refresh()
       },
     )
-    this.#timers = [every(clock, REGISTRY_MS, () => this.#refresh()), every(clock, FIND_MS, () => this.#find())]
-    this.#find()
   }
 
-  /** True once this incarnation is durable in the registry. */
+  /** True once this incarnation is durable in the registry, or if the node is standalone. */
   get isRegistered(): boolean {
     return this.#isRegistered
   }

@@ -30,6 +30,15 @@ it('stores peers durably, sorted by id, and only when they change', async () => 
   expect(disk.counts.write).toBe(write)
 })
 
+it('creates no file for a node without peers', async () => {
+  const clock = new ManualClock()
+  const disk = new MemoryDisk({ clock })
+  const peerFile = new PeerFile(disk, silentLogger)
+  peerFile.save(await clock.run(peerFile.read()))
+  await pass(clock)
+  expect(disk.names()).toEqual([])
+})
+
 it('treats a malformed file as empty', async () => {
   const clock = new ManualClock()
   const disk = new MemoryDisk({ clock })

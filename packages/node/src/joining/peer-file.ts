@@ -24,8 +24,8 @@ export class PeerFile {
   async read(): Promise<NodeAddress[]> {
     try {
       const bytes = await readSmallFile(this.#disk, FILE)
-      if (bytes === undefined) return []
-      const text = new TextDecoder().decode(bytes)
+      // A node that has never had a peer needs no file.
+      const text = bytes === undefined ? '[]' : new TextDecoder().decode(bytes)
       const peers = v.parse(membersSchema, JSON.parse(text))
       this.#savedText = text
       return peers

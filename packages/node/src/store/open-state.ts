@@ -3,7 +3,7 @@ import { isAlone, isOutdated, isPartialSplitLog, isRightHalf } from '@cordillera
 import type { Disk, RaftLog, ReplicaState, StateEngine, StateStore } from '@cordillera/storage'
 import type { NodePorts } from '../config.js'
 import { initialReplicasOn } from '../joining/founding-replicas.js'
-import { IDENTITY_FILE, readIdentity } from '../joining/identity.js'
+import { IDENTITY_FILE, type Identity, readIdentity } from '../joining/identity.js'
 import { type Roster, readRoster } from './replica-roster.js'
 
 export interface OpenedState {
@@ -20,7 +20,8 @@ export async function openState(
   { identityDisk, openEngine, logger }: Pick<NodePorts, 'identityDisk' | 'openEngine' | 'logger'>,
   open: (engine: StateEngine) => Promise<StateStore>,
 ): Promise<OpenedState> {
-  const roster = await readExpectedReplicas(identityDisk)
+  const identity = await readIdentity(identityDisk)
+  const roster = await readExpectedReplicas(identityDisk, identity)
   let state: StateStore | undefined
   const openStore = async ({ replace }: { readonly replace: boolean }): Promise<StateStore> => {
     const engine = await openEngine({ replace })
@@ -34,7 +35,7 @@ export async function openState(
   }
   try {
     state = await openStore({ replace: false })
-    if (!state.isEmpty && (await readIdentity(identityDisk)) === undefined) {
+    if (!state.isEmpty && identity === undefined) {
       await state.close()
       throw new CordilleraError('DIRECTORY_INVALID', {
         detail: `the directory has data, but its file "${IDENTITY_FILE}" is missing. Restore the file, or restore a backup (see docs/backup.md)`,
@@ -120,8 +121,7 @@ export function hasLostLog(replica: ReplicaState, log: RaftLog): boolean {
 }
 
 /** The replicas that the state database had, according to the files beside it. */
-export async function readExpectedReplicas(disk: Disk): Promise<Roster> {
-  const identity = await readIdentity(disk)
+export async function readExpectedReplicas(disk: Disk, identity: Identity | undefined): Promise<Roster> {
   if (identity?.phase !== 'founded' || !identity.replicasCreated) return { replicas: [], removed: [] }
   const { nodeId, document } = identity
   return (await readRoster(disk)) ?? { replicas: initialReplicasOn(nodeId, document.descriptors), removed: [] }

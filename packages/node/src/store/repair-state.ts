@@ -16,7 +16,8 @@ export async function repairState(
   { log: options }: Pick<NodeConfig, 'log'>,
   { identityDisk, logDisk, clock, logger }: Pick<NodePorts, 'identityDisk' | 'logDisk' | 'clock' | 'logger'>,
 ): Promise<RepairedRows> {
-  const roster = await readExpectedReplicas(identityDisk)
+  const identity = await readIdentity(identityDisk)
+  const roster = await readExpectedReplicas(identityDisk, identity)
   if (!roster.replicas.every(isAlone)) throw stateDamaged('this node has replicas that their peers can repair')
   const log = await RaftLog.open({ disk: logDisk, clock, logger, ...options })
   try {
@@ -32,7 +33,6 @@ export async function repairState(
     ])
     // A replica whose log was never compacted can replay it from the founding, splits included.
     // Those replicas come first, because `repairEngine` skips later ones that overlap.
-    const identity = await readIdentity(identityDisk)
     const founded =
       identity?.phase === 'founded' ? initialReplicasOn(identity.nodeId, identity.document.descriptors) : []
     const whole = founded.filter(({ replicaId }) => log.groups.get(replicaId)?.compactedIndex === 0)

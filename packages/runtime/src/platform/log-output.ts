@@ -1,5 +1,4 @@
 import { constants, fstatSync, openSync, writeSync } from 'node:fs'
-import { isatty } from 'node:tty'
 import { setTimeout } from './host-timers.js'
 
 const QUEUED_BYTES_MAX = 1 << 20
@@ -118,6 +117,7 @@ export function logLinesDropped(): number {
  * Where that is impossible, as for a socket, the mode is set before each write.
  */
 function nonBlockingWriter(fd: number): TryWrite {
+  const { isatty } = process.getBuiltinModule('node:tty')
   try {
     if (process.platform === 'linux' && (isatty(fd) || fstatSync(fd).isFIFO())) {
       const own = openSync(`/proc/self/fd/${fd}`, constants.O_WRONLY | constants.O_NONBLOCK | constants.O_NOCTTY)

@@ -2,7 +2,7 @@ import { constants } from 'node:fs'
 import { type FileHandle, mkdir, open, readdir, rename, statfs, unlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { assert, CordilleraError } from '@cordillera/base'
-import type { Disk, DiskFile } from '@cordillera/storage'
+import type { Disk, DiskFile, OpenFileOptions } from '@cordillera/storage'
 
 /** A real directory as a `Disk`. It ignores subdirectories, and never retries a failed call. */
 export class NodeDisk implements Disk {
@@ -34,10 +34,10 @@ export class NodeDisk implements Disk {
     return entries.filter((entry) => entry.isFile()).map((entry) => entry.name)
   }
 
-  async open(name: string, { create }: { readonly create: boolean }): Promise<DiskFile> {
+  async open(name: string, { create, writesThrough = false }: OpenFileOptions): Promise<DiskFile> {
     const path = this.#pathOf(name)
     const handle = await this.#openHandle(path, create ? constants.O_CREAT : 0)
-    if (!HAS_DSYNC) return new NodeDiskFile(handle)
+    if (!writesThrough || !HAS_DSYNC) return new NodeDiskFile(handle)
     try {
       return new NodeDiskFile(handle, await this.#openHandle(path, constants.O_DSYNC))
     } catch (error) {

@@ -8,7 +8,7 @@ export interface Disk {
   /** File names, unordered. */
   list(): Promise<string[]>
   /** Opens for reading and writing. Without `create`, a missing file rejects with ENOENT. */
-  open(name: string, options: { readonly create: boolean }): Promise<DiskFile>
+  open(name: string, options: OpenFileOptions): Promise<DiskFile>
   /** Atomic; replaces `to`. */
   rename(from: string, to: string): Promise<void>
   remove(name: string): Promise<void>
@@ -17,6 +17,12 @@ export interface Disk {
   freeBytes(): Promise<number>
   /** Size of the whole file system. Infinity if unlimited. */
   sizeBytes(): Promise<number>
+}
+
+export interface OpenFileOptions {
+  readonly create: boolean
+  /** Makes {@link DiskFile.writeThrough} faster, at the price of a second file descriptor. */
+  readonly writesThrough?: boolean
 }
 
 export interface DiskFile {

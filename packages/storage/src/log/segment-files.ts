@@ -21,7 +21,7 @@ export async function openSegmentFiles(disk: Disk, reader: SegmentReader): Promi
   for (const name of (await disk.list()).sort()) {
     const slot = segmentSlot(name)
     if (slot === undefined) continue
-    const file = await disk.open(name, { create: false })
+    const file = await disk.open(name, { create: false, writesThrough: true })
     const bytes = await file.size()
     if (bytes > FILE_BYTES_MAX) {
       throw new CordilleraError('DIRECTORY_INVALID', { detail: `${name} is larger than any log segment` })

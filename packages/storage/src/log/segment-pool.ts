@@ -193,7 +193,7 @@ export class SegmentPool {
     const { disk } = this.#options
     let file: DiskFile | undefined
     try {
-      file = await disk.open(segmentName(slot), { create: true })
+      file = await disk.open(segmentName(slot), { create: true, writesThrough: true })
       await disk.syncDirectory()
       return { slot, file, allocatedBytes: 0 }
     } catch (error) {
