@@ -238,7 +238,7 @@ export class CordilleraNode {
   }
 
   private constructor(deps: OpenedParts, Health: typeof NodeHealth | undefined) {
-    const { config, ports, identity, protocol, state, log, links, fsyncs, peerFile, remembered, damage } = deps
+    const { config, ports, identity, protocol, state, log, links, peerFile, remembered, damage } = deps
     const { clock, random, logger, transport } = ports
     this.identity = identity
     this.protocol = protocol
@@ -379,15 +379,9 @@ export class CordilleraNode {
     this.#health =
       Health &&
       new Health({
+        ...deps,
         ...cluster,
-        config,
-        ports,
-        protocol,
-        log,
-        fsyncs,
-        damage,
         transport,
-        resources: this.#utilization,
         oracle: this.#oracle,
         timestamps: this.#timestamps,
         heartbeats: this.#heartbeats,
