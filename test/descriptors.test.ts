@@ -28,13 +28,24 @@ test('a node can open log segments with 500 idle connections to each port', asyn
   expect(node.isRunning).toBe(true)
 })
 
-test('writes resume after an application frees its file descriptors', async () => {
-  const script = fileURLToPath(new URL('support/few-descriptors.mjs', import.meta.url))
-  const command = `ulimit -n ${OPEN_FILES_MAX}; exec "$0" "$@"`
-  const run = promisify(execFile)
-  const { stdout } = await run('bash', ['-c', command, process.execPath, script, scratchDirectory()])
+test('writes say why they wait, and resume after an application frees its file descriptors', async () => {
+  const { stdout, stderr } = await runWithLimit('few-descriptors.mjs')
   expect(stdout).toBe('no descriptor is left\n60 written, 1048576 bytes read\n')
+  expect(stderr).toMatch(/CORDILLERA_WAITING.*too many open files/)
 })
+
+test('at the limit of open files, open() fails and releases everything, and close() ends', async () => {
+  const { stdout } = await runWithLimit('open-at-file-limit.mjs')
+  expect(stdout).toBe('TOO_MANY_OPEN_FILES opened 1 2\n')
+})
+
+function runWithLimit(name: string) {
+  const script = fileURLToPath(new URL(`support/${name}`, import.meta.url))
+  const command = `ulimit -n ${OPEN_FILES_MAX}; exec "$0" "$@"`
+  const running = promisify(execFile)('bash', ['-c', command, process.execPath, script, scratchDirectory()])
+  afterTest(() => void running.child.kill('SIGKILL'))
+  return running
+}
 
 /** Resolves once the connection is accepted or closed. */
 function openIdle(address: string): Promise<void> {

@@ -59,6 +59,22 @@ test('no file in a shared directory has an ending that watchers follow', async (
   expect(['', '.ldb', '.log', '.next', '.old', '.sock']).toEqual(expect.arrayContaining([...endings]))
 })
 
+test('a sharer says which stopped owner it waits for, and goes on with it', { tags: 'nightly' }, async () => {
+  const location = scratchDirectory()
+  const owner = await startProcess(location)
+  const db = openHere(location)
+  await db.open()
+  owner.kill('SIGSTOP')
+  const written = db.put('count', 1)
+  const [warning] = await once(process, 'warning')
+  owner.kill('SIGCONT')
+  expect(warning).toMatchObject({
+    code: 'CORDILLERA_WAITING',
+    message: expect.stringContaining(`process ${owner.pid} `),
+  })
+  await written
+})
+
 test('an owner that is done exits, although others keep it busy', async () => {
   const location = scratchDirectory()
   const owner = await startProcess(location)

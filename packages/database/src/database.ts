@@ -81,6 +81,8 @@ export interface StoreOptions {
   readonly compression?: boolean | undefined
 }
 
+const SLOW_CLOSE_MS = 10_000
+
 export interface DatabaseDeps {
   readonly keyspace: string
   readonly location?: string
@@ -89,6 +91,8 @@ export interface DatabaseDeps {
   readonly clock: Clock
   /** Without it, `backup()` fails with `LEVEL_NOT_SUPPORTED`. */
   readonly backUp?: BackUp
+  /** Tells the user why `close()` takes long. */
+  readonly warnOfWait?: (message: string) => void
   /** The options besides Level's that the creator of the database has taken. */
   readonly optionNames?: readonly string[]
   /** Set for the database that a transaction's function gets. */
@@ -209,6 +213,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
   readonly #calls: OrderedCalls
   #store: DatabaseStore | undefined
   #openFailure: unknown
+  #runningTransactions = 0
 
   /** @internal */
   static create<K, V>(deps: DatabaseDeps, options?: DatabaseOptions<K, V>): Cordillera<K, V> {
@@ -544,6 +549,26 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
     return openStore({ keyspace, createIfMissing, errorIfExists, compression })
   }
 
+  /**
+   * It gives nothing up, so it warns if it takes long.
+   * @internal
+   */
+  override close(): Promise<void> {
+    const { clock, warnOfWait } = this.#deps
+    if (warnOfWait === undefined) return super.close()
+    const timer = clock.after(SLOW_CLOSE_MS, () => {
+      const name = this.location || 'a Cordillera connection'
+      warnOfWait(`close() of ${name} has waited ${SLOW_CLOSE_MS / 1_000} s for ${this.#whyClosingWaits()}`)
+    })
+    return super.close().finally(() => timer.cancel())
+  }
+
+  #whyClosingWaits(): string {
+    if (this.status === 'opening') return 'open() to finish'
+    if (this.#runningTransactions > 0) return 'a transaction. Its function must return, and must not wait for close()'
+    return 'pending operations, such as compactRange(), or for the disk'
+  }
+
   /** @internal */
   async _close(): Promise<void> {
     await this.#calls.settled()
@@ -682,7 +707,12 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
         return view
       },
       afterEarlierReads: (writes, write) => this.#calls.afterEarlierReads(writes, write),
-      track: (call) => this.#calls.track(call),
+      track: (call) => {
+        const onEnd = (): number => this.#runningTransactions--
+        this.#runningTransactions++
+        call.then(onEnd, onEnd)
+        return this.#calls.track(call)
+      },
     }
     return traced(this, 'transaction', undefined, () => transact(deps, run, options ?? {}))
   }

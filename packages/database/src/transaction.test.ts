@@ -1,3 +1,4 @@
+import { Deferred, ManualClock } from '@cordillera/base'
 import { TransactionView } from '@cordillera/router'
 import { beforeEach, expect, it, vi } from 'vitest'
 import { Cordillera } from './database.js'
@@ -17,6 +18,18 @@ it('concurrent calls of clear in a transaction delete each key once', async () =
   const deletes = writeAll.mock.calls.flatMap(([writes]) => writes)
   writeAll.mockRestore()
   expect([deletes.length, await db.keys().all()]).toEqual([50, []])
+})
+
+it('close says that it waits for a transaction, and still lets it commit', async () => {
+  const [clock, warnOfWait, mayReturn] = [new ManualClock(), vi.fn(), new Deferred()]
+  const { db } = fakeDatabase({}, { clock, warnOfWait })
+  await db.open()
+  const transaction = db.transaction((tx) => mayReturn.promise.then(() => tx.put('a', '1')))
+  const closed = db.close()
+  clock.advance(10_000)
+  expect(warnOfWait.mock.calls).toEqual([[expect.stringContaining('10 s for a transaction')]])
+  mayReturn.resolve()
+  await Promise.all([transaction, closed])
 })
 
 it('a transaction commits all the writes that it did not await, or none', async () => {

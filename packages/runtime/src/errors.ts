@@ -1,5 +1,5 @@
 import { isNativeError } from 'node:util/types'
-import { CordilleraError } from '@cordillera/base'
+import { CordilleraError, hasCode, isOutOfDescriptors, tooManyOpenFiles } from '@cordillera/base'
 
 export function invalidConfig(detail: string, cause?: unknown): CordilleraError {
   return new CordilleraError('CONFIG_INVALID', { detail, cause })
@@ -12,6 +12,22 @@ export function messageOf(error: unknown): string {
 /** The error and its causes, outermost first. */
 export function causeChain(error: unknown): NodeJS.ErrnoException[] {
   return isError(error) ? [error, ...causeChain(error.cause)] : []
+}
+
+/** Gives one code to all the ways in which opening fails for lack of file descriptors or space. */
+export function explainOpenFailure(error: unknown): unknown {
+  if (hasCode(error, 'TOO_MANY_OPEN_FILES') || hasCode(error, 'DISK_FULL')) return error
+  // LevelDB has no error codes for these, only messages.
+  const causes = causeChain(error)
+  if (causes.some((cause) => isOutOfDescriptors(cause) || cause.message.includes(': Too many open files')))
+    return tooManyOpenFiles('the database cannot be opened', error)
+  const full = causes.findLast(
+    ({ code, message }) => code === 'ENOSPC' || message.includes(': No space left on device'),
+  )
+  // `CONFIG_INVALID` already names the temporary directory.
+  if (full === undefined || hasCode(error, 'CONFIG_INVALID')) return error
+  const detail = `the disk is too full to open the database (${full.message}); free some space and try again`
+  return new CordilleraError('DISK_FULL', { detail, cause: error })
 }
 
 /** Under Jest, the errors of Node.js and of native addons have another `Error` class. */

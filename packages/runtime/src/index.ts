@@ -37,7 +37,7 @@ export {
 export { lockDirectory } from './directory/directory-lock.js'
 export { DirectoryPin } from './directory/directory-pin.js'
 export { describeOwner, type Owner, SHARING, tryReadOwner, writeOwner } from './directory/owner-file.js'
-export { invalidConfig, isError, messageOf } from './errors.js'
+export { explainOpenFailure, invalidConfig, isError, messageOf } from './errors.js'
 export { ClassicLevelEngine } from './leveldb/classic-level-engine.js'
 export { type ForeignSpan, type ReadPages, withForeignDatabase } from './leveldb/foreign-database.js'
 export { createTemporaryFolder, type TemporaryFolder } from './leveldb/temporary-folder.js'

@@ -11,6 +11,7 @@ import { BackendStore } from './backend-store.js'
 import { checkKeyspace } from './open-keyspace.js'
 import { OperationWindow } from './operation-window.js'
 import { backUp } from './restore.js'
+import { warnOfWait } from './wait-warnings.js'
 
 export interface ConnectOptions<K, V>
   extends Omit<
@@ -61,7 +62,10 @@ export function connect<KDefault = string, VDefault = string>(
     return new BackendStore(backend, release)
   }
   const clock = new RunningClock()
-  return createDatabase({ keyspace, openStore, clock, backUp, optionNames: CONNECT_OPTIONS, isRemote: true }, rest)
+  return createDatabase(
+    { keyspace, openStore, clock, backUp, warnOfWait, optionNames: CONNECT_OPTIONS, isRemote: true },
+    rest,
+  )
 }
 
 /** Only databases with the same credentials may share connections. */

@@ -7,13 +7,14 @@ import {
   describeOwner,
   holdsDatabase,
   messageOf,
+  RunningClock,
   refuseForeignContents,
   tryReadOwner,
 } from '@cordillera/runtime'
 import type { Backend } from './backend.js'
 import { type BackendHandle, BackendPool } from './backend-pool.js'
 import type { IfOwnerless, Sharer } from './sharer.js'
-import { tryConnect } from './sharing/local-socket.js'
+import { hasFailedToListen, tryConnect } from './sharing/local-socket.js'
 import { REDIAL_MS } from './sharing/sharer-transport.js'
 
 export interface NodeRequest {
@@ -29,6 +30,8 @@ export const IN_MEMORY = ':memory:'
 
 /** How long to wait for an owner that is starting, stopping or blocked. */
 const OWNER_WAIT_MS = 30_000
+const NO_ANSWER = 'it does not answer. It may be stopped, blocked or still opening; resume or end it, or try again'
+const NO_SOCKET = 'it cannot create a socket there. Move the directory to a file system that supports sockets'
 
 /** Databases with the same real path share a backend, which spares them the socket. */
 const nodes = new BackendPool()
@@ -54,7 +57,9 @@ export async function ownOrShare(
   { sharedWith, start }: Omit<NodeRequest, 'createIfMissing'>,
   ifOwnerless: IfOwnerless = () => start(path),
 ): Promise<Backend> {
-  for (let waitedMs = 0; waitedMs < OWNER_WAIT_MS; waitedMs += REDIAL_MS) {
+  const clock = new RunningClock()
+  const deadlineMs = clock.now() + OWNER_WAIT_MS
+  for (let attempts = 0; clock.now() < deadlineMs; attempts++) {
     try {
       return await start(path)
     } catch (error) {
@@ -63,13 +68,13 @@ export async function ownOrShare(
       const { pid, isShared } = error.details ?? {}
       const mayWait = pid === undefined || (isShared === true && sharedWith === 'processes')
       // The first attempt may still have seen the file of a dead owner.
-      if (!mayWait && waitedMs >= 5 * REDIAL_MS) throw locked(error)
+      if (!mayWait && attempts >= 5) throw locked(error)
     }
     const sharer = sharedWith === 'processes' ? await tryShare(path, ifOwnerless) : undefined
     if (sharer !== undefined) return sharer
     await delay(REDIAL_MS)
   }
-  throw await unreachable(path, 'it does not answer')
+  throw await unreachable(path, hasFailedToListen(path) ? NO_SOCKET : NO_ANSWER)
 }
 
 export async function tryShare(path: string, ifOwnerless: IfOwnerless): Promise<Sharer | undefined> {
@@ -80,7 +85,7 @@ export async function tryShare(path: string, ifOwnerless: IfOwnerless): Promise<
     const { Sharer } = await loadLazily(() => import('./sharer.js'))
     return await Sharer.connect(path, ifOwnerless, OWNER_WAIT_MS)
   } catch (error) {
-    if (hasCode(error, 'UNAVAILABLE')) throw await unreachable(path, 'it does not answer')
+    if (hasCode(error, 'UNAVAILABLE')) throw await unreachable(path, NO_ANSWER)
     throw error instanceof CordilleraError ? error : await unreachable(path, messageOf(error))
   }
 }

@@ -1,4 +1,4 @@
-import { type Logger, silentLogger } from '@cordillera/base'
+import type { Logger } from '@cordillera/base'
 import {
   createPinoLogger,
   type LogLevel,
@@ -11,6 +11,7 @@ import {
 } from '@cordillera/runtime'
 import { type Backend, embedNode } from './backend.js'
 import type { MemoryOptions } from './memory-options.js'
+import { waitLogger } from './wait-warnings.js'
 
 /**
  * `acceptDamage`, `compression`, `diskReserveMiB`, `logLevel`, `verifyTables` and the options for
@@ -85,7 +86,7 @@ export function splitMemberOptions<Options extends MemberOptions>(
 
 /** A silent node does not load pino. */
 export async function loggerOf(level: LogLevel): Promise<Logger> {
-  return level === 'silent' ? silentLogger : createPinoLogger(level)
+  return level === 'silent' ? waitLogger : createPinoLogger(level)
 }
 
 /** In a new cluster, resolves only after the other founding nodes have joined. */

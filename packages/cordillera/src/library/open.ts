@@ -10,7 +10,7 @@ import {
   type OpenStore,
 } from '@cordillera/database'
 import { DEFAULT_KEYSPACE } from '@cordillera/ranges'
-import { RunningClock } from '@cordillera/runtime'
+import { explainOpenFailure, RunningClock } from '@cordillera/runtime'
 import type { Backend } from './backend.js'
 import type { BackendHandle } from './backend-pool.js'
 import { BackendStore } from './backend-store.js'
@@ -21,6 +21,7 @@ import { checkKeyspace, openKeyspace } from './open-keyspace.js'
 import { ReadOnlyStore } from './read-only-store.js'
 import { backUp } from './restore.js'
 import { startStandaloneNode } from './standalone-node.js'
+import { warnOfWait } from './wait-warnings.js'
 
 export interface OpenOptions<K, V> extends Omit<DatabaseOptions<K, V>, keyof MemberOptions>, MemberOptions {
   /**
@@ -114,7 +115,9 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
     checkBooleans({ compression })
     if (isInMemory) refuseConflicts(`'${IN_MEMORY}'`, storeOptions, ['compression'])
     const createIfMissing = storeOptions.createIfMissing && !readOnly
-    const { backend, release } = await use(createIfMissing)
+    const { backend, release } = await use(createIfMissing).catch((error) => {
+      throw explainOpenFailure(error)
+    })
     const store = readOnly ? new ReadOnlyStore(backend, release) : new BackendStore(backend, release)
     try {
       if (config.verifiesTables && backend !== started)
@@ -123,12 +126,12 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
       return store
     } catch (error) {
       await store.close()
-      throw error
+      throw explainOpenFailure(error)
     }
   }
   const clock = new RunningClock()
   return [
-    { keyspace, location, openStore, clock, backUp, optionNames: OPEN_OPTIONS, isStandalone: !isMember },
+    { keyspace, location, openStore, clock, backUp, warnOfWait, optionNames: OPEN_OPTIONS, isStandalone: !isMember },
     database,
   ]
 }

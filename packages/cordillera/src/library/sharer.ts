@@ -1,9 +1,10 @@
 import type { Socket } from 'node:net'
-import { CordilleraError, isInterruption, retry, silentLogger } from '@cordillera/base'
+import { CordilleraError, isInterruption, retry, StallTimer, silentLogger } from '@cordillera/base'
 import { ClusterClient } from '@cordillera/node'
 import {
   clearInterval,
   DirectoryPin,
+  describeOwner,
   RunningClock,
   release,
   setInterval,
@@ -14,9 +15,11 @@ import { type Backend, keepingAlive, STANDALONE_PATIENCE, WINDOW_LIMITS } from '
 import { OperationWindow } from './operation-window.js'
 import { tryConnect } from './sharing/local-socket.js'
 import { REDIAL_MS, SharerTransport } from './sharing/sharer-transport.js'
+import { warnOfWait } from './wait-warnings.js'
 
 /** An owner that does not share may slip in during a takeover. Sharers wait about 10 s for it. */
 const REFUSALS_MAX = 10_000 / REDIAL_MS
+const SILENCE_MS = 10_000
 
 /** Must reject with `DIRECTORY_IN_USE` while the directory has an owner. */
 type StartNode = () => Promise<Backend>
@@ -49,6 +52,7 @@ export class Sharer implements Backend {
   readonly #ifOwnerless: IfOwnerless
   readonly #pin: DirectoryPin
   readonly #keepAlive: NodeJS.Timeout
+  readonly #silence = new StallTimer(this.clock, () => void this.#onSilence(), SILENCE_MS)
   #client: ClusterClient | undefined
   #owned: Backend | undefined
   #takingOver: Promise<void> | undefined
@@ -100,6 +104,7 @@ export class Sharer implements Backend {
       clock,
       greetingMs: timeoutMs,
       tryReachOwner: () => this.#tryReachOwner(),
+      onHeard: () => this.#restartSilence(),
       onFatal,
     })
     const ports = { transport, clock, random, logger: silentLogger, release, patience: STANDALONE_PATIENCE }
@@ -121,7 +126,28 @@ export class Sharer implements Backend {
   /** Nothing is in flight, so operations can start to bypass the socket without overtaking any. */
   #onBusy(): void {
     this.#keepAlive.ref()
+    this.#restartSilence()
     if (this.#owned !== undefined) this.node = this.#owned.node
+  }
+
+  /** Whether an operation is pending, and another process or thread must answer it. */
+  get #isWaiting(): boolean {
+    return this.#keepAlive.hasRef() && this.#owned === undefined && this.#stopping === undefined
+  }
+
+  #restartSilence(): void {
+    if (!this.#isWaiting) return
+    this.#silence.start()
+    this.#silence.onProgress()
+  }
+
+  /** Only the owner can do the work, so the operations keep waiting. */
+  async #onSilence(): Promise<void> {
+    if (!this.#isWaiting) return
+    const owner = describeOwner(await tryReadOwner(this.#path))
+    warnOfWait(
+      `Operations on ${this.#path} wait for ${owner}, which has not answered for ${SILENCE_MS / 1_000} s. If it is stopped or blocked, resume or end it`,
+    )
   }
 
   async #tryReachOwner(): Promise<Socket | undefined> {
@@ -165,6 +191,7 @@ export class Sharer implements Backend {
   async #stop(): Promise<void> {
     if (this.#pin.isGone()) this.#failure ??= this.#pin.goneError()
     clearInterval(this.#keepAlive)
+    this.#silence.stop()
     try {
       await this.#client?.close()
       await this.#takingOver

@@ -1,7 +1,7 @@
 import type { Buffer } from 'node:buffer'
 import { mkdir, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { CordilleraError, hasCode, type Key, type Logger, sleep } from '@cordillera/base'
+import { CordilleraError, hasCode, isOutOfDescriptors, type Key, type Logger, sleep } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 import {
   type BoundedSpan,
@@ -17,7 +17,7 @@ import {
 import { ClassicLevel, type OpenOptions } from 'classic-level'
 import { isError, messageOf } from '../errors.js'
 import { makePrivate } from '../platform/private-directory.js'
-import { awaitSpareDescriptors, hasSpareDescriptors } from '../platform/spare-descriptors.js'
+import { DescriptorWait } from '../platform/spare-descriptors.js'
 import { SystemClock } from '../platform/system-clock.js'
 import { HeldFiles } from './held-files.js'
 import { type Extent, IteratorMemory, joinExtents, LARGE_ROW_BYTES } from './iterator-memory.js'
@@ -39,6 +39,7 @@ export class ClassicLevelEngine implements StateEngine {
   readonly #db: Database
   readonly #reads: LevelDbReads
   readonly #verifier: TableVerifier
+  readonly #descriptors: DescriptorWait
   readonly #heldFiles: HeldFiles
   readonly #buffers: WriteBuffers
   readonly #iteratorMemory: IteratorMemory
@@ -69,6 +70,7 @@ export class ClassicLevelEngine implements StateEngine {
     let wasRepaired = false
     const verifier = new TableVerifier(directory, backgroundClock, logger)
     await verifier.verifyClosed(verifiesTables).catch(async (damage) => {
+      if (isOutOfDescriptors(damage)) throw damage
       // Another process may have opened the database meanwhile and compacted a table away.
       await assertUnlocked(directory)
       await repairTables(directory, damage, toleratesLoss).finally(() => assertUnlocked(directory))
@@ -80,7 +82,7 @@ export class ClassicLevelEngine implements StateEngine {
     const db = await openDatabase(directory, { createIfMissing: mayCreate, compression, maxFileSize, ...memory })
     await makePrivate(directory)
     await verifier.start()
-    const engine = new ClassicLevelEngine(db, verifier, lostKeys, memory?.writeBufferSize)
+    const engine = new ClassicLevelEngine(db, verifier, lostKeys, memory?.writeBufferSize, logger)
     engine.wasRepaired = wasRepaired
     return engine
   }
@@ -111,7 +113,9 @@ export class ClassicLevelEngine implements StateEngine {
     verifier: TableVerifier,
     lostKeys: readonly LostKeys[],
     writeBufferBytes = WRITE_BUFFER_BYTES,
+    logger?: Logger,
   ) {
+    this.#descriptors = new DescriptorWait(logger)
     this.#db = db
     this.#verifier = verifier
     this.#reads = new LevelDbReads(db)
@@ -151,6 +155,10 @@ export class ClassicLevelEngine implements StateEngine {
 
   verify(spans: readonly Span[]): Promise<void> {
     return this.#verifier.verify(spans)
+  }
+
+  waitForDescriptors(isAllowed: boolean): void {
+    this.#descriptors.isAllowed = isAllowed
   }
 
   allowRepairs(owner: EngineOwner): void {
@@ -193,7 +201,7 @@ export class ClassicLevelEngine implements StateEngine {
       write: async () => {
         batch ??= this.#takeBatch()
         if (bytes >= LARGE_BATCH_BYTES) await this.#yieldToCompactions(bytes)
-        if (!hasSpareDescriptors()) await awaitSpareDescriptors()
+        await this.#descriptors.untilSpare()
         const full = batch
         batch = undefined
         await this.#write(full, bytes)
@@ -263,7 +271,7 @@ export class ClassicLevelEngine implements StateEngine {
   }
 
   async compact({ start, end }: { readonly start: Key; readonly end: Key }): Promise<void> {
-    await awaitSpareDescriptors()
+    await this.#descriptors.untilSpare()
     // LevelDB rewrites a table of the last level only if a newer one overlaps it. So first turn the
     // write buffer into a table, and then delete two impossible keys at the ends of the span.
     const writtenBytes = this.#writtenBytes
@@ -287,6 +295,7 @@ export class ClassicLevelEngine implements StateEngine {
 
   async close(): Promise<void> {
     this.#isClosing = true
+    this.#descriptors.isAllowed = false
     await Promise.allSettled(this.#writes)
     await this.#heldFiles.close()
     await this.#verifier.close()

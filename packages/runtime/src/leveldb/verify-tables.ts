@@ -5,7 +5,6 @@ import { CordilleraError, hasCode, isOutOfDescriptors } from '@cordillera/base'
 import { splitKeyspace } from '@cordillera/ranges'
 import type { LostKeys } from '@cordillera/storage'
 import { setImmediate } from '../platform/host-timers.js'
-import { awaitSpareDescriptors } from '../platform/spare-descriptors.js'
 import { readBlocks, type TableFile, tryReadManifest } from './leveldb-files.js'
 import type { TableSizes } from './table-sizes.js'
 
@@ -74,16 +73,9 @@ export function readTable(directory: string, { number }: TableFile): Promise<Buf
   return tryReadFile(join(directory, nameOf(number)))
 }
 
-async function tryReadFile(path: string): Promise<Buffer | undefined> {
-  for (;;) {
-    try {
-      return await readFile(path)
-    } catch (error) {
-      // Running out of descriptors is not damage.
-      if (!isOutOfDescriptors(error)) return undefined
-      await awaitSpareDescriptors()
-    }
-  }
+function tryReadFile(path: string): Promise<Buffer | undefined> {
+  // Running out of descriptors is not damage.
+  return readFile(path).catch((error) => (isOutOfDescriptors(error) ? Promise.reject(error) : undefined))
 }
 
 export function nameOf(number: number, type = 'ldb'): string {

@@ -1,6 +1,6 @@
 import { closeSync, openSync } from 'node:fs'
 import { devNull } from 'node:os'
-import { isOutOfDescriptors } from '@cordillera/base'
+import { isOutOfDescriptors, type Logger } from '@cordillera/base'
 import { delay } from './host-timers.js'
 
 /** LevelDB may need a log, a manifest and two compaction outputs. The others are a margin. */
@@ -25,6 +25,22 @@ export function hasSpareDescriptors(): boolean {
  * LevelDB refuses all writes once it has failed to open a file. Waiting instead is safe, because
  * the Raft log already holds the data.
  */
-export async function awaitSpareDescriptors(): Promise<void> {
-  while (!hasSpareDescriptors()) await delay(RETRY_MS)
+export class DescriptorWait {
+  /** False while the database opens or closes. A failure then costs nothing, but a wait may never end. */
+  isAllowed = false
+  readonly #logger: Logger | undefined
+  #isShort = false
+
+  constructor(logger: Logger | undefined) {
+    this.#logger = logger
+  }
+
+  async untilSpare(): Promise<void> {
+    while (this.isAllowed && !hasSpareDescriptors()) {
+      if (!this.#isShort) this.#logger?.warn('state-descriptors-short')
+      this.#isShort = true
+      await delay(RETRY_MS)
+    }
+    this.#isShort = false
+  }
 }

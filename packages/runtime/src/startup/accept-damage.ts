@@ -1,4 +1,5 @@
 import { CordilleraError, type Logger, loadLazily } from '@cordillera/base'
+import { explainOpenFailure } from '../errors.js'
 import type { RepairOptions } from './repair-directory.js'
 
 /**
@@ -14,7 +15,8 @@ export async function startWithRepair<Started>(
   for (;;) {
     try {
       return await start()
-    } catch (error) {
+    } catch (cause) {
+      const error = explainOpenFailure(cause)
       // Each kind of damage is repaired only once.
       if (!(error instanceof CordilleraError) || !repairable.delete(error.code)) throw error
       logger.warn('damage-accepted', { detail: String(error) })

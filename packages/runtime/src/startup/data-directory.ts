@@ -19,6 +19,8 @@ export interface NodeDirectory {
   /** The node must stop once this is gone. */
   readonly pin: Pick<DirectoryPin, 'isGone' | 'goneError'>
   openEngine(how: { readonly replace: boolean }): Promise<StateEngine>
+  /** See `StateEngine.waitForDescriptors`. Only a directory whose node writes files has it. */
+  waitForDescriptors?(isAllowed: boolean): void
   /** Idempotent. */
   close(): Promise<void>
 }
@@ -84,6 +86,10 @@ export class DataDirectory implements NodeDirectory {
     if (replace) this.#engine = await this.#replaceEngine()
     if (this.#engine instanceof CordilleraError) throw this.#engine
     return this.#engine
+  }
+
+  waitForDescriptors(isAllowed: boolean): void {
+    if (!(this.#engine instanceof CordilleraError)) this.#engine.waitForDescriptors?.(isAllowed)
   }
 
   /** Unlocks last, so that a failed node cannot write under the next owner. Idempotent. */

@@ -1,8 +1,9 @@
-import { everyTick, waitAtMost } from '@cordillera/base'
+import { everyTick, tooManyOpenFiles, waitAtMost } from '@cordillera/base'
 import { CordilleraNode, type NodeConfig, type NodeHealth, type NodePorts } from '@cordillera/node'
 import type { SyncSample } from '@cordillera/storage'
 import { busyMeter } from '../platform/available-cores.js'
 import { logLinesDropped } from '../platform/log-output.js'
+import { hasSpareDescriptors } from '../platform/spare-descriptors.js'
 import { release } from '../version.js'
 import type { NodeDirectory } from './data-directory.js'
 import { restoreProgress, trackProgress } from './progress-file.js'
@@ -65,9 +66,16 @@ export async function startInDirectory(
   const stop = async (): Promise<void> => {
     checks.cancel()
     checkDirectory()
+    directory.waitForDescriptors?.(false)
     await node.drain(DRAIN_TIMEOUT_MS)
     // A failed node leaves its files open. Its disk may be stalled, so limit the wait.
     await node.close().finally(() => waitAtMost(ports.clock, CLOSE_TIMEOUT_MS, directory.close()))
   }
+  if (directory.waitForDescriptors !== undefined && !hasSpareDescriptors()) {
+    // The node would accept writes, and then wait in its first flush.
+    await stop().catch(() => {})
+    throw tooManyOpenFiles('the database cannot be opened')
+  }
+  directory.waitForDescriptors?.(true)
   return { node, pin, stop }
 }

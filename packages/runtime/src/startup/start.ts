@@ -104,6 +104,9 @@ async function startOnce(
     limits: {
       connectionsMax: Math.min(httpConnectionsMax, memory.httpConnectionsMax),
     },
+  }).catch(async (error) => {
+    await directory.close()
+    throw error
   })
   if (siblings !== undefined) siblings.server = server
   recorder.requests = () => server.metrics.keyRequests()

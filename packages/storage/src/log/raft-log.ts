@@ -119,9 +119,11 @@ export class RaftLog {
       const pool = newPool(settings, recovered, (error) => {
         if (log) log.#commit.fail(error)
       })
+      pool.waitsForDescriptors = false
       if (recovered.position === undefined) recovered.segments.push(await pool.take(recovered.nextSequence))
       log = new RaftLog(settings, recovered, pool)
       await log.#begin()
+      pool.waitsForDescriptors = true
       return log
     } catch (error) {
       if (error instanceof CordilleraError) throw error
@@ -288,6 +290,7 @@ export class RaftLog {
   }
 
   async #close(isTrimming: boolean): Promise<void> {
+    this.#pool.waitsForDescriptors = false
     try {
       await this.#carry.stop()
       await this.#commit.close()

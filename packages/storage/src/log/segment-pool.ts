@@ -60,6 +60,8 @@ export class SegmentPool {
   unpreparedBytes = 0
   spaceShort = false
   descriptorsShort = false
+  /** False while the log opens or closes. {@link take} then fails if there is no file descriptor. */
+  waitsForDescriptors = true
 
   constructor(options: SegmentPoolOptions) {
     this.#options = options
@@ -178,7 +180,8 @@ export class SegmentPool {
         this.descriptorsShort = false
         return spare
       } catch (error) {
-        if (isOutOfDescriptors(error)) await this.#waitForDescriptor(preparation)
+        const mayWait = this.waitsForDescriptors || !preparation.isUrgent
+        if (isOutOfDescriptors(error) && mayWait) await this.#waitForDescriptor(preparation)
         else if (preparation.isUrgent) throw error
         else await this.#waitForRoom(error, preparation, 0)
       }

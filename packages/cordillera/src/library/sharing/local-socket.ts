@@ -76,6 +76,16 @@ export async function tryConnect(path: string): Promise<Socket | undefined> {
   return undefined
 }
 
+/** True if the owner has answered a knock, but has no socket. FAT and exFAT cannot hold one. */
+export function hasFailedToListen(path: string): boolean {
+  try {
+    const entries = fs.readdirSync(join(path, SHARING), { withFileTypes: true })
+    return !entries.some((entry) => IS_WINDOWS || entry.isSocket())
+  } catch {
+    return false
+  }
+}
+
 function throwIfForbidden(error: unknown): void {
   const { code } = error as NodeJS.ErrnoException
   if (code === 'EACCES' || code === 'EROFS') throw error

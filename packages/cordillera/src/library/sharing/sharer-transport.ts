@@ -10,6 +10,7 @@ export interface SharerTransportDeps {
   readonly greetingMs: number
   /** Resolves to undefined if there is no owner right now, and rejects if there will be none. */
   tryReachOwner(): Promise<Socket | undefined>
+  onHeard(): void
   onFatal(error: unknown): void
 }
 
@@ -79,7 +80,10 @@ export class SharerTransport implements Transport {
       await this.#converse(frames, identity, ({ nodeId, incarnation }) => {
         owner = nodeId
         this.#isUp = true
-        frames.onFrame = (frame) => this.#handlers.onFrame(owner, frame)
+        frames.onFrame = (frame) => {
+          this.#deps.onHeard()
+          this.#handlers.onFrame(owner, frame)
+        }
         this.#handlers.onUp(owner, incarnation)
       })
       this.#isUp = false

@@ -1,0 +1,15 @@
+import { CordilleraError } from '@cordillera/base'
+import { expect, it } from 'vitest'
+import { explainOpenFailure } from './errors.js'
+
+const systemError = (code: string) => Object.assign(new Error(code), { code })
+
+it.each([
+  [systemError('EMFILE'), 'TOO_MANY_OPEN_FILES'],
+  [new Error('IO error: state/CURRENT: Too many open files'), 'TOO_MANY_OPEN_FILES'],
+  [systemError('ENOSPC'), 'DISK_FULL'],
+  [new Error('IO error: state/000003.log: No space left on device'), 'DISK_FULL'],
+  [systemError('EIO'), 'DISK_FAILED'],
+])('opening that fails because of %s reports %s', (cause, code) => {
+  expect(explainOpenFailure(new CordilleraError('DISK_FAILED', { cause }))).toMatchObject({ code })
+})
