@@ -27,10 +27,10 @@ test('the commands that the demo prints work, and Ctrl-C stops all nodes', async
 })
 
 function curlLines(printed: string) {
-  const lines = [...printed.matchAll(/^\s*curl (.*)$/gm)].map(([, line]) => line!)
+  const lines = [...printed.matchAll(/^\s*curl(?:\.exe)? (.*)$/gm)].map(([, line]) => line!)
   return lines.map((line) => ({
     method: /-X (\w+)/.exec(line)?.[1] ?? 'GET',
-    url: /http:\/\/[^\s']+/.exec(line)![0],
-    body: /--data-binary '([^']*)'/.exec(line)?.[1],
+    url: /http:\/\/[^\s'"]+/.exec(line)![0],
+    body: /--data-binary ['"]([^'"]*)/.exec(line)?.[1],
   }))
 }

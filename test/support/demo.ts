@@ -25,11 +25,11 @@ export async function demoFlags(nodes: number): Promise<string[]> {
 /** Runs `cordillera demo` until it has printed its welcome. */
 export async function startDemo(flags: readonly string[], env: Record<string, string> = {}, command = bin) {
   const demo = spawn(process.execPath, [command, 'demo', ...flags], {
-    stdio: ['ignore', 'pipe', 'pipe'],
+    stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
     env: { ...process.env, ...env },
   })
   let printed = ''
-  for (const stream of [demo.stdout, demo.stderr]) {
+  for (const stream of [demo.stdout!, demo.stderr!]) {
     stream.on('data', (chunk: Buffer) => {
       printed += chunk.toString()
     })
@@ -46,7 +46,9 @@ export async function startDemo(flags: readonly string[], env: Record<string, st
     printed: () => printed,
     /** Presses Ctrl-C, and resolves to the exit code. */
     interrupt: () => {
-      demo.kill('SIGINT')
+      // On Windows, every signal kills.
+      if (process.platform === 'win32') demo.disconnect()
+      else demo.kill('SIGINT')
       return ended
     },
   }

@@ -88,6 +88,9 @@ function endOnSignal(cluster: DemoCluster, ending: AbortController, io: CommandI
     ending.abort()
   }
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, onSignal)
+  // On Windows, this is the only way for a parent process to ask for an orderly stop.
+  process.on('disconnect', () => ending.abort())
+  process.channel?.unref()
 }
 
 /** Does nothing without a desktop, where `xdg-open` could start a browser in this terminal. */
@@ -107,6 +110,10 @@ function welcome(nodes: readonly DemoNode[], root: string, consoleUrl: string, e
   const list = nodes.map(
     (node) => `  node ${node.nodeId}  http://${node.http}  pid ${node.pid}  ${displayPath(node.logPath)}`,
   )
+  // The shells of Windows differ in their quotes, and PowerShell has a `curl` of its own.
+  const [curl, quote, kill] =
+    process.platform === 'win32' ? ['curl.exe', '"', 'taskkill /f /pid'] : ['curl', "'", 'kill -9']
+  const quoted = (text: string): string => quote + text + quote
   return `
 Ready. ${nodes.length} nodes, with data in ${displayPath(root)}:
 ${list.join('\n')}
@@ -114,18 +121,18 @@ ${list.join('\n')}
 Console: ${consoleUrl}
 
 Try:
-  curl -X PUT --data-binary 'world' ${first}/v1/kv/hello
-  curl ${second}/v1/kv/hello
-  curl '${third}/v1/kv?prefix=h'
-  curl ${first}/v1/admin/cluster
+  ${curl} -X PUT --data-binary ${quoted('world')} ${first}/v1/kv/hello
+  ${curl} ${second}/v1/kv/hello
+  ${curl} ${quoted(`${third}/v1/kv?prefix=h`)}
+  ${curl} ${first}/v1/admin/cluster
 
 The nodes also serve the etcd API, from port ${etcdPort} upward:
   etcdctl --endpoints ${HOST}:${etcdPort} put hello world
 
 Watch a busy range split in the console. All nodes share this machine, so it gains no speed:
-  npx autocannon -c 64 -d 120 -m PUT -b world -I '${first}/v1/kv/[<id>].txt'
+  npx autocannon -c 64 -d 120 -m PUT -b world -I ${quoted(`${first}/v1/kv/[<id>].txt`)}
 
-Kill a node (kill -9 ${nodes.at(-1)?.pid}) and try again. It restarts after a moment. Ctrl-C stops all nodes.
+Kill a node (${kill} ${nodes.at(-1)?.pid}) and try again. It restarts after a moment. Ctrl-C stops all nodes.
 `
 }
 

@@ -42,6 +42,8 @@ export function relaunch(variables: Record<string, string>): void {
 export function onStopRequest(stop: (cause: string) => void): void {
   if (process.env[RELAUNCHED] !== 'child') {
     for (const cause of [...SIGNALS, 'disconnect']) process.on(cause, () => stop(cause))
+    // The channel may have closed while this process was loading.
+    if (process.connected === false) stop('disconnect')
     return
   }
   // Terminals and systemd signal both processes at once, which must count as one request.

@@ -80,6 +80,7 @@ export class DemoNode {
     const inherited = Object.entries(environment).filter(([name]) => !name.startsWith('CORDILLERA_'))
     const child = spawn(process.execPath, [bin, 'start', '--data', this.dataPath, '--http', this.http, ...args], {
       detached: true,
+      windowsHide: true,
       stdio: ['ignore', log, log, 'ipc'],
       env: { ...Object.fromEntries(inherited), ...allocatorVariables() },
     })
@@ -95,8 +96,8 @@ export class DemoNode {
   async stop(): Promise<void> {
     this.#wanted = 'stopped'
     const timer = setTimeout(() => this.halt(), STOP_TIMEOUT_MS)
-    // After SIGTERM, the node would wait for balancers.
-    this.#child?.kill('SIGINT')
+    // On Windows, a signal would kill the node.
+    if (this.#child?.connected) this.#child.disconnect()
     await this.#exited
     clearTimeout(timer)
   }
