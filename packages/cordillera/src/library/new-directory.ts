@@ -1,7 +1,7 @@
-import { lstat, rename } from 'node:fs/promises'
+import { lstat } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
-import { syncDirectory } from '@cordillera/runtime'
+import { rename, syncDirectory } from '@cordillera/runtime'
 import { destroy } from './maintenance.js'
 
 /** A link to a missing directory exists too, and a rename could not replace it. */
@@ -19,8 +19,9 @@ export async function fillNewDirectory<Result>(
   await destroy(staging)
   try {
     const result = await fill(staging)
-    await rename(staging, to).catch((cause) => {
-      throw new CordilleraError('CONFLICT', { detail: `${to} was created during the copy; try again`, cause })
+    await rename(staging, to).catch(async (cause) => {
+      const problem = (await pathExists(to)) ? 'was created during the copy' : `cannot be created (${cause.code})`
+      throw new CordilleraError('CONFLICT', { detail: `${to} ${problem}; try again`, cause })
     })
     await syncDirectory(dirname(to))
     return result

@@ -1,6 +1,8 @@
 import { once } from 'node:events'
 import { closeSync, constants, fstatSync, openSync, readdirSync, readlinkSync, realpathSync, statSync } from 'node:fs'
 import { createServer } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { crc32 } from 'node:zlib'
 import { CordilleraError } from '@cordillera/base'
 
@@ -9,6 +11,8 @@ export type Unlock = () => void
 
 /** Takes a `flock` on macOS and BSD. Node.js has no constant for it. */
 const O_EXLOCK = 0x20
+/** libuv's flags on Windows: nobody else can open the file, and closing it deletes it. */
+const [UV_FS_O_EXLOCK, UV_FS_O_TEMPORARY] = [0x1000_0000, 0x40]
 /**
  * Releases of Node.js differ in how they pad a shorter name. Bun refuses the full length, so between
  * Bun and Node.js, LevelDB's lock decides.
@@ -18,13 +22,12 @@ const SANDBOX_CODES = ['EPERM', 'EACCES', 'EAFNOSUPPORT']
 
 /**
  * Locks an existing directory against all other callers: processes, threads, and other copies of
- * this package. It creates no file. The kernel unlocks when the thread ends. See decision 0001.
+ * this package. It creates no file in it. The kernel unlocks when the thread ends. See decision 0001.
  *
  * Throws `DIRECTORY_IN_USE`.
  */
 export async function lockDirectory(path: string): Promise<Unlock> {
-  // On Windows, LevelDB's own lock already belongs to a handle and not to the process.
-  if (process.platform === 'win32') return () => {}
+  if (process.platform === 'win32') return lockOnWindows(path)
   const held: Unlock[] = []
   const unlock = (): void => {
     for (const release of held.reverse()) release()
@@ -61,6 +64,21 @@ export function isOpenInThisProcess(path: string): boolean {
     const open = orUndefined(() => fstatSync(Number(fd), { bigint: true }))
     return open?.ino === file.ino && open.dev === file.dev
   })
+}
+
+/** Windows locks only files, and a reader must create none in the directory. */
+function lockOnWindows(path: string): Unlock {
+  const { ino } = statSync(path, { bigint: true })
+  // Some RAM disks have no real paths.
+  const name = `cordillera-${ino}-${crc32(orUndefined(() => realpathSync.native(path)) ?? path)}.lock`
+  try {
+    const fd = openSync(join(tmpdir(), name), constants.O_CREAT | UV_FS_O_EXLOCK | UV_FS_O_TEMPORARY)
+    return () => closeSync(fd)
+  } catch (cause) {
+    if ((cause as NodeJS.ErrnoException).code === 'EBUSY') throw new CordilleraError('DIRECTORY_IN_USE', { cause })
+    // The temporary directory is unusable. LevelDB's lock remains.
+    return () => {}
+  }
 }
 
 /** Only one socket can have a name in Linux's abstract namespace. This one carries no data. */

@@ -1,6 +1,7 @@
-import { mkdir, readFile, rename, rm, unlink, writeFile } from 'node:fs/promises'
+import { mkdir, readFile, rm, unlink, writeFile } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
+import { rename } from '../platform/held-by-others.js'
 import { RUN } from './directory-contents.js'
 
 /** How others can reach the owner. The addresses are empty for a standalone node. */

@@ -16,6 +16,7 @@ import {
 } from '@cordillera/storage'
 import { ClassicLevel, type OpenOptions } from 'classic-level'
 import { isError, messageOf } from '../errors.js'
+import { retryWhileHeld } from '../platform/held-by-others.js'
 import { makePrivate } from '../platform/private-directory.js'
 import { DescriptorWait } from '../platform/spare-descriptors.js'
 import { SystemClock } from '../platform/system-clock.js'
@@ -358,7 +359,7 @@ const PAUSE_STEP_MS = 50
 async function openDatabase(directory: string, options: OpenOptions): Promise<Database> {
   const db: Database = new ClassicLevel<Key, Buffer>(directory, { ...OPTIONS, ...options })
   try {
-    await db.open()
+    await retryWhileHeld(() => db.open())
     return db
   } catch (error) {
     await db.close().catch(() => undefined)

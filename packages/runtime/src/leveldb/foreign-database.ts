@@ -1,6 +1,6 @@
 import type { Buffer } from 'node:buffer'
 import { constants } from 'node:fs'
-import { copyFile, mkdir, readdir, symlink } from 'node:fs/promises'
+import { copyFile, mkdir, open, readdir, symlink } from 'node:fs/promises'
 import { constants as osConstants, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
@@ -15,6 +15,7 @@ const PAGE_ENTRIES = 1_000
 const PAGE_BYTES = 512 << 10
 
 type Database = ClassicLevel<Buffer, Buffer>
+type Lock = { close(): Promise<void> }
 export type ForeignSpan = { readonly gte: Buffer; readonly lt?: Buffer }
 /** A page ends with the entry that exceeds `pageBytesMax`, or earlier. */
 export type ReadPages = (span: ForeignSpan, pageBytesMax?: number) => AsyncGenerator<[key: Buffer, value: Buffer][]>
@@ -38,7 +39,7 @@ export async function withForeignDatabase<T>(source: string, use: (read: ReadPag
     const detail = `${source} cannot be read: ${messageOf(causeChain(cause).at(-1) ?? cause)}`
     throw new CordilleraError('DIRECTORY_INVALID', { detail, cause })
   }
-  let lock: ClassicLevel | undefined
+  let lock: Lock | undefined
   let copy: Database | undefined
   try {
     lock = await tryLock(source, join(scratch.path, 'source-lock')).catch(fail)
@@ -101,10 +102,14 @@ async function* pagesOf(
  * Holds the source's lock through an empty database whose lock file is a link to it. Returns
  * undefined if the source cannot be locked at all, such as on a read-only disk.
  */
-async function tryLock(source: string, scratch: string): Promise<ClassicLevel | undefined> {
+async function tryLock(source: string, scratch: string): Promise<Lock | undefined> {
   const inUse = new CordilleraError('DIRECTORY_IN_USE', { detail: `${source} is open; close it before you import it` })
   if (!(await readdir(source)).includes('LOCK')) return undefined
   if (isOpenInThisProcess(join(source, 'LOCK'))) throw inUse
+  if (process.platform === 'win32') {
+    // A link needs a privilege there. But LevelDB locks by being the only one to have the file open.
+    return open(join(source, 'LOCK')).catch(({ code }) => (code === 'EBUSY' ? Promise.reject(inUse) : undefined))
+  }
   try {
     await mkdir(scratch)
     await symlink(join(source, 'LOCK'), join(scratch, 'LOCK'))

@@ -70,8 +70,10 @@ async function linkFiles(source: string, target: string): Promise<void> {
     if (!TABLE.test(name)) continue
     // Later on, a missing permission would look like damage.
     await access(from, constants.R_OK)
-    // On Windows, a link may need a privilege.
-    await symlink(from, to).catch(copy)
+    // On Windows, a link may need a privilege. Wine reports success, and creates nothing.
+    await symlink(from, to)
+      .then(() => (process.platform === 'win32' ? access(to) : undefined))
+      .catch(copy)
   }
 }
 

@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs'
-import { mkdir, rename, rm, rmdir } from 'node:fs/promises'
+import { mkdir, rm, rmdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { CordilleraError, type NodeId } from '@cordillera/base'
 import { IDENTITY_FILE, readIdentity } from '@cordillera/node'
@@ -11,6 +11,7 @@ import {
   RETIRING,
   storePath,
 } from '../directory/directory-contents.js'
+import { rename } from '../platform/held-by-others.js'
 import { NodeDisk } from '../platform/node-disk.js'
 
 /** A new first node could be given replicas that the other stores of its machine already hold. */

@@ -3,8 +3,9 @@ import { type FileHandle, mkdir, open, readdir, rename, statfs, unlink } from 'n
 import { join } from 'node:path'
 import { assert, CordilleraError } from '@cordillera/base'
 import type { Disk, DiskFile, OpenFileOptions } from '@cordillera/storage'
+import { retryWhileHeld } from './held-by-others.js'
 
-/** A real directory as a `Disk`. It ignores subdirectories, and never retries a failed call. */
+/** A real directory as a `Disk`. It ignores subdirectories, and never retries a write or a sync. */
 export class NodeDisk implements Disk {
   readonly #path: string
   #handles: FileHandle[] = []
@@ -47,11 +48,12 @@ export class NodeDisk implements Disk {
   }
 
   async rename(from: string, to: string): Promise<void> {
-    return rename(this.#pathOf(from), this.#pathOf(to))
+    // Each attempt checks that the disk is still open.
+    return retryWhileHeld(() => rename(this.#pathOf(from), this.#pathOf(to)))
   }
 
   async remove(name: string): Promise<void> {
-    return unlink(this.#pathOf(name))
+    return retryWhileHeld(() => unlink(this.#pathOf(name)))
   }
 
   syncDirectory(): Promise<void> {

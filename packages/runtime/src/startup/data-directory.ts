@@ -1,4 +1,3 @@
-import { rename } from 'node:fs/promises'
 import { join } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
 import { IDENTITY_FILE, makeRoomToOpen, readProtocol } from '@cordillera/node'
@@ -9,6 +8,7 @@ import type { Unlock } from '../directory/directory-lock.js'
 import { DirectoryPin } from '../directory/directory-pin.js'
 import { type OwnerAddresses, removeOwner, writeOwner } from '../directory/owner-file.js'
 import { backupPath } from '../leveldb/copy-database.js'
+import { rename } from '../platform/held-by-others.js'
 import { NodeDisk } from '../platform/node-disk.js'
 import { release } from '../version.js'
 

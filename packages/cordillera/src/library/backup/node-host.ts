@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { webcrypto } from 'node:crypto'
 import { constants } from 'node:fs'
-import { link, mkdir, open, readdir, rename, rm, statfs } from 'node:fs/promises'
+import { link, mkdir, open, readdir, rm, statfs } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
@@ -12,6 +12,7 @@ import {
   createTemporaryFolder,
   messageOf,
   RunningClock,
+  rename,
   syncDirectory,
   systemRandom,
   type TemporaryFolder,
