@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs'
 import { connect, type Socket } from 'node:net'
-import { expect, test } from 'vitest'
+import { beforeEach, expect, test } from 'vitest'
 import type { NodeProcess } from '../tools/local-cluster.mjs'
 import { eventually } from './support/eventually.js'
 import { put } from './support/http-client.js'
@@ -8,6 +8,8 @@ import { afterTest, startCluster } from './support/scratch.js'
 
 /** Small requests must not make a node use a lot of memory or stop serving other clients. */
 const MIB = 1 << 20
+
+beforeEach(({ skip }) => skip(process.platform !== 'linux', 'only Linux reports the peak memory of a process'))
 
 test('bodies sent in one-byte chunks use bounded memory', async () => {
   const [node] = (await startCluster({ nodes: 1, initialRanges: 1 })).nodes

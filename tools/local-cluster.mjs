@@ -144,7 +144,11 @@ export class NodeProcess {
 
   /** Shuts the node down gracefully. */
   stop() {
-    return this.end('SIGTERM')
+    if (process.platform !== 'win32') return this.end('SIGTERM')
+    // On Windows, every signal kills.
+    this.child?.ref()
+    if (this.child?.connected) this.child.disconnect()
+    return this.exited
   }
 
   /** Polls `/readyz`. Throws with the node's output if it exits or takes too long. */

@@ -33,6 +33,8 @@ jobs:
       - run: sudo apt-get update && sudo apt-get install --yes etcd-server golang-go golang-etcd-server-dev nftables nginx prometheus strace
       - if: matrix.part == 'etcd'
         run: sudo apt-get install --yes etcd-client patroni postgresql python3-etcd python3-etcd3 python3-idna
+      - if: matrix.part == 'laptops'
+        run: sudo apt-get install --yes --no-install-recommends wine wine64
       - if: matrix.part == 'processes' || matrix.part == 'etcd'
         run: |
           "$CONDA/bin/conda" create --yes --prefix "$RUNNER_TEMP/kubernetes" --override-channels \
@@ -52,3 +54,20 @@ jobs:
       - if: failure() && matrix.part == 'flips'
         uses: actions/upload-artifact@v4
         with: { name: flips, path: flips.tar.gz }
+
+  # The part of this name above uses Wine. These are the real systems.
+  laptops:
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [macos-latest, windows-latest]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-node@v4
+        with: { node-version: 24, cache: npm }
+      - run: npm ci
+      # PowerShell would swallow the two dashes.
+      - run: npm run nightly -- laptops
+        shell: bash

@@ -56,7 +56,8 @@ tape.createStream({ objectMode: true }).on('data', (row) => {
 tape.onFinish(async () => {
   await Promise.all(keepers.map((keeper) => keeper.close()))
   await stop()
-  rmSync(directory, { recursive: true, force: true })
+  // Windows cannot delete the files of the databases that the suite leaves open.
+  if (process.platform !== 'win32') rmSync(directory, { recursive: true, force: true })
   const { tests, assertions, failed } = counts
   // Exit explicitly: the suite leaves databases open, and some of them cannot be closed.
   const last = `${tests} tests, ${assertions} assertions, ${failed} failed, ${keyspaces} keyspaces\n`

@@ -1,5 +1,5 @@
 import { mkdtempSync, rmSync } from 'node:fs'
-import { mkdir, writeFile } from 'node:fs/promises'
+import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
@@ -198,6 +198,6 @@ async function write(path, content, flag = 'w') {
 const append = (path, text) => write(path, text, 'a')
 
 async function change(path, changes) {
-  const { default: known } = await import(join(root, path), { with: { type: 'json' } })
+  const known = JSON.parse(await readFile(join(root, path), 'utf8'))
   await write(path, { ...known, ...changes })
 }

@@ -69,7 +69,7 @@ beforeAll(() => {
     mkdirSync(dirname(join(root, path)), { recursive: true })
     writeFileSync(join(root, path), `${text}\n`)
   }
-  reported = new Set(lint().map(({ location }) => location.path))
+  reported = new Set(lint().map(({ location }) => location.path.replaceAll('\\', '/')))
 })
 
 afterAll(() => rmSync(root, { recursive: true, force: true }))

@@ -9,7 +9,7 @@ import { parseArgs, stripVTControlCharacters } from 'node:util'
  *
  * turbo orders the tasks, and skips those that have already passed on the same files. `--force`
  * runs them again. Lint, type checks and the build are counted only if they fail. A suite without
- * tests counts as failed. A test is skipped only if it needs root or Linux. Tests with the tag
+ * tests counts as failed. A test is skipped only if it needs root or another system. Tests with the tag
  * `nightly` neither run nor count.
  */
 const QUICK = ['lint', 'typecheck', 'build', 'check:unit', 'check:process']

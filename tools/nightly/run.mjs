@@ -20,6 +20,7 @@ const PARTS = {
   disk: 'node tools/nightly/disk.mjs',
   flips: 'node tools/flips/run.mjs --seeds 1..1000',
   network: 'node tools/nightly/network.mjs',
+  laptops: 'node tools/nightly/laptops.mjs',
   memory: 'node tools/nightly/memory.mjs',
   'hostile-clients': 'node tools/nightly/hostile-clients.mjs',
   'etcd-large': 'node tools/nightly/etcd-large.mjs',

@@ -1,5 +1,5 @@
 // Makes the same random calls on each adapter and on its framework's own store, in virtual time.
-import { execFile } from 'node:child_process'
+import { exec } from 'node:child_process'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -25,8 +25,9 @@ import { cordilleraDriver } from '../unstorage.js'
  */
 async function installKeyv6(): Promise<typeof Keyv5> {
   const app = scratchPath('app')
-  const flags = ['--prefix', app, '--prefer-offline', '--ignore-scripts', '--no-audit', '--no-fund']
-  await promisify(execFile)('npm', ['install', ...flags, 'keyv@6.2.0', 'hookified@3.3.1'])
+  const flags = `--prefix "${app}" --prefer-offline --ignore-scripts --no-audit --no-fund`
+  // On Windows, only a shell can start npm.
+  await promisify(exec)(`npm install ${flags} keyv@6.2.0 hookified@3.3.1`)
   return createRequire(join(app, 'package.json'))('keyv').Keyv
 }
 

@@ -3,7 +3,7 @@ import { createServer as createHttpServer } from 'node:http'
 import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
+import { afterAll, beforeAll, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import { type Cordillera, open } from '../index.js'
 import { freeAddress } from '../testing/free-address.js'
 import type { CommandIo } from './command-context.js'
@@ -18,6 +18,7 @@ beforeAll(async () => {
   db = open(path, { init: true, http: endpoint, peer: await freeAddress() })
   await db.open()
 })
+beforeEach(({ skip, task }) => skip(process.platform === 'win32' && task.name.startsWith('lock '), 'the jobs need sh'))
 afterAll(async () => {
   await db.close()
   rmSync(path, { recursive: true })

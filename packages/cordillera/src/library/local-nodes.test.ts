@@ -26,7 +26,7 @@ it('starts a new node for a user that arrives while the old one stops', async ()
 it('shares one node between a directory and a symbolic link to it', async () => {
   const root = await mkdtemp(join(tmpdir(), 'cordillera-nodes-'))
   try {
-    await symlink(root, join(root, 'link'))
+    await symlink(root, join(root, 'link'), 'junction')
     const first = await useNode(join(root, 'link', 'data'), request)
     const second = await useNode(join(root, 'data'), request)
     expect(second.backend === first.backend).toBe(true)

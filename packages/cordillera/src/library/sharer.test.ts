@@ -89,7 +89,8 @@ it('has a socket only while it is shared, and only for this user', async () => {
   for (let i = 0; i < 2; i++) {
     rmSync(sharing, { recursive: true, force: true })
     await (await opened(openInCopy, location)).close()
-    expect(statSync(sharing).mode & 0o777).toBe(0o700)
+    const { mode } = statSync(sharing)
+    if (process.platform !== 'win32') expect(mode & 0o777).toBe(0o700)
   }
   await owner.close()
   expect(existsSync(sharing)).toBe(false)
@@ -133,7 +134,8 @@ const removals = {
   },
 }
 
-it.each(Object.entries(removals))('starts afresh after the open directory was %s', async (_, remove) => {
+it.for(Object.entries(removals))('starts afresh after the open directory was %s', async ([, remove], { skip }) => {
+  skip(process.platform === 'win32', 'Windows cannot remove an open database')
   const location = scratchPath()
   const stale = [await opened(open, location), await opened(openInCopy, location)]
   await stale[0]!.put('old', '1')
@@ -149,7 +151,8 @@ it.each(Object.entries(removals))('starts afresh after the open directory was %s
   expect(await db.keys().all()).toEqual(['new'])
 })
 
-it('acknowledges no write into a deleted directory', async () => {
+it('acknowledges no write into a deleted directory', async ({ skip }) => {
+  skip(process.platform === 'win32', 'Windows cannot remove an open database')
   const db = await opened(open, scratchPath())
   removals.deleted(db.location)
   await expect(db.put('lost', '1')).rejects.toThrow('was deleted or moved')
@@ -157,7 +160,8 @@ it('acknowledges no write into a deleted directory', async () => {
   expect(existsSync(db.location)).toBe(false)
 })
 
-it('acknowledges no write after the directory was replaced, as by a restore', async () => {
+it('acknowledges no write after the directory was replaced, as by a restore', async ({ skip }) => {
+  skip(process.platform === 'win32', 'Windows cannot remove an open database')
   const db = await opened(open, scratchPath())
   removals.deleted(db.location)
   mkdirSync(join(db.location, 'log'), { recursive: true })

@@ -15,7 +15,7 @@ let files: HeldFiles
 let isAffordable: boolean
 let scans: number
 
-beforeEach(() => {
+beforeEach(({ skip }) => {
   directory = realpathSync(mkdtempSync(join(tmpdir(), 'cordillera-held-')))
   clock = new ManualClock()
   isAffordable = true
@@ -25,6 +25,7 @@ beforeEach(() => {
     return isAffordable
   }
   files = new HeldFiles({ directory, clock, canAfford, inPool: (call) => call() })
+  skip(process.platform !== 'linux', 'only Linux names the open files of a process')
 })
 
 afterEach(async () => {

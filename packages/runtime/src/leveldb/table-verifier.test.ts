@@ -158,7 +158,8 @@ it('damage in an open database fails the store, and the next start repairs it', 
   expect(await readAtStart()).toBe(0)
 })
 
-it('refuses to open if a compaction has copied a table that was found damaged', async () => {
+it('refuses to open if a compaction has copied a table that was found damaged', async ({ skip }) => {
+  skip(process.platform === 'win32', 'on Windows, nobody can change a table that LevelDB has open')
   const engine = await open()
   await addTable(engine, 'a')
   await addTable(engine, 'a')
@@ -211,7 +212,8 @@ it('an idle pass looks at the age of one table only', async () => {
   await engine.close()
 })
 
-it('a table that is missing from an open database is damage', async () => {
+it('a table that is missing from an open database is damage', async ({ skip }) => {
+  skip(process.platform === 'win32', 'on Windows, nobody can change a table that LevelDB has open')
   const engine = await open()
   await addTable(engine, 'a')
   rmSync(join(directory, tables()[0]!))

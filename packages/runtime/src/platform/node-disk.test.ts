@@ -20,7 +20,7 @@ describe('a directory', () => {
   it('is created if missing, and can be opened again', async () => {
     const again = await NodeDisk.open(join(root, 'a', 'b'))
     expect(await again.list()).toEqual([])
-    expect((await stat(join(root, 'a', 'b'))).mode & 0o007).toBe(0)
+    if (process.platform !== 'win32') expect((await stat(join(root, 'a', 'b'))).mode & 0o007).toBe(0)
   })
 
   it('lists files, not directories', async () => {

@@ -5,7 +5,8 @@ import { expect, it, onTestFinished } from 'vitest'
 import { ClassicLevelEngine } from '../leveldb/classic-level-engine.js'
 import { DataDirectory } from '../startup/data-directory.js'
 
-it('closes new and restored stores to other users', async () => {
+it('closes new and restored stores to other users', async ({ skip }) => {
+  skip(process.platform === 'win32', 'Windows has no file modes')
   const path = await mkdtemp(join(tmpdir(), 'cordillera-modes-'))
   onTestFinished(() => rm(path, { recursive: true }))
   const modesAfterOpening = async (names: string[]) => {

@@ -76,6 +76,8 @@ describe('the files', () => {
     const hosts = async (path: string) => hostsOf((await readCertificates(at(path), 'node/tls.crt'))[0]!)
     expect(await hosts('certs')).toEqual(await hosts('old'))
     expect(await hosts('certs')).toEqual(['db.example', '2001:DB8:0:0:0:0:0:1', 'localhost', host, '0:0:0:0:0:0:0:1'])
+    // Windows has no file modes.
+    if (process.platform === 'win32') return
     for (const key of ['ca.key', 'node/tls.key']) expect(statSync(at(`certs/${key}`)).mode & 0o077).toBe(0)
   })
 
@@ -157,7 +159,8 @@ describe.each(['TLSv1.2', 'TLSv1.3'] as const)('a port with %s', (maxVersion) =>
   })
 })
 
-it('serves others while one machine stalls its handshakes', async () => {
+it('serves others while one machine stalls its handshakes', async ({ skip }) => {
+  skip(process.platform === 'darwin', 'macOS has no address 127.0.0.2')
   const { port, visit, clock } = await listen('certs/node')
   const stalled = Array.from({ length: 300 }, () =>
     owned(connectTcp({ host, port, localAddress: '127.0.0.2' })).resume(),

@@ -48,7 +48,8 @@ it('restores keyspaces, sublevels, binary keys and expiries into a new directory
   await db.put(Buffer.from([0xff, 0, 0xff]), randomBytes(100_000), { keyEncoding: 'buffer', valueEncoding: 'buffer' })
   const info = await db.backup(backups)
   expect(info).toMatchObject({ entries: 3, bytes: 100_015 })
-  for (const name of readdirSync(info.path)) expect(statSync(join(info.path, name)).mode & 0o777).toBe(0o600)
+  const modes = new Set(readdirSync(info.path).map((name) => statSync(join(info.path, name)).mode & 0o777))
+  if (process.platform !== 'win32') expect([...modes]).toEqual([0o600])
   expect((await db.backup(backups)).writtenBytes).toBeLessThan(2_000)
 
   expect(await restore(backups, target, { at: info.time, dryRun: true })).toMatchObject({ written: 3 })
@@ -138,13 +139,14 @@ it('refuses bad options and places', async () => {
   expect(existsSync(backups)).toBe(false)
   const [file, link] = [scratchPath('file'), scratchPath('link')]
   writeFileSync(file, '')
-  symlinkSync(db.location, link)
+  symlinkSync(db.location, link, 'junction')
   for (const location of [db.location, join(link, 'a/b'), file, (await db.backup(backups)).path]) {
     await expect(db.backup(location), location).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
   }
 })
 
-it('does not read a link, a pipe or a huge file in the place of a chunk', async () => {
+it('does not read a link, a pipe or a huge file in the place of a chunk', async ({ skip }) => {
+  skip(process.platform === 'win32', 'Windows has no mkfifo, and its links need a privilege')
   const [db, backups, target] = [opened(), scratchPath('backups'), scratchPath()]
   await db.put('a', '1')
   const { path } = await db.backup(backups)
