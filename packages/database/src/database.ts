@@ -560,7 +560,11 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
       const name = this.location || 'a Cordillera connection'
       warnOfWait(`close() of ${name} has waited ${SLOW_CLOSE_MS / 1_000} s for ${this.#whyClosingWaits()}`)
     })
-    return super.close().finally(() => timer.cancel())
+    const closing = super.close()
+    const cancel = (): void => timer.cancel()
+    // A derived promise would settle later, when a queued `open()` has already changed the status.
+    closing.then(cancel, cancel)
+    return closing
   }
 
   #whyClosingWaits(): string {
