@@ -28,7 +28,9 @@ const SLOW = [
   'bench/**/*.test.mjs',
 ]
 /** These mock modules or change the state of the process, so each file needs a process of its own. */
-const ISOLATED = ['packages/*/src/**/{backend,foreign-database,held-files,heap-growth,pauses,table-verifier}.test.ts']
+const ISOLATED = [
+  'packages/*/src/**/{backend,foreign-database,held-files,heap-growth,pauses,resting,table-verifier}.test.ts',
+]
 
 /** Unit tests run against the sources, so they need no build. */
 export default defineConfig({

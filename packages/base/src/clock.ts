@@ -17,8 +17,11 @@ export interface Timer {
   cancel(): void
 }
 
+/** A clock, or a `Pace`. */
+type TimerSource = Pick<Clock, 'now' | 'after'>
+
 /** Waits `periodMs`, runs `action`, and repeats until it is cancelled or `action` throws. */
-export function every(clock: Clock, periodMs: number, action: (lateMs: number) => void): Timer {
+export function every(clock: TimerSource, periodMs: number, action: (lateMs: number) => void): Timer {
   return repeat(clock, () => periodMs, action)
 }
 
@@ -27,11 +30,11 @@ export function every(clock: Clock, periodMs: number, action: (lateMs: number) =
  * messages share frames. A late timer catches up by at most 10 % per tick. Catching up at once
  * would shorten election timeouts and make thousands of groups repeat their elections.
  */
-export function everyTick(clock: Clock, tickMs: number, action: (lateMs: number) => void): Timer {
+export function everyTick(clock: TimerSource, tickMs: number, action: (lateMs: number) => void): Timer {
   return repeat(clock, () => Math.max(tickMs - (clock.now() % tickMs), tickMs * 0.9), action)
 }
 
-function repeat(clock: Clock, delayMs: () => number, action: (lateMs: number) => void): Timer {
+function repeat(clock: TimerSource, delayMs: () => number, action: (lateMs: number) => void): Timer {
   let isCancelled = false
   let dueMs = 0
   const set = (): Timer => {

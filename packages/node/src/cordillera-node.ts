@@ -4,11 +4,11 @@ import {
   CordilleraError,
   Deferred,
   type Diagnosis,
-  everyTick,
   type Incarnation,
   InvariantViolation,
   type NodeId,
   OwnProtocol,
+  Pace,
   SweepPace,
   type Timer,
   waitAtMost,
@@ -80,6 +80,8 @@ const RESIGN_MS = 250
 /** Must be much shorter than the time it takes to fill the disk reserve. */
 const SPACE_CHECK_MS = 500
 const INTENT_GOSSIP_MS = 100
+/** Placement and the other jobs of each second would be most of the cost of a rest. */
+const RESTING_BEATS_PER_ROUND = 8
 
 /** Asks a peer not to hand leaderships back to the caller. A lost call only costs time. */
 const DRAINING = defineCall({ name: 'draining', request: v.null(), reply: schema.nothing })
@@ -89,6 +91,7 @@ interface OpenedParts {
   readonly ports: NodePorts
   readonly identity: FoundedIdentity
   readonly protocol: OwnProtocol
+  readonly pace: Pace
   readonly state: StateStore
   readonly log: RaftLog
   readonly links: PeerLinks
@@ -103,6 +106,8 @@ interface OpenedParts {
 export class CordilleraNode {
   readonly identity: FoundedIdentity
   readonly protocol: OwnProtocol
+  /** For all routine timers of the node and its host. */
+  readonly pace: Pace
   readonly router: Router
   readonly snapshots: Snapshots
   readonly syncReads: SyncReads
@@ -146,6 +151,7 @@ export class CordilleraNode {
   readonly #roster: RosterFile
   readonly #intentGossip: IntentGossip
   #timers: Timer[] = []
+  #restingBeats = 0
   #phase: 'running' | 'draining' | 'closed' = 'running'
   readonly #failed = new Deferred<Error>()
 
@@ -195,9 +201,11 @@ export class CordilleraNode {
       }
       const handlers = { ...refusingHandlers, onGuest, onFatal: () => {} }
       const durableBatch = () => log.durableBatch
+      const pace = new Pace(clock)
       const links = new PeerLinks({
         transport,
         clock,
+        pace,
         logger,
         handlers,
         protocol,
@@ -216,6 +224,7 @@ export class CordilleraNode {
         ports,
         identity,
         protocol,
+        pace,
         state,
         log,
         links,
@@ -228,7 +237,7 @@ export class CordilleraNode {
       const node = new CordilleraNode(parts, Health)
       replicas = node.#replicas
       node.#attach(founding, config)
-      node.#begin()
+      node.#begin(config)
       return node
     } catch (error) {
       // The log prepares a segment in the background, and would take its closed files for a bad disk.
@@ -238,10 +247,11 @@ export class CordilleraNode {
   }
 
   private constructor(deps: OpenedParts, Health: typeof NodeHealth | undefined) {
-    const { config, ports, identity, protocol, state, log, links, peerFile, remembered, damage } = deps
+    const { config, ports, identity, protocol, pace, state, log, links, peerFile, remembered, damage } = deps
     const { clock, random, logger, transport } = ports
     this.identity = identity
     this.protocol = protocol
+    this.pace = pace
     this.#ports = ports
     this.#damage = damage
     this.#log = log
@@ -260,6 +270,7 @@ export class CordilleraNode {
     const returnMs = config.httpAddress === '' ? 0 : CURSORS_RETURN_MS
     this.#oracle = new Oracle({
       clock,
+      pace,
       logger,
       onFatal: (error) => this.fail(error),
       knownNodes: nodes,
@@ -277,6 +288,7 @@ export class CordilleraNode {
     this.#timestamps = new TimestampClient({
       ranges,
       clock,
+      pace,
       systemReplica: () => this.#replicas.replica(SYSTEM_RANGE_ID),
       arrivals: () => this.#replicas.arrivals,
       onSafePoint: (safePoint) => state.advanceSafePoint(safePoint),
@@ -301,6 +313,7 @@ export class CordilleraNode {
     this.#replicas = new Replicas({
       nodeId,
       clock,
+      pace,
       random,
       logger,
       protocol,
@@ -328,7 +341,7 @@ export class CordilleraNode {
     const replicas = this.#replicas
     const { stores } = replicas
     this.syncReads = new SyncReads(replicas, this.#oracle, clock)
-    const core = { nodeId, identity, clock, random, logger, links, calls, router, replicas, stores, state, nodes }
+    const core = { nodeId, identity, clock, pace, random, logger, links, calls, router, replicas, stores, state, nodes }
     const decommissioned = () => this.#health?.vitals.decommissioned ?? []
     this.#members = new NodeMembership({ ...core, config, transport, peerFile, remembered, decommissioned })
     this.#watches = new NodeWatches({
@@ -487,6 +500,7 @@ export class CordilleraNode {
   async drain(timeoutMs: number): Promise<void> {
     if (this.#phase !== 'running') return
     this.#phase = 'draining'
+    this.pace.wake()
     this.prepareToStop()
     const { clock, logger } = this.#ports
     logger.info('draining')
@@ -505,6 +519,7 @@ export class CordilleraNode {
   }
 
   async #close(): Promise<void> {
+    this.pace.wake()
     await waitAtMost(this.#ports.clock, RESIGN_MS, this.#oracle.resign())
     if (this.#phase === 'closed') return
     this.#stop()
@@ -517,21 +532,23 @@ export class CordilleraNode {
     this.#ports.logger.info('closed')
   }
 
-  #begin(): void {
+  #begin({ restsWhenIdle }: NodeConfig): void {
     const { nodeId, document, clusterId, incarnation } = this.identity
-    const { clock, random, logger } = this.#ports
+    const { random, logger } = this.#ports
+    const { pace } = this
     this.router.learn(document.descriptors)
     this.router.learn(this.#replicas.descriptors())
     const { recoveredBatch } = this.#log
     this.#links.identify({ clusterId, nodeId, incarnation }, { recoveredBatch, nonce: random.u32() })
     this.#space.measure()
     this.#timers = [
-      everyTick(clock, SECOND_MS, () => this.#onSecond()),
-      everyTick(clock, SPACE_CHECK_MS, () => this.#space.measure()),
+      pace.everyTick(SECOND_MS, () => this.#onSecond()),
+      pace.everyTick(SPACE_CHECK_MS, () => this.#space.measure()),
     ]
-    if (this.#health !== undefined) this.#timers.push(this.#health.vitals.start())
+    if (this.#health !== undefined) this.#timers.push(this.#health.vitals.start(pace))
     if (Number.isFinite(this.#replicas.intents.bytesMax))
-      this.#timers.push(everyTick(clock, INTENT_GOSSIP_MS, () => this.#intentGossip.broadcast()))
+      this.#timers.push(pace.everyTick(INTENT_GOSSIP_MS, () => this.#intentGossip.broadcast()))
+    if (restsWhenIdle) this.#timers.push(pace.allowRest(() => this.#hasWork()))
     this.#members.start()
     this.#timestamps.start()
     this.#leaderPlacement.onNodeUp()
@@ -615,11 +632,20 @@ export class CordilleraNode {
     founding.admitWith((token) => joinerIds.admit(token))
   }
 
+  #hasWork(): boolean {
+    return this.#phase !== 'running' || this.#replicas.hasWork || this.#links.hasWork || this.#watches.hasWork
+  }
+
   #onSecond(): void {
     // An idle store has no write that would report the failure.
     const failure = this.#log.failure ?? this.#state.failure
     if (failure !== undefined) this.fail(failure)
     if (this.#phase === 'closed') return
+    if (this.pace.isResting && ++this.#restingBeats % RESTING_BEATS_PER_ROUND !== 0) {
+      // Watches must answer their parked calls before those time out.
+      this.#watches.onSecond()
+      return
+    }
     this.#roster.onSecond(this.#state)
     // On a full disk, the log could not get its space back.
     if (!this.#replicas.stores.isShort) this.#log.shrinkIfQuiet()

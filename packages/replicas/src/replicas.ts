@@ -1,4 +1,4 @@
-import { everyTick, type NodeId, type RangeId, type ReplicaId, sleep, type Timer, TokenBucket } from '@cordillera/base'
+import { type NodeId, Pace, type RangeId, type ReplicaId, sleep, type Timer, TokenBucket } from '@cordillera/base'
 import {
   checkWriteBlock,
   type Descriptor,
@@ -63,6 +63,7 @@ export class Replicas {
   readonly #loop: ReadyLoop
   readonly #sender: SnapshotSender
   readonly #receiver: SnapshotReceiver
+  readonly #pace: Pace
   readonly #ticks: Timer | undefined
   readonly #reportFatal: (error: unknown) => void
   #requests = 0
@@ -78,6 +79,7 @@ export class Replicas {
     const { clock, log, state, limits, observer } = options
     const onFatal = (error: unknown): void => this.onFatal(error)
     this.#reportFatal = options.onFatal
+    this.#pace = options.pace ?? new Pace(clock)
     this.registry = new ReplicaRegistry(options)
     this.elections = new Elections(clock)
     this.aged = new AgedTimestamps(clock)
@@ -120,7 +122,7 @@ export class Replicas {
     // A short run never flushes until it closes. The only segment could not be freed anyway.
     if (log.stats.segments > 1) this.retention.compactFlushed()
     this.campaigns.onOpened(this.replicas())
-    this.#ticks = everyTick(clock, limits.tickMs, (lateMs) => this.#tick(lateMs))
+    this.#ticks = this.#pace.everyTick(limits.tickMs, (lateMs) => this.#tick(lateMs))
   }
 
   replica(rangeId: RangeId): Replica | undefined {
@@ -145,6 +147,13 @@ export class Replicas {
     return this.registry.active.size
   }
 
+  /** True while the store needs its ticks on time, even without requests. */
+  get hasWork(): boolean {
+    if (this.stores.isDiskUnhealthy || this.#shared.log.stats.writingForMs > 0 || this.retention.hasWork) return true
+    // The system range never quiesces.
+    return [...this.awake()].some(({ descriptor, isUsable }) => descriptor.rangeId !== SYSTEM_RANGE_ID || !isUsable)
+  }
+
   *descriptors(): Iterable<Descriptor> {
     for (const replica of this.registry.active.values()) yield replica.descriptor
     for (const { state } of this.registry.quarantined.values()) yield state.descriptor
@@ -163,6 +172,8 @@ export class Replicas {
       return
     }
     this.#requests++
+    // The node reads the system range as a routine, and that must not keep it from resting.
+    if (request.rangeId !== SYSTEM_RANGE_ID || request.kind === 'write') this.#pace.wake()
     if (this.#shared.phase === 'draining') this.#lastRequestAt = this.#shared.clock.now()
     const replica = this.registry.active.get(request.rangeId)
     if (this.#shared.phase === 'closed') reply({ kind: 'refused', reason: 'closing', leader: 0, descriptors: [] })

@@ -2,12 +2,12 @@ import {
   assert,
   type Clock,
   CordilleraError,
-  everyTick,
   type Incarnation,
   isClientId,
   type Logger,
   type NodeId,
   OwnProtocol,
+  Pace,
   Protocol,
   type RangeId,
   type Release,
@@ -43,6 +43,7 @@ const defaultPeerLinkLimits: PeerLinkLimits = {
 interface PeerLinksOptions {
   readonly transport: Transport
   readonly clock: Clock
+  readonly pace?: Pace
   readonly logger: Logger
   readonly handlers: PeerHandlers
   /** The last durable batch of this node's log. See {@link PeerHistory}. */
@@ -55,6 +56,8 @@ interface PeerLinksOptions {
 
 const TICK_MS = 100
 const RETRY_MS = 5
+/** Larger frames carry data, whose flow control needs the ticks. Routine messages are smaller. */
+const ROUTINE_BYTES_MAX = 1_024
 
 /** Event loop turns during which a frame collects records (decision 0004). */
 const FLUSH_TURNS = 3
@@ -79,6 +82,7 @@ export class PeerLinks {
   probed: ReadonlySet<NodeId> = new Set()
   readonly clientBudget: ClientBudget
   readonly #transport: Transport
+  readonly #pace: Pace
   readonly #connections: Connections
   #deps: PeerLinkDeps
   #clientDeps: PeerLinkDeps | undefined
@@ -100,6 +104,7 @@ export class PeerLinks {
       for (const link of this.#links.values()) link.updateProtocol()
     })
     this.#transport = transport
+    this.#pace = options.pace ?? new Pace(clock)
     this.clientBudget = transport.clientBudget ?? new ClientBudget(clock)
     this.#deps = {
       clock,
@@ -133,7 +138,7 @@ export class PeerLinks {
       onGuest: (body) => this.#deps.handlers.onGuest(body),
     })
     if (this.#isClosed) return
-    this.#ticks = everyTick(this.#deps.clock, TICK_MS, (lateMs) => {
+    this.#ticks = this.#pace.everyTick(TICK_MS, (lateMs) => {
       for (const link of [...this.#links.values()]) {
         if (!this.isRelayed(link.node)) link.liveness.onBytesRead(this.#transport.bytesRead?.(link.node) ?? 0)
         link.tick(TICK_MS, lateMs)
@@ -201,6 +206,11 @@ export class PeerLinks {
   /** True while the peer answers pings. */
   isUp(node: NodeId): boolean {
     return this.#links.get(node)?.isUp === true
+  }
+
+  /** True while data waits for any link, or a link is not read. */
+  get hasWork(): boolean {
+    return [...this.#links.values()].some((link) => link.isBackedUp || link.policy.pausedFor !== undefined)
   }
 
   /** 0 without a link. */
@@ -299,6 +309,7 @@ export class PeerLinks {
     }
     const link: PeerLink = new PeerLink(deps, peer, incarnation, (frame) => {
       if (!this.#connections.send(peer, frame)) return false
+      if (frame.length > ROUTINE_BYTES_MAX) this.#pace.wake()
       link.meter.sampler.onSent(frame.length)
       this.#traffic.framesSent++
       this.#traffic.bytesSent += frame.length
@@ -308,6 +319,7 @@ export class PeerLinks {
     if (silence?.incarnation === incarnation && deps.clock.now() - silence.atMs < RETURN_MS)
       link.liveness.expectSlowPeer()
     this.#links.set(peer, link)
+    this.#pace.wake()
     this.#onDirty(link)
   }
 
@@ -336,6 +348,7 @@ export class PeerLinks {
   #onFrame(from: NodeId, frame: Uint8Array): void {
     const link = this.#links.get(from)
     if (link === undefined) return
+    if (frame.length > ROUTINE_BYTES_MAX) this.#pace.wake()
     link.meter.sampler.onReceived(frame.length)
     this.#traffic.framesReceived++
     this.#traffic.bytesReceived += frame.length
@@ -375,6 +388,7 @@ export class PeerLinks {
   /** Removes the link first, so that the callbacks of failed calls cannot use it again. */
   #forget(link: PeerLink): void {
     this.#links.delete(link.node)
+    this.#pace.wake()
     link.close()
   }
 

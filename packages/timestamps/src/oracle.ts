@@ -5,6 +5,7 @@ import {
   type Key,
   type Logger,
   type NodeId,
+  type Pace,
   type Term,
   type Timer,
   type Version,
@@ -41,6 +42,7 @@ interface PeerClocks {
 
 export interface OracleDeps {
   readonly clock: Clock
+  readonly pace?: Pace
   readonly logger: Logger
   /** Gets the errors of timers, which have no caller. It must stop the node. */
   readonly onFatal: (error: unknown) => void
@@ -379,15 +381,16 @@ export class Oracle {
   }
 
   #scheduleTick(state: LeaderState): void {
-    state.timer = this.#after(SAFE_POINT_MS, state, () => {
+    const tick = (): void => {
       this.advanceSafePoint()
       this.#scheduleTick(state)
-    })
+    }
+    state.timer = this.#after(SAFE_POINT_MS, state, tick, this.#deps.pace)
   }
 
   /** Runs `action` only if the oracle still leads in the same term. */
-  #after(delayMs: number, state: LeaderState, action: () => void): Timer {
-    return this.#deps.clock.after(delayMs, () => {
+  #after(delayMs: number, state: LeaderState, action: () => void, pace?: Pace): Timer {
+    return (pace ?? this.#deps.clock).after(delayMs, () => {
       try {
         if (this.#state === state) action()
       } catch (error) {

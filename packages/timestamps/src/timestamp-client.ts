@@ -1,4 +1,12 @@
-import { type Clock, CordilleraError, isClientId, type NodeId, type Timer, type Version } from '@cordillera/base'
+import {
+  type Clock,
+  CordilleraError,
+  isClientId,
+  type NodeId,
+  type Pace,
+  type Timer,
+  type Version,
+} from '@cordillera/base'
 import { type SafePoint, SYSTEM_RANGE_ID, SYSTEM_SPAN } from '@cordillera/ranges'
 import {
   type Asker,
@@ -19,6 +27,7 @@ import type { TimestampClaim, TimestampSource, TimestampWaiter } from './timesta
 export interface TimestampClientDeps {
   readonly ranges: RangeDirectory
   readonly clock: Clock
+  readonly pace?: Pace
   /** This node's replica of the system range, if it has one. */
   readonly systemReplica?: () => Asker | undefined
   /** Counts the work that has reached this node. Without it, no request is put off. */
@@ -26,6 +35,8 @@ export interface TimestampClientDeps {
   readonly onSafePoint?: (safePoint: SafePoint) => void
   /** Called at every refresh while the oracle is silent. */
   readonly onSilent?: () => void
+  /** Called when a refresh shows that timestamps were issued since the last reply. */
+  readonly onBehind?: () => void
 }
 
 export const REFRESH_MS = 1_000
@@ -103,12 +114,12 @@ export class TimestampClient implements TimestampSource {
    */
   start(known: Version = 0): void {
     if (this.#isClosed) return
-    const { clock, onSilent } = this.#deps
+    const { clock, pace = clock, onSilent } = this.#deps
     this.newestKnown = Math.max(this.newestKnown, known)
     this.isSilent = this.#waitingSinceMs !== undefined && clock.now() - this.#waitingSinceMs >= SILENT_MS
     if (this.isSilent) onSilent?.()
     if (!this.#isRefreshing) this.#refresh()
-    this.#refreshTimer = clock.after(REFRESH_MS, () => this.start())
+    this.#refreshTimer = pace.after(REFRESH_MS, () => this.start())
   }
 
   /**
@@ -121,7 +132,9 @@ export class TimestampClient implements TimestampSource {
     this.#isRefreshing = true
     fetchSafePoint(this, () => {
       this.#isRefreshing = false
-      if (this.newestKnown > known) this.#request()
+      if (this.newestKnown <= known) return
+      this.#deps.onBehind?.()
+      this.#request()
     })
   }
 

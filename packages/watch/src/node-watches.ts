@@ -1,4 +1,4 @@
-import { CordilleraError } from '@cordillera/base'
+import { BEAT_MS, CordilleraError } from '@cordillera/base'
 import { RESET_HISTORY } from '@cordillera/range-operations'
 import { clipSpans } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
@@ -26,6 +26,7 @@ export class NodeWatches {
   readonly feed: ChangeFeed
   readonly clients: ClientWatches
   readonly #context: WatchContext & CursorDeps
+  readonly #expiry: PromptExpiry
   readonly #jobs: readonly { onSecond(): void }[]
 
   constructor(context: WatchContext) {
@@ -38,7 +39,7 @@ export class NodeWatches {
     this.feed = new ChangeFeed(context, this.questioner)
     this.clients = new ClientWatches(context, this.feed, parcels)
     this.#context = { feed: this.feed, cursors: this.cursors, ...context }
-    const expiry = new PromptExpiry(context, this.index)
+    this.#expiry = new PromptExpiry(context, this.index)
     this.#jobs = [
       this.index,
       recorder,
@@ -46,7 +47,7 @@ export class NodeWatches {
       this.notices,
       this.feed,
       this.clients,
-      expiry,
+      this.#expiry,
       new ReplicaReports(context),
     ]
     context.calls.handle(CHANGES, async ({ questions, terms }, from) =>
@@ -68,6 +69,11 @@ export class NodeWatches {
 
   open(plan: WatchPlan): Watch {
     return new WatchCursor(this.#context, plan)
+  }
+
+  /** True if an `expire` event is due so soon that a rest would delay it. */
+  get hasWork(): boolean {
+    return this.#expiry.isDueWithin(BEAT_MS)
   }
 
   onSecond(): void {

@@ -29,22 +29,22 @@ export class PromptExpiry {
   }
 
   onSecond(): void {
-    if (this.#scan.isRunning || !this.#isDue()) return
+    if (this.#scan.isRunning || !this.isDueWithin(0)) return
     this.#scan
       .run(() => this.#run())
       .catch((error) => this.#context.logger.debug('expired-entries-not-deleted', { error: String(error) }))
   }
 
   /** Guesses the oracle's time, because asking for it would keep an idle cluster writing. */
-  #isDue(): boolean {
+  isDueWithin(ms: number): boolean {
     const { clock, state, timestamps } = this.#context
     const version = timestamps.newestKnown
     if (version > this.#newest.version) this.#newest = { version, seenAtMs: clock.now() }
     const guess = version + (clock.now() - this.#newest.seenAtMs + LAG_MS) * TIMESTAMPS_PER_MS
     // A timestamp from an idle oracle may be hours old when this node first hears of it.
-    const now = Math.max(guess, clock.wallMs() * TIMESTAMPS_PER_MS)
-    if (this.#retried.length > 0 || state.earliestRecordedExpiry <= now) return true
-    return state.earliestExpiry <= now && [...state.replicas.values()].some(({ metadata }) => metadata.recording)
+    const time = Math.max(guess, clock.wallMs() * TIMESTAMPS_PER_MS) + ms * TIMESTAMPS_PER_MS
+    if (this.#retried.length > 0 || state.earliestRecordedExpiry <= time) return true
+    return state.earliestExpiry <= time && [...state.replicas.values()].some(({ metadata }) => metadata.recording)
   }
 
   async #run(): Promise<void> {

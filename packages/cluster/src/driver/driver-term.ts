@@ -6,6 +6,7 @@ import {
   type Key,
   type Logger,
   type NodeId,
+  type Pace,
   type RangeId,
 } from '@cordillera/base'
 import type { RangeOperations } from '@cordillera/range-operations'
@@ -58,6 +59,7 @@ export interface PlacementDriverDeps {
   /** A standalone node takes no commands, so its term can wait for the first heartbeat. */
   readonly isStandalone?: boolean
   readonly clock: Clock
+  readonly pace?: Pick<Pace, 'restedUntilMs'>
   readonly logger: Logger
 }
 
@@ -437,8 +439,11 @@ export class DriverTerm {
 
   /** A new driver has not heard from any node yet, which does not mean that they are down. */
   #mayBeLive(nodeId: NodeId, nowMs: number): boolean {
+    const { calls, pace } = this.#deps
     const heardAtMs = this.#index.lastHeartbeatMs(nodeId) ?? this.#startedAtMs
-    return this.#deps.calls.canReach(nodeId) && nowMs - heardAtMs < SILENT_MS
+    // A resting node rarely sends heartbeats. It has no peers, so it is also the driver.
+    const silentSinceMs = Math.max(heardAtMs, pace?.restedUntilMs ?? heardAtMs)
+    return calls.canReach(nodeId) && nowMs - silentSinceMs < SILENT_MS
   }
 
   async #startOperator({ operator, code, detail }: Decision): Promise<void> {

@@ -110,7 +110,7 @@ export class Sharer implements Backend {
     const ports = { transport, clock, random, logger: silentLogger, release, patience: STANDALONE_PATIENCE }
     this.#client = await new Promise<ClusterClient>((resolve, reject) => {
       this.#onFailure = reject
-      ClusterClient.connect([this.#path], timeoutMs, ports).then(resolve, reject)
+      ClusterClient.connect([this.#path], timeoutMs, { restsWhenIdle: true, ...ports }).then(resolve, reject)
     })
     this.node = this.#client
     this.#keepAlive.unref()

@@ -84,6 +84,7 @@ export async function startOnce(directory: NodeDirectory, clock: SystemClock, pl
         locality: '',
         trustsClients: true,
         patience: STANDALONE_PATIENCE,
+        restsWhenIdle: true,
         replicas: {
           ...defaultReplicasLimits,
           ...memory.replicas,
@@ -95,7 +96,7 @@ export async function startOnce(directory: NodeDirectory, clock: SystemClock, pl
       { clock, random: systemRandom(), transport, logger, observer: { onLogSync } },
     )
     if ([...running.node.router.descriptors()].every(({ replicas }) => replicas.length <= 1)) {
-      if (isShared) transport.share(path)
+      if (isShared) transport.share(path, running.node.pace)
       return running
     }
     await running.stop()

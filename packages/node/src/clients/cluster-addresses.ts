@@ -5,6 +5,7 @@ import {
   type Incarnation,
   type Logger,
   type NodeId,
+  type Pace,
   type Random,
   retry,
   type Timer,
@@ -21,6 +22,7 @@ export interface ClusterAddressesDeps {
   readonly calls: Calls
   readonly links: Pick<PeerLinks, 'isUp' | 'setPeers'>
   readonly clock: Clock
+  readonly pace?: Pace
   readonly random: Random
   readonly logger: Logger
   /** The cluster that the client knew is gone for good. */
@@ -162,11 +164,11 @@ export class ClusterAddresses {
   }
 
   #watch(delayMs: number): void {
-    const { clock, logger } = this.#deps
+    const { clock, pace = clock, logger } = this.#deps
     if (this.#isClosed) return
     this.#timer?.cancel()
     this.#checkAtMs = clock.now() + delayMs
-    this.#timer = clock.after(delayMs, () => {
+    this.#timer = pace.after(delayMs, () => {
       this.#timer = undefined
       this.#check()
         .catch((error) => logger.debug('addresses-unknown', { error: messageOf(error) }))

@@ -8,10 +8,12 @@ import {
   type Logger,
   type NodeId,
   OwnProtocol,
+  Pace,
   type Random,
   type RangeId,
   type Release,
   retry,
+  type Timer,
   type Version,
   waitAtMost,
 } from '@cordillera/base'
@@ -37,7 +39,7 @@ import { CHECK_WRITABLE, NEW_TIMESTAMP, RANGES, READABLE_SPANS, SPANS_MAX } from
 import { ClusterAddresses } from './cluster-addresses.js'
 import { renewingLinks } from './renewing-links.js'
 
-export interface ClientPorts extends Pick<NodeConfig, 'patience'> {
+export interface ClientPorts extends Pick<NodeConfig, 'patience' | 'restsWhenIdle'> {
   readonly transport: Transport
   readonly clock: Clock
   readonly random: Random
@@ -68,6 +70,7 @@ export class ClusterClient {
   readonly #ports: ClientPorts
   /** Follows the cluster's protocol, up to the newest that this release has. */
   readonly #protocol: OwnProtocol
+  readonly #pace: Pace
   readonly #links: PeerLinks
   readonly #calls: Calls
   readonly #addresses: ClusterAddresses
@@ -77,6 +80,7 @@ export class ClusterClient {
   readonly #cursors = new Set<WatchCursor>()
   readonly #id: NodeId
   #router: Router | undefined
+  #beats: Timer | undefined
   #rangesAtMs = Number.NEGATIVE_INFINITY
   #isLeaving = false
   #failure: Error | undefined
@@ -100,6 +104,8 @@ export class ClusterClient {
   private constructor(addresses: readonly string[], ports: ClientPorts) {
     const { transport, clock, random, logger, token, patience } = ports
     this.#ports = ports
+    const pace = new Pace(clock)
+    this.#pace = pace
     this.#protocol = new OwnProtocol(ports.release)
     this.#id = token === undefined ? clientId(random) : clientIdOf(token.sessionSecret)
     const onLinkUp = (node: NodeId, incarnation: Incarnation): void => {
@@ -115,6 +121,7 @@ export class ClusterClient {
     this.#links = new PeerLinks({
       transport,
       clock,
+      pace,
       logger,
       handlers,
       protocol: this.#protocol,
@@ -132,6 +139,7 @@ export class ClusterClient {
       links: this.#links,
       calls,
       clock,
+      pace,
       logger,
       onReplaced: fail,
     })
@@ -144,7 +152,10 @@ export class ClusterClient {
         isUp: (node) => this.#links.isUp(node),
         roundTripMs: (node) => this.#links.roundTripMs(node),
         isBackedUp,
-        send: this.#addresses.relays.track((node, request, onReply) => links.call(node, request, onReply)),
+        send: this.#addresses.relays.track((node, request, onReply) => {
+          if (request.kind !== 'timestamps') pace.wake()
+          return links.call(node, request, onReply)
+        }),
       },
       clock,
       random,
@@ -152,7 +163,8 @@ export class ClusterClient {
       onMissing: (key) => this.#onMissing(key),
       onLost: (rangeId) => this.#onLost(rangeId),
     })
-    this.#timestamps = new TimestampClient({ ranges: this.#ranges, clock })
+    // While others write, slow reports would hold the safe point back.
+    this.#timestamps = new TimestampClient({ ranges: this.#ranges, clock, pace, onBehind: () => pace.wake() })
     this.snapshots = this.#timestamps.snapshots
   }
 
@@ -192,6 +204,8 @@ export class ClusterClient {
   async close(): Promise<void> {
     if (!this.#isLeaving) {
       this.#isLeaving = true
+      this.#beats?.cancel()
+      this.#pace.wake()
       for (const cursor of this.#cursors) cursor.fail(this.#failure ?? new CordilleraError('CLOSED'))
       this.#feed.close()
       if (this.#router !== undefined) await this.#releaseSession(this.#router)
@@ -222,6 +236,7 @@ export class ClusterClient {
     }
     this.#router = this.#newRouter(firstTimestamp)
     this.#timestamps.start(firstTimestamp)
+    if (this.#ports.restsWhenIdle && !this.#isLeaving) this.#beats = this.#pace.allowRest(() => this.#links.hasWork)
     // Warm the routing cache. If this fails, the first cache miss tries again.
     this.#onMissing('')
   }

@@ -1,4 +1,4 @@
-import { type Clock, every, type Logger, type NodeId, type Timer } from '@cordillera/base'
+import { type Clock, every, type Logger, type NodeId, type Pace, type Timer } from '@cordillera/base'
 import { machineOf, NodeRegistry, pairDiversity, parseLocality, type RegisteredNode } from '@cordillera/cluster'
 import type { Router } from '@cordillera/router'
 import { type Calls, defineCall, type PeerLinks, type Transport } from '@cordillera/rpc'
@@ -22,6 +22,7 @@ export interface NodeMembershipDeps {
   /** From the placement driver. It is empty until the first heartbeat is answered. */
   readonly decommissioned: () => readonly NodeId[]
   readonly clock: Clock
+  readonly pace: Pace
   readonly logger: Logger
 }
 
@@ -67,13 +68,15 @@ export class NodeMembership {
 
   /** Registers this node and starts to search for peers. Call `links.identify` first. */
   start(): void {
-    const { config, clock } = this.#deps
+    const { config, clock, pace } = this.#deps
     this.#warnAtMs = clock.now() + FIRST_WARNING_MS
     this.#setPeers()
     // A standalone node has no address to announce. It registers when it starts as a member.
     if (isStandalone(config)) this.#isRegistered = true
     else this.#register()
-    this.#timers = [every(clock, REGISTRY_MS, () => this.#refresh()), every(clock, FIND_MS, () => this.#find())]
+    // A node that rests has no peers to look for.
+    const whileAwake = (periodMs: number, action: () => void) => every(pace, periodMs, () => pace.isResting || action())
+    this.#timers = [whileAwake(REGISTRY_MS, () => this.#refresh()), whileAwake(FIND_MS, () => this.#find())]
     this.#find()
   }
 

@@ -1,4 +1,4 @@
-import { everyTick, type NodeId, type Timer } from '@cordillera/base'
+import type { NodeId, Pace, Timer } from '@cordillera/base'
 import type { Silences } from '@cordillera/cluster'
 import type { HealthContext } from '../health-context.js'
 import { ClockMonitor } from './clock-monitor.js'
@@ -51,9 +51,9 @@ export class NodeVitals {
     this.#startedAtMs = deps.clock.now()
   }
 
-  start(): Timer {
+  start(pace: Pace): Timer {
     const { clock } = this.#deps
-    return everyTick(clock, TICK_MS, (lateMs) => {
+    return pace.everyTick(TICK_MS, (lateMs) => {
       this.#lateness.add(lateMs)
       if (lateMs >= PAUSE_MS) this.#pause = { forMs: lateMs, atMs: clock.now() }
     })

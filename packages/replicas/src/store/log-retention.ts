@@ -42,6 +42,10 @@ export class LogRetention {
     this.#reclaimer = new SpaceReclaimer(shared)
   }
 
+  get hasWork(): boolean {
+    return this.#shared.state.flushing || this.#reclaimer.hasWork
+  }
+
   onTick(): void {
     const { state, limits, clock, nodeId } = this.#shared
     const isOverfull = this.#overfull.size > 0

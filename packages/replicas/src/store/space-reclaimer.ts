@@ -32,6 +32,7 @@ export class SpaceReclaimer {
   /** Each returns undefined if it has nothing to do. */
   readonly #jobs = [this.#tryFlush, this.#tryPlan, this.#tryCompact, this.#trySweep]
   #isRunning = false
+  #isSweepUnfinished = false
   #pausedUntilMs = Number.NEGATIVE_INFINITY
   #plannedAtMs = Number.NEGATIVE_INFINITY
   #sweptAtMs = Number.NEGATIVE_INFINITY
@@ -41,6 +42,12 @@ export class SpaceReclaimer {
 
   constructor(deps: SpaceReclaimerDeps) {
     this.#deps = deps
+  }
+
+  /** True during a job, and in the pauses between the steps of a longer one. */
+  get hasWork(): boolean {
+    const { garbage, holdsHistory } = this.#deps.state
+    return this.#isRunning || garbage?.hasSteps === true || (this.#isSweepUnfinished && holdsHistory)
   }
 
   onTick(): void {
@@ -106,6 +113,7 @@ export class SpaceReclaimer {
     if (!this.#hasRoom) return void this.#measureHistory().catch(() => {})
     this.#historyBytes = 0
     return state.collectHistory().then((hasMore) => {
+      this.#isSweepUnfinished = hasMore
       if (!hasMore) this.#sweptAtMs = clock.now()
     })
   }

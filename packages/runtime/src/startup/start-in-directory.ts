@@ -1,4 +1,4 @@
-import { everyTick, tooManyOpenFiles, waitAtMost } from '@cordillera/base'
+import { tooManyOpenFiles, waitAtMost } from '@cordillera/base'
 import { CordilleraNode, type NodeConfig, type NodeHealth, type NodePorts } from '@cordillera/node'
 import type { SyncSample } from '@cordillera/storage'
 import { busyMeter } from '../platform/available-cores.js'
@@ -61,7 +61,7 @@ export async function startInDirectory(
   const checkDirectory = (): void => {
     if (pin.isGone()) node.fail(pin.goneError())
   }
-  const checks = everyTick(ports.clock, DIRECTORY_CHECK_MS, checkDirectory)
+  const checks = node.pace.everyTick(DIRECTORY_CHECK_MS, checkDirectory)
   void node.failed.then(() => checks.cancel())
   const stop = async (): Promise<void> => {
     checks.cancel()

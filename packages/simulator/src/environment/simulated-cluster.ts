@@ -24,6 +24,8 @@ export interface SimulatedClusterOptions {
   readonly limits?: Partial<ReplicasLimits>
   readonly segmentBytes?: number
   readonly scrubMs?: number
+  /** Only for a single node without clients. See `NodeConfig`. */
+  readonly restsWhenIdle?: boolean
   readonly finalizeAfterMs?: number | undefined
   readonly slowReadMsMax?: number | undefined
   /** The memory for the clients of each node. */
@@ -121,6 +123,7 @@ export class VirtualCluster {
         limits,
         segmentBytes,
         scrubMs,
+        restsWhenIdle: options.restsWhenIdle,
         finalizeAfterMs: options.finalizeAfterMs,
         slowReadMsMax: options.slowReadMsMax,
         budgetBytes: options.budgetBytes ?? 256 << 20,

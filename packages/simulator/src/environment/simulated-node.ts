@@ -39,6 +39,7 @@ interface SimulatedNodeOptions {
   readonly limits: ReplicasLimits
   readonly segmentBytes: number
   readonly scrubMs: number
+  readonly restsWhenIdle: boolean | undefined
   readonly finalizeAfterMs: number | undefined
   readonly slowReadMsMax: number | undefined
   readonly budgetBytes: number
@@ -168,6 +169,7 @@ export class SimulatedNode {
         locality: '',
         replicas: limits,
         scrubMs,
+        restsWhenIdle: this.#options.restsWhenIdle,
         log: {
           segmentBytes,
           ...(checks ? { cacheBytesMax: LOG_CACHE_BYTES_MAX } : { prepareAfterMs: PREPARE_AFTER_MS }),

@@ -18,6 +18,7 @@ export class LocalListener {
   readonly #path: string
   readonly #knock: string
   readonly #onSocket: (socket: Socket) => void
+  #watcher: fs.FSWatcher | undefined
   #listening: { readonly server: Server; readonly file: string } | undefined
 
   constructor(path: string, onSocket: (socket: Socket) => void) {
@@ -36,13 +37,30 @@ export class LocalListener {
     }
   }
 
+  /**
+   * Answers knocks as soon as the file system reports them. Some file systems report nothing, so the
+   * owner must still call {@link answerKnock} now and then.
+   */
+  watchForKnocks(isWanted: boolean): void {
+    if (isWanted) this.#watcher ??= tryWatch(join(this.#path, RUN), () => this.answerKnock())
+    else {
+      this.#watcher?.close()
+      this.#watcher = undefined
+    }
+  }
+
   close(): void {
+    this.watchForKnocks(false)
+    this.#stopListening()
+  }
+
+  #stopListening(): void {
     this.#listening?.server.close()
     this.#listening = undefined
   }
 
   #listen(): void {
-    this.close()
+    this.#stopListening()
     const directory = join(this.#path, SHARING)
     fs.rmSync(directory, { recursive: true, force: true })
     fs.mkdirSync(directory, { mode: 0o700 })
@@ -83,6 +101,16 @@ export function hasFailedToListen(path: string): boolean {
     return !entries.some((entry) => IS_WINDOWS || entry.isSocket())
   } catch {
     return false
+  }
+}
+
+/** Returns undefined if the directory cannot be watched, for example at the system's limit. */
+function tryWatch(directory: string, onChange: () => void): fs.FSWatcher | undefined {
+  try {
+    // On Windows, libuv can abort the process if a watched path has a short name such as `USER~1`.
+    return fs.watch(fs.realpathSync.native(directory), { persistent: false }, onChange).on('error', () => {})
+  } catch {
+    return undefined
   }
 }
 

@@ -1,5 +1,5 @@
 import type { Socket } from 'node:net'
-import { Budget, type Clock, CordilleraError, everyTick, isClientId, type NodeId, type Timer } from '@cordillera/base'
+import { Budget, type Clock, CordilleraError, isClientId, type NodeId, type Pace, type Timer } from '@cordillera/base'
 import { ClientBudget, type NodeIdentity, type Transport, type TransportHandlers } from '@cordillera/rpc'
 import { allowExit } from './allow-exit.js'
 import { FrameSocket } from './frame-socket.js'
@@ -27,12 +27,15 @@ export class OwnerTransport implements Transport {
   }
 
   /** Starts to serve the other processes that open the directory. */
-  share(path: string): void {
+  share(path: string, pace: Pace): void {
     const listener = new LocalListener(path, (socket) => this.#accept(socket))
     this.#listener = listener
     this.#timers = [
-      everyTick(this.#clock, KNOCK_CHECK_MS, () => listener.answerKnock()),
-      everyTick(this.#clock, EXIT_CHECK_MS, () => void allowExit(this.#sockets, this.#clock)),
+      pace.everyTick(KNOCK_CHECK_MS, () => {
+        listener.watchForKnocks(pace.isResting)
+        listener.answerKnock()
+      }),
+      pace.everyTick(EXIT_CHECK_MS, () => void allowExit(this.#sockets, this.#clock)),
     ]
     listener.answerKnock()
   }

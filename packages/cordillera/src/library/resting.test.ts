@@ -1,0 +1,89 @@
+import { rmSync } from 'node:fs'
+import type { Pace } from '@cordillera/base'
+import { beforeEach, expect, onTestFinished, test, vi } from 'vitest'
+import { scratchPath } from '../testing/scratch-path.js'
+
+const SPEED = 20
+const PATIENCE = { timeout: 30_000, interval: 5 }
+
+beforeEach(() => () => vi.restoreAllMocks())
+
+/**
+ * Opens the directory with a new copy of the package, as another process would. Its clock runs
+ * fast, so that it rests within a second.
+ */
+async function openFast(location: string) {
+  vi.resetModules()
+  const [base, { SystemClock }, { open }] = [
+    await import('@cordillera/base'),
+    await import('@cordillera/runtime'),
+    await import('./open.js'),
+  ]
+  vi.spyOn(SystemClock.prototype, 'now').mockImplementation(() => performance.now() * SPEED)
+  vi.spyOn(SystemClock.prototype, 'after').mockImplementation((delayMs, callback) => {
+    const timer = setTimeout(callback, delayMs / SPEED)
+    return { cancel: () => clearTimeout(timer) }
+  })
+  const allowRest = vi.spyOn(base.Pace.prototype, 'allowRest')
+  const db = open(location)
+  onTestFinished(() => db.close().catch(() => {}))
+  await db.open()
+  const pace = allowRest.mock.contexts.at(-1) as Pace
+  const beats = allowRest.mock.results.at(-1)!.value
+  const until = (isResting: boolean) => vi.waitUntil(() => pace.isResting === isResting, PATIENCE)
+  return { db, pace, beats, untilResting: () => until(true), untilAwake: () => until(false) }
+}
+
+test.for(['a directory', ':memory:'])('an idle database rests, and a call wakes it (%s)', async (kind) => {
+  const { db, pace, untilResting } = await openFast(kind === ':memory:' ? kind : scratchPath())
+  await db.put('a', '1')
+  await untilResting()
+  expect([await db.get('a'), pace.isResting]).toEqual(['1', false])
+  await untilResting()
+  await db.close()
+})
+
+test('a resting owner admits a sharer without waiting for a beat', async () => {
+  const owner = await openFast(scratchPath())
+  await owner.db.put('a', '1')
+  await owner.untilResting()
+  owner.beats.cancel()
+  const sharer = await openFast(owner.db.location)
+  expect(await sharer.db.get('a')).toBe('1')
+})
+
+test('a resting sharer keeps its snapshot and its watch, and takes over', async () => {
+  const owner = await openFast(scratchPath())
+  const sharer = await openFast(owner.db.location)
+  await sharer.db.put('a', 'old')
+  const snapshot = sharer.db.snapshot()
+  await sharer.db.get('a', { snapshot })
+  const watch = sharer.db.watch()
+  const item = watch.next()
+  await watch.started
+  await vi.waitUntil(() => owner.pace.isResting && sharer.pace.isResting, PATIENCE)
+  await owner.db.put('a', 'new')
+  expect((await item).value).toMatchObject({ events: [{ key: 'a', value: 'new' }] })
+  await sharer.untilResting()
+  await owner.db.close()
+  await sharer.db.put('b', '1')
+  expect([await sharer.db.get('a'), await sharer.db.get('a', { snapshot })]).toEqual(['new', 'old'])
+})
+
+test('a sharer stops resting while others write, so that its reports do not hold the safe point back', async () => {
+  const owner = await openFast(scratchPath())
+  const sharer = await openFast(owner.db.location)
+  await vi.waitUntil(() => owner.pace.isResting && sharer.pace.isResting, PATIENCE)
+  await owner.db.put('a', '1')
+  await sharer.untilAwake()
+})
+
+test('a resting database notices that its directory was deleted', async () => {
+  const { db, pace, untilResting } = await openFast(scratchPath())
+  await db.put('a', '1')
+  await untilResting()
+  rmSync(db.location, { recursive: true })
+  // A node that has failed closes, and that ends its rest.
+  await vi.waitUntil(() => !pace.isResting, PATIENCE)
+  await expect(db.put('a', '2')).rejects.toThrow()
+})
