@@ -103,6 +103,14 @@ export const stateMutants = [
     test: 'packages/runtime/src/leveldb/table-verifier.test.ts',
   },
   {
+    name: 'postponed-table-backed-up',
+    row: 'rule: damage in a read-only copy never reaches a backup',
+    file: 'packages/runtime/src/leveldb/table-verifier.ts',
+    find: 'wanted.has(table) || !live.has(table.number)',
+    put: 'wanted.has(table)',
+    test: 'packages/runtime/src/leveldb/table-verifier.test.ts',
+  },
+  {
     name: 'compacted-damage-forgotten',
     row: 'rule: a compaction does not hide damage that was found',
     file: 'packages/runtime/src/leveldb/table-verifier.ts',

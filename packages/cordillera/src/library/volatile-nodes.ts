@@ -1,4 +1,5 @@
 /** Standalone nodes whose writes stay in memory. A plain `open()` loads none of this code. */
+import { hasCode } from '@cordillera/base'
 import { directoryError, MemoryDirectory, openReadOnlyDirectory, planMemory } from '@cordillera/runtime'
 import type { Backend } from './backend.js'
 import { IN_MEMORY } from './local-nodes.js'
@@ -9,6 +10,16 @@ import { embedStandalone, startOnce } from './standalone-node.js'
  * Throws `DIRECTORY_IN_USE` if the directory has an owner, or gets one meanwhile.
  */
 export async function startReadOnlyNode(path: string, memoryMiB: number, verifiesTables = false): Promise<Backend> {
+  try {
+    return await startReader(path, memoryMiB, verifiesTables)
+  } catch (error) {
+    if (verifiesTables || !hasCode(error, 'STATE_DAMAGED')) throw error
+    // The start may have read a table whose check was postponed. A check can correct its bits.
+    return startReader(path, memoryMiB, true)
+  }
+}
+
+async function startReader(path: string, memoryMiB: number, verifiesTables: boolean): Promise<Backend> {
   const memory = planMemory(memoryMiB)
   const directory = await openReadOnlyDirectory(path, { memory: memory.engine, verifiesTables })
   try {

@@ -60,17 +60,13 @@ export class ClassicLevelEngine implements StateEngine {
    * Throws `DIRECTORY_IN_USE`, `DISK_FULL`, `DIRECTORY_INVALID` or `STATE_DAMAGED`. A missing
    * database counts as damaged unless `mayCreate` is set.
    */
-  static async open(
-    directory: string,
-    { mayCreate, toleratesLoss = false, memory, compression = true, verifiesTables = false, logger }: EngineOptions = {
-      mayCreate: true,
-    },
-  ): Promise<ClassicLevelEngine> {
+  static async open(directory: string, options: EngineOptions = { mayCreate: true }): Promise<ClassicLevelEngine> {
+    const { mayCreate, toleratesLoss = false, memory, compression = true, verifiesTables = false, logger } = options
     await assertUnlocked(directory)
     if (!toleratesLoss) await assertNothingLost(directory)
     let wasRepaired = false
     const verifier = new TableVerifier(directory, backgroundClock, logger)
-    await verifier.verifyClosed(verifiesTables).catch(async (damage) => {
+    await verifier.verifyClosed(verifiesTables, options.tableSource).catch(async (damage) => {
       if (isOutOfDescriptors(damage)) throw damage
       // Another process may have opened the database meanwhile and compacted a table away.
       await assertUnlocked(directory)
@@ -323,6 +319,8 @@ export interface EngineOptions {
   readonly compression?: boolean | undefined
   /** Verify all tables before opening, even those that have passed recently. */
   readonly verifiesTables?: boolean | undefined
+  /** The directory that the tables are links to. Most are then verified only after opening. */
+  readonly tableSource?: string
   readonly logger?: Logger
   /** Defaults to the sizes of `classic-level`. */
   readonly memory?: { readonly writeBufferSize: number; readonly cacheSize: number; readonly maxOpenFiles?: number }

@@ -34,7 +34,12 @@ export async function openReadOnlyEngine(source: string, options: ReadOptions): 
   try {
     await mkdir(state)
     await linkFiles(source, state)
-    base = await ClassicLevelEngine.open(state, { mayCreate: false, toleratesLoss: true, ...options })
+    base = await ClassicLevelEngine.open(state, {
+      mayCreate: false,
+      toleratesLoss: true,
+      tableSource: source,
+      ...options,
+    })
     await blockCompactions(state)
     return new ScratchEngine(base, scratch)
   } catch (error) {

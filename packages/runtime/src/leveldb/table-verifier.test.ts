@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { randomBytes } from 'node:crypto'
-import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import * as files from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -10,6 +10,7 @@ import { ClassicLevel } from 'classic-level'
 import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import { SystemClock } from '../platform/system-clock.js'
 import { ClassicLevelEngine, type EngineOptions } from './classic-level-engine.js'
+import { openReadOnlyEngine } from './read-only-engine.js'
 import { VERIFIED } from './table-verifier.js'
 
 vi.mock('node:fs/promises', { spy: true })
@@ -27,7 +28,7 @@ beforeEach(() => {
   const spies = [
     vi.spyOn(SystemClock.prototype, 'wallMs').mockImplementation(() => Date.now() + aheadMs),
     vi.spyOn(SystemClock.prototype, 'after').mockImplementation(function (this: SystemClock, delayMs, callback) {
-      if (delayMs !== 5_000) return after.call(this, delayMs, callback)
+      if (delayMs !== 5_000 && delayMs !== 100) return after.call(this, delayMs, callback)
       pass = callback
       return { cancel: () => {} }
     }),
@@ -94,6 +95,69 @@ it('a start reads only tables that are changed, due or unknown, unless it is ask
   const path = join(directory, VERIFIED)
   writeFileSync(path, readFileSync(path, 'utf8').replaceAll('"first":"a"', '"first":"b"'))
   expect(await readAtStart()).toBe(1)
+})
+
+/** Replaces the directory by a copy, whose files have other inodes and times. */
+function ship(): void {
+  const original = directory
+  directory = `${original}-copy`
+  cpSync(original, directory, { recursive: true })
+  rmSync(original, { recursive: true })
+}
+
+async function openReader(options = {}) {
+  const reader = await openReadOnlyEngine(directory, options)
+  onTestFinished(() => reader.close())
+  return reader
+}
+
+it('a reader opens an old copy without reading its tables, and verifies them afterwards', async () => {
+  await closedWith('a', 'b', 'c')
+  ship()
+  aheadMs += 31 * DAY_MS
+  expect(await tablesReadBy(async () => (await openReader()).close())).toBe(0)
+  expect(await tablesReadBy(async () => (await openReader({ verifiesTables: true })).close())).toBe(3)
+  await openReader()
+  const read: number[] = []
+  for (let i = 0; i < 4; i++) read.push(await tablesReadBy(runPass))
+  expect(read).toEqual([1, 1, 1, 0])
+})
+
+it('a reader stops when it finds that a postponed table is damaged, and names the remedy', async () => {
+  await closedWith('a')
+  ship()
+  damage(tables()[0]!)
+  const reader = await openReader()
+  await runPass()
+  expect(reader.failure).toMatchObject({ code: 'STATE_DAMAGED', message: expect.stringContaining('"verifyTables"') })
+  expect(() => reader.get('a')).toThrow(reader.failure)
+})
+
+it('a postponed table is verified before its rows are copied, even if a compaction has replaced it', async () => {
+  await closedWith('a', 'b')
+  const source = `${directory}-source`
+  damage(tables()[0]!)
+  cpSync(directory, source, { recursive: true })
+  onTestFinished(() => rmSync(source, { recursive: true }))
+  // Without free space, the engine keeps no replaced table open.
+  vi.mocked(files.statfs).mockResolvedValue({ bavail: 0, bsize: 0 } as never)
+  onTestFinished(() => void vi.mocked(files.statfs).mockReset())
+  const engine = await open({ tableSource: source })
+  onTestFinished(() => engine.close())
+  await engine.compact(ALL)
+  await expect(engine.verify([{ start: 'b', end: 'c' }])).rejects.toMatchObject({ code: 'STATE_DAMAGED' })
+})
+
+it('a reader does not postpone a table that has the wrong size, or has never passed', async () => {
+  await closedWith('a', 'b')
+  ship()
+  const path = join(directory, tables()[0]!)
+  const intact = readFileSync(path)
+  writeFileSync(path, intact.subarray(0, 100))
+  await expect(openReader()).rejects.toMatchObject({ code: 'STATE_DAMAGED' })
+  writeFileSync(path, intact)
+  rmSync(join(directory, VERIFIED))
+  expect(await tablesReadBy(openReader)).toBe(2)
 })
 
 it('a start limits the bytes of due tables, but not of expired ones', async () => {

@@ -26,6 +26,8 @@ const DAMAGED = 'damaged'
 const COPIED = 'was damaged, and a compaction has copied its rows'
 /** Under load, compactions replace many tables within this time. Those are never read. */
 const PASS_MS = 5_000
+/** The pause between two postponed tables. A process that is done can exit in it. */
+const POSTPONED_PAUSE_MS = 100
 const DUE_MS = 24 * 3_600_000
 const EXPIRED_MS = 30 * DUE_MS
 /**
@@ -54,6 +56,8 @@ export class TableVerifier {
   /** In the order in which the tables are checked again. */
   readonly #checks = new Map<number, Check>()
   readonly #unsaved = new Set<Check>()
+  /** See {@link verifyClosed}. A table stays here even if a compaction replaces it. */
+  readonly #postponed = new Map<TableFile, { readonly source: string }>()
   #savedLines = 0
   #tables: readonly TableFile[] = []
   #logNumber = 0
@@ -75,9 +79,15 @@ export class TableVerifier {
     this.#inputs = new CompactionInputs(directory)
   }
 
-  /** Call before LevelDB opens. Changes nothing if it throws `STATE_DAMAGED`. */
-  async verifyClosed(verifiesAll: boolean): Promise<void> {
+  /**
+   * Call before LevelDB opens. Changes nothing if it throws `STATE_DAMAGED`.
+   *
+   * `source` is a directory that keeps the same tables, whatever LevelDB does to this one. With it,
+   * a table that has passed before and still has its size is verified later, and from there.
+   */
+  async verifyClosed(verifiesAll: boolean, source?: string): Promise<void> {
     const tables = await listTables(this.#directory)
+    this.#postponed.clear()
     await this.#load()
     const failed = [...this.#checks.values()].filter(({ stamp }) => stamp === DAMAGED)
     for (const { number } of failed) {
@@ -86,14 +96,17 @@ export class TableVerifier {
     let bytesLeft = DUE_BYTES_PER_START
     const oldestFirst = tables.toSorted((a, b) => this.#ageOf(b) - this.#ageOf(a))
     await mapLimited(oldestFirst, 2, async (table) => {
-      const { stamp, changedMs } = await this.#stat(table)
+      const { stamp, changedMs, bytes } = await this.#stat(table)
       const check = this.#checks.get(table.number)
       if (!verifiesAll && check?.stamp === stamp && this.#ageOf(table) < EXPIRED_MS) {
         const isDue = this.#ageOf(table) >= DUE_MS || check.atMs - changedMs < FILE_TIME_MS
         if (!isDue || bytesLeft <= 0) return
         bytesLeft -= table.bytes
       }
-      await this.#verify(table, readTable)
+      // A failed read or check resets the time of a check.
+      const mayWait = !verifiesAll && check !== undefined && check.atMs > 0 && bytes === table.bytes
+      if (source !== undefined && mayWait) this.#postponed.set(table, { source })
+      else await this.#verify(table, readTable)
     })
     // These tables have passed now. A compaction may replace them before that is saved.
     if (failed.length > 0) await rm(join(this.#directory, VERIFIED), { force: true })
@@ -166,10 +179,16 @@ export class TableVerifier {
     return this.#last.then(() => this.#inputs.close())
   }
 
-  #schedule(): void {
+  #schedule(delayMs = PASS_MS): void {
     if (this.#isClosed) return
+    let nextMs = PASS_MS
     const pass = async (): Promise<void> => {
       await this.#verifyNew()
+      const [postponed] = this.#postponed.keys()
+      if (postponed !== undefined) {
+        if (await this.#verifyPostponed(postponed)) nextMs = POSTPONED_PAUSE_MS
+        return
+      }
       const [oldest] = this.#checks.values()
       if (oldest === undefined || this.#ageOf(oldest) < DUE_MS) return
       // An unreadable table must not keep the others from their turn.
@@ -177,7 +196,7 @@ export class TableVerifier {
       const table = this.#tables.find(({ number }) => number === oldest.number)
       if (table !== undefined) await this.#verifyOpen(table)
     }
-    this.#timer = this.#clock.after(PASS_MS, () => void this.#enqueue(pass).then(() => this.#schedule()))
+    this.#timer = this.#clock.after(delayMs, () => void this.#enqueue(pass).then(() => this.#schedule(nextMs)))
   }
 
   /** Never rejects. If a file cannot be read, the tables wait for a later pass or start. */
@@ -217,6 +236,13 @@ export class TableVerifier {
   async #verifySpans(spans: readonly Span[]): Promise<boolean> {
     await this.#readManifest()
     let isComplete = true
+    const wanted = new Set(overlapping([...this.#postponed.keys()], spans))
+    const live = new Set(this.#tables.map(({ number }) => number))
+    for (const table of [...this.#postponed.keys()]) {
+      // A compaction may have put a wrong key of a replaced table anywhere.
+      const isNeeded = wanted.has(table) || !live.has(table.number)
+      if (isNeeded && !(await this.#verifyPostponed(table))) isComplete = false
+    }
     for (const table of overlapping(this.#tables, spans)) {
       const check = this.#checks.get(table.number)
       const isFresh = this.#ageOf(table) < FRESH_MS && check?.stamp === (await this.#stat(table)).stamp
@@ -264,6 +290,24 @@ export class TableVerifier {
     }
   }
 
+  /** Returns false if the table could not be read. It then goes to the end of the queue. */
+  async #verifyPostponed(table: TableFile): Promise<boolean> {
+    const { source } = this.#postponed.get(table)!
+    this.#postponed.delete(table)
+    try {
+      const [{ stamp }, atMs] = [await this.#stat(table), this.#clock.wallMs()]
+      const sizes = await verifyTable(table, await readOpenTable(source, table))
+      // The link of a replaced table is gone, and such a table needs no record.
+      if (stamp !== '') this.#remember({ number: table.number, stamp, atMs, ...sizes })
+      return true
+    } catch (error) {
+      if (hasCode(error, 'STATE_DAMAGED')) this.#fail(table, withRemedy(error as CordilleraError))
+      this.#postponed.set(table, { source })
+      this.#warn(error)
+      return false
+    }
+  }
+
   /** Throws `error` again unless the table is intact afterwards. */
   async #repair(table: TableFile, error: unknown): Promise<void> {
     const { owner } = this
@@ -297,9 +341,10 @@ export class TableVerifier {
     return Math.abs(this.#clock.wallMs() - (this.#checks.get(number)?.atMs ?? 0))
   }
 
-  async #stat({ number }: TableFile): Promise<{ stamp: string; changedMs: number }> {
+  async #stat({ number }: TableFile): Promise<{ stamp: string; changedMs: number; bytes: number }> {
     const file = await stat(join(this.#directory, nameOf(number)), { bigint: true }).catch(() => undefined)
-    return { stamp: file ? `${file.size} ${file.ino} ${file.ctimeNs}` : '', changedMs: Number(file?.ctimeMs) }
+    const stamp = file ? `${file.size} ${file.ino} ${file.ctimeNs}` : ''
+    return { stamp, changedMs: Number(file?.ctimeMs), bytes: Number(file?.size) }
   }
 
   /** Reads only the new records, because the manifest grows with every compaction. */
@@ -354,6 +399,12 @@ function readOpenTable(directory: string, { number }: TableFile): Promise<Buffer
     if (error.code !== 'ENOENT' && error.code !== 'EIO') throw error
     return undefined
   })
+}
+
+/** A reader cannot record damage, so its next start would postpone the table again. */
+function withRemedy({ message, details }: CordilleraError): CordilleraError {
+  const detail = `${message}. Copy the directory again, or open it with "verifyTables" to read what is left`
+  return new CordilleraError('STATE_DAMAGED', { detail, ...(details && { details }) })
 }
 
 function overlapping(tables: readonly TableFile[], spans: readonly Span[]): TableFile[] {
