@@ -395,11 +395,11 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
   }
 
   /**
-   * Frees the disk space of deleted and overwritten values on all reachable nodes, for the keys
-   * with a prefix or in `[start, end)`. First waits about a second for recent deletes to become
-   * garbage. An open snapshot makes it wait five, and keeps the values that it can see. Fails with
-   * `DISK_FULL` or `UNAVAILABLE` if no node could compact, and with `LEVEL_NOT_SUPPORTED` inside a
-   * transaction.
+   * Frees the disk space of deleted, expired and overwritten values on all reachable nodes, for the
+   * keys with a prefix or in `[start, end)`. After recent writes, other processes can make it wait
+   * about a second. An open snapshot makes it wait five, and keeps the values that it can see. Fails
+   * with `DISK_FULL` or `UNAVAILABLE` if no node could compact, and with `LEVEL_NOT_SUPPORTED`
+   * inside a transaction.
    */
   compactRange<K = KDefault>(options: PrefixOptions<K>): Promise<void>
   compactRange(start: KDefault, end: KDefault): Promise<void>

@@ -45,7 +45,7 @@ import {
   schema,
 } from '@cordillera/rpc'
 import { RaftLog, STATE_MEMORY_BYTES, StateStore } from '@cordillera/storage'
-import { Oracle, type Snapshots, type SystemRange, TimestampClient } from '@cordillera/timestamps'
+import { hurrySafePoint, Oracle, type Snapshots, type SystemRange, TimestampClient } from '@cordillera/timestamps'
 import { NodeWatches } from '@cordillera/watch'
 import * as v from 'valibot'
 import { encodeWelcome, isGreeting, type Welcome } from './clients/client-messages.js'
@@ -363,6 +363,7 @@ export class CordilleraNode {
       scrubMs: config.scrubMs,
       sha256: ports.sha256,
       onDivergence: (rangeId) => this.upgrades.onDivergence(rangeId),
+      hurrySafePoint: () => this.#hurrySafePoint(),
       newestTimestamp: () => this.#timestamps.newestKnown,
     })
 
@@ -670,6 +671,11 @@ export class CordilleraNode {
     this.#watches.onSecond()
     if (this.#phase === 'running') this.#leaderPlacement.onSecond()
     this.#storeGossip.broadcast()
+  }
+
+  #hurrySafePoint(): void {
+    this.snapshots.recountSoon()
+    hurrySafePoint(this.#oracle, this.#timestamps)
   }
 
   #onLinkUp(node: NodeId, incarnation: Incarnation): void {

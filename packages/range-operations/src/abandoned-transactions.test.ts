@@ -29,7 +29,7 @@ function stage(nodeId: number) {
   const running = [transaction.sequence]
   const calls = { canReach: () => true, handle: () => {}, tryAsk: async () => running }
   const cleaner = new AbandonedTransactions({
-    ...{ nodeId: 1, clock, logger: silentLogger, calls },
+    ...{ nodeId: 1, identity: { incarnation: 2 }, clock, logger: silentLogger, calls },
     replicas: { awake: () => [{ isUsable: true, descriptor, state: { metadata } }] },
     router: { transactions: { steps: { abort } } },
   } as unknown as NodeContext)
@@ -45,8 +45,14 @@ function stage(nodeId: number) {
   apply({ step: 'lock', transaction, begunAfter: 1, primaryKey: 'a', mutations, secondaryKeys: [] })
   const heartbeat = () => apply({ step: 'stage', transaction })
   heartbeat()
-  return { abort, heartbeat, running, runRounds, record: () => metadata.transactions.recordOf(transaction) }
+  return { cleaner, abort, heartbeat, running, runRounds, record: () => metadata.transactions.recordOf(transaction) }
 }
+
+it('ends the transactions of its own earlier runs without waiting for a round', async () => {
+  const { cleaner, abort } = stage(1)
+  await cleaner.finishNow()
+  expect(abort).toHaveResolved()
+})
 
 it.each(['its heartbeats stop', 'its coordinator gives up'])('spares a transaction until %s', async (end) => {
   const { abort, heartbeat, record, running, runRounds } = stage(2)

@@ -66,6 +66,8 @@ export class AbandonedTransactions {
   /** The answers of the coordinators that this round has asked. */
   readonly #running = new Map<NodeId, Promise<readonly number[] | undefined>>()
   readonly #busy = new InFlight<string>()
+  /** The actions that the last round has started. They never reject. */
+  #started: Promise<unknown>[] = []
 
   constructor(deps: NodeContext) {
     this.#deps = deps
@@ -75,6 +77,7 @@ export class AbandonedTransactions {
   /** Handles records first, because one record frees all intents of its transaction. */
   onRound(): void {
     this.#running.clear()
+    this.#started = []
     const nowMs = this.#deps.clock.now()
     const before = this.#sightings
     this.#sightings = new Map()
@@ -105,6 +108,13 @@ export class AbandonedTransactions {
       }
   }
 
+  /** Runs a round now, and waits for its work. Transactions of earlier runs need only one. */
+  async finishNow(): Promise<void> {
+    const earlier = this.#started
+    this.onRound()
+    await Promise.all([...earlier, ...this.#started])
+  }
+
   #patienceMs({ nodeId, incarnation }: TransactionId, table: TransactionTable): number {
     // An earlier run of this node is certainly dead.
     if (nodeId === this.#deps.nodeId && incarnation < this.#deps.identity.incarnation) return 0
@@ -124,9 +134,10 @@ export class AbandonedTransactions {
       if (patienceMs > 0 && (await this.#isRunning(transaction))) seen.runningAtMs = clock.now()
       else await act()
     }
-    this.#busy
+    const acting = this.#busy
       .run(name, actUnlessRunning)
       .catch((error) => logger.debug('transaction-not-ended', { name, error: String(error) }))
+    this.#started.push(acting)
   }
 
   /** After a restart, a node may run another transaction with this number. That only delays the abort. */

@@ -9,6 +9,8 @@ const TIMEOUT_MS = 5_000
 /** A scan checks this many index rows per expiring write. Some of them were checked before. */
 const PACE = 4
 const PAGE_ROWS = { min: 256, max: 16_384 }
+/** A caller's time limit is checked between pages, so they must not be much larger. */
+const HURRIED_PAGE_ROWS = 1_024
 
 /**
  * Frees the disk space of expired entries, which readers already ignore.
@@ -24,23 +26,55 @@ export class ExpiredEntries {
   readonly #scan = new SingleFlight()
   #nextMs = 0
   #nextRecordsMs = 0
+  /** The callers of {@link deleteNow} that wait for the running scan to give way. */
+  #hurried = 0
 
   constructor(deps: NodeContext) {
     this.#deps = deps
   }
 
+  /** The wall clock only triggers a scan. The oracle's timestamp decides what has expired. */
+  get isDue(): boolean {
+    const { clock, state } = this.#deps
+    return state.earliestExpiry <= clock.wallMs() * TIMESTAMPS_PER_MS
+  }
+
   onRound(): void {
-    const { clock, state, logger } = this.#deps
+    const { clock, state } = this.#deps
     const nowMs = clock.now()
     if (this.#scan.isRunning || nowMs < this.#nextMs) return
-    // The wall clock only triggers a scan. The oracle's timestamp decides what has expired.
-    const now = clock.wallMs() * TIMESTAMPS_PER_MS
     const hasRecords = nowMs >= this.#nextRecordsMs && state.earliestIdempotencyRecord < Number.POSITIVE_INFINITY
-    if (state.earliestExpiry > now && !hasRecords) return
+    if (!this.isDue && !hasRecords) return
     this.#nextMs = nowMs + EXPIRY_SCAN_INTERVAL_MS
-    this.#scan
-      .run(() => this.#collect(hasRecords))
-      .catch((error) => logger.debug('expired-entries-not-deleted', { error: String(error) }))
+    this.#scan.run(() => this.#collect(hasRecords)).catch((error) => this.#onError(error))
+  }
+
+  /**
+   * Deletes the span's flushed entries that have expired, whichever node leads their ranges. It makes
+   * no pauses, and begins no page after `untilMs`. Never rejects: a later scan finds what is left.
+   */
+  async deleteNow(span: Span, untilMs = Number.POSITIVE_INFINITY): Promise<void> {
+    // The index allows one walk at a time.
+    this.#hurried++
+    while (this.#scan.isRunning) await this.#scan.run(async () => {}).catch(() => {})
+    this.#hurried--
+    await this.#scan.run(() => this.#collectNow(span, untilMs)).catch((error) => this.#onError(error))
+  }
+
+  async #collectNow(span: Span, untilMs: number): Promise<void> {
+    const { clock, state, snapshots } = this.#deps
+    const at = await openSnapshot(this.#deps)
+    snapshots.close(at, false)
+    let from: Key | undefined
+    do {
+      const page = await state.expiredKeys(at, from, HURRIED_PAGE_ROWS)
+      await Promise.all(page.keys.filter((key) => spanContains(span, key)).map((key) => this.#delete(key)))
+      from = page.next
+    } while (from !== undefined && clock.now() < untilMs)
+  }
+
+  #onError(error: unknown): void {
+    this.#deps.logger.debug('expired-entries-not-deleted', { error: String(error) })
   }
 
   async #collect(hasRecords: boolean): Promise<void> {
@@ -63,7 +97,9 @@ export class ExpiredEntries {
       // While writes outrun the scan, pauses would only make its pages larger.
       if (owed < PAGE_ROWS.min) await state.background.pay('sweep', startMs)
       else this.#nextMs = Math.min(this.#nextMs, startMs + BUSY_INTERVAL_MS)
-    } while (from !== undefined)
+    } while (from !== undefined && this.#hurried === 0)
+    // A scan that has given way starts again in a later round.
+    if (from !== undefined) this.#nextMs = 0
     await deleteExpired()
   }
 

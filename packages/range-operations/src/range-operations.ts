@@ -13,6 +13,7 @@ import { SystemRecovering } from './recovery/system-recovering.js'
 import { ReplicaChanges } from './replica-changes.js'
 import { shareReplicaIds } from './replica-ids.js'
 import { ReplicaUpkeep } from './replica-upkeep.js'
+import { RunCleaning } from './run-cleaning.js'
 import { LocalSpans, StoredSpans } from './stored-spans.js'
 
 /** Builds everything on a node that finds, changes, repairs or cleans ranges. */
@@ -29,6 +30,7 @@ export class RangeOperations {
   readonly systemRecovering: SystemRecovering
   readonly scrub: RangeScrub
   readonly spans: StoredSpans
+  readonly cleaning: RunCleaning
   readonly #background: readonly { onRound(): void }[]
 
   constructor(deps: NodeContext) {
@@ -46,7 +48,10 @@ export class RangeOperations {
     this.replicaChanges = new ReplicaChanges(shared)
     this.scrub = new RangeScrub(shared)
     this.spans = new StoredSpans(deps)
-    new LocalSpans(deps)
+    const abandoned = new AbandonedTransactions(deps)
+    const expired = new ExpiredEntries(deps)
+    new LocalSpans({ ...deps, expired })
+    this.cleaning = new RunCleaning({ ...deps, abandoned, expired })
 
     const table = new SystemTable({ router, clock })
     this.recoveryMonitor = new RecoveryMonitor(shared)
@@ -62,8 +67,8 @@ export class RangeOperations {
       new ReplicaUpkeep({ ...shared, replicaChanges: this.replicaChanges }),
       this.merging,
       this.scrub,
-      new AbandonedTransactions(deps),
-      new ExpiredEntries(deps),
+      abandoned,
+      expired,
     ]
   }
 

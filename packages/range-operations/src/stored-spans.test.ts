@@ -23,6 +23,8 @@ let down: NodeId[]
 let compacted: string[]
 let freeBytes: number
 let safePoint: number
+let superseded: number
+let onHurry: () => void
 let spans: StoredSpans
 beforeEach(() => {
   clock = new ManualClock()
@@ -31,11 +33,14 @@ beforeEach(() => {
   compacted = []
   freeBytes = 11
   safePoint = NOW
+  superseded = NOW
+  onHurry = () => {}
   const stores = new Map(NODES.map((node) => [node, storeOf(node)]))
   spans = new StoredSpans({
     random: new SeededRandom(1),
     clock,
     nodes: () => NODES,
+    hurrySafePoint() {},
     calls: new Calls(CLIENT_IDS_FROM, {
       isUp: () => true,
       ask: async (node, name, body) => {
@@ -52,6 +57,8 @@ function storeOf(node: NodeId): Calls {
   const width = ({ start, end }: Span): number => end!.charCodeAt(0) - start.charCodeAt(0)
   const state = {
     compactionBytes: 10,
+    expiringWrites: 0,
+    supersededThrough: async () => superseded,
     safePoint: { lowestIn: () => safePoint },
     approximateBytes: async (span: Span) => node * width(span),
     compact: async ({ start, end }: Span) => void compacted.push(`${node} ${start}-${end}`),
@@ -67,7 +74,8 @@ function storeOf(node: NodeId): Calls {
     open: (_at: 0, _ms: 0, done: (_: unknown, at: number) => void) => done(undefined, NOW),
     close() {},
   }
-  new LocalSpans({ calls, clock, replicas: { replicas, stores }, snapshots, state } as unknown as LocalSpansDeps)
+  const deps = { calls, clock, replicas: { replicas, stores }, snapshots, state }
+  new LocalSpans({ ...deps, expired: { isDue: false }, hurrySafePoint: () => onHurry() } as unknown as LocalSpansDeps)
   return calls
 }
 
@@ -120,6 +128,23 @@ describe('compact', () => {
     const startMs = clock.now()
     await clock.run(spans.compact({ start: 'b', end: 'p' }))
     expect([compacted.length, clock.now() - startMs]).toEqual([9, 5_000])
+  })
+
+  it('does not wait if nothing in the span was replaced after the safe point', async () => {
+    safePoint = superseded = NOW - 1
+    const startMs = clock.now()
+    await clock.run(spans.compact({ start: 'b', end: 'p' }))
+    expect(clock.now()).toBe(startMs)
+  })
+
+  it('hurries the safe point', async () => {
+    safePoint = NOW - 1
+    onHurry = () => {
+      safePoint = NOW
+    }
+    const startMs = clock.now()
+    await clock.run(spans.compact({ start: 'b', end: 'p' }))
+    expect(clock.now() - startMs).toBeLessThan(10)
   })
 
   it('fails if no store is reachable', async () => {

@@ -7,17 +7,19 @@ import {
   type NodeId,
   retry,
   Semaphore,
-  sleep,
+  type Timer,
   type Version,
 } from '@cordillera/base'
 import { type KeySpan, PREFIXED_KEY_BYTES_MAX, type Span, SYSTEM_SPAN, spansOverlap } from '@cordillera/ranges'
 import { defineCall, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
+import { awaitSafePoint, type SafePointDeps } from './await-safe-point.js'
+import type { ExpiredEntries } from './expired-entries.js'
 import type { NodeContext } from './node-context.js'
 
 type MeasuredPart = readonly [start: Key, end: Key, bytes: number]
 
-type StoredSpansDeps = Pick<NodeContext, 'calls' | 'clock' | 'random' | 'nodes'>
+type StoredSpansDeps = Pick<NodeContext, 'calls' | 'clock' | 'random' | 'nodes' | 'hurrySafePoint'>
 
 const keySpan = v.pipe(
   v.object({ start: v.string(), end: v.string() }),
@@ -118,14 +120,29 @@ export class StoredSpans {
 
   /** Rejects with `DISK_FULL` or `UNAVAILABLE` if no store could compact the span. */
   async compact(span: KeySpan): Promise<void> {
+    const stopReporting = this.#keepReporting()
     const asked = Array.from(this.#deps.nodes(), (node) => this.#compactOn(node, span))
     const failures = (await Promise.allSettled(asked)).flatMap((one) => (one.status === 'rejected' ? [one.reason] : []))
+    stopReporting()
     if (failures.length < asked.length) return
     throw (
       failures.find(isDenial) ??
       failures.find(({ code }) => code === 'DISK_FULL') ??
       new CordilleraError('UNAVAILABLE', { detail: 'no node could compact its data', cause: failures[0] })
     )
+  }
+
+  /** The stores wait for the safe point, which this process would hold back until its next report. */
+  #keepReporting(): () => void {
+    const { clock, hurrySafePoint } = this.#deps
+    const untilMs = clock.now() + SAFE_POINT_WAIT_MS
+    let timer: Timer | undefined
+    const report = (): void => {
+      hurrySafePoint()
+      if (clock.now() < untilMs) timer = clock.after(PAUSE_MS, report)
+    }
+    report()
+    return () => timer?.cancel()
   }
 
   /** Compacts the node's first range in the span. Returns the start of its next one, if any. */
@@ -165,7 +182,9 @@ export class StoredSpans {
   }
 }
 
-export type LocalSpansDeps = Pick<NodeContext, 'calls' | 'clock' | 'replicas' | 'snapshots' | 'state'>
+export interface LocalSpansDeps extends SafePointDeps, Pick<NodeContext, 'calls' | 'replicas'> {
+  readonly expired: Pick<ExpiredEntries, 'isDue' | 'deleteNow'>
+}
 
 /** Handles the calls of {@link StoredSpans} for this node's store. */
 export class LocalSpans {
@@ -189,10 +208,8 @@ export class LocalSpans {
   /** Often the disk is nearly full, and data has just been deleted. */
   async #compact(span: KeySpan, isFirst: boolean): Promise<Key | null> {
     const { replicas, state } = this.#deps
-    if (isFirst) await this.#awaitSafePoint(span)
-    if (!replicas.stores.canFlush || replicas.stores.freeBytes <= state.compactionBytes) {
-      throw new CordilleraError('DISK_FULL', { detail: 'a compaction could fill the disk; free some space first' })
-    }
+    if (isFirst) await this.#makeGarbage(span)
+    this.#assertRoom()
     const here = Array.from(replicas.replicas(), ({ descriptor }) => descriptor)
       .filter((descriptor) => spansOverlap(span, descriptor))
       .map((descriptor) => within(span, descriptor))
@@ -203,14 +220,24 @@ export class LocalSpans {
     return second?.start ?? null
   }
 
-  /** A deleted value stays on disk until the safe point has passed its deletion. */
-  async #awaitSafePoint(span: KeySpan): Promise<void> {
-    const { clock, snapshots, state } = this.#deps
+  /** A replaced value stays on disk until the safe point has passed the write that replaced it. */
+  async #makeGarbage(span: KeySpan): Promise<void> {
+    const { clock, state, expired } = this.#deps
     const deadlineMs = clock.now() + SAFE_POINT_WAIT_MS
-    const now = await new Promise<Version>((resolve) => snapshots.open(0, deadlineMs, (_, at) => resolve(at)))
-    if (now === 0) return
-    snapshots.close(now, false)
-    while (state.safePoint.lowestIn(span) < now && clock.now() < deadlineMs) await sleep(clock, PAUSE_MS)
+    const passWrites = async () => awaitSafePoint(this.#deps, span, await state.supersededThrough(span), deadlineMs)
+    await passWrites()
+    if (state.expiringWrites === 0 && !expired.isDue) return
+    this.#assertRoom()
+    // Only flushed entries are in the index of expiries.
+    await state.flush()
+    await expired.deleteNow(span)
+    await passWrites()
+  }
+
+  #assertRoom(): void {
+    const { replicas, state } = this.#deps
+    if (replicas.stores.canFlush && replicas.stores.freeBytes > state.compactionBytes) return
+    throw new CordilleraError('DISK_FULL', { detail: 'a compaction could fill the disk; free some space first' })
   }
 }
 

@@ -205,7 +205,7 @@ describe('the oracle', () => {
 
   it('rejects a record that is corrupt or not within its own bound', () => {
     const range = new FakeRange()
-    const record = { bound: 50, safePoint: SafePoint.of(3), hasClients: true, holders: [], skipped: [] }
+    const record = { bound: 50, safePoint: SafePoint.of(3), clientsAt: 7, holders: [], skipped: [] }
     const bytes = encodeOracleRecord(record)
     expect(decodeOracleRecord(bytes)).toEqual(record)
     for (let at = 0; at < bytes.length; at++) {
@@ -551,7 +551,7 @@ describe('the safe point', () => {
     expect(oracle.issue(ask(1, client, held))).toBeUndefined()
     range.proposals.at(-1)!.end(true)
     expect(oracle.issue(ask(1, client, held))).toBeDefined()
-    expect(range.record.hasClients).toBe(true)
+    expect(range.record.clientsAt).toBeGreaterThan(0)
     range.isPrompt = true
     oracle.onLeadingEnded()
     oracle = range.oracle(1000)
@@ -571,7 +571,26 @@ describe('the safe point', () => {
     await pass(8_000)
     expect(range.record.safePoint.highest).toBeGreaterThan(held)
     await pass(SILENT_MS)
-    expect(range.record.hasClients).toBe(false)
+    expect(range.record.clientsAt).toBe(0)
+  })
+
+  it('is not held for ever by a client of an earlier run, however short the later runs are', async () => {
+    const range = new FakeRange()
+    let term = 0
+    const run = async (nodeId: number): Promise<void> => {
+      const oracle = range.oracle(1000)
+      oracle.onLeading(range.leadership(++term))
+      // A client's first request is refused.
+      for (let i = 0; i < 2; i++) oracle.issue(ask(1, nodeId))
+      await oracle.resign()
+    }
+    await run(CLIENT_IDS_FROM)
+    await range.pass(SILENT_MS / 2)
+    await run(1)
+    expect(range.record.clientsAt).toBeGreaterThan(0)
+    await range.pass(SILENT_MS / 2 + 1_000)
+    await run(1)
+    expect(range.record.clientsAt).toBe(0)
   })
 
   it('cannot be pushed into the future by a client', async () => {

@@ -13,7 +13,7 @@ import {
 import { SafePoint, systemKey, TIMESTAMPS_PER_MS, type VersionedValue } from '@cordillera/ranges'
 import type { TimestampsReply, TimestampsRequest } from '@cordillera/rpc'
 import { decodeOracleRecord, encodeOracleRecord, type OracleRecord } from './oracle-record.js'
-import { SafePointKeeper } from './safe-point-keeper.js'
+import { SafePointKeeper, SILENT_MS } from './safe-point-keeper.js'
 
 export interface SystemRange {
   readonly term: Term
@@ -117,7 +117,7 @@ export class Oracle {
   onLeading(range: SystemRange): void {
     this.onLeadingEnded()
     const stored = range.get(ORACLE_KEY)
-    const none = { bound: 0, safePoint: SafePoint.ZERO, hasClients: false, holders: [], skipped: [] }
+    const none = { bound: 0, safePoint: SafePoint.ZERO, clientsAt: 0, holders: [], skipped: [] }
     const record = stored === undefined ? none : decodeOracleRecord(stored.value)
     assert(record.bound >= (stored?.version ?? 0), "the oracle's record is within its own bound")
     this.#state = {
@@ -136,12 +136,13 @@ export class Oracle {
       keeper: new SafePointKeeper({
         nowMs: this.#deps.clock.now(),
         holders: record.holders,
-        expectsClients: record.hasClients,
+        expectsClients: record.clientsAt > 0,
         returnMs: this.#deps.returnMs ?? 0,
       }),
       holders: record.holders,
       skipped: record.skipped,
       clients: 'none',
+      inheritedClientsAt: record.clientsAt,
       clientsUntilMs: 0,
       writing: 0,
       timer: undefined,
@@ -357,10 +358,11 @@ export class Oracle {
     const startedMs = state.atMs
     const candidate = state.keeper.candidate(this.#deps.knownNodes(), this.#deps.clock.now())
     const safePoint = state.safePoint.advancedTo(candidate)
-    const hasClients = state.clients === 'met' || state.keeper.hasClients(this.#deps.clock.now())
+    const clientsAt = clientsAtOf(state, version, this.#deps.clock.now())
+    const hasClients = clientsAt > 0
     if (!hasClients) state.clients = 'none'
     const holders = state.keeper.holders()
-    const record = encodeOracleRecord({ bound, safePoint, hasClients, holders, skipped: state.skipped })
+    const record = encodeOracleRecord({ bound, safePoint, clientsAt, holders, skipped: state.skipped })
     state.range.propose(version, ORACLE_KEY, record, (isApplied) => {
       if (this.#state !== state || state.writing !== version) return onEnd?.(false)
       state.writing = 0
@@ -398,6 +400,16 @@ export class Oracle {
       }
     })
   }
+}
+
+/**
+ * An oracle that still waits for earlier clients passes that wait on, but only for as long as a
+ * silent client keeps its snapshots. Otherwise a series of short runs would never move the safe point.
+ */
+function clientsAtOf({ clients, keeper, inheritedClientsAt }: LeaderState, now: Version, nowMs: number): Version {
+  if (clients === 'met' || keeper.hasClients) return now
+  const isRecent = now - inheritedClientsAt < SILENT_MS * TIMESTAMPS_PER_MS
+  return isRecent && keeper.isAwaitingClients(nowMs) ? inheritedClientsAt : 0
 }
 
 /** Joins the oldest intervals, so that a version that the record has forgotten counts as skipped. */
@@ -438,6 +450,8 @@ interface LeaderState {
   skipped: OracleRecord['skipped']
   /** `met` means that a client has asked, but the record does not mention clients yet. */
   clients: 'none' | 'met' | 'recorded'
+  /** From the record that this oracle started with. */
+  readonly inheritedClientsAt: Version
   /** Clients have used up their budget until this time. */
   clientsUntilMs: number
   /** The version of the record that is being written, or 0. */

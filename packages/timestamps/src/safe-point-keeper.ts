@@ -43,9 +43,13 @@ export class SafePointKeeper {
     this.#returnMs = returnMs
   }
 
-  /** True if a client has reported recently, or may be about to. */
-  hasClients(nowMs: number): boolean {
-    if (this.#expectsClients && nowMs - this.#sinceMs < UNHEARD_MS) return true
+  /** True while the clients of an earlier oracle still have time to report. */
+  isAwaitingClients(nowMs: number): boolean {
+    return this.#expectsClients && nowMs - this.#sinceMs < UNHEARD_MS
+  }
+
+  /** True if a client has reported recently. */
+  get hasClients(): boolean {
     for (const nodeId of this.#reports.keys()) if (isClientId(nodeId)) return true
     return false
   }
@@ -77,7 +81,7 @@ export class SafePointKeeper {
   candidate(known: Iterable<NodeId>, nowMs: number): SafePoint {
     const ageMs = nowMs - this.#sinceMs
     if (ageMs < this.#returnMs) return SafePoint.ZERO
-    if (this.#expectsClients && ageMs < UNHEARD_MS) return SafePoint.ZERO
+    if (this.isAwaitingClients(nowMs)) return SafePoint.ZERO
     if (ageMs < UNHEARD_MS) {
       for (const nodeId of known) if (!this.#heard.has(nodeId)) return SafePoint.ZERO
     }

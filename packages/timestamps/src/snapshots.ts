@@ -63,6 +63,11 @@ export class Snapshots {
     }
   }
 
+  /** Makes the next report leave out all snapshots that have closed. */
+  recountSoon(): void {
+    this.#recountedAtMs = Number.NEGATIVE_INFINITY
+  }
+
   /**
    * Opens the snapshot at `at`. If `at` is 0, opens a new one that includes every write
    * acknowledged before this call. Its timestamp is unique, so it can name a session or a backup.

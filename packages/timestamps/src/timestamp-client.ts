@@ -144,6 +144,12 @@ export class TimestampClient implements TimestampSource {
     this.#request()
   }
 
+  /** Reports the open snapshots without waiting for the next refresh. */
+  reportNow(): void {
+    this.snapshots.recountSoon()
+    if (!this.#isRefreshing) this.#refresh()
+  }
+
   /** Gives up all snapshots for good. Resolves once the oracle knows. */
   leave(): Promise<void> {
     this.#isLeaving = true

@@ -46,10 +46,29 @@ export async function startStandaloneNode(path: string, options: StandaloneOptio
     )
   const start = async (clock: SystemClock) =>
     startOnce(await take(), clock, { path, memory, isShared, diskReserveBytes, logger })
-  return embedStandalone((clock) => startWithRepair({ path, acceptsDamage, log: LOG }, logger, () => start(clock)))
+  const backend = await embedStandalone(async (clock) =>
+    cleaningAtStop(await startWithRepair({ path, acceptsDamage, log: LOG }, logger, () => start(clock))),
+  )
+  const { node } = backend
+  await keepingAlive(Promise.race([node.operations.cleaning.afterStart(), node.failed]))
+  return backend
 }
 
-export async function embedStandalone(start: (clock: SystemClock) => Promise<RunningNode>): Promise<Backend> {
+/** Commands and scheduled jobs end before any background job begins. */
+function cleaningAtStop(running: RunningNode): RunningNode {
+  const { node, pin } = running
+  const stop = async (): Promise<void> => {
+    // A node that fails meanwhile may never answer its own requests.
+    if (node.failure === undefined && !pin.isGone())
+      await Promise.race([node.operations.cleaning.beforeClose(), node.failed])
+    await running.stop()
+  }
+  return { node, pin, stop }
+}
+
+export async function embedStandalone(
+  start: (clock: SystemClock) => Promise<RunningNode>,
+): Promise<Backend & Pick<RunningNode, 'node'>> {
   const backend = await embedNode(start)
   const { syncReads } = backend.node
   await keepingAlive(syncReads.awaitReplay())

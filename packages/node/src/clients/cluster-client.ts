@@ -143,7 +143,8 @@ export class ClusterClient {
       logger,
       onReplaced: fail,
     })
-    this.spans = new StoredSpans({ calls, clock, random, nodes: () => this.#addresses.up() })
+    const hurrySafePoint = (): void => this.#timestamps.reportNow()
+    this.spans = new StoredSpans({ calls, clock, random, nodes: () => this.#addresses.up(), hurrySafePoint })
     const isBackedUp = (node: NodeId): boolean => this.#links.isBackedUp(node)
     this.#feed = new RemoteFeed({ calls, clock, nodes: () => this.#addresses.up(), isBackedUp })
     this.#ranges = new RangeDirectory({

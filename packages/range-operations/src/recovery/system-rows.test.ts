@@ -9,7 +9,7 @@ const recoveryOf = (version: number, nodeId = 2): RangeRecovery => {
   return { rangeId: 1, start: '', end: 'a', from: 1, version, survivor: 11, nodeId, successor: 900 }
 }
 const oracle = (bound: number): Uint8Array =>
-  encodeOracleRecord({ bound, safePoint: SafePoint.of(5), hasClients: true, holders: [3], skipped: [] })
+  encodeOracleRecord({ bound, safePoint: SafePoint.of(5), clientsAt: 4, holders: [3], skipped: [] })
 const here: SeenByStore = { timestamp: 1_000, rangeId: 20, replicaId: 60, nodeId: 5, recoveries: [] }
 
 function recovered(stored: Readonly<Record<string, readonly Uint8Array[]>>, seen: readonly SeenByStore[], nodeId = 2) {
@@ -29,7 +29,7 @@ it('the oracle starts above everything that any store has seen', () => {
   ]) {
     const { timestamp, count, record } = recovered(stored, seen)
     expect(timestamp).toBeGreaterThan(far.timestamp)
-    expect(record).toMatchObject({ safePoint: SafePoint.of(5), hasClients: true, holders: [3] })
+    expect(record).toMatchObject({ safePoint: SafePoint.of(5), clientsAt: 4, holders: [3] })
     expect(record.bound).toBeGreaterThanOrEqual(timestamp + count - 1)
   }
 })

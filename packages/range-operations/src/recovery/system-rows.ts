@@ -90,4 +90,4 @@ function text(value: string): Uint8Array {
   return new TextEncoder().encode(value)
 }
 
-const NO_RECORD: OracleRecord = { bound: 0, safePoint: SafePoint.ZERO, hasClients: false, holders: [], skipped: [] }
+const NO_RECORD: OracleRecord = { bound: 0, safePoint: SafePoint.ZERO, clientsAt: 0, holders: [], skipped: [] }

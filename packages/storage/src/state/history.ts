@@ -77,6 +77,12 @@ export class History {
     return this.#mayHaveRecords && at < this.#catalog.historyEnd
   }
 
+  /** No record of the span is visible at this version or later. 0 if the span has no record. */
+  async endIn(span: Span): Promise<Version> {
+    if (!this.mayHaveRecordsAt(this.#catalog.safePoint.lowestIn(span))) return 0
+    return (await firstRows(this.#engine, historySpan(span), 1)).length > 0 ? this.#catalog.historyEnd : 0
+  }
+
   /** Call before the catalog's write that exposes new records, none of them visible at `end`. */
   onPut(end: Version, count = 0, bytes = 0): void {
     this.#catalog.historyEnd = Math.max(this.#catalog.historyEnd, end)

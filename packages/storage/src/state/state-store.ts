@@ -523,8 +523,21 @@ export class StateStore {
     return this.#deps.history.mayHaveRecords
   }
 
+  /** Estimates the tables of the older versions. Reads no rows. */
+  historyBytes(): Promise<number> {
+    return this.#track(this.#deps.engine.approximateBytes(COLUMNS.history))
+  }
+
+  /** Once the safe point has reached this version, the span's replaced values are all garbage. */
+  async supersededThrough(span: Span): Promise<Version> {
+    const { memtables, history } = this.#deps
+    let newest = 0
+    for (const key of memtables.unflushedKeys(span)) newest = Math.max(newest, memtables.get(key)?.version ?? 0)
+    return Math.max(newest, await this.#track(history.endIn(span)))
+  }
+
   /** Undefined if the engine keeps no dead rows. */
-  get garbage(): Pick<Garbage, 'isPlanDue' | 'hasSteps' | 'takeStep'> | undefined {
+  get garbage(): Pick<Garbage, 'isPlanDue' | 'isPlentiful' | 'hasSteps' | 'takeStep'> | undefined {
     return this.#deps.engine.garbage
   }
 
@@ -679,6 +692,7 @@ export class StateStore {
   }
 
   async #close(isFlushing: boolean, lastStep?: () => Promise<void>): Promise<void> {
+    this.#deps.engine.garbage?.onClosing()
     try {
       if (isFlushing && this.failure === undefined) await this.flush()
     } finally {

@@ -15,6 +15,9 @@ const STEP_BYTES = 64 * MIB
 const TABLE_BYTES = 8 * MIB
 /** One large row can make a sample far too heavy. That must not cause an endless step. */
 const GAP_BYTES_MAX = 512 * MIB
+/** The samples are saved once they have changed by this much. A short run may never reach `open`. */
+const UNSAVED_BYTES_MAX = { open: MIB, closing: 4 << 10 }
+const ALL_COLUMNS = { start: '', end: '\xff' }
 const SAMPLES_MAX = 512
 const TOMBSTONE_BYTES = 16
 /** A read that passes this much garbage adds a share of it to the worth of a compaction. */
@@ -66,6 +69,7 @@ export class Garbage {
   /** The open snapshots of the engine, oldest first. They keep the rows of later batches alive. */
   readonly #snapshots = new Set<{ readonly batch: number }>()
   #unsavedBytes = 0
+  #unsavedBytesMax = UNSAVED_BYTES_MAX.open
   /** The garbage added since the last plan. */
   #new = { bytes: 0, skippedBytes: 0 }
   #limits = AMPLE
@@ -85,9 +89,20 @@ export class Garbage {
 
   /** Returns the new value of `GARBAGE_KEY` if much has changed. The caller must store it. */
   takeRow(): Uint8Array | undefined {
-    if (this.#unsavedBytes < MIB) return undefined
+    if (this.#unsavedBytes < this.#unsavedBytesMax) return undefined
     this.#unsavedBytes = 0
     return Buffer.from(JSON.stringify(this.#samples.map(({ key, bytes }) => [key, bytes])))
+  }
+
+  /** Makes the last batches save small changes too. */
+  onClosing(): void {
+    this.#unsavedBytesMax = UNSAVED_BYTES_MAX.closing
+  }
+
+  /** Whether the engine as a whole is dead enough for a compaction. Much cheaper than a plan. */
+  async isPlentiful(): Promise<boolean> {
+    const bytes = sumOf(this.#samples)
+    return bytes >= AMPLE.bytes && bytes >= AMPLE.share * (await uncompressedBytes(this.#engine, ALL_COLUMNS))
   }
 
   /** Looks up the rows that a batch replaces. Call it before the batch is written. */

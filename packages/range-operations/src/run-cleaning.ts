@@ -1,0 +1,103 @@
+import { waitAtMost } from '@cordillera/base'
+import type { AbandonedTransactions } from './abandoned-transactions.js'
+import { awaitSafePoint } from './await-safe-point.js'
+import type { ExpiredEntries } from './expired-entries.js'
+import type { NodeContext } from './node-context.js'
+
+interface RunCleaningDeps extends NodeContext {
+  readonly abandoned: Pick<AbandonedTransactions, 'finishNow'>
+  readonly expired: Pick<ExpiredEntries, 'isDue' | 'deleteNow'>
+}
+
+const MIB = 1 << 20
+const ALL_KEYS = { start: '', end: null }
+/** A run's share of time grows with its writes, faster than the time that removing them takes. */
+const SHARE = { msMin: 250, bytesPerMs: 2 << 10, msMax: 3_000 }
+/** Other processes and open snapshots can hold the safe point back for much longer. */
+const SAFE_POINT_WAIT_MS = 250
+/** Less is left to the flush that closes the store, which needs no further sync. */
+const WORTHWHILE_BYTES = { writes: MIB, deletes: 16 << 10, history: MIB }
+/** A start knows only the writes that an unclosed run has left in the log, so it allows more. */
+const START_MS_MIN = 1_000
+
+/**
+ * Cleans a lone node's store at the end of a run, because the background jobs need seconds to begin
+ * (decision 0005). It runs the same jobs, without their pauses and for a limited time.
+ */
+export class RunCleaning {
+  readonly #deps: RunCleaningDeps
+  readonly #wasClosed: boolean
+
+  /** Call before the replicas append to their logs. */
+  constructor(deps: RunCleaningDeps) {
+    this.#deps = deps
+    // Closing flushes all entries.
+    this.#wasClosed = [...deps.replicas.replicas()].every(({ log, state }) => log.lastIndex <= state.flushedIndex)
+  }
+
+  /** Call once the log is replayed. Cleans for the previous run if that ended without closing. */
+  async afterStart(): Promise<void> {
+    if (!this.#wasClosed) await this.#clean(START_MS_MIN)
+  }
+
+  beforeClose(): Promise<void> {
+    return this.#clean(SHARE.msMin)
+  }
+
+  /** Begins no step after the run's share of time. Never rejects: a later run does the rest. */
+  async #clean(msMin: number): Promise<void> {
+    const { clock, state, logger } = this.#deps
+    const writtenBytes = state.stats.bytesFlushed + state.unflushedBytes
+    const shareMs = Math.min(msMin + writtenBytes / SHARE.bytesPerMs, SHARE.msMax)
+    const startMs = clock.now()
+    try {
+      // The deletes get only half of the time, or a backlog of them would never be compacted.
+      await this.#delete(startMs + shareMs / 2)
+      await this.#dropOldVersions(startMs + shareMs)
+      await this.#compact(startMs + shareMs)
+    } catch (error) {
+      logger.debug('run-not-cleaned', { error: String(error) })
+    }
+  }
+
+  async #delete(untilMs: number): Promise<void> {
+    const { clock, state, replicas, abandoned, expired } = this.#deps
+    if (!this.#hasRoom) return
+    await waitAtMost(clock, untilMs - clock.now(), abandoned.finishNow())
+    if (expired.isDue) await expired.deleteNow(ALL_KEYS, untilMs)
+    await state.collectChanges(replicas.stores.isShort)
+  }
+
+  /** Unless the safe point has passed its writes, a flush copies each value that they replace. */
+  async #dropOldVersions(untilMs: number): Promise<void> {
+    const { clock, state, replicas } = this.#deps
+    const { writes, deletes, history } = WORTHWHILE_BYTES
+    const hasWrites = state.unflushedBytes >= (state.hasUnflushedDeletes ? deletes : writes)
+    const hasHistory = state.holdsHistory && (await state.historyBytes()) >= history
+    if (!(hasWrites || hasHistory) || !this.#hasRoom) return
+    const hasPassed = await awaitSafePoint(this.#deps, ALL_KEYS, Infinity, clock.now() + SAFE_POINT_WAIT_MS)
+    if (!hasPassed && replicas.stores.isShort) return
+    await state.flush()
+    replicas.retention.compactFlushed()
+    while (state.holdsHistory && clock.now() < untilMs && (await state.collectHistory()));
+  }
+
+  async #compact(untilMs: number): Promise<void> {
+    const { clock, state, replicas } = this.#deps
+    const { garbage } = state
+    const mayGoOn = (): boolean => clock.now() < untilMs && this.#hasRoom
+    if (garbage === undefined || !mayGoOn() || !(await garbage.isPlentiful())) return
+    await state.planCompactions(replicas.stores.isShort)
+    // Planning can use up the time. Without a first step, every run would then plan in vain.
+    do {
+      const step = garbage.takeStep()
+      if (step === undefined) return
+      await state.compactStep(step)
+    } while (mayGoOn())
+  }
+
+  get #hasRoom(): boolean {
+    const { state, replicas } = this.#deps
+    return replicas.stores.canFlush && replicas.stores.freeBytes > state.compactionBytes
+  }
+}
