@@ -1,9 +1,10 @@
-import { CordilleraError, type Logger, silentLogger } from '@cordillera/base'
+import { type Clock, CordilleraError, type Logger, silentLogger, waitAtMost } from '@cordillera/base'
 import { defaultReplicasLimits } from '@cordillera/replicas'
 import {
   ClassicLevelEngine,
   DataDirectory,
   EMBEDDED_MEMORY_MIB,
+  hasSpareDescriptors,
   type LogLevel,
   type NodeDirectory,
   planMemory,
@@ -18,6 +19,8 @@ import { loggerOf } from './member-node.js'
 import { OwnerTransport } from './sharing/owner-transport.js'
 
 const LOG = { segmentBytes: 16 << 20, smallSegmentBytes: 256 << 10, prepareAfterMs: 250 }
+/** Cleaning limits its own time, but a write may wait for file descriptors until the node stops. */
+const CLEANING_WAIT_MS = 5_000
 
 export interface StandaloneOptions {
   readonly acceptsDamage?: boolean | undefined
@@ -47,23 +50,26 @@ export async function startStandaloneNode(path: string, options: StandaloneOptio
   const start = async (clock: SystemClock) =>
     startOnce(await take(), clock, { path, memory, isShared, diskReserveBytes, logger })
   const backend = await embedStandalone(async (clock) =>
-    cleaningAtStop(await startWithRepair({ path, acceptsDamage, log: LOG }, logger, () => start(clock))),
+    cleaningAtStop(await startWithRepair({ path, acceptsDamage, log: LOG }, logger, () => start(clock)), clock),
   )
-  const { node } = backend
-  await keepingAlive(Promise.race([node.operations.cleaning.afterStart(), node.failed]))
+  await keepingAlive(clean(backend.node, backend.clock, 'afterStart'))
   return backend
 }
 
 /** Commands and scheduled jobs end before any background job begins. */
-function cleaningAtStop(running: RunningNode): RunningNode {
+function cleaningAtStop(running: RunningNode, clock: Clock): RunningNode {
   const { node, pin } = running
   const stop = async (): Promise<void> => {
-    // A node that fails meanwhile may never answer its own requests.
-    if (node.failure === undefined && !pin.isGone())
-      await Promise.race([node.operations.cleaning.beforeClose(), node.failed])
+    if (!pin.isGone()) await clean(node, clock, 'beforeClose')
     await running.stop()
   }
   return { node, pin, stop }
+}
+
+async function clean(node: RunningNode['node'], clock: Clock, when: 'afterStart' | 'beforeClose'): Promise<void> {
+  if (node.failure !== undefined || !hasSpareDescriptors()) return
+  // A node that fails meanwhile may never answer its own requests.
+  await waitAtMost(clock, CLEANING_WAIT_MS, Promise.race([node.operations.cleaning[when](), node.failed]))
 }
 
 export async function embedStandalone(
