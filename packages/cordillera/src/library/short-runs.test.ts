@@ -23,7 +23,13 @@ function spyOn(method: 'flush' | 'expiredKeys' | 'planCompactions' | 'collectCha
 // However slow the machine is, no run lives to see a round of the background jobs.
 beforeEach(() => {
   const rounds = vi.spyOn(RangeOperations.prototype, 'onRound').mockImplementation(() => {})
-  return () => rounds.mockRestore()
+  const garbageOf = Object.getOwnPropertyDescriptor(StateStore.prototype, 'garbage')!.get!
+  const plans = vi.spyOn(StateStore.prototype, 'garbage', 'get').mockImplementation(function (this: StateStore) {
+    return Object.assign(garbageOf.call(this), { isPlanDue: () => false })
+  })
+  return () => {
+    for (const spy of [rounds, plans]) spy.mockRestore()
+  }
 })
 
 async function run(path: string, work: (db: Database) => Promise<unknown>): Promise<void> {
@@ -58,18 +64,23 @@ it('frees the entries that earlier runs have left to expire', async () => {
 
 it('frees deleted values, even if each run deletes only a few', async () => {
   const path = scratchPath()
+  const plans = spyOn('planCompactions')
   await run(path, (db) => fill(db, 'a'))
   for (let from = 0; from < VALUES.length; from += 10)
     await run(path, (db) => db.batch(Array.from({ length: 10 }, (_, i) => ({ type: 'del', key: `a/${from + i}` }))))
   // The last versions may stay until their history is worth a sweep.
   await expectShortRunsToShrink(path, RUN_BYTES / 2)
+  // LevelDB's own compactions also shrink a database this small.
+  expect(plans).toHaveBeenCalled()
 })
 
 it('frees the values that a run has overwritten', async () => {
   const path = scratchPath()
+  const plans = spyOn('planCompactions')
   await run(path, (db) => fill(db, 'a'))
   await run(path, (db) => db.batch(VALUES.map((_, i) => ({ type: 'put', key: `a/${i}`, value: '' }))))
   await expectShortRunsToShrink(path, MIB)
+  expect(plans).toHaveBeenCalled()
 })
 
 it('cleans at the start if the runs never close', async () => {
