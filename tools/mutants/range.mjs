@@ -212,7 +212,7 @@ export const rangeMutants = [
     name: 'full-for-good',
     row: '24: a disk still counts as full after space was freed',
     file: 'packages/storage/src/log/segment-pool.ts',
-    find: 'if (allocatedBytes >= this.targetBytes) this.spaceShort = false',
+    find: 'if (allocatedBytes >= this.smallBytes) this.spaceShort = false',
     put: 'if (allocatedBytes > from) this.spaceShort = false',
     test: 'packages/storage/src/log',
   },

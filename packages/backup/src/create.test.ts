@@ -144,6 +144,14 @@ it.each([
   expect([await rig.folders(), rig.source.openSnapshots, rig.source.recorded]).toEqual([[], 0, []])
 })
 
+it('leaves only an eighth of a small volume free', async () => {
+  const rig = smallRig()
+  Object.assign(rig.host, { sizeBytes: 512 << 20, freeBytes: 63 << 20 })
+  await expect(rig.backUp()).rejects.toMatchObject({ code: 'DISK_FULL' })
+  rig.host.freeBytes = 64 << 20
+  await rig.backUp()
+})
+
 it('ends and frees its snapshot if the location hangs, or if it is aborted', async () => {
   const rig = smallRig()
   rig.host.onCall = (name) => name === 'write' && new Promise(() => {})

@@ -20,8 +20,8 @@ export interface Problem {
   readonly detail: string
 }
 
-/** The location may share its disk with the database, which needs 256 MiB to accept writes. */
-const FREE_BYTES_MIN = 512 << 20
+/** The database may be on the same disk, so a backup leaves twice its default reserve. */
+const LEFT_FREE = { bytesMax: 512 << 20, share: 1 / 8 }
 const NAMED_PROBLEMS_MAX = 10
 const CHECK_PAGE_BYTES = 256 << 10
 
@@ -98,9 +98,10 @@ export function checkChunk(job: Job, folder: string, { to }: Manifest, chunk: Ch
 }
 
 export async function requireSpace(job: Job, folder: string): Promise<void> {
-  const freeBytes = await job.files.freeBytes(folder)
-  if (freeBytes >= FREE_BYTES_MIN) return
-  const detail = `${folder} has only ${mebibytes(freeBytes)} free, and a backup leaves ${mebibytes(FREE_BYTES_MIN)}. Free some space, or choose another disk`
+  const { sizeBytes, freeBytes } = await job.files.measureVolume(folder)
+  const leftBytes = Math.min(LEFT_FREE.bytesMax, sizeBytes * LEFT_FREE.share)
+  if (freeBytes >= leftBytes) return
+  const detail = `${folder} has only ${mebibytes(freeBytes)} free, and a backup leaves ${mebibytes(leftBytes)}. Free some space, or choose another disk`
   throw new CordilleraError('DISK_FULL', { detail })
 }
 

@@ -8,6 +8,7 @@ export class MemoryHost implements Host {
   readonly clock: Clock
   /** Null is a folder. Linked files share their buffer. */
   readonly paths = new Map<string, Buffer | null>()
+  sizeBytes = Number.POSITIVE_INFINITY
   freeBytes = Number.POSITIVE_INFINITY
   readonly random = new SeededRandom(1)
   openScratches = 0
@@ -87,7 +88,7 @@ export class MemoryHost implements Host {
         }
       },
       syncFolder: async (path) => need(path),
-      freeBytes: async () => this.freeBytes,
+      measureVolume: async () => ({ sizeBytes: this.sizeBytes, freeBytes: this.freeBytes }),
     }
   }
 }

@@ -57,7 +57,8 @@ export interface Files {
   /** Removes a file, or a folder with its contents. It may be missing. */
   remove(path: string): Promise<void>
   syncFolder(path: string): Promise<void>
-  freeBytes(folder: string): Promise<number>
+  /** Both figures are infinite if they are unknown. */
+  measureVolume(folder: string): Promise<{ readonly sizeBytes: number; readonly freeBytes: number }>
 }
 
 /** These are asynchronous, so that a backup does not block the application's thread. */

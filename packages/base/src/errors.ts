@@ -41,7 +41,7 @@ const kinds = {
   OVERLOADED: { status: 429, retry: 'same-node', title: 'The node is overloaded; nothing was done' },
   UNAVAILABLE: { status: 503, retry: 'other-node', title: 'The request could not be served; nothing was written' },
   OUTCOME_UNKNOWN: { status: 504, retry: 'never', title: 'The write may or may not have taken effect' },
-  DISK_FULL: { status: 507, retry: 'never', title: 'Too many disks are nearly full; nothing was written' },
+  DISK_FULL: { status: 507, retry: 'never', title: 'Disk space is short; nothing was written' },
   INTERNAL: { status: 500, retry: 'never', title: 'Internal error; see the log of the node' },
 
   CORRUPT: { status: 500, retry: 'never', title: 'Received data is damaged' },

@@ -35,6 +35,8 @@ export interface NodeConfig {
   readonly log: {
     readonly segmentBytes: number
     readonly smallSegmentBytes?: number
+    readonly grownSegmentBytes?: number
+    readonly logBytesMax?: number
     readonly cacheBytesMax?: number
     readonly prepareAfterMs?: number
   }

@@ -177,6 +177,7 @@ export class CordilleraNode {
     const resources = new UtilizationMeter({ clock, busyMs: ports.busyMs })
     // The log opens before the replicas exist.
     let replicas: Replicas | undefined
+    let space: SpaceMeter | undefined
     const log = await RaftLog.open({
       disk: ports.logDisk,
       clock,
@@ -188,6 +189,7 @@ export class CordilleraNode {
         fsyncs.add(sample.durationMs)
         resources.onSync(sample.durationMs, sample.bytes)
         replicas?.stores.onSync(sample.durationMs)
+        space?.onLogWritten(sample.bytes)
         ports.observer?.onLogSync?.(sample)
       },
       onLogBytesMax: (groups) => replicas?.retention.onLogBytesMax(groups),
@@ -236,6 +238,7 @@ export class CordilleraNode {
       }
       const node = new CordilleraNode(parts, Health)
       replicas = node.#replicas
+      space = node.#space
       node.#attach(founding, config)
       node.#begin(config)
       return node

@@ -178,7 +178,7 @@ export class Replicas {
     const replica = this.registry.active.get(request.rangeId)
     if (this.#shared.phase === 'closed') reply({ kind: 'refused', reason: 'closing', leader: 0, descriptors: [] })
     else if (replica === undefined) reply(this.registry.refusal(request.rangeId))
-    else if (!this.stores.hasRoomFor(replica, request)) reply(this.stores.fullReply)
+    else if (!this.stores.hasRoomFor(replica, request)) reply(this.stores.fullReply(request))
     else this.#run(replica, request, reply, user)
   }
 

@@ -499,8 +499,8 @@ export class Dispatcher implements PageSource {
       return batch.fail(denied(refusal, batch), (row) => rows.has(row))
     }
     if (refusal.reason === 'disk-full') {
-      batch.route.fullUntilMs = clock.now() + DISK_FULL_MS
-      const failed = batch.kind === 'write' ? batch.failValues(diskFull(batch.route)) : 0
+      batch.route.full = { untilMs: clock.now() + DISK_FULL_MS, refusal }
+      const failed = batch.kind === 'write' ? batch.failValues(diskFull(refusal, batch.route)) : 0
       stats.diskFull += failed
       return failed
     }

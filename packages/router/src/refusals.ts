@@ -1,4 +1,4 @@
-import { CordilleraError, conflict, type NodeId } from '@cordillera/base'
+import { CordilleraError, conflict, mebibytes, type NodeId } from '@cordillera/base'
 import {
   type BatchLimits,
   expiryOfOutcome,
@@ -58,9 +58,21 @@ export function routerClosed(): CordilleraError {
   return new CordilleraError('CLOSED', { detail: 'the node is shutting down; ask another one' })
 }
 
-export function diskFull({ rangeId }: BatchRoute): CordilleraError {
-  const detail = `too many disks of range ${rangeId} are nearly full; nothing was written. Delete keys or free disk space`
-  return new CordilleraError('DISK_FULL', { detail, details: { rangeId } })
+export function diskFull({ leader, shortage }: RefusedReply, { rangeId, descriptor }: BatchRoute): CordilleraError {
+  const isAlone = descriptor?.replicas.length === 1
+  const subject = isAlone ? 'the disk is' : `too many disks of range ${rangeId} are`
+  const refused = `${subject} nearly full; nothing was written`
+  if (shortage === undefined) {
+    const next = isAlone ? 'Free some space' : 'Free some space on the nodes that cordillera doctor names'
+    return new CordilleraError('DISK_FULL', { detail: `${refused}. ${next}`, details: { rangeId } })
+  }
+  const { freeBytes, neededBytes, reserveBytes, isEmbedded } = shortage
+  const owner = isAlone ? 'It' : `Node ${leader}`
+  const figures = `${owner} has ${mebibytes(freeBytes)} free, and needs ${mebibytes(neededBytes)}`
+  const option = isEmbedded ? 'the option "diskReserveMiB"' : '--disk-reserve-mib'
+  const otherwise = reserveBytes === 0 ? '' : `, or lower ${option} (now ${mebibytes(reserveBytes)})`
+  const detail = `${refused}. ${figures}. Free some space${otherwise}`
+  return new CordilleraError('DISK_FULL', { detail, details: { rangeId, node: leader, freeBytes, neededBytes } })
 }
 
 /** A follower that names an unreachable leader is not the one to blame. */

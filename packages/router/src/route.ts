@@ -1,6 +1,6 @@
 import { assert, type Key, type NodeId, type RangeId } from '@cordillera/base'
 import { type Descriptor, type Session, WriteBlockBuilder } from '@cordillera/ranges'
-import type { LeaderTracker } from '@cordillera/rpc'
+import type { LeaderTracker, RefusedReply } from '@cordillera/rpc'
 import type { LeaderCheck } from './leader-check.js'
 import type { RouterLimits } from './limits.js'
 
@@ -46,8 +46,8 @@ export class Route<Batch extends Queued> {
   lastError = ''
   /** Since when the range has had no known leader, as far as admission has seen. */
   leaderlessSinceMs: number | undefined = undefined
-  /** Puts fail with DISK_FULL until this time. */
-  fullUntilMs = 0
+  /** Puts fail with DISK_FULL until this time, because of this refusal. */
+  full: { readonly untilMs: number; readonly refusal: RefusedReply } | undefined = undefined
   /** Lowers `RouterLimits.requestBytesMax` while large writes are slow. */
   requestBytesMax = Number.POSITIVE_INFINITY
   /** The latest check of each node that has been slow to reply. */

@@ -293,10 +293,10 @@ export class Router {
     isChained = false,
   ): void {
     const route = this.#dispatcher.routeOf(key)
-    if (route.fullUntilMs > 0 && hasValue(value) && this.#options.clock.now() < route.fullUntilMs) {
+    if (route.full !== undefined && hasValue(value) && this.#options.clock.now() < route.full.untilMs) {
       this.stats.diskFull++
       this.admission.onAnswered(1)
-      done(diskFull(route), 0)
+      done(diskFull(route.full.refusal, route), 0)
     } else {
       this.stats.writes++
       const sequence = this.#numbering.outstanding.take()

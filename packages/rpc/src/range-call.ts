@@ -213,6 +213,16 @@ export interface RefusedReply {
    * `value-too-large`: the size of the largest value.
    */
   readonly limitBytes?: number
+  /** For `disk-full`, if the leader's own disk is among those that lack space. */
+  readonly shortage?: DiskShortage
+}
+
+interface DiskShortage {
+  readonly freeBytes: number
+  readonly neededBytes: number
+  readonly reserveBytes: number
+  /** The node was started by the library, whose option for the reserve has another name. */
+  readonly isEmbedded: boolean
 }
 
 /** A reason is encoded as its index, so only append to this list. */

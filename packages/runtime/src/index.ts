@@ -1,5 +1,6 @@
 /** The parts that run a node on a real machine. See the README. */
 export { type Address, formatAddress, tryParseAddress } from '@cordillera/rpc'
+export { type DiskPlan, planDisk, UNLIMITED_DISK } from './config/disk-plan.js'
 export { parseDurationMs } from './config/duration.js'
 export type { LogLevel } from './config/log-level.js'
 export {
@@ -8,6 +9,7 @@ export {
   MEMORY_MIB_MAX,
   MEMORY_MIB_MIN,
   planMemory,
+  processMemory,
   serverMemoryMiB,
 } from './config/memory-plan.js'
 export {
@@ -56,6 +58,7 @@ export { RunningClock } from './platform/running-clock.js'
 export { hasSpareDescriptors } from './platform/spare-descriptors.js'
 export { SystemClock } from './platform/system-clock.js'
 export { systemRandom } from './platform/system-random.js'
+export { measureVolume, volumeBytesAt } from './platform/volume.js'
 export { startWithRepair } from './startup/accept-damage.js'
 export { DataDirectory, type NodeDirectory } from './startup/data-directory.js'
 export { failureOf, type LastExit, LastExitFile } from './startup/last-exit.js'

@@ -46,7 +46,7 @@ export interface MemberOptions extends MemoryOptions {
   readonly insecure?: boolean | undefined
   /** Failure domains of this node, outermost first: `region=a,zone=b`. None by default. */
   readonly locality?: string | undefined
-  /** Refuse puts when less disk space than this is free. Defaults to 256. */
+  /** Refuse puts when less than this is free. Defaults to 1/16 of the disk, and at most 256. */
   readonly diskReserveMiB?: number | undefined
   /** Compress newly written tables with Snappy. Both kinds can always be read. Defaults to true. */
   readonly compression?: boolean | undefined
@@ -92,5 +92,5 @@ export async function loggerOf(level: LogLevel): Promise<Logger> {
 /** In a new cluster, resolves only after the other founding nodes have joined. */
 export async function startMemberNode(config: StartConfig): Promise<Backend> {
   const startNode = await loadStartNode()
-  return embedNode(async (clock) => startNode(config, await loggerOf(config.logLevel), clock))
+  return embedNode(async (clock) => startNode({ ...config, isEmbedded: true }, await loggerOf(config.logLevel), clock))
 }

@@ -3,16 +3,21 @@ import { defaultReplicasLimits } from '@cordillera/replicas'
 import {
   ClassicLevelEngine,
   DataDirectory,
+  type DiskPlan,
   EMBEDDED_MEMORY_MIB,
   hasSpareDescriptors,
   type LogLevel,
   type NodeDirectory,
+  planDisk,
   planMemory,
+  processMemory,
   type RunningNode,
   type SystemClock,
   startInDirectory,
   startWithRepair,
   systemRandom,
+  UNLIMITED_DISK,
+  volumeBytesAt,
 } from '@cordillera/runtime'
 import { type Backend, embedNode, keepingAlive, STANDALONE_PATIENCE } from './backend.js'
 import { loggerOf } from './member-node.js'
@@ -26,7 +31,7 @@ export interface StandaloneOptions {
   readonly acceptsDamage?: boolean | undefined
   readonly compression?: boolean
   readonly verifiesTables?: boolean
-  readonly diskReserveBytes?: number
+  readonly diskReserveBytes?: number | undefined
   readonly logLevel?: LogLevel
   /** Serve the other processes that open the directory. */
   readonly isShared?: boolean
@@ -40,15 +45,21 @@ export interface StandaloneOptions {
 export async function startStandaloneNode(path: string, options: StandaloneOptions = {}): Promise<Backend> {
   const { acceptsDamage = false, isShared = false, diskReserveBytes, logLevel = 'silent' } = options
   const logger = await loggerOf(logLevel)
-  const memory = planMemory(options.memoryMiB ?? EMBEDDED_MEMORY_MIB)
-  const engine = { memory: memory.engine, compression: options.compression, verifiesTables: options.verifiesTables }
+  const disk = planDisk(await volumeBytesAt(path), diskReserveBytes)
+  const memory = planMemory(options.memoryMiB ?? EMBEDDED_MEMORY_MIB, processMemory(), disk)
+  const engine = {
+    memory: memory.engine,
+    tableBytesMax: disk.tableBytes,
+    compression: options.compression,
+    verifiesTables: options.verifiesTables,
+  }
   const take = (): Promise<NodeDirectory> =>
     DataDirectory.take(path, { http: '', peer: '', isShared }, (state, { mayCreate }) =>
       // There is no other copy, so open what is left. Reads of lost keys fail.
       ClassicLevelEngine.open(state, { mayCreate, toleratesLoss: !acceptsDamage, logger, ...engine }),
     )
   const start = async (clock: SystemClock) =>
-    startOnce(await take(), clock, { path, memory, isShared, diskReserveBytes, logger })
+    startOnce(await take(), clock, { path, memory, isShared, disk, logger })
   const backend = await embedStandalone(async (clock) =>
     cleaningAtStop(await startWithRepair({ path, acceptsDamage, log: LOG }, logger, () => start(clock)), clock),
   )
@@ -85,14 +96,14 @@ interface StartPlan {
   readonly path: string
   readonly memory: ReturnType<typeof planMemory>
   readonly isShared: boolean
-  readonly diskReserveBytes?: number | undefined
+  readonly disk?: DiskPlan
   readonly logger?: Logger
 }
 
 /** Closes the directory if it fails. */
 export async function startOnce(directory: NodeDirectory, clock: SystemClock, plan: StartPlan): Promise<RunningNode> {
   const { store } = defaultReplicasLimits
-  const { path, memory, isShared, diskReserveBytes = store.diskReserveBytes, logger = silentLogger } = plan
+  const { path, memory, isShared, disk = UNLIMITED_DISK, logger = silentLogger } = plan
   const transport = new OwnerTransport(clock, memory.budgetBytes)
   let running: RunningNode | undefined
   // There is no other copy, so a write into a deleted file must not be acknowledged.
@@ -113,9 +124,9 @@ export async function startOnce(directory: NodeDirectory, clock: SystemClock, pl
         replicas: {
           ...defaultReplicasLimits,
           ...memory.replicas,
-          store: { ...store, diskReserveBytes },
+          store: { ...store, diskReserveBytes: disk.reserveBytes, isEmbedded: true },
         },
-        log: { ...LOG, cacheBytesMax: memory.logCacheBytes },
+        log: { ...LOG, ...disk.log, cacheBytesMax: memory.logCacheBytes },
         state: memory.state,
       },
       { clock, random: systemRandom(), transport, logger, observer: { onLogSync } },

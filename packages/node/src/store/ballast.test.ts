@@ -10,6 +10,7 @@ class World {
   readonly disk = new MemoryDisk({ clock: this.clock, capacityBytes: 100 * MIB })
   readonly stores = { freeBytes: 0, isShort: false, isRoomWanted: false }
   readonly state = { compactionBytes: 7 * MIB }
+  volumeBytes = Number.POSITIVE_INFINITY
   readonly ballast = new Ballast({
     disk: this.disk,
     logger: silentLogger,
@@ -22,7 +23,7 @@ class World {
       this.stores.freeBytes = await this.disk.freeBytes()
       this.stores.isShort = level !== 'ample'
       this.stores.isRoomWanted = level === 'wanted'
-      this.ballast.onMeasured()
+      this.ballast.onMeasured(this.volumeBytes)
       await this.clock.drain(20)
     }
     return this.disk.usedBytes / MIB
@@ -37,6 +38,12 @@ it('grows to what a compaction needs, and only while there is plenty of room', a
   // It stops when only twice its final size is free.
   w.state.compactionBytes = 40 * MIB
   expect(await w.measure('ample', 30)).toBe(20)
+})
+
+it('takes at most a sixteenth of a small volume', async () => {
+  const w = new World()
+  w.volumeBytes = 80 * MIB
+  expect(await w.measure('ample', 30)).toBe(5)
 })
 
 it('stays small for a small database', async () => {

@@ -1,5 +1,5 @@
 import { type Logger, Semaphore } from '@cordillera/base'
-import type { Replicas } from '@cordillera/replicas'
+import { defaultReserveBytes, type Replicas } from '@cordillera/replicas'
 import type { Disk, StateStore } from '@cordillera/storage'
 
 export interface BallastDeps {
@@ -10,7 +10,6 @@ export interface BallastDeps {
 }
 
 const NAME = 'reserved-space'
-const BYTES_MAX = 256 << 20
 const STEP_BYTES = 4 << 20
 /** The step for a database that needs less than one full step. */
 const SMALL_STEP_BYTES = 256 << 10
@@ -22,7 +21,8 @@ const PLENTY_FACTOR = 2
  *
  * Opening the state database, flushing deletes and compacting all write before they free space. The
  * ballast is removed when one of them does not fit. While space is plentiful, it grows in small
- * steps to the size that a compaction needs, up to a limit. It shrinks with the database.
+ * steps to the size that a compaction needs, up to the default reserve. It shrinks with the
+ * database.
  */
 export class Ballast {
   readonly #deps: BallastDeps
@@ -39,15 +39,16 @@ export class Ballast {
   }
 
   /** Takes one step. A failed step is retried after the next measurement. */
-  onMeasured(): void {
+  onMeasured(volumeBytes: number): void {
     const { stores, state } = this.#deps
     const { freeBytes, isShort, isRoomWanted } = stores
-    const wantedBytes = Math.min(state.compactionBytes, BYTES_MAX)
+    const bytesMax = defaultReserveBytes(volumeBytes)
+    const wantedBytes = Math.min(state.compactionBytes, bytesMax)
     const hasPlenty = !isShort && freeBytes > PLENTY_FACTOR * wantedBytes
     const isTooLarge = this.bytes > 2 * wantedBytes + STEP_BYTES
     // If the database has shrunk, releasing the surplus may let the node accept writes again.
     if ((isRoomWanted && this.#bytes !== 0) || (isTooLarge && isShort)) this.#run(() => this.#release())
-    else if (isTooLarge || (hasPlenty && this.bytes < wantedBytes)) this.#run(() => this.#resize(wantedBytes))
+    else if (isTooLarge || (hasPlenty && this.bytes < wantedBytes)) this.#run(() => this.#resize(wantedBytes, bytesMax))
     else if (this.#bytes === undefined) this.#run(() => this.#find())
   }
 
@@ -67,7 +68,7 @@ export class Ballast {
     if (bytes > 0) logger.warn('ballast-released', { bytes })
   }
 
-  async #resize(wantedBytes: number): Promise<void> {
+  async #resize(wantedBytes: number, bytesMax: number): Promise<void> {
     const file = await this.#deps.disk.open(NAME, { create: true })
     try {
       this.#bytes = await file.size()
@@ -76,7 +77,7 @@ export class Ballast {
         this.#bytes = wantedBytes
       }
       if (this.#bytes >= wantedBytes) return
-      const stepBytes = wantedBytes < STEP_BYTES ? SMALL_STEP_BYTES : STEP_BYTES
+      const stepBytes = Math.min(wantedBytes < STEP_BYTES ? SMALL_STEP_BYTES : STEP_BYTES, bytesMax - this.#bytes)
       await file.write([new Uint8Array(stepBytes)], this.#bytes)
       await file.sync()
       this.#bytes += stepBytes

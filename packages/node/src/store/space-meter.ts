@@ -13,6 +13,9 @@ export interface SpaceMeterDeps {
   isClosed(): boolean
 }
 
+/** Writes can fill a small volume between two ticks, so using this share of the rest measures it. */
+const UNMEASURED_SHARE = 1 / 64
+
 /** Measures free space, one call at a time so that calls do not pile up on a stalled disk. */
 export class SpaceMeter {
   /** For the placement rules, without the reserve. Undefined for an unlimited disk. */
@@ -20,6 +23,7 @@ export class SpaceMeter {
   readonly #deps: SpaceMeterDeps
   readonly #ballast: Ballast
   readonly #measuring = new Semaphore(1)
+  #unmeasuredBytes = 0
 
   constructor(deps: SpaceMeterDeps) {
     this.#deps = deps
@@ -30,8 +34,14 @@ export class SpaceMeter {
     return this.#ballast.bytes
   }
 
+  onLogWritten(bytes: number): void {
+    this.#unmeasuredBytes += bytes
+    if (this.#unmeasuredBytes > this.#deps.stores.freeBytes * UNMEASURED_SHARE) this.measure()
+  }
+
   measure(): void {
     if (!this.#measuring.isFree) return
+    this.#unmeasuredBytes = 0
     const { logger } = this.#deps
     this.#measuring.run(() => this.#read()).catch((error) => logger.debug('space-unmeasured', { error: String(error) }))
   }
@@ -41,7 +51,7 @@ export class SpaceMeter {
     const [freeBytes, sizeBytes] = await Promise.all([ports.logDisk.freeBytes(), ports.logDisk.sizeBytes()])
     if (isClosed()) return
     stores.onFreeBytes(freeBytes, this.#ballast.bytes)
-    this.#ballast.onMeasured()
+    this.#ballast.onMeasured(sizeBytes)
     const usable = (bytes: number): number => Math.max(0, bytes - config.replicas.store.diskReserveBytes)
     const isLimited = Number.isFinite(sizeBytes)
     this.disk = isLimited ? { capacityBytes: usable(sizeBytes), freeBytes: usable(freeBytes) } : undefined

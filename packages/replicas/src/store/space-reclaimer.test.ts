@@ -7,7 +7,7 @@ const MIB = 1 << 20
 
 class World {
   readonly clock = new ManualClock()
-  readonly stores = { isShort: false, canFlush: true, freeBytes: 100 * MIB, isRoomWanted: false }
+  readonly stores = { isCramped: false, canFlush: true, freeBytes: 100 * MIB, isRoomWanted: false }
   readonly jobs: string[] = []
   /** Steps that the next plan will find. */
   unplanned = 0
@@ -82,7 +82,7 @@ it('takes an eighth of the time, and more while space is short', async () => {
   w.compactionMs = 500
   expect(await w.run()).toEqual(['plan', 'compact', 'compact', 'compact'])
   await w.run()
-  w.stores.isShort = true
+  w.stores.isCramped = true
   expect((await w.run()).length).toBeGreaterThanOrEqual(8)
 })
 
@@ -90,13 +90,13 @@ it('flushes deletes early only while space is short, and waits for the safe poin
   const w = new World()
   w.state.hasUnflushedDeletes = true
   expect(await w.run()).toEqual([])
-  w.stores.isShort = true
+  w.stores.isCramped = true
   expect(await w.run()).toEqual(['flush 120000'])
 })
 
 it('waits while a compaction would not fit, and while nothing may be flushed', async () => {
   const w = new World()
-  w.stores.isShort = true
+  w.stores.isCramped = true
   w.stores.freeBytes = 49 * MIB
   await w.run()
   // Without garbage, removing the ballast would not help.
@@ -127,7 +127,7 @@ it('sweeps the history of a store that does not flush, in turns with compactions
 
 it('asks for the ballast if only the history can be freed, unless that is small', async () => {
   const w = new World()
-  w.stores.isShort = true
+  w.stores.isCramped = true
   w.stores.freeBytes = 49 * MIB
   w.state.holdsHistory = true
   w.historyBytes = 10_000
@@ -140,7 +140,7 @@ it('asks for the ballast if only the history can be freed, unless that is small'
 
 it('asks for the ballast if another program fills the disk while a flush is waiting', () => {
   const { stores, state, reclaimer, jobs } = new World()
-  stores.isShort = true
+  stores.isCramped = true
   state.hasUnflushedDeletes = true
   reclaimer.onTick()
   reclaimer.onTick()

@@ -6,7 +6,7 @@ interface SpaceReclaimerDeps {
   readonly clock: Clock
   readonly logger: Logger
   readonly state: StateStore
-  readonly stores: Pick<StoreMonitor, 'isShort' | 'canFlush' | 'freeBytes' | 'isRoomWanted'>
+  readonly stores: Pick<StoreMonitor, 'isCramped' | 'canFlush' | 'freeBytes' | 'isRoomWanted'>
   readonly onFatal: (error: unknown) => void
 }
 
@@ -60,7 +60,7 @@ export class SpaceReclaimer {
     // Most stores have a little history, and that is not worth the ballast.
     const hasHistory = state.holdsHistory && this.#historyBytes >= FULL_BYTES
     const hasWork = hasHistory || state.hasUnflushedDeletes || state.garbage?.hasSteps === true
-    stores.isRoomWanted = stores.isShort && hasWork && !this.#hasRoom
+    stores.isRoomWanted = stores.isCramped && hasWork && !this.#hasRoom
     const nowMs = clock.now()
     for (let tries = 0; tries < this.#jobs.length && !this.#isRunning && nowMs >= this.#pausedUntilMs; tries++) {
       this.#jobs.push(this.#jobs.shift()!)
@@ -88,16 +88,16 @@ export class SpaceReclaimer {
 
   #tryFlush(): Promise<unknown> | undefined {
     const { state, stores } = this.#deps
-    if (!stores.isShort || !state.hasUnflushedDeletes || !this.#hasRoom) return undefined
+    if (!stores.isCramped || !state.hasUnflushedDeletes || !this.#hasRoom) return undefined
     // A flush that is already under way for the log keeps its own timeout.
     return state.flush(2 * SHORT_PATIENCE_MS)
   }
 
   #tryPlan(): Promise<void> | undefined {
     const { clock, state, stores } = this.#deps
-    if (!state.garbage?.isPlanDue(stores.isShort, this.#isResting(this.#plannedAtMs))) return undefined
+    if (!state.garbage?.isPlanDue(stores.isCramped, this.#isResting(this.#plannedAtMs))) return undefined
     this.#plannedAtMs = clock.now()
-    return state.planCompactions(stores.isShort)
+    return state.planCompactions(stores.isCramped)
   }
 
   #tryCompact(): Promise<void> | undefined {
@@ -128,7 +128,7 @@ export class SpaceReclaimer {
   }
 
   get #pace(): typeof AMPLE {
-    return this.#deps.stores.isShort ? SHORT : AMPLE
+    return this.#deps.stores.isCramped ? SHORT : AMPLE
   }
 
   get #hasRoom(): boolean {

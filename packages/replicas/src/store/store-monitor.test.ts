@@ -72,6 +72,24 @@ class World {
 }
 
 describe('disk space', () => {
+  it('refuses a put that would not fit, with figures, although small ones still fit', () => {
+    const w = new World()
+    const large = writeOf(new WriteBlockBuilder(1).put(1, 'k', Buffer.alloc(RESERVE)))
+    w.monitor.onFreeBytes(3 * RESERVE)
+    expect([w.takes(large, [1]), w.takes(PUT, [1]), w.takes(large)]).toEqual([false, true, true])
+    expect([w.monitor.isShort, w.monitor.isCramped]).toEqual([false, true])
+    expect(w.monitor.fullReply(large).shortage).toMatchObject({ freeBytes: 3 * RESERVE, reserveBytes: RESERVE })
+  })
+
+  it('counts the puts that it has admitted until the next measurement', () => {
+    const w = new World()
+    const large = writeOf(new WriteBlockBuilder(1).put(1, 'k', Buffer.alloc(RESERVE)))
+    w.monitor.onFreeBytes(6 * RESERVE)
+    expect([w.takes(large, [1]), w.takes(large, [1]), w.takes(DELETE, [1])]).toEqual([true, false, true])
+    w.monitor.onFreeBytes(6 * RESERVE)
+    expect(w.takes(large, [1])).toBe(true)
+  })
+
   it('refuses puts, but not deletes or reads, if no quorum has space', () => {
     const w = new World()
     expect(w.takes(PUT)).toBe(true)

@@ -5,14 +5,16 @@ import type { RangeRequest, RefusedReply } from '@cordillera/rpc'
 import type { RaftLog } from '@cordillera/storage'
 import { isQuorumOf } from '../membership.js'
 import { defaultStoreHealthLimits, type StoreCondition, StoreHealth } from './store-health.js'
-import { type SpaceLevel, type SpaceNeeds, StoreSpace } from './store-space.js'
+import { defaultReserveBytes, type SpaceLevel, type SpaceNeeds, StoreSpace } from './store-space.js'
 
 export type StoreLimits = Readonly<typeof defaultStoreLimits>
 
 export const defaultStoreLimits = {
   ...defaultStoreHealthLimits,
   /** Puts are refused below this much free space, or earlier. See `SpaceLevel`. */
-  diskReserveBytes: 256 << 20,
+  diskReserveBytes: defaultReserveBytes(Number.POSITIVE_INFINITY),
+  /** The user sets the reserve in the library, not on the command line. Errors name that option. */
+  isEmbedded: false,
   /** How long a node stays unhealthy after it has kept losing its links. */
   flappingHoldMs: 60_000,
 }
@@ -38,6 +40,8 @@ interface StoreMonitorDeps {
 const HEALTHY: StoreReport = { condition: 'healthy', space: 'ample' }
 /** Interval of test syncs on a slow store that is idle. */
 const PROBE_MS = 1_000
+/** After a write did not fit, dead values are reclaimed eagerly for this long. */
+const CRAMPED_MS = 60_000
 
 /**
  * Tracks the local disk, and the other nodes' disks as they report them (decision 0003).
@@ -56,14 +60,13 @@ export class StoreMonitor {
   #isFlapping = false
   #isAnyShort = false
   #syncedAtMs: number
+  #crampedUntilMs = Number.NEGATIVE_INFINITY
   /** Asks for the ballast to be removed, so that deletes can be flushed and compacted. */
   isRoomWanted = false
-  readonly fullReply: RefusedReply
   readonly counts = { writesRefused: 0, leadershipsShed: 0 }
 
   constructor(deps: StoreMonitorDeps) {
     this.#deps = deps
-    this.fullReply = { kind: 'refused', reason: 'disk-full', leader: deps.nodeId, descriptors: [] }
     const nowMs = deps.clock.now()
     this.#health = new StoreHealth(deps.limits, nowMs)
     this.#space = new StoreSpace(deps.limits.diskReserveBytes)
@@ -93,6 +96,11 @@ export class StoreMonitor {
 
   get isShort(): boolean {
     return this.#report.space !== 'ample'
+  }
+
+  /** Whether space is short, or was too short for a recent write. */
+  get isCramped(): boolean {
+    return this.isShort || this.#deps.clock.now() < this.#crampedUntilMs
   }
 
   get shortBytes(): number {
@@ -181,11 +189,31 @@ export class StoreMonitor {
    * range is exempt, since the cluster needs it to recover.
    */
   hasRoomFor({ core, descriptor }: { core: RaftGroup; descriptor: Descriptor }, request: RangeRequest): boolean {
-    if (!this.#isAnyShort || request.kind !== 'write' || core.role !== 'leader') return true
-    if (descriptor.rangeId === SYSTEM_RANGE_ID) return true
-    if (this.#hasQuorumWith(descriptor, holdsPut(request.block) ? 'ample' : 'short')) return true
-    this.counts.writesRefused += request.count
-    return false
+    if (request.kind !== 'write' || core.role !== 'leader' || descriptor.rangeId === SYSTEM_RANGE_ID) return true
+    const { block } = request
+    const fits = this.#space.neededFor(block.length) <= this.freeBytes
+    if (this.#isAnyShort || !fits) {
+      const hasValue = holdsPut(block)
+      if (hasValue && !fits) this.#crampedUntilMs = this.#deps.clock.now() + CRAMPED_MS
+      if (!this.#hasQuorumWith(descriptor, hasValue ? 'ample' : 'short', fits)) {
+        this.counts.writesRefused += request.count
+        return false
+      }
+    }
+    this.#space.onAdmitted(block.length)
+    return true
+  }
+
+  /** The answer to a request that {@link hasRoomFor} has refused. */
+  fullReply(request: RangeRequest): RefusedReply {
+    const { nodeId, limits } = this.#deps
+    const reply: RefusedReply = { kind: 'refused', reason: 'disk-full', leader: nodeId, descriptors: [] }
+    const writeBytes = request.kind === 'write' ? request.block.length : 0
+    const neededBytes = Math.ceil(Math.max(this.#space.ampleBytes, this.#space.neededFor(writeBytes)))
+    const { freeBytes } = this
+    if (freeBytes >= neededBytes) return reply
+    const { diskReserveBytes: reserveBytes, isEmbedded } = limits
+    return { ...reply, shortage: { freeBytes, neededBytes, reserveBytes, isEmbedded } }
   }
 
   /**
@@ -201,11 +229,12 @@ export class StoreMonitor {
   }
 
   /** Returns true if no voter lacks space, or if the connected voters with space form a quorum. */
-  #hasQuorumWith(descriptor: Descriptor, level: 'ample' | 'short'): boolean {
+  #hasQuorumWith(descriptor: Descriptor, level: 'ample' | 'short', fitsHere: boolean): boolean {
     const { nodeId } = this.#deps
     const lacksSpace = (node: NodeId): boolean => {
       const { space } = node === nodeId ? this.#report : (this.#peers.get(node) ?? HEALTHY)
-      return space === 'out' || (space === 'short' && level === 'ample')
+      const isShort = space === 'short' || (node === nodeId && !fitsHere)
+      return space === 'out' || (isShort && level === 'ample')
     }
     if (!descriptor.replicas.some((place) => place.type !== 'learner' && lacksSpace(place.nodeId))) return true
     return this.#isQuorum(descriptor, (node) => (node === nodeId || this.#deps.links.isUp(node)) && !lacksSpace(node))

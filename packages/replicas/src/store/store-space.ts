@@ -28,12 +28,19 @@ export interface SpaceMeasurement {
   readonly isLogShort: boolean
 }
 
+const RESERVE = { bytesMax: 256 << 20, share: 1 / 16 }
 const OUT_SHARE = 0.25
 const LEAVE_FACTOR = 1.5
 /** A snapshot is staged, then installed, and LevelDB merges it. */
 const WRITES_OF_SNAPSHOT = 3
+/** A value goes to the Raft log, to LevelDB's log, to a table, and through a compaction. */
+const WRITES_OF_VALUE = 4
 /** LevelDB keeps its log of a flush until the tables are written: two memtables at most. */
 const FLUSH_LOG_BYTES_MAX = 80 << 20
+
+export function defaultReserveBytes(volumeBytes: number): number {
+  return Math.min(RESERVE.bytesMax, Math.floor(volumeBytes * RESERVE.share))
+}
 
 export class StoreSpace {
   readonly #reserveBytes: number
@@ -41,6 +48,10 @@ export class StoreSpace {
   #measured: SpaceMeasurement = { freeBytes: Number.POSITIVE_INFINITY, ballastBytes: 0, isLogShort: false }
   #canFlush = true
   #shortBytes: number
+  /** The space for flushing and compacting the writes that have been applied. */
+  #owedBytes = 0
+  /** The size of the values that were admitted since the last measurement. */
+  #admittedBytes = 0
 
   /** With a reserve of 0, values are refused only if the accepted ones would not fit. */
   constructor(reserveBytes: number) {
@@ -70,7 +81,22 @@ export class StoreSpace {
     return this.#level === 'ample' && this.freeBytes >= this.#shortBytes + WRITES_OF_SNAPSHOT * bytes
   }
 
+  /** The free space that a write of this size needs. The level alone would notice it too late. */
+  neededFor(bytes: number): number {
+    return this.#owedBytes + WRITES_OF_VALUE * (this.#admittedBytes + bytes)
+  }
+
+  /** The free space at which the store accepts values, or accepts them again. */
+  get ampleBytes(): number {
+    return this.#shortBytes + (this.#level === 'ample' ? 0 : this.#reserveBytes * (LEAVE_FACTOR - 1))
+  }
+
+  onAdmitted(bytes: number): void {
+    this.#admittedBytes += bytes
+  }
+
   onMeasured(measured: SpaceMeasurement, needs: SpaceNeeds): SpaceLevel {
+    this.#admittedBytes = 0
     this.#measured = measured
     this.#level = this.#decide(needs)
     return this.#level
@@ -87,14 +113,14 @@ export class StoreSpace {
     const { freeBytes, ballastBytes, isLogShort } = this.#measured
     const floorBytes = this.#reserveBytes * OUT_SHARE
     const flushBytes = unflushedBytes + Math.min(unflushedBytes, FLUSH_LOG_BYTES_MAX)
+    this.#owedBytes = flushBytes + compactionBytes
     this.#canFlush = !isLogShort && freeBytes >= Math.max(floorBytes, flushBytes)
     const outBytes = Math.max(floorBytes * (this.#level === 'out' ? LEAVE_FACTOR : 1), flushBytes)
     if (isLogShort || freeBytes + ballastBytes < outBytes) return 'out'
     // Compactions write flushed data again.
     const neededBytes = flushBytes + unflushedBytes + compactionBytes + segmentBytes
     this.#shortBytes = Math.max(this.#reserveBytes, neededBytes + floorBytes)
-    const marginBytes = this.#level === 'ample' ? 0 : this.#reserveBytes * (LEAVE_FACTOR - 1)
-    return freeBytes < this.#shortBytes + marginBytes ? 'short' : 'ample'
+    return freeBytes < this.ampleBytes ? 'short' : 'ample'
   }
 }
 

@@ -147,6 +147,14 @@ function writeRefused(target: OutgoingFrames, callId: number, reply: RefusedRepl
   const bodyAt = beginRecord(out, RecordKind.refused, callId, true)
   out.u8(REFUSAL_REASONS.indexOf(reply.reason)).varint(reply.leader).varint(reply.descriptors.length)
   for (const descriptor of reply.descriptors) writeDescriptor(out, descriptor)
+  if (reply.reason === 'disk-full') {
+    const { shortage } = reply
+    out.u8(shortage === undefined ? 0 : 1)
+    if (shortage !== undefined) {
+      out.varint(shortage.freeBytes).varint(shortage.neededBytes).varint(shortage.reserveBytes)
+      out.u8(shortage.isEmbedded ? 1 : 0)
+    }
+  }
   if (hasLimit(reply.reason)) out.varint(reply.limitBytes ?? 0)
   if (reply.reason === 'forbidden' || hasLimit(reply.reason)) {
     const { denied = [] } = reply
@@ -334,6 +342,10 @@ function readRefused(reader: ByteReader): RefusedReply {
   if (count * DESCRIPTOR_BYTES_MIN > reader.remaining) throw malformed('more descriptors than bytes')
   const descriptors: Descriptor[] = []
   for (let i = 0; i < count; i++) descriptors.push(readDescriptor(reader))
+  if (reason === 'disk-full' && reader.u8() !== 0) {
+    const sizes = { freeBytes: reader.varint(), neededBytes: reader.varint(), reserveBytes: reader.varint() }
+    return { kind: 'refused', reason, leader, descriptors, shortage: { ...sizes, isEmbedded: reader.u8() !== 0 } }
+  }
   const limit = hasLimit(reason) ? { limitBytes: reader.varint() } : undefined
   if (reason !== 'forbidden' && limit === undefined) return { kind: 'refused', reason, leader, descriptors }
   const denied: number[] = []

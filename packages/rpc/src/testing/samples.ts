@@ -138,7 +138,14 @@ const refused = ofKind('refused', {
   descriptors: fc.array(descriptors, { maxLength: 3 }),
   denied: fc.array(number, { maxLength: 3 }),
   limitBytes: number,
-}).map(({ denied, limitBytes, ...reply }) => {
+  shortage: fc.option(
+    fc.record(
+      { freeBytes: number, neededBytes: number, reserveBytes: number, isEmbedded: fc.boolean() },
+      { noNullPrototype: true },
+    ),
+  ),
+}).map(({ denied, limitBytes, shortage, ...reply }) => {
+  if (reply.reason === 'disk-full' && shortage !== null) return { shortage, ...reply }
   if (reply.reason === 'memory-full' || reply.reason === 'value-too-large') return { denied, limitBytes, ...reply }
   return reply.reason === 'forbidden' ? { denied, ...reply } : reply
 })

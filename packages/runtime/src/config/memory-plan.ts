@@ -2,6 +2,7 @@ import { totalmem } from 'node:os'
 import { getHeapStatistics } from 'node:v8'
 import { SESSIONS_SHARE } from '@cordillera/replicas'
 import { routerLimitsWithin } from '@cordillera/router'
+import { UNLIMITED_DISK } from './disk-plan.js'
 
 const MIB = 2 ** 20
 export const MEMORY_MIB_MIN = 16
@@ -15,6 +16,8 @@ const SERVER_SHARE = 1 / 8
 const TABLE_INDEX_BYTES = 160 * 1024
 /** Beyond this, LevelDB would need a file descriptor for each table. */
 const OPEN_TABLES_MAX = 1_000
+/** On a small volume, the memtables hold this many flushes, as they do by default. */
+const MEMTABLE_FLUSHES = 4
 
 /** The memory that one process may use. */
 interface ProcessMemory {
@@ -54,14 +57,16 @@ export function memoryLimits(memoryMiB: number, { bytes, heapBytes }: ProcessMem
   }
 }
 
-/** Turns {@link memoryLimits} into the options of a node's parts. */
-export function planMemory(memoryMiB: number, available = processMemory()) {
+/** Turns {@link memoryLimits} into the options of a node's parts. A small volume lowers some. */
+export function planMemory(memoryMiB: number, available = processMemory(), disk = UNLIMITED_DISK) {
   const limits = memoryLimits(memoryMiB, available)
-  const flushBytes = limits.writeBuffers / 2
+  const flushBytes = Math.min(limits.writeBuffers / 2, disk.flushBytes)
+  // Everything in the memtables is also in the log, and needs room for its flush.
+  const memoryBytesMax = flushBytes < limits.writeBuffers / 2 ? MEMTABLE_FLUSHES * flushBytes : limits.memtables
   const maxOpenFiles = limits.tableIndexes / TABLE_INDEX_BYTES
   return {
     replicas: { stateFlushBytes: flushBytes, intentBytesMax: limits.intents },
-    state: { memoryBytesMax: limits.memtables },
+    state: { memoryBytesMax },
     engine: { writeBufferSize: flushBytes, cacheSize: limits.blockCache, maxOpenFiles },
     logCacheBytes: limits.logCache,
     router: routerLimitsWithin(limits.router),

@@ -23,7 +23,11 @@ export const startSettings = {
   join: optional('H:P,…', 'peer addresses of a cluster to join; list all nodes to create one', listOf(parseAddress)),
   locality: withDefault('k=v,…', 'failure domains, outermost first: region=a,zone=b', parseLocality, ''),
   processes: optional('N|auto', 'use N cores, and N ports from --peer upward (1)', parseProcesses),
-  diskReserveMiB: withDefault('MIB', 'refuse puts below this much free space (256)', integer(0, 1_048_576), '256'),
+  diskReserveMiB: optional(
+    'MIB',
+    'refuse puts below this much free space (256; less on a small disk)',
+    integer(0, 1_048_576),
+  ),
   drainWaitMs: optional('N', 'keep serving this long after /readyz fails (automatic)', integer(0, 3_600_000)),
   memoryMiB: optional(
     'MIB',

@@ -7,7 +7,9 @@ import type { startSettings } from './setting-values.js'
 import type { SettingValues } from './settings.js'
 
 /** The validated configuration of a node. Paths are absolute. */
-export type StartConfig = Readonly<ReturnType<typeof startConfigOf> & Pick<NodeConfig, 'sibling'>>
+export type StartConfig = Readonly<
+  ReturnType<typeof startConfigOf> & Pick<NodeConfig, 'sibling'> & { isEmbedded?: boolean }
+>
 
 const INITIAL_NODES = 1
 const INITIAL_RANGES = 1
@@ -38,7 +40,8 @@ export function startConfigOf(settings: SettingValues<typeof startSettings>) {
     isInsecure: insecure && exposed !== undefined,
     founding: foundingOf(settings, advertise),
     locality: settings.locality,
-    diskReserveBytes: settings.diskReserveMiB * 2 ** 20,
+    /** By default, a share of the volume. */
+    diskReserveBytes: settings.diskReserveMiB === undefined ? undefined : settings.diskReserveMiB * 2 ** 20,
     memoryMiB: settings.memoryMiB ?? serverMemoryMiB(),
     compression: settings.compression,
     verifiesTables: settings.verifyTables,

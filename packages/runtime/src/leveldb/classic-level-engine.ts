@@ -45,6 +45,7 @@ export class ClassicLevelEngine implements StateEngine {
   readonly #buffers: WriteBuffers
   readonly #iteratorMemory: IteratorMemory
   readonly #writeBufferBytes: number
+  readonly #tableBytes: number
   readonly #writes = new Set<Promise<void>>()
   #writtenBytes = 0
   readonly #spareBatches: Batch[] = []
@@ -75,11 +76,11 @@ export class ClassicLevelEngine implements StateEngine {
       wasRepaired = true
     })
     const lostKeys = await readLostKeys(directory)
-    const maxFileSize = tableBytes(memory?.writeBufferSize)
+    const maxFileSize = Math.min(tableBytes(memory?.writeBufferSize), options.tableBytesMax ?? TABLE_BYTES.max)
     const db = await openDatabase(directory, { createIfMissing: mayCreate, compression, maxFileSize, ...memory })
     await makePrivate(directory)
     await verifier.start()
-    const engine = new ClassicLevelEngine(db, verifier, lostKeys, memory?.writeBufferSize, logger)
+    const engine = new ClassicLevelEngine(db, verifier, lostKeys, memory?.writeBufferSize, maxFileSize, logger)
     engine.wasRepaired = wasRepaired
     return engine
   }
@@ -110,6 +111,7 @@ export class ClassicLevelEngine implements StateEngine {
     verifier: TableVerifier,
     lostKeys: readonly LostKeys[],
     writeBufferBytes = WRITE_BUFFER_BYTES,
+    newTableBytes = tableBytes(),
     logger?: Logger,
   ) {
     this.#descriptors = new DescriptorWait(logger)
@@ -126,6 +128,7 @@ export class ClassicLevelEngine implements StateEngine {
       inPool: (call) => readThreads.run(call),
     })
     this.#writeBufferBytes = writeBufferBytes
+    this.#tableBytes = newTableBytes
     this.lostKeys = lostKeys
   }
 
@@ -286,8 +289,9 @@ export class ClassicLevelEngine implements StateEngine {
   }
 
   compactionBytes(): number {
-    const memtableBytes = Math.min(this.#writtenBytes, this.#writeBufferBytes + BATCH_BYTES)
-    return mergedBytes(this.#reads.stats(), tableBytes(this.#writeBufferBytes)) + memtableBytes
+    const batchBytes = Math.min(BATCH_BYTES, FLUSHED_BUFFERS_MAX * this.#writeBufferBytes)
+    const memtableBytes = Math.min(this.#writtenBytes, this.#writeBufferBytes + batchBytes)
+    return mergedBytes(this.#reads.stats(), this.#tableBytes) + memtableBytes
   }
 
   async close(): Promise<void> {
@@ -322,6 +326,8 @@ export interface EngineOptions {
   /** The directory that the tables are links to. Most are then verified only after opening. */
   readonly tableSource?: string
   readonly logger?: Logger
+  /** Smaller tables need less room for a compaction. */
+  readonly tableBytesMax?: number
   /** Defaults to the sizes of `classic-level`. */
   readonly memory?: { readonly writeBufferSize: number; readonly cacheSize: number; readonly maxOpenFiles?: number }
 }
@@ -336,6 +342,8 @@ const TABLE_BYTES = { min: 4 * MIB, max: 8 * MIB }
 
 /** A memtable can exceed `writeBufferSize` by one batch. */
 const BATCH_BYTES = 8 * MIB
+/** A batch is no larger than the store's memtables, which hold this many write buffers. */
+const FLUSHED_BUFFERS_MAX = 4
 /**
  * Upper bound for a compaction beyond level 0. LevelDB limits each table's overlap with the next
  * level to ten tables, and adds more inputs only if the overlap does not grow.

@@ -49,9 +49,7 @@ export function planMachine(
   const lastIndex = Math.max(count - 1, ...surplus)
   if (lastIndex > 0) checkPorts(config, lastIndex)
   const memoryMiB = totalMiB === undefined ? serverMemoryMiB(memoryBytes / count) : Math.floor(totalMiB / count)
-  // Each store sees the same free space, and all of them may flush at once.
-  const diskReserveBytes = config.diskReserveBytes * count
-  return { first: { ...config, memoryMiB, diskReserveBytes }, count, surplus, cores }
+  return { first: { ...config, memoryMiB }, count, surplus, cores }
 }
 
 /** A later process joins only through the first one, so it cannot end up in another cluster. */

@@ -1,9 +1,10 @@
 import { constants } from 'node:fs'
-import { type FileHandle, mkdir, open, readdir, rename, statfs, unlink } from 'node:fs/promises'
+import { type FileHandle, mkdir, open, readdir, rename, unlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { assert, CordilleraError } from '@cordillera/base'
 import type { Disk, DiskFile, OpenFileOptions } from '@cordillera/storage'
 import { retryWhileHeld } from './held-by-others.js'
+import { measureVolume } from './volume.js'
 
 /** A real directory as a `Disk`. It ignores subdirectories, and never retries a write or a sync. */
 export class NodeDisk implements Disk {
@@ -60,15 +61,12 @@ export class NodeDisk implements Disk {
     return syncDirectory(this.#path)
   }
 
-  /** Excludes the blocks that are reserved for root. */
   async freeBytes(): Promise<number> {
-    const { bavail, bsize } = await statfs(this.#path)
-    return bavail * bsize
+    return (await measureVolume(this.#path)).freeBytes
   }
 
   async sizeBytes(): Promise<number> {
-    const { blocks, bsize } = await statfs(this.#path)
-    return blocks * bsize
+    return (await measureVolume(this.#path)).sizeBytes
   }
 
   /** Waits for pending operations on open files. No file can be changed afterwards. */

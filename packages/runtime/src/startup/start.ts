@@ -10,6 +10,7 @@ import {
   type TransportLimits,
 } from '@cordillera/rpc'
 import type { HttpServer } from '@cordillera/server'
+import { planDisk } from '../config/disk-plan.js'
 import { planMemory, processMemory } from '../config/memory-plan.js'
 import { advertised, type StartConfig } from '../config/start-config.js'
 import { causeChain } from '../errors.js'
@@ -19,6 +20,7 @@ import { descriptorLimits } from '../platform/descriptor-limits.js'
 import { processMetrics } from '../platform/process-metrics.js'
 import { SystemClock } from '../platform/system-clock.js'
 import { systemRandom } from '../platform/system-random.js'
+import { volumeBytesAt } from '../platform/volume.js'
 import { loadTls } from '../tls/load-tls.js'
 import { version } from '../version.js'
 import { startWithRepair } from './accept-damage.js'
@@ -72,7 +74,9 @@ async function startOnce(
   const { HttpServer, hashToken } = await loadLazily(() => import('@cordillera/server'))
   const WebSocketTransport = await loadWebSocketTransport()
   logger.info('starting', { version, data: config.dataPath, node: process.version, memoryMiB: config.memoryMiB })
-  const memory = planMemory(config.memoryMiB, processMemory(siblings?.plan.count))
+  const processes = siblings?.plan.count ?? 1
+  const disk = planDisk((await volumeBytesAt(config.dataPath)) / processes, config.diskReserveBytes)
+  const memory = planMemory(config.memoryMiB, processMemory(processes), disk)
   const budget = new Budget(clock, memory.budgetBytes)
   const random = systemRandom()
   const advertise = formatAddress(config.advertise)
@@ -82,8 +86,9 @@ async function startOnce(
   if (config.isInsecure)
     logger.warn('insecure', { detail: 'anybody who can reach this node can read and change all data; use --tls-dir' })
   const { compression, verifiesTables } = config
+  const engine = { memory: memory.engine, tableBytesMax: disk.tableBytes, compression, verifiesTables }
   const directory = await DataDirectory.take(config.dataPath, addresses, (state, { mayCreate }) =>
-    ClassicLevelEngine.open(state, { mayCreate, memory: memory.engine, compression, verifiesTables, logger }),
+    ClassicLevelEngine.open(state, { mayCreate, logger, ...engine }),
   )
   const { openFilesMax, httpConnectionsMax, peerConnectionsMax } = descriptorLimits()
   if (openFilesMax < OPEN_FILES_WANTED) logger.warn('few-descriptors', { openFilesMax, wanted: OPEN_FILES_WANTED })
@@ -133,13 +138,15 @@ async function startOnce(
     const listensNow = siblings === undefined || siblings.plan.role === 'opening'
     const httpAddress = listensNow ? await listen(server, 'http', config.http, logger) : config.http
     if (listensNow && config.etcd !== undefined) await listen(server.etcd!, 'etcd', config.etcd, logger)
-    const { founding, locality, diskReserveBytes } = config
-    const log = { ...LOG, cacheBytesMax: memory.logCacheBytes }
+    const { founding, locality, isEmbedded = false } = config
+    // Each store sees the same free space, and all of them may flush at once.
+    const diskReserveBytes = disk.reserveBytes * processes
+    const log = { ...LOG, ...disk.log, cacheBytesMax: memory.logCacheBytes }
     const replicas = {
       ...defaultReplicasLimits,
       ...memory.replicas,
       valueBytesMax: memory.valueBytesMax,
-      store: { ...defaultReplicasLimits.store, diskReserveBytes },
+      store: { ...defaultReplicasLimits.store, diskReserveBytes, isEmbedded },
     }
     const lastFailure = await new LastExitFile(config.dataPath).lastingFailure()
     const security = () => ({ isInsecure: config.isInsecure === true, certificate: tls?.report() ?? null })

@@ -46,9 +46,9 @@ export interface BatchWriterOptions {
 const BATCH_GROUPS_MAX = 4096
 /** The buffer shrinks back to this size after a larger batch. */
 const KEPT_BUFFER_BYTES_MAX = 16 * 1024 * 1024
-/** A log that fills a small segment this quickly is busy, and gets segments of the full size. */
+/** A log that fills a small segment this quickly is busy. Segments double until one lasts longer. */
 const BUSY_FILL_MS = 10_000
-/** So is one that must keep this many, because each takes file descriptors. */
+/** They also double while the log must keep more than this many, because each takes descriptors. */
 const SMALL_SEGMENTS_MAX = 16
 /** A log is quiet this long after it was busy. Growing is costly, so each growth doubles the time. */
 const QUIET_MS = { first: 30_000, max: 16 * 60_000 }
@@ -120,7 +120,7 @@ export class BatchWriter {
 
   /** Writes and syncs as many records from `start` as fit in one batch. */
   async write(records: readonly PendingRecord[], start: number): Promise<WrittenBatch> {
-    if (this.#shouldRollOver()) await this.#rollOver()
+    if (this.hasOutgrownSegment) await this.#rollOver()
     let plan = this.#plan(records, start)
     if (plan.end === start) {
       await this.#rollOver()
@@ -145,24 +145,15 @@ export class BatchWriter {
     else await this.#write(BatchKind.seal, [], bytes, 0, () => {})
   }
 
-  /** A small file grows only if it must, because that would fail on a full disk. */
+  /**
+   * The log leaves a file where its zeroed part ends, if the next one is ready. Otherwise the file
+   * grows, up to `segmentBytes`. That is slower, and would fail on a full disk.
+   */
   get #room(): number {
     const { segments, pool, segmentBytes } = this.#options
     const { sequence, allocatedBytes } = segments.active
-    const canLeave =
-      pool.targetBytes < segmentBytes && this.#position > SEGMENT_HEADER_BYTES && pool.isReady(sequence + 1)
+    const canLeave = this.#position > SEGMENT_HEADER_BYTES && pool.isReady(sequence + 1)
     return (canLeave ? Math.min(allocatedBytes, segmentBytes) : segmentBytes) - this.#position
-  }
-
-  /**
-   * The log leaves a partly zeroed segment, or a small one that is full, as soon as the next one is
-   * ready. Until then the file grows, up to `segmentBytes`.
-   */
-  #shouldRollOver(): boolean {
-    const { segments, pool } = this.#options
-    const { active } = segments
-    const isPartial = active.allocatedBytes < pool.targetBytes && this.#position > SEGMENT_HEADER_BYTES
-    return (isPartial && pool.isReady(active.sequence + 1)) || this.hasOutgrownSegment
   }
 
   get hasOutgrownSegment(): boolean {
@@ -183,8 +174,14 @@ export class BatchWriter {
     this.#windowBytes += byteLength
     if (this.#windowBytes < pool.smallBytes && segments.count <= SMALL_SEGMENTS_MAX) return
     this.#busyAtMs = nowMs
-    if (pool.targetBytes === pool.smallBytes) this.#quietMs = Math.min(2 * this.#quietMs, QUIET_MS.max)
-    pool.grow()
+    this.#growTo(2 * this.#windowBytes)
+  }
+
+  #growTo(bytes: number): void {
+    const { pool } = this.#options
+    const wasSmall = pool.targetBytes === pool.smallBytes
+    pool.growTo(bytes)
+    if (wasSmall && pool.targetBytes > pool.smallBytes) this.#quietMs = Math.min(2 * this.#quietMs, QUIET_MS.max)
   }
 
   /** Selects the records of the next batch, leaving room for the segment's end mark. */
@@ -287,6 +284,7 @@ export class BatchWriter {
     await this.#write(BatchKind.end, [], emptyBatchBytes(this.#previous?.groups.length ?? 0), 0, () => {})
     segments.push(next)
     this.#position = SEGMENT_HEADER_BYTES
+    if (segments.count > SMALL_SEGMENTS_MAX) this.#growTo(2 * pool.targetBytes)
     pool.prepare(next.sequence + 1)
   }
 

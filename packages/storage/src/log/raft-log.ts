@@ -25,6 +25,8 @@ export interface RaftLogOptions {
   readonly segmentBytes?: number
   /** Segments end at about this size while the log is quiet; see decision 0006 (none). */
   readonly smallSegmentBytes?: number
+  /** Segments of a busy log double up to this size (`segmentBytes`). */
+  readonly grownSegmentBytes?: number
   /** Cache for durable entries (16 MiB). A larger one burdens the garbage collector. */
   readonly cacheBytesMax?: number
   /** Size limit of a batch with several records (8 MiB). */
@@ -357,7 +359,7 @@ export class RaftLog {
 function newPool(settings: Settings, recovered: Recovered, onFailure: (error: unknown) => void): SegmentPool {
   const pool = new SegmentPool({ ...settings, onFailure })
   const sizes = [...Array.from(recovered.segments, (s) => s.allocatedBytes), ...recovered.spares.map((s) => s.bytes)]
-  if (sizes.some((bytes) => bytes >= settings.segmentBytes)) pool.grow()
+  for (const bytes of sizes) pool.growTo(bytes)
   for (const { slot } of recovered.segments) pool.claimSlot(slot)
   for (const { slot } of recovered.spares) pool.claimSlot(slot)
   const newestLast = [...recovered.spares].sort((a, b) => (a.sequence ?? 0) - (b.sequence ?? 0))

@@ -106,3 +106,24 @@ it('zeroes in small writes, and stops between two of them when the log needs the
   expect(allocatedBytes).toBe(disk.usedBytes)
   await clock.run(pool.close())
 })
+
+it('settles for a smaller segment if the disk has no room for a grown one', async () => {
+  const clock = new ManualClock()
+  const disk = new MemoryDisk({ clock, capacityBytes: 32 << 10 })
+  const pool = new SegmentPool({
+    disk,
+    clock,
+    logger: silentLogger,
+    segmentBytes: 64 << 10,
+    smallSegmentBytes: 8 << 10,
+    zeroChunkBytes: 4 << 10,
+    sparesMax: 1,
+    freeBytesMin: () => 21 << 10,
+    onFailure: (error) => expect.fail(String(error)),
+  })
+  pool.growTo(64 << 10)
+  pool.prepare(1)
+  await clock.drain(40)
+  expect([pool.isReady(1), pool.spareBytes]).toEqual([true, 12 << 10])
+  await clock.run(pool.close())
+})

@@ -10,6 +10,7 @@ export interface SegmentPoolOptions {
   readonly logger: Logger
   readonly segmentBytes: number
   readonly smallSegmentBytes?: number
+  readonly grownSegmentBytes?: number
   readonly zeroChunkBytes: number
   readonly sparesMax: number
   readonly freeBytesMin: () => number
@@ -53,9 +54,10 @@ export class SegmentPool {
   #preparation: (Preparation & { done: Promise<Segment | undefined> }) | undefined
   #closed = false
   #removals: Promise<void> = Promise.resolve()
-  /** The size to which new segments are zeroed. It is `smallBytes` or `segmentBytes`. */
+  /** The size to which new segments are zeroed. It starts at `smallBytes`, and doubles. */
   targetBytes: number
   readonly smallBytes: number
+  readonly #grownBytes: number
   recycled = 0
   unpreparedBytes = 0
   spaceShort = false
@@ -65,13 +67,16 @@ export class SegmentPool {
 
   constructor(options: SegmentPoolOptions) {
     this.#options = options
-    this.smallBytes = Math.min(options.smallSegmentBytes ?? options.segmentBytes, options.segmentBytes)
+    const { segmentBytes, grownSegmentBytes = segmentBytes, smallSegmentBytes = segmentBytes } = options
+    this.#grownBytes = Math.min(grownSegmentBytes, segmentBytes)
+    this.smallBytes = Math.min(smallSegmentBytes, this.#grownBytes)
     this.targetBytes = this.smallBytes
   }
 
-  /** From now on, prepares segments of the full size. */
-  grow(): void {
-    this.targetBytes = this.#options.segmentBytes
+  /** Doubles the size of new segments for as long as it stays within `bytes` and the limit. */
+  growTo(bytes: number): void {
+    if (bytes >= this.#grownBytes) this.targetBytes = this.#grownBytes
+    else while (2 * this.targetBytes <= bytes) this.targetBytes *= 2
   }
 
   /** From now on, prepares small segments. Removes the spares, and cuts the next segment to size. */
@@ -161,7 +166,7 @@ export class SegmentPool {
     const { slot, file, allocatedBytes: from } = taken
     const allocatedBytes = await this.#zero(file, from, preparation)
     // Also covers a recycled file, which needed no new space.
-    if (allocatedBytes >= this.targetBytes) this.spaceShort = false
+    if (allocatedBytes >= this.smallBytes) this.spaceShort = false
     if (this.#closed) {
       await file.close()
       return undefined
@@ -214,6 +219,8 @@ export class SegmentPool {
     while (at < this.targetBytes && !preparation.isUrgent && !this.#closed) {
       this.unpreparedBytes = this.targetBytes - at
       if ((await disk.freeBytes()) < freeBytesMin()) {
+        // A smaller file will do. Without one, the log could not leave and free its current file.
+        if (at >= this.smallBytes) break
         await this.#pause(preparation, SPACE_RETRY_MS)
         continue
       }

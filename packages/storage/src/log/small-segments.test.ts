@@ -5,6 +5,8 @@ import { entry, type Fixture, openCopy, openFixture, readAll } from './testing/l
 
 const SMALL_BYTES = 16 << 10
 const SIZES = { segmentBytes: 256 << 10, smallSegmentBytes: SMALL_BYTES }
+/** Enough to double the segments up to their full size. */
+const BUSY_WRITES = 300
 
 async function write({ log, clock }: Fixture, count: number, pauseMs: number): Promise<void> {
   const group = log.groups.get(1) ?? log.createGroup(1)
@@ -35,12 +37,29 @@ it('a quiet log stays small through many segments and restarts', async () => {
 
 it('a busy log gets segments of the full size, and keeps them after a restart', async () => {
   const fixture = await openFixture(SIZES)
-  await write(fixture, 100, 0)
+  await write(fixture, BUSY_WRITES, 0)
   await reopen(fixture)
   const { recycledSegments } = fixture.log.stats
   await write(fixture, 50, 2_000)
   expect(fixture.log.stats.logBytes).toBeGreaterThanOrEqual(SIZES.segmentBytes)
   expect(fixture.log.stats.recycledSegments).toBeLessThanOrEqual(recycledSegments + 1)
+})
+
+it('a short burst gets segments that suit its size', async () => {
+  const fixture = await openFixture({ ...SIZES, segmentBytes: 4 << 20 })
+  while (fixture.log.stats.bytes < 1.5 * SMALL_BYTES) await write(fixture, 1, 0)
+  await write(fixture, 3, 11_000)
+  expect(fixture.disk.usedBytes).toBeLessThanOrEqual(6 * SMALL_BYTES)
+})
+
+it('a busy log recycles segments of the grown size, and still takes a larger entry', async () => {
+  const fixture = await openFixture({ ...SIZES, grownSegmentBytes: 2 * SMALL_BYTES })
+  await write(fixture, 300, 0)
+  expect(fixture.log.stats.recycledSegments).toBeGreaterThan(3)
+  expect(fixture.disk.usedBytes).toBeLessThanOrEqual(12 * SMALL_BYTES)
+  fixture.log.createGroup(2).append([entry(1, 1, 8 * SMALL_BYTES)], undefined)
+  await reopen(fixture)
+  expect(await readAll(fixture, 2)).toHaveLength(1)
 })
 
 async function idle({ log, clock }: Fixture, seconds: number): Promise<void> {
@@ -55,7 +74,7 @@ async function idle({ log, clock }: Fixture, seconds: number): Promise<void> {
 async function openGrown(): Promise<Fixture> {
   const fixture = await openFixture(SIZES)
   fixture.log.createGroup(2).append([entry(1, 7)], { term: 7, vote: 3, commitIndex: 1 })
-  await write(fixture, 100, 0)
+  await write(fixture, BUSY_WRITES, 0)
   expect(fixture.disk.usedBytes).toBeGreaterThan(2 * SIZES.segmentBytes)
   return fixture
 }
@@ -67,7 +86,7 @@ it('a log shrinks when it gets quiet, writes nothing more, and waits longer the 
   const counts = { ...fixture.disk.counts }
   await idle(fixture, 10)
   expect(fixture.disk.counts).toEqual(counts)
-  await write(fixture, 100, 0)
+  await write(fixture, BUSY_WRITES, 0)
   await idle(fixture, 70)
   expect(fixture.disk.usedBytes).toBeGreaterThan(2 * SIZES.segmentBytes)
   await idle(fixture, 60)
@@ -84,7 +103,7 @@ it('a power failure at any step of shrinking loses nothing', async () => {
     for (let i = 0; i < 60; i++) await undefined
     const copy = await openCopy(fixture, (disk) => disk.crash({ keep: new SeededRandom(step) }))
     expect(copy.log.hasUnattributedDamage).toBe(false)
-    expect(copy.log.groups.get(1)).toMatchObject({ damaged: false, lastIndex: 100 })
+    expect(copy.log.groups.get(1)).toMatchObject({ damaged: false, lastIndex: BUSY_WRITES })
     expect(copy.log.groups.get(2)).toMatchObject({ damaged: false, hardState: { term: 7, vote: 3 } })
     expect(await readAll(copy, 2)).toHaveLength(1)
   }
@@ -104,6 +123,7 @@ it.each([0, 4])("a shrunken log takes a segment's worth on a full disk, after %i
 it('a quiet log that must keep many entries stays large, and does not copy them', async () => {
   const fixture = await openGrown()
   fixture.log.createGroup(3).append([entry(1, 1, SMALL_BYTES)], undefined)
+  await fixture.clock.run(fixture.log.flush())
   await idle(fixture, 130)
   expect(fixture.log.stats.spareBytes).toBeGreaterThanOrEqual(SIZES.segmentBytes)
 })
@@ -113,5 +133,5 @@ it('closing after a long run frees the space that holds no records', async () =>
   fixture.clock.advance(10_000)
   await fixture.clock.run(fixture.log.close({ isTrimming: true }))
   expect(fixture.disk.usedBytes).toBeLessThan(SIZES.segmentBytes)
-  expect((await readAll(await openCopy(fixture), 1)).at(-1)?.index).toBe(100)
+  expect((await readAll(await openCopy(fixture), 1)).at(-1)?.index).toBe(BUSY_WRITES)
 })

@@ -13,7 +13,7 @@ import {
   worstFirst,
 } from '@cordillera/base'
 import { type LastFailure, readIdentity, tryOutOfMemory } from '@cordillera/node'
-import { defaultStoreLimits } from '@cordillera/replicas'
+import { defaultReserveBytes } from '@cordillera/replicas'
 import {
   failureOf,
   holdsDatabase,
@@ -81,7 +81,7 @@ export async function examineDirectory(path: string, client: ApiClient): Promise
   }
   if (await isReadOnly(path)) findings.push(readOnly(path))
   const freeBytes = await disk.freeBytes()
-  if (freeBytes < defaultStoreLimits.diskReserveBytes) findings.push(diskFull(path, freeBytes))
+  if (freeBytes < defaultReserveBytes(await disk.sizeBytes())) findings.push(diskFull(path, freeBytes))
   const nodes = identity && 'nodeId' in identity ? [identity.nodeId] : []
   return localDiagnosis(Date.now(), [...findings.map((one) => ({ ...one, nodes })), ...killed])
 }

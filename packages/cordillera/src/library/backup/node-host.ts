@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { webcrypto } from 'node:crypto'
 import { constants } from 'node:fs'
-import { link, mkdir, open, readdir, rm, statfs } from 'node:fs/promises'
+import { link, mkdir, open, readdir, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
@@ -10,6 +10,7 @@ import type { Codec, Files, Host, Scratch } from '@cordillera/backup'
 import { CordilleraError } from '@cordillera/base'
 import {
   createTemporaryFolder,
+  measureVolume,
   messageOf,
   RunningClock,
   rename,
@@ -78,12 +79,7 @@ const plainFiles: Files = {
   rename,
   remove: (path) => rm(path, { recursive: true, force: true }),
   syncFolder: syncDirectory,
-
-  async freeBytes(folder) {
-    const { bavail, blocks, bsize } = await statfs(folder)
-    // Some network file systems report no size at all.
-    return blocks === 0 ? Number.POSITIVE_INFINITY : bavail * bsize
-  },
+  measureVolume,
 }
 
 const files = Object.fromEntries(

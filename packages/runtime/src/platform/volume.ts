@@ -1,0 +1,26 @@
+import { statfs } from 'node:fs/promises'
+import { dirname } from 'node:path'
+
+export interface Volume {
+  readonly sizeBytes: number
+  /** Excludes the blocks that are reserved for root. */
+  readonly freeBytes: number
+}
+
+const UNKNOWN: Volume = { sizeBytes: Number.POSITIVE_INFINITY, freeBytes: Number.POSITIVE_INFINITY }
+
+/** ramfs and some FUSE and network file systems report a size of 0. They count as unlimited. */
+export async function measureVolume(path: string): Promise<Volume> {
+  const { blocks, bavail, bsize } = await statfs(path)
+  return blocks === 0 ? UNKNOWN : { sizeBytes: blocks * bsize, freeBytes: bavail * bsize }
+}
+
+/** The size of the volume on which a directory is, or would be created. Never rejects. */
+export async function volumeBytesAt(path: string): Promise<number> {
+  try {
+    return (await measureVolume(path)).sizeBytes
+  } catch (error) {
+    const hasParent = (error as NodeJS.ErrnoException).code === 'ENOENT' && dirname(path) !== path
+    return hasParent ? volumeBytesAt(dirname(path)) : UNKNOWN.sizeBytes
+  }
+}
