@@ -653,6 +653,7 @@ export class CordilleraNode {
     this.#roster.onSecond(this.#state)
     // On a full disk, the log could not get its space back.
     if (!this.#replicas.stores.isShort) this.#log.shrinkIfQuiet()
+    if (this.#replicas.stores.isCramped && this.#replicas.stores.canFlush) this.#log.freeUnneeded()
     const isSweep = this.#sweeps.isDue(this.#replicas.size)
     this.#load.sample(isSweep ? this.#replicas.replicas() : this.#replicas.awake(), isSweep)
     this.#load.sampleGateway(this.router.stats)

@@ -58,8 +58,7 @@ export async function startStandaloneNode(path: string, options: StandaloneOptio
       // There is no other copy, so open what is left. Reads of lost keys fail.
       ClassicLevelEngine.open(state, { mayCreate, toleratesLoss: !acceptsDamage, logger, ...engine }),
     )
-  const start = async (clock: SystemClock) =>
-    startOnce(await take(), clock, { path, memory, isShared, disk, logger })
+  const start = async (clock: SystemClock) => startOnce(await take(), clock, { path, memory, isShared, disk, logger })
   const backend = await embedStandalone(async (clock) =>
     cleaningAtStop(await startWithRepair({ path, acceptsDamage, log: LOG }, logger, () => start(clock)), clock),
   )

@@ -9,6 +9,8 @@ import { SHORT_PATIENCE_MS, SpaceReclaimer } from './space-reclaimer.js'
 
 /** Room for the records that the oracle writes during and after a flush. */
 const IDLE_BYTES_MAX = 4 << 10
+/** With room for fewer compactions than this, no flush of deletes is hurried. */
+const TIGHT_COMPACTIONS = 4
 
 /**
  * Flushes the state database and compacts the Raft logs (decision 0001).
@@ -50,9 +52,10 @@ export class LogRetention {
     const { state, limits, clock, nodeId } = this.#shared
     const isOverfull = this.#overfull.size > 0
     const { isShort, canFlush } = this.#shared.stores
-    const isUrgent = isOverfull && !isShort
+    const mayHurry = !this.#couldHistoryFillDisk()
+    const isUrgent = isOverfull && !isShort && mayHurry
     const isFull = state.isFull || state.unflushedBytes >= WAITING_FLUSHES_MAX * limits.stateFlushBytes
-    if (this.#flushing && (isUrgent || isFull)) state.hurry()
+    if (this.#flushing && (isUrgent || isFull) && mayHurry) state.hurry()
     if (state.isAwaitingSafePoint) this.#onWaiting()
     this.#reclaimer.onTick()
     if (this.#flushing || !canFlush) return
@@ -64,6 +67,12 @@ export class LogRetention {
     if (!(isOverfull || state.isFull || isFlushDue(nodeId, limits, unflushed))) return
     if (!isOverfull && this.#isIdle()) this.compactFlushed()
     else this.#flush(isUrgent ? 0 : isShort ? SHORT_PATIENCE_MS : limits.stateFlushPatienceMs)
+  }
+
+  /** A flush that does not wait for the safe point copies each deleted value to the history. */
+  #couldHistoryFillDisk(): boolean {
+    const { state, stores } = this.#shared
+    return state.hasUnflushedDeletes && stores.freeBytes < TIGHT_COMPACTIONS * state.compactionBytes
   }
 
   /** The safe point passes the oracle's own last record only after a newer timestamp is issued. */

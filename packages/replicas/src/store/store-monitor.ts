@@ -42,6 +42,11 @@ const HEALTHY: StoreReport = { condition: 'healthy', space: 'ample' }
 const PROBE_MS = 1_000
 /** After a write did not fit, dead values are reclaimed eagerly for this long. */
 const CRAMPED_MS = 60_000
+/**
+ * LevelDB rounds each level to whole MiB, so the estimate of a compaction rises in steps. Puts stop
+ * this much earlier. Otherwise a step could leave no room to compact, even after deletes.
+ */
+const COMPACTION_SLACK_BYTES = 3 << 20
 
 /**
  * Tracks the local disk, and the other nodes' disks as they report them (decision 0003).
@@ -244,7 +249,7 @@ export class StoreMonitor {
     const { unflushedBytes, intentBytes, compactionBytes } = this.#deps.state
     return {
       unflushedBytes: unflushedBytes + intentBytes,
-      compactionBytes,
+      compactionBytes: compactionBytes + Math.min(compactionBytes, COMPACTION_SLACK_BYTES),
       segmentBytes: this.#deps.log.unpreparedBytes,
     }
   }

@@ -104,7 +104,10 @@ export class StoreSpace {
 
   /** Accounts for writes since the last measurement. This never improves the level. */
   onAccepted(needs: SpaceNeeds): SpaceLevel {
+    const shortBytes = this.#shortBytes
     const level = this.#decide(needs)
+    // Until the next measurement, refusals give the figure that caused them.
+    if (this.#level !== 'ample') this.#shortBytes = Math.max(this.#shortBytes, shortBytes)
     if (RANK[level] > RANK[this.#level]) this.#level = level
     return this.#level
   }

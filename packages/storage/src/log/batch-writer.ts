@@ -158,6 +158,8 @@ export class BatchWriter {
 
   get hasOutgrownSegment(): boolean {
     const { segments, pool } = this.#options
+    // A file that grows anyway could never be freed, and might itself keep the disk short.
+    if (pool.isHeldBack && this.#position >= Math.max(pool.targetBytes, segments.active.allocatedBytes)) return true
     return (
       (this.#position >= pool.targetBytes || pool.isOversized(segments.active)) &&
       pool.isReady(segments.active.sequence + 1)

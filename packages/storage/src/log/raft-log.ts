@@ -250,6 +250,14 @@ export class RaftLog {
     const liveBytes = [...segments].reduce((sum, { liveBytes }) => sum + liveBytes, this.#groups.size * GROUP_BYTES)
     if (liveBytes > smallBytes / 2) return
     this.#pool.shrink()
+    this.freeUnneeded()
+  }
+
+  /** Takes a step towards freeing old segments, which otherwise waits for the next writes. */
+  freeUnneeded(): void {
+    const segments = this.#segments
+    if (this.#closing || this.failure) return
+    this.#commit.flush().catch(() => {})
     this.#carry.tryBegin()
     if (this.#writer.hasOutgrownSegment || segments.tryFind(segments.headSequence - 1)) this.#commit.probe()
   }

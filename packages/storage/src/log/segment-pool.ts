@@ -60,6 +60,8 @@ export class SegmentPool {
   readonly #grownBytes: number
   recycled = 0
   unpreparedBytes = 0
+  /** Zeroing has paused to leave the free space alone. */
+  isHeldBack = false
   spaceShort = false
   descriptorsShort = false
   /** False while the log opens or closes. {@link take} then fails if there is no file descriptor. */
@@ -136,14 +138,14 @@ export class SegmentPool {
       return
     }
     segment.onIdle = undefined
-    if (this.isOversized(segment)) this.#discard(segment)
-    else this.addSpare(segment)
+    this.addSpare(segment)
   }
 
   addSpare(spare: Spare): void {
     const { sparesMax, segmentBytes } = this.#options
     assert(!this.#spares.some(({ file }) => file === spare.file), 'a file becomes one segment at a time')
-    const isWanted = !this.#closed && this.#spares.length < sparesMax && spare.allocatedBytes <= segmentBytes
+    const fits = spare.allocatedBytes <= segmentBytes && !this.isOversized(spare)
+    const isWanted = !this.#closed && this.#spares.length < sparesMax && fits
     if (isWanted) this.#spares.push(spare)
     else this.#discard(spare)
   }
@@ -221,7 +223,9 @@ export class SegmentPool {
       if ((await disk.freeBytes()) < freeBytesMin()) {
         // A smaller file will do. Without one, the log could not leave and free its current file.
         if (at >= this.smallBytes) break
+        this.isHeldBack = true
         await this.#pause(preparation, SPACE_RETRY_MS)
+        this.isHeldBack = false
         continue
       }
       try {

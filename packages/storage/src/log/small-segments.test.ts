@@ -62,6 +62,36 @@ it('a busy log recycles segments of the grown size, and still takes a larger ent
   expect(await readAll(fixture, 2)).toHaveLength(1)
 })
 
+it('a log that may zero nothing still moves on, and frees its old files', async () => {
+  const fixture = await openFixture({ ...SIZES, grownSegmentBytes: SMALL_BYTES, freeBytesMin: () => 2 ** 31 })
+  fixture.disk.capacityBytes = 2 ** 30
+  await write(fixture, BUSY_WRITES, 0)
+  expect(fixture.disk.usedBytes).toBeLessThan(7 * SMALL_BYTES)
+})
+
+it('frees compacted segments on request, without further writes, and then stays silent', async () => {
+  const { log, clock } = await openFixture({ ...SIZES, grownSegmentBytes: SMALL_BYTES })
+  const group = log.createGroup(1)
+  for (let index = 1; index <= 8; index++) {
+    group.append([entry(index, 1, SMALL_BYTES / 2)], undefined)
+    await clock.run(log.flush())
+    await clock.drain(20)
+  }
+  group.compactTo(8)
+  const free = async (): Promise<void> => {
+    for (let i = 0; i < 10; i++) {
+      log.freeUnneeded()
+      clock.advance(1_000)
+      await clock.drain(20)
+    }
+  }
+  await free()
+  const { segments, syncs } = log.stats
+  expect(segments).toBeLessThanOrEqual(2)
+  await free()
+  expect(log.stats.syncs).toBe(syncs)
+})
+
 async function idle({ log, clock }: Fixture, seconds: number): Promise<void> {
   for (let i = 0; i < seconds; i++) {
     clock.advance(1_000)
@@ -78,6 +108,15 @@ async function openGrown(): Promise<Fixture> {
   expect(fixture.disk.usedBytes).toBeGreaterThan(2 * SIZES.segmentBytes)
   return fixture
 }
+
+it('a start does not recycle files that are far larger than the grown size', async () => {
+  const fixture = await openGrown()
+  await write(fixture, 3 * BUSY_WRITES, 0)
+  await fixture.clock.run(fixture.log.close())
+  const log = await fixture.clock.run(RaftLog.open({ ...fixture.options, grownSegmentBytes: SMALL_BYTES }))
+  await fixture.clock.drain(20)
+  expect(log.stats.spareBytes).toBeLessThanOrEqual(4 * SMALL_BYTES)
+})
 
 it('a log shrinks when it gets quiet, writes nothing more, and waits longer the next time', async () => {
   const fixture = await openGrown()
