@@ -137,8 +137,8 @@ export const stateMutants = [
   {
     name: 'iterator-status-unread',
     row: '56: an iterator steps over a block that it cannot read',
-    file: 'packages/runtime/src/leveldb/leveldb-reads.ts',
-    find: 'if (failure !== undefined) this.#fail(failure, [span])',
+    file: 'packages/runtime/src/leveldb/leveldb-iterator.ts',
+    find: 'if (this.#failure !== undefined) this.#host.fail(this.#failure, [this.#span])',
     put: '',
     test: 'packages/runtime/src/leveldb/damaged-blocks',
   },

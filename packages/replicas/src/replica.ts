@@ -274,7 +274,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
         return
       case 'timestamps':
         answerTimestamps(request, this, this.shared.oracle, reply)
-        break
+        return
       case 'index':
         this.#reads.addIndex(request, reply)
         break
@@ -289,6 +289,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
           this.#reads.addGet(request, reply)
           return
         }
+        if (this.#reads.tryAnswerAlone(request, reply)) return
         this.#reads.add(request, reply)
     }
     this.markDirty()

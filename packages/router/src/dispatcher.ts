@@ -308,7 +308,7 @@ export class Dispatcher implements PageSource {
   }
 
   #wake(route: BatchRoute | undefined): void {
-    if (route?.descriptor === undefined || route.isAwake) return
+    if (route?.descriptor === undefined || route.isAwake || route.isEmpty) return
     route.isAwake = true
     if (this.#awake.length === 0) this.#deps.clock.defer(() => this.#flush())
     this.#awake.push(route)

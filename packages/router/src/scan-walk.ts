@@ -118,7 +118,7 @@ export class ScanWalk {
 export function clip(span: ScanPlan, within: Descriptor): ScanPlan {
   const start = span.start > within.start ? span.start : within.start
   const end = within.end === null || (span.end !== null && span.end < within.end) ? span.end : within.end
-  return { ...span, start, end }
+  return start === span.start && end === span.end ? span : { ...span, start, end }
 }
 
 export function refusePage(plan: ScanPlan): CordilleraError | undefined {

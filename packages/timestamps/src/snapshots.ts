@@ -119,14 +119,16 @@ export class Snapshots {
   #awaitOracle(deadlineMs: number, done: Done, spans: Spans): Done {
     const answer: Done = (error, opened) => {
       if (!this.#opening.delete(answer)) return
-      timer.cancel()
+      timer?.cancel()
       if (error === undefined) {
         this.#oldest = Math.min(this.#oldest, opened)
         this.#use(opened, spans)
       }
       done(error, opened)
     }
-    const timer = this.#clock.after(Math.max(0, deadlineMs - this.#clock.now()), () => answer(noTimestamp(), 0))
+    const timer = Number.isFinite(deadlineMs)
+      ? this.#clock.after(Math.max(0, deadlineMs - this.#clock.now()), () => answer(noTimestamp(), 0))
+      : undefined
     this.#opening.add(answer)
     if (this.#isStopped) this.stop()
     return answer

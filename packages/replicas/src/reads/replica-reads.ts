@@ -82,6 +82,19 @@ export class ReplicaReads {
   }
 
   /**
+   * A sole voter needs no round (rule 5). If it has applied all its proposals too (rule 4), the read
+   * has nothing to wait for, and need not cost a turn. Returns false if it must be queued.
+   */
+  tryAnswerAlone(request: ValuesRequest | OutcomeRequest, reply: ReplyTo): boolean {
+    const { core, order, state, isUsable, isServing } = this.#replica
+    const isCaughtUp = isUsable && isServing && state.appliedIndex >= core.lastIndex
+    if (!isCaughtUp || !core.isConfirmedBy(NO_ASKER.replicaId, NO_ASKER.term)) return false
+    order.raiseFloor(request.at)
+    this.#answer({ request, reply, indexMin: 0, decisions: undefined })
+    return true
+  }
+
+  /**
    * Gives a follower its read index, and announces that commit, or the follower would wait for the
    * next heartbeat. A quiescent leader has already announced it.
    */

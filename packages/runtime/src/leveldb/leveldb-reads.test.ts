@@ -39,7 +39,7 @@ it('takes the mutex in the thread pool first, once a read has waited for it', as
   reads.get('a')
   expect(reads.isSlow).toBe(true)
 
-  const locking = [vi.spyOn(db, 'getProperty'), vi.spyOn(db, 'iterator')]
+  const locking = [vi.spyOn(db, 'getProperty'), vi.spyOn(db as typeof db & { _iterator(): void }, '_iterator')]
   const snapshot = reads.snapshot()
   const iterator = snapshot.iterate({ start: '', end: null, reverse: false })
   const rows = iterator.next(1)

@@ -1,35 +1,25 @@
 import { Buffer } from 'node:buffer'
-import { CordilleraError, hasCode, type Key, keyAfter } from '@cordillera/base'
+import { CordilleraError, hasCode, type Key } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
-import {
-  type DirectedSpan,
-  type EngineIterator,
-  type EngineSnapshot,
-  readFailure,
-  spanOfKey,
-} from '@cordillera/storage'
+import { type EngineSnapshot, readFailure, spanOfKey } from '@cordillera/storage'
 import type { ClassicLevel } from 'classic-level'
 import { monotonicMs } from '../platform/host-timers.js'
 import { SystemClock } from '../platform/system-clock.js'
-import { readAhead } from './read-ahead.js'
+import { type IteratorHost, LevelDbIterator, type NativeIterator, type NativeIteratorOptions } from './leveldb-iterator.js'
+import { ReadAheadIterator } from './read-ahead.js'
 import { ReadStalls, systemEvidence } from './read-stalls.js'
 import { ReadThreads } from './read-threads.js'
-import { StatusIterator, type UnguardedIterator } from './status-iterator.js'
 
 export type Database = ClassicLevel<Key, Buffer>
 /** Part of the interface that `abstract-level` documents for implementers. */
-type Unguarded = { _getSync(key: Buffer, options: typeof BYTES): Buffer | undefined }
-type Snapshot = ReturnType<Database['snapshot']>
+interface Unguarded {
+  _getSync(key: Buffer, options: typeof BYTES): Buffer | undefined
+  _iterator(options: NativeIteratorOptions): NativeIterator
+}
 
 const BYTES = { keyEncoding: 'buffer', valueEncoding: 'buffer' } as const
 /** A chunk from memory usually takes less, including its trip through the thread pool. */
 const CHUNK_STALL_MS = 2
-/** A reader of a single row may have chosen it to avoid the dead keys that follow. */
-const SHORT_CHUNK_ROWS = { min: 2, max: 64 }
-/** An iterator that has reached its limit keeps its rows until a full garbage collection. */
-const SHORT_READ_AHEAD_BYTES = 32 << 10
-const READ_AHEAD_BYTES = 256 << 10
-const BULK_READ_AHEAD_BYTES = 4 << 20
 
 /** All databases share the thread pool, so they share this limit too. */
 export const readThreads = new ReadThreads(process.env.UV_THREADPOOL_SIZE)
@@ -42,6 +32,7 @@ export class LevelDbReads {
   assertReadable = (): void => {}
   readonly #db: Database
   readonly #stalls: ReadStalls
+  readonly #iteratorHost = this.#hostOfIterators()
   readonly #keyBytes = Buffer.allocUnsafeSlow(512)
   /** Views of `#keyBytes`, by length. */
   readonly #keyViews: Buffer[] = []
@@ -85,7 +76,7 @@ export class LevelDbReads {
     }
     return {
       getMany: (keys) => readThreads.lookUp(getMany, keys),
-      iterate: (span) => this.#iterate(snapshot, span),
+      iterate: (span) => new ReadAheadIterator(new LevelDbIterator(this.#iteratorHost, snapshot, span)),
       close: () => snapshot.close(),
     }
   }
@@ -116,54 +107,21 @@ export class LevelDbReads {
     return this.#keyViews[length]
   }
 
-  /**
-   * Most short scans need only their first chunk. So that chunk gets an iterator with a limit,
-   * which is the cheaper kind to close; see `StatusIterator`. Another one reads on if necessary.
-   */
-  #iterate(snapshot: Snapshot, span: DirectedSpan): EngineIterator {
-    let iterator: StatusIterator | undefined
-    let lastKey: Key | undefined
-    const close = async (): Promise<void> => {
-      const closing = iterator
-      if (closing === undefined) return
-      iterator = undefined
-      const failure = await closing.end()
-      if (this.#stalls.isContended) await this.#awaitMutex()
-      await closing.close()
-      if (failure !== undefined) this.#fail(failure, [span])
+  /** What this database's iterators call. */
+  #hostOfIterators(): IteratorHost {
+    return {
+      assertReadable: () => this.assertReadable(),
+      mutexWait: () => (this.#stalls.isContended ? this.#awaitMutex() : undefined),
+      open: (options) => {
+        if (this.#db.status !== 'open') throw new CordilleraError('CLOSED')
+        return this.#timed(() => (this.#db as Database & Unguarded)._iterator(options))
+      },
+      read: (iterator, count) => this.#limited(() => iterator._nextv(count)),
+      onRead: (elapsedMs) => {
+        if (elapsedMs >= CHUNK_STALL_MS) this.#stalls.onRead(elapsedMs)
+      },
+      fail: (error, spans) => this.#fail(error, spans),
     }
-    const next = async (count: number): Promise<[Key, Buffer][]> => {
-      this.assertReadable()
-      if (iterator?.isAtLimit) await close()
-      if (iterator === undefined && this.#stalls.isContended) await this.#awaitMutex()
-      const isShort = lastKey === undefined && count >= SHORT_CHUNK_ROWS.min && count <= SHORT_CHUNK_ROWS.max
-      iterator ??= this.#open(snapshot, restOf(span, lastKey), isShort ? count : Number.POSITIVE_INFINITY)
-      const startMs = monotonicMs()
-      const rows = await this.#limited(() => iterator!.next(count)).catch((error) => this.#fail(error, [span]))
-      const elapsedMs = monotonicMs() - startMs
-      if (elapsedMs >= CHUNK_STALL_MS) this.#stalls.onRead(elapsedMs)
-      lastKey = rows.at(-1)?.[0] ?? lastKey
-      return rows
-    }
-    return readAhead({ next, close })
-  }
-
-  /** Opening and closing an iterator take the mutex on the event loop. */
-  #open(snapshot: Snapshot, { start, end, reverse, isBulk }: DirectedSpan, rowsMax: number): StatusIterator {
-    if (this.#db.status !== 'open') throw new CordilleraError('CLOSED')
-    const bounds = end === null ? { gte: start } : { gte: start, lt: end }
-    const isShort = rowsMax <= SHORT_CHUNK_ROWS.max
-    const highWaterMarkBytes = isBulk ? BULK_READ_AHEAD_BYTES : isShort ? SHORT_READ_AHEAD_BYTES : READ_AHEAD_BYTES
-    const open = (limit: number, signal: AbortSignal) =>
-      this.#db.iterator({
-        reverse,
-        snapshot,
-        highWaterMarkBytes,
-        limit,
-        signal,
-        ...bounds,
-      }) as unknown as UnguardedIterator
-    return this.#timed(() => new StatusIterator(rowsMax, open))
   }
 
   /** Gives LevelDB's error its code, and throws it. */
@@ -193,10 +151,4 @@ export class LevelDbReads {
     this.#stalls.onBlocked(monotonicMs() - startMs)
     return result
   }
-}
-
-/** The part of the span that an iterator has not passed. */
-function restOf(span: DirectedSpan, lastKey: Key | undefined): DirectedSpan {
-  if (lastKey === undefined) return span
-  return span.reverse ? { ...span, end: lastKey } : { ...span, start: keyAfter(lastKey) }
 }

@@ -1,7 +1,7 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { readAhead } from './read-ahead.js'
+import { ReadAheadIterator } from './read-ahead.js'
 
 const KEYS = Array.from({ length: 1_500 }, (_, i) => `${i}`)
 
@@ -10,7 +10,7 @@ test('returns each row once for any chunk sizes, and never overlaps two calls', 
   const property = fc.asyncProperty(chunkSizes, async (counts) => {
     const [unread, expected] = [[...KEYS], [...KEYS]]
     let calls = 0
-    const iterator = readAhead({
+    const iterator = new ReadAheadIterator({
       next: async (count) => {
         expect(calls++).toBe(0)
         await nextTurn()

@@ -6,24 +6,35 @@ type Chunk = ReturnType<EngineIterator['next']>
 const LONG_SCAN_ROWS = 512
 
 /** In a long scan, LevelDB's thread reads the next chunk while the caller works on this one. */
-export function readAhead(iterator: EngineIterator): EngineIterator {
-  let ahead: Chunk | undefined
-  let rowsRead = 0
-  const next = async (count: number): Chunk => {
-    const rows = await (ahead ?? iterator.next(count))
+export class ReadAheadIterator implements EngineIterator {
+  readonly #iterator: EngineIterator
+  #ahead: Chunk | undefined
+  #rowsAsked = 0
+
+  constructor(iterator: EngineIterator) {
+    this.#iterator = iterator
+  }
+
+  next(count: number): Chunk {
+    this.#rowsAsked += count
+    return this.#rowsAsked < LONG_SCAN_ROWS ? this.#iterator.next(count) : this.#nextAndAhead(count)
+  }
+
+  close(): Promise<void> {
+    if (this.#ahead === undefined) return this.#iterator.close()
+    const close = (): Promise<void> => this.#iterator.close()
+    return this.#ahead.then(close, close)
+  }
+
+  async #nextAndAhead(count: number): Chunk {
+    const rows = await (this.#ahead ?? this.#iterator.next(count))
     if (rows.length > count) {
-      ahead = Promise.resolve(rows.slice(count))
+      this.#ahead = Promise.resolve(rows.slice(count))
       return rows.slice(0, count)
     }
-    rowsRead += rows.length
-    ahead = rows.length === count && rowsRead >= LONG_SCAN_ROWS ? iterator.next(count) : undefined
+    this.#ahead = rows.length === count ? this.#iterator.next(count) : undefined
     // The caller gets a failure when it asks for that chunk, or closes the iterator.
-    ahead?.catch(() => {})
+    this.#ahead?.catch(() => {})
     return rows
   }
-  const close = async (): Promise<void> => {
-    await ahead?.catch(() => {})
-    await iterator.close()
-  }
-  return { next, close }
 }
