@@ -46,6 +46,7 @@ const SCENARIOS = [
   { name: 'get-1', unit: 'gets', chains: 1, run: get },
   { name: 'iterate', unit: 'entries', chains: 1, run: iterate },
   { name: 'iterate-all', unit: 'entries', chains: 1, run: iterateAll },
+  { name: 'iterate-10', unit: 'iterators', chains: 1, run: iterateTen },
 ]
 
 const COSTS = [
@@ -61,6 +62,8 @@ const RATE_COLUMNS = [
   ['of classic-level', 'ratio', 2],
   ['min', 'ratioMin', 2],
   ['max', 'ratioMax', 2],
+  ['CPU µs', 'cpuMicros', 1],
+  ['of classic-level', 'cpuRatio', 2],
 ]
 const COST_COLUMNS = [
   ['', 'name'],
@@ -90,7 +93,7 @@ async function measureRates(directory) {
   const keys = Array.from({ length: flags.keys }, (_, i) => KEY_KINDS.hex(i))
   const loads = SCENARIOS.filter(isSelected).map((scenario) => ({
     name: `${scenario.name} (${scenario.unit})`,
-    run: async ({ db }, { seconds }) => ({ perSec: await rateOf(scenario, db, keys, seconds) }),
+    run: ({ db }, { seconds }) => measure(scenario, db, keys, seconds),
   }))
   try {
     for (const { db } of subjects) await fill(db, keys)
@@ -151,8 +154,9 @@ async function fill(db, keys) {
   }
 }
 
-/** Returns units per second. */
-async function rateOf({ run, chains }, db, keys, seconds) {
+/** Returns the units per second, and the CPU time of all threads per unit. */
+async function measure({ run, chains }, db, keys, seconds) {
+  const cpuBefore = process.cpuUsage()
   const startedAt = performance.now()
   const endsAt = startedAt + seconds * 1_000
   let count = 0
@@ -163,7 +167,8 @@ async function rateOf({ run, chains }, db, keys, seconds) {
     }
   }
   await Promise.all(Array.from({ length: chains }, chain))
-  return (count * 1_000) / (performance.now() - startedAt)
+  const { user, system } = process.cpuUsage(cpuBefore)
+  return { perSec: (count * 1_000) / (performance.now() - startedAt), cpuMicros: (user + system) / count }
 }
 
 async function put(db, keys) {
@@ -190,6 +195,12 @@ async function iterate(db) {
 
 async function iterateAll(db) {
   return (await db.iterator().all()).length
+}
+
+/** The call of index lookups, queues and triple stores. */
+async function iterateTen(db, keys) {
+  if ((await db.iterator({ gte: anyOf(keys), limit: 10 }).all()).length === 0) throw new Error('A key is missing.')
+  return 1
 }
 
 await main()

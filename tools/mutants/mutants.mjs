@@ -204,6 +204,22 @@ export const mutants = [
     test: 'packages/replicas',
   },
   {
+    name: 'sole-voter-does-not-raise-its-floor',
+    row: 'rule: a write gets a higher timestamp than all earlier reads (timestamp rule 3)',
+    file: 'packages/replicas/src/reads/replica-reads.ts',
+    find: 'return false\n    order.raiseFloor(request.at)',
+    put: 'return false',
+    test: 'packages/replicas/src/reads/sole-voter-reads',
+  },
+  {
+    name: 'sole-voter-does-not-wait-for-what-it-proposed',
+    row: 'rule: a read waits for all earlier proposals (timestamp rule 4)',
+    file: 'packages/replicas/src/reads/replica-reads.ts',
+    find: ' && state.appliedIndex >= core.lastIndex',
+    put: '',
+    test: 'packages/replicas/src/reads/sole-voter-reads',
+  },
+  {
     name: 'timestamps-of-an-earlier-term',
     row: 'rule: a leader rejects timestamps that it requested in an earlier term (timestamp rule 1)',
     file: 'packages/replicas/src/timestamp-order.ts',

@@ -50,13 +50,13 @@ export interface SnapshotOption {
 
 /** Wraps a snapshot that is still opening. The caller must close it. */
 export function ownSnapshot(opening: Promise<OpenSnapshot>): IteratorSnapshot {
+  const version = opening.then(({ version }) => version)
   // Only readers see a failure, through `version()`.
-  opening.catch(() => {})
-  return {
-    version: async () => (await opening).version,
-    close: async () => (await opening.catch(() => undefined))?.close(),
-  }
+  version.catch(ignore)
+  return { version: () => version, close: () => opening.then((snapshot) => void snapshot.close(), ignore) }
 }
+
+function ignore(): void {}
 
 /**
  * Wraps the caller's snapshot, and leaves it open. A foreign snapshot fails on first use, not here,

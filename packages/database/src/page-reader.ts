@@ -86,7 +86,8 @@ export class PageReader {
     const limit = Math.min(this.#options.limit - this.#entriesRead, Math.max(wanted, this.#pageEntries))
     if (limit <= 0) return NOTHING
     const at = await version()
-    const plan: ScanPlan = { reverse, values, limit, bytesMax: PAGE_BYTES_MAX, at, ...this.#remaining }
+    const { start, end } = this.#remaining
+    const plan: ScanPlan = { start, end, reverse, values, limit, bytesMax: PAGE_BYTES_MAX, at }
     const { entries, more } = await store.scan(plan)
     if (seekCount !== this.#seekCount) return NOTHING
     // Otherwise a `clear` would delete foreign keys, or an iterator would never end.

@@ -1,6 +1,7 @@
 import {
   assert,
   type Budget,
+  type CordilleraError,
   type CurrentProtocol,
   type Done,
   type Incarnation,
@@ -224,8 +225,14 @@ export class Router {
     const refusal = refusePage(plan) ?? this.admission.tryBegin('')
     if (refusal !== undefined) return Promise.reject(refusal)
     this.stats.scans++
-    const scanned = scanAtSnapshot(this.#options.snapshots, plan, { deadlineMs, pages: this.#dispatcher })
-    return scanned.finally(() => this.admission.onAnswered(1))
+    return new Promise((resolve, reject) => {
+      const onEnd = (outcome: ScanResult | CordilleraError): void => {
+        if (outcome instanceof Error) reject(outcome)
+        else resolve(outcome)
+        this.admission.onAnswered(1)
+      }
+      scanAtSnapshot(this.#options.snapshots, { plan, deadlineMs, pages: this.#dispatcher, onEnd })
+    })
   }
 
   /** Like {@link scan}, but reads the span under each prefix and merges the results. */

@@ -1,4 +1,4 @@
-import { type Clock, CordilleraError, type Key, keyToText, promised, type Version } from '@cordillera/base'
+import { type Clock, CordilleraError, type Done, type Key, keyToText, promised, type Version } from '@cordillera/base'
 import { Coordinator } from '@cordillera/coordination'
 import {
   type DatabaseStore,
@@ -218,15 +218,13 @@ export class BackendStore implements DatabaseStore {
 
   openSnapshot(sharing?: 'shared', spans?: readonly KeySpan[]): Promise<OpenSnapshot> {
     const { snapshots } = this.#backend.node
-    return this.#run([], 0, async () => {
-      const deadlineMs = this.#deadlineMs()
-      const version = await promised<Version>((done) =>
-        sharing === 'shared'
-          ? snapshots.openShared(deadlineMs, done, spans)
-          : snapshots.open(0, deadlineMs, done, spans),
-      )
-      return { version, close: () => snapshots.close(version, false, spans) }
-    })
+    const open = (done: Done<OpenSnapshot>): void => {
+      const onOpen: Done<Version> = (error, version) =>
+        done(error, { version, close: () => snapshots.close(version, false, spans) })
+      if (sharing === 'shared') snapshots.openShared(this.#deadlineMs(), onOpen, spans)
+      else snapshots.open(0, this.#deadlineMs(), onOpen, spans)
+    }
+    return this.#run([], 0, () => promised(open))
   }
 
   /** A watch takes no room in the window, but keeps the process alive while it is being awaited. */
@@ -308,7 +306,7 @@ export class BackendStore implements DatabaseStore {
         (end) => {
           action()
             .then(resolve, (error) => reject(this.#withReason(error)))
-            .finally(end)
+            .then(end)
         },
         isUrgent,
       )

@@ -184,7 +184,8 @@ class ColumnCursor {
   #rowsRead = 0
 
   constructor(snapshot: EngineSnapshot, span: Span, column: 'data' | 'history', plan: ScanPlan, page: Page) {
-    this.iterator = snapshot.iterate({ reverse: plan.reverse, ...(column === 'data' ? dataSpan : historySpan)(span) })
+    const { start, end } = column === 'data' ? dataSpan(span) : historySpan(span)
+    this.iterator = snapshot.iterate({ start, end, reverse: plan.reverse })
     this.#snapshot = snapshot
     this.#span = span
     this.#column = column

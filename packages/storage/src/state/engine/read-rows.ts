@@ -19,7 +19,13 @@ export async function* chunksOf(engine: StateEngine, span: Span, count = 1000): 
 /** Closes each in turn, and then throws the first error. See `EngineIterator.close`. */
 export async function closeAll(...opened: readonly (EngineIterator | EngineSnapshot | undefined)[]): Promise<void> {
   const errors: unknown[] = []
-  for (const one of opened) await one?.close().catch((error) => errors.push(error))
+  for (const one of opened) {
+    try {
+      if (one !== undefined) await one.close()
+    } catch (error) {
+      errors.push(error)
+    }
+  }
   if (errors.length > 0) throw errors[0]
 }
 

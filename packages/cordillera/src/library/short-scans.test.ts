@@ -1,0 +1,28 @@
+import { createHook } from 'node:async_hooks'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { expect, it, onTestFinished } from 'vitest'
+import { open } from '../index.js'
+
+/** Counts the asynchronous resources that Node.js creates during `call`, by type. */
+async function resourcesOf(call: () => Promise<unknown>): Promise<Map<string, number>> {
+  const counts = new Map<string, number>()
+  const hook = createHook({ init: (_id, type) => void counts.set(type, (counts.get(type) ?? 0) + 1) }).enable()
+  await call().finally(() => hook.disable())
+  return counts
+}
+
+it('a short scan takes two turns and one trip to LevelDB, and sets no timer', async () => {
+  const path = mkdtempSync(join(tmpdir(), 'cordillera-short-scans-'))
+  const db = open(path)
+  onTestFinished(() => db.close().then(() => rmSync(path, { recursive: true })))
+  await db.batch(Array.from({ length: 100 }, (_, i) => ({ type: 'put', key: `${i}`, value: 'v' })))
+  await db.close()
+  await db.open()
+  const scans: Map<string, number>[] = []
+  for (let i = 0; i < 50; i++) scans.push(await resourcesOf(() => db.iterator({ gte: '3', limit: 10 }).all()))
+  // Background work adds to some of them.
+  const fewest = (type: string): number => Math.min(...scans.map((counts) => counts.get(type) ?? 0))
+  expect(['Immediate', 'classic_level.iterator.next', 'Timeout'].map(fewest)).toEqual([2, 1, 0])
+})
