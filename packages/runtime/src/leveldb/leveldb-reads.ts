@@ -5,7 +5,12 @@ import { type EngineSnapshot, readFailure, spanOfKey } from '@cordillera/storage
 import type { ClassicLevel } from 'classic-level'
 import { monotonicMs } from '../platform/host-timers.js'
 import { SystemClock } from '../platform/system-clock.js'
-import { type IteratorHost, LevelDbIterator, type NativeIterator, type NativeIteratorOptions } from './leveldb-iterator.js'
+import {
+  type IteratorHost,
+  LevelDbIterator,
+  type NativeIterator,
+  type NativeIteratorOptions,
+} from './leveldb-iterator.js'
 import { ReadAheadIterator } from './read-ahead.js'
 import { ReadStalls, systemEvidence } from './read-stalls.js'
 import { ReadThreads } from './read-threads.js'
