@@ -42,6 +42,8 @@ export async function directoryError(path: string, error: unknown): Promise<Cord
     const detail = `${path} is in use by ${describeOwner(owner)}; stop it, or choose another directory`
     return new CordilleraError('DIRECTORY_IN_USE', { detail, details: { path, ...owner }, cause: error })
   }
-  const reason = messageOf(error)
-  return new CordilleraError('DIRECTORY_INVALID', { detail: `${path} cannot be used: ${reason}`, cause: error })
+  const isReadOnly = causeChain(error).some(({ code }) => code === 'EROFS')
+  const next = isReadOnly ? '. Make it writable, or read it with open(path, { readOnly: true })' : ''
+  const detail = `${path} cannot be used: ${messageOf(error)}${next}`
+  return new CordilleraError('DIRECTORY_INVALID', { detail, cause: error })
 }

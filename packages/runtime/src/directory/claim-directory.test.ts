@@ -1,0 +1,9 @@
+import { expect, test } from 'vitest'
+import { directoryError } from './claim-directory.js'
+
+const failWith = (code: string) => directoryError('/data', Object.assign(new Error(code), { code }))
+
+test('the error for a read-only file system names the option readOnly', async () => {
+  expect((await failWith('EROFS')).message).toMatch(/^\/data cannot be used: EROFS.*readOnly: true/)
+  expect((await failWith('EIO')).message).toBe('/data cannot be used: EIO')
+})
