@@ -147,12 +147,14 @@ export class BatchWriter {
 
   /**
    * The log leaves a file where its zeroed part ends, if the next one is ready. Otherwise the file
-   * grows, up to `segmentBytes`. That is slower, and would fail on a full disk.
+   * grows, up to `segmentBytes`. That is slower, and would fail on a full disk. A file of the target
+   * size does not wait for a next one that is held back, because a short run would never get it.
    */
   get #room(): number {
     const { segments, pool, segmentBytes } = this.#options
     const { sequence, allocatedBytes } = segments.active
-    const canLeave = this.#position > SEGMENT_HEADER_BYTES && pool.isReady(sequence + 1)
+    const hasNext = pool.isReady(sequence + 1) || (pool.isHeldBack && allocatedBytes >= pool.targetBytes)
+    const canLeave = this.#position > SEGMENT_HEADER_BYTES && hasNext
     return (canLeave ? Math.min(allocatedBytes, segmentBytes) : segmentBytes) - this.#position
   }
 

@@ -2,7 +2,7 @@ import { SeededRandom } from '@cordillera/base'
 import type { Entry, HardState } from '@cordillera/raft-core'
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
-import { RaftLog } from './raft-log.js'
+import { RaftLog, type RaftLogOptions } from './raft-log.js'
 import { entry, type Fixture, openFixture, readAll, terms } from './testing/log-fixture.js'
 
 /**
@@ -22,6 +22,8 @@ interface Twin {
   states: (TwinState | undefined)[]
   durableFrom: number
 }
+
+const DISK_BYTES = 2 ** 30
 
 const EMPTY: TwinState = {
   entries: [],
@@ -93,8 +95,17 @@ const action: fc.Arbitrary<Action> = fc.oneof(
   { weight: 1, arbitrary: fc.constant({ kind: 'close' as const }) },
 )
 
+/** These may differ at each start. An entry can be larger than the smallest segment. */
+const sizing = fc.record({
+  smallSegmentBytes: fc.constantFrom(6 << 10, 8 << 10, 32 << 10),
+  grownSegmentBytes: fc.constantFrom(8 << 10, 16 << 10, 32 << 10),
+  prepareAfterMs: fc.constantFrom(0, 0, 3_600_000),
+  freeBytesMin: fc.constantFrom(0, 0, 0, 2 * DISK_BYTES).map((bytes) => () => bytes),
+})
+
 class Run {
   readonly #fixture: Fixture
+  readonly #sizings: readonly Partial<RaftLogOptions>[]
   readonly #twins = new Map<number, Twin>()
   /** The current replica of each slot. Ids are never reused. */
   readonly #ids = [1, 2, 3, 4, 5]
@@ -104,8 +115,13 @@ class Run {
   carried = 0
   recycled = 0
 
-  constructor(fixture: Fixture) {
+  constructor(fixture: Fixture, sizings: readonly Partial<RaftLogOptions>[]) {
     this.#fixture = fixture
+    this.#sizings = sizings
+  }
+
+  get #options(): RaftLogOptions {
+    return { ...this.#fixture.options, ...this.#sizings[(this.recoveries + 1) % this.#sizings.length] }
   }
 
   async apply(action: Action): Promise<void> {
@@ -127,7 +143,7 @@ class Run {
       case 'crash':
         this.#crash(action.seed, action.keep)
         for (const turns of action.openings) {
-          RaftLog.open(this.#fixture.options).catch(() => {})
+          RaftLog.open(this.#options).catch(() => {})
           for (let turn = 0; turn < turns; turn++) await this.#turn()
           this.#crash(action.seed + turns, action.keep)
         }
@@ -146,7 +162,7 @@ class Run {
     this.carried += fixture.log.stats.carriedEntries
     this.recycled += fixture.log.stats.recycledSegments
     fixture.clock.clear()
-    fixture.log = await fixture.clock.run(RaftLog.open(fixture.options))
+    fixture.log = await fixture.clock.run(RaftLog.open(this.#options))
     this.recoveries++
     expect(fixture.log.hasUnattributedDamage).toBe(false)
     for (const [id, twin] of this.#twins) await this.#check(id, twin)
@@ -275,12 +291,18 @@ it('recovers each group to its last flushed state or a later one after any crash
   let recoveries = 0
   let carried = 0
   let recycled = 0
+  const runs = fc.array(action, { minLength: 10, maxLength: 120 })
+  const sizings = fc.array(sizing, { minLength: 1, maxLength: 3 })
   await fc.assert(
-    fc.asyncProperty(fc.array(action, { minLength: 10, maxLength: 120 }), async (actions) => {
-      const smallSegmentBytes = (actions.length % 2 === 0 ? 8 : 32) * 1024
-      const run = new Run(
-        await openFixture({ segmentBytes: 32 * 1024, smallSegmentBytes, cacheBytesMax: 8 * 1024, sealAfterMs: 5 }),
-      )
+    fc.asyncProperty(runs, sizings, async (actions, sizings) => {
+      const fixture = await openFixture({
+        segmentBytes: 32 << 10,
+        cacheBytesMax: 8 << 10,
+        sealAfterMs: 5,
+        ...sizings[0],
+      })
+      fixture.disk.capacityBytes = DISK_BYTES
+      const run = new Run(fixture, sizings)
       for (const each of actions) await run.apply(each)
       await run.apply({ kind: 'crash', seed: 0, keep: 'all', openings: [] })
       recoveries += run.recoveries

@@ -60,7 +60,7 @@ export class SegmentPool {
   readonly #grownBytes: number
   recycled = 0
   unpreparedBytes = 0
-  /** Zeroing has paused to leave the free space alone. */
+  /** Zeroing has paused, to keep a start fast or to leave the free space alone. */
   isHeldBack = false
   spaceShort = false
   descriptorsShort = false
@@ -160,7 +160,7 @@ export class SegmentPool {
   }
 
   async #prepare(preparation: Preparation, delayMs: number): Promise<Segment | undefined> {
-    if (delayMs > 0) await this.#pause(preparation, delayMs)
+    if (delayMs > 0) await this.#holdBack(preparation, delayMs)
     const spare = this.#spares.pop()
     if (spare) this.recycled++
     const taken = spare ?? (await this.#tryCreate(preparation))
@@ -223,9 +223,7 @@ export class SegmentPool {
       if ((await disk.freeBytes()) < freeBytesMin()) {
         // A smaller file will do. Without one, the log could not leave and free its current file.
         if (at >= this.smallBytes) break
-        this.isHeldBack = true
-        await this.#pause(preparation, SPACE_RETRY_MS)
-        this.isHeldBack = false
+        await this.#holdBack(preparation, SPACE_RETRY_MS)
         continue
       }
       try {
@@ -261,6 +259,12 @@ export class SegmentPool {
     if (!this.spaceShort) logger.warn('log-space-short', { segmentBytes, zeroedBytes })
     this.spaceShort = true
     await this.#pause(preparation, SPACE_RETRY_MS)
+  }
+
+  async #holdBack(preparation: Preparation, delayMs: number): Promise<void> {
+    this.isHeldBack = true
+    await this.#pause(preparation, delayMs)
+    this.isHeldBack = false
   }
 
   async #pause(preparation: Preparation, delayMs: number): Promise<void> {

@@ -35,6 +35,16 @@ it('a quiet log stays small through many segments and restarts', async () => {
   expect((await readAll(fixture, 1)).at(-1)?.index).toBe(200)
 })
 
+it('runs that end before the next segment is prepared keep the log small', async () => {
+  const fixture = await openFixture({ ...SIZES, prepareAfterMs: 3_600_000 })
+  for (let run = 0; run < 120; run++) {
+    await write(fixture, 1, 0)
+    await reopen(fixture)
+    expect(fixture.disk.usedBytes).toBeLessThan(7 * SMALL_BYTES)
+  }
+  expect((await readAll(fixture, 1)).at(-1)?.index).toBe(120)
+})
+
 it('a busy log gets segments of the full size, and keeps them after a restart', async () => {
   const fixture = await openFixture(SIZES)
   await write(fixture, BUSY_WRITES, 0)
@@ -90,6 +100,29 @@ it('frees compacted segments on request, without further writes, and then stays 
   expect(segments).toBeLessThanOrEqual(2)
   await free()
   expect(log.stats.syncs).toBe(syncs)
+})
+
+it('a truncated segment does not pass for a small one', async () => {
+  const fixture = await openFixture(SIZES)
+  const group = fixture.log.createGroup(1)
+  for (let index = 1; index <= 40; index++) {
+    group.append([entry(index, 1, 2_000)], undefined)
+    await fixture.clock.run(fixture.log.flush())
+    await fixture.clock.drain(20)
+  }
+  await fixture.clock.run(fixture.log.close())
+  const outcomes = new Set<string>()
+  for (const name of fixture.disk.names()) {
+    for (let bytes = 0; bytes < fixture.disk.contents(name).length; bytes += SMALL_BYTES / 2) {
+      const { log } = await openCopy(fixture, (disk) => disk.truncateFile(name, bytes))
+      const found = log.groups.get(1)
+      if (log.hasUnattributedDamage || found?.damaged) outcomes.add('damaged')
+      else if (found?.lastIndex === 40) outcomes.add('complete')
+      // The host compares this number with its own record.
+      else outcomes.add(log.recoveredBatch < fixture.log.durableBatch ? 'rolled back' : 'unnoticed')
+    }
+  }
+  expect([...outcomes].sort()).toEqual(['complete', 'damaged', 'rolled back'])
 })
 
 async function idle({ log, clock }: Fixture, seconds: number): Promise<void> {
