@@ -217,6 +217,14 @@ export const rangeMutants = [
     test: 'packages/storage/src/log',
   },
   {
+    name: 'history-fills-disk',
+    row: '24: a hurried flush copies deleted values to a disk that has no room for them',
+    file: 'packages/replicas/src/store/log-retention.ts',
+    find: 'const mayHurry = !this.#couldHistoryFillDisk()',
+    put: 'const mayHurry = true',
+    test: 'packages/replicas/src/replicas.test.ts',
+  },
+  {
     name: 'two-operators-a-node',
     row: '33: a repeated command starts a second operator',
     file: 'packages/cluster/src/operators/operators.ts',

@@ -1,5 +1,6 @@
 import type { NodeId, RangeId } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
+import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { RangeReply, SnapshotMessage, TermsRequest } from '@cordillera/rpc'
 import { abandonLeader, abandonSilentLeader } from './campaigns.js'
 import type { StoreContext } from './context.js'
@@ -44,8 +45,9 @@ export class MessageDispatcher {
     const isPreVote = message.kind === 'vote-request' && message.pre
     if (isPreVote && replica.core.role === 'leader' && this.#deps.awake.waking.has(replica)) return
     if (!stores.accepts(replica, message)) return
-    // The leader resends dropped entries.
-    if (gate.isHoldingWrites && message.kind === 'append-request' && message.entries.length > 0) return
+    // The leader resends dropped entries. A flush may wait for the system range's next safe point.
+    const isHeld = gate.isHoldingWrites && rangeId !== SYSTEM_RANGE_ID
+    if (isHeld && message.kind === 'append-request' && message.entries.length > 0) return
     try {
       if (isPreVote) abandonSilentLeader(replica)
       replica.step(message, from)

@@ -1,5 +1,5 @@
 import { CordilleraError } from '@cordillera/base'
-import { SafePoint } from '@cordillera/ranges'
+import { SafePoint, WriteBlockBuilder } from '@cordillera/ranges'
 import type { RangeReply } from '@cordillera/rpc'
 import { describe, expect, it, vi } from 'vitest'
 import { CAMPAIGNS_MAX } from './campaigns.js'
@@ -349,6 +349,45 @@ describe('Replicas', () => {
     expect([state.flushing, state.stats.flushes]).toEqual([true, flushes])
     for (let i = 0; state.unflushedBytes < 3_000; i++) await write(1_000 + i)
     await stores.until(() => state.stats.flushes > flushes, 'it is written')
+  })
+
+  it.each(['memtable', 'log'])('hurries no flush of deletes on a tight disk, even for a full %s', async (full) => {
+    const stores = await Stores.open(3, 1, { stateFlushBytes: 1_000, stateFlushMs: 1e9, stateFlushPatienceMs: 1e9 })
+    await stores.untilLed()
+    const descriptor = stores.descriptors[1]!
+    const { rangeId, start, epoch } = descriptor
+    const { state, replicas } = stores.leaderOf(rangeId)!
+    const compactionBytes = 200 << 20
+    vi.spyOn(state, 'compactionBytes', 'get').mockReturnValue(compactionBytes)
+    replicas.stores.onFreeBytes(3 * compactionBytes)
+    const { flushes } = state.stats
+    await stores.execute(writeOf(descriptor, start, 'x'))
+    const block = new WriteBlockBuilder(epoch.version).delete(0, start).take()
+    await stores.execute({ kind: 'write', rangeId, count: 1, block })
+    if (full === 'log') replicas.retention.onLogBytesMax([replicas.replica(rangeId)!.replicaId])
+    else await stores.execute(writeOf(descriptor, `${start}large`, 'x'.repeat(3_000)))
+    await stores.pass(2_000)
+    expect([replicas.stores.isShort, state.flushing, state.stats.flushes]).toEqual([false, true, flushes])
+    replicas.stores.onFreeBytes(4 * compactionBytes)
+    await stores.until(() => state.stats.flushes > flushes, 'it is written')
+  })
+
+  it('accepts only the entries of the system range while the memtable is full', async () => {
+    const stores = await Stores.open(3, 1)
+    await stores.untilLed()
+    const leaders = stores.descriptors.map(({ rangeId }) => stores.leaderOf(rangeId))
+    const follower = [...stores.stores.values()].find((store) => !leaders.includes(store))!
+    await stores.pass(1_000)
+    vi.spyOn(follower.state, 'isFull', 'get').mockReturnValue(true)
+    const accepted: boolean[] = []
+    for (const descriptor of stores.descriptors) {
+      const { core } = follower.replicas.replica(descriptor.rangeId)!
+      const { lastIndex } = core
+      await stores.execute(writeOf(descriptor, keyIn(descriptor, 'a'), 'x'))
+      await stores.pass(1_000)
+      accepted.push(core.lastIndex > lastIndex)
+    }
+    expect(accepted).toEqual([true, false])
   })
 
   it('asks for the safe point at every tick while a flush waits for it', async () => {

@@ -72,7 +72,8 @@ export class LogRetention {
   /** A flush that does not wait for the safe point copies each deleted value to the history. */
   #couldHistoryFillDisk(): boolean {
     const { state, stores } = this.#shared
-    return state.hasUnflushedDeletes && stores.freeBytes < TIGHT_COMPACTIONS * state.compactionBytes
+    const hasDeletes = state.hasUnflushedDeletes || state.isFlushingDeletes
+    return hasDeletes && stores.freeBytes < TIGHT_COMPACTIONS * state.compactionBytes
   }
 
   /** The safe point passes the oracle's own last record only after a newer timestamp is issued. */

@@ -554,6 +554,11 @@ export class StateStore {
     return this.#deps.pending.hasDeletes
   }
 
+  /** Once a flush has begun, its deletes no longer count for {@link hasUnflushedDeletes}. */
+  get isFlushingDeletes(): boolean {
+    return this.#flusher.isFlushingDeletes
+  }
+
   /** Takes a small step of the sweep that flushes run. Returns false at the end of the history. */
   async collectHistory(): Promise<boolean> {
     const { history, writer } = this.#deps

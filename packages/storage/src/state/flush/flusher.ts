@@ -104,6 +104,7 @@ export class Flusher {
   #isBackground = false
   #urgentSliceEndsMs = 0
   isFlushing = false
+  isFlushingDeletes = false
 
   constructor(deps: StoreDeps, partBytesMax: number, stats: FlushStats) {
     this.#deps = deps
@@ -160,6 +161,7 @@ export class Flusher {
     const { pending, catalog, writer } = this.#deps
     if (!pending.isEmpty) {
       this.isFlushing = true
+      this.isFlushingDeletes = pending.hasDeletes
       this.#waitMsMax = waitMsMax
       this.#isBackground = isBackground && !writer.hasUrgentTask
       try {
@@ -168,6 +170,7 @@ export class Flusher {
         throw writer.fail(error)
       } finally {
         this.isFlushing = false
+        this.isFlushingDeletes = false
       }
     }
     return new Map(Array.from(catalog.live.values(), (replica) => [replica.replicaId, replica.flushedIndex]))
