@@ -13,8 +13,8 @@ export interface OracleRecord {
   readonly bound: Version
   readonly safePoint: SafePoint
   /**
-   * When an oracle last had clients, or 0. They may have open snapshots, so the next oracle must
-   * wait for their reports.
+   * Unless this is 0, clients may have open snapshots, so the next oracle must wait for their
+   * reports. It is {@link CLIENTS_PRESENT}, or the time at which an oracle began to miss them.
    */
   readonly clientsAt: Version
   /** The nodes with open snapshots. */
@@ -25,6 +25,9 @@ export interface OracleRecord {
    */
   readonly skipped: readonly { readonly after: Version; readonly before: Version }[]
 }
+
+/** An idle oracle writes no record, so a time would not tell how long its clients have stayed. */
+export const CLIENTS_PRESENT: Version = Number.MAX_SAFE_INTEGER
 
 const FORMAT = 1
 const FORMAT_WITH_CLIENTS = 2

@@ -574,6 +574,25 @@ describe('the safe point', () => {
     expect(range.record.clientsAt).toBe(0)
   })
 
+  it('is held by an idle client across two quick elections, although the record is old', async () => {
+    const range = new FakeRange()
+    let oracle = range.oracle(1000)
+    oracle.onLeading(range.leadership(1))
+    const held = oracle.issue(ask(1))!.first
+    for (let at = 0; at < 2 * SILENT_MS; at += 2_000) {
+      oracle.issue(ask(0, CLIENT_IDS_FROM, held))
+      await range.pass(2_000)
+    }
+    for (const term of [2, 3]) {
+      oracle.onLeadingEnded()
+      oracle = range.oracle(1000)
+      oracle.onLeading(range.leadership(term))
+    }
+    oracle.issue(ask(1, 1, oracle.issue(ask(1))!.first))
+    await range.pass(2_000)
+    expect(range.record.safePoint.highest).toBeLessThanOrEqual(held)
+  })
+
   it('is not held for ever by a client of an earlier run, however short the later runs are', async () => {
     const range = new FakeRange()
     let term = 0
@@ -585,6 +604,7 @@ describe('the safe point', () => {
       await oracle.resign()
     }
     await run(CLIENT_IDS_FROM)
+    await run(1)
     await range.pass(SILENT_MS / 2)
     await run(1)
     expect(range.record.clientsAt).toBeGreaterThan(0)

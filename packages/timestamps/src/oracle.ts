@@ -12,7 +12,7 @@ import {
 } from '@cordillera/base'
 import { SafePoint, systemKey, TIMESTAMPS_PER_MS, type VersionedValue } from '@cordillera/ranges'
 import type { TimestampsReply, TimestampsRequest } from '@cordillera/rpc'
-import { decodeOracleRecord, encodeOracleRecord, type OracleRecord } from './oracle-record.js'
+import { CLIENTS_PRESENT, decodeOracleRecord, encodeOracleRecord, type OracleRecord } from './oracle-record.js'
 import { SafePointKeeper, SILENT_MS } from './safe-point-keeper.js'
 
 export interface SystemRange {
@@ -142,13 +142,14 @@ export class Oracle {
       holders: record.holders,
       skipped: record.skipped,
       clients: 'none',
-      inheritedClientsAt: record.clientsAt,
+      clientsMissedAt: 0,
       clientsUntilMs: 0,
       writing: 0,
       timer: undefined,
     }
     this.#deps.logger.debug('oracle-leading', { term: range.term, first: record.bound + 1 })
     this.#advanceToClock(this.#state)
+    this.#state.clientsMissedAt = Math.min(record.clientsAt, this.#state.next)
     const gap = { after: record.bound + 1, before: this.#state.next }
     if (stored !== undefined && gap.before - gap.after >= SKIPPED_MIN) {
       this.#state.skipped = withinLimit([...record.skipped, gap])
@@ -406,10 +407,10 @@ export class Oracle {
  * An oracle that still waits for earlier clients passes that wait on, but only for as long as a
  * silent client keeps its snapshots. Otherwise a series of short runs would never move the safe point.
  */
-function clientsAtOf({ clients, keeper, inheritedClientsAt }: LeaderState, now: Version, nowMs: number): Version {
-  if (clients === 'met' || keeper.hasClients) return now
-  const isRecent = now - inheritedClientsAt < SILENT_MS * TIMESTAMPS_PER_MS
-  return isRecent && keeper.isAwaitingClients(nowMs) ? inheritedClientsAt : 0
+function clientsAtOf({ clients, keeper, clientsMissedAt }: LeaderState, now: Version, nowMs: number): Version {
+  if (clients === 'met' || keeper.hasClients) return CLIENTS_PRESENT
+  const isRecent = now - clientsMissedAt < SILENT_MS * TIMESTAMPS_PER_MS
+  return isRecent && keeper.isAwaitingClients(nowMs) ? clientsMissedAt : 0
 }
 
 /** Joins the oldest intervals, so that a version that the record has forgotten counts as skipped. */
@@ -450,8 +451,8 @@ interface LeaderState {
   skipped: OracleRecord['skipped']
   /** `met` means that a client has asked, but the record does not mention clients yet. */
   clients: 'none' | 'met' | 'recorded'
-  /** From the record that this oracle started with. */
-  readonly inheritedClientsAt: Version
+  /** When this oracle or an earlier one began to wait for the clients of its predecessor, or 0. */
+  clientsMissedAt: Version
   /** Clients have used up their budget until this time. */
   clientsUntilMs: number
   /** The version of the record that is being written, or 0. */
