@@ -550,7 +550,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
   }
 
   /**
-   * It gives nothing up, so it warns if it takes long.
+   * Closing has no time limit, so it warns if it takes long.
    * @internal
    */
   override close(): Promise<void> {
@@ -562,8 +562,9 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
     })
     const closing = super.close()
     const cancel = (): void => timer.cancel()
-    // A derived promise would settle later, when a queued `open()` has already changed the status.
-    closing.then(cancel, cancel)
+    // A passive `open()` only waits for the status to settle. A handler on `closing` would hide an
+    // unhandled rejection, and a derived promise would settle after a queued `open()` has begun.
+    this.open({ passive: true }).then(cancel, cancel)
     return closing
   }
 

@@ -1,0 +1,41 @@
+import { ManualClock } from '@cordillera/base'
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { fakeDatabase } from './testing/fake-store.js'
+
+/** Takes the next unhandled rejection away from the test runner. */
+function catchUnhandledRejection(): () => unknown {
+  const listeners = process.listeners('unhandledRejection')
+  let caught: unknown
+  process.removeAllListeners('unhandledRejection').once('unhandledRejection', (reason) => {
+    caught = reason
+  })
+  onTestFinished(() => {
+    process.removeAllListeners('unhandledRejection')
+    for (const listener of listeners) process.on('unhandledRejection', listener)
+  })
+  return () => caught
+}
+
+it('a close that fails without a caller is an unhandled rejection, and not a long wait', async () => {
+  const [clock, warnOfWait] = [new ManualClock(), vi.fn()]
+  const { db, store } = fakeDatabase({}, { clock, warnOfWait })
+  await db.open()
+  vi.spyOn(store, 'close').mockRejectedValueOnce(new Error('the disk has failed'))
+  const unhandled = catchUnhandledRejection()
+  void db.close()
+  await expect.poll(unhandled).toMatchObject({ code: 'LEVEL_DATABASE_NOT_CLOSED' })
+  clock.advance(10_000)
+  expect(warnOfWait).not.toHaveBeenCalled()
+})
+
+it.each(['new', 'opening', 'open', 'closed'])('a quick close gives no warning (%s)', async (state) => {
+  const [clock, warnOfWait] = [new ManualClock(), vi.fn()]
+  const { db } = fakeDatabase({}, { clock, warnOfWait })
+  const opening = state === 'new' ? undefined : db.open()
+  if (state === 'open' || state === 'closed') await opening
+  if (state === 'closed') await db.close()
+  await db.close()
+  await new Promise(setImmediate)
+  clock.advance(10_000)
+  expect([db.status, warnOfWait.mock.calls]).toEqual(['closed', []])
+})
