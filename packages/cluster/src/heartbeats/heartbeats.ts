@@ -69,6 +69,8 @@ interface Measured {
   readonly diskBytes: number
   /** A flush was running, whose rows may have counted twice. */
   readonly isRough: boolean
+  /** The store's count of flushes. */
+  readonly flushes: number
 }
 
 /** Reports the ranges that this node leads to the placement driver, about once a second. */
@@ -176,9 +178,15 @@ export class Heartbeats {
   #isStillQuiesced({ descriptor, term, core }: Replica): boolean {
     const quiesced = this.#quiesced.get(descriptor.rangeId)
     if (quiesced === undefined || !core.quiescent) return false
+    const measured = this.#measured.get(descriptor.rangeId)
     // A range can wake for a write and quiesce again between two heartbeats.
-    if (this.#measured.get(descriptor.rangeId)?.appliedIndex !== core.appliedIndex) return false
+    if (measured?.appliedIndex !== core.appliedIndex || this.#isOutdatedByFlush(measured)) return false
     return quiesced.descriptor === descriptor && quiesced.term === term && this.#loadOf(descriptor.rangeId) === 0
+  }
+
+  /** A flush moves bytes into the tables, which can make an idle range large enough to split. */
+  #isOutdatedByFlush({ bytes, tableBytes, flushes }: Measured): boolean {
+    return bytes - tableBytes >= CHANGE_BYTES_MIN && flushes !== this.#deps.state.stats.flushes
   }
 
   #loadOf(rangeId: RangeId): number {
@@ -205,12 +213,13 @@ export class Heartbeats {
     const isSameSpan = known?.version === epoch.version
     const isRough = state.flushing
     const isSameData = isSameSpan && known.appliedIndex === appliedIndex && (isRough || !known.isRough)
-    if (isSameData && atMs - known.atMs < MEASURE_MS) return known
+    if (isSameData && !this.#isOutdatedByFlush(known) && atMs - known.atMs < MEASURE_MS) return known
     const isSimilar = isSameSpan && !known.isRough && appliedIndex - known.appliedIndex < FEW_ENTRIES
     if (isSimilar && atMs - known.atMs < MEASURE_MS_PER_RANGE * this.#measured.size) return known
     const versionSinceMs = isSameSpan ? known.versionSinceMs : atMs
+    const { flushes } = state.stats
     const size = await state.sizeOf(descriptor)
-    const measured = { version: epoch.version, versionSinceMs, appliedIndex, atMs, isRough, ...size }
+    const measured = { version: epoch.version, versionSinceMs, appliedIndex, atMs, isRough, flushes, ...size }
     this.#measured.set(rangeId, measured)
     return measured
   }

@@ -152,8 +152,7 @@ test('a range splits if the flush that makes it too large falls into a rest', as
   for (const key of KEYS) await world.put(key, 'v'.repeat(24_000))
   await untilResting()
   expect(machine.replicas).toHaveLength(2)
-  // An idle range is measured again only for a full heartbeat, which is one in sixty.
-  await world.until(() => machine.replicas.length > 2, 35 * MINUTE_MS)
+  await world.until(() => machine.replicas.length > 2, 3 * MINUTE_MS)
   await rest(MINUTE_MS)
 })
 
