@@ -48,7 +48,7 @@ import { RaftLog, STATE_MEMORY_BYTES, StateStore } from '@cordillera/storage'
 import { hurrySafePoint, Oracle, type Snapshots, type SystemRange, TimestampClient } from '@cordillera/timestamps'
 import { NodeWatches } from '@cordillera/watch'
 import * as v from 'valibot'
-import { encodeWelcome, isGreeting, type Welcome } from './clients/client-messages.js'
+import { encodeWelcome, isGreeting, REPORT_SNAPSHOTS, type Welcome } from './clients/client-messages.js'
 import { ClientRequests } from './clients/client-requests.js'
 import { isStandalone, type NodeConfig, type NodePorts } from './config.js'
 import { type FoundedIdentity, Founding } from './joining/founding.js'
@@ -366,7 +366,7 @@ export class CordilleraNode {
       scrubMs: config.scrubMs,
       sha256: ports.sha256,
       onDivergence: (rangeId) => this.upgrades.onDivergence(rangeId),
-      hurrySafePoint: () => this.#hurrySafePoint(),
+      hurrySafePoint: () => this.#hurrySafePoint(config),
       newestTimestamp: () => this.#timestamps.newestKnown,
     })
 
@@ -677,7 +677,10 @@ export class CordilleraNode {
     this.#storeGossip.broadcast()
   }
 
-  #hurrySafePoint(): void {
+  #hurrySafePoint({ restsWhenIdle }: NodeConfig): void {
+    // The clients of such a node rest too, and would report only at their next beat.
+    if (restsWhenIdle)
+      for (const client of this.#links.clients()) void this.#calls.tryAsk(client, REPORT_SNAPSHOTS, null)
     this.snapshots.recountSoon()
     hurrySafePoint(this.#oracle, this.#timestamps)
   }

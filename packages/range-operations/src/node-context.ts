@@ -38,7 +38,7 @@ export interface NodeContext {
   nodes(): Iterable<NodeId>
   /** Reports replicas that differ. Resolves to false if the majority may be the wrong side. */
   onDivergence(rangeId: RangeId): Promise<boolean>
-  /** Reports this node's snapshots now, and moves the safe point if this node runs the oracle. */
+  /** Has this node and its sharers report now, and moves the safe point if it runs the oracle. */
   hurrySafePoint(): void
   /** The newest timestamp that this node has seen. */
   newestTimestamp(): Version

@@ -255,6 +255,10 @@ export class PeerLinks {
   /** The protocol of the next message to the peer. A client may read only an older one. */
   readonly protocolFor = (peer: NodeId): number => this.#links.get(peer)?.frames.out.protocol ?? Protocol.first
 
+  clients(): NodeId[] {
+    return [...this.#links.keys()].filter(isClientId)
+  }
+
   /** The releases of the connected nodes and clients. */
   releases(): Map<NodeId, Release> {
     const releases = new Map<NodeId, Release>()

@@ -12,7 +12,7 @@ beforeEach(() => () => vi.restoreAllMocks())
  * Opens the directory with a new copy of the package, as another process would. Its clock runs
  * fast, so that it rests within a second.
  */
-async function openFast(location: string) {
+async function openFast(location: string, options: { readOnly?: boolean } = {}) {
   vi.resetModules()
   const [base, { SystemClock }, { open }] = [
     await import('@cordillera/base'),
@@ -25,7 +25,7 @@ async function openFast(location: string) {
     return { cancel: () => clearTimeout(timer) }
   })
   const allowRest = vi.spyOn(base.Pace.prototype, 'allowRest')
-  const db = open(location)
+  const db = open(location, options)
   onTestFinished(() => db.close().catch(() => {}))
   await db.open()
   const pace = allowRest.mock.contexts.at(-1) as Pace
@@ -76,6 +76,30 @@ test('a sharer stops resting while others write, so that its reports do not hold
   await vi.waitUntil(() => owner.pace.isResting && sharer.pace.isResting, PATIENCE)
   await owner.db.put('a', '1')
   await sharer.untilAwake()
+})
+
+test('compactRange makes a resting sharer report without waiting for its beat', async () => {
+  const owner = await openFast(scratchPath())
+  const sharer = await openFast(owner.db.location)
+  // This is the sharer's copy, because it was loaded last.
+  const { TimestampClient } = await import('@cordillera/timestamps')
+  const reports = vi.spyOn(TimestampClient.prototype, 'reportNow')
+  await sharer.untilResting()
+  await owner.db.put('a', '1')
+  await owner.db.compactRange({ prefix: '' })
+  await vi.waitUntil(() => reports.mock.calls.length > 0, PATIENCE)
+})
+
+test.for([false, true])('an iterator goes on after a rest (readOnly: %s)', async (readOnly) => {
+  const writer = await openFast(scratchPath())
+  await writer.db.batch(Array.from({ length: 100 }, (_, i) => ({ type: 'put', key: `${i}`, value: 'v'.repeat(4_000) })))
+  await writer.db.close()
+  const { db, untilResting } = await openFast(writer.db.location, { readOnly })
+  const values = db.values()
+  await values.next()
+  if (!readOnly) await db.clear()
+  await untilResting()
+  expect(await values.all()).toHaveLength(99)
 })
 
 test('a resting database notices that its directory was deleted', async () => {

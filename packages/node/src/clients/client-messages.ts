@@ -85,3 +85,6 @@ export const RANGES = defineCall({
     ranges.map(({ descriptor, leader }) => ({ descriptor: encodeDescriptor(descriptor, protocol), leader })),
   allowed: 'all-clients',
 })
+
+/** Asks a client to report its snapshots to the oracle now. A lost call only costs time. */
+export const REPORT_SNAPSHOTS = defineCall({ name: 'report-snapshots', request: v.null(), reply: schema.nothing })

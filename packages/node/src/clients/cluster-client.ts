@@ -35,7 +35,14 @@ import {
 import { type Snapshots, TimestampClient } from '@cordillera/timestamps'
 import { RemoteFeed, WATCHES_PER_CLIENT_MAX, WatchCursor } from '@cordillera/watch'
 import type { NodeConfig } from '../config.js'
-import { CHECK_WRITABLE, NEW_TIMESTAMP, RANGES, READABLE_SPANS, SPANS_MAX } from './client-messages.js'
+import {
+  CHECK_WRITABLE,
+  NEW_TIMESTAMP,
+  RANGES,
+  READABLE_SPANS,
+  REPORT_SNAPSHOTS,
+  SPANS_MAX,
+} from './client-messages.js'
 import { ClusterAddresses } from './cluster-addresses.js'
 import { renewingLinks } from './renewing-links.js'
 
@@ -237,6 +244,7 @@ export class ClusterClient {
     }
     this.#router = this.#newRouter(firstTimestamp)
     this.#timestamps.start(firstTimestamp)
+    this.#calls.handle(REPORT_SNAPSHOTS, () => void this.#timestamps.reportNow())
     if (this.#ports.restsWhenIdle && !this.#isLeaving) this.#beats = this.#pace.allowRest(() => this.#links.hasWork)
     // Warm the routing cache. If this fails, the first cache miss tries again.
     this.#onMissing('')
