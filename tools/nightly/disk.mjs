@@ -277,7 +277,8 @@ async function oneSmallDisk(trial) {
   const [[disk], [node]] = [trial.disks, trial.nodes]
   if (disk === undefined || node === undefined) throw new Error('expected a disk')
   const value = randomBytes(192 << 10).toString('base64')
-  for (let i = 0; i < 720; i++) {
+  // A node sheds once its replicas, here about 250 MiB, take seven eighths of their room.
+  for (let i = 0; i < 1_320; i++) {
     const { status } = await trial.request(1, 'PUT', `${keyAtFraction(((i % 12) + 0.5) / 12)}-big-${i}`, value)
     expect(status === 204, `a put returned ${status}`)
   }
