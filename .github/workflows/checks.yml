@@ -49,7 +49,7 @@ jobs:
           node-version: ${{ matrix.node }}
           cache: npm
       - run: npm ci
-      - run: npm test
+      - run: npm run check
       # These cover our uses of Node.js beyond its documented API, which CONTRIBUTING.md lists.
       # The job "slow" runs them on Node.js 20.
       - if: runner.os == 'Linux' && matrix.node != 20

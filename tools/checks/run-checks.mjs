@@ -5,37 +5,60 @@ import { fileURLToPath } from 'node:url'
 import { parseArgs, stripVTControlCharacters } from 'node:util'
 
 /**
- * `npm test` and `npm run test:full` run their checks, and end with the line `N passed, N failed`.
+ * Runs the checks of `npm test`, `npm run check` or `npm run test:full`. Each command includes the
+ * one before it, and ends with the line `N passed, N failed`.
  *
  * turbo orders the tasks, and skips those that have already passed on the same files. `--force`
  * runs them again. Lint, type checks and the build are counted only if they fail. A suite without
  * tests counts as failed. A test is skipped only if it needs root or another system. Tests with the tag
  * `nightly` neither run nor count.
  */
-const QUICK = ['lint', 'typecheck', 'build', 'check:unit', 'check:process']
+const BASIC = ['build', 'check:basic-unit', 'check:basic-process']
+const QUICK = ['lint', 'typecheck', ...BASIC, 'check:unit', 'check:process']
 const FULL = [...QUICK, 'check:slow-unit', 'check:slow-process', 'check:browser']
 
-const QUICK_PLAN = `Running the quick checks. They take about two minutes on two cores.
+const LEVELS = {
+  basic: {
+    names: BASIC,
+    plan: `Running the basic tests. They take about two minutes on two cores.
+
+  1. The build
+  2. Unit tests of Raft, storage, the transport, ranges, placement and the router
+  3. Real processes on loopback: a cluster whose nodes are killed, the suite of
+     abstract-level, and one seed of the simulator`,
+    leftOut: `Left out: lint, types, and most other tests.
+Before a commit, run: npm run check
+To run everything: npm run test:full`,
+  },
+  quick: {
+    names: QUICK,
+    plan: `Running the quick checks. They take about five minutes on two cores.
 
   1. Lint, package rules, types and build
-  2. Unit tests
-  3. Real processes on loopback: a cluster whose nodes are killed, the suite of
-     abstract-level, the demo, and one seed of the simulator`
-const FULL_PLAN = `Running all checks. They take about 18 minutes on two cores.
+  2. The tests of npm test, unless they have passed on these files
+  3. The other quick unit tests, and whether the mutants match the sources
+  4. Real processes: the demo, the etcd API, start-up and the reference`,
+    leftOut: `Left out: the slow unit tests, most tests with real processes, and the browser tests.
+Run them with: npm run test:full`,
+  },
+  full: {
+    names: FULL,
+    plan: `Running all checks. They take about 30 minutes on two cores.
 
-  1. The checks of npm test, unless they have passed on these files
+  1. The checks of npm run check, unless they have passed on these files
   2. The slow unit tests, such as properties and the simulator's scenarios
   3. All other tests with real processes
-  4. The console in a browser, which needs chromium on the PATH`
-const LEFT_OUT = `Left out: the slow unit tests, most tests with real processes, and the browser tests.
-Run them with: npm run test:full`
+  4. The console in a browser, which needs chromium on the PATH`,
+  },
+}
 
-const { values: flags } = parseArgs({ options: { full: { type: 'boolean' }, force: { type: 'boolean' } } })
+const { values: flags, positionals } = parseArgs({ options: { force: { type: 'boolean' } }, allowPositionals: true })
+if (positionals.length > 1) throw new Error('This command takes no paths. Use "npm run unit -- PATH" instead.')
+const { names, plan, leftOut } = LEVELS[positionals[0]]
 const root = fileURLToPath(new URL('../..', import.meta.url))
 const [runs, reports] = [join(root, '.turbo/runs'), join(root, '.reports')]
-const names = flags.full ? FULL : QUICK
 
-console.log(`${flags.full ? FULL_PLAN : QUICK_PLAN}\n`)
+console.log(`${plan}\n`)
 for (const folder of [runs, reports]) rmSync(folder, { recursive: true, force: true })
 const tasks = runTasks()
 process.exitCode = summarise(names.map(outcomeOf))
@@ -104,12 +127,12 @@ function summarise(outcomes) {
   console.log('')
   for (const { name, ms, isCached, passed, failed } of outcomes) {
     const tests = passed > 0 ? `  ${passed} passed, ${failed} failed` : ''
-    console.log(`${failed > 0 ? 'FAILED' : 'ok    '}  ${name.padEnd(18)} ${isCached ? 'cached' : seconds(ms)}${tests}`)
+    console.log(`${failed > 0 ? 'FAILED' : 'ok    '}  ${name.padEnd(19)} ${isCached ? 'cached' : seconds(ms)}${tests}`)
   }
   if (outcomes.some(({ isCached, passed }) => isCached && passed > 0)) {
     console.log('\nCached tests have passed on the same files before. Add "-- --force" to run them again.')
   }
-  if (!flags.full) console.log(`\n${LEFT_OUT}`)
+  if (leftOut) console.log(`\n${leftOut}`)
   // Repeat the failures, because CI may show only the end of the log.
   for (const failure of files.flatMap(failuresOf).slice(0, 10)) console.log(`\n${failure}`)
   const total = (key) => outcomes.reduce((sum, outcome) => sum + outcome[key], 0)

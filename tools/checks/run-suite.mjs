@@ -1,7 +1,12 @@
 import { startVitest } from 'vitest/node'
 
-/** Runs one suite of `run-checks.mjs`, and writes the report from which that script counts. */
+/**
+ * Runs one suite of `run-checks.mjs`, and writes the report from which that script counts. Paths
+ * after the suite's name select some of its files.
+ */
 const SUITES = {
+  'basic-unit': { config: 'unit', project: ['basic'] },
+  'basic-process': { config: 'process', project: ['basic'] },
   unit: { config: 'unit', project: ['quick', 'isolated'] },
   process: { config: 'process', project: ['quick'] },
   'slow-unit': { config: 'unit', project: ['slow'] },
@@ -9,9 +14,9 @@ const SUITES = {
   browser: { config: 'browser', project: [] },
 }
 
-const [name] = process.argv.slice(2)
+const [name, ...paths] = process.argv.slice(2)
 const { config, project } = SUITES[name]
-const vitest = await startVitest('test', [], {
+const vitest = await startVitest('test', paths, {
   config: `tools/vitest/${config}.config.mjs`,
   project,
   tagsFilter: ['!nightly'],

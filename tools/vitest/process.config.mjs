@@ -4,8 +4,10 @@ import { defineConfig } from 'vitest/config'
 import { SlowestFirst } from './slowest-first.mjs'
 import { TAGS } from './tags.mjs'
 
-/** `npm test` runs these, and leaves the other files to `npm run test:full`. */
-const QUICK = ['test/{abstract-level,demo,etcd,kills,reference,sim,start-up}.test.ts']
+/** `npm test` runs these. */
+const BASIC = ['test/{abstract-level,kills,sim}.test.ts']
+/** `npm run check` adds these, and leaves the other files to `npm run test:full`. */
+const QUICK = ['test/{demo,etcd,reference,start-up}.test.ts']
 
 /** Process tests start the built command, and import the built packages. */
 export default defineConfig({
@@ -24,8 +26,9 @@ export default defineConfig({
     teardownTimeout: 20_000,
     slowTestThreshold: 30_000,
     projects: [
+      { extends: true, test: { name: 'basic', include: BASIC } },
       { extends: true, test: { name: 'quick', include: QUICK } },
-      { extends: true, test: { name: 'slow', include: ['test/*.test.ts'], exclude: QUICK } },
+      { extends: true, test: { name: 'slow', include: ['test/*.test.ts'], exclude: [...BASIC, ...QUICK] } },
     ],
   },
 })

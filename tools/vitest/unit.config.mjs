@@ -6,20 +6,25 @@ import { sourceAliases } from './source-aliases.mjs'
 import { TAGS } from './tags.mjs'
 
 const ALL = ['packages/*/src/**/*.test.{ts,tsx}', '{tools,bench}/**/*.test.mjs']
-/** `npm test` leaves these to `npm run test:full`. A file that takes over two seconds belongs here. */
+/**
+ * `npm test` runs the tests of the five parts in `packages/README.md`, unless they are slow.
+ * `npm run check` adds the other files that are not slow.
+ */
+const BASIC = ['packages/{raft-core,storage,rpc,ranges,cluster,router}/src/**/*.test.ts']
+/** `npm run test:full` adds these long files. They are picked by hand, not by a limit on time. */
 const SLOW = [
   'packages/*/src/**/*.property.test.ts',
   'packages/backup/src/follow.test.ts',
   'packages/cluster/src/rules/{bottlenecks,scale-out}.test.ts',
   'packages/consensus-lab/src/**/*.test.ts',
   'packages/cordillera/src/adapters/adapters.test.ts',
-  'packages/cordillera/src/cli/{lock-commands,wait-command}.test.ts',
+  'packages/cordillera/src/cli/**/{lock-commands,wait-command}.test.ts',
   'packages/cordillera/src/library/{backup/jobs,damaged-directory,import-level,read-only,sessions,sharer}.test.ts',
   'packages/cordillera/src/simulate/simulate.test.ts',
   'packages/node/src/joining/founding.test.ts',
   'packages/ranges/src/data/keyspace.test.ts',
   'packages/replicas/src/{replicas,snapshots/snapshots}.test.ts',
-  'packages/router/src/transaction-view.test.ts',
+  'packages/router/src/**/transaction-view.test.ts',
   'packages/rpc/src/sockets/web-socket-transport.test.ts',
   'packages/runtime/src/{leveldb/{classic-level-engine,engine-contract,verify-*},startup/start,tls/tls}.test.ts',
   'packages/server/src/{access/logins,hostile-clients,http-server,keys/batch-route,watch/watch-route}.test.ts',
@@ -60,7 +65,11 @@ export default defineConfig({
     },
     // Loading the engine for every file would take longer than its tests.
     projects: [
-      { extends: true, test: { name: 'quick', include: ALL, exclude: [...SLOW, ...ISOLATED], isolate: false } },
+      { extends: true, test: { name: 'basic', include: BASIC, exclude: [...SLOW, ...ISOLATED], isolate: false } },
+      {
+        extends: true,
+        test: { name: 'quick', include: ALL, exclude: [...BASIC, ...SLOW, ...ISOLATED], isolate: false },
+      },
       { extends: true, test: { name: 'isolated', include: ISOLATED } },
       { extends: true, test: { name: 'slow', include: SLOW, isolate: false } },
     ],
