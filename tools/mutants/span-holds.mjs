@@ -69,10 +69,10 @@ export const spanHoldMutants = [
   {
     name: 'clear-releases-unread-ranges',
     row: 'rule: a clear holds every key that it has yet to read',
-    file: 'packages/database/src/clear-span.ts',
+    file: 'packages/database/src/store/clear-span.ts',
     find: 'plan.held.length, unstarted, ',
     put: 'plan.held.length, ',
-    test: 'packages/database/src/clear-span.test',
+    test: 'packages/database/src/store/clear-span.test',
   },
   { name: 'merged-holds-take-the-higher', ...steps, find: 'exact.lowestIn(step)', put: 'exact.highestIn(step)' },
   { name: 'crowded-safe-point-passes-a-hold', ...steps, find: 'other.lowestIn(step)', put: 'other.highestIn(step)' },

@@ -20,9 +20,15 @@ import {
   type AbstractSublevelOptions,
 } from 'abstract-level'
 import type { StartEndOptions } from 'classic-level'
-import { AttachedWatch } from './attached-watch.js'
-import { checkOnlyOptions, checkOptions, OPTIONS } from './call-options.js'
-import { DatabaseIterator, EntryIterator, type IteratorOptions, ON_FOUND } from './database-iterator.js'
+import type { WhileLocked } from './coordination/fencing.js'
+import {
+  type ObserveOptions,
+  Observer,
+  Session,
+  type SessionHost,
+  type SessionOptions,
+} from './coordination/session.js'
+import { DatabaseIterator, EntryIterator, type IteratorOptions, ON_FOUND } from './iterators/database-iterator.js'
 import {
   borrowSnapshot,
   DatabaseSnapshot,
@@ -30,10 +36,16 @@ import {
   ownSnapshot,
   type SnapshotOption,
   versionSoFar,
-} from './database-snapshot.js'
-import type { DatabaseStore, ResultOf, StoredSpans, WriteOperation } from './database-store.js'
-import type { WhileLocked } from './fencing.js'
-import { encodePrefix, type Format, type Formatted, formatValue, keyOf, ownBytesOf, requireKey } from './formats.js'
+} from './iterators/database-snapshot.js'
+import {
+  encodePrefix,
+  type Format,
+  type Formatted,
+  formatValue,
+  keyOf,
+  ownBytesOf,
+  requireKey,
+} from './level/formats.js'
 import {
   CHECKS,
   guarded,
@@ -44,22 +56,12 @@ import {
   SCOPE,
   startWrite,
   traced,
-} from './guarded-level.js'
-import { isEmptySpan, type RangeBounds, spanOf } from './key-span.js'
-import { checkOpenOptions } from './known-options.js'
-import { LevelError, notInTransaction } from './level-error.js'
-import { Mirror } from './mirror.js'
-import { type ClearOptions, OrderedCalls } from './ordered-calls.js'
-import { noteWrite } from './outer-writes.js'
-import { checkWholeNumber, type DatabaseEntry } from './read-options.js'
-import { type ObserveOptions, Observer, Session, type SessionHost, type SessionOptions } from './session.js'
-import { type BackUp, type BackupInfo, type BackupOptions, runStoreJob, type StoreJob } from './store-job.js'
-import { type Operation, Sublevel } from './sublevel.js'
-import { checkTransaction, type TransactionDeps, transact } from './transaction.js'
-import type { TransactionOptions, TransactionScope } from './transaction-scope.js'
-import { afterOpening, untilAborted } from './waiting.js'
-import { DatabaseWatch } from './watch.js'
-import { type MirrorOptions, WatchCodec, type WatchOptions } from './watch-options.js'
+} from './level/guarded-level.js'
+import { LevelError, notInTransaction } from './level/level-error.js'
+import { checkOnlyOptions, checkOptions, OPTIONS } from './options/call-options.js'
+import { isEmptySpan, type RangeBounds, spanOf } from './options/key-span.js'
+import { checkOpenOptions } from './options/known-options.js'
+import { checkWholeNumber, type DatabaseEntry } from './options/read-options.js'
 import {
   type AddOptions,
   addStep,
@@ -70,7 +72,19 @@ import {
   touchStep,
   type VersionListener,
   type WriteCondition,
-} from './write-options.js'
+} from './options/write-options.js'
+import type { DatabaseStore, ResultOf, StoredSpans, WriteOperation } from './store/database-store.js'
+import { type ClearOptions, OrderedCalls } from './store/ordered-calls.js'
+import { type BackUp, type BackupInfo, type BackupOptions, runStoreJob, type StoreJob } from './store/store-job.js'
+import { type Operation, Sublevel } from './sublevel.js'
+import { noteWrite } from './transactions/outer-writes.js'
+import { checkTransaction, type TransactionDeps, transact } from './transactions/transaction.js'
+import type { TransactionOptions, TransactionScope } from './transactions/transaction-scope.js'
+import { afterOpening, untilAborted } from './waiting.js'
+import { AttachedWatch } from './watches/attached-watch.js'
+import { Mirror } from './watches/mirror.js'
+import { DatabaseWatch } from './watches/watch.js'
+import { type MirrorOptions, WatchCodec, type WatchOptions } from './watches/watch-options.js'
 
 export type OpenStore = (options: StoreOptions) => Promise<DatabaseStore>
 

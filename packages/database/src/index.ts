@@ -1,7 +1,17 @@
 /** The `abstract-level` API on top of a `DatabaseStore`. See the README. */
-import './level-types.js'
+import './level/level-types.js'
 
-export { checkOnlyOptions } from './call-options.js'
+export type { WhileLocked } from './coordination/fencing.js'
+export { Lock } from './coordination/lock.js'
+export {
+  type Leader,
+  type LockOptions,
+  type ObserveOptions,
+  Observer,
+  Session,
+  type SessionOptions,
+  type SessionPutOptions,
+} from './coordination/session.js'
 export {
   Cordillera,
   createDatabase,
@@ -13,7 +23,19 @@ export {
   type StoreOptions,
   seal,
 } from './database.js'
-export { EntryIterator, type KeyedEntry } from './database-iterator.js'
+export { EntryIterator, type KeyedEntry } from './iterators/database-iterator.js'
+export { AbortError, LevelError, noSyncRead } from './level/level-error.js'
+export { checkOnlyOptions } from './options/call-options.js'
+export { asBadRequest, checkDatabaseOptions } from './options/known-options.js'
+export type { CallOptions, DatabaseEntry, KeyPrefix, Staleness } from './options/read-options.js'
+export type {
+  AddOptions,
+  CheckOperation,
+  TimeToLive,
+  TouchOptions,
+  VersionListener,
+  WriteCondition,
+} from './options/write-options.js'
 export {
   type DatabaseStore,
   firstKey,
@@ -27,34 +49,12 @@ export {
   type WriteOperation,
   type WriteOptions,
   writeKey,
-} from './database-store.js'
-export type { WhileLocked } from './fencing.js'
-export { asBadRequest, checkDatabaseOptions } from './known-options.js'
-export { AbortError, LevelError, noSyncRead } from './level-error.js'
-export { Lock } from './lock.js'
-export { Mirror } from './mirror.js'
-export type { CallOptions, DatabaseEntry, KeyPrefix, Staleness } from './read-options.js'
-export {
-  type Leader,
-  type LockOptions,
-  type ObserveOptions,
-  Observer,
-  Session,
-  type SessionOptions,
-  type SessionPutOptions,
-} from './session.js'
-export type { BackupInfo, BackupOptions, CopyOptions, PartOptions, RestoreResult } from './store-job.js'
+} from './store/database-store.js'
+export type { BackupInfo, BackupOptions, CopyOptions, PartOptions, RestoreResult } from './store/store-job.js'
 export { Sublevel } from './sublevel.js'
 export type { TracedOperation } from './tracing.js'
-export type { TransactionOptions } from './transaction-scope.js'
+export type { TransactionOptions } from './transactions/transaction-scope.js'
 export { untilAborted } from './waiting.js'
-export { type Change, type Changes, DatabaseWatch } from './watch.js'
-export type { MirrorOptions, WatchOptions } from './watch-options.js'
-export type {
-  AddOptions,
-  CheckOperation,
-  TimeToLive,
-  TouchOptions,
-  VersionListener,
-  WriteCondition,
-} from './write-options.js'
+export { Mirror } from './watches/mirror.js'
+export { type Change, type Changes, DatabaseWatch } from './watches/watch.js'
+export type { MirrorOptions, WatchOptions } from './watches/watch-options.js'

@@ -10,17 +10,17 @@ import {
   AbstractSublevel,
   type AbstractSublevelOptions,
 } from 'abstract-level'
-import { checkOptions, OPTIONS } from './call-options.js'
-import type { EntryIterator } from './database-iterator.js'
-import type { Formatted } from './formats.js'
-import { guarded, type Level, RESOLVE, SCOPE } from './guarded-level.js'
-import type { Mirror } from './mirror.js'
-import type { DatabaseEntry } from './read-options.js'
-import type { ObserveOptions, Observer, Session, SessionOptions } from './session.js'
-import { openAtOnce, type TransactionOptions, type TransactionScope } from './transaction-scope.js'
-import type { DatabaseWatch } from './watch.js'
-import type { MirrorOptions, WatchOptions } from './watch-options.js'
-import type { AddOptions, CheckOperation, TouchOptions } from './write-options.js'
+import type { ObserveOptions, Observer, Session, SessionOptions } from './coordination/session.js'
+import type { EntryIterator } from './iterators/database-iterator.js'
+import type { Formatted } from './level/formats.js'
+import { guarded, type Level, RESOLVE, SCOPE } from './level/guarded-level.js'
+import { checkOptions, OPTIONS } from './options/call-options.js'
+import type { DatabaseEntry } from './options/read-options.js'
+import type { AddOptions, CheckOperation, TouchOptions } from './options/write-options.js'
+import { openAtOnce, type TransactionOptions, type TransactionScope } from './transactions/transaction-scope.js'
+import type { Mirror } from './watches/mirror.js'
+import type { DatabaseWatch } from './watches/watch.js'
+import type { MirrorOptions, WatchOptions } from './watches/watch-options.js'
 
 /** The database or transaction at the top of a tree of sublevels. */
 interface Root extends Level {

@@ -1,13 +1,17 @@
 import { loadLazily } from '@cordillera/base'
 import { type Command, Option } from 'commander'
-import { addRoleCommands, addUserCommands } from './access-commands.js'
+import { addRoleCommands, addUserCommands } from './access/access-commands.js'
 import type { AddCommand, ClusterAction } from './command-context.js'
-import { compact } from './compact-command.js'
-import { runDoctor, showStatus } from './health-commands.js'
-import { kvAdd, kvClear, kvDel, kvGet, kvKeyspaces, kvPut, kvScan, kvTouch } from './kv-commands.js'
-import { addLockCommands } from './lock-commands.js'
-import { nodeCommand, nodeList, nodeShow } from './node-commands.js'
-import { operatorCancel, operatorList, operatorShow } from './operator-commands.js'
+import { runDoctor, showStatus } from './doctor/health-commands.js'
+import { kvAdd, kvClear, kvDel, kvGet, kvKeyspaces, kvPut, kvScan, kvTouch } from './keys/kv-commands.js'
+import { kvWatch } from './keys/watch-command.js'
+import { addLockCommands } from './locks/lock-commands.js'
+import { compact } from './maintenance/compact-command.js'
+import { scrub } from './maintenance/scrub-command.js'
+import { settingsSet, settingsShow } from './maintenance/settings-commands.js'
+import { upgradeCommand, upgradeStatus } from './maintenance/upgrade-commands.js'
+import { nodeCommand, nodeList, nodeShow } from './placement/node-commands.js'
+import { operatorCancel, operatorList, operatorShow } from './placement/operator-commands.js'
 import {
   rangeExplain,
   rangeHot,
@@ -19,13 +23,9 @@ import {
   rangeShow,
   rangeSplit,
   rangeTransferLeader,
-} from './range-commands.js'
-import { addRebalanceCommands } from './rebalance-commands.js'
-import { scrub } from './scrub-command.js'
-import { settingsSet, settingsShow } from './settings-commands.js'
-import { upgradeCommand, upgradeStatus } from './upgrade-commands.js'
-import { addWaitCommand } from './wait-command.js'
-import { kvWatch } from './watch-command.js'
+} from './placement/range-commands.js'
+import { addRebalanceCommands } from './placement/rebalance-commands.js'
+import { addWaitCommand } from './placement/wait-command.js'
 
 const EXIT_HELP = '\nExit status: 0 nothing serious, 2 warnings, 3 critical, 1 the command failed.'
 
@@ -61,7 +61,7 @@ function addMaintenance(add: AddCommand): void {
 
 function addDebug(add: AddCommand): void {
   const debugBundle: ClusterAction = async (context) =>
-    (await loadLazily(() => import('./bundle-command.js'))).debugBundle(context)
+    (await loadLazily(() => import('./debug-bundle/bundle-command.js'))).debugBundle(context)
   add('bundle [FILE]', 'write findings, logs and metrics to a .tar.gz', debugBundle)
     .option('--profile <duration>', 'profile each node this long, such as 10s')
     .option('--with-keys', 'do not replace keys with hashes')

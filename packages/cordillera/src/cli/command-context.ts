@@ -3,7 +3,7 @@ import { createInterface } from 'node:readline'
 import { Readable } from 'node:stream'
 import { invalidConfig } from '@cordillera/runtime'
 import type { Command } from 'commander'
-import type { ApiClient, ApiRequest } from './api-client.js'
+import type { ApiClient, ApiRequest } from './http/api-client.js'
 
 export interface CommandIo {
   readonly environment: Readonly<Record<string, string | undefined>>

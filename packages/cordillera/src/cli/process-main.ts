@@ -1,5 +1,5 @@
 import { PLAN_VARIABLE, Siblings } from '@cordillera/runtime'
-import { runStart } from './start-command.js'
+import { runStart } from './start/start-command.js'
 
 // Terminals and systemd signal all processes at once. The supervisor decides what follows.
 for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => {})

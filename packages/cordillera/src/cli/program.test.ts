@@ -7,8 +7,8 @@ import { CordilleraError } from '@cordillera/base'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { locked } from '../library/local-nodes.js'
 import { FakeNode, json, problem } from '../testing/fake-node.js'
-import { asCommandError } from './import-command.js'
-import { errorLine } from './print-error.js'
+import { asCommandError } from './backup/import-command.js'
+import { errorLine } from './output/print-error.js'
 
 const node = new FakeNode()
 beforeAll(() => node.listen())

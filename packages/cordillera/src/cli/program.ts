@@ -17,9 +17,8 @@ import {
   version,
 } from '@cordillera/runtime'
 import { Command, CommanderError, Option } from 'commander'
-import { ApiClient } from './api-client.js'
-import { addBackupCommands } from './backup-program.js'
-import { addCertCommands } from './cert-commands.js'
+import { addCertCommands } from './access/cert-commands.js'
+import { addBackupCommands } from './backup/backup-program.js'
 import { addClusterCommands } from './cluster-program.js'
 import {
   type AddCommand,
@@ -30,7 +29,8 @@ import {
   outputOf,
 } from './command-context.js'
 import { refuseEmptyArguments } from './empty-arguments.js'
-import { errorLine } from './print-error.js'
+import { ApiClient } from './http/api-client.js'
+import { errorLine } from './output/print-error.js'
 
 /**
  * Runs one command and returns its exit status. A failure prints one line to standard error: a
@@ -73,7 +73,7 @@ export function buildProgram(io: CommandIo): Command {
   const cert = program.command('cert').description('create, renew and show TLS certificates')
   addCertCommands(cert, io)
   const certShow = async (context: CommandContext) =>
-    (await loadLazily(() => import('./cert-show.js'))).certShow(context)
+    (await loadLazily(() => import('./access/cert-show.js'))).certShow(context)
   const show = addTo(cert)('show [DIR]', 'list certificates and their expiry dates', certShow)
   show.option('--cluster', 'show what each node uses and trusts')
   // These come last, so that the help begins with a command's own options.
@@ -89,14 +89,14 @@ function addNodeCommands(program: Command, io: CommandIo): void {
     const config = startConfigOf(settings)
     const { processes, memoryMiB } = settings
     if (processes !== undefined)
-      return (await loadLazily(() => import('./machine-command.js'))).runMachine(config, { processes, memoryMiB })
-    const { runStart } = await loadLazily(() => import('./start-command.js'))
+      return (await loadLazily(() => import('./start/machine-command.js'))).runMachine(config, { processes, memoryMiB })
+    const { runStart } = await loadLazily(() => import('./start/start-command.js'))
     await runStart(config)
   })
   const demo = program.command('demo').description('run a local cluster with a process for each node')
   addOptions(demo, demoSettings).action(async (flags: CommandFlags) => {
     const settings = readSettings(demoSettings, flags, io)
-    const { runDemo } = await loadLazily(() => import('./demo.js'))
+    const { runDemo } = await loadLazily(() => import('./demo/demo.js'))
     await runDemo(settings, io)
   })
   const importing = program.command('import <SOURCE>').description('copy the entries of a classic-level directory')
@@ -104,7 +104,7 @@ function addNodeCommands(program: Command, io: CommandIo): void {
     .option('--keyspace <NAME>', 'target keyspace ("default")')
     .option('--overwrite', 'import even if the keyspace has entries')
     .action(async (source: string, flags: CommandFlags) => {
-      const { runImport } = await loadLazily(() => import('./import-command.js'))
+      const { runImport } = await loadLazily(() => import('./backup/import-command.js'))
       await runImport(source, readSettings(importSettings, flags, io), flags, io)
     })
 }

@@ -20,7 +20,7 @@ import type {
   WriteDone,
   WriteOperation,
   WriteOptions,
-} from '../database-store.js'
+} from '../store/database-store.js'
 
 /** A store in memory that keeps every version. Nothing expires, and it has no sessions. */
 export class FakeStore implements DatabaseStore {

@@ -1,6 +1,6 @@
 import { setImmediate } from 'node:timers/promises'
 import { expect, test } from 'vitest'
-import type { ApiClient } from '../api-client.js'
+import type { ApiClient } from '../http/api-client.js'
 import { Bundle } from './bundle.js'
 
 test('a bundle asks the placement driver for one explanation at a time', async () => {

@@ -1,7 +1,7 @@
 import type { NodeHistory, NodeInfo, RangeInfo, RangesPage } from '@cordillera/api'
 import { CordilleraError } from '@cordillera/base'
 import { messageOf, version } from '@cordillera/runtime'
-import { type ApiClient, queryOf } from '../api-client.js'
+import { type ApiClient, queryOf } from '../http/api-client.js'
 import { Redactor } from './redactor.js'
 
 export interface BundleOptions {

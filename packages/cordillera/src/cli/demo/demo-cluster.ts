@@ -5,7 +5,7 @@ import { buffer } from 'node:stream/consumers'
 import type { RebalanceStatus } from '@cordillera/api'
 import { CordilleraError, conflict, ignoreCoded, Semaphore, unavailable } from '@cordillera/base'
 import { invalidConfig } from '@cordillera/runtime'
-import { problemError } from '../api-client.js'
+import { problemError } from '../http/api-client.js'
 import { DemoNode, type DemoNodeOptions } from './demo-node.js'
 
 export const HOST = '127.0.0.1'

@@ -4,8 +4,8 @@ import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { NodeInfo } from '@cordillera/api'
 import { CordilleraError, type Diagnosis, type ErrorCode, errorKinds, ignoreCoded, unavailable } from '@cordillera/base'
-import { allocatorVariables } from '../relaunch.js'
-import { sendRequest } from '../send-request.js'
+import { sendRequest } from '../http/send-request.js'
+import { allocatorVariables } from '../start/relaunch.js'
 
 export interface DemoNodeOptions {
   readonly number: number

@@ -1,5 +1,5 @@
 import { type Diagnosis, type Finding, finding, listIds, type NodeId, worstFirst } from '@cordillera/base'
-import type { ApiClient } from '../api-client.js'
+import type { ApiClient } from '../http/api-client.js'
 
 /** A node answers within three seconds, and the command must end within five. */
 const ANSWER_MS = 3_500

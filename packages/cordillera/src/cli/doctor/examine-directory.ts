@@ -26,7 +26,7 @@ import {
   storePath,
   tryReadOwner,
 } from '@cordillera/runtime'
-import type { ApiClient } from '../api-client.js'
+import type { ApiClient } from '../http/api-client.js'
 import { examineCluster } from './examine-cluster.js'
 
 const ACCEPT_DAMAGE =

@@ -5,7 +5,7 @@ import { CordilleraError, type Diagnosis, finding, localDiagnosis } from '@cordi
 import { IDENTITY_FILE } from '@cordillera/node'
 import { LastExitFile, RUN, writeOwner } from '@cordillera/runtime'
 import { expect, onTestFinished, test } from 'vitest'
-import type { ApiClient } from '../api-client.js'
+import type { ApiClient } from '../http/api-client.js'
 import { examineCluster } from './examine-cluster.js'
 import { examineDirectory } from './examine-directory.js'
 

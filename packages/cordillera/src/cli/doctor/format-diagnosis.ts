@@ -1,5 +1,5 @@
 import { type Diagnosis, type Finding, roughDuration } from '@cordillera/base'
-import { cellText, formatTable } from '../table.js'
+import { cellText, formatTable } from '../output/table.js'
 
 const INDENT = ' '.repeat(10)
 

@@ -1,0 +1,328 @@
+import { resolve } from 'node:path'
+import {
+  createBackup,
+  describePart,
+  type FollowEvent,
+  followChanges,
+  Job,
+  listBackups,
+  noBackups,
+  openEtcdSource,
+  periodsOf,
+  timeOf,
+  verifyBackups,
+} from '@cordillera/backup'
+import { CordilleraError, keyToText, loadLazily, mebibytes, roughDuration } from '@cordillera/base'
+import { type BackupInfo, type Cordillera, runJob } from '@cordillera/database'
+import { DEFAULT_KEYSPACE, ETCD_KEYSPACE, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
+import {
+  type backupSettings,
+  formatAddress,
+  invalidConfig,
+  parseDurationMs,
+  type SettingValues,
+} from '@cordillera/runtime'
+import { keepingAlive } from '../../library/backend.js'
+import { BackendStore } from '../../library/backend-store.js'
+import { backUp, checkBackedUpKeyspace, infoOf, restoreInto, writableLocation } from '../../library/backup/jobs.js'
+import { makeTemporaryFolder, nodeHost } from '../../library/backup/node-host.js'
+import { visitDirectory, visitOwner } from '../../library/backup/visits.js'
+import { connect } from '../../library/connect.js'
+import { realPath } from '../../library/local-nodes.js'
+import { ReadOnlyStore } from '../../library/read-only-store.js'
+import type { RestoreOptions } from '../../library/restore-options.js'
+import {
+  ask,
+  type CommandFlags,
+  type CommandIo,
+  ExitStatus,
+  type Output,
+  outputOf,
+  parseId,
+} from '../command-context.js'
+import { progressLines } from '../output/progress-lines.js'
+import { cellText, entriesText, formatTable } from '../output/table.js'
+import { asCommandError } from './import-command.js'
+
+interface BackupContext {
+  readonly location: string
+  readonly settings: Partial<SettingValues<typeof backupSettings>>
+  readonly flags: CommandFlags
+  readonly io: CommandIo
+}
+
+interface Context extends BackupContext, Output {
+  /** Aborted by Ctrl-C or SIGTERM. */
+  readonly signal: AbortSignal
+}
+
+const ACTIONS = { create, list, verify, restore, follow, import: importEtcd }
+/** Longer than `follow` waits for its last changes, and shorter than Docker waits for an exit. */
+const STOP_MS = 8_000
+
+/** The first signal ends the command in order, and a second one at once. */
+export async function runBackupCommand(action: keyof typeof ACTIONS, context: BackupContext): Promise<void> {
+  const { flags, settings, io } = context
+  const output = outputOf(io, flags.json === true || settings.output === 'json')
+  const stop = new AbortController()
+  const reportInterrupt = (): number => {
+    io.err(`cordillera: ${action === 'import' ? 'etcd' : 'backup'} ${action} was interrupted, and is not complete\n`)
+    return 130
+  }
+  const onEnd = (): void => {
+    stop.abort()
+    process.off('SIGINT', onSignal).off('SIGTERM', onSignal)
+  }
+  const onSignal = (): void => {
+    onEnd()
+    // In an outage, connecting and closing wait for the database. An exit is safe at any moment.
+    setTimeout(() => process.exit(process.exitCode ?? reportInterrupt()), STOP_MS).unref()
+  }
+  process.on('SIGINT', onSignal).on('SIGTERM', onSignal)
+  try {
+    await keepingAlive(ACTIONS[action]({ ...context, ...output, signal: stop.signal }))
+  } catch (error) {
+    if ((error as { code?: string }).code !== 'LEVEL_ABORTED') throw asCommandError(error)
+    throw new ExitStatus(reportInterrupt())
+  } finally {
+    onEnd()
+  }
+}
+
+async function create(context: Context): Promise<void> {
+  const { location, flags, signal } = context
+  const keep = flags.keep === undefined ? undefined : parseId('--keep', flags.keep)
+  const options = { ...copyOptions(context), keep, onProgress: progressLines(context, 'backing up') }
+  const startedMs = performance.now()
+  const info = await withStore(context, visitDirectory, (store) =>
+    backUp(store, location, options, { keyspace: DEFAULT_KEYSPACE, closing: signal }),
+  )
+  context.print(info, `${describeBackup(info)}, in ${roughDuration(performance.now() - startedMs)}.\n`)
+}
+
+function describeBackup({ entries, bytes, path, writtenBytes }: BackupInfo): string {
+  return `Backed up ${entriesText(entries)} (${mebibytes(bytes)}) to ${path}. It wrote ${mebibytes(writtenBytes)}`
+}
+
+async function list({ location, print }: Context): Promise<void> {
+  const found = await Job.run(nodeHost(), {}, (job) => listBackups(job, realPath(resolve(location))))
+  if (found.length === 0) throw noBackups(location)
+  const backups = found.map(({ path, name, summary, log, first, last, problems }) => ({
+    path,
+    name,
+    kind: summary === undefined ? null : log === undefined ? 'backup' : 'base',
+    at: first,
+    time: timeOf(first),
+    until: last < first ? null : timeOf(last),
+    clusterId: summary?.clusterId ?? null,
+    keyspace: summary?.part?.keyspace ?? null,
+    prefix: summary?.part ? (keyToText(summary.part.prefix) ?? summary.part.prefix) : null,
+    entries: summary?.entries ?? null,
+    bytes: summary?.bytes ?? null,
+    problems,
+  }))
+  const followed = periodsOf(found.filter(({ log }) => log !== undefined))
+  const periods = followed.map(({ first, last }) => ({ from: timeOf(first), to: timeOf(last) }))
+  const gaps = periods.slice(1).map(({ from }, i) => ({ from: periods[i]!.to, to: from }))
+  const rows = backups.map(({ name, kind, time, until, clusterId, entries, bytes }, i) => {
+    const keys = found[i]!.summary === undefined ? null : describePart(found[i]!.summary.part)
+    const restores = until === null ? 'nothing' : kind === 'base' ? `${time} to ${until}` : time
+    return [name, kind, restores, clusterId?.slice(0, 8) ?? null, keys, entries, bytes]
+  })
+  const notes = [
+    ...gaps.map(({ from, to }) => `Gap in the log from ${from} to ${to}.`),
+    ...new Set(found.flatMap(({ problems }) => problems.map(describeProblem))),
+  ]
+  const table = formatTable(['FOLDER', 'KIND', 'RESTORES', 'CLUSTER', 'KEYS', 'ENTRIES', 'BYTES'], rows)
+  print({ backups, periods, gaps }, table + notes.map((note) => `${note}\n`).join(''))
+}
+
+function describeProblem({ path, detail }: { path: string; detail: string }): string {
+  return cellText(`${path}: ${detail}`)
+}
+
+async function verify(context: Context): Promise<void> {
+  const { location, signal, print } = context
+  const onProgress = progressLines(context, 'verifying')
+  const result = await verifyBackups(nodeHost(), realPath(resolve(location)), { signal, onProgress })
+  const { backups, files, problems } = result
+  const lines = problems.map((problem) => `${describeProblem(problem)}\n`)
+  print(
+    result,
+    lines.join('') || `All ${files} files of ${backups} ${backups === 1 ? 'backup' : 'backups'} are intact.\n`,
+  )
+  if (problems.length === 0) return
+  const detail = `${problems.length} of the files in ${location} cannot be used; take a new backup`
+  throw new CordilleraError('CORRUPT', { detail })
+}
+
+async function restore(context: Context): Promise<void> {
+  const { location, flags } = context
+  const dryRun = flags.dryRun === true
+  const options = {
+    ...copyOptions(context),
+    at: parseMoment(flags.at as string | undefined),
+    toKeyspace: flags.toKeyspace,
+    existing: flags.existing,
+    config: flags.clusterConfig,
+    dryRun,
+    ignoreClock: flags.ignoreClock,
+    onProgress: progressLines(context, dryRun ? 'comparing' : 'restoring'),
+  } as RestoreOptions
+  const path = dataPath(context)
+  if ([options.existing, options.config].includes('replace') && !dryRun && !flags.yes) await confirm(context)
+  const run = (target: string | Cordillera) =>
+    restoreInto(location, target, options, progressLines(context, 'verifying'))
+  const startedMs = performance.now()
+  const result = await (path === undefined ? withClient(context, run) : run(path))
+  const { at, written, deleted, kept, config, configAt } = result
+  const took = roughDuration(performance.now() - startedMs)
+  const [did, wrote] = dryRun ? ['Would restore', 'Would write'] : ['Restored', 'Wrote']
+  const lines = [
+    `${did} the state of ${timeOf(at)}: ${entriesText(written)} written, ${deleted} deleted, ${kept} kept (${took}).`,
+  ]
+  if (config.length > 0) lines.push(`${wrote} the configuration: ${config.join(', ')}.`)
+  if (configAt !== undefined) {
+    lines.push(
+      `The configuration is that of the base. Repeat your changes to users, roles and settings since ${timeOf(configAt)}.`,
+    )
+  }
+  if (config.some((name) => name.startsWith('user '))) {
+    lines.push(
+      `Tokens that were revoked after ${timeOf(configAt ?? at)} work again. Check them with cordillera user ls.`,
+    )
+  }
+  context.print({ time: timeOf(at), ...result, dryRun }, lines.map((line) => `${cellText(line)}\n`).join(''))
+}
+
+/**
+ * Backs up an etcd into a temporary folder, and restores that. So the target stays untouched if the
+ * source fails or compacts, and a slow target does not prolong the reading.
+ */
+async function importEtcd(context: Context): Promise<void> {
+  const { location: endpoint, flags } = context
+  const path = dataPath(context)
+  if (flags.existing === 'replace' && !flags.yes) await confirm(context)
+  const { withEtcd } = await loadLazily(() => import('./etcd-client.js'))
+  const options = { ...copyOptions(context), keyspace: ETCD_KEYSPACE }
+  const copy = async (target: string | Cordillera) => {
+    const found = await withEtcd(endpoint, flags, async (askEtcd) => {
+      const { store, keyCount: keys, leaseCount: leases } = await openEtcdSource(askEtcd)
+      if (keys + leases === 0) throw invalidConfig(`${endpoint} is empty, so there is nothing to import`)
+      const print = progressLines(context, 'reading')
+      const { at } = await createBackup(nodeHost(), store, folder.path, {
+        ...options,
+        part: { keyspace: ETCD_KEYSPACE, prefix: '' },
+        onProgress: ({ entries, bytes }) => print({ entries, bytes, totalBytes: bytes * Math.max(1, keys / entries) }),
+      })
+      return { keys, leases, revision: at }
+    })
+    const onProgress = progressLines(context, 'writing')
+    await restoreInto(folder.path, target, { ...options, existing: flags.existing, onProgress } as RestoreOptions)
+    return found
+  }
+  const folder = await makeTemporaryFolder()
+  const result = await (path === undefined ? withClient(context, copy) : copy(path)).finally(folder.remove)
+  const { keys, leases, revision } = result
+  context.print(
+    result,
+    `Imported revision ${revision} of ${endpoint} (keys: ${keys}, leases: ${leases}). Later writes to it are not copied.\n`,
+  )
+}
+
+async function confirm({ io, signal }: Context): Promise<void> {
+  const warning = 'replace overwrites and deletes what the target has, and writes of running clients may be lost'
+  if (!io.isTerminal) throw invalidConfig(`${warning}. Try --dry-run first, and add --yes to go on`)
+  const answer = await ask(io, `Careful: ${warning}. Type "yes" to go on: `, signal)
+  if (answer !== 'yes') throw invalidConfig('nothing was restored, because the answer was not "yes"')
+}
+
+/** A time must name its zone. A guess could restore the wrong hour. */
+function parseMoment(text: string | undefined): Date | number | undefined {
+  if (text === undefined) return undefined
+  if (/^\d{1,16}$/.test(text)) return Number(text)
+  const [, day] = /^(\d{4}-\d\d-\d\d)T\d\d:\d\d(?::\d\d(?:\.\d{1,3})?)?(?:Z|[+-]\d\d:\d\d)$/.exec(text) ?? []
+  // `Date` turns February 30 into a day in March.
+  if (day !== undefined && Date.parse(text) > 0 && new Date(day).toISOString().startsWith(day)) return new Date(text)
+  throw invalidConfig(`--at must be a time with its zone, like 2026-12-22T03:09:30Z, or a version, not "${text}"`)
+}
+
+async function follow(context: Context): Promise<void> {
+  const { flags, settings, signal } = context
+  const duration = (flag: string, text: string | boolean): number => {
+    const ms = parseDurationMs(flag, String(text))
+    // `--keep 7` counts backups for `create`, and must not mean seven seconds here.
+    if (ms >= 10 && /[a-z]$/.test(String(text))) return ms
+    throw invalidConfig(`${flag} must be a duration with a unit, like 10s or 14d, not "${text}"`)
+  }
+  let onProgress = progressLines(context, 'base')
+  const options = {
+    keyspace: flags.keyspace === undefined ? undefined : checkBackedUpKeyspace(String(flags.keyspace)),
+    keepMs: flags.keep === undefined ? undefined : duration('--keep', flags.keep),
+    intervalMs: duration('--interval', flags.interval ?? '10s'),
+    baseEveryMs: duration('--base-every', flags.baseEvery ?? '24h'),
+    bytesPerSecMax: settings.bytesPerSecMax,
+    signal,
+    onProgress: (progress: Parameters<typeof onProgress>[0]) => onProgress(progress),
+    onEvent: (event: FollowEvent) => {
+      if (event.kind === 'base' || event.kind === 'gap') onProgress = progressLines(context, 'base')
+      printEvent(context, event)
+    },
+  }
+  const location = await writableLocation(context.location)
+  await withStore(context, visitOwner, (store) => followChanges(nodeHost(), store, location, options))
+}
+
+function printEvent({ print }: Context, event: FollowEvent): void {
+  if (event.kind === 'base') {
+    const info = infoOf(event.backup)
+    print({ kind: 'base', ...info }, `${describeBackup(info)}. It restores ${timeOf(info.at)} and later.\n`)
+  } else if (event.kind === 'gap') {
+    const time = timeOf(event.after)
+    print({ ...event, time }, `Gap after ${time}: ${cellText(event.detail)}. Beginning again with a new base.\n`)
+  } else {
+    const time = timeOf(event.upTo)
+    const lagMs = Math.max(0, Math.round(Date.now() - event.upTo / TIMESTAMPS_PER_MS))
+    const what =
+      event.kind === 'log'
+        ? `Saved ${event.changes} changes up to ${time}${event.hasBase ? '' : ' (no base yet)'}`
+        : `Waiting at ${time} for ${event.heldBy.reason === 'transaction' ? 'a transaction' : 'an outage to end'}`
+    print({ ...event, time, lagMs }, `${what}, ${roughDuration(lagMs)} behind.\n`)
+  }
+}
+
+function copyOptions({ flags, settings, signal }: Context) {
+  const { keyspace, prefix } = flags as Record<string, string | undefined>
+  return { keyspace, prefix, bytesPerSecMax: settings.bytesPerSecMax, signal }
+}
+
+/** Undefined for a cluster. A flag wins over a variable or a file that names the other kind. */
+function dataPath({ settings: { data, connect }, flags }: Context): string | undefined {
+  const isConnect = connect !== undefined && flags.data === undefined
+  const isData = data !== undefined && flags.connect === undefined
+  if (isConnect === isData) throw invalidConfig('give either --data DIR or --connect HOST:PORT')
+  const stray = isData && ['tlsDir', 'tokenFile'].some((name) => flags[name] !== undefined)
+  if (stray) throw invalidConfig('--tls-dir and --token-file need --connect')
+  return isData ? data : undefined
+}
+
+async function withClient<T>({ settings }: Context, use: (db: Cordillera) => Promise<T>): Promise<T> {
+  const { tlsDir, tokenFile } = settings
+  const db = connect(settings.connect!.map(formatAddress), { tlsDir, tokenFile })
+  await db.open().catch((error) => Promise.reject(error.cause ?? error))
+  return use(db).finally(() => db.close())
+}
+
+/** Never creates a database, so that a typo in `--data` cannot produce empty backups. */
+function withStore<T>(
+  context: Context,
+  visit: typeof visitOwner,
+  use: (store: BackendStore) => Promise<T>,
+): Promise<T> {
+  const path = dataPath(context)
+  if (path === undefined) return withClient(context, (db) => runJob(db, (store) => use(store as BackendStore)))
+  return visit(path, (backend) => {
+    const Store = backend.checkDirectory === undefined ? BackendStore : ReadOnlyStore
+    return use(new Store(backend, () => backend.stop()))
+  })
+}

@@ -1,0 +1,131 @@
+import { isUtf8 } from 'node:buffer'
+import type { Keyspaces, ScanAnswer } from '@cordillera/api'
+import { CordilleraError, isoTime } from '@cordillera/base'
+import { VALUE_BYTES_MAX } from '@cordillera/ranges'
+import { invalidConfig } from '@cordillera/runtime'
+import type { CommandContext, CommandFlags, CommandIo } from '../command-context.js'
+import { type ApiRequest, keyTarget, queryOf, withRemedy } from '../http/api-client.js'
+import { formatTable } from '../output/table.js'
+
+export async function kvGet({ client, isJson, print, io, args: [key], flags }: CommandContext): Promise<void> {
+  const { body, headers } = await client.request(keyTarget(key!, flags))
+  if (!isJson) return io.out(body)
+  const expiresAt = headers['expires-at'] && Number(headers['expires-at'])
+  print({ ...entryOf(key!, body, versionOf(headers.etag), flags), expiresAt }, '')
+}
+
+export async function kvPut(context: CommandContext): Promise<void> {
+  const headers = headersOf(context.flags)
+  const value = context.args[1]
+  const body = value === undefined ? await readInput(context.io) : Buffer.from(value, 'utf8')
+  await write(context, { method: 'PUT', body, headers })
+}
+
+export function kvDel(context: CommandContext): Promise<void> {
+  return write(context, { method: 'DELETE', headers: headersOf(context.flags) })
+}
+
+export async function kvAdd({ client, print, args: [key, add = '1'], flags }: CommandContext): Promise<void> {
+  const { body } = await client.request(keyTarget(key!, { ...flags, add }), {
+    method: 'POST',
+    headers: headersOf(flags),
+  })
+  const sum = Buffer.from(body).toString()
+  print({ value: Number(sum) }, `${sum}\n`)
+}
+
+export function kvTouch(context: CommandContext): Promise<void> {
+  const { ttlMs, ...flags } = context.flags
+  return write({ ...context, flags: { ...flags, touch: ttlMs } }, { method: 'POST', headers: headersOf(flags) })
+}
+
+async function write({ client, print, args: [key], flags }: CommandContext, request: ApiRequest): Promise<void> {
+  const { headers } = await client.request(keyTarget(key!, flags), request)
+  const version = versionOf(headers.etag)
+  print({ version }, `version ${version}\n`)
+}
+
+export async function kvScan({ client, isJson, print, io, flags }: CommandContext): Promise<void> {
+  const { keyspace, spread, prefix, start, end, limit, reverse, values, cursor, encoding } = flags
+  // commander defaults `values` to true. Sending that would contradict the options in a cursor.
+  const skipped = values === false ? false : undefined
+  const query = queryOf({ keyspace, spread, prefix, start, end, limit, reverse, values: skipped, cursor, encoding })
+  const value = await client.json<ScanAnswer>(`/v1/kv${query}`)
+  const rows = value.entries.map((entry) => {
+    const expires = entry.expiresAt === undefined ? null : isoTime(entry.expiresAt)
+    return [entry.key, entry.version, expires, shorten(entry.value), entry.encoding ?? '']
+  })
+  print(value, formatTable(['KEY', 'VERSION', 'EXPIRES', 'VALUE', 'ENCODING'], rows))
+  if (value.cursor !== undefined && !isJson) io.err(`To see more, add --cursor ${value.cursor}\n`)
+}
+
+export async function kvClear({ client, print, flags }: CommandContext): Promise<void> {
+  const { keyspace, spread, prefix, all, encoding } = flags
+  if (all === true ? prefix !== undefined : !prefix) {
+    throw invalidConfig('give either a --prefix that is not empty, or --all to delete every key of the keyspace')
+  }
+  const target = `/v1/kv${queryOf({ keyspace, spread, prefix, all, encoding })}`
+  const value = await withRemedy('some keys may be left; run the command again', () =>
+    client.json<{ deleted: number }>(target, { method: 'DELETE' }),
+  )
+  print(value, `deleted ${value.deleted}\n`)
+}
+
+export async function kvKeyspaces({ client, print }: CommandContext): Promise<void> {
+  const value = await client.json<Keyspaces>('/v1/keyspaces')
+  const rows = value.keyspaces.map(({ name, spread }) => [name, spread ? 'spread' : 'plain'])
+  print(value, formatTable(['KEYSPACE', 'KIND'], rows))
+}
+
+const VALUE_CHARS_SHOWN = 60
+
+function shorten(value: string | undefined): string {
+  if (value === undefined) return ''
+  return value.length <= VALUE_CHARS_SHOWN ? value : `${value.slice(0, VALUE_CHARS_SHOWN)}…`
+}
+
+function headersOf({ ifMatch, ifNoneMatch, idempotencyKey }: CommandFlags): Record<string, string> {
+  const headers: Record<string, string> = {}
+  if (typeof ifMatch === 'string') headers['if-match'] = ifMatch === '*' ? '*' : etagOf(ifMatch)
+  if (ifNoneMatch === true) headers['if-none-match'] = '*'
+  if (typeof idempotencyKey === 'string') headers['idempotency-key'] = checkedKey(idempotencyKey)
+  return headers
+}
+
+function etagOf(version: string): string {
+  if (/^[1-9]\d{0,15}$/.test(version)) return `"${version}"`
+  throw invalidConfig('--if-match must be a version number or *')
+}
+
+function checkedKey(key: string): string {
+  if (/^[\x21-\x7e]+$/.test(key)) return key
+  throw invalidConfig('--idempotency-key must consist of visible ASCII characters')
+}
+
+function versionOf(etag = ''): number {
+  return Number(etag.replaceAll('"', ''))
+}
+
+/** As in a scan, both key and value use base64url if the value is not UTF-8. */
+function entryOf(key: string, body: Uint8Array, version: number, { encoding }: CommandFlags) {
+  const value = Buffer.from(body)
+  if (encoding !== undefined) return { key, value: value.toString(encoding as BufferEncoding), version }
+  if (isUtf8(value)) return { key, value: value.toString('utf8'), version }
+  const encoded = Buffer.from(key, 'utf8').toString('base64url')
+  return { key: encoded, value: value.toString('base64url'), version, encoding: 'base64url' }
+}
+
+async function readInput(io: CommandIo): Promise<Uint8Array> {
+  const chunks: Uint8Array[] = []
+  let length = 0
+  for await (const chunk of io.stdin) {
+    length += chunk.length
+    if (length > VALUE_BYTES_MAX) {
+      throw new CordilleraError('VALUE_TOO_LARGE', {
+        detail: `the value exceeds the limit of ${VALUE_BYTES_MAX} bytes`,
+      })
+    }
+    chunks.push(chunk)
+  }
+  return Buffer.concat(chunks, length)
+}

@@ -1,0 +1,91 @@
+import type { IncomingMessage } from 'node:http'
+import { CordilleraError, isoTime, isTransient, NO_BYTES } from '@cordillera/base'
+import { delay } from '@cordillera/runtime'
+import type { CommandContext } from '../command-context.js'
+import { problemError, queryOf } from '../http/api-client.js'
+import { Failover } from '../http/failover.js'
+
+const RECONNECT_MS = 500
+/** A node reports progress every 10 s. */
+const SILENCE_MS = 35_000
+
+interface Line {
+  readonly version: number
+  readonly events: readonly { type: string; key: string; value?: string; expiresAt?: number; encoding?: string }[]
+  readonly reset?: true
+  readonly more?: true
+  readonly error?: { readonly status: number }
+}
+
+/** Once the watch has started, this reconnects until an error is final. */
+export async function kvWatch(context: CommandContext): Promise<void> {
+  context.io.exitWhenOutputCloses?.()
+  const failover = new Failover(context.client)
+  await follow(context, failover).finally(() => failover.close())
+}
+
+async function follow({ isJson, io, flags }: CommandContext, failover: Failover): Promise<never> {
+  const { keyspace, spread, key, prefix, start, end, initial, values, encoding } = flags
+  let { since } = flags
+  let hasStarted = false
+  for (;;) {
+    let wasConnected = false
+    let failure: unknown = problemError(200, NO_BYTES)
+    const consume = async (response: IncomingMessage): Promise<void> => {
+      if (!response.headers['content-type']?.startsWith('application/x-ndjson')) return
+      hasStarted = true
+      wasConnected = true
+      failure = new CordilleraError('UNAVAILABLE', { detail: 'the stream has ended' })
+      void failover.learn()
+      for await (const text of linesOf(response)) {
+        const line: Line = JSON.parse(text)
+        if (line.error === undefined) {
+          io.out(isJson ? `${text}\n` : format(line))
+          since = line.more ? undefined : String(line.version)
+          await io.drained()
+        } else failure = problemError(line.error.status, Buffer.from(JSON.stringify(line.error)))
+      }
+    }
+    const query = queryOf({ keyspace, spread, key, prefix, start, end, since, initial, values, encoding })
+    await failover.client.request(`/v1/watch${query}`, { consume, silenceMs: SILENCE_MS }).catch((error) => {
+      failure = error
+    })
+    if (!hasStarted || !isTemporary(failure, wasConnected)) throw failure
+    if (wasConnected) io.err(`Reconnecting: ${failure.message}\n`)
+    await delay(RECONNECT_MS)
+    await failover.moveOn()
+  }
+}
+
+function isTemporary(error: unknown, wasConnected: boolean): error is CordilleraError {
+  if (!(error instanceof CordilleraError)) return false
+  // The token file may hold a new token by now.
+  if (error.code === 'UNAUTHENTICATED') return wasConnected
+  // A proxy without a backend answers without a code, which shows as INTERNAL.
+  return isTransient(error) || error.code === 'INTERNAL'
+}
+
+/** Unlike `readline`, this drops a last line that was cut off. */
+async function* linesOf(response: IncomingMessage): AsyncGenerator<string> {
+  let rest = ''
+  for await (const chunk of response.setEncoding('utf8')) {
+    const lines: string[] = chunk.split('\n')
+    lines[0] = rest + lines[0]
+    rest = lines.pop()!
+    yield* lines
+  }
+}
+
+function format({ version, events, reset }: Line): string {
+  const lines = events.map(({ type, key, value, expiresAt, encoding }) => {
+    const entry = value === undefined ? quote(key) : `${quote(key)} ${quote(value)}`
+    const expires = expiresAt === undefined ? '' : ` (expires ${isoTime(expiresAt)})`
+    return `${version} ${type} ${entry}${encoding === undefined ? '' : ` (${encoding})`}${expires}\n`
+  })
+  return (reset ? `${version} reset\n` : '') + lines.join('')
+}
+
+/** Keeps each event on one line, and its fields apart. */
+function quote(text: string): string {
+  return /^$|^"|[\s\p{Cc}]/u.test(text) ? JSON.stringify(text) : text
+}

@@ -1,0 +1,80 @@
+import type { ClusterSettings } from '@cordillera/api'
+import { nearest } from '@cordillera/base'
+import { invalidConfig } from '@cordillera/runtime'
+import { type CommandContext, show } from '../command-context.js'
+import { type ApiClient, jsonBody, withRemedy } from '../http/api-client.js'
+import { type Cell, formatTable } from '../output/table.js'
+
+const TARGET = '/v1/admin/settings'
+const RETRY_IS_SAFE = 'check with "cordillera settings show"; repeating the command is safe'
+
+export function settingsShow(context: CommandContext): Promise<void> {
+  const format = async (values: ClusterSettings) => formatSettings(values, await fetchSchemas(context.client))
+  return show(context, TARGET, format)
+}
+
+export async function settingsSet(context: CommandContext): Promise<void> {
+  const schemas = await fetchSchemas(context.client)
+  const request = { method: 'PUT', ...jsonBody(patchOf(context.args.map(String), schemas)) }
+  const format = (values: ClusterSettings) => formatSettings(values, schemas)
+  const target = context.flags.force ? `${TARGET}?force=true` : TARGET
+  await withRemedy(RETRY_IS_SAFE, () => show(context, target, format, request))
+}
+
+interface SettingSchema {
+  readonly description?: string
+  readonly type?: string
+  readonly minimum?: number
+  readonly maximum?: number
+}
+
+type SettingSchemas = Readonly<Record<string, SettingSchema>>
+
+/** Uses the node's OpenAPI document, so that an older command works with a newer node. */
+export async function fetchSchemas(client: ApiClient): Promise<SettingSchemas> {
+  const { components } = await client.json<OpenApiDocument>('/v1/openapi.json')
+  return components?.schemas?.ClusterSettings?.properties ?? {}
+}
+
+interface OpenApiDocument {
+  readonly components?: { readonly schemas?: { readonly ClusterSettings?: { readonly properties: SettingSchemas } } }
+}
+
+function formatSettings(values: ClusterSettings, schemas: SettingSchemas): string {
+  const rows = Object.entries(values).map(([name, value]): Cell[] => {
+    const setting = schemas[name] ?? {}
+    return [name, value, boundsOf(setting), setting.description ?? '']
+  })
+  return formatTable(['SETTING', 'VALUE', 'BOUNDS', 'MEANING'], rows)
+}
+
+function boundsOf({ type, minimum, maximum }: SettingSchema): string {
+  if (type === 'boolean') return 'true, false'
+  return minimum === undefined || maximum === undefined ? '' : `${minimum} … ${maximum}`
+}
+
+export function patchOf(pairs: readonly string[], schemas: SettingSchemas): Record<string, boolean | number> {
+  const patch: Record<string, boolean | number> = {}
+  for (const pair of pairs) {
+    const [, name = '', text = ''] = /^(\w+)=(.*)$/s.exec(pair) ?? []
+    if (name === '') throw invalidConfig(`expected name=value, not "${pair}"`)
+    if (!Object.hasOwn(schemas, name)) throw invalidConfig(`unknown setting ${name}${hint(name, schemas)}`)
+    if (Object.hasOwn(patch, name)) throw invalidConfig(`${name} is given twice`)
+    patch[name] = settingOf(name, text, schemas[name]!)
+  }
+  return patch
+}
+
+function settingOf(name: string, text: string, { type }: SettingSchema): boolean | number {
+  if (type === 'boolean') {
+    if (text === 'true' || text === 'false') return text === 'true'
+    throw invalidConfig(`${name} must be true or false, not "${text}"`)
+  }
+  if (/^\d+(?:\.\d+)?$/.test(text)) return Number(text)
+  throw invalidConfig(`${name} must be a number without a unit, not "${text}"`)
+}
+
+function hint(name: string, schemas: SettingSchemas): string {
+  const meant = nearest(name, Object.keys(schemas))
+  return meant === undefined ? '; see cordillera settings show' : `; did you mean ${meant}?`
+}

@@ -1,0 +1,77 @@
+import type { Progress } from '@cordillera/backup'
+import { estimatedDuration, mebibytes } from '@cordillera/base'
+import type { Output } from '../command-context.js'
+import { cellText, entriesText } from './table.js'
+
+const FIRST_LINE_MS = 1_000
+/** Lines become rarer, so that a log of several hours stays readable. */
+const PAUSE_MS_MAX = 30_000
+const BAR_WIDTH = 20
+const CLEAR_LINE = '\r\x1b[K'
+
+const pauseAfter = (elapsedMs: number): number => Math.min(PAUSE_MS_MAX, Math.max(FIRST_LINE_MS, elapsedMs / 5))
+
+/** Prints the progress of one step to standard error, with its rate and the time left. */
+export function progressLines({ io, isJson }: Output, step: string, now = () => performance.now()) {
+  let first: { readonly atMs: number; readonly bytes: number } | undefined
+  let dueMs = 0
+  let lastLine = ''
+  return ({ entries, bytes, totalBytes }: Progress): void => {
+    const nowMs = now()
+    if (first === undefined) {
+      first = { atMs: nowMs, bytes }
+      dueMs = nowMs + FIRST_LINE_MS
+    }
+    if (nowMs < dueMs) return
+    const elapsedMs = nowMs - first.atMs
+    dueMs = nowMs + pauseAfter(elapsedMs)
+    const bytesPerSec = Math.round((1_000 * (bytes - first.bytes)) / elapsedMs)
+    const leftMs =
+      totalBytes === undefined || bytesPerSec === 0 ? null : Math.round((1_000 * (totalBytes - bytes)) / bytesPerSec)
+    const left = leftMs === null ? 'time left not known yet' : `${estimatedDuration(leftMs)} left`
+    const text = `${step}: ${entriesText(entries)}, ${mebibytes(bytes)}, ${mebibytes(bytesPerSec)}/s, ${left}`
+    const line = isJson ? JSON.stringify({ step, entries, bytes, bytesPerSec, leftMs }) : text
+    if (line !== lastLine) io.err(`${line}\n`)
+    lastLine = line
+  }
+}
+
+/** Redraws a bar on a terminal, and prints plain lines elsewhere. With JSON, it prints nothing. */
+export function progressBar({ io, isJson }: Output, now = () => performance.now()) {
+  const startMs = now()
+  let [total, dueMs, isDrawn] = [0, startMs, false]
+  let lastLine = ''
+  const printedNotes = new Set<string>()
+  /** Call this before any other output. */
+  function clear(): void {
+    if (isDrawn) io.err(CLEAR_LINE)
+    isDrawn = false
+  }
+  /** Prints each note once, on a line of its own. */
+  function note(...notes: readonly string[]): void {
+    clear()
+    for (const text of notes) {
+      if (!isJson && !printedNotes.has(text)) io.err(`${cellText(text)}\n`)
+      printedNotes.add(text)
+    }
+  }
+  /** `left` and `done` have any one unit. `done` is work from before the command began. */
+  function update(text: string, left: number, done = 0): void {
+    if (isJson) return
+    clear()
+    total = Math.max(total, done + left)
+    const share = total === 0 ? 0 : (total - left) / total
+    const line = `${Math.floor(100 * share)} %, ${text}`
+    const columns = io.errColumns?.()
+    if (columns) {
+      // A line that wraps cannot be redrawn.
+      io.err(`[${'#'.repeat(Math.floor(BAR_WIDTH * share)).padEnd(BAR_WIDTH, '.')}] ${line}`.slice(0, columns - 1))
+      isDrawn = true
+    } else if (now() >= dueMs && line !== lastLine) {
+      lastLine = line
+      dueMs = now() + pauseAfter(now() - startMs)
+      io.err(`${line}\n`)
+    }
+  }
+  return { update, note, clear }
+}

@@ -1,0 +1,178 @@
+import type { LostRanges, RangeExplanation, RangeInfo, RangesPage, RecoveryOutcome } from '@cordillera/api'
+import { conflict, unavailable } from '@cordillera/base'
+import { invalidConfig } from '@cordillera/runtime'
+import { ask, type CommandContext, parseId, show } from '../command-context.js'
+import { jsonBody, queryOf, withRemedy } from '../http/api-client.js'
+import { progressBar } from '../output/progress-lines.js'
+import { type Cell, formatFields, formatTable } from '../output/table.js'
+import { RETRY_IS_SAFE, runOperator } from './operator-commands.js'
+
+/** A table without `--limit` includes all pages. JSON output is always a single page. */
+export async function rangeList({ client, isJson, print, io, flags }: CommandContext): Promise<void> {
+  const { key, encoding, node, keyspace, spread, limit, cursor } = flags
+  const list = (at: string | boolean | undefined) =>
+    client.json<RangesPage>(`/v1/admin/ranges${queryOf({ key, encoding, node, keyspace, spread, limit, cursor: at })}`)
+  let page = await list(cursor)
+  if (isJson) return print(page, '')
+  const ranges = [...page.ranges]
+  let { incomplete } = page
+  while (page.cursor !== undefined && limit === undefined) {
+    page = await list(page.cursor)
+    ranges.push(...page.ranges)
+    incomplete ||= page.incomplete
+  }
+  io.out(formatTable(RANGE_HEADINGS, ranges.map(rangeCells)))
+  if (ranges.some((range) => range.encoding !== undefined)) io.err(ENCODING_HINT)
+  if (incomplete) io.err('Some ranges are missing, because their nodes do not answer\n')
+  if (page.cursor !== undefined) io.err(`To see more, add --cursor ${page.cursor}\n`)
+}
+
+export function rangeHot(context: CommandContext): Promise<void> {
+  const { node, limit } = context.flags
+  const target = `/v1/admin/ranges${queryOf({ sort: 'load', node, limit })}`
+  return show<{ ranges: RangeInfo[] }>(context, target, ({ ranges }) =>
+    formatTable(RANGE_HEADINGS, ranges.map(rangeCells)),
+  )
+}
+
+const RANGE_HEADINGS = 'RANGE KEYSPACE START END EPOCH LEADER TERM BYTES READS/S WRITES/S NODES LAG'.split(' ')
+
+function rangeCells(range: RangeInfo): Cell[] {
+  const { rangeId, keyspace, spread, start, end, encoding, leader, term } = range
+  const { bytes, readsPerSec, writesPerSec, replicas } = range
+  const nodes = replicas.map((replica) => replica.nodeId).join(' ')
+  const lags = replicas.map((replica) => replica.lag ?? '?').join(' ')
+  const encoded = (bound: string): string => (encoding === undefined || bound === '' ? bound : `${encoding}:${bound}`)
+  const name = `${keyspace}${spread ? ' (spread)' : ''}${range.mixed ? ' and others' : ''}`
+  const span = [name, encoded(start), end === null ? INFINITY : encoded(end)]
+  return [rangeId, ...span, epochOf(range), leader, term, bytes, readsPerSec, writesPerSec, nodes, lags]
+}
+
+const ENCODING_HINT = 'To use a "base64url:" bound as a key, drop the prefix and add --encoding base64url\n'
+
+const INFINITY = '∞'
+
+function epochOf({ epoch }: RangeInfo): string {
+  return `${epoch.version}.${epoch.confVersion}`
+}
+
+export function rangeShow(context: CommandContext): Promise<void> {
+  return show<{ ranges: RangeInfo[] }>(context, rangePath(context), ({ ranges }) => ranges.map(formatRange).join(''))
+}
+
+function formatRange(range: RangeInfo): string {
+  const { rangeId, replicas, ...fields } = range
+  const summary = formatFields(['RANGE', rangeId], { ...fields, end: range.end ?? INFINITY, epoch: epochOf(range) })
+  const rows = replicas.map(({ replicaId, nodeId, type, commitIndex, appliedIndex, lag }): Cell[] => {
+    return [replicaId, nodeId, nodeId === range.leader ? `${type}, leader` : type, commitIndex, appliedIndex, lag]
+  })
+  return `${summary}\n${formatTable(['REPLICA', 'NODE', 'TYPE', 'COMMITTED', 'APPLIED', 'LAG'], rows)}`
+}
+
+export function rangeExplain(context: CommandContext): Promise<void> {
+  return show<RangeExplanation>(context, `${rangePath(context)}/explain`, ({ decisions }) => {
+    const rows = decisions.map(({ at, kind, verdict, code, detail }) => [at, kind, verdict, code, detail])
+    return formatTable(['AT', 'KIND', 'VERDICT', 'CODE', 'DETAIL'], rows)
+  })
+}
+
+export function rangeSplit(context: CommandContext): Promise<void> {
+  const { key, encoding, keyspace, spread } = context.flags
+  const target = `${rangePath(context)}/split${queryOf({ encoding, keyspace, spread })}`
+  const body = { key, version: expectedVersion(context) }
+  return runOperator(context, { target, body, isRepeatable: key !== undefined || body.version !== undefined })
+}
+
+/** The driver gives a scatter up unless it is asked for again. */
+export async function rangeScatter(context: CommandContext): Promise<void> {
+  const { client, print, args, flags } = context
+  const { prefix, encoding, keyspace, spread } = flags
+  const target = `/v1/admin/ranges/scatter${queryOf({ encoding, keyspace, spread })}`
+  const request = { method: 'POST', ...jsonBody({ prefix, ...(args.length > 0 && { keys: args }) }) }
+  const { note } = progressBar(context)
+  while (!(await client.json<{ done: boolean }>(target, request)).done)
+    note('still moving ranges; "cordillera range explain RANGE" says what one waits for')
+  print({ done: true }, 'The ranges are scattered.\n')
+}
+
+export function rangeMerge(context: CommandContext): Promise<void> {
+  const target = `${rangePath(context)}/merge`
+  const version = expectedVersion(context)
+  return runOperator(context, { target, body: { version }, isRepeatable: version !== undefined })
+}
+
+function expectedVersion({ flags }: CommandContext): number | undefined {
+  return flags.atVersion === undefined ? undefined : parseId('--at-version', flags.atVersion)
+}
+
+export function rangeTransferLeader(context: CommandContext): Promise<void> {
+  const target = `${rangePath(context)}/transfer-leader`
+  return runOperator(context, { target, body: { node: parseId('--to', context.flags.to) } })
+}
+
+export function rangeMove(context: CommandContext): Promise<void> {
+  const { from, to } = context.flags
+  const target = `${rangePath(context)}/replicas`
+  return runOperator(context, { target, body: { add: parseId('--to', to), remove: parseId('--from', from) } })
+}
+
+const rangePath = ({ args }: CommandContext): string => `/v1/admin/ranges/${parseId('RANGE', args[0])}`
+
+/** Recovers a range that has lost its quorum, after the user has confirmed the possible loss. */
+export async function rangeRecover(context: CommandContext): Promise<void> {
+  const { client, io, args, flags } = context
+  if ((flags.all === true) === (args[0] !== undefined)) throw invalidConfig('give either a RANGE or --all')
+  if (flags.all === true) return recoverAll(context)
+  const rangeId = parseId('RANGE', args[0])
+  if (flags.unsafe !== true) throw invalidConfig('writes may be lost; add --unsafe to see which and to confirm')
+  const lost = await client.json<LostRanges>(`/v1/admin/recovery?range=${rangeId}`)
+  const { fingerprint, detail, undecided } = lost.ranges[0]!
+  if (fingerprint === undefined) throw undecided ? unavailable(detail) : conflict(detail)
+  io.err(`What may be lost: ${detail}\n${warningLine(lost)}`)
+  await confirm(context, 'the range id', rangeId)
+  await runOperator(context, { target: `${rangePath(context)}/recover`, body: { acceptDataLoss: true, fingerprint } })
+}
+
+const warningLine = ({ warning }: LostRanges): string => (warning === undefined ? '' : `${warning}\n`)
+
+function lostRangeLine({ fingerprint, detail, undecided }: LostRanges['ranges'][number]): string {
+  if (fingerprint !== undefined) return `${detail}\n`
+  return `${undecided ? 'Not known yet' : 'Not recoverable'}: ${detail}\n`
+}
+
+/** The most ranges that the API takes in one request. */
+const RECOVERIES_MAX = 100
+
+async function recoverAll(context: CommandContext): Promise<void> {
+  const { client, io, print, flags } = context
+  if (flags.wait === false) throw invalidConfig('--all always waits; drop --no-wait')
+  const lost = await client.json<LostRanges>('/v1/admin/recovery')
+  const listed = lost.ranges.flatMap(({ rangeId, fingerprint }) => (fingerprint ? [{ rangeId, fingerprint }] : []))
+  const lines = lost.ranges.map(lostRangeLine)
+  if (lost.gaps > 0) lines.push('Not recoverable: some keys belong to no range that a reachable node knows\n')
+  const summary = `Ranges without a majority: ${lost.ranges.length}. Recoverable: ${listed.length}.\n`
+  const text = lines.join('') + warningLine(lost) + summary
+  if (flags.unsafe !== true) return print(lost, text)
+  io.err(text)
+  if (listed.length > 0) await confirm(context, 'the number of ranges', listed.length)
+  const ranges: RecoveryOutcome[] = []
+  for (let i = 0; i < listed.length; i += RECOVERIES_MAX) {
+    const body = jsonBody({ acceptDataLoss: true, ranges: listed.slice(i, i + RECOVERIES_MAX) })
+    const send = () => client.json<{ ranges: RecoveryOutcome[] }>('/v1/admin/recovery', { method: 'POST', ...body })
+    ranges.push(...(await withRemedy(RETRY_IS_SAFE, send)).ranges)
+    io.err(`Tried ${ranges.length} of ${listed.length}.\n`)
+    // The driver is missing or busy, or the nodes are back. The rest would fare no better.
+    if (ranges.slice(i).every(({ state }) => state !== 'done')) break
+  }
+  print({ ranges }, ranges.length === 0 ? '' : formatTable(['RANGE', 'STATE', 'DETAIL'], ranges.map(Object.values)))
+  if (ranges.filter(({ state }) => state === 'done').length === lines.length) return
+  throw conflict('not everything was recovered; run the command again to see what is left')
+}
+
+async function confirm({ io, flags }: CommandContext, name: string, expected: number): Promise<void> {
+  if (flags.yes === true) return
+  if (!io.isTerminal)
+    throw invalidConfig('nothing was done; confirm with --yes, because standard input is not a terminal')
+  const answer = await ask(io, `Type ${name} (${expected}) to accept the loss: `)
+  if (answer !== String(expected)) throw invalidConfig('nothing was done; the answer does not match')
+}

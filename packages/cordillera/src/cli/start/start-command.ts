@@ -1,0 +1,93 @@
+import { CordilleraError } from '@cordillera/base'
+import {
+  createPinoLogger,
+  LastExitFile,
+  reportFatalErrors,
+  type Siblings,
+  type StartConfig,
+  type StartedNode,
+  SystemClock,
+  startNode,
+} from '@cordillera/runtime'
+import { printError } from '../output/print-error.js'
+import { releaseBuffersEarly, tuneHeapGrowth } from './heap-growth.js'
+import { allocatorVariables, onStopRequest, relaunch } from './relaunch.js'
+
+/**
+ * Runs a node until the process exits.
+ *
+ * SIGINT, SIGTERM or the loss of the parent's IPC channel drains the node and exits with 0. A
+ * second signal, a slow drain, a failed store or an unexpected error exits with 1. A node with
+ * siblings leaves the signals to its supervisor.
+ */
+export async function runStart(config: StartConfig, siblings?: Siblings): Promise<void> {
+  const variables = siblings === undefined ? allocatorVariables() : undefined
+  if (variables !== undefined) return relaunch(variables)
+
+  const logger = await createPinoLogger(config.logLevel)
+  const lastExit = new LastExitFile(config.dataPath)
+  let started: StartedNode | undefined
+  let isStopping = false
+
+  function fail(event: string, error: unknown): never {
+    lastExit.onExit(event, error)
+    logger.error(event, { error })
+    printError(error instanceof CordilleraError ? error : String(error))
+    process.exit(1)
+  }
+
+  async function stop(cause: string): Promise<void> {
+    if (isStopping) {
+      if (cause === 'disconnect') return
+      lastExit.onExit('stopped-by-force')
+      logger.warn('stopped-by-force', { cause })
+      process.exit(1)
+    }
+    isStopping = true
+    logger.info('stopping', { cause })
+    // Supervisors send SIGTERM. A person who presses Ctrl-C does not want to wait.
+    await started?.leaveBalancers(cause === 'SIGTERM' ? 'auto' : 0)
+    setTimeout(() => {
+      lastExit.onExit('stop-timed-out')
+      logger.error('stop-timed-out', { afterMs: STOP_TIMEOUT_MS })
+      process.exit(1)
+    }, STOP_TIMEOUT_MS)
+    // A node that is still starting has acknowledged nothing, and needs no drain.
+    await started?.stop().catch((error) => fail('stop-failed', error))
+    lastExit.onExit('stopped')
+    logger.info('stopped')
+    process.exit(0)
+  }
+
+  if (siblings !== undefined) void siblings.stopRequested.then(stop)
+  else onStopRequest(stop)
+  process.on('uncaughtException', (error) => fail('uncaught-exception', error))
+  process.on('unhandledRejection', (error) => fail('unhandled-rejection', error))
+  reportFatalErrors(config.dataPath)
+  tuneHeapGrowth(siblings?.plan.count)
+  releaseBuffersEarly(siblings?.plan.count)
+  try {
+    started = await startNode(config, logger, new SystemClock(), siblings)
+    await lastExit.onStarted()
+  } catch (error) {
+    lastExit.onExit('start-failed', error)
+    const isExpected = error instanceof CordilleraError
+    logger.error('start-failed', isExpected ? { code: error.code, detail: error.message } : { error })
+    printError(error)
+    process.exit(1)
+  }
+
+  void siblings?.onStarted(started.node, logger)
+  const error = await started.node.failed
+  const isDiskStalled = error instanceof CordilleraError && error.details?.isStalled === true
+  if (!isDiskStalled) fail('store-failed', error)
+  lastExit.onStalled('store-failed', error)
+  logger.error('store-failed', { error })
+  printError(error)
+  // `process.exit` would wait for the stalled calls in the thread pool. The delay lets peers see
+  // the connections close.
+  setTimeout(() => process.kill(process.pid, 'SIGKILL'), SOCKETS_CLOSE_MS)
+}
+
+const STOP_TIMEOUT_MS = 15_000
+const SOCKETS_CLOSE_MS = 200

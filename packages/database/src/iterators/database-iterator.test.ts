@@ -1,0 +1,54 @@
+import { beforeEach, expect, it } from 'vitest'
+import type { Cordillera } from '../database.js'
+import { coded, type FakeStore, fakeDatabase, puts } from '../testing/fake-store.js'
+
+let db: Cordillera
+let store: FakeStore
+
+beforeEach(() => {
+  ;({ db, store } = fakeDatabase())
+})
+
+it('entries reads the snapshot of its call, and has the methods of an iterator', async () => {
+  await db.batch(puts('a', 'b', 'c'))
+  await db.put('d', 'd', { expiresAt: 600_000 })
+  const expected = await Promise.all([...'abcd'].map(async (key) => ({ key, ...(await db.getEntry(key)) })))
+  const entries = db.entries()
+  await db.clear()
+  expect([await entries.next(), ...(await entries.nextv(2))]).toEqual(expected.slice(0, 3))
+  entries.seek('b')
+  expect(await entries.all()).toEqual(expected.slice(1))
+})
+
+it.each([false, true])('an iterator reads across pages, and seeks (reverse: %s)', async (reverse) => {
+  const keys = Array.from({ length: 200 }, (_, i) => `${1_000 + i}`)
+  await db.batch(puts(...keys))
+  if (reverse) keys.reverse()
+  const iterator = db.keys({ reverse })
+  expect(await iterator.nextv(150)).toEqual(keys.slice(0, 150))
+  iterator.seek(keys[10]!)
+  expect(await iterator.all()).toEqual(keys.slice(10))
+})
+
+it('a signal interrupts the wait for a page, and becomes the cause', async () => {
+  await db.open()
+  let release!: () => void
+  store.readsWaitFor = new Promise<void>((resolve) => (release = resolve))
+  const controller = new AbortController()
+  const next = db.iterator({ signal: controller.signal }).next()
+  controller.abort('too slow')
+  await expect(next).rejects.toMatchObject({ code: 'LEVEL_ABORTED', cause: 'too slow' })
+  release()
+})
+
+it('all closes the iterator when it refuses an option', async () => {
+  const iterator = db.keys()
+  await expect(iterator.all({ limit: 1 })).rejects.toEqual(coded('BAD_REQUEST'))
+  await expect(iterator.next()).rejects.toEqual(coded('LEVEL_ITERATOR_NOT_OPEN'))
+})
+
+it('an iterator refuses the snapshot of another store', async () => {
+  const other = fakeDatabase().db
+  await other.open()
+  await expect(db.keys({ snapshot: other.snapshot() }).all()).rejects.toEqual(coded('BAD_REQUEST', 'snapshot'))
+})

@@ -1,0 +1,168 @@
+import { keyAfter, type Version } from '@cordillera/base'
+import { type KeySpan, type ScanEntry, type VersionedValue, withExpiryMs } from '@cordillera/ranges'
+import { AbstractIterator, type AbstractSeekOptions } from 'abstract-level'
+import { boundOf, type Format, type Formatted, formatKey, formatValue } from '../level/formats.js'
+import type { DatabaseEntry } from '../options/read-options.js'
+import type { DatabaseStore } from '../store/database-store.js'
+import { untilAborted } from '../waiting.js'
+import { PageReader } from './page-reader.js'
+
+/** An internal option of reads, which gives `getEntry` and `entries` the version and the expiry. */
+// Not a symbol, because `abstract-level` drops those from the options of an iterator.
+export const ON_FOUND = 'onFound'
+
+/** The options after `abstract-level` has normalized them. */
+export interface IteratorOptions {
+  /** Sees each stored entry as the iterator returns it. */
+  readonly [ON_FOUND]?: (found: VersionedValue) => void
+  readonly reverse: boolean
+  /** -1 means no limit. */
+  readonly limit: number
+  readonly keys: boolean
+  readonly values: boolean
+  readonly keyEncoding: Format
+  readonly valueEncoding: Format
+  readonly signal?: AbortSignal
+}
+
+export interface IteratorDeps {
+  readonly store: Pick<DatabaseStore, 'scan'>
+  /** The keyspace prefix, which is stripped from returned keys. */
+  readonly prefix: string
+  readonly span: KeySpan
+  readonly snapshot: IteratorSnapshot
+}
+
+export interface IteratorSnapshot {
+  version(): Promise<Version>
+  close(): Promise<void>
+}
+
+type Entry = [Formatted | undefined, Formatted | undefined]
+
+/** Iterates over a span at one snapshot. An `AbortSignal` interrupts the wait for a page. */
+export class DatabaseIterator extends AbstractIterator<object, unknown, unknown> {
+  readonly #deps: IteratorDeps
+  readonly #options: IteratorOptions
+  readonly #reader: PageReader
+  #page: readonly ScanEntry[] = []
+  #position = 0
+
+  constructor(db: object, options: IteratorOptions, deps: IteratorDeps) {
+    super(db, options)
+    this.#deps = deps
+    this.#options = options
+    const { store, span, snapshot } = deps
+    const { reverse, values } = options
+    const version = (): Promise<Version> => snapshot.version()
+    this.#reader = new PageReader({ store, span, reverse, values, limit: this.limit, version })
+  }
+
+  /** Avoids a promise if the entry is already buffered. */
+  _next(): Entry | Promise<Entry | undefined> {
+    const entry = this.#page[this.#position]
+    if (entry === undefined) return this.#firstOfNextPage()
+    this.#position++
+    return this.#format(entry)
+  }
+
+  async _nextv(size: number): Promise<Entry[]> {
+    const items: Entry[] = []
+    while (items.length < size) {
+      if (this.#position === this.#page.length && !(await this.#loadPage(size - items.length))) break
+      const end = Math.min(this.#page.length, this.#position + size - items.length)
+      while (this.#position < end) items.push(this.#format(this.#page[this.#position++]!))
+    }
+    return items
+  }
+
+  _seek(target: Formatted): void {
+    const { prefix, span } = this.#deps
+    const key = boundOf(prefix, target)
+    this.#page = []
+    this.#position = 0
+    if (key < span.start || key >= span.end) this.#reader.seek({ start: span.end, end: span.end })
+    else if (this.#options.reverse) this.#reader.seek({ start: span.start, end: keyAfter(key) })
+    else this.#reader.seek({ start: key, end: span.end })
+  }
+
+  async _close(): Promise<void> {
+    this.#page = []
+    this.#position = 0
+    await this.#reader.close()
+    await this.#deps.snapshot.close()
+  }
+
+  async #firstOfNextPage(): Promise<Entry | undefined> {
+    if (!(await this.#loadPage(1))) return undefined
+    return this.#format(this.#page[this.#position++]!)
+  }
+
+  /** Returns false at the end of the span. */
+  async #loadPage(wanted: number): Promise<boolean> {
+    this.#page = await untilAborted(this.#options.signal, () => this.#reader.next(wanted))
+    this.#position = 0
+    return this.#page.length > 0
+  }
+
+  #format(entry: ScanEntry): Entry {
+    const { key, value } = entry
+    this.#options[ON_FOUND]?.(entry)
+    const { keys, values, keyEncoding, valueEncoding } = this.#options
+    return [
+      keys ? formatKey(key, this.#deps.prefix.length, keyEncoding) : undefined,
+      values ? formatValue(value, valueEncoding) : undefined,
+    ]
+  }
+}
+
+/** An item of `entries()`: `{ key, value, version, expiresAt }`. */
+export type KeyedEntry<K, V> = DatabaseEntry<V> & { readonly key: K }
+
+/** The result of `entries()`. Its methods are those of an iterator of `abstract-level`. */
+export class EntryIterator<K, V> {
+  readonly #iterator: AbstractIterator<unknown, K, V>
+  /** The stored entries that the current read has returned. */
+  readonly #found: VersionedValue[] = []
+
+  /** @internal `open` must add `hook` to the options of its iterator. */
+  constructor(open: (hook: object) => AbstractIterator<unknown, K, V>) {
+    this.#iterator = open({ [ON_FOUND]: (found: VersionedValue) => this.#found.push(found) })
+  }
+
+  /** Returns undefined at the end. */
+  async next(): Promise<KeyedEntry<K, V> | undefined> {
+    const pair = await this.#iterator.next()
+    return pair && this.#entriesOf([pair])[0]
+  }
+
+  /** Returns up to `size` entries, and an empty array at the end. */
+  async nextv(size: number, options: object = {}): Promise<KeyedEntry<K, V>[]> {
+    return this.#entriesOf(await this.#iterator.nextv(size, options))
+  }
+
+  /** Returns the remaining entries, and closes the iterator. */
+  async all(options: object = {}): Promise<KeyedEntry<K, V>[]> {
+    return this.#entriesOf(await this.#iterator.all(options))
+  }
+
+  /** Continues at `target`, or at the next key in the direction of the iteration. */
+  seek<Target = K>(target: Target, options: AbstractSeekOptions<Target> = {}): void {
+    this.#iterator.seek(target, options)
+  }
+
+  /** Releases the snapshot. A `for await` loop does this when it ends. */
+  close(): Promise<void> {
+    return this.#iterator.close()
+  }
+
+  async *[Symbol.asyncIterator](): AsyncGenerator<KeyedEntry<K, V>, void> {
+    for await (const pair of this.#iterator) yield this.#entriesOf([pair])[0]!
+  }
+
+  #entriesOf(pairs: [K, V][]): KeyedEntry<K, V>[] {
+    // A read that failed to decode has left its entries at the front.
+    const found = this.#found.splice(0).slice(-pairs.length)
+    return pairs.map(([key, value], i) => withExpiryMs({ key, value, version: found[i]!.version }, found[i]!.expiresAt))
+  }
+}

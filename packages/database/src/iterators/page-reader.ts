@@ -1,0 +1,109 @@
+import { assert, keyAfter, type Version } from '@cordillera/base'
+import { type KeySpan, type ScanEntry, type ScanPlan, spanContains } from '@cordillera/ranges'
+import { isEmptySpan } from '../options/key-span.js'
+import type { DatabaseStore } from '../store/database-store.js'
+
+export interface PageReaderOptions {
+  readonly store: Pick<DatabaseStore, 'scan'>
+  readonly span: KeySpan
+  readonly reverse: boolean
+  readonly values: boolean
+  /** Total number of entries. May be infinite. */
+  readonly limit: number
+  /** A fixed page size. By default, pages grow. */
+  readonly pageEntries?: number
+  readonly version: () => Promise<Version>
+}
+
+const FIRST_PAGE_ENTRIES = 16
+const PAGE_GROWTH = 8
+const PAGE_ENTRIES_MAX = 4096
+const PAGE_BYTES_MAX = 1 << 20
+
+const NOTHING: readonly ScanEntry[] = []
+
+/**
+ * Reads a span page by page at one snapshot. Pages start small and grow, so that both short and
+ * long scans are cheap. A long scan prefetches one page.
+ */
+export class PageReader {
+  readonly #options: PageReaderOptions
+  #remaining: KeySpan
+  #pageEntries: number
+  /** Entries read since the last seek. */
+  #entriesRead = 0
+  #prefetched: Promise<readonly ScanEntry[]> | undefined
+  #reading: Promise<unknown> | undefined
+  /** Detects pages that were requested before a seek. */
+  #seekCount = 0
+
+  constructor(options: PageReaderOptions) {
+    this.#options = options
+    this.#remaining = options.span
+    this.#pageEntries = options.pageEntries ?? FIRST_PAGE_ENTRIES
+  }
+
+  /** Includes a page that is still being read. */
+  get remaining(): KeySpan {
+    return this.#remaining
+  }
+
+  /** Returns an empty page at the end. `wanted` is a hint, not a limit. */
+  async next(wanted: number): Promise<readonly ScanEntry[]> {
+    const prefetched = this.#prefetched
+    this.#prefetched = undefined
+    const page = await (prefetched ?? this.#read(wanted))
+    if (page.length > 0 && this.#pageEntries > FIRST_PAGE_ENTRIES * PAGE_GROWTH) this.#prefetched = this.#read(1)
+    return page
+  }
+
+  /** Continues with `span`, and resets the limit. No call of `next` may be pending. */
+  seek(span: KeySpan): void {
+    this.#remaining = span
+    this.#seekCount++
+    this.#prefetched = undefined
+    this.#pageEntries = FIRST_PAGE_ENTRIES
+    this.#entriesRead = 0
+  }
+
+  async close(): Promise<void> {
+    this.#remaining = NO_SPAN
+    this.#prefetched = undefined
+    await this.#reading
+  }
+
+  #read(wanted: number): Promise<readonly ScanEntry[]> {
+    const page = this.#readPage(wanted)
+    // A prefetched page may never be awaited. Its failure must not be an unhandled rejection.
+    this.#reading = page.catch(() => {})
+    return page
+  }
+
+  async #readPage(wanted: number): Promise<readonly ScanEntry[]> {
+    if (isEmptySpan(this.#remaining)) return NOTHING
+    const seekCount = this.#seekCount
+    const { store, reverse, values, pageEntries, version } = this.#options
+    const limit = Math.min(this.#options.limit - this.#entriesRead, Math.max(wanted, this.#pageEntries))
+    if (limit <= 0) return NOTHING
+    const at = await version()
+    const { start, end } = this.#remaining
+    const plan: ScanPlan = { start, end, reverse, values, limit, bytesMax: PAGE_BYTES_MAX, at }
+    const { entries, more } = await store.scan(plan)
+    if (seekCount !== this.#seekCount) return NOTHING
+    // Otherwise a `clear` would delete foreign keys, or an iterator would never end.
+    const isInside =
+      entries.length > 0 && spanContains(plan, entries[0]!.key) && spanContains(plan, entries.at(-1)!.key)
+    assert(isInside || (entries.length === 0 && !more), 'a page stays within its span, and only the last is empty')
+    if (pageEntries === undefined) this.#pageEntries = Math.min(this.#pageEntries * PAGE_GROWTH, PAGE_ENTRIES_MAX)
+    this.#entriesRead += entries.length
+    this.#remaining = more ? this.#spanAfter(entries[entries.length - 1]!) : NO_SPAN
+    return entries
+  }
+
+  #spanAfter({ key }: ScanEntry): KeySpan {
+    const { start, end } = this.#remaining
+    return this.#options.reverse ? { start, end: key } : { start: keyAfter(key), end }
+  }
+}
+
+const NO_SPAN: KeySpan = { start: '', end: '' }

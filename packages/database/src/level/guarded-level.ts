@@ -1,0 +1,405 @@
+import { badRequest } from '@cordillera/base'
+import { AbstractChainedBatch } from 'abstract-level'
+import { checkOnlyOptions, checkOptions, hasBound, OPTIONS } from '../options/call-options.js'
+import { isCheck } from '../options/write-options.js'
+import { isTraced, trace } from '../tracing.js'
+import type { TransactionScope } from '../transactions/transaction-scope.js'
+import { afterOpening, type Lifecycle, untilAborted } from '../waiting.js'
+import { type Encodings, encodePrefix } from './formats.js'
+
+/** The transaction that a database or sublevel belongs to, if any. */
+export const SCOPE = Symbol('scope')
+/** Checks the option `sublevel`. In a transaction, it returns the transaction's view of it. */
+export const RESOLVE = Symbol('resolve')
+/** `abstract-level` knows no checks, so they travel in the options, past hooks and events. */
+export const CHECKS = Symbol('checks')
+
+/** The options that the guards act on. All others pass through. */
+interface Options {
+  readonly type?: string
+  readonly sublevel?: unknown
+  readonly signal?: AbortSignal | null | undefined
+  readonly prefix?: unknown
+  readonly encodedPrefix?: string
+  readonly keyEncoding?: unknown
+  readonly [CHECKS]?: readonly Options[]
+}
+
+interface Iterator {
+  seek(target: unknown, options?: object): void
+  nextv(size: number, options?: object): Promise<unknown>
+  all(options?: object): Promise<unknown>
+  close(): Promise<void>
+}
+
+/** The members of `abstract-level` that the guards use, without overloads and type parameters. */
+interface Inherited extends Encodings, Lifecycle {
+  readonly hooks: { readonly prewrite: object }
+  listenerCount(event: string): number
+  get(key: unknown, options?: Options): Promise<unknown>
+  getMany(keys: unknown[], options?: Options): Promise<unknown>
+  getSync(key: unknown, options?: Options): unknown
+  has(key: unknown, options?: Options): Promise<unknown>
+  hasMany(keys: unknown[], options?: Options): Promise<unknown>
+  put(key: unknown, value: unknown, options?: Options): Promise<void>
+  del(key: unknown, options?: Options): Promise<void>
+  batch(): object
+  batch(operations: Options[] | undefined, options?: Options): Promise<void>
+  clear(options?: Options): Promise<void>
+  _clear?(options: object): Promise<void>
+  iterator(options?: Options): Iterator
+  keys(options?: Options): Iterator
+  values(options?: Options): Iterator
+  snapshot(options?: object): unknown
+}
+
+/** A database or a sublevel. */
+export interface Level extends Inherited {
+  /** Only on a database. */
+  readonly keyspace?: string
+  /** Only on a sublevel. */
+  readonly db?: Level
+  readonly parent?: Level | null
+  readonly [SCOPE]: TransactionScope | undefined
+  [RESOLVE](sublevel: unknown): Level
+  _batch(operations: readonly object[], options?: object): Promise<void>
+}
+
+/**
+ * Gives the methods of `abstract-level` the same rules on databases, sublevels and transactions.
+ * The overrides check the options, apply `sublevel`, `prefix` and `signal`, and report each call to
+ * its transaction. The private methods cannot do that, because they may run much later.
+ *
+ * This is a mixin, because databases and sublevels have different base classes. The class that
+ * extends the result must be a {@link Level}.
+ */
+// biome-ignore lint/suspicious/noExplicitAny: TypeScript requires this signature of a mixin.
+export function guarded<Base extends new (...args: any[]) => Inherited>(base: Base): Base {
+  return class extends base {
+    declare readonly [SCOPE]: Level[typeof SCOPE]
+    declare readonly [RESOLVE]: Level[typeof RESOLVE]
+    declare readonly _batch: Level['_batch']
+
+    override get(key: unknown, options?: Options): Promise<unknown> {
+      if (isPlain(this, options)) return super.get(key)
+      return guard(this, 'read', 'get', key, options, (level, own) => super.get.call(level, key, own))
+    }
+
+    override getMany(keys: unknown[], options?: Options): Promise<unknown> {
+      return guard(this, 'read', 'getMany', undefined, options, (level, own) => super.getMany.call(level, keys, own))
+    }
+
+    override has(key: unknown, options?: Options): Promise<unknown> {
+      return guard(this, 'read', 'has', key, options, (level, own) => super.has.call(level, key, own))
+    }
+
+    override hasMany(keys: unknown[], options?: Options): Promise<unknown> {
+      return guard(this, 'read', 'hasMany', undefined, options, (level, own) => super.hasMany.call(level, keys, own))
+    }
+
+    override put(key: unknown, value: unknown, options?: Options): Promise<void> {
+      if (isPlain(this, options)) return super.put(key, value)
+      return guard(this, 'write', 'put', key, options, (level, own) => super.put.call(level, key, value, own))
+    }
+
+    override del(key: unknown, options?: Options): Promise<void> {
+      return guard(this, 'write', 'del', key, options, (level, own) => super.del.call(level, key, own))
+    }
+
+    override getSync(key: unknown, options?: Options): unknown {
+      checkOptions('getSync()', OPTIONS.getSync, options)
+      if (!options?.sublevel) return super.getSync(key, options)
+      const [level, own] = targetOf(this, options)
+      return super.getSync.call(level, key, own)
+    }
+
+    override batch(): object
+    override batch(operations: Options[] | undefined, options?: Options): Promise<void>
+    override batch(...args: [operations?: Options[] | undefined, options?: Options | undefined]): object {
+      if (args.length === 0) return super.batch()
+      const [given, options] = args
+      return reported(this, () => {
+        checkOptions('batch()', OPTIONS.put, options)
+        // `abstract-level` refuses anything but an array.
+        if (!Array.isArray(given)) return super.batch(given, options)
+        const operations = checkOperations(this, given, options)
+        if (!options && !operations.some(isCheck) && !isTraced()) return super.batch(operations)
+        const { signal, ...rest } = resolved(this, options ?? {})
+        const [writes, own] = splitChecks(this, operations, rest)
+        // `abstract-level` spreads the options into each operation. Unless they are frozen,
+        // Node.js 20 gives every copy a new shape, which costs about 8 µs.
+        Object.freeze(own)
+        return startWrite(this, 'batch', undefined, signal, () => {
+          if (writes.length > 0 || own[CHECKS] === undefined) return super.batch(writes, own)
+          // `abstract-level` would skip a batch that has only checks.
+          return afterOpening(this, () => this._batch([], own))
+        })
+      })
+    }
+
+    _chainedBatch(): ChainedBatch {
+      return new ChainedBatch(this)
+    }
+
+    override clear(this: Level, options?: Options): Promise<void> {
+      return reported(this, () => {
+        // Level hands unknown names to listeners. But one that was meant as the only bound, such as
+        // `start`, would delete every key.
+        const isHeard = this.listenerCount('clear') > 0 || this.db?.listenerCount('clear')
+        const takesAnyName = options && (forwarded.has(options) || (isHeard && hasBound(options)))
+        const check = takesAnyName ? checkOptions : checkOnlyOptions
+        check('clear()', OPTIONS.clear, options)
+        const [level, own] = rangeOf(this, options)
+        const start = () => untilAborted(own?.signal, () => super.clear.call(level, own), always)
+        return level.status === 'opening' ? start() : traced(level, 'clear', undefined, start)
+      })
+    }
+
+    /** Only a sublevel gets here. It passes these options to `clear` of its database. */
+    override _clear(options: Options): Promise<void> {
+      forwarded.add(options)
+      return super._clear!(options)
+    }
+
+    override iterator(options?: Options): Iterator {
+      return guardIterator(this, 'iterator()', options, super.iterator)
+    }
+
+    override keys(options?: Options): Iterator {
+      return guardIterator(this, 'keys()', options, super.keys)
+    }
+
+    override values(options?: Options): Iterator {
+      return guardIterator(this, 'values()', options, super.values)
+    }
+
+    override snapshot(options?: object): unknown {
+      checkOptions('snapshot()', [], options)
+      return super.snapshot(options)
+    }
+  }
+}
+
+/** The options of calls of `clear` that a sublevel has accepted. */
+const forwarded = new WeakSet<Options>()
+
+const always = (): boolean => true
+
+/** `abstract-level` documents `noop`, but its types leave it out. */
+export function hasFunctions(hook: object): boolean {
+  return 'noop' in hook && !hook.noop
+}
+
+/** True if there is nothing to guard. This saves the hottest calls a closure. */
+function isPlain(level: Level, options: Options | undefined): boolean {
+  return options === undefined && level[SCOPE] === undefined && !isTraced()
+}
+
+/** Guards a call on single keys. `run` is the inherited method. */
+function guard<Result>(
+  level: Level,
+  effect: 'read' | 'write',
+  method: keyof typeof OPTIONS,
+  key: unknown,
+  options: Options | undefined,
+  run: (level: Level, options: Options | undefined) => Promise<Result>,
+): Promise<Result> {
+  try {
+    if (options !== undefined) checkOptions(`${method}()`, OPTIONS[method], options)
+    if (!options?.sublevel && !options?.signal && !isTraced()) return tracked(level, run(level, options))
+    const { signal, ...rest } = options ?? {}
+    // With a hook of its own, `abstract-level` makes a write a batch, and its suite checks that.
+    const isBatch = effect === 'write' && hasFunctions(level.hooks.prewrite) && level[SCOPE] === undefined
+    const [target, own] = isBatch ? [level, rest] : targetOf(level, rest)
+    const start = () => untilAborted(signal, () => run(target, own), effect === 'write' ? always : undefined)
+    // `abstract-level` repeats the call once the database is open, and it is traced then.
+    return tracked(level, target.status === 'opening' ? start() : traced(target, method, key, start))
+  } catch (error) {
+    return tracked(level, Promise.reject(error))
+  }
+}
+
+/** Reports a call to its transaction. An error that `start` throws becomes a rejection. */
+export function reported<Result>(level: Level, start: () => Promise<Result>): Promise<Result> {
+  try {
+    return tracked(level, start())
+  } catch (error) {
+    return tracked(level, Promise.reject(error))
+  }
+}
+
+function tracked<Result>(level: Level, call: Promise<Result>): Promise<Result> {
+  return level[SCOPE]?.track(call) ?? call
+}
+
+/** Sublevels pass their calls on to the database, so only the database traces them. */
+export function traced<Result>(
+  level: Level,
+  operation: string,
+  key: unknown,
+  run: () => Promise<Result>,
+): Promise<Result> {
+  const { keyspace } = level
+  return keyspace !== undefined && isTraced() ? trace({ operation, keyspace, key }, run) : run()
+}
+
+/** Traces a write, and stops waiting for it once `signal` is aborted. */
+export function startWrite<Result>(
+  level: Level,
+  operation: string,
+  key: unknown,
+  signal: Options['signal'],
+  write: () => Promise<Result>,
+): Promise<Result> {
+  return traced(level, operation, key, () => untilAborted(signal, write, always))
+}
+
+/** Returns the level that a call is meant for, and its options there. */
+function targetOf(level: Level, options: Options): [Level, Options] {
+  if (!options.sublevel) return [level, options]
+  const { sublevel, ...rest } = options
+  return [level[RESOLVE](sublevel), rest]
+}
+
+/** The outermost call encodes the prefix, because only it knows the application's key encoding. */
+function rangeOf(level: Level, options: Options | undefined): [Level, Options | undefined] {
+  if (!options) return [level, options]
+  const [target, own] = targetOf(level, options)
+  if (own.prefix === undefined || own.encodedPrefix !== undefined) return [target, own]
+  const encodedPrefix = encodePrefix(target.prefix ?? '', target.keyEncoding(own.keyEncoding), own.prefix)
+  return [target, { ...own, encodedPrefix }]
+}
+
+/** Wraps each iterator's methods, because `abstract-level` does not export most of the classes. */
+function guardIterator(level: Level, method: string, options: Options | undefined, open: Level['iterator']): Iterator {
+  checkOnlyOptions(method, OPTIONS.iterator, options)
+  const iterator = open.call(...rangeOf(level, options))
+  const { seek, nextv, all, close } = iterator
+  const signal = options?.signal
+  if (signal) {
+    // `all` and `for await` close the iterator before they throw, and closing waits for the store.
+    iterator.close = () => {
+      const closing = close.call(iterator)
+      closing.catch(() => {})
+      return untilAborted(signal, () => closing).catch((error) => (signal.aborted ? undefined : Promise.reject(error)))
+    }
+  }
+  iterator.seek = (target, options) => {
+    checkOnlyOptions('seek()', OPTIONS.seek, options)
+    seek.call(iterator, target, options)
+  }
+  iterator.nextv = async (size, options) => {
+    checkOnlyOptions('nextv()', [], options)
+    return nextv.call(iterator, size, options)
+  }
+  iterator.all = async (options) => {
+    try {
+      checkOnlyOptions('all()', [], options)
+    } catch (error) {
+      // Callers rely on `all` to close the iterator, also when it fails.
+      await iterator.close()
+      throw error
+    }
+    return all.call(iterator, options)
+  }
+  return iterator
+}
+
+function checkOperations(level: Level, operations: Options[], options: Options | undefined): Options[] {
+  return operations.map((operation) => {
+    // `abstract-level` reports these.
+    if (typeof operation !== 'object' || operation === null) return operation
+    if (operation.type === 'put') checkOptions('a put operation', OPTIONS.putOperation, operation, options)
+    else if (operation.type === 'check') checkOptions('a check operation', OPTIONS.checkOperation, operation, options)
+    else checkOptions('this batch operation', OPTIONS.delOperation, operation, options)
+    return resolved(level, operation)
+  })
+}
+
+/** Returns the writes of a batch, and its options with the checks. */
+function splitChecks(level: Level, operations: Options[], options: Options): [Options[], Options] {
+  if (!operations.some(isCheck)) return [operations, options]
+  const checks = operations
+    .filter(isCheck)
+    .map((check) => ({ ...options, ...check }))
+    .map((check) => ({ ...check, sublevel: check.sublevel ?? level }))
+  return [operations.filter((operation) => !isCheck(operation)), { ...options, [CHECKS]: checks }]
+}
+
+function resolved(level: Level, options: Options): Options {
+  if (!options.sublevel) return options
+  const sublevel = level[RESOLVE](options.sublevel)
+  return sublevel === options.sublevel ? options : { ...options, sublevel }
+}
+
+/** The published types of `abstract-level` omit the options of the constructor. */
+const BaseBatch: new (
+  level: Level,
+  options: { add: true },
+) => {
+  readonly length: number
+  put(key: unknown, value: unknown, options?: Options): unknown
+  del(key: unknown, options?: Options): unknown
+  write(options?: Options): Promise<void>
+} = AbstractChainedBatch
+
+class ChainedBatch extends BaseBatch {
+  readonly #level: Level
+  #operations: object[] = []
+
+  constructor(level: Level) {
+    super(level, { add: true })
+    this.#level = level
+    level[SCOPE]?.batches.add(this)
+  }
+
+  override put(key: unknown, value: unknown, options?: Options): unknown {
+    checkOptions('put() of a chained batch', OPTIONS.putOperation, options)
+    requireType('put', options)
+    return super.put(key, value, options && resolved(this.#level, options))
+  }
+
+  override del(key: unknown, options?: Options): unknown {
+    // The suite of `abstract-level` passes a value here.
+    if (typeof options !== 'string') checkOptions('del() of a chained batch', OPTIONS.delOperation, options)
+    requireType('del', options)
+    // `abstract-level` would put this sublevel's prefix before that of the other one.
+    if (options?.sublevel && !isWithin(this.#level[RESOLVE](options.sublevel), this.#level))
+      throw badRequest('del() of a chained batch cannot reach outside its sublevel; use a batch of the database')
+    return super.del(key, options && resolved(this.#level, options))
+  }
+
+  override write(options?: Options): Promise<void> {
+    return reported(this.#level, () => {
+      checkOptions('write() of a chained batch', OPTIONS.write, options)
+      const { signal, ...rest } = options ?? {}
+      return untilAborted(signal, () => super.write(rest), always)
+    })
+  }
+
+  _add(operation: object): void {
+    this.#operations.push(operation)
+  }
+
+  _clear(): void {
+    this.#operations = []
+  }
+
+  async _write(options: object): Promise<void> {
+    return traced(this.#level, 'batch', undefined, () => this.#level._batch(this.#operations, options))
+  }
+
+  async _close(): Promise<void> {
+    this.#level[SCOPE]?.batches.delete(this)
+  }
+}
+
+/** `abstract-level` would overwrite the type, which turns a check into a write. */
+function requireType(type: 'put' | 'del', options: Options | undefined): void {
+  if ((options?.type ?? type) === type) return
+  throw badRequest(`${type}() of a chained batch cannot have the type "${options!.type}"; use batch([…]) instead`)
+}
+
+function isWithin(level: Level | null | undefined, ancestor: Level): boolean {
+  return !!level && (level === ancestor || isWithin(level.parent, ancestor))
+}

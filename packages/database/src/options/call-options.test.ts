@@ -1,0 +1,79 @@
+import { beforeEach, expect, it } from 'vitest'
+import type { Cordillera } from '../database.js'
+import { coded, fakeDatabase, puts } from '../testing/fake-store.js'
+
+let db: Cordillera
+
+beforeEach(() => {
+  db = fakeDatabase().db
+})
+
+it.each<[string, (options: never) => Promise<unknown>, unknown]>([
+  ['did you mean "ttl"', (options) => db.put('k', 'v', options), { ttlMs: 1 }],
+  ['no option "ttl"', (options) => db.sublevel('s').del('k', options), { ttl: 1 }],
+  ['no option "ttl"', (options) => db.batch().put('k', 'v').write(options), { ttl: 1 }],
+  ['"ifVersion"', (operation) => db.batch([operation]), { type: 'del', key: 'k', ifversion: 1 }],
+  ['did you mean "prefix"', (options) => db.clear(options), { prefxi: 'a' }],
+  ['no option "from"; it takes', (options) => db.clear(options), { from: 'a' }],
+  ['no option "start"', (options) => db.sublevel('s').clear(options), { start: 'a' }],
+  ['keys() has no option "until"', async (options) => db.keys(options), { until: 'a' }],
+  ['entries() has no option "match"', async (options) => db.entries(options), { match: 'a' }],
+  ['watch() has no option "limit"', async (options) => db.watch(options), { limit: 1 }],
+  ['no option "serializable"', (options) => db.transaction(() => {}, options), { serializable: true }],
+  ['getEntry() has no option "ttl"', (options) => db.sublevel('s').getEntry('k', options), { ttl: 1 }],
+  ['add() must be an object', (options) => db.sublevel('s').add('k', 1, options), 'a'],
+  ['signal must be', (options) => db.get('k', options), { signal: true }],
+  ['whole bytes', (options) => db.clear(options), { prefix: 'a', keyEncoding: 'hex' }],
+  ['whole bytes', (options) => db.mirror(options), { prefix: 'YWJjZ', keyEncoding: 'base64' }],
+  ['did you mean "prefix"', (options) => db.compactRange(options), { prefx: 'a' }],
+  ['all() has no option "limit"', (options) => db.keys().all(options), { limit: 1 }],
+  ['nextv() has no option', (options) => db.sublevel('s').values().nextv(1, options), { prefix: 'a' }],
+  ['seek() has no option', async (options) => db.iterator().seek('a', options), { reverse: true }],
+  ['entries() must be an object', async (options) => db.entries(options), 'a'],
+  ['keyspaces() has no option', (options) => db.keyspaces(options), { prefix: 'a' }],
+  ['must be an object', (options) => db.clear(options), 'a'],
+  ['limit must be', (options) => db.clear(options), { limit: '1' }],
+  ['"isolation"', (options) => db.transaction(() => {}, options), { isolaton: 'serializable' }],
+])('a refused option says: %s', async (text, call, options) => {
+  await db.open()
+  await expect(call(options as never)).rejects.toEqual(coded('BAD_REQUEST', text))
+})
+
+it('a write hands unrelated names to hooks, even short ones', async () => {
+  const own = { tag: 1, ts: 2, id: 3, user: 'ada' }
+  const seen: object[] = []
+  db.hooks.prewrite.add((operation) => seen.push(operation))
+  await db.sublevel('s').put('k', 'v', { sync: true, ...own })
+  expect(seen).toMatchObject([own])
+})
+
+it('clear takes unrelated names only for a listener, and never a misspelling', async () => {
+  const own: object = { prefix: '', reason: 'test' }
+  const misspelt: object = { prefxi: 'a' }
+  const seen: object[] = []
+  await expect(db.clear(own)).rejects.toEqual(coded('BAD_REQUEST', '"reason"'))
+  await db
+    .sublevel('s')
+    .on('clear', (options) => seen.push(options))
+    .clear(own)
+  db.on('clear', (options) => seen.push(options))
+  await db.sublevel('s').clear(own)
+  await expect(db.clear(misspelt)).rejects.toEqual(coded('BAD_REQUEST', '"prefix"'))
+  expect(seen).toMatchObject([own, own])
+})
+
+it('a listener does not let clear mistake an unknown bound for all keys', async () => {
+  const bounds: object = { start: 'a', end: 'b' }
+  await db.batch(puts('c'))
+  db.on('clear', () => {})
+  await expect(db.clear(bounds)).rejects.toEqual(coded('BAD_REQUEST', '"start"'))
+  await expect(db.clear({ gte: 'a', ...bounds })).rejects.toEqual(coded('BAD_REQUEST', '"start"'))
+  await expect(db.sublevel('s').clear(bounds)).rejects.toEqual(coded('BAD_REQUEST', '"start"'))
+  expect(await db.has('c')).toBe(true)
+})
+
+it('calls accept the hints of classic-level', async () => {
+  await db.batch(puts('a'), { sync: true })
+  expect(await db.get('a', { fillCache: false })).toBe('a')
+  expect(await db.keys({ fillCache: false, highWaterMarkBytes: 1 }).all()).toEqual(['a'])
+})

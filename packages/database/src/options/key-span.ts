@@ -1,0 +1,41 @@
+import { type Key, keyAfter, prefixEnd } from '@cordillera/base'
+import type { KeySpan } from '@cordillera/ranges'
+import { boundOf, type Formatted } from '../level/formats.js'
+
+/** Encoded range options. `gte` and `lte` take precedence over `gt` and `lt`. */
+export interface RangeBounds {
+  readonly gt?: Formatted
+  readonly gte?: Formatted
+  readonly lt?: Formatted
+  readonly lte?: Formatted
+  /** The option `prefix` as bytes, after the prefix of its sublevel. It narrows the bounds. */
+  readonly encodedPrefix?: Key
+}
+
+export function spanOf(within: KeySpan, bounds: RangeBounds): KeySpan {
+  const prefix = within.start
+  let { start, end } = within
+  if (bounds.gte !== undefined) start = boundOf(prefix, bounds.gte)
+  else if (bounds.gt !== undefined) start = keyAfter(boundOf(prefix, bounds.gt))
+  if (bounds.lte !== undefined) end = keyAfter(boundOf(prefix, bounds.lte))
+  else if (bounds.lt !== undefined) end = boundOf(prefix, bounds.lt)
+  if (bounds.encodedPrefix === undefined) return { start, end }
+  const first = prefix + bounds.encodedPrefix
+  const after = prefixEnd(first) ?? end
+  return { start: first > start ? first : start, end: after < end ? after : end }
+}
+
+export function isEmptySpan({ start, end }: KeySpan): boolean {
+  return start >= end
+}
+
+/** The smallest span that contains all keys. `keys` must not be empty. */
+export function coveringSpan(keys: readonly Key[]): KeySpan {
+  let first = keys[0]!
+  let last = first
+  for (const key of keys) {
+    if (key < first) first = key
+    if (key > last) last = key
+  }
+  return { start: first, end: keyAfter(last) }
+}

@@ -1,0 +1,98 @@
+import { badRequest } from '@cordillera/base'
+import { EXPIRES_AT_MS_MAX, isCounter, type ModifyStep, TIMESTAMPS_PER_MS, TTL_MS_MAX } from '@cordillera/ranges'
+import type { WhileLocked } from '../coordination/fencing.js'
+import type { WriteOptions } from '../store/database-store.js'
+import type { KeyCallOptions } from './read-options.js'
+
+/** An option of `put`, `del` and batch operations, also on sublevels. */
+export interface WriteCondition {
+  /**
+   * Write only if the entry has this version (see `getEntry`). Use 0 to require that it does not
+   * exist. Otherwise fails with `VERSION_MISMATCH`, with the current version in `details.version`.
+   * `details.key` is the encoded key with its sublevel prefix: a string, or a Buffer if not UTF-8.
+   */
+  readonly ifVersion?: number | undefined
+}
+
+/** Options of `put` and of the `put` operations of a batch. */
+export interface TimeToLive {
+  /**
+   * The entry expires this many milliseconds after the write: an integer from 1 up to 100 years. By
+   * default it never expires, even if the entry that it replaces would have.
+   */
+  readonly ttl?: number | undefined
+  /**
+   * Instead of `ttl`: when the entry expires, in milliseconds since 1970 on the cluster's clock.
+   * Pass the `expiresAt` of `getEntry` to keep an expiry. A time in the past expires at once.
+   */
+  readonly expiresAt?: number | undefined
+}
+
+/** An option of `put`, `del`, `batch`, `write` of a chained batch, and `transaction`. */
+export interface VersionListener {
+  /**
+   * Gets the version of the write just before the call resolves. It is not called for an empty
+   * batch or a read-only transaction. A batch with only checks reports a version at which they all
+   * held. If the listener throws, the call rejects although it has written.
+   */
+  readonly onVersion?: ((version: number) => void) | undefined
+}
+
+export interface AddOptions<K> extends KeyCallOptions<K>, WhileLocked {
+  /**
+   * If this call creates the counter, it expires after this many milliseconds. By default never.
+   */
+  readonly ttl?: number | undefined
+  /** Defaults to the key encoding of the database or sublevel. */
+  readonly keyEncoding?: unknown
+}
+
+export interface TouchOptions<K> extends KeyCallOptions<K>, WriteCondition, WhileLocked {
+  /** Defaults to the key encoding of the database or sublevel. */
+  readonly keyEncoding?: unknown
+}
+
+/** A batch operation that writes nothing. The batch fails unless the key has this version. */
+export interface CheckOperation<K> {
+  readonly type: 'check'
+  readonly key: K
+  /** A version from `getEntry`, or 0 for an absent key. Otherwise `VERSION_MISMATCH`. */
+  readonly ifVersion: number
+  /** Defaults to the key encoding of the database or sublevel. */
+  readonly keyEncoding?: unknown
+  /** Check the key in this sublevel. */
+  readonly sublevel?: object | null | undefined
+}
+
+/** Returns undefined for a plain write. */
+export function parseWriteOptions({
+  ttl,
+  expiresAt,
+  ifVersion,
+}: WriteCondition & TimeToLive): WriteOptions | undefined {
+  if (ttl === undefined && expiresAt === undefined && ifVersion === undefined) return undefined
+  if (expiresAt !== undefined && (ttl !== undefined || !isIntegerIn(expiresAt, 1, EXPIRES_AT_MS_MAX)))
+    throw badRequest('expiresAt must be a whole number of milliseconds since 1970, and cannot be combined with ttl')
+  if (ttl !== undefined && !isIntegerIn(ttl, 1, TTL_MS_MAX))
+    throw badRequest(`ttl must be a whole number from 1 to ${TTL_MS_MAX} ms`)
+  if (ifVersion !== undefined && !isIntegerIn(ifVersion, 0, Number.MAX_SAFE_INTEGER))
+    throw badRequest('ifVersion must be a version from getEntry, or 0')
+  return { ttlMs: ttl, expiresAt: expiresAt && expiresAt * TIMESTAMPS_PER_MS, ifVersion }
+}
+
+export function addStep(by: unknown, ttl: number | undefined): ModifyStep {
+  if (!isCounter(by)) throw badRequest('the second argument of add() must be a whole number between -2^52 and 2^52')
+  return { step: 'add', by, ttlMs: parseWriteOptions({ ttl })?.ttlMs }
+}
+
+export function touchStep(ttl: number): ModifyStep {
+  return { step: 'touch', ttlMs: parseWriteOptions({ ttl: ttl ?? 0 })!.ttlMs! }
+}
+
+export function isCheck(operation: unknown): operation is CheckOperation<unknown> {
+  return (operation as CheckOperation<unknown> | null)?.type === 'check'
+}
+
+function isIntegerIn(value: number, min: number, max: number): boolean {
+  return Number.isSafeInteger(value) && value >= min && value <= max
+}

@@ -1,0 +1,56 @@
+import { ignoreCoded, mapLimited, type Version } from '@cordillera/base'
+import { type KeySpan, occupiedParts, type ScanBounds } from '@cordillera/ranges'
+import { PageReader } from '../iterators/page-reader.js'
+import type { DatabaseStore } from './database-store.js'
+
+export interface ClearPlan {
+  readonly span: KeySpan
+  readonly reverse: boolean
+  /** Maximum number of keys, or -1 for all. */
+  readonly limit: number
+  /** Once it is aborted, no further batch is sent. */
+  readonly signal?: AbortSignal | null | undefined
+  readonly version: () => Promise<Version>
+  /** The snapshot's spans. They shrink, or flushes would keep every deleted value for it. */
+  readonly held?: KeySpan[]
+}
+
+/** Applying a batch of this size blocks a replica for a few milliseconds. */
+const BATCH_KEYS_MAX = 4096
+const CONCURRENCY = 4
+
+/**
+ * Deletes the keys that a snapshot sees in a span. Clears several ranges in parallel, unless a
+ * limit makes the order matter; see decision 0006. Settles only after all its writes have.
+ */
+export async function clearSpan(store: DatabaseStore, plan: ClearPlan): Promise<void> {
+  const { span, reverse, limit, version, signal } = plan
+  // Nodes check each delete, but a denied call should not delete the allowed part.
+  if (store.checkWritable !== undefined) await store.checkWritable(span)
+  let left = limit < 0 ? Number.POSITIVE_INFINITY : limit
+  let unstarted = span
+  const readers = new Set<PageReader>()
+  const clearPart = async (part: KeySpan): Promise<void> => {
+    unstarted = reverse ? { start: span.start, end: part.start } : { start: part.end, end: span.end }
+    const pages = { values: false, limit: left, pageEntries: BATCH_KEYS_MAX }
+    const reader = new PageReader({ store, span: part, reverse, version, ...pages })
+    readers.add(reader)
+    try {
+      for (let page = await reader.next(1); page.length > 0; page = await reader.next(1)) {
+        signal?.throwIfAborted()
+        left -= page.length
+        plan.held?.splice(0, plan.held.length, unstarted, ...Array.from(readers, ({ remaining }) => remaining))
+        await store.write(page.map(({ key }) => ({ key, value: undefined })))
+      }
+    } finally {
+      await reader.close()
+      readers.delete(reader)
+    }
+  }
+  const parts = reverse ? store.splitByRange(span).reverse() : store.splitByRange(span)
+  const scan = async (bounds: ScanBounds) => {
+    signal?.throwIfAborted()
+    return store.scan({ at: await version(), ...bounds }).catch(ignoreCoded)
+  }
+  await mapLimited(await occupiedParts(parts, scan, { reverse, limit: left }), limit < 0 ? CONCURRENCY : 1, clearPart)
+}

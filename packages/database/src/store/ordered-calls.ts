@@ -1,0 +1,203 @@
+import { badRequest, type Key, type Version, waitAtMost } from '@cordillera/base'
+import type { Fence, KeySpan } from '@cordillera/ranges'
+import type { WatchPlan } from '@cordillera/router'
+import { type Fencing, fencingOf, type WhileLocked } from '../coordination/fencing.js'
+import { holdsLock } from '../coordination/lock.js'
+import { borrowSnapshot, ownSnapshot, type SnapshotOption } from '../iterators/database-snapshot.js'
+import { type Formatted, keyOf } from '../level/formats.js'
+import { coveringSpan, isEmptySpan, type RangeBounds, spanOf } from '../options/key-span.js'
+import { checkWholeNumber, type Staleness } from '../options/read-options.js'
+import { noteWrite } from '../transactions/outer-writes.js'
+import { CallOrder, type ClearHold } from './call-order.js'
+import { clearSpan } from './clear-span.js'
+import {
+  type DatabaseStore,
+  getAt,
+  type OpenSnapshot,
+  type ReadDone,
+  type ResultOf,
+  type StoreWatch,
+  type WriteOptions,
+  writeKey,
+} from './database-store.js'
+
+/** A watch that an outage keeps from starting holds back later writes for at most this long. */
+const WATCH_START_MS = 10_000
+
+export interface ClearOptions {
+  readonly reverse: boolean
+  readonly limit: number
+  readonly signal?: AbortSignal | null
+}
+
+/** Takes the calls of one database to its store, in the order that `CallOrder` demands. */
+export class OrderedCalls {
+  readonly #opened: () => DatabaseStore
+  readonly #span: KeySpan
+  readonly #isInTransaction: boolean
+  readonly #order = new CallOrder()
+  /** Queued and multi-step operations, which `close` must wait for. */
+  readonly #pending = new Set<Promise<unknown>>()
+
+  /** `opened` throws unless the database is open. `span` is that of its keyspace. */
+  constructor(opened: () => DatabaseStore, span: KeySpan, isInTransaction: boolean) {
+    this.#opened = opened
+    this.#span = span
+    this.#isInTransaction = isInTransaction
+  }
+
+  settled(): Promise<unknown> {
+    return Promise.allSettled(this.#pending)
+  }
+
+  write(key: Key, value: Uint8Array | undefined, options: WriteOptions | undefined): Promise<void> {
+    const store = this.#opened()
+    if (!this.#isInTransaction) noteWrite(key)
+    if (this.#order.isFree(key)) return writeKey(store, key, value, options)
+    return this.whenFree([key], () => writeKey(store, key, value, options))
+  }
+
+  /** Sends a write after the earlier reads of its keys, and under its `while`. */
+  send(
+    writes: readonly { readonly key: Key }[],
+    options: WhileLocked | undefined,
+    write: (fence?: Fence) => Promise<Version>,
+  ): Promise<Version> {
+    if (options?.while === undefined) return this.afterEarlierReads(writes, write)
+    return this.track(this.#fencing(options).write((fence) => this.afterEarlierReads(writes, () => write(fence))))
+  }
+
+  #fencing(options: WhileLocked & SnapshotOption & Staleness): Fencing {
+    if (this.#isInTransaction) throw badRequest('inside a transaction, pass while to transaction() instead')
+    if (options.snapshot || options.maxStalenessMs)
+      throw badRequest('while reads the present, so it cannot be combined with snapshot or maxStalenessMs')
+    return fencingOf(options, this.#opened().source)!
+  }
+
+  afterEarlierReads(writes: readonly { readonly key: Key }[], write: () => Promise<Version>): Promise<Version> {
+    if (writes.every(({ key }) => this.#order.isFree(key))) return write()
+    return this.whenFree(
+      writes.map(({ key }) => key),
+      write,
+    )
+  }
+
+  whenFree<Result>(keys: readonly Key[], write: () => Promise<Result>): Promise<Result> {
+    const written = new Promise<Result>((resolve, reject) => {
+      this.#order.whenFree(keys, () => write().then(resolve, reject))
+    })
+    return this.track(written)
+  }
+
+  track<Result>(call: Promise<Result>): Promise<Result> {
+    this.#pending.add(call)
+    const onEnd = (): boolean => this.#pending.delete(call)
+    call.then(onEnd, onEnd)
+    return call
+  }
+
+  read<Result>(
+    key: Key,
+    options: SnapshotOption & Staleness & WhileLocked,
+    resultOf: ResultOf<Result>,
+  ): Promise<Result> {
+    if (options.while !== undefined) return this.#readFresh(key, options, resultOf)
+    const staleMs = checkWholeNumber('maxStalenessMs', options.maxStalenessMs, 0)
+    const store = this.#opened()
+    const snapshot = borrowSnapshot(options, store)
+    if (snapshot !== undefined) return snapshot.version().then((at) => getAt(store, key, at, resultOf))
+    // A transaction reads its own writes at once. A hold would hide the next write from later reads.
+    if (this.#isInTransaction) return getAt(store, key, 0, resultOf)
+    if (!staleMs && holdsLock(store.source)) return this.#readFresh(key, {}, resultOf)
+    return new Promise((resolve, reject) => {
+      const hold = this.#order.beginRead(key)
+      const done: ReadDone = (error, found) => {
+        this.#order.endRead(hold)
+        if (error === undefined) resolve(resultOf(found))
+        else reject(error)
+      }
+      if (staleMs) store.getStale(key, staleMs, done)
+      else store.get(key, 0, done)
+    })
+  }
+
+  /** Unlike a plain read, one at a fresh snapshot waits for the writes in flight. */
+  async #readFresh<Result>(key: Key, options: WhileLocked, resultOf: ResultOf<Result>): Promise<Result> {
+    return (await this.track(this.#readAtSnapshot([key], options, resultOf)))[0]!
+  }
+
+  async readMany<Result>(
+    keys: readonly Formatted[],
+    options: SnapshotOption & WhileLocked,
+    resultOf: ResultOf<Result>,
+  ): Promise<Result[]> {
+    const fullKeys = keys.map((key) => keyOf(this.#span.start, key))
+    if (fullKeys.length === 1) return [await this.read(fullKeys[0]!, options, resultOf)]
+    return this.#readAtSnapshot(fullKeys, options, resultOf)
+  }
+
+  async #readAtSnapshot<Result>(
+    fullKeys: readonly Key[],
+    options: SnapshotOption & WhileLocked,
+    resultOf: ResultOf<Result>,
+  ): Promise<Result[]> {
+    const store = this.#opened()
+    const open = () => this.openSnapshot(coveringSpan(fullKeys))
+    const snapshot =
+      options.while === undefined
+        ? (borrowSnapshot(options, store) ?? ownSnapshot(open()))
+        : ownSnapshot(this.#fencing(options).openSnapshot(open))
+    try {
+      const at = await snapshot.version()
+      return await Promise.all(fullKeys.map((key) => getAt(store, key, at, resultOf)))
+    } finally {
+      await snapshot.close()
+    }
+  }
+
+  /** Later writes to the span wait, so that `clear` does not delete them. */
+  async clear(options: RangeBounds & SnapshotOption & ClearOptions): Promise<void> {
+    const store = this.#opened()
+    const span = spanOf(this.#span, options)
+    if (isEmptySpan(span)) return
+    let hold!: ClearHold
+    const free = new Promise<void>((resolve) => {
+      hold = this.#order.beginClear(span.start, span.end, resolve)
+    })
+    // An earlier snapshot would show the keys that earlier calls of `clear` are deleting.
+    await free
+    const held = [span]
+    const snapshot = borrowSnapshot(options, store) ?? ownSnapshot(store.openSnapshot(undefined, held))
+    try {
+      const { reverse, limit, signal } = options
+      await clearSpan(store, { span, reverse, limit, signal, held, version: () => snapshot.version() })
+    } finally {
+      this.#order.endClear(hold)
+      await snapshot.close()
+    }
+  }
+
+  /** Later writes to the span wait until the watch has started, so that it sees them. */
+  openWatch(plan: WatchPlan): StoreWatch {
+    const store = this.#opened()
+    const watch = store.watch(plan)
+    if (plan.since !== undefined) return watch
+    const { start: prefix, end } = this.#span
+    const hold = this.#order.beginSpan(prefix + plan.start, plan.end === null ? end : prefix + plan.end)
+    const release = (): void => this.#order.endSpan(hold)
+    waitAtMost(store.clock, WATCH_START_MS, watch.started).then(release, release)
+    return watch
+  }
+
+  /** Later writes to the span wait until the snapshot has its version. */
+  openSnapshot({ start, end }: KeySpan, readable?: readonly KeySpan[]): Promise<OpenSnapshot> {
+    const store = this.#opened()
+    // A transaction's snapshot exists at once. A hold would only add a check to each later write.
+    if (this.#isInTransaction) return store.openSnapshot()
+    const hold = this.#order.beginSpan(start, end)
+    const release = (): void => this.#order.endSpan(hold)
+    const opening = store.openSnapshot('shared', readable)
+    opening.then(release, release)
+    return opening
+  }
+}

@@ -1,0 +1,97 @@
+import { badRequest } from '@cordillera/base'
+import { type Lifecycle, untilAborted } from '../waiting.js'
+import type { DatabaseStore } from './database-store.js'
+
+/** Selects keys by the rules of a grant: in both the plain and the spread keyspace of the name. */
+export interface PartOptions {
+  /** Only this keyspace. With `prefix`, it defaults to that of the database. Otherwise to all. */
+  readonly keyspace?: string | undefined
+  /** Only keys that begin with these bytes, or with this text in UTF-8. No key encoding applies. */
+  readonly prefix?: string | Uint8Array | undefined
+}
+
+export interface CopyOptions {
+  /** Ends the call with `LEVEL_ABORTED`. */
+  readonly signal?: AbortSignal | undefined
+  /** Copies at most this many bytes of keys and values a second. No limit by default. */
+  readonly bytesPerSecMax?: number | undefined
+  /** Gets the entries and bytes so far. `totalBytes` is an estimate, and undefined at first. */
+  readonly onProgress?:
+    | ((progress: { entries: number; bytes: number; totalBytes: number | undefined }) => void)
+    | undefined
+}
+
+export interface BackupOptions extends PartOptions, CopyOptions {
+  /**
+   * Afterwards, delete all but the newest `keep` (1 or more) backups of this cluster and these
+   * keys. By default nothing is deleted.
+   */
+  readonly keep?: number | undefined
+}
+
+export interface BackupInfo {
+  /** The backup's own folder. */
+  readonly path: string
+  /** The version of its snapshot. `restore()` takes it as `at`. */
+  readonly at: number
+  /** The same moment, by the cluster's clock. */
+  readonly time: InstanceType<DateConstructor>
+  /** The number of keys. */
+  readonly entries: number
+  /** The total size of the keys and values. */
+  readonly bytes: number
+  /** The size of the new files. Those that the last backup already had are only linked. */
+  readonly writtenBytes: number
+}
+
+export interface RestoreResult {
+  /** The version of the backed-up database that was restored. */
+  readonly at: number
+  /** The entries that were written. A dry run counts what it would have done. */
+  readonly written: number
+  /** The entries that `replace` deleted, because the backup does not have them. */
+  readonly deleted: number
+  /** The entries that were skipped: `keep` found their key, or `replace` the same entry. */
+  readonly kept: number
+  /** The configuration that was written: `settings`, `keyspace NAME`, `role NAME` and `user NAME`. */
+  readonly config: readonly string[]
+  /**
+   * Set if `config` is older than `at`. The log of `backup follow` holds only entries, so changes
+   * to users, roles and settings after this version may be missing.
+   */
+  readonly configAt?: number
+}
+
+/** The work of `backup()`, which needs files. `keyspace` is the database's own. */
+export type BackUp = (
+  store: DatabaseStore,
+  location: string,
+  options: BackupOptions | null | undefined,
+  database: { readonly keyspace: string; readonly closing: AbortSignal },
+) => Promise<BackupInfo>
+
+/** Long work on a database's store. `closing` is aborted when the database begins to close. */
+export type StoreJob<Result> = (store: DatabaseStore, closing: AbortSignal) => Promise<Result>
+
+/**
+ * Waits for the database to open, unless `signal` aborts first. Its `close()` then aborts the job,
+ * and waits for it to end.
+ */
+export async function runStoreJob<Result>(
+  db: Lifecycle,
+  opened: () => DatabaseStore,
+  job: StoreJob<Result>,
+  signal: AbortSignal | undefined,
+): Promise<Result> {
+  if (signal && typeof signal.addEventListener !== 'function') throw badRequest('signal must be an AbortSignal')
+  if (db.status === 'opening') await untilAborted(signal, () => db.deferAsync(async () => {}))
+  const closing = new AbortController()
+  const result = job(opened(), closing.signal)
+  const close = async (): Promise<void> => {
+    closing.abort(new Error('the database was closed'))
+    await result.catch(() => {})
+  }
+  const resource = { close, [Symbol.asyncDispose]: close }
+  db.attachResource(resource)
+  return result.finally(() => db.detachResource(resource))
+}

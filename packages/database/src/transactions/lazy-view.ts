@@ -1,0 +1,158 @@
+import type { Key } from '@cordillera/base'
+import type { VersionedValue } from '@cordillera/ranges'
+import type { TransactionView } from '@cordillera/router'
+import { type Encodings, formatValue, keyOf, ownBytesOf } from '../level/formats.js'
+import { hasFunctions } from '../level/guarded-level.js'
+import { LevelError } from '../level/level-error.js'
+import type { DatabaseStore } from '../store/database-store.js'
+import { isTraced } from '../tracing.js'
+import { type Emitter, openAtOnce, type TransactionScope } from './transaction-scope.js'
+import { TransactionStore } from './transaction-store.js'
+
+/** The members of a database, and of its view in a transaction, that this file uses. */
+export interface Viewed extends Emitter, Encodings {
+  readonly status: string
+  readonly hooks: { prewrite: object; newsub: object }
+  once(name: string, listener: () => void): unknown
+  close(): Promise<void>
+}
+
+export interface LazyViewDeps<Tx> {
+  readonly db: Viewed
+  /** The start of every key in the keyspace. */
+  readonly prefix: Key
+  /** Creates a database that can use `store` without opening it. */
+  createView(store: DatabaseStore, scope: TransactionScope): Tx
+}
+
+/**
+ * Provides the `tx` of one attempt. A whole database costs more to build than the calls of a small
+ * transaction, so `tx` is a proxy. It serves plain calls of `get`, `getMany`, `put` and `del` itself.
+ * Any other use builds the database, which then gets all calls. Both work on the same buffer.
+ */
+export class LazyView<Tx extends Viewed> {
+  static readonly #traps: ProxyHandler<LazyView<Viewed>> = {
+    get: (view, name) => view.#member(name),
+    set: (view, name, value) => Reflect.set(view.#build(), name, value),
+    has: (view, name) => name in view.#build(),
+    ownKeys: (view) => Reflect.ownKeys(view.#build()),
+    getPrototypeOf: (view) => Reflect.getPrototypeOf(view.#build()),
+    getOwnPropertyDescriptor: (view, name) => Reflect.getOwnPropertyDescriptor(view.#build(), name),
+    defineProperty: (view, name, property) => Reflect.defineProperty(view.#build(), name, property),
+    deleteProperty: (view, name) => Reflect.deleteProperty(view.#build(), name),
+  }
+
+  readonly #deps: LazyViewDeps<Tx>
+  readonly #buffer: TransactionView
+  readonly #scope: TransactionScope
+  #built: Tx | undefined
+  #isClosed = false
+
+  constructor(deps: LazyViewDeps<Tx>, buffer: TransactionView, scope: TransactionScope) {
+    this.#deps = deps
+    this.#buffer = buffer
+    this.#scope = scope
+    scope.tx = new Proxy(this, LazyView.#traps)
+  }
+
+  get tx(): Tx {
+    return this.#scope.tx as Tx
+  }
+
+  close(): Promise<void> | undefined {
+    this.#isClosed = true
+    return this.#built?.close()
+  }
+
+  get(key: unknown, options?: object): Promise<unknown> {
+    if (!this.#isPlain(options) || isAbsent(key)) return this.#forward('get', key, options)
+    return this.#scope.track(this.#read(key))
+  }
+
+  getMany(keys: unknown[], options?: object): Promise<unknown> {
+    // Unlike `some`, `findIndex` visits the holes of an array.
+    const isValid = Array.isArray(keys) && keys.findIndex(isAbsent) < 0
+    if (!this.#isPlain(options) || !isValid) return this.#forward('getMany', keys, options)
+    return this.#scope.track(Promise.all(keys.map((key) => this.#read(key))))
+  }
+
+  put(key: unknown, value: unknown, options?: object): Promise<void> {
+    if (!this.#isPlain(options) || isAbsent(key) || isAbsent(value)) return this.#forward('put', key, value, options)
+    return this.#write(key, value)
+  }
+
+  del(key: unknown, options?: object): Promise<void> {
+    if (!this.#isPlain(options) || isAbsent(key)) return this.#forward('del', key, options)
+    return this.#write(key, undefined)
+  }
+
+  #member(name: string | symbol): unknown {
+    if (this.#built === undefined) {
+      if (name === 'get' || name === 'getMany' || name === 'put' || name === 'del') return this[name].bind(this)
+      if (name === 'status') return this.#isClosed ? 'closed' : 'open'
+    }
+    const built = this.#build()
+    const member: unknown = Reflect.get(built, name)
+    // Methods cannot reach their private fields through a proxy.
+    const isMethod = typeof member === 'function' && name !== 'constructor'
+    return isMethod ? member.bind(built) : member
+  }
+
+  /** Skips a wrapper that the application has put on `tx`, because that may be the caller. */
+  #forward<Result>(method: string, ...args: unknown[]): Promise<Result> {
+    const built = this.#build()
+    return Object.getPrototypeOf(built)[method].apply(built, args)
+  }
+
+  #isPlain(options: object | undefined): boolean {
+    if (options !== undefined || this.#built !== undefined || this.#isClosed) return false
+    const { db } = this.#deps
+    return !isTraced() && !hasFunctions(db.hooks.prewrite) && db.listenerCount('write') === 0
+  }
+
+  async #read(key: unknown): Promise<unknown> {
+    const found = await this.#buffer.get(this.#keyOf(key))
+    return found && this.#decode(found)
+  }
+
+  #write(key: unknown, value: unknown): Promise<void> {
+    try {
+      const bytes = value === undefined ? undefined : ownBytesOf(this.#deps.db.valueEncoding().encode(value))
+      this.#buffer.write(this.#keyOf(key), bytes)
+      return Promise.resolve()
+    } catch (error) {
+      return this.#scope.track(Promise.reject(error))
+    }
+  }
+
+  #keyOf(key: unknown): Key {
+    return keyOf(this.#deps.prefix, this.#deps.db.keyEncoding().encode(key))
+  }
+
+  #decode({ value }: VersionedValue): unknown {
+    const encoding = this.#deps.db.valueEncoding()
+    try {
+      return encoding.decode(formatValue(value, encoding.format))
+    } catch (cause) {
+      throw new LevelError('LEVEL_DECODE_ERROR', 'Could not decode value', cause)
+    }
+  }
+
+  #build(): Tx {
+    if (this.#built !== undefined) return this.#built
+    const { db, createView } = this.#deps
+    const built = createView(new TransactionStore(this.#buffer, this.#scope.clock), this.#scope)
+    if (this.#isClosed) void built.close()
+    else openAtOnce(built)
+    // `postopen` is not shared, because it must not run for every transaction.
+    built.hooks.prewrite = db.hooks.prewrite
+    built.hooks.newsub = db.hooks.newsub
+    this.#scope.relayEvents(built, db)
+    this.#built = built
+    return built
+  }
+}
+
+function isAbsent(argument: unknown): boolean {
+  return argument === undefined || argument === null
+}

@@ -1,0 +1,173 @@
+import { Deferred, ManualClock } from '@cordillera/base'
+import { TransactionView } from '@cordillera/router'
+import { beforeEach, expect, it, vi } from 'vitest'
+import { Cordillera } from '../database.js'
+import { coded, type FakeStore, fakeDatabase, puts } from '../testing/fake-store.js'
+
+let db: Cordillera
+let store: FakeStore
+
+beforeEach(() => {
+  ;({ db, store } = fakeDatabase())
+})
+
+it('concurrent calls of clear in a transaction delete each key once', async () => {
+  await db.batch(puts(...Array.from({ length: 50 }, (_, i) => `${i}`)))
+  const writeAll = vi.spyOn(TransactionView.prototype, 'writeAll')
+  await db.transaction((tx) => Promise.all(Array.from({ length: 200 }, () => tx.clear())))
+  const deletes = writeAll.mock.calls.flatMap(([writes]) => writes)
+  writeAll.mockRestore()
+  expect([deletes.length, await db.keys().all()]).toEqual([50, []])
+})
+
+it('close says that it waits for a transaction, and still lets it commit', async () => {
+  const [clock, warnOfWait, mayReturn] = [new ManualClock(), vi.fn(), new Deferred()]
+  const { db } = fakeDatabase({}, { clock, warnOfWait })
+  await db.open()
+  const transaction = db.transaction((tx) => mayReturn.promise.then(() => tx.put('a', '1')))
+  const closed = db.close()
+  clock.advance(10_000)
+  expect(warnOfWait.mock.calls).toEqual([[expect.stringContaining('10 s for a transaction')]])
+  mayReturn.resolve()
+  await Promise.all([transaction, closed])
+})
+
+it('a transaction commits all the writes that it did not await, or none', async () => {
+  await db.transaction((tx) => {
+    void tx.sublevel('s').put('a', '1')
+    void tx.get('a').then(() => tx.put('b', '2'))
+  })
+  const failing = db.transaction((tx) => {
+    void tx.put('c', '3')
+    void tx.put('d', undefined as never)
+  })
+  await expect(failing).rejects.toEqual(coded('LEVEL_INVALID_VALUE'))
+  const unwritten = db.transaction((tx) => tx.put('c', '3').then(() => void tx.batch().put('d', '4')))
+  await expect(unwritten).rejects.toEqual(coded('BAD_REQUEST', 'chained batch'))
+  expect(await db.values().all()).toEqual(['1', '2'])
+})
+
+it('a transaction that conflicts with its own inner transaction ends with a hint', async () => {
+  const outcome = db.transaction(async (tx) => {
+    await db.transaction((inner) => inner.put('k', 'inner'))
+    await tx.put('k', 'outer')
+  })
+  await expect(outcome).rejects.toEqual(coded('TRANSACTION_CONFLICT', 'write through tx'))
+})
+
+it('a transaction that conflicts with its own write through db ends with a hint', async () => {
+  let attempts = 0
+  const outcome = db.transaction(async (tx) => {
+    await db.put('k', `${++attempts}`)
+    await tx.put('k', 'inner')
+  })
+  await expect(outcome).rejects.toEqual(coded('TRANSACTION_CONFLICT', 'write through tx'))
+  expect(attempts).toBe(2)
+})
+
+it.each([
+  ['snapshot', 1],
+  ['serializable', 2],
+] as const)(
+  'with %s isolation, a change of a read key leads to %i attempts and one event',
+  async (isolation, expected) => {
+    await db.put('read', '1')
+    const [read] = store.writes[0]!
+    const events: unknown[] = []
+    db.on('write', ([{ key, value }]) => events.push([key, value]))
+    let attempts = 0
+    const run = async (tx: Cordillera): Promise<void> => {
+      await tx.get('read')
+      if (++attempts === 1) await store.write([read!])
+      await tx.put('written', `${attempts}`)
+      expect(events).toEqual([])
+    }
+    await db.transaction(run, { isolation })
+    expect(events).toEqual([['written', `${expected}`]])
+  },
+)
+
+it.each<[string, (tx: Cordillera) => Promise<unknown>]>([
+  ['getEntry', (tx) => tx.getEntry(null)],
+  ['getEntry of a sublevel', (tx) => tx.sublevel('s').getEntry(null)],
+  ['add', (tx) => tx.add('k')],
+  ['batch', (tx) => tx.batch([{ type: 'check', key: 'k', ifVersion: 0 }])],
+  ['clear', (tx) => tx.clear({ limit: 0.5 })],
+])('a failed %s stops the commit, unless the function handles it', async (_, fail) => {
+  const run = (tx: Cordillera): void => void [tx.put('a', '1'), fail(tx)]
+  await expect(db.transaction(run)).rejects.toThrow()
+  await db.transaction((tx) => fail(tx).catch(() => tx.put('b', '1')))
+  expect(await db.keys().all()).toEqual(['b'])
+})
+
+it.each<[string, (tx: Cordillera) => unknown]>([
+  ['transaction', (tx) => tx.transaction(() => {})],
+  ['watch of a sublevel', (tx) => tx.sublevel('s').watch()],
+  ['getSync', (tx) => tx.getSync('k')],
+  ['keyspaces', (tx) => tx.keyspaces()],
+  ['compactRange', (tx) => tx.compactRange('a', 'b')],
+  ['backup', (tx) => tx.backup('nowhere')],
+  ['a session', (tx) => tx.session().put('k', 'v')],
+])('%s is not supported inside a transaction', async (_, run) => {
+  await expect(db.transaction(run)).rejects.toEqual(coded('LEVEL_NOT_SUPPORTED'))
+})
+
+it('a transaction builds a database only when it needs more than plain calls', async () => {
+  const create = vi.spyOn(Cordillera, 'create')
+  await db.transaction(async (tx) => {
+    await Promise.all([tx.put('a', '1'), tx.put('b', '2'), tx.del('b')])
+    expect([await tx.get('a'), await tx.getMany(['a', 'b'])]).toEqual(['1', ['1', undefined]])
+    expect(create).not.toHaveBeenCalled()
+    await tx
+      .batch()
+      .put('c', '3', { sublevel: tx as never })
+      .write()
+    expect([tx instanceof Cordillera, await tx.keys().all()]).toEqual([true, ['a', 'c']])
+  })
+  expect(create).toHaveBeenCalledOnce()
+  create.mockRestore()
+})
+
+it.each<[string, (tx: Cordillera<unknown, unknown>) => Promise<unknown>]>([
+  ['a falsy value', (tx) => tx.put(0, false).then(() => tx.get(0))],
+  ['a read before a write', (tx) => Promise.all([tx.get('k'), tx.getMany(['k', 'l']), tx.put('k', 1), tx.get('k')])],
+  ['a value that cannot be decoded', (tx) => tx.getMany(['k', 'broken'])],
+  ['a value that cannot be encoded', (tx) => tx.put('k', 1n)],
+  ['a value that encodes to nothing', (tx) => tx.put('k', () => {})],
+  ['no value', (tx) => tx.put('k', null)],
+  ['no key', (tx) => tx.del(undefined)],
+  ['no keys', (tx) => tx.getMany([])],
+  ['a hole among the keys', (tx) => tx.getMany(new Array(2))],
+  ['a long key', (tx) => tx.get('k'.repeat(5_000))],
+  ['an ignored failure', async (tx) => void tx.del('k'.repeat(5_000))],
+])('%s has the same result before and after a transaction has built its database', async (_, run) => {
+  const outcomeOf = async (prepare: (tx: Cordillera<unknown, unknown>) => unknown) => {
+    const deps = { keyspace: 'other', clock: store.clock, openStore: async () => fakeDatabase().store }
+    const json = Cordillera.create(deps, { keyEncoding: 'json', valueEncoding: 'json' })
+    await json.put('broken', '{', { valueEncoding: 'utf8' })
+    const outcome = await json.transaction((tx) => prepare(tx) && run(tx)).catch((error) => error.code ?? error.name)
+    return [outcome, await json.iterator({ valueEncoding: 'utf8' }).all()]
+  }
+  expect(await outcomeOf(() => true)).toEqual(await outcomeOf((tx) => tx.supports))
+})
+
+it('tx refuses calls after its transaction, also through a method that was taken earlier', async () => {
+  const { tx, put } = await db.transaction((tx) => ({ tx, put: tx.put.bind(tx) }))
+  expect(tx.status).toBe('closed')
+  await expect(put('k', 'v')).rejects.toEqual(coded('LEVEL_DATABASE_NOT_OPEN'))
+  await expect(tx.get('k')).rejects.toEqual(coded('LEVEL_DATABASE_NOT_OPEN'))
+})
+
+it('a transaction that closes tx writes nothing', async () => {
+  const outcome = db.transaction((tx) => void [tx.put('k', 'v'), tx.close()])
+  await expect(outcome).rejects.toEqual(coded('LEVEL_DATABASE_NOT_OPEN'))
+  expect(await db.keys().all()).toEqual([])
+})
+
+it('an application can wrap a method of tx', async () => {
+  await db.transaction((tx) => {
+    const put = tx.put.bind(tx)
+    return Object.assign(tx, { put: (key: string, value: string) => put(key, `${value}!`) }).put('k', 'v')
+  })
+  expect(await db.get('k')).toBe('v!')
+})

@@ -1,0 +1,145 @@
+import { CordilleraError, countWhile } from '@cordillera/base'
+import { joinSpans, type KeySpan, subtractSpans } from '@cordillera/ranges'
+import {
+  OUTAGE,
+  type Page,
+  type PageRequest,
+  type PageSource,
+  type Watched,
+  withoutRenewals,
+} from '../messages/page.js'
+import type { Notice } from '../messages/watch-calls.js'
+import { NoticeListener } from '../notices/notice-listener.js'
+import { CallQueue } from '../questions/call-queue.js'
+import type { Questioner } from '../questions/questioner.js'
+import { tryTimestamp } from '../waiting.js'
+import type { WatchContext } from '../watch-context.js'
+import { ItemMemory } from './recent-items.js'
+import { SkippedVersions } from './skipped-versions.js'
+import { type FeedContext, SpanFeed } from './span-feed.js'
+
+/** Every span asks this often, even without a notice. */
+const REFRESH_MS = 10_000
+const LISTENED_SPANS_MAX = 64
+const SPAN_FEEDS_MAX = 65_536
+/** No peer has this id, so the recent items take nobody's share. */
+const CACHE_USER = -1
+const SLOW_ROUNDS = { callsMax: 8, requestsPerCallMax: 1 }
+
+/** Serves all watches of a node and of its clients, with one `SpanFeed` for each watched span. */
+export class ChangeFeed implements PageSource {
+  readonly #context: FeedContext
+  readonly #listener: NoticeListener
+  readonly #skipped: SkippedVersions
+  readonly #feeds = new Map<string, SpanFeed>()
+  /** Saves a local watch from building its feed's name for every page. */
+  readonly #names = new WeakMap<Watched['spans'], string>()
+  #listened: readonly KeySpan[] = []
+  /** True if `#listened` may cover more than the feeds need. It is rebuilt once a second. */
+  #isListenedLoose = false
+  #isListenDue = false
+  #refreshedAtMs = 0
+  #isClosed = false
+
+  constructor(context: WatchContext, questioner: Questioner) {
+    const slowRounds: FeedContext['slowRounds'] = new CallQueue(context.clock, SLOW_ROUNDS, (rounds) =>
+      Promise.all(rounds.map((round) => round())),
+    )
+    const memory = new ItemMemory(context.links.clientBudget.openWatch(CACHE_USER), context.memoryBytesMax)
+    this.#context = { questioner, slowRounds, memory, ...context }
+    this.#skipped = new SkippedVersions(context)
+    this.#listener = new NoticeListener(context, (notice) => this.#onNotice(notice))
+  }
+
+  get spans(): number {
+    return this.#feeds.size
+  }
+
+  get heldSpans(): number {
+    return [...this.#feeds.values()].filter(({ heldBy }) => heldBy !== undefined).length
+  }
+
+  get bytes(): number {
+    return this.#context.memory.held.bytes
+  }
+
+  async read(request: PageRequest): Promise<Page> {
+    const { since, wanted } = request
+    // A range that is closed at a future timestamp would accept no write until then.
+    if (wanted > this.#context.timestamps.newestKnown && (await tryTimestamp(this.#context, wanted)) === 0) {
+      return { items: [], through: 0, heldBy: OUTAGE }
+    }
+    if (since !== null) {
+      if (!this.#skipped.isLoaded && !(await this.#skipped.tryLoad())) return { items: [], through: 0, heldBy: OUTAGE }
+      this.#skipped.check(since)
+    }
+    const feed = this.#feedOf(request)
+    feed.advanceTo(wanted)
+    const page = await feed.read(since, wanted > 0)
+    return request.renewals ? page : withoutRenewals(page)
+  }
+
+  onSecond(): void {
+    if (this.#feeds.size === 0) return
+    const { clock, state, timestamps } = this.#context
+    for (const [name, feed] of this.#feeds) {
+      feed.onSecond()
+      if (!feed.isClosed) continue
+      this.#feeds.delete(name)
+      this.#isListenedLoose = true
+    }
+    if (this.#isListenedLoose) this.#listenSoon([...this.#feeds.values()].flatMap(({ watched }) => watched.spans))
+    this.#isListenedLoose = false
+    this.#listener.addNewNodes()
+    if (clock.now() - this.#refreshedAtMs < Math.min(REFRESH_MS, state.changes.limits.watchHistoryMs / 4)) return
+    this.#refreshedAtMs = clock.now()
+    this.#onNotice({ version: timestamps.newestKnown, keys: null })
+  }
+
+  close(): void {
+    this.#isClosed = true
+    this.#listener.listenTo([])
+    for (const feed of this.#feeds.values()) feed.close(new CordilleraError('CLOSED'))
+    this.#feeds.clear()
+  }
+
+  #feedOf({ spans, values }: Watched): SpanFeed {
+    if (this.#isClosed) throw new CordilleraError('CLOSED')
+    const name = this.#names.get(spans) ?? JSON.stringify([values, spans])
+    this.#names.set(spans, name)
+    const known = this.#feeds.get(name)
+    if (known !== undefined && !known.isClosed) return known
+    if (this.#feeds.size >= SPAN_FEEDS_MAX) {
+      throw new CordilleraError('OVERLOADED', { detail: 'the node watches too many spans; watch a common prefix' })
+    }
+    if (subtractSpans(spans, this.#listened).length > 0) {
+      // Going through all feeds for each new one would take quadratic time.
+      this.#listenSoon([...this.#listened, ...spans])
+      this.#isListenedLoose ||= this.#listened.length === LISTENED_SPANS_MAX
+    }
+    const feed = new SpanFeed(this.#context, { spans, values })
+    this.#feeds.set(name, feed)
+    return feed
+  }
+
+  /** Runs before the first question of a new feed, which has to wait for a timestamp. */
+  #listenSoon(spans: readonly KeySpan[]): void {
+    this.#listened = joinSpans(spans, LISTENED_SPANS_MAX)
+    if (this.#isListenDue) return
+    this.#isListenDue = true
+    this.#context.clock.defer(() => {
+      this.#isListenDue = false
+      if (!this.#isClosed) this.#listener.listenTo(this.#listened)
+    })
+  }
+
+  #onNotice({ version, keys }: Notice): SpanFeed[] {
+    if (version === 0) return []
+    const sorted = keys?.toSorted()
+    const isConcerned = ({ start, end }: KeySpan): boolean =>
+      sorted === undefined || (sorted[countWhile(sorted, (key) => key < start)] ?? end) < end
+    const concerned = [...this.#feeds.values()].filter(({ watched }) => watched.spans.some(isConcerned))
+    for (const feed of concerned) feed.advanceTo(version)
+    return concerned
+  }
+}

@@ -1,0 +1,180 @@
+import { Budget, CordilleraError, ManualClock, NO_BYTES, sleep, type Version } from '@cordillera/base'
+import type { Change } from '@cordillera/ranges'
+import { beforeEach, expect, it } from 'vitest'
+import type { Page } from '../messages/page.js'
+import { type Answer, FORGOTTEN_MS, PARKED_MS, type Part } from '../messages/watch-calls.js'
+import { CallQueue } from '../questions/call-queue.js'
+import type { Round } from '../questions/questioner.js'
+import { ItemMemory } from './recent-items.js'
+import { type FeedContext, SpanFeed } from './span-feed.js'
+
+const SPAN = { start: 'a', end: 'z' }
+
+/** An oracle, and the leader of one range that holds the whole span. It answers in a millisecond. */
+class FakeRange {
+  readonly clock = new ManualClock()
+  readonly memory = new ItemMemory(new Budget(new ManualClock(), 8 << 20).port('watch').open(0), 1 << 20)
+  readonly timestamps = { isSilent: false }
+  readonly feed: SpanFeed
+  now: Version = 100
+  recordedSince: Version = 0
+  oldestIntent = Number.POSITIVE_INFINITY
+  failure: Error | undefined
+  questions = 0
+  readonly #changes: Change[] = []
+
+  constructor() {
+    const { clock, memory, timestamps } = this
+    const open = (_at: Version, _deadlineMs: number, done: (error: undefined, at: Version) => void) =>
+      clock.after(1, () => done(undefined, ++this.now))
+    const ask = async ({ frontier, target }: Round) => {
+      this.questions++
+      await sleep(clock, 1)
+      if (this.failure !== undefined) throw this.failure
+      frontier.add(1, this.answer(frontier.reached(target), target), clock.now())
+    }
+    const limits = { callsMax: 1, requestsPerCallMax: 1 }
+    const slowRounds = new CallQueue(clock, limits, (rounds: (() => unknown)[]) => Promise.all(rounds.map((f) => f())))
+    const context = { clock, memory, timestamps, slowRounds, questioner: { ask }, snapshots: { open, close() {} } }
+    this.feed = new SpanFeed(context as unknown as FeedContext, { spans: [SPAN], values: true })
+  }
+
+  answer(since: Version, target: Version): Answer {
+    const through = since < this.recordedSince ? since : Math.min(target, this.oldestIntent)
+    const status: Part['status'] = since < this.recordedSince ? 'unrecorded' : through < target ? 'locked' : 'complete'
+    const changes = this.#changes.filter(({ version }) => version > since && version <= through)
+    return { parts: [{ ...SPAN, since, through, status, rangeId: 7, replicas: 3, isLeader: true }], changes }
+  }
+
+  write(key: string, { hasNotice = true } = {}): Version {
+    this.#changes.push({ type: 'put', key, version: ++this.now, value: NO_BYTES })
+    if (hasNotice) this.feed.advanceTo(this.now)
+    return this.now
+  }
+
+  pass(ms: number): Promise<void> {
+    return this.clock.run(sleep(this.clock, ms))
+  }
+
+  /** A feed may retry forever, so a wait needs a limit. */
+  within(ms: number, page: Promise<Page>): Promise<Page | undefined> {
+    return this.clock.run(Promise.race([page, sleep(this.clock, ms).then(() => undefined)]))
+  }
+}
+
+let range: FakeRange
+let feed: SpanFeed
+let start: Version
+beforeEach(async () => {
+  range = new FakeRange()
+  feed = range.feed
+  await range.pass(10)
+  start = range.now
+  range.questions = 0
+})
+
+const keysOf = (page: Page | undefined) => page?.items.flatMap(({ events }) => events.map(({ key }) => key))
+const read = (since: Version | null) => range.within(100, feed.read(since))
+
+it('asks once for all readers, and not at all while nothing changes', async () => {
+  const pages = [feed.read(start), feed.read(start)]
+  expect([await range.within(1_000, pages[0]!), range.questions]).toEqual([undefined, 0])
+  const first = range.write('b')
+  const through = range.write('c')
+  expect(await range.within(10, pages[0]!)).toMatchObject({
+    through,
+    items: [{ version: first }, { version: through }],
+  })
+  expect([keysOf(await pages[1]), keysOf(await read(first)), range.questions]).toEqual([['b', 'c'], ['c'], 1])
+})
+
+it('wakes only hurried readers for an empty page, and the others once a second', async () => {
+  const idle = feed.read(start)
+  feed.advanceTo(++range.now)
+  await range.pass(10)
+  const hurried = feed.read(range.now, true)
+  feed.advanceTo(++range.now)
+  const empty = { items: [], through: range.now }
+  expect([await range.within(10, hurried), await range.within(10, idle)]).toEqual([empty, undefined])
+  feed.onSecond()
+  expect(await idle).toEqual(empty)
+})
+
+it('does not miss a notice that comes during a round', async () => {
+  const first = range.write('b')
+  await range.pass(0)
+  range.write('c')
+  expect([keysOf(await read(start)), keysOf(await read(first))]).toEqual([['b'], ['c']])
+})
+
+it('finds a change that came too early for a notice', async () => {
+  range = new FakeRange()
+  feed = range.feed
+  await range.pass(1.5)
+  const version = range.write('b', { hasNotice: false })
+  expect(keysOf(await read(version - 1))).toEqual(['b'])
+})
+
+it('needs no question if the answer comes with the notice', async () => {
+  const since = feed.standingQuestion().spans[0]!.since
+  feed.onStandingAnswer(1, range.answer(since, range.write('b')))
+  expect([keysOf(await read(start)), range.questions]).toEqual([['b'], 0])
+})
+
+it('waits for an intent with backoff, and tells its readers why after a second', async () => {
+  range.oldestIntent = start
+  const page = feed.read(start)
+  for (let i = 0; i < 100; i++) {
+    if (i === 99) feed.onSecond()
+    range.write('b')
+    await range.pass(10)
+  }
+  expect([await range.within(1, page), range.questions < 20]).toEqual([undefined, true])
+  feed.onSecond()
+  expect(await page).toEqual({ items: [], through: 0, heldBy: { rangeId: 7, reason: 'transaction' } })
+  range.oldestIntent = Number.POSITIVE_INFINITY
+  expect([keysOf(await range.within(300, feed.read(start)))?.length, feed.heldBy]).toEqual([100, undefined])
+})
+
+it('blames the oracle while it is silent, although no change is overdue', () => {
+  range.timestamps.isSilent = true
+  expect(feed.heldBy).toEqual({ rangeId: 1, reason: 'unavailable' })
+})
+
+it('serves a slow reader from the history, and keeps that page for the next one', async () => {
+  const first = range.write('b')
+  range.write('c')
+  await range.pass(10)
+  for (const recent of range.memory.users) recent.trim(0)
+  expect([keysOf(await read(start)), range.questions]).toEqual([['b', 'c'], 2])
+  expect([keysOf(await read(first)), range.questions]).toEqual([['c'], 2])
+})
+
+it('fails only the readers before a gap in the history, and starts again after it', async () => {
+  const before = feed.read(start)
+  range.recordedSince = range.write('lost')
+  await expect(range.within(100, before)).rejects.toMatchObject({ code: 'COMPACTED' })
+  await range.pass(10)
+  const { through } = (await read(null))!
+  range.write('kept')
+  expect([keysOf(await read(range.now - 1)), through > range.recordedSince]).toEqual([['kept'], true])
+})
+
+it('answers a parked reader without progress, and frees its memory once nobody reads', async () => {
+  range.write('b')
+  const page = feed.read(range.now)
+  await range.pass(PARKED_MS)
+  feed.onSecond()
+  expect([await range.within(1, page), feed.isClosed]).toEqual([{ items: [], through: 0 }, false])
+  expect(range.memory.held.bytes).toBeGreaterThan(0)
+  await range.pass(FORGOTTEN_MS - PARKED_MS)
+  feed.onSecond()
+  expect([feed.isClosed, range.memory.held.bytes, range.memory.users.size]).toEqual([true, 0, 0])
+})
+
+it('closes with the error of a round, and passes it to its readers', async () => {
+  range.failure = new CordilleraError('CLOSED')
+  range.write('b')
+  await expect(read(start)).rejects.toBe(range.failure)
+  expect(feed.isClosed).toBe(true)
+})

@@ -1,0 +1,119 @@
+import { Buffer } from 'node:buffer'
+import {
+  ByteReader,
+  ByteWriter,
+  type CallMemory,
+  CordilleraError,
+  isClientId,
+  NONE,
+  type NodeId,
+  outOfMemory,
+} from '@cordillera/base'
+import { type Change, readChanges, writeChanges } from '@cordillera/ranges'
+import type { Calls } from '@cordillera/rpc'
+import type { WatchContext } from '../watch-context.js'
+import { type Answer, BACKED_UP_MS_MAX, PARKED_MS, type PackedAnswers, type Parcel, SLICE } from './watch-calls.js'
+
+const SLICE_BYTES = 2 << 20
+/** The most that the type, the version, the expiry and the lengths of one change take. */
+const HEADER_BYTES = 24
+/** A version can exceed any budget, and must still arrive. A user has room for one such parcel. */
+const CHARGED_SHARE_MAX = 3 / 8
+
+type ChangeLists = readonly (readonly Change[])[]
+
+interface KeptParcel {
+  readonly to: NodeId
+  readonly memory: CallMemory
+  readonly bytes: Uint8Array
+  /** The end of the slices that were sent. */
+  sentBytes: number
+  usedAtMs: number
+  backedUpAtMs: number
+}
+
+/**
+ * Carries changes in the replies of calls. One version can be far larger than a reply, so the node
+ * keeps a large parcel for a moment, and the caller fetches it in slices.
+ */
+export class Parcels {
+  readonly #context: WatchContext
+  readonly #kept = new Map<number, KeptParcel>()
+
+  constructor(context: WatchContext) {
+    this.#context = context
+    context.calls.handle(SLICE, ({ ticket, offset }, from) => this.#slice(ticket, offset, from))
+  }
+
+  /** Throws OVERLOADED for a large parcel while others use up the memory. */
+  pack(lists: ChangeLists, to: NodeId): Parcel {
+    const { clock, random, links } = this.#context
+    let capacity = HEADER_BYTES * (1 + lists.length)
+    for (const list of lists) for (const { key, value } of list) capacity += HEADER_BYTES + key.length + value.length
+    const memory = links.clientBudget.openWatch(isClientId(to) ? to : NONE)
+    const chargedBytes = Math.min(capacity, Math.floor(memory.port.bytesMax * CHARGED_SHARE_MAX))
+    if (capacity > SLICE_BYTES && !memory.fits(chargedBytes)) throw outOfMemory()
+    const writer = new ByteWriter(capacity, links.protocolFor(to)).stamp()
+    for (const list of lists) writeChanges(writer, list)
+    const bytes = writer.view()
+    if (bytes.length <= SLICE_BYTES) return { bytes, length: bytes.length, ticket: 0 }
+    memory.charge(chargedBytes)
+    // A counter would repeat its tickets after a restart.
+    const ticket = 1 + random.u32() + 2 ** 32 * random.below(2 ** 20)
+    this.#kept.set(ticket, { to, memory, bytes, sentBytes: SLICE_BYTES, usedAtMs: clock.now(), backedUpAtMs: 0 })
+    return { bytes: bytes.subarray(0, SLICE_BYTES), length: bytes.length, ticket }
+  }
+
+  packAnswers(answers: readonly Answer[], to: NodeId): PackedAnswers {
+    const lists = answers.map(({ changes }) => changes)
+    return { parts: answers.map(({ parts }) => parts), parcel: this.pack(lists, to) }
+  }
+
+  onSecond(): void {
+    const { clock, links } = this.#context
+    for (const [ticket, kept] of this.#kept) {
+      // The caller asks for the next slice only when it has the previous one.
+      if (links.isBackedUp?.(kept.to)) kept.backedUpAtMs = Math.min(clock.now(), kept.usedAtMs + BACKED_UP_MS_MAX)
+      if (clock.now() - Math.max(kept.usedAtMs, kept.backedUpAtMs) > PARKED_MS) this.#drop(ticket)
+    }
+  }
+
+  #drop(ticket: number): void {
+    this.#kept.get(ticket)?.memory.close()
+    this.#kept.delete(ticket)
+  }
+
+  #slice(ticket: number, offset: number, from: NodeId): Uint8Array {
+    const kept = this.#kept.get(ticket)
+    // A caller that could repeat a slice could keep the parcel forever.
+    if (kept?.to !== from || offset !== kept.sentBytes) {
+      throw new CordilleraError('NOT_FOUND', { detail: 'the parcel has expired' })
+    }
+    kept.sentBytes += SLICE_BYTES
+    kept.usedAtMs = this.#context.clock.now()
+    if (offset + SLICE_BYTES >= kept.bytes.length) this.#drop(ticket)
+    return kept.bytes.subarray(offset, offset + SLICE_BYTES)
+  }
+}
+
+export async function unpackAnswers(calls: Calls, from: NodeId, { parts, parcel }: PackedAnswers): Promise<Answer[]> {
+  return (await unpack(calls, from, parcel)).map((changes, i) => ({ parts: parts[i]!, changes }))
+}
+
+export async function unpack(
+  calls: Calls,
+  from: NodeId,
+  { bytes, length, ticket }: PackedAnswers['parcel'],
+): Promise<ChangeLists> {
+  const whole = Buffer.allocUnsafe(length)
+  whole.set(bytes)
+  for (let offset = bytes.length; offset < length; ) {
+    const slice = await calls.ask(from, SLICE, { ticket, offset })
+    whole.set(slice, offset)
+    offset += slice.length
+  }
+  const reader = new ByteReader(whole).stamp()
+  const lists: Change[][] = []
+  while (reader.remaining > 0) lists.push(readChanges(reader))
+  return lists
+}

@@ -1,0 +1,82 @@
+import { ignoreCoded, type NodeId, sleep } from '@cordillera/base'
+import type { KeySpan } from '@cordillera/ranges'
+import type { SpanFeed } from '../feeds/span-feed.js'
+import { unpackAnswers } from '../messages/parcels.js'
+import { CHANGED, type Notice } from '../messages/watch-calls.js'
+import type { WatchContext } from '../watch-context.js'
+
+/** Under load, the changes of this long share a notice, and with it a question. */
+const CALL_INTERVAL_MS = 2
+/** Calls may run this far ahead of that pace, so that a short burst is not delayed. */
+const BURST_MS = 50
+const RETRY_MS = 250
+/** Every call repeats its standing questions, so only the feeds that changed last have one. */
+const STANDING_MAX = 8
+
+/** Wakes the feeds that a notice concerns, and returns them. */
+type OnNotice = (notice: Notice) => readonly SpanFeed[]
+
+/** Keeps a `changed` call parked at every node. A lost notice only delays a watch. */
+export class NoticeListener {
+  readonly #context: WatchContext
+  readonly #onNotice: OnNotice
+  /** Each new list ends the loops of the one before. */
+  #spans: readonly KeySpan[] = []
+  readonly #listening = new Set<NodeId>()
+  /** The nodes whose notices have all arrived since the first call. */
+  readonly #unbroken = new Set<NodeId>()
+
+  constructor(context: WatchContext, onNotice: OnNotice) {
+    this.#context = context
+    this.#onNotice = onNotice
+  }
+
+  /** The calls leave at once, so they arrive before any later question. */
+  listenTo(spans: readonly KeySpan[]): void {
+    this.#spans = spans
+    this.#listening.clear()
+    this.addNewNodes()
+  }
+
+  addNewNodes(): void {
+    if (this.#spans.length === 0) return
+    for (const node of this.#context.nodes()) if (!this.#listening.has(node)) void this.#listen(node, this.#spans)
+  }
+
+  async #listen(node: NodeId, spans: readonly KeySpan[]): Promise<void> {
+    const { calls, clock, timestamps } = this.#context
+    this.#listening.add(node)
+    let dueMs = 0
+    let feeds: readonly SpanFeed[] = []
+    while (this.#spans === spans) {
+      dueMs = Math.max(dueMs, clock.now() - BURST_MS) + CALL_INTERVAL_MS
+      const isFirst = !this.#unbroken.has(node)
+      if (calls.canReach(node)) this.#unbroken.add(node)
+      const notice = await this.#tryCall(node, spans, isFirst, feeds)
+      if (notice !== undefined) feeds = this.#pickStanding(node, [...this.#onNotice(notice), ...feeds])
+      else if (this.#unbroken.delete(node)) this.#onNotice({ version: timestamps.newestKnown, keys: null })
+      const pauseMs = notice === undefined ? RETRY_MS : dueMs - clock.now()
+      if (pauseMs > 0) await sleep(clock, pauseMs)
+    }
+  }
+
+  async #tryCall(
+    node: NodeId,
+    spans: readonly KeySpan[],
+    isFirst: boolean,
+    feeds: readonly SpanFeed[],
+  ): Promise<Notice | undefined> {
+    const { calls } = this.#context
+    const standing = feeds.map((feed) => feed.standingQuestion())
+    const reply = await calls.tryAsk(node, CHANGED, { spans, isFirst, standing })
+    const answers = reply?.answers && (await unpackAnswers(calls, node, reply.answers).catch(ignoreCoded))
+    for (const [i, answer] of answers?.entries() ?? []) feeds[i]?.onStandingAnswer(node, answer)
+    return reply
+  }
+
+  /** Asking the local node takes no round trip, and a span over several ranges needs one anyway. */
+  #pickStanding(node: NodeId, feeds: readonly SpanFeed[]): SpanFeed[] {
+    if (node === this.#context.calls.self) return []
+    return [...new Set(feeds)].filter((feed) => feed.isInOneRange && !feed.isClosed).slice(0, STANDING_MAX)
+  }
+}

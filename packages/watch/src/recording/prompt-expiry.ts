@@ -1,0 +1,78 @@
+import { type Key, keyAfter, SingleFlight, type Version } from '@cordillera/base'
+import { isExpired, spanAt, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
+import type { ReplicaIndex } from '../replica-index.js'
+import { tryTimestamp } from '../waiting.js'
+import type { WatchContext } from '../watch-context.js'
+
+const KEYS_AT_ONCE = 1_000
+const RETRIED_KEYS_MAX = 10_000
+const TIMEOUT_MS = 1_000
+/** A node hears of new timestamps only once a second, and notices them a second later. */
+const LAG_MS = 2_000
+const PAUSE_MS_MAX = 50
+
+/**
+ * Deletes expired entries in recorded spans every second, which gives watches their `expire`
+ * events. `ExpiredEntries` deletes the ones that it misses, and all others, much later.
+ */
+export class PromptExpiry {
+  readonly #context: WatchContext
+  readonly #index: ReplicaIndex
+  /** Expired keys that may still be there. Followers keep them too, in case they come to lead. */
+  #retried: Key[] = []
+  #newest = { version: 0, seenAtMs: 0 }
+  readonly #scan = new SingleFlight()
+
+  constructor(context: WatchContext, index: ReplicaIndex) {
+    this.#context = context
+    this.#index = index
+  }
+
+  onSecond(): void {
+    if (this.#scan.isRunning || !this.isDueWithin(0)) return
+    this.#scan
+      .run(() => this.#run())
+      .catch((error) => this.#context.logger.debug('expired-entries-not-deleted', { error: String(error) }))
+  }
+
+  /** Guesses the oracle's time, because asking for it would keep an idle cluster writing. */
+  isDueWithin(ms: number): boolean {
+    const { clock, state, timestamps } = this.#context
+    const version = timestamps.newestKnown
+    if (version > this.#newest.version) this.#newest = { version, seenAtMs: clock.now() }
+    const guess = version + (clock.now() - this.#newest.seenAtMs + LAG_MS) * TIMESTAMPS_PER_MS
+    // A timestamp from an idle oracle may be hours old when this node first hears of it.
+    const time = Math.max(guess, clock.wallMs() * TIMESTAMPS_PER_MS) + ms * TIMESTAMPS_PER_MS
+    if (this.#retried.length > 0 || state.earliestRecordedExpiry <= time) return true
+    return state.earliestExpiry <= time && [...state.replicas.values()].some(({ metadata }) => metadata.recording)
+  }
+
+  async #run(): Promise<void> {
+    const { state } = this.#context
+    const at = await tryTimestamp(this.#context)
+    if (at === 0) return
+    let due = [...new Set(this.#retried.splice(0).concat(await state.takeExpiredKeys(at)))]
+    while (due.length > 0) {
+      const keys = due.splice(0, KEYS_AT_ONCE)
+      await state.background.run('sweep', () => Promise.all(keys.map((key) => this.#tryDelete(key, at))), PAUSE_MS_MAX)
+      if (due.length === 0) due = await state.takeExpiredKeys(at)
+    }
+  }
+
+  /** The condition spares an entry that is written again in the meantime. */
+  async #tryDelete(key: Key, at: Version): Promise<void> {
+    const { router, clock } = this.#context
+    const [replica] = this.#index.within([{ start: key, end: keyAfter(key) }])
+    if (replica === undefined || spanAt(replica.state.metadata.recording?.spans ?? [], key) === undefined) return
+    if (!(await this.#hasExpired(key, at))) return
+    if (this.#retried.length < RETRIED_KEYS_MAX) this.#retried.push(key)
+    if (replica.isUsable)
+      await new Promise((done) => router.delete(key, clock.now() + TIMEOUT_MS, done, { ifVersion: 0 }))
+  }
+
+  /** Drops the value at once, because many of these calls run together. */
+  async #hasExpired(key: Key, at: Version): Promise<boolean> {
+    const found = this.#context.state.read(key)
+    return isExpired((found instanceof Promise ? await found : found) ?? {}, at)
+  }
+}
