@@ -18,7 +18,7 @@ export interface StallEvidence {
 
 /**
  * Decides whether reads of LevelDB are likely to wait. A long read alone proves nothing, because
- * the thread may have lost its processor. See `storage/decisions/state/0002-point-reads.md`.
+ * the thread may have lost its processor. See `storage/decisions/0002-point-reads.md`.
  */
 export class ReadStalls {
   /** Reads have waited for the disk. */

@@ -14,7 +14,7 @@ export interface GroupCommitOptions {
 
 const DONE = Promise.resolve()
 
-/** Gives acknowledgements time to leave and new writes time to arrive. See decision 0005. */
+/** Gives acknowledgements time to leave and new writes time to arrive. See decision 0019. */
 const TURNS_BETWEEN_BATCHES = 4
 
 /**

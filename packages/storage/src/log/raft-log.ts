@@ -23,7 +23,7 @@ export interface RaftLogOptions {
   readonly logger: Logger
   /** Segment file size (64 MiB). Every entry must fit in one segment. */
   readonly segmentBytes?: number
-  /** Segments end at about this size while the log is quiet; see decision 0006 (none). */
+  /** Segments end at about this size while the log is quiet; see decision 0020 (none). */
   readonly smallSegmentBytes?: number
   /** Segments of a busy log double up to this size (`segmentBytes`). */
   readonly grownSegmentBytes?: number
@@ -109,7 +109,7 @@ export class RaftLog {
   readonly recoveredBatch: number
 
   /**
-   * Recovers the log (see decision 0002). Throws `LOG_DAMAGED` if no batch of a used log is
+   * Recovers the log (see decision 0016). Throws `LOG_DAMAGED` if no batch of a used log is
    * usable, `DIRECTORY_INVALID` for another format, and `DISK_FAILED` on I/O errors.
    */
   static async open(options: RaftLogOptions): Promise<RaftLog> {
@@ -239,7 +239,7 @@ export class RaftLog {
     if (!this.#closing) this.#commit.probe()
   }
 
-  /** Takes a step towards small segments, if there is one (decision 0006). Call it every second. */
+  /** Takes a step towards small segments, if there is one (decision 0020). Call it every second. */
   shrinkIfQuiet(): void {
     const { smallBytes, spareBytes } = this.#pool
     const segments = this.#segments

@@ -24,7 +24,7 @@ export interface Recovered {
 }
 
 /**
- * Finds the log's segments and replays them, following the rules of decision 0002.
+ * Finds the log's segments and replays them, following the rules of decision 0016.
  *
  * The newest batch names the oldest segment to read. All other files are spares. A bad batch is a
  * torn write only if no valid batch follows it. A missing segment is unattributed damage.

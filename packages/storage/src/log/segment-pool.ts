@@ -41,7 +41,7 @@ const DESCRIPTOR_RETRY_MS = 100
 const ZERO_WRITE_BYTES = 64 << 10
 
 /**
- * Prepares the next segment in the background (decision 0004).
+ * Prepares the next segment in the background (decision 0018).
  *
  * A recycled file needs only a new header. A new file is zeroed in separately synced chunks, so a
  * commit waits for one chunk at most. If the log needs the file early, its syncs are merely slower.
