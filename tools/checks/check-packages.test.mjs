@@ -138,6 +138,15 @@ test('reports a broken link', async () => {
   expect(problems()).toEqual([expect.objectContaining({ rule: 'link', at: 'test/README.md' })])
 })
 
+test('reports a decision until the index lists it', async () => {
+  await write('packages/rpc/decisions/0001-frames.md', '# 0001. Frames')
+  expect(problems()).toEqual([
+    expect.objectContaining({ rule: 'decision', at: 'packages/rpc/decisions/0001-frames.md' }),
+  ])
+  await write('packages/DECISIONS.md', '[0001](rpc/decisions/0001-frames.md)')
+  expect(problems()).toEqual([])
+})
+
 describe('sources', () => {
   const random = 'Math.random()'
   const planted = [

@@ -17,6 +17,7 @@ export function* checkRepository(repository) {
   }
   for (const file of repository.otherFiles) yield* checkText(file, file.path, undefined)
   yield* checkTopLevel(repository)
+  yield* checkDecisionIndex(repository)
 }
 
 function* checkManifest({ directory, manifest, hasReadme }, repository) {
@@ -210,6 +211,19 @@ function* checkTopLevel({ tsconfig, readmes, packages }) {
     }
   }
   yield* checkExternalVersions(packages)
+}
+
+const DECISION_INDEX = 'packages/DECISIONS.md'
+const DECISION = /^packages\/[^/]+\/decisions\//
+
+function* checkDecisionIndex({ readmes }) {
+  const links = readmes.find(({ path }) => path === DECISION_INDEX)?.links ?? []
+  const listed = new Set(links.map(({ target }) => posix.join('packages', target)))
+  for (const { path } of readmes) {
+    if (DECISION.test(path) && !listed.has(path)) {
+      yield { rule: 'decision', at: path, detail: `list it in ${DECISION_INDEX}` }
+    }
+  }
 }
 
 /** Different version ranges could load two copies of an external package. */
