@@ -25,8 +25,8 @@ export const confirmationMutants = [
   {
     name: 'former-leader-confirmed',
     file: 'packages/replicas/src/reads/confirmations.ts',
-    find: 'if (isLeading) round.onConfirmed()',
-    put: 'round.onConfirmed()',
+    find: 'round.onEnded(isLeading)',
+    put: 'round.onEnded(true)',
     ...stale,
   },
   {

@@ -92,7 +92,7 @@ export const etcdKvMutants = [
     name: 'parts-count-as-calls',
     row: 'rule: the reads of a call take no room from other calls',
     file: 'packages/router/src/router.ts',
-    find: 'this.admission.beginPart(done, true)',
+    find: 'this.admission.countAsPart(done)',
     put: 'done',
     test: 'packages/router/src/admission',
     title: 'the parts of a call',

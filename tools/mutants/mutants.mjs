@@ -8,6 +8,7 @@ import { dedupMutants } from './dedup.mjs'
 import { etcdMutants } from './etcd.mjs'
 import { etcdKvMutants } from './etcd-kv.mjs'
 import { logMutants } from './log.mjs'
+import { nodeGetsMutants } from './node-gets.mjs'
 import { oneOrderMutants } from './one-order.mjs'
 import { placementMutants } from './placement.mjs'
 import { raftCoreMutants } from './raft-core.mjs'
@@ -45,6 +46,7 @@ export const mutants = [
   ...transactionMutants,
   ...dedupMutants,
   ...oneOrderMutants,
+  ...nodeGetsMutants,
   ...spanHoldMutants,
   ...regressionMutants,
   ...roundTripMutants,

@@ -64,9 +64,9 @@ export const oneOrderMutants = [
   {
     name: 'get-waits-beside-a-hot-key',
     row: 'rule: a get of a key that nobody is writing does not wait',
-    file: 'packages/router/src/batch.ts',
-    find: "const mayDefer = this.lane === 'read'",
-    put: 'const mayDefer = false',
+    file: 'packages/router/src/dispatcher.ts',
+    find: 'if (this.#isPlainGet(route, key)) {',
+    put: 'if (deadlineMs < 0) {',
     test: 'packages/simulator/src/scenarios/round-trips',
   },
   {

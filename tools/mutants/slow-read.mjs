@@ -79,8 +79,8 @@ export const slowReadMutants = [
     name: 'large-gets-delay-small-ones',
     row: 'rule: gets of large values have their own lane',
     file: 'packages/router/src/dispatcher.ts',
-    find: 'this.#largeKeys.has(key)',
-    put: 'false',
+    find: ' && !this.#largeKeys.has(key)',
+    put: '',
     test: 'packages/router/src/router.test',
   },
   {

@@ -48,7 +48,7 @@ export class Store {
   /** Runs a client's call, or rejects with OVERLOADED. None of its reads and writes is refused. */
   admit<Result>(keys: CallKeys, kind: CallKind, run: () => Promise<Result>): Promise<Result> {
     const { admission } = this.router
-    const refusal = admission.refusal(keys, kind)
+    const refusal = admission.tryAdmit(keys, kind)
     return refusal === undefined ? admission.during(run()) : Promise.reject(refusal)
   }
 

@@ -1,6 +1,6 @@
-import type { NodeId } from '@cordillera/base'
+import type { NodeId, RangeId } from '@cordillera/base'
 import type { Replicas } from '@cordillera/replicas'
-import type { PeerLinks, RangeCall, RangeRequest } from '@cordillera/rpc'
+import type { Asker, PeerLinks, RangeCall, RangeRequest } from '@cordillera/rpc'
 
 /**
  * Sends range requests to local replicas directly, and to remote ones over the links.
@@ -14,6 +14,10 @@ export function nodeRangeCall(
   replicas: () => Pick<Replicas, 'execute' | 'replica' | 'piggybacked'>,
   links: Pick<PeerLinks, 'call' | 'isUp' | 'roundTripMs' | 'isBackedUp'>,
 ): RangeCall {
+  const askerFor = (rangeId: RangeId): Asker => {
+    const replica = replicas().replica(rangeId)
+    return { replicaId: replica?.replicaId ?? 0, term: replica?.core.term ?? 0 }
+  }
   const annotate = (node: NodeId, request: RangeRequest): RangeRequest => {
     if (request.kind === 'write') {
       const piggyback = links.isUp(node) ? replicas().piggybacked.onLeaving(node, request.count) : undefined
@@ -21,10 +25,10 @@ export function nodeRangeCall(
       const { kind, rangeId, count, block } = request
       return { kind, rangeId, count, block, piggyback }
     }
+    if (request.kind === 'gets') return { askers: request.rangeIds.map(askerFor), ...request }
     if (request.kind !== 'read' || request.at > 0) return request
-    const replica = replicas().replica(request.rangeId)
-    if (replica === undefined) return request
-    return { asker: { replicaId: replica.replicaId, term: replica.core.term }, ...request }
+    const asker = askerFor(request.rangeId)
+    return asker.replicaId === 0 ? request : { asker, ...request }
   }
   return {
     self,

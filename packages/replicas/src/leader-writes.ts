@@ -105,8 +105,8 @@ export class LeaderWrites implements TimestampWaiter {
     this.#enqueue(block)
   }
 
-  onGet(keys: readonly Key[]): void {
-    this.#lastGet = this.#replica.shared.gets.note(keys)
+  onGet(key: Key): void {
+    this.#lastGet = this.#replica.shared.gets.note(key)
   }
 
   /** True if an unapplied write of the key may have its timestamp. A queued one has none. */

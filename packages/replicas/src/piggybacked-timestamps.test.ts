@@ -3,7 +3,7 @@ import type { Descriptor } from '@cordillera/ranges'
 import type { RangeReply, TimestampPiggyback, WriteRequest } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
 import type { Replica } from './replica.js'
-import { keyIn, readOf, type Store, Stores, writeOf } from './testing/stores.js'
+import { getsOf, keyIn, readOf, type Store, Stores, writeOf } from './testing/stores.js'
 
 interface Scene {
   readonly stores: Stores
@@ -204,6 +204,15 @@ describe('a write that a get has missed', () => {
     expect(await textAt(scene, 0)).toBe('first')
     expect((await arrive(scene, leader, request))[0]).toBeGreaterThan(finished)
     expect((await arrive(scene, leader, leaving(system, leader, range, key, 'next')))[1]).toBe(1)
+  })
+
+  it('does so too if the get was sent to the node instead of the range', async () => {
+    const scene = await open('apart')
+    const { stores, leader, system, range, key } = scene
+    const request = leaving(system, leader, range, key, 'late')
+    const finished = stores.oracle.take()
+    expect(await stores.execute(getsOf(range, key))).toMatchObject({ values: [{ value: { length: 'first'.length } }] })
+    expect((await arrive(scene, leader, request))[0]).toBeGreaterThan(finished)
   })
 
   it('does not use a deposed oracle on the leader’s node', async () => {

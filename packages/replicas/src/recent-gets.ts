@@ -14,8 +14,8 @@ export class RecentGets {
   #now = 1
 
   /** Returns the time of this get. */
-  note(keys: readonly Key[]): number {
-    for (const key of keys) this.#cells[cellOf(key)] = this.#now
+  note(key: Key): number {
+    this.#cells[cellOf(key)] = this.#now
     return this.#now
   }
 

@@ -20,10 +20,11 @@ import {
   OUTCOME_LOCKED,
   type ReplicaChange,
   SYSTEM_RANGE_ID,
+  spanContains,
   type VersionedValue,
   WriteBlockBuilder,
 } from '@cordillera/ranges'
-import type { Asker, RangeRequest, RefusedReply, TermsRequest, WriteRequest } from '@cordillera/rpc'
+import type { Asker, GetsRequest, RangeRequest, RefusedReply, TermsRequest, WriteRequest } from '@cordillera/rpc'
 import type { GroupLog, ReplicaState } from '@cordillera/storage'
 import { answerTimestamps, type LeadershipCheck, type SystemRange } from '@cordillera/timestamps'
 import { CommittedEntries } from './committed-entries.js'
@@ -35,8 +36,8 @@ import { type PendingBlock, Proposals, type ReplyTo } from './proposals.js'
 import { ReplicaReads } from './reads/replica-reads.js'
 import { TimestampOrder } from './timestamp-order.js'
 
-/** The store answers a {@link TermsRequest} itself. */
-export type ReplicaRequest = Exclude<RangeRequest, TermsRequest>
+/** The store itself answers the requests that name many ranges. */
+export type ReplicaRequest = Exclude<RangeRequest, GetsRequest | TermsRequest>
 
 /** The parts of the store that a replica reports to. All replicas share one such object. */
 export interface ReplicaHost {
@@ -73,6 +74,8 @@ export interface ReplicaObserver {
 /** Sees each accepted request before it takes effect, to sample the load. It must not throw. */
 export interface RequestSampler {
   onRequest(request: RangeRequest): void
+  /** Sees each key that `NodeGets` has served. */
+  onGet(key: Key): void
 }
 
 /** Maximum number of split-off ranges in a refusal. */
@@ -293,6 +296,20 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
         this.#reads.add(request, reply)
     }
     this.markDirty()
+  }
+
+  /** Applies rules 6 and 7 to a get that has arrived at `NodeGets`. False if it must be deferred. */
+  tryBeginGet(key: Key): boolean {
+    const { descriptor } = this
+    if (!this.isUsable || !this.isServing || isFrozen(descriptor) || !spanContains(descriptor, key)) return false
+    this.#writes.onGet(key)
+    return !this.#writes.isWriting(key)
+  }
+
+  onGetServed(key: Key, bytes: number): void {
+    this.sampler?.onGet(key)
+    this.counts.readBytes += bytes
+    this.#countReads(1)
   }
 
   /** Reads wake no group, but placement must not wait for a sweep to see a hot range. */

@@ -19,6 +19,7 @@ import { PiggybackedTimestamps } from './piggybacked-timestamps.js'
 import type { ReplyTo } from './proposals.js'
 import type { Quarantine } from './quarantine.js'
 import { Confirmations } from './reads/confirmations.js'
+import { NodeGets } from './reads/node-gets.js'
 import { ReadyLoop } from './ready-loop.js'
 import { RecentGets } from './recent-gets.js'
 import type { Replica, ReplicaObserver, ReplicaRequest } from './replica.js'
@@ -61,6 +62,7 @@ export class Replicas {
   readonly snapshotRate = new TokenBucket(REPAIR_BYTES_PER_SEC_MIN)
   readonly #shared: StoreContext
   readonly #loop: ReadyLoop
+  readonly #gets: NodeGets
   readonly #sender: SnapshotSender
   readonly #receiver: SnapshotReceiver
   readonly #pace: Pace
@@ -101,6 +103,7 @@ export class Replicas {
     this.#shared = { ...options, phase: 'running', ...services, confirmations, gets: new RecentGets(), onFatal }
 
     this.#loop = new ReadyLoop(this.#shared)
+    this.#gets = new NodeGets(this.#shared, registry.active)
     this.#sender = new SnapshotSender(this.#shared, this.snapshotRate)
     this.campaigns = new Campaigns(limits.electionTimeoutTicks)
     this.leaderships = new LeadershipMover(this.#shared)
@@ -177,6 +180,7 @@ export class Replicas {
     if (this.#shared.phase === 'draining') this.#lastRequestAt = this.#shared.clock.now()
     const replica = this.registry.active.get(request.rangeId)
     if (this.#shared.phase === 'closed') reply({ kind: 'refused', reason: 'closing', leader: 0, descriptors: [] })
+    else if (request.kind === 'gets') this.#gets.execute(request, reply)
     else if (replica === undefined) reply(this.registry.refusal(request.rangeId))
     else if (!this.stores.hasRoomFor(replica, request)) reply(this.stores.fullReply(request))
     else this.#run(replica, request, reply, user)
@@ -288,6 +292,7 @@ export class Replicas {
     if (this.#shared.phase === 'closed') return
     this.#shared.phase = 'closed'
     this.#ticks?.cancel()
+    this.#gets.close()
     this.#sender.close()
     this.#receiver.close()
     for (const replica of this.replicas()) replica.close()

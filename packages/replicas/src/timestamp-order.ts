@@ -116,7 +116,8 @@ import { assert, type Term, type Version } from '@cordillera/base'
  * issued before the get began. The goal: a get sees every write of its key with an early version.
  *
  * 6. A get waits for the writes of its key that are proposed, or whose timestamps have been
- *    requested (`ReplicaReads.addGet`). A lock step counts as a write of its keys.
+ *    requested (`ReplicaReads.addGet`). A lock step counts as a write of its keys. `NodeGets` does
+ *    not serve a key that would have to wait.
  * 7. After a get of its key, a write may use a timestamp that arrived with it only above one that
  *    the leader requested after that get (`LeaderWrites.addWithTimestamps`).
  *
@@ -134,6 +135,23 @@ import { assert, type Term, type Version } from '@cordillera/base'
  *   case. After a merge, W names the new epoch, so it was sent after the get began.
  * - W belongs to a transaction. If its commit version is early, so is that of its lock step. The
  *   get then finds the intent or its value, and decides an intent at a new timestamp.
+ *
+ * ## Gets of many ranges
+ *
+ * A request to a node holds the gets of many ranges (`NodeGets`). The proof above applies to each
+ * key by itself, so the keys share nothing but messages:
+ *
+ * - *Rules 6 and 7* are applied to each key when the request arrives.
+ * - *Rule 5.* Each range has its own round, which begins after the arrival. The gateway's replica
+ *   may take its place, if its term was sampled after the get began.
+ * - *The read index* is the commit index at the arrival. The leader has committed in term t, and no
+ *   later term had a leader when the get began. So the index covers all that was committed then.
+ * - *The epoch.* The request names none. Instead, the range must hold the key and not be frozen at
+ *   the arrival, and must have the same descriptor once the read index is applied. A split or a
+ *   freeze that committed before the get began would have changed it. A write that names the epoch
+ *   after a merge was sent after that check, as above.
+ *
+ * A key that fails any check is deferred, and its get begins again as a read of its range.
  *
  * ## One order
  *

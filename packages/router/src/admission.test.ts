@@ -25,7 +25,7 @@ function gateway() {
       else counts[error === undefined ? 'written' : 'failed']++
       counts.slowestMs = Math.max(counts.slowestMs, clock.now() - startMs)
     }
-    const refusal = router.admission.refusal(key, 'write')
+    const refusal = router.admission.tryAdmit(key, 'write')
     if (refusal === undefined) router.put(key, value, startMs + 5_000, done)
     else done(refusal)
   }
@@ -34,7 +34,7 @@ function gateway() {
     for (let step = 0; step < ms / 10; step++) {
       for (let i = 0; i < perSec / 100; i++) put('a', value)
       put('z', value)
-      if (router.leaderOf(5) !== 0) expect(router.admission.refusal('a', 'read')).toBeUndefined()
+      if (router.leaderOf(5) !== 0) expect(router.admission.tryAdmit('a', 'read')).toBeUndefined()
       clock.advance(10)
     }
     expect(refusedAtMs.z).toEqual([])
@@ -102,7 +102,7 @@ test('writes that wait for a lock do not count against their range', () => {
 
 test.each([{ operationsMax: 2 }, { operationBytesMax: 4 }])('renewals have room beyond %o', (limits) => {
   const { router, put, calls, clock } = setUp(limits)
-  const refused = () => (['write', 'stale', 'renewal'] as const).filter((kind) => router.admission.refusal('a', kind))
+  const refused = () => (['write', 'stale', 'renewal'] as const).filter((kind) => router.admission.tryAdmit('a', kind))
   const answers = [put('a')]
   expect(refused()).toEqual([])
   answers.push(put('a'))
@@ -119,7 +119,7 @@ test.each([{ operationsMax: 2 }, { operationBytesMax: 4 }])('renewals have room 
 test('the parts of a call take no room from other calls, but delay a drain', async () => {
   const { router, calls, clock } = setUp({ operationsMax: 2 })
   const call = router.admission.during(Promise.all(Array.from({ length: 64 }, () => router.getAt('a', 7, 5_000))))
-  expect([router.stats.operationsWaiting, router.admission.refusal('a', 'past')]).toEqual([1, undefined])
+  expect([router.stats.operationsWaiting, router.admission.tryAdmit('a', 'past')]).toEqual([1, undefined])
   const drained = router.drain()
   expect(await Promise.race([drained, 'waits'])).toBe('waits')
   calls.script = (_, request) => success(request)
@@ -144,23 +144,23 @@ test.each([1, 40])('a flood for %i lost ranges leaves healthy ones their room, w
   const { router, admission, lostKeys, clock, calls, put } = outage(count)
   for (let ms = 0; ms < 12_000; ms += 100) {
     for (let i = 0; i < 200; i++)
-      if (!admission.refusal(['a', lostKeys[i % count]!], 'write')) put(lostKeys[i % count]!)
+      if (!admission.tryAdmit(['a', lostKeys[i % count]!], 'write')) put(lostKeys[i % count]!)
     expect(router.stats.operationsWaiting).toBeLessThanOrEqual(100)
-    if (ms > 600) expect(admission.refusal(['a', 'b'], 'write')).toBeUndefined()
-    expect(admission.refusal('a', 'renewal')).toBeUndefined()
+    if (ms > 600) expect(admission.tryAdmit(['a', 'b'], 'write')).toBeUndefined()
+    expect(admission.tryAdmit('a', 'renewal')).toBeUndefined()
     clock.advance(100)
   }
-  expect(admission.refusal(lostKeys[0]!, 'read')).toMatchObject({ details: { rangeId: 6 } })
+  expect(admission.tryAdmit(lostKeys[0]!, 'read')).toMatchObject({ details: { rangeId: 6 } })
   calls.script = (_, request) => success(request)
   clock.advance(500)
   for (let i = 0; i < 99; i++) put(lostKeys[0]!)
-  expect([admission.refusal(lostKeys, 'write'), router.stats.operationsLeaderless]).toEqual([undefined, 0])
+  expect([admission.tryAdmit(lostKeys, 'write'), router.stats.operationsLeaderless]).toEqual([undefined, 0])
 })
 
 test('calls for a lost range may not use up the memory of clients', () => {
   const { admission, budget, clock, put } = outage(1)
   const calls = ['a', [{ start: 'a', end: 'b' }], ['a', 'z'], [{ start: 'z', end: null }]]
-  const admitted = () => calls.filter((keys) => admission.refusal(keys, 'past') === undefined)
+  const admitted = () => calls.filter((keys) => admission.tryAdmit(keys, 'past') === undefined)
   put('z', 'v', clock.now() + 1_000)
   clock.advance(600)
   expect(admitted()).toEqual(calls)
@@ -180,7 +180,7 @@ test('a scan that may reach a lost range is refused only once many scans are stu
   for (const code of [undefined, 'OVERLOADED']) {
     for (let i = 0; i < 10; i++) void router.scan(plan, 5_000)
     clock.advance(600)
-    expect(admission.refusal([{ start: 'a', end: null }], 'past')?.code).toBe(code)
-    expect(admission.refusal([{ start: 'a', end: 'b' }], 'past')).toBeUndefined()
+    expect(admission.tryAdmit([{ start: 'a', end: null }], 'past')?.code).toBe(code)
+    expect(admission.tryAdmit([{ start: 'a', end: 'b' }], 'past')).toBeUndefined()
   }
 })

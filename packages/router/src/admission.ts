@@ -1,23 +1,22 @@
 import { assert, type Budget, type Clock, CordilleraError, type Done, type Key, type RangeId } from '@cordillera/base'
 import { type CallKeys, type CallKind, firstKeyOf, spansOverlap } from '@cordillera/ranges'
 import type { AnyBatch, BatchRoute } from './batch.js'
+import { type Backlog, LATE_MS, type LaneLoad, QUEUE_MS, SILENT_SHARE, SLOW_SHARE } from './lane-load.js'
 import { RENEWAL_ROOM_FACTOR, type RouterLimits } from './limits.js'
 import { refuseKey, routerClosed } from './refusals.js'
 import type { Lane } from './route.js'
 import type { RouterStats } from './router-stats.js'
 
-/** After this long, a range without a leader is *lost*, and a waiting operation is *late*. */
-const LATE_MS = 500
-/** A late lane may hold as many operations as it has answered in about this time. */
-const QUEUE_MS = 1_000
-/** A late lane may always hold this many operations. */
-const QUEUED_MIN = 64
-/** The shares of the room from which a range refuses if it is slow, or if it does not answer. */
-const SLOW_SHARE = 0.2
-const SILENT_SHARE = 0.5
-/** From this share of the clients' memory on, lost ranges refuse. One user may get only a third. */
+/**
+ * Lost ranges refuse calls once this share of the clients' memory is in use. It is well below the
+ * share that one user may take, or that user's waiting calls would block its other ones first.
+ */
 const MEMORY_SHARE = 0.25
+/** The room for parts, such as the keys of a `getMany`, as a multiple of the room for calls. */
 const PARTS_PER_CALL = 10
+
+/** A `read` is a get. The other kinds name the usual lane of the call. */
+export type QueuedKind = Lane | 'read'
 
 export interface AdmissionDeps {
   readonly clock: Clock
@@ -25,7 +24,8 @@ export interface AdmissionDeps {
   readonly stats: RouterStats
   readonly budget: Budget | undefined
   routeOf(key: Key): BatchRoute
-  laneOf(key: Key, usual: Lane): Lane
+  /** The backlog that a call of this kind would join. */
+  loadOf(key: Key, kind: QueuedKind): LaneLoad
   distanceMs(rangeId: RangeId): number
 }
 
@@ -33,7 +33,7 @@ export interface AdmissionDeps {
  * Decides whether a client's call may start. It may not if the node is full, or if the node is
  * crowded and one of the call's ranges is behind. See decision 0007.
  *
- * A port asks {@link refusal} once for each call. The router then only counts, so it never refuses
+ * A port calls {@link tryAdmit} once for each call. The router then only counts, so it never refuses
  * a part of that call, or the node's own work.
  */
 export class Admission {
@@ -44,16 +44,17 @@ export class Admission {
   /** When an operation last waited for each lost range. An entry expires after `QUEUE_MS`. */
   readonly #lostAtMs = new Map<BatchRoute, number>()
   readonly #deps: AdmissionDeps
-  readonly #lanes = new WeakMap<BatchRoute, Partial<Record<Lane, LaneLoad>>>()
   readonly #busyLanes = new Set<LaneLoad>()
   /** Shared, because an overload causes thousands of refusals per second. */
   readonly #refusals = new Map<RangeId | undefined, CordilleraError>()
-  /** Operations and parts together. Each is added once and removed once. */
-  #waiting = 0
-  /** The parts whose callback has not run yet. */
+  /** The unanswered operations, including parts. Each is added once and removed once. */
+  #operations = 0
+  /** The operations that are only a part of a call, and whose callback has not run yet. */
   #parts = 0
+  /** The parts that wait for their snapshot, and so are no operations yet. */
   #expectedParts = 0
-  #portCalls = 0
+  /** The calls that a port builds from several operations, such as a transaction of etcd. */
+  #compoundCalls = 0
   /** It only moves forward. */
   #phase: 'open' | 'draining' | 'closed' = 'open'
   readonly #onDrained: (() => void)[] = []
@@ -66,8 +67,8 @@ export class Admission {
     return this.#phase === 'closed'
   }
 
-  /** Returns OVERLOADED unless the call may start. */
-  refusal(keys: CallKeys, kind: CallKind): CordilleraError | undefined {
+  /** Counts the call in the busy lanes that it will join, or else returns OVERLOADED. */
+  tryAdmit(keys: CallKeys, kind: CallKind): CordilleraError | undefined {
     const { stats, limits, budget } = this.#deps
     const { operationsMax, operationBytesMax } = limits
     const { lost } = this
@@ -119,15 +120,15 @@ export class Admission {
   }
 
   /** Returns the range of a full lane, or counts the call in each of its lanes. */
-  #joinLanes(keys: CallKeys, usual: Lane, crowding: number): RangeId | undefined {
-    const { routeOf, laneOf, distanceMs, clock, limits } = this.#deps
+  #joinLanes(keys: CallKeys, kind: QueuedKind, crowding: number): RangeId | undefined {
+    const { routeOf, loadOf, distanceMs, clock, limits } = this.#deps
     const nowMs = clock.now()
     const joined: LaneLoad[] = []
     for (const item of typeof keys === 'string' ? [keys] : keys) {
       const key = firstKeyOf(item)
       const route = routeOf(key)
-      const lane = this.#lanes.get(route)?.[typeof item === 'string' || 'key' in item ? laneOf(key, usual) : 'bulk']
-      if (lane === undefined || !this.#busyLanes.has(lane) || joined.includes(lane)) continue
+      const lane = loadOf(key, typeof item === 'string' || 'key' in item ? kind : 'bulk')
+      if (!this.#busyLanes.has(lane) || joined.includes(lane)) continue
       if (lane.isFull(crowding, limits, distanceMs(route.rangeId), nowMs)) return route.rangeId
       joined.push(lane)
     }
@@ -151,15 +152,21 @@ export class Admission {
   /** Counts an operation until {@link onAnswered}. Returns CLOSED or KEY_TOO_LARGE otherwise. */
   tryBegin(key: Key): CordilleraError | undefined {
     const refusal = this.#phase === 'open' ? refuseKey(key.length) : routerClosed()
-    if (refusal === undefined) this.#count(1, 0)
+    if (refusal === undefined) this.#addOperations(1)
     return refusal
   }
 
   /** Counts a part of a call, and returns the callback to use for it. Parts delay a drain too. */
-  beginPart<Result>(done: Done<Result>, hasBegun = false): Done<Result> {
-    this.#count(hasBegun ? 0 : 1, 1)
+  beginPart<Result>(done: Done<Result>): Done<Result> {
+    this.#addOperations(1)
+    return this.countAsPart(done)
+  }
+
+  /** Like {@link beginPart}, for an operation that {@link tryBegin} has counted. */
+  countAsPart<Result>(done: Done<Result>): Done<Result> {
+    this.#addParts(1)
     return (error, result) => {
-      this.#count(0, -1)
+      this.#addParts(-1)
       done(error, result)
     }
   }
@@ -175,24 +182,24 @@ export class Admission {
 
   /** Counts a call that a port builds from several operations and parts, until it ends. */
   async during<Result>(call: Promise<Result>): Promise<Result> {
-    this.#count(0, 0, 1)
+    this.#addCompoundCalls(1)
     try {
       return await call
     } finally {
-      this.#count(0, 0, -1)
+      this.#addCompoundCalls(-1)
     }
   }
 
   onAnswered(operations: number): void {
-    this.#count(-operations, 0)
+    this.#addOperations(-operations)
     // A callback may close the router, which then also counts the rest of that callback's batch.
-    assert(this.#waiting >= 0 || this.isClosed, 'only counted operations are answered')
-    if (this.#waiting <= 0 && this.#onDrained.length > 0) for (const resolve of this.#onDrained.splice(0)) resolve()
+    assert(this.#operations >= 0 || this.isClosed, 'only counted operations are answered')
+    if (this.#operations <= 0 && this.#onDrained.length > 0) for (const resolve of this.#onDrained.splice(0)) resolve()
   }
 
   drain(): Promise<void> {
     if (this.#phase === 'open') this.#phase = 'draining'
-    if (this.#waiting === 0) return Promise.resolve()
+    if (this.#operations === 0) return Promise.resolve()
     return new Promise((resolve) => this.#onDrained.push(resolve))
   }
 
@@ -200,98 +207,73 @@ export class Admission {
     this.#phase = 'closed'
   }
 
-  #count(waiting: number, parts: number, portCalls = 0): void {
-    this.#waiting += waiting
-    this.#parts += parts
-    this.#portCalls += portCalls
-    // A sum would count a port's call twice while it scans or commits.
-    this.#deps.stats.operationsWaiting = Math.max(this.#portCalls, this.#waiting - this.#parts)
+  #addOperations(count: number): void {
+    this.#operations += count
+    this.#updateCallCount()
+  }
+
+  #addParts(count: number): void {
+    this.#parts += count
+    this.#updateCallCount()
+  }
+
+  #addCompoundCalls(count: number): void {
+    this.#compoundCalls += count
+    this.#updateCallCount()
+  }
+
+  /** A sum would count a compound call twice while it scans or commits. */
+  #updateCallCount(): void {
+    this.#deps.stats.operationsWaiting = Math.max(this.#compoundCalls, this.#operations - this.#parts)
   }
 
   // --- measuring ---
 
   onReply(batch: AnyBatch, answered: number): void {
     batch.route.leaderlessSinceMs = undefined
-    if (answered > 0) this.#laneOf(batch).onAnswered(batch, answered, this.#deps.clock.now())
+    if (answered > 0) batch.load.onAnswered(batch, answered, this.#deps.clock.now())
   }
 
-  /** Takes all unfinished batches, oldest first. */
-  measure(batches: Iterable<AnyBatch>): void {
+  /** Takes the unfinished batches of all ranges and of all nodes' gets, each oldest first. */
+  measure(batches: Iterable<AnyBatch>, gets: Iterable<Backlog>): void {
     const { lost } = this
     lost.operations = lost.bytes = lost.scans = 0
     const nowMs = this.#deps.clock.now()
     this.#busyLanes.clear()
     this.#refusals.clear()
     for (const [route, atMs] of this.#lostAtMs) if (nowMs - atMs >= QUEUE_MS) this.#lostAtMs.delete(route)
+    for (const batch of gets) this.#addToLane(batch)
     for (const batch of batches) {
       const { route } = batch
       if (route.leader.settledNode === 0) route.leaderlessSinceMs ??= nowMs
       else route.leaderlessSinceMs = undefined
-      const load = this.#isLost(route) ? lost : this.#tryBusyLane(batch)
-      if (load === undefined) continue
-      load.operations += batch.live
-      load.bytes += batch.bytes
-      if (load !== lost) continue
-      this.#lostAtMs.set(route, nowMs)
-      if (batch.kind === 'scan') lost.scans++
+      if (this.#isLost(route)) this.#addToLost(batch, nowMs)
+      else this.#addToLane(batch)
     }
     this.#deps.stats.operationsLeaderless = lost.operations
     for (const listener of this.onMeasured) listener()
   }
 
-  #tryBusyLane(batch: AnyBatch): LaneLoad | undefined {
-    const lane = this.#laneOf(batch)
+  #addToLost({ route, kind, live, bytes }: AnyBatch, nowMs: number): void {
+    this.#lostAtMs.set(route, nowMs)
+    this.lost.operations += live
+    this.lost.bytes += bytes
+    if (kind === 'scan') this.lost.scans++
+  }
+
+  #addToLane({ id, load, live, bytes, queuedAtMs }: Backlog): void {
     // A batch that others have overtaken, such as one that waits for a lock, delays nobody.
-    if (batch.id < lane.newestAnsweredId) return undefined
-    if (this.#busyLanes.has(lane)) return lane
-    this.#busyLanes.add(lane)
-    return Object.assign(lane, { operations: 0, bytes: 0, oldestMs: batch.queuedAtMs })
+    if (id < load.newestAnsweredId) return
+    if (!this.#busyLanes.has(load)) {
+      this.#busyLanes.add(load)
+      load.operations = load.bytes = 0
+      load.oldestMs = queuedAtMs
+    }
+    load.operations += live
+    load.bytes += bytes
   }
 
   #isLost({ leaderlessSinceMs }: BatchRoute): boolean {
     return leaderlessSinceMs !== undefined && this.#deps.clock.now() - leaderlessSinceMs >= LATE_MS
-  }
-
-  #laneOf({ route, lane }: AnyBatch): LaneLoad {
-    const lanes = this.#lanes.get(route) ?? this.#lanes.set(route, {}).get(route)!
-    lanes[lane] ??= new LaneLoad()
-    return lanes[lane]
-  }
-}
-
-/** The backlog of one lane, and how fast the lane answers. */
-class LaneLoad {
-  operations = 0
-  bytes = 0
-  oldestMs = 0
-  newestAnsweredId = 0
-  /** Answered operations. Their weight decays with a time constant of `QUEUE_MS`. */
-  #answered = 0
-  #answeredAtMs = Number.NEGATIVE_INFINITY
-  #wasLate = false
-  /** The first answer after a sudden pause. The lane then gets `LATE_MS` to catch up. */
-  #resumedAtMs = 0
-
-  onAnswered({ id, queuedAtMs }: AnyBatch, operations: number, nowMs: number): void {
-    if (!this.#wasLate && nowMs - this.#answeredAtMs >= LATE_MS) this.#resumedAtMs = nowMs
-    this.#wasLate = nowMs - queuedAtMs >= LATE_MS
-    this.#answered = this.#answeredLately(nowMs) + operations
-    this.#answeredAtMs = nowMs
-    this.newestAnsweredId = Math.max(this.newestAnsweredId, id)
-    this.operations -= operations
-  }
-
-  /** `crowding` is the share of the node's room that is in use. */
-  isFull(crowding: number, limits: RouterLimits, distanceMs: number, nowMs: number): boolean {
-    if (nowMs - this.oldestMs < LATE_MS + distanceMs) return false
-    const isSilent = nowMs - this.#answeredAtMs >= QUEUE_MS
-    if (isSilent && this.bytes >= SILENT_SHARE * limits.operationBytesMax) return true
-    const isFlowing = !isSilent && this.#answeredAtMs > this.oldestMs && nowMs - this.#resumedAtMs >= LATE_MS
-    if (crowding < (isFlowing ? SLOW_SHARE : SILENT_SHARE)) return false
-    return this.operations >= Math.max(QUEUED_MIN, this.#answeredLately(nowMs) * (1 + distanceMs / QUEUE_MS))
-  }
-
-  #answeredLately(nowMs: number): number {
-    return this.#answered * Math.exp((this.#answeredAtMs - nowMs) / QUEUE_MS)
   }
 }

@@ -1,4 +1,4 @@
-import { assert, CordilleraError, type Done, type Key, type NodeId, type Version } from '@cordillera/base'
+import { CordilleraError, type Done, type Key, type NodeId, type Version } from '@cordillera/base'
 import {
   needsDiskSpace,
   OUTCOME_FORGOTTEN,
@@ -13,29 +13,21 @@ import {
 } from '@cordillera/ranges'
 import type { DecidedReply, OutcomeRequest, RangeRequest, ScannedReply } from '@cordillera/rpc'
 import { blameKey } from './conditions.js'
+import type { Backlog, LaneLoad } from './lane-load.js'
 import type { Numbering } from './numbering.js'
-import type { Route } from './route.js'
+import { Operations } from './operations.js'
+import type { Lane, Route } from './route.js'
 
 export type AnyBatch = WriteBatch | ReadBatch | ScanBatch | OutcomeBatch
 export type BatchRoute = Route<AnyBatch>
 
-/**
- * Operations of one kind for one range, which travel as one request.
- *
- * An operation is a row in parallel arrays, so it needs no object. Its callback is cleared when it
- * is answered, which makes sure that it is answered once and never sent again.
- */
-abstract class Batch<Item, Result> {
+/** Operations of one kind for one range, which travel as one request. */
+abstract class Batch<Item, Result> extends Operations<Item, Result> implements Backlog {
+  abstract readonly lane: Lane
   /** A `parked` batch is in no queue. It pauses before a retry, usually because of an intent. */
   state: 'waiting' | 'in-flight' | 'parked' | 'finished' = 'waiting'
   /** The epoch in which all keys were in the route's range. The batch is sent in no other. */
   readonly epochVersion: number
-  /** Size of all keys and values ever added. */
-  bytes = 0
-  /** Number of unanswered operations: the defined `dones`. Invariant: `0 <= live <= count`. */
-  live = 0
-  /** A lower bound on the deadlines of the unanswered operations. */
-  deadlineMinMs = Number.POSITIVE_INFINITY
   /** When it first joined a queue. */
   queuedAtMs = 0
   /** Target node, leader tenure and send time of the latest attempt. */
@@ -52,9 +44,6 @@ abstract class Batch<Item, Result> {
   mayBeProposed = false
   /** The node of the latest such attempt. Later attempts may have gone to nodes that refused it. */
   proposedTo: NodeId = 0
-  items: Item[] = []
-  protected dones: (Done<Result> | undefined)[] = []
-  #deadlinesMs: number[] = []
   /** The result that accompanies an error. */
   protected abstract readonly absent: Result
 
@@ -62,93 +51,17 @@ abstract class Batch<Item, Result> {
     readonly route: BatchRoute,
     readonly id: number,
   ) {
+    super()
     this.epochVersion = route.epochVersion
   }
 
-  /** Number of rows, answered or not. */
-  get count(): number {
-    return this.dones.length
-  }
-
-  add(item: Item, bytes: number, deadlineMs: number, done: Done<Result>): void {
-    this.items.push(item)
-    this.dones.push(done)
-    this.#deadlinesMs.push(deadlineMs)
-    if (deadlineMs < this.deadlineMinMs) this.deadlineMinMs = deadlineMs
-    this.bytes += bytes
-    this.live++
-  }
-
-  /** Answers the first `results.length` rows. Returns how many of them were still unanswered. */
-  answer(results: readonly Result[]): number {
-    const before = this.live
-    for (let row = 0; row < results.length; row++) this.settle(row)?.(undefined, results[row]!)
-    return before - this.live
+  get load(): LaneLoad {
+    return this.route.loadOf(this.lane)
   }
 
   /** Fails the unanswered rows that `isAffected` selects, and returns their number. */
   fail(error: CordilleraError, isAffected: (row: number, deadlineMs: number) => boolean): number {
-    let failed = 0
-    this.deadlineMinMs = Number.POSITIVE_INFINITY
-    for (let row = 0; row < this.count; row++) {
-      if (this.dones[row] === undefined) continue
-      const deadlineMs = this.#deadlinesMs[row]!
-      if (isAffected(row, deadlineMs)) {
-        failed++
-        this.settle(row)!(error, this.absent)
-      } else if (deadlineMs < this.deadlineMinMs) this.deadlineMinMs = deadlineMs
-    }
-    return failed
-  }
-
-  /** Makes the operations with these callbacks overdue, so that they are not sent again. */
-  abandon(dones: ReadonlySet<unknown>): void {
-    for (const [row, done] of this.dones.entries()) {
-      if (!dones.has(done)) continue
-      this.#deadlinesMs[row] = Number.NEGATIVE_INFINITY
-      this.deadlineMinMs = Number.NEGATIVE_INFINITY
-    }
-  }
-
-  /** Hands over the unanswered operations in order. This batch will not answer them. */
-  takeOperations(take: (item: Item, deadlineMs: number, done: Done<Result>, row: number) => void): void {
-    this.live = 0
-    for (const [row, done] of this.dones.splice(0).entries()) {
-      if (done !== undefined) take(this.items[row]!, this.#deadlinesMs[row]!, done, row)
-    }
-  }
-
-  /** Like {@link takeOperations}, but only the rows for which `results` holds `marker`. */
-  takeMarked(
-    results: readonly Result[],
-    marker: Result,
-    take: (item: Item, deadlineMs: number, done: Done<Result>) => void,
-  ): void {
-    for (let row = results.indexOf(marker); row >= 0; row = results.indexOf(marker, row + 1)) {
-      const done = this.settle(row)
-      if (done !== undefined) take(this.items[row]!, this.#deadlinesMs[row]!, done)
-    }
-  }
-
-  /** Renumbers the rows, so it must not run while a reply is expected. */
-  dropAnswered(): void {
-    this.items = this.unanswered(this.items)
-    this.#deadlinesMs = this.unanswered(this.#deadlinesMs)
-    this.dones = this.unanswered(this.dones)
-    assert(this.dones.length === this.live, 'live counts the unanswered rows')
-  }
-
-  protected unanswered<T>(column: readonly T[]): T[] {
-    return column.filter((_, row) => this.dones[row] !== undefined)
-  }
-
-  /** Marks the row as answered. Returns its callback, unless it was answered before. */
-  protected settle(row: number): Done<Result> | undefined {
-    const done = this.dones[row]
-    if (done === undefined) return undefined
-    this.dones[row] = undefined
-    this.live--
-    return done
+    return this.takeWhere(isAffected, (_item, _deadlineMs, done) => done(error, this.absent))
   }
 }
 
@@ -265,7 +178,7 @@ export class WriteBatch extends Batch<Key, Version> {
 /** Point reads at the snapshot `at`, or of the latest values if `at` is 0. */
 export class ReadBatch extends Batch<Key, VersionedValue | undefined> {
   readonly kind = 'read'
-  readonly lane: 'read' | 'past' | 'large'
+  readonly lane: 'past' | 'large'
   readonly at: Version
   protected readonly absent = undefined
 
@@ -277,16 +190,7 @@ export class ReadBatch extends Batch<Key, VersionedValue | undefined> {
 
   toRequest(): RangeRequest {
     const { epochVersion, at } = this
-    const mayDefer = this.lane === 'read'
-    return {
-      kind: 'read',
-      rangeId: this.route.rangeId,
-      epochVersion,
-      at,
-      byFollower: false,
-      keys: this.items,
-      mayDefer,
-    }
+    return { kind: 'read', rangeId: this.route.rangeId, epochVersion, at, byFollower: false, keys: this.items }
   }
 }
 

@@ -35,7 +35,7 @@ import {
   replyBytes,
 } from '@cordillera/rpc'
 import type { SnapshotSource } from '@cordillera/timestamps'
-import type { Admission } from './admission.js'
+import type { Admission, QueuedKind } from './admission.js'
 import {
   type AnyBatch,
   type BatchRoute,
@@ -49,6 +49,9 @@ import {
   ScanBatch,
   WriteBatch,
 } from './batch.js'
+import { GetQueues } from './get-queues.js'
+import { type LaneLoad, QUEUE_MS } from './lane-load.js'
+import { LARGE_REPLY_BYTES, LargeKeys } from './large-keys.js'
 import { LeaderCheck } from './leader-check.js'
 import type { RouterLimits } from './limits.js'
 import { INTENT_PAUSE_MS, joiningCountMin, LOOKUP_MS } from './limits.js'
@@ -64,7 +67,7 @@ import {
   timedOut,
   unreadable,
 } from './refusals.js'
-import { isSlowLane, type Lane, Route } from './route.js'
+import { isSlowLane, Route } from './route.js'
 import { type Attempt, decideNext, isLost, type Outcome } from './route-decision.js'
 import { countSent, type RouterStats } from './router-stats.js'
 import { clip } from './scan-walk.js'
@@ -75,9 +78,6 @@ const SWEEP_MS = 50
 const DISK_FULL_MS = 250
 /** A lock step waits this long for a leader. Its transaction blocks other ranges' keys meanwhile. */
 const LOCK_LEADERLESS_MS = 3_000
-const LARGE_REPLY_BYTES = 1 << 20
-const LARGE_VALUE_BYTES = 512 << 10
-const LARGE_KEYS_MAX = 256
 /** How long a request keeps its slot after its last reader has timed out. */
 const LATE_REPLY_MS = 5_000
 
@@ -104,12 +104,13 @@ export class Dispatcher implements PageSource {
   readonly #deps: DispatcherDeps
   /** Operations wait here while their range is unknown. */
   readonly #unrouted: BatchRoute
-  /** Every batch that is not `finished`. Their bytes add up to `stats.operationBytesWaiting`. */
+  /** Every batch that is not `finished`. `stats.operationBytesWaiting` includes their bytes. */
   readonly #unfinished = new Set<AnyBatch>()
   /** The routes with `isAwake`, each once. A flush is scheduled whenever this is not empty. */
   #awake: BatchRoute[] = []
-  /** Keys whose value was large when it was last read, oldest first. */
-  readonly #largeKeys = new Set<Key>()
+  readonly #largeKeys = new LargeKeys()
+  readonly #gets: GetQueues
+  #isFlushScheduled = false
   #nextBatchId = 1
   /** Set while a batch is unfinished, so that every deadline is checked. */
   #sweepTimer: Timer | undefined
@@ -120,7 +121,19 @@ export class Dispatcher implements PageSource {
   constructor(deps: DispatcherDeps) {
     this.#deps = deps
     this.#unrouted = new Route(undefined, deps.ranges.tracker(0))
-    deps.ranges.subscribe({
+    const { ranges, clock, limits, stats, admission } = deps
+    this.#gets = new GetQueues({
+      ranges,
+      clock,
+      limits,
+      stats,
+      admission,
+      largeKeys: this.#largeKeys,
+      scheduleFlush: () => this.#scheduleFlush(),
+      handOver: (key, deadlineMs, done, lane) => this.read(key, 0, deadlineMs, done, lane),
+      hasLostLeader: (route, node) => this.#hasLostLeader(route, node),
+    })
+    ranges.subscribe({
       onLearned: (outdated) => this.#onLearned(outdated),
       onLeaderReady: (rangeId) => this.#wake(this.routes.get(rangeId)),
     })
@@ -130,9 +143,17 @@ export class Dispatcher implements PageSource {
     return this.#routeTo(this.#deps.ranges.cache.find(key), key)
   }
 
-  laneOf<Usual extends Lane>(key: Key, usual: Usual): Usual | 'large' {
-    const isRead = usual === 'read' || usual === 'past'
-    return isRead && this.#largeKeys.size > 0 && this.#largeKeys.has(key) ? 'large' : usual
+  /** While a leader defers gets, they pile up in their range's lane and not in their node's queue. */
+  loadOf(key: Key, kind: QueuedKind): LaneLoad {
+    const route = this.routeOf(key)
+    if (kind !== 'read' && kind !== 'past') return route.loadOf(kind)
+    const isDeferring = this.#deps.clock.now() - route.deferredAtMs < QUEUE_MS
+    const isForNode = kind === 'read' && !isDeferring && this.#isPlainGet(route, key)
+    return isForNode ? this.#gets.loadOf(route) : route.loadOf(this.#readLaneOf(key))
+  }
+
+  #readLaneOf(key: Key): ReadBatch['lane'] {
+    return this.#largeKeys.has(key) ? 'large' : 'past'
   }
 
   /**
@@ -174,12 +195,28 @@ export class Dispatcher implements PageSource {
     this.#wake(route)
   }
 
+  /** Queues a get for the node that leads its range, or for the range if that is the better way. */
+  get(key: Key, deadlineMs: number, done: Done<VersionedValue | undefined>): void {
+    const route = this.routeOf(key)
+    if (this.#isPlainGet(route, key)) {
+      this.#gets.add(route, key, deadlineMs, done)
+      this.#scheduleSweep()
+    } else this.read(key, 0, deadlineMs, done)
+  }
+
+  #isPlainGet({ leader, rangeId, hasOnlyExpiringValues }: BatchRoute, key: Key): boolean {
+    return (
+      leader.settledNode !== 0 && rangeId !== SYSTEM_RANGE_ID && !hasOnlyExpiringValues && !this.#largeKeys.has(key)
+    )
+  }
+
+  /** Queues a read in a lane of its range. */
   read(
     key: Key,
     at: Version,
     deadlineMs: number,
     done: Done<VersionedValue | undefined>,
-    lane: ReadBatch['lane'] = this.laneOf(key, at > 0 ? 'past' : 'read'),
+    lane: ReadBatch['lane'] = this.#readLaneOf(key),
   ): void {
     const route = this.routeOf(key)
     let batch = route.open[lane]
@@ -217,8 +254,9 @@ export class Dispatcher implements PageSource {
   }
 
   close(): void {
+    this.#gets.sweep(Number.POSITIVE_INFINITY)
     for (const batch of [...this.#unfinished]) this.#expire(batch, Number.POSITIVE_INFINITY)
-    this.#deps.admission.measure(this.#unfinished)
+    this.#deps.admission.measure(this.#unfinished, this.#gets.unfinished)
     this.#sweepTimer?.cancel()
     this.#sweepTimer = undefined
   }
@@ -310,13 +348,22 @@ export class Dispatcher implements PageSource {
   #wake(route: BatchRoute | undefined): void {
     if (route?.descriptor === undefined || route.isAwake || route.isEmpty) return
     route.isAwake = true
-    if (this.#awake.length === 0) this.#deps.clock.defer(() => this.#flush())
     this.#awake.push(route)
+    this.#scheduleFlush()
   }
 
+  #scheduleFlush(): void {
+    if (this.#isFlushScheduled) return
+    this.#isFlushScheduled = true
+    this.#deps.clock.defer(() => this.#flush())
+  }
+
+  /** Plain gets go first, because the node serves the requests of a frame in order. */
   #flush(): void {
+    this.#isFlushScheduled = false
     const routes = this.#awake
     this.#awake = []
+    this.#gets.flush()
     for (const route of routes) {
       route.isAwake = false
       this.#sendWaiting(route, 0)
@@ -433,7 +480,8 @@ export class Dispatcher implements PageSource {
   #answer(batch: AnyBatch, reply: Outcome): void {
     if (isSlowLane(batch.lane)) batch.route.onReply(batch.lane, replyBytes(reply as RangeReply))
     if (batch.kind === 'read' && reply.kind === 'values') {
-      this.#noteLargeValues(batch, reply.values)
+      this.#largeKeys.onRead(batch.items, reply.values, batch.lane === 'large')
+      if (batch.at === 0) noteExpiringValues(batch.route, reply.values)
       batch.takeMarked(reply.values, DEFERRED, (key, deadlineMs, done) =>
         this.read(key, batch.at, deadlineMs, done, 'past'),
       )
@@ -453,15 +501,6 @@ export class Dispatcher implements PageSource {
       else if (batch.kind === 'outcome' && reply.kind === 'decided') batch.answer([reply])
       else if (batch.kind === 'scan' && reply.kind === 'scanned')
         batch.answer([{ kind: 'page', span: batch.items[0]!, page: reply }])
-    }
-  }
-
-  #noteLargeValues({ lane, items }: ReadBatch, values: readonly (VersionedValue | undefined)[]): void {
-    const keys = this.#largeKeys
-    for (let row = 0; row < values.length; row++) {
-      if (lane === 'large') keys.delete(items[row]!)
-      if ((values[row]?.value.length ?? 0) <= LARGE_VALUE_BYTES) continue
-      if (keys.add(items[row]!).size > LARGE_KEYS_MAX) keys.delete(keys.values().next().value!)
     }
   }
 
@@ -544,16 +583,17 @@ export class Dispatcher implements PageSource {
     this.#sweepTimer = undefined
     // A scan without a deadline may ask for another page after the router has closed.
     const nowMs = this.#deps.admission.isClosed ? Number.POSITIVE_INFINITY : this.#deps.clock.now()
+    this.#gets.sweep(nowMs)
     for (const batch of [...this.#unfinished]) {
       if (batch.deadlineMinMs <= nowMs) this.#expire(batch, nowMs)
       if (batch.state === 'in-flight' && nowMs - batch.sentAtMs >= this.#deps.ranges.silentMs(batch.silences))
         this.#onSlow(batch)
       if (batch.kind === 'write') this.#checkLocks(batch)
     }
-    this.#deps.admission.measure(this.#unfinished)
+    this.#deps.admission.measure(this.#unfinished, this.#gets.unfinished)
     this.#isMissingReported = false
     if (!this.#unrouted.isEmpty) this.#reportMissing(this.#missingKey)
-    if (this.#unfinished.size > 0) this.#scheduleSweep()
+    if (this.#unfinished.size + this.#gets.unfinished.size > 0) this.#scheduleSweep()
     else assert(this.#deps.stats.operationBytesWaiting === 0, 'an idle router holds no bytes')
   }
 
@@ -607,16 +647,30 @@ export class Dispatcher implements PageSource {
 
   /** A leader answers every request in the end, so a second copy would only slow it down. */
   #onSlow(batch: AnyBatch): void {
-    const { ranges, clock } = this.#deps
     const { route, node, tenure } = batch
+    const verdict = this.#checkLeader(route, node)
+    if (verdict === 'leads') route.leader.onEnded('settle', node, tenure)
+    else if (verdict === 'lost') this.#onLeaderSilent(batch)
+  }
+
+  /** Like {@link #onSlow}, for a get that waits for its node. */
+  #hasLostLeader(route: BatchRoute, node: NodeId): boolean {
+    if (!route.isCurrent || route.leader.settledNode !== node) return true
+    if (this.#checkLeader(route, node) !== 'lost') return false
+    route.lastError = `node ${node}: silent`
+    route.leader.onEnded('rotate', node, route.leader.tenure)
+    return true
+  }
+
+  #checkLeader(route: BatchRoute, node: NodeId): LeaderCheck['verdict'] {
+    const { ranges, clock } = this.#deps
     route.checks ??= new Map()
     let check = route.checks.get(node)
     if (check === undefined || check.isOutdated) {
       check = new LeaderCheck(ranges.rangeCall, clock, route.descriptor!, node)
       route.checks.set(node, check)
     }
-    if (check.verdict === 'leads') route.leader.onEnded('settle', node, tenure)
-    else if (check.verdict === 'lost') this.#onLeaderSilent(batch)
+    return check.verdict
   }
 
   /** Starts a search for the leader. A scan may simply be slow, so it is not sent again. */
@@ -630,6 +684,12 @@ export class Dispatcher implements PageSource {
       route.leader.onEnded('rotate', node, route.leader.tenure)
     }
   }
+}
+
+/** Absent keys tell nothing about the range's values. */
+function noteExpiringValues(route: BatchRoute, values: readonly (VersionedValue | undefined)[]): void {
+  const found = values.filter((value) => value !== undefined && value !== DEFERRED)
+  if (found.length > 0) route.hasOnlyExpiringValues = found.every((value) => value?.expiresAt !== undefined)
 }
 
 function isTemporary(outcome: OutcomeCode): boolean {

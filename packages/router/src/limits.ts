@@ -12,8 +12,8 @@ export const defaultRouterLimits = {
   /** Size of the keys and values in one request. A single operation may exceed it. */
   requestBytesMax: 1024 * 1024,
   /**
-   * Per range, for writes and for reads. Lower values give larger batches but longer waits. A
-   * distant range gets more (`RangeDirectory.extraRequests`).
+   * Per range for writes, and per node for gets. Lower values give larger batches but longer waits.
+   * A distant range gets more (`RangeDirectory.extraRequests`).
    */
   requestsInFlightMax: 2,
   /** The same for scans, snapshot reads and transaction lookups, which share fewer requests. */

@@ -1,15 +1,16 @@
 import { assert, type Key, type NodeId, type RangeId } from '@cordillera/base'
 import { type Descriptor, type Session, WriteBlockBuilder } from '@cordillera/ranges'
 import type { LeaderTracker, RefusedReply } from '@cordillera/rpc'
+import { LaneLoad } from './lane-load.js'
 import type { LeaderCheck } from './leader-check.js'
 import type { RouterLimits } from './limits.js'
 
 /**
  * A queue with its own limit on requests in flight. `past` holds the reads that wait for writes:
- * snapshot reads, and gets that the leader has deferred. `large` holds the reads that are likely to
- * return large values, and `bulk` the scans.
+ * snapshot reads, and the gets that `GetQueues` cannot serve. `large` holds the reads that are
+ * likely to return large values, and `bulk` the scans.
  */
-export type Lane = 'outcome' | 'write' | 'read' | SlowLane
+export type Lane = 'outcome' | 'write' | SlowLane
 type SlowLane = 'past' | 'large' | 'bulk'
 
 export function isSlowLane(lane: Lane): lane is SlowLane {
@@ -46,6 +47,10 @@ export class Route<Batch extends Queued> {
   lastError = ''
   /** Since when the range has had no known leader, as far as admission has seen. */
   leaderlessSinceMs: number | undefined = undefined
+  /** When the leader last deferred a get. */
+  deferredAtMs = Number.NEGATIVE_INFINITY
+  /** All values that the last gets found have a TTL, so the leader would defer the next ones too. */
+  hasOnlyExpiringValues = false
   /** Puts fail with DISK_FULL until this time, because of this refusal. */
   full: { readonly untilMs: number; readonly refusal: RefusedReply } | undefined = undefined
   /** Lowers `RouterLimits.requestBytesMax` while large writes are slow. */
@@ -61,6 +66,7 @@ export class Route<Batch extends Queued> {
   #inFlightTenure = 0
   /** The size of a lane's recent replies. It rises at once and falls slowly. */
   readonly #replyBytes = { past: 0, large: REPLY_BYTES_IN_FLIGHT_MAX, bulk: 0 }
+  readonly #loads: Partial<Record<Lane, LaneLoad>> = {}
   #builder: WriteBlockBuilder | undefined
 
   /** The route without a descriptor holds operations whose range is unknown, and sends nothing. */
@@ -76,8 +82,13 @@ export class Route<Batch extends Queued> {
   }
 
   get isEmpty(): boolean {
-    const { outcome, write, read, past, large, bulk } = this.#waiting
-    return outcome.length + write.length + read.length + past.length + large.length + bulk.length === 0
+    const { outcome, write, past, large, bulk } = this.#waiting
+    return outcome.length + write.length + past.length + large.length + bulk.length === 0
+  }
+
+  loadOf(lane: Lane): LaneLoad {
+    this.#loads[lane] ??= new LaneLoad()
+    return this.#loads[lane]
   }
 
   /** Takes the new descriptor, or undefined if the range is gone. Returns the stale batches. */
@@ -133,12 +144,11 @@ export class Route<Batch extends Queued> {
     const pastSlots = slotsFor(this.#replyBytes.past, requestsInFlightMax, pastRequestsInFlightMax)
     const largeSlots = slotsFor(this.#replyBytes.large, requestsInFlightMax, pastRequestsInFlightMax)
     const bulkSlots = slotsFor(this.#replyBytes.bulk, requestsInFlightMax, pastRequestsInFlightMax)
-    const { outcome, write, read, past, large, bulk } = this.#waiting
+    const { outcome, write, past, large, bulk } = this.#waiting
     const inFlight = this.#currentInFlight()
     return (
       this.#tryTake(outcome, inFlight.outcome < pastRequestsInFlightMax) ??
       this.#tryTake(write, inFlight.write < (isSmall(this.open.write, write, countMin) ? 1 : requestsInFlightMax)) ??
-      this.#tryTake(read, inFlight.read < (isSmall(this.open.read, read, countMin) ? 1 : requestsInFlightMax)) ??
       this.#tryTake(past, inFlight.past < pastSlots) ??
       this.#tryTake(large, inFlight.large < largeSlots) ??
       this.#tryTake(bulk, inFlight.bulk < bulkSlots)
@@ -190,7 +200,8 @@ export class Route<Batch extends Queued> {
   }
 }
 
-function slotsFor(replyBytes: number, slotsMin: number, slotsMax: number): number {
+/** The requests that may be in flight, if each brings a reply of this size. */
+export function slotsFor(replyBytes: number, slotsMin: number, slotsMax: number): number {
   return Math.min(slotsMax, Math.max(slotsMin, REPLY_BYTES_IN_FLIGHT_MAX / replyBytes))
 }
 
@@ -199,5 +210,5 @@ function isSmall(open: Queued | undefined, queue: readonly Queued[], countMin: n
 }
 
 function perLane<T>(create: () => T): Record<Lane, T> {
-  return { outcome: create(), write: create(), read: create(), past: create(), large: create(), bulk: create() }
+  return { outcome: create(), write: create(), past: create(), large: create(), bulk: create() }
 }

@@ -47,7 +47,7 @@ function settle(s: ReturnType<typeof setUp>, ...keys: string[]): void {
 const nodesOf = (sent: Sent[]): number[] => sent.map(({ node }) => node)
 
 describe('batching', () => {
-  test('a turn sends one write request and one read request per range', () => {
+  test('a turn sends one write request per range, and one request for the gets of each node', () => {
     const s = setUp({}, halves)
     settle(s, 'a', 'z')
     const answers = ['a', 'b', 'z', 'c'].map((key) => s.put(key, `value of ${key}`))
@@ -56,12 +56,11 @@ describe('batching', () => {
     expect(s.calls.sent).toEqual([])
     s.clock.turn()
     expect(s.calls.sent.map(({ request }) => [request.kind, request.rangeId, keysOf(request)])).toEqual([
+      ['gets', 5, ['a', 'zz', 'b']],
       ['write', 5, ['a', 'b', 'c', 'd']],
-      ['read', 5, ['a', 'b']],
       ['write', 6, ['z']],
-      ['read', 6, ['zz']],
     ])
-    s.calls.sent[0]!.reply({ kind: 'written', outcomes: [11, 12, 13, 14] })
+    s.calls.sent[1]!.reply({ kind: 'written', outcomes: [11, 12, 13, 14] })
     s.calls.sent[1]!.reply({ kind: 'values', values: [{ version: 3, value: Buffer.from('x') }, undefined] })
     s.calls.sent[2]!.reply({ kind: 'written', outcomes: [9] })
     expect(answers).toEqual([[11], [12], [9], [13]])
@@ -839,7 +838,7 @@ describe('limits', () => {
     s.calls.script = (_node, request) => success(request)
     const answers: unknown[] = []
     const next = (error?: unknown): void => {
-      answers.push(error ?? s.router.admission.refusal('a', 'write'))
+      answers.push(error ?? s.router.admission.tryAdmit('a', 'write'))
       if (answers.length < 10) s.router.put('a', Buffer.from('v'), s.clock.now() + 1000, next)
     }
     for (let i = 0; i < 2; i++) s.router.put('a', Buffer.from('v'), s.clock.now() + 1000, next)
@@ -1106,9 +1105,12 @@ describe('snapshot reads', () => {
     const found = [getAt('a', 7), getAt('b', 7), getAt('a', 8)]
     const newest = s.get('a')
     s.clock.turn()
-    const seen = s.calls.sent.map(({ request }) => [request.kind === 'read' && request.at, keysOf(request)])
+    const seen = s.calls.sent.map(({ request }) => [
+      request.kind === 'read' ? request.at : request.kind,
+      keysOf(request),
+    ])
     expect(seen).toEqual([
-      [0, ['a']],
+      ['gets', ['a']],
       [7, ['a', 'b']],
       [8, ['a']],
     ])
@@ -1300,8 +1302,8 @@ describe('a flood of large reads', () => {
     s.calls.last.reply({ kind: 'values', values: [large] })
     for (let i = 0; i < 3_000; i++) s.get('large')
     s.clock.advance(900)
-    expect(s.router.admission.refusal('large', 'read')).toMatchObject({ code: 'OVERLOADED' })
-    expect(s.router.admission.refusal('small', 'read')).toBeUndefined()
+    expect(s.router.admission.tryAdmit('large', 'read')).toMatchObject({ code: 'OVERLOADED' })
+    expect(s.router.admission.tryAdmit('small', 'read')).toBeUndefined()
   })
 
   test('lets a later get pass', () => {

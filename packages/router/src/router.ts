@@ -90,7 +90,7 @@ export class Router {
       stats: this.stats,
       budget: options.budget,
       routeOf: (key) => dispatcher.routeOf(key),
-      laneOf: (key, usual) => dispatcher.laneOf(key, usual),
+      loadOf: (key, kind) => dispatcher.loadOf(key, kind),
       distanceMs: (rangeId) => dispatcher.extraRequests(rangeId) * PACE_MS,
     })
     const dispatcher = new Dispatcher({ ...options, limits, stats: this.stats, admission, numbering })
@@ -315,8 +315,9 @@ export class Router {
     const refusal = this.admission.tryBegin(key)
     if (refusal === undefined) {
       this.stats.reads++
+      if (at === 0) this.#dispatcher.get(key, deadlineMs, done)
       // A read at a snapshot is a part of the call that holds the snapshot.
-      this.#dispatcher.read(key, at, deadlineMs, at === 0 ? done : this.admission.beginPart(done, true))
+      else this.#dispatcher.read(key, at, deadlineMs, this.admission.countAsPart(done))
     } else done(refusal, undefined)
   }
 }

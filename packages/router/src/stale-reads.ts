@@ -149,6 +149,6 @@ export class StaleReads {
   }
 
   #askLeader({ key, deadlineMs, done }: Read): void {
-    this.#deps.dispatcher.read(key, 0, deadlineMs, done)
+    this.#deps.dispatcher.get(key, deadlineMs, done)
   }
 }

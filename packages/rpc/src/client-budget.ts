@@ -197,7 +197,7 @@ export class ClientAccount implements LinkPolicy {
 
   /** The size of a reply is known only afterwards, so a read reserves that of the recent ones. */
   #costOf(request: RangeRequest): number {
-    return requestCost(request) + (request.kind === 'read' || request.kind === 'scan' ? this.user.replyBytes : 0)
+    return requestCost(request) + ('keys' in request || request.kind === 'scan' ? this.user.replyBytes : 0)
   }
 
   #setArriving(bytes: number): void {

@@ -13,7 +13,7 @@ const WRITE_COPIES = 4
 export function requestCost(request: RangeRequest): number {
   const bytes = requestBytes(request)
   if (request.kind === 'write') return REQUEST_BYTES + WRITE_COPIES * bytes + ITEM_BYTES * request.count
-  if (request.kind === 'read') return REQUEST_BYTES + bytes + ITEM_BYTES * request.keys.length
+  if ('keys' in request) return REQUEST_BYTES + bytes + ITEM_BYTES * request.keys.length
   return REQUEST_BYTES + bytes
 }
 

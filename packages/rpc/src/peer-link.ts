@@ -219,7 +219,7 @@ export class PeerLink implements RecordSink {
 
   /** Returns false, and sends nothing, if too many requests are outstanding. */
   call(request: RangeRequest, onReply: OnReply): boolean {
-    const items = request.kind === 'read' ? request.keys.length : 0
+    const items = 'keys' in request ? request.keys.length : 0
     const bytes = requestBytes(request) + items * KEY_OVERHEAD_BYTES
     assert(bytes <= RECORD_BYTES_MAX, 'a request fits in a frame')
     const id = this.#calls.tryAdd(request, onReply)

@@ -8,9 +8,10 @@ import type {
   VersionedValue,
 } from '@cordillera/ranges'
 
-/** A request to a range's replica. It batches the operations of one event loop turn. */
+/** A request to the replicas on a node. It batches the operations of one event loop turn. */
 export type RangeRequest =
   | WriteRequest
+  | GetsRequest
   | ReadRequest
   | ScanRequest
   | TimestampsRequest
@@ -40,7 +41,22 @@ export interface TimestampPiggyback extends Asker {
   readonly first: Version
 }
 
-/** Reads at timestamp `at`. If `at` is 0, reads the latest values linearizably. */
+/**
+ * Reads the latest values linearizably, from any of the ranges that a node leads. The node answers
+ * {@link DEFERRED} for each key that needs a {@link ReadRequest}.
+ */
+export interface GetsRequest {
+  readonly kind: 'gets'
+  /** The first of `rangeIds`. */
+  readonly rangeId: RangeId
+  readonly keys: readonly Key[]
+  /** The range of each key, as far as the sender knows. */
+  readonly rangeIds: readonly RangeId[]
+  /** From a node: its replica of each key's range. Both fields are 0 if it has none. */
+  readonly askers?: readonly Asker[] | undefined
+}
+
+/** Reads one range at timestamp `at`. If `at` is 0, reads the latest values linearizably. */
 export interface ReadRequest {
   readonly kind: 'read'
   readonly rangeId: RangeId
@@ -53,8 +69,6 @@ export interface ReadRequest {
   readonly asker?: Asker
   /** If `at` is 0, the reply may miss the writes of the last `staleMs` milliseconds. */
   readonly staleMs?: number
-  /** If `at` is 0, the leader answers {@link DEFERRED} instead of waiting for a key's writes. */
-  readonly mayDefer?: boolean | undefined
 }
 
 /**
@@ -183,8 +197,9 @@ export interface DecidedReply {
 }
 
 /**
- * Takes the place of a value if the key is being written, or if the outcome of its intent is out of
- * reach. Ask again without `mayDefer`. A stale read never gets it.
+ * Takes the place of a value that would hold up the rest of its request. Ask for it again in a
+ * {@link ReadRequest}. That defers a key only if the outcome of its intent is out of reach, and
+ * never if it is a stale read.
  */
 export const DEFERRED: VersionedValue = { version: 0, value: new Uint8Array(0) }
 

@@ -107,7 +107,7 @@ export class Gate {
   admit(caller: Caller, keys: CallKeys, kind: CallKind): ServedRouter {
     const misplaced =
       kind === 'write' ? refuseNativeWrite(firstKeyOf(typeof keys === 'string' ? keys : keys[0]!)) : undefined
-    const refusal = misplaced ?? this.#node().router.admission.refusal(keys, kind)
+    const refusal = misplaced ?? this.#node().router.admission.tryAdmit(keys, kind)
     if (refusal !== undefined) throw refusal
     return this.router(caller)
   }

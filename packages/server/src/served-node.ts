@@ -117,7 +117,7 @@ export interface ServedPlacement {
 
 interface RouterLoad {
   readonly stats: Readonly<Pick<Router['stats'], 'operationsWaiting' | 'operationsLeaderless'>>
-  readonly admission: Pick<Admission, 'refusal'>
+  readonly admission: Pick<Admission, 'tryAdmit'>
 }
 
 /** Deadlines use the server's clock. Keys include their keyspace prefix. */

@@ -43,6 +43,11 @@ export class LoadSampler implements RequestSampler {
     this.#stride = Math.max(1, Math.round(requestsPerSec / SAMPLES_PER_SEC))
   }
 
+  onGet(key: Key): void {
+    for (; this.#skip < 1; this.#skip += this.#gap()) this.#addKey(key)
+    this.#skip--
+  }
+
   onRequest(request: RangeRequest): void {
     switch (request.kind) {
       case 'write':

@@ -23,6 +23,9 @@ export function authorize(login: Login, request: RangeRequest): RangeRequest | R
   switch (request.kind) {
     case 'timestamps':
       return request
+    case 'gets':
+      // The router asks for each key again in a read, and that audits the denial.
+      return refuseRows(request.keys, (key) => login.allows('read', key, keyAfter(key))) ?? request
     case 'read':
       return refuseRows(request.keys, (key) => login.admits('read', key)) ?? request
     case 'scan': {

@@ -110,7 +110,7 @@ export class ClientRequests implements ClientHandlers {
     if (request.rangeId === SYSTEM_RANGE_ID && !trustsClients) throw refused('clients may not use the system range')
     if (request.kind === 'index') throw refused('only followers may ask for a read index')
     if (request.kind === 'outcome') throw refused('only nodes may look up a transaction')
-    if (request.kind === 'read' && request.keys.length > OPERATIONS_MAX) throw refused('the read has too many keys')
+    if ('keys' in request && request.keys.length > OPERATIONS_MAX) throw refused('the read has too many keys')
     if (request.kind === 'scan' && request.bytesMax > SCAN_BYTES_MAX) throw refused('the scan page is too large')
     if (request.kind === 'write' && blockProtocol(request.block) > this.#deps.protocol.current) {
       // The client has heard of the finalized upgrade before this node.

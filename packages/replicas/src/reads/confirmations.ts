@@ -4,6 +4,9 @@ import { type Descriptor, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { type Asker, PACE_MS } from '@cordillera/rpc'
 import type { ReplicasCounts, ReplicasOptions } from '../replicas-options.js'
 
+/** Only a sole voter is confirmed by this. */
+export const NO_ASKER: Asker = { replicaId: 0, term: 0 }
+
 interface Leader {
   readonly core: RaftGroup
   readonly state: { readonly descriptor: Descriptor }
@@ -16,7 +19,7 @@ interface Leader {
 interface Round {
   readonly leader: Leader
   readonly term: Term
-  readonly onConfirmed: () => void
+  readonly onEnded: (isConfirmed: boolean) => void
   /** The peers that were in `term` after the round began. */
   readonly agreeing: ReplicaId[]
   hasAskedAll: boolean
@@ -51,12 +54,12 @@ export class Confirmations {
 
   /**
    * Call {@link send} afterwards. A sole voter is confirmed at once. If the leader steps down or
-   * closes first, `onConfirmed` is never called.
+   * closes first, the round ends unconfirmed by the next tick.
    */
-  begin(leader: Leader, onConfirmed: () => void): void {
+  begin(leader: Leader, onEnded: Round['onEnded']): void {
     const { core } = leader
-    const round: Round = { leader, term: core.term, onConfirmed, agreeing: [], hasAskedAll: false, ageTicks: 0 }
-    if (core.isConfirmedByAll(round.agreeing, round.term)) onConfirmed()
+    const round: Round = { leader, term: core.term, onEnded, agreeing: [], hasAskedAll: false, ageTicks: 0 }
+    if (core.isConfirmedByAll(round.agreeing, round.term)) onEnded(true)
     else {
       this.#pending.add(round)
       this.#askQuorum(round)
@@ -159,7 +162,7 @@ export class Confirmations {
     if (isLeading && !leader.core.isConfirmedByAll(agreeing, term)) return false
     this.#pending.delete(round)
     try {
-      if (isLeading) round.onConfirmed()
+      round.onEnded(isLeading)
     } catch (error) {
       leader.onFailed(error)
     }

@@ -1,7 +1,7 @@
 import type { Mutation } from '@cordillera/ranges'
 import { DEFERRED, type RangeReply, type RangeRequest, type ReadRequest } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
-import { keyIn, readOf, Stores, stepOf, writeOf } from '../testing/stores.js'
+import { getsOf, keyIn, readOf, Stores, stepOf, writeOf } from '../testing/stores.js'
 
 const value = new TextEncoder().encode('2')
 
@@ -62,12 +62,11 @@ describe.each(['claimed', 'proposed'] as const)('while a write is %s, a get', (s
     expect(ofKey).toEqual(['2'])
   })
 
-  it('is deferred if it may be, so that the other keys of its request do not wait', async () => {
+  it('is deferred by its node, so that the other keys of its request do not wait', async () => {
     const { stores, range, key, other, start, stall } = await open()
     await stall(writeOf(range, key, '2'), stage)
-    const request = { ...(readOf(range, key) as ReadRequest), mayDefer: true }
-    expect(start(request)).toEqual(['deferred'])
-    const replies = start({ ...request, keys: [key, other] })
+    expect(start(getsOf(range, key))).toEqual(['deferred'])
+    const replies = start(getsOf(range, key, other))
     await stores.pass(50)
     expect(replies).toEqual(['deferred,1'])
   })

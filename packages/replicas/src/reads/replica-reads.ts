@@ -1,7 +1,6 @@
 import type { Key, LogIndex, Version } from '@cordillera/base'
 import { type Intent, isFrozen, SYSTEM_RANGE_ID, type VersionedValue } from '@cordillera/ranges'
 import {
-  type Asker,
   DEFERRED,
   type IndexRequest,
   type OutcomeRequest,
@@ -14,6 +13,7 @@ import {
 import type { ReplicaContext } from '../context.js'
 import type { LeaderWrites } from '../leader-writes.js'
 import type { ReplyTo } from '../proposals.js'
+import { NO_ASKER } from './confirmations.js'
 import { CrowdedScans } from './crowded-scans.js'
 import {
   IntentDecisions,
@@ -27,8 +27,6 @@ import { isBelowSafePoint, StoredReads } from './stored-reads.js'
 import { type WaitingRead, WaitingReads } from './waiting-reads.js'
 
 type ValuesRequest = ReadRequest | ScanRequest
-
-const NO_ASKER: Asker = { replicaId: 0, term: 0 }
 
 /**
  * Decides when a replica may answer a read. The rules and their proof are in `TimestampOrder`.
@@ -110,13 +108,12 @@ export class ReplicaReads {
     })
   }
 
-  /** Reads the latest values on the leader. See "Gets" in `TimestampOrder`. */
+  /** Serves the gets that `NodeGets` does not. See "Gets" in `TimestampOrder`. */
   addGet(request: ReadRequest, reply: ReplyTo): void {
     const { keys } = request
     const writes = this.#writes
-    writes.onGet(keys) // Rule 7.
+    for (const key of keys) writes.onGet(key) // Rule 7.
     if (!keys.some((key) => writes.isWriting(key))) this.#getCommitted(request, reply)
-    else if (request.mayDefer) this.#getOrDefer(request, reply)
     else this.#getAfterWrites(request, reply)
   }
 
@@ -133,19 +130,6 @@ export class ReplicaReads {
       this.#replica.markDirty()
     } else if (state.appliedIndex >= core.commitIndex) this.#answer(read)
     else this.#waiting.addConfirmed(core.commitIndex, [read])
-  }
-
-  /** A request holds the gets of many callers. Those of other keys must not wait for a write. */
-  #getOrDefer(request: ReadRequest, reply: ReplyTo): void {
-    const deferred = request.keys.map((key) => (this.#writes.isWriting(key) ? DEFERRED : undefined))
-    if (!deferred.includes(undefined)) {
-      reply({ kind: 'values', values: deferred })
-      return
-    }
-    this.#getCommitted(request, (answer) => {
-      if (answer.kind !== 'values') reply(answer)
-      else reply({ kind: 'values', values: answer.values.map((value, row) => deferred[row] ?? value) })
-    })
   }
 
   /** Rule 6. The confirmation round runs while the writes replicate. */
@@ -197,7 +181,9 @@ export class ReplicaReads {
     if (index === undefined) return
     const readId = ++this.#lastReadId
     this.#waiting.onAsked(readId)
-    shared.confirmations.begin(this.#replica, () => {
+    shared.confirmations.begin(this.#replica, (isConfirmed) => {
+      // A leader that steps down refuses its reads by itself.
+      if (!isConfirmed) return
       this.#waiting.onConfirmed(readId, index)
       if (this.#waiting.hasQueued) this.#replica.markDirty()
       this.serve()
@@ -351,7 +337,7 @@ export class ReplicaReads {
     const isShared = request.kind === 'read' && request.staleMs === undefined
     const isDecided = (key: Key): boolean => decisions.unknown(intentsAt(transactions, [key], decisions)).length === 0
     const rows = isShared ? [...request.keys.keys()].filter((row) => isDecided(request.keys[row]!)) : []
-    if (!isShared || (rows.length === 0 && !request.mayDefer)) {
+    if (!isShared || rows.length === 0) {
       reply(this.#replica.refused('overloaded'))
       return
     }

@@ -6,7 +6,7 @@ import type { ReplicaContext } from '../context.js'
 import type { ReplyTo } from '../proposals.js'
 
 /** Keeps a reply well below the frame limit. */
-const VALUES_BYTES_MAX = 4 << 20
+export const VALUES_BYTES_MAX = 4 << 20
 /** Concurrent lookups per read. Their values take memory before they can be counted. */
 const LOOK_UPS_MAX = 32
 

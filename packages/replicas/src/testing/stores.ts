@@ -258,6 +258,10 @@ export function readOf(descriptor: Descriptor, key: string, at = 0): RangeReques
   }
 }
 
+export function getsOf({ rangeId }: Descriptor, ...keys: string[]): RangeRequest {
+  return { kind: 'gets', rangeId, keys, rangeIds: keys.map(() => rangeId) }
+}
+
 export function keyIn(descriptor: Descriptor, suffix: string): string {
   return `${descriptor.start === '' ? '\x00' : descriptor.start}${suffix}`
 }

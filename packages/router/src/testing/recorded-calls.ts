@@ -153,7 +153,7 @@ export function values(request: RangeRequest): RangeReply {
 
 export function success(request: RangeRequest): RangeReply {
   if (request.kind === 'write') return written(request)
-  if (request.kind === 'read') return values(request)
+  if ('keys' in request) return values(request)
   return { kind: 'scanned', entries: [], more: false }
 }
 
@@ -168,12 +168,12 @@ export function commandsOf(request: RangeRequest): readonly Command[] {
 }
 
 export function epochOf(request: RangeRequest): number {
-  if (request.kind === 'timestamps' || request.kind === 'index' || request.kind === 'terms') return 0
-  return request.kind === 'write' ? decodeWriteBlock(request.block).epochVersion : request.epochVersion
+  if (request.kind === 'write') return decodeWriteBlock(request.block).epochVersion
+  return 'epochVersion' in request ? request.epochVersion : 0
 }
 
 export function keysOf(request: RangeRequest): Key[] {
-  if (request.kind === 'read') return [...request.keys]
+  if ('keys' in request) return [...request.keys]
   return request.kind === 'write' ? commandsOf(request).map(({ key }) => key) : [(request as ScanRequest).start]
 }
 

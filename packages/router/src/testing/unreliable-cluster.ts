@@ -9,7 +9,16 @@ import {
   type ScanEntry,
   spanContains,
 } from '@cordillera/ranges'
-import type { RangeCall, RangeReply, RangeRequest, ReadRequest, ScanRequest, WriteRequest } from '@cordillera/rpc'
+import {
+  DEFERRED,
+  type GetsRequest,
+  type RangeCall,
+  type RangeReply,
+  type RangeRequest,
+  type ReadRequest,
+  type ScanRequest,
+  type WriteRequest,
+} from '@cordillera/rpc'
 
 /** Probabilities in percent, per request. The last two are per step. */
 export interface Faults {
@@ -76,6 +85,7 @@ export class UnreliableCluster implements RangeCall {
   }
 
   #execute(node: NodeId, request: RangeRequest): RangeReply {
+    if (request.kind === 'gets') return this.#gets(node, request)
     const leader = this.leaders.get(request.rangeId) ?? 0
     const hint = this.#random.below(3) === 0 ? 0 : this.#random.below(4) === 0 ? 1 + this.#random.below(3) : leader
     if (leader !== node) return { kind: 'refused', reason: 'not-leader', leader: hint, descriptors: [] }
@@ -129,6 +139,16 @@ export class UnreliableCluster implements RangeCall {
     const metadata = this.#tables.get(rangeId) ?? new RangeMetadata()
     this.#tables.set(rangeId, metadata)
     return metadata
+  }
+
+  #gets(node: NodeId, { keys, rangeIds }: GetsRequest): RangeReply {
+    const count = this.#random.below(4) === 0 ? 1 + this.#random.below(keys.length) : keys.length
+    const values = keys.slice(0, count).map((key, row) => {
+      const descriptor = this.ranges.find(({ rangeId }) => rangeId === rangeIds[row])!
+      const isLed = this.leaders.get(descriptor.rangeId) === node && spanContains(descriptor, key)
+      return isLed && !this.#happens('refusedByLeader') ? this.data.get(key) : DEFERRED
+    })
+    return { kind: 'values', values }
   }
 
   #read(request: ReadRequest, descriptor: Descriptor): RangeReply {

@@ -92,13 +92,14 @@ describe('the codec', () => {
         const sink = new RecordedSink()
         const shape = replyShape(other)
         sink.shapes.set(1, shape)
-        const isSame = other.kind === request.kind && shape.count === replyShape(request).count
+        const isSameKind = other.kind === request.kind || ('keys' in other && 'keys' in request)
+        const isSame = isSameKind && shape.count === replyShape(request).count
         if (other.kind === 'timestamps' && reply.kind === 'timestamps') return
         if (other.kind === 'index' && reply.kind === 'indexed') return
         if (isSame || reply.kind === 'refused' || reply.kind === 'unknown') return
         if (reply.kind === 'scanned' && other.kind === 'scan' && reply.entries.length <= other.limit) return
         const isPart = reply.kind === 'values' && reply.values.length > 0 && reply.values.length <= shape.count
-        if (isPart && other.kind === 'read') return
+        if (isPart && 'keys' in other) return
         expect(() => recordsOf(frames, sink)).toThrow(corrupt)
       }),
     )

@@ -49,7 +49,8 @@ const requests: RangeRequest[] = [
   },
   { kind: 'read', rangeId: 7, epochVersion: 3, at: 2 ** 40, byFollower: true, keys: ['', 'key\xff'] },
   { kind: 'read', rangeId: 7, epochVersion: 3, at: 0, byFollower: true, keys: ['key'], staleMs: 5_000 },
-  { kind: 'read', rangeId: 7, epochVersion: 3, at: 0, byFollower: false, keys: ['key'], mayDefer: true },
+  { kind: 'gets', rangeId: 7, keys: ['key', ''], rangeIds: [7, 300] },
+  { kind: 'gets', rangeId: 7, keys: ['key'], rangeIds: [7], askers: [{ replicaId: 9, term: 70_000 }] },
   {
     kind: 'read',
     rangeId: 7,

@@ -242,7 +242,7 @@ export function replyShape(request: RangeRequest): ReplyShape {
 }
 
 function resultsOf(request: RangeRequest): number {
-  if (request.kind === 'read') return request.keys.length
+  if ('keys' in request) return request.keys.length
   if (request.kind === 'terms') return request.rangeIds.length
   if (request.kind === 'index' || request.kind === 'outcome') return 1
   return request.kind === 'scan' ? request.limit : request.count
@@ -306,7 +306,8 @@ function readValues(reader: ByteReader, last: boolean, shape: ReplyShape): Range
   shape.values ??= []
   const { values } = shape
   const count = reader.varint()
-  if (shape.kind !== 'read' || count > shape.count - values.length) throw malformed('reply does not match request')
+  const isRead = shape.kind === 'read' || shape.kind === 'gets'
+  if (!isRead || count > shape.count - values.length) throw malformed('reply does not match request')
   for (let i = 0; i < count; i++) {
     const version = reader.varint()
     if (version === 0) values.push(readFlags(reader, 1) === 1 ? DEFERRED : undefined)

@@ -1,6 +1,8 @@
 import { assert, assertNever, type ByteReader, type ByteWriter, type Key, PROTOCOL_REHEARSAL } from '@cordillera/base'
 import { HELD_BOUNDS_MAX, PREFIXED_KEY_BYTES_MAX, SafePoint } from '@cordillera/ranges'
 import type {
+  Asker,
+  GetsRequest,
   OutcomeRequest,
   RangeRequest,
   ReadRequest,
@@ -15,6 +17,7 @@ import { malformed, RECORD_BYTES_MAX, RecordKind, readFlags, readId } from './re
  * Request records: `u8 kind, callId, rangeId`, then the body.
  *
  * - write: `count, replicaId, [term, first], bytes block`
+ * - gets: `u8 flags, count, count × (key, rangeId, [replicaId, term])`
  * - read: `epochVersion, at, u8 flags, [replicaId, term], [staleMs], count, count × key`
  * - scan: `epochVersion, at, u8 flags, key start, [key end], limit, bytesMax`
  * - timestamps: `nodeId, replicaId, term, count, oldestSnapshot, u8 flags, [holds]`
@@ -33,11 +36,10 @@ const VALUES = 4
 const BY_FOLLOWER = 8
 const HAS_ASKER = 16
 const IS_STALE = 32
-const MAY_DEFER = 64
+const IS_AHEAD = 64
 const IS_BACKGROUND = 128
 /** Scans reuse the bits that only other requests need. */
 const IS_COUNT = HAS_ASKER
-const IS_AHEAD = MAY_DEFER
 const IS_VERIFIED = IS_STALE
 const COMMAND_BYTES_MIN = 2
 /** A scan bound may be the successor of a key, which is one byte longer. */
@@ -48,6 +50,7 @@ export function requestBytes(request: RangeRequest): number {
   switch (request.kind) {
     case 'write':
       return request.block.length
+    case 'gets':
     case 'read': {
       let bytes = 0
       for (let i = 0; i < request.keys.length; i++) bytes += request.keys[i]!.length
@@ -75,14 +78,16 @@ export function writeRequest(out: ByteWriter, callId: number, request: RangeRequ
       if (out.protocol === PROTOCOL_REHEARSAL) out.u8(0)
       out.bytes(request.block)
       break
+    case 'gets':
+      writeGets(out, callId, request)
+      break
     case 'read':
       out.u8(RecordKind.read).varint(callId).varint(request.rangeId)
       out.varint(request.epochVersion).varint(request.at)
       out.u8(
         (request.byFollower ? BY_FOLLOWER : 0) |
           (request.asker === undefined ? 0 : HAS_ASKER) |
-          (request.staleMs === undefined ? 0 : IS_STALE) |
-          (request.mayDefer ? MAY_DEFER : 0),
+          (request.staleMs === undefined ? 0 : IS_STALE),
       )
       if (request.asker !== undefined) out.varint(request.asker.replicaId).varint(request.asker.term)
       if (request.staleMs !== undefined) out.varint(request.staleMs)
@@ -119,6 +124,16 @@ export function writeRequest(out: ByteWriter, callId: number, request: RangeRequ
   }
 }
 
+function writeGets(out: ByteWriter, callId: number, { rangeId, keys, rangeIds, askers }: GetsRequest): void {
+  out.u8(RecordKind.gets).varint(callId).varint(rangeId)
+  out.u8(askers === undefined ? 0 : HAS_ASKER).varint(keys.length)
+  for (let row = 0; row < keys.length; row++) {
+    writeKey(out, keys[row]!, PREFIXED_KEY_BYTES_MAX)
+    out.varint(rangeIds[row]!)
+    if (askers !== undefined) out.varint(askers[row]!.replicaId).varint(askers[row]!.term)
+  }
+}
+
 function writeScan(out: ByteWriter, callId: number, request: ScanRequest): void {
   const { end } = request
   out.u8(RecordKind.scan).varint(callId).varint(request.rangeId)
@@ -146,6 +161,7 @@ export function writeKey(out: ByteWriter, key: Key, bytesMax: number): void {
 export function readRequest(reader: ByteReader, kind: number, keysMax = RECORD_BYTES_MAX): RangeRequest {
   const rangeId = readId(reader)
   if (kind === RecordKind.write) return readWrite(reader, rangeId)
+  if (kind === RecordKind.gets) return readGets(reader, rangeId, keysMax)
   if (kind === RecordKind.timestamps) return readTimestamps(reader, rangeId)
   if (kind === RecordKind.index) return { kind: 'index', rangeId, at: reader.varint() }
   if (kind === RecordKind.terms) return readTerms(reader, rangeId)
@@ -191,20 +207,36 @@ function readOutcome(reader: ByteReader, rangeId: number): OutcomeRequest {
   return { kind: 'outcome', rangeId, epochVersion, at, primaryKey, transaction }
 }
 
-function readRead(reader: ByteReader, rangeId: number, keysMax: number): ReadRequest {
-  const epochVersion = reader.varint()
-  const at = reader.varint()
-  const flags = readFlags(reader, BY_FOLLOWER | HAS_ASKER | IS_STALE | MAY_DEFER)
-  const byFollower = (flags & BY_FOLLOWER) !== 0
-  const asker = (flags & HAS_ASKER) === 0 ? undefined : { replicaId: reader.varint(), term: reader.varint() }
-  const staleMs = (flags & IS_STALE) === 0 ? undefined : reader.varint()
+function readGets(reader: ByteReader, rangeId: number, keysMax: number): GetsRequest {
+  const askers: Asker[] | undefined = readFlags(reader, HAS_ASKER) === 0 ? undefined : []
+  const keys: Key[] = []
+  const rangeIds: number[] = []
+  for (let left = readKeyCount(reader, keysMax); left > 0; left--) {
+    keys.push(reader.key(PREFIXED_KEY_BYTES_MAX))
+    rangeIds.push(readId(reader))
+    askers?.push({ replicaId: reader.varint(), term: reader.varint() })
+  }
+  return { kind: 'gets', rangeId, keys, rangeIds, askers }
+}
+
+function readKeyCount(reader: ByteReader, keysMax: number): number {
   const count = reader.varint()
   if (count > reader.remaining) throw malformed('more keys than bytes')
   if (count > keysMax) throw malformed('the read has too many keys')
+  return count
+}
+
+function readRead(reader: ByteReader, rangeId: number, keysMax: number): ReadRequest {
+  const epochVersion = reader.varint()
+  const at = reader.varint()
+  const flags = readFlags(reader, BY_FOLLOWER | HAS_ASKER | IS_STALE)
+  const byFollower = (flags & BY_FOLLOWER) !== 0
+  const asker = (flags & HAS_ASKER) === 0 ? undefined : { replicaId: reader.varint(), term: reader.varint() }
+  const staleMs = (flags & IS_STALE) === 0 ? undefined : reader.varint()
+  const count = readKeyCount(reader, keysMax)
   const keys: Key[] = []
   for (let i = 0; i < count; i++) keys.push(reader.key(PREFIXED_KEY_BYTES_MAX))
-  const mayDefer = (flags & MAY_DEFER) !== 0 || undefined
-  const plain = { kind: 'read', rangeId, epochVersion, at, byFollower, keys, mayDefer } as const
+  const plain = { kind: 'read', rangeId, epochVersion, at, byFollower, keys } as const
   const request = staleMs === undefined ? plain : { staleMs, ...plain }
   return asker === undefined ? request : { asker, ...request }
 }

@@ -73,7 +73,7 @@ function readRecord(reader: ByteReader, kind: number, sink: RecordSink): void {
   if (kind >= RecordKind.voteRequest && kind <= RecordKind.snapshotRequest) {
     const rangeId = readId(reader)
     sink.onRaft(rangeId, readMessage(reader, kind))
-  } else if (kind >= RecordKind.write && kind <= RecordKind.terms) {
+  } else if (kind >= RecordKind.gets && kind <= RecordKind.terms) {
     const callId = readId(reader)
     sink.onRequest(callId, readRequest(reader, kind, sink.isClient ? CLIENT_KEYS_MAX : undefined))
   } else if (kind >= RecordKind.termsReply && kind <= RecordKind.decided) {

@@ -46,6 +46,7 @@ export const RecordKind = {
   heartbeatReply: 21,
   timeoutNow: 22,
   snapshotRequest: 23,
+  gets: 31,
   write: 32,
   read: 33,
   scan: 34,

@@ -78,6 +78,16 @@ export const requests: fc.Arbitrary<RangeRequest> = fc.oneof(
     byFollower: fc.boolean(),
     keys: fc.array(key, { maxLength: 10 }),
   }),
+  fc.nat(10).chain((count) => {
+    const each = { minLength: count, maxLength: count }
+    const askers = fc.array(fc.record({ replicaId: number, term }, { noNullPrototype: true }), each)
+    return ofKind('gets', {
+      rangeId: id,
+      keys: fc.array(key, each),
+      rangeIds: fc.array(id, each),
+      askers: fc.option(askers, { nil: undefined }),
+    })
+  }),
   ofKind('outcome', {
     rangeId: id,
     epochVersion: number,
@@ -163,6 +173,7 @@ function successesOf(request: RangeRequest): fc.Arbitrary<RangeReply> {
       const rising = fc.nat(2 ** 52).map((first) => Array.from({ length: count }, (_, i) => first + 1 + i))
       return ofKind('written', { outcomes: fc.oneof(each, rising) })
     }
+    case 'gets':
     case 'read': {
       const { length } = request.keys
       const values = fc.array(fc.option(versioned, { nil: undefined }), { minLength: length, maxLength: length })

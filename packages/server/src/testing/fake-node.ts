@@ -101,7 +101,7 @@ export class FakeNode implements ServedNode {
   readonly router: ServedNode['router'] = {
     stats: this.load,
     admission: {
-      refusal: (keys, kind) => (this.isOverloaded(keys, kind) ? new CordilleraError('OVERLOADED') : undefined),
+      tryAdmit: (keys, kind) => (this.isOverloaded(keys, kind) ? new CordilleraError('OVERLOADED') : undefined),
     },
     getMany: async (keys, deadlineMs, take) => {
       this.deadlines.push(deadlineMs)

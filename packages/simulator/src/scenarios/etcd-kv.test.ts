@@ -272,7 +272,7 @@ it('refuses a response beyond the memory budget, but never calls a committed wri
 
 it('refuses only lists while scans are overloaded, also inside a Txn', async () => {
   const { world, write, txn, range } = await start()
-  vi.spyOn(world.node.router.admission, 'refusal').mockImplementation((keys) =>
+  vi.spyOn(world.node.router.admission, 'tryAdmit').mockImplementation((keys) =>
     [...keys].some((item) => typeof item !== 'string') ? new CordilleraError('OVERLOADED') : undefined,
   )
   await expect(range('a-z')).rejects.toThrow('too many requests')

@@ -1,0 +1,230 @@
+import type { Key, LogIndex, RangeId, Timer } from '@cordillera/base'
+import { type Descriptor, SYSTEM_RANGE_ID, type VersionedValue } from '@cordillera/ranges'
+import { type Asker, DEFERRED, type GetsRequest, PACE_MS, type RangeReply } from '@cordillera/rpc'
+import { ReadWindow } from '@cordillera/storage'
+import type { StoreContext } from '../context.js'
+import type { ReplyTo } from '../proposals.js'
+import type { Replica } from '../replica.js'
+import { NO_ASKER } from './confirmations.js'
+import { isChanging } from './intent-decisions.js'
+import { VALUES_BYTES_MAX } from './stored-reads.js'
+
+/**
+ * Once a range of a call is confirmed, the others get this long. Their peers may be other nodes,
+ * and a near node answers within `PACE_MS`.
+ */
+export const STRAGGLER_MS = 2 * PACE_MS
+const CLOSING: RangeReply = { kind: 'refused', reason: 'closing', leader: 0, descriptors: [] }
+
+type Found = VersionedValue | undefined
+
+/** One range of a call, as it was when the call arrived. */
+interface RangeInCall {
+  readonly leader: Replica
+  readonly descriptor: Descriptor
+  readonly readIndex: LogIndex
+  status: 'confirming' | 'confirmed' | 'deposed'
+}
+
+interface Call {
+  readonly keys: readonly Key[]
+  readonly reply: ReplyTo
+  readonly ranges: Map<Replica, RangeInCall>
+  /** The range of each key, or undefined if the key was deferred on arrival. */
+  readonly rangeOfRow: (RangeInCall | undefined)[]
+  /** The confirmation rounds that have not ended. */
+  rounds: number
+  hasConfirmedRange: boolean
+  stragglerTimer: Timer | undefined
+}
+
+/**
+ * Serves the gets of all ranges that this node leads, with one call per router (decision 0019).
+ *
+ * It handles only the plain case, and answers `DEFERRED` for every other key. So it never waits for
+ * a write, a transaction or the oracle, and never fails a key. "Gets" in `TimestampOrder` has the
+ * proof. The clock only decides when to defer.
+ */
+export class NodeGets {
+  readonly #shared: StoreContext
+  readonly #replicas: ReadonlyMap<RangeId, Replica>
+  /** The calls that wait for confirmation rounds. */
+  readonly #waiting = new Set<Call>()
+  /** Leaders whose round has held up a call. Their keys are deferred until one of their rounds ends. */
+  readonly #stragglers = new Set<Replica>()
+  readonly #window = new ReadWindow()
+  #slowReadsInFlight = 0
+  #isSendScheduled = false
+
+  constructor(shared: StoreContext, replicas: ReadonlyMap<RangeId, Replica>) {
+    this.#shared = shared
+    this.#replicas = replicas
+  }
+
+  /** Calls `reply` exactly once, possibly before returning. */
+  execute({ keys, rangeIds, askers }: GetsRequest, reply: ReplyTo): void {
+    this.#shared.state.background.onUserWork()
+    const call: Call = {
+      keys,
+      reply,
+      ranges: new Map(),
+      rangeOfRow: [],
+      rounds: 0,
+      hasConfirmedRange: false,
+      stragglerTimer: undefined,
+    }
+    for (let row = 0; row < keys.length; row++) {
+      const leader = this.#tryBegin(rangeIds[row]!, keys[row]!)
+      call.rangeOfRow.push(leader && (call.ranges.get(leader) ?? this.#addRange(call, leader, askers?.[row])))
+    }
+    if (call.rounds === 0) this.#answerOnceApplied(call)
+    else {
+      this.#waiting.add(call)
+      this.#sendRoundsSoon()
+      this.#limitWait(call)
+    }
+  }
+
+  close(): void {
+    for (const call of this.#waiting) {
+      this.#stopWaiting(call)
+      call.reply(CLOSING)
+    }
+  }
+
+  /** Returns the key's leader, unless the key must be deferred. Clients may not read system keys. */
+  #tryBegin(rangeId: RangeId, key: Key): Replica | undefined {
+    const leader = rangeId === SYSTEM_RANGE_ID ? undefined : this.#replicas.get(rangeId)
+    if (leader === undefined || (this.#stragglers.size > 0 && this.#stragglers.has(leader))) return undefined
+    return leader.tryBeginGet(key) ? leader : undefined
+  }
+
+  // --- confirming (rule 5) ---
+
+  #addRange(call: Call, leader: Replica, asker: Asker = NO_ASKER): RangeInCall {
+    const { descriptor, core } = leader
+    const isConfirmed = core.isConfirmedBy(asker.replicaId, asker.term)
+    const status = isConfirmed ? 'confirmed' : 'confirming'
+    const range: RangeInCall = { leader, descriptor, readIndex: core.commitIndex, status }
+    call.ranges.set(leader, range)
+    if (isConfirmed) call.hasConfirmedRange = true
+    else {
+      call.rounds++
+      this.#shared.confirmations.begin(leader, (isLeading) => this.#onRoundEnded(call, range, isLeading))
+    }
+    return range
+  }
+
+  /** The rounds of all calls of a turn share one request per peer. */
+  #sendRoundsSoon(): void {
+    if (this.#isSendScheduled) return
+    this.#isSendScheduled = true
+    this.#shared.clock.defer(() => {
+      this.#isSendScheduled = false
+      if (this.#shared.phase !== 'closed') this.#shared.confirmations.send()
+    })
+  }
+
+  #onRoundEnded(call: Call, range: RangeInCall, isConfirmed: boolean): void {
+    if (this.#stragglers.size > 0) this.#stragglers.delete(range.leader)
+    range.status = isConfirmed ? 'confirmed' : 'deposed'
+    call.hasConfirmedRange ||= isConfirmed
+    if (!this.#waiting.has(call)) return
+    if (--call.rounds > 0) this.#limitWait(call)
+    else {
+      this.#stopWaiting(call)
+      this.#answerOnceApplied(call)
+    }
+  }
+
+  /** A range that has lost its quorum must not hold up the others. */
+  #limitWait(call: Call): void {
+    if (!call.hasConfirmedRange) return
+    call.stragglerTimer ??= this.#shared.clock.after(STRAGGLER_MS, () => {
+      this.#stopWaiting(call)
+      for (const { leader, status } of call.ranges.values()) if (status === 'confirming') this.#stragglers.add(leader)
+      this.#answer(call)
+    })
+  }
+
+  #stopWaiting(call: Call): void {
+    this.#waiting.delete(call)
+    call.stragglerTimer?.cancel()
+  }
+
+  // --- reading ---
+
+  /** An entry that has just committed is applied at the end of this turn. */
+  #answerOnceApplied(call: Call): void {
+    for (const { leader, readIndex } of call.ranges.values()) {
+      if (leader.state.appliedIndex >= readIndex) continue
+      this.#shared.clock.defer(() => this.#answer(call))
+      return
+    }
+    this.#answer(call)
+  }
+
+  /** All look-ups begin in this turn, while their checks hold. The router asks again for the rest. */
+  #answer(call: Call): void {
+    const { keys, rangeOfRow } = call
+    const lookUps: (Found | Promise<Found>)[] = []
+    let bytes = 0
+    let slowReads = 0
+    for (let row = 0; row < keys.length && bytes <= VALUES_BYTES_MAX && slowReads < this.#window.keys; row++) {
+      const found = this.#lookUp(rangeOfRow[row], keys[row]!)
+      if (found instanceof Promise) slowReads++
+      else bytes += sizeOf(found)
+      lookUps.push(found)
+    }
+    if (slowReads === 0) this.#reply(call, lookUps as Found[])
+    else this.#replyAfterSlowReads(call, lookUps, slowReads).catch(this.#shared.onFatal)
+  }
+
+  /** Never throws or rejects. If a read fails, the range's own path repeats and reports it. */
+  #lookUp(range: RangeInCall | undefined, key: Key): Found | Promise<Found> {
+    if (range === undefined || !mayServe(range) || this.#slowReadsInFlight >= this.#shared.limits.readsMax)
+      return DEFERRED
+    const { transactions } = range.leader.state.metadata
+    if (transactions.hasIntents && isChanging(transactions, [key])) return DEFERRED
+    try {
+      const found = this.#shared.state.read(key)
+      return found instanceof Promise ? found.catch(() => DEFERRED) : found
+    } catch {
+      return DEFERRED
+    }
+  }
+
+  async #replyAfterSlowReads(call: Call, lookUps: (Found | Promise<Found>)[], slowReads: number): Promise<void> {
+    this.#slowReadsInFlight += slowReads
+    const found = await Promise.all(lookUps)
+    this.#slowReadsInFlight -= slowReads
+    this.#window.onRead(Math.max(...found.map(sizeOf)))
+    this.#reply(call, found)
+  }
+
+  #reply({ keys, rangeOfRow, reply }: Call, found: readonly Found[]): void {
+    const values: Found[] = []
+    let bytes = 0
+    for (let row = 0; row < found.length; row++) {
+      const value = found[row]
+      bytes += sizeOf(value)
+      if (bytes > VALUES_BYTES_MAX && row > 0) break
+      // A removal may have deleted the row during a slow read. Only the oracle can judge an expiry.
+      const leader = rangeOfRow[row]?.leader
+      const isServed = value !== DEFERRED && leader?.isServing === true && value?.expiresAt === undefined
+      if (isServed) leader.onGetServed(keys[row]!, sizeOf(value))
+      values.push(isServed ? value : DEFERRED)
+    }
+    reply({ kind: 'values', values })
+  }
+}
+
+/** A new descriptor may mean that the range has split or is frozen. */
+function mayServe({ leader, descriptor, readIndex, status }: RangeInCall): boolean {
+  const { state, isServing } = leader
+  return status === 'confirmed' && isServing && state.appliedIndex >= readIndex && state.descriptor === descriptor
+}
+
+function sizeOf(found: Found): number {
+  return found?.value.length ?? 0
+}

@@ -1,0 +1,257 @@
+import type { Clock, Done, Key, NodeId, Timer } from '@cordillera/base'
+import type { VersionedValue } from '@cordillera/ranges'
+import { DEFERRED, PACE_MS, type RangeDirectory, type RangeReply, replyBytes } from '@cordillera/rpc'
+import type { Admission } from './admission.js'
+import type { BatchRoute } from './batch.js'
+import { type Backlog, LaneLoad } from './lane-load.js'
+import { LARGE_REPLY_BYTES, type LargeKeys } from './large-keys.js'
+import { joiningCountMin, type RouterLimits } from './limits.js'
+import { Operations } from './operations.js'
+import { slotsFor } from './route.js'
+import { countSent, type RouterStats } from './router-stats.js'
+
+type Found = VersionedValue | undefined
+
+export interface GetQueuesDeps {
+  readonly ranges: RangeDirectory
+  readonly clock: Clock
+  readonly limits: RouterLimits
+  readonly stats: RouterStats
+  readonly admission: Pick<Admission, 'onAnswered'>
+  readonly largeKeys: LargeKeys
+  /** Asks for a call of `flush` at the end of this turn. */
+  scheduleFlush(): void
+  /** Puts a get into a lane of its range, which retries it until its deadline. */
+  handOver(key: Key, deadlineMs: number, done: Done<Found>, lane?: 'large'): void
+  /** Asked about a node that is slow to reply. True if the route must look for another leader. */
+  hasLostLeader(route: BatchRoute, node: NodeId): boolean
+}
+
+/**
+ * Sends the gets of all ranges that a node leads as one request (decision 0010).
+ *
+ * It never fails a get, and never looks for a leader. It hands a get over to its range's own queue
+ * if the node defers it, refuses the request or no longer leads, and when its deadline has passed.
+ */
+export class GetQueues {
+  /** The requests that wait or are in flight, oldest first. */
+  readonly unfinished = new Set<GetBatch>()
+  readonly #deps: GetQueuesDeps
+  readonly #ofNode = new Map<NodeId, GetQueue>()
+  /** Near ranges must not wait for the quorum of a distant one, so that has a queue to itself. */
+  readonly #ofDistantRange = new WeakMap<BatchRoute, GetQueue>()
+  /** The queues to visit at the end of this turn. */
+  #awake: GetQueue[] = []
+  #nextBatchId = 1
+
+  constructor(deps: GetQueuesDeps) {
+    this.#deps = deps
+  }
+
+  /** The route must have a settled leader. */
+  add(route: BatchRoute, key: Key, deadlineMs: number, done: Done<Found>): void {
+    const { limits, stats, clock } = this.#deps
+    const queue = this.#queueOf(route)
+    let batch = queue.open
+    if (
+      batch === undefined ||
+      batch.count >= limits.requestOperationsMax ||
+      batch.bytes + key.length > limits.requestBytesMax
+    ) {
+      batch = new GetBatch(queue, this.#nextBatchId++, clock.now())
+      queue.open = batch
+      queue.waiting.push(batch)
+      this.unfinished.add(batch)
+    }
+    batch.add(key, key.length, deadlineMs, done)
+    batch.routes.push(route)
+    stats.operationBytesWaiting += key.length
+    this.#wake(queue)
+  }
+
+  /** The route must have a settled leader. */
+  loadOf(route: BatchRoute): LaneLoad {
+    return this.#queueOf(route).load
+  }
+
+  /** Hands over the gets that are overdue, and those whose leader is gone. Infinity takes all. */
+  sweep(nowMs: number): void {
+    const { ranges, handOver, hasLostLeader } = this.#deps
+    for (const batch of [...this.unfinished]) {
+      const isSlow = nowMs - batch.queuedAtMs >= ranges.silentMs(0)
+      if (!isSlow && batch.deadlineMinMs > nowMs) continue
+      batch.takeWhere(
+        (row, deadlineMs) => deadlineMs <= nowMs || (isSlow && hasLostLeader(batch.routes[row]!, batch.queue.node)),
+        (key, deadlineMs, done) => handOver(key, deadlineMs, done),
+      )
+      if (batch.live === 0) this.#abandon(batch)
+    }
+  }
+
+  #queueOf(route: BatchRoute): GetQueue {
+    const node = route.leader.settledNode
+    const isDistant = this.#deps.ranges.extraRequests(route.rangeId) > 0
+    const known = isDistant ? this.#ofDistantRange.get(route) : this.#ofNode.get(node)
+    if (known?.node === node) return known
+    const queue = new GetQueue(node)
+    if (isDistant) this.#ofDistantRange.set(route, queue)
+    else this.#ofNode.set(node, queue)
+    return queue
+  }
+
+  // --- sending ---
+
+  #wake(queue: GetQueue): void {
+    if (queue.isAwake || queue.waiting.length === 0) return
+    queue.isAwake = true
+    this.#awake.push(queue)
+    this.#deps.scheduleFlush()
+  }
+
+  flush(): void {
+    const queues = this.#awake
+    this.#awake = []
+    for (const queue of queues) {
+      queue.isAwake = false
+      while (queue.waiting.length > 0 && this.#maySendNow(queue)) this.#send(queue.waiting.shift()!)
+    }
+  }
+
+  /**
+   * A queue has the slots of a range's lane. Beyond them, it sends a request every `PACE_MS`, as
+   * long as the replies are small. So requests that wait for a lost range cannot block it.
+   */
+  #maySendNow(queue: GetQueue): boolean {
+    const { limits, stats, clock } = this.#deps
+    const { open, waiting, inFlight } = queue
+    const isSmall = open === waiting[0] && open!.count < joiningCountMin(stats.operationsWaiting, limits)
+    if (inFlight < (isSmall ? 1 : limits.requestsInFlightMax)) return true
+    if (inFlight >= slotsFor(queue.replyBytes, limits.requestsInFlightMax, Number.POSITIVE_INFINITY)) return false
+    const waitMs = queue.sentAtMs + PACE_MS - clock.now()
+    if (waitMs <= 0) return true
+    queue.paceTimer ??= clock.after(waitMs, () => {
+      queue.paceTimer = undefined
+      this.#wake(queue)
+    })
+    return false
+  }
+
+  #send(batch: GetBatch): void {
+    const { ranges, clock, stats } = this.#deps
+    const { queue } = batch
+    if (queue.open === batch) queue.open = undefined
+    if (batch.live < batch.count) batch.dropAnswered()
+    batch.state = 'in-flight'
+    queue.inFlight++
+    queue.sentAtMs = clock.now()
+    const rangeIds = batch.routes.map(({ rangeId }) => rangeId)
+    const request = { kind: 'gets', rangeId: rangeIds[0]!, rangeIds, keys: batch.items } as const
+    const isSent = ranges.rangeCall.send(queue.node, request, (reply) => this.#onReply(batch, reply))
+    if (isSent) countSent(stats, 'read', queue.node === ranges.rangeCall.self)
+    else this.#onReply(batch, undefined)
+  }
+
+  // --- replies ---
+
+  #onReply(batch: GetBatch, reply: RangeReply | undefined): void {
+    if (batch.state !== 'in-flight') return
+    const { queue } = batch
+    queue.inFlight--
+    const isAnswer = reply?.kind === 'values' && reply.values.length > 0 && reply.values.length <= batch.count
+    if (isAnswer) this.#answer(batch, reply.values, replyBytes(reply))
+    else {
+      this.#finish(batch)
+      batch.takeOperations((key, deadlineMs, done) => this.#deps.handOver(key, deadlineMs, done))
+    }
+    this.#wake(queue)
+  }
+
+  #answer(batch: GetBatch, values: readonly Found[], bytes: number): void {
+    const { clock, admission, largeKeys, handOver } = this.#deps
+    const { queue } = batch
+    const nowMs = clock.now()
+    queue.replyBytes = Math.max(bytes, 0.75 * queue.replyBytes)
+    largeKeys.onRead(batch.items, values, false)
+    batch.takeMarked(values, DEFERRED, (key, deadlineMs, done, row) => {
+      batch.routes[row]!.deferredAtMs = nowMs
+      handOver(key, deadlineMs, done)
+    })
+    queue.load.onAnswered(batch, values.length, nowMs)
+    if (values.length < batch.count) {
+      batch.state = 'answering'
+      admission.onAnswered(batch.answer(values))
+      this.#askForRest(batch, bytes)
+    } else {
+      // Free the capacity first, because callbacks often start new operations.
+      this.#finish(batch)
+      admission.onAnswered(batch.live)
+      batch.answer(values)
+    }
+  }
+
+  #askForRest(batch: GetBatch, repliedBytes: number): void {
+    // The remaining values may be large too, and later gets must not wait for them all.
+    if (repliedBytes > LARGE_REPLY_BYTES)
+      batch.takeOperations((key, deadlineMs, done) => this.#deps.handOver(key, deadlineMs, done, 'large'))
+    if (batch.live === 0) this.#finish(batch)
+    else {
+      batch.state = 'waiting'
+      batch.queue.waiting.unshift(batch)
+    }
+  }
+
+  /** Frees the place of a batch that has no get left. A late reply is ignored. */
+  #abandon(batch: GetBatch): void {
+    const { queue, state } = batch
+    if (state === 'in-flight') queue.inFlight--
+    else if (state === 'waiting') queue.waiting.splice(queue.waiting.indexOf(batch), 1)
+    if (queue.open === batch) queue.open = undefined
+    this.#finish(batch)
+    this.#wake(queue)
+  }
+
+  #finish(batch: GetBatch): void {
+    batch.state = 'finished'
+    if (this.unfinished.delete(batch)) this.#deps.stats.operationBytesWaiting -= batch.bytes
+  }
+}
+
+/** The gets that wait for one node. */
+class GetQueue {
+  readonly waiting: GetBatch[] = []
+  readonly load = new LaneLoad()
+  /** The last waiting batch, if it was never sent. */
+  open: GetBatch | undefined = undefined
+  inFlight = 0
+  sentAtMs = 0
+  /** The size of recent replies. It rises at once and falls slowly. */
+  replyBytes = 0
+  isAwake = false
+  paceTimer: Timer | undefined = undefined
+
+  constructor(readonly node: NodeId) {}
+}
+
+class GetBatch extends Operations<Key, Found> implements Backlog {
+  /** A batch is `answering` while the callbacks of a partial reply run. */
+  state: 'waiting' | 'in-flight' | 'answering' | 'finished' = 'waiting'
+  /** The route of each row. */
+  routes: BatchRoute[] = []
+
+  constructor(
+    readonly queue: GetQueue,
+    readonly id: number,
+    readonly queuedAtMs: number,
+  ) {
+    super()
+  }
+
+  get load(): LaneLoad {
+    return this.queue.load
+  }
+
+  override dropAnswered(): void {
+    this.routes = this.unanswered(this.routes)
+    super.dropAnswered()
+  }
+}

@@ -1,0 +1,60 @@
+import type { RouterLimits } from './limits.js'
+
+/** After this long, a range without a leader is *lost*, and a waiting operation is *late*. */
+export const LATE_MS = 500
+/** A late lane may hold as many operations as it has answered in about this time. */
+export const QUEUE_MS = 1_000
+/** A late lane may always hold this many operations. */
+const QUEUED_MIN = 64
+/** A lane that is late but answers refuses calls once this share of the node's room is in use. */
+export const SLOW_SHARE = 0.2
+/** The same for a lane that does not answer, and for a lost range. */
+export const SILENT_SHARE = 0.5
+
+/** An unfinished request, as admission sees it. */
+export interface Backlog {
+  /** Newer requests have higher ids. */
+  readonly id: number
+  readonly queuedAtMs: number
+  /** Its unanswered operations. */
+  readonly live: number
+  readonly bytes: number
+  readonly load: LaneLoad
+}
+
+/** The backlog of one lane, and how fast the lane answers. */
+export class LaneLoad {
+  operations = 0
+  bytes = 0
+  oldestMs = 0
+  newestAnsweredId = 0
+  /** Answered operations. Their weight decays with a time constant of `QUEUE_MS`. */
+  #answered = 0
+  #answeredAtMs = Number.NEGATIVE_INFINITY
+  #wasLate = false
+  /** The first answer after a sudden pause. The lane then gets `LATE_MS` to catch up. */
+  #resumedAtMs = 0
+
+  onAnswered({ id, queuedAtMs }: Backlog, operations: number, nowMs: number): void {
+    if (!this.#wasLate && nowMs - this.#answeredAtMs >= LATE_MS) this.#resumedAtMs = nowMs
+    this.#wasLate = nowMs - queuedAtMs >= LATE_MS
+    this.#answered = this.#answeredLately(nowMs) + operations
+    this.#answeredAtMs = nowMs
+    this.newestAnsweredId = Math.max(this.newestAnsweredId, id)
+    this.operations -= operations
+  }
+
+  /** `crowding` is the share of the node's room that is in use. */
+  isFull(crowding: number, limits: RouterLimits, distanceMs: number, nowMs: number): boolean {
+    if (nowMs - this.oldestMs < LATE_MS + distanceMs) return false
+    const isSilent = nowMs - this.#answeredAtMs >= QUEUE_MS
+    if (isSilent && this.bytes >= SILENT_SHARE * limits.operationBytesMax) return true
+    const isFlowing = !isSilent && this.#answeredAtMs > this.oldestMs && nowMs - this.#resumedAtMs >= LATE_MS
+    if (crowding < (isFlowing ? SLOW_SHARE : SILENT_SHARE)) return false
+    return this.operations >= Math.max(QUEUED_MIN, this.#answeredLately(nowMs) * (1 + distanceMs / QUEUE_MS))
+  }
+
+  #answeredLately(nowMs: number): number {
+    return this.#answered * Math.exp((this.#answeredAtMs - nowMs) / QUEUE_MS)
+  }
+}
