@@ -82,10 +82,10 @@ export const etcdKvMutants = [
   {
     name: 'lost-range-takes-the-room',
     row: 'rule: calls for lost ranges do not count against healthy ones',
-    file: 'packages/router/src/admission.ts',
+    file: 'packages/router/src/dispatch/admission.ts',
     find: 'Math.min(1, lost.operations / operationsMax)',
     put: '0',
-    test: 'packages/router/src/admission',
+    test: 'packages/router/src/dispatch/admission',
     title: 'a flood for',
   },
   {
@@ -94,7 +94,7 @@ export const etcdKvMutants = [
     file: 'packages/router/src/router.ts',
     find: 'this.admission.countAsPart(done)',
     put: 'done',
-    test: 'packages/router/src/admission',
+    test: 'packages/router/src/dispatch/admission',
     title: 'the parts of a call',
   },
   {

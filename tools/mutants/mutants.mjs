@@ -340,7 +340,7 @@ export const mutants = [
   {
     name: 'unknown-outcome-called-unavailable',
     row: 'rule: a write that may have been proposed has an unknown outcome',
-    file: 'packages/router/src/refusals.ts',
+    file: 'packages/router/src/dispatch/refusals.ts',
     find: "const isUnknown = batch.kind === 'write' && (batch.state === 'in-flight' || batch.mayBeProposed)",
     put: "const isUnknown = batch.kind === 'write' && batch.count === -1",
     test: 'packages/router/src/router.test',

@@ -9,7 +9,7 @@ export const rangeMutants = [
   {
     name: 'mismatch-without-lookup',
     row: 'rule: a client recovers after its range was merged away and split off again',
-    file: 'packages/router/src/route-decision.ts',
+    file: 'packages/router/src/dispatch/route-decision.ts',
     find: "(outcome.reason === 'epoch-mismatch' && !isRouteStale)",
     put: '(isRouteStale && !isRouteStale)',
     test: 'packages/simulator/src/scenarios/stale-caches.test.ts',
@@ -17,7 +17,7 @@ export const rangeMutants = [
   {
     name: 'reverse-scan-looks-up-its-end',
     row: 'rule: a reverse scan finds the range below a gap in the cache',
-    file: 'packages/router/src/dispatcher.ts',
+    file: 'packages/router/src/dispatch/dispatcher.ts',
     find: 'descriptor?.start ?? cache.missingBelow(end)',
     put: "end ?? ''",
     test: 'packages/router/src/router.test.ts',

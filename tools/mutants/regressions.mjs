@@ -36,7 +36,7 @@ export const regressionMutants = [
   {
     name: 'moved-range-not-reported',
     row: 'rule: a router reports a range that has left all its known nodes',
-    file: 'packages/router/src/route-decision.ts',
+    file: 'packages/router/src/dispatch/route-decision.ts',
     find: "return outcome.reason === 'no-range' || (",
     put: 'return (',
     test: 'packages/router/src/router.test.ts',

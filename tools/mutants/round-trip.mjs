@@ -56,7 +56,7 @@ export const roundTripMutants = [
     file: 'packages/router/src/commit/attempt.ts',
     find: 'lockedAt = Math.max(this.#lockedAt, outcome.version)',
     put: 'lockedAt ||= outcome.version',
-    test: 'packages/router/src/transactions',
+    test: 'packages/router/src/commit/transactions',
   },
   {
     name: 'later-claim-overtakes',

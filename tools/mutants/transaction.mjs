@@ -91,7 +91,7 @@ export const transactionMutants = [
     file: 'packages/router/src/commit/atomic-write.ts',
     find: 'await this.steps.resolve(decided, decided.secondaryKeys, deadlineMs)',
     put: 'void this.steps.resolve(decided, decided.secondaryKeys, deadlineMs).catch(() => {})',
-    test: 'packages/router/src/transactions',
+    test: 'packages/router/src/commit/transactions',
   },
   {
     name: 'committed-before-all-is-locked',
@@ -99,7 +99,7 @@ export const transactionMutants = [
     file: 'packages/router/src/commit/atomic-write.ts',
     find: 'if (failures.length === 0) return',
     put: 'if (failures.length < write.mutations.length) return',
-    test: 'packages/router/src/transactions',
+    test: 'packages/router/src/commit/transactions',
     profile: 'swarm',
   },
   {
@@ -174,7 +174,7 @@ export const transactionMutants = [
     file: 'packages/router/src/commit/attempt.ts',
     find: '{ sequence, guard }',
     put: 'key === primaryKey ? { sequence, guard } : { guard }',
-    test: 'packages/router/src/transactions',
+    test: 'packages/router/src/commit/transactions',
   },
   {
     name: 'reads-not-validated',
@@ -187,7 +187,7 @@ export const transactionMutants = [
   {
     name: 'phantom-not-counted',
     row: 'rule: validation checks the number of keys in each scanned span',
-    file: 'packages/router/src/read-set.ts',
+    file: 'packages/router/src/interactive/read-set.ts',
     find: 'return found === keys',
     put: 'return found <= keys',
     test: 'packages/router/src/interactive',
@@ -211,7 +211,7 @@ export const transactionMutants = [
   {
     name: 'first-committer-loses',
     row: 'rule: a transaction writes no key that has changed after its snapshot',
-    file: 'packages/router/src/transactions.ts',
+    file: 'packages/router/src/commit/transactions.ts',
     find: 'const guard = { notAfter: since }',
     put: 'const guard = { notAfter: since + 1_000_000 }',
     test: 'packages/router/src/interactive',
@@ -235,10 +235,10 @@ export const transactionMutants = [
   {
     name: 'unknown-outcome-runs-again',
     row: 'rule: a transaction whose outcome is unknown does not run again',
-    file: 'packages/router/src/run-transaction.ts',
+    file: 'packages/router/src/interactive/run-transaction.ts',
     find: 'if (!needsNewSnapshot(error))',
     put: "if (!needsNewSnapshot(error) && (error as { code?: string }).code !== 'OUTCOME_UNKNOWN')",
-    test: 'packages/router/src/run-transaction',
+    test: 'packages/router/src/interactive/run-transaction',
   },
   {
     name: 'resolved-in-the-future',

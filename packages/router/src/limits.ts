@@ -43,4 +43,4 @@ export const INTENT_PAUSE_MS = 10
 /** Timeout for fetching a transaction's record or a fresh timestamp. */
 export const LOOKUP_MS = 2_000
 /** How long an interactive transaction is retried after its first conflict. */
-export const RETRY_MS = 10_000
+export const CONFLICT_TIMEOUT_MS = 10_000

@@ -1,4 +1,4 @@
-import type { AnyBatch } from './batch.js'
+import type { AnyBatch } from './dispatch/batch.js'
 
 export type RouterStats = ReturnType<typeof newRouterStats>
 

@@ -1,6 +1,6 @@
 import { CordilleraError, type Key, sleep, type Version } from '@cordillera/base'
 import { firstRefusing, type Mutation, withFence } from '@cordillera/ranges'
-import { refuseForMemory } from '../refusals.js'
+import { refuseForMemory } from '../dispatch/refusals.js'
 import { Attempt, type Write, withTicket } from './attempt.js'
 import type { Deadline } from './deadline.js'
 import type { StepFailure, StepOutcome } from './step-outcome.js'

@@ -1,7 +1,7 @@
 import { CordilleraError, every, hasCode, type Key, type Version } from '@cordillera/base'
 import type { Fence, Mutation, Ticket, TransactionId, TransactionStep, WriteGuard } from '@cordillera/ranges'
 import { withFence } from '@cordillera/ranges'
-import type { Rereader } from '../read-set.js'
+import type { Rereader } from '../interactive/read-set.js'
 import type { Deadline } from './deadline.js'
 import { failureOf, type StepFailure, type StepOutcome } from './step-outcome.js'
 import { CLEANUP_MS, type Steps } from './steps.js'

@@ -1,5 +1,5 @@
 import { CordilleraError, type Version } from '@cordillera/base'
-import { lacksMemory } from '../refusals.js'
+import { lacksMemory } from '../dispatch/refusals.js'
 
 export type StepOutcome = { readonly kind: 'done'; readonly version: Version } | StepFailure
 

@@ -1,6 +1,6 @@
-import { partsOf, storedBytesOf } from '../batch-parts.js'
 import { AtomicWrite, INTENT_WAIT_MS } from './atomic-write.js'
 import type { Attempt, Write } from './attempt.js'
+import { partsOf, storedBytesOf } from './batch-parts.js'
 import { Deadline } from './deadline.js'
 import type { StepFailure } from './step-outcome.js'
 import { CLEANUP_MS, type DecidedTransaction, type Steps } from './steps.js'

@@ -26,11 +26,11 @@ import {
   WriteBlockBuilder,
 } from '@cordillera/ranges'
 import type { DecidedReply } from '@cordillera/rpc'
-import type { AnyBatch } from '../batch.js'
-import { blameKey } from '../conditions.js'
-import { Numbering } from '../numbering.js'
-import { outcomeError, scattered } from '../refusals.js'
-import { Transactions } from '../transactions.js'
+import { blameKey } from '../commit/conditions.js'
+import { Transactions } from '../commit/transactions.js'
+import type { AnyBatch } from '../dispatch/batch.js'
+import { Numbering } from '../dispatch/numbering.js'
+import { outcomeError, scattered } from '../dispatch/refusals.js'
 
 /**
  * Two ranges that run the real apply logic and keep the history of every key. Commands are

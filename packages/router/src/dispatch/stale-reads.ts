@@ -1,8 +1,8 @@
 import type { Done, Key, NodeId, Timer } from '@cordillera/base'
 import type { Descriptor, VersionedValue } from '@cordillera/ranges'
 import { type RangeReply, SILENT_LEADER_MS } from '@cordillera/rpc'
+import { countSent } from '../router-stats.js'
 import type { Dispatcher, DispatcherDeps } from './dispatcher.js'
-import { countSent } from './router-stats.js'
 
 interface StaleReadsDeps extends Pick<DispatcherDeps, 'ranges' | 'clock' | 'limits' | 'stats' | 'admission'> {
   readonly dispatcher: Dispatcher

@@ -1,9 +1,9 @@
 import { assert, type Key, type NodeId, type RangeId } from '@cordillera/base'
 import { type Descriptor, type Session, WriteBlockBuilder } from '@cordillera/ranges'
 import type { LeaderTracker, RefusedReply } from '@cordillera/rpc'
+import type { RouterLimits } from '../limits.js'
 import { LaneLoad } from './lane-load.js'
 import type { LeaderCheck } from './leader-check.js'
-import type { RouterLimits } from './limits.js'
 
 /**
  * A queue with its own limit on requests in flight. `past` holds the reads that wait for writes:

@@ -1,7 +1,7 @@
 import { badRequest, type Clock, type Key, nextTurn } from '@cordillera/base'
 import { type BatchLimits, isConditional, type Mutation, userKeyBytes, valueLengthOf } from '@cordillera/ranges'
+import { refuseBatch, refuseKey, refuseValue } from '../dispatch/refusals.js'
 import { partsOf, storedBytesOf } from './batch-parts.js'
-import { refuseBatch, refuseKey, refuseValue } from './refusals.js'
 
 /** Validates a batch. Keeps the last mutation of each key, in order of first appearance. */
 export function checkBatch(mutations: readonly Mutation[]): Mutation[] {

@@ -1,7 +1,7 @@
 import type { VersionedValue } from '@cordillera/ranges'
 import { DEFERRED, PACE_MS, type RangeReply, SILENT_LEADER_MS } from '@cordillera/rpc'
 import { expect, test } from 'vitest'
-import { codeOf, keysOf, range, refused, setUp, success } from './testing/recorded-calls.js'
+import { codeOf, keysOf, range, refused, setUp, success } from '../testing/recorded-calls.js'
 
 const VALUE: VersionedValue = { version: 1, value: Buffer.from('v') }
 const valuesOf = (...values: VersionedValue[]): RangeReply => ({ kind: 'values', values })

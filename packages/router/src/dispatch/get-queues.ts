@@ -1,14 +1,14 @@
 import type { Clock, Done, Key, NodeId, Timer } from '@cordillera/base'
 import type { VersionedValue } from '@cordillera/ranges'
 import { DEFERRED, PACE_MS, type RangeDirectory, type RangeReply, replyBytes } from '@cordillera/rpc'
+import { joiningCountMin, type RouterLimits } from '../limits.js'
+import { countSent, type RouterStats } from '../router-stats.js'
 import type { Admission } from './admission.js'
 import type { BatchRoute } from './batch.js'
 import { type Backlog, LaneLoad } from './lane-load.js'
 import { LARGE_REPLY_BYTES, type LargeKeys } from './large-keys.js'
-import { joiningCountMin, type RouterLimits } from './limits.js'
 import { Operations } from './operations.js'
 import { slotsFor } from './route.js'
-import { countSent, type RouterStats } from './router-stats.js'
 
 type Found = VersionedValue | undefined
 

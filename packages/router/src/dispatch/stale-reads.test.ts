@@ -1,7 +1,7 @@
 import { ManualClock, SeededRandom, silentLogger } from '@cordillera/base'
 import { RangeDirectory, type RangeReply, type ReadRequest } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
-import { Router } from './router.js'
+import { Router } from '../router.js'
 
 type Serve = (node: number, request: ReadRequest, onReply: (reply: RangeReply) => void) => void
 

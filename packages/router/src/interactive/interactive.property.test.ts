@@ -1,10 +1,10 @@
 import { CordilleraError, type Key, keyAfter, ManualClock, SeededRandom, type Version } from '@cordillera/base'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
+import type { Transactions } from '../commit/transactions.js'
+import { type Change, changeAt, PureRanges } from '../testing/pure-ranges.js'
 import { runTransaction, type TransactionHost } from './run-transaction.js'
-import { type Change, changeAt, PureRanges } from './testing/pure-ranges.js'
 import type { Isolation, TransactionView } from './transaction-view.js'
-import type { Transactions } from './transactions.js'
 
 /**
  * Compares the real coordinator and apply logic with a map on which the committed transactions run

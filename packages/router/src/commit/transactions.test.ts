@@ -10,7 +10,7 @@ import {
 } from '@cordillera/base'
 import { type Command, FORGOTTEN_RECORDS_MAX, type Mutation, type TransactionStep } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
-import { Numbering } from './numbering.js'
+import { Numbering } from '../dispatch/numbering.js'
 import { Transactions, type TransactionsDeps } from './transactions.js'
 
 /** A coordinator with scripted replies. The first character of a key selects its range. */

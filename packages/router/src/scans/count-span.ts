@@ -1,7 +1,7 @@
 import { type Key, keyAfter, promised, type Version } from '@cordillera/base'
 import { CLIENT_PAGE_BYTES_MAX, type ScanPlan, shortenBound } from '@cordillera/ranges'
 import type { SnapshotSource } from '@cordillera/timestamps'
-import type { PageResult } from './batch.js'
+import type { PageResult } from '../dispatch/batch.js'
 import { type PageSource, ReadAhead } from './read-ahead.js'
 
 export type CountPlan = Pick<ScanPlan, 'start' | 'end' | 'at'>

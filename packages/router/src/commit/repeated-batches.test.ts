@@ -1,7 +1,7 @@
 import { type CordilleraError, type Key, ManualClock, SeededRandom, sleep, type Version } from '@cordillera/base'
 import type { Mutation } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
-import { PureRanges } from './testing/pure-ranges.js'
+import { PureRanges } from '../testing/pure-ranges.js'
 
 const SEEDS = Array.from({ length: 25 }, (_, i) => i + 1)
 /** A boundary after all keys, so that one range has them all. */

@@ -10,9 +10,9 @@ import {
   type Ticket,
   type TransactionStep,
 } from '@cordillera/ranges'
-import type { StepOutcome } from './commit/step-outcome.js'
-import type { Steps } from './commit/steps.js'
-import { RETRY_MS } from './limits.js'
+import type { StepOutcome } from '../commit/step-outcome.js'
+import type { Steps } from '../commit/steps.js'
+import { CONFLICT_TIMEOUT_MS } from '../limits.js'
 import type { TransactionChange } from './transaction-view.js'
 
 /** Ranges are asked one after the other. The keys in any further ones stay unreserved. */
@@ -98,7 +98,7 @@ export class Reserver {
         const spans = step.spans.filter(({ start, end }) => end === keyAfter(start))
         if (spans.length > 0 && spans.length < step.spans.length) return this.#acquire({ ...step, spans }, sinceMs)
       }
-      if (outcome.kind !== 'locked' || clock.now() - sinceMs >= RETRY_MS) return
+      if (outcome.kind !== 'locked' || clock.now() - sinceMs >= CONFLICT_TIMEOUT_MS) return
       await sleep(clock, 1 + random.below(POLL_MS))
     }
   }

@@ -1,4 +1,4 @@
-import type { RouterLimits } from './limits.js'
+import type { RouterLimits } from '../limits.js'
 
 /** After this long, a range without a leader is *lost*, and a waiting operation is *late*. */
 export const LATE_MS = 500

@@ -35,6 +35,11 @@ import {
   replyBytes,
 } from '@cordillera/rpc'
 import type { SnapshotSource } from '@cordillera/timestamps'
+import type { RouterLimits } from '../limits.js'
+import { INTENT_PAUSE_MS, joiningCountMin, LOOKUP_MS } from '../limits.js'
+import { countSent, type RouterStats } from '../router-stats.js'
+import type { PageSource, ReadAhead } from '../scans/read-ahead.js'
+import { clip } from '../scans/scan-walk.js'
 import type { Admission, QueuedKind } from './admission.js'
 import {
   type AnyBatch,
@@ -53,10 +58,7 @@ import { GetQueues } from './get-queues.js'
 import { type LaneLoad, QUEUE_MS } from './lane-load.js'
 import { LARGE_REPLY_BYTES, LargeKeys } from './large-keys.js'
 import { LeaderCheck } from './leader-check.js'
-import type { RouterLimits } from './limits.js'
-import { INTENT_PAUSE_MS, joiningCountMin, LOOKUP_MS } from './limits.js'
 import type { Numbering } from './numbering.js'
-import type { PageSource, ReadAhead } from './read-ahead.js'
 import {
   denied,
   describeFailure,
@@ -69,8 +71,6 @@ import {
 } from './refusals.js'
 import { isSlowLane, Route } from './route.js'
 import { type Attempt, decideNext, isLost, type Outcome } from './route-decision.js'
-import { countSent, type RouterStats } from './router-stats.js'
-import { clip } from './scan-walk.js'
 
 /** How often deadlines are checked. A timeout may be reported this much too late. */
 const SWEEP_MS = 50

@@ -12,8 +12,8 @@ import {
   type VersionedValue,
   withExpiry,
 } from '@cordillera/ranges'
+import { refuseBatch } from '../dispatch/refusals.js'
 import { ReadSet, type ReadSpan } from './read-set.js'
-import { refuseBatch } from './refusals.js'
 import { coveredBy, WriteBuffer, type Written } from './write-buffer.js'
 
 export type Isolation = 'snapshot' | 'serializable'

@@ -1,17 +1,17 @@
 import { CordilleraError, hasCode, Semaphore, type Version } from '@cordillera/base'
 import { BATCH_LIMITS, type Fence, LONE_BATCH_LIMITS, type Mutation, WHOLE_BATCH_LIMITS } from '@cordillera/ranges'
-import type { Admission } from './admission.js'
+import type { Admission } from '../dispatch/admission.js'
+import { isUnchanged, tryReadKeys } from '../interactive/read-set.js'
+import type { TransactionChange } from '../interactive/transaction-view.js'
+import { CONFLICT_TIMEOUT_MS } from '../limits.js'
+import { AtomicWrite } from './atomic-write.js'
+import { transactionConflict, type Write } from './attempt.js'
 import { moveShortestKeyFirst, storedBytesOf } from './batch-parts.js'
 import { checkBatch, checkLargeBatch } from './check-batch.js'
-import { AtomicWrite } from './commit/atomic-write.js'
-import { transactionConflict, type Write } from './commit/attempt.js'
-import { Deadline } from './commit/deadline.js'
-import { CLEANUP_MS, Steps, type StepsDeps } from './commit/steps.js'
-import { WriteInParts } from './commit/write-in-parts.js'
 import { checkAtSnapshot, explainMismatch, type Scan, withWriteFirst } from './conditions.js'
-import { RETRY_MS } from './limits.js'
-import { isUnchanged, tryReadKeys } from './read-set.js'
-import type { TransactionChange } from './transaction-view.js'
+import { Deadline } from './deadline.js'
+import { CLEANUP_MS, Steps, type StepsDeps } from './steps.js'
+import { WriteInParts } from './write-in-parts.js'
 
 /** A commit carries checks for at most this many keys. A larger read set is read again. */
 const CHECKS_MAX = 256
@@ -108,7 +108,7 @@ export class Transactions {
 
   /** Pauses before a retry. Returns false if the first conflict, at `sinceMs`, is too long ago. */
   async backOff(tries: number, sinceMs: number): Promise<boolean> {
-    if (this.#deps.clock.now() - sinceMs >= RETRY_MS) return false
+    if (this.#deps.clock.now() - sinceMs >= CONFLICT_TIMEOUT_MS) return false
     await this.steps.pause(tries)
     return true
   }

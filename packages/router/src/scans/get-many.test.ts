@@ -1,6 +1,6 @@
 import { CordilleraError } from '@cordillera/base'
 import { expect, test } from 'vitest'
-import { range, setUp, success } from './testing/recorded-calls.js'
+import { range, setUp, success } from '../testing/recorded-calls.js'
 
 test('all ranges are read at one snapshot, with one request each', async () => {
   const { router, calls, clock, snapshots } = setUp({}, [range({ end: 'm' }), range({ rangeId: 6, start: 'm' })])

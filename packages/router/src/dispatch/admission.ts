@@ -1,11 +1,11 @@
 import { assert, type Budget, type Clock, CordilleraError, type Done, type Key, type RangeId } from '@cordillera/base'
 import { type CallKeys, type CallKind, firstKeyOf, spansOverlap } from '@cordillera/ranges'
+import { RENEWAL_ROOM_FACTOR, type RouterLimits } from '../limits.js'
+import type { RouterStats } from '../router-stats.js'
 import type { AnyBatch, BatchRoute } from './batch.js'
 import { type Backlog, LATE_MS, type LaneLoad, QUEUE_MS, SILENT_SHARE, SLOW_SHARE } from './lane-load.js'
-import { RENEWAL_ROOM_FACTOR, type RouterLimits } from './limits.js'
 import { refuseKey, routerClosed } from './refusals.js'
 import type { Lane } from './route.js'
-import type { RouterStats } from './router-stats.js'
 
 /**
  * Lost ranges refuse calls once this share of the clients' memory is in use. It is well below the

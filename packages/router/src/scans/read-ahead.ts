@@ -1,6 +1,6 @@
 import type { Done, Key } from '@cordillera/base'
 import { CLIENT_PAGE_BYTES_MAX, type ScanPlan } from '@cordillera/ranges'
-import type { PageResult } from './batch.js'
+import type { PageResult } from '../dispatch/batch.js'
 
 /** All walks of a router share this many pages that are read ahead. */
 const PAGES_AHEAD_MAX = 512

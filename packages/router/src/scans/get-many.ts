@@ -1,9 +1,9 @@
 import type { CordilleraError, Key, Version } from '@cordillera/base'
 import type { VersionedValue } from '@cordillera/ranges'
 import type { SnapshotSource } from '@cordillera/timestamps'
-import type { Admission } from './admission.js'
-import type { Dispatcher } from './dispatcher.js'
-import { routerClosed } from './refusals.js'
+import type { Admission } from '../dispatch/admission.js'
+import type { Dispatcher } from '../dispatch/dispatcher.js'
+import { routerClosed } from '../dispatch/refusals.js'
 
 /** Receives the value of `keys[index]`. If it returns an error, the whole read fails with it. */
 export type TakeValue = (index: number, found: VersionedValue) => CordilleraError | undefined

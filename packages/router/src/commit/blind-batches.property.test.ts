@@ -2,7 +2,7 @@ import { CordilleraError, type Key, ManualClock, SeededRandom, type Version } fr
 import type { Mutation } from '@cordillera/ranges'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { changeAt, PureRanges } from './testing/pure-ranges.js'
+import { changeAt, PureRanges } from '../testing/pure-ranges.js'
 
 /**
  * Runs the real coordinator against the real apply logic. Unconditional batches on the same keys do

@@ -1,7 +1,7 @@
 import { OUTCOME_LOCKED } from '@cordillera/ranges'
 import type { WriteRequest } from '@cordillera/rpc'
 import { expect, test } from 'vitest'
-import { keysOf, range, setUp, success } from './testing/recorded-calls.js'
+import { keysOf, range, setUp, success } from '../testing/recorded-calls.js'
 
 /** A gateway to the ranges 5 (key `a`) and 6 (key `z`). Range 6 and all reads answer at once. */
 function gateway() {

@@ -12,7 +12,7 @@ import {
   type WriteGuard,
 } from '@cordillera/ranges'
 import type { DecidedReply, OutcomeRequest, RangeRequest, ScannedReply } from '@cordillera/rpc'
-import { blameKey } from './conditions.js'
+import { blameKey } from '../commit/conditions.js'
 import type { Backlog, LaneLoad } from './lane-load.js'
 import type { Numbering } from './numbering.js'
 import { Operations } from './operations.js'

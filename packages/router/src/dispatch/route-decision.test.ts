@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
+import { refused } from '../testing/recorded-calls.js'
 import { type Attempt, decideNext, type Outcome } from './route-decision.js'
-import { refused } from './testing/recorded-calls.js'
 
 /** Two writes sent to node 1 while node 4 is down. */
 function attempt(parts: Partial<Attempt> = {}): Attempt {
