@@ -50,7 +50,7 @@ export const transactionMutants = [
     file: 'packages/ranges/src/apply/apply-transaction.ts',
     find: 'if (held.some((intent) => intent.version === 0 && intent.since < version)) return',
     put: 'if (held.length > 1_000) return',
-    test: 'packages/router/src/blind-batches',
+    test: 'packages/router/src/commit/blind-batches',
   },
   {
     name: 'any-of-several-changes-is-seen',

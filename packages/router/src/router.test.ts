@@ -9,7 +9,7 @@ import {
   SESSION_ENDED,
   VALUE_BYTES_MAX,
 } from '@cordillera/ranges'
-import type { RangeReply, RangeRequest, ScanRequest, WriteRequest } from '@cordillera/rpc'
+import { DEFERRED, type RangeReply, type RangeRequest, type ScanRequest, type WriteRequest } from '@cordillera/rpc'
 import { describe, expect, test } from 'vitest'
 import {
   codeOf,
@@ -61,7 +61,7 @@ describe('batching', () => {
       ['write', 6, ['z']],
     ])
     s.calls.sent[1]!.reply({ kind: 'written', outcomes: [11, 12, 13, 14] })
-    s.calls.sent[1]!.reply({ kind: 'values', values: [{ version: 3, value: Buffer.from('x') }, undefined] })
+    s.calls.sent[0]!.reply({ kind: 'values', values: [{ version: 3, value: Buffer.from('x') }, DEFERRED, undefined] })
     s.calls.sent[2]!.reply({ kind: 'written', outcomes: [9] })
     expect(answers).toEqual([[11], [12], [9], [13]])
     expect(deleted).toEqual([14])
@@ -100,13 +100,13 @@ describe('batching', () => {
     for (let i = 0; i < 7; i++) s.get(`${i}`)
     s.clock.turn()
     expect(s.calls.sent.map(({ request }) => keysOf(request))).toEqual([
+      ['0', '1', '2'],
+      ['3', '4', '5'],
+      ['6'],
       ['a', 'b', 'c'],
       ['d', 'big'],
       ['over'],
       ['e'],
-      ['0', '1', '2'],
-      ['3', '4', '5'],
-      ['6'],
     ])
   })
 
