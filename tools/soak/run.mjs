@@ -31,7 +31,7 @@ mendLinks()
 
 const MIB = 2 ** 20
 const VIOLATIONS_MAX = 30
-const RETRY_MS = 1_500
+const FAILED_CALL_PAUSE_MS = 1_500
 /** After the first pass, each fault follows a calm time with fewer calls. That saves CPU time. */
 const CALM = { ms: 40_000, slowdown: 5 }
 setFlagsFromString('--expose-gc')
@@ -114,7 +114,7 @@ async function runClient({ name, step, everyMs, refusals = [], onSuccess }, clie
       tally.failures++
       tally.lastError = error.message
       if (![...OUTAGE, ...refusals].includes(error.code)) onViolation(`${name}: ${inspect(error)}`)
-      nextMs = Math.min(nextMs, performance.now() + RETRY_MS)
+      nextMs = Math.min(nextMs, performance.now() + FAILED_CALL_PAUSE_MS)
     }
     await pause(Math.max(0, nextMs - performance.now()), undefined, { signal }).catch(() => {})
   }

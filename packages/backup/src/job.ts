@@ -25,7 +25,7 @@ export interface Progress {
 const STALL_MS = 300_000
 /** After a failure, the caller waits at most this long for calls that hang. They end unobserved. */
 const WIND_DOWN_MS = 2_000
-const RETRY_MS = 200
+const FAILED_CALL_PAUSE_MS = 200
 const PAGE_BYTES = 256 << 10
 const PAGE_ENTRIES = 4_096
 
@@ -147,7 +147,7 @@ export class Job {
       return isTransient(error) || alsoOn(error)
     }
     const stop = { isStopped: () => this.#failure !== undefined, giveUp: () => this.#failure!.error as Error }
-    return retry(this.host, { pauseMs: RETRY_MS, on, ...stop }, call).finally(() => stall.cancel())
+    return retry(this.host, { pauseMs: FAILED_CALL_PAUSE_MS, on, ...stop }, call).finally(() => stall.cancel())
   }
 
   /** Works through the items in order, some at once. Settles only when all lanes have ended. */

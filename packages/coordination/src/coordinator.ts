@@ -7,7 +7,7 @@ import { SESSION_KEYS_MAX } from './limits.js'
 import { holderOf, type LockEntry, lockHeld, tooManyWaiters } from './lock-entry.js'
 import { LockLease } from './lock-lease.js'
 import { LockQueues, type Turn } from './lock-queues.js'
-import { type CoordinationDeps, CoordinationStore, mayRepeat, RETRY_MS } from './store.js'
+import { type CoordinationDeps, CoordinationStore, FAILED_CALL_PAUSE_MS, mayRepeat } from './store.js'
 
 const LINGER_MS = 1_000
 
@@ -43,7 +43,7 @@ export class Coordinator {
       } catch (error) {
         if (signal.aborted) return
         if (!mayRepeat(error)) throw error
-        await sleep(this.store.clock, jittered(this.random, RETRY_MS))
+        await sleep(this.store.clock, jittered(this.random, FAILED_CALL_PAUSE_MS))
       }
     }
   }
@@ -132,7 +132,7 @@ export class LeaseSession {
       } catch (error) {
         if (signal.aborted) break
         if (mayRepeat(error) && store.clock.now() < endMs) {
-          await sleep(store.clock, jittered(random, RETRY_MS))
+          await sleep(store.clock, jittered(random, FAILED_CALL_PAUSE_MS))
           continue
         }
         void lease.release()

@@ -1,6 +1,6 @@
 import { every, ignoreCoded, jittered, type Random, Semaphore, type Timer } from '@cordillera/base'
 import { renewalMs } from './limits.js'
-import { type CoordinationStore, RETRY_MS } from './store.js'
+import { type CoordinationStore, FAILED_CALL_PAUSE_MS } from './store.js'
 
 const TICK_MS = 100
 
@@ -60,7 +60,7 @@ export abstract class Lease {
     this.turns
       .run(() => this.renew())
       .catch((error) => {
-        this.#dueMs = this.store.clock.upMs() + jittered(this.#keeper.random, RETRY_MS)
+        this.#dueMs = this.store.clock.upMs() + jittered(this.#keeper.random, FAILED_CALL_PAUSE_MS)
         ignoreCoded(error)
       })
   }

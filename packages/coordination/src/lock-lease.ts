@@ -113,7 +113,10 @@ export class LockLease extends Lease implements Fence {
     const sentAtMs = this.store.clock.upMs()
     const renewed = await renewEntry(this.store, this.#entry!).catch((error) => {
       // The timer has no caller to reject, and only this lock is in doubt.
-      if (error instanceof InvariantViolation) return void this.#lose(`broke an invariant: ${error.message}`)
+      if (error instanceof InvariantViolation) {
+        this.#lose(`broke an invariant: ${error.message}`)
+        return
+      }
       throw error
     })
     if (renewed === undefined) return this.#lose('has ended or was broken')

@@ -1,4 +1,4 @@
-import type { Budget } from '@cordillera/base'
+import type { Budget, PortBudget } from '@cordillera/base'
 import type { Login } from '@cordillera/ranges'
 
 /** The client behind a request or a stream. */
@@ -26,18 +26,24 @@ export interface Call extends Caller {
 /** Throws if there is no room, or if the client has left. A negative amount gives bytes back. */
 export type CountBytes = (bytes: number) => void
 
-export type EtcdBudget = Readonly<ReturnType<typeof etcdBudgetOf>>
+/** The pools of the node's budget. They are separate, so that none can starve the others. */
+export interface EtcdBudget {
+  /** A request that is arriving cannot wait behind large answers. */
+  readonly requests: PortBudget
+  readonly renewals: PortBudget
+  readonly answers: PortBudget
+  /** Open streams and watches may last for ever. */
+  readonly streams: PortBudget
+  /** Events that wait for a full stream. They can be dropped, and read again. */
+  readonly backlog: PortBudget
+}
 
-/** The branches of the node's budget. They are separate, so that none can starve the others. */
-export function etcdBudgetOf(budget: Budget) {
+export function etcdBudgetOf(budget: Budget): EtcdBudget {
   return {
-    /** A request that is arriving cannot wait behind large answers. */
     requests: budget.port('etcd-requests', 1 / 2),
     renewals: budget.port('etcd-renewals', 1 / 8),
     answers: budget.port('etcd-answers'),
-    /** Open streams and watches may last for ever. */
     streams: budget.port('etcd-streams', 3 / 8),
-    /** Events that wait for a full stream. They can be dropped, and read again. */
     backlog: budget.port('etcd-backlog', 1 / 16),
   }
 }

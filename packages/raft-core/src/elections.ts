@@ -151,6 +151,7 @@ function winsTieBreak({ role, log, id, term, electionElapsedTicks }: GroupState,
   return true
 }
 
+/** Below an election timeout, so that a pre-candidate that cannot win soon stops refusing. */
 const TIE_BREAK_TICKS = 4
 
 /**

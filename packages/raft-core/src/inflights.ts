@@ -71,6 +71,7 @@ export class Inflights {
 }
 
 const FIRST_SLOTS = 4
+/** A larger ring is dropped once it is empty, so that idle groups stay small after a burst. */
 const KEPT_SLOTS_MAX = 16
 /** Shared but never written, because `add` grows a full ring first. */
 const NO_SLOTS: number[] = []

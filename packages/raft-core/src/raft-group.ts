@@ -466,7 +466,9 @@ export type ProposeResult<Reason = never> =
       readonly leader: ReplicaId
     }
 
+/** Spreads the campaigns of the many groups that lose their leader at the same moment. */
 const UNREACHABLE_JITTER_TICKS = 3
+/** Exceeds the jitter, so that the turns of two voters never overlap. */
 const TURN_TICKS = 4
 
 /** Replies do not wake a follower, because they may answer messages sent before it quiesced. */

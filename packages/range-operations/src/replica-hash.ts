@@ -36,7 +36,7 @@ const PAGE_BYTES = 128 << 10
 const PAGE_ENTRIES = 1_000
 /** A page waits about a minute for a store that is busy with the scans of users. */
 const PAGE_WAIT_MS = 60_000
-const RETRY_MS = 1_000
+const OVERLOADED_PAUSE_MS = 1_000
 
 /**
  * Hashes every key, version and value that a local replica holds at a snapshot. Two reads at one
@@ -79,7 +79,7 @@ export class ReplicaHasher {
     const limits = { reverse: false, limit: PAGE_ENTRIES, bytesMax: PAGE_BYTES, values: true }
     const deadlineMs = this.#deps.clock.now() + PAGE_WAIT_MS
     const on = (error: unknown) => error instanceof CordilleraError && error.details?.why === 'overloaded'
-    return retry(this.#deps, { pauseMs: RETRY_MS, deadlineMs, on }, async () => {
+    return retry(this.#deps, { pauseMs: OVERLOADED_PAUSE_MS, deadlineMs, on }, async () => {
       const reply = await new Promise<RangeReply>((resolve) => {
         const span = { start, end, at, isBackground: true, isVerified, ...limits }
         this.#deps.replicas.execute({ kind: 'scan', rangeId, epochVersion, byFollower: true, ...span }, resolve)

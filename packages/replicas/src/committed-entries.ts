@@ -4,8 +4,9 @@ import type { ReplicaContext } from './context.js'
 import { EntryApplier } from './entry-applier.js'
 import { isAlone } from './open-raft-group.js'
 
-const RETRY_MS = 500
-const NONE: readonly Entry[] = []
+/** The pause before a replica tries again to apply entries that need an unreadable row. */
+const UNREADABLE_PAUSE_MS = 500
+const NO_ENTRIES: readonly Entry[] = []
 
 /**
  * Applies a replica's committed entries in order. It pauses at an entry that needs a slow read or a
@@ -20,7 +21,7 @@ export class CommittedEntries {
   readonly #replica: ReplicaContext
   readonly #applier: EntryApplier
   /** Delivered but not applied, in log order. Empty in the phase `free`. */
-  #waiting: readonly Entry[] = NONE
+  #waiting: readonly Entry[] = NO_ENTRIES
   /** In `waiting`, exactly one timer or promise will move it on to `ready`, or fail the replica. */
   #phase: 'free' | 'waiting' | 'ready' = 'free'
   #isBlocked = false
@@ -62,7 +63,7 @@ export class CommittedEntries {
   resume(): boolean {
     if (this.#phase !== 'ready') return false
     const entries = this.#waiting
-    this.#waiting = NONE
+    this.#waiting = NO_ENTRIES
     this.#phase = 'free'
     this.apply(entries)
     return true
@@ -86,7 +87,7 @@ export class CommittedEntries {
     if (!isAlone(state)) {
       this.#isBlocked = true
       this.#applier.forgetReads()
-      clock.after(RETRY_MS, () => this.#release())
+      clock.after(UNREADABLE_PAUSE_MS, () => this.#release())
       return
     }
     this.#waiting = entries.slice(1)

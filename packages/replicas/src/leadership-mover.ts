@@ -22,7 +22,7 @@ interface Attempt {
 }
 
 /** Minimum interval between attempts. A failing transfer blocks writes for an election timeout. */
-export const RETRY_MS = 3_000
+export const TRANSFER_INTERVAL_MS = 3_000
 
 /** Starts every leadership transfer of a store, so that transfers never compete. */
 export class LeadershipMover {
@@ -73,7 +73,7 @@ export class LeadershipMover {
     const nowMs = this.#shared.clock.now()
     // A draining node has no time to pause.
     if (hasFailed && reason !== 'draining' && (target === undefined || to === last.to)) {
-      if (nowMs - last.startedAtMs < RETRY_MS) return 'paused'
+      if (nowMs - last.startedAtMs < TRANSFER_INTERVAL_MS) return 'paused'
       if (reason === 'unhealthy' && !replica.isResponsive(to)) return 'impossible'
     }
     // A transfer blocks proposals, and waits until the successor has all earlier ones.

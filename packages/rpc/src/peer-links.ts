@@ -55,7 +55,8 @@ interface PeerLinksOptions {
 }
 
 const TICK_MS = 100
-const RETRY_MS = 5
+/** How often a link tries again to send frames that the transport has refused. */
+const BLOCKED_POLL_MS = 5
 /** Larger frames carry data, whose flow control needs the ticks. Routine messages are smaller. */
 const ROUTINE_BYTES_MAX = 1_024
 
@@ -406,7 +407,7 @@ export class PeerLinks {
 
   #scheduleRetry(): void {
     if (this.#retrying !== undefined || this.#isClosed) return
-    this.#retrying = this.#deps.clock.after(RETRY_MS, () => {
+    this.#retrying = this.#deps.clock.after(BLOCKED_POLL_MS, () => {
       this.#retrying = undefined
       for (const link of this.#links.values()) {
         link.retry()

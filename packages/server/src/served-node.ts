@@ -20,7 +20,7 @@ import type {
   UpgradeInfo,
 } from '@cordillera/api'
 import type { Diagnosis, Done, Key, NodeId, Version } from '@cordillera/base'
-import type { AccessStore, KeySpan, Span, VersionedValue } from '@cordillera/ranges'
+import type { AccessStore, Fence, KeySpan, Mutation, Span, VersionedValue } from '@cordillera/ranges'
 import type { Admission, Router, Watch, WatchPlan } from '@cordillera/router'
 
 /**
@@ -35,7 +35,7 @@ export interface ServedNode extends ServedAdmin {
 export interface ServedAdmin {
   readonly access: AccessStore
   readonly health: ServedHealth
-  readonly operations: { readonly spans: { compactStep: CompactStep } }
+  readonly operations: { readonly spans: ServedCompaction }
   cluster(): Promise<ClusterInfo>
   doctor(): Promise<Diagnosis>
   nodes(): Promise<readonly NodeInfo[]>
@@ -46,9 +46,19 @@ export interface ServedAdmin {
   /** Returns why the node should get no new clients, or undefined if it is ready. */
   whyUnready(needsAllRanges?: boolean): string | undefined
   readonly placement: ServedPlacement
+  readonly presplitting: ServedPresplitting
+  readonly upgrades: ServedUpgrades
+}
+
+interface ServedPresplitting {
   /** Splits at the keys, and scatters those ranges or the span's. False if they are still moving. */
-  readonly presplitting: { scatter(wanted: { keys: readonly Key[]; span?: Span }): Promise<boolean> }
-  readonly upgrades: Readonly<Record<'status' | 'hold' | 'finalize', () => Promise<UpgradeInfo>>>
+  scatter(wanted: { keys: readonly Key[]; span?: Span }): Promise<boolean>
+}
+
+interface ServedUpgrades {
+  status(): Promise<UpgradeInfo>
+  hold(): Promise<UpgradeInfo>
+  finalize(): Promise<UpgradeInfo>
 }
 
 export interface ServedHealth {
@@ -74,6 +84,11 @@ export interface ServedDiagnostics {
   /** By default those of this node. Without `names`, it lists the names. */
   metrics(node: NodeId | undefined, names: readonly string[] | null, sinceMs: number): Promise<string>
   profile(node: NodeId, durationMs: number): Promise<string>
+}
+
+export interface ServedCompaction {
+  /** Compacts the node's first range in the span. Returns the start of its next one, if any. */
+  compactStep(node: NodeId, span: KeySpan, isFirst: boolean): Promise<Key | null>
 }
 
 export interface MetricInfo {
@@ -116,7 +131,7 @@ export interface ServedPlacement {
 }
 
 interface RouterLoad {
-  readonly stats: Readonly<Pick<Router['stats'], 'operationsWaiting' | 'operationsLeaderless'>>
+  readonly stats: { readonly operationsWaiting: number; readonly operationsLeaderless: number }
   readonly admission: Pick<Admission, 'tryAdmit'>
 }
 
@@ -127,9 +142,11 @@ export interface ServedRouter
   watch(plan: WatchPlan): ServedWatch
 }
 
-export type ServedTransactions = Pick<Router['transactions'], 'write'>
-/** Compacts the node's first range in the span. Returns the start of its next one, if any. */
-type CompactStep = (node: NodeId, span: KeySpan, isFirst: boolean) => Promise<Key | null>
+export interface ServedTransactions {
+  /** Applies all mutations or none. If a key occurs twice, the last mutation wins. */
+  write(mutations: readonly Mutation[], deadlineMs: number, idempotency?: Uint8Array, fence?: Fence): Promise<Version>
+}
+
 export type ServedWatch = Pick<Watch, 'started' | 'next' | 'close'>
 export type WriteDone = Done<Version>
 export type ReadDone = Done<VersionedValue | undefined>

@@ -49,9 +49,33 @@ export interface MachineHealth {
 }
 
 /** The state that all handlers of one server share. */
-export type ServerDeps = Readonly<ReturnType<typeof createServerDeps>>
+export interface ServerDeps {
+  readonly clock: Clock
+  readonly logger: Logger
+  readonly limits: HttpLimits
+  readonly meter: RequestMeter
+  readonly gate: Gate
+  /** Undefined if the cluster has no access control. */
+  readonly logins: Logins | undefined
+  readonly budget: Budget
+  /** Opens the memory of a call. Before a valid login, the client's address stands for its user. */
+  readonly memoryOf: (socket: Socket, port?: string, exemptBytes?: number) => CallMemory
+  readonly balancers: BalancerMonitor
+  readonly streams: WatchStreams
+  readonly locks: ServedLocks
+  readonly slices: TimeSlices
+  readonly hosts: AllowedHosts
+  // The rest are the `HttpServerOptions` of the same names, with their defaults filled in.
+  readonly nodeMetrics: readonly MetricInfo[]
+  readonly processMetrics: () => string
+  readonly version: string
+  readonly history: () => string
+  readonly loadConsole: (() => Promise<BuiltConsole>) | undefined
+  readonly machine: MachineHealth | undefined
+  readonly tls: Tls<Socket> | undefined
+}
 
-export function createServerDeps(options: HttpServerOptions) {
+export function createServerDeps(options: HttpServerOptions): ServerDeps {
   const { clock, logger } = options
   const limits: HttpLimits = { ...defaultHttpLimits, ...options.limits }
   const meter = new RequestMeter()
@@ -60,7 +84,6 @@ export function createServerDeps(options: HttpServerOptions) {
   const budget = options.budget ?? new Budget(clock, 512 << 20)
   const strangers = budget.port('strangers', STRANGERS_SHARE)
   for (const name of ['http', 'admin']) budget.port(name)
-  /** Opens the memory of a call. Before a valid login, the client's address stands for its user. */
   const memoryOf = (socket: Socket, port = 'http', exemptBytes = SMALL_BYTES): CallMemory => {
     const user = logins?.userOf(socket)
     if (logins !== undefined && user === undefined) return strangers.open(socket.remoteAddress, exemptBytes)

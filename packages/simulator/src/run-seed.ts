@@ -23,7 +23,34 @@ interface RunSeedOptions {
   readonly onEvent?: (text: string) => void
 }
 
-export type SeedReport = Readonly<Awaited<ReturnType<typeof runSeed>>>
+/** The result of one run. The counts of a workload are undefined if it did not take part. */
+export interface SeedReport {
+  readonly options: SeedOptions
+  /** Empty if the run passed. */
+  readonly violations: readonly string[]
+  readonly history: Workload['history']
+  readonly bank: Bank['counts'] | undefined
+  readonly transactions: TransactionClients['counts'] | undefined
+  readonly watches: WatchClients['counts'] | undefined
+  readonly order: OrderClients['counts'] | undefined
+  readonly locks: LockClients['counts'] | undefined
+  readonly etcd: EtcdClients['counts'] | undefined
+  /** Number of answered operations, not counting interactive transactions. */
+  readonly operations: number
+  /** Number of injected faults, by kind. */
+  readonly faults: ReadonlyMap<string, number>
+  /** Number of faults drawn, including those left out. */
+  readonly faultsDrawn: number
+  /** Number of asynchronous point reads. */
+  readonly slowReads: number
+  /** Number of requests that waited for memory, in the last process of each machine. */
+  readonly memoryWaits: number
+  /** Two runs with the same options must have the same hash. */
+  readonly traceHash: string
+  /** Number of callbacks that ran. */
+  readonly events: number
+  readonly virtualMs: number
+}
 
 const FOUNDING_TIMEOUT_MS = 30_000
 /** A watch waits 20 seconds for a replica that may have its history. */
@@ -41,7 +68,7 @@ const SCRUB_MS = 4_000
 const OPERATIONS_PER_SECOND_MIN = 1
 
 /** Founds a cluster, runs clients while injecting faults, heals it and checks its guarantees. */
-export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions) {
+export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): Promise<SeedReport> {
   const { seed, nodes, ranges, faultsMs, log, state, late = 0 } = options
   const cluster = new SimulatedCluster({
     seed,
@@ -161,17 +188,12 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions) {
     order: order?.counts,
     locks: locks?.counts,
     etcd: etcd?.counts,
-    /** Number of answered operations, not counting interactive transactions. */
     operations: answered,
     faults: faults.counts,
-    /** Number of faults drawn, including those left out. */
     faultsDrawn: faults.faultsDrawn,
-    /** Number of asynchronous point reads. */
     slowReads: cluster.machines.reduce((sum, { slowReads }) => sum + slowReads, 0),
-    /** Number of requests that waited for memory, in the last process of each machine. */
     memoryWaits: cluster.machines.reduce((sum, { budget }) => sum + (budget?.port('peer').stats.delayed ?? 0), 0),
     traceHash: cluster.trace.hash,
-    /** Number of callbacks that ran. */
     events: clock.turns,
     virtualMs: clock.now(),
   }

@@ -58,6 +58,7 @@ export interface OracleDeps {
 export const ORACLE_KEY: Key = systemKey('oracle')
 /** Under load this costs no extra writes, because the safe point is written more often. */
 const SPAN = 3_000 * TIMESTAMPS_PER_MS
+/** The span doubles while the oracle keeps missing its bounds, up to this factor. */
 const SPANS_MAX = 32
 /** Replaces the span during a leadership transfer, because the successor skips what is left. */
 const TRANSFER_SPAN = 50 * TIMESTAMPS_PER_MS
@@ -80,7 +81,8 @@ const LAG_MAX = 1_000 * TIMESTAMPS_PER_MS
 const CLIENTS_AHEAD_MS = EARLY_MS_MAX
 /** The most timestamps that a client may request at once. They fit in the budget. */
 export const CLIENT_TIMESTAMPS_MAX = 2_048
-const RETRY_MS = 50
+/** Short, because the oracle stops issuing if its bound expires before the next one is stored. */
+const FAILED_BOUND_PAUSE_MS = 50
 /** How often the safe point moves, unless it is hurried. */
 const SAFE_POINT_MS = 500
 /** The record lists the intervals without an oracle that are long enough to hide a restart. */
@@ -377,7 +379,7 @@ export class Oracle {
       } else {
         // A bound that was never stored has not expired, so the next one need not reach further.
         state.missedBounds = 0
-        this.#after(RETRY_MS, state, () => this.#persist(state))
+        this.#after(FAILED_BOUND_PAUSE_MS, state, () => this.#persist(state))
       }
       onEnd?.(isApplied)
     })

@@ -3,6 +3,7 @@ import { SafePoint, type Span } from '@cordillera/ranges'
 import type { TimestampsRequest } from '@cordillera/rpc'
 import type { TimestampClaim, TimestampSource } from './timestamp-source.js'
 
+/** How long a cursor may pause between two pages. Its snapshot holds the safe point meanwhile. */
 export const IDLE_MS = 300_000
 const RECOUNT_MS = 1_000
 const ALL_KEYS: Spans = [{ start: '', end: null }]

@@ -66,7 +66,8 @@ export interface PlacementDriverDeps {
 /** Hears of each operator on a range that succeeds. */
 export type OnDone = (record: OperatorRecord, range: IndexedRange) => void
 
-const RETRY_MS = 500
+/** The pause before a new driver tries again to read the stored operators. */
+const RELOAD_PAUSE_MS = 500
 const REFRESH_MS = 5_000
 /** A node counts as down after this long without a heartbeat. */
 const SILENT_MS = 6_000
@@ -487,7 +488,7 @@ export class DriverTerm {
       logger.info('placement-driver-started', { operators: this.operators.list().length })
     } catch (error) {
       logger.debug('operators-not-read', { error: String(error) })
-      clock.after(RETRY_MS, () => void this.#load())
+      clock.after(RELOAD_PAUSE_MS, () => void this.#load())
     }
   }
 }

@@ -66,7 +66,20 @@ const backupRow = v.object({ at: v.number(), follows: v.array(followMark) })
 type Ask = <Request, Reply>(call: Call<Request, Reply>, request: Request) => Promise<Reply>
 
 /** The calls of {@link ConfigRows}, for a node or a client. Each makes one attempt. */
-export function configCalls(clusterId: string, ask: Ask, nodeCount: () => number) {
+export interface ConfigCalls {
+  readonly clusterId: string
+  readonly nodeCount: () => number
+  /** Resolves to the system rows that a backup carries, as they were at this timestamp. */
+  readConfig(at: Version): Promise<string>
+  /** Restores such rows. */
+  writeConfig(write: ConfigWrite): Promise<Infer<typeof WRITE_CONFIG.reply>>
+  /** Notes that a backup of everything was made at this timestamp. */
+  recordBackup(at: Version): Promise<unknown>
+  /** Notes how far a `backup follow` has got. */
+  recordFollow(mark: FollowMark): Promise<unknown>
+}
+
+export function configCalls(clusterId: string, ask: Ask, nodeCount: () => number): ConfigCalls {
   return {
     clusterId,
     nodeCount,
@@ -76,8 +89,6 @@ export function configCalls(clusterId: string, ask: Ask, nodeCount: () => number
     recordFollow: (mark: FollowMark) => ask(RECORD_FOLLOW, mark),
   }
 }
-
-export type ConfigCalls = ReturnType<typeof configCalls>
 
 export interface ConfigRowsDeps extends ClusterContext {
   readonly rows: RowMonitor

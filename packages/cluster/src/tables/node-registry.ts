@@ -37,7 +37,7 @@ export interface NodeRegistryDeps {
 }
 
 const TIMEOUT_MS = 5_000
-const RETRY_MS = 1_000
+const REGISTRATION_PAUSE_MS = 1_000
 const NODES_MAX = 10_000
 const PREFIX = systemKey('node')
 
@@ -78,7 +78,7 @@ export class NodeRegistry {
         } else {
           // The write is idempotent, so even an unknown outcome is safe to retry.
           logger.debug('registration-retried', { code: error.code })
-          clock.after(RETRY_MS, attempt)
+          clock.after(REGISTRATION_PAUSE_MS, attempt)
         }
       })
     }

@@ -5,7 +5,7 @@ import { World, type WorldOptions } from '../world/world.js'
 import { Checker } from './checker.js'
 
 /** A client retries after the first time, and gives up after the second. */
-const RETRY_MS = 5_000
+const RESUBMIT_AFTER_MS = 5_000
 export const PATIENCE_MS = 20_000
 
 export type ClusterOptions = WorldOptions & Partial<Tuning>
@@ -52,7 +52,7 @@ export class Cluster extends World<Server> {
     while (!isDone && this.clock.now() < endMs) {
       const leader = this.leader(among)
       if (leader !== undefined) this.submit(id, leader, () => (isDone = true))
-      await this.clock.runUntil(() => isDone || this.leader(among) !== leader, RETRY_MS)
+      await this.clock.runUntil(() => isDone || this.leader(among) !== leader, RESUBMIT_AFTER_MS)
     }
     return isDone
   }

@@ -131,7 +131,10 @@ export class Kv {
     if (lock === undefined) return undefined
     const deleteRow = (row: Key): Mutation => ({ kind: 'delete', key: row, guard: { ifPresent: true } })
     const revision = await this.#write([key, attachedRow(lock.lease, key)].map(deleteRow), call).catch(ignoreMismatch)
-    if (revision === undefined) return void this.#locks.delete(key)
+    if (revision === undefined) {
+      this.#locks.delete(key)
+      return undefined
+    }
     const header = { revision }
     return { header, succeeded: true, responses: [{ responseDeleteRange: { header, deleted: 1, prevKvs: [] } }] }
   }

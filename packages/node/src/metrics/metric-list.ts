@@ -4,11 +4,11 @@ import { TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import type { SpaceLevel, StoreCondition } from '@cordillera/replicas'
 import type { HealthContext } from '../health-context.js'
 import type { NodeVitals } from '../vitals/node-vitals.js'
-import type { ReplicaCensus } from './replica-census.js'
+import type { ReplicaCounts } from './replica-census.js'
 import type { StoreSizes } from './store-sizes.js'
 
 export interface MetricSources extends HealthContext {
-  readonly census: ReturnType<ReplicaCensus['count']>
+  readonly census: ReplicaCounts
   readonly vitals: NodeVitals
   readonly sizes: StoreSizes
   /** Only on the node of the placement driver. */

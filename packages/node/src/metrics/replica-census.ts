@@ -7,6 +7,16 @@ interface ReplicaCensusDeps extends HealthContext {
   readonly vitals: NodeVitals
 }
 
+export interface ReplicaCounts {
+  readonly leaders: number
+  readonly quiescent: number
+  /** Replicas that have had no leader for {@link LEADERLESS_MS}. */
+  readonly withoutLeader: number
+  /** This and the lag cover only the ranges that this node leads. */
+  readonly underReplicated: number
+  readonly lagEntriesMax: number
+}
+
 /** Longer than an ordinary election. */
 const LEADERLESS_MS = 10_000
 
@@ -37,7 +47,7 @@ export class ReplicaCensus {
     return sinceMs === undefined || replica.leaderNode !== 0 ? 0 : this.#deps.clock.now() - sinceMs
   }
 
-  count() {
+  count(): ReplicaCounts {
     const { replicas, clock, members, vitals } = this.#deps
     const staying = members.nodeIds().filter((nodeId) => !vitals.decommissioned.includes(nodeId))
     const machines = new Set(staying.map((nodeId) => members.machineOf(nodeId)))

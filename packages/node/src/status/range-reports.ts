@@ -30,9 +30,22 @@ export const rangeReportsSchema = v.pipe(
 )
 
 /** One replica's view of its range. */
-export type NodeRangeReport = Readonly<ReturnType<typeof rangeReportAt>>
+export interface NodeRangeReport {
+  readonly replicaId: number
+  readonly isLeader: boolean
+  /** How long the replica has been without a leader, or 0. */
+  readonly leaderlessMs: number
+  readonly term: number
+  readonly commitIndex: number
+  readonly appliedIndex: number
+  readonly lastIndex: number
+  readonly readsPerSec: number
+  readonly writesPerSec: number
+  /** Null unless the node measured it for this report, or for a heartbeat as the leader. */
+  readonly bytes: number | null
+}
 
-export function rangeReportAt(reports: RangeReports, at: number) {
+export function rangeReportAt(reports: RangeReports, at: number): NodeRangeReport {
   const bytes = reports.bytes[at]!
   return {
     replicaId: reports.replicaId[at]!,
@@ -44,7 +57,6 @@ export function rangeReportAt(reports: RangeReports, at: number) {
     lastIndex: reports.lastIndex[at]!,
     readsPerSec: reports.readsPerSec[at]!,
     writesPerSec: reports.writesPerSec[at]!,
-    /** Null unless the node measured it for this report, or for a heartbeat as the leader. */
     bytes: bytes < 0 ? null : bytes,
   }
 }

@@ -48,7 +48,7 @@ export interface TransactionRecord {
 }
 
 /** Shared by the thousands of ranges that never see a transaction. Never modified. */
-const NONE = new Map<string, never>()
+const EMPTY_MAP = new Map<string, never>()
 /** Not replicated state: it only tells a leader that a coordinator is alive. */
 const heartbeats = new WeakMap<TransactionRecord, number>()
 /** A scan looks at all intents of a table with at most this many keys. */
@@ -60,8 +60,8 @@ const UNLOCKED: readonly Intent[] = []
 
 /** The intents and transaction records of one range. Part of its replicated state. */
 export class TransactionTable {
-  #intents: Map<Key, readonly Intent[]> = NONE
-  #records: Map<string, TransactionRecord & { readonly secondaryKeys: Key[] }> = NONE
+  #intents: Map<Key, readonly Intent[]> = EMPTY_MAP
+  #records: Map<string, TransactionRecord & { readonly secondaryKeys: Key[] }> = EMPTY_MAP
   #deletions = new DeletionTimes()
   /** Not replicated state. Has every key with intents, and some that had intents earlier. */
   #index: KeyIndex | undefined
@@ -167,7 +167,7 @@ export class TransactionTable {
     const { key } = intent.mutation
     const held = this.#intents.get(key)
     assert(held === undefined || !this.intentOf(key, intent.transaction), 'a transaction locks a key only once')
-    if (this.#intents === NONE) this.#intents = new Map()
+    if (this.#intents === EMPTY_MAP) this.#intents = new Map()
     this.#intents.set(key, held === undefined ? [intent] : [...held, intent])
     if (held === undefined) this.#index?.add(key)
     this.#bytes += intentBytes(intent)
@@ -202,7 +202,7 @@ export class TransactionTable {
 
   setRecord(record: TransactionRecord): void {
     this.removeRecord(record.transaction)
-    if (this.#records === NONE) this.#records = new Map()
+    if (this.#records === EMPTY_MAP) this.#records = new Map()
     this.#records.set(idOf(record.transaction), { ...record, secondaryKeys: record.secondaryKeys.slice() })
     if (record.state === 'pending') this.#recordsBegun++
     this.#bytes += recordBytes(record)

@@ -26,6 +26,7 @@ interface Stream {
   heardAt: number
 }
 
+/** A store receives one snapshot at a time. Waiting offers hold no resources (decision 0002). */
 const STREAMS_MAX = 1
 const CREDITS = 2
 /** Interval of keep-alive messages during installation. */

@@ -45,6 +45,7 @@ interface Follower {
 }
 
 const IDLE_TIMEOUT_MS = 60_000
+/** An offer is repeated this often, well within {@link IDLE_TIMEOUT_MS}. */
 const OFFER_MS = 5_000
 /** How long the entries after an installed snapshot are kept for a receiver that gains no ground. */
 const FOLLOW_MS = 30_000
@@ -52,7 +53,8 @@ const FOLLOW_MS = 30_000
 const ADVANCING_MS = 2 * OFFER_MS
 /** After this many attempts, waiting no longer counts as progress. */
 const ATTEMPTS_MAX = 3
-const RETRY_MS = 20
+/** A link does not say when it has room for a chunk again, so the sender polls. */
+const FULL_LINK_POLL_MS = 20
 /** With fewer voters, a range cannot lose one. */
 const SAFE_VOTERS_MIN = 3
 /** A lower cap applies only to moves, or it could leave ranges short of replicas for hours. */
@@ -277,7 +279,7 @@ export class SnapshotSender {
         this.#onSent(stream, message.chunk.length)
         return
       }
-      await sleep(clock, RETRY_MS)
+      await sleep(clock, FULL_LINK_POLL_MS)
     }
   }
 

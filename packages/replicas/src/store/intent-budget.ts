@@ -85,9 +85,14 @@ export class IntentBudget {
     const refusal = { kind: 'refused', leader: 0, descriptors: [] } as const
     const mayUseReserve = (): boolean =>
       bytes <= this.#freeBytes(descriptor) && this.#usageOf(user ?? coordinator) + bytes <= limitBytes * MODEST_SHARE
-    if (isTight() && !mayUseReserve())
-      return void reply({ ...refusal, reason: 'memory-full', denied: rows, limitBytes: limitBytes - reserveBytes })
-    if (isBusy()) return void reply({ ...refusal, reason: 'overloaded' })
+    if (isTight() && !mayUseReserve()) {
+      reply({ ...refusal, reason: 'memory-full', denied: rows, limitBytes: limitBytes - reserveBytes })
+      return
+    }
+    if (isBusy()) {
+      reply({ ...refusal, reason: 'overloaded' })
+      return
+    }
 
     if (user !== undefined) this.#users.set(coordinator, user)
     const admitted = { replica, coordinator, bytes }

@@ -110,7 +110,10 @@ export class SpaceReclaimer {
   #trySweep(): Promise<void> | undefined {
     const { clock, state } = this.#deps
     if (!state.garbage || !state.holdsHistory || this.#isResting(this.#sweptAtMs)) return undefined
-    if (!this.#hasRoom) return void this.#measureHistory().catch(() => {})
+    if (!this.#hasRoom) {
+      this.#measureHistory().catch(() => {})
+      return undefined
+    }
     this.#historyBytes = 0
     return state.collectHistory().then((hasMore) => {
       this.#isSweepUnfinished = hasMore

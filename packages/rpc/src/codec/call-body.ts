@@ -10,6 +10,7 @@ import { malformed } from './record.js'
  * then allocates in proportion to the input and builds only plain data.
  */
 export const BODY_BYTES_MAX = 8 * 1024 * 1024
+/** The decoder is recursive, so a hostile body could otherwise overflow the stack. */
 export const BODY_DEPTH_MAX = 32
 
 /** `skipValues` is not in the type declarations of msgpackr 2. */

@@ -1,4 +1,13 @@
-import { ByteReader, type Incarnation, isClientId, type Logger, NO_BYTES, NONE, type NodeId } from '@cordillera/base'
+import {
+  ByteReader,
+  getOrAdd,
+  type Incarnation,
+  isClientId,
+  type Logger,
+  NO_BYTES,
+  NONE,
+  type NodeId,
+} from '@cordillera/base'
 import { FRAME_HEAD_BYTES, malformed, RecordKind } from '../codec/record.js'
 import type { NodeIdentity, Transport, TransportHandlers } from '../transport-port.js'
 import { LinkMap } from './link-map.js'
@@ -18,7 +27,9 @@ const OPEN_AFTER_TICKS = 5
 const OPEN_AGAIN_TICKS = 10
 const PROBE_TICKS = 3
 const SILENT_TICKS = 10
+/** A failed direct connection is ignored for this long. See decision 0006. */
 const AVOID_TICKS = 20
+/** A direct connection must work this long to replace a relay. Each relapse doubles the time. */
 const TRIAL_TICKS_MIN = 20
 const TRIAL_TICKS_MAX = 1_200
 
@@ -355,12 +366,7 @@ export class Connections {
   }
 
   #peer(node: NodeId): Peer {
-    let peer = this.#peers.get(node)
-    if (peer === undefined) {
-      peer = new Peer(node)
-      this.#peers.set(node, peer)
-    }
-    return peer
+    return getOrAdd(this.#peers, node, () => new Peer(node))
   }
 }
 

@@ -8,6 +8,7 @@ import type { RefusedReply } from '../range-call.js'
  */
 export const SILENT_LEADER_MS = 1_000
 const BACKOFF_MIN_MS = 10
+/** Well below an election timeout, so that a request finds a new leader soon after it wins. */
 const BACKOFF_MAX_MS = 250
 
 /**

@@ -6,23 +6,32 @@ const PIECE_BYTES_MIN = 256 << 10
 /** LevelDB allows no smaller tables. */
 const TABLE_BYTES_MIN = MIB
 
-export type DiskPlan = ReturnType<typeof planDisk>
+export interface DiskPlan {
+  /** Puts are refused below this much free space. */
+  readonly reserveBytes: number
+  /** The size of one flush. A flush needs three times its size. */
+  readonly flushBytes: number
+  /** The size of one LevelDB table. A compaction needs room for sixteen tables. */
+  readonly tableBytes: number
+  readonly log: {
+    /** The size of a busy log's segments. Such a log has about six files. */
+    readonly grownSegmentBytes: number
+    readonly logBytesMax: number
+  }
+}
 
 /**
  * Upper limits for everything that takes space besides the data, as shares of the volume. From
  * 16 GiB on, none of them binds. Stores that share a volume each pass their part of it.
  */
-export function planDisk(volumeBytes: number, reserveBytes = defaultReserveBytes(volumeBytes)) {
+export function planDisk(volumeBytes: number, reserveBytes = defaultReserveBytes(volumeBytes)): DiskPlan {
   const share = (divisor: number, bytesMin: number): number =>
     Math.max(bytesMin, 2 ** Math.floor(Math.log2(volumeBytes / divisor)))
   return {
     reserveBytes,
-    /** A flush needs three times its size. */
     flushBytes: share(256, PIECE_BYTES_MIN),
-    /** A compaction needs room for sixteen tables. */
     tableBytes: share(512, TABLE_BYTES_MIN),
     log: {
-      /** A busy log has about six files. */
       grownSegmentBytes: share(128, PIECE_BYTES_MIN),
       logBytesMax: Math.min(share(8, 8 * PIECE_BYTES_MIN), 2048 * MIB),
     },

@@ -2,20 +2,52 @@ import { resolve } from 'node:path'
 import { FOUNDER_LISTEN_MS, type FoundingConfig, foundingFromList, type NodeConfig } from '@cordillera/node'
 import { type Address, formatAddress, isLoopback } from '@cordillera/rpc'
 import { invalidConfig } from '../errors.js'
+import type { LogLevel } from './log-level.js'
 import { serverMemoryMiB } from './memory-plan.js'
 import type { startSettings } from './setting-values.js'
 import type { SettingValues } from './settings.js'
 
 /** The validated configuration of a node. Paths are absolute. */
-export type StartConfig = Readonly<
-  ReturnType<typeof startConfigOf> & Pick<NodeConfig, 'sibling'> & { isEmbedded?: boolean }
->
+export interface StartConfig {
+  readonly dataPath: string
+  readonly http: Address
+  /** Host names that HTTP requests may use, besides IP addresses and names without a dot. */
+  readonly httpHostNames: readonly string[]
+  /** Unset if the node does not serve the etcd API. */
+  readonly etcd?: Address
+  /** Where the node listens for other nodes, and for clients of `connect()`. */
+  readonly peer: Address
+  /** The address that they are told to dial. */
+  readonly advertise: Address
+  /** The directory of the certificates. Without it, the node has neither TLS nor logins. */
+  readonly tlsPath: string | undefined
+  readonly auditsWrites?: boolean
+  /** True if other machines can reach the node without TLS. */
+  readonly isInsecure: boolean
+  /** Whether a node with an empty directory founds a cluster or joins one. */
+  readonly founding: FoundingConfig
+  readonly locality: string
+  /** Set if the node is one of several processes of a machine. */
+  readonly sibling?: NodeConfig['sibling']
+  /** True if the library started the node. Errors then name its options instead of flags. */
+  readonly isEmbedded?: boolean
+  /** By default, a share of the volume. */
+  readonly diskReserveBytes: number | undefined
+  readonly memoryMiB: number
+  readonly compression: boolean
+  readonly verifiesTables: boolean
+  /** Open what is left of a damaged state database that no other node can repair. */
+  readonly acceptsDamage: boolean
+  /** How long a stopping node keeps serving. If unset, it follows the checks of `/readyz`. */
+  readonly drainWaitMs?: number
+  readonly logLevel: LogLevel
+}
 
 const INITIAL_NODES = 1
 const INITIAL_RANGES = 1
 
 /** Throws `CONFIG_INVALID` if settings contradict each other. */
-export function startConfigOf(settings: SettingValues<typeof startSettings>) {
+export function startConfigOf(settings: SettingValues<typeof startSettings>): StartConfig {
   const { data, http, httpHost = [], etcd, peer, advertise = peer, tlsDir, insecure } = settings
   if (data === undefined) throw invalidConfig('--data is missing; name a directory for the data')
   if (isUnspecified(advertise.host)) {
@@ -29,25 +61,20 @@ export function startConfigOf(settings: SettingValues<typeof startSettings>) {
   return {
     dataPath: resolve(data),
     http,
-    /** Host names that HTTP requests may use, besides IP addresses and names without a dot. */
     httpHostNames: [...httpHost, http.host, advertise.host, ...(etcd ? [etcd.host] : [])],
     ...(etcd && { etcd }),
     peer,
     advertise,
     tlsPath: tlsDir === undefined ? undefined : resolve(tlsDir),
     ...(settings.auditWrites && { auditsWrites: true }),
-    /** True if other machines can reach the node without TLS. */
     isInsecure: insecure && exposed !== undefined,
     founding: foundingOf(settings, advertise),
     locality: settings.locality,
-    /** By default, a share of the volume. */
     diskReserveBytes: settings.diskReserveMiB === undefined ? undefined : settings.diskReserveMiB * 2 ** 20,
     memoryMiB: settings.memoryMiB ?? serverMemoryMiB(),
     compression: settings.compression,
     verifiesTables: settings.verifyTables,
-    /** Open what is left of a damaged state database that no other node can repair. */
     acceptsDamage: settings.acceptDamage,
-    /** How long a stopping node keeps serving. If unset, it follows the checks of `/readyz`. */
     ...(settings.drainWaitMs !== undefined && { drainWaitMs: settings.drainWaitMs }),
     logLevel: settings.logLevel,
   }

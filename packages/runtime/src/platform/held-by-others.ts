@@ -4,7 +4,8 @@ import { delay } from './host-timers.js'
 
 /** Windows reports a missing permission with the same codes, so that error comes late. */
 const HELD_CODES = ['EPERM', 'EBUSY', 'EACCES']
-const RETRY_MS = 20
+/** With {@link ATTEMPTS_MAX}, another program gets five seconds to let go of the file. */
+const HELD_FILE_POLL_MS = 20
 const ATTEMPTS_MAX = 250
 
 /**
@@ -19,7 +20,7 @@ export async function retryWhileHeld(change: () => Promise<void>, platform = pro
     } catch (error) {
       if (platform !== 'win32' || !causeChain(error).some(isHeld) || attempt === ATTEMPTS_MAX) throw error
     }
-    await delay(RETRY_MS)
+    await delay(HELD_FILE_POLL_MS)
   }
 }
 

@@ -2,7 +2,7 @@ import { constants, fstatSync, openSync, writeSync } from 'node:fs'
 import { setTimeout } from './host-timers.js'
 
 const QUEUED_BYTES_MAX = 1 << 20
-const RETRY_MS = 50
+const FULL_OUTPUT_POLL_MS = 50
 /** How long an exiting process waits for a slow reader. */
 const EXIT_WAIT_MS = 1_000
 
@@ -69,7 +69,7 @@ export class LogOutput {
     this.#retry = setTimeout(() => {
       this.#retry = undefined
       this.#flushOrRetry()
-    }, RETRY_MS).unref()
+    }, FULL_OUTPUT_POLL_MS).unref()
   }
 
   #takeLine(): Buffer {

@@ -5,7 +5,8 @@ import { delay } from './host-timers.js'
 
 /** LevelDB may need a log, a manifest and two compaction outputs. The others are a margin. */
 const WANTED = 8
-const RETRY_MS = 100
+/** Nothing reports that a descriptor has become free, so the process polls. */
+const DESCRIPTOR_POLL_MS = 100
 
 /** Takes microseconds. */
 export function hasSpareDescriptors(): boolean {
@@ -39,7 +40,7 @@ export class DescriptorWait {
     while (this.isAllowed && !hasSpareDescriptors()) {
       if (!this.#isShort) this.#logger?.warn('state-descriptors-short')
       this.#isShort = true
-      await delay(RETRY_MS)
+      await delay(DESCRIPTOR_POLL_MS)
     }
     this.#isShort = false
   }

@@ -105,7 +105,10 @@ function startCall(deps: EtcdDeps, route: Route, head: CallHead, res: ServerResp
 
 function sendError(res: ServerResponse, { code, message }: EtcdError, route: Route | undefined): void {
   // A list has begun with status 200. Only a broken connection tells the client that it failed.
-  if (res.headersSent && !route?.isStream) return void res.destroy()
+  if (res.headersSent && !route?.isStream) {
+    res.destroy()
+    return
+  }
   const status = HTTP_STATUSES[code]
   if (code === Status.DEADLINE_EXCEEDED) res.shouldKeepAlive = false
   // A stream can no longer send `Connection: close`, and a stopping node must not wait for it.

@@ -120,7 +120,10 @@ export class KvHandler {
         memory ??= closingWith(res, this.#deps.memoryOf(res.req.socket))
         const more = body.length - memory.bytes
         // The value is dropped during the wait, and then read again.
-        if (!memory.tryHold(more)) return void memory.hold(more, deadlineMs).then(read).catch(fail)
+        if (!memory.tryHold(more)) {
+          memory.hold(more, deadlineMs).then(read).catch(fail)
+          return
+        }
       }
       const length = String(value.length)
       const headers = [...VALUE_TYPE, 'Content-Length', length, 'ETag', etagOf(version)]

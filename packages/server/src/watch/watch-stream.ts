@@ -46,7 +46,10 @@ export class WatchStream implements OpenStream {
       const watch = this.#open(plan)
       const version = await watch.started
       this.#sendHead()
-      if (this.#res.req.method === 'HEAD') return void this.#res.end()
+      if (this.#res.req.method === 'HEAD') {
+        this.#res.end()
+        return
+      }
       // A client that loses its connection before the first change needs a version to resume from.
       if (plan.since === undefined && !plan.initial) await this.#send([{ version, events: [] }])
       const sendNext = async () => this.#send(await watch.next())

@@ -1,5 +1,13 @@
 import { Buffer } from 'node:buffer'
-import { keyFromBytes, type LogIndex, PROTOCOL_NEWEST, type RangeId, type ReplicaId, type Term } from '@cordillera/base'
+import {
+  getOrAdd,
+  keyFromBytes,
+  type LogIndex,
+  PROTOCOL_NEWEST,
+  type RangeId,
+  type ReplicaId,
+  type Term,
+} from '@cordillera/base'
 import {
   type Configuration,
   type Entry,
@@ -393,13 +401,7 @@ export class RaftChecker {
   }
 
   #range({ descriptor }: Pick<CheckedReplica, 'descriptor'>): RangeHistory {
-    const history = historyOf(descriptor)
-    let range = this.#ranges.get(history)
-    if (range === undefined) {
-      range = { leaders: new Map(), entries: new Map(), committed: new Map(), committedIndex: 0, configurations: [] }
-      this.#ranges.set(history, range)
-    }
-    return range
+    return getOrAdd(this.#ranges, historyOf(descriptor), emptyHistory)
   }
 
   #fail(what: string, { replicaId, descriptor, core }: CheckedReplica): void {
@@ -412,6 +414,10 @@ export class RaftChecker {
   #note(violation: string): void {
     if (this.violations.length < VIOLATIONS_MAX) this.violations.push(violation)
   }
+}
+
+function emptyHistory(): RangeHistory {
+  return { leaders: new Map(), entries: new Map(), committed: new Map(), committedIndex: 0, configurations: [] }
 }
 
 /** A forced recovery starts a new history. It raises `confVersion` past all earlier values. */

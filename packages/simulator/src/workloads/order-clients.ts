@@ -11,7 +11,7 @@ import { FULL_SCAN, get, PREFIX, put, type Seen, seenOf, transactionHost } from 
 
 const THINK_MS_MAX = 300
 const TIMEOUT_MS = 1_000
-const RETRY_MS = 50
+const FAILED_CALL_PAUSE_MS = 50
 const FOREVER = Number.POSITIVE_INFINITY
 const KEYS = [0.05, 0.35, 0.4, 0.65, 0.95].map((fraction) => `${PREFIX}${keyAtFraction(fraction)}ordered`)
 const COUNTER = `${PREFIX}${keyAtFraction(0.2)}ordered-sum`
@@ -205,7 +205,7 @@ export class OrderClients extends ClientGroup {
       const answer = await this.#attempt((node, deadlineMs) => write(node, deadlineMs, idempotency))
       if (!(answer instanceof Error)) return answer
       if (answer instanceof CordilleraError && answer.code === 'VERSION_MISMATCH') return answer
-      await this.sleep(RETRY_MS)
+      await this.sleep(FAILED_CALL_PAUSE_MS)
     }
   }
 

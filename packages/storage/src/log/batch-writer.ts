@@ -48,7 +48,7 @@ const BATCH_GROUPS_MAX = 4096
 const KEPT_BUFFER_BYTES_MAX = 16 * 1024 * 1024
 /** A log that fills a small segment this quickly is busy. Segments double until one lasts longer. */
 const BUSY_FILL_MS = 10_000
-/** They also double while the log must keep more than this many, because each takes descriptors. */
+/** Segments also double while the log must keep more than this many. Each takes descriptors. */
 const SMALL_SEGMENTS_MAX = 16
 /** A log is quiet this long after it was busy. Growing is costly, so each growth doubles the time. */
 const QUIET_MS = { first: 30_000, max: 16 * 60_000 }

@@ -18,8 +18,9 @@ export interface CarryForwardOptions {
   readonly onFailure: (error: unknown) => void
 }
 
-/** Carrying starts at this segment count, if at most this share of the oldest one is live. */
+/** Carrying starts once the log has this many segments. */
 const SEGMENTS_KEPT = 3
+/** A fuller segment stays, or a lagging group would be copied over and over (decision 0003). */
 const LIVE_SHARE_MAX = 1 / 8
 /** Bytes carried per flush. Other groups wait for these batches, so they must be small. */
 const CHUNK_BYTES = 256 * 1024

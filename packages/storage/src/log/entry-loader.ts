@@ -20,6 +20,7 @@ export interface LogWrites {
 
 /** Records are fetched in one read if it stays within these limits. */
 const READ_BYTES_MAX = 1024 * 1024
+/** Runs this close share one read. The bytes between them are read and thrown away. */
 const READ_GAP_BYTES_MAX = 32 * 1024
 
 /**

@@ -21,29 +21,29 @@ export interface RaftLogOptions {
   readonly disk: Disk
   readonly clock: Clock
   readonly logger: Logger
-  /** Segment file size (64 MiB). Every entry must fit in one segment. */
+  /** Segment file size. Every entry must fit in one segment. Default: 64 MiB. */
   readonly segmentBytes?: number
-  /** Segments end at about this size while the log is quiet; see decision 0020 (none). */
+  /** Segments end at about this size while the log is quiet; see decision 0020. Default: none. */
   readonly smallSegmentBytes?: number
-  /** Segments of a busy log double up to this size (`segmentBytes`). */
+  /** Segments of a busy log double up to this size. Default: `segmentBytes`. */
   readonly grownSegmentBytes?: number
-  /** Cache for durable entries (16 MiB). A larger one burdens the garbage collector. */
+  /** Cache for durable entries. A larger one burdens the garbage collector. Default: 16 MiB. */
   readonly cacheBytesMax?: number
-  /** Size limit of a batch with several records (8 MiB). */
+  /** Size limit of a batch with several records. Default: 8 MiB. */
   readonly batchBytesMax?: number
-  /** Log size that triggers `onLogBytesMax` (2 GiB). */
+  /** Log size that triggers `onLogBytesMax`. Default: 2 GiB. */
   readonly logBytesMax?: number
-  /** Idle time before the log is sealed (100 ms). */
+  /** Idle time before the log is sealed. Default: 100 ms. */
   readonly sealAfterMs?: number
-  /** If false, the log pauses after a batch only if the next one is waiting already (true). */
+  /** Without peers, the log pauses after a batch only if the next is waiting. Default: true. */
   readonly hasPeers?: boolean
-  /** Old files kept for reuse, besides the next segment (2). */
+  /** Old files kept for reuse, besides the next segment. Default: 2. */
   readonly sparesMax?: number
-  /** Bytes zeroed per sync in a new segment (1 MiB). */
+  /** Bytes zeroed per sync in a new segment. Default: 1 MiB. */
   readonly zeroChunkBytes?: number
-  /** Delay before the next segment is prepared after opening, to keep startup fast (0). */
+  /** Delays preparing the next segment after opening, to keep startup fast. Default: 0. */
   readonly prepareAfterMs?: number
-  /** Zeroing pauses while the disk has less free space than this (0). */
+  /** Zeroing pauses while the disk has less free space than this. Default: 0. */
   readonly freeBytesMin?: () => number
   /** Called after every batch, even an empty one. */
   readonly syncObserver?: (sample: SyncSample) => void

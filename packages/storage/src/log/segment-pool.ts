@@ -32,6 +32,7 @@ interface Preparation {
   wake: (() => void) | undefined
 }
 
+/** Nothing reports that space or a descriptor has become free, so preparation polls for both. */
 const SPACE_RETRY_MS = 1000
 const DESCRIPTOR_RETRY_MS = 100
 /**
