@@ -30,7 +30,7 @@ export interface ClusterAddressesDeps {
 }
 
 const GREETING_MS = 2_000
-const RETRY_MS = 100
+const GREETING_PAUSE_MS = 100
 const REFRESH_MS = 10_000
 const REFRESH_IF_MISSING_MS = 1_000
 const SEEDS_PAUSE_MS = 2_000
@@ -79,7 +79,7 @@ export class ClusterAddresses {
    * certificate or TLS setting, with `UNAUTHENTICATED`, or with `UNAVAILABLE` at the deadline.
    */
   async find(deadlineMs: number): Promise<string> {
-    await retry(this.#deps, { pauseMs: RETRY_MS, deadlineMs, isStopped: () => this.#isClosed }, async () => {
+    await retry(this.#deps, { pauseMs: GREETING_PAUSE_MS, deadlineMs, isStopped: () => this.#isClosed }, async () => {
       const error = await this.#greet()
       if (error === undefined) return
       const detail = `no cluster node answers at ${this.#deps.addresses.join(', ')}: ${messageOf(error)}`

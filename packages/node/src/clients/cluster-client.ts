@@ -58,7 +58,7 @@ export interface ClientPorts extends Pick<NodeConfig, 'patience' | 'restsWhenIdl
 
 /** Clients do not restart. Each one has a new id. */
 const INCARNATION = 1
-const RETRY_MS = 50
+const ASK_AGAIN_MS = 50
 /** The minimum interval between two range lookups. */
 const RANGES_PAUSE_MS = 50
 const RELEASE_MS = 500
@@ -204,7 +204,7 @@ export class ClusterClient {
   /** Tries the nodes in turn, until one of them answers or denies the call. */
   #askUntil<Request, Reply>(call: Call<Request, Reply>, request: Request, deadlineMs: number): Promise<Reply> {
     const giveUp = () => new CordilleraError('UNAVAILABLE', { detail: 'no node answered in time; nothing was written' })
-    const plan = { pauseMs: RETRY_MS, deadlineMs, isStopped: () => this.#isLeaving, giveUp }
+    const plan = { pauseMs: ASK_AGAIN_MS, deadlineMs, isStopped: () => this.#isLeaving, giveUp }
     return retry(this.#ports, { on: (error) => !isDenial(error), ...plan }, () => this.#ask(call, request))
   }
 
@@ -254,7 +254,7 @@ export class ClusterClient {
   #pause(): Promise<void> {
     return new Promise((resolve) => {
       this.#onUp = resolve
-      this.#ports.clock.after(RETRY_MS, resolve)
+      this.#ports.clock.after(ASK_AGAIN_MS, resolve)
     })
   }
 

@@ -1,6 +1,6 @@
-import type { EngineIterator, EngineRow } from '@cordillera/storage'
+import type { EngineIterator } from '@cordillera/storage'
 
-type Chunk = Promise<readonly EngineRow[]>
+type Chunk = ReturnType<EngineIterator['next']>
 
 /** Most scans end before this many rows, and would waste a chunk that was read ahead. */
 const LONG_SCAN_ROWS = 512

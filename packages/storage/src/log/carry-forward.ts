@@ -20,7 +20,7 @@ export interface CarryForwardOptions {
 
 /** Carrying starts once the log has this many segments. */
 const SEGMENTS_KEPT = 3
-/** A fuller segment stays, or a lagging group would be copied over and over (decision 0003). */
+/** A fuller segment stays, or a lagging group would be copied over and over (decision 0017). */
 const LIVE_SHARE_MAX = 1 / 8
 /** Bytes carried per flush. Other groups wait for these batches, so they must be small. */
 const CHUNK_BYTES = 256 * 1024

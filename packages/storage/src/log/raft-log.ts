@@ -23,7 +23,10 @@ export interface RaftLogOptions {
   readonly logger: Logger
   /** Segment file size. Every entry must fit in one segment. Default: 64 MiB. */
   readonly segmentBytes?: number
-  /** Segments end at about this size while the log is quiet; see decision 0020. Default: none. */
+  /**
+   * Segments end at about this size while the log is quiet (decision 0020). Without it, a quiet log
+   * has segments of the full size too.
+   */
   readonly smallSegmentBytes?: number
   /** Segments of a busy log double up to this size. Default: `segmentBytes`. */
   readonly grownSegmentBytes?: number

@@ -22,7 +22,7 @@ interface RemoteFeedDeps {
   isBackedUp?(node: NodeId): boolean
 }
 
-const RETRY_MS = 100
+const REFUSED_PAUSE_MS = 100
 /** One call is parked, and the next one replaces it. */
 const CALLS_MAX = 2
 /** A node that reports an outage for this long may itself be cut off. */
@@ -151,7 +151,7 @@ export class RemoteFeed implements PageSource {
     this.#sendSoon()
     if (session.isFull) return
     session.isFull = true
-    this.#deps.clock.after(RETRY_MS, () => {
+    this.#deps.clock.after(REFUSED_PAUSE_MS, () => {
       session.isFull = false
       this.#sendSoon()
     })
@@ -159,7 +159,7 @@ export class RemoteFeed implements PageSource {
 
   #moveOn(): void {
     this.#session = undefined
-    this.#retry = this.#deps.clock.after(RETRY_MS, () => {
+    this.#retry = this.#deps.clock.after(REFUSED_PAUSE_MS, () => {
       this.#retry = undefined
       this.#endReads()
     })

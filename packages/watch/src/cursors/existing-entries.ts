@@ -10,7 +10,7 @@ type Deps = TimestampDeps & { readonly router: Router }
 const PAGE = { limit: 1_000, bytesMax: 256 << 10, reverse: false, isLastPage: true }
 /** A slower page counts as an outage. It is still awaited, because a second copy would be slower. */
 const LATE_MS = 5_000
-const RETRY_MS = 100
+const FAILED_PAGE_PAUSE_MS = 100
 /** A stalled reader holds back the safe point for as long as an idle cursor does. */
 const IDLE_MS = 300_000
 
@@ -54,7 +54,7 @@ export class ExistingEntries {
     } catch (error) {
       this.#page = undefined
       if (!isTransient(error)) throw error
-      await sleep(clock, RETRY_MS)
+      await sleep(clock, FAILED_PAGE_PAUSE_MS)
       return undefined
     }
   }

@@ -9,7 +9,7 @@ import type { WatchContext } from '../watch-context.js'
 const CALL_INTERVAL_MS = 2
 /** Calls may run this far ahead of that pace, so that a short burst is not delayed. */
 const BURST_MS = 50
-const RETRY_MS = 250
+const FAILED_CALL_PAUSE_MS = 250
 /** Every call repeats its standing questions, so only the feeds that changed last have one. */
 const STANDING_MAX = 8
 
@@ -55,7 +55,7 @@ export class NoticeListener {
       const notice = await this.#tryCall(node, spans, isFirst, feeds)
       if (notice !== undefined) feeds = this.#pickStanding(node, [...this.#onNotice(notice), ...feeds])
       else if (this.#unbroken.delete(node)) this.#onNotice({ version: timestamps.newestKnown, keys: null })
-      const pauseMs = notice === undefined ? RETRY_MS : dueMs - clock.now()
+      const pauseMs = notice === undefined ? FAILED_CALL_PAUSE_MS : dueMs - clock.now()
       if (pauseMs > 0) await sleep(clock, pauseMs)
     }
   }

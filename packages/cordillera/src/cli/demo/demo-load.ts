@@ -20,7 +20,7 @@ const HOT_SLOTS = SLOTS / 8
 const DRIFT_MS = 120_000
 /** From then on the load only reads, so that the demo's memory is bounded. */
 const WRITES_MAX = 500_000
-const RETRY_MS = 500
+const FAILED_CALL_PAUSE_MS = 500
 const RETRIES_MS = 60_000
 
 /**
@@ -150,7 +150,7 @@ export async function persist<T>(signal: AbortSignal, attempt: () => Promise<T>)
       const isPassing = error instanceof CordilleraError && error.code !== 'BAD_REQUEST'
       if (!isPassing || performance.now() > deadlineMs) throw error
     }
-    await delay(RETRY_MS, undefined, { signal })
+    await delay(FAILED_CALL_PAUSE_MS, undefined, { signal })
   }
 }
 

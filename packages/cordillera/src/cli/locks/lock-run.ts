@@ -33,7 +33,7 @@ const SIGNALS = [
   'SIGTRAP',
 ] as const
 const TICK_MS = 100
-const RETRY_MS = 200
+const FAILOVER_PAUSE_MS = 200
 /** Leaves time to try another node before the command is stopped. */
 const SILENCE_MS = 1_500
 
@@ -225,7 +225,7 @@ class HttpLock {
   }
 
   async #moveOn(): Promise<void> {
-    await delay(RETRY_MS)
+    await delay(FAILOVER_PAUSE_MS)
     await this.#failover.moveOn()
   }
 }
