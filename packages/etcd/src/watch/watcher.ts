@@ -27,7 +27,7 @@ const FOLLOW_UP = { forMs: 100, pauseMs: 10 }
 /** Keeps the reads of previous values from crowding out other requests. */
 const READERS_MAX = 16
 const READ_MS = 5_000
-const FAILED_READ_PAUSE_MS = 200
+const READ_PAUSE_MS = 200
 /** A watch saves a bookmark after `quietMs` without an event. With many watches, it waits longer. */
 const BOOKMARK = { quietMs: 5_000, quietMsPerWatch: 10, ttlMs: 3_600_000 }
 /** Watches that began together become due together. Their writes must not crowd out the clients'. */
@@ -285,10 +285,6 @@ export function throughOutages<Result>(
 ): Promise<Result> {
   const { clock, router } = hub.store
   const stop = { deadlineMs: clock.now() + stallMs, isStopped: () => outbox.isClosed }
-  const plan = {
-    pauseMs: FAILED_READ_PAUSE_MS,
-    on: isTransientOrUnknown,
-    giveUp: () => new CordilleraError('UNAVAILABLE'),
-  }
+  const plan = { pauseMs: READ_PAUSE_MS, on: isTransientOrUnknown, giveUp: () => new CordilleraError('UNAVAILABLE') }
   return retry({ clock, random: router.random }, { ...plan, ...stop }, () => read(clock.now() + READ_MS))
 }
