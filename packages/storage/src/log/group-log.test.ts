@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest'
+import type { MemoryDisk } from '../disk/memory-disk.js'
 import { walkSegment } from './segment-walk.js'
 import { entries, entry, type Fixture, openCopy, openFixture, readAll, terms } from './testing/log-fixture.js'
 
@@ -122,6 +123,31 @@ describe('a group’s log', () => {
     expect(again).toMatchObject({ compactedIndex: 6, lastIndex: 10, recoveredFlushedIndex: 8 })
     expect(again.hardState).toEqual({ term: 4, vote: 7, commitIndex: 10 })
     expect(again.termAt(6)).toBe(3)
+  })
+
+  it('never recovers a replaced entry as committed, whichever batch is the last', async () => {
+    const disks: MemoryDisk[] = []
+    const fixture: Fixture = await openFixture({
+      batchBytesMax: 1,
+      syncObserver: () => disks.push(fixture.disk.clone(fixture.clock)),
+    })
+    const group = fixture.log.createGroup(1)
+    group.append(entries(1, 4, 1), { term: 1, vote: 0, commitIndex: 1 })
+    await flushed(fixture)
+    disks.length = 0
+    group.append(entries(3, 5, 2), { term: 2, vote: 0, commitIndex: 4 })
+    await flushed(fixture)
+    const recovered = new Set<string>()
+    for (const disk of disks) {
+      const copy = await openFixture({ disk, clock: fixture.clock })
+      recovered.add(`${terms(await readAll(copy, 1))}, commit ${copy.log.groups.get(1)!.hardState.commitIndex}`)
+    }
+    expect([...recovered]).toEqual([
+      '1@1 2@1 3@1 4@1, commit 2',
+      '1@1 2@1 3@2, commit 2',
+      '1@1 2@1 3@2, commit 3',
+      '1@1 2@1 3@2 4@2 5@2, commit 4',
+    ])
   })
 
   it('adds up the bytes after an index', async () => {

@@ -90,6 +90,17 @@ export class LoggedGroup implements GroupLog {
     // A refused append changes nothing, so that it stops only its replica.
     if (hardState) this.#assertKeepsVote(hardState)
     this.#assertContinuesLog(entries)
+    const first = entries[0]
+    if (first && hardState && first.index <= Math.min(this.lastIndex, hardState.commitIndex)) {
+      // A crash can fall between any two records. The old entries must be gone before the commit
+      // index covers their places, or a restart would apply them.
+      this.#enqueueAppend([first], { ...hardState, commitIndex: first.index - 1 })
+      this.#enqueueAppend(entries.slice(1), hardState)
+    } else this.#enqueueAppend(entries, hardState)
+  }
+
+  /** The hard state goes first, because an entry must not be durable before its term. */
+  #enqueueAppend(entries: readonly Entry[], hardState: HardState | undefined): void {
     if (hardState) {
       this.hardState = hardState
       this.#services.enqueue({ kind: RecordKind.hardState, group: this, hardState })
