@@ -24,7 +24,7 @@ import { type Leader, peerOf } from './role.js'
  *
  * 1. A leader proposes a change only after applying the previous change and an entry of its own
  *    term. So the append that carries C(k+1) also tells a follower that C(k) is committed. The
- *    follower persists the entry and the commit index in one write.
+ *    follower persists that commit index no later than the entry (`isCommitDue`).
  * 2. A candidate has applied every change that it knows to be committed (`mayCampaign`). So a
  *    candidate with C(k+1) in its log campaigns in C(k) or later.
  * 3. Suppose A wins a term in C(i), and B wins it in C(i+2) or later. B has applied C(i+2), so a

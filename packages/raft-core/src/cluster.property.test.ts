@@ -60,6 +60,7 @@ const scenario = fc.record({
   inflightMessagesMax: fc.constantFrom(1, 2, 256),
   bytesMax: fc.constantFrom(1, 60, 1 << 20),
   electionTimeoutTicks: fc.constantFrom(2, 3, 10),
+  unwrittenCommitsMax: fc.constantFrom(0, 3, 64, 64),
   actions,
 })
 
@@ -73,6 +74,7 @@ function clusterOf({
   inflightMessagesMax,
   bytesMax,
   electionTimeoutTicks,
+  unwrittenCommitsMax,
 }: Scenario): VirtualCluster {
   const voters = Array.from({ length: voterCount }, (_, at) => at + 1)
   return new VirtualCluster({
@@ -84,6 +86,7 @@ function clusterOf({
       appendBytesMax: bytesMax,
       committedBytesMax: bytesMax,
       uncommittedBytesMax: 2000,
+      unwrittenCommitsMax,
       electionTimeoutTicks,
       heartbeatIntervalTicks: electionTimeoutTicks > 3 ? 3 : 1,
     },

@@ -26,6 +26,11 @@ export interface RaftOptions {
   readonly committedBytesMax: number
   /** Limit on a leader's uncommitted proposals. A single proposal may exceed it. */
   readonly uncommittedBytesMax: number
+  /**
+   * How many committed commands the stored commit index may lack when entries are written. After a
+   * restart, they apply only once there is a leader. 0 writes it with nearly every entry.
+   */
+  readonly unwrittenCommitsMax: number
 }
 
 /** Suitable for ticks of 100 ms. */
@@ -37,6 +42,7 @@ export const defaultRaftLimits = {
   appendBytesMax: 1024 * 1024,
   committedBytesMax: 1024 * 1024,
   uncommittedBytesMax: 32 * 1024 * 1024,
+  unwrittenCommitsMax: 64,
 } as const
 
 export function checkOptions(options: RaftOptions): void {

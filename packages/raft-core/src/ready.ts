@@ -21,7 +21,7 @@ export interface HardState {
 export interface Ready {
   /** These entries replace the log from the first one's index on. */
   readonly entries: readonly Entry[]
-  /** Set if the term or vote changed, or if the commit index changed and there are `entries`. */
+  /** Set if the term or vote changed. With `entries`, also if the commit index is due. */
   readonly hardState: HardState | undefined
   /** True if there is something to write, or if `messagesAfterSync` wait for earlier writes. */
   readonly mustSync: boolean

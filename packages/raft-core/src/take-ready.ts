@@ -5,8 +5,6 @@ import type { Message } from './message.js'
 import type { HardState, Ready, RoleView } from './ready.js'
 import { sendAppends, sendHeartbeats } from './replication.js'
 
-/** A new commit index alone causes no write. It is persisted with the next entries or vote. */
-
 export function hasReady(state: GroupState): boolean {
   const { outbox, role, log } = state
   if (log.hasPending || isHardStateDue(state)) return true
@@ -26,9 +24,8 @@ export function takeReady(state: GroupState): Ready {
     }
     if (role.heartbeatDue) sendHeartbeats(state, role)
   }
-  const hasEntries = log.hasPending
-  const mustWrite = hasEntries || isHardStateDue(state)
-  const hardState = mustWrite ? takeHardState(state, hasEntries) : undefined
+  const hardState = takeHardState(state)
+  const mustWrite = log.hasPending || hardState !== undefined
   const entries = log.takePending()
   // Even without new writes, acknowledgements must wait for earlier writes that are still in
   // flight.
@@ -94,9 +91,20 @@ function isHardStateDue({ outbox, term, vote }: GroupState): boolean {
   return outbox.writtenTerm !== term || outbox.writtenVote !== vote
 }
 
-function takeHardState(state: GroupState, hasEntries: boolean): HardState | undefined {
-  const { outbox, term, vote, commitIndex } = state
-  if (!isHardStateDue(state) && !(hasEntries && outbox.writtenCommit !== commitIndex)) return undefined
+/**
+ * Whether the commit index must be written along with new entries. It may lag over commands, which
+ * the next leader commits again. It must not lag over other entries, because a replica needs its
+ * configuration before there is a leader. See decision 0006.
+ */
+function isCommitDue({ outbox, log, commitIndex, options }: GroupState): boolean {
+  const mayLag = outbox.writtenCommit >= log.onlyCommandsAfter
+  return commitIndex - outbox.writtenCommit > (mayLag ? options.unwrittenCommitsMax : 0)
+}
+
+/** A new commit index alone causes no write. It waits for entries, a term or a vote. */
+function takeHardState(state: GroupState): HardState | undefined {
+  const { outbox, log, term, vote, commitIndex } = state
+  if (!isHardStateDue(state) && !(log.hasPending && isCommitDue(state))) return undefined
   outbox.writtenTerm = term
   outbox.writtenVote = vote
   outbox.writtenCommit = commitIndex

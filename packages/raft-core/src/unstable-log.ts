@@ -1,5 +1,5 @@
 import { assert, type LogIndex, type Term } from '@cordillera/base'
-import { type Entry, isChange } from './entry.js'
+import { type Entry, EntryType, isChange } from './entry.js'
 import type { LogReader } from './log-reader.js'
 
 /**
@@ -22,6 +22,8 @@ export class UnstableLog {
   lastTerm: Term
   /** The log on disk matches this log up to here. */
   durableIndex: LogIndex
+  /** Every entry after this index is a `command`. Truncation does not lower it. */
+  onlyCommandsAfter: LogIndex
 
   constructor(reader: LogReader) {
     this.#reader = reader
@@ -29,6 +31,7 @@ export class UnstableLog {
     this.lastTerm = reader.termAt(reader.lastIndex) ?? 0
     this.durableIndex = reader.lastIndex
     this.#unknownTo = reader.lastIndex
+    this.onlyCommandsAfter = reader.lastIndex
   }
 
   get compactedIndex(): LogIndex {
@@ -146,6 +149,7 @@ export class UnstableLog {
     }
     this.lastIndex = entry.index
     this.lastTerm = entry.term
+    if (entry.type !== EntryType.command) this.onlyCommandsAfter = Math.max(this.onlyCommandsAfter, entry.index)
     if (isChange(entry.type)) this.#changes = [...this.#changes, entry.index]
   }
 

@@ -1,5 +1,6 @@
 import { assert, CordilleraError, type LogIndex, type ReplicaId, type Term } from '@cordillera/base'
 import { type HardState, RaftGroup } from '@cordillera/raft-core'
+import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { GroupLog, RaftLog, ReplicaState, StateStore } from '@cordillera/storage'
 import { configurationOf } from './membership.js'
 import type { ReplicasOptions } from './replicas-options.js'
@@ -9,6 +10,12 @@ import type { ReplicasOptions } from './replicas-options.js'
  * that never applies the split needs a snapshot.
  */
 export const SPLIT_BASE: { readonly index: LogIndex; readonly term: Term } = { index: 1, term: 1 }
+
+/**
+ * At this value, under 2 % of a range's log records are for its commit index. A larger one would
+ * save little, and leave more entries to apply after an election or a recovery.
+ */
+const UNWRITTEN_COMMITS_MAX = 64
 
 /**
  * Opens a Raft group from its log and its state. Either one may be ahead of the other.
@@ -49,6 +56,8 @@ export function openRaftGroup(
     appendBytesMax: limits.appendBytesMax,
     committedBytesMax: limits.committedBytesMax,
     uncommittedBytesMax: limits.uncommittedBytesMax,
+    // `RecoveryMonitor` reads the local system range after a restart, even if it has no leader.
+    unwrittenCommitsMax: descriptor.rangeId === SYSTEM_RANGE_ID ? 0 : UNWRITTEN_COMMITS_MAX,
   })
 }
 

@@ -1,5 +1,5 @@
 import type { LogIndex, ReplicaId, Term } from '@cordillera/base'
-import { type Entry, entryPayload } from '../entry.js'
+import { type Entry, entryPayload, isChange } from '../entry.js'
 import type { Message } from '../message.js'
 import { isQuorum } from '../quorum.js'
 import type { Ready } from '../ready.js'
@@ -38,6 +38,7 @@ export class Invariants {
       // Do not check the role here: applying this `Ready` may have made the leader resign.
       if (this.#leaders.get(term) === replica.id) this.#leaderLogs.get(term)!.set(index, term)
     }
+    if (ready.entries.length > 0) this.#changesAreStored(replica)
     for (const entry of ready.committed) {
       if (log.durableTermAt(entry.index) !== entry.term) fail('an entry is durable here before it is applied', replica)
       const known = this.#committed[entry.index - 1]
@@ -105,6 +106,16 @@ export class Invariants {
       if (entry.knownIn >= term || at + 1 <= replica.log.compactedIndex) return
       if (leaderLog.get(at + 1) !== entry.term) fail('leader completeness', replica)
     })
+  }
+
+  /** Step 1 of the proof in `changes.ts`: a restart leaves at most the last change undecided. */
+  #changesAreStored(replica: VirtualReplica): void {
+    const { log, flushedIndex } = replica
+    let undecided = 0
+    for (let index = Math.max(log.hardState.commitIndex, flushedIndex) + 1; index <= log.lastIndex; index++) {
+      if (isChange(log.entryAt(index)!.type)) undecided++
+    }
+    if (undecided > 1) fail('the stored commit index covers every change but the last', replica)
   }
 
   #logMatching(prevTerm: Term, entry: Entry): void {

@@ -121,6 +121,7 @@ const limitNames: Readonly<Record<string, keyof Limits>> = {
   'append-bytes': 'appendBytesMax',
   'committed-bytes': 'committedBytesMax',
   'uncommitted-bytes': 'uncommittedBytesMax',
+  'unwritten-commits': 'unwrittenCommitsMax',
 }
 
 const commands: Readonly<Record<string, Command>> = {

@@ -51,6 +51,19 @@ describe('a possible recovery', () => {
     expect(assess([of(1, 5, 22), of(4, 5, 21)])).toMatchObject({ survivor: { nodeId: 1 } })
   })
 
+  it('prefers the longer log, even if a restart has made it forget what is committed', () => {
+    const wide = {
+      ...range,
+      replicas: [...places, ...[4, 5].map((n) => ({ replicaId: 10 + n, nodeId: n, type: 'voter' as const }))],
+    }
+    const of = (nodeId: number, lastIndex: number, commitIndex: number) =>
+      replicaOn(nodeId, { descriptor: wide, lastIndex, commitIndex, appliedIndex: commitIndex })
+    // Node 1 learns the commit index from the votes of node 4. Until then, the recovery waits.
+    expect(assess([of(1, 60, 2), of(4, 40, 40)])).toMatchObject({ kind: 'refused', code: 'UNAVAILABLE' })
+    expect(assess([of(1, 60, 40), of(4, 40, 40)])).toMatchObject({ survivor: { nodeId: 1 } })
+    expect(assess([of(1, 60, 2), of(4, 40, 2)])).toMatchObject({ survivor: { nodeId: 1 } })
+  })
+
   it('warns of a merge that the lost nodes may have completed', () => {
     const merge = { kind: 'frozen', leftId: 7, attempt: 3 } as const
     const right = { ...range, rangeId: 8, start: 'p', end: 'z', epoch: { version: 9, confVersion: 3 }, merge }
