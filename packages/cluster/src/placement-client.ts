@@ -31,7 +31,8 @@ import type { RollCall } from './roll-call.js'
 import type { Scatter } from './rules/scatter.js'
 import { changeSettings, readSettings } from './tables/cluster-settings.js'
 
-export interface PlacementClientDeps extends ClusterContext {
+export interface PlacementClientDeps
+  extends Pick<ClusterContext, 'calls' | 'router' | 'table' | 'operations' | 'clock'> {
   readonly rollCall: RollCall
 }
 

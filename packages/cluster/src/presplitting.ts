@@ -4,7 +4,8 @@ import type { ClusterContext } from './cluster-context.js'
 import type { PlacementClient } from './placement-client.js'
 import type { Scatter } from './rules/scatter.js'
 
-export interface PresplittingDeps extends ClusterContext {
+export interface PresplittingDeps
+  extends Pick<ClusterContext, 'calls' | 'operations' | 'finder' | 'members' | 'clock'> {
   readonly placement: PlacementClient
   readonly random: Random
 }

@@ -4,6 +4,8 @@ import * as v from 'valibot'
 import type { ClusterContext } from './cluster-context.js'
 import type { Absences } from './rules/stop-obstacle.js'
 
+type RollCallDeps = Pick<ClusterContext, 'calls' | 'links' | 'members' | 'replicas' | 'clock'>
+
 /** A follower that needs longer for its backlog would make writes wait for as long. */
 const CATCH_UP_MS = 1_000
 const POLL_MS = 25
@@ -29,12 +31,12 @@ const SHARE_PERMIT = defineCall({
 export class RollCall {
   /** This node is about to stop, though it may still serve requests. */
   isStopping = false
-  readonly #deps: ClusterContext
+  readonly #deps: RollCallDeps
   /** The running attempts to take the stop permit. Other nodes see them as the permit itself. */
   #claims = 0
   #permitEndsMs = Number.NEGATIVE_INFINITY
 
-  constructor(deps: ClusterContext) {
+  constructor(deps: RollCallDeps) {
     this.#deps = deps
     deps.calls.handle(ROLL_CALL, async () => ({
       lagging: await this.#lagging(),

@@ -90,7 +90,7 @@ export function configCalls(clusterId: string, ask: Ask, nodeCount: () => number
   }
 }
 
-export interface ConfigRowsDeps extends ClusterContext {
+export interface ConfigRowsDeps extends Pick<ClusterContext, 'calls' | 'router' | 'table' | 'state' | 'clock'> {
   readonly rows: RowMonitor
   readonly access: AccessTable
   /** A standalone node has no findings or metrics, and should not wake up to poll for them. */

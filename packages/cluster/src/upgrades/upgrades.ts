@@ -18,7 +18,8 @@ import {
   upgradeRowSchema,
 } from './upgrade-rules.js'
 
-export interface UpgradesDeps extends ClusterContext {
+export interface UpgradesDeps
+  extends Pick<ClusterContext, 'calls' | 'links' | 'router' | 'members' | 'table' | 'clock' | 'logger'> {
   readonly protocol: OwnProtocol
   readonly rows: RowMonitor
   readonly placement: Pick<PlacementClient, 'stopObstacle'>

@@ -1,0 +1,114 @@
+import type { NodeId } from '@cordillera/base'
+import type { RangeOperations } from '@cordillera/range-operations'
+import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { Replicas, SyncReads } from '@cordillera/replicas'
+import { Router } from '@cordillera/router'
+import { RangeDirectory } from '@cordillera/rpc'
+import { Oracle, type SystemRange, TimestampClient } from '@cordillera/timestamps'
+import type { NodeWatches } from '@cordillera/watch'
+import type { NodeMembership } from './joining/node-membership.js'
+import type { NodeHealth } from './node-health.js'
+import { nodeRangeCall } from './node-range-call.js'
+import type { OpenedParts } from './opened-parts.js'
+
+/** How long HTTP cursors have to reclaim their snapshots after the whole cluster restarts. */
+const CURSORS_RETURN_MS = 5_000
+
+/** The functions reach parts that are built later, so the constructor must not call them. */
+export interface DataPathDeps
+  extends Pick<OpenedParts, 'config' | 'ports' | 'identity' | 'protocol' | 'pace' | 'state' | 'log' | 'links'> {
+  nodes(): readonly NodeId[]
+  readonly distanceTo: NodeMembership['distanceTo']
+  peerClocks(): NodeHealth['vitals']['clockMonitor'] | undefined
+  finder(): RangeOperations['finder']
+  watches(): NodeWatches
+  onSystemLeadership(range: SystemRange | undefined): void
+  /** Called after the router has learned the new descriptors of this node's replicas. */
+  onDescriptors(): void
+  onStoreChanged(): void
+  onFatal(error: unknown): void
+}
+
+/** The parts that a read or a write passes through: the router, the replicas and the timestamps. */
+export class DataPath {
+  readonly oracle: Oracle
+  readonly timestamps: TimestampClient
+  readonly router: Router
+  readonly replicas: Replicas
+  readonly syncReads: SyncReads
+
+  constructor(deps: DataPathDeps) {
+    const { config, ports, identity, protocol, pace, state, log, links } = deps
+    const { clock, random, logger } = ports
+    const { nodeId } = identity
+    // Without HTTP there are no cursors that could outlive this process.
+    const returnMs = config.httpAddress === '' ? 0 : CURSORS_RETURN_MS
+    this.oracle = new Oracle({
+      clock,
+      pace,
+      logger,
+      onFatal: deps.onFatal,
+      knownNodes: deps.nodes,
+      peerClocks: deps.peerClocks,
+      returnMs,
+    })
+    const ranges = new RangeDirectory({
+      rangeCall: nodeRangeCall(nodeId, () => this.replicas, links),
+      silentMs: config.patience?.silentMs,
+      clock,
+      random,
+      onLost: (rangeId) => deps.finder().onLost(rangeId),
+      onMissing: (key) => void deps.finder().lookUp(key),
+    })
+    this.timestamps = new TimestampClient({
+      ranges,
+      clock,
+      pace,
+      systemReplica: () => this.replicas.replica(SYSTEM_RANGE_ID),
+      arrivals: () => this.replicas.arrivals,
+      onSafePoint: (safePoint) => state.advanceSafePoint(safePoint),
+      onSilent: () => {
+        for (const replica of this.replicas.replicas()) replica.refuseTimestampWaiters()
+      },
+    })
+    const { snapshots } = this.timestamps
+    this.router = new Router({
+      ...config.router,
+      ranges,
+      distanceTo: deps.distanceTo,
+      protocol,
+      snapshots,
+      incarnation: identity.incarnation,
+      clock,
+      random,
+      logger,
+      openWatch: (plan) => deps.watches().open(plan),
+    })
+    this.replicas = new Replicas({
+      nodeId,
+      clock,
+      pace,
+      random,
+      logger,
+      protocol,
+      log,
+      state,
+      links,
+      limits: config.replicas,
+      timestamps: this.timestamps,
+      oracle: this.oracle,
+      onSystemLeadership: deps.onSystemLeadership,
+      askOutcome: (lock, at) => this.router.transactions.steps.outcomeOf(lock, at),
+      ...(ports.observer?.replicas && { observer: ports.observer.replicas }),
+      onDescriptors: (descriptors) => {
+        this.router.learn(descriptors)
+        deps.onDescriptors()
+      },
+      onRecorded: (recording, changes) => deps.watches().notices.onRecorded(recording, changes),
+      onStoreChanged: deps.onStoreChanged,
+      onFatal: deps.onFatal,
+    })
+
+    this.syncReads = new SyncReads(this.replicas, this.oracle, clock)
+  }
+}

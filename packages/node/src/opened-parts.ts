@@ -1,0 +1,27 @@
+import type { OwnProtocol, Pace } from '@cordillera/base'
+import type { UtilizationMeter } from '@cordillera/cluster'
+import type { PeerLinks } from '@cordillera/rpc'
+import type { RaftLog, StateStore } from '@cordillera/storage'
+import type { NodeConfig, NodePorts } from './config.js'
+import type { FoundedIdentity } from './joining/founding.js'
+import type { NodeAddress } from './joining/join-messages.js'
+import type { PeerFile } from './joining/peer-file.js'
+import type { LatencyWindow } from './status/latency-window.js'
+import type { DamageHistory } from './vitals/damage-history.js'
+
+/** What a node has once its store is open and it belongs to a cluster. The rest is built on it. */
+export interface OpenedParts {
+  readonly config: NodeConfig
+  readonly ports: NodePorts
+  readonly identity: FoundedIdentity
+  readonly protocol: OwnProtocol
+  readonly pace: Pace
+  readonly state: StateStore
+  readonly log: RaftLog
+  readonly links: PeerLinks
+  readonly fsyncs: LatencyWindow
+  readonly resources: UtilizationMeter
+  readonly peerFile: PeerFile
+  readonly remembered: readonly NodeAddress[]
+  readonly damage: DamageHistory
+}
