@@ -53,6 +53,8 @@ async function bundle({ write, ...outputOptions }) {
     external,
     plugins: [fromSources],
     preserveEntrySignatures: 'allow-extension',
+    // A comment with each module's path would add 20 kB to what every start parses.
+    experimental: { attachDebugInfo: 'none' },
     write,
     output: {
       dir: join(dist, 'bundle'),
