@@ -16,7 +16,7 @@ function valueIn(place, name) {
   const [packageName, fileName] = place.split('/')
   const sources = new URL(`${packageName}/src/`, packages)
   const definition = new RegExp(`\\b${name}(?: =|:) ([\\d_]+)(?=,| }|$)`, 'gm')
-  const values = readdirSync(sources, { recursive: true })
+  const values = readdirSync(sources, { recursive: true, encoding: 'utf8' })
     .filter((path) => basename(path) === `${fileName}.ts`)
     .flatMap((path) => [...readFileSync(new URL(path, sources), 'utf8').matchAll(definition)])
   if (values.length !== 1) throw new Error(`${place} must set ${name} to a plain number, exactly once`)
@@ -48,7 +48,10 @@ const DOCKER_STOP_MS = 10_000
 /** The default idle timeout of common proxies. */
 const PROXY_IDLE_MS = 60_000
 
-/** Each row has the reason, the shorter time and the longer time. */
+/**
+ * Each row has the reason, the shorter time and the longer time.
+ * @type {Record<string, [reason: string, shorter: number, longer: number][]>}
+ */
 const ORDERS = {
   elections: [
     [

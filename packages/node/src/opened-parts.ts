@@ -9,7 +9,7 @@ import type { PeerFile } from './joining/peer-file.js'
 import type { LatencyWindow } from './status/latency-window.js'
 import type { DamageHistory } from './vitals/damage-history.js'
 
-/** What a node has once its store is open and it belongs to a cluster. The rest is built on it. */
+/** The parts of a node whose store is open, and that belongs to a cluster. */
 export interface OpenedParts {
   readonly config: NodeConfig
   readonly ports: NodePorts

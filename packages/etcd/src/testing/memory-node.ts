@@ -57,7 +57,7 @@ export class MemoryNode {
     router: {
       random: new SeededRandom(1),
       stats: { operationsLeaderless: 0 },
-      admission: { refusal: () => undefined, during: (call: unknown) => call, expectParts: () => () => {} },
+      admission: { tryAdmit: () => undefined, during: (call: unknown) => call, expectParts: () => () => {} },
       reserver: { reserve: async () => ({ release() {} }) },
       getAt: (key: Key, at: Version) => this.#ifUp(() => this.get(key, at)),
       scan: (plan: ScanPlan) => this.#ifUp(() => this.#scan(plan)),
