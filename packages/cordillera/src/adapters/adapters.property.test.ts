@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { MemoryStore as MemoryLimits, type Options, type Store } from 'express-rate-limit'
-import { MemoryStore as MemorySessions, type Store as Sessions } from 'express-session'
+import type { Store as Sessions } from 'express-session'
 import fc from 'fast-check'
 import Keyv5 from 'keyv'
 import { createStorage, type Storage } from 'unstorage'
@@ -29,6 +29,19 @@ async function installKeyv6(): Promise<typeof Keyv5> {
   // On Windows, only a shell can start npm.
   await promisify(exec)(`npm install ${flags} keyv@6.2.0 hookified@3.3.1`)
   return createRequire(join(app, 'package.json'))('keyv').Keyv
+}
+
+/**
+ * The module keeps the `setImmediate` that it finds when it loads. So it must load inside the
+ * simulation. With the real one, virtual time would run on during each call, and sessions expire.
+ */
+function newMemorySessions(): Sessions {
+  const require = createRequire(import.meta.url)
+  const path = require.resolve('express-session/session/memory.js')
+  delete require.cache[path]
+  const MemoryStore = require(path)
+  delete require.cache[path]
+  return new MemoryStore()
 }
 
 /** All calls are made near multiples of this, and all entries end halfway between two. */
@@ -127,15 +140,17 @@ it.each([
 
 it('the session store behaves like the MemoryStore of express-session', () =>
   simulated((db) => {
-    const ask = async (store: Sessions, method: keyof Sessions, ...args: unknown[]) =>
-      (await Reflect.apply(promisify(store[method] as () => void), store, args)) ?? null
+    const ask = async (store: Sessions, method: keyof Sessions, ...args: unknown[]) => {
+      expect(Date.now() % PAUSE_MS, 'no call is near an expiry').toBeLessThan(PAUSE_MS / 4)
+      return (await Reflect.apply(promisify(store[method] as () => void), store, args)) ?? null
+    }
     const session = (user: unknown, maxAge: number | undefined) => {
       const expires = maxAge && new Date(Date.now() - (Date.now() % PAUSE_MS) + maxAge)
       return { user, cookie: { originalMaxAge: maxAge ?? null, expires: expires ?? null } }
     }
     return compare<Sessions>(
       db,
-      [new SessionStore(db), new MemorySessions()],
+      [new SessionStore(db), newMemorySessions()],
       [
         call((store, id, user, ms) => ask(store, 'set', id, session(user, ms)), key, value, lifeMs),
         call((store, id, user, ms) => ask(store, 'touch', id, session(user, ms)), key, value, lifeMs),
