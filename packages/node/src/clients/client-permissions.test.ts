@@ -127,6 +127,7 @@ it("does not let a client recall another user's idempotent request", () => {
 
 it('checks every key of a read', () => {
   expect(deniedIn({ kind: 'read', keys: KEYS, ...reading })).toEqual(DENIED.read)
+  expect(deniedIn({ kind: 'gets', rangeId: 2, keys: KEYS, rangeIds: KEYS.map(() => 2) })).toEqual(DENIED.read)
 })
 
 it('checks the whole span of a scan, and trims the stray bound of a sublevel', () => {

@@ -8,7 +8,7 @@ import type { BatchRoute } from './batch.js'
 import { type Backlog, LaneLoad } from './lane-load.js'
 import { LARGE_REPLY_BYTES, type LargeKeys } from './large-keys.js'
 import { Operations } from './operations.js'
-import { slotsFor } from './route.js'
+import { recentReplyBytes, slotsFor } from './route.js'
 
 type Found = VersionedValue | undefined
 
@@ -170,7 +170,7 @@ export class GetQueues {
     const { clock, admission, largeKeys, handOver } = this.#deps
     const { queue } = batch
     const nowMs = clock.now()
-    queue.replyBytes = Math.max(bytes, 0.75 * queue.replyBytes)
+    queue.replyBytes = recentReplyBytes(queue.replyBytes, bytes)
     largeKeys.onRead(batch.items, values, false)
     batch.takeMarked(values, DEFERRED, (key, deadlineMs, done, row) => {
       batch.routes[row]!.deferredAtMs = nowMs
@@ -224,7 +224,7 @@ class GetQueue {
   open: GetBatch | undefined = undefined
   inFlight = 0
   sentAtMs = 0
-  /** The size of recent replies. It rises at once and falls slowly. */
+  /** The size of recent replies. */
   replyBytes = 0
   isAwake = false
   paceTimer: Timer | undefined = undefined

@@ -64,7 +64,7 @@ export class Route<Batch extends Queued> {
   /** Counts only the requests that were sent since the leader's tenure `#inFlightTenure`. */
   #inFlight = perLane(() => 0)
   #inFlightTenure = 0
-  /** The size of a lane's recent replies. It rises at once and falls slowly. */
+  /** The size of each lane's recent replies. */
   readonly #replyBytes = { past: 0, large: REPLY_BYTES_IN_FLIGHT_MAX, bulk: 0 }
   readonly #loads: Partial<Record<Lane, LaneLoad>> = {}
   #builder: WriteBlockBuilder | undefined
@@ -177,7 +177,7 @@ export class Route<Batch extends Queued> {
   }
 
   onReply(lane: SlowLane, bytes: number): void {
-    this.#replyBytes[lane] = Math.max(bytes, 0.75 * this.#replyBytes[lane])
+    this.#replyBytes[lane] = recentReplyBytes(this.#replyBytes[lane], bytes)
   }
 
   #tryTake(queue: Batch[], hasSlot: boolean): Batch | undefined {
@@ -198,6 +198,11 @@ export class Route<Batch extends Queued> {
     }
     return this.#inFlight
   }
+}
+
+/** Updates the size of recent replies. It rises at once and falls slowly. */
+export function recentReplyBytes(before: number, replyBytes: number): number {
+  return Math.max(replyBytes, 0.75 * before)
 }
 
 /** The requests that may be in flight, if each brings a reply of this size. */

@@ -26,7 +26,7 @@ export interface NativeIteratorOptions {
   readonly signal: CheapSignal
 }
 
-/** What an iterator needs from its database. */
+/** The calls that an iterator makes to its database. */
 export interface IteratorHost {
   /** Throws if the database must no longer be read. */
   assertReadable(): void

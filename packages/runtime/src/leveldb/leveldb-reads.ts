@@ -112,7 +112,7 @@ export class LevelDbReads {
     return this.#keyViews[length]
   }
 
-  /** What this database's iterators call. */
+  /** All iterators of this database share one host. */
   #hostOfIterators(): IteratorHost {
     return {
       assertReadable: () => this.assertReadable(),
