@@ -121,7 +121,7 @@ test('malformed and huge gRPC calls get errors, and abandoned ones give their me
   await once(begin(session, WATCH, WATCH_A).stream, 'response')
   await once(begin(session, RANGE, GET_A).stream.end(), 'response')
   await etcd.put('b').value('served')
-  const names = ['requests', 'answers', 'streams'].map((part) => `memory_held_bytes{port="etcd-${part}"}`)
+  const names = ['requests', 'answers', 'streams'].map((part) => `memory_held_bytes{pool="etcd-${part}"}`)
   for (const name of names) expect(await metric(node, name), name).toBeGreaterThan(0)
   session.destroy()
   for (const name of [...names, 'etcd_watches']) {

@@ -31,7 +31,7 @@ test('pipelined scans run one at a time', async () => {
   const socket = open(node!)
   socket.pause()
   socket.write('GET /v1/kv?prefix=k HTTP/1.1\r\nHost: a\r\n\r\n'.repeat(200))
-  const heldBytes = async () => (await node!.metrics()).get('cordillera_memory_held_bytes{port="http"}') ?? 0
+  const heldBytes = async () => (await node!.metrics()).get('cordillera_memory_held_bytes{pool="http"}') ?? 0
   await eventually('a response is buffered', async () => (await heldBytes()) > 0)
   await put(node!.url, 'other', 'served')
   expect(peakBytes(node!) - before).toBeLessThan(200 * MIB)

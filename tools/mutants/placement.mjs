@@ -146,8 +146,8 @@ export const placementMutants = [
     name: 'move-waits-for-declined-transfer',
     row: 'rule: a move gets through a full link or disk',
     file: 'packages/cluster/src/operators/range-tasks.ts',
-    find: 'if (!stores.isHealthy(add) && ',
-    put: 'if (stores.isHealthy(add) && ',
+    find: 'if (!storeMonitor.isHealthy(add) && ',
+    put: 'if (storeMonitor.isHealthy(add) && ',
     test: 'packages/cluster/src/operators/range-tasks',
   },
 ]

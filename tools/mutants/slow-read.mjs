@@ -31,7 +31,7 @@ export const slowReadMutants = [
     name: 'scans-queue-for-ever',
     row: 'rule: a store with a backlog refuses scans',
     file: 'packages/replicas/src/reads/replica-reads.ts',
-    find: 'isUserScan && shared.state.hasScanBacklog',
+    find: 'isUserScan && shared.stateStore.hasScanBacklog',
     put: 'false',
     test: 'packages/replicas/src/slow-reads',
   },

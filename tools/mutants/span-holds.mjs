@@ -24,7 +24,7 @@ export const spanHoldMutants = [
   {
     name: 'scan-outlives-its-hold',
     ...refused,
-    find: 'isBelowSafePoint(request, shared.state)',
+    find: 'isBelowSafePoint(request, shared.stateStore)',
     put: 'request.at < 0',
   },
   {

@@ -1,11 +1,11 @@
 import { type CordilleraError, conflict, notFound, type Version } from '@cordillera/base'
 import type { CopyOptions } from '@cordillera/database'
 import { FOLDER_NAME, MANIFEST, type Manifest, timeOf, totalOf } from './format.js'
+import type { Host } from './host.js'
 import { Job } from './job.js'
 import { checkChunk, damaged, isProblem, type Problem, tryFile, tryReadManifest } from './location.js'
 import { holesIn, type Log, type LogFile, listLog, readLogFile, unbrokenFrom } from './log.js'
 import { covers, describePart, isSamePart, type Part } from './part.js'
-import type { Host } from './ports.js'
 
 /** One folder of a location, and the versions that it restores. */
 export interface Backup {

@@ -31,6 +31,7 @@ import {
   totalOf,
   writeRow,
 } from './format.js'
+import type { Host, SourceStore } from './host.js'
 import { freshVersion, inBackground, Job, type ScanOptions, scanPage, scanSpan } from './job.js'
 import {
   chunkPath,
@@ -42,7 +43,6 @@ import {
   tryReadManifest,
 } from './location.js'
 import { cutAt, emptyPart, type Part, spansOf } from './part.js'
-import type { Host, SourceStore } from './ports.js'
 
 export interface CreateOptions extends CopyOptions {
   readonly part: Part

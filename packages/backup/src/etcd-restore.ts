@@ -19,8 +19,8 @@ import {
   tryEtcdHeader,
 } from '@cordillera/ranges'
 import type { Row } from './format.js'
+import type { Store } from './host.js'
 import { freshVersion, type Job, scanSpan } from './job.js'
-import type { Store } from './ports.js'
 
 /** The rows of leases and their renewals. */
 export const ETCD_LEASES: KeySpan = { start: LEASE_ROWS.start, end: ETCD_META_SPAN.end }

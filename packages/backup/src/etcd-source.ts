@@ -18,7 +18,7 @@ import {
   spanContains,
   VALUE_BYTES_MAX,
 } from '@cordillera/ranges'
-import type { SourceStore } from './ports.js'
+import type { SourceStore } from './host.js'
 
 type Methods = typeof METHODS
 

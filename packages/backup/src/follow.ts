@@ -6,11 +6,11 @@ import type { HeldBy, WatchItem } from '@cordillera/router'
 import { type Backup, inSeries, listBackups } from './catalog.js'
 import { type Created, createBackup } from './create.js'
 import { LOG_NAME } from './format.js'
+import type { Host, Store } from './host.js'
 import { inBackground, Job } from './job.js'
 import { deleteFolder } from './location.js'
 import { LogWriter, trimLog } from './log.js'
 import { isWithin, type Part, spansOf } from './part.js'
-import type { Host, Store } from './ports.js'
 
 /** `bytesPerSecMax` and `onProgress` apply to bases. `signal` ends it after a last log file. */
 export interface FollowOptions extends CopyOptions {

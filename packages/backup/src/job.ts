@@ -11,7 +11,7 @@ import {
 } from '@cordillera/base'
 import { AbortError, type CopyOptions } from '@cordillera/database'
 import type { KeySpan, ScanBounds, ScanEntry, ScanPage } from '@cordillera/ranges'
-import type { Files, Host, SourceStore } from './ports.js'
+import type { Files, Host, SourceStore } from './host.js'
 
 export interface Progress {
   readonly entries: number

@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { crc32, gunzipSync, gzipSync } from 'node:zlib'
 import { type Clock, CordilleraError, type Key, SeededRandom } from '@cordillera/base'
-import type { Codec, Files, Host, Scratch } from './ports.js'
+import type { Codec, Files, Host, Scratch } from './host.js'
 
 /** A host for tests and the simulator. Every call ends within the turn, unless `onCall` waits. */
 export class MemoryHost implements Host {

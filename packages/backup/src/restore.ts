@@ -30,6 +30,7 @@ import {
 import { ambiguous, type Backup, chooseBackup, listBackups, type Moment } from './catalog.js'
 import { compactEtcd, ETCD_DERIVED, ETCD_LEASES, TargetLeases, withCreateRevision } from './etcd-restore.js'
 import { bytesOf, type Chunk, MANIFEST, type Manifest, pagesOf, type Row, readRow, timeOf, writeRow } from './format.js'
+import type { Host, Scratch, Store } from './host.js'
 import { freshVersion, inBackground, Job, type Progress, scanSpan } from './job.js'
 import {
   checkChunk,
@@ -43,7 +44,6 @@ import {
 } from './location.js'
 import { readLogFile, unbrokenFrom } from './log.js'
 import { cutAt, describePart, emptyPart, isSamePart, isWithin, type Part, spansOf } from './part.js'
-import type { Host, Scratch, Store } from './ports.js'
 
 export interface RestoreRequest extends CopyOptions {
   readonly part: Part

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { Budget, type CallMemory, type PortBudget, SMALL_BYTES } from './budget.js'
+import { Budget, type BudgetPool, type CallMemory, SMALL_BYTES } from './budget.js'
 import { ManualClock } from './manual-clock.js'
 
 const MIB = 2 ** 20
@@ -9,38 +9,38 @@ const NEVER = Number.POSITIVE_INFINITY
 function setUp() {
   const clock = new ManualClock()
   const budget = new Budget(clock, 90 * MIB)
-  return { clock, budget, port: budget.port('http') }
+  return { clock, budget, pool: budget.pool('http') }
 }
 
 /** Opens calls of 1 MiB until the user's share is full. */
-function fill(port: PortBudget, user: string): CallMemory[] {
+function fill(pool: BudgetPool, user: string): CallMemory[] {
   const calls: CallMemory[] = []
-  for (let call = port.open(user); call.tryHold(MIB); call = port.open(user)) calls.push(call)
+  for (let call = pool.open(user); call.tryHold(MIB); call = pool.open(user)) calls.push(call)
   return calls
 }
 
 function expectEmpty(budget: Budget): void {
   expect([budget.bytes, budget.waitingBytes, budget.waiting.size]).toEqual([0, 0, 0])
-  for (const port of budget.ports.values()) expect([port.bytes, port.shares.size]).toEqual([0, 0])
+  for (const pool of budget.pools.values()) expect([pool.bytes, pool.shares.size]).toEqual([0, 0])
 }
 
 describe('shares', () => {
-  it('leave room for the next user, and for the next port', () => {
-    const { budget, port } = setUp()
-    const shares = [fill(port, 'a'), fill(port, 'b'), fill(budget.port('peer'), 'a')]
+  it('leave room for the next user, and for the next pool', () => {
+    const { budget, pool } = setUp()
+    const shares = [fill(pool, 'a'), fill(pool, 'b'), fill(budget.pool('peer'), 'a')]
     expect(shares.map((calls) => calls.length)).toEqual([60, 20, 6])
     for (const call of shares.flat()) call.close()
     expectEmpty(budget)
   })
 
-  it('follow the limit of their port', () => {
-    expect(fill(setUp().budget.port('strangers', 1 / 10), 'a')).toHaveLength(6)
+  it('follow the limit of their pool', () => {
+    expect(fill(setUp().budget.pool('strangers', 1 / 10), 'a')).toHaveLength(6)
   })
 
   it('do not hold back an exempt call while it is small', () => {
-    const { budget, port } = setUp()
-    port.open('a').charge(100 * MIB)
-    const call = port.open('a', SMALL_BYTES)
+    const { budget, pool } = setUp()
+    pool.open('a').charge(100 * MIB)
+    const call = pool.open('a', SMALL_BYTES)
     expect([call.tryHold(SMALL_BYTES), call.tryHold(1)]).toEqual([true, false])
     expect(budget.bytes).toBe(100 * MIB)
   })
@@ -48,38 +48,38 @@ describe('shares', () => {
 
 describe('a call without room', () => {
   it("waits in order, and only small calls and other users' calls pass it", async () => {
-    const { port } = setUp()
-    const running = fill(port, 'a')
-    const [first, second] = [port.open('a'), port.open('a')]
+    const { pool } = setUp()
+    const running = fill(pool, 'a')
+    const [first, second] = [pool.open('a'), pool.open('a')]
     const waits = [first.hold(3 * MIB, NEVER), second.hold(MIB, NEVER)]
     running.pop()!.close()
     expect([first.bytes, second.bytes]).toEqual([0, 0])
-    expect(port.open('a').tryHold(2 * SMALL_BYTES)).toBe(false)
-    expect(port.open('a').tryHold(SMALL_BYTES)).toBe(true)
-    expect(port.open('b').tryHold(MIB)).toBe(true)
+    expect(pool.open('a').tryHold(2 * SMALL_BYTES)).toBe(false)
+    expect(pool.open('a').tryHold(SMALL_BYTES)).toBe(true)
+    expect(pool.open('b').tryHold(MIB)).toBe(true)
     for (const call of running) call.close()
     await Promise.all(waits)
     expect([first.bytes, second.bytes]).toEqual([3 * MIB, MIB])
   })
 
   it('is refused at its deadline, which lets the next one start', async () => {
-    const { clock, port } = setUp()
-    fill(port, 'a').pop()!.close()
-    const late = expect(port.open('a').hold(2 * MIB, clock.now() + 50)).rejects.toMatchObject({ code: 'OVERLOADED' })
-    const next = port.open('a').hold(MIB, NEVER)
+    const { clock, pool } = setUp()
+    fill(pool, 'a').pop()!.close()
+    const late = expect(pool.open('a').hold(2 * MIB, clock.now() + 50)).rejects.toMatchObject({ code: 'OVERLOADED' })
+    const next = pool.open('a').hold(MIB, NEVER)
     await clock.advance(50)
     await Promise.all([late, next])
-    expect(port.stats).toEqual({ delayed: 2, refused: 1 })
+    expect(pool.stats).toEqual({ delayed: 2, refused: 1 })
   })
 
   it('is refused at once if it can never fit', async () => {
-    const call = setUp().port.open('a')
+    const call = setUp().pool.open('a')
     await expect(call.hold(46 * MIB, NEVER)).rejects.toMatchObject({ code: 'BATCH_TOO_LARGE' })
   })
 
   it('stops waiting when it is closed, and takes nothing afterwards', async () => {
-    const { budget, port } = setUp()
-    const running = fill(port, 'a')
+    const { budget, pool } = setUp()
+    const running = fill(pool, 'a')
     const waiting = running[0]!.hold(5 * MIB, NEVER)
     for (const call of running) call.close()
     await expect(waiting).rejects.toMatchObject({ code: 'CLOSED' })
@@ -88,25 +88,25 @@ describe('a call without room', () => {
   })
 
   it('can wait although another user has too many waiting calls', () => {
-    const { port } = setUp()
-    port.open('a').charge(90 * MIB)
-    const wait = (user: string) => port.open(user).hold(MIB, NEVER)
-    while (port.stats.refused === 0) wait('a').catch(() => {})
+    const { pool } = setUp()
+    pool.open('a').charge(90 * MIB)
+    const wait = (user: string) => pool.open(user).hold(MIB, NEVER)
+    while (pool.stats.refused === 0) wait('a').catch(() => {})
     void wait('b')
-    expect(port.stats).toEqual({ delayed: 1_921, refused: 1 })
+    expect(pool.stats).toEqual({ delayed: 1_921, refused: 1 })
   })
 })
 
 describe('calls that grow in steps, without a deadline,', () => {
   const steps = fc.array(fc.nat(9 * MIB), { minLength: 3, maxLength: 5 })
-  const calls = fc.array(fc.record({ port: fc.nat(1), user: fc.nat(2), steps }), { minLength: 8, maxLength: 30 })
+  const calls = fc.array(fc.record({ pool: fc.nat(1), user: fc.nat(2), steps }), { minLength: 8, maxLength: 30 })
 
   const check = (run: (memory: CallMemory, steps: number[]) => Promise<void>) =>
     fc.assert(
       fc.asyncProperty(calls, async (calls) => {
         const { budget } = setUp()
-        const running = calls.map(async ({ port, user, steps }) => {
-          const memory = budget.port(String(port)).open(user)
+        const running = calls.map(async ({ pool, user, steps }) => {
+          const memory = budget.pool(String(pool)).open(user)
           await run(memory, steps)
           expect(budget.bytes).toBeLessThan(budget.bytesMax)
           memory.close()

@@ -34,14 +34,14 @@ class Level {
 }
 
 /**
- * The memory that the clients of a node may hold, as a tree of node, port, user and call.
+ * The memory that the clients of a node may hold, as a tree of node, pool, user and call.
  *
  * A call that exceeds its user's fair share waits. Waiting calls cannot deadlock: together they
  * hold at most an eighth of the budget, and none needs more than half. So each of them fits once
  * all other memory is released. See decision 0002.
  */
 export class Budget extends Level {
-  readonly ports = new Map<string, PortBudget>()
+  readonly pools = new Map<string, BudgetPool>()
   /** The shares with waiting calls. */
   readonly waiting = new Set<Share>()
 
@@ -52,18 +52,18 @@ export class Budget extends Level {
     super()
   }
 
-  /** Creates the port at its first use. It may hold at most `part` of the budget. */
-  port(name: string, part = 1): PortBudget {
-    if (!this.ports.has(name)) this.ports.set(name, new PortBudget(this, Math.floor(this.bytesMax * part)))
-    return this.ports.get(name)!
+  /** Creates the pool at its first use. It may hold at most `part` of the budget. */
+  pool(name: string, part = 1): BudgetPool {
+    if (!this.pools.has(name)) this.pools.set(name, new BudgetPool(this, Math.floor(this.bytesMax * part)))
+    return this.pools.get(name)!
   }
 }
 
 /** Without logins, everybody is the user `undefined`. */
 type User = string | number | undefined
 
-/** A user has a separate share on each port. */
-export class PortBudget extends Level {
+/** A user has a separate share on each pool. */
+export class BudgetPool extends Level {
   /** Calls that had to wait, and calls that were refused instead or waited in vain. */
   readonly stats = { delayed: 0, refused: 0 }
   /** Only users who hold memory or wait for it. */
@@ -97,7 +97,7 @@ class Share extends Level {
 
 /** The memory of one call or stream. Once it is closed, it holds nothing and takes nothing. */
 export class CallMemory {
-  readonly port: PortBudget
+  readonly pool: BudgetPool
   readonly #user: User
   readonly #exemptBytes: number
   #bytes = 0
@@ -105,8 +105,8 @@ export class CallMemory {
   /** One function for each wait. It ends the wait with an error. */
   #waits: Set<(error: CordilleraError) => void> | undefined
 
-  constructor(port: PortBudget, user: User, exemptBytes: number) {
-    this.port = port
+  constructor(pool: BudgetPool, user: User, exemptBytes: number) {
+    this.pool = pool
     this.#user = user
     this.#exemptBytes = exemptBytes
   }
@@ -120,7 +120,7 @@ export class CallMemory {
     if (this.#isClosed) return false
     const total = this.#bytes + more
     if (more > 0 && total > this.#exemptBytes) {
-      const share = this.port.shares.get(this.#user)
+      const share = this.pool.shares.get(this.#user)
       const isNew = this.#bytes <= SMALL_BYTES || more > this.#bytes
       const mustQueue = isNew && share !== undefined && queueFor(share, total).size > 0
       if (mustQueue || !this.fits(more)) return false
@@ -138,14 +138,14 @@ export class CallMemory {
   async hold(more: number, deadlineMs: number): Promise<void> {
     if (this.tryHold(more)) return
     if (this.#isClosed) throw new CordilleraError('CLOSED')
-    const { port } = this
-    if (this.#bytes + more > port.callBytesMax) {
+    const { pool } = this
+    if (this.#bytes + more > pool.callBytesMax) {
       const detail = 'the request needs more memory than this node has; divide it, or raise --memory-mib'
       throw new CordilleraError('BATCH_TOO_LARGE', { detail })
     }
     const waitingBytes = this.#bytes + WAITER_BYTES
     if (this.#isFair('waitingBytes', waitingBytes, WAITING_SHARE)) return this.#wait(more, waitingBytes, deadlineMs)
-    port.stats.refused++
+    pool.stats.refused++
     throw outOfMemory()
   }
 
@@ -174,7 +174,7 @@ export class CallMemory {
         if (refusal === undefined || error !== refusal) throw error
       }
       this.release(held)
-      held = Math.max(used, Math.min(2 * Math.max(used, held), this.port.callBytesMax - this.#bytes))
+      held = Math.max(used, Math.min(2 * Math.max(used, held), this.pool.callBytesMax - this.#bytes))
       await this.hold(held, deadlineMs)
     }
   }
@@ -207,7 +207,7 @@ export class CallMemory {
   }
 
   #wait(more: number, waitingBytes: number, deadlineMs: number): Promise<void> {
-    const { node, stats } = this.port
+    const { node, stats } = this.pool
     const share = this.#add('waitingBytes', waitingBytes)
     const queue = queueFor(share, this.#bytes + more)
     this.#waits ??= new Set()
@@ -245,7 +245,7 @@ export class CallMemory {
   }
 
   #wake(): void {
-    for (const { small, large } of this.port.node.waiting) {
+    for (const { small, large } of this.pool.node.waiting) {
       for (const tryStart of small) if (!tryStart()) break
       for (const tryStart of large) if (!tryStart()) break
     }
@@ -253,24 +253,24 @@ export class CallMemory {
 
   /** Whether the user's share has room for `more` bytes. Ignores the calls that wait. */
   fits(more: number): boolean {
-    return this.#bytes + more <= this.port.callBytesMax && this.#isFair('bytes', this.#counted(more), 1)
+    return this.#bytes + more <= this.pool.callBytesMax && this.#isFair('bytes', this.#counted(more), 1)
   }
 
-  /** Applies {@link isFairShare} to a count that may reach `part` of the port and of the node. */
+  /** Applies {@link isFairShare} to a count that may reach `part` of the pool and of the node. */
   #isFair(count: keyof Level, more: number, part: number): boolean {
-    const { port } = this
-    const free = Math.min(port.bytesMax * part - port[count], port.node.bytesMax * part - port.node[count])
-    return isFairShare((port.shares.get(this.#user)?.[count] ?? 0) + more, free - more)
+    const { pool } = this
+    const free = Math.min(pool.bytesMax * part - pool[count], pool.node.bytesMax * part - pool.node[count])
+    return isFairShare((pool.shares.get(this.#user)?.[count] ?? 0) + more, free - more)
   }
 
   #add(count: keyof Level, more: number): Share {
-    const { port } = this
-    const share = port.shares.get(this.#user) ?? new Share()
+    const { pool } = this
+    const share = pool.shares.get(this.#user) ?? new Share()
     share[count] += more
-    port[count] += more
-    port.node[count] += more
-    if (share.bytes + share.waitingBytes === 0) port.shares.delete(this.#user)
-    else port.shares.set(this.#user, share)
+    pool[count] += more
+    pool.node[count] += more
+    if (share.bytes + share.waitingBytes === 0) pool.shares.delete(this.#user)
+    else pool.shares.set(this.#user, share)
     return share
   }
 

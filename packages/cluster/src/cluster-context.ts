@@ -13,7 +13,7 @@ export interface ClusterContext {
   readonly logger: Logger
   readonly calls: Calls
   readonly links: PeerLinks
-  readonly state: StateStore
+  readonly stateStore: StateStore
   readonly replicas: Replicas
   readonly router: Router
   readonly table: SystemTable

@@ -13,7 +13,7 @@ function firstNode(up: readonly number[], unhealthy: readonly number[] = []) {
   })
   const replicas = {
     replicas: () => all,
-    stores: { isHealthy: (node: number) => !unhealthy.includes(node) },
+    storeMonitor: { isHealthy: (node: number) => !unhealthy.includes(node) },
     campaigns: { add: ({ descriptor }: (typeof all)[number]) => campaigns.add(descriptor.rangeId) },
   } as unknown as Replicas
   const links = { isUp: (node: number) => up.includes(node) } as ReplicaLinks

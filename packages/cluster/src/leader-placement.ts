@@ -34,7 +34,7 @@ export class LeaderPlacement {
   #campaign(candidates: ReadonlySet<NodeId>): void {
     const { replicas, nodeId } = this.#deps
     const live = this.#liveNodes()
-    const healthy = new Set([...candidates].filter((each) => replicas.stores.isHealthy(each)))
+    const healthy = new Set([...candidates].filter((each) => replicas.storeMonitor.isHealthy(each)))
     for (const replica of replicas.replicas()) {
       if (replica.core.role !== 'follower' || replica.core.leader !== 0) continue
       const preferred = preferredLeader(replica.descriptor, healthy) || preferredLeader(replica.descriptor, candidates)

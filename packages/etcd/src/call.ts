@@ -1,4 +1,4 @@
-import type { Budget, PortBudget } from '@cordillera/base'
+import type { Budget, BudgetPool } from '@cordillera/base'
 import type { Login } from '@cordillera/ranges'
 
 /** The client behind a request or a stream. */
@@ -29,21 +29,21 @@ export type CountBytes = (bytes: number) => void
 /** The pools of the node's budget. They are separate, so that none can starve the others. */
 export interface EtcdBudget {
   /** A request that is arriving cannot wait behind large answers. */
-  readonly requests: PortBudget
-  readonly renewals: PortBudget
-  readonly answers: PortBudget
+  readonly requests: BudgetPool
+  readonly renewals: BudgetPool
+  readonly answers: BudgetPool
   /** Open streams and watches may last for ever. */
-  readonly streams: PortBudget
+  readonly streams: BudgetPool
   /** Events that wait for a full stream. They can be dropped, and read again. */
-  readonly backlog: PortBudget
+  readonly backlog: BudgetPool
 }
 
 export function etcdBudgetOf(budget: Budget): EtcdBudget {
   return {
-    requests: budget.port('etcd-requests', 1 / 2),
-    renewals: budget.port('etcd-renewals', 1 / 8),
-    answers: budget.port('etcd-answers'),
-    streams: budget.port('etcd-streams', 3 / 8),
-    backlog: budget.port('etcd-backlog', 1 / 16),
+    requests: budget.pool('etcd-requests', 1 / 2),
+    renewals: budget.pool('etcd-renewals', 1 / 8),
+    answers: budget.pool('etcd-answers'),
+    streams: budget.pool('etcd-streams', 3 / 8),
+    backlog: budget.pool('etcd-backlog', 1 / 16),
   }
 }

@@ -25,7 +25,10 @@ import { ServedRanges } from './status/served-ranges.js'
 import type { SpaceMeter } from './store/space-meter.js'
 
 export interface ClusterRoleDeps
-  extends Pick<OpenedParts, 'config' | 'ports' | 'identity' | 'protocol' | 'pace' | 'state' | 'links' | 'resources'> {
+  extends Pick<
+    OpenedParts,
+    'config' | 'platform' | 'identity' | 'protocol' | 'pace' | 'stateStore' | 'links' | 'resources'
+  > {
   readonly calls: Calls
   readonly router: Router
   readonly replicas: Replicas
@@ -57,9 +60,9 @@ export class ClusterRole {
   readonly #sweeps = new SweepPace()
 
   constructor(deps: ClusterRoleDeps) {
-    const { config, ports, identity, protocol, pace, state, links, resources } = deps
+    const { config, platform, identity, protocol, pace, stateStore, links, resources } = deps
     const { calls, router, replicas, operations, members, load, space, nodes, silences } = deps
-    const { clock, random, logger, authenticator } = ports
+    const { clock, random, logger, authenticator } = platform
     const { finder } = operations
     this.#deps = deps
     const table = new SystemTable({ router, clock })
@@ -72,7 +75,7 @@ export class ClusterRole {
       operations,
       members,
       router,
-      stores: replicas.stores,
+      storeMonitor: replicas.storeMonitor,
       founded: identity.document.descriptors,
       isStandalone: isStandalone(config),
       clock,
@@ -91,7 +94,7 @@ export class ClusterRole {
       router,
       table,
       rows,
-      state,
+      stateStore,
       access: this.access,
       isStandalone: isStandalone(config),
       clock,
@@ -113,7 +116,7 @@ export class ClusterRole {
     this.heartbeats = new Heartbeats({
       identity,
       replicas,
-      state,
+      stateStore,
       load,
       resources,
       space,
@@ -150,13 +153,13 @@ export class ClusterRole {
 
   #onHeartbeatAnswer(answer: HeartbeatAnswer): void {
     const { membership, settings, wantsSplitKeys, isLoadShifting } = answer
-    const { load, state } = this.#deps
+    const { load, stateStore } = this.#deps
     this.#deps.onHeartbeatAnswer(answer)
     this.membership = membership
     load.isLoadShifting = isLoadShifting === true
     if (settings !== undefined) {
       load.splitLoadPerSec = wantsSplitKeys ? settings.rangeSplitLoadPerSec : 0
-      state.changes.limits = settings
+      stateStore.changes.limits = settings
     }
   }
 }

@@ -76,7 +76,7 @@ export type FoundingConfig =
 export type FoundingEvidence = 'none' | 'others' | 'list'
 
 /** Everything outside the node. The simulator passes in virtual implementations. */
-export interface NodePorts {
+export interface NodePlatform {
   /** How many lines the logger could not write. */
   readonly logLinesDropped?: () => number
   readonly clock: Clock

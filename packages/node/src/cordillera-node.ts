@@ -37,7 +37,7 @@ import * as v from 'valibot'
 import { encodeWelcome, isGreeting, REPORT_SNAPSHOTS, type Welcome } from './clients/client-messages.js'
 import { ClientRequests } from './clients/client-requests.js'
 import { ClusterRole } from './cluster-role.js'
-import { isStandalone, type NodeConfig, type NodePorts } from './config.js'
+import { isStandalone, type NodeConfig, type NodePlatform } from './config.js'
 import { DataPath } from './data-path.js'
 import { type FoundedIdentity, Founding } from './joining/founding.js'
 import { firstFreeIds } from './joining/founding-document.js'
@@ -110,38 +110,38 @@ export class CordilleraNode {
    * Resolves once the node belongs to a cluster and its replicas are open. Has no timeout.
    * Nobody can ask a standalone node for its health. It passes no `Health`, and so does not load it.
    */
-  static async start(config: NodeConfig, given: NodePorts, Health?: typeof NodeHealth): Promise<CordilleraNode> {
+  static async start(config: NodeConfig, given: NodePlatform, Health?: typeof NodeHealth): Promise<CordilleraNode> {
     const damage = await DamageHistory.open(given.identityDisk, given.clock)
-    const ports = { ...given, logger: damage.wrap(given.logger) }
-    const { clock, logger, transport } = ports
-    const founding = new Founding(config, ports)
-    const stored = await readProtocol(ports.identityDisk, config.release)
+    const platform = { ...given, logger: damage.wrap(given.logger) }
+    const { clock, logger, transport } = platform
+    const founding = new Founding(config, platform)
+    const stored = await readProtocol(platform.identityDisk, config.release)
     const protocol = new OwnProtocol(config.release, stored, (raised) => founding.storeProtocol(raised))
-    const hashSeed = ports.random.u32()
-    const budget = transport.clientBudget?.port.node
+    const hashSeed = platform.random.u32()
+    const budget = transport.clientBudget?.pool.node
     // The state database opens first, because it locks the directory.
-    const opened = await openState(ports, (engine) =>
-      StateStore.open({ engine, disk: ports.logDisk, clock, logger, protocol, hashSeed, budget, ...config.state }),
+    const opened = await openState(platform, (engine) =>
+      StateStore.open({ engine, disk: platform.logDisk, clock, logger, protocol, hashSeed, budget, ...config.state }),
     )
-    const { state } = opened
+    const { stateStore } = opened
     const fsyncs = new LatencyWindow()
-    const resources = new UtilizationMeter({ clock, busyMs: ports.busyMs })
+    const resources = new UtilizationMeter({ clock, busyMs: platform.busyMs })
     // The log opens before the replicas exist.
     let replicas: Replicas | undefined
     let space: SpaceMeter | undefined
     const log = await RaftLog.open({
-      disk: ports.logDisk,
+      disk: platform.logDisk,
       clock,
       logger,
-      freeBytesMin: () => replicas?.stores.shortBytes ?? config.replicas.store.diskReserveBytes,
+      freeBytesMin: () => replicas?.storeMonitor.shortBytes ?? config.replicas.store.diskReserveBytes,
       hasPeers: !isStandalone(config),
       ...config.log,
       syncObserver: (sample) => {
         fsyncs.add(sample.durationMs)
         resources.onSync(sample.durationMs, sample.bytes)
-        replicas?.stores.onSync(sample.durationMs)
+        replicas?.storeMonitor.onSync(sample.durationMs)
         space?.onLogWritten(sample.bytes)
-        ports.observer?.onLogSync?.(sample)
+        platform.observer?.onLogSync?.(sample)
       },
       onLogBytesMax: (groups) => replicas?.retention.onLogBytesMax(groups),
     })
@@ -169,16 +169,16 @@ export class CordilleraNode {
       await links.start()
       const identity = await founding.found()
       await protocol.raise(founding.protocol)
-      await createFoundingReplicas({ state, log, founding }, identity)
-      const peerFile = new PeerFile(ports.identityDisk, logger)
+      await createFoundingReplicas({ stateStore, log, founding }, identity)
+      const peerFile = new PeerFile(platform.identityDisk, logger)
       const remembered = await peerFile.read()
       const parts = {
         config,
-        ports,
+        platform,
         identity,
         protocol,
         pace,
-        state,
+        stateStore,
         log,
         links,
         fsyncs,
@@ -201,13 +201,13 @@ export class CordilleraNode {
   }
 
   private constructor(deps: OpenedParts, Health: typeof NodeHealth | undefined) {
-    const { config, ports, identity, protocol, pace, state, log, links, resources, peerFile, remembered } = deps
-    const { clock, random, logger, transport } = ports
+    const { config, platform, identity, protocol, pace, stateStore, log, links, resources, peerFile, remembered } = deps
+    const { clock, random, logger, transport } = platform
     this.identity = identity
     this.protocol = protocol
     this.pace = pace
     this.#opened = deps
-    const roster = new RosterFile(ports.identityDisk, logger, protocol)
+    const roster = new RosterFile(platform.identityDisk, logger, protocol)
     const load = new LoadMeter(random)
     this.failed = this.#failed.promise
     const { nodeId, document } = identity
@@ -217,11 +217,11 @@ export class CordilleraNode {
 
     this.#data = new DataPath({
       config,
-      ports,
+      platform,
       identity,
       protocol,
       pace,
-      state,
+      stateStore,
       log,
       links,
       nodes,
@@ -233,7 +233,7 @@ export class CordilleraNode {
       onDescriptors: () => {
         this.operations.finder.changes.isOutdated = true
         this.#watches.index.invalidate()
-        roster.write(state)
+        roster.write(stateStore)
       },
       onStoreChanged: () => this.#upkeep.storeGossip.broadcast(),
       onFatal: (error) => this.fail(error),
@@ -263,7 +263,7 @@ export class CordilleraNode {
       calls,
       links,
       replicas,
-      state,
+      stateStore,
       router,
       snapshots,
       timestamps,
@@ -276,7 +276,7 @@ export class CordilleraNode {
     })
     this.#leaderPlacement = new LeaderPlacement({ nodeId, replicas, links, clock })
     const isClosed = () => this.#phase === 'closed'
-    this.#upkeep = new StoreUpkeep({ config, ports, state, log, roster, calls, replicas, nodes, isClosed })
+    this.#upkeep = new StoreUpkeep({ config, platform, stateStore, log, roster, calls, replicas, nodes, isClosed })
     const { space } = this.#upkeep
     const operations = new RangeOperations({
       ...firstFreeIds(document),
@@ -284,7 +284,7 @@ export class CordilleraNode {
       identity,
       calls,
       replicas,
-      state,
+      stateStore,
       router,
       snapshots,
       clock,
@@ -292,7 +292,7 @@ export class CordilleraNode {
       logger,
       nodes,
       scrubMs: config.scrubMs,
-      sha256: ports.sha256,
+      sha256: platform.sha256,
       onDivergence: (rangeId) => this.upgrades.onDivergence(rangeId),
       hurrySafePoint: () => this.#hurrySafePoint(config),
       newestTimestamp: () => timestamps.newestKnown,
@@ -301,11 +301,11 @@ export class CordilleraNode {
 
     this.#role = new ClusterRole({
       config,
-      ports,
+      platform,
       identity,
       protocol,
       pace,
-      state,
+      stateStore,
       links,
       resources,
       calls,
@@ -331,8 +331,8 @@ export class CordilleraNode {
 
   /** Health reports on nearly every part. */
   #buildHealth(Health: typeof NodeHealth, load: LoadMeter): NodeHealth {
-    const { identity, config, ports, protocol, links, log, state, fsyncs, damage, resources } = this.#opened
-    const { clock, logger, transport } = ports
+    const { identity, config, platform, protocol, links, log, stateStore, fsyncs, damage, resources } = this.#opened
+    const { clock, logger, transport } = platform
     const { oracle, timestamps, router, replicas } = this.#data
     const { table, driver, placement, backups, upgrades, heartbeats, served } = this.#role
     const { space } = this.#upkeep
@@ -341,7 +341,7 @@ export class CordilleraNode {
     return new Health({
       identity,
       config,
-      ports,
+      platform,
       protocol,
       clock,
       logger,
@@ -349,7 +349,7 @@ export class CordilleraNode {
       links,
       calls,
       log,
-      state,
+      stateStore,
       fsyncs,
       damage,
       space,
@@ -358,7 +358,7 @@ export class CordilleraNode {
       timestamps,
       router,
       replicas,
-      stores: replicas.stores,
+      storeMonitor: replicas.storeMonitor,
       operations,
       finder: operations.finder,
       watches: this.#watches,
@@ -407,7 +407,7 @@ export class CordilleraNode {
 
   /** Estimates the size of this node's part of a span. */
   async storedBytes(span: KeySpan): Promise<number> {
-    return (await this.#opened.state.sizeOf(span)).bytes
+    return (await this.#opened.stateStore.sizeOf(span)).bytes
   }
 
   get config(): ConfigCalls {
@@ -417,11 +417,11 @@ export class CordilleraNode {
   }
 
   get watchHistoryMs(): number {
-    return this.#opened.state.changes.limits.watchHistoryMs
+    return this.#opened.stateStore.changes.limits.watchHistoryMs
   }
 
   keepChangesAfter(version: number): void {
-    this.#opened.state.changes.keepAfter(version)
+    this.#opened.stateStore.changes.keepAfter(version)
   }
 
   get durableBatch(): number {
@@ -452,7 +452,7 @@ export class CordilleraNode {
         membership: this.#role.membership,
         members: this.#members,
         served: this.#role.served,
-        authenticator: this.#opened.ports.authenticator,
+        authenticator: this.#opened.platform.authenticator,
       },
       needsAllRanges,
     )
@@ -469,7 +469,7 @@ export class CordilleraNode {
     this.#phase = 'draining'
     this.pace.wake()
     this.prepareToStop()
-    const { clock, logger } = this.#opened.ports
+    const { clock, logger } = this.#opened.platform
     logger.info('draining')
     this.#watches.close()
     for (const { nodeId } of this.#members.registered()) this.#announceDraining(nodeId)
@@ -487,21 +487,21 @@ export class CordilleraNode {
 
   async #close(): Promise<void> {
     this.pace.wake()
-    await waitAtMost(this.#opened.ports.clock, RESIGN_MS, this.#data.oracle.resign())
+    await waitAtMost(this.#opened.platform.clock, RESIGN_MS, this.#data.oracle.resign())
     if (this.#phase === 'closed') return
     this.#stop()
     await this.#opened.links.close()
     await this.protocol.close()
     await this.#opened.damage.save()
     // A process in another container may take the directory as soon as the state database closes.
-    const hasRoom = !this.#data.replicas.stores.isShort
-    await this.#opened.state.close(hasRoom, () => this.#opened.log.close({ isTrimming: hasRoom }))
-    this.#opened.ports.logger.info('closed')
+    const hasRoom = !this.#data.replicas.storeMonitor.isShort
+    await this.#opened.stateStore.close(hasRoom, () => this.#opened.log.close({ isTrimming: hasRoom }))
+    this.#opened.platform.logger.info('closed')
   }
 
   #begin({ restsWhenIdle }: NodeConfig): void {
     const { nodeId, document, clusterId, incarnation } = this.identity
-    const { random, logger } = this.#opened.ports
+    const { random, logger } = this.#opened.platform
     const { pace } = this
     this.router.learn(document.descriptors)
     this.router.learn(this.#data.replicas.descriptors())
@@ -546,7 +546,7 @@ export class CordilleraNode {
   fail(cause: unknown): void {
     if (this.#phase === 'closed') return
     const error = cause instanceof Error ? cause : new InvariantViolation(String(cause))
-    this.#opened.ports.logger.error('store-stopped', { error: error.message, stack: error.stack })
+    this.#opened.platform.logger.error('store-stopped', { error: error.message, stack: error.stack })
     this.failure = error
     this.#stop()
     void this.#opened.links.close()
@@ -556,7 +556,7 @@ export class CordilleraNode {
   /** Starts to serve other nodes, clients and joiners. */
   #attach(founding: Founding, { trustsClients = false }: NodeConfig): void {
     const { router, snapshots, identity, protocol } = this
-    const { clock, transport, authenticator } = this.#opened.ports
+    const { clock, transport, authenticator } = this.#opened.platform
     const loginOf = authenticator && ((client: NodeId) => transport.loginOf?.(client))
     const replicas = this.#data.replicas
     const calls = this.#calls
@@ -607,8 +607,8 @@ export class CordilleraNode {
 
   #onSecond(): void {
     // An idle store has no write that would report the failure.
-    const { log, state } = this.#opened
-    const failure = log.failure ?? state.failure
+    const { log, stateStore } = this.#opened
+    const failure = log.failure ?? stateStore.failure
     if (failure !== undefined) this.fail(failure)
     if (this.#phase === 'closed') return
     if (this.pace.isResting && ++this.#restingBeats % RESTING_BEATS_PER_ROUND !== 0) {

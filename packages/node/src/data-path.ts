@@ -16,7 +16,7 @@ const CURSORS_RETURN_MS = 5_000
 
 /** The functions reach parts that are built later, so the constructor must not call them. */
 export interface DataPathDeps
-  extends Pick<OpenedParts, 'config' | 'ports' | 'identity' | 'protocol' | 'pace' | 'state' | 'log' | 'links'> {
+  extends Pick<OpenedParts, 'config' | 'platform' | 'identity' | 'protocol' | 'pace' | 'stateStore' | 'log' | 'links'> {
   nodes(): readonly NodeId[]
   readonly distanceTo: NodeMembership['distanceTo']
   peerClocks(): NodeHealth['vitals']['clockMonitor'] | undefined
@@ -38,8 +38,8 @@ export class DataPath {
   readonly syncReads: SyncReads
 
   constructor(deps: DataPathDeps) {
-    const { config, ports, identity, protocol, pace, state, log, links } = deps
-    const { clock, random, logger } = ports
+    const { config, platform, identity, protocol, pace, stateStore, log, links } = deps
+    const { clock, random, logger } = platform
     const { nodeId } = identity
     // Without HTTP there are no cursors that could outlive this process.
     const returnMs = config.httpAddress === '' ? 0 : CURSORS_RETURN_MS
@@ -66,7 +66,7 @@ export class DataPath {
       pace,
       systemReplica: () => this.replicas.replica(SYSTEM_RANGE_ID),
       arrivals: () => this.replicas.arrivals,
-      onSafePoint: (safePoint) => state.advanceSafePoint(safePoint),
+      onSafePoint: (safePoint) => stateStore.advanceSafePoint(safePoint),
       onSilent: () => {
         for (const replica of this.replicas.replicas()) replica.refuseTimestampWaiters()
       },
@@ -92,14 +92,14 @@ export class DataPath {
       logger,
       protocol,
       log,
-      state,
+      stateStore,
       links,
       limits: config.replicas,
       timestamps: this.timestamps,
       oracle: this.oracle,
       onSystemLeadership: deps.onSystemLeadership,
       askOutcome: (lock, at) => this.router.transactions.steps.outcomeOf(lock, at),
-      ...(ports.observer?.replicas && { observer: ports.observer.replicas }),
+      ...(platform.observer?.replicas && { observer: platform.observer.replicas }),
       onDescriptors: (descriptors) => {
         this.router.learn(descriptors)
         deps.onDescriptors()

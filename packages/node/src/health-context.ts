@@ -11,7 +11,7 @@ import type { Transport } from '@cordillera/rpc'
 import type { RaftLog } from '@cordillera/storage'
 import type { Oracle, TimestampClient } from '@cordillera/timestamps'
 import type { NodeWatches } from '@cordillera/watch'
-import type { NodeConfig, NodePorts } from './config.js'
+import type { NodeConfig, NodePlatform } from './config.js'
 import type { FoundedIdentity } from './joining/founding.js'
 import type { NodeMembership } from './joining/node-membership.js'
 import type { LatencyWindow } from './status/latency-window.js'
@@ -22,12 +22,12 @@ import type { DamageHistory } from './vitals/damage-history.js'
 export interface HealthContext extends Omit<RebalancesDeps, 'driverReports'> {
   readonly identity: FoundedIdentity
   readonly config: NodeConfig
-  readonly ports: NodePorts
+  readonly platform: NodePlatform
   readonly protocol: OwnProtocol
   readonly transport: Transport
   readonly members: ClusterContext['members'] & Pick<NodeMembership, 'failedSearch' | 'reload'>
   readonly log: RaftLog
-  readonly stores: ClusterContext['replicas']['stores']
+  readonly storeMonitor: ClusterContext['replicas']['storeMonitor']
   readonly fsyncs: LatencyWindow
   readonly damage: DamageHistory
   readonly space: { readonly ballastBytes: number }

@@ -46,13 +46,13 @@ export class NodeHealth {
   #lastFindings: { readonly findings: readonly Finding[]; readonly atMs: number } | undefined
 
   constructor(deps: HealthContext) {
-    const { ports } = deps
+    const { platform } = deps
     const vitals = new NodeVitals(deps)
     this.#deps = deps
     this.vitals = vitals
     this.diagnostics = new ClusterDiagnostics(
-      { calls: deps.calls, clock: ports.clock, random: ports.random },
-      ports.diagnostics,
+      { calls: deps.calls, clock: platform.clock, random: platform.random },
+      platform.diagnostics,
     )
     const driverReports = new DriverReports(deps.driver)
     new DriverCommands(deps)
@@ -61,7 +61,7 @@ export class NodeHealth {
     this.#sizes = new StoreSizes(deps)
     this.#reports = new NodeReports({ ...deps, vitals, driverReports, census: this.#census, sizes: this.#sizes })
     this.#heat = new HeatLog({ ...deps, vitals })
-    this.#traffic = new TrafficLog({ ...deps, requests: () => ports.diagnostics?.requests() })
+    this.#traffic = new TrafficLog({ ...deps, requests: () => platform.diagnostics?.requests() })
   }
 
   onSecond(): void {

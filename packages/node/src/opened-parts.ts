@@ -2,7 +2,7 @@ import type { OwnProtocol, Pace } from '@cordillera/base'
 import type { UtilizationMeter } from '@cordillera/cluster'
 import type { PeerLinks } from '@cordillera/rpc'
 import type { RaftLog, StateStore } from '@cordillera/storage'
-import type { NodeConfig, NodePorts } from './config.js'
+import type { NodeConfig, NodePlatform } from './config.js'
 import type { FoundedIdentity } from './joining/founding.js'
 import type { NodeAddress } from './joining/join-messages.js'
 import type { PeerFile } from './joining/peer-file.js'
@@ -12,11 +12,11 @@ import type { DamageHistory } from './vitals/damage-history.js'
 /** The parts of a node whose store is open, and that belongs to a cluster. */
 export interface OpenedParts {
   readonly config: NodeConfig
-  readonly ports: NodePorts
+  readonly platform: NodePlatform
   readonly identity: FoundedIdentity
   readonly protocol: OwnProtocol
   readonly pace: Pace
-  readonly state: StateStore
+  readonly stateStore: StateStore
   readonly log: RaftLog
   readonly links: PeerLinks
   readonly fsyncs: LatencyWindow

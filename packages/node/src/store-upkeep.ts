@@ -8,7 +8,7 @@ import type { RosterFile } from './store/replica-roster.js'
 import { SpaceMeter } from './store/space-meter.js'
 import { StoreGossip } from './store/store-gossip.js'
 
-export interface StoreUpkeepDeps extends Pick<OpenedParts, 'config' | 'ports' | 'state' | 'log'> {
+export interface StoreUpkeepDeps extends Pick<OpenedParts, 'config' | 'platform' | 'stateStore' | 'log'> {
   readonly roster: RosterFile
   readonly calls: Calls
   readonly replicas: Replicas
@@ -25,26 +25,26 @@ export class StoreUpkeep {
   readonly #deps: StoreUpkeepDeps
 
   constructor(deps: StoreUpkeepDeps) {
-    const { config, ports, state, calls, replicas, nodes, isClosed } = deps
-    const { stores } = replicas
+    const { config, platform, stateStore, calls, replicas, nodes, isClosed } = deps
+    const { storeMonitor } = replicas
     this.#deps = deps
-    this.storeGossip = new StoreGossip({ calls, nodes, stores })
+    this.storeGossip = new StoreGossip({ calls, nodes, storeMonitor })
     this.intentGossip = new IntentGossip({ calls, nodes, replicas })
     this.replicatedIndexes = new ReplicatedIndexes(calls, replicas)
-    this.space = new SpaceMeter({ config, ports, logger: ports.logger, stores, state, isClosed })
+    this.space = new SpaceMeter({ config, platform, logger: platform.logger, storeMonitor, stateStore, isClosed })
   }
 
   onSecond(): void {
-    const { roster, state, log, replicas } = this.#deps
-    const { stores } = replicas
-    roster.onSecond(state)
+    const { roster, stateStore, log, replicas } = this.#deps
+    const { storeMonitor } = replicas
+    roster.onSecond(stateStore)
     // On a full disk, the log could not get its space back.
-    if (!stores.isShort) log.shrinkIfQuiet()
-    if (stores.isCramped && stores.canFlush) log.freeUnneeded()
+    if (!storeMonitor.isShort) log.shrinkIfQuiet()
+    if (storeMonitor.isCramped && storeMonitor.canFlush) log.freeUnneeded()
   }
 
   onLinkUp(node: NodeId): void {
-    this.#deps.replicas.stores.forgetPeer(node)
+    this.#deps.replicas.storeMonitor.forgetPeer(node)
     this.storeGossip.onLinkUp(node)
     this.intentGossip.onLinkUp(node)
   }

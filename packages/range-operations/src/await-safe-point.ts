@@ -2,7 +2,7 @@ import { sleep, type Version } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 import type { NodeContext } from './node-context.js'
 
-export type SafePointDeps = Pick<NodeContext, 'clock' | 'snapshots' | 'state' | 'hurrySafePoint'>
+export type SafePointDeps = Pick<NodeContext, 'clock' | 'snapshots' | 'stateStore' | 'hurrySafePoint'>
 
 /** A lone node needs only a few turns and one sync, so the first pauses are short. */
 const PAUSE_MS = { min: 1, max: 50 }
@@ -17,14 +17,14 @@ export async function awaitSafePoint(
   version: Version,
   deadlineMs: number,
 ): Promise<boolean> {
-  const { clock, snapshots, state } = deps
-  if (state.safePoint.lowestIn(span) >= version) return true
+  const { clock, snapshots, stateStore } = deps
+  if (stateStore.safePoint.lowestIn(span) >= version) return true
   // The oracle moves the safe point only as far as the timestamps that it has issued.
   const now = await new Promise<Version>((resolve) => snapshots.open(0, deadlineMs, (_, at) => resolve(at)))
   if (now === 0) return false
   snapshots.close(now, false)
   const target = Math.min(version, now)
-  for (let pauseMs = PAUSE_MS.min; state.safePoint.lowestIn(span) < target; pauseMs *= 2) {
+  for (let pauseMs = PAUSE_MS.min; stateStore.safePoint.lowestIn(span) < target; pauseMs *= 2) {
     if (clock.now() >= deadlineMs) return false
     deps.hurrySafePoint()
     await sleep(clock, Math.min(pauseMs, PAUSE_MS.max, deadlineMs - clock.now()))

@@ -7,7 +7,7 @@ import type { NodeContext } from './node-context.js'
 async function rowsChecked(writesPerMs: number): Promise<number> {
   const clock = new ManualClock()
   let rows = 0
-  const state = {
+  const stateStore = {
     background: new BackgroundBudget(clock),
     earliestExpiry: 0,
     earliestIdempotencyRecord: Number.POSITIVE_INFINITY,
@@ -24,7 +24,7 @@ async function rowsChecked(writesPerMs: number): Promise<number> {
     open: (_at: number, _deadlineMs: number, done: (error: undefined, at: number) => void) => done(undefined, 1),
     close() {},
   }
-  new ExpiredEntries({ clock, state, snapshots, logger: silentLogger } as unknown as NodeContext).onRound()
+  new ExpiredEntries({ clock, stateStore, snapshots, logger: silentLogger } as unknown as NodeContext).onRound()
   await clock.run(sleep(clock, 5_000))
   return rows
 }

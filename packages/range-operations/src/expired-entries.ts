@@ -35,15 +35,15 @@ export class ExpiredEntries {
 
   /** The wall clock only triggers a scan. The oracle's timestamp decides what has expired. */
   get isDue(): boolean {
-    const { clock, state } = this.#deps
-    return state.earliestExpiry <= clock.wallMs() * TIMESTAMPS_PER_MS
+    const { clock, stateStore } = this.#deps
+    return stateStore.earliestExpiry <= clock.wallMs() * TIMESTAMPS_PER_MS
   }
 
   onRound(): void {
-    const { clock, state } = this.#deps
+    const { clock, stateStore } = this.#deps
     const nowMs = clock.now()
     if (this.#scan.isRunning || nowMs < this.#nextMs) return
-    const hasRecords = nowMs >= this.#nextRecordsMs && state.earliestIdempotencyRecord < Number.POSITIVE_INFINITY
+    const hasRecords = nowMs >= this.#nextRecordsMs && stateStore.earliestIdempotencyRecord < Number.POSITIVE_INFINITY
     if (!this.isDue && !hasRecords) return
     this.#nextMs = nowMs + EXPIRY_SCAN_INTERVAL_MS
     this.#scan.run(() => this.#collect(hasRecords)).catch((error) => this.#onError(error))
@@ -62,12 +62,12 @@ export class ExpiredEntries {
   }
 
   async #collectNow(span: Span, untilMs: number): Promise<void> {
-    const { clock, state, snapshots } = this.#deps
+    const { clock, stateStore, snapshots } = this.#deps
     const at = await openSnapshot(this.#deps)
     snapshots.close(at, false)
     let from: Key | undefined
     do {
-      const page = await state.expiredKeys(at, from, HURRIED_PAGE_ROWS)
+      const page = await stateStore.expiredKeys(at, from, HURRIED_PAGE_ROWS)
       await Promise.all(page.keys.filter((key) => spanContains(span, key)).map((key) => this.#delete(key)))
       from = page.next
     } while (from !== undefined && clock.now() < untilMs)
@@ -78,24 +78,24 @@ export class ExpiredEntries {
   }
 
   async #collect(hasRecords: boolean): Promise<void> {
-    const { clock, state, replicas, snapshots } = this.#deps
+    const { clock, stateStore, replicas, snapshots } = this.#deps
     const at = await openSnapshot(this.#deps)
     snapshots.close(at, false)
     if (hasRecords) await this.#collectRecords(replicas.aged.note(at))
     let from: Key | undefined
-    let writes = state.expiringWrites
+    let writes = stateStore.expiringWrites
     let expired: readonly Key[] = []
     const deleteExpired = () => Promise.all(this.#ledHere(expired).map(([, key]) => this.#delete(key)))
     do {
-      const owed = PACE * (state.expiringWrites - writes)
-      writes = state.expiringWrites
+      const owed = PACE * (stateStore.expiringWrites - writes)
+      writes = stateStore.expiringWrites
       const startMs = clock.now()
       const count = Math.min(PAGE_ROWS.min + owed, PAGE_ROWS.max)
-      const [page] = await Promise.all([state.expiredKeys(at, from, count), deleteExpired()])
+      const [page] = await Promise.all([stateStore.expiredKeys(at, from, count), deleteExpired()])
       expired = page.keys
       from = page.next
       // While writes outrun the scan, pauses would only make its pages larger.
-      if (owed < PAGE_ROWS.min) await state.background.pay('sweep', startMs)
+      if (owed < PAGE_ROWS.min) await stateStore.background.pay('sweep', startMs)
       else this.#nextMs = Math.min(this.#nextMs, startMs + BUSY_INTERVAL_MS)
     } while (from !== undefined && this.#hurried === 0)
     // A scan that has given way starts again in a later round.
@@ -104,11 +104,13 @@ export class ExpiredEntries {
   }
 
   async #collectRecords(tenMinutesAgo: Version): Promise<void> {
-    const { clock, state } = this.#deps
+    const { clock, stateStore } = this.#deps
     const waiting: Key[] = []
     let from: Key | undefined
     do {
-      const page = await state.background.run('sweep', () => state.collectIdempotencyRecords(tenMinutesAgo, from))
+      const page = await stateStore.background.run('sweep', () =>
+        stateStore.collectIdempotencyRecords(tenMinutesAgo, from),
+      )
       waiting.push(...page.waiting)
       from = page.next
     } while (from !== undefined)

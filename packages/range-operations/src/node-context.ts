@@ -25,7 +25,7 @@ export interface NodeContext {
   readonly firstReplicaId: ReplicaId
   readonly calls: Calls
   readonly replicas: Replicas
-  readonly state: StateStore
+  readonly stateStore: StateStore
   readonly router: Router
   readonly snapshots: SnapshotSource
   /** The interval between two scrubs of a range. */

@@ -85,7 +85,7 @@ export class RangeMerging {
     leaders.handle(REFUSE, (left, attempt) => this.#refuse(left, attempt))
     leaders.handle(FREEZE, (right, attempt) => this.#freeze(right, attempt))
     leaders.handle(THAW, (right, attempt) => this.#thaw(right, attempt))
-    calls.handle(FLUSH, async () => void (await deps.state.flush()))
+    calls.handle(FLUSH, async () => void (await deps.stateStore.flush()))
     calls.handle(FROZEN, (attempt) => this.#frozenHere(attempt))
   }
 
@@ -146,7 +146,7 @@ export class RangeMerging {
   }
 
   async #begin(left: Replica, { rightId, key, attempt }: MergeGoal): Promise<MergeOutcome | Undecided> {
-    const { calls, finder, state } = this.#deps
+    const { calls, finder, stateStore } = this.#deps
     const { descriptor } = left
     if (descriptor.end !== key) return this.#deps.leaders.confirmed(left, 'impossible')
     const right = await finder.find(rightId)
@@ -158,7 +158,7 @@ export class RangeMerging {
     if (!this.#areReachable(right)) return 'unreachable'
     // Flush all stores now to keep the freeze short.
     const others = right.replicas.filter(({ nodeId }) => nodeId !== calls.self)
-    await Promise.all([state.flush(), ...others.map(({ nodeId }) => calls.tryAsk(nodeId, FLUSH, null))])
+    await Promise.all([stateStore.flush(), ...others.map(({ nodeId }) => calls.tryAsk(nodeId, FLUSH, null))])
     await propose(left, { kind: 'begin', version: descriptor.epoch.version, rightId, attempt })
     return 'running'
   }
@@ -206,12 +206,12 @@ export class RangeMerging {
   }
 
   async #frozenHere({ leftId, rightId, attempt }: Attempt): Promise<Descriptor | null> {
-    const { replicas, state } = this.#deps
+    const { replicas, stateStore } = this.#deps
     // A quarantined replica does not count: its data must not enter the merged range.
     const held = replicas.replica(rightId)?.state
     if (held === undefined || !isFrozenBy(held.descriptor, leftId, attempt)) return null
     const { descriptor, appliedIndex } = held
-    if (held.flushedIndex < appliedIndex) await state.flush()
+    if (held.flushedIndex < appliedIndex) await stateStore.flush()
     return descriptor
   }
 

@@ -14,7 +14,7 @@ function hashWhileBusy(busyMs: number) {
     clock,
     sha256: () => createHash('sha256'),
     replicas: { replica: () => replica, execute },
-    state: { background: new BackgroundBudget(clock) },
+    stateStore: { background: new BackgroundBudget(clock) },
   } as unknown as NodeContext)
   return clock.run(hasher.hash({ rangeId: 2, replicaId: 1, version: 1, at: 5, isVerified: false }))
 }

@@ -61,7 +61,7 @@ export class ReplicaHasher {
     const { end, start: first } = this.#replicaOf(request).descriptor
     for (let start: Key | undefined = first; start !== undefined; ) {
       const { entries, more } = await this.#page(request, start, end)
-      await this.#deps.state.background.run('low', async () => hash.update(encode(entries)))
+      await this.#deps.stateStore.background.run('low', async () => hash.update(encode(entries)))
       start = more ? `${entries[entries.length - 1]!.key}\x00` : undefined
     }
     const { appliedIndex } = this.#replicaOf(request).state

@@ -70,14 +70,14 @@ export class ReplicaUpkeep {
    * Members of a range that are quarantined here, or were destroyed to make room for a successor.
    */
   *#dead(): Generator<readonly [RangeId, ReplicaId]> {
-    const { replicas, state, nodeId: self } = this.#deps
+    const { replicas, stateStore, nodeId: self } = this.#deps
     for (const [rangeId, { state: quarantined, reason }] of replicas.registry.quarantined) {
       if (reason !== 'given-up') yield [rangeId, quarantined.replicaId]
     }
     for (const { descriptor, replicaId: own } of replicas.replicas()) {
       for (const { nodeId, replicaId } of descriptor.replicas) {
         const isHere = nodeId === self && replicaId !== own
-        if (isHere && !state.replicas.has(replicaId) && !state.mayCreate(replicaId))
+        if (isHere && !stateStore.replicas.has(replicaId) && !stateStore.mayCreate(replicaId))
           yield [descriptor.rangeId, replicaId]
       }
     }
@@ -149,7 +149,7 @@ export class ReplicaUpkeep {
    * frozen replica is still needed until the local left replica exists and has applied the merge.
    */
   async #isMergedAway({ descriptor }: ReplicaState): Promise<boolean> {
-    const { finder, replicas, router, state, nodeId: self } = this.#deps
+    const { finder, replicas, router, stateStore, nodeId: self } = this.#deps
     const { merge, rangeId, start, epoch } = descriptor
     // In an outage, thousands of replicas get here. They share the refresh.
     await finder.refresh()
@@ -160,7 +160,7 @@ export class ReplicaUpkeep {
     const left = replicas.replica(merge.leftId) ?? replicas.registry.quarantined.get(merge.leftId)?.state
     if (left !== undefined)
       return (left.descriptor.lastMerge ?? 0) >= merge.attempt && !isRunning(left.descriptor, merge.attempt)
-    return !holder.replicas.some((place) => place.nodeId === self && state.mayCreate(place.replicaId))
+    return !holder.replicas.some((place) => place.nodeId === self && stateStore.mayCreate(place.replicaId))
   }
 
   async #replace(rangeId: RangeId, replicaId: ReplicaId): Promise<void> {

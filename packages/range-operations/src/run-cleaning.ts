@@ -46,8 +46,8 @@ export class RunCleaning {
 
   /** Begins no step after the run's share of time. Never rejects: a later run does the rest. */
   async #clean(msMin: number): Promise<void> {
-    const { clock, state, logger } = this.#deps
-    const writtenBytes = state.stats.bytesFlushed + state.unflushedBytes
+    const { clock, stateStore, logger } = this.#deps
+    const writtenBytes = stateStore.stats.bytesFlushed + stateStore.unflushedBytes
     const shareMs = Math.min(msMin + writtenBytes / SHARE.bytesPerMs, SHARE.msMax)
     const startMs = clock.now()
     try {
@@ -61,43 +61,43 @@ export class RunCleaning {
   }
 
   async #delete(untilMs: number): Promise<void> {
-    const { clock, state, replicas, abandoned, expired } = this.#deps
+    const { clock, stateStore, replicas, abandoned, expired } = this.#deps
     if (!this.#hasRoom) return
     await waitAtMost(clock, untilMs - clock.now(), abandoned.finishNow())
     if (expired.isDue) await expired.deleteNow(ALL_KEYS, untilMs)
-    await state.collectChanges(replicas.stores.isShort)
+    await stateStore.collectChanges(replicas.storeMonitor.isShort)
   }
 
   /** Unless the safe point has passed its writes, a flush copies each value that they replace. */
   async #dropOldVersions(untilMs: number): Promise<void> {
-    const { clock, state, replicas } = this.#deps
+    const { clock, stateStore, replicas } = this.#deps
     const { writes, deletes, history } = WORTHWHILE_BYTES
-    const hasWrites = state.unflushedBytes >= (state.hasUnflushedDeletes ? deletes : writes)
-    const hasHistory = state.holdsHistory && (await state.historyBytes()) >= history
+    const hasWrites = stateStore.unflushedBytes >= (stateStore.hasUnflushedDeletes ? deletes : writes)
+    const hasHistory = stateStore.holdsHistory && (await stateStore.historyBytes()) >= history
     if (!(hasWrites || hasHistory) || !this.#hasRoom) return
     const hasPassed = await awaitSafePoint(this.#deps, ALL_KEYS, Infinity, clock.now() + SAFE_POINT_WAIT_MS)
-    if (!hasPassed && replicas.stores.isShort) return
-    await state.flush()
+    if (!hasPassed && replicas.storeMonitor.isShort) return
+    await stateStore.flush()
     replicas.retention.compactFlushed()
-    while (state.holdsHistory && clock.now() < untilMs && (await state.collectHistory()));
+    while (stateStore.holdsHistory && clock.now() < untilMs && (await stateStore.collectHistory()));
   }
 
   async #compact(untilMs: number): Promise<void> {
-    const { clock, state, replicas } = this.#deps
-    const { garbage } = state
+    const { clock, stateStore, replicas } = this.#deps
+    const { garbage } = stateStore
     const mayGoOn = (): boolean => clock.now() < untilMs && this.#hasRoom
     if (garbage === undefined || !mayGoOn() || !(await garbage.isPlentiful())) return
-    await state.planCompactions(replicas.stores.isShort)
+    await stateStore.planCompactions(replicas.storeMonitor.isShort)
     // Planning can use up the time. Without a first step, every run would then plan in vain.
     do {
       const step = garbage.takeStep()
       if (step === undefined) return
-      await state.compactStep(step)
+      await stateStore.compactStep(step)
     } while (mayGoOn())
   }
 
   get #hasRoom(): boolean {
-    const { state, replicas } = this.#deps
-    return replicas.stores.canFlush && replicas.stores.freeBytes > state.compactionBytes
+    const { stateStore, replicas } = this.#deps
+    return replicas.storeMonitor.canFlush && replicas.storeMonitor.freeBytes > stateStore.compactionBytes
   }
 }

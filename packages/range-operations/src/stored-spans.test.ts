@@ -55,7 +55,7 @@ function storeOf(node: NodeId): Calls {
   const replicas = (): Replica[] =>
     RANGES.map((descriptor, i) => ({ descriptor, isUsable: leaders[i]!.includes(node) }) as Replica).reverse()
   const width = ({ start, end }: Span): number => end!.charCodeAt(0) - start.charCodeAt(0)
-  const state = {
+  const stateStore = {
     compactionBytes: 10,
     expiringWrites: 0,
     supersededThrough: async () => superseded,
@@ -64,7 +64,7 @@ function storeOf(node: NodeId): Calls {
     compact: async ({ start, end }: Span) => void compacted.push(`${node} ${start}-${end}`),
   }
   const calls = new Calls(node, { isUp: () => false, ask: () => expect.unreachable() })
-  const stores = {
+  const storeMonitor = {
     canFlush: true,
     get freeBytes() {
       return freeBytes
@@ -74,7 +74,7 @@ function storeOf(node: NodeId): Calls {
     open: (_at: 0, _ms: 0, done: (_: unknown, at: number) => void) => done(undefined, NOW),
     close() {},
   }
-  const deps = { calls, clock, replicas: { replicas, stores }, snapshots, state }
+  const deps = { calls, clock, replicas: { replicas, storeMonitor }, snapshots, stateStore }
   new LocalSpans({ ...deps, expired: { isDue: false }, hurrySafePoint: () => onHurry() } as unknown as LocalSpansDeps)
   return calls
 }

@@ -201,13 +201,13 @@ export class LocalSpans {
     const parts = [...this.#deps.replicas.replicas()]
       .filter(({ isClosed, isUsable, descriptor }) => !isClosed && isUsable && spansOverlap(span, descriptor))
       .map(({ descriptor }) => within(span, descriptor))
-    const sizes = await mapLimited(parts, MEASUREMENTS_MAX, (part) => this.#deps.state.approximateBytes(part))
+    const sizes = await mapLimited(parts, MEASUREMENTS_MAX, (part) => this.#deps.stateStore.approximateBytes(part))
     return parts.map(({ start, end }, i) => [start, end, sizes[i]!])
   }
 
   /** Often the disk is nearly full, and data has just been deleted. */
   async #compact(span: KeySpan, isFirst: boolean): Promise<Key | null> {
-    const { replicas, state } = this.#deps
+    const { replicas, stateStore } = this.#deps
     if (isFirst) await this.#makeGarbage(span)
     this.#assertRoom()
     const here = Array.from(replicas.replicas(), ({ descriptor }) => descriptor)
@@ -216,27 +216,28 @@ export class LocalSpans {
       .sort((a, b) => (a.start < b.start ? -1 : 1))
     const [first, second] = here
     if (first === undefined) return null
-    await this.#compactions.run(() => state.compact(first))
+    await this.#compactions.run(() => stateStore.compact(first))
     return second?.start ?? null
   }
 
   /** A replaced value stays on disk until the safe point has passed the write that replaced it. */
   async #makeGarbage(span: KeySpan): Promise<void> {
-    const { clock, state, expired } = this.#deps
+    const { clock, stateStore, expired } = this.#deps
     const deadlineMs = clock.now() + SAFE_POINT_WAIT_MS
-    const passWrites = async () => awaitSafePoint(this.#deps, span, await state.supersededThrough(span), deadlineMs)
+    const passWrites = async () =>
+      awaitSafePoint(this.#deps, span, await stateStore.supersededThrough(span), deadlineMs)
     await passWrites()
-    if (state.expiringWrites === 0 && !expired.isDue) return
+    if (stateStore.expiringWrites === 0 && !expired.isDue) return
     this.#assertRoom()
     // Only flushed entries are in the index of expiries.
-    await state.flush()
+    await stateStore.flush()
     await expired.deleteNow(span)
     await passWrites()
   }
 
   #assertRoom(): void {
-    const { replicas, state } = this.#deps
-    if (replicas.stores.canFlush && replicas.stores.freeBytes > state.compactionBytes) return
+    const { replicas, stateStore } = this.#deps
+    if (replicas.storeMonitor.canFlush && replicas.storeMonitor.freeBytes > stateStore.compactionBytes) return
     throw new CordilleraError('DISK_FULL', { detail: 'a compaction could fill the disk; free some space first' })
   }
 }

@@ -63,7 +63,7 @@ export class Campaigns {
 /** Makes a follower campaign in its turn, without waiting for an election timeout. */
 export function abandonLeader(replica: Replica): void {
   const { core, descriptor, shared } = replica
-  core.onLeaderUnreachable(turnToCampaign(descriptor, shared, shared.stores))
+  core.onLeaderUnreachable(turnToCampaign(descriptor, shared, shared.storeMonitor))
   replica.markDirty()
 }
 
@@ -76,10 +76,10 @@ export function abandonSilentLeader(replica: Replica): void {
 export function turnToCampaign(
   { replicas }: Descriptor,
   { nodeId: self, links }: Pick<ReplicasOptions, 'nodeId' | 'links'>,
-  stores: Pick<StoreMonitor, 'isHealthy'>,
+  storeMonitor: Pick<StoreMonitor, 'isHealthy'>,
 ): number {
   const at = replicas.findIndex(({ nodeId }) => nodeId === self)
-  const isCandidate = (nodeId: NodeId): boolean => links.isUp(nodeId) && stores.isHealthy(nodeId)
+  const isCandidate = (nodeId: NodeId): boolean => links.isUp(nodeId) && storeMonitor.isHealthy(nodeId)
   return replicas.filter(({ nodeId, type }, i) => i < at && type === 'voter' && isCandidate(nodeId)).length
 }
 

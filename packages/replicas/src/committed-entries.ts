@@ -80,7 +80,7 @@ export class CommittedEntries {
 
   #block(failure: CordilleraError, entries: readonly Entry[]): void {
     const { state } = this.#replica
-    const { state: store, clock, onFatal } = this.#replica.shared
+    const { stateStore: store, clock, onFatal } = this.#replica.shared
     this.#phase = 'waiting'
     this.#waiting = entries
     this.#replica.onUnreadable(failure)

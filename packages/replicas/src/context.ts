@@ -12,16 +12,16 @@ import type { RecentGets } from './recent-gets.js'
 import type { ReplicasCounts, ReplicasOptions } from './replicas-options.js'
 import type { Reservations } from './reservations.js'
 import type { StoreMonitor } from './store/store-monitor.js'
-import type { TimestampGate } from './timestamp-gate.js'
 import type { TimestampOrder } from './timestamp-order.js'
+import type { WriteThrottle } from './write-throttle.js'
 
 /** The services that all replicas of a store share. */
 export interface StoreContext extends ReplicasOptions {
   phase: 'running' | 'draining' | 'closed'
   readonly counts: ReplicasCounts
   readonly elections: Elections
-  readonly stores: StoreMonitor
-  readonly gate: TimestampGate
+  readonly storeMonitor: StoreMonitor
+  readonly throttle: WriteThrottle
   readonly aged: AgedTimestamps
   readonly piggybacked: PiggybackedTimestamps
   readonly confirmations: Confirmations

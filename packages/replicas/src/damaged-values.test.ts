@@ -14,8 +14,8 @@ async function withFlushed(nodes: number, keys: (descriptor: Descriptor) => read
   const descriptor = stores.descriptors[1]!
   for (const key of keys(descriptor)) await stores.execute(writeOf(descriptor, key, `value of ${key}`))
   await stores.pass(1_000)
-  for (const { state, nodeId } of [...stores.stores.values()]) {
-    await stores.clock.run(state.flush())
+  for (const { stateStore, nodeId } of [...stores.stores.values()]) {
+    await stores.clock.run(stateStore.flush())
     await stores.restart(nodeId)
   }
   await stores.untilLedBy(1)
@@ -48,12 +48,12 @@ describe('a damaged value on the only replica', () => {
     const refused = { kind: 'written', outcomes: [OUTCOME_UNREADABLE] }
     expect(await stores.execute(conditional(descriptor, bad, { ifVersion: 7 }))).toEqual(refused)
     // The outcome was durable before the answer, so the entry is not applied again.
-    const { state } = stores.stores.get(1)!
+    const { stateStore } = stores.stores.get(1)!
     const replicaId = descriptor.replicas[0]!.replicaId
-    expect(state.replicas.get(replicaId)!.flushedIndex).toBe(state.replicas.get(replicaId)!.appliedIndex)
+    expect(stateStore.replicas.get(replicaId)!.flushedIndex).toBe(stateStore.replicas.get(replicaId)!.appliedIndex)
 
     expect(await stores.execute(writeOf(descriptor, bad, 'repaired'))).toMatchObject({ kind: 'written' })
-    await stores.clock.run(stores.stores.get(1)!.state.flush())
+    await stores.clock.run(stores.stores.get(1)!.stateStore.flush())
     await stores.restart(1)
     await stores.untilLedBy(1)
     expect(versionIn(await stores.execute(readOf(descriptor, bad)))).toBeGreaterThan(0)
@@ -118,10 +118,10 @@ it('a defect in one replica stops that replica, not its store', async () => {
   const stores = await Stores.open(1, 2)
   await stores.untilLed()
   const [, broken, other] = stores.descriptors
-  const { replicas, state, fatal } = stores.stores.get(1)!
+  const { replicas, stateStore, fatal } = stores.stores.get(1)!
   const key = keyIn(broken!, 'k')
   await stores.execute(writeOf(broken!, key, 'before'))
-  await stores.clock.run(state.flush())
+  await stores.clock.run(stateStore.flush())
   const replica = replicas.replica(broken!.rangeId)!
   const { flushedIndex } = replica.state
   await stores.execute(writeOf(broken!, key, 'not flushed'))
@@ -141,7 +141,7 @@ it('a defect in one replica stops that replica, not its store', async () => {
   expect(fatal).toEqual([])
 
   // The store never flushed the unfinished change, so the replica continues from its last flush.
-  await stores.clock.run(state.flush())
+  await stores.clock.run(stateStore.flush())
   expect(replica.state.flushedIndex).toBe(flushedIndex)
   await stores.restart(1)
   await stores.untilLed()

@@ -49,7 +49,7 @@ export class EntryApplier {
 
   constructor(replica: ReplicaContext) {
     this.#replica = replica
-    this.#store = replica.shared.state
+    this.#store = replica.shared.stateStore
     this.#view = new StateView(replica.state, this.#store)
   }
 
@@ -107,7 +107,7 @@ export class EntryApplier {
     const excessBytes = this.#store.unflushedBytes - (WAITING_FLUSHES_MAX + 1) * stateFlushBytes
     if (excessBytes <= 0 || excessBytes + this.#store.intentBytes <= intentBytesMax / FLUSH_WEIGHT) return false
     // The system range issues timestamps, so it never waits.
-    return state.descriptor.rangeId !== SYSTEM_RANGE_ID && shared.stores.canFlush
+    return state.descriptor.rangeId !== SYSTEM_RANGE_ID && shared.storeMonitor.canFlush
   }
 
   #flush(): Promise<unknown> {

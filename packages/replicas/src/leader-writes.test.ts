@@ -51,7 +51,7 @@ function setUp(entryBytesMax = 1 << 20) {
     proposals: new Proposals(),
     shared: {
       limits: { entryBytesMax },
-      gate: { askForWrites: (waiter: TimestampWaiter) => asks.push(waiter) > 0, isHoldingWrites: false },
+      throttle: { askForWrites: (waiter: TimestampWaiter) => asks.push(waiter) > 0, isHoldingWrites: false },
       gets: new RecentGets(),
       aged: new AgedTimestamps(new ManualClock()),
     },

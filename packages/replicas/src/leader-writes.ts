@@ -39,7 +39,7 @@ export class LeaderWrites implements TimestampWaiter {
   #bytes = 0
   /** The last waiting block whose piggybacked timestamps went unused. No block may overtake it. */
   #late: PendingBlock | undefined
-  /** True from a request to the gate until the next {@link claim}. */
+  /** True from a request to the throttle until the next {@link claim}. */
   #isAsking = false
   /** The claim that was granted last. It holds the newest spares. */
   #granted: Claim | undefined
@@ -67,7 +67,7 @@ export class LeaderWrites implements TimestampWaiter {
   add(block: PendingBlock): void {
     const { state, shared } = this.#replica
     const bounds = state.metadata.transactions.recordCount > 0 ? commitBoundsOf(block.block) : undefined
-    if (bounds === undefined || shared.gate.isHoldingWrites) this.#enqueue(block)
+    if (bounds === undefined || shared.throttle.isHoldingWrites) this.#enqueue(block)
     else if (this.#tryUseSpares({ block, bounds })) return
     else if (!this.#claims.some(({ spares }) => spares > 0)) this.#enqueue(block)
     else {
@@ -96,7 +96,7 @@ export class LeaderWrites implements TimestampWaiter {
    */
   addWithTimestamps(block: PendingBlock, first: Version): void {
     const { order, core, shared } = this.#replica
-    const mayGo = this.#late === undefined && !shared.gate.isHoldingWrites && !this.pace.isHolding
+    const mayGo = this.#late === undefined && !shared.throttle.isHoldingWrites && !this.pace.isHolding
     if (mayGo && order.admitsOlder(first, core.term) && !this.#mayBeMissed(block)) {
       this.propose(first, block.count, [block])
       return
@@ -235,7 +235,7 @@ export class LeaderWrites implements TimestampWaiter {
 
   #ask(): void {
     if (this.#isAsking || this.pace.isHolding || (this.#queued.length === 0 && !this.#wantsSpares)) return
-    this.#isAsking = this.#replica.shared.gate.askForWrites(this)
+    this.#isAsking = this.#replica.shared.throttle.askForWrites(this)
     if (!this.#isAsking) this.refuseAll('no-timestamps')
   }
 

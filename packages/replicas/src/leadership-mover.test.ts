@@ -48,7 +48,7 @@ it.each(['disconnected', 'draining', 'unhealthy', 'lagging'])('passes over a suc
   const { stores, replicas, mover, replica, write, target } = await ledByFirst()
   if (flaw === 'disconnected') stores.isolate(2)
   if (flaw === 'draining') mover.drainingNodes.add(2)
-  if (flaw === 'unhealthy') replicas.stores.onPeer(2, SLOW)
+  if (flaw === 'unhealthy') replicas.storeMonitor.onPeer(2, SLOW)
   if (flaw === 'lagging') {
     stores.loses = ({ to }) => to === replica.replicaOn(2)
     await write()
@@ -67,16 +67,16 @@ it('forgets that a node was draining when its link comes up again', async () => 
 
 it('settles for an unhealthy successor, unless poor health is the reason to move', async () => {
   const { replicas, mover, replica } = await ledByFirst()
-  for (const node of [2, 3]) replicas.stores.onPeer(node, SLOW)
+  for (const node of [2, 3]) replicas.storeMonitor.onPeer(node, SLOW)
   expect(mover.move(replica, 'unhealthy')).toBe('impossible')
   expect(mover.move(replica, 'draining')).toBe('moving')
 })
 
 it('blocks no writes for a named node that would decline to lead', async () => {
   const { replicas, mover, replica, target } = await ledByFirst()
-  replicas.stores.onPeer(2, SLOW)
+  replicas.storeMonitor.onPeer(2, SLOW)
   expect([mover.move(replica, 'operator', 2), target()]).toEqual(['paused', 0])
-  replicas.stores.onPeer(3, SLOW)
+  replicas.storeMonitor.onPeer(3, SLOW)
   expect([mover.move(replica, 'operator', 2), target()]).toEqual(['moving', 2])
 })
 

@@ -69,7 +69,7 @@ export class LeadershipMover {
       replica.awaitSuccessor(to)
       return 'paused'
     }
-    if (target !== undefined && this.#shared.stores.wouldDecline(replica.descriptor, target)) return 'paused'
+    if (target !== undefined && this.#shared.storeMonitor.wouldDecline(replica.descriptor, target)) return 'paused'
     const nowMs = this.#shared.clock.now()
     // A draining node has no time to pause.
     if (hasFailed && reason !== 'draining' && (target === undefined || to === last.to)) {
@@ -79,7 +79,7 @@ export class LeadershipMover {
     // A transfer blocks proposals, and waits until the successor has all earlier ones.
     if (replica.descriptor.rangeId === SYSTEM_RANGE_ID && core.transferee === 0) this.#shared.oracle.release()
     if (core.transferLeadership(to) === 'refused') return 'impossible'
-    if (reason === 'unhealthy' && running?.reason !== reason) this.#shared.stores.counts.leadershipsShed++
+    if (reason === 'unhealthy' && running?.reason !== reason) this.#shared.storeMonitor.counts.leadershipsShed++
     this.#attempts.set(replica, { reason, term: core.term, to, startedAtMs: nowMs })
     replica.markDirty()
     return 'moving'
@@ -108,12 +108,12 @@ export class LeadershipMover {
    * needs no sync.
    */
   onTick(replicas: ReadonlyMap<RangeId, Replica>): void {
-    const { isUnhealthy } = this.#shared.stores
+    const { isUnhealthy } = this.#shared.storeMonitor
     const isDue = isUnhealthy !== this.#wasUnhealthy || (isUnhealthy && this.#sweeps.isDue(replicas.size))
     if (!isDue) return
     if (!isUnhealthy) this.#attempts = new WeakMap()
     for (const replica of replicas.values()) {
-      const mayLeave = isUnhealthy && this.#shared.stores.canLeave(replica.descriptor)
+      const mayLeave = isUnhealthy && this.#shared.storeMonitor.canLeave(replica.descriptor)
       replica.core.campaignDelayTicks = mayLeave ? 2 * this.#shared.limits.electionTimeoutTicks : 0
       if (mayLeave) this.move(replica, 'unhealthy')
     }
@@ -125,7 +125,7 @@ export class LeadershipMover {
     const { core, descriptor } = replica
     const candidates = descriptor.replicas.flatMap(({ replicaId, nodeId, type }) => {
       if (nodeId === this.#shared.nodeId || type === 'learner' || !this.#shared.links.isUp(nodeId)) return []
-      const isHealthy = this.#shared.stores.isHealthy(nodeId)
+      const isHealthy = this.#shared.storeMonitor.isHealthy(nodeId)
       if (reason === 'unhealthy' && !isHealthy) return []
       const progress = core.progressOf(replicaId)
       // Most important first. The longest log breaks a tie.

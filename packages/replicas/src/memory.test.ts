@@ -11,11 +11,11 @@ it('a node that replays its logs waits for flushes instead of filling its memory
   for (let i = 0; i < 25; i++)
     for (const range of ranges) await stores.execute(writeOf(range, keyIn(range, `${i}`), value))
   await stores.restart(1, { stateFlushBytes: 10_000, intentBytesMax: 50_000 })
-  const { state, fatal } = stores.stores.get(1)!
+  const { stateStore, fatal } = stores.stores.get(1)!
   let most = 0
   await stores.until(() => {
-    most = Math.max(most, state.unflushedBytes)
-    return ranges.every((range) => state.get(keyIn(range, '24')) !== undefined)
+    most = Math.max(most, stateStore.unflushedBytes)
+    return ranges.every((range) => stateStore.get(keyIn(range, '24')) !== undefined)
   }, 'the replay')
   expect(most).toBeLessThan(70_000)
   expect(fatal).toEqual([])

@@ -58,7 +58,7 @@ async function untilFrozen(stores: Stores): Promise<void> {
   const all = [...stores.stores.values()]
   const isFrozen = (store: Store): boolean => isFrozenBy(replicaAt(store, RIGHT)!.descriptor, LEFT, ATTEMPT)
   await stores.until(() => all.every(isFrozen), 'a right that is frozen everywhere')
-  const flushes = all.map(({ state }) => state.flush())
+  const flushes = all.map(({ stateStore }) => stateStore.flush())
   let isFlushed = false
   void Promise.all(flushes).then(() => {
     isFlushed = true
@@ -111,7 +111,7 @@ describe('a frozen range', () => {
     for (const range of [right, next]) leader.execute(writeOf(range, 'y', 'too late'), (reply) => replies.push(reply))
     await stores.until(() => replies.length === 2, 'answers')
     expect(replies).toMatchObject([{ reason: 'epoch-mismatch' }, { reason: 'epoch-mismatch' }])
-    const held = stores.leaderOf(RIGHT)!.state.get('y')
+    const held = stores.leaderOf(RIGHT)!.stateStore.get('y')
     expect(Buffer.from(held!.value).toString()).toBe('right')
   })
 })
@@ -178,13 +178,13 @@ describe('a merge', () => {
     const { flushedIndex, appliedIndex } = replicaAt(store, LEFT)!.state
     expect(flushedIndex).toBeLessThan(appliedIndex)
     // The roster copies this list. Without the id, a node that lost its state now would not start.
-    expect([...store.state.removedReplicas]).toEqual([replicaId])
+    expect([...store.stateStore.removedReplicas]).toEqual([replicaId])
   })
 
   it('reports damage if it is replayed on a state database from before the freeze', async () => {
     const { stores } = await open()
     const store = [...stores.stores.values()].find((one) => one !== stores.leaderOf(LEFT))!
-    await stores.clock.run(store.state.flush())
+    await stores.clock.run(store.stateStore.flush())
     const engine = store.engine.clone()
     await freeze(stores)
     await untilFrozen(stores)
@@ -241,7 +241,7 @@ describe('a store that missed a merge', () => {
     await write(stores, rangeAt(stores, LEFT), 'z', 'meanwhile')
     stores.rejoin(away.nodeId)
     await untilMerged(stores)
-    await stores.until(() => away.state.get('z') !== undefined, 'the write after the merge')
+    await stores.until(() => away.stateStore.get('z') !== undefined, 'the write after the merge')
     expect(away.replicas.counts.snapshotsInstalled).toBe(0)
   })
 
@@ -251,10 +251,11 @@ describe('a store that missed a merge', () => {
     await stores.pass(1_000)
     stores.rejoin(away.nodeId)
     await untilMerged(stores)
-    await stores.until(() => away.state.get('z49') !== undefined, 'all of it')
+    await stores.until(() => away.stateStore.get('z49') !== undefined, 'all of it')
     expect(away.replicas.counts.snapshotsInstalled).toBe(1)
-    expect([...away.state.replicas.values()].map(({ descriptor }) => descriptor.rangeId)).toEqual([1, LEFT])
-    for (const key of ['b', 'y', 'z0']) expect(away.state.get(key)).toEqual(stores.leaderOf(LEFT)!.state.get(key))
+    expect([...away.stateStore.replicas.values()].map(({ descriptor }) => descriptor.rangeId)).toEqual([1, LEFT])
+    for (const key of ['b', 'y', 'z0'])
+      expect(away.stateStore.get(key)).toEqual(stores.leaderOf(LEFT)!.stateStore.get(key))
     expect(away.fatal).toEqual([])
   })
 
@@ -274,8 +275,9 @@ describe('a store that missed a merge', () => {
       return replicaAt(away, id)?.state.appliedIndex === replicaAt(stores.leaderOf(id)!, id)!.state.appliedIndex
     }
     await stores.until(() => [LEFT, 60].every(isEqual), 'all of it')
-    expect([...away.state.replicas.values()].map(({ descriptor }) => descriptor.rangeId)).toEqual([1, LEFT, 60])
-    for (const key of ['b', 'y', 'c0', 'z0']) expect(away.state.get(key)).toEqual(stores.leaderOf(60)!.state.get(key))
+    expect([...away.stateStore.replicas.values()].map(({ descriptor }) => descriptor.rangeId)).toEqual([1, LEFT, 60])
+    for (const key of ['b', 'y', 'c0', 'z0'])
+      expect(away.stateStore.get(key)).toEqual(stores.leaderOf(60)!.stateStore.get(key))
     expect(away.fatal).toEqual([])
   })
 })

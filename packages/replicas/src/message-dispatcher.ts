@@ -31,7 +31,7 @@ export class MessageDispatcher {
   }
 
   onRaft(from: NodeId, rangeId: RangeId, message: Message): void {
-    const { phase, counts, stores, gate } = this.#shared
+    const { phase, counts, storeMonitor, throttle } = this.#shared
     if (phase === 'closed') return
     counts.raftMessagesReceived++
     const replica = this.#deps.registry.active.get(rangeId)
@@ -44,9 +44,9 @@ export class MessageDispatcher {
     // A returning node campaigns in all its ranges, which would wake them out of turn.
     const isPreVote = message.kind === 'vote-request' && message.pre
     if (isPreVote && replica.core.role === 'leader' && this.#deps.awake.waking.has(replica)) return
-    if (!stores.accepts(replica, message)) return
+    if (!storeMonitor.accepts(replica, message)) return
     // The leader resends dropped entries. A flush may wait for the system range's next safe point.
-    const isHeld = gate.isHoldingWrites && rangeId !== SYSTEM_RANGE_ID
+    const isHeld = throttle.isHoldingWrites && rangeId !== SYSTEM_RANGE_ID
     if (isHeld && message.kind === 'append-request' && message.entries.length > 0) return
     try {
       if (isPreVote) abandonSilentLeader(replica)

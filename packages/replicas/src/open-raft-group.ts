@@ -101,8 +101,8 @@ export function beginSplitLog(log: RaftLog, replicaId: ReplicaId): void {
  * Removes the logs of destroyed replicas. Other logs without a state keep their votes and entries,
  * because a replayed split or a snapshot will bring their replica back.
  */
-export function removeOrphanedLogs(log: RaftLog, state: StateStore): void {
+export function removeOrphanedLogs(log: RaftLog, stateStore: StateStore): void {
   for (const replicaId of [...log.groups.keys()]) {
-    if (!state.replicas.has(replicaId) && !state.mayCreate(replicaId)) log.removeGroup(replicaId)
+    if (!stateStore.replicas.has(replicaId) && !stateStore.mayCreate(replicaId)) log.removeGroup(replicaId)
   }
 }

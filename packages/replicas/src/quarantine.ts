@@ -80,7 +80,7 @@ export class Quarantine {
   onUnreadable(replica: Replica, error: CordilleraError): RefusedReply['reason'] {
     const isDamaged = error.code === 'STATE_DAMAGED'
     // A store that is about to stop refuses all reads, also those of its intact replicas.
-    if (isDamaged && this.#shared.state.failure === undefined) this.#noteDamage(replica.state, error)
+    if (isDamaged && this.#shared.stateStore.failure === undefined) this.#noteDamage(replica.state, error)
     if (replica.core.role !== 'leader') return 'not-leader'
     if (this.#deps.leaderships.move(replica, 'unhealthy') !== 'impossible') return 'not-ready'
     return isDamaged ? 'damaged' : 'unreadable'
@@ -92,10 +92,10 @@ export class Quarantine {
    */
   onFailed(replica: Replica, error: unknown): void {
     if (replica.isClosed) return
-    const { log, state, logger, onFatal } = this.#shared
+    const { log, stateStore, logger, onFatal } = this.#shared
     const { rangeId } = replica.descriptor
     const isReplicaFault = !(error instanceof CordilleraError) || error.code === 'CORRUPT' || isReadFailure(error)
-    const isStoreFault = !isReplicaFault || log.failure !== undefined || state.failure !== undefined
+    const isStoreFault = !isReplicaFault || log.failure !== undefined || stateStore.failure !== undefined
     if (isStoreFault || (rangeId === SYSTEM_RANGE_ID && isAlone(replica.state))) {
       onFatal(error)
       return
@@ -103,7 +103,7 @@ export class Quarantine {
     const { message, stack } = error instanceof Error ? error : new Error(String(error))
     logger.error('replica-failed', { rangeId, replicaId: replica.replicaId, error: message, stack })
     try {
-      state.excludeFromFlushes(replica.state)
+      stateStore.excludeFromFlushes(replica.state)
       this.#deps.leaderships.resign(replica)
       this.#deps.close(replica)
       this.#add({ state: replica.state, reason: 'failed', log: replica.log })

@@ -35,8 +35,8 @@ async function left(...tail: readonly ('write' | 'split' | 'change')[]): Promise
   return { stores, range, survivor, recovery: { ...names, start, end, from: epoch.version, version: VERSION } }
 }
 
-function recover({ replicas, state }: Store, recovery: RangeRecovery): Promise<boolean> {
-  const former = state.replicas.get(recovery.survivor)
+function recover({ replicas, stateStore }: Store, recovery: RangeRecovery): Promise<boolean> {
+  const former = stateStore.replicas.get(recovery.survivor)
   return former === undefined ? Promise.resolve(false) : replicas.lifecycle.recover(former, recovery)
 }
 
@@ -66,7 +66,7 @@ describe('a survivor', () => {
     expect(await read(world, survivor, range, 'b')).toBe('before')
     expect(await read(world, survivor, range, 'c')).toBe('unsure')
     expect([...survivor.log.groups.keys()]).not.toContain(recovery.survivor)
-    expect(survivor.state.mayCreate(recovery.survivor)).toBe(false)
+    expect(survivor.stateStore.mayCreate(recovery.survivor)).toBe(false)
     // Repeating the recovery does nothing.
     expect(await recover(survivor, recovery)).toBe(false)
   })
@@ -118,7 +118,7 @@ describe('a survivor', () => {
       await stores.restart(survivor.nodeId)
       stores.isolate(survivor.nodeId)
       const again = stores.stores.get(survivor.nodeId)!
-      kinds.add(again.state.replicas.has(recovery.survivor) ? 'old' : 'new')
+      kinds.add(again.stateStore.replicas.has(recovery.survivor) ? 'old' : 'new')
       // Let it apply its committed entries first.
       await stores.pass(100)
       await stores.clock.run(recover(again, recovery))

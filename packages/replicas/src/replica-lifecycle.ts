@@ -88,7 +88,7 @@ export class ReplicaLifecycle {
    * while a snapshot is being installed, so callers must retry.
    */
   async destroy(state: ReplicaState): Promise<void> {
-    const { log, state: store, stores, logger } = this.#shared
+    const { log, stateStore: store, storeMonitor, logger } = this.#shared
     const { replicaId, descriptor } = state
     const replica = this.#activeOn(state)
     if (store.replicas.get(replicaId) !== state || store.isInstalling(replicaId) || replica?.isRestoring) return
@@ -97,7 +97,7 @@ export class ReplicaLifecycle {
       store.changes.keepHistoryOf(state)
     }
     // A snapshot may replace a quarantined or frozen replica at any moment.
-    const isBackground = replica !== undefined && !isFrozen(descriptor) && !stores.isShort
+    const isBackground = replica !== undefined && !isFrozen(descriptor) && !storeMonitor.isShort
     await store.removeReplica(state, { isBackground })
     log.removeGroup(replicaId)
     this.quarantine.forget(state)
@@ -114,7 +114,7 @@ export class ReplicaLifecycle {
    * either the old replica or the complete new one.
    */
   async recover(former: ReplicaState, recovery: RangeRecovery, firstWrite?: ChooseFirstWrite): Promise<boolean> {
-    const { log, state: store, logger } = this.#shared
+    const { log, stateStore: store, logger } = this.#shared
     const { replicaId, descriptor } = former
     const { rangeId, successor, version } = recovery
     if (!isSurvivor(replicaId, descriptor, recovery) || store.isInstalling(replicaId)) return false
@@ -153,14 +153,14 @@ export class ReplicaLifecycle {
   }
 
   #onMerged(left: Replica, right: ReplicaState): void {
-    const { log, state, logger, onDescriptors, onFatal } = this.#shared
+    const { log, stateStore, logger, onDescriptors, onFatal } = this.#shared
     const { rangeId } = left.descriptor
     this.#deps.observer?.onMerged(left, right)
     this.closeMerged(right, rangeId)
     logger.info('range-merged', { rangeId, right: right.descriptor.rangeId, replicaId: right.replicaId })
     onDescriptors([left.descriptor])
     // The log must outlive the state. After a crash in between, the next start removes it.
-    state
+    stateStore
       .flush()
       .then(() => log.removeGroup(right.replicaId))
       .catch(onFatal)

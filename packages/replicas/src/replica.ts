@@ -82,7 +82,7 @@ export interface RequestSampler {
 const SPLIT_OFF_MAX = 8
 /** A peer that lacks more entries than this is behind, however recent they are. */
 const LAG_ENTRIES_MAX = 1_024
-const NONE: readonly never[] = []
+const EMPTY_LIST: readonly never[] = []
 /** More than the replicas that join or leave a range at one time. */
 const UNLISTED_PEERS_MAX = 16
 /** Placement looks at `Replicas.awake` once a second. */
@@ -118,7 +118,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
   #loading = false
   #isRestoring = false
   /** Ranges recently split off from this one, newest first. Refusals point routers to them. */
-  #splitOff: readonly ReplicaState[] = NONE
+  #splitOff: readonly ReplicaState[] = EMPTY_LIST
   /** The nodes of peers that have sent messages but are not in the descriptor. */
   #unlistedPeers: Map<ReplicaId, NodeId> | undefined
   /** The commit index at the start of this election timeout, and of the one before. */
@@ -322,7 +322,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
   }
 
   #onUserWork(): void {
-    if (this.descriptor.rangeId !== SYSTEM_RANGE_ID) this.shared.state.background.onUserWork()
+    if (this.descriptor.rangeId !== SYSTEM_RANGE_ID) this.shared.stateStore.background.onUserWork()
   }
 
   #writeUnreserved(request: WriteRequest, reply: ReplyTo): void {
@@ -469,14 +469,14 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
    */
   async persistDescriptor(): Promise<void> {
     const { appliedIndex, flushedIndex } = this.state
-    const { state: store, log } = this.shared
+    const { stateStore: store, log } = this.shared
     if (flushedIndex >= appliedIndex) return
     if (!store.isDurable(this.replicaId) || isAlone(this.state)) {
       await store.flush()
       return
     }
     const { term, vote, commitIndex } = this.log.hardState
-    if (commitIndex < appliedIndex) this.log.append(NONE, { term, vote, commitIndex: appliedIndex })
+    if (commitIndex < appliedIndex) this.log.append(EMPTY_LIST, { term, vote, commitIndex: appliedIndex })
     await log.flush()
   }
 
@@ -537,7 +537,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
   }
 
   get(key: Key): VersionedValue | undefined {
-    return this.shared.state.get(key)
+    return this.shared.stateStore.get(key)
   }
 
   propose(version: Version, key: Key, value: Uint8Array, onEnd: (isApplied: boolean) => void): void {
@@ -620,7 +620,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
   }
 
   #onRoleChange(): void {
-    const { counts, elections, stores, logger, onSystemLeadership } = this.shared
+    const { counts, elections, storeMonitor, logger, onSystemLeadership } = this.shared
     const { role, term } = this.core
     const { rangeId } = this.descriptor
     this.listedTicks = LISTED_TICKS
@@ -631,7 +631,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
       this.#writes.pace.reset()
       this.#reads.refuseAll('not-leader')
       // A replica that cannot apply may never learn the outcomes. The new leader knows them.
-      if (this.#committed.isBlocked || stores.report.condition === 'stalled') this.proposals.abandon()
+      if (this.#committed.isBlocked || storeMonitor.report.condition === 'stalled') this.proposals.abandon()
       if (rangeId === SYSTEM_RANGE_ID) onSystemLeadership(undefined)
     }
     if (this.leaderNode !== 0 && term > this.#ledTerm) {

@@ -27,7 +27,7 @@ export interface ReplicasOptions {
   readonly logger: Logger
   readonly protocol: CurrentProtocol
   readonly log: RaftLog
-  readonly state: StateStore
+  readonly stateStore: StateStore
   readonly links: ReplicaLinks
   readonly limits: ReplicasLimits
   readonly timestamps: TimestampSource

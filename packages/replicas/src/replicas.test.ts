@@ -163,10 +163,10 @@ describe('Replicas', () => {
   it('stops without an unhandled rejection if the log fails during a flush', async () => {
     const stores = await Stores.open(1, 1, { stateFlushBytes: 1 })
     await stores.untilLed()
-    const { disk, fatal, state, replicas } = stores.stores.get(1)!
+    const { disk, fatal, stateStore, replicas } = stores.stores.get(1)!
     const descriptor = stores.descriptors[1]!
-    const flush = state.flush.bind(state)
-    state.flush = async () => {
+    const flush = stateStore.flush.bind(stateStore)
+    stateStore.flush = async () => {
       const flushed = await flush()
       disk.fail({ operation: 'sync', code: 'EIO' })
       replicas.execute(writeOf(descriptor, keyIn(descriptor, 'a'), 'x'), () => {})
@@ -253,13 +253,13 @@ describe('Replicas', () => {
     const stores = await Stores.open(3, 1, { stateFlushBytes: 2_000, stateFlushMs: 1e9, stateFlushPatienceMs: 0 })
     await stores.untilLed()
     const descriptor = stores.descriptors[1]!
-    const { state } = stores.leaderOf(descriptor.rangeId)!
+    const { stateStore } = stores.leaderOf(descriptor.rangeId)!
     const unflushedAtFlush = async (keys: number): Promise<number> => {
-      const { flushes } = state.stats
+      const { flushes } = stateStore.stats
       let most = 0
-      for (let i = 0; state.stats.flushes === flushes; i++) {
+      for (let i = 0; stateStore.stats.flushes === flushes; i++) {
         await stores.execute(writeOf(descriptor, `${descriptor.start}${i % keys}`, 'x'))
-        most = Math.max(most, state.unflushedBytes)
+        most = Math.max(most, stateStore.unflushedBytes)
         await stores.pass(200)
       }
       return most
@@ -278,7 +278,7 @@ describe('Replicas', () => {
     await stores.untilLed()
     const descriptor = stores.descriptors[1]!
     const leader = stores.leaderOf(descriptor.rangeId)!
-    const isFull = vi.spyOn(leader.state, 'isFull', 'get').mockReturnValue(true)
+    const isFull = vi.spyOn(leader.stateStore, 'isFull', 'get').mockReturnValue(true)
     let reply: unknown
     leader.replicas.execute(writeOf(descriptor, `${descriptor.start}k`, 'x'), (answer) => {
       reply = answer
@@ -295,8 +295,8 @@ describe('Replicas', () => {
     await stores.untilLed()
     const descriptor = stores.descriptors[1]!
     const leader = stores.leaderOf(descriptor.rangeId)!
-    vi.spyOn(leader.state, 'isFull', 'get').mockReturnValue(true)
-    vi.spyOn(leader.replicas.stores, 'canFlush', 'get').mockReturnValue(false)
+    vi.spyOn(leader.stateStore, 'isFull', 'get').mockReturnValue(true)
+    vi.spyOn(leader.replicas.storeMonitor, 'canFlush', 'get').mockReturnValue(false)
     expect(await stores.execute(writeOf(descriptor, `${descriptor.start}k`, 'x'))).toMatchObject({ kind: 'written' })
   })
 
@@ -309,7 +309,7 @@ describe('Replicas', () => {
     const lastIndex = (): number => follower!.replicas.replica(descriptor.rangeId)!.core.lastIndex
     await stores.pass(1_000)
     const before = lastIndex()
-    const isFull = vi.spyOn(follower!.state, 'isFull', 'get').mockReturnValue(true)
+    const isFull = vi.spyOn(follower!.stateStore, 'isFull', 'get').mockReturnValue(true)
     await stores.execute(writeOf(descriptor, `${descriptor.start}k`, 'x'))
     await stores.pass(2_000)
     expect(lastIndex()).toBe(before)
@@ -321,7 +321,7 @@ describe('Replicas', () => {
     const stores = await Stores.open(3, 1, { stateFlushBytes: 10_000, stateFlushMs: 1e9, stateFlushPatienceMs: 0 })
     await stores.untilLed()
     const descriptor = stores.descriptors[1]!
-    const all = [...stores.stores.values()].map(({ state }) => state)
+    const all = [...stores.stores.values()].map(({ stateStore }) => stateStore)
     /** The number of writes at each flush of each store. */
     const writesAt = all.map((): number[] => [])
     for (let i = 1; writesAt.some((flushes) => flushes.length < 4); i++) {
@@ -341,14 +341,14 @@ describe('Replicas', () => {
     const stores = await Stores.open(3, 1, { stateFlushBytes: 1_000, stateFlushMs: 1e9, stateFlushPatienceMs: 1e9 })
     await stores.untilLed()
     const descriptor = stores.descriptors[1]!
-    const { state } = stores.leaderOf(descriptor.rangeId)!
-    const flushes = state.stats.flushes
+    const { stateStore } = stores.leaderOf(descriptor.rangeId)!
+    const flushes = stateStore.stats.flushes
     const write = (i: number): Promise<unknown> => stores.execute(writeOf(descriptor, `${descriptor.start}${i}`, 'x'))
-    for (let i = 0; state.unflushedBytes < 2_600; i++) await write(i)
+    for (let i = 0; stateStore.unflushedBytes < 2_600; i++) await write(i)
     await stores.pass(10_000)
-    expect([state.flushing, state.stats.flushes]).toEqual([true, flushes])
-    for (let i = 0; state.unflushedBytes < 3_000; i++) await write(1_000 + i)
-    await stores.until(() => state.stats.flushes > flushes, 'it is written')
+    expect([stateStore.flushing, stateStore.stats.flushes]).toEqual([true, flushes])
+    for (let i = 0; stateStore.unflushedBytes < 3_000; i++) await write(1_000 + i)
+    await stores.until(() => stateStore.stats.flushes > flushes, 'it is written')
   })
 
   it.each(['memtable', 'log'])('hurries no flush of deletes on a tight disk, even for a full %s', async (full) => {
@@ -356,20 +356,24 @@ describe('Replicas', () => {
     await stores.untilLed()
     const descriptor = stores.descriptors[1]!
     const { rangeId, start, epoch } = descriptor
-    const { state, replicas } = stores.leaderOf(rangeId)!
+    const { stateStore, replicas } = stores.leaderOf(rangeId)!
     const compactionBytes = 200 << 20
-    vi.spyOn(state, 'compactionBytes', 'get').mockReturnValue(compactionBytes)
-    replicas.stores.onFreeBytes(3 * compactionBytes)
-    const { flushes } = state.stats
+    vi.spyOn(stateStore, 'compactionBytes', 'get').mockReturnValue(compactionBytes)
+    replicas.storeMonitor.onFreeBytes(3 * compactionBytes)
+    const { flushes } = stateStore.stats
     await stores.execute(writeOf(descriptor, start, 'x'))
     const block = new WriteBlockBuilder(epoch.version).delete(0, start).take()
     await stores.execute({ kind: 'write', rangeId, count: 1, block })
     if (full === 'log') replicas.retention.onLogBytesMax([replicas.replica(rangeId)!.replicaId])
     else await stores.execute(writeOf(descriptor, `${start}large`, 'x'.repeat(3_000)))
     await stores.pass(2_000)
-    expect([replicas.stores.isShort, state.flushing, state.stats.flushes]).toEqual([false, true, flushes])
-    replicas.stores.onFreeBytes(4 * compactionBytes)
-    await stores.until(() => state.stats.flushes > flushes, 'it is written')
+    expect([replicas.storeMonitor.isShort, stateStore.flushing, stateStore.stats.flushes]).toEqual([
+      false,
+      true,
+      flushes,
+    ])
+    replicas.storeMonitor.onFreeBytes(4 * compactionBytes)
+    await stores.until(() => stateStore.stats.flushes > flushes, 'it is written')
   })
 
   it('accepts only the entries of the system range while the memtable is full', async () => {
@@ -378,7 +382,7 @@ describe('Replicas', () => {
     const leaders = stores.descriptors.map(({ rangeId }) => stores.leaderOf(rangeId))
     const follower = [...stores.stores.values()].find((store) => !leaders.includes(store))!
     await stores.pass(1_000)
-    vi.spyOn(follower.state, 'isFull', 'get').mockReturnValue(true)
+    vi.spyOn(follower.stateStore, 'isFull', 'get').mockReturnValue(true)
     const accepted: boolean[] = []
     for (const descriptor of stores.descriptors) {
       const { core } = follower.replicas.replica(descriptor.rangeId)!
@@ -400,7 +404,7 @@ describe('Replicas', () => {
     await stores.pass(200)
     expect(stores.oracle.inFlight).toBe(3)
     stores.oracle.deliver()
-    for (const { state } of stores.stores.values()) state.advanceSafePoint(SafePoint.of(stores.oracle.next))
+    for (const { stateStore } of stores.stores.values()) stateStore.advanceSafePoint(SafePoint.of(stores.oracle.next))
     await stores.pass(1_000)
     stores.oracle.isHolding = true
     await stores.pass(200)

@@ -33,7 +33,7 @@ import { IntentBudget } from './store/intent-budget.js'
 import { LogRetention } from './store/log-retention.js'
 import { shrinkDedupTables } from './store/session-budget.js'
 import { StoreMonitor } from './store/store-monitor.js'
-import { TimestampGate } from './timestamp-gate.js'
+import { WriteThrottle } from './write-throttle.js'
 
 /** Long enough for one transfer to time out and a second one to succeed. */
 const DRAIN_STUCK_MS = 1_500
@@ -54,7 +54,7 @@ export class Replicas {
   readonly campaigns: Campaigns
   readonly elections: Elections
   readonly retention: LogRetention
-  readonly stores: StoreMonitor
+  readonly storeMonitor: StoreMonitor
   readonly intents: IntentBudget
   readonly piggybacked: PiggybackedTimestamps
   readonly aged: AgedTimestamps
@@ -78,7 +78,7 @@ export class Replicas {
    * them is damaged and has no peers.
    */
   constructor(options: ReplicasOptions & { readonly observer?: ReplicaObserver }) {
-    const { clock, log, state, limits, observer } = options
+    const { clock, log, stateStore, limits, observer } = options
     const onFatal = (error: unknown): void => this.onFatal(error)
     this.#reportFatal = options.onFatal
     this.#pace = options.pace ?? new Pace(clock)
@@ -86,7 +86,7 @@ export class Replicas {
     this.elections = new Elections(clock)
     this.aged = new AgedTimestamps(clock)
     this.piggybacked = new PiggybackedTimestamps(options.oracle, () => this.replica(SYSTEM_RANGE_ID))
-    this.stores = new StoreMonitor({
+    this.storeMonitor = new StoreMonitor({
       ...options,
       limits: limits.store,
       onFatal,
@@ -96,9 +96,17 @@ export class Replicas {
       },
     })
     this.intents = new IntentBudget({ clock, bytesMax: limits.intentBytesMax, replicas: () => this.awake() })
-    const { registry, counts, elections, stores, aged, piggybacked } = this
-    const gate = new TimestampGate(options, stores)
-    const services = { counts, elections, stores, gate, aged, piggybacked, reservations: new Reservations(clock) }
+    const { registry, counts, elections, storeMonitor, aged, piggybacked } = this
+    const throttle = new WriteThrottle(options, storeMonitor)
+    const services = {
+      counts,
+      elections,
+      storeMonitor,
+      throttle,
+      aged,
+      piggybacked,
+      reservations: new Reservations(clock),
+    }
     const confirmations = new Confirmations(options, counts)
     this.#shared = { ...options, phase: 'running', ...services, confirmations, gets: new RecentGets(), onFatal }
 
@@ -120,8 +128,8 @@ export class Replicas {
       retention: this.retention,
     })
 
-    removeOrphanedLogs(log, state)
-    for (const replica of state.replicas.values()) this.lifecycle.open(replica)
+    removeOrphanedLogs(log, stateStore)
+    for (const replica of stateStore.replicas.values()) this.lifecycle.open(replica)
     // A short run never flushes until it closes. The only segment could not be freed anyway.
     if (log.stats.segments > 1) this.retention.compactFlushed()
     this.campaigns.onOpened(this.replicas())
@@ -152,7 +160,8 @@ export class Replicas {
 
   /** True while the store needs its ticks on time, even without requests. */
   get hasWork(): boolean {
-    if (this.stores.isDiskUnhealthy || this.#shared.log.stats.writingForMs > 0 || this.retention.hasWork) return true
+    if (this.storeMonitor.isDiskUnhealthy || this.#shared.log.stats.writingForMs > 0 || this.retention.hasWork)
+      return true
     // The system range never quiesces.
     return [...this.awake()].some(({ descriptor, isUsable }) => descriptor.rangeId !== SYSTEM_RANGE_ID || !isUsable)
   }
@@ -182,7 +191,7 @@ export class Replicas {
     if (this.#shared.phase === 'closed') reply({ kind: 'refused', reason: 'closing', leader: 0, descriptors: [] })
     else if (request.kind === 'gets') this.#gets.execute(request, reply)
     else if (replica === undefined) reply(this.registry.refusal(request.rangeId))
-    else if (!this.stores.hasRoomFor(replica, request)) reply(this.stores.fullReply(request))
+    else if (!this.storeMonitor.hasRoomFor(replica, request)) reply(this.storeMonitor.fullReply(request))
     else this.#run(replica, request, reply, user)
   }
 
@@ -300,16 +309,16 @@ export class Replicas {
 
   #tick(lateMs: number): void {
     try {
-      this.#shared.state.background.onTick(lateMs)
+      this.#shared.stateStore.background.onTick(lateMs)
       if (this.#shared.phase === 'running') this.campaigns.tick()
       this.#loop.awake.tick(this.#loop.isBehind || this.campaigns.isBusy)
-      this.stores.onTick()
+      this.storeMonitor.onTick()
       this.#shared.confirmations.onTick()
       this.leaderships.onTick(this.registry.active)
       this.retention.onTick()
       if (this.#ticksUntilSessionCheck > 0 && --this.#ticksUntilSessionCheck === 0)
         shrinkDedupTables([...this.replicas()], this.intents)
-      this.#shared.gate.releaseWrites()
+      this.#shared.throttle.releaseWrites()
       this.#sender.onTick()
       this.#receiver.onTick()
     } catch (error) {

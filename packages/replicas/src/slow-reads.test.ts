@@ -20,8 +20,8 @@ async function open(nodes = 3) {
   const first = putIf([cold, warm], { idempotency: Buffer.alloc(32) })
   const versions = outcomesOf(await stores.execute(first))
   await stores.pass(1_000)
-  for (const { state, nodeId } of [...stores.stores.values()]) {
-    await stores.clock.run(state.flush())
+  for (const { stateStore, nodeId } of [...stores.stores.values()]) {
+    await stores.clock.run(stateStore.flush())
     await stores.restart(nodeId)
   }
   await stores.untilLedBy(1)
@@ -104,15 +104,15 @@ it('many cold keys are read in parts', async () => {
 it('after a large value, a request reads only as many keys as would fit in its reply', async () => {
   const { stores, range, warm } = await open(1)
   await stores.execute(writeOf(range, warm, 'v'.repeat(600_000)))
-  await stores.clock.run(stores.stores.get(1)!.state.flush())
+  await stores.clock.run(stores.stores.get(1)!.stateStore.flush())
   await stores.restart(1)
   await stores.untilLedBy(1)
-  const { engine, state } = stores.stores.get(1)!
+  const { engine, stateStore } = stores.stores.get(1)!
   engine.isSlow = true
   await stores.execute(readOf(range, warm))
   const keys = Array.from({ length: 20 }, (_, i) => keyIn(range, `${i}`))
   await stores.execute({ ...readOf(range, warm), keys } as RangeRequest)
-  expect(state.stats.slowReads).toBe(1 + 6)
+  expect(stateStore.stats.slowReads).toBe(1 + 6)
 })
 
 it('a slow read of a damaged value fails only its own key', async () => {
@@ -155,7 +155,7 @@ it('refuses scans while earlier ones have waited a second for their turn', async
 
 it('never refuses a scan of the system range for the backlog of other scans', async () => {
   const { stores, range } = await open(1)
-  vi.spyOn(stores.stores.get(1)!.state, 'hasScanBacklog', 'get').mockReturnValue(true)
+  vi.spyOn(stores.stores.get(1)!.stateStore, 'hasScanBacklog', 'get').mockReturnValue(true)
   expect(await stores.execute(scanOf(range))).toMatchObject({ reason: 'overloaded' })
   expect(await stores.execute(scanOf(stores.descriptors[0]!))).toMatchObject({ kind: 'scanned' })
 })

@@ -160,7 +160,7 @@ describe('a store that missed a split', () => {
     stores.rejoin(away.nodeId)
     await untilSplit(stores, left)
     await untilEqual(stores, RIGHT, stores.leaderOf(RIGHT)!, away)
-    expect(Buffer.from(away.state.get('z')!.value).toString()).toBe('meanwhile')
+    expect(Buffer.from(away.stateStore.get('z')!.value).toString()).toBe('meanwhile')
     expect(away.replicas.counts.snapshotsInstalled).toBe(0)
   })
 
@@ -187,7 +187,7 @@ describe('a store that missed a split', () => {
     for (const { rangeId } of [left, right]) await untilEqual(stores, rangeId, stores.leaderOf(rangeId)!, away)
     expect(new Set(asked)).toEqual(new Set([true]))
     for (const key of ['b', 'c49', 'y', 'z49']) {
-      expect(away.state.get(key)).toEqual(stores.leaderOf(left.rangeId)!.state.get(key))
+      expect(away.stateStore.get(key)).toEqual(stores.leaderOf(left.rangeId)!.stateStore.get(key))
     }
     expect(away.replicas.counts.snapshotsInstalled).toBe(2)
     expect(away.fatal).toEqual([])
@@ -227,7 +227,7 @@ describe('a crash', () => {
     await write(stores, right!, 'z', 'right')
     const votes = new Map<NodeId, { term: number; vote: number }>()
     for (const store of stores.stores.values()) {
-      expect(store.state.replicas.get(REPLICAS[store.nodeId - 1]!)!.flushedIndex).toBe(0)
+      expect(store.stateStore.replicas.get(REPLICAS[store.nodeId - 1]!)!.flushedIndex).toBe(0)
       votes.set(store.nodeId, replicaAt(store, RIGHT)!.log.hardState)
     }
     for (const nodeId of [1, 2, 3]) await stores.restart(nodeId)
@@ -266,7 +266,7 @@ describe('a crash', () => {
       const command = { ...commandFor(range), replicaIds: REPLICAS.slice(0, nodes) }
       replicaAt(stores.leaderOf(range.rangeId)!, range.rangeId)!.proposeAdmin(command, () => {})
       await stores.until(() => replicaAt(store, RIGHT) !== undefined, 'the right half')
-      await stores.clock.run(store.state.flush())
+      await stores.clock.run(store.stateStore.flush())
       await stores.restart(store.nodeId)
       const { replicas, fatal } = stores.stores.get(store.nodeId)!
       expect([...replicas.registry.quarantined.keys()]).toEqual([])
@@ -283,7 +283,9 @@ it('a store that applies a split after asking for the right half declines the sn
   const { replicaId } = replicaAt(late, range.rangeId)!
   // An offer waits for the size of its range.
   const offers: ((bytes: number) => void)[] = []
-  vi.spyOn(leader.state, 'uncompressedBytes').mockImplementation(() => new Promise((resolve) => offers.push(resolve)))
+  vi.spyOn(leader.stateStore, 'uncompressedBytes').mockImplementation(
+    () => new Promise((resolve) => offers.push(resolve)),
+  )
   stores.loses = ({ to }) => to === replicaId && offers.length === 0
   await split(stores, range)
   await untilSplit(stores, range)

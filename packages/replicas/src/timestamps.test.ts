@@ -93,7 +93,7 @@ describe('two reads at one timestamp agree', () => {
     const stores = await Stores.open(1, 1)
     await stores.untilLed()
     const descriptor = stores.descriptors[1]!
-    const lookUps = vi.spyOn(stores.leaderOf(descriptor.rangeId)!.state, 'getAt')
+    const lookUps = vi.spyOn(stores.leaderOf(descriptor.rangeId)!.stateStore, 'getAt')
     const found = async (valueBytes: number): Promise<number> => {
       const keys = Array.from({ length: 80 }, (_, i) => keyIn(descriptor, String(i)))
       for (const key of keys) await stores.execute(writeOf(descriptor, key, 'v'.repeat(valueBytes)))
@@ -109,9 +109,9 @@ describe('two reads at one timestamp agree', () => {
     const { stores, descriptor, key, leader } = await open()
     await stores.execute(writeOf(descriptor, key, 'v'))
     const at = stores.oracle.take()
-    leader.state.advanceSafePoint(SafePoint.of(at))
+    leader.stateStore.advanceSafePoint(SafePoint.of(at))
     expect(textOf(await stores.execute(readOf(descriptor, key, at)))).toBe('v')
-    leader.state.advanceSafePoint(SafePoint.of(at + 1))
+    leader.stateStore.advanceSafePoint(SafePoint.of(at + 1))
     expect(await stores.execute(readOf(descriptor, key, at))).toMatchObject({ reason: 'snapshot-expired' })
   })
 
@@ -120,7 +120,7 @@ describe('two reads at one timestamp agree', () => {
     await stores.execute(writeOf(descriptor, key, 'v'))
     const at = stores.oracle.take()
     const held = { start: key, end: `${key}z` }
-    leader.state.advanceSafePoint(SafePoint.of(at + 1).holding(at, [held]))
+    leader.stateStore.advanceSafePoint(SafePoint.of(at + 1).holding(at, [held]))
     const { rangeId, epoch } = descriptor
     const read = { rangeId, epochVersion: epoch.version, at, byFollower: false }
     const scan = { kind: 'scan', ...read, ...held, reverse: false, limit: 1, bytesMax: 100, values: true } as const
@@ -129,8 +129,8 @@ describe('two reads at one timestamp agree', () => {
     expect(await stores.execute({ kind: 'read', ...read, keys: [key, held.end] })).toMatchObject(expired)
     expect(await stores.execute(scan)).toMatchObject({ entries: [{ key }] })
     expect(await stores.execute({ ...scan, end: `${held.end}z` })).toMatchObject(expired)
-    vi.spyOn(leader.state, 'scan').mockImplementationOnce(async () => {
-      leader.state.advanceSafePoint(SafePoint.of(at + 1))
+    vi.spyOn(leader.stateStore, 'scan').mockImplementationOnce(async () => {
+      leader.stateStore.advanceSafePoint(SafePoint.of(at + 1))
       return { entries: [], more: false }
     })
     expect(await stores.execute(scan)).toMatchObject(expired)

@@ -23,7 +23,7 @@ function setUp() {
   }
   /** Fills the user's share. */
   const fill = (user: string): CallMemory => {
-    const memory = budget.port.open(user)
+    const memory = budget.pool.open(user)
     memory.charge(86 * MIB)
     return memory
   }
@@ -36,10 +36,10 @@ test('a user who reads nothing on many connections leaves room for another user'
     const account = open(client, 'greedy')
     while (account.maySend(0, MIB)) account.addUnsent(MIB)
   }
-  expect(budget.port.bytes).toBe(85 * MIB)
+  expect(budget.pool.bytes).toBe(85 * MIB)
   expect(open(101, 'modest').maySend(0, 12 * MIB)).toBe(true)
   for (let client = 1; client <= 100; client++) budget.close(client)
-  expect(budget.port.bytes).toBe(0)
+  expect(budget.pool.bytes).toBe(0)
 })
 
 test('requests wait for room and start in order, unless too many wait or they wait too long', async () => {
@@ -54,7 +54,7 @@ test('requests wait for room and start in order, unless too many wait or they wa
   await wait()
   expect([...running.keys()]).toEqual([2, 3])
   for (const memory of running.values()) memory!.close()
-  expect(budget.port.shares.size).toBe(0)
+  expect(budget.pool.shares.size).toBe(0)
 })
 
 test('a request that gets its room just before its connection closes is not served', async () => {
@@ -64,7 +64,7 @@ test('a request that gets its room just before its connection closes is not serv
   full.close()
   budget.close(1)
   await wait()
-  expect([running.size, budget.port.shares.size]).toEqual([0, 0])
+  expect([running.size, budget.pool.shares.size]).toEqual([0, 0])
 })
 
 test('waiting reads reserve more if the replies have grown meanwhile', async () => {

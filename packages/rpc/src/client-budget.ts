@@ -1,10 +1,10 @@
 import { Buffer } from 'node:buffer'
 import {
   Budget,
+  type BudgetPool,
   type CallMemory,
   type Clock,
   type NodeId,
-  type PortBudget,
   SMALL_BYTES,
   STALLED_CLIENT_MS,
   WRITE_BYTES_MAX,
@@ -30,13 +30,13 @@ interface User {
 
 /** The accounts of the peer port's clients in the node's `Budget`. See decision 0011. */
 export class ClientBudget {
-  readonly port: PortBudget
+  readonly pool: BudgetPool
   readonly #users = new Map<string | undefined, User>()
   readonly #accounts = new Map<NodeId, ClientAccount>()
 
   /** The default is for tests, and for processes that serve no clients. */
   constructor(clock: Clock, budget = new Budget(clock, 256 << 20)) {
-    this.port = budget.port('peer')
+    this.pool = budget.pool('peer')
   }
 
   /** Without a `name`, the connection is a user of its own. */
@@ -44,7 +44,7 @@ export class ClientBudget {
     this.close(client)
     const user = this.#users.get(name) ?? { name: name ?? client, replyBytes: REPLY_BYTES_MIN, receivers: new Set() }
     if (name !== undefined) this.#users.set(name, user)
-    const account = new ClientAccount(this.port, user, setPaused)
+    const account = new ClientAccount(this.pool, user, setPaused)
     this.#accounts.set(client, account)
     return account
   }
@@ -55,7 +55,7 @@ export class ClientBudget {
 
   /** Memory for the watches of a client or a node. It outlasts their connection. */
   openWatch(peer: NodeId): CallMemory {
-    return this.port.node.port('watch').open(this.accountOf(peer)?.user.name ?? peer)
+    return this.pool.node.pool('watch').open(this.accountOf(peer)?.user.name ?? peer)
   }
 
   close(client: NodeId): void {
@@ -70,7 +70,7 @@ export class ClientAccount implements LinkPolicy {
   pausedFor: LinkPolicy['pausedFor']
   /** Runs when {@link bypassesWindow} may have become true. */
   onDrained = (): void => {}
-  readonly #port: PortBudget
+  readonly #pool: BudgetPool
   /** Nothing waits for more room than this, so the largest request can start on a busy node. */
   readonly #waitBytesMax: number
   readonly #setPaused: (isPaused: boolean) => void
@@ -83,18 +83,18 @@ export class ClientAccount implements LinkPolicy {
   #socketBytes = 0
   #stalledMs = 0
 
-  constructor(port: PortBudget, user: User, setPaused: (isPaused: boolean) => void) {
+  constructor(pool: BudgetPool, user: User, setPaused: (isPaused: boolean) => void) {
     this.user = user
-    this.#port = port
-    this.#waitBytesMax = Math.floor(port.bytesMax / 4)
+    this.#pool = pool
+    this.#waitBytesMax = Math.floor(pool.bytesMax / 4)
     this.#setPaused = setPaused
-    this.#arriving = port.open(user.name, SMALL_BYTES)
-    this.#unsent = port.open(user.name, SMALL_BYTES)
+    this.#arriving = pool.open(user.name, SMALL_BYTES)
+    this.#unsent = pool.open(user.name, SMALL_BYTES)
   }
 
   /** Small replies cannot be refused. True if clients let them pile up far beyond the budget. */
   get isOverflowing(): boolean {
-    return this.#unsent.bytes > SMALL_BYTES && this.#port.bytes > 1.25 * this.#port.bytesMax
+    return this.#unsent.bytes > SMALL_BYTES && this.#pool.bytes > 1.25 * this.#pool.bytesMax
   }
 
   get bypassesWindow(): boolean {
@@ -102,7 +102,7 @@ export class ClientAccount implements LinkPolicy {
   }
 
   openCall(): CallMemory {
-    return this.#port.open(this.user.name)
+    return this.#pool.open(this.user.name)
   }
 
   /** Counts bytes of an incomplete frame, and pauses the socket if there is no room for more. */
@@ -161,7 +161,7 @@ export class ClientAccount implements LinkPolicy {
   }
 
   async #serveLater(callId: number, request: RangeRequest, server: RequestServer, memory: CallMemory): Promise<void> {
-    const deadlineMs = this.#port.node.clock.now() + WAIT_MS
+    const deadlineMs = this.#pool.node.clock.now() + WAIT_MS
     const missingBytes = (): number => Math.min(this.#costOf(request), this.#waitBytesMax) - memory.bytes
     this.#waiting.add(memory)
     // At least one byte must be missing, or the request would start without room.
@@ -184,7 +184,7 @@ export class ClientAccount implements LinkPolicy {
     user.replyBytes = Math.max(REPLY_BYTES_MIN, bytes, Math.floor(user.replyBytes * 0.95))
     const missingBytes = Math.min(bytes, this.#waitBytesMax) - memory.bytes
     if (bytes <= SMALL_BYTES || missingBytes <= 0 || memory.fits(missingBytes)) return true
-    this.#port.stats.refused++
+    this.#pool.stats.refused++
     return false
   }
 
@@ -219,8 +219,8 @@ export class ClientAccount implements LinkPolicy {
    * arrive before a pause. A user's oldest frame continues, or frames could wait for each other.
    */
   #mayContinueFrame(): boolean {
-    if (this.#arriving.bytes <= SMALL_BYTES || this.openCall().fits(this.#port.bytesMax / 3)) return true
+    if (this.#arriving.bytes <= SMALL_BYTES || this.openCall().fits(this.#pool.bytesMax / 3)) return true
     const [oldest] = this.user.receivers
-    return oldest === this && this.#port.node.bytes < this.#port.node.bytesMax
+    return oldest === this && this.#pool.node.bytes < this.#pool.node.bytesMax
   }
 }

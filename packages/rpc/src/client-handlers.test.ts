@@ -147,7 +147,7 @@ it.each<[string, number, (count: number) => unknown]>([
     send(count)
     await clock.run(sleep(clock, 10))
   }
-  expect([events, budget.port.bytes]).toEqual([['down 1'], 0])
+  expect([events, budget.pool.bytes]).toEqual([['down 1'], 0])
 })
 
 function sendPiece(restBytes: number, piece: Uint8Array): void {
@@ -167,9 +167,9 @@ it.each<[string, number, Uint8Array]>([
 
 it('the pieces of a record count against the budget until the client is gone', () => {
   for (let i = 0; i < 3; i++) sendPiece(1 << 20, new Uint8Array(100_000))
-  expect(budget.port.bytes).toBe(300_000)
+  expect(budget.pool.bytes).toBe(300_000)
   budget.close(CLIENT)
-  expect(budget.port.bytes).toBe(0)
+  expect(budget.pool.bytes).toBe(0)
 })
 
 it('a paused client gets its replies, although its echoes are not read', async () => {
@@ -205,14 +205,14 @@ it('tiny replies that wait for an echo are charged for their objects too', () =>
   network.nodes.get(1)!.mode = 'dropping'
   node.ask(CLIENT, 'any', new Uint8Array(100_000), 100).catch(() => {})
   clock.turn()
-  const before = budget.port.bytes
+  const before = budget.pool.bytes
   for (let i = 0; i < calls; i++) {
     client.call(1, read, () => {})
     clock.turn()
   }
   const served = events.filter((event) => event === 'client request').length
   expect(served).toBeGreaterThan(1_000)
-  expect((budget.port.bytes - before) / served).toBeGreaterThan(400)
+  expect((budget.pool.bytes - before) / served).toBeGreaterThan(400)
 })
 
 it('a client cannot keep a call open by withholding its echoes', async () => {

@@ -204,7 +204,7 @@ describe('a client that stops reading', () => {
       await served.get('/livez')
     }
     const metrics = async () => (await served.get('/metrics')).text
-    while (!/^cordillera_memory_held_bytes{port="http"} 0$/m.test(await metrics()));
+    while (!/^cordillera_memory_held_bytes{pool="http"} 0$/m.test(await metrics()));
   })
 })
 
@@ -296,7 +296,7 @@ describe('an unexpected body', () => {
 
 it('a chunked body that ends when there is no memory left is still answered', async () => {
   await start({ budgetBytes: 110_000 })
-  const other = served.budget.port('http').open(undefined)
+  const other = served.budget.pool('http').open(undefined)
   other.charge(110_000)
   const chunk = `${(30_000).toString(16)}\r\n${'x'.repeat(30_000)}\r\n0\r\n\r\n`
   const connection = open().write(`${head('DELETE', '/v1/kv/a', 'Transfer-Encoding: chunked')}${chunk}`)
@@ -387,10 +387,10 @@ describe('health', () => {
     expect(unready.json()).toMatchObject({ status: 503, code: 'UNAVAILABLE', detail: served.node.unready })
     expect(unready.headers['retry-after']).toBe('1')
     served.node.unready = undefined
-    served.server.gate.drain()
+    served.server.entrance.drain()
     expect((await served.get('/readyz')).json().detail).toContain('draining')
     expect((await served.get('/v1/kv/a')).status).toBe(404)
-    served.server.gate.fail('EIO')
+    served.server.entrance.fail('EIO')
     expect((await served.get('/livez')).json()).toMatchObject({ status: 503, detail: 'EIO' })
     expect((await served.send({ method: 'PUT', path: '/v1/kv/a', body: 'x' })).status).toBe(503)
     expect((await served.get('/v1/admin/cluster')).status).toBe(503)

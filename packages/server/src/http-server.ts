@@ -10,8 +10,8 @@ import { splitTarget } from './connections/query.js'
 import { discardBody } from './connections/request-body.js'
 import { headRefusal } from './connections/request-head.js'
 import { ConsoleFiles, isConsoleVisit } from './console-files.js'
+import type { Entrance } from './entrance.js'
 import type { EtcdServer } from './etcd/etcd-server.js'
-import type { Gate } from './gate.js'
 import { KV_PATH, KvHandler } from './keys/kv-handler.js'
 import { ServerMetrics } from './metrics/server-metrics.js'
 import { problemOf, sendProblem } from './problem.js'
@@ -20,10 +20,10 @@ import { createServerDeps, type HttpServerOptions, type ServerDeps } from './ser
 
 /**
  * The HTTP API of one node. It can listen before the node exists, so a port conflict shows up
- * before a cluster is founded. Requests reach the node after `gate.serve(node)`.
+ * before a cluster is founded. Requests reach the node after `entrance.serve(node)`.
  */
 export class HttpServer {
-  readonly gate: Gate
+  readonly entrance: Entrance
   readonly metrics: ServerMetrics
   /** Only with `servesEtcd`. It closes together with this server. */
   readonly etcd: EtcdServer | undefined
@@ -46,7 +46,7 @@ export class HttpServer {
 
   private constructor(deps: ServerDeps, Etcd: typeof EtcdServer | undefined) {
     this.#deps = deps
-    this.gate = deps.gate
+    this.entrance = deps.entrance
     this.etcd = Etcd && new Etcd(deps, (socket) => this.#admit(socket))
     this.metrics = new ServerMetrics(deps, () => this.etcd?.metrics() ?? [])
     // A client may close its sending side and still wait for its answer.
@@ -88,14 +88,14 @@ export class HttpServer {
 
   /** Fails `/readyz`, and keeps serving for `waitMs`, or for as long as balancers seem to need. */
   async drain(waitMs: number | 'auto'): Promise<void> {
-    this.gate.drain()
+    this.entrance.drain()
     if (waitMs === 'auto') await this.#deps.balancers.untilDropped()
     else if (waitMs > 0) await sleep(this.#deps.clock, waitMs)
   }
 
   /** Stops accepting connections, and gives running requests `graceMs` to finish. Idempotent. */
   async close(graceMs: number): Promise<void> {
-    this.gate.close()
+    this.entrance.close()
     this.#tls?.close()
     const closed = new Promise<void>((resolve) => this.#server.close(() => resolve()))
     const timer = this.#deps.clock.after(graceMs, () => {

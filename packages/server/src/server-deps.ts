@@ -5,7 +5,7 @@ import { Logins } from './access/logins.js'
 import { BalancerMonitor } from './balancer-monitor.js'
 import { AllowedHosts } from './connections/cross-site.js'
 import type { BuiltConsole } from './console-files.js'
-import { Gate } from './gate.js'
+import { Entrance } from './entrance.js'
 import { defaultHttpLimits, type HttpLimits, STRANGERS_SHARE } from './limits.js'
 import { TimeSlices } from './load/time-slices.js'
 import { ServedLocks } from './locks/served-locks.js'
@@ -54,12 +54,12 @@ export interface ServerDeps {
   readonly logger: Logger
   readonly limits: HttpLimits
   readonly meter: RequestMeter
-  readonly gate: Gate
+  readonly entrance: Entrance
   /** Undefined if the cluster has no access control. */
   readonly logins: Logins | undefined
   readonly budget: Budget
   /** Opens the memory of a call. Before a valid login, the client's address stands for its user. */
-  readonly memoryOf: (socket: Socket, port?: string, exemptBytes?: number) => CallMemory
+  readonly memoryOf: (socket: Socket, pool?: string, exemptBytes?: number) => CallMemory
   readonly balancers: BalancerMonitor
   readonly streams: WatchStreams
   readonly locks: ServedLocks
@@ -80,21 +80,21 @@ export function createServerDeps(options: HttpServerOptions): ServerDeps {
   const limits: HttpLimits = { ...defaultHttpLimits, ...options.limits }
   const meter = new RequestMeter()
   const logins = options.authenticator && new Logins(options.authenticator, limits.connectionsMax)
-  const gate = new Gate(logins)
+  const entrance = new Entrance(logins)
   const budget = options.budget ?? new Budget(clock, 512 << 20)
-  const strangers = budget.port('strangers', STRANGERS_SHARE)
-  for (const name of ['http', 'admin']) budget.port(name)
-  const memoryOf = (socket: Socket, port = 'http', exemptBytes = SMALL_BYTES): CallMemory => {
+  const strangers = budget.pool('strangers', STRANGERS_SHARE)
+  for (const name of ['http', 'admin']) budget.pool(name)
+  const memoryOf = (socket: Socket, pool = 'http', exemptBytes = SMALL_BYTES): CallMemory => {
     const user = logins?.userOf(socket)
     if (logins !== undefined && user === undefined) return strangers.open(socket.remoteAddress, exemptBytes)
-    return budget.port(port).open(user, exemptBytes)
+    return budget.pool(pool).open(user, exemptBytes)
   }
   return {
     clock,
     logger,
     limits,
     meter,
-    gate,
+    entrance,
     logins,
     budget,
     memoryOf,
@@ -104,8 +104,8 @@ export function createServerDeps(options: HttpServerOptions): ServerDeps {
     history: options.history ?? (() => '{}'),
     loadConsole: options.loadConsole,
     balancers: new BalancerMonitor(clock),
-    streams: new WatchStreams(clock, budget.port('watch'), limits.connectionsMax),
-    locks: new ServedLocks(clock, gate, logins),
+    streams: new WatchStreams(clock, budget.pool('watch'), limits.connectionsMax),
+    locks: new ServedLocks(clock, entrance, logins),
     slices: new TimeSlices(clock),
     machine: options.machine,
     tls: options.tls,

@@ -192,7 +192,7 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
     faults: faults.counts,
     faultsDrawn: faults.faultsDrawn,
     slowReads: cluster.machines.reduce((sum, { slowReads }) => sum + slowReads, 0),
-    memoryWaits: cluster.machines.reduce((sum, { budget }) => sum + (budget?.port('peer').stats.delayed ?? 0), 0),
+    memoryWaits: cluster.machines.reduce((sum, { budget }) => sum + (budget?.pool('peer').stats.delayed ?? 0), 0),
     traceHash: cluster.trace.hash,
     events: clock.turns,
     virtualMs: clock.now(),

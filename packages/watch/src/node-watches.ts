@@ -77,11 +77,11 @@ export class NodeWatches {
   }
 
   onSecond(): void {
-    const { state, replicas, logger } = this.#context
+    const { stateStore, replicas, logger } = this.#context
     for (const job of this.#jobs) job.onSecond()
-    if (state.changes.bytes === 0 || replicas.stores.report.space === 'out') return
-    state
-      .collectChanges(replicas.stores.isShort)
+    if (stateStore.changes.bytes === 0 || replicas.storeMonitor.report.space === 'out') return
+    stateStore
+      .collectChanges(replicas.storeMonitor.isShort)
       .catch((error) => logger.debug('watch-history-not-collected', { error: String(error) }))
   }
 

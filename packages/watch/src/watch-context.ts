@@ -10,7 +10,7 @@ export interface WatchContext {
   readonly calls: Calls
   readonly links: Pick<PeerLinks, 'protocolFor' | 'clientBudget'> & Partial<Pick<PeerLinks, 'isBackedUp'>>
   readonly replicas: Replicas
-  readonly state: StateStore
+  readonly stateStore: StateStore
   readonly router: Router
   readonly snapshots: SnapshotSource
   readonly timestamps: Pick<TimestampClient, 'newestKnown' | 'isSilent'>

@@ -6,9 +6,9 @@ import type { KeySpan } from '@cordillera/ranges'
 import { isExpired, type ScanEntry, type ScanPlan } from '@cordillera/ranges'
 import type { WatchEvent, WatchItem, WatchPlan } from '@cordillera/router'
 import { type CreateOptions, createBackup } from '../create.js'
+import type { Store } from '../host.js'
 import { MemoryHost } from '../memory-host.js'
 import { cutAt } from '../part.js'
-import type { Store } from '../ports.js'
 import { type RestoreRequest, restoreBackup } from '../restore.js'
 
 const EPOCH = 1_800_000_000_000_000

@@ -53,7 +53,7 @@ export interface PlacementDriverDeps {
   readonly operations: RangeOperations
   readonly members: ClusterMembers
   readonly router: Pick<Router, 'descriptors'>
-  readonly stores: Pick<Replicas['stores'], 'isHealthy' | 'isOnlySlow' | 'wouldDecline'>
+  readonly storeMonitor: Pick<Replicas['storeMonitor'], 'isHealthy' | 'isOnlySlow' | 'wouldDecline'>
   /** The initial ranges of the cluster. Automatic merges keep their boundaries. */
   readonly founded: readonly Descriptor[]
   /** A standalone node takes no commands, so its term can wait for the first heartbeat. */
@@ -236,11 +236,11 @@ export class DriverTerm {
    * be repaired, split or drained meanwhile. An administrator's transfer keeps waiting.
    */
   #cancelDeclined(): void {
-    const { stores, logger } = this.#deps
+    const { storeMonitor, logger } = this.#deps
     for (const { operatorId, task, state, isCancelled, reason } of this.operators.list()) {
       if (task.kind !== 'transfer-leader' || state !== 'running' || isCancelled || reason === BY_COMMAND) continue
       const range = this.#index.get(task.rangeId)
-      if (range === undefined || !stores.wouldDecline(range.descriptor, task.nodeId)) continue
+      if (range === undefined || !storeMonitor.wouldDecline(range.descriptor, task.nodeId)) continue
       logger.info('operator-needs-unhealthy-node', { operatorId, nodeId: task.nodeId })
       this.operators.cancel(operatorId).catch(ignoreCoded)
     }
@@ -317,10 +317,15 @@ export class DriverTerm {
 
   /** Changes whenever a range, a node or a setting does. */
   fingerprint(nowMs: number): string {
-    const { members, stores } = this.#deps
+    const { members, storeMonitor } = this.#deps
     const nodes = members
       .registered()
-      .map(({ nodeId }) => [nodeId, this.membershipOf(nodeId), this.#isLive(nodeId, nowMs), stores.isHealthy(nodeId)])
+      .map(({ nodeId }) => [
+        nodeId,
+        this.membershipOf(nodeId),
+        this.#isLive(nodeId, nowMs),
+        storeMonitor.isHealthy(nodeId),
+      ])
     const { pausedForMs, isScattering } = this.#pauses()
     return JSON.stringify([this.#index.changes, this.#settings, pausedForMs > 0, isScattering, nodes])
   }
@@ -340,7 +345,7 @@ export class DriverTerm {
 
   /** Undefined while the driver is still collecting heartbeats. */
   tryPicture({ hasRanges } = { hasRanges: true }): ClusterPicture | undefined {
-    const { clock, members, stores, founded } = this.#deps
+    const { clock, members, storeMonitor, founded } = this.#deps
     const nowMs = clock.now()
     if (this.#settings === undefined || !this.#hasAllReports(nowMs)) return undefined
     const reported = (hasRanges ? this.#index.ranges() : []).map((range, i, all): RangePicture => {
@@ -376,8 +381,8 @@ export class DriverTerm {
       locality: parseLocality(locality) ?? [],
       membership: this.membershipOf(nodeId),
       contact: contacts[at]!,
-      isUnhealthy: !stores.isHealthy(nodeId),
-      isOnlySlow: stores.isOnlySlow(nodeId),
+      isUnhealthy: !storeMonitor.isHealthy(nodeId),
+      isOnlySlow: storeMonitor.isOnlySlow(nodeId),
       ...this.#index.figuresOf(nodeId),
     }))
     const underWay = new Map(this.#planning)

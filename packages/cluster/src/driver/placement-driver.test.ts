@@ -62,7 +62,7 @@ function startDriver({ isStandalone = false } = {}): {
       machineOf: (nodeId: number) => nodeId,
       nodeIds: () => [1],
     },
-    stores: { isHealthy: () => store.isHealthy, isOnlySlow: () => false, wouldDecline: () => !store.isHealthy },
+    storeMonitor: { isHealthy: () => store.isHealthy, isOnlySlow: () => false, wouldDecline: () => !store.isHealthy },
     router: { descriptors: () => [] },
     operations: { finder: { survey: async () => counts.surveys++ } } as unknown as RangeOperations,
     founded: Array.from({ length: RANGES - 1 }, (_, at) => beat(at + 1).descriptor),

@@ -23,7 +23,7 @@ import type { UtilizationMeter } from './utilization-meter.js'
 export interface HeartbeatsDeps {
   readonly identity: { readonly incarnation: Incarnation }
   readonly replicas: Replicas
-  readonly state: StateStore
+  readonly stateStore: StateStore
   readonly load: LoadMeter
   readonly resources: Pick<UtilizationMeter, 'utilization' | 'limits'>
   readonly space: Pick<Heartbeat, 'disk'>
@@ -186,7 +186,7 @@ export class Heartbeats {
 
   /** A flush moves bytes into the tables, which can make an idle range large enough to split. */
   #isOutdatedByFlush({ bytes, tableBytes, flushes }: Measured): boolean {
-    return bytes - tableBytes >= CHANGE_BYTES_MIN && flushes !== this.#deps.state.stats.flushes
+    return bytes - tableBytes >= CHANGE_BYTES_MIN && flushes !== this.#deps.stateStore.stats.flushes
   }
 
   #loadOf(rangeId: RangeId): number {
@@ -206,19 +206,19 @@ export class Heartbeats {
 
   /** Cached, because asking the engine for a size costs more than the rest of a heartbeat. */
   async #measure({ descriptor, core: { appliedIndex } }: Replica): Promise<Measured> {
-    const { state, clock } = this.#deps
+    const { stateStore, clock } = this.#deps
     const { rangeId, epoch } = descriptor
     const known = this.#measured.get(rangeId)
     const atMs = clock.now()
     const isSameSpan = known?.version === epoch.version
-    const isRough = state.flushing
+    const isRough = stateStore.flushing
     const isSameData = isSameSpan && known.appliedIndex === appliedIndex && (isRough || !known.isRough)
     if (isSameData && !this.#isOutdatedByFlush(known) && atMs - known.atMs < MEASURE_MS) return known
     const isSimilar = isSameSpan && !known.isRough && appliedIndex - known.appliedIndex < FEW_ENTRIES
     if (isSimilar && atMs - known.atMs < MEASURE_MS_PER_RANGE * this.#measured.size) return known
     const versionSinceMs = isSameSpan ? known.versionSinceMs : atMs
-    const { flushes } = state.stats
-    const size = await state.sizeOf(descriptor)
+    const { flushes } = stateStore.stats
+    const size = await stateStore.sizeOf(descriptor)
     const measured = { version: epoch.version, versionSinceMs, appliedIndex, atMs, isRough, flushes, ...size }
     this.#measured.set(rangeId, measured)
     return measured

@@ -33,7 +33,7 @@ it.each([
   const deps = {
     operations: { replicaChanges, finder: { require: async () => rangeOf(2, 'v1 v2 v4') } },
     members: { registered: () => [] },
-    stores: { isHealthy: () => isHealthy, wouldDecline: () => wouldDecline },
+    storeMonitor: { isHealthy: () => isHealthy, wouldDecline: () => wouldDecline },
   }
   const task = { kind: 'change-replicas', rangeId: 2, add: 4, remove: 23, leads: true } as const
   await performRangeTask(deps as never, undefined as never, task, 1_000)

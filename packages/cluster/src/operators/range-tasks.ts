@@ -10,7 +10,7 @@ import { assertMachineIsFree } from './operator-plans.js'
 interface RangeTaskDeps {
   readonly operations: RangeOperations
   readonly members: ClusterMembers
-  readonly stores: Pick<Replicas['stores'], 'isHealthy' | 'wouldDecline'>
+  readonly storeMonitor: Pick<Replicas['storeMonitor'], 'isHealthy' | 'wouldDecline'>
 }
 
 type Task<Kind> = Omit<Extract<RangeTask, { kind: Kind }>, 'kind'>
@@ -57,7 +57,7 @@ export async function abandonRangeTask({ merging }: RangeOperations, task: Range
 }
 
 async function changeReplicas(
-  { operations: { replicaChanges, finder }, members, stores }: RangeTaskDeps,
+  { operations: { replicaChanges, finder }, members, storeMonitor }: RangeTaskDeps,
   { rangeId, add, remove, from, leads, votersLeft = 1 }: Task<'change-replicas'>,
   timeoutMs: number,
 ): Promise<void> {
@@ -72,7 +72,7 @@ async function changeReplicas(
   else if (remove !== undefined) await replicaChanges.remove(rangeId, remove, votersLeft, timeoutMs, from)
   if (!leads || add === undefined) return
   // The copy itself can make a disk slow. A move that waited for it would hold up the next ones.
-  if (!stores.isHealthy(add) && stores.wouldDecline(await finder.require(rangeId), add)) return
+  if (!storeMonitor.isHealthy(add) && storeMonitor.wouldDecline(await finder.require(rangeId), add)) return
   await replicaChanges.transfer(rangeId, add, timeoutMs)
 }
 

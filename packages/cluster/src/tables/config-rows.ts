@@ -90,7 +90,7 @@ export function configCalls(clusterId: string, ask: Ask, nodeCount: () => number
   }
 }
 
-export interface ConfigRowsDeps extends Pick<ClusterContext, 'calls' | 'router' | 'table' | 'state' | 'clock'> {
+export interface ConfigRowsDeps extends Pick<ClusterContext, 'calls' | 'router' | 'table' | 'stateStore' | 'clock'> {
   readonly rows: RowMonitor
   readonly access: AccessTable
   /** A standalone node has no findings or metrics, and should not wake up to poll for them. */
@@ -138,17 +138,17 @@ export class ConfigRows {
    * From 1 on, the store may drop changes that it needs.
    */
   followLags(): { keyspace: string | null; savedAtMs: number; share: number }[] {
-    const { clock, state } = this.#deps
-    const { watchHistoryMs, watchHistoryBytesMax } = state.changes.limits
+    const { clock, stateStore } = this.#deps
+    const { watchHistoryMs, watchHistoryBytesMax } = stateStore.changes.limits
     return this.#withoutRetired(this.#follows, clock.wallMs() * TIMESTAMPS_PER_MS).map(({ keyspace, upTo }) => {
       const savedAtMs = Math.floor(upTo / TIMESTAMPS_PER_MS)
       const byAge = (clock.wallMs() - savedAtMs) / watchHistoryMs
-      return { keyspace, savedAtMs, share: Math.max(byAge, state.changes.bytesAfter(upTo) / watchHistoryBytesMax) }
+      return { keyspace, savedAtMs, share: Math.max(byAge, stateStore.changes.bytesAfter(upTo) / watchHistoryBytesMax) }
     })
   }
 
   #withoutRetired(marks: readonly FollowMark[], now: Version): FollowMark[] {
-    const keptMs = this.#deps.state.changes.limits.watchHistoryMs + RETIRED_MS
+    const keptMs = this.#deps.stateStore.changes.limits.watchHistoryMs + RETIRED_MS
     return marks.filter(({ upTo }) => now - upTo < keptMs * TIMESTAMPS_PER_MS)
   }
 

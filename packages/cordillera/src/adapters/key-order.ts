@@ -1,6 +1,6 @@
 interface Pending {
   /** Ends with the latest call that runs alone. */
-  readonly gate: Promise<void> | undefined
+  readonly barrier: Promise<void> | undefined
   /** Ends when all writes of the key have ended. */
   readonly ended: Promise<void>
 }
@@ -14,20 +14,20 @@ export class KeyOrder {
   #clearing: Promise<void> | undefined
 
   read<T>(key: string, call: (key: string) => Promise<T>): Promise<T> {
-    return after(this.#gateOf(key), () => call(key))
+    return after(this.#barrierOf(key), () => call(key))
   }
 
   write<T>(key: string, call: (key: string) => Promise<T>): Promise<T> {
-    const gate = this.#gateOf(key)
-    const result = after(gate, () => call(key))
-    this.#track(key, { gate, ended: endOf([this.#pending.get(key)?.ended, result]) })
+    const barrier = this.#barrierOf(key)
+    const result = after(barrier, () => call(key))
+    this.#track(key, { barrier, ended: endOf([this.#pending.get(key)?.ended, result]) })
     return result
   }
 
   alone<T>(key: string, call: (key: string) => Promise<T>): Promise<T> {
     const result = after(this.#pending.get(key)?.ended ?? this.#clearing, () => call(key))
     const ended = endOf([result])
-    this.#track(key, { gate: ended, ended })
+    this.#track(key, { barrier: ended, ended })
     return result
   }
 
@@ -43,8 +43,8 @@ export class KeyOrder {
     return result
   }
 
-  #gateOf(key: string): Promise<void> | undefined {
-    return this.#pending.get(key)?.gate ?? this.#clearing
+  #barrierOf(key: string): Promise<void> | undefined {
+    return this.#pending.get(key)?.barrier ?? this.#clearing
   }
 
   #track(key: string, pending: Pending): void {
@@ -53,8 +53,8 @@ export class KeyOrder {
   }
 }
 
-function after<T>(gate: Promise<void> | undefined, call: () => Promise<T>): Promise<T> {
-  return gate === undefined ? call() : gate.then(call)
+function after<T>(barrier: Promise<void> | undefined, call: () => Promise<T>): Promise<T> {
+  return barrier === undefined ? call() : barrier.then(call)
 }
 
 async function endOf(calls: readonly unknown[]): Promise<void> {

@@ -107,10 +107,10 @@ export class Sharer implements Backend {
       onHeard: () => this.#restartSilence(),
       onFatal,
     })
-    const ports = { transport, clock, random, logger: silentLogger, release, patience: STANDALONE_PATIENCE }
+    const platform = { transport, clock, random, logger: silentLogger, release, patience: STANDALONE_PATIENCE }
     this.#client = await new Promise<ClusterClient>((resolve, reject) => {
       this.#onFailure = reject
-      ClusterClient.connect([this.#path], timeoutMs, { restsWhenIdle: true, ...ports }).then(resolve, reject)
+      ClusterClient.connect([this.#path], timeoutMs, { restsWhenIdle: true, ...platform }).then(resolve, reject)
     })
     this.node = this.#client
     this.#keepAlive.unref()

@@ -50,8 +50,8 @@ export class SimulatedDatabases {
       this.#onCall()
       const transport = new VirtualTransport({ host: cluster.network.host(address), clock })
       const addresses = cluster.machines.map((machine) => machine.address)
-      const ports = { transport, clock, random: cluster.fork(), logger: silentLogger }
-      const client = await ClusterClient.connect(addresses, CONNECT_MS, ports)
+      const platform = { transport, clock, random: cluster.fork(), logger: silentLogger }
+      const client = await ClusterClient.connect(addresses, CONNECT_MS, platform)
       const store = new BackendStore(this.#backend(client, client.spans, clock), () => client.close())
       observeWrites(store, (call) => this.#onUnknown(address, call))
       return store

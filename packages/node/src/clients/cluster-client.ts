@@ -46,7 +46,7 @@ import {
 import { ClusterAddresses } from './cluster-addresses.js'
 import { renewingLinks } from './renewing-links.js'
 
-export interface ClientPorts extends Pick<NodeConfig, 'patience' | 'restsWhenIdle'> {
+export interface ClientPlatform extends Pick<NodeConfig, 'patience' | 'restsWhenIdle'> {
   readonly transport: Transport
   readonly clock: Clock
   readonly random: Random
@@ -74,7 +74,7 @@ export class ClusterClient {
   readonly spans: StoredSpans
   /** Set once the client is connected. */
   config!: ConfigCalls
-  readonly #ports: ClientPorts
+  readonly #platform: ClientPlatform
   /** Follows the cluster's protocol, up to the newest that this release has. */
   readonly #protocol: OwnProtocol
   readonly #pace: Pace
@@ -97,10 +97,14 @@ export class ClusterClient {
    * Resolves once the cluster serves this client. Rejects with `HANDSHAKE_REFUSED`, or with
    * `UNAVAILABLE` after `timeoutMs`. A failed attempt leaves nothing open.
    */
-  static async connect(addresses: readonly string[], timeoutMs: number, ports: ClientPorts): Promise<ClusterClient> {
-    const client = new ClusterClient(addresses, ports)
+  static async connect(
+    addresses: readonly string[],
+    timeoutMs: number,
+    platform: ClientPlatform,
+  ): Promise<ClusterClient> {
+    const client = new ClusterClient(addresses, platform)
     try {
-      await client.#begin(ports.clock.now() + timeoutMs)
+      await client.#begin(platform.clock.now() + timeoutMs)
       return client
     } catch (error) {
       await client.close()
@@ -108,12 +112,12 @@ export class ClusterClient {
     }
   }
 
-  private constructor(addresses: readonly string[], ports: ClientPorts) {
-    const { transport, clock, random, logger, token, patience } = ports
-    this.#ports = ports
+  private constructor(addresses: readonly string[], platform: ClientPlatform) {
+    const { transport, clock, random, logger, token, patience } = platform
+    this.#platform = platform
     const pace = new Pace(clock)
     this.#pace = pace
-    this.#protocol = new OwnProtocol(ports.release)
+    this.#protocol = new OwnProtocol(platform.release)
     this.#id = token === undefined ? clientId(random) : clientIdOf(token.sessionSecret)
     const onLinkUp = (node: NodeId, incarnation: Incarnation): void => {
       logger.debug('node-connected', { node })
@@ -205,7 +209,7 @@ export class ClusterClient {
   #askUntil<Request, Reply>(call: Call<Request, Reply>, request: Request, deadlineMs: number): Promise<Reply> {
     const giveUp = () => new CordilleraError('UNAVAILABLE', { detail: 'no node answered in time; nothing was written' })
     const plan = { pauseMs: ASK_AGAIN_MS, deadlineMs, isStopped: () => this.#isLeaving, giveUp }
-    return retry(this.#ports, { on: (error) => !isDenial(error), ...plan }, () => this.#ask(call, request))
+    return retry(this.#platform, { on: (error) => !isDenial(error), ...plan }, () => this.#ask(call, request))
   }
 
   /** Fails pending operations as if they had timed out. Idempotent. */
@@ -225,7 +229,7 @@ export class ClusterClient {
   }
 
   async #begin(deadlineMs: number): Promise<void> {
-    const { random, clock } = this.#ports
+    const { random, clock } = this.#platform
     await this.#links.start()
     const clusterId = await this.#addresses.find(deadlineMs)
     this.config = configCalls(clusterId, this.#ask.bind(this), () => this.#addresses.up().length)
@@ -245,7 +249,7 @@ export class ClusterClient {
     this.#router = this.#newRouter(firstTimestamp)
     this.#timestamps.start(firstTimestamp)
     this.#calls.handle(REPORT_SNAPSHOTS, () => void this.#timestamps.reportNow())
-    if (this.#ports.restsWhenIdle && !this.#isLeaving) this.#beats = this.#pace.allowRest(() => this.#links.hasWork)
+    if (this.#platform.restsWhenIdle && !this.#isLeaving) this.#beats = this.#pace.allowRest(() => this.#links.hasWork)
     // Warm the routing cache. If this fails, the first cache miss tries again.
     this.#onMissing('')
   }
@@ -254,17 +258,17 @@ export class ClusterClient {
   #pause(): Promise<void> {
     return new Promise((resolve) => {
       this.#onUp = resolve
-      this.#ports.clock.after(ASK_AGAIN_MS, resolve)
+      this.#platform.clock.after(ASK_AGAIN_MS, resolve)
     })
   }
 
   /** Tells ranges and the oracle that they may drop the client's session and snapshots. */
   #releaseSession(router: Router): Promise<unknown> {
-    return waitAtMost(this.#ports.clock, RELEASE_MS, Promise.all([this.#timestamps.leave(), router.endSession()]))
+    return waitAtMost(this.#platform.clock, RELEASE_MS, Promise.all([this.#timestamps.leave(), router.endSession()]))
   }
 
   #newRouter(latestSeen: Version): Router {
-    const { clock, random, logger } = this.#ports
+    const { clock, random, logger } = this.#platform
     const { snapshots } = this
     const watches = { feed: this.#feed, cursors: this.#cursors, cursorsMax: WATCHES_PER_CLIENT_MAX }
     return new Router({
@@ -288,7 +292,7 @@ export class ClusterClient {
   }
 
   #onMissing(key: Key): void {
-    const { clock, logger } = this.#ports
+    const { clock, logger } = this.#platform
     if (this.#isLeaving || clock.now() - this.#rangesAtMs < RANGES_PAUSE_MS) return
     this.#rangesAtMs = clock.now()
     this.#lookUp(key).catch((error) => logger.debug('ranges-unknown', { error: String(error) }))
@@ -300,7 +304,7 @@ export class ClusterClient {
     if (cache.find(key) !== undefined) return
     // The router reports one key at a time. A lost range must not hide the others that it lacks.
     const gaps = gapsBetween(cache.all())
-    await this.#learnRanges(gaps[this.#ports.random.below(gaps.length)]!.start)
+    await this.#learnRanges(gaps[this.#platform.random.below(gaps.length)]!.start)
   }
 
   async #learnRanges(key: Key): Promise<void> {
@@ -321,7 +325,7 @@ export class ClusterClient {
 
   fail(error: unknown): void {
     this.#failure ??= error instanceof Error ? error : new Error(String(error))
-    this.#ports.logger.error('client-failed', { error: String(error) })
+    this.#platform.logger.error('client-failed', { error: String(error) })
     void this.close()
   }
 }

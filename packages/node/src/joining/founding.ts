@@ -11,7 +11,7 @@ import {
   waitAtMost,
 } from '@cordillera/base'
 import * as v from 'valibot'
-import { isStandalone, type NodeConfig, type NodePorts } from '../config.js'
+import { isStandalone, type NodeConfig, type NodePlatform } from '../config.js'
 import {
   type FoundingDocument,
   foundingDocument,
@@ -45,7 +45,7 @@ export interface FoundedIdentity {
 export type Admit = (token: string) => Promise<NodeId>
 
 type FoundingOptions = Pick<NodeConfig, 'founding' | 'peerAddress' | 'httpAddress' | 'locality' | 'release'>
-type FoundingPorts = Omit<NodePorts, 'busyMs' | 'sha256' | 'logDisk' | 'openEngine'>
+type FoundingPlatform = Omit<NodePlatform, 'busyMs' | 'sha256' | 'logDisk' | 'openEngine'>
 
 const FOUNDER: NodeId = 1
 const ASK_MS = 500
@@ -64,7 +64,7 @@ const UNFINISHED = 'every founding node must confirm the new cluster'
  */
 export class Founding {
   readonly #config: FoundingOptions
-  readonly #ports: FoundingPorts
+  readonly #platform: FoundingPlatform
   #identity: Identity | undefined
   #mark: ProtocolMark
   /** Serializes requests, and holds them until the identity is loaded. */
@@ -85,11 +85,11 @@ export class Founding {
   readonly #probedBy = new Set<string>()
   readonly #reporter: JoinReporter
 
-  constructor(config: FoundingOptions, ports: FoundingPorts) {
+  constructor(config: FoundingOptions, platform: FoundingPlatform) {
     this.#config = config
     this.#mark = { protocol: Protocol.first, release: config.release.name }
-    this.#ports = ports
-    this.#reporter = new JoinReporter(ports)
+    this.#platform = platform
+    this.#reporter = new JoinReporter(platform)
     void this.#turns.run(() => this.#loaded.promise)
   }
 
@@ -99,9 +99,9 @@ export class Founding {
    */
   async found(): Promise<FoundedIdentity> {
     checkLocation(this.#config)
-    const former = await readIdentity(this.#ports.identityDisk)
+    const former = await readIdentity(this.#platform.identityDisk)
     this.#mark = former?.mark ?? this.#mark
-    const starting = startingIdentity(former, this.#config.founding, this.#ports.random)
+    const starting = startingIdentity(former, this.#config.founding, this.#platform.random)
     // No other node can hear of a new standalone node before it has stored its founding document.
     if (former === undefined && isStandalone(this.#config)) this.#identity = starting
     else await this.#write(starting)
@@ -133,9 +133,9 @@ export class Founding {
   async storeProtocol(protocol: number): Promise<void> {
     if (protocol <= this.#mark.protocol) return
     const mark = { protocol, release: this.#config.release.name }
-    await writeIdentity(this.#ports.identityDisk, { ...this.#identity!, mark })
+    await writeIdentity(this.#platform.identityDisk, { ...this.#identity!, mark })
     this.#mark = mark
-    this.#ports.logger.info('protocol-raised', { protocol })
+    this.#platform.logger.info('protocol-raised', { protocol })
   }
 
   /** Starts to admit new nodes. Until this call they are told to wait. */
@@ -155,7 +155,7 @@ export class Founding {
   /** Resolves once this node has created a founding document or discovered a cluster. */
   async #foundOrJoin(): Promise<void> {
     const { founding } = this.#config
-    const { clock } = this.#ports
+    const { clock } = this.#platform
     const listenUntilMs = clock.now() + (founding.kind === 'init' ? founding.listenMs : 0)
     this.#addAddresses(addressesOf(this.#config))
     if (this.#identity?.phase === 'founding' && this.#identity.evidence !== 'none') {
@@ -195,7 +195,7 @@ export class Founding {
 
   /** Waits a moment for the joiners to confirm the document. */
   async #awaitJoiners(): Promise<void> {
-    await waitAtMost(this.#ports.clock, ASK_TIMEOUT_MS, this.#founded.promise)
+    await waitAtMost(this.#platform.clock, ASK_TIMEOUT_MS, this.#founded.promise)
     const identity = this.#identity!
     if (identity.phase !== 'prepared') return
     const missing = identity.places.filter(({ token }) => !this.#prepared.has(token))
@@ -225,7 +225,8 @@ export class Founding {
     const isListed = identity.phase === 'founding' && identity.evidence === 'list'
     if ((seeks === undefined && !isListed) || clusterId === undefined || !this.#isFounder()) return false
     if (identity.phase === 'founding' && clusterId !== identity.clusterId) {
-      if (!this.#probedBy.has(peerAddress)) this.#ports.logger.warn('former-cluster-found', { clusterId, peerAddress })
+      if (!this.#probedBy.has(peerAddress))
+        this.#platform.logger.warn('former-cluster-found', { clusterId, peerAddress })
       this.#probedBy.add(peerAddress)
       this.#addAddresses([peerAddress])
       return true
@@ -270,7 +271,7 @@ export class Founding {
     const identity = this.#identity!
     assert(identity.phase === 'founded', 'only members admit nodes')
     if (newest < this.protocol) throw tooOld(this.#config.release.name)
-    const { logger } = this.#ports
+    const { logger } = this.#platform
     try {
       const nodeId = await this.#admit?.(token)
       if (nodeId === undefined) return { kind: 'wait' }
@@ -305,7 +306,7 @@ export class Founding {
     if (former?.token === token && former.newest === newest && isSamePlace(former, place)) return { kind: 'wait' }
     const others = places.filter((other) => other !== former)
     await this.#write({ ...identity, places: [...others, place].sort((a, b) => a.node.nodeId - b.node.nodeId) })
-    this.#ports.logger.info('node-id-assigned', { nodeId, peerAddress })
+    this.#platform.logger.info('node-id-assigned', { nodeId, peerAddress })
     await this.#tryPrepare()
     return { kind: 'wait' }
   }
@@ -345,7 +346,7 @@ export class Founding {
     if (identity.phase !== 'prepared') return
     if (!identity.places.every(({ token }) => this.#prepared.has(token))) return
     await this.#write({ ...identity, phase: 'founded', replicasCreated: false })
-    this.#ports.logger.info('cluster-founded', { clusterId: identity.document.clusterId })
+    this.#platform.logger.info('cluster-founded', { clusterId: identity.document.clusterId })
     this.#founded.resolve()
   }
 
@@ -366,7 +367,7 @@ export class Founding {
       if (this.#identity!.phase === 'founded') return
       this.#report(this.#whyJoinerWaits())
     }
-    await sleep(this.#ports.clock, ASK_MS)
+    await sleep(this.#platform.clock, ASK_MS)
   }
 
   #whyJoinerWaits(): string {
@@ -383,7 +384,7 @@ export class Founding {
   async #ask(address: string): Promise<JoinReply | undefined> {
     const request = encodeJoinMessage(this.#request())
     try {
-      const reply = decodeJoinReply(await this.#ports.transport.ask(address, request, ASK_TIMEOUT_MS))
+      const reply = decodeJoinReply(await this.#platform.transport.ask(address, request, ASK_TIMEOUT_MS))
       this.#answers.set(address, answerOfReply(address, reply))
       // One of these addresses may belong to a member of a former cluster.
       if (reply.kind === 'empty' && this.#isFounder()) {
@@ -410,7 +411,7 @@ export class Founding {
       await this.#write({ phase: 'prepared', incarnation, nodeId, document, places: [{ token, node }] })
     } else if (reply.kind === 'member' && token) {
       const { document, nodeId, member } = reply
-      this.#ports.logger.info('cluster-joined', { clusterId: document.clusterId, nodeId, member: member.nodeId })
+      this.#platform.logger.info('cluster-joined', { clusterId: document.clusterId, nodeId, member: member.nodeId })
       await this.#write({ phase: 'founded', incarnation, nodeId, document, places: [], replicasCreated: true })
     } else if (reply.kind === 'begin' && identity.phase === 'prepared') {
       await this.#write({ ...identity, phase: 'founded', replicasCreated: false })
@@ -449,15 +450,15 @@ export class Founding {
   #logIgnoredFlags(): void {
     const { kind } = this.#config.founding
     const details = { reason: 'the directory has an identity' }
-    if (kind === 'init') this.#ports.logger.info('init-ignored', details)
-    if (kind === 'join') this.#ports.logger.info('join-ignored', details)
+    if (kind === 'init') this.#platform.logger.info('init-ignored', details)
+    if (kind === 'join') this.#platform.logger.info('join-ignored', details)
   }
 
   /** The new identity takes effect once it is durable. After one failure, all writes fail. */
   async #write(identity: Identity): Promise<void> {
     if (this.#failure !== undefined) throw this.#failure
     try {
-      await writeIdentity(this.#ports.identityDisk, { ...identity, mark: this.#mark })
+      await writeIdentity(this.#platform.identityDisk, { ...identity, mark: this.#mark })
     } catch (error) {
       this.#failure = error
       this.#founded.reject(error)

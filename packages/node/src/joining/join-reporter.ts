@@ -1,7 +1,7 @@
-import type { NodePorts } from '../config.js'
+import type { NodePlatform } from '../config.js'
 import type { JoinAnswer } from './join-answers.js'
 
-type ReporterPorts = Pick<NodePorts, 'clock' | 'logger' | 'observer'>
+type ReporterPlatform = Pick<NodePlatform, 'clock' | 'logger' | 'observer'>
 
 /** Nodes that start together reach each other and found their cluster within these times. */
 const REACH_MS = 4_000
@@ -10,20 +10,20 @@ const REPEAT_MS = 60_000
 
 /** Tells the observer and the log why the node waits. A long wait becomes a repeated warning. */
 export class JoinReporter {
-  readonly #ports: ReporterPorts
+  readonly #platform: ReporterPlatform
   readonly #sinceMs: number
   readonly #startedAtMs: number
   #warnedAtMs = Number.NEGATIVE_INFINITY
   #reason = ''
 
-  constructor(ports: ReporterPorts) {
-    this.#ports = ports
-    this.#sinceMs = ports.clock.wallMs()
-    this.#startedAtMs = ports.clock.now()
+  constructor(platform: ReporterPlatform) {
+    this.#platform = platform
+    this.#sinceMs = platform.clock.wallMs()
+    this.#startedAtMs = platform.clock.now()
   }
 
   report(summary: string, answers: readonly JoinAnswer[]): void {
-    const { clock, logger, observer } = this.#ports
+    const { clock, logger, observer } = this.#platform
     const nowMs = clock.now()
     const reason = [summary, ...answers.map(({ detail }) => detail)].join('; ')
     const hasReachedAll = answers.every(({ kind }) => kind === 'empty' || kind === 'waiting')

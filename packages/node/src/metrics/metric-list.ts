@@ -30,7 +30,7 @@ const DISK_USES = 'data history changes expiries idempotency stateLog raftLog sp
 const ERRORS_HELP = 'Reads and writes that failed, by error code'
 
 const logStat = fieldOf(({ log }) => log.stats)
-const stateStat = fieldOf(({ state }) => state.stats)
+const stateStat = fieldOf(({ stateStore }) => stateStore.stats)
 const replicaCount = fieldOf(({ replicas }) => replicas.counts)
 const linkStat = fieldOf(({ links }) => links.stats)
 const routerStat = fieldOf(({ router }) => router.stats)
@@ -59,14 +59,18 @@ export const NODE_METRICS = [
   gauge(
     'store_health',
     'Health of the disk: 0 healthy, 1 slow, 2 stalled, 3 dead',
-    ({ stores }) => CONDITIONS[stores.report.condition],
+    ({ storeMonitor }) => CONDITIONS[storeMonitor.report.condition],
   ),
   gauge(
     'store_space',
     'Free disk space: 0 enough, 1 puts are refused, 2 all client writes are refused',
-    ({ stores }) => LEVELS[stores.report.space],
+    ({ storeMonitor }) => LEVELS[storeMonitor.report.space],
   ),
-  gauge('store_free_bytes', 'Free space on the file system of the data directory', ({ stores }) => stores.freeBytes),
+  gauge(
+    'store_free_bytes',
+    'Free space on the file system of the data directory',
+    ({ storeMonitor }) => storeMonitor.freeBytes,
+  ),
   gauge('store_size_bytes', 'Size of the file system of the data directory', ({ sizes }) => sizes.diskBytes),
   gauge('store_data_bytes', 'Estimated size of the stored keys and values', ({ sizes }) => sizes.dataBytes),
   ...DISK_USES.map((use) =>
@@ -75,18 +79,18 @@ export const NODE_METRICS = [
   counter(
     'leaderships_shed_total',
     'Leaderships transferred because this store was unhealthy',
-    ({ stores }) => stores.counts.leadershipsShed,
+    ({ storeMonitor }) => storeMonitor.counts.leadershipsShed,
   ),
   counter(
     'writes_refused_disk_full_total',
     'Writes refused by leaders on this node because disks were nearly full',
-    ({ stores }) => stores.counts.writesRefused,
+    ({ storeMonitor }) => storeMonitor.counts.writesRefused,
   ),
 
   gauge(
     'state_unflushed_bytes',
     'Size of the memtables: writes that are not in the state database yet',
-    ({ state }) => state.unflushedBytes,
+    ({ stateStore }) => stateStore.unflushedBytes,
   ),
   counter('state_flushes_total', 'Flushes of the memtables', stateStat('flushes')),
   counter('state_entries_flushed_total', 'Rows written by flushes', stateStat('entriesFlushed')),
@@ -132,7 +136,7 @@ export const NODE_METRICS = [
   counter(
     'output_lines_dropped_total',
     'Log and audit lines that could not be written',
-    ({ ports }) => ports.logLinesDropped?.() ?? 0,
+    ({ platform }) => platform.logLinesDropped?.() ?? 0,
   ),
 
   counter('raft_messages_sent_total', 'Raft messages sent', replicaCount('raftMessagesSent')),
@@ -257,12 +261,12 @@ export const NODE_METRICS = [
   gauge(
     'watch_history_bytes',
     'Size of the changes that this store keeps for watches',
-    ({ state }) => state.changes.bytes,
+    ({ stateStore }) => stateStore.changes.bytes,
   ),
   counter(
     'watch_changes_recorded_total',
     'Changes added to the history of this store',
-    ({ state }) => state.changes.added,
+    ({ stateStore }) => stateStore.changes.added,
   ),
   counter(
     'watch_changes_received_total',
@@ -309,7 +313,7 @@ export function readMetrics(sources: MetricSources): NodeMetrics {
 }
 
 /** Does not use the clock, because the safe point of an idle cluster stands still. */
-function safePointAgeSeconds({ state: { safePoint }, timestamps }: MetricSources): number {
+function safePointAgeSeconds({ stateStore: { safePoint }, timestamps }: MetricSources): number {
   return safePoint.lowest === 0 ? 0 : Math.max(0, timestamps.newestKnown - safePoint.lowest) / TIMESTAMPS_PER_MS / 1_000
 }
 

@@ -15,17 +15,17 @@ export class StoreSizes {
   }
 
   async measureUse(): Promise<DiskUse> {
-    const { state, log, space } = this.#deps
+    const { stateStore, log, space } = this.#deps
     const { logBytes: raftLog, spareBytes: spareSegments } = log.stats
-    this.used = { ...(await state.diskBytes()), raftLog, spareSegments, reserved: space.ballastBytes }
+    this.used = { ...(await stateStore.diskBytes()), raftLog, spareSegments, reserved: space.ballastBytes }
     return this.used
   }
 
   refresh(): Promise<void> {
-    const { ports, state, logger } = this.#deps
+    const { platform, stateStore, logger } = this.#deps
     const measure = async (): Promise<void> => {
-      this.diskBytes = await ports.logDisk.sizeBytes()
-      this.dataBytes = (await state.sizeOf({ start: '', end: null })).bytes
+      this.diskBytes = await platform.logDisk.sizeBytes()
+      this.dataBytes = (await stateStore.sizeOf({ start: '', end: null })).bytes
       await this.measureUse()
     }
     return this.#measuring.run(measure).catch((error) => logger.debug('store-size-unknown', { error: String(error) }))

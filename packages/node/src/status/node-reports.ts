@@ -44,18 +44,18 @@ export class NodeReports {
   }
 
   async #own(purpose: Purpose): Promise<NodeReport> {
-    const { identity, replicas, load, fsyncs, membership, driver, oracle, vitals, state } = this.#deps
+    const { identity, replicas, load, fsyncs, membership, driver, oracle, vitals, stateStore } = this.#deps
     const { readsPerSec, writesPerSec } = load.total
     const disk = purpose === 'health' ? undefined : await this.#deps.sizes.measureUse()
     const ranges = await this.#ownRanges(purpose)
     const lacksSizes = purpose !== 'health' && ranges.bytes.includes(-1)
-    const sizes = lacksSizes ? [(await state.sizeOf(purpose)).bytes] : ranges.bytes
+    const sizes = lacksSizes ? [(await stateStore.sizeOf(purpose)).bytes] : ranges.bytes
     return {
       nodeId: identity.nodeId,
       release: this.#deps.config.release.name,
       membership: membership(),
       decommissioned: [...new Set([...driver.decommissioned(), ...vitals.decommissioned])],
-      store: replicas.stores.report,
+      store: replicas.storeMonitor.report,
       bytes: sizes.reduce((sum, bytes) => sum + Math.max(0, bytes), 0),
       disk,
       readsPerSec,
@@ -77,16 +77,16 @@ export class NodeReports {
 
   /** The etcd API holds a snapshot as old as the history on purpose, so that time does not count. */
   #oldestSnapshot(): NodeReport['oldestSnapshot'] {
-    const { oracle, members, state } = this.#deps
+    const { oracle, members, stateStore } = this.#deps
     const oldest = oracle.oldestSnapshot()
     if (oldest === undefined) return null
     const { holder, ageMs } = oldest
     const servesEtcd = members.registered().some(({ nodeId, etcdAddress }) => nodeId === holder && etcdAddress)
-    return { holder, ageMs: servesEtcd ? Math.max(0, ageMs - state.changes.limits.watchHistoryMs) : ageMs }
+    return { holder, ageMs: servesEtcd ? Math.max(0, ageMs - stateStore.changes.limits.watchHistoryMs) : ageMs }
   }
 
   async #ownRanges(purpose: Purpose): Promise<RangeReports> {
-    const { replicas, state, heartbeats, load, census } = this.#deps
+    const { replicas, stateStore, heartbeats, load, census } = this.#deps
     const span = spanOf(purpose)
     const asked = [...replicas.replicas()].filter(({ descriptor }) => spansOverlap(descriptor, span))
     const measured = new Map<Replica, number>()
@@ -94,7 +94,7 @@ export class NodeReports {
       for (const replica of asked.length <= MEASURED_REPLICAS_MAX
         ? asked
         : asked.filter((one) => this.#lacksSize(one))) {
-        if (!replica.isClosed) measured.set(replica, (await state.sizeOf(replica.descriptor)).bytes)
+        if (!replica.isClosed) measured.set(replica, (await stateStore.sizeOf(replica.descriptor)).bytes)
       }
     }
     const open = asked.filter(({ isClosed }) => !isClosed)

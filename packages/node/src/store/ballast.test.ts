@@ -8,21 +8,21 @@ const MIB = 1 << 20
 class World {
   readonly clock = new ManualClock()
   readonly disk = new MemoryDisk({ clock: this.clock, capacityBytes: 100 * MIB })
-  readonly stores = { freeBytes: 0, isShort: false, isRoomWanted: false }
+  readonly storeMonitor = { freeBytes: 0, isShort: false, isRoomWanted: false }
   readonly state = { compactionBytes: 7 * MIB }
   volumeBytes = Number.POSITIVE_INFINITY
   readonly ballast = new Ballast({
     disk: this.disk,
     logger: silentLogger,
-    stores: this.stores,
-    state: this.state,
+    storeMonitor: this.storeMonitor,
+    stateStore: this.state,
   })
 
   async measure(level: 'ample' | 'short' | 'wanted', times = 1): Promise<number> {
     for (let i = 0; i < times; i++) {
-      this.stores.freeBytes = await this.disk.freeBytes()
-      this.stores.isShort = level !== 'ample'
-      this.stores.isRoomWanted = level === 'wanted'
+      this.storeMonitor.freeBytes = await this.disk.freeBytes()
+      this.storeMonitor.isShort = level !== 'ample'
+      this.storeMonitor.isRoomWanted = level === 'wanted'
       this.ballast.onMeasured(this.volumeBytes)
       await this.clock.drain(20)
     }

@@ -5,8 +5,8 @@ import type { Disk, StateStore } from '@cordillera/storage'
 export interface BallastDeps {
   readonly disk: Disk
   readonly logger: Logger
-  readonly stores: Pick<Replicas['stores'], 'freeBytes' | 'isShort' | 'isRoomWanted'>
-  readonly state: Pick<StateStore, 'compactionBytes'>
+  readonly storeMonitor: Pick<Replicas['storeMonitor'], 'freeBytes' | 'isShort' | 'isRoomWanted'>
+  readonly stateStore: Pick<StateStore, 'compactionBytes'>
 }
 
 const NAME = 'reserved-space'
@@ -40,10 +40,10 @@ export class Ballast {
 
   /** Takes one step. A failed step is retried after the next measurement. */
   onMeasured(volumeBytes: number): void {
-    const { stores, state } = this.#deps
-    const { freeBytes, isShort, isRoomWanted } = stores
+    const { storeMonitor, stateStore } = this.#deps
+    const { freeBytes, isShort, isRoomWanted } = storeMonitor
     const bytesMax = defaultReserveBytes(volumeBytes)
-    const wantedBytes = Math.min(state.compactionBytes, bytesMax)
+    const wantedBytes = Math.min(stateStore.compactionBytes, bytesMax)
     const hasPlenty = !isShort && freeBytes > PLENTY_FACTOR * wantedBytes
     const isTooLarge = this.bytes > 2 * wantedBytes + STEP_BYTES
     // If the database has shrunk, releasing the surplus may let the node accept writes again.

@@ -1,13 +1,13 @@
 import { CordilleraError } from '@cordillera/base'
 import { isAlone, isOutdated, isPartialSplitLog, isRightHalf } from '@cordillera/replicas'
 import type { Disk, RaftLog, ReplicaState, StateEngine, StateStore } from '@cordillera/storage'
-import type { NodePorts } from '../config.js'
+import type { NodePlatform } from '../config.js'
 import { initialReplicasOn } from '../joining/founding-replicas.js'
 import { IDENTITY_FILE, type Identity, readIdentity } from '../joining/identity.js'
 import { type Roster, readRoster } from './replica-roster.js'
 
 export interface OpenedState {
-  readonly state: StateStore
+  readonly stateStore: StateStore
   /** The replicas to recreate, or undefined if the database was intact. */
   readonly lost: Roster | undefined
 }
@@ -17,12 +17,12 @@ export interface OpenedState {
  * would lose a replica without peers, throws `STATE_DAMAGED` and changes nothing.
  */
 export async function openState(
-  { identityDisk, openEngine, logger }: Pick<NodePorts, 'identityDisk' | 'openEngine' | 'logger'>,
+  { identityDisk, openEngine, logger }: Pick<NodePlatform, 'identityDisk' | 'openEngine' | 'logger'>,
   open: (engine: StateEngine) => Promise<StateStore>,
 ): Promise<OpenedState> {
   const identity = await readIdentity(identityDisk)
   const roster = await readExpectedReplicas(identityDisk, identity)
-  let state: StateStore | undefined
+  let stateStore: StateStore | undefined
   const openStore = async ({ replace }: { readonly replace: boolean }): Promise<StateStore> => {
     const engine = await openEngine({ replace })
     if (engine.wasRepaired) logger.warn('tables-repaired')
@@ -34,31 +34,31 @@ export async function openState(
     return store
   }
   try {
-    state = await openStore({ replace: false })
-    if (!state.isEmpty && identity === undefined) {
-      await state.close()
+    stateStore = await openStore({ replace: false })
+    if (!stateStore.isEmpty && identity === undefined) {
+      await stateStore.close()
       throw new CordilleraError('DIRECTORY_INVALID', {
         detail: `the directory has data, but its file "${IDENTITY_FILE}" is missing. Restore the file, or restore a backup (see docs/backup.md)`,
       })
     }
-    if (!state.isEmpty && hasLostReplicas(state, roster)) {
-      await state.close()
-      state = undefined
+    if (!stateStore.isEmpty && hasLostReplicas(stateStore, roster)) {
+      await stateStore.close()
+      stateStore = undefined
       throw stateDamaged('the state database is older than some of its replicas')
     }
-    if (!state.isEmpty || roster.replicas.length === 0) return { state, lost: undefined }
+    if (!stateStore.isEmpty || roster.replicas.length === 0) return { stateStore, lost: undefined }
     throw stateDamaged('the state database is empty')
   } catch (error) {
     if (!(error instanceof CordilleraError) || error.code !== 'STATE_DAMAGED') throw error
     const alone = roster.replicas.filter(isAlone)
     if (alone.length > 0) {
-      await state?.close()
+      await stateStore?.close()
       throw unrepairable(alone, error)
     }
     logger.error('state-damaged', { detail: error.message, replicas: roster.replicas.length })
     // Reuse the empty database if an earlier start crashed after creating it.
-    state ??= await openStore({ replace: true })
-    return { state, lost: roster }
+    stateStore ??= await openStore({ replace: true })
+    return { stateStore, lost: roster }
   }
 }
 
@@ -69,27 +69,27 @@ export async function openState(
  * A replica without peers cannot be replaced. Throws `STATE_DAMAGED` if such a replica's state
  * lacks entries that its log has dropped, and `LOG_DAMAGED` if its log is damaged or missing.
  */
-export async function restoreReplicas({ state, lost }: OpenedState, log: RaftLog, knownBatch = 0): Promise<void> {
+export async function restoreReplicas({ stateStore, lost }: OpenedState, log: RaftLog, knownBatch = 0): Promise<void> {
   if (log.recoveredBatch < knownBatch) {
     // The log has lost its end. Where a replica has peers, they notice that.
-    for (const { replicaId } of [...state.replicas.values()].filter(isAlone)) {
+    for (const { replicaId } of [...stateStore.replicas.values()].filter(isAlone)) {
       const group = log.groups.get(replicaId) ?? log.createGroup(replicaId)
       group.markDamaged()
     }
   }
-  const outdated = [...state.replicas.values()].filter((replica) => {
+  const outdated = [...stateStore.replicas.values()].filter((replica) => {
     const group = log.groups.get(replica.replicaId)
     return group !== undefined && isOutdated(replica, group) && isAlone(replica)
   })
   if (outdated.length > 0) {
     await log.close()
-    await state.close()
+    await stateStore.close()
     throw unrepairable(outdated, stateDamaged('the state database has lost its last writes'))
   }
-  const unlogged = [...state.replicas.values()].filter((replica) => hasLostLog(replica, log))
+  const unlogged = [...stateStore.replicas.values()].filter((replica) => hasLostLog(replica, log))
   if (unlogged.length > 0) {
     await log.close()
-    await state.close()
+    await stateStore.close()
     const detail = 'the Raft log, which has the latest writes, is damaged or gone'
     throw unrepairable(unlogged, new CordilleraError('LOG_DAMAGED', { detail }))
   }
@@ -97,7 +97,7 @@ export async function restoreReplicas({ state, lost }: OpenedState, log: RaftLog
   for (const { replicaId } of lost.replicas) log.groups.get(replicaId)?.markDamaged()
   await log.flush()
   const applied = { index: 0, term: 0 }
-  await state.createReplicas(
+  await stateStore.createReplicas(
     lost.replicas.map(({ replicaId, descriptor }) => ({ replicaId, descriptor, applied })),
     lost.removed,
   )
@@ -107,8 +107,10 @@ export async function restoreReplicas({ state, lost }: OpenedState, log: RaftLog
  * Leaders still count on a replica that an older database lacks, and would never send it again.
  * Replicas without peers are checked against their logs instead.
  */
-function hasLostReplicas(state: StateStore, { replicas }: Roster): boolean {
-  return !replicas.some(isAlone) && replicas.some(({ replicaId, isDurable }) => isDurable && state.mayCreate(replicaId))
+function hasLostReplicas(stateStore: StateStore, { replicas }: Roster): boolean {
+  return (
+    !replicas.some(isAlone) && replicas.some(({ replicaId, isDurable }) => isDurable && stateStore.mayCreate(replicaId))
+  )
 }
 
 /** Whether the replica has no peers, and its log is damaged or gone. */

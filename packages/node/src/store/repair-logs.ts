@@ -1,6 +1,6 @@
 import { CordilleraError, type LogIndex, Protocol } from '@cordillera/base'
 import { type GroupLog, RaftLog, type StateEngine, StateStore } from '@cordillera/storage'
-import type { NodeConfig, NodePorts } from '../config.js'
+import type { NodeConfig, NodePlatform } from '../config.js'
 import { readIdentity } from '../joining/identity.js'
 import { hasLostLog } from './open-state.js'
 
@@ -12,13 +12,13 @@ import { hasLostLog } from './open-state.js'
 export async function repairLogs(
   engine: StateEngine,
   { log: options }: Pick<NodeConfig, 'log'>,
-  { identityDisk, logDisk, clock, logger }: Pick<NodePorts, 'identityDisk' | 'logDisk' | 'clock' | 'logger'>,
+  { identityDisk, logDisk, clock, logger }: Pick<NodePlatform, 'identityDisk' | 'logDisk' | 'clock' | 'logger'>,
 ): Promise<number> {
   const protocol = { current: (await readIdentity(identityDisk))?.mark?.protocol ?? Protocol.first }
-  const state = await StateStore.open({ engine, disk: logDisk, protocol, clock, logger })
+  const stateStore = await StateStore.open({ engine, disk: logDisk, protocol, clock, logger })
   const log = await RaftLog.open({ disk: logDisk, clock, logger, ...options })
   try {
-    const damaged = [...state.replicas.values()].filter((replica) => hasLostLog(replica, log))
+    const damaged = [...stateStore.replicas.values()].filter((replica) => hasLostLog(replica, log))
     for (const { replicaId, appliedIndex, appliedTerm } of damaged) {
       const former = log.groups.get(replicaId)
       const matchesState = former?.termAt(appliedIndex) === appliedTerm
@@ -34,7 +34,7 @@ export async function repairLogs(
     return damaged.length
   } finally {
     await log.close()
-    await state.close()
+    await stateStore.close()
   }
 }
 

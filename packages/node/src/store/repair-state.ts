@@ -2,7 +2,7 @@ import { type Key, Protocol } from '@cordillera/base'
 import { systemKey } from '@cordillera/ranges'
 import { isAlone } from '@cordillera/replicas'
 import { RaftLog, type RepairedRows, repairEngine, type StateEngine } from '@cordillera/storage'
-import type { NodeConfig, NodePorts } from '../config.js'
+import type { NodeConfig, NodePlatform } from '../config.js'
 import { initialReplicasOn } from '../joining/founding-replicas.js'
 import { readIdentity } from '../joining/identity.js'
 import { readExpectedReplicas, stateDamaged } from './open-state.js'
@@ -14,7 +14,7 @@ import { readExpectedReplicas, stateDamaged } from './open-state.js'
 export async function repairState(
   engine: StateEngine,
   { log: options }: Pick<NodeConfig, 'log'>,
-  { identityDisk, logDisk, clock, logger }: Pick<NodePorts, 'identityDisk' | 'logDisk' | 'clock' | 'logger'>,
+  { identityDisk, logDisk, clock, logger }: Pick<NodePlatform, 'identityDisk' | 'logDisk' | 'clock' | 'logger'>,
 ): Promise<RepairedRows> {
   const identity = await readIdentity(identityDisk)
   const roster = await readExpectedReplicas(identityDisk, identity)

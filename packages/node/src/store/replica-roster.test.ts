@@ -7,7 +7,7 @@ function store() {
   const clock = new ManualClock()
   const disk = new MemoryDisk({ clock })
   const replicas = new Map<number, object>()
-  const state = { replicas, removedReplicas: new Set(), isDurable: () => true } as unknown as StateStore
+  const stateStore = { replicas, removedReplicas: new Set(), isDurable: () => true } as unknown as StateStore
   const roster = new RosterFile(disk, silentLogger, { current: Protocol.first })
   const add = (id: number): void => {
     const places = [{ replicaId: id, nodeId: 1, type: 'voter' }]
@@ -18,25 +18,25 @@ function store() {
     await clock.run(sleep(clock, 100))
     return (await clock.run(readRoster(disk)))!.replicas.map(({ replicaId }) => replicaId)
   }
-  return { state, roster, add, listed }
+  return { stateStore, roster, add, listed }
 }
 
 it('lists a replica that was created during a write, without waiting for another call', async () => {
-  const { state, roster, add, listed } = store()
+  const { stateStore, roster, add, listed } = store()
   for (const id of [2, 3]) {
     add(id)
-    roster.write(state)
+    roster.write(stateStore)
   }
   expect(await listed()).toEqual([2, 3])
 })
 
 it('puts off a burst of changes in a large store until the next second', async () => {
-  const { state, roster, add, listed } = store()
+  const { stateStore, roster, add, listed } = store()
   for (let id = 10_000; id < 20_000; id++) add(id)
-  roster.write(state)
+  roster.write(stateStore)
   add(2)
-  roster.write(state)
+  roster.write(stateStore)
   expect((await listed()).length).toBe(10_000)
-  roster.onSecond(state)
+  roster.onSecond(stateStore)
   expect((await listed()).length).toBe(10_001)
 })

@@ -51,31 +51,31 @@ export class RosterFile {
   }
 
   /** Writes the changes that were put off, or whose write failed. */
-  onSecond(state: StateStore): void {
+  onSecond(stateStore: StateStore): void {
     this.#entriesLeft = ENTRIES_PER_SEC
-    this.write(state)
+    this.write(stateStore)
   }
 
   /**
    * Writes the file if the replicas have changed. Call this at every change. After a loss, an
    * unlisted replica depends on its log, so a change waits only beyond {@link ENTRIES_PER_SEC}.
    */
-  write(state: StateStore): void {
+  write(stateStore: StateStore): void {
     this.#wasSkipped = this.#isWriting
-    if (this.#isWriting || this.#entriesLeft <= 0 || this.#isCurrent(state)) return
-    this.#entriesLeft -= state.replicas.size
+    if (this.#isWriting || this.#entriesLeft <= 0 || this.#isCurrent(stateStore)) return
+    this.#entriesLeft -= stateStore.replicas.size
     this.#isWriting = true
     const next = new Map<ReplicaId, RosterEntry>()
-    for (const [replicaId, { descriptor }] of state.replicas) {
-      next.set(replicaId, { replicaId, descriptor, isDurable: state.isDurable(replicaId) })
+    for (const [replicaId, { descriptor }] of stateStore.replicas) {
+      next.set(replicaId, { replicaId, descriptor, isDurable: stateStore.isDurable(replicaId) })
     }
-    const roster = { replicas: [...next.values()], removed: [...state.removedReplicas] }
+    const roster = { replicas: [...next.values()], removed: [...stateStore.removedReplicas] }
     replaceSmallFile(this.#disk, FILE, encodeRoster(roster, this.#protocol.current)).then(
       () => {
         this.#written = next
         this.#removedCount = roster.removed.length
         this.#isWriting = false
-        if (this.#wasSkipped) this.write(state)
+        if (this.#wasSkipped) this.write(stateStore)
       },
       (error) => {
         this.#isWriting = false
@@ -89,12 +89,12 @@ export class RosterFile {
     this.#wasSkipped = false
   }
 
-  #isCurrent(state: StateStore): boolean {
-    const { replicas, removedReplicas } = state
+  #isCurrent(stateStore: StateStore): boolean {
+    const { replicas, removedReplicas } = stateStore
     if (replicas.size !== this.#written.size || removedReplicas.size !== this.#removedCount) return false
     for (const [replicaId, { descriptor }] of replicas) {
       const entry = this.#written.get(replicaId)
-      if (entry?.descriptor !== descriptor || (!entry.isDurable && state.isDurable(replicaId))) return false
+      if (entry?.descriptor !== descriptor || (!entry.isDurable && stateStore.isDurable(replicaId))) return false
     }
     return true
   }

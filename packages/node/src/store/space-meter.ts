@@ -1,14 +1,14 @@
 import { type Logger, Semaphore } from '@cordillera/base'
 import type { Replicas } from '@cordillera/replicas'
 import type { StateStore } from '@cordillera/storage'
-import type { NodeConfig, NodePorts } from '../config.js'
+import type { NodeConfig, NodePlatform } from '../config.js'
 import { Ballast } from './ballast.js'
 
 export interface SpaceMeterDeps {
-  readonly ports: Pick<NodePorts, 'logDisk' | 'identityDisk'>
+  readonly platform: Pick<NodePlatform, 'logDisk' | 'identityDisk'>
   readonly logger: Logger
-  readonly stores: Replicas['stores']
-  readonly state: StateStore
+  readonly storeMonitor: Replicas['storeMonitor']
+  readonly stateStore: StateStore
   readonly config: Pick<NodeConfig, 'replicas'>
   isClosed(): boolean
 }
@@ -27,7 +27,7 @@ export class SpaceMeter {
 
   constructor(deps: SpaceMeterDeps) {
     this.#deps = deps
-    this.#ballast = new Ballast({ ...deps, disk: deps.ports.identityDisk })
+    this.#ballast = new Ballast({ ...deps, disk: deps.platform.identityDisk })
   }
 
   get ballastBytes(): number {
@@ -36,7 +36,7 @@ export class SpaceMeter {
 
   onLogWritten(bytes: number): void {
     this.#unmeasuredBytes += bytes
-    if (this.#unmeasuredBytes > this.#deps.stores.freeBytes * UNMEASURED_SHARE) this.measure()
+    if (this.#unmeasuredBytes > this.#deps.storeMonitor.freeBytes * UNMEASURED_SHARE) this.measure()
   }
 
   measure(): void {
@@ -47,10 +47,10 @@ export class SpaceMeter {
   }
 
   async #read(): Promise<void> {
-    const { ports, config, stores, isClosed } = this.#deps
-    const [freeBytes, sizeBytes] = await Promise.all([ports.logDisk.freeBytes(), ports.logDisk.sizeBytes()])
+    const { platform, config, storeMonitor, isClosed } = this.#deps
+    const [freeBytes, sizeBytes] = await Promise.all([platform.logDisk.freeBytes(), platform.logDisk.sizeBytes()])
     if (isClosed()) return
-    stores.onFreeBytes(freeBytes, this.#ballast.bytes)
+    storeMonitor.onFreeBytes(freeBytes, this.#ballast.bytes)
     this.#ballast.onMeasured(sizeBytes)
     const usable = (bytes: number): number => Math.max(0, bytes - config.replicas.store.diskReserveBytes)
     const isLimited = Number.isFinite(sizeBytes)

@@ -21,7 +21,7 @@ function gossipOf(): {
   const state = { report: HEALTHY, onPeer: () => {} }
   const gossip = new StoreGossip({
     nodes: () => [1, 2, 3],
-    stores: state,
+    storeMonitor: state,
     calls: new Calls(1, {
       isUp: () => true,
       ask: async (node: number, _method: string, body: unknown) => {

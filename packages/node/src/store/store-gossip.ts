@@ -6,7 +6,7 @@ import * as v from 'valibot'
 export interface StoreGossipDeps {
   readonly calls: Calls
   nodes(): readonly NodeId[]
-  readonly stores: Pick<Replicas['stores'], 'report' | 'onPeer'>
+  readonly storeMonitor: Pick<Replicas['storeMonitor'], 'report' | 'onPeer'>
 }
 
 export const storeReportSchema = v.object({
@@ -28,7 +28,7 @@ export class StoreGossip {
 
   constructor(deps: StoreGossipDeps) {
     this.#deps = deps
-    deps.calls.handle(STORE_HEALTH, (report, from) => deps.stores.onPeer(from, report))
+    deps.calls.handle(STORE_HEALTH, (report, from) => deps.storeMonitor.onPeer(from, report))
   }
 
   /** Call this after every change, and periodically to retry lost reports. */
@@ -42,8 +42,8 @@ export class StoreGossip {
   }
 
   #send(node: NodeId): void {
-    const { calls, stores } = this.#deps
-    const { report } = stores
+    const { calls, storeMonitor } = this.#deps
+    const { report } = storeMonitor
     const known = this.#known.get(node) ?? HEALTHY
     const hasChanged = known.condition !== report.condition || known.space !== report.space
     if (!hasChanged || node === calls.self || this.#asking.has(node) || !calls.canReach(node)) return

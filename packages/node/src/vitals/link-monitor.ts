@@ -111,7 +111,7 @@ export class LinkMonitor {
   }
 
   onSecond(): void {
-    const { calls, nodes, stores } = this.#deps
+    const { calls, nodes, storeMonitor } = this.#deps
     const { isBusy, isOverloaded } = this.#load()
     keep(this.#busySeconds, isBusy)
     this.#judgeLinks(nodes().filter((node) => node !== calls.self))
@@ -121,7 +121,7 @@ export class LinkMonitor {
       const isFlapping = delayed.length > 0 && this.#renewFlapping(BREAKS_MIN)
       this.#announce(isOverloaded || isFlapping ? nodes() : delayed)
     }
-    stores.onFlapping(this.#blamed())
+    storeMonitor.onFlapping(this.#blamed())
   }
 
   /** Leaves out the links that have shown no trouble. */
@@ -182,10 +182,10 @@ export class LinkMonitor {
 
   /** Starts or extends the hold if most links are bad now, and returns whether they are. */
   #renewFlapping(breaksMin: number): boolean {
-    const { clock, logger, stores } = this.#deps
+    const { clock, logger, storeMonitor } = this.#deps
     if (!this.#hasLostMostLinks(breaksMin)) return false
-    if (this.#flappingUntilMs <= clock.now()) logger.warn('links-flapping', { holdMs: stores.flappingHoldMs })
-    this.#flappingUntilMs = clock.now() + stores.flappingHoldMs
+    if (this.#flappingUntilMs <= clock.now()) logger.warn('links-flapping', { holdMs: storeMonitor.flappingHoldMs })
+    this.#flappingUntilMs = clock.now() + storeMonitor.flappingHoldMs
     return true
   }
 

@@ -60,15 +60,15 @@ export class NodeVitals {
   }
 
   onSecond(): void {
-    const { stores } = this.#deps.replicas
+    const { storeMonitor } = this.#deps.replicas
     const nowMs = this.#deps.clock.now()
     this.clockMonitor.onSecond()
     this.linkMonitor.onSecond()
     this.#lateness.onSecond()
-    this.#space.add(nowMs, stores.freeBytes)
+    this.#space.add(nowMs, storeMonitor.freeBytes)
     this.#unlinkedSinceMs = new Map(this.#unlinked().map((node) => [node, this.#unlinkedSinceMs.get(node) ?? nowMs]))
-    this.#diskUnhealthySinceMs = stores.isDiskUnhealthy ? (this.#diskUnhealthySinceMs ?? nowMs) : undefined
-    if (stores.report.condition !== 'healthy') this.#diskSlowAtMs = nowMs
+    this.#diskUnhealthySinceMs = storeMonitor.isDiskUnhealthy ? (this.#diskUnhealthySinceMs ?? nowMs) : undefined
+    if (storeMonitor.report.condition !== 'healthy') this.#diskSlowAtMs = nowMs
   }
 
   onLinkDown(node: NodeId, isAnnounced: boolean): void {
@@ -112,7 +112,7 @@ export class NodeVitals {
   }
 
   get memory(): MemoryReport | undefined {
-    return this.#deps.ports.memory?.()
+    return this.#deps.platform.memory?.()
   }
 
   /** In the last hour. */
@@ -121,12 +121,12 @@ export class NodeVitals {
   }
 
   get security(): SecurityReport {
-    return this.#deps.ports.security?.() ?? { isInsecure: false, certificate: null }
+    return this.#deps.platform.security?.() ?? { isInsecure: false, certificate: null }
   }
 
   report(): VitalsReport {
     const { clock, links, nodes, replicas, log, fsyncs, config } = this.#deps
-    const { stores, elections } = replicas
+    const { storeMonitor, elections } = replicas
     const nowMs = clock.now()
     const ageOf = (atMs: number | undefined): number | null => (atMs === undefined ? null : nowMs - atMs)
     const jump = this.clockMonitor.lastJump
@@ -150,8 +150,8 @@ export class NodeVitals {
       loopLateMs: this.loopLateMs,
       pause: this.#pause ? { forMs: this.#pause.forMs, agoMs: nowMs - this.#pause.atMs } : null,
       disk: {
-        freeBytes: Number.isFinite(stores.freeBytes) ? Math.max(0, stores.freeBytes) : null,
-        neededBytes: stores.shortBytes,
+        freeBytes: Number.isFinite(storeMonitor.freeBytes) ? Math.max(0, storeMonitor.freeBytes) : null,
+        neededBytes: storeMonitor.shortBytes,
         fillBytesPerSec: this.#space.bytesPerSec,
         syncMs: Math.max(fsyncs.last, log.stats.writingForMs),
         unhealthyForMs: ageOf(this.#diskUnhealthySinceMs),

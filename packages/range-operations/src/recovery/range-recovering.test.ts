@@ -51,7 +51,7 @@ class World {
       logger: silentLogger,
       table,
       replicas: { replica: () => undefined, registry: { quarantined: new Map() }, descriptors: () => [] },
-      state: { replicas: new Map() },
+      stateStore: { replicas: new Map() },
       calls: new Calls(9, {
         isUp: (node: number) => node !== 9 && !this.lost.has(node),
         ask: async (node: number) => this.answer(node),

@@ -116,7 +116,7 @@ export class RangeRecovering {
   }
 
   #replicaHere(rangeId: RangeId): SurveyedReplica | undefined {
-    const { replicas, state: store, nodeId } = this.#deps
+    const { replicas, stateStore: store, nodeId } = this.#deps
     const replica = replicas.replica(rangeId)
     if (replica !== undefined && !replica.isMember) return undefined
     if (replica?.isRestoring) throw new CordilleraError('UNAVAILABLE', { detail: 'a snapshot is being installed' })

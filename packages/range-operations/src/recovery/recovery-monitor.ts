@@ -65,11 +65,11 @@ export class RecoveryMonitor {
 
   /** The local replica may lag, but it only holds committed decisions. */
   async #readLocalRow({ mayBlock }: { readonly mayBlock: boolean }): Promise<void> {
-    const { replicas, state, logger } = this.#deps
+    const { replicas, stateStore, logger } = this.#deps
     const replica = replicas.replica(SYSTEM_RANGE_ID)
     if (replica === undefined || replica.isRestoring) return
     try {
-      const found = mayBlock ? state.get(RECOVERIES_KEY) : state.read(RECOVERIES_KEY)
+      const found = mayBlock ? stateStore.get(RECOVERIES_KEY) : stateStore.read(RECOVERIES_KEY)
       const row = found instanceof Promise ? await found : found
       if (row === undefined || row.version === this.#readVersion) return
       this.#readVersion = row.version

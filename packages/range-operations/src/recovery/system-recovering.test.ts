@@ -9,7 +9,7 @@ it('reports timestamps of writes from before the restart', async () => {
   metadata.dedupTable.open({ nodeId: 5, incarnation: 1 }, 0, 9_000)
   const deps = {
     replicas: { replicas: () => [{ newestTimestamp: 0 }], descriptors: () => [] },
-    state: { replicas: new Map([[12, { metadata }]]), safePoint: SafePoint.of(5_000) },
+    stateStore: { replicas: new Map([[12, { metadata }]]), safePoint: SafePoint.of(5_000) },
     nodes: () => [4, 5],
     router: { descriptors: () => [] },
     calls: new Calls(4, { isUp: () => false, ask: () => expect.unreachable() }),

@@ -78,7 +78,7 @@ export class SystemRecovering {
   }
 
   async #recoverHere(fingerprint: string): Promise<number> {
-    const { nodeId: self, clock, replicas, state: store, logger, monitor } = this.#deps
+    const { nodeId: self, clock, replicas, stateStore: store, logger, monitor } = this.#deps
     await this.assess(fingerprint)
     await sleep(clock, GRACE_MS)
     const seen = await this.#seen()
@@ -116,16 +116,16 @@ export class SystemRecovering {
   }
 
   #seenHere(): SeenByStore {
-    const { replicas, state, nodes, router, newestTimestamp, monitor } = this.#deps
+    const { replicas, stateStore, nodes, router, newestTimestamp, monitor } = this.#deps
     const descriptors = [...router.descriptors(), ...replicas.descriptors()]
     const places = descriptors.flatMap((descriptor) => descriptor.replicas)
     const used = [...replicas.replicas()].map((replica) => replica.newestTimestamp)
     // Only the dedup tables remember timestamps from before the last restart.
-    for (const { metadata } of state.replicas.values()) used.push(metadata.dedupTable.newestUse)
+    for (const { metadata } of stateStore.replicas.values()) used.push(metadata.dedupTable.newestUse)
     return {
-      timestamp: highest([newestTimestamp(), state.safePoint.highest, ...used]),
+      timestamp: highest([newestTimestamp(), stateStore.safePoint.highest, ...used]),
       rangeId: highest(descriptors.map(({ rangeId }) => rangeId)),
-      replicaId: highest([...places.map(({ replicaId }) => replicaId), ...state.replicas.keys()]),
+      replicaId: highest([...places.map(({ replicaId }) => replicaId), ...stateStore.replicas.keys()]),
       nodeId: highest([...nodes(), ...places.map(({ nodeId }) => nodeId)]),
       recoveries: monitor.known,
     }

@@ -139,13 +139,13 @@ test.each([
   ['cannot be read', () => Promise.reject(new Error('damaged'))],
 ])('a value that %s is deferred', async (_, read) => {
   const { stores, a, b, get } = await open()
-  vi.spyOn(stores.stores.get(1)!.state, 'read').mockImplementationOnce(read)
+  vi.spyOn(stores.stores.get(1)!.stateStore, 'read').mockImplementationOnce(read)
   expect(await get([a, b])).toEqual(['deferred,b'])
 })
 
 test('a reply stops early if the values are large, or the disk is slow', async () => {
   const { stores, a, get } = await open()
-  const read = vi.spyOn(stores.stores.get(1)!.state, 'read')
+  const read = vi.spyOn(stores.stores.get(1)!.stateStore, 'read')
   const many = Array<Get>(100).fill(a)
   read.mockReturnValue({ version: 1, value: Buffer.alloc(3 << 20, 'L') })
   expect(await get(many)).toEqual(['LLLLLLLL'])

@@ -63,7 +63,7 @@ export class NodeGets {
 
   /** Calls `reply` exactly once, possibly before returning. */
   execute({ keys, rangeIds, askers }: GetsRequest, reply: ReplyTo): void {
-    this.#shared.state.background.onUserWork()
+    this.#shared.stateStore.background.onUserWork()
     const call: Call = {
       keys,
       reply,
@@ -187,7 +187,7 @@ export class NodeGets {
     const { transactions } = range.leader.state.metadata
     if (transactions.hasIntents && isChanging(transactions, [key])) return DEFERRED
     try {
-      const found = this.#shared.state.read(key)
+      const found = this.#shared.stateStore.read(key)
       return found instanceof Promise ? found.catch(() => DEFERRED) : found
     } catch {
       return DEFERRED

@@ -269,8 +269,8 @@ export class ReplicaReads {
     if (isFrozen(state.descriptor)) return this.#replica.refused('merging')
     // A scan outlives its caller's timeout, so retries could queue minutes of useless work.
     const isUserScan = request.kind === 'scan' && request.rangeId !== SYSTEM_RANGE_ID
-    if (isUserScan && shared.state.hasScanBacklog) return this.#replica.refused('overloaded')
-    const isLate = request.kind !== 'outcome' && isBelowSafePoint(request, shared.state)
+    if (isUserScan && shared.stateStore.hasScanBacklog) return this.#replica.refused('overloaded')
+    const isLate = request.kind !== 'outcome' && isBelowSafePoint(request, shared.stateStore)
     return isLate ? this.#replica.refused('snapshot-expired') : undefined
   }
 
@@ -376,7 +376,7 @@ export class ReplicaReads {
       if (this.#replica.isServing) resume(at)
       else reply(this.#replica.refused(this.#replica.isClosed ? 'closing' : 'not-ready'))
     }
-    const isAsked = this.#replica.shared.gate.ask({
+    const isAsked = this.#replica.shared.throttle.ask({
       claim: () => (this.#awaitingTimestamp.has(waiting) ? { count: 1, grant, release: () => {} } : undefined),
     })
     if (!isAsked) this.refuseTimestampWaiters('no-timestamps')

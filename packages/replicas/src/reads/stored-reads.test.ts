@@ -14,7 +14,7 @@ it('refuses a scan through intents if its replica is emptied between two of its 
   const replica = {
     isServing: true,
     state: { descriptor: { start: '', end: null } },
-    shared: { state: { safePoint: SafePoint.ZERO, scan } },
+    shared: { stateStore: { safePoint: SafePoint.ZERO, scan } },
     refused: (reason: string) => ({ kind: 'refused', reason }),
   }
   const reads = new StoredReads(

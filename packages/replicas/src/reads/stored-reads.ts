@@ -43,7 +43,7 @@ export class StoredReads {
       }
       let value: ReturnType<StateStore['read']>
       try {
-        value = seen?.has(key) ? seen.get(key) : shared.state.read(key)
+        value = seen?.has(key) ? seen.get(key) : shared.stateStore.read(key)
       } catch (error) {
         this.#onReadFailed(error, reply, values)
         return
@@ -122,8 +122,8 @@ export class StoredReads {
   #lookUp(key: Key, at: Version, seen: ScanOverrides | undefined): LookUp {
     if (seen?.has(key)) return seen.get(key)
     try {
-      const { state } = this.#replica.shared
-      const found = at === 0 ? state.read(key) : state.getAt(key, at)
+      const { stateStore } = this.#replica.shared
+      const found = at === 0 ? stateStore.read(key) : stateStore.getAt(key, at)
       return found instanceof Promise ? found.catch(toFailedRead) : found
     } catch (error) {
       return new FailedRead(error)
@@ -142,15 +142,15 @@ export class StoredReads {
     let isIntact = true
     const scan = (part: Parameters<StateStore['scan']>[0]): ReturnType<StateStore['scan']> => {
       isIntact &&= this.#replica.isServing
-      return shared.state.scan(part)
+      return shared.stateStore.scan(part)
     }
     const read = () => (seen === undefined || seen.size === 0 ? scan(request) : scanThrough(scan, request, seen))
-    const scanned = request.isBackground ? shared.state.background.serve(read) : read()
+    const scanned = request.isBackground ? shared.stateStore.background.serve(read) : read()
     scanned.then(
       (page) => {
         if (!isIntact) return reply(this.#replica.refused(this.#replica.isClosed ? 'closing' : 'not-ready'))
         // Old versions may have been collected while the scan waited for its turn.
-        if (isBelowSafePoint(request, shared.state)) return reply(this.#replica.refused('snapshot-expired'))
+        if (isBelowSafePoint(request, shared.stateStore)) return reply(this.#replica.refused('snapshot-expired'))
         const answer = replyOf(request, page)
         // Backups and scrubs pass, so no range should split or move for them.
         if (!request.isBackground) this.#replica.counts.readBytes += bytesOf(answer.entries)

@@ -57,10 +57,10 @@ export class SyncReads {
    */
   getAt(key: Key, at: Version): VersionedValue | undefined | 'history' {
     const replica = this.#replicaOf(key)
-    const { state } = replica.shared
-    if (at < state.safePoint.at(key)) throw new CordilleraError('SNAPSHOT_EXPIRED')
+    const { stateStore } = replica.shared
+    if (at < stateStore.safePoint.at(key)) throw new CordilleraError('SNAPSHOT_EXPIRED')
     const seen = this.#seenThroughIntents(replica, key, at)
-    return seen.has(key) ? seen.get(key) : state.tryGetAt(key, at)
+    return seen.has(key) ? seen.get(key) : stateStore.tryGetAt(key, at)
   }
 
   #seenThroughIntents(replica: Replica, key: Key, at: Version): ScanOverrides {

@@ -141,7 +141,7 @@ export class SnapshotReceiver {
     if (earlier !== undefined) this.#refuse(earlier, 'unwanted')
     let offeredBytes = bytes
     for (const stream of this.#streams) offeredBytes += stream.bytes
-    if (!this.#shared.stores.hasRoomForRanges(offeredBytes)) {
+    if (!this.#shared.storeMonitor.hasRoomForRanges(offeredBytes)) {
       this.#answer(node, id, 'failed')
       return
     }
@@ -160,13 +160,13 @@ export class SnapshotReceiver {
       if (free <= 0) break
       if (stream.phase !== 'waiting') continue
       if (this.#isOccupied(stream, stream.span)) {
-        this.#shared.state.hurryRemovals()
+        this.#shared.stateStore.hurryRemovals()
         continue
       }
       if (!this.#tryGrant(stream, CREDITS)) continue
       free--
       stream.phase = 'receiving'
-      stream.staged = this.#shared.state.stageSnapshot(stream.to)
+      stream.staged = this.#shared.stateStore.stageSnapshot(stream.to)
       stream.heardAt = this.#shared.clock.now()
     }
     if (streams[0]?.isRepair) for (const { staged } of streams) if (staged !== undefined) staged.priority = 'repair'
@@ -187,11 +187,11 @@ export class SnapshotReceiver {
     const { staged } = stream
     if (stream.phase !== 'receiving' || staged === undefined) return
     // The offer's size was an estimate. The file must not take the room that the log needs.
-    if (!this.#shared.stores.hasRoomForRanges(0)) return this.#refuse(stream, 'failed')
+    if (!this.#shared.storeMonitor.hasRoomForRanges(0)) return this.#refuse(stream, 'failed')
     const isFirst = staged.head === undefined
     // Pay only for checking the chunk. Waiting for its write takes no time from requests.
     const startedAtMs = this.#shared.clock.now()
-    await Promise.all([staged.add(chunk), this.#shared.state.background.pay(staged.priority, startedAtMs)])
+    await Promise.all([staged.add(chunk), this.#shared.stateStore.background.pay(staged.priority, startedAtMs)])
     if (!this.#isReceiving(stream)) return
     if (isFirst && !this.#isWanted(stream, staged.head!)) this.#refuse(stream, 'unwanted')
     else if (staged.isComplete) await this.#install(stream, staged)
@@ -238,7 +238,7 @@ export class SnapshotReceiver {
    */
   #isOccupied({ rangeId, to }: Stream, span: Span): boolean {
     const former = this.#registry.quarantined.get(rangeId)?.state
-    for (const other of this.#shared.state.replicas.values()) {
+    for (const other of this.#shared.stateStore.replicas.values()) {
       const isOther = other.replicaId !== to && other !== former && !isFrozenFor(other, rangeId)
       if (isOther && spansOverlap(other.descriptor, span)) return true
     }
@@ -286,13 +286,13 @@ export class SnapshotReceiver {
 
   /** The same write removes the neighbours that have merged into the range. */
   async #installAndMerge(staged: StagedSnapshot): Promise<ReplicaState> {
-    const { state, log } = this.#shared
+    const { stateStore, log } = this.#shared
     const { descriptor } = staged.head!
-    const merged = [...state.replicas.values()].filter((one) => {
+    const merged = [...stateStore.replicas.values()].filter((one) => {
       return isFrozenFor(one, descriptor.rangeId) && spansOverlap(one.descriptor, descriptor)
     })
     for (const one of merged) this.#lifecycle.closeMerged(one, descriptor.rangeId)
-    const installed = await state.installSnapshot(staged, merged)
+    const installed = await stateStore.installSnapshot(staged, merged)
     for (const { replicaId } of merged) log.removeGroup(replicaId)
     return installed
   }

@@ -200,7 +200,7 @@ export class SnapshotSender {
   }
 
   async #begin(stream: Stream): Promise<void> {
-    stream.bytes = await this.#shared.state.uncompressedBytes(stream.replica.descriptor).catch(() => 0)
+    stream.bytes = await this.#shared.stateStore.uncompressedBytes(stream.replica.descriptor).catch(() => 0)
     if (!stream.isOver && !this.#offer(stream)) this.#end(stream)
   }
 
@@ -233,7 +233,7 @@ export class SnapshotSender {
         else this.#furthest.set(stream.replica, { peer: stream.peer, sentBytes: 0, attempts: 1 })
         // Pin the log now. The snapshot will be at or after this index.
         stream.index = stream.replica.state.flushedIndex
-        stream.opening = this.#shared.state.openSnapshot(stream.replica.state, {
+        stream.opening = this.#shared.stateStore.openSnapshot(stream.replica.state, {
           isBackground: !this.#isRepair(stream),
         })
       }
@@ -241,7 +241,7 @@ export class SnapshotSender {
       stream.index = snapshot.head.index
       while (stream.credits > 0 && !stream.isOver) {
         const priority = this.#isRepair(stream) ? 'repair' : 'normal'
-        const chunk = await this.#shared.state.background.run(priority, () => snapshot.next())
+        const chunk = await this.#shared.stateStore.background.run(priority, () => snapshot.next())
         if (chunk === undefined) return
         await this.#hold(stream, chunk.length)
         await this.#deliver(stream, { kind: 'snapshot-chunk', streamId: stream.id, chunk })

@@ -28,7 +28,7 @@ async function write(stores: Stores, range: Descriptor, count: number, name = 'k
 
 function values(store: Store, range: Descriptor, count: number, name = 'k'): string[] {
   return Array.from({ length: count }, (_, i) => {
-    const found = store.state.get(keyIn(range, `${name}${i}`))
+    const found = store.stateStore.get(keyIn(range, `${name}${i}`))
     return found === undefined ? '' : `${Buffer.from(found.value)}@${found.version}`
   })
 }
@@ -74,7 +74,7 @@ it('a persisted descriptor returns after a crash, without a flush or a peer', as
   await stores.until(() => follower().descriptor.replicas.length === 4, 'the change')
   stores.loses = () => true
   await stores.clock.run(follower().persistDescriptor())
-  expect(follower().shared.state.stats.flushes).toBe(0)
+  expect(follower().shared.stateStore.stats.flushes).toBe(0)
   await stores.restart(nodeId)
   await stores.until(() => follower().descriptor.replicas.length === 4, 'the replay')
 })
@@ -128,14 +128,14 @@ describe('a lagging follower', () => {
   it('waits for its snapshot until the disk has room for the whole range', async () => {
     const { stores, range, leader, laggard } = await withLaggard()
     const { diskReserveBytes } = defaultStoreLimits
-    laggard.replicas.stores.onFreeBytes(diskReserveBytes + 100)
+    laggard.replicas.storeMonitor.onFreeBytes(diskReserveBytes + 100)
     stores.rejoin(laggard.nodeId)
     const isRefusal = (message: SnapshotMessage): boolean =>
       message.kind === 'snapshot-ended' && message.outcome === 'failed'
     await stores.until(() => stores.snapshotMessages.filter(isRefusal).length > 1, 'two refusals')
     expect(stores.snapshotMessages.some(({ kind }) => kind === 'snapshot-chunk')).toBe(false)
-    expect(laggard.replicas.stores.report.space).toBe('ample')
-    laggard.replicas.stores.onFreeBytes(2 * diskReserveBytes)
+    expect(laggard.replicas.storeMonitor.report.space).toBe('ample')
+    laggard.replicas.storeMonitor.onFreeBytes(2 * diskReserveBytes)
     await untilEqual(stores, range, leader, laggard)
   })
 
@@ -170,7 +170,7 @@ describe('a lagging follower', () => {
     const { stores, laggard } = await withLaggard()
     stores.rejoin(laggard.nodeId)
     await stores.until(() => stores.snapshotMessages.some(({ kind }) => kind === 'snapshot-credit'), 'a credit')
-    laggard.replicas.stores.onFreeBytes(defaultStoreLimits.diskReserveBytes - 1)
+    laggard.replicas.storeMonitor.onFreeBytes(defaultStoreLimits.diskReserveBytes - 1)
     await stores.until(() => stores.snapshotMessages.some(({ kind }) => kind === 'snapshot-ended'), 'the end')
     expect(laggard.replicas.counts.snapshotsInstalled).toBe(0)
   })
@@ -195,7 +195,7 @@ describe('a lagging follower', () => {
   it('is sent only two chunks that it has not staged', async () => {
     const { stores, range, leader, laggard } = await withLaggard()
     for (const name of 'abcd') await stores.execute(writeOf(range, keyIn(range, name), name.repeat(300_000)))
-    const { background } = laggard.state
+    const { background } = laggard.stateStore
     const pay = background.pay.bind(background)
     const stalled = sleep(stores.clock, 10_000)
     vi.spyOn(background, 'pay').mockImplementation((...work) => stalled.then(() => pay(...work)))
@@ -249,8 +249,8 @@ describe('a lagging follower', () => {
 
   it('needs only one snapshot if the sender flushes while opening it', async () => {
     const { stores, range, leader, laggard } = await withLaggard()
-    const open = leader.state.openSnapshot.bind(leader.state)
-    leader.state.openSnapshot = async (replica) => {
+    const open = leader.stateStore.openSnapshot.bind(leader.stateStore)
+    leader.stateStore.openSnapshot = async (replica) => {
       const snapshot = await open(replica)
       await write(stores, range, 60, 'l')
       await stores.pass(1_000)
@@ -315,7 +315,7 @@ describe('a lagging follower', () => {
       () => stores.snapshotMessages.some(({ kind }) => kind === 'snapshot-cancelled'),
       'the end of a stream that the sender does not know',
     )
-    const snapshot = await stores.clock.run(leader.state.openSnapshot(replicaAt(leader, range).state))
+    const snapshot = await stores.clock.run(leader.stateStore.openSnapshot(replicaAt(leader, range).state))
     const head = (await stores.clock.run(snapshot.next()))!
     // Keep the leader from cancelling the second stream.
     stores.refusesSnapshot = ({ kind }) => kind === 'snapshot-cancelled'
@@ -378,7 +378,7 @@ describe('a new replica', () => {
     await untilEqual(stores, range, leader, spare)
     await stores.clock.run(leaving.replicas.lifecycle.destroy(old.state))
     expect([replicaAt(leaving, range), leaving.log.groups.get(old.replicaId)]).toEqual([undefined, undefined])
-    expect(leaving.state.mayCreate(old.replicaId)).toBe(false)
+    expect(leaving.stateStore.mayCreate(old.replicaId)).toBe(false)
     // Destroying it again does nothing.
     await stores.clock.run(leaving.replicas.lifecycle.destroy(old.state))
     expect([...leaving.fatal, ...leader.fatal, ...spare.fatal]).toEqual([])
@@ -388,7 +388,7 @@ describe('a new replica', () => {
     const { stores, range, leader } = await open(1)
     for (let i = 0; i < 16; i++) await stores.execute(writeOf(range, keyIn(range, `k${i}`), 'x'.repeat(300_000)))
     // A busy receiver stages a chunk only now and then, although the link has room.
-    const { background } = stores.stores.get(4)!.state
+    const { background } = stores.stores.get(4)!.stateStore
     const pay = background.pay.bind(background)
     vi.spyOn(background, 'pay').mockImplementation((...args) => sleep(stores.clock, 3_000).then(() => pay(...args)))
     const isCopying = () => leader.replicas.isCopying(replicaAt(leader, range))
@@ -409,9 +409,9 @@ describe('a new replica', () => {
 
   it('counts as being copied while it is installed, or queued behind another snapshot', async () => {
     const { stores, range } = await open(1)
-    const { state } = stores.stores.get(4)!
-    const install = state.installSnapshot.bind(state)
-    vi.spyOn(state, 'installSnapshot').mockImplementationOnce((...args) =>
+    const { stateStore } = stores.stores.get(4)!
+    const install = stateStore.installSnapshot.bind(stateStore)
+    vi.spyOn(stateStore, 'installSnapshot').mockImplementationOnce((...args) =>
       sleep(stores.clock, 60_000).then(() => install(...args)),
     )
     const ranges = [range, stores.descriptors[0]!]
@@ -426,7 +426,7 @@ describe('a new replica', () => {
       }
     }
     await stores.pass(30_000)
-    expect(state.replicas.size).toBe(2)
+    expect(stateStore.replicas.size).toBe(2)
   })
 
   it('stops counting as being copied if it keeps restarting at the rate limit', async () => {
@@ -451,7 +451,7 @@ describe('a new replica', () => {
     await propose(stores, range, { kind: 'add-learner', replicaId: 100, nodeId: other.nodeId })
     await stores.pass(3_000)
     expect(replicaAt(other, range)).toBe(old)
-    expect(other.state.replicas.has(100)).toBe(false)
+    expect(other.stateStore.replicas.has(100)).toBe(false)
     await propose(stores, range, { kind: 'remove', replicaId: 100, nodeId: other.nodeId })
     await stores.pass(1_000)
     await stores.clock.run(other.replicas.lifecycle.destroy(old.state))
@@ -471,7 +471,7 @@ describe('a new replica', () => {
     await stores.until(() => replicaAt(damaged, range)?.replicaId === 100, 'the successor')
     await untilEqual(stores, range, leader, damaged)
     expect(damaged.replicas.registry.quarantined.size).toBe(0)
-    expect(damaged.state.mayCreate(old.replicaId)).toBe(false)
+    expect(damaged.stateStore.mayCreate(old.replicaId)).toBe(false)
     expect(values(damaged, range, 5)).toEqual(values(leader, range, 5))
   })
 })

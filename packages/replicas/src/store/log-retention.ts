@@ -45,49 +45,49 @@ export class LogRetention {
   }
 
   get hasWork(): boolean {
-    return this.#shared.state.flushing || this.#reclaimer.hasWork
+    return this.#shared.stateStore.flushing || this.#reclaimer.hasWork
   }
 
   onTick(): void {
-    const { state, limits, clock, nodeId } = this.#shared
+    const { stateStore, limits, clock, nodeId } = this.#shared
     const isOverfull = this.#overfull.size > 0
-    const { isShort, canFlush } = this.#shared.stores
+    const { isShort, canFlush } = this.#shared.storeMonitor
     const mayHurry = !this.#couldHistoryFillDisk()
     const isUrgent = isOverfull && !isShort && mayHurry
-    const isFull = state.isFull || state.unflushedBytes >= WAITING_FLUSHES_MAX * limits.stateFlushBytes
-    if (this.#flushing && (isUrgent || isFull) && mayHurry) state.hurry()
-    if (state.isAwaitingSafePoint) this.#onWaiting()
+    const isFull = stateStore.isFull || stateStore.unflushedBytes >= WAITING_FLUSHES_MAX * limits.stateFlushBytes
+    if (this.#flushing && (isUrgent || isFull) && mayHurry) stateStore.hurry()
+    if (stateStore.isAwaitingSafePoint) this.#onWaiting()
     this.#reclaimer.onTick()
     if (this.#flushing || !canFlush) return
-    const { bytesToFlush, unflushedBytes, stats } = state
+    const { bytesToFlush, unflushedBytes, stats } = stateStore
     const ageMs = clock.now() - this.#lastFlushAt
     const unflushed = { bytesToFlush, unflushedBytes, flushedBytes: stats.bytesFlushed, ageMs }
-    if (!isUrgent && state.flushing) return
-    if (!isOverfull && state.isFlushWasteful) return
-    if (!(isOverfull || state.isFull || isFlushDue(nodeId, limits, unflushed))) return
+    if (!isUrgent && stateStore.flushing) return
+    if (!isOverfull && stateStore.isFlushWasteful) return
+    if (!(isOverfull || stateStore.isFull || isFlushDue(nodeId, limits, unflushed))) return
     if (!isOverfull && this.#isIdle()) this.compactFlushed()
     else this.#flush(isUrgent ? 0 : isShort ? SHORT_PATIENCE_MS : limits.stateFlushPatienceMs)
   }
 
   /** A flush that does not wait for the safe point copies each deleted value to the history. */
   #couldHistoryFillDisk(): boolean {
-    const { state, stores } = this.#shared
-    const hasDeletes = state.hasUnflushedDeletes || state.isFlushingDeletes
-    return hasDeletes && stores.freeBytes < TIGHT_COMPACTIONS * state.compactionBytes
+    const { stateStore, storeMonitor } = this.#shared
+    const hasDeletes = stateStore.hasUnflushedDeletes || stateStore.isFlushingDeletes
+    return hasDeletes && storeMonitor.freeBytes < TIGHT_COMPACTIONS * stateStore.compactionBytes
   }
 
   /** The safe point passes the oracle's own last record only after a newer timestamp is issued. */
   #onWaiting(): void {
-    const { state, oracle, timestamps } = this.#shared
-    const isFirst = this.#flushesAtLastWait !== state.stats.flushes
-    this.#flushesAtLastWait = state.stats.flushes
+    const { stateStore, oracle, timestamps } = this.#shared
+    const isFirst = this.#flushesAtLastWait !== stateStore.stats.flushes
+    this.#flushesAtLastWait = stateStore.stats.flushes
     if (isFirst) timestamps.ask({ claim: () => ({ count: 1, grant: () => {}, release: () => {} }) })
     hurrySafePoint(oracle, timestamps)
   }
 
   /** The oracle's last records stay unflushed, or each flush would cause the next. */
   #isIdle(): boolean {
-    const { unflushedBytes, holdsHistory, replicas } = this.#shared.state
+    const { unflushedBytes, holdsHistory, replicas } = this.#shared.stateStore
     if (unflushedBytes > IDLE_BYTES_MAX || holdsHistory) return false
     return [...replicas.values()].every(
       ({ descriptor, appliedIndex, flushedIndex }) =>
@@ -106,7 +106,7 @@ export class LogRetention {
   /** Called when the log is too large, with the groups that pin its oldest segment. */
   onLogBytesMax(groups: readonly ReplicaId[]): void {
     this.#overfull = new Set(groups)
-    this.#shared.state.hurryRemovals()
+    this.#shared.stateStore.hurryRemovals()
   }
 
   /** Takes a leader's report. Indexes only rise, so a late report is harmless. */
@@ -160,10 +160,10 @@ export class LogRetention {
   }
 
   #flush(patienceMs: number): void {
-    const { state, clock, oracle, timestamps, onFatal } = this.#shared
+    const { stateStore, clock, oracle, timestamps, onFatal } = this.#shared
     this.#flushing = true
     this.#lastFlushAt = clock.now()
-    state
+    stateStore
       .flush(patienceMs)
       .then((flushed) => this.#onFlushed(flushed))
       .catch(onFatal)
@@ -176,7 +176,7 @@ export class LogRetention {
     logger.debug('state-flushed', { ms: Math.round(clock.now() - this.#lastFlushAt) })
     this.#compactAll(flushed)
     this.#overfull = new Set()
-    this.#shared.gate.releaseWrites()
+    this.#shared.throttle.releaseWrites()
   }
 
   #compactAll(flushed: ReadonlyMap<ReplicaId, LogIndex>): void {
@@ -215,8 +215,8 @@ export class LogRetention {
 
   /** During a bulk load, a healthy follower can fall `laggardBytesMax` behind in a second. */
   #laggardBytesMax({ descriptor }: Replica): number {
-    const { limits, links, stores, nodeId: self } = this.#shared
+    const { limits, links, storeMonitor, nodeId: self } = this.#shared
     const areAllUp = descriptor.replicas.every(({ nodeId }) => nodeId === self || links.isUp(nodeId))
-    return areAllUp && !stores.isShort ? limits.connectedLaggardBytesMax : limits.laggardBytesMax
+    return areAllUp && !storeMonitor.isShort ? limits.connectedLaggardBytesMax : limits.laggardBytesMax
   }
 }

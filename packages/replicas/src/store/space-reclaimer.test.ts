@@ -7,7 +7,7 @@ const MIB = 1 << 20
 
 class World {
   readonly clock = new ManualClock()
-  readonly stores = { isCramped: false, canFlush: true, freeBytes: 100 * MIB, isRoomWanted: false }
+  readonly storeMonitor = { isCramped: false, canFlush: true, freeBytes: 100 * MIB, isRoomWanted: false }
   readonly jobs: string[] = []
   /** Steps that the next plan will find. */
   unplanned = 0
@@ -15,7 +15,7 @@ class World {
   historyPages = 0
   historyBytes = 0
   compactionMs = 0
-  readonly state = {
+  readonly stateStore = {
     background: new BackgroundBudget(this.clock),
     compactionBytes: 50 * MIB,
     holdsHistory: false,
@@ -24,20 +24,20 @@ class World {
       hasSteps: false,
       isPlanDue: (isShort: boolean, isResting: boolean) => this.unplanned > 0 && (isShort || !isResting),
       takeStep: () => {
-        this.state.garbage.hasSteps = --this.planned > 0
+        this.stateStore.garbage.hasSteps = --this.planned > 0
         return {}
       },
     },
     flush: async (patienceMs: number) => {
       this.jobs.push(`flush ${patienceMs}`)
-      this.state.hasUnflushedDeletes = false
+      this.stateStore.hasUnflushedDeletes = false
     },
     diskBytes: async () => ({ history: this.historyBytes }),
     planCompactions: async () => {
       this.jobs.push('plan')
       this.planned += this.unplanned
       this.unplanned = 0
-      this.state.garbage.hasSteps = true
+      this.stateStore.garbage.hasSteps = true
     },
     compactStep: async () => {
       this.jobs.push('compact')
@@ -51,8 +51,8 @@ class World {
   readonly reclaimer = new SpaceReclaimer({
     clock: this.clock,
     logger: silentLogger,
-    state: this.state as unknown as StateStore,
-    stores: this.stores,
+    stateStore: this.stateStore as unknown as StateStore,
+    storeMonitor: this.storeMonitor,
     onFatal: (error) => expect.fail(String(error)),
   })
 
@@ -82,70 +82,70 @@ it('takes an eighth of the time, and more while space is short', async () => {
   w.compactionMs = 500
   expect(await w.run()).toEqual(['plan', 'compact', 'compact', 'compact'])
   await w.run()
-  w.stores.isCramped = true
+  w.storeMonitor.isCramped = true
   expect((await w.run()).length).toBeGreaterThanOrEqual(8)
 })
 
 it('flushes deletes early only while space is short, and waits for the safe point', async () => {
   const w = new World()
-  w.state.hasUnflushedDeletes = true
+  w.stateStore.hasUnflushedDeletes = true
   expect(await w.run()).toEqual([])
-  w.stores.isCramped = true
+  w.storeMonitor.isCramped = true
   expect(await w.run()).toEqual(['flush 120000'])
 })
 
 it('waits while a compaction would not fit, and while nothing may be flushed', async () => {
   const w = new World()
-  w.stores.isCramped = true
-  w.stores.freeBytes = 49 * MIB
+  w.storeMonitor.isCramped = true
+  w.storeMonitor.freeBytes = 49 * MIB
   await w.run()
   // Without garbage, removing the ballast would not help.
-  expect(w.stores.isRoomWanted).toBe(false)
+  expect(w.storeMonitor.isRoomWanted).toBe(false)
   w.unplanned = 1
-  expect([await w.run(), w.stores.isRoomWanted]).toEqual([['plan'], true])
-  w.stores.freeBytes = 100 * MIB
-  w.stores.canFlush = false
-  w.state.hasUnflushedDeletes = true
-  w.state.holdsHistory = true
-  expect([await w.run(), w.stores.isRoomWanted]).toEqual([[], true])
-  w.stores.canFlush = true
+  expect([await w.run(), w.storeMonitor.isRoomWanted]).toEqual([['plan'], true])
+  w.storeMonitor.freeBytes = 100 * MIB
+  w.storeMonitor.canFlush = false
+  w.stateStore.hasUnflushedDeletes = true
+  w.stateStore.holdsHistory = true
+  expect([await w.run(), w.storeMonitor.isRoomWanted]).toEqual([[], true])
+  w.storeMonitor.canFlush = true
   expect(new Set(await w.run())).toEqual(new Set(['flush 120000', 'compact', 'sweep']))
-  expect(w.stores.isRoomWanted).toBe(false)
+  expect(w.storeMonitor.isRoomWanted).toBe(false)
 })
 
 it('sweeps the history of a store that does not flush, in turns with compactions', async () => {
   const w = new World()
-  w.state.holdsHistory = true
+  w.stateStore.holdsHistory = true
   w.historyPages = 3
   w.unplanned = 2
   expect(await w.run()).toEqual(['plan', 'compact', 'sweep', 'compact', 'sweep', 'sweep'])
   // A snapshot still needs some of it.
   expect(await w.run()).toEqual(['sweep'])
-  w.state.holdsHistory = false
+  w.stateStore.holdsHistory = false
   expect([...(await w.run()), ...(await w.run())]).toEqual([])
 })
 
 it('asks for the ballast if only the history can be freed, unless that is small', async () => {
   const w = new World()
-  w.stores.isCramped = true
-  w.stores.freeBytes = 49 * MIB
-  w.state.holdsHistory = true
+  w.storeMonitor.isCramped = true
+  w.storeMonitor.freeBytes = 49 * MIB
+  w.stateStore.holdsHistory = true
   w.historyBytes = 10_000
-  expect([await w.run(), w.stores.isRoomWanted]).toEqual([[], false])
+  expect([await w.run(), w.storeMonitor.isRoomWanted]).toEqual([[], false])
   w.historyBytes = 100 * MIB
-  expect([await w.run(), w.stores.isRoomWanted]).toEqual([[], true])
-  w.stores.freeBytes = 100 * MIB
-  expect([await w.run(), w.stores.isRoomWanted]).toEqual([expect.arrayContaining(['sweep']), false])
+  expect([await w.run(), w.storeMonitor.isRoomWanted]).toEqual([[], true])
+  w.storeMonitor.freeBytes = 100 * MIB
+  expect([await w.run(), w.storeMonitor.isRoomWanted]).toEqual([expect.arrayContaining(['sweep']), false])
 })
 
 it('asks for the ballast if another program fills the disk while a flush is waiting', () => {
-  const { stores, state, reclaimer, jobs } = new World()
-  stores.isCramped = true
-  state.hasUnflushedDeletes = true
+  const { storeMonitor, stateStore, reclaimer, jobs } = new World()
+  storeMonitor.isCramped = true
+  stateStore.hasUnflushedDeletes = true
   reclaimer.onTick()
   reclaimer.onTick()
-  expect([jobs.length, stores.isRoomWanted]).toEqual([1, false])
-  stores.freeBytes = 0
+  expect([jobs.length, storeMonitor.isRoomWanted]).toEqual([1, false])
+  storeMonitor.freeBytes = 0
   reclaimer.onTick()
-  expect(stores.isRoomWanted).toBe(true)
+  expect(storeMonitor.isRoomWanted).toBe(true)
 })

@@ -5,8 +5,8 @@ import type { StoreMonitor } from './store-monitor.js'
 interface SpaceReclaimerDeps {
   readonly clock: Clock
   readonly logger: Logger
-  readonly state: StateStore
-  readonly stores: Pick<StoreMonitor, 'isCramped' | 'canFlush' | 'freeBytes' | 'isRoomWanted'>
+  readonly stateStore: StateStore
+  readonly storeMonitor: Pick<StoreMonitor, 'isCramped' | 'canFlush' | 'freeBytes' | 'isRoomWanted'>
   readonly onFatal: (error: unknown) => void
 }
 
@@ -46,21 +46,21 @@ export class SpaceReclaimer {
 
   /** True during a job, and in the pauses between the steps of a longer one. */
   get hasWork(): boolean {
-    const { garbage, holdsHistory } = this.#deps.state
+    const { garbage, holdsHistory } = this.#deps.stateStore
     return this.#isRunning || garbage?.hasSteps === true || (this.#isSweepUnfinished && holdsHistory)
   }
 
   onTick(): void {
-    const { clock, state, stores } = this.#deps
+    const { clock, stateStore, storeMonitor } = this.#deps
     if (this.#isRunning) {
       // Another program has filled the disk during the job, whose next write would stop the store.
-      if (stores.freeBytes < FULL_BYTES) stores.isRoomWanted = true
+      if (storeMonitor.freeBytes < FULL_BYTES) storeMonitor.isRoomWanted = true
       return
     }
     // Most stores have a little history, and that is not worth the ballast.
-    const hasHistory = state.holdsHistory && this.#historyBytes >= FULL_BYTES
-    const hasWork = hasHistory || state.hasUnflushedDeletes || state.garbage?.hasSteps === true
-    stores.isRoomWanted = stores.isCramped && hasWork && !this.#hasRoom
+    const hasHistory = stateStore.holdsHistory && this.#historyBytes >= FULL_BYTES
+    const hasWork = hasHistory || stateStore.hasUnflushedDeletes || stateStore.garbage?.hasSteps === true
+    storeMonitor.isRoomWanted = storeMonitor.isCramped && hasWork && !this.#hasRoom
     const nowMs = clock.now()
     for (let tries = 0; tries < this.#jobs.length && !this.#isRunning && nowMs >= this.#pausedUntilMs; tries++) {
       this.#jobs.push(this.#jobs.shift()!)
@@ -70,7 +70,7 @@ export class SpaceReclaimer {
   }
 
   async #await(job: Promise<unknown>, beganAtMs: number): Promise<void> {
-    const { clock, state, logger, onFatal } = this.#deps
+    const { clock, stateStore, logger, onFatal } = this.#deps
     this.#isRunning = true
     await job.catch((error) => {
       if (!(error instanceof CordilleraError)) onFatal(error)
@@ -80,42 +80,42 @@ export class SpaceReclaimer {
       logger.warn('cleaning-postponed', { detail: error.message })
     })
     // The ticks end the pause, because a timer this long would delay the exit of the process.
-    await state.background.pay('sweep', beganAtMs, 0)
+    await stateStore.background.pay('sweep', beganAtMs, 0)
     const { pauseFactor, pauseMsMax } = this.#pace
     this.#pausedUntilMs = clock.now() + Math.min(pauseFactor * (clock.now() - beganAtMs), pauseMsMax)
     this.#isRunning = false
   }
 
   #tryFlush(): Promise<unknown> | undefined {
-    const { state, stores } = this.#deps
-    if (!stores.isCramped || !state.hasUnflushedDeletes || !this.#hasRoom) return undefined
+    const { stateStore, storeMonitor } = this.#deps
+    if (!storeMonitor.isCramped || !stateStore.hasUnflushedDeletes || !this.#hasRoom) return undefined
     // A flush that is already under way for the log keeps its own timeout.
-    return state.flush(2 * SHORT_PATIENCE_MS)
+    return stateStore.flush(2 * SHORT_PATIENCE_MS)
   }
 
   #tryPlan(): Promise<void> | undefined {
-    const { clock, state, stores } = this.#deps
-    if (!state.garbage?.isPlanDue(stores.isCramped, this.#isResting(this.#plannedAtMs))) return undefined
+    const { clock, stateStore, storeMonitor } = this.#deps
+    if (!stateStore.garbage?.isPlanDue(storeMonitor.isCramped, this.#isResting(this.#plannedAtMs))) return undefined
     this.#plannedAtMs = clock.now()
-    return state.planCompactions(stores.isCramped)
+    return stateStore.planCompactions(storeMonitor.isCramped)
   }
 
   #tryCompact(): Promise<void> | undefined {
-    const { logger, state } = this.#deps
-    const step = state.garbage?.hasSteps && this.#hasRoom ? state.garbage.takeStep() : undefined
-    return step && state.compactStep(step).then(() => logger.debug('space-reclaimed', { bytes: step.bytes }))
+    const { logger, stateStore } = this.#deps
+    const step = stateStore.garbage?.hasSteps && this.#hasRoom ? stateStore.garbage.takeStep() : undefined
+    return step && stateStore.compactStep(step).then(() => logger.debug('space-reclaimed', { bytes: step.bytes }))
   }
 
   /** Flushes sweep too, but a quiet store has few. */
   #trySweep(): Promise<void> | undefined {
-    const { clock, state } = this.#deps
-    if (!state.garbage || !state.holdsHistory || this.#isResting(this.#sweptAtMs)) return undefined
+    const { clock, stateStore } = this.#deps
+    if (!stateStore.garbage || !stateStore.holdsHistory || this.#isResting(this.#sweptAtMs)) return undefined
     if (!this.#hasRoom) {
       this.#measureHistory().catch(() => {})
       return undefined
     }
     this.#historyBytes = 0
-    return state.collectHistory().then((hasMore) => {
+    return stateStore.collectHistory().then((hasMore) => {
       this.#isSweepUnfinished = hasMore
       if (!hasMore) this.#sweptAtMs = clock.now()
     })
@@ -123,7 +123,7 @@ export class SpaceReclaimer {
 
   async #measureHistory(): Promise<void> {
     this.#sweptAtMs = this.#deps.clock.now()
-    this.#historyBytes = (await this.#deps.state.diskBytes()).history
+    this.#historyBytes = (await this.#deps.stateStore.diskBytes()).history
   }
 
   #isResting(sinceMs: number): boolean {
@@ -131,11 +131,11 @@ export class SpaceReclaimer {
   }
 
   get #pace(): typeof AMPLE {
-    return this.#deps.stores.isCramped ? SHORT : AMPLE
+    return this.#deps.storeMonitor.isCramped ? SHORT : AMPLE
   }
 
   get #hasRoom(): boolean {
-    const { stores, state } = this.#deps
-    return stores.canFlush && stores.freeBytes > state.compactionBytes
+    const { storeMonitor, stateStore } = this.#deps
+    return storeMonitor.canFlush && storeMonitor.freeBytes > stateStore.compactionBytes
   }
 }

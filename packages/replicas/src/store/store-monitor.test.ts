@@ -34,7 +34,7 @@ class World {
   readonly dead: CordilleraError[] = []
   probes = 0
   readonly stats = { writingForMs: 0, spaceShort: false, descriptorsShort: false }
-  readonly state = { unflushedBytes: 0, intentBytes: 0, compactionBytes: 0 }
+  readonly stateStore = { unflushedBytes: 0, intentBytes: 0, compactionBytes: 0 }
   readonly monitor = new StoreMonitor({
     nodeId: 1,
     clock: this.clock,
@@ -48,7 +48,7 @@ class World {
     },
     limits: { ...defaultStoreLimits, diskReserveBytes: RESERVE },
     links: { isUp: (node) => !this.down.has(node) },
-    state: this.state,
+    stateStore: this.stateStore,
     onChanged: (report) => this.reports.push(report),
     onFatal: (error) => this.dead.push(error),
   })
@@ -121,10 +121,10 @@ describe('disk space', () => {
     const w = new World()
     w.monitor.onFreeBytes(10 * RESERVE)
     expect(w.takes(PUT, [1])).toBe(true)
-    w.state.unflushedBytes = 4 * RESERVE
+    w.stateStore.unflushedBytes = 4 * RESERVE
     await w.ticks(1, false)
     expect(w.takes(PUT, [1])).toBe(false)
-    w.state.unflushedBytes = 0
+    w.stateStore.unflushedBytes = 0
     await w.ticks(1, false)
     expect(w.takes(PUT, [1])).toBe(false)
     w.monitor.onFreeBytes(6 * RESERVE)

@@ -30,7 +30,7 @@ interface StoreMonitorDeps {
   readonly clock: Clock
   readonly logger: Logger
   readonly log: Pick<RaftLog, 'stats' | 'probe' | 'unpreparedBytes'>
-  readonly state: Omit<SpaceNeeds, 'segmentBytes'> & { readonly intentBytes: number }
+  readonly stateStore: Omit<SpaceNeeds, 'segmentBytes'> & { readonly intentBytes: number }
   readonly limits: StoreLimits
   readonly links: { isUp(node: NodeId): boolean }
   readonly onChanged: (report: StoreReport) => void
@@ -246,7 +246,7 @@ export class StoreMonitor {
   }
 
   #needs(): SpaceNeeds {
-    const { unflushedBytes, intentBytes, compactionBytes } = this.#deps.state
+    const { unflushedBytes, intentBytes, compactionBytes } = this.#deps.stateStore
     return {
       unflushedBytes: unflushedBytes + intentBytes,
       compactionBytes: compactionBytes + Math.min(compactionBytes, COMPACTION_SLACK_BYTES),

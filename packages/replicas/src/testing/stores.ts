@@ -28,7 +28,7 @@ export interface Store {
   readonly disk: MemoryDisk
   readonly engine: MemoryEngine
   readonly log: RaftLog
-  readonly state: StateStore
+  readonly stateStore: StateStore
   readonly replicas: Replicas
   readonly fatal: unknown[]
   readonly issuer: FakeIssuer
@@ -154,9 +154,9 @@ export class Stores {
     const engine = durable?.engine ?? new MemoryEngine({ clock })
     const opening = async (): Promise<void> => {
       const log = await RaftLog.open({ disk, clock, logger: silentLogger, segmentBytes: 1 << 20 })
-      const state = await StateStore.open({ engine, disk, clock, logger: silentLogger })
+      const stateStore = await StateStore.open({ engine, disk, clock, logger: silentLogger })
       if (durable === undefined)
-        await state.createReplicas(
+        await stateStore.createReplicas(
           this.descriptors.flatMap((descriptor) => {
             const replicaId = descriptor.replicas[nodeId - 1]?.replicaId
             if (replicaId === undefined) return []
@@ -173,7 +173,7 @@ export class Stores {
         random: new SeededRandom(nodeId),
         logger: silentLogger,
         log,
-        state,
+        stateStore,
         links: {
           isUp: (node) => this.#reaches(nodeId, node),
           roundTripMs: () => this.roundTripMs,
@@ -192,7 +192,7 @@ export class Stores {
         onStoreChanged: () => {},
         onFatal: (error) => fatal.push(error),
       })
-      this.stores.set(nodeId, { nodeId, disk, engine, log, state, replicas, fatal, issuer })
+      this.stores.set(nodeId, { nodeId, disk, engine, log, stateStore, replicas, fatal, issuer })
     }
     await clock.run(opening())
   }

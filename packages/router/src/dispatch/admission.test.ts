@@ -164,7 +164,7 @@ test('calls for a lost range may not use up the memory of clients', () => {
   put('z', 'v', clock.now() + 1_000)
   clock.advance(600)
   expect(admitted()).toEqual(calls)
-  budget.port('http').open(undefined).charge(25)
+  budget.pool('http').open(undefined).charge(25)
   expect(admitted()).toEqual(calls.slice(0, 2))
   clock.advance(600)
   expect(admitted()).toEqual(calls.slice(0, 2))

@@ -38,12 +38,12 @@ async function relayed(options: Parameters<typeof Member.start>[1] = {}) {
 async function stalled() {
   const clock = new ManualClock()
   const { relay, target, client } = await relayed({ clock })
-  const { port } = relay.transport.clientBudget
+  const { pool } = relay.transport.clientBudget
   const account = target.transport.clientBudget.accountOf(CLIENT)!
   account.addUnsent(1 << 30)
   for (let i = 0; i < FRAMES; i++) client.transport.send(2, Buffer.alloc(8 << 20))
-  await until(() => port.bytes > 0, 'the relay waits')
-  return { clock, port, target, client, resume: () => account.onSent(1 << 30) }
+  await until(() => pool.bytes > 0, 'the relay waits')
+  return { clock, pool, target, client, resume: () => account.onSent(1 << 30) }
 }
 
 async function statusOf({ address }: Member, node: number): Promise<number> {
@@ -86,17 +86,17 @@ describe('a relay', () => {
   })
 
   it('holds little for a side that does not read, and waits for it', async () => {
-    const { clock, port, target, resume } = await stalled()
+    const { clock, pool, target, resume } = await stalled()
     clock.advance(19_000)
-    expect(port.bytes).toBe(128 << 10)
+    expect(pool.bytes).toBe(128 << 10)
     resume()
-    await until(() => target.frames.length === FRAMES && port.bytes === 0, 'everything arrives')
+    await until(() => target.frames.length === FRAMES && pool.bytes === 0, 'everything arrives')
   })
 
   it('ends a stalled connection, and frees its memory', async () => {
-    const { clock, port, client } = await stalled()
+    const { clock, pool, client } = await stalled()
     clock.advance(20_000)
-    expect(port.bytes).toBe(0)
+    expect(pool.bytes).toBe(0)
     await until(() => client.events.includes('down 2'), 'the client has noticed')
   })
 

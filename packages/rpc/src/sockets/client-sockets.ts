@@ -52,7 +52,7 @@ export class ClientSockets {
   /** Returns false, and starts nothing, if there is no room. */
   tryAddRelay(login: Login | undefined, start: StartRelay): boolean {
     if (this.decideAdmission(login, RELAY_SLOTS) !== undefined) return false
-    const memory = this.#budget.port.open(login?.user)
+    const memory = this.#budget.pool.open(login?.user)
     const end = start(memory, () => {
       this.#relays.delete(end)
       memory.close()

@@ -30,8 +30,8 @@ async function openStore({ hasPeers = false, compression = false } = {}) {
   const directory = join(root, 'state')
   const open = async () => {
     const engine = await ClassicLevelEngine.open(directory, { mayCreate: true, compression })
-    const ports = { disk: new OverlayDisk(), clock: new SystemClock(), logger: silentLogger }
-    return { engine, store: await StateStore.open({ engine, ...ports }) }
+    const platform = { disk: new OverlayDisk(), clock: new SystemClock(), logger: silentLogger }
+    return { engine, store: await StateStore.open({ engine, ...platform }) }
   }
   const first = await open()
   const [created] = await first.store.createReplicas([

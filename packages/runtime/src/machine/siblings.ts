@@ -56,7 +56,7 @@ export class Siblings {
     }
     if (this.#isListening) return
     for (let ms = 0; ms < READY_WAIT_MS && node.whyUnready() !== undefined; ms += POLL_MS) await pause(POLL_MS)
-    if (this.server!.gate.endsConnections) return
+    if (this.server!.entrance.endsConnections) return
     const { http, etcd } = this.plan.config
     await Promise.all([this.server!.listen(http), etcd && this.server!.etcd?.listen(etcd)])
     this.#isListening = true
@@ -67,7 +67,7 @@ export class Siblings {
     const answers = await this.#ask({ kind: 'readiness', balancer, needsAllRanges }, READINESS_TIMEOUT_MS)
     const reasons = Array.from({ length: this.plan.count }, (_, index) => answers[index] ?? SILENT)
     // A silent process may be why the others are not ready. But none starts before the first.
-    const isBlamed = this.server?.gate.tryNode() !== undefined && reasons.includes(SILENT)
+    const isBlamed = this.server?.entrance.tryNode() !== undefined && reasons.includes(SILENT)
     const index = isBlamed ? reasons.indexOf(SILENT) : reasons.findIndex((reason) => reason !== '')
     return index < 0 ? undefined : `process ${index}: ${reasons[index]}`
   }

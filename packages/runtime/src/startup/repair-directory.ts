@@ -27,10 +27,10 @@ export async function repairDirectory(
     const clock = new SystemClock()
     const damage = await DamageHistory.open(directory.identityDisk, clock)
     const logger = damage.wrap(output)
-    const ports = { ...directory, clock, logger }
+    const platform = { ...directory, clock, logger }
     if (part === 'log') await rm(join(path, PROGRESS_FILE), { force: true })
-    if (part === 'log') logger.warn('log-repaired', { replicas: await repairLogs(engine, { log }, ports) })
-    else logger.warn('state-repaired', { ...(await repairState(engine, { log }, ports)) })
+    if (part === 'log') logger.warn('log-repaired', { replicas: await repairLogs(engine, { log }, platform) })
+    else logger.warn('state-repaired', { ...(await repairState(engine, { log }, platform)) })
     await damage.save()
   } finally {
     await directory.close()

@@ -1,5 +1,5 @@
 import { tooManyOpenFiles, waitAtMost } from '@cordillera/base'
-import { CordilleraNode, type NodeConfig, type NodeHealth, type NodePorts } from '@cordillera/node'
+import { CordilleraNode, type NodeConfig, type NodeHealth, type NodePlatform } from '@cordillera/node'
 import type { SyncSample } from '@cordillera/storage'
 import { busyMeter } from '../platform/available-cores.js'
 import { logLinesDropped } from '../platform/log-output.js'
@@ -27,7 +27,7 @@ const CLOSE_TIMEOUT_MS = 3_000
 export async function startInDirectory(
   directory: NodeDirectory,
   config: Omit<NodeConfig, 'scrubMs' | 'release'>,
-  ports: Omit<NodePorts, 'busyMs' | 'sha256' | 'identityDisk' | 'logDisk' | 'openEngine'>,
+  platform: Omit<NodePlatform, 'busyMs' | 'sha256' | 'identityDisk' | 'logDisk' | 'openEngine'>,
   Health?: typeof NodeHealth,
 ): Promise<RunningNode> {
   const { identityDisk, logDisk, pin } = directory
@@ -35,9 +35,9 @@ export async function startInDirectory(
   let onProgress: (() => void) | undefined
   const onLogSync = (sample: SyncSample): void => {
     if (sample.entries > 0) onProgress?.()
-    ports.observer?.onLogSync?.(sample)
+    platform.observer?.onLogSync?.(sample)
   }
-  const observer = { ...ports.observer, onLogSync }
+  const observer = { ...platform.observer, onLogSync }
   const node = await CordilleraNode.start(
     {
       ...config,
@@ -46,7 +46,7 @@ export async function startInDirectory(
       release,
     },
     {
-      ...ports,
+      ...platform,
       busyMs: busyMeter(),
       sha256: () => process.getBuiltinModule('node:crypto').createHash('sha256'),
       logLinesDropped,
@@ -57,7 +57,7 @@ export async function startInDirectory(
     },
     Health,
   )
-  onProgress = await trackProgress(identityDisk, node, ports.clock)
+  onProgress = await trackProgress(identityDisk, node, platform.clock)
   const checkDirectory = (): void => {
     if (pin.isGone()) node.fail(pin.goneError())
   }
@@ -69,7 +69,7 @@ export async function startInDirectory(
     directory.waitForDescriptors?.(false)
     await node.drain(DRAIN_TIMEOUT_MS)
     // A failed node leaves its files open. Its disk may be stalled, so limit the wait.
-    await node.close().finally(() => waitAtMost(ports.clock, CLOSE_TIMEOUT_MS, directory.close()))
+    await node.close().finally(() => waitAtMost(platform.clock, CLOSE_TIMEOUT_MS, directory.close()))
   }
   if (directory.waitForDescriptors !== undefined && !hasSpareDescriptors()) {
     // The node would accept writes, and then wait in its first flush.

@@ -116,10 +116,10 @@ async function startOnce(
   if (siblings !== undefined) siblings.server = server
   recorder.requests = () => server.metrics.keyRequests()
   const sampling = recorder.startSampling(() => server.metrics.sample())
-  server.gate.onClosing(() => sampling.cancel())
+  server.entrance.onClosing(() => sampling.cancel())
   tls?.start()
-  server.gate.onClosing(() => tls?.close())
-  server.gate.onClosing(() => authenticator?.audit.close())
+  server.entrance.onClosing(() => tls?.close())
+  server.entrance.onClosing(() => authenticator?.audit.close())
   const limits = peerPortLimits(Math.min(peerConnectionsMax, memory.peerConnectionsMax), memory.backlogBytesMax)
   const transport = new WebSocketTransport({
     listen: config.peer,
@@ -150,8 +150,8 @@ async function startOnce(
     }
     const lastFailure = await new LastExitFile(config.dataPath).lastingFailure()
     const security = () => ({ isInsecure: config.isInsecure === true, certificate: tls?.report() ?? null })
-    const { metrics, gate } = server
-    const observer = { onLogSync: metrics.onLogSync.bind(metrics), onWaiting: gate.wait.bind(gate) }
+    const { metrics, entrance } = server
+    const observer = { onLogSync: metrics.onLogSync.bind(metrics), onWaiting: entrance.wait.bind(entrance) }
     const running = await startInDirectory(
       directory,
       {
@@ -182,11 +182,11 @@ async function startOnce(
       NodeHealth,
     )
     const { node, pin } = running
-    server.gate.serve(node)
+    server.entrance.serve(node)
     server.etcd?.serve(node)
     recorder.sample()
     void node.failed.then((error) => {
-      server.gate.fail(error.message)
+      server.entrance.fail(error.message)
       void memoryMonitor.close()
       // With a stalled disk the process may be slow to exit, so disconnect the clients now.
       void server.close(0)

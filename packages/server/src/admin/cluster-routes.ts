@@ -12,11 +12,11 @@ import {
   ScrubSchema,
 } from '@cordillera/api'
 import { unavailable } from '@cordillera/base'
-import type { Gate } from '../gate.js'
+import type { Entrance } from '../entrance.js'
 import { type ApiRoute, idOf, route } from '../routing/api-route.js'
 import { findRange, rangesPage, viewRange } from './range-pages.js'
 
-export function clusterRoutes(gate: Gate): ApiRoute[] {
+export function clusterRoutes(entrance: Entrance): ApiRoute[] {
   return [
     {
       method: 'GET',
@@ -26,7 +26,7 @@ export function clusterRoutes(gate: Gate): ApiRoute[] {
       tag: 'cluster',
       summary: 'Show the cluster and its health',
       answers: { 200: { description: 'The cluster.', schema: ClusterSchema } },
-      handle: () => gate.node().cluster(),
+      handle: () => entrance.node().cluster(),
     },
     {
       method: 'GET',
@@ -36,7 +36,7 @@ export function clusterRoutes(gate: Gate): ApiRoute[] {
       tag: 'nodes',
       summary: 'List nodes',
       answers: { 200: { description: 'The nodes.', schema: NodesSchema } },
-      handle: async () => ({ nodes: await gate.node().nodes() }),
+      handle: async () => ({ nodes: await entrance.node().nodes() }),
     },
     {
       method: 'GET',
@@ -47,7 +47,7 @@ export function clusterRoutes(gate: Gate): ApiRoute[] {
       summary: 'Show a node',
       answers: { 200: { description: 'A list with only this node.', schema: NodesSchema } },
       refusals: ['NOT_FOUND'],
-      handle: async (request) => ({ nodes: [await findNode(gate, idOf(request))] }),
+      handle: async (request) => ({ nodes: [await findNode(entrance, idOf(request))] }),
     },
     route({
       method: 'GET',
@@ -61,8 +61,8 @@ export function clusterRoutes(gate: Gate): ApiRoute[] {
       refusals: ['NOT_FOUND', 'BAD_ENCODING', 'KEY_TOO_LARGE'],
       handle: async (request) => {
         const query = request.query
-        if (query.node !== undefined) await gate.node().health.requireNode(query.node)
-        return rangesPage(gate.node(), query)
+        if (query.node !== undefined) await entrance.node().health.requireNode(query.node)
+        return rangesPage(entrance.node(), query)
       },
     }),
     {
@@ -74,7 +74,7 @@ export function clusterRoutes(gate: Gate): ApiRoute[] {
       summary: 'Show a range',
       answers: { 200: { description: 'A list with only this range.', schema: RangesSchema } },
       refusals: ['NOT_FOUND'],
-      handle: async (request) => ({ ranges: [viewRange(await findRange(gate.node(), idOf(request)))] }),
+      handle: async (request) => ({ ranges: [viewRange(await findRange(entrance.node(), idOf(request)))] }),
     },
     {
       method: 'GET',
@@ -85,7 +85,7 @@ export function clusterRoutes(gate: Gate): ApiRoute[] {
       summary: 'Explain the placement of a range',
       answers: { 200: { description: 'Decisions, newest first.', schema: ExplanationSchema } },
       refusals: ['NOT_FOUND'],
-      handle: (request) => gate.node().placement.explain(idOf(request)),
+      handle: (request) => entrance.node().placement.explain(idOf(request)),
     },
     route({
       method: 'POST',
@@ -97,7 +97,7 @@ export function clusterRoutes(gate: Gate): ApiRoute[] {
       query: HashQuery,
       answers: { 200: { description: 'The hashes of all ranges, or of one.', schema: HashesSchema } },
       refusals: ['NOT_FOUND'],
-      handle: async (request) => ({ ranges: await gate.node().placement.hashes(request.query.range) }),
+      handle: async (request) => ({ ranges: await entrance.node().placement.hashes(request.query.range) }),
     }),
     {
       method: 'POST',
@@ -108,7 +108,7 @@ export function clusterRoutes(gate: Gate): ApiRoute[] {
       summary: 'Read and compare all replicas of a range, and replace damaged ones',
       answers: { 200: { description: 'The scrub has finished.', schema: ScrubSchema } },
       refusals: ['NOT_FOUND'],
-      handle: async (request) => describeScrub((await gate.node().placement.hashes(idOf(request)))[0]!),
+      handle: async (request) => describeScrub((await entrance.node().placement.hashes(idOf(request)))[0]!),
     },
   ]
 }
@@ -120,9 +120,9 @@ function describeScrub({ rangeId, replicas }: RangeHashes): ScrubInfo {
   return { rangeId, result, replicas: [...replicas] }
 }
 
-async function findNode(gate: Gate, id: number): Promise<NodeInfo> {
-  await gate.node().health.requireNode(id)
-  const node = (await gate.node().nodes()).find(({ nodeId }) => nodeId === id)
+async function findNode(entrance: Entrance, id: number): Promise<NodeInfo> {
+  await entrance.node().health.requireNode(id)
+  const node = (await entrance.node().nodes()).find(({ nodeId }) => nodeId === id)
   if (node === undefined) throw unavailable(`node ${id} has not finished joining`)
   return node
 }

@@ -1,10 +1,10 @@
 import { DiagnosisSchema } from '@cordillera/api'
 import { type Finding, finding, isoTime, localDiagnosis } from '@cordillera/base'
-import type { Gate } from '../gate.js'
+import type { Entrance } from '../entrance.js'
 import type { ApiRoute } from '../routing/api-route.js'
 import type { ServerDeps } from '../server-deps.js'
 
-export function doctorRoute({ gate, clock }: ServerDeps): ApiRoute {
+export function doctorRoute({ entrance, clock }: ServerDeps): ApiRoute {
   return {
     method: 'GET',
     path: '/v1/admin/doctor',
@@ -14,7 +14,7 @@ export function doctorRoute({ gate, clock }: ServerDeps): ApiRoute {
     summary: 'Say what is wrong and what to do next',
     description: 'Answers within about three seconds, even without a majority or before the node has joined.',
     answers: { 200: { description: 'The findings. A healthy cluster has none.', schema: DiagnosisSchema } },
-    handle: async () => gate.tryNode()?.doctor() ?? localDiagnosis(clock.wallMs(), [whyNoNode(gate)]),
+    handle: async () => entrance.tryNode()?.doctor() ?? localDiagnosis(clock.wallMs(), [whyNoNode(entrance)]),
   }
 }
 
@@ -33,8 +33,8 @@ const JOIN_STEPS = Object.entries({
   empty: 'use the same --join list on all nodes, or --init on one of them; no cluster exists yet at',
 })
 
-function whyNoNode(gate: Gate): Finding {
-  const failure = gate.whyFailed()
+function whyNoNode(entrance: Entrance): Finding {
+  const failure = entrance.whyFailed()
   if (failure !== undefined) {
     const next = 'check the disk, then restart the node'
     return finding({
@@ -45,7 +45,7 @@ function whyNoNode(gate: Gate): Finding {
       next,
     })
   }
-  const join = gate.joinStatus
+  const join = entrance.joinStatus
   if (join === undefined) {
     const cause = 'It is opening its data directory.'
     const next = 'wait; its log shows the progress'

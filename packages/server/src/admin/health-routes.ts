@@ -12,17 +12,17 @@ const ReadyQuery = StrictObject({
 
 /** Returns why this process is not ready, and notes that the balancer has checked. */
 export function checkReadiness(
-  { gate, balancers }: ServerDeps,
+  { entrance, balancers }: ServerDeps,
   balancer: string,
   needsAllRanges: boolean,
 ): string | undefined {
-  const reason = gate.whyUnready(needsAllRanges)
+  const reason = entrance.whyUnready(needsAllRanges)
   balancers.onCheck(balancer, reason === undefined)
   return reason
 }
 
 export function healthRoutes(deps: ServerDeps, metrics: ServerMetrics): ApiRoute[] {
-  const { gate, machine } = deps
+  const { entrance, machine } = deps
   // Concurrent requests share a check, because it involves every node.
   const stopCheck = new SingleFlight<string | undefined>()
   const health = {
@@ -37,7 +37,7 @@ export function healthRoutes(deps: ServerDeps, metrics: ServerMetrics): ApiRoute
       audience: 'anybody',
       operationId: 'isAlive',
       summary: 'Check that the process runs and its store has not failed',
-      handle: (_, reply) => sendHealth(reply, gate.whyFailed()),
+      handle: (_, reply) => sendHealth(reply, entrance.whyFailed()),
     },
     route({
       ...health,
@@ -63,8 +63,8 @@ export function healthRoutes(deps: ServerDeps, metrics: ServerMetrics): ApiRoute
       description: 'This reserves nothing. Before you stop the node, use `POST /v1/admin/stop-permit`.',
       handle: async (_, reply) => {
         // A node that has not joined holds no replica, and may need a restart to correct its flags.
-        if (gate.joinStatus !== undefined) return sendHealth(reply, undefined)
-        const { placement } = gate.node()
+        if (entrance.joinStatus !== undefined) return sendHealth(reply, undefined)
+        const { placement } = entrance.node()
         return sendHealth(reply, await stopCheck.run(() => placement.stopObstacle()))
       },
     },
@@ -78,7 +78,10 @@ export function healthRoutes(deps: ServerDeps, metrics: ServerMetrics): ApiRoute
       summary: 'Ask for permission to stop this node',
       description: 'Passes when `/stopz` does. Other nodes are then refused until this one stops, or for a minute.',
       handle: async (_, reply) =>
-        sendHealth(reply, gate.joinStatus === undefined ? await gate.node().placement.takeStopPermit() : undefined),
+        sendHealth(
+          reply,
+          entrance.joinStatus === undefined ? await entrance.node().placement.takeStopPermit() : undefined,
+        ),
     },
     {
       ...health,

@@ -10,7 +10,7 @@ import {
 import { hasCode, unavailable } from '@cordillera/base'
 import { keyspaceSpan, spanContains } from '@cordillera/ranges'
 import { type Static, Type } from 'typebox'
-import type { Gate } from '../gate.js'
+import type { Entrance } from '../entrance.js'
 import { invalidCursor } from '../keys/cursor.js'
 import { namedKeyspace } from '../keys/keyspace-parameter.js'
 import { type ApiRoute, idOf, route } from '../routing/api-route.js'
@@ -32,7 +32,7 @@ const CompactQuery = StrictObject({
 const CompactedSchema = Type.Object({ cursor: Type.Optional(CursorSchema) })
 
 /** The routes behind `debug bundle`, charts and `compact`. None of them needs a quorum. */
-export function maintenanceRoutes({ gate, history }: ServerDeps): ApiRoute[] {
+export function maintenanceRoutes({ entrance, history }: ServerDeps): ApiRoute[] {
   return [
     route({
       method: 'GET',
@@ -48,7 +48,9 @@ export function maintenanceRoutes({ gate, history }: ServerDeps): ApiRoute[] {
       handle: async (request, reply) => {
         const { node } = request.query
         const text =
-          node === undefined ? history() : await askNode(gate, node, ({ health }) => health.diagnostics.history(node))
+          node === undefined
+            ? history()
+            : await askNode(entrance, node, ({ health }) => health.diagnostics.history(node))
         return reply.type(JSON_TYPE).send(text)
       },
     }),
@@ -65,7 +67,9 @@ export function maintenanceRoutes({ gate, history }: ServerDeps): ApiRoute[] {
       refusals: ['NOT_FOUND'],
       handle: async ({ query: { node, names, sinceMs = 0 } }, reply) => {
         const read = ({ health }: ServedAdmin) => health.diagnostics.metrics(node, names?.split(',') ?? null, sinceMs)
-        return reply.type(JSON_TYPE).send(await (node === undefined ? read(gate.node()) : askNode(gate, node, read)))
+        return reply
+          .type(JSON_TYPE)
+          .send(await (node === undefined ? read(entrance.node()) : askNode(entrance, node, read)))
       },
     }),
     route({
@@ -81,7 +85,7 @@ export function maintenanceRoutes({ gate, history }: ServerDeps): ApiRoute[] {
       handle: async (request, reply) => {
         const { durationMs = 10_000 } = request.query
         const node = idOf(request)
-        const text = await askNode(gate, node, ({ health }) => health.diagnostics.profile(node, durationMs))
+        const text = await askNode(entrance, node, ({ health }) => health.diagnostics.profile(node, durationMs))
         return reply.type(JSON_TYPE).send(text)
       },
     }),
@@ -97,7 +101,7 @@ export function maintenanceRoutes({ gate, history }: ServerDeps): ApiRoute[] {
       refusals: ['NOT_FOUND', 'DISK_FULL'],
       handle: async (request) => {
         const [node, query] = [idOf(request), request.query]
-        const next = await askNode(gate, node, ({ operations }) =>
+        const next = await askNode(entrance, node, ({ operations }) =>
           operations.spans.compactStep(node, spanToCompact(query), query.cursor === undefined),
         )
         return next === null ? {} : { cursor: Buffer.from(next, 'latin1').toString('base64url') }
@@ -107,8 +111,8 @@ export function maintenanceRoutes({ gate, history }: ServerDeps): ApiRoute[] {
 }
 
 /** These calls change no data, so a client may repeat one that the target has not answered. */
-async function askNode<T>(gate: Gate, target: number, ask: (gateway: ServedAdmin) => Promise<T>): Promise<T> {
-  const gateway = gate.node()
+async function askNode<T>(entrance: Entrance, target: number, ask: (gateway: ServedAdmin) => Promise<T>): Promise<T> {
+  const gateway = entrance.node()
   await gateway.health.requireNode(target)
   return ask(gateway).catch((error) => {
     throw hasCode(error, 'OUTCOME_UNKNOWN')

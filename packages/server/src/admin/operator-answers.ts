@@ -27,11 +27,15 @@ export function waitMsOf({ wait, timeoutMs }: WaitQuery): number {
 }
 
 /** Resolves when the operator finishes, `waitMs` has passed, or the server closes. */
-export function awaitOperator({ gate, clock }: ServerDeps, operatorId: number, waitMs: number): Promise<OperatorInfo> {
-  const node = gate.node()
+export function awaitOperator(
+  { entrance, clock }: ServerDeps,
+  operatorId: number,
+  waitMs: number,
+): Promise<OperatorInfo> {
+  const node = entrance.node()
   if (waitMs === 0) return node.placement.awaitOperator(operatorId, 0)
   const awaited = new Promise<OperatorInfo>((resolve, reject) => {
-    const unsubscribe = gate.onClosing(() => node.placement.awaitOperator(operatorId, 0).then(resolve, reject))
+    const unsubscribe = entrance.onClosing(() => node.placement.awaitOperator(operatorId, 0).then(resolve, reject))
     node.placement.awaitOperator(operatorId, waitMs).finally(unsubscribe).then(resolve, reject)
   })
   return withinWait(clock, waitMs, awaited, () => new CordilleraError('UNAVAILABLE', { detail: UNANSWERED }))
@@ -48,7 +52,7 @@ export async function startAndWait(
   const started = await withinWait(
     deps.clock,
     query.timeoutMs ?? Number.POSITIVE_INFINITY,
-    start(deps.gate.node()),
+    start(deps.entrance.node()),
     () => {
       return new CordilleraError('OUTCOME_UNKNOWN', { detail: `${UNANSWERED}, and may still start the operator` })
     },

@@ -163,7 +163,7 @@ async function startSplit(
   throw badRequest(`${stray} requires key`)
 }
 
-function recovery({ gate }: ServerDeps): ApiRoute[] {
+function recovery({ entrance }: ServerDeps): ApiRoute[] {
   const both = { path: '/v1/admin/recovery', tag: 'ranges' } as const
   return [
     route({
@@ -175,10 +175,10 @@ function recovery({ gate }: ServerDeps): ApiRoute[] {
       query: LostRangesQuery,
       answers: { 200: { description: 'The ranges by id, so the system range is first.', schema: LostRangesSchema } },
       handle: async ({ query }) => {
-        if (query.range !== undefined) return gate.node().placement.assessRanges([query.range])
-        const { findings } = await gate.node().doctor()
+        if (query.range !== undefined) return entrance.node().placement.assessRanges([query.range])
+        const { findings } = await entrance.node().doctor()
         const lost = findings.filter(({ code }) => code === 'SYSTEM_RANGE_DOWN' || code === 'RANGE_NO_MAJORITY')
-        return gate.node().placement.assessRanges(lost.flatMap(({ ranges }) => ranges).sort((a, b) => a - b))
+        return entrance.node().placement.assessRanges(lost.flatMap(({ ranges }) => ranges).sort((a, b) => a - b))
       },
     }),
     route({
@@ -189,12 +189,12 @@ function recovery({ gate }: ServerDeps): ApiRoute[] {
       summary: 'Recover listed ranges, unless they have changed since',
       body: { schema: RecoveryBody, examples: { nothing: { acceptDataLoss: true, ranges: [] } } },
       answers: { 200: { description: 'The outcome for each range. Repeating is safe.', schema: RecoveriesSchema } },
-      handle: async ({ body }) => ({ ranges: await gate.node().placement.recoverRanges(body.ranges) }),
+      handle: async ({ body }) => ({ ranges: await entrance.node().placement.recoverRanges(body.ranges) }),
     }),
   ]
 }
 
-function scatter({ gate }: ServerDeps): ApiRoute {
+function scatter({ entrance }: ServerDeps): ApiRoute {
   return route({
     method: 'POST',
     path: '/v1/admin/ranges/scatter',
@@ -207,7 +207,7 @@ function scatter({ gate }: ServerDeps): ApiRoute {
     answers: { 200: { description: 'Moves run for 30 s. Repeat the request until `done`.', schema: ScatterSchema } },
     refusals: ['CONFLICT', 'BAD_ENCODING', 'KEY_TOO_LARGE'],
     handle: async ({ query, body }) => {
-      const [wanted, node] = [scatterOf(body, query), gate.node()]
+      const [wanted, node] = [scatterOf(body, query), entrance.node()]
       if ((await node.placement.settings()).placementEnabled) return { done: await node.presplitting.scatter(wanted) }
       throw conflict('placementEnabled is off; turn it on, and pause rebalancing instead')
     },
@@ -228,7 +228,7 @@ function operators(deps: ServerDeps): ApiRoute[] {
       answers: { 200: { description: 'The operators.', schema: OperatorsSchema } },
       // Consoles poll this, so an unchanged list is serialized only once.
       handle: async (_, reply) => {
-        const list = await deps.gate.node().placement.operators()
+        const list = await deps.entrance.node().placement.operators()
         if (!texts.has(list)) texts.set(list, JSON.stringify({ operators: list.map(viewOperator) }))
         return reply.type('application/json; charset=utf-8').send(texts.get(list))
       },

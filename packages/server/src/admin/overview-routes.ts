@@ -5,7 +5,7 @@ import { cachedAnswer } from './cached-answer.js'
 
 /** The routes that consoles poll. None needs a quorum. */
 export function overviewRoutes(deps: ServerDeps): ApiRoute[] {
-  const { gate } = deps
+  const { entrance } = deps
   const untilRefresh = ({ refreshMs }: { refreshMs: number }): number => refreshMs
   const forOneStep = ({ stepMs }: { stepMs: number }): number => stepMs
   return [
@@ -19,7 +19,7 @@ export function overviewRoutes(deps: ServerDeps): ApiRoute[] {
       description:
         'Works without a majority. All callers share one answer for `refreshMs`. Send `Accept-Encoding: gzip`.',
       answers: { 200: { description: 'The cluster, as this node sees it.', schema: OverviewSchema } },
-      handle: cachedAnswer(deps, () => gate.node().health.overview(), untilRefresh),
+      handle: cachedAnswer(deps, () => entrance.node().health.overview(), untilRefresh),
     },
     {
       method: 'GET',
@@ -31,7 +31,7 @@ export function overviewRoutes(deps: ServerDeps): ApiRoute[] {
       description:
         'Every ten seconds, each node notes the 256 busiest ranges that it leads. More than four nodes share a limit of 1,024. A node forgets them when it restarts. All callers share one answer for `stepMs`.',
       answers: { 200: { description: 'A grid of keys and times.', schema: HeatSchema } },
-      handle: cachedAnswer(deps, () => gate.node().health.heat(), forOneStep),
+      handle: cachedAnswer(deps, () => entrance.node().health.heat(), forOneStep),
     },
     {
       method: 'GET',
@@ -43,7 +43,7 @@ export function overviewRoutes(deps: ServerDeps): ApiRoute[] {
       description:
         'Adds up the nodes that answer. A node forgets its samples when it restarts. All callers share one answer for `stepMs`.',
       answers: { 200: { description: 'A sample for every two seconds.', schema: TrafficSchema } },
-      handle: cachedAnswer(deps, () => gate.node().health.traffic(), forOneStep),
+      handle: cachedAnswer(deps, () => entrance.node().health.traffic(), forOneStep),
     },
   ]
 }

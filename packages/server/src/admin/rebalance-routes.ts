@@ -9,11 +9,11 @@ import { isoTime } from '@cordillera/base'
 import { type ApiRoute, route } from '../routing/api-route.js'
 import type { ServerDeps } from '../server-deps.js'
 
-export function rebalanceRoutes({ gate, clock }: ServerDeps): ApiRoute[] {
+export function rebalanceRoutes({ entrance, clock }: ServerDeps): ApiRoute[] {
   const answers = { 200: { description: 'The pause that now applies.', schema: PauseStateSchema } }
   const common = { method: 'POST', tag: 'cluster', audience: 'admin', refusals: ['OUTCOME_UNKNOWN'], answers } as const
   const pauseUntil = async (untilMs: number) => {
-    await gate.node().placement.setSettings({ rebalancePausedUntilMs: Math.min(untilMs, Number.MAX_SAFE_INTEGER) })
+    await entrance.node().placement.setSettings({ rebalancePausedUntilMs: Math.min(untilMs, Number.MAX_SAFE_INTEGER) })
     return { pause: untilMs === 0 ? null : { until: Number.isFinite(untilMs) ? isoTime(untilMs) : null } }
   }
   return [
@@ -26,7 +26,7 @@ export function rebalanceRoutes({ gate, clock }: ServerDeps): ApiRoute[] {
       summary: 'Show whether the cluster is balanced, and what is left to move',
       description: 'With thousands of ranges, the figures of work that is left can be a minute old.',
       answers: { 200: { description: 'A forecast by the placement rules.', schema: RebalanceStatusSchema } },
-      handle: () => gate.node().health.rebalances.status(),
+      handle: () => entrance.node().health.rebalances.status(),
     },
     route({
       ...common,
@@ -37,7 +37,7 @@ export function rebalanceRoutes({ gate, clock }: ServerDeps): ApiRoute[] {
       refusals: ['NOT_FOUND'],
       body: { schema: RebalancePlanRequestSchema, examples: { join: { add: 1 }, replicas: { set: { replicas: 5 } } } },
       answers: { 200: { description: 'The plan, even if it cannot work.', schema: RebalancePlanSchema } },
-      handle: (request) => gate.node().health.rebalances.plan(request.body),
+      handle: (request) => entrance.node().health.rebalances.plan(request.body),
     }),
     route({
       ...common,

@@ -1,8 +1,8 @@
 import { ClusterSettingsSchema, ForceQuery, SettingsPatchSchema } from '@cordillera/api'
-import type { Gate } from '../gate.js'
+import type { Entrance } from '../entrance.js'
 import { type ApiRoute, route } from '../routing/api-route.js'
 
-export function settingsRoutes(gate: Gate): ApiRoute[] {
+export function settingsRoutes(entrance: Entrance): ApiRoute[] {
   const answers = { 200: { description: 'All settings.', schema: ClusterSettingsSchema } }
   const resource = { path: '/v1/admin/settings', tag: 'settings', answers } as const
   return [
@@ -12,7 +12,7 @@ export function settingsRoutes(gate: Gate): ApiRoute[] {
       audience: 'viewer',
       operationId: 'getSettings',
       summary: 'Show the cluster settings',
-      handle: () => gate.node().placement.settings(),
+      handle: () => entrance.node().placement.settings(),
     },
     route({
       ...resource,
@@ -25,7 +25,7 @@ export function settingsRoutes(gate: Gate): ApiRoute[] {
       refusals: ['CONFLICT', 'OUTCOME_UNKNOWN'],
       body: { schema: SettingsPatchSchema, required: true, examples: { off: { placementEnabled: false } } },
       handle: async ({ query, body }) => {
-        const { placement, health } = gate.node()
+        const { placement, health } = entrance.node()
         const { replicas } = body
         if (replicas !== undefined && !query.force && replicas !== (await placement.settings()).replicas) {
           await health.rebalances.check({ set: { replicas } })

@@ -1,8 +1,8 @@
 import { UpgradeSchema } from '@cordillera/api'
-import type { Gate } from '../gate.js'
+import type { Entrance } from '../entrance.js'
 import type { ApiRoute } from '../routing/api-route.js'
 
-export function upgradeRoutes(gate: Gate): ApiRoute[] {
+export function upgradeRoutes(entrance: Entrance): ApiRoute[] {
   const common = {
     tag: 'cluster',
     answers: { 200: { description: 'The state of the upgrade.', schema: UpgradeSchema } },
@@ -15,7 +15,7 @@ export function upgradeRoutes(gate: Gate): ApiRoute[] {
       audience: 'viewer',
       operationId: 'getUpgrade',
       summary: 'Show the releases in use and the next step of an upgrade',
-      handle: () => gate.node().upgrades.status(),
+      handle: () => entrance.node().upgrades.status(),
     },
     {
       ...common,
@@ -25,7 +25,7 @@ export function upgradeRoutes(gate: Gate): ApiRoute[] {
       operationId: 'holdUpgrade',
       summary: 'Keep the way back open until the upgrade is finalized by hand',
       refusals: ['OUTCOME_UNKNOWN'],
-      handle: () => gate.node().upgrades.hold(),
+      handle: () => entrance.node().upgrades.hold(),
     },
     {
       ...common,
@@ -36,7 +36,7 @@ export function upgradeRoutes(gate: Gate): ApiRoute[] {
       summary: 'Finalize the upgrade now',
       description: 'Ends all holds. Afterwards, no node can go back to an older release. Safe to repeat.',
       refusals: ['CONFLICT', 'OUTCOME_UNKNOWN'],
-      handle: () => gate.node().upgrades.finalize(),
+      handle: () => entrance.node().upgrades.finalize(),
     },
   ]
 }

@@ -22,7 +22,7 @@ const put = (key: string) => `PUT /v1/kv/${key} HTTP/1.1\r\nHost: x\r\nContent-L
 const answered = (count: number) => connection.until(({ statuses }) => statuses.length === count)
 const store = (key: string, value: Uint8Array) => served.node.data.set(`default\0${key}`, { version: 1, value })
 const heldBytes = async () =>
-  Number(/^cordillera_memory_held_bytes{port="http"} (\d+)/m.exec((await served.get('/metrics')).text)![1])
+  Number(/^cordillera_memory_held_bytes{pool="http"} (\d+)/m.exec((await served.get('/metrics')).text)![1])
 
 /** Opens a connection that has earned the full depth. The node then holds its answers back. */
 async function start(limits: TestLimits = {}): Promise<void> {

@@ -51,7 +51,7 @@ export class FastPath {
     this.#deps = deps
     this.fallback = fallback
     this.acceptQueue = new AcceptQueue(deps.clock)
-    deps.gate.onClosing(() => {
+    deps.entrance.onClosing(() => {
       for (const connection of this.connections) connection.endWhenIdle()
     })
   }
@@ -234,7 +234,7 @@ class FastConnection implements Caller {
   #mayJoin({ method, key, headers }: PlainRequest, isChained: boolean): boolean {
     if (this.#isEnding || this.#exchanges.length >= this.#depth) return false
     if (headers.authorization !== this.headers.authorization) return false
-    if (this.#deps.gate.operationsWaiting >= PIPELINED_OPERATIONS_MAX) return false
+    if (this.#deps.entrance.operationsWaiting >= PIPELINED_OPERATIONS_MAX) return false
     return (
       isChained ||
       !this.#exchanges.some(({ request }) => request.key === key && (method !== 'GET' || request.method !== 'GET'))
@@ -242,19 +242,19 @@ class FastConnection implements Caller {
   }
 
   #run(exchange: Exchange, nowMs: number, body: Uint8Array = NO_BYTES, isChained = false): void {
-    const { gate, logins } = this.#deps
+    const { entrance, logins } = this.#deps
     const { method, key } = exchange.request
     const { options, guard } = exchange.request.query
     const deadlineMs = nowMs + options.timeoutMs
     try {
       logins?.authorize(this, 'user')
       if (method === 'GET') {
-        const router = admitRead(gate, this, key, options)
+        const router = admitRead(entrance, this, key, options)
         const done: ReadDone = (error, found) => this.#onRead(exchange, nowMs, error, found)
         if (options.staleMs === 0) router.get(key, deadlineMs, done)
         else router.getStale(key, options.staleMs, deadlineMs, done)
       } else {
-        const router = gate.admit(this, key, 'write')
+        const router = entrance.admit(this, key, 'write')
         const done: WriteDone = (error, version) => this.#onWritten(exchange, error, version)
         if (method === 'PUT') router.put(key, body, deadlineMs, done, guard, isChained)
         else router.delete(key, deadlineMs, done, guard)
@@ -355,7 +355,7 @@ class FastConnection implements Caller {
     const exchanges = this.#exchanges
     this.#isFlushDue = false
     if (!socket.writable || exchanges.length === 0) return
-    if (this.#deps.gate.endsConnections) this.#isEnding = true
+    if (this.#deps.entrance.endsConnections) this.#isEnding = true
     let text = ''
     while (exchanges.length > 0) {
       const exchange = exchanges[0]!

@@ -37,7 +37,7 @@ export class PacedConnections {
       // A client that is waiting for us has not stalled.
       else if (!response.req.complete && !response.req.isPaused()) closeWithProblem(socket, lateRequest())
     })
-    deps.gate.onClosing(() => {
+    deps.entrance.onClosing(() => {
       for (const { response } of this.#bySocket.values()) if (response !== undefined) response.shouldKeepAlive = false
     })
   }
@@ -108,7 +108,7 @@ class PacedConnection {
   onRequest(req: IncomingMessage, res: ServerResponse): void {
     this.#request = req
     this.response = res
-    if (this.isEnding || this.#deps.gate.endsConnections) res.shouldKeepAlive = false
+    if (this.isEnding || this.#deps.entrance.endsConnections) res.shouldKeepAlive = false
     this.#bodyBytesLeft = Number(req.headers['content-length'] ?? 0)
     this.#headBytes = 0
     res.once('close', () => {

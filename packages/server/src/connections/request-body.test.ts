@@ -7,7 +7,7 @@ import { collectBody } from './request-body.js'
 it('hands over a chunked body without the spare capacity of its buffer', async () => {
   const req = new IncomingMessage(new Socket())
   req.headers = { 'transfer-encoding': 'chunked' }
-  const memory = new Budget(new ManualClock(), 1 << 24).port('http').open(undefined)
+  const memory = new Budget(new ManualClock(), 1 << 24).pool('http').open(undefined)
   const collected = new Promise<Uint8Array>((resolve) => {
     collectBody(req, memory, { bytesMax: 1 << 20, code: 'VALUE_TOO_LARGE' }, 0, (_error, body) => resolve(body))
   })

@@ -31,7 +31,7 @@ export function collectBody(
   let length = 0
   let isDone = false
   const grow = (bytes: number): void => {
-    const wanted = Math.min((bytes - capacity) * (limit.expansion ?? 1), memory.port.callBytesMax - memory.bytes)
+    const wanted = Math.min((bytes - capacity) * (limit.expansion ?? 1), memory.pool.callBytesMax - memory.bytes)
     const more = Math.max(bytes - capacity, wanted)
     capacity = bytes
     if (memory.tryHold(more)) return

@@ -37,14 +37,15 @@ export class EtcdServer {
 
   /** `admit` counts a connection, and returns false if there is no room for it. */
   constructor(shared: ServerDeps, admit: (socket: Socket) => boolean) {
-    const { limits, gate } = shared
+    const { limits, entrance } = shared
     const deps: EtcdDeps = {
       ...shared,
       calls: new CallMeter(shared.meter),
       etcdBudget: etcdBudgetOf(shared.budget),
       connections: this.#connections,
       findRoute: (path) => {
-        if (this.#services === undefined) throw new EtcdError(Status.UNAVAILABLE, `cordillera: ${gate.whyUnready()}`)
+        if (this.#services === undefined)
+          throw new EtcdError(Status.UNAVAILABLE, `cordillera: ${entrance.whyUnready()}`)
         return this.#services.findRoute(path)
       },
     }

@@ -311,7 +311,7 @@ it('large headers are counted, and a prefix alone allocates nothing', async () =
 
 it('a request that fits passes a waiting body, and renewals have their own room', async () => {
   const { budget, call } = await serve('gRPC')
-  const [running, waiting] = [0, 1].map(() => budget.port('etcd-requests').open(undefined))
+  const [running, waiting] = [0, 1].map(() => budget.pool('etcd-requests').open(undefined))
   const isServed = async (method: string) => (await call(method, { key: Buffer.alloc(50_000) })).isOk
   running!.charge(80 * MIB)
   waiting!.hold(20 * MIB, Number.POSITIVE_INFINITY).catch(ignore)

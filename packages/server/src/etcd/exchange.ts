@@ -122,7 +122,7 @@ export class Exchange implements Call {
     const part = route.name === 'LeaseKeepAlive' ? 'etcd-renewals' : 'etcd-requests'
     this.requests = memoryOf(head.socket, part, exemptBytes)
     this.#answers = memoryOf(head.socket, 'etcd-answers', exemptBytes)
-    this.listBytesMax = this.#answers.port.callBytesMax / 16
+    this.listBytesMax = this.#answers.pool.callBytesMax / 16
     this.reserve(CALL_BYTES + (head.bytes ?? 0))
     if (route.isStream) {
       this.#lasting = memoryOf(head.socket, 'etcd-streams', 0)
@@ -143,7 +143,7 @@ export class Exchange implements Call {
     if (this.requests.tryHold(bytes)) return
     // It may pass the JSON bodies that wait.
     if (!this.requests.fits(bytes)) {
-      this.requests.port.stats.refused++
+      this.requests.pool.stats.refused++
       throw outOfMemory()
     }
     this.requests.charge(bytes)

@@ -124,7 +124,7 @@ export class Services {
     })
     const answer = async ({ service }: { service: string }) => {
       if (service !== '') throw new EtcdError(Status.NOT_FOUND, 'unknown service')
-      return { status: deps.gate.whyUnready() === undefined ? SERVING : NOT_SERVING }
+      return { status: deps.entrance.whyUnready() === undefined ? SERVING : NOT_SERVING }
     }
     this.#add({ ...METHODS.healthCheck, name: 'HealthCheck', audience: 'anybody', isStream: false, answer })
   }

@@ -76,10 +76,10 @@ export function batchRoute(deps: ServerDeps): ApiRoute {
 }
 
 async function writeBatch(request: BatchRequest, memory: CallMemory, deps: ServerDeps): Promise<object> {
-  const { gate, clock, slices } = deps
+  const { entrance, clock, slices } = deps
   const { timeoutMs = DEFAULT_TIMEOUT_MS, while: until } = request.query
   // A node that is not serving refuses before the body arrives.
-  gate.node()
+  entrance.node()
   const inspect = operationLimit(BATCH_LIMITS.operationsMax)
   const limit: BodyLimit = { bytesMax: BATCH_BODY_BYTES_MAX, code: 'BATCH_TOO_LARGE', expansion: EXPANSION, inspect }
   const body = await readBody(request.raw, memory, limit, clock.now() + timeoutMs)
@@ -88,7 +88,7 @@ async function writeBatch(request: BatchRequest, memory: CallMemory, deps: Serve
   const hold = (bytes: number) => memory.hold(Math.max(0, bytes - memory.bytes), deadlineMs)
   const { mutations, idempotency } = await readBatch(request, body, slices, hold)
   const fence = until === undefined ? undefined : { until }
-  const router = gate.admit(request.raw, mutations, 'write')
+  const router = entrance.admit(request.raw, mutations, 'write')
   const written = router.transactions.write(mutations, clock.now() + timeoutMs, idempotency, fence)
   return {
     version: await written.catch((error) => Promise.reject(namingOperation(error, mutations, request.query))),

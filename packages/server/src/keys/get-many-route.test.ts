@@ -48,5 +48,5 @@ it.each([
     detail: expect.stringContaining(advice),
   })
   expect((await getMany(['a', 'a'])).json()).toMatchObject({ entries: [{ value }, { value }] })
-  expect((await served.get('/metrics')).text).toContain('cordillera_memory_held_bytes{port="http"} 0\n')
+  expect((await served.get('/metrics')).text).toContain('cordillera_memory_held_bytes{pool="http"} 0\n')
 })

@@ -43,12 +43,12 @@ async function getMany(
   memory: CallMemory,
   deps: ServerDeps,
 ): Promise<unknown> {
-  const { gate, clock, slices } = deps
+  const { entrance, clock, slices } = deps
   const { keyspace, spread, encoding = 'text', timeoutMs = DEFAULT_TIMEOUT_MS } = request.query
   const format: EntryFormat = { encoding, values: true, ...(chosenKeyspace(keyspace, spread) ?? DEFAULT_CHOICE) }
   const keys = keysOf(await readBody(request.raw, memory, BODY_LIMIT, clock.now() + timeoutMs), format)
   refuseTrailers(request.raw)
-  const router = gate.admit(request.raw, keys, 'past')
+  const router = entrance.admit(request.raw, keys, 'past')
   const deadlineMs = clock.now() + timeoutMs
   await memory.hold(keys.length * ENTRY_BYTES, deadlineMs)
   const json = await memory.holdGrowing(deadlineMs, async (count) => {

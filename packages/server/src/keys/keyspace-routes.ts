@@ -20,7 +20,7 @@ const DeleteQuery = StrictObject({
 })
 
 export function keyspaceRoutes(deps: ServerDeps): ApiRoute[] {
-  const { gate, clock, logins } = deps
+  const { entrance, clock, logins } = deps
   return [
     {
       method: 'GET',
@@ -31,7 +31,7 @@ export function keyspaceRoutes(deps: ServerDeps): ApiRoute[] {
       summary: 'List the keyspaces in which the caller can read an entry',
       answers: { 200: { description: 'The keyspaces, in order.', schema: KeyspacesSchema } },
       handle: async ({ raw }) => {
-        const router = gate.admit(raw, [{ start: '', end: null }], 'past')
+        const router = entrance.admit(raw, [{ start: '', end: null }], 'past')
         const spans = logins?.of(raw).readableSpans()
         return { keyspaces: await listKeyspaces((plan) => router.scan(plan, clock.now() + DEFAULT_TIMEOUT_MS), spans) }
       },
@@ -56,7 +56,7 @@ export function keyspaceRoutes(deps: ServerDeps): ApiRoute[] {
 async function deletePrefix(
   { raw, query }: ApiRequest<typeof DeleteQuery>,
   memory: CallMemory,
-  { gate, clock, logins, logger }: ServerDeps,
+  { entrance, clock, logins, logger }: ServerDeps,
 ): Promise<object> {
   const { all = false, timeoutMs = DEFAULT_TIMEOUT_MS, ...selection } = query
   const scan = scanOf({ ...selection, values: false })
@@ -64,7 +64,7 @@ async function deletePrefix(
     throw badRequest('give either a prefix that is not empty, or all=true to delete every key of the keyspace')
   }
   const span = storedSpanOf(scan)
-  const router = gate.admit(raw, [span, span.start], 'write')
+  const router = entrance.admit(raw, [span, span.start], 'write')
   // A denied request must not delete the allowed part.
   const byBucket = scan.spread && !all
   for (const prefix of byBucket ? bucketPrefixes(scan.keyspace) : [keyspacePrefix(scan.keyspace, scan.spread)]) {

@@ -28,7 +28,7 @@ import type { Caller } from '../access/logins.js'
 import { parseQuery } from '../connections/query.js'
 import { type BodyLimit, collectBody, discardBody, hasBody, refusalOfLength } from '../connections/request-body.js'
 import { closingWith, endInPieces } from '../connections/response.js'
-import type { Gate } from '../gate.js'
+import type { Entrance } from '../entrance.js'
 import { DEFAULT_TIMEOUT_MS } from '../limits.js'
 import { clientError, problemOf, sendProblem, shown } from '../problem.js'
 import type { ReadDone, ServedRouter, WriteDone } from '../served-node.js'
@@ -103,7 +103,7 @@ export class KvHandler {
 
   #get(res: ServerResponse, key: Key, options: KvOptions, startMs: number): void {
     const conditions = readConditionsOf(res.req.headers)
-    const router = admitRead(this.#deps.gate, res.req, key, options)
+    const router = admitRead(this.#deps.entrance, res.req, key, options)
     const deadlineMs = startMs + options.timeoutMs
     let memory: CallMemory | undefined
     const done: ReadDone = (error, found) => {
@@ -141,13 +141,13 @@ export class KvHandler {
   }
 
   #put(res: ServerResponse, key: Key, options: KvOptions, startMs: number, expectsContinue: boolean): void {
-    const { gate, memoryOf, clock } = this.#deps
+    const { entrance, memoryOf, clock } = this.#deps
     const { req } = res
     const conditions = writeConditionsOf(req.headers, options)
     const tooLarge = refusalOfLength(req, VALUE_LIMIT)
     if (tooLarge !== undefined) throw tooLarge
     // This only spares the client a useless upload. Thousands of bodies may end at the same moment.
-    gate.admit(req, key, 'write')
+    entrance.admit(req, key, 'write')
     if (expectsContinue) res.writeContinue()
     const memory = memoryOf(req.socket)
     collectBody(req, memory, VALUE_LIMIT, startMs + options.timeoutMs, (refusal, body) => {
@@ -157,7 +157,7 @@ export class KvHandler {
       try {
         refuseTrailers(req)
         const guard = conditions === undefined ? undefined : guardOf(conditions, 'PUT', key, body)
-        gate
+        entrance
           .admit(req, key, 'write')
           .put(key, body, clock.now() + options.timeoutMs, this.#written(res, startMs), guard)
       } catch (error) {
@@ -169,9 +169,11 @@ export class KvHandler {
   #delete(res: ServerResponse, key: Key, options: KvOptions, startMs: number, expectsContinue: boolean): void {
     const conditions = writeConditionsOf(res.req.headers, options)
     const guard = conditions === undefined ? undefined : guardOf(conditions, 'DELETE', key, NO_BYTES)
-    const { gate, clock } = this.#deps
+    const { entrance, clock } = this.#deps
     const serve = (): void =>
-      gate.admit(res.req, key, 'write').delete(key, clock.now() + options.timeoutMs, this.#written(res, startMs), guard)
+      entrance
+        .admit(res.req, key, 'write')
+        .delete(key, clock.now() + options.timeoutMs, this.#written(res, startMs), guard)
     if (hasBody(res.req)) this.#afterBody(res, startMs, expectsContinue, serve)
     else serve()
   }
@@ -196,10 +198,10 @@ export class KvHandler {
     if (hasBody(req)) throw badRequest('POST takes no body; use PUT to write a value')
     const conditions = writeConditionsOf(req.headers, { before })
     const guard = conditions && guardOf(conditions, `POST ${JSON.stringify(step)}`, key, NO_BYTES)
-    const { gate } = this.#deps
+    const { entrance } = this.#deps
     const refusal = refuseNativeWrite(key)
     if (refusal !== undefined) throw refusal
-    const router = gate.admit(req, key, step.step === 'touch' ? 'renewal' : 'write')
+    const router = entrance.admit(req, key, step.step === 'touch' ? 'renewal' : 'write')
     const isConditional = guard?.ifVersion !== undefined || guard?.ifPresent !== undefined
     const done: WriteDone = (error, result) => {
       if (error?.code === 'VERSION_MISMATCH' && !isConditional)
@@ -236,8 +238,8 @@ export function keyOfPath(rawKey: string, { prefix, spread, encoding }: KvOption
 }
 
 /** A stale read does not queue for the leader, so it is served even if the leader is behind. */
-export function admitRead(gate: Gate, caller: Caller, key: Key, { staleMs, before }: KvOptions): ServedRouter {
-  return gate.admit(caller, key, staleMs > 0 ? 'stale' : before === undefined ? 'read' : 'past')
+export function admitRead(entrance: Entrance, caller: Caller, key: Key, { staleMs, before }: KvOptions): ServedRouter {
+  return entrance.admit(caller, key, staleMs > 0 ? 'stale' : before === undefined ? 'read' : 'past')
 }
 
 /** Unlike a plain read, one at a fresh snapshot waits for the writes of the lock's last holder. */

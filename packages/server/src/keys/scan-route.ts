@@ -44,10 +44,10 @@ async function scan(
   memory: CallMemory,
   deps: ServerDeps,
 ): Promise<unknown> {
-  const { gate, clock, slices } = deps
+  const { entrance, clock, slices } = deps
   const query = request.query
   const state = scanOf(query)
-  const router = gate.admit(request.raw, [storedSpanOf(state)], 'past')
+  const router = entrance.admit(request.raw, [storedSpanOf(state)], 'past')
   const timeoutMs = query.timeoutMs ?? DEFAULT_TIMEOUT_MS
   const isStream = request.headers.accept?.includes(NDJSON)
   const isResumable = query.resumable ?? true

@@ -35,7 +35,7 @@ async function start(limits: TestLimits = {}): Promise<void> {
 }
 
 function fillShare() {
-  const others = served.budget.port('http').open(undefined)
+  const others = served.budget.pool('http').open(undefined)
   others.charge(32 << 20)
   return others
 }

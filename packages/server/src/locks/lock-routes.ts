@@ -83,7 +83,7 @@ export function lockRoutes(deps: ServerDeps): ApiRoute[] {
         const { not, waitMs = 0 } = query
         if (not === undefined && query.waitMs !== undefined) throw badRequest('waitMs requires not')
         const prefix = prefixOf(query)
-        deps.gate.admit(raw, prefix, 'past')
+        deps.entrance.admit(raw, prefix, 'past')
         const isKnown = (holder: LockEntry | undefined): boolean => (holder?.ticket ?? 0) === not
         const queue = deps.locks.wait(raw, reply.raw, prefix, (queues, signal) =>
           queues.awaitOtherHolder(prefix, isKnown, deps.clock.now() + waitMs, signal),

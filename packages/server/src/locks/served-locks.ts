@@ -3,7 +3,7 @@ import { type Clock, type Key, prefixEnd } from '@cordillera/base'
 import { CoordinationStore, LockQueues } from '@cordillera/coordination'
 import type { Access, CallKeys, CallKind } from '@cordillera/ranges'
 import type { Logins } from '../access/logins.js'
-import type { Gate } from '../gate.js'
+import type { Entrance } from '../entrance.js'
 import { DEFAULT_TIMEOUT_MS } from '../limits.js'
 import type { ServedRouter } from '../served-node.js'
 
@@ -16,24 +16,24 @@ const WATCH = { progressMs: 60_000, stallMs: 60_000 }
  */
 export class ServedLocks {
   readonly #clock: Clock
-  readonly #gate: Gate
+  readonly #entrance: Entrance
   readonly #logins: Logins | undefined
   readonly #queues: LockQueues
 
-  constructor(clock: Clock, gate: Gate, logins: Logins | undefined) {
+  constructor(clock: Clock, entrance: Entrance, logins: Logins | undefined) {
     this.#clock = clock
-    this.#gate = gate
+    this.#entrance = entrance
     this.#logins = logins
     this.#queues = new LockQueues(
-      this.#storeOver(() => gate.unguardedRouter()),
+      this.#storeOver(() => entrance.unguardedRouter()),
       LINGER_MS,
     )
   }
 
   /** Admits the request, and returns the store, limited to the caller's grants. */
   admit(req: IncomingMessage, keys: CallKeys, kind: CallKind): CoordinationStore {
-    this.#gate.admit(req, keys, kind)
-    return this.#storeOver(() => this.#gate.router(req))
+    this.#entrance.admit(req, keys, kind)
+    return this.#storeOver(() => this.#entrance.router(req))
   }
 
   requireAccess(req: IncomingMessage, access: Access, prefix: Key): void {
@@ -53,7 +53,7 @@ export class ServedLocks {
     this.requireAccess(req, 'read', prefix)
     const stop = new AbortController()
     const abort = (): void => stop.abort()
-    const unsubscribe = this.#gate.onClosing(abort)
+    const unsubscribe = this.#entrance.onClosing(abort)
     res.once('close', abort)
     try {
       const result = await run(this.#queues, stop.signal)

@@ -1,4 +1,4 @@
-import { everyTick, type PortBudget, type Timer } from '@cordillera/base'
+import { type BudgetPool, everyTick, type Timer } from '@cordillera/base'
 import type { MetricInfo } from '../served-node.js'
 import type { ServerDeps } from '../server-deps.js'
 import { DurationHistogram, type Series } from './duration-histogram.js'
@@ -59,18 +59,18 @@ export class ServerMetrics {
   }
 
   #list(): Metric[] {
-    const { gate, meter, budget, nodeMetrics, version } = this.#deps
-    const values = gate.tryNode()?.metrics()
-    const byPort =
-      (read: (port: PortBudget) => number): Metric['read'] =>
+    const { entrance, meter, budget, nodeMetrics, version } = this.#deps
+    const values = entrance.tryNode()?.metrics()
+    const byPool =
+      (read: (pool: BudgetPool) => number): Metric['read'] =>
       (name) =>
-        [...budget.ports].map(([label, port]) => [`${name}{port="${label}"}`, read(port)])
+        [...budget.pools].map(([label, pool]) => [`${name}{pool="${label}"}`, read(pool)])
     return [
       {
         name: 'ready',
         type: 'gauge',
         help: '1 if /readyz reports that the node is ready, otherwise 0',
-        read: (name) => [[name, gate.whyUnready() === undefined ? 1 : 0]],
+        read: (name) => [[name, entrance.whyUnready() === undefined ? 1 : 0]],
       },
       {
         name: 'build_info',
@@ -94,19 +94,19 @@ export class ServerMetrics {
         name: 'memory_held_bytes',
         type: 'gauge',
         help: 'Memory held by requests, streams and unsent answers, in bytes',
-        read: byPort(({ bytes }) => bytes),
+        read: byPool(({ bytes }) => bytes),
       },
       {
         name: 'memory_waits_total',
         type: 'counter',
         help: 'Requests that waited for memory',
-        read: byPort(({ stats }) => stats.delayed),
+        read: byPool(({ stats }) => stats.delayed),
       },
       {
         name: 'memory_refusals_total',
         type: 'counter',
         help: 'Requests refused for lack of memory',
-        read: byPort(({ stats }) => stats.refused),
+        read: byPool(({ stats }) => stats.refused),
       },
       {
         name: 'memory_budget_bytes',

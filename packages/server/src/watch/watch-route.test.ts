@@ -83,7 +83,7 @@ it('refuses with a status, unless an EventSource should try again', async () => 
   }
   expect((await served.send({ path: '/v1/watch?since=1', headers: SSE })).status).toBe(410)
   expect((await served.send({ path: '/v1/watch', method: 'HEAD' })).status).toBe(200)
-  served.server.gate.fail('broken')
+  served.server.entrance.fail('broken')
   expect((await served.get('/v1/watch')).status).toBe(503)
   const refused = await served.send({ path: '/v1/watch', headers: { ...SSE, 'last-event-id': '3' } })
   expect(refused.text).toMatch(/^event: end\nid: 3\n.*\n.*UNAVAILABLE/)

@@ -72,12 +72,12 @@ export class WatchStream implements OpenStream {
   }
 
   #open(plan: WatchPlan): ServedWatch {
-    const { gate, streams } = this.#deps
+    const { entrance, streams } = this.#deps
     const { socket } = this
     streams.add(this)
-    const watch = gate.router(this.#res.req).watch(plan)
+    const watch = entrance.router(this.#res.req).watch(plan)
     this.#watch = watch
-    const unsubscribe = gate.onClosing(() => this.stop())
+    const unsubscribe = entrance.onClosing(() => this.stop())
     this.#res.shouldKeepAlive = false
     this.#res.on('drain', () => this.#onWritable())
     // The server allows half-open connections, so only a later write would notice a lost client.

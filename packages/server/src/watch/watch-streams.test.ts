@@ -8,7 +8,7 @@ import { type OpenStream, WatchStreams } from './watch-streams.js'
 function setUp(connectionsMax = 16) {
   const clock = new ManualClock()
   const budget = new Budget(clock, 3_000_000)
-  const streams = new WatchStreams(clock, budget.port('watch'), connectionsMax)
+  const streams = new WatchStreams(clock, budget.pool('watch'), connectionsMax)
   const open = (user: string): OpenStream => {
     const stream = { socket: new Socket(), user, stop: () => {} }
     streams.add(stream)
@@ -59,7 +59,7 @@ test('a stream that lags behind takes over the cost of a shared item, or is disc
   const all = ['quick', 'greedy', 'slow'].map((user) => send(user, shared))
   streams.release(all[0]!, [shared])
   expect(all.map(({ socket }) => socket.destroyed)).toEqual([false, true, false])
-  expect([...budget.port('watch').shares.keys()]).toEqual(['greedy', 'slow'])
+  expect([...budget.pool('watch').shares.keys()]).toEqual(['greedy', 'slow'])
   for (const stream of [...all, stalled]) streams.release(stream, [own, shared])
   expect(budget.bytes).toBe(0)
 })

@@ -1,10 +1,10 @@
 import type { Socket } from 'node:net'
 import {
+  type BudgetPool,
   type CallMemory,
   type Clock,
   CordilleraError,
   isFairShare,
-  type PortBudget,
   Semaphore,
   SMALL_BYTES,
   waitAtMost,
@@ -41,14 +41,14 @@ export class WatchStreams {
   readonly encoder = new ItemEncoder()
   readonly open = new Map<Socket, OpenStream>()
   readonly #clock: Clock
-  readonly #budget: PortBudget
+  readonly #budget: BudgetPool
   readonly #streamsMax: number
   readonly #writers: (() => void)[] = []
   #writes = 0
   readonly #byUser = new Map<string | undefined, { streams: number; readonly listings: Semaphore }>()
   readonly #unsent = new Map<WatchItem, UnsentItem>()
 
-  constructor(clock: Clock, budget: PortBudget, connectionsMax: number) {
+  constructor(clock: Clock, budget: BudgetPool, connectionsMax: number) {
     this.#clock = clock
     this.#budget = budget
     this.#streamsMax = Math.ceil(connectionsMax * CONNECTIONS_SHARE)

@@ -54,7 +54,7 @@ beforeEach(async () => {
   move = () => change({ rangeId, add, remove })
   // The joiner needs unflushed entries of its own.
   if (cluster.machines[joiner]!.replicas.length === 0) await change({ rangeId: 1, add })
-  states = cluster.machines.map(({ replicas }) => replicas[0]!.shared.state)
+  states = cluster.machines.map(({ replicas }) => replicas[0]!.shared.stateStore)
   const { router } = nodeOf(leader)
   every(clock, 50, () => router.put(`${keyspacePrefix('default')}k`, Buffer.from('v'), clock.now() + 5_000, () => {}))
   await clock.run(1_000)

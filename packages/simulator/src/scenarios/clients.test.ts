@@ -25,9 +25,9 @@ class Client {
   async connect(address = cluster.machines[0]!.address): Promise<this> {
     const { clock, host } = this
     host.powerOn()
-    const ports = { clock, random: cluster.fork(), logger: silentLogger }
+    const platform = { clock, random: cluster.fork(), logger: silentLogger }
     const transport = new VirtualTransport({ host, clock })
-    this.#client = await until(ClusterClient.connect([address], 10_000, { ...ports, transport }))
+    this.#client = await until(ClusterClient.connect([address], 10_000, { ...platform, transport }))
     return this
   }
 

@@ -34,8 +34,8 @@ async function connectFromAfar(): Promise<{ client: Gateway; kill(): void }> {
   host.powerOn()
   for (const machine of cluster.machines) cluster.network.slow(address, machine.address, 30)
   const transport = new VirtualTransport({ host, clock: own })
-  const ports = { clock: own, random: cluster.fork(), logger: silentLogger, transport }
-  const client = await until(ClusterClient.connect([cluster.machines[0]!.address], TIMEOUT_MS, ports))
+  const platform = { clock: own, random: cluster.fork(), logger: silentLogger, transport }
+  const client = await until(ClusterClient.connect([cluster.machines[0]!.address], TIMEOUT_MS, platform))
   const kill = (): void => {
     own.kill()
     host.killProcess()

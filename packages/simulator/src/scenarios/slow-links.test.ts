@@ -170,8 +170,8 @@ it('a busy link does not excuse a snapshot whose sender is stuck', async () => {
   await world.until(() => world.cluster.isWhole())
   const rangeId = world.rangeOf(LOW)
   const { nodeId } = added.node!.identity
-  const { state, links } = world.replicaOf(leader, LOW)!.shared
-  vi.spyOn(state, 'openSnapshot').mockReturnValueOnce(new Promise(() => {}))
+  const { stateStore, links } = world.replicaOf(leader, LOW)!.shared
+  vi.spyOn(stateStore, 'openSnapshot').mockReturnValueOnce(new Promise(() => {}))
   network.narrowHost(added.address, ONE_MBIT)
   // This fills the link for a minute.
   links.sendSnapshot(nodeId, { kind: 'snapshot-chunk', streamId: 1_000, chunk: Buffer.alloc(60_000 * ONE_MBIT) })

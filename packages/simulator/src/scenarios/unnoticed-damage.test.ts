@@ -10,11 +10,11 @@ const UNUSED_ID = 1_000_000
 async function removeReplica(world: WatchWorld, machine: SimulatedNode, rangeId: number): Promise<void> {
   const { replicaId, shared } = machine.replicas.find(({ descriptor }) => descriptor.rangeId === rangeId)!
   await world.settle(world.node.operations.replicaChanges.remove(rangeId, replicaId, 1, 20_000))
-  await world.until(() => shared.state.removedReplicas.has(replicaId) && !shared.log.groups.has(replicaId))
-  await world.settle(Promise.all([shared.state.flush(), shared.log.flush()]))
+  await world.until(() => shared.stateStore.removedReplicas.has(replicaId) && !shared.log.groups.has(replicaId))
+  await world.settle(Promise.all([shared.stateStore.flush(), shared.log.flush()]))
 }
 
-test.for(['log', 'state'] as const)('a node without replicas stops if its %s fails', async (part) => {
+test.for(['log', 'stateStore'] as const)('a node without replicas stops if its %s fails', async (part) => {
   // A scheduled flush would report the failure.
   const world = await WatchWorld.start({ ranges: 1, limits: { stateFlushMs: 1e9 } })
   const machine = world.cluster.machines[2]!
@@ -29,7 +29,7 @@ test.for(['log', 'state'] as const)('a node without replicas stops if its %s fai
     shared.log.flush().catch(() => {})
   } else {
     machine.failState()
-    shared.state.createReplicas([], [UNUSED_ID]).catch(() => {})
+    shared.stateStore.createReplicas([], [UNUSED_ID]).catch(() => {})
   }
   await world.until(() => shared[part].failure !== undefined)
   await world.until(() => machine.status.kind === 'failed', 5_000)
@@ -57,6 +57,6 @@ test('a replica is replaced if the state database is older than its first snapsh
   await world.until(() => world.replicaOf(machine, 'a') !== undefined)
   const { replicaId, shared } = world.replicaOf(machine, 'a')!
   expect(replicaId).toBeGreaterThan(lost)
-  expect(shared.state.get(`${PREFIX}a`)?.version).toBe(version)
+  expect(shared.stateStore.get(`${PREFIX}a`)?.version).toBe(version)
   expect([...world.cluster.failures, ...world.cluster.checker.violations]).toEqual([])
 })

@@ -75,14 +75,14 @@ function connect(name: string, release: Release): Promise<ClusterClient> {
   const clock = new ProcessClock(cluster.clock)
   const host = cluster.network.host(`${name}:1`)
   host.powerOn()
-  const ports = {
+  const platform = {
     clock,
     release,
     random: cluster.fork(),
     logger: silentLogger,
     transport: new VirtualTransport({ host, clock }),
   }
-  return settle(ClusterClient.connect([machine(1).address], 10_000, ports))
+  return settle(ClusterClient.connect([machine(1).address], 10_000, platform))
 }
 
 test('a new cluster begins with the newest protocol that all of its nodes read', async () => {

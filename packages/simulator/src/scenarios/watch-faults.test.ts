@@ -55,9 +55,9 @@ describe.each([
   it('does not pass a write whose timestamp is still on its way to the leader', async () => {
     world = await WatchWorld.start({ nodes: 1, limits })
     const watcher = await world.watch()
-    const { gate } = world.replicaOf(world.leaderOf('1'), '1')!.shared
+    const { throttle } = world.replicaOf(world.leaderOf('1'), '1')!.shared
     let arrive: (() => void) | undefined
-    vi.spyOn(gate, 'askForWrites').mockImplementationOnce((writes) => {
+    vi.spyOn(throttle, 'askForWrites').mockImplementationOnce((writes) => {
       world.node.snapshots.open(0, world.deadlineMs, (_, at) => {
         const claim = writes.claim()!
         arrive = () => claim.grant(at)

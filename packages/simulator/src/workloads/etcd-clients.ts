@@ -300,7 +300,7 @@ export class EtcdClients extends ClientGroup {
       // The values are tiny, so calls wait for memory only if a slow reader holds it.
       if (!this.isStopped && this.random.below(8) === 0) {
         const unread = etcdBudgetOf(this.#gateways.budgetOf(machine)).answers.open(undefined)
-        unread.charge(Math.max(0, Math.floor((unread.port.bytesMax * 2) / 3) - unread.port.bytes))
+        unread.charge(Math.max(0, Math.floor((unread.pool.bytesMax * 2) / 3) - unread.pool.bytes))
         machine.process.after(POLL_MS / 2, () => unread.close())
       }
       this.#gateways

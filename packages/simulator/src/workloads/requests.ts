@@ -33,8 +33,8 @@ export function connect(cluster: VirtualCluster, host: string, machines = cluste
   const clock = new ProcessClock(hostClock ?? cluster.clock)
   const transport = new VirtualTransport({ host: cluster.network.host(host), clock })
   const addresses = machines.map(({ address }) => address)
-  const ports = { clock, transport, random: cluster.fork(), logger: silentLogger }
-  return ClusterClient.connect(addresses, CONNECT_MS, ports)
+  const platform = { clock, transport, random: cluster.fork(), logger: silentLogger }
+  return ClusterClient.connect(addresses, CONNECT_MS, platform)
 }
 
 export function seenOf(found: VersionedValue | undefined): Seen {

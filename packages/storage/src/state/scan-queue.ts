@@ -1,4 +1,4 @@
-import type { Budget, CallMemory, PortBudget } from '@cordillera/base'
+import type { Budget, BudgetPool, CallMemory } from '@cordillera/base'
 
 /** Scans may take this part of the budget. The rest stays for the calls that they answer. */
 const SCANS_SHARE = 1 / 2
@@ -17,27 +17,27 @@ interface WaitingScan {
  * answer, so callers could otherwise use up the budget and wait for their scans for ever.
  */
 export class ScanQueue {
-  readonly #port: PortBudget
+  readonly #pool: BudgetPool
   readonly #waiting = new Set<WaitingScan>()
   #running = 0
 
   constructor(budget: Budget) {
-    this.#port = budget.port('scans', SCANS_SHARE)
+    this.#pool = budget.pool('scans', SCANS_SHARE)
   }
 
   get hasBacklog(): boolean {
-    // Other ports may have released memory since the last scan ended.
+    // Other pools may have released memory since the last scan ended.
     this.#startWaiting()
     const [oldest] = this.#waiting
-    return oldest !== undefined && this.#port.node.clock.now() - oldest.sinceMs >= BACKLOG_MS
+    return oldest !== undefined && this.#pool.node.clock.now() - oldest.sinceMs >= BACKLOG_MS
   }
 
   /** Returns a promise only if the scan must wait. Pass the result to {@link release}. */
   take(bytes: number): CallMemory | Promise<CallMemory> {
     const memory = this.#waiting.size === 0 ? this.#tryStart(bytes) : undefined
     if (memory !== undefined) return memory
-    this.#port.stats.delayed++
-    return new Promise((start) => this.#waiting.add({ bytes, sinceMs: this.#port.node.clock.now(), start }))
+    this.#pool.stats.delayed++
+    return new Promise((start) => this.#waiting.add({ bytes, sinceMs: this.#pool.node.clock.now(), start }))
   }
 
   release(memory: CallMemory): void {
@@ -56,8 +56,8 @@ export class ScanQueue {
   }
 
   #tryStart(bytes: number): CallMemory | undefined {
-    const memory = this.#port.open(undefined)
-    if (!memory.tryHold(Math.min(bytes, this.#port.callBytesMax)) && this.#running > 0) return undefined
+    const memory = this.#pool.open(undefined)
+    if (!memory.tryHold(Math.min(bytes, this.#pool.callBytesMax)) && this.#running > 0) return undefined
     this.#running++
     return memory
   }

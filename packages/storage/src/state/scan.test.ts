@@ -228,7 +228,7 @@ describe('the memory of scans', () => {
 
   it('lets one scan run, even if it is too large or the budget is used up', async () => {
     const fixture = await Fixture.start()
-    const calls = fixture.budget.port('http').open(undefined)
+    const calls = fixture.budget.pool('http').open(undefined)
     calls.charge(fixture.budget.bytesMax)
     expect(await mostIterators(fixture, fixture.plan({}))).toBe(1)
     calls.close()

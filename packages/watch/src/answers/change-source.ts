@@ -103,7 +103,7 @@ export class ChangeSource {
     }
     const changed = parts.filter((part) => part.since < Math.min(part.through, part.lastChange))
     if (changed.length === 0) return { parts, changes: [] }
-    const log = this.#context.state.changes
+    const log = this.#context.stateStore.changes
     const furthest = changed.reduce((highest, part) => Math.max(highest, part.through), 0)
     const found = await log.read({ spans: changed, through: furthest, values, bytesMax: PAGE_BYTES })
     for (const part of changed) {
@@ -119,7 +119,7 @@ export class ChangeSource {
 
   /** The parts that removed replicas can bring further, as a span list. */
   #formerDrafts(spans: readonly SpanSince[], target: Version): Draft[] {
-    const log = this.#context.state.changes
+    const log = this.#context.stateStore.changes
     const drafts: Draft[] = []
     for (const former of log.formerSpans) {
       for (const span of subtractSpans(clipSpans(spans, former), drafts)) {

@@ -87,7 +87,7 @@ it('lets 5,000 watches take turns if the share of their user has no room for all
   const { clock, clientBudget, feed, remote } = connect(4 << 20)
   let peakBytes = 0
   feed.read.mockImplementation(async () => {
-    peakBytes = Math.max(peakBytes, clientBudget.port.node.bytes)
+    peakBytes = Math.max(peakBytes, clientBudget.pool.node.bytes)
     await sleep(clock, 1_000)
     return PAGE
   })
@@ -95,7 +95,7 @@ it('lets 5,000 watches take turns if the share of their user has no room for all
   expect(pages.filter(({ items }) => items.length === 1)).toHaveLength(5_000)
   expect(peakBytes).toBeGreaterThan(1 << 20)
   expect(peakBytes).toBeLessThanOrEqual(2 << 20)
-  expect(clientBudget.port.node.bytes).toBe(0)
+  expect(clientBudget.pool.node.bytes).toBe(0)
 })
 
 it('charges running reads and unsent pages, and releases both after the client has gone', async () => {
@@ -103,13 +103,13 @@ it('charges running reads and unsent pages, and releases both after the client h
   for (const ms of [1, 10, 2 * FORGOTTEN_MS]) feed.read.mockReturnValueOnce(sleep(clock, ms).then(() => PAGE))
   const reads = [1, 2, 3].map((id) => ({ id, ...REQUEST }))
   await clock.run(calls.onAsk(CLIENT_IDS_FROM, WATCH.name, { session: 1, reads }, login))
-  const twoReads = clientBudget.port.node.bytes
+  const twoReads = clientBudget.pool.node.bytes
   await clock.run(sleep(clock, FORGOTTEN_MS))
-  expect(clientBudget.port.node.bytes).toBeGreaterThan(twoReads)
+  expect(clientBudget.pool.node.bytes).toBeGreaterThan(twoReads)
   watches.onSecond()
-  expect(clientBudget.port.node.bytes).toBe(twoReads / 2)
+  expect(clientBudget.pool.node.bytes).toBe(twoReads / 2)
   await clock.run(sleep(clock, 2 * FORGOTTEN_MS))
-  expect(clientBudget.port.node.bytes).toBe(0)
+  expect(clientBudget.pool.node.bytes).toBe(0)
 })
 
 it('keeps room for the large parcels of nodes and other users, and sends each slice once', async () => {

@@ -155,7 +155,7 @@ function costOf({ spans }: Read): number {
 
 /** The most that a page is charged. A version can exceed any share, and must still arrive. */
 function pageBytesMax({ memory }: Session): number {
-  return Math.min(2 * PAGE_BYTES, Math.floor(memory.port.bytesMax / 4))
+  return Math.min(2 * PAGE_BYTES, Math.floor(memory.pool.bytesMax / 4))
 }
 
 function withGrantedEnds(read: Read, login: Login | undefined): Read {

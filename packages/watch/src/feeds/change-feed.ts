@@ -81,7 +81,7 @@ export class ChangeFeed implements PageSource {
 
   onSecond(): void {
     if (this.#feeds.size === 0) return
-    const { clock, state, timestamps } = this.#context
+    const { clock, stateStore, timestamps } = this.#context
     for (const [name, feed] of this.#feeds) {
       feed.onSecond()
       if (!feed.isClosed) continue
@@ -91,7 +91,7 @@ export class ChangeFeed implements PageSource {
     if (this.#isListenedLoose) this.#listenSoon([...this.#feeds.values()].flatMap(({ watched }) => watched.spans))
     this.#isListenedLoose = false
     this.#listener.addNewNodes()
-    if (clock.now() - this.#refreshedAtMs < Math.min(REFRESH_MS, state.changes.limits.watchHistoryMs / 4)) return
+    if (clock.now() - this.#refreshedAtMs < Math.min(REFRESH_MS, stateStore.changes.limits.watchHistoryMs / 4)) return
     this.#refreshedAtMs = clock.now()
     this.#onNotice({ version: timestamps.newestKnown, keys: null })
   }

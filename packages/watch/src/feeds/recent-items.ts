@@ -14,7 +14,7 @@ export class ItemMemory {
 
   constructor(held: CallMemory, bytesMax: number) {
     this.held = held
-    this.#bytesMax = Math.min(bytesMax, held.port.node.bytesMax / 8)
+    this.#bytesMax = Math.min(bytesMax, held.pool.node.bytesMax / 8)
   }
 
   get fairShare(): number {

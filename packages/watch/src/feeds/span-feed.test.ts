@@ -13,7 +13,7 @@ const SPAN = { start: 'a', end: 'z' }
 /** An oracle, and the leader of one range that holds the whole span. It answers in a millisecond. */
 class FakeRange {
   readonly clock = new ManualClock()
-  readonly memory = new ItemMemory(new Budget(new ManualClock(), 8 << 20).port('watch').open(0), 1 << 20)
+  readonly memory = new ItemMemory(new Budget(new ManualClock(), 8 << 20).pool('watch').open(0), 1 << 20)
   readonly timestamps = { isSilent: false }
   readonly feed: SpanFeed
   now: Version = 100

@@ -51,7 +51,7 @@ export class Parcels {
     let capacity = HEADER_BYTES * (1 + lists.length)
     for (const list of lists) for (const { key, value } of list) capacity += HEADER_BYTES + key.length + value.length
     const memory = links.clientBudget.openWatch(isClientId(to) ? to : NONE)
-    const chargedBytes = Math.min(capacity, Math.floor(memory.port.bytesMax * CHARGED_SHARE_MAX))
+    const chargedBytes = Math.min(capacity, Math.floor(memory.pool.bytesMax * CHARGED_SHARE_MAX))
     if (capacity > SLICE_BYTES && !memory.fits(chargedBytes)) throw outOfMemory()
     const writer = new ByteWriter(capacity, links.protocolFor(to)).stamp()
     for (const list of lists) writeChanges(writer, list)

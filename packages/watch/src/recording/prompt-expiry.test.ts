@@ -9,10 +9,13 @@ it('looks for an expired entry on time, although an idle oracle reports an old t
   const clock = new ManualClock()
   const start = clock.wallMs() * TIMESTAMPS_PER_MS
   const timestamps = { newestKnown: start + 1 }
-  const state = { earliestRecordedExpiry: start + 60_000 * TIMESTAMPS_PER_MS, earliestExpiry: Number.POSITIVE_INFINITY }
+  const stateStore = {
+    earliestRecordedExpiry: start + 60_000 * TIMESTAMPS_PER_MS,
+    earliestExpiry: Number.POSITIVE_INFINITY,
+  }
   const snapshots = { open: vi.fn() }
   const expiry = new PromptExpiry(
-    { clock, timestamps, state, snapshots } as unknown as WatchContext,
+    { clock, timestamps, stateStore, snapshots } as unknown as WatchContext,
     {} as ReplicaIndex,
   )
   expiry.onSecond()

@@ -37,25 +37,31 @@ export class PromptExpiry {
 
   /** Guesses the oracle's time, because asking for it would keep an idle cluster writing. */
   isDueWithin(ms: number): boolean {
-    const { clock, state, timestamps } = this.#context
+    const { clock, stateStore, timestamps } = this.#context
     const version = timestamps.newestKnown
     if (version > this.#newest.version) this.#newest = { version, seenAtMs: clock.now() }
     const guess = version + (clock.now() - this.#newest.seenAtMs + LAG_MS) * TIMESTAMPS_PER_MS
     // A timestamp from an idle oracle may be hours old when this node first hears of it.
     const time = Math.max(guess, clock.wallMs() * TIMESTAMPS_PER_MS) + ms * TIMESTAMPS_PER_MS
-    if (this.#retried.length > 0 || state.earliestRecordedExpiry <= time) return true
-    return state.earliestExpiry <= time && [...state.replicas.values()].some(({ metadata }) => metadata.recording)
+    if (this.#retried.length > 0 || stateStore.earliestRecordedExpiry <= time) return true
+    return (
+      stateStore.earliestExpiry <= time && [...stateStore.replicas.values()].some(({ metadata }) => metadata.recording)
+    )
   }
 
   async #run(): Promise<void> {
-    const { state } = this.#context
+    const { stateStore } = this.#context
     const at = await tryTimestamp(this.#context)
     if (at === 0) return
-    let due = [...new Set(this.#retried.splice(0).concat(await state.takeExpiredKeys(at)))]
+    let due = [...new Set(this.#retried.splice(0).concat(await stateStore.takeExpiredKeys(at)))]
     while (due.length > 0) {
       const keys = due.splice(0, KEYS_AT_ONCE)
-      await state.background.run('sweep', () => Promise.all(keys.map((key) => this.#tryDelete(key, at))), PAUSE_MS_MAX)
-      if (due.length === 0) due = await state.takeExpiredKeys(at)
+      await stateStore.background.run(
+        'sweep',
+        () => Promise.all(keys.map((key) => this.#tryDelete(key, at))),
+        PAUSE_MS_MAX,
+      )
+      if (due.length === 0) due = await stateStore.takeExpiredKeys(at)
     }
   }
 
@@ -72,7 +78,7 @@ export class PromptExpiry {
 
   /** Drops the value at once, because many of these calls run together. */
   async #hasExpired(key: Key, at: Version): Promise<boolean> {
-    const found = this.#context.state.read(key)
+    const found = this.#context.stateStore.read(key)
     return isExpired((found instanceof Promise ? await found : found) ?? {}, at)
   }
 }

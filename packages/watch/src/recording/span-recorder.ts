@@ -68,8 +68,8 @@ export class SpanRecorder {
 
   /** At the end of each period, drops the spans that nobody has watched during it. */
   onSecond(): void {
-    const { clock, state, replicas } = this.#context
-    if (clock.now() - this.#periodBeganMs < Math.max(state.changes.limits.watchHistoryMs, FORGOTTEN_MS)) return
+    const { clock, stateStore, replicas } = this.#context
+    if (clock.now() - this.#periodBeganMs < Math.max(stateStore.changes.limits.watchHistoryMs, FORGOTTEN_MS)) return
     for (const replica of replicas.replicas()) {
       const { recording } = replica.state.metadata
       if (recording === undefined || !replica.isUsable || this.#steps.has(replica)) continue

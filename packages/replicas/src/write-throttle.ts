@@ -3,19 +3,19 @@ import type { ReplicasOptions } from './replicas-options.js'
 import type { StoreMonitor } from './store/store-monitor.js'
 
 /** Forwards requests for timestamps. While the memtable is full, writes have to wait here. */
-export class TimestampGate {
+export class WriteThrottle {
   readonly #options: ReplicasOptions
-  readonly #stores: StoreMonitor
+  readonly #storeMonitor: StoreMonitor
   readonly #held: TimestampWaiter[] = []
 
-  constructor(options: ReplicasOptions, stores: StoreMonitor) {
+  constructor(options: ReplicasOptions, storeMonitor: StoreMonitor) {
     this.#options = options
-    this.#stores = stores
+    this.#storeMonitor = storeMonitor
   }
 
   /** If no flush fits on the disk, waiting is pointless and `StoreMonitor` decides instead. */
   get isHoldingWrites(): boolean {
-    return this.#options.state.isFull && this.#stores.canFlush
+    return this.#options.stateStore.isFull && this.#storeMonitor.canFlush
   }
 
   /** Returns false if the oracle is silent. The waiter then gets no timestamps. */

@@ -6,15 +6,15 @@ import type { Caller, Logins } from './access/logins.js'
 import type { ServedAdmin, ServedNode, ServedRouter } from './served-node.js'
 
 /** A draining node still serves requests, but reports that it is not ready. `failed` is final. */
-type GateState =
+type EntranceState =
   | { readonly kind: 'starting'; readonly join: JoinStatus | undefined }
   | { readonly kind: 'serving'; readonly node: ServedNode }
   | { readonly kind: 'draining'; readonly node: ServedNode | undefined }
   | { readonly kind: 'failed'; readonly reason: string }
 
 /** Decides whether requests may reach the node. */
-export class Gate {
-  #state: GateState = { kind: 'starting', join: undefined }
+export class Entrance {
+  #state: EntranceState = { kind: 'starting', join: undefined }
   #closing = false
   #endsConnections = false
   readonly #closers = new Set<() => void>()
