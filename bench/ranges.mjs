@@ -7,7 +7,7 @@ import { bin, LocalCluster } from '../tools/local-cluster.mjs'
 import { cpuSecondsOfAll, waitUntilIdle } from './support/compare.mjs'
 import { readFlags } from './support/flags.mjs'
 import { anyOf } from './support/keys.mjs'
-import { clientLoad, dataSet, openConnectClient } from './support/loads.mjs'
+import { clientLoad, dataSet, httpLoad, openConnectClient } from './support/loads.mjs'
 import { makeRunDirectory } from './support/run-directory.mjs'
 import { formatRows, median } from './support/summary.mjs'
 
@@ -70,10 +70,15 @@ async function measureCluster({ nodes }) {
 async function measureRates(nodes) {
   const client = await openConnectClient(nodes, data)
   const timing = { leadInSeconds: flags.warmup, seconds: flags.seconds }
-  const rateOf = async (operation) =>
-    (await clientLoad({ operation, inFlight: 256 }).run({ client, nodes }, timing)).perSec
+  const rateOf = async (load) => (await load.run({ client, nodes }, timing)).perSec
+  const overHttp = (method) => httpLoad({ method, connections: 64, target: 'all', data })
   try {
-    return { 'gets/s': await rateOf('get'), 'puts/s': await rateOf('put') }
+    return {
+      'gets/s': await rateOf(clientLoad({ operation: 'get', inFlight: 256 })),
+      'puts/s': await rateOf(clientLoad({ operation: 'put', inFlight: 256 })),
+      'HTTP gets/s': await rateOf(overHttp('GET')),
+      'HTTP puts/s': await rateOf(overHttp('PUT')),
+    }
   } finally {
     client.stop()
   }

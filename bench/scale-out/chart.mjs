@@ -2,26 +2,28 @@ import { FIRST_NODES } from './cases.mjs'
 import { figuresOf } from './figures.mjs'
 import { formatBytes, formatRate } from './report.mjs'
 
-const WIDTH = 820
-const PANEL_HEIGHT = 270
+/** Two panels stand side by side, so that the chart fits on the README's first screen. */
+const PANEL_WIDTH = 440
+const WIDTH = 2 * PANEL_WIDTH
+const PANEL_HEIGHT = 204
 const FOOTER_HEIGHT = 26
 /** The edges of the plot within a panel. The labels of the lines stand to its right. */
-const PLOT = { left: 60, right: 660, top: 44, bottom: 226 }
+const PLOT = { left: 44, right: 330, top: 46, bottom: 176 }
 const LABEL_HEIGHT = 16
 const COLOURS = { cordillera: '#0b62c4', etcd: '#b35900', limit: '#57606a', grid: '#e3e6ea', text: '#1f2328' }
 
 export const CHART_TITLE = 'Requests a second while a cluster grows, beside etcd and the limit of the links'
 
-/** Draws a panel for each record, as SVG. Its own background keeps it readable on a dark page. */
+/** Draws one or two records as SVG. Its own background keeps it readable on a dark page. */
 export function drawChart(records) {
-  const height = records.length * PANEL_HEIGHT + FOOTER_HEIGHT
+  const height = PANEL_HEIGHT + FOOTER_HEIGHT
   const footer = `All nodes ran on one machine, and their links of ${records[0].plan.linksMbit[0]} Mbit/s were the limit. etcd ran once for each size.`
   return [
     `<svg xmlns="http://www.w3.org/2000/svg" width="${WIDTH}" height="${height}" viewBox="0 0 ${WIDTH} ${height}" role="img" font-family="Helvetica, Arial, sans-serif" font-size="13">`,
     `<title>${CHART_TITLE}</title>`,
     `<rect width="${WIDTH}" height="${height}" fill="#fff"/>`,
     ...records.flatMap((record, i) => [
-      `<g transform="translate(0 ${i * PANEL_HEIGHT})">`,
+      `<g transform="translate(${i * PANEL_WIDTH} 0)">`,
       ...drawPanel(record),
       '</g>',
     ]),

@@ -69,13 +69,11 @@ function whyNotCharted(record, first) {
 
 function chartWithCaption(records) {
   const dataMiB = Math.max(...records.map(({ plan }) => Math.round((plan.keyCount * plan.valueBytes) / 2 ** 20)))
-  const caption = `**All nodes ran on one machine, and their links were the limit.** Each node had
-    its own link of ${records[0].plan.linksMbit[0]} Mbit/s, so the chart shows how placement uses
-    added bandwidth. It says nothing about added cores or disks. Nodes joined under load, with default
-    settings and ${dataMiB} MiB of data, and no request failed. The dashed line is the most that the
-    links can carry with three copies of each value. etcd ran as a separate cluster of each size. It
-    copies every put to all members, and each member can serve gets.`
-  return `![${CHART_TITLE}](${CHART_PATH})\n\n${wrap(caption)}\n[More cases](bench/RESULTS.md#growing-under-load) have the method and the limits.\n`
+  const caption = `**Adding nodes helps,** here under load, with default settings and no failed request.
+    All nodes ran on one machine, and their links were the limit. So this run, on ${dataMiB} MiB of data,
+    says nothing about added cores or disks. The dashed line is the most that the links can carry.
+    etcd copies every put to all members, and each member can serve gets.`
+  return `![${CHART_TITLE}](${CHART_PATH})\n\n${wrap(caption)}\n[More cases](bench/RESULTS.md#growing-under-load) have the method, and the results that are worse.\n`
 }
 
 function table(records) {
