@@ -3,6 +3,7 @@ import { Count, EncodingSchema, type Info, KeyspaceSchema, Nullable, StrictObjec
 
 const AccessLevel = Type.Enum(['read', 'write'], { description: '`write` includes `read`.' })
 const Enforced = Type.Boolean({ description: 'False without TLS. Everybody may then do everything.' })
+/** Longer than any real use, and short enough that the expiry is still a valid date. */
 const CENTURY_MS = 36_500 * 86_400_000
 
 const user = Type.String()

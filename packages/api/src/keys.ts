@@ -58,6 +58,7 @@ export const KeyspacesSchema = Type.Object({
 
 const { keyspace, spread, prefix, start, end, encoding, timeoutMs } = ScanQuery.properties
 
+/** As many as a default page of a scan. The answer is not paged, so it needs a bound. */
 export const GET_MANY_KEYS_MAX = 1_000
 export const GetManyQuery = StrictObject({ keyspace, spread, encoding, timeoutMs })
 export const GetManyBody = StrictObject({ keys: Type.Array(Type.String(), { maxItems: GET_MANY_KEYS_MAX }) })

@@ -1,7 +1,9 @@
 import { EXPIRES_AT_MS_MAX, TTL_MS_MAX } from '@cordillera/ranges'
 import { type Static, type TNull, type TObject, type TProperties, type TSchema, type TUnion, Type } from 'typebox'
 
+/** A waiting request holds memory, and proxies commonly give up after a minute anyway. */
 export const TIMEOUT_MS_MAX = 60_000
+/** A node holds a whole page in memory. Larger pages would save few further round trips. */
 export const PAGE_ENTRIES_MAX = 10_000
 
 /** The type of a schema, read-only at every depth. */

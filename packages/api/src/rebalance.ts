@@ -2,8 +2,10 @@ import { type Static, Type } from 'typebox'
 import { Count, type Info, Nullable, StrictObject } from './parameters.js'
 import { SettingsPatchSchema } from './settings.js'
 
+/** The driver simulates every added node, so a request must not ask for any number of them. */
 const PLAN_NODES_MAX = 100
 const { replicas, balanceTolerance, movesPerNodeMax, snapshotBytesPerSecMax } = SettingsPatchSchema.properties
+/** Longer than any maintenance. A pause without an end is asked for by leaving the duration out. */
 const PAUSE_MS_MAX = 30 * 24 * 3_600_000
 
 const ShareSchema = Type.Object({

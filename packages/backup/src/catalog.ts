@@ -29,6 +29,7 @@ export interface Summary extends Omit<Manifest, 'chunks' | 'config'> {
   readonly bytes: number
 }
 
+/** Keeps an error message readable in a location with hundreds of backups. */
 const NAMED_TIMES_MAX = 8
 
 /** Lists the finished backups, oldest first. The location may also be the folder of one backup. */

@@ -60,11 +60,13 @@ export interface CreateOptions extends CopyOptions {
 
 export type Created = Omit<BackupInfo, 'time'>
 
+/** Lets a cluster read from several leaders at once. Each lane buffers a file in memory. */
 const LANES = 4
 /** A span that outgrows a file is cut into chunks of this size, which leaves them room to grow. */
 const CHUNK_BYTES = FILE_BYTES / 2
 /** The bounds of smaller chunks are dropped, so that neighbours merge. */
 const KEPT_CHUNK_BYTES_MIN = 1 << 20
+/** A younger partial folder may belong to a backup that is still running. */
 const PARTIAL_AGE_MAX = 86_400_000 * TIMESTAMPS_PER_MS
 /** A backup that is further ahead was stamped by a wrong clock, and waiting would not help. */
 const LAST_AHEAD_MS_MAX = 60_000

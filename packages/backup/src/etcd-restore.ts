@@ -27,6 +27,7 @@ export const ETCD_LEASES: KeySpan = { start: LEASE_ROWS.start, end: ETCD_META_SP
 /** The index of leases, their reaper, and the bounds of the history. A restore never copies these. */
 export const ETCD_DERIVED: KeySpan = { start: ETCD_META_SPAN.start, end: LEASE_ROWS.start }
 
+/** Each look-up reads one small row, so round trips set the pace and several should overlap. */
 const LOOK_UPS_AT_ONCE = 16
 
 /** Returns other rows unchanged. */

@@ -32,7 +32,9 @@ export type AskEtcd = <Name extends keyof Methods>(
 const ZERO = Uint8Array.of(0)
 /** etcd counts all remaining keys for each page, so large pages are much faster. */
 const PAGE_KEYS_MAX = 4_096
+/** Both etcd and this process hold a whole page in memory, so large values get fewer keys. */
 const PAGE_BYTES = 8 << 20
+/** Each lease needs a call of its own. They overlap, but must not flood an etcd that is in use. */
 const LEASES_AT_ONCE = 64
 
 /** A running etcd at its current revision, as a store that `createBackup` can read once. */

@@ -36,10 +36,16 @@ export type FollowEvent =
 const QUIET_INTERVALS = 6
 /** A restart resumes at the last file, so that must stay well within the watch history. */
 const QUIET_MS_MAX = 60_000
-/** The cluster hears of the progress at most this often. */
+/**
+ * The cluster hears of the progress at most this often. Each report is a write in the system range.
+ */
 const RECORD_MS = 5_000
+/** The loop wakes on progress, so this keeps it responsive even with a long interval. */
 const TICK_MS_MAX = 1_000
-/** How long a stop waits for the last changes. */
+/**
+ * How long a stop waits for the last changes. It must end before the command's own timeout for a
+ * stop.
+ */
 const STOP_MS = 5_000
 
 /** Writes every change to a log, and takes bases. Resolves once the signal has stopped it. */

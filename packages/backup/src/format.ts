@@ -23,11 +23,13 @@ const FORMAT = 1
 
 /** A file is cut before it exceeds this, unless a large value comes last. */
 export const FILE_BYTES = 8 << 20
+/** A full file, the largest value after it, and room for that row's key and header. */
 export const ROWS_BYTES_MAX = FILE_BYTES + VALUE_BYTES_MAX + (1 << 20)
 /** Compression can make random bytes a little larger. */
 export const FILE_BYTES_MAX = ROWS_BYTES_MAX + (1 << 20)
 
 export const MANIFEST = 'manifest.json'
+/** A manifest is parsed whole. This fits over 100,000 chunks with short bounds. */
 export const MANIFEST_BYTES_MAX = 32 << 20
 /** Limits the objects that parsing creates. A chunk takes nine items. */
 const MANIFEST_ITEMS_MAX = 1_500_000
@@ -59,6 +61,7 @@ export function readRow(reader: ByteReader): Row {
   return { key, version, expiresAt: end > 1 ? end - 1 : undefined, value }
 }
 
+/** Tiny rows take far more memory as objects than the page's bytes suggest. */
 const PAGE_ROWS_MAX = 1_000
 
 /** Decodes page by page, because millions of small rows would take far more memory as objects. */

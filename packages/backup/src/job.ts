@@ -21,12 +21,18 @@ export interface Progress {
   readonly totalBytes: number | undefined
 }
 
-/** A job gives up when one step has not succeeded for this long. */
+/**
+ * A job gives up when one step has not succeeded for this long. That outlasts the restart of a
+ * node, so hours of work are not lost to one.
+ */
 const STALL_MS = 300_000
 /** After a failure, the caller waits at most this long for calls that hang. They end unobserved. */
 const WIND_DOWN_MS = 2_000
+/** Well below an election timeout, so that a job resumes soon after a failover. */
 const FAILED_CALL_PAUSE_MS = 200
+/** Small, so that the requests of users never wait long for a page of a background job. */
 const PAGE_BYTES = 256 << 10
+/** Ends a page only if its entries average under 64 bytes. */
 const PAGE_ENTRIES = 4_096
 
 /**

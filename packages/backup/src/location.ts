@@ -22,7 +22,9 @@ export interface Problem {
 
 /** The database may be on the same disk, so a backup leaves twice its default reserve. */
 const LEFT_FREE = { bytesMax: 512 << 20, share: 1 / 8 }
+/** Keeps the message readable. The error's details list all files. */
 const NAMED_PROBLEMS_MAX = 10
+/** Bounds the rows that exist as objects at once, as the pages of a job do. */
 const CHECK_PAGE_BYTES = 256 << 10
 
 export function isProblem(outcome: unknown): outcome is Problem {

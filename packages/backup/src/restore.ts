@@ -72,8 +72,11 @@ const LIMITS = {
   /** Empty ranges merge after five minutes, so only this many are prepared at a time. */
   rangesPerWave: 48,
 }
+/** Even on one node, several ranges at once share syncs. Larger clusters get a lane per node. */
 const LANES_MIN = 4
+/** The next batch is prepared and sent while the previous one commits. */
 const BATCHES_PER_LANE = 2
+/** A restore waits out a smaller difference. A larger one means that a clock is wrong. */
 const CLOCK_BEHIND_MS_MAX = 60_000
 /**
  * A failed restore waits this long for the watches to end. It must fit into the job's wind-down.

@@ -36,11 +36,13 @@ export interface PlacementClientDeps
   readonly rollCall: RollCall
 }
 
+/** Well below an election timeout, so that a command finds a new driver soon. */
 const PAUSE_MS = 200
 /** The longest wait within one call. It must stay below {@link COMMAND_MS}. */
 const AWAIT_ROUND_MS = 5_000
 /** Each survey of a range asks every node twice. */
 const SURVEYS_MAX = 16
+/** One stuck recovery must not withhold the outcomes of the others. It continues afterwards. */
 const RECOVERY_WAIT_MS = 60_000
 /** The driver forgets a scatter after four seconds without a round. */
 const SCATTER_PAUSE_MS_MAX = 2_000

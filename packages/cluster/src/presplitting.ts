@@ -10,7 +10,9 @@ export interface PresplittingDeps
   readonly random: Random
 }
 
+/** More runs would spread the keys more evenly, but each one costs a move. */
 const RUNS_PER_NODE = 3
+/** A conflicting split takes only a few round trips, so the pause is short. */
 const SPLIT_RETRY = { pauseMs: 50, on: (error: unknown) => isTransient(error) || hasCode(error, 'CONFLICT') }
 
 /** Splits at many keys, and has the driver scatter the ranges. See decision 0007. */

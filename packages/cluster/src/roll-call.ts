@@ -8,8 +8,12 @@ type RollCallDeps = Pick<ClusterContext, 'calls' | 'links' | 'members' | 'replic
 
 /** A follower that needs longer for its backlog would make writes wait for as long. */
 const CATCH_UP_MS = 1_000
+/** The check is local, and a healthy follower catches up within a round trip and a sync. */
 const POLL_MS = 25
-/** A node that was told that it may stop must begin to do so within this time. */
+/**
+ * A node that was told that it may stop must begin to do so within this time. A forgotten permit
+ * must not block other nodes for long.
+ */
 const PERMIT_MS = 60_000
 
 const ids = v.array(schema.id)

@@ -30,7 +30,9 @@ export interface Reader {
   scan(plan: Omit<ScanPlan, 'at'>): Promise<ScanPage>
 }
 
+/** Each page costs a round trip, so small entries come in thousands. */
 const PAGE_ENTRIES = 4_096
+/** A page takes memory before it can be charged, so large values must end it early. */
 const PAGE_BYTES = 1 << 20
 
 /** The engine's calls as promises. They fail like those of the router, and check no grants. */

@@ -61,6 +61,7 @@ const SECOND_MS = 1_000
 const RESIGN_MS = 250
 /** Must be much shorter than the time it takes to fill the disk reserve. */
 const SPACE_CHECK_MS = 500
+/** One tick, because peers act on the last report while large transactions fill the budget. */
 const INTENT_GOSSIP_MS = 100
 /** Placement and the other jobs of each second would be most of the cost of a rest. */
 const RESTING_BEATS_PER_ROUND = 8

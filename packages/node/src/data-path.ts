@@ -11,7 +11,10 @@ import type { NodeHealth } from './node-health.js'
 import { nodeRangeCall } from './node-range-call.js'
 import type { OpenedParts } from './opened-parts.js'
 
-/** How long HTTP cursors have to reclaim their snapshots after the whole cluster restarts. */
+/**
+ * How long HTTP cursors have to reclaim their snapshots after the whole cluster restarts. No old
+ * versions are collected meanwhile, so it is short.
+ */
 const CURSORS_RETURN_MS = 5_000
 
 /** The functions reach parts that are built later, so the constructor must not call them. */

@@ -26,6 +26,7 @@ import { NodeVitals } from './vitals/node-vitals.js'
 
 /** How long an overview may repeat findings while it is unclear whether a node is down. */
 const FINDINGS_KEPT_MS = 5_000
+/** Outlasts an election, and ends before the five seconds that a request has by default. */
 const REGISTRY_READ_MS = 3_000
 
 /**

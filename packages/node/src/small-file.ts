@@ -1,6 +1,7 @@
 import { CordilleraError } from '@cordillera/base'
 import type { Disk } from '@cordillera/storage'
 
+/** Far above any valid file. It only keeps a damaged size from exhausting the memory. */
 const BYTES_MAX = 64 << 20
 
 /** Returns undefined if the file is missing. Throws `CORRUPT` if it is too large or truncated. */

@@ -2,15 +2,19 @@ import { type Clock, sleep } from '@cordillera/base'
 
 /** Checks that follow each other more closely count as one. */
 const BURST_MS = 250
+/** The longest gap counts as the interval, so one late check must be forgotten soon. */
 const CHECKS_KEPT = 8
 /** Assumed until three checks show the real interval. */
 const INTERVAL_MS_MIN = 1_000
+/** The default period of a Kubernetes probe. A stop could not wait for rarer checks anyway. */
 const INTERVAL_MS_MAX = 10_000
 /** Balancers commonly drop a node after this many failed checks. */
 const FAILED_CHECKS = 3
 /** Allows for a late check, and for requests that are already on their way. */
 const SLACK_MS = 750
+/** Together with the stop itself, this must end before a supervisor kills the process. */
 const WAIT_MS_MAX = 10_000
+/** Far more than a real setup has. Anybody can send a check, so the table needs a limit. */
 const BALANCERS_MAX = 64
 
 /** Tells balancers apart by address. Together, their checks would look like one fast balancer. */

@@ -7,11 +7,15 @@ export const defaultHttpLimits = {
   connectionsMax: 20_000,
   /** The request line and all headers. Must fit the largest key when it is percent-encoded. */
   headBytesMax: 64 * 1024,
+  /** Allows for lost packets on a slow link, and soon frees connections that send nothing. */
   headTimeoutMs: 15_000,
   stalledMs: STALLED_CLIENT_MS,
   /** Longer than the minute for which proxies keep idle connections. */
   keepAliveMs: 65_000,
-  /** How often `node:http` checks its timeouts. */
+  /**
+   * How often `node:http` checks its timeouts. A timeout fires up to this late, and the default of
+   * 30 s would triple `headTimeoutMs`.
+   */
   sweepMs: 5_000,
 }
 export type HttpLimits = Readonly<typeof defaultHttpLimits>
@@ -19,23 +23,39 @@ export type HttpLimits = Readonly<typeof defaultHttpLimits>
 /** The part of the memory and of the connections that is meant for clients without a login. */
 export const STRANGERS_SHARE = 1 / 16
 
+/** Far more than clients and proxies send. `node:http` would drop an excess silently. */
 export const HEADERS_MAX = 1_000
+/** Outlasts the election of a new leader, so that a request survives a failover. */
 export const DEFAULT_TIMEOUT_MS = 5_000
+/** `Retry-After` counts whole seconds, and this is the shortest pause that it can ask for. */
 export const RETRY_AFTER_MS = 1_000
 
+/** Such a body is parsed in one step, so it must be small. It still fits several long keys. */
 export const COMMAND_BODY_BYTES_MAX = 64 * 1024
 /** Fits the largest batch in base64url. */
 export const BATCH_BODY_BYTES_MAX = 72 << 20
-/** A client that sends more of a refused body is disconnected. */
+/**
+ * A client that sends more of a refused body is disconnected. It exceeds the largest valid body, so
+ * its sender still gets the refusal.
+ */
 export const DISCARDED_BYTES_MAX = 128 << 20
 
+/** Spreads the cost of a request over many entries, and keeps a page of small ones small. */
 export const DEFAULT_PAGE_ENTRIES = 1_000
+/** A page stays in memory until it is sent, so large values end it before its limit does. */
 export const PAGE_BYTES_MAX = 8 << 20
+/** Fits the most keys of one request at about 250 bytes each. */
 export const GET_MANY_BODY_BYTES_MAX = 256 * 1024
 /** Fits the largest value. */
 export const GET_MANY_BYTES_MAX = 16 << 20
 
-/** The unanswered requests of one connection. */
+/**
+ * The unanswered requests of one connection. Enough to share syncs, but only a small part of
+ * `PIPELINED_OPERATIONS_MAX`.
+ */
 export const PIPELINE_DEPTH_MAX = 64
-/** While the router holds this many operations, each connection runs only one request at a time. */
+/**
+ * While the router holds this many operations, each connection runs only one request at a time.
+ * This is below the point where the router refuses any.
+ */
 export const PIPELINED_OPERATIONS_MAX = 768

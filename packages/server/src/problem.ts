@@ -16,6 +16,7 @@ export function shown(value: unknown): string {
   return json.length <= SHOWN_CHARS_MAX ? json : `${json.slice(0, SHOWN_CHARS_MAX)}…`
 }
 
+/** Enough to recognize the input, without sending a large body back. */
 const SHOWN_CHARS_MAX = 100
 
 /** An error without a code is a bug. It is logged, and the client sees only INTERNAL. */

@@ -52,6 +52,7 @@ export interface SeedReport {
   readonly virtualMs: number
 }
 
+/** Founding takes a few seconds, so only a cluster that is stuck runs into this. */
 const FOUNDING_TIMEOUT_MS = 30_000
 /** A watch waits 20 seconds for a replica that may have its history. */
 const WATCHES_MS = 60_000
@@ -61,6 +62,7 @@ const LOCKS_MS = 60_000
 const ETCD_MS = 60_000
 /** The fastest clock of the fault `drift`. */
 const CLOCK_RATE_MAX = 1.2
+/** Several clients take turns, and each of them may need `LIVENESS_MS`. */
 const SLEEPERS_MS = 4 * LIVENESS_MS
 /** Short enough to scrub every range a few times per run. */
 const SCRUB_MS = 4_000

@@ -9,7 +9,9 @@ import {
   type User,
 } from '@cordillera/ranges'
 
+/** All users share one record. This leaves each about 500 characters of `RECORD_CHARS_MAX`. */
 const USERS_MAX = 2_000
+/** Enough to rotate the tokens of several applications, without one user filling the record. */
 const TOKENS_PER_USER_MAX = 16
 /** Every node reads the whole record every ten seconds. */
 const RECORD_CHARS_MAX = 1 << 20

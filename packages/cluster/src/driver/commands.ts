@@ -3,6 +3,7 @@ import * as v from 'valibot'
 import { type OperatorRecord, operatorSchema } from '../operators/operator.js'
 import { operatorRequestSchema } from '../operators/operator-info.js'
 
+/** Longer than the driver waits within a command, so that its own answer arrives first. */
 export const COMMAND_MS = 8_000
 /** Long enough to survey the range and to cancel its running operator. */
 const RECOVER_COMMAND_MS = 20_000

@@ -29,6 +29,7 @@ import { stopObstacle } from '../rules/stop-obstacle.js'
 import { commands, type RecoveryRequest } from './commands.js'
 import type { PlacementDriver } from './placement-driver.js'
 
+/** Keeps a refused command from spinning, and allows many attempts within `CONFLICT_WAIT_MS`. */
 const PAUSE_MS = 200
 /**
  * How long a command waits for a conflicting operator. This is shorter than `COMMAND_MS`,

@@ -5,6 +5,7 @@ import { type BottleneckReport, reportBottleneck } from '../rules/remedy.js'
 import type { DriverTerm } from './driver-term.js'
 import type { PlacementDriver } from './placement-driver.js'
 
+/** A report visits every range, so this keeps its share of a core constant. */
 const BOTTLENECK_KEPT_MS_PER_RANGE = 2
 
 /** Reports on placement for `doctor`, overviews and the status of rebalancing. */

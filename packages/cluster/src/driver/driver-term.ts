@@ -66,17 +66,28 @@ export interface PlacementDriverDeps {
 /** Hears of each operator on a range that succeeds. */
 export type OnDone = (record: OperatorRecord, range: IndexedRange) => void
 
-/** The pause before a new driver tries again to read the stored operators. */
+/**
+ * The pause before a new driver tries again to read the stored operators. It decides nothing until
+ * then.
+ */
 const RELOAD_PAUSE_MS = 500
+/** Changes that bypass the driver take effect within this time. Each refresh reads tables. */
 const REFRESH_MS = 5_000
-/** A node counts as down after this long without a heartbeat. */
+/**
+ * A node counts as down after this long without a heartbeat. Several must be missed, so that a
+ * brief stall does not count.
+ */
 const SILENT_MS = 6_000
+/** Longer than an election, so that the driver asks only about ranges that stay leaderless. */
 const SURVEY_MS = 5_000
 /** A starting cluster has elected all the leaders it can within this time. */
 const STARTING_MS = 30_000
 /** The effect of a finished operator shows in heartbeats within this time. */
 const REPORT_DELAY_MS = 4_000
-/** How long the rules leave a range alone after its operator failed or was cancelled. */
+/**
+ * How long the rules leave a range alone after its operator failed or was cancelled. Otherwise they
+ * would start the same operator again in the next round.
+ */
 const BACK_OFF_MS = 30_000
 /** After a split or a replica move for load, throughput rises within this time. */
 const SHIFTING_MS = 15_000

@@ -44,16 +44,21 @@ interface Reported {
 
 /** Heartbeats between two full ones. Reporting an idle range costs more than running it. */
 const FULL_BEATS = 60
+/** Beyond 600 ranges, full heartbeats become rarer, and average ten ranges per beat. */
 const FULL_BEATS_PER_RANGE = 0.1
+/** Even on the largest store, the driver learns of small changes within five minutes. */
 const FULL_BEATS_MAX = 300
 /** Smaller changes wait for the next full heartbeat. */
 const CHANGE_SHARE_MIN = 0.1
+/** The load of a nearly idle range changes by a large share with every request. */
 const CHANGE_LOAD_MIN = 5
+/** Far below the default sizes for splits and merges, so smaller changes decide nothing. */
 const CHANGE_BYTES_MIN = 256 << 10
 /** How often an idle range is measured. Only compactions change its size. */
 const MEASURE_MS = 600_000
 /** Ranges with few new entries share a rate, or scattered puts would each buy a measurement. */
 const FEW_ENTRIES = 32
+/** Together, such ranges cause at most a hundred measurements a second. */
 const MEASURE_MS_PER_RANGE = 10
 /** A longer time without an answer is an outage, and not just a change of the driver. */
 const OUTAGE_MS = 30_000

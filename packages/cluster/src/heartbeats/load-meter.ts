@@ -4,9 +4,14 @@ import type { LoadSplit } from '../rules/cluster-picture.js'
 import { activityOf, addRates, combineRates, NO_RATES, type Rates } from '../rules/resources.js'
 import { LoadSampler } from './load-sampler.js'
 
+/** Five whole minutes, the default cooldown of a merge, and the minute that has begun. */
 export const PEAK_MINUTES = 6
-/** The window of the moving average in {@link LoadMeter.steadyOf}. */
+/**
+ * The window of the moving average in {@link LoadMeter.steadyOf}. It is long enough that a burst
+ * moves no leader.
+ */
 const STEADY_SECONDS = 15
+/** While load shifts, the long average would report the old load and cause wrong moves. */
 const SHIFTING_SECONDS = 3
 /** A leader's first seconds say little about its future load. */
 const WARM_UP_SECONDS = 5

@@ -4,14 +4,19 @@ import type { RequestSampler } from '@cordillera/replicas'
 import type { RangeRequest } from '@cordillera/rpc'
 import type { LoadSplit } from '../rules/cluster-picture.js'
 
+/** Each half has 256, so chance moves the share of a side by only about three points. */
 const SAMPLES = 512
+/** Fills `SAMPLES` in under seven seconds, which is within `SETTLING_MS`. */
 export const SAMPLES_PER_SEC = 80
 /**
  * A few large requests a second can fill a link. Their range must not wait a minute for its split.
  */
 export const SAMPLES_MIN = 64
+/** Leaves room for noise below one half. A more lopsided split would relieve little. */
 const SIDE_SHARE_MIN = 0.35
+/** A third, less the same kind of room for noise. */
 const THIRD_SHARE_MIN = 0.25
+/** If one key has most of the requests, no split can halve the load. */
 const HOT_SHARE_MIN = 0.5
 
 /**

@@ -119,6 +119,7 @@ export class NodeTasks {
   }
 }
 
+/** Small beside the moves that the task waits for, so polling adds little to its duration. */
 const PAUSE_MS = 200
 const MEMBERSHIPS = {
   drain: 'draining',

@@ -47,8 +47,12 @@ interface Running extends Stored {
 /** The reason of an operator that a user has started. */
 export const BY_COMMAND = 'by command'
 const PREFIX = systemKey('operator')
-/** Cancellation and the deadline are checked between attempts. */
+/**
+ * Cancellation and the deadline are checked between attempts. So this must stay below the driver's
+ * `CONFLICT_WAIT_MS`.
+ */
 const ATTEMPT_MS = 5_000
+/** Keeps a failing step from spinning. With `ATTEMPT_MS`, it fits into `CONFLICT_WAIT_MS`. */
 const PAUSE_MS = 300
 /** Commands count separately, so that a wave of automatic operators cannot displace them. */
 const FINISHED_MAX = 200

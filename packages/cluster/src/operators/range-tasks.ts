@@ -15,6 +15,7 @@ interface RangeTaskDeps {
 
 type Task<Kind> = Omit<Extract<RangeTask, { kind: Kind }>, 'kind'>
 
+/** Outlasts an election, and is as long as any other attempt of an operator. */
 const ABORT_MS = 5_000
 
 /** Makes one attempt at the task. Any node may safely repeat it. */

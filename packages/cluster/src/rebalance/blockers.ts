@@ -17,7 +17,9 @@ import { zoneBlocker } from './zone-blocker.js'
 /** Blockers that end by themselves or with one command. */
 const PASSING = ['paused', 'placement-off', 'node-down', 'node-joining', 'no-leader', 'scattering', 'splitting']
 
-/** A refusal names this many blockers. The plan lists all. */
+/**
+ * A refusal names this many blockers. The plan lists all. More would make the message hard to read.
+ */
 const REASONS_MAX = 3
 
 /** A plan fails on a lasting blocker, and on no other. */

@@ -20,7 +20,10 @@ export interface RebalancesDeps extends ClusterContext {
   readonly placement: PlacementClient
 }
 
-/** Metrics ask for a new status at most this often. */
+/**
+ * Metrics ask for a new status at most this often. A status may need a forecast, which is too
+ * costly for every scrape.
+ */
 const SAMPLE_MS = 5_000
 /** A plan may have to wait for another forecast before it runs its own. */
 const PLAN_MS_MAX = 2 * FORECAST_MS_MAX

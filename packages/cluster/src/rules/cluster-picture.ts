@@ -137,22 +137,37 @@ export const defaultPlacementSettings: PlacementSettings = {
   placementEnabled: true,
   pausedForMs: 0,
   isScattering: false,
+  /** The fewest replicas that survive the loss of a node. */
   replicas: 3,
+  /** A range moves in about two seconds at the default speed. Smaller ones mean more groups. */
   rangeSplitBytes: 64 << 20,
+  /** A merged range has at most half of the split size, so it does not split again soon. */
   rangeMergeBytes: 16 << 20,
+  /** A lull of a few minutes must not undo a split for load. */
   mergeCooldownMs: 300_000,
+  /** One core serves far more, so splitting a quieter range would relieve nothing. */
   splitLoadPerSec: 250,
   rangeSplitEagerly: false,
   rangesMin: 2,
+  /** Outlasts a restart or a reboot, which must not cause a copy of all of a node's data. */
   deadAfterMs: 300_000,
+  /** A node that has just started needs time to connect and catch up before it leads. */
   leaderGraceMs: 5_000,
+  /** A tighter band would cause moves for noise, and a wider one would leave capacity unused. */
   balanceTolerance: 0.1,
+  /** A node hardly notices this much, so a nearly idle cluster makes no moves for load. */
   balanceLoadMinPerSec: 100,
+  /** One snapshot can be sent while another is installed. More would share the same bandwidth. */
   movesPerNodeMax: 2,
+  /** About a quarter of a link of 1 Gbit/s, which leaves the rest to requests. */
   snapshotBytesPerSecMax: 32 << 20,
+  /** Four ranges of the default size, so it binds only for larger ranges or more moves. */
   moveBytesPerNodeMax: 256 << 20,
+  /** Transfers copy no data, but each one briefly holds up the writes of its range. */
   transfersPerNodeMax: 16,
+  /** Splits copy no data, so this can be far higher than the limit on moves. */
   splitsMax: 16,
+  /** Fewer than splits, because a merge is never urgent and may have to move replicas first. */
   mergesMax: 4,
 }
 

@@ -15,7 +15,10 @@ export function isDead({ kind, sinceMs, writtenOff }: Contact, nowMs: number, de
   return kind === 'down' && (writtenOff !== undefined || nowMs - sinceMs >= deadAfterMs)
 }
 
-/** A node that stays up this long after an outage is trusted again. */
+/**
+ * A node that stays up this long after an outage is trusted again. A node in a crash loop fails
+ * sooner.
+ */
 const PROBATION_MS_MAX = 120_000
 
 /**

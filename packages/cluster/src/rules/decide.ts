@@ -10,6 +10,7 @@ import { chooseShed, ReplicaBalance } from './replica-balance.js'
 import { chooseMerge, chooseSizeSplit, pairForMerges } from './split-and-merge.js'
 import { chooseSpread } from './spread-replicas.js'
 
+/** A forecast can pause only at a yield. Yielding for each range would slow down every round. */
 const STEP_RANGES = 256
 
 /** Returns the next operators, most urgent first, for ranges that have none running. */

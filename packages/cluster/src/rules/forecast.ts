@@ -14,6 +14,7 @@ import type { Operator } from './operator.js'
 
 /** After this many real rounds, each round of the model stands for one more of them. */
 const ROUNDS_PER_STRIDE = 16
+/** Ends a forecast whose model never comes to rest. Strides keep real work far below this. */
 const ROUNDS_MAX = 1_000
 /** With fewer replicas, a range cannot lose one. */
 const SAFE_REPLICAS_MIN = 3

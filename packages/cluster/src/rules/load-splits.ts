@@ -22,6 +22,7 @@ export const SPLIT_COST = 0.3
 const GAIN_MIN = 0.15
 /** A range that has stayed whole this long needs more, or noise would split it sooner or later. */
 const CALM_MS = 60_000
+/** Far enough above `GAIN_MIN` that a range just below that does not cross it by chance. */
 const CALM_GAIN_MIN = 0.25
 /** If bytes are the limit, no range keeps more than this part of a node's share. */
 const BYTES_PART_MAX = 1 / 3

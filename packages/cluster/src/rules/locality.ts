@@ -6,6 +6,7 @@ export interface Tier {
 /** A node's failure domains, outermost first. Empty if unknown. */
 export type Locality = readonly Tier[]
 
+/** With more tiers, sums of scores would exceed 2^53 and no longer be exact. */
 export const LOCALITY_TIERS_MAX = 8
 
 /** Exceeds the number of replica pairs in a range, so inner tiers never outweigh outer ones. */

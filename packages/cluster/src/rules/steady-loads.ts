@@ -2,7 +2,10 @@ import type { RangeId } from '@cordillera/base'
 import type { RangePicture } from './cluster-picture.js'
 import { activityOf, scaleRates } from './resources.js'
 
-/** A range's share of the requests is averaged over at most this long. */
+/**
+ * A range's share of the requests is averaged over at most this long. That evens out noise, and
+ * still follows a slow drift.
+ */
 const WINDOW_MS = 60_000
 /** A share that has grown or shrunk by this factor has really changed, and its average restarts. */
 const JUMP_FACTOR = 2

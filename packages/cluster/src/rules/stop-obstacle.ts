@@ -16,6 +16,7 @@ export interface Absences {
   readonly brokenLinks: readonly { readonly from: NodeId; readonly to: NodeId }[]
 }
 
+/** A few reasons show what to repair, and keep the refusal readable. */
 const REASONS_MAX = 3
 
 /**

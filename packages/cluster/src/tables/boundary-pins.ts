@@ -4,6 +4,7 @@ import type { SystemTable } from '@cordillera/router'
 import { retryOnConflict } from './retry-on-conflict.js'
 
 const KEY = systemKey('pins')
+/** All pins share one row, which every change rewrites. Beyond this, the oldest are dropped. */
 export const PINS_MAX = 256
 /** Keeps the row well below the value size limit, even if JSON escapes every byte. */
 const PIN_BYTES_MAX = 128 << 10

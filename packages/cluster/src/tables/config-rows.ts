@@ -9,14 +9,21 @@ import { checkSettings, isOnlyPause, SETTINGS_KEY, withPauseOf } from './cluster
 import { retryOnConflict } from './retry-on-conflict.js'
 import type { RowMonitor } from './row-monitor.js'
 
+/** Longer than for other calls, because a restore may write a row for each of many keyspaces. */
 const TIMEOUT_MS = 20_000
+/** Half of the largest body of a call, because the text travels in one. */
 const CONFIG_CHARS_MAX = 4 << 20
+/** Bounds the rows that one call reads or writes. All names must also fit `CONFIG_CHARS_MAX`. */
 const KEYSPACES_MAX = 50_000
+/** Concurrent writes share syncs. This many stay well below the router's limit on operations. */
 const ROWS_AT_ONCE = 512
 const KEYSPACE_PREFIX = `${systemKey('keyspace')}\x00`
 const BACKUP_KEY = systemKey('backup')
 const TOPIC = 'backup'
-/** A `follow` counts as retired this long after the history has lost its place. */
+/**
+ * A `follow` counts as retired this long after the history has lost its place. Until then, an
+ * administrator has a day to notice that it has stopped.
+ */
 const RETIRED_MS = 24 * 3_600_000
 
 /** Clients may not touch the system range, so these calls are their way to it. */

@@ -36,8 +36,11 @@ export interface NodeRegistryDeps {
   readonly logger: Logger
 }
 
+/** Outlasts an election in the system range. */
 const TIMEOUT_MS = 5_000
+/** About one election timeout, because a failure usually means that there is no leader. */
 const REGISTRATION_PAUSE_MS = 1_000
+/** One scan reads the whole registry, so this is far above the size of any real cluster. */
 const NODES_MAX = 10_000
 const PREFIX = systemKey('node')
 

@@ -1,5 +1,6 @@
 import { ignoreMismatch, unavailable } from '@cordillera/base'
 
+/** Each conflict means that another writer succeeded, so about ten can race without an error. */
 const RETRIES_MAX = 10
 
 /** Repeats a read-modify-write of a system row when another writer got there first. */

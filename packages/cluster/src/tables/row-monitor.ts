@@ -15,6 +15,7 @@ interface Watcher {
   secondsLeft: number
 }
 
+/** Bounds how long a node that missed a change uses the old row. Each poll is a read per node. */
 const POLL_SECONDS = 10
 
 const ROWS_CHANGED = defineCall({ name: 'rows-changed', request: v.string(), reply: v.boolean() })

@@ -9,8 +9,11 @@ import type { Cluster } from '../checks/cluster.js'
  * Kleppmann, "How to do distributed locking" (2016).
  */
 
+/** Longer than an election of the lock service, so that only a long pause loses the lease. */
 export const LEASE_MS = 5_000
+/** Far below `LEASE_MS`, so that the holder writes many times in each lease. */
 const WORK_EVERY_MS = 100
+/** The gap between checking the lease and writing, in which a pause does its harm. */
 const WORK_MS = 10
 
 interface Lease {

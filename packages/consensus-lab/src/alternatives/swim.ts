@@ -24,9 +24,13 @@ interface SwimMessage {
   readonly rumours: readonly Rumour[]
 }
 
+/** The paper asks for at least three round trips, so that indirect pings fit into a period. */
 const PERIOD_TICKS = 10
+/** Far above a healthy round trip, and leaves most of the period to the indirect pings. */
 const PING_TIMEOUT_TICKS = 2
+/** One bad path must not make a node a suspect. Each further relay costs four messages. */
 const INDIRECT_PINGS = 3
+/** Keeps the size of a message independent of the size of the group. */
 const RUMOURS_PER_MESSAGE_MAX = 6
 
 /**

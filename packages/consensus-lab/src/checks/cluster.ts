@@ -6,6 +6,7 @@ import { Checker } from './checker.js'
 
 /** A client retries after the first time, and gives up after the second. */
 const RESUBMIT_AFTER_MS = 5_000
+/** Many elections and several retries, so that only a protocol that is stuck runs into it. */
 export const PATIENCE_MS = 20_000
 
 export type ClusterOptions = WorldOptions & Partial<Tuning>

@@ -4,6 +4,7 @@ import type { Protocol } from '../protocols/replica.js'
 import type { WorldOptions } from '../world/world.js'
 import { Cluster } from './cluster.js'
 
+/** Long enough for many elections, and short enough to run thousands of seeds. */
 const STORM_MS = 30_000
 /** Broken code can answer itself for ever, and repeated messages then multiply. */
 const MESSAGES_MAX = 100_000

@@ -23,6 +23,7 @@ export type PaxosRecord = readonly [slot: number, acceptor: Acceptor]
 
 /** Both grow with each try. */
 const TIMEOUT_MS = 300
+/** Several times the two round trips that a rival needs to finish. */
 const BACKOFF_MS_MAX = 100
 
 /** This node's effort to get `own` chosen in one slot. */

@@ -17,8 +17,11 @@ export interface Entry {
   readonly value: Bytes | undefined
 }
 
+/** A value can have 12 MiB, and browsing must not download that much at each click. */
 const UNASKED_BYTES_MAX = 1 << 20
+/** Enough for the largest value at 1 Mbit/s. */
 const LARGE_VALUE_TIMEOUT_MS = 120_000
+/** A busy prefix changes far more often than anyone can read, and each refresh costs a scan. */
 const LIVE_REFRESH_MS = 1_000
 
 /** Keys travel as base64url, because a browser would normalize `..` in a path. */

@@ -23,7 +23,9 @@ export const queryClient: QueryClient = new QueryClient({
   },
 })
 
+/** For data that changes slowly or is costly to collect. */
 export const SLOW_POLL_MS = 10_000
+/** The shortest interval that an overview asks for. It applies until the first one arrives. */
 const FAST_POLL_MS = 1_000
 
 export const MeContext = createContext<Whoami | undefined>(undefined)

@@ -18,6 +18,7 @@ import { Badge, Button, Card } from '../parts/basics.js'
 import { Bounds, LoadScale } from '../parts/cluster-parts.js'
 import { HEAD_HEIGHT, mapColors, paintHead, paintTile } from './paint.js'
 
+/** Long enough for the eye to follow a tile, and over well before the next overview. */
 const MOTION_MS = 300
 /** More tiles than this are too small to follow, so they change without a motion. */
 const MOVING_TILES_MAX = 1_000

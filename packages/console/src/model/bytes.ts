@@ -98,6 +98,7 @@ export interface JsonToken {
 }
 
 const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"(?:\s*:)?|\{\s*\}|\[\s*\]|[{}[\],]|[^\s{}[\],]+/g
+/** Without a limit, the spaces of deeply nested JSON would grow with the square of its size. */
 const INDENT_MAX = 32
 
 /**

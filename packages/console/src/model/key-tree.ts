@@ -15,7 +15,9 @@ export interface Listing {
   readonly next: Bytes | undefined
 }
 
+/** Fills several screens. More would be wasted whenever most keys lie in one subfolder. */
 export const KEYS_PER_SCAN = 200
+/** Each large subfolder costs a scan, and they run in turn, so this bounds the wait. */
 const SCANS_MAX = 20
 
 /** A sublevel such as `!users!`, or else everything up to the first `/` or `:`. */

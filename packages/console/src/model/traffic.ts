@@ -2,6 +2,7 @@ import type { OperatorInfo, Traffic } from '@cordillera/api'
 
 /** A busy node reports its samples late, so the newest ones may still grow. */
 const REVISED_MS = 6_000
+/** As long as a node keeps its samples. */
 const KEPT_MS = 300_000
 
 /** Keeps the samples that the page has seen, because a node that dies takes its part along. */

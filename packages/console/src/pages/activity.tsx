@@ -11,6 +11,7 @@ import { Badge, Button, Card, Choice, Empty, Loaded, PageHead, Scroll } from '..
 import { CancelDialog, dialog } from '../parts/dialog.js'
 import { OPERATOR_TONES, OperatorEmblem, OperatorTitle, reasonOf } from '../parts/operators.js'
 
+/** The table renders every row at each poll, so it shows only a part of the history. */
 const EVENTS_SHOWN = 300
 const LEVEL_TONES: Readonly<Record<string, Tone>> = { warn: 'warning', error: 'critical' }
 

@@ -15,6 +15,7 @@ const MEASURES: readonly Measure[] = ['all', 'reads', 'writes']
 const HEIGHT = 420
 const KEY_LABELS_MAX = 18
 const TIME_LABEL_WIDTH = 110
+/** A few rows show a hot spot. The heatmap has the rest. */
 const HOTTEST_SHOWN = 8
 const TIP_WIDTH = 250
 const ARROW_STEPS: Readonly<Record<string, readonly [across: number, down: number]>> = {

@@ -28,6 +28,7 @@ import { ActionDialog, dialog } from '../parts/dialog.js'
 
 /** A browser needs seconds to lay out more than this. */
 const SHOWN_BYTES_MAX = 128 * 1024
+/** A longer value would make the command too long to read. */
 const COMMAND_VALUE_CHARS_MAX = 120
 
 interface KeyProps {

@@ -14,8 +14,11 @@ import { REBALANCE_PATH, StatusCard } from '../parts/forecast.js'
 import { NodeBars } from '../parts/node-bars.js'
 import { OperatorList } from '../parts/operators.js'
 
+/** The overview only gives a glimpse, and the full list has a page of its own. */
 const OPERATORS_SHOWN = 4
+/** The nodes furthest from their targets show the progress. The rebalance page has all. */
 const NODES_SHOWN = 3
+/** Nodes take a sample of their traffic this often. */
 const TRAFFIC_POLL_MS = 2_000
 const TITLES = {
   good: 'The cluster is healthy',

@@ -13,6 +13,7 @@ import { dialog } from '../parts/dialog.js'
 import { OperatorList } from '../parts/operators.js'
 import { MergeDialog, MoveDialog, SplitDialog, TransferDialog } from './range-actions.js'
 
+/** Slower than the overview, because each poll makes the node ask other nodes. */
 const DETAILS_POLL_MS = 3_000
 
 export function RangePage({ cluster, id }: { cluster: Cluster; id: number }) {

@@ -12,6 +12,7 @@ import { REBALANCE_PATH, StatusCard, Work } from '../parts/forecast.js'
 import { BarLegend, NodeBars } from '../parts/node-bars.js'
 import { PauseDialog, RecoverDialog, ResumeDialog, ScatterDialog } from './rebalance-actions.js'
 
+/** Longer than the 50 s that the cluster allows a plan, so that its own error shows. */
 const PLAN_TIMEOUT_MS = 65_000
 
 export function RebalancePage({ cluster }: { cluster: Cluster }) {

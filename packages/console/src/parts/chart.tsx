@@ -20,6 +20,7 @@ const HEIGHT = 170
 const LANE_HEIGHT = 16
 const MARK_SIZE = 9
 const MARK_GAP = 11
+/** Otherwise the first few samples would be stretched over the whole width. */
 const SPAN_MIN_SECONDS = 60
 const POWERS_OF_TWO = Array.from({ length: 50 }, (_, i) => 2 ** i)
 

@@ -6,6 +6,7 @@ import { heatColor } from '../model/load-scale.js'
 import { isSystem, type Span, showBounds } from '../model/spans.js'
 import { CopyButton, Emblem, TONE_ICONS } from './basics.js'
 
+/** A finding may concern thousands of ranges, and its links should fit into one line. */
 const LINKS_MAX = 3
 
 /** `#/ranges/7` for "range 7". */

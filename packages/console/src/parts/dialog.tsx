@@ -13,6 +13,7 @@ import { OPERATOR_TONES, OperatorEmblem, OperatorTitle } from './operators.js'
 export const dialog = createStore<ReactNode>(null)
 export const closeDialog = (): void => dialog.set(null)
 
+/** Faster than other polls, because the user is waiting and many operators end in a second. */
 const FOLLOW_MS = 400
 
 export function Modal({ label, className, children }: { label: string; className?: string; children: ReactNode }) {

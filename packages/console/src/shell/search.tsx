@@ -18,6 +18,7 @@ interface Result {
   readonly href: string
 }
 
+/** One digit matches many ranges, which must not push the other results out of view. */
 const OF_A_KIND_MAX = 3
 
 function resultsOf(text: string, me: Whoami, cluster: Cluster | undefined): Result[] {

@@ -32,7 +32,10 @@ import {
 import type { TransactionChange, TransactionHost, WatchPlan } from '@cordillera/router'
 import { type Backend, keepingAlive } from './backend.js'
 
-/** Excludes the time that an operation waits in the window's queue. */
+/**
+ * Excludes the time that an operation waits in the window's queue. It outlasts several elections,
+ * so that an application rarely sees a failover.
+ */
 const TIMEOUT_MS = 30_000
 /** Sessions repeat their calls, and `close` waits for them. */
 const COORDINATION_TIMEOUT_MS = 10_000

@@ -31,7 +31,10 @@ export interface ConnectOptions<K, V>
 
 const CONNECT_OPTIONS = ['keyspace', 'tlsDir', 'tokenFile']
 
-/** How long to wait for the first answer from any node. */
+/**
+ * How long to wait for the first answer from any node. Several greetings fit into it, and a wrong
+ * address still fails soon.
+ */
 const TIMEOUT_MS = 10_000
 
 /**

@@ -8,7 +8,9 @@ export const BYTES = { keyEncoding: 'buffer', valueEncoding: 'buffer' } as const
 
 /** The overhead of a stored row, beyond its key and value. */
 const ROW_OVERHEAD_BYTES = 24
+/** The next batch is read and sent while the previous one commits. */
 const BATCHES_PER_LANE = 2
+/** Enough to find the key, which may be too long for an error message. */
 const SHOWN_KEY_BYTES_MAX = 64
 
 const COPY_LIMITS = {

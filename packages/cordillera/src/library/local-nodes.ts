@@ -28,7 +28,10 @@ export interface NodeRequest {
 /** The location of a database without files. SQLite has the same name for it. */
 export const IN_MEMORY = ':memory:'
 
-/** How long to wait for an owner that is starting, stopping or blocked. */
+/**
+ * How long to wait for an owner that is starting, stopping or blocked. Generous, because a start
+ * may have to replay a log and verify tables.
+ */
 const OWNER_WAIT_MS = 30_000
 const NO_ANSWER = 'it does not answer. It may be stopped, blocked or still opening; resume or end it, or try again'
 const NO_SOCKET = 'it cannot create a socket there. Move the directory to a file system that supports sockets'

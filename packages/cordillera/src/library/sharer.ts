@@ -19,6 +19,7 @@ import { warnOfWait } from './wait-warnings.js'
 
 /** An owner that does not share may slip in during a takeover. Sharers wait about 10 s for it. */
 const REFUSALS_MAX = 10_000 / REDIAL_MS
+/** Only causes a warning, so it is longer than the ordinary pauses of a busy owner. */
 const SILENCE_MS = 10_000
 
 /** Must reject with `DIRECTORY_IN_USE` while the directory has an owner. */

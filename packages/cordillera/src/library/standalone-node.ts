@@ -23,6 +23,7 @@ import { type Backend, embedNode, keepingAlive, STANDALONE_PATIENCE } from './ba
 import { loggerOf } from './member-node.js'
 import { OwnerTransport } from './sharing/owner-transport.js'
 
+/** Smaller than a server's, so that a small database stays small. A segment fits any value. */
 const LOG = { segmentBytes: 16 << 20, smallSegmentBytes: 256 << 10, prepareAfterMs: 250 }
 /** Cleaning limits its own time, but a write may wait for file descriptors until the node stops. */
 const CLEANING_WAIT_MS = 5_000

@@ -2,7 +2,9 @@ import { hasCode, type Key, keyToText } from '@cordillera/base'
 import { splitKeyspace } from '@cordillera/ranges'
 import type { BackendStore } from '../library/backend-store.js'
 
+/** Enough to recognize a batch in one line of the report. */
 const KEYS_SHOWN_MAX = 3
+/** Ordinary keys fit whole, and one of 4 KiB does not flood the report. */
 const KEY_LENGTH_MAX = 60
 
 /** Makes the store describe each write that ends with `OUTCOME_UNKNOWN` to `onUnknown`. */

@@ -27,8 +27,11 @@ export const FAULT_GROUPS = Object.keys(KINDS) as FaultGroup[]
 const HARSH_FROM_MS = 30_000
 /** Outlasts the retries of a call, and the default TTL of a session. */
 const OUTAGE_MS_MAX = 60_000
+/** Long enough to cause an election, and short enough for a call's retries to hide it. */
 const SHORT_MS_MAX = 3_000
+/** Several times `SHORT_MS_MAX`, so that clients are connected most of the time. */
 const CLIENT_PAUSE_MS_MAX = 10_000
+/** Full disks make calls fail, so they are rare enough for a scenario to make progress. */
 const FULL_PAUSE_MS_MAX = 120_000
 const REPLICAS = 3
 

@@ -6,6 +6,7 @@ import { FAULT_GROUPS } from './random-faults.js'
 import { type Failure, Run, type RunOptions } from './run.js'
 import type { Scenario, SimulateOptions } from './simulation.js'
 
+/** About one screen. The lines just before a failure matter most. */
 const LINES_SHOWN_MAX = 40
 /** With fewer nodes, a lost disk may hold the only durable copy of a write. */
 const LOSS_NODES_MIN = 3

@@ -33,6 +33,7 @@ interface OutsideCall {
 
 /** The largest value must fit into one segment. */
 const SEGMENT_BYTES = 16 << 20
+/** Virtual time is cheap, so this is generous. Only a cluster that is stuck runs into it. */
 const READY_MS = 120_000
 /** Not less than the interval at which healing restarts nodes, so that it has stopped doing so. */
 const READY_POLL_MS = 100

@@ -15,6 +15,7 @@ type Options<K, V> = SimulatedOptions<K, V> | undefined
 const OPTION_NAMES = ['keyspace']
 /** As long as a call retries. With the real ten seconds, early faults could fail a scenario's setup. */
 const CONNECT_MS = 30_000
+/** Small beside the time that a node is down, without filling the run with timers. */
 const NODE_POLL_MS = 50
 
 interface ClientProcess {

@@ -2,6 +2,7 @@ import type { Version } from '@cordillera/base'
 import type { KeySpan } from '@cordillera/ranges'
 import type { Router } from '@cordillera/router'
 
+/** Bounds the memory of lists that clients abandon. A forgotten list only has to count again. */
 const LISTS_MAX = 1_024
 
 /**

@@ -2,10 +2,13 @@ import { ignoreCoded, ignoreMismatch, sleep } from '@cordillera/base'
 import { decodeNumber, ELECTED_ROW, encodeNumber } from '../rows.js'
 import type { Store } from '../store.js'
 
+/** Each heartbeat is a write, even in an idle cluster. Three fit into `SILENCE.ms`. */
 const HEARTBEAT_MS = 2_000
 /** The others take over after this silence, plus ten times what their own read of the row takes. */
 const SILENCE = { ms: 7_000, reads: 10 }
+/** Generous, because a failed call ends the term, and the next one must read all leases again. */
 const CALL_MS = 10_000
+/** Short, because a shutdown waits for it. If it fails, the others take over after `SILENCE`. */
 const RESIGN_MS = 2_000
 
 /**

@@ -8,15 +8,19 @@ import { pagesOf, type Store } from '../store.js'
 import { Election } from './election.js'
 import { expiryOf, tryRevoke, ttlOf } from './revocation.js'
 
+/** A lease may end this late, which is small beside the shortest TTL of two seconds. */
 const ROUND_MS = 250
 /** A longer silence of the watch is an outage or a pause, in which clients could not renew either. */
 const SILENCE_MS = 1_000
 /** The gateway that has ended a large lease gets this long to delete its keys undisturbed. */
 const TAKEOVER_SECONDS = 5
+/** Leases often expire together. Their revocations share syncs, but must not crowd out clients. */
 const REVOCATIONS_MAX = 64
+/** A healthy revocation usually ends sooner. After this, one may lose its turn in an outage. */
 const TURN_MS = 1_000
 /** A revocation takes many round trips, and after a timeout it must begin again. */
 const REVOKE_MS = 60_000
+/** There may be very many leases, and after a timeout the read must begin again. */
 const READ_ALL_MS = 60_000
 
 /** The timer of one renewal. */

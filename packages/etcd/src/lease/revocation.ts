@@ -6,6 +6,7 @@ import type { Reader, Store } from '../store.js'
 
 /** One revision deletes at most this many keys of a lease, and about this many bytes of keys. */
 const KEYS_MAX = 1_000
+/** With keys of 4 KiB, `KEYS_MAX` alone would make a transaction four times as large. */
 const KEY_BYTES_MAX = 1 << 20
 
 /** The TTL in a `renewed/` row, in seconds. It is 0 if the lease has ended. */

@@ -8,11 +8,13 @@ import { spanOf } from '../rows.js'
 import { Outbox, type WatchSink } from './outbox.js'
 import { type StreamContext, throughOutages, Watcher, type WatchHub } from './watcher.js'
 
+/** At `WATCH_BYTES` each, idle watches take about 60 MiB per stream and 300 MiB per node. */
 export const WATCHES_MAX = { stream: 10_000, node: 50_000 } as const
 /** Longer than an election, because Kubernetes lists everything again when its stream ends. */
 const NO_LEADER_MS = 10_000
 const NO_WATCH = -1n
 const NO_MEMORY = 'cordillera: the node has no memory left for more watches; watch a common prefix'
+/** An estimate of the memory that an idle watch takes, besides its bounds. */
 const WATCH_BYTES = 6 * 1024
 /** etcd sends the error as Go prints it, and clients compare the text. */
 const DENIED = 'rpc error: code = PermissionDenied desc = etcdserver: permission denied'

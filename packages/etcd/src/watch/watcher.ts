@@ -26,7 +26,9 @@ const PROGRESS_MS = 5_000
 const FOLLOW_UP = { forMs: 100, pauseMs: 10 }
 /** Keeps the reads of previous values from crowding out other requests. */
 const READERS_MAX = 16
+/** Outlasts an election, and is shorter than the silence that ends a stream without a leader. */
 const READ_MS = 5_000
+/** Many watches may retry through one outage, but each should resume soon after it. */
 const READ_PAUSE_MS = 200
 /** A watch saves a bookmark after `quietMs` without an event. With many watches, it waits longer. */
 const BOOKMARK = { quietMs: 5_000, quietMsPerWatch: 10, ttlMs: 3_600_000 }

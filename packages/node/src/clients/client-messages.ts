@@ -60,6 +60,7 @@ export const CHECK_WRITABLE = defineCall({
   allowed: 'all-clients',
 })
 
+/** With bounds of 4 KiB, the longest keys, a page takes 2 MiB and fits into one message. */
 export const SPANS_MAX = 256
 
 /** A page of the spans that the client may read, starting with the first that ends after the key. */
@@ -74,6 +75,7 @@ export const READABLE_SPANS = defineCall({
 export type RangeWithLeader = Infer<typeof rangeWithLeader>
 const rangeWithLeader = v.object({ descriptor: schema.descriptor, leader: schema.count })
 
+/** Most clusters fit into one page, and a larger one is not sent whole for each lookup. */
 export const RANGES_MAX = 1_000
 
 /** The page of the node's routing cache that has the key. It serves scans in both directions. */

@@ -57,8 +57,11 @@ export interface ClientRequestsDeps {
 type Reply = (reply: RangeReply) => void
 
 const OPERATIONS_MAX = defaultRouterLimits.requestOperationsMax
+/** Above the largest value. The limit keeps a client from making the node build huge pages. */
 const SCAN_BYTES_MAX = 16 * 1024 * 1024
+/** Outlasts an election in the system range, during which no timestamps are issued. */
 const TIMESTAMP_MS = 5_000
+/** Enough for a round trip to the range. After it, a stale answer is better than a late one. */
 const LOOKUP_MS = 100
 const EXPIRED: RangeReply = { kind: 'refused', reason: 'snapshot-expired', leader: 0, descriptors: [] }
 const NOT_READY: RangeReply = { ...EXPIRED, reason: 'not-ready' }

@@ -29,10 +29,15 @@ export interface ClusterAddressesDeps {
   onReplaced(error: CordilleraError): void
 }
 
+/** Covers a new connection with TLS. A silent address holds up a failing round for this long. */
 const GREETING_MS = 2_000
+/** Short, because `connect()` may be waiting for a node that is about to listen. */
 const GREETING_PAUSE_MS = 100
+/** While all known nodes are connected, a refresh only finds new ones, which is not urgent. */
 const REFRESH_MS = 10_000
+/** A missing node may have a new address, and requests for its ranges wait meanwhile. */
 const REFRESH_IF_MISSING_MS = 1_000
+/** As long as `GREETING_MS`, so that greetings to a silent seed do not pile up. */
 const SEEDS_PAUSE_MS = 2_000
 /** On a healthy network, a dial has succeeded after this long. */
 const DIAL_MS = 250

@@ -58,9 +58,11 @@ export interface ClientPlatform extends Pick<NodeConfig, 'patience' | 'restsWhen
 
 /** Clients do not restart. Each one has a new id. */
 const INCARNATION = 1
+/** A caller is waiting, so the pause only keeps calls that fail at once from spinning. */
 const ASK_AGAIN_MS = 50
-/** The minimum interval between two range lookups. */
+/** The minimum interval between two range lookups. Many requests may miss at once. */
 const RANGES_PAUSE_MS = 50
+/** The release only frees resources early, so an outage must not hold up `close` for long. */
 const RELEASE_MS = 500
 
 /**

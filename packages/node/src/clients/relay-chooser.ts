@@ -12,14 +12,24 @@ export interface RelayChooserDeps {
   redial(node: NodeId): void
 }
 
-/** How long a probe may take before a relay is tried. */
+/**
+ * How long a probe may take before a relay is tried. A direct link is cheaper, so it gets time for
+ * a slow handshake.
+ */
 const HEAD_START_MS = 1_000
-/** A relay gets this long to connect before another one replaces it. */
+/**
+ * A relay gets this long to connect before another one replaces it. That is twice the timeout of a
+ * handshake.
+ */
 const CONNECT_MS = 6_000
-/** The pause between failed probes is a tenth of the time on a relay, up to this. */
+/**
+ * The pause between failed probes is a tenth of the time on a relay, up to this. So a client
+ * notices a repaired link within half a minute.
+ */
 const PROBE_PAUSE_MS_MAX = 30_000
 /** How long probes must succeed before the client leaves a working relay. Each flap doubles it. */
 const TRIAL_MS_MIN = 2_000
+/** Ends the doubling, so that a client returns to a repaired link within minutes. */
 const TRIAL_MS_MAX = 120_000
 /** The loss of a younger direct link is a flap. */
 const STABLE_MS = 30_000

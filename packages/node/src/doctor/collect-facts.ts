@@ -4,7 +4,9 @@ import { Facts } from './facts.js'
 
 /** Leaves the command enough of its five seconds to ask silent nodes over HTTP. */
 const COLLECT_MS = 3_000
+/** In a shorter round, a healthy but busy node could miss the deadline and look silent. */
 const ROUND_MS_MIN = 700
+/** Gives links time to come up or break, and leaves room for several rounds in `COLLECT_MS`. */
 const PAUSE_MS = 200
 
 /**

@@ -53,6 +53,7 @@ export const CHECKS: readonly ((facts: Facts) => Iterable<Finding>)[] = [
   checkBackup,
 ]
 
+/** Enough to show a pattern. One restart can change the leaders of thousands of ranges. */
 const LEADER_CHANGES_MAX = 10
 
 export function diagnose(facts: Facts): Diagnosis {

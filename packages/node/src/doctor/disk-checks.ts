@@ -4,9 +4,11 @@ import { isMajority } from '@cordillera/replicas'
 import type { VitalsReport } from '../vitals/vitals-report.js'
 import type { Facts } from './facts.js'
 
+/** Leaves time to add space. The alert `CordilleraDiskFilling` looks equally far ahead. */
 const FILLING_MS = 4 * 3_600_000
 /** After a restart, the failure before it is a warning at first, and then a note. */
 const FAILURE_WARNS_MS = 15 * 60_000
+/** A day, so that an administrator still sees in the morning what failed at night. */
 const FAILURE_SHOWN_MS = 24 * 3_600_000
 
 export function* checkDiskSpace(facts: Facts): Iterable<Finding> {

@@ -4,7 +4,9 @@ import { BAD_SECONDS_MIN, BREAKS_MIN, SAMPLES } from '../vitals/link-monitor.js'
 import type { LinkReport } from '../vitals/vitals-report.js'
 import type { Facts } from './facts.js'
 
+/** A few examples show where to look, and keep the finding to one sentence. */
 const HOSTS_NAMED_MAX = 3
+/** Look-ups are rare, so a slow one stays visible for a while, but not long after a repair. */
 const LOOK_UP_SHOWN_MS = 5 * 60_000
 
 type Trouble = 'black-hole' | 'breaks' | 'full' | 'delays'

@@ -24,6 +24,7 @@ export type FoundingNode = Infer<typeof foundingNodeSchema>
 /** A cluster id or a join token. */
 export const hex128 = v.pipe(v.string(), v.regex(/^[0-9a-f]{32}$/))
 
+/** Far above a host name, which has up to 253 characters. It only bounds untrusted input. */
 export const SHORT_TEXT_CHARS_MAX = 1024
 export const shortText = v.pipe(v.string(), v.maxLength(SHORT_TEXT_CHARS_MAX))
 export type NodeLocation = Infer<typeof locationSchema>
@@ -45,6 +46,7 @@ export const foundingDocumentSchema: v.GenericSchema<unknown, FoundingDocument> 
   v.check((document) => coverKeySpace(document.descriptors) && hasValidReplicas(document)),
 )
 
+/** The fewest replicas that survive the loss of a node. */
 const REPLICAS = 3
 
 /** Deterministic. Range 1 is the system range, and replica ids start at 1. */

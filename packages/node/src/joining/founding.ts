@@ -48,7 +48,9 @@ type FoundingOptions = Pick<NodeConfig, 'founding' | 'peerAddress' | 'httpAddres
 type FoundingPlatform = Omit<NodePlatform, 'busyMs' | 'sha256' | 'logDisk' | 'openEngine'>
 
 const FOUNDER: NodeId = 1
+/** Each round opens a connection to every address, but a longer pause would delay the start. */
 const ASK_MS = 500
+/** Covers a new connection and a synced write of the founder. A silent address costs as much. */
 const ASK_TIMEOUT_MS = 2_000
 const UNFINISHED = 'every founding node must confirm the new cluster'
 

@@ -7,7 +7,9 @@ import { foundingDocumentSchema, hex128, isFoundingNode, locationSchema, shortTe
 // bounded and validated.
 
 const FORMAT = 1
+/** A request has only a few short texts. Larger input from a stranger is not even parsed. */
 const REQUEST_BYTES_MAX = 16 << 10
+/** As many as the node registry reads. */
 const MEMBERS_MAX = 10_000
 
 /** The address of one incarnation of a node. */

@@ -6,6 +6,7 @@ type ReporterPlatform = Pick<NodePlatform, 'clock' | 'logger' | 'observer'>
 /** Nodes that start together reach each other and found their cluster within these times. */
 const REACH_MS = 4_000
 const FOUND_MS = 8_000
+/** A node may wait for hours. The warning stays near the end of its log without flooding it. */
 const REPEAT_MS = 60_000
 
 /** Tells the observer and the log why the node waits. A long wait becomes a repeated warning. */

@@ -26,10 +26,13 @@ export interface NodeMembershipDeps {
   readonly logger: Logger
 }
 
+/** Every node scans the system range for this, and addresses rarely change. */
 const REGISTRY_MS = 10_000
+/** `FOUNDER_LISTEN_MS` must span two of these probes, or a founder could miss its cluster. */
 const FIND_MS = 2_000
 /** Nodes that start together need a few seconds to find each other. */
 const FIRST_WARNING_MS = 5_000
+/** The search fails every `FIND_MS` during an outage, which would flood the log. */
 const WARNING_MS = 60_000
 const SIBLING_DISTANCE = -1
 

@@ -91,6 +91,7 @@ export interface PeerFinderDeps {
   readonly own: NodeLocation
 }
 
+/** Shorter than the two seconds between searches, so that a silent address delays none. */
 const ASK_TIMEOUT_MS = 1_000
 /** A placeholder, because a probe does not ask to join. */
 const PROBE_TOKEN = '0'.repeat(32)

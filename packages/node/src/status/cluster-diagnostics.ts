@@ -3,6 +3,7 @@ import { type Calls, defineCall, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { Diagnostics } from '../config.js'
 
+/** A little longer than for other calls, because a history can have megabytes. */
 const TIMEOUT_MS = 3_000
 const HISTORY = defineCall({ name: 'history', request: v.null(), reply: v.string(), timeoutMs: TIMEOUT_MS })
 const METRICS = defineCall({
@@ -18,6 +19,7 @@ const PROFILE = defineCall({
 })
 /** Starting and stopping the profiler each pause a node, for seconds if its cores are busy. */
 const PROFILE_SLACK_MS = 15_000
+/** Attempts fail at once while the link is down, and it takes a new dial to come back. */
 const PROFILE_RETRY_MS = 200
 
 export interface ClusterDiagnosticsDeps {

@@ -10,6 +10,7 @@ export interface HeatLogDeps extends HealthContext {
   readonly vitals: NodeVitals
 }
 
+/** Only a node's busiest ranges are sampled, so its memory does not grow with their number. */
 const RANGES_MAX = 256
 /** Nodes share this limit, because one of them collects all samples. An hour of them takes 6 MB. */
 const CLUSTER_RANGES_MAX = 1_024

@@ -1,8 +1,11 @@
 import type { Heat } from '@cordillera/api'
 import { countWhile, type Key, type NodeId } from '@cordillera/base'
 
+/** Fine enough to see a hot spot move. Shorter steps would take more memory for the same hour. */
 export const HEAT_STEP_MS = 10_000
+/** One hour of steps. */
 export const HEAT_COLUMNS_MAX = 360
+/** The console's heatmap has fewer pixels than this from top to bottom. */
 const ROWS_MAX = 512
 /** Sorts after every key, because the characters of a key are bytes. */
 export const NO_END = '\u0100'

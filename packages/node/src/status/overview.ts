@@ -8,6 +8,7 @@ import { type ClusterView, describeNode } from './cluster-view.js'
 import { roughly } from './heat.js'
 import type { NodeRangeReport } from './range-reports.js'
 
+/** Nodes measure their load once a second, so faster polls would show little that is new. */
 const REFRESH_MS_MIN = 1_000
 /** Keeps the share of a core that overviews take independent of the number of ranges. */
 const REFRESH_MS_PER_RANGE = 1

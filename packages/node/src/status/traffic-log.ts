@@ -14,7 +14,9 @@ export interface TrafficLogDeps {
   requests(): RequestTotals | undefined
 }
 
+/** Twice the interval of `onSecond`, so that a late call does not skip a step. */
 const STEP_MS = 2_000
+/** Five minutes fill the console's live charts. The metric history reaches further back. */
 const KEPT_MS = 300_000
 /** By then, every node has taken its sample of a step. */
 const SETTLE_MS = 1_500

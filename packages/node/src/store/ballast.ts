@@ -10,6 +10,7 @@ export interface BallastDeps {
 }
 
 const NAME = 'reserved-space'
+/** Each step is one synced write, which must not hold up the syncs of the log for long. */
 const STEP_BYTES = 4 << 20
 /** The step for a database that needs less than one full step. */
 const SMALL_STEP_BYTES = 256 << 10

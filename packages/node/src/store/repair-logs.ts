@@ -40,6 +40,7 @@ export async function repairLogs(
 
 type Entry = NonNullable<ReturnType<GroupLog['entries']>>[number]
 
+/** Bounds one read of the log. Any size works that keeps the number of reads low. */
 const READ_BYTES_MAX = 4 << 20
 
 /** Stops at the first unreadable entry. */

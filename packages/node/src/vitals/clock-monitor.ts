@@ -7,9 +7,11 @@ import { agreedTime } from './agreed-time.js'
 
 /** A smaller offset or jump is not worth reporting. */
 export const CLOCK_OFF_MS = 500
+/** Each round asks every peer, and clocks drift far too slowly to need more. */
 const ASK_EVERY_SECONDS = 5
 /** A reading can be wrong by half of its round trip, so slower ones are discarded. */
 const ROUND_TRIP_MS_MAX = 400
+/** Three rounds, so that one lost or slow answer does not drop a peer from the median. */
 const READING_AGE_MS_MAX = 15_000
 /** The cluster's time runs at least at half speed, so it loses no more than this in a second. */
 const LOST_MS_MAX = 500

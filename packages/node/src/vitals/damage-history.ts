@@ -17,7 +17,9 @@ const DAMAGE_EVENTS = new Set([
 ])
 /** One fault causes many events. Those within this time of the first count as one incident. */
 const INCIDENT_MS = 10 * 60_000
+/** A few incidents already point to the hardware. The limit keeps the file and reports small. */
 const INCIDENTS_MAX = 20
+/** A failing disk may damage data only every few days, which must still show as a repeat. */
 const KEPT_MS = 7 * 24 * 3_600_000
 
 const fileSchema = v.array(v.object({ event: v.string(), atMs: v.number() }))

@@ -13,10 +13,17 @@ export interface OwnLoad {
   readonly isOverloaded: boolean
 }
 
-/** A link is unstable after this many breaks within {@link BREAKS_MS}. */
+/**
+ * A link is unstable after this many breaks within {@link BREAKS_MS}. A restart or two of the peer
+ * must not count.
+ */
 export const BREAKS_MIN = 3
+/** Long enough for three breaks of a flapping link, and too short for ordinary restarts. */
 const BREAKS_MS = 60_000
-/** Delays and queues are counted over this many seconds. */
+/**
+ * Delays and queues are counted over this many seconds. That tells a lasting fault from a hiccup,
+ * and still forgets a repaired one soon.
+ */
 export const SAMPLES = 30
 /** A link is bad if it has this many bad seconds beyond those in which either end was busy. */
 export const BAD_SECONDS_MIN = 8
@@ -26,6 +33,7 @@ const DELAYED_MS = 150
 const QUEUED_MS = 30
 /** On a fuller link, the queue of other traffic delays the pings of a quiet peer too. */
 const RENEWING_UTILIZATION_MAX = 0.5
+/** Well within the window of `SAMPLES`, without a message to each such peer every second. */
 const ANNOUNCE_SECONDS = 5
 
 const LINK_HEALTH = defineCall({

@@ -1,3 +1,4 @@
+/** A pause of a few seconds does not move the median, but an overload shows after five. */
 const SECONDS = 10
 
 /** Tells a busy event loop from one that was paused once, for example by a debugger. */

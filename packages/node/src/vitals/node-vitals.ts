@@ -13,7 +13,10 @@ import {
   type VitalsReport,
 } from './vitals-report.js'
 
-/** A range with this many elections in 15 minutes is unstable. */
+/**
+ * A range with this many elections in 15 minutes is unstable. One failure and its repair cause
+ * fewer.
+ */
 const UNSTABLE_ELECTIONS = 4
 /** The node's other timers fire at the same moments, so this one adds no wake-ups. */
 const TICK_MS = 100
@@ -21,9 +24,13 @@ const TICK_MS = 100
 const PAUSE_MS = 500
 /** A pause may be the cause of a link that breaks or returns within this time. */
 const AFTER_PAUSE_MS = 5_000
+/** A fifth of an election timeout. The alert `CordilleraOverloaded` has the same limit. */
 export const OVERLOADED_MS = 200
+/** Such a delay can make a ping look queued, so the link monitor must not blame the network. */
 const BUSY_LATE_MS = 30
+/** The level at which placement counts a resource as full. */
 const BUSY_UTILIZATION = 0.8
+/** Keeps the report small however many clients there are. `doctor` names only a few. */
 const RELAYED_HOSTS_MAX = 16
 
 /** A node's measurements of its own health, for metrics and `doctor`. They need no quorum. */

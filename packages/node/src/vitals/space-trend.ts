@@ -1,5 +1,8 @@
+/** Flushes and compactions make free space jump, so closer samples would add only noise. */
 const SAMPLE_MS = 60_000
+/** Ten intervals. A shorter burst of writes says little about the next hours. */
 const SAMPLES_MIN = 11
+/** Thirty intervals, so that a trend that has ended is soon forgotten. */
 const SAMPLES_MAX = 31
 
 /** Estimates how fast a disk fills, from the last 10 to 30 minutes. */

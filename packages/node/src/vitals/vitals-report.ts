@@ -5,10 +5,16 @@ import * as v from 'valibot'
 const { amount, nodeId, rangeId } = schema
 const amountOrNull = v.nullable(amount)
 
-/** How long an incident of damage needs an administrator's attention. */
+/**
+ * How long an incident of damage needs an administrator's attention. It is a day, because the disk
+ * may be failing even though the data was repaired.
+ */
 export const DAMAGE_ALERT_MS = 24 * 3_600_000
 
-/** How long a kill for lack of memory needs an administrator's attention. */
+/**
+ * How long a kill for lack of memory needs an administrator's attention. If memory is still short,
+ * another kill renews it.
+ */
 export const KILL_ALERT_MS = 3_600_000
 
 export type MemoryUse = Omit<MemoryReport, 'kills'>

@@ -5,10 +5,13 @@ import { routerLimitsWithin } from '@cordillera/router'
 import { UNLIMITED_DISK } from './disk-plan.js'
 
 const MIB = 2 ** 20
+/** Gives LevelDB two write buffers of 2 MiB. Each flush is that small, and costs a sync. */
 export const MEMORY_MIB_MIN = 16
+/** Long before this, all caches but the memtables have reached their own limits. */
 export const MEMORY_MIB_MAX = 16_384
 /** The default of a node inside an application. The caches of `classic-level` take the same. */
 export const EMBEDDED_MEMORY_MIB = 16
+/** With this much, the write buffers and the log cache reach their limits; see decision 0016. */
 const SERVER_MEMORY_MIB = 256
 /** The rest is for the JavaScript heap, requests, and garbage that is not collected yet. */
 const SERVER_SHARE = 1 / 8

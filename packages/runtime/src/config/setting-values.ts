@@ -4,6 +4,7 @@ import { LOG_LEVELS } from './log-level.js'
 import { MEMORY_MIB_MAX, MEMORY_MIB_MIN } from './memory-plan.js'
 import type { Setting } from './settings.js'
 
+/** Each process is a node with links to all others, so the links grow with the square of this. */
 export const PROCESSES_MAX = 64
 
 /** The names of flags, environment variables and configuration keys derive from these names. */

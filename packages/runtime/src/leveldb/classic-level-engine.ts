@@ -338,6 +338,7 @@ const backgroundClock = new SystemClock({ holdsProcess: false })
 const OPTIONS = { keyEncoding: 'utf8', valueEncoding: 'buffer' } as const
 /** The default of `classic-level`. */
 const WRITE_BUFFER_BYTES = 4 * MIB
+/** Larger tables mean fewer files, but each compaction takes longer and needs more space. */
 const TABLE_BYTES = { min: 4 * MIB, max: 8 * MIB }
 
 /** A memtable can exceed `writeBufferSize` by one batch. */
@@ -353,6 +354,7 @@ const MERGED_TABLES_MAX = 16
 const DURABLY = { sync: true } as const
 /** A flush may write history ahead while its own batch is open. */
 const SPARE_BATCHES_MAX = 2
+/** Twice `BATCH_BYTES`, so ordinary batches are reused. A spare batch keeps all its memory. */
 const REUSED_BATCH_BYTES_MIN = 16 * MIB
 /** Smaller batches fill LevelDB's write buffer too slowly to cause frequent compactions. */
 const LARGE_BATCH_BYTES = MIB
@@ -360,6 +362,7 @@ const LARGE_BATCH_BYTES = MIB
 const WRITE_PAUSE = { freeTables: 5, bytes: 32 * MIB, ms: 500 }
 /** Paying off a deep level can take minutes, and the pauses must stay shorter than a request. */
 const BACKLOG_TABLES_MAX = 8
+/** A tenth of `WRITE_PAUSE.ms`, so that a pause ends soon after compactions have caught up. */
 const PAUSE_STEP_MS = 50
 
 async function openDatabase(directory: string, options: OpenOptions): Promise<Database> {

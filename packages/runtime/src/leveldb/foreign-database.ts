@@ -11,7 +11,9 @@ import { createTemporaryFolder } from './temporary-folder.js'
 import { verifyForeignFiles } from './verify-foreign-files.js'
 
 const DATA_FILE = /^(?:CURRENT|MANIFEST-\d+|\d+\.(?:ldb|sst|log))$/
+/** Spreads the cost of a trip to the thread pool over many small entries. */
 const PAGE_ENTRIES = 1_000
+/** A copy holds several pages at once, so large values must not make them large. */
 const PAGE_BYTES = 512 << 10
 
 type Database = ClassicLevel<Buffer, Buffer>

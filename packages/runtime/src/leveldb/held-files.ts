@@ -5,6 +5,7 @@ import { descriptorLimits } from '../platform/descriptor-limits.js'
 
 /** Enough for the logs and for levels 0 and 1, whose compactions delete the most at once. */
 export const HELD_FILES_MAX = 48
+/** A file that comes and goes between two scans is not held. Each scan lists the directory. */
 const SCAN_MS = 200
 /** Compactions follow each other within seconds. */
 const QUIET_MS = 20_000

@@ -43,7 +43,9 @@ export interface IteratorHost {
 const SHORT_CHUNK_ROWS = { min: 2, max: 64 }
 /** An iterator that has reached its limit keeps its rows until a full garbage collection. */
 const SHORT_READ_AHEAD_BYTES = 32 << 10
+/** Each open iterator may hold this much. Less would need more trips to the thread pool. */
 const READ_AHEAD_BYTES = 256 << 10
+/** Bulk readers are few and read to the end, so large chunks waste nothing. */
 const BULK_READ_AHEAD_BYTES = 4 << 20
 
 /**

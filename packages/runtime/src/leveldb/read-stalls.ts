@@ -3,9 +3,11 @@ import type { Clock } from '@cordillera/base'
 
 /** A read from memory takes a few microseconds. */
 const DISK_STALL_MS = 0.1
+/** Far above a read from memory, and far below the time that a compaction holds the mutex. */
 const MUTEX_STALL_MS = 5
 /** File times come from a coarse clock. */
 const FILE_TIME_ERROR_MS = 10
+/** Each check makes system calls, so a stall is assumed to last this long before the next one. */
 const CALM_MS = 1_000
 
 /** Evidence from the operating system about the cause of a stall. */

@@ -28,15 +28,19 @@ const COPIED = 'was damaged, and a compaction has copied its rows'
 const PASS_MS = 5_000
 /** The pause between two postponed tables. A process that is done can exit in it. */
 const POSTPONED_PAUSE_MS = 100
+/** Damage at rest is rare, and each round reads the whole database. */
 const DUE_MS = 24 * 3_600_000
+/** A start verifies tables with older checks whatever that costs, so this must be rare. */
 const EXPIRED_MS = 30 * DUE_MS
 /**
  * How long a check counts for `verify`. Otherwise each page of a backup would read whole tables.
  */
 const FRESH_MS = 10_000
+/** Bounds the delay of a start. Many short runs still get through all tables. */
 const DUE_BYTES_PER_START = 64 << 20
 /** Two changes within this time may leave the same change time. */
 const FILE_TIME_MS = 2_000
+/** The same error can return in every pass, which would flood the log. */
 const WARNING_INTERVAL_MS = 600_000
 
 /** Decides when to verify each table, and remembers the results. See decision 0010. */

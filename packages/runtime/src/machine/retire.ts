@@ -2,8 +2,11 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { ignoreCoded, type Logger } from '@cordillera/base'
 import type { CordilleraNode } from '@cordillera/node'
 
+/** Moving all replicas away takes far longer, so faster polls would gain nothing. */
 const POLL_MS = 1_000
+/** After this long, the process logs what it waits for, and then waits again. */
 const AWAIT_MS = 10_000
+/** Short, because an empty node has no leadership to hand over. */
 const DRAIN_TIMEOUT_MS = 1_000
 
 /** Decommissions a node, and closes it once it is empty. Never resolves if it stops before that. */

@@ -14,10 +14,13 @@ import {
 } from './messages.js'
 import { retire } from './retire.js'
 
+/** Below the two seconds of the readiness probe in `deploy/kubernetes.yaml`. */
 const READINESS_TIMEOUT_MS = 1_500
+/** Well below the ten seconds for which Prometheus waits by default. */
 const METRICS_TIMEOUT_MS = 3_000
 /** A process that stays unready serves HTTP after this time, so that it can explain why. */
 const READY_WAIT_MS = 10_000
+/** The check is local and cheap, and a longer pause would delay every start. */
 const POLL_MS = 50
 const SILENT = 'it is starting or does not answer'
 

@@ -14,6 +14,7 @@ import {
 } from './stores.js'
 import { SupervisedProcess } from './supervised-process.js'
 
+/** Keeps a crashing process from spinning. Its ranges lack a replica meanwhile. */
 const RESTART_DELAY_MS = 500
 /** Longer than a process takes to leave its balancers, and then to stop or give up. */
 const STOP_TIMEOUT_MS = 30_000

@@ -16,8 +16,11 @@ export interface DescriptorLimits {
 const RESERVED = 160
 /** Assumed if the limit is unknown. Node.js raises its soft limit to the hard one at startup. */
 const OPEN_FILES_MAX = 4_096
+/** The HTTP server's own default. Connections take memory even if descriptors are plenty. */
 const HTTP_CONNECTIONS_MAX = 20_000
+/** Nodes and `connect()` clients need one connection each, so there are fewer than for HTTP. */
 const PEER_CONNECTIONS_MAX = 4_096
+/** Even under a tiny limit, a node must reach its peers and answer an administrator. */
 const CONNECTIONS_MIN = 16
 /** Tables get this share of the descriptors above a minimum. */
 const KEPT_TABLES = { above: 2_048, share: 1 / 8, max: 65_536 }

@@ -6,6 +6,7 @@ import { delay } from './host-timers.js'
 const HELD_CODES = ['EPERM', 'EBUSY', 'EACCES']
 /** With {@link ATTEMPTS_MAX}, another program gets five seconds to let go of the file. */
 const HELD_FILE_POLL_MS = 20
+/** Outlasts a brief look at the file. A missing permission is reported only after all of them. */
 const ATTEMPTS_MAX = 250
 
 /**

@@ -1,7 +1,9 @@
 import { constants, fstatSync, openSync, writeSync } from 'node:fs'
 import { setTimeout } from './host-timers.js'
 
+/** Thousands of lines bridge a slow reader, and a stuck one cannot exhaust the memory. */
 const QUEUED_BYTES_MAX = 1 << 20
+/** Nothing reports that the output has room again. Much slower polls would drop more lines. */
 const FULL_OUTPUT_POLL_MS = 50
 /** How long an exiting process waits for a slow reader. */
 const EXIT_WAIT_MS = 1_000

@@ -4,6 +4,7 @@ import { clearTimeout, monotonicMs, setImmediate, setTimeout, wallMs } from './h
 
 /** Longer timers get an extra millisecond, because firing early wakes an idle process twice. */
 const SLACK_FROM_MS = 50
+/** Above the rounding of the wall clock, and no finer than the uptime that Linux reports. */
 const SLEEP_FROM_MS = 10
 
 /** The real clock. Node.js may fire a timer slightly early; this class then waits for the rest. */

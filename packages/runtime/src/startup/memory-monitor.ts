@@ -25,12 +25,15 @@ interface Sample {
 
 const FILE = 'memory'
 const FATAL_ERROR_FILE = 'fatal-error'
+/** The last sample must explain a kill, and memory can fill within seconds. */
 const SAMPLE_MS = 1_000
 /** The lowest of this many samples counts as the size of the heap. It has the least garbage. */
 const HEAP_SAMPLES = 10
 /** The file is rewritten when memory use has changed by this share of its limit. */
 const CHANGE_SHARE = 0.05
+/** Keeps the file small if the process is killed again and again. */
 const KILLS_MAX = 100
+/** A day, so that an administrator still sees in the morning what was killed at night. */
 const KEPT_MS = 24 * 3_600_000
 
 /**

@@ -10,6 +10,7 @@ import type { Disk } from '@cordillera/storage'
  * Both numbers are lower bounds, so the file is never synced, and is ignored if it is damaged.
  */
 export const PROGRESS_FILE = 'progress'
+/** Many syncs share one write. The file cannot reveal the loss of batches newer than this. */
 const WRITE_DELAY_MS = 100
 
 /** Brings the identity up to date, and returns a batch that the log must have. */

@@ -13,11 +13,15 @@ import { cpuSeconds, residentBytes } from '../platform/process-metrics.js'
 
 type Series = readonly [name: string, value: number]
 
+/** At `EVENT_BYTES_MAX` each, this many just fit into the largest body of a call. */
 const EVENTS_MAX = 2_000
 /** Keeps a whole history within one frame between nodes. */
 const EVENT_BYTES_MAX = 4_096
+/** Keeps the top of a stack trace, and leaves room for other fields in `EVENT_BYTES_MAX`. */
 const TEXT_CHARS_MAX = 1_000
+/** About as fine as a usual scrape. Finer samples would take more memory for the same hours. */
 const SAMPLE_MS = 10_000
+/** Six hours, so that a debug bundle taken well after an incident still shows its start. */
 const SAMPLES_MAX = (6 * 3_600_000) / SAMPLE_MS
 
 /** Keeps the recent log events and metrics of a server in memory, about 3 MiB when full. */

@@ -16,11 +16,14 @@ export interface RunningNode {
   stop(): Promise<void>
 }
 
+/** Damage at rest is rare, and each round reads all data of the node. */
 const SCRUB_MS = 24 * 3_600_000
+/** Writes to a deleted directory still succeed, so the node must notice soon and stop. */
 const DIRECTORY_CHECK_MS = 500
 
 /** Together with `HTTP_GRACE_MS`, these must stay below the stop timeout in `start-command.ts`. */
 export const DRAIN_TIMEOUT_MS = 5_000
+/** Ample for a healthy disk. It counts towards the same stop timeout. */
 const CLOSE_TIMEOUT_MS = 3_000
 
 /** The part of startup that servers and standalone nodes share. */

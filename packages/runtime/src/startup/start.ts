@@ -36,8 +36,10 @@ export interface StartedNode extends RunningNode {
   leaveBalancers(fallback: 0 | 'auto'): Promise<void>
 }
 
+/** A server expects load, and large segments mean fewer files to prepare and keep open. */
 const LOG = { segmentBytes: 64 << 20, smallSegmentBytes: 8 << 20 }
 
+/** The common limit of 1,024 would leave room for only about 650 HTTP connections. */
 const OPEN_FILES_WANTED = 4_096
 
 /** See {@link DRAIN_TIMEOUT_MS}. */

@@ -4,7 +4,9 @@ import { type Clock, errorKinds, TLS_UPGRADE, type TlsAcceptor } from '@cordille
 import { HandshakeQueue } from './handshake-queue.js'
 import type { Credentials } from './tls-directory.js'
 
+/** A handshake takes a few round trips. A silent client holds one of the turns for this long. */
 export const HANDSHAKE_MS = 3_000
+/** Over three times `HANDSHAKE_MS`, so that a connection outlasts silent ones ahead of it. */
 const WAIT_MS = 10_000
 /** The first byte of every TLS connection. */
 const HANDSHAKE_RECORD = 22

@@ -21,6 +21,7 @@ export interface CertifiedKey {
 }
 
 const DAY_MS = 24 * 3_600_000
+/** Ten years, because replacing a CA involves every node and client. */
 const CA_DAYS = 3_650
 const ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' }
 

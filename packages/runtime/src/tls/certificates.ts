@@ -24,6 +24,7 @@ export function isSignedBy(certificate: X509Certificate, issuer: X509Certificate
   return Boolean(certificate.checkIssued(issuer)) && certificate.verify(issuer.publicKey)
 }
 
+/** Real chains have a few certificates. The limit ends a cycle of CAs that sign each other. */
 const PATH_LENGTH_MAX = 10
 
 /**

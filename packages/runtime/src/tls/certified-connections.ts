@@ -4,8 +4,11 @@ import type { Clock, Timer } from '@cordillera/base'
 import { HANDSHAKE_MS } from './acceptor.js'
 import { isSignedBy } from './certificates.js'
 
+/** Gives a peer time to dial again before the node ends its next connection. */
 const PAUSE_MS = 500
+/** With `GRACE_MS`, this stays within the ten minutes that `keepOnly` promises. */
 const SWEEP_MS_MAX = 8 * 60_000
+/** As long as the longest timeout of a request, so that running requests can finish. */
 const GRACE_MS = 60_000
 
 /** The open connections whose other side showed a valid certificate. */

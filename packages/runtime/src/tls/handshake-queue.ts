@@ -1,4 +1,6 @@
+/** Bounds the memory and CPU time that clients can take before they have proved anything. */
 const RUNNING_MAX = 256
+/** It takes sixteen addresses to occupy all turns. */
 const RUNNING_PER_ADDRESS_MAX = 16
 
 type Start = () => void

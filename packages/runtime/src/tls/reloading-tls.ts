@@ -19,6 +19,7 @@ import { type Credentials, checkTlsFiles, dialOptions, readTlsFiles, type TlsRol
 
 /** Polling also notices the symbolic links that Kubernetes swaps. A watcher would miss them. */
 const RELOAD_MS = 2_000
+/** The check runs every `RELOAD_MS`, but an expiry is days away when the warnings begin. */
 const WARN_AGAIN_MS = 24 * 3_600_000
 
 export interface ReloadingTlsDeps {

@@ -2,7 +2,9 @@ import type { Clock } from '@cordillera/base'
 
 /** The queue is starved if it stays occupied for a window, and gives up few connections. */
 const WINDOW_MS = 500
+/** With fewer, a turn takes over 2 ms, and a full backlog needs over eight seconds to drain. */
 const ACCEPTED_MIN = 250
+/** Held requests are delayed by this much, so it stays far below their timeout. */
 const HOLD_MS_MAX = 200
 
 /**

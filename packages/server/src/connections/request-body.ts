@@ -99,6 +99,7 @@ export function incompleteRequest(): CordilleraError {
 /** Node.js buffers this much of a paused request. */
 const READ_AHEAD_BYTES = 128 * 1024
 const NO_BUFFER = Buffer.alloc(0)
+/** Saves a body that arrives in tiny chunks its first ten doublings. */
 const CAPACITY_MIN = 1024
 /** Factor by which the buffer of a chunked body grows. */
 const GROWTH = 2

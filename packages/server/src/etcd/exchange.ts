@@ -22,6 +22,7 @@ import { type Connection, type Output, Sender } from './connection.js'
 export const REQUEST_BYTES_MAX = 4 << 20
 /** For a call without a deadline, as in etcd. */
 export const CALL_TIMEOUT_MS = 7_000
+/** The limit of the HTTP API too. A distant deadline must not hold memory through an outage. */
 const CALL_TIMEOUT_MS_MAX = 60_000
 /** An unread list keeps old revisions, and other calls can keep its connection alive for ever. */
 const PAGE_UNREAD_MS_MAX = 600_000

@@ -17,6 +17,7 @@ import {
 
 const CONTENT_TYPE = 'application/grpc'
 const HEADERS = { ':status': 200, 'content-type': CONTENT_TYPE }
+/** A client sends all its calls over one connection. The budget limits their memory. */
 const STREAMS_MAX = 10_000
 /** Requests are read at once and charged to the budget, so a large window costs no memory. */
 const WINDOW_BYTES = 1 << 20

@@ -30,8 +30,12 @@ export const ETCD_VERSION = '3.5.24'
 const RENEWALS_AT_ONCE = 64
 /** The lists that one user runs at once. After `LIST_TURN_MS`, a slow one lets the next begin. */
 const LISTS_AT_ONCE = 16
+/** Most lists end sooner. Lists that wait for a lost range must not block all others. */
 const LIST_TURN_MS = 1_000
-/** After this long, `MemberList` answers with the members that the node remembers. */
+/**
+ * After this long, `MemberList` answers with the members that the node remembers. Clients need the
+ * list most during an outage.
+ */
 const MEMBERS_TIMEOUT_MS = 1_000
 const [SERVING, NOT_SERVING] = [1, 2]
 

@@ -131,12 +131,14 @@ const START = /^[ \t\r\n]*\{[ \t\r\n]*"ops"[ \t\r\n]*:[ \t\r\n]*\[/
 /** Bytes allowed before and after the list of operations. */
 const MARGIN_BYTES_MAX = 1024
 const END = /^[ \t\r\n]*\}[ \t\r\n]*$/
+/** Tiny operations share a call of the parser, and a group still parses within a time slice. */
 const GROUP_BYTES_MIN = 16 * 1024
 /** Fits the largest key and value in hex. */
 const OPERATION_BYTES_MAX = 2 * VALUE_BYTES_MAX + (1 << 20)
 
 /** A valid operation is flat and has up to seven members. Parsing millions would block Raft. */
 const MEMBERS_MAX = 16
+/** A valid operation has depth 1. The slack lets small mistakes get a more precise error. */
 const DEPTH_MAX = 4
 
 /**

@@ -3,6 +3,7 @@ import { createHash } from 'node:crypto'
 import { badRequest, type Key } from '@cordillera/base'
 
 const HALF_BYTES = 16
+/** Ample for a UUID with a prefix. Only a hash is stored, so the limit just bounds the input. */
 const IDEMPOTENCY_KEY_CHARS_MAX = 255
 
 /** Accepts `abc` and `"abc"` as the same key. The IETF draft asks for quotes (RFC 8941, 3.3.3). */

@@ -118,6 +118,7 @@ function excessOf({ entries }: ScanResult): number {
   return 2 * Math.max(0, (entries[0]?.value.length ?? 0) - PART_BYTES_MAX)
 }
 
+/** An estimate of the objects of an entry, so that a page of tiny entries is not free. */
 export const ENTRY_BYTES = 256
 
 /** The status is already sent, so a failure adds a last line and then aborts the response. */

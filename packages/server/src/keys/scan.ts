@@ -16,7 +16,10 @@ import { decodeCursor, encodeCursor, type ScanState } from './cursor.js'
 import { decodeKey, type EncodedEntry, type Encoding, encodeEntry } from './key-codec.js'
 import { chosenKeyspace, DEFAULT_CHOICE } from './keyspace-parameter.js'
 
-/** A page consists of parts. Each is one answer of the router, with at least one entry. */
+/**
+ * A page consists of parts. Each is one answer of the router, with at least one entry. A scan
+ * reserves this much before each part, so larger parts would admit fewer scans.
+ */
 export const PART_BYTES_MAX = 1 << 20
 
 export function scanOf(query: ScanQuery): ScanState {
@@ -148,6 +151,7 @@ function* largeEntry(text: string, scan: EntryFormat, entry: ScanEntry): Generat
   return `${piece}",${JSON.stringify(rest).slice(1)}`
 }
 
+/** Large enough to need few writes, and small enough that a slow client holds little memory. */
 const PIECE_CHARS = 64 * 1024
 
 const CURSOR_PARAMETERS = ['keyspace', 'spread', 'prefix', 'start', 'end', 'reverse', 'values', 'encoding'] as const

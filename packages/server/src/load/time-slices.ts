@@ -1,12 +1,13 @@
 import type { Clock } from '@cordillera/base'
 
+/** Far below a Raft tick of 100 ms. Other requests wait this long in each turn. */
+const SLICE_MS = 5
+
 /**
  * Splits long synchronous work, such as parsing a batch, into time slices. All such work shares one
  * slice per event loop iteration, so Raft keeps ticking. Call `if (slices.isOver()) await
  * slices.next()` between small steps.
  */
-const SLICE_MS = 5
-
 export class TimeSlices {
   readonly #clock: Clock
   readonly #waiting: (() => void)[] = []

@@ -51,6 +51,7 @@ import { type ApiRequest, type ApiRoute, route } from '../routing/api-route.js'
 import type { ServerDeps } from '../server-deps.js'
 
 const VALUE_LIMIT: BodyLimit = { bytesMax: LOCK_VALUE_BYTES_MAX, code: 'VALUE_TOO_LARGE' }
+/** The list is one answer without pages, so this bounds its memory. A prefix narrows it. */
 const LISTED_ENTRIES_MAX = 2_000
 
 export function lockRoutes(deps: ServerDeps): ApiRoute[] {
@@ -147,6 +148,7 @@ function placeUnknown(): CordilleraError {
   return new CordilleraError('OUTCOME_UNKNOWN', { detail })
 }
 
+/** Enough to lose a race or two. A foreign value under the key would fail for ever. */
 const CREATES_MAX = 3
 
 /** Renews the client's entry, or creates it. */

@@ -7,7 +7,9 @@ import type { Entrance } from '../entrance.js'
 import { DEFAULT_TIMEOUT_MS } from '../limits.js'
 import type { ServedRouter } from '../served-node.js'
 
+/** The next waiter of a contended lock usually comes within this time, and reuses the watch. */
 const LINGER_MS = 1_000
+/** Waiters need only events, and their requests have deadlines of their own of up to a minute. */
 const WATCH = { progressMs: 60_000, stallMs: 60_000 }
 
 /**

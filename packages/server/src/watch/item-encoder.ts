@@ -23,6 +23,7 @@ const SLICE_BYTES = 6 * 1024
 const COPIED_BYTES_MAX = 8 * 1024
 /** Streams that keep up need an item at about the same time, so a small cache is enough. */
 const CACHE_BYTES_MAX = 8 << 20
+/** An estimate of the objects of a piece, so that tiny pieces count towards the cache's limit. */
 const PIECE_OVERHEAD_BYTES = 512
 
 /** A place in the text of an item. */

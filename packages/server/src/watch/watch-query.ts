@@ -5,6 +5,7 @@ import type { WatchPlan } from '@cordillera/router'
 import { decodeKey, nonEmpty } from '../keys/key-codec.js'
 import { scanOf } from '../keys/scan.js'
 
+/** Well below the minute after which proxies close a silent connection. */
 const DEFAULT_PROGRESS_MS = 10_000
 /** A stream that an outage holds back this long ends, so that its client can try another node. */
 const STALL_MS = 30_000

@@ -11,7 +11,10 @@ import type { OpenStream } from './watch-streams.js'
 
 export const JSON_LINES = 'application/x-ndjson'
 export const EVENT_STREAM = 'text/event-stream'
-/** The time that a reader gets for the rest of a stopped stream. */
+/**
+ * The time that a reader gets for the rest of a stopped stream. One that does not read must not
+ * delay a shutdown.
+ */
 const STOP_GRACE_MS = 500
 
 /** Sends one watch to one client. It asks for items only when the socket has room. */

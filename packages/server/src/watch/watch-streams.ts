@@ -16,6 +16,7 @@ import { ItemEncoder } from './item-encoder.js'
 const WRITES_PER_TURN = 64
 /** Streams never become idle, so they must leave some connections to other requests. */
 const CONNECTIONS_SHARE = 0.75
+/** An estimate of the objects of an event, so that tiny events are not free. */
 const EVENT_OVERHEAD_BYTES = 256
 /** How many of a user's streams read existing entries at once. Pages of small values then fit. */
 const LISTINGS_MAX = 32

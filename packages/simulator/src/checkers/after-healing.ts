@@ -8,10 +8,14 @@ import type { Workload } from '../workloads/workload.js'
 import { checkDrained, checkRepaired, differences, type ReplicaData, type ReplicaQueues } from './invariants.js'
 import { readData } from './replica-data.js'
 
-/** After the faults are healed, every range must serve reads and writes within this time. */
+/**
+ * After the faults are healed, every range must serve reads and writes within this time. It allows
+ * for many elections and redials, so a miss means that something is stuck.
+ */
 export const LIVENESS_MS = 30_000
 /** Nodes keep making short internal writes, so the queues are not empty at every moment. */
 const DRAINED_MS = 5_000
+/** A repair takes a few rounds of the driver and a snapshot. Only a stuck one needs this long. */
 const REPAIR_MS = 30_000
 /** The placement driver rereads its settings within this time. */
 const SETTINGS_READ_MS = 6_000

@@ -78,6 +78,7 @@ interface RangeHistory {
   readonly configurations: { readonly afterIndex: LogIndex; readonly configuration: Configuration }[]
 }
 
+/** One bug causes many violations, and the first ones explain it. */
 const VIOLATIONS_MAX = 20
 
 /** Marks a range that was merged into its left neighbour. */

@@ -4,6 +4,7 @@ import type { CordilleraNode } from '@cordillera/node'
 import type { VirtualCluster } from './simulated-cluster.js'
 import type { SimulatedNode } from './simulated-node.js'
 
+/** A restarted node gets its gateway well before it could win an election. */
 const POLL_MS = 100
 /** Some seeds give their nodes too little memory for a watch, so gateways have their own. */
 const BUDGET_BYTES = 16 << 20

@@ -59,12 +59,15 @@ export interface DiskImage {
   readonly engine: MemoryEngine
 }
 
+/** Small, so that even short runs read entries back from the disk. */
 const LOG_CACHE_BYTES_MAX = 16 << 10
 /** Small, so that nodes often crash in the middle of a flush. */
 const FLUSH_PART_BYTES_MAX = 1 << 10
 /** Zeroing a large segment in advance would cost more real time than most runs take. */
 const PREPARE_AFTER_MS = 2 ** 31
+/** Not zero, so that reads and crashes can happen while a write is under way. */
 const ENGINE_WRITE_MS = 3
+/** Enough for a transfer of leadership, which gives up after one election timeout. */
 const DRAIN_TIMEOUT_MS = 2_000
 
 /** A machine with virtual disks that runs the production node, and the faults it can suffer. */

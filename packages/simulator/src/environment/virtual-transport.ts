@@ -28,11 +28,14 @@ export interface VirtualTransportOptions {
   readonly budget?: Budget
 }
 
+/** This limit and the next three mirror `defaultTransportLimits`. */
 const QUEUE_BYTES_MAX = 64 << 20
 const HANDSHAKE_MS = 3_000
 const REDIAL_MIN_MS = 100
 const REDIAL_MAX_MS = 2_000
+/** Gives the other side time to connect first, so that both rarely dial at once. */
 const LOWER_ID_DELAY_MS = 300
+/** Ends a connection that stale routes would relay in a circle. */
 const RELAYS_MAX = 5
 
 interface DiallerHello extends NodeIdentity {

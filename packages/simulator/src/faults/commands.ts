@@ -10,12 +10,14 @@ type Command = (typeof COMMANDS)[number]
 
 type Attempt = (node: CordilleraNode) => Promise<void>
 
+/** About one election timeout, so that faults often interrupt an operation halfway. */
 const ATTEMPT_MS = 1_000
 /**
  * A move is abandoned after this time. It bypasses the placement driver, which removes learners
  * that it did not add, so the two could otherwise undo each other's work forever.
  */
 const MOVE_MS_MAX = 30_000
+/** Spreads the recommission over all stages of a decommission, which takes seconds. */
 const RECOMMISSION_MS_MAX = 8_000
 /** More ranges slow a run down without finding more bugs. */
 const RANGES_MAX = 16

@@ -14,11 +14,13 @@ import {
 } from './fault-kinds.js'
 import { takeUpgradeStep } from './rollout.js'
 
+/** A fault from before the healing may stop its node only at a later read or sync. */
 const SUPERVISED_MS = 5_000
 /** An `old-image` fault is skipped if the cluster is not calm within this time. */
 const IMAGE_WAIT_MS = 6_000
 /** In a calm cluster, all nodes learn each other's latest state within this time. */
 const GOSSIP_MS = 1_500
+/** Enough for the node to restart and hear from a peer that it has lost data. */
 const DETECTION_MS = 3_000
 
 /** `durationMs` is undefined for a fault that is not undone. */

@@ -5,6 +5,7 @@ import type { SimulatedNode } from '../environment/simulated-node.js'
 import { oneOf } from '../random-choice.js'
 import type { UPGRADE_STEPS } from './fault-kinds.js'
 
+/** Several of the ten-second polls by which a node learns of a change that it has missed. */
 const FINISH_MS = 30_000
 
 /**

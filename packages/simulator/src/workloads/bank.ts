@@ -13,6 +13,7 @@ import { ClientGroup } from './client-group.js'
 import { FULL_SCAN, get, PREFIX, put, seenOf } from './requests.js'
 
 export const OPENING_BALANCE = 100
+/** Short enough for transfers to collide. Shorter pauses would make runs slower. */
 const THINK_MS_MAX = 150
 
 interface Account {

@@ -4,6 +4,7 @@ import type { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
 import { oneOf } from '../random-choice.js'
 
+/** A client of a dead gateway is idle until it notices. Each poll costs a timer per request. */
 const GATEWAY_POLL_MS = 20
 
 export const LOST = new Error('the request or its answer was lost')

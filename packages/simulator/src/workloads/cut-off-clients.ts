@@ -8,7 +8,9 @@ import { connect, PREFIX } from './requests.js'
 /** In several ranges, unless they merge. */
 const COUNTERS = [0.1, 0.5, 0.9].map((fraction) => `${PREFIX}${keyAtFraction(fraction)}cut-off`)
 const HOSTS = ['cut-off-1:1', 'cut-off-2:1']
+/** Long enough for a call to find a relay, which is tried only after a second. */
 const TIMEOUT_MS = 4_000
+/** Many calls fall into each cut. Shorter pauses would make runs slower. */
 const THINK_MS_MAX = 300
 /** Long enough to find a relay, and to leave it again. */
 const CUT_MS_MAX = 7_000

@@ -40,6 +40,7 @@ type WatchShape = Pick<WatchRecord, 'key' | 'end' | 'prevKv' | 'only'>
 
 const EVERYTHING: WatchShape = { key: 'a', end: '~', prevKv: false, only: undefined }
 const NEVER = Number.POSITIVE_INFINITY
+/** A tenth of the shortest lease, so that polls see a lease both before and after its end. */
 const POLL_MS = 200
 
 /** Uses the etcd API through random gateways, and checks all answers against `EtcdModel`. */

@@ -23,6 +23,7 @@ const [NUMBER, COPY] = [0.15, 0.85].map((fraction) => `${PREFIX}${keyAtFraction(
 const COUNTER = `${PREFIX}${keyAtFraction(0.5)}added`
 const MEMBERS = keyspacePrefix('members')
 const TTL_MS = SESSION_TTL_MS.min
+/** The default of the HTTP API, which outlasts an election. */
 const TIMEOUT_MS = 5_000
 
 /** A `connect()` client in a process of its own, which can be paused. */

@@ -9,8 +9,11 @@ import { oneOf, sample } from '../random-choice.js'
 import { ClientGroup } from './client-group.js'
 import { FULL_SCAN, get, PREFIX, put, type Seen, seenOf, transactionHost } from './requests.js'
 
+/** It also bounds the TTLs, so that values expire between one race and the next. */
 const THINK_MS_MAX = 300
+/** No longer than an election, so that faults cause unknown outcomes and retries. */
 const TIMEOUT_MS = 1_000
+/** A call to a stopped node fails at once, and virtual time must still advance. */
 const FAILED_CALL_PAUSE_MS = 50
 const FOREVER = Number.POSITIVE_INFINITY
 const KEYS = [0.05, 0.35, 0.4, 0.65, 0.95].map((fraction) => `${PREFIX}${keyAtFraction(fraction)}ordered`)

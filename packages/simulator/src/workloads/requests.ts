@@ -14,6 +14,7 @@ export interface Seen {
 
 type Gateway = Pick<CordilleraNode, 'router'>
 
+/** The timeout of the real `connect()`. */
 const CONNECT_MS = 10_000
 export const PREFIX = keyspacePrefix('default')
 

@@ -11,6 +11,7 @@ type Request = (typeof FIRST_REQUESTS)[number]
 
 /** These spread over the key space, even where the other clients have written nothing. */
 const OWN_KEYS = Array.from({ length: 8 }, (_, i) => `${PREFIX}${keyAtFraction((i + 0.5) / 8)}sleeper`)
+/** Generous, because the cluster is healthy and this get only prepares the test. */
 const FIRST_GET_MS = 10_000
 
 /**

@@ -13,6 +13,7 @@ import { balanceOf, OPENING_BALANCE } from './bank.js'
 import { ClientGroup } from './client-group.js'
 import { FULL_SCAN, PREFIX, transactionHost } from './requests.js'
 
+/** Short enough for transactions to conflict. Shorter pauses would make runs slower. */
 const THINK_MS_MAX = 200
 /** Keeps the receipts within the single page that the final check reads. */
 const ATTEMPTS_MAX = 2_000

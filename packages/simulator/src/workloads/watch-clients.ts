@@ -8,9 +8,11 @@ import { ClientGroup } from './client-group.js'
 import { ttlMsIn } from './order-clients.js'
 import { FULL_SCAN, PREFIX, put } from './requests.js'
 
+/** Short, so that entries expire many times in a run. */
 const TTL_MS = 700
 const EXPIRING_KEYS = [0.1, 0.6].map((fraction) => `${PREFIX}${keyAtFraction(fraction)}expiring`)
 const TOUCH = { step: 'touch', ttlMs: TTL_MS } as const
+/** Also the interval of progress reports, so that even a short watch gets several to check. */
 const POLL_MS = 200
 
 interface Watcher {

@@ -11,8 +11,10 @@ import { invalidConfig, messageOf } from '@cordillera/runtime'
 /** The flags of `etcd import` that describe its source. All but `user` name files. */
 export type EtcdAccess = Partial<Record<'cacert' | 'cert' | 'key' | 'user' | 'passwordFile', string>>
 
+/** Generous, because etcd counts all remaining keys for each page of a large database. */
 const CALL_MS = 60_000
 const HEADERS = { ':method': 'POST', 'content-type': 'application/grpc', te: 'trailers' }
+/** Pages aim at 8 MiB, but their size is a guess from the last one, and values can grow. */
 const RESPONSE_BYTES_MAX = 128 << 20
 
 /** Connects to another etcd for the time of `use`. Calls reject with coded errors. */

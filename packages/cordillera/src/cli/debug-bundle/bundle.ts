@@ -11,9 +11,11 @@ export interface BundleOptions {
   readonly timeoutMs: number
 }
 
+/** An outage affects many ranges in the same way, and each explanation costs the driver time. */
 const EXPLAINED_RANGES_MAX = 50
 /** A request that has timed out may end slightly before the deadline. */
 const TIMER_SLACK_MS = 50
+/** A healthy follower of a busy range is always some entries behind, so a small lag is normal. */
 const LAG_ENTRIES_MAX = 1_024
 
 /** Collects the files of a debug bundle. A part that fails is listed in `missing.txt`. */

@@ -9,7 +9,9 @@ import { problemError } from '../http/api-client.js'
 import { DemoNode, type DemoNodeOptions } from './demo-node.js'
 
 export const HOST = '127.0.0.1'
+/** Each node is a process on this machine, with its own memory and ports. */
 export const NODES_MAX = 9
+/** Far above a request's default timeout, so that only a frozen node runs into it. */
 const SILENCE_MS = 30_000
 const ETCD_PORT = 2379
 

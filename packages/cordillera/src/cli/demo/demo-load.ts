@@ -8,19 +8,28 @@ export const KEYSPACE = 'tour'
 
 /** 12 MiB. The values are random, because LevelDB would compress others. */
 const SLOTS = 3_072
+/** Large values fill enough ranges for the tour with few writes. */
 const SLOT_BYTES = 4_096
+/** A batch has 512 KiB, half of the size at which the tour splits a range. */
 const SLOTS_PER_BATCH = 128
+/** Enough to show in the charts, and light enough for a laptop that runs all nodes. */
 const OPS_PER_SEC = 500
+/** Ten operations per tick make a steady load instead of bursts. */
 const TICK_MS = 20
+/** Requests must not pile up while a killed node's ranges elect new leaders. */
 const PENDING_MAX = 200
+/** Each write adds a key that the demo remembers and checks, so most operations read. */
 const WRITE_SHARE = 0.2
+/** With `HOT_SLOTS`, this makes a hot spot that stands out in the heatmap. */
 const HOT_SHARE = 0.8
 const HOT_SLOTS = SLOTS / 8
 /** The time that the hot spot takes to cross all keys. */
 const DRIFT_MS = 120_000
 /** From then on the load only reads, so that the demo's memory is bounded. */
 const WRITES_MAX = 500_000
+/** Failures last about as long as an election, so faster retries would not help. */
 const FAILED_CALL_PAUSE_MS = 500
+/** Outlasts the restart of a node on a slow machine. */
 const RETRIES_MS = 60_000
 
 /**

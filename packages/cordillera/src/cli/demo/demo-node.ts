@@ -21,12 +21,17 @@ export interface DemoNodeOptions {
   onFailure(error: CordilleraError): void
 }
 
+/** Keeps a crashing node from spinning. */
 const RESTART_DELAY_MS = 1_000
 /** A node that exits sooner has failed to start, and is not restarted. */
 const STARTED_AFTER_MS = 5_000
+/** Each poll is a request to a node that is busy starting. A viewer does not notice this delay. */
 const READY_POLL_MS = 100
+/** The demo starts in several steps, and each one can add this much to the wait. */
 const START_POLL_MS = 50
+/** Generous, because all nodes start at once on a machine that may be slow. */
 const START_TIMEOUT_MS = 60_000
+/** Longer than the 15 s after which a stopping node gives up by itself. */
 const STOP_TIMEOUT_MS = 20_000
 /** From the reason that `/readyz` gives. A node that has not joined reports nothing else. */
 const FOUNDER_HAS_ANSWERED = 'cannot admit this node yet'
@@ -192,4 +197,5 @@ function failureOf(number: number, logPath: string, reason: string): CordilleraE
   return new CordilleraError(code as ErrorCode, { detail: `node ${number}: ${match![2]}` })
 }
 
+/** The error comes last, or nearly so. An older one could belong to an earlier run. */
 const LAST_LINES = 5

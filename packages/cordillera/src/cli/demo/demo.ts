@@ -11,6 +11,7 @@ import type { DemoNode } from './demo-node.js'
 import { DemoServer } from './demo-server.js'
 import { Tour } from './tour.js'
 
+/** The smallest cluster that survives the loss of a node. */
 const NODES = 3
 const DEFAULT_DATA = join('data', 'demo')
 

@@ -40,13 +40,18 @@ const STEPS: TourState['steps'] = [
   },
 ]
 
+/** Tiny ranges, so that the demo's 12 MiB split often. They must not merge again. */
 const SETTINGS = { rangeSplitBytes: 1 << 20, rangeMergeBytes: 0 } satisfies Partial<ClusterSettings>
 const SETTINGS_PATH = '/v1/admin/settings'
+/** One more than a range has replicas, so that replicas have somewhere to move. */
 const NODES = 4
+/** The demo's 12 MiB need at least this many ranges of 1 MiB. */
 const RANGES_MIN = 12
 /** Enough to read a caption. */
 const STEP_MS_MIN = 8_000
+/** Only ends a tour that is stuck, so it allows for a slow machine. */
 const WAIT_MS_MAX = 120_000
+/** Small beside `STEP_MS_MIN`. Each poll makes a node collect an overview. */
 const POLL_MS = 500
 /** Ctrl-C waits for this. */
 const RESTORE_MS = 5_000

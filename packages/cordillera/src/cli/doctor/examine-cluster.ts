@@ -3,6 +3,7 @@ import type { ApiClient } from '../http/api-client.js'
 
 /** A node answers within three seconds, and the command must end within five. */
 const ANSWER_MS = 3_500
+/** What `ANSWER_MS` leaves of the five seconds, less the time to start and print. */
 const SILENT_ANSWER_MS = 900
 
 /** Asks one node, and then asks the nodes that it cannot hear over HTTP. */

@@ -7,6 +7,7 @@ import { RUNBOOK } from '../package-files.js'
 import { examineCluster } from './examine-cluster.js'
 import { formatDiagnosis, formatFindings } from './format-diagnosis.js'
 
+/** Twice a request's default timeout, so that a running node can report its own error first. */
 const STATUS_TIMEOUT_MS = 10_000
 const ANOTHER_WAY = 'ask another node with --endpoint, or run cordillera doctor --data DIR on its machine'
 

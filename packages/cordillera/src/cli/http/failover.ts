@@ -1,6 +1,7 @@
 import type { ClusterInfo, NodeInfo } from '@cordillera/api'
 import type { ApiClient } from './api-client.js'
 
+/** A silent node must not hold up the search for another one as long as it would a command. */
 const SILENCE_MS = 5_000
 
 /** Finds other nodes for a command that outlives its endpoint. It needs the role `viewer`. */

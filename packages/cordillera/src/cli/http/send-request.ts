@@ -15,7 +15,9 @@ export interface ApiRequest {
   readonly consume?: (response: IncomingMessage) => Promise<void>
 }
 
+/** Allows for a few lost packets. The kernel alone would try a dead address for minutes. */
 const CONNECT_MS = 10_000
+/** Longer than the slowest commands, such as a recovery, take to answer. */
 const SILENCE_MS = 300_000
 
 /**

@@ -77,6 +77,7 @@ export async function kvKeyspaces({ client, print }: CommandContext): Promise<vo
   print(value, formatTable(['KEYSPACE', 'KIND'], rows))
 }
 
+/** Leaves room for the key in a line of a terminal. */
 const VALUE_CHARS_SHOWN = 60
 
 function shorten(value: string | undefined): string {

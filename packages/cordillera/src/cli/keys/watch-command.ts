@@ -5,8 +5,9 @@ import type { CommandContext } from '../command-context.js'
 import { problemError, queryOf } from '../http/api-client.js'
 import { Failover } from '../http/failover.js'
 
+/** Keeps the command from spinning while all nodes refuse. It resumes where it stopped. */
 const RECONNECT_MS = 500
-/** A node reports progress every 10 s. */
+/** A node reports progress every 10 s. This allows for three missed reports. */
 const SILENCE_MS = 35_000
 
 interface Line {

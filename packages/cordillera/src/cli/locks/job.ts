@@ -3,6 +3,7 @@ import { existsSync, readdirSync } from 'node:fs'
 import { constants } from 'node:os'
 import { delay, invalidConfig, messageOf, readText } from '@cordillera/runtime'
 
+/** Only children report their exit. The lock stays held for up to this long after the rest. */
 const POLL_MS = 50
 
 export interface JobOptions {

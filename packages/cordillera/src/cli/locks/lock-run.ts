@@ -32,7 +32,9 @@ const SIGNALS = [
   'SIGSYS',
   'SIGTRAP',
 ] as const
+/** The command may be stopped this late, which is small beside the lock's margin of seconds. */
 const TICK_MS = 100
+/** Short, because the lock's time runs out while the command looks for another node. */
 const FAILOVER_PAUSE_MS = 200
 /** Leaves time to try another node before the command is stopped. */
 const SILENCE_MS = 1_500

@@ -3,6 +3,7 @@ import { estimatedDuration, mebibytes } from '@cordillera/base'
 import type { Output } from '../command-context.js'
 import { cellText, entriesText } from './table.js'
 
+/** A quicker step needs no progress, and an earlier rate would be noise. */
 const FIRST_LINE_MS = 1_000
 /** Lines become rarer, so that a log of several hours stays readable. */
 const PAUSE_MS_MAX = 30_000

@@ -58,9 +58,11 @@ interface OperatorResponse {
 
 /** Duration of one long poll. The API allows up to a minute. */
 const WAIT_MS = 30_000
+/** Nodes report once a second, so the bar could not move more often. */
 const REDRAW_MS = 1_000
 /** Enough retries to outlast an election or a restart. */
 const FAILURES_MAX = 10
+/** With `FAILURES_MAX`, the retries span several seconds. */
 const FAILURE_PAUSE_MS = 500
 
 async function follow(context: CommandContext, initial: OperatorResponse, bar: ReturnType<typeof progressBar>) {

@@ -7,6 +7,7 @@ import { fetchSchemas, patchOf } from '../maintenance/settings-commands.js'
 import { cellText, formatFields, formatTable } from '../output/table.js'
 
 export const REBALANCE_PATH = '/v1/admin/rebalance'
+/** Shorter gaps are normal, because a move takes seconds and shows only in later heartbeats. */
 const STALL_SHOWN_MS = 10_000
 /** A lower bound below this says nothing, because the cap on speed is then not the limit. */
 const TIME_SHOWN_MS_MIN = 10_000

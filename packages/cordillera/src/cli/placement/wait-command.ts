@@ -17,6 +17,7 @@ const CHECKS = {
 const MISTAKES = ['BAD_REQUEST', 'CONFIG_INVALID', 'HANDSHAKE_REFUSED', 'UNAUTHENTICATED', 'PERMISSION_DENIED'] as const
 /** Even the last check gets this long, so that `--timeout 0` checks once. */
 const CHECK_MS_MIN = 1_000
+/** A check that hangs must not use up a long `--timeout`, because the next one may succeed. */
 const CHECK_MS_MAX = 10_000
 
 export function addWaitCommand(add: AddCommand): void {

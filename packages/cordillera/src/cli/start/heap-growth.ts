@@ -2,10 +2,13 @@ import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { availableBytes, busyMeter } from '@cordillera/runtime'
 
+/** A node allocates up to 50 MB of buffers a second, so this takes seconds to fill. */
 const TARGET_BYTES = 256 << 20
+/** In a small container, garbage must leave room for the caches and for requests. */
 const MEMORY_SHARE = 1 / 8
 /** Larger heaps, as with thousands of Raft groups, keep V8's default. */
 const SMALL_BYTES = 80 << 20
+/** With `SAMPLES`, this spans 12 s, so a brief lull does not change the setting. */
 const SAMPLE_MS = 3_000
 /** A less busy node has time to collect garbage. */
 const BUSY_SHARE = 0.2
@@ -13,7 +16,9 @@ const BUSY_SHARE = 0.2
 const SAMPLES = 5
 /** V8 starts a slow, incremental collection only after buffers have grown by this much. */
 const V8_BUFFER_BYTES = 64 << 20
+/** This is 21 MiB in a container of 512 MiB. From 1.5 GiB on, V8's own threshold is lower. */
 const BUFFER_SHARE = 1 / 24
+/** A single large value leaves a dozen dead copies, so buffers pile up quickly. */
 const BUFFER_SAMPLE_MS = 20
 /** Forced collections take at most this share of the time. */
 const COLLECTING_SHARE = 0.1

@@ -89,5 +89,7 @@ export async function runStart(config: StartConfig, siblings?: Siblings): Promis
   setTimeout(() => process.kill(process.pid, 'SIGKILL'), SOCKETS_CLOSE_MS)
 }
 
+/** Longer than a node takes to finish its requests, drain and close, each at its own limit. */
 const STOP_TIMEOUT_MS = 15_000
+/** Closing sockets takes only a few turns of the event loop, and the restart waits for this. */
 const SOCKETS_CLOSE_MS = 200

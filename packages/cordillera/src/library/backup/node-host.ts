@@ -23,7 +23,9 @@ import { ClassicLevel } from 'classic-level'
 const { O_CREAT, O_NOFOLLOW = 0, O_NONBLOCK = 0, O_RDONLY, O_TRUNC, O_WRONLY } = constants
 /** Each step frees its thread, which the database may need for its own reads and syncs. */
 const ZLIB_STEP = { chunkSize: 64 << 10 }
+/** Enough for gzip to find repeats. All samples together are tiny beside a file of 8 MiB. */
 const SAMPLE_BYTES = 8 << 10
+/** A file may hold several kinds of values, so its start alone could mislead. */
 const SAMPLES = 4
 
 /** The real disk. Its clock keeps the process alive while a job waits. */

@@ -12,6 +12,7 @@ import { startReadOnlyNode } from '../volatile-nodes.js'
 
 /** How long a visitor waits for an application that is starting or restarting. */
 const VISIT_WAIT_MS = 5_000
+/** Each restart of the owner can cost two attempts. One in a crash loop must end the visit. */
 const ATTEMPTS_MAX = 5
 
 /** The backend stops when this ends, without waiting for calls that an outage holds up. */

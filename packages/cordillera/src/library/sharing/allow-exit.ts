@@ -1,6 +1,7 @@
 import { type Clock, sleep } from '@cordillera/base'
 import type { FrameSocket } from './frame-socket.js'
 
+/** Enough for pending writes to finish. Sharers wait this long if the owner stays busy. */
 const PAUSE_MS_MAX = 250
 const LASTING = /^(?:Timeout|TCP|UDP|Process)/
 const PASSING = /Req|^Immediate/

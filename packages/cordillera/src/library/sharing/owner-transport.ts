@@ -8,6 +8,7 @@ import { LocalListener } from './local-socket.js'
 
 /** The node wakes at this interval anyway. */
 const KNOCK_CHECK_MS = 100
+/** Each check may pause the sharers, but a rarer one would delay the owner's exit. */
 const EXIT_CHECK_MS = 1_000
 
 /** The transport of a standalone node. It has no peers, only clients that share its directory. */

@@ -14,6 +14,7 @@ export interface SharerTransportDeps {
   onFatal(error: unknown): void
 }
 
+/** A local dial is cheap, and all operations wait until the sharer has found the next owner. */
 export const REDIAL_MS = 20
 
 /** Keeps one connection to whichever process owns the directory. It ignores all addresses. */
