@@ -8,13 +8,21 @@ import { type Clock, sleep } from './clock.js'
  */
 export type Priority = 'repair' | 'sweep' | 'normal' | 'low'
 
+/**
+ * Leaves users most of the time. With much less, repairs would take too long (decision 0014 of
+ * replicas).
+ */
 const SHARE_MAX = 0.25
 /** An overloaded node must still be able to give a range away. */
 const SHARE_MIN = 0.1
-/** The share shrinks once timers are later than this on average. */
+/**
+ * The share shrinks once timers are later than this on average. Even an idle event loop runs them
+ * about a millisecond late.
+ */
 const LATE_MS = 4
 /** One stall must not look like a lasting overload. */
 const LATE_MS_MAX = 40
+/** The average spans about five ticks, so it follows a change of load within a second. */
 const LATEST_WEIGHT = 0.2
 /** Steps are sized to need about this much CPU time at most. A longer one has waited in a queue. */
 const STEP_MS_MAX = 5
@@ -22,6 +30,7 @@ const STEP_MS_MAX = 5
 const PAUSE_MS_MAX = 400
 /** A sweep takes an eighth of the time, so it leaves half of the budget to other jobs. */
 const SWEEP_PAUSE_FACTOR = 7
+/** One second, so that a short gap between requests does not let jobs run at full speed. */
 const IDLE_AFTER_TICKS = 10
 /** Enough for two backups. */
 const REQUESTS_MAX = 8

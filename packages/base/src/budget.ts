@@ -2,11 +2,17 @@ import { assert } from './assert.js'
 import type { Clock } from './clock.js'
 import { CordilleraError } from './errors.js'
 
-/** Calls up to this size do not queue behind larger ones. */
+/**
+ * Calls up to this size do not queue behind larger ones. A typical get or put fits, so bulk work
+ * cannot hold it up.
+ */
 export const SMALL_BYTES = 16 * 1024
-/** The part of a budget that one call may hold. */
+/** The part of a budget that one call may hold. The largest call still leaves room for others. */
 const CALL_SHARE = 1 / 2
-/** The part of a budget that waiting calls may hold together. */
+/**
+ * The part of a budget that waiting calls may hold together. It is small, because they can only go
+ * on if running calls leave room for them.
+ */
 const WAITING_SHARE = 1 / 8
 /** The memory of a waiting call, besides what it holds. This limits their number. */
 const WAITER_BYTES = 4 * 1024

@@ -1,5 +1,6 @@
 import { distance as editDistance } from 'fastest-levenshtein'
 
+/** Names all nodes of a small cluster, and keeps a message short in a large one. */
 const LISTED_MAX = 6
 
 /** "node 2", "nodes 2 and 3", or "ranges 1, 2, 3, 4, 5, 6 and 11 more". */

@@ -2,7 +2,8 @@ import type { Clock, Timer } from './clock.js'
 
 /**
  * The rule for slow clients, on every port: a client has stalled if the node waits for it to send
- * or to read, and no bytes have moved for this long.
+ * or to read, and no bytes have moved for this long. That is time for TCP to resend a lost packet
+ * several times.
  */
 export const STALLED_CLIENT_MS = 20_000
 /** Node.js reports only finished writes, so larger ones would hide the progress of a slow client. */

@@ -1,3 +1,7 @@
+/**
+ * A node with up to this many ranges may sweep every second. A higher rate would cost a larger node
+ * more idle CPU time, and a lower one would make it notice changes later.
+ */
 export const SWEPT_PER_SEC = 1_000
 
 /** Spaces out sweeps over all ranges, so that their average cost does not grow with the count. */

@@ -63,5 +63,8 @@ export function tlsMistake(error: Error, socket: object): { reason: string; deta
 /** A port with TLS sends this `Upgrade` header in its answer to a plain request. */
 export const TLS_UPGRADE = 'TLS/1.3'
 
-/** The log, `doctor` and the alert warn this long before a certificate expires. */
+/**
+ * The log, `doctor` and the alert warn this long before a certificate expires. A person may have to
+ * renew it, so the warning allows for weeks of absence.
+ */
 export const EXPIRY_WARNING_MS = 30 * 24 * 3_600_000

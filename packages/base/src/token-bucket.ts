@@ -26,6 +26,7 @@ export const BURST_MS = 100
 
 /** A request that arrives during a step waits for it. Smaller steps only cost more CPU time. */
 const STEP_BYTES_MAX = 64 << 10
+/** At a low rate, steps shrink so that the pause after one stays within 50 ms. */
 const STEPS_PER_SEC_MIN = 20
 /** Above this many steps a second, their overhead would keep a copy below its rate. */
 const STEPS_PER_SEC_MAX = 1_000

@@ -9,6 +9,10 @@ import { LockLease } from './lock-lease.js'
 import { LockQueues, type Turn } from './lock-queues.js'
 import { type CoordinationDeps, CoordinationStore, FAILED_CALL_PAUSE_MS, mayRepeat } from './store.js'
 
+/**
+ * Bridges the gap until a process asks for the same lock again, without keeping unused watches for
+ * long.
+ */
 const LINGER_MS = 1_000
 
 /** The sessions and observers of one database. They share one timer and their watches. */

@@ -2,6 +2,7 @@ import { every, ignoreCoded, jittered, type Random, Semaphore, type Timer } from
 import { renewalMs } from './limits.js'
 import { type CoordinationStore, FAILED_CALL_PAUSE_MS } from './store.js'
 
+/** One timer visits all leases. It makes a renewal late by at most 1 % of the shortest TTL. */
 const TICK_MS = 100
 
 /**

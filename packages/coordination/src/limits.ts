@@ -1,6 +1,15 @@
+/**
+ * {@link safeMs} leaves only 5 s of the minimum, which is two renewal intervals. A dead holder
+ * blocks its locks for a whole TTL, so the default is not much longer.
+ */
 export const SESSION_TTL_MS = { min: 10_000, default: 15_000, max: 3_600_000 } as const
+/**
+ * Each key is renewed by a write of its own. At the shortest TTL, this makes 4,000 writes a second.
+ */
 export const SESSION_KEYS_MAX = 10_000
+/** A new waiter reads the queue, so the limit keeps that to about one page. */
 export const WAITERS_MAX = 1_000
+/** The name is part of the key of every waiter, so it stays well below the limit for keys. */
 export const LOCK_NAME_BYTES_MAX = 1_024
 /** With its header, the value of a lock must be small enough for a `touch`. */
 export const LOCK_VALUE_BYTES_MAX = 4_000

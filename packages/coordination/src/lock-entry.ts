@@ -41,6 +41,7 @@ export interface Queue {
 }
 
 const HEADER = /^\{"ttlMs":(\d{1,7}),"ticket":(\d{1,16}),"broken":(true|false)\}\n/
+/** The longest match of {@link HEADER} fits. */
 const HEADER_BYTES_MAX = 64
 
 /** The stored prefix of the lock's entries. Throws BAD_REQUEST. */

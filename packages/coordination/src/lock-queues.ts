@@ -9,7 +9,10 @@ import type { CoordinationStore } from './store.js'
  * as far ahead, so a hand-over does not reach a thousand processes.
  */
 const FRONT = 16
-/** A waiter looks this often whether it still has to wait, in case an `expire` event is late. */
+/**
+ * A waiter looks this often whether it still has to wait, in case an `expire` event is late. Each
+ * look costs a read, and the event normally comes first.
+ */
 const LOOK_MS = 4_000
 
 /** A waiter's own entry. Renewals may change it during the wait. */

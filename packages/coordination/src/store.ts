@@ -27,6 +27,7 @@ export interface CoordinationDeps {
   watch(plan: WatchPlan): QueueWatch
 }
 
+/** Twice the most waiters of a lock, so that a queue with small values needs one request. */
 const PAGE = { reverse: false, limit: 2_000, bytesMax: 1 << 20, values: true }
 
 /** The router's calls as promises. Every read uses a fresh snapshot. */

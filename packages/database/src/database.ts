@@ -95,6 +95,7 @@ export interface StoreOptions {
   readonly compression?: boolean | undefined
 }
 
+/** Long enough for a flush or an election, so that a usual close causes no warning. */
 const SLOW_CLOSE_MS = 10_000
 
 export interface DatabaseDeps {

@@ -70,6 +70,7 @@ export class Inflights {
   }
 }
 
+/** Small, because a leader has a ring for each peer, and most have few appends in flight. */
 const FIRST_SLOTS = 4
 /** A larger ring is dropped once it is empty, so that idle groups stay small after a burst. */
 const KEPT_SLOTS_MAX = 16

@@ -35,13 +35,24 @@ export interface RaftOptions {
 
 /** Suitable for ticks of 100 ms. */
 export const defaultRaftLimits = {
+  /**
+   * One to two seconds. A longer timeout prolongs outages, and a shorter one mistakes a pause for
+   * one.
+   */
   electionTimeoutTicks: 10,
+  /** Three heartbeats fit into the shortest election timeout, so a lost one starts no election. */
   heartbeatIntervalTicks: 3,
+  /** Lets a leader send an append every millisecond to a peer that is 250 ms away. */
   inflightMessagesMax: 256,
+  /** Sustains 80 MiB/s over a round trip of 100 ms, and bounds the queue for a slow peer. */
   inflightBytesMax: 8 * 1024 * 1024,
+  /** Several appends fit in flight, so a follower can write one while the next is on its way. */
   appendBytesMax: 1024 * 1024,
+  /** Applying blocks the event loop, so one group gets no more than a full append at a time. */
   committedBytesMax: 1024 * 1024,
+  /** Several times the bytes in flight, so it refuses proposals only if the quorum falls behind. */
   uncommittedBytesMax: 32 * 1024 * 1024,
+  /** A larger value would save few writes, and leave more entries to apply after an election. */
   unwrittenCommitsMax: 64,
 } as const
 

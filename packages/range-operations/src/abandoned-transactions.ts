@@ -13,10 +13,19 @@ import * as v from 'valibot'
 import { InFlight } from './in-flight.js'
 import type { NodeContext } from './node-context.js'
 
+/**
+ * Outlasts an election and several heartbeats of a coordinator. A dead one blocks its keys for this
+ * long, so it is below HTTP's default timeout of 5 s.
+ */
 const ABANDONED_MS = 3_000
 /** Large intents take longer to write and resolve, so a full table gets more time. */
 const BYTES_PER_EXTRA_MS = 1 << 10
+/** Bounds how long a hung coordinator's large batch blocks its keys. */
 const EXTRA_MS_MAX = 15_000
+/**
+ * A crashed node may leave thousands of transactions. Their cleanup must leave the router room for
+ * users.
+ */
 const IN_FLIGHT_MAX = 256
 /** For each part of the keys. On a slow link, they take as long to resolve as they took to lock. */
 const TIMEOUT_MS = 30_000

@@ -4,7 +4,9 @@ import { defineCall, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { NodeContext } from './node-context.js'
 
+/** A page is decoded in one turn. Even 10,000 ranges need only about ten round trips. */
 const PAGE_DESCRIPTORS_MAX = 1_000
+/** A burst of splits then shares one fetch from each node, and routers lag only briefly. */
 const FETCH_INTERVAL_MS = 100
 
 /** The last change that the caller has received. The sequence starts again at every restart. */

@@ -2,12 +2,28 @@ import { ignoreMismatch, type Key, promised, SingleFlight, type Version } from '
 import { firstEndingAfter, type Span, spanContains, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import { type NodeContext, openSnapshot } from './node-context.js'
 
+/** Reads already hide expired entries, so the scan only frees space and need not be prompt. */
 const EXPIRY_SCAN_INTERVAL_MS = 10_000
+/**
+ * Replaces that interval while many expiring entries are written, so that less garbage piles up.
+ */
 const BUSY_INTERVAL_MS = 3_000
+/**
+ * Half of a record's life. Each scan reads all records, so a more frequent one would mostly find
+ * live ones.
+ */
 const IDEMPOTENCY_SCAN_INTERVAL_MS = 300_000
+/**
+ * Outlasts an election. A longer wait would hold up the scan, and the next one finds the key
+ * anyway.
+ */
 const TIMEOUT_MS = 5_000
 /** A scan checks this many index rows per expiring write. Some of them were checked before. */
 const PACE = 4
+/**
+ * A page grows with the writes that it must keep up with. The maximum bounds the deletes that start
+ * at once.
+ */
 const PAGE_ROWS = { min: 256, max: 16_384 }
 /** A caller's time limit is checked between pages, so they must not be much larger. */
 const HURRIED_PAGE_ROWS = 1_024

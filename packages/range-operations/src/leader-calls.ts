@@ -49,6 +49,7 @@ export interface OperationDeps extends NodeContext {
   readonly replicaIds: ReplicaIds
 }
 
+/** Short, because a merge keeps a range frozen while its steps wait for a leader. */
 const STEP_PAUSE_MS = 50
 
 export const noLeaderAnswers = (rangeId: RangeId): string => `no leader of range ${rangeId} answers`

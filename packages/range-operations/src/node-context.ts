@@ -44,6 +44,7 @@ export interface NodeContext {
   newestTimestamp(): Version
 }
 
+/** Outlasts an election in the system range, during which there are no timestamps. */
 const SNAPSHOT_TIMEOUT_MS = 5_000
 
 /** Opens a snapshot at a fresh timestamp. The caller must close it. */

@@ -53,6 +53,10 @@ const CACHED_RANGES = defineCall({
 
 const ABSORBED_BY = defineCall({ name: 'absorbed', request: schema.id, reply: v.nullish(schema.id) })
 
+/**
+ * Requests that miss the same range within this time share a lookup. A retry waits no longer for a
+ * new one.
+ */
 const LOOKUP_INTERVAL_MS = 100
 /** After this long, a lookup also asks all other nodes, because one of the range's own may hang. */
 const OWN_NODES_MS = 300

@@ -55,11 +55,17 @@ const FROZEN = defineCall({
 
 const FLUSH = defineCall({ name: 'flush', request: v.null(), reply: schema.nothing })
 
-/** Timeout for calls between the two leaders. */
+/**
+ * Timeout for calls between the two leaders. It is short because the freeze blocks clients, and a
+ * later round tries again.
+ */
 const STEP_MS = 1_500
 /** The left leader aborts after this many rounds, because the freeze blocks clients. */
 const ROUNDS_MAX = 4
-/** After this many rounds, a frozen range checks that the left range knows of the attempt. */
+/**
+ * After this many rounds, a frozen range checks that the left range knows of the attempt. It is
+ * twice {@link ROUNDS_MAX}, so the left leader normally acts first.
+ */
 const FROZEN_ROUNDS_MAX = 8
 
 /**

@@ -33,9 +33,13 @@ export interface ReplicaHash {
 
 /** Hashing one page blocks the event loop for a few milliseconds. */
 const PAGE_BYTES = 128 << 10
+/** Bounds the time of a page of tiny entries in the same way. */
 const PAGE_ENTRIES = 1_000
 /** A page waits about a minute for a store that is busy with the scans of users. */
 const PAGE_WAIT_MS = 60_000
+/**
+ * A store refuses scans once its queue is a second long, so an earlier retry would likely fail too.
+ */
 const OVERLOADED_PAUSE_MS = 1_000
 
 /**

@@ -10,7 +10,10 @@ export interface ReplicaUpkeepDeps extends OperationDeps {
   readonly replicaChanges: ReplicaChanges
 }
 
-/** Rounds without a leader after which a replica asks whether it is still in its range. */
+/**
+ * Rounds without a leader after which a replica asks whether it is still in its range. A usual
+ * election ends sooner, and causes no question.
+ */
 const LEADERLESS_ROUNDS = 3
 /** At startup, thousands of ranges lack a leader. Checking them all would delay elections. */
 const ASKED_PER_SEC = 32

@@ -80,6 +80,10 @@ export const PRESPLIT = defineCall({
   timeoutMs: 2 * PRESPLIT_WAIT_MS,
 })
 
+/**
+ * A user waits for these calls, so they poll often. It is no shorter because a poll may ask every
+ * node.
+ */
 const PAUSE_MS = 50
 /** An open snapshot or a lost quorum can hold the safe point back for much longer. */
 const SAFE_POINT_WAIT_MS = 5_000

@@ -1,7 +1,11 @@
 /** Sizes count decoded bytes. The gateway refuses anything larger; decoders call it corrupt. */
 
-/** A user's key, without keyspace prefix and bucket. */
+/**
+ * A user's key, without keyspace prefix and bucket. Descriptors, intents and errors carry whole
+ * keys, so keys must stay far smaller than values.
+ */
 export const KEY_BYTES_MAX = 4096
+/** Every stored key repeats the name, so it must be short. */
 export const KEYSPACE_NAME_BYTES_MAX = 64
 /** Keyspace name, separator, bucket and user's key. */
 export const PREFIXED_KEY_BYTES_MAX = KEYSPACE_NAME_BYTES_MAX + 2 + KEY_BYTES_MAX
@@ -16,7 +20,10 @@ export interface BatchLimits {
   readonly bytesMax: number
 }
 
-/** The limits of an atomic batch. They count keys without keyspace prefix and bucket. */
+/**
+ * The limits of an atomic batch. They count keys without keyspace prefix and bucket. Every replica
+ * holds the whole batch in memory, and a split copies it in one turn (decision 0005).
+ */
 export const BATCH_LIMITS: BatchLimits = { operationsMax: 500_000, bytesMax: 40 << 20 }
 /** The same on a node without peers, where a slow step cannot cause an election. */
 export const LONE_BATCH_LIMITS: BatchLimits = { operationsMax: 1_000_000, bytesMax: 128 << 20 }
@@ -40,8 +47,15 @@ export const LISTED_KEY_OVERHEAD_BYTES = 32
 /** Each flush copies all intents of a range several times, so their bytes count this often. */
 export const FLUSH_WEIGHT = 3
 
-/** The longest time that a reservation keeps other writers off its keys. */
+/**
+ * The longest time that a reservation keeps other writers off its keys. It is well below HTTP's
+ * default timeout of 5 s, so a reservation alone fails no write.
+ */
 export const RESERVATION_MS_MAX = 2_000
+/**
+ * A leader compares a reservation's spans with those of all others, so a larger set is joined into
+ * fewer.
+ */
 export const RESERVED_SPANS_MAX = 256
 
 /**
@@ -49,7 +63,10 @@ export const RESERVED_SPANS_MAX = 256
  * memory while it applies the entry.
  */
 export const MODIFIED_BYTES_MAX = 4_096
-/** Counters and their increments lie strictly between this and its negative. */
+/**
+ * Counters and their increments lie strictly between this and its negative. So the sum of two is
+ * still a safe integer.
+ */
 export const COUNTER_BOUND = 2 ** 52
 
 export function isCounter(value: unknown): value is number {

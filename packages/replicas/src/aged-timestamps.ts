@@ -1,6 +1,7 @@
 import type { Clock, Version } from '@cordillera/base'
 import { IDEMPOTENCY_MS } from '@cordillera/ranges'
 
+/** Ten minutes then take about 60 notes, and a record outlives them by only some seconds. */
 const NOTED_EVERY_MS = 10_000
 
 /**

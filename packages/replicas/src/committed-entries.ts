@@ -4,7 +4,10 @@ import type { ReplicaContext } from './context.js'
 import { EntryApplier } from './entry-applier.js'
 import { isAlone } from './open-raft-group.js'
 
-/** The pause before a replica tries again to apply entries that need an unreadable row. */
+/**
+ * The pause before a replica tries again to apply entries that need an unreadable row. The replica
+ * must not spin, but its whole range waits meanwhile.
+ */
 const UNREADABLE_PAUSE_MS = 500
 const NO_ENTRIES: readonly Entry[] = []
 

@@ -1,7 +1,13 @@
 import type { Clock, LeaderChange, RangeId } from '@cordillera/base'
 
+/**
+ * Long enough for a person to run `doctor` after an incident, and short enough for old ones to
+ * fade.
+ */
 export const ELECTIONS_WINDOW_MS = 15 * 60_000
+/** Bounds the memory of a flapping range. Far fewer elections already mark it as unstable. */
 const KEPT_PER_RANGE_MAX = 100
+/** The node's vitals carry this list, so it keeps only the last few. */
 const WON_MAX = 10
 
 /**

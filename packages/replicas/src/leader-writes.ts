@@ -7,7 +7,10 @@ import type { ReplicaContext } from './context.js'
 import { LearnerPace } from './learner-pace.js'
 import { keysWrittenBy, type PendingBlock } from './proposals.js'
 
-/** A claim takes one spare timestamp for each transaction record, up to this many. */
+/**
+ * A claim takes one spare timestamp for each transaction record, up to this many. Each is a
+ * microsecond of the oracle's time, which all ranges share.
+ */
 const SPARES_MAX = 64
 /**
  * A `touch` of a few bytes makes every replica load and write up to 4 KiB. So the size of an entry

@@ -2,9 +2,15 @@ import type { Clock, Timer } from '@cordillera/base'
 
 /** A learner's progress is judged over this many election timeouts, because it comes in bursts. */
 const ROUND_CHECKS = 10
-/** A learner needs no help if it makes up this share of its lag in a round. */
+/**
+ * A learner needs no help if it makes up this share of its lag in a round. A slower one would take
+ * more than ten rounds to catch up.
+ */
 const GAIN_MIN = 0.1
-/** If slower writes did not help, they run at full speed for this many rounds. */
+/**
+ * If slower writes did not help, they run at full speed for this many rounds. A learner that cannot
+ * be helped then slows its range only now and then.
+ */
 const REST_ROUNDS = 6
 
 type Phase =

@@ -14,7 +14,10 @@ interface QuarantineDeps {
   close(replica: Replica): void
 }
 
-/** Minimum interval between log messages about one damaged replica. */
+/**
+ * Minimum interval between log messages about one damaged replica. Every request may hit the
+ * damage, and would otherwise log it.
+ */
 const LOG_MS = 60_000
 
 /**

@@ -98,6 +98,7 @@ export class AwakeGroups {
   }
 }
 
+/** Even if the woken ranges all stay awake, 10,000 others get their turn in about half a minute. */
 const WAKES_PER_TICK_MIN = 32
 /** Overload delays an election by about two seconds at most. */
 export const HELD_TICKS_MAX = 20

@@ -1,6 +1,6 @@
 import type { Key } from '@cordillera/base'
 
-/** 128 KiB for the whole store. */
+/** 128 KiB for the whole store. With fewer cells, more unread keys would count as read. */
 const CELLS = 1 << 14
 
 /**

@@ -88,4 +88,5 @@ function withoutConfiguration(entry: Entry): Entry {
   return sealEntry(term, index, EntryType.empty, new Uint8Array(ENTRY_HEADER_BYTES), entryProtocol(entry))
 }
 
+/** The size of one read of the log. The whole tail is kept anyway, so the value matters little. */
 const READ_BYTES = 1 << 20

@@ -20,6 +20,9 @@ export interface QuarantinedReplica {
   readonly log?: GroupLog
 }
 
+/**
+ * Entries are needed only just after a split or merge. Losing one costs a lookup or an election.
+ */
 const RECENT_MAX = 1_024
 
 /** A map that evicts its oldest entry when it is full. */

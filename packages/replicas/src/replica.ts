@@ -78,7 +78,10 @@ export interface RequestSampler {
   onGet(key: Key): void
 }
 
-/** Maximum number of split-off ranges in a refusal. */
+/**
+ * Maximum number of split-off ranges in a refusal. A refusal must stay small, and a router can look
+ * up any others.
+ */
 const SPLIT_OFF_MAX = 8
 /** A peer that lacks more entries than this is behind, however recent they are. */
 const LAG_ENTRIES_MAX = 1_024
@@ -87,6 +90,9 @@ const EMPTY_LIST: readonly never[] = []
 const UNLISTED_PEERS_MAX = 16
 /** Placement looks at `Replicas.awake` once a second. */
 const LISTED_TICKS = 15
+/**
+ * Keeps the listing off the path of most reads. A hot range still reaches this many times a second.
+ */
 const READS_PER_LISTING = 64
 
 /**

@@ -53,7 +53,12 @@ export type ReplicasLimits = Readonly<typeof defaultReplicasLimits>
 
 export const defaultReplicasLimits = {
   store: defaultStoreLimits,
+  /**
+   * The resolution of Raft's timers. Each tick visits all awake groups, so shorter ones cost CPU
+   * time.
+   */
   tickMs: 100,
+  /** This and the next six equal `defaultRaftLimits` of raft-core, which gives the reasons. */
   electionTimeoutTicks: 10,
   heartbeatIntervalTicks: 3,
   inflightMessagesMax: 256,
@@ -61,24 +66,41 @@ export const defaultReplicasLimits = {
   appendBytesMax: 1 << 20,
   committedBytesMax: 1 << 20,
   uncommittedBytesMax: 32 << 20,
-  /** Limits an entry that combines the blocks of several requests. */
+  /** Limits an entry that combines the blocks of several requests. It then fits into one append. */
   entryBytesMax: 1 << 20,
-  /** Limits the writes of one replica that wait for timestamps. */
+  /** Limits the writes of one replica that wait for timestamps. The largest command fits. */
   pendingBytesMax: 16 << 20,
   /** Memory for unfinished transactions. Other limits follow from it (decision 0010). */
   intentBytesMax: Number.POSITIVE_INFINITY,
   /** A leader refuses larger values, because each is in memory a dozen times while it is written. */
   valueBytesMax: Number.POSITIVE_INFINITY,
+  /**
+   * Bounds the memory of waiting reads. It is room for all calls of three routers with default
+   * limits.
+   */
   readsMax: 16_384,
-  /** Approximate memtable size and age that trigger a flush. See `flush-schedule.ts`. */
+  /**
+   * Approximate memtable size and age that trigger a flush. See `flush-schedule.ts`. Larger flushes
+   * write overwritten keys less often, but leave more to replay after a crash.
+   */
   stateFlushBytes: 32 << 20,
   stateFlushMs: 30_000,
-  /** How long a flush may wait for the safe point, unless the memtables grow too large. */
+  /**
+   * How long a flush may wait for the safe point, unless the memtables grow too large. This covers
+   * several of the reports that move it.
+   */
   stateFlushPatienceMs: 5_000,
   /** How much log a range keeps for lagging replicas. Beyond that they need a snapshot. */
   laggardEntriesMax: 10_000,
+  /**
+   * Small, because a node that is down may never return, and its log pins segments that all ranges
+   * share.
+   */
   laggardBytesMax: 16 << 20,
-  /** Replaces `laggardBytesMax` while all nodes of the range are connected. */
+  /**
+   * Replaces `laggardBytesMax` while all nodes of the range are connected. The laggard is then
+   * likely to catch up, and a snapshot would add to its load.
+   */
   connectedLaggardBytesMax: 256 << 20,
   /** A watch of more ranges spends a round trip on finding those that have changed. */
   narrowWatchRangesMax: 32,

@@ -39,8 +39,15 @@ import { WriteThrottle } from './write-throttle.js'
 const DRAIN_STUCK_MS = 1_500
 /** Other nodes keep sending requests here until they learn of the new leaders. */
 const DRAIN_QUIET_MS = 200
+/**
+ * A poll visits all replicas, and a drain ends up to this much late. It is a tenth of the quiet
+ * time.
+ */
 const DRAIN_POLL_MS = 20
-/** The size of the dedup tables is checked this long after a write. */
+/**
+ * The size of the dedup tables is checked this long after a write. The check visits all replicas,
+ * so it runs at most once a second.
+ */
 const SESSION_CHECK_TICKS = 10
 
 /** All replicas of a store. They share a ready loop, a timer, a log and a state database. */

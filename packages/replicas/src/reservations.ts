@@ -22,17 +22,30 @@ import {
 import type { WriteRequest } from '@cordillera/rpc'
 import type { ReplyTo } from './proposals.js'
 
-/** A waiter that has not asked again for this long loses its place. */
+/**
+ * A waiter that has not asked again for this long loses its place. Waiters ask every few
+ * milliseconds, but a dead one blocks its line for this long.
+ */
 const SILENCE_MS = 500
-/** A write that has waited this long ignores all reservations. */
+/**
+ * A write that has waited this long ignores all reservations. It outlasts one reservation, and
+ * leaves half of HTTP's default timeout of 5 s.
+ */
 const PATIENCE_MS = RESERVATION_MS_MAX + 500
+/** Claims are searched one by one, so there must be few. A transaction can go on without one. */
 const CLAIMS_MAX = 256
+/** One claim with long keys can take 2 MiB, so the number of claims alone would allow too much. */
 const CLAIM_BYTES_MAX = 8 << 20
-/** One node or client gets at most this share of the two limits above. */
+/**
+ * One node or client gets at most this share of the two limits above. So it cannot keep the others
+ * from reserving.
+ */
 const NODE_SHARE = 1 / 4
 /** A node or client cannot fill the line for a key. */
 const OVERLAPPING_PER_NODE_MAX = 2
+/** An estimate of a span's objects, so that tiny spans count too. */
 const SPAN_OVERHEAD_BYTES = 100
+/** Bounds the memory of the line. Further writes ignore reservations instead of failing. */
 const WRITERS_MAX = 4_096
 /** The outcome of a step that succeeds without a log entry. It is no real version. */
 const DONE: OutcomeCode = 1

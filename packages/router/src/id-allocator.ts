@@ -10,6 +10,7 @@ export interface IdAllocatorDeps {
   readonly first: number
 }
 
+/** Outlasts an election in the system range, like the default timeout of an HTTP request. */
 const TIMEOUT_MS = 5_000
 
 /**

@@ -6,10 +6,16 @@ export const defaultRouterLimits = {
    * is refused early can go elsewhere, while one that times out is left with an unknown outcome.
    */
   operationsMax: 5_000,
-  /** Total size of their keys and values. */
+  /** Total size of their keys and values. Five of the largest values fit. */
   operationBytesMax: 64 * 1024 * 1024,
+  /**
+   * Enough to spread the fixed cost of a request thinly. A leader handles all of them in one turn.
+   */
   requestOperationsMax: 512,
-  /** Size of the keys and values in one request. A single operation may exceed it. */
+  /**
+   * Size of the keys and values in one request. A single operation may exceed it. It matches the
+   * default size of a Raft append.
+   */
   requestBytesMax: 1024 * 1024,
   /**
    * Per range for writes, and per node for gets. Lower values give larger batches but longer waits.
@@ -20,6 +26,10 @@ export const defaultRouterLimits = {
   pastRequestsInFlightMax: 32,
 }
 
+/**
+ * Renewals may exceed the limits by half, so that an overload does not end sessions and their
+ * locks.
+ */
 export const RENEWAL_ROOM_FACTOR = 1.5
 
 /** `bytes` includes the extra room for renewals and for lost ranges. */
@@ -27,7 +37,9 @@ export function routerLimitsWithin(bytes: number): RouterLimits {
   return { ...defaultRouterLimits, operationBytesMax: Math.floor(bytes / (RENEWAL_ROOM_FACTOR + 1)) }
 }
 
+/** Below this, the nodes have time to spare, so a small batch need not wait (decision 0001). */
 const CROWDED_OPERATIONS = 128
+/** A single busy range reaches this share and uses both slots. One of many busy ranges does not. */
 const CROWDED_SHARE = 0.25
 
 /**
@@ -38,9 +50,18 @@ export function joiningCountMin(unanswered: number, { requestOperationsMax }: Ro
   return unanswered > CROWDED_OPERATIONS ? Math.min(unanswered * CROWDED_SHARE, requestOperationsMax) : 0
 }
 
-/** A write that meets an intent is retried after a random pause of up to this length. */
+/**
+ * A write that meets an intent is retried after a random pause of up to this length. Most intents
+ * last only for the few syncs of their commit.
+ */
 export const INTENT_PAUSE_MS = 10
-/** Timeout for fetching a transaction's record or a fresh timestamp. */
+/**
+ * Timeout for fetching a transaction's record or a fresh timestamp. It covers a usual election, and
+ * leaves the caller time to try again.
+ */
 export const LOOKUP_MS = 2_000
-/** How long an interactive transaction is retried after its first conflict. */
+/**
+ * How long an interactive transaction is retried after its first conflict. That is time for several
+ * reservations of others to end, at 2 s each.
+ */
 export const CONFLICT_TIMEOUT_MS = 10_000

@@ -14,8 +14,11 @@ export interface TableRow {
   readonly value: unknown
 }
 
+/** Outlasts an election in the system range, like the default timeout of an HTTP request. */
 const TIMEOUT_MS = 5_000
+/** A list is one page, and leaves out further rows. The node registry has the same limit. */
 const ROWS_MAX = 10_000
+/** Over 1 KiB for each of those rows. */
 const BYTES_MAX = 16 << 20
 
 /** JSON rows in the system range. Every put is a compare-and-set, so no update is lost. */

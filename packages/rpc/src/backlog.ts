@@ -20,7 +20,10 @@ export function groupOf(stream: StreamId): StreamId {
   return typeof stream === 'number' && stream % KINDS <= 3 ? stream % KINDS : stream
 }
 
-/** A record of up to this size is never cut, and never waits for a large one of another stream. */
+/**
+ * A record of up to this size is never cut, and never waits for a large one of another stream.
+ * Heartbeats, votes and typical gets fit.
+ */
 export const SMALL_RECORD_BYTES = 4 * 1024
 
 /**

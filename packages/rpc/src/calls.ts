@@ -47,6 +47,10 @@ interface Entry {
   readonly handler: Handler<unknown, unknown>
 }
 
+/**
+ * For calls that set none. It is twice the silence that drops a link, so a dead node usually fails
+ * the call first.
+ */
 const TIMEOUT_MS = 2_000
 
 /**

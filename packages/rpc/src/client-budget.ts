@@ -14,7 +14,10 @@ import { requestCost, waitingCost } from './client-costs.js'
 import type { LinkPolicy, RequestServer } from './link-policy.js'
 import type { RangeRequest } from './range-call.js'
 
-/** The least that a read reserves for its reply. */
+/**
+ * The least that a read reserves for its reply. A usual reply fits, and needs no second
+ * reservation.
+ */
 const REPLY_BYTES_MIN = 64 * 1024
 /** A request carries no deadline. After this wait it is refused, and its router decides. */
 const WAIT_MS = 10_000

@@ -8,13 +8,21 @@ export type ClientHandlers = Pick<PeerHandlers, 'onRangeRequest' | 'onAsk'>
 /** A client may stall for longer than a node, but gets less of this node's memory. */
 const clientLinkLimits: PeerLinkLimits = {
   isTrusted: false,
+  /** A node may have a thousand clients, so it pings each less often than a peer. */
   pingIntervalMs: 1_000,
+  /** The application shares its event loop with the client, and may block it for seconds. */
   silentMs: 10_000,
+  /** A quarter of a peer's limits, here and for the bytes. The largest command still fits. */
   callsMax: 4_096,
   callBytesMax: 16 * 1024 * 1024,
+  /**
+   * Each may carry a large body, and a node serves many clients, so each gets far fewer than a
+   * peer.
+   */
   asksMax: 16,
   bodyItemsMax: CLIENT_BODY_ITEMS_MAX,
   frameBytesMax: CLIENT_FRAME_BYTES_MAX,
+  /** A thousand idle clients then keep at most 32 MiB of buffers. */
   writerBytesMax: 32 * 1024,
 }
 

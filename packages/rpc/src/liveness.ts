@@ -31,9 +31,17 @@ const DATA_BYTES_MIN = 1024
 const DATA_GAP_SHARE = 0.8
 /** While data arrives, its sender may hear nothing but pings. So they come at least this often. */
 const RECEIVING_PING_MS = 300
+/**
+ * A link still counts as backed up for this long, because its last data is in the kernel or on its
+ * way.
+ */
 const BACKED_UP_MS = 1_000
-/** A peer that is known to be slow may be silent this many times as long, for {@link SLOW_PEER_MS}. */
+/**
+ * A peer that is known to be slow may be silent this many times as long, for {@link SLOW_PEER_MS}.
+ * A larger factor would keep calls waiting on a dead node past HTTP's default timeout.
+ */
 const SLOW_PEER_FACTOR = 4
+/** Long enough to work off a burst. Meanwhile, a peer that really dies is noticed later. */
 const SLOW_PEER_MS = 30_000
 /** A full link loses packets, and TCP needs a few round trips to replace them. */
 const SILENT_ROUND_TRIPS = 4

@@ -25,8 +25,15 @@ interface Name<Answer> {
   last: { readonly tookMs: number; readonly error: string | null; readonly atMs: number } | undefined
 }
 
-/** A dial waits this long for a fresh answer before it tries the last known one. */
+/**
+ * A dial waits this long for a fresh answer before it tries the last known one. A healthy name
+ * server answers sooner, and most of the time for connecting is left.
+ */
 const PATIENCE_MS = 250
+/**
+ * A look-up that takes this long is reported. A healthy name server needs milliseconds, and a
+ * resolver's retry takes seconds.
+ */
 const SLOW_MS = 1_000
 /** Joiners name addresses, so the number of names needs a limit. */
 const NAMES_MAX = 4_096

@@ -11,7 +11,10 @@ export interface Backlogs {
   callBytes: number
 }
 
-/** Small records always pass while their group holds less. */
+/**
+ * Small records always pass while their group holds less. That is room for 32 of them, even while
+ * bulk data has used up the memory for backlogs.
+ */
 const GROUP_BYTES_MIN = 128 * 1024
 /** More would only add delay. */
 const GROUP_BYTES_MAX = 32 * 1024 * 1024

@@ -32,10 +32,21 @@ import type { NodeIdentity, Transport } from './transport-port.js'
 
 const defaultPeerLinkLimits: PeerLinkLimits = {
   isTrusted: true,
+  /** Three pings fit into `silentMs`, so one late pong drops no link. */
   pingIntervalMs: 300,
+  /**
+   * Matches the shortest election timeout, so routers give up on a dead node about when its
+   * followers do.
+   */
   silentMs: 1000,
+  /**
+   * Over three times the unanswered calls that a router allows by default, so it rarely refuses
+   * one.
+   */
   callsMax: 16_384,
+  /** Matches a router's default limit on the bytes of its unanswered calls. */
   callBytesMax: 64 * 1024 * 1024,
+  /** Bounds the handlers that a peer can keep running. Reads and writes do not count towards it. */
   asksMax: 256,
   frameBytesMax: FRAME_BYTES_MAX,
 }
@@ -54,19 +65,35 @@ interface PeerLinksOptions {
   readonly backlogBytesMax?: number | undefined
 }
 
+/**
+ * The resolution of a link's timers, a third of the ping interval. Relays and send windows count
+ * these ticks.
+ */
 const TICK_MS = 100
-/** How often a link tries again to send frames that the transport has refused. */
+/**
+ * How often a link tries again to send frames that the transport has refused. Waiting for the next
+ * tick would leave a fast link idle.
+ */
 const BLOCKED_POLL_MS = 5
 /** Larger frames carry data, whose flow control needs the ticks. Routine messages are smaller. */
 const ROUTINE_BYTES_MAX = 1_024
 
 /** Event loop turns during which a frame collects records (decision 0004). */
 const FLUSH_TURNS = 3
-/** A frame that has waited this long leaves at the end of the current turn. */
+/**
+ * A frame that has waited this long leaves at the end of the current turn. Turns are long on a busy
+ * node, and several would add too much latency.
+ */
 const FLUSH_MS = 3
-/** A silent node that is back within this time, and has not restarted, was only slow. */
+/**
+ * A silent node that is back within this time, and has not restarted, was only slow. It covers the
+ * longest pause between two dials, and a handshake.
+ */
 const RETURN_MS = 5_000
-/** This many stuck links in a row point to a path that drops large packets. */
+/**
+ * This many stuck links in a row point to a path that drops large packets. A single one may be
+ * chance.
+ */
 export const STUCK_LINKS_MIN = 2
 
 /**

@@ -2,7 +2,11 @@ import { LinkSampler } from './link-sampler.js'
 
 /** Pings whose pongs can still be timed. At the shortest interval, they cover over a second. */
 const PINGS_KEPT = 8
+/**
+ * Long enough to include a ping that met no queue, and short enough to follow a change of route.
+ */
 const WINDOW_MS = 30_000
+/** A peer may be silent for a few peaks. Without a cap, one stall would hide its death for long. */
 const PEAK_MS_MAX = 1_000
 /** The share of the peak that is left after a pong. It halves in about five seconds. */
 const PEAK_KEPT = 0.95

@@ -1,6 +1,10 @@
+/** A new link may be slow. At 1 Mbit/s, this much delays a heartbeat by a quarter of a second. */
 const START_BYTES = 32 * 1024
+/** Still about ten packets, so that TCP can detect a lost one from those that follow it. */
 const WINDOW_BYTES_MIN = 16 * 1024
+/** Fills 1 Gbit/s over a round trip of 100 ms. */
 const WINDOW_BYTES_MAX = 16 * 1024 * 1024
+/** Echoes free the window in quarters, so the sender need not stop for a whole round trip. */
 const MARKS_PER_WINDOW = 4
 /** Only marked data excuses a late pong for long. At 1 Mbit/s, this much takes two seconds. */
 const UNMARKED_BYTES_MAX = 256 * 1024
@@ -8,6 +12,9 @@ const UNMARKED_BYTES_MAX = 256 * 1024
 const QUEUE_MS = 25
 /** The share of a full window that is left after a period, and of any window after a tick. */
 const KEPT_PER_PERIOD = 0.875
+/**
+ * The window of an idle link halves in about 14 seconds, so it survives short gaps between bursts.
+ */
 const KEPT_PER_TICK = 0.995
 
 /**

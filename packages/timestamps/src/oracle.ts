@@ -64,7 +64,10 @@ const SPANS_MAX = 32
 const TRANSFER_SPAN = 50 * TIMESTAMPS_PER_MS
 /** The least that a new oracle reserves, even if it starts ahead of its clock. */
 const RESERVE_MIN = 10 * TIMESTAMPS_PER_MS
-/** A timestamp leaves the oracle at most this long before its time. */
+/**
+ * A timestamp leaves the oracle at most this long before its time. So a burst of 10,000 need not
+ * wait, and expiries stay accurate.
+ */
 const EARLY_MS_MAX = 10
 /** Requests are refused while replies wait this long, so that callers do not give up on the node. */
 const WAIT_MS_MAX = 500
@@ -83,9 +86,15 @@ const CLIENTS_AHEAD_MS = EARLY_MS_MAX
 export const CLIENT_TIMESTAMPS_MAX = 2_048
 /** Short, because the oracle stops issuing if its bound expires before the next one is stored. */
 const FAILED_BOUND_PAUSE_MS = 50
-/** How often the safe point moves, unless it is hurried. */
+/**
+ * How often the safe point moves, unless it is hurried. Each move is a write to the system range,
+ * but flushes wait for it.
+ */
 const SAFE_POINT_MS = 500
-/** The record lists the intervals without an oracle that are long enough to hide a restart. */
+/**
+ * The record lists the intervals without an oracle that are long enough to hide a restart. It is
+ * rewritten with every bound, so older intervals are joined into one.
+ */
 const SKIPPED_MAX = 32
 const SKIPPED_MIN = 20 * TIMESTAMPS_PER_MS
 

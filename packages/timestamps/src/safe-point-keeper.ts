@@ -1,7 +1,10 @@
 import { isClientId, type NodeId, type Version } from '@cordillera/base'
 import { SafePoint } from '@cordillera/ranges'
 
-/** A node or client loses its snapshots after this long without a report. */
+/**
+ * A node or client loses its snapshots after this long without a report. That survives a long pause
+ * or a short partition, but a dead reporter holds the safe point for as long.
+ */
 export const SILENT_MS = 60_000
 /**
  * The same timeout for a reporter without snapshots. It is short because a stalled safe point makes

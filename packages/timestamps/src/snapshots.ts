@@ -3,8 +3,12 @@ import { SafePoint, type Span } from '@cordillera/ranges'
 import type { TimestampsRequest } from '@cordillera/rpc'
 import type { TimestampClaim, TimestampSource } from './timestamp-source.js'
 
-/** How long a cursor may pause between two pages. Its snapshot holds the safe point meanwhile. */
+/**
+ * How long a cursor may pause between two pages. Its snapshot holds the safe point meanwhile. So
+ * this weighs a slow reader against the old versions that an abandoned cursor keeps.
+ */
 export const IDLE_MS = 300_000
+/** A recount visits all snapshots. Idle ones that end in the same interval share one entry. */
 const RECOUNT_MS = 1_000
 const ALL_KEYS: Spans = [{ start: '', end: null }]
 /** For a caller that only needs a timestamp, or checks that one was issued. */

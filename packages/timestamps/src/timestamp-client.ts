@@ -39,13 +39,20 @@ export interface TimestampClientDeps {
   readonly onBehind?: () => void
 }
 
+/** Several reports fit into the 5 s after which the oracle forgets a reporter without snapshots. */
 export const REFRESH_MS = 1_000
 /** Longer than the system range takes to elect a new leader. */
 export const SILENT_MS = 4_000
-/** How often a busy client checks for an unresponsive leader or a missing descriptor. */
+/**
+ * How often a busy client checks for an unresponsive leader or a missing descriptor. It is short
+ * beside the second after which a leader counts as silent.
+ */
 const CHECK_MS = 50
 /** A busy node puts a request off until the last one is this old, but only for some turns. */
 export const BUSY_INTERVAL_MS = 15
+/**
+ * Every write waits for the request, so a steady stream of arrivals must not put it off for long.
+ */
 export const BUSY_TURNS_MAX = 4
 const NO_REPLICA: Asker = { replicaId: 0, term: 0 }
 const LEAVING = { oldestSnapshot: Number.MAX_SAFE_INTEGER, holds: undefined, hasSnapshots: false }

@@ -2,6 +2,9 @@ import type { Clock, Version } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 import { NO_KEYS, type SnapshotSource } from '@cordillera/timestamps'
 
+/**
+ * Covers a usual election in the system range. After that, the caller should learn of the outage.
+ */
 const TIMESTAMP_MS = 2_000
 
 /** The pause after a number of attempts in a row that brought no progress. */

@@ -15,9 +15,13 @@ export interface PageReaderOptions {
   readonly version: () => Promise<Version>
 }
 
+/** Many iterators stop after a few entries, or seek, so the first page is small. */
 const FIRST_PAGE_ENTRIES = 16
+/** A long scan reaches the full page size with its fourth request. */
 const PAGE_GROWTH = 8
+/** A page is read and decoded without a pause, and a larger one would save few round trips. */
 const PAGE_ENTRIES_MAX = 4096
+/** The size at which a node may end a client's page anyway. */
 const PAGE_BYTES_MAX = 1 << 20
 
 const NOTHING: readonly ScanEntry[] = []

@@ -17,6 +17,7 @@ export interface ClearPlan {
 
 /** Applying a batch of this size blocks a replica for a few milliseconds. */
 const BATCH_KEYS_MAX = 4096
+/** A few parts at once hide the wait for each batch, and leave the router room for other calls. */
 const CONCURRENCY = 4
 
 /**

@@ -21,7 +21,10 @@ import {
   writeKey,
 } from './database-store.js'
 
-/** A watch that an outage keeps from starting holds back later writes for at most this long. */
+/**
+ * A watch that an outage keeps from starting holds back later writes for at most this long. It
+ * outlasts several elections, so a short outage does not reorder them.
+ */
 const WATCH_START_MS = 10_000
 
 export interface ClearOptions {

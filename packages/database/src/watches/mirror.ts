@@ -7,6 +7,10 @@ import { AbortError } from '../level/level-error.js'
 import type { AttachedWatch } from './attached-watch.js'
 import type { WatchCodec } from './watch-options.js'
 
+/**
+ * A mirror lives in the application's memory. One of too wide a span must fail before that runs
+ * out.
+ */
 const DEFAULT_BYTES_MAX = 256 << 20
 
 interface Entry<K, V> {

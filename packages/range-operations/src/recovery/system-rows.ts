@@ -19,6 +19,7 @@ const ID_NAMES = ['range', 'replica', 'node', 'operator', 'merge'] as const
 const TIMESTAMP_MARGIN = 10_000 * TIMESTAMPS_PER_MS
 /** The same margin for ids. It is small for node ids, because people type them. */
 const ID_MARGIN = 2 ** 20
+/** Far more nodes than could have joined without the survivors' knowledge. */
 const NODE_ID_MARGIN = 1_000
 
 export interface SystemRows {

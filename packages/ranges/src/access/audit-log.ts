@@ -6,8 +6,12 @@ export interface AuditOptions {
   readonly auditsWrites?: boolean | undefined
 }
 
+/** Repeats are summed up over this time, so that an attacker cannot flood the log. */
 const WINDOW_MS = 60_000
-/** For each event. Further sources share one line. */
+/**
+ * For each event. Further sources share one line. So an attacker with many addresses cannot fill
+ * the log or the memory.
+ */
 const SOURCES_MAX = 100
 
 type RefusalEvent = 'login-refused' | 'permission-denied'

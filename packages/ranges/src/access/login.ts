@@ -15,6 +15,7 @@ export interface LoginOptions {
   readonly certificate: CertificateName | undefined
 }
 
+/** Enough to recognize a key in an error or the audit log, without letting a client fill either. */
 const DENIED_KEY_BYTES_MAX = 256
 
 /**

@@ -20,6 +20,10 @@ export interface DedupLimits {
   readonly idleMs: number
 }
 
+/**
+ * Bounds a range's memory. A session has room for three times the unanswered calls that a router
+ * allows by default. Its idle time equals the ten minutes in which clients may retry.
+ */
 export const DEDUP_LIMITS: DedupLimits = { sessionsMax: 16_384, outcomesMax: 16_384, idleMs: 600_000 }
 /** The floor that a router sends when it closes. */
 export const SESSION_ENDED = Number.MAX_SAFE_INTEGER
@@ -29,8 +33,12 @@ export const SESSION_ENDED = Number.MAX_SAFE_INTEGER
  * to fetch a new timestamp before their next write.
  */
 const ENDED_MS = 10_000
+/** A sweep visits all sessions. Its cost is spread over this many new ones. */
 const SESSIONS_BETWEEN_SWEEPS = 64
-/** The fraction of sessions, or of a session's outcomes, that is evicted at the limit. */
+/**
+ * The fraction of sessions, or of a session's outcomes, that is evicted at the limit. Evicting one
+ * at a time would repeat the work for every newcomer.
+ */
 const EVICTED_FRACTION = 1 / 8
 /** Estimated memory, including the unused capacity of arrays. Replicas must agree on these. */
 const SESSION_BYTES = 640

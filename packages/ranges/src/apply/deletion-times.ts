@@ -122,6 +122,10 @@ interface DeletedSpan {
   version: Version
 }
 
+/**
+ * These limits bound the metadata that a flush writes for a range. Lower ones would make more
+ * transactions conflict with deletions of other keys.
+ */
 const RECENT_MAX = 256
 const SPANS_MAX = 512
 /** The *head* of a key is this many leading bytes. Keeping only heads bounds the size. */

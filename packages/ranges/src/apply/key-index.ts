@@ -3,6 +3,7 @@ import { type Span, spanContains } from '../descriptors/descriptor.js'
 
 /** Sorting this many keys takes a few milliseconds. */
 const RUN_KEYS_MAX = 16_384
+/** Every lookup checks the unsorted keys one by one. Sorting fewer would leave many tiny runs. */
 const UNSORTED_KEYS_MAX = 256
 
 /** Finds keys by span. Each search sorts at most one run of keys, so none blocks for long. */

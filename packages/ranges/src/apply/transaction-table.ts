@@ -51,7 +51,10 @@ export interface TransactionRecord {
 const EMPTY_MAP = new Map<string, never>()
 /** Not replicated state: it only tells a leader that a coordinator is alive. */
 const heartbeats = new WeakMap<TransactionRecord, number>()
-/** A scan looks at all intents of a table with at most this many keys. */
+/**
+ * A scan looks at all intents of a table with at most this many keys. For so few, an index would
+ * cost more than it saves.
+ */
 const UNINDEXED_KEYS_MAX = 256
 /** Visiting this many keys takes about a millisecond. */
 const CROWDED_KEYS = 4_096
@@ -334,6 +337,10 @@ export function isSameTransaction(a: TransactionId, b: TransactionId): boolean {
 }
 
 const STATES = ['pending', 'committed', 'aborted', 'staged'] as const
+/**
+ * Makes tiny intents and records count too. The total is replicated, so replicas must agree on
+ * this.
+ */
 const OVERHEAD_BYTES = 64
 /** Even the shortest key takes this much memory in a list. */
 const LISTED_KEY_BYTES_MIN = 32

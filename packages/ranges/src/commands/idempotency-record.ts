@@ -18,7 +18,10 @@ export interface IdempotencyRecord {
   readonly madeAt: Version
 }
 
-/** How long a client may safely retry a request. */
+/**
+ * How long a client may safely retry a request. That outlasts an outage of some minutes, but every
+ * such write keeps a record on disk for as long.
+ */
 export const IDEMPOTENCY_MS = 600_000
 const ID_BYTES = 16
 

@@ -211,7 +211,10 @@ const STEPS = [
   'touch',
 ] as const
 const CHECK = 3
-/** The most records that one `forget` removes. */
+/**
+ * The most records that one `forget` removes. They share the cost of a command, which still stays
+ * small.
+ */
 export const FORGOTTEN_RECORDS_MAX = 64
 
 export function encodeTransactionStep(step: TransactionStep, protocol: number): Uint8Array {

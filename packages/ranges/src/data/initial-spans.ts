@@ -2,7 +2,9 @@ import { assert } from '@cordillera/base'
 import type { Span } from '../descriptors/descriptor.js'
 import { DEFAULT_KEYSPACE, keyspacePrefix, SYSTEM_SPAN } from './keyspace.js'
 
+/** Far more than a new cluster needs, and few enough for each range to get a bound of its own. */
 const INITIAL_RANGES_MAX = 65_536
+/** Gives more distinct bounds than {@link INITIAL_RANGES_MAX}. */
 const KEY_CHARS = 4
 const HEX_DIGITS = '0123456789abcdef'
 const LETTERS = 'abcdefghijklmnopqrstuvwxyz'

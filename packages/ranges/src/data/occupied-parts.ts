@@ -8,6 +8,7 @@ const PARTS_MIN = 8
 const PARTS_PER_SCAN = 1_024
 /** This many parts after a full page count as occupied. Dense data would need a scan for each. */
 const DENSE_PARTS = 32
+/** Small, because one key proves that a part is occupied. Its further keys are read in vain. */
 const PAGE = { limit: 256, bytesMax: CLIENT_PAGE_BYTES_MAX, values: false }
 
 /**

@@ -22,6 +22,10 @@ export interface RangeRecovery extends Span {
   readonly successor: ReplicaId
 }
 
+/**
+ * Far more than the splits, merges or membership changes that lost replicas could have made unseen.
+ * So the recovered range always has the higher epoch.
+ */
 export const VERSIONS_PER_RECOVERY = 2 ** 20
 
 /** The next multiple of {@link VERSIONS_PER_RECOVERY} above `from` and all earlier recoveries. */

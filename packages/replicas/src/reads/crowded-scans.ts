@@ -1,7 +1,10 @@
 import type { ReplicaContext } from '../context.js'
 import type { WaitingRead } from './waiting-reads.js'
 
-/** New scans are refused once one has waited this long for its turn. */
+/**
+ * New scans are refused once one has waited this long for its turn. The caller then has most of
+ * HTTP's default timeout of 5 s left.
+ */
 const BACKLOG_MS = 1_000
 
 /**

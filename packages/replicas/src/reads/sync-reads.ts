@@ -8,6 +8,7 @@ import { IntentDecisions, intentsAt, seenThrough } from './intent-decisions.js'
 
 /** A replay that applies nothing for this many polls is stuck, for example on a full disk. */
 const IDLE_POLLS_MAX = 2_000
+/** The shortest timer, because the caller's start waits for the replay. */
 const POLL_MS = 1
 
 /**

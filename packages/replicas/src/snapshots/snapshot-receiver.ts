@@ -28,10 +28,20 @@ interface Stream {
 
 /** A store receives one snapshot at a time. Waiting offers hold no resources (decision 0002). */
 const STREAMS_MAX = 1
+/**
+ * One chunk travels while the other is written to disk. More would take more memory and more of the
+ * link.
+ */
 const CREDITS = 2
-/** Interval of keep-alive messages during installation. */
+/**
+ * Interval of keep-alive messages during installation. Many fit into the minute after which the
+ * sender gives up.
+ */
 const ALIVE_MS = 5_000
-/** A silent sender loses its turn after this time. */
+/**
+ * A silent sender loses its turn after this time. All other snapshots wait for it, so this is
+ * shorter than the sender's timeout.
+ */
 const IDLE_TIMEOUT_MS = 20_000
 
 /**

@@ -44,14 +44,21 @@ interface Follower {
   readonly until: number
 }
 
+/** A cancelled snapshot starts again from the beginning, so a silent receiver gets a long time. */
 const IDLE_TIMEOUT_MS = 60_000
 /** An offer is repeated this often, well within {@link IDLE_TIMEOUT_MS}. */
 const OFFER_MS = 5_000
-/** How long the entries after an installed snapshot are kept for a receiver that gains no ground. */
+/**
+ * How long the entries after an installed snapshot are kept for a receiver that gains no ground.
+ * They pin the log, but without them it needs another snapshot.
+ */
 const FOLLOW_MS = 30_000
 /** A stream counts as advancing for this long after a chunk or an empty credit. */
 const ADVANCING_MS = 2 * OFFER_MS
-/** After this many attempts, waiting no longer counts as progress. */
+/**
+ * After this many attempts, waiting no longer counts as progress. One or two failures may be
+ * chance, but a snapshot that always fails must not look alive.
+ */
 const ATTEMPTS_MAX = 3
 /** A link does not say when it has room for a chunk again, so the sender polls. */
 const FULL_LINK_POLL_MS = 20

@@ -15,6 +15,9 @@ export interface Unflushed {
   readonly ageMs: number
 }
 
+/**
+ * Lets hot keys be overwritten in memory, at the price of twice the memory and twice the replay.
+ */
 const UNFLUSHED_MAX = 2
 /**
  * A flush stops waiting for the safe point once the memtables hold this many times

@@ -9,6 +9,7 @@ const COUNT_MS = 100
 const IN_FLIGHT_SHARE = 1 / 4
 /** The last part of the budget is kept for users who hold less than {@link MODEST_SHARE}. */
 const RESERVE_SHARE = 1 / 8
+/** The reserve has room for eight such users. */
 const MODEST_SHARE = 1 / 64
 
 export interface BudgetedReplica {

@@ -15,10 +15,16 @@ interface SpaceReclaimerDeps {
  * old versions, and deletes would use space instead of freeing it.
  */
 export const SHORT_PATIENCE_MS = 60_000
+/** A disk with less free space counts as full, and less history than this is not worth freeing. */
 const FULL_BYTES = 1 << 20
+/** Damage lasts until it is repaired, and every new job would report it again. */
 const WARNING_INTERVAL_MS = 600_000
-/** `restMs` separates two plans, or two sweeps of the history. A pause follows each job. */
+/**
+ * `restMs` separates two plans, or two sweeps of the history. A pause follows each job. So cleaning
+ * takes about an eighth of the time.
+ */
 const AMPLE = { restMs: 15_000, pauseFactor: 7, pauseMsMax: 10_000 }
+/** While space is short, writes depend on cleaning, so it may take half of the time or more. */
 const SHORT = { restMs: 2_000, pauseFactor: 1, pauseMsMax: 500 }
 
 /**

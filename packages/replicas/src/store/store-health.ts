@@ -15,20 +15,33 @@ export type StoreHealthLimits = Readonly<typeof defaultStoreHealthLimits>
 export const defaultStoreHealthLimits = {
   /** Above a good disk's sync time under load, and well below an election timeout. */
   slowSyncMs: 250,
-  /** The bucket level at which a store is slow. */
+  /**
+   * The bucket level at which a store is slow. One sync just above `slowSyncMs` does not reach it,
+   * but a series does.
+   */
   slowLevelMs: 1_000,
+  /**
+   * The shortest election timeout. From here on, waiting for the disk costs as much as a new
+   * leader.
+   */
   stalledSyncMs: 1_000,
+  /** Stopping is final, so this is far above the pauses from which a disk usually recovers. */
   deadSyncMs: 30_000,
-  /** The hold period doubles with every relapse, up to the maximum. */
+  /**
+   * The hold period doubles with every relapse, up to the maximum. A single hiccup thus costs
+   * seconds, while a flapping disk stays without leaders for minutes.
+   */
   holdMsMin: 5_000,
   holdMsMax: 300_000,
 }
 
 /** Caps the time counted between two checks, so that a paused process does not report a stall. */
 const STEP_MS_MAX = 500
+/** The bucket fills only while slow syncs take more than this share of the time. */
 const LEAK = 0.5
 /** Caps the level, in multiples of `slowLevelMs`, so that old trouble drains quickly. */
 const LEVELS_MAX = 2
+/** One fast sync may be luck. An idle store's probes supply this many within the shortest hold. */
 const GOOD_SYNCS_MIN = 3
 /** After this many healthy hold periods, new trouble is no longer a relapse. */
 const FORGIVEN_HOLDS = 4

@@ -15,7 +15,10 @@ export const defaultStoreLimits = {
   diskReserveBytes: defaultReserveBytes(Number.POSITIVE_INFINITY),
   /** The user sets the reserve in the library, not on the command line. Errors name that option. */
   isEmbedded: false,
-  /** How long a node stays unhealthy after it has kept losing its links. */
+  /**
+   * How long a node stays unhealthy after it has kept losing its links. A node that looks well
+   * between two losses must not get its leaderships back.
+   */
   flappingHoldMs: 60_000,
 }
 
@@ -38,9 +41,15 @@ interface StoreMonitorDeps {
 }
 
 const HEALTHY: StoreReport = { condition: 'healthy', space: 'ample' }
-/** Interval of test syncs on a slow store that is idle. */
+/**
+ * Interval of test syncs on a slow store that is idle. Several fit into the shortest hold period,
+ * so they do not delay its recovery.
+ */
 const PROBE_MS = 1_000
-/** After a write did not fit, dead values are reclaimed eagerly for this long. */
+/**
+ * After a write did not fit, dead values are reclaimed eagerly for this long. That outlasts the
+ * pauses of a client that retries.
+ */
 const CRAMPED_MS = 60_000
 /**
  * LevelDB rounds each level to whole MiB, so the estimate of a compaction rises in steps. Puts stop

@@ -28,8 +28,17 @@ export interface SpaceMeasurement {
   readonly isLogShort: boolean
 }
 
+/**
+ * Room for a few log segments of 64 MiB. A small volume gives up only a share, so that it stays
+ * usable.
+ */
 const RESERVE = { bytesMax: 256 << 20, share: 1 / 16 }
+/** The rest of the reserve is for the deletes that free space after puts are refused. */
 const OUT_SHARE = 0.25
+/**
+ * The margin for leaving a level. Without it, each freed file would let in writes that fill it
+ * again.
+ */
 const LEAVE_FACTOR = 1.5
 /** A snapshot is staged, then installed, and LevelDB merges it. */
 const WRITES_OF_SNAPSHOT = 3

@@ -6,9 +6,15 @@ import type { Deadline } from './deadline.js'
 import type { StepFailure, StepOutcome } from './step-outcome.js'
 import { CLEANUP_MS, type DecidedTransaction, type Steps } from './steps.js'
 
-/** A transaction waits between one and two times this long for other intents. */
+/**
+ * A transaction waits between one and two times this long for other intents. The random part keeps
+ * two that block each other from giving up together.
+ */
 export const INTENT_WAIT_MS = 1_000
-/** The longest pause after a refusal for lack of memory. */
+/**
+ * The longest pause after a refusal for lack of memory. Other transactions need time to finish, but
+ * many attempts still fit into a timeout.
+ */
 const MEMORY_PAUSE_MS = 250
 
 /** Nothing was written, and a retry is safe. */

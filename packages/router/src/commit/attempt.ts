@@ -6,7 +6,10 @@ import type { Deadline } from './deadline.js'
 import { failureOf, type StepFailure, type StepOutcome } from './step-outcome.js'
 import { CLEANUP_MS, type Steps } from './steps.js'
 
-/** While it validates reads, a coordinator shows this often that it is alive. */
+/**
+ * While it validates reads, a coordinator shows this often that it is alive. Several beats fit into
+ * the 3 s after which a transaction counts as abandoned.
+ */
 const HEARTBEAT_MS = 500
 
 export interface Write {

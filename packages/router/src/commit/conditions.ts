@@ -3,6 +3,7 @@ import { firstRefusing, type Mutation, type ScanPlan, type ScanResult } from '@c
 
 export type Scan = (plan: ScanPlan) => Promise<ScanResult>
 
+/** Saves most round trips, without letting one batch flood the lanes that all scans share. */
 const CONCURRENT_READS = 64
 
 /**

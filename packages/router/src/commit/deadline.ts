@@ -1,3 +1,7 @@
+/**
+ * Each retry may send a large batch again. A few splits or elections must not fail it, but it has
+ * to end.
+ */
 const RETRIES_MAX = 8
 
 /** The deadline of a write. It moves while a large batch or a long validation makes progress. */

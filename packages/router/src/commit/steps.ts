@@ -10,7 +10,10 @@ import { partsOf } from './batch-parts.js'
 import { SpentRecords } from './spent-records.js'
 import { failureOf, type StepOutcome } from './step-outcome.js'
 
-/** How long the coordinator tries to clean up before it leaves that to the ranges' leaders. */
+/**
+ * How long the coordinator tries to clean up before it leaves that to the ranges' leaders. It
+ * covers a usual election. The leaders step in after about 3 s anyway.
+ */
 export const CLEANUP_MS = 2_000
 
 export interface StepsDeps {

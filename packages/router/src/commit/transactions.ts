@@ -13,7 +13,10 @@ import { Deadline } from './deadline.js'
 import { CLEANUP_MS, Steps, type StepsDeps } from './steps.js'
 import { WriteInParts } from './write-in-parts.js'
 
-/** A commit carries checks for at most this many keys. A larger read set is read again. */
+/**
+ * A commit carries checks for at most this many keys. A larger read set is read again. Checks save
+ * a round trip, but each one goes into the log of every replica.
+ */
 const CHECKS_MAX = 256
 
 export interface TransactionsDeps extends StepsDeps {

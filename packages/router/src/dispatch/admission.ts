@@ -12,7 +12,10 @@ import type { Lane } from './route.js'
  * share that one user may take, or that user's waiting calls would block its other ones first.
  */
 const MEMORY_SHARE = 0.25
-/** The room for parts, such as the keys of a `getMany`, as a multiple of the room for calls. */
+/**
+ * The room for parts, such as the keys of a `getMany`, as a multiple of the room for calls. Parts
+ * share requests, so they cost much less than calls.
+ */
 const PARTS_PER_CALL = 10
 
 /** A `read` is a get. The other kinds name the usual lane of the call. */

@@ -72,13 +72,25 @@ import {
 import { isSlowLane, Route } from './route.js'
 import { type Attempt, decideNext, isLost, type Outcome } from './route-decision.js'
 
-/** How often deadlines are checked. A timeout may be reported this much too late. */
+/**
+ * How often deadlines are checked. A timeout may be reported this much too late. One timer for all
+ * calls is cheaper than one for each, and this is 1 % of HTTP's default timeout.
+ */
 const SWEEP_MS = 50
-/** After a range reports full disks, puts fail for this long without being sent. */
+/**
+ * After a range reports full disks, puts fail for this long without being sent. That spares the
+ * link values that would be refused, and soon notices freed space.
+ */
 const DISK_FULL_MS = 250
-/** A lock step waits this long for a leader. Its transaction blocks other ranges' keys meanwhile. */
+/**
+ * A lock step waits this long for a leader. Its transaction blocks other ranges' keys meanwhile. So
+ * it waits only a little longer than an election, which starts within 2 s.
+ */
 const LOCK_LEADERLESS_MS = 3_000
-/** How long a request keeps its slot after its last reader has timed out. */
+/**
+ * How long a request keeps its slot after its last reader has timed out. A slow node then gets no
+ * further work, but a lost reply does not block the lane for ever.
+ */
 const LATE_REPLY_MS = 5_000
 
 export interface DispatcherDeps {

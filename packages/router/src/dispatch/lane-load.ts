@@ -1,14 +1,29 @@
 import type { RouterLimits } from '../limits.js'
 
-/** After this long, a range without a leader is *lost*, and a waiting operation is *late*. */
+/**
+ * After this long, a range without a leader is *lost*, and a waiting operation is *late*. A healthy
+ * write takes far less, and most of HTTP's default timeout of 5 s is still left.
+ */
 export const LATE_MS = 500
-/** A late lane may hold as many operations as it has answered in about this time. */
+/**
+ * A late lane may hold as many operations as it has answered in about this time. Those that it
+ * admits are then likely to finish before their timeout.
+ */
 export const QUEUE_MS = 1_000
-/** A late lane may always hold this many operations. */
+/**
+ * A late lane may always hold this many operations. Otherwise a lane that has answered nothing
+ * lately would admit nothing.
+ */
 const QUEUED_MIN = 64
-/** A lane that is late but answers refuses calls once this share of the node's room is in use. */
+/**
+ * A lane that is late but answers refuses calls once this share of the node's room is in use. So
+ * slow ranges leave most of the room to healthy ones.
+ */
 export const SLOW_SHARE = 0.2
-/** The same for a lane that does not answer, and for a lost range. */
+/**
+ * The same for a lane that does not answer, and for a lost range. It is higher, because a short
+ * pause or an election should refuse no calls.
+ */
 export const SILENT_SHARE = 0.5
 
 /** An unfinished request, as admission sees it. */

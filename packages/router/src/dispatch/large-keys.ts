@@ -3,7 +3,9 @@ import type { VersionedValue } from '@cordillera/ranges'
 
 /** If a reply of this size stops early, the remaining values are probably large too. */
 export const LARGE_REPLY_BYTES = 1 << 20
+/** Two such values make a large reply. */
 const LARGE_VALUE_BYTES = 512 << 10
+/** Bounds the memory. A forgotten key only shares a request with small gets once more. */
 const KEYS_MAX = 256
 
 /** The keys whose value was large when it was last read. They travel apart (decision 0001). */

@@ -2,7 +2,10 @@ import type { Clock, NodeId } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
 import type { RangeCall, RangeReply } from '@cordillera/rpc'
 
-/** How long a verdict holds. */
+/**
+ * How long a verdict holds. It is well below an election timeout, so a new leader is noticed soon,
+ * and spares each request a check.
+ */
 const VERDICT_MS = 250
 /** No range has this epoch, so every replica refuses at once and names its leader. */
 const NO_EPOCH = 0

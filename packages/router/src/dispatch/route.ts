@@ -25,9 +25,14 @@ interface Queued {
   readonly count: number
 }
 
+/** Each range's route keeps its builder, so with thousands of ranges it must be small. */
 const KEPT_BUILDER_BYTES_MAX = 64 * 1024
 /** Other routers' writes to the range wait for a request, so a slower one was too large. */
 const REQUEST_MS_MAX = 500
+/**
+ * Takes about {@link REQUEST_MS_MAX} at 1 Mbit/s. The time of a much smaller request says little
+ * about the link.
+ */
 const REQUEST_BYTES_MIN = 64 * 1024
 /** A small node keeps no more replies for one peer. It would read further ones only to drop them. */
 const REPLY_BYTES_IN_FLIGHT_MAX = 8 << 20

@@ -26,7 +26,10 @@ interface StaleBatch {
   node: NodeId
 }
 
-/** How long the local replica gets to read one key from its disk. */
+/**
+ * How long the local replica gets to read one key from its disk. Even a spinning disk needs far
+ * less, so after this another replica is likely to be faster.
+ */
 const LOCAL_READ_MS = 100
 
 /**

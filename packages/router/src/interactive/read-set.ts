@@ -91,7 +91,11 @@ async function isSame(
   }
 }
 
+/** Gets share requests, which makes them cheap. This stays far below a router's limit on calls. */
 const CONCURRENT_GETS = 256
+/** Matches the default of `pastRequestsInFlightMax`. More scans of one range would only queue. */
 const CONCURRENT_SCANS = 32
+/** A page has no values, so it can be long. Its leader still reads it without a long turn. */
 const PAGE_ENTRIES = 4_096
+/** The size at which a node may end a client's page anyway. */
 const PAGE_BYTES = 1 << 20

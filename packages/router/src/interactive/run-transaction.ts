@@ -10,7 +10,10 @@ import {
 
 /** Reservations cost throughput, so a transaction first relies on luck. */
 const TRIES_UNRESERVED = 3
-/** A reservation lasts twice as long as the lost attempt, plus this. */
+/**
+ * A reservation lasts twice as long as the lost attempt, plus this. The slack covers a hiccup in an
+ * attempt that took only milliseconds.
+ */
 const SLACK_MS = 100
 
 /** See `Snapshots.open`, `Transactions` and `Reserver.reserve` for the contracts. */

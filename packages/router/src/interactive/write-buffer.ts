@@ -19,7 +19,10 @@ interface BufferedWrite {
   value: VersionedValue | undefined
 }
 
-/** A scan that meets hidden entries asks for larger pages, up to this size. */
+/**
+ * A scan that meets hidden entries asks for larger pages, up to this size. Larger ones would save
+ * few round trips, and read more entries in vain.
+ */
 const READ_AHEAD_MAX = 4_096
 
 /**

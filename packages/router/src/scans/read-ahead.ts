@@ -2,7 +2,10 @@ import type { Done, Key } from '@cordillera/base'
 import { CLIENT_PAGE_BYTES_MAX, type ScanPlan } from '@cordillera/ranges'
 import type { PageResult } from '../dispatch/batch.js'
 
-/** All walks of a router share this many pages that are read ahead. */
+/**
+ * All walks of a router share this many pages that are read ahead. That bounds the requests that
+ * may be in vain, however many walks there are.
+ */
 const PAGES_AHEAD_MAX = 512
 
 export interface PageSource {

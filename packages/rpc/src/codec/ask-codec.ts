@@ -7,7 +7,9 @@ import { malformed, RecordKind } from './record.js'
  * body` for an answer, or `text code, text detail` for a failure.
  */
 export const METHOD_BYTES_MAX = 128
+/** Room for {@link DETAIL_CHARS_MAX} characters of any kind in UTF-8. */
 const DETAIL_BYTES_MAX = 4096
+/** Far more than our own messages need. It cuts those that quote a long key or input. */
 const DETAIL_CHARS_MAX = 1024
 
 export function writeAsk(out: ByteWriter, callId: number, method: string, body: Uint8Array): void {

@@ -12,7 +12,10 @@ import {
   RecordKind,
 } from './record.js'
 
-/** A writer that grew beyond this is replaced, to release its memory. */
+/**
+ * A writer that grew beyond this is replaced, to release its memory. A frame leaves once it has a
+ * quarter of this size, so only large records cause that.
+ */
 const WRITER_BYTES_MAX = 1024 * 1024
 
 export interface OutgoingFramesDeps {

@@ -174,5 +174,10 @@ function readRelease(reader: ByteReader): Release {
   return { newest: readId(reader), name: reader.text(RELEASE_BYTES_MAX).replace(/[^ -~]/g, '?') }
 }
 
+/**
+ * Far more than a version string needs. The node keeps the name, so a peer must not choose its
+ * size.
+ */
 const RELEASE_BYTES_MAX = 256
+/** Room for a few sentences that tell the user what to upgrade. */
 const OUTDATED_DETAIL_BYTES_MAX = 1024

@@ -13,6 +13,9 @@ export const CHECKSUM_BYTES = 4
 export const PROTOCOL_AT = CHECKSUM_BYTES + 6
 export const FRAME_HEAD_BYTES = PROTOCOL_AT + 1
 export const EMPTY_HEAD = new Uint8Array(FRAME_HEAD_BYTES).fill(Protocol.first, PROTOCOL_AT)
+/**
+ * Fits the largest command of 13 MiB with its headers. A receiver holds a whole frame in memory.
+ */
 export const FRAME_BYTES_MAX = 16 * 1024 * 1024
 /** Large enough for any command, but limits how much memory a client can take up. */
 export const CLIENT_FRAME_BYTES_MAX = COMMAND_BYTES_MAX
@@ -20,7 +23,10 @@ export const CLIENT_FRAME_BYTES_MAX = COMMAND_BYTES_MAX
 export const CLIENT_RECORDS_MAX = 16_384
 export const CLIENT_KEYS_MAX = 4_096
 export const CLIENT_BODY_ITEMS_MAX = 8_192
-/** A frame is sent as soon as it reaches this size. */
+/**
+ * A frame is sent as soon as it reaches this size. A larger one would save few system calls, and
+ * delay its first record.
+ */
 export const FRAME_FLUSH_BYTES = 256 * 1024
 /** A record of this size fits into any open frame. */
 export const RECORD_BYTES_MAX = FRAME_BYTES_MAX - FRAME_FLUSH_BYTES - 1024

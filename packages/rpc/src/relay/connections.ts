@@ -23,14 +23,24 @@ import {
   readRelayed,
 } from './relay-codec.js'
 
+/**
+ * Half a second, in ticks of 100 ms. That lets a redial succeed first, and is still below an
+ * election timeout.
+ */
 const OPEN_AFTER_TICKS = 5
+/** A second gives an attempt time to cross all relays and return before the next route is tried. */
 const OPEN_AGAIN_TICKS = 10
+/** Three probes fit into {@link SILENT_TICKS}, so one late answer does not end a trial. */
 const PROBE_TICKS = 3
+/** A direct connection on trial may be silent for a second, like a link that is in use. */
 const SILENT_TICKS = 10
 /** A failed direct connection is ignored for this long. See decision 0006. */
 const AVOID_TICKS = 20
 /** A direct connection must work this long to replace a relay. Each relapse doubles the time. */
 const TRIAL_TICKS_MIN = 20
+/**
+ * Two minutes. A flapping link then rarely disturbs calls, and a repaired one still returns soon.
+ */
 const TRIAL_TICKS_MAX = 1_200
 
 /** A connection whose frames are forwarded by other nodes. */

@@ -28,6 +28,7 @@ export interface RelayedFrame {
 const STEPS: readonly RelayStep[] = ['open', 'accept', 'data', 'end']
 /** Limits delay, and keeps the relay header within the slack that `RECORD_BYTES_MAX` leaves. */
 export const ROUTE_NODES_MAX = 6
+/** The node registry lists at most this many nodes, so no true report is longer. */
 const MISSING_MAX = 10_000
 
 /** True if the frame is for the relay layer. Such a frame holds exactly one record. */

@@ -7,6 +7,7 @@ import type { RefusedReply } from '../range-call.js'
  * slow fsync and shorter than a client's timeout.
  */
 export const SILENT_LEADER_MS = 1_000
+/** Short, because a leadership transfer or a split ends within a few round trips. */
 const BACKOFF_MIN_MS = 10
 /** Well below an election timeout, so that a request finds a new leader soon after it wins. */
 const BACKOFF_MAX_MS = 250

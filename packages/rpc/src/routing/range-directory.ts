@@ -4,6 +4,9 @@ import type { RangeReply, RangeRequest } from '../range-call.js'
 import { DescriptorCache } from './descriptor-cache.js'
 import { LeaderTracker, type LeaderTrackerDeps, SILENT_LEADER_MS } from './leader-tracker.js'
 
+/**
+ * By default, the wait grows to 4 s. Another doubling would exceed HTTP's default timeout of 5 s.
+ */
 const DOUBLINGS_MAX = 2
 
 /** Sends requests to replicas, in this process or over the links. */
@@ -24,10 +27,14 @@ export interface RangeCall {
   isBackedUp?(node: NodeId): boolean
 }
 
-/** The interval between extra requests. A node counts as distant from this round trip on. */
+/**
+ * The interval between extra requests. A node counts as distant from this round trip on. Links
+ * within a data centre stay well below it.
+ */
 export const PACE_MS = 5
 /** A forwarded write takes this many round trips. */
 const ROUND_TRIPS_MAX = 3
+/** Keeps the full pace up to a round trip of about 200 ms, as between continents. */
 const EXTRA_REQUESTS_MAX = 128
 
 export interface RangeDirectoryDeps {

@@ -21,6 +21,10 @@ export const SOCKET_OPTIONS = {
   skipUTF8Validation: true,
   // Links have their own pings. Pongs would pile up for a peer that does not read them.
   autoPong: false,
+  /**
+   * A live peer answers within a round trip. With the default of `ws`, a dead one keeps its socket
+   * for 30 s.
+   */
   closeTimeout: 1_000,
 } as const
 

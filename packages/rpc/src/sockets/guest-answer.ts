@@ -7,7 +7,12 @@ import type { SocketDeps } from './options.js'
 
 type OnGuest = TransportHandlers['onGuest']
 
+/**
+ * Guests have few slots, so a silent one must lose its own. An answer still has time to wait out an
+ * election.
+ */
 const TIMEOUT_MS = 10_000
+/** Questions are small. With the default of 128 guests, they take 8 MiB at most. */
 const QUESTION_BYTES_MAX = 64 * 1024
 
 /** Serves one request, then closes the connection. */

@@ -15,8 +15,11 @@ import { readError, writeError } from '../codec/ask-codec.js'
 const MessageType = { hello: 1, confirm: 2, refusal: 3, question: 4, answer: 5, failure: 6 } as const
 
 const MAGIC = 0x4c_44_52_43
+/** Fits the longest refusal. The sender is still unknown, so it gets no more memory than that. */
 export const HANDSHAKE_BYTES_MAX = 1024
+/** Twice the 32 hex digits of a real id. */
 const CLUSTER_ID_BYTES_MAX = 64
+/** In any encoding, a refusal of this length stays within {@link HANDSHAKE_BYTES_MAX}. */
 const DETAIL_CHARS_MAX = 200
 const DETAIL_BYTES_MAX = 4 * DETAIL_CHARS_MAX
 

@@ -17,7 +17,10 @@ interface MeshDeps extends SocketDeps, DialDeps {
   readonly random: Random
 }
 
-/** Losing a connection that has lasted this long resets the backoff. */
+/**
+ * Losing a connection that has lasted this long resets the backoff. A peer that accepts and closes
+ * at once must not cause a tight loop of dials.
+ */
 const STABLE_MS = 1_000
 
 /**

@@ -134,6 +134,7 @@ export class MessageSocket {
 
 /** The objects of one received chunk, however short it is. */
 const CHUNK_BYTES = 256
+/** Lets a few messages in flight pass, so that a refused client can still read the reason. */
 const REFUSED_BYTES_MAX = 256 * 1024
 /** RFC 6455, section 7.4.1. */
 const POLICY_VIOLATION = 1008

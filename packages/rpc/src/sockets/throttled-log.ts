@@ -1,7 +1,11 @@
 import type { Clock, LogFields, Logger } from '@cordillera/base'
 
+/** A failing dial repeats every few seconds. One line a minute shows that the problem lasts. */
 const REPEAT_MS = 60_000
-/** Further keys share one warning per event. */
+/**
+ * Further keys share one warning per event. Strangers can cause new keys, so their number needs a
+ * limit.
+ */
 const KEYS_MAX = 256
 
 /** Keeps outsiders from flooding the log: warns once a minute per event and key. */

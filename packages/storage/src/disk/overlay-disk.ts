@@ -1,6 +1,9 @@
 import { Buffer } from 'node:buffer'
 import type { Disk, DiskFile } from './disk.js'
 
+/**
+ * A write keeps whole pages in memory. Larger ones would waste it, and smaller ones add objects.
+ */
 const PAGE_BYTES = 16 * 1024
 const ZEROS = Buffer.alloc(PAGE_BYTES)
 

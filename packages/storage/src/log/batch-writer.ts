@@ -44,7 +44,10 @@ export interface BatchWriterOptions {
 
 /** Limits the size of a header and of its copy. */
 const BATCH_GROUPS_MAX = 4096
-/** The buffer shrinks back to this size after a larger batch. */
+/**
+ * The buffer shrinks back to this size after a larger batch. A full batch or the largest entry
+ * fits, so with default limits that is rare.
+ */
 const KEPT_BUFFER_BYTES_MAX = 16 * 1024 * 1024
 /** A log that fills a small segment this quickly is busy. Segments double until one lasts longer. */
 const BUSY_FILL_MS = 10_000

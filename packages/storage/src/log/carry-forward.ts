@@ -18,7 +18,10 @@ export interface CarryForwardOptions {
   readonly onFailure: (error: unknown) => void
 }
 
-/** Carrying starts once the log has this many segments. */
+/**
+ * Carrying starts once the log has this many segments. The delay gives groups time to compact the
+ * oldest one's entries, which then need no copy.
+ */
 const SEGMENTS_KEPT = 3
 /** A fuller segment stays, or a lagging group would be copied over and over (decision 0017). */
 const LIVE_SHARE_MAX = 1 / 8

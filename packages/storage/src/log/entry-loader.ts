@@ -18,9 +18,15 @@ export interface LogWrites {
   flush(): Promise<void>
 }
 
-/** Records are fetched in one read if it stays within these limits. */
+/**
+ * Records are fetched in one read if it stays within these limits. One read then serves a whole
+ * append of the default size.
+ */
 const READ_BYTES_MAX = 1024 * 1024
-/** Runs this close share one read. The bytes between them are read and thrown away. */
+/**
+ * Runs this close share one read. Reading a few pages in vain is cheaper than a second call to the
+ * thread pool.
+ */
 const READ_GAP_BYTES_MAX = 32 * 1024
 
 /**

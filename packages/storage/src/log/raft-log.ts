@@ -380,12 +380,24 @@ function newPool(settings: Settings, recovered: Recovered, onFailure: (error: un
 
 function parse(options: RaftLogOptions) {
   const settings = {
+    /**
+     * Holds several of the largest entries. Space is freed in whole segments, so larger ones waste
+     * more.
+     */
     segmentBytes: 64 * MIB,
     cacheBytesMax: 16 * MIB,
+    /**
+     * All groups wait for a batch, so its write must stay short. Smaller ones would need more
+     * syncs.
+     */
     batchBytesMax: 8 * MIB,
+    /** A start reads the whole log, so this bounds its time. */
     logBytesMax: 2048 * MIB,
+    /** A seal costs a sync. This is longer than the gaps between the writes of a busy log. */
     sealAfterMs: 100,
+    /** Reuse saves zeroing a new file, but each spare takes the space of a segment. */
     sparesMax: 2,
+    /** The log's own syncs compete with these for the disk, so each must be short. */
     zeroChunkBytes: MIB,
     freeBytesMin: () => 0,
     ...options,

@@ -17,7 +17,10 @@ export interface Run {
 
 const CELLS = 8
 const NO_CELLS = new Float64Array(0)
-/** A table up to this size shrinks only when it becomes empty. */
+/**
+ * A table up to this size shrinks only when it becomes empty. It takes only 8 KiB, so resizing it
+ * would gain little.
+ */
 const KEPT_CELLS = 128 * CELLS
 
 /**

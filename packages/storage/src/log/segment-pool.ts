@@ -34,6 +34,7 @@ interface Preparation {
 
 /** Nothing reports that space or a descriptor has become free, so preparation polls for both. */
 const SPACE_RETRY_MS = 1000
+/** Shorter than the wait for space, because any socket that closes frees a descriptor. */
 const DESCRIPTOR_RETRY_MS = 100
 /**
  * Linux may cache a file in units as large as the writes that created it. Each later sync then pays

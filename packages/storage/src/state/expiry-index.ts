@@ -18,7 +18,10 @@ export interface DueExpiries {
 
 /** Each row costs a point read, possibly all in one turn. So large values end a page early. */
 const PAGE_BYTES_MAX = 16 << 20
-/** On request, the index is compacted if its deleted rows make up this share. */
+/**
+ * On request, the index is compacted if its deleted rows make up this share. With less, the whole
+ * index would be rewritten for little gain.
+ */
 const DEAD_SHARE_MIN = 1 / 8
 
 /**

@@ -21,7 +21,9 @@ const SUPERSEDED_BYTES = 7
 const RECORD_WEIGHT = 400
 /** A flush sweeps this weight, or twice what the previous one added, so that it keeps up. */
 const SWEEP_WEIGHT_MIN = 8 << 20
+/** Above 1, so that the sweep also gains on a backlog. */
 const SWEEP_PACE = 2
+/** A sweep checks its weight between chunks. This many small records are far below its minimum. */
 const CHUNK_RECORDS = 500
 
 export interface HistoryRecord extends VersionedValue {

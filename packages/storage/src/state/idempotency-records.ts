@@ -129,7 +129,11 @@ async function decodeWhenRead(key: Key, id: string, read: Promise<Uint8Array | u
   return row && decodeIdempotencyRecord(key, id, row)
 }
 
+/** The least that a flush writes in one slice. It matches the flusher's slices of entries. */
 const RECORDS_AT_ONCE = 256
+/**
+ * A page of the sweep is decoded in one turn, but each page with expired rows also costs a write.
+ */
 const ROWS_AT_ONCE = 2_000
 /** Memory that a record takes, without its key. */
 const RECORD_BYTES = 256

@@ -4,12 +4,20 @@ import { dataSpan, keyOfData } from './engine/engine-keys.js'
 import { closeAll, edgeKey } from './engine/read-rows.js'
 import { type StateEngine, uncompressedBytes } from './engine/state-engine.js'
 
+/** The rows of one background step, which must take no more than a few milliseconds. */
 const ROWS_MAX = 512
 /** With this many samples, the result is off by at most 1/256 of the span. */
 const SAMPLES_MAX = 512
 
-/** An estimate may miss the middle by this share of the span. */
+/**
+ * An estimate may miss the middle by this share of the span. A split needs no more precision, and
+ * each halving costs another probe.
+ */
 const TOLERANCE = 1 / 32
+/**
+ * Only a safeguard. Each probe halves the keys in question, but estimates may never come close
+ * enough.
+ */
 const PROBES_MAX = 64
 
 /**

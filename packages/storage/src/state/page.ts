@@ -3,7 +3,10 @@ import { type ScanEntry, type ScanPlan, withExpiry } from '@cordillera/ranges'
 
 type PageLimits = Pick<ScanPlan, 'limit' | 'bytesMax' | 'values' | 'isCount'>
 
-/** The guess until the page has an entry. */
+/**
+ * The guess until the page has an entry. It only sizes the first read, so a wrong guess costs
+ * little.
+ */
 const ENTRY_BYTES = 256
 /** Many rows may be invisible, so a low estimate must not make the scan read them one by one. */
 const ESTIMATE_MIN = 16

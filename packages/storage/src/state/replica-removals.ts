@@ -6,6 +6,7 @@ import { type Flusher, SAFE_POINT_WAIT_MS, type StoreDeps } from './flush/flushe
 import { tombstone } from './records.js'
 import type { LiveReplica } from './replica-catalog.js'
 
+/** The background budget expects steps of a few milliseconds at most. */
 const DELETES_PER_STEP = 512
 
 /**

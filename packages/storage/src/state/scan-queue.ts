@@ -2,6 +2,10 @@ import type { Budget, BudgetPool, CallMemory } from '@cordillera/base'
 
 /** Scans may take this part of the budget. The rest stays for the calls that they answer. */
 const SCANS_SHARE = 1 / 2
+/**
+ * The queue counts as backed up after this wait. A refused caller then has most of HTTP's default
+ * timeout of 5 s left.
+ */
 const BACKLOG_MS = 1_000
 
 interface WaitingScan {

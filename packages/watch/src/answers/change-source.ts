@@ -20,6 +20,10 @@ import { RangeCloser } from './range-closer.js'
 
 /** A slower range must not delay the other answers. A later question finds its result. */
 const PREPARE_MS = 100
+/**
+ * An estimate of one part of an answer, so that answers without changes count towards the limit
+ * too.
+ */
 const PART_BYTES = 200
 
 /** A part before the change log is read. */

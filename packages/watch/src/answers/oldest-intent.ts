@@ -7,7 +7,10 @@ interface Locked {
   readonly since: Version
 }
 
-/** Beyond this many intents, those of one step count as a lock on all keys between them. */
+/**
+ * Beyond this many intents, those of one step count as a lock on all keys between them. That keeps
+ * the list short during a large batch, at the cost of holding back more watches.
+ */
 const EXACT_INTENTS_MAX = 1_024
 
 /** Thousands of spans may ask about the half a million intents of a large batch. */

@@ -22,10 +22,16 @@ interface RemoteFeedDeps {
   isBackedUp?(node: NodeId): boolean
 }
 
+/**
+ * Keeps a client from spinning on nodes that refuse it, and adds little to the delay of its events.
+ */
 const REFUSED_PAUSE_MS = 100
 /** One call is parked, and the next one replaces it. */
 const CALLS_MAX = 2
-/** A node that reports an outage for this long may itself be cut off. */
+/**
+ * A node that reports an outage for this long may itself be cut off. An election would have ended
+ * sooner.
+ */
 const OUTAGE_MS_MAX = 5_000
 
 type UnsentRead = PageRequest & { readonly id: number }

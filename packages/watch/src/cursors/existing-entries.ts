@@ -10,6 +10,7 @@ type Deps = TimestampDeps & { readonly router: Router }
 const PAGE = { limit: 1_000, bytesMax: 256 << 10, reverse: false, isLastPage: true }
 /** A slower page counts as an outage. It is still awaited, because a second copy would be slower. */
 const LATE_MS = 5_000
+/** A scan can fail at once, so the retry needs a pause. It is short beside an election. */
 const FAILED_PAGE_PAUSE_MS = 100
 /** A stalled reader holds back the safe point for as long as an idle cursor does. */
 const IDLE_MS = 300_000

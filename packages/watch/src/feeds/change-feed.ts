@@ -18,12 +18,25 @@ import { ItemMemory } from './recent-items.js'
 import { SkippedVersions } from './skipped-versions.js'
 import { type FeedContext, SpanFeed } from './span-feed.js'
 
-/** Every span asks this often, even without a notice. */
+/**
+ * Every span asks this often, even without a notice. That keeps a quiet watch within the 15 s of
+ * history that a store keeps when space is short.
+ */
 const REFRESH_MS = 10_000
+/**
+ * Calls for notices carry these spans to every node. Joining more of them only causes needless
+ * notices.
+ */
 const LISTENED_SPANS_MAX = 64
+/**
+ * Bounds a node's memory and its questions. It is room for four clients at their limit of watches.
+ */
 const SPAN_FEEDS_MAX = 65_536
 /** No peer has this id, so the recent items take nobody's share. */
 const CACHE_USER = -1
+/**
+ * Each round may fetch a full page from the history, so this bounds the memory of readers that lag.
+ */
 const SLOW_ROUNDS = { callsMax: 8, requestsPerCallMax: 1 }
 
 /** Serves all watches of a node and of its clients, with one `SpanFeed` for each watched span. */

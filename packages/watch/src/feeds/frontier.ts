@@ -17,7 +17,10 @@ import { bytesOf, itemsOf, type Page } from '../messages/page.js'
 import type { Answer, Part } from '../messages/watch-calls.js'
 import type { IdleSpan } from './idle-spans.js'
 
-/** How long to wait for an absent replica that may have changes which the others lack. */
+/**
+ * How long to wait for an absent replica that may have changes which the others lack. That lets its
+ * node restart, before watches are told that the history is gone.
+ */
 const MISSING_MS_MAX = 20_000
 
 /** A span whose changes are known up to `since`. */

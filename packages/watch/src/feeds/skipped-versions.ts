@@ -3,6 +3,7 @@ import { decodeOracleRecord, ORACLE_KEY, type OracleRecord } from '@cordillera/t
 import { tryTimestamp } from '../waiting.js'
 import type { WatchContext } from '../watch-context.js'
 
+/** Covers a usual election in the system range, without holding up a watch for long. */
 const READ_MS = 2_000
 
 /**

@@ -18,7 +18,10 @@ export interface FeedContext extends WatchContext {
   readonly slowRounds: CallQueue<() => Promise<unknown>, unknown>
 }
 
-/** A feed that gets no further for this long tells its readers why. */
+/**
+ * A feed that gets no further for this long tells its readers why. A healthy commit holds it for
+ * far less, and is not worth reporting.
+ */
 const HELD_MS = 1_000
 /** A dropped answer costs only a question, because the frontier then asks for those changes. */
 const EARLY_ANSWERS_MAX = 4

@@ -14,6 +14,10 @@ import type { Calls } from '@cordillera/rpc'
 import type { WatchContext } from '../watch-context.js'
 import { type Answer, BACKED_UP_MS_MAX, PARKED_MS, type PackedAnswers, type Parcel, SLICE } from './watch-calls.js'
 
+/**
+ * Twice the usual page, so that most parcels need one call. It is well below the limit on a call's
+ * body.
+ */
 const SLICE_BYTES = 2 << 20
 /** The most that the type, the version, the expiry and the lengths of one change take. */
 const HEADER_BYTES = 24

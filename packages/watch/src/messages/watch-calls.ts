@@ -2,16 +2,31 @@ import { areInOrder, BOUND_BYTES_MAX, type Change, SYSTEM_SPAN } from '@cordille
 import { defineCall, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 
-/** A node answers a parked call after this long, even if nothing has happened. */
+/**
+ * A node answers a parked call after this long, even if nothing has happened. Each side thus
+ * notices a dead partner, at the cost of one call per period while idle.
+ */
 export const PARKED_MS = 5_000
-/** After this long without a call, a node forgets what it kept for the caller. */
+/**
+ * After this long without a call, a node forgets what it kept for the caller. A caller can lose one
+ * call to its timeout and still return in time.
+ */
 export const FORGOTTEN_MS = 3 * PARKED_MS
 /** The most that a link's backlog adds to a wait. At 1 Mbit/s, that is time for over 30 MiB. */
 export const BACKED_UP_MS_MAX = 300_000
-/** The usual size of one page of changes. A page always holds whole versions. */
+/**
+ * The usual size of one page of changes. A page always holds whole versions. Larger pages would
+ * save few round trips, and take more memory for each reader.
+ */
 export const PAGE_BYTES = 1 << 20
+/**
+ * With the most spans each, this many reads stay within the limit on the items in a client's
+ * message.
+ */
 export const READS_PER_CALL_MAX = 32
+/** Each watch takes memory on a node. This is a quarter of the feeds that one node allows. */
 export const WATCHES_PER_CLIENT_MAX = 16_384
+/** A watch in a spread keyspace has one span in each of the 16 buckets. */
 const SPANS_PER_WATCH_MAX = 16
 
 const version = schema.count

@@ -3,6 +3,10 @@ import { type Change, clipSpans, type KeySpan, type Recording, spanAt } from '@c
 import { FORGOTTEN_MS, type Notice, PARKED_MS } from '../messages/watch-calls.js'
 import type { WatchContext } from '../watch-context.js'
 
+/**
+ * Keeps a notice small. Beyond this, it names no keys, and all feeds of its subscriber ask for
+ * changes.
+ */
 const KEYS_MAX = 512
 
 interface Subscriber {

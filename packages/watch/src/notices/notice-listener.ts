@@ -9,6 +9,9 @@ import type { WatchContext } from '../watch-context.js'
 const CALL_INTERVAL_MS = 2
 /** Calls may run this far ahead of that pace, so that a short burst is not delayed. */
 const BURST_MS = 50
+/**
+ * A call to a node that is down fails at once. After its return, its notices are at most this late.
+ */
 const FAILED_CALL_PAUSE_MS = 250
 /** Every call repeats its standing questions, so only the feeds that changed last have one. */
 const STANDING_MAX = 8

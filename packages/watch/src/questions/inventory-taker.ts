@@ -3,7 +3,10 @@ import { type IdleSpan, IdleSpans } from '../feeds/idle-spans.js'
 import { INVENTORY, type Report } from '../messages/watch-calls.js'
 import type { WatchContext } from '../watch-context.js'
 
-/** After this long, inventories go on without a node. Watches then ask about each of its ranges. */
+/**
+ * After this long, inventories go on without a node. Watches then ask about each of its ranges.
+ * That costs more, so the wait is as long as the silence that drops a link.
+ */
 const ABSENT_MS = 1_000
 
 /** A copy of one node's reports. */

@@ -9,8 +9,12 @@ import type { WatchContext } from '../watch-context.js'
 import { CallQueue } from './call-queue.js'
 import { InventoryTaker } from './inventory-taker.js'
 
+/** For each node. Waiting questions share a call, which leaves most of a link's calls to others. */
 const QUEUE_LIMITS = { callsMax: 8, requestsPerCallMax: 64 }
-/** After this long, a round goes on without a node. Its answer still counts when it comes. */
+/**
+ * After this long, a round goes on without a node. Its answer still counts when it comes. So one
+ * slow node delays the other ranges of a watch only briefly.
+ */
 const ROUND_MS = 250
 
 export interface Round {

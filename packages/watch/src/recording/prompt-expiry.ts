@@ -4,11 +4,20 @@ import type { ReplicaIndex } from '../replica-index.js'
 import { tryTimestamp } from '../waiting.js'
 import type { WatchContext } from '../watch-context.js'
 
+/**
+ * Enough for the deletes to share log entries, and well below a router's default limit on calls.
+ */
 const KEYS_AT_ONCE = 1_000
+/** Every round checks all of them again. `ExpiredEntries` deletes those that do not fit. */
 const RETRIED_KEYS_MAX = 10_000
+/**
+ * One round. The next one tries again, so a range without a leader holds up the others only this
+ * long.
+ */
 const TIMEOUT_MS = 1_000
 /** A node hears of new timestamps only once a second, and notices them a second later. */
 const LAG_MS = 2_000
+/** Much shorter than the pauses of other sweeps, because watches are waiting for these deletes. */
 const PAUSE_MS_MAX = 50
 
 /**

@@ -14,9 +14,20 @@ import type { Replica } from '@cordillera/replicas'
 import { FORGOTTEN_MS } from '../messages/watch-calls.js'
 import type { WatchContext } from '../watch-context.js'
 
-/** Beyond this many spans, a range records all its keys. */
+/**
+ * Beyond this many spans, a range records all its keys. The spans are replicated state, and every
+ * write is checked against them.
+ */
 const SPANS_MAX = 16
+/**
+ * Each clip can add a span to the range's replicated state. From here on, resets are less exact
+ * instead.
+ */
 const CLIPPED_SPANS_MAX = 128
+/**
+ * Each new watch goes through this list. Further spans are joined, which at worst records too many
+ * keys.
+ */
 const WATCHED_SPANS_MAX = 1_024
 /** Each step wakes its range, so a wide watch starts on a few ranges at a time. */
 const STEPS_MAX = 256

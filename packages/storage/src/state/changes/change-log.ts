@@ -44,12 +44,23 @@ export interface ChangeQuery {
   readonly bytesMax: number
 }
 
+/** The manifest lists these spans and is rewritten as a whole, so only the newest are kept. */
 const FORMER_SPANS_MAX = 4_096
 /** Every flush rewrites the list of runs. Beyond this many, {@link ChangeLog.keepAfter} gives way. */
 const KEPT_RUNS_MAX = 4_096
+/**
+ * History is removed in whole runs, so they must not be large. Smaller ones would lengthen the list
+ * that every flush rewrites.
+ */
 const RUN_BYTES = 1 << 20
+/**
+ * Small values share one allocation. It is small beside a run, because any one value keeps it
+ * alive.
+ */
 const SLAB_BYTES = 64 << 10
+/** A read searches about 4 MiB of changes before it lets other work run. */
 const RUNS_PER_TURN = 4
+/** Bounds the time of a read that finds few changes. The reader asks again for the rest. */
 const RUNS_PER_READ = 64
 /** Watches of quiet spans lag by up to ten seconds. A lack of space must not end them. */
 const KEPT_MS_MIN = 15_000

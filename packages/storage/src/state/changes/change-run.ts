@@ -4,6 +4,7 @@ import type { CheckedEngine } from '../engine/checked-engine.js'
 import { changeRunKey } from '../engine/engine-keys.js'
 import type { EngineBatch } from '../engine/state-engine.js'
 
+/** A read of one key decodes a whole block. Smaller blocks would enlarge the run's index. */
 const BLOCK_BYTES = 32 << 10
 
 /**

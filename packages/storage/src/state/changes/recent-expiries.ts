@@ -4,7 +4,11 @@ import { EXPIRIES, expiryKey, readExpiryKey } from '../engine/engine-keys.js'
 import { firstRows } from '../engine/read-rows.js'
 import type { StateEngine } from '../engine/state-engine.js'
 
+/**
+ * Keys that expire within one slot share a list. It is short beside the second between two checks.
+ */
 const SLOT = 100 * TIMESTAMPS_PER_MS
+/** Bounds the memory and time of one call when many keys expire together. */
 const ROWS_AT_ONCE = 1_000
 
 /**

@@ -297,8 +297,12 @@ export class CheckedEngine implements StateEngine {
 const SETTLED_BYTES = 256 << 20
 /** Markers are retired in groups of at least this size. */
 const SETTLED_BATCHES = 64
-/** The most markers that one batch deletes. */
+/**
+ * The most markers that one batch deletes. A backlog is spread over batches, so that none grows
+ * much.
+ */
 const OBSOLETE_MAX = 1024
+/** Each key is a call into LevelDB's binding, so a long span must not be deleted in one turn. */
 const DELETES_PER_TURN = 256
 
 function openRowOf(engine: StateEngine, key: Key, row: Uint8Array): Uint8Array {

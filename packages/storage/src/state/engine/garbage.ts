@@ -7,9 +7,14 @@ import { openRow } from './row-checksum.js'
 import { type StateEngine, uncompressedBytes } from './state-engine.js'
 
 const MIB = 1 << 20
-/** A span is compacted once its garbage has this size, and this share of the span, before compression. */
+/**
+ * A span is compacted once its garbage has this size, and this share of the span, before
+ * compression. So a compaction rewrites at most about two live bytes for each one that it frees.
+ */
 const AMPLE = { bytes: 4 * MIB, share: 1 / 3 }
+/** Replaces {@link AMPLE} while space is short. A small gain is then worth much more rewriting. */
 const SHORT = { bytes: MIB / 16, share: 1 / 32 }
+/** A compaction cannot be paused, so a step covers only about eight tables. */
 const STEP_BYTES = 64 * MIB
 /** The engine rewrites whole tables, so a step may as well include this much live data. */
 const TABLE_BYTES = 8 * MIB
@@ -18,7 +23,11 @@ const GAP_BYTES_MAX = 512 * MIB
 /** The samples are saved once they have changed by this much. A short run may never reach `open`. */
 const UNSAVED_BYTES_MAX = { open: MIB, closing: 4 << 10 }
 const ALL_COLUMNS = { start: '', end: '\xff' }
+/**
+ * All samples are saved together, and a plan measures the gap before each, so they must stay few.
+ */
 const SAMPLES_MAX = 512
+/** An estimate of what LevelDB stores for a deletion besides the key: its tag and its lengths. */
 const TOMBSTONE_BYTES = 16
 /** A read that passes this much garbage adds a share of it to the worth of a compaction. */
 const SKIPPED = { bytes: MIB / 16, share: 1 / 64 }

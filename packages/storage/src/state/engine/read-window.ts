@@ -1,5 +1,9 @@
 import { SLOW_READS_AT_ONCE } from './state-engine.js'
 
+/**
+ * Concurrent reads take memory before it can be counted. This allows all {@link SLOW_READS_AT_ONCE}
+ * for values of up to 64 KiB, and only one for the largest.
+ */
 const WINDOW_BYTES = 4 << 20
 
 /**

@@ -36,10 +36,16 @@ import { divideFlush, type FlushPart } from './flush-parts.js'
 import type { PendingFlush } from './pending-flush.js'
 import { fetchReplaced, findGap, getFirstReplaced, getReplaced, NO_GAP, type ReplacedValue } from './replaced-values.js'
 
-/** A flush yields to the event loop only after writing this many entries or bytes. */
+/**
+ * A flush yields to the event loop only after writing this many entries or bytes. Requests wait for
+ * a slice, but smaller ones would need more turns to keep pace.
+ */
 const SLICE_ENTRIES = 256
 const SLICE_BYTES = 256 << 10
-/** While writes wait for a flush, its slices may take up to this long. */
+/**
+ * While writes wait for a flush, its slices may take up to this long. That is one tick, so Raft's
+ * heartbeats still leave in time.
+ */
 const URGENT_SLICE_MS_MAX = 100
 /** A flush writes twice as fast as new writes arrive, so the next one is at most half as large. */
 const PACE = 2
@@ -47,6 +53,10 @@ const PACE = 2
 const FETCHED_KEYS_MAX = 1_024
 /** Fewer keys of one range are not worth the search for a gap. */
 const GAP_KEYS_MIN = 4_096
+/**
+ * How long a background flush waits for the safe point, so that it need not write old versions.
+ * This covers two of the reports that move it, without holding up a move for long.
+ */
 export const SAFE_POINT_WAIT_MS = 2_000
 
 /** The components of a store, shared by flushes and snapshots. */

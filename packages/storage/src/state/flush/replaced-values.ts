@@ -31,6 +31,10 @@ export async function fetchReplaced(engine: StateEngine, keys: readonly Key[]): 
   }
 }
 
+/**
+ * These reads block the event loop and their values stay in memory, so large ones end a batch
+ * early.
+ */
 const READ_BYTES_MAX = 2 << 20
 
 export const NO_GAP: BoundedSpan = { start: '', end: '' }

@@ -196,7 +196,10 @@ const SCOUTS_MAX = 32
 const CACHED_MEMTABLES_MAX = 4
 /** Larger tables are not reused. A typical table of small values fits. */
 const SPARE_BYTES_MAX = 32 << 20
-/** A memtable up to this size is merged into the newest cached one. */
+/**
+ * A memtable up to this size is merged into the newest cached one. Small flushes would otherwise
+ * push the large ones out of the cache. Merging takes one turn, which limits the size.
+ */
 const ABSORBED_ENTRIES_MAX = 2048
 
 /** Returns undefined for a tombstone. */

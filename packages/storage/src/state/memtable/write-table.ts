@@ -22,7 +22,11 @@ const KEY_LENGTH = 6
 const HEADER_UNITS = 4
 const NOT_NEWEST = -1
 
+/**
+ * The first capacity, about 80 KiB in all. A small database stays small, and a busy one doubles it.
+ */
 const KEYS_MIN = 1024
+/** Room for that many keys of up to 32 bytes. */
 const UNITS_MIN = 8 * KEYS_MIN
 
 /** Not cryptographic, but keys crafted to collide under one seed do not collide under others. */

@@ -30,6 +30,10 @@ import { readRows, SnapshotDecoder } from './snapshot-codec.js'
 import { SnapshotFiles } from './snapshot-files.js'
 import { StagedSnapshot } from './staged-snapshot.js'
 
+/**
+ * Each step costs a write, but must stay within the few milliseconds that the background budget
+ * expects.
+ */
 const DELETES_PER_STEP = 512
 /** A step takes chunks until it has this many rows or bytes. Each step costs a sync and a pause. */
 const PUTS_PER_STEP = { rows: 768, bytes: 1 << 20 }

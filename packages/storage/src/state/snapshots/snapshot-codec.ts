@@ -35,6 +35,10 @@ export interface SnapshotHead {
   readonly safePoint: SafePoint
 }
 
+/**
+ * A chunk is encoded and checked in one turn. Smaller ones would need more round trips, because a
+ * receiver grants only two at a time.
+ */
 export const CHUNK_BYTES = 256 << 10
 
 const HEAD = 1
