@@ -17,7 +17,7 @@ function valueIn(place, name) {
   const sources = new URL(`${packageName}/src/`, packages)
   const definition = new RegExp(`\\b${name}(?: =|:) ([\\d_]+)(?=,| }|$)`, 'gm')
   const values = readdirSync(sources, { recursive: true, encoding: 'utf8' })
-    .filter((path) => basename(path) === `${fileName}.ts`)
+    .filter((path) => [`${fileName}.ts`, `${fileName}.tsx`].includes(basename(path)))
     .flatMap((path) => [...readFileSync(new URL(path, sources), 'utf8').matchAll(definition)])
   if (values.length !== 1) throw new Error(`${place} must set ${name} to a plain number, exactly once`)
   return Number(values[0][1].replaceAll('_', ''))
@@ -43,6 +43,10 @@ const slowSyncMs = valueIn('replicas/store-health', 'slowSyncMs')
 const handoverMs = valueIn('node/served-ranges', 'HANDOVER_MS')
 const leaderSearchMs = valueIn('range-operations/range-splitting', 'LEADER_SEARCH = { timeoutMs')
 const snapshotSilenceMs = valueIn('replicas/snapshot-sender', 'IDLE_TIMEOUT_MS')
+const abandonedMs = valueIn('range-operations/abandoned-transactions', 'ABANDONED_MS')
+const conflictWaitMs = valueIn('cluster/driver-commands', 'CONFLICT_WAIT_MS')
+const reporterSilenceMs = valueIn('timestamps/safe-point-keeper', 'SILENT_EMPTY_MS')
+const watchProgressMs = valueIn('server/watch-query', 'DEFAULT_PROGRESS_MS')
 /** The default of `docker stop`. */
 const DOCKER_STOP_MS = 10_000
 /** The default idle timeout of common proxies. */
@@ -93,6 +97,12 @@ const ORDERS = {
     ],
     ['a node stays ready during an election', electionMsMax, handoverMs],
     ['a split waits out an election', electionMsMax, leaderSearchMs],
+    ['an election does not make a transaction count as abandoned', electionMsMax, abandonedMs],
+    [
+      'a transaction that locks keys waits out an election',
+      electionMsMax,
+      valueIn('router/dispatcher', 'LOCK_LEADERLESS_MS'),
+    ],
   ],
   requests: [
     ['a request survives the election of a new leader', electionMsMax, requestMs],
@@ -118,12 +128,56 @@ const ORDERS = {
       commandMs,
     ],
     ['the search for a leader does not time out a split', leaderSearchMs, commandMs],
+    [
+      'a command waits until a cancelled operator has ended its attempt',
+      valueIn('cluster/operators', 'ATTEMPT_MS'),
+      conflictWaitMs,
+    ],
+    ['a command reports a conflict before its call times out', conflictWaitMs, commandMs],
+    ["a request outlasts a dead transaction's hold on its key", abandonedMs, requestMs],
+    [
+      '`doctor` waits until a node has collected its facts',
+      valueIn('node/collect-facts', 'COLLECT_MS'),
+      valueIn('cordillera/examine-cluster', 'ANSWER_MS'),
+    ],
+    [
+      'the console waits for both forecasts of a plan',
+      2 * valueIn('cluster/planner', 'FORECAST_MS_MAX'),
+      valueIn('console/force', 'PLANNED_TIMEOUT_MS'),
+    ],
   ],
   'signs of life': [
     [
       'one late heartbeat does not make a transaction count as abandoned',
       2 * valueIn('router/attempt', 'HEARTBEAT_MS'),
-      valueIn('range-operations/abandoned-transactions', 'ABANDONED_MS'),
+      abandonedMs,
+    ],
+    ['the oracle does not forget a resting node', valueIn('base/pace', 'BEAT_MS'), reporterSilenceMs],
+    [
+      'the oracle does not forget an idle node',
+      valueIn('timestamps/timestamp-client', 'REFRESH_MS'),
+      reporterSilenceMs,
+    ],
+    [
+      'a lack of space ends no watch of a quiet span',
+      valueIn('watch/change-feed', 'REFRESH_MS'),
+      valueIn('storage/change-log', 'KEPT_MS_MIN'),
+    ],
+    ['a proxy does not close a quiet watch', watchProgressMs, PROXY_IDLE_MS],
+    [
+      'one late sign of progress does not end the `watch` command',
+      2 * watchProgressMs,
+      valueIn('cordillera/watch-command', 'SILENCE_MS'),
+    ],
+    [
+      'one late probe does not end the trial of a direct connection',
+      2 * valueIn('rpc/connections', 'PROBE_TICKS'),
+      valueIn('rpc/connections', 'SILENT_TICKS'),
+    ],
+    [
+      'a node does not hang up on a peer that still waits for its handshake',
+      valueIn('rpc/options', 'handshakeMs'),
+      valueIn('rpc/listener', 'HEADERS_TIMEOUT_MS'),
     ],
     [
       'a sender repeats its offer before it cancels the snapshot',
@@ -164,6 +218,12 @@ const ORDERS = {
       'a supervisor stops before systemd kills it',
       supervisorMs,
       1_000 * secondsIn('cordillera.service', /TimeoutStopSec=(\d+)/),
+    ],
+    ['a node stops before the demo kills it', stopMs, valueIn('cordillera/demo-node', 'STOP_TIMEOUT_MS')],
+    [
+      'a failed restore ends the watches before it returns',
+      valueIn('backup/restore', 'LAST_RESET_MS'),
+      valueIn('backup/job', 'WIND_DOWN_MS'),
     ],
     ['`backup follow` saves its last changes before it exits', valueIn('backup/follow', 'STOP_MS'), followStopMs],
     ['`backup follow` exits before Docker kills it', followStopMs, DOCKER_STOP_MS],

@@ -8,12 +8,10 @@ import { Badge, Button, Card, Failure, Field, Loaded, PageHead } from '../parts/
 import { Findings } from '../parts/cluster-parts.js'
 import { RunningCopies } from '../parts/copies.js'
 import { dialog } from '../parts/dialog.js'
+import { PLANNED_TIMEOUT_MS } from '../parts/force.js'
 import { REBALANCE_PATH, StatusCard, Work } from '../parts/forecast.js'
 import { BarLegend, NodeBars } from '../parts/node-bars.js'
 import { PauseDialog, RecoverDialog, ResumeDialog, ScatterDialog } from './rebalance-actions.js'
-
-/** Longer than the 50 s that the cluster allows a plan, so that its own error shows. */
-const PLAN_TIMEOUT_MS = 65_000
 
 export function RebalancePage({ cluster }: { cluster: Cluster }) {
   const { isAdmin } = useMe()
@@ -55,7 +53,7 @@ function Plan() {
       const numbers = (name: string) => `${form.get(name)}`.match(/\d+/g)?.map(Number)
       const [add, replicas] = [numbers('add')?.[0], numbers('replicas')?.[0]]
       const change = { add, remove: numbers('remove'), set: { replicas } }
-      return sendJson<RebalancePlan>('POST', `${REBALANCE_PATH}/plan`, change, {}, PLAN_TIMEOUT_MS)
+      return sendJson<RebalancePlan>('POST', `${REBALANCE_PATH}/plan`, change, {}, PLANNED_TIMEOUT_MS)
     },
   })
   const verdict = data && (

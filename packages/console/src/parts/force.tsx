@@ -1,4 +1,4 @@
-/** The cluster plans such a change before it accepts it, and a plan may take this long. */
+/** For requests that make a plan. The cluster allows a plan 50 s, and its own error should show. */
 export const PLANNED_TIMEOUT_MS = 65_000
 
 /** Lets an administrator make a change whose plan fails. */
