@@ -68,7 +68,7 @@ export class Budget extends Level {
 /** Without logins, everybody is the user `undefined`. */
 type User = string | number | undefined
 
-/** A user has a separate share on each pool. */
+/** The memory for one kind of use, such as watches. A user has a separate share in each pool. */
 export class BudgetPool extends Level {
   /** Calls that had to wait, and calls that were refused instead or waited in vain. */
   readonly stats = { delayed: 0, refused: 0 }
@@ -161,7 +161,8 @@ export class CallMemory {
    * runs again. So it must be safe to repeat. Rejects like {@link hold}, or with the read's error.
    */
   async holdGrowing<T>(deadlineMs: number, read: (count: (more: number) => void) => Promise<T>): Promise<T> {
-    for (let held = 0; ; ) {
+    let held = 0
+    for (;;) {
       let used = 0
       let refusal: CordilleraError | undefined
       const count = (more: number): void => {

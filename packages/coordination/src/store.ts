@@ -63,7 +63,8 @@ export class CoordinationStore {
   /** Reads at one snapshot, and stops once it has at least `enough` entries. */
   async scan(start: Key, end: Key, enough: number): Promise<ScanResult> {
     const entries: ScanEntry[] = []
-    for (let plan: ScanPlan = { start, end, at: 0, ...PAGE }; ; ) {
+    let plan: ScanPlan = { start, end, at: 0, ...PAGE }
+    for (;;) {
       const { at, more, ...page } = await this.#deps.send((router, deadlineMs) => router.scan(plan, deadlineMs), true)
       entries.push(...page.entries)
       if (!more || entries.length >= enough) return { at, entries, more }

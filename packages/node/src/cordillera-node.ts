@@ -70,7 +70,7 @@ const RESTING_BEATS_PER_ROUND = 8
 const DRAINING = defineCall({ name: 'draining', request: v.null(), reply: schema.nothing })
 
 /**
- * Builds a node from its ports, and owns its timers and lifecycle. The simulator's recorded seeds
+ * Builds a node on its platform, and owns its timers and lifecycle. The simulator's recorded seeds
  * depend on the order in which the parts are built and called.
  */
 export class CordilleraNode {

@@ -58,7 +58,8 @@ export class PeerProgress {
     }
     if (this.state === 'snapshot' || rejectedIndex !== this.nextIndex - 1) return false
     this.nextIndex = Math.max(Math.min(rejectedIndex, hintIndex + 1), this.matchIndex + 1)
-    this.paused = this.hasProbed = false
+    this.paused = false
+    this.hasProbed = false
     return true
   }
 
@@ -73,7 +74,8 @@ export class PeerProgress {
   become(state: ProgressState): void {
     this.state = state
     this.nextIndex = this.matchIndex + 1
-    this.paused = this.hasProbed = false
+    this.paused = false
+    this.hasProbed = false
     if (state === 'replicate') this.forceAppend = false
     this.inflights.clear()
   }

@@ -42,7 +42,7 @@ export class LeaderWrites implements TimestampWaiter {
   #bytes = 0
   /** The last waiting block whose piggybacked timestamps went unused. No block may overtake it. */
   #late: PendingBlock | undefined
-  /** True from a request to the throttle until the next {@link claim}. */
+  /** Set when the write throttle is asked for timestamps, until the next {@link claim}. */
   #isAsking = false
   /** The claim that was granted last. It holds the newest spares. */
   #granted: Claim | undefined
@@ -131,7 +131,8 @@ export class LeaderWrites implements TimestampWaiter {
   claim(): TimestampClaim | undefined {
     const { core, state, shared } = this.#replica
     const isWanted = this.#queued.length > 0 || this.#wantsSpares
-    this.#isAsking = this.#wantsSpares = false
+    this.#isAsking = false
+    this.#wantsSpares = false
     if (core.role !== 'leader' || !isWanted) return undefined
     const spares = Math.min(state.metadata.transactions.recordCount, SPARES_MAX)
     const claim = new Claim(this, this.#queued, spares, core.term, state.descriptor.epoch.version, shared.gets.tick())
@@ -312,7 +313,8 @@ class Claim implements TimestampClaim {
     const { blocks } = this
     const waiting = this.#waitingGets
     this.blocks = NO_BLOCKS
-    this.#keys = this.#waitingGets = undefined
+    this.#keys = undefined
+    this.#waitingGets = undefined
     if (waiting !== undefined) for (const resume of waiting) resume()
     return blocks
   }

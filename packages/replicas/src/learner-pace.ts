@@ -67,7 +67,9 @@ export class LearnerPace {
   }
 
   reset(): void {
-    this.#lagBytes = this.#checks = this.#restRounds = 0
+    this.#lagBytes = 0
+    this.#checks = 0
+    this.#restRounds = 0
     this.#open(FREE)
   }
 

@@ -143,7 +143,8 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
 
   constructor(state: ReplicaState, log: GroupLog, shared: StoreContext, host: ReplicaHost) {
     this.core = openRaftGroup(state, log, shared)
-    this.#recentCommit = this.#overdueCommit = this.core.commitIndex
+    this.#recentCommit = this.core.commitIndex
+    this.#overdueCommit = this.core.commitIndex
     this.log = log
     this.state = state
     this.shared = shared

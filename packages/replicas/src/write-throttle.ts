@@ -2,7 +2,7 @@ import type { TimestampWaiter } from '@cordillera/timestamps'
 import type { ReplicasOptions } from './replicas-options.js'
 import type { StoreMonitor } from './store/store-monitor.js'
 
-/** Forwards requests for timestamps. While the memtable is full, writes have to wait here. */
+/** Holds writes back while the memtable is full, by delaying their requests for timestamps. */
 export class WriteThrottle {
   readonly #options: ReplicasOptions
   readonly #storeMonitor: StoreMonitor

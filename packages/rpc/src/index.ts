@@ -24,4 +24,4 @@ export { type Address, formatAddress, isLoopback, tryParseAddress } from './sock
 export { type ClientToken, clientIdOf } from './sockets/client-login.js'
 export { loadWebSocketTransport } from './sockets/load-transport.js'
 export { defaultTransportLimits, type TransportLimits } from './sockets/options.js'
-export type { NodeIdentity, RelayedClient, Transport, TransportHandlers } from './transport-port.js'
+export type { NodeIdentity, RelayedClient, Transport, TransportHandlers } from './transport.js'

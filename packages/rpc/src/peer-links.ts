@@ -28,7 +28,7 @@ import type { OnReply } from './pending-calls.js'
 import type { RangeRequest } from './range-call.js'
 import { Connections } from './relay/connections.js'
 import type { SnapshotMessage } from './snapshot-message.js'
-import type { NodeIdentity, Transport } from './transport-port.js'
+import type { NodeIdentity, Transport } from './transport.js'
 
 const defaultPeerLinkLimits: PeerLinkLimits = {
   isTrusted: true,

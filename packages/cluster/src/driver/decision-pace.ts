@@ -27,6 +27,7 @@ export class DecisionPace {
   }
 
   wake(): void {
-    this.#pausedUntilMs = this.#idlesUntilMs = Number.NEGATIVE_INFINITY
+    this.#pausedUntilMs = Number.NEGATIVE_INFINITY
+    this.#idlesUntilMs = Number.NEGATIVE_INFINITY
   }
 }

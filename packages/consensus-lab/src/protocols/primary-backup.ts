@@ -8,8 +8,13 @@ interface Suffix {
   readonly values: readonly Value[]
 }
 
+/** A heartbeat has no values. Its `slot` tells a backup how long the log should be. */
+interface PrimaryMessage extends Suffix {
+  readonly kind: 'copy' | 'heartbeat'
+}
+
 type PrimaryBackupMessage =
-  | ({ readonly kind: 'copy' | 'heartbeat' } & Suffix)
+  | PrimaryMessage
   /** Asks for the log from `slot` on. */
   | { readonly kind: 'fetch'; readonly slot: number }
 
@@ -22,12 +27,14 @@ type PrimaryBackupMessage =
  * Outages".
  */
 export class PrimaryBackup implements Replica<PrimaryBackupMessage> {
+  /** True while this replica believes that it is the primary. Several may believe so at once. */
   takesWrites = false
   readonly #host: ReplicaHost<PrimaryBackupMessage, Suffix>
   readonly #timer: ElectionTimer
   readonly #values: Value[] = []
-  /** The highest epoch seen, and the epoch whose primary wrote `#values`. */
+  /** The highest epoch seen. */
   #epoch = 0
+  /** The epoch whose primary wrote `#values`. It lags until a backup has the new log. */
   #logEpoch = 0
   #ticks = 0
 
@@ -39,7 +46,7 @@ export class PrimaryBackup implements Replica<PrimaryBackupMessage> {
   }
 
   propose(value: Value): void {
-    const suffix = this.#next([value])
+    const suffix = this.#suffixAtEnd([value])
     this.#write(suffix)
     this.#host.afterSync(() => this.#host.broadcast({ kind: 'copy', ...suffix }))
   }
@@ -51,42 +58,48 @@ export class PrimaryBackup implements Replica<PrimaryBackupMessage> {
       this.takesWrites = true
       this.#epoch = ballotAbove(this.#epoch, this.#host)
       this.#host.note(`takes over in epoch ${this.#epoch}`)
-      this.#write(this.#next([]))
+      // The empty suffix saves the new epoch.
+      this.#write(this.#suffixAtEnd([]))
       this.#sendHeartbeat()
     }
   }
 
   receive(from: number, message: PrimaryBackupMessage): void {
-    const host = this.#host
-    if (message.kind === 'fetch') {
-      const { slot } = message
-      if (!this.takesWrites || slot > this.#values.length) return
-      const copy = { kind: 'copy', epoch: this.#epoch, slot, values: this.#values.slice(slot) } as const
-      host.afterSync(() => host.send(from, copy))
-      return
-    }
-    const { kind, epoch, slot, values } = message
+    if (message.kind === 'fetch') this.#onFetch(from, message.slot)
+    else this.#onPrimaryMessage(from, message)
+  }
+
+  #onFetch(backup: number, slot: number): void {
+    if (!this.takesWrites || slot > this.#values.length) return
+    const copy = { kind: 'copy', epoch: this.#epoch, slot, values: this.#values.slice(slot) } as const
+    this.#host.afterSync(() => this.#host.send(backup, copy))
+  }
+
+  #onPrimaryMessage(primary: number, { kind, epoch, slot, values }: PrimaryMessage): void {
     if (epoch < this.#epoch) return
-    if (this.takesWrites) host.note('steps down')
+    if (this.takesWrites) this.#host.note('steps down')
     this.takesWrites = false
     this.#epoch = epoch
     this.#timer.reset()
     // A log from another epoch may differ anywhere, so the backup replaces all of it.
-    const isCurrent = epoch === this.#logEpoch
-    const matching = isCurrent ? this.#values.length : 0
-    if (slot > matching) host.send(from, { kind: 'fetch', slot: matching })
-    else if (!isCurrent || (kind === 'copy' && slot + values.length > matching)) this.#write({ epoch, slot, values })
+    const isSameLog = epoch === this.#logEpoch
+    const matchingSlots = isSameLog ? this.#values.length : 0
+    const hasGap = slot > matchingSlots
+    const hasNewValues = kind === 'copy' && slot + values.length > matchingSlots
+    if (hasGap) this.#host.send(primary, { kind: 'fetch', slot: matchingSlots })
+    else if (!isSameLog || hasNewValues) this.#write({ epoch, slot, values })
   }
 
   #sendHeartbeat(): void {
-    const heartbeat = { kind: 'heartbeat', ...this.#next([]) } as const
+    const heartbeat = { kind: 'heartbeat', ...this.#suffixAtEnd([]) } as const
     this.#host.afterSync(() => this.#host.broadcast(heartbeat))
   }
 
-  #next(values: readonly Value[]): Suffix {
+  #suffixAtEnd(values: readonly Value[]): Suffix {
     return { epoch: this.#epoch, slot: this.#values.length, values }
   }
 
+  /** Decides the values after the local sync, without waiting for any other replica. */
   #write(suffix: Suffix): void {
     this.#replace(suffix)
     this.#host.save(suffix)
@@ -94,7 +107,8 @@ export class PrimaryBackup implements Replica<PrimaryBackupMessage> {
   }
 
   #replace({ epoch, slot, values }: Suffix): void {
-    this.#epoch = this.#logEpoch = epoch
+    this.#epoch = epoch
+    this.#logEpoch = epoch
     this.#values.splice(slot, Infinity, ...values)
   }
 

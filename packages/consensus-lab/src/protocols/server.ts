@@ -97,6 +97,7 @@ export class Server implements Program, Log {
   #rollBack(slot: number): void {
     this.#host.note(`discards ${JSON.stringify(this.#values.splice(slot))}`)
     this.#dedupTable.clear()
-    this.firstGap = this.applied.length = 0
+    this.firstGap = 0
+    this.applied.length = 0
   }
 }

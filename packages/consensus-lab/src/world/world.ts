@@ -88,7 +88,8 @@ export class World<P extends Program> {
     this.note(id, 'loses power')
     machine.process.kill()
     machine.disk.crash(keep)
-    machine.process = machine.program = undefined
+    machine.process = undefined
+    machine.program = undefined
   }
 
   /** Does nothing if the machine is up. */

@@ -63,12 +63,13 @@ it('finds the commands in advice', () => {
   const advice =
     'start it; cordillera doctor --data DIR says why. Only if it is lost: cordillera node decommission 3, then cordillera settings set a=true'
   const commands = ['cordillera doctor --data DIR', 'cordillera node decommission 3', 'cordillera settings set a=true']
-  expect(splitAdvice(advice).filter((_, i) => i % 2 === 1)).toEqual(commands)
-  expect(splitAdvice(advice).join('')).toBe(advice)
+  const parts = splitAdvice(advice)
+  expect(parts.filter(({ isCommand }) => isCommand).map(({ text }) => text)).toEqual(commands)
+  expect(parts.map(({ text }) => text).join('')).toBe(advice)
 })
 
 it.each(['cordillera wait balanced', 'cordillera rebalance resume'])('offers the whole of %s to copy', (command) => {
-  expect(splitAdvice(`run ${command}`)[1]).toBe(command)
+  expect(splitAdvice(`run ${command}`)[1]).toEqual({ text: command, isCommand: true })
 })
 
 it('derives rates from counters, but not across a restart', () => {

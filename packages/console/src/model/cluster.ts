@@ -111,5 +111,13 @@ export function healthTone({ cluster }: Cluster): Exclude<Tone, 'neutral'> {
 const COMMAND =
   /(cordillera (?:(?:node|range|settings|cert|upgrade|operator|debug|user|rebalance|wait) [a-z-]+|[a-z]+)(?: (?:--[a-z-]+|\d+|[A-Z]{2,}|\w+=\w+|certs)\b)*)/
 
-/** Splits the advice of a finding. The parts with odd indexes are commands. */
-export const splitAdvice = (advice: string): string[] => advice.split(COMMAND)
+export interface AdvicePart {
+  readonly text: string
+  readonly isCommand: boolean
+}
+
+/** Splits the advice of a finding into prose and commands. The first part is always prose. */
+export function splitAdvice(advice: string): AdvicePart[] {
+  // `split` puts each match of the pattern's group between the texts around it.
+  return advice.split(COMMAND).map((text, i) => ({ text, isCommand: i % 2 === 1 }))
+}

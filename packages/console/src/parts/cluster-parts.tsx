@@ -9,7 +9,7 @@ import { CopyButton, Emblem, TONE_ICONS } from './basics.js'
 /** A finding may concern thousands of ranges, and its links should fit into one line. */
 const LINKS_MAX = 3
 
-/** `#/ranges/7` for "range 7". */
+/** Links to the page of a range or a node. The default label is like "range 7". */
 export function IdLink({ kind, id, label }: { kind: 'range' | 'node'; id: number; label?: string }) {
   return (
     <a className="link whole" href={`#/${kind}s/${id}`}>
@@ -18,9 +18,14 @@ export function IdLink({ kind, id, label }: { kind: 'range' | 'node'; id: number
   )
 }
 
-/** The console of another node. Its address comes from the cluster, so it may only name a host. */
+const HOST_AND_PORT = /^[\w.:[\]-]+$/
+
+/**
+ * Links to the console of another node. The node chooses its own address, and could add a path or
+ * a login to it. Such an address is shown as plain text.
+ */
 export function ConsoleLink({ address }: { address: string }) {
-  if (!/^[\w.:[\]-]+$/.test(address)) return <span className="mono">{address}</span>
+  if (!HOST_AND_PORT.test(address)) return <span className="mono">{address}</span>
   return (
     <a className="link mono" href={`${location.protocol}//${address}/console/`}>
       {address}
@@ -28,12 +33,13 @@ export function ConsoleLink({ address }: { address: string }) {
   )
 }
 
+/** The first key of a span and the key after it. An open side reads "start" or "end". */
 export function Bounds({ span }: { span: Span }) {
   if (isSystem(span)) return <span className="muted">The cluster’s own data</span>
   const [start, end] = showBounds(span)
-  const bound = (text: string | undefined, open: string) =>
+  const bound = (text: string | undefined, whenOpen: string) =>
     text === undefined ? (
-      <span>{open}</span>
+      <span>{whenOpen}</span>
     ) : (
       <code className="clip" title={text}>
         {text}
@@ -48,6 +54,7 @@ export function Bounds({ span }: { span: Span }) {
   )
 }
 
+/** The legend of the colours for load. `top` is the rate that has the brightest one. */
 export function LoadScale({ top, unit }: { top: number; unit: string }) {
   const stops = [0, 0.2, 0.4, 0.6, 0.8, 1].map(heatColor)
   return (
@@ -60,24 +67,25 @@ export function LoadScale({ top, unit }: { top: number; unit: string }) {
   )
 }
 
-/** A command stays within its sentence, because a destructive one comes with its condition. */
+/**
+ * Shows the next step of a finding, with a button to copy each command. The buttons stay within the
+ * sentence, so that nobody copies a destructive command without seeing when it applies.
+ */
 export function Advice({ text }: { text: string }) {
   return splitAdvice(text).map((part, i) => (
     // biome-ignore lint/suspicious/noArrayIndexKey: the parts have no other identity
     <Fragment key={i}>
-      {i % 2 === 1 ? (
-        <CopyButton text={part} title="Copy the command">
-          <code>{part}</code>
+      {part.isCommand && (
+        <CopyButton text={part.text} title="Copy the command">
+          <code>{part.text}</code>
         </CopyButton>
-      ) : i === 0 ? (
-        capitalize(part)
-      ) : (
-        part
       )}
+      {!part.isCommand && (i === 0 ? capitalize(part.text) : part.text)}
     </Fragment>
   ))
 }
 
+/** The doctor's findings as one card. Their ages are counted up to `atMs`. */
 export function Findings({ findings, atMs }: { findings: readonly Finding[]; atMs: number }) {
   if (findings.length === 0) return null
   return (

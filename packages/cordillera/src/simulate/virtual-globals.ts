@@ -92,7 +92,7 @@ class VirtualTimer {
   #isCleared = false
   #hasRef = true
 
-  constructor(callback: AnyFunction, args: unknown[], delayMs: number, repeats = false) {
+  constructor(callback: AnyFunction, args: unknown[], delayMs: number, { repeats = false } = {}) {
     if (typeof callback !== 'function')
       throw Object.assign(new TypeError('The callback must be a function'), { code: 'ERR_INVALID_ARG_TYPE' })
     this.#callback = () => callback.apply(this, args)
@@ -157,7 +157,7 @@ function callbackTimersOver({ clearTimeout, clearImmediate }: typeof timers): Re
   }
   return {
     setTimeout: (callback, ms, ...args) => new VirtualTimer(callback, args, delayOf(ms)),
-    setInterval: (callback, ms, ...args) => new VirtualTimer(callback, args, delayOf(ms), true),
+    setInterval: (callback, ms, ...args) => new VirtualTimer(callback, args, delayOf(ms), { repeats: true }),
     setImmediate: (callback, ...args) => new VirtualTimer(callback, args, IMMEDIATE_MS),
     clearTimeout: clearing(clearTimeout),
     clearInterval: clearing(clearTimeout),

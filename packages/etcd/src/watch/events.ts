@@ -56,7 +56,9 @@ export async function firstMessageWithPrevious(
     return entry === undefined ? { type, kv } : { type, kv, prevKv: toKeyValue(key, entry) }
   }
   const message: Event[] = []
-  for (let bytes = 0, reads = READS.first; ; ) {
+  let bytes = 0
+  let reads = READS.first
+  for (;;) {
     const wanted = events.slice(message.length, message.length + reads)
     let [room, largest] = [MESSAGE_BYTES, 1]
     // Values that are larger than expected are dropped as they arrive, and read again later.

@@ -60,7 +60,9 @@ export class FrameReader {
       this.#receivedBytes = end
       if (end < this.#length) return
       this.#message = NO_MESSAGE
-      this.#prefixBytes = this.#length = this.#receivedBytes = 0
+      this.#prefixBytes = 0
+      this.#length = 0
+      this.#receivedBytes = 0
       this.#listener.onMessage(message)
     }
   }

@@ -108,14 +108,16 @@ export class RelayChooser {
     target.isProbeOutdated = target.incarnation > 0 && target.relay === undefined
     // A restart explains the lost links.
     target.incarnation = incarnation
-    target.flaps = target.flappingUntilMs = 0
+    target.flaps = 0
+    target.flappingUntilMs = 0
   }
 
   onDown(node: NodeId): void {
     const target = this.#target(node)
     const { upAtMs, relay } = target
     if (upAtMs === undefined) return
-    target.upAtMs = target.answersSinceMs = undefined
+    target.upAtMs = undefined
+    target.answersSinceMs = undefined
     target.probeAtMs = 0
     if (relay !== undefined) relay.keepUntilMs = 0
     else {

@@ -138,8 +138,11 @@ export class TransactionTable {
     const { size } = this.#intents
     if (size > UNINDEXED_KEYS_MAX) this.#index ??= new KeyIndex(this.#intents.keys())
     const keys = this.#index?.tryKeysWithin(span, size >> 3)
-    if (keys !== undefined) for (const key of keys) for (const intent of this.intentsOf(key)) visit(intent)
-    else this.forEachIntent((intent) => spanContains(span, intent.mutation.key) && visit(intent))
+    if (keys !== undefined) {
+      for (const key of keys) for (const intent of this.intentsOf(key)) visit(intent)
+    } else {
+      this.forEachIntent((intent) => spanContains(span, intent.mutation.key) && visit(intent))
+    }
   }
 
   /** True if {@link forEachIntentWithin} would visit thousands of keys. */

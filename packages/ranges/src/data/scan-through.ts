@@ -14,7 +14,8 @@ export async function scanThrough<Bounds extends ScanBounds>(
 ): Promise<ScanPage> {
   const entries: ScanEntry[] = []
   let bytes = 0
-  for (let span = request; ; ) {
+  let span = request
+  for (;;) {
     const { limit, bytesMax, values } = request
     const left = { limit: Math.max(1, limit - entries.length), bytesMax: Math.max(1, bytesMax - bytes) }
     const page = await scan({ ...span, ...left })

@@ -179,7 +179,9 @@ export class SnapshotReceiver {
       stream.staged = this.#shared.stateStore.stageSnapshot(stream.to)
       stream.heardAt = this.#shared.clock.now()
     }
-    if (streams[0]?.isRepair) for (const { staged } of streams) if (staged !== undefined) staged.priority = 'repair'
+    if (streams[0]?.isRepair) {
+for (const { staged } of streams) if (staged !== undefined) staged.priority = 'repair'
+}
   }
 
   #onChunk(stream: Stream, chunk: Uint8Array): void {

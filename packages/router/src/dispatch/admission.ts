@@ -36,7 +36,7 @@ export interface AdmissionDeps {
  * Decides whether a client's call may start. It may not if the node is full, or if the node is
  * crowded and one of the call's ranges is behind. See decision 0007.
  *
- * A port calls {@link tryAdmit} once for each call. The router then only counts, so it never refuses
+ * A server calls {@link tryAdmit} once per call. The router then only counts, so it never refuses
  * a part of that call, or the node's own work.
  */
 export class Admission {
@@ -56,7 +56,7 @@ export class Admission {
   #parts = 0
   /** The parts that wait for their snapshot, and so are no operations yet. */
   #expectedParts = 0
-  /** The calls that a port builds from several operations, such as a transaction of etcd. */
+  /** The calls that a server builds from several operations, such as a transaction of etcd. */
   #compoundCalls = 0
   /** It only moves forward. */
   #phase: 'open' | 'draining' | 'closed' = 'open'
@@ -183,7 +183,7 @@ export class Admission {
     }
   }
 
-  /** Counts a call that a port builds from several operations and parts, until it ends. */
+  /** Counts a call that a server builds from several operations and parts, until it ends. */
   async during<Result>(call: Promise<Result>): Promise<Result> {
     this.#addCompoundCalls(1)
     try {
@@ -240,7 +240,9 @@ export class Admission {
   /** Takes the unfinished batches of all ranges and of all nodes' gets, each oldest first. */
   measure(batches: Iterable<AnyBatch>, gets: Iterable<Backlog>): void {
     const { lost } = this
-    lost.operations = lost.bytes = lost.scans = 0
+    lost.operations = 0
+    lost.bytes = 0
+    lost.scans = 0
     const nowMs = this.#deps.clock.now()
     this.#busyLanes.clear()
     this.#refusals.clear()
@@ -269,7 +271,8 @@ export class Admission {
     if (id < load.newestAnsweredId) return
     if (!this.#busyLanes.has(load)) {
       this.#busyLanes.add(load)
-      load.operations = load.bytes = 0
+      load.operations = 0
+      load.bytes = 0
       load.oldestMs = queuedAtMs
     }
     load.operations += live

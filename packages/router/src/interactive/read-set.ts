@@ -82,7 +82,8 @@ async function isSame(
 ): Promise<boolean> {
   const plan = { end, reverse: false, limit: PAGE_ENTRIES, bytesMax: PAGE_BYTES, values: false, at }
   let found = 0
-  for (let from = start; ; ) {
+  let from = start
+  for (;;) {
     const { entries, more } = await scan({ ...plan, start: from })
     if (entries.some(({ version }) => version > since)) return false
     found += entries.length

@@ -32,9 +32,10 @@ export class SortedMap<Value> {
     return found
   }
 
-  *within({ start, end }: Span, reverse = false): Generator<Entry<Value>, undefined> {
+  *within({ start, end }: Span, { reverse = false } = {}): Generator<Entry<Value>, undefined> {
     const path: Node<Value>[] = []
-    for (let node = this.#root; ; ) {
+    let node = this.#root
+    for (;;) {
       while (node !== undefined) {
         if (node.key < start) node = node.right
         else if (end !== null && node.key >= end) node = node.left

@@ -84,7 +84,7 @@ export class WriteBuffer {
       entries.push(values ? entry : { ...entry, value: entry.value.subarray(0, 0) })
       return true
     }
-    const puts = written.puts.within(plan, reverse)
+    const puts = written.puts.within(plan, { reverse })
     let put = puts.next().value
     const tryAddPutsThrough = (key: Key | undefined): boolean => {
       for (; put !== undefined; put = puts.next().value) {

@@ -9,7 +9,7 @@ import {
   type NodeId,
 } from '@cordillera/base'
 import { FRAME_HEAD_BYTES, malformed, RecordKind } from '../codec/record.js'
-import type { NodeIdentity, Transport, TransportHandlers } from '../transport-port.js'
+import type { NodeIdentity, Transport, TransportHandlers } from '../transport.js'
 import { LinkMap } from './link-map.js'
 import {
   encodeMissingLinks,
@@ -168,7 +168,8 @@ export class Connections {
     peer.isIgnored = peer.avoidTicks > 0 && !isRelayed(peer.used)
     if (peer.isIgnored) return
     peer.direct = incarnation
-    peer.provenTicks = peer.silentTicks = 0
+    peer.provenTicks = 0
+    peer.silentTicks = 0
     for (const report of this.#map.reportsFor(node)) this.#deps.transport.send(node, encodeMissingLinks(report))
     if (this.#lastReport !== undefined) this.#deps.transport.send(node, encodeMissingLinks(this.#lastReport))
     if (!isRelayed(peer.used) || peer.used.incarnation !== incarnation) this.#useDirect(peer)

@@ -1,6 +1,6 @@
 import { CordilleraError } from '@cordillera/base'
 import { FRAME_BYTES_MAX } from '../codec/record.js'
-import type { TransportHandlers } from '../transport-port.js'
+import type { TransportHandlers } from '../transport.js'
 import { decodeQuestion, encodeAnswer, encodeFailure } from './hello.js'
 import type { MessageSocket } from './message-socket.js'
 import type { SocketDeps } from './options.js'

@@ -11,6 +11,13 @@ import { MessageSocket } from './message-socket.js'
 import type { ThrottledLog } from './throttled-log.js'
 import { WebSocketServer } from './ws.js'
 
+interface ListenerOptions {
+  readonly log: ThrottledLog
+  readonly connectionsMax: number
+  readonly tls: Tls<Socket> | undefined
+  readonly events: ListenerEvents
+}
+
 interface ListenerEvents {
   /** `isClient` is true if the connection used the client path. */
   onAccept(socket: MessageSocket, isClient: boolean, headers: IncomingHttpHeaders): void
@@ -25,23 +32,27 @@ const HEADERS_TIMEOUT_MS = 5_000
 /** An upgrade request needs a few hundred bytes. The rest is for headers that proxies add. */
 const HEADER_BYTES_MAX = 8 * 1024
 
+/** A client adds this to the path if it wants to be relayed to another node. */
+const RELAY_QUERY = /\?node=(\d{1,10})$/
+
 /**
  * The peer port: an HTTP server that accepts only WebSocket upgrades on two paths. It rejects
  * everything else, including browsers, which it recognizes by their Origin header.
  */
 export class Listener {
   readonly #server: Server
-  readonly #upgrades: ReadonlyMap<string | undefined, WebSocketServer>
+  /** By path. Clients have stricter limits than peers. */
+  readonly #webSocketServers: ReadonlyMap<string | undefined, WebSocketServer>
   readonly #log: ThrottledLog
   readonly #sockets = new Set<Socket>()
   readonly #events: ListenerEvents
   readonly #tls: TlsAcceptor<Socket> | undefined
 
-  constructor(log: ThrottledLog, connectionsMax: number, tls: Tls<Socket> | undefined, events: ListenerEvents) {
+  constructor({ log, connectionsMax, tls, events }: ListenerOptions) {
     this.#log = log
     this.#events = events
     const options = { noServer: true, clientTracking: false, ...SOCKET_OPTIONS }
-    this.#upgrades = new Map([
+    this.#webSocketServers = new Map([
       [PEER_PATH, new WebSocketServer(options)],
       [CLIENT_PATH, new WebSocketServer({ ...options, ...CLIENT_OPTIONS })],
     ])
@@ -62,7 +73,7 @@ export class Listener {
     })
     this.#server.on('clientError', (error, socket: Duplex) => {
       this.#onGarbage(socket as Socket, error.message)
-      // The answer tells a dialler with TLS that this port has none.
+      // A TLS handshake ends up here if this port has no TLS. A plain answer tells the dialler so.
       socket.end('HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n')
       socket.destroy()
     })
@@ -87,17 +98,18 @@ export class Listener {
 
   /** Stops accepting and waits for all connections to close. Destroys them after `graceMs`. */
   async close(clock: Clock, graceMs: number): Promise<void> {
-    const gone = new Promise<void>((resolve) => this.#server.close(() => resolve()))
+    const allClosed = new Promise<void>((resolve) => this.#server.close(() => resolve()))
     this.#tls?.close()
     const timer = clock.after(graceMs, () => {
       for (const socket of this.#sockets) socket.destroy()
     })
-    await gone
+    await allClosed
     timer.cancel()
   }
 
   /** Puts the TLS handshake between a new connection and the HTTP parser. */
   #requireTls(tls: Tls<Socket>, connectionsMax: number): TlsAcceptor<Socket> {
+    // `node:http` attaches its parser in its own listener, which so far is the only one.
     const [attachParser] = this.#server.listeners('connection')
     const acceptor = tls.createAcceptor({
       connectionsMax,
@@ -117,16 +129,19 @@ export class Listener {
 
   #onUpgrade(request: IncomingMessage, socket: Socket, head: Buffer): void {
     const { headers, url = '' } = request
-    const [path, node] = url.split(/\?node=(\d{1,10})$/)
-    const upgrades = this.#upgrades.get(path)
-    if (upgrades === undefined || headers.origin !== undefined) {
+    const [path, wantedNode] = url.split(RELAY_QUERY)
+    const webSocketServer = this.#webSocketServers.get(path)
+    if (webSocketServer === undefined || headers.origin !== undefined) {
       this.#onGarbage(socket, 'upgrade from a browser or for an unknown path')
       refuseUpgrade(socket, '404 Not Found')
       return
     }
     const isClient = path === CLIENT_PATH
-    if (isClient && node !== undefined && this.#events.tryRelay({ socket, headers, node: Number(node) })) return
-    upgrades.handleUpgrade(request, socket, head, (ws) => {
+    if (isClient && wantedNode !== undefined) {
+      const isRelayed = this.#events.tryRelay({ socket, headers, node: Number(wantedNode) })
+      if (isRelayed) return
+    }
+    webSocketServer.handleUpgrade(request, socket, head, (ws) => {
       this.#events.onAccept(new MessageSocket(ws, socket, UNAUTHENTICATED_BYTES_MAX), isClient, headers)
     })
   }

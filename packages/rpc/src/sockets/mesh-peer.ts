@@ -1,5 +1,5 @@
 import type { Incarnation, NodeId, Timer } from '@cordillera/base'
-import type { NodeIdentity } from '../transport-port.js'
+import type { NodeIdentity } from '../transport.js'
 import type { Handshake } from './handshake.js'
 import type { Hello, Refusal } from './hello.js'
 import type { MessageSocket } from './message-socket.js'

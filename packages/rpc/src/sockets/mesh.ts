@@ -1,6 +1,6 @@
 import type { Buffer } from 'node:buffer'
 import { Deferred, getOrAdd, isClientId, NONE, type NodeId, type Random, waitAtMost } from '@cordillera/base'
-import type { NodeIdentity } from '../transport-port.js'
+import type { NodeIdentity } from '../transport.js'
 import { tryParseAddress } from './address.js'
 import { clientPathTo } from './client-relay.js'
 import { type DialDeps, type DialEvents, dial, PEER_PATH } from './dial.js'

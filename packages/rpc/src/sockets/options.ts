@@ -1,7 +1,7 @@
 import type { Socket } from 'node:net'
 import type { Budget, Clock, Logger, Random, Tls } from '@cordillera/base'
 import type { Authenticator } from '@cordillera/ranges'
-import type { TransportHandlers } from '../transport-port.js'
+import type { TransportHandlers } from '../transport.js'
 import type { Address } from './address.js'
 import type { ClientToken } from './client-login.js'
 import type { ThrottledLog } from './throttled-log.js'

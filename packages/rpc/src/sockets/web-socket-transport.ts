@@ -6,7 +6,7 @@ import { Login } from '@cordillera/ranges'
 import { ClientBudget } from '../client-budget.js'
 import { NameCache, type SlowLookUp } from '../name-cache.js'
 import { ROUTE_NODES_MAX } from '../relay/relay-codec.js'
-import type { NodeIdentity, RelayedClient, Transport, TransportHandlers } from '../transport-port.js'
+import type { NodeIdentity, RelayedClient, Transport, TransportHandlers } from '../transport.js'
 import { type Address, parseAddress } from './address.js'
 import { decideLogin, refuseUser } from './client-login.js'
 import { type Origin, originOf, refuseUpgrade, relayClient, type Upgrade } from './client-relay.js'
@@ -59,9 +59,14 @@ export class WebSocketTransport implements Transport {
       warn: (event, fields) => this.#log.warn(event, fields.host, fields),
     })
     const { connectionsMax } = this.#limits
-    this.#listener = new Listener(this.#log, connectionsMax, options.tls, {
-      onAccept: (...accepted) => this.#onAccept(...accepted),
-      tryRelay: (upgrade) => this.#tryRelay(upgrade),
+    this.#listener = new Listener({
+      log: this.#log,
+      connectionsMax,
+      tls: options.tls,
+      events: {
+        onAccept: (...accepted) => this.#onAccept(...accepted),
+        tryRelay: (upgrade) => this.#tryRelay(upgrade),
+      },
     })
   }
 

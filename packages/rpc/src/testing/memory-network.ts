@@ -1,5 +1,5 @@
 import type { Clock, Incarnation, NodeId } from '@cordillera/base'
-import type { Transport, TransportHandlers } from '../transport-port.js'
+import type { Transport, TransportHandlers } from '../transport.js'
 
 /** In-memory transports that a test connects and disconnects. Frames arrive on the next turn. */
 export class MemoryNetwork {

@@ -6,18 +6,25 @@ import { refuseForeignContents, STATE, userAtRiskFromRoot } from './directory-co
 import { isOpenInThisProcess, lockDirectory, type Unlock } from './directory-lock.js'
 import { describeOwner, removeOwner, tryReadOwner } from './owner-file.js'
 
-/** Locks an existing directory, checks that it is ours, and tidies up after a dead owner. */
+/**
+ * Makes this process the only user of an existing data directory. It refuses a directory with
+ * another program's files, and removes the owner file that a dead process has left.
+ *
+ * {@link directoryError} turns a rejection into an error for the user.
+ */
 export async function claimDirectory(path: string): Promise<Unlock> {
   const unlock = await lockDirectory(path)
   try {
     refuseRoot(path)
-    const [former] = await Promise.all([tryReadOwner(path), refuseForeignContents(path)])
-    if (former === undefined) return unlock
-    // A worker thread that is ending loses the lock before its LevelDB has closed.
-    const isEnding = former.pid === process.pid && isOpenInThisProcess(join(path, STATE, 'LOCK'))
-    if (isEnding) throw new CordilleraError('DIRECTORY_IN_USE')
-    // Only LevelDB's lock shows an owner in another container.
-    await assertUnlocked(join(path, STATE))
+    const [formerOwner] = await Promise.all([tryReadOwner(path), refuseForeignContents(path)])
+    if (formerOwner === undefined) return unlock
+    // We hold the directory's lock, but in two cases the former owner still uses the database.
+    // First, a worker thread that is ending loses that lock before its LevelDB has closed.
+    const statePath = join(path, STATE)
+    const isThreadEnding = formerOwner.pid === process.pid && isOpenInThisProcess(join(statePath, 'LOCK'))
+    if (isThreadEnding) throw new CordilleraError('DIRECTORY_IN_USE')
+    // Second, the owner may run in another container. Only LevelDB's own lock shows that.
+    await assertUnlocked(statePath)
     await removeOwner(path)
     return unlock
   } catch (error) {
@@ -26,6 +33,7 @@ export async function claimDirectory(path: string): Promise<Unlock> {
   }
 }
 
+/** Throws if this process runs as root in another user's directory. */
 function refuseRoot(path: string): void {
   const uid = userAtRiskFromRoot(path)
   if (uid === undefined) return
@@ -37,13 +45,14 @@ function refuseRoot(path: string): void {
 /** Gives the error a code. The details of `DIRECTORY_IN_USE` describe the owner, if it is known. */
 export async function directoryError(path: string, error: unknown): Promise<CordilleraError> {
   if (error instanceof CordilleraError && error.code !== 'DIRECTORY_IN_USE') return error
-  if (causeChain(error).some(({ code }) => code === 'LEVEL_LOCKED' || code === 'DIRECTORY_IN_USE')) {
+  const codes = causeChain(error).map(({ code }) => code)
+  if (codes.includes('LEVEL_LOCKED') || codes.includes('DIRECTORY_IN_USE')) {
     const owner = await tryReadOwner(path)
     const detail = `${path} is in use by ${describeOwner(owner)}; stop it, or choose another directory`
     return new CordilleraError('DIRECTORY_IN_USE', { detail, details: { path, ...owner }, cause: error })
   }
-  const isReadOnly = causeChain(error).some(({ code }) => code === 'EROFS')
-  const next = isReadOnly ? '. Make it writable, or read it with open(path, { readOnly: true })' : ''
-  const detail = `${path} cannot be used: ${messageOf(error)}${next}`
+  const isReadOnly = codes.includes('EROFS')
+  const remedy = isReadOnly ? '. Make it writable, or read it with open(path, { readOnly: true })' : ''
+  const detail = `${path} cannot be used: ${messageOf(error)}${remedy}`
   return new CordilleraError('DIRECTORY_INVALID', { detail, cause: error })
 }

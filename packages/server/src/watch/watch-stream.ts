@@ -17,7 +17,12 @@ export const EVENT_STREAM = 'text/event-stream'
  */
 const STOP_GRACE_MS = 500
 
-/** Sends one watch to one client. It asks for items only when the socket has room. */
+/**
+ * Sends one watch to one client. It asks for items only when the socket has room.
+ *
+ * A watch has no last item, so a stream always ends with an error. Before the head is sent, that is
+ * an ordinary error response. Afterwards it is a last item, with the version to resume from.
+ */
 export class WatchStream implements OpenStream {
   readonly socket: Socket
   readonly user: string | undefined
@@ -26,10 +31,14 @@ export class WatchStream implements OpenStream {
   readonly #format: StreamFormat
   readonly #startMs: number
   #watch: ServedWatch | undefined
-  /** Where the client can resume, once it has read everything that was written. */
-  #version: Version | undefined
+  /**
+   * Where the client can resume, once it has read everything that was written. Undefined while the
+   * existing entries are listed, because the client then has to start again.
+   */
+  #resumeVersion: Version | undefined
   #whyStopped = 'the node is stopping; resume the watch on another node'
   #stopTimer: Timer | undefined
+  /** Wakes `#send` when the socket has room again, or has closed. */
   #onWritable = (): void => {}
 
   constructor(deps: ServerDeps, res: ServerResponse, format: StreamFormat) {
@@ -41,10 +50,10 @@ export class WatchStream implements OpenStream {
     this.#startMs = deps.clock.now()
   }
 
-  /** Never rejects. */
+  /** Resolves when the stream has ended. Errors go to the client, so it never rejects. */
   async run(plan: WatchPlan): Promise<void> {
     if (this.socket.destroyed) return
-    this.#version = plan.since
+    this.#resumeVersion = plan.since
     try {
       const watch = this.#open(plan)
       const version = await watch.started
@@ -55,9 +64,12 @@ export class WatchStream implements OpenStream {
       }
       // A client that loses its connection before the first change needs a version to resume from.
       if (plan.since === undefined && !plan.initial) await this.#send([{ version, events: [] }])
-      const sendNext = async () => this.#send(await watch.next())
-      for (let isListing = plan.since === undefined && plan.initial; ; ) {
-        isListing = await (isListing ? this.#deps.streams.list(this, sendNext) : sendNext())
+      const sendNext = async (): Promise<boolean> => this.#send(await watch.next())
+      let isListing = plan.since === undefined && plan.initial
+      // Only an error ends this loop. Pages of existing entries wait for their turn.
+      for (;;) {
+        if (isListing) isListing = await this.#deps.streams.list(this, sendNext)
+        else isListing = await sendNext()
       }
     } catch (error) {
       this.#end(clientError(error, this.#deps.logger))
@@ -67,7 +79,7 @@ export class WatchStream implements OpenStream {
     }
   }
 
-  /** Ends the stream with UNAVAILABLE. */
+  /** Ends the stream with UNAVAILABLE. Closing the watch makes {@link run} send that error. */
   stop(detail = this.#whyStopped): void {
     this.#whyStopped = detail
     this.#watch?.close()
@@ -107,7 +119,7 @@ export class WatchStream implements OpenStream {
     this.#deps.meter.record('watch', this.#res.req.method, 200, this.#deps.clock.now() - this.#startMs)
   }
 
-  /** Resolves to true if more of the existing entries follow. */
+  /** Resolves to true if more of the existing entries follow. A closed watch has no `items`. */
   async #send(items: readonly WatchItem[] | undefined): Promise<boolean> {
     if (items === undefined) throw new CordilleraError('CLOSED')
     const { streams } = this.#deps
@@ -116,7 +128,8 @@ export class WatchStream implements OpenStream {
       for (const chunk of streams.encoder.chunksOf(items, this.#format)) {
         await streams.turn()
         if (this.socket.destroyed) throw new CordilleraError('CLOSED')
-        if (this.#res.write(chunk)) continue
+        const hasRoom = this.#res.write(chunk)
+        if (hasRoom) continue
         await new Promise<void>((resolve) => {
           this.#onWritable = resolve
         })
@@ -125,7 +138,7 @@ export class WatchStream implements OpenStream {
       streams.release(this, items)
     }
     const last = items.at(-1)!
-    this.#version = last.more ? undefined : last.version
+    this.#resumeVersion = last.more ? undefined : last.version
     return last.more === true
   }
 
@@ -136,10 +149,10 @@ export class WatchStream implements OpenStream {
     // An `EventSource` gives up for good after any status other than 200.
     if (!this.#res.headersSent && isEventStream && isTransient(error)) this.#sendHead()
     if (this.#res.headersSent) {
-      const details = { version: this.#version, heldBy: error.details?.heldBy }
+      const details = { version: this.#resumeVersion, heldBy: error.details?.heldBy }
       const json = JSON.stringify({ error: { ...problemOf(error), details } })
       // By the standard, a connection's first event erases the position unless it has an id.
-      const id = this.#version ?? restartId
+      const id = this.#resumeVersion ?? restartId
       this.#res.end(isEventStream ? `event: end\nid: ${id}\nretry: ${RETRY_AFTER_MS}\ndata: ${json}\n\n` : `${json}\n`)
     } else {
       sendProblem(this.#res, problemOf(error))

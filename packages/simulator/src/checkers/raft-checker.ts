@@ -164,7 +164,8 @@ export class RaftChecker {
     // The log was discarded, including the entries that are still being written.
     durable.terms.clear()
     durable.terms.set(index, term)
-    durable.lastIndex = written.lastIndex = index
+    durable.lastIndex = index
+    written.lastIndex = index
     written.unsynced = written.unsynced.map((one) => ({ ...one, entries: [] }))
   }
 

@@ -148,7 +148,8 @@ export class VirtualNetwork {
   heal(): void {
     for (const link of this.#links.values()) Object.assign(link, HEALTHY)
     for (const host of this.#hosts.values()) {
-      host.egress = host.ingress = undefined
+      host.egress = undefined
+      host.ingress = undefined
       host.lookUpMs = 0
     }
     this.resume()
@@ -410,7 +411,10 @@ class Pipe {
     this.#unsent = []
     this.#inFlight = []
     this.#buffered = []
-    this.#departedBytes = this.#lastAtMs = this.#pendingBytes = this.bufferedAmount = 0
+    this.#departedBytes = 0
+    this.#lastAtMs = 0
+    this.#pendingBytes = 0
+    this.bufferedAmount = 0
   }
 
   reset(): void {

@@ -39,8 +39,8 @@ async function sees(condition: () => boolean, withinMs: number): Promise<boolean
 function connect(addresses = [machines[0].address]): Promise<ClusterClient> {
   const clock = new ProcessClock(cluster.clock)
   const transport = new VirtualTransport({ host: cluster.network.host(APP), clock })
-  const ports = { clock, transport, random: cluster.fork(), logger: silentLogger }
-  return settle(ClusterClient.connect(addresses, 10_000, ports))
+  const platform = { clock, transport, random: cluster.fork(), logger: silentLogger }
+  return settle(ClusterClient.connect(addresses, 10_000, platform))
 }
 
 function set(how: 'block' | 'unblock', host: string, ...others: SimulatedNode[]): void {

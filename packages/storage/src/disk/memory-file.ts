@@ -116,7 +116,8 @@ export class MemoryFile {
     const copy = new MemoryFile()
     copy.#current = clonePages(this.#current)
     copy.#durable = clonePages(this.#current)
-    copy.#size = copy.#durableSize = this.#size
+    copy.#size = this.#size
+    copy.#durableSize = this.#size
     return copy
   }
 

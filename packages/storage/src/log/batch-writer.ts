@@ -87,7 +87,8 @@ export class BatchWriter {
     this.#position = start.position ?? SEGMENT_HEADER_BYTES
     this.#number = start.nextNumber
     this.#previous = start.previous
-    this.#openedAtMs = this.#busyAtMs = options.clock.now()
+    this.#openedAtMs = options.clock.now()
+    this.#busyAtMs = this.#openedAtMs
   }
 
   /** The number of the last durable batch, or 0. */

@@ -1,6 +1,9 @@
 import { assert, type LogIndex } from '@cordillera/base'
 import type { Entry } from '@cordillera/raft-core'
 
+/** The `pinnedFrom` of a tail whose entries are all durable. It is above every index. */
+export const NOTHING_PINNED: LogIndex = Number.MAX_SAFE_INTEGER
+
 /** Estimated memory per entry, in addition to its bytes. */
 const ENTRY_OVERHEAD_BYTES = 96
 
@@ -12,8 +15,8 @@ export class EntryTail {
   #entries: Entry[] = []
   #start = 0
   #firstIndex: LogIndex
-  /** Entries from this index on must not be evicted. */
-  pinnedFrom: LogIndex = Number.MAX_SAFE_INTEGER
+  /** Entries from this index on are not durable yet, and must not be evicted. */
+  pinnedFrom: LogIndex = NOTHING_PINNED
 
   constructor(nextIndex: LogIndex) {
     this.#firstIndex = nextIndex

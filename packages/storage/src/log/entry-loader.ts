@@ -67,12 +67,12 @@ export class EntryLoader {
       // Carried entries point to their new location before its batch is on disk.
       const isBeingWritten = selectRuns(group, from, to, bytesMax).some(({ run }) => !this.#writes.isWritten(run))
       if (isBeingWritten) await this.#writes.flush()
-      const { changes } = group
+      const { generation } = group
       const last = Math.min(to, group.lastIndex, group.tail.firstIndex - 1)
       if (from <= group.compactedIndex || from > last || this.#cache.findWindow(group, from)) return
       assert(group.isRemoved || group.image.runs.find(from) >= 0, 'an entry that has left memory is on disk')
       const entries = await this.#read(selectRuns(group, from, last, bytesMax), from, last, bytesMax)
-      if (group.changes !== changes || entries.length === 0) return
+      if (group.generation !== generation || entries.length === 0) return
       const bytes = cachedBytes(entries, 0)
       this.loads++
       this.#cache.adjustReserved(bytes - reserved)

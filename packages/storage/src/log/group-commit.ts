@@ -91,7 +91,8 @@ export class GroupCommit {
     this.#sealTimer?.cancel()
     this.#current?.reject(error)
     this.#next?.reject(error)
-    this.#current = this.#next = undefined
+    this.#current = undefined
+    this.#next = undefined
     this.#pending = []
     this.#options.onFailure(error)
   }

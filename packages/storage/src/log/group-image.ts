@@ -118,7 +118,9 @@ export class GroupImage {
   release(segments: SegmentTable): void {
     this.runs.clear(segments)
     for (const sequence of this.stateSequences) segments.release(sequence, 0)
-    this.#hardStateSequence = this.#flushedSequence = this.#baseSequence = 0
+    this.#hardStateSequence = 0
+    this.#flushedSequence = 0
+    this.#baseSequence = 0
   }
 }
 

@@ -1,11 +1,12 @@
 import { assert, type LogIndex, type ReplicaId, type Term } from '@cordillera/base'
 import type { Entry, HardState } from '@cordillera/raft-core'
-import { type EntryCache, EntryTail } from './entry-cache.js'
+import { type EntryCache, EntryTail, NOTHING_PINNED } from './entry-cache.js'
 import type { GroupImage } from './group-image.js'
 import type { GroupLog } from './group-log.js'
 import type { PendingRecord } from './pending-record.js'
 import { ENTRIES_RECORD_BYTES_MAX, RecordKind } from './record.js'
 
+/** The parts of the shared log that each of its groups uses. */
 export interface LogServices {
   readonly cache: EntryCache
   readonly entryBytesMax: number
@@ -15,8 +16,16 @@ export interface LogServices {
 }
 
 /**
- * A group's image plus the changes enqueued since. All entries that are not durable are in the
- * tail, so the image is up to date for every index below the tail.
+ * One group's log as its replica sees it, including the changes that are not on disk yet.
+ *
+ * A change takes three steps:
+ *
+ * 1. It is *enqueued* as a record. The fields of this class show it at once.
+ * 2. The record is *laid out* in a batch. That updates the `image`, which is what a restart finds.
+ * 3. The batch becomes *durable*.
+ *
+ * The `tail` holds the newest entries in memory, and pins those that are not durable. So the image
+ * is up to date for every index below the tail.
  */
 export class LoggedGroup implements GroupLog {
   readonly replicaId: ReplicaId
@@ -25,8 +34,8 @@ export class LoggedGroup implements GroupLog {
   hardState: HardState
   compactedIndex: LogIndex
   lastIndex: LogIndex
-  /** Counts truncations and resets, so that a running load notices them. */
-  changes = 0
+  /** Rises whenever entries are replaced or removed, so that a running load discards its result. */
+  generation = 0
   isRemoved = false
   pendingRecords = 0
   readonly tail: EntryTail
@@ -34,18 +43,22 @@ export class LoggedGroup implements GroupLog {
   #compactedTerm: Term
   #isCreated: boolean
   #damaged: boolean
+  /** The entries up to here are durable once the current batch is. */
   #laidOutThrough: LogIndex
+  /** The highest index that was passed to {@link recordFlushed}, or recovered. */
   #reportedFlushedIndex: LogIndex
 
-  constructor(replicaId: ReplicaId, image: GroupImage, services: LogServices, isCreated: boolean) {
+  constructor(replicaId: ReplicaId, image: GroupImage, services: LogServices, { isCreated }: { isCreated: boolean }) {
     this.replicaId = replicaId
     this.image = image
     this.#services = services
     this.#isCreated = isCreated
-    this.recoveredFlushedIndex = this.#reportedFlushedIndex = image.flushedIndex
+    this.recoveredFlushedIndex = image.flushedIndex
+    this.#reportedFlushedIndex = image.flushedIndex
     this.compactedIndex = image.compactedIndex
     this.#compactedTerm = image.compactedTerm
-    this.lastIndex = this.#laidOutThrough = image.lastIndex
+    this.lastIndex = image.lastIndex
+    this.#laidOutThrough = image.lastIndex
     this.#damaged = image.damaged
     const { term, vote, commitIndex } = image.hardState
     this.hardState = { term, vote, commitIndex: Math.max(this.compactedIndex, Math.min(commitIndex, this.lastIndex)) }
@@ -70,9 +83,10 @@ export class LoggedGroup implements GroupLog {
   entries(from: LogIndex, to: LogIndex, bytesMax: number): readonly Entry[] | undefined {
     if (from <= this.compactedIndex || from > this.lastIndex) return undefined
     const { cache } = this.#services
-    const first = this.tail.tryGet(from)
-    const window = first ? undefined : cache.findWindow(this, from)
-    if (!first && !window) return undefined
+    // Older entries are in memory only if a load has put them into a window of the cache.
+    const isInTail = this.tail.tryGet(from) !== undefined
+    const window = isInTail ? undefined : cache.findWindow(this, from)
+    if (!isInTail && !window) return undefined
     const found: Entry[] = []
     let bytes = 0
     for (let index = from; index <= to; index++) {
@@ -148,12 +162,14 @@ export class LoggedGroup implements GroupLog {
   reset(index: LogIndex, term: Term): void {
     this.#beginWrite()
     assert(index >= this.compactedIndex && (index > 0 || term === 0), 'a reset does not precede the compacted index')
-    this.changes++
+    this.generation++
     const { cache } = this.#services
     cache.dropWindows(this)
     cache.count(-this.tail.reset(index + 1))
-    this.tail.pinnedFrom = Number.MAX_SAFE_INTEGER
-    this.compactedIndex = this.lastIndex = this.#laidOutThrough = index
+    this.tail.pinnedFrom = NOTHING_PINNED
+    this.compactedIndex = index
+    this.lastIndex = index
+    this.#laidOutThrough = index
     this.#compactedTerm = term
     this.#services.enqueue({ kind: RecordKind.reset, group: this, index, term })
   }
@@ -168,6 +184,7 @@ export class LoggedGroup implements GroupLog {
   }
 
   onLaidOut(entries: readonly Entry[], start: number, end: number): void {
+    // A later append may have replaced some of these entries. Their successors are still pending.
     let last = end - 1
     while (last >= start && this.tail.tryGet(entries[last]!.index) !== entries[last]) last--
     if (last >= start) this.#laidOutThrough = entries[last]!.index
@@ -176,7 +193,7 @@ export class LoggedGroup implements GroupLog {
   onDurable(): void {
     const { tail } = this
     tail.pinnedFrom = Math.max(tail.pinnedFrom, this.#laidOutThrough + 1)
-    if (tail.pinnedFrom > this.lastIndex) tail.pinnedFrom = Number.MAX_SAFE_INTEGER
+    if (tail.pinnedFrom > this.lastIndex) tail.pinnedFrom = NOTHING_PINNED
     if (this.isRemoved) return
     assert(tail.firstIndex + tail.count === this.lastIndex + 1, 'the tail ends where the log does')
     if (this.pendingRecords === 0) this.#assertEqualsImage()
@@ -185,19 +202,21 @@ export class LoggedGroup implements GroupLog {
 
   onDamageFound(): void {
     if (this.#damaged || this.isRemoved) return
-    this.#damaged = this.image.damaged = true
+    this.#damaged = true
+    this.image.damaged = true
     this.#services.enqueue({ kind: RecordKind.carriedState, group: this })
   }
 
   onRemoved(): void {
     const { cache } = this.#services
     this.isRemoved = true
-    this.changes++
+    this.generation++
     cache.dropWindows(this)
     cache.count(-this.tail.reset(this.lastIndex + 1))
     cache.forget(this.tail)
   }
 
+  /** Throws if the group cannot be written. Its first write also records its creation. */
   #beginWrite(): void {
     this.#services.assertWritable()
     assert(!this.isRemoved, 'a removed group is not written to')
@@ -246,7 +265,7 @@ export class LoggedGroup implements GroupLog {
 
   #truncateFrom(index: LogIndex): void {
     const { cache } = this.#services
-    this.changes++
+    this.generation++
     cache.dropWindows(this)
     cache.count(-this.tail.truncateFrom(index))
     this.#laidOutThrough = Math.min(this.#laidOutThrough, index - 1)

@@ -13,7 +13,9 @@ export interface RecordOwner {
   readonly image: GroupImage
   /** Records that are enqueued but not yet laid out. */
   pendingRecords: number
+  /** The slice `[start, end)` has been copied into the batch that is written next. */
   onLaidOut(entries: readonly Entry[], start: number, end: number): void
+  /** All records that were laid out are now durable. */
   onDurable(): void
 }
 

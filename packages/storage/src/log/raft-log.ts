@@ -177,7 +177,7 @@ export class RaftLog {
       loadInto: (group, from, to, bytesMax) => this.#load(group, from, to, bytesMax),
     }
     for (const [id, image] of recovered.images) {
-      this.#groups.set(id, new LoggedGroup(id, image, this.#services, true))
+      this.#groups.set(id, new LoggedGroup(id, image, this.#services, { isCreated: true }))
     }
     this.#carry = new CarryForward({
       segments,
@@ -208,7 +208,7 @@ export class RaftLog {
   createGroup(replicaId: ReplicaId): GroupLog {
     this.#assertOpen()
     assert(!this.#groups.has(replicaId), 'a group is created once')
-    const group = new LoggedGroup(replicaId, new GroupImage(), this.#services, false)
+    const group = new LoggedGroup(replicaId, new GroupImage(), this.#services, { isCreated: false })
     this.#groups.set(replicaId, group)
     return group
   }

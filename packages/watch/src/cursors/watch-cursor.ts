@@ -80,19 +80,19 @@ export class WatchCursor implements Watch {
 
   close(): void {
     this.#takeConsumer()?.resolve(undefined)
-    this.#stop(new CordilleraError('CLOSED', { detail: 'the watch is closed' }), true)
+    this.#stop(new CordilleraError('CLOSED', { detail: 'the watch is closed' }), { isClosed: true })
   }
 
   fail(error: unknown): void {
     const { version } = this
-    if (!(error instanceof CordilleraError) || error.code === 'COMPACTED' || version === 0) this.#stop(error, false)
+    if (!(error instanceof CordilleraError) || error.code === 'COMPACTED' || version === 0) this.#stop(error)
     else {
       const details = { version, ...error.details }
-      this.#stop(new CordilleraError(error.code, { detail: error.message, details }), false)
+      this.#stop(new CordilleraError(error.code, { detail: error.message, details }))
     }
   }
 
-  #stop(error: unknown, isClosed: boolean): void {
+  #stop(error: unknown, { isClosed = false } = {}): void {
     if (this.#end !== undefined) return
     this.#end = { error, isClosed }
     this.#deps.cursors.delete(this)

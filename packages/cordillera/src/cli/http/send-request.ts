@@ -1,10 +1,12 @@
-import type { IncomingMessage } from 'node:http'
+import type { Buffer } from 'node:buffer'
+import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
 import type { RequestOptions } from 'node:https'
 import { buffer } from 'node:stream/consumers'
 import { CordilleraError, tlsMistake } from '@cordillera/base'
 import { messageOf } from '@cordillera/runtime'
 
 export interface ApiRequest {
+  /** Omit it for a GET. Any request with a method counts as one that may change something. */
   readonly method?: string
   readonly signal?: AbortSignal
   /** Gives up if the node sends nothing for this long. Default: five minutes. */
@@ -15,32 +17,44 @@ export interface ApiRequest {
   readonly consume?: (response: IncomingMessage) => Promise<void>
 }
 
+/** An answer with any status. The caller decides which ones are errors. */
+export interface ApiAnswer {
+  readonly status: number
+  readonly headers: IncomingHttpHeaders
+  readonly body: Buffer
+}
+
 /** Allows for a few lost packets. The kernel alone would try a dead address for minutes. */
 const CONNECT_MS = 10_000
 /** Longer than the slowest commands, such as a recovery, take to answer. */
 const SILENCE_MS = 300_000
 
 /**
- * Sends one request on its own connection, and rejects with a coded error if no answer arrives.
- * It avoids `fetch`, which accepts neither a CA nor a client certificate.
+ * Sends one request on its own connection. It avoids `fetch`, which accepts neither a CA nor a
+ * client certificate. If no answer arrives, it rejects with:
+ *
+ * - `HANDSHAKE_REFUSED` if TLS is set up wrongly;
+ * - `OUTCOME_UNKNOWN` if the node may have carried out a change;
+ * - `UNAVAILABLE` otherwise.
  */
 export async function sendRequest(
   url: string,
   { body, consume, silenceMs, ...options }: ApiRequest,
   tls?: RequestOptions,
-) {
+): Promise<ApiAnswer> {
   const { origin, protocol } = new URL(url)
   const isTls = protocol === 'https:'
   // Only a command that needs these modules should wait for them to load.
   const client = isTls ? process.getBuiltinModule('node:https') : process.getBuiltinModule('node:http')
   const request = client.request(url, { ...options, ...tls, agent: false, timeout: CONNECT_MS })
-  // Otherwise the node closes after an early refusal, and a large body would hide it behind EPIPE.
+  // Without keep-alive, the node closes the connection as soon as it refuses a request. While a
+  // large body is still being sent, the caller would then see EPIPE instead of the refusal.
   request.setHeader('connection', 'keep-alive')
-  let wasSent = false
+  let hasConnected = false
   request.on('timeout', () => request.destroy(new Error('timed out')))
   request.on('socket', (socket) =>
     socket.once(isTls ? 'secureConnect' : 'connect', () => {
-      wasSent = true
+      hasConnected = true
       socket.setTimeout(silenceMs ?? SILENCE_MS)
     }),
   )
@@ -52,17 +66,15 @@ export async function sendRequest(
     return { status: response.statusCode!, headers: response.headers, body: await buffer(response) }
   } catch (cause) {
     const error = cause as NodeJS.ErrnoException
-    const mistake = wasSent ? undefined : tlsMistake(error, request.socket ?? {})
+    const mistake = hasConnected ? undefined : tlsMistake(error, request.socket ?? {})
     if (mistake !== undefined) {
       const details = tls === undefined ? { remedy: 'name the directory with ca.crt in --tls-dir' } : {}
       throw new CordilleraError('HANDSHAKE_REFUSED', { detail: `${origin}: ${mistake.detail}`, details, cause })
     }
     const reason = options.signal?.aborted ? 'timed out' : (error.code ?? messageOf(error))
     const detail = `no answer from ${origin} (${reason}); is a node running there?`
-    throw new CordilleraError(wasSent && options.method !== undefined ? 'OUTCOME_UNKNOWN' : 'UNAVAILABLE', {
-      detail,
-      cause,
-    })
+    const mayHaveEffect = hasConnected && options.method !== undefined
+    throw new CordilleraError(mayHaveEffect ? 'OUTCOME_UNKNOWN' : 'UNAVAILABLE', { detail, cause })
   } finally {
     request.destroy()
   }

@@ -45,7 +45,8 @@ const plainFiles: Files = {
       if (!stats.isFile()) throw new CordilleraError('CORRUPT', { detail: 'it is not a regular file' })
       if (stats.size > bytesMax) throw new CordilleraError('CORRUPT', { detail: 'it is too large' })
       const bytes = Buffer.allocUnsafeSlow(stats.size)
-      for (let length = 0; ; ) {
+      let length = 0
+      for (;;) {
         const { bytesRead } = await file.read(bytes, length, bytes.length - length, length)
         length += bytesRead
         if (bytesRead === 0 || length === bytes.length) return bytes.subarray(0, length)

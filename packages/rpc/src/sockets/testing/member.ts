@@ -1,5 +1,5 @@
 import { type Incarnation, type LogFields, type Logger, type NodeId, SeededRandom } from '@cordillera/base'
-import type { TransportHandlers } from '../../transport-port.js'
+import type { TransportHandlers } from '../../transport.js'
 import { formatAddress } from '../address.js'
 import type { WebSocketTransportOptions } from '../options.js'
 import { WebSocketTransport } from '../web-socket-transport.js'

@@ -6,7 +6,10 @@ const SPANS_MAX = 16
 /** A span with fewer dead keys is not worth remembering. */
 export const LONG_DEAD_SPAN_KEYS = 64
 
-/** A span in which no reader at or above `at` sees a key. It begins where its scan began. */
+/**
+ * A span in which no reader at or above `at` sees a key. One side is where its scan began: the
+ * start, or the end for a `reverse` scan. Only the other side moves, and only inwards.
+ */
 export interface DeadSpan {
   start: Key
   end: Key | null
@@ -14,20 +17,27 @@ export interface DeadSpan {
   readonly reverse: boolean
 }
 
-/** Ends the span before a key that may be visible. */
+/** Shrinks the span to exclude a key that may be visible, and all that its scan met later. */
 export function cutAt(span: DeadSpan, key: Key): void {
   if (!spanContains(span, key)) return
   if (span.reverse) span.start = keyAfter(key)
   else span.end = key
 }
 
-/** Remembers where scans began with many dead keys, such as the head of a queue. */
+/**
+ * Remembers where scans began with many *dead* keys, which are stored but which no reader sees. The
+ * deleted head of a queue is an example. Later scans skip these spans instead of reading them again.
+ *
+ * Forgetting a span only costs time. Missing a put would hide its key, so every write must pass
+ * through {@link onWrites}.
+ */
 export class DeadSpans {
   /** Newest first. */
   #spans: DeadSpan[] = []
 
   add(added: DeadSpan): void {
-    // Concurrent scans have slightly older snapshots, so the span's predecessor stays.
+    // The new span replaces those that it overlaps, except the newest. Concurrent scans have
+    // slightly older snapshots, so they can use only that one.
     const predecessor = this.#spans.find((span) => spansOverlap(span, added))
     const kept = this.#spans.filter((span) => span === predecessor || !spansOverlap(span, added))
     this.#spans = [added, ...kept].slice(0, SPANS_MAX)
@@ -35,7 +45,8 @@ export class DeadSpans {
 
   onWrites(range: Span, writes: readonly Write[]): void {
     for (const span of this.#spans) {
-      if (spansOverlap(span, range)) for (const write of writes) if (!write.isDeletion) cutAt(span, write.key)
+      if (!spansOverlap(span, range)) continue
+      for (const write of writes) if (!write.isDeletion) cutAt(span, write.key)
     }
   }
 
@@ -43,10 +54,11 @@ export class DeadSpans {
   skip(plan: ScanPlan): ScanPlan | undefined {
     for (const { start, end, at } of this.#spans) {
       if (plan.at < at || !spansOverlap({ start, end }, plan)) continue
-      const hasStart = start <= plan.start
-      const hasEnd = end === null || (plan.end !== null && plan.end <= end)
-      if (hasStart && hasEnd) return undefined
-      if (plan.reverse ? hasEnd : hasStart) plan = plan.reverse ? { ...plan, end: start } : { ...plan, start: end! }
+      const coversStart = start <= plan.start
+      const coversEnd = end === null || (plan.end !== null && plan.end <= end)
+      if (coversStart && coversEnd) return undefined
+      if (plan.reverse && coversEnd) plan = { ...plan, end: start }
+      else if (!plan.reverse && coversStart) plan = { ...plan, start: end! }
     }
     return plan
   }
