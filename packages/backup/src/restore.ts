@@ -60,16 +60,23 @@ export interface RestoreRequest extends CopyOptions {
   /** Reports on the check of all files, which comes before the first write. */
   readonly onVerifyProgress?: ((progress: Progress) => void) | undefined
   /** For tests. */
-  readonly limits?: typeof LIMITS
+  readonly limits?: RestoreLimits
 }
 
 /** An open store is checked first. A function opens its store only after the files have passed. */
 export type Target = Store | ((use: (store: Store) => Promise<RestoreResult>) => Promise<RestoreResult>)
 
-const LIMITS = {
+/** How a restore divides its target into ranges. */
+interface RestoreLimits {
+  /** The data that each prepared range receives. */
+  readonly rangeBytes: number
+  /** Empty ranges merge after five minutes, so only this many are prepared at a time. */
+  readonly rangesPerWave: number
+}
+
+const LIMITS: RestoreLimits = {
   /** By default, ranges merge below 16 MiB and split above 64 MiB. */
   rangeBytes: 48 << 20,
-  /** Empty ranges merge after five minutes, so only this many are prepared at a time. */
   rangesPerWave: 48,
 }
 /** Even on one node, several ranges at once share syncs. Larger clusters get a lane per node. */
@@ -85,8 +92,13 @@ const LAST_RESET_MS = 1_000
 const UNTOUCHED = 'Nothing was restored; choose another backup'
 
 /** Checks every file that it needs, and only then writes to the target. */
-export function restoreBackup(host: Host, location: string, target: Target, request: RestoreRequest) {
-  return Job.run(host, request, async (job): Promise<RestoreResult> => {
+export function restoreBackup(
+  host: Host,
+  location: string,
+  target: Target,
+  request: RestoreRequest,
+): Promise<RestoreResult> {
+  return Job.run(host, request, async (job) => {
     const chosen = chooseBackup(await listBackups(job, location), location, request.part, request.moment)
     const manifest = await tryReadManifest(job, chosen.backup.path)
     if (isProblem(manifest)) throw damaged([manifest], UNTOUCHED)

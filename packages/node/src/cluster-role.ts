@@ -10,6 +10,7 @@ import {
   Presplitting,
   RollCall,
   RowMonitor,
+  type Silences,
   Upgrades,
 } from '@cordillera/cluster'
 import type { RangeOperations } from '@cordillera/range-operations'
@@ -19,7 +20,6 @@ import { IdAllocator, type Router, SystemTable } from '@cordillera/router'
 import type { Calls } from '@cordillera/rpc'
 import { isStandalone } from './config.js'
 import type { NodeMembership } from './joining/node-membership.js'
-import type { NodeHealth } from './node-health.js'
 import type { OpenedParts } from './opened-parts.js'
 import { ServedRanges } from './status/served-ranges.js'
 import type { SpaceMeter } from './store/space-meter.js'
@@ -37,7 +37,7 @@ export interface ClusterRoleDeps
   readonly load: LoadMeter
   readonly space: Pick<SpaceMeter, 'disk'>
   nodes(): readonly NodeId[]
-  silences(): ReturnType<NodeHealth['vitals']['silences']>
+  silences(): Silences
   onHeartbeatAnswer(answer: HeartbeatAnswer): void
 }
 

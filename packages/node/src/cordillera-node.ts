@@ -335,7 +335,7 @@ export class CordilleraNode {
     const { identity, config, platform, protocol, links, log, stateStore, fsyncs, damage, resources } = this.#opened
     const { clock, logger, transport } = platform
     const { oracle, timestamps, router, replicas } = this.#data
-    const { table, driver, placement, backups, upgrades, heartbeats, served } = this.#role
+    const { driver, placement, backups, upgrades, heartbeats, served } = this.#role
     const { space } = this.#upkeep
     const { operations } = this
     const calls = this.#calls
@@ -366,7 +366,6 @@ export class CordilleraNode {
       members: this.#members,
       nodes: () => this.#members.nodeIds(),
       load,
-      table,
       driver,
       placement,
       backups,

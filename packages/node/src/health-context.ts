@@ -3,10 +3,12 @@ import type {
   ClusterContext,
   ConfigRows,
   Heartbeats,
-  RebalancesDeps,
+  PlacementClient,
+  PlacementDriver,
   Upgrades,
   UtilizationMeter,
 } from '@cordillera/cluster'
+import type { StoreMonitor } from '@cordillera/replicas'
 import type { Transport } from '@cordillera/rpc'
 import type { RaftLog } from '@cordillera/storage'
 import type { Oracle, TimestampClient } from '@cordillera/timestamps'
@@ -18,26 +20,35 @@ import type { LatencyWindow } from './status/latency-window.js'
 import type { ServedRanges } from './status/served-ranges.js'
 import type { DamageHistory } from './vitals/damage-history.js'
 
-/** The parts of a node that its vitals, metrics and reports look at. */
-export interface HealthContext extends Omit<RebalancesDeps, 'driverReports'> {
+/**
+ * The parts of a node that its vitals, metrics and reports look at. Only `NodeHealth` gets all of
+ * them. Each class below it picks the ones that it uses.
+ */
+export interface HealthContext extends Omit<ClusterContext, 'table'> {
   readonly identity: FoundedIdentity
   readonly config: NodeConfig
   readonly platform: NodePlatform
   readonly protocol: OwnProtocol
   readonly transport: Transport
-  readonly members: ClusterContext['members'] & Pick<NodeMembership, 'failedSearch' | 'reload'>
+  readonly members: NodeMembership
   readonly log: RaftLog
-  readonly storeMonitor: ClusterContext['replicas']['storeMonitor']
+  readonly storeMonitor: StoreMonitor
+  /** The durations of the log's recent syncs. */
   readonly fsyncs: LatencyWindow
   readonly damage: DamageHistory
+  /** The ballast is a file that the node deletes when its disk is full. */
   readonly space: { readonly ballastBytes: number }
   readonly resources: Pick<UtilizationMeter, 'utilization'>
   readonly oracle: Oracle
   readonly timestamps: TimestampClient
+  readonly driver: PlacementDriver
+  readonly placement: PlacementClient
   readonly heartbeats: Heartbeats
   readonly served: ServedRanges
   readonly upgrades: Upgrades
   readonly watches: NodeWatches
+  /** Knows how far the backups that follow the cluster lag behind. */
   readonly backups: ConfigRows
+  /** `draining` while the node drains, and otherwise what the placement driver last said. */
   membership(): string
 }

@@ -47,22 +47,48 @@ export class NodeHealth {
   #lastFindings: { readonly findings: readonly Finding[]; readonly atMs: number } | undefined
 
   constructor(deps: HealthContext) {
-    const { platform } = deps
+    const { identity, config, platform, clock, logger, calls, members, membership } = deps
+    const { log, stateStore, fsyncs, space, replicas, router, oracle, operations, finder } = deps
+    const { load, driver, placement, heartbeats, upgrades, backups } = deps
     const vitals = new NodeVitals(deps)
     this.#deps = deps
     this.vitals = vitals
     this.diagnostics = new ClusterDiagnostics(
-      { calls: deps.calls, clock: platform.clock, random: platform.random },
+      { calls, clock: platform.clock, random: platform.random },
       platform.diagnostics,
     )
-    const driverReports = new DriverReports(deps.driver)
-    new DriverCommands(deps)
-    this.rebalances = new Rebalances({ ...deps, driverReports })
-    this.#census = new ReplicaCensus({ ...deps, vitals })
-    this.#sizes = new StoreSizes(deps)
-    this.#reports = new NodeReports({ ...deps, vitals, driverReports, census: this.#census, sizes: this.#sizes })
-    this.#heat = new HeatLog({ ...deps, vitals })
-    this.#traffic = new TrafficLog({ ...deps, requests: () => platform.diagnostics?.requests() })
+    const driverReports = new DriverReports(driver)
+    // The constructor registers the handlers of the commands, so nothing needs the object.
+    new DriverCommands({ clock, calls, members, operations, driver })
+    this.rebalances = new Rebalances({ clock, calls, replicas, driver, driverReports, placement })
+    this.#census = new ReplicaCensus({ clock, calls, members, replicas, vitals })
+    this.#sizes = new StoreSizes({ platform, logger, log, stateStore, space })
+    this.#reports = new NodeReports({
+      identity,
+      config,
+      clock,
+      logger,
+      calls,
+      members,
+      stateStore,
+      fsyncs,
+      replicas,
+      router,
+      finder,
+      oracle,
+      load,
+      driver,
+      heartbeats,
+      upgrades,
+      backups,
+      membership,
+      vitals,
+      driverReports,
+      census: this.#census,
+      sizes: this.#sizes,
+    })
+    this.#heat = new HeatLog({ clock, calls, members, replicas, router, load, vitals })
+    this.#traffic = new TrafficLog({ clock, calls, members, load, requests: () => platform.diagnostics?.requests() })
   }
 
   onSecond(): void {
@@ -86,8 +112,29 @@ export class NodeHealth {
 
   metrics(): NodeMetrics {
     void this.#sizes.refresh()
-    const own = { census: this.#census.count(), vitals: this.vitals, sizes: this.#sizes }
-    return readMetrics({ ...own, rebalance: this.rebalances.sample(), ...this.#deps })
+    const { platform, protocol, links, log, stateStore, storeMonitor, resources, replicas } = this.#deps
+    const { router, timestamps, operations, watches, served, upgrades, backups } = this.#deps
+    return readMetrics({
+      platform,
+      protocol,
+      links,
+      log,
+      stateStore,
+      storeMonitor,
+      resources,
+      replicas,
+      router,
+      timestamps,
+      operations,
+      watches,
+      served,
+      upgrades,
+      backups,
+      census: this.#census.count(),
+      vitals: this.vitals,
+      sizes: this.#sizes,
+      rebalance: this.rebalances.sample(),
+    })
   }
 
   async cluster(): Promise<ClusterInfo> {

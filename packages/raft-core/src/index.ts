@@ -1,3 +1,4 @@
+export type { ChangeRefusal } from './changes.js'
 export * from './configuration.js'
 export * from './entry.js'
 export * from './log-reader.js'

@@ -14,5 +14,5 @@ export {
 export type { IntentReport } from './store/intent-budget.js'
 export { SESSIONS_SHARE } from './store/session-budget.js'
 export type { StoreCondition } from './store/store-health.js'
-export { defaultStoreLimits, type StoreReport } from './store/store-monitor.js'
+export { defaultStoreLimits, type StoreMonitor, type StoreReport } from './store/store-monitor.js'
 export { defaultReserveBytes, type SpaceLevel } from './store/store-space.js'

@@ -8,7 +8,15 @@ import {
   type Term,
   type Version,
 } from '@cordillera/base'
-import { ENTRY_HEADER_BYTES, type Entry, type Message, type RaftGroup, type Ready } from '@cordillera/raft-core'
+import {
+  type ChangeRefusal,
+  ENTRY_HEADER_BYTES,
+  type Entry,
+  type Message,
+  type ProposeResult,
+  type RaftGroup,
+  type Ready,
+} from '@cordillera/raft-core'
 import {
   type AdminCommand,
   type Descriptor,
@@ -442,7 +450,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     if (this.core.hasReady()) this.markDirty()
   }
 
-  proposeChanges(changes: readonly ReplicaChange[]): ReturnType<RaftGroup['proposeChange']> {
+  proposeChanges(changes: readonly ReplicaChange[]): ProposeResult<ChangeRefusal> {
     if (this.#closed || isFrozen(this.descriptor)) return { kind: 'refused', reason: 'not-leader', leader: 0 }
     const bytes = encodeReplicaChanges(changes, ENTRY_HEADER_BYTES, this.shared.protocol.current)
     const result = this.core.proposeChange(stepsOf(changes), bytes)

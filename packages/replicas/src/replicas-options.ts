@@ -4,7 +4,7 @@ import type { Change, Descriptor, Intent, Recording } from '@cordillera/ranges'
 import type { DecidedReply, RangeReply, RangeRequest, SnapshotMessage } from '@cordillera/rpc'
 import type { RaftLog, StateStore } from '@cordillera/storage'
 import type { SystemRange, TimestampIssuer, TimestampSource } from '@cordillera/timestamps'
-import { defaultStoreLimits, type StoreReport } from './store/store-monitor.js'
+import { defaultStoreLimits, type StoreLimits, type StoreReport } from './store/store-monitor.js'
 
 export interface ReplicaLinks {
   sendRaft(to: NodeId, rangeId: RangeId, message: Message): boolean
@@ -49,9 +49,44 @@ export interface ReplicasOptions {
   readonly onFatal: (error: unknown) => void
 }
 
-export type ReplicasLimits = Readonly<typeof defaultReplicasLimits>
+/** The timing and the sizes that apply to all replicas of a store. */
+export interface ReplicasLimits {
+  readonly store: StoreLimits
+  /** The length of a Raft tick. */
+  readonly tickMs: number
+  // From here to `uncommittedBytesMax`, these are options of `RaftGroup`, which explains them.
+  readonly electionTimeoutTicks: number
+  readonly heartbeatIntervalTicks: number
+  readonly inflightMessagesMax: number
+  readonly inflightBytesMax: number
+  readonly appendBytesMax: number
+  readonly committedBytesMax: number
+  readonly uncommittedBytesMax: number
+  /** Limits an entry that combines the blocks of several requests. */
+  readonly entryBytesMax: number
+  /** Limits the writes of one replica that wait for timestamps. */
+  readonly pendingBytesMax: number
+  /** Memory for unfinished transactions. Other limits follow from it (decision 0010). */
+  readonly intentBytesMax: number
+  /** A leader refuses larger values, because each is in memory a dozen times while it is written. */
+  readonly valueBytesMax: number
+  /** Limits the reads that wait at one replica, and the node's gets that wait for the disk. */
+  readonly readsMax: number
+  /** Approximate memtable size and age that trigger a flush. See `flush-schedule.ts`. */
+  readonly stateFlushBytes: number
+  readonly stateFlushMs: number
+  /** How long a flush may wait for the safe point, unless the memtables grow too large. */
+  readonly stateFlushPatienceMs: number
+  /** How much log a range keeps for lagging replicas. Beyond that they need a snapshot. */
+  readonly laggardEntriesMax: number
+  readonly laggardBytesMax: number
+  /** Replaces `laggardBytesMax` while all nodes of the range are connected. */
+  readonly connectedLaggardBytesMax: number
+  /** A watch of more ranges spends a round trip on finding those that have changed. */
+  readonly narrowWatchRangesMax: number
+}
 
-export const defaultReplicasLimits = {
+export const defaultReplicasLimits: ReplicasLimits = {
   store: defaultStoreLimits,
   /**
    * The resolution of Raft's timers. Each tick visits all awake groups, so shorter ones cost CPU
@@ -66,43 +101,30 @@ export const defaultReplicasLimits = {
   appendBytesMax: 1 << 20,
   committedBytesMax: 1 << 20,
   uncommittedBytesMax: 32 << 20,
-  /** Limits an entry that combines the blocks of several requests. It then fits into one append. */
+  /** A combined entry fits into one append. */
   entryBytesMax: 1 << 20,
-  /** Limits the writes of one replica that wait for timestamps. The largest command fits. */
+  /** The largest command fits. */
   pendingBytesMax: 16 << 20,
-  /** Memory for unfinished transactions. Other limits follow from it (decision 0010). */
   intentBytesMax: Number.POSITIVE_INFINITY,
-  /** A leader refuses larger values, because each is in memory a dozen times while it is written. */
   valueBytesMax: Number.POSITIVE_INFINITY,
   /**
    * Bounds the memory of waiting reads. It is room for all calls of three routers with default
    * limits.
    */
   readsMax: 16_384,
-  /**
-   * Approximate memtable size and age that trigger a flush. See `flush-schedule.ts`. Larger flushes
-   * write overwritten keys less often, but leave more to replay after a crash.
-   */
+  /** Larger flushes write overwritten keys less often, but leave more to replay after a crash. */
   stateFlushBytes: 32 << 20,
   stateFlushMs: 30_000,
-  /**
-   * How long a flush may wait for the safe point, unless the memtables grow too large. This covers
-   * several of the reports that move it.
-   */
+  /** Covers several of the reports that move the safe point. */
   stateFlushPatienceMs: 5_000,
-  /** How much log a range keeps for lagging replicas. Beyond that they need a snapshot. */
   laggardEntriesMax: 10_000,
   /**
    * Small, because a node that is down may never return, and its log pins segments that all ranges
    * share.
    */
   laggardBytesMax: 16 << 20,
-  /**
-   * Replaces `laggardBytesMax` while all nodes of the range are connected. The laggard is then
-   * likely to catch up, and a snapshot would add to its load.
-   */
+  /** A connected laggard is likely to catch up, and a snapshot would add to its load. */
   connectedLaggardBytesMax: 256 << 20,
-  /** A watch of more ranges spends a round trip on finding those that have changed. */
   narrowWatchRangesMax: 32,
 }
 

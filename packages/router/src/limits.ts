@@ -1,28 +1,36 @@
-export type RouterLimits = Readonly<typeof defaultRouterLimits>
-
-export const defaultRouterLimits = {
+/** How much work a router accepts, and how it cuts that work into requests. */
+export interface RouterLimits {
   /**
    * Maximum number of unanswered calls: about a second of work for a busy node. A client that
    * is refused early can go elsewhere, while one that times out is left with an unknown outcome.
    */
+  readonly operationsMax: number
+  /** Total size of their keys and values. */
+  readonly operationBytesMax: number
+  /** Number of operations in one request. */
+  readonly requestOperationsMax: number
+  /** Size of the keys and values in one request. A single operation may exceed it. */
+  readonly requestBytesMax: number
+  /**
+   * Per range for writes, and per node for gets. Lower values give larger batches but longer waits.
+   * A distant range gets more (`RangeDirectory.extraRequests`).
+   */
+  readonly requestsInFlightMax: number
+  /** The same for scans, snapshot reads and transaction lookups, which share fewer requests. */
+  readonly pastRequestsInFlightMax: number
+}
+
+export const defaultRouterLimits: RouterLimits = {
   operationsMax: 5_000,
-  /** Total size of their keys and values. Five of the largest values fit. */
+  /** Five of the largest values fit. */
   operationBytesMax: 64 * 1024 * 1024,
   /**
    * Enough to spread the fixed cost of a request thinly. A leader handles all of them in one turn.
    */
   requestOperationsMax: 512,
-  /**
-   * Size of the keys and values in one request. A single operation may exceed it. It matches the
-   * default size of a Raft append.
-   */
+  /** Matches the default size of a Raft append. */
   requestBytesMax: 1024 * 1024,
-  /**
-   * Per range for writes, and per node for gets. Lower values give larger batches but longer waits.
-   * A distant range gets more (`RangeDirectory.extraRequests`).
-   */
   requestsInFlightMax: 2,
-  /** The same for scans, snapshot reads and transaction lookups, which share fewer requests. */
   pastRequestsInFlightMax: 32,
 }
 

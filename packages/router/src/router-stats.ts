@@ -1,27 +1,48 @@
 import type { AnyBatch } from './dispatch/batch.js'
 
-export type RouterStats = ReturnType<typeof newRouterStats>
+/** The current load of a router, and its counts since it started. */
+export interface RouterStats {
+  // Gauges of the unanswered operations.
+  operationsWaiting: number
+  operationBytesWaiting: number
+  operationsLeaderless: number
+  // Admitted operations.
+  writes: number
+  reads: number
+  scans: number
+  // Requests sent.
+  writeRequests: number
+  readRequests: number
+  scanRequests: number
+  outcomeRequests: number
+  /** The requests that stayed in this process. */
+  localRequests: number
+  /** Retried requests. */
+  retries: number
+  /** The retries that followed a leader hint. */
+  redirects: number
+  // Failed operations, by error code.
+  overloaded: number
+  diskFull: number
+  unavailable: number
+  outcomeUnknown: number
+}
 
-/** The first three fields are gauges, and the rest are counters. */
-export function newRouterStats() {
+export function newRouterStats(): RouterStats {
   return {
     operationsWaiting: 0,
     operationBytesWaiting: 0,
     operationsLeaderless: 0,
-    // Admitted operations.
     writes: 0,
     reads: 0,
     scans: 0,
-    // Requests sent. `localRequests` counts those that stayed in this process.
     writeRequests: 0,
     readRequests: 0,
     scanRequests: 0,
     outcomeRequests: 0,
     localRequests: 0,
-    // Retried requests. `redirects` counts those that followed a leader hint.
     retries: 0,
     redirects: 0,
-    // Failed operations, by error code.
     overloaded: 0,
     diskFull: 0,
     unavailable: 0,

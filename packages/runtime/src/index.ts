@@ -8,6 +8,7 @@ export {
   EMBEDDED_MEMORY_MIB,
   MEMORY_MIB_MAX,
   MEMORY_MIB_MIN,
+  type MemoryPlan,
   planMemory,
   processMemory,
   serverMemoryMiB,
@@ -41,7 +42,7 @@ export { DirectoryPin } from './directory/directory-pin.js'
 export { describeOwner, type Owner, SHARING, tryReadOwner, writeOwner } from './directory/owner-file.js'
 export { explainOpenFailure, invalidConfig, isError, messageOf } from './errors.js'
 export { ClassicLevelEngine } from './leveldb/classic-level-engine.js'
-export { type ForeignSpan, type ReadPages, withForeignDatabase } from './leveldb/foreign-database.js'
+export { type ForeignPages, type ForeignSpan, type ReadPages, withForeignDatabase } from './leveldb/foreign-database.js'
 export { createTemporaryFolder, type TemporaryFolder } from './leveldb/temporary-folder.js'
 export { type MachineSettings, planMachine } from './machine/machine-plan.js'
 export { PLAN_VARIABLE } from './machine/messages.js'

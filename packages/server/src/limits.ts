@@ -1,24 +1,34 @@
 import { STALLED_CLIENT_MS } from '@cordillera/base'
 
-/** The limits of the HTTP API. Those of keys and values are in `@cordillera/ranges`. */
+// The limits of the HTTP API. Those of keys and values are in `@cordillera/ranges`.
 
-export const defaultHttpLimits = {
+/** The limits and timeouts of the HTTP port's connections. */
+export interface HttpLimits {
   /** At the limit, a new connection replaces an idle one, or is closed if all are busy. */
-  connectionsMax: 20_000,
+  readonly connectionsMax: number
   /** The request line and all headers. Must fit the largest key when it is percent-encoded. */
+  readonly headBytesMax: number
+  /** The time that a client gets to send the request line and all headers. */
+  readonly headTimeoutMs: number
+  /** A client is disconnected if the node waits for it and no bytes move for this long. */
+  readonly stalledMs: number
+  /** How long an idle connection stays open. */
+  readonly keepAliveMs: number
+  /** How often `node:http` checks its timeouts. */
+  readonly sweepMs: number
+}
+
+export const defaultHttpLimits: HttpLimits = {
+  connectionsMax: 20_000,
   headBytesMax: 64 * 1024,
   /** Allows for lost packets on a slow link, and soon frees connections that send nothing. */
   headTimeoutMs: 15_000,
   stalledMs: STALLED_CLIENT_MS,
   /** Longer than the minute for which proxies keep idle connections. */
   keepAliveMs: 65_000,
-  /**
-   * How often `node:http` checks its timeouts. A timeout fires up to this late, and the default of
-   * 30 s would triple `headTimeoutMs`.
-   */
+  /** A timeout fires up to this late, and the default of 30 s would triple `headTimeoutMs`. */
   sweepMs: 5_000,
 }
-export type HttpLimits = Readonly<typeof defaultHttpLimits>
 
 /** The part of the memory and of the connections that is meant for clients without a login. */
 export const STRANGERS_SHARE = 1 / 16

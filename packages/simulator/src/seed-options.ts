@@ -74,8 +74,8 @@ export function drawOptions(seed: number, profile: Profile): SeedOptions {
   if (isSpare && random.below(2) === 0) shares.decommission = between(1, 3)
   const bank = random.below(2) === 0 ? undefined : { clients: between(1, 4), accounts: between(3, 8) }
   if (profile === 'swarm') {
-for (const kind of DRAWN_FOR_SWARM) if (random.below(2) === 0) shares[kind] = between(1, 3)
-}
+    for (const kind of DRAWN_FOR_SWARM) if (random.below(2) === 0) shares[kind] = between(1, 3)
+  }
   const transactions = random.below(2) === 0 ? undefined : { clients: between(1, 4), accounts: between(3, 8) }
   const state = { ...options.state, patienceMs: oneOf(random, [0, 500, 5_000]) }
   if ((profile === 'disk' || profile === 'swarm') && random.below(3) === 0) shares['state-rot'] = between(1, 2)

@@ -15,6 +15,7 @@ export type {
   EngineBatch,
   EngineIterator,
   EngineOwner,
+  EngineRow,
   EngineSnapshot,
   LostKeys,
   StateEngine,

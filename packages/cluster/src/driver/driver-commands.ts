@@ -39,7 +39,7 @@ const CONFLICT_WAIT_MS = 6_000
 
 type NodeRequest = Exclude<OperatorRequest, RangeRequest>
 
-export interface DriverCommandsDeps extends ClusterContext {
+export interface DriverCommandsDeps extends Pick<ClusterContext, 'clock' | 'calls' | 'members' | 'operations'> {
   readonly driver: PlacementDriver
 }
 

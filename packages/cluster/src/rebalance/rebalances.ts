@@ -14,7 +14,7 @@ import { FORECAST_MS_MAX, Planner } from './planner.js'
 import { Progress } from './progress.js'
 import { RunningCopies } from './running-copies.js'
 
-export interface RebalancesDeps extends ClusterContext {
+export interface RebalancesDeps extends Pick<ClusterContext, 'clock' | 'calls' | 'replicas'> {
   readonly driver: PlacementDriver
   readonly driverReports: Pick<DriverReports, 'bottleneck'>
   readonly placement: PlacementClient

@@ -9,10 +9,13 @@ export const HEAD_HEIGHT = BARS_HEIGHT + 24
 /** In a narrower tile, the height shows the role instead of a mark. */
 const MARKED_WIDTH_MIN = 12
 
-export const mapColors = () => colorsOf('muted', 'line-strong', 'critical', 'warning', 'idle')
+/** The theme's colours by their CSS names, resolved because a canvas cannot read variables. */
+type MapColors = Record<'muted' | 'line-strong' | 'critical' | 'warning' | 'idle', string>
+
+export const mapColors = (): MapColors => colorsOf('muted', 'line-strong', 'critical', 'warning', 'idle')
 
 export interface Look {
-  readonly colors: ReturnType<typeof mapColors>
+  readonly colors: MapColors
   readonly rowHeight: number
   /** The load that has the brightest colour. */
   readonly top: number

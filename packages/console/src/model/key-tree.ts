@@ -58,8 +58,21 @@ export async function listFolder(
 /** The user's value follows this line. */
 const LOCK_HEADER = /^\{"ttlMs":(\d+),"ticket":(\d+),"broken":(true|false)\}\n/
 
+/** A place in the queue of a lock. */
+export interface LockPlace {
+  readonly keyspace: Bytes
+  readonly name: Bytes
+  readonly id: Bytes
+  /** Orders the queue. */
+  readonly token: string | undefined
+  readonly ttlMs: number
+  readonly isBroken: boolean
+  /** The user's value, without the header. */
+  readonly value: Bytes
+}
+
 /** Reads a place in the queue of a lock. Returns undefined for anything else. */
-export function tryReadLock(key: Bytes, value: Bytes, version: string) {
+export function tryReadLock(key: Bytes, value: Bytes, version: string): LockPlace | undefined {
   const [keyspace, name, id] = key.split('\x00')
   const [header, ttlMs, ticket, broken] = LOCK_HEADER.exec(value) ?? []
   if (keyspace === undefined || name === undefined || id === undefined || header === undefined) return undefined

@@ -20,7 +20,7 @@ import {
   tryText,
 } from '../model/bytes.js'
 import { formatBytes, formatDate, formatMs } from '../model/format.js'
-import { LOCKS_KEYSPACE, tryReadLock } from '../model/key-tree.js'
+import { LOCKS_KEYSPACE, type LockPlace, tryReadLock } from '../model/key-tree.js'
 import { ETCD_KEYSPACES, mayWrite } from '../model/rights.js'
 import type { Keyspace } from '../model/spans.js'
 import { Button, Choice, CopyButton, Empty, Field, Loaded, Notice, Scroll } from '../parts/basics.js'
@@ -101,7 +101,7 @@ export function KeyView({ keyspace, entryKey }: KeyProps) {
   )
 }
 
-function Facts({ entry, lock, isEtcd }: { entry: Entry; lock: ReturnType<typeof tryReadLock>; isEtcd: boolean }) {
+function Facts({ entry, lock, isEtcd }: { entry: Entry; lock: LockPlace | undefined; isEtcd: boolean }) {
   const facts = {
     ...(lock === undefined
       ? { [isEtcd ? 'Revision' : 'Version']: entry.version, Size: formatBytes(entry.size) }

@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import { Brake, badRequest, CordilleraError, type ErrorCode, hasCode, mapLimited } from '@cordillera/base'
 import type { Cordillera } from '@cordillera/database'
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '@cordillera/ranges'
-import { delay, type ForeignSpan, type ReadPages, SystemClock } from '@cordillera/runtime'
+import { delay, type ForeignPages, type ForeignSpan, type ReadPages, SystemClock } from '@cordillera/runtime'
 
 export const BYTES = { keyEncoding: 'buffer', valueEncoding: 'buffer' } as const
 
@@ -13,12 +13,20 @@ const BATCHES_PER_LANE = 2
 /** Enough to find the key, which may be too long for an error message. */
 const SHOWN_KEY_BYTES_MAX = 64
 
-const COPY_LIMITS = {
+/** How a copy divides its work. */
+interface CopyLimits {
+  /** The data that each prepared range receives. */
+  readonly rangeBytes: number
+  /** Empty ranges merge after five minutes, so only this many are prepared at a time. */
+  readonly rangesPerWave: number
+  /** Ranges that are filled at once. Each may have another leader. */
+  readonly lanes: number
+}
+
+const COPY_LIMITS: CopyLimits = {
   /** By default, ranges merge below 16 MiB and split above 64 MiB. */
   rangeBytes: 48 << 20,
-  /** Empty ranges merge after five minutes, so only this many are prepared at a time. */
   rangesPerWave: 48,
-  /** Ranges that are filled at once. Each may have another leader. */
   lanes: 4,
 }
 
@@ -29,14 +37,14 @@ export class EntryCopier {
   readonly copied = { entries: 0, bytes: 0 }
   readonly #read: ReadPages
   readonly #target: Target
-  readonly #limits: typeof COPY_LIMITS
+  readonly #limits: CopyLimits
   readonly #brake: Brake
   #failure: unknown
 
   constructor(
     read: ReadPages,
     target: Target,
-    limits: Partial<typeof COPY_LIMITS> & { bytesPerSecMax?: number | undefined } = {},
+    limits: Partial<CopyLimits> & { bytesPerSecMax?: number | undefined } = {},
   ) {
     this.#read = read
     this.#target = target
@@ -90,7 +98,7 @@ export class EntryCopier {
     })
   }
 
-  async #write(pages: ReturnType<ReadPages>): Promise<void> {
+  async #write(pages: ForeignPages): Promise<void> {
     try {
       for await (const page of pages) {
         if (this.#failure !== undefined) return

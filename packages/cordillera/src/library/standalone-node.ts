@@ -7,6 +7,7 @@ import {
   EMBEDDED_MEMORY_MIB,
   hasSpareDescriptors,
   type LogLevel,
+  type MemoryPlan,
   type NodeDirectory,
   planDisk,
   planMemory,
@@ -94,7 +95,7 @@ export async function embedStandalone(
 
 interface StartPlan {
   readonly path: string
-  readonly memory: ReturnType<typeof planMemory>
+  readonly memory: MemoryPlan
   readonly isShared: boolean
   readonly disk?: DiskPlan
   readonly logger?: Logger

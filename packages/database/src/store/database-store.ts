@@ -114,7 +114,10 @@ export function getAt<T>(store: DatabaseStore, key: Key, at: Version, resultOf: 
   })
 }
 
-export async function firstKey(store: Pick<DatabaseStore, 'openSnapshot' | 'scan'>, span: KeySpan) {
+export async function firstKey(
+  store: Pick<DatabaseStore, 'openSnapshot' | 'scan'>,
+  span: KeySpan,
+): Promise<Key | undefined> {
   const snapshot = await store.openSnapshot()
   const plan = { ...span, reverse: false, limit: 1, bytesMax: 1, values: false, at: snapshot.version }
   const { entries } = await store.scan(plan).finally(() => snapshot.close())

@@ -7,7 +7,25 @@ import type { NodeVitals } from '../vitals/node-vitals.js'
 import type { ReplicaCounts } from './replica-census.js'
 import type { StoreSizes } from './store-sizes.js'
 
-export interface MetricSources extends HealthContext {
+export interface MetricSources
+  extends Pick<
+    HealthContext,
+    | 'platform'
+    | 'protocol'
+    | 'links'
+    | 'log'
+    | 'stateStore'
+    | 'storeMonitor'
+    | 'resources'
+    | 'replicas'
+    | 'router'
+    | 'timestamps'
+    | 'operations'
+    | 'watches'
+    | 'served'
+    | 'upgrades'
+    | 'backups'
+  > {
   readonly census: ReplicaCounts
   readonly vitals: NodeVitals
   readonly sizes: StoreSizes

@@ -3,7 +3,7 @@ import type { Replica } from '@cordillera/replicas'
 import type { HealthContext } from '../health-context.js'
 import type { NodeVitals } from '../vitals/node-vitals.js'
 
-interface ReplicaCensusDeps extends HealthContext {
+interface ReplicaCensusDeps extends Pick<HealthContext, 'clock' | 'calls' | 'members' | 'replicas'> {
   readonly vitals: NodeVitals
 }
 

@@ -2,15 +2,17 @@ import type { DiskUse } from '@cordillera/api'
 import { SingleFlight } from '@cordillera/base'
 import type { HealthContext } from '../health-context.js'
 
+type StoreSizesDeps = Pick<HealthContext, 'platform' | 'logger' | 'log' | 'stateStore' | 'space'>
+
 /** The last measured sizes. A scrape never waits for them, because the disk may be stalled. */
 export class StoreSizes {
   diskBytes = 0
   dataBytes = 0
   used: DiskUse | undefined
-  readonly #deps: HealthContext
+  readonly #deps: StoreSizesDeps
   readonly #measuring = new SingleFlight()
 
-  constructor(deps: HealthContext) {
+  constructor(deps: StoreSizesDeps) {
     this.#deps = deps
   }
 

@@ -6,7 +6,8 @@ import type { HealthContext } from '../health-context.js'
 import type { NodeVitals } from '../vitals/node-vitals.js'
 import { HEAT_COLUMNS_MAX, HEAT_STEP_MS, type HeatReport, joinHeat, NO_END, stepOf } from './heat.js'
 
-export interface HeatLogDeps extends HealthContext {
+export interface HeatLogDeps
+  extends Pick<HealthContext, 'clock' | 'calls' | 'members' | 'replicas' | 'router' | 'load'> {
   readonly vitals: NodeVitals
 }
 

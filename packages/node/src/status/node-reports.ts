@@ -12,7 +12,28 @@ import { type NodeReport, nodeReportSchema } from './admin.js'
 import { ALL_KEYS, type ClusterView, indexReports, unreportedSpans } from './cluster-view.js'
 import type { RangeReports } from './range-reports.js'
 
-export interface NodeReportsDeps extends HealthContext {
+export interface NodeReportsDeps
+  extends Pick<
+    HealthContext,
+    | 'identity'
+    | 'config'
+    | 'clock'
+    | 'logger'
+    | 'calls'
+    | 'members'
+    | 'stateStore'
+    | 'fsyncs'
+    | 'replicas'
+    | 'router'
+    | 'finder'
+    | 'oracle'
+    | 'load'
+    | 'driver'
+    | 'heartbeats'
+    | 'upgrades'
+    | 'backups'
+    | 'membership'
+  > {
   readonly census: ReplicaCensus
   readonly driverReports: DriverReports
   readonly sizes: StoreSizes

@@ -1,11 +1,11 @@
 import { type Logger, Semaphore } from '@cordillera/base'
-import { defaultReserveBytes, type Replicas } from '@cordillera/replicas'
+import { defaultReserveBytes, type StoreMonitor } from '@cordillera/replicas'
 import type { Disk, StateStore } from '@cordillera/storage'
 
 export interface BallastDeps {
   readonly disk: Disk
   readonly logger: Logger
-  readonly storeMonitor: Pick<Replicas['storeMonitor'], 'freeBytes' | 'isShort' | 'isRoomWanted'>
+  readonly storeMonitor: Pick<StoreMonitor, 'freeBytes' | 'isShort' | 'isRoomWanted'>
   readonly stateStore: Pick<StateStore, 'compactionBytes'>
 }
 

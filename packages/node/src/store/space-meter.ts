@@ -1,5 +1,5 @@
 import { type Logger, Semaphore } from '@cordillera/base'
-import type { Replicas } from '@cordillera/replicas'
+import type { StoreMonitor } from '@cordillera/replicas'
 import type { StateStore } from '@cordillera/storage'
 import type { NodeConfig, NodePlatform } from '../config.js'
 import { Ballast } from './ballast.js'
@@ -7,7 +7,7 @@ import { Ballast } from './ballast.js'
 export interface SpaceMeterDeps {
   readonly platform: Pick<NodePlatform, 'logDisk' | 'identityDisk'>
   readonly logger: Logger
-  readonly storeMonitor: Replicas['storeMonitor']
+  readonly storeMonitor: StoreMonitor
   readonly stateStore: StateStore
   readonly config: Pick<NodeConfig, 'replicas'>
   isClosed(): boolean
@@ -27,7 +27,8 @@ export class SpaceMeter {
 
   constructor(deps: SpaceMeterDeps) {
     this.#deps = deps
-    this.#ballast = new Ballast({ ...deps, disk: deps.platform.identityDisk })
+    const { platform, logger, storeMonitor, stateStore } = deps
+    this.#ballast = new Ballast({ disk: platform.identityDisk, logger, storeMonitor, stateStore })
   }
 
   get ballastBytes(): number {

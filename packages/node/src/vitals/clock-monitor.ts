@@ -40,13 +40,15 @@ interface OtherMachines {
   readonly clusterOriginMs: number
 }
 
+export type ClockMonitorDeps = Pick<HealthContext, 'clock' | 'calls' | 'members' | 'nodes' | 'timestamps'>
+
 /**
  * Compares this node's wall clock with those of its peers, and notices jumps. The *origin* of a
  * wall clock is its reading minus this node's monotonic time. It only changes if that clock is set.
  */
 export class ClockMonitor {
   lastJump: { readonly byMs: number; readonly atMs: number } | undefined
-  readonly #deps: HealthContext
+  readonly #deps: ClockMonitorDeps
   readonly #readings = new Map<NodeId, Reading>()
   /**
    * These include slow answers, which make a clock seem behind but never ahead. They count by
@@ -63,7 +65,7 @@ export class ClockMonitor {
   #originMs: number
   #seconds = 0
 
-  constructor(deps: HealthContext) {
+  constructor(deps: ClockMonitorDeps) {
     const { clock, calls } = deps
     this.#deps = deps
     this.#originMs = clock.wallMs() - clock.now()

@@ -67,6 +67,11 @@ class Peer {
   }
 }
 
+export type LinkMonitorDeps = Pick<
+  HealthContext,
+  'clock' | 'logger' | 'calls' | 'links' | 'members' | 'nodes' | 'load' | 'resources' | 'storeMonitor'
+>
+
 /**
  * Judges a node's links, for `doctor` and for the placement of leaders (decision 0004). A node is
  * *flapping* if it keeps losing its links, or many packets, to most other machines.
@@ -74,14 +79,14 @@ class Peer {
 export class LinkMonitor {
   /** True if the node's own link had a standing queue in the last second. */
   isQueued = false
-  readonly #deps: HealthContext
+  readonly #deps: LinkMonitorDeps
   readonly #load: () => OwnLoad
   readonly #peers = new Map<NodeId, Peer>()
   readonly #busySeconds: boolean[] = []
   #flappingUntilMs = Number.NEGATIVE_INFINITY
   #seconds = 0
 
-  constructor(deps: HealthContext, load: () => OwnLoad) {
+  constructor(deps: LinkMonitorDeps, load: () => OwnLoad) {
     this.#deps = deps
     this.#load = load
     deps.calls.handle(LINK_HEALTH, ({ flappingForMs, isOverloaded }, from) => {

@@ -1,8 +1,8 @@
 import type { NodeId, Pace, Timer } from '@cordillera/base'
 import type { Silences } from '@cordillera/cluster'
 import type { HealthContext } from '../health-context.js'
-import { ClockMonitor } from './clock-monitor.js'
-import { LinkMonitor, type OwnLoad } from './link-monitor.js'
+import { ClockMonitor, type ClockMonitorDeps } from './clock-monitor.js'
+import { LinkMonitor, type LinkMonitorDeps, type OwnLoad } from './link-monitor.js'
 import { LoopLateness } from './loop-lateness.js'
 import { SpaceTrend } from './space-trend.js'
 import {
@@ -33,13 +33,32 @@ const BUSY_UTILIZATION = 0.8
 /** Keeps the report small however many clients there are. `doctor` names only a few. */
 const RELAYED_HOSTS_MAX = 16
 
+type NodeVitalsDeps = ClockMonitorDeps &
+  LinkMonitorDeps &
+  Pick<
+    HealthContext,
+    | 'config'
+    | 'platform'
+    | 'clock'
+    | 'transport'
+    | 'calls'
+    | 'links'
+    | 'members'
+    | 'nodes'
+    | 'log'
+    | 'fsyncs'
+    | 'damage'
+    | 'resources'
+    | 'replicas'
+  >
+
 /** A node's measurements of its own health, for metrics and `doctor`. They need no quorum. */
 export class NodeVitals {
   /** From the placement driver's last heartbeat reply. These nodes may be switched off. */
   decommissioned: readonly NodeId[] = []
   readonly clockMonitor: ClockMonitor
   readonly linkMonitor: LinkMonitor
-  readonly #deps: HealthContext
+  readonly #deps: NodeVitalsDeps
   readonly #lateness = new LoopLateness()
   readonly #space = new SpaceTrend()
   readonly #startedAtMs: number
@@ -50,12 +69,16 @@ export class NodeVitals {
   #diskUnhealthySinceMs: number | undefined
   #diskSlowAtMs: number | undefined
 
-  constructor(deps: HealthContext) {
+  constructor(deps: NodeVitalsDeps) {
     this.#deps = deps
-    this.clockMonitor = new ClockMonitor(deps)
+    const { clock, logger, calls, links, members, load, resources, storeMonitor, timestamps } = deps
+    this.clockMonitor = new ClockMonitor({ clock, calls, members, nodes: deps.nodes, timestamps })
     const nodes = () => deps.nodes().filter((node) => !this.decommissioned.includes(node))
-    this.linkMonitor = new LinkMonitor({ ...deps, nodes }, () => this.#load())
-    this.#startedAtMs = deps.clock.now()
+    this.linkMonitor = new LinkMonitor(
+      { clock, logger, calls, links, members, nodes, load, resources, storeMonitor },
+      () => this.#load(),
+    )
+    this.#startedAtMs = clock.now()
   }
 
   start(pace: Pace): Timer {

@@ -180,8 +180,8 @@ export class SnapshotReceiver {
       stream.heardAt = this.#shared.clock.now()
     }
     if (streams[0]?.isRepair) {
-for (const { staged } of streams) if (staged !== undefined) staged.priority = 'repair'
-}
+      for (const { staged } of streams) if (staged !== undefined) staged.priority = 'repair'
+    }
   }
 
   #onChunk(stream: Stream, chunk: Uint8Array): void {

@@ -10,15 +10,25 @@
  */
 export type StoreCondition = 'healthy' | 'slow' | 'stalled' | 'dead'
 
-export type StoreHealthLimits = Readonly<typeof defaultStoreHealthLimits>
+/** The thresholds between the values of {@link StoreCondition}. */
+export interface StoreHealthLimits {
+  /** A longer sync raises the level of the bucket. */
+  readonly slowSyncMs: number
+  /** The bucket level at which a store is slow. */
+  readonly slowLevelMs: number
+  /** The age of the current sync at which a store is stalled. */
+  readonly stalledSyncMs: number
+  /** The age of the current sync at which a store is dead. */
+  readonly deadSyncMs: number
+  /** The hold period doubles with every relapse, up to the maximum. */
+  readonly holdMsMin: number
+  readonly holdMsMax: number
+}
 
-export const defaultStoreHealthLimits = {
+export const defaultStoreHealthLimits: StoreHealthLimits = {
   /** Above a good disk's sync time under load, and well below an election timeout. */
   slowSyncMs: 250,
-  /**
-   * The bucket level at which a store is slow. One sync just above `slowSyncMs` does not reach it,
-   * but a series does.
-   */
+  /** One sync just above `slowSyncMs` does not reach this level, but a series does. */
   slowLevelMs: 1_000,
   /**
    * The shortest election timeout. From here on, waiting for the disk costs as much as a new
@@ -27,10 +37,7 @@ export const defaultStoreHealthLimits = {
   stalledSyncMs: 1_000,
   /** Stopping is final, so this is far above the pauses from which a disk usually recovers. */
   deadSyncMs: 30_000,
-  /**
-   * The hold period doubles with every relapse, up to the maximum. A single hiccup thus costs
-   * seconds, while a flapping disk stays without leaders for minutes.
-   */
+  /** A single hiccup costs seconds, while a flapping disk stays without leaders for minutes. */
   holdMsMin: 5_000,
   holdMsMax: 300_000,
 }

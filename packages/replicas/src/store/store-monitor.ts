@@ -4,21 +4,24 @@ import { type Descriptor, entryHoldsPut, holdsPut, SYSTEM_RANGE_ID } from '@cord
 import type { RangeRequest, RefusedReply } from '@cordillera/rpc'
 import type { RaftLog } from '@cordillera/storage'
 import { isQuorumOf } from '../membership.js'
-import { defaultStoreHealthLimits, type StoreCondition, StoreHealth } from './store-health.js'
+import { defaultStoreHealthLimits, type StoreCondition, StoreHealth, type StoreHealthLimits } from './store-health.js'
 import { defaultReserveBytes, type SpaceLevel, type SpaceNeeds, StoreSpace } from './store-space.js'
 
-export type StoreLimits = Readonly<typeof defaultStoreLimits>
-
-export const defaultStoreLimits = {
-  ...defaultStoreHealthLimits,
+/** When a store counts as unhealthy, or as short of space. */
+export interface StoreLimits extends StoreHealthLimits {
   /** Puts are refused below this much free space, or earlier. See `SpaceLevel`. */
-  diskReserveBytes: defaultReserveBytes(Number.POSITIVE_INFINITY),
+  readonly diskReserveBytes: number
   /** The user sets the reserve in the library, not on the command line. Errors name that option. */
+  readonly isEmbedded: boolean
+  /** How long a node stays unhealthy after it has kept losing its links. */
+  readonly flappingHoldMs: number
+}
+
+export const defaultStoreLimits: StoreLimits = {
+  ...defaultStoreHealthLimits,
+  diskReserveBytes: defaultReserveBytes(Number.POSITIVE_INFINITY),
   isEmbedded: false,
-  /**
-   * How long a node stays unhealthy after it has kept losing its links. A node that looks well
-   * between two losses must not get its leaderships back.
-   */
+  /** A node that looks well between two losses must not get its leaderships back. */
   flappingHoldMs: 60_000,
 }
 

@@ -4,7 +4,6 @@ import type { Command, ScanPlan, ScanResult, TransactionId, TransactionStep, Wri
 import type { DecidedReply } from '@cordillera/rpc'
 import type { OutcomeQuery } from '../dispatch/batch.js'
 import type { Numbering } from '../dispatch/numbering.js'
-import type { Rereader } from '../interactive/read-set.js'
 import { INTENT_PAUSE_MS, LOOKUP_MS } from '../limits.js'
 import { partsOf } from './batch-parts.js'
 import { SpentRecords } from './spent-records.js'
@@ -24,7 +23,7 @@ export interface StepsDeps {
   /** Returns 0 if the range is unknown. */
   rangeOf(key: Key): RangeId
   send(command: StepCommand, deadlineMs: number, done: Done<Version>): void
-  get(key: Key, at: Version, deadlineMs: number): ReturnType<Rereader['get']>
+  get(key: Key, at: Version, deadlineMs: number): Promise<{ readonly version: Version } | undefined>
   scan(plan: ScanPlan, deadlineMs: number): Promise<ScanResult>
   askOutcome(asked: OutcomeQuery, deadlineMs: number, done: Done<DecidedReply | undefined>): void
 }

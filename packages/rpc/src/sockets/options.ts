@@ -6,36 +6,40 @@ import type { Address } from './address.js'
 import type { ClientToken } from './client-login.js'
 import type { ThrottledLog } from './throttled-log.js'
 
-export type TransportLimits = Readonly<typeof defaultTransportLimits>
+/** The limits and timeouts of a transport's connections. */
+export interface TransportLimits {
+  /** Unsent bytes per connection, above which `send` refuses. A lone frame may exceed it. */
+  readonly queueBytesMax: number
+  /** Timeout for connecting, and again for the handshake. */
+  readonly handshakeMs: number
+  /** Concurrent incoming handshakes. The same limit applies to guests that await an answer. */
+  readonly handshakesMax: number
+  /** Incoming connections of all kinds. */
+  readonly connectionsMax: number
+  /** Connected clients, as opposed to nodes. */
+  readonly clientsMax: number
+  /** The first redial is immediate. Later delays double from this value, and half is jitter. */
+  readonly backoffMinMs: number
+  readonly backoffMaxMs: number
+  /** How long `close` waits for queued frames. */
+  readonly closeMs: number
+}
 
-export const defaultTransportLimits = {
-  /**
-   * Unsent bytes per connection, above which `send` refuses. A lone frame may exceed it. Four of
-   * the largest frames fit.
-   */
+export const defaultTransportLimits: TransportLimits = {
+  /** Four of the largest frames fit. */
   queueBytesMax: 64 * 1024 * 1024,
-  /**
-   * Timeout for connecting, and again for the handshake. It allows for a lost first packet, which
-   * TCP repeats after a second.
-   */
+  /** Allows for a lost first packet, which TCP repeats after a second. */
   handshakeMs: 3_000,
-  /**
-   * Concurrent incoming handshakes. The same limit applies to guests that await an answer.
-   * Strangers can start handshakes, so they get only a small part of the connections.
-   */
+  /** Strangers can start handshakes, so they get only a small part of the connections. */
   handshakesMax: 128,
-  /** Incoming connections of all kinds. Each takes a file descriptor, which the disk needs too. */
+  /** Each connection takes a file descriptor, which the disk needs too. */
   connectionsMax: 4_096,
   /** Far below `connectionsMax`, so that clients cannot keep peers out. */
   clientsMax: 1_024,
-  /** The first redial is immediate. Later delays double from this value, and half is jitter. */
   backoffMinMs: 100,
   /** Bounds how long a node that has returned waits for its peers to dial it. */
   backoffMaxMs: 2_000,
-  /**
-   * How long `close` waits for queued frames. A healthy peer takes them sooner, and a dead one must
-   * not delay a stop.
-   */
+  /** A healthy peer takes the frames sooner, and a dead one must not delay a stop. */
   closeMs: 500,
 }
 

@@ -1,7 +1,7 @@
 import { totalmem } from 'node:os'
 import { getHeapStatistics } from 'node:v8'
 import { SESSIONS_SHARE } from '@cordillera/replicas'
-import { routerLimitsWithin } from '@cordillera/router'
+import { type RouterLimits, routerLimitsWithin } from '@cordillera/router'
 import { UNLIMITED_DISK } from './disk-plan.js'
 
 const MIB = 2 ** 20
@@ -60,8 +60,28 @@ export function memoryLimits(memoryMiB: number, { bytes, heapBytes }: ProcessMem
   }
 }
 
+/** The options of a node's parts that depend on its memory. */
+export interface MemoryPlan {
+  readonly replicas: { readonly stateFlushBytes: number; readonly intentBytesMax: number }
+  /** For the memtables. */
+  readonly state: { readonly memoryBytesMax: number }
+  /** For LevelDB, under the names of its own options. */
+  readonly engine: { readonly writeBufferSize: number; readonly cacheSize: number; readonly maxOpenFiles: number }
+  readonly logCacheBytes: number
+  readonly router: RouterLimits
+  /** The size of the `Budget` for clients. */
+  readonly budgetBytes: number
+  /** Messages that wait for other nodes. */
+  readonly backlogBytesMax: number
+  /** From 1.5 GiB on, every legal value fits. */
+  readonly valueBytesMax: number
+  /** An open connection takes memory that no budget counts, mostly for TLS. */
+  readonly httpConnectionsMax: number
+  readonly peerConnectionsMax: number
+}
+
 /** Turns {@link memoryLimits} into the options of a node's parts. A small volume lowers some. */
-export function planMemory(memoryMiB: number, available = processMemory(), disk = UNLIMITED_DISK) {
+export function planMemory(memoryMiB: number, available = processMemory(), disk = UNLIMITED_DISK): MemoryPlan {
   const limits = memoryLimits(memoryMiB, available)
   const flushBytes = Math.min(limits.writeBuffers / 2, disk.flushBytes)
   // Everything in the memtables is also in the log, and needs room for its flush.
@@ -75,9 +95,7 @@ export function planMemory(memoryMiB: number, available = processMemory(), disk 
     router: routerLimitsWithin(limits.router),
     budgetBytes: limits.clients,
     backlogBytesMax: limits.links,
-    /** From 1.5 GiB on, every legal value fits. */
     valueBytesMax: Math.max(MIB, Math.floor(available.bytes / 128)),
-    /** An open connection takes memory that no budget counts, mostly for TLS. */
     httpConnectionsMax: Math.floor(available.bytes / (256 * 1024)),
     peerConnectionsMax: Math.floor(available.bytes / (512 * 1024)),
   }

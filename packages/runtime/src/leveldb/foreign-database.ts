@@ -19,8 +19,10 @@ const PAGE_BYTES = 512 << 10
 type Database = ClassicLevel<Buffer, Buffer>
 type Lock = { close(): Promise<void> }
 export type ForeignSpan = { readonly gte: Buffer; readonly lt?: Buffer }
+/** The entries of a span in key order, one page at a time. */
+export type ForeignPages = AsyncGenerator<[key: Buffer, value: Buffer][]>
 /** A page ends with the entry that exceeds `pageBytesMax`, or earlier. */
-export type ReadPages = (span: ForeignSpan, pageBytesMax?: number) => AsyncGenerator<[key: Buffer, value: Buffer][]>
+export type ReadPages = (span: ForeignSpan, pageBytesMax?: number) => ForeignPages
 
 /**
  * Lets `use` read another program's closed LevelDB database. LevelDB rewrites files whenever it
@@ -90,7 +92,7 @@ async function* pagesOf(
   span: ForeignSpan,
   pageBytes: number,
   fail: (cause: unknown) => never,
-): ReturnType<ReadPages> {
+): ForeignPages {
   const iterator = db.iterator({ highWaterMarkBytes: pageBytes, ...span })
   const next = () => iterator.nextv(PAGE_ENTRIES).catch(fail)
   try {

@@ -1,6 +1,6 @@
-import type { EngineIterator } from '@cordillera/storage'
+import type { EngineIterator, EngineRow } from '@cordillera/storage'
 
-type Chunk = ReturnType<EngineIterator['next']>
+type Chunk = Promise<readonly EngineRow[]>
 
 /** Most scans end before this many rows, and would waste a chunk that was read ahead. */
 const LONG_SCAN_ROWS = 512

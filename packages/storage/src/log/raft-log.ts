@@ -76,7 +76,17 @@ export interface RaftLogStats {
   readonly descriptorsShort: boolean
 }
 
-type Settings = ReturnType<typeof parse>
+/** The options, with the defaults that the log itself fills in. */
+interface Settings extends RaftLogOptions {
+  readonly segmentBytes: number
+  readonly cacheBytesMax: number
+  readonly batchBytesMax: number
+  readonly logBytesMax: number
+  readonly sealAfterMs: number
+  readonly sparesMax: number
+  readonly zeroChunkBytes: number
+  readonly freeBytesMin: () => number
+}
 
 const MIB = 1024 * 1024
 /** A quiet log needs no more than this many small files. */
@@ -378,7 +388,7 @@ function newPool(settings: Settings, recovered: Recovered, onFailure: (error: un
   return pool
 }
 
-function parse(options: RaftLogOptions) {
+function parse(options: RaftLogOptions): Settings {
   const settings = {
     /**
      * Holds several of the largest entries. Space is freed in whole segments, so larger ones waste

@@ -1,13 +1,11 @@
 import { type Key, keyAfter, NO_BYTES, type Version } from '@cordillera/base'
 import { expiryOfStored, isExpired, type VersionedValue } from '@cordillera/ranges'
 import type { CheckedEngine } from './engine/checked-engine.js'
-import { dataKey, EXPIRIES, expiryKey, readExpiryKey } from './engine/engine-keys.js'
+import { dataKey, EXPIRIES, type ExpiryRow, expiryKey, readExpiryKey } from './engine/engine-keys.js'
 import type { EngineWriter } from './engine/engine-writer.js'
 import { isReadFailure, readFailure } from './engine/read-failure.js'
 import { firstRows } from './engine/read-rows.js'
 import { type EngineBatch, SLOW_READS_AT_ONCE } from './engine/state-engine.js'
-
-type Row = ReturnType<typeof readExpiryKey>
 
 export interface DueExpiries {
   /** Keys whose newest value is flushed and has expired. */
@@ -86,7 +84,7 @@ export class ExpiryIndex {
     const due = rows.map(([row]) => readExpiryKey(row)).filter(({ expiresAt }) => expiresAt <= at)
     if (due.length < rows.length) this.#note(readExpiryKey(rows[due.length]![0]).expiresAt)
     const keys: Key[] = []
-    const stale: Row[] = []
+    const stale: ExpiryRow[] = []
     const checked = await this.#check(due, async (row, isStale) => {
       if (isStale) return stale.push(row)
       this.#note(row.expiresAt)
@@ -100,17 +98,17 @@ export class ExpiryIndex {
   }
 
   /** Checks again, because a flush may since have written a value with the same key and expiry. */
-  async #deleteStale(writer: EngineWriter, rows: readonly Row[]): Promise<void> {
+  async #deleteStale(writer: EngineWriter, rows: readonly ExpiryRow[]): Promise<void> {
     const batch = this.#engine.batch()
-    const deleteIfStale = (row: Row, isStale: boolean) => isStale && this.delete(batch, row.key, row.expiresAt)
+    const deleteIfStale = (row: ExpiryRow, isStale: boolean) => isStale && this.delete(batch, row.key, row.expiresAt)
     for (let done = 0; done < rows.length; ) done += await this.#check(rows.slice(done), deleteIfStale)
     await writer.write(batch)
   }
 
   /** Compares the first rows with their stored values. Returns how many. */
-  async #check(rows: readonly Row[], onChecked: (row: Row, isStale: boolean) => unknown): Promise<number> {
+  async #check(rows: readonly ExpiryRow[], onChecked: (row: ExpiryRow, isStale: boolean) => unknown): Promise<number> {
     let bytes = 0
-    const check = async (row: Row): Promise<void> => {
+    const check = async (row: ExpiryRow): Promise<void> => {
       try {
         // Awaiting a plain value would keep the values of all checks in memory at once.
         const read = this.#engine.read(dataKey(row.key))

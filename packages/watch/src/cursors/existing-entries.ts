@@ -1,5 +1,5 @@
 import { isTransient, type Key, keyAfter, sleep, type Timer, type Version, waitAtMost } from '@cordillera/base'
-import { type Span, withExpiry } from '@cordillera/ranges'
+import { type ScanResult, type Span, withExpiry } from '@cordillera/ranges'
 import type { Router, WatchItem, WatchPlan } from '@cordillera/router'
 import { BACKED_UP_MS_MAX } from '../messages/watch-calls.js'
 import type { TimestampDeps } from '../waiting.js'
@@ -22,7 +22,7 @@ export class ExistingEntries {
   readonly #at: Version
   readonly #spans: readonly Span[]
   #next: Key | undefined
-  #page: ReturnType<Router['scanMerged']> | undefined
+  #page: Promise<ScanResult> | undefined
   /** Undefined once the snapshot is released. */
   #idle: Timer | undefined
 

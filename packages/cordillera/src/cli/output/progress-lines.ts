@@ -37,18 +37,27 @@ export function progressLines({ io, isJson }: Output, step: string, now = () => 
   }
 }
 
+export interface ProgressBar {
+  /** `left` and `done` have any one unit. `done` is work from before the command began. */
+  update(text: string, left: number, done?: number): void
+  /** Prints each note once, on a line of its own. */
+  note(...notes: readonly string[]): void
+  /** Call this before any other output. */
+  clear(): void
+}
+
 /** Redraws a bar on a terminal, and prints plain lines elsewhere. With JSON, it prints nothing. */
-export function progressBar({ io, isJson }: Output, now = () => performance.now()) {
+export function progressBar({ io, isJson }: Output, now = () => performance.now()): ProgressBar {
   const startMs = now()
-  let [total, dueMs, isDrawn] = [0, startMs, false]
+  let total = 0
+  let dueMs = startMs
+  let isDrawn = false
   let lastLine = ''
   const printedNotes = new Set<string>()
-  /** Call this before any other output. */
   function clear(): void {
     if (isDrawn) io.err(CLEAR_LINE)
     isDrawn = false
   }
-  /** Prints each note once, on a line of its own. */
   function note(...notes: readonly string[]): void {
     clear()
     for (const text of notes) {
@@ -56,7 +65,6 @@ export function progressBar({ io, isJson }: Output, now = () => performance.now(
       printedNotes.add(text)
     }
   }
-  /** `left` and `done` have any one unit. `done` is work from before the command began. */
   function update(text: string, left: number, done = 0): void {
     if (isJson) return
     clear()

@@ -3,7 +3,7 @@ import { CordilleraError, type ErrorCode, errorKinds, ignoreCoded, isInterruptio
 import { messageOf, SystemClock, systemRandom } from '@cordillera/runtime'
 import { type CommandContext, parseId, show } from '../command-context.js'
 import { jsonBody, withRemedy } from '../http/api-client.js'
-import { progressBar } from '../output/progress-lines.js'
+import { type ProgressBar, progressBar } from '../output/progress-lines.js'
 import { type Cell, formatFields, formatTable } from '../output/table.js'
 import { counted, REBALANCE_PATH } from './rebalance-commands.js'
 
@@ -65,7 +65,7 @@ const FAILURES_MAX = 10
 /** With `FAILURES_MAX`, the retries span several seconds. */
 const FAILURE_PAUSE_MS = 500
 
-async function follow(context: CommandContext, initial: OperatorResponse, bar: ReturnType<typeof progressBar>) {
+async function follow(context: CommandContext, initial: OperatorResponse, bar: ProgressBar) {
   const { client, isJson } = context
   const { operatorId, kind } = initial.operator
   const hasBar = !isJson && (kind === 'drain' || kind === 'decommission')

@@ -141,7 +141,13 @@ export function expiryKey(expiresAt: Version, key: Key): Key {
   return EXPIRY_TAG + hex(expiresAt) + key
 }
 
-export function readExpiryKey(engineKey: Key): { readonly expiresAt: Version; readonly key: Key } {
+/** A row of the expiry index. Both fields are stored in its engine key. */
+export interface ExpiryRow {
+  readonly expiresAt: Version
+  readonly key: Key
+}
+
+export function readExpiryKey(engineKey: Key): ExpiryRow {
   const keyAt = 1 + ID_DIGITS
   return { expiresAt: Number.parseInt(engineKey.slice(1, keyAt), 16), key: engineKey.slice(keyAt) }
 }
