@@ -90,8 +90,23 @@ export interface Moment {
   readonly latest: Version
 }
 
+/** The source of a restore. */
+interface ChosenBackup {
+  readonly backup: Backup
+  readonly part: Part
+  /** The version to restore. */
+  readonly at: Version
+  /** The clusters of all fitting backups that had begun by the wanted moment. */
+  readonly clusterIds: Set<string>
+}
+
 /** Chooses what to restore. It never falls back to another moment without being told to. */
-export function chooseBackup(backups: readonly Backup[], location: string, wanted: Part, moment: Moment | undefined) {
+export function chooseBackup(
+  backups: readonly Backup[],
+  location: string,
+  wanted: Part,
+  moment: Moment | undefined,
+): ChosenBackup {
   if (backups.length === 0) throw noBackups(location)
   const parts = backups.flatMap(({ summary }) => (summary === undefined ? [] : [summary.part]))
   // A location with backups of only one part needs no selection.
@@ -148,8 +163,17 @@ export function noBackups(location: string): CordilleraError {
   return notFound(`there is no backup in ${location}`)
 }
 
+export interface Verification {
+  /** The number of backups in the location. */
+  readonly backups: number
+  /** The number of manifests, chunks and log files that were checked. */
+  readonly files: number
+  /** At most one for each file. */
+  readonly problems: Problem[]
+}
+
 /** Reads every file of every backup and log in full. Rejects only if there is no backup. */
-export function verifyBackups(host: Host, location: string, options: CopyOptions) {
+export function verifyBackups(host: Host, location: string, options: CopyOptions): Promise<Verification> {
   return Job.run(host, options, async (job) => {
     const backups = await listBackups(job, location)
     if (backups.length === 0) throw noBackups(location)

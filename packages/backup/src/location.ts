@@ -82,7 +82,9 @@ export async function readChunk(job: Job, folder: string, chunk: Chunk): Promise
 /** Also checks each row, because anybody can give a crafted file the right checksums. */
 export function checkChunk(job: Job, folder: string, { to }: Manifest, chunk: Chunk): Promise<Problem | undefined> {
   return tryFile(job, chunkPath(folder, chunk), async () => {
-    let [last, entries, bytes] = ['', 0, 0]
+    let last = ''
+    let entries = 0
+    let bytes = 0
     for (const page of pagesOf(await readChunk(job, folder, chunk), CHECK_PAGE_BYTES)) {
       for (const row of page) {
         const { key } = row

@@ -163,7 +163,8 @@ class Source {
     const chunks = [...new Set(this.pieces.flatMap(({ chunk }) => chunk ?? []))]
     const problems: Problem[] = []
     const totalBytes = chunks.reduce((sum, { bytes }) => sum + bytes, 0)
-    let [entries, bytes] = [0, 0]
+    let entries = 0
+    let bytes = 0
     job.totalBytes = totalBytes
     await job.inLanes(2, chunks, async (chunk) => {
       const problem = await checkChunk(job, backup.path, manifest, chunk)
@@ -415,7 +416,8 @@ class Copy {
     await leases.read(this.#job, this.#store)
     const ifVersion = existing === 'keep' ? 0 : undefined
     const operations: WriteOperation[] = []
-    let [entries, bytes] = [0, 0]
+    let entries = 0
+    let bytes = 0
     for (const [row, stored] of pairs) {
       if (row === undefined || leases.hasEnded(row)) {
         if (existing === 'replace' && stored !== undefined) operations.push({ key: stored.key, value: undefined })

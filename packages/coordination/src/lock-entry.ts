@@ -98,8 +98,20 @@ function tryDecodeStored(stored: ScanEntry): LockEntry | undefined {
   return entry?.version === stored.version ? entry : undefined
 }
 
+export interface EntriesPage {
+  /** The version at which the entries were read. */
+  readonly at: Version
+  readonly entries: LockEntry[]
+  /** True if further keys may follow. */
+  readonly more: boolean
+}
+
 /** Reads the entries under a stored prefix in key order, until it has at least `enough`. */
-export async function readEntries(store: CoordinationStore, prefix: Key, enough = Number.POSITIVE_INFINITY) {
+export async function readEntries(
+  store: CoordinationStore,
+  prefix: Key,
+  enough = Number.POSITIVE_INFINITY,
+): Promise<EntriesPage> {
   const { at, entries, more } = await store.scan(prefix, prefixEnd(prefix)!, enough)
   return { at, entries: entries.flatMap((entry) => tryDecodeStored(entry) ?? []), more }
 }
@@ -124,7 +136,11 @@ export async function createEntry(
  * Renews an entry with its own time to live, so that its end never goes back. It may get a new
  * value. Returns undefined if the entry has ended or was broken.
  */
-export function renewEntry(store: CoordinationStore, known: LockEntry, value?: Uint8Array) {
+export function renewEntry(
+  store: CoordinationStore,
+  known: LockEntry,
+  value?: Uint8Array,
+): Promise<LockEntry | undefined> {
   return changeOwn(store, known, async (entry) => {
     if (entry.version === entry.ticket || value !== undefined)
       return rewrite(store, { ...entry, value: value ?? entry.value })

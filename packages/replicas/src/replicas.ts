@@ -281,7 +281,8 @@ export class Replicas {
     const { clock } = this.#shared
     const startedAt = clock.now()
     const deadline = startedAt + timeoutMs
-    let [fewest, progressAt] = [Number.POSITIVE_INFINITY, clock.now()]
+    let fewest = Number.POSITIVE_INFINITY
+    let progressAt = clock.now()
     while (this.#shared.phase !== 'closed') {
       const replicas = [...this.replicas()]
       const moving = replicas.filter((replica) => this.leaderships.move(replica, 'draining') === 'moving').length

@@ -200,7 +200,8 @@ export class Heartbeats {
 
   /** Ignores nearly idle ranges, whose load can multiply without being reported. */
   #loadDrift(): number {
-    let [reported, now] = [0, 0]
+    let reported = 0
+    let now = 0
     for (const [rangeId, { load }] of this.#reported) {
       if (load * CHANGE_SHARE_MIN < CHANGE_LOAD_MIN) continue
       reported += load

@@ -72,8 +72,15 @@ export function isLimitedByBytes({ limits }: Projection, { voters }: ProjectedRa
   return limits.some((limit) => limit !== 'cpu') && !voters.some(isShortOfCpu)
 }
 
-/** `gain` is the share by which throughput would grow if `load`, the bottleneck, fell to the mean. */
-export function splitOutlook(cluster: Projection, range: ProjectedRange, load: number) {
+interface SplitOutlook {
+  /** The share by which throughput would grow if the bottleneck's load fell to the mean. */
+  readonly gain: number
+  /** True if that gain is worth the cost of a split. */
+  readonly pays: boolean
+}
+
+/** Judges a split of `range`. `load` is that of the bottleneck. */
+export function splitOutlook(cluster: Projection, range: ProjectedRange, load: number): SplitOutlook {
   const gain = cluster.meanLoad === 0 ? 0 : load / cluster.meanLoad - 1
   const isCalm = cluster.picture.nowMs - Math.max(range.picture.lastChangedMs, cluster.lastUpMs) >= CALM_MS
   return { gain, pays: 1 + gain >= (1 + SPLIT_COST) * (1 + (isCalm ? CALM_GAIN_MIN : GAIN_MIN)) }

@@ -102,7 +102,8 @@ export function useLiveKeys({ name, spread }: Keyspace, prefix: Bytes, isOn: boo
   useEffect(() => {
     if (!isActive) return undefined
     const stop = new AbortController()
-    let [isWatching, isChanged] = [false, false]
+    let isWatching = false
+    let isChanged = false
     async function watch(): Promise<void> {
       const params = { ...paramsOf({ name, spread }), prefix: toBase64url(prefix), values: 'false' }
       // `EventSource` could not send the token.

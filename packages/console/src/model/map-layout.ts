@@ -47,7 +47,8 @@ export function layOutColumns(ranges: readonly Range[], width: number, zoom?: Sp
 }
 
 function columnOf(ranges: readonly Range[], x: number, width: number): Column {
-  let [load, state]: [number, RangeState] = [0, 'ok']
+  let load = 0
+  let state: RangeState = 'ok'
   for (const range of ranges) {
     load = Math.max(load, range.load)
     if (RANGE_STATES[range.state].rank > RANGE_STATES[state].rank) state = range.state

@@ -86,7 +86,8 @@ export function showBounds(span: Span): [start: string | undefined, end: string 
 
 /** The index of the span that contains the key, or else of the last one that begins before it. */
 export function indexOfKey(sorted: readonly Span[], key: Bytes): number {
-  let [low, high] = [0, sorted.length]
+  let low = 0
+  let high = sorted.length
   while (low < high) {
     const middle = (low + high) >> 1
     if (sorted[middle]!.start <= key) low = middle + 1

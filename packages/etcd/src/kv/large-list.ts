@@ -19,7 +19,8 @@ export type HeldSource = RangeSource & { readonly revision: Version; close(): vo
 /** Reads a list only for its size. The call keeps the memory for the largest page until it ends. */
 export async function measureList(request: RangeRequest, source: HeldSource, call: Call, count: CountBytes) {
   const read = (from: RangeSource, onPage: OnPage) => readRange(request, from, () => {}, source.revision, onPage)
-  let [restBytes, reserved] = [0, RESERVED_BYTES]
+  let restBytes = 0
+  let reserved = RESERVED_BYTES
   count(reserved)
   const response = await read(source, async (kvs) => {
     const more = Math.max(0, bytesOf(kvs) - reserved)

@@ -95,7 +95,8 @@ export class Reaper {
     const watch = router.watch({ prefixes: [RENEWED_ROWS.start], start: '', end: null, values: true })
     this.#watch = watch
     let rounds: Timer | undefined
-    let [now, isAsking] = [0, false]
+    let now = 0
+    let isAsking = false
     // A round does not wait for the watch to catch up, so a slow cluster is still heard from often.
     const round = async (): Promise<void> => {
       this.#revokeDue(now)

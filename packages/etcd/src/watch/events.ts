@@ -60,7 +60,8 @@ export async function firstMessageWithPrevious(
   let reads = READS.first
   for (;;) {
     const wanted = events.slice(message.length, message.length + reads)
-    let [room, largest] = [MESSAGE_BYTES, 1]
+    let room = MESSAGE_BYTES
+    let largest = 1
     // Values that are larger than expected are dropped as they arrive, and read again later.
     const keepIfRoom = (event: Event): Event | undefined => {
       const { kv, prevKv } = event

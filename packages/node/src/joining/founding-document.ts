@@ -1,4 +1,4 @@
-import type { NodeId, ReplicaId } from '@cordillera/base'
+import type { NodeId, RangeId, ReplicaId } from '@cordillera/base'
 import { effectiveReplicas, initialPlacement, systemReplicas } from '@cordillera/cluster'
 import {
   type Descriptor,
@@ -111,8 +111,14 @@ function hasValidReplicas(document: FoundingDocument): boolean {
   )
 }
 
+interface FreeIds {
+  readonly firstNodeId: NodeId
+  readonly firstRangeId: RangeId
+  readonly firstReplicaId: ReplicaId
+}
+
 /** The lowest ids that the document leaves unused. */
-export function firstFreeIds({ nodes, descriptors }: FoundingDocument) {
+export function firstFreeIds({ nodes, descriptors }: FoundingDocument): FreeIds {
   const after = (ids: readonly number[]): number => 1 + Math.max(...ids)
   return {
     firstNodeId: after(nodes.map(({ nodeId }) => nodeId)),

@@ -1,4 +1,4 @@
-import { assert, type ReplicaId } from '@cordillera/base'
+import { assert, type ReplicaId, type Version } from '@cordillera/base'
 import { isAbandoned, type RangeRecovery, systemKey } from '@cordillera/ranges'
 import { type SystemTable, tryParseJson } from '@cordillera/router'
 import { parse, schema } from '@cordillera/rpc'
@@ -42,8 +42,13 @@ export function decideRecovery(
   return decided
 }
 
-/** `recordVersion` is zero if the row does not exist. */
-export async function readRecoveries(table: SystemTable) {
+interface StoredRecoveries {
+  readonly recoveries: readonly RangeRecovery[]
+  /** The version of their row, or zero if it does not exist. */
+  readonly recordVersion: Version
+}
+
+export async function readRecoveries(table: SystemTable): Promise<StoredRecoveries> {
   const row = await table.get(RECOVERIES_KEY)
   return { recoveries: row === undefined ? [] : parseRecoveries(row.value), recordVersion: row?.version ?? 0 }
 }

@@ -164,7 +164,8 @@ export class SessionOutcomes {
   }
 
   #lowerBound(sequence: number): number {
-    let [low, high] = [this.head, this.sequences.length]
+    let low = this.head
+    let high = this.sequences.length
     while (low < high) {
       const middle = (low + high) >>> 1
       if (this.sequences[middle]! < sequence) low = middle + 1

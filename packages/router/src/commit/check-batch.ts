@@ -17,7 +17,8 @@ export async function checkLargeBatch(
   clock: Clock,
 ): Promise<Mutation[]> {
   const distinct = new Map<Key, Mutation>()
-  let [operations, bytes] = [0, 0]
+  let operations = 0
+  let bytes = 0
   for (const part of partsOf(mutations, storedBytesOf)) {
     for (const mutation of part) {
       add(distinct, mutation)

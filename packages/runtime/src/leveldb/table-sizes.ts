@@ -29,7 +29,8 @@ export function estimateSize(tables: Iterable<TableSizes>, span: BoundedSpan, di
       first = last
     }
   }
-  let [bytes, left] = [diskBytes, diskBytes]
+  let bytes = diskBytes
+  let left = diskBytes
   for (const { disk, saved } of [inside, crossing]) {
     if (disk > 0) bytes += saved * Math.min(1, left / disk)
     left = Math.max(0, left - disk)

@@ -21,8 +21,10 @@ export async function verifyTable(table: TableFile, file: Buffer | undefined): P
   if (file === undefined) throw damaged(name, 'is missing or cannot be read')
   if (file.length !== bytes) throw damaged(name, `has ${file.length} bytes instead of ${bytes}`)
   const parts: TableSizes['parts'][number][] = []
-  let [start, saved] = [0, 0]
-  let [blockStart, blockBytes] = [0, 0]
+  let start = 0
+  let saved = 0
+  let blockStart = 0
+  let blockBytes = 0
   try {
     for (const { first = firstKey, last, isIntact, end, savedBytes } of readBlocks(file)) {
       if (!isIntact) throw damaged(name, `is damaged: ${describeSpan({ first: `${first}`, last: `${last}` })}`)

@@ -73,8 +73,10 @@ export const BatchBody = StrictObject({
  * there are too many, before the rest is received and parsed.
  */
 export function operationLimit(operationsMax: number): (chunk: Uint8Array) => CordilleraError | undefined {
-  let [count, depth] = [1, 0]
-  let [isText, isEscaped] = [false, false]
+  let count = 1
+  let depth = 0
+  let isText = false
+  let isEscaped = false
   return (chunk) => {
     for (let i = 0; i < chunk.length; i++) {
       const byte = chunk[i]

@@ -53,7 +53,8 @@ async function getMany(
   await memory.hold(keys.length * ENTRY_BYTES, deadlineMs)
   const json = await memory.holdGrowing(deadlineMs, async (count) => {
     const entries = keys.map((): ScanEntry | null => null)
-    let [valueBytes, largestBytes] = [0, 0]
+    let valueBytes = 0
+    let largestBytes = 0
     const version = await router.getMany(keys, deadlineMs, (index, found) => {
       const { length } = found.value
       valueBytes += length

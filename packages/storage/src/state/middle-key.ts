@@ -33,7 +33,8 @@ export async function estimateMiddleKey(engine: StateEngine, span: Span): Promis
   ])
   if (first === undefined || last === undefined || first >= last) return undefined
   // Both bounds are stored keys, so a long common prefix takes no steps.
-  let [low, high] = [first, last]
+  let low = first
+  let high = last
   for (let probes = 0; probes < PROBES_MAX && low < high; probes++) {
     const probe = keyBetween(low, high)
     const excess = (await uncompressedBytes(engine, { start, end: probe })) / total - 1 / 2
