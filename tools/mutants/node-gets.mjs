@@ -81,6 +81,27 @@ export const nodeGetsMutants = [
     ...inRouter,
   },
   {
+    name: 'node-get-waits-for-a-slow-quorum',
+    row: isolation,
+    find: 'range.expectedMs < fastestMs + STRAGGLER_MS',
+    put: 'true',
+    ...onNode,
+  },
+  {
+    name: 'node-get-of-a-lost-range-keeps-its-request',
+    row: isolation,
+    find: 'nowMs >= call.overdueAtMs',
+    put: 'false',
+    ...onNode,
+  },
+  {
+    name: 'overtaken-gets-keep-their-slots',
+    row: isolation,
+    find: 'Math.min(inFlight, queue.lastSent - queue.newestReplied)',
+    put: 'inFlight',
+    ...inRouter,
+  },
+  {
     name: 'admission-misses-deferred-gets',
     row: isolation,
     find: 'batch.routes[row]!.deferredAtMs = nowMs',

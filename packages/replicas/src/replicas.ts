@@ -322,6 +322,7 @@ export class Replicas {
       this.#loop.awake.tick(this.#loop.isBehind || this.campaigns.isBusy)
       this.storeMonitor.onTick()
       this.#shared.confirmations.onTick()
+      this.#gets.onTick()
       this.leaderships.onTick(this.registry.active)
       this.retention.onTick()
       if (this.#ticksUntilSessionCheck > 0 && --this.#ticksUntilSessionCheck === 0)

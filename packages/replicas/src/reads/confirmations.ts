@@ -55,15 +55,19 @@ export class Confirmations {
   /**
    * Call {@link send} afterwards. A sole voter is confirmed at once. If the leader steps down or
    * closes first, the round ends unconfirmed by the next tick.
+   *
+   * Returns the milliseconds that the round is likely to take, or Infinity if the links to a quorum
+   * are down.
    */
-  begin(leader: Leader, onEnded: Round['onEnded']): void {
+  begin(leader: Leader, onEnded: Round['onEnded']): number {
     const { core } = leader
     const round: Round = { leader, term: core.term, onEnded, agreeing: [], hasAskedAll: false, ageTicks: 0 }
-    if (core.isConfirmedByAll(round.agreeing, round.term)) onEnded(true)
-    else {
-      this.#pending.add(round)
-      this.#askQuorum(round)
+    if (core.isConfirmedByAll(round.agreeing, round.term)) {
+      onEnded(true)
+      return 0
     }
+    this.#pending.add(round)
+    return this.#askQuorum(round)
   }
 
   send(): void {
@@ -84,34 +88,42 @@ export class Confirmations {
     this.send()
   }
 
-  /** Among equally fast nodes, the next ids after this node's go first. That spreads the load. */
-  #askQuorum(round: Round): void {
+  /**
+   * Among equally fast nodes, the next ids after this node's go first. That spreads the load.
+   * Returns the delay of the slowest node that it has asked.
+   */
+  #askQuorum(round: Round): number {
     const { nodeId: self, clock } = this.#options
     const nowMs = clock.now()
     const asked: ReplicaId[] = []
+    let slowestMs = 0
     do {
       let best: Descriptor['replicas'][number] | undefined
       let bestRank = Number.POSITIVE_INFINITY
       for (const place of round.leader.state.descriptor.replicas) {
         if (place.type === 'learner' || place.nodeId === self || asked.includes(place.replicaId)) continue
-        const rank = this.#slownessOf(place.nodeId, nowMs) + ((place.nodeId - self) >>> 0) / 2 ** 32
+        // Delays count in steps, so that noise does not scatter a turn's rounds over nodes.
+        const slowness = Math.floor(this.#delayMsOf(place.nodeId, nowMs) / PACE_MS)
+        const rank = slowness + ((place.nodeId - self) >>> 0) / 2 ** 32
         if (rank >= bestRank) continue
         best = place
         bestRank = rank
       }
-      if (best === undefined) return
+      if (best === undefined) return Number.POSITIVE_INFINITY
+      slowestMs = Math.max(slowestMs, this.#delayMsOf(best.nodeId, nowMs))
       asked.push(best.replicaId)
       this.#ask(best.nodeId, round)
     } while (!round.leader.core.isConfirmedByAll(asked, round.term))
+    return slowestMs
   }
 
-  /** Counts in steps of `PACE_MS`, so that noise does not scatter a turn's rounds over nodes. */
-  #slownessOf(nodeId: NodeId, nowMs: number): number {
+  /** How long the node is likely to take for an answer. */
+  #delayMsOf(nodeId: NodeId, nowMs: number): number {
     const { links } = this.#options
     if (!links.isUp(nodeId)) return Number.POSITIVE_INFINITY
     const { sentAtMs, lastDelayMs } = this.#nodeOf(nodeId)
     const silentMs = sentAtMs.length === 0 ? 0 : nowMs - sentAtMs[0]!
-    return Math.floor(Math.max(lastDelayMs, silentMs, links.roundTripMs?.(nodeId) ?? 0) / PACE_MS)
+    return Math.max(lastDelayMs, silentMs, links.roundTripMs?.(nodeId) ?? 0)
   }
 
   #askAll(round: Round): void {

@@ -99,6 +99,43 @@ test('a range whose round was late is served again once that has ended', async (
   expect(await get([a, b], 60)).toEqual(['a,b'])
 })
 
+test('a call does not wait for a quorum that is known to be slow, until it is fast again', async () => {
+  const { stores, a, b, start, get, askerOn } = await open()
+  const getBoth = () => start(getsOf([a, b], [{ replicaId: 0, term: 0 }, askerOn(2, b)]))
+  stores.replyDelaysMs.set(2, 50).set(3, 50)
+  // Each of the two peers must have been slow once.
+  for (let peer = 0; peer < 2; peer++) expect(await get([a], 60)).toEqual(['a'])
+  for (let round = 0; round < 3; round++) {
+    expect(getBoth()).toEqual(['deferred,b'])
+    await stores.pass(120)
+  }
+  stores.replyDelaysMs.clear()
+  getBoth()
+  await stores.pass(1)
+  const replies = getBoth()
+  await stores.pass(1)
+  expect(replies).toEqual(['a,b'])
+})
+
+test('a call whose only range is lost ends within two ticks', async () => {
+  const { a, get, losePeersOf } = await open()
+  losePeersOf(a)
+  expect(await get([a], 200)).toEqual(['deferred'])
+})
+
+test('a call waits for its only range if that is known to be distant', async () => {
+  const { stores, a, get } = await open()
+  stores.roundTripMs = 300
+  stores.replyDelaysMs.set(2, 300).set(3, 300)
+  expect(await get([a], 310)).toEqual(['a'])
+})
+
+test('a call does not wait for a range whose links to a quorum are down', async () => {
+  const { stores, a, start } = await open()
+  stores.isolate(1)
+  expect(start(getsOf([a]))).toEqual(['deferred'])
+})
+
 test('a node defers the keys of ranges that it does not lead, or that do not hold them', async () => {
   const { stores, a, b, get, start } = await open()
   const system = stores.descriptors.find(({ rangeId }) => rangeId === SYSTEM_RANGE_ID)!

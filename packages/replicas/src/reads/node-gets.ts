@@ -24,6 +24,10 @@ interface RangeInCall {
   readonly descriptor: Descriptor
   readonly readIndex: LogIndex
   status: 'confirming' | 'confirmed' | 'deposed'
+  /** How long its round is likely to take, or 0 if it needs none. */
+  expectedMs: number
+  /** True if the call waits for its round. */
+  isAwaited: boolean
 }
 
 interface Call {
@@ -32,10 +36,12 @@ interface Call {
   readonly ranges: Map<Replica, RangeInCall>
   /** The range of each key, or undefined if the key was deferred on arrival. */
   readonly rangeOfRow: (RangeInCall | undefined)[]
-  /** The confirmation rounds that have not ended. */
+  /** The awaited rounds that have not ended. */
   rounds: number
   hasConfirmedRange: boolean
   stragglerTimer: Timer | undefined
+  /** The call stops waiting at the first tick after this time, even if no range is confirmed. */
+  overdueAtMs: number
 }
 
 /**
@@ -50,7 +56,7 @@ export class NodeGets {
   readonly #replicas: ReadonlyMap<RangeId, Replica>
   /** The calls that wait for confirmation rounds. */
   readonly #waiting = new Set<Call>()
-  /** Leaders whose round has held up a call. Their keys are deferred until one of their rounds ends. */
+  /** Leaders whose round is too slow for a call. Their keys are deferred until a round ends. */
   readonly #stragglers = new Set<Replica>()
   readonly #window = new ReadWindow()
   #slowReadsInFlight = 0
@@ -72,17 +78,24 @@ export class NodeGets {
       rounds: 0,
       hasConfirmedRange: false,
       stragglerTimer: undefined,
+      overdueAtMs: 0,
     }
     for (let row = 0; row < keys.length; row++) {
       const leader = this.#tryBegin(rangeIds[row]!, keys[row]!)
       call.rangeOfRow.push(leader && (call.ranges.get(leader) ?? this.#addRange(call, leader, askers?.[row])))
     }
+    this.#planWait(call)
     if (call.rounds === 0) this.#answerOnceApplied(call)
     else {
       this.#waiting.add(call)
-      this.#sendRoundsSoon()
       this.#limitWait(call)
     }
+  }
+
+  /** With large replies, a router has few requests in flight. Lost ranges must not hold them. */
+  onTick(): void {
+    const nowMs = this.#shared.clock.now()
+    for (const call of this.#waiting) if (nowMs >= call.overdueAtMs) this.#giveUpRounds(call)
   }
 
   close(): void {
@@ -105,14 +118,35 @@ export class NodeGets {
     const { descriptor, core } = leader
     const isConfirmed = core.isConfirmedBy(asker.replicaId, asker.term)
     const status = isConfirmed ? 'confirmed' : 'confirming'
-    const range: RangeInCall = { leader, descriptor, readIndex: core.commitIndex, status }
+    const readIndex = core.commitIndex
+    const range: RangeInCall = { leader, descriptor, readIndex, status, expectedMs: 0, isAwaited: false }
     call.ranges.set(leader, range)
     if (isConfirmed) call.hasConfirmedRange = true
     else {
-      call.rounds++
-      this.#shared.confirmations.begin(leader, (isLeading) => this.#onRoundEnded(call, range, isLeading))
+      const onEnded = (isLeading: boolean): void => this.#onRoundEnded(call, range, isLeading)
+      range.expectedMs = this.#shared.confirmations.begin(leader, onEnded)
+      this.#sendRoundsSoon()
     }
     return range
+  }
+
+  /**
+   * A call does not wait for a round that is likely to come too late. Otherwise a range with a slow
+   * quorum would hold up a call after each of its rounds. The round still runs, and measures the
+   * peers.
+   */
+  #planWait(call: Call): void {
+    let fastestMs = Number.POSITIVE_INFINITY
+    for (const { expectedMs } of call.ranges.values()) fastestMs = Math.min(fastestMs, expectedMs)
+    const { clock, limits } = this.#shared
+    // The margin is wide, because a busy node should not defer the gets of healthy ranges.
+    call.overdueAtMs = clock.now() + 2 * fastestMs + limits.tickMs
+    for (const range of call.ranges.values()) {
+      if (range.status !== 'confirming') continue
+      range.isAwaited = range.expectedMs < fastestMs + STRAGGLER_MS
+      if (range.isAwaited) call.rounds++
+      else this.#stragglers.add(range.leader)
+    }
   }
 
   /** The rounds of all calls of a turn share one request per peer. */
@@ -129,7 +163,7 @@ export class NodeGets {
     if (this.#stragglers.size > 0) this.#stragglers.delete(range.leader)
     range.status = isConfirmed ? 'confirmed' : 'deposed'
     call.hasConfirmedRange ||= isConfirmed
-    if (!this.#waiting.has(call)) return
+    if (!range.isAwaited || !this.#waiting.has(call)) return
     if (--call.rounds > 0) this.#limitWait(call)
     else {
       this.#stopWaiting(call)
@@ -140,11 +174,13 @@ export class NodeGets {
   /** A range that has lost its quorum must not hold up the others. */
   #limitWait(call: Call): void {
     if (!call.hasConfirmedRange) return
-    call.stragglerTimer ??= this.#shared.clock.after(STRAGGLER_MS, () => {
-      this.#stopWaiting(call)
-      for (const { leader, status } of call.ranges.values()) if (status === 'confirming') this.#stragglers.add(leader)
-      this.#answer(call)
-    })
+    call.stragglerTimer ??= this.#shared.clock.after(STRAGGLER_MS, () => this.#giveUpRounds(call))
+  }
+
+  #giveUpRounds(call: Call): void {
+    this.#stopWaiting(call)
+    for (const { leader, status } of call.ranges.values()) if (status === 'confirming') this.#stragglers.add(leader)
+    this.#answer(call)
   }
 
   #stopWaiting(call: Call): void {

@@ -84,6 +84,19 @@ test("requests that wait for one range do not block the node's queue", () => {
   expect(s.takeSent(1)).toEqual(['gets 2 m'])
 })
 
+test('requests that a later one has overtaken give up their slots', () => {
+  const s = settled()
+  for (const key of 'abm') {
+    s.get(key)
+    s.takeSent(PACE_MS)
+  }
+  for (const key of 'nop') {
+    s.calls.last.reply(valuesOf(VALUE))
+    s.get(key)
+    expect(s.takeSent()).toEqual([`gets 2 ${key}`])
+  }
+})
+
 test('while replies are large, no more than two requests are in flight', () => {
   const s = settled()
   s.get('large')

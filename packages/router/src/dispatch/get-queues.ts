@@ -119,14 +119,16 @@ export class GetQueues {
 
   /**
    * A queue has the slots of a range's lane. Beyond them, it sends a request every `PACE_MS`, as
-   * long as the replies are small. So requests that wait for a lost range cannot block it.
+   * long as the replies are small. So requests that wait for a lost range cannot block it. They give
+   * up their slots once a later request has its reply, or they would keep the queue at that pace.
    */
   #maySendNow(queue: GetQueue): boolean {
     const { limits, stats, clock } = this.#deps
     const { open, waiting, inFlight } = queue
     const isSmall = open === waiting[0] && open!.count < joiningCountMin(stats.operationsWaiting, limits)
-    if (inFlight < (isSmall ? 1 : limits.requestsInFlightMax)) return true
     if (inFlight >= slotsFor(queue.replyBytes, limits.requestsInFlightMax, Number.POSITIVE_INFINITY)) return false
+    const slotsTaken = Math.min(inFlight, queue.lastSent - queue.newestReplied)
+    if (slotsTaken < (isSmall ? 1 : limits.requestsInFlightMax)) return true
     const waitMs = queue.sentAtMs + PACE_MS - clock.now()
     if (waitMs <= 0) return true
     queue.paceTimer ??= clock.after(waitMs, () => {
@@ -144,6 +146,7 @@ export class GetQueues {
     batch.state = 'in-flight'
     queue.inFlight++
     queue.sentAtMs = clock.now()
+    batch.requestNumber = ++queue.lastSent
     const rangeIds = batch.routes.map(({ rangeId }) => rangeId)
     const request = { kind: 'gets', rangeId: rangeIds[0]!, rangeIds, keys: batch.items } as const
     const isSent = ranges.rangeCall.send(queue.node, request, (reply) => this.#onReply(batch, reply))
@@ -157,6 +160,7 @@ export class GetQueues {
     if (batch.state !== 'in-flight') return
     const { queue } = batch
     queue.inFlight--
+    queue.newestReplied = Math.max(queue.newestReplied, batch.requestNumber)
     const isAnswer = reply?.kind === 'values' && reply.values.length > 0 && reply.values.length <= batch.count
     if (isAnswer) this.#answer(batch, reply.values, replyBytes(reply))
     else {
@@ -223,6 +227,9 @@ class GetQueue {
   /** The last waiting batch, if it was never sent. */
   open: GetBatch | undefined = undefined
   inFlight = 0
+  /** The number of the last request that was sent, and the highest one that has a reply. */
+  lastSent = 0
+  newestReplied = 0
   sentAtMs = 0
   /** The size of recent replies. */
   replyBytes = 0
@@ -237,6 +244,8 @@ class GetBatch extends Operations<Key, Found> implements Backlog {
   state: 'waiting' | 'in-flight' | 'answering' | 'finished' = 'waiting'
   /** The route of each row. */
   routes: BatchRoute[] = []
+  /** A queue numbers its requests as it sends them. */
+  requestNumber = 0
 
   constructor(
     readonly queue: GetQueue,
