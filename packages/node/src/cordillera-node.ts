@@ -170,7 +170,7 @@ export class CordilleraNode {
       await links.start()
       const identity = await founding.found()
       await protocol.raise(founding.protocol)
-      await createFoundingReplicas({ stateStore, log, founding }, identity)
+      await createFoundingReplicas({ records: stateStore.replicaRecords, log, founding }, identity)
       const peerFile = new PeerFile(platform.identityDisk, logger)
       const remembered = await peerFile.read()
       const parts = {
@@ -234,7 +234,7 @@ export class CordilleraNode {
       onDescriptors: () => {
         this.operations.finder.changes.isOutdated = true
         this.#watches.index.invalidate()
-        roster.write(stateStore)
+        roster.write(stateStore.replicaRecords)
       },
       onStoreChanged: () => this.#upkeep.storeGossip.broadcast(),
       onFatal: (error) => this.fail(error),
@@ -407,7 +407,7 @@ export class CordilleraNode {
 
   /** Estimates the size of this node's part of a span. */
   async storedBytes(span: KeySpan): Promise<number> {
-    return (await this.#opened.stateStore.sizeOf(span)).bytes
+    return (await this.#opened.stateStore.sizes.sizeOf(span)).bytes
   }
 
   get config(): ConfigCalls {

@@ -31,13 +31,14 @@ export class StoreUpkeep {
     this.storeGossip = new StoreGossip({ calls, nodes, storeMonitor })
     this.intentGossip = new IntentGossip({ calls, nodes, replicas })
     this.replicatedIndexes = new ReplicatedIndexes(calls, replicas)
-    this.space = new SpaceMeter({ config, platform, logger: platform.logger, storeMonitor, stateStore, isClosed })
+    const { cleaner } = stateStore
+    this.space = new SpaceMeter({ config, platform, logger: platform.logger, storeMonitor, cleaner, isClosed })
   }
 
   onSecond(): void {
     const { roster, stateStore, log, replicas } = this.#deps
     const { storeMonitor } = replicas
-    roster.onSecond(stateStore)
+    roster.onSecond(stateStore.replicaRecords)
     // On a full disk, the log could not get its space back.
     if (!storeMonitor.isShort) log.shrinkIfQuiet()
     if (storeMonitor.isCramped && storeMonitor.canFlush) log.freeUnneeded()

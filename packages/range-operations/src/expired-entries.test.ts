@@ -7,10 +7,8 @@ import type { NodeContext } from './node-context.js'
 async function rowsChecked(writesPerMs: number): Promise<number> {
   const clock = new ManualClock()
   let rows = 0
-  const stateStore = {
-    background: new BackgroundBudget(clock),
-    earliestExpiry: 0,
-    earliestIdempotencyRecord: Number.POSITIVE_INFINITY,
+  const expiries = {
+    earliest: 0,
     get expiringWrites() {
       return writesPerMs * clock.now()
     },
@@ -20,6 +18,8 @@ async function rowsChecked(writesPerMs: number): Promise<number> {
       return { keys: [], next: 'more' }
     },
   }
+  const idempotency = { earliest: Number.POSITIVE_INFINITY }
+  const stateStore = { background: new BackgroundBudget(clock), expiries, idempotency }
   const snapshots = {
     open: (_at: number, _deadlineMs: number, done: (error: undefined, at: number) => void) => done(undefined, 1),
     close() {},

@@ -52,14 +52,14 @@ export class ExpiredEntries {
   /** The wall clock only triggers a scan. The oracle's timestamp decides what has expired. */
   get isDue(): boolean {
     const { clock, stateStore } = this.#deps
-    return stateStore.earliestExpiry <= clock.wallMs() * TIMESTAMPS_PER_MS
+    return stateStore.expiries.earliest <= clock.wallMs() * TIMESTAMPS_PER_MS
   }
 
   onRound(): void {
     const { clock, stateStore } = this.#deps
     const nowMs = clock.now()
     if (this.#scan.isRunning || nowMs < this.#nextMs) return
-    const hasRecords = nowMs >= this.#nextRecordsMs && stateStore.earliestIdempotencyRecord < Number.POSITIVE_INFINITY
+    const hasRecords = nowMs >= this.#nextRecordsMs && stateStore.idempotency.earliest < Number.POSITIVE_INFINITY
     if (!this.isDue && !hasRecords) return
     this.#nextMs = nowMs + EXPIRY_SCAN_INTERVAL_MS
     this.#scan.run(() => this.#collect(hasRecords)).catch((error) => this.#onError(error))
@@ -83,7 +83,7 @@ export class ExpiredEntries {
     snapshots.close(at, false)
     let from: Key | undefined
     do {
-      const page = await stateStore.expiredKeys(at, from, HURRIED_PAGE_ROWS)
+      const page = await stateStore.expiries.expiredKeys(at, from, HURRIED_PAGE_ROWS)
       await Promise.all(page.keys.filter((key) => spanContains(span, key)).map((key) => this.#delete(key)))
       from = page.next
     } while (from !== undefined && clock.now() < untilMs)
@@ -99,15 +99,15 @@ export class ExpiredEntries {
     snapshots.close(at, false)
     if (hasRecords) await this.#collectRecords(replicas.aged.note(at))
     let from: Key | undefined
-    let writes = stateStore.expiringWrites
+    let writes = stateStore.expiries.expiringWrites
     let expired: readonly Key[] = []
     const deleteExpired = () => Promise.all(this.#ledHere(expired).map(([, key]) => this.#delete(key)))
     do {
-      const owed = PACE * (stateStore.expiringWrites - writes)
-      writes = stateStore.expiringWrites
+      const owed = PACE * (stateStore.expiries.expiringWrites - writes)
+      writes = stateStore.expiries.expiringWrites
       const startMs = clock.now()
       const count = Math.min(PAGE_ROWS.min + owed, PAGE_ROWS.max)
-      const [page] = await Promise.all([stateStore.expiredKeys(at, from, count), deleteExpired()])
+      const [page] = await Promise.all([stateStore.expiries.expiredKeys(at, from, count), deleteExpired()])
       expired = page.keys
       from = page.next
       // While writes outrun the scan, pauses would only make its pages larger.
@@ -124,9 +124,7 @@ export class ExpiredEntries {
     const waiting: Key[] = []
     let from: Key | undefined
     do {
-      const page = await stateStore.background.run('sweep', () =>
-        stateStore.collectIdempotencyRecords(tenMinutesAgo, from),
-      )
+      const page = await stateStore.background.run('sweep', () => stateStore.idempotency.collect(tenMinutesAgo, from))
       waiting.push(...page.waiting)
       from = page.next
     } while (from !== undefined)

@@ -46,7 +46,7 @@ async function destroyed(
       replica: (id: number) => (id === 60 && left !== undefined ? { isMember: true, descriptor: left } : undefined),
       lifecycle: { destroy: async ({ replicaId }: { replicaId: number }) => void gone.push(replicaId) },
     },
-    stateStore: { replicas: new Map([[103, state]]), mayCreate: (id: number) => id !== 103 },
+    stateStore: { replicas: new Map([[103, state]]), replicaRecords: { mayCreate: (id: number) => id !== 103 } },
     finder: { askDurable: async () => [], findHolder: async () => holder, refresh: async () => {} },
     router: { descriptorOf: () => undefined },
     logger: silentLogger,

@@ -80,7 +80,7 @@ export class RangeSplitting {
   #findMiddleKey({ descriptor }: Replica): Promise<Key | undefined> {
     const search =
       this.#searches.get(descriptor) ??
-      this.#deps.stateStore.middleKey(descriptor).finally(() => this.#searches.delete(descriptor))
+      this.#deps.stateStore.sizes.middleKey(descriptor).finally(() => this.#searches.delete(descriptor))
     this.#searches.set(descriptor, search)
     return search
   }

@@ -37,7 +37,10 @@ it('resumes the replacement of a voter that was destroyed to make room for its s
       registry: { quarantined: new Map() },
       replicas: () => [successor],
     },
-    stateStore: { replicas: new Map([[9, successor]]), mayCreate: (id: number) => id !== 2 && id !== 9 },
+    stateStore: {
+      replicas: new Map([[9, successor]]),
+      replicaRecords: { mayCreate: (id: number) => id !== 2 && id !== 9 },
+    },
     replicaChanges: { replace },
     logger: silentLogger,
   }

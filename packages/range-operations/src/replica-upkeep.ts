@@ -80,7 +80,7 @@ export class ReplicaUpkeep {
     for (const { descriptor, replicaId: own } of replicas.replicas()) {
       for (const { nodeId, replicaId } of descriptor.replicas) {
         const isHere = nodeId === self && replicaId !== own
-        if (isHere && !stateStore.replicas.has(replicaId) && !stateStore.mayCreate(replicaId))
+        if (isHere && !stateStore.replicas.has(replicaId) && !stateStore.replicaRecords.mayCreate(replicaId))
           yield [descriptor.rangeId, replicaId]
       }
     }
@@ -163,7 +163,9 @@ export class ReplicaUpkeep {
     const left = replicas.replica(merge.leftId) ?? replicas.registry.quarantined.get(merge.leftId)?.state
     if (left !== undefined)
       return (left.descriptor.lastMerge ?? 0) >= merge.attempt && !isRunning(left.descriptor, merge.attempt)
-    return !holder.replicas.some((place) => place.nodeId === self && stateStore.mayCreate(place.replicaId))
+    return !holder.replicas.some(
+      (place) => place.nodeId === self && stateStore.replicaRecords.mayCreate(place.replicaId),
+    )
   }
 
   async #replace(rangeId: RangeId, replicaId: ReplicaId): Promise<void> {

@@ -47,7 +47,7 @@ export class RunCleaning {
   /** Begins no step after the run's share of time. Never rejects: a later run does the rest. */
   async #clean(msMin: number): Promise<void> {
     const { clock, stateStore, logger } = this.#deps
-    const writtenBytes = stateStore.stats.bytesFlushed + stateStore.unflushedBytes
+    const writtenBytes = stateStore.stats.bytesFlushed + stateStore.flusher.unflushedBytes
     const shareMs = Math.min(msMin + writtenBytes / SHARE.bytesPerMs, SHARE.msMax)
     const startMs = clock.now()
     try {
@@ -65,39 +65,39 @@ export class RunCleaning {
     if (!this.#hasRoom) return
     await waitAtMost(clock, untilMs - clock.now(), abandoned.finishNow())
     if (expired.isDue) await expired.deleteNow(ALL_KEYS, untilMs)
-    await stateStore.collectChanges(replicas.storeMonitor.isShort)
+    await stateStore.changes.collect(replicas.storeMonitor.isShort)
   }
 
   /** Unless the safe point has passed its writes, a flush copies each value that they replace. */
   async #dropOldVersions(untilMs: number): Promise<void> {
     const { clock, stateStore, replicas } = this.#deps
     const { writes, deletes, history } = WORTHWHILE_BYTES
-    const hasWrites = stateStore.unflushedBytes >= (stateStore.hasUnflushedDeletes ? deletes : writes)
-    const hasHistory = stateStore.holdsHistory && (await stateStore.historyBytes()) >= history
+    const hasWrites = stateStore.flusher.unflushedBytes >= (stateStore.flusher.hasUnflushedDeletes ? deletes : writes)
+    const hasHistory = stateStore.cleaner.holdsHistory && (await stateStore.sizes.historyBytes()) >= history
     if (!(hasWrites || hasHistory) || !this.#hasRoom) return
     const hasPassed = await awaitSafePoint(this.#deps, ALL_KEYS, Infinity, clock.now() + SAFE_POINT_WAIT_MS)
     if (!hasPassed && replicas.storeMonitor.isShort) return
     await stateStore.flush()
     replicas.retention.compactFlushed()
-    while (stateStore.holdsHistory && clock.now() < untilMs && (await stateStore.collectHistory()));
+    while (stateStore.cleaner.holdsHistory && clock.now() < untilMs && (await stateStore.cleaner.collectHistory()));
   }
 
   async #compact(untilMs: number): Promise<void> {
     const { clock, stateStore, replicas } = this.#deps
-    const { garbage } = stateStore
+    const { garbage } = stateStore.cleaner
     const mayGoOn = (): boolean => clock.now() < untilMs && this.#hasRoom
     if (garbage === undefined || !mayGoOn() || !(await garbage.isPlentiful())) return
-    await stateStore.planCompactions(replicas.storeMonitor.isShort)
+    await stateStore.cleaner.planCompactions(replicas.storeMonitor.isShort)
     // Planning can use up the time. Without a first step, every run would then plan in vain.
     do {
       const step = garbage.takeStep()
       if (step === undefined) return
-      await stateStore.compactStep(step)
+      await stateStore.cleaner.compactStep(step)
     } while (mayGoOn())
   }
 
   get #hasRoom(): boolean {
     const { stateStore, replicas } = this.#deps
-    return replicas.storeMonitor.canFlush && replicas.storeMonitor.freeBytes > stateStore.compactionBytes
+    return replicas.storeMonitor.canFlush && replicas.storeMonitor.freeBytes > stateStore.cleaner.compactionBytes
   }
 }

@@ -56,12 +56,14 @@ function storeOf(node: NodeId): Calls {
     RANGES.map((descriptor, i) => ({ descriptor, isUsable: leaders[i]!.includes(node) }) as Replica).reverse()
   const width = ({ start, end }: Span): number => end!.charCodeAt(0) - start.charCodeAt(0)
   const stateStore = {
-    compactionBytes: 10,
-    expiringWrites: 0,
-    supersededThrough: async () => superseded,
+    expiries: { expiringWrites: 0 },
     safePoint: { lowestIn: () => safePoint },
-    approximateBytes: async (span: Span) => node * width(span),
-    compact: async ({ start, end }: Span) => void compacted.push(`${node} ${start}-${end}`),
+    sizes: { approximateBytes: async (span: Span) => node * width(span) },
+    cleaner: {
+      compactionBytes: 10,
+      supersededThrough: async () => superseded,
+      compact: async ({ start, end }: Span) => void compacted.push(`${node} ${start}-${end}`),
+    },
   }
   const calls = new Calls(node, { isUp: () => false, ask: () => expect.unreachable() })
   const storeMonitor = {

@@ -205,7 +205,9 @@ export class LocalSpans {
     const parts = [...this.#deps.replicas.replicas()]
       .filter(({ isClosed, isUsable, descriptor }) => !isClosed && isUsable && spansOverlap(span, descriptor))
       .map(({ descriptor }) => within(span, descriptor))
-    const sizes = await mapLimited(parts, MEASUREMENTS_MAX, (part) => this.#deps.stateStore.approximateBytes(part))
+    const sizes = await mapLimited(parts, MEASUREMENTS_MAX, (part) =>
+      this.#deps.stateStore.sizes.approximateBytes(part),
+    )
     return parts.map(({ start, end }, i) => [start, end, sizes[i]!])
   }
 
@@ -220,7 +222,7 @@ export class LocalSpans {
       .sort((a, b) => (a.start < b.start ? -1 : 1))
     const [first, second] = here
     if (first === undefined) return null
-    await this.#compactions.run(() => stateStore.compact(first))
+    await this.#compactions.run(() => stateStore.cleaner.compact(first))
     return second?.start ?? null
   }
 
@@ -229,9 +231,9 @@ export class LocalSpans {
     const { clock, stateStore, expired } = this.#deps
     const deadlineMs = clock.now() + SAFE_POINT_WAIT_MS
     const passWrites = async () =>
-      awaitSafePoint(this.#deps, span, await stateStore.supersededThrough(span), deadlineMs)
+      awaitSafePoint(this.#deps, span, await stateStore.cleaner.supersededThrough(span), deadlineMs)
     await passWrites()
-    if (stateStore.expiringWrites === 0 && !expired.isDue) return
+    if (stateStore.expiries.expiringWrites === 0 && !expired.isDue) return
     this.#assertRoom()
     // Only flushed entries are in the index of expiries.
     await stateStore.flush()
@@ -241,7 +243,7 @@ export class LocalSpans {
 
   #assertRoom(): void {
     const { replicas, stateStore } = this.#deps
-    if (replicas.storeMonitor.canFlush && replicas.storeMonitor.freeBytes > stateStore.compactionBytes) return
+    if (replicas.storeMonitor.canFlush && replicas.storeMonitor.freeBytes > stateStore.cleaner.compactionBytes) return
     throw new CordilleraError('DISK_FULL', { detail: 'a compaction could fill the disk; free some space first' })
   }
 }

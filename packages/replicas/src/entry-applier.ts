@@ -104,8 +104,8 @@ export class EntryApplier {
   #isOutOfMemory(): boolean {
     const { state, shared } = this.#replica
     const { stateFlushBytes, intentBytesMax } = shared.limits
-    const excessBytes = this.#store.unflushedBytes - (WAITING_FLUSHES_MAX + 1) * stateFlushBytes
-    if (excessBytes <= 0 || excessBytes + this.#store.intentBytes <= intentBytesMax / FLUSH_WEIGHT) return false
+    const excessBytes = this.#store.flusher.unflushedBytes - (WAITING_FLUSHES_MAX + 1) * stateFlushBytes
+    if (excessBytes <= 0 || excessBytes + this.#store.flusher.intentBytes <= intentBytesMax / FLUSH_WEIGHT) return false
     // The system range issues timestamps, so it never waits.
     return state.descriptor.rangeId !== SYSTEM_RANGE_ID && shared.storeMonitor.canFlush
   }
@@ -162,7 +162,7 @@ export class EntryApplier {
     this.#store.apply(state, entry.index, entry.term, writes, state.descriptor, idempotencyRecords)
     if (changes !== undefined) {
       const { core, shared } = this.#replica
-      this.#store.record(state, recording, writes, changes)
+      this.#store.changes.record(state, recording, writes, changes)
       if (changes.length > 0 && core.role === 'leader') shared.onRecorded?.(state.metadata.recording!, changes)
     }
     const waiting = proposals.takeApplied(entry.index, entry.term)

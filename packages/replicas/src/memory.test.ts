@@ -14,7 +14,7 @@ it('a node that replays its logs waits for flushes instead of filling its memory
   const { stateStore, fatal } = stores.stores.get(1)!
   let most = 0
   await stores.until(() => {
-    most = Math.max(most, stateStore.unflushedBytes)
+    most = Math.max(most, stateStore.flusher.unflushedBytes)
     return ranges.every((range) => stateStore.get(keyIn(range, '24')) !== undefined)
   }, 'the replay')
   expect(most).toBeLessThan(70_000)

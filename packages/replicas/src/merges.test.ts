@@ -178,7 +178,7 @@ describe('a merge', () => {
     const { flushedIndex, appliedIndex } = replicaAt(store, LEFT)!.state
     expect(flushedIndex).toBeLessThan(appliedIndex)
     // The roster copies this list. Without the id, a node that lost its state now would not start.
-    expect([...store.stateStore.removedReplicas]).toEqual([replicaId])
+    expect([...store.stateStore.replicaRecords.removed]).toEqual([replicaId])
   })
 
   it('reports damage if it is replayed on a state database from before the freeze', async () => {

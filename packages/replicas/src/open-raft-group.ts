@@ -1,7 +1,7 @@
 import { assert, CordilleraError, type LogIndex, type ReplicaId, type Term } from '@cordillera/base'
 import { type HardState, RaftGroup } from '@cordillera/raft-core'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import type { GroupLog, RaftLog, ReplicaState, StateStore } from '@cordillera/storage'
+import type { GroupLog, RaftLog, ReplicaRecords, ReplicaState } from '@cordillera/storage'
 import { configurationOf } from './membership.js'
 import type { ReplicasOptions } from './replicas-options.js'
 
@@ -101,8 +101,8 @@ export function beginSplitLog(log: RaftLog, replicaId: ReplicaId): void {
  * Removes the logs of destroyed replicas. Other logs without a state keep their votes and entries,
  * because a replayed split or a snapshot will bring their replica back.
  */
-export function removeOrphanedLogs(log: RaftLog, stateStore: StateStore): void {
+export function removeOrphanedLogs(log: RaftLog, records: ReplicaRecords): void {
   for (const replicaId of [...log.groups.keys()]) {
-    if (!stateStore.replicas.has(replicaId) && !stateStore.mayCreate(replicaId)) log.removeGroup(replicaId)
+    if (!records.live.has(replicaId) && !records.mayCreate(replicaId)) log.removeGroup(replicaId)
   }
 }

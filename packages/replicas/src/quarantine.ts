@@ -106,7 +106,7 @@ export class Quarantine {
     const { message, stack } = error instanceof Error ? error : new Error(String(error))
     logger.error('replica-failed', { rangeId, replicaId: replica.replicaId, error: message, stack })
     try {
-      stateStore.excludeFromFlushes(replica.state)
+      stateStore.flusher.exclude(replica.state)
       this.#deps.leaderships.resign(replica)
       this.#deps.close(replica)
       this.#add({ state: replica.state, reason: 'failed', log: replica.log })

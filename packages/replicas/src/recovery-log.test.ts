@@ -66,7 +66,7 @@ describe('a survivor', () => {
     expect(await read(world, survivor, range, 'b')).toBe('before')
     expect(await read(world, survivor, range, 'c')).toBe('unsure')
     expect([...survivor.log.groups.keys()]).not.toContain(recovery.survivor)
-    expect(survivor.stateStore.mayCreate(recovery.survivor)).toBe(false)
+    expect(survivor.stateStore.replicaRecords.mayCreate(recovery.survivor)).toBe(false)
     // Repeating the recovery does nothing.
     expect(await recover(survivor, recovery)).toBe(false)
   })

@@ -91,14 +91,15 @@ export class ReplicaLifecycle {
     const { log, stateStore: store, storeMonitor, logger } = this.#shared
     const { replicaId, descriptor } = state
     const replica = this.#activeOn(state)
-    if (store.replicas.get(replicaId) !== state || store.isInstalling(replicaId) || replica?.isRestoring) return
+    if (store.replicas.get(replicaId) !== state || store.snapshots.isInstalling(replicaId) || replica?.isRestoring)
+      return
     if (replica !== undefined) {
       this.#close(replica)
       store.changes.keepHistoryOf(state)
     }
     // A snapshot may replace a quarantined or frozen replica at any moment.
     const isBackground = replica !== undefined && !isFrozen(descriptor) && !storeMonitor.isShort
-    await store.removeReplica(state, { isBackground })
+    await store.replicaRecords.remove(state, { isBackground })
     log.removeGroup(replicaId)
     this.quarantine.forget(state)
     await log.flush()
@@ -117,8 +118,8 @@ export class ReplicaLifecycle {
     const { log, stateStore: store, logger } = this.#shared
     const { replicaId, descriptor } = former
     const { rangeId, successor, version } = recovery
-    if (!isSurvivor(replicaId, descriptor, recovery) || store.isInstalling(replicaId)) return false
-    if (store.isRemoving(former)) return false
+    if (!isSurvivor(replicaId, descriptor, recovery) || store.snapshots.isInstalling(replicaId)) return false
+    if (store.replicaRecords.isRemoving(former)) return false
     const replica = this.#activeOn(former)
     if (replica !== undefined) {
       if (replica.isRestoring || replica.core.commitIndex > former.appliedIndex) return false
@@ -126,10 +127,10 @@ export class ReplicaLifecycle {
     }
     const { appliedIndex } = former
     const entries = await writeRecoveryLog(log, former, recovery, this.#shared.protocol, firstWrite)
-    if (store.replicas.get(replicaId) !== former || store.isRemoving(former)) return false
+    if (store.replicas.get(replicaId) !== former || store.replicaRecords.isRemoving(former)) return false
     assert(former.appliedIndex === appliedIndex, "the new log begins where the survivor's state ends")
     const next = { replicaId: successor, descriptor: succeededDescriptor(descriptor, recovery) }
-    const state = await store.reassignReplica(former, next)
+    const state = await store.replicaRecords.reassign(former, next)
     log.removeGroup(replicaId)
     this.quarantine.forget(former)
     logger.warn('range-recovered', { rangeId, replicaId, successor, version, entries })

@@ -49,7 +49,7 @@ export class ReplicaRegistry {
 
   /** True if the id was never used here and the range has no active replica here. */
   mayCreate(rangeId: RangeId, replicaId: ReplicaId): boolean {
-    return !this.active.has(rangeId) && this.#options.stateStore.mayCreate(replicaId)
+    return !this.active.has(rangeId) && this.#options.stateStore.replicaRecords.mayCreate(replicaId)
   }
 
   /** The reply to a request for a range without an active replica here. */

@@ -486,7 +486,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     const { appliedIndex, flushedIndex } = this.state
     const { stateStore: store, log } = this.shared
     if (flushedIndex >= appliedIndex) return
-    if (!store.isDurable(this.replicaId) || isAlone(this.state)) {
+    if (!store.replicaRecords.isDurable(this.replicaId) || isAlone(this.state)) {
       await store.flush()
       return
     }

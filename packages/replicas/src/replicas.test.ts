@@ -259,7 +259,7 @@ describe('Replicas', () => {
       let most = 0
       for (let i = 0; stateStore.stats.flushes === flushes; i++) {
         await stores.execute(writeOf(descriptor, `${descriptor.start}${i % keys}`, 'x'))
-        most = Math.max(most, stateStore.unflushedBytes)
+        most = Math.max(most, stateStore.flusher.unflushedBytes)
         await stores.pass(200)
       }
       return most
@@ -278,7 +278,7 @@ describe('Replicas', () => {
     await stores.untilLed()
     const descriptor = stores.descriptors[1]!
     const leader = stores.leaderOf(descriptor.rangeId)!
-    const isFull = vi.spyOn(leader.stateStore, 'isFull', 'get').mockReturnValue(true)
+    const isFull = vi.spyOn(leader.stateStore.flusher, 'isFull', 'get').mockReturnValue(true)
     let reply: unknown
     leader.replicas.execute(writeOf(descriptor, `${descriptor.start}k`, 'x'), (answer) => {
       reply = answer
@@ -295,7 +295,7 @@ describe('Replicas', () => {
     await stores.untilLed()
     const descriptor = stores.descriptors[1]!
     const leader = stores.leaderOf(descriptor.rangeId)!
-    vi.spyOn(leader.stateStore, 'isFull', 'get').mockReturnValue(true)
+    vi.spyOn(leader.stateStore.flusher, 'isFull', 'get').mockReturnValue(true)
     vi.spyOn(leader.replicas.storeMonitor, 'canFlush', 'get').mockReturnValue(false)
     expect(await stores.execute(writeOf(descriptor, `${descriptor.start}k`, 'x'))).toMatchObject({ kind: 'written' })
   })
@@ -309,7 +309,7 @@ describe('Replicas', () => {
     const lastIndex = (): number => follower!.replicas.replica(descriptor.rangeId)!.core.lastIndex
     await stores.pass(1_000)
     const before = lastIndex()
-    const isFull = vi.spyOn(follower!.stateStore, 'isFull', 'get').mockReturnValue(true)
+    const isFull = vi.spyOn(follower!.stateStore.flusher, 'isFull', 'get').mockReturnValue(true)
     await stores.execute(writeOf(descriptor, `${descriptor.start}k`, 'x'))
     await stores.pass(2_000)
     expect(lastIndex()).toBe(before)
@@ -344,10 +344,10 @@ describe('Replicas', () => {
     const { stateStore } = stores.leaderOf(descriptor.rangeId)!
     const flushes = stateStore.stats.flushes
     const write = (i: number): Promise<unknown> => stores.execute(writeOf(descriptor, `${descriptor.start}${i}`, 'x'))
-    for (let i = 0; stateStore.unflushedBytes < 2_600; i++) await write(i)
+    for (let i = 0; stateStore.flusher.unflushedBytes < 2_600; i++) await write(i)
     await stores.pass(10_000)
-    expect([stateStore.flushing, stateStore.stats.flushes]).toEqual([true, flushes])
-    for (let i = 0; stateStore.unflushedBytes < 3_000; i++) await write(1_000 + i)
+    expect([stateStore.flusher.isFlushing, stateStore.stats.flushes]).toEqual([true, flushes])
+    for (let i = 0; stateStore.flusher.unflushedBytes < 3_000; i++) await write(1_000 + i)
     await stores.until(() => stateStore.stats.flushes > flushes, 'it is written')
   })
 
@@ -358,7 +358,7 @@ describe('Replicas', () => {
     const { rangeId, start, epoch } = descriptor
     const { stateStore, replicas } = stores.leaderOf(rangeId)!
     const compactionBytes = 200 << 20
-    vi.spyOn(stateStore, 'compactionBytes', 'get').mockReturnValue(compactionBytes)
+    vi.spyOn(stateStore.cleaner, 'compactionBytes', 'get').mockReturnValue(compactionBytes)
     replicas.storeMonitor.onFreeBytes(3 * compactionBytes)
     const { flushes } = stateStore.stats
     await stores.execute(writeOf(descriptor, start, 'x'))
@@ -367,7 +367,7 @@ describe('Replicas', () => {
     if (full === 'log') replicas.retention.onLogBytesMax([replicas.replica(rangeId)!.replicaId])
     else await stores.execute(writeOf(descriptor, `${start}large`, 'x'.repeat(3_000)))
     await stores.pass(2_000)
-    expect([replicas.storeMonitor.isShort, stateStore.flushing, stateStore.stats.flushes]).toEqual([
+    expect([replicas.storeMonitor.isShort, stateStore.flusher.isFlushing, stateStore.stats.flushes]).toEqual([
       false,
       true,
       flushes,
@@ -382,7 +382,7 @@ describe('Replicas', () => {
     const leaders = stores.descriptors.map(({ rangeId }) => stores.leaderOf(rangeId))
     const follower = [...stores.stores.values()].find((store) => !leaders.includes(store))!
     await stores.pass(1_000)
-    vi.spyOn(follower.stateStore, 'isFull', 'get').mockReturnValue(true)
+    vi.spyOn(follower.stateStore.flusher, 'isFull', 'get').mockReturnValue(true)
     const accepted: boolean[] = []
     for (const descriptor of stores.descriptors) {
       const { core } = follower.replicas.replica(descriptor.rangeId)!

@@ -95,6 +95,8 @@ export class Replicas {
     this.piggybacked = new PiggybackedTimestamps(options.oracle, () => this.replica(SYSTEM_RANGE_ID))
     this.storeMonitor = new StoreMonitor({
       ...options,
+      flusher: stateStore.flusher,
+      cleaner: stateStore.cleaner,
       limits: limits.store,
       onFatal,
       onChanged: (report) => {
@@ -135,7 +137,7 @@ export class Replicas {
       retention: this.retention,
     })
 
-    removeOrphanedLogs(log, stateStore)
+    removeOrphanedLogs(log, stateStore.replicaRecords)
     for (const replica of stateStore.replicas.values()) this.lifecycle.open(replica)
     // A short run never flushes until it closes. The only segment could not be freed anyway.
     if (log.stats.segments > 1) this.retention.compactFlushed()

@@ -283,7 +283,7 @@ it('a store that applies a split after asking for the right half declines the sn
   const { replicaId } = replicaAt(late, range.rangeId)!
   // An offer waits for the size of its range.
   const offers: ((bytes: number) => void)[] = []
-  vi.spyOn(leader.stateStore, 'uncompressedBytes').mockImplementation(
+  vi.spyOn(leader.stateStore.sizes, 'uncompressedBytes').mockImplementation(
     () => new Promise((resolve) => offers.push(resolve)),
   )
   stores.loses = ({ to }) => to === replicaId && offers.length === 0

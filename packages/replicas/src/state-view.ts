@@ -102,7 +102,7 @@ export class StateView implements ApplyView {
   #readRecord({ key, id }: EntryConditions['requests'][number]): Promise<void> | undefined {
     if (!spanContains(this.descriptor, key)) return undefined
     try {
-      const found = this.#store.idempotencyRecordOf(key, id)
+      const found = this.#store.idempotency.find(key, id)
       if (found instanceof Promise) return this.#whenRead(found, id + key, this.#setRecord)
       this.#setRecord(id + key, found)
     } catch (error) {

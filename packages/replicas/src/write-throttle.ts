@@ -15,7 +15,7 @@ export class WriteThrottle {
 
   /** If no flush fits on the disk, waiting is pointless and `StoreMonitor` decides instead. */
   get isHoldingWrites(): boolean {
-    return this.#options.stateStore.isFull && this.#storeMonitor.canFlush
+    return this.#options.stateStore.flusher.isFull && this.#storeMonitor.canFlush
   }
 
   /** Returns false if the oracle is silent. The waiter then gets no timestamps. */

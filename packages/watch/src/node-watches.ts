@@ -80,8 +80,8 @@ export class NodeWatches {
     const { stateStore, replicas, logger } = this.#context
     for (const job of this.#jobs) job.onSecond()
     if (stateStore.changes.bytes === 0 || replicas.storeMonitor.report.space === 'out') return
-    stateStore
-      .collectChanges(replicas.storeMonitor.isShort)
+    stateStore.changes
+      .collect(replicas.storeMonitor.isShort)
       .catch((error) => logger.debug('watch-history-not-collected', { error: String(error) }))
   }
 

@@ -42,7 +42,7 @@ function startedHeartbeats(loads: Map<number, Rates>) {
   const heartbeats = new Heartbeats({
     identity: { incarnation: 1 },
     replicas: { replicas: () => replicas.values() } as unknown as Replicas,
-    stateStore: { sizeOf, stats: { flushes: 0 } } as unknown as StateStore,
+    stateStore: { sizes: { sizeOf }, flusher: { isFlushing: false }, stats: { flushes: 0 } } as unknown as StateStore,
     load: load as unknown as LoadMeter,
     resources: { utilization: IDLE, limits: [] },
     space: {},

@@ -23,7 +23,7 @@ import type { UtilizationMeter } from './utilization-meter.js'
 export interface HeartbeatsDeps {
   readonly identity: { readonly incarnation: Incarnation }
   readonly replicas: Replicas
-  readonly stateStore: StateStore
+  readonly stateStore: Pick<StateStore, 'sizes' | 'flusher' | 'stats'>
   readonly load: LoadMeter
   readonly resources: Pick<UtilizationMeter, 'utilization' | 'limits'>
   readonly space: Pick<Heartbeat, 'disk'>
@@ -217,14 +217,14 @@ export class Heartbeats {
     const known = this.#measured.get(rangeId)
     const atMs = clock.now()
     const isSameSpan = known?.version === epoch.version
-    const isRough = stateStore.flushing
+    const isRough = stateStore.flusher.isFlushing
     const isSameData = isSameSpan && known.appliedIndex === appliedIndex && (isRough || !known.isRough)
     if (isSameData && !this.#isOutdatedByFlush(known) && atMs - known.atMs < MEASURE_MS) return known
     const isSimilar = isSameSpan && !known.isRough && appliedIndex - known.appliedIndex < FEW_ENTRIES
     if (isSimilar && atMs - known.atMs < MEASURE_MS_PER_RANGE * this.#measured.size) return known
     const versionSinceMs = isSameSpan ? known.versionSinceMs : atMs
     const { flushes } = stateStore.stats
-    const size = await stateStore.sizeOf(descriptor)
+    const size = await stateStore.sizes.sizeOf(descriptor)
     const measured = { version: epoch.version, versionSinceMs, appliedIndex, atMs, isRough, flushes, ...size }
     this.#measured.set(rangeId, measured)
     return measured

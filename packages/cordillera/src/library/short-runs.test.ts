@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto'
 import { cpSync, readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { RangeOperations } from '@cordillera/range-operations'
-import { StateStore } from '@cordillera/storage'
+import { ChangeLog, Expiries, StateCleaner, StateStore } from '@cordillera/storage'
 import { beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import { scratchPath } from '../testing/scratch-path.js'
 import { open } from './open.js'
@@ -14,8 +14,15 @@ const VALUES = Array.from({ length: 50 }, () => randomBytes(75_000).toString('ba
 /** The size of all `VALUES`, which do not compress. */
 const RUN_BYTES = 5_000_000
 
-function spyOn(method: 'flush' | 'expiredKeys' | 'planCompactions' | 'collectChanges') {
-  const spy = vi.spyOn(StateStore.prototype, method)
+const SPIES = {
+  flush: () => vi.spyOn(StateStore.prototype, 'flush'),
+  expiredKeys: () => vi.spyOn(Expiries.prototype, 'expiredKeys'),
+  planCompactions: () => vi.spyOn(StateCleaner.prototype, 'planCompactions'),
+  collectChanges: () => vi.spyOn(ChangeLog.prototype, 'collect'),
+}
+
+function spyOn(job: keyof typeof SPIES) {
+  const spy = SPIES[job]()
   onTestFinished(() => spy.mockRestore())
   return spy
 }
@@ -23,8 +30,8 @@ function spyOn(method: 'flush' | 'expiredKeys' | 'planCompactions' | 'collectCha
 // However slow the machine is, no run lives to see a round of the background jobs.
 beforeEach(() => {
   const rounds = vi.spyOn(RangeOperations.prototype, 'onRound').mockImplementation(() => {})
-  const garbageOf = Object.getOwnPropertyDescriptor(StateStore.prototype, 'garbage')!.get!
-  const plans = vi.spyOn(StateStore.prototype, 'garbage', 'get').mockImplementation(function (this: StateStore) {
+  const garbageOf = Object.getOwnPropertyDescriptor(StateCleaner.prototype, 'garbage')!.get!
+  const plans = vi.spyOn(StateCleaner.prototype, 'garbage', 'get').mockImplementation(function (this: StateCleaner) {
     return Object.assign(garbageOf.call(this), { isPlanDue: () => false })
   })
   return () => {

@@ -1,6 +1,6 @@
 import { CordilleraError, type NodeId } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
-import type { NewReplica, RaftLog, StateStore } from '@cordillera/storage'
+import type { NewReplica, RaftLog, ReplicaRecords } from '@cordillera/storage'
 import type { FoundedIdentity, Founding } from './founding.js'
 
 /**
@@ -8,25 +8,21 @@ import type { FoundedIdentity, Founding } from './founding.js'
  * its votes, and must not start again under the same id.
  */
 export async function createFoundingReplicas(
-  {
-    stateStore,
-    log,
-    founding,
-  }: { readonly stateStore: StateStore; readonly log: RaftLog; readonly founding: Founding },
+  { records, log, founding }: { readonly records: ReplicaRecords; readonly log: RaftLog; readonly founding: Founding },
   { nodeId, document, replicasCreated }: FoundedIdentity,
 ): Promise<void> {
   const initial = initialReplicasOn(nodeId, document.descriptors)
   if (replicasCreated) {
     // A replica that was removed has left a tombstone.
-    const lost = initial.filter(({ replicaId }) => stateStore.mayCreate(replicaId))
+    const lost = initial.filter(({ replicaId }) => records.mayCreate(replicaId))
     // Joining can take a long time. Flushing detects a log that has failed meanwhile.
     if (lost.length === 0) return log.flush()
     throw new CordilleraError('DIRECTORY_INVALID', {
       detail: `the state database lost ${lost.length} replicas of node ${nodeId}; start it on an empty directory instead`,
     })
   }
-  const missing = initial.filter(({ replicaId }) => !stateStore.replicas.has(replicaId))
-  if (missing.length > 0) await stateStore.createReplicas(missing)
+  const missing = initial.filter(({ replicaId }) => !records.live.has(replicaId))
+  if (missing.length > 0) await records.create(missing)
   // Create the logs now, because a replica without one counts as having lost its vote.
   for (const { replicaId } of initial) {
     if (!log.groups.has(replicaId)) log.createGroup(replicaId).append([], { term: 0, vote: 0, commitIndex: 0 })

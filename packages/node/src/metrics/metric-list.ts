@@ -108,7 +108,7 @@ export const NODE_METRICS = [
   gauge(
     'state_unflushed_bytes',
     'Size of the memtables: writes that are not in the state database yet',
-    ({ stateStore }) => stateStore.unflushedBytes,
+    ({ stateStore }) => stateStore.flusher.unflushedBytes,
   ),
   counter('state_flushes_total', 'Flushes of the memtables', stateStat('flushes')),
   counter('state_entries_flushed_total', 'Rows written by flushes', stateStat('entriesFlushed')),

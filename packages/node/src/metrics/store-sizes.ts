@@ -19,7 +19,7 @@ export class StoreSizes {
   async measureUse(): Promise<DiskUse> {
     const { stateStore, log, space } = this.#deps
     const { logBytes: raftLog, spareBytes: spareSegments } = log.stats
-    this.used = { ...(await stateStore.diskBytes()), raftLog, spareSegments, reserved: space.ballastBytes }
+    this.used = { ...(await stateStore.sizes.diskBytes()), raftLog, spareSegments, reserved: space.ballastBytes }
     return this.used
   }
 
@@ -27,7 +27,7 @@ export class StoreSizes {
     const { platform, stateStore, logger } = this.#deps
     const measure = async (): Promise<void> => {
       this.diskBytes = await platform.logDisk.sizeBytes()
-      this.dataBytes = (await stateStore.sizeOf({ start: '', end: null })).bytes
+      this.dataBytes = (await stateStore.sizes.sizeOf({ start: '', end: null })).bytes
       await this.measureUse()
     }
     return this.#measuring.run(measure).catch((error) => logger.debug('store-size-unknown', { error: String(error) }))

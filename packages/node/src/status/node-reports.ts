@@ -70,7 +70,7 @@ export class NodeReports {
     const disk = purpose === 'health' ? undefined : await this.#deps.sizes.measureUse()
     const ranges = await this.#ownRanges(purpose)
     const lacksSizes = purpose !== 'health' && ranges.bytes.includes(-1)
-    const sizes = lacksSizes ? [(await stateStore.sizeOf(purpose)).bytes] : ranges.bytes
+    const sizes = lacksSizes ? [(await stateStore.sizes.sizeOf(purpose)).bytes] : ranges.bytes
     return {
       nodeId: identity.nodeId,
       release: this.#deps.config.release.name,
@@ -115,7 +115,7 @@ export class NodeReports {
       for (const replica of asked.length <= MEASURED_REPLICAS_MAX
         ? asked
         : asked.filter((one) => this.#lacksSize(one))) {
-        if (!replica.isClosed) measured.set(replica, (await stateStore.sizeOf(replica.descriptor)).bytes)
+        if (!replica.isClosed) measured.set(replica, (await stateStore.sizes.sizeOf(replica.descriptor)).bytes)
       }
     }
     const open = asked.filter(({ isClosed }) => !isClosed)

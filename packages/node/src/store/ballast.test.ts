@@ -15,7 +15,7 @@ class World {
     disk: this.disk,
     logger: silentLogger,
     storeMonitor: this.storeMonitor,
-    stateStore: this.state,
+    cleaner: this.state,
   })
 
   async measure(level: 'ample' | 'short' | 'wanted', times = 1): Promise<number> {

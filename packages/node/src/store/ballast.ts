@@ -1,12 +1,12 @@
 import { type Logger, Semaphore } from '@cordillera/base'
 import { defaultReserveBytes, type StoreMonitor } from '@cordillera/replicas'
-import type { Disk, StateStore } from '@cordillera/storage'
+import type { Disk, StateCleaner } from '@cordillera/storage'
 
 export interface BallastDeps {
   readonly disk: Disk
   readonly logger: Logger
   readonly storeMonitor: Pick<StoreMonitor, 'freeBytes' | 'isShort' | 'isRoomWanted'>
-  readonly stateStore: Pick<StateStore, 'compactionBytes'>
+  readonly cleaner: Pick<StateCleaner, 'compactionBytes'>
 }
 
 const NAME = 'reserved-space'
@@ -41,10 +41,10 @@ export class Ballast {
 
   /** Takes one step. A failed step is retried after the next measurement. */
   onMeasured(volumeBytes: number): void {
-    const { storeMonitor, stateStore } = this.#deps
+    const { storeMonitor, cleaner } = this.#deps
     const { freeBytes, isShort, isRoomWanted } = storeMonitor
     const bytesMax = defaultReserveBytes(volumeBytes)
-    const wantedBytes = Math.min(stateStore.compactionBytes, bytesMax)
+    const wantedBytes = Math.min(cleaner.compactionBytes, bytesMax)
     const hasPlenty = !isShort && freeBytes > PLENTY_FACTOR * wantedBytes
     const isTooLarge = this.bytes > 2 * wantedBytes + STEP_BYTES
     // If the database has shrunk, releasing the surplus may let the node accept writes again.

@@ -35,18 +35,18 @@ export async function openState(
   }
   try {
     stateStore = await openStore({ replace: false })
-    if (!stateStore.isEmpty && identity === undefined) {
+    if (!stateStore.replicaRecords.isEmpty && identity === undefined) {
       await stateStore.close()
       throw new CordilleraError('DIRECTORY_INVALID', {
         detail: `the directory has data, but its file "${IDENTITY_FILE}" is missing. Restore the file, or restore a backup (see docs/backup.md)`,
       })
     }
-    if (!stateStore.isEmpty && hasLostReplicas(stateStore, roster)) {
+    if (!stateStore.replicaRecords.isEmpty && hasLostReplicas(stateStore, roster)) {
       await stateStore.close()
       stateStore = undefined
       throw stateDamaged('the state database is older than some of its replicas')
     }
-    if (!stateStore.isEmpty || roster.replicas.length === 0) return { stateStore, lost: undefined }
+    if (!stateStore.replicaRecords.isEmpty || roster.replicas.length === 0) return { stateStore, lost: undefined }
     throw stateDamaged('the state database is empty')
   } catch (error) {
     if (!(error instanceof CordilleraError) || error.code !== 'STATE_DAMAGED') throw error
@@ -97,7 +97,7 @@ export async function restoreReplicas({ stateStore, lost }: OpenedState, log: Ra
   for (const { replicaId } of lost.replicas) log.groups.get(replicaId)?.markDamaged()
   await log.flush()
   const applied = { index: 0, term: 0 }
-  await stateStore.createReplicas(
+  await stateStore.replicaRecords.create(
     lost.replicas.map(({ replicaId, descriptor }) => ({ replicaId, descriptor, applied })),
     lost.removed,
   )
@@ -109,7 +109,8 @@ export async function restoreReplicas({ stateStore, lost }: OpenedState, log: Ra
  */
 function hasLostReplicas(stateStore: StateStore, { replicas }: Roster): boolean {
   return (
-    !replicas.some(isAlone) && replicas.some(({ replicaId, isDurable }) => isDurable && stateStore.mayCreate(replicaId))
+    !replicas.some(isAlone) &&
+    replicas.some(({ replicaId, isDurable }) => isDurable && stateStore.replicaRecords.mayCreate(replicaId))
   )
 }
 

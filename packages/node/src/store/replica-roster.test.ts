@@ -1,5 +1,5 @@
 import { ManualClock, Protocol, silentLogger, sleep } from '@cordillera/base'
-import { MemoryDisk, type StateStore } from '@cordillera/storage'
+import { MemoryDisk, type ReplicaRecords } from '@cordillera/storage'
 import { expect, it } from 'vitest'
 import { RosterFile, readRoster } from './replica-roster.js'
 
@@ -7,7 +7,7 @@ function store() {
   const clock = new ManualClock()
   const disk = new MemoryDisk({ clock })
   const replicas = new Map<number, object>()
-  const stateStore = { replicas, removedReplicas: new Set(), isDurable: () => true } as unknown as StateStore
+  const records = { live: replicas, removed: new Set(), isDurable: () => true } as unknown as ReplicaRecords
   const roster = new RosterFile(disk, silentLogger, { current: Protocol.first })
   const add = (id: number): void => {
     const places = [{ replicaId: id, nodeId: 1, type: 'voter' }]
@@ -18,25 +18,25 @@ function store() {
     await clock.run(sleep(clock, 100))
     return (await clock.run(readRoster(disk)))!.replicas.map(({ replicaId }) => replicaId)
   }
-  return { stateStore, roster, add, listed }
+  return { records, roster, add, listed }
 }
 
 it('lists a replica that was created during a write, without waiting for another call', async () => {
-  const { stateStore, roster, add, listed } = store()
+  const { records, roster, add, listed } = store()
   for (const id of [2, 3]) {
     add(id)
-    roster.write(stateStore)
+    roster.write(records)
   }
   expect(await listed()).toEqual([2, 3])
 })
 
 it('puts off a burst of changes in a large store until the next second', async () => {
-  const { stateStore, roster, add, listed } = store()
+  const { records, roster, add, listed } = store()
   for (let id = 10_000; id < 20_000; id++) add(id)
-  roster.write(stateStore)
+  roster.write(records)
   add(2)
-  roster.write(stateStore)
+  roster.write(records)
   expect((await listed()).length).toBe(10_000)
-  roster.onSecond(stateStore)
+  roster.onSecond(records)
   expect((await listed()).length).toBe(10_001)
 })

@@ -8,7 +8,7 @@ import {
   type ReplicaId,
 } from '@cordillera/base'
 import { type Descriptor, readDescriptor, writeDescriptor } from '@cordillera/ranges'
-import type { Disk, StateStore } from '@cordillera/storage'
+import type { Disk, ReplicaRecords } from '@cordillera/storage'
 import { readSmallFile, replaceSmallFile } from '../small-file.js'
 
 /**
@@ -51,31 +51,31 @@ export class RosterFile {
   }
 
   /** Writes the changes that were put off, or whose write failed. */
-  onSecond(stateStore: StateStore): void {
+  onSecond(records: ReplicaRecords): void {
     this.#entriesLeft = ENTRIES_PER_SEC
-    this.write(stateStore)
+    this.write(records)
   }
 
   /**
    * Writes the file if the replicas have changed. Call this at every change. After a loss, an
    * unlisted replica depends on its log, so a change waits only beyond {@link ENTRIES_PER_SEC}.
    */
-  write(stateStore: StateStore): void {
+  write(records: ReplicaRecords): void {
     this.#wasSkipped = this.#isWriting
-    if (this.#isWriting || this.#entriesLeft <= 0 || this.#isCurrent(stateStore)) return
-    this.#entriesLeft -= stateStore.replicas.size
+    if (this.#isWriting || this.#entriesLeft <= 0 || this.#isCurrent(records)) return
+    this.#entriesLeft -= records.live.size
     this.#isWriting = true
     const next = new Map<ReplicaId, RosterEntry>()
-    for (const [replicaId, { descriptor }] of stateStore.replicas) {
-      next.set(replicaId, { replicaId, descriptor, isDurable: stateStore.isDurable(replicaId) })
+    for (const [replicaId, { descriptor }] of records.live) {
+      next.set(replicaId, { replicaId, descriptor, isDurable: records.isDurable(replicaId) })
     }
-    const roster = { replicas: [...next.values()], removed: [...stateStore.removedReplicas] }
+    const roster = { replicas: [...next.values()], removed: [...records.removed] }
     replaceSmallFile(this.#disk, FILE, encodeRoster(roster, this.#protocol.current)).then(
       () => {
         this.#written = next
         this.#removedCount = roster.removed.length
         this.#isWriting = false
-        if (this.#wasSkipped) this.write(stateStore)
+        if (this.#wasSkipped) this.write(records)
       },
       (error) => {
         this.#isWriting = false
@@ -89,12 +89,12 @@ export class RosterFile {
     this.#wasSkipped = false
   }
 
-  #isCurrent(stateStore: StateStore): boolean {
-    const { replicas, removedReplicas } = stateStore
-    if (replicas.size !== this.#written.size || removedReplicas.size !== this.#removedCount) return false
-    for (const [replicaId, { descriptor }] of replicas) {
+  #isCurrent(records: ReplicaRecords): boolean {
+    const { live, removed } = records
+    if (live.size !== this.#written.size || removed.size !== this.#removedCount) return false
+    for (const [replicaId, { descriptor }] of live) {
       const entry = this.#written.get(replicaId)
-      if (entry?.descriptor !== descriptor || (!entry.isDurable && stateStore.isDurable(replicaId))) return false
+      if (entry?.descriptor !== descriptor || (!entry.isDurable && records.isDurable(replicaId))) return false
     }
     return true
   }

@@ -1,6 +1,6 @@
 import { type Logger, Semaphore } from '@cordillera/base'
 import type { StoreMonitor } from '@cordillera/replicas'
-import type { StateStore } from '@cordillera/storage'
+import type { StateCleaner } from '@cordillera/storage'
 import type { NodeConfig, NodePlatform } from '../config.js'
 import { Ballast } from './ballast.js'
 
@@ -8,7 +8,7 @@ export interface SpaceMeterDeps {
   readonly platform: Pick<NodePlatform, 'logDisk' | 'identityDisk'>
   readonly logger: Logger
   readonly storeMonitor: StoreMonitor
-  readonly stateStore: StateStore
+  readonly cleaner: StateCleaner
   readonly config: Pick<NodeConfig, 'replicas'>
   isClosed(): boolean
 }
@@ -27,8 +27,8 @@ export class SpaceMeter {
 
   constructor(deps: SpaceMeterDeps) {
     this.#deps = deps
-    const { platform, logger, storeMonitor, stateStore } = deps
-    this.#ballast = new Ballast({ disk: platform.identityDisk, logger, storeMonitor, stateStore })
+    const { platform, logger, storeMonitor, cleaner } = deps
+    this.#ballast = new Ballast({ disk: platform.identityDisk, logger, storeMonitor, cleaner })
   }
 
   get ballastBytes(): number {

@@ -170,13 +170,13 @@ export class SnapshotReceiver {
       if (free <= 0) break
       if (stream.phase !== 'waiting') continue
       if (this.#isOccupied(stream, stream.span)) {
-        this.#shared.stateStore.hurryRemovals()
+        this.#shared.stateStore.replicaRecords.hurryRemovals()
         continue
       }
       if (!this.#tryGrant(stream, CREDITS)) continue
       free--
       stream.phase = 'receiving'
-      stream.staged = this.#shared.stateStore.stageSnapshot(stream.to)
+      stream.staged = this.#shared.stateStore.snapshots.stage(stream.to)
       stream.heardAt = this.#shared.clock.now()
     }
     if (streams[0]?.isRepair) {
@@ -304,7 +304,7 @@ export class SnapshotReceiver {
       return isFrozenFor(one, descriptor.rangeId) && spansOverlap(one.descriptor, descriptor)
     })
     for (const one of merged) this.#lifecycle.closeMerged(one, descriptor.rangeId)
-    const installed = await stateStore.installSnapshot(staged, merged)
+    const installed = await stateStore.snapshots.install(staged, merged)
     for (const { replicaId } of merged) log.removeGroup(replicaId)
     return installed
   }

@@ -207,7 +207,7 @@ export class SnapshotSender {
   }
 
   async #begin(stream: Stream): Promise<void> {
-    stream.bytes = await this.#shared.stateStore.uncompressedBytes(stream.replica.descriptor).catch(() => 0)
+    stream.bytes = await this.#shared.stateStore.sizes.uncompressedBytes(stream.replica.descriptor).catch(() => 0)
     if (!stream.isOver && !this.#offer(stream)) this.#end(stream)
   }
 
@@ -240,7 +240,7 @@ export class SnapshotSender {
         else this.#furthest.set(stream.replica, { peer: stream.peer, sentBytes: 0, attempts: 1 })
         // Pin the log now. The snapshot will be at or after this index.
         stream.index = stream.replica.state.flushedIndex
-        stream.opening = this.#shared.stateStore.openSnapshot(stream.replica.state, {
+        stream.opening = this.#shared.stateStore.snapshots.open(stream.replica.state, {
           isBackground: !this.#isRepair(stream),
         })
       }

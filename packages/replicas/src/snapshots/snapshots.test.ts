@@ -249,8 +249,8 @@ describe('a lagging follower', () => {
 
   it('needs only one snapshot if the sender flushes while opening it', async () => {
     const { stores, range, leader, laggard } = await withLaggard()
-    const open = leader.stateStore.openSnapshot.bind(leader.stateStore)
-    leader.stateStore.openSnapshot = async (replica) => {
+    const open = leader.stateStore.snapshots.open.bind(leader.stateStore.snapshots)
+    leader.stateStore.snapshots.open = async (replica) => {
       const snapshot = await open(replica)
       await write(stores, range, 60, 'l')
       await stores.pass(1_000)
@@ -315,7 +315,7 @@ describe('a lagging follower', () => {
       () => stores.snapshotMessages.some(({ kind }) => kind === 'snapshot-cancelled'),
       'the end of a stream that the sender does not know',
     )
-    const snapshot = await stores.clock.run(leader.stateStore.openSnapshot(replicaAt(leader, range).state))
+    const snapshot = await stores.clock.run(leader.stateStore.snapshots.open(replicaAt(leader, range).state))
     const head = (await stores.clock.run(snapshot.next()))!
     // Keep the leader from cancelling the second stream.
     stores.refusesSnapshot = ({ kind }) => kind === 'snapshot-cancelled'
@@ -378,7 +378,7 @@ describe('a new replica', () => {
     await untilEqual(stores, range, leader, spare)
     await stores.clock.run(leaving.replicas.lifecycle.destroy(old.state))
     expect([replicaAt(leaving, range), leaving.log.groups.get(old.replicaId)]).toEqual([undefined, undefined])
-    expect(leaving.stateStore.mayCreate(old.replicaId)).toBe(false)
+    expect(leaving.stateStore.replicaRecords.mayCreate(old.replicaId)).toBe(false)
     // Destroying it again does nothing.
     await stores.clock.run(leaving.replicas.lifecycle.destroy(old.state))
     expect([...leaving.fatal, ...leader.fatal, ...spare.fatal]).toEqual([])
@@ -410,8 +410,8 @@ describe('a new replica', () => {
   it('counts as being copied while it is installed, or queued behind another snapshot', async () => {
     const { stores, range } = await open(1)
     const { stateStore } = stores.stores.get(4)!
-    const install = stateStore.installSnapshot.bind(stateStore)
-    vi.spyOn(stateStore, 'installSnapshot').mockImplementationOnce((...args) =>
+    const install = stateStore.snapshots.install.bind(stateStore.snapshots)
+    vi.spyOn(stateStore.snapshots, 'install').mockImplementationOnce((...args) =>
       sleep(stores.clock, 60_000).then(() => install(...args)),
     )
     const ranges = [range, stores.descriptors[0]!]
@@ -471,7 +471,7 @@ describe('a new replica', () => {
     await stores.until(() => replicaAt(damaged, range)?.replicaId === 100, 'the successor')
     await untilEqual(stores, range, leader, damaged)
     expect(damaged.replicas.registry.quarantined.size).toBe(0)
-    expect(damaged.stateStore.mayCreate(old.replicaId)).toBe(false)
+    expect(damaged.stateStore.replicaRecords.mayCreate(old.replicaId)).toBe(false)
     expect(values(damaged, range, 5)).toEqual(values(leader, range, 5))
   })
 })

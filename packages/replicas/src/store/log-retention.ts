@@ -45,35 +45,37 @@ export class LogRetention {
   }
 
   get hasWork(): boolean {
-    return this.#shared.stateStore.flushing || this.#reclaimer.hasWork
+    return this.#shared.stateStore.flusher.isFlushing || this.#reclaimer.hasWork
   }
 
   onTick(): void {
-    const { stateStore, limits, clock, nodeId } = this.#shared
+    const { limits, clock, nodeId } = this.#shared
+    const { flusher, stats } = this.#shared.stateStore
     const isOverfull = this.#overfull.size > 0
     const { isShort, canFlush } = this.#shared.storeMonitor
     const mayHurry = !this.#couldHistoryFillDisk()
     const isUrgent = isOverfull && !isShort && mayHurry
-    const isFull = stateStore.isFull || stateStore.unflushedBytes >= WAITING_FLUSHES_MAX * limits.stateFlushBytes
-    if (this.#flushing && (isUrgent || isFull) && mayHurry) stateStore.hurry()
-    if (stateStore.isAwaitingSafePoint) this.#onWaiting()
+    const isFull = flusher.isFull || flusher.unflushedBytes >= WAITING_FLUSHES_MAX * limits.stateFlushBytes
+    if (this.#flushing && (isUrgent || isFull) && mayHurry) flusher.hurry()
+    if (flusher.isAwaitingSafePoint) this.#onWaiting()
     this.#reclaimer.onTick()
     if (this.#flushing || !canFlush) return
-    const { bytesToFlush, unflushedBytes, stats } = stateStore
+    const { bytesToFlush, unflushedBytes } = flusher
     const ageMs = clock.now() - this.#lastFlushAt
     const unflushed = { bytesToFlush, unflushedBytes, flushedBytes: stats.bytesFlushed, ageMs }
-    if (!isUrgent && stateStore.flushing) return
-    if (!isOverfull && stateStore.isFlushWasteful) return
-    if (!(isOverfull || stateStore.isFull || isFlushDue(nodeId, limits, unflushed))) return
+    if (!isUrgent && flusher.isFlushing) return
+    if (!isOverfull && flusher.isFlushWasteful) return
+    if (!(isOverfull || flusher.isFull || isFlushDue(nodeId, limits, unflushed))) return
     if (!isOverfull && this.#isIdle()) this.compactFlushed()
     else this.#flush(isUrgent ? 0 : isShort ? SHORT_PATIENCE_MS : limits.stateFlushPatienceMs)
   }
 
   /** A flush that does not wait for the safe point copies each deleted value to the history. */
   #couldHistoryFillDisk(): boolean {
-    const { stateStore, storeMonitor } = this.#shared
-    const hasDeletes = stateStore.hasUnflushedDeletes || stateStore.isFlushingDeletes
-    return hasDeletes && storeMonitor.freeBytes < TIGHT_COMPACTIONS * stateStore.compactionBytes
+    const { storeMonitor } = this.#shared
+    const { flusher, cleaner } = this.#shared.stateStore
+    const hasDeletes = flusher.hasUnflushedDeletes || flusher.isFlushingDeletes
+    return hasDeletes && storeMonitor.freeBytes < TIGHT_COMPACTIONS * cleaner.compactionBytes
   }
 
   /** The safe point passes the oracle's own last record only after a newer timestamp is issued. */
@@ -87,8 +89,8 @@ export class LogRetention {
 
   /** The oracle's last records stay unflushed, or each flush would cause the next. */
   #isIdle(): boolean {
-    const { unflushedBytes, holdsHistory, replicas } = this.#shared.stateStore
-    if (unflushedBytes > IDLE_BYTES_MAX || holdsHistory) return false
+    const { flusher, cleaner, replicas } = this.#shared.stateStore
+    if (flusher.unflushedBytes > IDLE_BYTES_MAX || cleaner.holdsHistory) return false
     return [...replicas.values()].every(
       ({ descriptor, appliedIndex, flushedIndex }) =>
         descriptor.rangeId === SYSTEM_RANGE_ID || appliedIndex === flushedIndex,
@@ -106,7 +108,7 @@ export class LogRetention {
   /** Called when the log is too large, with the groups that pin its oldest segment. */
   onLogBytesMax(groups: readonly ReplicaId[]): void {
     this.#overfull = new Set(groups)
-    this.#shared.stateStore.hurryRemovals()
+    this.#shared.stateStore.replicaRecords.hurryRemovals()
   }
 
   /** Takes a leader's report. Indexes only rise, so a late report is harmless. */

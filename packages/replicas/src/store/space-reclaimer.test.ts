@@ -15,29 +15,23 @@ class World {
   historyPages = 0
   historyBytes = 0
   compactionMs = 0
-  readonly stateStore = {
-    background: new BackgroundBudget(this.clock),
+  readonly flusher = { hasUnflushedDeletes: false }
+  readonly cleaner = {
     compactionBytes: 50 * MIB,
     holdsHistory: false,
-    hasUnflushedDeletes: false,
     garbage: {
       hasSteps: false,
       isPlanDue: (isShort: boolean, isResting: boolean) => this.unplanned > 0 && (isShort || !isResting),
       takeStep: () => {
-        this.stateStore.garbage.hasSteps = --this.planned > 0
+        this.cleaner.garbage.hasSteps = --this.planned > 0
         return {}
       },
     },
-    flush: async (patienceMs: number) => {
-      this.jobs.push(`flush ${patienceMs}`)
-      this.stateStore.hasUnflushedDeletes = false
-    },
-    diskBytes: async () => ({ history: this.historyBytes }),
     planCompactions: async () => {
       this.jobs.push('plan')
       this.planned += this.unplanned
       this.unplanned = 0
-      this.stateStore.garbage.hasSteps = true
+      this.cleaner.garbage.hasSteps = true
     },
     compactStep: async () => {
       this.jobs.push('compact')
@@ -47,6 +41,16 @@ class World {
       this.jobs.push('sweep')
       return --this.historyPages > 0
     },
+  }
+  readonly stateStore = {
+    background: new BackgroundBudget(this.clock),
+    flusher: this.flusher,
+    cleaner: this.cleaner,
+    flush: async (patienceMs: number) => {
+      this.jobs.push(`flush ${patienceMs}`)
+      this.flusher.hasUnflushedDeletes = false
+    },
+    sizes: { diskBytes: async () => ({ history: this.historyBytes }) },
   }
   readonly reclaimer = new SpaceReclaimer({
     clock: this.clock,
@@ -88,7 +92,7 @@ it('takes an eighth of the time, and more while space is short', async () => {
 
 it('flushes deletes early only while space is short, and waits for the safe point', async () => {
   const w = new World()
-  w.stateStore.hasUnflushedDeletes = true
+  w.flusher.hasUnflushedDeletes = true
   expect(await w.run()).toEqual([])
   w.storeMonitor.isCramped = true
   expect(await w.run()).toEqual(['flush 120000'])
@@ -105,8 +109,8 @@ it('waits while a compaction would not fit, and while nothing may be flushed', a
   expect([await w.run(), w.storeMonitor.isRoomWanted]).toEqual([['plan'], true])
   w.storeMonitor.freeBytes = 100 * MIB
   w.storeMonitor.canFlush = false
-  w.stateStore.hasUnflushedDeletes = true
-  w.stateStore.holdsHistory = true
+  w.flusher.hasUnflushedDeletes = true
+  w.cleaner.holdsHistory = true
   expect([await w.run(), w.storeMonitor.isRoomWanted]).toEqual([[], true])
   w.storeMonitor.canFlush = true
   expect(new Set(await w.run())).toEqual(new Set(['flush 120000', 'compact', 'sweep']))
@@ -115,13 +119,13 @@ it('waits while a compaction would not fit, and while nothing may be flushed', a
 
 it('sweeps the history of a store that does not flush, in turns with compactions', async () => {
   const w = new World()
-  w.stateStore.holdsHistory = true
+  w.cleaner.holdsHistory = true
   w.historyPages = 3
   w.unplanned = 2
   expect(await w.run()).toEqual(['plan', 'compact', 'sweep', 'compact', 'sweep', 'sweep'])
   // A snapshot still needs some of it.
   expect(await w.run()).toEqual(['sweep'])
-  w.stateStore.holdsHistory = false
+  w.cleaner.holdsHistory = false
   expect([...(await w.run()), ...(await w.run())]).toEqual([])
 })
 
@@ -129,7 +133,7 @@ it('asks for the ballast if only the history can be freed, unless that is small'
   const w = new World()
   w.storeMonitor.isCramped = true
   w.storeMonitor.freeBytes = 49 * MIB
-  w.stateStore.holdsHistory = true
+  w.cleaner.holdsHistory = true
   w.historyBytes = 10_000
   expect([await w.run(), w.storeMonitor.isRoomWanted]).toEqual([[], false])
   w.historyBytes = 100 * MIB
@@ -139,9 +143,9 @@ it('asks for the ballast if only the history can be freed, unless that is small'
 })
 
 it('asks for the ballast if another program fills the disk while a flush is waiting', () => {
-  const { storeMonitor, stateStore, reclaimer, jobs } = new World()
+  const { storeMonitor, flusher, reclaimer, jobs } = new World()
   storeMonitor.isCramped = true
-  stateStore.hasUnflushedDeletes = true
+  flusher.hasUnflushedDeletes = true
   reclaimer.onTick()
   reclaimer.onTick()
   expect([jobs.length, storeMonitor.isRoomWanted]).toEqual([1, false])

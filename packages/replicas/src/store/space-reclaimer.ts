@@ -5,7 +5,7 @@ import type { StoreMonitor } from './store-monitor.js'
 interface SpaceReclaimerDeps {
   readonly clock: Clock
   readonly logger: Logger
-  readonly stateStore: StateStore
+  readonly stateStore: Pick<StateStore, 'cleaner' | 'flush' | 'flusher' | 'sizes' | 'background'>
   readonly storeMonitor: Pick<StoreMonitor, 'isCramped' | 'canFlush' | 'freeBytes' | 'isRoomWanted'>
   readonly onFatal: (error: unknown) => void
 }
@@ -52,20 +52,21 @@ export class SpaceReclaimer {
 
   /** True during a job, and in the pauses between the steps of a longer one. */
   get hasWork(): boolean {
-    const { garbage, holdsHistory } = this.#deps.stateStore
+    const { garbage, holdsHistory } = this.#deps.stateStore.cleaner
     return this.#isRunning || garbage?.hasSteps === true || (this.#isSweepUnfinished && holdsHistory)
   }
 
   onTick(): void {
     const { clock, stateStore, storeMonitor } = this.#deps
+    const { cleaner } = stateStore
     if (this.#isRunning) {
       // Another program has filled the disk during the job, whose next write would stop the store.
       if (storeMonitor.freeBytes < FULL_BYTES) storeMonitor.isRoomWanted = true
       return
     }
     // Most stores have a little history, and that is not worth the ballast.
-    const hasHistory = stateStore.holdsHistory && this.#historyBytes >= FULL_BYTES
-    const hasWork = hasHistory || stateStore.hasUnflushedDeletes || stateStore.garbage?.hasSteps === true
+    const hasHistory = cleaner.holdsHistory && this.#historyBytes >= FULL_BYTES
+    const hasWork = hasHistory || stateStore.flusher.hasUnflushedDeletes || cleaner.garbage?.hasSteps === true
     storeMonitor.isRoomWanted = storeMonitor.isCramped && hasWork && !this.#hasRoom
     const nowMs = clock.now()
     for (let tries = 0; tries < this.#jobs.length && !this.#isRunning && nowMs >= this.#pausedUntilMs; tries++) {
@@ -94,34 +95,37 @@ export class SpaceReclaimer {
 
   #tryFlush(): Promise<unknown> | undefined {
     const { stateStore, storeMonitor } = this.#deps
-    if (!storeMonitor.isCramped || !stateStore.hasUnflushedDeletes || !this.#hasRoom) return undefined
+    if (!storeMonitor.isCramped || !stateStore.flusher.hasUnflushedDeletes || !this.#hasRoom) return undefined
     // A flush that is already under way for the log keeps its own timeout.
     return stateStore.flush(2 * SHORT_PATIENCE_MS)
   }
 
   #tryPlan(): Promise<void> | undefined {
-    const { clock, stateStore, storeMonitor } = this.#deps
-    if (!stateStore.garbage?.isPlanDue(storeMonitor.isCramped, this.#isResting(this.#plannedAtMs))) return undefined
+    const { clock, storeMonitor } = this.#deps
+    const { cleaner } = this.#deps.stateStore
+    if (!cleaner.garbage?.isPlanDue(storeMonitor.isCramped, this.#isResting(this.#plannedAtMs))) return undefined
     this.#plannedAtMs = clock.now()
-    return stateStore.planCompactions(storeMonitor.isCramped)
+    return cleaner.planCompactions(storeMonitor.isCramped)
   }
 
   #tryCompact(): Promise<void> | undefined {
-    const { logger, stateStore } = this.#deps
-    const step = stateStore.garbage?.hasSteps && this.#hasRoom ? stateStore.garbage.takeStep() : undefined
-    return step && stateStore.compactStep(step).then(() => logger.debug('space-reclaimed', { bytes: step.bytes }))
+    const { logger } = this.#deps
+    const { cleaner } = this.#deps.stateStore
+    const step = cleaner.garbage?.hasSteps && this.#hasRoom ? cleaner.garbage.takeStep() : undefined
+    return step && cleaner.compactStep(step).then(() => logger.debug('space-reclaimed', { bytes: step.bytes }))
   }
 
   /** Flushes sweep too, but a quiet store has few. */
   #trySweep(): Promise<void> | undefined {
-    const { clock, stateStore } = this.#deps
-    if (!stateStore.garbage || !stateStore.holdsHistory || this.#isResting(this.#sweptAtMs)) return undefined
+    const { clock } = this.#deps
+    const { cleaner } = this.#deps.stateStore
+    if (!cleaner.garbage || !cleaner.holdsHistory || this.#isResting(this.#sweptAtMs)) return undefined
     if (!this.#hasRoom) {
       this.#measureHistory().catch(() => {})
       return undefined
     }
     this.#historyBytes = 0
-    return stateStore.collectHistory().then((hasMore) => {
+    return cleaner.collectHistory().then((hasMore) => {
       this.#isSweepUnfinished = hasMore
       if (!hasMore) this.#sweptAtMs = clock.now()
     })
@@ -129,7 +133,7 @@ export class SpaceReclaimer {
 
   async #measureHistory(): Promise<void> {
     this.#sweptAtMs = this.#deps.clock.now()
-    this.#historyBytes = (await this.#deps.stateStore.diskBytes()).history
+    this.#historyBytes = (await this.#deps.stateStore.sizes.diskBytes()).history
   }
 
   #isResting(sinceMs: number): boolean {
@@ -142,6 +146,6 @@ export class SpaceReclaimer {
 
   get #hasRoom(): boolean {
     const { storeMonitor, stateStore } = this.#deps
-    return storeMonitor.canFlush && storeMonitor.freeBytes > stateStore.compactionBytes
+    return storeMonitor.canFlush && storeMonitor.freeBytes > stateStore.cleaner.compactionBytes
   }
 }

@@ -34,7 +34,7 @@ class World {
   readonly dead: CordilleraError[] = []
   probes = 0
   readonly stats = { writingForMs: 0, spaceShort: false, descriptorsShort: false }
-  readonly stateStore = { unflushedBytes: 0, intentBytes: 0, compactionBytes: 0 }
+  readonly flusher = { unflushedBytes: 0, intentBytes: 0 }
   readonly monitor = new StoreMonitor({
     nodeId: 1,
     clock: this.clock,
@@ -48,7 +48,8 @@ class World {
     },
     limits: { ...defaultStoreLimits, diskReserveBytes: RESERVE },
     links: { isUp: (node) => !this.down.has(node) },
-    stateStore: this.stateStore,
+    flusher: this.flusher,
+    cleaner: { compactionBytes: 0 },
     onChanged: (report) => this.reports.push(report),
     onFatal: (error) => this.dead.push(error),
   })
@@ -121,10 +122,10 @@ describe('disk space', () => {
     const w = new World()
     w.monitor.onFreeBytes(10 * RESERVE)
     expect(w.takes(PUT, [1])).toBe(true)
-    w.stateStore.unflushedBytes = 4 * RESERVE
+    w.flusher.unflushedBytes = 4 * RESERVE
     await w.ticks(1, false)
     expect(w.takes(PUT, [1])).toBe(false)
-    w.stateStore.unflushedBytes = 0
+    w.flusher.unflushedBytes = 0
     await w.ticks(1, false)
     expect(w.takes(PUT, [1])).toBe(false)
     w.monitor.onFreeBytes(6 * RESERVE)

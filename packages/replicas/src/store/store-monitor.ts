@@ -2,7 +2,7 @@ import { type Clock, CordilleraError, type Logger, type NodeId, type ReplicaId }
 import { ENTRY_HEADER_BYTES, type Entry, EntryType, type Message, type RaftGroup } from '@cordillera/raft-core'
 import { type Descriptor, entryHoldsPut, holdsPut, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { RangeRequest, RefusedReply } from '@cordillera/rpc'
-import type { RaftLog } from '@cordillera/storage'
+import type { FlushControl, RaftLog, StateCleaner } from '@cordillera/storage'
 import { isQuorumOf } from '../membership.js'
 import { defaultStoreHealthLimits, type StoreCondition, StoreHealth, type StoreHealthLimits } from './store-health.js'
 import { defaultReserveBytes, type SpaceLevel, type SpaceNeeds, StoreSpace } from './store-space.js'
@@ -36,7 +36,8 @@ interface StoreMonitorDeps {
   readonly clock: Clock
   readonly logger: Logger
   readonly log: Pick<RaftLog, 'stats' | 'probe' | 'unpreparedBytes'>
-  readonly stateStore: Omit<SpaceNeeds, 'segmentBytes'> & { readonly intentBytes: number }
+  readonly flusher: Pick<FlushControl, 'unflushedBytes' | 'intentBytes'>
+  readonly cleaner: Pick<StateCleaner, 'compactionBytes'>
   readonly limits: StoreLimits
   readonly links: { isUp(node: NodeId): boolean }
   readonly onChanged: (report: StoreReport) => void
@@ -258,7 +259,8 @@ export class StoreMonitor {
   }
 
   #needs(): SpaceNeeds {
-    const { unflushedBytes, intentBytes, compactionBytes } = this.#deps.stateStore
+    const { unflushedBytes, intentBytes } = this.#deps.flusher
+    const { compactionBytes } = this.#deps.cleaner
     return {
       unflushedBytes: unflushedBytes + intentBytes,
       compactionBytes: compactionBytes + Math.min(compactionBytes, COMPACTION_SLACK_BYTES),

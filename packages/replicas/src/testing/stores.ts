@@ -156,7 +156,7 @@ export class Stores {
       const log = await RaftLog.open({ disk, clock, logger: silentLogger, segmentBytes: 1 << 20 })
       const stateStore = await StateStore.open({ engine, disk, clock, logger: silentLogger })
       if (durable === undefined)
-        await stateStore.createReplicas(
+        await stateStore.replicaRecords.create(
           this.descriptors.flatMap((descriptor) => {
             const replicaId = descriptor.replicas[nodeId - 1]?.replicaId
             if (replicaId === undefined) return []

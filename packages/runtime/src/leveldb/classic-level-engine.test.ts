@@ -249,7 +249,7 @@ describe('a state store on classic-level', () => {
       return StateStore.open({ engine, disk: new OverlayDisk(), clock, logger: silentLogger })
     }
     let store = await open()
-    const [left, kept, cleared] = await store.createReplicas(
+    const [left, kept, cleared] = await store.replicaRecords.create(
       ['a', 'b', 'c'].map((start, i) => {
         const replicas = [{ replicaId: i + 1, nodeId: 1, type: 'voter' as const }]
         const descriptor = { rangeId: i + 1, start, end: `${start}~`, epoch: { version: 1, confVersion: 1 }, replicas }
@@ -271,14 +271,14 @@ describe('a state store on classic-level', () => {
     write(cleared!, 1, 60, value)
     await store.flush()
     write(cleared!, 2, 60)
-    await store.removeReplica(left!)
+    await store.replicaRecords.remove(left!)
     await store.close()
 
     store = await open()
     store.advanceSafePoint(SafePoint.of(2))
-    while (await store.collectHistory());
-    await store.planCompactions(false)
-    while (store.garbage!.hasSteps) await store.compactStep(store.garbage!.takeStep()!)
+    while (await store.cleaner.collectHistory());
+    await store.cleaner.planCompactions(false)
+    while (store.cleaner.garbage!.hasSteps) await store.cleaner.compactStep(store.cleaner.garbage!.takeStep()!)
     expect(store.get('b100')!.value).toHaveLength(value.length)
     await store.close()
     const tables = (await readdir(directory)).filter((name) => name.endsWith('.ldb'))
@@ -301,7 +301,7 @@ describe('a state store on classic-level', () => {
       epoch: { version: 1, confVersion: 1 },
       replicas: [{ replicaId: 7, nodeId: 1, type: 'voter' as const }],
     }
-    await store.createReplicas([{ replicaId: 7, descriptor, applied: { index: 0, term: 0 } }])
+    await store.replicaRecords.create([{ replicaId: 7, descriptor, applied: { index: 0, term: 0 } }])
     let replica = store.replicas.get(7)!
     const apply = (index: number, key: string, value: string | undefined): void => {
       const bytes = value === undefined ? undefined : Buffer.from(value)

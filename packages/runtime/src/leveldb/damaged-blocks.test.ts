@@ -34,7 +34,7 @@ async function openStore({ hasPeers = false, compression = false } = {}) {
     return { engine, store: await StateStore.open({ engine, ...platform }) }
   }
   const first = await open()
-  const [created] = await first.store.createReplicas([
+  const [created] = await first.store.replicaRecords.create([
     { replicaId: 1, descriptor: RANGE, applied: { index: 0, term: 0 } },
   ])
   const writes = KEYS.map((key) => Write.of(key, 1, Buffer.from(`the value of ${key}`.repeat(5))))
@@ -122,14 +122,14 @@ it('a block that LevelDB cannot decode fails one read, and is then repaired in p
 it('a replica with a damaged block is removed, and its store goes on', async () => {
   const { store, replica, spoilBlock } = await openStore()
   spoilBlock()
-  await store.removeReplica(replica)
+  await store.replicaRecords.remove(replica)
   expect([(await store.scan(PAGE)).entries, store.failure]).toEqual([[], undefined])
 })
 
 it('a block with two wrong bits stops the store with STATE_DAMAGED', async () => {
   const { store, replica, spoilBlock } = await openStore({ hasPeers: true })
   spoilBlock(12)
-  await expect(store.removeReplica(replica)).rejects.toMatchObject(DAMAGED)
+  await expect(store.replicaRecords.remove(replica)).rejects.toMatchObject(DAMAGED)
   expect(store.failure).toMatchObject(DAMAGED)
 })
 
@@ -163,12 +163,12 @@ it('a hidden row fails a verified scan, and stops the store', async () => {
 it('a hidden row fails a Raft snapshot before its first chunk', async () => {
   const { store, replica, hideRow } = await openStore({ hasPeers: true })
   hideRow()
-  await expect(store.openSnapshot(replica)).rejects.toMatchObject(DAMAGED)
+  await expect(store.snapshots.open(replica)).rejects.toMatchObject(DAMAGED)
 })
 
 it('a row that is hidden during a Raft snapshot fails its last chunk', async () => {
   const { store, replica, hideRow } = await openStore({ hasPeers: true })
-  const snapshot = await store.openSnapshot(replica)
+  const snapshot = await store.snapshots.open(replica)
   hideRow()
   const readAll = async (): Promise<void> => {
     while ((await snapshot.next()) !== undefined);
@@ -179,7 +179,7 @@ it('a row that is hidden during a Raft snapshot fails its last chunk', async () 
 it('a manual compaction does not make a hidden row look intact', async () => {
   const { store, hideRow } = await openStore()
   hideRow()
-  await expect(store.compact(RANGE)).rejects.toMatchObject(DAMAGED)
+  await expect(store.cleaner.compact(RANGE)).rejects.toMatchObject(DAMAGED)
 })
 
 it('a store that has found a hidden row neither reads nor writes, so the next start corrects the bit', async () => {
@@ -224,7 +224,7 @@ it('a row that was hidden before a compaction still fails verified scans and Raf
   hideRow()
   await compactUnseen(engine)
   await expect(store.scan({ ...PAGE, isVerified: true })).rejects.toThrow('a compaction has copied')
-  await expect(store.openSnapshot(replica)).rejects.toMatchObject(DAMAGED)
+  await expect(store.snapshots.open(replica)).rejects.toMatchObject(DAMAGED)
 })
 
 it('a database does not open again after a compaction has copied a hidden row', async () => {

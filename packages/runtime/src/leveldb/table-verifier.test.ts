@@ -340,7 +340,7 @@ it('measures spans before compression, even where a table mixes kinds of values'
   }
   expect(await engine.approximateBytes(zeros)).toBeLessThan(2e6)
   await expectSizes()
-  expect((await store.sizeOf({ start: '', end: null })).tableBytes / 25e6).toBeCloseTo(1, 1)
+  expect((await store.sizes.sizeOf({ start: '', end: null })).tableBytes / 25e6).toBeCloseTo(1, 1)
   await store.close()
   engine = await open()
   expect(await tablesReadBy(expectSizes)).toBe(0)

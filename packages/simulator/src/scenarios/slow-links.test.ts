@@ -171,7 +171,7 @@ it('a busy link does not excuse a snapshot whose sender is stuck', async () => {
   const rangeId = world.rangeOf(LOW)
   const { nodeId } = added.node!.identity
   const { stateStore, links } = world.replicaOf(leader, LOW)!.shared
-  vi.spyOn(stateStore, 'openSnapshot').mockReturnValueOnce(new Promise(() => {}))
+  vi.spyOn(stateStore.snapshots, 'open').mockReturnValueOnce(new Promise(() => {}))
   network.narrowHost(added.address, ONE_MBIT)
   // This fills the link for a minute.
   links.sendSnapshot(nodeId, { kind: 'snapshot-chunk', streamId: 1_000, chunk: Buffer.alloc(60_000 * ONE_MBIT) })

@@ -10,7 +10,7 @@ const UNUSED_ID = 1_000_000
 async function removeReplica(world: WatchWorld, machine: SimulatedNode, rangeId: number): Promise<void> {
   const { replicaId, shared } = machine.replicas.find(({ descriptor }) => descriptor.rangeId === rangeId)!
   await world.settle(world.node.operations.replicaChanges.remove(rangeId, replicaId, 1, 20_000))
-  await world.until(() => shared.stateStore.removedReplicas.has(replicaId) && !shared.log.groups.has(replicaId))
+  await world.until(() => shared.stateStore.replicaRecords.removed.has(replicaId) && !shared.log.groups.has(replicaId))
   await world.settle(Promise.all([shared.stateStore.flush(), shared.log.flush()]))
 }
 
@@ -29,7 +29,7 @@ test.for(['log', 'stateStore'] as const)('a node without replicas stops if its %
     shared.log.flush().catch(() => {})
   } else {
     machine.failState()
-    shared.stateStore.createReplicas([], [UNUSED_ID]).catch(() => {})
+    shared.stateStore.replicaRecords.create([], [UNUSED_ID]).catch(() => {})
   }
   await world.until(() => shared[part].failure !== undefined)
   await world.until(() => machine.status.kind === 'failed', 5_000)

@@ -27,7 +27,7 @@ class Fixture {
     const fixture = new Fixture()
     await fixture.open()
     await fixture.clock.run(
-      fixture.store.createReplicas([{ replicaId: 1, descriptor, applied: { index: 0, term: 0 } }]),
+      fixture.store.replicaRecords.create([{ replicaId: 1, descriptor, applied: { index: 0, term: 0 } }]),
     )
     return fixture
   }
@@ -181,7 +181,7 @@ describe('older versions', () => {
       const { fixture, flush } = await begin()
       await fixture.clock.run(sleep(fixture.clock, 4_000))
       fixture.store.advanceSafePoint(SafePoint.of(19))
-      expect([fixture.store.flushing, await fixture.at('a', 19)]).toEqual([true, 'one'])
+      expect([fixture.store.flusher.isFlushing, await fixture.at('a', 19)]).toEqual([true, 'one'])
       fixture.store.advanceSafePoint(SafePoint.of(20))
       await fixture.clock.run(flush)
       expect([fixture.clock.now(), await fixture.records(), await fixture.at('a', 20)]).toEqual([4_000, 0, 'two'])
@@ -191,7 +191,7 @@ describe('older versions', () => {
       const ends: Record<number, (fixture: Fixture) => unknown> = {
         5000: () => {},
         0: (fixture) => fixture.store.flush(5_000),
-        1000: (fixture) => fixture.clock.after(1_000, () => fixture.store.hurry()),
+        1000: (fixture) => fixture.clock.after(1_000, () => fixture.store.flusher.hurry()),
       }
       for (const [endsAt, end] of Object.entries(ends)) {
         const { fixture, flush } = await begin()
@@ -240,7 +240,7 @@ describe('older versions', () => {
     const fixture = await Fixture.start()
     const overwrite = (from: number): number => {
       for (let version = from; version < from + 10; version++) fixture.write(version, 'k', 'x')
-      return fixture.store.bytesToFlush
+      return fixture.store.flusher.bytesToFlush
     }
     const once = overwrite(1)
     await fixture.clock.run(fixture.store.flush(1_000))
@@ -306,7 +306,7 @@ describe('older versions', () => {
     for (const [i, key] of keys.entries()) fixture.write(60_000 + i, key, null)
     await fixture.flush()
     fixture.store.advanceSafePoint(SafePoint.of(60_000 + 49_998))
-    await fixture.clock.run(fixture.store.compact({ start: 'k', end: 'l' }))
+    await fixture.clock.run(fixture.store.cleaner.compact({ start: 'k', end: 'l' }))
     expect(await fixture.records()).toBe(2)
     expect([await fixture.at('k49999', 109_998), await fixture.at('m', 109_998)]).toEqual(['first', 'first'])
     fixture.engine = fixture.engine.crash()
@@ -320,7 +320,7 @@ describe('older versions', () => {
     fixture.write(20, 'a', 'two')
     await fixture.flush()
     expect(await fixture.records()).toBe(1)
-    await fixture.clock.run(fixture.store.removeReplica(fixture.replica))
+    await fixture.clock.run(fixture.store.replicaRecords.remove(fixture.replica))
     expect(await fixture.records()).toBe(0)
   })
 
@@ -362,9 +362,9 @@ describe('a held span', () => {
     const fixture = await Fixture.start()
     fixture.store.advanceSafePoint(heldAt(0, 1))
     for (let version = 1; version <= 10; version++) fixture.write(version, 'a', 'x')
-    const once = fixture.store.bytesToFlush
+    const once = fixture.store.flusher.bytesToFlush
     for (let version = 1; version <= 10; version++) fixture.write(version, 'h', 'x')
-    expect(fixture.store.bytesToFlush).toBe(11 * once)
+    expect(fixture.store.flusher.bytesToFlush).toBe(11 * once)
   })
 
   it('is not swept again while it stands still, unlike the keys after it', async () => {
@@ -445,7 +445,7 @@ it('finds the middle of a large range without a flush or a scan', async () => {
   for (let i = 10; i < 20; i++) fixture.write(i, `${i}`, 'v'.repeat(500_000))
   await fixture.flush()
   fixture.write(20, '20', 'unflushed')
-  expect(await fixture.clock.run(fixture.store.middleKey(descriptor))).toBe('15')
+  expect(await fixture.clock.run(fixture.store.sizes.middleKey(descriptor))).toBe('15')
   expect(fixture.store.stats.flushes).toBe(1)
 })
 

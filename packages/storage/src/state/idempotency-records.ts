@@ -8,9 +8,37 @@ import {
 import type { CheckedEngine } from './engine/checked-engine.js'
 import { IDEMPOTENCY_RECORDS, idempotencyKey, readIdempotencyKey } from './engine/engine-keys.js'
 import type { EngineWriter } from './engine/engine-writer.js'
+import { readFailure } from './engine/read-failure.js'
 import { firstRows } from './engine/read-rows.js'
 import type { EngineBatch } from './engine/state-engine.js'
-import type { LiveReplica } from './replica-catalog.js'
+import type { LiveReplica, ReplicaCatalog } from './replica-catalog.js'
+import type { RunningReads } from './running-reads.js'
+
+interface IdempotencyRecordsDeps {
+  readonly engine: CheckedEngine
+  readonly catalog: ReplicaCatalog
+  readonly writer: EngineWriter
+  readonly reads: RunningReads
+}
+
+export interface CollectedPage {
+  /** One key for each range that must flush a newer entry before its old records can be deleted. */
+  readonly waiting: readonly Key[]
+  /** The cursor for the next call, or undefined at the end. */
+  readonly next: Key | undefined
+}
+
+type Found = IdempotencyRecord | undefined
+
+/** The idempotency records as the host sees them. It adds them with `StateStore.apply`. */
+export interface StoredOutcomes {
+  /** The caller must check whether the record has expired. */
+  find(key: Key, id: string): Found | Promise<Found>
+  /** A lower bound on the creation times of the records in the engine, or Infinity. */
+  readonly earliest: Version
+  /** Deletes a page of expired records. */
+  collect(tenMinutesAgo: Version, from?: Key): Promise<CollectedPage>
+}
 
 /**
  * Outcomes of requests with an idempotency key. Only unflushed records are kept in memory.
@@ -18,20 +46,20 @@ import type { LiveReplica } from './replica-catalog.js'
  * Log entries decide when records expire, so each replica can delete them at its own pace. It may
  * delete a record once it has flushed the entry that expired it. Replay never needs it after that.
  */
-export class IdempotencyRecords {
-  readonly #engine: CheckedEngine
+export class IdempotencyRecords implements StoredOutcomes {
+  readonly #deps: IdempotencyRecordsDeps
   #active = new AppliedRecords()
   #immutable: AppliedRecords | undefined
   #earliest: Version = Number.POSITIVE_INFINITY
 
-  static async open(engine: CheckedEngine): Promise<IdempotencyRecords> {
-    const records = new IdempotencyRecords(engine)
-    if ((await firstRows(engine, IDEMPOTENCY_RECORDS, 1)).length > 0) records.onPut(0)
+  static async open(deps: IdempotencyRecordsDeps): Promise<IdempotencyRecords> {
+    const records = new IdempotencyRecords(deps)
+    if ((await firstRows(deps.engine, IDEMPOTENCY_RECORDS, 1)).length > 0) records.onPut(0)
     return records
   }
 
-  private constructor(engine: CheckedEngine) {
-    this.#engine = engine
+  private constructor(deps: IdempotencyRecordsDeps) {
+    this.#deps = deps
   }
 
   /** Estimated memory of the unflushed records. */
@@ -39,17 +67,21 @@ export class IdempotencyRecords {
     return this.#active.bytes + (this.#immutable?.bytes ?? 0)
   }
 
-  /** A lower bound on the creation times of the records in the engine, or Infinity. */
   get earliest(): Version {
     return this.#earliest
   }
 
-  find(key: Key, id: string): IdempotencyRecord | undefined | Promise<IdempotencyRecord | undefined> {
+  find(key: Key, id: string): Found | Promise<Found> {
+    this.#deps.writer.assertServing()
     const applied = this.#active.find(key, id) ?? this.#immutable?.find(key, id)
     if (applied !== undefined) return applied
-    const row = this.#engine.read(idempotencyKey(key, id))
-    if (row instanceof Promise) return decodeWhenRead(key, id, row)
-    return row === undefined ? undefined : decodeIdempotencyRecord(key, id, row)
+    try {
+      const row = this.#deps.engine.read(idempotencyKey(key, id))
+      if (row instanceof Promise) return this.#deps.reads.trackSlow(decodeWhenRead(key, id, row))
+      return row === undefined ? undefined : decodeIdempotencyRecord(key, id, row)
+    } catch (error) {
+      throw readFailure(error)
+    }
   }
 
   add(rangeId: RangeId, records: readonly IdempotencyRecord[]): void {
@@ -86,21 +118,18 @@ export class IdempotencyRecords {
     if (madeAt < this.#earliest) this.#earliest = madeAt
   }
 
-  /**
-   * Deletes a page of expired records. Must run as a writer task. `waiting` has one key for each
-   * range that must flush a newer entry before its old records can be deleted.
-   */
-  async collect(
-    writer: EngineWriter,
-    replicas: readonly LiveReplica[],
-    tenMinutesAgo: Version,
-    from: Key | undefined,
-  ): Promise<{ readonly waiting: readonly Key[]; readonly next: Key | undefined }> {
+  collect(tenMinutesAgo: Version, from?: Key): Promise<CollectedPage> {
+    return this.#deps.writer.enqueue(() => this.#collect(tenMinutesAgo, from))
+  }
+
+  async #collect(tenMinutesAgo: Version, from: Key | undefined): Promise<CollectedPage> {
+    const { engine, catalog, writer } = this.#deps
+    const replicas = [...catalog.live.values()]
     if (from === undefined) this.#earliest = Number.POSITIVE_INFINITY
     const { start, end } = IDEMPOTENCY_RECORDS
-    const rows = await firstRows(this.#engine, { start: from ?? start, end }, ROWS_AT_ONCE)
+    const rows = await firstRows(engine, { start: from ?? start, end }, ROWS_AT_ONCE)
     const waiting = new Map<ReplicaId, Key>()
-    const batch = this.#engine.batch()
+    const batch = engine.batch()
     let removed = 0
     let replica: LiveReplica | undefined
     for (const [engineKey, row] of rows) {

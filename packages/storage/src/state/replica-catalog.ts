@@ -56,7 +56,7 @@ export interface LiveReplica extends ReplicaState {
   dirty: boolean
   /** Is being removed or replaced, and must not apply entries. */
   sealed: boolean
-  /** Whether it is never flushed again; see `StateStore.excludeFromFlushes`. */
+  /** Whether it is never flushed again; see `FlushControl.exclude`. */
   excluded: boolean
   /** The value of `metadata.changes` when it was last written. */
   metadataChangesWritten: number
@@ -118,6 +118,13 @@ export class ReplicaCatalog {
 
   hasRecord(replicaId: ReplicaId): boolean {
     return this.#checksums.has(replicaId)
+  }
+
+  /** Returns the writable view of a replica that a caller has passed to the store. */
+  own(replica: ReplicaState): LiveReplica {
+    const live = this.live.get(replica.replicaId)
+    assert(live !== undefined && live === replica, 'the replica belongs to this store')
+    return live
   }
 
   /** Asserts that the ids are unused and the spans are free. */

@@ -53,7 +53,7 @@ class Fixture {
       StateStore.open({ engine, disk: new OverlayDisk(), clock, logger: silentLogger, budget }),
     )
     const descriptor = { rangeId: 1, start: '', end: null, epoch: { version: 1, confVersion: 1 }, replicas: [] }
-    await clock.run(fixture.store.createReplicas([{ replicaId: 1, descriptor, applied: { index: 0, term: 0 } }]))
+    await clock.run(fixture.store.replicaRecords.create([{ replicaId: 1, descriptor, applied: { index: 0, term: 0 } }]))
     return fixture
   }
 

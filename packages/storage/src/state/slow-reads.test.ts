@@ -23,7 +23,7 @@ async function open() {
   const store = await clock.run(
     StateStore.open({ engine, disk: new OverlayDisk(), clock, logger: silentLogger, ...memory }),
   )
-  await clock.run(store.createReplicas([{ replicaId: 1, descriptor, applied: { index: 0, term: 0 } }]))
+  await clock.run(store.replicaRecords.create([{ replicaId: 1, descriptor, applied: { index: 0, term: 0 } }]))
   const replica = store.replicas.get(1)!
   const write = (keys: readonly Key[], version: number, ttlMs?: number) => {
     const writes = keys.map((key) => Write.of(key, version, Buffer.from('value'), ttlMs))
@@ -55,7 +55,7 @@ it('answers as of the call, although the history and the replica are deleted mea
   const [newest, older] = [store.read('a'), store.getAt('a', 15)]
   store.advanceSafePoint(SafePoint.of(30))
   await clock.run(write(['a'], 30))
-  await clock.run(store.removeReplica(replica))
+  await clock.run(store.replicaRecords.remove(replica))
   expect(clock.now()).toBeLessThan(1_000)
   expect([await versionOf(newest), await versionOf(older)]).toEqual([20, 10])
   expect(await versionOf(store.read('a'))).toBeUndefined()
@@ -89,7 +89,7 @@ it('finds expired keys without blocking', async () => {
   const { clock, engine, store, write } = await open()
   await clock.run(write(['a', 'b'], 20, 1))
   await clock.run(write(['b'], 30))
-  expect((await clock.run(store.expiredKeys(5_000))).keys).toEqual(['a'])
+  expect((await clock.run(store.expiries.expiredKeys(5_000))).keys).toEqual(['a'])
   expect(engine.blockingReads).toBe(0)
 })
 

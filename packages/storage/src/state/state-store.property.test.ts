@@ -188,7 +188,7 @@ class History {
     if (this.#store.replicas.size > 0) return
     const applied = { index: 0, term: 0 }
     const added = descriptors.map((descriptor, i) => ({ replicaId: i + 1, descriptor, applied }))
-    await this.clock.run(this.#store.createReplicas(added))
+    await this.clock.run(this.#store.replicaRecords.create(added))
   }
 
   async run(steps: readonly Step[]): Promise<void> {
@@ -215,8 +215,8 @@ class History {
     this.#version += 50
     for (const id of this.#models.keys()) this.#apply(id, [])
     await this.clock.run(this.#store.flush())
-    const { waiting } = await this.clock.run(this.#store.collectIdempotencyRecords(this.#version - 20))
-    expect([waiting, this.#store.earliestIdempotencyRecord]).toEqual([[], Number.POSITIVE_INFINITY])
+    const { waiting } = await this.clock.run(this.#store.idempotency.collect(this.#version - 20))
+    expect([waiting, this.#store.idempotency.earliest]).toEqual([[], Number.POSITIVE_INFINITY])
   }
 
   /** Checks that all expired keys are found, and leave the index once deleted. */
@@ -225,17 +225,17 @@ class History {
     const isExpired = (key: Key): boolean => {
       return rowAt(this.#twin, key, 0) !== undefined && rowAt(this.#twin, key, now) === undefined
     }
-    const { keys } = await this.clock.run(this.#store.expiredKeys(now))
+    const { keys } = await this.clock.run(this.#store.expiries.expiredKeys(now))
     expect(new Set(keys)).toEqual(new Set(KEYS.filter(isExpired)))
     for (const [id, { start, end }] of this.#models) {
       const keysHere = KEYS.filter((key) => key >= start && (end === null || key < end))
       const deleted = keysHere.flatMap((key, i): Chosen[] => (keys.includes(key) ? [[i, null, 0]] : []))
       this.#apply(id, deleted)
     }
-    expect(await this.clock.run(this.#store.expiredKeys(now))).toEqual({ keys: [], next: undefined })
+    expect(await this.clock.run(this.#store.expiries.expiredKeys(now))).toEqual({ keys: [], next: undefined })
     await this.clock.run(this.#store.flush())
-    expect(await this.clock.run(this.#store.expiredKeys(now))).toEqual({ keys: [], next: undefined })
-    expect(this.#store.earliestExpiry).toBe(Number.POSITIVE_INFINITY)
+    expect(await this.clock.run(this.#store.expiries.expiredKeys(now))).toEqual({ keys: [], next: undefined })
+    expect(this.#store.expiries.earliest).toBe(Number.POSITIVE_INFINITY)
   }
 
   async #take(each: Step): Promise<void> {
@@ -295,7 +295,7 @@ class History {
       const { tenMinutesAgo } = this.#store.replicas.get(id)!.metadata.dedupTable
       for (const record of last.values()) {
         if (record.key < start || (end !== null && record.key >= end)) continue
-        const found = this.#store.idempotencyRecordOf(record.key, record.id) as IdempotencyRecord | undefined
+        const found = this.#store.idempotency.find(record.key, record.id) as IdempotencyRecord | undefined
         const isNeeded = record.madeAt > tenMinutesAgo
         if ((isNeeded || found !== undefined) && found?.outcome !== record.outcome) expect(found).toEqual(record)
       }
@@ -304,7 +304,7 @@ class History {
 
   #collectRecords(): void {
     const store = this.#store
-    store.collectIdempotencyRecords(this.#version - 20).catch((error) => {
+    store.idempotency.collect(this.#version - 20).catch((error) => {
       if (store === this.#store && !this.#isCrashing) this.#wrong ??= error
     })
   }
@@ -325,7 +325,7 @@ class History {
     const state = this.#store.applySplit(replica, lastIndex(model), 1, left, created)
     model.end = key
     expect(state.metadata.encode(PROTOCOL_NEWEST)).toEqual(replica.metadata.encode(PROTOCOL_NEWEST))
-    expect(this.#store.mayCreate(right)).toBe(false)
+    expect(this.#store.replicaRecords.mayCreate(right)).toBe(false)
     this.#moments.add(textOf(this.#indexes()))
   }
 
@@ -344,7 +344,7 @@ class History {
     model.end = whole.end
     this.#gone.set(right, this.#models.get(right)!)
     this.#models.delete(right)
-    expect([this.#store.mayCreate(right), this.#store.replicas.has(right)]).toEqual([false, false])
+    expect([this.#store.replicaRecords.mayCreate(right), this.#store.replicas.has(right)]).toEqual([false, false])
     this.#moments.add(textOf(this.#indexes()))
   }
 

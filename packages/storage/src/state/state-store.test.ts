@@ -30,7 +30,7 @@ class Fixture {
     const fixture = new Fixture(writeDelayMs)
     await fixture.open()
     await fixture.clock.run(
-      fixture.store.createReplicas([
+      fixture.store.replicaRecords.create([
         { replicaId: 1, descriptor: descriptor(1, 'a', 'm'), applied: { index: 0, term: 0 } },
         { replicaId: 2, descriptor: descriptor(2, 'm', null), applied: { index: 5, term: 1 } },
       ]),
@@ -68,7 +68,7 @@ class Fixture {
   }
 
   async createReplica(descriptor: Descriptor, replicaId: number, applied: NewReplica['applied']) {
-    const [created] = await this.store.createReplicas([{ replicaId, descriptor, applied }])
+    const [created] = await this.store.replicaRecords.create([{ replicaId, descriptor, applied }])
     return created!
   }
 
@@ -135,7 +135,7 @@ it('flushes faster than new writes arrive', async () => {
     fixture.apply(1, values)
   }
   for (let turn = 0; turn < 10; turn++) applyMany(turn)
-  const bytes = fixture.store.unflushedBytes
+  const bytes = fixture.store.flusher.unflushedBytes
   let isOver = false
   const flush = fixture.store.flush().then(() => {
     isOver = true
@@ -147,7 +147,7 @@ it('flushes faster than new writes arrive', async () => {
   }
   fixture.clock.defer(() => everyTurn(10))
   await fixture.clock.run(flush)
-  expect(fixture.store.unflushedBytes).toBeLessThan(bytes)
+  expect(fixture.store.flusher.unflushedBytes).toBeLessThan(bytes)
 })
 
 it('evicts cached entries for new writes, and reports when memory is full', async () => {
@@ -164,11 +164,11 @@ it('evicts cached entries for new writes, and reports when memory is full', asyn
   expect(readsOf('b0')).toBe(0)
   for (let i = 5; i < 11; i++) fixture.apply(1, { [`b${i}`]: value })
   expect(readsOf('b0')).toBe(1)
-  expect(fixture.store.isFull).toBe(false)
+  expect(fixture.store.flusher.isFull).toBe(false)
   for (let i = 11; i < 15; i++) fixture.apply(1, { [`b${i}`]: value })
-  expect(fixture.store.isFull).toBe(true)
+  expect(fixture.store.flusher.isFull).toBe(true)
   await fixture.flush()
-  expect(fixture.store.isFull).toBe(false)
+  expect(fixture.store.flusher.isFull).toBe(false)
 })
 
 it('finds all expired keys and idempotency records when the engine returns short chunks', async () => {
@@ -193,9 +193,9 @@ it('finds all expired keys and idempotency records when the engine returns short
       },
     }
   }
-  expect.soft(await fixture.clock.run(fixture.store.expiredKeys(1e12))).toEqual({ keys, next: undefined })
-  await fixture.clock.run(fixture.store.collectIdempotencyRecords(2))
-  expect(keys.filter((key) => fixture.store.idempotencyRecordOf(key, id))).toEqual([])
+  expect.soft(await fixture.clock.run(fixture.store.expiries.expiredKeys(1e12))).toEqual({ keys, next: undefined })
+  await fixture.clock.run(fixture.store.idempotency.collect(2))
+  expect(keys.filter((key) => fixture.store.idempotency.find(key, id))).toEqual([])
 })
 
 describe('the expiry index', () => {
@@ -242,14 +242,14 @@ describe('the expiry index', () => {
     await fixture.flush()
     fixture.apply(1, { c: 'permanent' })
     await fixture.flush()
-    const { next } = await fixture.clock.run(fixture.store.expiredKeys(5_000, undefined, 1))
+    const { next } = await fixture.clock.run(fixture.store.expiries.expiredKeys(5_000, undefined, 1))
     putUntil(fixture, 1_000, ['c'])
     fixture.engine.stallWrites()
-    const both = Promise.all([fixture.store.flush(), fixture.store.expiredKeys(5_000, next)])
+    const both = Promise.all([fixture.store.flush(), fixture.store.expiries.expiredKeys(5_000, next)])
     await fixture.clock.run(sleep(fixture.clock, 100))
     fixture.engine.releaseWrites()
     await fixture.clock.run(both)
-    expect((await fixture.clock.run(fixture.store.expiredKeys(5_000))).keys).toEqual(['b', 'c'])
+    expect((await fixture.clock.run(fixture.store.expiries.expiredKeys(5_000))).keys).toEqual(['b', 'c'])
   })
 
   it('keeps the row of a value that became permanent until it is due, and then only drops the row', async () => {
@@ -260,7 +260,7 @@ describe('the expiry index', () => {
     fixture.apply(1, { b: 'permanent' })
     await fixture.flush()
     expect(await countRows()).toBe(1)
-    expect((await fixture.clock.run(fixture.store.expiredKeys(5_000))).keys).toEqual([])
+    expect((await fixture.clock.run(fixture.store.expiries.expiredKeys(5_000))).keys).toEqual([])
     expect(await countRows()).toBe(0)
   })
 
@@ -269,8 +269,8 @@ describe('the expiry index', () => {
     const keys = Array.from({ length: 70 }, (_, i) => `b${100 + i}`)
     putUntil(fixture, 1_000, keys, Buffer.alloc(300_000))
     await fixture.flush()
-    const first = await fixture.clock.run(fixture.store.expiredKeys(5_000))
-    const second = await fixture.clock.run(fixture.store.expiredKeys(5_000, first.next))
+    const first = await fixture.clock.run(fixture.store.expiries.expiredKeys(5_000))
+    const second = await fixture.clock.run(fixture.store.expiries.expiredKeys(5_000, first.next))
     expect([first.keys, second.keys]).toEqual([keys.slice(0, 64), keys.slice(64)])
   })
 })
@@ -319,13 +319,13 @@ describe('a flush', () => {
     for (let i = 0; i < 600; i++) fixture.apply(1, { [`b${i}`]: 'early' })
     const flush = fixture.store.flush()
     await fixture.clock.next()
-    expect(fixture.store.flushing).toBe(true)
+    expect(fixture.store.flusher.isFlushing).toBe(true)
     fixture.apply(1, { b0: 'later', b599: 'later', c: 'later' })
     fixture.apply(2, { z: 'later' })
     expect([fixture.get('b0'), fixture.get('b1'), fixture.get('z')]).toEqual(['later', 'early', 'later'])
     expect(Object.fromEntries(await fixture.clock.run(flush))).toEqual({ 1: 600, 2: 5 })
     expect(fixture.store.stats).toMatchObject({ entriesFlushed: 600, flushes: 1 })
-    expect(fixture.store.unflushedBytes).toBeGreaterThan(0)
+    expect(fixture.store.flusher.unflushedBytes).toBeGreaterThan(0)
     expect([fixture.get('b0'), fixture.get('b1'), fixture.get('z')]).toEqual(['later', 'early', 'later'])
     await fixture.crash()
     expect([fixture.get('b0'), fixture.get('b599'), fixture.get('c'), fixture.get('z')]).toEqual([
@@ -432,7 +432,7 @@ describe('a flush', () => {
     await fixture.flush()
     fixture.apply(1, { b: 'unflushed' })
     fixture.engine.failWrites(new Error('EIO'))
-    const unflushed = fixture.store.unflushedBytes
+    const unflushed = fixture.store.flusher.unflushedBytes
     const failed = expect.objectContaining({ code: 'DISK_FAILED', cause: new Error('EIO') })
     const waiting = fixture.store.flush()
     await expect(fixture.clock.run(waiting)).rejects.toEqual(failed)
@@ -441,8 +441,8 @@ describe('a flush', () => {
     await expect(fixture.clock.run(fixture.store.scan(everything))).rejects.toEqual(failed)
     expect(() => fixture.get('b')).toThrow(failed)
     expect(() => fixture.apply(1, { b: 'x' })).toThrow(failed)
-    await expect(fixture.clock.run(fixture.store.createReplicas([]))).rejects.toEqual(failed)
-    expect(fixture.store.unflushedBytes).toBe(unflushed)
+    await expect(fixture.clock.run(fixture.store.replicaRecords.create([]))).rejects.toEqual(failed)
+    expect(fixture.store.flusher.unflushedBytes).toBe(unflushed)
     await fixture.reopen()
     expect(fixture.get('b')).toBe('flushed')
   })
@@ -465,25 +465,25 @@ describe('a flush', () => {
     let before = 0
     for (let i = 0; i < 100; i++) {
       fixture.apply(1, { b: i % 2 === 0 ? 'x' : null })
-      expect(fixture.store.unflushedBytes).toBeGreaterThan(before)
-      before = fixture.store.unflushedBytes
+      expect(fixture.store.flusher.unflushedBytes).toBeGreaterThan(before)
+      before = fixture.store.flusher.unflushedBytes
     }
     expect(before).toBeGreaterThanOrEqual(10_000 - 500)
     await fixture.flush()
-    expect(fixture.store.unflushedBytes).toBe(0)
+    expect(fixture.store.flusher.unflushedBytes).toBe(0)
   })
 
   it('resets bytesToFlush, which counts only the newest versions', async () => {
     const fixture = await Fixture.start()
     fixture.apply(1, { b: 'x', c: 'long' })
-    const once = fixture.store.bytesToFlush
-    expect(once).toBe(fixture.store.unflushedBytes)
+    const once = fixture.store.flusher.bytesToFlush
+    expect(once).toBe(fixture.store.flusher.unflushedBytes)
     for (let i = 0; i < 10; i++) fixture.apply(1, { b: `${i}`, c: i % 2 === 0 ? null : 'long' })
-    expect(fixture.store.bytesToFlush).toBe(once)
+    expect(fixture.store.flusher.bytesToFlush).toBe(once)
     fixture.apply(1, { b: '12345' })
-    expect(fixture.store.bytesToFlush).toBe(once + 4)
+    expect(fixture.store.flusher.bytesToFlush).toBe(once + 4)
     await fixture.flush()
-    expect(fixture.store.bytesToFlush).toBe(0)
+    expect(fixture.store.flusher.bytesToFlush).toBe(0)
   })
 
   it('writes a key once, however often it was written', async () => {
@@ -603,7 +603,7 @@ describe('replicas', () => {
       [1, 1].map((_, i) => ({ replicaId: 3, descriptor: descriptor(3, `0${i}`, `0${i + 1}`), applied })),
     ]
     for (const attempt of attempts) {
-      await expect(fixture.clock.run(fixture.store.createReplicas(attempt))).rejects.toThrow(/never/)
+      await expect(fixture.clock.run(fixture.store.replicaRecords.create(attempt))).rejects.toThrow(/never/)
     }
     expect([...fixture.store.replicas.keys()]).toEqual([1, 2])
     const created = await fixture.clock.run(fixture.createReplica(descriptor(3, '', 'a'), 3, applied))
@@ -617,7 +617,7 @@ describe('replicas', () => {
     fixture.apply(1, { c: 'unflushed' })
     fixture.apply(2, { m: 'stays' })
     const removed = fixture.replica(1)
-    const removal = fixture.store.removeReplica(removed)
+    const removal = fixture.store.replicaRecords.remove(removed)
     expect(() => fixture.apply(1, { d: 'x' })).toThrow('being removed')
     await fixture.clock.run(removal)
     for (const restart of [false, true]) {
@@ -643,7 +643,7 @@ describe('removing a replica in the background', () => {
     fixture.apply(1, { c: 'unflushed' })
     fixture.apply(2, { m: 'stays' })
     fixture.store.advanceSafePoint(SafePoint.of(6))
-    const removal = fixture.store.removeReplica(fixture.replica(1), { isBackground: true })
+    const removal = fixture.store.replicaRecords.remove(fixture.replica(1), { isBackground: true })
     removal.catch(() => {})
     return { fixture, removal }
   }
@@ -665,7 +665,7 @@ describe('removing a replica in the background', () => {
     const run = vi.spyOn(fixture.store.background, 'run').mockImplementation(async (_, step) => {
       fixture.apply(2, { n: 'meanwhile' })
       await fixture.store.flush()
-      fixture.store.hurryRemovals()
+      fixture.store.replicaRecords.hurryRemovals()
       return step()
     })
     await fixture.clock.run(removal)
@@ -689,7 +689,7 @@ it('pauses between the slices of a flush for a move, until another flush waits f
   store.apply(fixture.replica(1), 2, 3, [], { ...before, epoch: { ...before.epoch, confVersion: 9 } })
   const pay = vi.spyOn(store.background, 'pay').mockResolvedValueOnce()
   pay.mockImplementation(async () => void store.flush())
-  await fixture.clock.run(store.openSnapshot(fixture.replica(1), { isBackground: true }))
+  await fixture.clock.run(store.snapshots.open(fixture.replica(1), { isBackground: true }))
   expect(pay).toHaveBeenCalledTimes(2)
 })
 
@@ -701,7 +701,7 @@ describe('a flush in a process whose turns are long', () => {
     const doOtherWork = (): void => {
       turns++
       clock.stall(200)
-      if (store.flushing) clock.defer(doOtherWork)
+      if (store.flusher.isFlushing) clock.defer(doOtherWork)
     }
     clock.defer(doOtherWork)
     await clock.run(store.flush())
@@ -712,7 +712,7 @@ describe('a flush in a process whose turns are long', () => {
     const fixture = await Fixture.start()
     await fixture.reopen(isFull ? 1 << 16 : 1 << 26)
     fixture.apply(1, Object.fromEntries(keys.map((key) => [key, 'x'])))
-    expect(fixture.store.isFull).toBe(isFull)
+    expect(fixture.store.flusher.isFull).toBe(isFull)
     const turns = await countTurnsOfFlush(fixture)
     if (isFull) expect(turns).toBeLessThan(15)
     else expect(turns).toBeGreaterThan(30)
@@ -730,8 +730,8 @@ describe('a flush in a process whose turns are long', () => {
 
 it('flushes the successor of a replica that was excluded from flushes while the store was idle', async () => {
   const fixture = await Fixture.start()
-  fixture.store.excludeFromFlushes(fixture.replica(1))
-  await fixture.clock.run(fixture.store.removeReplica(fixture.replica(1)))
+  fixture.store.flusher.exclude(fixture.replica(1))
+  await fixture.clock.run(fixture.store.replicaRecords.remove(fixture.replica(1)))
   await fixture.clock.run(fixture.createReplica(descriptor(1, 'a', 'm'), 9, { index: 0, term: 0 }))
   fixture.apply(9, { b: 'x' })
   await fixture.reopen()
@@ -748,7 +748,7 @@ describe('reassigning a replica', () => {
       const before = fixture.replica(1)
       const { appliedIndex, descriptor: is } = before
       const successor = { ...is, epoch: { ...is.epoch, confVersion: 9 } }
-      const reassignment = fixture.store.reassignReplica(before, { replicaId: 9, descriptor: successor })
+      const reassignment = fixture.store.replicaRecords.reassign(before, { replicaId: 9, descriptor: successor })
       expect(() => fixture.apply(1, { b: 'y' })).toThrow('being removed')
       if (ms === 7) expect(await fixture.clock.run(reassignment)).toMatchObject({ replicaId: 9, appliedIndex })
       else {
@@ -762,7 +762,7 @@ describe('reassigning a replica', () => {
       if (now === undefined) continue
       expect(now).toMatchObject({ appliedIndex, descriptor: successor })
       expect(fixture.get('b')).toBe(value)
-      expect(fixture.store.mayCreate(1)).toBe(false)
+      expect(fixture.store.replicaRecords.mayCreate(1)).toBe(false)
     }
     expect(outcomes).toEqual(new Set(['1,2', '2,9']))
   })

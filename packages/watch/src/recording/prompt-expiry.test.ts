@@ -10,8 +10,7 @@ it('looks for an expired entry on time, although an idle oracle reports an old t
   const start = clock.wallMs() * TIMESTAMPS_PER_MS
   const timestamps = { newestKnown: start + 1 }
   const stateStore = {
-    earliestRecordedExpiry: start + 60_000 * TIMESTAMPS_PER_MS,
-    earliestExpiry: Number.POSITIVE_INFINITY,
+    expiries: { earliestRecorded: start + 60_000 * TIMESTAMPS_PER_MS, earliest: Number.POSITIVE_INFINITY },
   }
   const snapshots = { open: vi.fn() }
   const expiry = new PromptExpiry(

@@ -52,9 +52,10 @@ export class PromptExpiry {
     const guess = version + (clock.now() - this.#newest.seenAtMs + LAG_MS) * TIMESTAMPS_PER_MS
     // A timestamp from an idle oracle may be hours old when this node first hears of it.
     const time = Math.max(guess, clock.wallMs() * TIMESTAMPS_PER_MS) + ms * TIMESTAMPS_PER_MS
-    if (this.#retried.length > 0 || stateStore.earliestRecordedExpiry <= time) return true
+    if (this.#retried.length > 0 || stateStore.expiries.earliestRecorded <= time) return true
     return (
-      stateStore.earliestExpiry <= time && [...stateStore.replicas.values()].some(({ metadata }) => metadata.recording)
+      stateStore.expiries.earliest <= time &&
+      [...stateStore.replicas.values()].some(({ metadata }) => metadata.recording)
     )
   }
 
@@ -62,7 +63,7 @@ export class PromptExpiry {
     const { stateStore } = this.#context
     const at = await tryTimestamp(this.#context)
     if (at === 0) return
-    let due = [...new Set(this.#retried.splice(0).concat(await stateStore.takeExpiredKeys(at)))]
+    let due = [...new Set(this.#retried.splice(0).concat(await stateStore.expiries.takeRecordedKeys(at)))]
     while (due.length > 0) {
       const keys = due.splice(0, KEYS_AT_ONCE)
       await stateStore.background.run(
@@ -70,7 +71,7 @@ export class PromptExpiry {
         () => Promise.all(keys.map((key) => this.#tryDelete(key, at))),
         PAUSE_MS_MAX,
       )
-      if (due.length === 0) due = await stateStore.takeExpiredKeys(at)
+      if (due.length === 0) due = await stateStore.expiries.takeRecordedKeys(at)
     }
   }
 

@@ -24,7 +24,7 @@ class Fixture {
       const descriptor: Descriptor = { rangeId: i + 2, start, end, epoch: { version: 1, confVersion: 1 }, replicas: [] }
       return { replicaId: i + 1, descriptor, applied: { index: 0, term: 0 } }
     })
-    await fixture.clock.run(fixture.store.createReplicas(replicas))
+    await fixture.clock.run(fixture.store.replicaRecords.create(replicas))
     fixture.store.changes.limits = { watchHistoryMs: 2 ** 42, watchHistoryBytesMax: 2 ** 30 }
     return fixture
   }
@@ -45,7 +45,7 @@ class Fixture {
     const recording = { spans: SPANS[at]!, applied: version, lastChange: version }
     replica.metadata.recording = recording
     this.store.apply(replica, replica.appliedIndex + 1, 1, writes)
-    this.store.record(replica, recording, writes, [{ type: 'put', key, version, value }])
+    this.store.changes.record(replica, recording, writes, [{ type: 'put', key, version, value }])
   }
 
   flush(): Promise<unknown> {
@@ -92,7 +92,7 @@ it.each([false, true])('keeps a replica or its history through any crash (backgr
     log.put('b', 1)
     const replica = log.store.replicas.get(1)!
     log.store.changes.keepHistoryOf(replica)
-    log.store.removeReplica(replica, { isBackground }).catch(() => {})
+    log.store.replicaRecords.remove(replica, { isBackground }).catch(() => {})
     for (let i = 0; i < turns; i++) await log.clock.run(isBackground ? sleep(log.clock, 500) : nextTurn(log.clock))
     await log.restart()
     isRemoved = !log.store.replicas.has(1)
@@ -109,7 +109,7 @@ it('tells a reader whose runs are collected while it reads, and frees their rows
   }
   await log.restart()
   const reading = log.store.changes.read({ spans: [ALL], through: 20, values: true, bytesMax: 2 ** 30 })
-  const [{ changes }] = await log.clock.run(Promise.all([reading, log.store.collectChanges(true)]))
+  const [{ changes }] = await log.clock.run(Promise.all([reading, log.store.changes.collect(true)]))
   expect(changes.length).toBeLessThan(20)
   expect(log.store.changes.completeThrough(ALL)).toBe(0)
   await log.restart()
@@ -128,7 +128,7 @@ it('keeps old changes on request, also after a restart, but only in a limited nu
   await log.restart()
   for (let version = 3; version <= 4_097; version++) {
     log.put('x', version)
-    await log.clock.run(log.store.collectChanges(false))
+    await log.clock.run(log.store.changes.collect(false))
   }
   expect([0, 1].map((since) => log.store.changes.isCollected(since))).toEqual([true, false])
   log.put('x', 4_098)
@@ -178,16 +178,16 @@ it('reads from a slow engine without blocking, even if the run is removed meanwh
   expect(await log.read()).toBe('b1 to 1000')
   log.put('b', 2)
   await log.flush()
-  void log.store.collectChanges(true)
+  void log.store.changes.collect(true)
   expect([await log.read(), log.engine.blockingReads]).toEqual(['incomplete', 0])
 })
 
 it('counts every change towards the next flush and the disk space that it needs', async () => {
   const log = await Fixture.start()
   for (let version = 1; version <= 10; version++) log.put('b', version, 1_000)
-  expect(log.store.bytesToFlush).toBeGreaterThan(11_000)
+  expect(log.store.flusher.bytesToFlush).toBeGreaterThan(11_000)
   await log.flush()
-  expect(log.store.unflushedBytes).toBe(0)
+  expect(log.store.flusher.unflushedBytes).toBe(0)
 })
 
 it('names each expired key once, without reading the values that are still alive', async () => {
@@ -197,7 +197,7 @@ it('names each expired key once, without reading the values that are still alive
     if (i === 50) await log.flush()
   }
   const get = vi.spyOn(log.engine, 'get')
-  expect(await log.clock.run(log.store.takeExpiredKeys(2_000_000))).toEqual(['b51', 'b1'])
-  expect(await log.clock.run(log.store.takeExpiredKeys(3_000_000))).toEqual([])
+  expect(await log.clock.run(log.store.expiries.takeRecordedKeys(2_000_000))).toEqual(['b51', 'b1'])
+  expect(await log.clock.run(log.store.expiries.takeRecordedKeys(3_000_000))).toEqual([])
   expect(get).not.toHaveBeenCalled()
 })

@@ -7,9 +7,12 @@ import {
   type KeySpan,
   type Recording,
   type SpanSince,
+  spanAt,
   spansOverlap,
+  subtractSpans,
   TIMESTAMPS_PER_MS,
   WATCH_HISTORY,
+  type Write,
   withValue,
 } from '@cordillera/ranges'
 import type { CheckedEngine } from '../engine/checked-engine.js'
@@ -17,7 +20,9 @@ import { CHANGE_MANIFEST_KEY, CHANGES } from '../engine/engine-keys.js'
 import type { EngineWriter } from '../engine/engine-writer.js'
 import { isReadFailure, readFailure } from '../engine/read-failure.js'
 import type { EngineBatch } from '../engine/state-engine.js'
+import type { Memtables } from '../memtable/memtables.js'
 import type { ReplicaCatalog, ReplicaState } from '../replica-catalog.js'
+import type { RunningReads } from '../running-reads.js'
 import {
   type ChangeLimits,
   type ChangeManifest,
@@ -26,11 +31,15 @@ import {
   type FormerSpan,
 } from './change-manifest.js'
 import { ChangeRun } from './change-run.js'
+import type { RecentExpiries } from './recent-expiries.js'
 
 interface ChangeLogDeps {
   readonly engine: CheckedEngine
   readonly catalog: ReplicaCatalog
   readonly writer: EngineWriter
+  readonly reads: RunningReads
+  readonly memtables: Memtables
+  readonly recentExpiries: RecentExpiries
   readonly clock: Clock
   readonly logger: Logger
 }
@@ -69,14 +78,49 @@ const GRACE_MS = 60_000
 /** Processes that never live through the grace period still remove runs that are this overdue. */
 const OVERDUE_MS_MAX = 86_400_000
 
+/** The history that watches read: a {@link ChangeLog} without the methods that flushes call. */
+export interface RecordedChanges {
+  /** Call after `StateStore.apply` if the range records. `before` is its previous recording. */
+  record(
+    replica: ReplicaState,
+    before: Recording | undefined,
+    writes: readonly Write[],
+    changes: readonly Change[],
+  ): void
+  /**
+   * Returns changes in the order of their versions, and the version at which it stopped. Check
+   * {@link completeThrough} afterwards, because runs may be removed or found damaged meanwhile.
+   */
+  read(query: ChangeQuery): Promise<{ changes: Change[]; through: Version }>
+  /** How far the span's changes after `since` are unbroken: from `since` itself to Infinity. */
+  completeThrough(span: SpanSince, gaps?: ChangeManifest['gaps']): Version
+  /** True if changes after this version may have been removed for their age or size. */
+  isCollected(since: Version): boolean
+  /** The history that outlives its replicas. */
+  readonly formerSpans: readonly FormerSpan[]
+  /** Call before removing a healthy replica. Its successor gets no changes with its snapshot. */
+  keepHistoryOf(replica: ReplicaState): void
+  /** The age and size beyond which changes are removed. */
+  limits: ChangeLimits
+  /** Exempts the later changes from the limit of age. It is stored with the next changes. */
+  keepAfter(version: Version): void
+  /** Removes the runs beyond the limits. A store that is short of space keeps only the newest. */
+  collect(isShort: boolean): Promise<void>
+  /** Changes added since opening. */
+  readonly added: number
+  /** The size of all changes that are kept. */
+  readonly bytes: number
+  /** The size of the runs that a watch needs to resume at this version. */
+  bytesAfter(version: Version): number
+}
+
 /**
  * The recent changes in the recorded spans of all replicas of a store (decision 0011).
  *
  * A change is durable no later than the applied index of its entry. So the log has every recorded
  * change that a replica has applied, except where {@link completeThrough} says otherwise.
  */
-export class ChangeLog {
-  /** Changes added since opening. */
+export class ChangeLog implements RecordedChanges {
   added = 0
   /** The memory of the changes that no flush has taken yet. */
   bytesToFlush = 0
@@ -111,7 +155,6 @@ export class ChangeLog {
     this.#manifest.limits = limits
   }
 
-  /** Exempts the later changes from the limit of age. It is stored with the next changes. */
   keepAfter(version: Version): void {
     this.#manifest.keptAfter = version
   }
@@ -124,12 +167,32 @@ export class ChangeLog {
     return this.#manifest.runs.reduce((sum, run) => sum + run.bytes, 0)
   }
 
-  /** The size of the runs that a watch needs to resume at this version. */
   bytesAfter(version: Version): number {
     return this.#manifest.runs.reduce((sum, run) => sum + (run.newest > version ? run.bytes : 0), 0)
   }
 
-  add(changes: readonly Change[]): void {
+  record(
+    replica: ReplicaState,
+    before: Recording | undefined,
+    writes: readonly Write[],
+    changes: readonly Change[],
+  ): void {
+    const { memtables, recentExpiries } = this.#deps
+    const spans = replica.metadata.recording?.spans ?? []
+    this.#add(changes)
+    for (const { key, expiresAt } of writes) {
+      if (expiresAt !== undefined && spanAt(spans, key) !== undefined) recentExpiries.add(key, expiresAt)
+    }
+    if (spans === before?.spans) return
+    for (const added of subtractSpans(spans, before?.spans ?? [])) {
+      for (const key of memtables.unflushedKeys(added)) {
+        const expiresAt = memtables.get(key)?.expiresAt
+        if (expiresAt !== undefined) recentExpiries.add(key, expiresAt)
+      }
+    }
+  }
+
+  #add(changes: readonly Change[]): void {
     for (const change of changes) {
       const run = this.#open ?? this.#openRun()
       run.add(withValue(change, this.#copy(change.value)))
@@ -139,12 +202,10 @@ export class ChangeLog {
     this.added += changes.length
   }
 
-  /** The history that outlives its replicas. */
   get formerSpans(): readonly FormerSpan[] {
     return [...this.#leaving.values(), this.#manifest.former].flat()
   }
 
-  /** Call before removing a healthy replica. Its successor gets no changes with its snapshot. */
   keepHistoryOf(replica: ReplicaState): void {
     const { rangeId } = replica.descriptor
     const kept = (replica.metadata.recording?.spans ?? []).map(({ start, end, since }) => {
@@ -164,12 +225,10 @@ export class ChangeLog {
     this.#putManifest(batch)
   }
 
-  /** True if changes after this version may have been removed for their age or size. */
   isCollected(since: Version): boolean {
     return since < this.#manifest.collected
   }
 
-  /** How far the span's changes after `since` are unbroken: from `since` itself to Infinity. */
   completeThrough(span: SpanSince, gaps = this.#manifest.gaps): Version {
     if (this.isCollected(span.since)) return span.since
     let through = Number.POSITIVE_INFINITY
@@ -179,10 +238,6 @@ export class ChangeLog {
     return Math.max(through, span.since)
   }
 
-  /**
-   * Returns changes in the order of their versions, and the version at which it stopped. Check
-   * {@link completeThrough} afterwards, because runs may be removed or found damaged meanwhile.
-   */
   async read(query: ChangeQuery): Promise<{ changes: Change[]; through: Version }> {
     const { spans, values, bytesMax } = query
     let { through } = query
@@ -248,8 +303,11 @@ export class ChangeLog {
     this.#putManifest(batch)
   }
 
-  /** Removes the runs beyond the limits. A store that is short of space keeps only the newest. */
-  async collect(isShort: boolean): Promise<void> {
+  collect(isShort: boolean): Promise<void> {
+    return this.#deps.reads.track(this.#collect(isShort))
+  }
+
+  async #collect(isShort: boolean): Promise<void> {
     const { engine, writer, clock } = this.#deps
     if (clock.now() - this.#openSinceMs >= this.limits.watchHistoryMs / 4) this.#seal()
     const bytesMax = isShort ? 0 : this.limits.watchHistoryBytesMax
@@ -314,8 +372,7 @@ export class ChangeLog {
 
   /** Throws if the store has failed or closed. */
   #isReadable(run: ChangeRun): boolean {
-    const refusal = this.#deps.writer.refusal()
-    if (refusal !== undefined) throw refusal
+    this.#deps.writer.assertServing()
     return run.newest > this.#manifest.collected
   }
 

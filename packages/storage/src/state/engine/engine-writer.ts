@@ -31,6 +31,12 @@ export class EngineWriter {
     return this.#isEnded ? new CordilleraError('CLOSED') : undefined
   }
 
+  /** Throws the {@link refusal}, if there is one. */
+  assertServing(): void {
+    const refusal = this.refusal()
+    if (refusal !== undefined) throw refusal
+  }
+
   get hasUrgentTask(): boolean {
     return this.#waiting > 0 || this.#isEnded
   }

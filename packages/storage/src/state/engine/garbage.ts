@@ -63,11 +63,23 @@ export class KeySampler {
   }
 }
 
+/** Tells the host when a compaction is worthwhile, and of which span. */
+export interface GarbageEstimate {
+  /** Whether the engine as a whole is dead enough for a compaction. Much cheaper than a plan. */
+  isPlentiful(): Promise<boolean>
+  /** Whether a new plan could differ. While `isResting`, only a lack of space or slow reads count. */
+  isPlanDue(isShort: boolean, isResting: boolean): boolean
+  /** Whether the last plan has steps left. */
+  readonly hasSteps: boolean
+  /** The next span to compact. Leaves out those whose garbage an open snapshot still sees. */
+  takeStep(): Step | undefined
+}
+
 /**
  * Estimates where the engine keeps deleted and overwritten rows, and plans their compaction
  * (decision 0013). A wrong estimate costs only space or time.
  */
-export class Garbage {
+export class Garbage implements GarbageEstimate {
   readonly #engine: StateEngine
   readonly #window = new ReadWindow()
   /** In key order. */
@@ -108,7 +120,6 @@ export class Garbage {
     this.#unsavedBytesMax = UNSAVED_BYTES_MAX.closing
   }
 
-  /** Whether the engine as a whole is dead enough for a compaction. Much cheaper than a plan. */
   async isPlentiful(): Promise<boolean> {
     const bytes = sumOf(this.#samples)
     return bytes >= AMPLE.bytes && bytes >= AMPLE.share * (await uncompressedBytes(this.#engine, ALL_COLUMNS))
@@ -161,7 +172,6 @@ export class Garbage {
     this.#samples = this.#samples.filter((sample) => !isFreed(sample))
   }
 
-  /** Whether a new plan could differ. While `isResting`, only a lack of space or slow reads count. */
   isPlanDue(isShort: boolean, isResting: boolean): boolean {
     const { bytes, skippedBytes } = this.#new
     if (isShort) return this.#limits !== SHORT || bytes >= SHORT.bytes
@@ -199,7 +209,6 @@ export class Garbage {
     return this.#steps.length > 0
   }
 
-  /** The next span to compact. Leaves out those whose garbage an open snapshot still sees. */
   takeStep(): Step | undefined {
     const at = this.#steps.findIndex(({ batch }) => batch <= this.#lastFreeable)
     return at === -1 ? undefined : this.#steps.splice(at, 1)[0]

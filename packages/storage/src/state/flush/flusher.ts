@@ -14,6 +14,7 @@ import {
   type SafePoint,
   STORED_VALUE_HEADER_BYTES_MAX,
   spanContains,
+  WHOLE_BATCH_LIMITS,
   type Write,
   writeStoredValue,
 } from '@cordillera/ranges'
@@ -31,7 +32,8 @@ import { ENTRY_OVERHEAD_BYTES, type SlotList } from '../memtable/memtable.js'
 import { type Memtables, valueOfWrite } from '../memtable/memtables.js'
 import { NO_SLOT, type Slot, type WriteTable } from '../memtable/write-table.js'
 import { type LiveRecord, tombstone } from '../records.js'
-import { type ReplicaCatalog, takeChangedMetadata } from '../replica-catalog.js'
+import { type ReplicaCatalog, type ReplicaState, takeChangedMetadata } from '../replica-catalog.js'
+import type { RunningReads } from '../running-reads.js'
 import { divideFlush, type FlushPart } from './flush-parts.js'
 import type { PendingFlush } from './pending-flush.js'
 import { fetchReplaced, findGap, getFirstReplaced, getReplaced, NO_GAP, type ReplacedValue } from './replaced-values.js'
@@ -59,7 +61,7 @@ const GAP_KEYS_MIN = 4_096
  */
 export const SAFE_POINT_WAIT_MS = 2_000
 
-/** The components of a store, shared by flushes and snapshots. */
+/** The components of a store, which its parts share. */
 export interface StoreDeps {
   readonly engine: CheckedEngine
   readonly clock: Clock
@@ -68,6 +70,7 @@ export interface StoreDeps {
   readonly memtables: Memtables
   readonly pending: PendingFlush
   readonly writer: EngineWriter
+  readonly reads: RunningReads
   readonly history: History
   readonly expiries: ExpiryIndex
   readonly idempotency: IdempotencyRecords
@@ -96,8 +99,38 @@ interface PartBatch {
   historyBytes: number
 }
 
+/** Tells the host when to call `StateStore.flush`, and lets it steer a flush. */
+export interface FlushControl {
+  /** Memory held by unflushed writes, including overwritten ones. */
+  readonly unflushedBytes: number
+  /** Estimated size of the next flush. Includes older versions while a snapshot needs them. */
+  readonly bytesToFlush: number
+  /** The size of the intents in ranges that have changed since the last flush. */
+  readonly intentBytes: number
+  /** While this is true, the host must hold back new writes. */
+  readonly isFull: boolean
+  /**
+   * True while a large batch is under way. Every flush writes all of its intents again, so the host
+   * should wait until most of them have moved to the memtable.
+   */
+  readonly isFlushWasteful: boolean
+  readonly hasUnflushedDeletes: boolean
+  readonly isFlushing: boolean
+  /** Once a flush has begun, its deletes no longer count for {@link hasUnflushedDeletes}. */
+  readonly isFlushingDeletes: boolean
+  /** True while a flush waits for the safe point. */
+  readonly isAwaitingSafePoint: boolean
+  /** Ends the wait for the safe point, and the pauses of a flush in the background. */
+  hurry(): void
+  /**
+   * Never flushes the replica again, because it may have applied half an entry. A restart returns
+   * it to its last flush. If a split or merge is also unflushed, the next flush fails.
+   */
+  exclude(replica: ReplicaState): void
+}
+
 /** Writes memtables to the engine, each replica atomically with its applied index. */
-export class Flusher {
+export class Flusher implements FlushControl {
   readonly #deps: StoreDeps
   readonly #partBytesMax: number
   readonly #stats: FlushStats
@@ -122,15 +155,44 @@ export class Flusher {
     this.#stats = stats
   }
 
-  get isWaiting(): boolean {
+  get isAwaitingSafePoint(): boolean {
     return this.#waiting !== undefined
   }
 
+  get unflushedBytes(): number {
+    return this.#deps.memtables.unflushedBytes + this.#deps.idempotency.bytes + this.#deps.changes.unflushedBytes
+  }
+
   get bytesToFlush(): number {
+    return this.#writeAndChangeBytes + this.#deps.idempotency.bytes
+  }
+
+  get intentBytes(): number {
+    return this.#deps.pending.intentBytes
+  }
+
+  get isFull(): boolean {
+    return this.#isMemoryFull && !this.isFlushWasteful
+  }
+
+  get isFlushWasteful(): boolean {
+    const { intentBytes } = this
+    return intentBytes > WHOLE_BATCH_LIMITS.bytesMax && this.unflushedBytes < 2 * intentBytes
+  }
+
+  get hasUnflushedDeletes(): boolean {
+    return this.#deps.pending.hasDeletes
+  }
+
+  exclude(replica: ReplicaState): void {
+    this.#deps.pending.exclude(this.#deps.catalog.own(replica))
+  }
+
+  get #writeAndChangeBytes(): number {
     return this.#deps.memtables.bytesToFlush(this.#isSafePointLagging) + this.#deps.changes.bytesToFlush
   }
 
-  get #isFull(): boolean {
+  get #isMemoryFull(): boolean {
     return this.#deps.memtables.isFull(this.#deps.changes.unflushedBytes)
   }
 
@@ -150,7 +212,6 @@ export class Flusher {
     return this.#next
   }
 
-  /** Ends the wait for the safe point, and the pauses of a flush in the background. */
   hurry(): void {
     this.#isBackground = false
     this.#endWait()
@@ -189,7 +250,7 @@ export class Flusher {
   async #flush(waitMsMax: number): Promise<void> {
     const { clock, catalog, memtables, pending, history, idempotency, changes, recentExpiries, writer } = this.#deps
     // Capture everything before the first await. Later entries belong to the next flush.
-    const bytes = this.bytesToFlush
+    const bytes = this.#writeAndChangeBytes
     const memtable = memtables.freeze()
     idempotency.freeze()
     changes.freeze()
@@ -329,7 +390,7 @@ export class Flusher {
         bytes = 0
         const before = memtables.unflushedBytes
         // Long pauses would make long slices, so the flush does not queue behind other jobs.
-        if (this.#isBackground && !this.#isFull) await background.pay('repair', sliceStartMs)
+        if (this.#isBackground && !this.#isMemoryFull) await background.pay('repair', sliceStartMs)
         await this.#endSlice()
         sliceStartMs = clock.now()
         bytesMin = PACE * (memtables.unflushedBytes - before)
@@ -344,7 +405,7 @@ export class Flusher {
   readonly #endSlice = async (): Promise<void> => {
     const { clock } = this.#deps
     const pausedAtMs = clock.now()
-    if (pausedAtMs < this.#urgentSliceEndsMs && this.#isFull) return
+    if (pausedAtMs < this.#urgentSliceEndsMs && this.#isMemoryFull) return
     await nextTurn(clock)
     this.#urgentSliceEndsMs = clock.now() + Math.min(clock.now() - pausedAtMs, URGENT_SLICE_MS_MAX)
   }

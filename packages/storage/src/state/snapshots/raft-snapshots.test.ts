@@ -26,7 +26,7 @@ class Fixture {
       { replicaId: left, descriptor: leftRange, applied },
       { replicaId: right, descriptor: rightRange, applied },
     ]
-    await fixture.clock.run(fixture.store.createReplicas(added.filter(({ replicaId }) => replicaId > 0)))
+    await fixture.clock.run(fixture.store.replicaRecords.create(added.filter(({ replicaId }) => replicaId > 0)))
     return fixture
   }
 
@@ -57,7 +57,7 @@ class Fixture {
   /** Flushes, and returns all chunks of a snapshot of the replica. */
   async chunks(id: number): Promise<Uint8Array[]> {
     await this.clock.run(this.store.flush())
-    const snapshot = await this.clock.run(this.store.openSnapshot(this.replica(id)))
+    const snapshot = await this.clock.run(this.store.snapshots.open(this.replica(id)))
     const chunks: Uint8Array[] = []
     for (;;) {
       const chunk = await this.clock.run(snapshot.next())
@@ -69,9 +69,9 @@ class Fixture {
   }
 
   async install(id: number, chunks: readonly Uint8Array[]): Promise<ReplicaState> {
-    const staged = this.store.stageSnapshot(id)
+    const staged = this.store.snapshots.stage(id)
     for (const chunk of chunks) await this.clock.run(staged.add(chunk))
-    return this.clock.run(this.store.installSnapshot(staged))
+    return this.clock.run(this.store.snapshots.install(staged))
   }
 
   async rows(at = 0): Promise<string[]> {
@@ -111,9 +111,9 @@ async function killedWhileInstalling(chunks: readonly Uint8Array[]): Promise<Fix
   const other = await Fixture.start(0, 9)
   other.apply(9, 5, { y: 'stays' })
   await other.clock.run(other.store.flush())
-  const staged = other.store.stageSnapshot(4)
+  const staged = other.store.snapshots.stage(4)
   for (const chunk of chunks) await other.clock.run(staged.add(chunk))
-  other.store.installSnapshot(staged).catch(() => undefined)
+  other.store.snapshots.install(staged).catch(() => undefined)
   while (other.engine.get(replicaRecordKey(4)) === undefined) await other.clock.next()
   other.engine = other.engine.kill()
   other.disk.crash({ keep: 'all' })
@@ -126,7 +126,7 @@ it('middleKey waits a few seconds for the safe point before it flushes', async (
     fixture.apply(1, 10, { b: 'old', c: 'old' })
     await fixture.clock.run(fixture.store.flush())
     fixture.apply(1, 20, { b: 'new', c: 'new' })
-    const middle = fixture.store.middleKey(leftRange)
+    const middle = fixture.store.sizes.middleKey(leftRange)
     await fixture.clock.run(sleep(fixture.clock, 1_000))
     if (isPassed) fixture.store.advanceSafePoint(SafePoint.of(20))
     expect(await fixture.clock.run(middle)).toBe('c')
@@ -146,7 +146,7 @@ it.each([true, false])('only the flush for a move waits for the safe point (move
     ...descriptor,
     epoch: { ...descriptor.epoch, confVersion: 9 },
   })
-  const opening = store.openSnapshot(replica, { isBackground })
+  const opening = store.snapshots.open(replica, { isBackground })
   await clock.run(sleep(clock, 1_000))
   store.advanceSafePoint(SafePoint.of(20))
   await clock.run(opening)
@@ -199,7 +199,7 @@ describe('a snapshot of a range', () => {
     from.apply(1, 20, { b: 'x' })
     await to.install(1, await from.chunks(1))
     await to.crash()
-    const reads = ['b', 'b\x00', 'c'].map((key) => to.store.idempotencyRecordOf(key, 'one operation   '))
+    const reads = ['b', 'b\x00', 'c'].map((key) => to.store.idempotency.find(key, 'one operation   '))
     const found = (await Promise.all(reads)).map((record) => record?.outcome)
     expect(found).toEqual([undefined, 10, 10])
   })
@@ -230,7 +230,7 @@ describe('a snapshot of a range', () => {
     const other = new Fixture()
     await other.open()
     expect(other.engine.get(STORE_RECORD_KEY)).toBeDefined()
-    await other.clock.run(other.store.stageSnapshot(4).add(chunks[0]!))
+    await other.clock.run(other.store.snapshots.stage(4).add(chunks[0]!))
     expect(await other.stagedCount()).toBeGreaterThan(0)
     await other.crash('kill')
     expect(other.store.replicas.size).toBe(0)
@@ -245,10 +245,10 @@ describe('a snapshot of a range', () => {
       other.apply(4, 3, { a: 'before' })
       other.apply(9, 5, { y: 'stays' })
       await other.clock.run(other.store.flush())
-      const staged = other.store.stageSnapshot(4)
+      const staged = other.store.snapshots.stage(4)
       const installed = (async () => {
         for (const chunk of chunks) await staged.add(chunk)
-        return other.store.installSnapshot(staged)
+        return other.store.snapshots.install(staged)
       })()
       installed.catch(() => undefined)
       for (let step = 0; step < steps >> 1; step++) {
@@ -268,7 +268,7 @@ describe('a snapshot of a range', () => {
     const other = await Fixture.start(0, 9)
     const refused = expect.objectContaining({ code: 'CORRUPT' })
     const stage = async (each: readonly Uint8Array[]): Promise<boolean> => {
-      const staged = other.store.stageSnapshot(4)
+      const staged = other.store.snapshots.stage(4)
       for (const chunk of each) await other.clock.run(staged.add(chunk))
       return staged.isComplete
     }
@@ -294,7 +294,7 @@ describe('a snapshot of a range', () => {
     const refused = expect.objectContaining({ code: 'CORRUPT' })
     const stage = async (key: Key, value: Uint8Array, metadata?: Uint8Array): Promise<void> => {
       const encoder = new SnapshotEncoder(PROTOCOL_NEWEST)
-      const staged = other.store.stageSnapshot(4)
+      const staged = other.store.snapshots.stage(4)
       await other.clock.run(staged.add(encoder.head(head)))
       if (metadata !== undefined) await other.clock.run(staged.add(encoder.metadata(metadata)))
       await other.clock.run(staged.add(encoder.rows(0, [[dataKey(key), value]])))
@@ -356,7 +356,7 @@ describe('a snapshot of a range', () => {
     await other.crash()
     expect(other.replica(4).isLost).toBe(true)
     expect(await other.rows()).toEqual(['d\x00e@20=', 'f@30=x'])
-    await other.clock.run(other.store.removeReplica(other.replica(4)))
+    await other.clock.run(other.store.replicaRecords.remove(other.replica(4)))
     await other.crash()
     expect([...other.store.replicas.keys()]).toEqual([6, 9])
   })
@@ -378,7 +378,7 @@ describe('a snapshot of a range', () => {
   it('leaves no chunks when abandoned', async () => {
     const { chunks } = await source()
     const other = await Fixture.start(0, 9)
-    const staged = other.store.stageSnapshot(4)
+    const staged = other.store.snapshots.stage(4)
     await other.clock.run(staged.add(chunks[0]!))
     expect(await other.stagedCount()).toBe(1)
     staged.abandon()
@@ -414,9 +414,9 @@ describe('a snapshot of a range', () => {
       other.apply(4, 3, { b: 'stale', e: 'of the right' })
       await other.clock.run(other.store.flush())
       await expect(other.install(6, rights)).rejects.toThrow('never overlap')
-      const staged = other.store.stageSnapshot(4)
+      const staged = other.store.snapshots.stage(4)
       for (const chunk of lefts) await other.clock.run(staged.add(chunk))
-      other.store.installSnapshot(staged).catch(() => undefined)
+      other.store.snapshots.install(staged).catch(() => undefined)
       for (let i = 0; i < diesAfter; i++) {
         await other.clock.next()
       }
@@ -445,12 +445,12 @@ describe('a snapshot of a range', () => {
       other.apply(4, 3, { b: 'stale' })
       other.apply(9, 4, { y: 'of the right' })
       await other.clock.run(other.store.flush())
-      const staged = other.store.stageSnapshot(4)
+      const staged = other.store.snapshots.stage(4)
       for (const chunk of chunks) await other.clock.run(staged.add(chunk))
-      await expect(other.store.installSnapshot(staged)).rejects.toThrow('never overlap')
-      const again = other.store.stageSnapshot(4)
+      await expect(other.store.snapshots.install(staged)).rejects.toThrow('never overlap')
+      const again = other.store.snapshots.stage(4)
       for (const chunk of chunks) await other.clock.run(again.add(chunk))
-      other.store.installSnapshot(again, [other.replica(9)]).catch(() => undefined)
+      other.store.snapshots.install(again, [other.replica(9)]).catch(() => undefined)
       for (let i = 0; i < diesAfter; i++) {
         await other.clock.next()
       }
@@ -458,7 +458,7 @@ describe('a snapshot of a range', () => {
       const isInstalled = other.replica(4).appliedIndex === 4
       outcomes.add(`${isInstalled}`)
       expect(other.store.replicas.has(9)).toBe(!isInstalled)
-      expect(other.store.mayCreate(9)).toBe(false)
+      expect(other.store.replicaRecords.mayCreate(9)).toBe(false)
       if (isInstalled) expect(await other.rows()).toEqual(await fixture.rows())
       else expect(await other.rows()).toEqual(['b@3=stale', 'y@4=of the right'])
     }
@@ -468,7 +468,7 @@ describe('a snapshot of a range', () => {
   it('uses the last flush unless the epoch has changed', async () => {
     const { fixture } = await source()
     const headOf = async (): Promise<SnapshotHead> => {
-      const snapshot = await fixture.clock.run(fixture.store.openSnapshot(fixture.replica(1)))
+      const snapshot = await fixture.clock.run(fixture.store.snapshots.open(fixture.replica(1)))
       await snapshot.close()
       return snapshot.head
     }
@@ -479,7 +479,7 @@ describe('a snapshot of a range', () => {
     const replica = fixture.replica(1)
     const flushing = fixture.store.flush(1_000)
     expect(await headOf()).toMatchObject({ index: 3 })
-    expect(fixture.store.flushing).toBe(true)
+    expect(fixture.store.flusher.isFlushing).toBe(true)
     await fixture.clock.run(flushing)
     expect(await headOf()).toMatchObject({ index: 4 })
     for (const epoch of [
@@ -502,7 +502,7 @@ describe('a snapshot of a range', () => {
     }
     become(2)
     fixture.engine.stallWrites()
-    const opening = fixture.store.openSnapshot(replica)
+    const opening = fixture.store.snapshots.open(replica)
     for (let i = 0; i < 10; i++) await fixture.clock.next()
     become(3)
     fixture.engine.releaseWrites()
@@ -512,7 +512,7 @@ describe('a snapshot of a range', () => {
 
   it('leaks nothing if its record is unreadable or the store closes', async () => {
     const { fixture } = await source()
-    const opening = fixture.store.openSnapshot(fixture.replica(1)).catch((error) => error)
+    const opening = fixture.store.snapshots.open(fixture.replica(1)).catch((error) => error)
     await fixture.clock.run(fixture.store.close())
     await opening
     expect(fixture.engine.openSnapshots).toBe(0)
@@ -521,7 +521,7 @@ describe('a snapshot of a range', () => {
     const batch = other.engine.batch()
     batch.put(replicaRecordKey(1), new Uint8Array(9))
     await other.clock.run(batch.write())
-    await expect(other.clock.run(other.store.openSnapshot(other.replica(1)))).rejects.toMatchObject({
+    await expect(other.clock.run(other.store.snapshots.open(other.replica(1)))).rejects.toMatchObject({
       code: 'STATE_DAMAGED',
     })
     expect(other.engine.openSnapshots).toBe(0)
@@ -529,7 +529,7 @@ describe('a snapshot of a range', () => {
 
   it('does not change while it is read, and is closed with the store', async () => {
     const { fixture } = await source()
-    const snapshot = await fixture.clock.run(fixture.store.openSnapshot(fixture.replica(1)))
+    const snapshot = await fixture.clock.run(fixture.store.snapshots.open(fixture.replica(1)))
     for (const _ of ['head', 'dedup table']) await fixture.clock.run(snapshot.next())
     fixture.apply(1, 40, { b: 'later' })
     await fixture.clock.run(fixture.store.flush())

@@ -64,15 +64,22 @@ export class RaftSnapshots {
     this.#logger = logger
   }
 
-  /** Finishes interrupted installations and deletes all staged files. */
+  /** Only for `StateStore.open`. Finishes interrupted installations and deletes staged files. */
   async recover(): Promise<void> {
     const { catalog } = this.#deps
     for (const record of catalog.installing.splice(0)) await this.#finish(record, undefined)
     await this.#files.removeAll()
   }
 
-  /** See `StateStore.openSnapshot`. */
-  async open({ replicaId, descriptor }: ReplicaState, isBackground: boolean): Promise<OutgoingSnapshot> {
+  /** Opens a Raft snapshot as of the last flush, or flushes first if the epoch has changed. */
+  open(replica: ReplicaState, { isBackground } = { isBackground: false }): Promise<OutgoingSnapshot> {
+    const { catalog, reads, writer } = this.#deps
+    const refusal = writer.refusal()
+    if (refusal !== undefined) return Promise.reject(refusal)
+    return reads.track(this.#open(catalog.own(replica), isBackground))
+  }
+
+  async #open({ replicaId, descriptor }: ReplicaState, isBackground: boolean): Promise<OutgoingSnapshot> {
     const { epoch } = descriptor
     await this.#verify(replicaId, descriptor)
     const flushed = await this.#openFlushed(replicaId, epoch)
@@ -129,6 +136,7 @@ export class RaftSnapshots {
     }
   }
 
+  /** Starts receiving a snapshot, and abandons any earlier one for this replica. */
   stage(replicaId: ReplicaId): StagedSnapshot {
     assert(!this.isInstalling(replicaId), 'a file is not overwritten while it is installed')
     this.#staged.get(replicaId)?.abandon()
@@ -143,11 +151,23 @@ export class RaftSnapshots {
     return staged
   }
 
+  /** While this is true, the replica must not be removed. */
   isInstalling(replicaId: ReplicaId): boolean {
     return this.#installing.has(replicaId)
   }
 
-  async install(staged: StagedSnapshot, absorbed: readonly LiveReplica[]): Promise<ReplicaState> {
+  /**
+   * Atomically replaces or creates a replica from a complete snapshot, which must be ahead of it.
+   * Also removes `absorbed`, the replicas that were merged into the range. No others may overlap.
+   * The caller must check the result's `isLost`.
+   */
+  install(staged: StagedSnapshot, absorbed: readonly ReplicaState[] = []): Promise<ReplicaState> {
+    const { catalog, memtables } = this.#deps
+    const replicas = absorbed.map((replica) => catalog.own(replica))
+    return this.#markAndInstall(staged, replicas).finally(() => memtables.forgetDeadSpans())
+  }
+
+  async #markAndInstall(staged: StagedSnapshot, absorbed: readonly LiveReplica[]): Promise<ReplicaState> {
     this.#installing.set(staged.replicaId, staged)
     try {
       return await this.#install(staged, absorbed)
@@ -187,6 +207,7 @@ export class RaftSnapshots {
     return this.#finish(installing, live)
   }
 
+  /** Only for `StateStore.close`. */
   async close(): Promise<void> {
     for (const outgoing of [...this.#outgoing]) await outgoing.close()
     await this.#files.close()
