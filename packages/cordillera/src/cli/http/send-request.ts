@@ -6,7 +6,7 @@ import { CordilleraError, tlsMistake } from '@cordillera/base'
 import { messageOf } from '@cordillera/runtime'
 
 export interface ApiRequest {
-  /** Omit it for a GET. Any request with a method counts as one that may change something. */
+  /** Default: GET. Any other request counts as one that may change something. */
   readonly method?: string
   readonly signal?: AbortSignal
   /** Gives up if the node sends nothing for this long. Default: five minutes. */
@@ -73,7 +73,7 @@ export async function sendRequest(
     }
     const reason = options.signal?.aborted ? 'timed out' : (error.code ?? messageOf(error))
     const detail = `no answer from ${origin} (${reason}); is a node running there?`
-    const mayHaveEffect = hasConnected && options.method !== undefined
+    const mayHaveEffect = hasConnected && (options.method ?? 'GET') !== 'GET'
     throw new CordilleraError(mayHaveEffect ? 'OUTCOME_UNKNOWN' : 'UNAVAILABLE', { detail, cause })
   } finally {
     request.destroy()
