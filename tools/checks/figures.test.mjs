@@ -21,7 +21,8 @@ const commandsIn = (path) => matchesIn(path, /npm run bench -- ([^`#\n]*[^`#\s])
 
 test('the documents cite just one commit', () => {
   const commits = PAGES.flatMap((path) => matchesIn(path, /`([0-9a-f]{7,12}|[0-9a-f]{40})`/g))
-  expect([...new Set(commits)]).toHaveLength(1)
+  const recorded = publishedRecords().map(({ commit }) => commit)
+  expect([...new Set([...commits, ...recorded])]).toHaveLength(1)
 })
 
 test('the documents name every command that the results run', () => {
