@@ -74,6 +74,7 @@ export function readOutcome(reader: ByteReader): OutcomeCode {
 }
 
 const MISMATCH_AT = Number.MIN_SAFE_INTEGER + 16
+/** A command has fewer bytes than this, and so fewer mutations. */
 const POSITIONS_MAX = 2 ** 24
 
 /**

@@ -82,8 +82,10 @@ export interface StateStats {
 
 type Found = VersionedValue | undefined
 
+/** These two serve a store that is given no sizes. A server derives its own from its memory. */
 export const STATE_MEMORY_BYTES = 128 << 20
 const BUDGET_BYTES = 256 << 20
+/** `classic-level` copies a batch as it grows, so larger ones cost more. See decision 0007. */
 const FLUSH_PART_BYTES_MAX = 8 << 20
 
 /**
