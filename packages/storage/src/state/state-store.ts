@@ -82,7 +82,7 @@ export interface StateStats {
 
 type Found = VersionedValue | undefined
 
-/** These two serve a store that is given no sizes. A server derives its own from its memory. */
+/** Defaults for `memoryBytesMax` and `budget`. A server derives both from its memory instead. */
 export const STATE_MEMORY_BYTES = 128 << 20
 const BUDGET_BYTES = 256 << 20
 /** `classic-level` copies a batch as it grows, so larger ones cost more. See decision 0007. */
