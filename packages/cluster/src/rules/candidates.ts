@@ -9,6 +9,52 @@ export function whyBlocked(range: ProjectedRange): RefusalCode | undefined {
   return range.leader === undefined ? 'no-leader' : undefined
 }
 
+/**
+ * Why a replica moves. Every rule but a repair asks the two filters below, as PD's schedulers share
+ * theirs. Both check the limits on concurrent moves last, so `enough-under-way` means "only later".
+ */
+type Goal = 'balance' | 'spread' | 'merge'
+
+/** Returns undefined if the range may move a replica now. */
+export function whyNotMovable(
+  cluster: Projection,
+  range: ProjectedRange,
+  goal: Goal = 'balance',
+): RefusalCode | undefined {
+  const blocked = whyBlocked(range)
+  if (blocked !== undefined) return blocked
+  for (const { isUp, at } of range.voters) if (!isUp || at < 0) return 'node-down'
+  if (goal === 'balance' && range.partner !== undefined) return 'may-merge'
+  return canSend(cluster, range) ? undefined : 'enough-under-way'
+}
+
+/**
+ * Returns undefined if the range's replica on `from` may go to `to` now. A merge has no choice of
+ * nodes, so it may use a disk that has its share, and may lose spread until its last move.
+ */
+export function whyNotMovableTo(
+  cluster: Projection,
+  range: ProjectedRange,
+  from: ProjectedNode,
+  to: ProjectedNode,
+  goal: Goal = 'balance',
+): RefusalCode | undefined {
+  if (!to.receives || !mayHold(range, to, from)) return 'no-target'
+  if (goal !== 'merge' && !cluster.shares.hasRoomFor(to, range)) return 'overfull-disk'
+  if (goal !== 'merge' && cluster.diversityGain(range, from, to) < 0) return 'loses-spread'
+  return canReceive(cluster, to, range) ? undefined : 'enough-under-way'
+}
+
+/** True if a filter allows a move, at the latest when other moves have finished. */
+export function allowsSoon(reason: RefusalCode | undefined): reason is 'enough-under-way' | undefined {
+  return reason === undefined || reason === 'enough-under-way'
+}
+
+/** The voters that can be replaced without a change of leader, or else the only voter. */
+export function replaceableVoters({ voters, leader }: ProjectedRange): readonly ProjectedNode[] {
+  return voters.length === 1 ? voters : voters.filter((node) => node !== leader)
+}
+
 export function hasQuorum(voters: readonly ProjectedNode[]): boolean {
   return liveCount(voters) * 2 > voters.length
 }
@@ -35,7 +81,7 @@ export function canSend(cluster: Projection, range: ProjectedRange): boolean {
   return range.leader !== undefined && hasRoom(cluster, range.leader.sending, range)
 }
 
-export function canReceive(cluster: Projection, node: ProjectedNode, range: ProjectedRange): boolean {
+function canReceive(cluster: Projection, node: ProjectedNode, range: ProjectedRange): boolean {
   return hasRoom(cluster, node.receiving, range)
 }
 

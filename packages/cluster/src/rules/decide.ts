@@ -6,7 +6,7 @@ import { LeaderBalance } from './leader-balance.js'
 import { chooseEarlyLoadSplit, chooseLoadSplit } from './load-splits.js'
 import type { Action, Choice, Decision, DecisionKind } from './operator.js'
 import { type ProjectedRange, Projection } from './projection.js'
-import { chooseShed, ReplicaBalance } from './replica-balance.js'
+import { ReplicaBalance, shedReplicas } from './replica-balance.js'
 import { chooseMerge, chooseSizeSplit, pairForMerges } from './split-and-merge.js'
 import { chooseSpread } from './spread-replicas.js'
 
@@ -50,7 +50,7 @@ export class DecisionRound {
     yield* this.#ask('drain-leaders', chooseDrain)
     yield* this.#ask('split', chooseSizeSplit)
     const mayMoveReplicas = this.whyReplicasWait() === undefined
-    if (mayMoveReplicas) yield* this.#ask('balance-replicas', chooseShed)
+    if (mayMoveReplicas) shedReplicas(this.cluster, (action) => this.#take('balance-replicas', action))
     if (this.pause !== undefined) return
     yield* this.#ask('spread-replicas', chooseSpread)
     yield* this.#ask('split', chooseEarlyLoadSplit)

@@ -71,6 +71,32 @@ test('a disk sheds during a pause, also the ranges that it leads', () => {
   expect(settle(cluster).map(({ code }) => code)).toEqual(Array(9).fill('disk-space'))
 })
 
+/** The sizes of the ranges that leave node 1, whose disk is 97 % full, for lack of space. */
+function shedSizes(sizes: readonly number[]): number[] {
+  const cluster = withDisks(Array(5).fill(500), 0)
+  const ranges = sizes.map((bytes) => cluster.addRange([2, 1, 3], { bytes }))
+  for (const bytes of sizes) cluster.addRange([2, 3, 4], { bytes })
+  cluster.nodes[0]!.disk = diskOf(cluster.bytesOn(1) / 0.97 / RANGE_BYTES)
+  // A pause leaves only the moves that cannot wait.
+  Object.assign(cluster.settings, { pausedForMs: 1 })
+  const moves = settle(cluster)
+  expect(cluster.fillOf(1)).toBeLessThan(0.9)
+  return moves.map(({ operator }) => ranges.find(({ descriptor }) => descriptor.rangeId === operator.rangeId)!.bytes)
+}
+
+test('a full disk sheds its largest ranges, and no tiny one while those wait for their turn', () => {
+  const sizes = [20_000, 4 << 20, 48 << 20].flatMap((bytes) => Array<number>(60).fill(bytes))
+  expect(new Set(shedSizes(sizes))).toEqual(new Set([48 << 20]))
+})
+
+test('a full disk sheds a smaller range if the largest would take it far below its share', () => {
+  expect(shedSizes([60 << 20, 20 << 20, 10 << 20])).toEqual([20 << 20])
+})
+
+test('a full disk that holds only tiny ranges sheds those', () => {
+  expect(shedSizes(Array(100).fill(500_000)).length).toBeLessThan(25)
+})
+
 test('a small disk that joins is filled to about three quarters', () => {
   const cluster = withDisks([500, 500, 500], 80)
   cluster.addNode('rack=0').disk = diskOf(30)

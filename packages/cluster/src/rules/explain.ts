@@ -1,7 +1,7 @@
 import { mebibytes, type RangeId, roughDuration } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { findBottleneck } from './bottleneck.js'
-import { liveCount, whyBlocked } from './candidates.js'
+import { liveCount, whyBlocked, whyNotMovable } from './candidates.js'
 import type { ClusterPicture } from './cluster-picture.js'
 import { DecisionRound, decide } from './decide.js'
 import {
@@ -23,6 +23,7 @@ import { countMachines } from './machines.js'
 import type { Choice, DecisionKind, Explanation } from './operator.js'
 import { type ProjectedNode, type ProjectedRange, Projection } from './projection.js'
 import { REASONS, type RefusalCode, verdictOf } from './reasons.js'
+import { chooseShed } from './replica-balance.js'
 import { FULL_UTILIZATION } from './resources.js'
 import { chooseMerge, chooseSizeSplit } from './split-and-merge.js'
 import { chooseSpread } from './spread-replicas.js'
@@ -72,7 +73,7 @@ function explainRound(round: DecisionRound, rangeId: RangeId): Explanation[] {
   })
 }
 
-function whyReplicasStay(round: DecisionRound, range: ProjectedRange): RefusalCode {
+function whyReplicasStay(round: DecisionRound, range: ProjectedRange): Choice {
   const { cluster } = round
   const blocked = whyBlocked(range)
   if (blocked !== undefined) return blocked
@@ -80,12 +81,11 @@ function whyReplicasStay(round: DecisionRound, range: ProjectedRange): RefusalCo
   const { shares } = cluster
   const isUneven = (node: ProjectedNode): boolean =>
     shares.isOutside(node) || (hasBusyFollowers(range) && node !== range.leader && loads.isOverloaded(node))
-  if (range.voters.some((node) => shares.isOverfull(node))) return 'overfull-disk'
+  const overfull = range.voters.find((node) => shares.isOverfull(node))
+  if (overfull !== undefined) return round.whyReplicasWait() ?? chooseShed(cluster, range, overfull)
   if (!cluster.receivers.some(isUneven)) return 'balanced'
-  const wait = round.whyReplicasWait()
-  if (wait !== undefined) return wait
-  if (range.partner !== undefined) return 'may-merge'
-  return range.members.some(isUneven) ? 'no-better-node' : 'balanced'
+  const wait = round.whyReplicasWait() ?? whyNotMovable(cluster, range)
+  return wait ?? (range.members.some(isUneven) ? 'no-better-node' : 'balanced')
 }
 
 function whyLeaderStays(cluster: Projection, range: ProjectedRange): RefusalCode {

@@ -1,6 +1,6 @@
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { isWorthwhile } from './bands.js'
-import { canReceive, canSend, mayHold, replacement, whyBlocked } from './candidates.js'
+import { replacement, whyNotMovable, whyNotMovableTo } from './candidates.js'
 import type { LeaderBalance } from './leader-balance.js'
 import type { Action } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
@@ -21,7 +21,8 @@ function bestMoveFrom(cluster: Projection, loads: LeaderBalance, from: Projected
   const { shares } = cluster
   let best: { range: ProjectedRange; to: ProjectedNode; gain: number } | undefined
   for (const range of from.held) {
-    if (!isMovable(cluster, range, from)) continue
+    if (!hasBusyFollowers(range) || range.leader === from || range.rangeId === SYSTEM_RANGE_ID) continue
+    if (whyNotMovable(cluster, range) !== undefined) continue
     const { asFollower, followerLoad } = range
     for (const to of cluster.leading) {
       if (!loads.isWorthSnapshot(followerLoad, from.load - loadOf(addUsage(to.usage, asFollower)))) continue
@@ -29,8 +30,7 @@ function bestMoveFrom(cluster: Projection, loads: LeaderBalance, from: Projected
       const forShares = shares.gainOfMove(range, from, to)
       const gain = forLoad + forShares
       if (forLoad <= 0 || !isWorthwhile(forLoad, forShares) || gain <= (best?.gain ?? 0)) continue
-      if (!mayHold(range, to, from) || !shares.hasRoomFor(to, range) || !canReceive(cluster, to, range)) continue
-      if (cluster.diversityGain(range, from, to) >= 0) best = { range, to, gain }
+      if (whyNotMovableTo(cluster, range, from, to) === undefined) best = { range, to, gain }
     }
   }
   return best && { code: 'load', operator: replacement(best.range, from, best.to) }
@@ -39,10 +39,4 @@ function bestMoveFrom(cluster: Projection, loads: LeaderBalance, from: Projected
 /** The followers of a range that is mostly read do too little to be worth a snapshot. */
 export function hasBusyFollowers({ load, followerLoad }: ProjectedRange): boolean {
   return followerLoad > load / 4
-}
-
-function isMovable(cluster: Projection, range: ProjectedRange, from: ProjectedNode): boolean {
-  const { rangeId, leader, partner, voters } = range
-  if (!hasBusyFollowers(range) || leader === from || partner !== undefined || rangeId === SYSTEM_RANGE_ID) return false
-  return whyBlocked(range) === undefined && voters.every(({ isUp }) => isUp) && canSend(cluster, range)
 }

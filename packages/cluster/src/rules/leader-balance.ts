@@ -13,13 +13,13 @@ import {
   movableLoad,
 } from './bands.js'
 import {
-  canReceive,
-  canSend,
   canTakeOver,
   canTransfer,
-  mayHold,
+  replaceableVoters,
   replacement,
   transfer,
+  whyNotMovable,
+  whyNotMovableTo,
   wouldDecline,
 } from './candidates.js'
 import type { Action, ActionCode } from './operator.js'
@@ -270,12 +270,10 @@ export class LeaderBalance {
     const { leading, shares } = this.#cluster
     const targets = leading.filter((to) => this.#loadOf(to) <= this.#loads.target)
     for (const range of node.held) {
-      if (range.leader !== node || range.state !== 'free' || range.partner !== undefined) continue
-      if (range.load < this.#marginPerSec / 2 || !canSend(this.#cluster, range)) continue
-      if (!range.voters.every(({ isUp, at }) => isUp && at >= 0)) continue
+      if (range.leader !== node || range.load < this.#marginPerSec / 2) continue
+      if (whyNotMovable(this.#cluster, range) !== undefined) continue
       for (const to of targets) {
-        if (range.members.includes(to) || !canReceive(this.#cluster, to, range) || !shares.hasRoomFor(to, range))
-          continue
+        if (range.members.includes(to)) continue
         const gain = this.#gainOf(range, node, to)
         if (gain?.code !== 'load' || !this.isWorthSnapshot(range.load, gain.difference)) continue
         const follower = this.#followerToReplace(range, to)
@@ -292,9 +290,8 @@ export class LeaderBalance {
   /** The follower on the fullest node that can go without losing diversity, or the only voter. */
   #followerToReplace(range: ProjectedRange, to: ProjectedNode): ProjectedNode | undefined {
     let best: ProjectedNode | undefined
-    for (const follower of range.voters) {
-      if (follower === range.leader && range.voters.length > 1) continue
-      if (!mayHold(range, to, follower) || this.#cluster.diversityGain(range, follower, to) < 0) continue
+    for (const follower of replaceableVoters(range)) {
+      if (whyNotMovableTo(this.#cluster, range, follower, to) !== undefined) continue
       if (best === undefined || follower.replicas > best.replicas) best = follower
     }
     return best

@@ -44,7 +44,7 @@ export const REASONS = {
   'pinned-boundary': 'its end key was set by hand or when the cluster was created',
   'too-large': 'this range and its right neighbour are too large to merge',
   'too-busy': 'this range and its right neighbour were recently too busy to merge',
-  'loses-spread': 'merging would leave the right neighbour less spread over failure domains',
+  'loses-spread': 'the move that this needs would leave a range less spread over failure domains',
 }
 
 /** Why a rule does not act. `describe.ts` builds the sentences that contain figures. */

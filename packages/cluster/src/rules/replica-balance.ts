@@ -1,7 +1,7 @@
 import { getOrAdd } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { isWorthwhile } from './bands.js'
-import { canReceive, canSend, chooseTarget, mayHold, replacement, tieBreak, whyBlocked } from './candidates.js'
+import { allowsSoon, chooseTarget, replacement, tieBreak, whyNotMovable, whyNotMovableTo } from './candidates.js'
 import type { LeaderBalance } from './leader-balance.js'
 import type { Action, ActionCode, Choice } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
@@ -12,20 +12,49 @@ interface Candidate {
   readonly gain: number
 }
 
-/**
- * Moves a replica off a disk that is too full. That cannot wait, and need not even anything out.
- */
-export function chooseShed(cluster: Projection, range: ProjectedRange): Choice {
-  const { rangeId, diskBytes, voters } = range
-  if (rangeId === SYSTEM_RANGE_ID || diskBytes === 0 || range.partner !== undefined) return 'no-better-node'
-  for (const from of voters) {
-    if (!cluster.shares.isOverfull(from) || whyBlocked(range) !== undefined || !canSend(cluster, range)) continue
-    const roomy = cluster.receivers.filter((to) => cluster.shares.hasRoomFor(to, range))
-    const to = chooseTarget(cluster, range, from, roomy)
-    if (typeof to === 'string' || cluster.diversityGain(range, from, to) < 0) continue
-    if (voters.every(({ isUp }) => isUp)) return { code: 'disk-space', operator: replacement(range, from, to) }
+/** Moves replicas off disks that are too full. That cannot wait, and need not even anything out. */
+export function shedReplicas(cluster: Projection, take: (action: Action) => void): void {
+  // The nodes take turns, because the loop also visits those that it appends.
+  const turns = [...cluster.nodes]
+  for (const from of turns) {
+    const action = cluster.shares.isOverfull(from) ? bestShed(cluster, from) : undefined
+    if (action === undefined) continue
+    take(action)
+    turns.push(from)
   }
-  return 'no-better-node'
+}
+
+/**
+ * Picks the range that brings the node closest to its share: the largest, until that would
+ * overshoot. Small ranges go only if no other can, even after a wait.
+ */
+function bestShed(cluster: Projection, from: ProjectedNode): Action | undefined {
+  const { shares } = cluster
+  const excessBytes = from.diskBytes - shares.of(from).data.target
+  for (const isSmall of [false, true]) {
+    let [best, bestMissBytes, isWaiting]: [Action | undefined, number, boolean] = [undefined, Infinity, false]
+    for (const range of from.held) {
+      const missBytes = Math.abs(excessBytes - range.diskBytes)
+      if (shares.isSmall(range) !== isSmall || missBytes >= bestMissBytes || !range.voters.includes(from)) continue
+      if (isWaiting && whyNotMovable(cluster, range) !== undefined) continue
+      const choice = chooseShed(cluster, range, from)
+      if (typeof choice !== 'string') [best, bestMissBytes] = [choice, missBytes]
+      else if (choice === 'enough-under-way') isWaiting = true
+    }
+    if (best !== undefined || isWaiting) return best
+  }
+  return undefined
+}
+
+export function chooseShed(cluster: Projection, range: ProjectedRange, from: ProjectedNode): Choice {
+  if (range.rangeId === SYSTEM_RANGE_ID || range.diskBytes === 0) return 'overfull-disk'
+  const wait = whyNotMovable(cluster, range)
+  if (!allowsSoon(wait)) return wait
+  const reasons = cluster.receivers.map((to) => whyNotMovableTo(cluster, range, from, to))
+  const targets = cluster.receivers.filter((_, i) => allowsSoon(reasons[i]))
+  if (targets.length === 0) return reasons.includes('loses-spread') ? 'loses-spread' : 'overfull-disk'
+  const to = wait ?? chooseTarget(cluster, range, from, targets)
+  return typeof to === 'string' ? to : { code: 'disk-space', operator: replacement(range, from, to) }
 }
 
 /** Brings each node's replicas and data to its share, without reducing any range's diversity. */
@@ -120,12 +149,12 @@ export class ReplicaBalance {
     const cluster = this.#cluster
     const byLocality = getOrAdd(this.#movable, from, () => new Map())
     return getOrAdd(byLocality, JSON.stringify(cluster.picture.nodes[to.at]!.locality), () =>
-      from.held.filter((range) => {
-        const { voters, partner } = range
-        if (cluster.diversityGain(range, from, to) < 0 || !canSend(cluster, range)) return false
-        if (whyBlocked(range) !== undefined || partner !== undefined || !voters.includes(from)) return false
-        return voters.every(({ isUp }) => isUp)
-      }),
+      from.held.filter(
+        (range) =>
+          cluster.diversityGain(range, from, to) >= 0 &&
+          whyNotMovable(cluster, range) === undefined &&
+          range.voters.includes(from),
+      ),
     )
   }
 
@@ -136,8 +165,7 @@ export class ReplicaBalance {
   /** Returns undefined unless the replica can move, and that pays. */
   #gainOf(range: ProjectedRange, from: ProjectedNode, to: ProjectedNode): number | undefined {
     const cluster = this.#cluster
-    if (range.state !== 'free' || !canSend(cluster, range) || !mayHold(range, to, from)) return undefined
-    if (!canReceive(cluster, to, range) || !this.#shares.hasRoomFor(to, range)) return undefined
+    if (whyNotMovable(cluster, range) ?? whyNotMovableTo(cluster, range, from, to)) return undefined
     const gain = this.#netGainOf(range, from, to)
     if (!isWorthwhile(gain)) return undefined
     if (range.leader === from && !this.#mayMoveLeader(range, from, to)) return undefined

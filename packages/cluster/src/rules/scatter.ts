@@ -1,6 +1,15 @@
 import type { Key } from '@cordillera/base'
 import { type Span, spansOverlap } from '@cordillera/ranges'
-import { canReceive, canSend, canTakeOver, canTransfer, mayHold, replacement, transfer } from './candidates.js'
+import {
+  allowsSoon,
+  canTakeOver,
+  canTransfer,
+  replaceableVoters,
+  replacement,
+  transfer,
+  whyNotMovable,
+  whyNotMovableTo,
+} from './candidates.js'
 import type { ClusterPicture } from './cluster-picture.js'
 import type { Operator } from './operator.js'
 import { type ProjectedNode, type ProjectedRange, Projection } from './projection.js'
@@ -37,8 +46,8 @@ export function decideScatter(picture: ClusterPicture, { keys, span }: Scatter):
     const leader = range.leader!
     const relieves = ({ mayLead, at }: ProjectedNode) => mayLead && leaders[leader.at]! - leaders[at]! >= 2
     const heir = range.voters.find((to) => relieves(to) && canTakeOver(range, to) && canTransfer(cluster, leader, to))
-    const move = canSend(cluster, range) && range.voters.every(({ isUp }) => isUp) && bestMove(cluster, range, replicas)
-    if (move && move.gap >= widest / 2 && canReceive(cluster, move.to, range))
+    const move = whyNotMovable(cluster, range) === undefined && bestMove(cluster, range, replicas)
+    if (move && move.gap >= widest / 2 && whyNotMovableTo(cluster, range, move.from, move.to) === undefined)
       take(range, replacement(range, move.from, move.to, move.from === leader || relieves(move.to)))
     else if (heir !== undefined) take(range, transfer(range, leader, heir))
   }
@@ -88,14 +97,11 @@ function findChain(
 /** Closes the widest gap in `replicas`. It needs a gap of two, so a scatter terminates. */
 function bestMove(cluster: Projection, range: ProjectedRange, replicas: readonly number[]) {
   let best: { from: ProjectedNode; to: ProjectedNode; gap: number; total: number } | undefined
-  for (const from of range.voters.filter(
-    (node) => node.at >= 0 && (node !== range.leader || range.voters.length === 1),
-  ))
+  for (const from of replaceableVoters(range).filter(({ at }) => at >= 0))
     for (const to of cluster.receivers) {
       const [gap, total] = [replicas[from.at]! - replicas[to.at]!, from.replicas - to.replicas]
-      if (gap < 2 || (best && (gap - best.gap || total - best.total) <= 0) || !cluster.shares.hasRoomFor(to, range))
-        continue
-      if (mayHold(range, to, from) && cluster.diversityGain(range, from, to) >= 0) best = { from, to, gap, total }
+      if (gap < 2 || (best && (gap - best.gap || total - best.total) <= 0)) continue
+      if (allowsSoon(whyNotMovableTo(cluster, range, from, to))) best = { from, to, gap, total }
     }
   return best
 }

@@ -1,5 +1,5 @@
 import { SYSTEM_RANGE_ID, splitKeyspace } from '@cordillera/ranges'
-import { canReceive, canSend, mayHold, replacement, transfer, whyBlocked, wouldDecline } from './candidates.js'
+import { replacement, transfer, whyBlocked, whyNotMovable, whyNotMovableTo, wouldDecline } from './candidates.js'
 import type { PlacementSettings } from './cluster-picture.js'
 import type { Choice } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
@@ -86,11 +86,12 @@ function chooseAlignment(cluster: Projection, left: ProjectedRange, right: Proje
   // A leader cannot be replaced, so it hands over once the other replicas are in place.
   const movable = unwanted.filter((node) => node !== right.leader || right.voters.length === 1)
   if (movable.length === 0) return handOver(right)
-  if (!canSend(cluster, right)) return 'enough-under-way'
+  const wait = whyNotMovable(cluster, right, 'merge')
+  if (wait !== undefined) return wait
   let best: { from: ProjectedNode; to: ProjectedNode; gain: number } | undefined
   for (const from of movable) {
     for (const to of wanted) {
-      if (!to.receives || !mayHold(right, to, from) || !canReceive(cluster, to, right)) continue
+      if (whyNotMovableTo(cluster, right, from, to, 'merge') !== undefined) continue
       const gain = cluster.diversityGain(right, from, to)
       if (best === undefined || gain > best.gain) best = { from, to, gain }
     }

@@ -1,4 +1,4 @@
-import { canReceive, canSend, mayHold, replacement, whyBlocked } from './candidates.js'
+import { allowsSoon, replaceableVoters, replacement, whyNotMovable, whyNotMovableTo } from './candidates.js'
 import type { Choice } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
 
@@ -6,25 +6,24 @@ type Move = { from: ProjectedNode; to: ProjectedNode; gain: number; canStart: bo
 
 /** Replaces the follower whose move most improves the spread over failure domains. */
 export function chooseSpread(cluster: Projection, range: ProjectedRange): Choice {
-  const { voters, leader } = range
+  const { voters } = range
   if (cluster.diversity(voters) >= cluster.bestDiversity(voters.length)) return 'well-spread'
-  const blocked = whyBlocked(range)
-  if (blocked !== undefined) return blocked
-  if (!voters.every(({ isUp, at }) => isUp && at >= 0)) return 'node-down'
+  const wait = whyNotMovable(cluster, range, 'spread')
+  if (!allowsSoon(wait)) return wait
   let best: Move | undefined
-  for (const from of voters) {
-    if (from === leader && voters.length > 1) continue
+  for (const from of replaceableVoters(range)) {
     const before = cluster.distanceTo(from, voters)
     for (const to of cluster.receivers) {
-      if (!mayHold(range, to, from) || !cluster.shares.hasRoomFor(to, range)) continue
       const gain = cluster.distanceTo(to, voters, from) - before
       if (gain <= 0 || (best !== undefined && gain < best.gain)) continue
-      const move = { from, to, gain, canStart: canReceive(cluster, to, range) }
+      const reason = whyNotMovableTo(cluster, range, from, to, 'spread')
+      if (!allowsSoon(reason)) continue
+      const move = { from, to, gain, canStart: reason === undefined }
       if (best === undefined || gain > best.gain || isBetter(move, best)) best = move
     }
   }
   if (best === undefined) return 'no-better-node'
-  if (!best.canStart || !canSend(cluster, range)) return 'enough-under-way'
+  if (!best.canStart || wait !== undefined) return 'enough-under-way'
   return { code: 'failure-domain', operator: replacement(range, best.from, best.to) }
 }
 
