@@ -11,6 +11,11 @@ import type { Planner } from './planner.js'
 const KEPT_FACTOR = 10
 /** While work is left, a status waits this long for a new outlook, and then uses the old one. */
 const PATIENCE_MS = 1_000
+/**
+ * The metrics rely this long on an outlook that found the cluster balanced. That is short beside
+ * the 20 minutes after which a stalled rebalance raises an alert.
+ */
+const BALANCED_MS = 300_000
 
 /** The work that is left if the administrator changes nothing. */
 export interface Outlook {
@@ -21,6 +26,7 @@ export interface Outlook {
 interface KeptOutlook extends Outlook {
   readonly premises: Premises
   readonly activity: Activity
+  readonly madeAtMs: number
   readonly freshUntilMs: number
 }
 
@@ -57,6 +63,17 @@ export class Outlooks {
     return this.#kept
   }
 
+  /**
+   * True if the cluster was lately balanced, its nodes and settings are the same, and no replica
+   * is moving. Unlike {@link current}, it ignores changes of ranges, which every write causes.
+   */
+  seemsBalanced(nodesOnly: ClusterPicture): boolean {
+    const kept = this.#kept
+    if (!kept?.isBalanced || this.#clock.now() - kept.madeAtMs >= BALANCED_MS) return false
+    if (nodesOnly.underWay.some(({ kind }) => kind.endsWith('-replica'))) return false
+    return areSamePremises(kept.premises, premisesOf(nodesOnly, this.#driver.term.newcomer()))
+  }
+
   async current(nodesOnly: ClusterPicture): Promise<Outlook> {
     const kept = this.#kept
     const premises = premisesOf(nodesOnly, this.#driver.term.newcomer())
@@ -77,7 +94,8 @@ export class Outlooks {
     const plan = await this.#planner.workLeft()
     const isBalanced = plan.isComplete && plan.moves === 0 && plan.transfers === 0 && plan.blockers.length === 0
     const endMs = this.#clock.now()
-    this.#kept = { plan, isBalanced, premises, activity, freshUntilMs: endMs + KEPT_FACTOR * (endMs - startMs) }
+    const freshUntilMs = endMs + KEPT_FACTOR * (endMs - startMs)
+    this.#kept = { plan, isBalanced, premises, activity, madeAtMs: startMs, freshUntilMs }
     return this.#kept
   }
 

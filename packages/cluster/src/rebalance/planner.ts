@@ -1,6 +1,6 @@
 import type { RebalancePlan, RebalancePlanRequest } from '@cordillera/api'
-import { type Clock, CordilleraError, type NodeId, sleep } from '@cordillera/base'
-import type { DriverTerm } from '../driver/driver-term.js'
+import { type Clock, CordilleraError, type NodeId } from '@cordillera/base'
+import { inSlices } from '../driver/in-slices.js'
 import type { PlacementDriver } from '../driver/placement-driver.js'
 import type { ClusterPicture } from '../rules/cluster-picture.js'
 import { Forecast, isSilent } from '../rules/forecast.js'
@@ -11,8 +11,6 @@ import { nodeFigures } from './node-figures.js'
 
 /** A forecast gives up after this long, and reports the work that it has found. */
 export const FORECAST_MS_MAX = 25_000
-/** A forecast works for this long at a time, and then rests as long as it has worked. */
-const SLICE_MS = 4
 
 /** Works out what the rules would do, now or after a change. */
 export class Planner {
@@ -34,31 +32,48 @@ export class Planner {
 
   /** Assumes that a node that is down returns, so that a restart does not fail the plan. */
   plan(request: RebalancePlanRequest): Promise<RebalancePlan> {
-    return this.#plan(request, 'plan')
+    return inSlices(this.#clock, this.#alone(this.#plan(request, 'plan')))
   }
 
   /** The plan of no change, in which nothing moves onto a node that is down. */
   workLeft(): Promise<RebalancePlan> {
-    return this.#plan({}, 'status')
+    return inSlices(this.#clock, this.#alone(this.#plan({}, 'status')))
   }
 
   /** Makes one plan at a time. Callers retry after `UNAVAILABLE`, so there is no queue. */
-  async #plan(request: RebalancePlanRequest, purpose: 'plan' | 'status'): Promise<RebalancePlan> {
+  *#alone(steps: Generator<void, RebalancePlan>): Generator<void, RebalancePlan> {
     if (this.#isBusy) throw new CordilleraError('UNAVAILABLE', { detail: 'the driver is busy with another forecast' })
+    this.#isBusy = true
+    try {
+      return yield* steps
+    } finally {
+      this.#isBusy = false
+    }
+  }
+
+  /** Yields after each walk over all ranges. Ends the forecast early if the driver is deposed. */
+  *#plan(request: RebalancePlanRequest, purpose: 'plan' | 'status'): Generator<void, RebalancePlan> {
     const startMs = this.#clock.now()
     const { term, plans } = this.#driver
     for (const nodeId of request.remove ?? []) plans.assertNode(nodeId)
     const present = term.picture()
     const newcomer = term.newcomer()
+    yield
     const change = withChange(present, request)
     const { settings } = change.picture
     const now = new Projection({ ...change.picture, underWay: [] })
+    yield
     const splits = { bySize: this.#dueSplits.bySize(present), forLoad: this.#dueSplits.forLoad(change.picture) }
+    yield
 
     const forecast = new Forecast(purpose === 'status' ? withoutDownTargets(present, newcomer) : change.picture)
-    await this.#runInSlices(forecast, term, startMs)
+    for (const _ of forecast.run()) {
+      yield
+      if (this.#clock.now() - startMs > FORECAST_MS_MAX || this.#driver.term !== term) break
+    }
     const { moves, bytes, transfers, isComplete } = forecast
-    const end = new Projection(forecast.picture)
+    const end = forecast.atRest ?? new Projection(forecast.picture)
+    yield
 
     const hasWork = moves + transfers + splits.forLoad.length > 0
     const hold = hasWork ? holdOf(settings) : undefined
@@ -80,24 +95,6 @@ export class Planner {
       durationMsMin: forecast.copies.durationMsMin(forecast.picture),
       isComplete,
       blockers,
-    }
-  }
-
-  /** Rests often, because the oracle shares this thread. Stops early if the driver is deposed. */
-  async #runInSlices(forecast: Forecast, term: DriverTerm, startMs: number): Promise<void> {
-    const clock = this.#clock
-    let sliceStartMs = startMs
-    this.#isBusy = true
-    try {
-      for (const _ of forecast.run()) {
-        const workedMs = clock.now() - sliceStartMs
-        if (workedMs < SLICE_MS) continue
-        await sleep(clock, workedMs)
-        sliceStartMs = clock.now()
-        if (sliceStartMs - startMs > FORECAST_MS_MAX || this.#driver.term !== term) return
-      }
-    } finally {
-      this.#isBusy = false
     }
   }
 }

@@ -1,12 +1,13 @@
-import { ManualClock, type NodeId, SeededRandom } from '@cordillera/base'
+import { ManualClock, type NodeId, SeededRandom, sleep } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import { expect, it } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import type { OnDone } from '../driver/driver-term.js'
 import type { OperatorRecord } from '../operators/operator.js'
 import { OperatorPlans, type OperatorPlansDeps } from '../operators/operator-plans.js'
 import type { DiskPicture } from '../rules/cluster-picture.js'
 import { decideDecommission } from '../rules/decommission.js'
 import { reportBottleneck } from '../rules/remedy.js'
+import * as slowDisks from '../rules/slow-disks.js'
 import { VirtualCluster } from '../rules/testing/virtual-cluster.js'
 import { Rebalances, type RebalancesDeps } from './rebalances.js'
 
@@ -57,7 +58,7 @@ function setUp(localities: number | string[], ranges: number) {
     const record = { task: { kind: 'change-replicas', rangeId: 2, add: 4 } }
     placementDriver.onDone(record as OperatorRecord, { leader: 1, bytes } as Parameters<OnDone>[1])
   }
-  return { cluster, clock, driver, rebalances, copy, placementDriver }
+  return { cluster, clock, driver, rebalances, copy, placementDriver, driverReports }
 }
 
 const codesOf = ({ blockers }: { blockers: readonly { code: string }[] }) => blockers.map(({ code }) => code)
@@ -329,8 +330,87 @@ it('a forecast lets other work run, refuses a second one, and ends with its driv
   const plan = rebalances.plan({ add: 1 })
   await expect(rebalances.plan({ add: 1 })).rejects.toThrow('busy')
   placementDriver.term = { ...driver }
-  clock.advance(10_000)
-  expect((await plan).isComplete).toBe(false)
+  expect((await clock.run(plan)).isComplete).toBe(false)
+})
+
+/** Lets each picture or projection of ranges take 10 ms, and counts those in each turn. */
+function countWalks({ clock, driver }: ReturnType<typeof setUp>): number[] {
+  const turns = [0]
+  const [now, after, picture] = [clock.now.bind(clock), clock.after.bind(clock), driver.picture]
+  let spentMs = 0
+  const onWalk = (): void => {
+    spentMs += 10
+    turns.push(turns.pop()! + 1)
+  }
+  clock.now = () => now() + spentMs
+  clock.after = (...timer) => {
+    turns.push(0)
+    return after(...timer)
+  }
+  driver.picture = (parts = { hasRanges: true }) => {
+    if (parts.hasRanges) onWalk()
+    return picture(parts)
+  }
+  // Every projection calls this once.
+  const build = vi.spyOn(slowDisks, 'findOverworked').mockImplementation(({ ranges }) => {
+    if (ranges.length > 0) onWalk()
+    return new Set()
+  })
+  onTestFinished(() => build.mockRestore())
+  return turns
+}
+
+it('a plan lets other work run after each picture or projection', async () => {
+  const parts = withBusyRange()
+  parts.cluster.saturate()
+  const turns = countWalks(parts)
+  await parts.clock.run(parts.rebalances.plan({ add: 1 }))
+  expect(turns.length).toBeGreaterThan(3)
+  expect(Math.max(...turns)).toBe(1)
+})
+
+/** Changes a range, as every write does, and reads the metrics 10 s after the last time. */
+async function sampleOf({ clock, driver, rebalances }: ReturnType<typeof setUp>) {
+  driver.changes++
+  rebalances.sample()
+  await clock.run(sleep(clock, 10_000))
+  return rebalances.sample()
+}
+
+it('the metrics of a balanced cluster cost one forecast in five minutes, and no report', async () => {
+  const parts = setUp(3, 30)
+  const bottleneck = vi.spyOn(parts.driverReports, 'bottleneck')
+  for (let i = 0; i < 58; i++) expect(await sampleOf(parts)).toMatchObject({ moves: 0, bytes: 0, stalledMs: 0 })
+  expect(parts.driver.pictures).toBe(2)
+  expect(bottleneck).not.toHaveBeenCalled()
+})
+
+it('the metrics show a join at once, and follow its moves to the end', async () => {
+  const parts = setUp(3, 30)
+  await sampleOf(parts)
+  parts.cluster.addNode('')
+  await sampleOf(parts)
+  expect((await sampleOf(parts))!.moves).toBeGreaterThan(15)
+  settleAndCount(parts.cluster)
+  await sampleOf(parts)
+  expect(await sampleOf(parts)).toMatchObject({ moves: 0, stalledMs: 0 })
+})
+
+it('the metrics show moves that no node or setting has caused, as soon as they start', async () => {
+  const parts = setUp(4, 40)
+  await sampleOf(parts)
+  for (let i = 0; i < 40; i++) parts.cluster.addRange([1, 2, 3], { bytes: 40 * MIB })
+  parts.cluster.step()
+  await sampleOf(parts)
+  expect((await sampleOf(parts))!.moves).toBeGreaterThan(5)
+})
+
+it('the metrics show a blocker that comes without any sign within five minutes', async () => {
+  const parts = setUp(3, 30)
+  await sampleOf(parts)
+  parts.cluster.ranges[1]!.leader = 0
+  for (let i = 0; i < 30; i++) await sampleOf(parts)
+  expect((await sampleOf(parts))!.stalledMs).toBeGreaterThan(0)
 })
 
 it('counts the bytes that have not reached the tables yet', async () => {

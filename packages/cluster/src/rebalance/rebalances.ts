@@ -7,7 +7,7 @@ import { command } from '../driver/commands.js'
 import type { DriverReports } from '../driver/driver-reports.js'
 import type { PlacementDriver } from '../driver/placement-driver.js'
 import type { PlacementClient } from '../placement-client.js'
-import type { PlacementSettings } from '../rules/cluster-picture.js'
+import type { ClusterPicture, PlacementSettings } from '../rules/cluster-picture.js'
 import { assertFeasible, holdOf } from './blockers.js'
 import { Outlooks } from './outlooks.js'
 import { FORECAST_MS_MAX, Planner } from './planner.js'
@@ -20,10 +20,10 @@ export interface RebalancesDeps extends Pick<ClusterContext, 'clock' | 'calls' |
   readonly placement: PlacementClient
 }
 
-/**
- * Metrics ask for a new status at most this often. A status may need a forecast, which is too
- * costly for every scrape.
- */
+/** The figures of a status that the metrics show. */
+type RebalanceSample = Pick<RebalanceStatus, 'moves' | 'bytes' | 'stalledMs'>
+
+/** Metrics take a new sample at most this often, however many callers read them. */
 const SAMPLE_MS = 5_000
 /** A plan may have to wait for another forecast before it runs its own. */
 const PLAN_MS_MAX = 2 * FORECAST_MS_MAX
@@ -41,7 +41,7 @@ export class Rebalances {
   readonly #outlooks: Outlooks
   readonly #progress: Progress
   readonly #copies: RunningCopies
-  #sample: RebalanceStatus | undefined
+  #sample: RebalanceSample | undefined
   #nextSampleAtMs = 0
 
   constructor(deps: RebalancesDeps) {
@@ -70,8 +70,8 @@ export class Rebalances {
     await this.#deps.placement.ask(CHECK, request)
   }
 
-  /** For metrics: returns an earlier status, and starts on the next. Only the driver has one. */
-  sample(): RebalanceStatus | undefined {
+  /** For metrics: returns an earlier sample, and starts on the next. Only the driver has one. */
+  sample(): RebalanceSample | undefined {
     const nowMs = this.#deps.clock.now()
     if (nowMs >= this.#nextSampleAtMs) {
       this.#nextSampleAtMs = nowMs + SAMPLE_MS
@@ -81,20 +81,33 @@ export class Rebalances {
   }
 
   async #takeSample(): Promise<void> {
-    this.#sample = await this.#answerStatus().catch(() => undefined)
+    this.#sample = await this.#measure().catch(() => undefined)
+  }
+
+  async #measure(): Promise<RebalanceSample> {
+    const nodesOnly = this.#deps.driver.term.picture({ hasRanges: false })
+    return this.#outlooks.seemsBalanced(nodesOnly) ? { moves: 0, bytes: 0, stalledMs: 0 } : this.#work(nodesOnly)
   }
 
   async #answerStatus(): Promise<RebalanceStatus> {
     const { driver, driverReports } = this.#deps
     const nodesOnly = driver.term.picture({ hasRanges: false })
-    const { settings, underWay } = nodesOnly
+    const { settings } = nodesOnly
     const bottleneck = driverReports.bottleneck(driver.term, nodesOnly)
+    const work = await this.#work(nodesOnly)
+    const copying = { copies: await this.#copies.list(driver.term), bytesPerSecMax: settings.snapshotBytesPerSecMax }
+    return { ...work, pause: this.#pauseOf(settings), bottleneck, ...copying }
+  }
+
+  /** The work that is left, and the progress so far. This may need a forecast. */
+  async #work(nodesOnly: ClusterPicture) {
+    const { driver } = this.#deps
+    const { settings, underWay } = nodesOnly
     const { plan, isBalanced } = await this.#outlooks.current(nodesOnly)
     const isCopying = underWay.some(({ rangeId }) => driver.term.operators.isCopying(`range ${rangeId}`))
     const progress = this.#progress.report({ isBalanced, isCopying, isHeld: holdOf(settings) !== undefined })
-    const { feasible, ...work } = plan
-    const copying = { copies: await this.#copies.list(driver.term), bytesPerSecMax: settings.snapshotBytesPerSecMax }
-    return { balanced: isBalanced, pause: this.#pauseOf(settings), bottleneck, ...work, ...copying, ...progress }
+    const { feasible, ...left } = plan
+    return { balanced: isBalanced, ...left, ...progress }
   }
 
   async #answerCheck(request: RebalancePlanRequest): Promise<undefined> {

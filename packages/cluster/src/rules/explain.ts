@@ -31,7 +31,8 @@ import { chooseSpread } from './spread-replicas.js'
 /** Runs the same round as {@link decide}, and reports what each rule says about one range. */
 export function explainRange(picture: ClusterPicture, rangeId: RangeId): Explanation[] {
   // A replica is missing until its replacement is complete, so running operators do not count.
-  const present = new Projection({ ...picture, underWay: [] })
+  const ranges = picture.ranges.filter(({ descriptor }) => descriptor.rangeId === rangeId)
+  const present = new Projection({ ...picture, ranges, underWay: [] })
   const range = present.range(rangeId)
   const code = range === undefined ? 'unknown-range' : 'placement-off'
   const answers: Explanation[] =

@@ -11,6 +11,7 @@ import { Copies } from './copies.js'
 import { DecisionRound } from './decide.js'
 import { machineOf } from './machines.js'
 import type { Operator } from './operator.js'
+import type { Projection } from './projection.js'
 
 /** After this many real rounds, each round of the model stands for one more of them. */
 const ROUNDS_PER_STRIDE = 16
@@ -31,7 +32,8 @@ export class Forecast {
   /** The size of all copies before compression, including those that are running. */
   bytes = 0
   transfers = 0
-  isComplete = false
+  /** The cluster as the last round saw it, once the rules rest. */
+  atRest: Projection | undefined
   readonly #diskScale: number
   /** The nodes that are down now, although the model lets some of them return. */
   readonly #down: ReadonlySet<NodeId>
@@ -49,9 +51,14 @@ export class Forecast {
     this.#apply(picture.underWay, 'under-way')
   }
 
+  get isComplete(): boolean {
+    return this.atRest !== undefined
+  }
+
   /** Yields often, so that the caller can let other work run, or give up. */
   *run(): Generator<void> {
-    for (let round = 0, realRounds = 0; round < ROUNDS_MAX && !this.isComplete; round++) {
+    for (let round = 0, realRounds = 0; round < ROUNDS_MAX; round++) {
+      yield
       // Higher limits let the last round overshoot, so they stay small beside the work done so far.
       const stride = 1 + Math.floor(realRounds / ROUNDS_PER_STRIDE)
       realRounds += stride
@@ -59,13 +66,16 @@ export class Forecast {
       settings.movesPerNodeMax *= stride
       settings.moveBytesPerNodeMax *= stride
       const next = new DecisionRound({ ...this.picture, settings })
+      yield
       yield* next.steps()
-      this.isComplete = next.decisions.length === 0
+      if (next.decisions.length === 0) {
+        this.atRest = next.cluster
+        return
+      }
       this.#apply(
         next.decisions.map(({ operator }) => operator),
         'decided',
       )
-      yield
     }
   }
 

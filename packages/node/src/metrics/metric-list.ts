@@ -30,7 +30,7 @@ export interface MetricSources
   readonly vitals: NodeVitals
   readonly sizes: StoreSizes
   /** Only on the node of the placement driver. */
-  readonly rebalance: RebalanceStatus | undefined
+  readonly rebalance: Pick<RebalanceStatus, 'moves' | 'bytes' | 'stalledMs'> | undefined
 }
 
 interface Metric<Name extends string> {
