@@ -57,7 +57,7 @@ export class NodeHealth {
       { calls, clock: platform.clock, random: platform.random },
       platform.diagnostics,
     )
-    const driverReports = new DriverReports(driver)
+    const driverReports = new DriverReports(clock, driver)
     // The constructor registers the handlers of the commands, so nothing needs the object.
     new DriverCommands({ clock, calls, members, operations, driver })
     this.rebalances = new Rebalances({ clock, calls, replicas, driver, driverReports, placement })

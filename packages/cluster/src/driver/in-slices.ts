@@ -5,10 +5,11 @@ const SLICE_MS = 4
 
 /**
  * Runs the steps in slices, and rests as long as each slice took, because the oracle shares this
- * thread. Work that fits into one slice is done before this function returns.
+ * thread. Work that fits into one slice is done before this function returns. Pass `startMs` if the
+ * caller has already begun the first slice.
  */
-export async function inSlices<T>(clock: Clock, steps: Generator<void, T>): Promise<T> {
-  for (let sliceStartMs = clock.now(); ; ) {
+export async function inSlices<T>(clock: Clock, steps: Generator<void, T>, startMs = clock.now()): Promise<T> {
+  for (let sliceStartMs = startMs; ; ) {
     const step = steps.next()
     if (step.done) return step.value
     const workedMs = clock.now() - sliceStartMs

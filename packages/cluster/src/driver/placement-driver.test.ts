@@ -9,6 +9,7 @@ import type { OperatorRecord } from '../operators/operator.js'
 import { BY_COMMAND } from '../operators/operators.js'
 import { explainRange } from '../rules/explain.js'
 import { IDLE, NO_RATES } from '../rules/resources.js'
+import * as slowDisks from '../rules/slow-disks.js'
 import { BoundaryPins } from '../tables/boundary-pins.js'
 import { DriverReports } from './driver-reports.js'
 import { PlacementDriver } from './placement-driver.js'
@@ -103,13 +104,13 @@ it('starts with the first heartbeat on a standalone node', async () => {
 })
 
 it('tells the health of complete ranges without a picture of them', async () => {
-  const { driver, counts, roundsIn } = startDriver()
+  const { driver, clock, counts, roundsIn } = startDriver()
   await roundsIn(
     3,
     Array.from({ length: RANGES }, (_, at) => beat(at)),
   )
   const before = counts.pictures
-  expect(new DriverReports(driver).health()).toEqual({
+  expect(await new DriverReports(clock, driver).health()).toEqual({
     isEnabled: true,
     isPaused: false,
     replicas: 1,
@@ -117,6 +118,41 @@ it('tells the health of complete ranges without a picture of them', async () => 
     bottleneck: null,
   })
   expect(counts.pictures).toBe(before)
+})
+
+it('reports rest between their walks over the ranges, and callers share a bottleneck report', async () => {
+  const { driver, clock, counts, roundsIn } = startDriver()
+  await roundsIn(3)
+  const ranges = Array.from({ length: RANGES }, (_, at) => {
+    const report = { ...beat(at), readsPerSec: 1 }
+    const learner = { replicaId: RANGES + at + 1, nodeId: 2, type: 'learner' } as const
+    const { descriptor } = report
+    return { ...report, descriptor: { ...descriptor, replicas: [...descriptor.replicas, learner] } }
+  })
+  const figures = { loadDrift: 1, utilization: { ...IDLE, cpu: 1 }, limits: [] }
+  driver.onHeartbeat(1, { incarnation: 1, sequence: 4, isFull: true, ranges, ...figures })
+  const picture = driver.term.picture({ hasRanges: false })
+  const nodes = picture.nodes.map((node) => ({ ...node, limits: ['cpu' as const] }))
+  // Every projection calls this once. Each picture or projection of all ranges takes 10 ms.
+  const projections = vi.spyOn(slowDisks, 'findOverworked')
+  onTestFinished(() => projections.mockRestore())
+  const walks = () => counts.pictures + projections.mock.calls.filter(([one]) => one.ranges.length > 1).length
+  const now = clock.now.bind(clock)
+  clock.now = () => now() + 10 * walks()
+  const after = clock.after.bind(clock)
+  const marks = [walks()]
+  clock.after = (...timer) => {
+    marks.push(walks())
+    return after(...timer)
+  }
+  const reports = new DriverReports(clock, driver)
+  const ask = () => reports.bottleneck(driver.term, { ...picture, nodes })
+  const [first, second] = await clock.run(Promise.all([ask(), ask()]))
+  expect(second).toBe(first)
+  await clock.run(reports.health())
+  marks.push(walks())
+  expect(marks.length).toBeGreaterThan(4)
+  expect(Math.max(...marks.slice(1).map((mark, at) => mark - marks[at]!))).toBe(1)
 })
 
 it('pauses in proportion to the number of ranges, and longer while nothing changes', async () => {
@@ -150,9 +186,9 @@ it('runs the rules as soon as a pause of rebalancing ends, although nothing else
     Array.from({ length: RANGES }, (_, at) => beat(at)),
   )
   expect(await roundsIn(9)).toBe(0)
-  expect(new DriverReports(driver).health()?.isPaused).toBe(true)
+  expect((await new DriverReports(clock, driver).health())?.isPaused).toBe(true)
   expect(await roundsIn(3)).toBe(1)
-  expect(new DriverReports(driver).health()?.isPaused).toBe(false)
+  expect((await new DriverReports(clock, driver).health())?.isPaused).toBe(false)
 })
 
 it('surveys leaderless ranges, but not while a starting cluster is electing leaders', async () => {

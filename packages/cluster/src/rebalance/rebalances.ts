@@ -93,7 +93,7 @@ export class Rebalances {
     const { driver, driverReports } = this.#deps
     const nodesOnly = driver.term.picture({ hasRanges: false })
     const { settings } = nodesOnly
-    const bottleneck = driverReports.bottleneck(driver.term, nodesOnly)
+    const bottleneck = await driverReports.bottleneck(driver.term, nodesOnly)
     const work = await this.#work(nodesOnly)
     const copying = { copies: await this.#copies.list(driver.term), bytesPerSecMax: settings.snapshotBytesPerSecMax }
     return { ...work, pause: this.#pauseOf(settings), bottleneck, ...copying }

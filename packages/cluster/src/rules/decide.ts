@@ -37,6 +37,8 @@ export class DecisionRound {
 
   /** Runs the round in short steps, so that a forecast need not hold up the event loop. */
   *steps(): Generator<void> {
+    // The projection that the constructor made is a step of its own.
+    yield
     const { picture } = this.cluster
     if (!picture.settings.placementEnabled) {
       // A drain is an administrator's command, so it still works. A decommission waits.

@@ -66,7 +66,6 @@ export class Forecast {
       settings.movesPerNodeMax *= stride
       settings.moveBytesPerNodeMax *= stride
       const next = new DecisionRound({ ...this.picture, settings })
-      yield
       yield* next.steps()
       if (next.decisions.length === 0) {
         this.atRest = next.cluster

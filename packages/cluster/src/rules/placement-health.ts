@@ -18,19 +18,21 @@ export interface PlacementHealth {
 }
 
 /** Every overview asks for this, so it calls `fullPicture` only if a range may be short. */
-export function placementHealth(
+export function* placementHealth(
   nodesOnly: ClusterPicture,
   reported: Iterable<{ readonly descriptor: Descriptor }>,
   fullPicture: () => ClusterPicture,
-): Omit<PlacementHealth, 'bottleneck'> {
+): Generator<void, Omit<PlacementHealth, 'bottleneck'>> {
   const cluster = new Projection({ ...nodesOnly, underWay: [] })
   const { replicas } = cluster
   const { placementEnabled, pausedForMs } = nodesOnly.settings
   const health = { isEnabled: placementEnabled, isPaused: pausedForMs > 0, replicas, shortage: null }
   if ([...reported].every((one) => isComplete(cluster, one.descriptor))) return health
   const picture = fullPicture()
+  yield
   const suspects = { ...picture, ranges: picture.ranges.filter(({ descriptor }) => !isComplete(cluster, descriptor)) }
   const { ranges } = new Projection({ ...suspects, underWay: [] })
+  yield
   const short = ranges.find(({ voters }) => hasQuorum(voters) && liveCount(voters) < Math.max(replicas, voters.length))
   if (short === undefined) return health
   const { code, detail } = explainRange(suspects, short.rangeId).find(({ kind }) => kind === 'keep-replicas')!

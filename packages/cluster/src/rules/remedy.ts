@@ -1,7 +1,7 @@
 import type { NodeId } from '@cordillera/base'
 import { type Bottleneck, bottlenecksOf, findBottleneck } from './bottleneck.js'
 import type { ClusterPicture } from './cluster-picture.js'
-import { decide } from './decide.js'
+import { DecisionRound } from './decide.js'
 import { describeFullness } from './describe.js'
 import { UNHINDERED } from './forecast.js'
 import { chooseLoadSplit } from './load-splits.js'
@@ -45,9 +45,18 @@ const ADVICE = {
   none: () => 'nothing, because the load has ended',
 }
 
-/** Costs a round of the rules if there is a bottleneck. */
+/** Runs {@link bottleneckSteps} without a pause. */
 export function reportBottleneck(picture: ClusterPicture): BottleneckReport | null {
+  const steps = bottleneckSteps(picture)
+  for (let step = steps.next(); ; step = steps.next()) if (step.done) return step.value
+}
+
+/** Costs a round of the rules if there is a bottleneck, so it yields often. */
+export function* bottleneckSteps(picture: ClusterPicture): Generator<void, BottleneckReport | null> {
+  // The caller has just made the picture.
+  yield
   const cluster = new Projection({ ...unhindered(picture), underWay: [] })
+  yield
   // A start or a backup keeps a CPU busy too. That limits nothing while there are hardly any
   // requests.
   const among = RESOURCES.filter((resource) => resource !== 'cpu' || !isQuiet(cluster, cluster.ranges))
@@ -61,7 +70,7 @@ export function reportBottleneck(picture: ClusterPicture): BottleneckReport | nu
   const hasEnded = !isFull && isQuiet(cluster, cluster.ranges)
   const { remedy, range }: Remedy = hasEnded
     ? { remedy: 'none' }
-    : (remedyOfPlacement(picture, cluster) ?? remedyAtRest(cluster, cluster.node(nodeId)!))
+    : ((yield* remedyOfPlacement(picture, cluster)) ?? remedyAtRest(cluster, cluster.node(nodeId)!))
   const condition = !isFull && remedy === 'add-nodes' ? 'if requests are still slow, ' : ''
   const subject = range === undefined ? '' : `range ${range.rangeId} causes most of the load on node ${nodeId}, and `
   // Placement counts all nodes as equally fast, so one slow node sets the pace of all.
@@ -84,9 +93,11 @@ function isAboutToSplit(cluster: Projection, range: ProjectedRange): boolean {
 }
 
 /** Undefined if the rules have nothing left to do for a busy range. */
-function remedyOfPlacement(picture: ClusterPicture, cluster: Projection): Remedy | undefined {
+function* remedyOfPlacement(picture: ClusterPicture, cluster: Projection): Generator<void, Remedy | undefined> {
   const { settings, underWay } = picture
-  const decided = decide(unhindered(picture)).map(({ operator }) => operator)
+  const round = new DecisionRound(unhindered(picture))
+  yield* round.steps()
+  const decided = round.decisions.map(({ operator }) => operator)
   const hasWork = [...underWay, ...decided].some(
     ({ kind, rangeId }) => kind !== 'merge' && (cluster.range(rangeId)?.load ?? 0) > 0,
   )

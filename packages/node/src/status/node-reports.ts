@@ -71,6 +71,7 @@ export class NodeReports {
     const ranges = await this.#ownRanges(purpose)
     const lacksSizes = purpose !== 'health' && ranges.bytes.includes(-1)
     const sizes = lacksSizes ? [(await stateStore.sizes.sizeOf(purpose)).bytes] : ranges.bytes
+    const placement = purpose === 'health' ? await this.#deps.driverReports.health() : undefined
     return {
       nodeId: identity.nodeId,
       release: this.#deps.config.release.name,
@@ -92,7 +93,7 @@ export class NodeReports {
       followLags: this.#deps.backups.followLags(),
       timeAheadMs: oracle.aheadMs(),
       oldestSnapshot: this.#oldestSnapshot(),
-      placement: (purpose === 'health' && this.#deps.driverReports.health()) || null,
+      placement: placement ?? null,
     }
   }
 
