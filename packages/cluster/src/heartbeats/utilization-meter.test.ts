@@ -67,3 +67,25 @@ it('a limit lasts ten minutes after its relief, and longer while queues come and
   await pass(20, { syncMs: 5 })
   expect(meter.limits).toEqual([])
 })
+
+it.each([1e5, 1e8])('one lucky sync does not make a steady disk full at %i bytes a second', async (writtenBytes) => {
+  const { meter, pass } = startMeter()
+  await pass(60, { syncMs: 10, writtenBytes: 1e5 })
+  await pass(60, { syncMs: 10, writtenBytes })
+  meter.onSync(0.5, 512)
+  await pass(10, { syncMs: 10, writtenBytes })
+  expect(meter.utilization.disk).toBeLessThan(0.01)
+})
+
+it('a disk that has become slower for good soon stops counting as full', async () => {
+  const { meter, pass } = startMeter()
+  await pass(600, { syncMs: 0.5, writtenBytes: 1e6 })
+  await pass(35, { syncMs: 20, writtenBytes: 1e6 })
+  expect(meter.utilization.disk).toBeLessThan(0.2)
+})
+
+it.each([1e6, 1e8])('a disk that is saturated at %i bytes a second stays full for hours', async (writtenBytes) => {
+  const { meter, pass } = startMeter()
+  await pass(3 * 3_600, { syncMs: 100, writtenBytes })
+  expect(meter.utilization.disk).toBeGreaterThan(0.99)
+})

@@ -1,5 +1,6 @@
 import type { Clock } from '@cordillera/base'
 import { FULL_UTILIZATION, IDLE, RESOURCES, type Resource, type Utilization } from '../rules/resources.js'
+import { SyncBaseline } from './sync-baseline.js'
 
 export interface UtilizationMeterDeps {
   readonly clock: Clock
@@ -26,12 +27,10 @@ const LIMIT_MS = 600_000
 /** Once the load is spread, queues come and go, although the resource still sets the pace. */
 const STILL_LIMIT_UTILIZATION = 0.5
 /**
- * A sync has waited for bandwidth if it took this many times as long as the quickest, plus a
+ * A sync has waited for bandwidth if it took this many times as long as the baseline, plus a
  * margin.
  */
 const SLOW_SYNC = { factor: 4, marginMs: 5 }
-/** The quickest sync is forgotten at this rate per second, so that it doubles in about an hour. */
-const QUICKEST_GROWTH = 1.0002
 /**
  * Less traffic fills no link or disk. A delay then has another cause, and no split would end it.
  */
@@ -47,7 +46,7 @@ export class UtilizationMeter {
   readonly #fullAtMs = new Map<Resource, number>()
   #slowCpu = 0
   #sampled: { readonly atMs: number; readonly busyMs: number; readonly copiedBytes: number }
-  #quickestSyncMs = Number.POSITIVE_INFINITY
+  readonly #baseline = new SyncBaseline()
   /** A sync can last several seconds, so this may be carried over. */
   #slowSyncMs = 0
   #syncedBytes = 0
@@ -66,12 +65,12 @@ export class UtilizationMeter {
 
   /**
    * Under any steady load the log syncs all the time, and more load only makes its batches larger.
-   * So only syncs that take much longer than the quickest show that the disk is full.
+   * So only syncs that take much longer than the baseline show that the disk is full.
    */
   onSync(durationMs: number, bytes: number): void {
     this.#syncedBytes += bytes
-    this.#quickestSyncMs = Math.min(this.#quickestSyncMs, durationMs)
-    if (durationMs > SLOW_SYNC.factor * this.#quickestSyncMs + SLOW_SYNC.marginMs) this.#slowSyncMs += durationMs
+    this.#baseline.onSync(durationMs, bytes)
+    if (durationMs > SLOW_SYNC.factor * this.#baseline.ms + SLOW_SYNC.marginMs) this.#slowSyncMs += durationMs
   }
 
   onSecond({ isLinkQueued, readBytesPerSec, copiedBytes }: Traffic): void {
@@ -81,7 +80,7 @@ export class UtilizationMeter {
     const cpu = Math.min(1, Math.max(0, (this.#sampled.busyMs - before.busyMs) / elapsedMs))
     const slowSyncMs = Math.min(this.#slowSyncMs, elapsedMs)
     this.#slowSyncMs -= slowSyncMs
-    this.#quickestSyncMs *= QUICKEST_GROWTH
+    this.#baseline.onSecond()
 
     const rates = this.#bytesPerSec
     const perSec = (bytes: number): number => (1_000 * bytes) / elapsedMs
