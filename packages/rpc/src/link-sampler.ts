@@ -5,6 +5,8 @@ export interface LinkSample {
   /** The quickest and the slowest ping. Infinity and 0 without a pong. */
   leastMs: number
   mostMs: number
+  /** From the latest pong, which may be older than the sample. See `PeerLinks.setLag`. */
+  peerLagMs: number
 }
 
 /** A larger frame needs a packet of the full size. */
@@ -14,6 +16,7 @@ export const MTU_BYTES = 1_500
 export class LinkSampler {
   /** `sent` means that no pong has confirmed any frame above the MTU. */
   largeFrames: 'none' | 'sent' | 'delivered' = 'none'
+  peerLagMs = 0
   #sample = emptySample()
   #newestPing = 0
   #pingBeforeLargeFrame = 0
@@ -44,10 +47,10 @@ export class LinkSampler {
   take(): LinkSample {
     const sample = this.#sample
     this.#sample = emptySample()
-    return sample
+    return { ...sample, peerLagMs: this.peerLagMs }
   }
 }
 
-function emptySample(): LinkSample {
+function emptySample(): Omit<LinkSample, 'peerLagMs'> {
   return { bytes: 0, leastMs: Number.POSITIVE_INFINITY, mostMs: 0 }
 }

@@ -55,7 +55,7 @@ export interface PeerLinkDeps extends ServedCallsDeps {
   /** The link has unsent records. Flush it within a few turns. */
   onDirty(link: PeerLink): void
   readonly protocol: OwnProtocol
-  readonly own: { nodeId: NodeId; boot: Boot; readonly durableBatch: () => number }
+  readonly own: { nodeId: NodeId; boot: Boot; lagMs: number; readonly durableBatch: () => number }
   readonly history: Pick<PeerHistory, 'begin' | 'onDurable'>
   accountOf(client: NodeId): ClientAccount | undefined
   /** Must drop the connection synchronously, unless the link is closed. */
@@ -316,7 +316,7 @@ export class PeerLink implements RecordSink {
     this.#pendingPong = 0
     this.liveness.on('pongSent')
     const heldMs = Math.round(this.#deps.clock.now() - this.#pingedAtMs)
-    this.frames.out.u8(RecordKind.pong).varint(sequence).varint(heldMs)
+    this.frames.out.u8(RecordKind.pong).varint(sequence).varint(heldMs).varint(this.#deps.own.lagMs)
   }
 
   /** Call after a tick. Sends the ping now that would otherwise wait for the next frame. */
@@ -395,9 +395,10 @@ export class PeerLink implements RecordSink {
     this.endAnswer()
   }
 
-  onPong(sequence: number, heldMs: number): void {
+  onPong(sequence: number, heldMs: number, lagMs: number): void {
     if (sequence === 0 || sequence > this.#pingSequence) return
     this.meter.onPong(sequence, heldMs, this.#deps.clock.now())
+    this.meter.sampler.peerLagMs = lagMs
     this.liveness.on('pong')
     if (this.#state !== 'probing') return
     this.#state = 'up'

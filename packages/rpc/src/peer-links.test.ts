@@ -120,10 +120,10 @@ describe('a link', () => {
     network.connect(1, 2)
     clock.turn()
     for (const sequence of [0, 2, 99]) {
-      a.transport.handlers.onFrame(2, Buffer.from([...head, RecordKind.pong, sequence, 0]))
+      a.transport.handlers.onFrame(2, Buffer.from([...head, RecordKind.pong, sequence, 0, 0]))
       expect(a.links.isUp(2)).toBe(false)
     }
-    a.transport.handlers.onFrame(2, Buffer.from([...head, RecordKind.pong, 1, 0]))
+    a.transport.handlers.onFrame(2, Buffer.from([...head, RecordKind.pong, 1, 0, 0]))
     expect(a.links.isUp(2)).toBe(true)
   })
 

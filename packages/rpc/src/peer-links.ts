@@ -142,7 +142,7 @@ export class PeerLinks {
       backlogs: { bytesMax: options.backlogBytesMax ?? 256 << 20, appendBytes: 0, callBytes: 0 },
       accountOf: (client) => this.clientBudget.accountOf(client),
       protocol,
-      own: { nodeId: 0, boot: { incarnation: 0, recoveredBatch: 0, nonce: 0 }, durableBatch },
+      own: { nodeId: 0, boot: { incarnation: 0, recoveredBatch: 0, nonce: 0 }, lagMs: 0, durableBatch },
       history: new PeerHistory(),
       onDirty: (link) => this.#onDirty(link),
       onBroken: (link, reason) => this.#onBroken(link, reason),
@@ -262,6 +262,14 @@ export class PeerLinks {
   /** See `RoundTripMeter`. 0 without a link. */
   roundTripMs(node: NodeId): number {
     return this.#links.get(node)?.meter.roundTripMs ?? 0
+  }
+
+  /**
+   * Sets how long frames typically wait before this process reads them. Its pongs report that, so
+   * that peers do not blame the network.
+   */
+  setLag(lagMs: number): void {
+    this.#deps.own.lagMs = Math.max(0, Math.floor(lagMs))
   }
 
   /** Undefined unless the link is up. */

@@ -10,6 +10,8 @@ import type { LinkReport } from './vitals-report.js'
 export interface OwnLoad {
   /** The event loop had little idle time in the last second, or was a little late. */
   readonly isBusy: boolean
+  /** How long a frame typically waited in the last second before the process read it. */
+  readonly lagMs: number
   readonly isOverloaded: boolean
 }
 
@@ -124,10 +126,12 @@ export class LinkMonitor {
   }
 
   onSecond(): void {
-    const { calls, nodes, storeMonitor } = this.#deps
-    const { isBusy, isOverloaded } = this.#load()
+    const { calls, links, nodes, storeMonitor } = this.#deps
+    const { isBusy, lagMs, isOverloaded } = this.#load()
     keep(this.#busySeconds, isBusy)
-    this.#judgeLinks(nodes().filter((node) => node !== calls.self))
+    links.setLag(lagMs)
+    const peers = nodes().filter((node) => node !== calls.self)
+    this.#judgeLinks(peers, lagMs)
     if (this.#seconds++ % ANNOUNCE_SECONDS === 0) {
       const delayed = nodes().filter((node) => this.#isLossy(this.#peer(node), 0))
       for (const [node, peer] of this.#peers) if (!delayed.includes(node)) peer.busySeconds = undefined
@@ -155,7 +159,7 @@ export class LinkMonitor {
     }).filter((link) => link.breaks + link.delayedSeconds + link.fullSeconds > 0 || link.isPeerOverloaded)
   }
 
-  #judgeLinks(nodes: readonly NodeId[]): void {
+  #judgeLinks(nodes: readonly NodeId[], ownLagMs: number): void {
     const { links, load } = this.#deps
     const remote = this.#nodesOnOtherHosts()
     // Writes queue on the links to peers themselves, but replies to clients show only in pings.
@@ -169,7 +173,7 @@ export class LinkMonitor {
       peer.isIdleKnown ||= isDirect && !this.isQueued && Number.isFinite(sample.leastMs)
       if (isDirect && peer.isIdleKnown && remote.has(node)) witnesses.push({ idleMs: peer.idleMs, ...sample })
     }
-    this.isQueued = isLinkQueued(witnesses)
+    this.isQueued = isLinkQueued(witnesses, ownLagMs)
   }
 
   #judgeSecond(node: NodeId, sample: LinkSample): number | boolean {

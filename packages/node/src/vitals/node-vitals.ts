@@ -3,6 +3,7 @@ import type { Silences } from '@cordillera/cluster'
 import type { HealthContext } from '../health-context.js'
 import { ClockMonitor, type ClockMonitorDeps } from './clock-monitor.js'
 import { LinkMonitor, type LinkMonitorDeps, type OwnLoad } from './link-monitor.js'
+import { WAIT_MS_MAX } from './link-queue.js'
 import { LoopLateness } from './loop-lateness.js'
 import { SpaceTrend } from './space-trend.js'
 import {
@@ -199,8 +200,11 @@ export class NodeVitals {
   #load(): OwnLoad {
     const { clock, resources } = this.#deps
     const hasPaused = this.#pause !== undefined && clock.now() - this.#pause.atMs < AFTER_PAUSE_MS
+    const isCpuFull = resources.utilization.cpu >= BUSY_UTILIZATION
     return {
-      isBusy: this.#lateness.latestMs >= BUSY_LATE_MS || resources.utilization.cpu >= BUSY_UTILIZATION,
+      isBusy: this.#lateness.latestMs >= BUSY_LATE_MS || isCpuFull,
+      // With a full CPU, frames can pile up in the sockets although the timers are on time.
+      lagMs: isCpuFull ? WAIT_MS_MAX : this.#lateness.meanMs,
       isOverloaded: hasPaused || this.loopLateMs >= OVERLOADED_MS,
     }
   }

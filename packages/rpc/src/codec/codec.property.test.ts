@@ -71,7 +71,7 @@ describe('the codec', () => {
   it('round-trips typed calls, pings and pongs', () => {
     const body = Buffer.from([0xc0])
     const frames = framesOf(({ out }) => {
-      out.u8(RecordKind.ping).varint(300).u8(RecordKind.pong).varint(1).varint(40)
+      out.u8(RecordKind.ping).varint(300).u8(RecordKind.pong).varint(1).varint(40).varint(7)
       writeAsk(out, 7, 'report', body)
       writeAnswer(out, 7, body)
       writeAskFailed(out, 8, new CordilleraError('JOIN_REFUSED', { detail: 'no: ü' }))

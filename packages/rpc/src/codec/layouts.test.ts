@@ -211,7 +211,7 @@ function replySample(reply: RangeReply): Sample {
 
 const samples: Sample[] = [
   ['ping', ({ out }) => out.u8(RecordKind.ping).varint(1)],
-  ['pong', ({ out }) => out.u8(RecordKind.pong).varint(2).varint(40)],
+  ['pong', ({ out }) => out.u8(RecordKind.pong).varint(2).varint(40).varint(7)],
   ['mark', ({ out }) => out.u8(RecordKind.mark).varint(8_192).u8(1)],
   ['mark-echo', ({ out }) => out.u8(RecordKind.markEcho).varint(8_192)],
   [

@@ -34,7 +34,7 @@ export interface RecordSink {
   onBoot(recoveredBatch: number, nonce: number, release: Release): void
   onOutdated(detail: string): void
   onPing(sequence: number): void
-  onPong(sequence: number, heldMs: number): void
+  onPong(sequence: number, heldMs: number, lagMs: number): void
   /** `bytes` of data have come since the previous mark. With `hasBacklog`, more is waiting. */
   onMark(bytes: number, hasBacklog: boolean): void
   onMarkEcho(bytes: number): void
@@ -133,7 +133,7 @@ function readOther(reader: ByteReader, kind: number, sink: RecordSink): void {
       sink.onPing(id)
       break
     case RecordKind.pong:
-      sink.onPong(id, reader.varint())
+      sink.onPong(id, reader.varint(), reader.varint())
       break
     case RecordKind.mark:
       sink.onMark(id, readFlags(reader, 1) === 1)

@@ -1,9 +1,10 @@
 import { Buffer } from 'node:buffer'
 import type { RebalanceStatus } from '@cordillera/api'
-import { type Key, mapLimited, promised, SeededRandom } from '@cordillera/base'
+import { type Key, mapLimited, promised, SeededRandom, sleep } from '@cordillera/base'
 import { keyAtFraction } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { VirtualCluster } from '../environment/simulated-cluster.js'
+import type { SimulatedNode } from '../environment/simulated-node.js'
 import { turnsOfNode } from '../testing/turns-of-node.js'
 import { connect, PREFIX } from '../workloads/requests.js'
 
@@ -62,4 +63,37 @@ test('doctor, the status and the metrics name a link that is filled by gets', { 
   expect(rested.bottleneck).toMatchObject({ resource: 'link', remedy: 'add-nodes' })
   // Each of three nodes has at least three ranges to lead, and there is the system range.
   expect(rested.nodes[0]!.now.replicas).toBeGreaterThanOrEqual(10)
+})
+
+test.each([
+  ['its followers stall', false, false],
+  ['its followers use up their CPU limits', false, true],
+  ['it stalls itself', true, false],
+])("a leader's link does not look full while %s", async (_, isLeaderSlow, isCpuFull) => {
+  const { cluster } = await start()
+  const { clock, machines } = cluster
+  const leader = machines.find(({ replicas }) => replicas.some((one) => one.isUsable && one.descriptor.rangeId !== 1))!
+  const slow = machines.filter((machine) => (machine === leader) === isLeaderSlow)
+  // Under a CPU limit, the timers may always fall into the part of a period in which a process runs.
+  const runMs = 1
+  const periodMs = isCpuFull ? 100 : 230
+  const throttle = async (machine: SimulatedNode): Promise<never> => {
+    await sleep(clock, 100 - (machine.clock.now() % 100) + runMs / 2)
+    for (;;) {
+      if (isCpuFull) machine.processor.charge(periodMs)
+      machine.pause()
+      await sleep(clock, periodMs - runMs)
+      machine.resume()
+      await sleep(clock, runMs)
+    }
+  }
+  for (const machine of slow) void throttle(machine)
+  const utilizations: number[] = []
+  for (let i = 0; i < 200; i++) {
+    leader.node!.router.put(KEYS[0]!, VALUE.subarray(0, 16 << 10), leader.clock.now() + 30_000, () => {})
+    await clock.run(100)
+    utilizations.push(leader.node!.metrics()['utilization_ratio{resource="link"}'])
+  }
+  // The first seconds pass before the lag is known.
+  expect(Math.max(...utilizations.slice(150))).toBeLessThan(0.1)
 })
