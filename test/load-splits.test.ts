@@ -68,7 +68,8 @@ test('a busy range splits within its load, unless it has one hot key', async () 
       const { decisions } = await cluster.nodes[0]!.json('/v1/admin/ranges/2/explain')
       return decisions.some(({ code }: { code: string }) => code === 'ONE_HOT_KEY')
     },
-    30_000,
+    // The CPU must first be full for half a minute.
+    60_000,
   )
   expect(await ranges()).toHaveLength(2)
 

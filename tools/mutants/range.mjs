@@ -131,7 +131,7 @@ export const rangeMutants = [
     name: 'driver-moves-itself',
     row: '32: successive drivers move the leader of the system range back and forth',
     file: 'packages/cluster/src/rules/leader-balance.ts',
-    find: 'if (range.rangeId === SYSTEM_RANGE_ID) return undefined',
+    find: 'if (range.rangeId === SYSTEM_RANGE_ID) return 0',
     put: '',
     test: 'packages/cluster/src/rules',
   },

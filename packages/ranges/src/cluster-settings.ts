@@ -30,14 +30,15 @@ export const CLUSTER_SETTINGS = {
     default: 16 << 20,
     minimum: 0,
     maximum: 16 * GIB,
-    description: 'Merge idle ranges that are smaller than this; 0: never. At most half of rangeSplitBytes.',
+    description:
+      'Merge ranges that are smaller than this, if their load allows it; 0: never. At most half of rangeSplitBytes.',
   },
   rangeMergeCooldownMs: {
     type: 'integer',
     default: 300_000,
     minimum: 0,
     maximum: WEEK_MS,
-    description: 'Time after a split or merge before an automatic merge. A merge of empty ranges does not count.',
+    description: 'Time after a split before its parts may merge automatically.',
   },
   rangeSplitLoadPerSec: {
     type: 'integer',

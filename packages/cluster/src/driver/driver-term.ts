@@ -36,6 +36,7 @@ import { SAMPLING_UTILIZATION } from '../rules/load-splits.js'
 import { parseLocality } from '../rules/locality.js'
 import { isSameHost } from '../rules/machines.js'
 import type { Decision, Operator } from '../rules/operator.js'
+import { ProvenUsage } from '../rules/proven-usage.js'
 import { decideScatter, type Scatter } from '../rules/scatter.js'
 import { SteadyLoads } from '../rules/steady-loads.js'
 import { BoundaryPins } from '../tables/boundary-pins.js'
@@ -112,6 +113,7 @@ export class DriverTerm {
   readonly #pace = new DecisionPace()
   readonly #contacts: Contacts
   readonly #steady = new SteadyLoads()
+  readonly #proven = new ProvenUsage()
   /** Decisions whose operators are not durable yet. */
   readonly #planning = new Map<RangeId, Operator>()
   #settings: ClusterSettings | undefined
@@ -175,6 +177,7 @@ export class DriverTerm {
     this.memberships.onIncarnation(nodeId, heartbeat.incarnation)
     const resync = !this.#index.onHeartbeat(nodeId, heartbeat, this.#deps.clock.now())
     const nowMs = this.#deps.clock.now()
+    if (heartbeat.provenUsage !== undefined) this.#proven.inherit(heartbeat.provenUsage)
     // A full link or disk is relieved by splitting ranges on all nodes, so all of them sample.
     if (heartbeat.limits.some((limit) => limit !== 'cpu')) this.#bytesLimitAtMs = nowMs
     const isBusy = heartbeat.utilization.cpu >= SAMPLING_UTILIZATION || nowMs - this.#bytesLimitAtMs < SILENT_MS
@@ -182,6 +185,7 @@ export class DriverTerm {
     return {
       resync,
       wantsSplitKeys,
+      provenUsage: this.#proven.usage,
       isLoadShifting: nowMs < this.#shiftingUntilMs,
       membership: this.#nodeTasks.notify(nodeId),
       ...(this.#settings && { settings: this.#settings, decommissioned: this.decommissioned() }),
@@ -199,6 +203,7 @@ export class DriverTerm {
     this.#survey(nowMs)
     const picture = this.tryPicture()
     if (picture === undefined) return
+    this.#proven.observe(picture)
     this.#cancelHopeless(picture)
     this.#cancelDeclined()
     this.#extraRoundFromMs = nowMs + PAUSE_MS_PER_RANGE * picture.ranges.length
@@ -336,16 +341,17 @@ export class DriverTerm {
         this.membershipOf(nodeId),
         this.#isLive(nodeId, nowMs),
         storeMonitor.isHealthy(nodeId),
+        this.#index.figuresOf(nodeId).limits,
       ])
     const { pausedForMs, isScattering } = this.#pauses()
     return JSON.stringify([this.#index.changes, this.#settings, pausedForMs > 0, isScattering, nodes])
   }
 
-  #pauses(): Pick<PlacementSettings, 'pausedForMs' | 'isScattering'> {
+  #pauses(): Pick<PlacementSettings, 'pausedForMs' | 'isScattering' | 'isLoadNew'> {
     const { clock } = this.#deps
     const untilMs = this.#settings?.rebalancePausedUntilMs ?? 0
     const pausedForMs = untilMs >= NEVER_MS ? Number.POSITIVE_INFINITY : Math.max(0, untilMs - clock.wallMs())
-    return { pausedForMs, isScattering: clock.now() < this.#scatteringUntilMs }
+    return { pausedForMs, isScattering: clock.now() < this.#scatteringUntilMs, isLoadNew: this.#steady.isLoadNew }
   }
 
   picture(parts?: { hasRanges: boolean }): ClusterPicture {
@@ -380,7 +386,6 @@ export class DriverTerm {
         startIsPinned: this.#initialStarts.has(start) || this.#pins.has(start) || followsGap,
       }
     })
-    const ranges = hasRanges ? this.#steady.smooth(reported, nowMs) : []
     const registered = members.registered()
     const nodeIds = registered.map(({ nodeId }) => nodeId)
     const contacts = this.#contacts.update(nodeIds, (nodeId) => this.#isLive(nodeId, nowMs))
@@ -396,6 +401,7 @@ export class DriverTerm {
       isOnlySlow: storeMonitor.isOnlySlow(nodeId),
       ...this.#index.figuresOf(nodeId),
     }))
+    const ranges = hasRanges ? this.#steady.smooth({ ranges: reported, nodes, nowMs }) : []
     const underWay = new Map(this.#planning)
     const copied = new Set<RangeId>()
     for (const { task, state, isLast } of this.operators.recent(REPORT_DELAY_MS, BACK_OFF_MS)) {
@@ -407,7 +413,7 @@ export class DriverTerm {
       if (!isOver && state === 'done') copied.add(task.rangeId)
     }
     const settings = { ...placementSettings(this.#settings, founded.length), ...this.#pauses() }
-    return { nowMs, settings, nodes, ranges, underWay: [...underWay.values()], copied }
+    return { nowMs, settings, nodes, ranges, underWay: [...underWay.values()], copied, provenUsage: this.#proven.usage }
   }
 
   #canShareLoad(): boolean {

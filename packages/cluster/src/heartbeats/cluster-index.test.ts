@@ -167,13 +167,10 @@ it('a range keeps its age and its peak load when its leader changes', () => {
   expect(index.get(1)).toMatchObject({ lastChangedMs: 900, loadMaxPerSec: 0 })
 })
 
-it.each([
-  [0, { lastChangedMs: 900, loadMaxPerSec: 18 }],
-  [7, { lastChangedMs: 399_900 }],
-])('a merge starts a new cooldown unless the result is empty: %i bytes', (bytes, expected) => {
+it('a range keeps its age through a merge, and starts a new cooldown with a split', () => {
   const index = new ClusterIndex()
   const report = (nowMs: number, ...ranges: Descriptor[]): void => {
-    const beats = ranges.map((one) => beat(one, 1, bytes))
+    const beats = ranges.map((one) => beat(one, 1, 7))
     index.onHeartbeat(1, reported(1, true, beats), nowMs)
   }
   report(1_000, range(1, '', 'm'), range(2, 'm', null))
@@ -181,7 +178,7 @@ it.each([
   report(399_000, frozen)
   report(400_000, range(1, '', null, 3))
   report(401_000, range(1, '', null, 3))
-  expect(index.get(1)).toMatchObject(expected)
+  expect(index.get(1)).toMatchObject({ lastChangedMs: 900, loadMaxPerSec: 18 })
   report(500_000, range(1, '', 'm', 4))
   expect(index.get(1)).toMatchObject({ lastChangedMs: 499_900 })
 })

@@ -145,8 +145,8 @@ export class ClusterIndex {
       learned.lastChangedMs = Math.min(learned.lastChangedMs, known.lastChangedMs)
       const knowsPeak = unchangedMs >= (PEAK_MINUTES - 1) * 60_000
       if (!knowsPeak) learned.loadMaxPerSec = Math.max(learned.loadMaxPerSec, known.loadMaxPerSec)
-    } else if (known !== undefined && replaced.length > 1 && beat.bytes === 0) {
-      // An empty range keeps its age through a merge, or such ranges would only halve per cooldown.
+    } else if (known !== undefined && replaced.length > 1) {
+      // A range keeps its age through a merge, or the number of ranges would only halve per cooldown.
       learned.lastChangedMs = known.lastChangedMs
       const peaks = replaced.reduce((sum, { loadMaxPerSec }) => sum + loadMaxPerSec, 0)
       learned.loadMaxPerSec = Math.max(learned.loadMaxPerSec, peaks)

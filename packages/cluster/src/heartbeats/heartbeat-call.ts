@@ -3,7 +3,7 @@ import { type Descriptor, encodeDescriptor, spanContains } from '@cordillera/ran
 import { defineCall, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { DiskPicture, LoadSplit } from '../rules/cluster-picture.js'
-import { type Rates, RESOURCES, type Resource, type Utilization } from '../rules/resources.js'
+import { type Rates, RESOURCES, type Resource, type Usage, type Utilization } from '../rules/resources.js'
 import { type Silences, silencesSchema } from './silences.js'
 
 /** A leader's report on one range. `RangePicture` explains the shared fields. */
@@ -40,6 +40,8 @@ export interface Heartbeat {
   readonly isGateway?: boolean | undefined
   readonly disk?: DiskPicture | undefined
   readonly witness?: Witness | undefined
+  /** From the driver's last answer, so that a new driver knows it too. */
+  readonly provenUsage?: Usage | undefined
 }
 
 /** One node's account of the nodes that are down. */
@@ -51,6 +53,7 @@ interface Witness {
 
 const { amount } = schema
 const share = v.pipe(amount, v.maxValue(1))
+const usage = v.object({ cpu: amount, written: amount, sent: amount })
 
 /** A heartbeat can list thousands of ranges, so each travels as a tuple without member names. */
 const rangeReport = v.pipe(
@@ -60,13 +63,7 @@ const rangeReport = v.pipe(
     v.tuple([amount, amount, amount, amount]),
     v.boolean(),
     v.array(schema.id),
-    v.nullish(
-      v.object({
-        kind: v.picklist(['key', 'one-hot-key', 'moving-keys']),
-        key: v.string(),
-        third: v.optional(v.string()),
-      }),
-    ),
+    v.nullish(v.object({ kind: v.picklist(['key', 'one-hot-key', 'moving-keys']), key: v.string() })),
   ]),
   v.transform(([descriptor, figures, rates, isLoadKnown, behind, loadSplit]): RangeReport => {
     const [term, bytes, diskBytes, unflushedBytes, loadMaxPerSec, unchangedMs] = figures
@@ -87,8 +84,8 @@ function encodeRangeReport(beat: RangeReport, protocol: number): unknown {
 
 function hasValidSplit({ descriptor, loadSplit }: RangeReport): boolean {
   if (loadSplit === undefined) return true
-  const { kind, key, third = key } = loadSplit
-  return [key, third].every((one) => spanContains(descriptor, one) && (kind !== 'key' || one !== descriptor.start))
+  const { kind, key } = loadSplit
+  return spanContains(descriptor, key) && (kind !== 'key' || key !== descriptor.start)
 }
 
 /** A node reports to the placement driver, and learns its membership and settings in return. */
@@ -105,6 +102,7 @@ export const HEARTBEAT = defineCall({
     isGateway: v.optional(v.boolean()),
     disk: v.optional(v.object({ capacityBytes: amount, freeBytes: amount })),
     witness: v.optional(v.object({ silences: silencesSchema, inTouchMs: amount })),
+    provenUsage: v.optional(usage),
   }),
   encodeRequest: (heartbeat, protocol) => ({
     ...heartbeat,
@@ -120,6 +118,8 @@ export const HEARTBEAT = defineCall({
     wantsSplitKeys: v.optional(v.boolean()),
     /** A range has just split or moved for load, so the rates of all ranges are changing. */
     isLoadShifting: v.optional(v.boolean()),
+    /** See `ProvenUsage`. The node only keeps it for the next driver. */
+    provenUsage: v.optional(usage),
     /** Missing until the driver has read them. The node then keeps its current settings. */
     settings: v.optional(
       v.object({

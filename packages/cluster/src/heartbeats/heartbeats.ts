@@ -90,6 +90,7 @@ export class Heartbeats {
   #beatsToFull = 0
   #answeredAtMs = Number.NEGATIVE_INFINITY
   #inTouchSinceMs = 0
+  #provenUsage: Heartbeat['provenUsage']
   readonly #beating = new SingleFlight()
 
   constructor(deps: HeartbeatsDeps) {
@@ -136,9 +137,11 @@ export class Heartbeats {
       isGateway: this.#deps.load.isGateway,
       disk: this.#deps.space.disk,
       witness: { silences: silences(), inTouchMs: nowMs - this.#inTouchSinceMs },
+      provenUsage: this.#provenUsage,
     }
     const answer = await calls.ask(driver, HEARTBEAT, heartbeat)
     this.#answeredAtMs = nowMs
+    this.#provenUsage = answer.provenUsage
     if (answer.resync) this.#driver = 0
     onAnswer(answer)
   }

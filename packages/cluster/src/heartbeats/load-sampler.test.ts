@@ -33,13 +33,6 @@ it('needs 512 samples, and ignores requests without a key', () => {
   expect(sampled(1_000, () => ofNoKey).verdict(span)).toBeUndefined()
 })
 
-it('offers a key after a third of the load, unless a hot key is in the way', () => {
-  const { third } = sampled(512, (i) => read(user((i * 37) % 128))).verdict(span)!
-  expect(third).toBe(user(42))
-  const hot = (i: number): RangeRequest => read(user(i % 2 === 0 ? 5 : 6 + (i % 100)))
-  expect(sampled(512, hot).verdict(span)).toEqual({ kind: 'key', key: user(7) })
-})
-
 it('reports a hot key, unless a split next to it halves the load', () => {
   const hot = (_: number, random: SeededRandom): RangeRequest =>
     read(random.below(10) < 8 ? user(500) : user(random.below(1_000)))

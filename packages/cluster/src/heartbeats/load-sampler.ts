@@ -14,14 +14,12 @@ export const SAMPLES_PER_SEC = 80
 export const SAMPLES_MIN = 64
 /** Leaves room for noise below one half. A more lopsided split would relieve little. */
 const SIDE_SHARE_MIN = 0.35
-/** A third, less the same kind of room for noise. */
-const THIRD_SHARE_MIN = 0.25
 /** If one key has most of the requests, no split can halve the load. */
 const HOT_SHARE_MIN = 0.5
 
 /**
- * Finds keys that halve a range's load or cut off a third, from a uniform sample of recent
- * requests. A request that is not sampled costs one subtraction.
+ * Finds keys that halve a range's load, from a uniform sample of recent requests. A request that is
+ * not sampled costs one subtraction.
  *
  * Each side must get over `SIDE_SHARE_MIN` of both the older and the newer half of the samples.
  * This avoids useless splits under a moving load, such as ascending keys. A scan that crosses the
@@ -92,11 +90,7 @@ export class LoadSampler implements RequestSampler {
       const least = Math.min(older(key), newer(key))
       if (least > best.least) best = { key, least }
     }
-    if (best.key !== '') {
-      const third = sorted[Math.floor(count / 3)]!
-      const isThird = maySplit(span, third) && Math.min(older(third), newer(third)) > THIRD_SHARE_MIN * half
-      return isThird ? { kind: 'key', key: best.key, third } : { kind: 'key', key: best.key }
-    }
+    if (best.key !== '') return { kind: 'key', key: best.key }
     const hot = hotKey(starts, ends)
     if (hot !== undefined && spanContains(span, hot)) return { kind: 'one-hot-key', key: hot }
     const latest = starts.at(-1)!

@@ -45,26 +45,14 @@ it.each<[string, Second, string[]]>([
   ['queues of Raft snapshots', { isLinkQueued: true, syncMs: 50, writtenBytes: 1e5, copiedBytes: 1e6 }, []],
 ])('judges %s', async (_, second, limits) => {
   const { meter, pass } = startMeter()
-  await pass(10, second)
+  await pass(40, second)
   expect(meter.limits).toEqual(limits)
 })
 
-it('a few busy seconds make no limit', async () => {
+it('a resource that is full for 25 seconds is no limit yet', async () => {
   const { meter, pass } = startMeter()
-  await pass(4, { cpu: 1 })
-  await pass(4, { isLinkQueued: true, readBytes: 1e6 })
-  expect(meter.limits).toEqual([])
-})
-
-it('a limit lasts ten minutes after its relief, and longer while queues come and go', async () => {
-  const { meter, pass } = startMeter()
-  const queued = { isLinkQueued: true, readBytes: 1e6, syncMs: 5 }
-  await pass(10, queued)
-  await pass(500, { syncMs: 5 })
-  await pass(3, queued)
-  await pass(590, { syncMs: 5 })
-  expect(meter.limits).toEqual(['link'])
-  await pass(20, { syncMs: 5 })
+  await pass(25, { cpu: 1 })
+  await pass(25, { isLinkQueued: true, readBytes: 1e6 })
   expect(meter.limits).toEqual([])
 })
 

@@ -1,5 +1,6 @@
 import type { Clock } from '@cordillera/base'
-import { FULL_UTILIZATION, IDLE, RESOURCES, type Resource, type Utilization } from '../rules/resources.js'
+import { Limits } from '../rules/limits.js'
+import { FULL_UTILIZATION, IDLE, type Resource, type Utilization } from '../rules/resources.js'
 import { SyncBaseline } from './sync-baseline.js'
 
 export interface UtilizationMeterDeps {
@@ -22,10 +23,6 @@ export interface Traffic {
  */
 const CPU_WEIGHT = 1 / 2
 const SLOW_WEIGHT = 1 / 4
-/** A resource stays a limit this long after it was full. Otherwise its relief would be undone. */
-const LIMIT_MS = 600_000
-/** Once the load is spread, queues come and go, although the resource still sets the pace. */
-const STILL_LIMIT_UTILIZATION = 0.5
 /**
  * A sync has waited for bandwidth if it took this many times as long as the baseline, plus a
  * margin.
@@ -43,8 +40,7 @@ const TRAFFIC_BYTES_MIN = 32_000
 export class UtilizationMeter {
   utilization: Utilization = IDLE
   readonly #deps: UtilizationMeterDeps
-  readonly #fullAtMs = new Map<Resource, number>()
-  #slowCpu = 0
+  readonly #limits = new Limits()
   #sampled: { readonly atMs: number; readonly busyMs: number; readonly copiedBytes: number }
   readonly #baseline = new SyncBaseline()
   /** A sync can last several seconds, so this may be carried over. */
@@ -59,8 +55,7 @@ export class UtilizationMeter {
 
   /** See `NodePicture.limits`. */
   get limits(): Resource[] {
-    const nowMs = this.#deps.clock.now()
-    return RESOURCES.filter((resource) => nowMs - (this.#fullAtMs.get(resource) ?? Number.NEGATIVE_INFINITY) < LIMIT_MS)
+    return this.#limits.at(this.#deps.clock.now())
   }
 
   /**
@@ -88,21 +83,14 @@ export class UtilizationMeter {
     rates.copies = blend(rates.copies, perSec(copiedBytes - before.copiedBytes), SLOW_WEIGHT)
     this.#syncedBytes = 0
     // A busy event loop makes pings and syncs look late. And a queue of snapshots ends by itself.
-    const isDueToRequests = cpu < FULL_UTILIZATION && rates.requests >= Math.max(TRAFFIC_BYTES_MIN, rates.copies)
+    const isDueToRequests = cpu < FULL_UTILIZATION.cpu && rates.requests >= Math.max(TRAFFIC_BYTES_MIN, rates.copies)
 
     this.utilization = {
       cpu: blend(this.utilization.cpu, cpu, CPU_WEIGHT),
       link: blend(this.utilization.link, isDueToRequests && isLinkQueued ? 1 : 0, SLOW_WEIGHT),
       disk: blend(this.utilization.disk, isDueToRequests ? slowSyncMs / elapsedMs : 0, SLOW_WEIGHT),
     }
-    // Every start keeps the CPU busy for a few seconds, which does not make it a limit.
-    this.#slowCpu = blend(this.#slowCpu, cpu, SLOW_WEIGHT)
-    const lasting = { ...this.utilization, cpu: this.#slowCpu }
-    const { limits } = this
-    for (const resource of RESOURCES) {
-      const threshold = limits.includes(resource) ? STILL_LIMIT_UTILIZATION : FULL_UTILIZATION
-      if (lasting[resource] >= threshold) this.#fullAtMs.set(resource, this.#sampled.atMs)
-    }
+    this.#limits.onSecond(this.utilization, this.#sampled.atMs)
   }
 }
 

@@ -88,7 +88,7 @@ export class Planner {
     return {
       feasible: !blockers.some(isLasting),
       nodes: nodeFigures(present, now, end, newcomer),
-      loadResources: now.limits,
+      loadResources: now.loadResources,
       moves,
       bytes,
       transfers,

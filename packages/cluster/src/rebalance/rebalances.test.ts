@@ -456,7 +456,7 @@ function withBusyRange() {
 it('a cluster is not balanced until the last split for a full link', async () => {
   const { cluster, clock, driver, rebalances } = withBusyRange()
   expect(await rebalances.status()).toMatchObject({ balanced: true, bottleneck: null })
-  cluster.saturate()
+  cluster.overload()
   expect(await rebalances.status()).toMatchObject({
     balanced: false,
     blockers: [{ code: 'splitting', detail: 'range 2: waiting to split for load' }],
@@ -477,7 +477,7 @@ it('a cluster is not balanced until the last split for a full link', async () =>
 it('a split for a full disk is due as soon as a node joins', async () => {
   const { cluster, rebalances } = withBusyRange()
   cluster.capacity = { disk: 1e6 }
-  cluster.saturate()
+  cluster.overload()
   expect(await rebalances.status()).toMatchObject({ balanced: true, bottleneck: { remedy: 'add-nodes' } })
   cluster.addNode('')
   expect(codesOf(await rebalances.status())).toEqual(['splitting'])
@@ -486,13 +486,13 @@ it('a split for a full disk is due as soon as a node joins', async () => {
 it('a pause blocks a split for a full link', async () => {
   const { cluster, rebalances } = withBusyRange()
   Object.assign(cluster.settings, { pausedForMs: 5_000 })
-  cluster.saturate()
+  cluster.overload()
   expect(codesOf(await rebalances.status())).toEqual(['paused', 'splitting'])
 })
 
 it('a busy range that never finds a split key does not keep a cluster unbalanced', async () => {
   const { cluster, clock, rebalances } = withBusyRange()
-  cluster.saturate()
+  cluster.overload()
   cluster.ranges[0]!.lastChangedMs = cluster.nowMs
   expect(await rebalances.status()).toMatchObject({ balanced: false, bottleneck: { remedy: 'no-sample' } })
   clock.advance(60_000)
@@ -503,6 +503,7 @@ it('a plan gives each load as a share of one mean, so that a join shows its reli
   const { cluster, rebalances } = setUp(3, 30)
   expect((await rebalances.plan({ add: 1 })).nodes.map(({ now }) => now.load)).toEqual([null, null, null, null])
   for (const range of cluster.ranges) range.load = 200
+  cluster.limit('cpu')
   const { nodes, loadResources } = await rebalances.plan({ add: 1 })
   expect(loadResources).toEqual(['cpu'])
   expect(nodes.map(({ now }) => now.load)).toEqual([4 / 3, 4 / 3, 4 / 3, 0].map((load) => expect.closeTo(load, 0.5)))

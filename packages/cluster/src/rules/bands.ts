@@ -3,7 +3,7 @@ import { addUsage, loadOf, NO_USAGE, type Usage } from './resources.js'
 /**
  * The acceptable values around a target. Balancing starts when a node leaves the outer band, and
  * continues until it is in the inner band, which is half as wide. A node's cost is its squared
- * distance from the inner band. Every move lowers the total cost, so balancing terminates.
+ * distance from the inner band. Decision 0004 shows why balancing by these costs terminates.
  */
 export interface Band {
   readonly target: number
@@ -82,7 +82,7 @@ export function loadBand<Range extends RangeLoad>(
   for (const { asLeader, asFollower, members } of ranges)
     rest = addUsage(addUsage(rest, asLeader), asFollower, members.length - 1)
   let others = nodes
-  // Setting a hot range aside only lowers the share, so it stays hot in later passes.
+  // A range that is set aside stays hot, even if the share then rises in another part of the usage.
   for (let isStable = nodes === 0; !isStable; ) {
     const share = loadOf(rest) / others
     const found = ranges.filter((range) => range.load > share && range.load >= loadMinPerSec && !hotRanges.has(range))

@@ -2,7 +2,7 @@ import type { NodeId } from '@cordillera/base'
 import type { NodePicture } from './cluster-picture.js'
 import { FULL_UTILIZATION, RESOURCES, type Resource } from './resources.js'
 
-/** A resource of a node that is full, or has been in the last minutes. */
+/** A resource of a node that is a limit: it has been full for half a minute, now or lately. */
 export interface Bottleneck {
   readonly nodeId: NodeId
   readonly resource: Resource
@@ -12,10 +12,14 @@ export interface Bottleneck {
 
 export function bottlenecksOf(nodes: readonly NodePicture[]): Bottleneck[] {
   return nodes.flatMap(({ nodeId, contact, limits, utilization }) =>
-    RESOURCES.filter(
-      (resource) => contact.kind === 'up' && (limits.includes(resource) || utilization[resource] >= FULL_UTILIZATION),
-    ).map((resource) => ({ nodeId, resource, utilization: utilization[resource] })),
+    contact.kind === 'up' ? limits.map((resource) => ({ nodeId, resource, utilization: utilization[resource] })) : [],
   )
+}
+
+/** The resources that are a limit on some node. */
+export function limitsOf(nodes: readonly NodePicture[]): Resource[] {
+  const bottlenecks = bottlenecksOf(nodes)
+  return RESOURCES.filter((limit) => bottlenecks.some(({ resource }) => resource === limit))
 }
 
 /**
@@ -28,6 +32,6 @@ export function findBottleneck(
 ): Bottleneck | undefined {
   const bottlenecks = bottlenecksOf(nodes).filter(({ resource }) => among.includes(resource))
   const rank = ({ resource, utilization }: Bottleneck): number =>
-    resource === 'cpu' && utilization < FULL_UTILIZATION ? utilization - 1 : utilization
+    resource === 'cpu' && utilization < FULL_UTILIZATION.cpu ? utilization - 1 : utilization
   return bottlenecks.sort((a, b) => rank(b) - rank(a))[0]
 }

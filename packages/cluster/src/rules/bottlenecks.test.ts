@@ -16,7 +16,7 @@ function founded(capacity: Capacity, writeShare: number, valueBytes: number, see
   const system = cluster.addRange([1, 2, 3], { bytes: 1 << 10 })
   system.descriptor = { ...system.descriptor, rangeId: 1, start: '' }
   cluster.addRange([2, 1, 3], { load: 1, bytes: 16 << 20 })
-  cluster.splitShare = (wanted) => wanted * off(10)
+  cluster.splitShare = () => off(10) / 2
   cluster.observed = (load) => load * off(5)
   return Object.assign(cluster, { capacity, writeShare, valueBytes })
 }
@@ -77,8 +77,8 @@ test('full disks make no splits while every node holds every range', () => {
 
 test('a split for a full link names that link', () => {
   const cluster = founded({ link: bytesPerSecOf(8) }, 1, 16 << 10)
-  expect(run(cluster, 1)[0]!.detail).toMatch(
-    /^serves 3\d requests\/s with \d+ kB\/s, and the network link of node 2 is full/,
+  expect(run(cluster, 31)[0]!.detail).toMatch(
+    /^serves \d+ requests\/s with \d+ kB\/s, and the network link of node 2 is full/,
   )
 })
 
@@ -103,7 +103,7 @@ test.each([
 ])('noise of 30 percent in $ranges ranges on $nodes nodes moves little in half an hour', ({ nodes, ranges }) => {
   const random = new SeededRandom(1)
   const cluster = new VirtualCluster(Array(nodes).fill(''))
-  cluster.writeShare = 0.2
+  cluster.limit('cpu').writeShare = 0.2
   for (let i = 0; i < ranges; i++)
     cluster.addRange(
       [0, 1, 2].map((at) => 1 + ((i + at) % nodes)),

@@ -4,7 +4,7 @@ import type { Contact } from './contact.js'
 import type { Locality } from './locality.js'
 import type { OnMachine } from './machines.js'
 import type { Operator } from './operator.js'
-import type { Rates, Resource, Utilization } from './resources.js'
+import type { Rates, Resource, Usage, Utilization } from './resources.js'
 
 /** Everything that the placement rules know about the cluster. Figures may be seconds old. */
 export interface ClusterPicture {
@@ -18,6 +18,8 @@ export interface ClusterPicture {
   readonly underWay: readonly Operator[]
   /** Ranges whose operator is listed although it has succeeded. It sends no more data. */
   readonly copied?: ReadonlySet<RangeId>
+  /** The most that a node has carried with room to spare. See `ProvenUsage`. */
+  readonly provenUsage?: Usage
 }
 
 /** A `draining` node gives up leaderships; a `decommissioning` node its replicas too. */
@@ -35,7 +37,7 @@ export interface NodePicture extends OnMachine {
   /** It is unhealthy only because its disk is slow. That is excused if its load is the cause. */
   readonly isOnlySlow?: boolean
   readonly utilization: Utilization
-  /** The resources that have been full in the last minutes. */
+  /** The resources that have been full for half a minute, in the last ten minutes. See `Limits`. */
   readonly limits: readonly Resource[]
   /** Its own router accepts about as many operations as its leaders serve, or more. */
   readonly isGateway?: boolean
@@ -65,7 +67,7 @@ export interface RangePicture extends Rates {
    * The peak activity of recent minutes, so that a brief stall does not make the range look cold.
    */
   readonly loadMaxPerSec: number
-  /** When the range was last created, split or merged. */
+  /** When the range was created or last split. A merged range keeps the age of its left part. */
   readonly lastChangedMs: number
   /** Absent until the leader has sampled enough requests since the last change. */
   readonly loadSplit?: LoadSplit | undefined
@@ -89,8 +91,6 @@ export interface LoadSplit {
   /** `key` halves the load, gets most of it, or is one that the load is passing. */
   readonly kind: 'key' | 'one-hot-key' | 'moving-keys'
   readonly key: Key
-  /** With the kind `key`: a key that has a third of the load before it, if there is one. */
-  readonly third?: Key | undefined
 }
 
 export interface PlacementSettings {
@@ -99,6 +99,8 @@ export interface PlacementSettings {
   readonly pausedForMs: number
   /** A scatter stops the same rules as a pause. */
   readonly isScattering: boolean
+  /** Much of the load has only just moved to its ranges, and may move on. No rule follows it yet. */
+  readonly isLoadNew: boolean
   /** The desired replication factor; see `effectiveReplicas`. */
   readonly replicas: number
   readonly rangeSplitBytes: number
@@ -137,6 +139,7 @@ export const defaultPlacementSettings: PlacementSettings = {
   placementEnabled: true,
   pausedForMs: 0,
   isScattering: false,
+  isLoadNew: false,
   /** The fewest replicas that survive the loss of a node. */
   replicas: 3,
   /** A range moves in about two seconds at the default speed. Smaller ones mean more groups. */

@@ -27,7 +27,7 @@ type Shape = typeof shape extends fc.Arbitrary<infer T> ? T : never
 
 function build({ racks, nodeCount, ranges, setting, picks, loads }: Shape, settings: Partial<PlacementSettings> = {}) {
   const localities = Array.from({ length: nodeCount }, (_, i) => `rack=${i % racks}`)
-  const cluster = new VirtualCluster(localities, { replicas: setting, ...settings })
+  const cluster = new VirtualCluster(localities, { replicas: setting, ...settings }).limit('cpu')
   for (let i = 0; i < ranges; i++) {
     const count = effectiveReplicas(setting, nodeCount)
     const first = picks[i]! % nodeCount
@@ -242,7 +242,7 @@ test('replicas never share a machine as siblings join, die and leave, and as ran
       cluster.nowMs += cluster.settings.deadAfterMs
       settle(cluster)
       expect(cluster.replicasOf(gone.nodeId)).toBe(0)
-      for (const range of cluster.ranges) Object.assign(range, { load: 0, loadMaxPerSec: 0 })
+      for (const range of cluster.ranges) Object.assign(range, { load: 0, peaks: [] })
       settle(cluster, 1500)
       expect(cluster.ranges.length).toBeLessThanOrEqual(Math.ceil(drawn.ranges * 0.7))
       for (const { descriptor } of cluster.ranges) expect(descriptor.replicas).toHaveLength(copies)
@@ -312,7 +312,7 @@ test('zipfian load is balanced, apart from hot ranges, and stays stable for a mi
   const cluster = new VirtualCluster(
     Array.from({ length: 12 }, () => ''),
     { splitLoadPerSec: 1e9 },
-  )
+  ).limit('cpu')
   for (let rank = 1; rank <= 1200; rank++) {
     const first = random.below(12)
     const places = [first, first + 1 + random.below(5), first + 6 + random.below(6)]
@@ -340,7 +340,7 @@ test('16 uneven ranges on three nodes are balanced, and noise causes few moves',
   const random = new SeededRandom(7)
   let moved = 0
   for (let run = 0; run < 100; run++) {
-    const cluster = new VirtualCluster(['', '', ''], { splitLoadPerSec: 1e9 })
+    const cluster = new VirtualCluster(['', '', ''], { splitLoadPerSec: 1e9 }).limit('cpu')
     // Three eighths of the load is uniform, and the rest zipfian.
     const loads: number[] = Array(16).fill(100)
     for (let rank = 1; rank <= 3000; rank++) loads[random.below(16)]! += 320 / rank

@@ -242,7 +242,10 @@ describe('balance', () => {
     expect(decided({ nodes: flat(3), ranges, underWay })).toEqual([])
   })
 
-  it('evens out load although leaderships are even', () => {
+  /** The CPU of node 1 is full. */
+  const utilizations = [1]
+
+  it('evens out load although leaderships are even, but only while something is full', () => {
     const range = (on: number[], readsPerSec: number) => ({ on, readsPerSec })
     const ranges = [
       range([1, 2, 3], 900),
@@ -252,7 +255,8 @@ describe('balance', () => {
       range([3, 1, 2], 100),
       range([3, 1, 2], 100),
     ]
-    expect(decided({ nodes: flat(3), ranges })[0]).toMatch(/^load: transfer [23] from 1 to [23]$/)
+    expect(decided({ nodes: flat(3), ranges })).toEqual([])
+    expect(decided({ nodes: flat(3), utilizations, ranges })[0]).toMatch(/^load: transfer [23] from 1 to [23]$/)
   })
 
   it('moves a replica if no voter can take over the load', () => {
@@ -261,7 +265,7 @@ describe('balance', () => {
       readsPerSec: 1000,
     }))
     const cold = Array.from({ length: 6 }, (_, i) => [4 + (i % 3), 4 + ((i + 1) % 3), 4 + ((i + 2) % 3)])
-    const moves = decided({ nodes: flat(6), ranges: [...ranges, ...cold] })
+    const moves = decided({ nodes: flat(6), utilizations, ranges: [...ranges, ...cold] })
     expect(moves.length).toBeGreaterThan(0)
     for (const move of moves) expect(move).toMatch(/^load: replace [2-7] from [123] to [456] leading$/)
   })
@@ -275,8 +279,10 @@ describe('balance', () => {
       range([3, 1, 2], 2000),
     ]
     const settings = { splitLoadPerSec: 1e9 }
-    expect(decided({ nodes: flat(3), settings, ranges: ranges([2, 3]) })).toEqual([])
-    expect(decided({ nodes: flat(3), settings, ranges: ranges([3]) })[0]).toBe('load: transfer 3 from 1 to 2')
+    expect(decided({ nodes: flat(3), settings, utilizations, ranges: ranges([2, 3]) })).toEqual([])
+    expect(decided({ nodes: flat(3), settings, utilizations, ranges: ranges([3]) })[0]).toBe(
+      'load: transfer 3 from 1 to 2',
+    )
   })
 
   it('ignores negligible load', () => {
@@ -285,7 +291,9 @@ describe('balance', () => {
       readsPerSec: i === 0 ? 67 : 0,
     }))
     expect(
-      decided({ nodes: flat(8), ranges: [...ranges, [1, 2, 3]] }).filter((text) => text.startsWith('load')),
+      decided({ nodes: flat(8), utilizations, ranges: [...ranges, [1, 2, 3]] }).filter((text) =>
+        text.startsWith('load'),
+      ),
     ).toEqual([])
   })
 
@@ -325,7 +333,7 @@ describe('merges', () => {
 
   it('join small, cold neighbours on the same nodes', () => {
     const small: SmallPicture = { nodes, ranges: [cold([1, 2, 3]), cold([2, 3, 1])] }
-    expect(decided(small)).toEqual(['small-and-cold: merge 2 with 3'])
+    expect(decided(small)).toEqual(['small-neighbours: merge 2 with 3'])
     expect(why(small, 3, 'merge')).toBe('no no-right-neighbour')
   })
 
@@ -355,7 +363,7 @@ describe('merges', () => {
   it('do not overlap, and wait for their turn', () => {
     const ranges = Array.from({ length: 5 }, () => cold([1, 2, 3]))
     const small: SmallPicture = { nodes: flat(3), ranges, settings: { mergesMax: 1, transfersPerNodeMax: 0 } }
-    expect(decided(small)).toEqual(['small-and-cold: merge 2 with 3'])
+    expect(decided(small)).toEqual(['small-neighbours: merge 2 with 3'])
     expect(why(small, 3, 'merge')).toBe('wait paired-elsewhere')
     expect(why(small, 4, 'merge')).toBe('wait enough-under-way')
   })

@@ -23,7 +23,7 @@ export function describeAction(cluster: Projection, { code, operator }: Action):
         return `${describeWork(range)}, and ${describeBottleneck(cluster, range)}; ${describeOutlook(cluster, range)}`
       return `holds ${mebibytes(range.picture.bytes)}, more than the limit of ${mebibytes(rangeSplitBytes)}`
     case 'merge':
-      return `range ${operator.rangeId} and range ${operator.rightId} are small and cold`
+      return `range ${operator.rangeId} and range ${operator.rightId} are small, and one range can serve their requests`
     case 'add-replica':
       return `${describeReplicas(cluster, range)}: adding one on node ${operator.to}`
     case 'remove-replica':
@@ -31,15 +31,19 @@ export function describeAction(cluster: Projection, { code, operator }: Action):
       return `has ${range.voters.length} replicas and needs ${operator.votersLeft}: removing the one on node ${operator.from}`
     case 'replace-replica':
     case 'transfer-leader': {
-      const reason = whyMoved(cluster, code, cluster.node(operator.from)!, cluster.node(operator.to)!)
-      return `${reason}: moving from node ${operator.from} to node ${operator.to}`
+      const to = cluster.node(operator.to)!
+      const move = `moving from node ${operator.from} to node ${operator.to}`
+      // The follower only makes room for the replica that relieves the leader.
+      if (code === 'load' && operator.kind === 'replace-replica' && operator.leads)
+        return `${compareUsage(cluster, range.leader!, to)}: ${move}, which then leads`
+      return `${whyMoved(cluster, code, cluster.node(operator.from)!, to)}: ${move}`
     }
   }
 }
 
 export function describeOutlook(cluster: Projection, range: ProjectedRange): string {
   if (isLimitedByBytes(cluster, range)) return `it takes ${percent(range.load / cluster.meanLoad)} of a node's share`
-  const { gain } = splitOutlook(cluster, range, ledLoad(cluster, range.leader!))
+  const { gain } = splitOutlook(cluster, ledLoad(cluster, range.leader!))
   return `an even load would allow ${percent(gain)} more requests, and smaller batches would cost ${percent(SPLIT_COST)}`
 }
 
@@ -64,7 +68,7 @@ export function describeBottleneck(cluster: Projection, range: ProjectedRange): 
 
 export function describeFullness({ nodeId, resource, utilization }: Bottleneck): string {
   const full = FULL_WORDS[resource]
-  const state = utilization >= FULL_UTILIZATION ? `is ${full}` : `was ${full} in the last minutes`
+  const state = utilization >= FULL_UTILIZATION[resource] ? `is ${full}` : `was ${full} in the last minutes`
   return `the ${RESOURCE_NAMES[resource]} of node ${nodeId} ${state}`
 }
 
@@ -82,6 +86,7 @@ function whyMoved(cluster: Projection, code: ActionCode, from: ProjectedNode, to
   if (code === 'load') return compareUsage(cluster, from, to)
   const { picture } = cluster
   const reasons: Partial<Record<ActionCode, string>> = {
+    exchange: `node ${to.nodeId} gives up a busier range, and takes this one in return`,
     'dead-node':
       picture.nodes[from.at]?.contact.writtenOff === 'lost'
         ? `node ${from.nodeId} was given up in a recovery`

@@ -96,7 +96,7 @@ function whyLeaderStays(cluster: Projection, range: ProjectedRange): RefusalCode
   const blocked = whyBlocked(range)
   if (blocked !== undefined) return blocked
   const isUneven = range.voters.some((node) => node.mayLead && balance.isOutside(node))
-  if (!isUneven) return 'balanced'
+  if (!isUneven) return cluster.picture.settings.isLoadNew ? 'load-is-new' : 'balanced'
   const { transfersPerNodeMax } = cluster.picture.settings
   return (range.leader?.transfersFrom ?? 0) >= transfersPerNodeMax ? 'enough-under-way' : 'no-better-node'
 }
@@ -133,7 +133,7 @@ export function describeRefusal(
         : `${size} and ${describeRates(range)} are below the limits of ${limit} and ${rate(settings.splitLoadPerSec)} or ${byteRate(settings.splitLoadPerSec)}`
     }
     case 'leader-not-busy':
-      return `${describeWork(range)}, but no link or disk is full, and ${describeBottleneck(cluster, range)}; splits for load start at ${percent(FULL_UTILIZATION)}`
+      return `${describeWork(range)}, but no link or disk is a limit, and ${describeBottleneck(cluster, range)}; splits for load start after half a minute at ${percent(FULL_UTILIZATION.cpu)}`
     case 'load-is-even':
     case 'no-room':
     case 'movable-whole':
@@ -153,7 +153,7 @@ export function describeRefusal(
     case 'cooldown': {
       const changedMs = Math.max(range.picture.lastChangedMs, ranges[range.at + 1]?.picture.lastChangedMs ?? 0)
       const agoSec = Math.round((nowMs - changedMs) / 1000)
-      return `it or its right neighbour changed ${agoSec} s ago; merges wait ${settings.mergeCooldownMs / 1000} s`
+      return `it or its right neighbour was split off ${agoSec} s ago; merges wait ${settings.mergeCooldownMs / 1000} s`
     }
     case 'few-ranges':
       return `the cluster has ${ranges.length} ranges, and merges stop at ${settings.rangesMin}`

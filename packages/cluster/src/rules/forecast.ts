@@ -20,7 +20,13 @@ const ROUNDS_MAX = 1_000
 /** With fewer replicas, a range cannot lose one. */
 const SAFE_REPLICAS_MIN = 3
 /** The settings with which the rules do at once what they would do after every wait. */
-export const UNHINDERED = { placementEnabled: true, pausedForMs: 0, isScattering: false, leaderGraceMs: 0 }
+export const UNHINDERED = {
+  placementEnabled: true,
+  pausedForMs: 0,
+  isScattering: false,
+  isLoadNew: false,
+  leaderGraceMs: 0,
+}
 
 type Placed = Pick<RangePicture, 'descriptor' | 'leader'>
 

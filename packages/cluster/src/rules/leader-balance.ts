@@ -6,7 +6,6 @@ import {
   costOfUsage,
   countBand,
   isOutside,
-  isOutsideInner,
   isWorthwhile,
   type LoadBand,
   loadBand,
@@ -22,13 +21,15 @@ import {
   whyNotMovableTo,
   wouldDecline,
 } from './candidates.js'
-import type { Action, ActionCode } from './operator.js'
+import type { Action } from './operator.js'
 import { leadershipUsage, type ProjectedNode, type ProjectedRange, type Projection } from './projection.js'
 import { addUsage, loadOf, type Usage } from './resources.js'
 
 /**
- * Balances leader counts and load together, by one sum of costs. See decision 0004. The rules that
- * move replicas ask this class what a move does to the load.
+ * Balances the load while some node has a limit, and the leader counts at all times. Load comes
+ * first: a move for load may make the counts less even, but a transfer for the counts never does that
+ * to the load. So the two cannot undo each other; see decision 0004. The rules that move replicas ask
+ * this class what a move does to the load.
  *
  * The system range's leader is never transferred. It runs these rules, and its successor would have
  * to rebuild the picture and might then move it back.
@@ -39,29 +40,32 @@ export class LeaderBalance {
   readonly #loads: LoadBand<ProjectedRange>
   /** A receiver must end this far below the giver's old load, so noise cannot undo the move. */
   readonly #marginPerSec: number
-  /** The ranges that are hot, or that noise may show as hot in the next round. */
-  readonly #nearlyHot: readonly ProjectedRange[]
+  /** False while nothing is full, or the load may pass. A move would then relieve nothing. */
+  readonly #movesLoad: boolean
 
   constructor(cluster: Projection) {
     this.#cluster = cluster
-    const { leading, ranges, picture } = cluster
-    const { balanceTolerance, balanceLoadMinPerSec } = picture.settings
+    const { leading, ranges, limits, picture } = cluster
+    const { balanceTolerance, balanceLoadMinPerSec, rangeSplitEagerly, isLoadNew } = picture.settings
     const led = ranges.filter(({ leader }) => leader?.mayLead === true)
     this.#counts = countBand(led.length / Math.max(1, leading.length), balanceTolerance)
     this.#loads = loadBand(led, leading.length, balanceTolerance, balanceLoadMinPerSec)
     this.#marginPerSec = (this.#loads.innerHigh - this.#loads.innerLow) / 2
-    this.#nearlyHot = led.filter(({ load }) => load * (1 + NOISE) > this.#loads.unit)
+    this.#movesLoad = (limits.length > 0 && !isLoadNew) || rangeSplitEagerly
   }
 
   /** Tries single transfers, then exchanges. Moves replicas only once no transfer is running. */
   decide(take: (choice: Action) => void, mayMoveReplicas: boolean): void {
     const { leading } = this.#cluster
-    if (!leading.some((node) => this.isOutside(node))) return
-    const isLoadUneven = leading.some((node) => isOutside(this.#loads, this.#loadOf(node)))
-    for (const node of this.#worstFirst()) if (this.#isOutsideInner(node)) this.#transferFor(node, take)
-    for (const node of isLoadUneven ? this.#worstFirst() : []) this.#exchangeFor(node, take)
+    if (leading.some((node) => this.#hasUnevenLoad(node))) {
+      for (const node of this.#worstFirst('load')) this.#transferFor('load', node, take)
+      for (const node of this.#worstFirst('load')) this.#exchangeFor(node, take)
+    }
+    if (leading.some(({ leaders }) => isOutside(this.#counts, leaders))) {
+      for (const node of this.#worstFirst('leader-count')) this.#transferFor('leader-count', node, take)
+    }
     if (!mayMoveReplicas || leading.some(({ transfersFrom }) => transfersFrom > 0)) return
-    for (const node of this.#worstFirst()) {
+    for (const node of this.#worstFirst('load')) {
       if (!this.isOverloaded(node)) continue
       const choice = this.#bestMoveFrom(node)
       if (choice !== undefined) take(choice)
@@ -69,25 +73,33 @@ export class LeaderBalance {
   }
 
   isOutside(node: ProjectedNode): boolean {
-    return isOutside(this.#countsOf(node), node.leaders) || isOutside(this.#loads, this.#loadOf(node))
+    return isOutside(this.#counts, node.leaders) || this.#hasUnevenLoad(node)
+  }
+
+  #hasUnevenLoad(node: ProjectedNode): boolean {
+    return this.#movesLoad && isOutside(this.#loads, this.#loadOf(node))
   }
 
   isOverloaded(node: ProjectedNode): boolean {
-    return this.#loadOf(node) > this.#loads.high
+    return this.#movesLoad && this.#loadOf(node) > this.#loads.high
   }
 
   /**
    * A snapshot costs more than a transfer, so it needs twice the margin. Measurements of a large
-   * range are off by more, so it needs more still. `difference` is as in {@link Gain}.
+   * range are off by more, so it needs more still. `difference` is the giver's load before the
+   * move minus the receiver's load after it.
    */
   isWorthSnapshot(load: number, difference: number): boolean {
     return load >= this.#marginPerSec / 2 && difference >= 2 * this.#marginPerSec + load * NOISE
   }
 
   /** The cost saved by moving this usage. A hot range counts in full, so nothing joins it. */
-  gainOfShift(taken: Usage, from: ProjectedNode, to: ProjectedNode, added = taken): number {
-    const after = this.#costOfBoth(addUsage(from.usage, taken, -1), addUsage(to.usage, added))
-    return LOAD_WEIGHT * (this.#costOfBoth(from.usage, to.usage) - after)
+  gainOfShift(usage: Usage, from: ProjectedNode, to: ProjectedNode): number {
+    return this.#saved(from, usage, -1) + this.#saved(to, usage, 1)
+  }
+
+  #saved({ usage }: ProjectedNode, change: Usage, sign: 1 | -1): number {
+    return LOAD_WEIGHT * (costOfUsage(this.#loads, usage) - costOfUsage(this.#loads, addUsage(usage, change, sign)))
   }
 
   #costOfBoth(one: Usage, other: Usage): number {
@@ -98,17 +110,14 @@ export class LeaderBalance {
     return this.#loads.hotRanges.has(range)
   }
 
-  #isOutsideInner(node: ProjectedNode): boolean {
-    return isOutsideInner(this.#countsOf(node), node.leaders) || isOutsideInner(this.#loads, this.#loadOf(node))
+  /** A node's cost is 0 within the inner band. */
+  #costOf(goal: Goal, node: ProjectedNode): number {
+    return goal === 'load' ? costOf(this.#loads, this.#loadOf(node)) : costOf(this.#counts, node.leaders)
   }
 
-  #worstFirst(): ProjectedNode[] {
-    const costs = this.#cluster.leading.map((node) => ({ node, cost: this.#cost(node) }))
+  #worstFirst(goal: Goal): ProjectedNode[] {
+    const costs = this.#cluster.leading.map((node) => ({ node, cost: this.#costOf(goal, node) }))
     return costs.sort((a, b) => b.cost - a.cost || a.node.nodeId - b.node.nodeId).map(({ node }) => node)
-  }
-
-  #cost(node: ProjectedNode): number {
-    return costOf(this.#countsOf(node), node.leaders) + LOAD_WEIGHT * costOf(this.#loads, this.#loadOf(node))
   }
 
   /** True above half of a node's even share. */
@@ -120,43 +129,29 @@ export class LeaderBalance {
     return movableLoad(this.#loads, node.load, this.#hotLoadOf(node))
   }
 
-  /** A node that leads a hot range needs no other leaderships. */
-  #countsOf(node: ProjectedNode, leadsHotRange = this.#hotLoadOf(node) > 0): Band {
-    return leadsHotRange ? { ...this.#counts, low: 0, innerLow: 0 } : this.#counts
-  }
-
   #hotLoadOf(node: ProjectedNode): number {
     let largest = 0
     for (const { leader, load } of this.#loads.hotRanges) if (leader === node) largest = Math.max(largest, load)
     return largest
   }
 
-  /** A receiver with a nearly hot range gains nothing. It would shed the leadership once that is hot. */
-  #gainOfCount(from: ProjectedNode, to: ProjectedNode): number {
-    const saved = ({ leaders }: ProjectedNode, band: Band, change: number): number =>
-      costOf(band, leaders) - costOf(band, leaders + change)
-    const isFull = this.#nearlyHot.some(({ leader }) => leader === to)
-    return saved(from, this.#countsOf(from), -1) + saved(to, this.#countsOf(to, isFull), 1)
-  }
-
   /** Transfers to and from the node, best first, until it is in the inner band. */
-  #transferFor(node: ProjectedNode, take: (action: Action) => void): void {
+  #transferFor(goal: Goal, node: ProjectedNode, take: (action: Action) => void): void {
+    if (this.#costOf(goal, node) === 0) return
     // A large range goes to another machine if it can, because that adds processors.
     const rank = ({ range, from, to }: Transfer) => Number(this.#isLarge(range) && this.#cluster.shareHost(from, to))
-    const transfers = this.#transfersOf(node).sort((a, b) => rank(a) - rank(b) || b.total - a.total)
+    const transfers = this.#transfersOf(goal, node).sort((a, b) => rank(a) - rank(b) || b.gain - a.gain)
     for (const { range, from, to } of transfers) {
-      if (!this.#isOutsideInner(node)) return
+      if (this.#costOf(goal, node) === 0) return
       if (range.state !== 'free' || !canTransfer(this.#cluster, from, to)) continue
       // Earlier transfers have changed the balance.
-      const gain = this.#gainOf(range, from, to)
-      if (gain === undefined) continue
-      take({ code: gain.code, operator: transfer(range, from, to) })
+      if (this.#gainOf(goal, range, from, to) > 0) take({ code: goal, operator: transfer(range, from, to) })
     }
   }
 
   /** Swaps two leaderships. With few ranges per node, any single transfer would overshoot. */
   #exchangeFor(node: ProjectedNode, take: (action: Action) => void): void {
-    if (!isOutsideInner(this.#loads, this.#loadOf(node))) return
+    if (this.#costOf('load', node) === 0) return
     let best: (Exchange & { readonly other: ProjectedNode }) | undefined
     const held = node.held.filter((range) => this.#mayExchange(range))
     for (const other of this.#cluster.leading) {
@@ -166,10 +161,10 @@ export class LeaderBalance {
     }
     if (best === undefined) return
     const { given, taken, other } = best
-    const transfers = [transfer(given, node, other), transfer(taken, other, node)]
-    for (const operator of leadershipLoad(given) > leadershipLoad(taken) ? transfers : transfers.reverse()) {
-      take({ code: 'load', operator })
-    }
+    const [away, back] = [transfer(given, node, other), transfer(taken, other, node)]
+    const isBusier = node.load > other.load
+    take({ code: 'load', operator: isBusier ? away : back })
+    take({ code: 'exchange', operator: isBusier ? back : away })
   }
 
   /**
@@ -216,7 +211,7 @@ export class LeaderBalance {
     return after * 2 < before ? before - after : 0
   }
 
-  #transfersOf(node: ProjectedNode): Transfer[] {
+  #transfersOf(goal: Goal, node: ProjectedNode): Transfer[] {
     const transfers: Transfer[] = []
     for (const range of node.held) {
       const from = range.leader
@@ -225,31 +220,27 @@ export class LeaderBalance {
         if (from !== node && to !== node) continue
         if (!to.mayLead || !canTransfer(this.#cluster, from, to) || !canTakeOver(range, to)) continue
         if (range.partner !== undefined && !range.partner.members.includes(to)) continue
-        const gain = this.#gainOf(range, from, to)
-        if (gain !== undefined) transfers.push({ range, from, to, total: gain.total })
+        const gain = this.#gainOf(goal, range, from, to)
+        if (gain > 0) transfers.push({ range, from, to, gain })
       }
     }
     return transfers
   }
 
-  /** Returns undefined if moving the leadership is not worthwhile. */
-  #gainOf(range: ProjectedRange, from: ProjectedNode, to: ProjectedNode): Gain | undefined {
-    if (range.rangeId === SYSTEM_RANGE_ID) return undefined
-    const counts = this.#gainOfCount(from, to)
-    // A sole voter leaves nothing behind.
-    const taken = range.voters.length === 1 ? range.asLeader : leadershipUsage(range)
-    const added = range.members.includes(to) ? taken : range.asLeader
-    const loads = this.gainOfShift(taken, from, to, added)
-    if (!isWorthwhile(counts, loads)) return undefined
-    const load = loadOf(taken)
-    const loadAfter = loadOf(addUsage(to.usage, added))
-    const difference = from.load - loadAfter
-    const isForLoad = loads > 0 && difference >= this.#marginPerSec + load * NOISE
-    // Even counts are not worth overloading a node. That would undo a split for load.
-    const overloads = loads < 0 && load >= this.#marginPerSec && loadAfter > this.#loads.high
-    const isForCount = !overloads && counts > 0 && from.leaders - to.leaders >= 2
-    if (!isForLoad && !isForCount) return undefined
-    return { total: counts + loads, difference, code: isForLoad && loads >= counts ? 'load' : 'leader-count' }
+  /** The cost that a transfer saves, or 0 if it is not worthwhile. */
+  #gainOf(goal: Goal, range: ProjectedRange, from: ProjectedNode, to: ProjectedNode): number {
+    if (range.rangeId === SYSTEM_RANGE_ID) return 0
+    const shifted = leadershipUsage(range)
+    const forLoad = this.gainOfShift(shifted, from, to)
+    const saved = ({ leaders }: ProjectedNode, change: number): number =>
+      costOf(this.#counts, leaders) - costOf(this.#counts, leaders + change)
+    const forCounts = saved(from, -1) + saved(to, 1)
+    if (goal === 'leader-count') return isWorthwhile(forCounts) && forLoad >= 0 ? forCounts + forLoad : 0
+    const difference = from.load - loadOf(addUsage(to.usage, shifted))
+    if (!isWorthwhile(forLoad) || difference < this.#marginPerSec + loadOf(shifted) * NOISE) return 0
+    // A slight relief is not worth uneven counts, except that a hot range needs its node for itself.
+    if (this.#hotLoadOf(from) > 0) return forLoad
+    return isWorthwhile(forLoad, forCounts) ? forLoad + forCounts : 0
   }
 
   /**
@@ -261,7 +252,7 @@ export class LeaderBalance {
     if (range.leader !== from) return isWorthwhile(gain, this.gainOfShift(range.asFollower, from, to))
     // Machines often join together. With one more, the range would be copied back to `from`.
     if (!to.mayLead) return from.machine === to.machine
-    return isWorthwhile(gain, this.#gainOfCount(from, to), this.gainOfShift(range.asLeader, from, to))
+    return isWorthwhile(gain, this.gainOfShift(range.asLeader, from, to))
   }
 
   /** Sheds load to a node without a replica, which replaces a follower and then leads. */
@@ -270,21 +261,29 @@ export class LeaderBalance {
     const { leading, shares } = this.#cluster
     const targets = leading.filter((to) => this.#loadOf(to) <= this.#loads.target)
     for (const range of node.held) {
-      if (range.leader !== node || range.load < this.#marginPerSec / 2) continue
+      if (range.leader !== node || range.load < this.#marginPerSec / 2 || range.rangeId === SYSTEM_RANGE_ID) continue
       if (whyNotMovable(this.#cluster, range) !== undefined) continue
       for (const to of targets) {
         if (range.members.includes(to)) continue
-        const gain = this.#gainOf(range, node, to)
-        if (gain?.code !== 'load' || !this.isWorthSnapshot(range.load, gain.difference)) continue
+        if (!this.isWorthSnapshot(range.load, node.load - loadOf(addUsage(to.usage, range.asLeader)))) continue
         const follower = this.#followerToReplace(range, to)
         if (follower === undefined || wouldDecline(range, to, follower)) continue
+        const forLoad = this.#gainOfNewLeader(range, follower, to)
         const forShares = shares.gainOfMove(range, follower, to)
-        const total = gain.total + forShares
-        if (isWorthwhile(gain.total, forShares) && (best === undefined || total > best.total))
+        const total = forLoad + forShares
+        if (forLoad > 0 && isWorthwhile(forLoad, forShares) && (best === undefined || total > best.total))
           best = { range, follower, to, total }
       }
     }
     return best && { code: 'load', operator: replacement(best.range, best.follower, best.to, true) }
+  }
+
+  /** The cost saved if a replica on `to` replaces the one on `replaced`, and then leads. */
+  #gainOfNewLeader(range: ProjectedRange, replaced: ProjectedNode, to: ProjectedNode): number {
+    const { leader, asLeader, asFollower } = range
+    if (replaced === leader) return this.gainOfShift(asLeader, leader, to)
+    const leadership = leadershipUsage(range)
+    return this.#saved(leader!, leadership, -1) + this.#saved(replaced, asFollower, -1) + this.#saved(to, asLeader, 1)
   }
 
   /** The follower on the fullest node that can go without losing diversity, or the only voter. */
@@ -302,27 +301,23 @@ function leadershipLoad(range: ProjectedRange): number {
   return loadOf(leadershipUsage(range))
 }
 
-/** Load weighs more than leader counts, which only predict future load. */
+/** The weight of the load's cost, against the costs of replica counts and data. */
 const LOAD_WEIGHT = 4
 /** How far the measured load of a range may be off, as a share. */
 const NOISE = 1 / 8
+
+/** What a transfer evens out. */
+type Goal = 'load' | 'leader-count'
 
 interface Transfer {
   readonly range: ProjectedRange
   readonly from: ProjectedNode
   readonly to: ProjectedNode
-  readonly total: number
+  readonly gain: number
 }
 
 interface Exchange {
   readonly given: ProjectedRange
   readonly taken: ProjectedRange
   readonly gain: number
-}
-
-interface Gain {
-  readonly total: number
-  /** The giver's load before the move minus the receiver's load after it. */
-  readonly difference: number
-  readonly code: ActionCode
 }

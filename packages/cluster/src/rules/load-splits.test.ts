@@ -38,6 +38,11 @@ it.each<[string, Partial<SmallPicture>]>([
   ['no would-not-pay', { ranges: [ledBy(1, 0, { writesPerSec: 9_000 })] }],
   ['no movable-whole', { ranges: [1, 2, 3].map(() => ledBy(1, 3_000, { behind: [2, 3] })) }],
   ['no one-hot-key', { ranges: [ledBy(1, 9_000, { loadSplit: { kind: 'one-hot-key', key } })] }],
+  [
+    'no one-hot-key',
+    { nodes: ['host=a', 'host=a', 'host=a'], ranges: [ledBy(1, 9_000, { loadSplit: { kind: 'one-hot-key', key } })] },
+  ],
+  ['wait load-is-new', { settings: { isLoadNew: true } }],
   ['no moving-keys', { ranges: [ledBy(1, 9_000, { loadSplit: { kind: 'moving-keys', key } })] }],
   ['wait no-sample', { ranges: [{ on: [1, 2, 3], readsPerSec: 9_000 }] }],
   [
@@ -49,7 +54,7 @@ it.each<[string, Partial<SmallPicture>]>([
       underWay: [{ kind: 'add-replica', rangeId: 3, to: 1 }],
     },
   ],
-  ['no within-share', { settings: { rangeSplitEagerly: true }, ranges: [1, 2, 3].map((node) => ledBy(node, 3_000)) }],
+  ['no movable-whole', { settings: { rangeSplitEagerly: true }, ranges: [1, 2, 3].map((node) => ledBy(node, 3_000)) }],
 ])('explains why it does not split: %s', (expected, changes) => {
   expect(operatorsOf(changes).filter(({ kind }) => kind === 'split')).toEqual([])
   const { verdict, code } = explainRange(pictureOf(changes), 2).find(({ kind }) => kind === 'split')!
@@ -72,11 +77,9 @@ it('says what a split would gain and cost', () => {
   )
 })
 
-it('cuts off a third if the range has three shares of the load, and a half if it has two', () => {
-  const third = 'default\x00h'
-  const ranges = [ledBy(1, 9_000, { loadSplit: { kind: 'key', key, third } })]
-  expect(operatorsOf({ ranges })).toEqual([{ kind: 'split', rangeId: 2, key: third }])
-  expect(operatorsOf({ ranges, states: { 3: 'draining' } })).toEqual([{ kind: 'split', rangeId: 2, key }])
+it('does not split for a resource that is full, but not yet a limit', () => {
+  const picture = pictureOf({ utilizations: [{ cpu: 1, link: 1, disk: 1 }] })
+  expect(decide({ ...picture, nodes: picture.nodes.map((node) => ({ ...node, limits: [] })) })).toEqual([])
 })
 
 it('splits one range of a node at a time', () => {
@@ -86,7 +89,7 @@ it('splits one range of a node at a time', () => {
 
 it('hands a half to another machine rather than to a node on the same one', () => {
   const changes = { nodes: ['host=a', 'host=a', 'host=b'], ranges: [ledBy(1, 5_000), ledBy(1, 4_000)] }
-  expect(operatorsOf({ ...changes, utilizations: [] })).toEqual([
+  expect(operatorsOf({ ...changes, settings: { splitLoadPerSec: 1e9 } })).toEqual([
     { kind: 'transfer-leader', rangeId: 2, from: 1, to: 3 },
   ])
 })

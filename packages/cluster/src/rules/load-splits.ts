@@ -1,5 +1,4 @@
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import { findBottleneck } from './bottleneck.js'
 import { whyBlocked } from './candidates.js'
 import { countMachines } from './machines.js'
 import type { Choice } from './operator.js'
@@ -20,15 +19,11 @@ export const SPLIT_COST = 0.3
  * A split must promise this much more throughput after that cost, because balance is never exact.
  */
 const GAIN_MIN = 0.15
-/** A range that has stayed whole this long needs more, or noise would split it sooner or later. */
-const CALM_MS = 60_000
-/** Far enough above `GAIN_MIN` that a range just below that does not cross it by chance. */
-const CALM_GAIN_MIN = 0.25
 /** If bytes are the limit, no range keeps more than this part of a node's share. */
-const BYTES_PART_MAX = 1 / 3
+export const BYTES_PART_MAX = 1 / 3
 
 /**
- * Splits a range if that relieves a full resource. The conditions depend on the resource:
+ * Splits a range if that relieves a limit. The conditions depend on the resource:
  *
  * - Smaller ranges cost *CPU time*, so there a split must promise more than it costs, and comes after
  *   balancing (decisions 0006 and 0008).
@@ -37,30 +32,28 @@ const BYTES_PART_MAX = 1 / 3
  */
 export function chooseLoadSplit(cluster: Projection, range: ProjectedRange): Choice {
   const { rangeId, leader, picture } = range
-  const { splitLoadPerSec, splitsMax, rangeSplitEagerly } = cluster.picture.settings
+  const { splitLoadPerSec, splitsMax, isLoadNew } = cluster.picture.settings
   if (rangeId === SYSTEM_RANGE_ID) return 'system-range'
   if (range.activity <= splitLoadPerSec) return 'below-limits'
   if (leader === undefined) return 'no-leader'
-  const isForBytes = isLimitedByBytes(cluster, range)
-  const reason =
-    whyBlocked(range) ??
-    (rangeSplitEagerly
-      ? whyWithinShare(cluster, range)
-      : isForBytes
-        ? whyNotForBytes(cluster, range, leader)
-        : (whyNoRoom(cluster, leader) ?? whyNoGain(cluster, range, leader) ?? whyNotDivided(cluster, leader)))
+  const blocked = whyBlocked(range)
+  if (blocked !== undefined) return blocked
+  const isFree = areSplitsFree(cluster, range)
+  if (!isFree && !isShortOfCpu(leader)) return 'leader-not-busy'
+  // No number of nodes helps a range that cannot split, so that reason comes before the others.
+  if (picture.loadSplit !== undefined && picture.loadSplit.kind !== 'key') return picture.loadSplit.kind
+  const reason = isFree ? whySmallEnough(cluster, range, leader) : whyNotForCpu(cluster, range, leader)
   if (reason !== undefined) return reason
-  if (picture.loadSplit?.kind !== 'key') return picture.loadSplit?.kind ?? 'no-sample'
+  if (picture.loadSplit === undefined) return 'no-sample'
+  if (isLoadNew) return 'load-is-new'
   if (cluster.splits >= splitsMax) return 'enough-under-way'
-  const { key, third = key } = picture.loadSplit
-  const isThird = !rangeSplitEagerly && !isForBytes && wantsThirds(cluster, range)
-  return { code: 'load', operator: { kind: 'split', rangeId, key: isThird ? third : key } }
+  return { code: 'load', operator: { kind: 'split', rangeId, key: picture.loadSplit.key } }
 }
 
 /** Splits before balancing if no move could make the range fit. Only the parts are then copied. */
 export function chooseEarlyLoadSplit(cluster: Projection, range: ProjectedRange): Choice {
   if (range.load === 0) return 'below-limits'
-  const isTooBusy = range.load > cluster.meanLoad && splitOutlook(cluster, range, range.load).pays
+  const isTooBusy = range.load > cluster.meanLoad && splitOutlook(cluster, range.load).pays
   return isTooBusy || isLimitedByBytes(cluster, range) ? chooseLoadSplit(cluster, range) : 'below-limits'
 }
 
@@ -72,6 +65,11 @@ export function isLimitedByBytes({ limits }: Projection, { voters }: ProjectedRa
   return limits.some((limit) => limit !== 'cpu') && !voters.some(isShortOfCpu)
 }
 
+/** The setting `rangeSplitEagerly` asks for splits whatever they cost. */
+function areSplitsFree(cluster: Projection, range: ProjectedRange): boolean {
+  return cluster.picture.settings.rangeSplitEagerly || isLimitedByBytes(cluster, range)
+}
+
 interface SplitOutlook {
   /** The share by which throughput would grow if the bottleneck's load fell to the mean. */
   readonly gain: number
@@ -79,11 +77,10 @@ interface SplitOutlook {
   readonly pays: boolean
 }
 
-/** Judges a split of `range`. `load` is that of the bottleneck. */
-export function splitOutlook(cluster: Projection, range: ProjectedRange, load: number): SplitOutlook {
-  const gain = cluster.meanLoad === 0 ? 0 : load / cluster.meanLoad - 1
-  const isCalm = cluster.picture.nowMs - Math.max(range.picture.lastChangedMs, cluster.lastUpMs) >= CALM_MS
-  return { gain, pays: 1 + gain >= (1 + SPLIT_COST) * (1 + (isCalm ? CALM_GAIN_MIN : GAIN_MIN)) }
+/** Judges a split that would relieve a node with this load. */
+export function splitOutlook({ meanLoad }: Projection, load: number): SplitOutlook {
+  const gain = meanLoad === 0 ? 0 : load / meanLoad - 1
+  return { gain, pays: 1 + gain >= (1 + SPLIT_COST) * (1 + GAIN_MIN) }
 }
 
 /** The load that only a split can divide. The node's followers can move away without one. */
@@ -91,28 +88,28 @@ export function ledLoad({ ranges }: Projection, node: ProjectedNode): number {
   return ranges.reduce((sum, { leader, load }) => (leader === node ? sum + load : sum), 0)
 }
 
-function isShortOfCpu({ utilization }: ProjectedNode): boolean {
-  return utilization.cpu >= FULL_UTILIZATION
+function isShortOfCpu({ limits, utilization }: ProjectedNode): boolean {
+  return limits.includes('cpu') && utilization.cpu >= FULL_UTILIZATION.cpu
 }
 
 /**
- * The number of ranges follows from the number of nodes alone, so no slow peer or client can raise
- * it.
+ * Free splits go on until each range is a small enough part of a node's share. The number of busy
+ * ranges thus follows from the number of nodes alone, and no slow peer or client can raise it.
  */
-function whyNotForBytes(cluster: Projection, range: ProjectedRange, leader: ProjectedNode): RefusalCode | undefined {
+function whySmallEnough(cluster: Projection, range: ProjectedRange, leader: ProjectedNode): RefusalCode | undefined {
+  const { rangeSplitEagerly, balanceTolerance } = cluster.picture.settings
+  const whyWithin = (part: number) => (range.load > part * cluster.meanLoad ? undefined : 'movable-whole')
+  if (rangeSplitEagerly) return whyWithin(1 + balanceTolerance)
   if (cluster.leading.every((node) => cluster.shareHost(node, leader))) return 'one-machine'
   // If every machine has a replica, each receives and writes as much after a split as before. Only
   // what the leader sends can be shared.
-  const known = cluster.picture.nodes[leader.at]
-  const isLeaderLinkLimit = known !== undefined && findBottleneck([known], ['link']) !== undefined
-  if (!isLeaderLinkLimit && countMachines(cluster.leading) <= range.voters.length) return 'no-room'
-  return range.load > BYTES_PART_MAX * cluster.meanLoad ? undefined : 'movable-whole'
+  const isLinkFull = leader.limits.includes('link') || leader.utilization.link >= FULL_UTILIZATION.link
+  if (!isLinkFull && countMachines(cluster.leading) <= range.voters.length) return 'no-room'
+  return whyWithin(BYTES_PART_MAX)
 }
 
-/** An eager split asks only whether one node would have more than its share of the requests. */
-function whyWithinShare({ requests, leading, picture }: Projection, range: ProjectedRange): RefusalCode | undefined {
-  const share = requests / leading.length
-  return range.requests > share * (1 + picture.settings.balanceTolerance) ? undefined : 'within-share'
+function whyNotForCpu(cluster: Projection, range: ProjectedRange, leader: ProjectedNode): RefusalCode | undefined {
+  return whyNoRoom(cluster, leader) ?? whyNoGain(cluster, range, leader) ?? whyNotDivided(cluster, leader)
 }
 
 /** A split divides the work of replicas, but not that of a gateway or of Raft snapshots. */
@@ -127,7 +124,6 @@ function whyNoRoom(cluster: Projection, leader: ProjectedNode): RefusalCode | un
   const isSibling = (node: ProjectedNode): boolean =>
     !node.isLeaving && node !== leader && node.machine === leader.machine
   if (!cluster.nodes.some((node) => isElsewhere(node) || isSibling(node))) return 'one-machine'
-  if (!isShortOfCpu(leader)) return 'leader-not-busy'
   const siblingsHelp = hasFreeCore(cluster, leader)
   const hasRoom = (node: ProjectedNode): boolean =>
     node.utilization.cpu <= leader.utilization.cpu - ROOM_MIN &&
@@ -137,8 +133,8 @@ function whyNoRoom(cluster: Projection, leader: ProjectedNode): RefusalCode | un
 
 function whyNoGain(cluster: Projection, range: ProjectedRange, leader: ProjectedNode): RefusalCode | undefined {
   // No move can bring the leader of this range near the mean.
-  if (splitOutlook(cluster, range, range.load).pays) return undefined
-  const { gain, pays } = splitOutlook(cluster, range, ledLoad(cluster, leader))
+  if (splitOutlook(cluster, range.load).pays) return undefined
+  const { gain, pays } = splitOutlook(cluster, ledLoad(cluster, leader))
   if (!pays) return gain < GAIN_MIN ? 'load-is-even' : 'would-not-pay'
   const gap = leader.load - Math.min(...cluster.leading.map(({ load }) => load))
   if (range.load <= gap / 2) return 'movable-whole'
@@ -148,19 +144,9 @@ function whyNoGain(cluster: Projection, range: ProjectedRange, leader: Projected
   return cluster.ranges.some(isMoving) ? 'load-is-moving' : undefined
 }
 
-/**
- * The fewest ranges suffice if each fills one node, or all of its nodes if it is mostly written.
- * Halving alone cannot make three such parts.
- */
-function wantsThirds({ meanLoad }: Projection, { load, followerLoad, voters }: ProjectedRange): boolean {
-  const nodesFilled = (load + (voters.length - 1) * followerLoad) / meanLoad
-  const parts = nodesFilled / (followerLoad > load / 2 ? voters.length : 1)
-  return parts < 1.7 || Math.round(parts) % 3 === 0
-}
-
 /** Each busy node on the leader's host takes one core. */
 function hasFreeCore(cluster: Projection, leader: ProjectedNode): boolean {
   const here = cluster.nodes.filter((node) => node.isUp && cluster.shareHost(node, leader))
   const cores = Math.max(0, ...here.map(({ at }) => cluster.picture.nodes[at]!.cores ?? 0))
-  return here.filter(isShortOfCpu).length < cores
+  return here.filter(({ utilization }) => utilization.cpu >= FULL_UTILIZATION.cpu).length < cores
 }

@@ -56,10 +56,11 @@ export type ActionCode =
   | 'replica-count'
   | 'leader-count'
   | 'load'
+  | 'exchange'
   | 'drain'
   | 'scatter'
   | 'size'
-  | 'small-and-cold'
+  | 'small-neighbours'
   | 'align-for-merge'
 
 export interface Decision extends Action {

@@ -16,7 +16,7 @@ test.each<[string, boolean, SmallPicture]>([
   ['replica-count', false, { nodes, ranges: Array(8).fill(on) }],
   ['leader-count', false, { nodes: ['', '', ''], ranges: Array(8).fill(on) }],
   ['failure-domain', false, { nodes: ['zone=a', 'zone=a', 'zone=b', 'zone=c'], ranges: [on] }],
-  ['small-and-cold', false, { nodes: ['', '', ''], ranges: [on, [2, 1, 3]].map((on) => ({ on, bytes: 1 })) }],
+  ['small-neighbours', false, { nodes: ['', '', ''], ranges: [on, [2, 1, 3]].map((on) => ({ on, bytes: 1 })) }],
   ['load', false, { nodes, settings: { rangeSplitEagerly: true }, ranges: [busy] }],
 ])('%s goes on during a pause: %s', (code, goesOn, small) => {
   const picture = smallPicture(small)

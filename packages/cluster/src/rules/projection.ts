@@ -1,8 +1,9 @@
 import { assert, type NodeId, type RangeId } from '@cordillera/base'
 import { type ReplicaPlace, SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import { bottlenecksOf } from './bottleneck.js'
+import { limitsOf } from './bottleneck.js'
 import { type ClusterPicture, diskBytesOf, type NodePicture, type RangePicture } from './cluster-picture.js'
 import { isDead, isTrusted } from './contact.js'
+import { Headroom } from './headroom.js'
 import { effectiveReplicas, systemReplicas } from './initial-placement.js'
 import { pairDiversity } from './locality.js'
 import { countMachines, isSameHost, machineOf, type OnMachine } from './machines.js'
@@ -16,7 +17,6 @@ import {
   loadOf,
   NO_USAGE,
   oracleUsage,
-  RESOURCES,
   type Resource,
   type Usage,
   type Utilization,
@@ -41,6 +41,7 @@ export interface ProjectedNode {
   /** An unhealthy node that `receives` still declines some leaderships. See `wouldDecline`. */
   readonly isUnhealthy: boolean
   readonly utilization: Utilization
+  readonly limits: readonly Resource[]
   replicas: number
   diskBytes: number
   leaders: number
@@ -100,24 +101,25 @@ export class Projection {
   readonly leading: readonly ProjectedNode[]
   readonly ranges: readonly ProjectedRange[]
   readonly shares: Shares
-  /** The resources that load is measured in: those that were lately full, or else CPU time. */
+  /** The resources that are a limit on some node. */
   readonly limits: readonly Resource[]
+  /** The resources that load is measured in: the limits, or else CPU time. */
+  readonly loadResources: readonly Resource[]
   /** The target number of voters for data ranges. */
   readonly replicas: number
   /** Counts nodes that are still decommissioning, so that ranges do not shrink as they leave. */
   readonly replicasMax: number
   /** The load of each node that may lead, if all load were spread evenly over them. */
   readonly meanLoad: number
-  /** Reads and writes per second, in all ranges. */
-  readonly requests: number
-  /** When a node last joined or came back. */
-  readonly lastUpMs: number
+  /** The activity of all ranges, divided by the nodes that may lead. */
+  readonly meanActivity: number
   readonly #systemReplicas: number
   splits = 0
   readonly #nodeById = new Map<NodeId, ProjectedNode>()
   readonly #rangeById = new Map<RangeId, ProjectedRange>()
   readonly #distances: Float64Array
   readonly #bestDiversity = new Map<number, number>()
+  #headroom: Headroom | undefined
 
   constructor(picture: ClusterPicture) {
     this.picture = picture
@@ -136,14 +138,20 @@ export class Projection {
     this.replicasMax = effectiveReplicas(replicas, registered)
     this.#systemReplicas = Math.max(this.replicas, systemReplicas(replicas, { staying, living }))
     this.limits = limitsOf(picture.nodes)
+    this.loadResources = this.limits.length > 0 ? this.limits : ['cpu']
     const weights = this.#weigh()
     this.ranges = picture.ranges.map((range, at) => this.#place(range, at, weights))
     this.shares = new Shares(picture, nodes)
     for (const operator of picture.underWay) this.apply(operator, 'under-way')
-    this.lastUpMs = Math.max(0, ...picture.nodes.map(({ contact }) => (contact.kind === 'up' ? contact.sinceMs : 0)))
-    this.requests = this.ranges.reduce((sum, { requests }) => sum + requests, 0)
+    this.meanActivity = this.ranges.reduce((sum, { activity }) => sum + activity, 0) / Math.max(1, this.leading.length)
     this.meanLoad =
       loadOf(nodes.reduce((sum, { usage }) => addUsage(sum, usage), NO_USAGE)) / Math.max(1, this.leading.length)
+  }
+
+  /** Built on first use, because few rounds find busy neighbours that could merge. */
+  get headroom(): Headroom {
+    this.#headroom ??= new Headroom(this.picture)
+    return this.#headroom
   }
 
   replicasOf(range: ProjectedRange): number {
@@ -212,7 +220,7 @@ export class Projection {
     for (const range of ranges)
       total = addUsage(addUsage(total, leaderUsage(range, followers)), followerUsage(range), followers)
     const mean = addUsage(NO_USAGE, total, 1 / Math.max(1, this.leading.length))
-    return weightsOf(this.limits, mean, Math.max(1, settings.balanceLoadMinPerSec))
+    return weightsOf(this.loadResources, mean, Math.max(1, settings.balanceLoadMinPerSec))
   }
 
   #place(picture: RangePicture, at: number, weights: Weights): ProjectedRange {
@@ -267,7 +275,7 @@ export class Projection {
     const known = this.#nodeById.get(nodeId)
     if (known !== undefined) return known
     const status = { isUp: true, isDead: false, isLeaving: false, receives: false, mayLead: false, isUnhealthy: false }
-    const unknown = newNode({ nodeId }, -1, { utilization: IDLE, ...status })
+    const unknown = newNode({ nodeId }, -1, { utilization: IDLE, limits: [], ...status })
     this.#nodeById.set(nodeId, unknown)
     return unknown
   }
@@ -360,12 +368,6 @@ function use(node: ProjectedNode, usage: Usage, sign: 1 | -1): void {
   node.load = loadOf(node.usage)
 }
 
-function limitsOf(nodes: readonly NodePicture[]): Resource[] {
-  const bottlenecks = bottlenecksOf(nodes)
-  const limits = RESOURCES.filter((limit) => bottlenecks.some(({ resource }) => resource === limit))
-  return limits.length > 0 ? limits : ['cpu']
-}
-
 function projectNode(picture: ClusterPicture, node: NodePicture, at: number, isOverworked: boolean): ProjectedNode {
   const { membership, contact, isUnhealthy } = node
   const isUp = contact.kind === 'up'
@@ -378,12 +380,13 @@ function projectNode(picture: ClusterPicture, node: NodePicture, at: number, isO
     mayLead: receives && isTrusted(contact, picture.nowMs, picture.settings.leaderGraceMs),
     isUnhealthy,
     utilization: node.utilization,
+    limits: node.limits,
   })
 }
 
 type NodeStatus = Pick<
   ProjectedNode,
-  'isUp' | 'isDead' | 'isLeaving' | 'receives' | 'mayLead' | 'isUnhealthy' | 'utilization'
+  'isUp' | 'isDead' | 'isLeaving' | 'receives' | 'mayLead' | 'isUnhealthy' | 'utilization' | 'limits'
 >
 
 function newNode(node: OnMachine, at: number, status: NodeStatus): ProjectedNode {

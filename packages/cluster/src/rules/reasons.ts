@@ -14,6 +14,7 @@ const WAIT_REASONS = {
   'no-sample': 'no split key found yet: samples are too few, or no key divides the requests evenly',
   'leader-copying': 'the leader may be busy only because it is copying replicas',
   'load-is-moving': 'busy ranges are still moving, which may relieve the leader without a split',
+  'load-is-new': 'much of the load has only just moved to its ranges; placement follows it if it stays',
   'paired-elsewhere': 'this range or its right neighbour is already part of another merge',
 }
 
@@ -36,7 +37,6 @@ export const REASONS = {
   'load-is-even': 'its ranges cost no more than those of the other nodes; spread the clients over all nodes',
   'leader-is-gateway':
     'most requests enter the cluster at the leader, and a split would not divide that work; spread the clients over all nodes',
-  'within-share': "the range serves no more than one node's share of the requests",
   'movable-whole': 'the load of this range is small enough to move to another node without a split',
   'system-range': 'this rule does not apply to the system range',
   'no-right-neighbour': 'this is the last range',
@@ -44,6 +44,7 @@ export const REASONS = {
   'pinned-boundary': 'its end key was set by hand or when the cluster was created',
   'too-large': 'this range and its right neighbour are too large to merge',
   'too-busy': 'this range and its right neighbour were recently too busy to merge',
+  'may-overload': 'a merge would give a node more load than any node has been seen to carry',
   'loses-spread': 'the move that this needs would leave a range less spread over failure domains',
 }
 

@@ -63,7 +63,7 @@ export function* bottleneckSteps(picture: ClusterPicture): Generator<void, Bottl
   const bottleneck = findBottleneck(picture.nodes, among)
   if (bottleneck === undefined) return null
   const { nodeId, resource, utilization } = bottleneck
-  const isFull = utilization >= FULL_UTILIZATION
+  const isFull = utilization >= FULL_UTILIZATION[resource]
   const otherNodes = bottlenecksOf(picture.nodes)
     .filter((other) => other.resource === resource && other.nodeId !== nodeId)
     .map((other) => other.nodeId)

@@ -5,12 +5,15 @@
 export const RESOURCES = ['cpu', 'link', 'disk'] as const
 export type Resource = (typeof RESOURCES)[number]
 
-/** For each resource, the share of the last seconds in which requests had to wait for it. */
+/** For each resource, the share of the last seconds in which it worked (CPU) or had a queue. */
 export type Utilization = Readonly<Record<Resource, number>>
 export const IDLE: Utilization = { cpu: 0, link: 0, disk: 0 }
 
-/** A resource is full at this utilization. Closer to 1, queues are already long. */
-export const FULL_UTILIZATION = 0.8
+/**
+ * The utilization at which each resource is full. Above it, a CPU's queues are already long. A link
+ * or a disk is measured by its queue, which drains between batches even when it sets the pace.
+ */
+export const FULL_UTILIZATION: Utilization = { cpu: 0.8, link: 0.5, disk: 0.5 }
 
 /** The requests that the leader of a range serves. */
 export interface Rates {
@@ -68,6 +71,11 @@ export const NO_USAGE: Usage = { cpu: 0, written: 0, sent: 0 }
 export function addUsage(a: Usage, b: Usage, factor = 1): Usage {
   if (b === NO_USAGE) return a
   return { cpu: a.cpu + factor * b.cpu, written: a.written + factor * b.written, sent: a.sent + factor * b.sent }
+}
+
+/** Builds each part from the same part of `a` and `b`. */
+export function combineUsage(a: Usage, b: Usage, combine: (a: number, b: number) => number): Usage {
+  return { cpu: combine(a.cpu, b.cpu), written: combine(a.written, b.written), sent: combine(a.sent, b.sent) }
 }
 
 /** The *load* of a node or a range is its largest usage, once {@link Weights} are applied. */

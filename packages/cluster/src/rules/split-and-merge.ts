@@ -1,6 +1,7 @@
 import { SYSTEM_RANGE_ID, splitKeyspace } from '@cordillera/ranges'
 import { replacement, transfer, whyBlocked, whyNotMovable, whyNotMovableTo, wouldDecline } from './candidates.js'
 import type { PlacementSettings } from './cluster-picture.js'
+import { BYTES_PART_MAX } from './load-splits.js'
 import type { Choice } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
 import type { RefusalCode } from './reasons.js'
@@ -16,18 +17,30 @@ export function chooseSizeSplit(cluster: Projection, range: ProjectedRange): Cho
   return { code: 'size', operator: { kind: 'split', rangeId } }
 }
 
-/** Pairs neighbours for merging, from the left. Balancing then leaves their replicas alone. */
+/**
+ * Pairs neighbours for merging. Balancing then leaves their replicas alone. Those that share the most
+ * nodes come first, so a pair whose replicas have begun to move is chosen again in the next round.
+ */
 export function pairForMerges(cluster: Projection): void {
   const { ranges, picture } = cluster
-  const pairsMax = Math.min(picture.settings.mergesMax, ranges.length - picture.settings.rangesMin)
-  let pairs = 0
-  for (let i = 0; i + 1 < ranges.length && pairs < pairsMax; i++) {
-    const [left, right] = [ranges[i]!, ranges[i + 1]!]
-    if (whyNotMerged(cluster, left, right) !== undefined || whyNotPaired(cluster, left, right) !== undefined) continue
+  let pairsLeft = Math.min(picture.settings.mergesMax, ranges.length - picture.settings.rangesMin)
+  const byMoves: ProjectedRange[][] = []
+  for (let at = 0; pairsLeft > 0 && at + 1 < ranges.length; at++) {
+    const [left, right] = [ranges[at]!, ranges[at + 1]!]
+    if (whyNotMerged(cluster, left, right) !== undefined) continue
+    const moves = left.members.filter((node) => !right.members.includes(node)).length
+    byMoves[moves] ??= []
+    byMoves[moves].push(left)
+  }
+  for (const left of byMoves.flat()) {
+    const right = ranges[left.at + 1]!
+    if (left.partner !== undefined || right.partner !== undefined) continue
+    // The pairs before it may have used up the headroom.
+    if ((whyTooBusy(cluster, left, right) ?? whyNotPaired(cluster, left, right)) !== undefined) continue
+    if (!areCold(cluster, left, right)) cluster.headroom.reserve(left.picture, right.picture)
     left.partner = right
     right.partner = left
-    pairs++
-    i++
+    if (--pairsLeft === 0) return
   }
 }
 
@@ -43,16 +56,41 @@ function whyNotPaired(cluster: Projection, left: ProjectedRange, right: Projecte
 }
 
 /** A merged range must stay within half the split limits, so that it is not split again. */
-function whyNotMerged({ picture }: Projection, left: ProjectedRange, right: ProjectedRange): RefusalCode | undefined {
+function whyNotMerged(cluster: Projection, left: ProjectedRange, right: ProjectedRange): RefusalCode | undefined {
+  const { picture } = cluster
   const { rangeMergeBytes, rangeSplitBytes, mergeCooldownMs } = picture.settings
   if (left.rangeId === SYSTEM_RANGE_ID || right.rangeId === SYSTEM_RANGE_ID) return 'system-range'
   const [a, b] = [left.picture, right.picture]
   if (Math.max(a.bytes, b.bytes) >= rangeMergeBytes || a.bytes + b.bytes > rangeSplitBytes / 2) return 'too-large'
-  if (a.loadMaxPerSec + b.loadMaxPerSec > coldPerSec(picture.settings)) return 'too-busy'
   if (picture.nowMs - Math.max(a.lastChangedMs, b.lastChangedMs) < mergeCooldownMs) return 'cooldown'
   if (b.startIsPinned === true) return 'pinned-boundary'
   const boundary = splitKeyspace(b.descriptor.start)
-  return boundary === undefined || boundary.key === '' ? 'keyspace-boundary' : undefined
+  if (boundary === undefined || boundary.key === '') return 'keyspace-boundary'
+  return whyTooBusy(cluster, left, right)
+}
+
+/** Undoes the splits for load whose reason has gone. See decision 0017. */
+function whyTooBusy(cluster: Projection, left: ProjectedRange, right: ProjectedRange): RefusalCode | undefined {
+  const { settings } = cluster.picture
+  if (areCold(cluster, left, right)) return undefined
+  // Eager splits would undo the merge at once. Without splits for load, nothing could undo it.
+  if (settings.rangeSplitEagerly || settings.splitLoadPerSec === Number.POSITIVE_INFINITY) return 'too-busy'
+  if (cluster.limits.length > 0) {
+    // Each node still needs several busy ranges, but not those that a hot spot has left behind.
+    const partMax = BYTES_PART_MAX / 2
+    const peak = left.picture.loadMaxPerSec + right.picture.loadMaxPerSec
+    const isLight = peak <= partMax * cluster.meanActivity && left.load + right.load <= partMax * cluster.meanLoad
+    return isLight ? undefined : 'too-busy'
+  }
+  // A range that has just fallen silent no longer shows what its requests cost.
+  const isSilenced = ({ activity, picture }: ProjectedRange) =>
+    activity === 0 && picture.loadMaxPerSec > coldPerSec(settings)
+  if (isSilenced(left) || isSilenced(right)) return 'too-busy'
+  return cluster.headroom.admits(left.picture, right.picture) ? undefined : 'may-overload'
+}
+
+function areCold({ picture }: Projection, left: ProjectedRange, right: ProjectedRange): boolean {
+  return left.picture.loadMaxPerSec + right.picture.loadMaxPerSec <= coldPerSec(picture.settings)
 }
 
 function coldPerSec({ splitLoadPerSec, balanceLoadMinPerSec }: PlacementSettings): number {
@@ -63,9 +101,7 @@ function coldPerSec({ splitLoadPerSec, balanceLoadMinPerSec }: PlacementSettings
 export function chooseMerge(cluster: Projection, left: ProjectedRange): Choice {
   const right = cluster.ranges[left.at + 1]
   if (right === undefined) return 'no-right-neighbour'
-  const reason = whyNotMerged(cluster, left, right)
-  if (reason !== undefined) return reason
-  if (left.partner !== right) return whyUnpaired(cluster, left, right)
+  if (left.partner !== right) return whyNotMerged(cluster, left, right) ?? whyUnpaired(cluster, left, right)
   const blocked = whyBlocked(left) ?? whyBlocked(right)
   return blocked ?? chooseAlignment(cluster, left, right)
 }
@@ -81,7 +117,7 @@ function chooseAlignment(cluster: Projection, left: ProjectedRange, right: Proje
   const wanted = left.members.filter((node) => !right.members.includes(node))
   const unwanted = right.members.filter((node) => !left.members.includes(node))
   if (wanted.length === 0 && unwanted.length === 0) {
-    return { code: 'small-and-cold', operator: { kind: 'merge', rangeId: left.rangeId, rightId: right.rangeId } }
+    return { code: 'small-neighbours', operator: { kind: 'merge', rangeId: left.rangeId, rightId: right.rangeId } }
   }
   // A leader cannot be replaced, so it hands over once the other replicas are in place.
   const movable = unwanted.filter((node) => node !== right.leader || right.voters.length === 1)

@@ -6,8 +6,10 @@ import { NOW_MS, smallPicture } from './testing/small-picture.js'
 function afterCalm(...rates: number[]): number[] {
   const steady = new SteadyLoads()
   const report = (second: number, reported: number[]) => {
-    const { ranges } = smallPicture({ nodes: [''], ranges: reported.map((readsPerSec) => ({ on: [1], readsPerSec })) })
-    return steady.smooth(ranges, NOW_MS + 1_000 * second).map(({ readsPerSec }) => Math.round(readsPerSec))
+    const picture = smallPicture({ nodes: [''], ranges: reported.map((readsPerSec) => ({ on: [1], readsPerSec })) })
+    return steady
+      .smooth({ ...picture, nowMs: NOW_MS + 1_000 * second })
+      .map(({ readsPerSec }) => Math.round(readsPerSec))
   }
   for (let second = 0; second < 120; second++) report(second, [1_000, 1_000])
   return report(120, rates)

@@ -1,6 +1,7 @@
 import type { RangeId } from '@cordillera/base'
-import type { RangePicture } from './cluster-picture.js'
-import { activityOf, scaleRates } from './resources.js'
+import { limitsOf } from './bottleneck.js'
+import type { ClusterPicture, RangePicture } from './cluster-picture.js'
+import { activityOf, leaderUsage, type Rates, scaleRates } from './resources.js'
 
 /**
  * A range's share of the requests is averaged over at most this long. That evens out noise, and
@@ -11,15 +12,28 @@ const WINDOW_MS = 60_000
 const JUMP_FACTOR = 2
 /** A leader measures the load of a new range and samples its keys within this time. */
 export const SETTLING_MS = 9_000
+/**
+ * The time over which a load that has moved to other ranges comes to count as lasting. Spreading a
+ * hot spot takes about a minute, which is wasted on one that moves on sooner.
+ */
+const LASTING_MS = 100_000
+/**
+ * The rules wait while more than this share of the load is new. So they follow a hot spot with four
+ * fifths of the load after a minute and a half, and one with half of it after 40 seconds.
+ */
+const NEW_SHARE_MAX = 1 / 3
 
 interface Average {
-  share: number
-  sinceMs: number
-  atMs: number
+  /** The epoch's version. A split or merge restarts the average. */
+  readonly version: number
+  readonly sinceMs: number
+  readonly share: number
+  /** A slower average, which does not restart when the share jumps. */
+  readonly lastingShare: number
 }
 
 /**
- * Keeps noise in the reported loads from moving leaders. A leader cannot do that: its average would
+ * Keeps noise and passing hot spots from moving leaders. A leader cannot do that: its average would
  * restart with every transfer, and so cause the next one.
  *
  * It averages each range's *share* of all requests. So nothing lags when the whole cluster speeds
@@ -27,28 +41,49 @@ interface Average {
  */
 export class SteadyLoads {
   #averages = new Map<RangeId, Average>()
+  #atMs = 0
+  #limits = ''
+  /** See `PlacementSettings.isLoadNew`. */
+  isLoadNew = false
 
-  smooth(ranges: readonly RangePicture[], nowMs: number): RangePicture[] {
-    const total = ranges.reduce((sum, range) => sum + activityOf(range), 0)
+  smooth({ ranges, nodes, nowMs }: Pick<ClusterPicture, 'ranges' | 'nodes' | 'nowMs'>): RangePicture[] {
+    const limits = limitsOf(nodes).join()
+    const sizeOf = limits === 'cpu' ? cpuTimeOf : activityOf
+    const total = ranges.reduce((sum, range) => sum + sizeOf(range), 0)
     const former = this.#averages
+    const elapsedMs = nowMs - this.#atMs
+    // A new limit has its own half minute of evidence.
+    const isWatching = limits !== '' && limits === this.#limits
+    this.#limits = limits
     this.#averages = new Map()
-    return ranges.map((range) => {
-      const share = total === 0 ? 0 : activityOf(range) / total
-      if (share === 0 || nowMs - range.lastChangedMs < SETTLING_MS) return range
-      const { rangeId } = range.descriptor
-      const average = advance(former.get(rangeId), share, nowMs)
-      this.#averages.set(rangeId, average)
-      return average.share === share ? range : { ...range, ...scaleRates(range, average.share / share) }
+    this.#atMs = nowMs
+    let newShare = 0
+    const smoothed = ranges.map((range) => {
+      const latest = total === 0 ? 0 : sizeOf(range) / total
+      if (latest === 0) return range
+      const { rangeId, epoch } = range.descriptor
+      const { version } = epoch
+      const known = former.get(rangeId) ?? { version, sinceMs: nowMs, share: 0, lastingShare: 0 }
+      const isReshaped = known.version !== version || nowMs - range.lastChangedMs < SETTLING_MS
+      const restarts = isReshaped || latest > known.share * JUMP_FACTOR || latest < known.share / JUMP_FACTOR
+      const sinceMs = restarts ? nowMs : known.sinceMs
+      const share = restarts ? latest : blend(known.share, latest, elapsedMs, Math.min(WINDOW_MS, nowMs - sinceMs))
+      const lastingShare = isWatching && !isReshaped ? blend(known.lastingShare, latest, elapsedMs, LASTING_MS) : latest
+      this.#averages.set(rangeId, { version, sinceMs, share, lastingShare })
+      newShare += Math.max(0, share - lastingShare)
+      return share === latest ? range : { ...range, ...scaleRates(range, share / latest) }
     })
+    this.isLoadNew = newShare > NEW_SHARE_MAX
+    return smoothed
   }
 }
 
-function advance(average: Average | undefined, share: number, nowMs: number): Average {
-  if (average === undefined || share > average.share * JUMP_FACTOR || share < average.share / JUMP_FACTOR)
-    return { share, sinceMs: nowMs, atMs: nowMs }
-  if (nowMs === average.atMs) return average
-  const weight = Math.min(1, (nowMs - average.atMs) / Math.min(WINDOW_MS, nowMs - average.sinceMs))
-  average.share += (share - average.share) * weight
-  average.atMs = nowMs
-  return average
+/** Large values would hide the many small requests that keep a CPU busy. */
+function cpuTimeOf(rates: Rates): number {
+  return leaderUsage(rates, 0).cpu
+}
+
+/** One step of a moving average. */
+function blend(average: number, latest: number, elapsedMs: number, windowMs: number): number {
+  return elapsedMs === 0 ? average : average + (latest - average) * Math.min(1, elapsedMs / windowMs)
 }

@@ -184,7 +184,7 @@ export const NODE_METRICS = [
   ...RESOURCES.map((resource) =>
     gauge(
       `utilization_ratio{resource="${resource}"}`,
-      'Share of the last seconds in which work waited for the resource; full from 0.8',
+      'Share of the last seconds in which the CPU worked (full from 0.8), or the link or disk had a queue (full from 0.5)',
       ({ resources }) => resources.utilization[resource],
     ),
   ),

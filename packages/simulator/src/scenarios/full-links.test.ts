@@ -56,7 +56,8 @@ test('puts on full links gain from growing to six nodes', { timeout: 300_000 }, 
   const { cluster, outcomes, startLoad, putsPerSec, userRanges } = await start(6)
   for (const { address } of cluster.machines) cluster.network.narrowHost(address, LINK_BYTES_PER_MS, { queueMs: 250 })
   startLoad()
-  await cluster.clock.run(30_000)
+  // An election on the full link can start the half minute of evidence again, on another node.
+  expect(await cluster.clock.runUntil(() => userRanges() > 1, 120_000)).toBe(true)
   for (const machine of cluster.machines.slice(3)) machine.start()
   await cluster.clock.run(60_000)
   // A put enters three nodes, so no placement on the first three could reach this. Real links get
@@ -71,7 +72,7 @@ test('gets that fill a link split their range, although its queue drains between
   const { cluster, startLoad, userRanges } = await start(3)
   for (const { address } of cluster.machines) cluster.network.narrowHost(address, LINK_BYTES_PER_MS, { queueMs: 250 })
   startLoad('gets')
-  await cluster.clock.run(30_000)
+  await cluster.clock.run(50_000)
   expect(userRanges()).toBeGreaterThan(1)
 })
 
@@ -81,6 +82,6 @@ test.each(['client', 'follower'])('the slow link of one %s causes no splits', as
   cluster.network.narrowHost('client:1', LINK_BYTES_PER_MS / 2)
   if (slow === 'follower') cluster.network.narrowHost(follower.address, LINK_BYTES_PER_MS / 4)
   startLoad()
-  await cluster.clock.run(30_000)
+  await cluster.clock.run(60_000)
   expect(userRanges()).toBe(1)
 })

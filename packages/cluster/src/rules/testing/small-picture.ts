@@ -9,13 +9,13 @@ import {
 } from '../cluster-picture.js'
 import { parseLocality } from '../locality.js'
 import type { Operator } from '../operator.js'
-import { IDLE, NO_RATES, type Utilization } from '../resources.js'
+import { FULL_UTILIZATION, IDLE, NO_RATES, RESOURCES, type Utilization } from '../resources.js'
 
 /** Shorthand for tests. Nodes count from 1. A range is a list of nodes, leader first. */
 export interface SmallPicture {
   /** One locality per node. */
   readonly nodes: readonly string[]
-  /** One per node. A number stands for the CPU. The default is 0. */
+  /** One per node. A number stands for the CPU. The default is 0. A full resource is a limit. */
   readonly utilizations?: readonly (number | Partial<Utilization>)[]
   /** By node: the first node of its machine. */
   readonly machines?: Readonly<Record<number, NodeId>>
@@ -65,6 +65,7 @@ function nodePicture(
   state: string | undefined,
   utilization: number | Partial<Utilization> = 0,
 ): NodePicture {
+  const measured = { ...IDLE, ...(typeof utilization === 'number' ? { cpu: utilization } : utilization) }
   const isDown = state === 'down' || state === 'dead'
   return {
     nodeId,
@@ -73,8 +74,8 @@ function nodePicture(
     contact: { kind: isDown ? 'down' : 'up', sinceMs: state === 'down' ? NOW_MS - 1000 : 0 },
     isUnhealthy: false,
     peerAddress: `node-${nodeId}:7100`,
-    utilization: { ...IDLE, ...(typeof utilization === 'number' ? { cpu: utilization } : utilization) },
-    limits: [],
+    utilization: measured,
+    limits: RESOURCES.filter((resource) => measured[resource] >= FULL_UTILIZATION[resource]),
   }
 }
 

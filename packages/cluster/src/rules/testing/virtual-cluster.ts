@@ -11,24 +11,28 @@ import {
 import { type Contact, nextContact } from '../contact.js'
 import { decide } from '../decide.js'
 import { afterMove } from '../forecast.js'
+import { LASTING_SECONDS, Limits } from '../limits.js'
 import { parseLocality } from '../locality.js'
 import { machineOf } from '../machines.js'
 import type { Decision, Operator } from '../operator.js'
+import { ProvenUsage } from '../proven-usage.js'
 import {
+  activityOf,
+  addRates,
   addUsage,
   BYTES_PER_REQUEST,
-  FULL_UTILIZATION,
   followerUsage,
   IDLE,
   leaderUsage,
   NO_USAGE,
   oracleUsage,
   type Rates,
-  RESOURCES,
   type Resource,
+  scaleRates,
   type Utilization,
 } from '../resources.js'
 import { SteadyLoads } from '../steady-loads.js'
+import { cutWithin, ratesOf, ratesWithin, type Stream, type Stretch, sampleWithin } from './traffic.js'
 
 export interface VirtualNode {
   readonly nodeId: NodeId
@@ -41,9 +45,11 @@ export interface VirtualNode {
   disk?: VirtualDisk
   /** Replaces the cluster's capacity. */
   capacity?: Capacity
-  /** Set by {@link VirtualCluster.saturate}. */
+  /** Another program fills this resource, whatever the requests need. */
+  hiccup?: Resource | undefined
+  /** Set by {@link VirtualCluster.serve} and {@link VirtualCluster.saturate}. */
   utilization: Utilization
-  readonly fullAtMs: Partial<Record<Resource, number>>
+  readonly limits: Limits
 }
 
 export interface VirtualDisk {
@@ -65,7 +71,12 @@ export interface VirtualRange {
   compression: number
   /** Requests per second. */
   load: number
-  loadMaxPerSec: number
+  /** The shares of reads, writes and bytes in its load. Defaults to the mix of the cluster. */
+  mix?: Rates
+  /** The peak activity of each recent minute, newest first. */
+  peaks: number[]
+  stretch: Stretch
+  isPinned?: boolean
   lastChangedMs: number
 }
 
@@ -82,12 +93,12 @@ const SAMPLING_MS = 7_000
  * the second.
  */
 const RELEASE_MS = { real: 60_000, expected: 120_000 }
-const LIMIT_MS = 600_000
-const LOAD_SPLIT = { kind: 'key', key: 'half', third: 'third' } as const
+const PEAK_MINUTES = 6
 
 /**
  * A model in virtual time. Operators take time, and fail if their nodes go down meanwhile. Nodes
- * can have disks that fill, and limits on their CPU time, link and disk bandwidth.
+ * can have disks that fill, and limits on their CPU time, link and disk bandwidth. Each range has a
+ * fixed load, unless {@link serve} brings requests that change with time.
  */
 export class VirtualCluster {
   readonly nodes: VirtualNode[] = []
@@ -97,21 +108,23 @@ export class VirtualCluster {
   bytesPerSec = 32 << 20
   /** Maps true load to reported load, so that tests can add noise. */
   observed: (load: number, rangeId: RangeId) => number = (load) => load
-  /** The share of all requests that are writes. */
+  /** The share of writes in the ranges without a mix of their own. */
   writeShare = 0
-  /** The size of each request's value. */
+  /** The size of their values. */
   valueBytes = 0
   /** Of each node. See {@link saturate}. */
   capacity: Capacity = {}
   /** Returns the share of a store's room that its flushes and compactions take right now. */
   diskNoise = (): number => 0
-  /** Where a split by load cuts, given the share of the load that it aims at. */
-  splitShare = (wanted: number): number => wanted
+  /** Returns the share of the load that the left part of a split gets. */
+  splitShare = (): number => 1 / 2
   nowMs = 1_000_000
   running: Running[] = []
   readonly done = new Map<Operator['kind'], number>()
   #lastId = 1_000_000
+  #streams: readonly Stream[] = []
   readonly #steady = new SteadyLoads()
+  readonly #proven = new ProvenUsage()
   #departed: { readonly nodeId: NodeId; readonly bytes: number; readonly atMs: number }[] = []
 
   constructor(localities: readonly string[], settings: Partial<PlacementSettings> = {}) {
@@ -127,7 +140,8 @@ export class VirtualCluster {
     const descriptor = { rangeId, start, end: null, epoch: { version: 1, confVersion: 1 }, replicas }
     const last = this.ranges.at(-1)
     if (last !== undefined) last.descriptor = { ...last.descriptor, end: start }
-    const range = { descriptor, leader: nodes[0]!, bytes, compression, load, loadMaxPerSec: load, lastChangedMs: 0 }
+    const stretch = { from: this.ranges.length, to: this.ranges.length + 1 }
+    const range = { descriptor, leader: nodes[0]!, bytes, compression, load, peaks: [load], stretch, lastChangedMs: 0 }
     this.ranges.push(range)
     return range
   }
@@ -146,10 +160,17 @@ export class VirtualCluster {
         return this.contact.kind === 'up'
       },
       utilization: IDLE,
-      fullAtMs: {},
+      limits: new Limits(),
     }
     this.nodes.push(node)
     return node
+  }
+
+  /** Makes the resource a limit of node 1 for as long as a test runs, without a load that fills it. */
+  limit(resource: Resource): this {
+    for (let second = 0; second < LASTING_SECONDS; second++)
+      this.node(1).limits.onSecond({ ...IDLE, [resource]: 1 }, Number.POSITIVE_INFINITY)
+    return this
   }
 
   setUp(nodeIds: readonly NodeId[], isUp: boolean): void {
@@ -165,6 +186,7 @@ export class VirtualCluster {
       nodes: this.nodes.map((node) => this.#pictureOfNode(node)),
       ranges: this.ranges.map((range) => this.#pictureOf(range)),
       underWay: this.running.map(({ operator }) => operator),
+      provenUsage: this.#proven.usage,
     }
   }
 
@@ -173,8 +195,12 @@ export class VirtualCluster {
     this.nowMs += STEP_MS
     this.#finish()
     this.#elect()
-    const picture = this.picture()
-    const decisions = decideFor({ ...picture, ranges: this.#steady.smooth(picture.ranges, this.nowMs) })
+    this.#measure()
+    const reported = this.picture()
+    const ranges = this.#steady.smooth(reported)
+    const picture = { ...reported, ranges, settings: { ...this.settings, isLoadNew: this.#steady.isLoadNew } }
+    this.#proven.observe(picture)
+    const decisions = decideFor(picture)
     for (const { operator } of decisions)
       this.running.push({ operator, doneAtMs: this.nowMs + this.durationMs(operator) })
     return decisions
@@ -234,23 +260,49 @@ export class VirtualCluster {
    * rate.
    */
   saturate(): number {
+    return this.#runLoad(Number.POSITIVE_INFINITY)
+  }
+
+  /** Saturates the cluster until its fullest resource is a limit, without a round of the rules. */
+  overload(): void {
+    this.saturate()
+    for (let second = 0; second < LASTING_SECONDS; second++) this.#measure()
+  }
+
+  /** Clients send these requests, or as many as the fullest resource allows. Returns their rate. */
+  serve(streams: readonly Stream[]): number {
+    this.#streams = streams
+    for (const range of this.ranges) setRates(range, ratesWithin(streams, range.stretch))
+    return this.#runLoad(1)
+  }
+
+  #runLoad(factorMax: number): number {
     const shares = this.#sharesOfCapacity()
-    const most = Math.max(...shares.flatMap((share) => Object.values(share)))
+    const factor = Math.min(factorMax, 1 / Math.max(...shares.flatMap((share) => Object.values(share))))
     for (const [i, node] of this.nodes.entries()) {
       const { cpu, link, disk } = shares[i]!
       // Nodes measure a link or a disk by its queue, so they see nothing until it is nearly full.
-      const byQueue = (share: number): number => (share / most > 0.95 ? 1 : 0)
-      node.utilization = { cpu: cpu / most, link: byQueue(link), disk: byQueue(disk) }
-      for (const resource of RESOURCES)
-        if (node.utilization[resource] >= FULL_UTILIZATION) node.fullAtMs[resource] = this.nowMs
+      const byQueue = (share: number): number => (share * factor > 0.95 ? 1 : 0)
+      const hiccup = node.hiccup && { [node.hiccup]: 1 }
+      node.utilization = { cpu: cpu * factor, link: byQueue(link), disk: byQueue(disk), ...hiccup }
     }
-    for (const range of this.ranges) range.load /= most
+    for (const range of this.ranges) range.load *= factor
     return this.ranges.reduce((sum, { load }) => sum + load, 0)
+  }
+
+  /** Does what the meters of the nodes do once a second. */
+  #measure(): void {
+    for (const { limits, utilization } of this.nodes) limits.onSecond(utilization, this.nowMs)
+    const isNewMinute = this.nowMs % 60_000 < STEP_MS
+    for (const range of this.ranges) {
+      if (isNewMinute) range.peaks = [0, ...range.peaks].slice(0, PEAK_MINUTES)
+      range.peaks[0] = Math.max(range.peaks[0] ?? 0, activityOf(this.#ratesOf(range)))
+    }
   }
 
   #sharesOfCapacity(): Utilization[] {
     const usages = this.nodes.map(() => NO_USAGE)
-    const allRates = this.ranges.map(({ load }) => this.#ratesOf(load))
+    const allRates = this.ranges.map((range) => this.#ratesOf(range))
     for (const [i, { descriptor, leader }] of this.ranges.entries()) {
       const { rangeId, replicas } = descriptor
       const oracle = rangeId === SYSTEM_RANGE_ID ? oracleUsage(allRates, replicas.length) : NO_USAGE
@@ -265,16 +317,8 @@ export class VirtualCluster {
     })
   }
 
-  #ratesOf(load: number): Rates {
-    const writesPerSec = load * this.writeShare
-    const readsPerSec = load - writesPerSec
-    const { valueBytes } = this
-    return {
-      readsPerSec,
-      writesPerSec,
-      readBytesPerSec: readsPerSec * valueBytes,
-      writeBytesPerSec: writesPerSec * valueBytes,
-    }
+  #ratesOf(range: VirtualRange, load = range.load): Rates {
+    return range.mix === undefined ? ratesOf(load, this) : scaleRates(range.mix, load)
   }
 
   #diskOf(node: VirtualNode): VirtualDisk | undefined {
@@ -287,10 +331,8 @@ export class VirtualCluster {
   }
 
   #pictureOfNode(node: VirtualNode): NodePicture {
-    const { nodeId, machine, membership, contact, utilization, fullAtMs } = node
-    const limits = RESOURCES.filter(
-      (resource) => this.nowMs - (fullAtMs[resource] ?? Number.NEGATIVE_INFINITY) < LIMIT_MS,
-    )
+    const { nodeId, machine, membership, contact, utilization } = node
+    const limits = node.limits.at(this.nowMs)
     const place = { nodeId, machine, peerAddress: `node-${nodeId}:7100`, locality: parseLocality(node.locality)! }
     const picture = { ...place, membership, contact, utilization, limits, isUnhealthy: false }
     const disk = this.#diskOf(node)
@@ -303,15 +345,17 @@ export class VirtualCluster {
   }
 
   #pictureOf(range: VirtualRange): RangePicture {
-    const { descriptor, leader, bytes, compression, loadMaxPerSec, lastChangedMs } = range
-    const rates = this.#ratesOf(this.observed(range.load, descriptor.rangeId))
-    const loadSplit = this.nowMs - lastChangedMs < SAMPLING_MS ? undefined : LOAD_SPLIT
+    const { descriptor, leader, bytes, compression, lastChangedMs } = range
+    const rates = this.#ratesOf(range, this.observed(range.load, descriptor.rangeId))
+    const isSampled = this.nowMs - lastChangedMs >= SAMPLING_MS
+    const loadSplit = isSampled ? { kind: sampleWithin(this.#streams, range.stretch), key: 'half' } : undefined
     const picture = {
       descriptor,
       leader,
       bytes,
       diskBytes: bytes / compression,
-      loadMaxPerSec,
+      loadMaxPerSec: Math.max(0, ...range.peaks),
+      startIsPinned: range.isPinned === true,
       lastChangedMs,
       ...rates,
     }
@@ -353,7 +397,7 @@ export class VirtualCluster {
     const range = this.#range(operator.rangeId)!
     switch (operator.kind) {
       case 'split':
-        this.#split(range, operator.key)
+        this.#split(range)
         break
       case 'merge':
         this.#merge(range)
@@ -367,19 +411,23 @@ export class VirtualCluster {
     }
   }
 
-  #split(range: VirtualRange, key: string | undefined): void {
+  #split(range: VirtualRange): void {
     const at = this.ranges.indexOf(range)
     const rangeId = this.#newId()
     const start = `${range.descriptor.start}m`
-    const part = (share: number) => ({
-      bytes: range.bytes * share,
-      load: range.load * share,
+    const leftShare = this.splitShare()
+    const { from, to } = range.stretch
+    const cut = cutWithin(this.#streams, range.stretch, leftShare)
+    const part = (stretch: Stretch, loadShare: number) => ({
+      stretch,
+      bytes: (range.bytes * (stretch.to - stretch.from)) / (to - from),
+      load: range.load * loadShare,
       lastChangedMs: this.nowMs,
     })
-    const leftShare = this.splitShare(key === LOAD_SPLIT.third ? 1 / 3 : 1 / 2)
-    const right = { ...range, ...part(1 - leftShare), descriptor: { ...range.descriptor, rangeId, start } }
-    Object.assign(range, part(leftShare))
-    range.descriptor = { ...range.descriptor, end: start }
+    const descriptor = { ...range.descriptor, rangeId, start }
+    const right = { ...range, ...part({ from: cut, to }, 1 - leftShare), descriptor, peaks: [], isPinned: false }
+    Object.assign(range, part({ from, to: cut }, leftShare))
+    range.descriptor = withEnd(range.descriptor, start)
     this.ranges.splice(at + 1, 0, right)
   }
 
@@ -387,10 +435,11 @@ export class VirtualCluster {
     const at = this.ranges.indexOf(left)
     const right = this.ranges[at + 1]!
     left.bytes += right.bytes
-    left.load += right.load
-    left.loadMaxPerSec += right.loadMaxPerSec
-    left.lastChangedMs = this.nowMs
-    left.descriptor = { ...left.descriptor, end: right.descriptor.end }
+    if (left.mix === undefined) left.load += right.load
+    else setRates(left, addRates(this.#ratesOf(left), this.#ratesOf(right)))
+    left.peaks = Array.from({ length: PEAK_MINUTES }, (_, age) => (left.peaks[age] ?? 0) + (right.peaks[age] ?? 0))
+    left.stretch = { from: left.stretch.from, to: right.stretch.to }
+    left.descriptor = withEnd(left.descriptor, right.descriptor.end)
     this.ranges.splice(at + 1, 1)
   }
 
@@ -400,6 +449,15 @@ export class VirtualCluster {
 }
 
 const UNLIMITED = { cpu: Number.POSITIVE_INFINITY, link: Number.POSITIVE_INFINITY, disk: Number.POSITIVE_INFINITY }
+
+function setRates(range: VirtualRange, rates: Rates): void {
+  range.load = rates.readsPerSec + rates.writesPerSec
+  range.mix = scaleRates(rates, 1 / (range.load || 1))
+}
+
+function withEnd(descriptor: Descriptor, end: Descriptor['end']): Descriptor {
+  return { ...descriptor, end, epoch: { ...descriptor.epoch, version: descriptor.epoch.version + 1 } }
+}
 
 function isOn({ descriptor }: VirtualRange, nodeId: NodeId): boolean {
   return descriptor.replicas.some((place) => place.nodeId === nodeId)

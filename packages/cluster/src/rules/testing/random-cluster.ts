@@ -1,0 +1,122 @@
+import { SeededRandom } from '@cordillera/base'
+import type { Decision } from '../operator.js'
+import { RESOURCES, type Resource } from '../resources.js'
+import type { Mix, Stream } from './traffic.js'
+import { VirtualCluster } from './virtual-cluster.js'
+
+/** The ways in which production is not steady. */
+export const WEATHERS = ['steady', 'hiccups', 'waves', 'drifting-spot', 'jumping-spot'] as const
+export type Weather = (typeof WEATHERS)[number]
+
+/** A day passes in this time, so that a test sees several. */
+const WAVE_SECONDS = 1_800
+/** A hot spot covers this part of the keys, and gets four times the requests of all others. */
+const SPOT = { part: 1 / 24, factor: 4 }
+
+/**
+ * A cluster of 3 to 9 nodes, drawn from a seed. Each range has its own mix of reads, writes and
+ * sizes, and some clusters have a hot key. One resource is scarce: the load needs between a tenth
+ * of it and three times as much as all nodes have.
+ */
+export class RandomCluster {
+  readonly model: VirtualCluster
+  readonly resource: Resource
+  readonly initialRanges: number
+  readonly #random: SeededRandom
+  readonly #streams: Stream[] = []
+  readonly #spotMix: Mix
+  #seconds = 0
+  #spotFrom = 0
+
+  constructor(seed: number) {
+    this.#random = new SeededRandom(seed)
+    const nodes = 3 + this.#random.below(7)
+    const zones = this.#pick([1, 1, 3])
+    const localities = Array.from({ length: nodes }, (_, i) => `zone=${i % zones}`)
+    this.model = new VirtualCluster(localities, { mergeCooldownMs: 300_000, rangesMin: 2 })
+    const system = this.model.addRange(nodes < 5 ? [1, 2, 3] : [1, 2, 3, 4, 5], { bytes: 1 << 10 })
+    system.descriptor = { ...system.descriptor, rangeId: 1, start: '' }
+    for (let left = 1 + this.#random.below(this.#pick([3, 40])); left > 0; left--) this.#addRange(nodes)
+    this.initialRanges = this.model.ranges.length
+    if (this.#random.below(3) === 0) this.#addHotKey()
+    this.#spotMix = this.#drawMix()
+    this.resource = this.#pick(RESOURCES)
+    this.#setCapacity(this.#pick([0.1, 0.3, 0.6, 0.9, 3]))
+  }
+
+  /** Lets this time pass, and returns what the rules decided. */
+  run(seconds: number, weather: Weather = 'steady'): Decision[] {
+    const decisions: Decision[] = []
+    for (const end = this.#seconds + seconds; this.#seconds < end; this.#seconds++) {
+      if (weather === 'hiccups') this.#disturb()
+      this.model.serve(this.#streamsIn(weather))
+      decisions.push(...this.model.step())
+    }
+    for (const node of this.model.nodes) node.hiccup = undefined
+    return decisions
+  }
+
+  #addRange(nodes: number): void {
+    const first = this.#random.below(nodes)
+    const places = [0, 1, 2].map((at) => 1 + ((first + at) % nodes))
+    const range = this.model.addRange(places, { bytes: this.#pick([1, 8, 32]) << 20 })
+    range.isPinned = this.#random.below(4) === 0
+    const perSec = this.#pick([0, 10, 500, 1_000, 5_000]) + this.#random.below(500)
+    this.#streams.push({ ...range.stretch, ...this.#drawMix(), perSec })
+  }
+
+  #addHotKey(): void {
+    const { from, to } = this.#pick(this.#streams)
+    const key = (from + 2 * to) / 3
+    const perSec = this.#perSec() * this.#pick([0.1, 0.3, 1])
+    this.#streams.push({ from: key, to: key, ...this.#drawMix(), perSec })
+  }
+
+  #drawMix(): Mix {
+    return { writeShare: this.#pick([0, 0.05, 0.5, 1]), valueBytes: this.#pick([100, 1_000, 16_384]) }
+  }
+
+  /** `demand` is the share of the cluster's capacity that the steady load would need at best. */
+  #setCapacity(demand: number): void {
+    let needed = 0
+    for (const { perSec, writeShare, valueBytes } of this.#streams) {
+      const cost = {
+        cpu: 1 + 6.5 * writeShare,
+        link: (1 + 2 * writeShare) * valueBytes,
+        disk: 3 * writeShare * valueBytes,
+      }
+      needed += perSec * cost[this.resource]
+    }
+    this.model.capacity = { [this.resource]: Math.max(1, needed) / this.model.nodes.length / demand }
+  }
+
+  /** Every two minutes, another program fills a resource of a node for up to 20 seconds. */
+  #disturb(): void {
+    const second = this.#seconds % 120
+    if (second === 0) this.#pick(this.model.nodes).hiccup = this.#pick(RESOURCES)
+    else if (second >= 20 || this.#random.below(20) === 0) for (const node of this.model.nodes) node.hiccup = undefined
+  }
+
+  #streamsIn(weather: Weather): readonly Stream[] {
+    if (weather === 'steady' || weather === 'hiccups') return this.#streams
+    if (weather === 'waves') {
+      const factor = 1 + 0.9 * Math.sin((2 * Math.PI * this.#seconds) / WAVE_SECONDS)
+      return this.#streams.map((stream) => ({ ...stream, perSec: factor * stream.perSec }))
+    }
+    const keys = this.initialRanges - 1
+    const lastFrom = keys * (1 - SPOT.part)
+    if (weather === 'drifting-spot') this.#spotFrom = (this.#spotFrom + lastFrom / 600) % lastFrom
+    else if (this.#seconds % 60 === 0) this.#spotFrom = (lastFrom * this.#random.below(1_000)) / 1_000
+    const from = 1 + this.#spotFrom
+    const spot = { from, to: from + keys * SPOT.part, ...this.#spotMix, perSec: SPOT.factor * this.#perSec() }
+    return [...this.#streams, spot]
+  }
+
+  #perSec(): number {
+    return this.#streams.reduce((sum, { perSec }) => sum + perSec, 0)
+  }
+
+  #pick<T>(choices: readonly T[]): T {
+    return choices[this.#random.below(choices.length)]!
+  }
+}

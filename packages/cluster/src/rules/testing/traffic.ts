@@ -1,0 +1,68 @@
+import type { LoadSplit } from '../cluster-picture.js'
+import { addRates, NO_RATES, type Rates } from '../resources.js'
+
+/** A part of the model's key space, which is a line of numbers. Each initial range is 1 long. */
+export interface Stretch {
+  readonly from: number
+  readonly to: number
+}
+
+export interface Mix {
+  /** The share of the requests that are writes. */
+  readonly writeShare: number
+  /** The size of each request's value. */
+  readonly valueBytes: number
+}
+
+/** Requests that spread evenly over a stretch. One without length is a single hot key. */
+export interface Stream extends Stretch, Mix {
+  readonly perSec: number
+}
+
+export function ratesOf(perSec: number, { writeShare, valueBytes }: Mix): Rates {
+  const writesPerSec = perSec * writeShare
+  const readsPerSec = perSec - writesPerSec
+  return {
+    readsPerSec,
+    writesPerSec,
+    readBytesPerSec: readsPerSec * valueBytes,
+    writeBytesPerSec: writesPerSec * valueBytes,
+  }
+}
+
+export function ratesWithin(streams: readonly Stream[], stretch: Stretch): Rates {
+  let rates = NO_RATES
+  for (const stream of streams) {
+    const perSec = requestsWithin(stream, stretch)
+    if (perSec > 0) rates = addRates(rates, ratesOf(perSec, stream))
+  }
+  return rates
+}
+
+/** What a leader's samples would show. */
+export function sampleWithin(streams: readonly Stream[], stretch: Stretch): LoadSplit['kind'] {
+  const hotKeys = streams.filter(({ from, to }) => from === to)
+  return totalWithin(hotKeys, stretch) > totalWithin(streams, stretch) / 2 ? 'one-hot-key' : 'key'
+}
+
+/** The point that has this share of the stretch's requests before it. */
+export function cutWithin(streams: readonly Stream[], { from, to }: Stretch, share: number): number {
+  const wanted = share * totalWithin(streams, { from, to })
+  if (wanted === 0) return from + share * (to - from)
+  let [low, high] = [from, to]
+  for (let halvings = 0; halvings < 30; halvings++) {
+    const middle = (low + high) / 2
+    if (totalWithin(streams, { from, to: middle }) < wanted) low = middle
+    else high = middle
+  }
+  return low
+}
+
+function totalWithin(streams: readonly Stream[], stretch: Stretch): number {
+  return streams.reduce((sum, stream) => sum + requestsWithin(stream, stretch), 0)
+}
+
+function requestsWithin({ from, to, perSec }: Stream, within: Stretch): number {
+  if (from === to) return within.from <= from && from < within.to ? perSec : 0
+  return (perSec * Math.max(0, Math.min(to, within.to) - Math.max(from, within.from))) / (to - from)
+}

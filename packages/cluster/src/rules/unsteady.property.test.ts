@@ -1,0 +1,54 @@
+import fc from 'fast-check'
+import { expect, test } from 'vitest'
+import { Forecast } from './forecast.js'
+import { RandomCluster, WEATHERS } from './testing/random-cluster.js'
+
+const numRuns = Number(process.env.CORDILLERA_RUNS ?? 120)
+const seeds = fc.noShrink(fc.integer())
+const weathers = fc.constantFrom(...WEATHERS)
+
+test('every forecast completes, whatever the mix of each range', () => {
+  fc.assert(
+    fc.property(seeds, (seed) => {
+      const cluster = new RandomCluster(seed)
+      cluster.model.limit(cluster.resource)
+      cluster.run(1)
+      const forecast = new Forecast(cluster.model.picture())
+      for (const _ of forecast.run());
+      expect(forecast.isComplete).toBe(true)
+    }),
+    { numRuns: 5 * numRuns },
+  )
+})
+
+test('a move for load names a giver that carries more than the taker', () => {
+  fc.assert(
+    fc.property(seeds, (seed) => {
+      for (const { code, kind, detail } of new RandomCluster(seed).run(60)) {
+        if (code !== 'load' || kind === 'split') continue
+        const [, giver, taker] = /take (\d+) % of the mean .* take (\d+) %/.exec(detail)!
+        expect(Number(giver), detail).toBeGreaterThan(Number(taker))
+      }
+    }),
+    { numRuns: Math.ceil(numRuns / 2) },
+  )
+})
+
+test('the number of ranges stays bounded in any weather, and the rules come to rest after it', () => {
+  fc.assert(
+    fc.property(seeds, weathers, (seed, weather) => {
+      const cluster = new RandomCluster(seed)
+      const { model, initialRanges } = cluster
+      for (let minute = 0; minute < 20; minute++) {
+        cluster.run(60, weather)
+        expect(model.ranges.length - initialRanges).toBeLessThanOrEqual(RANGES_PER_NODE_MAX * model.nodes.length)
+      }
+      // A limit outlasts its cause by ten minutes, and merges begin only then.
+      for (let periods = 0; cluster.run(660).length > 0; periods++) expect(periods).toBeLessThan(6)
+    }),
+    { numRuns: Math.ceil(numRuns / 20) },
+  )
+})
+
+/** A steady load needs up to six. A hot spot leaves its parts behind for six minutes. */
+const RANGES_PER_NODE_MAX = 20

@@ -1,0 +1,148 @@
+import { describe, expect, it } from 'vitest'
+import { explainRange } from './explain.js'
+import type { Decision } from './operator.js'
+import { RESOURCES } from './resources.js'
+import type { Stream } from './testing/traffic.js'
+import { VirtualCluster } from './testing/virtual-cluster.js'
+
+/** Six nodes with small ranges, which may merge. The keys go from 0 to `ranges`. */
+function founded(ranges = 1): VirtualCluster {
+  const cluster = new VirtualCluster(Array(6).fill(''), { mergeCooldownMs: 300_000 })
+  for (let i = 0; i < ranges; i++)
+    cluster.addRange(
+      [0, 1, 2].map((at) => 1 + ((i + at) % 6)),
+      { bytes: 4 << 20 },
+    )
+  return cluster
+}
+
+function puts(perSec: number, from = 0, to = 1): Stream {
+  return { from, to, perSec, writeShare: 1, valueBytes: 1_000 }
+}
+
+function run(cluster: VirtualCluster, seconds: number, streams: (second: number) => Stream[]): Decision[] {
+  return Array.from({ length: seconds }, (_, second) => {
+    cluster.serve(streams(second))
+    return cluster.step()
+  }).flat()
+}
+
+const light = (): Stream[] => [puts(5_000)]
+
+describe.each(RESOURCES)('when another program fills the %s of a leader', (resource) => {
+  function disturbed(seconds: number): VirtualCluster {
+    const cluster = founded()
+    run(cluster, 60, light)
+    cluster.node(1).hiccup = resource
+    run(cluster, seconds, light)
+    cluster.node(1).hiccup = undefined
+    return cluster
+  }
+
+  it('for 25 seconds, nothing changes', () => {
+    const cluster = disturbed(25)
+    run(cluster, 60, light)
+    expect([...cluster.done]).toEqual([])
+  })
+
+  it('for three minutes, its range splits, and is whole again after a quarter of an hour', () => {
+    const cluster = disturbed(180)
+    expect(cluster.ranges.length).toBeGreaterThan(1)
+    run(cluster, 900, light)
+    expect(cluster.ranges).toHaveLength(1)
+  })
+})
+
+it('busy ranges keep a boundary that an administrator made', () => {
+  const cluster = founded(2)
+  cluster.ranges[1]!.isPinned = true
+  cluster.node(1).hiccup = 'disk'
+  run(cluster, 180, () => [puts(5_000, 0, 2)])
+  cluster.node(1).hiccup = undefined
+  run(cluster, 1_200, () => [puts(500, 0, 2)])
+  expect(cluster.ranges.map(({ stretch }) => stretch.from)).toEqual([0, 1])
+})
+
+describe.each([{ link: 7e6 }, { disk: 4e6 }, { cpu: 17_000 }])(
+  'under a load that one node of %o cannot carry',
+  (capacity) => {
+    function relieved(): VirtualCluster {
+      const cluster = Object.assign(founded(), { capacity })
+      run(cluster, 1_800, light)
+      expect(cluster.picture().nodes.flatMap(({ limits }) => limits)).toEqual([])
+      return cluster
+    }
+
+    it('the parts stay apart, although nothing is full any more', () => {
+      const cluster = relieved()
+      expect(run(cluster, 3_600, light)).toEqual([])
+      expect(cluster.serve(light())).toBeCloseTo(5_000)
+      const { rangeId } = cluster.ranges[0]!.descriptor
+      expect(explainRange(cluster.picture(), rangeId).at(-1)).toMatchObject({ verdict: 'no', code: 'may-overload' })
+    })
+
+    it('the parts merge when the load becomes light', () => {
+      const cluster = relieved()
+      run(cluster, 900, () => [puts(500)])
+      expect(cluster.ranges).toHaveLength(1)
+    })
+
+    it('the parts stay apart between bursts of that load', () => {
+      const cluster = relieved()
+      expect(run(cluster, 3_600, (second) => [puts(second % 240 < 60 ? 5_000 : 500)])).toEqual([])
+    })
+  },
+)
+
+it('nodes that have become slower are overloaded by merges only once', () => {
+  const cluster = founded()
+  run(cluster, 60, light)
+  cluster.capacity = { link: 7e6 }
+  run(cluster, 3_600, light)
+  expect(run(cluster, 3_600, light)).toEqual([])
+})
+
+describe('a hot spot among 24 ranges', () => {
+  const withSpot = (from: number): Stream[] => [puts(1_000, 0, 24), puts(4_000, from, from + 1)]
+
+  it('moves no leader while nothing is full', () => {
+    const cluster = founded(24)
+    for (const range of cluster.ranges) range.isPinned = true
+    expect(run(cluster, 600, (second) => withSpot((second / 5) % 23))).toEqual([])
+  })
+
+  it('leaves a bounded number of ranges on full links, although it jumps every minute', () => {
+    const cluster = Object.assign(founded(24), { capacity: { link: 1e6 } })
+    for (let minute = 0; minute < 45; minute++) {
+      run(cluster, 60, () => withSpot((7 * minute) % 24))
+      expect(cluster.ranges.length, `minute ${minute}`).toBeLessThanOrEqual(60)
+    }
+  })
+
+  it('is followed on full links only if it stays', () => {
+    const cluster = Object.assign(founded(24), { capacity: { link: 1e6 } })
+    const forLoad = (seconds: number, from: number) =>
+      run(cluster, seconds, () => withSpot(from)).filter(({ code }) => code === 'load')
+    forLoad(280, 3)
+    const rate = cluster.serve(withSpot(3))
+    expect([...forLoad(20, 15), ...forLoad(60, 3)]).toEqual([])
+    forLoad(240, 15)
+    expect(cluster.serve(withSpot(15))).toBeGreaterThan(0.85 * rate)
+  })
+})
+
+it('leaders come to rest with full links, one hot key that is read, and ranges that are written', () => {
+  const cluster = founded(37).limit('link')
+  const stream = (at: number, perSec: number, writeShare: number) => ({
+    ...puts(perSec, at, at + 1),
+    writeShare,
+    valueBytes: 16_384,
+  })
+  const streams = [
+    { ...stream(0, 50, 0), to: 0 },
+    ...Array.from({ length: 36 }, (_, i) => (i < 24 ? stream(1 + i, 4, 1) : stream(1 + i, 1, 0))),
+  ]
+  for (const range of cluster.ranges) range.isPinned = true
+  run(cluster, 100, () => streams)
+  expect(run(cluster, 100, () => streams)).toEqual([])
+})
