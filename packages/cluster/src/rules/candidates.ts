@@ -30,7 +30,8 @@ export function whyNotMovable(
 
 /**
  * Returns undefined if the range's replica on `from` may go to `to` now. A merge has no choice of
- * nodes, so it may use a disk that has its share, and may lose spread until its last move.
+ * nodes, so it may use a disk that has its share, and may lose spread until its last move. A move
+ * for spread is chosen by its gain in diversity, so it needs no check of that.
  */
 export function whyNotMovableTo(
   cluster: Projection,
@@ -41,7 +42,7 @@ export function whyNotMovableTo(
 ): RefusalCode | undefined {
   if (!to.receives || !mayHold(range, to, from)) return 'no-target'
   if (goal !== 'merge' && !cluster.shares.hasRoomFor(to, range)) return 'overfull-disk'
-  if (goal !== 'merge' && cluster.diversityGain(range, from, to) < 0) return 'loses-spread'
+  if (goal === 'balance' && cluster.diversityGain(range, from, to) < 0) return 'loses-spread'
   return canReceive(cluster, to, range) ? undefined : 'enough-under-way'
 }
 

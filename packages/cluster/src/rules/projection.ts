@@ -189,7 +189,10 @@ export class Projection {
 
   /** The change in diversity if the range's voter on `from` moves to `to`. */
   diversityGain({ voters }: ProjectedRange, from: ProjectedNode, to: ProjectedNode): number {
-    return this.distanceTo(to, voters, from) - this.distanceTo(from, voters)
+    if (from.at >= 0 && to.at >= 0 && this.distance(from, to) === 0) return 0
+    let gain = 0
+    for (const other of voters) if (other !== from) gain += this.distance(to, other) - this.distance(from, other)
+    return gain
   }
 
   diversity(places: readonly ProjectedNode[]): number {

@@ -1,7 +1,15 @@
 import { getOrAdd } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { isWorthwhile } from './bands.js'
-import { allowsSoon, chooseTarget, replacement, tieBreak, whyNotMovable, whyNotMovableTo } from './candidates.js'
+import {
+  allowsSoon,
+  canSend,
+  chooseTarget,
+  replacement,
+  tieBreak,
+  whyNotMovable,
+  whyNotMovableTo,
+} from './candidates.js'
 import type { LeaderBalance } from './leader-balance.js'
 import type { Action, ActionCode, Choice } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
@@ -36,7 +44,7 @@ function bestShed(cluster: Projection, from: ProjectedNode): Action | undefined 
     for (const range of from.held) {
       const missBytes = Math.abs(excessBytes - range.diskBytes)
       if (shares.isSmall(range) !== isSmall || missBytes >= bestMissBytes || !range.voters.includes(from)) continue
-      if (isWaiting && whyNotMovable(cluster, range) !== undefined) continue
+      if (isWaiting && !canSend(cluster, range)) continue
       const choice = chooseShed(cluster, range, from)
       if (typeof choice !== 'string') [best, bestMissBytes] = [choice, missBytes]
       else if (choice === 'enough-under-way') isWaiting = true
@@ -142,8 +150,8 @@ export class ReplicaBalance {
   }
 
   /**
-   * Cached for the round, so `#gainOf` must check the range's state again. Zones of unequal size
-   * keep nodes outside their bands for good, and every round then asks for most pairs of nodes.
+   * Narrows the search, and is cached for the round. Zones of unequal size keep nodes outside
+   * their bands for good, and every round then asks for most pairs of nodes.
    */
   #movableBetween(from: ProjectedNode, to: ProjectedNode): readonly ProjectedRange[] {
     const cluster = this.#cluster
@@ -151,9 +159,7 @@ export class ReplicaBalance {
     return getOrAdd(byLocality, JSON.stringify(cluster.picture.nodes[to.at]!.locality), () =>
       from.held.filter(
         (range) =>
-          cluster.diversityGain(range, from, to) >= 0 &&
-          whyNotMovable(cluster, range) === undefined &&
-          range.voters.includes(from),
+          canSend(cluster, range) && cluster.diversityGain(range, from, to) >= 0 && range.voters.includes(from),
       ),
     )
   }
