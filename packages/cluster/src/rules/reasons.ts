@@ -11,7 +11,7 @@ const WAIT_REASONS = {
   leads: 'the replica must hand over its leadership first',
   'repairs-first': 'missing replicas are restored first',
   'may-merge': 'the range is about to merge with a neighbour',
-  'no-sample': 'no split key found yet: samples are too few, or no key divides the requests evenly',
+  'no-sample': 'no split key has been found yet; if none divides the requests evenly, run cordillera range split RANGE',
   'leader-copying': 'the leader may be busy only because it is copying replicas',
   'load-is-moving': 'busy ranges are still moving, which may relieve the leader without a split',
   'load-is-new': 'much of the load has only just moved to its ranges; placement follows it if it stays',
@@ -20,7 +20,7 @@ const WAIT_REASONS = {
 
 export const REASONS = {
   ...WAIT_REASONS,
-  'placement-off': 'placementEnabled is off',
+  'placement-off': 'placementEnabled is off; run cordillera settings set placementEnabled=true',
   'unknown-range': 'the placement driver does not know this range',
   'would-lose-quorum': 'removing a voter would leave no reachable majority',
   'well-spread': 'the replicas are spread over failure domains as widely as possible',
@@ -28,12 +28,13 @@ export const REASONS = {
   'no-better-node': 'no available move would help enough',
   'overfull-disk': 'a replica is on a disk that is filling up; it moves only to a disk with room',
   'in-place': 'the leader is not on a draining node',
-  'one-hot-key': 'most requests go to one key, so a split would not help',
+  'one-hot-key':
+    'most requests go to one key, so a split would not help; divide that key into several, or cache it if it is mostly read',
   'moving-keys':
     'the busy keys keep moving, as with sequential inserts, so a split would not help; use a spread keyspace',
   'one-machine':
-    'all nodes share one machine, so a split for load would not help; if they do not, set --locality host=NAME',
-  'no-room': 'no other node could take that work; add a node',
+    'all nodes share one machine, so a split for load would not help; add a machine, or set --locality host=NAME if they do not share one',
+  'no-room': 'no other node could take that work; add a machine',
   'load-is-even': 'its ranges cost no more than those of the other nodes; spread the clients over all nodes',
   'leader-is-gateway':
     'most requests enter the cluster at the leader, and a split would not divide that work; spread the clients over all nodes',

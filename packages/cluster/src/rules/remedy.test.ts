@@ -12,6 +12,8 @@ function ledBy(leader: number, rest: Partial<SmallRange> = GETS, kind: 'key' | '
 }
 
 const EVEN = Array.from({ length: 12 }, (_, i) => ledBy(1 + (i % 3)))
+const ALONE = { nodes: [''], utilizations: [1] }
+const SIBLINGS = { nodes: ['', '', ''], machines: { 2: 1, 3: 1 }, cores: 8, utilizations: [1] }
 
 function pictureOf(changes: Partial<SmallPicture>) {
   return smallPicture({ nodes: ['', '', ''], utilizations: [{ link: 1 }], ranges: [ledBy(1)], ...changes })
@@ -39,7 +41,19 @@ test.each<[string, string, Partial<SmallPicture>]>([
     'the full node has no busy range',
     { ranges: [ledBy(2, GETS, 'one-hot-key')], nodes: ['', '', '', ''], utilizations: [0, 0, 0, { link: 1 }] },
   ],
-  ['spread-clients', 'one CPU is full under an even load', { utilizations: [0.95, 0.3, 0.3], ranges: EVEN }],
+  ['load-is-even', 'one CPU is full under an even load', { utilizations: [0.95, 0.3, 0.3], ranges: EVEN }],
+  ['one-hot-key', 'one key fills a sibling', { ...SIBLINGS, ranges: [{ ...ledBy(1, GETS, 'one-hot-key'), on: [1] }] }],
+  [
+    'one-machine',
+    'quiet ranges fill the only node',
+    { ...ALONE, ranges: Array(9).fill({ on: [1], readsPerSec: 200 }) },
+  ],
+  ['other-work', 'only a follower lacks CPU time', { utilizations: [0.5, 0.95, 0.3], ranges: [ledBy(1, PUTS)] }],
+  [
+    'add-nodes',
+    'splits are off, but would not help',
+    { ranges: EVEN, settings: { splitLoadPerSec: Number.POSITIVE_INFINITY } },
+  ],
   ['add-nodes', 'all CPUs are full', { utilizations: [0.95, 0.9, 0.9], ranges: EVEN }],
   ['add-nodes', 'the load is even', { ranges: EVEN }],
   ['add-nodes', 'a pause holds nothing up', { ranges: EVEN, settings: { pausedForMs: 1_000 } }],
@@ -47,6 +61,28 @@ test.each<[string, string, Partial<SmallPicture>]>([
   ['add-nodes', 'every disk takes every write', { utilizations: [{ disk: 1 }], ranges: [ledBy(1, PUTS)] }],
 ])('the remedy is %s if %s', (remedy, _, changes) => {
   expect(reportBottleneck(pictureOf(changes))).toMatchObject({ remedy, isFull: true })
+})
+
+test('only a node without siblings is advised to use more processes', () => {
+  const ranges = [1, 2, 3].map((nodeId) => ({ ...ledBy(nodeId), on: [nodeId] }))
+  expect(reportBottleneck(pictureOf({ ...ALONE, ranges: ranges.slice(0, 1) }))?.advice).toMatch(
+    /--processes.*none of this helps if most requests go to one key$/,
+  )
+  expect(reportBottleneck(pictureOf({ ...SIBLINGS, utilizations: [1, 1, 1], ranges }))?.advice).toBe(
+    'add machines, or give them more CPU: no split or move would help',
+  )
+})
+
+test.each<Partial<SmallPicture>>([
+  { ranges: [ledBy(1, GETS, 'one-hot-key')] },
+  { ranges: [ledBy(1, PUTS, 'moving-keys')] },
+  { ranges: [{ on: [1, 2, 3], ...GETS }] },
+  { utilizations: [0.95, 0.3, 0.3], ranges: EVEN },
+])('the advice gives the reason that explains the busiest range (%#)', (changes) => {
+  const { remedy, advice } = reportBottleneck(pictureOf(changes))!
+  const { code, detail } = explainRange(pictureOf(changes), 2).find(({ kind }) => kind === 'split')!
+  expect(remedy).toBe(code)
+  expect(detail).toContain(advice.replace('range 2 is the busiest on node 1, and ', ''))
 })
 
 test('the report names the fullest node, and the others that lack the same resource', () => {
@@ -62,7 +98,7 @@ test('a bottleneck of the last minutes is named, but asks for nothing once the l
   expect(reportBottleneck(pictureAfter({ ranges: EVEN }))).toMatchObject({
     isFull: false,
     detail: 'the network link of node 1 was full in the last minutes',
-    advice: expect.stringMatching(/^if requests are still slow, add nodes/),
+    advice: expect.stringMatching(/^if requests are still slow, add machines/),
   })
   expect(reportBottleneck(pictureAfter({ ranges: [[1, 2, 3]] }))).toMatchObject({ remedy: 'none' })
 })
@@ -81,7 +117,7 @@ test('the rules that could relieve a bottleneck name it when they rest', () => {
 
 test('the advice for a hot key says whose load it is, and that a cache only helps reads', () => {
   expect(reportBottleneck(pictureOf({ ranges: [ledBy(1, PUTS, 'one-hot-key')] }))?.advice).toMatch(
-    /^range 2 causes most of the load on node 1, and .*; divide that key into several, or cache it if it is mostly read$/,
+    /^range 2 is the busiest on node 1, and .*; divide that key into several, or cache it if it is mostly read$/,
   )
 })
 

@@ -5,8 +5,9 @@ import { DecisionRound } from './decide.js'
 import { describeFullness } from './describe.js'
 import { UNHINDERED } from './forecast.js'
 import { chooseLoadSplit } from './load-splits.js'
-import { type ProjectedNode, type ProjectedRange, Projection } from './projection.js'
-import { REASONS, verdictOf } from './reasons.js'
+import type { Choice } from './operator.js'
+import { type ProjectedRange, Projection } from './projection.js'
+import { REASONS } from './reasons.js'
 import { FULL_UTILIZATION, RESOURCES, type Resource } from './resources.js'
 
 /** The cluster's fullest resource, and what would relieve it. `doctor` and the status show this. */
@@ -16,33 +17,26 @@ export interface BottleneckReport extends Bottleneck {
   /** The other nodes on which that resource is or was full. */
   readonly otherNodes: NodeId[]
   readonly detail: string
+  /** A code of `range explain`, if the rules name an obstacle that more machines would not remove. */
   readonly remedy: Remedy['remedy']
   readonly advice: string
 }
 
 interface Remedy {
-  readonly remedy: keyof typeof ADVICE
+  readonly remedy: keyof typeof ADVICE | keyof typeof REASONS
   /** The range that the advice is about. */
   readonly range?: ProjectedRange
 }
 
 const UPGRADES: Record<Resource, string> = { cpu: 'more CPU', link: 'faster links', disk: 'faster disks' }
 
+/** The advice for which the rules have no sentence, because it is not about a single refusal. */
 const ADVICE = {
   relieving: () => 'placement is splitting or moving busy ranges; run cordillera wait balanced',
-  paused: () => REASONS.paused,
-  'placement-off': () => `${REASONS['placement-off']}; run cordillera settings set placementEnabled=true`,
-  'splits-off': () => 'rangeSplitLoadPerSec keeps it from splitting; restore the default of that setting',
-  'no-sample': () =>
-    'wait until a busy range has found a split key; if it finds none, run cordillera range split RANGE',
-  'one-hot-key': () => `${REASONS['one-hot-key']}; divide that key into several, or cache it if it is mostly read`,
-  'moving-keys': () => REASONS['moving-keys'],
-  'one-machine': (resource: Resource) =>
-    `add a machine${resource === 'cpu' ? ', or use idle cores with --processes' : ''}: ${REASONS['one-machine']}`,
-  'spread-clients': () => 'spread the clients over all nodes, because other nodes have CPU time to spare',
-  'other-work': () => "its ranges serve few requests; look for the node's other work, such as forwarding for clients",
-  'add-nodes': (resource: Resource) => `add nodes, or give them ${UPGRADES[resource]}: no split or move would help`,
-  none: () => 'nothing, because the load has ended',
+  'add-nodes': (resource: Resource) => `add machines, or give them ${UPGRADES[resource]}: no split or move would help`,
+  'splits-off': () => 'rangeSplitLoadPerSec keeps it from splitting; restore the default of that setting, or lower it',
+  'other-work': () => "its ranges do not explain that; look for the node's other work, such as forwarding for clients",
+  none: () => 'nothing, because the load has fallen',
 }
 
 /** Runs {@link bottleneckSteps} without a pause. */
@@ -55,7 +49,9 @@ export function reportBottleneck(picture: ClusterPicture): BottleneckReport | nu
 export function* bottleneckSteps(picture: ClusterPicture): Generator<void, BottleneckReport | null> {
   // The caller has just made the picture.
   yield
-  const cluster = new Projection({ ...unhindered(picture), underWay: [] })
+  // Without the threshold, the rules say what a split of even a quiet range would achieve.
+  const settings = { ...unhindered(picture).settings, splitLoadPerSec: 0 }
+  const cluster = new Projection({ ...picture, settings, underWay: [] })
   yield
   // A start or a backup keeps a CPU busy too. That limits nothing while there are hardly any
   // requests.
@@ -70,25 +66,31 @@ export function* bottleneckSteps(picture: ClusterPicture): Generator<void, Bottl
   const hasEnded = !isFull && isQuiet(cluster, cluster.ranges)
   const { remedy, range }: Remedy = hasEnded
     ? { remedy: 'none' }
-    : ((yield* remedyOfPlacement(picture, cluster)) ?? remedyAtRest(cluster, cluster.node(nodeId)!))
+    : ((yield* remedyOfPlacement(picture, cluster)) ?? remedyAtRest(picture, cluster, bottleneck))
   const condition = !isFull && remedy === 'add-nodes' ? 'if requests are still slow, ' : ''
-  const subject = range === undefined ? '' : `range ${range.rangeId} causes most of the load on node ${nodeId}, and `
+  const subject = range === undefined ? '' : `range ${range.rangeId} is the busiest on node ${nodeId}, and `
   // Placement counts all nodes as equally fast, so one slow node sets the pace of all.
   const isAlone = remedy === 'add-nodes' && resource !== 'cpu' && otherNodes.length === 0
   const suspicion = isAlone ? `; if the ${resource} of node ${nodeId} is slower than the others, replace it first` : ''
-  const advice = condition + subject + ADVICE[remedy](resource) + suspicion
+  const reason = isReason(remedy) ? REASONS[remedy] : ADVICE[remedy](resource)
+  const advice = condition + subject + reason + suspicion + (remedy === 'one-machine' ? noteOnOneMachine(resource) : '')
   return { ...bottleneck, isFull, otherNodes, detail: describeFullness(bottleneck), remedy, advice }
+}
+
+/** The rules give this reason only for nodes without siblings, and those do not sample their keys. */
+function noteOnOneMachine(resource: Resource): string {
+  const cores = resource === 'cpu' ? '; if the machine has idle cores, use --processes first' : ''
+  return `${cores}; none of this helps if most requests go to one key`
 }
 
 /** The ranges that the rules would split for load, or will once their leaders have found a key. */
 export function dueLoadSplits(picture: ClusterPicture): ProjectedRange[] {
   if (findBottleneck(picture.nodes) === undefined) return []
   const cluster = new Projection({ ...unhindered(picture), underWay: [] })
-  return cluster.ranges.filter((range) => isAboutToSplit(cluster, range))
+  return cluster.ranges.filter((range) => isAboutToSplit(chooseLoadSplit(cluster, range)))
 }
 
-function isAboutToSplit(cluster: Projection, range: ProjectedRange): boolean {
-  const choice = chooseLoadSplit(cluster, range)
+function isAboutToSplit(choice: Choice): boolean {
   return typeof choice !== 'string' || choice === 'no-sample' || choice === 'load-is-moving'
 }
 
@@ -106,24 +108,33 @@ function* remedyOfPlacement(picture: ClusterPicture, cluster: Projection): Gener
 }
 
 /** Goes by the reason why the node's busiest range does not split. */
-function remedyAtRest(cluster: Projection, node: ProjectedNode): Remedy {
-  if (isQuiet(cluster, node.held)) return { remedy: 'other-work' }
-  if (cluster.nodes.every((other) => other.isLeaving || cluster.shareHost(other, node)))
-    return { remedy: 'one-machine' }
+function remedyAtRest({ settings }: ClusterPicture, cluster: Projection, bottleneck: Bottleneck): Remedy {
+  const node = cluster.node(bottleneck.nodeId)!
+  const mayBeSplit = ({ activity }: ProjectedRange): boolean => activity > settings.splitLoadPerSec
   const loadHere = ({ leader, load, followerLoad }: ProjectedRange): number => (leader === node ? load : followerLoad)
-  const range = node.held.reduce((most, next) => (loadHere(next) > loadHere(most) ? next : most))
-  const choice = chooseLoadSplit(cluster, range)
-  if (loadHere(range) > node.load / 2) {
-    // No number of nodes helps a range that cannot split, whatever else the rules have against it.
-    const sampled = range.picture.loadSplit?.kind
-    if (sampled === 'one-hot-key' || sampled === 'moving-keys') return { remedy: sampled, range }
-    if (choice === 'below-limits') return { remedy: 'splits-off', range }
+  const held = isQuiet(cluster, node.held) ? [] : node.held.filter((range) => range.activity > 0)
+  for (const range of held.sort((a, b) => loadHere(b) - loadHere(a))) {
+    const choice = chooseLoadSplit(cluster, range)
+    if (choice === 'system-range' || (choice === 'leader-not-busy' && bottleneck.resource === 'cpu')) continue
+    if (isAboutToSplit(choice) && !mayBeSplit(range)) return { remedy: 'splits-off', range }
+    const reason = loadHere(range) > node.load / 2 ? choice : despiteItsKeys(cluster, range, choice)
+    if (typeof reason !== 'string') return { remedy: 'relieving' }
+    if (isReason(reason) && reason !== 'no-room' && reason !== 'movable-whole') return { remedy: reason, range }
+    // The status would otherwise wait for a split, and also say that no split would help.
+    const isDue = cluster.ranges.some((other) => mayBeSplit(other) && isAboutToSplit(chooseLoadSplit(cluster, other)))
+    return { remedy: isDue ? 'no-sample' : 'add-nodes' }
   }
-  if (choice === 'no-sample') return { remedy: 'no-sample' }
-  if (choice === 'leader-is-gateway' || choice === 'load-is-even') return { remedy: 'spread-clients' }
-  if (typeof choice !== 'string' || verdictOf(choice) === 'wait') return { remedy: 'relieving' }
-  // The status would otherwise wait for a split, and also say that no split would help.
-  return { remedy: cluster.ranges.some((other) => isAboutToSplit(cluster, other)) ? 'no-sample' : 'add-nodes' }
+  return { remedy: bottleneck.utilization >= FULL_UTILIZATION[bottleneck.resource] ? 'other-work' : 'none' }
+}
+
+/** The keys of one range among many are the obstacle only if the rules would otherwise split it. */
+function despiteItsKeys(cluster: Projection, range: ProjectedRange, choice: Choice): Choice {
+  const unsampled = chooseLoadSplit(cluster, { ...range, picture: { ...range.picture, loadSplit: undefined } })
+  return unsampled === 'no-sample' ? choice : unsampled
+}
+
+function isReason(code: string): code is keyof typeof REASONS {
+  return code in REASONS
 }
 
 function unhindered(picture: ClusterPicture): ClusterPicture {
