@@ -20,7 +20,7 @@ import { makeRunDirectory } from './support/run-directory.mjs'
  */
 const OPTIONS = {
   cases: { help: 'what to run', listOf: Object.keys(CASES), default: 'put' },
-  before: { help: 'seconds of load on three nodes', default: 60, quick: 4 },
+  before: { help: 'seconds of load on three nodes', default: 120, quick: 4 },
   after: { help: 'seconds of load after the others start', default: 180, quick: 8 },
   etcd: { help: 'seconds of load on each size of etcd; 0 skips it', default: 60, quick: 2 },
   step: { help: 'seconds between two samples', default: 10, quick: 2 },

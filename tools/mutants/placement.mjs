@@ -114,8 +114,8 @@ export const placementMutants = [
     name: 'splits-for-load-stay',
     row: 'rule: placement undoes a change whose reason has gone',
     file: 'packages/cluster/src/rules/split-and-merge.ts',
-    find: 'if (cluster.limits.length > 0) {',
-    put: 'if (cluster.limits.length >= 0) {',
+    find: 'if (isShortOfCpu || ',
+    put: 'if (!isShortOfCpu || ',
     test: 'packages/cluster/src/rules/unsteady',
   },
   {
@@ -146,8 +146,8 @@ export const placementMutants = [
     name: 'stale-proof-of-capacity',
     row: 'rule: placement comes to rest',
     file: 'packages/cluster/src/rules/proven-usage.ts',
-    find: '=== false)) this.#forgetOldProofs()',
-    put: '=== null)) this.#forgetOldProofs()',
+    find: '(resource) => begun.includes(resource)',
+    put: '() => false',
     test: 'packages/cluster/src/rules/unsteady',
   },
   {

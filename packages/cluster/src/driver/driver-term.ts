@@ -21,6 +21,7 @@ import { isNodeTask, type OperatorRecord, type OperatorTask, type Subject, subje
 import type { OperatorPlans } from '../operators/operator-plans.js'
 import { BY_COMMAND, type OperatorActions, Operators } from '../operators/operators.js'
 import { abandonRangeTask, performRangeTask } from '../operators/range-tasks.js'
+import { Alignments } from '../rules/alignments.js'
 import {
   type ClusterPicture,
   defaultPlacementSettings,
@@ -114,6 +115,7 @@ export class DriverTerm {
   readonly #contacts: Contacts
   readonly #steady = new SteadyLoads()
   readonly #proven = new ProvenUsage()
+  readonly #alignments = new Alignments()
   /** Decisions whose operators are not durable yet. */
   readonly #planning = new Map<RangeId, Operator>()
   #settings: ClusterSettings | undefined
@@ -208,6 +210,7 @@ export class DriverTerm {
     this.#cancelDeclined()
     this.#extraRoundFromMs = nowMs + PAUSE_MS_PER_RANGE * picture.ranges.length
     const decisions = decide(picture)
+    this.#alignments.onDecided(decisions, nowMs)
     for (const decision of decisions) void this.#startOperator(decision)
     if (decisions.some(({ operator, code }) => code === 'load' && operator.kind !== 'transfer-leader'))
       this.#shiftingUntilMs = nowMs + SHIFTING_MS
@@ -413,7 +416,8 @@ export class DriverTerm {
       if (!isOver && state === 'done') copied.add(task.rangeId)
     }
     const settings = { ...placementSettings(this.#settings, founded.length), ...this.#pauses() }
-    return { nowMs, settings, nodes, ranges, underWay: [...underWay.values()], copied, provenUsage: this.#proven.usage }
+    const forMerges = { provenUsage: this.#proven.usage, aligning: this.#alignments.at(nowMs) }
+    return { nowMs, settings, nodes, ranges, underWay: [...underWay.values()], copied, ...forMerges }
   }
 
   #canShareLoad(): boolean {

@@ -20,6 +20,8 @@ export interface ClusterPicture {
   readonly copied?: ReadonlySet<RangeId>
   /** The most that a node has carried with room to spare. See `ProvenUsage`. */
   readonly provenUsage?: Usage
+  /** The ranges that have begun to move to the nodes of their left neighbours, for a merge. */
+  readonly aligning?: ReadonlySet<RangeId>
 }
 
 /** A `draining` node gives up leaderships; a `decommissioning` node its replicas too. */

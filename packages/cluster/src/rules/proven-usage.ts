@@ -1,9 +1,9 @@
 import type { NodeId } from '@cordillera/base'
-import { limitsOf } from './bottleneck.js'
 import type { ClusterPicture, NodePicture, RangePicture } from './cluster-picture.js'
 import {
   addUsage,
   combineUsage,
+  FULL_UTILIZATION,
   followerUsage,
   leaderUsage,
   NO_USAGE,
@@ -15,65 +15,80 @@ import {
 
 /** The time between two samples. A usage is proven once a node has carried it in both. */
 const SAMPLE_MS = 20_000
-/** Below this utilization, a resource has room to spare. It lies well below `FULL_UTILIZATION`. */
-const ROOMY: Utilization = { cpu: 0.7, link: 0.25, disk: 0.25 }
+/** Below this utilization, a resource has room to spare. A queue at times means that it has little. */
+const ROOMY: Utilization = { cpu: FULL_UTILIZATION.cpu, link: 0.25, disk: 0.25 }
+/**
+ * The share of an ordinary proof that counts. Otherwise noise would let each merge go a little
+ * beyond the last, until a node is full.
+ */
+const SAFE_SHARE = 0.75
 
 /**
- * Remembers the highest usage that any node has carried with room to spare. Nobody knows the
- * capacity of a link or a disk, but it is at least that much. So busy ranges may merge as long as
- * no node exceeds it: after a hiccup, that leads back to the former ranges, and after a real
- * overload, it does not. See decision 0017.
+ * Remembers how much usage a node has carried with room to spare. Nobody knows the capacity of a
+ * link or a disk, but it is at least that much. So busy ranges may merge as long as no node exceeds
+ * it: after a hiccup, that leads back to the former ranges, and after a real overload, it does not.
+ * See decision 0017.
  */
 export class ProvenUsage {
   usage = NO_USAGE
-  /** The resources that were limits in the last picture. */
+  /** The usage of the busiest node when all nodes last had room to spare, for each part by itself. */
+  #lastCalm = NO_USAGE
+  /** The limits in the last picture, also those of nodes that are down. */
   #limits: readonly Resource[] | undefined
   /** What each node carried at the last sample. A part without room to spare counts as 0. */
   #carried = new Map<NodeId, Usage>()
-  /** The same, for what the last two samples of each node have proven. */
-  readonly #latest = new Map<NodeId, Usage>()
   #sampledAtMs = Number.NEGATIVE_INFINITY
 
   /** A new driver learns from the nodes what the former one had proven. */
   inherit(usage: Usage): void {
-    if (this.#limits === undefined) this.usage = combineUsage(this.usage, usage, Math.max)
+    if (this.#limits !== undefined) return
+    this.usage = combineUsage(this.usage, usage, Math.max)
+    this.#lastCalm = this.usage
   }
 
   observe({ nowMs, nodes, ranges }: ClusterPicture): void {
-    const [known, limits] = [this.#limits, limitsOf(nodes)]
-    this.#limits = limits
-    if (limits.some((limit) => known?.includes(limit) === false)) this.#forgetOldProofs()
+    const known = this.#limits
+    this.#limits = nodes.flatMap(({ limits }) => limits)
+    const begun = this.#limits.filter((limit) => known?.includes(limit) === false)
+    if (begun.length > 0) {
+      // The way back leads to the state just before the limit. Older proofs of its resource are
+      // void, because the nodes may have become slower.
+      const kept = without(this.usage, (resource) => begun.includes(resource))
+      this.usage = combineUsage(kept, this.#lastCalm, Math.max)
+    }
     if (nowMs - this.#sampledAtMs < SAMPLE_MS) return
     this.#sampledAtMs = nowMs
-    const usages = usageByNode(ranges)
-    const former = this.#carried
-    this.#carried = new Map()
-    for (const node of nodes) {
-      const carried = withRoomToSpare(node, usages.get(node.nodeId) ?? NO_USAGE)
-      this.#carried.set(node.nodeId, carried)
-      const proven = combineUsage(carried, former.get(node.nodeId) ?? NO_USAGE, Math.min)
-      this.usage = combineUsage(this.usage, proven, Math.max)
-      const latest = this.#latest.get(node.nodeId) ?? NO_USAGE
-      this.#latest.set(
-        node.nodeId,
-        combineUsage(proven, latest, (now, before) => now || before),
-      )
-    }
+    this.#sample(
+      nodes.filter(({ contact }) => contact.kind === 'up'),
+      usageByNode(ranges),
+    )
   }
 
-  /** A new limit may mean that the nodes have become slower, so only their latest proofs still hold. */
-  #forgetOldProofs(): void {
-    this.usage = [...this.#latest.values()].reduce((most, usage) => combineUsage(most, usage, Math.max), NO_USAGE)
-    this.#latest.clear()
+  #sample(nodes: readonly NodePicture[], usages: ReadonlyMap<NodeId, Usage>): void {
+    const former = this.#carried
+    this.#carried = new Map()
+    let most = NO_USAGE
+    for (const node of nodes) {
+      const carried = without(usages.get(node.nodeId) ?? NO_USAGE, (resource) => lacksRoom(node, resource))
+      this.#carried.set(node.nodeId, carried)
+      most = combineUsage(most, combineUsage(carried, former.get(node.nodeId) ?? NO_USAGE, Math.min), Math.max)
+    }
+    this.usage = combineUsage(this.usage, most, (proven, latest) => Math.max(proven, SAFE_SHARE * latest))
+    const calm = without(most, (resource) => nodes.some((node) => lacksRoom(node, resource)))
+    this.#lastCalm = combineUsage(calm, this.#lastCalm, (latest, before) => latest || before)
   }
 }
 
-function withRoomToSpare({ utilization, limits }: NodePicture, { cpu, written, sent }: Usage): Usage {
-  const hasRoom = (resource: Resource): boolean => !limits.includes(resource) && utilization[resource] < ROOMY[resource]
+function lacksRoom({ utilization, limits }: NodePicture, resource: Resource): boolean {
+  return limits.includes(resource) || utilization[resource] >= ROOMY[resource]
+}
+
+/** Sets those parts of a usage to 0 that need an excluded resource. */
+function without({ cpu, written, sent }: Usage, isExcluded: (resource: Resource) => boolean): Usage {
   return {
-    cpu: hasRoom('cpu') ? cpu : 0,
-    written: hasRoom('link') && hasRoom('disk') ? written : 0,
-    sent: hasRoom('link') ? sent : 0,
+    cpu: isExcluded('cpu') ? 0 : cpu,
+    written: isExcluded('link') || isExcluded('disk') ? 0 : written,
+    sent: isExcluded('link') ? 0 : sent,
   }
 }
 

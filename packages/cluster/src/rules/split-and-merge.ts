@@ -71,11 +71,12 @@ function whyNotMerged(cluster: Projection, left: ProjectedRange, right: Projecte
 
 /** Undoes the splits for load whose reason has gone. See decision 0017. */
 function whyTooBusy(cluster: Projection, left: ProjectedRange, right: ProjectedRange): RefusalCode | undefined {
-  const { settings } = cluster.picture
-  if (areCold(cluster, left, right)) return undefined
+  const { settings, aligning } = cluster.picture
+  if (areCold(cluster, left, right) || aligning?.has(right.rangeId)) return undefined
   // Eager splits would undo the merge at once. Without splits for load, nothing could undo it.
   if (settings.rangeSplitEagerly || settings.splitLoadPerSec === Number.POSITIVE_INFINITY) return 'too-busy'
-  if (cluster.limits.length > 0) {
+  const isShortOfCpu = [...left.members, ...right.members].some(({ limits }) => limits.includes('cpu'))
+  if (isShortOfCpu || cluster.limits.some((limit) => limit !== 'cpu')) {
     // Each node still needs several busy ranges, but not those that a hot spot has left behind.
     const partMax = BYTES_PART_MAX / 2
     const peak = left.picture.loadMaxPerSec + right.picture.loadMaxPerSec

@@ -1,3 +1,4 @@
+import { SeededRandom } from '@cordillera/base'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { Forecast } from './forecast.js'
@@ -39,10 +40,13 @@ test('the number of ranges stays bounded in any weather, and the rules come to r
     fc.property(seeds, weathers, (seed, weather) => {
       const cluster = new RandomCluster(seed)
       const { model, initialRanges } = cluster
+      const noise = new SeededRandom(seed)
+      model.observed = (load) => load * (0.85 + noise.below(301) / 1_000)
       for (let minute = 0; minute < 20; minute++) {
         cluster.run(60, weather)
         expect(model.ranges.length - initialRanges).toBeLessThanOrEqual(RANGES_PER_NODE_MAX * model.nodes.length)
       }
+      model.observed = (load) => load
       // A limit outlasts its cause by ten minutes, and merges begin only then.
       for (let periods = 0; cluster.run(660).length > 0; periods++) expect(periods).toBeLessThan(6)
     }),

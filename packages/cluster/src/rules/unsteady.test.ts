@@ -1,7 +1,9 @@
+import { SeededRandom } from '@cordillera/base'
 import { describe, expect, it } from 'vitest'
 import { explainRange } from './explain.js'
 import type { Decision } from './operator.js'
 import { RESOURCES } from './resources.js'
+import { RandomCluster } from './testing/random-cluster.js'
 import type { Stream } from './testing/traffic.js'
 import { VirtualCluster } from './testing/virtual-cluster.js'
 
@@ -51,6 +53,42 @@ describe.each(RESOURCES)('when another program fills the %s of a leader', (resou
     run(cluster, 900, light)
     expect(cluster.ranges).toHaveLength(1)
   })
+})
+
+it.each<[string, (cluster: VirtualCluster) => void]>([
+  ['a disk is full next', (cluster) => Object.assign(cluster.node(2), { hiccup: 'disk' })],
+  ['the disturbed node is down for a while', (cluster) => cluster.setUp([1], false)],
+])('a range that a full link has split is whole again, although %s', (_, disturb) => {
+  const cluster = founded()
+  run(cluster, 60, light)
+  cluster.node(1).hiccup = 'link'
+  run(cluster, 120, light)
+  disturb(cluster)
+  run(cluster, 60, light)
+  cluster.setUp([1], true)
+  for (const node of cluster.nodes) node.hiccup = undefined
+  run(cluster, 1_200, light)
+  expect(cluster.ranges).toHaveLength(1)
+})
+
+it('a node whose CPU is always full does not keep the ranges of the others apart', () => {
+  const cluster = founded()
+  cluster.node(6).hiccup = 'cpu'
+  run(cluster, 60, light)
+  cluster.node(1).hiccup = 'link'
+  run(cluster, 60, light)
+  cluster.node(1).hiccup = undefined
+  const parts = cluster.ranges.length
+  run(cluster, 1_200, light)
+  expect(cluster.ranges.length).toBeLessThanOrEqual(parts / 2)
+})
+
+it('noise does not make a cluster near its capacity merge and split again and again', () => {
+  const cluster = new RandomCluster(55)
+  const random = new SeededRandom(1)
+  cluster.model.observed = (load) => load * (0.85 + random.below(301) / 1_000)
+  cluster.run(3_600)
+  expect(cluster.run(3_600).filter(({ code }) => code === 'align-for-merge' || code === 'load').length).toBeLessThan(10)
 })
 
 it('busy ranges keep a boundary that an administrator made', () => {

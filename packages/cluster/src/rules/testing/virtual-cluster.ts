@@ -1,5 +1,6 @@
 import type { NodeId, RangeId } from '@cordillera/base'
 import { type Descriptor, type ReplicaPlace, SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { Alignments } from '../alignments.js'
 import {
   type ClusterPicture,
   defaultPlacementSettings,
@@ -125,6 +126,7 @@ export class VirtualCluster {
   #streams: readonly Stream[] = []
   readonly #steady = new SteadyLoads()
   readonly #proven = new ProvenUsage()
+  readonly #alignments = new Alignments()
   #departed: { readonly nodeId: NodeId; readonly bytes: number; readonly atMs: number }[] = []
 
   constructor(localities: readonly string[], settings: Partial<PlacementSettings> = {}) {
@@ -187,6 +189,7 @@ export class VirtualCluster {
       ranges: this.ranges.map((range) => this.#pictureOf(range)),
       underWay: this.running.map(({ operator }) => operator),
       provenUsage: this.#proven.usage,
+      aligning: this.#alignments.at(this.nowMs),
     }
   }
 
@@ -201,6 +204,7 @@ export class VirtualCluster {
     const picture = { ...reported, ranges, settings: { ...this.settings, isLoadNew: this.#steady.isLoadNew } }
     this.#proven.observe(picture)
     const decisions = decideFor(picture)
+    this.#alignments.onDecided(decisions, this.nowMs)
     for (const { operator } of decisions)
       this.running.push({ operator, doneAtMs: this.nowMs + this.durationMs(operator) })
     return decisions
