@@ -92,7 +92,7 @@ export const placementMutants = [
     file: 'packages/cluster/src/rules/limits.ts',
     find: 'LASTING_SECONDS = 30',
     put: 'LASTING_SECONDS = 5',
-    test: 'packages/cluster/src/rules/unsteady',
+    test: 'packages/cluster/src/rules/unsteady.test',
   },
   {
     name: 'light-load-is-chased',
@@ -100,7 +100,7 @@ export const placementMutants = [
     file: 'packages/cluster/src/rules/leader-balance.ts',
     find: 'limits.length > 0 && !isLoadNew',
     put: '!isLoadNew',
-    test: 'packages/cluster/src/rules/unsteady',
+    test: 'packages/cluster/src/rules/unsteady.test',
   },
   {
     name: 'passing-hot-spot-is-chased',
@@ -108,15 +108,15 @@ export const placementMutants = [
     file: 'packages/cluster/src/rules/steady-loads.ts',
     find: 'newShare > NEW_SHARE_MAX',
     put: 'newShare > 1',
-    test: 'packages/cluster/src/rules/unsteady',
+    test: 'packages/cluster/src/rules/unsteady.test',
   },
   {
     name: 'splits-for-load-stay',
     row: 'rule: placement undoes a change whose reason has gone',
     file: 'packages/cluster/src/rules/split-and-merge.ts',
-    find: 'if (isShortOfCpu || ',
-    put: 'if (!isShortOfCpu || ',
-    test: 'packages/cluster/src/rules/unsteady',
+    find: 'if (cluster.limits.length > 0) {',
+    put: 'if (cluster.limits.length >= 0) {',
+    test: 'packages/cluster/src/rules/unsteady.test',
   },
   {
     name: 'hot-spot-leaves-its-parts',
@@ -124,7 +124,7 @@ export const placementMutants = [
     file: 'packages/cluster/src/rules/split-and-merge.ts',
     find: "return isLight ? undefined : 'too-busy'",
     put: "return 'too-busy'",
-    test: 'packages/cluster/src/rules/unsteady',
+    test: 'packages/cluster/src/rules/unsteady.test',
   },
   {
     name: 'merge-overloads-a-node',
@@ -132,7 +132,7 @@ export const placementMutants = [
     file: 'packages/cluster/src/rules/headroom.ts',
     find: 'after[part] > this.#usageMax[part]',
     put: 'after[part] < 0',
-    test: 'packages/cluster/src/rules/unsteady',
+    test: 'packages/cluster/src/rules/unsteady.test',
   },
   {
     name: 'merge-forgets-bursts',
@@ -140,7 +140,7 @@ export const placementMutants = [
     file: 'packages/cluster/src/rules/headroom.ts',
     find: 'STEADY_PEAK_FACTOR = 1.5',
     put: 'STEADY_PEAK_FACTOR = 1000',
-    test: 'packages/cluster/src/rules/unsteady',
+    test: 'packages/cluster/src/rules/unsteady.test',
   },
   {
     name: 'stale-proof-of-capacity',
@@ -148,7 +148,15 @@ export const placementMutants = [
     file: 'packages/cluster/src/rules/proven-usage.ts',
     find: '(resource) => begun.includes(resource)',
     put: '() => false',
-    test: 'packages/cluster/src/rules/unsteady',
+    test: 'packages/cluster/src/rules/unsteady.test',
+  },
+  {
+    name: 'noise-calls-off-merges',
+    row: 'rule: placement comes to rest',
+    file: 'packages/cluster/src/rules/split-and-merge.ts',
+    find: ' || aligning?.has(right.rangeId)',
+    put: '',
+    test: 'packages/cluster/src/rules/decide.test',
   },
   {
     name: 'counts-undo-load',
@@ -156,7 +164,7 @@ export const placementMutants = [
     file: 'packages/cluster/src/rules/leader-balance.ts',
     find: 'isWorthwhile(forCounts) && forLoad >= 0',
     put: 'isWorthwhile(forCounts, forLoad)',
-    test: 'packages/cluster/src/rules/unsteady',
+    test: 'packages/cluster/src/rules/unsteady.test',
   },
   {
     name: 'learner-never-catches-up',

@@ -360,6 +360,15 @@ describe('merges', () => {
     expect(why(small, 'rangeId' in left ? 1 : 2, 'merge')).toBe(expected)
   })
 
+  it('of busy neighbours need proof that a node can carry both, unless they have begun', () => {
+    const busy = (on: number[]) => cold(on, { readsPerSec: 1_000, loadMaxPerSec: 1_000 })
+    const picture = smallPicture({ nodes, ranges: [busy([1, 2, 3]), busy([2, 3, 1])] })
+    const kinds = (changes: object) => decide({ ...picture, ...changes }).map(({ kind }) => kind)
+    expect(kinds({ provenUsage: { cpu: 1_500, written: 0, sent: 0 } })).toEqual([])
+    expect(kinds({ provenUsage: { cpu: 2_000, written: 0, sent: 0 } })).toEqual(['merge'])
+    expect(kinds({ aligning: new Set([3]) })).toEqual(['merge'])
+  })
+
   it('do not overlap, and wait for their turn', () => {
     const ranges = Array.from({ length: 5 }, () => cold([1, 2, 3]))
     const small: SmallPicture = { nodes: flat(3), ranges, settings: { mergesMax: 1, transfersPerNodeMax: 0 } }

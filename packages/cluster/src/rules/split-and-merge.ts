@@ -75,8 +75,7 @@ function whyTooBusy(cluster: Projection, left: ProjectedRange, right: ProjectedR
   if (areCold(cluster, left, right) || aligning?.has(right.rangeId)) return undefined
   // Eager splits would undo the merge at once. Without splits for load, nothing could undo it.
   if (settings.rangeSplitEagerly || settings.splitLoadPerSec === Number.POSITIVE_INFINITY) return 'too-busy'
-  const isShortOfCpu = [...left.members, ...right.members].some(({ limits }) => limits.includes('cpu'))
-  if (isShortOfCpu || cluster.limits.some((limit) => limit !== 'cpu')) {
+  if (cluster.limits.length > 0) {
     // Each node still needs several busy ranges, but not those that a hot spot has left behind.
     const partMax = BYTES_PART_MAX / 2
     const peak = left.picture.loadMaxPerSec + right.picture.loadMaxPerSec

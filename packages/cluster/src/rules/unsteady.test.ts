@@ -71,18 +71,6 @@ it.each<[string, (cluster: VirtualCluster) => void]>([
   expect(cluster.ranges).toHaveLength(1)
 })
 
-it('a node whose CPU is always full does not keep the ranges of the others apart', () => {
-  const cluster = founded()
-  cluster.node(6).hiccup = 'cpu'
-  run(cluster, 60, light)
-  cluster.node(1).hiccup = 'link'
-  run(cluster, 60, light)
-  cluster.node(1).hiccup = undefined
-  const parts = cluster.ranges.length
-  run(cluster, 1_200, light)
-  expect(cluster.ranges.length).toBeLessThanOrEqual(parts / 2)
-})
-
 it('noise does not make a cluster near its capacity merge and split again and again', () => {
   const cluster = new RandomCluster(55)
   const random = new SeededRandom(1)

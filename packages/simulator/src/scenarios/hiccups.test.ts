@@ -22,7 +22,8 @@ async function start(nodes: number, putsPerSec: number) {
   await clock.run(60_000)
   const userReplicas = (machine: (typeof machines)[number]) =>
     machine.replicas.filter(({ descriptor }) => descriptor.rangeId !== SYSTEM_RANGE_ID)
-  const userRanges = (): number => new Set(machines.flatMap(userReplicas).map(({ descriptor }) => descriptor.rangeId)).size
+  const userRanges = (): number =>
+    new Set(machines.flatMap(userReplicas).map(({ descriptor }) => descriptor.rangeId)).size
   const awaitRanges = async (isWanted: (ranges: number) => boolean, secondsMax: number): Promise<void> => {
     for (let seconds = 0; !isWanted(userRanges()); seconds++) {
       expect(seconds, `${userRanges()} ranges`).toBeLessThan(secondsMax)
