@@ -138,7 +138,7 @@ export const placementMutants = [
     name: 'merge-forgets-bursts',
     row: 'rule: placement comes to rest',
     file: 'packages/cluster/src/rules/headroom.ts',
-    find: 'STEADY_PEAK_FACTOR = 1.5',
+    find: 'STEADY_PEAK_FACTOR = 2',
     put: 'STEADY_PEAK_FACTOR = 1000',
     test: 'packages/cluster/src/rules/unsteady.test',
   },

@@ -4,7 +4,7 @@ import { usageByNode } from './proven-usage.js'
 import { activityOf, addUsage, combineUsage, NO_USAGE, scaleRates, type Usage } from './resources.js'
 
 /** The peak of a steady load is up to this many times its mean. A higher one is a burst. */
-const STEADY_PEAK_FACTOR = 1.5
+const STEADY_PEAK_FACTOR = 2
 
 /**
  * The usage that merges may still add to each node, before it would carry more than any node has
@@ -49,6 +49,6 @@ function addedByMerge({ descriptor, leader }: RangePicture, right: RangePicture)
 
 function withBursts(range: RangePicture): RangePicture {
   const activity = activityOf(range)
-  const factor = range.loadMaxPerSec / STEADY_PEAK_FACTOR / activity
-  return activity > 0 && factor > 1 ? { ...range, ...scaleRates(range, factor) } : range
+  const factor = range.loadMaxPerSec / activity
+  return activity > 0 && factor > STEADY_PEAK_FACTOR ? { ...range, ...scaleRates(range, factor) } : range
 }
