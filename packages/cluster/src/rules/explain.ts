@@ -92,7 +92,7 @@ function whyReplicasStay(round: DecisionRound, range: ProjectedRange): Choice {
 function whyLeaderStays(cluster: Projection, range: ProjectedRange): RefusalCode {
   if (range.rangeId === SYSTEM_RANGE_ID) return 'system-range'
   const balance = new LeaderBalance(cluster)
-  if (balance.isHot(range)) return 'hot-range'
+  if (cluster.limits.length > 0 && balance.isHot(range)) return 'hot-range'
   const blocked = whyBlocked(range)
   if (blocked !== undefined) return blocked
   const isUneven = range.voters.some((node) => node.mayLead && balance.isOutside(node))
@@ -133,7 +133,7 @@ export function describeRefusal(
         : `${size} and ${describeRates(range)} are below the limits of ${limit} and ${rate(settings.splitLoadPerSec)} or ${byteRate(settings.splitLoadPerSec)}`
     }
     case 'leader-not-busy':
-      return `${describeWork(range)}, but no link or disk is a limit, and ${describeBottleneck(cluster, range)}; splits for load start after half a minute at ${percent(FULL_UTILIZATION.cpu)}`
+      return `${describeWork(range)}, but nothing has been full for half a minute: ${describeBottleneck(cluster, range)}, and is full from ${percent(FULL_UTILIZATION.cpu)}`
     case 'load-is-even':
     case 'no-room':
     case 'movable-whole':
@@ -143,7 +143,7 @@ export function describeRefusal(
     case 'balanced':
       // A hot range is left out of the balance, so its node may have far more load than the others.
       return findBottleneck(picture.nodes) === undefined
-        ? REASONS[code]
+        ? `${REASONS[code]}; load counts only while a resource is full`
         : despiteBottleneck(cluster, 'the load that can move is balanced within the tolerance')
     case 'no-better-node':
     case 'one-machine':

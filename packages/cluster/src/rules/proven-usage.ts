@@ -8,6 +8,7 @@ import {
   leaderUsage,
   NO_USAGE,
   type Rates,
+  RESOURCES,
   type Resource,
   type Usage,
   type Utilization,
@@ -74,6 +75,8 @@ export class ProvenUsage {
       most = combineUsage(most, combineUsage(carried, former.get(node.nodeId) ?? NO_USAGE, Math.min), Math.max)
     }
     this.usage = combineUsage(this.usage, most, (proven, latest) => Math.max(proven, SAFE_SHARE * latest))
+    // A full resource slows the requests down, and so lowers the usage of the other resources too.
+    if (nodes.some(({ utilization }) => RESOURCES.some((one) => utilization[one] >= FULL_UTILIZATION[one]))) return
     const calm = without(most, (resource) => nodes.some((node) => lacksRoom(node, resource)))
     this.#lastCalm = combineUsage(calm, this.#lastCalm, (latest, before) => latest || before)
   }

@@ -35,7 +35,8 @@ export const REASONS = {
   'one-machine':
     'all nodes share one machine, so a split for load would not help; add a machine, or set --locality host=NAME if they do not share one',
   'no-room': 'no other node could take that work; add a machine',
-  'load-is-even': 'its ranges cost no more than those of the other nodes; spread the clients over all nodes',
+  'load-is-even':
+    "that node's ranges cost no more than those of the others; look for clients that use only this node, or a slower machine",
   'leader-is-gateway':
     'most requests enter the cluster at the leader, and a split would not divide that work; spread the clients over all nodes',
   'movable-whole': 'the load of this range is small enough to move to another node without a split',

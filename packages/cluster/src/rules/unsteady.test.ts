@@ -79,6 +79,17 @@ it('noise does not make a cluster near its capacity merge and split again and ag
   expect(cluster.run(3_600).filter(({ code }) => code === 'align-for-merge' || code === 'load').length).toBeLessThan(10)
 })
 
+it('a range is whole again after its link was so slow that it held the requests back', () => {
+  const cluster = founded()
+  run(cluster, 60, light)
+  cluster.capacity = { link: 3e6 }
+  run(cluster, 180, light)
+  expect(cluster.ranges.length).toBeGreaterThan(1)
+  cluster.capacity = {}
+  run(cluster, 900, light)
+  expect(cluster.ranges).toHaveLength(1)
+})
+
 it('busy ranges keep a boundary that an administrator made', () => {
   const cluster = founded(2)
   cluster.ranges[1]!.isPinned = true
@@ -143,6 +154,17 @@ describe('a hot spot among 24 ranges', () => {
       run(cluster, 60, () => withSpot((7 * minute) % 24))
       expect(cluster.ranges.length, `minute ${minute}`).toBeLessThanOrEqual(60)
     }
+  })
+
+  it('leaves no busy parts behind on full links', () => {
+    const cluster = Object.assign(founded(24), { capacity: { link: 1e8 } })
+    const saturate = (seconds: number, from: number) =>
+      run(cluster, seconds, () => withSpot(from).map((stream) => ({ ...stream, perSec: 100 * stream.perSec })))
+    const parts = () => cluster.ranges.filter(({ stretch }) => stretch.from > 3 && stretch.from < 4).length
+    saturate(200, 3)
+    expect(parts()).toBeGreaterThan(10)
+    saturate(600, 15)
+    expect(parts()).toBeLessThanOrEqual(1)
   })
 
   it('is followed on full links only if it stays', () => {
