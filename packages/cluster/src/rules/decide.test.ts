@@ -299,6 +299,7 @@ describe('balance', () => {
 
   it('leaves a hot range in place and explains why', () => {
     const small: SmallPicture = {
+      utilizations: [1],
       nodes: flat(3),
       ranges: [{ on: [1, 2, 3], readsPerSec: 10_000 }, [2, 3, 1], [3, 1, 2]],
       settings: { splitLoadPerSec: 1e9 },

@@ -306,7 +306,7 @@ const LOAD_WEIGHT = 4
 /** How far the measured load of a range may be off, as a share. */
 const NOISE = 1 / 8
 
-/** What a transfer evens out. */
+/** The figure that a transfer evens out. */
 type Goal = 'load' | 'leader-count'
 
 interface Transfer {

@@ -36,7 +36,7 @@ export class ProvenUsage {
   #lastCalm = NO_USAGE
   /** The limits in the last picture, also those of nodes that are down. */
   #limits: readonly Resource[] | undefined
-  /** What each node carried at the last sample. A part without room to spare counts as 0. */
+  /** The usage of each node at the last sample. A part without room to spare counts as 0. */
   #carried = new Map<NodeId, Usage>()
   #sampledAtMs = Number.NEGATIVE_INFINITY
 

@@ -39,7 +39,7 @@ export function ratesWithin(streams: readonly Stream[], stretch: Stretch): Rates
   return rates
 }
 
-/** What a leader's samples would show. */
+/** The verdict that a leader would draw from its samples. */
 export function sampleWithin(streams: readonly Stream[], stretch: Stretch): LoadSplit['kind'] {
   const hotKeys = streams.filter(({ from, to }) => from === to)
   return totalWithin(hotKeys, stretch) > totalWithin(streams, stretch) / 2 ? 'one-hot-key' : 'key'
