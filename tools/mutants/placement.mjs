@@ -130,7 +130,7 @@ export const placementMutants = [
     name: 'merge-overloads-a-node',
     row: 'rule: placement comes to rest',
     file: 'packages/cluster/src/rules/headroom.ts',
-    find: 'after[part] > this.#usageMax[part]',
+    find: 'after[part] > most[part] + this.#slackPerSec',
     put: 'after[part] < 0',
     test: 'packages/cluster/src/rules/unsteady.test',
   },

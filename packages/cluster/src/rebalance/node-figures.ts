@@ -41,10 +41,10 @@ function stateOf(
  * ignore even the busiest node's load, because percentages of a trickle are noise.
  */
 function findLoadUnit({ nodes, picture }: Projection): number | undefined {
-  const loads = nodes.map(({ load }) => load)
+  const loads = nodes.map(({ load, size }) => load * size)
   if (Math.max(...loads) < Math.max(1, picture.settings.balanceLoadMinPerSec)) return undefined
   const staying = nodes.filter(({ isUp, isLeaving }) => isUp && !isLeaving)
-  return loads.reduce((sum, load) => sum + load, 0) / Math.max(1, staying.length)
+  return loads.reduce((sum, load) => sum + load, 0) / (staying.reduce((sum, { size }) => sum + size, 0) || 1)
 }
 
 function shareOf({ nodes, picture }: Projection, at: number, loadUnit: number | undefined): RebalanceNode['now'] {

@@ -34,16 +34,21 @@ describe('a count band', () => {
 
 describe('a load band', () => {
   it('sets hot ranges aside repeatedly as the share shrinks', () => {
-    const band = loadBand(loads(10_000, 4_000, 1_000, 1_000, 1_000), 5, 0.1, 100)
+    const band = loadBand(loads(10_000, 4_000, 1_000, 1_000, 1_000), [1, 1, 1, 1, 1], 0.1, 100)
     expect([...band.hotRanges].map(({ load }) => load)).toEqual([10_000, 4_000])
     expect(band.target).toBe(1_000)
     expect(movableLoad(band, 10_500, 10_000)).toBe(1_500)
     expect(movableLoad(band, 900, 800)).toBe(900)
   })
 
+  it('does not call a range hot if the largest node can carry it', () => {
+    const band = loadBand(loads(2_000, 500, 500), [2, 0.5, 0.5], 0.1, 100)
+    expect([band.hotRanges.size, band.target]).toEqual([0, 1_000])
+  })
+
   it('has no hot ranges when load is even or negligible', () => {
-    expect(loadBand(loads(500, 500, 500), 3, 0.1, 100).hotRanges.size).toBe(0)
-    expect(loadBand(loads(90, 0, 0), 3, 0.1, 100).hotRanges.size).toBe(0)
+    expect(loadBand(loads(500, 500, 500), [1, 1, 1], 0.1, 100).hotRanges.size).toBe(0)
+    expect(loadBand(loads(90, 0, 0), [1, 1, 1], 0.1, 100).hotRanges.size).toBe(0)
   })
 })
 

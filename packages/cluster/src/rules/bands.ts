@@ -65,15 +65,16 @@ interface RangeLoad {
   readonly members: { readonly length: number }
 }
 
-/** Its target is the load per node, leaving out hot ranges and their leaders. */
+/** Its target is the load of a node of size 1, leaving out hot ranges and their leaders. */
 export interface LoadBand<Range> extends Band {
-  /** Ranges that exceed an even share on their own. */
+  /** Ranges that exceed the share of the largest node on their own. */
   readonly hotRanges: ReadonlySet<Range>
 }
 
+/** `sizes` has one entry for each node, largest first. Each hot range takes up the largest left. */
 export function loadBand<Range extends RangeLoad>(
   ranges: readonly Range[],
-  nodes: number,
+  sizes: readonly number[],
   tolerance: number,
   loadMinPerSec: number,
 ): LoadBand<Range> {
@@ -81,19 +82,21 @@ export function loadBand<Range extends RangeLoad>(
   let rest = NO_USAGE
   for (const { asLeader, asFollower, members } of ranges)
     rest = addUsage(addUsage(rest, asLeader), asFollower, members.length - 1)
-  let others = nodes
+  const nodes = sizes.length
+  let others = sizes
+  const shareOfRest = (): number => loadOf(rest) / others.reduce((sum, size) => sum + size, 0)
   // A range that is set aside stays hot, even if the share then rises in another part of the usage.
   for (let isStable = nodes === 0; !isStable; ) {
-    const share = loadOf(rest) / others
+    const share = shareOfRest() * others[0]!
     const found = ranges.filter((range) => range.load > share && range.load >= loadMinPerSec && !hotRanges.has(range))
     for (const range of found) {
       hotRanges.add(range)
       rest = addUsage(rest, range.asLeader, -1)
     }
-    others = Math.max(1, others - found.length)
+    others = others.slice(Math.min(found.length, others.length - 1))
     isStable = found.length === 0
   }
-  const share = nodes === 0 ? 0 : Math.max(0, loadOf(rest)) / others
+  const share = nodes === 0 ? 0 : Math.max(0, shareOfRest())
   return { hotRanges, ...bandAround(share, Math.max(share * tolerance, loadMinPerSec), Math.max(share, loadMinPerSec)) }
 }
 

@@ -18,7 +18,7 @@ export interface ClusterPicture {
   readonly underWay: readonly Operator[]
   /** Ranges whose operator is listed although it has succeeded. It sends no more data. */
   readonly copied?: ReadonlySet<RangeId>
-  /** The most that a node has carried with room to spare. See `ProvenUsage`. */
+  /** The most that a node has carried per unit of weight, with room to spare. See `ProvenUsage`. */
   readonly provenUsage?: Usage
   /** The ranges that have begun to move to the nodes of their left neighbours, for a merge. */
   readonly aligning?: ReadonlySet<RangeId>
@@ -32,6 +32,8 @@ export interface NodePicture extends OnMachine {
   readonly cores?: number | undefined
   readonly peerAddress: string
   readonly locality: Locality
+  /** How much it can carry, compared with the other nodes. Defaults to 1. See decision 0018. */
+  readonly weight?: number | undefined
   readonly membership: Membership
   readonly contact: Contact
   /** Its disk is slow or nearly full, or its links flap. It gets no replicas or leaderships. */
@@ -47,6 +49,10 @@ export interface NodePicture extends OnMachine {
   readonly disk?: DiskPicture | undefined
   /** The size on disk of replicas that left so recently that their space may not be free yet. */
   readonly releasedBytes?: number
+}
+
+export function weightOf(node: Pick<NodePicture, 'weight'> | undefined): number {
+  return node?.weight ?? 1
 }
 
 /** Both figures leave out the store's reserve, so a disk with no free bytes is nearly full. */

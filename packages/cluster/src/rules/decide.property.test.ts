@@ -134,9 +134,9 @@ test('a cluster with failure domains settles with maximum diversity', () => {
 /** True if leader counts are balanced and true loads are within the inner band. */
 function isInnerBalanced(cluster: VirtualCluster): boolean {
   const projection = new Projection(cluster.picture())
-  const { ranges, leading } = projection
+  const { ranges, leading, sizes } = projection
   const { balanceTolerance, balanceLoadMinPerSec } = cluster.settings
-  const band = loadBand(ranges, leading.length, balanceTolerance, balanceLoadMinPerSec)
+  const band = loadBand(ranges, sizes, balanceTolerance, balanceLoadMinPerSec)
   const balance = new LeaderBalance(projection)
   return leading.every((node) => {
     const largest = Math.max(0, ...ranges.filter(({ leader }) => leader === node).map(({ load }) => load))
@@ -322,9 +322,9 @@ test('zipfian load is balanced, apart from hot ranges, and stays stable for a mi
     )
   }
   settle(cluster)
-  const { leading, ranges } = new Projection(cluster.picture())
+  const { leading, ranges, sizes } = new Projection(cluster.picture())
   const { balanceTolerance, balanceLoadMinPerSec } = cluster.settings
-  const band = loadBand(ranges, leading.length, balanceTolerance, balanceLoadMinPerSec)
+  const band = loadBand(ranges, sizes, balanceTolerance, balanceLoadMinPerSec)
   for (const node of leading) {
     const largest = Math.max(...ranges.filter(({ leader }) => leader === node).map(({ load }) => load))
     expect(isOutside(band, movableLoad(band, node.load, largest)), `${node.load} beside ${largest}`).toBe(false)

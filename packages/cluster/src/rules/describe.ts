@@ -1,6 +1,7 @@
 import { listIds, mebibytes } from '@cordillera/base'
 import { type Bottleneck, findBottleneck } from './bottleneck.js'
 import { liveCount } from './candidates.js'
+import { weightOf } from './cluster-picture.js'
 import { isLimitedByBytes, ledLoad, SPLIT_COST, splitOutlook } from './load-splits.js'
 import type { Action, ActionCode } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
@@ -73,18 +74,22 @@ export function describeFullness({ nodeId, resource, utilization }: Bottleneck):
 }
 
 /** Names the usage in which the nodes differ most. Their loads can be equal, if another is larger. */
-function compareUsage({ nodes, leading }: Projection, from: ProjectedNode, to: ProjectedNode): string {
+function compareUsage(cluster: Projection, from: ProjectedNode, to: ProjectedNode): string {
+  const { nodes, leading, sizes } = cluster
+  const unit = sizes[0] === sizes.at(-1) ? '' : ' per unit of weight'
   const gap = (part: keyof Usage): number => from.usage[part] - to.usage[part]
   const parts = (['cpu', 'written', 'sent'] as const).filter((part) => from.usage[part] > 0)
   const part = parts.sort((a, b) => gap(b) - gap(a))[0] ?? 'cpu'
-  const mean = nodes.reduce((sum, { usage }) => sum + usage[part], 0) / Math.max(1, leading.length)
+  const mean = nodes.reduce((sum, { usage, size }) => sum + size * usage[part], 0) / Math.max(1, leading.length)
   const share = ({ usage }: ProjectedNode): string => percent(usage[part] / (mean || 1))
-  return `the replicas on node ${from.nodeId} take ${share(from)} of the mean ${USAGE_NAMES[part]}, and those on node ${to.nodeId} take ${share(to)}`
+  return `the replicas on node ${from.nodeId} take ${share(from)} of the mean ${USAGE_NAMES[part]}${unit}, and those on node ${to.nodeId} take ${share(to)}`
 }
 
 function whyMoved(cluster: Projection, code: ActionCode, from: ProjectedNode, to: ProjectedNode): string {
   if (code === 'load') return compareUsage(cluster, from, to)
   const { picture } = cluster
+  const [giver, taker] = [from, to].map(({ at }) => weightOf(picture.nodes[at]))
+  const weights = giver === taker ? '' : `, with weights of ${giver} and ${taker}`
   const reasons: Partial<Record<ActionCode, string>> = {
     exchange: `node ${to.nodeId} gives up a busier range, and takes this one in return`,
     'dead-node':
@@ -96,9 +101,9 @@ function whyMoved(cluster: Projection, code: ActionCode, from: ProjectedNode, to
     'failure-domain': 'the replicas can be spread more widely over failure domains',
     'align-for-merge': 'a merge needs the replicas on the same nodes as the left neighbour',
     'disk-space': `the disk of node ${from.nodeId} is filling up, and that of node ${to.nodeId} has more room`,
-    'data-size': `node ${from.nodeId} holds ${mebibytes(from.diskBytes)} and node ${to.nodeId} holds ${mebibytes(to.diskBytes)}`,
-    'replica-count': `node ${from.nodeId} holds ${from.replicas} replicas and node ${to.nodeId} holds ${to.replicas}`,
-    'leader-count': `node ${from.nodeId} leads ${from.leaders} ranges and node ${to.nodeId} leads ${to.leaders}`,
+    'data-size': `node ${from.nodeId} holds ${mebibytes(from.diskBytes)} and node ${to.nodeId} holds ${mebibytes(to.diskBytes)}${weights}`,
+    'replica-count': `node ${from.nodeId} holds ${from.replicas} replicas and node ${to.nodeId} holds ${to.replicas}${weights}`,
+    'leader-count': `node ${from.nodeId} leads ${from.leaders} ranges and node ${to.nodeId} leads ${to.leaders}${weights}`,
   }
   return reasons[code] ?? code
 }

@@ -4,7 +4,6 @@ import { replacement, whyNotMovable, whyNotMovableTo } from './candidates.js'
 import type { LeaderBalance } from './leader-balance.js'
 import type { Action } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
-import { addUsage, loadOf } from './resources.js'
 
 /**
  * Moves followers off overloaded nodes. Every replica does most of the work of a write, so writes
@@ -23,9 +22,9 @@ function bestMoveFrom(cluster: Projection, loads: LeaderBalance, from: Projected
   for (const range of from.held) {
     if (!hasBusyFollowers(range) || range.leader === from || range.rangeId === SYSTEM_RANGE_ID) continue
     if (whyNotMovable(cluster, range) !== undefined) continue
-    const { asFollower, followerLoad } = range
+    const { asFollower } = range
     for (const to of cluster.leading) {
-      if (!loads.isWorthSnapshot(followerLoad, from.load - loadOf(addUsage(to.usage, asFollower)))) continue
+      if (!loads.isWorthSnapshot(asFollower, from, to)) continue
       const forLoad = loads.gainOfShift(asFollower, from, to)
       const forShares = shares.gainOfMove(range, from, to)
       const gain = forLoad + forShares

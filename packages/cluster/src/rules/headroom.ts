@@ -1,5 +1,5 @@
 import type { NodeId } from '@cordillera/base'
-import type { ClusterPicture, RangePicture } from './cluster-picture.js'
+import { type ClusterPicture, type NodePicture, type RangePicture, weightOf } from './cluster-picture.js'
 import { usageByNode } from './proven-usage.js'
 import { activityOf, addUsage, combineUsage, NO_USAGE, scaleRates, type Usage } from './resources.js'
 
@@ -7,23 +7,30 @@ import { activityOf, addUsage, combineUsage, NO_USAGE, scaleRates, type Usage } 
 const STEADY_PEAK_FACTOR = 2
 
 /**
- * The usage that merges may still add to each node, before it would carry more than any node has
- * been seen to carry with room to spare. A range counts with its recent bursts, which may return.
+ * The usage that merges may still add to each node, before it would carry more for its weight than
+ * any node has been seen to carry with room to spare. A range counts with its recent bursts, which
+ * may return.
  */
 export class Headroom {
   readonly #usages: Map<NodeId, Usage>
-  readonly #usageMax: Usage
+  /** Per unit of weight. */
+  readonly #provenUsage: Usage
+  readonly #slackPerSec: number
+  readonly #nodes: ReadonlyMap<NodeId, NodePicture>
 
-  constructor({ ranges, provenUsage = NO_USAGE, settings }: ClusterPicture) {
+  constructor({ nodes, ranges, provenUsage = NO_USAGE, settings }: ClusterPicture) {
     this.#usages = usageByNode(ranges.map(withBursts))
-    this.#usageMax = combineUsage(provenUsage, provenUsage, (proven) => proven + settings.balanceLoadMinPerSec)
+    this.#provenUsage = provenUsage
+    this.#slackPerSec = settings.balanceLoadMinPerSec
+    this.#nodes = new Map(nodes.map((node) => [node.nodeId, node]))
   }
 
   /** True if the nodes of `left` can take over the work of `right`. */
   admits(left: RangePicture, right: RangePicture): boolean {
     for (const [nodeId, added] of addedByMerge(left, right)) {
       const after = addUsage(this.#usages.get(nodeId) ?? NO_USAGE, added)
-      if (PARTS.some((part) => added[part] > 0 && after[part] > this.#usageMax[part])) return false
+      const most = addUsage(NO_USAGE, this.#provenUsage, weightOf(this.#nodes.get(nodeId)))
+      if (PARTS.some((part) => added[part] > 0 && after[part] > most[part] + this.#slackPerSec)) return false
     }
     return true
   }

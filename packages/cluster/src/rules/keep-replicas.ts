@@ -78,7 +78,7 @@ function chooseRemoval(cluster: Projection, range: ProjectedRange): Choice {
   const rank = (node: ProjectedNode): number => (node.isDead ? 3 : node.isLeaving ? 2 : node.isUp ? 0 : 1)
   const apart = (node: ProjectedNode): number => cluster.distanceTo(node, range.voters)
   const order = (a: ProjectedNode, b: ProjectedNode): number =>
-    rank(b) - rank(a) || apart(a) - apart(b) || b.replicas - a.replicas || a.nodeId - b.nodeId
+    rank(b) - rank(a) || apart(a) - apart(b) || b.replicas / b.size - a.replicas / a.size || a.nodeId - b.nodeId
   const others = range.voters.filter((node) => node !== range.leader)
   if (others.length === 0) return 'leads'
   const [from] = others.filter((node) => hasQuorum(range.voters.filter((voter) => voter !== node))).sort(order)
@@ -102,6 +102,6 @@ export function chooseDrain(cluster: Projection, range: ProjectedRange): Choice 
   if (able.length === 0) return 'no-target'
   const open = able.filter((node) => canTransfer(cluster, leader, node))
   if (open.length === 0) return 'enough-under-way'
-  const to = open.reduce((a, b) => (b.leaders < a.leaders ? b : a))
+  const to = open.reduce((a, b) => ((b.leaders + 1) / b.size < (a.leaders + 1) / a.size ? b : a))
   return { code: leader.isLeaving ? 'decommission' : 'drain', operator: transfer(range, leader, to) }
 }

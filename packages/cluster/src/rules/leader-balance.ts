@@ -22,7 +22,7 @@ import {
   wouldDecline,
 } from './candidates.js'
 import type { Action } from './operator.js'
-import { leadershipUsage, type ProjectedNode, type ProjectedRange, type Projection } from './projection.js'
+import { leadershipUsage, type ProjectedNode, type ProjectedRange, type Projection, usageWith } from './projection.js'
 import { addUsage, loadOf, type Usage } from './resources.js'
 
 /**
@@ -36,7 +36,8 @@ import { addUsage, loadOf, type Usage } from './resources.js'
  */
 export class LeaderBalance {
   readonly #cluster: Projection
-  readonly #counts: Band
+  /** By the index of the node. */
+  readonly #counts: readonly Band[]
   readonly #loads: LoadBand<ProjectedRange>
   /** A receiver must end this far below the giver's old load, so noise cannot undo the move. */
   readonly #marginPerSec: number
@@ -45,11 +46,13 @@ export class LeaderBalance {
 
   constructor(cluster: Projection) {
     this.#cluster = cluster
-    const { leading, ranges, limits, picture } = cluster
+    const { nodes, leading, sizes, ranges, limits, picture } = cluster
     const { balanceTolerance, balanceLoadMinPerSec, rangeSplitEagerly, isLoadNew } = picture.settings
     const led = ranges.filter(({ leader }) => leader?.mayLead === true)
-    this.#counts = countBand(led.length / Math.max(1, leading.length), balanceTolerance)
-    this.#loads = loadBand(led, leading.length, balanceTolerance, balanceLoadMinPerSec)
+    this.#counts = nodes.map(({ size }) =>
+      countBand((size * led.length) / Math.max(1, leading.length), balanceTolerance),
+    )
+    this.#loads = loadBand(led, sizes, balanceTolerance, balanceLoadMinPerSec)
     this.#marginPerSec = (this.#loads.innerHigh - this.#loads.innerLow) / 2
     this.#movesLoad = (limits.length > 0 && !isLoadNew) || rangeSplitEagerly
   }
@@ -61,7 +64,7 @@ export class LeaderBalance {
       for (const node of this.#worstFirst('load')) this.#transferFor('load', node, take)
       for (const node of this.#worstFirst('load')) this.#exchangeFor(node, take)
     }
-    if (leading.some(({ leaders }) => isOutside(this.#counts, leaders))) {
+    if (leading.some(({ at, leaders }) => isOutside(this.#counts[at]!, leaders))) {
       for (const node of this.#worstFirst('leader-count')) this.#transferFor('leader-count', node, take)
     }
     if (!mayMoveReplicas || leading.some(({ transfersFrom }) => transfersFrom > 0)) return
@@ -73,7 +76,7 @@ export class LeaderBalance {
   }
 
   isOutside(node: ProjectedNode): boolean {
-    return isOutside(this.#counts, node.leaders) || this.#hasUnevenLoad(node)
+    return isOutside(this.#counts[node.at]!, node.leaders) || this.#hasUnevenLoad(node)
   }
 
   #hasUnevenLoad(node: ProjectedNode): boolean {
@@ -86,10 +89,10 @@ export class LeaderBalance {
 
   /**
    * A snapshot costs more than a transfer, so it needs twice the margin. Measurements of a large
-   * range are off by more, so it needs more still. `difference` is the giver's load before the
-   * move minus the receiver's load after it.
+   * range are off by more, so it needs more still.
    */
-  isWorthSnapshot(load: number, difference: number): boolean {
+  isWorthSnapshot(usage: Usage, from: ProjectedNode, to: ProjectedNode): boolean {
+    const { load, difference } = judgeShift(usage, from, to)
     return load >= this.#marginPerSec / 2 && difference >= 2 * this.#marginPerSec + load * NOISE
   }
 
@@ -98,12 +101,13 @@ export class LeaderBalance {
     return this.#saved(from, usage, -1) + this.#saved(to, usage, 1)
   }
 
-  #saved({ usage }: ProjectedNode, change: Usage, sign: 1 | -1): number {
-    return LOAD_WEIGHT * (costOfUsage(this.#loads, usage) - costOfUsage(this.#loads, addUsage(usage, change, sign)))
+  #saved(node: ProjectedNode, change: Usage, sign: 1 | -1): number {
+    return LOAD_WEIGHT * (this.#costAt(node, node.usage) - this.#costAt(node, usageWith(node, change, sign)))
   }
 
-  #costOfBoth(one: Usage, other: Usage): number {
-    return costOfUsage(this.#loads, one) + costOfUsage(this.#loads, other)
+  /** A node of twice the size costs as much as two, so the sum is least when all loads are equal. */
+  #costAt({ size }: ProjectedNode, usage: Usage): number {
+    return size * costOfUsage(this.#loads, usage)
   }
 
   isHot(range: ProjectedRange): boolean {
@@ -112,7 +116,7 @@ export class LeaderBalance {
 
   /** A node's cost is 0 within the inner band. */
   #costOf(goal: Goal, node: ProjectedNode): number {
-    return goal === 'load' ? costOf(this.#loads, this.#loadOf(node)) : costOf(this.#counts, node.leaders)
+    return goal === 'load' ? costOf(this.#loads, this.#loadOf(node)) : costOf(this.#counts[node.at]!, node.leaders)
   }
 
   #worstFirst(goal: Goal): ProjectedNode[] {
@@ -125,8 +129,9 @@ export class LeaderBalance {
     return load > Math.max(this.#loads.target / 2, this.#cluster.picture.settings.balanceLoadMinPerSec)
   }
 
+  /** Leaves out only the excess that a hot range would have on the largest node too. */
   #loadOf(node: ProjectedNode): number {
-    return movableLoad(this.#loads, node.load, this.#hotLoadOf(node))
+    return movableLoad(this.#loads, node.load, this.#hotLoadOf(node) / (this.#cluster.sizes[0] ?? 1))
   }
 
   #hotLoadOf(node: ProjectedNode): number {
@@ -176,8 +181,10 @@ export class LeaderBalance {
     if (takeable.length === 0) return undefined
     takeable.sort((a, b) => leadershipLoad(a) - leadershipLoad(b))
     const apart = node.load - other.load
-    // Close half the gap, or less if the margin requires it.
-    const wanted = Math.sign(apart) * Math.min(Math.abs(apart) / 2, Math.abs(apart) - this.#marginPerSec)
+    // Even out the two loads, or shift less if the margin requires it.
+    const evening = Math.abs(apart) / (1 / node.size + 1 / other.size)
+    const most = (Math.abs(apart) - this.#marginPerSec) * (apart > 0 ? other : node).size
+    const wanted = Math.sign(apart) * Math.min(evening, most)
     let best: Exchange | undefined
     for (const given of held) {
       if (given.leader !== node || !canTakeOver(given, other)) continue
@@ -202,12 +209,12 @@ export class LeaderBalance {
 
   /** Returns 0 unless the exchange halves the cost and keeps the margin. */
   #gainOfExchange(node: ProjectedNode, other: ProjectedNode, shifted: Usage): number {
-    const [usage, otherUsage] = [addUsage(node.usage, shifted, -1), addUsage(other.usage, shifted)]
+    const [usage, otherUsage] = [usageWith(node, shifted, -1), usageWith(other, shifted)]
     const [giver, given, received] = node.load > other.load ? [node, usage, otherUsage] : [other, otherUsage, usage]
     const relief = giver.load - loadOf(given)
     if (giver.load - loadOf(received) < this.#marginPerSec || relief < this.#marginPerSec / 2) return 0
-    const before = this.#costOfBoth(node.usage, other.usage)
-    const after = this.#costOfBoth(usage, otherUsage)
+    const before = this.#costAt(node, node.usage) + this.#costAt(other, other.usage)
+    const after = this.#costAt(node, usage) + this.#costAt(other, otherUsage)
     return after * 2 < before ? before - after : 0
   }
 
@@ -232,12 +239,12 @@ export class LeaderBalance {
     if (range.rangeId === SYSTEM_RANGE_ID) return 0
     const shifted = leadershipUsage(range)
     const forLoad = this.gainOfShift(shifted, from, to)
-    const saved = ({ leaders }: ProjectedNode, change: number): number =>
-      costOf(this.#counts, leaders) - costOf(this.#counts, leaders + change)
+    const saved = ({ at, leaders }: ProjectedNode, change: number): number =>
+      costOf(this.#counts[at]!, leaders) - costOf(this.#counts[at]!, leaders + change)
     const forCounts = saved(from, -1) + saved(to, 1)
     if (goal === 'leader-count') return isWorthwhile(forCounts) && forLoad >= 0 ? forCounts + forLoad : 0
-    const difference = from.load - loadOf(addUsage(to.usage, shifted))
-    if (!isWorthwhile(forLoad) || difference < this.#marginPerSec + loadOf(shifted) * NOISE) return 0
+    const { load, difference } = judgeShift(shifted, from, to)
+    if (!isWorthwhile(forLoad) || difference < this.#marginPerSec + load * NOISE) return 0
     // A slight relief is not worth uneven counts, except that a hot range needs its node for itself.
     if (this.#hotLoadOf(from) > 0) return forLoad
     return isWorthwhile(forLoad, forCounts) ? forLoad + forCounts : 0
@@ -260,12 +267,13 @@ export class LeaderBalance {
     let best: { range: ProjectedRange; follower: ProjectedNode; to: ProjectedNode; total: number } | undefined
     const { leading, shares } = this.#cluster
     const targets = leading.filter((to) => this.#loadOf(to) <= this.#loads.target)
+    const loadMin = (Math.min(node.size, ...targets.map(({ size }) => size)) * this.#marginPerSec) / 2
     for (const range of node.held) {
-      if (range.leader !== node || range.load < this.#marginPerSec / 2 || range.rangeId === SYSTEM_RANGE_ID) continue
+      if (range.leader !== node || range.load < loadMin || range.rangeId === SYSTEM_RANGE_ID) continue
       if (whyNotMovable(this.#cluster, range) !== undefined) continue
       for (const to of targets) {
         if (range.members.includes(to)) continue
-        if (!this.isWorthSnapshot(range.load, node.load - loadOf(addUsage(to.usage, range.asLeader)))) continue
+        if (!this.isWorthSnapshot(range.asLeader, node, to)) continue
         const follower = this.#followerToReplace(range, to)
         if (follower === undefined || wouldDecline(range, to, follower)) continue
         const forLoad = this.#gainOfNewLeader(range, follower, to)
@@ -291,10 +299,18 @@ export class LeaderBalance {
     let best: ProjectedNode | undefined
     for (const follower of replaceableVoters(range)) {
       if (whyNotMovableTo(this.#cluster, range, follower, to) !== undefined) continue
-      if (best === undefined || follower.replicas > best.replicas) best = follower
+      if (best === undefined || follower.replicas / follower.size > best.replicas / best.size) best = follower
     }
     return best
   }
+}
+
+/**
+ * `load` is what the usage amounts to on the smaller of the two nodes. `difference` is the giver's
+ * load before the move minus the receiver's load after it.
+ */
+function judgeShift(usage: Usage, from: ProjectedNode, to: ProjectedNode): { load: number; difference: number } {
+  return { load: loadOf(usage) / Math.min(from.size, to.size), difference: from.load - loadOf(usageWith(to, usage)) }
 }
 
 function leadershipLoad(range: ProjectedRange): number {

@@ -12,7 +12,7 @@ const COPYING_UTILIZATION = 0.95
 /** Sampling starts earlier, so that a brief dip does not discard the samples. */
 export const SAMPLING_UTILIZATION = 0.7
 /** A node has room if its utilization is this far below the busy node's. */
-const ROOM_MIN = 0.15
+export const ROOM_MIN = 0.15
 /** Halves have smaller batches, so each operation takes more CPU time. This is the share. */
 export const SPLIT_COST = 0.3
 /**
@@ -20,7 +20,14 @@ export const SPLIT_COST = 0.3
  */
 const GAIN_MIN = 0.15
 /** If bytes are the limit, no range keeps more than this part of a node's share. */
-export const BYTES_PART_MAX = 1 / 3
+const BYTES_PART_MAX = 1 / 3
+/** Smaller nodes count as this size, or one tiny node would multiply the ranges of all. */
+const PART_SIZE_MIN = 1 / 2
+
+/** The part of the mean load that a range may keep, so that even a small node has several ranges. */
+export function bytesPartMax({ sizes }: Projection): number {
+  return BYTES_PART_MAX * Math.max(PART_SIZE_MIN, sizes.at(-1) ?? 1)
+}
 
 /**
  * Splits a range if that relieves a limit. The conditions depend on the resource:
@@ -53,8 +60,13 @@ export function chooseLoadSplit(cluster: Projection, range: ProjectedRange): Cho
 /** Splits before balancing if no move could make the range fit. Only the parts are then copied. */
 export function chooseEarlyLoadSplit(cluster: Projection, range: ProjectedRange): Choice {
   if (range.load === 0) return 'below-limits'
-  const isTooBusy = range.load > cluster.meanLoad && splitOutlook(cluster, range.load).pays
-  return isTooBusy || isLimitedByBytes(cluster, range) ? chooseLoadSplit(cluster, range) : 'below-limits'
+  const isDue = isTooBusyForAll(cluster, range) || isLimitedByBytes(cluster, range)
+  return isDue ? chooseLoadSplit(cluster, range) : 'below-limits'
+}
+
+/** True if the range alone would keep even the largest node far above the mean. */
+function isTooBusyForAll(cluster: Projection, { load }: ProjectedRange): boolean {
+  return splitOutlook(cluster, load / (cluster.sizes[0] ?? 1)).pays
 }
 
 /**
@@ -85,7 +97,7 @@ export function splitOutlook({ meanLoad }: Projection, load: number): SplitOutlo
 
 /** The load that only a split can divide. The node's followers can move away without one. */
 export function ledLoad({ ranges }: Projection, node: ProjectedNode): number {
-  return ranges.reduce((sum, { leader, load }) => (leader === node ? sum + load : sum), 0)
+  return ranges.reduce((sum, { leader, load }) => (leader === node ? sum + load : sum), 0) / node.size
 }
 
 function isShortOfCpu({ limits, utilization }: ProjectedNode): boolean {
@@ -105,7 +117,7 @@ function whySmallEnough(cluster: Projection, range: ProjectedRange, leader: Proj
   // what the leader sends can be shared.
   const isLinkFull = leader.limits.includes('link') || leader.utilization.link >= FULL_UTILIZATION.link
   if (!isLinkFull && countMachines(cluster.leading) <= range.voters.length) return 'no-room'
-  return whyWithin(BYTES_PART_MAX)
+  return whyWithin(bytesPartMax(cluster))
 }
 
 function whyNotForCpu(cluster: Projection, range: ProjectedRange, leader: ProjectedNode): RefusalCode | undefined {
@@ -132,12 +144,11 @@ function whyNoRoom(cluster: Projection, leader: ProjectedNode): RefusalCode | un
 }
 
 function whyNoGain(cluster: Projection, range: ProjectedRange, leader: ProjectedNode): RefusalCode | undefined {
-  // No move can bring the leader of this range near the mean.
-  if (splitOutlook(cluster, range.load).pays) return undefined
+  if (isTooBusyForAll(cluster, range)) return undefined
   const { gain, pays } = splitOutlook(cluster, ledLoad(cluster, leader))
   if (!pays) return gain < GAIN_MIN ? 'load-is-even' : 'would-not-pay'
-  const gap = leader.load - Math.min(...cluster.leading.map(({ load }) => load))
-  if (range.load <= gap / 2) return 'movable-whole'
+  const fitsOn = ({ load, size }: ProjectedNode) => load + range.load / size <= leader.load - range.load / leader.size
+  if (cluster.leading.some(fitsOn)) return 'movable-whole'
   // A range takes one step at a time, so the projection may not show the end of a move yet.
   const isMoving = ({ state, load, picture }: ProjectedRange): boolean =>
     load > cluster.meanLoad / 4 && (state !== 'free' || cluster.picture.nowMs - picture.lastChangedMs < SETTLING_MS)

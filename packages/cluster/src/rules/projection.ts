@@ -1,7 +1,7 @@
 import { assert, type NodeId, type RangeId } from '@cordillera/base'
 import { type ReplicaPlace, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { limitsOf } from './bottleneck.js'
-import { type ClusterPicture, diskBytesOf, type NodePicture, type RangePicture } from './cluster-picture.js'
+import { type ClusterPicture, diskBytesOf, type NodePicture, type RangePicture, weightOf } from './cluster-picture.js'
 import { isDead, isTrusted } from './contact.js'
 import { Headroom } from './headroom.js'
 import { effectiveReplicas, systemReplicas } from './initial-placement.js'
@@ -42,10 +42,12 @@ export interface ProjectedNode {
   readonly isUnhealthy: boolean
   readonly utilization: Utilization
   readonly limits: readonly Resource[]
+  /** Its weight, divided by the mean weight of the nodes that may lead. */
+  size: number
   replicas: number
   diskBytes: number
   leaders: number
-  /** The weighted usage of its leaders and followers, and the largest part of that. */
+  /** The usage of its leaders and followers divided by its `size`, and the largest part of that. */
   usage: Usage
   load: number
   /** Includes ranges that are moving away. Check `range.members`. */
@@ -109,7 +111,9 @@ export class Projection {
   readonly replicas: number
   /** Counts nodes that are still decommissioning, so that ranges do not shrink as they leave. */
   readonly replicasMax: number
-  /** The load of each node that may lead, if all load were spread evenly over them. */
+  /** The sizes of the nodes that may lead, largest first. */
+  readonly sizes: readonly number[]
+  /** The load of each node that may lead, if all load were spread over them by their weights. */
   readonly meanLoad: number
   /** The activity of all ranges, divided by the nodes that may lead. */
   readonly meanActivity: number
@@ -130,6 +134,10 @@ export class Projection {
     this.#distances = distancesBetween(picture.nodes)
     this.receivers = nodes.filter((node) => node.receives)
     this.leading = nodes.filter((node) => node.mayLead)
+    const weightAt = ({ at }: ProjectedNode): number => weightOf(picture.nodes[at])
+    const meanWeight = this.leading.reduce((sum, node) => sum + weightAt(node), 0) / this.leading.length || 1
+    for (const node of nodes) node.size = weightAt(node) / meanWeight
+    this.sizes = this.leading.map(({ size }) => size).sort((a, b) => b - a)
     const { replicas } = picture.settings
     const registered = countMachines(picture.nodes.filter(({ membership }) => membership !== 'decommissioned'))
     const staying = countMachines(nodes.filter((node) => !node.isLeaving))
@@ -145,7 +153,8 @@ export class Projection {
     for (const operator of picture.underWay) this.apply(operator, 'under-way')
     this.meanActivity = this.ranges.reduce((sum, { activity }) => sum + activity, 0) / Math.max(1, this.leading.length)
     this.meanLoad =
-      loadOf(nodes.reduce((sum, { usage }) => addUsage(sum, usage), NO_USAGE)) / Math.max(1, this.leading.length)
+      loadOf(nodes.reduce((sum, { usage, size }) => addUsage(sum, usage, size), NO_USAGE)) /
+      Math.max(1, this.leading.length)
   }
 
   /** Built on first use, because few rounds find busy neighbours that could merge. */
@@ -359,6 +368,11 @@ export function leadershipUsage({ asLeader, asFollower }: ProjectedRange): Usage
   return addUsage(asLeader, asFollower, -1)
 }
 
+/** The usage that the node would have with this work added, or with it taken away. */
+export function usageWith({ usage, size }: ProjectedNode, work: Usage, sign: 1 | -1 = 1): Usage {
+  return addUsage(usage, work, sign / size)
+}
+
 /** Counts a replica of the range on the node, or no longer counts it. */
 function hold(node: ProjectedNode, range: ProjectedRange, sign: 1 | -1): void {
   node.replicas += sign
@@ -367,7 +381,7 @@ function hold(node: ProjectedNode, range: ProjectedRange, sign: 1 | -1): void {
 }
 
 function use(node: ProjectedNode, usage: Usage, sign: 1 | -1): void {
-  node.usage = addUsage(node.usage, usage, sign)
+  node.usage = usageWith(node, usage, sign)
   node.load = loadOf(node.usage)
 }
 
@@ -398,6 +412,7 @@ function newNode(node: OnMachine, at: number, status: NodeStatus): ProjectedNode
     machine: machineOf(node),
     at,
     ...status,
+    size: 1,
     replicas: 0,
     diskBytes: 0,
     leaders: 0,

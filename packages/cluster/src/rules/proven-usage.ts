@@ -1,5 +1,5 @@
 import type { NodeId } from '@cordillera/base'
-import type { ClusterPicture, NodePicture, RangePicture } from './cluster-picture.js'
+import { type ClusterPicture, type NodePicture, type RangePicture, weightOf } from './cluster-picture.js'
 import {
   addUsage,
   combineUsage,
@@ -17,7 +17,7 @@ import {
 /** The time between two samples. A usage is proven once a node has carried it in both. */
 const SAMPLE_MS = 20_000
 /** Below this utilization, a resource has room to spare. A queue at times means that it has little. */
-const ROOMY: Utilization = { cpu: FULL_UTILIZATION.cpu, link: 0.25, disk: 0.25 }
+export const ROOMY: Utilization = { cpu: FULL_UTILIZATION.cpu, link: 0.25, disk: 0.25 }
 /**
  * The share of an ordinary proof that counts. Otherwise noise would let each merge go a little
  * beyond the last, until a node is full.
@@ -28,7 +28,7 @@ const SAFE_SHARE = 0.75
  * Remembers how much usage a node has carried with room to spare. Nobody knows the capacity of a
  * link or a disk, but it is at least that much. So busy ranges may merge as long as no node exceeds
  * it: after a hiccup, that leads back to the former ranges, and after a real overload, it does not.
- * See decision 0017.
+ * All figures are per unit of a node's weight. See decision 0017.
  */
 export class ProvenUsage {
   usage = NO_USAGE
@@ -70,7 +70,8 @@ export class ProvenUsage {
     this.#carried = new Map()
     let most = NO_USAGE
     for (const node of nodes) {
-      const carried = without(usages.get(node.nodeId) ?? NO_USAGE, (resource) => lacksRoom(node, resource))
+      const perWeight = addUsage(NO_USAGE, usages.get(node.nodeId) ?? NO_USAGE, 1 / weightOf(node))
+      const carried = without(perWeight, (resource) => lacksRoom(node, resource))
       this.#carried.set(node.nodeId, carried)
       most = combineUsage(most, combineUsage(carried, former.get(node.nodeId) ?? NO_USAGE, Math.min), Math.max)
     }

@@ -77,7 +77,7 @@ test.each<Partial<SmallPicture>>([
   { ranges: [ledBy(1, GETS, 'one-hot-key')] },
   { ranges: [ledBy(1, PUTS, 'moving-keys')] },
   { ranges: [{ on: [1, 2, 3], ...GETS }] },
-  { utilizations: [0.95, 0.3, 0.3], ranges: EVEN },
+  { utilizations: [0.95, 0.9, 0.3], ranges: EVEN },
 ])('the advice gives the reason that explains the busiest range (%#)', (changes) => {
   const { remedy, advice } = reportBottleneck(pictureOf(changes))!
   const { code, detail } = explainRange(pictureOf(changes), 2).find(({ kind }) => kind === 'split')!
@@ -150,11 +150,11 @@ test('an idle link that was full comes before an idle CPU that was', () => {
   expect(reportBottleneck({ ...picture, nodes })).toMatchObject({ nodeId: 1, resource: 'link' })
 })
 
-test('a link is suspected of being slower only if no other has been full', () => {
+test('the advice names a node and its weight only if the others have room', () => {
   const adviceFor = (utilizations: { link: number }[]) =>
     reportBottleneck(pictureOf({ ranges: EVEN, utilizations }))!.advice
-  expect(adviceFor([{ link: 1 }])).toContain('if the link of node 1 is slower')
-  expect(adviceFor([{ link: 1 }, { link: 1 }])).not.toContain('slower')
+  expect(adviceFor([{ link: 1 }])).toContain('node 1 has a weight of 1')
+  expect(adviceFor([{ link: 1 }, { link: 1 }])).not.toContain('weight')
 })
 
 test('no advice rules out splits while another node has a range that will split', () => {

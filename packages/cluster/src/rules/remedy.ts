@@ -1,12 +1,13 @@
 import type { NodeId } from '@cordillera/base'
 import { type Bottleneck, bottlenecksOf, findBottleneck } from './bottleneck.js'
-import type { ClusterPicture } from './cluster-picture.js'
+import { type ClusterPicture, weightOf } from './cluster-picture.js'
 import { DecisionRound } from './decide.js'
 import { describeFullness } from './describe.js'
 import { UNHINDERED } from './forecast.js'
-import { chooseLoadSplit } from './load-splits.js'
+import { chooseLoadSplit, ROOM_MIN } from './load-splits.js'
 import type { Choice } from './operator.js'
 import { type ProjectedRange, Projection } from './projection.js'
+import { ROOMY } from './proven-usage.js'
 import { REASONS } from './reasons.js'
 import { FULL_UTILIZATION, RESOURCES, type Resource } from './resources.js'
 
@@ -69,12 +70,29 @@ export function* bottleneckSteps(picture: ClusterPicture): Generator<void, Bottl
     : ((yield* remedyOfPlacement(picture, cluster)) ?? remedyAtRest(picture, cluster, bottleneck))
   const condition = !isFull && remedy === 'add-nodes' ? 'if requests are still slow, ' : ''
   const subject = range === undefined ? '' : `range ${range.rangeId} is the busiest on node ${nodeId}, and `
-  // Placement counts all nodes as equally fast, so one slow node sets the pace of all.
-  const isAlone = remedy === 'add-nodes' && resource !== 'cpu' && otherNodes.length === 0
-  const suspicion = isAlone ? `; if the ${resource} of node ${nodeId} is slower than the others, replace it first` : ''
   const reason = isReason(remedy) ? REASONS[remedy] : ADVICE[remedy](resource)
-  const advice = condition + subject + reason + suspicion + (remedy === 'one-machine' ? noteOnOneMachine(resource) : '')
+  const mayBeWeak = isFull && (remedy === 'add-nodes' || remedy === 'load-is-even')
+  const onWeight = mayBeWeak ? adviceOnWeight(cluster, bottleneck) : undefined
+  const advice = onWeight ?? condition + subject + reason + (remedy === 'one-machine' ? noteOnOneMachine(resource) : '')
   return { ...bottleneck, isFull, otherNodes, detail: describeFullness(bottleneck), remedy, advice }
+}
+
+/**
+ * Names a node that is full although the other machines have room under the same load per weight.
+ * It is only advice, because clients in a closed loop fill some node even among equal ones.
+ */
+function adviceOnWeight(cluster: Projection, { nodeId, resource, utilization }: Bottleneck): string | undefined {
+  const { picture, leading, meanLoad } = cluster
+  const { at, machine, load } = cluster.node(nodeId)!
+  const others = leading.filter((other) => other.machine !== machine)
+  const roomy = Math.min(ROOMY[resource], utilization - ROOM_MIN)
+  if (others.length === 0 || others.some((other) => other.utilization[resource] >= roomy)) return undefined
+  if (load > meanLoad * (1 + picture.settings.balanceTolerance)) return undefined
+  const otherwise = resource === 'cpu' ? 'spread the clients over all nodes' : 'add machines'
+  return (
+    `node ${nodeId} has a weight of ${weightOf(picture.nodes[at])}, and the others have room under the same load per weight; ` +
+    `if its machine is slower, replace it or lower its weight with cordillera node weight ${machine} WEIGHT; otherwise ${otherwise}`
+  )
 }
 
 /** The rules give this reason only for nodes without siblings, and those do not sample their keys. */
@@ -111,7 +129,8 @@ function* remedyOfPlacement(picture: ClusterPicture, cluster: Projection): Gener
 function remedyAtRest({ settings }: ClusterPicture, cluster: Projection, bottleneck: Bottleneck): Remedy {
   const node = cluster.node(bottleneck.nodeId)!
   const mayBeSplit = ({ activity }: ProjectedRange): boolean => activity > settings.splitLoadPerSec
-  const loadHere = ({ leader, load, followerLoad }: ProjectedRange): number => (leader === node ? load : followerLoad)
+  const loadHere = ({ leader, load, followerLoad }: ProjectedRange): number =>
+    (leader === node ? load : followerLoad) / node.size
   const held = isQuiet(cluster, node.held) ? [] : node.held.filter((range) => range.activity > 0)
   for (const range of held.sort((a, b) => loadHere(b) - loadHere(a))) {
     const choice = chooseLoadSplit(cluster, range)

@@ -44,7 +44,7 @@ export function decideScatter(picture: ClusterPicture, { keys, span }: Scatter):
   }
   for (const range of free) {
     const leader = range.leader!
-    const relieves = ({ mayLead, at }: ProjectedNode) => mayLead && leaders[leader.at]! - leaders[at]! >= 2
+    const relieves = (to: ProjectedNode) => to.mayLead && gapOf(leaders, leader, to) > GAP_MIN
     const heir = range.voters.find((to) => relieves(to) && canTakeOver(range, to) && canTransfer(cluster, leader, to))
     const move = whyNotMovable(cluster, range) === undefined && bestMove(cluster, range, replicas)
     if (move && move.gap >= widest / 2 && whyNotMovableTo(cluster, range, move.from, move.to) === undefined)
@@ -54,7 +54,7 @@ export function decideScatter(picture: ClusterPicture, { keys, span }: Scatter):
   // Moves shift leaderships too, so chains wait for the last of them.
   if (widest === 0 && free.length === ranges.length) {
     const chosen = new Set(ranges)
-    for (const from of cluster.nodes.toSorted((a, b) => leaders[b.at]! - leaders[a.at]!))
+    for (const from of cluster.nodes.toSorted((a, b) => leaders[b.at]! / b.size - leaders[a.at]! / a.size))
       for (const { range, to } of findChain(cluster, chosen, from, leaders))
         take(range, transfer(range, range.leader!, to))
   }
@@ -68,7 +68,7 @@ interface Handover {
 }
 
 /**
- * The shortest chain of transfers from `start` to a node with two leaderships fewer, or else none.
+ * The shortest chain of transfers from `start` to a node with too few leaderships, or else none.
  * The two may share no range. Each node between them gains one leadership and gives up another.
  */
 function findChain(
@@ -77,7 +77,7 @@ function findChain(
   start: ProjectedNode,
   leaders: readonly number[],
 ): readonly Handover[] {
-  const isEnd = ({ at }: ProjectedNode): boolean => leaders[start.at]! - leaders[at]! >= 2
+  const isEnd = (to: ProjectedNode): boolean => gapOf(leaders, start, to) > GAP_MIN
   if (!cluster.leading.some(isEnd)) return []
   // The loop also visits the entries that it adds, which makes it a breadth-first search.
   const chains = new Map<ProjectedNode, readonly Handover[]>([[start, []]])
@@ -94,13 +94,21 @@ function findChain(
   return []
 }
 
-/** Closes the widest gap in `replicas`. It needs a gap of two, so a scatter terminates. */
+/** A move across a wider gap lowers the sum of `count² / size`, so a scatter terminates. */
+const GAP_MIN = 1 + 1e-9
+
+/** How much more `from` has than `to`, for their sizes. At size 1, it is the plain difference. */
+function gapOf(counts: readonly number[], from: ProjectedNode, to: ProjectedNode): number {
+  return (counts[from.at]! - 1 / 2) / from.size - (counts[to.at]! + 1 / 2) / to.size + 1
+}
+
+/** Closes the widest gap in `replicas`. */
 function bestMove(cluster: Projection, range: ProjectedRange, replicas: readonly number[]) {
   let best: { from: ProjectedNode; to: ProjectedNode; gap: number; total: number } | undefined
   for (const from of replaceableVoters(range).filter(({ at }) => at >= 0))
     for (const to of cluster.receivers) {
-      const [gap, total] = [replicas[from.at]! - replicas[to.at]!, from.replicas - to.replicas]
-      if (gap < 2 || (best && (gap - best.gap || total - best.total) <= 0)) continue
+      const [gap, total] = [gapOf(replicas, from, to), from.replicas / from.size - to.replicas / to.size]
+      if (gap <= GAP_MIN || (best && (gap - best.gap || total - best.total) <= 0)) continue
       if (allowsSoon(whyNotMovableTo(cluster, range, from, to))) best = { from, to, gap, total }
     }
   return best

@@ -2,7 +2,7 @@ import { getOrAdd, type NodeId } from '@cordillera/base'
 import { type Band, bandAround, costOf, countBand, isOutside } from './bands.js'
 import type { ClusterPicture } from './cluster-picture.js'
 
-/** A disk takes an equal share only up to this fill. The rest is for its log and compactions. */
+/** A disk takes its full share only up to this fill. The rest is for its log and compactions. */
 const FILL_MAX = 0.75
 /** Smaller differences in data do not matter, as a share of `rangeSplitBytes`. */
 const DATA_SLACK = 1 / 2
@@ -19,6 +19,7 @@ interface Holder {
   readonly isDead: boolean
   readonly isLeaving: boolean
   readonly receives: boolean
+  readonly size: number
   readonly replicas: number
   readonly diskBytes: number
 }
@@ -33,7 +34,7 @@ interface Share {
   readonly replicas: Band
   /** In bytes on disk. */
   readonly data: Band
-  /** True if the disk has no room for an equal share. */
+  /** True if the disk has no room for the share of its weight. */
   readonly isLimited: boolean
   /** The node is given no more data than this, whatever the reason for a move. */
   readonly bytesMax: number
@@ -47,9 +48,10 @@ interface Room {
 }
 
 /**
- * Divides the replicas and their data among the nodes that accept them. All get the same share,
- * but none more than three quarters of its room. If the data does not fit then, all disks fill
- * alike. So a large disk attracts nothing, and an empty one always has a share. See decision 0014.
+ * Divides the replicas and their data among the nodes that accept them. Shares follow the
+ * weights, but none exceeds three quarters of its room. If the data does not fit then, all disks
+ * fill alike. So a large disk attracts nothing, and an empty one always has a share. See decision
+ * 0014.
  */
 export class Shares {
   readonly #byNode = new Map<Holder, Share>()
@@ -97,12 +99,16 @@ export class Shares {
       restReplicas -= kept * node.replicas
     }
 
-    const evenBytes = findEvenShare(restBytes, receivers.map(capOf))
-    const bytesOf = (node: Holder): number => Math.min(evenBytes, capOf(node))
+    const evenBytes = findEvenShare(
+      restBytes,
+      receivers.map((node) => ({ size: node.size, cap: capOf(node) })),
+    )
+    const bytesOf = (node: Holder): number => Math.min(evenBytes * node.size, capOf(node))
     const placedBytes = sum(receivers.map(bytesOf))
+    const totalSize = sum(receivers.map(({ size }) => size))
     for (const node of receivers) {
-      const part = placedBytes < 1 ? 1 / receivers.length : bytesOf(node) / placedBytes
-      addShare(node, bytesOf(node), part * restReplicas, bytesOf(node) < evenBytes)
+      const part = placedBytes < 1 ? node.size / totalSize : bytesOf(node) / placedBytes
+      addShare(node, bytesOf(node), part * restReplicas, capOf(node) / node.size < evenBytes)
     }
   }
 
@@ -195,16 +201,18 @@ function roomsOf(picture: ClusterPicture, nodes: readonly Holder[]): Map<Holder,
 
 const UNLIMITED = { capacityBytes: Number.MAX_SAFE_INTEGER, freeBytes: Number.MAX_SAFE_INTEGER }
 
-/** The share at which all data has a place, if each node takes that much or its cap. */
-function findEvenShare(totalBytes: number, caps: readonly number[]): number {
+/** The share at which all data has a place, if each node takes that times its size, or its cap. */
+function findEvenShare(totalBytes: number, nodes: readonly { size: number; cap: number }[]): number {
   let restBytes = totalBytes
-  const ascending = caps.toSorted((a, b) => a - b)
-  for (const [i, cap] of ascending.entries()) {
-    const evenBytes = restBytes / (ascending.length - i)
-    if (evenBytes <= cap) return evenBytes
+  let restSize = sum(nodes.map(({ size }) => size))
+  let evenBytes = 0
+  for (const { size, cap } of nodes.toSorted((a, b) => a.cap / a.size - b.cap / b.size)) {
+    evenBytes = Math.min(restBytes / restSize, cap / size)
+    if (evenBytes < cap / size) break
     restBytes -= cap
+    restSize -= size
   }
-  return ascending.at(-1) ?? 0
+  return evenBytes
 }
 
 function sum(values: readonly number[]): number {

@@ -1,10 +1,10 @@
 import type { NodeId } from '@cordillera/base'
-import type { ClusterPicture } from './cluster-picture.js'
+import { type ClusterPicture, type NodePicture, weightOf } from './cluster-picture.js'
 
 /**
  * Finds the nodes whose disks are slow because of their load. Placement treats them as healthy,
  * since only moves can relieve them. A disk is at fault itself if a healthy node keeps up with
- * about as many bytes. See decision 0015.
+ * about as many bytes for its weight. See decision 0015.
  */
 export function findOverworked({ nodes, ranges, settings }: ClusterPicture): ReadonlySet<NodeId> {
   const slow = nodes.filter(({ isOnlySlow }) => isOnlySlow === true)
@@ -17,7 +17,8 @@ export function findOverworked({ nodes, ranges, settings }: ClusterPicture): Rea
     }
   }
   const healthy = nodes.filter(({ contact, isUnhealthy }) => contact.kind === 'up' && !isUnhealthy)
-  const isOutdone = (nodeId: NodeId): boolean =>
-    healthy.some((other) => writtenBy(other.nodeId) * (1 + settings.balanceTolerance) >= writtenBy(nodeId))
-  return new Set(slow.map(({ nodeId }) => nodeId).filter((nodeId) => !isOutdone(nodeId)))
+  const perWeight = (node: NodePicture): number => writtenBy(node.nodeId) / weightOf(node)
+  const isOutdone = (node: NodePicture): boolean =>
+    healthy.some((other) => perWeight(other) * (1 + settings.balanceTolerance) >= perWeight(node))
+  return new Set(slow.filter((node) => !isOutdone(node)).map(({ nodeId }) => nodeId))
 }

@@ -1,7 +1,7 @@
 import { SYSTEM_RANGE_ID, splitKeyspace } from '@cordillera/ranges'
 import { replacement, transfer, whyBlocked, whyNotMovable, whyNotMovableTo, wouldDecline } from './candidates.js'
 import type { PlacementSettings } from './cluster-picture.js'
-import { BYTES_PART_MAX } from './load-splits.js'
+import { bytesPartMax } from './load-splits.js'
 import type { Choice } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
 import type { RefusalCode } from './reasons.js'
@@ -77,7 +77,7 @@ function whyTooBusy(cluster: Projection, left: ProjectedRange, right: ProjectedR
   if (settings.rangeSplitEagerly || settings.splitLoadPerSec === Number.POSITIVE_INFINITY) return 'too-busy'
   if (cluster.limits.length > 0) {
     // Each node still needs several busy ranges, but not those that a hot spot has left behind.
-    const partMax = BYTES_PART_MAX / 2
+    const partMax = bytesPartMax(cluster) / 2
     const peak = left.picture.loadMaxPerSec + right.picture.loadMaxPerSec
     const isLight = peak <= partMax * cluster.meanActivity && left.load + right.load <= partMax * cluster.meanLoad
     return isLight ? undefined : 'too-busy'

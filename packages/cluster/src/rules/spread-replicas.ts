@@ -30,5 +30,6 @@ export function chooseSpread(cluster: Projection, range: ProjectedRange): Choice
 /** Breaks ties: prefers a move that can start now, then one that evens out replica counts. */
 function isBetter({ from, to, canStart }: Move, than: Move): boolean {
   if (canStart !== than.canStart) return canStart
-  return from.replicas - to.replicas > than.from.replicas - than.to.replicas
+  const held = ({ replicas, size }: ProjectedNode): number => replicas / size
+  return held(from) - held(to) > held(than.from) - held(than.to)
 }

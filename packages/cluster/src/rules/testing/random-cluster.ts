@@ -12,11 +12,12 @@ export type Weather = (typeof WEATHERS)[number]
 const WAVE_SECONDS = 1_800
 /** A hot spot covers this part of the keys, and gets four times the requests of all others. */
 const SPOT = { part: 1 / 24, factor: 4 }
+const WEIGHTS = [0.25, 0.5, 1, 1, 1, 2, 4]
 
 /**
  * A cluster of 3 to 9 nodes, drawn from a seed. Each range has its own mix of reads, writes and
  * sizes, and some clusters have a hot key. One resource is scarce: the load needs between a tenth
- * of it and three times as much as all nodes have.
+ * of it and three times as much as all nodes have. Half of the clusters have unequal weights.
  */
 export class RandomCluster {
   readonly model: VirtualCluster
@@ -42,6 +43,7 @@ export class RandomCluster {
     this.#spotMix = this.#drawMix()
     this.resource = this.#pick(RESOURCES)
     this.#setCapacity(this.#pick([0.1, 0.3, 0.6, 0.9, 3]))
+    this.#drawWeights(new SeededRandom(seed + 2 ** 40))
   }
 
   /** Lets this time pass, and returns what the rules decided. */
@@ -88,6 +90,16 @@ export class RandomCluster {
       needed += perSec * cost[this.resource]
     }
     this.model.capacity = { [this.resource]: Math.max(1, needed) / this.model.nodes.length / demand }
+  }
+
+  /** Has its own source, so that a seed keeps its other draws. One weight in four is not true. */
+  #drawWeights(random: SeededRandom): void {
+    if (random.below(2) === 0) return
+    const { nodes, capacity } = this.model
+    for (const node of nodes) {
+      node.weight = WEIGHTS[random.below(WEIGHTS.length)]!
+      if (random.below(4) > 0) node.capacity = { [this.resource]: node.weight * capacity[this.resource]! }
+    }
   }
 
   /** Every two minutes, another program fills a resource of a node for up to 20 seconds. */

@@ -39,6 +39,7 @@ export interface VirtualNode {
   readonly nodeId: NodeId
   readonly locality: string
   machine?: NodeId
+  weight?: number
   membership: Membership
   contact: Contact
   readonly isUp: boolean
@@ -335,10 +336,10 @@ export class VirtualCluster {
   }
 
   #pictureOfNode(node: VirtualNode): NodePicture {
-    const { nodeId, machine, membership, contact, utilization } = node
+    const { nodeId, machine, weight, membership, contact, utilization } = node
     const limits = node.limits.at(this.nowMs)
     const place = { nodeId, machine, peerAddress: `node-${nodeId}:7100`, locality: parseLocality(node.locality)! }
-    const picture = { ...place, membership, contact, utilization, limits, isUnhealthy: false }
+    const picture = { ...place, weight, membership, contact, utilization, limits, isUnhealthy: false }
     const disk = this.#diskOf(node)
     if (disk === undefined) return picture
     const { capacityBytes, foreignBytes } = disk
