@@ -107,8 +107,12 @@ test(`the reference has every setting (${RECORD})`, async () => {
     )
   const clusterRows = Object.entries(CLUSTER_SETTINGS).map(([name, setting]) => [
     code(name),
-    setting.default,
-    setting.type === 'boolean' ? 'true or false' : `${setting.minimum} to ${setting.maximum}`,
+    setting.default === '' ? 'empty' : setting.default,
+    'minimum' in setting
+      ? `${setting.minimum} to ${setting.maximum}`
+      : setting.type === 'string'
+        ? 'text'
+        : 'true or false',
     setting.description,
   ])
   await expectPage(

@@ -4,7 +4,8 @@ import { SettingsPatchSchema } from './settings.js'
 
 /** The driver simulates every added node, so a request must not ask for any number of them. */
 const PLAN_NODES_MAX = 100
-const { replicas, balanceTolerance, movesPerNodeMax, snapshotBytesPerSecMax } = SettingsPatchSchema.properties
+const { replicas, leadersIn, balanceTolerance, movesPerNodeMax, snapshotBytesPerSecMax } =
+  SettingsPatchSchema.properties
 /** Longer than any maintenance. A pause without an end is asked for by leaving the duration out. */
 const PAUSE_MS_MAX = 30 * 24 * 3_600_000
 
@@ -122,7 +123,7 @@ export const RebalancePlanRequestSchema = StrictObject({
   remove: Type.Optional(
     Type.Array(Type.Integer({ minimum: 1 }), { maxItems: PLAN_NODES_MAX, description: 'Nodes to decommission.' }),
   ),
-  set: Type.Optional(StrictObject({ replicas, balanceTolerance, movesPerNodeMax, snapshotBytesPerSecMax })),
+  set: Type.Optional(StrictObject({ replicas, leadersIn, balanceTolerance, movesPerNodeMax, snapshotBytesPerSecMax })),
 })
 
 export type RebalancePlan = Info<typeof RebalancePlanSchema>

@@ -18,6 +18,13 @@ export const CLUSTER_SETTINGS = {
     maximum: 9,
     description: 'Replicas of each range. Rounded down to an odd number, and limited by the number of nodes.',
   },
+  leadersIn: {
+    type: 'string',
+    default: '',
+    maxLength: 1_000,
+    description:
+      'Keep leaders in the first of these localities that is available, such as "zone=a zone=b"; empty: anywhere.',
+  },
   rangeSplitBytes: {
     type: 'integer',
     default: 64 << 20,
@@ -106,8 +113,9 @@ export const CLUSTER_SETTINGS = {
 } as const
 
 type Table = typeof CLUSTER_SETTINGS
+type Values = { boolean: boolean; integer: number; number: number; string: string }
 export type ClusterSettings = {
-  readonly [Name in keyof Table]: Table[Name]['type'] extends 'boolean' ? boolean : number
+  readonly [Name in keyof Table]: Values[Table[Name]['type']]
 }
 
 export const DEFAULT_SETTINGS = Object.fromEntries(

@@ -1,6 +1,7 @@
 import { ManualClock, type NodeId } from '@cordillera/base'
 import { expect, it } from 'vitest'
 import { Contacts, type ContactsDeps } from './contacts.js'
+import { Outages } from './outages.js'
 
 /** Nodes 1 to 3 have voters, and nodes 4 and 5 have none. */
 function setUp() {
@@ -20,7 +21,7 @@ function setUp() {
     }),
   }
   const canReach = (nodeId: NodeId): boolean => !downSinceMs.has(nodeId)
-  const deps = { clock, index, operators: { list: () => recoveries }, canReach }
+  const deps = { clock, index, operators: { list: () => recoveries }, outages: new Outages(), canReach }
   const contacts = new Contacts(deps as unknown as ContactsDeps)
   /** Lets ten seconds pass, and says which nodes the driver no longer waits for. */
   function writtenOff() {

@@ -3,11 +3,13 @@ import type { ClusterIndex } from '../heartbeats/cluster-index.js'
 import { downForMs } from '../heartbeats/silences.js'
 import type { Operators } from '../operators/operators.js'
 import { type Contact, nextContact } from '../rules/contact.js'
+import type { Outages } from './outages.js'
 
 export interface ContactsDeps {
   readonly clock: Clock
   readonly index: ClusterIndex
   readonly operators: Pick<Operators, 'list'>
+  readonly outages: Pick<Outages, 'inherited'>
   canReach(nodeId: NodeId): boolean
 }
 
@@ -36,7 +38,8 @@ export class Contacts {
     const live = nodeIds.filter(isLive)
     return nodeIds.map((nodeId) => {
       const kind = isLive(nodeId) ? 'up' : 'down'
-      const contact = nextContact(this.#known.get(nodeId) ?? { kind, sinceMs }, kind, nowMs)
+      const known = this.#known.get(nodeId) ?? this.#deps.outages.inherited(nodeId, sinceMs) ?? { kind, sinceMs }
+      const contact = nextContact(known, kind, nowMs)
       this.#known.set(nodeId, contact)
       return kind === 'up' ? contact : this.#judgeDown(nodeId, contact, live)
     })

@@ -47,6 +47,7 @@ import type { ClusterMembers } from '../tables/node-registry.js'
 import { Contacts } from './contacts.js'
 import { DecisionPace, PAUSE_MS_PER_RANGE } from './decision-pace.js'
 import { isInPicture, operatorOf } from './operators-in-picture.js'
+import type { Outages } from './outages.js'
 
 export interface PlacementDriverDeps {
   readonly table: SystemTable
@@ -132,7 +133,7 @@ export class DriverTerm {
   #missing: readonly Span[] = []
   #isClosed = false
 
-  constructor(deps: PlacementDriverDeps, plans: OperatorPlans, report: OnDone) {
+  constructor(deps: PlacementDriverDeps, plans: OperatorPlans, outages: Outages, report: OnDone) {
     const { table, clock, operations, members, founded } = deps
     this.#deps = deps
     this.#plans = plans
@@ -166,7 +167,7 @@ export class DriverTerm {
     }
     this.operators = new Operators({ ...deps, actions, onDone })
     const canReach = (nodeId: NodeId): boolean => deps.calls.canReach(nodeId)
-    this.#contacts = new Contacts({ clock, index: this.#index, operators: this.operators, canReach })
+    this.#contacts = new Contacts({ clock, index: this.#index, operators: this.operators, outages, canReach })
     void this.#load()
   }
 

@@ -2,6 +2,7 @@ import { CordilleraError, type NodeId } from '@cordillera/base'
 import { HEARTBEAT, type Heartbeat, type HeartbeatAnswer } from '../heartbeats/heartbeat-call.js'
 import { OperatorPlans } from '../operators/operator-plans.js'
 import { DriverTerm, type OnDone, type PlacementDriverDeps } from './driver-term.js'
+import { Outages } from './outages.js'
 
 export const NOT_HERE = 'the placement driver is not on this node, or has just started'
 
@@ -10,6 +11,7 @@ export class PlacementDriver {
   readonly plans: OperatorPlans
   onDone: OnDone = () => {}
   readonly #deps: PlacementDriverDeps
+  readonly #outages = new Outages()
   #isLeading = false
   #term: DriverTerm | undefined
 
@@ -49,6 +51,8 @@ export class PlacementDriver {
 
   /** Call about once a second. */
   onRound(): void {
+    const { members, calls, clock } = this.#deps
+    this.#outages.observe(members.nodeIds(), (nodeId) => calls.canReach(nodeId), clock.now())
     if (this.#term?.isLoaded) this.#term.onRound()
   }
 
@@ -57,7 +61,7 @@ export class PlacementDriver {
   }
 
   #beginTerm(): DriverTerm {
-    this.#term ??= new DriverTerm(this.#deps, this.plans, (...done) => this.onDone(...done))
+    this.#term ??= new DriverTerm(this.#deps, this.plans, this.#outages, (...done) => this.onDone(...done))
     return this.#term
   }
 }

@@ -9,13 +9,23 @@ import { isSilent } from '../rules/forecast.js'
 import { effectiveReplicas } from '../rules/initial-placement.js'
 import { chooseDrain, chooseRepair } from '../rules/keep-replicas.js'
 import { isNamedBy } from '../rules/machines.js'
+import { checkPreference, unmatchedLocalities } from '../rules/preference.js'
 import { type ProjectedRange, Projection } from '../rules/projection.js'
 import { REASONS } from '../rules/reasons.js'
 import { withAddedNodes } from './added-nodes.js'
 import { zoneBlocker } from './zone-blocker.js'
 
 /** Blockers that end by themselves or with one command. */
-const PASSING = ['paused', 'placement-off', 'node-down', 'node-joining', 'no-leader', 'scattering', 'splitting']
+const PASSING = [
+  'paused',
+  'placement-off',
+  'node-down',
+  'node-joining',
+  'no-leader',
+  'scattering',
+  'splitting',
+  'no-preferred-node',
+]
 
 /**
  * A refusal names this many blockers. The plan lists all. More would make the message hard to read.
@@ -47,6 +57,7 @@ export interface PlannedChange {
 /** Makes the change of a plan in a picture. A node that cannot leave stays, with a blocker. */
 export function withChange(present: ClusterPicture, request: RebalancePlanRequest): PlannedChange {
   const { remove = [], set } = request
+  checkPreference(set?.leadersIn)
   const settings = { ...present.settings, ...set }
   const blockers: RebalanceBlocker[] = []
   let nodes = withAddedNodes(present.nodes, request)
@@ -62,7 +73,11 @@ export function withChange(present: ClusterPicture, request: RebalancePlanReques
   }
   if (blockers.length > 0) return { picture, blockers }
   const ofZones = zoneBlocker(layoutOf(present), layoutOf(picture))
-  return { picture, blockers: ofZones === undefined ? [] : [ofZones] }
+  if (ofZones !== undefined) blockers.push(ofZones)
+  const unmatched = set?.leadersIn === undefined ? [] : unmatchedLocalities(picture)
+  if (unmatched.length > 0)
+    blockers.push({ code: 'no-preferred-node', detail: `no node is in ${unmatched.join(' or ')}; check leadersIn` })
+  return { picture, blockers }
 }
 
 /** Only the nodes and settings. Ranges, and placement that is off, have blockers of their own. */

@@ -77,11 +77,12 @@ export function loadBand<Range extends RangeLoad>(
   sizes: readonly number[],
   tolerance: number,
   loadMinPerSec: number,
+  countsFollowers = true,
 ): LoadBand<Range> {
   const hotRanges = new Set<Range>()
   let rest = NO_USAGE
   for (const { asLeader, asFollower, members } of ranges)
-    rest = addUsage(addUsage(rest, asLeader), asFollower, members.length - 1)
+    rest = addUsage(addUsage(rest, asLeader), asFollower, countsFollowers ? members.length - 1 : 0)
   const nodes = sizes.length
   let others = sizes
   const shareOfRest = (): number => loadOf(rest) / others.reduce((sum, size) => sum + size, 0)
@@ -98,6 +99,11 @@ export function loadBand<Range extends RangeLoad>(
   }
   const share = nodes === 0 ? 0 : Math.max(0, shareOfRest())
   return { hotRanges, ...bandAround(share, Math.max(share * tolerance, loadMinPerSec), Math.max(share, loadMinPerSec)) }
+}
+
+/** The same band around another target. */
+export function shiftBand(band: Band, target: number): Band {
+  return bandAround(target, band.high - band.target, band.unit)
 }
 
 /** A node's load, counting its largest range as at most one even share. */

@@ -1,4 +1,5 @@
 import type { NodeId, RangeId, ReplicaId } from '@cordillera/base'
+import { bestRank } from './preference.js'
 import type { ProjectedNode, ProjectedRange, Projection, Traffic } from './projection.js'
 import type { RefusalCode } from './reasons.js'
 
@@ -13,7 +14,7 @@ export function whyBlocked(range: ProjectedRange): RefusalCode | undefined {
  * Why a replica moves. Every rule but a repair asks the two filters below, as PD's schedulers share
  * theirs. Both check the limits on concurrent moves last, so `enough-under-way` means "only later".
  */
-type Goal = 'balance' | 'spread' | 'merge'
+export type Goal = 'balance' | 'spread' | 'merge' | 'preference' | 'space'
 
 /** Returns undefined if the range may move a replica now. */
 export function whyNotMovable(
@@ -31,7 +32,8 @@ export function whyNotMovable(
 /**
  * Returns undefined if the range's replica on `from` may go to `to` now. A merge has no choice of
  * nodes, so it may use a disk that has its share, and may lose spread until its last move. A move
- * for spread is chosen by its gain in diversity, so it needs no check of that.
+ * for spread is chosen by its gain in diversity, so it needs no check of that. Only spread and
+ * disk space matter more than a voter in the preferred locality.
  */
 export function whyNotMovableTo(
   cluster: Projection,
@@ -42,7 +44,8 @@ export function whyNotMovableTo(
 ): RefusalCode | undefined {
   if (!to.receives || !mayHold(range, to, from)) return 'no-target'
   if (goal !== 'merge' && !cluster.shares.hasRoomFor(to, range)) return 'overfull-disk'
-  if (goal === 'balance' && cluster.diversityGain(range, from, to) < 0) return 'loses-spread'
+  if (goal !== 'merge' && goal !== 'spread' && cluster.diversityGain(range, from, to) < 0) return 'loses-spread'
+  if (goal !== 'spread' && goal !== 'space' && losesPreferred(range, from, to)) return 'loses-preferred'
   return canReceive(cluster, to, range) ? undefined : 'enough-under-way'
 }
 
@@ -51,9 +54,23 @@ export function allowsSoon(reason: RefusalCode | undefined): reason is 'enough-u
   return reason === undefined || reason === 'enough-under-way'
 }
 
-/** The voters that can be replaced without a change of leader, or else the only voter. */
-export function replaceableVoters({ voters, leader }: ProjectedRange): readonly ProjectedNode[] {
-  return voters.length === 1 ? voters : voters.filter((node) => node !== leader)
+/** True if the move takes the range's last voter out of the best locality in which it has one. */
+export function losesPreferred({ voters }: ProjectedRange, from: ProjectedNode, to: ProjectedNode): boolean {
+  return to.rank > from.rank && bestRank(voters, from) > from.rank
+}
+
+/**
+ * True if the leader is the only voter, or the only one in the preferred locality. Its leadership
+ * can then move only together with its replica.
+ */
+export function hasNoDeputy({ voters, leader }: ProjectedRange): boolean {
+  return leader !== undefined && bestRank(voters, leader) > leader.rank
+}
+
+/** The voters that can be replaced without a change of leader, and a leader that has no deputy. */
+export function replaceableVoters(range: ProjectedRange): readonly ProjectedNode[] {
+  const { voters, leader } = range
+  return hasNoDeputy(range) ? voters : voters.filter((node) => node !== leader)
 }
 
 export function hasQuorum(voters: readonly ProjectedNode[]): boolean {
@@ -111,9 +128,10 @@ export function wouldDecline({ voters }: ProjectedRange, node: ProjectedNode, re
 }
 
 /**
- * Picks the node for a new replica: the furthest from the voters other than `except`, then the
- * emptiest. Waits rather than use a node from which a replica would have to move again: a nearer
- * one, one without room, or one that has its share. An urgent repair does not wait for the last.
+ * Picks the node for a new replica: the furthest from the voters other than `except`, then one in a
+ * preferred locality that they lack, then the emptiest. Waits rather than use a node from which a
+ * replica would have to move again: a nearer one, one without room, or one that has its share. An
+ * urgent repair does not wait for the last.
  */
 export function chooseTarget(
   cluster: Projection,
@@ -123,13 +141,15 @@ export function chooseTarget(
 ): ProjectedNode | 'no-target' | 'enough-under-way' {
   const { shares } = cluster
   const isUrgent = except?.isUp !== true
+  const heldRank = Math.min(cluster.preference.length, bestRank(range.voters, except))
   let furthest = -1
   let bestFit = 0
   let best: ProjectedNode | undefined
   for (const node of candidates) {
     if (!mayHold(range, node, except)) continue
     const distance = cluster.distanceTo(node, range.voters, except)
-    const fit = !shares.hasRoomFor(node, range) ? 0 : isUrgent || shares.excessOf(node) < 0 ? 2 : 1
+    const ranksGained = Math.max(0, heldRank - node.rank)
+    const fit = !shares.hasRoomFor(node, range) ? 0 : 2 * ranksGained + (isUrgent || shares.excessOf(node) < 0 ? 2 : 1)
     const lead = distance - furthest || fit - bestFit
     if (lead < 0) continue
     if (lead > 0) [furthest, bestFit, best] = [distance, fit, undefined]

@@ -111,6 +111,8 @@ export interface PlacementSettings {
   readonly isLoadNew: boolean
   /** The desired replication factor; see `effectiveReplicas`. */
   readonly replicas: number
+  /** The preferred localities of leaders; see `tryParsePreference`. */
+  readonly leadersIn: string
   readonly rangeSplitBytes: number
   /** Neighbours may merge if both are smaller than this. */
   readonly rangeMergeBytes: number
@@ -150,6 +152,7 @@ export const defaultPlacementSettings: PlacementSettings = {
   isLoadNew: false,
   /** The fewest replicas that survive the loss of a node. */
   replicas: 3,
+  leadersIn: '',
   /** A range moves in about two seconds at the default speed. Smaller ones mean more groups. */
   rangeSplitBytes: 64 << 20,
   /** A merged range has at most half of the split size, so it does not split again soon. */

@@ -5,6 +5,7 @@ import { chooseDrain, chooseRepair, repairUrgency } from './keep-replicas.js'
 import { LeaderBalance } from './leader-balance.js'
 import { chooseEarlyLoadSplit, chooseLoadSplit } from './load-splits.js'
 import type { Action, Choice, Decision, DecisionKind } from './operator.js'
+import { choosePreferred } from './prefer-leaders.js'
 import { type ProjectedRange, Projection } from './projection.js'
 import { ReplicaBalance, shedReplicas } from './replica-balance.js'
 import { chooseMerge, chooseSizeSplit, pairForMerges } from './split-and-merge.js'
@@ -51,9 +52,12 @@ export class DecisionRound {
     yield* this.#repair()
     yield* this.#ask('drain-leaders', chooseDrain)
     yield* this.#ask('split', chooseSizeSplit)
-    const mayMoveReplicas = this.whyReplicasWait() === undefined
+    const wait = this.whyReplicasWait()
+    const mayMoveReplicas = wait === undefined
     if (mayMoveReplicas) shedReplicas(this.cluster, (action) => this.#take('balance-replicas', action))
     if (this.pause !== undefined) return
+    if (this.cluster.preference.length > 0)
+      yield* this.#ask('prefer-leaders', (cluster, range) => choosePreferred(cluster, range, wait))
     yield* this.#ask('spread-replicas', chooseSpread)
     yield* this.#ask('split', chooseEarlyLoadSplit)
     const leaders = new LeaderBalance(this.cluster)

@@ -75,12 +75,12 @@ export function describeFullness({ nodeId, resource, utilization }: Bottleneck):
 
 /** Names the usage in which the nodes differ most. Their loads can be equal, if another is larger. */
 function compareUsage(cluster: Projection, from: ProjectedNode, to: ProjectedNode): string {
-  const { nodes, leading, sizes } = cluster
+  const { nodes, trustedSize, sizes } = cluster
   const unit = sizes[0] === sizes.at(-1) ? '' : ' per unit of weight'
   const gap = (part: keyof Usage): number => from.usage[part] - to.usage[part]
   const parts = (['cpu', 'written', 'sent'] as const).filter((part) => from.usage[part] > 0)
   const part = parts.sort((a, b) => gap(b) - gap(a))[0] ?? 'cpu'
-  const mean = nodes.reduce((sum, { usage, size }) => sum + size * usage[part], 0) / Math.max(1, leading.length)
+  const mean = nodes.reduce((sum, { usage, size }) => sum + size * usage[part], 0) / trustedSize
   const share = ({ usage }: ProjectedNode): string => percent(usage[part] / (mean || 1))
   return `the replicas on node ${from.nodeId} take ${share(from)} of the mean ${USAGE_NAMES[part]}${unit}, and those on node ${to.nodeId} take ${share(to)}`
 }
@@ -98,6 +98,7 @@ function whyMoved(cluster: Projection, code: ActionCode, from: ProjectedNode, to
         : `node ${from.nodeId} has been unreachable for more than ${picture.settings.deadAfterMs / 1000} s`,
     decommission: `node ${from.nodeId} is being decommissioned`,
     drain: `node ${from.nodeId} is draining`,
+    'preferred-locality': `leadersIn is "${picture.settings.leadersIn}", which prefers node ${to.nodeId} as the leader`,
     'failure-domain': 'the replicas can be spread more widely over failure domains',
     'align-for-merge': 'a merge needs the replicas on the same nodes as the left neighbour',
     'disk-space': `the disk of node ${from.nodeId} is filling up, and that of node ${to.nodeId} has more room`,

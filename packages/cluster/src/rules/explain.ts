@@ -21,6 +21,7 @@ import { LeaderBalance } from './leader-balance.js'
 import { chooseLoadSplit } from './load-splits.js'
 import { countMachines } from './machines.js'
 import type { Choice, DecisionKind, Explanation } from './operator.js'
+import { choosePreferred } from './prefer-leaders.js'
 import { type ProjectedNode, type ProjectedRange, Projection } from './projection.js'
 import { REASONS, type RefusalCode, verdictOf } from './reasons.js'
 import { chooseShed } from './replica-balance.js'
@@ -62,11 +63,13 @@ function explainRound(round: DecisionRound, rangeId: RangeId): Explanation[] {
     ['spread-replicas', paused ?? chooseSpread(cluster, range)],
     ['balance-replicas', paused ?? whyReplicasStay(round, range)],
     ['drain-leaders', chooseDrain(cluster, range)],
+    ['prefer-leaders', paused ?? choosePreferred(cluster, range, round.whyReplicasWait())],
     ['balance-leaders', paused ?? whyLeaderStays(cluster, range)],
     ['split', bySize === 'below-limits' ? (paused ?? chooseLoadSplit(cluster, range)) : bySize],
     ['merge', paused ?? chooseMerge(cluster, range)],
   ]
-  return answers.map(([kind, choice]) => {
+  const asked = answers.filter(([kind]) => kind !== 'prefer-leaders' || cluster.preference.length > 0)
+  return asked.map(([kind, choice]) => {
     const decision = round.decisions.find((made) => made.kind === kind && made.operator.rangeId === rangeId)
     if (decision !== undefined) return { kind, verdict: 'do', code: decision.code, detail: decision.detail }
     const code = typeof choice === 'string' ? choice : 'enough-under-way'
@@ -136,6 +139,7 @@ export function describeRefusal(
       return `${describeWork(range)}, but nothing has been full for half a minute: ${describeBottleneck(cluster, range)}, and is full from ${percent(FULL_UTILIZATION.cpu)}`
     case 'load-is-even':
     case 'no-room':
+    case 'no-preferred-room':
     case 'movable-whole':
     case 'one-hot-key':
     case 'moving-keys':

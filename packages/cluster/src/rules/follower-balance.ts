@@ -10,7 +10,7 @@ import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
  * gain from more nodes only if the followers spread out too. See decision 0008.
  */
 export function balanceFollowers(cluster: Projection, loads: LeaderBalance, take: (action: Action) => void): void {
-  for (const node of cluster.leading.filter((one) => loads.isOverloaded(one)).sort((a, b) => b.load - a.load)) {
+  for (const node of cluster.trusted.filter((one) => loads.isOverloaded(one)).sort((a, b) => b.load - a.load)) {
     const action = bestMoveFrom(cluster, loads, node)
     if (action !== undefined) take(action)
   }
@@ -23,7 +23,7 @@ function bestMoveFrom(cluster: Projection, loads: LeaderBalance, from: Projected
     if (!hasBusyFollowers(range) || range.leader === from || range.rangeId === SYSTEM_RANGE_ID) continue
     if (whyNotMovable(cluster, range) !== undefined) continue
     const { asFollower } = range
-    for (const to of cluster.leading) {
+    for (const to of cluster.trusted) {
       if (!loads.isWorthSnapshot(asFollower, from, to)) continue
       const forLoad = loads.gainOfShift(asFollower, from, to)
       const forShares = shares.gainOfMove(range, from, to)

@@ -73,12 +73,16 @@ function chooseAddition(cluster: Projection, range: ProjectedRange): Choice {
   return { code: 'under-replicated', operator: { kind: 'add-replica', rangeId: range.rangeId, to: to.nodeId } }
 }
 
-/** Prefers dead, leaving and down nodes, in that order; then low diversity; then full nodes. */
+/** Prefers dead, leaving and down nodes, in that order; then low diversity, far and full nodes. */
 function chooseRemoval(cluster: Projection, range: ProjectedRange): Choice {
   const rank = (node: ProjectedNode): number => (node.isDead ? 3 : node.isLeaving ? 2 : node.isUp ? 0 : 1)
   const apart = (node: ProjectedNode): number => cluster.distanceTo(node, range.voters)
   const order = (a: ProjectedNode, b: ProjectedNode): number =>
-    rank(b) - rank(a) || apart(a) - apart(b) || b.replicas / b.size - a.replicas / a.size || a.nodeId - b.nodeId
+    rank(b) - rank(a) ||
+    apart(a) - apart(b) ||
+    b.rank - a.rank ||
+    b.replicas / b.size - a.replicas / a.size ||
+    a.nodeId - b.nodeId
   const others = range.voters.filter((node) => node !== range.leader)
   if (others.length === 0) return 'leads'
   const [from] = others.filter((node) => hasQuorum(range.voters.filter((voter) => voter !== node))).sort(order)
@@ -91,7 +95,7 @@ function removal(cluster: Projection, range: ProjectedRange, replicaId: ReplicaI
   return { kind: 'remove-replica', rangeId: range.rangeId, replicaId, from, votersLeft } as const
 }
 
-/** Moves a draining or leaving node's leadership to the eligible voter that leads the least. */
+/** Moves a draining or leaving node's leadership to the most preferred voter that leads the least. */
 export function chooseDrain(cluster: Projection, range: ProjectedRange): Choice {
   const { leader, voters, state } = range
   if (leader === undefined) return 'no-leader'
@@ -100,7 +104,9 @@ export function chooseDrain(cluster: Projection, range: ProjectedRange): Choice 
   if (state !== 'free') return state
   const able = voters.filter((node) => node.receives && canTakeOver(range, node))
   if (able.length === 0) return 'no-target'
-  const open = able.filter((node) => canTransfer(cluster, leader, node))
+  const rankOf = (node: ProjectedNode): number => (node.isTrusted ? node.rank : cluster.preference.length)
+  const rank = Math.min(...able.map(rankOf))
+  const open = able.filter((node) => rankOf(node) === rank && canTransfer(cluster, leader, node))
   if (open.length === 0) return 'enough-under-way'
   const to = open.reduce((a, b) => ((b.leaders + 1) / b.size < (a.leaders + 1) / a.size ? b : a))
   return { code: leader.isLeaving ? 'decommission' : 'drain', operator: transfer(range, leader, to) }

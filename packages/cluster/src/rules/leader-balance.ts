@@ -10,6 +10,7 @@ import {
   type LoadBand,
   loadBand,
   movableLoad,
+  shiftBand,
 } from './bands.js'
 import {
   canTakeOver,
@@ -23,7 +24,7 @@ import {
 } from './candidates.js'
 import type { Action } from './operator.js'
 import { leadershipUsage, type ProjectedNode, type ProjectedRange, type Projection, usageWith } from './projection.js'
-import { addUsage, loadOf, type Usage } from './resources.js'
+import { addUsage, loadOf, NO_USAGE, type Usage } from './resources.js'
 
 /**
  * Balances the load while some node has a limit, and the leader counts at all times. Load comes
@@ -31,14 +32,18 @@ import { addUsage, loadOf, type Usage } from './resources.js'
  * to the load. So the two cannot undo each other; see decision 0004. The rules that move replicas ask
  * this class what a move does to the load.
  *
- * The system range's leader is never transferred. It runs these rules, and its successor would have
- * to rebuild the picture and might then move it back.
+ * Leaderships move only among the nodes that `leadersIn` prefers, but followers load all nodes.
+ *
+ * This class never transfers the system range's leader. It runs these rules, and its successor
+ * would have to rebuild the picture and might then move it back.
  */
 export class LeaderBalance {
   readonly #cluster: Projection
   /** By the index of the node. */
   readonly #counts: readonly Band[]
   readonly #loads: LoadBand<ProjectedRange>
+  /** For the nodes that may not lead. Its target is lower if they cannot take an even share. */
+  readonly #followerLoads: Band
   /** A receiver must end this far below the giver's old load, so noise cannot undo the move. */
   readonly #marginPerSec: number
   /** False while nothing is full, or the load may pass. A move would then relieve nothing. */
@@ -46,13 +51,18 @@ export class LeaderBalance {
 
   constructor(cluster: Projection) {
     this.#cluster = cluster
-    const { nodes, leading, sizes, ranges, limits, picture } = cluster
+    const { nodes, leading, trusted, trustedSize, ranges, limits, picture, areLeadersCrowded } = cluster
     const { balanceTolerance, balanceLoadMinPerSec, rangeSplitEagerly, isLoadNew } = picture.settings
     const led = ranges.filter(({ leader }) => leader?.mayLead === true)
     this.#counts = nodes.map(({ size }) =>
       countBand((size * led.length) / Math.max(1, leading.length), balanceTolerance),
     )
-    this.#loads = loadBand(led, sizes, balanceTolerance, balanceLoadMinPerSec)
+    const served = ranges.filter(({ leader }) => leader?.isTrusted === true)
+    const sizes = (areLeadersCrowded ? leading : trusted).map(({ size }) => size).sort((a, b) => b - a)
+    this.#loads = loadBand(served, sizes, balanceTolerance, balanceLoadMinPerSec, !areLeadersCrowded)
+    this.#followerLoads = areLeadersCrowded
+      ? shiftBand(this.#loads, followersLoad(served) / (trustedSize - leading.length))
+      : this.#loads
     this.#marginPerSec = (this.#loads.innerHigh - this.#loads.innerLow) / 2
     this.#movesLoad = (limits.length > 0 && !isLoadNew) || rangeSplitEagerly
   }
@@ -84,7 +94,11 @@ export class LeaderBalance {
   }
 
   isOverloaded(node: ProjectedNode): boolean {
-    return this.#movesLoad && this.#loadOf(node) > this.#loads.high
+    return this.#movesLoad && this.#loadOf(node) > this.#bandOf(node).high
+  }
+
+  #bandOf({ mayLead, isTrusted }: ProjectedNode): Band {
+    return isTrusted && !mayLead ? this.#followerLoads : this.#loads
   }
 
   /**
@@ -106,8 +120,8 @@ export class LeaderBalance {
   }
 
   /** A node of twice the size costs as much as two, so the sum is least when all loads are equal. */
-  #costAt({ size }: ProjectedNode, usage: Usage): number {
-    return size * costOfUsage(this.#loads, usage)
+  #costAt(node: ProjectedNode, usage: Usage): number {
+    return node.size * costOfUsage(this.#bandOf(node), usage)
   }
 
   isHot(range: ProjectedRange): boolean {
@@ -255,7 +269,7 @@ export class LeaderBalance {
    */
   mayMoveReplica(range: ProjectedRange, from: ProjectedNode, to: ProjectedNode, gain: number): boolean {
     // The range may split as soon as the new node may lead, and then only a part is copied.
-    if (!to.mayLead && this.#isLarge(range)) return false
+    if (!to.isTrusted && this.#isLarge(range)) return false
     if (range.leader !== from) return isWorthwhile(gain, this.gainOfShift(range.asFollower, from, to))
     // Machines often join together. With one more, the range would be copied back to `from`.
     if (!to.mayLead) return from.machine === to.machine
@@ -294,7 +308,7 @@ export class LeaderBalance {
     return this.#saved(leader!, leadership, -1) + this.#saved(replaced, asFollower, -1) + this.#saved(to, asLeader, 1)
   }
 
-  /** The follower on the fullest node that can go without losing diversity, or the only voter. */
+  /** The follower on the fullest node that can go without losing diversity, or a leader without a deputy. */
   #followerToReplace(range: ProjectedRange, to: ProjectedNode): ProjectedNode | undefined {
     let best: ProjectedNode | undefined
     for (const follower of replaceableVoters(range)) {
@@ -311,6 +325,12 @@ export class LeaderBalance {
  */
 function judgeShift(usage: Usage, from: ProjectedNode, to: ProjectedNode): { load: number; difference: number } {
   return { load: loadOf(usage) / Math.min(from.size, to.size), difference: from.load - loadOf(usageWith(to, usage)) }
+}
+
+function followersLoad(ranges: readonly ProjectedRange[]): number {
+  return loadOf(
+    ranges.reduce((sum, { asFollower, members }) => addUsage(sum, asFollower, members.length - 1), NO_USAGE),
+  )
 }
 
 function leadershipLoad(range: ProjectedRange): number {

@@ -112,11 +112,12 @@ function whySmallEnough(cluster: Projection, range: ProjectedRange, leader: Proj
   const { rangeSplitEagerly, balanceTolerance } = cluster.picture.settings
   const whyWithin = (part: number) => (range.load > part * cluster.meanLoad ? undefined : 'movable-whole')
   if (rangeSplitEagerly) return whyWithin(1 + balanceTolerance)
-  if (cluster.leading.every((node) => cluster.shareHost(node, leader))) return 'one-machine'
+  const isBeside = (node: ProjectedNode): boolean => cluster.shareHost(node, leader)
+  if (cluster.leading.every(isBeside)) return cluster.trusted.every(isBeside) ? 'one-machine' : 'no-preferred-room'
   // If every machine has a replica, each receives and writes as much after a split as before. Only
   // what the leader sends can be shared.
   const isLinkFull = leader.limits.includes('link') || leader.utilization.link >= FULL_UTILIZATION.link
-  if (!isLinkFull && countMachines(cluster.leading) <= range.voters.length) return 'no-room'
+  if (!isLinkFull && countMachines(cluster.trusted) <= range.voters.length) return 'no-room'
   return whyWithin(bytesPartMax(cluster))
 }
 
@@ -140,7 +141,8 @@ function whyNoRoom(cluster: Projection, leader: ProjectedNode): RefusalCode | un
   const hasRoom = (node: ProjectedNode): boolean =>
     node.utilization.cpu <= leader.utilization.cpu - ROOM_MIN &&
     (isElsewhere(node) || (siblingsHelp && isSibling(node)))
-  return cluster.leading.some(hasRoom) ? undefined : 'no-room'
+  if (cluster.leading.some(hasRoom)) return undefined
+  return cluster.trusted.some(hasRoom) ? 'no-preferred-room' : 'no-room'
 }
 
 function whyNoGain(cluster: Projection, range: ProjectedRange, leader: ProjectedNode): RefusalCode | undefined {

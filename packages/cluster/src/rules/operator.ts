@@ -22,7 +22,7 @@ export type Operator =
 
 /**
  * Adds a learner and swaps it in by one joint change, so the number of voters never drops. Replaces
- * the leader only if it is alone or has too much data. With `leads`, the new replica takes over.
+ * the leader only if no follower could go instead. With `leads`, the new replica takes over.
  */
 export interface ReplaceReplica {
   readonly kind: 'replace-replica'
@@ -40,6 +40,7 @@ export type DecisionKind =
   | 'balance-replicas'
   | 'balance-leaders'
   | 'drain-leaders'
+  | 'prefer-leaders'
   | 'split'
   | 'merge'
 
@@ -58,6 +59,7 @@ export type ActionCode =
   | 'load'
   | 'exchange'
   | 'drain'
+  | 'preferred-locality'
   | 'scatter'
   | 'size'
   | 'small-neighbours'

@@ -3,6 +3,7 @@ import type { Descriptor } from '@cordillera/ranges'
 import { hasQuorum, liveCount } from './candidates.js'
 import type { ClusterPicture } from './cluster-picture.js'
 import { explainRange } from './explain.js'
+import { unmatchedLocalities } from './preference.js'
 import { Projection } from './projection.js'
 import type { BottleneckReport } from './remedy.js'
 
@@ -14,6 +15,8 @@ export interface PlacementHealth {
   readonly replicas: number
   /** The rules' explanation for one range that has a majority, but lacks replicas. */
   readonly shortage: { readonly rangeId: RangeId; readonly code: string; readonly detail: string } | null
+  /** The localities in `leadersIn` that have no node. Absent if there are none. */
+  readonly unmatched?: string[]
   readonly bottleneck: BottleneckReport | null
 }
 
@@ -26,7 +29,14 @@ export function* placementHealth(
   const cluster = new Projection({ ...nodesOnly, underWay: [] })
   const { replicas } = cluster
   const { placementEnabled, pausedForMs } = nodesOnly.settings
-  const health = { isEnabled: placementEnabled, isPaused: pausedForMs > 0, replicas, shortage: null }
+  const unmatched = unmatchedLocalities(nodesOnly)
+  const health = {
+    isEnabled: placementEnabled,
+    isPaused: pausedForMs > 0,
+    replicas,
+    shortage: null,
+    ...(unmatched.length > 0 && { unmatched }),
+  }
   if ([...reported].every((one) => isComplete(cluster, one.descriptor))) return health
   const picture = fullPicture()
   yield

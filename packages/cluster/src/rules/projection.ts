@@ -8,6 +8,7 @@ import { effectiveReplicas, systemReplicas } from './initial-placement.js'
 import { pairDiversity } from './locality.js'
 import { countMachines, isSameHost, machineOf, type OnMachine } from './machines.js'
 import type { Operator } from './operator.js'
+import { bestRank, type Preference, rankOf, tryParsePreference } from './preference.js'
 import {
   activityOf,
   addUsage,
@@ -37,7 +38,12 @@ export interface ProjectedNode {
   readonly isLeaving: boolean
   /** True if the node may be given replicas. */
   readonly receives: boolean
-  readonly mayLead: boolean
+  /** It receives, and has been up for long enough to be given load. */
+  readonly isTrusted: boolean
+  /** Its place in the setting `leadersIn`; lower is better. See `rankOf`. */
+  readonly rank: number
+  /** It is trusted, and no trusted node has a better rank. */
+  mayLead: boolean
   /** An unhealthy node that `receives` still declines some leaderships. See `wouldDecline`. */
   readonly isUnhealthy: boolean
   readonly utilization: Utilization
@@ -100,7 +106,11 @@ export class Projection {
   readonly picture: ClusterPicture
   readonly nodes: readonly ProjectedNode[]
   readonly receivers: readonly ProjectedNode[]
+  readonly trusted: readonly ProjectedNode[]
   readonly leading: readonly ProjectedNode[]
+  readonly preference: Preference
+  /** The best rank of any node that is not leaving, even if it is down. */
+  readonly firstRank: number
   readonly ranges: readonly ProjectedRange[]
   readonly shares: Shares
   /** The resources that are a limit on some node. */
@@ -113,8 +123,12 @@ export class Projection {
   readonly replicasMax: number
   /** The sizes of the nodes that may lead, largest first. */
   readonly sizes: readonly number[]
-  /** The load of each node that may lead, if all load were spread over them by their weights. */
+  /** The sum of the sizes of the trusted nodes, or 1 if there are none. */
+  readonly trustedSize: number
+  /** The load of each node that may lead, if all load were spread as weights and `leadersIn` ask. */
   readonly meanLoad: number
+  /** True if the leaderships alone give the preferred nodes more than an even share of all load. */
+  readonly areLeadersCrowded: boolean
   /** The activity of all ranges, divided by the nodes that may lead. */
   readonly meanActivity: number
   readonly #systemReplicas: number
@@ -128,16 +142,24 @@ export class Projection {
   constructor(picture: ClusterPicture) {
     this.picture = picture
     const overworked = findOverworked(picture)
-    const nodes = picture.nodes.map((node, at) => projectNode(picture, node, at, overworked.has(node.nodeId)))
+    this.preference = tryParsePreference(picture.settings.leadersIn) ?? []
+    const nodes = picture.nodes.map((node, at) =>
+      projectNode(picture, node, at, overworked.has(node.nodeId), rankOf(this.preference, node.locality)),
+    )
     for (const node of nodes) this.#nodeById.set(node.nodeId, node)
     this.nodes = nodes
     this.#distances = distancesBetween(picture.nodes)
     this.receivers = nodes.filter((node) => node.receives)
-    this.leading = nodes.filter((node) => node.mayLead)
+    this.trusted = nodes.filter((node) => node.isTrusted)
+    const leadingRank = bestRank(this.trusted)
+    this.leading = this.trusted.filter(({ rank }) => rank === leadingRank)
+    for (const node of this.leading) node.mayLead = true
+    this.firstRank = bestRank(nodes.filter((node) => !node.isLeaving))
     const weightAt = ({ at }: ProjectedNode): number => weightOf(picture.nodes[at])
     const meanWeight = this.leading.reduce((sum, node) => sum + weightAt(node), 0) / this.leading.length || 1
     for (const node of nodes) node.size = weightAt(node) / meanWeight
     this.sizes = this.leading.map(({ size }) => size).sort((a, b) => b - a)
+    this.trustedSize = this.trusted.reduce((sum, { size }) => sum + size, 0) || 1
     const { replicas } = picture.settings
     const registered = countMachines(picture.nodes.filter(({ membership }) => membership !== 'decommissioned'))
     const staying = countMachines(nodes.filter((node) => !node.isLeaving))
@@ -152,9 +174,18 @@ export class Projection {
     this.shares = new Shares(picture, nodes)
     for (const operator of picture.underWay) this.apply(operator, 'under-way')
     this.meanActivity = this.ranges.reduce((sum, { activity }) => sum + activity, 0) / Math.max(1, this.leading.length)
-    this.meanLoad =
-      loadOf(nodes.reduce((sum, { usage, size }) => addUsage(sum, usage, size), NO_USAGE)) /
-      Math.max(1, this.leading.length)
+    const evenLoad =
+      loadOf(nodes.reduce((sum, { usage, size }) => addUsage(sum, usage, size), NO_USAGE)) / this.trustedSize
+    const ledLoad = this.areLeadersConfined
+      ? loadOf(this.ranges.reduce((sum, { asLeader }) => addUsage(sum, asLeader), NO_USAGE)) / this.leading.length
+      : 0
+    this.areLeadersCrowded = ledLoad > evenLoad
+    this.meanLoad = Math.max(evenLoad, ledLoad)
+  }
+
+  /** True if `leadersIn` keeps some trusted node from leading. */
+  get areLeadersConfined(): boolean {
+    return this.leading.length < this.trusted.length
   }
 
   /** Built on first use, because few rounds find busy neighbours that could merge. */
@@ -231,7 +262,7 @@ export class Projection {
     let total = NO_USAGE
     for (const range of ranges)
       total = addUsage(addUsage(total, leaderUsage(range, followers)), followerUsage(range), followers)
-    const mean = addUsage(NO_USAGE, total, 1 / Math.max(1, this.leading.length))
+    const mean = addUsage(NO_USAGE, total, 1 / Math.max(1, this.trusted.length))
     return weightsOf(this.loadResources, mean, Math.max(1, settings.balanceLoadMinPerSec))
   }
 
@@ -286,8 +317,15 @@ export class Projection {
   #nodeOrUnknown(nodeId: NodeId): ProjectedNode {
     const known = this.#nodeById.get(nodeId)
     if (known !== undefined) return known
-    const status = { isUp: true, isDead: false, isLeaving: false, receives: false, mayLead: false, isUnhealthy: false }
-    const unknown = newNode({ nodeId }, -1, { utilization: IDLE, limits: [], ...status })
+    const status = {
+      isUp: true,
+      isDead: false,
+      isLeaving: false,
+      receives: false,
+      isTrusted: false,
+      isUnhealthy: false,
+    }
+    const unknown = newNode({ nodeId }, -1, { utilization: IDLE, limits: [], rank: this.preference.length, ...status })
     this.#nodeById.set(nodeId, unknown)
     return unknown
   }
@@ -385,7 +423,13 @@ function use(node: ProjectedNode, usage: Usage, sign: 1 | -1): void {
   node.load = loadOf(node.usage)
 }
 
-function projectNode(picture: ClusterPicture, node: NodePicture, at: number, isOverworked: boolean): ProjectedNode {
+function projectNode(
+  picture: ClusterPicture,
+  node: NodePicture,
+  at: number,
+  isOverworked: boolean,
+  rank: number,
+): ProjectedNode {
   const { membership, contact, isUnhealthy } = node
   const isUp = contact.kind === 'up'
   const receives = isUp && (!isUnhealthy || isOverworked) && membership === 'member'
@@ -394,7 +438,8 @@ function projectNode(picture: ClusterPicture, node: NodePicture, at: number, isO
     isDead: isDead(contact, picture.nowMs, picture.settings.deadAfterMs),
     isLeaving: membership === 'decommissioning' || membership === 'decommissioned',
     receives,
-    mayLead: receives && isTrusted(contact, picture.nowMs, picture.settings.leaderGraceMs),
+    isTrusted: receives && isTrusted(contact, picture.nowMs, picture.settings.leaderGraceMs),
+    rank,
     isUnhealthy,
     utilization: node.utilization,
     limits: node.limits,
@@ -403,7 +448,7 @@ function projectNode(picture: ClusterPicture, node: NodePicture, at: number, isO
 
 type NodeStatus = Pick<
   ProjectedNode,
-  'isUp' | 'isDead' | 'isLeaving' | 'receives' | 'mayLead' | 'isUnhealthy' | 'utilization' | 'limits'
+  'isUp' | 'isDead' | 'isLeaving' | 'receives' | 'isTrusted' | 'rank' | 'isUnhealthy' | 'utilization' | 'limits'
 >
 
 function newNode(node: OnMachine, at: number, status: NodeStatus): ProjectedNode {
@@ -413,6 +458,7 @@ function newNode(node: OnMachine, at: number, status: NodeStatus): ProjectedNode
     at,
     ...status,
     size: 1,
+    mayLead: false,
     replicas: 0,
     diskBytes: 0,
     leaders: 0,

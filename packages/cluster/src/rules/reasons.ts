@@ -15,6 +15,8 @@ const WAIT_REASONS = {
   'leader-copying': 'the leader may be busy only because it is copying replicas',
   'load-is-moving': 'busy ranges are still moving, which may relieve the leader without a split',
   'load-is-new': 'much of the load has only just moved to its ranges; placement follows it if it stays',
+  'preferred-unavailable':
+    'the nodes that leadersIn prefers are down, draining, unhealthy or lagging, or have only just returned',
   'paired-elsewhere': 'this range or its right neighbour is already part of another merge',
 }
 
@@ -28,6 +30,14 @@ export const REASONS = {
   'no-better-node': 'no available move would help enough',
   'overfull-disk': 'a replica is on a disk that is filling up; it moves only to a disk with room',
   'in-place': 'the leader is not on a draining node',
+  preferred: 'the leader is in the first locality of leadersIn that has a node',
+  'no-preferred-node': 'leadersIn matches no node; compare it with the localities in cordillera node ls',
+  'no-preferred-voter':
+    'no node that leadersIn prefers can take a replica: their disks lack room, or the range would be less spread over failure domains',
+  'no-preferred-room':
+    'only nodes outside the preferred locality could take that work; add a machine in that locality, or change leadersIn',
+  'loses-preferred':
+    'the move that this needs would leave a range without a voter in the locality that leadersIn prefers',
   'one-hot-key':
     'most requests go to one key, so a split would not help; divide that key into several, or cache it if it is mostly read',
   'moving-keys':

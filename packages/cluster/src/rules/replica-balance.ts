@@ -5,6 +5,8 @@ import {
   allowsSoon,
   canSend,
   chooseTarget,
+  type Goal,
+  hasNoDeputy,
   replacement,
   tieBreak,
   whyNotMovable,
@@ -34,18 +36,20 @@ export function shedReplicas(cluster: Projection, take: (action: Action) => void
 
 /**
  * Picks the range that brings the node closest to its share: the largest, until that would
- * overshoot. Small ranges go only if no other can, even after a wait.
+ * overshoot. Small ranges go only if no other can, even after a wait. So does a range's last voter
+ * in the preferred locality.
  */
 function bestShed(cluster: Projection, from: ProjectedNode): Action | undefined {
   const { shares } = cluster
   const excessBytes = from.diskBytes - shares.of(from).data.target
-  for (const isSmall of [false, true]) {
+  const goals: readonly Goal[] = cluster.preference.length > 0 ? ['balance', 'space'] : ['balance']
+  for (const [isSmall, goal] of [false, true].flatMap((small) => goals.map((one) => [small, one] as const))) {
     let [best, bestMissBytes, isWaiting]: [Action | undefined, number, boolean] = [undefined, Infinity, false]
     for (const range of from.held) {
       const missBytes = Math.abs(excessBytes - range.diskBytes)
       if (shares.isSmall(range) !== isSmall || missBytes >= bestMissBytes || !range.voters.includes(from)) continue
       if (isWaiting && !canSend(cluster, range)) continue
-      const choice = chooseShed(cluster, range, from)
+      const choice = chooseShed(cluster, range, from, goal)
       if (typeof choice !== 'string') [best, bestMissBytes] = [choice, missBytes]
       else if (choice === 'enough-under-way') isWaiting = true
     }
@@ -54,11 +58,16 @@ function bestShed(cluster: Projection, from: ProjectedNode): Action | undefined 
   return undefined
 }
 
-export function chooseShed(cluster: Projection, range: ProjectedRange, from: ProjectedNode): Choice {
+export function chooseShed(
+  cluster: Projection,
+  range: ProjectedRange,
+  from: ProjectedNode,
+  goal: Goal = 'space',
+): Choice {
   if (range.rangeId === SYSTEM_RANGE_ID || range.diskBytes === 0) return 'overfull-disk'
   const wait = whyNotMovable(cluster, range)
   if (!allowsSoon(wait)) return wait
-  const reasons = cluster.receivers.map((to) => whyNotMovableTo(cluster, range, from, to))
+  const reasons = cluster.receivers.map((to) => whyNotMovableTo(cluster, range, from, to, goal))
   const targets = cluster.receivers.filter((_, i) => allowsSoon(reasons[i]))
   if (targets.length === 0) return reasons.includes('loses-spread') ? 'loses-spread' : 'overfull-disk'
   const to = wait ?? chooseTarget(cluster, range, from, targets)
@@ -180,10 +189,11 @@ export class ReplicaBalance {
 
   /**
    * Leaderships follow the load, which knows nothing of data. So a node may lead all of its large
-   * ranges.
+   * ranges. In the preferred locality, it may lead all of its ranges.
    */
   #mayMoveLeader(range: ProjectedRange, from: ProjectedNode, to: ProjectedNode): boolean {
     if (range.voters.length === 1) return from.machine !== to.machine || !this.#staysWithOracle(range, from)
+    if (hasNoDeputy(range)) return range.rangeId !== SYSTEM_RANGE_ID
     const hasTooMuch = from.diskBytes > this.#shares.of(from).data.high
     return range.rangeId !== SYSTEM_RANGE_ID && hasTooMuch && this.#shares.gainForData(range, from, to) > 0
   }

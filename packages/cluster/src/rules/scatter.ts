@@ -44,7 +44,7 @@ export function decideScatter(picture: ClusterPicture, { keys, span }: Scatter):
   }
   for (const range of free) {
     const leader = range.leader!
-    const relieves = (to: ProjectedNode) => to.mayLead && gapOf(leaders, leader, to) > GAP_MIN
+    const relieves = (to: ProjectedNode) => maySucceed(leader, to) && gapOf(leaders, leader, to) > GAP_MIN
     const heir = range.voters.find((to) => relieves(to) && canTakeOver(range, to) && canTransfer(cluster, leader, to))
     const move = whyNotMovable(cluster, range) === undefined && bestMove(cluster, range, replicas)
     if (move && move.gap >= widest / 2 && whyNotMovableTo(cluster, range, move.from, move.to) === undefined)
@@ -58,8 +58,13 @@ export function decideScatter(picture: ClusterPicture, { keys, span }: Scatter):
       for (const { range, to } of findChain(cluster, chosen, from, leaders))
         take(range, transfer(range, range.leader!, to))
   }
-  const isWaiting = widest > 0 || free.length < ranges.length || cluster.leading.length < cluster.receivers.length
+  const isWaiting = widest > 0 || free.length < ranges.length || cluster.trusted.length < cluster.receivers.length
   return isWaiting || operators.length > 0 ? operators : 'done'
+}
+
+/** A preferred node keeps its leaderships even while it is too new to be given more. */
+function maySucceed(leader: ProjectedNode, to: ProjectedNode): boolean {
+  return to.mayLead && to.rank <= leader.rank
 }
 
 interface Handover {
@@ -86,7 +91,7 @@ function findChain(
     for (const range of from.held) {
       if (range.leader !== from || range.state !== 'free' || !ranges.has(range)) continue
       for (const to of range.voters) {
-        if (!chains.has(to) && to.mayLead && canTakeOver(range, to) && canTransfer(cluster, from, to))
+        if (!chains.has(to) && maySucceed(from, to) && canTakeOver(range, to) && canTransfer(cluster, from, to))
           chains.set(to, [...chain, { range, to }])
       }
     }

@@ -34,8 +34,8 @@ interface Share {
   readonly replicas: Band
   /** In bytes on disk. */
   readonly data: Band
-  /** True if the disk has no room for the share of its weight. */
-  readonly isLimited: boolean
+  /** With more data than this, the node sheds replicas. */
+  readonly overfullBytes: number
   /** The node is given no more data than this, whatever the reason for a move. */
   readonly bytesMax: number
 }
@@ -61,7 +61,7 @@ export class Shares {
   /** Call before the projection includes any operator. Moves change neither totals nor rooms. */
   constructor(picture: ClusterPicture, nodes: readonly Holder[]) {
     const receivers = nodes.filter(({ receives }) => receives)
-    const { balanceTolerance, rangeSplitBytes } = picture.settings
+    const { balanceTolerance, rangeSplitBytes, leadersIn } = picture.settings
     this.#moveBytesMin = DATA_MOVE_MIN * rangeSplitBytes
     this.#tolerance = balanceTolerance
     const rooms = roomsOf(picture, nodes)
@@ -73,16 +73,21 @@ export class Shares {
     const capOf = (node: Holder): number => fill * rooms.get(node)!.soonBytes
     const addShare = (node: Holder, bytes: number, replicas: number, isLimited: boolean): void => {
       const { nowBytes, soonBytes } = rooms.get(node)!
-      const slackBytes = Math.max(balanceTolerance * bytes, DATA_SLACK * rangeSplitBytes)
-      // The band must end well before the disk does.
-      const widthBytes = Math.max(0, Math.min(slackBytes, (soonBytes - bytes) / 2))
+      const widthAround = (target: number): number => {
+        const slackBytes = Math.max(balanceTolerance * target, DATA_SLACK * rangeSplitBytes)
+        // The band must end well before the disk does.
+        return Math.max(0, Math.min(slackBytes, (soonBytes - target) / 2))
+      }
+      const widthBytes = widthAround(bytes)
+      // Balancing keeps a disk with room near its share, unless `leadersIn` gives it more than that.
+      const mayFill = isLimited || leadersIn !== ''
       // Departed replicas count twice once their space is free, and a tight disk would fetch them
       // back.
       const isSettling = soonBytes > nowBytes && fill * nowBytes < bytes + widthBytes
       this.#byNode.set(node, {
         replicas: countBand(replicas, balanceTolerance),
         data: bandAround(bytes, widthBytes, Math.max(bytes, DATA_UNIT_MIN * rangeSplitBytes)),
-        isLimited,
+        overfullBytes: mayFill ? capOf(node) + widthAround(capOf(node)) : Number.POSITIVE_INFINITY,
         bytesMax: isSettling ? Number.NEGATIVE_INFINITY : fill * nowBytes,
       })
     }
@@ -125,8 +130,7 @@ export class Shares {
 
   /** True if the node has too much data for its disk, and not just more than the others. */
   isOverfull(node: Holder): boolean {
-    const share = this.#byNode.get(node)
-    return share?.isLimited === true && node.diskBytes > share.data.high
+    return node.diskBytes > (this.#byNode.get(node)?.overfullBytes ?? Number.POSITIVE_INFINITY)
   }
 
   hasRoomFor(node: Holder, { diskBytes }: Sized): boolean {

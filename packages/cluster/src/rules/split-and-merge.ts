@@ -1,8 +1,17 @@
 import { SYSTEM_RANGE_ID, splitKeyspace } from '@cordillera/ranges'
-import { replacement, transfer, whyBlocked, whyNotMovable, whyNotMovableTo, wouldDecline } from './candidates.js'
+import {
+  hasNoDeputy,
+  replacement,
+  transfer,
+  whyBlocked,
+  whyNotMovable,
+  whyNotMovableTo,
+  wouldDecline,
+} from './candidates.js'
 import type { PlacementSettings } from './cluster-picture.js'
 import { bytesPartMax } from './load-splits.js'
 import type { Choice } from './operator.js'
+import { bestRank } from './preference.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
 import type { RefusalCode } from './reasons.js'
 
@@ -52,6 +61,7 @@ function whyNotPaired(cluster: Projection, left: ProjectedRange, right: Projecte
   }
   if (!right.members.every(({ isUp }) => isUp) || !left.members.every(({ isUp }) => isUp)) return 'node-down'
   if (left.members.some((node) => !node.receives && !right.members.includes(node))) return 'no-target'
+  if (bestRank(left.voters) > bestRank(right.voters)) return 'loses-preferred'
   return cluster.diversity(left.voters) < cluster.diversity(right.voters) ? 'loses-spread' : undefined
 }
 
@@ -119,8 +129,8 @@ function chooseAlignment(cluster: Projection, left: ProjectedRange, right: Proje
   if (wanted.length === 0 && unwanted.length === 0) {
     return { code: 'small-neighbours', operator: { kind: 'merge', rangeId: left.rangeId, rightId: right.rangeId } }
   }
-  // A leader cannot be replaced, so it hands over once the other replicas are in place.
-  const movable = unwanted.filter((node) => node !== right.leader || right.voters.length === 1)
+  // A leader with a deputy is not replaced, but hands over once the other replicas are in place.
+  const movable = unwanted.filter((node) => node !== right.leader || hasNoDeputy(right))
   if (movable.length === 0) return handOver(right)
   const wait = whyNotMovable(cluster, right, 'merge')
   if (wait !== undefined) return wait
@@ -138,7 +148,8 @@ function chooseAlignment(cluster: Projection, left: ProjectedRange, right: Proje
 
 function handOver(right: ProjectedRange): Choice {
   const { leader, voters, partner } = right
-  const to = voters.find((node) => partner?.members.includes(node) && node.mayLead && !wouldDecline(right, node))
+  const mayLead = (node: ProjectedNode): boolean => node.isTrusted && node.rank <= bestRank(voters)
+  const to = voters.find((node) => partner?.members.includes(node) && mayLead(node) && !wouldDecline(right, node))
   if (to === undefined || leader === undefined) return 'no-target'
   return { code: 'align-for-merge', operator: transfer(right, leader, to) }
 }

@@ -1,8 +1,15 @@
-import { allowsSoon, replaceableVoters, replacement, whyNotMovable, whyNotMovableTo } from './candidates.js'
+import {
+  allowsSoon,
+  losesPreferred,
+  replaceableVoters,
+  replacement,
+  whyNotMovable,
+  whyNotMovableTo,
+} from './candidates.js'
 import type { Choice } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
 
-type Move = { from: ProjectedNode; to: ProjectedNode; gain: number; canStart: boolean }
+type Move = { from: ProjectedNode; to: ProjectedNode; gain: number; canStart: boolean; keepsPreferred: boolean }
 
 /** Replaces the follower whose move most improves the spread over failure domains. */
 export function chooseSpread(cluster: Projection, range: ProjectedRange): Choice {
@@ -18,7 +25,7 @@ export function chooseSpread(cluster: Projection, range: ProjectedRange): Choice
       if (gain <= 0 || (best !== undefined && gain < best.gain)) continue
       const reason = whyNotMovableTo(cluster, range, from, to, 'spread')
       if (!allowsSoon(reason)) continue
-      const move = { from, to, gain, canStart: reason === undefined }
+      const move = { from, to, gain, canStart: reason === undefined, keepsPreferred: !losesPreferred(range, from, to) }
       if (best === undefined || gain > best.gain || isBetter(move, best)) best = move
     }
   }
@@ -27,8 +34,9 @@ export function chooseSpread(cluster: Projection, range: ProjectedRange): Choice
   return { code: 'failure-domain', operator: replacement(range, best.from, best.to) }
 }
 
-/** Breaks ties: prefers a move that can start now, then one that evens out replica counts. */
-function isBetter({ from, to, canStart }: Move, than: Move): boolean {
+/** Breaks ties: prefers a move that respects `leadersIn`, can start now, and evens out the counts. */
+function isBetter({ from, to, canStart, keepsPreferred }: Move, than: Move): boolean {
+  if (keepsPreferred !== than.keepsPreferred) return keepsPreferred
   if (canStart !== than.canStart) return canStart
   const held = ({ replicas, size }: ProjectedNode): number => replicas / size
   return held(from) - held(to) > held(than.from) - held(than.to)

@@ -2,6 +2,7 @@ import { SeededRandom } from '@cordillera/base'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { Forecast } from './forecast.js'
+import { Projection } from './projection.js'
 import { RandomCluster, WEATHERS } from './testing/random-cluster.js'
 
 const numRuns = Number(process.env.CORDILLERA_RUNS ?? 120)
@@ -19,6 +20,26 @@ test('every forecast completes, whatever the mix of each range', () => {
       expect(forecast.isComplete).toBe(true)
     }),
     { numRuns: 5 * numRuns },
+  )
+})
+
+test('leaders end in the preferred zone, and no move ever takes one to a worse zone', () => {
+  fc.assert(
+    fc.property(seeds, weathers, (seed, weather) => {
+      const cluster = new RandomCluster(seed)
+      const { model } = cluster
+      fc.pre(new Projection(model.picture()).areLeadersConfined)
+      const ranks = () => new Map(new Projection(model.picture()).ranges.map((one) => [one.rangeId, one.leader!.rank]))
+      let before = ranks()
+      for (let second = 0; second < 420; second++) {
+        cluster.run(1, weather)
+        const after = ranks()
+        for (const [rangeId, rank] of before) expect(after.get(rangeId) ?? rank).toBeLessThanOrEqual(rank)
+        before = after
+      }
+      expect(new Set(before.values())).toEqual(new Set([new Projection(model.picture()).firstRank]))
+    }),
+    { numRuns: Math.ceil(numRuns / 20) },
   )
 })
 

@@ -1,6 +1,7 @@
 import { badRequest, CordilleraError } from '@cordillera/base'
 import { CLUSTER_SETTINGS, type ClusterSettings, DEFAULT_SETTINGS, systemKey } from '@cordillera/ranges'
 import type { SystemTable } from '@cordillera/router'
+import { checkPreference, tryParsePreference } from '../rules/preference.js'
 import { retryOnConflict } from './retry-on-conflict.js'
 
 export const SETTINGS_KEY = systemKey('settings')
@@ -9,9 +10,10 @@ export async function readSettings(table: SystemTable): Promise<ClusterSettings>
   return withDefaults((await table.get(SETTINGS_KEY))?.value)
 }
 
-/** Rejects with `BAD_REQUEST` if the new settings contradict each other. */
+/** Rejects with `BAD_REQUEST` if a new setting is malformed, or contradicts another. */
 export function changeSettings(table: SystemTable, patch: Partial<ClusterSettings>): Promise<ClusterSettings> {
   return retryOnConflict(async () => {
+    checkPreference(patch.leadersIn)
     const row = await table.get(SETTINGS_KEY)
     const next = { ...withDefaults(row?.value), ...patch }
     if (wouldSplitAgain(next)) {
@@ -32,12 +34,13 @@ export function checkSettings(stored: unknown): object {
   const settings = withDefaults(stored)
   const areInBounds = Object.entries(CLUSTER_SETTINGS).every(([name, setting]) => {
     const value = settings[name as keyof ClusterSettings] as number
-    if (setting.type === 'boolean') return true
+    if (setting.type === 'boolean' || setting.type === 'string') return true
     return (
       value >= setting.minimum && value <= setting.maximum && (setting.type === 'number' || Number.isInteger(value))
     )
   })
-  if (areInBounds && !wouldSplitAgain(settings)) return asRecord(stored)
+  if (areInBounds && !wouldSplitAgain(settings) && tryParsePreference(settings.leadersIn) !== undefined)
+    return asRecord(stored)
   throw new CordilleraError('CORRUPT', { detail: 'the settings are not valid' })
 }
 

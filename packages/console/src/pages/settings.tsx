@@ -13,10 +13,11 @@ import { ForceChoice, PLANNED_TIMEOUT_MS } from '../parts/force.js'
 
 const PATH = '/v1/admin/settings'
 
-type Settings = Readonly<Record<string, number | boolean>>
+type Value = number | boolean | string
+type Settings = Readonly<Record<string, Value>>
 
 interface SettingSchema {
-  readonly type: 'boolean' | 'integer' | 'number'
+  readonly type: 'boolean' | 'integer' | 'number' | 'string'
   readonly description: string
   readonly minimum?: number
   readonly maximum?: number
@@ -56,19 +57,24 @@ export function SettingsPage() {
   )
 }
 
-const show = (name: string, value: number | boolean | undefined): string =>
+const show = (name: string, value: Value | undefined): string =>
   typeof value === 'number' ? formatSetting(name, value) : `${value}`
 
-function isValid({ type, minimum = 0, maximum = Infinity }: SettingSchema, value: number | boolean): boolean {
-  if (typeof value === 'boolean') return true
+/** Quotes text, which may be empty or have spaces. */
+const quoted = (value: Value | undefined): Value | undefined => (typeof value === 'string' ? `"${value}"` : value)
+
+function isValid({ type, minimum = 0, maximum = Infinity }: SettingSchema, value: Value): boolean {
+  if (typeof value !== 'number') return true
   return value >= minimum && value <= maximum && (type === 'number' || Number.isInteger(value))
 }
 
 function Form({ schemas, settings }: { schemas: Schemas; settings: Settings }) {
   const { isAdmin } = useMe()
   const [drafts, setDrafts] = useState<Readonly<Record<string, string | boolean>>>({})
+  const parse = (name: string, draft: string | boolean): Value =>
+    typeof draft === 'boolean' || schemas[name]!.type === 'string' ? draft : parseSetting(name, draft)
   const changes = Object.entries(drafts)
-    .map(([name, draft]) => [name, typeof draft === 'string' ? parseSetting(name, draft) : draft] as const)
+    .map(([name, draft]) => [name, parse(name, draft)] as const)
     .filter(([name, value]) => value !== settings[name])
   const invalid = changes.filter(([name, value]) => !isValid(schemas[name]!, value)).map(([name]) => name)
   return (
@@ -91,7 +97,7 @@ function Form({ schemas, settings }: { schemas: Schemas; settings: Settings }) {
                 </label>
                 <p id={`${name}-help`} className="muted">
                   {description}{' '}
-                  {type !== 'boolean' && (
+                  {minimum !== undefined && (
                     <span className={invalid.includes(name) ? 'toned' : ''} data-tone="critical">
                       From {show(name, minimum)} to {show(name, maximum)}.
                     </span>
@@ -142,7 +148,7 @@ function SaveDialog({ before, changes, onSaved }: { before: Settings; changes: S
     <ActionDialog
       title={`Change ${plural(entries.length, 'setting')}`}
       effect="All nodes use the new values at once. Placement may then split, merge or move ranges."
-      command={`settings set ${entries.map(([name, value]) => `${name}=${value}`).join(' ')}${isForced ? ' --force' : ''}`}
+      command={`settings set ${entries.map(([name, value]) => `${name}=${quoted(value)}`).join(' ')}${isForced ? ' --force' : ''}`}
       verb="Save"
       run={async () => {
         const params = isForced ? { force: 'true' } : {}
@@ -157,7 +163,7 @@ function SaveDialog({ before, changes, onSaved }: { before: Settings; changes: S
           <div key={name}>
             <dt className="mono">{name}</dt>
             <dd>
-              {show(name, before[name])} → <strong>{show(name, value)}</strong>
+              {show(name, quoted(before[name]))} → <strong>{show(name, quoted(value))}</strong>
             </dd>
           </div>
         ))}

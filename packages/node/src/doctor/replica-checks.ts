@@ -88,6 +88,15 @@ export function* checkDamageHistory(facts: Facts): Iterable<Finding> {
 }
 
 export function* checkPlacement({ placement }: Facts): Iterable<Finding> {
+  if (placement?.unmatched !== undefined) {
+    yield finding({
+      code: 'LEADERS_IN_UNMATCHED',
+      severity: 'warning',
+      title: 'The setting leadersIn names a locality that has no node',
+      cause: `No node is in ${placement.unmatched.join(' or ')}, so no leader can be kept there.`,
+      next: 'compare it with the localities in cordillera node ls, and correct it with cordillera settings set',
+    })
+  }
   if (placement?.isPaused) {
     yield finding({
       code: 'REBALANCE_PAUSED',

@@ -35,6 +35,7 @@ export const nodeReportSchema = v.object({
     v.object({
       isEnabled: v.boolean(),
       isPaused: v.boolean(),
+      unmatched: v.exactOptional(v.array(v.string())),
       replicas: schema.count,
       shortage: v.nullable(v.object({ rangeId: schema.rangeId, code: v.string(), detail: v.string() })),
       bottleneck: v.nullable(

@@ -13,11 +13,14 @@ const WAVE_SECONDS = 1_800
 /** A hot spot covers this part of the keys, and gets four times the requests of all others. */
 const SPOT = { part: 1 / 24, factor: 4 }
 const WEIGHTS = [0.25, 0.5, 1, 1, 1, 2, 4]
+/** Values of `leadersIn`. Clusters have zone 0 alone, or zones 0 to 2. */
+const PREFERENCES = ['', 'zone=0', 'zone=2 zone=1', 'zone=3 zone=1']
 
 /**
  * A cluster of 3 to 9 nodes, drawn from a seed. Each range has its own mix of reads, writes and
  * sizes, and some clusters have a hot key. One resource is scarce: the load needs between a tenth
- * of it and three times as much as all nodes have. Half of the clusters have unequal weights.
+ * of it and three times as much as all nodes have. Half of the clusters have unequal weights, and some
+ * prefer a zone for their leaders.
  */
 export class RandomCluster {
   readonly model: VirtualCluster
@@ -44,6 +47,9 @@ export class RandomCluster {
     this.resource = this.#pick(RESOURCES)
     this.#setCapacity(this.#pick([0.1, 0.3, 0.6, 0.9, 3]))
     this.#drawWeights(new SeededRandom(seed + 2 ** 40))
+    // A source of its own leaves the rest of each seed's cluster as it is.
+    const leadersIn = PREFERENCES[new SeededRandom(seed + 2 ** 36).below(PREFERENCES.length)]!
+    Object.assign(this.model.settings, { leadersIn })
   }
 
   /** Lets this time pass, and returns what the rules decided. */

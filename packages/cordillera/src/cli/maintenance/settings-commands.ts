@@ -28,6 +28,7 @@ interface SettingSchema {
   readonly maximum?: number
 }
 
+type SettingValue = boolean | number | string
 type SettingSchemas = Readonly<Record<string, SettingSchema>>
 
 /** Uses the node's OpenAPI document, so that an older command works with a newer node. */
@@ -43,18 +44,19 @@ interface OpenApiDocument {
 function formatSettings(values: ClusterSettings, schemas: SettingSchemas): string {
   const rows = Object.entries(values).map(([name, value]): Cell[] => {
     const setting = schemas[name] ?? {}
-    return [name, value, boundsOf(setting), setting.description ?? '']
+    return [name, value === '' ? '""' : value, boundsOf(setting), setting.description ?? '']
   })
   return formatTable(['SETTING', 'VALUE', 'BOUNDS', 'MEANING'], rows)
 }
 
 function boundsOf({ type, minimum, maximum }: SettingSchema): string {
   if (type === 'boolean') return 'true, false'
+  if (type === 'string') return 'text'
   return minimum === undefined || maximum === undefined ? '' : `${minimum} … ${maximum}`
 }
 
-export function patchOf(pairs: readonly string[], schemas: SettingSchemas): Record<string, boolean | number> {
-  const patch: Record<string, boolean | number> = {}
+export function patchOf(pairs: readonly string[], schemas: SettingSchemas): Record<string, SettingValue> {
+  const patch: Record<string, SettingValue> = {}
   for (const pair of pairs) {
     const [, name = '', text = ''] = /^(\w+)=(.*)$/s.exec(pair) ?? []
     if (name === '') throw invalidConfig(`expected name=value, not "${pair}"`)
@@ -65,7 +67,8 @@ export function patchOf(pairs: readonly string[], schemas: SettingSchemas): Reco
   return patch
 }
 
-function settingOf(name: string, text: string, { type }: SettingSchema): boolean | number {
+function settingOf(name: string, text: string, { type }: SettingSchema): SettingValue {
+  if (type === 'string') return text
   if (type === 'boolean') {
     if (text === 'true' || text === 'false') return text === 'true'
     throw invalidConfig(`${name} must be true or false, not "${text}"`)
