@@ -58,17 +58,22 @@ export class SteadyLoads {
     this.#averages = new Map()
     this.#atMs = nowMs
     let newShare = 0
+    /** The lasting part of the load of the range that was split last. Its right half comes next. */
+    let splitPart = 1
     const smoothed = ranges.map((range) => {
       const latest = total === 0 ? 0 : sizeOf(range) / total
       if (latest === 0) return range
       const { rangeId, epoch } = range.descriptor
       const { version } = epoch
+      const isYoung = nowMs - range.lastChangedMs < SETTLING_MS
       const known = former.get(rangeId) ?? { version, sinceMs: nowMs, share: 0, lastingShare: 0 }
-      const isReshaped = known.version !== version || nowMs - range.lastChangedMs < SETTLING_MS
-      const restarts = isReshaped || latest > known.share * JUMP_FACTOR || latest < known.share / JUMP_FACTOR
+      const isReshaped = known.version !== version || (isYoung && known.share === 0)
+      if (known.version !== version) splitPart = Math.min(1, known.lastingShare / known.share)
+      const restarts = isReshaped || isYoung || latest > known.share * JUMP_FACTOR || latest < known.share / JUMP_FACTOR
       const sinceMs = restarts ? nowMs : known.sinceMs
       const share = restarts ? latest : blend(known.share, latest, elapsedMs, Math.min(WINDOW_MS, nowMs - sinceMs))
-      const lastingShare = isWatching && !isReshaped ? blend(known.lastingShare, latest, elapsedMs, LASTING_MS) : latest
+      const lastingBefore = isReshaped ? splitPart * latest : known.lastingShare
+      const lastingShare = isWatching ? blend(lastingBefore, latest, elapsedMs, LASTING_MS) : latest
       this.#averages.set(rangeId, { version, sinceMs, share, lastingShare })
       newShare += Math.max(0, share - lastingShare)
       return share === latest ? range : { ...range, ...scaleRates(range, share / latest) }

@@ -71,7 +71,8 @@ test('the number of ranges stays bounded in any weather, and the rules come to r
       // A limit outlasts its cause by ten minutes, and merges begin only then.
       for (let periods = 0; cluster.run(660).length > 0; periods++) expect(periods).toBeLessThan(6)
     }),
-    { numRuns: Math.ceil(numRuns / 20) },
+    // In this example, each split once made a drifting hot spot look like a lasting one.
+    { numRuns: 1 + Math.ceil(numRuns / 20), examples: [[-2147483638, 'drifting-spot']] },
   )
 })
 
