@@ -74,7 +74,7 @@ export const placementMutants = [
     name: 'link-is-no-limit',
     row: '58: a new node gets nothing',
     file: 'packages/cluster/src/rules/projection.ts',
-    find: "this.limits.length > 0 ? this.limits : ['cpu']",
+    find: "[this.limits, picture.lastLimits].find((limits) => limits?.length) ?? ['cpu']",
     put: "['cpu']",
     test: 'packages/cluster/src/rules/bottlenecks',
   },

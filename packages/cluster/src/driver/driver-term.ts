@@ -417,8 +417,9 @@ export class DriverTerm {
       if (!isOver && state === 'done') copied.add(task.rangeId)
     }
     const settings = { ...placementSettings(this.#settings, founded.length), ...this.#pauses() }
-    const forMerges = { provenUsage: this.#proven.usage, aligning: this.#alignments.at(nowMs) }
-    return { nowMs, settings, nodes, ranges, underWay: [...underWay.values()], copied, ...forMerges }
+    const { usage: provenUsage, lastLimits } = this.#proven
+    const memory = { provenUsage, lastLimits, aligning: this.#alignments.at(nowMs) }
+    return { nowMs, settings, nodes, ranges, underWay: [...underWay.values()], copied, ...memory }
   }
 
   #canShareLoad(): boolean {

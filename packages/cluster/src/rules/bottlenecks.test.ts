@@ -72,7 +72,7 @@ test('full disks make no splits while every node holds every range', () => {
   const cluster = founded({ disk: 125e6 }, 1, 16 << 10)
   expect(splitsIn(run(cluster, 120))).toBe(0)
   const { detail } = explainRange(cluster.picture(), 3).find(({ kind }) => kind === 'split')!
-  expect(detail).toMatch(/^the disk of node \d is saturated with writes, but .* add a node$/)
+  expect(detail).toMatch(/^the disk of node \d is saturated with writes, but .* add a machine$/)
 })
 
 test('a split for a full link names that link', () => {

@@ -20,6 +20,8 @@ export interface ClusterPicture {
   readonly copied?: ReadonlySet<RangeId>
   /** The most that a node has carried per unit of weight, with room to spare. See `ProvenUsage`. */
   readonly provenUsage?: Usage
+  /** The resources that were limits most recently. Load is measured in them until there are others. */
+  readonly lastLimits?: readonly Resource[]
   /** The ranges that have begun to move to the nodes of their left neighbours, for a merge. */
   readonly aligning?: ReadonlySet<RangeId>
 }

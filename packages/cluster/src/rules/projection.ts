@@ -115,7 +115,7 @@ export class Projection {
   readonly shares: Shares
   /** The resources that are a limit on some node. */
   readonly limits: readonly Resource[]
-  /** The resources that load is measured in: the limits, or else CPU time. */
+  /** The resources that load is measured in: the limits, or else the last ones, or else CPU time. */
   readonly loadResources: readonly Resource[]
   /** The target number of voters for data ranges. */
   readonly replicas: number
@@ -168,7 +168,7 @@ export class Projection {
     this.replicasMax = effectiveReplicas(replicas, registered)
     this.#systemReplicas = Math.max(this.replicas, systemReplicas(replicas, { staying, living }))
     this.limits = limitsOf(picture.nodes)
-    this.loadResources = this.limits.length > 0 ? this.limits : ['cpu']
+    this.loadResources = [this.limits, picture.lastLimits].find((limits) => limits?.length) ?? ['cpu']
     const weights = this.#weigh()
     this.ranges = picture.ranges.map((range, at) => this.#place(range, at, weights))
     this.shares = new Shares(picture, nodes)

@@ -32,6 +32,8 @@ const SAFE_SHARE = 0.75
  */
 export class ProvenUsage {
   usage = NO_USAGE
+  /** The resources that were limits most recently. They are the likeliest to fill again. */
+  lastLimits: readonly Resource[] = []
   /** The usage of the busiest node when all nodes last had room to spare, for each part by itself. */
   #lastCalm = NO_USAGE
   /** The limits in the last picture, also those of nodes that are down. */
@@ -50,6 +52,7 @@ export class ProvenUsage {
   observe({ nowMs, nodes, ranges }: ClusterPicture): void {
     const known = this.#limits
     this.#limits = nodes.flatMap(({ limits }) => limits)
+    if (this.#limits.length > 0) this.lastLimits = RESOURCES.filter((resource) => this.#limits!.includes(resource))
     const begun = this.#limits.filter((limit) => known?.includes(limit) === false)
     if (begun.length > 0) {
       // The way back leads to the state just before the limit. Older proofs of its resource are

@@ -3,11 +3,18 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { Forecast } from './forecast.js'
 import { Projection } from './projection.js'
-import { RandomCluster, WEATHERS } from './testing/random-cluster.js'
+import { RandomCluster, WEATHERS, type Weather } from './testing/random-cluster.js'
 
 const numRuns = Number(process.env.CORDILLERA_RUNS ?? 120)
 const seeds = fc.noShrink(fc.integer())
 const weathers = fc.constantFrom(...WEATHERS)
+/** Seeds and weathers that once failed. */
+const EXAMPLES: [number, Weather][] = [
+  // Each split made the hot spot look like a lasting one.
+  [-2147483638, 'drifting-spot'],
+  // Once the limit had ended, transfers for leader counts filled the link again.
+  [2113835670, 'steady'],
+]
 
 test('every forecast completes, whatever the mix of each range', () => {
   fc.assert(
@@ -71,8 +78,7 @@ test('the number of ranges stays bounded in any weather, and the rules come to r
       // A limit outlasts its cause by ten minutes, and merges begin only then.
       for (let periods = 0; cluster.run(660).length > 0; periods++) expect(periods).toBeLessThan(6)
     }),
-    // In this example, each split once made a drifting hot spot look like a lasting one.
-    { numRuns: 1 + Math.ceil(numRuns / 20), examples: [[-2147483638, 'drifting-spot']] },
+    { numRuns: EXAMPLES.length + Math.ceil(numRuns / 20), examples: EXAMPLES },
   )
 })
 

@@ -190,6 +190,7 @@ export class VirtualCluster {
       ranges: this.ranges.map((range) => this.#pictureOf(range)),
       underWay: this.running.map(({ operator }) => operator),
       provenUsage: this.#proven.usage,
+      lastLimits: this.#proven.lastLimits,
       aligning: this.#alignments.at(this.nowMs),
     }
   }
