@@ -43,7 +43,8 @@ async function growCordillera({ plan, hosts, directory, sendStep }) {
   )
   const founders = nodes.slice(0, FIRST_NODES)
   const peers = founders.map((node) => node.peerAddress)
-  const start = (some) => Promise.all(some.map((node) => startNode(node, peers)))
+  const weightOf = (node) => plan.linksMbit[nodes.indexOf(node)] / plan.linksMbit[0]
+  const start = (some) => Promise.all(some.map((node) => startNode(node, peers, weightOf(node))))
   await start(founders)
   if (Object.keys(plan.settings).length > 0) {
     const headers = { 'content-type': 'application/json' }
@@ -77,8 +78,8 @@ async function growCordillera({ plan, hosts, directory, sendStep }) {
   if (ended !== undefined) throw new Error(`${ended.name} has exited.\n${ended.log()}`)
 }
 
-async function startNode(node, peers) {
-  node.start(['--join', peers.join(), '--insecure'])
+async function startNode(node, peers, weight) {
+  node.start(['--join', peers.join(), '--insecure', ...(weight === 1 ? [] : ['--weight', String(weight)])])
   await until(`${node.name} to be ready`, async () => !node.isRunning || (await node.fetch('/readyz')).ok)
   if (!node.isRunning) throw new Error(`${node.name} exited during start-up.\n${node.log()}`)
 }

@@ -202,7 +202,7 @@ export const placementMutants = [
     name: 'failing-disk-is-excused',
     row: 'rule: a disk that is slow by its own fault gets no replicas',
     file: 'packages/cluster/src/rules/slow-disks.ts',
-    find: '.filter((nodeId) => !isOutdone(nodeId))',
+    find: '.filter((node) => !isOutdone(node))',
     put: '',
     test: 'packages/cluster/src/rules/slow-disks',
   },

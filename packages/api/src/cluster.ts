@@ -1,4 +1,4 @@
-import type { Key, NodeId, RangeId } from '@cordillera/base'
+import { type Key, type NodeId, type RangeId, WEIGHT_MAX, WEIGHT_MIN } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 import { type Static, Type } from 'typebox'
 import { FindingsSchema, LastBackupSchema } from './doctor.js'
@@ -57,6 +57,14 @@ const DiskUseSchema = Type.Object(
 )
 export type DiskUse = Info<typeof DiskUseSchema>
 
+export const WeightSchema = Type.Number({
+  minimum: WEIGHT_MIN,
+  maximum: WEIGHT_MAX,
+  description: 'Scales the share of data, leaders and load that a node gets. The default is 1.',
+})
+/** `PUT /v1/admin/nodes/{nodeId}/weight` */
+export const WeightBody = StrictObject({ weight: WeightSchema })
+
 export const NodeSchema = Type.Object({
   nodeId: Count,
   machine: Type.Optional(
@@ -66,6 +74,7 @@ export const NodeSchema = Type.Object({
   httpAddress: Type.String(),
   etcdAddress: Type.Optional(Type.String({ description: 'Only with `--etcd`.' })),
   locality: Type.String(),
+  weight: WeightSchema,
   state: Type.Enum([...NODE_STATES]),
   silentSince: Type.Optional(Nullable(Type.String(), 'For a `dead` node: when any node last heard it (ISO 8601).')),
   replicas: Count,

@@ -1,4 +1,5 @@
 import { type Static, Type } from 'typebox'
+import { WeightSchema } from './cluster.js'
 import { Count, type Info, Nullable, StrictObject } from './parameters.js'
 import { SettingsPatchSchema } from './settings.js'
 
@@ -19,7 +20,7 @@ const ShareSchema = Type.Object({
   ),
   load: Nullable(
     Type.Number(),
-    'Its use of the `loadResources`, where 1 is the mean of the nodes that are up and stay. Null on all nodes while the load is too low to be balanced.',
+    'Its use of the `loadResources` per unit of weight, where 1 is the mean of the nodes that are up and stay. Null on all nodes while the load is too low to be balanced.',
   ),
 })
 
@@ -27,6 +28,7 @@ const RebalanceNodeSchema = Type.Object({
   nodeId: Type.Integer({ description: 'A node that a plan adds gets the next free id.' }),
   state: Type.Enum(['live', 'down', 'draining', 'decommissioning', 'new']),
   locality: Type.String({ description: 'For example `zone=a,host=b`. Empty if it has none.' }),
+  weight: WeightSchema,
   now: ShareSchema,
   target: Type.Object(ShareSchema.properties, { description: 'What it will hold when the placement rules rest.' }),
 })
@@ -120,6 +122,7 @@ export const RebalancePlanRequestSchema = StrictObject({
   locality: Type.Optional(
     Type.String({ description: 'Of the nodes that join. By default each joins the zone with the fewest nodes.' }),
   ),
+  weight: Type.Optional(Type.Number({ ...WeightSchema, description: 'Of the nodes that join. Default: 1.' })),
   remove: Type.Optional(
     Type.Array(Type.Integer({ minimum: 1 }), { maxItems: PLAN_NODES_MAX, description: 'Nodes to decommission.' }),
   ),

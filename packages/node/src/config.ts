@@ -18,6 +18,8 @@ export interface NodeConfig {
   readonly founding: FoundingConfig
   /** Failure domains, outermost first: `region=a,zone=b`. */
   readonly locality: string
+  /** Replaces the stored weight of the node's machine. If it is unset, that weight stays. */
+  readonly weight?: number | undefined
   /** Only for the later processes of a machine: the id of its first node, and its cores. */
   readonly sibling?: { readonly machine: NodeId; readonly cores: number } | undefined
   /** Lets clients use the system range. Only for clients that can write the node's files. */

@@ -184,6 +184,16 @@ export class NodeHealth {
     if (!members.nodeIds().includes(nodeId)) throw notFound(`there is no node ${nodeId}`)
   }
 
+  async setWeight(nodeId: NodeId, weight: number): Promise<void> {
+    const { members } = this.#deps
+    await this.requireNode(nodeId)
+    // Only its registration says whether it is a sibling.
+    if (members.registered().every((node) => node.nodeId !== nodeId)) {
+      throw unavailable(`node ${nodeId} has not finished joining`)
+    }
+    await members.setWeight(nodeId, weight)
+  }
+
   /**
    * Shows a node that has just died at once. Its peers need a moment to agree on that, so the last
    * findings stay until then. Without recent findings, it waits like {@link doctor}.

@@ -66,6 +66,8 @@ export interface ServedHealth {
   readonly rebalances: ServedRebalances
   /** Rejects with NOT_FOUND for an unknown node, or with UNAVAILABLE if it cannot tell. */
   requireNode(node: NodeId): Promise<void>
+  /** Rejects like `requireNode`, and with CONFLICT for a later process of a machine. */
+  setWeight(node: NodeId, weight: number): Promise<void>
   overview(): Promise<Overview>
   heat(): Promise<Heat>
   traffic(): Promise<Traffic>

@@ -60,6 +60,8 @@ const SeedOptionsSchema = closed({
   sleepers: Type.Optional(Type.Array(Type.Enum([...FIRST_REQUESTS]))),
   /** Adds clients that keep losing their links to some of the machines. */
   hasCutOffClients: Type.Optional(Type.Boolean()),
+  /** Gives machines weights, by their flags and by commands during the faults. */
+  hasWeights: Type.Optional(Type.Boolean()),
   /** If set, the run ends with a finalized upgrade. */
   upgrade: Type.Optional(closed({ finalizeAfterMs: ms(0) })),
   /** The memory for the clients of each node. By default, no call has to wait. */

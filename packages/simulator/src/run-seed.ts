@@ -4,6 +4,7 @@ import { REPLICAS } from './checkers/invariants.js'
 import { SimulatedCluster } from './environment/simulated-cluster.js'
 import type { RunTurns } from './environment/virtual-clock.js'
 import { FaultSchedule } from './faults/fault-schedule.js'
+import { drawWeights } from './faults/random-weights.js'
 import { finishUpgrade, installEverywhere } from './faults/rollout.js'
 import type { SeedOptions } from './read-options.js'
 import { Bank } from './workloads/bank.js'
@@ -155,6 +156,7 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
   const onViolation = ({ stack }: Error) => violations.push(`${clock.now()} ${stack}`)
   InvariantViolation.observers.add(onViolation)
   try {
+    if (options.hasWeights) drawWeights(cluster, faultsMs)
     cluster.startAll()
     if (!(await clock.runUntil(() => cluster.isReady(), FOUNDING_TIMEOUT_MS))) violations.push('no cluster was founded')
     if (options.sleepers !== undefined) await cluster.settle(sleepers.connect(options.sleepers), SLEEPERS_MS)

@@ -93,6 +93,7 @@ export function drawOptions(seed: number, profile: Profile): SeedOptions {
     ...(seed % 10 === 9 && { delays: { ...options.delays, minMs: 4, maxMs: 4 + 2 * options.delays.maxMs } }),
     ...(sleepers && { sleepers }),
     ...((profile === 'network' || profile === 'swarm') && seed % 4 === 2 && { hasCutOffClients: true }),
+    ...(profile === 'swarm' && seed % 5 === 3 && { hasWeights: true }),
     ...(seed % 8 === 2 && { budgetBytes: 96 << 10 }),
     // Only flushed keys are read from the engine.
     state: slowReadMsMax === undefined ? state : { ...state, flushMs: 100, patienceMs: 0 },

@@ -340,8 +340,9 @@ export class DriverTerm {
     const { members, storeMonitor } = this.#deps
     const nodes = members
       .registered()
-      .map(({ nodeId }) => [
+      .map(({ nodeId, weight }) => [
         nodeId,
+        weight,
         this.membershipOf(nodeId),
         this.#isLive(nodeId, nowMs),
         storeMonitor.isHealthy(nodeId),
@@ -393,12 +394,13 @@ export class DriverTerm {
     const registered = members.registered()
     const nodeIds = registered.map(({ nodeId }) => nodeId)
     const contacts = this.#contacts.update(nodeIds, (nodeId) => this.#isLive(nodeId, nowMs))
-    const nodes = registered.map(({ nodeId, machine, cores, peerAddress, locality }, at) => ({
+    const nodes = registered.map(({ nodeId, machine, cores, peerAddress, locality, weight }, at) => ({
       nodeId,
       machine,
       cores,
       peerAddress,
       locality: parseLocality(locality) ?? [],
+      weight,
       membership: this.membershipOf(nodeId),
       contact: contacts[at]!,
       isUnhealthy: !storeMonitor.isHealthy(nodeId),

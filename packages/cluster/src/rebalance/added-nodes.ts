@@ -8,14 +8,15 @@ import { IDLE } from '../rules/resources.js'
 /** Appends the nodes that a plan imagines to join. */
 export function withAddedNodes(
   present: readonly NodePicture[],
-  { add = 0, locality }: RebalancePlanRequest,
+  { add = 0, locality, weight }: RebalancePlanRequest,
 ): readonly NodePicture[] {
   const tiers = locality === undefined ? undefined : parseLocality(locality)
   if (locality !== undefined && (tiers === undefined || add === 0)) {
     throw badRequest('locality needs nodes to add, and a form like zone=a')
   }
+  if (weight !== undefined && add === 0) throw badRequest('weight needs nodes to add')
   const nodes = [...present]
-  for (let i = 0; i < add; i++) nodes.push(newNode(nodes, tiers))
+  for (let i = 0; i < add; i++) nodes.push({ ...newNode(nodes, tiers), weight })
   return nodes
 }
 

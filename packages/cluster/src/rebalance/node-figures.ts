@@ -1,6 +1,6 @@
 import type { RebalanceNode } from '@cordillera/api'
 import type { NodeId } from '@cordillera/base'
-import { type ClusterPicture, copiedBytes, type NodePicture } from '../rules/cluster-picture.js'
+import { type ClusterPicture, copiedBytes, type NodePicture, weightOf } from '../rules/cluster-picture.js'
 import type { Projection } from '../rules/projection.js'
 
 /**
@@ -21,6 +21,7 @@ export function nodeFigures(
       nodeId: node.nodeId,
       state,
       locality: node.locality.map(({ key, value }) => `${key}=${value}`).join(','),
+      weight: weightOf(node),
       now: shareOf(now, at, loadUnit),
       target: shareOf(end, at, loadUnit),
     }

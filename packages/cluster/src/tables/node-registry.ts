@@ -1,11 +1,20 @@
-import { type Clock, type Key, type Logger, type NodeId, prefixEnd } from '@cordillera/base'
+import {
+  type Clock,
+  type Key,
+  type Logger,
+  type NodeId,
+  prefixEnd,
+  promised,
+  WEIGHT_MAX,
+  WEIGHT_MIN,
+} from '@cordillera/base'
 import { systemKey } from '@cordillera/ranges'
 import { type Router, tryParseJson } from '@cordillera/router'
 import { type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 
 export type Registration = Infer<typeof registrationSchema>
-export type RegisteredNode = Omit<Registration, 'incarnation'>
+export type RegisteredNode = Omit<Registration, 'incarnation'> & { readonly weight?: number }
 
 const registrationSchema = v.object({
   nodeId: schema.nodeId,
@@ -19,6 +28,11 @@ const registrationSchema = v.object({
   cores: v.optional(schema.id),
   /** Unknown for a founding node that has not registered yet. */
   release: v.optional(v.object({ name: v.string(), newest: schema.id })),
+})
+
+const weightSchema = v.object({
+  nodeId: schema.nodeId,
+  weight: v.pipe(v.number(), v.minValue(WEIGHT_MIN), v.maxValue(WEIGHT_MAX)),
 })
 
 /** The nodes of the cluster, as far as this node knows them. */
@@ -48,10 +62,14 @@ const PREFIX = systemKey('node')
  * The nodes' addresses, in the rows `node/<id>`. A node registers at every start, unless it is
  * standalone. It writes only its own row, and its starts are ordered, so it needs no
  * compare-and-set.
+ *
+ * The weight of a machine is in `node/<id>/weight`, so that the same scan reads it. A start with a
+ * weight and a command both overwrite that row. See decision 0018.
  */
 export class NodeRegistry {
   readonly #deps: NodeRegistryDeps
   #known: readonly Registration[] = []
+  #weights = new Map<NodeId, number>()
   #readsBegun = 0
   #newestRead = 0
   #isReading = false
@@ -67,18 +85,40 @@ export class NodeRegistry {
     return this.#known
   }
 
-  /** Retries in the background until the row is durable or the registry is closed. */
-  register(registration: Registration, onDone: () => void): void {
+  /** Undefined if the machine had never been given a weight at the last successful read. */
+  weightOf(machine: NodeId): number | undefined {
+    return this.#weights.get(machine)
+  }
+
+  /** Rejects like a put. */
+  async setWeight(nodeId: NodeId, weight: number): Promise<void> {
+    const { router, clock } = this.#deps
+    await promised((done) => router.put(weightKey(nodeId), encode({ nodeId, weight }), clock.now() + TIMEOUT_MS, done))
+  }
+
+  /**
+   * Retries in the background until the rows are durable or the registry is closed. The weight goes
+   * first, so that placement never sees a joining node without it.
+   */
+  register(registration: Registration, onDone: () => void, weight?: number): void {
+    const { nodeId } = registration
+    const putRegistration = (): void =>
+      this.#putUntilDone(systemKey('node', nodeId), encode(registration), () => {
+        this.#deps.logger.info('node-registered', { nodeId })
+        onDone()
+      })
+    if (weight === undefined) putRegistration()
+    else this.#putUntilDone(weightKey(nodeId), encode({ nodeId, weight }), putRegistration)
+  }
+
+  #putUntilDone(key: Key, value: Uint8Array, onDone: () => void): void {
     const { router, clock, logger } = this.#deps
-    const value = new TextEncoder().encode(JSON.stringify(registration))
     const attempt = (): void => {
       if (this.#isClosed) return
-      router.put(systemKey('node', registration.nodeId), value, clock.now() + TIMEOUT_MS, (error) => {
+      router.put(key, value, clock.now() + TIMEOUT_MS, (error) => {
         if (this.#isClosed) return
-        if (error === undefined) {
-          logger.info('node-registered', { nodeId: registration.nodeId })
-          onDone()
-        } else {
+        if (error === undefined) onDone()
+        else {
           // The write is idempotent, so even an unknown outcome is safe to retry.
           logger.debug('registration-retried', { code: error.code })
           clock.after(REGISTRATION_PAUSE_MS, attempt)
@@ -121,11 +161,24 @@ export class NodeRegistry {
     if (this.#isClosed || number < this.#newestRead) return
     this.#newestRead = number
     this.#known = entries.flatMap((entry) => tryReadRegistration(entry.key, entry.value) ?? [])
+    this.#weights = new Map()
+    for (const { key, value } of entries) {
+      const row = key.endsWith('weight') ? tryParseJson(value) : undefined
+      if (v.is(weightSchema, row) && key === weightKey(row.nodeId)) this.#weights.set(row.nodeId, row.weight)
+    }
   }
 
   close(): void {
     this.#isClosed = true
   }
+}
+
+function weightKey(nodeId: NodeId): Key {
+  return systemKey('node', nodeId, 'weight')
+}
+
+function encode(row: object): Uint8Array {
+  return new TextEncoder().encode(JSON.stringify(row))
 }
 
 /** Returns undefined for a malformed row, or one stored under another node's key. */

@@ -105,6 +105,7 @@ function Facts({ node, atMs }: { node: OverviewNode; atMs: number }) {
   const facts = {
     Address: node.httpAddress === '' ? UNKNOWN : <ConsoleLink address={node.httpAddress} />,
     Locality: node.locality,
+    Weight: node.weight === 1 ? '' : String(node.weight),
     Data: formatBytes(isSilent ? null : node.bytes),
     Disk:
       disk === null ? (

@@ -83,7 +83,7 @@ export function NodeBars({ label, forecast, bottleneck = null, only }: NodeBarsP
 
 function NodeRow(props: { node: RebalanceNode; scales: Scales; bottleneck: RebalanceStatus['bottleneck'] }) {
   const { node, scales, bottleneck } = props
-  const { nodeId, state } = node
+  const { nodeId, state, weight } = node
   const [badge, mark] = [STATE_BADGES[state], bottleneckMark(bottleneck, nodeId)]
   return (
     <tr>
@@ -91,6 +91,7 @@ function NodeRow(props: { node: RebalanceNode; scales: Scales; bottleneck: Rebal
         <span className="node-name">
           {state === 'new' ? `Node ${nodeId}` : <IdLink kind="node" id={nodeId} label={`Node ${nodeId}`} />}
           {badge && <Badge {...badge} />}
+          {weight !== 1 && <Badge tone="neutral" label={`Weight ${weight}`} />}
           {mark && (
             <span className="badge" data-tone={mark.tone}>
               <Gauge /> {mark.label}

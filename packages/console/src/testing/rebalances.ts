@@ -6,7 +6,14 @@ const FIGURES: Figures = { replicas: 30, leaders: 10, bytes: 2 ** 30, diskFill: 
 
 /** A live node without a locality. Figures that `target` leaves out stay as they are now. */
 export function nodeOf(nodeId: number, now: Partial<Figures> = {}, target: Partial<Figures> = {}): RebalanceNode {
-  return { nodeId, state: 'live', locality: '', now: { ...FIGURES, ...now }, target: { ...FIGURES, ...now, ...target } }
+  return {
+    nodeId,
+    state: 'live',
+    locality: '',
+    weight: 1,
+    now: { ...FIGURES, ...now },
+    target: { ...FIGURES, ...now, ...target },
+  }
 }
 
 /** A move from node 1 to node 4, which has sent a quarter of 64 MiB. */

@@ -54,6 +54,13 @@ describe('read-only commands', () => {
     expect(node.received.map(({ url }) => url)).toEqual(['/v1/admin/nodes', '/v1/admin/nodes/1'])
   })
 
+  it('node weight sends only a valid weight', async () => {
+    node.answer = json({ weight: 0.5 })
+    expect((await node.run(['node', 'weight', '3', '0.5'])).out).toBe('node 3 has a weight of 0.5\n')
+    expect((await node.run(['node', 'weight', '3', '0'])).err).toContain('CONFIG_INVALID: WEIGHT must be a number from')
+    expect(requests()).toEqual(['PUT /v1/admin/nodes/3/weight {"weight":0.5}'])
+  })
+
   it('node ls shows no size or load for a node that does not answer', async () => {
     node.answer = json({ nodes: [{ nodeId: 1, state: 'dead', replicas: 13, leaders: 0, bytes: 0, readsPerSec: 0 }] })
     expect((await node.run(['node', 'ls'])).out).toMatch(/ 13 +0( +-){5}\n/)

@@ -10,7 +10,7 @@ import { compact } from './maintenance/compact-command.js'
 import { scrub } from './maintenance/scrub-command.js'
 import { settingsSet, settingsShow } from './maintenance/settings-commands.js'
 import { upgradeCommand, upgradeStatus } from './maintenance/upgrade-commands.js'
-import { nodeCommand, nodeList, nodeShow } from './placement/node-commands.js'
+import { nodeCommand, nodeList, nodeShow, nodeWeight } from './placement/node-commands.js'
 import { operatorCancel, operatorList, operatorShow } from './placement/operator-commands.js'
 import {
   rangeExplain,
@@ -73,6 +73,7 @@ function addNodes(add: AddCommand): void {
     withWait(add(`${name} <NODE>`, description, nodeCommand(name)))
   add('ls', 'list the nodes', nodeList).option('--all', 'list each process of a machine')
   add('show <NODE>', 'show one node', nodeShow)
+  add('weight <NODE> <WEIGHT>', "change a node's share of data and load", nodeWeight)
   change('drain', 'move leaderships away until the node restarts')
   change('undrain', 'let a drained node lead again')
   change('decommission', 'move all replicas away to remove a node for good').option(

@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import { Readable } from 'node:stream'
-import { invalidConfig } from '@cordillera/runtime'
+import { invalidConfig, messageOf, startSettings } from '@cordillera/runtime'
 import type { Command } from 'commander'
 import type { ApiClient, ApiRequest } from './http/api-client.js'
 
@@ -70,6 +70,14 @@ export function parseId(name: string, text: string | boolean | undefined): numbe
   const id = typeof text === 'string' && /^[1-9]\d{0,15}$/.test(text) ? Number(text) : Number.NaN
   if (Number.isSafeInteger(id)) return id
   throw invalidConfig(`${name} must be a whole number of at least 1, not "${text}"`)
+}
+
+export function parseWeight(name: string, text: string | boolean | undefined): number {
+  try {
+    return startSettings.weight.parse(String(text))
+  } catch (cause) {
+    throw invalidConfig(`${name} must be ${messageOf(cause)}, not "${text}"`, cause)
+  }
 }
 
 /** Prints the question, and reads one line. Standard input is closed afterwards. */

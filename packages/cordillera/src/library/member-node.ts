@@ -46,6 +46,8 @@ export interface MemberOptions extends MemoryOptions {
   readonly insecure?: boolean | undefined
   /** Failure domains of this node, outermost first: `region=a,zone=b`. None by default. */
   readonly locality?: string | undefined
+  /** Relative share of data and load, from 0.01 to 100. Defaults to the last one set, or 1. */
+  readonly weight?: number | undefined
   /** Refuse puts when less than this is free. Defaults to 1/16 of the disk, and at most 256. */
   readonly diskReserveMiB?: number | undefined
   /** Compress newly written tables with Snappy. Both kinds can always be read. Defaults to true. */

@@ -1,7 +1,17 @@
-import { type Clock, every, type Logger, type NodeId, type Pace, type Timer } from '@cordillera/base'
+import {
+  type Clock,
+  conflict,
+  every,
+  ignoreCoded,
+  type Logger,
+  type NodeId,
+  type Pace,
+  type Timer,
+} from '@cordillera/base'
 import { machineOf, NodeRegistry, pairDiversity, parseLocality, type RegisteredNode } from '@cordillera/cluster'
 import type { Router } from '@cordillera/router'
-import { type Calls, defineCall, type PeerLinks, type Transport } from '@cordillera/rpc'
+import { type Calls, defineCall, type PeerLinks, schema, type Transport } from '@cordillera/rpc'
+import * as v from 'valibot'
 import { isStandalone, type NodeConfig } from '../config.js'
 import { addressesOf, type FoundedIdentity } from './founding.js'
 import { locationOf } from './founding-document.js'
@@ -34,9 +44,13 @@ const FIND_MS = 2_000
 const FIRST_WARNING_MS = 5_000
 /** The search fails every `FIND_MS` during an outage, which would flood the log. */
 const WARNING_MS = 60_000
+/** Ends before the caller of `RELOAD_REGISTRY` gives up. */
+const RELOAD_MS = 1_500
 const SIBLING_DISTANCE = -1
 
 const EXCHANGE_ADDRESSES = defineCall({ name: 'exchange-addresses', request: membersSchema, reply: membersSchema })
+/** A node that misses this call reads the registry within `REGISTRY_MS` anyway. */
+const RELOAD_REGISTRY = defineCall({ name: 'reload-registry', request: v.null(), reply: schema.nothing })
 
 /**
  * Tracks the cluster's nodes and their addresses, from the founding document, the registry and
@@ -67,6 +81,7 @@ export class NodeMembership {
     this.#finder.learn(remembered, () => {})
     this.#registry = new NodeRegistry(deps)
     deps.calls.handle(EXCHANGE_ADDRESSES, (memberAddresses) => this.onGossip(memberAddresses))
+    deps.calls.handle(RELOAD_REGISTRY, () => this.reload(deps.clock.now() + RELOAD_MS))
   }
 
   /** Registers this node and starts to search for peers. Call `links.identify` first. */
@@ -86,6 +101,8 @@ export class NodeMembership {
   #register(): void {
     const { identity, config } = this.#deps
     const { nodeId, incarnation } = identity
+    // The first process speaks for its machine.
+    const weight = config.sibling === undefined ? config.weight : undefined
     this.#registry.register(
       {
         nodeId,
@@ -98,8 +115,27 @@ export class NodeMembership {
       () => {
         this.#isRegistered = true
         this.#refresh()
+        if (weight !== undefined) void this.#reloadEverywhere()
       },
+      weight,
     )
+  }
+
+  /** Resolves once the weight is durable, and the nodes that answer in time have read it. */
+  async setWeight(nodeId: NodeId, weight: number): Promise<void> {
+    const machine = this.machineOf(nodeId)
+    if (machine !== nodeId) {
+      throw conflict(`node ${nodeId} is a process on the machine of node ${machine}: set the weight of node ${machine}`)
+    }
+    await this.#registry.setWeight(nodeId, weight)
+    this.#deps.logger.info('node-weight-set', { node: nodeId, weight })
+    await this.#reloadEverywhere()
+  }
+
+  async #reloadEverywhere(): Promise<void> {
+    const { calls } = this.#deps
+    const reachable = this.nodeIds().filter((node) => calls.canReach(node))
+    await Promise.all(reachable.map((node) => calls.ask(node, RELOAD_REGISTRY, null).catch(ignoreCoded)))
   }
 
   /** True once this incarnation is durable in the registry, or if the node is standalone. */
@@ -119,6 +155,10 @@ export class NodeMembership {
     const byId = new Map<NodeId, RegisteredNode>()
     for (const node of this.#deps.identity.document.nodes) byId.set(node.nodeId, node)
     for (const node of this.#registry.known()) byId.set(node.nodeId, node)
+    for (const node of byId.values()) {
+      const weight = this.#registry.weightOf(machineOf(node))
+      if (weight !== undefined) byId.set(node.nodeId, { ...node, weight })
+    }
     return [...byId.values()].sort((a, b) => a.nodeId - b.nodeId)
   }
 

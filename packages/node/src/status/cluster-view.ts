@@ -17,7 +17,7 @@ import {
   type RangeId,
   type ReplicaId,
 } from '@cordillera/base'
-import { countMachines, type RegisteredNode } from '@cordillera/cluster'
+import { countMachines, type RegisteredNode, weightOf } from '@cordillera/cluster'
 import { type Descriptor, gapsBetween, type Span, spanContains, spansOverlap, splitKeyspace } from '@cordillera/ranges'
 import { locationOf } from '../joining/founding-document.js'
 import type { NodeReport } from './admin.js'
@@ -86,6 +86,7 @@ export function describeNode(view: ClusterView, node: RegisteredNode): NodeInfo 
     ...(node.machine !== undefined && { machine: node.machine }),
     ...locationOf(node),
     ...(node.etcdAddress !== undefined && { etcdAddress: node.etcdAddress }),
+    weight: weightOf(node),
     state: stateOf(view, node.nodeId),
     replicas: report?.ranges.rangeId.length ?? placed().length,
     leaders: report?.ranges.isLeader.reduce((sum, one) => sum + one, 0) ?? 0,

@@ -1,4 +1,5 @@
 import { isIP } from 'node:net'
+import { WEIGHT_MAX, WEIGHT_MIN } from '@cordillera/base'
 import { type Address, tryParseAddress } from '@cordillera/rpc'
 import { LOG_LEVELS } from './log-level.js'
 import { MEMORY_MIB_MAX, MEMORY_MIB_MIN } from './memory-plan.js'
@@ -23,6 +24,7 @@ export const startSettings = {
   initialRanges: optional('N', 'number of ranges of a new cluster (1)', integer(1, 10_000)),
   join: optional('H:P,…', 'peer addresses of a cluster to join; list all nodes to create one', listOf(parseAddress)),
   locality: withDefault('k=v,…', 'failure domains, outermost first: region=a,zone=b', parseLocality, ''),
+  weight: optional('W', 'relative share of data and load (1, or as last set)', parseWeight),
   processes: optional('N|auto', 'use N cores, and N ports from --peer upward (1)', parseProcesses),
   diskReserveMiB: optional(
     'MIB',
@@ -159,6 +161,12 @@ function parseCertificateHost(value: string): string {
 function parseLocality(value: string): string {
   if (value === '' || /^[\w.-]+=[\w.-]+(?:,[\w.-]+=[\w.-]+)*$/.test(value)) return value
   throw new Error('pairs like region=a,zone=b')
+}
+
+function parseWeight(value: string): number {
+  const weight = /^\d*\.?\d+$/.test(value) ? Number(value) : Number.NaN
+  if (weight >= WEIGHT_MIN && weight <= WEIGHT_MAX) return weight
+  throw new Error(`a number from ${WEIGHT_MIN} to ${WEIGHT_MAX}`)
 }
 
 function parseEndpoint(value: string): string {

@@ -27,6 +27,8 @@ export interface StartConfig {
   /** Whether a node with an empty directory founds a cluster or joins one. */
   readonly founding: FoundingConfig
   readonly locality: string
+  /** If unset, the node keeps the weight that it has. */
+  readonly weight?: number
   /** Set if the node is one of several processes of a machine. */
   readonly sibling?: NodeConfig['sibling']
   /** True if the library started the node. Errors then name its options instead of flags. */
@@ -70,6 +72,7 @@ export function startConfigOf(settings: SettingValues<typeof startSettings>): St
     isInsecure: insecure && exposed !== undefined,
     founding: foundingOf(settings, advertise),
     locality: settings.locality,
+    ...(settings.weight !== undefined && { weight: settings.weight }),
     diskReserveBytes: settings.diskReserveMiB === undefined ? undefined : settings.diskReserveMiB * 2 ** 20,
     memoryMiB: settings.memoryMiB ?? serverMemoryMiB(),
     compression: settings.compression,

@@ -162,6 +162,7 @@ async function startOnce(
         etcdAddress: config.etcd && advertised(config.etcd, config),
         founding,
         locality,
+        weight: config.weight,
         sibling: config.sibling,
         replicas,
         lastFailure,

@@ -10,6 +10,7 @@ import {
   RangesSchema,
   type ScrubInfo,
   ScrubSchema,
+  WeightBody,
 } from '@cordillera/api'
 import { unavailable } from '@cordillera/base'
 import type { Entrance } from '../entrance.js'
@@ -49,6 +50,23 @@ export function clusterRoutes(entrance: Entrance): ApiRoute[] {
       refusals: ['NOT_FOUND'],
       handle: async (request) => ({ nodes: [await findNode(entrance, idOf(request))] }),
     },
+    route({
+      method: 'PUT',
+      path: '/v1/admin/nodes/{nodeId}/weight',
+      audience: 'admin',
+      operationId: 'setNodeWeight',
+      tag: 'nodes',
+      summary: 'Change the share of data, leaders and load that a node gets',
+      description:
+        'The weight lasts until it is set again, by this request or by a start with `--weight`. With `--processes`, the id of the first process stands for the whole machine, and each process gets this weight.',
+      body: { schema: WeightBody, required: true, examples: { 'the default': { weight: 1 } } },
+      answers: { 200: { description: 'The weight is stored. Repeating is safe.', schema: WeightBody } },
+      refusals: ['NOT_FOUND', 'CONFLICT', 'OUTCOME_UNKNOWN'],
+      handle: async (request) => {
+        await entrance.node().health.setWeight(idOf(request), request.body.weight)
+        return request.body
+      },
+    }),
     route({
       method: 'GET',
       path: '/v1/admin/ranges',

@@ -25,6 +25,16 @@ const post = (path: string, body?: object | string): Promise<Answer> =>
 const operatorOf = (answer: Answer) => answer.json<{ operator: OperatorInfo }>().operator
 const requests = () => served.node.placement.requests
 
+it.each([
+  [2, 0.5, 200],
+  [2, 0, 400],
+  [2, 101, 400],
+  [9, 1, 404],
+])('giving node %i the weight %d is answered with %i', async (nodeId, weight, status) => {
+  const request = { method: 'PUT', path: `/v1/admin/nodes/${nodeId}/weight`, body: JSON.stringify({ weight }) }
+  expect((await served.send(request)).status).toBe(status)
+})
+
 describe('commands', () => {
   it.each([
     ['/nodes/2/drain', undefined, { kind: 'drain', nodeId: 2 }],

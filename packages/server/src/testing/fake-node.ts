@@ -61,6 +61,7 @@ export class FakeNode implements ServedNode {
     requireNode: async (nodeId) => {
       if (nodeId > 2) throw new CordilleraError('NOT_FOUND', { detail: `there is no node ${nodeId}` })
     },
+    setWeight: (nodeId) => this.health.requireNode(nodeId),
     rebalances: {
       check: async (): Promise<void> => {},
       status: async () => ({
@@ -271,6 +272,7 @@ function node(nodeId: number): NodeInfo {
     peerAddress: `127.0.0.1:710${nodeId}`,
     httpAddress: `127.0.0.1:707${nodeId}`,
     locality: '',
+    weight: 1,
     state: 'live',
     replicas: 3,
     leaders: 1,

@@ -89,6 +89,8 @@ export class SimulatedNode {
   isWiped = false
   /** The disks were rolled back. The node starts only once more, and must be rejected. */
   isOutdated = false
+  /** The flag of its next start. */
+  weight: number | undefined
   wasStarted = false
   /** The release of the next start. */
   installed = THIS_RELEASE
@@ -170,6 +172,7 @@ export class SimulatedNode {
         httpAddress: '',
         founding,
         locality: '',
+        weight: this.weight,
         replicas: limits,
         scrubMs,
         restsWhenIdle: this.#options.restsWhenIdle,

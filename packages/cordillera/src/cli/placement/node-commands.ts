@@ -1,6 +1,7 @@
 import type { NodeInfo } from '@cordillera/api'
 import { isoTime } from '@cordillera/base'
-import { type ClusterAction, type CommandContext, parseId, show } from '../command-context.js'
+import { type ClusterAction, type CommandContext, parseId, parseWeight, show } from '../command-context.js'
+import { jsonBody } from '../http/api-client.js'
 import { type Cell, formatFields, formatTable } from '../output/table.js'
 import { runOperator } from './operator-commands.js'
 
@@ -10,6 +11,7 @@ const NODE_COLUMNS = {
   HTTP: 'httpAddress',
   PEER: 'peerAddress',
   LOCALITY: 'locality',
+  WEIGHT: 'weight',
   REPLICAS: 'replicas',
   LEADERS: 'leaders',
   BYTES: 'bytes',
@@ -77,6 +79,13 @@ export function nodeShow(context: CommandContext): Promise<void> {
       )
       .join(''),
   )
+}
+
+export function nodeWeight(context: CommandContext): Promise<void> {
+  const [node, text] = context.args
+  const request = { method: 'PUT', ...jsonBody({ weight: parseWeight('WEIGHT', text) }) } as const
+  const format = ({ weight }: { weight: number }) => `node ${node} has a weight of ${weight}\n`
+  return show(context, `${nodePath(context)}/weight`, format, request)
 }
 
 export function nodeCommand(name: 'drain' | 'undrain' | 'decommission' | 'recommission'): ClusterAction {

@@ -16,8 +16,8 @@ const busy: RebalanceStatus = {
   pause: null,
   bottleneck: null,
   nodes: [
-    { nodeId: 1, state: 'live', locality: '', now: share(6), target: share(9) },
-    { nodeId: 2, state: 'decommissioning', locality: '', now: share(3), target: share(0) },
+    { nodeId: 1, state: 'live', locality: '', weight: 1, now: share(6), target: share(9) },
+    { nodeId: 2, state: 'decommissioning', locality: '', weight: 1, now: share(3), target: share(0) },
   ],
   loadResources: ['link'],
   copies: [],
@@ -43,6 +43,13 @@ it('rebalance status shows the work, the blockers and the targets', async () => 
   expect(out).toContain('LOAD is the use of the link. The mean of the nodes is 100 %.')
   expect(JSON.parse((await node.run(['rebalance', 'status', '--json'])).out)).toEqual(status)
   expect((await node.run(['rebalance', 'status', '--json', '-o', 'table'])).err).toContain('CONFIG_INVALID')
+})
+
+it('rebalance plan sends the weight of added nodes, and shows weights other than 1', async () => {
+  node.answer = json({ ...busy, feasible: true, nodes: [{ ...busy.nodes[0], weight: 0.5 }] })
+  const { out } = await node.run('rebalance plan --add 1 --weight 0.5'.split(' '))
+  expect(JSON.parse(node.received.at(-1)!.body)).toEqual({ add: 1, weight: 0.5 })
+  expect(out).toMatch(/STATE +WEIGHT .* 1 +live +0\.5 .*the link per unit of weight/s)
 })
 
 it('rebalance status names the bottleneck of a balanced cluster too', async () => {

@@ -1,7 +1,7 @@
 import type { PauseState, RebalanceNode, RebalancePlan, RebalanceStatus } from '@cordillera/api'
 import { mebibytes, roughDuration } from '@cordillera/base'
 import { parseDurationMs } from '@cordillera/runtime'
-import { type AddCommand, type CommandContext, ExitStatus, parseId, show } from '../command-context.js'
+import { type AddCommand, type CommandContext, ExitStatus, parseId, parseWeight, show } from '../command-context.js'
 import { jsonBody } from '../http/api-client.js'
 import { fetchSchemas, patchOf } from '../maintenance/settings-commands.js'
 import { cellText, formatFields, formatTable } from '../output/table.js'
@@ -20,6 +20,7 @@ export function addRebalanceCommands(add: AddCommand): void {
   add('plan', 'show what a change would move, without making it', rebalancePlan)
     .option('--add <N>', 'number of nodes that join')
     .option('--locality <locality>', 'locality of those nodes, such as zone=b')
+    .option('--weight <W>', 'weight of those nodes (1)')
     .option('--remove <NODE...>', 'nodes to decommission')
     .option('--set <name=value...>', 'settings to change, such as replicas=5')
     .addHelpText('after', '\nExit status: 0 the change can work, 2 it cannot, 1 the command failed.')
@@ -54,6 +55,7 @@ async function rebalancePlan({ client, flags, print }: CommandContext): Promise<
   const body = {
     add: flags.add === undefined ? undefined : parseId('--add', flags.add),
     locality: flags.locality,
+    weight: flags.weight === undefined ? undefined : parseWeight('--weight', flags.weight),
     remove: remove?.map((node) => parseId('--remove', node)),
     set: set && patchOf(set, await fetchSchemas(client)),
   }
@@ -94,12 +96,14 @@ const RESOURCE_NAMES = { cpu: 'CPU time', link: 'the link', disk: "the disk's ba
 
 /** The blockers, and each node's figures with their targets. */
 function formatDetails({ blockers, nodes, loadResources }: Forecast): string {
-  const rows = nodes.map(({ nodeId, state, now, target }) => {
+  const hasWeights = nodes.some(({ weight }) => weight !== 1)
+  const rows = nodes.map(({ nodeId, state, weight, now, target }) => {
     const change = (format: (figures: RebalanceNode['now']) => string | number) =>
       [...new Set([format(now), format(target)])].join(' -> ')
     return [
       nodeId,
       state,
+      ...(hasWeights ? [weight] : []),
       change(({ replicas }) => replicas),
       change(({ leaders }) => leaders),
       change(({ bytes }) => mebibytes(bytes)),
@@ -107,9 +111,13 @@ function formatDetails({ blockers, nodes, loadResources }: Forecast): string {
     ]
   })
   const blocked = blockers.map(({ code, detail }) => `${cellText(`${code}: ${detail}`)}\n`).join('')
-  const table = formatTable(['NODE', 'STATE', 'REPLICAS', 'LEADERS', 'SIZE', 'LOAD'], rows)
+  const table = formatTable(
+    ['NODE', 'STATE', ...(hasWeights ? ['WEIGHT'] : []), 'REPLICAS', 'LEADERS', 'SIZE', 'LOAD'],
+    rows,
+  )
   const resources = loadResources.map((resource) => RESOURCE_NAMES[resource]).join(' or ')
   const hasLoad = nodes.some(({ now }) => now.load !== null)
-  const unit = hasLoad ? `\nLOAD is the use of ${resources}. The mean of the nodes is 100 %.\n` : ''
+  const perWeight = hasWeights ? ' per unit of weight' : ''
+  const unit = hasLoad ? `\nLOAD is the use of ${resources}${perWeight}. The mean of the nodes is 100 %.\n` : ''
   return `${blocked && `\n${blocked}`}\n${table}${unit}`
 }
