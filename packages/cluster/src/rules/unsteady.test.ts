@@ -90,6 +90,12 @@ it('a range is whole again after its link was so slow that it held the requests 
   expect(cluster.ranges).toHaveLength(1)
 })
 
+it('splits do not make a drifting hot spot look like a lasting one', () => {
+  const cluster = new RandomCluster(-2147483638)
+  cluster.run(900, 'drifting-spot')
+  expect(cluster.model.ranges.length).toBeLessThan(60)
+})
+
 it('busy ranges keep a boundary that an administrator made', () => {
   const cluster = founded(2)
   cluster.ranges[1]!.isPinned = true
