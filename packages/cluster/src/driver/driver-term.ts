@@ -29,7 +29,7 @@ import {
   type PlacementSettings,
   type RangePicture,
 } from '../rules/cluster-picture.js'
-import { isTrusted } from '../rules/contact.js'
+import { isTrusted, wasDownSince } from '../rules/contact.js'
 import { decide } from '../rules/decide.js'
 import { type DecommissionAnswer, decideDecommission } from '../rules/decommission.js'
 import { drainObstacle } from '../rules/drain-obstacle.js'
@@ -227,7 +227,8 @@ export class DriverTerm {
   /**
    * Cancels the operators that wait for a lost node: one that is dead, or down and decommissioned.
    * They would keep the rules from repairing their ranges for minutes. A stalled drain fails
-   * long before a node is dead, so on its ranges no operator may wait for a node that is down.
+   * long before a node is dead, so on its ranges no operator may wait for a node that is down. Nor
+   * may a transfer by the rules, which would make the node lead at the moment of its return.
    */
   #cancelHopeless({ nowMs, settings, nodes, ranges }: ClusterPicture): void {
     const down = nodes.filter(({ contact }) => contact.kind === 'down')
@@ -240,11 +241,12 @@ export class DriverTerm {
     const toDrain = new Set<Subject>()
     for (const { leader, descriptor } of ranges)
       if (draining.includes(leader)) toDrain.add(`range ${descriptor.rangeId}`)
-    for (const { operatorId, task, state, isCancelled } of this.operators.list()) {
+    for (const { operatorId, task, state, isCancelled, reason } of this.operators.list()) {
       if (state !== 'running' || isCancelled) continue
       const needed = this.#nodesNeededBy(task)
       const blocksDrain = subjectsOf(task).some((subject) => toDrain.has(subject))
-      const node = (blocksDrain ? down : lost).find(({ nodeId }) => needed.includes(nodeId))
+      const isRulesTransfer = task.kind === 'transfer-leader' && reason !== BY_COMMAND
+      const node = (blocksDrain || isRulesTransfer ? down : lost).find(({ nodeId }) => needed.includes(nodeId))
       if (node === undefined) continue
       this.#deps.logger.info('operator-needs-lost-node', { operatorId, nodeId: node.nodeId })
       this.operators.cancel(operatorId).catch(ignoreCoded)
@@ -413,6 +415,9 @@ export class DriverTerm {
     for (const { task, state, isLast } of this.operators.recent(REPORT_DELAY_MS, BACK_OFF_MS)) {
       // A range in recovery has no leader, so the rules leave it alone anyway.
       if (isNodeTask(task) || task.kind === 'recover') continue
+      // A transfer that an outage has ended needs no back-off, because the node's grace period is one.
+      const target = task.kind === 'transfer-leader' ? contacts[nodeIds.indexOf(task.nodeId)] : undefined
+      if (state !== 'running' && state !== 'done' && target && wasDownSince(target, nowMs - BACK_OFF_MS)) continue
       // Do not wait for an effect that a later operator may have undone.
       const isOver = state === 'done' && (!isLast || isInPicture(task, this.#index))
       if (!isOver) underWay.set(task.rangeId, operatorOf(task, this.#index))

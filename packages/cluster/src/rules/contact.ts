@@ -37,3 +37,8 @@ export function nextContact(known: Contact, kind: Contact['kind'], nowMs: number
 export function isTrusted({ kind, sinceMs, probationMs = 0 }: Contact, nowMs: number, graceMs: number): boolean {
   return kind === 'up' && nowMs - sinceMs >= Math.max(graceMs, probationMs)
 }
+
+/** True if the node is down, or has returned from an outage after this time. */
+export function wasDownSince({ kind, sinceMs, hasFailed }: Contact, fromMs: number): boolean {
+  return kind === 'down' || (hasFailed === true && sinceMs > fromMs)
+}
