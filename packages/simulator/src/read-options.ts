@@ -62,6 +62,8 @@ const SeedOptionsSchema = closed({
   hasCutOffClients: Type.Optional(Type.Boolean()),
   /** Gives machines weights, by their flags and by commands during the faults. */
   hasWeights: Type.Optional(Type.Boolean()),
+  /** The locality of each machine, and the setting `leadersIn`. */
+  zones: Type.Optional(closed({ localities: Type.Array(Type.String()), leadersIn: Type.String() })),
   /** If set, the run ends with a finalized upgrade. */
   upgrade: Type.Optional(closed({ finalizeAfterMs: ms(0) })),
   /** The memory for the clients of each node. By default, no call has to wait. */

@@ -157,8 +157,13 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
   InvariantViolation.observers.add(onViolation)
   try {
     if (options.hasWeights) drawWeights(cluster, faultsMs)
+    for (const [at, machine] of cluster.machines.entries()) machine.locality = options.zones?.localities[at] ?? ''
     cluster.startAll()
     if (!(await clock.runUntil(() => cluster.isReady(), FOUNDING_TIMEOUT_MS))) violations.push('no cluster was founded')
+    if (options.zones !== undefined) {
+      const { leadersIn } = options.zones
+      await cluster.settle(cluster.nodes()[0]!.placement.setSettings({ leadersIn }), FOUNDING_TIMEOUT_MS)
+    }
     if (options.sleepers !== undefined) await cluster.settle(sleepers.connect(options.sleepers), SLEEPERS_MS)
     if (locks !== undefined) await cluster.settle(locks.connect(), LOCKS_MS)
     if (cutOff !== undefined) await cluster.settle(cutOff.connect(), SLEEPERS_MS)

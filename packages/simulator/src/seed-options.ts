@@ -11,7 +11,7 @@ import {
   UPGRADE_STEPS,
 } from './faults/fault-kinds.js'
 import { oneOf } from './random-choice.js'
-import type { SeedOptions } from './read-options.js'
+import type { OptionsOf, SeedOptions } from './read-options.js'
 import { FIRST_REQUESTS } from './workloads/sleeping-clients.js'
 
 const FAULTS_BY_PROFILE = {
@@ -102,7 +102,14 @@ export function drawOptions(seed: number, profile: Profile): SeedOptions {
     ...(bank && { bank }),
     ...(transactions && { transactions }),
     ...(order && { order }),
+    ...(profile === 'swarm' && seed % 7 === 4 && { zones: drawZones(random, options.nodes + (options.late ?? 0)) }),
   }
+}
+
+/** Zones may be uneven, and the preference may name one that has no machine. */
+function drawZones(random: SeededRandom, machines: number): OptionsOf<'zones'> {
+  const zone = (): string => `zone=${oneOf(random, ['a', 'b', 'c'])}`
+  return { localities: Array.from({ length: machines }, zone), leadersIn: [...new Set([zone(), zone()])].join(' ') }
 }
 
 /** About half of all faults become upgrade steps, so faults come twice as often. */

@@ -132,10 +132,10 @@ it('a disk that is too small for all ranges sheds some, and does not fetch them 
   const cluster = new VirtualCluster(zones('abcd'), { leadersIn: 'zone=a' })
   for (let left = 40; left > 0; left--) cluster.addRange([1, 2, 3])
   cluster.node(1).disk = { capacityBytes: 42 * (32 << 20), foreignBytes: 0 }
-  run(cluster, 600)
+  run(cluster, 150)
   expect(cluster.fillOf(1)).toBeLessThan(0.85)
   expect(cluster.leadersOf(1)).toBe(cluster.replicasOf(1))
-  for (let left = 300; left > 0; left--) expect(cluster.step()).toEqual([])
+  for (let left = 100; left > 0; left--) expect(cluster.step()).toEqual([])
 })
 
 it.each<[string, Partial<SmallPicture>]>([

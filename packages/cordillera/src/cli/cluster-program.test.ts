@@ -380,6 +380,7 @@ describe('settings', () => {
     placementEnabled: { type: 'boolean', description: 'splits and moves' },
     replicas: { type: 'integer', minimum: 1, maximum: 9, description: 'how many' },
     balanceTolerance: { type: 'number', minimum: 0, maximum: 1 },
+    leadersIn: { type: 'string' },
   }
   beforeEach(() => {
     node.answer = (res, req) =>
@@ -393,6 +394,11 @@ describe('settings', () => {
     expect(Buffer.from(out, 'latin1').toString('utf8')).toMatch(/\nreplicas +3 +1 … 9 +how many\n/)
     expect(out).toMatch(/\nplacementEnabled +true +true, false +splits and moves\n/)
     expect((await node.run(['settings', 'show', '-o', 'json'])).out).toBe(`${JSON.stringify(values)}\n`)
+  })
+
+  it.each(['zone=a zone=b', ''])('set sends the text "%s" as it is', async (leadersIn) => {
+    await node.run(['settings', 'set', `leadersIn=${leadersIn}`])
+    expect(requests().at(-1)).toBe(`PUT /v1/admin/settings ${JSON.stringify({ leadersIn })}`)
   })
 
   it('set sends all changes in one request', async () => {

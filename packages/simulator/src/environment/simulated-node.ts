@@ -92,6 +92,8 @@ export class SimulatedNode {
   /** The flag of its next start. */
   weight: number | undefined
   wasStarted = false
+  /** Set it before the first start. */
+  locality = ''
   /** The release of the next start. */
   installed = THIS_RELEASE
   /** The release of the latest process. */
@@ -171,8 +173,8 @@ export class SimulatedNode {
         peerAddress: this.address,
         httpAddress: '',
         founding,
-        locality: '',
         weight: this.weight,
+        locality: this.locality,
         replicas: limits,
         scrubMs,
         restsWhenIdle: this.#options.restsWhenIdle,

@@ -286,6 +286,12 @@ test('a snapshot that stays open for an hour is traced to its node', async () =>
   await world.finds()
 })
 
+test('a preferred locality without a node is found', async () => {
+  const world = await World.ready()
+  await world.settle(world.first.placement.setSettings({ leadersIn: 'zone=x' }), 9_000)
+  expect(await world.finds('LEADERS_IN_UNMATCHED')).toMatchObject([{ cause: expect.stringContaining('zone=x') }])
+})
+
 test('a pause of rebalancing, and placement that is switched off, are found', async () => {
   const world = await World.ready()
   await world.settle(world.first.placement.setSettings({ rebalancePausedUntilMs: Number.MAX_SAFE_INTEGER }), 9_000)
