@@ -15,7 +15,7 @@ export interface PlacementHealth {
   readonly replicas: number
   /** The rules' explanation for one range that has a majority, but lacks replicas. */
   readonly shortage: { readonly rangeId: RangeId; readonly code: string; readonly detail: string } | null
-  /** The localities in `leadersIn` that have no node. Absent if there are none. */
+  /** The localities in `leadersIn` that have no node. Absent if all have one. */
   readonly unmatched?: string[]
   readonly bottleneck: BottleneckReport | null
 }

@@ -37,7 +37,7 @@ export function rankOf(preference: Preference, locality: Locality): number {
   return rank < 0 ? preference.length : rank
 }
 
-/** The best rank among these nodes, leaving out `except`. Infinite if there are none. */
+/** The best rank among these nodes, leaving out `except`. Infinite for an empty list. */
 export function bestRank<Node extends { readonly rank: number }>(nodes: readonly Node[], except?: Node): number {
   let best = Number.POSITIVE_INFINITY
   for (const node of nodes) if (node !== except) best = Math.min(best, node.rank)

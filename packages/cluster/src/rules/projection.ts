@@ -123,7 +123,7 @@ export class Projection {
   readonly replicasMax: number
   /** The sizes of the nodes that may lead, largest first. */
   readonly sizes: readonly number[]
-  /** The sum of the sizes of the trusted nodes, or 1 if there are none. */
+  /** The sum of the sizes of the trusted nodes, or 1 if no node is trusted. */
   readonly trustedSize: number
   /** The load of each node that may lead, if all load were spread as weights and `leadersIn` ask. */
   readonly meanLoad: number
