@@ -121,9 +121,10 @@ test('doctor finds a full link, but not a busy one', async () => {
   await write(b, 40_000, 10_000)
   expect(await titles(b)).toEqual([])
   cluster.network.narrowHost(a.address, 190)
-  await write(b, 40_000, 15_000)
+  // A link is a bottleneck only after half a minute.
+  await write(b, 40_000, 45_000)
   expect(await findings(b)).toMatchObject([
-    { code: 'LINK_FULL', nodes: expect.arrayContaining([idOf(a)]), next: expect.stringContaining('placement') },
+    { code: 'LINK_FULL', nodes: expect.arrayContaining([idOf(a)]), next: expect.stringContaining('its weight') },
     { code: 'BOTTLENECK', nodes: [idOf(a)] },
   ])
 })

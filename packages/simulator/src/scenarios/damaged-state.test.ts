@@ -55,7 +55,10 @@ test.each(kinds)('a node with damaged state (%s) has its replicas replaced', asy
   expect(await cluster.clock.runUntil(() => machine.node !== undefined, 10_000)).toBe(true)
   expect(machine.node!.identity.nodeId).toBe(nodeId)
   await expectValues(cluster)
-  const isReplaced = (): boolean => machine.replicas.length === former.length && cluster.isReady()
+  // A new replica is a learner at first, and cannot lead until it has replaced the damaged one.
+  const areVoters = (): boolean =>
+    machine.descriptors.every(({ replicas }) => replicas.every(({ type }) => type === 'voter'))
+  const isReplaced = (): boolean => machine.replicas.length === former.length && areVoters() && cluster.isReady()
   expect(await cluster.clock.runUntil(isReplaced, 60_000)).toBe(true)
   expect(machine.replicas.filter(({ replicaId }) => former.includes(replicaId))).toEqual([])
   // Make the new replicas leaders, so that they serve the reads.
