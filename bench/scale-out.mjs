@@ -1,20 +1,20 @@
-import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { join, resolve } from 'node:path'
-import { fileURLToPath } from 'node:url'
+import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { etcdVersion } from './etcd/etcd-cluster.mjs'
 import { CASES, FIRST_NODES, planOf } from './scale-out/cases.mjs'
+import { CPU_OPTIONS, runCpuCases } from './scale-out/cpu/run.mjs'
 import { figuresOf } from './scale-out/figures.mjs'
+import { makeLogsDirectory, runInLab } from './scale-out/lab.mjs'
 import { limitPerSec } from './scale-out/limit.mjs'
 import { publicationOf, publishedRecords, ROOT } from './scale-out/publication.mjs'
 import { describePlan, formatStep, formatSummary, STEP_TITLES } from './scale-out/report.mjs'
 import { commit } from './support/commit.mjs'
 import { readFlags } from './support/flags.mjs'
-import { JobProcess } from './support/job-process.mjs'
-import { makeRunDirectory } from './support/run-directory.mjs'
 
 /**
  * Grows a cluster under load. Each node has a slow link of its own in the network lab, so a node
- * adds capacity although all share one machine. Needs root and iproute2.
+ * adds capacity although all share one machine. With `--cpu`, each has a CPU quota instead. Needs
+ * root and iproute2.
  *
  * Each case leaves a record, and `--publish` writes records into the documents.
  */
@@ -34,12 +34,17 @@ const OPTIONS = {
   settings: { help: 'settings of the cluster, as JSON' },
 }
 const PUBLISH = { publish: { help: 'write records into the documents, and draw the chart', default: false } }
+const CPU = { cpu: { help: 'limit CPU time instead of links; add --help for its options', default: false } }
 
-const LAB_PROCESS = fileURLToPath(new URL('scale-out/lab-process.mjs', import.meta.url))
-const NAMESPACES = ['--net', '--mount', '--pid', '--fork', '--kill-child', '--mount-proc']
+const LAB_PROCESS = new URL('scale-out/lab-process.mjs', import.meta.url)
 
 if (process.argv.includes('--publish')) publish(readFlags('scale-out --publish RECORD…', PUBLISH).positionals)
-else await runCases(readFlags('scale-out', { ...OPTIONS, ...PUBLISH }))
+else {
+  const isCpu = process.argv.includes('--cpu')
+  const flags = readFlags('scale-out', isCpu ? { ...CPU, ...CPU_OPTIONS } : { ...OPTIONS, ...CPU, ...PUBLISH })
+  if (process.getuid() !== 0) throw new Error('The lab needs namespaces. Run this as root.')
+  await (isCpu ? runCpuCases : runCases)(flags)
+}
 
 function publish(paths) {
   const records = [...publishedRecords(), ...paths.map((path) => JSON.parse(readFileSync(path, 'utf8')))]
@@ -50,7 +55,6 @@ function publish(paths) {
 }
 
 async function runCases(flags) {
-  if (process.getuid() !== 0) throw new Error('The network lab needs namespaces. Run this as root.')
   const plans = flags.cases.map((name) => planOf(name, flags))
   const hasEtcd = plans.some((plan) => plan.etcdSeconds > 0) && etcdVersion() !== undefined
   const summaries = []
@@ -64,22 +68,20 @@ async function runCases(flags) {
 }
 
 async function runCase(plan, dataPath) {
-  const startedAt = new Date().toISOString().slice(0, 19).replaceAll(':', '')
-  const logsPath = resolve(dataPath, 'scale-out', `${startedAt}-${plan.name}`)
+  const logsPath = makeLogsDirectory(dataPath, 'scale-out', plan.name)
   const recordPath = `${logsPath}.json`
   const record = { commit: commit(), plan, steps: [], etcd: {} }
   const save = () => writeFileSync(recordPath, JSON.stringify(record))
-  mkdirSync(logsPath, { recursive: true })
 
   console.log(`${plan.name}: ${describePlan(plan)}`)
   const nodesAt = (step) => (step.atSeconds > plan.beforeSeconds ? plan.nodes : FIRST_NODES)
-  record.steps = await runInLab({ kind: 'cordillera', plan, nodes: plan.nodes, logsPath }, dataPath, nodesAt)
+  record.steps = await runSteps({ kind: 'cordillera', plan, nodes: plan.nodes, logsPath }, dataPath, nodesAt)
   // A failure of etcd should not cost the longer run.
   save()
   for (const nodes of plan.etcdSeconds > 0 ? [FIRST_NODES, plan.nodes] : []) {
     console.log(`etcd with ${nodes} members`)
     const job = { kind: 'etcd', plan, nodes, logsPath: join(logsPath, `etcd-${nodes}`) }
-    record.etcd[nodes] = await runInLab(job, dataPath, () => nodes)
+    record.etcd[nodes] = await runSteps(job, dataPath, () => nodes)
     save()
   }
   console.log(`The record is ${recordPath}, and the logs are beside it.\n`)
@@ -87,18 +89,11 @@ async function runCase(plan, dataPath) {
 }
 
 /** Runs a job in a new lab. Prints its steps as they come, and returns them. */
-async function runInLab(job, dataPath, nodesAt) {
-  const directory = makeRunDirectory(dataPath)
-  const lab = new JobProcess('unshare', [...NAMESPACES, process.execPath, LAB_PROCESS])
+async function runSteps(job, dataPath, nodesAt) {
   const steps = []
-  try {
-    await lab.do({ ...job, directory }, (step) => {
-      if (steps.push(step) === 1) console.log(STEP_TITLES)
-      console.log(formatStep(step, limitPerSec(job.plan, nodesAt(step))))
-    })
-  } finally {
-    await lab.finish()
-    rmSync(directory, { recursive: true })
-  }
+  await runInLab({ script: LAB_PROCESS, job, dataPath }, (step) => {
+    if (steps.push(step) === 1) console.log(STEP_TITLES)
+    console.log(formatStep(step, limitPerSec(job.plan, nodesAt(step))))
+  })
   return steps
 }

@@ -1,6 +1,3 @@
-import { execFileSync } from 'node:child_process'
-import { copyFileSync, mkdirSync, readdirSync } from 'node:fs'
-import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { connect } from 'cordillera'
 import { NodeProcess } from '../../tools/local-cluster.mjs'
@@ -9,12 +6,12 @@ import { until } from '../../tools/soak/cluster.mjs'
 import { EtcdCluster } from '../etcd/etcd-cluster.mjs'
 import { serveJobs } from '../support/job-process.mjs'
 import { FIRST_NODES, IN_FLIGHT_PER_NODE } from './cases.mjs'
+import { inLab } from './lab.mjs'
 import { preload, startClientLoad, startHttpLoad } from './loads.mjs'
 import { Meter } from './meter.mjs'
 
 /**
- * Runs one cluster and its load, and sends an event for each step. This is the first process of
- * new network, mount and process namespaces, so all hosts and nodes end with it. It sits on the
+ * Runs one cluster and its load, and sends an event for each step. This process sits on the lab's
  * bridge, so the load has no limit of its own.
  */
 const SYSTEM_RANGE_ID = 1
@@ -22,19 +19,12 @@ const REPLICAS = 3
 /** A full link can delay heartbeats beyond the default of a second. Elections would hurt etcd. */
 const ETCD_FLAGS = { 'election-timeout': '5000' }
 
-serveJobs({ cordillera: inLab(growCordillera), etcd: inLab(loadEtcd) })
+serveJobs({ cordillera: onHosts(growCordillera), etcd: onHosts(loadEtcd) })
 
-function inLab(run) {
-  return async ({ plan, nodes, directory, logsPath }, sendStep) => {
-    if (plan.isInMemory) execFileSync('mount', ['-t', 'tmpfs', 'tmpfs', directory])
-    try {
-      return await run({ plan, hosts: createHosts({ count: nodes, mtu: plan.mtu }), directory, sendStep })
-    } finally {
-      mkdirSync(logsPath, { recursive: true })
-      const logs = readdirSync(directory).filter((name) => name.endsWith('.log'))
-      for (const name of logs) copyFileSync(join(directory, name), join(logsPath, name))
-    }
-  }
+function onHosts(run) {
+  return inLab(({ plan, nodes, directory }, sendStep) =>
+    run({ plan, hosts: createHosts({ count: nodes, mtu: plan.mtu }), directory, sendStep }),
+  )
 }
 
 async function growCordillera({ plan, hosts, directory, sendStep }) {

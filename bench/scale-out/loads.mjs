@@ -13,13 +13,13 @@ const PAUSE_AFTER_FAILURE_MS = 100
 /** Longer than a node's own deadline, so that the node's error is the one that counts. */
 const HTTP_TIMEOUT_SECONDS = 35
 
-export async function preload(plan, store) {
+export async function preload(plan, store, inFlight = PRELOAD_IN_FLIGHT) {
   const nextValue = valueChooser(plan)
   let next = 0
   const chain = async () => {
     while (next < plan.keyCount) await store.put(keyAt(next++, plan.keyCount), nextValue())
   }
-  await Promise.all(Array.from({ length: PRELOAD_IN_FLIGHT }, chain))
+  await Promise.all(Array.from({ length: inFlight }, chain))
 }
 
 /** Stopping this load waits for the requests in flight. */

@@ -1,7 +1,8 @@
 import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
-import { expect, test } from 'vitest'
+import { expect, onTestFinished, test } from 'vitest'
+import { LocalCluster } from '../../tools/local-cluster.mjs'
 import { scratchDirectory } from '../support/scratch.js'
 
 /** Smoke tests, which judge no speed. They need root, and the packages in `bench/README.md`. */
@@ -17,8 +18,8 @@ test.each([
   { args: ['grow'], row: /^0\.02 +\d[\s\S]*^restart +\d/m },
   { args: ['grow', '--stores', 'node,open', '--values', 'random'], row: /^restart +\d[\s\S]*^restart +\d/m },
   { args: ['backup'], row: /^restore, entries\/s +\d/m },
-  { args: ['scale', '--workloads', 'put,transaction'], row: /^transaction +\d[\s\S]*^3 nodes, puts +█/m },
   { args: ['scale-out', '--cases', 'put,get-http'], row: /^etcd, 6 members +\d[\s\S]*^cordillera, 6 nodes +\d/m },
+  { args: ['scale-out', '--cpu'], row: /^put +1 +\d/m },
   { args: ['ranges'], row: /^one node down, frames\/s +\d/m },
   { args: ['builds', checkout, '--connect', 'batch'], row: /^batch-16-client this +\d/m },
   { args: ['profile'], row: /^ +\d+\.\d+ .*raft-core/m },
@@ -27,4 +28,14 @@ test.each([
   const { stdout } = await promisify(execFile)(process.execPath, [bench, ...args, ...options])
   expect(stdout).toMatch(row)
   expect(stdout).not.toMatch(/NaN|Infinity/)
+})
+
+test('the scale benchmark loads a running cluster', { timeout: 300_000 }, async () => {
+  const cluster = await LocalCluster.create({ directory: scratchDirectory() })
+  onTestFinished(() => cluster.close())
+  await cluster.start()
+  const endpoints = cluster.nodes.map(({ url }) => url).join()
+  const args = [bench, 'scale', '--quick', '--endpoints', endpoints, '--workloads', 'put,transaction']
+  const { stdout } = await promisify(execFile)(process.execPath, args)
+  expect(stdout).toMatch(/^put connect +\d[\s\S]*^transaction http +\d/m)
 })
