@@ -2,7 +2,7 @@ import type { RebalancePlan } from '@cordillera/api'
 import { type Clock, type NodeId, waitAtMost } from '@cordillera/base'
 import type { PlacementDriver } from '../driver/placement-driver.js'
 import { bottlenecksOf } from '../rules/bottleneck.js'
-import type { ClusterPicture, Membership, PlacementSettings } from '../rules/cluster-picture.js'
+import type { ClusterPicture, NodePicture, PlacementSettings } from '../rules/cluster-picture.js'
 import type { Contact } from '../rules/contact.js'
 import type { Resource } from '../rules/resources.js'
 import type { Planner } from './planner.js'
@@ -32,7 +32,7 @@ interface KeptOutlook extends Outlook {
 
 /** An outlook is void as soon as one of these changes, however young it is. */
 interface Premises {
-  readonly nodes: readonly (Contact & { readonly membership: Membership; readonly isUnhealthy: boolean })[]
+  readonly nodes: readonly (Contact & Pick<NodePicture, 'membership' | 'isUnhealthy' | 'weight'>)[]
   readonly settings: Omit<PlacementSettings, 'pausedForMs'> & { readonly isPaused: boolean }
   readonly newcomer: NodeId | undefined
 }
@@ -110,7 +110,12 @@ export class Outlooks {
 function premisesOf({ nodes, settings }: ClusterPicture, newcomer: NodeId | undefined): Premises {
   const { pausedForMs, ...steady } = settings
   return {
-    nodes: nodes.map(({ contact, membership, isUnhealthy }) => ({ ...contact, membership, isUnhealthy })),
+    nodes: nodes.map(({ contact, membership, isUnhealthy, weight }) => ({
+      ...contact,
+      membership,
+      isUnhealthy,
+      weight,
+    })),
     settings: { ...steady, isPaused: pausedForMs > 0 },
     newcomer,
   }

@@ -396,6 +396,17 @@ it('the metrics show a join at once, and follow its moves to the end', async () 
   expect(await sampleOf(parts)).toMatchObject({ moves: 0, stalledMs: 0 })
 })
 
+it('a new weight ends the balance at once, even if the last forecast is still fresh', async () => {
+  const { cluster, clock, driver, rebalances } = setUp(4, 40)
+  // A forecast stays fresh for ten times as long as it took, so this one must take some time.
+  const now = vi.spyOn(clock, 'now').mockImplementation(() => driver.pictures)
+  onTestFinished(() => now.mockRestore())
+  expect((await rebalances.status()).balanced).toBe(true)
+  cluster.node(4).weight = 0.5
+  driver.changes++
+  expect((await rebalances.status()).balanced).toBe(false)
+})
+
 it('the metrics show moves that no node or setting has caused, as soon as they start', async () => {
   const parts = setUp(4, 40)
   await sampleOf(parts)
