@@ -1,9 +1,9 @@
 import autocannon from 'autocannon'
 import { parseMetrics } from '../tools/local-cluster.mjs'
+import { concurrencyOf, fill, HTTP_REQUESTS, openStore, WORKLOADS } from './scale/workloads.mjs'
 import { readFlags } from './support/flags.mjs'
 import { Latencies } from './support/latencies.mjs'
 import { formatRows } from './support/summary.mjs'
-import { concurrencyOf, fill, HTTP_REQUESTS, openStore, WORKLOADS } from './scale/workloads.mjs'
 
 /**
  * Loads a running cluster, so that real machines can show what more nodes gain. Its keys start with

@@ -180,7 +180,7 @@ export class DriverTerm {
     this.memberships.onIncarnation(nodeId, heartbeat.incarnation)
     const resync = !this.#index.onHeartbeat(nodeId, heartbeat, this.#deps.clock.now())
     const nowMs = this.#deps.clock.now()
-    if (heartbeat.provenUsage !== undefined) this.#proven.inherit(heartbeat.provenUsage)
+    if (heartbeat.proven !== undefined) this.#proven.inherit(heartbeat.proven)
     // A full link or disk is relieved by splitting ranges on all nodes, so all of them sample.
     if (heartbeat.limits.some((limit) => limit !== 'cpu')) this.#bytesLimitAtMs = nowMs
     const isBusy = heartbeat.utilization.cpu >= SAMPLING_UTILIZATION || nowMs - this.#bytesLimitAtMs < SILENT_MS
@@ -188,7 +188,7 @@ export class DriverTerm {
     return {
       resync,
       wantsSplitKeys,
-      provenUsage: this.#proven.usage,
+      proven: { usage: this.#proven.usage, lastLimits: this.#proven.lastLimits },
       isLoadShifting: nowMs < this.#shiftingUntilMs,
       membership: this.#nodeTasks.notify(nodeId),
       ...(this.#settings && { settings: this.#settings, decommissioned: this.decommissioned() }),
@@ -386,6 +386,7 @@ export class DriverTerm {
         writesPerSec: range.writesPerSec,
         readBytesPerSec: range.readBytesPerSec,
         writeBytesPerSec: range.writeBytesPerSec,
+        entriesPerSec: range.entriesPerSec,
         loadMaxPerSec: range.loadMaxPerSec,
         lastChangedMs: range.lastChangedMs,
         loadSplit: range.loadSplit,

@@ -12,6 +12,7 @@ const beat: RangeReport = {
   writesPerSec: 4,
   readBytesPerSec: 8,
   writeBytesPerSec: 9,
+  entriesPerSec: 0.5,
   diskBytes: 10,
   loadMaxPerSec: 5,
   unchangedMs: 6,

@@ -3,7 +3,8 @@ import { type Descriptor, encodeDescriptor, spanContains } from '@cordillera/ran
 import { defineCall, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { DiskPicture, LoadSplit } from '../rules/cluster-picture.js'
-import { type Rates, RESOURCES, type Resource, type Usage, type Utilization } from '../rules/resources.js'
+import type { Proven } from '../rules/proven-usage.js'
+import { type Rates, RESOURCES, type Resource, type Utilization } from '../rules/resources.js'
 import { type Silences, silencesSchema } from './silences.js'
 
 /** A leader's report on one range. `RangePicture` explains the shared fields. */
@@ -41,7 +42,7 @@ export interface Heartbeat {
   readonly disk?: DiskPicture | undefined
   readonly witness?: Witness | undefined
   /** From the driver's last answer, so that a new driver knows it too. */
-  readonly provenUsage?: Usage | undefined
+  readonly proven?: Proven | undefined
 }
 
 /** One node's account of the nodes that are down. */
@@ -53,23 +54,24 @@ interface Witness {
 
 const { amount } = schema
 const share = v.pipe(amount, v.maxValue(1))
-const usage = v.object({ cpu: amount, written: amount, sent: amount })
+const resources = v.pipe(v.array(v.picklist(RESOURCES)), v.readonly())
+const proven = v.object({ usage: v.object({ cpu: amount, written: amount, sent: amount }), lastLimits: resources })
 
 /** A heartbeat can list thousands of ranges, so each travels as a tuple without member names. */
 const rangeReport = v.pipe(
   v.tuple([
     schema.descriptor,
     v.tuple([amount, amount, amount, amount, amount, amount]),
-    v.tuple([amount, amount, amount, amount]),
+    v.tuple([amount, amount, amount, amount, amount]),
     v.boolean(),
     v.array(schema.id),
     v.nullish(v.object({ kind: v.picklist(['key', 'one-hot-key', 'moving-keys']), key: v.string() })),
   ]),
   v.transform(([descriptor, figures, rates, isLoadKnown, behind, loadSplit]): RangeReport => {
     const [term, bytes, diskBytes, unflushedBytes, loadMaxPerSec, unchangedMs] = figures
-    const [readsPerSec, writesPerSec, readBytesPerSec, writeBytesPerSec] = rates
-    const load = { isLoadKnown, readsPerSec, writesPerSec, readBytesPerSec, writeBytesPerSec, loadMaxPerSec }
-    const beat = { descriptor, term, bytes, diskBytes, unflushedBytes, unchangedMs, behind, ...load }
+    const [readsPerSec, writesPerSec, readBytesPerSec, writeBytesPerSec, entriesPerSec] = rates
+    const load = { readsPerSec, writesPerSec, readBytesPerSec, writeBytesPerSec, entriesPerSec, loadMaxPerSec }
+    const beat = { descriptor, term, bytes, diskBytes, unflushedBytes, unchangedMs, behind, isLoadKnown, ...load }
     return loadSplit ? { ...beat, loadSplit } : beat
   }),
   v.check(hasValidSplit),
@@ -78,7 +80,7 @@ const rangeReport = v.pipe(
 function encodeRangeReport(beat: RangeReport, protocol: number): unknown {
   const { term, bytes, diskBytes = bytes, unflushedBytes = 0, loadMaxPerSec, unchangedMs } = beat
   const figures = [term, bytes, diskBytes, unflushedBytes, loadMaxPerSec, unchangedMs]
-  const rates = [beat.readsPerSec, beat.writesPerSec, beat.readBytesPerSec, beat.writeBytesPerSec]
+  const rates = [beat.readsPerSec, beat.writesPerSec, beat.readBytesPerSec, beat.writeBytesPerSec, beat.entriesPerSec]
   return [encodeDescriptor(beat.descriptor, protocol), figures, rates, beat.isLoadKnown, beat.behind, beat.loadSplit]
 }
 
@@ -98,11 +100,11 @@ export const HEARTBEAT = defineCall({
     ranges: v.array(rangeReport),
     loadDrift: v.pipe(amount, v.finite()),
     utilization: v.object({ cpu: share, link: share, disk: share }),
-    limits: v.array(v.picklist(RESOURCES)),
+    limits: resources,
     isGateway: v.optional(v.boolean()),
     disk: v.optional(v.object({ capacityBytes: amount, freeBytes: amount })),
     witness: v.optional(v.object({ silences: silencesSchema, inTouchMs: amount })),
-    provenUsage: v.optional(usage),
+    proven: v.optional(proven),
   }),
   encodeRequest: (heartbeat, protocol) => ({
     ...heartbeat,
@@ -119,7 +121,7 @@ export const HEARTBEAT = defineCall({
     /** A range has just split or moved for load, so the rates of all ranges are changing. */
     isLoadShifting: v.optional(v.boolean()),
     /** See `ProvenUsage`. The node only keeps it for the next driver. */
-    provenUsage: v.optional(usage),
+    proven: v.optional(proven),
     /** Missing until the driver has read them. The node then keeps its current settings. */
     settings: v.optional(
       v.object({

@@ -90,7 +90,7 @@ export class Heartbeats {
   #beatsToFull = 0
   #answeredAtMs = Number.NEGATIVE_INFINITY
   #inTouchSinceMs = 0
-  #provenUsage: Heartbeat['provenUsage']
+  #proven: Heartbeat['proven']
   readonly #beating = new SingleFlight()
 
   constructor(deps: HeartbeatsDeps) {
@@ -137,11 +137,11 @@ export class Heartbeats {
       isGateway: this.#deps.load.isGateway,
       disk: this.#deps.space.disk,
       witness: { silences: silences(), inTouchMs: nowMs - this.#inTouchSinceMs },
-      provenUsage: this.#provenUsage,
+      proven: this.#proven,
     }
     const answer = await calls.ask(driver, HEARTBEAT, heartbeat)
     this.#answeredAtMs = nowMs
-    this.#provenUsage = answer.provenUsage
+    this.#proven = answer.proven
     if (answer.resync) this.#driver = 0
     onAnswer(answer)
   }

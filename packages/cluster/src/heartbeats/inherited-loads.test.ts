@@ -10,6 +10,7 @@ const load = (perSec: number) => ({
   writesPerSec: 2 * perSec,
   readBytesPerSec: 4 * perSec,
   writeBytesPerSec: 8 * perSec,
+  entriesPerSec: perSec,
 })
 
 it.each([

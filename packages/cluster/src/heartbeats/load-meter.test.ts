@@ -8,7 +8,7 @@ interface FakeReplica {
   descriptor: Pick<Descriptor, 'rangeId' | 'start' | 'end' | 'epoch'>
   isUsable: boolean
   sampler: Replica['sampler']
-  counts: { reads: number; writes: number; readBytes: number; writeBytes: number }
+  counts: Replica['counts']
 }
 
 it('samples leaders above half the split threshold, and starts over after a split', () => {
@@ -17,7 +17,7 @@ it('samples leaders above half the split threshold, and starts over after a spli
     descriptor: { rangeId: 2, start: '', end: null, epoch },
     isUsable: true,
     sampler: undefined,
-    counts: { reads: 0, writes: 0, readBytes: 0, writeBytes: 0 },
+    counts: { reads: 0, writes: 0, readBytes: 0, writeBytes: 0, entriesApplied: 0 },
   }
   const replica = one as unknown as Replica
   const meter = new LoadMeter(new SeededRandom(1))
@@ -64,7 +64,7 @@ it('has a steady load after five full seconds as leader, and dampens spikes', ()
     descriptor: { rangeId: 2, start: '', end: null, epoch: { version: 1, confVersion: 1 } },
     isUsable: false,
     sampler: undefined,
-    counts: { reads: 0, writes: 0, readBytes: 0, writeBytes: 0 },
+    counts: { reads: 0, writes: 0, readBytes: 0, writeBytes: 0, entriesApplied: 0 },
   }
   const held: (typeof one)[] = [one]
   const meter = new LoadMeter(new SeededRandom(1))
@@ -97,7 +97,7 @@ it('averages over the whole interval for ranges that only sweeps visit', () => {
     descriptor: { rangeId, start: '', end: null, epoch: { version: 1, confVersion: 1 } },
     isUsable: true,
     sampler: undefined,
-    counts: { reads: 0, writes: 0, readBytes: 0, writeBytes: 0 },
+    counts: { reads: 0, writes: 0, readBytes: 0, writeBytes: 0, entriesApplied: 0 },
   })) as unknown as [Replica, Replica]
   const meter = new LoadMeter(new SeededRandom(1))
   meter.sample([busy, quiet], true)
@@ -116,7 +116,7 @@ it('averages over the whole interval for ranges that only sweeps visit', () => {
 it('drops a removed replica from the total at the next sweep', () => {
   const replica = {
     descriptor: { rangeId: 2, epoch: { version: 1 } },
-    counts: { reads: 0, writes: 0, readBytes: 0, writeBytes: 0 },
+    counts: { reads: 0, writes: 0, readBytes: 0, writeBytes: 0, entriesApplied: 0 },
   } as Replica
   const meter = new LoadMeter(new SeededRandom(1))
   meter.sample([replica], true)
@@ -132,7 +132,7 @@ it('forgets the steady load of a range that has split', () => {
   const replica = {
     descriptor: { rangeId: 2, epoch },
     isUsable: true,
-    counts: { reads: 0, writes: 0, readBytes: 0, writeBytes: 0 },
+    counts: { reads: 0, writes: 0, readBytes: 0, writeBytes: 0, entriesApplied: 0 },
   } as Replica
   const meter = new LoadMeter(new SeededRandom(1))
   const second = (reads: number): number | undefined => {
@@ -143,4 +143,20 @@ it('forgets the steady load of a range that has split', () => {
   for (let i = 0; i < 20; i++) second(800)
   epoch.version++
   expect([600, 400, 400, 400, 400, 400].map(second)).toEqual([...Array(5).fill(undefined), 400])
+})
+
+it('does not count the entries that a leader applied as a follower', () => {
+  const counts = { reads: 0, writes: 0, readBytes: 0, writeBytes: 0, entriesApplied: 0 }
+  const replica = { descriptor: { rangeId: 2, epoch: { version: 1 } }, isUsable: false, counts }
+  const meter = new LoadMeter(new SeededRandom(1))
+  const second = (writes: number, entries: number): void => {
+    counts.writes += writes
+    counts.entriesApplied += entries
+    meter.sample([replica as Replica], true)
+  }
+  for (let i = 0; i < 60; i++) second(0, 10)
+  replica.isUsable = true
+  second(0, 0)
+  for (let i = 0; i < 5; i++) second(500, 10)
+  expect(meter.steadyOf(2)).toMatchObject({ writesPerSec: 500, entriesPerSec: 10 })
 })

@@ -19,13 +19,13 @@ const WARM_UP_SECONDS = 5
 const GATEWAY_SHARE_MIN = 0.8
 const UNMEASURED = { load: NO_RATES, steady: NO_RATES, ledSeconds: undefined }
 
-type Counts = Pick<Replica['counts'], 'reads' | 'writes' | 'readBytes' | 'writeBytes'>
+type Counts = Replica['counts']
 
 interface Measured {
   sampledAt: number
   /** The epoch's version. A split or merge restarts the steady average. */
   version: number
-  counts: Counts
+  readonly counts: Counts
   load: Rates
   steady: Rates
   /** Counts only whole intervals. Undefined if the replica did not lead at the last sample. */
@@ -121,7 +121,8 @@ export class LoadMeter {
       const seconds = now - sampledAt
       const latest = ratesBetween(range.counts, counts, seconds)
       range.sampledAt = now
-      if (latest !== NO_RATES) range.counts = { ...counts }
+      // A follower has no rates, but the entries that it applies must not count once it leads.
+      Object.assign(range.counts, counts)
       range.load = blend(previous, latest, 1 - 0.5 ** seconds)
       if (range.load !== previous)
         total = addRates(
@@ -188,6 +189,7 @@ function ratesBetween(before: Counts, now: Counts, seconds: number): Rates {
     writesPerSec: (now.writes - before.writes) / seconds,
     readBytesPerSec: (now.readBytes - before.readBytes) / seconds,
     writeBytesPerSec: (now.writeBytes - before.writeBytes) / seconds,
+    entriesPerSec: (now.entriesApplied - before.entriesApplied) / seconds,
   }
 }
 

@@ -36,6 +36,7 @@ it.each<[string, Partial<SmallPicture>]>([
   ['no no-room', { states: { 2: 'down', 3: 'draining' } }],
   ['no load-is-even', { ranges: [ledBy(1, 9_000), ledBy(2, 8_000), ledBy(3, 8_000)] }],
   ['no would-not-pay', { ranges: [ledBy(1, 0, { writesPerSec: 9_000 })] }],
+  ['no small-batches', { ranges: [ledBy(1, 0, { writesPerSec: 32_000, entriesPerSec: 1_000 })] }],
   ['no movable-whole', { ranges: [1, 2, 3].map(() => ledBy(1, 3_000, { behind: [2, 3] })) }],
   ['no one-hot-key', { ranges: [ledBy(1, 9_000, { loadSplit: { kind: 'one-hot-key', key } })] }],
   [
@@ -59,6 +60,24 @@ it.each<[string, Partial<SmallPicture>]>([
   expect(operatorsOf(changes).filter(({ kind }) => kind === 'split')).toEqual([])
   const { verdict, code } = explainRange(pictureOf(changes), 2).find(({ kind }) => kind === 'split')!
   expect(`${verdict} ${code}`).toBe(expected)
+})
+
+it.each<[string, boolean, Partial<SmallRange>]>([
+  ['64 puts in flight', false, { writesPerSec: 38_000, entriesPerSec: 1_200 }],
+  ['256 puts in flight', false, { writesPerSec: 64_000, entriesPerSec: 500 }],
+  ['64 puts in flight, in a small container', false, { writesPerSec: 1_600, entriesPerSec: 50 }],
+  ['2,048 puts in flight', true, { writesPerSec: 120_000, entriesPerSec: 120 }],
+  ['a few puts of large values', true, { writesPerSec: 4_000, entriesPerSec: 250, writeBytesPerSec: 64e6 }],
+  ['single puts among many gets', true, { readsPerSec: 150_000, writesPerSec: 200, entriesPerSec: 200 }],
+  ['single puts among costly scans', true, { readsPerSec: 1_000, writesPerSec: 50, entriesPerSec: 50 }],
+])('six nodes split a range with %s: %s', (_, splits, rates) => {
+  const operators = operatorsOf({ nodes: ['', '', '', '', '', ''], ranges: [ledBy(1, 0, rates)] })
+  expect(operators.some(({ kind }) => kind === 'split')).toBe(splits)
+})
+
+it('splits for a full link, however small the batches are', () => {
+  const ranges = [ledBy(1, 0, { writesPerSec: 4_000, entriesPerSec: 500, writeBytesPerSec: 1e6 })]
+  expect(operatorsOf({ utilizations: [{ link: 1 }], ranges })).toEqual([{ kind: 'split', rangeId: 2, key }])
 })
 
 it('does not split a range because its leader also follows a busy one', () => {

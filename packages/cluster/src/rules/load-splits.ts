@@ -4,7 +4,7 @@ import { countMachines } from './machines.js'
 import type { Choice } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
 import type { RefusalCode } from './reasons.js'
-import { FULL_UTILIZATION } from './resources.js'
+import { FULL_UTILIZATION, isMostlyWrites } from './resources.js'
 import { SETTLING_MS } from './steady-loads.js'
 
 /** A node that copies replicas must be saturated. Waiting for all copies could take hours. */
@@ -13,8 +13,13 @@ const COPYING_UTILIZATION = 0.95
 export const SAMPLING_UTILIZATION = 0.7
 /** A node has room if its utilization is this far below the busy node's. */
 export const ROOM_MIN = 0.15
-/** Halves have smaller batches, so each operation takes more CPU time. This is the share. */
+/** The share by which a split raises the CPU time of each operation, because it halves the batches. */
 export const SPLIT_COST = 0.3
+/**
+ * That cost holds only for large batches, because a log entry takes as much CPU time as about 40 of
+ * its writes. A large batch has at least this many small requests. See decision 0020.
+ */
+const LARGE_BATCH_MIN = 320
 /**
  * A split must promise this much more throughput after that cost, because balance is never exact.
  */
@@ -122,7 +127,14 @@ function whySmallEnough(cluster: Projection, range: ProjectedRange, leader: Proj
 }
 
 function whyNotForCpu(cluster: Projection, range: ProjectedRange, leader: ProjectedNode): RefusalCode | undefined {
-  return whyNoRoom(cluster, leader) ?? whyNoGain(cluster, range, leader) ?? whyNotDivided(cluster, leader)
+  const reason = whyNoRoom(cluster, leader) ?? whyNoGain(cluster, range, leader) ?? whyNotDivided(cluster, leader)
+  // `would-not-pay` advises more nodes, but they would not make small batches worth a split.
+  return (reason === undefined || reason === 'would-not-pay') && hasSmallBatches(range) ? 'small-batches' : reason
+}
+
+/** Such a leader is busy, but not at its limit: more requests would share the same entries. */
+function hasSmallBatches({ activity, picture }: ProjectedRange): boolean {
+  return isMostlyWrites(picture) && activity < LARGE_BATCH_MIN * picture.entriesPerSec
 }
 
 /** A split divides the work of replicas, but not that of a gateway or of Raft snapshots. */

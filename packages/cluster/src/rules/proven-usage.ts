@@ -24,6 +24,9 @@ export const ROOMY: Utilization = { cpu: FULL_UTILIZATION.cpu, link: 0.25, disk:
  */
 const SAFE_SHARE = 0.75
 
+/** The part of a driver's memory that the nodes keep for its successor. */
+export type Proven = Pick<ProvenUsage, 'usage' | 'lastLimits'>
+
 /**
  * Remembers how much usage a node has carried with room to spare. Nobody knows the capacity of a
  * link or a disk, but it is at least that much. So busy ranges may merge as long as no node exceeds
@@ -43,10 +46,11 @@ export class ProvenUsage {
   #sampledAtMs = Number.NEGATIVE_INFINITY
 
   /** A new driver learns from the nodes what the former one had proven. */
-  inherit(usage: Usage): void {
+  inherit({ usage, lastLimits }: Proven): void {
     if (this.#limits !== undefined) return
     this.usage = combineUsage(this.usage, usage, Math.max)
     this.#lastCalm = this.usage
+    if (lastLimits.length > 0) this.lastLimits = lastLimits
   }
 
   observe({ nowMs, nodes, ranges }: ClusterPicture): void {

@@ -49,6 +49,8 @@ export const REASONS = {
     "that node's ranges cost no more than those of the others; look for clients that use only this node, or a slower machine",
   'leader-is-gateway':
     'most requests enter the cluster at the leader, and a split would not divide that work; spread the clients over all nodes',
+  'small-batches':
+    'few writes are in flight, and a split would make their batches even smaller and so cost more than it gains; send more requests at once',
   'movable-whole': 'the load of this range is small enough to move to another node without a split',
   'system-range': 'this rule does not apply to the system range',
   'no-right-neighbour': 'this is the last range',

@@ -23,9 +23,17 @@ export interface Rates {
   readonly readBytesPerSec: number
   /** The log entries that writes make, counted once. */
   readonly writeBytesPerSec: number
+  /** The number of those entries. Each is a batch of the writes that were waiting together. */
+  readonly entriesPerSec: number
 }
 
-export const NO_RATES: Rates = { readsPerSec: 0, writesPerSec: 0, readBytesPerSec: 0, writeBytesPerSec: 0 }
+export const NO_RATES: Rates = {
+  readsPerSec: 0,
+  writesPerSec: 0,
+  readBytesPerSec: 0,
+  writeBytesPerSec: 0,
+  entriesPerSec: 0,
+}
 
 /** Builds each rate from the same rate of `a` and `b`. */
 export function combineRates(a: Rates, b: Rates, combine: (a: number, b: number) => number): Rates {
@@ -34,6 +42,7 @@ export function combineRates(a: Rates, b: Rates, combine: (a: number, b: number)
     writesPerSec: combine(a.writesPerSec, b.writesPerSec),
     readBytesPerSec: combine(a.readBytesPerSec, b.readBytesPerSec),
     writeBytesPerSec: combine(a.writeBytesPerSec, b.writeBytesPerSec),
+    entriesPerSec: combine(a.entriesPerSec, b.entriesPerSec),
   }
 }
 
@@ -111,6 +120,11 @@ export function leaderUsage(rates: Rates, followers: number): Usage {
   const { readsPerSec, writesPerSec, readBytesPerSec, writeBytesPerSec } = rates
   const micros = readsPerSec * CPU_MICROS.read + writesPerSec * CPU_MICROS.leaderWrite
   return usageOf(micros, writeBytesPerSec, readBytesPerSec + followers * writeBytesPerSec)
+}
+
+/** True if the writes cost their leader more CPU time than the reads. */
+export function isMostlyWrites({ readsPerSec, writesPerSec }: Rates): boolean {
+  return writesPerSec * CPU_MICROS.leaderWrite > readsPerSec * CPU_MICROS.read
 }
 
 export function followerUsage({ writesPerSec, writeBytesPerSec }: Rates): Usage {

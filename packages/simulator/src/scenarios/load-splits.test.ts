@@ -79,6 +79,7 @@ test.each([
   { code: 'ONE_MACHINE', samples: false, options: { isOneHost: true }, load: {} },
   { code: 'LEADER_NOT_BUSY', samples: false, options: {}, load: { inFlight: 100, pauseMs: 50 } },
   { code: 'WOULD_NOT_PAY', samples: true, options: {}, load: { writeShare: 1 } },
+  { code: 'SMALL_BATCHES', samples: true, options: {}, load: { writeShare: 1, inFlight: 256 } },
   { code: 'LEADER_IS_GATEWAY', samples: true, options: {}, load: { isThroughLeader: true } },
   { code: 'ONE_HOT_KEY', samples: true, options: {}, load: { nextKey: () => KEYS[0]! } },
   {

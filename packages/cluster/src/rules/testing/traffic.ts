@@ -27,6 +27,8 @@ export function ratesOf(perSec: number, { writeShare, valueBytes }: Mix): Rates 
     writesPerSec,
     readBytesPerSec: readsPerSec * valueBytes,
     writeBytesPerSec: writesPerSec * valueBytes,
+    // The model's batches are so large that their entries cost nothing.
+    entriesPerSec: 0,
   }
 }
 
