@@ -3,7 +3,7 @@ const SMALL_VALUES = { keys: 'uniform', keyCount: 20_000, valueBytes: 100 }
  * `cores` is the quota of each node, and `clients` the number of processes that send the load. Gets
  * and HTTP cost a client about as much as a node, so they need lower quotas to fit on two cores.
  */
-const PUTS = { ...SMALL_VALUES, operation: 'put', via: 'connect', inFlight: 2_048, clients: 1, cores: 0.2 }
+const PUTS = { ...SMALL_VALUES, operation: 'put', via: 'connect', inFlight: 2_048, clients: 1, cores: 0.15 }
 const GETS = { ...PUTS, operation: 'get', clients: 2, cores: 0.08 }
 const HTTP = { via: 'http', inFlight: 384, clients: 2, cores: 0.1 }
 
@@ -15,7 +15,7 @@ export const CPU_CASES = {
   put: { ...PUTS, ...ONE_RANGE },
   'put-256': { ...PUTS, ...ONE_RANGE, inFlight: 256 },
   'put-64': { ...PUTS, ...ONE_RANGE, inFlight: 64 },
-  'put-9': { ...PUTS, ...ONE_RANGE, nodes: 9, inFlight: 3_072, cores: 0.125 },
+  'put-9': { ...PUTS, ...ONE_RANGE, nodes: 9, inFlight: 3_072, cores: 0.1 },
   get: { ...GETS, ...ONE_RANGE },
   'put-many': { ...PUTS, ...MANY_RANGES },
   'get-many': { ...GETS, ...MANY_RANGES },

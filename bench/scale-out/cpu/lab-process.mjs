@@ -15,9 +15,9 @@ import { isWarm } from './figures.mjs'
 const STEP_SECONDS = 4
 /** Placement is at rest after this long without a change. It waits 15 s for loads to settle. */
 const REST_SECONDS = 16
-/** The part of a turn that does not count, because connections and queues are still filling. */
-const LEAD_IN_SECONDS = 0.2
-const TURN_SECONDS = 0.8
+/** The start of a turn does not count, because a rested cluster has no flushes to catch up on. */
+const LEAD_IN_SECONDS = 0.6
+const TURN_SECONDS = 1.5
 
 serveJobs({ grow: inLab(growBesideControl) })
 
@@ -71,9 +71,10 @@ async function watchPlacement(cluster, clients, secondsMax, sendStep) {
   let changed = { layout: [], atSeconds: 0 }
   for (let atSeconds = STEP_SECONDS; atSeconds <= secondsMax; atSeconds += STEP_SECONDS) {
     const step = await clients.measure(STEP_SECONDS)
-    const layout = await cluster.layout()
-    sendStep({ name: `${atSeconds} s`, ...step, layout })
-    if (`${layout}` !== `${changed.layout}`) changed = { layout, atSeconds }
+    const [layout, { bottleneck }] = await Promise.all([cluster.layout(), cluster.admin('GET', 'rebalance')])
+    sendStep({ name: `${atSeconds} s`, ...step, layout, remedy: bottleneck?.remedy })
+    // Without a bottleneck, placement is still gathering evidence.
+    if (bottleneck === null || `${layout}` !== `${changed.layout}`) changed = { layout, atSeconds }
     if (atSeconds - changed.atSeconds >= REST_SECONDS) return true
   }
   return false

@@ -10,12 +10,12 @@ import { cpuFiguresOf } from './figures.mjs'
 
 export const CPU_OPTIONS = {
   cases: { help: 'what to run', listOf: Object.keys(CPU_CASES), default: 'put' },
-  speed: { help: 'the pace of all clocks', default: 0.2, quick: 0.5 },
+  speed: { help: 'the pace of all clocks', default: 0.25, quick: 0.5 },
   cores: { help: "each node's CPU quota, instead of that of the case", default: 0 },
   'in-flight': { help: 'requests in flight, instead of those of the case', default: 0 },
   before: { help: 'slowed seconds of load on three nodes', default: 30, quick: 1 },
-  after: { help: 'slowed seconds that placement may take to rest', default: 120, quick: 4 },
-  rounds: { help: 'rounds that the rates may take to stop rising', default: 12, quick: 1 },
+  after: { help: 'slowed seconds that placement may take to rest', default: 80, quick: 4 },
+  rounds: { help: 'rounds that the rates may take to stop rising', default: 8, quick: 1 },
   settings: { help: 'settings of the growing cluster, as JSON' },
 }
 
@@ -68,7 +68,7 @@ function planOf(name, flags) {
 async function runCase(plan, dataPath, launcher) {
   const logsPath = makeLogsDirectory(dataPath, 'scale-out-cpu', plan.name)
   console.log(`${plan.name}: ${plan.inFlight} in flight, and ${plan.nodes} nodes with ${plan.cores} cores each`)
-  console.log('            rate  client %  % of each quota, and leader:replicas of each range')
+  console.log('            rate  client %  % of each quota, leader:replicas of each range, and the advice')
   const job = { kind: 'grow', plan, logsPath }
   const result = await runInLab({ script: LAB_PROCESS, launcher, job, dataPath }, printStep).finally(removeCpuLimits)
   const record = { commit: commit(), plan, ...result }
@@ -79,13 +79,14 @@ async function runCase(plan, dataPath, launcher) {
   return record
 }
 
-function printStep({ name, perSec, clientBusy, quotasUsed, layout = [] }) {
+function printStep({ name, perSec, clientBusy, quotasUsed, layout = [], remedy = '' }) {
   const cells = [
     name.padEnd(7),
     perSec.toFixed(0).padStart(7),
     `${percent(clientBusy)}`.padStart(8),
     quotasUsed.map((used) => `${percent(used)}`.padStart(3)).join(' '),
     layout.length > LISTED_RANGES_MAX ? `${layout.length} ranges` : layout.join(' '),
+    remedy,
   ]
   console.log(cells.join('  ').trimEnd())
 }
