@@ -13,8 +13,6 @@ import { isWarm } from './figures.mjs'
  * have slowed clocks, so all times here are slowed too.
  */
 const STEP_SECONDS = 4
-/** Placement is at rest after this long without a change. It waits 15 s for loads to settle. */
-const REST_SECONDS = 16
 /** The start of a turn does not count, because a rested cluster has no flushes to catch up on. */
 const LEAD_IN_SECONDS = 0.6
 const TURN_SECONDS = 1.5
@@ -30,9 +28,11 @@ async function growBesideControl({ plan, directory }, sendStep) {
   const controlRanges = Math.max(plan.ranges / groups, plan.operation === 'get' ? FIRST_NODES : 1)
   await Promise.all(clusters.map((cluster) => cluster.add(FIRST_NODES)))
   await Promise.all(clusters.map((cluster) => cluster.scatter(cluster === grown ? plan.ranges : controlRanges)))
-  for (const control of controls) await control.admin('POST', 'rebalance/pause')
+  for (const control of controls) await control.pinLeaders()
   if (Object.keys(plan.settings).length > 0) await grown.admin('PUT', 'settings', plan.settings)
   for (const cluster of clusters) await clients.preload(cluster)
+  // A replica that has moved reads from LevelDB, so the others must not read from memory.
+  await Promise.all(clusters.map((cluster) => cluster.compact()))
   for (const cluster of clusters) cluster.limit(plan.cores)
 
   const whole = (cluster) => ({ cluster, inFlight: plan.inFlight })
@@ -45,7 +45,7 @@ async function growBesideControl({ plan, directory }, sendStep) {
   grown.limit(plan.cores)
   // `connect()` finds new nodes by itself, but autocannon must be told.
   await clients.load([whole(grown)])
-  const hasRested = await watchPlacement(grown, clients, plan.afterSeconds, sendStep)
+  const hasRested = await watchPlacement(grown, clients, plan, sendStep)
   // From now on the load comes and goes, and placement must not follow that.
   await grown.admin('POST', 'rebalance/pause')
 
@@ -66,16 +66,16 @@ async function growBesideControl({ plan, directory }, sendStep) {
   return { rounds, hasRested, layout: await grown.layout(), failures: await clients.failures() }
 }
 
-/** Returns false if placement was still at work after `secondsMax`. */
-async function watchPlacement(cluster, clients, secondsMax, sendStep) {
+/** Returns false if placement was still at work after `afterSeconds`. */
+async function watchPlacement(cluster, clients, { afterSeconds, restSeconds }, sendStep) {
   let changed = { layout: [], atSeconds: 0 }
-  for (let atSeconds = STEP_SECONDS; atSeconds <= secondsMax; atSeconds += STEP_SECONDS) {
+  for (let atSeconds = STEP_SECONDS; atSeconds <= afterSeconds; atSeconds += STEP_SECONDS) {
     const step = await clients.measure(STEP_SECONDS)
     const [layout, { bottleneck }] = await Promise.all([cluster.layout(), cluster.admin('GET', 'rebalance')])
     sendStep({ name: `${atSeconds} s`, ...step, layout, remedy: bottleneck?.remedy })
     // Without a bottleneck, placement is still gathering evidence.
     if (bottleneck === null || `${layout}` !== `${changed.layout}`) changed = { layout, atSeconds }
-    if (atSeconds - changed.atSeconds >= REST_SECONDS) return true
+    if (atSeconds - changed.atSeconds >= restSeconds) return true
   }
   return false
 }
@@ -115,6 +115,20 @@ class Cluster {
     if (ranges === 1) return
     const keys = Array.from({ length: ranges - 1 }, (_, i) => keyAt(i + 1, ranges))
     await until('a scatter', async () => (await this.admin('POST', 'ranges/scatter', { keys })).done)
+  }
+
+  /** Pauses placement, and deals the leaders to the nodes in turn. The oracle's node comes last. */
+  async pinLeaders() {
+    await this.admin('POST', 'rebalance/pause')
+    const [system, ...ranges] = (await this.admin('GET', 'ranges?limit=1000')).ranges
+    for (const [i, { rangeId, leader }] of ranges.entries()) {
+      const node = 1 + ((system.leader + i) % FIRST_NODES)
+      if (node !== leader) await this.admin('POST', `ranges/${rangeId}/transfer-leader?wait=true`, { node })
+    }
+  }
+
+  compact() {
+    return Promise.all(this.nodes.map((_, i) => this.admin('POST', `nodes/${i + 1}/compact`)))
   }
 
   limit(cores) {

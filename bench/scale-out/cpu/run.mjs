@@ -14,7 +14,7 @@ export const CPU_OPTIONS = {
   cores: { help: "each node's CPU quota, instead of that of the case", default: 0 },
   'in-flight': { help: 'requests in flight, instead of those of the case', default: 0 },
   before: { help: 'slowed seconds of load on three nodes', default: 30, quick: 1 },
-  after: { help: 'slowed seconds that placement may take to rest', default: 80, quick: 4 },
+  after: { help: 'slowed seconds that placement may take to rest', default: 100, quick: 4 },
   rounds: { help: 'rounds that the rates may take to stop rising', default: 8, quick: 1 },
   settings: { help: 'settings of the growing cluster, as JSON' },
 }
