@@ -349,14 +349,9 @@ function isFree(port) {
   })
 }
 
-/**
- * Returns the user and system CPU time of a process, or of one of its threads. Linux only.
- *
- * @param {number} pid
- * @param {number} [thread] the main thread has the id of the process
- */
-export function cpuSecondsOf(pid, thread) {
-  const stat = readFileSync(`/proc/${pid}${thread === undefined ? '' : `/task/${thread}`}/stat`, 'utf8')
+/** Returns the user and system CPU time of a process. Linux only. @param {number} pid */
+export function cpuSecondsOf(pid) {
+  const stat = readFileSync(`/proc/${pid}/stat`, 'utf8')
   // The second field is the program name in parentheses, and may contain spaces.
   const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
   return (Number(fields[11]) + Number(fields[12])) / PROC_TICKS_PER_SECOND

@@ -215,6 +215,14 @@ export const placementMutants = [
     test: 'packages/cluster/src/rules/slow-disks',
   },
   {
+    name: 'small-batches-split',
+    row: 'rule: growth does no harm while few writes are in flight',
+    file: 'packages/cluster/src/rules/load-splits.ts',
+    find: 'const LARGE_BATCH_MIN = 320',
+    put: 'const LARGE_BATCH_MIN = 0',
+    test: 'packages/cluster/src/rules/load-splits',
+  },
+  {
     name: 'declined-transfer-holds-its-range',
     row: 'rule: no transfer waits for a node that would decline it',
     file: 'packages/cluster/src/driver/driver-term.ts',

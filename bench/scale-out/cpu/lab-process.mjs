@@ -32,7 +32,7 @@ async function growBesideControl({ plan, directory }, sendStep) {
   if (Object.keys(plan.settings).length > 0) await grown.admin('PUT', 'settings', plan.settings)
   for (const cluster of clusters) await clients.preload(cluster)
   // A replica that has moved reads from LevelDB, so the others must not read from memory.
-  await Promise.all(clusters.map((cluster) => cluster.compact()))
+  await Promise.all(clusters.map((cluster) => cluster.flush()))
   for (const cluster of clusters) cluster.limit(plan.cores)
 
   const whole = (cluster) => ({ cluster, inFlight: plan.inFlight })
@@ -127,7 +127,8 @@ class Cluster {
     }
   }
 
-  compact() {
+  /** The first step of a compaction flushes the whole memtable. */
+  flush() {
     return Promise.all(this.nodes.map((_, i) => this.admin('POST', `nodes/${i + 1}/compact`)))
   }
 
