@@ -2,6 +2,7 @@ import type { VersionedValue } from '@cordillera/ranges'
 import { DEFERRED, PACE_MS, type RangeReply, SILENT_LEADER_MS } from '@cordillera/rpc'
 import { expect, test } from 'vitest'
 import { codeOf, keysOf, range, refused, setUp, success } from '../testing/recorded-calls.js'
+import { CROWDED_PACE_MS } from './get-queues.js'
 
 const VALUE: VersionedValue = { version: 1, value: Buffer.from('v') }
 const valuesOf = (...values: VersionedValue[]): RangeReply => ({ kind: 'values', values })
@@ -82,6 +83,19 @@ test("requests that wait for one range do not block the node's queue", () => {
   s.get('m')
   expect(s.takeSent(PACE_MS - 1)).toEqual([])
   expect(s.takeSent(1)).toEqual(['gets 2 m'])
+})
+
+test.each([
+  { node: 'near', roundTripMs: 0, waitMs: CROWDED_PACE_MS },
+  { node: 'distant', roundTripMs: 80, waitMs: PACE_MS },
+])('beside many gets, a small batch waits $waitMs ms for a $node node', ({ roundTripMs, waitMs }) => {
+  const s = settled()
+  s.calls.roundTripMs = (node) => (node === 1 ? 0 : roundTripMs)
+  for (let i = 0; i < 200; i++) s.get(`a${i}`)
+  s.takeSent()
+  s.get('b')
+  expect(s.takeSent(waitMs - 1)).toEqual([])
+  expect(s.takeSent(1)).toEqual(['gets 2 b'])
 })
 
 test('requests that a later one has overtaken give up their slots', () => {

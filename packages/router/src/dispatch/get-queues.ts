@@ -12,6 +12,12 @@ import { recentReplyBytes, slotsFor } from './route.js'
 
 type Found = VersionedValue | undefined
 
+/**
+ * How long a small batch waits for a slot while the router has many unanswered operations. A near
+ * node that is late then probably lacks CPU time, and more requests would only slow it down.
+ */
+export const CROWDED_PACE_MS = 10 * PACE_MS
+
 export interface GetQueuesDeps {
   readonly ranges: RangeDirectory
   readonly clock: Clock
@@ -93,7 +99,7 @@ export class GetQueues {
     const isDistant = this.#deps.ranges.extraRequests(route.rangeId) > 0
     const known = isDistant ? this.#ofDistantRange.get(route) : this.#ofNode.get(node)
     if (known?.node === node) return known
-    const queue = new GetQueue(node)
+    const queue = new GetQueue(node, isDistant)
     if (isDistant) this.#ofDistantRange.set(route, queue)
     else this.#ofNode.set(node, queue)
     return queue
@@ -129,9 +135,11 @@ export class GetQueues {
     if (inFlight >= slotsFor(queue.replyBytes, limits.requestsInFlightMax, Number.POSITIVE_INFINITY)) return false
     const slotsTaken = Math.min(inFlight, queue.lastSent - queue.newestReplied)
     if (slotsTaken < (isSmall ? 1 : limits.requestsInFlightMax)) return true
-    const waitMs = queue.sentAtMs + PACE_MS - clock.now()
+    const paceMs = isSmall && !queue.isDistant ? CROWDED_PACE_MS : PACE_MS
+    const waitMs = queue.sentAtMs + paceMs - clock.now()
     if (waitMs <= 0) return true
-    queue.paceTimer ??= clock.after(waitMs, () => {
+    // The timer outlives this batch, and the next one may be due sooner.
+    queue.paceTimer ??= clock.after(Math.min(waitMs, PACE_MS), () => {
       queue.paceTimer = undefined
       this.#wake(queue)
     })
@@ -236,7 +244,10 @@ class GetQueue {
   isAwake = false
   paceTimer: Timer | undefined = undefined
 
-  constructor(readonly node: NodeId) {}
+  constructor(
+    readonly node: NodeId,
+    readonly isDistant: boolean,
+  ) {}
 }
 
 class GetBatch extends Operations<Key, Found> implements Backlog {
