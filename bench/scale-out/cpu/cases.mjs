@@ -5,7 +5,7 @@ const SMALL_VALUES = { keys: 'uniform', keyCount: 20_000, valueBytes: 100 }
  */
 const PUTS = { ...SMALL_VALUES, operation: 'put', via: 'connect', inFlight: 2_048, clients: 1, cores: 0.15 }
 const GETS = { ...PUTS, operation: 'get', clients: 2, cores: 0.11 }
-const HTTP = { via: 'http', inFlight: 384, clients: 2 }
+const HTTP = { via: 'http', inFlight: 1_200, clients: 2 }
 
 /**
  * Every case starts with `ranges` on three nodes, and grows to `nodes`. Placement counts as at rest

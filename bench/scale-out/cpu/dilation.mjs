@@ -1,4 +1,5 @@
 import { execFileSync } from 'node:child_process'
+import { randomUUID } from 'node:crypto'
 import { existsSync, mkdirSync, readdirSync, rmdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -12,6 +13,7 @@ const SOURCE = fileURLToPath(new URL('slow-clock.c', import.meta.url))
 const IS_CGROUP_V1 = existsSync('/sys/fs/cgroup/cpu/cpu.cfs_quota_us')
 const GROUPS_PATH = IS_CGROUP_V1 ? '/sys/fs/cgroup/cpu' : '/sys/fs/cgroup'
 const GROUP_PREFIX = 'cordillera-bench-'
+const RUN_ID = randomUUID()
 /** The kernel renews a quota this often. Its default of 100 ms would stall a node for too long. */
 const PERIOD_MICROS = 20_000
 
@@ -25,7 +27,7 @@ export function compileSlowClock(directory, speed) {
 
 /** Gives a running node a quota of its own, as the CPU limit of a container does. */
 export function limitCpu({ name, pid }, cores) {
-  const path = join(GROUPS_PATH, GROUP_PREFIX + name)
+  const path = join(GROUPS_PATH, `${GROUP_PREFIX}${RUN_ID}-${name}`)
   const quota = Math.round(cores * PERIOD_MICROS)
   const limit = IS_CGROUP_V1
     ? { 'cpu.cfs_period_us': PERIOD_MICROS, 'cpu.cfs_quota_us': quota }
@@ -38,5 +40,12 @@ export function limitCpu({ name, pid }, cores) {
 
 /** Removes the quotas once their nodes have ended, also those of an interrupted run. */
 export function removeCpuLimits() {
-  for (const name of readdirSync(GROUPS_PATH)) if (name.startsWith(GROUP_PREFIX)) rmdirSync(join(GROUPS_PATH, name))
+  for (const name of readdirSync(GROUPS_PATH).filter((each) => each.startsWith(GROUP_PREFIX))) {
+    try {
+      rmdirSync(join(GROUPS_PATH, name))
+    } catch (error) {
+      // A group that still has processes belongs to another run.
+      if (error.code !== 'EBUSY') throw error
+    }
+  }
 }

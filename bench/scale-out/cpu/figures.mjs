@@ -26,6 +26,7 @@ export const CPU_VERDICTS = {
   clients: 'NO VERDICT: the clients had no time to spare',
   control: 'NO VERDICT: the control did not scale',
   idle: 'NO VERDICT: three nodes had time to spare',
+  moving: 'NO VERDICT: placement had not come to rest',
   cold: 'NO VERDICT: the rates were still rising',
 }
 
@@ -42,7 +43,7 @@ export function isWarm(rounds) {
 }
 
 /** Returns only ratios. The rates flatter us, because network, disk and clients are not slowed. */
-export function cpuFiguresOf({ plan, rounds }) {
+export function cpuFiguresOf({ plan, rounds, hasRested }) {
   const counted = rounds.slice(-COUNTED_ROUNDS)
   const ratio = (turn, base) => rateOf(counted, turn) / rateOf(counted, base)
   const busyIn = (turn) => mean(counted.map((round) => round[turn].clientBusy))
@@ -54,7 +55,7 @@ export function cpuFiguresOf({ plan, rounds }) {
     clientBusy: Math.max(busyIn('grown'), busyIn('control')),
     fullestQuota: mean(counted.map(({ three }) => Math.max(...three.quotasUsed))),
   }
-  return { ...figures, verdict: verdictOf(figures, rounds) }
+  return { ...figures, verdict: hasRested ? verdictOf(figures, rounds) : CPU_VERDICTS.moving }
 }
 
 function verdictOf({ clientBusy, controlScaling, fullestQuota }, rounds) {

@@ -4,7 +4,7 @@ import { CPU_VERDICTS, cpuFiguresOf } from './figures.mjs'
 const turn = (perSec, other = {}) => ({ perSec, clientBusy: 0.4, quotasUsed: [1, 0.7, 0.7], ...other })
 const ROUND = { three: turn(100), grown: turn(144), control: turn(180), alone: turn(90) }
 const roundsWith = (turns, count = 4) => Array(count).fill({ ...ROUND, ...turns })
-const figuresOf = (rounds, nodes = 6) => cpuFiguresOf({ plan: { nodes }, rounds })
+const figuresOf = (rounds, nodes = 6) => cpuFiguresOf({ plan: { nodes }, rounds, hasRested: true })
 
 test('the ratios leave out the rounds of the warm-up', () => {
   expect(figuresOf([...roundsWith({ grown: turn(10) }), ...roundsWith({})])).toMatchObject({
@@ -25,6 +25,11 @@ test.each([
   ['cold', roundsWith({}, 3)],
 ])('a run has no verdict if the instrument is at fault: %s', (fault, rounds) => {
   expect(figuresOf(rounds).verdict).toBe(CPU_VERDICTS[fault])
+})
+
+test('a run has no verdict if placement was still at work', () => {
+  const record = { plan: { nodes: 6 }, rounds: roundsWith({}), hasRested: false }
+  expect(cpuFiguresOf(record).verdict).toBe(CPU_VERDICTS.moving)
 })
 
 test('the control of nine nodes must serve nearly three times as much as one of its clusters', () => {

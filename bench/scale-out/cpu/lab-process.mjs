@@ -13,6 +13,8 @@ import { isWarm } from './figures.mjs'
  * have slowed clocks, so all times here are slowed too.
  */
 const STEP_SECONDS = 4
+/** The advice that placement gives while it has more to do. */
+const WORKING_REMEDIES = ['relieving', 'no-sample', 'load-is-moving', 'leader-copying']
 /** The start of a turn does not count, because a rested cluster has no flushes to catch up on. */
 const LEAD_IN_SECONDS = 0.6
 const TURN_SECONDS = 1.5
@@ -52,7 +54,7 @@ async function growBesideControl({ plan, directory }, sendStep) {
   const rounds = []
   while (rounds.length < plan.roundsMax && !isWarm(rounds)) {
     const [one, other] = [0, 1].map((i) => controls[(rounds.length + i) % groups])
-    const turns = { three: [whole(one)], grown: [whole(grown)], control: controls.map(part), alone: [part(other)] }
+    const turns = { three: [whole(one)], alone: [part(other)], grown: [whole(grown)], control: controls.map(part) }
     const round = {}
     for (const [name, loads] of Object.entries(turns)) {
       await clients.load(loads)
@@ -61,8 +63,10 @@ async function growBesideControl({ plan, directory }, sendStep) {
       sendStep({ name, ...round[name] })
     }
     rounds.push(round)
+    // With this pause, every cluster has rested before each of its turns.
+    await clients.load([])
+    await pause(1_000 * TURN_SECONDS)
   }
-  await clients.load([])
   return { rounds, hasRested, layout: await grown.layout(), failures: await clients.failures() }
 }
 
@@ -74,7 +78,8 @@ async function watchPlacement(cluster, clients, { afterSeconds, restSeconds }, s
     const [layout, { bottleneck }] = await Promise.all([cluster.layout(), cluster.admin('GET', 'rebalance')])
     sendStep({ name: `${atSeconds} s`, ...step, layout, remedy: bottleneck?.remedy })
     // Without a bottleneck, placement is still gathering evidence.
-    if (bottleneck === null || `${layout}` !== `${changed.layout}`) changed = { layout, atSeconds }
+    const isAtWork = bottleneck === null || WORKING_REMEDIES.includes(bottleneck.remedy)
+    if (isAtWork || `${layout}` !== `${changed.layout}`) changed = { layout, atSeconds }
     if (atSeconds - changed.atSeconds >= restSeconds) return true
   }
   return false

@@ -14,7 +14,7 @@ export const CPU_OPTIONS = {
   cores: { help: "each node's CPU quota, instead of that of the case", default: 0 },
   'in-flight': { help: 'requests in flight, instead of those of the case', default: 0 },
   before: { help: 'slowed seconds of load on three nodes', default: 30, quick: 1 },
-  after: { help: 'slowed seconds that placement may take to rest', default: 100, quick: 4 },
+  after: { help: 'slowed seconds that placement may take to rest', default: 140, quick: 4 },
   rounds: { help: 'rounds that the rates may take to stop rising', default: 8, quick: 1 },
   settings: { help: 'settings of the growing cluster, as JSON' },
 }
@@ -73,7 +73,6 @@ async function runCase(plan, dataPath, launcher) {
   const result = await runInLab({ script: LAB_PROCESS, launcher, job, dataPath }, printStep).finally(removeCpuLimits)
   const record = { commit: commit(), plan, ...result }
   writeFileSync(`${logsPath}.json`, JSON.stringify(record))
-  if (!record.hasRested) console.log('Placement was paused before it had come to rest.')
   for (const [code, count] of record.failures) console.log(`${count} requests failed with ${code}.`)
   console.log(`The record is ${logsPath}.json, and the logs are beside it.\n`)
   return record
