@@ -154,20 +154,24 @@ function plain(value: object): unknown {
   return JSON.parse(JSON.stringify(value))
 }
 
-/** Replaces each occurrence of a component's schema with a `$ref`. */
+/**
+ * Replaces each occurrence of a component's schema with a `$ref`. This runs on a serving node's
+ * event loop, so it must not expand the hundreds of `Problem` schemas first.
+ */
 function withReferences(document: object): object {
-  const schemas = Object.entries(COMPONENTS).map(([name, schema]) => [name, JSON.stringify(schema)] as const)
-  const names = new Map(schemas.map(([name, json]) => [json, name]))
-  const refer = (value: unknown, isComponent = false): unknown => {
-    if (typeof value !== 'object' || value === null) return value
-    const name = isComponent ? undefined : names.get(JSON.stringify(value))
-    if (name !== undefined) return { $ref: `#/components/schemas/${name}` }
-    if (Array.isArray(value)) return value.map((item) => refer(item))
-    return Object.fromEntries(Object.entries(value).map(([key, member]) => [key, refer(member)]))
+  const components = Object.entries(COMPONENTS)
+  const byIdentity = new Map<unknown, string>(components.map(([name, schema]) => [schema, name]))
+  const byText = new Map(components.map(([name, schema]) => [JSON.stringify(schema), name]))
+  // An optional member has a copy of its schema.
+  const nameOf = (value: { type?: unknown } | null | undefined) =>
+    byIdentity.get(value) ?? (value?.type === 'object' ? byText.get(JSON.stringify(value)) : undefined)
+  const referWithin = (root: object): object => {
+    const text = JSON.stringify(root, (_, value) => {
+      const name = value === root ? undefined : nameOf(value)
+      return name === undefined ? value : { $ref: `#/components/schemas/${name}` }
+    })
+    return JSON.parse(text)
   }
-  const components = Object.fromEntries(schemas.map(([name, json]) => [name, refer(JSON.parse(json), true)]))
-  return {
-    ...(refer(plain(document)) as object),
-    components: { schemas: components, securitySchemes: SECURITY_SCHEMES },
-  }
+  const schemas = Object.fromEntries(components.map(([name, schema]) => [name, referWithin(schema)]))
+  return { ...referWithin(document), components: { schemas, securitySchemes: SECURITY_SCHEMES } }
 }
