@@ -16,8 +16,8 @@ export const ROOM_MIN = 0.15
 /** The share by which a split raises the CPU time of each operation, because it halves the batches. */
 export const SPLIT_COST = 0.3
 /**
- * That cost holds only for large batches, because a log entry takes as much CPU time as about 40 of
- * its writes. A large batch has at least this many small requests. See decision 0020.
+ * The fewest small requests in a log entry for which {@link SPLIT_COST} holds. An entry by itself
+ * takes as much CPU time as about 40 of its writes. See decision 0020.
  */
 const LARGE_BATCH_MIN = 320
 /**
@@ -132,7 +132,7 @@ function whyNotForCpu(cluster: Projection, range: ProjectedRange, leader: Projec
   return (reason === undefined || reason === 'would-not-pay') && hasSmallBatches(range) ? 'small-batches' : reason
 }
 
-/** Such a leader is busy, but not at its limit: more requests would share the same entries. */
+/** True if the range's entries are small. Its leader could serve more writes in the same entries. */
 function hasSmallBatches({ activity, picture }: ProjectedRange): boolean {
   return isMostlyWrites(picture) && activity < LARGE_BATCH_MIN * picture.entriesPerSec
 }

@@ -37,7 +37,7 @@ const ADVICE = {
   'add-nodes': (resource: Resource) => `add machines, or give them ${UPGRADES[resource]}: no split or move would help`,
   'splits-off': () => 'rangeSplitLoadPerSec keeps it from splitting; restore the default of that setting, or lower it',
   'other-work': () => "its ranges do not explain that; look for the node's other work, such as forwarding for clients",
-  none: () => 'nothing, because it has room again',
+  none: () => 'nothing, because the resource has room again',
 }
 
 /** Runs {@link bottleneckSteps} without a pause. */
