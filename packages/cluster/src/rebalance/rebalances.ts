@@ -96,7 +96,9 @@ export class Rebalances {
     const bottleneck = await driverReports.bottleneck(driver.term, nodesOnly)
     const work = await this.#work(nodesOnly)
     const copying = { copies: await this.#copies.list(driver.term), bytesPerSecMax: settings.snapshotBytesPerSecMax }
-    return { ...work, pause: this.#pauseOf(settings), bottleneck, ...copying }
+    // The advice has its own look at the cluster, and may see work that the forecast does not.
+    const balanced = work.balanced && bottleneck?.remedy !== 'relieving'
+    return { ...work, balanced, pause: this.#pauseOf(settings), bottleneck, ...copying }
   }
 
   /** The work that is left, and the progress so far. This may need a forecast. */
