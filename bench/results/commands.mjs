@@ -6,7 +6,6 @@ export const COMMANDS = [
   'embedded --only start,memory,disk --entries 1000000',
   'failover --kills 10',
   'latency --calls 15',
-  'scale',
   'ranges',
   'grow --stores node --millions 0.5,2 --rest 20',
   'scale-out --cases put',
