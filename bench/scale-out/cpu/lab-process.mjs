@@ -30,11 +30,12 @@ async function growBesideControl({ plan, directory }, sendStep) {
   const controlRanges = Math.max(plan.ranges / groups, plan.operation === 'get' ? FIRST_NODES : 1)
   await Promise.all(clusters.map((cluster) => cluster.add(FIRST_NODES)))
   await Promise.all(clusters.map((cluster) => cluster.scatter(cluster === grown ? plan.ranges : controlRanges)))
-  for (const control of controls) await control.pinLeaders()
   if (Object.keys(plan.settings).length > 0) await grown.admin('PUT', 'settings', plan.settings)
   for (const cluster of clusters) await clients.preload(cluster)
-  // A replica that has moved reads from LevelDB, so the others must not read from memory.
-  await Promise.all(clusters.map((cluster) => cluster.flush()))
+  // A node caches its recent writes until it restarts or gives a replica away. The grown cluster
+  // will read from LevelDB, so the control must not read from that cache either.
+  if (plan.operation === 'get') await Promise.all(clusters.map((cluster) => cluster.restart()))
+  for (const control of controls) await control.pinLeaders()
   for (const cluster of clusters) cluster.limit(plan.cores)
 
   const whole = (cluster) => ({ cluster, inFlight: plan.inFlight })
@@ -109,7 +110,10 @@ class Cluster {
     }
     const founders = this.nodes.slice(0, FIRST_NODES).map((node) => node.peerAddress)
     const added = this.nodes.slice(-count)
-    for (const node of added) node.start(['--join', founders.join(), '--locality', `host=${node.name}`])
+    for (const node of added) {
+      node.flags = ['--join', founders.join(), '--locality', `host=${node.name}`]
+      node.start()
+    }
     await Promise.all(added.map((node) => node.waitUntilReady()))
     const { nodes } = await this.admin('GET', 'nodes')
     const idOf = (node) => nodes.find(({ peerAddress }) => peerAddress === node.peerAddress)?.nodeId
@@ -132,9 +136,10 @@ class Cluster {
     }
   }
 
-  /** The first step of a compaction flushes the whole memtable. */
-  flush() {
-    return Promise.all(this.nodes.map((_, i) => this.admin('POST', `nodes/${i + 1}/compact`)))
+  async restart() {
+    await Promise.all(this.nodes.map((node) => node.stop()))
+    for (const node of this.nodes) node.start()
+    await Promise.all(this.nodes.map((node) => node.waitUntilReady()))
   }
 
   limit(cores) {
