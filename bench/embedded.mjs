@@ -15,7 +15,8 @@ import { VALUE_KINDS, valuePool } from './support/values.mjs'
 
 /**
  * Compares an embedded database with `classic-level` on the same disk and the same keys and values.
- * Both have their default options, and sync every measured write.
+ * Both have their default options, and sync every measured write. Only `unsynced` does not: it
+ * sets our `sync: false` against the default of `classic-level`.
  */
 const flags = readFlags('embedded', {
   rounds: { help: 'number of rounds', default: 3, quick: 1 },
@@ -26,8 +27,8 @@ const flags = readFlags('embedded', {
   values: { help: 'values for rates and disk', oneOf: Object.keys(VALUE_KINDS), default: 'json' },
   only: {
     help: 'what to measure',
-    listOf: ['put', 'batch', 'get', 'iterate', 'start', 'memory', 'disk'],
-    default: 'put,batch,get,iterate,start,memory,disk',
+    listOf: ['put', 'unsynced', 'batch', 'get', 'iterate', 'start', 'memory', 'disk'],
+    default: 'put,unsynced,batch,get,iterate,start,memory,disk',
   },
   alone: { help: 'measure no rates of classic-level, for --cpu-prof', default: false },
 })
@@ -48,6 +49,7 @@ const SCENARIOS = [
   { name: 'iterate-all', unit: 'entries', chains: 1, run: iterateAll },
   { name: 'iterate-10', unit: 'iterators', chains: 1, run: iterateTen },
 ]
+const UNSYNCED_SCENARIOS = [{ name: 'unsynced-put-1', unit: 'puts', chains: 1, run: putUnsynced }]
 
 const COSTS = [
   { name: 'start-new (ms)', rounds: 3 * flags.rounds, folder: (round) => `new-${round}` },
@@ -75,7 +77,10 @@ const COST_COLUMNS = [
 async function main() {
   const directory = makeRunDirectory(flags.data)
   const costs = [...measureCosts(directory), ...(flags.only.includes('disk') ? measureDisk(directory) : [])]
-  const rates = SCENARIOS.some(isSelected) ? await measureRates(directory) : []
+  const rates = [
+    ...(await measureRates(join(directory, 'synced'), SCENARIOS, true)),
+    ...(await measureRates(join(directory, 'unsynced'), UNSYNCED_SCENARIOS, false)),
+  ]
   if (rates.length > 0) console.log(`\n${formatRows(rates, RATE_COLUMNS)}`)
   if (costs.length > 0) console.log(`\n${formatRows(costs, COST_COLUMNS)}`)
 }
@@ -84,14 +89,17 @@ function isSelected({ name }) {
   return flags.only.some((word) => name.startsWith(word))
 }
 
-async function measureRates(directory) {
+async function measureRates(directory, scenarios, sync) {
+  if (!scenarios.some(isSelected)) return []
   const encodings = { keyEncoding: 'utf8', valueEncoding: 'buffer' }
   const nodes = [{ cpuSeconds: () => cpuSecondsOf(process.pid) }]
-  const subjects = [{ name: 'cordillera', nodes, db: /** @type {any} */ (open(join(directory, 'ours'), encodings)) }]
+  const subjects = [
+    { name: 'cordillera', nodes, db: /** @type {any} */ (open(join(directory, 'ours'), { ...encodings, sync })) },
+  ]
   if (!flags.alone)
     subjects.unshift({ name: 'classic-level', nodes: [], db: new ClassicLevel(join(directory, 'theirs'), encodings) })
   const keys = Array.from({ length: flags.keys }, (_, i) => KEY_KINDS.hex(i))
-  const loads = SCENARIOS.filter(isSelected).map((scenario) => ({
+  const loads = scenarios.filter(isSelected).map((scenario) => ({
     name: `${scenario.name} (${scenario.unit})`,
     run: ({ db }, { seconds }) => measure(scenario, db, keys, seconds),
   }))
@@ -173,6 +181,11 @@ async function measure({ run, chains }, db, keys, seconds) {
 
 async function put(db, keys) {
   await db.put(anyOf(keys), anyOf(VALUES), DURABLY)
+  return 1
+}
+
+async function putUnsynced(db, keys) {
+  await db.put(anyOf(keys), anyOf(VALUES))
   return 1
 }
 

@@ -1,4 +1,5 @@
 import { randomBytes } from 'node:crypto'
+import { statSync } from 'node:fs'
 import { join } from 'node:path'
 import { connect, open } from 'cordillera'
 import { expect, type TestContext, test, vi } from 'vitest'
@@ -10,13 +11,13 @@ import { afterTest, newNode, scratchDirectory } from '../support/scratch.js'
 const VALUE = randomBytes(150_000).toString('base64')
 const RECOVERY = { timeout: 90_000, interval: 250 }
 
-function mount({ skip }: TestContext, mebibytes: number): string {
+function mount({ skip }: TestContext, mebibytes: number): SmallDisk {
   const scratch = scratchDirectory()
   const reason = SmallDisk.whyUnavailable(scratch)
   if (reason !== undefined) skip(reason)
   const disk = new SmallDisk(join(scratch, 'volume'), mebibytes)
   afterTest(() => disk.unmount())
-  return disk.path
+  return disk
 }
 
 /** Eight writers fill the volume, and the first refusal kills the process. */
@@ -33,7 +34,7 @@ const FILL_AND_DIE = `
   })`
 
 test.for([16, 64])('a full volume of %i MiB survives a kill, and takes puts after deletes', async (size, context) => {
-  const path = join(mount(context, size), 'db')
+  const path = join(mount(context, size).path, 'db')
   const keys = (await runScript('--eval', [FILL_AND_DIE, path])).out.trim().split('\n')
   expect(keys.pop()).toBe('DISK_FULL')
   expect(keys.length * VALUE.length).toBeGreaterThan((size << 20) / 6)
@@ -48,7 +49,7 @@ test.for([16, 64])('a full volume of %i MiB survives a kill, and takes puts afte
 })
 
 test('a value that would fill the volume is refused, also for a sharer', async (context) => {
-  const path = join(mount(context, 16), 'db')
+  const path = join(mount(context, 16).path, 'db')
   const db = open(path)
   afterTest(() => db.close())
   await db.put('small', 'value')
@@ -59,7 +60,7 @@ test('a value that would fill the volume is refused, also for a sharer', async (
 })
 
 test('a server on 64 MiB tells its clients the free space and the flag', async (context) => {
-  const node = await newNode({ name: 'small', directory: mount(context, 64), flags: ['--init'] })
+  const node = await newNode({ name: 'small', directory: mount(context, 64).path, flags: ['--init'] })
   await node.start()
   const db = connect([node.peerAddress])
   afterTest(() => db.close())
@@ -73,4 +74,24 @@ test('a server on 64 MiB tells its clients the free space and the flag', async (
   const response = await send(node.url, '/v1/kv/large', { method: 'PUT', body: 'x'.repeat(8e6) })
   expect(response.status).toBe(507)
   expect(String(response.body)).toMatch(refusal)
+})
+
+test.for([true, false])('a database with sync: %s outlives a disk that another program fills', async (sync, context) => {
+  const disk = mount(context, 64)
+  const path = join(disk.path, 'db')
+  const db = open(path, { sync })
+  afterTest(() => db.close())
+  await db.put('small', VALUE)
+  await vi.waitFor(() => expect(statSync(join(path, 'log/raft-log-2')).size).toBe(256 << 10), RECOVERY)
+  await db.compactRange({ prefix: '' })
+  await vi.waitFor(() => expect(statSync(join(path, 'reserved-space')).size).toBeGreaterThan(0), RECOVERY)
+  disk.fill(0)
+  for (let run = 0; run < 4; run++) {
+    await expect(db.put('large', VALUE.repeat(3))).rejects.toMatchObject({ code: 'DISK_FULL' })
+    expect(await db.keys().all()).toEqual(['small'])
+    await db.close()
+    await db.open()
+  }
+  disk.empty()
+  await vi.waitFor(() => db.put('large', VALUE.repeat(3)), RECOVERY)
 })

@@ -1,7 +1,7 @@
 // @ts-check
 
 /**
- * Bugs planted in the Raft log. One of its assertions stops each of them.
+ * Bugs planted in the Raft log. Its own assertions stop most of them.
  *
  * @type {readonly import('./mutants.mjs').Mutant[]}
  */
@@ -101,4 +101,61 @@ export const logMutants = [
     test: 'packages/storage/src/log/recovery',
     title: 'finds everything that was flushed',
   },
+{
+name: "hole-taken-for-damage",
+row: "rule: an early batch proves nothing",
+file: "packages/storage/src/log/segment-walk.ts",
+find: "!later || !hasProofFrom(bytes, later)",
+put: "!later",
+test: "packages/storage/src/log/unsynced",
+},
+{
+name: "batch-beyond-a-tear-revived",
+row: "rule: recovery erases the early batches beyond a tear",
+file: "packages/storage/src/log/recovery.ts",
+find: "keptEnd), zeros]",
+put: "keptEnd)]",
+test: "packages/storage/src/log/unsynced",
+},
+{
+name: "state-ahead-of-the-log",
+row: "rule: the log syncs before every write to the state database",
+file: "packages/storage/src/state/engine/engine-writer.ts",
+find: "if (this.syncLog) await this.syncLog()",
+put: "",
+test: "packages/simulator/src/scenarios/skipped-syncs",
+},
+{
+name: "oracle-bound-unsynced",
+row: "rule: entries of the system range are always synced",
+file: "packages/replicas/src/ready-loop.ts",
+find: " || replica.descriptor.rangeId === SYSTEM_RANGE_ID",
+put: "",
+test: "packages/simulator/src/scenarios/skipped-syncs",
+},
+{
+name: "full-disk-stops-the-log",
+row: "rule: a write that finds no room waits",
+file: "packages/storage/src/log/batch-writer.ts",
+find: "if (!isRefusedWrite(error)) throw error",
+put: "throw error",
+test: "packages/storage/src/log/resource-wait",
+},
+{
+name: "failed-sync-repeated",
+row: "rule: a failed sync is never retried",
+file: "packages/storage/src/log/log-failure.ts",
+find: ".syscall === 'write'",
+put: ".syscall !== ''",
+test: "packages/storage/src/log/group-commit",
+},
+{
+name: "large-put-trusts-an-old-figure",
+row: "rule: a large write looks at the disk first",
+file: "packages/replicas/src/store/store-monitor.ts",
+find: "this.#uncheckedBytes += block.length",
+put: "",
+test: "packages/simulator/src/scenarios/full-disks",
+title: "refuses a large put",
+},
 ]

@@ -113,6 +113,8 @@ export function createBackup(
         chunks,
       })
       if (base !== undefined) await job.wait(base.logged(to))
+      // A backup must not have a write that its database could still lose.
+      if (store.sync) await job.wait(store.sync())
       await job.files.write(`${partial}/${MANIFEST}`, bytes)
       await job.files.syncFolder(partial)
       const path = `${location}/${folderName(to)}`

@@ -1,4 +1,12 @@
-import { assert, CordilleraError, hasCode, isTransient, needsNewSnapshot, type Version } from '@cordillera/base'
+import {
+  assert,
+  CordilleraError,
+  hasCode,
+  isTransient,
+  needsNewSnapshot,
+  type Version,
+  waitAtMost,
+} from '@cordillera/base'
 import type { CopyOptions, StoreWatch } from '@cordillera/database'
 import { ELECTED_ROW } from '@cordillera/etcd'
 import { type KeySpan, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
@@ -207,10 +215,18 @@ class Follower {
   }
 
   async #flush(): Promise<void> {
-    const { job, options } = this.#deps
+    const { job, store, options } = this.#deps
     const [upTo, { changes }] = [this.reached, this.#log]
     if (upTo > this.#log.upTo) {
       this.#lastMs.flush = job.host.clock.now()
+      // If the database lost a logged change, every later restore would differ from it. But if its
+      // owner is gone, the changes are safer in this log than outside of it.
+      if (changes > 0 && store.sync)
+        await waitAtMost(
+          job.host.clock,
+          STOP_MS,
+          store.sync().catch(() => {}),
+        )
       await this.#log.flush(upTo)
       const hasBase = this.#baseAt > 0
       options.onEvent({ kind: 'log', upTo, changes, hasBase })

@@ -4,7 +4,7 @@ import type { DatabaseStore, StoredSpans } from '@cordillera/database'
 import type { KeySpan } from '@cordillera/ranges'
 
 /** A database that can be backed up. */
-export interface SourceStore extends Pick<DatabaseStore, 'openSnapshot' | 'scan' | 'splitByRange'> {
+export interface SourceStore extends Pick<DatabaseStore, 'openSnapshot' | 'scan' | 'splitByRange' | 'sync'> {
   readonly spans: Pick<StoredSpans, 'approximateBytes'>
   /** A standalone node has nowhere to spread ranges to, and shares its thread with the caller. */
   readonly isStandalone: boolean

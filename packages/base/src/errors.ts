@@ -113,6 +113,13 @@ export function isOutOfDescriptors(error: unknown): boolean {
   return code === 'EMFILE' || code === 'ENFILE'
 }
 
+/** True for the system's errors about a full disk, or a user's exhausted quota. */
+export function isOutOfSpace(error: unknown): boolean {
+  const { code, errno } = error as { code?: unknown; errno?: unknown }
+  // Node.js has no name for EDQUOT, which is 122 on Linux.
+  return code === 'ENOSPC' || code === 'EDQUOT' || errno === -122
+}
+
 export function hasCode(error: unknown, code: ErrorCode): boolean {
   return error instanceof CordilleraError && error.code === code
 }

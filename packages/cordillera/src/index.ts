@@ -12,6 +12,7 @@ export {
   type DatabaseEntry,
   type DatabaseOptions,
   type DatabaseWatch,
+  type Durability,
   type EntryIterator,
   type EntryOptions,
   type KeyedEntry,

@@ -66,6 +66,7 @@ import {
   type AddOptions,
   addStep,
   type CheckOperation,
+  type Durability,
   parseWriteOptions,
   type TimeToLive,
   type TouchOptions,
@@ -197,7 +198,8 @@ const GuardedLevel: typeof AbstractLevel = guarded(AbstractLevel)
 /**
  * A sorted key-value database with the API of `abstract-level`. See `open()` and `connect()`.
  *
- * - A write is durable when it resolves. Batches are atomic, but `clear` is not.
+ * - A write is durable when it resolves, unless you have opened the database with `sync: false`.
+ * - Batches are atomic, but `clear` is not.
  * - A read sees all writes that were acknowledged before the call. It never sees a write that was
  *   called later on this database. It may or may not see other concurrent writes.
  * - Calls are strictly serializable, except stale reads, `getSync`, `clear` and snapshot isolation.
@@ -311,7 +313,10 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
       const stored = this.#storedKeyOf(key, options)
       const ifVersion = parseWriteOptions({ ifVersion: options.ifVersion })?.ifVersion
       if (this[SCOPE] === undefined) noteWrite(stored)
-      return this.#calls.send([{ key: stored }], options, (fence) => store.modify(stored, step, { ifVersion, fence }))
+      const sent = this.#calls.send([{ key: stored }], options, (fence) =>
+        store.modify(stored, step, { ifVersion, fence }),
+      )
+      return this.#syncIf(options.sync, sent)
     }
     return reported(this, () => {
       checkOptions(`${method}()`, OPTIONS[method], options)
@@ -602,7 +607,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
     if (options.onVersion !== undefined || options.while !== undefined)
       return this._batch([{ ...options, type: 'put', key, value, keyEncoding: 'utf8', sublevel: null }], options)
     const bytes = ownBytesOf(value)
-    return this.#calls.write(this.#keyOf(key), bytes, parseWriteOptions(options))
+    return this.#syncIf(options.sync, this.#calls.write(this.#keyOf(key), bytes, parseWriteOptions(options)))
   }
 
   /** @internal */
@@ -610,11 +615,8 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
     const { ifVersion } = options
     if (options.onVersion !== undefined || options.while !== undefined)
       return this._batch([{ type: 'del', key, keyEncoding: 'utf8', ifVersion }], options)
-    return this.#calls.write(
-      this.#keyOf(key),
-      undefined,
-      ifVersion === undefined ? undefined : parseWriteOptions({ ifVersion }),
-    )
+    const condition = ifVersion === undefined ? undefined : parseWriteOptions({ ifVersion })
+    return this.#syncIf(options.sync, this.#calls.write(this.#keyOf(key), undefined, condition))
   }
 
   /** @internal */
@@ -631,8 +633,18 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
     const store = this.#opened()
     if (this[SCOPE] === undefined) for (const { key } of writes) noteWrite(key)
     const all = checks === undefined ? writes : writes.concat(checks.map((check) => this.#checkOf(check)))
-    const version = await this.#calls.send(all, options, (fence) => store.write(all, fence))
+    const sent = this.#calls.send(all, options, (fence) => store.write(all, fence))
+    const version = await this.#syncIf(options?.sync || operations.some(({ sync }) => sync), sent)
     onVersion?.(version)
+  }
+
+  /** Applies the option `sync` to a write that has just begun. */
+  #syncIf<Result>(sync: boolean | undefined, write: Promise<Result>): Promise<Result> {
+    if (!sync) return write
+    const [store, scope] = [this.#store, this[SCOPE]]
+    if (scope !== undefined) scope.wantsSync = true
+    if (store?.sync === undefined) return write
+    return this.#calls.track(write.then((result) => store.sync!().then(() => result)))
   }
 
   /** @internal */
@@ -682,8 +694,8 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
   }
 
   /** @internal */
-  _clear(options: RangeBounds & SnapshotOption & ClearOptions): Promise<void> {
-    return this.#calls.track(this.#calls.clear(options))
+  _clear(options: RangeBounds & SnapshotOption & ClearOptions & Durability): Promise<void> {
+    return this.#syncIf(options.sync, this.#calls.track(this.#calls.clear(options)))
   }
 
   /**
@@ -793,7 +805,7 @@ interface ReadOptions extends SnapshotOption, WhileLocked {
   readonly [ON_FOUND]?: (found: VersionedValue) => void
 }
 
-interface BatchOptions extends VersionListener, WhileLocked {
+interface BatchOptions extends VersionListener, WhileLocked, Durability {
   readonly [CHECKS]?: readonly CheckOperation<unknown>[]
 }
 
@@ -803,7 +815,7 @@ type BatchOperation = BatchKey &
     | ({ readonly type: 'del' } & WriteCondition)
   )
 
-interface BatchKey {
+interface BatchKey extends Durability {
   readonly key: Formatted
   readonly keyEncoding: Format
   readonly sublevel?: unknown

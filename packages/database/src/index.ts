@@ -31,6 +31,7 @@ export type { CallOptions, DatabaseEntry, KeyPrefix, Staleness } from './options
 export type {
   AddOptions,
   CheckOperation,
+  Durability,
   TimeToLive,
   TouchOptions,
   VersionListener,

@@ -31,6 +31,11 @@ export interface NodeConfig {
    * never has peers, and whose clients have a `patience` of many seconds.
    */
   readonly restsWhenIdle?: boolean | undefined
+  /**
+   * Acknowledges users' writes once the operating system has them, and syncs them a little later.
+   * Only for a node that never has peers.
+   */
+  readonly skipsSyncs?: boolean | undefined
   readonly replicas: ReplicasLimits
   /** The approximate interval between two scrubs of a range. */
   readonly scrubMs: number

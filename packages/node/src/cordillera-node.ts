@@ -34,7 +34,7 @@ import { RaftLog, STATE_MEMORY_BYTES, StateStore } from '@cordillera/storage'
 import { hurrySafePoint, type Snapshots, type SystemRange } from '@cordillera/timestamps'
 import { NodeWatches } from '@cordillera/watch'
 import * as v from 'valibot'
-import { encodeWelcome, isGreeting, REPORT_SNAPSHOTS, type Welcome } from './clients/client-messages.js'
+import { encodeWelcome, isGreeting, REPORT_SNAPSHOTS, SYNC, type Welcome } from './clients/client-messages.js'
 import { ClientRequests } from './clients/client-requests.js'
 import { ClusterRole } from './cluster-role.js'
 import { isStandalone, type NodeConfig, type NodePlatform } from './config.js'
@@ -146,6 +146,7 @@ export class CordilleraNode {
       },
       onLogBytesMax: (groups) => replicas?.retention.onLogBytesMax(groups),
     })
+    if (config.skipsSyncs) stateStore.stayBehind(() => log.sync())
     try {
       await restoreReplicas(opened, log, config.knownBatch)
       // Until the node has an identity, it has no links and only answers other joining nodes.
@@ -428,6 +429,11 @@ export class CordilleraNode {
     return this.#opened.log.durableBatch
   }
 
+  /** Makes all acknowledged writes durable. They already are, unless the node `skipsSyncs`. */
+  sync(): Promise<void> {
+    return this.#opened.log.sync()
+  }
+
   /** True if no other machine is connected that could take this one's clients. */
   get isAlone(): boolean {
     const members = this.#members
@@ -489,7 +495,9 @@ export class CordilleraNode {
     this.pace.wake()
     await waitAtMost(this.#opened.platform.clock, RESIGN_MS, this.#data.oracle.resign())
     if (this.#phase === 'closed') return
+    this.#data.replicas.storeMonitor.checkFreeBytes()
     this.#stop()
+    this.#opened.log.stopWaiting()
     await this.#opened.links.close()
     await this.protocol.close()
     await this.#opened.damage.save()
@@ -561,6 +569,7 @@ export class CordilleraNode {
     const replicas = this.#data.replicas
     const calls = this.#calls
     calls.handle(DRAINING, (_, from) => void replicas.leaderships.drainingNodes.add(from))
+    calls.handle(SYNC, () => this.sync())
     const welcome = (): Welcome => {
       const members = this.#members.servingAddresses()
       const hears = members

@@ -1,5 +1,6 @@
 import type { RangeId } from '@cordillera/base'
 import type { Ready } from '@cordillera/raft-core'
+import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { StoreContext } from './context.js'
 import { isAlone } from './open-raft-group.js'
 import { AwakeGroups } from './quiescence.js'
@@ -22,6 +23,8 @@ export class ReadyLoop {
   #dirty: Replica[] = []
   /** Alternating replicas and readies that wait for this turn's sync. */
   #syncing: (Replica | Ready)[] = []
+  /** False if this turn's appends only have to reach the operating system. */
+  #mustSync = false
   #isScheduled = false
 
   constructor(shared: StoreContext) {
@@ -51,6 +54,8 @@ export class ReadyLoop {
 
   needSync(replica: Replica, ready: Ready): void {
     this.#syncing.push(replica, ready)
+    // If the oracle's bound were lost, versions could repeat.
+    this.#mustSync ||= !this.#shared.skipsSyncs || replica.descriptor.rangeId === SYSTEM_RANGE_ID || !isAlone(replica)
   }
 
   #schedule(): void {
@@ -80,7 +85,10 @@ export class ReadyLoop {
   #flush(): void {
     const syncing = this.#syncing
     this.#syncing = []
-    this.#shared.log.flush().then(() => this.#onFlushed(syncing), this.#shared.onFatal)
+    const { log, onFatal } = this.#shared
+    const flushed = this.#mustSync ? log.flush() : log.flushUnsynced()
+    this.#mustSync = false
+    flushed.then(() => this.#onFlushed(syncing), onFatal)
   }
 
   #onFlushed(syncing: (Replica | Ready)[]): void {

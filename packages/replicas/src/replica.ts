@@ -551,6 +551,10 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     return this.core.transferee !== 0
   }
 
+  get isDiskFull(): boolean {
+    return this.shared.storeMonitor.isExhausting(this.descriptor)
+  }
+
   get(key: Key): VersionedValue | undefined {
     return this.shared.stateStore.get(key)
   }

@@ -1,5 +1,5 @@
 import { isNativeError } from 'node:util/types'
-import { CordilleraError, hasCode, isOutOfDescriptors, tooManyOpenFiles } from '@cordillera/base'
+import { CordilleraError, hasCode, isOutOfDescriptors, isOutOfSpace, tooManyOpenFiles } from '@cordillera/base'
 
 export function invalidConfig(detail: string, cause?: unknown): CordilleraError {
   return new CordilleraError('CONFIG_INVALID', { detail, cause })
@@ -21,9 +21,7 @@ export function explainOpenFailure(error: unknown): unknown {
   const causes = causeChain(error)
   if (causes.some((cause) => isOutOfDescriptors(cause) || cause.message.includes(': Too many open files')))
     return tooManyOpenFiles('the database cannot be opened', error)
-  const full = causes.findLast(
-    ({ code, message }) => code === 'ENOSPC' || message.includes(': No space left on device'),
-  )
+  const full = causes.findLast((cause) => isOutOfSpace(cause) || cause.message.includes(': No space left on device'))
   // `CONFIG_INVALID` already names the temporary directory.
   if (full === undefined || hasCode(error, 'CONFIG_INVALID')) return error
   const detail = `the disk is too full to open the database (${full.message}); free some space and try again`

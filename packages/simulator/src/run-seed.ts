@@ -81,6 +81,7 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
     late,
     delays: options.delays,
     segmentBytes: log.segmentBytes,
+    smallSegmentBytes: log.smallSegmentBytes,
     scrubMs: SCRUB_MS,
     budgetBytes: options.budgetBytes,
     slowReadMsMax: options.slowReadMsMax,

@@ -94,6 +94,7 @@ export function drawOptions(seed: number, profile: Profile): SeedOptions {
     ...(sleepers && { sleepers }),
     ...((profile === 'network' || profile === 'swarm') && seed % 4 === 2 && { hasCutOffClients: true }),
     ...(profile === 'swarm' && seed % 5 === 3 && { hasWeights: true }),
+    ...(seed % 7 < 3 && { log: { ...options.log, smallSegmentBytes: 8 << 10 } }),
     ...(seed % 8 === 2 && { budgetBytes: 96 << 10 }),
     // Only flushed keys are read from the engine.
     state: slowReadMsMax === undefined ? state : { ...state, flushMs: 100, patienceMs: 0 },

@@ -16,6 +16,7 @@ class FakeRange {
   /** Whether proposals apply at once. */
   isPrompt = true
   isTransferring = false
+  isDiskFull = false
   nodes = [1]
 
   oracle(span = 100, returnMs = 0): Oracle {
@@ -36,6 +37,9 @@ class FakeRange {
       term,
       get isTransferring() {
         return range.isTransferring
+      },
+      get isDiskFull() {
+        return range.isDiskFull
       },
       get: (key: Key) => (key === ORACLE_KEY ? this.stored : undefined),
       propose: (version, key, value, onEnd) => {
@@ -689,5 +693,25 @@ describe('hurrying the safe point', () => {
     const { proposed } = range
     hurry(first + 11)
     expect(range.proposed).toBe(proposed)
+  })
+})
+
+describe('on a full disk', () => {
+  it('serves a day of requests with few writes, and gives the reserved time back with room', async () => {
+    const range = new FakeRange()
+    const oracle = range.oracle(3_000_000)
+    oracle.onLeading(range.leadership(1))
+    range.isDiskFull = true
+    const aheadMs = () => range.record.bound / 1_000 - range.clock.wallMs()
+    for (let elapsedMs = 0; elapsedMs < 24 * 3_600_000; elapsedMs += 20_000) {
+      expect(oracle.issue(ask(1, 1, Number.MAX_SAFE_INTEGER, false))).toBeDefined()
+      expect(aheadMs()).toBeLessThanOrEqual(1 + Math.max(3_000, Math.min(elapsedMs / 10, 3_600_000)))
+      for (const untilMs = range.clock.now() + 20_000; range.clock.now() < untilMs; ) range.clock.step()
+    }
+    expect(range.proposed).toBeLessThan(100)
+    expect(aheadMs()).toBeGreaterThan(60_000)
+    range.isDiskFull = false
+    oracle.issue(ask(1))
+    expect(aheadMs()).toBeLessThanOrEqual(3_001)
   })
 })

@@ -19,6 +19,8 @@ export interface SystemRange {
   readonly term: Term
   /** True during a leadership transfer. Proposals still succeed until its target has replied. */
   readonly isTransferring: boolean
+  /** True while full disks keep the logs from reusing their space, so that each entry counts. */
+  readonly isDiskFull: boolean
   /** Reads the applied state, which includes all entries of earlier terms. */
   get(key: Key): VersionedValue | undefined
   /**
@@ -60,6 +62,12 @@ export const ORACLE_KEY: Key = systemKey('oracle')
 const SPAN = 3_000 * TIMESTAMPS_PER_MS
 /** The span doubles while the oracle keeps missing its bounds, up to this factor. */
 const SPANS_MAX = 32
+/**
+ * On a full disk, the span grows to a share of the time for which the disk has been full. So the
+ * log's last file lasts for days. A crash skips the span, but that is at most this share of any TTL
+ * that is still running, because no new value could be written meanwhile.
+ */
+const FULL_DISK_SPAN = { share: 1 / 10, msMax: 3_600_000 }
 /** Replaces the span during a leadership transfer, because the successor skips what is left. */
 const TRANSFER_SPAN = 50 * TIMESTAMPS_PER_MS
 /** The least that a new oracle reserves, even if it starts ahead of its clock. */
@@ -141,6 +149,7 @@ export class Oracle {
       atMs: this.#deps.clock.now(),
       writeMs: 0,
       missedBounds: 0,
+      fullSinceMs: undefined,
       bound: 0,
       renewAt: 0,
       safePoint: record.safePoint,
@@ -247,7 +256,8 @@ export class Oracle {
   /** Writes the record if the reports have outdated it. `onDurable` runs only after that write. */
   advanceSafePoint(onDurable?: () => void): void {
     const state = this.#state
-    if (state === undefined) return
+    // A full disk collects no garbage, so the safe point can wait for the next bound.
+    if (state === undefined || state.range.isDiskFull) return
     const candidate = state.keeper.candidate(this.#deps.knownNodes(), this.#deps.clock.now())
     // An idle cluster stops writing once the safe point has passed all issued timestamps.
     const isBehind = state.safePoint.advancedTo(candidate.min(SafePoint.of(state.lastIssued + 1))) !== state.safePoint
@@ -290,6 +300,7 @@ export class Oracle {
 
   #take(state: LeaderState, count: number): Version {
     if (waitMsOf(state, 0) > WAIT_MS_MAX) return 0
+    this.#releaseIfRoomIsBack(state)
     if (state.next + count - 1 > state.bound && state.writing === 0) {
       state.missedBounds++
       this.#persist(state, undefined, count)
@@ -348,7 +359,7 @@ export class Oracle {
     // A process that pauses again and again would otherwise miss every bound. One miss is normal.
     const span = usual * Math.min(2 ** Math.max(0, state.missedBounds - 1), SPANS_MAX)
     // On a slow disk the bound must reach further, or it would expire before it is durable.
-    const reach = Math.max(span, 2 * state.writeMs * TIMESTAMPS_PER_MS)
+    const reach = Math.max(span, 2 * state.writeMs * TIMESTAMPS_PER_MS, this.#spanOnFullDisk(state))
     // An oracle that is ahead of its clock runs at half speed, and reserves only the time that it
     // has lost that way. So its crash leaves the next oracle no further ahead than it began itself.
     const lostMs = Math.ceil(Math.max((state.atMs - state.sinceMs) / 2, state.writeMs))
@@ -358,6 +369,20 @@ export class Oracle {
     this.#write(state, version, bound, (isApplied) => {
       if (isApplied) onDurable?.()
     })
+  }
+
+  #spanOnFullDisk(state: LeaderState): number {
+    if (!state.range.isDiskFull || state.range.isTransferring) return 0
+    state.fullSinceMs ??= state.atMs
+    const { share, msMax } = FULL_DISK_SPAN
+    return Math.floor(Math.min(share * (state.atMs - state.fullSinceMs), msMax)) * TIMESTAMPS_PER_MS
+  }
+
+  /** Gives a long span back, so that a crash cannot end the TTLs of new values early. */
+  #releaseIfRoomIsBack(state: LeaderState): void {
+    if (state.fullSinceMs === undefined || state.range.isDiskFull) return
+    state.fullSinceMs = undefined
+    this.#release(state)
   }
 
   /** Supersedes a write in flight. That one is earlier in the log, so its bound must not be used. */
@@ -396,6 +421,7 @@ export class Oracle {
 
   #scheduleTick(state: LeaderState): void {
     const tick = (): void => {
+      this.#releaseIfRoomIsBack(state)
       this.advanceSafePoint()
       this.#scheduleTick(state)
     }
@@ -451,6 +477,8 @@ interface LeaderState {
   writeMs: number
   /** How many bounds in a row had already expired when a request arrived. */
   missedBounds: number
+  /** When the first bound was written on the full disk. Undefined if there is room. */
+  fullSinceMs: number | undefined
   lastIssued: Version
   /** 0 until a record is applied in this term. */
   bound: Version

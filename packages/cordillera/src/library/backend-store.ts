@@ -65,11 +65,14 @@ export class BackendStore implements DatabaseStore {
   readonly coordinator: Coordinator
   readonly #backend: Backend
   readonly #release: () => Promise<void>
+  readonly #isDurable: boolean
   #pending = 0
   #busy: { waits: number; end: () => void } | undefined
   #onIdle: (() => void) | undefined
 
-  constructor(backend: Backend, release: () => Promise<void>) {
+  /** The writes of a durable store wait for a sync even if it shares a node that skips them. */
+  constructor(backend: Backend, release: () => Promise<void>, { isDurable } = { isDurable: true }) {
+    this.#isDurable = isDurable
     this.#backend = backend
     this.clock = backend.clock
     this.source = backend
@@ -80,7 +83,12 @@ export class BackendStore implements DatabaseStore {
       {
         clock: backend.clock,
         send: (call, isUrgent) =>
-          this.#run([], 0, () => call(backend.node.router, this.#deadlineMs(COORDINATION_TIMEOUT_MS)), isUrgent),
+          this.#run(
+            [],
+            0,
+            () => call(backend.node.router, this.#deadlineMs(COORDINATION_TIMEOUT_MS)).then(this.#durably),
+            isUrgent,
+          ),
         watch: (plan) => backend.node.router.watch(plan),
       },
       backend.node.router.random,
@@ -177,7 +185,7 @@ export class BackendStore implements DatabaseStore {
     return this.#run(mutations, inFlightBytes(bytes), () =>
       this.#backend.node.router.transactions
         .write(mutations, this.#deadlineMs(), undefined, fence)
-        .catch(rethrowNamingKey),
+        .then(this.#durably, rethrowNamingKey),
     )
   }
 
@@ -196,6 +204,26 @@ export class BackendStore implements DatabaseStore {
       })
     })
   }
+
+  async sync(): Promise<void> {
+    if (!this.#backend.skipsSyncs) return
+    await new Promise((resolve, reject) =>
+      this.#begin([], 0, (end) => void this.#sync().then(resolve, reject).then(end)),
+    )
+  }
+
+  /** The writes have taken effect, so a failure leaves open whether they will last. */
+  #sync(): Promise<void> {
+    const backend = this.#backend
+    return backend.node.sync().catch((error) => Promise.reject(stopped(backend.failure() ?? error, 'OUTCOME_UNKNOWN')))
+  }
+
+  get #syncsEachWrite(): boolean {
+    return this.#isDurable && this.#backend.skipsSyncs === true
+  }
+
+  readonly #durably = <Result>(result: Result): Result | Promise<Result> =>
+    this.#syncsEachWrite ? this.#sync().then(() => result) : result
 
   async checkWritable(span: KeySpan): Promise<void> {
     const { grants } = this.#backend
@@ -255,11 +283,22 @@ export class BackendStore implements DatabaseStore {
         this.#onIdle = resolve
       })
     }
-    await this.#release()
+    try {
+      // The node may stay open for other databases.
+      if (!this.#isDurable && this.#backend.failure() === undefined) await this.sync()
+    } finally {
+      await this.#release()
+    }
   }
 
   #written(key: Key, done: WriteDone, end: () => void): WriteDone {
     return (error, version) => {
+      if (error === undefined && this.#syncsEachWrite) {
+        void this.#sync()
+          .then(() => done(undefined, version), done)
+          .then(end)
+        return
+      }
       done(error && namingKey(this.#withReason(error), key), version)
       end()
     }
@@ -271,7 +310,7 @@ export class BackendStore implements DatabaseStore {
       bytes += mutation.key.length + (mutation.kind === 'put' ? mutation.value.length : 0)
     }
     return this.#run(change.mutations, inFlightBytes(bytes), () =>
-      this.#backend.node.router.transactions.commit(change, this.#deadlineMs()),
+      this.#backend.node.router.transactions.commit(change, this.#deadlineMs()).then(this.#durably),
     )
   }
 

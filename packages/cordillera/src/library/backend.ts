@@ -6,7 +6,9 @@ import { OperationWindow } from './operation-window.js'
 
 /** A node in this process, or a client of a cluster. Several databases can share one. */
 export interface Backend {
-  readonly node: Pick<CordilleraNode, 'router' | 'snapshots' | 'config'>
+  readonly node: Pick<CordilleraNode, 'router' | 'snapshots' | 'config' | 'sync'>
+  /** True if the node acknowledges writes before they are durable. */
+  readonly skipsSyncs?: boolean
   /** Only a standalone node in this thread has these. */
   readonly syncReads?: CordilleraNode['syncReads'] | undefined
   readonly spans: Pick<StoredSpans, 'approximateBytes' | 'compact' | 'presplit' | 'resetHistory'>

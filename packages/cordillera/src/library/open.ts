@@ -43,9 +43,18 @@ export interface OpenOptions<K, V> extends Omit<DatabaseOptions<K, V>, keyof Mem
    * It cannot be combined with `exclusive`, `createIfMissing`, `acceptDamage` or a cluster.
    */
   readonly readOnly?: boolean | undefined
+  /**
+   * Set this to false to let writes resolve before the disk has synced them. Defaults to true.
+   *
+   * A crash of the process still loses nothing. A power failure can lose the writes of the last
+   * second, but never a part of a batch or transaction, and never a write that precedes one that
+   * survives. `sync: true` on a write makes it and all earlier ones durable, and so does `close()`.
+   * A member of a cluster refuses false with `BAD_REQUEST`. See `docs/durability.md`.
+   */
+  readonly sync?: boolean | undefined
 }
 
-const OPEN_OPTIONS = ['keyspace', 'exclusive', 'readOnly', 'cacheSize', 'writeBufferSize', ...MEMBER_OPTIONS]
+const OPEN_OPTIONS = ['keyspace', 'exclusive', 'readOnly', 'sync', 'cacheSize', 'writeBufferSize', ...MEMBER_OPTIONS]
 
 /**
  * Opens a database in the directory `location`, with a node inside this process. The node opens no
@@ -82,10 +91,11 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
   const { cacheSize, writeBufferSize, ...others } = options
   const memoryMiB = asBadRequest(() => memoryMiBOf(options))
   const { config, isMember, rest } = asBadRequest(() => splitMemberOptions(location, { ...others, memoryMiB }))
-  const { keyspace = DEFAULT_KEYSPACE, exclusive = false, readOnly = false, ...database } = rest
+  const { keyspace = DEFAULT_KEYSPACE, exclusive = false, readOnly = false, sync = true, ...database } = rest
   checkKeyspace(keyspace)
-  checkBooleans({ exclusive, readOnly })
-  if (isInMemory) refuseConflicts(`'${IN_MEMORY}'`, options, ['readOnly', 'compression', 'verifyTables'])
+  checkBooleans({ exclusive, readOnly, sync })
+  if (isMember && !sync) throw badRequest('a member of a cluster syncs every write; remove the option "sync"')
+  if (isInMemory) refuseConflicts(`'${IN_MEMORY}'`, options, ['readOnly', 'sync', 'compression', 'verifyTables'])
   if (readOnly) refuseConflicts('readOnly', options, ['exclusive', 'createIfMissing'])
   const sharedWith = exclusive || readOnly ? 'nobody' : isMember ? 'thread' : 'processes'
   if (options.multithreading && (isInMemory || sharedWith !== 'processes'))
@@ -99,7 +109,7 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
         config.verifiesTables,
       )
     if (isMember) return startMemberNode({ ...config, compression })
-    return startStandaloneNode(path, { ...config, compression, isShared: !exclusive })
+    return startStandaloneNode(path, { ...config, compression, isShared: !exclusive, skipsSyncs: !sync })
   }
   let started: Backend | undefined
   const startHere = async (path: string): Promise<Backend> => (started = await start(path))
@@ -118,7 +128,9 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
     const { backend, release } = await use(createIfMissing).catch((error) => {
       throw explainOpenFailure(error)
     })
-    const store = readOnly ? new ReadOnlyStore(backend, release) : new BackendStore(backend, release)
+    const store = readOnly
+      ? new ReadOnlyStore(backend, release)
+      : new BackendStore(backend, release, { isDurable: sync })
     try {
       if (config.verifiesTables && backend !== started)
         throw new LevelError('LEVEL_LOCKED', `${location} is open; close it first, or remove the option "verifyTables"`)

@@ -59,6 +59,7 @@ export class Sharer implements Backend {
   #takingOver: Promise<void> | undefined
   #stopping: Promise<void> | undefined
   #failure: Error | undefined
+  #ownerSkipsSyncs = false
   #refusals = 0
   #ownerlessSinceMs: number | undefined
   #onFailure: (error: unknown) => void = () => {}
@@ -85,6 +86,11 @@ export class Sharer implements Backend {
     return this.#owned?.syncReads
   }
 
+  /** A new owner syncs whatever the previous one has left, so only the latest one matters. */
+  get skipsSyncs(): boolean {
+    return this.#owned?.skipsSyncs ?? this.#ownerSkipsSyncs
+  }
+
   failure(): Error | undefined {
     return this.#failure ?? this.#owned?.failure() ?? this.#client?.failure
   }
@@ -105,6 +111,9 @@ export class Sharer implements Backend {
       clock,
       greetingMs: timeoutMs,
       tryReachOwner: () => this.#tryReachOwner(),
+      onOwner: ({ skipsSyncs = false }) => {
+        this.#ownerSkipsSyncs = skipsSyncs
+      },
       onHeard: () => this.#restartSilence(),
       onFatal,
     })

@@ -26,7 +26,7 @@ import { OwnerTransport } from './sharing/owner-transport.js'
 
 /** Smaller than a server's, so that a small database stays small. A segment fits any value. */
 const LOG = { segmentBytes: 16 << 20, smallSegmentBytes: 256 << 10, prepareAfterMs: 250 }
-/** Cleaning limits its own time, but a write may wait for file descriptors until the node stops. */
+/** Cleaning limits its own time, but a write may wait for space or descriptors until the node stops. */
 const CLEANING_WAIT_MS = 5_000
 
 export interface StandaloneOptions {
@@ -38,14 +38,15 @@ export interface StandaloneOptions {
   /** Serve the other processes that open the directory. */
   readonly isShared?: boolean
   readonly memoryMiB?: number
+  readonly skipsSyncs?: boolean
 }
 
 /**
  * Starts a single-node cluster that opens no ports. An idle node lets the process exit, which is
- * safe because all acknowledged writes are durable.
+ * safe because all acknowledged writes are durable by then.
  */
 export async function startStandaloneNode(path: string, options: StandaloneOptions = {}): Promise<Backend> {
-  const { acceptsDamage = false, isShared = false, diskReserveBytes, logLevel = 'silent' } = options
+  const { acceptsDamage = false, isShared = false, skipsSyncs = false, diskReserveBytes, logLevel = 'silent' } = options
   const logger = await loggerOf(logLevel)
   const disk = planDisk(await volumeBytesAt(path), diskReserveBytes)
   const memory = planMemory(options.memoryMiB ?? EMBEDDED_MEMORY_MIB, processMemory(), disk)
@@ -60,18 +61,36 @@ export async function startStandaloneNode(path: string, options: StandaloneOptio
       // There is no other copy, so open what is left. Reads of lost keys fail.
       ClassicLevelEngine.open(state, { mayCreate, toleratesLoss: !acceptsDamage, logger, ...engine }),
     )
-  const start = async (clock: SystemClock) => startOnce(await take(), clock, { path, memory, isShared, disk, logger })
+  const start = async (clock: SystemClock) =>
+    startOnce(await take(), clock, { path, memory, isShared, skipsSyncs, disk, logger })
   const backend = await embedStandalone(async (clock) =>
     cleaningAtStop(await startWithRepair({ path, acceptsDamage, log: LOG }, logger, () => start(clock)), clock),
   )
   await keepingAlive(clean(backend.node, backend.clock, 'afterStart'))
-  return backend
+  if (skipsSyncs) syncBeforeExit(backend.node)
+  return { skipsSyncs, ...backend }
+}
+
+/** The running nodes that skip syncs. They share one listener, because Node.js warns of many. */
+const syncedAtExit = new Set<RunningNode['node']>()
+
+/** The node's timers do not keep the process alive, so it could exit before the next sync. */
+function syncBeforeExit(node: RunningNode['node']): void {
+  if (syncedAtExit.size === 0) process.once('beforeExit', syncAll)
+  syncedAtExit.add(node)
+}
+
+function syncAll(): void {
+  for (const node of syncedAtExit) keepingAlive(node.sync()).catch(() => {})
+  syncedAtExit.clear()
 }
 
 /** Commands and scheduled jobs end before any background job begins. */
 function cleaningAtStop(running: RunningNode, clock: Clock): RunningNode {
   const { node, pin } = running
   const stop = async (): Promise<void> => {
+    syncedAtExit.delete(node)
+    if (syncedAtExit.size === 0) process.off('beforeExit', syncAll)
     if (!pin.isGone()) await clean(node, clock, 'beforeClose')
     await running.stop()
   }
@@ -97,6 +116,7 @@ interface StartPlan {
   readonly path: string
   readonly memory: MemoryPlan
   readonly isShared: boolean
+  readonly skipsSyncs?: boolean
   readonly disk?: DiskPlan
   readonly logger?: Logger
 }
@@ -104,8 +124,8 @@ interface StartPlan {
 /** Closes the directory if it fails. */
 export async function startOnce(directory: NodeDirectory, clock: SystemClock, plan: StartPlan): Promise<RunningNode> {
   const { store } = defaultReplicasLimits
-  const { path, memory, isShared, disk = UNLIMITED_DISK, logger = silentLogger } = plan
-  const transport = new OwnerTransport(clock, memory.budgetBytes)
+  const { path, memory, isShared, skipsSyncs, disk = UNLIMITED_DISK, logger = silentLogger } = plan
+  const transport = new OwnerTransport(clock, memory.budgetBytes, skipsSyncs)
   let running: RunningNode | undefined
   // There is no other copy, so a write into a deleted file must not be acknowledged.
   const onLogSync = (): void => {
@@ -122,6 +142,7 @@ export async function startOnce(directory: NodeDirectory, clock: SystemClock, pl
         trustsClients: true,
         patience: STANDALONE_PATIENCE,
         restsWhenIdle: true,
+        skipsSyncs,
         replicas: {
           ...defaultReplicasLimits,
           ...memory.replicas,

@@ -10,10 +10,11 @@ export const waitLogger: Logger = {
   ...silentLogger,
   warn(event, fields) {
     if (event === 'waiting-for-cluster') warnOfWait(`open() waits for the cluster: ${fields?.reason}`)
-    if (event === 'log-descriptors-short' || event === 'state-descriptors-short') {
-      warnOfWait(
-        'Writes to a Cordillera database may have to wait, because this process has too many open files. Close some, or raise the limit (ulimit -n)',
-      )
-    }
+    if (event !== 'log-waiting' && event !== 'state-waiting') return
+    const reason =
+      fields?.lacking === 'space'
+        ? 'its disk is full. Free some space'
+        : 'this process has too many open files. Close some, or raise the limit (ulimit -n)'
+    warnOfWait(`Writes to a Cordillera database may have to wait, because ${reason}`)
   },
 }

@@ -2,12 +2,9 @@
 import type {} from 'abstract-level'
 import type { WhileLocked } from '../coordination/fencing.js'
 import type { CallOptions, KeyCallOptions, KeyPrefix, Staleness } from '../options/read-options.js'
-import type { TimeToLive, VersionListener, WriteCondition } from '../options/write-options.js'
+import type { Durability, TimeToLive, VersionListener, WriteCondition } from '../options/write-options.js'
 
-interface WriteExtras extends VersionListener, WhileLocked {
-  /** Has no effect, because every write is synced. */
-  sync?: boolean | undefined
-}
+interface WriteExtras extends VersionListener, WhileLocked, Durability {}
 
 interface ReadHints {
   /** Has no effect. */
@@ -32,7 +29,7 @@ declare module 'abstract-level' {
   interface AbstractChainedBatchPutOptions<TDatabase, K, V> extends WriteCondition, TimeToLive {}
   interface AbstractChainedBatchDelOptions<TDatabase, K> extends WriteCondition {}
   interface AbstractChainedBatchWriteOptions extends Pick<KeyCallOptions<unknown>, 'signal'>, WriteExtras {}
-  interface AbstractClearOptions<K> extends KeyCallOptions<K>, KeyPrefix<K> {}
+  interface AbstractClearOptions<K> extends KeyCallOptions<K>, KeyPrefix<K>, Durability {}
   interface AbstractIteratorOptions<K, V> extends IteratorExtras<K, V> {}
   // biome-ignore lint/suspicious/noExplicitAny: this iterator has no values.
   interface AbstractKeyIteratorOptions<K> extends IteratorExtras<K, any> {}

@@ -33,7 +33,7 @@ export const OPTIONS = {
   clear: RANGE,
   seek: ENCODINGS,
   sublevel: [...ENCODINGS, 'separator'],
-  transaction: ['isolation', 'signal', 'onVersion', 'while'],
+  transaction: ['isolation', 'signal', 'onVersion', 'while', 'sync'],
   watch: [...SELECTION, 'since', 'initial'],
   mirror: [...SELECTION, 'maxBytes'],
   onDisk: [...ENCODINGS, 'signal'],

@@ -15,6 +15,8 @@ export function checkDatabaseOptions(options: object, own: readonly string[]): v
     if (LEVELDB_TUNING.includes(name)) throw badRequest(`Cordillera tunes LevelDB itself; remove the option "${name}"`)
     if (name === 'compression' && !own.includes(name))
       throw badRequest('each node decides whether it compresses its data; remove the option "compression"')
+    if (name === 'sync' && !own.includes(name))
+      throw badRequest('a cluster syncs every write; remove the option "sync"')
     if (name === 'multithreading' && !value)
       throw badRequest('threads share a database by default; replace "multithreading: false" with "exclusive: true"')
     const meant = known.includes(name) ? undefined : nearest(name, known)

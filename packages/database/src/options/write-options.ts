@@ -38,7 +38,15 @@ export interface VersionListener {
   readonly onVersion?: ((version: number) => void) | undefined
 }
 
-export interface AddOptions<K> extends KeyCallOptions<K>, WhileLocked {
+export interface Durability {
+  /**
+   * In a database that was opened with `sync: false`, true makes this write and all earlier ones
+   * durable before the call resolves. Other databases sync every write, even if this is false.
+   */
+  sync?: boolean | undefined
+}
+
+export interface AddOptions<K> extends KeyCallOptions<K>, WhileLocked, Durability {
   /**
    * If this call creates the counter, it expires after this many milliseconds. By default never.
    */
@@ -47,7 +55,7 @@ export interface AddOptions<K> extends KeyCallOptions<K>, WhileLocked {
   readonly keyEncoding?: unknown
 }
 
-export interface TouchOptions<K> extends KeyCallOptions<K>, WriteCondition, WhileLocked {
+export interface TouchOptions<K> extends KeyCallOptions<K>, WriteCondition, WhileLocked, Durability {
   /** Defaults to the key encoding of the database or sublevel. */
   readonly keyEncoding?: unknown
 }

@@ -37,6 +37,11 @@ export interface DatabaseStore {
   write(operations: readonly WriteOperation[], fence?: Fence): Promise<Version>
   /** Resolves to the sum of an `add`, or to the version of a `touch`. */
   modify(key: Key, step: ModifyStep, options: ModifyOptions): Promise<number>
+  /**
+   * Makes all acknowledged writes durable, or rejects with `OUTCOME_UNKNOWN`. A store may leave
+   * this out if they always are.
+   */
+  sync?(): Promise<void>
   /** Only a read-only store has this. It throws `LEVEL_READONLY`. */
   assertWritable?(): void
   /** Rejects if the user lacks write access to a part of the span. */

@@ -1,10 +1,10 @@
 import { badRequest, type Clock, nextTurn } from '@cordillera/base'
 import type { Isolation } from '@cordillera/router'
 import type { WhileLocked } from '../coordination/fencing.js'
-import type { VersionListener } from '../options/write-options.js'
+import type { Durability, VersionListener } from '../options/write-options.js'
 
 /** These apply to the whole transaction. Calls on `tx` refuse `while` and `onVersion`. */
-export interface TransactionOptions extends VersionListener, WhileLocked {
+export interface TransactionOptions extends VersionListener, WhileLocked, Durability {
   /**
    * Defaults to `'snapshot'`, which commits only if no one else has changed the keys that it
    * writes. `'serializable'` also checks the keys and ranges that it has read, including absent
@@ -62,6 +62,8 @@ export class TransactionScope {
   readonly batches = new Set<{ readonly length: number }>()
   /** The proxy that the transaction's function gets. */
   tx: object | undefined
+  /** One of the calls had `sync: true`, which then applies to the commit. */
+  wantsSync = false
   readonly #events: (() => void)[] = []
   readonly #failures: { error: unknown; isHandled(): boolean }[] = []
   #pending = 0

@@ -58,6 +58,7 @@ export async function transact<Tx extends Viewed, Result>(
       scope = new TransactionScope(deps.db, clock)
       return outerWrites.attempt(() => attempt(deps, view, scope, signal, run))
     })
+    if (options.sync || scope.wantsSync) await deps.store.sync?.()
     scope.emitEvents()
     return result
   }

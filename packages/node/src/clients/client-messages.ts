@@ -90,3 +90,6 @@ export const RANGES = defineCall({
 
 /** Asks a client to report its snapshots to the oracle now. A lost call only costs time. */
 export const REPORT_SNAPSHOTS = defineCall({ name: 'report-snapshots', request: v.null(), reply: schema.nothing })
+
+/** Makes the acknowledged writes durable, on a node that skips syncs. */
+export const SYNC = defineCall({ name: 'sync', request: v.null(), reply: schema.nothing, allowed: 'all-clients' })

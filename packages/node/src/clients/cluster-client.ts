@@ -42,6 +42,7 @@ import {
   READABLE_SPANS,
   REPORT_SNAPSHOTS,
   SPANS_MAX,
+  SYNC,
 } from './client-messages.js'
 import { ClusterAddresses } from './cluster-addresses.js'
 import { renewingLinks } from './renewing-links.js'
@@ -205,6 +206,11 @@ export class ClusterClient {
       from = page.length < SPANS_MAX ? null : page.at(-1)!.end
     }
     return spans
+  }
+
+  /** See `CordilleraNode.sync`. It waits through restarts of the only node. */
+  async sync(): Promise<void> {
+    await this.#askUntil(SYNC, null, Number.POSITIVE_INFINITY)
   }
 
   /** Tries the nodes in turn, until one of them answers or denies the call. */

@@ -8,7 +8,7 @@ const MIB = 1 << 20
 class World {
   readonly clock = new ManualClock()
   readonly disk = new MemoryDisk({ clock: this.clock, capacityBytes: 100 * MIB })
-  readonly storeMonitor = { freeBytes: 0, isShort: false, isRoomWanted: false }
+  readonly storeMonitor = { freeBytes: 0, isShort: false, isRoomWanted: false, isLogBlocked: false }
   readonly state = { compactionBytes: 7 * MIB }
   volumeBytes = Number.POSITIVE_INFINITY
   readonly ballast = new Ballast({
@@ -38,6 +38,13 @@ it('grows to what a compaction needs, and only while there is plenty of room', a
   // It stops when only twice its final size is free.
   w.state.compactionBytes = 40 * MIB
   expect(await w.measure('ample', 30)).toBe(20)
+})
+
+it('gives its space to a log that waits for some', async () => {
+  const w = new World()
+  expect(await w.measure('ample', 10)).toBe(8)
+  w.storeMonitor.isLogBlocked = true
+  expect(await w.measure('short')).toBe(0)
 })
 
 it('takes at most a sixteenth of a small volume', async () => {

@@ -5,7 +5,7 @@ import type { Disk, StateCleaner } from '@cordillera/storage'
 export interface BallastDeps {
   readonly disk: Disk
   readonly logger: Logger
-  readonly storeMonitor: Pick<StoreMonitor, 'freeBytes' | 'isShort' | 'isRoomWanted'>
+  readonly storeMonitor: Pick<StoreMonitor, 'freeBytes' | 'isShort' | 'isRoomWanted' | 'isLogBlocked'>
   readonly cleaner: Pick<StateCleaner, 'compactionBytes'>
 }
 
@@ -21,9 +21,9 @@ const PLENTY_FACTOR = 2
  * A file that reserves disk space for the store. An administrator may delete it at any time.
  *
  * Opening the state database, flushing deletes and compacting all write before they free space. The
- * ballast is removed when one of them does not fit. While space is plentiful, it grows in small
- * steps to the size that a compaction needs, up to the default reserve. It shrinks with the
- * database.
+ * ballast is removed when one of them does not fit, or when the log waits for space. While space is
+ * plentiful, it grows in small steps to the size that a compaction needs, up to the default
+ * reserve. It shrinks with the database.
  */
 export class Ballast {
   readonly #deps: BallastDeps
@@ -42,13 +42,14 @@ export class Ballast {
   /** Takes one step. A failed step is retried after the next measurement. */
   onMeasured(volumeBytes: number): void {
     const { storeMonitor, cleaner } = this.#deps
-    const { freeBytes, isShort, isRoomWanted } = storeMonitor
+    const { freeBytes, isShort, isRoomWanted, isLogBlocked } = storeMonitor
     const bytesMax = defaultReserveBytes(volumeBytes)
     const wantedBytes = Math.min(cleaner.compactionBytes, bytesMax)
     const hasPlenty = !isShort && freeBytes > PLENTY_FACTOR * wantedBytes
     const isTooLarge = this.bytes > 2 * wantedBytes + STEP_BYTES
+    const isNeeded = (isRoomWanted || isLogBlocked) && this.#bytes !== 0
     // If the database has shrunk, releasing the surplus may let the node accept writes again.
-    if ((isRoomWanted && this.#bytes !== 0) || (isTooLarge && isShort)) this.#run(() => this.#release())
+    if (isNeeded || (isTooLarge && isShort)) this.#run(() => this.#release())
     else if (isTooLarge || (hasPlenty && this.bytes < wantedBytes)) this.#run(() => this.#resize(wantedBytes, bytesMax))
     else if (this.#bytes === undefined) this.#run(() => this.#find())
   }

@@ -60,7 +60,7 @@ export class SpaceReclaimer {
     const { clock, stateStore, storeMonitor } = this.#deps
     const { cleaner } = stateStore
     if (this.#isRunning) {
-      // Another program has filled the disk during the job, whose next write would stop the store.
+      // Another program has filled the disk during the job, whose next write would wait for it.
       if (storeMonitor.freeBytes < FULL_BYTES) storeMonitor.isRoomWanted = true
       return
     }

@@ -33,13 +33,15 @@ class World {
   readonly reports: StoreReport[] = []
   readonly dead: CordilleraError[] = []
   probes = 0
-  readonly stats = { writingForMs: 0, spaceShort: false, descriptorsShort: false }
+  readonly stats = { writingForMs: 0, spaceShort: false, lacking: undefined as string | undefined }
   readonly flusher = { unflushedBytes: 0, intentBytes: 0 }
   readonly monitor = new StoreMonitor({
     nodeId: 1,
     clock: this.clock,
     logger: silentLogger,
+    disk: { freeBytesNow: () => Number.POSITIVE_INFINITY },
     log: {
+      preparedBytes: 1 << 20,
       probe: () => {
         this.probes++
       },
@@ -224,7 +226,7 @@ describe('store health', () => {
 
   it('reports a stall but does not stop while the log waits for a file descriptor', async () => {
     const w = new World()
-    w.stats.descriptorsShort = true
+    w.stats.lacking = 'descriptors'
     await w.ticks(1_000, true)
     expect([w.monitor.report.condition, w.dead]).toEqual(['stalled', []])
   })

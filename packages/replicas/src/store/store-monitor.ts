@@ -2,7 +2,7 @@ import { type Clock, CordilleraError, type Logger, type NodeId, type ReplicaId }
 import { ENTRY_HEADER_BYTES, type Entry, EntryType, type Message, type RaftGroup } from '@cordillera/raft-core'
 import { type Descriptor, entryHoldsPut, holdsPut, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { RangeRequest, RefusedReply } from '@cordillera/rpc'
-import type { FlushControl, RaftLog, StateCleaner } from '@cordillera/storage'
+import type { Disk, FlushControl, RaftLog, StateCleaner } from '@cordillera/storage'
 import { isQuorumOf } from '../membership.js'
 import { defaultStoreHealthLimits, type StoreCondition, StoreHealth, type StoreHealthLimits } from './store-health.js'
 import { defaultReserveBytes, type SpaceLevel, type SpaceNeeds, StoreSpace } from './store-space.js'
@@ -35,7 +35,8 @@ interface StoreMonitorDeps {
   readonly nodeId: NodeId
   readonly clock: Clock
   readonly logger: Logger
-  readonly log: Pick<RaftLog, 'stats' | 'probe' | 'unpreparedBytes'>
+  readonly disk: Pick<Disk, 'freeBytesNow'>
+  readonly log: Pick<RaftLog, 'stats' | 'probe' | 'preparedBytes' | 'unpreparedBytes'>
   readonly flusher: Pick<FlushControl, 'unflushedBytes' | 'intentBytes'>
   readonly cleaner: Pick<StateCleaner, 'compactionBytes'>
   readonly limits: StoreLimits
@@ -60,6 +61,11 @@ const CRAMPED_MS = 60_000
  * this much earlier. Otherwise a step could leave no room to compact, even after deletes.
  */
 const COMPACTION_SLACK_BYTES = 3 << 20
+/**
+ * The share of a log segment that is admitted on an old figure of free space. The log has allocated
+ * its next segment, so this much still fits if another program has just filled the disk.
+ */
+const UNCHECKED_SHARE = 1 / 4
 
 /**
  * Tracks the local disk, and the other nodes' disks as they report them (decision 0003).
@@ -79,6 +85,8 @@ export class StoreMonitor {
   #isAnyShort = false
   #syncedAtMs: number
   #crampedUntilMs = Number.NEGATIVE_INFINITY
+  /** The size of the writes that have arrived since free space was last measured or checked. */
+  #uncheckedBytes = 0
   /** Asks for the ballast to be removed, so that deletes can be flushed and compacted. */
   isRoomWanted = false
   readonly counts = { writesRefused: 0, leadershipsShed: 0 }
@@ -125,9 +133,19 @@ export class StoreMonitor {
     return this.#space.shortBytes
   }
 
-  /** Whether a flush fits on the disk. A failed flush would stop the store. */
+  /** Whether a flush fits on the disk. Without flushes, the log cannot reuse its files. */
   get canFlush(): boolean {
     return this.#space.canFlush
+  }
+
+  /** Whether a write to the log is waiting for space. */
+  get isLogBlocked(): boolean {
+    return this.#deps.log.stats.lacking === 'space'
+  }
+
+  /** Whether each entry of the range uses up log space that this store or a quorum cannot regain. */
+  isExhausting(descriptor: Descriptor): boolean {
+    return this.#isAnyShort && !(this.canFlush && this.#hasQuorumWith(descriptor, 'short', true))
   }
 
   /** Whether the store could receive ranges of this size and still accept values afterwards. */
@@ -142,8 +160,16 @@ export class StoreMonitor {
   }
 
   onFreeBytes(freeBytes: number, ballastBytes = 0): void {
-    const isLogShort = this.#deps.log.stats.spaceShort
+    const isLogShort = this.#deps.log.stats.spaceShort || this.isLogBlocked
+    this.#uncheckedBytes = 0
     this.#space.onMeasured({ freeBytes, ballastBytes, isLogShort }, this.#needs())
+    this.#refresh(this.#health.condition)
+  }
+
+  /** Looks at the disk now, because another program may have filled it since the measurement. */
+  checkFreeBytes(): void {
+    this.#uncheckedBytes = 0
+    this.#space.onChecked(this.#deps.disk.freeBytesNow(), this.#needs())
     this.#refresh(this.#health.condition)
   }
 
@@ -151,9 +177,9 @@ export class StoreMonitor {
     const { clock, log, limits, onFatal } = this.#deps
     if (this.#health.condition === 'dead') return
     const nowMs = clock.now()
-    const { writingForMs: waitingMs, descriptorsShort } = log.stats
-    // A lack of file descriptors moves leaderships away, but must not stop the store.
-    const writingForMs = descriptorsShort ? Math.min(waitingMs, limits.deadSyncMs - 1) : waitingMs
+    const { writingForMs: waitingMs, lacking } = log.stats
+    // A lack of space or descriptors moves leaderships away, but must not stop the store.
+    const writingForMs = lacking ? Math.min(waitingMs, limits.deadSyncMs - 1) : waitingMs
     const condition = this.#health.check(nowMs, writingForMs)
     this.#space.onAccepted(this.#needs())
     this.#refresh(condition)
@@ -209,6 +235,8 @@ export class StoreMonitor {
   hasRoomFor({ core, descriptor }: { core: RaftGroup; descriptor: Descriptor }, request: RangeRequest): boolean {
     if (request.kind !== 'write' || core.role !== 'leader' || descriptor.rangeId === SYSTEM_RANGE_ID) return true
     const { block } = request
+    this.#uncheckedBytes += block.length
+    if (this.#uncheckedBytes > UNCHECKED_SHARE * this.#deps.log.preparedBytes) this.checkFreeBytes()
     const fits = this.#space.neededFor(block.length) <= this.freeBytes
     if (this.#isAnyShort || !fits) {
       const hasValue = holdsPut(block)

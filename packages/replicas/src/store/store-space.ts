@@ -104,6 +104,12 @@ export class StoreSpace {
     this.#admittedBytes += bytes
   }
 
+  /** Takes a look at the disk between two measurements. This never improves the level. */
+  onChecked(freeBytes: number, needs: SpaceNeeds): void {
+    this.#measured = { ...this.#measured, freeBytes: Math.min(freeBytes, this.freeBytes) }
+    this.onAccepted(needs)
+  }
+
   onMeasured(measured: SpaceMeasurement, needs: SpaceNeeds): SpaceLevel {
     this.#admittedBytes = 0
     this.#measured = measured

@@ -172,6 +172,7 @@ export class Stores {
         clock,
         random: new SeededRandom(nodeId),
         logger: silentLogger,
+        disk,
         log,
         stateStore,
         links: {

@@ -18,7 +18,6 @@ import { ClassicLevel, type OpenOptions } from 'classic-level'
 import { isError, messageOf } from '../errors.js'
 import { retryWhileHeld } from '../platform/held-by-others.js'
 import { makePrivate } from '../platform/private-directory.js'
-import { DescriptorWait } from '../platform/spare-descriptors.js'
 import { SystemClock } from '../platform/system-clock.js'
 import { HeldFiles } from './held-files.js'
 import { type Extent, IteratorMemory, joinExtents, LARGE_ROW_BYTES } from './iterator-memory.js'
@@ -26,6 +25,7 @@ import { type Database, LevelDbReads, readThreads } from './leveldb-reads.js'
 import { assertNothingLost, clearDamagedBlocks, LOST, readLostKeys, repairTables } from './repair-tables.js'
 import { TableVerifier, VERIFIED } from './table-verifier.js'
 import { WriteBuffers } from './write-buffers.js'
+import { WriteGate } from './write-gate.js'
 
 /**
  * The state database on a real disk: LevelDB through `classic-level`. Every batch is synced.
@@ -40,7 +40,7 @@ export class ClassicLevelEngine implements StateEngine {
   readonly #db: Database
   readonly #reads: LevelDbReads
   readonly #verifier: TableVerifier
-  readonly #descriptors: DescriptorWait
+  readonly #gate: WriteGate
   readonly #heldFiles: HeldFiles
   readonly #buffers: WriteBuffers
   readonly #iteratorMemory: IteratorMemory
@@ -114,7 +114,7 @@ export class ClassicLevelEngine implements StateEngine {
     newTableBytes = tableBytes(),
     logger?: Logger,
   ) {
-    this.#descriptors = new DescriptorWait(logger)
+    this.#gate = new WriteGate(db.location, logger)
     this.#db = db
     this.#verifier = verifier
     this.#reads = new LevelDbReads(db)
@@ -157,8 +157,8 @@ export class ClassicLevelEngine implements StateEngine {
     return this.#verifier.verify(spans)
   }
 
-  waitForDescriptors(isAllowed: boolean): void {
-    this.#descriptors.isAllowed = isAllowed
+  waitForResources(isAllowed: boolean): void {
+    this.#gate.mayWait = isAllowed
   }
 
   allowRepairs(owner: EngineOwner): void {
@@ -201,7 +201,7 @@ export class ClassicLevelEngine implements StateEngine {
       write: async () => {
         batch ??= this.#takeBatch()
         if (bytes >= LARGE_BATCH_BYTES) await this.#yieldToCompactions(bytes)
-        await this.#descriptors.untilSpare()
+        await this.#gate.pass(bytes)
         const full = batch
         batch = undefined
         await this.#write(full, bytes)
@@ -271,7 +271,7 @@ export class ClassicLevelEngine implements StateEngine {
   }
 
   async compact({ start, end }: { readonly start: Key; readonly end: Key }): Promise<void> {
-    await this.#descriptors.untilSpare()
+    await this.#gate.pass(0)
     // LevelDB rewrites a table of the last level only if a newer one overlaps it. So first turn the
     // write buffer into a table, and then delete two impossible keys at the ends of the span.
     const writtenBytes = this.#writtenBytes
@@ -296,7 +296,7 @@ export class ClassicLevelEngine implements StateEngine {
 
   async close(): Promise<void> {
     this.#isClosing = true
-    this.#descriptors.isAllowed = false
+    this.#gate.mayWait = false
     await Promise.allSettled(this.#writes)
     await this.#heldFiles.close()
     await this.#verifier.close()

@@ -148,3 +148,13 @@ describe('a file', () => {
     )
   })
 })
+
+it('tells a synced write that found no space from one whose sync has failed', async () => {
+  const full = (syscall: string) => () => Promise.reject(Object.assign(new Error(), { code: 'ENOSPC', syscall }))
+  const write = (datasync: () => Promise<void>) => {
+    const handle = { datasync, write: full('write') } as unknown as DiskHandle
+    return new NodeDiskFile(handle, handle).writeThrough([bytes('a')], 0)
+  }
+  await expect(write(async () => {})).rejects.toMatchObject({ syscall: 'write' })
+  await expect(write(full('fdatasync'))).rejects.toMatchObject({ syscall: 'fdatasync' })
+})

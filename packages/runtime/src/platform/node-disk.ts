@@ -1,10 +1,10 @@
 import { constants } from 'node:fs'
 import { type FileHandle, mkdir, open, readdir, rename, unlink } from 'node:fs/promises'
 import { join } from 'node:path'
-import { assert, CordilleraError } from '@cordillera/base'
+import { assert, CordilleraError, isOutOfSpace } from '@cordillera/base'
 import type { Disk, DiskFile, OpenFileOptions } from '@cordillera/storage'
 import { retryWhileHeld } from './held-by-others.js'
-import { measureVolume } from './volume.js'
+import { freeBytesAt, measureVolume } from './volume.js'
 
 /** A real directory as a `Disk`. It ignores subdirectories, and never retries a write or a sync. */
 export class NodeDisk implements Disk {
@@ -63,6 +63,10 @@ export class NodeDisk implements Disk {
 
   async freeBytes(): Promise<number> {
     return (await measureVolume(this.#path)).freeBytes
+  }
+
+  freeBytesNow(): number {
+    return freeBytesAt(this.#path)
   }
 
   async sizeBytes(): Promise<number> {
@@ -126,9 +130,14 @@ export class NodeDiskFile implements DiskFile {
   }
 
   async writeThrough(chunks: readonly Uint8Array[], position: number): Promise<void> {
-    if (this.#through !== undefined) return writeAll(this.#through, chunks, position)
-    await writeAll(this.#handle, chunks, position)
-    await this.#handle.datasync()
+    try {
+      await writeAll(this.#through ?? this.#handle, chunks, position)
+    } catch (error) {
+      // With `O_DSYNC`, the error may come from the sync. Linux then reports it on each handle.
+      if (this.#through !== undefined && isOutOfSpace(error)) await this.#handle.datasync()
+      throw error
+    }
+    if (this.#through === undefined) await this.#handle.datasync()
   }
 
   sync(): Promise<void> {

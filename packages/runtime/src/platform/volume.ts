@@ -1,3 +1,4 @@
+import { type StatsFs, statfsSync } from 'node:fs'
 import { statfs } from 'node:fs/promises'
 import { dirname } from 'node:path'
 
@@ -9,9 +10,21 @@ export interface Volume {
 
 const UNKNOWN: Volume = { sizeBytes: Number.POSITIVE_INFINITY, freeBytes: Number.POSITIVE_INFINITY }
 
-/** ramfs and some FUSE and network file systems report a size of 0. They count as unlimited. */
 export async function measureVolume(path: string): Promise<Volume> {
-  const { blocks, bavail, bsize } = await statfs(path)
+  return volumeOf(await statfs(path))
+}
+
+/** Blocks, and never throws. A volume that cannot be measured counts as unlimited. */
+export function freeBytesAt(path: string): number {
+  try {
+    return volumeOf(statfsSync(path)).freeBytes
+  } catch {
+    return UNKNOWN.freeBytes
+  }
+}
+
+/** ramfs and some FUSE and network file systems report a size of 0. They count as unlimited. */
+function volumeOf({ blocks, bavail, bsize }: StatsFs): Volume {
   return blocks === 0 ? UNKNOWN : { sizeBytes: blocks * bsize, freeBytes: bavail * bsize }
 }
 

@@ -19,8 +19,8 @@ export interface NodeDirectory {
   /** The node must stop once this is gone. */
   readonly pin: Pick<DirectoryPin, 'isGone' | 'goneError'>
   openEngine(how: { readonly replace: boolean }): Promise<StateEngine>
-  /** See `StateEngine.waitForDescriptors`. Only a directory whose node writes files has it. */
-  waitForDescriptors?(isAllowed: boolean): void
+  /** See `StateEngine.waitForResources`. Only a directory whose node writes files has it. */
+  waitForResources?(isAllowed: boolean): void
   /** Idempotent. */
   close(): Promise<void>
 }
@@ -88,8 +88,8 @@ export class DataDirectory implements NodeDirectory {
     return this.#engine
   }
 
-  waitForDescriptors(isAllowed: boolean): void {
-    if (!(this.#engine instanceof CordilleraError)) this.#engine.waitForDescriptors?.(isAllowed)
+  waitForResources(isAllowed: boolean): void {
+    if (!(this.#engine instanceof CordilleraError)) this.#engine.waitForResources?.(isAllowed)
   }
 
   /** Unlocks last, so that a failed node cannot write under the next owner. Idempotent. */

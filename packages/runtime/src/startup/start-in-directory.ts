@@ -69,16 +69,16 @@ export async function startInDirectory(
   const stop = async (): Promise<void> => {
     checks.cancel()
     checkDirectory()
-    directory.waitForDescriptors?.(false)
+    directory.waitForResources?.(false)
     await node.drain(DRAIN_TIMEOUT_MS)
     // A failed node leaves its files open. Its disk may be stalled, so limit the wait.
     await node.close().finally(() => waitAtMost(platform.clock, CLOSE_TIMEOUT_MS, directory.close()))
   }
-  if (directory.waitForDescriptors !== undefined && !hasSpareDescriptors()) {
+  if (directory.waitForResources !== undefined && !hasSpareDescriptors()) {
     // The node would accept writes, and then wait in its first flush.
     await stop().catch(() => {})
     throw tooManyOpenFiles('the database cannot be opened')
   }
-  directory.waitForDescriptors?.(true)
+  directory.waitForResources?.(true)
   return { node, pin, stop }
 }

@@ -23,6 +23,10 @@ export interface SimulatedClusterOptions {
   readonly isOneHost?: boolean
   readonly limits?: Partial<ReplicasLimits>
   readonly segmentBytes?: number
+  /** The size of a quiet log's segments. Default: `segmentBytes`. */
+  readonly smallSegmentBytes?: number | undefined
+  /** Only for a single node without checks, because it may lose committed entries. */
+  readonly skipsSyncs?: boolean
   readonly scrubMs?: number
   /** Only for a single node without clients. See `NodeConfig`. */
   readonly restsWhenIdle?: boolean
@@ -107,6 +111,7 @@ export class VirtualCluster {
         const isExpected =
           (checks?.upgradeChecker.isFinalizing && machine.release === THIS_RELEASE && TOO_OLD_ERRORS.test(text)) ||
           (machine.hasBadDisk && BAD_DISK_ERRORS.test(text)) ||
+          (machine.isStartingOnFullDisk && BAD_DISK_ERRORS.test(text)) ||
           (machine.isOutdated && ROLLBACK_ERRORS.test(text)) ||
           (event === 'peer-outdated' && this.machines.some(({ isOutdated }) => isOutdated))
         if (level === 'error' && !isExpected) this.failures.push(`${this.clock.now()} ${address} ${text}`)
@@ -122,6 +127,8 @@ export class VirtualCluster {
         refounding,
         limits,
         segmentBytes,
+        smallSegmentBytes: options.smallSegmentBytes ?? segmentBytes,
+        skipsSyncs: options.skipsSyncs,
         scrubMs,
         restsWhenIdle: options.restsWhenIdle,
         finalizeAfterMs: options.finalizeAfterMs,

@@ -38,6 +38,8 @@ interface SimulatedNodeOptions {
   readonly refounding: FoundingConfig
   readonly limits: ReplicasLimits
   readonly segmentBytes: number
+  readonly smallSegmentBytes: number
+  readonly skipsSyncs: boolean | undefined
   readonly scrubMs: number
   readonly restsWhenIdle: boolean | undefined
   readonly finalizeAfterMs: number | undefined
@@ -161,7 +163,7 @@ export class SimulatedNode {
   }
 
   #launch(founding: FoundingConfig): void {
-    const { host, limits, random, segmentBytes, scrubMs, checks } = this.#options
+    const { host, limits, random, segmentBytes, smallSegmentBytes, skipsSyncs, scrubMs, checks } = this.#options
     host.powerOn()
     this.release = this.installed
     const process = new ProcessClock(this.clock)
@@ -178,8 +180,10 @@ export class SimulatedNode {
         replicas: limits,
         scrubMs,
         restsWhenIdle: this.#options.restsWhenIdle,
+        skipsSyncs,
         log: {
           segmentBytes,
+          smallSegmentBytes,
           ...(checks ? { cacheBytesMax: LOG_CACHE_BYTES_MAX } : { prepareAfterMs: PREPARE_AFTER_MS }),
         },
         state: {
@@ -284,9 +288,13 @@ export class SimulatedNode {
     this.clock.defer(() => this.engine.releaseWrites())
   }
 
+  /** A full disk does not count as bad. It may fail a start, but must not stop a running node. */
   fillDisk(bytesLeft: number): void {
-    this.hasBadDisk = true
     this.logDisk.capacityBytes = this.logDisk.usedBytes + bytesLeft
+  }
+
+  get isStartingOnFullDisk(): boolean {
+    return this.#status.kind === 'starting' && Number.isFinite(this.logDisk.capacityBytes)
   }
 
   emptyDisk(): void {

@@ -15,6 +15,8 @@ export interface Disk {
   syncDirectory(): Promise<void>
   /** Space available to this process. Infinity if unlimited. */
   freeBytes(): Promise<number>
+  /** Like {@link freeBytes}, but blocks for the few microseconds that it usually takes. */
+  freeBytesNow(): number
   /** Size of the whole file system. Infinity if unlimited. */
   sizeBytes(): Promise<number>
 }
@@ -31,7 +33,10 @@ export interface DiskFile {
   read(target: Uint8Array, position: number): Promise<number>
   /** The chunks must not change until the promise resolves. */
   write(chunks: readonly Uint8Array[], position: number): Promise<void>
-  /** Writes and syncs these bytes. Does not sync other writes. */
+  /**
+   * Writes and syncs these bytes. Does not sync other writes. The `syscall` of an error is
+   * `'write'` only if no sync has failed.
+   */
   writeThrough(chunks: readonly Uint8Array[], position: number): Promise<void>
   /** `fdatasync`: makes all earlier writes durable. */
   sync(): Promise<void>

@@ -6,7 +6,10 @@ import { MemoryFile } from './memory-file.js'
 /** The unsynced data that survives a crash. `all` means that only the process died. */
 export type CrashKeeps = 'all' | 'none' | Random
 
-export type DiskOperation = Exclude<keyof Disk | keyof DiskFile, 'freeBytes' | 'sizeBytes' | 'writeThrough' | 'close'>
+export type DiskOperation = Exclude<
+  keyof Disk | keyof DiskFile,
+  'freeBytes' | 'freeBytesNow' | 'sizeBytes' | 'writeThrough' | 'close'
+>
 
 export interface Fault {
   readonly operation: DiskOperation
@@ -126,7 +129,11 @@ export class MemoryDisk implements Disk {
   }
 
   freeBytes(): Promise<number> {
-    return Promise.resolve(Math.max(0, this.capacityBytes - this.usedBytes))
+    return Promise.resolve(this.freeBytesNow())
+  }
+
+  freeBytesNow(): number {
+    return Math.max(0, this.capacityBytes - this.usedBytes)
   }
 
   /**
@@ -229,7 +236,7 @@ export class MemoryDisk implements Disk {
         this.#inFlightWrites.delete(inFlight)
         if (!Buffer.concat(chunks).equals(bytes)) throw diskError('EINVAL', 'a chunk changed while it was written')
         const growth = Math.max(0, position + bytes.length - file.size)
-        if (growth > 0 && this.usedBytes + growth > this.capacityBytes) throw diskError('ENOSPC', 'the disk is full')
+        if (growth > 0 && growth > this.freeBytesNow()) throw diskError('ENOSPC', 'the disk is full')
         file.write(bytes, position)
       })
     }
@@ -276,7 +283,7 @@ export class MemoryDisk implements Disk {
           if (code) throw diskError(code, `${operation} of ${name} failed`)
           resolve(action())
         } catch (error) {
-          reject(error)
+          reject(Object.assign(error as Error, { syscall: operation }))
         }
       }
       const latencyMs = this.#latencyMs(operation, bytes)

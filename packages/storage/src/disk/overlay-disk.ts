@@ -50,6 +50,10 @@ export class OverlayDisk implements Disk {
     return Number.POSITIVE_INFINITY
   }
 
+  freeBytesNow(): number {
+    return Number.POSITIVE_INFINITY
+  }
+
   async sizeBytes(): Promise<number> {
     return Number.POSITIVE_INFINITY
   }

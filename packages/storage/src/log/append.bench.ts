@@ -32,6 +32,7 @@ function realDisk(directory: string): Disk {
     rename: (from, to) => rename(at(from), at(to)),
     remove: (name) => rm(at(name)),
     sizeBytes: () => Promise.resolve(Number.POSITIVE_INFINITY),
+    freeBytesNow: () => Number.POSITIVE_INFINITY,
     freeBytes: () => Promise.resolve(Number.POSITIVE_INFINITY),
     syncDirectory: async () => {
       const handle = await open(directory, 'r')

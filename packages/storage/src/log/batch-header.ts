@@ -6,7 +6,7 @@ import { writeIntegers } from './record.js'
 import { roundUpToSector, tryReadU53, writeU53 } from './segment-format.js'
 
 /**
- * The header of a batch, the unit of one synced write. The next batch's header repeats it, so
+ * The header of a batch, the unit of one write. The next batch's header repeats it, so
  * damage can still be attributed to groups if the original is lost. Decoding never throws.
  *
  * | offset | size | field |
@@ -41,8 +41,14 @@ export interface BatchSummary {
   readonly groups: readonly ReplicaId[]
 }
 
-/** Only `data` batches have records. After an `end`, the log continues in the next segment. */
-export const BatchKind = { data: 0, seal: 1, end: 2 } as const
+/**
+ * - `data` has records.
+ * - `seal` is empty.
+ * - `end` is empty too, and the log continues in the next segment.
+ * - `early` is like `data`, but was written before the previous batch was durable. Every other kind
+ *   proves that all batches before it were durable.
+ */
+export const BatchKind = { data: 0, seal: 1, end: 2, early: 3 } as const
 export type BatchKind = (typeof BatchKind)[keyof typeof BatchKind]
 
 const BATCH_MAGIC = 0x54414243 // "CBAT"
@@ -146,5 +152,5 @@ function tryReadGroups(buffer: Buffer, at: number, count: number): ReplicaId[] |
 }
 
 function isBatchKind(kind: number): kind is BatchKind {
-  return kind <= BatchKind.end
+  return kind <= BatchKind.early
 }

@@ -10,14 +10,16 @@ import {
   emptyBatchBytes,
   writeBatchHeader,
 } from './batch-header.js'
+import { isRefusedWrite } from './log-failure.js'
 import { type Layout, layOut, type PendingRecord, pendingBytes, type RecordOwner } from './pending-record.js'
 import type { Recovered } from './recovery.js'
+import type { ResourceWait } from './resource-wait.js'
 import type { Run } from './run-table.js'
 import { roundUpToSector, SEGMENT_HEADER_BYTES } from './segment-format.js'
 import type { SegmentPool } from './segment-pool.js'
 import { type Segment, type SegmentTable, truncateSegment } from './segment-table.js'
 
-/** Describes one synced write. */
+/** Describes the write of one batch, together with its sync if it has one. */
 export interface SyncSample {
   readonly durationMs: number
   readonly records: number
@@ -31,10 +33,19 @@ export interface WrittenBatch {
   readonly groups: readonly RecordOwner[]
 }
 
+interface BatchPlan {
+  readonly kind: BatchKind
+  readonly groups: readonly RecordOwner[]
+  readonly bytesMax: number
+  readonly records: number
+  readonly isSynced: boolean
+}
+
 export interface BatchWriterOptions {
   readonly clock: Clock
   readonly segments: SegmentTable
   readonly pool: SegmentPool
+  readonly wait: ResourceWait
   readonly segmentBytes: number
   readonly batchBytesMax: number
   readonly onSync: (sample: SyncSample) => void
@@ -57,7 +68,7 @@ const SMALL_SEGMENTS_MAX = 16
 const QUIET_MS = { first: 30_000, max: 16 * 60_000 }
 
 /**
- * Writes batches. A batch starts only after the previous one is durable.
+ * Writes batches. A batch starts only after the previous one is durable, or else is marked `early`.
  *
  * Each batch names the oldest segment that recovery needs. Older segments are released once that
  * batch and one more are durable, so losing the last batch never sends recovery to a deleted file.
@@ -78,22 +89,28 @@ export class BatchWriter {
   #busyAtMs: number
   #quietMs = QUIET_MS.first
   /** Start time of the current write, or of the wait for its segment. */
-  writingSince: number | undefined
+  #writingSinceMs: number | undefined
+  /** When the oldest batch that is not durable yet was written. */
+  unsyncedSinceMs: number | undefined
+  /** The number of the last durable batch, or 0. */
+  durableBatch: number
   /** The records written since the log was opened. */
-  durableRecords = 0
+  writtenRecords = 0
 
   constructor(options: BatchWriterOptions, start: Recovered) {
     this.#options = options
     this.#position = start.position ?? SEGMENT_HEADER_BYTES
     this.#number = start.nextNumber
+    this.durableBatch = start.nextNumber - 1
     this.#previous = start.previous
     this.#openedAtMs = options.clock.now()
     this.#busyAtMs = this.#openedAtMs
   }
 
-  /** The number of the last durable batch, or 0. */
-  get durableBatch(): number {
-    return this.#number - 1
+  /** The age of the current write, or 0. A wait for resources counts only while it lasts. */
+  get writingForMs(): number {
+    const { clock, wait } = this.#options
+    return this.#writingSinceMs === undefined ? 0 : clock.now() - Math.max(this.#writingSinceMs, wait.endedAtMs)
   }
 
   /** The offset of the next batch in the active segment. */
@@ -102,7 +119,7 @@ export class BatchWriter {
   }
 
   get isSealed(): boolean {
-    return this.#previous === undefined || this.#previous.kind !== BatchKind.data
+    return this.#previous?.kind !== BatchKind.data && this.#previous?.kind !== BatchKind.early
   }
 
   get isQuiet(): boolean {
@@ -122,8 +139,8 @@ export class BatchWriter {
     return offset < this.#position || sequence !== this.#options.segments.active.sequence
   }
 
-  /** Writes and syncs as many records from `start` as fit in one batch. */
-  async write(records: readonly PendingRecord[], start: number): Promise<WrittenBatch> {
+  /** Writes as many records from `start` as fit in one batch. */
+  async write(records: readonly PendingRecord[], start: number, wantsSync: boolean): Promise<WrittenBatch> {
     if (this.hasOutgrownSegment) await this.#rollOver()
     let plan = this.#plan(records, start)
     if (plan.end === start) {
@@ -132,7 +149,10 @@ export class BatchWriter {
       assert(plan.end > start, 'every record fits in a segment of its own')
     }
     const { groups, end, bytesMax } = plan
-    await this.#write(BatchKind.data, groups, bytesMax, end - start, (layout) => {
+    const kind = this.unsyncedSinceMs === undefined ? BatchKind.data : BatchKind.early
+    // Recovery recognizes a used segment by its first batch, so none may overtake that one.
+    const isSynced = wantsSync || this.#position === SEGMENT_HEADER_BYTES
+    await this.#write({ kind, groups, bytesMax, records: end - start, isSynced }, (layout) => {
       const pendingBefore = pendingRecordsOf(groups)
       for (let i = start; i < end; i++) layOut(records[i]!, layout)
       // Recovery blames damage on the groups in the header. Any other would lose records silently.
@@ -146,12 +166,27 @@ export class BatchWriter {
   async seal(): Promise<void> {
     const bytes = emptyBatchBytes(this.#previous?.groups.length ?? 0) + emptyBatchBytes(0)
     if (bytes > this.#room || this.hasOutgrownSegment) await this.#rollOver()
-    else await this.#write(BatchKind.seal, [], bytes, 0, () => {})
+    else await this.#writeEmpty(BatchKind.seal)
+  }
+
+  /** Makes the written batches durable. Those of earlier segments were synced before their end. */
+  async sync(): Promise<void> {
+    if (this.unsyncedSinceMs === undefined) return
+    const outerSinceMs = this.#writingSinceMs
+    this.#writingSinceMs ??= this.#options.clock.now()
+    await this.#options.segments.active.file.sync()
+    this.#writingSinceMs = outerSinceMs
+    this.#onSynced()
+  }
+
+  #onSynced(): void {
+    this.unsyncedSinceMs = undefined
+    this.durableBatch = this.#number - 1
   }
 
   /**
    * The log leaves a file where its zeroed part ends, if the next one is ready. Otherwise the file
-   * grows, up to `segmentBytes`. That is slower, and would fail on a full disk. A file of the target
+   * grows, up to `segmentBytes`. That is slower, and has to wait on a full disk. A file of the target
    * size does not wait for a next one that is held back, because a short run would never get it.
    */
   get #room(): number {
@@ -216,17 +251,20 @@ export class BatchWriter {
     return { end, groups, bytesMax }
   }
 
+  async #writeEmpty(kind: BatchKind): Promise<void> {
+    if (this.unsyncedSinceMs !== undefined) await this.sync()
+    const bytesMax = emptyBatchBytes(this.#previous?.groups.length ?? 0)
+    await this.#write({ kind, groups: [], bytesMax, records: 0, isSynced: true }, () => {})
+  }
+
   async #write(
-    kind: BatchKind,
-    groups: readonly RecordOwner[],
-    bytesMax: number,
-    records: number,
+    { kind, groups, bytesMax, records, isSynced }: BatchPlan,
     fill: (layout: Layout) => void,
   ): Promise<void> {
     const { segments, clock } = this.#options
     const { active } = segments
     const { sequence } = active
-    this.#assertFollowsPrevious(sequence)
+    this.#assertFollowsPrevious(sequence, kind)
     this.#isWriting = true
     const headerBytes = batchHeaderBytes(groups.length, this.#previous?.groups.length ?? 0)
     const buffer = this.#reserve(bytesMax)
@@ -245,25 +283,44 @@ export class BatchWriter {
     const { headSequence } = segments
     assert(headSequence >= this.#declaredHead, 'a segment that was declared unnecessary stays so')
     writeBatchHeader(buffer, 0, { number: this.#number, headSequence, previous: this.#previous, ...summary })
-    this.writingSince = clock.now()
-    await active.file.writeThrough([buffer.subarray(0, byteLength)], this.#position)
-    const durationMs = clock.now() - this.writingSince
-    this.writingSince = undefined
+    this.#writingSinceMs = clock.now()
+    const chunks = [buffer.subarray(0, byteLength)]
+    try {
+      await this.#put(chunks, isSynced)
+    } catch (error) {
+      if (!isRefusedWrite(error)) throw error
+      // The wait may be long, and the earlier batches must not stay unsynced meanwhile.
+      await this.sync()
+      await this.#options.wait.repeat(() => this.#put(chunks, isSynced), isRefusedWrite)
+    }
+    const durationMs = this.writingForMs
+    this.#writingSinceMs = undefined
     this.#isWriting = false
-    this.durableRecords += records
+    this.writtenRecords += records
     this.#position += byteLength
     active.allocatedBytes = Math.max(active.allocatedBytes, this.#position)
     if (this.#options.pool.smallBytes < this.#options.segmentBytes) this.#growIfBusy(byteLength)
     this.#number++
     this.#previous = summary
-    for (const segment of segments.takeBefore(this.#declaredHead)) this.#free(segment)
+    if (isSynced) {
+      this.#onSynced()
+      for (const segment of segments.takeBefore(this.#declaredHead)) this.#free(segment)
+    } else this.unsyncedSinceMs ??= clock.now()
     this.#declaredHead = headSequence
     this.#options.onSync({ durationMs, records, entries: layout.entries, groups: groups.length, bytes: byteLength })
   }
 
+  #put(chunks: readonly Buffer[], isSynced: boolean): Promise<void> {
+    const { file } = this.#options.segments.active
+    if (!isSynced) return file.write(chunks, this.#position)
+    if (this.unsyncedSinceMs === undefined) return file.writeThrough(chunks, this.#position)
+    return file.write(chunks, this.#position).then(() => file.sync())
+  }
+
   /** Recovery tells a torn write from damage only if batches follow each other like this. */
-  #assertFollowsPrevious(sequence: number): void {
-    assert(!this.#isWriting, 'a batch starts after the previous one is durable')
+  #assertFollowsPrevious(sequence: number, kind: BatchKind): void {
+    const mayStart = !this.#isWriting && (kind === BatchKind.early || this.durableBatch === this.#number - 1)
+    assert(mayStart, 'a batch starts after the previous one is durable')
     const offset = this.#position - SEGMENT_HEADER_BYTES
     assert(offset >= 0 && offset % SECTOR_BYTES === 0, 'a batch shares no sector with an earlier write')
     // The batch before the first one comes from recovery, and may be damaged or missing.
@@ -287,9 +344,10 @@ export class BatchWriter {
   async #rollOver(): Promise<void> {
     const { segments, pool, clock } = this.#options
     // Taking the segment may have to wait for the disk.
-    this.writingSince = clock.now()
+    this.#writingSinceMs = clock.now()
+    if (this.unsyncedSinceMs !== undefined) await this.sync()
     const next = await pool.take(segments.active.sequence + 1)
-    await this.#write(BatchKind.end, [], emptyBatchBytes(this.#previous?.groups.length ?? 0), 0, () => {})
+    await this.#writeEmpty(BatchKind.end)
     segments.push(next)
     this.#position = SEGMENT_HEADER_BYTES
     if (segments.count > SMALL_SEGMENTS_MAX) this.#growTo(2 * pool.targetBytes)

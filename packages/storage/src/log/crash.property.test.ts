@@ -21,6 +21,8 @@ interface Twin {
   /** Oldest first. Undefined means that the group does not exist. */
   states: (TwinState | undefined)[]
   durableFrom: number
+  /** A crash of only the process keeps this state or a later one. */
+  writtenFrom: number
 }
 
 const DISK_BYTES = 2 ** 30
@@ -44,6 +46,7 @@ type Action =
   | { readonly kind: 'vote' | 'compact' | 'flushed' | 'remove' | 'reset'; readonly group: number; readonly by: number }
   | { readonly kind: 'flush'; readonly turns: number }
   | { readonly kind: 'busy'; readonly group: number; readonly rounds: number }
+  | { readonly kind: 'unsynced'; readonly group: number; readonly rounds: number; readonly bytes: number }
   | { readonly kind: 'turns'; readonly turns: number }
   | {
       readonly kind: 'crash'
@@ -84,7 +87,16 @@ const action: fc.Arbitrary<Action> = fc.oneof(
     arbitrary: fc.record({ kind: fc.constant('busy' as const), group, rounds: fc.integer({ min: 2, max: 9 }) }),
   },
   {
-    weight: 2,
+    weight: 3,
+    arbitrary: fc.record({
+      kind: fc.constant('unsynced' as const),
+      group,
+      rounds: fc.integer({ min: 1, max: 12 }),
+      bytes: fc.constantFrom(10, 10, 3000),
+    }),
+  },
+  {
+    weight: 3,
     arbitrary: fc.record({
       kind: fc.constant('crash' as const),
       seed: fc.nat(),
@@ -135,6 +147,14 @@ class Run {
           this.#append(action.group, 0, 3, 3000)
           this.#change('compact', action.group, 1)
           await this.#flush(50)
+        }
+        return
+      case 'unsynced':
+        for (let round = 0; round < action.rounds; round++) {
+          this.#append(action.group, 0, 1, action.bytes)
+          if (round % 2 === 1) this.#change('compact', action.group, 0)
+          await this.#fixture.clock.run(this.#fixture.log.flushUnsynced())
+          for (const twin of this.#twins.values()) twin.writtenFrom = twin.states.length - 1
         }
         return
       case 'turns':
@@ -227,6 +247,8 @@ class Run {
   }
 
   #crash(seed: number, keep: 'all' | 'none' | 'some'): void {
+    if (keep === 'all')
+      for (const twin of this.#twins.values()) twin.durableFrom = Math.max(twin.durableFrom, twin.writtenFrom)
     this.#fixture.disk.crash({ keep: keep === 'some' ? new SeededRandom(seed) : keep })
     this.#fixture.clock.clear()
   }
@@ -241,7 +263,7 @@ class Run {
     const id = this.#ids[slot]!
     let twin = this.#twins.get(id)
     if (!twin) {
-      twin = { states: [undefined, EMPTY], durableFrom: 0 }
+      twin = { states: [undefined, EMPTY], durableFrom: 0, writtenFrom: 0 }
       this.#twins.set(id, twin)
     }
     if (newest(twin) === undefined) twin.states.push(EMPTY)
@@ -257,6 +279,7 @@ class Run {
     const position = wanted.lastIndexOf(found)
     twin.states = [candidates[position]]
     twin.durableFrom = 0
+    twin.writtenFrom = 0
   }
 
   async #describeFound(id: number): Promise<string> {

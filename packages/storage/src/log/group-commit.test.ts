@@ -147,7 +147,7 @@ describe('a failing disk', () => {
   for (const [operation, code] of [
     ['sync', 'EIO'],
     ['write', 'EIO'],
-    ['write', 'ENOSPC'],
+    ['sync', 'ENOSPC'],
   ] as const) {
     it(`stops the log for good when a ${operation} fails with ${code}`, async () => {
       const { log, clock, disk } = await openFixture()

@@ -16,6 +16,11 @@ const DONE = Promise.resolve()
 
 /** Gives acknowledgements time to leave and new writes time to arrive. See decision 0019. */
 const TURNS_BETWEEN_BATCHES = 4
+/**
+ * A busy log syncs once its oldest unsynced batch has this age, and an idle one with its seal. Both
+ * delays together leave the disk over half of the second that users are promised (decision 0022).
+ */
+const UNSYNCED_MS_MAX = 200
 
 /**
  * Collects records and makes them durable in batches.
@@ -31,6 +36,9 @@ export class GroupCommit {
   #pending: PendingRecord[] = []
   #current: Deferred | undefined
   #next: Deferred | undefined
+  /** Whether the commits that `#current` and `#next` wait for end with a sync. */
+  #syncsCurrent = false
+  #syncsNext = false
   #running: Promise<void> | undefined
   #failure: CordilleraError | undefined
   #sealTimer: Timer | undefined
@@ -54,10 +62,13 @@ export class GroupCommit {
     record.group.pendingRecords++
   }
 
-  flush(): Promise<void> {
+  flush(wantsSync = true): Promise<void> {
     if (this.#failure) return Promise.reject(this.#failure)
-    if (this.#pending.length === 0 && !this.#next) return this.#current?.promise ?? DONE
+    const willBeSynced = this.#current ? this.#syncsCurrent : this.#options.writer.unsyncedSinceMs === undefined
+    const isCovered = this.#pending.length === 0 && !this.#next && (willBeSynced || !wantsSync)
+    if (isCovered) return this.#current?.promise ?? DONE
     this.#next ??= new Deferred()
+    this.#syncsNext ||= wantsSync
     this.#running ??= this.#run()
     return this.#next.promise
   }
@@ -115,6 +126,10 @@ export class GroupCommit {
   }
 
   async #commit(waiters: Deferred): Promise<void> {
+    const { writer, clock } = this.#options
+    const isOverdue = writer.unsyncedSinceMs !== undefined && clock.now() - writer.unsyncedSinceMs >= UNSYNCED_MS_MAX
+    this.#syncsCurrent = this.#syncsNext || this.#isSealDue || isOverdue
+    this.#syncsNext = false
     this.#current = waiters
     this.#next = undefined
     const records = this.#pending
@@ -122,13 +137,14 @@ export class GroupCommit {
     this.#commits++
     let done = 0
     while (done < records.length) {
-      const { taken, groups } = await this.#options.writer.write(records, done)
+      const { taken, groups } = await writer.write(records, done, this.#syncsCurrent)
       if (this.#failure) return
       done += taken
       this.#options.onDurable(groups)
     }
+    if (records.length === 0 && this.#syncsCurrent) await writer.sync()
     const coveredRecords = this.#enqueuedRecords - this.#pending.length
-    assert(this.#options.writer.durableRecords === coveredRecords, 'a flush covers every earlier record')
+    assert(writer.writtenRecords === coveredRecords, 'a flush covers every earlier record')
     this.#current = undefined
     waiters.resolve()
   }

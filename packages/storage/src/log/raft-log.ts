@@ -13,6 +13,7 @@ import { LoggedGroup, type LogServices } from './logged-group.js'
 import type { PendingRecord, RecordOwner } from './pending-record.js'
 import { RecordKind } from './record.js'
 import { type Recovered, recover } from './recovery.js'
+import { type Resource, ResourceWait } from './resource-wait.js'
 import { SEGMENT_HEADER_BYTES } from './segment-format.js'
 import { SegmentPool } from './segment-pool.js'
 import { closeWhenIdle, type Segment, type SegmentTable } from './segment-table.js'
@@ -72,8 +73,8 @@ export interface RaftLogStats {
   readonly writingForMs: number
   /** The disk has no room for the next segment. */
   readonly spaceShort: boolean
-  /** The next segment is waiting for a free file descriptor. */
-  readonly descriptorsShort: boolean
+  /** What the current write is waiting for, if anything. */
+  readonly lacking: Resource | undefined
 }
 
 /** The options, with the defaults that the log itself fills in. */
@@ -97,13 +98,15 @@ const GROUP_BYTES = 100
 /**
  * The log that all Raft groups of a store share, so that one synced write serves them all. The
  * caller must lock the directory. After a disk failure, every write fails with `DISK_FAILED`.
- * After a broken invariant, every write fails with `INTERNAL`.
+ * After a broken invariant, every write fails with `INTERNAL`. A lack of space or of file
+ * descriptors is no failure: the write waits.
  */
 export class RaftLog {
   readonly #settings: Settings
   readonly #groups = new Map<ReplicaId, LoggedGroup>()
   readonly #segments: SegmentTable
   readonly #pool: SegmentPool
+  readonly #wait: ResourceWait
   readonly #writer: BatchWriter
   readonly #commit: GroupCommit
   readonly #cache: EntryCache
@@ -131,14 +134,14 @@ export class RaftLog {
       await settings.disk.syncDirectory()
       const recovered = await recover(settings.disk, settings.logger)
       let log: RaftLog | undefined
-      const pool = newPool(settings, recovered, (error) => {
+      const wait = new ResourceWait(settings)
+      const pool = newPool({ ...settings, wait }, recovered, (error) => {
         if (log) log.#commit.fail(error)
       })
-      pool.waitsForDescriptors = false
       if (recovered.position === undefined) recovered.segments.push(await pool.take(recovered.nextSequence))
-      log = new RaftLog(settings, recovered, pool)
+      log = new RaftLog(settings, recovered, pool, wait)
       await log.#begin()
-      pool.waitsForDescriptors = true
+      wait.allow(true)
       return log
     } catch (error) {
       if (error instanceof CordilleraError) throw error
@@ -146,12 +149,13 @@ export class RaftLog {
     }
   }
 
-  private constructor(settings: Settings, recovered: Recovered, pool: SegmentPool) {
+  private constructor(settings: Settings, recovered: Recovered, pool: SegmentPool, wait: ResourceWait) {
     const { clock, segmentBytes } = settings
     const { segments } = recovered
     this.#settings = settings
     this.#segments = segments
     this.#pool = pool
+    this.#wait = wait
     this.#cache = new EntryCache(settings.cacheBytesMax)
     this.#loader = new EntryLoader(segments, this.#cache, clock, {
       isWritten: (run) => this.#writer.isWritten(run),
@@ -164,6 +168,7 @@ export class RaftLog {
         clock,
         segments,
         pool,
+        wait,
         segmentBytes,
         batchBytesMax: settings.batchBytesMax,
         onSync: (sample) => this.#onSync(sample),
@@ -177,7 +182,9 @@ export class RaftLog {
       hasPeers: settings.hasPeers ?? true,
       sealAfterMs: settings.sealAfterMs,
       onDurable: (groups) => this.#onDurable(groups),
-      onFailure: (error) => settings.logger.error('log-failed', { detail: error.message, cause: String(error.cause) }),
+      onFailure: ({ message, cause }) => {
+        if (!wait.hasGivenUp) settings.logger.error('log-failed', { detail: message, cause: String(cause) })
+      },
     })
     this.#services = {
       cache: this.#cache,
@@ -238,8 +245,30 @@ export class RaftLog {
    * Calls during a write share the next one. A failed sync is never retried.
    */
   flush(): Promise<void> {
+    return this.#flush(true)
+  }
+
+  /**
+   * Like {@link flush}, but the records survive only a crash of the process until the next sync,
+   * which follows within half a second (decision 0022). Only a store without peers may rely on it.
+   */
+  flushUnsynced(): Promise<void> {
+    return this.#flush(false)
+  }
+
+  /** Makes the records of all finished flushes durable. It costs nothing if they already are. */
+  async sync(): Promise<void> {
+    if (this.#writer.unsyncedSinceMs !== undefined) await this.#commit.flush()
+  }
+
+  #flush(wantsSync: boolean): Promise<void> {
     if (this.#closing && !this.#commit.failure) return Promise.reject(new CordilleraError('CLOSED'))
-    return this.#commit.flush()
+    return this.#commit.flush(wantsSync)
+  }
+
+  /** From now on, a write that lacks space or a descriptor fails. Closing has the same effect. */
+  stopWaiting(): void {
+    this.#wait.allow(false)
   }
 
   /** Reads no entries back from disk until `event` settles. */
@@ -286,8 +315,12 @@ export class RaftLog {
     return this.#pool.unpreparedBytes
   }
 
+  /** The size of the segments that the log prepares at present. */
+  get preparedBytes(): number {
+    return this.#pool.targetBytes
+  }
+
   get stats(): RaftLogStats {
-    const { writingSince } = this.#writer
     return {
       carriedEntries: this.#carry.carriedEntries,
       recycledSegments: this.#pool.recycled,
@@ -296,9 +329,9 @@ export class RaftLog {
       logBytes: this.#segments.allocatedBytes,
       spareBytes: this.#pool.spareBytes,
       cacheBytes: this.#cache.bytes,
-      writingForMs: writingSince === undefined ? 0 : this.#settings.clock.now() - writingSince,
+      writingForMs: this.#writer.writingForMs,
       spaceShort: this.#pool.spaceShort,
-      descriptorsShort: this.#pool.descriptorsShort,
+      lacking: this.#wait.lacking,
       ...this.#counts,
     }
   }
@@ -313,12 +346,15 @@ export class RaftLog {
   }
 
   async #close(isTrimming: boolean): Promise<void> {
-    this.#pool.waitsForDescriptors = false
+    this.stopWaiting()
     try {
       await this.#carry.stop()
       await this.#commit.close()
       this.#audit()
       if (isTrimming) await this.#writer.trim()
+    } catch (error) {
+      // Every flush that has resolved is durable, and the next start drops the unfinished batch.
+      if (!this.#wait.hasGivenUp) throw error
     } finally {
       await this.#pool.close()
       for (const segment of this.#segments) await closeWhenIdle(segment)
@@ -377,7 +413,11 @@ export class RaftLog {
   }
 }
 
-function newPool(settings: Settings, recovered: Recovered, onFailure: (error: unknown) => void): SegmentPool {
+function newPool(
+  settings: Settings & { readonly wait: ResourceWait },
+  recovered: Recovered,
+  onFailure: (error: unknown) => void,
+): SegmentPool {
   const pool = new SegmentPool({ ...settings, onFailure })
   const sizes = [...Array.from(recovered.segments, (s) => s.allocatedBytes), ...recovered.spares.map((s) => s.bytes)]
   for (const bytes of sizes) pool.growTo(bytes)

@@ -8,7 +8,7 @@ import { Replay } from './replay.js'
 import { openSegmentFiles, type SegmentFile, SegmentReader } from './segment-files.js'
 import { SEGMENT_HEADER_BYTES } from './segment-format.js'
 import { newSegment, SegmentTable } from './segment-table.js'
-import { type WalkEnd, type WalkStep, walkSegment } from './segment-walk.js'
+import { earlyHeadersEnd, type WalkEnd, type WalkStep, walkSegment } from './segment-walk.js'
 
 export interface Recovered {
   readonly segments: SegmentTable
@@ -27,10 +27,9 @@ export interface Recovered {
  * Finds the log's segments and replays them, following the rules of decision 0016.
  *
  * The newest batch names the oldest segment to read. All other files are spares. A bad batch is a
- * torn write only if no valid batch follows it. A missing segment is unattributed damage.
+ * torn write unless a later one proves that it was durable. A missing segment is unattributed damage.
  *
- * Recovery's only write is to rewrite the last batch. After a process crash or a failed fsync, that
- * batch may exist only in the page cache.
+ * Recovery writes only to the tail of the log, to make what it has found there durable.
  */
 export async function recover(disk: Disk, logger: Logger): Promise<Recovered> {
   const reader = new SegmentReader()
@@ -118,6 +117,8 @@ class LogRecovery {
   readonly #logger: Logger
   #end: WalkEnd = { at: SEGMENT_HEADER_BYTES, nextNumber: undefined, isEnded: true }
   #last: { file: SegmentFile; step: WalkStep } | undefined
+  /** In the file of `#last`, no batch from this offset on is known to be durable. */
+  #unprovenAt = SEGMENT_HEADER_BYTES
 
   constructor(files: ReadonlyMap<number, SegmentFile>, newest: Newest, logger: Logger) {
     this.#files = files
@@ -140,6 +141,7 @@ class LogRecovery {
     for (; !next.done; next = walk.next()) {
       assert(this.#last?.file !== file || this.#last.step.at <= next.value.at, 'batches are replayed in order')
       this.#onStep(sequence, bytes, next.value)
+      if (this.#last?.file !== file || next.value.summary?.kind !== BatchKind.early) this.#unprovenAt = next.value.at
       this.#last = { file, step: next.value }
     }
     this.#end = next.value
@@ -158,7 +160,7 @@ class LogRecovery {
     auditImages(images.values(), segments, position)
     for (const { file } of segments) assert(!spares.some((spare) => spare.file === file), 'no segment is also a spare')
     this.#assertContinuesAfterLast(position, nextSequence)
-    await this.#rewriteLast()
+    await this.#rewriteTail()
     this.#logger.info('log-recovered', { segments: segments.count, groups: images.size, batch: nextNumber - 1 })
     return { segments, images, position, nextSequence, nextNumber, previous, hasUnattributedDamage, spares }
   }
@@ -198,12 +200,19 @@ class LogRecovery {
     this.#replay.onDamage(groups)
   }
 
-  async #rewriteLast(): Promise<void> {
+  /**
+   * After a process crash or a failed fsync, the last batches may exist only in the page cache, so
+   * this writes them again. It also erases the `early` batches that have survived beyond a tear,
+   * because one of them could later pass for the successor of a new batch.
+   */
+  async #rewriteTail(): Promise<void> {
     if (this.#last?.step.kind !== 'batch') return
     const { file, step } = this.#last
-    const bytes = Buffer.allocUnsafeSlow(step.summary.byteLength)
-    await file.file.read(bytes, step.at)
-    await file.file.write([bytes], step.at)
+    const from = this.#unprovenAt
+    const keptEnd = step.at + step.summary.byteLength
+    const bytes = file === this.#newest.file ? this.#newest.bytes : await this.#reader.read(file)
+    const zeros = Buffer.alloc(earlyHeadersEnd(bytes, file.sequence!, keptEnd) - keptEnd)
+    await file.file.write([Buffer.concat([bytes.subarray(from, keptEnd), zeros])], from)
     await file.file.sync()
   }
 }

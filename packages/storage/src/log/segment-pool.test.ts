@@ -1,14 +1,17 @@
 import { ManualClock, silentLogger } from '@cordillera/base'
 import { expect, it } from 'vitest'
 import { MemoryDisk } from '../disk/memory-disk.js'
+import { ResourceWait } from './resource-wait.js'
 import { SegmentPool } from './segment-pool.js'
 
 it('clears the space shortage when the next segment is a recycled file', async () => {
   const clock = new ManualClock()
   const disk = new MemoryDisk({ clock })
   const failures: unknown[] = []
+  const wait = new ResourceWait({ clock, logger: silentLogger })
   const pool = new SegmentPool({
     disk,
+    wait,
     clock,
     logger: silentLogger,
     segmentBytes: 16 << 10,
@@ -40,8 +43,10 @@ it('waits for a free descriptor, even when the log needs the segment at once', a
   const clock = new ManualClock()
   const disk = new MemoryDisk({ clock })
   const failures: unknown[] = []
+  const wait = new ResourceWait({ clock, logger: silentLogger })
   const pool = new SegmentPool({
     disk,
+    wait,
     clock,
     logger: silentLogger,
     segmentBytes: 16 << 10,
@@ -50,13 +55,14 @@ it('waits for a free descriptor, even when the log needs the segment at once', a
     freeBytesMin: () => 0,
     onFailure: (error) => failures.push(error),
   })
+  wait.allow(true)
   disk.fail({ operation: 'open', code: 'EMFILE', times: 2 })
   disk.fail({ operation: 'syncDirectory', code: 'EMFILE' })
   const taken = pool.take(1)
   await clock.drain(5)
-  expect(pool.descriptorsShort).toBe(true)
+  expect(wait.lacking).toBe('descriptors')
   expect((await clock.run(taken)).slot).toBe(1)
-  expect(pool.descriptorsShort).toBe(false)
+  expect(wait.lacking).toBeUndefined()
   await clock.run(pool.close())
   expect(failures).toEqual([])
 })
@@ -64,8 +70,10 @@ it('waits for a free descriptor, even when the log needs the segment at once', a
 it('respects the disk reserve, and hands out a partly zeroed file on demand', async () => {
   const clock = new ManualClock()
   const disk = new MemoryDisk({ clock, capacityBytes: 30 << 10 })
+  const wait = new ResourceWait({ clock, logger: silentLogger })
   const pool = new SegmentPool({
     disk,
+    wait,
     clock,
     logger: silentLogger,
     segmentBytes: 16 << 10,
@@ -89,8 +97,10 @@ it('respects the disk reserve, and hands out a partly zeroed file on demand', as
 it('zeroes in small writes, and stops between two of them when the log needs the file', async () => {
   const clock = new ManualClock()
   const disk = new MemoryDisk({ clock })
+  const wait = new ResourceWait({ clock, logger: silentLogger })
   const pool = new SegmentPool({
     disk,
+    wait,
     clock,
     logger: silentLogger,
     segmentBytes: 2 << 20,
@@ -110,8 +120,10 @@ it('zeroes in small writes, and stops between two of them when the log needs the
 it('settles for a smaller segment if the disk has no room for a grown one', async () => {
   const clock = new ManualClock()
   const disk = new MemoryDisk({ clock, capacityBytes: 32 << 10 })
+  const wait = new ResourceWait({ clock, logger: silentLogger })
   const pool = new SegmentPool({
     disk,
+    wait,
     clock,
     logger: silentLogger,
     segmentBytes: 64 << 10,

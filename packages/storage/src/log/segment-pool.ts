@@ -1,6 +1,16 @@
 import { Buffer } from 'node:buffer'
-import { assert, type Clock, Deferred, isOutOfDescriptors, type Logger, nextTurn, waitAtMost } from '@cordillera/base'
+import {
+  assert,
+  type Clock,
+  Deferred,
+  isOutOfDescriptors,
+  isOutOfSpace,
+  type Logger,
+  nextTurn,
+  waitAtMost,
+} from '@cordillera/base'
 import type { Disk, DiskFile } from '../disk/disk.js'
+import type { ResourceWait } from './resource-wait.js'
 import { encodeSegmentHeader, encodeUnusedMark, SEGMENT_HEADER_BYTES, segmentName } from './segment-format.js'
 import { newSegment, type Segment, truncateSegment } from './segment-table.js'
 
@@ -8,6 +18,7 @@ export interface SegmentPoolOptions {
   readonly disk: Disk
   readonly clock: Clock
   readonly logger: Logger
+  readonly wait: ResourceWait
   readonly segmentBytes: number
   readonly smallSegmentBytes?: number
   readonly grownSegmentBytes?: number
@@ -32,10 +43,8 @@ interface Preparation {
   wake: (() => void) | undefined
 }
 
-/** Nothing reports that space or a descriptor has become free, so preparation polls for both. */
-const SPACE_RETRY_MS = 1000
-/** Shorter than the wait for space, because any socket that closes frees a descriptor. */
-const DESCRIPTOR_RETRY_MS = 100
+/** How often preparation in the background looks for space or a descriptor that it lacks. */
+const RETRY_MS = 1000
 /**
  * Linux may cache a file in units as large as the writes that created it. Each later sync then pays
  * for a whole unit, however few of its bytes have changed.
@@ -65,9 +74,6 @@ export class SegmentPool {
   /** Zeroing has paused, to keep a start fast or to leave the free space alone. */
   isHeldBack = false
   spaceShort = false
-  descriptorsShort = false
-  /** False while the log opens or closes. {@link take} then fails if there is no file descriptor. */
-  waitsForDescriptors = true
 
   constructor(options: SegmentPoolOptions) {
     this.#options = options
@@ -165,34 +171,30 @@ export class SegmentPool {
     if (delayMs > 0) await this.#holdBack(preparation, delayMs)
     const spare = this.#spares.pop()
     if (spare) this.recycled++
-    const taken = spare ?? (await this.#tryCreate(preparation))
+    const taken = spare ?? (await this.#untilDone(preparation, () => this.#create()))
     if (taken === undefined) return undefined
     const { slot, file, allocatedBytes: from } = taken
     const allocatedBytes = await this.#zero(file, from, preparation)
+    const { sequence } = preparation
+    const segment = await this.#untilDone(preparation, async () => {
+      await file.write([encodeSegmentHeader(sequence), encodeUnusedMark(sequence)], 0)
+      return newSegment(sequence, slot, file, Math.max(allocatedBytes, SEGMENT_HEADER_BYTES))
+    })
     // Also covers a recycled file, which needed no new space.
     if (allocatedBytes >= this.smallBytes) this.spaceShort = false
-    if (this.#closed) {
-      await file.close()
-      return undefined
-    }
-    await file.write([encodeSegmentHeader(preparation.sequence), encodeUnusedMark(preparation.sequence)], 0)
-    await file.sync()
-    preparation.segment = newSegment(preparation.sequence, slot, file, Math.max(allocatedBytes, SEGMENT_HEADER_BYTES))
-    return preparation.segment
+    await (segment ? file.sync() : file.close())
+    preparation.segment = segment
+    return segment
   }
 
   /** Waits for disk space or a file descriptor if necessary. Returns undefined once closed. */
-  async #tryCreate(preparation: Preparation): Promise<Spare | undefined> {
+  async #untilDone<Result>(preparation: Preparation, step: () => Promise<Result>): Promise<Result | undefined> {
     while (!this.#closed) {
+      if (preparation.isUrgent) return this.#options.wait.repeat(step, isShortage)
       try {
-        const spare = await this.#create()
-        this.descriptorsShort = false
-        return spare
+        return await step()
       } catch (error) {
-        const mayWait = this.waitsForDescriptors || !preparation.isUrgent
-        if (isOutOfDescriptors(error) && mayWait) await this.#waitForDescriptor(preparation)
-        else if (preparation.isUrgent) throw error
-        else await this.#waitForRoom(error, preparation, 0)
+        await this.#waitInBackground(error, preparation)
       }
     }
     return undefined
@@ -225,7 +227,7 @@ export class SegmentPool {
       if ((await disk.freeBytes()) < freeBytesMin()) {
         // A smaller file will do. Without one, the log could not leave and free its current file.
         if (at >= this.smallBytes) break
-        await this.#holdBack(preparation, SPACE_RETRY_MS)
+        await this.#holdBack(preparation, RETRY_MS)
         continue
       }
       try {
@@ -240,27 +242,19 @@ export class SegmentPool {
         at = written
         await nextTurn(clock)
       } catch (error) {
-        await this.#waitForRoom(error, preparation, at)
+        await this.#waitInBackground(error, preparation)
       }
     }
     this.unpreparedBytes = 0
     return at
   }
 
-  /** Nothing was written, so the log can wait for as long as it takes. */
-  #waitForDescriptor(preparation: Preparation): Promise<void> {
-    if (!this.descriptorsShort) this.#options.logger.warn('log-descriptors-short')
-    this.descriptorsShort = true
-    return this.#pause(preparation, DESCRIPTOR_RETRY_MS)
-  }
-
-  /** Rethrows every error but ENOSPC. */
-  async #waitForRoom(error: unknown, preparation: Preparation, zeroedBytes: number): Promise<void> {
-    if ((error as { code?: unknown }).code !== 'ENOSPC') throw error
-    const { logger, segmentBytes } = this.#options
-    if (!this.spaceShort) logger.warn('log-space-short', { segmentBytes, zeroedBytes })
-    this.spaceShort = true
-    await this.#pause(preparation, SPACE_RETRY_MS)
+  /** Rethrows every error but a shortage. */
+  async #waitInBackground(error: unknown, preparation: Preparation): Promise<void> {
+    if (!isShortage(error)) throw error
+    if (isOutOfSpace(error) && !this.spaceShort) this.#options.logger.warn('log-space-short')
+    this.spaceShort ||= isOutOfSpace(error)
+    await this.#pause(preparation, RETRY_MS)
   }
 
   async #holdBack(preparation: Preparation, delayMs: number): Promise<void> {
@@ -270,6 +264,7 @@ export class SegmentPool {
   }
 
   async #pause(preparation: Preparation, delayMs: number): Promise<void> {
+    if (preparation.isUrgent || this.#closed) return
     const woken = new Deferred()
     preparation.wake = woken.resolve
     await waitAtMost(this.#options.clock, delayMs, woken.promise)
@@ -283,4 +278,8 @@ export class SegmentPool {
     }
     this.#removals = this.#removals.then(removal).catch((error: unknown) => this.#options.onFailure(error))
   }
+}
+
+function isShortage(error: unknown): boolean {
+  return isOutOfSpace(error) || isOutOfDescriptors(error)
 }

@@ -37,12 +37,12 @@ interface Found {
 /**
  * Yields a segment's batches and damaged stretches, starting at batch `nextNumber` if known.
  *
- * Headers with another sequence number are stale and ignored. Batch numbers are consecutive, and a
- * batch is written only after the previous one is durable. Therefore:
- * - A bad batch followed by a later header is damage to the groups that its header, or the copy,
+ * Headers with another sequence number are stale and ignored. Batch numbers are consecutive, and
+ * each batch that is not `early` proves that those before it were durable. Therefore:
+ * - A bad batch followed by such a proof is damage to the groups that its header, or the copy,
  *   lists. If the copy shows that the body is intact, nothing was lost.
  * - Bytes between two headers that no header or copy covers are unattributed damage.
- * - A bad batch without a later header ends the walk. The caller decides if it is a torn write.
+ * - A bad batch without a later proof ends the walk. The caller decides if it is a torn write.
  */
 export function* walkSegment(
   bytes: Buffer,
@@ -65,7 +65,7 @@ export function* walkSegment(
     const later = own
       ? tryFindLater(bytes, sequence, at + own.byteLength, own.number)
       : tryFindLater(bytes, sequence, at, number === undefined ? -1 : number)
-    if (!later) return { at, nextNumber: number, isEnded: false }
+    if (!later || !hasProofFrom(bytes, later)) return { at, nextNumber: number, isEnded: false }
     yield* stepsBetween(bytes, sequence, { at, number, own }, later)
     at = later.at
     number = later.header.number
@@ -102,6 +102,24 @@ function* stepsBetween(bytes: Buffer, sequence: number, bad: Bad, later: Found):
   } else {
     yield { kind: 'damage', at: copyAt, number: copyNumber, summary: copy, headSequence: undefined }
   }
+}
+
+/** Whether this batch or a later one proves that the batches before it were durable. */
+function hasProofFrom(bytes: Buffer, first: Found): boolean {
+  let found: Found | undefined = first
+  while (found?.header.kind === BatchKind.early)
+    found = tryFindLater(bytes, found.header.sequence, found.at, found.header.number)
+  return found !== undefined
+}
+
+/** The end of the last sector from `at` on with the header of an `early` batch, or else `at`. */
+export function earlyHeadersEnd(bytes: Buffer, sequence: number, at: number): number {
+  let end = at
+  for (let position = at; position + SECTOR_BYTES <= bytes.length; position += SECTOR_BYTES) {
+    const header = tryReadBatchHeader(bytes, position)
+    if (header?.sequence === sequence && header.kind === BatchKind.early) end = position + SECTOR_BYTES
+  }
+  return end
 }
 
 /** The first header of this segment from `at` on with a number above `number`. */

@@ -325,6 +325,11 @@ export class StateStore {
     return this.#flusher.flush(waitMsMax)
   }
 
+  /** For a host that applies entries before they are durable. `syncLog` precedes every write. */
+  stayBehind(syncLog: () => Promise<void>): void {
+    this.#deps.writer.syncLog = syncLog
+  }
+
   get failure(): CordilleraError | undefined {
     return this.#deps.writer.failure ?? this.#deps.engine.failure
   }

@@ -5,12 +5,17 @@ import type { NodeIdentity } from '@cordillera/rpc'
 /** A guest sends one question after its hello, and gets one answer. */
 export const GUEST: NodeIdentity = { clusterId: '', nodeId: 0, incarnation: 0 }
 
-/** The first frame in each direction. It is JSON, so that later releases can add to it. */
-export function encodeHello(identity: NodeIdentity): Buffer {
-  return Buffer.from(JSON.stringify(identity))
+export interface Hello extends NodeIdentity {
+  /** Set by an owner that was opened with `sync: false`. */
+  readonly skipsSyncs?: boolean
 }
 
-export function tryDecodeHello(frame: Buffer): NodeIdentity | undefined {
-  const hello = tryParseJson(frame) as NodeIdentity | undefined
+/** The first frame in each direction. It is JSON, so that later releases can add to it. */
+export function encodeHello(hello: Hello): Buffer {
+  return Buffer.from(JSON.stringify(hello))
+}
+
+export function tryDecodeHello(frame: Buffer): Hello | undefined {
+  const hello = tryParseJson(frame) as Hello | undefined
   return [hello?.nodeId, hello?.incarnation].every(Number.isSafeInteger) ? hello : undefined
 }

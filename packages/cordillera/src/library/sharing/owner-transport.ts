@@ -15,6 +15,7 @@ const EXIT_CHECK_MS = 1_000
 export class OwnerTransport implements Transport {
   readonly clientBudget: ClientBudget
   readonly #clock: Clock
+  readonly #skipsSyncs: boolean
   readonly #sockets = new Set<FrameSocket>()
   readonly #clients = new Map<NodeId, FrameSocket>()
   #handlers!: TransportHandlers
@@ -22,9 +23,10 @@ export class OwnerTransport implements Transport {
   #listener: LocalListener | undefined
   #timers: Timer[] = []
 
-  constructor(clock: Clock, budgetBytes: number) {
+  constructor(clock: Clock, budgetBytes: number, skipsSyncs = false) {
     this.clientBudget = new ClientBudget(clock, new Budget(clock, budgetBytes))
     this.#clock = clock
+    this.#skipsSyncs = skipsSyncs
   }
 
   /** Starts to serve the other processes that open the directory. */
@@ -79,7 +81,7 @@ export class OwnerTransport implements Transport {
     socket.on('close', () => this.#sockets.delete(frames))
     frames.onFrame = (frame) => {
       const hello = tryDecodeHello(frame)
-      frames.send(encodeHello(this.#identity))
+      frames.send(encodeHello({ ...this.#identity, skipsSyncs: this.#skipsSyncs }))
       if (hello === undefined) frames.close()
       else if (isClientId(hello.nodeId)) this.#serveClient(frames, hello)
       else this.#serveGuest(frames)

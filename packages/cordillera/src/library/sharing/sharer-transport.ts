@@ -2,7 +2,7 @@ import type { Socket } from 'node:net'
 import { type Clock, CordilleraError, type NodeId, sleep } from '@cordillera/base'
 import type { NodeIdentity, Transport, TransportHandlers } from '@cordillera/rpc'
 import { FrameSocket } from './frame-socket.js'
-import { encodeHello, GUEST, tryDecodeHello } from './local-hello.js'
+import { encodeHello, GUEST, type Hello, tryDecodeHello } from './local-hello.js'
 
 export interface SharerTransportDeps {
   readonly clock: Clock
@@ -10,6 +10,8 @@ export interface SharerTransportDeps {
   readonly greetingMs: number
   /** Resolves to undefined if there is no owner right now, and rejects if there will be none. */
   tryReachOwner(): Promise<Socket | undefined>
+  /** Called before any reply of that owner. */
+  onOwner(hello: Hello): void
   onHeard(): void
   onFatal(error: unknown): void
 }
@@ -78,14 +80,15 @@ export class SharerTransport implements Transport {
       if (frames === undefined) continue
       this.#frames = frames
       let owner: NodeId = 0
-      await this.#converse(frames, identity, ({ nodeId, incarnation }) => {
-        owner = nodeId
+      await this.#converse(frames, identity, (hello) => {
+        owner = hello.nodeId
+        this.#deps.onOwner(hello)
         this.#isUp = true
         frames.onFrame = (frame) => {
           this.#deps.onHeard()
           this.#handlers.onFrame(owner, frame)
         }
-        this.#handlers.onUp(owner, incarnation)
+        this.#handlers.onUp(owner, hello.incarnation)
       })
       this.#isUp = false
       if (owner !== 0) this.#handlers.onDown(owner)
@@ -99,7 +102,7 @@ export class SharerTransport implements Transport {
   }
 
   /** Exchanges hellos, and resolves when the connection has ended. */
-  #converse(frames: FrameSocket, identity: NodeIdentity, onHello: (owner: NodeIdentity) => void): Promise<unknown> {
+  #converse(frames: FrameSocket, identity: NodeIdentity, onHello: (owner: Hello) => void): Promise<unknown> {
     frames.onFrame = (frame) => {
       const owner = tryDecodeHello(frame)
       if (owner !== undefined && (identity === GUEST || owner.clusterId === identity.clusterId)) onHello(owner)

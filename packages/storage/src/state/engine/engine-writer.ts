@@ -8,6 +8,8 @@ import type { EngineBatch } from './state-engine.js'
  */
 export class EngineWriter {
   readonly #logger: Logger
+  /** Set if the log skips syncs. The state on disk must never be ahead of the log on disk. */
+  syncLog: (() => Promise<void>) | undefined
   #failure: CordilleraError | undefined
   #isEnded = false
   /** Not a `Semaphore`, which would start a task in the middle of its caller's changes. */
@@ -61,6 +63,7 @@ export class EngineWriter {
   /** Call only from a task. */
   async write(batch: EngineBatch): Promise<void> {
     try {
+      if (this.syncLog) await this.syncLog()
       await batch.write()
     } catch (error) {
       throw this.fail(error)

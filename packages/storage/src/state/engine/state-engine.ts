@@ -25,8 +25,8 @@ export interface StateEngine {
   verify?(spans: readonly Span[]): Promise<void>
   /** From now on, the engine repairs damage in its open files where that is safe. */
   allowRepairs?(owner: EngineOwner): void
-  /** Whether writes wait while the process is short of file descriptors. At first they fail. */
-  waitForDescriptors?(isAllowed: boolean): void
+  /** Whether writes wait while disk space or file descriptors are short. At first they fail. */
+  waitForResources?(isAllowed: boolean): void
   /** True while {@link get} is likely to block. Read through a snapshot then (decision 0002). */
   readonly isSlow: boolean
   /** Synchronous, because that is much cheaper. The caller owns the buffer. */

@@ -1,0 +1,76 @@
+import { Buffer } from 'node:buffer'
+import { sleep } from '@cordillera/base'
+import { expect, it } from 'vitest'
+import { SECTOR_BYTES } from '../disk/disk.js'
+import { SEGMENT_HEADER_BYTES } from './segment-format.js'
+import { entry, type Fixture, openCopy, openFixture, readAll, terms } from './testing/log-fixture.js'
+
+/** Each entry gets a batch of one sector. */
+async function append({ log, clock }: Fixture, count: number, term = 1): Promise<void> {
+  const group = log.groups.get(1) ?? log.createGroup(1)
+  for (let i = 0; i < count; i++) {
+    group.append([entry(group.lastIndex + 1, term)], undefined)
+    await clock.run(log.flushUnsynced())
+  }
+}
+
+async function logOf(count: number): Promise<Fixture> {
+  // Without a next segment, the log stays in its first.
+  const fixture = await openFixture({ prepareAfterMs: 3_600_000 })
+  await append(fixture, count)
+  return fixture
+}
+
+function withoutBatch(fixture: Fixture, number: number): Promise<Fixture> {
+  const at = SEGMENT_HEADER_BYTES + (number - 1) * SECTOR_BYTES
+  return openCopy(fixture, (disk) => disk.overwrite('raft-log-1', at, Buffer.alloc(SECTOR_BYTES)))
+}
+
+async function lastIndexAfterPowerFailure(fixture: Fixture): Promise<number> {
+  fixture.disk.crash({ keep: 'none' })
+  return (await openCopy(fixture)).log.groups.get(1)!.lastIndex
+}
+
+it('counts only synced batches as durable', async () => {
+  const fixture = await logOf(9)
+  expect(fixture.log.durableBatch).toBe(1)
+  expect(await lastIndexAfterPowerFailure(fixture)).toBe(1)
+})
+
+it.each(['sync', 'flush', 'close'] as const)('makes the unsynced batches durable in %s()', async (call) => {
+  const fixture = await logOf(9)
+  await fixture.clock.run(fixture.log[call]())
+  expect(await lastIndexAfterPowerFailure(fixture)).toBe(9)
+})
+
+it.each([30, 99, 150, 450])('syncs within half a second if a batch comes every %i ms', async (gapMs) => {
+  const fixture = await logOf(1)
+  for (let i = 0; i < 40; i++) {
+    await append(fixture, 1)
+    await fixture.clock.run(sleep(fixture.clock, gapMs))
+  }
+  expect(await lastIndexAfterPowerFailure(fixture)).toBeGreaterThanOrEqual(41 - 500 / gapMs)
+})
+
+it('takes a hole for a tear, unless a later batch proves that it was durable', async () => {
+  const fixture = await logOf(9)
+  expect((await withoutBatch(fixture, 4)).log.groups.get(1)).toMatchObject({ damaged: false, lastIndex: 3 })
+  await fixture.clock.run(fixture.log.sync())
+  await append(fixture, 1)
+  expect((await withoutBatch(fixture, 4)).log.groups.get(1)).toMatchObject({ damaged: true })
+})
+
+it('never revives the batches beyond a tear', async () => {
+  const recovered = await withoutBatch(await logOf(9), 4)
+  await append(recovered, 1, 2)
+  const again = await openCopy(recovered)
+  expect([again.log.groups.get(1)!.damaged, terms(await readAll(again, 1))]).toEqual([false, '1@1 2@1 3@1 4@2'])
+})
+
+it('makes all batches durable that it finds after a failed sync', async () => {
+  const fixture = await logOf(9)
+  fixture.disk.fail({ operation: 'sync', code: 'EIO' })
+  await expect(fixture.clock.run(fixture.log.sync())).rejects.toMatchObject({ code: 'DISK_FAILED' })
+  fixture.disk.crash({ keep: 'all' })
+  expect(await lastIndexAfterPowerFailure(await openFixture({ disk: fixture.disk, clock: fixture.clock }))).toBe(9)
+})
