@@ -97,9 +97,9 @@ export const stateMutants = [
   {
     name: 'changed-table-trusted',
     row: 'rule: a start verifies a table whose file has changed',
-    file: 'packages/runtime/src/leveldb/table-verifier.ts',
-    find: 'check?.stamp === stamp',
-    put: 'check !== undefined',
+    file: 'packages/runtime/src/leveldb/verify-at-start.ts',
+    find: 'checks.isUnchanged(table, stat)',
+    put: 'true',
     test: 'packages/runtime/src/leveldb/table-verifier.test.ts',
   },
   {
@@ -113,7 +113,7 @@ export const stateMutants = [
   {
     name: 'compacted-damage-forgotten',
     row: 'rule: a compaction does not hide damage that was found',
-    file: 'packages/runtime/src/leveldb/table-verifier.ts',
+    file: 'packages/runtime/src/leveldb/verify-at-start.ts',
     find: 'if (!tables.some((table) => table.number === number))',
     put: 'if (false)',
     test: 'packages/runtime/src/leveldb/table-verifier.test.ts',

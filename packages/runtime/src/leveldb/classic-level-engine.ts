@@ -24,7 +24,8 @@ import { HeldFiles } from './held-files.js'
 import { type Extent, IteratorMemory, joinExtents, LARGE_ROW_BYTES } from './iterator-memory.js'
 import { type Database, LevelDbReads, readThreads } from './leveldb-reads.js'
 import { assertNothingLost, clearDamagedBlocks, LOST, readLostKeys, repairTables } from './repair-tables.js'
-import { TableVerifier, VERIFIED } from './table-verifier.js'
+import { VERIFIED } from './table-checks.js'
+import { TableVerifier } from './table-verifier.js'
 import { WriteBuffers } from './write-buffers.js'
 
 /**
@@ -67,12 +68,12 @@ export class ClassicLevelEngine implements StateEngine {
     if (!toleratesLoss) await assertNothingLost(directory)
     let wasRepaired = false
     const verifier = new TableVerifier(directory, backgroundClock, logger)
-    await verifier.verifyClosed(verifiesTables, options.tableSource).catch(async (damage) => {
+    await verifier.beforeOpen(verifiesTables, options.tableSource).catch(async (damage) => {
       if (isOutOfDescriptors(damage)) throw damage
       // Another process may have opened the database meanwhile and compacted a table away.
       await assertUnlocked(directory)
       await repairTables(directory, damage, toleratesLoss).finally(() => assertUnlocked(directory))
-      await verifier.verifyClosed(true)
+      await verifier.beforeOpen(true)
       wasRepaired = true
     })
     const lostKeys = await readLostKeys(directory)
@@ -236,7 +237,7 @@ export class ClassicLevelEngine implements StateEngine {
   async #write(batch: Batch, bytes: number): Promise<void> {
     if (this.#isClosing) throw new CordilleraError('CLOSED')
     this.#assertIntact()
-    this.#verifier.maySave = true
+    this.#verifier.onWrite()
     if (bytes >= LARGE_BATCH_BYTES) this.#heldFiles.expectCompactions()
     // A manual compaction of level 0 repeats for ever if new tables keep reaching the old tables' last
     // key. So each batch deletes an impossible key: above all real keys, and below the previous one.

@@ -90,3 +90,7 @@ export function damaged(file: string, what: string): CordilleraError {
     details: { file },
   })
 }
+
+export function damageWasCopied(tableNumber: number): CordilleraError {
+  return damaged(nameOf(tableNumber), 'was damaged, and a compaction has copied its rows')
+}

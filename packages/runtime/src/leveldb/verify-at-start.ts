@@ -1,0 +1,48 @@
+import { mapLimited } from '@cordillera/base'
+import type { TableFile } from './leveldb-files.js'
+import { DUE_MS, type TableChecks } from './table-checks.js'
+import { damageWasCopied, listTables, readTable, verifyTable } from './verify-tables.js'
+
+/** The age at which a start repeats a check whatever that costs, so this must be rare. */
+const EXPIRED_MS = 30 * DUE_MS
+/** Bounds the delay of a start. Many short runs still get through all tables. */
+const DUE_BYTES_PER_START = 64 << 20
+/** Two changes of a file within this time may leave the same change time. */
+const FILE_TIME_MS = 2_000
+
+/**
+ * Verifies the tables of a closed database that are new, changed or expired, and some that are due.
+ * Changes no file if it throws `STATE_DAMAGED`.
+ *
+ * With `mayPostpone`, it returns those that have passed before and still have their size, instead
+ * of reading them.
+ */
+export async function verifyAtStart(
+  directory: string,
+  checks: TableChecks,
+  { verifiesAll, mayPostpone }: { readonly verifiesAll: boolean; readonly mayPostpone: boolean },
+): Promise<TableFile[]> {
+  const tables = await listTables(directory)
+  const failed = [...checks.values()].filter(({ state }) => state === 'damaged')
+  for (const { number } of failed) {
+    if (!tables.some((table) => table.number === number)) throw damageWasCopied(number)
+  }
+  const postponed: TableFile[] = []
+  let dueBytesLeft = DUE_BYTES_PER_START
+  const oldestFirst = tables.toSorted((a, b) => checks.ageMs(b) - checks.ageMs(a))
+  await mapLimited(oldestFirst, 2, async (table) => {
+    const stat = await checks.stat(table)
+    const check = checks.get(table)
+    const isKnown = !verifiesAll && check?.state === 'passed'
+    if (isKnown && checks.isUnchanged(table, stat) && checks.ageMs(table) < EXPIRED_MS) {
+      const isDue = checks.ageMs(table) >= DUE_MS || check.atMs - stat.file!.changedMs < FILE_TIME_MS
+      if (!isDue || dueBytesLeft <= 0) return
+      dueBytesLeft -= table.bytes
+    }
+    if (mayPostpone && isKnown && stat.file?.bytes === table.bytes) postponed.push(table)
+    else checks.markPassed(table, stat, await verifyTable(table, await readTable(directory, table)))
+  })
+  // The failed tables have passed now. A compaction may replace them before that is saved.
+  if (failed.length > 0) await checks.deleteFile()
+  return postponed
+}
