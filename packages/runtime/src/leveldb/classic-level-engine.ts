@@ -25,7 +25,7 @@ import { type Extent, IteratorMemory, joinExtents, LARGE_ROW_BYTES } from './ite
 import { type Database, LevelDbReads, readThreads } from './leveldb-reads.js'
 import { assertNothingLost, clearDamagedBlocks, LOST, readLostKeys, repairTables } from './repair-tables.js'
 import { VERIFIED } from './table-checks.js'
-import { TableVerifier } from './table-verifier.js'
+import { TableVerifier, type VerifierOptions } from './table-verifier.js'
 import { WriteBuffers } from './write-buffers.js'
 
 /**
@@ -67,7 +67,7 @@ export class ClassicLevelEngine implements StateEngine {
     await assertUnlocked(directory)
     if (!toleratesLoss) await assertNothingLost(directory)
     let wasRepaired = false
-    const verifier = new TableVerifier(directory, backgroundClock, logger)
+    const verifier = new TableVerifier(directory, backgroundClock, options)
     await verifier.beforeOpen(verifiesTables, options.tableSource).catch(async (damage) => {
       if (isOutOfDescriptors(damage)) throw damage
       // Another process may have opened the database meanwhile and compacted a table away.
@@ -317,7 +317,7 @@ interface Batch {
   close(): Promise<void>
 }
 
-export interface EngineOptions {
+export interface EngineOptions extends VerifierOptions {
   readonly mayCreate: boolean
   readonly toleratesLoss?: boolean
   /** Applies to new tables. Defaults to true. */
@@ -326,7 +326,6 @@ export interface EngineOptions {
   readonly verifiesTables?: boolean | undefined
   /** The directory that the tables are links to. Most are then verified only after opening. */
   readonly tableSource?: string
-  readonly logger?: Logger
   /** Smaller tables need less room for a compaction. */
   readonly tableBytesMax?: number
   /** Defaults to the sizes of `classic-level`. */

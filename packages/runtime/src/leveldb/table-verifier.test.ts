@@ -12,6 +12,7 @@ import { SystemClock } from '../platform/system-clock.js'
 import { ClassicLevelEngine, type EngineOptions } from './classic-level-engine.js'
 import { openReadOnlyEngine } from './read-only-engine.js'
 import { VERIFIED } from './table-checks.js'
+import { TableVerifier } from './table-verifier.js'
 
 vi.mock('node:fs/promises', { spy: true })
 
@@ -180,6 +181,56 @@ it('verifies new tables once and due ones in turn, and writes nothing while idle
   expect(statSync(join(directory, VERIFIED)).size).toBe(size)
   await engine.close()
   expect(await readAtStart()).toBe(0)
+})
+
+function duringNextRead(action: () => void): void {
+  vi.mocked(files.readFile).mockImplementationOnce((path) => {
+    action()
+    return files.open(path as string).then((file) => file.readFile().finally(() => file.close()))
+  })
+}
+
+it.each([
+  ['a pass', runPass],
+  ['a measurement', (engine: ClassicLevelEngine) => engine.uncompressedBytes(ALL)],
+])('a stop ends %s after one table, and the next start verifies the new and due ones', async (_, work) => {
+  await closedWith('a')
+  const stopping = new AbortController()
+  const engine = await open({ stopSignal: stopping.signal })
+  for (const prefix of 'bcd') await addTable(engine, prefix)
+  aheadMs += 2 * DAY_MS
+  duringNextRead(() => stopping.abort())
+  expect(await tablesReadBy(() => work(engine).then(() => engine.close()))).toBe(1)
+  expect(await readAtStart()).toBe(3)
+})
+
+it.each([
+  ['writer', open],
+  ['reader', openReader],
+])('closing a %s cancels a requested verification after one table', async (_, openEngine) => {
+  await closedWith('a', 'b', 'c')
+  ship()
+  const engine = await openEngine()
+  aheadMs += 60_000
+  let closing: Promise<void> | undefined
+  duringNextRead(() => {
+    closing = engine.close()
+  })
+  expect(await tablesReadBy(() => expect(engine.verify!([ALL])).rejects.toMatchObject({ code: 'CLOSED' }))).toBe(1)
+  await closing
+})
+
+it('a stop still verifies the tables that a compaction has replaced', async ({ skip }) => {
+  skip(process.platform === 'win32', 'on Windows, nobody can change a table that LevelDB has open')
+  await closedWith('a')
+  const engine = await open({ stopSignal: AbortSignal.abort() })
+  damage(tables()[0]!)
+  aheadMs += 60_000
+  // The verifier does not hear of LevelDB's own compactions.
+  const onCompacted = vi.spyOn(TableVerifier.prototype, 'onCompacted').mockResolvedValue()
+  await engine.compact(ALL).finally(() => onCompacted.mockRestore())
+  await engine.close()
+  await expect(open()).rejects.toThrow('a compaction has copied')
 })
 
 it('follows a manifest of many blocks, and keeps its own file short', async () => {

@@ -23,6 +23,12 @@ const FRESH_MS = 10_000
 /** The least time between two warnings, because the same error can return in every pass. */
 const WARNING_INTERVAL_MS = 600_000
 
+export interface VerifierOptions {
+  readonly logger?: Logger
+  /** Aborts when a stop with a deadline begins. New and due tables then wait for the next start. */
+  readonly stopSignal?: AbortSignal
+}
+
 /**
  * Decides when to verify each table of an open database. See decision 0010.
  *
@@ -40,6 +46,7 @@ export class TableVerifier {
   readonly #directory: string
   readonly #clock: Clock
   readonly #logger: Logger | undefined
+  readonly #stopSignal: AbortSignal | undefined
   readonly #checks: TableChecks
   readonly #manifest: OpenManifest
   readonly #inputs: CompactionInputs
@@ -54,10 +61,11 @@ export class TableVerifier {
   #isInvestigating = false
   #isClosed = false
 
-  constructor(directory: string, clock: Clock, logger?: Logger) {
+  constructor(directory: string, clock: Clock, { logger, stopSignal }: VerifierOptions = {}) {
     this.#directory = directory
     this.#clock = clock
     this.#logger = logger
+    this.#stopSignal = stopSignal
     this.#checks = new TableChecks(directory, clock)
     this.#manifest = new OpenManifest(directory)
     this.#inputs = new CompactionInputs(directory)
@@ -104,11 +112,11 @@ export class TableVerifier {
     return this.#enqueue(() => this.#manifest.refresh().then(() => this.#releaseReplaced()))
   }
 
-  /** See `StateEngine.verify`. */
+  /** See `StateEngine.verify`. A close cancels it after the current table. */
   async verify(spans: readonly Span[]): Promise<void> {
     let isComplete = false
     await this.#enqueue(async () => {
-      isComplete = await this.#checkSpans(spans)
+      isComplete = await this.#checkSpans(spans, () => this.#isClosed)
     })
     if (this.failure !== undefined) throw this.failure
     if (isComplete) return
@@ -133,7 +141,10 @@ export class TableVerifier {
     })
   }
 
-  /** Verifies the newest tables while they are still cached, which spares the next start. */
+  /**
+   * Always verifies the replaced tables, because the next start will not find them. Unless the
+   * `stopSignal` has aborted, it verifies the new ones too, so that a reader can postpone them.
+   */
   close(): Promise<void> {
     this.#timer?.cancel()
     this.#checks.allowSave()
@@ -172,6 +183,7 @@ export class TableVerifier {
     await this.#inputs.keep(tables)
     const isNew = (table: TableFile): boolean => this.#checks.get(table) === undefined
     for (const table of tables.filter(isNew)) {
+      if (this.#stopSignal?.aborted) return
       await this.#checkLiveTable(table)
       this.#checks.allowSave()
     }
@@ -182,24 +194,27 @@ export class TableVerifier {
   }
 
   async #repeatDueCheck(): Promise<void> {
+    if (this.#stopSignal?.aborted) return
     const due = this.#checks.takeDue()
     if (due === undefined) return
     const table = this.#manifest.tables.find(({ number }) => number === due)
     if (table !== undefined) await this.#checkLiveTable(table)
   }
 
-  /** Returns false if a table could not be read. */
-  async #checkSpans(spans: readonly Span[]): Promise<boolean> {
+  /** Returns false if a table could not be read, or if the work was cancelled. */
+  async #checkSpans(spans: readonly Span[], isCancelled = () => false): Promise<boolean> {
     await this.#manifest.refresh()
     let isComplete = true
     const wanted = new Set(overlapping([...this.#postponed.keys()], spans))
     const live = new Set(this.#manifest.tables.map(({ number }) => number))
     for (const table of [...this.#postponed.keys()]) {
+      if (isCancelled()) return false
       // A compaction may have put a wrong key of a replaced table anywhere.
       const isNeeded = wanted.has(table) || !live.has(table.number)
       if (isNeeded && !(await this.#checkPostponedTable(table))) isComplete = false
     }
     for (const table of overlapping(this.#manifest.tables, spans)) {
+      if (isCancelled()) return false
       const isFresh = this.#hasJustPassed(table) && this.#checks.isUnchanged(table, await this.#checks.stat(table))
       if (!isFresh && !(await this.#checkLiveTable(table))) isComplete = false
     }

@@ -4,8 +4,10 @@ import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { silentLogger } from '@cordillera/base'
-import { afterEach, beforeEach, expect, it, vi } from 'vitest'
+import { ClassicLevel } from 'classic-level'
+import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import type { StartConfig } from '../config/start-config.js'
+import { TableChecks } from '../leveldb/table-checks.js'
 import { type StartedNode, startNode } from './start.js'
 
 /** Runs a node in this process, with a real disk and sockets. `test/` covers crashes. */
@@ -77,6 +79,24 @@ it('keeps its data across a restart, and ignores the founding flags then', async
     expect(await (await fetch(`${again}/v1/admin/cluster`)).json()).toEqual(before)
     await started.pop()!.stop()
   }
+})
+
+it('a stop leaves a new table to the next start', async () => {
+  const open = vi.spyOn(ClassicLevel.prototype, 'open')
+  const markPassed = vi.spyOn(TableChecks.prototype, 'markPassed')
+  onTestFinished(() => {
+    for (const spy of [open, markPassed]) spy.mockRestore()
+  })
+  await start(await config())
+  const db = open.mock.contexts.at(-1) as ClassicLevel
+  const { node, stop } = started.pop()!
+  // This writes a table during the stop, so no earlier pass can verify it.
+  vi.spyOn(node, 'drain').mockImplementation(() => db.compactRange('', ''))
+  await stop()
+  expect(markPassed).not.toHaveBeenCalled()
+  const table = (await readdir(db.location)).find((name) => name.endsWith('.ldb'))!
+  await start(await config())
+  expect(markPassed.mock.calls.map(([{ number }]) => number)).toContain(Number.parseInt(table, 10))
 })
 
 it('releases the directory and ports if it cannot start, and reports no disk failure', async () => {

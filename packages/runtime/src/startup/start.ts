@@ -89,8 +89,9 @@ async function startOnce(
     logger.warn('insecure', { detail: 'anybody who can reach this node can read and change all data; use --tls-dir' })
   const { compression, verifiesTables } = config
   const engine = { memory: memory.engine, tableBytesMax: disk.tableBytes, compression, verifiesTables }
+  const stopping = new AbortController()
   const directory = await DataDirectory.take(config.dataPath, addresses, (state, { mayCreate }) =>
-    ClassicLevelEngine.open(state, { mayCreate, logger, ...engine }),
+    ClassicLevelEngine.open(state, { mayCreate, logger, stopSignal: stopping.signal, ...engine }),
   )
   const { openFilesMax, httpConnectionsMax, peerConnectionsMax } = descriptorLimits()
   if (openFilesMax < OPEN_FILES_WANTED) logger.warn('few-descriptors', { openFilesMax, wanted: OPEN_FILES_WANTED })
@@ -202,6 +203,7 @@ async function startOnce(
     }
     const stop = async (): Promise<void> => {
       await leaveBalancers(0)
+      stopping.abort()
       if (siblings === undefined) await server.close(HTTP_GRACE_MS)
       else {
         // The last requests of a sibling may need a range that only this process has.
