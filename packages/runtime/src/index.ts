@@ -53,7 +53,7 @@ export { availableCores, busyMeter, readText } from './platform/available-cores.
 export { rename } from './platform/held-by-others.js'
 export { clearInterval, clearTimeout, delay, setImmediate, setInterval, setTimeout } from './platform/host-timers.js'
 export { logOutputTo } from './platform/log-output.js'
-export { NodeDisk, syncDirectory } from './platform/node-disk.js'
+export { makeDirectory, NodeDisk, syncDirectory } from './platform/node-disk.js'
 export { createPinoLogger } from './platform/pino-logger.js'
 export { RunningClock } from './platform/running-clock.js'
 export { hasSpareDescriptors } from './platform/spare-descriptors.js'

@@ -1,5 +1,5 @@
 import type { Buffer } from 'node:buffer'
-import { mkdir, readdir, rm } from 'node:fs/promises'
+import { readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { CordilleraError, hasCode, isOutOfDescriptors, type Key, type Logger, sleep } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
@@ -17,6 +17,7 @@ import {
 import { ClassicLevel, type OpenOptions } from 'classic-level'
 import { isError, messageOf } from '../errors.js'
 import { retryWhileHeld } from '../platform/held-by-others.js'
+import { makeDirectory } from '../platform/node-disk.js'
 import { makePrivate } from '../platform/private-directory.js'
 import { DescriptorWait } from '../platform/spare-descriptors.js'
 import { SystemClock } from '../platform/system-clock.js'
@@ -91,7 +92,7 @@ export class ClassicLevelEngine implements StateEngine {
    * it from the tables and logs that it can read. `beforeRepair` runs before anything changes.
    */
   static async repair(directory: string, beforeRepair: () => Promise<void>): Promise<ClassicLevelEngine> {
-    await mkdir(directory, { recursive: true })
+    await makeDirectory(directory)
     await makePrivate(directory)
     await assertUnlocked(directory)
     await beforeRepair()

@@ -1,12 +1,12 @@
 import { constants } from 'node:fs'
-import { copyFile, link, mkdir, readdir } from 'node:fs/promises'
+import { copyFile, link, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { PRIVATE_DIRECTORY } from '../platform/private-directory.js'
+import { makeDirectory } from '../platform/node-disk.js'
 
 /** Backs up a closed database before a repair. Tables are immutable, so hard links suffice. */
 export async function copyDatabase(directory: string): Promise<void> {
   const copy = backupPath(directory)
-  await mkdir(copy, { recursive: true, mode: PRIVATE_DIRECTORY })
+  await makeDirectory(copy)
   for (const entry of await readdir(directory, { withFileTypes: true })) {
     if (!entry.isFile() || entry.name === 'LOCK') continue
     const [source, target] = [join(directory, entry.name), join(copy, entry.name)]

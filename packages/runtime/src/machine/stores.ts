@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs'
-import { mkdir, rm, rmdir } from 'node:fs/promises'
+import { rm, rmdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { CordilleraError, type NodeId } from '@cordillera/base'
 import { IDENTITY_FILE, readIdentity } from '@cordillera/node'
@@ -12,7 +12,7 @@ import {
   storePath,
 } from '../directory/directory-contents.js'
 import { rename } from '../platform/held-by-others.js'
-import { NodeDisk } from '../platform/node-disk.js'
+import { makeDirectory, NodeDisk } from '../platform/node-disk.js'
 
 /** A new first node could be given replicas that the other stores of its machine already hold. */
 export async function assertFirstStore(path: string): Promise<void> {
@@ -58,7 +58,7 @@ async function tryReadMember(store: string): Promise<{ clusterId: string; nodeId
 /** The mark is durable before the node decommissions itself. */
 export async function markRetiring(path: string): Promise<void> {
   // If the node never got as far as creating its log, it would take the mark for a foreign file.
-  await mkdir(join(path, LOG), { recursive: true, mode: 0o750 })
+  await makeDirectory(join(path, LOG), 0o750)
   const disk = await NodeDisk.open(path)
   await (await disk.open(RETIRING, { create: true })).close()
   await disk.syncDirectory()

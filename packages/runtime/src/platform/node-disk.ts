@@ -1,9 +1,10 @@
 import { constants } from 'node:fs'
 import { type FileHandle, mkdir, open, readdir, rename, unlink } from 'node:fs/promises'
-import { join } from 'node:path'
+import { dirname, join, resolve } from 'node:path'
 import { assert, CordilleraError } from '@cordillera/base'
 import type { Disk, DiskFile, OpenFileOptions } from '@cordillera/storage'
 import { retryWhileHeld } from './held-by-others.js'
+import { PRIVATE_DIRECTORY } from './private-directory.js'
 import { measureVolume } from './volume.js'
 
 /** A real directory as a `Disk`. It ignores subdirectories, and never retries a write or a sync. */
@@ -21,8 +22,7 @@ export class NodeDisk implements Disk {
 
   /** Creates the directory and its parents if necessary. */
   static async open(path: string): Promise<NodeDisk> {
-    const created = await mkdir(path, { recursive: true, mode: 0o700 })
-    if (created !== undefined) await syncDirectory(join(created, '..'))
+    await makeDirectory(path)
     return new NodeDisk(path)
   }
 
@@ -174,6 +174,19 @@ function skipBytes(chunks: readonly Uint8Array[], count: number): readonly Uint8
   while (first < chunks.length && left >= chunks[first]!.length) left -= chunks[first++]!.length
   if (first === chunks.length) return []
   return left === 0 ? chunks.slice(first) : [chunks[first]!.subarray(left), ...chunks.slice(first + 1)]
+}
+
+/**
+ * Creates a directory and its missing parents, so that they survive a power failure. A new
+ * directory is an entry in its parent, so this syncs the parent of each.
+ */
+export async function makeDirectory(path: string, mode = PRIVATE_DIRECTORY): Promise<void> {
+  const innermost = resolve(path)
+  const outermost = await mkdir(innermost, { recursive: true, mode })
+  if (outermost === undefined) return
+  for (let created = innermost; created.startsWith(outermost); created = dirname(created)) {
+    await syncDirectory(dirname(created))
+  }
 }
 
 export async function syncDirectory(path: string): Promise<void> {

@@ -9,7 +9,7 @@ import { DirectoryPin } from '../directory/directory-pin.js'
 import { type OwnerAddresses, removeOwner, writeOwner } from '../directory/owner-file.js'
 import { backupPath } from '../leveldb/copy-database.js'
 import { rename } from '../platform/held-by-others.js'
-import { NodeDisk } from '../platform/node-disk.js'
+import { makeDirectory, NodeDisk } from '../platform/node-disk.js'
 import { release } from '../version.js'
 
 /** The storage of a node: a {@link DataDirectory}, a read-only view of one, or memory. */
@@ -116,6 +116,8 @@ export class DataDirectory implements NodeDirectory {
         if (error.code !== 'ENOENT') throw error
       })
       await this.identityDisk.syncDirectory()
+      // LevelDB would create the directory too, but it does not sync the parent.
+      await makeDirectory(state)
       return await this.#openEngine(state, { mayCreate: true })
     } catch (error) {
       throw await directoryError(this.#path, error)

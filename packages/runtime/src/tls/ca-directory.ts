@@ -1,11 +1,12 @@
 import { createPrivateKey, type KeyObject, type X509Certificate } from 'node:crypto'
 import { existsSync } from 'node:fs'
-import { chmod, mkdir, rm, stat, writeFile } from 'node:fs/promises'
+import { chmod, rm, stat, writeFile } from 'node:fs/promises'
 import { isIPv6, SocketAddress } from 'node:net'
 import { join } from 'node:path'
 import { EXPIRY_WARNING_MS, isoTime } from '@cordillera/base'
 import { invalidConfig, messageOf } from '../errors.js'
 import { rename } from '../platform/held-by-others.js'
+import { makeDirectory } from '../platform/node-disk.js'
 import { type CertifiedKey, createCa, crossSign, issue } from './authority.js'
 import { expiryMs, hostsOf, isSignedBy } from './certificates.js'
 import { parseFile, readCertificates, tryRead } from './tls-directory.js'
@@ -124,7 +125,7 @@ function pemOf(key: KeyObject): string {
 async function write(directory: string, name: string, text: string): Promise<void> {
   const [path, draft] = [join(directory, name), join(directory, `.${name}.new`)]
   try {
-    await mkdir(directory, { recursive: true })
+    await makeDirectory(directory, 0o777)
     await rm(draft, { force: true })
     await writeFile(draft, text, { mode: name.endsWith('.key') ? 0o600 : 0o644, flag: 'wx', flush: true })
     if (existsSync(path)) await chmod(draft, (await stat(path)).mode)

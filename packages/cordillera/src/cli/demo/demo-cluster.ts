@@ -1,10 +1,9 @@
-import { mkdir } from 'node:fs/promises'
 import { Agent, type IncomingMessage, request } from 'node:http'
 import { createServer } from 'node:net'
 import { buffer } from 'node:stream/consumers'
 import type { RebalanceStatus } from '@cordillera/api'
 import { CordilleraError, conflict, ignoreCoded, Semaphore, unavailable } from '@cordillera/base'
-import { invalidConfig } from '@cordillera/runtime'
+import { invalidConfig, makeDirectory } from '@cordillera/runtime'
 import { problemError } from '../http/api-client.js'
 import { DemoNode, type DemoNodeOptions } from './demo-node.js'
 
@@ -66,7 +65,7 @@ export class DemoCluster {
    */
   async start(isNew: boolean, signal: AbortSignal): Promise<void> {
     // The next run counts these directories, even if this one is interrupted.
-    for (const node of this.nodes) await mkdir(node.dataPath, { recursive: true, mode: 0o700 })
+    for (const node of this.nodes) await makeDirectory(node.dataPath)
     for (const node of this.nodes) {
       if (signal.aborted) return
       node.start()

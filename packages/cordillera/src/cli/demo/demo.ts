@@ -1,8 +1,8 @@
 import { spawn } from 'node:child_process'
-import { mkdir, readdir } from 'node:fs/promises'
+import { readdir } from 'node:fs/promises'
 import { join, relative, resolve } from 'node:path'
 import type { CordilleraError } from '@cordillera/base'
-import { type demoSettings, invalidConfig, type SettingValues } from '@cordillera/runtime'
+import { type demoSettings, invalidConfig, makeDirectory, type SettingValues } from '@cordillera/runtime'
 import type { CommandIo } from '../command-context.js'
 import { COMMAND_SCRIPT } from '../package-files.js'
 import { chooseEtcdPort, DemoCluster, HOST, NODES_MAX } from './demo-cluster.js'
@@ -34,7 +34,7 @@ export async function runDemo(settings: SettingValues<typeof demoSettings>, io: 
   const tour = new Tour({ cluster, load, root, print, isWaiting: found === 0 && count === NODES })
   const server = new DemoServer({ cluster, load, tour })
   await cluster.create(count)
-  await mkdir(root, { recursive: true })
+  await makeDirectory(root, 0o777)
   const ended = new Promise((resolve) => ending.signal.addEventListener('abort', resolve))
   endOnSignal(cluster, ending, io)
   print(`Starting ${count} nodes in ${displayPath(root)} …`)

@@ -1,15 +1,15 @@
 import { Buffer } from 'node:buffer'
 import { webcrypto } from 'node:crypto'
 import { constants } from 'node:fs'
-import { link, mkdir, open, readdir, rm } from 'node:fs/promises'
+import { link, open, readdir, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
-import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
 import * as zlib from 'node:zlib'
 import type { Codec, Files, Host, Scratch } from '@cordillera/backup'
 import { CordilleraError } from '@cordillera/base'
 import {
   createTemporaryFolder,
+  makeDirectory,
   measureVolume,
   messageOf,
   RunningClock,
@@ -72,13 +72,7 @@ const plainFiles: Files = {
       () => false,
     ),
 
-  async makeFolder(path) {
-    const first = await mkdir(path, { recursive: true, mode: 0o700 })
-    for (let made = join(path); first !== undefined && made.length >= first.length; made = dirname(made)) {
-      await syncDirectory(dirname(made))
-    }
-  },
-
+  makeFolder: makeDirectory,
   rename,
   remove: (path) => rm(path, { recursive: true, force: true }),
   syncFolder: syncDirectory,
