@@ -15,7 +15,7 @@ interface KeptTable {
   readonly modifiedMs: number
 }
 
-/** All databases of a process share one limit. */
+/** All databases of a thread share one limit. */
 let descriptorsLeft: number | undefined
 
 /**

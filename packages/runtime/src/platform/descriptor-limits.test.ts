@@ -1,3 +1,4 @@
+import { readFileSync } from 'node:fs'
 import { expect, it } from 'vitest'
 import { descriptorLimits } from './descriptor-limits.js'
 
@@ -12,4 +13,11 @@ it('leaves descriptors for the log, the state database and peers, however few th
     peerConnectionsMax: 4_096,
   })
   expect(descriptorLimits().openFilesMax).toBeGreaterThan(0)
+})
+
+it('the guide says how many tables stay open', () => {
+  const guide = readFileSync(new URL('../../../cordillera/docs/limits.md', import.meta.url), 'utf8')
+  const claim = `${descriptorLimits(4_096).keptTablesMax} tables open with a limit of 4,096, and none with`
+  expect(guide.replaceAll(/\s+/g, ' ')).toContain(claim)
+  expect(descriptorLimits(1_024).keptTablesMax).toBe(0)
 })
