@@ -1,5 +1,5 @@
 import type { Buffer } from 'node:buffer'
-import { mkdir, readdir, rm } from 'node:fs/promises'
+import { readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { CordilleraError, hasCode, isOutOfDescriptors, type Key, type Logger, sleep } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
@@ -17,13 +17,15 @@ import {
 import { ClassicLevel, type OpenOptions } from 'classic-level'
 import { isError, messageOf } from '../errors.js'
 import { retryWhileHeld } from '../platform/held-by-others.js'
+import { makeDirectory } from '../platform/node-disk.js'
 import { makePrivate } from '../platform/private-directory.js'
 import { SystemClock } from '../platform/system-clock.js'
 import { HeldFiles } from './held-files.js'
 import { type Extent, IteratorMemory, joinExtents, LARGE_ROW_BYTES } from './iterator-memory.js'
 import { type Database, LevelDbReads, readThreads } from './leveldb-reads.js'
 import { assertNothingLost, clearDamagedBlocks, LOST, readLostKeys, repairTables } from './repair-tables.js'
-import { TableVerifier, VERIFIED } from './table-verifier.js'
+import { VERIFIED } from './table-checks.js'
+import { TableVerifier, type VerifierOptions } from './table-verifier.js'
 import { WriteBuffers } from './write-buffers.js'
 import { WriteGate } from './write-gate.js'
 
@@ -66,13 +68,13 @@ export class ClassicLevelEngine implements StateEngine {
     await assertUnlocked(directory)
     if (!toleratesLoss) await assertNothingLost(directory)
     let wasRepaired = false
-    const verifier = new TableVerifier(directory, backgroundClock, logger)
-    await verifier.verifyClosed(verifiesTables, options.tableSource).catch(async (damage) => {
+    const verifier = new TableVerifier(directory, backgroundClock, options)
+    await verifier.beforeOpen(verifiesTables, options.tableSource).catch(async (damage) => {
       if (isOutOfDescriptors(damage)) throw damage
       // Another process may have opened the database meanwhile and compacted a table away.
       await assertUnlocked(directory)
       await repairTables(directory, damage, toleratesLoss).finally(() => assertUnlocked(directory))
-      await verifier.verifyClosed(true)
+      await verifier.beforeOpen(true)
       wasRepaired = true
     })
     const lostKeys = await readLostKeys(directory)
@@ -90,7 +92,7 @@ export class ClassicLevelEngine implements StateEngine {
    * it from the tables and logs that it can read. `beforeRepair` runs before anything changes.
    */
   static async repair(directory: string, beforeRepair: () => Promise<void>): Promise<ClassicLevelEngine> {
-    await mkdir(directory, { recursive: true })
+    await makeDirectory(directory)
     await makePrivate(directory)
     await assertUnlocked(directory)
     await beforeRepair()
@@ -236,7 +238,7 @@ export class ClassicLevelEngine implements StateEngine {
   async #write(batch: Batch, bytes: number): Promise<void> {
     if (this.#isClosing) throw new CordilleraError('CLOSED')
     this.#assertIntact()
-    this.#verifier.maySave = true
+    this.#verifier.onWrite()
     if (bytes >= LARGE_BATCH_BYTES) this.#heldFiles.expectCompactions()
     // A manual compaction of level 0 repeats for ever if new tables keep reaching the old tables' last
     // key. So each batch deletes an impossible key: above all real keys, and below the previous one.
@@ -316,7 +318,7 @@ interface Batch {
   close(): Promise<void>
 }
 
-export interface EngineOptions {
+export interface EngineOptions extends VerifierOptions {
   readonly mayCreate: boolean
   readonly toleratesLoss?: boolean
   /** Applies to new tables. Defaults to true. */
@@ -325,7 +327,6 @@ export interface EngineOptions {
   readonly verifiesTables?: boolean | undefined
   /** The directory that the tables are links to. Most are then verified only after opening. */
   readonly tableSource?: string
-  readonly logger?: Logger
   /** Smaller tables need less room for a compaction. */
   readonly tableBytesMax?: number
   /** Defaults to the sizes of `classic-level`. */
