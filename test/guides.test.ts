@@ -51,6 +51,10 @@ test('"Coming from classic-level" moves the data', async () => {
   expect((await follow('classic-level.md')).at(-1)).toBe('{ born: 1815 }\n')
 })
 
+test('"Trade durability for speed" runs its example', async () => {
+  expect(await follow('durability.md')).toEqual([''])
+})
+
 test('"Backup and restore" undoes a mistake, and restores into a new directory', async () => {
   const printed = await follow('backup.md')
   expect([printed[0], printed.at(-1)]).toEqual(['Ada\n', expect.stringContaining('1 entry written')])

@@ -76,22 +76,25 @@ test('a server on 64 MiB tells its clients the free space and the flag', async (
   expect(String(response.body)).toMatch(refusal)
 })
 
-test.for([true, false])('a database with sync: %s outlives a disk that another program fills', async (sync, context) => {
-  const disk = mount(context, 64)
-  const path = join(disk.path, 'db')
-  const db = open(path, { sync })
-  afterTest(() => db.close())
-  await db.put('small', VALUE)
-  await vi.waitFor(() => expect(statSync(join(path, 'log/raft-log-2')).size).toBe(256 << 10), RECOVERY)
-  await db.compactRange({ prefix: '' })
-  await vi.waitFor(() => expect(statSync(join(path, 'reserved-space')).size).toBeGreaterThan(0), RECOVERY)
-  disk.fill(0)
-  for (let run = 0; run < 4; run++) {
-    await expect(db.put('large', VALUE.repeat(3))).rejects.toMatchObject({ code: 'DISK_FULL' })
-    expect(await db.keys().all()).toEqual(['small'])
-    await db.close()
-    await db.open()
-  }
-  disk.empty()
-  await vi.waitFor(() => db.put('large', VALUE.repeat(3)), RECOVERY)
-})
+test.for([true, false])(
+  'a database with sync: %s outlives a disk that another program fills',
+  async (sync, context) => {
+    const disk = mount(context, 64)
+    const path = join(disk.path, 'db')
+    const db = open(path, { sync })
+    afterTest(() => db.close())
+    await db.put('small', VALUE)
+    await vi.waitFor(() => expect(statSync(join(path, 'log/raft-log-2')).size).toBe(256 << 10), RECOVERY)
+    await db.compactRange({ prefix: '' })
+    await vi.waitFor(() => expect(statSync(join(path, 'reserved-space')).size).toBeGreaterThan(0), RECOVERY)
+    disk.fill(0)
+    for (let run = 0; run < 4; run++) {
+      await expect(db.put('large', VALUE.repeat(3))).rejects.toMatchObject({ code: 'DISK_FULL' })
+      expect(await db.keys().all()).toEqual(['small'])
+      await db.close()
+      await db.open()
+    }
+    disk.empty()
+    await vi.waitFor(() => db.put('large', VALUE.repeat(3)), RECOVERY)
+  },
+)

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { EXPIRY_WARNING_MS, isoTime } from '@cordillera/base'
 import { invalidConfig, messageOf } from '../errors.js'
 import { rename } from '../platform/held-by-others.js'
-import { makeDirectory } from '../platform/node-disk.js'
+import { makeDirectory, syncDirectory } from '../platform/node-disk.js'
 import { type CertifiedKey, createCa, crossSign, issue } from './authority.js'
 import { expiryMs, hostsOf, isSignedBy } from './certificates.js'
 import { parseFile, readCertificates, tryRead } from './tls-directory.js'
@@ -130,6 +130,7 @@ async function write(directory: string, name: string, text: string): Promise<voi
     await writeFile(draft, text, { mode: name.endsWith('.key') ? 0o600 : 0o644, flag: 'wx', flush: true })
     if (existsSync(path)) await chmod(draft, (await stat(path)).mode)
     await rename(draft, path)
+    await syncDirectory(directory)
   } catch (cause) {
     throw invalidConfig(`cannot write ${path}: ${messageOf(cause)}`, cause)
   }
