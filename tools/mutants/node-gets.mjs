@@ -37,6 +37,15 @@ export const nodeGetsMutants = [
     ...onReplica,
   },
   {
+    name: 'node-get-from-a-frozen-range',
+    row: currentRange,
+    find: ' || isFrozen(descriptor) || !spanContains(',
+    put: ' || !spanContains(',
+    ...onReplica,
+    test: 'packages/replicas/src/merges',
+    title: 'defers a get that was sent to its node',
+  },
+  {
     name: 'node-get-ignores-writes-in-flight',
     row: 'rule: a get waits for the writes of its key (timestamp rule 6)',
     find: 'return !this.#writes.isWriting(key)',

@@ -1,5 +1,5 @@
 import { type AdminCommand, type Descriptor, isFrozenBy, WriteBlockBuilder } from '@cordillera/ranges'
-import type { RangeReply, RangeRequest } from '@cordillera/rpc'
+import { DEFERRED, type RangeReply, type RangeRequest } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
 import type { Replica } from './replica.js'
 import { readOf, type Store, Stores, writeOf } from './testing/stores.js'
@@ -99,6 +99,19 @@ describe('a frozen range', () => {
     await write(stores, rangeAt(stores, RIGHT), 'z', 'goes on')
     expect(await read(stores, rangeAt(stores, RIGHT), 'z')).toBe('goes on')
     expect(rangeAt(stores, LEFT)).toMatchObject({ end: right.start, epoch: { version: 1 }, lastMerge: ATTEMPT })
+  })
+
+  // Another store may already have merged the range, and accepted a newer value.
+  it('defers a get that was sent to its node, which names no epoch', async () => {
+    const { stores } = await open()
+    const get = async () => {
+      const request = { kind: 'gets', rangeId: RIGHT, rangeIds: [RIGHT], keys: ['y'], askers: undefined } as const
+      const reply = await stores.execute(request)
+      return reply.kind === 'values' ? reply.values[0] : undefined
+    }
+    expect(new TextDecoder().decode((await get())?.value)).toBe('right')
+    await freeze(stores)
+    expect(await get()).toBe(DEFERRED)
   })
 
   it('ignores writes proposed after the freeze, even for its new epoch', async () => {
