@@ -33,6 +33,8 @@ jobs:
       - run: sudo apt-get update && sudo apt-get install --yes etcd-server golang-go golang-etcd-server-dev nftables nginx prometheus strace
       - if: matrix.part == 'etcd'
         run: sudo apt-get install --yes etcd-client patroni postgresql python3-etcd python3-etcd3 python3-idna
+      - if: matrix.part == 'gets-model'
+        run: sudo apt-get install --yes --no-install-recommends spin
       - if: matrix.part == 'laptops'
         run: sudo apt-get install --yes --no-install-recommends wine wine64
       - if: matrix.part == 'processes' || matrix.part == 'etcd'

@@ -14,6 +14,7 @@ const PARTS = {
   coverage: 'npm run unit -- --coverage',
   'api-model': 'TEST_FULL_SIZE=1 CORDILLERA_SEED=random npm run process -- test/api-model.test.ts',
   'raft-schedules': 'CORDILLERA_RUNS=10000 npm run unit -- packages/raft-core/src/cluster',
+  'gets-model': 'node tools/nightly/gets-model.mjs',
   'placement-model': 'CORDILLERA_RUNS=40000 npm run unit -- --testTimeout 14400000 rules/unsteady.property',
   'full-size': 'TEST_FULL_SIZE=1 npm run process',
   processes: 'TEST_FULL_SIZE=1 npm run process:nightly -- --exclude "test/nightly/etcd-*"',

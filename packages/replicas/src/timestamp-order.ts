@@ -153,6 +153,8 @@ import { assert, type Term, type Version } from '@cordillera/base'
  *
  * A key that fails any check is deferred, and its get begins again as a read of its range.
  *
+ * `gets.pml` models these checks and the confirmation of a leader. Keep it in step with them.
+ *
  * ## One order
  *
  * Give each call a place among the timestamps:
