@@ -87,6 +87,7 @@ test('the packed file is sound and small, starts a node and runs the examples', 
   expect(bytesIn(join(app, 'node_modules'))).toBeLessThan(24 * 2 ** 20)
   expect(readFileSync(join(app, 'node_modules/cordillera/LICENSE'))).toEqual(readFileSync(join(repository, 'LICENSE')))
   expect(readFileSync(join(app, 'node_modules/cordillera/deploy/Dockerfile'), 'utf8')).toContain('FROM node')
+  expect(readdirSync(join(app, 'node_modules/cordillera/deploy'))).toContain('build-checked-leveldb.mjs')
 
   const printed = []
   for (const example of await examples()) {

@@ -1,13 +1,20 @@
 # Build in this directory: docker build -t cordillera:0.1.0 .
 # Tarballs from `npm pack` in this directory are installed instead of the published release.
-FROM node:26-slim
+FROM node:26-slim AS build
+RUN apt-get update && apt-get install --yes --no-install-recommends g++ make python3
 ARG VERSION=0.1.0
 
 RUN --mount=type=bind,target=/context \
-    npm install --prefix /opt/cordillera --cache /tmp/npm --no-audit --no-fund \
-      $(ls /context/*.tgz 2>/dev/null || echo "cordillera@$VERSION") \
-    && rm -rf /tmp/npm \
-    && install -d -o 1000 -g 1000 /data
+    npm install --prefix /opt/cordillera --no-audit --no-fund \
+      $(ls /context/*.tgz 2>/dev/null || echo "cordillera@$VERSION")
+# The LevelDB that comes with classic-level does not verify its checksums, but this build does.
+RUN node /opt/cordillera/node_modules/cordillera/deploy/build-checked-leveldb.mjs \
+      /opt/cordillera/leveldb
+
+FROM node:26-slim
+COPY --from=build /opt/cordillera /opt/cordillera
+RUN install -d -o 1000 -g 1000 /data
+ENV CLASSIC_LEVEL_PREBUILD=/opt/cordillera/leveldb
 ENV PATH=/opt/cordillera/node_modules/.bin:$PATH
 
 # The user "node". Kubernetes can only verify a numeric user.

@@ -1,0 +1,59 @@
+// Compiles a copy of the installed `classic-level` in which LevelDB verifies its block checksums.
+// Needs npm, Python 3, make and a C++ compiler. See "LevelDB's checksums" in docs/deploying.md.
+import { execFileSync } from 'node:child_process'
+import { cpSync, existsSync, mkdtempSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { createRequire } from 'node:module'
+import { tmpdir } from 'node:os'
+import { dirname, join, resolve } from 'node:path'
+
+const LEVELDB = 'deps/leveldb/leveldb-1.20'
+/** The first edit covers reads, and the second one covers compactions. */
+const EDITS = [
+  ['include/leveldb/options.h', 'verify_checksums(false)', 'verify_checksums(true)'],
+  ['db/version_set.cc', 'verify_checksums = options_->paranoid_checks', 'verify_checksums = true'],
+]
+/** `classic-level` looks for this file in the directory that `CLASSIC_LEVEL_PREBUILD` names. */
+const ADDON = 'build/Release/classic_level.node'
+
+function copySources(scratch) {
+  const manifest = createRequire(import.meta.url).resolve('classic-level/package.json')
+  for (const name of ['binding.cc', 'binding.gyp', 'deps'])
+    cpSync(join(dirname(manifest), name), join(scratch, name), { recursive: true })
+  const macros = dirname(createRequire(manifest).resolve('napi-macros'))
+  cpSync(macros, join(scratch, 'node_modules/napi-macros'), { recursive: true })
+}
+
+function turnChecksumsOn(scratch) {
+  for (const [name, before, after] of EDITS) {
+    const path = join(scratch, LEVELDB, name)
+    const source = readFileSync(path, 'utf8')
+    if (!source.includes(before)) throw new Error(`LevelDB's ${name} lacks "${before}". Install classic-level 3.0.0.`)
+    writeFileSync(path, source.replace(before, after))
+  }
+}
+
+/** Uses the node-gyp that comes with npm. It downloads Node's headers unless they are installed. */
+function compile(scratch) {
+  const prefix = resolve(process.execPath, '../..')
+  const headers = existsSync(join(prefix, 'include/node/common.gypi')) ? `--nodedir="${prefix}"` : ''
+  execFileSync('npm', ['exec', '--call', `node-gyp rebuild --jobs max ${headers}`], { cwd: scratch, stdio: 'inherit' })
+}
+
+const args = process.argv.slice(2)
+if (args.length !== 1 || args[0].startsWith('-')) {
+  console.error('Usage: node build-checked-leveldb.mjs OUTPUT_DIRECTORY')
+  process.exit(2)
+}
+const output = resolve(args[0])
+const scratch = mkdtempSync(join(tmpdir(), 'cordillera-leveldb-'))
+try {
+  copySources(scratch)
+  turnChecksumsOn(scratch)
+  compile(scratch)
+  // A running node may have loaded an earlier build, and would crash if that file changed.
+  cpSync(join(scratch, ADDON), join(output, `${ADDON}.new`))
+  renameSync(join(output, `${ADDON}.new`), join(output, ADDON))
+} finally {
+  rmSync(scratch, { recursive: true, force: true })
+}
+console.log(`Start your nodes with CLASSIC_LEVEL_PREBUILD=${output}`)
