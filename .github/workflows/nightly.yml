@@ -51,11 +51,11 @@ jobs:
         uses: actions/upload-artifact@v4
         with: { name: coverage, path: coverage }
       # A seed replays only on the tables that it failed with.
-      - if: failure() && matrix.part == 'flips'
+      - if: failure() && startsWith(matrix.part, 'flips')
         run: sudo sh -c 'tar --create --gzip --file flips.tar.gz /tmp/cordillera-flips-*/prepared'
-      - if: failure() && matrix.part == 'flips'
+      - if: failure() && startsWith(matrix.part, 'flips')
         uses: actions/upload-artifact@v4
-        with: { name: flips, path: flips.tar.gz }
+        with: { name: '${{ matrix.part }}', path: flips.tar.gz }
 
   # The part of this name above uses Wine. These are the real systems.
   laptops:

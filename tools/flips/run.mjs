@@ -1,7 +1,8 @@
-import { fork } from 'node:child_process'
+import { execFileSync, fork } from 'node:child_process'
 import { existsSync, mkdtempSync, rmSync } from 'node:fs'
 import { availableParallelism, tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
+import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
 import { freePorts } from '../local-cluster.mjs'
 
@@ -11,6 +12,7 @@ import { freePorts } from '../local-cluster.mjs'
  */
 const USAGE = `Usage: node tools/flips/run.mjs [options]
   --seeds A..B      run seeds A to B, or one seed (default: 1..1000)
+  --checked         compile and use a LevelDB that verifies checksums
   --prepared DIR    replay on the tables that a failed run has kept
   --verbose         print a line for every seed`
 
@@ -53,6 +55,8 @@ class Worker {
     clearTimeout(timer)
     child.removeAllListeners()
     if (failure !== undefined) outcome.failures.push(failure)
+    if (flags.checked && outcome.flip?.isInRows && (outcome.hasCrashed || outcome.hidden.length > 0))
+      outcome.failures.push('the checked build has used a damaged block of rows')
     if (outcome.failures.length > 0 || outcome.hasCrashed) await this.close()
     return outcome
   }
@@ -69,6 +73,7 @@ function parseFlags() {
   const { values } = parseArgs({
     options: {
       seeds: { type: 'string', default: '1..1000' },
+      checked: { type: 'boolean' },
       prepared: { type: 'string' },
       verbose: { type: 'boolean' },
     },
@@ -79,6 +84,13 @@ function parseFlags() {
     process.exit(2)
   }
   return { ...values, seeds: Array.from({ length: Number(to) - Number(from) + 1 }, (_, i) => Number(from) + i) }
+}
+
+/** The workers inherit the variable that selects the build. */
+function useCheckedBuild(directory) {
+  const script = new URL('../../packages/cordillera/deploy/build-checked-leveldb.mjs', import.meta.url)
+  execFileSync(process.execPath, [fileURLToPath(script), directory], { stdio: 'inherit' })
+  process.env.CLASSIC_LEVEL_PREBUILD = directory
 }
 
 /** Gives each job to the next free worker. */
@@ -131,6 +143,7 @@ while (workers.length < Math.min(WORKERS_PER_CORE * availableParallelism(), flag
 }
 const results = []
 try {
+  if (flags.checked) useCheckedBuild(join(root, 'leveldb'))
   // Every copy of the cluster remembers these ports, so no copy may listen on them.
   const ports = await freePorts(NODES_PER_CLUSTER)
   const preparations = [...new Set(flags.seeds.map(kindOf))].map((kind) => ({ ports, ...jobOf(kind) }))
@@ -151,6 +164,7 @@ try {
 printSummary(results)
 const failed = results.filter(hasFailed)
 if (failed.length > 0) {
-  console.log(`Replay: node tools/flips/run.mjs --prepared ${preparedRoot} --seeds ${failed[0].seed}`)
+  const command = `node tools/flips/run.mjs${flags.checked ? ' --checked' : ''}`
+  console.log(`Replay: ${command} --prepared ${preparedRoot} --seeds ${failed[0].seed}`)
   process.exitCode = 1
 }

@@ -7,7 +7,7 @@ import { applyFlip, askLevelDb, chooseFlip, effectOf, spanAround } from './table
 
 /**
  * @typedef {object} Outcome
- * @property {import('./tables.mjs').Flip & { alters: string }} [flip]
+ * @property {import('./tables.mjs').Flip & { alters: string, isInRows: boolean }} [flip]
  * @property {string[]} failures broken promises
  * @property {string[]} hidden reads that were wrong, while LevelDB saw nothing
  * @property {string[]} noticed how the damage showed
@@ -39,9 +39,10 @@ export class Trial {
     this.hasPeers = hasPeers
     this.flip = chooseFlip(intact, random)
     this.alters = effectOf(intact, this.flip)
-    this.outcome.flip = { ...this.flip, alters: this.alters }
+    const block = spanAround(intact, this.flip)
+    this.outcome.flip = { ...this.flip, alters: this.alters, isInRows: block !== undefined }
     this.damage = { intact, scratch: join(scratch, 'plain-leveldb'), flip: this.flip }
-    const { gte = '', lte = '~' } = spanAround(intact, this.flip) ?? {}
+    const { gte = '', lte = '~' } = block ?? {}
     const near = KEYS.filter((key) => key >= gte && key <= lte)
     /** The keys of the damaged block, or all keys if the bit is elsewhere. */
     this.nearKeys = near.length > 0 ? near : KEYS

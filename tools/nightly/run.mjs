@@ -21,6 +21,7 @@ const PARTS = {
   etcd: 'npm run process:nightly -- test/nightly/etcd-',
   disk: 'node tools/nightly/disk.mjs',
   flips: 'node tools/flips/run.mjs --seeds 1..1000',
+  'flips-checked': 'node tools/flips/run.mjs --checked --seeds 1..1000',
   network: 'node tools/nightly/network.mjs',
   laptops: 'node tools/nightly/laptops.mjs',
   memory: 'node tools/nightly/memory.mjs',
