@@ -33,6 +33,8 @@ jobs:
       - run: sudo apt-get update && sudo apt-get install --yes etcd-server golang-go golang-etcd-server-dev nftables nginx prometheus strace
       - if: matrix.part == 'etcd'
         run: sudo apt-get install --yes etcd-client patroni postgresql python3-etcd python3-etcd3 python3-idna
+      - if: matrix.part == 'gets-model'
+        run: sudo apt-get install --yes --no-install-recommends spin
       - if: matrix.part == 'laptops'
         run: sudo apt-get install --yes --no-install-recommends wine wine64
       - if: matrix.part == 'processes' || matrix.part == 'etcd'
@@ -49,11 +51,11 @@ jobs:
         uses: actions/upload-artifact@v4
         with: { name: coverage, path: coverage }
       # A seed replays only on the tables that it failed with.
-      - if: failure() && matrix.part == 'flips'
+      - if: failure() && startsWith(matrix.part, 'flips')
         run: sudo sh -c 'tar --create --gzip --file flips.tar.gz /tmp/cordillera-flips-*/prepared'
-      - if: failure() && matrix.part == 'flips'
+      - if: failure() && startsWith(matrix.part, 'flips')
         uses: actions/upload-artifact@v4
-        with: { name: flips, path: flips.tar.gz }
+        with: { name: '${{ matrix.part }}', path: flips.tar.gz }
 
   # The part of this name above uses Wine. These are the real systems.
   laptops:
