@@ -289,8 +289,8 @@ export const mutants = [
     name: 'oracle-unconfirmed',
     row: 'rule: the oracle confirms its leadership after every request',
     file: 'packages/timestamps/src/answer-timestamps.ts',
-    find: 'leader.isConfirmedBy(request) ? tryIssue(oracle, request) : undefined',
-    put: 'tryIssue(oracle, request)',
+    find: 'if (leader.isConfirmedBy(request))',
+    put: 'if (request.count >= 0)',
     test: 'packages/replicas/src/timestamps',
   },
   {

@@ -571,6 +571,14 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     return this.core.isConfirmedBy(replicaId, term)
   }
 
+  tryConfirmWith({ replicaId, term }: Asker, onEnded: (isConfirmed: boolean) => void): boolean {
+    const isVoter = this.descriptor.replicas.some((place) => place.replicaId === replicaId && place.type === 'voter')
+    if (!isVoter || replicaId === this.replicaId || term !== this.core.term || !this.isUsable) return false
+    this.shared.confirmations.begin(this, onEnded, [replicaId])
+    this.markDirty()
+    return true
+  }
+
   confirm(entries: 'committed' | 'proposed', done: ReplyTo): void {
     this.#reads.confirm(entries === 'proposed' ? this.core.lastIndex : 0, done)
     this.markDirty()

@@ -11,6 +11,7 @@ function askInTerm(term: number, whenDue = (send: () => void): void => send()) {
   const replies: RangeReply[] = []
   const leader: LeadershipCheck = {
     isConfirmedBy: (asker) => asker.term === TERM,
+    tryConfirmWith: () => false,
     confirm: (_entries, done) => rounds.push(done),
     refused: (reason) => ({ kind: 'refused', reason, leader: 1, descriptors: [] }),
   }

@@ -6,17 +6,22 @@ export interface LeadershipCheck {
   /** True if the asker is in this leader's term and the two form a quorum. */
   isConfirmedBy(asker: Asker): boolean
   /**
+   * If the asker is a voter in this leader's term, starts a round that asks only the rest of a
+   * quorum, and returns true. The asker is often the busiest node, and need not be asked back.
+   */
+  tryConfirmWith(asker: Asker, onEnded: (isConfirmed: boolean) => void): boolean
+  /**
    * Starts a confirmation round, and waits until all entries committed (or proposed) so far are
    * applied. Replies `indexed` on success, and with a refusal otherwise.
    */
   confirm(entries: 'committed' | 'proposed', done: (reply: RangeReply) => void): void
-  refused(reason: 'not-ready'): RangeReply
+  refused(reason: 'not-ready' | 'not-leader'): RangeReply
 }
 
 /**
  * Answers with timestamps above all that any oracle had issued when the request was sent.
  *
- * Leadership must be confirmed after the request was sent, by the asker's term or by a new round.
+ * Leadership must be confirmed after the request was sent, by the asker's term, a new round or both.
  * The oracle must issue in the same turn as the confirmation, so that both belong to one term.
  */
 export function answerTimestamps(
@@ -29,11 +34,21 @@ export function answerTimestamps(
     if (answer.kind === 'timestamps') oracle.whenDue(() => send(answer))
     else send(answer)
   }
-  const issued = leader.isConfirmedBy(request) ? tryIssue(oracle, request) : undefined
-  if (issued !== undefined) {
-    reply(issued)
-    return
+  const onEnded = (isConfirmed: boolean): void => {
+    const answer = isConfirmed ? tryIssue(oracle, request) : leader.refused('not-leader')
+    if (answer !== undefined) reply(answer)
+    else answerAfterSharedRound(request, leader, oracle, reply)
   }
+  if (leader.isConfirmedBy(request)) onEnded(true)
+  else if (!leader.tryConfirmWith(request, onEnded)) answerAfterSharedRound(request, leader, oracle, reply)
+}
+
+function answerAfterSharedRound(
+  request: TimestampsRequest,
+  leader: LeadershipCheck,
+  oracle: Pick<TimestampIssuer, 'issue'>,
+  reply: (reply: RangeReply) => void,
+): void {
   const answerAfter = (round: RangeReply) => (round.kind === 'indexed' ? tryIssue(oracle, request) : round)
   leader.confirm('committed', (round) => {
     const answer = answerAfter(round)

@@ -37,6 +37,33 @@ async function open(nodes = 3, count = 1) {
   return { stores, ranges, range, on, replicaOn, isAsleep, send, answersAfter, depose }
 }
 
+describe('a request for timestamps to five voters', () => {
+  async function openAsking(askingNode: number) {
+    const world = await open(5)
+    const { replicaId, term } = world.on(askingNode).replica(1)!
+    const wanted = { kind: 'timestamps', rangeId: 1, count: 1, oldestSnapshot: 0, hasSnapshots: false } as const
+    return { ...world, request: { ...wanted, nodeId: askingNode, replicaId, term } }
+  }
+
+  it.each([
+    ['counts the voter that sent it', 2, 0, [3]],
+    ['does not count a voter in a later term', 2, 1, [2, 3]],
+    ['does not count the leader twice', 1, 0, [2, 3]],
+  ])('%s', async (_, node, termsAhead, asked) => {
+    const { stores, send, answersAfter, request } = await openAsking(node)
+    send({ ...request, term: request.term + termsAhead })
+    expect(await answersAfter(1)).toEqual(['timestamps'])
+    expect(stores.termsAsked.map(({ to }) => to)).toEqual(asked)
+  })
+
+  it('is refused if only its sender agrees', async () => {
+    const { stores, send, answersAfter, request } = await openAsking(2)
+    for (const node of [3, 4, 5]) stores.cutOff.add(node)
+    send(request)
+    expect(await answersAfter(5_000)).toEqual(['refused'])
+  })
+})
+
 describe('reads of quiescent ranges', () => {
   it.each([
     [3, [2]],

@@ -20,7 +20,7 @@ interface Round {
   readonly leader: Leader
   readonly term: Term
   readonly onEnded: (isConfirmed: boolean) => void
-  /** The peers that were in `term` after the round began. */
+  /** The peers that were in `term` after the confirmed requests were sent. */
   readonly agreeing: ReplicaId[]
   hasAskedAll: boolean
   ageTicks: number
@@ -57,11 +57,11 @@ export class Confirmations {
    * closes first, the round ends unconfirmed by the next tick.
    *
    * Returns the milliseconds that the round is likely to take, or Infinity if the links to a quorum
-   * are down.
+   * are down. `agreeing` lists the peers whose term the caller already knows to be the leader's.
    */
-  begin(leader: Leader, onEnded: Round['onEnded']): number {
+  begin(leader: Leader, onEnded: Round['onEnded'], agreeing: ReplicaId[] = []): number {
     const { core } = leader
-    const round: Round = { leader, term: core.term, onEnded, agreeing: [], hasAskedAll: false, ageTicks: 0 }
+    const round: Round = { leader, term: core.term, onEnded, agreeing, hasAskedAll: false, ageTicks: 0 }
     if (core.isConfirmedByAll(round.agreeing, round.term)) {
       onEnded(true)
       return 0
@@ -95,7 +95,7 @@ export class Confirmations {
   #askQuorum(round: Round): number {
     const { nodeId: self, clock } = this.#options
     const nowMs = clock.now()
-    const asked: ReplicaId[] = []
+    const asked = [...round.agreeing]
     let slowestMs = 0
     do {
       let best: Descriptor['replicas'][number] | undefined
