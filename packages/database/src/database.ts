@@ -623,7 +623,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
   async _batch(operations: readonly BatchOperation[], options?: BatchOptions): Promise<void> {
     const { onVersion, [CHECKS]: checks } = options ?? {}
     if (onVersion !== undefined) this.#checkListener(onVersion)
-    if (operations.length === 0 && checks === undefined) return
+    if (operations.length === 0 && checks === undefined) return this.#syncIf(options?.sync, Promise.resolve())
     const writes = operations.map((operation): WriteOperation => {
       const key = this.#keyOf(this.#prefixed(operation))
       if (operation.type === 'put') return { key, value: ownBytesOf(operation.value), ...parseWriteOptions(operation) }

@@ -61,6 +61,8 @@ const SECOND_MS = 1_000
 const RESIGN_MS = 250
 /** Must be much shorter than the time it takes to fill the disk reserve. */
 const SPACE_CHECK_MS = 500
+/** How long reads wait for a log that lacks space. By then, it has been given the ballast. */
+const BLOCKED_READ_MS = 4 * SPACE_CHECK_MS
 /** One tick, because peers act on the last report while large transactions fill the budget. */
 const INTENT_GOSSIP_MS = 100
 /** Placement and the other jobs of each second would be most of the cost of a rest. */
@@ -625,6 +627,7 @@ export class CordilleraNode {
       this.#watches.onSecond()
       return
     }
+    this.#failBlockedReads()
     this.#upkeep.onSecond()
     this.#role.reportLoad(this.#health?.vitals.linkMonitor.isQueued === true)
     this.#upkeep.replicatedIndexes.onSecond()
@@ -636,6 +639,15 @@ export class CordilleraNode {
     this.#watches.onSecond()
     if (this.#phase === 'running') this.#leaderPlacement.onSecond()
     this.#upkeep.storeGossip.broadcast()
+  }
+
+  /** The calls of a standalone node have no deadline. They would pile up, and hold up all others. */
+  #failBlockedReads(): void {
+    const { lacking, writingForMs } = this.#opened.log.stats
+    if (!isStandalone(this.#opened.config) || lacking !== 'space' || writingForMs < BLOCKED_READ_MS) return
+    const detail = 'the disk is so full that only plain gets work. Free some space'
+    this.snapshots.failOpening(new CordilleraError('DISK_FULL', { detail }))
+    this.router.timeOutReads()
   }
 
   #hurrySafePoint({ restsWhenIdle }: NodeConfig): void {

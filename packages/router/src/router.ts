@@ -291,6 +291,11 @@ export class Router {
     this.#options.ranges.close()
   }
 
+  /** Fails the pending reads, except for plain gets, as if they had reached their deadlines. */
+  timeOutReads(): void {
+    this.#dispatcher.timeOutReads()
+  }
+
   #write(
     key: Key,
     value: Payload,

@@ -21,11 +21,18 @@ export function explainOpenFailure(error: unknown): unknown {
   const causes = causeChain(error)
   if (causes.some((cause) => isOutOfDescriptors(cause) || cause.message.includes(': Too many open files')))
     return tooManyOpenFiles('the database cannot be opened', error)
-  const full = causes.findLast((cause) => isOutOfSpace(cause) || cause.message.includes(': No space left on device'))
+  const full = lackOfSpaceIn(error)
   // `CONFIG_INVALID` already names the temporary directory.
   if (full === undefined || hasCode(error, 'CONFIG_INVALID')) return error
   const detail = `the disk is too full to open the database (${full.message}); free some space and try again`
   return new CordilleraError('DISK_FULL', { detail, cause: error })
+}
+
+/** The innermost of the error and its causes that reports a full disk, if any. */
+export function lackOfSpaceIn(error: unknown): Error | undefined {
+  return causeChain(error).findLast(
+    (cause) => isOutOfSpace(cause) || cause.code === 'DISK_FULL' || cause.message.includes(': No space left on device'),
+  )
 }
 
 /** Under Jest, the errors of Node.js and of native addons have another `Error` class. */

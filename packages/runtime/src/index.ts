@@ -40,7 +40,7 @@ export {
 export { lockDirectory } from './directory/directory-lock.js'
 export { DirectoryPin } from './directory/directory-pin.js'
 export { describeOwner, type Owner, SHARING, tryReadOwner, writeOwner } from './directory/owner-file.js'
-export { explainOpenFailure, invalidConfig, isError, messageOf } from './errors.js'
+export { explainOpenFailure, invalidConfig, isError, lackOfSpaceIn, messageOf } from './errors.js'
 export { ClassicLevelEngine } from './leveldb/classic-level-engine.js'
 export { type ForeignPages, type ForeignSpan, type ReadPages, withForeignDatabase } from './leveldb/foreign-database.js'
 export { createTemporaryFolder, type TemporaryFolder } from './leveldb/temporary-folder.js'

@@ -36,7 +36,7 @@ export class BackendPool {
   async #findOrStart(name: string, start: () => Promise<Backend>): Promise<PoolEntry> {
     let entry = this.#entries.get(name)
     // Users of a broken backend keep getting its error, but a new user gets a new backend.
-    if (entry?.started?.failure() || entry?.started?.isDirectoryGone?.()) void this.#stop(name, entry)
+    if (entry?.started !== undefined && isBroken(entry.started)) void this.#stop(name, entry)
     while (entry?.stopping !== undefined) {
       await entry.stopping.catch(() => {})
       entry = this.#entries.get(name)
@@ -58,4 +58,8 @@ export class BackendPool {
     entry.stopping ??= entry.starting.then((backend) => backend.stop()).finally(() => this.#entries.delete(name))
     return entry.stopping
   }
+}
+
+function isBroken(backend: Backend): boolean {
+  return !backend.isReopening && (backend.failure() !== undefined || backend.isDirectoryGone?.() === true)
 }

@@ -66,6 +66,7 @@ export class BackendStore implements DatabaseStore {
   readonly #backend: Backend
   readonly #release: () => Promise<void>
   readonly #isDurable: boolean
+  #hasWritten = false
   #pending = 0
   #busy: { waits: number; end: () => void } | undefined
   #onIdle: (() => void) | undefined
@@ -138,7 +139,7 @@ export class BackendStore implements DatabaseStore {
 
   getSync(key: Key, at: Version): VersionedValue | undefined {
     const failure = this.#backend.failure()
-    if (failure !== undefined) throw stopped(failure)
+    if (failure !== undefined) throw this.#refusal(failure)
     const { syncReads } = this.#backend
     if (syncReads === undefined) throw noSyncRead('the data is in another process or thread, or in a cluster')
     const found = at === 0 ? syncReads.get(key) : syncReads.getAt(key, at)
@@ -218,12 +219,14 @@ export class BackendStore implements DatabaseStore {
     return backend.node.sync().catch((error) => Promise.reject(stopped(backend.failure() ?? error, 'OUTCOME_UNKNOWN')))
   }
 
-  get #syncsEachWrite(): boolean {
+  /** Call it after each write. Returns true if the write must now wait for a sync. */
+  #noteWrite(): boolean {
+    this.#hasWritten = true
     return this.#isDurable && this.#backend.skipsSyncs === true
   }
 
   readonly #durably = <Result>(result: Result): Result | Promise<Result> =>
-    this.#syncsEachWrite ? this.#sync().then(() => result) : result
+    this.#noteWrite() ? this.#sync().then(() => result) : result
 
   async checkWritable(span: KeySpan): Promise<void> {
     const { grants } = this.#backend
@@ -285,7 +288,7 @@ export class BackendStore implements DatabaseStore {
     }
     try {
       // The node may stay open for other databases.
-      if (!this.#isDurable && this.#backend.failure() === undefined) await this.sync()
+      if (this.#hasWritten && !this.#isDurable && this.#backend.failure() === undefined) await this.sync()
     } finally {
       await this.#release()
     }
@@ -293,7 +296,7 @@ export class BackendStore implements DatabaseStore {
 
   #written(key: Key, done: WriteDone, end: () => void): WriteDone {
     return (error, version) => {
-      if (error === undefined && this.#syncsEachWrite) {
+      if (error === undefined && this.#noteWrite()) {
         void this.#sync()
           .then(() => done(undefined, version), done)
           .then(end)
@@ -340,7 +343,7 @@ export class BackendStore implements DatabaseStore {
 
   #run<Result>(keys: CallKeys, bytes: number, action: () => Promise<Result>, isUrgent = false): Promise<Result> {
     const failure = this.#backend.failure()
-    if (failure !== undefined) return Promise.reject(stopped(failure))
+    if (failure !== undefined) return Promise.reject(this.#refusal(failure))
     return new Promise((resolve, reject) => {
       this.#begin(
         keys,
@@ -380,7 +383,13 @@ export class BackendStore implements DatabaseStore {
     const failure = this.#backend.failure()
     if (error === undefined || failure === undefined) return error
     if (error.code === 'OUTCOME_UNKNOWN') return stopped(failure, error.code)
-    return error.code === 'CLOSED' || error.code === 'UNAVAILABLE' ? stopped(failure) : error
+    return error.code === 'CLOSED' || error.code === 'UNAVAILABLE' ? this.#refusal(failure) : error
+  }
+
+  #refusal(failure: Error): CordilleraError {
+    if (!this.#backend.isReopening) return stopped(failure)
+    const detail = 'a full disk has stopped the store. It opens again by itself once there is room'
+    return new CordilleraError('DISK_FULL', { detail, cause: failure })
   }
 }
 

@@ -22,6 +22,10 @@ export interface Backend {
   readonly isSimulated?: boolean
   /** Returns the fault that stopped the backend, if any. */
   failure(): Error | undefined
+  /** Resolves with that fault. Only the backends of a directory have it. */
+  readonly failed?: Promise<unknown>
+  /** True if the fault was a full disk, and the backend will recover from it. */
+  readonly isReopening?: boolean
   isDirectoryGone?(): boolean
   /** Looks at the directory now. Returns an error if the node can no longer rely on it. */
   checkDirectory?(): Error | undefined
@@ -65,6 +69,7 @@ export async function embedNode(
     window: new OperationWindow({ ...WINDOW_LIMITS, onBusy: () => keepAlive.ref(), onIdle: () => keepAlive.unref() }),
     // A deleted directory may first show as a failed write.
     failure: () => (node.failure && pin.isGone() ? pin.goneError() : node.failure),
+    failed: node.failed,
     isDirectoryGone: () => pin.isGone(),
     checkDirectory: () => (pin.isGone() ? pin.goneError() : undefined),
     stop,

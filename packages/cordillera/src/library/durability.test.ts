@@ -60,8 +60,17 @@ describe.each(['in the same thread', 'behind a socket'])('with an owner %s that 
     const db = await opened(await ownedPath(), { sync: false })
     expect(await syncedWrites(db, {})).toEqual([])
     expect(await syncedWrites(db, { sync: true })).toEqual(Object.keys(WRITES))
+    expect(await waitsForSync(() => db.sublevel('s').batch([], { sync: true }))).toBe(true)
+    expect(await waitsForSync(() => db.batch().write({ sync: true }))).toBe(true)
     expect(await waitsForSync(() => db.backup(scratchPath()))).toBe(true)
     expect(await waitsForSync(() => db.close())).toBe(true)
+  })
+
+  it('closes without a sync if it has only read', async () => {
+    const db = await opened(await ownedPath(), { sync: false })
+    await db.close()
+    await db.open()
+    expect(await waitsForSync(() => db.close())).toBe(false)
   })
 
   it('keeps a database durable that was opened without the option', async () => {

@@ -13,6 +13,7 @@ import {
 } from '@cordillera/runtime'
 import type { Backend } from './backend.js'
 import { type BackendHandle, BackendPool } from './backend-pool.js'
+import { ReopeningBackend } from './reopening-backend.js'
 import type { IfOwnerless, Sharer } from './sharer.js'
 import { hasFailedToListen, tryConnect } from './sharing/local-socket.js'
 import { REDIAL_MS } from './sharing/sharer-transport.js'
@@ -21,6 +22,8 @@ export interface NodeRequest {
   readonly createIfMissing: boolean
   /** The node's other users: any process, other databases of this thread, or nobody. */
   readonly sharedWith: 'processes' | 'thread' | 'nobody'
+  /** Open the directory again if a full disk stops its node. Only for a standalone one. */
+  readonly reopens?: boolean
   /** Must reject with `DIRECTORY_IN_USE` while the directory has an owner. */
   start(path: string): Promise<Backend>
 }
@@ -43,8 +46,13 @@ const nodes = new BackendPool()
 export async function useNode(location: string, request: NodeRequest): Promise<BackendHandle> {
   const path = realPath(resolve(location))
   if (!request.createIfMissing && !nodes.has(path)) await requireDatabase(path, location)
-  if (request.sharedWith !== 'nobody') return nodes.use(path, () => ownOrShare(path, request))
-  const backend = await ownOrShare(path, request)
+  const reopen = () => requireDatabase(path, location).then(() => ownOrShare(path, request))
+  const start = async (): Promise<Backend> => {
+    const first = await ownOrShare(path, request)
+    return request.reopens ? new ReopeningBackend(first, reopen) : first
+  }
+  if (request.sharedWith !== 'nobody') return nodes.use(path, start)
+  const backend = await start()
   return { backend, release: () => backend.stop() }
 }
 

@@ -115,7 +115,8 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
   const startHere = async (path: string): Promise<Backend> => (started = await start(path))
   let startInMemory: (() => Promise<Backend>) | undefined
   const use = async (createIfMissing: boolean): Promise<BackendHandle> => {
-    if (!isInMemory) return useNode(location, { createIfMissing, sharedWith, start: startHere })
+    if (!isInMemory)
+      return useNode(location, { createIfMissing, sharedWith, reopens: !isMember && !readOnly, start: startHere })
     startInMemory ??= (await loadLazily(() => import('./volatile-nodes.js'))).memoryNodeStarter(memoryMiB)
     const backend = await startInMemory()
     return { backend, release: () => backend.stop() }
@@ -132,7 +133,7 @@ export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>):
       ? new ReadOnlyStore(backend, release)
       : new BackendStore(backend, release, { isDurable: sync })
     try {
-      if (config.verifiesTables && backend !== started)
+      if (config.verifiesTables && backend.node !== started?.node)
         throw new LevelError('LEVEL_LOCKED', `${location} is open; close it first, or remove the option "verifyTables"`)
       await openKeyspace(store, { ...storeOptions, createIfMissing }, readOnly)
       return store

@@ -1,5 +1,5 @@
 import type { Socket } from 'node:net'
-import { CordilleraError, isInterruption, retry, StallTimer, silentLogger } from '@cordillera/base'
+import { CordilleraError, Deferred, isInterruption, retry, StallTimer, silentLogger } from '@cordillera/base'
 import { ClusterClient } from '@cordillera/node'
 import {
   clearInterval,
@@ -62,7 +62,8 @@ export class Sharer implements Backend {
   #ownerSkipsSyncs = false
   #refusals = 0
   #ownerlessSinceMs: number | undefined
-  #onFailure: (error: unknown) => void = () => {}
+  readonly #failed = new Deferred<unknown>()
+  readonly failed = this.#failed.promise
 
   static async connect(path: string, ifOwnerless: IfOwnerless, timeoutMs: number): Promise<Sharer> {
     const sharer = new Sharer(path, ifOwnerless)
@@ -119,7 +120,7 @@ export class Sharer implements Backend {
     })
     const platform = { transport, clock, random, logger: silentLogger, release, patience: STANDALONE_PATIENCE }
     this.#client = await new Promise<ClusterClient>((resolve, reject) => {
-      this.#onFailure = reject
+      void this.failed.then(reject)
       ClusterClient.connect([this.#path], timeoutMs, { restsWhenIdle: true, ...platform }).then(resolve, reject)
     })
     this.node = this.#client
@@ -194,7 +195,7 @@ export class Sharer implements Backend {
 
   #fail(error: unknown): void {
     this.#failure ??= error as Error
-    this.#onFailure(error)
+    this.#failed.resolve(error)
     this.stop().catch(() => {})
   }
 

@@ -76,13 +76,13 @@ const syncedAtExit = new Set<RunningNode['node']>()
 
 /** The node's timers do not keep the process alive, so it could exit before the next sync. */
 function syncBeforeExit(node: RunningNode['node']): void {
-  if (syncedAtExit.size === 0) process.once('beforeExit', syncAll)
+  if (syncedAtExit.size === 0) process.on('beforeExit', syncAll)
   syncedAtExit.add(node)
 }
 
+/** A sync with nothing to do ends before the event loop turns, and so lets the process exit. */
 function syncAll(): void {
   for (const node of syncedAtExit) keepingAlive(node.sync()).catch(() => {})
-  syncedAtExit.clear()
 }
 
 /** Commands and scheduled jobs end before any background job begins. */

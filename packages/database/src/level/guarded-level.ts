@@ -19,6 +19,7 @@ interface Options {
   readonly type?: string
   readonly sublevel?: unknown
   readonly signal?: AbortSignal | null | undefined
+  readonly sync?: boolean | undefined
   readonly prefix?: unknown
   readonly encodedPrefix?: string
   readonly keyEncoding?: unknown
@@ -130,8 +131,8 @@ export function guarded<Base extends new (...args: any[]) => Inherited>(base: Ba
         // Node.js 20 gives every copy a new shape, which costs about 8 µs.
         Object.freeze(own)
         return startWrite(this, 'batch', undefined, signal, () => {
-          if (writes.length > 0 || own[CHECKS] === undefined) return super.batch(writes, own)
-          // `abstract-level` would skip a batch that has only checks.
+          if (writes.length > 0 || !(own[CHECKS] || own.sync)) return super.batch(writes, own)
+          // `abstract-level` would skip a batch that only checks or syncs.
           return afterOpening(this, () => this._batch([], own))
         })
       })
@@ -373,7 +374,10 @@ class ChainedBatch extends BaseBatch {
     return reported(this.#level, () => {
       checkOptions('write() of a chained batch', OPTIONS.write, options)
       const { signal, ...rest } = options ?? {}
-      return untilAborted(signal, () => super.write(rest), always)
+      // `abstract-level` skips an empty batch, but the earlier writes still need their sync.
+      const onlySyncs = rest.sync && this.length === 0
+      const write = () => (onlySyncs ? super.write().then(() => this.#level.batch([], rest)) : super.write(rest))
+      return untilAborted(signal, write, always)
     })
   }
 

@@ -273,6 +273,11 @@ export class Dispatcher implements PageSource {
     this.#sweepTimer = undefined
   }
 
+  /** See `Router.timeOutReads`. */
+  timeOutReads(): void {
+    for (const batch of [...this.#unfinished]) if (batch.kind !== 'write') this.#expire(batch, Number.POSITIVE_INFINITY)
+  }
+
   // --- routing ---
 
   #routeBelow(end: Key | null): BatchRoute {

@@ -7,7 +7,7 @@ import { ClassicLevelEngine } from './classic-level-engine.js'
 
 vi.mock('../platform/volume.js', { spy: true })
 
-it('keeps a batch from LevelDB until the disk has room for it', async () => {
+it('keeps a batch from LevelDB until the disk has room for it, even while closing', async () => {
   const warn = vi.fn()
   const engine = await ClassicLevelEngine.open(scratchPath(), { mayCreate: true, logger: { ...silentLogger, warn } })
   engine.waitForResources(true)
@@ -15,10 +15,18 @@ it('keeps a batch from LevelDB until the disk has room for it', async () => {
   const batch = engine.batch()
   batch.put('key', Buffer.alloc(100_000))
   const written = batch.write()
-  await expect.poll(() => vi.mocked(freeBytesAt).mock.calls.length, { timeout: 10_000 }).toBeGreaterThan(1)
+  await expect.poll(() => vi.mocked(freeBytesAt).mock.calls.length).toBeGreaterThan(1)
   expect([engine.get('key'), warn.mock.calls]).toEqual([undefined, [['state-waiting', { lacking: 'space' }]]])
   vi.mocked(freeBytesAt).mockReturnValue(1_000_000)
   await written
   expect(engine.get('key')).toHaveLength(100_000)
+
+  vi.mocked(freeBytesAt).mockReturnValue(0)
+  const last = engine.batch()
+  last.delete('key')
+  const refused = last.write()
+  engine.waitForResources(false)
+  await expect(refused).rejects.toMatchObject({ code: 'DISK_FULL' })
+  expect(engine.get('key')).toBeDefined()
   await engine.close()
 })

@@ -1,4 +1,4 @@
-import type { Logger } from '@cordillera/base'
+import { CordilleraError, type Logger } from '@cordillera/base'
 import { delay } from '../platform/host-timers.js'
 import { hasSpareDescriptors } from '../platform/spare-descriptors.js'
 import { freeBytesAt } from '../platform/volume.js'
@@ -15,7 +15,7 @@ const MARGIN_BYTES = 32 << 10
  * refuses all writes once one has failed. Waiting is safe, since the Raft log already has the data.
  */
 export class WriteGate {
-  /** False while the database opens or closes. A failure then costs nothing, but a wait may never end. */
+  /** False while the database opens or closes, because a wait might never end. */
   mayWait = false
   readonly #directory: string
   readonly #logger: Logger | undefined
@@ -26,10 +26,13 @@ export class WriteGate {
     this.#logger = logger
   }
 
+  /** Rejects with `DISK_FULL` if it may not wait for space. Half a batch would only fill the disk. */
   async pass(batchBytes: number): Promise<void> {
-    while (this.mayWait) {
+    for (;;) {
       const hasSpace = freeBytesAt(this.#directory) >= WRITES_OF_BATCH * batchBytes + MARGIN_BYTES
-      if (hasSpace && hasSpareDescriptors()) break
+      if (hasSpace && (!this.mayWait || hasSpareDescriptors())) break
+      if (!this.mayWait)
+        throw new CordilleraError('DISK_FULL', { detail: `${this.#directory} has no room; free some space` })
       if (!this.#isWaiting) this.#logger?.warn('state-waiting', { lacking: hasSpace ? 'descriptors' : 'space' })
       this.#isWaiting = true
       await delay(POLL_MS)

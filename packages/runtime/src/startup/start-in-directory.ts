@@ -69,7 +69,6 @@ export async function startInDirectory(
   const stop = async (): Promise<void> => {
     checks.cancel()
     checkDirectory()
-    directory.waitForResources?.(false)
     await node.drain(DRAIN_TIMEOUT_MS)
     // A failed node leaves its files open. Its disk may be stalled, so limit the wait.
     await node.close().finally(() => waitAtMost(platform.clock, CLOSE_TIMEOUT_MS, directory.close()))

@@ -5,6 +5,7 @@ import {
   CordilleraError,
   type CurrentProtocol,
   FIRST_PROTOCOL,
+  hasCode,
   type Key,
   type Logger,
   type LogIndex,
@@ -347,8 +348,12 @@ export class StateStore {
 
   async #close(isFlushing: boolean, lastStep?: () => Promise<void>): Promise<void> {
     this.#deps.engine.garbage?.onClosing()
+    this.#deps.engine.waitForResources(false)
     try {
       if (isFlushing && this.failure === undefined) await this.flush()
+    } catch (error) {
+      // The flush did not fit, so the next start replays the log instead.
+      if (!hasCode(this.failure?.cause, 'DISK_FULL')) throw error
     } finally {
       await this.#removals.close()
       await this.#deps.writer.idle()

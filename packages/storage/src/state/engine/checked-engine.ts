@@ -192,6 +192,10 @@ export class CheckedEngine implements StateEngine {
     return this.#engine.compactionBytes()
   }
 
+  waitForResources(isAllowed: boolean): void {
+    this.#engine.waitForResources?.(isAllowed)
+  }
+
   close(): Promise<void> {
     this.#retireShared()
     return this.#engine.close()

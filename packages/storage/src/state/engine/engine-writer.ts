@@ -76,7 +76,8 @@ export class EngineWriter {
       this.#failure = hasCode(cause, 'STATE_DAMAGED')
         ? (cause as CordilleraError)
         : new CordilleraError('DISK_FAILED', { detail: 'the state database could not be written', cause })
-      this.#logger.error('state-write-failed', { cause: String(cause) })
+      // Only a closing engine refuses a batch that way, and it is then unharmed.
+      if (!hasCode(cause, 'DISK_FULL')) this.#logger.error('state-write-failed', { cause: String(cause) })
     }
     return this.#failure
   }
