@@ -171,7 +171,7 @@ export class PlacementClient {
       return describeOperator(await this.ask(commands.recover, { rangeId, acceptDataLoss, fingerprint }))
     }
     // Operators live in the system range, so this one is recorded only after the recovery.
-    const { systemRecovering } = this.#deps.operations
+    const { systemRecovering } = this.#deps.operations.recovery
     if (!acceptDataLoss) {
       const { detail, warning } = await systemRecovering.assess()
       throw new CordilleraError('BAD_REQUEST', { detail: `${detail} ${warning}` })
@@ -182,7 +182,7 @@ export class PlacementClient {
 
   /** Says what a recovery of each range may lose. It changes nothing, and needs no driver. */
   async assessRanges(rangeIds: readonly RangeId[]): Promise<LostRanges> {
-    const { recovering, systemRecovering } = this.#deps.operations
+    const { recovering, systemRecovering } = this.#deps.operations.recovery
     let warning: string | undefined
     const ranges = await mapLimited(rangeIds, SURVEYS_MAX, async (rangeId) => {
       try {

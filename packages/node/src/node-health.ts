@@ -8,6 +8,7 @@ import {
   type HeartbeatAnswer,
   Rebalances,
 } from '@cordillera/cluster'
+import { buildRecovery } from '@cordillera/range-operations'
 import { gapsBetween, spansOverlap } from '@cordillera/ranges'
 import { collectFacts } from './doctor/collect-facts.js'
 import { diagnose } from './doctor/diagnose.js'
@@ -32,7 +33,8 @@ const REGISTRY_READ_MS = 3_000
 /**
  * The entry to the folders `vitals`, `metrics`, `status` and `doctor`: everything that a node can
  * tell about itself and its cluster. None of it needs a quorum. It also lets the placement
- * driver answer commands. A standalone database needs neither, and does not load this file.
+ * driver answer commands, such as a recovery. A standalone database needs none of that, and does not
+ * load this file.
  */
 export class NodeHealth {
   readonly vitals: NodeVitals
@@ -60,6 +62,7 @@ export class NodeHealth {
     const driverReports = new DriverReports(clock, driver)
     // The constructor registers the handlers of the commands, so nothing needs the object.
     new DriverCommands({ clock, calls, members, operations, driver })
+    operations.enableRecovery(buildRecovery)
     this.rebalances = new Rebalances({ clock, calls, replicas, driver, driverReports, placement })
     this.#census = new ReplicaCensus({ clock, calls, members, replicas, vitals })
     this.#sizes = new StoreSizes({ platform, logger, log, stateStore, space })

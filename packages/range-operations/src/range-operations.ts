@@ -1,3 +1,4 @@
+import { unavailable } from '@cordillera/base'
 import { IdAllocator, SystemTable } from '@cordillera/router'
 import { AbandonedTransactions } from './abandoned-transactions.js'
 import { ExpiredEntries } from './expired-entries.js'
@@ -7,9 +8,9 @@ import { RangeFinder } from './range-finder.js'
 import { RangeMerging } from './range-merging.js'
 import { RangeScrub } from './range-scrub.js'
 import { RangeSplitting } from './range-splitting.js'
-import { RangeRecovering } from './recovery/range-recovering.js'
+import type { buildRecovery, RecoveryOperations } from './recovery/build-recovery.js'
+import type { RangeRecoveringDeps } from './recovery/range-recovering.js'
 import { RecoveryMonitor } from './recovery/recovery-monitor.js'
-import { SystemRecovering } from './recovery/system-recovering.js'
 import { ReplicaChanges } from './replica-changes.js'
 import { shareReplicaIds } from './replica-ids.js'
 import { ReplicaUpkeep } from './replica-upkeep.js'
@@ -26,12 +27,12 @@ export class RangeOperations {
   readonly merging: RangeMerging
   readonly replicaChanges: ReplicaChanges
   readonly recoveryMonitor: RecoveryMonitor
-  readonly recovering: RangeRecovering
-  readonly systemRecovering: SystemRecovering
   readonly scrub: RangeScrub
   readonly spans: StoredSpans
   readonly cleaning: RunCleaning
   readonly #background: readonly { onRound(): void }[]
+  readonly #recoveryDeps: RangeRecoveringDeps
+  #recovery: RecoveryOperations | undefined
 
   constructor(deps: NodeContext) {
     const { router, clock } = deps
@@ -55,12 +56,7 @@ export class RangeOperations {
 
     const table = new SystemTable({ router, clock })
     this.recoveryMonitor = new RecoveryMonitor(shared)
-    this.recovering = new RangeRecovering({ ...shared, table, monitor: this.recoveryMonitor })
-    this.systemRecovering = new SystemRecovering({
-      ...deps,
-      recovering: this.recovering,
-      monitor: this.recoveryMonitor,
-    })
+    this.#recoveryDeps = { ...shared, table, monitor: this.recoveryMonitor }
 
     this.#background = [
       this.recoveryMonitor,
@@ -70,6 +66,16 @@ export class RangeOperations {
       abandoned,
       expired,
     ]
+  }
+
+  /** A standalone database has no majority to lose. It never calls this, nor loads that code. */
+  enableRecovery(build: typeof buildRecovery): void {
+    this.#recovery = build(this.#recoveryDeps)
+  }
+
+  get recovery(): RecoveryOperations {
+    if (this.#recovery === undefined) throw unavailable('a standalone database cannot recover ranges')
+    return this.#recovery
   }
 
   /** Runs the background jobs. Call it about once a second. */

@@ -40,7 +40,7 @@ export async function performRangeTask(
         await operations.replicaChanges.transfer(task.rangeId, task.nodeId, timeoutMs)
         return undefined
       case 'recover':
-        return await operations.recovering.recover(task.rangeId, task.after, task.fingerprint)
+        return await operations.recovery.recovering.recover(task.rangeId, task.after, task.fingerprint)
       case 'change-replicas':
         await changeReplicas(deps, task, timeoutMs)
         return undefined
