@@ -18,4 +18,11 @@ export const COMMANDS = [
   'scale-out --cases get-zipf',
   'scale-out --cases new-keys',
   'scale-out --cases slow-link',
+  'scale-out --cpu --cases put',
+  'scale-out --cpu --cases get',
+  'scale-out --cpu --cases put-64',
+  'scale-out --cpu --cases put-256',
+  'scale-out --cpu --cases get-many',
+  'scale-out --cpu --cases put-http',
+  'scale-out --cpu --cases put-9',
 ]
