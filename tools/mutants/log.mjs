@@ -124,6 +124,7 @@ export const logMutants = [
     find: 'if (this.syncLog) await this.syncLog()',
     put: '',
     test: 'packages/simulator/src/scenarios/skipped-syncs',
+    title: 'never ahead of the log',
   },
   {
     name: 'oracle-bound-unsynced',

@@ -6,7 +6,7 @@ import { connect } from './connect.js'
 import { open } from './open.js'
 import { startStandaloneNode } from './standalone-node.js'
 
-/** The simulator checks what a sync of the node guarantees. These tests check who waits for one. */
+/** The simulator checks the guarantees of a sync. These tests check which calls wait for one. */
 type Options = { sync?: boolean }
 const PUT = { type: 'put', key: 'k', value: 'v' } as const
 const WRITES: Record<string, (db: Cordillera, options: Options) => Promise<unknown>> = {

@@ -1,7 +1,8 @@
 import { Buffer } from 'node:buffer'
-import { type Random, sleep, type Version } from '@cordillera/base'
+import { type Random, silentLogger, sleep, type Version } from '@cordillera/base'
 import type { CordilleraNode } from '@cordillera/node'
 import { spanContains } from '@cordillera/ranges'
+import { RaftLog } from '@cordillera/storage'
 import { expect, test } from 'vitest'
 import { VirtualCluster } from '../environment/simulated-cluster.js'
 import { oneOf } from '../random-choice.js'
@@ -117,6 +118,19 @@ test('versions do not repeat if the power fails just after the oracle has raised
   machine.crash('power-lost')
   machine.clock.jump(-3_600_000)
   expect(await write(await restart())).toBeGreaterThan(lost)
+})
+
+// A large flush writes its ranges one after the other, so the log must have what the rest lack.
+test('the state on disk is never ahead of the log', async () => {
+  const { cluster, machine, restart } = await start(1)
+  const node = await restart()
+  for (let i = 0; i < 5; i++) await cluster.settle(put(node, KEYS[0]!, '1', NEVER, {}), 10_000)
+  const flushed = await cluster.settle(machine.replicas[0]!.shared.stateStore.flush(), 10_000)
+  machine.logDisk.crash({ keep: 'none' })
+  machine.crash('power-lost')
+  const options = { disk: machine.logDisk, clock: cluster.clock, logger: silentLogger }
+  const { groups } = await cluster.settle(RaftLog.open(options), 10_000)
+  for (const [replicaId, index] of flushed) expect(groups.get(replicaId)!.lastIndex).toBeGreaterThanOrEqual(index)
 })
 
 test('a loop of awaited puts needs less than one sync for ten of them', async () => {

@@ -73,7 +73,7 @@ export interface RaftLogStats {
   readonly writingForMs: number
   /** The disk has no room for the next segment. */
   readonly spaceShort: boolean
-  /** What the current write is waiting for, if anything. */
+  /** The resource that the current write is waiting for, if any. */
   readonly lacking: Resource | undefined
 }
 

@@ -7,7 +7,7 @@ const RETRY_MS = 100
 
 /** Makes the log wait while it cannot go on without disk space or a descriptor (decision 0021). */
 export class ResourceWait {
-  /** What the log is waiting for, if anything. */
+  /** The resource that the log is waiting for, if any. */
   lacking: Resource | undefined
   /** When the last wait ended. The time before that says nothing about the speed of the disk. */
   endedAtMs = Number.NEGATIVE_INFINITY
