@@ -22,7 +22,7 @@ type Verdict =
 /** The result of the last verification of a table. */
 type Check = Verdict & TableSizes & { readonly number: number }
 
-/** What the file system said about a table at the time `atMs`. */
+/** The metadata of a table's file at the time `atMs`. */
 interface TableStat {
   readonly atMs: number
   /** Undefined if the file cannot be found. Its `id` consists of size, inode and change time. */
