@@ -30,7 +30,9 @@ test('two processes act as one node, and lose nothing when they are killed', asy
   expect(values).toEqual(keys.map(() => 'old'))
   const metrics = await read('/metrics')
   for (const i of [0, 1])
-    expect(metrics).toMatch(RegExp(`^cordillera_http_requests_total.process="${i}",kind="scan".* [1-9]`, 'm'))
+    expect(metrics).toMatch(
+      RegExp(`^cordillera_requests_total.process="${i}",protocol="http",operation="scan".* [1-9]`, 'm'),
+    )
 
   const [first, second] = machine.processPids()
   // One of these connections is on its way to the process when that dies, and must not hang.

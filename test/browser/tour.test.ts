@@ -30,7 +30,7 @@ test('the tour loses no write, every action works, and an outage is explained', 
   await tab.sees('The cluster is healthy')
   const { check, load } = (await (await fetch(`${url}/demo/state`)).json()) as DemoState
   expect([load.isRunning, check?.checkedWrites]).toEqual([false, load.acknowledgedWrites])
-  await page.getByRole('img', { name: 'HTTP latency over time' }).waitFor()
+  await page.getByRole('img', { name: 'Latency over time' }).waitFor()
   const { nodes, ranges } = await overview()
   expect(nodes.map(({ state }) => state)).toEqual(['live', 'live', 'live', 'live'])
   expect(ranges.rangeId.length).toBeGreaterThan(12)

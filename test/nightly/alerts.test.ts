@@ -15,6 +15,16 @@ const EXAMPLES: Record<string, { metric: string; firing: string[]; quiet: string
     firing: ['0x25 2x5'],
     quiet: ['0x10 2 0x20'],
   },
+  CordilleraRequestsFailing: {
+    metric: 'cordillera_request_errors_total',
+    firing: ['0+20x30'],
+    quiet: ['0+5x30', '0x10 900x20'],
+  },
+  CordilleraRequestsSlow: {
+    metric: 'cordillera_request_duration_seconds_bucket',
+    firing: ['0+980x30'],
+    quiet: ['0+995x30', '0+1000x10 10000+1000x19'],
+  },
   CordilleraNodeDown: { metric: 'up', firing: ['0x30'], quiet: ['1x10 0x3 1x20'] },
   CordilleraNotReady: { metric: 'cordillera_ready', firing: ['0x30'], quiet: ['0x3 1x30'] },
   CordilleraNoLeader: { metric: 'cordillera_replicas_without_leader', firing: ['0x25 2x5'], quiet: ['0x10 2 0x20'] },
@@ -95,11 +105,16 @@ function ruleTest(alert: string, metric: string, values: string, fires: boolean)
   // The disk and both memory limits are 1,000 bytes. All gauges are 0 while the node starts.
   const sizes = values.replace(/\S+x/g, (run) => (run === '0x' ? run : '1000x'))
   const ready = metric === 'cordillera_ready' ? 'up' : 'cordillera_ready'
+  // There are 1,000 requests a minute, all within 1 s. An example counts those within 0.5 s.
+  const bound = metric.endsWith('_bucket') ? ',le="0.5"' : ''
   return `
   - name: ${alert} with ${values}
     interval: 1m
     input_series:
-      - { series: '${metric}{job="cordillera",instance="a"}', values: '${values}' }
+      - { series: '${metric}{job="cordillera",instance="a"${bound}}', values: '${values}' }
+      - { series: 'cordillera_requests_total{job="cordillera"}', values: '0+1000x30' }
+      - { series: 'cordillera_request_duration_seconds_bucket{job="cordillera",le="1"}', values: '0+1000x30' }
+      - { series: 'cordillera_request_duration_seconds_bucket{job="cordillera",le="+Inf"}', values: '0+1000x30' }
       - { series: 'cordillera_store_size_bytes{job="cordillera",instance="a"}', values: '${sizes}' }
       - { series: 'cordillera_memory_limit_bytes{job="cordillera",instance="a"}', values: '${sizes}' }
       - { series: 'cordillera_heap_limit_bytes{job="cordillera",instance="a"}', values: '${sizes}' }

@@ -36,11 +36,11 @@ export const TrafficSchema = Type.Object({
       timeMs: Type.Number({ description: 'The end of the step, in milliseconds since 1970.' }),
       readsPerSec: Type.Number(),
       writesPerSec: Type.Number(),
-      errorsPerSec: Type.Number({ description: 'HTTP requests for keys that got 429 or a status from 500.' }),
+      errorsPerSec: Type.Number({ description: 'Requests that failed through a fault of the cluster.' }),
       p50Ms: LatencySchema,
       p99Ms: LatencySchema,
     }),
-    { description: 'Oldest first. Reads and writes count all clients, and latencies only HTTP requests for keys.' },
+    { description: 'Oldest first. The requests of all protocols, as in `/metrics`. Reads include scans.' },
   ),
 })
 

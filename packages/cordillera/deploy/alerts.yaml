@@ -56,6 +56,31 @@ groups:
           summary: "Every ready node has ranges that it cannot reach"
           runbook_url: runbook.md#range_no_majority
 
+      - alert: CordilleraRequestsFailing
+        # A short burst leaves the window of 5 minutes before the alert would fire.
+        expr: |
+          sum by (job, protocol) (rate(cordillera_request_errors_total[5m]))
+          > 0.01 * sum by (job, protocol) (rate(cordillera_requests_total[5m]))
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: "More than 1 % of the {{ $labels.protocol }} requests fail"
+          runbook_url: runbook.md#requests-fail
+
+      - alert: CordilleraRequestsSlow
+        # Scans are left out, because their time depends on their size.
+        expr: |
+          histogram_quantile(0.99, sum by (job, protocol, operation, le) (
+            rate(cordillera_request_duration_seconds_bucket{operation!="scan"}[5m])
+          )) > 0.5
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "1 % of the {{ $labels.protocol }} {{ $labels.operation }}s take over 0.5 s"
+          runbook_url: runbook.md#requests-are-slow
+
       - alert: CordilleraUnderReplicated
         expr: sum by (job) (cordillera_ranges_under_replicated) > 0
         for: 15m

@@ -1,5 +1,5 @@
 import type { JoinStatus } from '@cordillera/api'
-import type { Clock, Logger, NodeId, Random, Release } from '@cordillera/base'
+import type { Clock, Logger, NodeId, Random, Release, RequestCounter } from '@cordillera/base'
 import type { NodeContext } from '@cordillera/range-operations'
 import type { Authenticator } from '@cordillera/ranges'
 import type { ReplicaObserver, ReplicasLimits } from '@cordillera/replicas'
@@ -108,6 +108,8 @@ export interface NodePlatform {
   readonly authenticator?: Authenticator | undefined
   /** A standalone database has none. */
   readonly diagnostics?: Diagnostics
+  /** Only a node that serves `/metrics` counts its requests. */
+  readonly requests?: RequestCounter
   /** For `doctor` and the metrics. */
   readonly security?: () => SecurityReport
   readonly memory?: () => MemoryReport
@@ -119,15 +121,6 @@ export interface Diagnostics {
   /** A `MetricHistory`. Without `names`, it lists the names. */
   metrics(names: readonly string[] | null, sinceMs: number): string
   profile(durationMs: number): Promise<string>
-  requests(): RequestTotals | undefined
-}
-
-/** The HTTP requests for keys since the process started. */
-export interface RequestTotals {
-  readonly errors: number
-  readonly boundsMs: readonly number[]
-  /** The requests up to each bound and above the one before it, and then the slower ones. */
-  readonly counts: readonly number[]
 }
 
 /** These callbacks must return quickly and must not throw. */

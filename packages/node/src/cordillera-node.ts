@@ -604,6 +604,7 @@ export class CordilleraNode {
         lookUp: (key) => this.operations.finder.lookUp(key),
         trustsClients,
         loginOf,
+        meter: this.#health?.connectMeter,
       }),
     )
     const joinerIds = new JoinerIds({ router, clock, first: firstFreeIds(identity.document).firstNodeId })

@@ -1,5 +1,13 @@
 import type { ClusterInfo, Heat, NodeInfo, Overview, RangeFilter, RangeList, Traffic } from '@cordillera/api'
-import { type Diagnosis, type Finding, isInterruption, type NodeId, notFound, unavailable } from '@cordillera/base'
+import {
+  type Diagnosis,
+  type Finding,
+  isInterruption,
+  type NodeId,
+  notFound,
+  type RequestCounter,
+  unavailable,
+} from '@cordillera/base'
 import {
   countMachines,
   DriverCommands,
@@ -14,6 +22,7 @@ import { collectFacts } from './doctor/collect-facts.js'
 import { diagnose } from './doctor/diagnose.js'
 import { Facts } from './doctor/facts.js'
 import type { HealthContext } from './health-context.js'
+import { ConnectMeter } from './metrics/connect-meter.js'
 import { type NodeMetrics, readMetrics } from './metrics/metric-list.js'
 import { ReplicaCensus } from './metrics/replica-census.js'
 import { StoreSizes } from './metrics/store-sizes.js'
@@ -40,6 +49,8 @@ export class NodeHealth {
   readonly vitals: NodeVitals
   readonly diagnostics: ClusterDiagnostics
   readonly rebalances: Rebalances
+  readonly requests: RequestCounter | undefined
+  readonly connectMeter: ConnectMeter | undefined
   readonly #deps: HealthContext
   readonly #census: ReplicaCensus
   readonly #sizes: StoreSizes
@@ -55,6 +66,8 @@ export class NodeHealth {
     const vitals = new NodeVitals(deps)
     this.#deps = deps
     this.vitals = vitals
+    this.requests = platform.requests
+    this.connectMeter = platform.requests && new ConnectMeter(clock, platform.requests)
     this.diagnostics = new ClusterDiagnostics(
       { calls, clock: platform.clock, random: platform.random },
       platform.diagnostics,
@@ -89,9 +102,10 @@ export class NodeHealth {
       driverReports,
       census: this.#census,
       sizes: this.#sizes,
+      requestRates: () => this.#traffic.latest,
     })
     this.#heat = new HeatLog({ clock, calls, members, replicas, router, load, vitals })
-    this.#traffic = new TrafficLog({ clock, calls, members, load, requests: () => platform.diagnostics?.requests() })
+    this.#traffic = new TrafficLog({ clock, calls, members, requests: () => platform.requests?.totals() })
   }
 
   onSecond(): void {

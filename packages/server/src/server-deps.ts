@@ -78,7 +78,7 @@ export interface ServerDeps {
 export function createServerDeps(options: HttpServerOptions): ServerDeps {
   const { clock, logger } = options
   const limits: HttpLimits = { ...defaultHttpLimits, ...options.limits }
-  const meter = new RequestMeter()
+  const meter = new RequestMeter(clock)
   const logins = options.authenticator && new Logins(options.authenticator, limits.connectionsMax)
   const entrance = new Entrance(logins)
   const budget = options.budget ?? new Budget(clock, 512 << 20)

@@ -249,10 +249,10 @@ type Line = readonly [label: string, metric: string, read: (history: MetricHisto
 
 const CHARTS: readonly (readonly [title: string, format: typeof formatRate, ...lines: Line[]])[] = [
   [
-    'Requests through this node, per second',
+    'Requests/s',
     formatRate,
-    ['Reads', 'cordillera_router_reads_total', rateOf],
-    ['Writes', 'cordillera_router_writes_total', rateOf],
+    ['All', 'cordillera_requests_total', rateOf],
+    ['Failed', 'cordillera_request_errors_total', rateOf],
   ],
   ['Ranges', formatRate, ['Replicas', 'cordillera_replicas', sumOf], ['Leaders', 'cordillera_leaders', sumOf]],
   [

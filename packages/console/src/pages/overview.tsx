@@ -53,10 +53,10 @@ export function OverviewPage({ cluster }: { cluster: Cluster }) {
           {formatBytes(size)}
         </Stat>
         <Stat label="Reads" note="/s">
-          {formatRate(total(ranges, 'reads'))}
+          {formatRate(cluster.nodes.reduce((sum, node) => sum + node.readsPerSec, 0))}
         </Stat>
         <Stat label="Writes" note="/s">
-          {formatRate(total(ranges, 'writes'))}
+          {formatRate(cluster.nodes.reduce((sum, node) => sum + node.writesPerSec, 0))}
         </Stat>
         <Stat label="Last backup" note={lastBackupAt ? 'ago' : undefined}>
           {lastBackupAt ? formatAge(atMs - Date.parse(lastBackupAt)) : UNKNOWN}
@@ -111,13 +111,8 @@ function TrafficCharts() {
           format={formatRate}
           {...shared}
         />
-        <Chart
-          title="HTTP latency"
-          lines={[line('p50', 'p50Ms'), line('p99', 'p99Ms')]}
-          format={formatMs}
-          {...shared}
-        />
-        <Chart title="HTTP errors/s" lines={[line('429 and 5xx', 'errorsPerSec')]} format={formatRate} {...shared} />
+        <Chart title="Latency" lines={[line('p50', 'p50Ms'), line('p99', 'p99Ms')]} format={formatMs} {...shared} />
+        <Chart title="Errors/s" lines={[line('Failed requests', 'errorsPerSec')]} format={formatRate} {...shared} />
       </div>
       <div className="row traffic-marks">
         {MARKS.map(({ symbol, label }) => (

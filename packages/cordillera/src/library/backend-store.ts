@@ -1,4 +1,13 @@
-import { type Clock, CordilleraError, type Done, type Key, keyToText, promised, type Version } from '@cordillera/base'
+import {
+  type Clock,
+  CordilleraError,
+  type Done,
+  type Key,
+  keyToText,
+  promised,
+  type RequestOperation,
+  type Version,
+} from '@cordillera/base'
 import { Coordinator } from '@cordillera/coordination'
 import {
   type DatabaseStore,
@@ -40,17 +49,25 @@ const TIMEOUT_MS = 30_000
 /** Sessions repeat their calls, and `close` waits for them. */
 const COORDINATION_TIMEOUT_MS = 10_000
 
+/** An operation counts as a request in the node's metrics. An urgent call skips the queue. */
+type CallKind = RequestOperation | 'urgent' | 'other'
+type End = (error?: unknown) => void
+
 /** Sends a database's operations through the backend's window to its router. */
 export class BackendStore implements DatabaseStore {
   readonly clock: Clock
   readonly source: object
   readonly spans: StoredSpans = {
     approximateBytes: (span) =>
-      this.#run([], 0, () => this.#backend.spans.approximateBytes(span, this.#backend.clock.now() + TIMEOUT_MS)),
-    compact: (span) => this.#run([], 0, () => this.#backend.spans.compact(span)),
-    presplit: (keys) => this.#run([], 0, () => this.#backend.spans.presplit(keys)),
+      this.#run([], 0, 'other', () =>
+        this.#backend.spans.approximateBytes(span, this.#backend.clock.now() + TIMEOUT_MS),
+      ),
+    compact: (span) => this.#run([], 0, 'other', () => this.#backend.spans.compact(span)),
+    presplit: (keys) => this.#run([], 0, 'other', () => this.#backend.spans.presplit(keys)),
     resetHistory: (span, before) =>
-      this.#run([], 0, () => this.#backend.spans.resetHistory(span, before, this.#backend.clock.now() + TIMEOUT_MS)),
+      this.#run([], 0, 'other', () =>
+        this.#backend.spans.resetHistory(span, before, this.#backend.clock.now() + TIMEOUT_MS),
+      ),
   }
   readonly transactions: TransactionHost = {
     openSnapshot: () => this.openSnapshot('shared'),
@@ -58,7 +75,8 @@ export class BackendStore implements DatabaseStore {
     scan: (plan) => this.scan(plan),
     commit: (change) => rejectNativeWrites(change.mutations) ?? this.#commit(change),
     // Counts as an operation, so that the process stays alive between two attempts.
-    backOff: (tries, sinceMs) => this.#run([], 0, () => this.#backend.node.router.transactions.backOff(tries, sinceMs)),
+    backOff: (tries, sinceMs) =>
+      this.#run([], 0, 'other', () => this.#backend.node.router.transactions.backOff(tries, sinceMs)),
     reserve: (plan) => this.#whileBusy(this.#backend.node.router.reserver.reserve(plan)),
     now: () => this.#backend.clock.now(),
   }
@@ -84,11 +102,8 @@ export class BackendStore implements DatabaseStore {
       {
         clock: backend.clock,
         send: (call, isUrgent) =>
-          this.#run(
-            [],
-            0,
-            () => call(backend.node.router, this.#deadlineMs(COORDINATION_TIMEOUT_MS)).then(this.#durably),
-            isUrgent,
+          this.#run([], 0, isUrgent ? 'urgent' : 'other', () =>
+            call(backend.node.router, this.#deadlineMs(COORDINATION_TIMEOUT_MS)).then(this.#durably),
           ),
         watch: (plan) => backend.node.router.watch(plan),
       },
@@ -105,10 +120,10 @@ export class BackendStore implements DatabaseStore {
     const config = () => this.#backend.node.config
     return {
       ...config(),
-      readConfig: (at) => this.#run([], 0, () => config().readConfig(at)),
-      writeConfig: (write) => this.#run([], 0, () => config().writeConfig(write)),
-      recordBackup: (at) => this.#run([], 0, () => config().recordBackup(at)),
-      recordFollow: (mark) => this.#run([], 0, () => config().recordFollow(mark)),
+      readConfig: (at) => this.#run([], 0, 'other', () => config().readConfig(at)),
+      writeConfig: (write) => this.#run([], 0, 'other', () => config().writeConfig(write)),
+      recordBackup: (at) => this.#run([], 0, 'other', () => config().recordBackup(at)),
+      recordFollow: (mark) => this.#run([], 0, 'other', () => config().recordFollow(mark)),
     }
   }
 
@@ -120,19 +135,19 @@ export class BackendStore implements DatabaseStore {
       )
       return
     }
-    this.#begin(key, key.length, (end) => {
-      this.#backend.node.router.get(key, this.#deadlineMs(), (error, found) => {
+    this.#begin(key, key.length, 'read', (end, deadlineMs) => {
+      this.#backend.node.router.get(key, deadlineMs, (error, found) => {
         done(this.#withReason(error), found)
-        end()
+        end(error)
       })
     })
   }
 
   getStale(key: Key, staleMs: number, done: ReadDone): void {
-    this.#begin(key, key.length, (end) => {
-      this.#backend.node.router.getStale(key, staleMs, this.#deadlineMs(), (error, found) => {
+    this.#begin(key, key.length, 'read', (end, deadlineMs) => {
+      this.#backend.node.router.getStale(key, staleMs, deadlineMs, (error, found) => {
         done(this.#withReason(error), found)
-        end()
+        end(error)
       })
     })
   }
@@ -153,9 +168,9 @@ export class BackendStore implements DatabaseStore {
       done(refusal)
       return
     }
-    this.#begin(key, key.length + value.length, (end) => {
+    this.#begin(key, key.length + value.length, 'write', (end, deadlineMs) => {
       const onWritten = this.#written(key, done, end)
-      this.#backend.node.router.put(key, value, this.#deadlineMs(), onWritten, options && guardedBy(options).guard)
+      this.#backend.node.router.put(key, value, deadlineMs, onWritten, options && guardedBy(options).guard)
     })
   }
 
@@ -165,9 +180,9 @@ export class BackendStore implements DatabaseStore {
       done(refusal)
       return
     }
-    this.#begin(key, key.length, (end) => {
+    this.#begin(key, key.length, 'write', (end, deadlineMs) => {
       const onWritten = this.#written(key, done, end)
-      this.#backend.node.router.delete(key, this.#deadlineMs(), onWritten, options && guardedBy(options).guard)
+      this.#backend.node.router.delete(key, deadlineMs, onWritten, options && guardedBy(options).guard)
     })
   }
 
@@ -183,9 +198,9 @@ export class BackendStore implements DatabaseStore {
       if (value === undefined) return { kind: isCheck ? 'check' : 'delete', key, ...guardedBy({ ifVersion }) }
       return { kind: 'put', key, value, ...guardedBy({ ifVersion, ttlMs, expiresAt }) }
     })
-    return this.#run(mutations, inFlightBytes(bytes), () =>
+    return this.#run(mutations, inFlightBytes(bytes), 'write', (deadlineMs) =>
       this.#backend.node.router.transactions
-        .write(mutations, this.#deadlineMs(), undefined, fence)
+        .write(mutations, deadlineMs, undefined, fence)
         .then(this.#durably, rethrowNamingKey),
     )
   }
@@ -199,9 +214,9 @@ export class BackendStore implements DatabaseStore {
         else if (error.code !== 'VERSION_MISMATCH' || ifVersion !== undefined) reject(error)
         else reject(new CordilleraError('KEY_NOT_FOUND'))
       }
-      this.#begin(key, key.length, (end) => {
+      this.#begin(key, key.length, 'write', (end, deadlineMs) => {
         const guard = withFence(guardedBy({ ifVersion }).guard, fence)
-        this.#backend.node.router.modify(key, step, this.#deadlineMs(), this.#written(key, done, end), guard)
+        this.#backend.node.router.modify(key, step, deadlineMs, this.#written(key, done, end), guard)
       })
     })
   }
@@ -209,7 +224,7 @@ export class BackendStore implements DatabaseStore {
   async sync(): Promise<void> {
     if (!this.#backend.skipsSyncs) return
     await new Promise((resolve, reject) =>
-      this.#begin([], 0, (end) => void this.#sync().then(resolve, reject).then(end)),
+      this.#begin([], 0, 'other', (end) => void this.#sync().then(resolve, reject).then(end)),
     )
   }
 
@@ -230,12 +245,12 @@ export class BackendStore implements DatabaseStore {
 
   async checkWritable(span: KeySpan): Promise<void> {
     const { grants } = this.#backend
-    if (grants !== undefined) await this.#run([], 0, () => grants.checkWritable(span, this.#deadlineMs()))
+    if (grants !== undefined) await this.#run([], 0, 'other', (deadlineMs) => grants.checkWritable(span, deadlineMs))
   }
 
   async keyspaces(): Promise<Keyspace[]> {
     const { grants } = this.#backend
-    const spans = grants && (await this.#run([], 0, () => grants.readableSpans(this.#deadlineMs())))
+    const spans = grants && (await this.#run([], 0, 'other', (deadlineMs) => grants.readableSpans(deadlineMs)))
     return listKeyspaces((plan) => this.scan(plan), spans)
   }
 
@@ -247,18 +262,20 @@ export class BackendStore implements DatabaseStore {
 
   /** A caller that reads several pages must hold their snapshot. */
   scan(plan: ScanPlan): Promise<ScanPage> {
-    return this.#run([plan], 0, () => this.#backend.node.router.scan({ isLastPage: true, ...plan }, this.#deadlineMs()))
+    return this.#run([plan], 0, 'scan', (deadlineMs) =>
+      this.#backend.node.router.scan({ isLastPage: true, ...plan }, deadlineMs),
+    )
   }
 
   openSnapshot(sharing?: 'shared', spans?: readonly KeySpan[]): Promise<OpenSnapshot> {
     const { snapshots } = this.#backend.node
-    const open = (done: Done<OpenSnapshot>): void => {
+    const open = (deadlineMs: number, done: Done<OpenSnapshot>): void => {
       const onOpen: Done<Version> = (error, version) =>
         done(error, { version, close: () => snapshots.close(version, false, spans) })
-      if (sharing === 'shared') snapshots.openShared(this.#deadlineMs(), onOpen, spans)
-      else snapshots.open(0, this.#deadlineMs(), onOpen, spans)
+      if (sharing === 'shared') snapshots.openShared(deadlineMs, onOpen, spans)
+      else snapshots.open(0, deadlineMs, onOpen, spans)
     }
-    return this.#run([], 0, () => promised(open))
+    return this.#run([], 0, 'other', (deadlineMs) => promised<OpenSnapshot>((done) => open(deadlineMs, done)))
   }
 
   /** A watch takes no room in the window, but keeps the process alive while it is being awaited. */
@@ -294,7 +311,7 @@ export class BackendStore implements DatabaseStore {
     }
   }
 
-  #written(key: Key, done: WriteDone, end: () => void): WriteDone {
+  #written(key: Key, done: WriteDone, end: End): WriteDone {
     return (error, version) => {
       if (error === undefined && this.#noteWrite()) {
         void this.#sync()
@@ -303,7 +320,7 @@ export class BackendStore implements DatabaseStore {
         return
       }
       done(error && namingKey(this.#withReason(error), key), version)
-      end()
+      end(error)
     }
   }
 
@@ -312,8 +329,8 @@ export class BackendStore implements DatabaseStore {
     for (const mutation of change.mutations) {
       bytes += mutation.key.length + (mutation.kind === 'put' ? mutation.value.length : 0)
     }
-    return this.#run(change.mutations, inFlightBytes(bytes), () =>
-      this.#backend.node.router.transactions.commit(change, this.#deadlineMs()).then(this.#durably),
+    return this.#run(change.mutations, inFlightBytes(bytes), 'write', (deadlineMs) =>
+      this.#backend.node.router.transactions.commit(change, deadlineMs).then(this.#durably),
     )
   }
 
@@ -326,7 +343,7 @@ export class BackendStore implements DatabaseStore {
       const ended = new Promise<void>((end) => {
         this.#busy = { waits: 0, end }
       })
-      this.#begin([], 0, (end) => void ended.then(end))
+      this.#begin([], 0, 'other', (end) => void ended.then(end))
     }
     const busy = this.#busy!
     busy.waits++
@@ -338,40 +355,45 @@ export class BackendStore implements DatabaseStore {
   }
 
   #getAt(key: Key, at: Version): Promise<VersionedValue | undefined> {
-    return this.#run(key, key.length, () => this.#backend.node.router.getAt(key, at, this.#deadlineMs()))
+    return this.#run(key, key.length, 'read', (deadlineMs) => this.#backend.node.router.getAt(key, at, deadlineMs))
   }
 
-  #run<Result>(keys: CallKeys, bytes: number, action: () => Promise<Result>, isUrgent = false): Promise<Result> {
+  #run<Result>(
+    keys: CallKeys,
+    bytes: number,
+    kind: CallKind,
+    action: (deadlineMs: number) => Promise<Result>,
+  ): Promise<Result> {
     const failure = this.#backend.failure()
     if (failure !== undefined) return Promise.reject(this.#refusal(failure))
     return new Promise((resolve, reject) => {
-      this.#begin(
-        keys,
-        bytes,
-        (end) => {
-          action()
-            .then(resolve, (error) => reject(this.#withReason(error)))
-            .then(end)
-        },
-        isUrgent,
-      )
+      this.#begin(keys, bytes, kind, (end, deadlineMs) => {
+        const onError = (error: CordilleraError): CordilleraError => {
+          reject(this.#withReason(error))
+          return error
+        }
+        action(deadlineMs).then(resolve, onError).then(end)
+      })
     })
   }
 
-  #begin(keys: CallKeys, bytes: number, start: (end: () => void) => void, isUrgent = false): void {
+  #begin(keys: CallKeys, bytes: number, kind: CallKind, start: (end: End, deadlineMs: number) => void): void {
     const { window } = this.#backend
+    let deadlineMs = 0
+    const end: End = (error) => {
+      // The deadline tells when the call began, which saves a clock reading.
+      if (kind !== 'other' && kind !== 'urgent')
+        this.#backend.requests?.recordEmbedded(kind, deadlineMs - TIMEOUT_MS, error)
+      this.#pending--
+      window.leave(bytes)
+      if (this.#pending === 0) this.#onIdle?.()
+    }
+    const onRoom = (): void => {
+      deadlineMs = this.#deadlineMs()
+      start(end, deadlineMs)
+    }
     this.#pending++
-    window.enter(
-      bytes,
-      () =>
-        start(() => {
-          this.#pending--
-          window.leave(bytes)
-          if (this.#pending === 0) this.#onIdle?.()
-        }),
-      keys,
-      isUrgent,
-    )
+    window.enter(bytes, onRoom, keys, kind === 'urgent')
   }
 
   #deadlineMs(timeoutMs = TIMEOUT_MS): number {

@@ -1,4 +1,4 @@
-import { type Clock, Deferred } from '@cordillera/base'
+import { type Clock, Deferred, type RequestCounter } from '@cordillera/base'
 import type { ClusterClient, CordilleraNode } from '@cordillera/node'
 import type { StoredSpans } from '@cordillera/range-operations'
 import { clearInterval, RunningClock, type RunningNode, type SystemClock, setInterval } from '@cordillera/runtime'
@@ -14,6 +14,8 @@ export interface Backend {
   readonly spans: Pick<StoredSpans, 'approximateBytes' | 'compact' | 'presplit' | 'resetHistory'>
   /** Only a client with a token has these. */
   readonly grants?: Pick<ClusterClient, 'checkWritable' | 'readableSpans'> | undefined
+  /** Only a member of a cluster counts its own application's calls. */
+  readonly requests?: RequestCounter | undefined
   readonly clock: Clock
   readonly window: OperationWindow
   /** True if there is only one node. Operations then have no deadline: it answers or it stops. */

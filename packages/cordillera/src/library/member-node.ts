@@ -94,5 +94,8 @@ export async function loggerOf(level: LogLevel): Promise<Logger> {
 /** In a new cluster, resolves only after the other founding nodes have joined. */
 export async function startMemberNode(config: StartConfig): Promise<Backend> {
   const startNode = await loadStartNode()
-  return embedNode(async (clock) => startNode({ ...config, isEmbedded: true }, await loggerOf(config.logLevel), clock))
+  const backend = await embedNode(async (clock) =>
+    startNode({ ...config, isEmbedded: true }, await loggerOf(config.logLevel), clock),
+  )
+  return { requests: backend.node.health.requests, ...backend }
 }

@@ -25,6 +25,7 @@ import type { Replicas } from '@cordillera/replicas'
 import { defaultRouterLimits, type Router } from '@cordillera/router'
 import type { Calls, ClientHandlers, RangeReply, RangeRequest, TimestampsRequest, WriteRequest } from '@cordillera/rpc'
 import { CLIENT_TIMESTAMPS_MAX, NO_KEYS, type Snapshots } from '@cordillera/timestamps'
+import type { ConnectMeter } from '../metrics/connect-meter.js'
 import {
   CHECK_WRITABLE,
   LOG_IN,
@@ -49,6 +50,7 @@ export interface ClientRequestsDeps {
   readonly trustsClients?: boolean
   /** Set if clients must log in. Returns undefined once the connection has ended. */
   readonly loginOf?: ((client: NodeId) => Login | undefined) | undefined
+  readonly meter?: ConnectMeter | undefined
   welcome(): Welcome
   /** Refreshes the router's descriptor for the key. */
   lookUp?(key: string): Promise<void>
@@ -105,7 +107,7 @@ export class ClientRequests implements ClientHandlers {
   }
 
   onRangeRequest(client: NodeId, request: RangeRequest, reply: Reply): void {
-    const { trustsClients } = this.#deps
+    const { trustsClients, meter } = this.#deps
     if (request.kind === 'timestamps') {
       this.#execute(client, asClientRequest(client, request), reply)
       return
@@ -120,9 +122,10 @@ export class ClientRequests implements ClientHandlers {
       reply(NOT_READY)
       return
     }
-    if (request.kind === 'write') checkWrite(client, request)
+    const steps = request.kind === 'write' ? checkWrite(client, request) : []
+    const answer = meter === undefined || request.kind === 'terms' ? reply : meter.measure(request, steps, reply)
     const isLargePage = request.kind === 'scan' && request.bytesMax > CLIENT_PAGE_BYTES_MAX
-    this.#execute(client, isLargePage ? { ...request, bytesMax: CLIENT_PAGE_BYTES_MAX } : request, reply)
+    this.#execute(client, isLargePage ? { ...request, bytesMax: CLIENT_PAGE_BYTES_MAX } : request, answer)
   }
 
   #execute(client: NodeId, sent: RangeRequest, reply: Reply): void {
@@ -176,15 +179,16 @@ export class ClientRequests implements ClientHandlers {
   }
 }
 
-function checkWrite(client: NodeId, { block, count, piggyback }: WriteRequest): void {
+function checkWrite(client: NodeId, { block, count, piggyback }: WriteRequest): (TransactionStep | undefined)[] {
   if (piggyback !== undefined) throw refused('clients may not set write timestamps')
-  const steps: TransactionStep[] = []
+  const steps: (TransactionStep | undefined)[] = []
   const header = checkWriteBlock(block, steps)
   if (header.count !== count) throw refused('the write has a wrong command count')
   if (count === 0 || count > OPERATIONS_MAX) throw refused(`a write cannot have ${count} commands`)
   if (!isClientId(header.session.nodeId)) throw refused("clients may not use a node's session")
   if (header.session.nodeId !== client) throw refused("clients may not use another client's session")
-  for (const step of steps) checkStep(step, header.session)
+  for (const step of steps) if (step !== undefined) checkStep(step, header.session)
+  return steps
 }
 
 /** Also checks the primary and secondary keys, because nodes follow them to resolve intents. */

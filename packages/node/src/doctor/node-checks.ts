@@ -91,7 +91,10 @@ export function* checkLoad({ reports }: Facts): Iterable<Finding> {
   for (const { nodeId, vitals, readsPerSec, writesPerSec } of reports) {
     if (vitals.loopLateMs < OVERLOADED_MS) continue
     const load = `${Math.round(readsPerSec)} reads and ${Math.round(writesPerSec)} writes a second`
-    yield overloaded(nodeId, `Its event loop runs ${roughDuration(vitals.loopLateMs)} late, at ${load}.`)
+    yield overloaded(
+      nodeId,
+      `Its event loop runs ${roughDuration(vitals.loopLateMs)} late. Its own clients send ${load}.`,
+    )
   }
 }
 

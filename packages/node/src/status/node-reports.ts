@@ -38,6 +38,7 @@ export interface NodeReportsDeps
   readonly driverReports: DriverReports
   readonly sizes: StoreSizes
   readonly vitals: NodeVitals
+  requestRates(): Pick<NodeReport, 'readsPerSec' | 'writesPerSec'>
 }
 
 /**
@@ -65,8 +66,8 @@ export class NodeReports {
   }
 
   async #own(purpose: Purpose): Promise<NodeReport> {
-    const { identity, replicas, load, fsyncs, membership, driver, oracle, vitals, stateStore } = this.#deps
-    const { readsPerSec, writesPerSec } = load.total
+    const { identity, replicas, fsyncs, membership, driver, oracle, vitals, stateStore } = this.#deps
+    const { readsPerSec, writesPerSec } = this.#deps.requestRates()
     const disk = purpose === 'health' ? undefined : await this.#deps.sizes.measureUse()
     const ranges = await this.#ownRanges(purpose)
     const lacksSizes = purpose !== 'health' && ranges.bytes.includes(-1)

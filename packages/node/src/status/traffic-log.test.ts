@@ -14,9 +14,14 @@ function threeNodes() {
     return new TrafficLog({
       clock: { now: () => 1_000 * time.seconds, wallMs: () => 1_000 * time.seconds + time.offsetMs },
       calls: { self: i + 1, handle, tryAsk: async (node: number) => handlers.get(node)?.() } as unknown as Calls,
-      load: { total: { readsPerSec: 30, writesPerSec: 20, readBytesPerSec: 0, writeBytesPerSec: 0, entriesPerSec: 1 } },
       members: { nodeIds: () => [1, 2, 3] },
-      requests: () => ({ errors: i * time.seconds, boundsMs: [10, 50], counts: perSec.map((n) => n * time.seconds) }),
+      requests: () => ({
+        reads: 30 * time.seconds,
+        writes: 20 * time.seconds,
+        errors: i * time.seconds,
+        boundsMs: [10, 50],
+        counts: perSec.map((n) => n * time.seconds),
+      }),
     })
   })
   const samplesAfter = async (seconds: number) => {

@@ -1,15 +1,13 @@
 import type { Traffic } from '@cordillera/api'
-import type { Clock } from '@cordillera/base'
-import type { ClusterMembers, LoadMeter } from '@cordillera/cluster'
+import type { Clock, RequestTotals } from '@cordillera/base'
+import type { ClusterMembers } from '@cordillera/cluster'
 import { type Calls, defineCall, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
-import type { RequestTotals } from '../config.js'
 import { roughly, stepOf } from './heat.js'
 
 export interface TrafficLogDeps {
   readonly clock: Pick<Clock, 'now' | 'wallMs'>
   readonly calls: Calls
-  readonly load: Pick<LoadMeter, 'total'>
   readonly members: Pick<ClusterMembers, 'nodeIds'>
   requests(): RequestTotals | undefined
 }
@@ -30,6 +28,8 @@ const TRAFFIC = defineCall({ name: 'traffic', request: v.null(), reply: v.array(
  * clock only shifts a node's part of the picture.
  */
 export class TrafficLog {
+  /** This node's requests in the last step. */
+  latest = { readsPerSec: 0, writesPerSec: 0 }
   readonly #deps: TrafficLogDeps
   #samples: { readonly timeMs: number; readonly rates: readonly number[] }[] = []
   #last: { readonly atMs: number; readonly totals: readonly number[] }
@@ -41,17 +41,16 @@ export class TrafficLog {
   }
 
   onSecond(): void {
-    const { clock, load, requests } = this.#deps
+    const { clock, requests } = this.#deps
     const timeMs = stepOf(clock.wallMs(), STEP_MS)
     const before = this.#last
     const atMs = clock.now()
     if (this.#samples.at(-1)?.timeMs === timeMs || atMs === before.atMs) return
-    const { errors = 0, counts = [] } = requests() ?? {}
-    const totals = [errors, ...counts]
+    const { reads = 0, writes = 0, errors = 0, counts = [] } = requests() ?? {}
+    const totals = [reads, writes, errors, ...counts]
     this.#last = { atMs, totals }
-    const perSec = totals.map((total, i) => (1_000 * (total - (before.totals[i] ?? 0))) / (atMs - before.atMs))
-    // The load is a running sum, which rounding can take below 0.
-    const rates = [load.total.readsPerSec, load.total.writesPerSec, ...perSec].map((rate) => Math.max(0, rate))
+    const rates = totals.map((total, i) => (1_000 * (total - (before.totals[i] ?? 0))) / (atMs - before.atMs))
+    this.latest = { readsPerSec: rates[0]!, writesPerSec: rates[1]! }
     this.#samples = this.#samples.filter((sample) => sample.timeMs < timeMs && sample.timeMs > timeMs - KEPT_MS)
     this.#samples.push({ timeMs, rates })
   }

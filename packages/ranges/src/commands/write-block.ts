@@ -187,9 +187,9 @@ export function decodeWriteBlock(block: Uint8Array): WriteBlock {
 
 /**
  * Throws `CORRUPT` unless the block is well-formed. A leader must check this before proposing,
- * because no replica could apply the entry. Collects transaction steps in `steps`.
+ * because no replica could apply the entry. Puts each transaction step at its position in `steps`.
  */
-export function checkWriteBlock(block: Uint8Array, steps?: TransactionStep[]): WriteBlockHeader {
+export function checkWriteBlock(block: Uint8Array, steps?: (TransactionStep | undefined)[]): WriteBlockHeader {
   const reader = new ByteReader(block)
   const header = readWriteBlockHeader(reader)
   let sequence = header.firstSequence
@@ -209,7 +209,7 @@ export function checkWriteBlock(block: Uint8Array, steps?: TransactionStep[]): W
       if ('secondaryKeys' in step) keys += step.secondaryKeys.length
       if (step.step === 'resolve') keys += step.keys.length
       if (keys > BLOCK_KEYS_MAX) throw malformed('write block', 'too many keys')
-      steps?.push(step)
+      if (steps !== undefined) steps[i] = step
     }
   }
   reader.end()

@@ -24,10 +24,8 @@ const SAMPLE_MS = 10_000
 /** Six hours, so that a debug bundle taken well after an incident still shows its start. */
 const SAMPLES_MAX = (6 * 3_600_000) / SAMPLE_MS
 
-/** Keeps the recent log events and metrics of a server in memory, about 3 MiB when full. */
+/** Keeps the recent log events and metrics of a server in memory, a few MiB when full. */
 export class Recorder implements Diagnostics {
-  /** Set when the HTTP server exists. */
-  requests: Diagnostics['requests'] = () => undefined
   readonly #clock: Clock
   /** Serialized at once, so that an event keeps no other object alive. */
   readonly #events: string[] = []

@@ -117,7 +117,6 @@ async function startOnce(
     throw error
   })
   if (siblings !== undefined) siblings.server = server
-  recorder.requests = () => server.metrics.keyRequests()
   const sampling = recorder.startSampling(() => server.metrics.sample())
   server.entrance.onClosing(() => sampling.cancel())
   tls?.start()
@@ -182,6 +181,7 @@ async function startOnce(
         memory: () => memoryMonitor.report(),
         authenticator,
         diagnostics: recorder,
+        requests: metrics.requests,
       },
       NodeHealth,
     )

@@ -338,8 +338,7 @@ class FastConnection implements Caller {
   #settle(exchange: Exchange, state: Answer | 'postponed'): void {
     const { meter, clock } = this.#deps
     exchange.state = state
-    if (state !== 'postponed')
-      meter.record('key', exchange.request.method, state.status, clock.now() - exchange.startMs)
+    if (state !== 'postponed') meter.recordKey(exchange.request.method, state.status, clock.now() - exchange.startMs)
     if (this.#isFlushDue) return
     if (this.#exchanges.length === 1 && !this.#isStarting) this.#flush()
     else {

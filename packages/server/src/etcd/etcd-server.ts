@@ -105,28 +105,13 @@ export class EtcdServer {
   }
 
   metrics(): Metric[] {
-    const { calls } = this.#deps
     const stats = this.#services?.gateway.streamStats
     const single = (name: string, help: string, value = 0): Metric => {
       return { name, type: name.endsWith('_total') ? 'counter' : 'gauge', help, read: (full) => [[full, value]] }
     }
     return [
-      {
-        name: 'etcd_requests_total',
-        type: 'counter',
-        help: 'etcd calls ended, by method and gRPC status',
-        read: (name) => calls.counts(name),
-      },
-      {
-        name: 'etcd_request_duration_seconds',
-        type: 'histogram',
-        help: 'Time from receiving the headers of an etcd call to sending its answer',
-        read: (name) => calls.durations(name),
-      },
       single('etcd_connections', 'Open connections on the etcd port', this.size),
       single('etcd_watches', 'Open etcd watches', stats?.watches),
-      single('etcd_events_total', 'Events sent to etcd watches', stats?.events),
-      single('etcd_reaper', '1 on the node that expires etcd leases, otherwise 0', stats?.isReaper ? 1 : 0),
       single('etcd_leases', 'etcd leases, on the node that expires them', stats?.leases),
       single('etcd_leases_expired_total', 'etcd leases that this node has expired', stats?.leasesExpired),
     ]

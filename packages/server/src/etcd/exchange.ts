@@ -187,7 +187,7 @@ export class Exchange implements Call {
     if (this.isEnded) return
     const error = failure === undefined ? undefined : clientErrorOf(failure, this.#deps)
     if (error && (this.#onPageSent || hasCode(error.cause, 'BATCH_TOO_LARGE'))) this.#logFailure(error)
-    this.#stop(error?.code ?? 'OK')
+    this.#stop(error)
     this.#sender.end(error)
   }
 
@@ -232,7 +232,7 @@ export class Exchange implements Call {
   }
 
   onClosed(): void {
-    if (!this.isEnded) this.#stop('CANCELLED')
+    if (!this.isEnded) this.#stop(undefined)
     this.#sender.close()
     this.#connection.calls.delete(this)
     this.#release()
@@ -268,7 +268,7 @@ export class Exchange implements Call {
     return Math.min(this.#startMs + timeoutMs, nowMs + CALL_TIMEOUT_MS_MAX)
   }
 
-  #stop(outcome: Status | 'OK' | 'CANCELLED'): void {
+  #stop(error: EtcdError | undefined): void {
     const { calls, clock } = this.#deps
     this.isEnded = true
     this.#timer?.cancel()
@@ -276,7 +276,7 @@ export class Exchange implements Call {
     this.#onPageSent?.()
     this.#connection.receiving.set(this, false)
     this.#stream?.close()
-    calls.record(this.route.name, outcome, this.route.isStream ? undefined : clock.now() - this.#startMs)
+    calls.record(this.route.name, error, clock.now() - this.#startMs)
   }
 
   #release(): void {
@@ -298,7 +298,7 @@ export function parseTimeout(header: string | undefined): number | undefined {
 /** Counts and translates the failure of a call that got no {@link Exchange}. */
 export function refusalOf(failure: unknown, route: Route | undefined, deps: EtcdDeps): EtcdError {
   const error = clientErrorOf(failure, deps)
-  deps.calls.record(route?.name ?? 'other', error.code, undefined)
+  if (route !== undefined) deps.calls.record(route.name, error, 0)
   return error
 }
 

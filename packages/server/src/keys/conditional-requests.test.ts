@@ -209,7 +209,7 @@ describe('a 304 answer', () => {
     await fresh.send({ path: PATH, headers: { 'if-none-match': etag! } })
     expect((await fresh.get(PATH)).text).toBe('v')
     const lines = (await fresh.get('/metrics')).text.split('\n')
-    expect(lines).toContain('cordillera_http_requests_total{kind="key",method="GET",status="3xx"} 1')
+    expect(lines).toContain('cordillera_requests_total{protocol="http",operation="read"} 2')
     await fresh.close()
   })
 })

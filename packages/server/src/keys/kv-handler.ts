@@ -222,14 +222,14 @@ export class KvHandler {
 
   #answer(res: ServerResponse, status: number, headers: string[], startMs: number, body?: Uint8Array): void {
     if (!res.destroyed) endInPieces(res.writeHead(status, headers), body)
-    this.#deps.meter.record('key', res.req.method, status, this.#deps.clock.now() - startMs)
+    this.#deps.meter.recordKey(res.req.method, status, this.#deps.clock.now() - startMs)
   }
 
   #refuse(res: ServerResponse, cause: unknown, startMs: number): void {
     const error = clientError(cause, this.#deps.logger)
     const problem = problemOf(error)
     sendProblem(res, problem, refusalHeaders(error))
-    this.#deps.meter.record('key', res.req.method, problem.status, this.#deps.clock.now() - startMs)
+    this.#deps.meter.recordKey(res.req.method, problem.status, this.#deps.clock.now() - startMs)
   }
 }
 

@@ -1,4 +1,4 @@
-/** A name with its labels, such as `requests_total{method="GET"}`, and the current value. */
+/** A name with its labels, such as `requests_total{protocol="http"}`, and the current value. */
 export type Series = readonly [name: string, value: number]
 
 /** Records without allocating. General libraries hash the labels of every sample. */
@@ -13,13 +13,13 @@ export class DurationHistogram {
     this.#buckets = new Float64Array(boundsSeconds.length + 1)
   }
 
-  record(durationMs: number): void {
+  record(durationMs: number, count = 1): void {
     const seconds = durationMs / 1000
     let bucket = 0
     while (bucket < this.#boundsSeconds.length && seconds > this.#boundsSeconds[bucket]!) bucket++
-    this.#buckets[bucket]! += 1
-    this.#sumSeconds += seconds
-    this.count++
+    this.#buckets[bucket]! += count
+    this.#sumSeconds += seconds * count
+    this.count += count
   }
 
   /** Unlike in {@link series}, a bucket does not include those before it. */

@@ -1,4 +1,4 @@
-import { type BudgetPool, everyTick, type Timer } from '@cordillera/base'
+import { type BudgetPool, everyTick, type RequestCounter, type Timer } from '@cordillera/base'
 import type { MetricInfo } from '../served-node.js'
 import type { ServerDeps } from '../server-deps.js'
 import { DurationHistogram, type Series } from './duration-histogram.js'
@@ -50,8 +50,8 @@ export class ServerMetrics {
     return all.filter(([name]) => !name.includes('_bucket{'))
   }
 
-  keyRequests() {
-    return this.#deps.meter.keyTotals()
+  get requests(): RequestCounter {
+    return this.#deps.meter
   }
 
   close(): void {
@@ -79,15 +79,27 @@ export class ServerMetrics {
         read: (name) => [[`${name}{version="${version}"}`, 1]],
       },
       {
-        name: 'http_requests_total',
+        name: 'requests_total',
         type: 'counter',
-        help: 'HTTP requests answered, by kind, method and status class',
+        help: 'Requests for keys that this node has answered, including failed ones',
         read: (name) => meter.counts(name),
       },
       {
-        name: 'http_request_duration_seconds',
+        name: 'request_errors_total',
+        type: 'counter',
+        help: 'Requests that failed through a fault of the cluster',
+        read: (name) => meter.errors(name),
+      },
+      {
+        name: 'connect_retries_total',
+        type: 'counter',
+        help: 'Requests that this node made a connect() client send again',
+        read: (name) => [[name, meter.retries]],
+      },
+      {
+        name: 'request_duration_seconds',
         type: 'histogram',
-        help: 'Time from receiving the headers of a request to sending its answer',
+        help: 'Time from reading a request to answering it',
         read: (name) => meter.durations(name),
       },
       {

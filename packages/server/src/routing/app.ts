@@ -1,5 +1,12 @@
 import type { Server } from 'node:http'
-import { badRequest, type CordilleraError, type Logger, outOfMemory, SMALL_BYTES } from '@cordillera/base'
+import {
+  badRequest,
+  type CordilleraError,
+  type Logger,
+  outOfMemory,
+  type RequestOperation,
+  SMALL_BYTES,
+} from '@cordillera/base'
 import fastify, { type FastifyError, type FastifyInstance, type FastifyReply } from 'fastify'
 import { accessRoutes } from '../access/access-routes.js'
 import { clusterRoutes } from '../admin/cluster-routes.js'
@@ -19,7 +26,6 @@ import { badEncoding } from '../keys/key-codec.js'
 import { keyspaceRoutes } from '../keys/keyspace-routes.js'
 import { scanRoute } from '../keys/scan-route.js'
 import { lockRoutes } from '../locks/lock-routes.js'
-import type { RequestKind } from '../metrics/request-meter.js'
 import type { ServerMetrics } from '../metrics/server-metrics.js'
 import { clientError, problemOf, sendProblem } from '../problem.js'
 import type { ServerDeps } from '../server-deps.js'
@@ -27,11 +33,11 @@ import { watchRoute } from '../watch/watch-route.js'
 import { type ApiRoute, addRoutes } from './api-route.js'
 import { openApiDocument } from './openapi.js'
 
-const REQUEST_KINDS: Readonly<Record<string, RequestKind>> = {
-  '/v1/batch': 'key',
-  '/v1/get-many': 'key',
+/** The routes that count as requests for keys. */
+const OPERATIONS: Readonly<Record<string, RequestOperation>> = {
+  '/v1/batch': 'write',
+  '/v1/get-many': 'read',
   '/v1/kv': 'scan',
-  '/v1/watch': 'watch',
 }
 
 /** Creates the fastify app, which serves everything except single keys. */
@@ -54,10 +60,8 @@ export function createApp(server: Server, { logger, meter, memoryOf }: ServerDep
     return payload
   })
   app.addHook('onResponse', async (request, reply) => {
-    const kind = REQUEST_KINDS[request.routeOptions.url ?? ''] ?? 'admin'
-    // A stream has been counted when it began.
-    if (kind !== 'watch' || reply.statusCode !== 200)
-      meter.record(kind, request.method, reply.statusCode, reply.elapsedTime)
+    const operation = OPERATIONS[request.routeOptions.url ?? '']
+    if (operation !== undefined) meter.record('http', operation, reply.statusCode, reply.elapsedTime)
   })
   return app
 }

@@ -29,7 +29,6 @@ export class WatchStream implements OpenStream {
   readonly #deps: ServerDeps
   readonly #res: ServerResponse
   readonly #format: StreamFormat
-  readonly #startMs: number
   #watch: ServedWatch | undefined
   /**
    * Where the client can resume, once it has read everything that was written. Undefined while the
@@ -47,7 +46,6 @@ export class WatchStream implements OpenStream {
     this.socket = res.req.socket
     this.user = deps.logins?.userOf(this.socket)
     this.#format = format
-    this.#startMs = deps.clock.now()
   }
 
   /** Resolves when the stream has ended. Errors go to the client, so it never rejects. */
@@ -116,7 +114,6 @@ export class WatchStream implements OpenStream {
       'X-Accel-Buffering': 'no',
     })
     this.#res.flushHeaders()
-    this.#deps.meter.record('watch', this.#res.req.method, 200, this.#deps.clock.now() - this.#startMs)
   }
 
   /** Resolves to true if more of the existing entries follow. A closed watch has no `items`. */
