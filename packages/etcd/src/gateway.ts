@@ -34,11 +34,11 @@ export class EtcdGateway {
     this.kv = new Kv(this.#store, this.#history)
   }
 
-  /** `events` and `leasesExpired` are totals. Only the elected reaper counts `leases`. */
+  /** `leasesExpired` is a total. Only the elected reaper counts `leases`. */
   get streamStats() {
-    const { watches, eventsSent } = this.#watches
+    const { watches } = this.#watches
     const { leases, expired, isElected } = this.#reaper
-    return { watches, events: eventsSent, leases, leasesExpired: expired, isReaper: isElected }
+    return { watches, leases, leasesExpired: expired, isReaper: isElected }
   }
 
   /** Begins a `Watch` call, which the server must close. `requiresLeader` is its `hasleader`. */

@@ -66,7 +66,6 @@ export class ReadyLoop {
   #turn(): void {
     this.#isScheduled = false
     if (this.#shared.phase === 'closed') return
-    this.#shared.counts.turns++
     const dirty = this.#dirty
     this.#dirty = dirty.splice(TURN_REPLICAS_MAX)
     if (this.#dirty.length > 0) this.#schedule()

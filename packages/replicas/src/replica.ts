@@ -680,7 +680,6 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
       const node = this.nodeOf(message.to)
       const isSent = node !== 0 && links.sendRaft(node, this.descriptor.rangeId, message)
       if (isSent) counts.raftMessagesSent++
-      else if (node !== 0) counts.raftMessagesUnsent++
       // A follower that is not told to quiesce would campaign.
       if (!isSent && message.kind === 'heartbeat' && links.isUp(node)) this.core.wake()
       if (isSent || !isAppend) continue

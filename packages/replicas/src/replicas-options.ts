@@ -134,9 +134,7 @@ export const defaultReplicasLimits: ReplicasLimits = {
 export class ReplicasCounts {
   raftMessagesSent = 0
   raftMessagesReceived = 0
-  raftMessagesUnsent = 0
   leaderChanges = 0
-  turns = 0
   snapshotsSent = 0
   snapshotsInstalled = 0
   snapshotBytesSent = 0

@@ -8,19 +8,12 @@ export interface RouterStats {
   operationsLeaderless: number
   // Admitted operations.
   writes: number
-  reads: number
   scans: number
   // Requests sent.
   writeRequests: number
   readRequests: number
-  scanRequests: number
-  outcomeRequests: number
-  /** The requests that stayed in this process. */
-  localRequests: number
   /** Retried requests. */
   retries: number
-  /** The retries that followed a leader hint. */
-  redirects: number
   // Failed operations, by error code.
   overloaded: number
   diskFull: number
@@ -34,15 +27,10 @@ export function newRouterStats(): RouterStats {
     operationBytesWaiting: 0,
     operationsLeaderless: 0,
     writes: 0,
-    reads: 0,
     scans: 0,
     writeRequests: 0,
     readRequests: 0,
-    scanRequests: 0,
-    outcomeRequests: 0,
-    localRequests: 0,
     retries: 0,
-    redirects: 0,
     overloaded: 0,
     diskFull: 0,
     unavailable: 0,
@@ -50,10 +38,7 @@ export function newRouterStats(): RouterStats {
   }
 }
 
-export function countSent(stats: RouterStats, kind: AnyBatch['kind'], isLocal: boolean): void {
+export function countSent(stats: RouterStats, kind: AnyBatch['kind']): void {
   if (kind === 'write') stats.writeRequests++
   else if (kind === 'read') stats.readRequests++
-  else if (kind === 'scan') stats.scanRequests++
-  else stats.outcomeRequests++
-  if (isLocal) stats.localRequests++
 }

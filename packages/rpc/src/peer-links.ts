@@ -124,7 +124,7 @@ export class PeerLinks {
   #isClosed = false
   #turnsToFlush = 0
   #flushAtMs = 0
-  readonly #traffic = { framesSent: 0, bytesSent: 0, framesReceived: 0, bytesReceived: 0 }
+  readonly #traffic = { framesSent: 0, bytesSent: 0, bytesReceived: 0 }
 
   constructor(options: PeerLinksOptions) {
     const { transport, clock, logger, handlers, durableBatch, protocol = new OwnProtocol() } = options
@@ -390,7 +390,6 @@ export class PeerLinks {
     if (link === undefined) return
     if (frame.length > ROUTINE_BYTES_MAX) this.#pace.wake()
     link.meter.sampler.onReceived(frame.length)
-    this.#traffic.framesReceived++
     this.#traffic.bytesReceived += frame.length
     link.onFrame(frame)
   }

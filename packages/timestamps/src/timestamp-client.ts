@@ -85,7 +85,6 @@ interface Attempt {
  */
 export class TimestampClient implements TimestampSource {
   readonly snapshots: Snapshots
-  readonly stats = { timestampRequests: 0, localRequests: 0, retries: 0, redirects: 0 }
   /** The newest timestamp known to have been issued. */
   newestKnown: Version = 0
   isSilent = false
@@ -230,10 +229,7 @@ export class TimestampClient implements TimestampSource {
     }
     this.#lastSentAtMs = attempt.sentAtMs
     if (this.#inFlight.push(attempt) > 1) this.#pace()
-    if (ranges.rangeCall.send(node, this.#takeRequest(attempt), (reply) => this.#onReply(attempt, reply))) {
-      this.stats.timestampRequests++
-      if (node === ranges.rangeCall.self) this.stats.localRequests++
-    } else {
+    if (!ranges.rangeCall.send(node, this.#takeRequest(attempt), (reply) => this.#onReply(attempt, reply))) {
       ranges.onLost(SYSTEM_RANGE_ID)
       this.#retry(attempt, 'rotate')
     }
@@ -310,8 +306,6 @@ export class TimestampClient implements TimestampSource {
   }
 
   #retry(attempt: Attempt, step: NextStep): void {
-    this.stats.retries++
-    if (typeof step === 'object') this.stats.redirects++
     this.#needsRequest = true
     this.#abandoned = this.#inFlight.splice(0).flatMap(({ claimed }) => claimed)
     this.#end(attempt, step)

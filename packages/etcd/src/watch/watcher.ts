@@ -40,7 +40,6 @@ export class WatchHub {
   readonly readers = new Semaphore(READERS_MAX)
   readonly bookmarkWriters = new Semaphore(BOOKMARK_WRITERS_MAX)
   watches = 0
-  eventsSent = 0
 
   constructor(
     readonly store: Store,
@@ -242,7 +241,6 @@ export class Watcher {
     this.position = last
     this.#quietSince = last
     this.#sentAtMs = hub.store.clock.now()
-    hub.eventsSent += message.length
     // The Go client loses events if another message comes between two fragments.
     const fragments = this.#plan.fragment ? fragmentsOf(message) : [message]
     for (const events of fragments) {

@@ -45,7 +45,6 @@ const LEVELS: Readonly<Record<SpaceLevel, number>> = { ample: 0, short: 1, out: 
 const DISK_USES = 'data history changes expiries idempotency stateLog raftLog spareSegments reserved'.split(
   ' ',
 ) as (keyof DiskUse)[]
-const ERRORS_HELP = 'Reads and writes that failed, by error code'
 
 const logStat = fieldOf(({ log }) => log.stats)
 const stateStat = fieldOf(({ stateStore }) => stateStore.stats)
@@ -58,21 +57,11 @@ const rebalanceStat = fieldOf(({ rebalance }) => rebalance ?? { moves: 0, bytes:
 const feedStat = fieldOf(({ watches }) => watches.feed)
 
 /**
- * Every metric of a node. The server adds the prefix `cordillera_`. Units are seconds and bytes,
+ * The published metrics. The server adds the prefix `cordillera_`. Units are seconds and bytes,
  * and nothing is per range. A metric with labels has one adjacent entry for each series.
  */
 export const NODE_METRICS = [
-  counter('log_fsync_total', 'Syncs of the Raft log to disk', logStat('syncs')),
-  counter('log_entries_total', 'Entries made durable in the Raft log', logStat('entries')),
-  counter('log_records_total', 'Records appended to the Raft log', logStat('records')),
   counter('log_bytes_total', 'Bytes written to the Raft log', logStat('bytes')),
-  gauge('log_segments', 'Segment files of the Raft log', logStat('segments')),
-  gauge('log_cache_bytes', 'Memory used to cache log entries', logStat('cacheBytes')),
-  gauge(
-    'log_write_age_seconds',
-    'Age of the running log write, or 0 when idle',
-    ({ log }) => log.stats.writingForMs / 1_000,
-  ),
 
   gauge(
     'store_health',
@@ -95,11 +84,6 @@ export const NODE_METRICS = [
     gauge(`store_used_bytes{use="${use}"}`, 'Estimated bytes on disk, by use', ({ sizes }) => sizes.used?.[use] ?? 0),
   ),
   counter(
-    'leaderships_shed_total',
-    'Leaderships transferred because this store was unhealthy',
-    ({ storeMonitor }) => storeMonitor.counts.leadershipsShed,
-  ),
-  counter(
     'writes_refused_disk_full_total',
     'Writes refused by leaders on this node because disks were nearly full',
     ({ storeMonitor }) => storeMonitor.counts.writesRefused,
@@ -110,14 +94,6 @@ export const NODE_METRICS = [
     'Size of the memtables: writes that are not in the state database yet',
     ({ stateStore }) => stateStore.flusher.unflushedBytes,
   ),
-  counter('state_flushes_total', 'Flushes of the memtables', stateStat('flushes')),
-  counter('state_entries_flushed_total', 'Rows written by flushes', stateStat('entriesFlushed')),
-  counter(
-    'state_history_flushed_total',
-    'Older versions written by flushes, for open snapshots',
-    stateStat('historyFlushed'),
-  ),
-  counter('state_engine_reads_total', 'Point reads that reached LevelDB', stateStat('engineReads')),
   counter('state_slow_reads_total', 'Point reads that used the thread pool', stateStat('slowReads')),
   gauge('safe_point_age_seconds', 'Time from the oldest readable version to the newest one', safePointAgeSeconds),
 
@@ -158,17 +134,10 @@ export const NODE_METRICS = [
   ),
 
   counter('raft_messages_sent_total', 'Raft messages sent', replicaCount('raftMessagesSent')),
-  counter('raft_messages_received_total', 'Raft messages received', replicaCount('raftMessagesReceived')),
-  counter(
-    'raft_messages_unsent_total',
-    'Raft messages dropped because the peer was unreachable or congested',
-    replicaCount('raftMessagesUnsent'),
-  ),
   counter('leader_changes_total', 'Elections won by replicas on this node', replicaCount('leaderChanges')),
   counter('snapshots_sent_total', 'Raft snapshots sent', replicaCount('snapshotsSent')),
   counter('snapshots_installed_total', 'Raft snapshots installed', replicaCount('snapshotsInstalled')),
   counter('snapshot_bytes_sent_total', 'Bytes of Raft snapshots sent', replicaCount('snapshotBytesSent')),
-  counter('ready_loop_turns_total', 'Iterations of the loop that drives all Raft groups', replicaCount('turns')),
 
   gauge('ranges_unstable', 'Ranges on this node with 4 or more elections in 15 minutes', vital('rangesUnstable')),
   gauge(
@@ -225,7 +194,6 @@ export const NODE_METRICS = [
   gauge('peer_backlog_bytes', 'Bytes that wait for the links to other nodes', linkStat('backlogBytes')),
   counter('peer_frames_sent_total', 'Frames sent to other nodes', linkStat('framesSent')),
   counter('peer_bytes_sent_total', 'Bytes sent to other nodes', linkStat('bytesSent')),
-  counter('peer_frames_received_total', 'Frames received from other nodes', linkStat('framesReceived')),
   counter('peer_bytes_received_total', 'Bytes received from other nodes', linkStat('bytesReceived')),
 
   gauge('router_operations_waiting', 'Operations accepted and not answered yet', routerStat('operationsWaiting')),
@@ -239,63 +207,15 @@ export const NODE_METRICS = [
     'Operations that wait for a range without a leader',
     routerStat('operationsLeaderless'),
   ),
-  counter('router_writes_total', 'Writes accepted', routerStat('writes')),
-  counter('router_reads_total', 'Reads accepted', routerStat('reads')),
-  counter('router_scans_total', 'Scans accepted', routerStat('scans')),
-  counter('router_write_requests_total', 'Write requests sent to leaders', routerStat('writeRequests')),
-  counter('router_read_requests_total', 'Read requests sent to leaders', routerStat('readRequests')),
-  counter('router_scan_requests_total', 'Scan requests sent to leaders', routerStat('scanRequests')),
   counter(
-    'router_timestamp_requests_total',
-    'Requests for timestamps',
-    ({ timestamps }) => timestamps.stats.timestampRequests,
+    'router_writes_total',
+    'Writes routed by this node, including its own, such as the deletes of expired keys',
+    routerStat('writes'),
   ),
-  counter('router_outcome_requests_total', 'Requests for the outcome of a transaction', routerStat('outcomeRequests')),
-  counter(
-    'router_local_requests_total',
-    'Requests that this node answered itself',
-    ({ router, timestamps }) => router.stats.localRequests + timestamps.stats.localRequests,
-  ),
-  counter(
-    'router_retries_total',
-    'Requests sent again after a refusal or a lost answer',
-    ({ router, timestamps }) => router.stats.retries + timestamps.stats.retries,
-  ),
-  counter(
-    'router_redirects_total',
-    'Retries that followed a hint to the leader',
-    ({ router, timestamps }) => router.stats.redirects + timestamps.stats.redirects,
-  ),
-  counter('operation_errors_total{code="OVERLOADED"}', ERRORS_HELP, routerStat('overloaded')),
-  counter('operation_errors_total{code="DISK_FULL"}', ERRORS_HELP, routerStat('diskFull')),
-  counter('operation_errors_total{code="UNAVAILABLE"}', ERRORS_HELP, routerStat('unavailable')),
-  counter('operation_errors_total{code="OUTCOME_UNKNOWN"}', ERRORS_HELP, routerStat('outcomeUnknown')),
 
   gauge('watches', 'Open watches in this process, including HTTP streams', ({ watches }) => watches.cursors.size),
   gauge('watch_clients', 'Library clients that watch through this node', ({ watches }) => watches.clients.size),
-  gauge('watch_spans', 'Different spans that this node follows for watches', feedStat('spans')),
   gauge('watch_spans_held', 'Watched spans that a transaction or an outage holds back', feedStat('heldSpans')),
-  gauge('watch_buffer_bytes', 'Memory used for the recent changes of watched spans', feedStat('bytes')),
-  gauge(
-    'watch_history_bytes',
-    'Size of the changes that this store keeps for watches',
-    ({ stateStore }) => stateStore.changes.bytes,
-  ),
-  counter(
-    'watch_changes_recorded_total',
-    'Changes added to the history of this store',
-    ({ stateStore }) => stateStore.changes.added,
-  ),
-  counter(
-    'watch_changes_received_total',
-    'Changes that this node fetched for its watches',
-    ({ watches }) => watches.questioner.changesReceived,
-  ),
-  counter(
-    'watch_questions_total',
-    'Requests for changes that this node made',
-    ({ watches }) => watches.questioner.questions,
-  ),
 
   gauge(
     'last_backup_timestamp_seconds',
@@ -324,10 +244,45 @@ export const NODE_METRICS = [
   ),
 ] as const
 
-export type NodeMetrics = Readonly<Record<(typeof NODE_METRICS)[number]['name'], number>>
+/** The simulator checks these. They describe internals, so `/metrics` leaves them out. */
+const INTERNAL_METRICS = [
+  counter('log_fsync_total', 'Syncs of the Raft log to disk', logStat('syncs')),
+  gauge('log_segments', 'Segment files of the Raft log', logStat('segments')),
+  counter(
+    'leaderships_shed_total',
+    'Leaderships transferred because this store was unhealthy',
+    ({ storeMonitor }) => storeMonitor.counts.leadershipsShed,
+  ),
+  counter('state_flushes_total', 'Flushes of the memtables', stateStat('flushes')),
+  gauge('watch_buffer_bytes', 'Memory used for the recent changes of watched spans', feedStat('bytes')),
+  gauge(
+    'watch_history_bytes',
+    'Size of the changes that this store keeps for watches',
+    ({ stateStore }) => stateStore.changes.bytes,
+  ),
+  counter(
+    'watch_changes_recorded_total',
+    'Changes added to the history of this store',
+    ({ stateStore }) => stateStore.changes.added,
+  ),
+  counter(
+    'watch_changes_received_total',
+    'Changes that this node fetched for its watches',
+    ({ watches }) => watches.questioner.changesReceived,
+  ),
+  counter(
+    'watch_questions_total',
+    'Requests for changes that this node made',
+    ({ watches }) => watches.questioner.questions,
+  ),
+] as const
+
+const ALL_METRICS = [...NODE_METRICS, ...INTERNAL_METRICS]
+
+export type NodeMetrics = Readonly<Record<(typeof ALL_METRICS)[number]['name'], number>>
 
 export function readMetrics(sources: MetricSources): NodeMetrics {
-  return Object.fromEntries(NODE_METRICS.map(({ name, read }) => [name, read(sources)])) as NodeMetrics
+  return Object.fromEntries(ALL_METRICS.map(({ name, read }) => [name, read(sources)])) as NodeMetrics
 }
 
 /** Does not use the clock, because the safe point of an idle cluster stands still. */

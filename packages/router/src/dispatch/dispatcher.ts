@@ -436,7 +436,7 @@ export class Dispatcher implements PageSource {
     batch.sentAtMs = nowMs
     const attempt = ++batch.attempts
     const isSent = ranges.rangeCall.send(node, batch.toRequest(), (reply) => this.#onReply(batch, attempt, reply))
-    if (isSent) countSent(stats, batch.kind, node === ranges.rangeCall.self)
+    if (isSent) countSent(stats, batch.kind)
     else this.#onOutcome(batch, { kind: 'not-sent' })
   }
 
@@ -457,7 +457,7 @@ export class Dispatcher implements PageSource {
   }
 
   #onOutcome(batch: AnyBatch, outcome: Outcome): void {
-    const { ranges, stats } = this.#deps
+    const { ranges } = this.#deps
     const { route, kind, count, node, mayBeProposed } = batch
     if (isLost(outcome, route.isStale(batch))) ranges.onLost(route.rangeId)
     const attempt: Attempt = {
@@ -480,7 +480,6 @@ export class Dispatcher implements PageSource {
         batch.proposedTo = node
       }
       route.lastError = describeFailure(outcome, node, ranges.rangeCall)
-      if (typeof next === 'object') stats.redirects++
       this.#retry(batch)
     } else {
       this.#onAnswered(batch, this.#failRefused(batch, outcome as RefusedReply))

@@ -94,7 +94,7 @@ export class StaleReads {
       keys,
     } as const
     if (node !== 0 && ranges.rangeCall.send(node, request, (reply) => this.#finish(batch, reply))) {
-      countSent(stats, 'read', node === ranges.rangeCall.self)
+      countSent(stats, 'read')
     } else this.#finish(batch)
     if (!this.#unfinished.has(batch)) return
     // Leave half of the time for the leader.

@@ -64,7 +64,7 @@ it('keeps its data across a restart, and ignores the founding flags then', async
   const put = await fetch(`${url}/v1/kv/a`, { method: 'PUT', body: 'kept' })
   expect(put.status).toBe(204)
   const metrics = await fetch(`${url}/metrics`).then((res) => res.text())
-  expect(metrics).toMatch(/^cordillera_log_fsync_total [1-9]/m)
+  expect(metrics).toMatch(/^cordillera_log_fsync_duration_seconds_count [1-9]/m)
   expect(metrics, 'a metric without a help text').not.toMatch(/^# HELP \S+ \S+$/m)
   const before = await (await fetch(`${url}/v1/admin/cluster`)).json()
   await started.pop()!.stop()

@@ -64,10 +64,6 @@ export class ChangeFeed implements PageSource {
     this.#listener = new NoticeListener(context, (notice) => this.#onNotice(notice))
   }
 
-  get spans(): number {
-    return this.#feeds.size
-  }
-
   get heldSpans(): number {
     return [...this.#feeds.values()].filter(({ heldBy }) => heldBy !== undefined).length
   }
