@@ -8,6 +8,7 @@ export interface RouterStats {
   operationsLeaderless: number
   // Admitted operations.
   writes: number
+  reads: number
   scans: number
   // Requests sent.
   writeRequests: number
@@ -27,6 +28,7 @@ export function newRouterStats(): RouterStats {
     operationBytesWaiting: 0,
     operationsLeaderless: 0,
     writes: 0,
+    reads: 0,
     scans: 0,
     writeRequests: 0,
     readRequests: 0,

@@ -198,6 +198,7 @@ export class Router {
   getStale(key: Key, staleMs: number, deadlineMs: number, done: Done<VersionedValue | undefined>): void {
     const refusal = this.admission.tryBegin(key)
     if (refusal === undefined) {
+      this.stats.reads++
       this.#staleReads.add({ key, deadlineMs, done }, staleMs)
     } else done(refusal, undefined)
   }
@@ -211,6 +212,7 @@ export class Router {
   getMany(keys: readonly Key[], deadlineMs: number, take: TakeValue): Promise<Version> {
     const refusal = this.admission.tryBegin('')
     if (refusal !== undefined) return Promise.reject(refusal)
+    this.stats.reads += keys.length
     const deps = { snapshots: this.#options.snapshots, admission: this.admission, dispatcher: this.#dispatcher }
     return getMany(deps, keys, deadlineMs, take).finally(() => this.admission.onAnswered(1))
   }
@@ -317,6 +319,7 @@ export class Router {
   #read(key: Key, at: Version, deadlineMs: number, done: Done<VersionedValue | undefined>): void {
     const refusal = this.admission.tryBegin(key)
     if (refusal === undefined) {
+      this.stats.reads++
       if (at === 0) this.#dispatcher.get(key, deadlineMs, done)
       // A read at a snapshot is a part of the call that holds the snapshot.
       else this.#dispatcher.read(key, at, deadlineMs, this.admission.countAsPart(done))
