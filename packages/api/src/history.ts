@@ -23,6 +23,7 @@ export const HeatSchema = Type.Object({
   readsPerSec: HeatColumnsSchema,
   writesPerSec: HeatColumnsSchema,
   silent: Type.Array(Count, { description: 'The nodes that did not answer. Their load may be missing.' }),
+  restarted: Type.Array(Count, { description: 'The nodes whose earlier load is missing, because they restarted.' }),
 })
 
 const LatencySchema = Nullable(Type.Number(), 'Estimated from the buckets in `/metrics`. Null without requests.')

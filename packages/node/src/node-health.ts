@@ -104,7 +104,7 @@ export class NodeHealth {
       sizes: this.#sizes,
       requestRates: () => this.#traffic.latest,
     })
-    this.#heat = new HeatLog({ clock, calls, members, replicas, router, load, vitals })
+    this.#heat = new HeatLog({ identity, clock, calls, members, replicas, router, vitals })
     this.#traffic = new TrafficLog({ clock, calls, members, requests: () => platform.requests?.totals() })
   }
 

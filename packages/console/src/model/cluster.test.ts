@@ -88,7 +88,15 @@ it('zooms the heatmap by keys and times, and keeps gaps apart from idle times', 
     [[1, 2, 0], null, [3, 8, 0]],
     [[0, 1, 0], null, [0, 1, 0]],
   ]
-  const heat: Heat = { stepMs: 10, timesMs: [0, 10, 20], rows: ['a', 'm', 't'], readsPerSec, writesPerSec, silent: [] }
+  const heat: Heat = {
+    stepMs: 10,
+    timesMs: [0, 10, 20],
+    rows: ['a', 'm', 't'],
+    readsPerSec,
+    writesPerSec,
+    silent: [],
+    restarted: [],
+  }
   expect(gridOf(heat, 'reads', { fromMs: 10, toMs: 20, start: 'n', end: 't' })).toMatchObject({
     columns: [null, [8]],
     peak: 8,

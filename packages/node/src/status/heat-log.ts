@@ -5,9 +5,10 @@ import * as v from 'valibot'
 import type { HealthContext } from '../health-context.js'
 import type { NodeVitals } from '../vitals/node-vitals.js'
 import { HEAT_COLUMNS_MAX, HEAT_STEP_MS, type HeatReport, joinHeat, NO_END, stepOf } from './heat.js'
+import { SpanCounter } from './span-counter.js'
 
 export interface HeatLogDeps
-  extends Pick<HealthContext, 'clock' | 'calls' | 'members' | 'replicas' | 'router' | 'load'> {
+  extends Pick<HealthContext, 'identity' | 'clock' | 'calls' | 'members' | 'replicas' | 'router'> {
   readonly vitals: NodeVitals
 }
 
@@ -24,6 +25,7 @@ const HEAT = defineCall<null, HeatReport>({
   name: 'heat',
   request: v.null(),
   reply: v.object({
+    hasRestarted: v.boolean(),
     keys: v.array(v.string()),
     samples: v.array(v.object({ timeMs: schema.amount, cells: v.instance(Uint8Array) })),
   }),
@@ -33,39 +35,40 @@ interface Sample {
   readonly timeMs: number
   /** Two per range: its start and its end. */
   readonly bounds: readonly Key[]
-  /** Two per range: its reads and its writes per second. */
+  /** Two per range: its reads and its writes per second since the sample before. */
   readonly rates: readonly number[]
 }
 
 /**
- * Remembers the load of the busiest ranges that this node has led in the last hour, in at most
+ * Remembers the load of the busiest ranges that this node has served in the last hour, in at most
  * 3 MiB. Samples follow the wall clock, so a wrong clock only shifts a node's part of the picture.
  */
 export class HeatLog {
   readonly #deps: HeatLogDeps
   readonly #samples: Sample[] = []
+  readonly #counter: SpanCounter
+  #sampledAtMs: number
 
   constructor(deps: HeatLogDeps) {
     this.#deps = deps
+    this.#counter = new SpanCounter(deps.replicas)
+    this.#sampledAtMs = deps.clock.now()
     deps.calls.handle(HEAT, () => this.#report())
   }
 
   onSecond(): void {
-    const { clock, replicas, load, members, vitals } = this.#deps
+    const { clock, members, vitals } = this.#deps
     const timeMs = stepOf(clock.wallMs(), HEAT_STEP_MS)
-    if (this.#samples.at(-1)?.timeMs === timeMs) return
-    const busy = []
-    for (const { descriptor, core } of replicas.replicas()) {
-      if (core.role !== 'leader') continue
-      const { readsPerSec, writesPerSec } = load.of(descriptor.rangeId)
-      const total = readsPerSec + writesPerSec
-      if (total > 0) busy.push({ descriptor, readsPerSec, writesPerSec, total })
-    }
+    const seconds = (clock.now() - this.#sampledAtMs) / 1_000
+    this.#counter.onSecond()
+    if (this.#samples.at(-1)?.timeMs === timeMs || seconds === 0) return
+    this.#sampledAtMs = clock.now()
+    const busy = this.#counter.take()
     const nodeCount = Math.max(1, members.nodeIds().length - vitals.decommissioned.length)
     const rangesMax = Math.min(RANGES_MAX, Math.ceil(CLUSTER_RANGES_MAX / nodeCount))
-    const busiest = busy.sort((a, b) => b.total - a.total).slice(0, rangesMax)
+    const busiest = busy.sort((a, b) => b.reads + b.writes - a.reads - a.writes).slice(0, rangesMax)
     const bounds = busiest.flatMap(({ descriptor }) => [descriptor.start, descriptor.end ?? NO_END])
-    const rates = busiest.flatMap(({ readsPerSec, writesPerSec }) => [readsPerSec, writesPerSec])
+    const rates = busiest.flatMap(({ reads, writes }) => [reads / seconds, writes / seconds])
     if (this.#samples.push({ timeMs, bounds, rates }) > HEAT_COLUMNS_MAX) this.#samples.shift()
   }
 
@@ -75,7 +78,7 @@ export class HeatLog {
     const nodes = [...new Set([calls.self, ...members.nodeIds()])]
     const lastMs = stepOf(clock.wallMs() - SETTLE_MS, HEAT_STEP_MS)
     const replies = await Promise.all(nodes.map((node) => calls.tryAsk(node, HEAT, null)))
-    return joinHeat(
+    const heat = joinHeat(
       replies.filter((reply): reply is HeatReport => reply !== undefined),
       {
         starts: Array.from(router.descriptors(), ({ start }) => start.slice(0, KEY_BYTES_MAX)),
@@ -83,6 +86,9 @@ export class HeatLog {
         silent: nodes.filter((node, i) => replies[i] === undefined && !vitals.decommissioned.includes(node)),
       },
     )
+    const lacksStart = (report: (typeof replies)[number]) =>
+      report?.hasRestarted && (report.samples[0]?.timeMs ?? Infinity) > (heat.timesMs[0] ?? Infinity)
+    return { ...heat, restarted: nodes.filter((_, i) => lacksStart(replies[i])) }
   }
 
   #report(): HeatReport {
@@ -97,6 +103,7 @@ export class HeatLog {
       }
       return { timeMs, cells: new Uint8Array(cells.buffer) }
     })
-    return { keys: Array.from(indexes.keys(), (key) => key.slice(0, KEY_BYTES_MAX)), samples }
+    const keys = Array.from(indexes.keys(), (key) => key.slice(0, KEY_BYTES_MAX))
+    return { hasRestarted: this.#deps.identity.incarnation > 1, keys, samples }
   }
 }

@@ -18,21 +18,63 @@ test('samples of several nodes add up in shared rows, and a time without samples
   })
 })
 
+const descriptorOf = (rangeId: number, start: string, end: string | null, version = 1) => ({
+  rangeId,
+  start,
+  end,
+  epoch: { version },
+})
+const replicaOf = (...range: Parameters<typeof descriptorOf>) => ({
+  descriptor: descriptorOf(...range),
+  counts: { reads: 0, writes: 0 },
+})
+
+/** The index of each replica must be its range's id. */
+function nodeWith(replicas: ReturnType<typeof replicaOf>[], nodes = 1) {
+  let nowMs = 9_000
+  const handlers: (() => HeatReport)[] = []
+  const log = new HeatLog({
+    identity: { incarnation: 1 },
+    clock: { now: () => nowMs, wallMs: () => nowMs },
+    calls: { handle: (_: unknown, handler: () => HeatReport) => handlers.push(handler) },
+    replicas: { replicas: () => replicas, awake: () => replicas, replica: (id: number) => replicas[id] },
+    members: { nodeIds: () => Array(nodes) },
+    vitals: { decommissioned: [] },
+  } as unknown as HeatLogDeps)
+  const write = (seconds: number, perReplica: number): void => {
+    for (let i = 0; i < seconds; i++) {
+      for (const { counts } of replicas) counts.writes += perReplica
+      nowMs += 1_000
+      log.onSecond()
+    }
+  }
+  return { write, report: handlers[0]! }
+}
+
+test.each([1, 5, 9])('a split and a merge after %i seconds of a column leave an even load even', (seconds) => {
+  const left = replicaOf(0, '', null)
+  const replicas = [left]
+  const { write, report } = nodeWith(replicas)
+  write(1 + seconds, 400)
+  left.descriptor = descriptorOf(0, '', 'm', 2)
+  replicas.push(replicaOf(1, 'm', null, 2))
+  write(20, 200)
+  left.descriptor = descriptorOf(0, '', null, 3)
+  replicas.pop()
+  write(20, 400)
+  const { writesPerSec } = joinHeat([report()], { starts: [], lastMs: 50_000, silent: [] })
+  // The requests of the second in which the bounds change count for the old ones.
+  expect(writesPerSec.map(String)).toEqual(['200,200', '190,210', '200,200', '220,180', '200,200'])
+})
+
 test.each([
   [3, 256],
   [64, 16],
 ])('each of %i nodes keeps the heat of %i ranges', (nodes, kept) => {
-  const leader = { descriptor: { start: '', end: null }, core: { role: 'leader' } }
-  const handlers: (() => HeatReport)[] = []
-  new HeatLog({
-    clock: { wallMs: () => 0 },
-    calls: { handle: (_: unknown, handler: () => HeatReport) => handlers.push(handler) },
-    replicas: { replicas: () => Array(300).fill(leader) },
-    load: { of: () => ({ readsPerSec: 1, writesPerSec: 0 }) },
-    members: { nodeIds: () => Array(nodes) },
-    vitals: { decommissioned: [] },
-  } as unknown as HeatLogDeps).onSecond()
-  expect(new Float32Array(handlers[0]!().samples[0]!.cells.buffer)).toHaveLength(4 * kept)
+  const replicas = Array.from({ length: 300 }, (_, id) => replicaOf(id, '', null))
+  const { write, report } = nodeWith(replicas, nodes)
+  write(1, 1)
+  expect(new Float32Array(report().samples[0]!.cells.buffer)).toHaveLength(4 * kept)
 })
 
 test('one hot range among 5,000 shows in one of 512 rows', () => {

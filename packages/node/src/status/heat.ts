@@ -12,6 +12,8 @@ export const NO_END = '\u0100'
 
 /** The samples of one node. */
 export interface HeatReport {
+  /** The node has run before, and has forgotten the samples of that time. */
+  readonly hasRestarted?: boolean
   readonly keys: readonly Key[]
   /**
    * `timeMs` is a multiple of {@link HEAT_STEP_MS}. `cells` has four 32-bit floats per range: the
@@ -28,7 +30,7 @@ export interface HeatReport {
 export function joinHeat(
   reports: readonly HeatReport[],
   { starts, lastMs, silent }: { starts: readonly Key[]; lastMs: number; silent: readonly NodeId[] },
-): Heat {
+): Omit<Heat, 'restarted'> {
   const rows = chooseRows([...starts, ...reports.flatMap(({ keys }) => keys)])
   const columns = new Map<number, { reads: number[]; writes: number[] }>()
   for (const { keys, samples } of reports) {

@@ -75,6 +75,18 @@ test('the heat of a range stays with its keys after a split', async () => {
   for (const column of writesPerSec) expect(column![row - 1]! + column![row]!).toBeLessThan(3)
 })
 
+test('the heat names a node that has lost its samples in a restart', async () => {
+  const { world, node } = await ready()
+  const machine = world.machines.find((one) => one.node !== node)!
+  const { nodeId } = machine.node!.identity
+  await world.clock.run(10_000)
+  machine.crash('power-lost')
+  await world.clock.run(1_000)
+  machine.start()
+  await world.clock.run(10_000)
+  expect(await world.settle(node.health.heat(), 3_000)).toMatchObject({ silent: [], restarted: [nodeId] })
+})
+
 test('sizes include the writes that no flush has stored yet', async () => {
   const { world, node, overview } = await ready()
   await world.settle(put(node, `${PREFIX}a`, 'v'.repeat(1_000), world.clock.now() + 5_000, {}), 5_000)
