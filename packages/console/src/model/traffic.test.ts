@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { marksOf, mergeTraffic, thinMarks, withGaps } from './traffic.js'
+import { marksOf, thinMarks, withGaps } from './traffic.js'
 
 const REST = { writesPerSec: 0, errorsPerSec: 0, p50Ms: null, p99Ms: null }
 const traffic = (readsPerSec: number, ...seconds: number[]) => ({
@@ -7,10 +7,8 @@ const traffic = (readsPerSec: number, ...seconds: number[]) => ({
   samples: seconds.map((second) => ({ timeMs: 1_000 * second, readsPerSec, ...REST })),
 })
 
-test('the past keeps the requests of a node that has died since, and an outage is a gap', () => {
-  const merged = mergeTraffic(traffic(9, 2, 4, 6, 8, 10), traffic(5, 2, 4, 6, 8, 10, 30))
-  expect(withGaps(merged).map(({ readsPerSec }) => readsPerSec)).toEqual([9, 9, 5, 5, 5, undefined, 5])
-  expect(mergeTraffic(merged, traffic(1, 400))).toEqual(traffic(1, 400))
+test('an outage is a gap', () => {
+  expect(withGaps(traffic(5, 2, 4, 30)).map(({ readsPerSec }) => readsPerSec)).toEqual([5, 5, undefined, 5])
 })
 
 test('only changes of ranges that took place are marked', () => {

@@ -1,19 +1,5 @@
 import type { OperatorInfo, Traffic } from '@cordillera/api'
 
-/** A busy node reports its samples late, so the newest ones may still grow. */
-const REVISED_MS = 6_000
-/** As long as a node keeps its samples. */
-const KEPT_MS = 300_000
-
-/** Keeps the samples that the page has seen, because a node that dies takes its part along. */
-export function mergeTraffic(known: Traffic, recent: Traffic): Traffic {
-  const lastOf = ({ samples }: Traffic): number => samples.at(-1)?.timeMs ?? 0
-  if (recent.samples.length === 0) return known
-  const finalMs = Math.min(lastOf(known), lastOf(recent)) - REVISED_MS
-  const kept = known.samples.filter(({ timeMs }) => timeMs <= finalMs && timeMs > lastOf(recent) - KEPT_MS)
-  return { ...recent, samples: [...kept, ...recent.samples.filter(({ timeMs }) => timeMs > finalMs)] }
-}
-
 /** Adds an empty sample where some are missing. A line across an outage would be invented. */
 export function withGaps({ samples, stepMs }: Traffic): (Partial<Traffic['samples'][number]> & { timeMs: number })[] {
   return samples.flatMap((sample, i) => {

@@ -6,7 +6,7 @@ import { RangeMap } from '../map/range-map.js'
 import { type Cluster, healthTone, total } from '../model/cluster.js'
 import { capitalize, formatAge, formatBytes, formatCount, formatMs, formatRate, UNKNOWN } from '../model/format.js'
 import { furthestFromTarget } from '../model/rebalance.js'
-import { MARKS, marksOf, mergeTraffic, withGaps } from '../model/traffic.js'
+import { MARKS, marksOf, withGaps } from '../model/traffic.js'
 import { Card, Emblem, Empty, Loaded, PageHead, Stat, TONE_ICONS } from '../parts/basics.js'
 import { Chart } from '../parts/chart.js'
 import { Findings } from '../parts/cluster-parts.js'
@@ -92,10 +92,7 @@ function Rebalance() {
 }
 
 function TrafficCharts() {
-  const { data } = usePoll<Traffic>('/v1/admin/traffic', {
-    everyMs: TRAFFIC_POLL_MS,
-    update: async (known, get) => mergeTraffic(known, await get({})),
-  })
+  const { data } = usePoll<Traffic>('/v1/admin/traffic', { everyMs: TRAFFIC_POLL_MS })
   const samples = data === undefined ? [] : withGaps(data)
   const shared = { timesMs: samples.map(({ timeMs }) => timeMs), marks: marksOf(useOperators().data ?? []) }
   const line = (label: string, name: keyof Traffic['samples'][number]) => ({

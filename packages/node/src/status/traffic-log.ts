@@ -4,6 +4,7 @@ import type { ClusterMembers } from '@cordillera/cluster'
 import { type Calls, defineCall, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { roughly, stepOf } from './heat.js'
+import { TrafficCopies } from './traffic-copies.js'
 
 export interface TrafficLogDeps {
   readonly clock: Pick<Clock, 'now' | 'wallMs'>
@@ -31,6 +32,7 @@ export class TrafficLog {
   /** This node's requests in the last step. */
   latest = { readsPerSec: 0, writesPerSec: 0 }
   readonly #deps: TrafficLogDeps
+  readonly #copies: TrafficCopies
   #samples: { readonly timeMs: number; readonly rates: readonly number[] }[] = []
   #last: { readonly atMs: number; readonly totals: readonly number[] }
 
@@ -38,6 +40,7 @@ export class TrafficLog {
     this.#deps = deps
     this.#last = { atMs: deps.clock.now(), totals: [] }
     deps.calls.handle(TRAFFIC, () => this.#samples)
+    this.#copies = new TrafficCopies(deps.calls, KEPT_MS / STEP_MS)
   }
 
   onSecond(): void {
@@ -52,17 +55,24 @@ export class TrafficLog {
     const rates = totals.map((total, i) => (1_000 * (total - (before.totals[i] ?? 0))) / (atMs - before.atMs))
     this.latest = { readsPerSec: rates[0]!, writesPerSec: rates[1]! }
     this.#samples = this.#samples.filter((sample) => sample.timeMs < timeMs && sample.timeMs > timeMs - KEPT_MS)
-    this.#samples.push({ timeMs, rates })
+    // A busy node can miss a step, and the sum would dip there. The rates cover that step too.
+    const previousMs = this.#samples.at(-1)?.timeMs ?? timeMs - STEP_MS
+    const steps = Math.ceil(Math.min(timeMs - previousMs, atMs - before.atMs) / STEP_MS)
+    for (let back = steps - 1; back >= 0; back--) {
+      const sample = { timeMs: timeMs - back * STEP_MS, rates }
+      this.#samples.push(sample)
+      this.#copies.share(sample, this.#deps.members.nodeIds())
+    }
   }
 
-  /** Adds up the samples of all nodes that answer. Needs no quorum. */
+  /** Adds up the samples of all nodes, including those that have stopped. Needs no quorum. */
   async collect(): Promise<Traffic> {
     const { calls, members, clock, requests } = this.#deps
     const lastMs = stepOf(clock.wallMs() - SETTLE_MS, STEP_MS)
     const nodes = [...new Set([calls.self, ...members.nodeIds()])]
     const replies = await Promise.all(nodes.map((node) => calls.tryAsk(node, TRAFFIC, null)))
     const sums = new Map<number, number[]>()
-    for (const { timeMs, rates } of replies.flatMap((reply) => reply ?? [])) {
+    for (const { timeMs, rates } of await this.#copies.complete(nodes, replies)) {
       if (timeMs > lastMs || timeMs <= lastMs - KEPT_MS) continue
       const sum = sums.get(timeMs) ?? []
       for (const [i, rate] of rates.entries()) sum[i] = (sum[i] ?? 0) + rate

@@ -29,7 +29,7 @@ export function overviewRoutes(deps: ServerDeps): ApiRoute[] {
       tag: 'ranges',
       summary: 'Show the load on the keys in the last hour',
       description:
-        'Every ten seconds, each node notes the 256 busiest ranges that it leads. More than four nodes share a limit of 1,024. A node forgets them when it restarts. All callers share one answer for `stepMs`.',
+        'Every ten seconds, each node notes the 256 busiest ranges that it has served. More than four nodes share a limit of 1,024. A node forgets them when it restarts. All callers share one answer for `stepMs`.',
       answers: { 200: { description: 'A grid of keys and times.', schema: HeatSchema } },
       handle: cachedAnswer(deps, () => entrance.node().health.heat(), forOneStep),
     },
@@ -41,7 +41,7 @@ export function overviewRoutes(deps: ServerDeps): ApiRoute[] {
       tag: 'cluster',
       summary: 'Show the rate, latency and errors of the last five minutes',
       description:
-        'Adds up the nodes that answer. A node forgets its samples when it restarts. All callers share one answer for `stepMs`.',
+        'Adds up all nodes. They keep copies of each other’s samples, so the past includes nodes that have stopped. All callers share one answer for `stepMs`.',
       answers: { 200: { description: 'A sample for every two seconds.', schema: TrafficSchema } },
       handle: cachedAnswer(deps, () => entrance.node().health.traffic(), forOneStep),
     },
