@@ -117,7 +117,14 @@ function Facts({ node, atMs }: { node: OverviewNode; atMs: number }) {
           {formatBytes(disk.freeBytes)} free
         </>
       ),
-    Memory: memory === null ? UNKNOWN : `${formatBytes(memory.usedBytes)} of ${formatBytes(memory.limitBytes)}`,
+    'Memory limit':
+      memory === null ? (
+        UNKNOWN
+      ) : (
+        <span title="Counts all processes that share the limit, such as those of a container">
+          {formatBytes(memory.limitBytes)}, {formatPercent(memory.usedBytes / memory.limitBytes)} full
+        </span>
+      ),
     'Sync p99': formatMs(isSilent ? null : node.fsyncP99Ms),
     Uptime: formatAge(node.startedAt === null ? null : atMs - Date.parse(node.startedAt)),
     Release: node.release ?? UNKNOWN,
@@ -245,6 +252,9 @@ export function NodePage({ cluster, id }: { cluster: Cluster; id: number }) {
   )
 }
 
+const ofResource = (resource: string) => (history: MetricHistory, metric: string) =>
+  sumOf({ ...history, series: history.series.filter(({ name }) => name.includes(`resource="${resource}"`)) }, metric)
+
 type Line = readonly [label: string, metric: string, read: (history: MetricHistory, metric: string) => Values]
 
 const CHARTS: readonly (readonly [title: string, format: typeof formatRate, ...lines: Line[]])[] = [
@@ -261,9 +271,16 @@ const CHARTS: readonly (readonly [title: string, format: typeof formatRate, ...l
     ['Log sync', 'cordillera_log_fsync_duration_seconds', meanMsOf],
     ['Event loop', 'cordillera_event_loop_delay_seconds', meanMsOf],
   ],
-  ['CPU', formatPercent, ['Share of one core', 'process_cpu_seconds_total', rateOf]],
+  // Placement and the doctor find the bottleneck from these same figures.
   [
-    'Memory',
+    'Utilization',
+    formatPercent,
+    ['CPU', 'cordillera_utilization_ratio', ofResource('cpu')],
+    ['Link', 'cordillera_utilization_ratio', ofResource('link')],
+    ['Disk', 'cordillera_utilization_ratio', ofResource('disk')],
+  ],
+  [
+    'Memory of this process',
     formatBytes,
     ['Resident', 'process_resident_memory_bytes', sumOf],
     ['Heap', 'cordillera_heap_used_bytes', sumOf],

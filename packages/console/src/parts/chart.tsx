@@ -3,13 +3,14 @@ import uPlot from 'uplot'
 import { colorsOf, isDark, useWidth } from '../data/browser.js'
 import { formatBytes, formatClock, formatPercent, formatRate } from '../model/format.js'
 import type { Values } from '../model/series.js'
+import { timeTicks } from '../model/time-axis.js'
 import { type Mark, thinMarks } from '../model/traffic.js'
 import { Card } from './basics.js'
 
 interface ChartProps {
   readonly title: string
   readonly timesMs: readonly number[]
-  /** At most two. The second is dashed, so that colour is not the only difference. */
+  /** At most three: solid, dashed and dotted, so that colour is not the only difference. */
   readonly lines: readonly { readonly label: string; readonly values: Values }[]
   format(value: number | null | undefined): string
   readonly marks?: readonly Mark[]
@@ -18,10 +19,13 @@ interface ChartProps {
 const HEIGHT = 170
 /** Marks have a lane of their own above the plot, so they never cover a line. */
 const LANE_HEIGHT = 16
+/** Room for half of the last time label. */
+const RIGHT_PADDING = 26
 const MARK_SIZE = 9
 const MARK_GAP = 11
 /** Otherwise the first few samples would be stretched over the whole width. */
 const SPAN_MIN_SECONDS = 60
+const STROKES = ['stroke', 'stroke second', 'stroke third']
 const POWERS_OF_TWO = Array.from({ length: 50 }, (_, i) => 2 ** i)
 
 /** A card with lines over time. Its legend shows the values at the pointer, or else the latest. */
@@ -50,12 +54,12 @@ export function Chart({ title, timesMs, lines, format, marks }: ChartProps) {
 
   const legend = lines.map(({ label, values }, i) => (
     <span key={label} className="key">
-      <i className={i === 0 ? 'stroke' : 'stroke second'} />
+      <i className={STROKES[i]} />
       {label} <b>{format(values.at(pointed ?? -1))}</b>
     </span>
   ))
   return (
-    <Card title={title} tools={legend}>
+    <Card title={title} tools={<div className="row">{legend}</div>}>
       <div className="card-body">
         <div ref={box} className="chart" style={{ height: HEIGHT }} role="img" aria-label={`${title} over time`} />
       </div>
@@ -81,6 +85,7 @@ const spanOf = (first: number, last: number): [number, number] => [Math.min(firs
 function optionsOf(lineCount: number, format: ChartProps['format'], dark: boolean) {
   const { accent, second, muted, line } = colorsOf('accent', 'second', 'muted', 'line')
   const axis = { stroke: muted, font: `11px ${getComputedStyle(document.body).fontFamily}`, ticks: { show: false } }
+  const valuesWidth = format === formatRate ? 44 : 58
   const fade = ({ ctx, bbox }: uPlot): CanvasGradient => {
     const gradient = ctx.createLinearGradient(0, bbox.top, 0, bbox.top + bbox.height)
     for (const [at, alpha] of [dark ? 0.22 : 0.14, 0].entries())
@@ -90,28 +95,29 @@ function optionsOf(lineCount: number, format: ChartProps['format'], dark: boolea
   const styles: uPlot.Series[] = [
     { stroke: accent, fill: fade },
     { stroke: second, dash: [4, 3].map((pixels) => pixels * devicePixelRatio) },
+    { stroke: muted, dash: [2, 2].map((pixels) => pixels * devicePixelRatio) },
   ]
   return {
     legend: { show: false },
-    padding: [LANE_HEIGHT, 24, 0, 0],
+    padding: [LANE_HEIGHT, RIGHT_PADDING, 0, 0],
     cursor: { y: false, drag: { x: false } },
     scales: {
       // uPlot's own bounds would stretch a single sample over a day.
       x: { range: ({ data: [times] }) => spanOf(times[0] ?? 0, times[times.length - 1] ?? 0) },
-      y: { range: (_, __, max) => [0, 1.15 * (max || (format === formatPercent ? 1 : 10))] },
+      y: { range: (_, __, max) => [0, format === formatPercent ? 1 : 1.15 * (max || 10)] },
     },
     axes: [
       {
         ...axis,
         size: 26,
         gap: 9,
-        space: 96,
+        splits: ({ width }, _, first, last) => timeTicks(first, last, Math.max(1, width - valuesWidth - RIGHT_PADDING)),
         grid: { show: false },
         values: (_, ticks) => ticks.map((s) => formatClock(1_000 * s)),
       },
       {
         ...axis,
-        size: format === formatRate ? 44 : 58,
+        size: valuesWidth,
         space: 36,
         grid: { stroke: line, width: 1 },
         values: (_, ticks) => ticks.map(format),

@@ -13,7 +13,7 @@ export function* checkBottleneck({ placement }: Facts): Iterable<Finding> {
     code: 'BOTTLENECK',
     severity: 'info',
     title: detail.replace(/^./, (letter) => letter.toUpperCase()),
-    cause: `Work had to wait for it during ${Math.round(100 * utilization)} % of the last seconds.${others}`,
+    cause: `Its utilization was ${Math.round(100 * utilization)} % in the last seconds.${others}`,
     next: advice,
     nodes: [nodeId, ...otherNodes],
   })
