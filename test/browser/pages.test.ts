@@ -21,7 +21,7 @@ test('every page is accessible in both themes and fits a phone, and a dead node 
   const { page } = tab
   const pages = {
     '': 'Ranges on nodes',
-    ranges: 'Leader, replicas',
+    ranges: 'Healthy',
     'ranges/2': 'Commit index',
     nodes: 'Sync p99',
     'activity?view=log': 'Details',
@@ -36,6 +36,12 @@ test('every page is accessible in both themes and fits a phone, and a dead node 
   for (const [address, text] of Object.entries({ ...pages, keys: 'Choose a key' })) {
     await tab.visit(address, text)
     expect(await page.evaluate(() => document.documentElement.scrollWidth), address).toBe(360)
+  }
+
+  await tab.visit('ranges', 'Healthy')
+  for (const name of ['State', 'Load']) {
+    const { x, width } = (await page.getByRole('columnheader', { name }).boundingBox())!
+    expect(x + width, name).toBeLessThan(360)
   }
 
   await page.keyboard.press('Control+k')
@@ -163,7 +169,7 @@ test('the keyboard zooms the heatmap, the address keeps the zoom, and charts fet
   const rows = ['', ...[...'abcdefg'].map((letter) => `default\x00key-${letter}`)]
   const rates = timesMs.map((_, column) => rows.map((_, row) => 10 * row + column))
   const idle = rates.map((column) => column.map(() => 0))
-  const json = { stepMs: 10_000, timesMs, rows, readsPerSec: rates, writesPerSec: idle, silent: [] }
+  const json = { stepMs: 10_000, timesMs, rows, readsPerSec: rates, writesPerSec: idle, silent: [], restarted: [] }
   await page.route('**/v1/admin/heat', (route) => route.fulfill({ json }))
   const heatmap = page.getByRole('application')
   const rowLabels = page.locator('.heat-keys code')
@@ -184,15 +190,48 @@ test('the keyboard zooms the heatmap, the address keeps the zoom, and charts fet
   await page.getByRole('img', { name: 'Heatmap' }).click()
   await tab.sees('Commit index')
 
-  await page.route('**/v1/admin/metrics?*', (route) => route.fulfill({ json: { timesMs, series: [] } }))
+  const series = Object.entries({ cpu: 0.95, link: 0.1, disk: 0.2 }).map(([resource, share]) => ({
+    name: `cordillera_utilization_ratio{resource="${resource}"}`,
+    values: timesMs.map(() => share),
+  }))
+  await page.route('**/v1/admin/metrics?*', (route) => route.fulfill({ json: { timesMs, series } }))
   await tab.visit('nodes/1', 'Mean latency')
+  for (const legend of ['CPU 95 %', 'Link 10 %', 'Disk 20 %']) await tab.sees(legend)
   const update = page.waitForRequest(/metrics\?.*sinceMs=39999/)
   await tab.visit('heatmap', 'Hottest keys')
   await tab.visit('nodes/1', 'Mean latency')
   await update
   await tab.visit('heatmap', 'Hottest keys')
+  await page.setViewportSize({ width: 390, height: 740 })
+  expect((await page.getByText('Drag to zoom').boundingBox())!.width).toBeGreaterThan(250)
   await heatmap.press('Enter')
   await page.getByRole('heading', { name: 'Range 1' }).waitFor()
+  tab.expectNoFaults()
+})
+
+test('the activity has pages and a filter, and the address keeps both', async () => {
+  const tab = await ConsolePage.open((await startNode()).url)
+  const { page } = tab
+  const startedAt = new Date().toISOString()
+  const common = { state: 'done', reason: 'asked for', startedAt, endedAt: startedAt }
+  const operators = Array.from({ length: 200 }, (_, i) => ({
+    ...common,
+    operatorId: i + 1,
+    rangeId: i + 1,
+    kind: i % 2 ? 'merge' : 'split',
+  }))
+  await page.route('**/v1/admin/operators', (route) => route.fulfill({ json: { operators } }))
+
+  await tab.visit('activity', 'Page 1 of 10')
+  expect(await page.locator('.operators li').count()).toBe(20)
+  await tab.press('Older')
+  await tab.sees('Split range 21')
+  await page.getByLabel('Filter').fill('merge')
+  await tab.sees('Page 1 of 5')
+  await tab.press('Older')
+  await page.reload()
+  await tab.sees('Merge range 42')
+  await tab.expectAccessible()
   tab.expectNoFaults()
 })
 

@@ -1,9 +1,11 @@
 import type { NodeHistory, OperatorInfo } from '@cordillera/api'
 import { useQuery } from '@tanstack/react-query'
 import { Activity, RefreshCw, ScrollText } from 'lucide-react'
+import type { ReactNode } from 'react'
 import { route, setParams } from '../data/browser.js'
 import { getJson } from '../data/http.js'
 import { useMe, useOperators } from '../data/queries.js'
+import { matches, pageOf, titleOf } from '../model/activity.js'
 import { showText } from '../model/bytes.js'
 import type { Cluster, Tone } from '../model/cluster.js'
 import { capitalize, formatClock, formatDate, formatMs } from '../model/format.js'
@@ -11,8 +13,6 @@ import { Badge, Button, Card, Choice, Empty, Loaded, PageHead, Scroll } from '..
 import { CancelDialog, dialog } from '../parts/dialog.js'
 import { OPERATOR_TONES, OperatorEmblem, OperatorTitle, reasonOf } from '../parts/operators.js'
 
-/** The table renders every row at each poll, so it shows only a part of the history. */
-const EVENTS_SHOWN = 300
 const LEVEL_TONES: Readonly<Record<string, Tone>> = { warn: 'warning', error: 'critical' }
 
 export function ActivityPage({ cluster }: { cluster: Cluster }) {
@@ -27,29 +27,86 @@ export function ActivityPage({ cluster }: { cluster: Cluster }) {
     <>
       <PageHead title="Activity" lead={lead}>
         {isAdmin && (
-          <Choice label="View" options={['operators', 'log']} value={view} onChange={(view) => setParams({ view })} />
+          <Choice
+            label="View"
+            options={['operators', 'log']}
+            value={view}
+            onChange={(view) => setParams({ view, filter: undefined, page: undefined })}
+          />
         )}
       </PageHead>
-      {view === 'log' ? <Log cluster={cluster} params={params} /> : <Operators atMs={cluster.atMs} />}
+      {view === 'log' ? (
+        <Log cluster={cluster} params={params} />
+      ) : (
+        <Operators atMs={cluster.atMs} filter={params.get('filter') ?? ''} />
+      )}
     </>
   )
 }
 
-function Operators({ atMs }: { atMs: number }) {
+function Filter({ value, placeholder }: { value: string; placeholder: string }) {
+  return (
+    <input
+      className="input filter"
+      type="search"
+      aria-label="Filter"
+      placeholder={placeholder}
+      value={value}
+      onChange={({ target }) => setParams({ filter: target.value, page: undefined })}
+    />
+  )
+}
+
+/** Shows the page of `all` that the address names. The newest rows must come first. */
+function Paged<T>({ all, children }: { all: readonly T[]; children(rows: readonly T[]): ReactNode }) {
+  const { page, pages, rows } = pageOf(all, route.use().params.get('page'))
+  return (
+    <>
+      {children(rows)}
+      {pages > 1 && (
+        <footer className="card-foot">
+          <span className="grow" role="status">
+            Page {page} of {pages}
+          </span>
+          <Button disabled={page === 1} onClick={() => setParams({ page: page - 1 })}>
+            Newer
+          </Button>
+          <Button disabled={page === pages} onClick={() => setParams({ page: page + 1 })}>
+            Older
+          </Button>
+        </footer>
+      )}
+    </>
+  )
+}
+
+function textOf(operator: OperatorInfo): string {
+  const { operatorId, state, error } = operator
+  return [titleOf(operator), reasonOf(operator), state, error?.detail, error?.code, `#${operatorId}`].join('\n')
+}
+
+function Operators({ atMs, filter }: { atMs: number; filter: string }) {
   return (
     <Loaded query={useOperators()}>
-      {(operators) => {
+      {(all) => {
+        const operators = all.filter((operator) => matches(textOf(operator), filter))
         const running = operators.filter(({ state }) => state === 'running')
         const finished = operators.filter(({ state }) => state !== 'running')
         return (
           <>
-            <Card title="Running" tools={running.length === 0 && <span className="muted">Nothing is moving</span>}>
+            <div className="row">
+              <Filter value={filter} placeholder="Filter: split, range 7, failed…" />
+            </div>
+            <Card
+              title="Running"
+              tools={running.length === 0 && <span className="muted">{filter ? 'No match' : 'Nothing is moving'}</span>}
+            >
               <OperatorRows operators={running} atMs={atMs} />
             </Card>
             <Card title="Finished">
-              <OperatorRows operators={finished} atMs={atMs} />
+              <Paged all={finished}>{(rows) => <OperatorRows operators={rows} atMs={atMs} />}</Paged>
               {finished.length === 0 && (
-                <Empty icon={Activity} title="Nothing has moved yet">
+                <Empty icon={Activity} title={filter ? 'No operator matches' : 'Nothing has moved yet'}>
                   The last 200 splits, merges and moves appear here, each with its reason.
                 </Empty>
               )}
@@ -121,19 +178,12 @@ function Log({ cluster, params }: { cluster: Cluster; params: URLSearchParams })
   return (
     <>
       <div className="row">
-        <input
-          className="input filter"
-          type="search"
-          aria-label="Filter"
-          placeholder="Filter events"
-          value={filter}
-          onChange={({ target }) => setParams({ filter: target.value })}
-        />
+        <Filter value={filter} placeholder="Filter events" />
         <select
           className="input"
           aria-label="Node"
           value={node}
-          onChange={({ target }) => setParams({ node: target.value })}
+          onChange={({ target }) => setParams({ node: target.value, page: undefined })}
         >
           {cluster.members.map(({ nodeId }) => (
             <option key={nodeId} value={nodeId}>
@@ -148,7 +198,7 @@ function Log({ cluster, params }: { cluster: Cluster; params: URLSearchParams })
       <div className="card">
         <Loaded query={query}>
           {(all) => {
-            const events = all.filter(({ level, event, details }) => `${level} ${event} ${details}`.includes(filter))
+            const events = all.filter(({ level, event, details }) => matches(`${level} ${event} ${details}`, filter))
             if (events.length === 0)
               return (
                 <Empty icon={ScrollText} title="No event matches">
@@ -156,22 +206,20 @@ function Log({ cluster, params }: { cluster: Cluster; params: URLSearchParams })
                 </Empty>
               )
             return (
-              <>
-                <Scroll label="Log events">
-                  <table className="log">
-                    <thead>
-                      <tr>
-                        <th>Time</th>
-                        <th>Level</th>
-                        <th>Event</th>
-                        <th>Details</th>
-                      </tr>
-                    </thead>
-                    <tbody>
-                      {events
-                        .slice(-EVENTS_SHOWN)
-                        .reverse()
-                        .map(({ index, ms, level, event, details }) => (
+              <Paged all={events.toReversed()}>
+                {(rows) => (
+                  <Scroll label="Log events">
+                    <table className="log">
+                      <thead>
+                        <tr>
+                          <th>Time</th>
+                          <th>Level</th>
+                          <th>Event</th>
+                          <th>Details</th>
+                        </tr>
+                      </thead>
+                      <tbody>
+                        {rows.map(({ index, ms, level, event, details }) => (
                           <tr key={index}>
                             <td className="muted" title={formatDate(ms)}>
                               {formatClock(ms)}
@@ -183,15 +231,11 @@ function Log({ cluster, params }: { cluster: Cluster; params: URLSearchParams })
                             <td className="mono muted">{details}</td>
                           </tr>
                         ))}
-                    </tbody>
-                  </table>
-                </Scroll>
-                {events.length > EVENTS_SHOWN && (
-                  <p className="card-foot">
-                    These are the newest {EVENTS_SHOWN} of {events.length} events. Filter to find older ones.
-                  </p>
+                      </tbody>
+                    </table>
+                  </Scroll>
                 )}
-              </>
+              </Paged>
             )
           }}
         </Loaded>

@@ -14,7 +14,7 @@ import { Bounds, IdLink, LoadScale } from '../parts/cluster-parts.js'
 const MEASURES: readonly Measure[] = ['all', 'reads', 'writes']
 const HEIGHT = 420
 const KEY_LABELS_MAX = 18
-const TIME_LABEL_WIDTH = 110
+const TIME_LABEL_WIDTH = 80
 /** A few rows show a hot spot. The heatmap has the rest. */
 const HOTTEST_SHOWN = 8
 const TIP_WIDTH = 250
@@ -56,12 +56,17 @@ export function HeatmapPage({ cluster }: { cluster: Cluster }) {
       {heat !== undefined && heat.silent.length > 0 && (
         <Notice tone="warning">The load of silent nodes may be missing: {heat.silent.join(', ')}.</Notice>
       )}
+      {heat !== undefined && heat.restarted.length > 0 && (
+        <Notice tone="neutral">
+          The load of these nodes before their restart is missing: {heat.restarted.join(', ')}.
+        </Notice>
+      )}
       <Loaded query={{ data: grid, error }}>
         {(grid) =>
           grid.rows.length === 0 || grid.columns.length === 0 ? (
             <div className="card">
               <Empty icon={Flame} title={zoom ? 'No samples are left of that time' : 'No load has been measured yet'}>
-                Every ten seconds, each node notes the busiest ranges that it leads. It keeps them for an hour.
+                Every ten seconds, each node notes the busiest ranges that it has served. It keeps them for an hour.
               </Empty>
             </div>
           ) : (
@@ -69,7 +74,7 @@ export function HeatmapPage({ cluster }: { cluster: Cluster }) {
               <div className="card">
                 <Picture cluster={cluster} grid={grid} unit={unit} />
                 <footer className="card-foot">
-                  <span className="grow">
+                  <span className="heat-help">
                     Drag to zoom, or use the arrow keys, + and −. Click to open the range. Hatched times have no sample.
                   </span>
                   <LoadScale top={scaleTop(grid.peak)} unit={unit} />

@@ -12,16 +12,17 @@ import { Bounds } from '../parts/cluster-parts.js'
 
 const ROW_HEIGHT = 40
 
-const COLUMNS: readonly { label: string; order?: Order; width?: number; isNumber?: true }[] = [
-  { label: 'Range', order: 'id', width: 76 },
+/** The style sheet sets their widths, and hides some on a phone. */
+const COLUMNS: readonly { label: string; order: Order; isNumber?: true }[] = [
+  { label: 'Range', order: 'id' },
   { label: 'Keys', order: 'key' },
-  { label: 'State', order: 'state', width: 112 },
-  { label: 'Leader, replicas', order: 'leader', width: 126 },
-  { label: 'Size', order: 'bytes', width: 90, isNumber: true },
-  { label: 'Lag', order: 'lag', width: 56, isNumber: true },
-  { label: 'Reads/s', order: 'reads', width: 88, isNumber: true },
-  { label: 'Writes/s', order: 'writes', width: 92, isNumber: true },
-  { label: 'Load', order: 'load', width: 96 },
+  { label: 'State', order: 'state' },
+  { label: 'Leader, replicas', order: 'leader' },
+  { label: 'Size', order: 'bytes', isNumber: true },
+  { label: 'Lag', order: 'lag', isNumber: true },
+  { label: 'Reads/s', order: 'reads', isNumber: true },
+  { label: 'Writes/s', order: 'writes', isNumber: true },
+  { label: 'Load', order: 'load' },
 ]
 
 export function RangesPage({ cluster }: { cluster: Cluster }) {
@@ -112,11 +113,11 @@ function RangeTable({ ranges, params, top }: { ranges: readonly Range[]; params:
       <table aria-rowcount={ranges.length + 1}>
         <thead>
           <tr aria-rowindex={1}>
-            {COLUMNS.map(({ label, order, width, isNumber }) => {
+            {COLUMNS.map(({ label, order, isNumber }) => {
               const isAscending = ['id', 'key', 'leader'].includes(sorted) !== isReversed
               const direction = order !== sorted ? undefined : isAscending ? 'ascending' : 'descending'
               return (
-                <th key={label} className={isNumber && 'number'} style={{ width }} aria-sort={direction}>
+                <th key={label} className={isNumber && 'number'} data-column={order} aria-sort={direction}>
                   <button
                     type="button"
                     onClick={() => setParams({ sort: order, reverse: order === sorted && !isReversed })}
@@ -158,7 +159,7 @@ function Row({ range, index, top }: { range: Range; index: number; top: number }
       <td>
         {range.state === 'ok' ? <span className="muted">Healthy</span> : <Badge {...RANGE_STATES[range.state]} />}
       </td>
-      <td className="clip">
+      <td className="clip" data-column="leader">
         {leaderFirst.map(({ nodeId, role }) => (
           <a key={nodeId} className={`replica ${role}`} href={`#/nodes/${nodeId}`} title={`Node ${nodeId}: ${role}`}>
             {nodeId}

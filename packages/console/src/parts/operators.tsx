@@ -11,7 +11,7 @@ import {
   Server,
   Split,
 } from 'lucide-react'
-import type { ReactNode } from 'react'
+import { titleOf } from '../model/activity.js'
 import type { Tone } from '../model/cluster.js'
 import { capitalize, formatAge, formatDate } from '../model/format.js'
 import { Emblem } from './basics.js'
@@ -37,52 +37,14 @@ export function OperatorEmblem({ operator: { kind, state } }: { operator: Operat
   return <Emblem icon={STATE_ICONS[state] ?? KIND_ICONS[kind] ?? Server} tone={tone} />
 }
 
-export function OperatorTitle({ operator: { kind, rangeId, nodeId, goal } }: { operator: OperatorInfo }) {
-  const link = (kind: 'range' | 'node', id: number | null | undefined) => id != null && <IdLink kind={kind} id={id} />
-  const phrase = (words: string, target: ReactNode) =>
-    target && (
-      <>
-        {' '}
-        {words} {target}
-      </>
-    )
-  const range = link('range', rangeId)
-  if (kind === 'transfer-leader')
-    return (
-      <>
-        Transfer the lead of {range}
-        {phrase('to', link('node', nodeId))}
-      </>
-    )
-  if (kind === 'merge')
-    return (
-      <>
-        Merge {range}
-        {phrase('with', link('range', goal?.right))}
-      </>
-    )
-  if (kind === 'split')
-    return (
-      <>
-        Split {range}
-        {phrase('to create', link('range', goal?.right))}
-      </>
-    )
-  if (kind !== 'change-replicas')
-    return (
-      <>
-        {capitalize(kind)} {range || link('node', nodeId)}
-      </>
-    )
-  const [from, to] = [link('node', goal?.remove), link('node', goal?.add)]
-  const verb = from && to ? 'Move' : from ? 'Remove' : 'Copy'
-  return (
-    <>
-      {verb} {range}
-      {phrase('from', from)}
-      {phrase('to', to)}
-    </>
-  )
+/** Links each range and node that the title names. */
+export function OperatorTitle({ operator }: { operator: OperatorInfo }) {
+  return titleOf(operator)
+    .split(/((?:range|node) \d+)/)
+    .map((part) => {
+      const [kind, id] = part.split(' ')
+      return kind === 'range' || kind === 'node' ? <IdLink key={part} kind={kind} id={Number(id)} /> : part
+    })
 }
 
 export function OperatorList({ operators, atMs }: { operators: readonly OperatorInfo[]; atMs: number }) {
