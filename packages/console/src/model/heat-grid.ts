@@ -10,6 +10,8 @@ export interface HeatZoom extends Span {
 }
 
 export interface HeatGrid {
+  readonly stepMs: number
+  /** The end of each column. */
   readonly timesMs: readonly number[]
   readonly rows: readonly Span[]
   /** For each time, the rate of each row. Null if nothing was measured. */
@@ -28,7 +30,13 @@ export function gridOf(heat: Heat, measure: Measure, zoom?: HeatZoom): HeatGrid 
     return rows.map((row) => (measure === 'writes' ? 0 : reads[row]!) + (measure === 'reads' ? 0 : writes[row]!))
   })
   const peak = Math.max(0, ...columns.map((column) => Math.max(0, ...(column ?? []))))
-  return { timesMs: times.map((time) => heat.timesMs[time]!), rows: rows.map((row) => spans[row]!), columns, peak }
+  return {
+    stepMs: heat.stepMs,
+    timesMs: times.map((time) => heat.timesMs[time]!),
+    rows: rows.map((row) => spans[row]!),
+    columns,
+    peak,
+  }
 }
 
 /** The rows that had any load, with the highest peak first. */

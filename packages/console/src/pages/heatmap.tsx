@@ -218,7 +218,7 @@ function Picture({ cluster, grid, unit }: { cluster: Cluster; grid: HeatGrid; un
             i % timeStep === 0 &&
             i * cellWidth < width - 56 && (
               <time key={ms} style={{ left: i * cellWidth }}>
-                {formatClock(ms)}
+                {formatClock(ms - grid.stepMs)}
               </time>
             ),
         )}
