@@ -6,6 +6,8 @@ const sampleSchema = v.object({ timeMs: schema.amount, rates: v.array(schema.amo
 const copySchema = v.object({ nodeId: schema.nodeId, sample: sampleSchema })
 type Sample = Infer<typeof sampleSchema>
 
+const isBusy = ({ rates }: Sample): boolean => rates.some((rate) => rate > 0)
+
 const KEEP_COPY = defineCall({ name: 'keep-traffic', request: sampleSchema, reply: schema.nothing })
 const COPIES = defineCall({ name: 'traffic-copies', request: v.null(), reply: v.array(copySchema) })
 
@@ -16,13 +18,15 @@ const COPIES = defineCall({ name: 'traffic-copies', request: v.null(), reply: v.
 export class TrafficCopies {
   readonly #calls: Calls
   readonly #byNode = new Map<NodeId, Sample[]>()
+  readonly #stepMs: number
+  #wasBusy = false
 
-  /** Keeps the newest `samplesMax` samples of each node. */
-  constructor(calls: Calls, samplesMax: number) {
+  constructor(calls: Calls, { stepMs, keptMs }: { stepMs: number; keptMs: number }) {
+    this.#stepMs = stepMs
     this.#calls = calls
     calls.handle(KEEP_COPY, (sample, from) => {
       const samples = this.#byNode.get(from) ?? []
-      if (samples.push(sample) > samplesMax) samples.shift()
+      if (samples.push(sample) > keptMs / stepMs) samples.shift()
       this.#byNode.set(from, samples)
     })
     calls.handle(COPIES, () =>
@@ -30,24 +34,30 @@ export class TrafficCopies {
     )
   }
 
-  /** Sends a sample of this node to the others. An idle node sends nothing. */
+  /** Sends a sample of this node to the others. An idle node sends only its first empty one. */
   share(sample: Sample, nodes: readonly NodeId[]): void {
-    if (sample.rates.every((rate) => rate === 0)) return
+    if (!isBusy(sample) && !this.#wasBusy) return
+    this.#wasBusy = isBusy(sample)
     for (const node of nodes) if (node !== this.#calls.self) void this.#calls.tryAsk(node, KEEP_COPY, sample)
   }
 
   /**
    * Returns the samples in `replies`, which has an entry for each of `nodes`, and copies of those
    * that it lacks. This node may have restarted too, so it also asks the one that remembers most.
+   * It leaves out the step in which a busy node stopped, because nobody knows the sum of that step.
    */
   async complete(nodes: readonly NodeId[], replies: readonly (readonly Sample[] | undefined)[]): Promise<Sample[]> {
     const startsMs = replies.map((samples) => samples?.[0]?.timeMs ?? Infinity)
     const keepers = new Set([this.#calls.self, nodes[startsMs.indexOf(Math.min(...startsMs))]!])
     const copies = await Promise.all(Array.from(keepers, (node) => this.#calls.tryAsk(node, COPIES, null)))
     const originals = nodes.map((nodeId, i) => replies[i]?.map((sample) => ({ nodeId, sample })))
-    const unique = new Map<string, Sample>()
-    for (const { nodeId, sample } of [...copies, ...originals].flatMap((list) => list ?? []))
-      unique.set(`${nodeId} ${sample.timeMs}`, sample)
-    return [...unique.values()]
+    const all = [...copies, ...originals].flatMap((list) => list ?? [])
+    const unique = new Map(all.map(({ nodeId, sample }) => [`${nodeId} ${sample.timeMs}`, sample]))
+    const unknownMs = new Set<number>()
+    for (const { nodeId, sample } of all) {
+      const nextMs = sample.timeMs + this.#stepMs
+      if (isBusy(sample) && !unique.has(`${nodeId} ${nextMs}`)) unknownMs.add(nextMs)
+    }
+    return [...unique.values()].filter(({ timeMs }) => !unknownMs.has(timeMs))
   }
 }

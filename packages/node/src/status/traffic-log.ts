@@ -40,7 +40,7 @@ export class TrafficLog {
     this.#deps = deps
     this.#last = { atMs: deps.clock.now(), totals: [] }
     deps.calls.handle(TRAFFIC, () => this.#samples)
-    this.#copies = new TrafficCopies(deps.calls, KEPT_MS / STEP_MS)
+    this.#copies = new TrafficCopies(deps.calls, { stepMs: STEP_MS, keptMs: KEPT_MS })
   }
 
   onSecond(): void {
@@ -71,9 +71,11 @@ export class TrafficLog {
     const lastMs = stepOf(clock.wallMs() - SETTLE_MS, STEP_MS)
     const nodes = [...new Set([calls.self, ...members.nodeIds()])]
     const replies = await Promise.all(nodes.map((node) => calls.tryAsk(node, TRAFFIC, null)))
+    // The running nodes may have dropped older samples, which would leave only a part of the sum.
+    const expiredMs = stepOf(clock.wallMs(), STEP_MS) - KEPT_MS
     const sums = new Map<number, number[]>()
     for (const { timeMs, rates } of await this.#copies.complete(nodes, replies)) {
-      if (timeMs > lastMs || timeMs <= lastMs - KEPT_MS) continue
+      if (timeMs > lastMs || timeMs <= expiredMs) continue
       const sum = sums.get(timeMs) ?? []
       for (const [i, rate] of rates.entries()) sum[i] = (sum[i] ?? 0) + rate
       sums.set(timeMs, sum)
