@@ -13,14 +13,8 @@ export interface RouterStats {
   // Requests sent.
   writeRequests: number
   readRequests: number
-  scanRequests: number
-  outcomeRequests: number
-  /** The requests that stayed in this process. */
-  localRequests: number
   /** Retried requests. */
   retries: number
-  /** The retries that followed a leader hint. */
-  redirects: number
   // Failed operations, by error code.
   overloaded: number
   diskFull: number
@@ -38,11 +32,7 @@ export function newRouterStats(): RouterStats {
     scans: 0,
     writeRequests: 0,
     readRequests: 0,
-    scanRequests: 0,
-    outcomeRequests: 0,
-    localRequests: 0,
     retries: 0,
-    redirects: 0,
     overloaded: 0,
     diskFull: 0,
     unavailable: 0,
@@ -50,10 +40,7 @@ export function newRouterStats(): RouterStats {
   }
 }
 
-export function countSent(stats: RouterStats, kind: AnyBatch['kind'], isLocal: boolean): void {
+export function countSent(stats: RouterStats, kind: AnyBatch['kind']): void {
   if (kind === 'write') stats.writeRequests++
   else if (kind === 'read') stats.readRequests++
-  else if (kind === 'scan') stats.scanRequests++
-  else stats.outcomeRequests++
-  if (isLocal) stats.localRequests++
 }

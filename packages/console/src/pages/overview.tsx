@@ -6,7 +6,7 @@ import { RangeMap } from '../map/range-map.js'
 import { type Cluster, healthTone, total } from '../model/cluster.js'
 import { capitalize, formatAge, formatBytes, formatCount, formatMs, formatRate, UNKNOWN } from '../model/format.js'
 import { furthestFromTarget } from '../model/rebalance.js'
-import { MARKS, marksOf, mergeTraffic, withGaps } from '../model/traffic.js'
+import { MARKS, marksOf, withGaps } from '../model/traffic.js'
 import { Card, Emblem, Empty, Loaded, PageHead, Stat, TONE_ICONS } from '../parts/basics.js'
 import { Chart } from '../parts/chart.js'
 import { Findings } from '../parts/cluster-parts.js'
@@ -53,10 +53,10 @@ export function OverviewPage({ cluster }: { cluster: Cluster }) {
           {formatBytes(size)}
         </Stat>
         <Stat label="Reads" note="/s">
-          {formatRate(total(ranges, 'reads'))}
+          {formatRate(cluster.nodes.reduce((sum, node) => sum + node.readsPerSec, 0))}
         </Stat>
         <Stat label="Writes" note="/s">
-          {formatRate(total(ranges, 'writes'))}
+          {formatRate(cluster.nodes.reduce((sum, node) => sum + node.writesPerSec, 0))}
         </Stat>
         <Stat label="Last backup" note={lastBackupAt ? 'ago' : undefined}>
           {lastBackupAt ? formatAge(atMs - Date.parse(lastBackupAt)) : UNKNOWN}
@@ -92,10 +92,7 @@ function Rebalance() {
 }
 
 function TrafficCharts() {
-  const { data } = usePoll<Traffic>('/v1/admin/traffic', {
-    everyMs: TRAFFIC_POLL_MS,
-    update: async (known, get) => mergeTraffic(known, await get({})),
-  })
+  const { data } = usePoll<Traffic>('/v1/admin/traffic', { everyMs: TRAFFIC_POLL_MS })
   const samples = data === undefined ? [] : withGaps(data)
   const shared = { timesMs: samples.map(({ timeMs }) => timeMs), marks: marksOf(useOperators().data ?? []) }
   const line = (label: string, name: keyof Traffic['samples'][number]) => ({
@@ -111,13 +108,8 @@ function TrafficCharts() {
           format={formatRate}
           {...shared}
         />
-        <Chart
-          title="HTTP latency"
-          lines={[line('p50', 'p50Ms'), line('p99', 'p99Ms')]}
-          format={formatMs}
-          {...shared}
-        />
-        <Chart title="HTTP errors/s" lines={[line('429 and 5xx', 'errorsPerSec')]} format={formatRate} {...shared} />
+        <Chart title="Latency" lines={[line('p50', 'p50Ms'), line('p99', 'p99Ms')]} format={formatMs} {...shared} />
+        <Chart title="Errors/s" lines={[line('Failed requests', 'errorsPerSec')]} format={formatRate} {...shared} />
       </div>
       <div className="row traffic-marks">
         {MARKS.map(({ symbol, label }) => (

@@ -1,15 +1,14 @@
 import type { Traffic } from '@cordillera/api'
-import type { Clock } from '@cordillera/base'
-import type { ClusterMembers, LoadMeter } from '@cordillera/cluster'
+import type { Clock, RequestTotals } from '@cordillera/base'
+import type { ClusterMembers } from '@cordillera/cluster'
 import { type Calls, defineCall, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
-import type { RequestTotals } from '../config.js'
 import { roughly, stepOf } from './heat.js'
+import { TrafficCopies } from './traffic-copies.js'
 
 export interface TrafficLogDeps {
   readonly clock: Pick<Clock, 'now' | 'wallMs'>
   readonly calls: Calls
-  readonly load: Pick<LoadMeter, 'total'>
   readonly members: Pick<ClusterMembers, 'nodeIds'>
   requests(): RequestTotals | undefined
 }
@@ -30,7 +29,10 @@ const TRAFFIC = defineCall({ name: 'traffic', request: v.null(), reply: v.array(
  * clock only shifts a node's part of the picture.
  */
 export class TrafficLog {
+  /** This node's requests in the last step. */
+  latest = { readsPerSec: 0, writesPerSec: 0 }
   readonly #deps: TrafficLogDeps
+  readonly #copies: TrafficCopies
   #samples: { readonly timeMs: number; readonly rates: readonly number[] }[] = []
   #last: { readonly atMs: number; readonly totals: readonly number[] }
 
@@ -38,33 +40,42 @@ export class TrafficLog {
     this.#deps = deps
     this.#last = { atMs: deps.clock.now(), totals: [] }
     deps.calls.handle(TRAFFIC, () => this.#samples)
+    this.#copies = new TrafficCopies(deps.calls, { stepMs: STEP_MS, keptMs: KEPT_MS })
   }
 
   onSecond(): void {
-    const { clock, load, requests } = this.#deps
+    const { clock, requests } = this.#deps
     const timeMs = stepOf(clock.wallMs(), STEP_MS)
     const before = this.#last
     const atMs = clock.now()
     if (this.#samples.at(-1)?.timeMs === timeMs || atMs === before.atMs) return
-    const { errors = 0, counts = [] } = requests() ?? {}
-    const totals = [errors, ...counts]
+    const { reads = 0, writes = 0, errors = 0, counts = [] } = requests() ?? {}
+    const totals = [reads, writes, errors, ...counts]
     this.#last = { atMs, totals }
-    const perSec = totals.map((total, i) => (1_000 * (total - (before.totals[i] ?? 0))) / (atMs - before.atMs))
-    // The load is a running sum, which rounding can take below 0.
-    const rates = [load.total.readsPerSec, load.total.writesPerSec, ...perSec].map((rate) => Math.max(0, rate))
+    const rates = totals.map((total, i) => (1_000 * (total - (before.totals[i] ?? 0))) / (atMs - before.atMs))
+    this.latest = { readsPerSec: rates[0]!, writesPerSec: rates[1]! }
     this.#samples = this.#samples.filter((sample) => sample.timeMs < timeMs && sample.timeMs > timeMs - KEPT_MS)
-    this.#samples.push({ timeMs, rates })
+    // A busy node can miss a step, and the sum would dip there. The rates cover that step too.
+    const previousMs = this.#samples.at(-1)?.timeMs ?? timeMs - STEP_MS
+    const steps = Math.ceil(Math.min(timeMs - previousMs, atMs - before.atMs) / STEP_MS)
+    for (let back = steps - 1; back >= 0; back--) {
+      const sample = { timeMs: timeMs - back * STEP_MS, rates }
+      this.#samples.push(sample)
+      this.#copies.share(sample, this.#deps.members.nodeIds())
+    }
   }
 
-  /** Adds up the samples of all nodes that answer. Needs no quorum. */
+  /** Adds up the samples of all nodes, including those that have stopped. Needs no quorum. */
   async collect(): Promise<Traffic> {
     const { calls, members, clock, requests } = this.#deps
     const lastMs = stepOf(clock.wallMs() - SETTLE_MS, STEP_MS)
     const nodes = [...new Set([calls.self, ...members.nodeIds()])]
     const replies = await Promise.all(nodes.map((node) => calls.tryAsk(node, TRAFFIC, null)))
+    // The running nodes may have dropped older samples, which would leave only a part of the sum.
+    const expiredMs = stepOf(clock.wallMs(), STEP_MS) - KEPT_MS
     const sums = new Map<number, number[]>()
-    for (const { timeMs, rates } of replies.flatMap((reply) => reply ?? [])) {
-      if (timeMs > lastMs || timeMs <= lastMs - KEPT_MS) continue
+    for (const { timeMs, rates } of await this.#copies.complete(nodes, replies)) {
+      if (timeMs > lastMs || timeMs <= expiredMs) continue
       const sum = sums.get(timeMs) ?? []
       for (const [i, rate] of rates.entries()) sum[i] = (sum[i] ?? 0) + rate
       sums.set(timeMs, sum)
