@@ -115,6 +115,12 @@ test('applying the StatefulSet keeps its size, and only one service leads Promet
   expect(ports.filter(({ port }) => port === 7070)).toHaveLength(1)
 })
 
+test('containers listen beyond their loopback on every port that the image exposes', () => {
+  const ports = /^EXPOSE (.*)/m.exec(readManifest('Dockerfile'))![1]!.split(' ')
+  for (const { args } of [...dockerNodes(), ...composeNodes(), ...kubernetesNodes()])
+    expect(args.join(' ').match(/(?<==0\.0\.0\.0:)\d+/g)).toEqual(ports)
+})
+
 test('the manifests name this release', () => {
   const { version } = JSON.parse(readManifest('../package.json'))
   expect(readManifest('Dockerfile')).toContain(`ARG VERSION=${version}\n`)

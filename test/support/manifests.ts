@@ -32,7 +32,7 @@ export function dockerNodes(): DeployedNode[] {
   const hook = JSON.parse(find(/^HEALTHCHECK .* CMD (.*)/m)).slice(1)
   return [
     {
-      host: 'container',
+      host: '127.0.0.1',
       args,
       environment: { CORDILLERA_TLS_DIR: '/certs' },
       tlsPath: '/certs',

@@ -1,18 +1,26 @@
 # Build in this directory: docker build -t cordillera:0.1.0 .
 # Tarballs from `npm pack` in this directory are installed instead of the published release.
-FROM node:26-slim AS build
+FROM node:26-slim AS tools
 RUN apt-get update && apt-get install --yes --no-install-recommends g++ make python3
-ARG VERSION=0.1.0
 
-RUN --mount=type=bind,target=/context \
-    npm install --prefix /opt/cordillera --no-audit --no-fund \
+FROM tools AS packages
+ARG VERSION=0.1.0
+COPY . /context
+RUN npm install --prefix /opt/cordillera --no-audit --no-fund \
       $(ls /context/*.tgz 2>/dev/null || echo "cordillera@$VERSION")
+
 # The LevelDB that comes with classic-level does not verify its checksums, but this build does.
-RUN node /opt/cordillera/node_modules/cordillera/deploy/build-checked-leveldb.mjs \
-      /opt/cordillera/leveldb
+# The stage copies only what it compiles, so that it stays cached when Cordillera changes.
+FROM tools AS leveldb
+WORKDIR /build
+COPY --from=packages /opt/cordillera/node_modules/classic-level node_modules/classic-level
+COPY --from=packages /opt/cordillera/node_modules/napi-macros node_modules/napi-macros
+COPY --from=packages /opt/cordillera/node_modules/cordillera/deploy/build-checked-leveldb.mjs ./
+RUN node build-checked-leveldb.mjs /leveldb
 
 FROM node:26-slim
-COPY --from=build /opt/cordillera /opt/cordillera
+COPY --from=packages /opt/cordillera /opt/cordillera
+COPY --from=leveldb /leveldb /opt/cordillera/leveldb
 RUN install -d -o 1000 -g 1000 /data
 ENV CLASSIC_LEVEL_PREBUILD=/opt/cordillera/leveldb
 ENV PATH=/opt/cordillera/node_modules/.bin:$PATH
@@ -25,5 +33,5 @@ HEALTHCHECK --start-period=10m CMD ["cordillera", "wait", "alive", "--timeout", 
 
 ENTRYPOINT ["cordillera"]
 # A single node. Set CORDILLERA_TLS_DIR to a mounted directory, or set CORDILLERA_INSECURE=true.
-# See compose.yaml for a cluster.
-CMD ["start", "--data=/data", "--http=0.0.0.0:7070", "--init"]
+# Clients can use any address that leads to it, but other nodes cannot. See compose.yaml for those.
+CMD ["start", "--data=/data", "--http=0.0.0.0:7070", "--peer=0.0.0.0:7100", "--advertise=127.0.0.1:7100", "--init"]

@@ -1,4 +1,5 @@
-# A cluster of three nodes, with HTTPS on ports 7070 to 7072 of this machine:
+# A cluster of three nodes, with HTTPS on ports 7070 to 7072 of this machine, and `connect()` on
+# ports 7100 to 7102:
 #
 #   cordillera cert create certs --host node-1,node-2,node-3
 #   chmod 700 certs && chmod 644 certs/node/tls.key   # the containers run as another user
@@ -30,21 +31,21 @@ services:
     environment:
       CORDILLERA_TLS_DIR: /certs
       CORDILLERA_ADVERTISE: node-1:7100
-    ports: ["127.0.0.1:7070:7070"]
+    ports: ["127.0.0.1:7070:7070", "127.0.0.1:7100:7100"]
     volumes: ["data-1:/data", "./certs/node:/certs:ro"]
   node-2:
     <<: *node
     environment:
       CORDILLERA_TLS_DIR: /certs
       CORDILLERA_ADVERTISE: node-2:7100
-    ports: ["127.0.0.1:7071:7070"]
+    ports: ["127.0.0.1:7071:7070", "127.0.0.1:7101:7100"]
     volumes: ["data-2:/data", "./certs/node:/certs:ro"]
   node-3:
     <<: *node
     environment:
       CORDILLERA_TLS_DIR: /certs
       CORDILLERA_ADVERTISE: node-3:7100
-    ports: ["127.0.0.1:7072:7070"]
+    ports: ["127.0.0.1:7072:7070", "127.0.0.1:7102:7100"]
     volumes: ["data-3:/data", "./certs/node:/certs:ro"]
 
 volumes:
