@@ -35,6 +35,12 @@ jobs:
         run: sudo apt-get install --yes etcd-client patroni postgresql python3-etcd python3-etcd3 python3-idna
       - if: matrix.part == 'gets-model'
         run: sudo apt-get install --yes --no-install-recommends spin
+      - if: matrix.part == 'image'
+        run: |
+          sudo apt-get install --yes aardvark-dns crun debian-archive-keyring iptables mmdebstrap netavark podman
+          "$CONDA/bin/conda" create --yes --prefix "$RUNNER_TEMP/compose" --override-channels \
+            --channel conda-forge docker-compose
+          echo "$RUNNER_TEMP/compose/bin" >> "$GITHUB_PATH"
       - if: matrix.part == 'laptops'
         run: sudo apt-get install --yes --no-install-recommends wine wine64
       - if: matrix.part == 'processes' || matrix.part == 'etcd'
