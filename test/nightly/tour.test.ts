@@ -69,7 +69,7 @@ test('the console port names the dead nodes without a majority, and starts them 
     const overview = await ask<Overview>(url, '/v1/admin/overview')
     return overview.cluster.findings[0]?.code === 'SYSTEM_RANGE_DOWN' && overview
   })
-  expect(nodes.map(({ state }) => state)).toEqual(['dead', 'dead', 'live'])
+  expect(nodes.map(({ state }) => state)).toEqual(['down', 'down', 'live'])
   expect(new Set(ranges.state)).toEqual(new Set(['no-majority']))
   expect((await ask<Heat>(url, '/v1/admin/heat')).silent).toEqual([1, 2])
 

@@ -28,7 +28,7 @@ export const ClusterSchema = Type.Object({
 })
 export type ClusterInfo = Info<typeof ClusterSchema>
 
-const NODE_STATES = ['live', 'dead', 'draining', 'decommissioning', 'decommissioned'] as const
+const NODE_STATES = ['live', 'down', 'draining', 'decommissioning', 'decommissioned'] as const
 
 const CertificateSchema = Type.Object(
   {
@@ -76,7 +76,7 @@ export const NodeSchema = Type.Object({
   locality: Type.String(),
   weight: WeightSchema,
   state: Type.Enum([...NODE_STATES]),
-  silentSince: Type.Optional(Nullable(Type.String(), 'For a `dead` node: when any node last heard it (ISO 8601).')),
+  silentSince: Type.Optional(Nullable(Type.String(), 'For a `down` node: when any node last heard it (ISO 8601).')),
   replicas: Count,
   leaders: Count,
   bytes: Type.Number(),

@@ -32,8 +32,9 @@ function stateOf(
   { nodeId, membership, contact }: NodePicture,
   newcomer: NodeId | undefined,
 ): RebalanceNode['state'] | 'decommissioned' {
-  if (membership !== 'member') return membership
-  return contact.kind === 'up' || nodeId === newcomer ? 'live' : 'down'
+  if (membership === 'decommissioned') return membership
+  if (contact.kind === 'down' && nodeId !== newcomer) return 'down'
+  return membership === 'member' ? 'live' : membership
 }
 
 /**

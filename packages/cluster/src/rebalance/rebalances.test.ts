@@ -546,3 +546,10 @@ it('the data of a copy counts for its node only once it has arrived', async () =
   }
   expect((await rebalances.plan({})).nodes[3]!.now).toMatchObject({ replicas: 1, bytes: 0 })
 })
+
+it.each(['draining', 'decommissioning'] as const)('a %s node that does not answer is down', async (membership) => {
+  const { cluster, rebalances } = setUp(4, 20)
+  cluster.node(4).membership = membership
+  cluster.setUp([4], false)
+  expect((await rebalances.status()).nodes[3]!.state).toBe('down')
+})

@@ -62,12 +62,12 @@ describe('read-only commands', () => {
   })
 
   it('node ls shows no size or load for a node that does not answer', async () => {
-    node.answer = json({ nodes: [{ nodeId: 1, state: 'dead', replicas: 13, leaders: 0, bytes: 0, readsPerSec: 0 }] })
+    node.answer = json({ nodes: [{ nodeId: 1, state: 'down', replicas: 13, leaders: 0, bytes: 0, readsPerSec: 0 }] })
     expect((await node.run(['node', 'ls'])).out).toMatch(/ 13 +0( +-){5}\n/)
   })
 
   it('node ls says since when a node has been down', async () => {
-    node.answer = json({ nodes: [{ nodeId: 1, state: 'dead', silentSince: '2026-01-02T03:04:05.000Z' }] })
+    node.answer = json({ nodes: [{ nodeId: 1, state: 'down', silentSince: '2026-01-02T03:04:05.000Z' }] })
     expect((await node.run(['node', 'ls'])).out).toContain('\n\nNode 1 has been down since 2026-01-02T03:04:05.000Z.\n')
   })
 

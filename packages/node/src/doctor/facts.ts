@@ -23,7 +23,7 @@ export class Facts {
     this.self = self
     this.wallMs = wallMs
     this.reports = [...view.reports.values()].sort((a, b) => a.nodeId - b.nodeId)
-    this.silent = nodesIn(view, 'dead')
+    this.silent = nodesIn(view, 'down')
     this.placement = this.reports.flatMap(({ placement }) => placement ?? [])[0]
     this.quarantined = new Set(this.reports.flatMap(({ quarantined }) => quarantined.map(({ replicaId }) => replicaId)))
     this.#running = new Set(this.reports.flatMap(({ nodeId, vitals }) => [nodeId, ...vitals.hears]))

@@ -102,7 +102,7 @@ describe('the cluster view', () => {
       healthy: false,
       health: 'Node 3 does not answer; Ranges 1, 2, 3, 4 and 5 have too few replicas',
     })
-    expect(describeNode(view, nodes[2]!)).toMatchObject({ state: 'dead', replicas: 5 })
+    expect(describeNode(view, nodes[2]!)).toMatchObject({ state: 'down', replicas: 5 })
     const range = describeRange(view, descriptors[1]!)
     expect(range).toMatchObject({ keyspace: 'default', start: '', end: '8', leader: 2, term: 3, readsPerSec: 1.23 })
     const lags = new Map(range.replicas.map(({ nodeId, lag, appliedIndex }) => [nodeId, [lag, appliedIndex]]))

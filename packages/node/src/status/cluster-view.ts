@@ -107,7 +107,7 @@ export function nodesIn(view: ClusterView, state: NodeState): NodeId[] {
 function stateOf({ reports }: ClusterView, nodeId: NodeId): NodeState {
   const report = reports.get(nodeId)
   if (report !== undefined) return MEMBERSHIPS.find((state) => state === report.membership) ?? 'live'
-  return [...reports.values()].some(({ decommissioned }) => decommissioned.includes(nodeId)) ? 'decommissioned' : 'dead'
+  return [...reports.values()].some(({ decommissioned }) => decommissioned.includes(nodeId)) ? 'decommissioned' : 'down'
 }
 
 const MEMBERSHIPS = ['draining', 'decommissioning', 'decommissioned'] as const satisfies readonly NodeState[]

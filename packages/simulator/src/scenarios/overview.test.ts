@@ -50,7 +50,7 @@ test('without a majority, the overview names the dead nodes and the next step', 
   const { nodes, ranges, cluster } = await overview()
   expect(ranges.state).toEqual(['no-majority', 'no-majority'])
   expect(ranges.replicaLags[0]!.filter((lag) => lag === null)).toHaveLength(2)
-  const dead = { state: 'dead', isSilent: true, silentSince: expect.any(String), disk: null }
+  const dead = { state: 'down', isSilent: true, silentSince: expect.any(String), disk: null }
   expect(nodes.filter(({ nodeId }) => nodeId !== node.identity.nodeId)).toMatchObject([dead, dead])
   expect(cluster.findings[0]).toMatchObject({ code: 'SYSTEM_RANGE_DOWN', next: expect.stringContaining('start node') })
   expect((await world.settle(node.health.heat(), 3_000)).silent).toHaveLength(2)

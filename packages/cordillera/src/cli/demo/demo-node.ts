@@ -182,7 +182,7 @@ export class DemoNode {
 
 /** True if an administrator has told placement to take work off the node. */
 export function isSetAside({ state }: Pick<NodeInfo, 'state'>): boolean {
-  return state !== 'live' && state !== 'dead'
+  return state !== 'live' && state !== 'down'
 }
 
 /** Recovers the error that the node printed before it exited. */

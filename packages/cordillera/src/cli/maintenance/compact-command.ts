@@ -24,7 +24,7 @@ export async function compact(context: CommandContext): Promise<void> {
   }
   const after = await list()
   const nodes = compacted.map(({ nodeId, bytes }) => {
-    const bytesAfter = after.find((node) => node.nodeId === nodeId && node.state !== 'dead')?.bytes ?? null
+    const bytesAfter = after.find((node) => node.nodeId === nodeId && node.state !== 'down')?.bytes ?? null
     return { nodeId, bytesBefore: bytes, bytesAfter }
   })
   print({ nodes }, formatTable(['NODE', 'BYTES BEFORE', 'BYTES AFTER'], nodes.map(Object.values)))
@@ -34,7 +34,7 @@ export async function compact(context: CommandContext): Promise<void> {
 }
 
 async function compactNode({ client, flags }: CommandContext, { nodeId, state }: NodeInfo): Promise<void> {
-  if (state === 'dead') throw new CordilleraError('UNAVAILABLE', { detail: 'it does not answer' })
+  if (state === 'down') throw new CordilleraError('UNAVAILABLE', { detail: 'it does not answer' })
   const { keyspace, spread } = flags
   let cursor: string | undefined
   do {

@@ -48,7 +48,7 @@ function formatNodes(nodes: readonly NodeInfo[], showsProcesses: boolean): strin
 /** The API has 0 for these figures of a node that does not answer. */
 const UNKNOWN = { bytes: null, readsPerSec: null, writesPerSec: null, fsyncP50Ms: null, fsyncP99Ms: null }
 
-const withUnknowns = (node: NodeInfo) => (node.state === 'dead' ? { ...node, ...UNKNOWN } : node)
+const withUnknowns = (node: NodeInfo) => (node.state === 'down' ? { ...node, ...UNKNOWN } : node)
 
 function rowOf(node: NodeInfo): Cell[] {
   return Object.values(NODE_COLUMNS).map((name) => withUnknowns(node)[name] ?? null)
@@ -57,7 +57,7 @@ function rowOf(node: NodeInfo): Cell[] {
 /** Adds up the processes of a machine, and shows the slowest of their syncs. */
 function machineRow(first: NodeInfo, nodes: readonly NodeInfo[]): Cell[] {
   const all = [first, ...nodes.filter(({ machine, state }) => machine === first.nodeId && state !== 'decommissioned')]
-  const up = all.filter(({ state }) => state !== 'dead')
+  const up = all.filter(({ state }) => state !== 'down')
   const total = { ...first, state: (up[0] ?? first).state }
   for (const name of ['replicas', 'leaders', 'bytes', 'readsPerSec', 'writesPerSec'] as const) {
     total[name] = Number(all.reduce((sum, node) => sum + node[name], 0).toFixed(2))

@@ -90,7 +90,11 @@ async function follow(context: CommandContext, initial: OperatorResponse, bar: P
 async function workOf({ client }: CommandContext, { kind, nodeId }: OperatorInfo) {
   const { nodes, blockers, stalledMs } = await client.json<RebalanceStatus>(REBALANCE_PATH)
   const [state, noun] = kind === 'drain' ? (['draining', 'leader'] as const) : (['decommissioning', 'replica'] as const)
-  const leaving = nodes.filter((node) => node.nodeId === nodeId || node.state === state)
+  const isDown = nodes.some((node) => node.nodeId === nodeId && node.state === 'down')
+  const leaving = nodes.filter((node) => {
+    if (node.nodeId === nodeId) return true
+    return isDown ? node.state === 'down' && node.target.replicas === 0 : node.state === state
+  })
   const left = leaving.reduce((sum, { now }) => sum + now[`${noun}s`], 0)
   const isMoving = blockers.length === 0 && stalledMs < WAIT_MS
   return { left, text: `${counted(left, noun)} left`, isMoving }
