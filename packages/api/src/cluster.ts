@@ -16,7 +16,7 @@ import {
 export const ClusterSchema = Type.Object({
   clusterId: Type.String(),
   version: Type.String(),
-  nodeCount: Count,
+  nodeCount: Type.Integer({ ...Count, description: 'Includes nodes that are down, but not decommissioned ones.' }),
   processCount: Type.Optional(
     Type.Integer({ description: 'Only with `--processes`. `nodeCount` then counts each machine once.' }),
   ),

@@ -218,6 +218,7 @@ export class CordilleraNode {
     const calls = new Calls(nodeId, links, links.protocolFor)
     this.#calls = calls
     const nodes = () => this.#members.nodeIds()
+    const decommissioned = () => this.#health?.vitals.decommissioned ?? []
 
     this.#data = new DataPath({
       config,
@@ -260,7 +261,7 @@ export class CordilleraNode {
       clock,
       pace,
       logger,
-      decommissioned: () => this.#health?.vitals.decommissioned ?? [],
+      decommissioned,
     })
     this.#members = members
     this.#watches = new NodeWatches({
@@ -295,6 +296,7 @@ export class CordilleraNode {
       random,
       logger,
       nodes,
+      decommissioned,
       scrubMs: config.scrubMs,
       sha256: platform.sha256,
       onDivergence: (rangeId) => this.upgrades.onDivergence(rangeId),

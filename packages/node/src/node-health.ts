@@ -80,7 +80,6 @@ export class NodeHealth {
       finder,
       oracle,
       load,
-      driver,
       heartbeats,
       upgrades,
       backups,

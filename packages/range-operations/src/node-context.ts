@@ -36,6 +36,7 @@ export interface NodeContext {
   sha256(): { update(bytes: Uint8Array): unknown; digest(): Uint8Array }
   /** All known nodes of the cluster. */
   nodes(): Iterable<NodeId>
+  decommissioned(): readonly NodeId[]
   /** Reports replicas that differ. Resolves to false if the majority may be the wrong side. */
   onDivergence(rangeId: RangeId): Promise<boolean>
   /** Has this node and its sharers report now, and moves the safe point if it runs the oracle. */

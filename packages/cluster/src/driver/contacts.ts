@@ -46,7 +46,7 @@ export class Contacts {
   }
 
   #judgeDown(nodeId: NodeId, own: Contact, live: readonly NodeId[]): Contact {
-    const { clock, index } = this.#deps
+    const { clock, index, operators } = this.#deps
     const witnesses = live.flatMap((id) => index.witnessOf(id) ?? [])
     const silences = witnesses.map((witness) => witness.silences)
     const silentMs = downForMs(nodeId, silences)
@@ -55,18 +55,8 @@ export class Contacts {
     const sinceMs = clock.now() - Math.min(silentMs, inTouchMs)
     const contact = sinceMs < own.sinceMs - JITTER_MS ? { ...own, sinceMs } : own
     this.#known.set(nodeId, contact)
-    if (this.#hasRecoveredWithin(silentMs)) return { ...contact, writtenOff: 'lost' }
+    if ((recoveredAgoMs(operators, clock) ?? Infinity) < silentMs) return { ...contact, writtenOff: 'lost' }
     return this.#isEmpty(nodeId) ? { ...contact, writtenOff: 'empty' } : contact
-  }
-
-  /** Operators are stored, so every driver knows of a recovery. */
-  #hasRecoveredWithin(ms: number): boolean {
-    const wallMs = this.#deps.clock.wallMs()
-    return this.#deps.operators.list().some(
-      // An earlier driver's clock may have been far ahead.
-      ({ task, state, startedAtMs }) =>
-        task.kind === 'recover' && state === 'done' && Math.abs(wallMs - startedAtMs) < ms,
-    )
   }
 
   /** False for a node that has just joined, and is about to report. */
@@ -74,6 +64,14 @@ export class Contacts {
     this.#withVoters ??= nodesWithVoters(this.#deps.index)
     return !this.#withVoters.has(nodeId) && !this.#deps.canReach(nodeId)
   }
+}
+
+/** The time since the last recovery began. It gave up the nodes that have been down for longer. */
+export function recoveredAgoMs(operators: ContactsDeps['operators'], clock: Clock): number | undefined {
+  const done = operators.list().filter(({ task, state }) => task.kind === 'recover' && state === 'done')
+  // An earlier driver's clock may have been far ahead.
+  const ages = done.map(({ startedAtMs }) => Math.abs(clock.wallMs() - startedAtMs))
+  return ages.length === 0 ? undefined : Math.min(...ages)
 }
 
 function nodesWithVoters(index: ClusterIndex): Set<NodeId> {

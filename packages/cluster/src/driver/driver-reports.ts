@@ -1,8 +1,9 @@
-import type { Clock } from '@cordillera/base'
+import type { Clock, NodeId } from '@cordillera/base'
 import { findBottleneck } from '../rules/bottleneck.js'
 import type { ClusterPicture } from '../rules/cluster-picture.js'
 import { type PlacementHealth, placementHealth } from '../rules/placement-health.js'
 import { type BottleneckReport, bottleneckSteps } from '../rules/remedy.js'
+import { recoveredAgoMs } from './contacts.js'
 import type { DriverTerm } from './driver-term.js'
 import { inSlices } from './in-slices.js'
 import type { PlacementDriver } from './placement-driver.js'
@@ -25,6 +26,16 @@ export class DriverReports {
   constructor(clock: Clock, driver: PlacementDriver) {
     this.#clock = clock
     this.#driver = driver
+  }
+
+  /** The lasting results of commands. Undefined on other nodes. It needs no heartbeats. */
+  outcomes(): { decommissioned: NodeId[]; recoveredAgoMs: number | undefined } | undefined {
+    const term = this.#driver.currentTerm
+    if (term === undefined) return undefined
+    return {
+      decommissioned: this.#driver.decommissioned(),
+      recoveredAgoMs: recoveredAgoMs(term.operators, this.#clock),
+    }
   }
 
   /** Undefined on other nodes, and while the driver is still collecting heartbeats. */

@@ -553,3 +553,11 @@ it.each(['draining', 'decommissioning'] as const)('a %s node that does not answe
   cluster.setUp([4], false)
   expect((await rebalances.status()).nodes[3]!.state).toBe('down')
 })
+
+it('a blocker does not count decommissioned nodes', async () => {
+  const { cluster, rebalances } = setUp(3, 5)
+  cluster.addNode('').membership = 'decommissioned'
+  cluster.setUp([3], false)
+  cluster.nowMs += cluster.settings.deadAfterMs
+  expect((await rebalances.status()).blockers).toMatchObject([{ detail: expect.stringContaining('2 of 3 accept') }])
+})

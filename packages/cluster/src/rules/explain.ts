@@ -111,7 +111,7 @@ export function describeRefusal(
   code: RefusalCode,
   range: ProjectedRange,
 ): string {
-  const { ranges, nodes, receivers, picture } = cluster
+  const { ranges, receivers, picture } = cluster
   const { settings, nowMs, underWay } = picture
   switch (code) {
     case 'under-way': {
@@ -120,9 +120,11 @@ export function describeRefusal(
     }
     case 'no-quorum':
       return `only ${liveCount(range.voters)} of ${range.voters.length} voters are reachable: bring nodes back or, if they are lost for good, run range recover --unsafe`
-    case 'no-target':
+    case 'no-target': {
       if (kind === 'drain-leaders') return 'no other replica can take over: all are unreachable, draining or lagging'
-      return `no node is free: ${countMachines(receivers)} of ${countMachines(nodes)} accept replicas, and the range needs ${cluster.replicasOf(range)}; add a node or lower the replicas setting`
+      const members = picture.nodes.filter(({ membership }) => membership !== 'decommissioned')
+      return `no node is free: ${countMachines(receivers)} of ${countMachines(members)} accept replicas, and the range needs ${cluster.replicasOf(range)}; add a node or lower the replicas setting`
+    }
     case 'replica-missing':
       return `a replica is replaced after ${roughDuration(settings.deadAfterMs)} (deadNodeAfterMs), if a node is free`
     case 'enough-replicas':

@@ -1,7 +1,9 @@
 import { type Finding, finding, isClientId, type NodeId, roughDuration } from '@cordillera/base'
+import { gapsBetween } from '@cordillera/ranges'
 import { CLOCK_OFF_MS } from '../vitals/clock-monitor.js'
 import { OVERLOADED_MS } from '../vitals/node-vitals.js'
 import type { Facts } from './facts.js'
+import { hasMajority } from './majority-check.js'
 import { hasBadLink } from './network-checks.js'
 
 /** Nodes that have just started connect to each other within this time. */
@@ -23,6 +25,10 @@ export function* checkSilentNodes(facts: Facts): Iterable<Finding> {
         title: `Node ${nodeId} does not answer`,
         cause: `No reachable node hears from ${facts.nameOf(nodeId)}. It is stopped, frozen or cut off.`,
         next: `start it; on its machine, cordillera doctor --data DIR says why it stopped. Only if it is lost for good: start a new node with --join, then cordillera node decommission ${nodeId}`,
+        ...(isGivenUp(facts, nodeId) && {
+          cause: `A recovery has given up ${facts.nameOf(nodeId)}. If it returns, its copies of the recovered ranges are deleted.`,
+          next: `replace each lost node by a new one with --join, then cordillera node decommission ${nodeId}`,
+        }),
         ...(facts.isMachineUp(nodeId) && {
           cause: `Other processes of its machine run, but no node hears from ${facts.nameOf(nodeId)}.`,
           next: 'wait for its restart, and look for process-exited in the log of its machine. If it is frozen, kill -9 it',
@@ -40,6 +46,15 @@ export function* checkSilentNodes(facts: Facts): Iterable<Finding> {
       yield linkDown(facts, facts.self, nodeId, null)
     }
   }
+}
+
+/** False while a range that was not recovered may still need the node for its majority. */
+function isGivenUp(facts: Facts, nodeId: NodeId): boolean {
+  const downForMs = facts.downForMs(nodeId)
+  if (!facts.reports.some(({ driver }) => (driver?.recoveredAgoMs ?? Infinity) < downForMs)) return false
+  const { descriptors } = facts.view
+  const held = descriptors.filter(({ replicas }) => replicas.some((place) => place.nodeId === nodeId))
+  return gapsBetween(descriptors).length === 0 && held.every((descriptor) => hasMajority(facts, descriptor))
 }
 
 /** An overloaded node tells its peers so, in a message that is small enough for any link. */

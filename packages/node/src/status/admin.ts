@@ -16,6 +16,8 @@ export const nodeReportSchema = v.object({
   membership: v.string(),
   /** As far as the node knows. */
   decommissioned: v.array(schema.id),
+  /** Only from the placement driver, which knows the outcome of a command before any other node. */
+  driver: v.optional(v.object({ decommissioned: v.array(schema.id), recoveredAgoMs: v.optional(v.number()) })),
   store: storeReportSchema,
   ...usage,
   disk: v.optional(v.record(v.string(), v.number())),

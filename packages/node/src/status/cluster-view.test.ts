@@ -149,6 +149,23 @@ describe('the cluster view', () => {
     expect(describeNode(view, nodes[2]!).state).toBe('decommissioned')
   })
 
+  it('takes the word of the driver, and no other, that a running node is decommissioned', () => {
+    const viewWith = (first: object) => viewOf({ ...reportOf(1, []), ...first }, reportOf(2, []), reportOf(3, []))
+    expect(clusterOf(viewWith({ driver: { decommissioned: [3] } })).nodeCount).toBe(2)
+    expect(clusterOf(viewWith({ decommissioned: [3] })).nodeCount).toBe(3)
+  })
+
+  it('advises starting a node, unless a recovery gave it up and no range needs it', () => {
+    function adviceOf(recoveredAgoMs: number, ...others: NodeReport[]) {
+      const view = viewOf({ ...reportOf(1, []), driver: { decommissioned: [], recoveredAgoMs } }, ...others)
+      const facts = Object.assign(new Facts(view, 1, 0), { downForMs: () => 60_000 })
+      return diagnose(facts).findings.find(({ code }) => code === 'NODE_DOWN')!.next
+    }
+    expect(adviceOf(1_000, reportOf(2, []))).toMatch(/^replace/)
+    expect(adviceOf(90_000, reportOf(2, []))).toMatch(/^start it/)
+    expect(adviceOf(1_000)).toMatch(/^start it/)
+  })
+
   it('does not count draining or decommissioned nodes as live', () => {
     const as = (nodeId: number, membership: string) => ({ ...reportOf(nodeId, []), membership })
     const leader = reportOf(1, [1, 2, 3, 4, 5])

@@ -51,7 +51,7 @@ export function describeCluster(view: ClusterView, findings: readonly Finding[])
   return {
     clusterId: view.clusterId,
     version: view.version,
-    nodeCount: countMachines(view.registered),
+    nodeCount: countMachines(processes),
     ...(processes.length > countMachines(processes) && { processCount: processes.length }),
     rangeCount: view.descriptors.length,
     healthy: problems === undefined,
@@ -105,6 +105,7 @@ export function nodesIn(view: ClusterView, state: NodeState): NodeId[] {
 }
 
 function stateOf({ reports }: ClusterView, nodeId: NodeId): NodeState {
+  for (const { driver } of reports.values()) if (driver?.decommissioned.includes(nodeId)) return 'decommissioned'
   const report = reports.get(nodeId)
   if (report !== undefined) return MEMBERSHIPS.find((state) => state === report.membership) ?? 'live'
   return [...reports.values()].some(({ decommissioned }) => decommissioned.includes(nodeId)) ? 'decommissioned' : 'down'

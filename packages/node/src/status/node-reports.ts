@@ -28,7 +28,6 @@ export interface NodeReportsDeps
     | 'finder'
     | 'oracle'
     | 'load'
-    | 'driver'
     | 'heartbeats'
     | 'upgrades'
     | 'backups'
@@ -65,18 +64,19 @@ export class NodeReports {
   }
 
   async #own(purpose: Purpose): Promise<NodeReport> {
-    const { identity, replicas, load, fsyncs, membership, driver, oracle, vitals, stateStore } = this.#deps
+    const { identity, replicas, load, fsyncs, membership, driverReports, oracle, vitals, stateStore } = this.#deps
     const { readsPerSec, writesPerSec } = load.total
     const disk = purpose === 'health' ? undefined : await this.#deps.sizes.measureUse()
     const ranges = await this.#ownRanges(purpose)
     const lacksSizes = purpose !== 'health' && ranges.bytes.includes(-1)
     const sizes = lacksSizes ? [(await stateStore.sizes.sizeOf(purpose)).bytes] : ranges.bytes
-    const placement = purpose === 'health' ? await this.#deps.driverReports.health() : undefined
+    const placement = purpose === 'health' ? await driverReports.health() : undefined
     return {
       nodeId: identity.nodeId,
       release: this.#deps.config.release.name,
       membership: membership(),
-      decommissioned: [...new Set([...driver.decommissioned(), ...vitals.decommissioned])],
+      decommissioned: [...vitals.decommissioned],
+      driver: driverReports.outcomes(),
       store: replicas.storeMonitor.report,
       bytes: sizes.reduce((sum, bytes) => sum + Math.max(0, bytes), 0),
       disk,

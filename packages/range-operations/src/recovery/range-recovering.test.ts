@@ -58,6 +58,7 @@ class World {
       }),
       monitor: { learn: () => {} } as unknown as RecoveryMonitor,
       nodes: () => [1, 2, 3, 4, 5, 9],
+      decommissioned: () => [],
       replicaIds: { allocate: async () => ++this.#replicaId },
     }
     return new RangeRecovering(deps as unknown as RangeRecoveringDeps)

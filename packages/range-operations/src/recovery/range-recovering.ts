@@ -144,7 +144,7 @@ export class RangeRecovering {
   }
 
   async #survey(rangeId: RangeId): Promise<RecoverySurvey> {
-    const { nodes } = this.#deps
+    const { nodes, decommissioned } = this.#deps
     const first = await this.#ask({ rangeId })
     const newest = newestOf(first.flatMap(({ replica }) => replica ?? []))
     const reported =
@@ -153,7 +153,7 @@ export class RangeRecovering {
       replicas: reported.flatMap(({ replica }) => replica ?? []),
       answered: new Set(reported.map(({ nodeId }) => nodeId)),
       reachable: new Set([...first, ...reported].flatMap(({ nodeId, reachable }) => [nodeId, ...reachable])),
-      nodes: [...nodes()],
+      nodes: [...nodes()].filter((node) => !decommissioned().includes(node)),
       others: reported.flatMap(({ others }) => others),
     }
   }
