@@ -112,7 +112,15 @@ export const RangeSchema = Type.Object({
   ),
   mixed: Type.Optional(Type.Boolean({ description: 'true if the range can also hold keys of other keyspaces.' })),
   start: Type.String(),
-  end: Nullable(Type.String(), 'Null: there is no upper bound.'),
+  end: Nullable(Type.String(), 'Null: there is no upper bound within `keyspace`. See `endKey`.'),
+  endKey: Type.Optional(
+    Type.String({
+      description:
+        'The upper bound if `end` is null, as a key of `endKeyspace`. Empty if the range ends between two keyspaces. Absent for the last range.',
+    }),
+  ),
+  endKeyspace: Type.Optional(Type.String()),
+  endSpread: Type.Optional(Type.Boolean({ description: 'true if `endKeyspace` is hash-partitioned.' })),
   encoding: Type.Optional(Type.String({ description: 'base64url if a bound is not UTF-8.' })),
   epoch: Type.Object({ version: Count, confVersion: Count }),
   leader: Type.Union([Count, Type.Null()]),

@@ -121,6 +121,17 @@ describe('the cluster view', () => {
     expect(mixed.map(({ rangeId }) => rangeId)).toEqual([2, 5])
   })
 
+  it.each([
+    ['other\x00m', ['m', 'other', false]],
+    ['default\x017', ['7', 'default', true]],
+    ['default\x01', ['', undefined, undefined]],
+    ['default\x02', ['', undefined, undefined]],
+    [null, [undefined, undefined, undefined]],
+  ])('says where a range ends that reaches to %j', (bound, expected) => {
+    const { end, endKey, endKeyspace, endSpread } = describeRange(viewOf(), { ...descriptors[4]!, end: bound })
+    expect([end, endKey, endKeyspace, endSpread]).toEqual([null, ...expected])
+  })
+
   it('gives each range of the overview its own leader and lags', () => {
     const third = reportOf(3, [])
     const view = viewOf(reportOf(1, [1, 2]), reportOf(2, [3, 4]), {

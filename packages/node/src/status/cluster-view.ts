@@ -189,17 +189,25 @@ export function unreportedSpans({ descriptors, reportOf }: ClusterView, span: Sp
     .map(({ start, end }) => ({ start: start || span.start, end: end ?? span.end }))
 }
 
+type Bounds = Pick<
+  RangeInfo,
+  'keyspace' | 'spread' | 'mixed' | 'start' | 'end' | 'endKey' | 'endKeyspace' | 'endSpread'
+>
+
 /** Strips the keyspace prefix. A range that spans several keyspaces is listed under the first. */
-function displayBounds(descriptor: Descriptor): Pick<RangeInfo, 'keyspace' | 'spread' | 'mixed' | 'start' | 'end'> {
+function displayBounds(descriptor: Descriptor): Bounds {
   const start = splitKeyspace(descriptor.start)
   const end = descriptor.end === null ? undefined : splitKeyspace(descriptor.end)
   const first = start ?? end
+  const endsInFirst = end !== undefined && end.keyspace === first?.keyspace && end.spread === first.spread
   return {
     keyspace: first?.keyspace ?? '',
     ...(first?.spread === true && { spread: true }),
     ...(first !== undefined && !isInOneKeyspace(descriptor) && { mixed: true }),
     start: start?.key ?? '',
-    end: end !== undefined && end.keyspace === first?.keyspace && end.spread === first.spread ? end.key : null,
+    end: endsInFirst ? end.key : null,
+    ...(!endsInFirst && descriptor.end !== null && { endKey: end?.key ?? '' }),
+    ...(!endsInFirst && end?.key && { endKeyspace: end.keyspace, endSpread: end.spread }),
   }
 }
 

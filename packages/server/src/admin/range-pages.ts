@@ -44,10 +44,16 @@ export async function rangesPage(node: ServedAdmin, query: RangesQuery): Promise
 }
 
 export function viewRange(range: RangeInfo): RangeInfo {
-  const { start, end } = range
-  const isText = keyToText(start) !== undefined && keyToText(end ?? '') !== undefined
+  const { start, end, endKey } = range
+  const isText = keyToText(start) !== undefined && keyToText(end ?? endKey ?? '') !== undefined
   const view = (bound: Key): string => encodeEntry(bound, undefined, isText ? 'text' : 'base64url').key
-  return { ...range, start: view(start), end: end && view(end), ...(!isText && { encoding: 'base64url' }) }
+  return {
+    ...range,
+    start: view(start),
+    end: end && view(end),
+    ...(endKey && { endKey: view(endKey) }),
+    ...(!isText && { encoding: 'base64url' }),
+  }
 }
 
 function encodeCursor(from: Key): string {

@@ -38,19 +38,23 @@ export function rangeHot(context: CommandContext): Promise<void> {
 const RANGE_HEADINGS = 'RANGE KEYSPACE START END EPOCH LEADER TERM BYTES READS/S WRITES/S NODES LAG'.split(' ')
 
 function rangeCells(range: RangeInfo): Cell[] {
-  const { rangeId, keyspace, spread, start, end, encoding, leader, term } = range
+  const { rangeId, keyspace, spread, start, encoding, leader, term } = range
   const { bytes, readsPerSec, writesPerSec, replicas } = range
   const nodes = replicas.map((replica) => replica.nodeId).join(' ')
   const lags = replicas.map((replica) => replica.lag ?? '?').join(' ')
   const encoded = (bound: string): string => (encoding === undefined || bound === '' ? bound : `${encoding}:${bound}`)
   const name = `${keyspace}${spread ? ' (spread)' : ''}${range.mixed ? ' and others' : ''}`
-  const span = [name, encoded(start), end === null ? INFINITY : encoded(end)]
+  const span = [name, encoded(start), endOf(range, encoded)]
   return [rangeId, ...span, epochOf(range), leader, term, bytes, readsPerSec, writesPerSec, nodes, lags]
 }
 
 const ENCODING_HINT = 'To use a "base64url:" bound as a key, drop the prefix and add --encoding base64url\n'
 
-const INFINITY = '∞'
+function endOf({ end, endKey, endKeyspace, endSpread }: RangeInfo, encoded = (bound: string) => bound): string {
+  if (end !== null) return encoded(end)
+  if (endKey === undefined) return '∞'
+  return endKey === '' ? '(end of keyspace)' : `${encoded(endKey)} in ${endKeyspace}${endSpread ? ' (spread)' : ''}`
+}
 
 function epochOf({ epoch }: RangeInfo): string {
   return `${epoch.version}.${epoch.confVersion}`
@@ -61,8 +65,8 @@ export function rangeShow(context: CommandContext): Promise<void> {
 }
 
 function formatRange(range: RangeInfo): string {
-  const { rangeId, replicas, ...fields } = range
-  const summary = formatFields(['RANGE', rangeId], { ...fields, end: range.end ?? INFINITY, epoch: epochOf(range) })
+  const { rangeId, replicas, endKey, endKeyspace, endSpread, ...fields } = range
+  const summary = formatFields(['RANGE', rangeId], { ...fields, end: endOf(range), epoch: epochOf(range) })
   const rows = replicas.map(({ replicaId, nodeId, type, commitIndex, appliedIndex, lag }): Cell[] => {
     return [replicaId, nodeId, nodeId === range.leader ? `${type}, leader` : type, commitIndex, appliedIndex, lag]
   })
