@@ -269,6 +269,7 @@ test('a rebalance can be planned, paused and watched, and lost ranges are recove
   const status: RebalanceStatus = {
     ...(await node.json('/v1/admin/rebalance')),
     ...{ balanced: false, moves: 450, movesDone: 150, transfers: 0, bytes: 450 * 2 ** 25, durationMsMin: 450_000 },
+    percentDone: 25,
     nodes: ids.map((nodeId) => ({
       ...nodeOf(nodeId, share(nodeId === 50 ? 150 : 609), share(600)),
       locality: `zone=${'abc'[nodeId % 3]},host=${nodeId}`,

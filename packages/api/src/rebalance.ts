@@ -112,6 +112,9 @@ export const RebalanceStatusSchema = Type.Object({
   }),
   movesDone: Type.Integer({ description: 'Since the cluster was last balanced, or the placement driver moved.' }),
   bytesDone: Type.Number({ description: 'The estimated size of those moves.' }),
+  percentDone: Type.Integer({
+    description: 'Of the moves and transfers in that time. If work is added, it stands still instead of falling.',
+  }),
   stalledMs: Type.Number({ description: 'How long work has been left without progress. 0 during a pause.' }),
 })
 

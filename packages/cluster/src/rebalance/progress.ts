@@ -10,19 +10,24 @@ const UNWATCHED_MS = 120_000
 /** The state of the cluster when a status is asked for. */
 interface Observation {
   readonly isBalanced: boolean
+  /** Moves and transfers. */
+  readonly stepsLeft: number
   /** A snapshot is making progress. */
   readonly isCopying: boolean
   /** An administrator has paused rebalancing, or has switched placement off. */
   readonly isHeld: boolean
 }
 
-type ProgressReport = Pick<RebalanceStatus, 'movesDone' | 'bytesDone' | 'stalledMs'>
+type ProgressReport = Pick<RebalanceStatus, 'movesDone' | 'bytesDone' | 'percentDone' | 'stalledMs'>
 
 /** Counts the moves since the cluster was last balanced, and notices when they stall. */
 export class Progress {
   readonly #clock: Clock
   #movesDone = 0
   #bytesDone = 0
+  /** The most moves and transfers that this rebalance was seen to need. */
+  #steps = 0
+  #percentDone = 0
   #progressAtMs = 0
   /** When the last status found work left. Undefined if it found none. */
   #unbalancedAtMs: number | undefined
@@ -42,20 +47,34 @@ export class Progress {
   }
 
   /** The first report of a balanced cluster has the final counts. They then start again. */
-  report({ isBalanced, isCopying, isHeld }: Observation): ProgressReport {
+  report({ isBalanced, stepsLeft, isCopying, isHeld }: Observation): ProgressReport {
     const nowMs = this.#clock.now()
     const wasUnbalanced = this.#unbalancedAtMs !== undefined && nowMs - this.#unbalancedAtMs <= UNWATCHED_MS
     const mayBeStalled = wasUnbalanced && !isBalanced && !isCopying && !isHeld
     if (!mayBeStalled) this.#progressAtMs = nowMs
     this.#unbalancedAtMs = isBalanced ? undefined : nowMs
 
+    if (!wasUnbalanced) {
+      this.#steps = 0
+      this.#percentDone = 0
+    }
+    const percentDone = isBalanced ? 100 : this.#advance(stepsLeft)
     const stalledMs = Math.round(nowMs - this.#progressAtMs)
-    const report = { movesDone: this.#movesDone, bytesDone: this.#bytesDone, stalledMs }
+    const report = { movesDone: this.#movesDone, bytesDone: this.#bytesDone, percentDone, stalledMs }
     if (isBalanced) {
       this.#movesDone = 0
       this.#bytesDone = 0
     }
     return report
+  }
+
+  /** Forecasts vary a little, so this keeps the highest percentage. */
+  #advance(stepsLeft: number): number {
+    // Only blockers are left, and they may bring more work.
+    if (stepsLeft === 0) return this.#percentDone
+    this.#steps = Math.max(this.#steps, this.#movesDone + stepsLeft)
+    this.#percentDone = Math.max(this.#percentDone, Math.floor((100 * (this.#steps - stepsLeft)) / this.#steps))
+    return this.#percentDone
   }
 }
 

@@ -107,7 +107,8 @@ export class Rebalances {
     const { settings, underWay } = nodesOnly
     const { plan, isBalanced } = await this.#outlooks.current(nodesOnly)
     const isCopying = underWay.some(({ rangeId }) => driver.term.operators.isCopying(`range ${rangeId}`))
-    const progress = this.#progress.report({ isBalanced, isCopying, isHeld: holdOf(settings) !== undefined })
+    const stepsLeft = plan.moves + plan.transfers
+    const progress = this.#progress.report({ isBalanced, stepsLeft, isCopying, isHeld: holdOf(settings) !== undefined })
     const { feasible, ...left } = plan
     return { balanced: isBalanced, ...left, ...progress }
   }

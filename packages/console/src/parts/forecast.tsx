@@ -11,8 +11,7 @@ const TIME_SHOWN_MS_MIN = 10_000
 
 /** The state of the rebalance, and its progress while work is left. */
 export function StatusCard(props: { status: RebalanceStatus; tools?: ReactNode; children?: ReactNode }) {
-  const { balanced, pause, bottleneck, moves, movesDone, transfers } = props.status
-  const percent = Math.floor((100 * movesDone) / Math.max(1, movesDone + moves + transfers))
+  const { balanced, pause, bottleneck, movesDone, percentDone } = props.status
   const tools = (
     <>
       {pause?.until && <span className="muted">until {formatDate(Date.parse(pause.until))}</span>}
@@ -26,8 +25,8 @@ export function StatusCard(props: { status: RebalanceStatus; tools?: ReactNode; 
       {!balanced && (
         <>
           <div className="card-body moves-done">
-            <span className="meter" role="progressbar" aria-label="Moves done" aria-valuenow={percent}>
-              <i style={{ width: `${percent}%` }} />
+            <span className="meter" role="progressbar" aria-label="Moves done" aria-valuenow={percentDone}>
+              <i style={{ width: `${percentDone}%` }} />
             </span>
             <span className="muted">{plural(movesDone, 'move')} done</span>
           </div>

@@ -73,6 +73,7 @@ export class FakeNode implements ServedNode {
         bytesPerSecMax: 1 << 20,
         movesDone: 0,
         bytesDone: 0,
+        percentDone: 100,
         stalledMs: 0,
       }),
       plan: async () => ({ feasible: true, ...NO_WORK }),

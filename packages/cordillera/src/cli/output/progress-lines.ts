@@ -38,7 +38,7 @@ export function progressLines({ io, isJson }: Output, step: string, now = () => 
 }
 
 export interface ProgressBar {
-  /** `left` and `done` have any one unit. `done` is work from before the command began. */
+  /** `left` and `done` have any one unit. `done` may precede the command. The bar never shrinks. */
   update(text: string, left: number, done?: number): void
   /** Prints each note once, on a line of its own. */
   note(...notes: readonly string[]): void
@@ -50,6 +50,7 @@ export interface ProgressBar {
 export function progressBar({ io, isJson }: Output, now = () => performance.now()): ProgressBar {
   const startMs = now()
   let total = 0
+  let percent = 0
   let dueMs = startMs
   let isDrawn = false
   let lastLine = ''
@@ -69,12 +70,14 @@ export function progressBar({ io, isJson }: Output, now = () => performance.now(
     if (isJson) return
     clear()
     total = Math.max(total, done + left)
-    const share = total === 0 ? 0 : (total - left) / total
-    const line = `${Math.floor(100 * share)} %, ${text}`
+    if (total > 0) percent = Math.max(percent, Math.floor((100 * (total - left)) / total))
+    const line = `${percent} %, ${text}`
     const columns = io.errColumns?.()
     if (columns) {
       // A line that wraps cannot be redrawn.
-      io.err(`[${'#'.repeat(Math.floor(BAR_WIDTH * share)).padEnd(BAR_WIDTH, '.')}] ${line}`.slice(0, columns - 1))
+      io.err(
+        `[${'#'.repeat(Math.floor((BAR_WIDTH * percent) / 100)).padEnd(BAR_WIDTH, '.')}] ${line}`.slice(0, columns - 1),
+      )
       isDrawn = true
     } else if (now() >= dueMs && line !== lastLine) {
       lastLine = line

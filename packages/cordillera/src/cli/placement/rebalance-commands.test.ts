@@ -30,6 +30,7 @@ const busy: RebalanceStatus = {
   blockers: [],
   movesDone: 1,
   bytesDone: MIB,
+  percentDone: 25,
   stalledMs: 0,
 }
 const blockers = [{ code: 'node-down', detail: 'node 3 is down' }]
@@ -104,16 +105,16 @@ it('wait balanced names the blockers when it gives up', async () => {
   ])
 })
 
-it('without a terminal, the bar repeats neither a line nor a note', () => {
+it('without a terminal, the bar repeats neither a line nor a note, and never goes back', () => {
   let [err, nowMs] = ['', 0]
   const io = { err: (text: string) => (err += text) } as unknown as CommandIo
   const bar = progressBar(outputOf(io, false), () => nowMs)
-  for (const [left, ...notes] of [[4, 'slow'], [4], [4, 'slow'], [1]] as const) {
+  for (const [left, ...notes] of [[4, 'slow'], [4], [4, 'slow'], [1], [2]] as const) {
     nowMs += 60_000
     bar.note(...notes)
     bar.update(`${left} left`, left)
   }
-  expect(err).toBe('slow\n0 %, 4 left\n75 %, 1 left\n')
+  expect(err).toBe('slow\n0 %, 4 left\n75 %, 1 left\n75 %, 2 left\n')
 })
 
 it.each([

@@ -44,7 +44,7 @@ async function waitForState(context: CommandContext): Promise<void> {
     const text = work === undefined ? 'nothing to move yet' : withTime(`${work} left`, status)
     bar.note(...notes)
     // Without work, the bar would be full although the wait goes on. The notes say why it does.
-    if (work !== undefined) bar.update(text, status.moves + status.transfers, status.movesDone)
+    if (work !== undefined) bar.update(text, 100 - status.percentDone, status.percentDone)
     reason = `the cluster is not balanced: ${[text, ...notes].join('; ')}`
     throw unavailable(reason)
   }
