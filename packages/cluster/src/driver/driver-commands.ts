@@ -27,6 +27,7 @@ import { explainRange } from '../rules/explain.js'
 import { isSilent } from '../rules/forecast.js'
 import { stopObstacle } from '../rules/stop-obstacle.js'
 import { commands, type RecoveryRequest } from './commands.js'
+import { commandsReported } from './commands-reported.js'
 import type { PlacementDriver } from './placement-driver.js'
 
 /** Keeps a refused command from spinning, and allows many attempts within `CONFLICT_WAIT_MS`. */
@@ -49,7 +50,7 @@ export class DriverCommands {
 
   constructor(deps: DriverCommandsDeps) {
     this.#deps = deps
-    const { calls, driver } = deps
+    const { calls, clock, driver } = deps
     calls.handle(commands.start, (request) => this.#start(request))
     calls.handle(commands.list, (known) => {
       const records = driver.term.operators.list()
@@ -58,7 +59,10 @@ export class DriverCommands {
     })
     calls.handle(commands.await, ({ operatorId, timeoutMs }) => driver.term.operators.await(operatorId, timeoutMs))
     calls.handle(commands.cancel, (operatorId) => driver.term.operators.cancel(operatorId))
-    calls.handle(commands.explain, (rangeId) => explainRange(driver.term.picture(), rangeId))
+    calls.handle(commands.explain, async (rangeId) => {
+      await commandsReported(clock, driver)
+      return explainRange(driver.term.picture(), rangeId)
+    })
     calls.handle(commands.stopObstacle, ({ nodeId, ...absences }) => ({
       obstacle: stopObstacle(driver.term.picture(), nodeId, absences) ?? null,
     }))

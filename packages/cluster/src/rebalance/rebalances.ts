@@ -4,6 +4,7 @@ import { schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { ClusterContext } from '../cluster-context.js'
 import { command } from '../driver/commands.js'
+import { commandsReported } from '../driver/commands-reported.js'
 import type { DriverReports } from '../driver/driver-reports.js'
 import type { PlacementDriver } from '../driver/placement-driver.js'
 import type { PlacementClient } from '../placement-client.js'
@@ -52,7 +53,7 @@ export class Rebalances {
     this.#progress = new Progress(clock)
     this.#copies = new RunningCopies(deps)
     calls.handle(STATUS, () => this.#answerStatus())
-    calls.handle(PLAN, (request) => this.#planner.plan(request))
+    calls.handle(PLAN, (request) => commandsReported(clock, driver).then(() => this.#planner.plan(request)))
     calls.handle(CHECK, (request) => this.#answerCheck(request))
     driver.onDone = ({ task }, range) => this.#progress.onDone(task, range, this.#outlooks.latest?.plan)
   }
@@ -90,7 +91,8 @@ export class Rebalances {
   }
 
   async #answerStatus(): Promise<RebalanceStatus> {
-    const { driver, driverReports } = this.#deps
+    const { clock, driver, driverReports } = this.#deps
+    await commandsReported(clock, driver)
     const nodesOnly = driver.term.picture({ hasRanges: false })
     const { settings } = nodesOnly
     const bottleneck = await driverReports.bottleneck(driver.term, nodesOnly)
