@@ -65,7 +65,7 @@ export class NodeHealth {
     operations.enableRecovery(buildRecovery)
     this.rebalances = new Rebalances({ clock, calls, replicas, driver, driverReports, placement })
     this.#census = new ReplicaCensus({ clock, calls, members, replicas, vitals })
-    this.#sizes = new StoreSizes({ platform, logger, log, stateStore, space })
+    this.#sizes = new StoreSizes({ platform, logger, log, stateStore, space, replicas })
     this.#reports = new NodeReports({
       identity,
       config,

@@ -42,7 +42,11 @@ function startedHeartbeats(loads: Map<number, Rates>) {
   const heartbeats = new Heartbeats({
     identity: { incarnation: 1 },
     replicas: { replicas: () => replicas.values() } as unknown as Replicas,
-    stateStore: { sizes: { sizeOf }, flusher: { isFlushing: false }, stats: { flushes: 0 } } as unknown as StateStore,
+    stateStore: {
+      sizes: { sizeOf, hasDeadCopy: () => false },
+      flusher: { isFlushing: false },
+      stats: { flushes: 0 },
+    } as unknown as StateStore,
     load: load as unknown as LoadMeter,
     resources: { utilization: IDLE, limits: [] },
     space: {},

@@ -72,7 +72,7 @@ interface Measured {
   /** Placement counts only these, because a split finds its key in the tables. */
   readonly tableBytes: number
   readonly diskBytes: number
-  /** A flush was running, whose rows may have counted twice. */
+  /** Rows may have counted twice, because a flush was running or a dead copy was left. */
   readonly isRough: boolean
   /** The store's count of flushes. */
   readonly flushes: number
@@ -220,7 +220,7 @@ export class Heartbeats {
     const known = this.#measured.get(rangeId)
     const atMs = clock.now()
     const isSameSpan = known?.version === epoch.version
-    const isRough = stateStore.flusher.isFlushing
+    const isRough = stateStore.flusher.isFlushing || stateStore.sizes.hasDeadCopy(descriptor)
     const isSameData = isSameSpan && known.appliedIndex === appliedIndex && (isRough || !known.isRough)
     if (isSameData && !this.#isOutdatedByFlush(known) && atMs - known.atMs < MEASURE_MS) return known
     const isSimilar = isSameSpan && !known.isRough && appliedIndex - known.appliedIndex < FEW_ENTRIES

@@ -6,7 +6,7 @@ import { defineCall, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { HealthContext } from '../health-context.js'
 import type { ReplicaCensus } from '../metrics/replica-census.js'
-import type { StoreSizes } from '../metrics/store-sizes.js'
+import { MEASURED_REPLICAS_MAX, type StoreSizes } from '../metrics/store-sizes.js'
 import type { NodeVitals } from '../vitals/node-vitals.js'
 import { type NodeReport, nodeReportSchema } from './admin.js'
 import { ALL_KEYS, type ClusterView, indexReports, unreportedSpans } from './cluster-view.js'
@@ -50,9 +50,6 @@ const REPORT = defineCall({
   request: v.union([v.literal('health'), schema.span]),
   reply: nodeReportSchema,
 })
-
-/** A longer report uses the sizes that leaders have measured for their heartbeats. */
-const MEASURED_REPLICAS_MAX = 100
 
 /** Reports on this node, and collects the reports of all nodes that answer in time. */
 export class NodeReports {
@@ -113,6 +110,7 @@ export class NodeReports {
     const asked = [...replicas.replicas()].filter(({ descriptor }) => spansOverlap(descriptor, span))
     const measured = new Map<Replica, number>()
     if (purpose !== 'health') {
+      // A long report uses the sizes that leaders have measured for their heartbeats.
       for (const replica of asked.length <= MEASURED_REPLICAS_MAX
         ? asked
         : asked.filter((one) => this.#lacksSize(one))) {

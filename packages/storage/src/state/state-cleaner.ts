@@ -50,7 +50,8 @@ export class StateCleaner {
 
   /** Compacts a step of {@link garbage}. */
   compactStep(step: BoundedSpan): Promise<void> {
-    return this.#deps.reads.track(this.#deps.engine.compact(step))
+    const { engine, reads } = this.#deps
+    return reads.track(engine.compact(step)).finally(() => engine.garbage?.onStepEnded(step))
   }
 
   /** See `StateEngine.compactionBytes`. 0 once closed. */

@@ -40,6 +40,11 @@ export class StateSizes {
     return this.#deps.engine.uncompressedBytes(dataSpan(span))
   }
 
+  /** True while the span's size includes an earlier copy of its range, which is about to be freed. */
+  hasDeadCopy(span: Span): boolean {
+    return this.#deps.engine.garbage?.hasDeadCopy(dataSpan(span)) === true
+  }
+
   /** A running flush may count twice. */
   async sizeOf(span: Span): Promise<SpanSize> {
     const { engine, memtables } = this.#deps

@@ -133,3 +133,18 @@ it('compacts little garbage once reads have passed it often', async () => {
   expect(f.engine.garbage!.isPlanDue(false, true)).toBe(true)
   expect(await f.reclaim()).toEqual([[1_000, 1_079]])
 })
+
+it('compacts the small dead copy of a range that returns, unless the range has outgrown it', async () => {
+  const f = await Fixture.start()
+  const garbage = f.engine.garbage!
+  const span = { start: keyOf(100), end: keyOf(140) }
+  await f.write(rowsOf(100, 140))
+  garbage.onInstalled(span, 400 * VALUE.length)
+  expect(await f.reclaim()).toEqual([])
+  garbage.onInstalled(span, 40 * VALUE.length)
+  await garbage.plan(false)
+  const step = garbage.takeStep()!
+  expect([step, garbage.hasDeadCopy(span)]).toMatchObject([span, true])
+  garbage.onStepEnded(step)
+  expect(garbage.hasDeadCopy(span)).toBe(false)
+})

@@ -1,10 +1,10 @@
 import { Buffer } from 'node:buffer'
 import { asBuffer, countWhile, type Key, keyAfter } from '@cordillera/base'
-import { type Span, spanContains } from '@cordillera/ranges'
+import { type Span, spanContains, spansOverlap } from '@cordillera/ranges'
 import { GARBAGE_KEY } from './engine-keys.js'
 import { ReadWindow } from './read-window.js'
 import { openRow } from './row-checksum.js'
-import { type StateEngine, uncompressedBytes } from './state-engine.js'
+import { type BoundedSpan, type StateEngine, uncompressedBytes } from './state-engine.js'
 
 const MIB = 1 << 20
 /**
@@ -85,6 +85,8 @@ export class Garbage implements GarbageEstimate {
   /** In key order. */
   #samples: Sample[] = []
   #steps: Step[] = []
+  /** Steps from {@link onInstalled}. They outlast plans, and stay here until they have run. */
+  readonly #deadCopies = new Set<Step>()
   /** The number of written batches. */
   batches = 0
   /** The open snapshots of the engine, oldest first. They keep the rows of later batches alive. */
@@ -166,6 +168,23 @@ export class Garbage implements GarbageEstimate {
     this.#new.skippedBytes += SKIPPED.share * sumOf(passed)
   }
 
+  /** A range of this size has arrived. A dead copy that no plan would free distorts its size. */
+  onInstalled({ start, end }: BoundedSpan, bytes: number): void {
+    const worth = sumOf(this.#samples.slice(this.#indexOf(start), this.#indexOf(end)))
+    if (worth < Math.max(SHORT.bytes, AMPLE.share * bytes) || worth >= AMPLE.bytes) return
+    const step = { start, end, worth, bytes, batch: this.batches }
+    this.#deadCopies.add(step)
+    this.#steps.push(step)
+  }
+
+  hasDeadCopy(span: Span): boolean {
+    return [...this.#deadCopies].some((step) => spansOverlap(step, span))
+  }
+
+  onStepEnded(step: BoundedSpan): void {
+    this.#deadCopies.delete(step as Step)
+  }
+
   onCompacting(span: Span): void {
     const isFreed = ({ key, batch }: Sample) => spanContains(span, key) && batch <= this.#lastFreeable
     this.#unsavedBytes += sumOf(this.#samples.filter(isFreed))
@@ -203,6 +222,7 @@ export class Garbage implements GarbageEstimate {
     this.#steps = steps
       .filter(({ worth, bytes }) => worth >= Math.max(worthMin, share * bytes))
       .sort((a, b) => b.worth / (b.bytes + TABLE_BYTES) - a.worth / (a.bytes + TABLE_BYTES))
+      .concat(...this.#deadCopies)
   }
 
   get hasSteps(): boolean {

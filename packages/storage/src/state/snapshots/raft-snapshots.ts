@@ -11,6 +11,7 @@ import {
 import { type Epoch, expiryOfStored, RangeMetadata, type Span } from '@cordillera/ranges'
 import type { Disk } from '../../disk/disk.js'
 import {
+  dataSpan,
   isData,
   isHistory,
   isIdempotencyKey,
@@ -273,6 +274,7 @@ export class RaftSnapshots {
     let historyEnd = 0
     const rows: EngineRow[] = []
     let bytes = 0
+    let dataBytes = 0
     for await (const chunk of this.#files.chunks(replicaId)) {
       decoder.add(chunk)
       for (const row of readRows(chunk, descriptor)) rows.push(row)
@@ -283,6 +285,7 @@ export class RaftSnapshots {
         const batch = engine.batch()
         for (const [key, value] of rows.splice(0)) {
           batch.put(key, value)
+          if (isData(key)) dataBytes += key.length + value.length
           if (isHistory(key)) historyEnd = Math.max(historyEnd, readSupersededAt(value))
           if (isIdempotencyKey(key)) idempotency.onPut(0)
           const expiresAt = isData(key) ? expiryOfStored(value) : undefined
@@ -296,6 +299,7 @@ export class RaftSnapshots {
     if (!decoder.isComplete || head?.index !== appliedIndex) {
       throw new CordilleraError('CORRUPT', { detail: `the staged snapshot of replica ${replicaId} is incomplete` })
     }
+    engine.garbage?.onInstalled(dataSpan(descriptor), dataBytes)
     return { head, bytes: decoder.metadata, historyEnd }
   }
 
