@@ -16,7 +16,7 @@ import {
 export const ClusterSchema = Type.Object({
   clusterId: Type.String(),
   version: Type.String(),
-  nodeCount: Count,
+  nodeCount: Type.Integer({ ...Count, description: 'Includes nodes that are down, but not decommissioned ones.' }),
   processCount: Type.Optional(
     Type.Integer({ description: 'Only with `--processes`. `nodeCount` then counts each machine once.' }),
   ),
@@ -28,7 +28,7 @@ export const ClusterSchema = Type.Object({
 })
 export type ClusterInfo = Info<typeof ClusterSchema>
 
-const NODE_STATES = ['live', 'dead', 'draining', 'decommissioning', 'decommissioned'] as const
+const NODE_STATES = ['live', 'down', 'draining', 'decommissioning', 'decommissioned'] as const
 
 const CertificateSchema = Type.Object(
   {
@@ -76,7 +76,7 @@ export const NodeSchema = Type.Object({
   locality: Type.String(),
   weight: WeightSchema,
   state: Type.Enum([...NODE_STATES]),
-  silentSince: Type.Optional(Nullable(Type.String(), 'For a `dead` node: when any node last heard it (ISO 8601).')),
+  silentSince: Type.Optional(Nullable(Type.String(), 'For a `down` node: when any node last heard it (ISO 8601).')),
   replicas: Count,
   leaders: Count,
   bytes: Type.Number(),
@@ -112,7 +112,15 @@ export const RangeSchema = Type.Object({
   ),
   mixed: Type.Optional(Type.Boolean({ description: 'true if the range can also hold keys of other keyspaces.' })),
   start: Type.String(),
-  end: Nullable(Type.String(), 'Null: there is no upper bound.'),
+  end: Nullable(Type.String(), 'Null: there is no upper bound within `keyspace`. See `endKey`.'),
+  endKey: Type.Optional(
+    Type.String({
+      description:
+        'The upper bound if `end` is null, as a key of `endKeyspace`. Empty if the range ends between two keyspaces. Absent for the last range.',
+    }),
+  ),
+  endKeyspace: Type.Optional(Type.String()),
+  endSpread: Type.Optional(Type.Boolean({ description: 'true if `endKeyspace` is hash-partitioned.' })),
   encoding: Type.Optional(Type.String({ description: 'base64url if a bound is not UTF-8.' })),
   epoch: Type.Object({ version: Count, confVersion: Count }),
   leader: Type.Union([Count, Type.Null()]),

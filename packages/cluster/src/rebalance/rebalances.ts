@@ -4,6 +4,7 @@ import { schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { ClusterContext } from '../cluster-context.js'
 import { command } from '../driver/commands.js'
+import { commandsReported } from '../driver/commands-reported.js'
 import type { DriverReports } from '../driver/driver-reports.js'
 import type { PlacementDriver } from '../driver/placement-driver.js'
 import type { PlacementClient } from '../placement-client.js'
@@ -52,7 +53,7 @@ export class Rebalances {
     this.#progress = new Progress(clock)
     this.#copies = new RunningCopies(deps)
     calls.handle(STATUS, () => this.#answerStatus())
-    calls.handle(PLAN, (request) => this.#planner.plan(request))
+    calls.handle(PLAN, (request) => commandsReported(clock, driver).then(() => this.#planner.plan(request)))
     calls.handle(CHECK, (request) => this.#answerCheck(request))
     driver.onDone = ({ task }, range) => this.#progress.onDone(task, range, this.#outlooks.latest?.plan)
   }
@@ -90,7 +91,8 @@ export class Rebalances {
   }
 
   async #answerStatus(): Promise<RebalanceStatus> {
-    const { driver, driverReports } = this.#deps
+    const { clock, driver, driverReports } = this.#deps
+    await commandsReported(clock, driver)
     const nodesOnly = driver.term.picture({ hasRanges: false })
     const { settings } = nodesOnly
     const bottleneck = await driverReports.bottleneck(driver.term, nodesOnly)
@@ -107,7 +109,8 @@ export class Rebalances {
     const { settings, underWay } = nodesOnly
     const { plan, isBalanced } = await this.#outlooks.current(nodesOnly)
     const isCopying = underWay.some(({ rangeId }) => driver.term.operators.isCopying(`range ${rangeId}`))
-    const progress = this.#progress.report({ isBalanced, isCopying, isHeld: holdOf(settings) !== undefined })
+    const stepsLeft = plan.moves + plan.transfers
+    const progress = this.#progress.report({ isBalanced, stepsLeft, isCopying, isHeld: holdOf(settings) !== undefined })
     const { feasible, ...left } = plan
     return { balanced: isBalanced, ...left, ...progress }
   }

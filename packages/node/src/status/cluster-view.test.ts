@@ -102,7 +102,7 @@ describe('the cluster view', () => {
       healthy: false,
       health: 'Node 3 does not answer; Ranges 1, 2, 3, 4 and 5 have too few replicas',
     })
-    expect(describeNode(view, nodes[2]!)).toMatchObject({ state: 'dead', replicas: 5 })
+    expect(describeNode(view, nodes[2]!)).toMatchObject({ state: 'down', replicas: 5 })
     const range = describeRange(view, descriptors[1]!)
     expect(range).toMatchObject({ keyspace: 'default', start: '', end: '8', leader: 2, term: 3, readsPerSec: 1.23 })
     const lags = new Map(range.replicas.map(({ nodeId, lag, appliedIndex }) => [nodeId, [lag, appliedIndex]]))
@@ -119,6 +119,17 @@ describe('the cluster view', () => {
   it('marks the ranges that reach beyond their keyspace', () => {
     const mixed = descriptors.filter((descriptor) => describeRange(viewOf(), descriptor).mixed)
     expect(mixed.map(({ rangeId }) => rangeId)).toEqual([2, 5])
+  })
+
+  it.each([
+    ['other\x00m', ['m', 'other', false]],
+    ['default\x017', ['7', 'default', true]],
+    ['default\x01', ['', undefined, undefined]],
+    ['default\x02', ['', undefined, undefined]],
+    [null, [undefined, undefined, undefined]],
+  ])('says where a range ends that reaches to %j', (bound, expected) => {
+    const { end, endKey, endKeyspace, endSpread } = describeRange(viewOf(), { ...descriptors[4]!, end: bound })
+    expect([end, endKey, endKeyspace, endSpread]).toEqual([null, ...expected])
   })
 
   it('gives each range of the overview its own leader and lags', () => {
@@ -147,6 +158,23 @@ describe('the cluster view', () => {
     const view = { ...viewOf(...reports), descriptors: emptied }
     expect(clusterOf(view)).toMatchObject({ healthy: true, health: '2 nodes live, every range has a leader' })
     expect(describeNode(view, nodes[2]!).state).toBe('decommissioned')
+  })
+
+  it('takes the word of the driver, and no other, that a running node is decommissioned', () => {
+    const viewWith = (first: object) => viewOf({ ...reportOf(1, []), ...first }, reportOf(2, []), reportOf(3, []))
+    expect(clusterOf(viewWith({ driver: { decommissioned: [3] } })).nodeCount).toBe(2)
+    expect(clusterOf(viewWith({ decommissioned: [3] })).nodeCount).toBe(3)
+  })
+
+  it('advises starting a node, unless a recovery gave it up and no range needs it', () => {
+    function adviceOf(recoveredAgoMs: number, ...others: NodeReport[]) {
+      const view = viewOf({ ...reportOf(1, []), driver: { decommissioned: [], recoveredAgoMs } }, ...others)
+      const facts = Object.assign(new Facts(view, 1, 0), { downForMs: () => 60_000 })
+      return diagnose(facts).findings.find(({ code }) => code === 'NODE_DOWN')!.next
+    }
+    expect(adviceOf(1_000, reportOf(2, []))).toMatch(/^replace/)
+    expect(adviceOf(90_000, reportOf(2, []))).toMatch(/^start it/)
+    expect(adviceOf(1_000)).toMatch(/^start it/)
   })
 
   it('does not count draining or decommissioned nodes as live', () => {

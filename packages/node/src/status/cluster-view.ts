@@ -51,7 +51,7 @@ export function describeCluster(view: ClusterView, findings: readonly Finding[])
   return {
     clusterId: view.clusterId,
     version: view.version,
-    nodeCount: countMachines(view.registered),
+    nodeCount: countMachines(processes),
     ...(processes.length > countMachines(processes) && { processCount: processes.length }),
     rangeCount: view.descriptors.length,
     healthy: problems === undefined,
@@ -105,9 +105,10 @@ export function nodesIn(view: ClusterView, state: NodeState): NodeId[] {
 }
 
 function stateOf({ reports }: ClusterView, nodeId: NodeId): NodeState {
+  for (const { driver } of reports.values()) if (driver?.decommissioned.includes(nodeId)) return 'decommissioned'
   const report = reports.get(nodeId)
   if (report !== undefined) return MEMBERSHIPS.find((state) => state === report.membership) ?? 'live'
-  return [...reports.values()].some(({ decommissioned }) => decommissioned.includes(nodeId)) ? 'decommissioned' : 'dead'
+  return [...reports.values()].some(({ decommissioned }) => decommissioned.includes(nodeId)) ? 'decommissioned' : 'down'
 }
 
 const MEMBERSHIPS = ['draining', 'decommissioning', 'decommissioned'] as const satisfies readonly NodeState[]
@@ -188,17 +189,25 @@ export function unreportedSpans({ descriptors, reportOf }: ClusterView, span: Sp
     .map(({ start, end }) => ({ start: start || span.start, end: end ?? span.end }))
 }
 
+type Bounds = Pick<
+  RangeInfo,
+  'keyspace' | 'spread' | 'mixed' | 'start' | 'end' | 'endKey' | 'endKeyspace' | 'endSpread'
+>
+
 /** Strips the keyspace prefix. A range that spans several keyspaces is listed under the first. */
-function displayBounds(descriptor: Descriptor): Pick<RangeInfo, 'keyspace' | 'spread' | 'mixed' | 'start' | 'end'> {
+function displayBounds(descriptor: Descriptor): Bounds {
   const start = splitKeyspace(descriptor.start)
   const end = descriptor.end === null ? undefined : splitKeyspace(descriptor.end)
   const first = start ?? end
+  const endsInFirst = end !== undefined && end.keyspace === first?.keyspace && end.spread === first.spread
   return {
     keyspace: first?.keyspace ?? '',
     ...(first?.spread === true && { spread: true }),
     ...(first !== undefined && !isInOneKeyspace(descriptor) && { mixed: true }),
     start: start?.key ?? '',
-    end: end !== undefined && end.keyspace === first?.keyspace && end.spread === first.spread ? end.key : null,
+    end: endsInFirst ? end.key : null,
+    ...(!endsInFirst && descriptor.end !== null && { endKey: end?.key ?? '' }),
+    ...(!endsInFirst && end?.key && { endKeyspace: end.keyspace, endSpread: end.spread }),
   }
 }
 

@@ -6,7 +6,7 @@ import { defineCall, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { HealthContext } from '../health-context.js'
 import type { ReplicaCensus } from '../metrics/replica-census.js'
-import type { StoreSizes } from '../metrics/store-sizes.js'
+import { MEASURED_REPLICAS_MAX, type StoreSizes } from '../metrics/store-sizes.js'
 import type { NodeVitals } from '../vitals/node-vitals.js'
 import { type NodeReport, nodeReportSchema } from './admin.js'
 import { ALL_KEYS, type ClusterView, indexReports, unreportedSpans } from './cluster-view.js'
@@ -28,7 +28,6 @@ export interface NodeReportsDeps
     | 'finder'
     | 'oracle'
     | 'load'
-    | 'driver'
     | 'heartbeats'
     | 'upgrades'
     | 'backups'
@@ -53,9 +52,6 @@ const REPORT = defineCall({
   reply: nodeReportSchema,
 })
 
-/** A longer report uses the sizes that leaders have measured for their heartbeats. */
-const MEASURED_REPLICAS_MAX = 100
-
 /** Reports on this node, and collects the reports of all nodes that answer in time. */
 export class NodeReports {
   readonly #deps: NodeReportsDeps
@@ -66,18 +62,19 @@ export class NodeReports {
   }
 
   async #own(purpose: Purpose): Promise<NodeReport> {
-    const { identity, replicas, fsyncs, membership, driver, oracle, vitals, stateStore } = this.#deps
+    const { identity, replicas, fsyncs, membership, driverReports, oracle, vitals, stateStore } = this.#deps
     const { readsPerSec, writesPerSec } = this.#deps.requestRates()
     const disk = purpose === 'health' ? undefined : await this.#deps.sizes.measureUse()
     const ranges = await this.#ownRanges(purpose)
     const lacksSizes = purpose !== 'health' && ranges.bytes.includes(-1)
     const sizes = lacksSizes ? [(await stateStore.sizes.sizeOf(purpose)).bytes] : ranges.bytes
-    const placement = purpose === 'health' ? await this.#deps.driverReports.health() : undefined
+    const placement = purpose === 'health' ? await driverReports.health() : undefined
     return {
       nodeId: identity.nodeId,
       release: this.#deps.config.release.name,
       membership: membership(),
-      decommissioned: [...new Set([...driver.decommissioned(), ...vitals.decommissioned])],
+      decommissioned: [...vitals.decommissioned],
+      driver: driverReports.outcomes(),
       store: replicas.storeMonitor.report,
       bytes: sizes.reduce((sum, bytes) => sum + Math.max(0, bytes), 0),
       disk,
@@ -114,6 +111,7 @@ export class NodeReports {
     const asked = [...replicas.replicas()].filter(({ descriptor }) => spansOverlap(descriptor, span))
     const measured = new Map<Replica, number>()
     if (purpose !== 'health') {
+      // A long report uses the sizes that leaders have measured for their heartbeats.
       for (const replica of asked.length <= MEASURED_REPLICAS_MAX
         ? asked
         : asked.filter((one) => this.#lacksSize(one))) {
