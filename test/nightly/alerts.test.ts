@@ -20,6 +20,11 @@ const EXAMPLES: Record<string, { metric: string; firing: string[]; quiet: string
     firing: ['0+20x30'],
     quiet: ['0+5x30', '0x10 900x20'],
   },
+  CordilleraClientsRetrying: {
+    metric: 'cordillera_connect_retries_total',
+    firing: ['0+2000x30'],
+    quiet: ['0+100x30', '0x10 90000x20'],
+  },
   CordilleraRequestsSlow: {
     metric: 'cordillera_request_duration_seconds_bucket',
     firing: ['0+980x30'],
@@ -113,6 +118,7 @@ function ruleTest(alert: string, metric: string, values: string, fires: boolean)
     input_series:
       - { series: '${metric}{job="cordillera",instance="a"${bound}}', values: '${values}' }
       - { series: 'cordillera_requests_total{job="cordillera"}', values: '0+1000x30' }
+      - { series: 'cordillera_requests_total{job="cordillera",protocol="connect"}', values: '0+1000x30' }
       - { series: 'cordillera_request_duration_seconds_bucket{job="cordillera",le="1"}', values: '0+1000x30' }
       - { series: 'cordillera_request_duration_seconds_bucket{job="cordillera",le="+Inf"}', values: '0+1000x30' }
       - { series: 'cordillera_store_size_bytes{job="cordillera",instance="a"}', values: '${sizes}' }

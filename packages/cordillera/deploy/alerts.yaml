@@ -68,6 +68,18 @@ groups:
           summary: "More than 1 % of the {{ $labels.protocol }} requests fail"
           runbook_url: runbook.md#requests-fail
 
+      - alert: CordilleraClientsRetrying
+        # connect() retries until its deadline, so most of its failures are no error on any node.
+        expr: |
+          sum by (job) (rate(cordillera_connect_retries_total[5m]))
+          > sum by (job) (rate(cordillera_requests_total{protocol="connect"}[5m]))
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Nodes turn most attempts of connect() clients away"
+          runbook_url: runbook.md#clients-keep-retrying
+
       - alert: CordilleraRequestsSlow
         # Scans are left out, because their time depends on their size.
         expr: |

@@ -189,6 +189,7 @@ export class Heartbeats {
     const measured = this.#measured.get(descriptor.rangeId)
     // A range can wake for a write and quiesce again between two heartbeats.
     if (measured?.appliedIndex !== core.appliedIndex || this.#isOutdatedByFlush(measured)) return false
+    if (measured.isRough) return false
     return quiesced.descriptor === descriptor && quiesced.term === term && this.#loadOf(descriptor.rangeId) === 0
   }
 

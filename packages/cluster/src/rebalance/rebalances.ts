@@ -54,7 +54,7 @@ export class Rebalances {
     this.#copies = new RunningCopies(deps)
     calls.handle(STATUS, () => this.#answerStatus())
     calls.handle(PLAN, (request) => commandsReported(clock, driver).then(() => this.#planner.plan(request)))
-    calls.handle(CHECK, (request) => this.#answerCheck(request))
+    calls.handle(CHECK, (request) => commandsReported(clock, driver).then(() => this.#answerCheck(request)))
     driver.onDone = ({ task }, range) => this.#progress.onDone(task, range, this.#outlooks.latest?.plan)
   }
 

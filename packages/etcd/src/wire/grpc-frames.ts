@@ -1,4 +1,5 @@
 import { Buffer } from 'node:buffer'
+import { CordilleraError } from '@cordillera/base'
 import { EtcdError, Status } from '../errors.js'
 import { type MessageType, malformed } from './message-type.js'
 import { encode } from './protobuf.js'
@@ -75,7 +76,7 @@ export class FrameReader {
     if (length > this.#bytesMax) {
       // The same text as in etcd.
       const text = `grpc: received message larger than max (${length} vs. ${this.#bytesMax})`
-      throw new EtcdError(Status.RESOURCE_EXHAUSTED, text)
+      throw new EtcdError(Status.RESOURCE_EXHAUSTED, text, new CordilleraError('VALUE_TOO_LARGE'))
     }
     this.#listener.onLength?.(length)
   }

@@ -19,10 +19,12 @@ export class TrafficCopies {
   readonly #calls: Calls
   readonly #byNode = new Map<NodeId, Sample[]>()
   readonly #stepMs: number
+  readonly #keptMs: number
   #wasBusy = false
 
   constructor(calls: Calls, { stepMs, keptMs }: { stepMs: number; keptMs: number }) {
     this.#stepMs = stepMs
+    this.#keptMs = keptMs
     this.#calls = calls
     calls.handle(KEEP_COPY, (sample, from) => {
       const samples = this.#byNode.get(from) ?? []
@@ -36,6 +38,8 @@ export class TrafficCopies {
 
   /** Sends a sample of this node to the others. An idle node sends only its first empty one. */
   share(sample: Sample, nodes: readonly NodeId[]): void {
+    for (const [node, samples] of this.#byNode)
+      if (samples.at(-1)!.timeMs < sample.timeMs - this.#keptMs) this.#byNode.delete(node)
     if (!isBusy(sample) && !this.#wasBusy) return
     this.#wasBusy = isBusy(sample)
     for (const node of nodes) if (node !== this.#calls.self) void this.#calls.tryAsk(node, KEEP_COPY, sample)
@@ -48,8 +52,12 @@ export class TrafficCopies {
    */
   async complete(nodes: readonly NodeId[], replies: readonly (readonly Sample[] | undefined)[]): Promise<Sample[]> {
     const startsMs = replies.map((samples) => samples?.[0]?.timeMs ?? Infinity)
-    const keepers = new Set([this.#calls.self, nodes[startsMs.indexOf(Math.min(...startsMs))]!])
-    const copies = await Promise.all(Array.from(keepers, (node) => this.#calls.tryAsk(node, COPIES, null)))
+    const { self } = this.#calls
+    const oldestMs = Math.min(...startsMs)
+    // Nodes drop their oldest sample at different moments, and that is not worth a large reply.
+    const lacksPast = (startsMs[nodes.indexOf(self)] ?? Infinity) > oldestMs + this.#stepMs
+    const keepers = lacksPast ? [self, nodes[startsMs.indexOf(oldestMs)]!] : [self]
+    const copies = await Promise.all(keepers.map((node) => this.#calls.tryAsk(node, COPIES, null)))
     const originals = nodes.map((nodeId, i) => replies[i]?.map((sample) => ({ nodeId, sample })))
     const all = [...copies, ...originals].flatMap((list) => list ?? [])
     const unique = new Map(all.map(({ nodeId, sample }) => [`${nodeId} ${sample.timeMs}`, sample]))

@@ -1,6 +1,6 @@
 import type { Buffer } from 'node:buffer'
 import type { Socket } from 'node:net'
-import { type CallMemory, hasCode, outOfMemory, SMALL_BYTES, type Timer } from '@cordillera/base'
+import { badRequest, type CallMemory, hasCode, outOfMemory, SMALL_BYTES, type Timer } from '@cordillera/base'
 import {
   type Call,
   type CountBytes,
@@ -134,9 +134,7 @@ export class Exchange implements Call {
     } else connection.exempt ??= this
     connection.calls.add(this)
     if (head.timeoutMs === undefined || head.timeoutMs > TIMER_MS_MAX) return
-    this.#timer = clock.after(head.timeoutMs, () =>
-      this.end(new EtcdError(Status.DEADLINE_EXCEEDED, 'context deadline exceeded')),
-    )
+    this.#timer = clock.after(head.timeoutMs, () => this.end(deadlineExceeded()))
   }
 
   /** Holds memory for a request. Its bytes are already on their way, so this cannot wait. */
@@ -232,7 +230,8 @@ export class Exchange implements Call {
   }
 
   onClosed(): void {
-    if (!this.isEnded) this.#stop(undefined)
+    // A client's own deadline usually arrives as a cancellation.
+    if (!this.isEnded) this.#stop(deadlineExceeded())
     this.#sender.close()
     this.#connection.calls.delete(this)
     this.#release()
@@ -243,7 +242,13 @@ export class Exchange implements Call {
     if (this.isEnded) throw etcdError('timeout')
     const page = this.#transport.encodePage(kvs, restBytes, this.#onPageSent ? undefined : response)
     const timer = this.#deps.clock.after(PAGE_UNREAD_MS_MAX, () =>
-      this.end(new EtcdError(Status.DEADLINE_EXCEEDED, 'cordillera: the client stopped reading the list')),
+      this.end(
+        new EtcdError(
+          Status.DEADLINE_EXCEEDED,
+          'cordillera: the client stopped reading the list',
+          badRequest('unread list'),
+        ),
+      ),
     )
     await new Promise<void>((resolve) => {
       this.#onPageSent = resolve
@@ -286,6 +291,10 @@ export class Exchange implements Call {
     this.#lasting?.close()
     if (this.#connection.exempt === this) this.#connection.exempt = undefined
   }
+}
+
+function deadlineExceeded(): EtcdError {
+  return new EtcdError(Status.DEADLINE_EXCEEDED, 'context deadline exceeded')
 }
 
 /** Converts the header `grpc-timeout` to milliseconds. Throws INVALID_ARGUMENT. */

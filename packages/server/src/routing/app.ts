@@ -7,7 +7,7 @@ import {
   type RequestOperation,
   SMALL_BYTES,
 } from '@cordillera/base'
-import fastify, { type FastifyError, type FastifyInstance, type FastifyReply } from 'fastify'
+import fastify, { type FastifyError, type FastifyInstance, type FastifyReply, type FastifyRequest } from 'fastify'
 import { accessRoutes } from '../access/access-routes.js'
 import { clusterRoutes } from '../admin/cluster-routes.js'
 import { doctorRoute } from '../admin/doctor-route.js'
@@ -51,18 +51,21 @@ export function createApp(server: Server, { logger, meter, memoryOf }: ServerDep
     ajv: { customOptions: { removeAdditional: false, coerceTypes: true, useDefaults: false, allErrors: false } },
   })
   app.setErrorHandler(onError)
+  const count = (request: FastifyRequest, reply: FastifyReply): void => {
+    const operation = OPERATIONS[request.routeOptions.url ?? '']
+    if (operation !== undefined) meter.record('http', operation, reply.statusCode, reply.elapsedTime)
+  }
   app.addHook('onSend', async (request, reply, payload) => {
     // Answers with keys are buffers or streams, and their routes count them.
     if (typeof payload === 'string' && payload.length > SMALL_BYTES) {
       if (!closingWith(reply.raw, memoryOf(request.raw.socket, 'admin')).tryHold(payload.length)) throw outOfMemory()
     }
     reply.header('X-Content-Type-Options', 'nosniff')
+    // In an outage, clients hang up before the error comes. Their responses then never finish.
+    if (reply.raw.destroyed) count(request, reply)
     return payload
   })
-  app.addHook('onResponse', async (request, reply) => {
-    const operation = OPERATIONS[request.routeOptions.url ?? '']
-    if (operation !== undefined) meter.record('http', operation, reply.statusCode, reply.elapsedTime)
-  })
+  app.addHook('onResponse', async (request, reply) => count(request, reply))
   return app
 }
 
