@@ -5,7 +5,7 @@ import { connect } from 'node:http2'
 import { type AddressInfo, createServer } from 'node:net'
 import type { Readable, Writable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
-import { Budget, ManualClock, STALLED_CLIENT_MS, silentLogger } from '@cordillera/base'
+import { Budget, Deferred, ManualClock, STALLED_CLIENT_MS, silentLogger } from '@cordillera/base'
 import {
   decode,
   encode,
@@ -59,7 +59,7 @@ async function serve(protocol: string) {
     findRoute: (name) =>
       ({
         ...METHODS.range,
-        name: name.replace('/', ''),
+        name: name.replace('/', '').replace('range', 'Range'),
         audience: 'user',
         isStream: name.endsWith('stream'),
         answer: unary,
@@ -111,7 +111,8 @@ async function serve(protocol: string) {
     sent.write(bytes)
     await until(() => (sockets()[0]?.bytesRead ?? 0) >= wanted)
   }
-  return { clock, budget, answers: deps.etcdBudget.answers, grpc, unary, sockets, bytesOf, begin, call, write, warn }
+  const { answers } = deps.etcdBudget
+  return { clock, budget, answers, meter: shared.meter, grpc, unary, sockets, bytesOf, begin, call, write, warn }
 }
 
 /** A list of `pages` values of 1 MiB, which throws `failure` instead of its last page. */
@@ -133,6 +134,23 @@ function largeList(pages: number, failure?: Error) {
 }
 
 describe.each(['gRPC', 'JSON'])('over %s', (protocol) => {
+  it.each([
+    [100, 0],
+    [2_000, 1],
+  ])('a call that its client gives up after %i ms counts as %i errors', async (waitMs, errors) => {
+    const { clock, meter, unary, begin, bytesOf } = await serve(protocol)
+    const outage = new Deferred()
+    unary.mockImplementation(() => outage.promise.then(() => ({ kvs: [] })))
+    const { sent } = begin('range')
+    sent.end(bytesOf({}))
+    await until(() => unary.mock.calls.length > 0)
+    clock.advance(waitMs)
+    sent.destroy()
+    await until(() => meter.totals().reads > 0)
+    outage.resolve()
+    expect(meter.totals()).toMatchObject({ reads: 1, errors })
+  })
+
   it.each(['unary', 'stream'])('a slow, steady reader gets all of a %s answer', async (method) => {
     const { clock, call } = await serve(protocol)
     let bytes = 0

@@ -1,9 +1,10 @@
 import { Buffer } from 'node:buffer'
 import { once } from 'node:events'
 import { type IncomingMessage, request } from 'node:http'
+import { connect } from 'node:net'
 import type { RangesPage, ScanAnswer } from '@cordillera/api'
-import { CordilleraError } from '@cordillera/base'
-import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
+import { CordilleraError, Deferred } from '@cordillera/base'
+import { afterAll, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import { range } from '../testing/fake-node.js'
 import { type Answer, type Served, serveFake } from '../testing/http-client.js'
 
@@ -275,6 +276,21 @@ describe('paths and methods', () => {
 })
 
 describe('GET /metrics', () => {
+  it('counts the error of a scan whose client has hung up', async () => {
+    const fresh = await serveFake()
+    const outage = new Deferred<never>()
+    const scan = vi.spyOn(fresh.node.router, 'scan').mockReturnValue(outage.promise)
+    const socket = connect(fresh.port, '127.0.0.1')
+    socket.write('GET /v1/kv HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n')
+    await expect.poll(() => scan.mock.calls.length).toBe(1)
+    await once(socket.resetAndDestroy(), 'close')
+    // After this round trip, the server has seen the reset.
+    await fresh.get('/livez')
+    outage.reject(new CordilleraError('UNAVAILABLE'))
+    await expect.poll(() => fresh.server.metrics.requests.totals()).toMatchObject({ reads: 1, errors: 1 })
+    await fresh.close()
+  })
+
   it('reports syncs and requests by kind, but nothing per range', async () => {
     const fresh = await serveFake()
     fresh.server.metrics.onLogSync({ durationMs: 1.5 })

@@ -42,8 +42,16 @@ const OPERATIONS: Readonly<Record<string, RequestOperation>> = {
 
 /** Creates the fastify app, which serves everything except single keys. */
 export function createApp(server: Server, { logger, meter, memoryOf }: ServerDeps): FastifyInstance {
-  const onError = (error: FastifyError, _: unknown, reply: FastifyReply): void =>
-    sendProblem(reply.hijack().raw, problemOf(translateError(error, logger)))
+  const count = (request: FastifyRequest, reply: FastifyReply, status = reply.statusCode): void => {
+    const operation = OPERATIONS[request.routeOptions.url ?? '']
+    if (operation !== undefined) meter.record('http', operation, status, reply.elapsedTime)
+  }
+  const onError = (error: FastifyError, request: FastifyRequest, reply: FastifyReply): void => {
+    const problem = problemOf(translateError(error, logger))
+    // In an outage, clients hang up before the error comes. `onResponse` does not run then.
+    if (reply.raw.destroyed) count(request, reply, problem.status)
+    sendProblem(reply.hijack().raw, problem)
+  }
   const app = fastify({
     serverFactory: () => server,
     clientErrorHandler: answerUnparsable,
@@ -51,18 +59,12 @@ export function createApp(server: Server, { logger, meter, memoryOf }: ServerDep
     ajv: { customOptions: { removeAdditional: false, coerceTypes: true, useDefaults: false, allErrors: false } },
   })
   app.setErrorHandler(onError)
-  const count = (request: FastifyRequest, reply: FastifyReply): void => {
-    const operation = OPERATIONS[request.routeOptions.url ?? '']
-    if (operation !== undefined) meter.record('http', operation, reply.statusCode, reply.elapsedTime)
-  }
   app.addHook('onSend', async (request, reply, payload) => {
     // Answers with keys are buffers or streams, and their routes count them.
     if (typeof payload === 'string' && payload.length > SMALL_BYTES) {
       if (!closingWith(reply.raw, memoryOf(request.raw.socket, 'admin')).tryHold(payload.length)) throw outOfMemory()
     }
     reply.header('X-Content-Type-Options', 'nosniff')
-    // In an outage, clients hang up before the error comes. Their responses then never finish.
-    if (reply.raw.destroyed) count(request, reply)
     return payload
   })
   app.addHook('onResponse', async (request, reply) => count(request, reply))
