@@ -96,7 +96,7 @@ it('watches all buckets of a spread keyspace, but only one for a key', async () 
   expect(watches[1]!.plan.prefixes.map((prefix) => `${prefix}a`)).toEqual([spreadKey(keyspacePrefix('s', true), 'a')])
 })
 
-it('outlives the timeouts, is counted once at its start, and ends when the server closes', async () => {
+it('outlives the timeouts, never counts as a slow request, and ends when the server closes', async () => {
   await serve(() => 'wait', {
     headTimeoutMs: 200,
     stalledMs: 200,
@@ -104,13 +104,10 @@ it('outlives the timeouts, is counted once at its start, and ends when the serve
     sweepMs: 20,
   })
   const connection = await connect().until(({ received }) => received.includes('"events"'))
-  const counted = () => served.server.metrics.sample().filter(([name, value]) => name.includes('"watch"') && value > 0)
-  const before = counted()
   await sleep(testClock, 500)
   await served.server.close(600_000)
   expect((await connection.until(({ closed }) => closed)).received).toContain('the node is stopping')
-  expect(before).toHaveLength(3)
-  expect(counted()).toEqual(before)
+  expect(served.server.metrics.requests.totals()).toMatchObject({ reads: 0, errors: 0 })
 })
 
 it('leaves connections for other requests, and closes the watch of a client that has left', async () => {
