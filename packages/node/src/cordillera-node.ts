@@ -573,7 +573,7 @@ export class CordilleraNode {
     const replicas = this.#data.replicas
     const calls = this.#calls
     calls.handle(DRAINING, (_, from) => void replicas.leaderships.drainingNodes.add(from))
-    calls.handle(SYNC, () => this.sync())
+    if (isStandalone(this.#opened.config)) calls.handle(SYNC, () => this.sync())
     const welcome = (): Welcome => {
       const members = this.#members.servingAddresses()
       const hears = members

@@ -91,5 +91,5 @@ export const RANGES = defineCall({
 /** Asks a client to report its snapshots to the oracle now. A lost call only costs time. */
 export const REPORT_SNAPSHOTS = defineCall({ name: 'report-snapshots', request: v.null(), reply: schema.nothing })
 
-/** Makes the acknowledged writes durable, on a node that skips syncs. */
+/** Makes the acknowledged writes durable. Only a standalone node handles it. */
 export const SYNC = defineCall({ name: 'sync', request: v.null(), reply: schema.nothing, allowed: 'all-clients' })
