@@ -21,7 +21,7 @@ const EXAMPLES: Record<string, { metric: string; firing: string[]; quiet: string
     quiet: ['0+5x30', '0x10 900x20'],
   },
   CordilleraClientsRetrying: {
-    metric: 'cordillera_connect_retries_total',
+    metric: 'cordillera_request_retries_total',
     firing: ['0+2000x30'],
     quiet: ['0+100x30', '0x10 90000x20'],
   },

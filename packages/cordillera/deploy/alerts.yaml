@@ -71,7 +71,7 @@ groups:
       - alert: CordilleraClientsRetrying
         # connect() retries until its deadline, so most of its failures are no error on any node.
         expr: |
-          sum by (job) (rate(cordillera_connect_retries_total[5m]))
+          sum by (job) (rate(cordillera_request_retries_total[5m]))
           > sum by (job) (rate(cordillera_requests_total{protocol="connect"}[5m]))
         for: 10m
         labels:

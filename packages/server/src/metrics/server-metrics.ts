@@ -91,10 +91,10 @@ export class ServerMetrics {
         read: (name) => meter.errors(name),
       },
       {
-        name: 'connect_retries_total',
+        name: 'request_retries_total',
         type: 'counter',
         help: 'Requests that this node made a connect() client send again',
-        read: (name) => [[name, meter.retries]],
+        read: (name) => [[`${name}{protocol="connect"}`, meter.retries]],
       },
       {
         name: 'request_duration_seconds',
