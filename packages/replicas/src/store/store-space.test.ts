@@ -87,3 +87,13 @@ test('small changes in free space do not make the level flap', () => {
     ),
   )
 })
+
+test('a check between two measurements counts only what the admitted values do not explain', () => {
+  const space = new StoreSpace(100)
+  space.onMeasured(free(1_000), NOTHING)
+  space.onAdmitted(100)
+  space.onChecked(700, NOTHING)
+  expect([space.freeBytes, space.level]).toEqual([1_000, 'ample'])
+  space.onChecked(0, NOTHING)
+  expect([space.freeBytes, space.level]).toEqual([0, 'out'])
+})

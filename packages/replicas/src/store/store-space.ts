@@ -106,7 +106,9 @@ export class StoreSpace {
 
   /** Takes a look at the disk between two measurements. This never improves the level. */
   onChecked(freeBytes: number, needs: SpaceNeeds): void {
-    this.#measured = { ...this.#measured, freeBytes: Math.min(freeBytes, this.freeBytes) }
+    // The forecast already allows for this much of a decrease, which must not count twice.
+    if (freeBytes >= this.freeBytes - WRITES_OF_VALUE * this.#admittedBytes) return
+    this.#measured = { ...this.#measured, freeBytes }
     this.onAccepted(needs)
   }
 
