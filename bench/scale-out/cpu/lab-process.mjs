@@ -76,7 +76,7 @@ async function watchPlacement(cluster, clients, { afterSeconds, restSeconds }, s
   let changed = { layout: [], atSeconds: 0 }
   for (let atSeconds = STEP_SECONDS; atSeconds <= afterSeconds; atSeconds += STEP_SECONDS) {
     const step = await clients.measure(STEP_SECONDS)
-    const [layout, { bottleneck }] = await Promise.all([cluster.layout(), cluster.admin('GET', 'rebalance')])
+    const [layout, bottleneck] = await Promise.all([cluster.layout(), cluster.bottleneck()])
     sendStep({ name: `${atSeconds} s`, ...step, layout, remedy: bottleneck?.remedy })
     // Without a bottleneck, placement is still gathering evidence.
     const isAtWork = bottleneck === null || WORKING_REMEDIES.includes(bottleneck.remedy)
@@ -150,6 +150,16 @@ class Cluster {
   async layout() {
     const { ranges } = await this.admin('GET', 'ranges?limit=1000')
     return ranges.map(({ leader, replicas }) => `${leader}:${replicas.map(({ nodeId }) => nodeId).join('')}`)
+  }
+
+  /** A saturated node may not finish the status in time. Placement then counts as still at work. */
+  async bottleneck() {
+    try {
+      return (await this.admin('GET', 'rebalance')).bottleneck
+    } catch (error) {
+      if (error.name !== 'TimeoutError') throw error
+      return null
+    }
   }
 
   admin(method, path, body = {}) {
