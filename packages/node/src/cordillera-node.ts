@@ -649,8 +649,10 @@ export class CordilleraNode {
     const { lacking, writingForMs } = this.#opened.log.stats
     if (!isStandalone(this.#opened.config) || lacking !== 'space' || writingForMs < BLOCKED_READ_MS) return
     const detail = 'the disk is so full that only plain gets work. Free some space'
-    this.snapshots.failOpening(new CordilleraError('DISK_FULL', { detail }))
-    this.router.timeOutReads()
+    // A read that has only just begun may need nothing from the log.
+    const beforeMs = this.#opened.platform.clock.now() - SECOND_MS
+    this.snapshots.failOpening(new CordilleraError('DISK_FULL', { detail }), beforeMs)
+    this.router.timeOutReads(beforeMs)
   }
 
   #hurrySafePoint({ restsWhenIdle }: NodeConfig): void {

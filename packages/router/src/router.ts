@@ -291,9 +291,12 @@ export class Router {
     this.#options.ranges.close()
   }
 
-  /** Fails the pending reads, except for plain gets, as if they had reached their deadlines. */
-  timeOutReads(): void {
-    this.#dispatcher.timeOutReads()
+  /**
+   * Fails the reads that were queued before `beforeMs`, as if they had reached their deadlines.
+   * Plain gets are spared.
+   */
+  timeOutReads(beforeMs: number): void {
+    this.#dispatcher.timeOutReads(beforeMs)
   }
 
   #write(

@@ -40,8 +40,8 @@ export class Snapshots {
   /** New snapshots hold all keys until the next recount. That is cheaper, and most close sooner. */
   #oldest: Version = Number.POSITIVE_INFINITY
   #recountedAtMs = Number.NEGATIVE_INFINITY
-  /** Snapshots that are waiting for the oracle. */
-  readonly #opening = new Set<Done>()
+  /** Snapshots that are waiting for the oracle, with the time at which each began to wait. */
+  readonly #opening = new Map<Done, number>()
   /** The callers of {@link openShared} for which no request has been sent yet. */
   #sharing: Done[] | undefined
   #isStopped = false
@@ -131,10 +131,11 @@ export class Snapshots {
       }
       done(error, opened)
     }
+    const nowMs = this.#clock.now()
     const timer = Number.isFinite(deadlineMs)
-      ? this.#clock.after(Math.max(0, deadlineMs - this.#clock.now()), () => answer(noTimestamp(), 0))
+      ? this.#clock.after(Math.max(0, deadlineMs - nowMs), () => answer(noTimestamp(), 0))
       : undefined
-    this.#opening.add(answer)
+    this.#opening.set(answer, nowMs)
     if (this.#isStopped) this.stop()
     return answer
   }
@@ -156,9 +157,9 @@ export class Snapshots {
     this.failOpening(new CordilleraError('CLOSED'))
   }
 
-  /** Fails the calls that are waiting for the oracle now. */
-  failOpening(error: CordilleraError): void {
-    for (const answer of [...this.#opening]) answer(error, 0)
+  /** Fails the calls that are waiting for the oracle, or only those that began before `beforeMs`. */
+  failOpening(error: CordilleraError, beforeMs = Number.POSITIVE_INFINITY): void {
+    for (const [answer, sinceMs] of [...this.#opening]) if (sinceMs < beforeMs) answer(error, 0)
   }
 
   #use(at: Version, spans: Spans): void {

@@ -71,7 +71,15 @@ it('fails the reads that a waiting log holds up, and serves the others', async (
   const warning = vi.spyOn(process, 'emitWarning').mockReturnValue()
   const full = Object.assign(new Error('full'), { code: 'ENOSPC', syscall: 'write' })
   vi.spyOn(Object.getPrototypeOf(file), 'writeThrough').mockRejectedValue(full)
-  await expect.poll(() => codeOf(db.keys().all())).toBe('DISK_FULL')
+  // Scans work until the oracle has used up its reserved time. One of them is always under way, so
+  // the node must not mistake it for one that is held up.
+  let scan: { code: string; tookMs: number }
+  do {
+    const startedMs = performance.now()
+    scan = { code: await codeOf(db.keys().all()), tookMs: performance.now() - startedMs }
+  } while (scan.code === 'ok')
+  expect(scan.code).toBe('DISK_FULL')
+  expect(scan.tookMs).toBeGreaterThanOrEqual(1_000)
   const calls = [db.get('expiring'), db.put('new', '1'), db.get('key')]
   expect(await Promise.all(calls.map(codeOf))).toEqual(['UNAVAILABLE', 'DISK_FULL', 'ok'])
   expect(warning.mock.calls[0]![0]).toContain('its disk is full')

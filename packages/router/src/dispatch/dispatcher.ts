@@ -274,8 +274,9 @@ export class Dispatcher implements PageSource {
   }
 
   /** See `Router.timeOutReads`. */
-  timeOutReads(): void {
-    for (const batch of [...this.#unfinished]) if (batch.kind !== 'write') this.#expire(batch, Number.POSITIVE_INFINITY)
+  timeOutReads(beforeMs: number): void {
+    for (const batch of [...this.#unfinished])
+      if (batch.kind !== 'write' && batch.queuedAtMs < beforeMs) this.#expire(batch, Number.POSITIVE_INFINITY)
   }
 
   // --- routing ---
