@@ -16,7 +16,7 @@ import { readFlags } from './support/flags.mjs'
  * adds capacity although all share one machine. With `--cpu`, each has a CPU quota instead. Needs
  * root and iproute2.
  *
- * Each case leaves a record, and `--publish` writes records into the documents.
+ * Each case leaves a record, and `--publish` writes records into the page of results.
  */
 const OPTIONS = {
   cases: { help: 'what to run', listOf: Object.keys(CASES), default: 'put' },
@@ -33,7 +33,7 @@ const OPTIONS = {
   'in-memory': { help: 'keep the data off the disk', default: false },
   settings: { help: 'settings of the cluster, as JSON' },
 }
-const PUBLISH = { publish: { help: 'write records into the documents, and draw the chart', default: false } }
+const PUBLISH = { publish: { help: 'write records into the page of results', default: false } }
 const CPU = { cpu: { help: 'limit CPU time instead of links; add --help for its options', default: false } }
 
 const LAB_PROCESS = new URL('scale-out/lab-process.mjs', import.meta.url)

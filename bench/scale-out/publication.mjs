@@ -1,18 +1,12 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { CASES, FIRST_NODES } from './cases.mjs'
-import { CHART_TITLE, drawChart } from './chart.mjs'
 import { figuresOf, VERDICTS } from './figures.mjs'
-import { describePlan, formatRate, percent } from './report.mjs'
+import { formatRate, percent } from './report.mjs'
 
-/** Derives the published table, chart and caption from records. Paths start at {@link ROOT}. */
+/** Derives the published table from records. Paths start at {@link ROOT}. */
 export const ROOT = new URL('../../', import.meta.url)
 const RECORDS_PATH = 'bench/results/scale-out.jsonl'
-const CHART_PATH = 'bench/results/scale-out.svg'
-/** The chart has a panel for puts and one for gets. Each shows the first case that is published. */
-const PANELS = [
-  ['put-9', 'put'],
-  ['get-9', 'get'],
-]
+const PAGE_PATH = 'bench/RESULTS.md'
 const GENERATED_BLOCK = /(<!-- scale-out: generated -->\n).*?(<!-- scale-out: end -->)/s
 const COLUMNS_MAX = 100
 
@@ -33,20 +27,14 @@ export function publishedRecords() {
 export function publicationOf(allRecords, read = readProjectFile) {
   const byName = new Map(allRecords.map((record) => [record.plan.name, record]))
   const records = Object.keys(CASES).flatMap((name) => byName.get(name) ?? [])
-  const charted = PANELS.flatMap((names) => byName.get(names.find((name) => byName.has(name))) ?? [])
   for (const record of records) {
-    const reason = whyUnfit(record) ?? (charted.includes(record) ? whyNotCharted(record, charted[0]) : undefined)
+    const reason = whyUnfit(record)
     if (reason !== undefined) throw new Error(`Cannot publish "${record.plan.name}": ${reason}. Run it again.`)
   }
-  const pageWith = (path, block) => read(path).replace(GENERATED_BLOCK, (_, start, end) => start + block + end)
+  const block = records.length > 0 ? `${table(records)}\n\n${describeRuns(records)}` : 'No figures are published yet.'
   return {
-    'README.md': pageWith('README.md', charted.length > 0 ? chartWithCaption(charted) : ''),
-    'bench/RESULTS.md': pageWith(
-      'bench/RESULTS.md',
-      records.length > 0 ? table(records) : 'No figures are published yet.\n',
-    ),
+    [PAGE_PATH]: read(PAGE_PATH).replace(GENERATED_BLOCK, (_, start, end) => `${start}${block}\n${end}`),
     ...(records.length > 0 && { [RECORDS_PATH]: records.map((record) => `${JSON.stringify(record)}\n`).join('') }),
-    ...(charted.length > 0 && { [CHART_PATH]: drawChart(charted) }),
   }
 }
 
@@ -57,30 +45,12 @@ function whyUnfit(record) {
   return etcdFailed > 0 ? 'requests to etcd failed' : undefined
 }
 
-/** Checks each claim of the caption. */
-function whyNotCharted(record, first) {
-  const { verdict, failed, etcdAfter } = figuresOf(record)
-  if (verdict !== VERDICTS.links) return verdict
-  if (failed > 0) return 'requests failed'
-  if (etcdAfter === undefined) return 'the chart needs etcd'
-  if (Object.keys(record.plan.settings).length > 0) return 'the chart needs default settings'
-  return record.plan.linksMbit[0] === first.plan.linksMbit[0] ? undefined : 'the panels of the chart need equal links'
-}
-
-function chartWithCaption(records) {
-  const dataMiB = Math.max(...records.map(({ plan }) => Math.round((plan.keyCount * plan.valueBytes) / 2 ** 20)))
-  const caption = `**Adding nodes helps,** here under load, with default settings and no failed request.
-    All nodes ran on one machine, and their links were the limit. So this run, on ${dataMiB} MiB of data,
-    says nothing about added cores or disks. The dashed line is the most that the links can carry.
-    etcd copies every put to all members, and each member can serve gets.`
-  return `![${CHART_TITLE}](${CHART_PATH})\n\n${wrap(caption)}\n[More cases](bench/RESULTS.md#growing-under-load) have the method, and the results that are worse.\n`
-}
-
 function table(records) {
   const titles = [
     'case',
     `${FIRST_NODES} nodes, per second`,
     'grown',
+    'against three nodes',
     'of the limit',
     '80 % of it after',
     'slowest step',
@@ -94,6 +64,7 @@ function table(records) {
       `\`${record.plan.name}\``,
       formatRate(before.perSec),
       formatRate(after.perSec),
+      (after.perSec / before.perSec).toFixed(1),
       `${percent(after.perSec / after.limit)} %`,
       secondsToNearLimit === undefined ? 'never' : `${secondsToNearLimit} s`,
       formatRate(lowestPerSec),
@@ -101,24 +72,35 @@ function table(records) {
       ...[etcdBefore, etcdAfter].map((phase) => (phase === undefined ? '' : formatRate(phase.perSec))),
     ]
   })
-  const lines = [titles, titles.map(() => '---'), ...rows].map((cells) => `| ${cells.join(' | ')} |`)
-  return `${lines.join('\n')}\n\n${records.map(describeRun).join('\n')}\n`
+  return [titles, titles.map(() => '---'), ...rows].map((cells) => `| ${cells.join(' | ')} |`).join('\n')
 }
 
-function describeRun(record) {
-  const { plan, commit } = record
-  const { verdict, after } = figuresOf(record)
-  const words = `- \`${plan.name}\`: ${describePlan(plan)}. One run of ${plan.beforeSeconds} s before the join and
-    ${plan.afterSeconds} s after it${plan.isInMemory ? ', with the data in memory' : ''}, at commit ${commit}.
-    Verdict: ${verdict}. A thread waited up to ${percent(after.waited)} % of the time for a core.`
-  return wrap(words, '  ')
+/** One paragraph for all runs. Where they differ, it lists each value. */
+function describeRuns(records) {
+  const each = (valueIn) => [...new Set(records.map(valueIn))].join(' or ')
+  const waited = Math.max(...records.map((record) => figuresOf(record).after.waited))
+  const namesWhere = (holds) =>
+    records
+      .filter(holds)
+      .map(({ plan }) => `\`${plan.name}\``)
+      .join(', ')
+  const idle = namesWhere((record) => figuresOf(record).verdict === VERDICTS.idle)
+  const inMemory = namesWhere(({ plan }) => plan.isInMemory)
+  const sentences = [
+    `Each row is one run at commit ${each(({ commit }) => commit)}, with`,
+    `${each(({ plan }) => plan.beforeSeconds)} s before the join and ${each(({ plan }) => plan.afterSeconds)} s after it.`,
+    `The links had ${each(({ plan }) => plan.linksMbit[0])} Mbit/s, and were the limit in every run${idle && ` but ${idle}`}.`,
+    `A thread waited for a core at most ${percent(waited)} % of the time.`,
+    inMemory && `The data was in memory for ${inMemory}.`,
+  ]
+  return wrap(sentences.join(' ').trim())
 }
 
-function wrap(words, indent = '') {
+function wrap(words) {
   const [first, ...rest] = words.split(/\s+/)
   const lines = [first]
   for (const word of rest) {
-    if (lines.at(-1).length + 1 + word.length > COLUMNS_MAX) lines.push(indent + word)
+    if (lines.at(-1).length + 1 + word.length > COLUMNS_MAX) lines.push(word)
     else lines.push(`${lines.pop()} ${word}`)
   }
   return lines.join('\n')

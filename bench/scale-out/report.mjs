@@ -4,7 +4,7 @@ import { failuresIn, figuresOf, verdictOf } from './figures.mjs'
 
 export const percent = (share) => Math.round(100 * share)
 export const formatRate = (perSec) => Math.round(perSec).toLocaleString('en-US')
-export const formatBytes = (bytes) => (bytes % 1_024 === 0 ? `${bytes / 1_024} KiB` : `${bytes} bytes`)
+const formatBytes = (bytes) => (bytes % 1_024 === 0 ? `${bytes / 1_024} KiB` : `${bytes} bytes`)
 
 export function describePlan({ operation, valueBytes, via, keys, inFlight, nodes, linksMbit, settings }) {
   return [

@@ -33,6 +33,12 @@ test('the page of results names no other command', () => {
   expect([...COMMANDS, 'results']).toEqual(expect.arrayContaining(commandsIn('bench/RESULTS.md')))
 })
 
-test('the table, chart and caption of scale-out follow from its records', () => {
+test('the table of scale-out follows from its records', () => {
   for (const [path, text] of Object.entries(publicationOf(publishedRecords()))) expect(read(path), path).toBe(text)
+})
+
+test("the README's ratios of scaling are those of the page of results", () => {
+  const ratios = matchesIn('README.md', /(\| \d\.\d \| \d+ % \|)/g)
+  expect(ratios.length).toBeGreaterThan(0)
+  for (const ratio of ratios) expect(read('bench/RESULTS.md')).toContain(ratio)
 })
