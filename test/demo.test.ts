@@ -17,7 +17,8 @@ test('the commands that the demo prints work, and Ctrl-C stops all nodes', async
   expect(urls.length).toBe(3)
 
   expect(await (await fetch(`${demo.url}/v1/kv/hello`)).text()).toBe('world')
-  expect(await (await fetch(`${demo.url}/v1/admin/settings`)).json()).toMatchObject({ rangeSplitEagerly: true })
+  // A first load test must show the speed of the engine, so the demo changes no setting.
+  expect(await (await fetch(`${demo.url}/v1/admin/settings`)).json()).toMatchObject({ rangeSplitEagerly: false })
 
   const etcd = /etcdctl --endpoints (\S+)/.exec(demo.printed())![1]
   expect(await (await fetch(`http://${etcd}/version`)).json()).toHaveProperty('etcdserver')

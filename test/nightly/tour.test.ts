@@ -82,9 +82,10 @@ test('the console port names the dead nodes without a majority, and starts them 
   expect(await demo.interrupt()).toBe(0)
 })
 
-test('under autocannon, every node gets to lead writes, and no request fails', { timeout: 300_000 }, async () => {
+test('with eager splits under autocannon, all nodes lead and no put fails', { timeout: 300_000 }, async () => {
   const demo = await startDemo(await demoFlags(4))
   const { url } = demo
+  await fetch(`${url}/v1/admin/settings`, { method: 'PUT', body: JSON.stringify({ rangeSplitEagerly: true }) })
   const args = /npx autocannon (.*)/.exec(demo.printed())![1]!.replaceAll("'", '').split(' ')
   const load = spawn(process.execPath, [createRequire(import.meta.url).resolve('autocannon'), '--json', ...args])
   afterTest(() => void load.kill('SIGKILL'))

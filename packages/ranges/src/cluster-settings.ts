@@ -59,7 +59,7 @@ export const CLUSTER_SETTINGS = {
     type: 'boolean',
     default: false,
     description:
-      'Split ranges above rangeSplitLoadPerSec until each node can lead a part, and balance only the load of leaders. This can cost speed. The demo turns this on.',
+      'Split ranges above rangeSplitLoadPerSec until each node can lead a part, and balance only the load of leaders. This shows splits on one machine, but it can cost speed.',
   },
   deadNodeAfterMs: {
     type: 'integer',

@@ -6,7 +6,7 @@ import { type demoSettings, invalidConfig, makeDirectory, type SettingValues } f
 import type { CommandIo } from '../command-context.js'
 import { COMMAND_SCRIPT } from '../package-files.js'
 import { chooseEtcdPort, DemoCluster, HOST, NODES_MAX } from './demo-cluster.js'
-import { DemoLoad, persist } from './demo-load.js'
+import { DemoLoad } from './demo-load.js'
 import type { DemoNode } from './demo-node.js'
 import { DemoServer } from './demo-server.js'
 import { Tour } from './tour.js'
@@ -45,7 +45,6 @@ export async function runDemo(settings: SettingValues<typeof demoSettings>, io: 
     if (ending.signal.aborted) return
     isReady = true
     await tour.restoreSettings()
-    if (found === 0) await splitEagerly(cluster, ending.signal)
     const url = `http://${HOST}:${port}/console/`
     io.out(welcome(cluster.nodes, root, url, etcdPort))
     if (settings.open) openBrowser(url, io)
@@ -67,14 +66,6 @@ async function countNodes(root: string, wanted: number | undefined): Promise<num
     )
   }
   return found
-}
-
-/** On one machine no split for load pays, so placement would never show one. */
-async function splitEagerly(cluster: DemoCluster, signal: AbortSignal): Promise<void> {
-  const request = { method: 'PUT', body: { rangeSplitEagerly: true }, signal }
-  await persist(signal, () => cluster.send('/v1/admin/settings', request)).catch((error) => {
-    if (!signal.aborted) throw error
-  })
 }
 
 /** A second signal kills the nodes. */
@@ -129,7 +120,7 @@ Try:
 The nodes also serve the etcd API, from port ${etcdPort} upward:
   etcdctl --endpoints ${HOST}:${etcdPort} put hello world
 
-Watch a busy range split in the console. All nodes share this machine, so it gains no speed:
+Run a load test, and watch it in the console:
   npx autocannon -c 64 -d 120 -m PUT -b world -I ${quoted(`${first}/v1/kv/[<id>].txt`)}
 
 Kill a node (${kill} ${nodes.at(-1)?.pid}) and try again. It restarts after a moment. Ctrl-C stops all nodes.
