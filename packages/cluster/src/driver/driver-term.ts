@@ -46,7 +46,7 @@ import { inheritMembership, Memberships } from '../tables/memberships.js'
 import type { ClusterMembers } from '../tables/node-registry.js'
 import { Contacts } from './contacts.js'
 import { DecisionPace, PAUSE_MS_PER_RANGE } from './decision-pace.js'
-import { isInPicture, operatorOf } from './operators-in-picture.js'
+import { hasLearnerOf, isInPicture, operatorOf } from './operators-in-picture.js'
 import type { Outages } from './outages.js'
 
 export interface PlacementDriverDeps {
@@ -418,7 +418,10 @@ export class DriverTerm {
       if (isNodeTask(task) || task.kind === 'recover') continue
       // A transfer that an outage has ended needs no back-off, because the node's grace period is one.
       const target = task.kind === 'transfer-leader' ? contacts[nodeIds.indexOf(task.nodeId)] : undefined
-      if (state !== 'running' && state !== 'done' && target && wasDownSince(target, nowMs - BACK_OFF_MS)) continue
+      const isGivenUp = state !== 'running' && state !== 'done'
+      if (isGivenUp && target && wasDownSince(target, nowMs - BACK_OFF_MS)) continue
+      // The rules first remove the learner that a move has left behind. Then the back-off applies.
+      if (isGivenUp && hasLearnerOf(task, this.#index)) continue
       // Do not wait for an effect that a later operator may have undone.
       const isOver = state === 'done' && (!isLast || isInPicture(task, this.#index))
       if (!isOver) underWay.set(task.rangeId, operatorOf(task, this.#index))

@@ -16,6 +16,13 @@ export function isInPicture(task: PlacementTask, index: ClusterIndex): boolean {
   return isAdded && isGone && (task.leads !== true || range?.leader === task.add)
 }
 
+/** True if the task adds a replica, and the reports show it as a learner. */
+export function hasLearnerOf(task: PlacementTask, index: ClusterIndex): boolean {
+  if (task.kind !== 'change-replicas') return false
+  const places = index.get(task.rangeId)?.descriptor.replicas ?? []
+  return places.some(({ nodeId, type }) => nodeId === task.add && type === 'learner')
+}
+
 /** Converts a task to the form that the rules use. */
 export function operatorOf(task: PlacementTask, index: ClusterIndex): Operator {
   const { rangeId } = task

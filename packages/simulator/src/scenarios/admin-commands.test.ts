@@ -117,6 +117,25 @@ describe('an operator that waits for a node that is down', () => {
 })
 
 describe('a move', () => {
+  it('loses its learner soon after it is cancelled, without waiting for the back-off', async () => {
+    await settle(placement().setSettings({ balanceTolerance: 1_000 }))
+    const { ranges } = await settle(cluster.machines[0]!.node!.ranges({}))
+    const { rangeId, replicas, leader } = ranges.find((range) => range.rangeId === 2)!
+    const remove = replicas.find(({ nodeId }) => nodeId !== leader)!.nodeId
+    const leading = cluster.machines.find(({ node }) => node!.identity.nodeId === leader)!
+    const target = cluster.machines.find(({ descriptors }) => descriptors.every((one) => one.rangeId !== rangeId))!
+    const add = target.node!.identity.nodeId
+    const hasLearner = () =>
+      leading.descriptors.find((one) => one.rangeId === rangeId)!.replicas.some(({ type }) => type === 'learner')
+    target.crash('killed')
+    await cluster.clock.run(10_000)
+    const admin = leading.node!.placement
+    const { operatorId } = await settle(admin.startOperator({ kind: 'change-replicas', rangeId, add, remove }))
+    expect(await cluster.clock.runUntil(hasLearner, 5_000)).toBe(true)
+    await settle(admin.cancelOperator(operatorId))
+    expect(await cluster.clock.runUntil(() => !hasLearner(), 15_000)).toBe(true)
+  })
+
   it('fails if a repair replaces its source meanwhile', async () => {
     await settle(placement().setSettings({ placementEnabled: false }))
     const { ranges } = await settle(cluster.machines[0]!.node!.ranges({}))
