@@ -103,7 +103,7 @@ function* checkRelativeImport(file, specifier, at) {
   if (!/\.(?:js|json)$/.test(specifier)) {
     yield { rule: 'import-path', at, detail: `${specifier} must end in .js` }
   }
-  if (!file.isTest && /(?:\/testing\/|\.test\.js$|\.bench\.js$)/.test(target)) {
+  if (!file.isTest && /(?:\/testing\/|\.test\.js$)/.test(target)) {
     yield { rule: 'import-test', at, detail: `${specifier} is for tests and does not ship` }
   }
 }

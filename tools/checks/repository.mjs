@@ -41,9 +41,9 @@ function readSources(dir, label) {
     .map(({ path, full }) => ({ path, text: readFileSync(full, 'utf8'), isTest: isTest(path) }))
 }
 
-/** Tests, benchmarks and their support code are not published. */
+/** Tests and their support code are not published. */
 function isTest(path) {
-  return /\.(?:test|bench)\.(?:ts|tsx|mjs)$/.test(path) || path.includes('/testing/') || path.startsWith('test/')
+  return /\.test\.(?:ts|tsx|mjs)$/.test(path) || path.includes('/testing/') || path.startsWith('test/')
 }
 
 function readJson(path) {

@@ -59,7 +59,7 @@ export default defineConfig({
     // `npm run nightly -- coverage` turns this on. Code that only runs in child processes is not counted.
     coverage: {
       include: ['packages/*/src/**/*.ts'],
-      exclude: ['packages/{console,consensus-lab}/**', '**/testing/**', '**/*.{bench,d}.ts'],
+      exclude: ['packages/{console,consensus-lab}/**', '**/testing/**', '**/*.d.ts'],
       reporter: ['text-summary', 'html', 'json'],
       reportOnFailure: true,
     },
