@@ -15,11 +15,6 @@ export interface RouterStats {
   readRequests: number
   /** Retried requests. */
   retries: number
-  // Failed operations, by error code.
-  overloaded: number
-  diskFull: number
-  unavailable: number
-  outcomeUnknown: number
 }
 
 export function newRouterStats(): RouterStats {
@@ -33,10 +28,6 @@ export function newRouterStats(): RouterStats {
     writeRequests: 0,
     readRequests: 0,
     retries: 0,
-    overloaded: 0,
-    diskFull: 0,
-    unavailable: 0,
-    outcomeUnknown: 0,
   }
 }
 

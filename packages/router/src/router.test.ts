@@ -85,9 +85,14 @@ describe('batching', () => {
 
   test('an operation that is started from the callback of a timeout is counted once', () => {
     const s = setUp({}, [])
-    s.router.get('a', s.clock.now() + 100, () => s.get('b', s.clock.now() + 100))
+    const answers: unknown[] = []
+    s.router.get('a', s.clock.now() + 100, (first) => {
+      answers.push(first)
+      s.router.get('b', s.clock.now() + 100, (second) => answers.push(second))
+    })
     s.clock.advance(500)
-    expect(s.router.stats).toMatchObject({ operationsWaiting: 0, unavailable: 2 })
+    expect(answers).toMatchObject([{ code: 'UNAVAILABLE' }, { code: 'UNAVAILABLE' }])
+    expect(s.router.stats.operationsWaiting).toBe(0)
   })
 
   test('a request is bounded in operations and in bytes', () => {
@@ -391,7 +396,7 @@ describe('finding the leader', () => {
     s.clock.turn()
     s.calls.last.reply(written(s.calls.last.request))
     expect(again).toHaveLength(1)
-    expect(s.router.stats).toMatchObject({ operationsWaiting: 0, operationBytesWaiting: 0, diskFull: 3 })
+    expect(s.router.stats).toMatchObject({ operationsWaiting: 0, operationBytesWaiting: 0 })
   })
 
   test('deletes fail at once if the full range refuses them too', () => {
@@ -598,7 +603,7 @@ describe('outcomes', () => {
     s.clock.advance(10_000)
     expect(answers.map(codeOf)).toEqual(['OUTCOME_UNKNOWN', 'OUTCOME_UNKNOWN'])
     expect(codeOf(later)).toBe('UNAVAILABLE')
-    expect(s.router.stats).toMatchObject({ operationsWaiting: 0, outcomeUnknown: 2, unavailable: 1 })
+    expect(s.router.stats.operationsWaiting).toBe(0)
   })
 
   test('an unknown outcome survives a split and does not spread to fresh writes', () => {
@@ -642,7 +647,7 @@ describe('outcomes', () => {
     s.put('c')
     s.clock.turn()
     expect(decodeWriteBlock((s.calls.last.request as WriteRequest).block).sentAfter).toBe(81)
-    expect(s.router.stats).toMatchObject({ operationsWaiting: 1, outcomeUnknown: 0 })
+    expect(s.router.stats.operationsWaiting).toBe(1)
   })
 
   test('the sum of an add is not taken for a timestamp, which would let an evicted retry run again', () => {
@@ -743,7 +748,7 @@ describe('outcomes', () => {
     s.calls.sent[1]!.reply(written(s.calls.sent[1]!.request))
     expect(late).toEqual([1])
     expect(early).toHaveLength(1)
-    expect(s.router.stats).toMatchObject({ operationsWaiting: 0, operationBytesWaiting: 0, outcomeUnknown: 1 })
+    expect(s.router.stats).toMatchObject({ operationsWaiting: 0, operationBytesWaiting: 0 })
   })
 
   test('a write that times out in the queue is UNAVAILABLE and is never sent again', () => {
@@ -1273,7 +1278,7 @@ describe('a flood of large reads', () => {
       if (end === 'its reply arrives') s.calls.sent[0]!.reply({ kind: 'values', values: [large] })
       s.clock.advance(end === 'its reply arrives' ? 0 : 1_000)
       expect(sentKeys()).toEqual(['early', 'late'])
-      expect(s.router.stats).toMatchObject({ operationsWaiting: 0, operationBytesWaiting: 4, unavailable: 1 })
+      expect(s.router.stats).toMatchObject({ operationsWaiting: 0, operationBytesWaiting: 4 })
     },
   )
 

@@ -309,7 +309,6 @@ export class Router {
   ): void {
     const route = this.#dispatcher.routeOf(key)
     if (route.full !== undefined && hasValue(value) && this.#options.clock.now() < route.full.untilMs) {
-      this.stats.diskFull++
       this.admission.onAnswered(1)
       done(diskFull(route.full.refusal, route), 0)
     } else {

@@ -102,7 +102,10 @@ test('writes that wait for a lock do not count against their range', () => {
 
 test.each([{ operationsMax: 2 }, { operationBytesMax: 4 }])('renewals have room beyond %o', (limits) => {
   const { router, put, calls, clock } = setUp(limits)
-  const refused = () => (['write', 'stale', 'renewal'] as const).filter((kind) => router.admission.tryAdmit('a', kind))
+  const refused = () =>
+    (['write', 'stale', 'renewal'] as const).filter(
+      (kind) => router.admission.tryAdmit('a', kind)?.code === 'OVERLOADED',
+    )
   const answers = [put('a')]
   expect(refused()).toEqual([])
   answers.push(put('a'))
@@ -113,7 +116,7 @@ test.each([{ operationsMax: 2 }, { operationBytesMax: 4 }])('renewals have room 
   answers.push(put('a'))
   calls.script = (_, request) => success(request)
   clock.turn()
-  expect([answers.flat(), refused(), router.stats.overloaded]).toEqual([[1, 1, 1, 1, 1], [], 5])
+  expect([answers.flat(), refused()]).toEqual([[1, 1, 1, 1, 1], []])
 })
 
 test('the parts of a call take no room from other calls, but delay a drain', async () => {

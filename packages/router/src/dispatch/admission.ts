@@ -140,7 +140,6 @@ export class Admission {
   }
 
   #refuse(rangeId: RangeId | undefined): CordilleraError {
-    this.#deps.stats.overloaded++
     let refusal = this.#refusals.get(rangeId)
     if (refusal === undefined) {
       const detail = `too many calls are waiting ${rangeId ? `for range ${rangeId}` : 'on this node'}; try again later`

@@ -547,7 +547,6 @@ export class Dispatcher implements PageSource {
 
   /** Fails the operations that a final refusal applies to, and returns their number. */
   #failRefused(batch: AnyBatch, refusal: RefusedReply): number {
-    const { clock, stats } = this.#deps
     if (refusal.reason === 'snapshot-expired') return batch.fail(snapshotExpired(), () => true)
     if (refusal.reason === 'unauthenticated') return batch.fail(denied(refusal, batch), () => true)
     if (refusal.reason === 'forbidden' || refusal.reason === 'memory-full' || refusal.reason === 'value-too-large') {
@@ -555,10 +554,8 @@ export class Dispatcher implements PageSource {
       return batch.fail(denied(refusal, batch), (row) => rows.has(row))
     }
     if (refusal.reason === 'disk-full') {
-      batch.route.full = { untilMs: clock.now() + DISK_FULL_MS, refusal }
-      const failed = batch.kind === 'write' ? batch.failValues(diskFull(refusal, batch.route)) : 0
-      stats.diskFull += failed
-      return failed
+      batch.route.full = { untilMs: this.#deps.clock.now() + DISK_FULL_MS, refusal }
+      return batch.kind === 'write' ? batch.failValues(diskFull(refusal, batch.route)) : 0
     }
     // A replica reports damage only for the first key of a read. The other keys may be fine.
     return batch.fail(unreadable(refusal, batch), (row) => row === 0 || batch.kind !== 'read')
@@ -643,12 +640,7 @@ export class Dispatcher implements PageSource {
 
   /** Fails the overdue operations, and returns their number. */
   #timeOut(batch: AnyBatch, nowMs: number): number {
-    const error = timedOut(batch)
-    const failed = batch.fail(error, (_row, deadlineMs) => deadlineMs <= nowMs)
-    // Usually no caller waits for such a page.
-    if (batch.kind === 'scan' && batch.items[0]?.isAhead) return failed
-    this.#deps.stats[error.code === 'OUTCOME_UNKNOWN' ? 'outcomeUnknown' : 'unavailable'] += failed
-    return failed
+    return batch.fail(timedOut(batch), (_row, deadlineMs) => deadlineMs <= nowMs)
   }
 
   #checkLocks(batch: WriteBatch): void {

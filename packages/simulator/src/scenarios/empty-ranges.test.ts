@@ -48,7 +48,7 @@ test('a silent range after the last key of a page does not delay it', async () =
   expect(silent.some(({ mock }) => mock.calls.length > 0)).toBe(true)
   for (const spy of silent) spy.mockRestore()
   await cluster.clock.run(6_000)
-  expect(router().stats).toMatchObject({ unavailable: 0, operationsWaiting: 0 })
+  expect(router().stats.operationsWaiting).toBe(0)
 })
 
 test('large values are not read ahead', async () => {
