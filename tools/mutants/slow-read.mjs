@@ -48,7 +48,7 @@ export const slowReadMutants = [
     row: 'rule: scans have their own lane',
     file: 'packages/router/src/dispatch/batch.ts',
     find: "readonly lane = 'bulk'",
-    put: "readonly lane = 'past'",
+    put: "readonly lane = 'point'",
     test: 'packages/router/src/router.test',
   },
   {

@@ -16,8 +16,11 @@ export interface RouterLimits {
    * A distant range gets more (`RangeDirectory.extraRequests`).
    */
   readonly requestsInFlightMax: number
-  /** The same for scans, snapshot reads and transaction lookups, which share fewer requests. */
-  readonly pastRequestsInFlightMax: number
+  /**
+   * The requests that a range may have in flight in each of its other lanes: scans, reads at a
+   * snapshot and transaction lookups. It is higher, because fewer of them can share a request.
+   */
+  readonly slowRequestsInFlightMax: number
 }
 
 export const defaultRouterLimits: RouterLimits = {
@@ -31,7 +34,7 @@ export const defaultRouterLimits: RouterLimits = {
   /** Matches the default size of a Raft append. */
   requestBytesMax: 1024 * 1024,
   requestsInFlightMax: 2,
-  pastRequestsInFlightMax: 32,
+  slowRequestsInFlightMax: 32,
 }
 
 /**

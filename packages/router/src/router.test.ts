@@ -1229,7 +1229,7 @@ describe('a flood of large reads', () => {
   })
 
   test('looks for another leader if scans from before a pause fill the lane', () => {
-    const s = setUp({ pastRequestsInFlightMax: 1 })
+    const s = setUp({ slowRequestsInFlightMax: 1 })
     settleOn(s, 2)
     const plan = { start: 'a', end: null, reverse: false, limit: 1, bytesMax: 1, values: true, at: 0 }
     for (let i = 0; i < 2; i++) void s.router.scan(plan, Infinity)
@@ -1245,7 +1245,7 @@ describe('a flood of large reads', () => {
   })
 
   test('lets a get at a snapshot pass scans and the rest of a large read', () => {
-    const s = setUp({ pastRequestsInFlightMax: 1 })
+    const s = setUp({ slowRequestsInFlightMax: 1 })
     settle(s, 'a')
     for (let i = 0; i < 10; i++) void s.router.getAt('large', 5, Infinity)
     s.clock.turn()
@@ -1265,7 +1265,7 @@ describe('a flood of large reads', () => {
   test.each(['its reply arrives', 'five seconds have passed'])(
     'keeps the slot of a read that has timed out, until %s',
     async (end) => {
-      const s = setUp({ pastRequestsInFlightMax: 1 })
+      const s = setUp({ slowRequestsInFlightMax: 1 })
       settle(s, 'a')
       s.calls.script = (_, request) => (keysOf(request).length === 0 ? refused('not-leader', 1) : undefined)
       const sentKeys = () => s.calls.sent.flatMap(({ request }) => keysOf(request))

@@ -49,7 +49,7 @@ export class Kv {
   async range(request: RangeRequest, call: Call): Promise<ListResponse> {
     checkRange(request, call)
     const read = await call.withMemory((count) =>
-      this.#store.admit([keyOrSpanOf(request)], 'past', () => this.#range(request, call, count)),
+      this.#store.admit([keyOrSpanOf(request)], 'snapshot', () => this.#range(request, call, count)),
     )
     if (!('reader' in read)) return read
     const measured = call.withMemory((count) => measureList(request, read, call, count))
@@ -94,7 +94,7 @@ export class Kv {
 
   async txn(request: TxnRequest, call: Call): Promise<TxnResponse> {
     checkTxn(request, call)
-    const kind = request.success.some((op) => op.requestPut ?? op.requestDeleteRange) ? 'write' : 'past'
+    const kind = request.success.some((op) => op.requestPut ?? op.requestDeleteRange) ? 'write' : 'snapshot'
     const keys = keysOf(request)
     // Only reads before the commit use `count`, so running again for memory writes nothing twice.
     const outcome = await call.withMemory((count) =>

@@ -143,7 +143,7 @@ export class Leases {
     login?.requireUser()
     await this.#history.begin(deadlineMs)
     return call.withMemory((count) =>
-      this.#store.admit(row, 'past', () => this.#store.read(0, deadlineMs, (reader) => act(reader, count))),
+      this.#store.admit(row, 'snapshot', () => this.#store.read(0, deadlineMs, (reader) => act(reader, count))),
     )
   }
 

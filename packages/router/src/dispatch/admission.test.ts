@@ -122,7 +122,7 @@ test.each([{ operationsMax: 2 }, { operationBytesMax: 4 }])('renewals have room 
 test('the parts of a call take no room from other calls, but delay a drain', async () => {
   const { router, calls, clock } = setUp({ operationsMax: 2 })
   const call = router.admission.during(Promise.all(Array.from({ length: 64 }, () => router.getAt('a', 7, 5_000))))
-  expect([router.stats.operationsWaiting, router.admission.tryAdmit('a', 'past')]).toEqual([1, undefined])
+  expect([router.stats.operationsWaiting, router.admission.tryAdmit('a', 'snapshot')]).toEqual([1, undefined])
   const drained = router.drain()
   expect(await Promise.race([drained, 'waits'])).toBe('waits')
   calls.script = (_, request) => success(request)
@@ -163,7 +163,7 @@ test.each([1, 40])('a flood for %i lost ranges leaves healthy ones their room, w
 test('calls for a lost range may not use up the memory of clients', () => {
   const { admission, budget, clock, put } = outage(1)
   const calls = ['a', [{ start: 'a', end: 'b' }], ['a', 'z'], [{ start: 'z', end: null }]]
-  const admitted = () => calls.filter((keys) => admission.tryAdmit(keys, 'past') === undefined)
+  const admitted = () => calls.filter((keys) => admission.tryAdmit(keys, 'snapshot') === undefined)
   put('z', 'v', clock.now() + 1_000)
   clock.advance(600)
   expect(admitted()).toEqual(calls)
@@ -183,7 +183,7 @@ test('a scan that may reach a lost range is refused only once many scans are stu
   for (const code of [undefined, 'OVERLOADED']) {
     for (let i = 0; i < 10; i++) void router.scan(plan, 5_000)
     clock.advance(600)
-    expect(admission.tryAdmit([{ start: 'a', end: null }], 'past')?.code).toBe(code)
-    expect(admission.tryAdmit([{ start: 'a', end: 'b' }], 'past')).toBeUndefined()
+    expect(admission.tryAdmit([{ start: 'a', end: null }], 'snapshot')?.code).toBe(code)
+    expect(admission.tryAdmit([{ start: 'a', end: 'b' }], 'snapshot')).toBeUndefined()
   }
 })

@@ -5,7 +5,6 @@ import type { RouterStats } from '../router-stats.js'
 import type { AnyBatch, BatchRoute } from './batch.js'
 import { type Backlog, LATE_MS, type LaneLoad, QUEUE_MS, SILENT_SHARE, SLOW_SHARE } from './lane-load.js'
 import { refuseKey, routerClosed } from './refusals.js'
-import type { Lane } from './route.js'
 
 /**
  * Lost ranges refuse calls once this share of the clients' memory is in use. It is well below the
@@ -18,8 +17,8 @@ const MEMORY_SHARE = 0.25
  */
 const PARTS_PER_CALL = 10
 
-/** A `read` is a get. The other kinds name the usual lane of the call. */
-export type QueuedKind = Lane | 'read'
+/** The kinds of call that wait in a lane. A `read` is a get, and `bulk` is the scan of a span. */
+export type QueuedKind = 'write' | 'read' | 'snapshot' | 'bulk'
 
 export interface AdmissionDeps {
   readonly clock: Clock

@@ -178,7 +178,7 @@ export class WriteBatch extends Batch<Key, Version> {
 /** Point reads at the snapshot `at`, or of the latest values if `at` is 0. */
 export class ReadBatch extends Batch<Key, VersionedValue | undefined> {
   readonly kind = 'read'
-  readonly lane: 'past' | 'large'
+  readonly lane: 'point' | 'large'
   readonly at: Version
   protected readonly absent = undefined
 

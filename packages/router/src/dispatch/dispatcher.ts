@@ -158,14 +158,14 @@ export class Dispatcher implements PageSource {
   /** While a leader defers gets, they pile up in their range's lane and not in their node's queue. */
   loadOf(key: Key, kind: QueuedKind): LaneLoad {
     const route = this.routeOf(key)
-    if (kind !== 'read' && kind !== 'past') return route.loadOf(kind)
+    if (kind !== 'read' && kind !== 'snapshot') return route.loadOf(kind)
     const isDeferring = this.#deps.clock.now() - route.deferredAtMs < QUEUE_MS
     const isForNode = kind === 'read' && !isDeferring && this.#isPlainGet(route, key)
     return isForNode ? this.#gets.loadOf(route) : route.loadOf(this.#readLaneOf(key))
   }
 
   #readLaneOf(key: Key): ReadBatch['lane'] {
-    return this.#largeKeys.has(key) ? 'large' : 'past'
+    return this.#largeKeys.has(key) ? 'large' : 'point'
   }
 
   /**
@@ -500,7 +500,7 @@ export class Dispatcher implements PageSource {
       this.#largeKeys.onRead(batch.items, reply.values, batch.lane === 'large')
       if (batch.at === 0) noteExpiringValues(batch.route, reply.values)
       batch.takeMarked(reply.values, DEFERRED, (key, deadlineMs, done) =>
-        this.read(key, batch.at, deadlineMs, done, 'past'),
+        this.read(key, batch.at, deadlineMs, done, 'point'),
       )
     }
     if (batch.kind === 'write' && reply.kind === 'written') this.#answerWrites(batch, reply.outcomes)

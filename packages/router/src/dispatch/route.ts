@@ -6,15 +6,15 @@ import { LaneLoad } from './lane-load.js'
 import type { LeaderCheck } from './leader-check.js'
 
 /**
- * A queue with its own limit on requests in flight. `past` holds the reads that wait for writes:
- * snapshot reads, and the gets that `GetQueues` cannot serve. `large` holds the reads that are
- * likely to return large values, and `bulk` the scans.
+ * A queue with its own limit on requests in flight. `point` holds the reads of single keys that may
+ * have to wait for writes: reads at a snapshot, and the gets that `GetQueues` cannot serve. `large`
+ * holds the reads that are likely to return large values, and `bulk` the scans.
  */
 export type Lane = 'outcome' | 'write' | SlowLane
-type SlowLane = 'past' | 'large' | 'bulk'
+type SlowLane = 'point' | 'large' | 'bulk'
 
 export function isSlowLane(lane: Lane): lane is SlowLane {
-  return lane === 'past' || lane === 'large' || lane === 'bulk'
+  return lane === 'point' || lane === 'large' || lane === 'bulk'
 }
 
 interface Queued {
@@ -70,7 +70,7 @@ export class Route<Batch extends Queued> {
   #inFlight = perLane(() => 0)
   #inFlightTenure = 0
   /** The size of each lane's recent replies. */
-  readonly #replyBytes = { past: 0, large: REPLY_BYTES_IN_FLIGHT_MAX, bulk: 0 }
+  readonly #replyBytes = { point: 0, large: REPLY_BYTES_IN_FLIGHT_MAX, bulk: 0 }
   readonly #loads: Partial<Record<Lane, LaneLoad>> = {}
   #builder: WriteBlockBuilder | undefined
 
@@ -87,8 +87,8 @@ export class Route<Batch extends Queued> {
   }
 
   get isEmpty(): boolean {
-    const { outcome, write, past, large, bulk } = this.#waiting
-    return outcome.length + write.length + past.length + large.length + bulk.length === 0
+    const { outcome, write, point, large, bulk } = this.#waiting
+    return outcome.length + write.length + point.length + large.length + bulk.length === 0
   }
 
   loadOf(lane: Lane): LaneLoad {
@@ -145,16 +145,16 @@ export class Route<Batch extends Queued> {
    */
   tryTakeNext(limits: RouterLimits, extra: number, countMin: number): Batch | undefined {
     const requestsInFlightMax = limits.requestsInFlightMax + extra
-    const pastRequestsInFlightMax = limits.pastRequestsInFlightMax + extra
-    const pastSlots = slotsFor(this.#replyBytes.past, requestsInFlightMax, pastRequestsInFlightMax)
-    const largeSlots = slotsFor(this.#replyBytes.large, requestsInFlightMax, pastRequestsInFlightMax)
-    const bulkSlots = slotsFor(this.#replyBytes.bulk, requestsInFlightMax, pastRequestsInFlightMax)
-    const { outcome, write, past, large, bulk } = this.#waiting
+    const slowRequestsInFlightMax = limits.slowRequestsInFlightMax + extra
+    const pointSlots = slotsFor(this.#replyBytes.point, requestsInFlightMax, slowRequestsInFlightMax)
+    const largeSlots = slotsFor(this.#replyBytes.large, requestsInFlightMax, slowRequestsInFlightMax)
+    const bulkSlots = slotsFor(this.#replyBytes.bulk, requestsInFlightMax, slowRequestsInFlightMax)
+    const { outcome, write, point, large, bulk } = this.#waiting
     const inFlight = this.#currentInFlight()
     return (
-      this.#tryTake(outcome, inFlight.outcome < pastRequestsInFlightMax) ??
+      this.#tryTake(outcome, inFlight.outcome < slowRequestsInFlightMax) ??
       this.#tryTake(write, inFlight.write < (isSmall(this.open.write, write, countMin) ? 1 : requestsInFlightMax)) ??
-      this.#tryTake(past, inFlight.past < pastSlots) ??
+      this.#tryTake(point, inFlight.point < pointSlots) ??
       this.#tryTake(large, inFlight.large < largeSlots) ??
       this.#tryTake(bulk, inFlight.bulk < bulkSlots)
     )
@@ -220,5 +220,5 @@ function isSmall(open: Queued | undefined, queue: readonly Queued[], countMin: n
 }
 
 function perLane<T>(create: () => T): Record<Lane, T> {
-  return { outcome: create(), write: create(), past: create(), large: create(), bulk: create() }
+  return { outcome: create(), write: create(), point: create(), large: create(), bulk: create() }
 }

@@ -28,6 +28,6 @@ test('the remaining values are not fetched once the caller has had enough', asyn
 test('many keys leave room for other operations', () => {
   const { router } = setUp({ operationsMax: 10 })
   void router.getMany(Array(100).fill('a'), 5_000, () => undefined)
-  expect(router.admission.tryAdmit(['a', 'b'], 'past')).toMatchObject({ code: 'OVERLOADED' })
+  expect(router.admission.tryAdmit(['a', 'b'], 'snapshot')).toMatchObject({ code: 'OVERLOADED' })
   expect(router.admission.tryAdmit('a', 'write')).toBeUndefined()
 })

@@ -48,7 +48,7 @@ async function getMany(
   const format: EntryFormat = { encoding, values: true, ...(chosenKeyspace(keyspace, spread) ?? DEFAULT_CHOICE) }
   const keys = keysOf(await readBody(request.raw, memory, BODY_LIMIT, clock.now() + timeoutMs), format)
   refuseTrailers(request.raw)
-  const router = entrance.admit(request.raw, keys, 'past')
+  const router = entrance.admit(request.raw, keys, 'snapshot')
   const deadlineMs = clock.now() + timeoutMs
   await memory.hold(keys.length * ENTRY_BYTES, deadlineMs)
   const json = await memory.holdGrowing(deadlineMs, async (count) => {

@@ -31,7 +31,7 @@ export function keyspaceRoutes(deps: ServerDeps): ApiRoute[] {
       summary: 'List the keyspaces in which the caller can read an entry',
       answers: { 200: { description: 'The keyspaces, in order.', schema: KeyspacesSchema } },
       handle: async ({ raw }) => {
-        const router = entrance.admit(raw, [{ start: '', end: null }], 'past')
+        const router = entrance.admit(raw, [{ start: '', end: null }], 'snapshot')
         const spans = logins?.of(raw).readableSpans()
         return { keyspaces: await listKeyspaces((plan) => router.scan(plan, clock.now() + DEFAULT_TIMEOUT_MS), spans) }
       },

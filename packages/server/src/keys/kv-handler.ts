@@ -239,7 +239,7 @@ export function keyOfPath(rawKey: string, { prefix, spread, encoding }: KvOption
 
 /** A stale read does not queue for the leader, so it is served even if the leader is behind. */
 export function admitRead(entrance: Entrance, caller: Caller, key: Key, { staleMs, before }: KvOptions): ServedRouter {
-  return entrance.admit(caller, key, staleMs > 0 ? 'stale' : before === undefined ? 'read' : 'past')
+  return entrance.admit(caller, key, staleMs > 0 ? 'stale' : before === undefined ? 'read' : 'snapshot')
 }
 
 /** Unlike a plain read, one at a fresh snapshot waits for the writes of the lock's last holder. */

@@ -47,7 +47,7 @@ async function scan(
   const { entrance, clock, slices } = deps
   const query = request.query
   const state = scanOf(query)
-  const router = entrance.admit(request.raw, [storedSpanOf(state)], 'past')
+  const router = entrance.admit(request.raw, [storedSpanOf(state)], 'snapshot')
   const timeoutMs = query.timeoutMs ?? DEFAULT_TIMEOUT_MS
   const isStream = request.headers.accept?.includes(NDJSON)
   const isResumable = query.resumable ?? true

@@ -43,7 +43,7 @@ test('an overloaded node refuses reads and writes, but serves the admin API', as
 })
 
 test.each([
-  ['/v1/get-many', '{"keys":["a","lost"]}', 'past'],
+  ['/v1/get-many', '{"keys":["a","lost"]}', 'snapshot'],
   ['/v1/batch', '{"ops":[{"op":"put","key":"a","value":"v"},{"op":"put","key":"lost","value":"v"}]}', 'write'],
   ['/v1/kv/lost?touch=5000', '', 'renewal'],
   ['/v1/locks?name=lost&id=1', '', 'renewal'],

@@ -84,7 +84,7 @@ export function lockRoutes(deps: ServerDeps): ApiRoute[] {
         const { not, waitMs = 0 } = query
         if (not === undefined && query.waitMs !== undefined) throw badRequest('waitMs requires not')
         const prefix = prefixOf(query)
-        deps.entrance.admit(raw, prefix, 'past')
+        deps.entrance.admit(raw, prefix, 'snapshot')
         const isKnown = (holder: LockEntry | undefined): boolean => (holder?.ticket ?? 0) === not
         const queue = deps.locks.wait(raw, reply.raw, prefix, (queues, signal) =>
           queues.awaitOtherHolder(prefix, isKnown, deps.clock.now() + waitMs, signal),
@@ -198,7 +198,7 @@ async function list({ raw, query }: ApiRequest<typeof LockListQuery>, { locks }:
   checkKeyspace(keyspace, false)
   if (prefix !== '') prefixOf({ keyspace, name: prefix })
   const start = locksPrefix(keyspace)
-  const store = locks.admit(raw, [{ start: start + prefix, end: prefixEnd(start + prefix)! }], 'past')
+  const store = locks.admit(raw, [{ start: start + prefix, end: prefixEnd(start + prefix)! }], 'snapshot')
   const { entries, more } = await readEntries(store, start + prefix, LISTED_ENTRIES_MAX)
   const queues = new Map<Key, LockEntry[]>()
   for (const entry of entries) {
