@@ -11,7 +11,7 @@ import { paddingOf, versionOf, WAIT } from './workloads.mjs'
  */
 const BATCH = 50
 const VALUE_BYTES = 3_000
-const PACE = { isSteady: true, everyMs: 1_000 }
+const STEADY = { isSteady: true, everyMs: 1_000 }
 const RENEWALS = 5
 const RETAINED_BATCHES = 10
 
@@ -89,10 +89,10 @@ export function ageingWorkloads({ history, dbs, random, onViolation }) {
   }
 
   return {
-    'queue, producer': { ...PACE, step: () => putAll(ascendingKeys(PREFIXES.queue)) },
-    'queue, workers': { ...PACE, clients: 2, refusals: ['VERSION_MISMATCH'], step: takeJobs },
-    'cache with TTLs': { ...PACE, step: fillCache },
-    'time series with retention': { ...PACE, step: appendAndTrim },
+    'queue, producer': { ...STEADY, step: () => putAll(ascendingKeys(PREFIXES.queue)) },
+    'queue, workers': { ...STEADY, clients: 2, refusals: ['VERSION_MISMATCH'], step: takeJobs },
+    'cache with TTLs': { ...STEADY, step: fillCache },
+    'time series with retention': { ...STEADY, step: appendAndTrim },
   }
 }
 

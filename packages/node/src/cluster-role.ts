@@ -1,4 +1,4 @@
-import { type NodeId, SweepPace } from '@cordillera/base'
+import { type NodeId, SweepSchedule } from '@cordillera/base'
 import {
   AccessTable,
   ConfigRows,
@@ -27,7 +27,7 @@ import type { SpaceMeter } from './store/space-meter.js'
 export interface ClusterRoleDeps
   extends Pick<
     OpenedParts,
-    'config' | 'platform' | 'identity' | 'protocol' | 'pace' | 'stateStore' | 'links' | 'resources'
+    'config' | 'platform' | 'identity' | 'protocol' | 'rest' | 'stateStore' | 'links' | 'resources'
   > {
   readonly calls: Calls
   readonly router: Router
@@ -57,10 +57,10 @@ export class ClusterRole {
   membership = 'member'
   readonly #deps: ClusterRoleDeps
   readonly #rows: RowMonitor
-  readonly #sweeps = new SweepPace()
+  readonly #sweeps = new SweepSchedule()
 
   constructor(deps: ClusterRoleDeps) {
-    const { config, platform, identity, protocol, pace, stateStore, links, resources } = deps
+    const { config, platform, identity, protocol, rest, stateStore, links, resources } = deps
     const { calls, router, replicas, operations, members, load, space, nodes, silences } = deps
     const { clock, random, logger, authenticator } = platform
     const { finder } = operations
@@ -79,7 +79,7 @@ export class ClusterRole {
       founded: identity.document.descriptors,
       isStandalone: isStandalone(config),
       clock,
-      pace,
+      rest,
       logger,
     })
     this.rollCall = new RollCall({ calls, links, members, replicas, clock })

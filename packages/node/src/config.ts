@@ -27,7 +27,7 @@ export interface NodeConfig {
   /** Replaces the time after which a silent link is dropped and a request is sent again. */
   readonly patience?: { readonly silentMs: number }
   /**
-   * Slows the routine timers down while there is nothing to do (see `Pace`). Only for a node that
+   * Slows the routine timers down while there is nothing to do (see `Rest`). Only for a node that
    * never has peers, and whose clients have a `patience` of many seconds.
    */
   readonly restsWhenIdle?: boolean | undefined

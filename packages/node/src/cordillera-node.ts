@@ -8,7 +8,7 @@ import {
   InvariantViolation,
   type NodeId,
   OwnProtocol,
-  Pace,
+  Rest,
   type Timer,
   waitAtMost,
 } from '@cordillera/base'
@@ -79,7 +79,7 @@ export class CordilleraNode {
   readonly identity: FoundedIdentity
   readonly protocol: OwnProtocol
   /** For all routine timers of the node and its host. */
-  readonly pace: Pace
+  readonly rest: Rest
   readonly router: Router
   readonly snapshots: Snapshots
   readonly syncReads: SyncReads
@@ -158,11 +158,11 @@ export class CordilleraNode {
       }
       const handlers = { ...refusingHandlers, onGuest, onFatal: () => {} }
       const durableBatch = () => log.durableBatch
-      const pace = new Pace(clock)
+      const rest = new Rest(clock)
       const links = new PeerLinks({
         transport,
         clock,
-        pace,
+        rest,
         logger,
         handlers,
         protocol,
@@ -181,7 +181,7 @@ export class CordilleraNode {
         platform,
         identity,
         protocol,
-        pace,
+        rest,
         stateStore,
         log,
         links,
@@ -205,11 +205,11 @@ export class CordilleraNode {
   }
 
   private constructor(deps: OpenedParts, Health: typeof NodeHealth | undefined) {
-    const { config, platform, identity, protocol, pace, stateStore, log, links, resources, peerFile, remembered } = deps
+    const { config, platform, identity, protocol, rest, stateStore, log, links, resources, peerFile, remembered } = deps
     const { clock, random, logger, transport } = platform
     this.identity = identity
     this.protocol = protocol
-    this.pace = pace
+    this.rest = rest
     this.#opened = deps
     const roster = new RosterFile(platform.identityDisk, logger, protocol)
     const load = new LoadMeter(random)
@@ -225,7 +225,7 @@ export class CordilleraNode {
       platform,
       identity,
       protocol,
-      pace,
+      rest,
       stateStore,
       log,
       links,
@@ -259,7 +259,7 @@ export class CordilleraNode {
       peerFile,
       remembered,
       clock,
-      pace,
+      rest,
       logger,
       decommissioned,
     })
@@ -310,7 +310,7 @@ export class CordilleraNode {
       platform,
       identity,
       protocol,
-      pace,
+      rest,
       stateStore,
       links,
       resources,
@@ -477,7 +477,7 @@ export class CordilleraNode {
   async drain(timeoutMs: number): Promise<void> {
     if (this.#phase !== 'running') return
     this.#phase = 'draining'
-    this.pace.wake()
+    this.rest.wake()
     this.prepareToStop()
     const { clock, logger } = this.#opened.platform
     logger.info('draining')
@@ -496,7 +496,7 @@ export class CordilleraNode {
   }
 
   async #close(): Promise<void> {
-    this.pace.wake()
+    this.rest.wake()
     await waitAtMost(this.#opened.platform.clock, RESIGN_MS, this.#data.oracle.resign())
     if (this.#phase === 'closed') return
     this.#data.replicas.storeMonitor.checkFreeBytes()
@@ -514,20 +514,20 @@ export class CordilleraNode {
   #begin({ restsWhenIdle }: NodeConfig): void {
     const { nodeId, document, clusterId, incarnation } = this.identity
     const { random, logger } = this.#opened.platform
-    const { pace } = this
+    const { rest } = this
     this.router.learn(document.descriptors)
     this.router.learn(this.#data.replicas.descriptors())
     const { recoveredBatch } = this.#opened.log
     this.#opened.links.identify({ clusterId, nodeId, incarnation }, { recoveredBatch, nonce: random.u32() })
     this.#upkeep.space.measure()
     this.#timers = [
-      pace.everyTick(SECOND_MS, () => this.#onSecond()),
-      pace.everyTick(SPACE_CHECK_MS, () => this.#upkeep.space.measure()),
+      rest.everyTick(SECOND_MS, () => this.#onSecond()),
+      rest.everyTick(SPACE_CHECK_MS, () => this.#upkeep.space.measure()),
     ]
-    if (this.#health !== undefined) this.#timers.push(this.#health.vitals.start(pace))
+    if (this.#health !== undefined) this.#timers.push(this.#health.vitals.start(rest))
     if (Number.isFinite(this.#data.replicas.intents.bytesMax))
-      this.#timers.push(pace.everyTick(INTENT_GOSSIP_MS, () => this.#upkeep.intentGossip.broadcast()))
-    if (restsWhenIdle) this.#timers.push(pace.allowRest(() => this.#hasWork()))
+      this.#timers.push(rest.everyTick(INTENT_GOSSIP_MS, () => this.#upkeep.intentGossip.broadcast()))
+    if (restsWhenIdle) this.#timers.push(rest.allow(() => this.#hasWork()))
     this.#members.start()
     this.#data.timestamps.start()
     this.#leaderPlacement.onNodeUp()
@@ -625,7 +625,7 @@ export class CordilleraNode {
     const failure = log.failure ?? stateStore.failure
     if (failure !== undefined) this.fail(failure)
     if (this.#phase === 'closed') return
-    if (this.pace.isResting && ++this.#restingBeats % RESTING_BEATS_PER_ROUND !== 0) {
+    if (this.rest.isResting && ++this.#restingBeats % RESTING_BEATS_PER_ROUND !== 0) {
       // Watches must answer their parked calls before those time out.
       this.#watches.onSecond()
       return

@@ -1,4 +1,4 @@
-import type { OwnProtocol, Pace } from '@cordillera/base'
+import type { OwnProtocol, Rest } from '@cordillera/base'
 import type { UtilizationMeter } from '@cordillera/cluster'
 import type { PeerLinks } from '@cordillera/rpc'
 import type { RaftLog, StateStore } from '@cordillera/storage'
@@ -15,7 +15,7 @@ export interface OpenedParts {
   readonly platform: NodePlatform
   readonly identity: FoundedIdentity
   readonly protocol: OwnProtocol
-  readonly pace: Pace
+  readonly rest: Rest
   readonly stateStore: StateStore
   readonly log: RaftLog
   readonly links: PeerLinks

@@ -1,4 +1,4 @@
-import { SweepPace } from '@cordillera/base'
+import { SweepSchedule } from '@cordillera/base'
 import type { Replicas } from '@cordillera/replicas'
 import { type Calls, defineCall, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
@@ -17,7 +17,7 @@ const INTERVAL_SEC = 5
 export class ReplicatedIndexes {
   readonly #calls: Calls
   readonly #replicas: Replicas
-  readonly #pace = new SweepPace(INTERVAL_SEC)
+  readonly #sweeps = new SweepSchedule(INTERVAL_SEC)
 
   constructor(calls: Calls, replicas: Replicas) {
     this.#calls = calls
@@ -27,7 +27,7 @@ export class ReplicatedIndexes {
 
   onSecond(): void {
     const { retention, size } = this.#replicas
-    if (!this.#pace.isDue(size)) return
+    if (!this.#sweeps.isDue(size)) return
     for (const [node, indexes] of retention.replicatedIndexes()) {
       if (node === this.#calls.self || !this.#calls.canReach(node)) continue
       this.#calls.ask(node, REPLICATED, indexes).then(

@@ -19,7 +19,7 @@ const IDEMPOTENCY_SCAN_INTERVAL_MS = 300_000
  */
 const TIMEOUT_MS = 5_000
 /** A scan checks this many index rows per expiring write. Some of them were checked before. */
-const PACE = 4
+const ROWS_PER_WRITE = 4
 /**
  * A page grows with the writes that it must keep up with. The maximum bounds the deletes that start
  * at once.
@@ -103,7 +103,7 @@ export class ExpiredEntries {
     let expired: readonly Key[] = []
     const deleteExpired = () => Promise.all(this.#ledHere(expired).map(([, key]) => this.#delete(key)))
     do {
-      const owed = PACE * (stateStore.expiries.expiringWrites - writes)
+      const owed = ROWS_PER_WRITE * (stateStore.expiries.expiringWrites - writes)
       writes = stateStore.expiries.expiringWrites
       const startMs = clock.now()
       const count = Math.min(PAGE_ROWS.min + owed, PAGE_ROWS.max)

@@ -1,5 +1,5 @@
 import type { RangeHashes } from '@cordillera/api'
-import { CordilleraError, type RangeId, SingleFlight, SweepPace } from '@cordillera/base'
+import { CordilleraError, type RangeId, SingleFlight, SweepSchedule } from '@cordillera/base'
 import type { Descriptor, ReplicaPlace } from '@cordillera/ranges'
 import { defineCall, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
@@ -46,7 +46,7 @@ export class RangeScrub {
   readonly counts = { diverged: 0 }
   readonly #deps: OperationDeps
   readonly #dueMs = new Map<RangeId, number>()
-  readonly #sweeps = new SweepPace()
+  readonly #sweeps = new SweepSchedule()
   readonly #scrubbing = new SingleFlight<RangeHashes>()
 
   constructor(deps: OperationDeps) {

@@ -1,4 +1,11 @@
-import { CordilleraError, type RangeId, type ReplicaId, SingleFlight, SWEPT_PER_SEC, SweepPace } from '@cordillera/base'
+import {
+  CordilleraError,
+  type RangeId,
+  type ReplicaId,
+  SingleFlight,
+  SWEPT_PER_SEC,
+  SweepSchedule,
+} from '@cordillera/base'
 import { compareEpochs, type Descriptor, isFrozen, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { isQuorumOf, isSurelyRemoved, newestOf, type QuarantinedReplica } from '@cordillera/replicas'
 import type { ReplicaState } from '@cordillera/storage'
@@ -33,7 +40,7 @@ export class ReplicaUpkeep {
   readonly #leaderless = new WeakMap<ReplicaState, number>()
   readonly #replacing = new InFlight<ReplicaId>()
   readonly #asked = new Set<ReplicaId>()
-  readonly #sweeps = new SweepPace()
+  readonly #sweeps = new SweepSchedule()
   readonly #asking = new SingleFlight<unknown>()
 
   constructor(deps: ReplicaUpkeepDeps) {

@@ -4,7 +4,7 @@ import { type CommitBounds, commitBoundsOf, joinBlocks } from '@cordillera/range
 import type { RefusedReply } from '@cordillera/rpc'
 import type { TimestampClaim, TimestampWaiter } from '@cordillera/timestamps'
 import type { ReplicaContext } from './context.js'
-import { LearnerPace } from './learner-pace.js'
+import { LearnerThrottle } from './learner-throttle.js'
 import { keysWrittenBy, type PendingBlock } from './proposals.js'
 
 /**
@@ -32,7 +32,7 @@ const ENTRY_COMMANDS_MAX = 2_048
  * `TimestampOrder`.
  */
 export class LeaderWrites implements TimestampWaiter {
-  readonly pace = new LearnerPace(() => this.#ask())
+  readonly learnerThrottle = new LearnerThrottle(() => this.#ask())
   readonly #replica: ReplicaContext
   /** A waiting block is in exactly one of `#queued`, `#claims` and `#commits`. */
   #queued: PendingBlock[] = []
@@ -85,7 +85,8 @@ export class LeaderWrites implements TimestampWaiter {
    */
   onApplied(): void {
     const { core, state, shared } = this.#replica
-    if (this.pace.isHolding && core.commitIndex === core.lastIndex) this.pace.onAllCommitted(shared.clock)
+    if (this.learnerThrottle.isHolding && core.commitIndex === core.lastIndex)
+      this.learnerThrottle.onAllCommitted(shared.clock)
     const { recordsBegun } = state.metadata.transactions
     if (recordsBegun === this.#recordsBegun) return
     this.#recordsBegun = recordsBegun
@@ -99,7 +100,7 @@ export class LeaderWrites implements TimestampWaiter {
    */
   addWithTimestamps(block: PendingBlock, first: Version): void {
     const { order, core, shared } = this.#replica
-    const mayGo = this.#late === undefined && !shared.throttle.isHoldingWrites && !this.pace.isHolding
+    const mayGo = this.#late === undefined && !shared.throttle.isHoldingWrites && !this.learnerThrottle.isHolding
     if (mayGo && order.admitsOlder(first, core.term) && !this.#mayBeMissed(block)) {
       this.propose(first, block.count, [block])
       return
@@ -174,7 +175,7 @@ export class LeaderWrites implements TimestampWaiter {
     if (result.kind === 'proposed') {
       order.onProposed(first, first + count - 1, result.term)
       proposals.add(result.index, result.term, blocks)
-      this.pace.onProposed(shared.clock)
+      this.learnerThrottle.onProposed(shared.clock)
       this.#replica.markDirty()
       return
     }
@@ -238,7 +239,7 @@ export class LeaderWrites implements TimestampWaiter {
   }
 
   #ask(): void {
-    if (this.#isAsking || this.pace.isHolding || (this.#queued.length === 0 && !this.#wantsSpares)) return
+    if (this.#isAsking || this.learnerThrottle.isHolding || (this.#queued.length === 0 && !this.#wantsSpares)) return
     this.#isAsking = this.#replica.shared.throttle.askForWrites(this)
     if (!this.#isAsking) this.refuseAll('no-timestamps')
   }

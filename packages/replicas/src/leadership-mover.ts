@@ -1,4 +1,4 @@
-import { type NodeId, type RangeId, type ReplicaId, SweepPace, type Term } from '@cordillera/base'
+import { type NodeId, type RangeId, type ReplicaId, SweepSchedule, type Term } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { StoreContext } from './context.js'
 import type { Replica } from './replica.js'
@@ -32,7 +32,7 @@ export class LeadershipMover {
   #attempts = new WeakMap<Replica, Attempt>()
   #wasUnhealthy = false
   /** Counts ticks instead of seconds. */
-  readonly #sweeps = new SweepPace()
+  readonly #sweeps = new SweepSchedule()
 
   constructor(shared: StoreContext) {
     this.#shared = shared

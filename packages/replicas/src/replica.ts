@@ -173,7 +173,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     this.#ticksSinceRecentCommit = 0
     this.#overdueCommit = this.#recentCommit
     this.#recentCommit = this.core.commitIndex
-    if (this.core.role === 'leader') this.#writes.pace.onLag(this.#awaitedLagBytes())
+    if (this.core.role === 'leader') this.#writes.learnerThrottle.onLag(this.#awaitedLagBytes())
     this.#awaitedSuccessor = 0
   }
 
@@ -536,7 +536,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
   close(): void {
     this.#closed = true
     this.#writes.refuseAll('closing')
-    this.#writes.pace.reset()
+    this.#writes.learnerThrottle.reset()
     this.#reads.refuseAll('closing')
     this.proposals.abandon()
   }
@@ -655,7 +655,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     if (role === 'leader') counts.leaderChanges++
     else {
       this.#writes.refuseAll('not-leader')
-      this.#writes.pace.reset()
+      this.#writes.learnerThrottle.reset()
       this.#reads.refuseAll('not-leader')
       // A replica that cannot apply may never learn the outcomes. The new leader knows them.
       if (this.#committed.isBlocked || storeMonitor.report.condition === 'stalled') this.proposals.abandon()

@@ -1,4 +1,4 @@
-import { type NodeId, Pace, type RangeId, type ReplicaId, sleep, type Timer, TokenBucket } from '@cordillera/base'
+import { type NodeId, type RangeId, type ReplicaId, Rest, sleep, type Timer, TokenBucket } from '@cordillera/base'
 import {
   checkWriteBlock,
   type Descriptor,
@@ -72,7 +72,7 @@ export class Replicas {
   readonly #gets: NodeGets
   readonly #sender: SnapshotSender
   readonly #receiver: SnapshotReceiver
-  readonly #pace: Pace
+  readonly #rest: Rest
   readonly #ticks: Timer | undefined
   readonly #reportFatal: (error: unknown) => void
   #requests = 0
@@ -88,7 +88,7 @@ export class Replicas {
     const { clock, log, stateStore, limits, observer } = options
     const onFatal = (error: unknown): void => this.onFatal(error)
     this.#reportFatal = options.onFatal
-    this.#pace = options.pace ?? new Pace(clock)
+    this.#rest = options.rest ?? new Rest(clock)
     this.registry = new ReplicaRegistry(options)
     this.elections = new Elections(clock)
     this.aged = new AgedTimestamps(clock)
@@ -142,7 +142,7 @@ export class Replicas {
     // A short run never flushes until it closes. The only segment could not be freed anyway.
     if (log.stats.segments > 1) this.retention.compactFlushed()
     this.campaigns.onOpened(this.replicas())
-    this.#ticks = this.#pace.everyTick(limits.tickMs, (lateMs) => this.#tick(lateMs))
+    this.#ticks = this.#rest.everyTick(limits.tickMs, (lateMs) => this.#tick(lateMs))
   }
 
   replica(rangeId: RangeId): Replica | undefined {
@@ -194,7 +194,7 @@ export class Replicas {
     }
     this.#requests++
     // The node reads the system range as a routine, and that must not keep it from resting.
-    if (request.rangeId !== SYSTEM_RANGE_ID || request.kind === 'write') this.#pace.wake()
+    if (request.rangeId !== SYSTEM_RANGE_ID || request.kind === 'write') this.#rest.wake()
     if (this.#shared.phase === 'draining') this.#lastRequestAt = this.#shared.clock.now()
     const replica = this.registry.active.get(request.rangeId)
     if (this.#shared.phase === 'closed') reply({ kind: 'refused', reason: 'closing', leader: 0, descriptors: [] })

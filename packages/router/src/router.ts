@@ -23,7 +23,7 @@ import {
   type VersionedValue,
   type WriteGuard,
 } from '@cordillera/ranges'
-import { PACE_MS } from '@cordillera/rpc'
+import { REQUEST_GAP_MS } from '@cordillera/rpc'
 import { Transactions, type TransactionsDeps } from './commit/transactions.js'
 import { Admission } from './dispatch/admission.js'
 import { hasValue, type Payload } from './dispatch/batch.js'
@@ -91,7 +91,7 @@ export class Router {
       budget: options.budget,
       routeOf: (key) => dispatcher.routeOf(key),
       loadOf: (key, kind) => dispatcher.loadOf(key, kind),
-      distanceMs: (rangeId) => dispatcher.extraRequests(rangeId) * PACE_MS,
+      distanceMs: (rangeId) => dispatcher.extraRequests(rangeId) * REQUEST_GAP_MS,
     })
     const dispatcher = new Dispatcher({ ...options, limits, stats: this.stats, admission, numbering })
     this.#options = options

@@ -17,7 +17,7 @@ export {
   SILENT_LEADER_MS,
   stepAfterRefusal,
 } from './routing/leader-tracker.js'
-export { PACE_MS, type RangeCall, RangeDirectory } from './routing/range-directory.js'
+export { type RangeCall, RangeDirectory, REQUEST_GAP_MS } from './routing/range-directory.js'
 export * as schema from './schema.js'
 export type * from './snapshot-message.js'
 export { type Address, formatAddress, isLoopback, tryParseAddress } from './sockets/address.js'

@@ -7,10 +7,10 @@ import {
   type Logger,
   type NodeId,
   OwnProtocol,
-  Pace,
   Protocol,
   type RangeId,
   type Release,
+  Rest,
   type Timer,
 } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
@@ -54,7 +54,7 @@ const defaultPeerLinkLimits: PeerLinkLimits = {
 interface PeerLinksOptions {
   readonly transport: Transport
   readonly clock: Clock
-  readonly pace?: Pace
+  readonly rest?: Rest
   readonly logger: Logger
   readonly handlers: PeerHandlers
   /** The last durable batch of this node's log. See {@link PeerHistory}. */
@@ -110,7 +110,7 @@ export class PeerLinks {
   probed: ReadonlySet<NodeId> = new Set()
   readonly clientBudget: ClientBudget
   readonly #transport: Transport
-  readonly #pace: Pace
+  readonly #rest: Rest
   readonly #connections: Connections
   #deps: PeerLinkDeps
   #clientDeps: PeerLinkDeps | undefined
@@ -132,7 +132,7 @@ export class PeerLinks {
       for (const link of this.#links.values()) link.updateProtocol()
     })
     this.#transport = transport
-    this.#pace = options.pace ?? new Pace(clock)
+    this.#rest = options.rest ?? new Rest(clock)
     this.clientBudget = transport.clientBudget ?? new ClientBudget(clock)
     this.#deps = {
       clock,
@@ -166,7 +166,7 @@ export class PeerLinks {
       onGuest: (body) => this.#deps.handlers.onGuest(body),
     })
     if (this.#isClosed) return
-    this.#ticks = this.#pace.everyTick(TICK_MS, (lateMs) => {
+    this.#ticks = this.#rest.everyTick(TICK_MS, (lateMs) => {
       for (const link of [...this.#links.values()]) {
         if (!this.isRelayed(link.node)) link.liveness.onBytesRead(this.#transport.bytesRead?.(link.node) ?? 0)
         link.tick(TICK_MS, lateMs)
@@ -349,7 +349,7 @@ export class PeerLinks {
     }
     const link: PeerLink = new PeerLink(deps, peer, incarnation, (frame) => {
       if (!this.#connections.send(peer, frame)) return false
-      if (frame.length > ROUTINE_BYTES_MAX) this.#pace.wake()
+      if (frame.length > ROUTINE_BYTES_MAX) this.#rest.wake()
       link.meter.sampler.onSent(frame.length)
       this.#traffic.framesSent++
       this.#traffic.bytesSent += frame.length
@@ -359,7 +359,7 @@ export class PeerLinks {
     if (silence?.incarnation === incarnation && deps.clock.now() - silence.atMs < RETURN_MS)
       link.liveness.expectSlowPeer()
     this.#links.set(peer, link)
-    this.#pace.wake()
+    this.#rest.wake()
     this.#onDirty(link)
   }
 
@@ -388,7 +388,7 @@ export class PeerLinks {
   #onFrame(from: NodeId, frame: Uint8Array): void {
     const link = this.#links.get(from)
     if (link === undefined) return
-    if (frame.length > ROUTINE_BYTES_MAX) this.#pace.wake()
+    if (frame.length > ROUTINE_BYTES_MAX) this.#rest.wake()
     link.meter.sampler.onReceived(frame.length)
     this.#traffic.bytesReceived += frame.length
     link.onFrame(frame)
@@ -427,7 +427,7 @@ export class PeerLinks {
   /** Removes the link first, so that the callbacks of failed calls cannot use it again. */
   #forget(link: PeerLink): void {
     this.#links.delete(link.node)
-    this.#pace.wake()
+    this.#rest.wake()
     link.close()
   }
 

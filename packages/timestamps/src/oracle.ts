@@ -5,7 +5,7 @@ import {
   type Key,
   type Logger,
   type NodeId,
-  type Pace,
+  type Rest,
   type Term,
   type Timer,
   type Version,
@@ -44,7 +44,7 @@ interface PeerClocks {
 
 export interface OracleDeps {
   readonly clock: Clock
-  readonly pace?: Pace
+  readonly rest?: Rest
   readonly logger: Logger
   /** Gets the errors of timers, which have no caller. It must stop the node. */
   readonly onFatal: (error: unknown) => void
@@ -425,12 +425,12 @@ export class Oracle {
       this.advanceSafePoint()
       this.#scheduleTick(state)
     }
-    state.timer = this.#after(SAFE_POINT_MS, state, tick, this.#deps.pace)
+    state.timer = this.#after(SAFE_POINT_MS, state, tick, this.#deps.rest)
   }
 
   /** Runs `action` only if the oracle still leads in the same term. */
-  #after(delayMs: number, state: LeaderState, action: () => void, pace?: Pace): Timer {
-    return (pace ?? this.#deps.clock).after(delayMs, () => {
+  #after(delayMs: number, state: LeaderState, action: () => void, rest?: Rest): Timer {
+    return (rest ?? this.#deps.clock).after(delayMs, () => {
       try {
         if (this.#state === state) action()
       } catch (error) {

@@ -3,7 +3,7 @@ import {
   CordilleraError,
   isClientId,
   type NodeId,
-  type Pace,
+  type Rest,
   type Timer,
   type Version,
 } from '@cordillera/base'
@@ -12,9 +12,9 @@ import {
   type Asker,
   type LeaderTracker,
   type NextStep,
-  PACE_MS,
   type RangeDirectory,
   type RangeReply,
+  REQUEST_GAP_MS,
   stepAfterRefusal,
   type TimestampsReply,
   type TimestampsRequest,
@@ -27,7 +27,7 @@ import type { TimestampClaim, TimestampSource, TimestampWaiter } from './timesta
 export interface TimestampClientDeps {
   readonly ranges: RangeDirectory
   readonly clock: Clock
-  readonly pace?: Pace
+  readonly rest?: Rest
   /** This node's replica of the system range, if it has one. */
   readonly systemReplica?: () => Asker | undefined
   /** Counts the work that has reached this node. Without it, no request is put off. */
@@ -74,8 +74,8 @@ interface Attempt {
 
 /**
  * Fetches timestamps from the oracle. One request is in flight, and all waiters that arrive
- * meanwhile share the next one. If the oracle is distant, further requests follow every `PACE_MS`
- * without waiting for the reply. Requests are retried until the client closes.
+ * meanwhile share the next one. If the oracle is distant, further requests follow every
+ * `REQUEST_GAP_MS` without waiting for the reply. Requests are retried until the client closes.
  *
  * A waiter may only use the reply to a request that was sent after it began to wait. So claims are
  * made anew for every attempt, and replies to abandoned attempts are ignored. Claims end in the
@@ -94,7 +94,7 @@ export class TimestampClient implements TimestampSource {
   #abandoned: Claimed[] = []
   /** Oldest first. All went to the same node. */
   #inFlight: Attempt[] = []
-  #isPaced = false
+  #isInGap = false
   #lastSentAtMs = Number.NEGATIVE_INFINITY
   /** The attempts that got no reply in time, since the last timestamps arrived. */
   #silences = 0
@@ -120,12 +120,12 @@ export class TimestampClient implements TimestampSource {
    */
   start(known: Version = 0): void {
     if (this.#isClosed) return
-    const { clock, pace = clock, onSilent } = this.#deps
+    const { clock, rest = clock, onSilent } = this.#deps
     this.newestKnown = Math.max(this.newestKnown, known)
     this.isSilent = this.#waitingSinceMs !== undefined && clock.now() - this.#waitingSinceMs >= SILENT_MS
     if (this.isSilent) onSilent?.()
     if (!this.#isRefreshing) this.#refresh()
-    this.#refreshTimer = pace.after(REFRESH_MS, () => this.start())
+    this.#refreshTimer = rest.after(REFRESH_MS, () => this.start())
   }
 
   /**
@@ -204,7 +204,7 @@ export class TimestampClient implements TimestampSource {
     const [oldest] = this.#inFlight
     if (oldest === undefined) return !this.#isClosed
     // The oracle may answer out of order, and an older report must not follow the last one.
-    if (this.#isPaced || this.#isLeaving) return false
+    if (this.#isInGap || this.#isLeaving) return false
     const isSameLeader = oldest.leader.tenure === oldest.tenure && oldest.leader.settledNode === oldest.node
     return isSameLeader && this.#inFlight.length <= this.#deps.ranges.extraRequests(SYSTEM_RANGE_ID)
   }
@@ -228,17 +228,17 @@ export class TimestampClient implements TimestampSource {
       reply: undefined,
     }
     this.#lastSentAtMs = attempt.sentAtMs
-    if (this.#inFlight.push(attempt) > 1) this.#pace()
+    if (this.#inFlight.push(attempt) > 1) this.#beginGap()
     if (!ranges.rangeCall.send(node, this.#takeRequest(attempt), (reply) => this.#onReply(attempt, reply))) {
       ranges.onLost(SYSTEM_RANGE_ID)
       this.#retry(attempt, 'rotate')
     }
   }
 
-  #pace(): void {
-    this.#isPaced = true
-    this.#deps.clock.after(PACE_MS, () => {
-      this.#isPaced = false
+  #beginGap(): void {
+    this.#isInGap = true
+    this.#deps.clock.after(REQUEST_GAP_MS, () => {
+      this.#isInGap = false
       this.#wake()
     })
   }

@@ -6,8 +6,8 @@ import {
   type Key,
   type Logger,
   type NodeId,
-  type Pace,
   type RangeId,
+  type Rest,
 } from '@cordillera/base'
 import type { RangeOperations } from '@cordillera/range-operations'
 import type { Descriptor, Span } from '@cordillera/ranges'
@@ -45,7 +45,7 @@ import { readSettings } from '../tables/cluster-settings.js'
 import { inheritMembership, Memberships } from '../tables/memberships.js'
 import type { ClusterMembers } from '../tables/node-registry.js'
 import { Contacts } from './contacts.js'
-import { DecisionPace, PAUSE_MS_PER_RANGE } from './decision-pace.js'
+import { DecisionSchedule, PAUSE_MS_PER_RANGE } from './decision-schedule.js'
 import { hasLearnerOf, isInPicture, operatorOf } from './operators-in-picture.js'
 import type { Outages } from './outages.js'
 
@@ -62,7 +62,7 @@ export interface PlacementDriverDeps {
   /** A standalone node takes no commands, so its term can wait for the first heartbeat. */
   readonly isStandalone?: boolean
   readonly clock: Clock
-  readonly pace?: Pick<Pace, 'restedUntilMs'>
+  readonly rest?: Pick<Rest, 'restedUntilMs'>
   readonly logger: Logger
 }
 
@@ -112,7 +112,7 @@ export class DriverTerm {
   readonly #initialStarts: ReadonlySet<Key>
   readonly #startedAtMs: number
   readonly #index = new ClusterIndex()
-  readonly #pace = new DecisionPace()
+  readonly #schedule = new DecisionSchedule()
   readonly #contacts: Contacts
   readonly #steady = new SteadyLoads()
   readonly #proven = new ProvenUsage()
@@ -154,7 +154,7 @@ export class DriverTerm {
     })
     const actions: OperatorActions = {
       perform: (task, ms) => {
-        this.#pace.wake()
+        this.#schedule.wake()
         return isNodeTask(task) ? this.#nodeTasks.perform(task, ms) : performRangeTask(deps, this.#pins, task, ms)
       },
       abandon: (task) => (isNodeTask(task) ? this.#nodeTasks.abandon(task) : abandonRangeTask(operations, task)),
@@ -202,7 +202,7 @@ export class DriverTerm {
     if (nowMs - this.#refreshedAtMs >= REFRESH_MS) {
       this.#readTables().catch((error) => logger.debug('settings-not-read', { error: String(error) }))
     }
-    if (!this.#pace.isDue(nowMs, () => this.fingerprint(nowMs))) return
+    if (!this.#schedule.isDue(nowMs, () => this.fingerprint(nowMs))) return
     this.#survey(nowMs)
     const picture = this.tryPicture()
     if (picture === undefined) return
@@ -221,7 +221,7 @@ export class DriverTerm {
       ({ membership, contact }) =>
         isTrusted(contact, nowMs, picture.settings.leaderGraceMs) || membership === 'decommissioned',
     )
-    this.#pace.pause(nowMs, picture.ranges.length, isStable ? this.fingerprint(nowMs) : undefined)
+    this.#schedule.pause(nowMs, picture.ranges.length, isStable ? this.fingerprint(nowMs) : undefined)
   }
 
   /**
@@ -279,7 +279,7 @@ export class DriverTerm {
   /** Once this resolves, decisions follow the stored settings and memberships. */
   async refresh(): Promise<void> {
     await this.#readTables()
-    this.#pace.wake()
+    this.#schedule.wake()
   }
 
   /** Runs one round of a scatter. True if nothing is left to do, or if placement is off. */
@@ -479,10 +479,10 @@ export class DriverTerm {
 
   /** A new driver has not heard from any node yet, which does not mean that they are down. */
   #mayBeLive(nodeId: NodeId, nowMs: number): boolean {
-    const { calls, pace } = this.#deps
+    const { calls, rest } = this.#deps
     const heardAtMs = this.#index.lastHeartbeatMs(nodeId) ?? this.#startedAtMs
     // A resting node rarely sends heartbeats. It has no peers, so it is also the driver.
-    const silentSinceMs = Math.max(heardAtMs, pace?.restedUntilMs ?? heardAtMs)
+    const silentSinceMs = Math.max(heardAtMs, rest?.restedUntilMs ?? heardAtMs)
     return calls.canReach(nodeId) && nowMs - silentSinceMs < SILENT_MS
   }
 

@@ -1,5 +1,5 @@
 import { rmSync } from 'node:fs'
-import type { Pace } from '@cordillera/base'
+import type { Rest } from '@cordillera/base'
 import { beforeEach, expect, onTestFinished, test, vi } from 'vitest'
 import { scratchPath } from '../testing/scratch-path.js'
 
@@ -24,21 +24,21 @@ async function openFast(location: string, options: { readOnly?: boolean } = {}) 
     const timer = setTimeout(callback, delayMs / SPEED)
     return { cancel: () => clearTimeout(timer) }
   })
-  const allowRest = vi.spyOn(base.Pace.prototype, 'allowRest')
+  const allow = vi.spyOn(base.Rest.prototype, 'allow')
   const db = open(location, options)
   onTestFinished(() => db.close().catch(() => {}))
   await db.open()
-  const pace = allowRest.mock.contexts.at(-1) as Pace
-  const beats = allowRest.mock.results.at(-1)!.value
-  const until = (isResting: boolean) => vi.waitUntil(() => pace.isResting === isResting, PATIENCE)
-  return { db, pace, beats, untilResting: () => until(true), untilAwake: () => until(false) }
+  const rest = allow.mock.contexts.at(-1) as Rest
+  const beats = allow.mock.results.at(-1)!.value
+  const until = (isResting: boolean) => vi.waitUntil(() => rest.isResting === isResting, PATIENCE)
+  return { db, rest, beats, untilResting: () => until(true), untilAwake: () => until(false) }
 }
 
 test.for(['a directory', ':memory:'])('an idle database rests, and a call wakes it (%s)', async (kind) => {
-  const { db, pace, untilResting } = await openFast(kind === ':memory:' ? kind : scratchPath())
+  const { db, rest, untilResting } = await openFast(kind === ':memory:' ? kind : scratchPath())
   await db.put('a', '1')
   await untilResting()
-  expect([await db.get('a'), pace.isResting]).toEqual(['1', false])
+  expect([await db.get('a'), rest.isResting]).toEqual(['1', false])
   await untilResting()
   await db.close()
 })
@@ -61,7 +61,7 @@ test('a resting sharer keeps its snapshot and its watch, and takes over', async 
   const watch = sharer.db.watch()
   const item = watch.next()
   await watch.started
-  await vi.waitUntil(() => owner.pace.isResting && sharer.pace.isResting, PATIENCE)
+  await vi.waitUntil(() => owner.rest.isResting && sharer.rest.isResting, PATIENCE)
   await owner.db.put('a', 'new')
   expect((await item).value).toMatchObject({ events: [{ key: 'a', value: 'new' }] })
   await sharer.untilResting()
@@ -73,7 +73,7 @@ test('a resting sharer keeps its snapshot and its watch, and takes over', async 
 test('a sharer stops resting while others write, so that its reports do not hold the safe point back', async () => {
   const owner = await openFast(scratchPath())
   const sharer = await openFast(owner.db.location)
-  await vi.waitUntil(() => owner.pace.isResting && sharer.pace.isResting, PATIENCE)
+  await vi.waitUntil(() => owner.rest.isResting && sharer.rest.isResting, PATIENCE)
   await owner.db.put('a', '1')
   await sharer.untilAwake()
 })
@@ -103,11 +103,11 @@ test.for([false, true])('an iterator goes on after a rest (readOnly: %s)', async
 })
 
 test('a resting database notices that its directory was deleted', async () => {
-  const { db, pace, untilResting } = await openFast(scratchPath())
+  const { db, rest, untilResting } = await openFast(scratchPath())
   await db.put('a', '1')
   await untilResting()
   rmSync(db.location, { recursive: true })
   // A node that has failed closes, and that ends its rest.
-  await vi.waitUntil(() => !pace.isResting, PATIENCE)
+  await vi.waitUntil(() => !rest.isResting, PATIENCE)
   await expect(db.put('a', '2')).rejects.toThrow()
 })

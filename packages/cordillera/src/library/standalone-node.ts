@@ -154,7 +154,7 @@ export async function startOnce(directory: NodeDirectory, clock: SystemClock, pl
       { clock, random: systemRandom(), transport, logger, observer: { onLogSync } },
     )
     if ([...running.node.router.descriptors()].every(({ replicas }) => replicas.length <= 1)) {
-      if (isShared) transport.share(path, running.node.pace)
+      if (isShared) transport.share(path, running.node.rest)
       return running
     }
     await running.stop()

@@ -5,8 +5,8 @@ import {
   type Incarnation,
   type Logger,
   type NodeId,
-  type Pace,
   type Random,
+  type Rest,
   retry,
   type Timer,
 } from '@cordillera/base'
@@ -22,7 +22,7 @@ export interface ClusterAddressesDeps {
   readonly calls: Calls
   readonly links: Pick<PeerLinks, 'isUp' | 'setPeers'>
   readonly clock: Clock
-  readonly pace?: Pace
+  readonly rest?: Rest
   readonly random: Random
   readonly logger: Logger
   /** The cluster that the client knew is gone for good. */
@@ -169,11 +169,11 @@ export class ClusterAddresses {
   }
 
   #watch(delayMs: number): void {
-    const { clock, pace = clock, logger } = this.#deps
+    const { clock, rest = clock, logger } = this.#deps
     if (this.#isClosed) return
     this.#timer?.cancel()
     this.#checkAtMs = clock.now() + delayMs
-    this.#timer = pace.after(delayMs, () => {
+    this.#timer = rest.after(delayMs, () => {
       this.#timer = undefined
       this.#check()
         .catch((error) => logger.debug('addresses-unknown', { error: messageOf(error) }))

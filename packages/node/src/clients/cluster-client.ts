@@ -8,10 +8,10 @@ import {
   type Logger,
   type NodeId,
   OwnProtocol,
-  Pace,
   type Random,
   type RangeId,
   type Release,
+  Rest,
   retry,
   type Timer,
   type Version,
@@ -80,7 +80,7 @@ export class ClusterClient {
   readonly #platform: ClientPlatform
   /** Follows the cluster's protocol, up to the newest that this release has. */
   readonly #protocol: OwnProtocol
-  readonly #pace: Pace
+  readonly #rest: Rest
   readonly #links: PeerLinks
   readonly #calls: Calls
   readonly #addresses: ClusterAddresses
@@ -118,8 +118,8 @@ export class ClusterClient {
   private constructor(addresses: readonly string[], platform: ClientPlatform) {
     const { transport, clock, random, logger, token, patience } = platform
     this.#platform = platform
-    const pace = new Pace(clock)
-    this.#pace = pace
+    const rest = new Rest(clock)
+    this.#rest = rest
     this.#protocol = new OwnProtocol(platform.release)
     this.#id = token === undefined ? clientId(random) : clientIdOf(token.sessionSecret)
     const onLinkUp = (node: NodeId, incarnation: Incarnation): void => {
@@ -135,7 +135,7 @@ export class ClusterClient {
     this.#links = new PeerLinks({
       transport,
       clock,
-      pace,
+      rest,
       logger,
       handlers,
       protocol: this.#protocol,
@@ -153,7 +153,7 @@ export class ClusterClient {
       links: this.#links,
       calls,
       clock,
-      pace,
+      rest,
       logger,
       onReplaced: fail,
     })
@@ -168,7 +168,7 @@ export class ClusterClient {
         roundTripMs: (node) => this.#links.roundTripMs(node),
         isBackedUp,
         send: this.#addresses.relays.track((node, request, onReply) => {
-          if (request.kind !== 'timestamps') pace.wake()
+          if (request.kind !== 'timestamps') rest.wake()
           return links.call(node, request, onReply)
         }),
       },
@@ -179,7 +179,7 @@ export class ClusterClient {
       onLost: (rangeId) => this.#onLost(rangeId),
     })
     // While others write, slow reports would hold the safe point back.
-    this.#timestamps = new TimestampClient({ ranges: this.#ranges, clock, pace, onBehind: () => pace.wake() })
+    this.#timestamps = new TimestampClient({ ranges: this.#ranges, clock, rest, onBehind: () => rest.wake() })
     this.snapshots = this.#timestamps.snapshots
   }
 
@@ -225,7 +225,7 @@ export class ClusterClient {
     if (!this.#isLeaving) {
       this.#isLeaving = true
       this.#beats?.cancel()
-      this.#pace.wake()
+      this.#rest.wake()
       for (const cursor of this.#cursors) cursor.fail(this.#failure ?? new CordilleraError('CLOSED'))
       this.#feed.close()
       if (this.#router !== undefined) await this.#releaseSession(this.#router)
@@ -257,7 +257,7 @@ export class ClusterClient {
     this.#router = this.#newRouter(firstTimestamp)
     this.#timestamps.start(firstTimestamp)
     this.#calls.handle(REPORT_SNAPSHOTS, () => void this.#timestamps.reportNow())
-    if (this.#platform.restsWhenIdle && !this.#isLeaving) this.#beats = this.#pace.allowRest(() => this.#links.hasWork)
+    if (this.#platform.restsWhenIdle && !this.#isLeaving) this.#beats = this.#rest.allow(() => this.#links.hasWork)
     // Warm the routing cache. If this fails, the first cache miss tries again.
     this.#onMissing('')
   }

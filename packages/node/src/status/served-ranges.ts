@@ -1,4 +1,4 @@
-import { type Clock, getOrAdd, type NodeId, type RangeId, SweepPace, waitAtMost } from '@cordillera/base'
+import { type Clock, getOrAdd, type NodeId, type RangeId, SweepSchedule, waitAtMost } from '@cordillera/base'
 import type { RangeFinder } from '@cordillera/range-operations'
 import { type Descriptor, gapsBetween, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { Replica, Replicas } from '@cordillera/replicas'
@@ -42,7 +42,7 @@ export class ServedRanges {
   /** The last replies to {@link LEADERS}. */
   readonly #reportedLeaders = new Map<RangeId, NodeId>()
   #rounds = 0
-  readonly #sweeps = new SweepPace()
+  readonly #sweeps = new SweepSchedule()
   #isAsking = false
   /** Until when a missing leader counts as a handover. Undefined while none is missing. */
   #handoverEndsMs: number | undefined = Number.NEGATIVE_INFINITY

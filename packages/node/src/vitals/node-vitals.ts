@@ -1,4 +1,4 @@
-import type { NodeId, Pace, Timer } from '@cordillera/base'
+import type { NodeId, Rest, Timer } from '@cordillera/base'
 import type { Silences } from '@cordillera/cluster'
 import type { HealthContext } from '../health-context.js'
 import { ClockMonitor, type ClockMonitorDeps } from './clock-monitor.js'
@@ -82,9 +82,9 @@ export class NodeVitals {
     this.#startedAtMs = clock.now()
   }
 
-  start(pace: Pace): Timer {
+  start(rest: Rest): Timer {
     const { clock } = this.#deps
-    return pace.everyTick(TICK_MS, (lateMs) => {
+    return rest.everyTick(TICK_MS, (lateMs) => {
       this.#lateness.add(lateMs)
       if (lateMs >= PAUSE_MS) this.#pause = { forMs: lateMs, atMs: clock.now() }
     })

@@ -1,7 +1,7 @@
 import type { NodeId, ReplicaId, Term } from '@cordillera/base'
 import type { RaftGroup } from '@cordillera/raft-core'
 import { type Descriptor, SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import { type Asker, PACE_MS } from '@cordillera/rpc'
+import { type Asker, REQUEST_GAP_MS } from '@cordillera/rpc'
 import type { ReplicasCounts, ReplicasOptions } from '../replicas-options.js'
 
 /** Only a sole voter is confirmed by this. */
@@ -103,7 +103,7 @@ export class Confirmations {
       for (const place of round.leader.state.descriptor.replicas) {
         if (place.type === 'learner' || place.nodeId === self || asked.includes(place.replicaId)) continue
         // Delays count in steps, so that noise does not scatter a turn's rounds over nodes.
-        const slowness = Math.floor(this.#delayMsOf(place.nodeId, nowMs) / PACE_MS)
+        const slowness = Math.floor(this.#delayMsOf(place.nodeId, nowMs) / REQUEST_GAP_MS)
         const rank = slowness + ((place.nodeId - self) >>> 0) / 2 ** 32
         if (rank >= bestRank) continue
         best = place

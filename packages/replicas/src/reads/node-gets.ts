@@ -1,6 +1,6 @@
 import type { Key, LogIndex, RangeId, Timer } from '@cordillera/base'
 import { type Descriptor, SYSTEM_RANGE_ID, type VersionedValue } from '@cordillera/ranges'
-import { type Asker, DEFERRED, type GetsRequest, PACE_MS, type RangeReply } from '@cordillera/rpc'
+import { type Asker, DEFERRED, type GetsRequest, type RangeReply, REQUEST_GAP_MS } from '@cordillera/rpc'
 import { ReadWindow } from '@cordillera/storage'
 import type { StoreContext } from '../context.js'
 import type { ReplyTo } from '../proposals.js'
@@ -11,9 +11,9 @@ import { VALUES_BYTES_MAX } from './stored-reads.js'
 
 /**
  * Once a range of a call is confirmed, the others get this long. Their peers may be other nodes,
- * and a near node answers within `PACE_MS`.
+ * and a near node answers within `REQUEST_GAP_MS`.
  */
-export const STRAGGLER_MS = 2 * PACE_MS
+export const STRAGGLER_MS = 2 * REQUEST_GAP_MS
 const CLOSING: RangeReply = { kind: 'refused', reason: 'closing', leader: 0, descriptors: [] }
 
 type Found = VersionedValue | undefined

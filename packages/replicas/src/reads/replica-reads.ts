@@ -4,8 +4,8 @@ import {
   DEFERRED,
   type IndexRequest,
   type OutcomeRequest,
-  PACE_MS,
   type RangeReply,
+  REQUEST_GAP_MS,
   type ReadRequest,
   type RefusedReply,
   type ScanRequest,
@@ -193,7 +193,7 @@ export class ReplicaReads {
   #arePeersNear(): boolean {
     const { links } = this.#replica.shared
     return this.#replica.state.descriptor.replicas.every(
-      ({ nodeId }) => (links.roundTripMs?.(nodeId) ?? 0) < PACE_MS && !links.isBackedUp?.(nodeId),
+      ({ nodeId }) => (links.roundTripMs?.(nodeId) ?? 0) < REQUEST_GAP_MS && !links.isBackedUp?.(nodeId),
     )
   }
 

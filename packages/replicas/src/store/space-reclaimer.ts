@@ -88,7 +88,7 @@ export class SpaceReclaimer {
     })
     // The ticks end the pause, because a timer this long would delay the exit of the process.
     await stateStore.background.pay('sweep', beganAtMs, 0)
-    const { pauseFactor, pauseMsMax } = this.#pace
+    const { pauseFactor, pauseMsMax } = this.#pauses
     this.#pausedUntilMs = clock.now() + Math.min(pauseFactor * (clock.now() - beganAtMs), pauseMsMax)
     this.#isRunning = false
   }
@@ -137,10 +137,10 @@ export class SpaceReclaimer {
   }
 
   #isResting(sinceMs: number): boolean {
-    return this.#deps.clock.now() - sinceMs < this.#pace.restMs
+    return this.#deps.clock.now() - sinceMs < this.#pauses.restMs
   }
 
-  get #pace(): typeof AMPLE {
+  get #pauses(): typeof AMPLE {
     return this.#deps.storeMonitor.isCramped ? SHORT : AMPLE
   }
 

@@ -28,9 +28,9 @@ import {
   DEFERRED,
   type DecidedReply,
   type NextStep,
-  PACE_MS,
   type RangeDirectory,
   type RangeReply,
+  REQUEST_GAP_MS,
   type RefusedReply,
   replyBytes,
 } from '@cordillera/rpc'
@@ -385,7 +385,7 @@ export class Dispatcher implements PageSource {
     for (const route of routes) {
       route.isAwake = false
       this.#sendWaiting(route, 0)
-      if (!route.isEmpty && !route.isPaced) this.#sendExtra(route)
+      if (!route.isEmpty && !route.isInGap) this.#sendExtra(route)
     }
   }
 
@@ -414,9 +414,9 @@ export class Dispatcher implements PageSource {
     const { clock } = this.#deps
     const extra = this.extraRequests(route.rangeId)
     if (extra === 0 || !this.#sendWaiting(route, extra)) return
-    route.isPaced = true
-    clock.after(PACE_MS, () => {
-      route.isPaced = false
+    route.isInGap = true
+    clock.after(REQUEST_GAP_MS, () => {
+      route.isInGap = false
       this.#wake(route)
     })
   }
@@ -524,7 +524,7 @@ export class Dispatcher implements PageSource {
   #answerWrites(batch: WriteBatch, outcomes: readonly OutcomeCode[]): void {
     const { numbering, snapshots, clock, ranges } = this.#deps
     const { live, route } = batch
-    route.onWritten(batch.bytes, clock.now() - batch.sentAtMs, ranges.extraRequests(route.rangeId) * PACE_MS)
+    route.onWritten(batch.bytes, clock.now() - batch.sentAtMs, ranges.extraRequests(route.rangeId) * REQUEST_GAP_MS)
     numbering.latestSeen = Math.max(numbering.latestSeen, batch.lastVersionOf(outcomes))
     if (!outcomes.some(isTemporary)) {
       this.#finish(batch)

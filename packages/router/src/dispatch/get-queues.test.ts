@@ -1,8 +1,8 @@
 import type { VersionedValue } from '@cordillera/ranges'
-import { DEFERRED, PACE_MS, type RangeReply, SILENT_LEADER_MS } from '@cordillera/rpc'
+import { DEFERRED, type RangeReply, REQUEST_GAP_MS, SILENT_LEADER_MS } from '@cordillera/rpc'
 import { expect, test } from 'vitest'
 import { codeOf, keysOf, range, refused, setUp, success } from '../testing/recorded-calls.js'
-import { CROWDED_PACE_MS } from './get-queues.js'
+import { CROWDED_GAP_MS } from './get-queues.js'
 
 const VALUE: VersionedValue = { version: 1, value: Buffer.from('v') }
 const valuesOf = (...values: VersionedValue[]): RangeReply => ({ kind: 'values', values })
@@ -81,13 +81,13 @@ test("requests that wait for one range do not block the node's queue", () => {
     s.takeSent()
   }
   s.get('m')
-  expect(s.takeSent(PACE_MS - 1)).toEqual([])
+  expect(s.takeSent(REQUEST_GAP_MS - 1)).toEqual([])
   expect(s.takeSent(1)).toEqual(['gets 2 m'])
 })
 
 test.each([
-  { node: 'near', roundTripMs: 0, waitMs: CROWDED_PACE_MS },
-  { node: 'distant', roundTripMs: 80, waitMs: PACE_MS },
+  { node: 'near', roundTripMs: 0, waitMs: CROWDED_GAP_MS },
+  { node: 'distant', roundTripMs: 80, waitMs: REQUEST_GAP_MS },
 ])('beside many gets, a small batch waits $waitMs ms for a $node node', ({ roundTripMs, waitMs }) => {
   const s = settled()
   s.calls.roundTripMs = (node) => (node === 1 ? 0 : roundTripMs)
@@ -102,7 +102,7 @@ test('requests that a later one has overtaken give up their slots', () => {
   const s = settled()
   for (const key of 'abm') {
     s.get(key)
-    s.takeSent(PACE_MS)
+    s.takeSent(REQUEST_GAP_MS)
   }
   for (const key of 'nop') {
     s.calls.last.reply(valuesOf(VALUE))

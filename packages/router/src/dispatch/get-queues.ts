@@ -1,6 +1,6 @@
 import type { Clock, Done, Key, NodeId, Timer } from '@cordillera/base'
 import type { VersionedValue } from '@cordillera/ranges'
-import { DEFERRED, PACE_MS, type RangeDirectory, type RangeReply, replyBytes } from '@cordillera/rpc'
+import { DEFERRED, type RangeDirectory, type RangeReply, REQUEST_GAP_MS, replyBytes } from '@cordillera/rpc'
 import { joiningCountMin, type RouterLimits } from '../limits.js'
 import { countSent, type RouterStats } from '../router-stats.js'
 import type { Admission } from './admission.js'
@@ -16,7 +16,7 @@ type Found = VersionedValue | undefined
  * How long a small batch waits for a slot while the router has many unanswered operations. A near
  * node that is late then probably lacks CPU time, and more requests would only slow it down.
  */
-export const CROWDED_PACE_MS = 10 * PACE_MS
+export const CROWDED_GAP_MS = 10 * REQUEST_GAP_MS
 
 export interface GetQueuesDeps {
   readonly ranges: RangeDirectory
@@ -124,9 +124,10 @@ export class GetQueues {
   }
 
   /**
-   * A queue has the slots of a range's lane. Beyond them, it sends a request every `PACE_MS`, as
-   * long as the replies are small. So requests that wait for a lost range cannot block it. They give
-   * up their slots once a later request has its reply, or they would keep the queue at that pace.
+   * A queue has the slots of a range's lane. Beyond them, it sends a request every
+   * `REQUEST_GAP_MS`, as long as the replies are small. So requests that wait for a lost range
+   * cannot block it. They give up their slots once a later request has its reply, or they would
+   * keep the queue at that pace.
    */
   #maySendNow(queue: GetQueue): boolean {
     const { limits, stats, clock } = this.#deps
@@ -135,12 +136,12 @@ export class GetQueues {
     if (inFlight >= slotsFor(queue.replyBytes, limits.requestsInFlightMax, Number.POSITIVE_INFINITY)) return false
     const slotsTaken = Math.min(inFlight, queue.lastSent - queue.newestReplied)
     if (slotsTaken < (isSmall ? 1 : limits.requestsInFlightMax)) return true
-    const paceMs = isSmall && !queue.isDistant ? CROWDED_PACE_MS : PACE_MS
-    const waitMs = queue.sentAtMs + paceMs - clock.now()
+    const gapMs = isSmall && !queue.isDistant ? CROWDED_GAP_MS : REQUEST_GAP_MS
+    const waitMs = queue.sentAtMs + gapMs - clock.now()
     if (waitMs <= 0) return true
     // The timer outlives this batch, and the next one may be due sooner.
-    queue.paceTimer ??= clock.after(Math.min(waitMs, PACE_MS), () => {
-      queue.paceTimer = undefined
+    queue.gapTimer ??= clock.after(Math.min(waitMs, REQUEST_GAP_MS), () => {
+      queue.gapTimer = undefined
       this.#wake(queue)
     })
     return false
@@ -242,7 +243,7 @@ class GetQueue {
   /** The size of recent replies. */
   replyBytes = 0
   isAwake = false
-  paceTimer: Timer | undefined = undefined
+  gapTimer: Timer | undefined = undefined
 
   constructor(
     readonly node: NodeId,

@@ -42,8 +42,8 @@ export class Route<Batch extends Queued> {
   readonly rangeId: RangeId
   /** True if the route will be flushed at the end of this turn. */
   isAwake = false
-  /** True for `PACE_MS` after an extra request was sent. */
-  isPaced = false
+  /** True for `REQUEST_GAP_MS` after an extra request was sent. */
+  isInGap = false
   /** False once the range is gone. Its batches in flight still refer to this route. */
   isCurrent = true
   /** A key that this router has written. If set, the range may hold the router's session. */

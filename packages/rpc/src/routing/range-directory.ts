@@ -28,13 +28,16 @@ export interface RangeCall {
 }
 
 /**
- * The interval between extra requests. A node counts as distant from this round trip on. Links
- * within a data centre stay well below it.
+ * The time between two of the extra requests that a distant node gets. A node counts as distant if
+ * its round trip is at least this long. Links within a data centre stay well below it.
  */
-export const PACE_MS = 5
+export const REQUEST_GAP_MS = 5
 /** A forwarded write takes this many round trips. */
 const ROUND_TRIPS_MAX = 3
-/** Keeps the full pace up to a round trip of about 200 ms, as between continents. */
+/**
+ * The most extra requests in flight to one range. That is enough to send one after every gap up to
+ * a round trip of about 200 ms, as between continents.
+ */
 const EXTRA_REQUESTS_MAX = 128
 
 export interface RangeDirectoryDeps {
@@ -110,9 +113,9 @@ export class RangeDirectory {
   }
 
   /**
-   * How many more requests than usual may be in flight to the range, if they leave {@link PACE_MS}
-   * apart. 0 unless its leader or its quorum is distant. Otherwise an operation would wait for the
-   * round trips of earlier ones, on top of its own.
+   * How many more requests than usual may be in flight to the range, if they leave
+   * {@link REQUEST_GAP_MS} apart. 0 unless its leader or its quorum is distant. Otherwise an
+   * operation would wait for the round trips of earlier ones, on top of its own.
    */
   extraRequests(rangeId: RangeId): number {
     const replicas = this.cache.get(rangeId)?.replicas
@@ -124,12 +127,12 @@ export class RangeDirectory {
     for (const { nodeId } of replicas) {
       const roundTripMs = this.rangeCall.roundTripMs?.(nodeId) ?? 0
       farthestMs = Math.max(farthestMs, roundTripMs)
-      if (roundTripMs >= PACE_MS) continue
+      if (roundTripMs >= REQUEST_GAP_MS) continue
       near++
       if (nodeId === leader) isLeaderNear = true
     }
     if (leader === 0 || (isLeaderNear && 2 * near > replicas.length)) return 0
-    return Math.min(Math.floor((ROUND_TRIPS_MAX * farthestMs) / PACE_MS), EXTRA_REQUESTS_MAX)
+    return Math.min(Math.floor((ROUND_TRIPS_MAX * farthestMs) / REQUEST_GAP_MS), EXTRA_REQUESTS_MAX)
   }
 
   /** Adds descriptors. Each replaces the older ones that it overlaps. */

@@ -56,7 +56,7 @@ test.each(['resting', 'awake'])(
   'a node that is %s refuses a large put just after the disk has filled',
   async (state) => {
     await start(1)
-    if (state === 'resting') await world.until(() => world.node.pace.isResting, 2 * MINUTE_MS)
+    if (state === 'resting') await world.until(() => world.node.rest.isResting, 2 * MINUTE_MS)
     world.cluster.machines[0]!.fillDisk(0)
     await expect(world.put('large', 'v'.repeat(600_000))).rejects.toMatchObject({ code: 'DISK_FULL' })
     expect(await keys()).toEqual(['a'])

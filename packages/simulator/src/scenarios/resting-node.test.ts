@@ -21,7 +21,7 @@ async function start(settings: Parameters<typeof WatchWorld.start>[1] = {}, rang
 
 afterEach(() => expect(world.cluster.failures).toEqual([]))
 
-const isResting = (): boolean => world.node.pace.isResting
+const isResting = (): boolean => world.node.rest.isResting
 const untilResting = () => world.until(isResting, 2 * MINUTE_MS)
 const openSnapshot = () =>
   world.settle(promised<Version>((done) => world.node.snapshots.open(0, world.deadlineMs, done)))

@@ -21,8 +21,8 @@ const SUPERSEDED_BYTES = 7
 const RECORD_WEIGHT = 400
 /** A flush sweeps this weight, or twice what the previous one added, so that it keeps up. */
 const SWEEP_WEIGHT_MIN = 8 << 20
-/** Above 1, so that the sweep also gains on a backlog. */
-const SWEEP_PACE = 2
+/** How much faster the history is swept than it grows. Above 1, so that a backlog shrinks too. */
+const SWEEP_SPEED_RATIO = 2
 /** A sweep checks its weight between chunks. This many small records are far below its minimum. */
 const CHUNK_RECORDS = 500
 
@@ -116,8 +116,8 @@ export class History {
   async collect(writer: EngineWriter, isSmall = false): Promise<void> {
     const { safePoint } = this.#catalog
     const garbage: Key[] = []
-    const weight = Math.max(SWEEP_WEIGHT_MIN, isSmall ? 0 : SWEEP_PACE * this.#addedWeight)
-    this.#addedWeight = Math.max(0, this.#addedWeight - weight / SWEEP_PACE)
+    const weight = Math.max(SWEEP_WEIGHT_MIN, isSmall ? 0 : SWEEP_SPEED_RATIO * this.#addedWeight)
+    this.#addedWeight = Math.max(0, this.#addedWeight - weight / SWEEP_SPEED_RATIO)
     if (!this.#mayHaveRecords || safePoint === this.#sweptAt) return
     try {
       if (await this.#advance(this.#sweep, garbage, safePoint, weight)) return

@@ -1,5 +1,5 @@
 import type { Socket } from 'node:net'
-import { Budget, type Clock, CordilleraError, isClientId, type NodeId, type Pace, type Timer } from '@cordillera/base'
+import { Budget, type Clock, CordilleraError, isClientId, type NodeId, type Rest, type Timer } from '@cordillera/base'
 import { ClientBudget, type NodeIdentity, type Transport, type TransportHandlers } from '@cordillera/rpc'
 import { allowExit } from './allow-exit.js'
 import { FrameSocket } from './frame-socket.js'
@@ -30,15 +30,15 @@ export class OwnerTransport implements Transport {
   }
 
   /** Starts to serve the other processes that open the directory. */
-  share(path: string, pace: Pace): void {
+  share(path: string, rest: Rest): void {
     const listener = new LocalListener(path, (socket) => this.#accept(socket))
     this.#listener = listener
     this.#timers = [
-      pace.everyTick(KNOCK_CHECK_MS, () => {
-        listener.watchForKnocks(pace.isResting)
+      rest.everyTick(KNOCK_CHECK_MS, () => {
+        listener.watchForKnocks(rest.isResting)
         listener.answerKnock()
       }),
-      pace.everyTick(EXIT_CHECK_MS, () => void allowExit(this.#sockets, this.#clock)),
+      rest.everyTick(EXIT_CHECK_MS, () => void allowExit(this.#sockets, this.#clock)),
     ]
     listener.answerKnock()
   }

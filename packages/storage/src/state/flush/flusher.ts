@@ -50,7 +50,7 @@ const SLICE_BYTES = 256 << 10
  */
 const URGENT_SLICE_MS_MAX = 100
 /** A flush writes twice as fast as new writes arrive, so the next one is at most half as large. */
-const PACE = 2
+const FLUSH_SPEED_RATIO = 2
 /** Each fetch from a slow engine takes a turn, so it must be large to keep pace. */
 const FETCHED_KEYS_MAX = 1_024
 /** Fewer keys of one range are not worth the search for a gap. */
@@ -393,7 +393,7 @@ export class Flusher implements FlushControl {
         if (this.#isBackground && !this.#isMemoryFull) await background.pay('repair', sliceStartMs)
         await this.#endSlice()
         sliceStartMs = clock.now()
-        bytesMin = PACE * (memtables.unflushedBytes - before)
+        bytesMin = FLUSH_SPEED_RATIO * (memtables.unflushedBytes - before)
       }
     }
   }

@@ -1,19 +1,19 @@
 import { ManualClock } from '@cordillera/base'
 import { expect, test } from 'vitest'
-import { LearnerPace } from './learner-pace.js'
+import { LearnerThrottle } from './learner-throttle.js'
 
 function setUp() {
   const clock = new ManualClock()
   const counts = { opened: 0 }
-  const pace = new LearnerPace(() => counts.opened++)
-  pace.onLag(1_000)
+  const throttle = new LearnerThrottle(() => counts.opened++)
+  throttle.onLag(1_000)
   /** Ends a round with this lag, and returns whether a proposal then holds later writes back. */
   const isSlowedAfter = (lagBytes: number): boolean => {
-    for (let check = 0; check < 10; check++) pace.onLag(lagBytes)
-    pace.onProposed(clock)
-    return pace.isHolding
+    for (let check = 0; check < 10; check++) throttle.onLag(lagBytes)
+    throttle.onProposed(clock)
+    return throttle.isHolding
   }
-  return { clock, counts, pace, isSlowedAfter }
+  return { clock, counts, throttle, isSlowedAfter }
 }
 
 test('writes keep their speed while the learner gains ground', () => {
@@ -21,14 +21,14 @@ test('writes keep their speed while the learner gains ground', () => {
 })
 
 test('after a burst, writes pause for as long as it took to commit', async () => {
-  const { clock, counts, pace, isSlowedAfter } = setUp()
+  const { clock, counts, throttle, isSlowedAfter } = setUp()
   expect(isSlowedAfter(1_000)).toBe(true)
   await clock.advance(40)
-  pace.onAllCommitted(clock)
+  throttle.onAllCommitted(clock)
   await clock.advance(39)
-  expect([pace.isHolding, counts.opened]).toEqual([true, 0])
+  expect([throttle.isHolding, counts.opened]).toEqual([true, 0])
   await clock.advance(1)
-  expect([pace.isHolding, counts.opened]).toEqual([false, 1])
+  expect([throttle.isHolding, counts.opened]).toEqual([false, 1])
 })
 
 test('held writes go on at once when the learner has caught up', () => {

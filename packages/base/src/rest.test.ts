@@ -1,27 +1,27 @@
 import { expect, test } from 'vitest'
 import { ManualClock } from './manual-clock.js'
-import { BEAT_MS, Pace } from './pace.js'
+import { BEAT_MS, Rest } from './rest.js'
 
 const MINUTE_MS = 60_000
 
 function start() {
   const clock = new ManualClock()
-  const pace = new Pace(clock)
+  const rest = new Rest(clock)
   const lateness: number[] = []
-  const ticks = pace.everyTick(100, (lateMs) => lateness.push(lateMs))
+  const ticks = rest.everyTick(100, (lateMs) => lateness.push(lateMs))
   const ticksIn = (ms: number): number => {
     const before = lateness.length
     clock.advance(ms)
     return lateness.length - before
   }
-  return { clock, pace, lateness, ticks, ticksIn }
+  return { clock, rest, lateness, ticks, ticksIn }
 }
 
 function startResting(hasWork = () => false) {
   const started = start()
-  started.pace.allowRest(hasWork)
+  started.rest.allow(hasWork)
   started.clock.advance(MINUTE_MS)
-  expect(started.pace.isResting).toBe(true)
+  expect(started.rest.isResting).toBe(true)
   return started
 }
 
@@ -30,9 +30,9 @@ test('timers run on time unless a rest is allowed', () => {
 })
 
 test('during a rest, a timer runs once per beat, but never early', () => {
-  const { clock, pace, ticksIn } = startResting()
+  const { clock, rest, ticksIn } = startResting()
   let ranAtMs = 0
-  pace.after(BEAT_MS + 1, () => {
+  rest.after(BEAT_MS + 1, () => {
     ranAtMs = clock.now()
   })
   expect(ticksIn(10 * BEAT_MS)).toBe(10)
@@ -40,10 +40,10 @@ test('during a rest, a timer runs once per beat, but never early', () => {
 })
 
 test('a wake runs overdue timers at once, and the next rest is at least two beats away', () => {
-  const { clock, pace, ticksIn } = startResting()
+  const { clock, rest, ticksIn } = startResting()
   clock.advance(BEAT_MS - 100)
-  pace.wake()
-  expect([ticksIn(0), ticksIn(2 * BEAT_MS), pace.isResting]).toEqual([1, 80, false])
+  rest.wake()
+  expect([ticksIn(0), ticksIn(2 * BEAT_MS), rest.isResting]).toEqual([1, 80, false])
 })
 
 test('lasting work ends a rest at the next beat, and prevents another', () => {
@@ -55,9 +55,9 @@ test('lasting work ends a rest at the next beat, and prevents another', () => {
 })
 
 test('a rest does not count as lateness, but a later stall does', () => {
-  const { clock, pace, lateness } = startResting()
+  const { clock, rest, lateness } = startResting()
   clock.advance(1_000)
-  pace.wake()
+  rest.wake()
   clock.advance(1_000)
   expect(Math.max(...lateness)).toBe(0)
   clock.stall(700)
@@ -66,17 +66,17 @@ test('a rest does not count as lateness, but a later stall does', () => {
 })
 
 test.for(['resting', 'woken'])('a timer that was put off can be cancelled (%s)', (state) => {
-  const { pace, ticks, ticksIn } = startResting()
-  if (state === 'woken') pace.wake()
+  const { rest, ticks, ticksIn } = startResting()
+  if (state === 'woken') rest.wake()
   ticks.cancel()
   expect(ticksIn(MINUTE_MS)).toBe(0)
 })
 
 test('a timer that ends the rest does not make another run twice', () => {
-  const { clock, pace } = startResting()
+  const { clock, rest } = startResting()
   let runs = 0
-  pace.after(1, () => pace.wake())
-  pace.after(1, () => runs++)
+  rest.after(1, () => rest.wake())
+  rest.after(1, () => runs++)
   clock.advance(MINUTE_MS)
   expect(runs).toBe(1)
 })

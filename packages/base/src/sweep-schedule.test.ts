@@ -1,9 +1,9 @@
 import { expect, it } from 'vitest'
-import { SweepPace } from './sweep-pace.js'
+import { SweepSchedule } from './sweep-schedule.js'
 
 function sweepsOf(count: number, secondsMin?: number): string {
-  const pace = new SweepPace(secondsMin)
-  return Array.from({ length: 12 }, () => (pace.isDue(count) ? 'x' : '.')).join('')
+  const schedule = new SweepSchedule(secondsMin)
+  return Array.from({ length: 12 }, () => (schedule.isDue(count) ? 'x' : '.')).join('')
 }
 
 it('sweeps up to 1,000 ranges every second, and more ranges less often', () => {

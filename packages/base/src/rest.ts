@@ -5,7 +5,10 @@ import { type Clock, everyTick, type Timer } from './clock.js'
  * timers satisfy. The shortest is the five seconds after which the oracle forgets a reporter.
  */
 export const BEAT_MS = 4_000
-/** Together they outlast the polls that follow a write, such as the placement driver's. */
+/**
+ * The number of beats without work after which a rest begins. Together they outlast the polls that
+ * follow a write, such as the placement driver's.
+ */
 const QUIET_BEATS = 3
 
 interface PutOff {
@@ -16,18 +19,18 @@ interface PutOff {
 }
 
 /**
- * Decides how often the routine timers of a node or a client run (decision 0003).
+ * Lets an idle node or client rest, by slowing down its routine timers (decision 0003).
  *
- * They normally run on time. After {@link allowRest} and some seconds without work, the owner
+ * They normally run on time. After {@link allow} and some seconds without work, the owner
  * *rests*: its routine timers only run at a common beat. They never stop, so a missing call of
  * {@link wake} delays work but cannot lose it. Deadlines and retries belong on the clock instead.
  */
-export class Pace {
+export class Rest {
   readonly #clock: Clock
   readonly #putOff = new Set<PutOff>()
   #isResting = false
   #quietBeats = 0
-  #resumedAtMs = Number.NEGATIVE_INFINITY
+  #endedAtMs = Number.NEGATIVE_INFINITY
   /** When timers that were put off last got their turn. */
   #releasedAtMs = Number.NEGATIVE_INFINITY
 
@@ -41,22 +44,22 @@ export class Pace {
 
   /** The end of the last rest, or the present during one. A silence before it means nothing. */
   get restedUntilMs(): number {
-    return this.#isResting ? this.now() : this.#resumedAtMs
+    return this.#isResting ? this.now() : this.#endedAtMs
   }
 
-  /** There is no rest while `hasWork` returns true. It is asked at every beat. */
-  allowRest(hasWork: () => boolean): Timer {
+  /** Allows rests from now on, except while `hasWork` returns true. It is asked at every beat. */
+  allow(hasWork: () => boolean): Timer {
     return everyTick(this.#clock, BEAT_MS, () => {
       this.#quietBeats++
-      if (!hasWork() && this.#quietBeats >= QUIET_BEATS) this.#rest()
-      else if (this.#isResting) this.#resume()
+      if (!hasWork() && this.#quietBeats >= QUIET_BEATS) this.#begin()
+      else if (this.#isResting) this.#end()
     })
   }
 
   /** Ends a rest, or postpones the next one. It is cheap enough for every request. */
   wake(): void {
     this.#quietBeats = 0
-    if (this.#isResting) this.#resume()
+    if (this.#isResting) this.#end()
   }
 
   now(): number {
@@ -81,7 +84,7 @@ export class Pace {
     return everyTick(this, tickMs, (lateMs) => action(Math.min(lateMs, this.now() - this.#releasedAtMs)))
   }
 
-  #rest(): void {
+  #begin(): void {
     const nowMs = this.now()
     this.#isResting = true
     // A callback may cancel the others, or end the rest.
@@ -92,10 +95,10 @@ export class Pace {
     }
   }
 
-  #resume(): void {
+  #end(): void {
     const nowMs = this.now()
     this.#isResting = false
-    this.#resumedAtMs = nowMs
+    this.#endedAtMs = nowMs
     this.#releasedAtMs = nowMs
     for (const putOff of this.#putOff) {
       putOff.timer = this.#clock.after(Math.max(0, putOff.dueMs - nowMs), putOff.callback)

@@ -5,7 +5,7 @@
 export const SWEPT_PER_SEC = 1_000
 
 /** Spaces out sweeps over all ranges, so that their average cost does not grow with the count. */
-export class SweepPace {
+export class SweepSchedule {
   readonly #secondsMin: number
   #seconds = 0
 
