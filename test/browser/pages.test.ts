@@ -190,9 +190,9 @@ test('the keyboard zooms the heatmap, the address keeps the zoom, and charts fet
   await page.getByRole('img', { name: 'Heatmap' }).click()
   await tab.sees('Commit index')
 
-  const series = Object.entries({ cpu: 0.95, link: 0.1, disk: 0.2 }).map(([resource, share]) => ({
+  const series = Object.entries({ cpu: 0.95, link: 0.1, disk: 0.2 }).map(([resource, fraction]) => ({
     name: `cordillera_utilization_ratio{resource="${resource}"}`,
-    values: timesMs.map(() => share),
+    values: timesMs.map(() => fraction),
   }))
   await page.route('**/v1/admin/metrics?*', (route) => route.fulfill({ json: { timesMs, series } }))
   await tab.visit('nodes/1', 'Mean latency')
@@ -304,13 +304,13 @@ test('a rebalance can be planned, paused and watched, and lost ranges are recove
   )
   const texts = { severity: 'critical', title: 'Ranges have no majority', cause: '', next: 'recover them' }
   const findings = [{ ...texts, code: 'RANGE_NO_MAJORITY', nodes: [], ranges: [], since: null }]
-  const share = (replicas: number) => ({ replicas, leaders: replicas / 3, bytes: replicas * 2 ** 25 })
+  const holdings = (replicas: number) => ({ replicas, leaders: replicas / 3, bytes: replicas * 2 ** 25 })
   const status: RebalanceStatus = {
     ...(await node.json('/v1/admin/rebalance')),
     ...{ balanced: false, moves: 450, movesDone: 150, transfers: 0, bytes: 450 * 2 ** 25, durationMsMin: 450_000 },
     percentDone: 25,
     nodes: ids.map((nodeId) => ({
-      ...nodeOf(nodeId, share(nodeId === 50 ? 150 : 609), share(600)),
+      ...nodeOf(nodeId, holdings(nodeId === 50 ? 150 : 609), holdings(600)),
       locality: `zone=${'abc'[nodeId % 3]},host=${nodeId}`,
     })),
     copies: [copyOf(2), copyOf(3, { stage: 'unknown' })],

@@ -9,14 +9,14 @@ import { startCluster } from '../support/scratch.js'
 const RANGES = 1_000
 /** Long enough to average out V8's occasional full garbage collections. */
 const WINDOW_SECONDS = 30
-const SHARE_MAX = 0.05
+const FRACTION_MAX = 0.05
 const SERVES_AGAIN_MS = 5_000
 /** Longer than a store can delay the flush after the last leader transfer. */
 const SETTLED_MS = 42_000
 
 test('1,000 idle groups use little CPU and fail over quickly', { timeout: 240_000 }, async () => {
   const cluster = await startCluster({ initialRanges: RANGES })
-  const shares = async (seconds: number): Promise<number[]> => {
+  const fractions = async (seconds: number): Promise<number[]> => {
     const before = cluster.nodes.map((node) => node.cpuSeconds())
     const startMs = performance.now()
     await pause(seconds * 1000)
@@ -25,9 +25,11 @@ test('1,000 idle groups use little CPU and fail over quickly', { timeout: 240_00
   }
   // Wait for the initial elections, flushes and rebalancing to finish.
   await eventually('placement settles', () => hasSettled(cluster.nodes[0]!), 120_000)
-  const measured = await shares(WINDOW_SECONDS)
-  console.log(`CPU, idle, ${RANGES} groups: ${measured.map((share) => `${(100 * share).toFixed(1)} %`).join(', ')}`)
-  for (const share of measured) expect(share).toBeLessThan(SHARE_MAX)
+  const measured = await fractions(WINDOW_SECONDS)
+  console.log(
+    `CPU, idle, ${RANGES} groups: ${measured.map((fraction) => `${(100 * fraction).toFixed(1)} %`).join(', ')}`,
+  )
+  for (const fraction of measured) expect(fraction).toBeLessThan(FRACTION_MAX)
 
   const [killed, ...survivors] = cluster.nodes
   const killedAt = performance.now()

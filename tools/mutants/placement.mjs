@@ -106,8 +106,8 @@ export const placementMutants = [
     name: 'passing-hot-spot-is-chased',
     row: 'rule: placement acts only on lasting evidence',
     file: 'packages/cluster/src/rules/steady-loads.ts',
-    find: 'newShare > NEW_SHARE_MAX',
-    put: 'newShare > 1',
+    find: 'newFraction > NEW_FRACTION_MAX',
+    put: 'newFraction > 1',
     test: 'packages/cluster/src/rules/unsteady.test',
   },
   {

@@ -10,13 +10,13 @@ const { replicas, leadersIn, balanceTolerance, movesPerNodeMax, snapshotBytesPer
 /** Longer than any maintenance. A pause without an end is asked for by leaving the duration out. */
 const PAUSE_MS_MAX = 30 * 24 * 3_600_000
 
-const ShareSchema = Type.Object({
+const HoldingsSchema = Type.Object({
   replicas: Count,
   leaders: Count,
   bytes: Type.Number({ description: 'The estimated size of its replicas, without those that are still being copied.' }),
   diskFill: Nullable(
     Type.Number(),
-    'The used share of its disk, without the reserve. Above 1 if the data would not fit. Null if it is not measured.',
+    'The used fraction of its disk, without the reserve. Above 1 if the data would not fit. Null if it is not measured.',
   ),
   load: Nullable(
     Type.Number(),
@@ -29,8 +29,8 @@ const RebalanceNodeSchema = Type.Object({
   state: Type.Enum(['live', 'down', 'draining', 'decommissioning', 'new']),
   locality: Type.String({ description: 'For example `zone=a,host=b`. Empty if it has none.' }),
   weight: WeightSchema,
-  now: ShareSchema,
-  target: Type.Object(ShareSchema.properties, { description: 'What it will hold when the placement rules rest.' }),
+  now: HoldingsSchema,
+  target: Type.Object(HoldingsSchema.properties, { description: 'What it will hold when the placement rules rest.' }),
 })
 export type RebalanceNode = Info<typeof RebalanceNodeSchema>
 
@@ -47,7 +47,9 @@ const ResourceSchema = Type.Enum(['cpu', 'link', 'disk'], { description: '`disk`
 const BottleneckSchema = Type.Object({
   nodeId: Type.Integer(),
   resource: ResourceSchema,
-  utilization: Type.Number({ description: 'The share of the last seconds in which work waited for it, from 0 to 1.' }),
+  utilization: Type.Number({
+    description: 'The fraction of the last seconds in which work waited for it, from 0 to 1.',
+  }),
   isFull: Type.Boolean({ description: 'false: it was full in the last minutes, but is not now.' }),
   otherNodes: Type.Array(Type.Integer(), { description: 'The other nodes on which that resource is or was full.' }),
   detail: Type.String({ description: 'The same in words.' }),

@@ -21,7 +21,7 @@ export interface Problem {
 }
 
 /** The database may be on the same disk, so a backup leaves twice its default reserve. */
-const LEFT_FREE = { bytesMax: 512 << 20, share: 1 / 8 }
+const LEFT_FREE = { bytesMax: 512 << 20, fraction: 1 / 8 }
 /** Keeps the message readable. The error's details list all files. */
 const NAMED_PROBLEMS_MAX = 10
 /** Bounds the rows that exist as objects at once, as the pages of a job do. */
@@ -103,7 +103,7 @@ export function checkChunk(job: Job, folder: string, { to }: Manifest, chunk: Ch
 
 export async function requireSpace(job: Job, folder: string): Promise<void> {
   const { sizeBytes, freeBytes } = await job.files.measureVolume(folder)
-  const leftBytes = Math.min(LEFT_FREE.bytesMax, sizeBytes * LEFT_FREE.share)
+  const leftBytes = Math.min(LEFT_FREE.bytesMax, sizeBytes * LEFT_FREE.fraction)
   if (freeBytes >= leftBytes) return
   const detail = `${folder} has only ${mebibytes(freeBytes)} free, and a backup leaves ${mebibytes(leftBytes)}. Free some space, or choose another disk`
   throw new CordilleraError('DISK_FULL', { detail })

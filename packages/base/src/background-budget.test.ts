@@ -23,7 +23,7 @@ it('gives all jobs together a quarter of the time', async () => {
   expect(await secondsOf(['normal', 'normal', 'low'])).toEqual([2.4, 2.4, 2.4])
 })
 
-it('shrinks the share when timers are late, down to a tenth', async () => {
+it('shrinks the fraction when timers are late, down to a tenth', async () => {
   expect(await secondsOf(['normal'], { lateMs: 8 })).toEqual([1.6])
   expect(await secondsOf(['normal'], { lateMs: 5_000 })).toEqual([2])
 })

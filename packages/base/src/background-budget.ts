@@ -1,10 +1,11 @@
 import { type Clock, sleep } from './clock.js'
 
 /**
- * - `repair` pauses only for its own steps, and its share never shrinks. Other jobs wait for it.
+ * - `repair` pauses only for its own steps, and its fraction of the time never shrinks. Other jobs
+ *   wait for it.
  * - `sweep` is for work that must keep up with writes. It is like `repair`, with longer pauses.
  * - `normal` runs at full speed while the node has no users.
- * - `low` is for work that nobody waits for, and always keeps to the share.
+ * - `low` is for work that nobody waits for, and always keeps to that fraction.
  */
 export type Priority = 'repair' | 'sweep' | 'normal' | 'low'
 
@@ -12,12 +13,12 @@ export type Priority = 'repair' | 'sweep' | 'normal' | 'low'
  * Leaves users most of the time. With much less, repairs would take too long (decision 0014 of
  * replicas).
  */
-const SHARE_MAX = 0.25
+const FRACTION_MAX = 0.25
 /** An overloaded node must still be able to give a range away. */
-const SHARE_MIN = 0.1
+const FRACTION_MIN = 0.1
 /**
- * The share shrinks once timers are later than this on average. Even an idle event loop runs them
- * about a millisecond late.
+ * The fraction shrinks once timers are later than this on average. Even an idle event loop runs
+ * them about a millisecond late.
  */
 const LATE_MS = 4
 /** One stall must not look like a lasting overload. */
@@ -36,9 +37,9 @@ const IDLE_AFTER_TICKS = 10
 const REQUESTS_MAX = 8
 
 /**
- * Limits the background jobs of a node together to a share of its time. A job pays for each step
+ * Limits the background jobs of a node together to a fraction of its time. A job pays for each step
  * with a pause, which begins when the earlier steps of all jobs are paid for. Repairs and sweeps
- * go first, so several of them at once can exceed the share. Compactions have their own pauses.
+ * go first, so several of them at once can exceed the fraction. Compactions have their own pauses.
  */
 export class BackgroundBudget {
   readonly #clock: Clock
@@ -85,22 +86,22 @@ export class BackgroundBudget {
 
   /** Pauses after a step that has just ended. */
   async pay(priority: Priority, startedAtMs: number, pauseMsMax = PAUSE_MS_MAX): Promise<void> {
-    const share = this.#shareOf(priority)
-    if (share === 1) return
+    const fraction = this.#fractionOf(priority)
+    if (fraction === 1) return
     const nowMs = this.#clock.now()
     const stepMs = Math.min(nowMs - startedAtMs, STEP_MS_MAX)
-    this.#paidAtMs = Math.min(Math.max(this.#paidAtMs, nowMs - stepMs) + stepMs / share, nowMs + PAUSE_MS_MAX)
+    this.#paidAtMs = Math.min(Math.max(this.#paidAtMs, nowMs - stepMs) + stepMs / fraction, nowMs + PAUSE_MS_MAX)
     let pauseMs = this.#paidAtMs - nowMs
-    if (priority === 'repair') pauseMs = stepMs / share - stepMs
+    if (priority === 'repair') pauseMs = stepMs / fraction - stepMs
     // The whole duration counts, because a step may also keep other nodes and their disks busy.
     if (priority === 'sweep') pauseMs = SWEEP_PAUSE_FACTOR * (nowMs - startedAtMs)
     if (pauseMs > 0) await sleep(this.#clock, Math.min(pauseMs, pauseMsMax))
   }
 
-  #shareOf(priority: Priority): number {
-    if (priority === 'sweep') return SHARE_MAX
+  #fractionOf(priority: Priority): number {
+    if (priority === 'sweep') return FRACTION_MAX
     if (!this.#hasUsers && priority !== 'low') return 1
-    if (priority === 'repair' || this.#lateMs <= LATE_MS) return SHARE_MAX
-    return Math.max(SHARE_MIN, (SHARE_MAX * LATE_MS) / this.#lateMs)
+    if (priority === 'repair' || this.#lateMs <= LATE_MS) return FRACTION_MAX
+    return Math.max(FRACTION_MIN, (FRACTION_MAX * LATE_MS) / this.#lateMs)
   }
 }

@@ -12,7 +12,7 @@ function setUp() {
   return { clock, budget, pool: budget.pool('http') }
 }
 
-/** Opens calls of 1 MiB until the user's share is full. */
+/** Opens calls of 1 MiB until the user's allowance is full. */
 function fill(pool: BudgetPool, user: string): CallMemory[] {
   const calls: CallMemory[] = []
   for (let call = pool.open(user); call.tryHold(MIB); call = pool.open(user)) calls.push(call)
@@ -21,15 +21,15 @@ function fill(pool: BudgetPool, user: string): CallMemory[] {
 
 function expectEmpty(budget: Budget): void {
   expect([budget.bytes, budget.waitingBytes, budget.waiting.size]).toEqual([0, 0, 0])
-  for (const pool of budget.pools.values()) expect([pool.bytes, pool.shares.size]).toEqual([0, 0])
+  for (const pool of budget.pools.values()) expect([pool.bytes, pool.holdings.size]).toEqual([0, 0])
 }
 
-describe('shares', () => {
+describe('allowances', () => {
   it('leave room for the next user, and for the next pool', () => {
     const { budget, pool } = setUp()
-    const shares = [fill(pool, 'a'), fill(pool, 'b'), fill(budget.pool('peer'), 'a')]
-    expect(shares.map((calls) => calls.length)).toEqual([60, 20, 6])
-    for (const call of shares.flat()) call.close()
+    const filled = [fill(pool, 'a'), fill(pool, 'b'), fill(budget.pool('peer'), 'a')]
+    expect(filled.map((calls) => calls.length)).toEqual([60, 20, 6])
+    for (const call of filled.flat()) call.close()
     expectEmpty(budget)
   })
 

@@ -8,21 +8,22 @@ import { CordilleraError } from './errors.js'
  */
 export const SMALL_BYTES = 16 * 1024
 /** The part of a budget that one call may hold. The largest call still leaves room for others. */
-const CALL_SHARE = 1 / 2
+const CALL_FRACTION = 1 / 2
 /**
  * The part of a budget that waiting calls may hold together. It is small, because they can only go
  * on if running calls leave room for them.
  */
-const WAITING_SHARE = 1 / 8
+const WAITING_FRACTION = 1 / 8
 /** The memory of a waiting call, besides what it holds. This limits their number. */
 const WAITER_BYTES = 4 * 1024
 
 /**
- * The rule for everything that users compete for: a user may hold twice as much as stays free. So
- * one user gets two thirds, two get two fifths each, and there is always room for the next one.
- * Source: Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory packet switches".
+ * The rule for everything that users compete for: the *allowance* of a user is twice as much as
+ * stays free. So one user gets two thirds, two get two fifths each, and there is always room for
+ * the next one. Source: Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory
+ * packet switches".
  */
-export function isFairShare(held: number, free: number): boolean {
+export function isWithinAllowance(held: number, free: number): boolean {
   return held <= 2 * free
 }
 
@@ -42,14 +43,14 @@ class Level {
 /**
  * The memory that the clients of a node may hold, as a tree of node, pool, user and call.
  *
- * A call that exceeds its user's fair share waits. Waiting calls cannot deadlock: together they
+ * A call that exceeds its user's allowance waits. Waiting calls cannot deadlock: together they
  * hold at most an eighth of the budget, and none needs more than half. So each of them fits once
  * all other memory is released. See decision 0002.
  */
 export class Budget extends Level {
   readonly pools = new Map<string, BudgetPool>()
-  /** The shares with waiting calls. */
-  readonly waiting = new Set<Share>()
+  /** The holdings with waiting calls. */
+  readonly waiting = new Set<Holding>()
 
   constructor(
     readonly clock: Clock,
@@ -68,12 +69,14 @@ export class Budget extends Level {
 /** Without logins, everybody is the user `undefined`. */
 type User = string | number | undefined
 
-/** The memory for one kind of use, such as watches. A user has a separate share in each pool. */
+/**
+ * The memory for one kind of use, such as watches. A user has a separate allowance in each pool.
+ */
 export class BudgetPool extends Level {
   /** Calls that had to wait, and calls that were refused instead or waited in vain. */
   readonly stats = { delayed: 0, refused: 0 }
   /** Only users who hold memory or wait for it. */
-  readonly shares = new Map<User, Share>()
+  readonly holdings = new Map<User, Holding>()
 
   constructor(
     readonly node: Budget,
@@ -83,7 +86,7 @@ export class BudgetPool extends Level {
   }
 
   get callBytesMax(): number {
-    return Math.floor(this.bytesMax * CALL_SHARE)
+    return Math.floor(this.bytesMax * CALL_FRACTION)
   }
 
   /**
@@ -95,7 +98,8 @@ export class BudgetPool extends Level {
   }
 }
 
-class Share extends Level {
+/** The memory that one user holds in one pool, and the calls that wait for more. */
+class Holding extends Level {
   /** Waiting calls, oldest first. Each function ends its wait if there is room. */
   readonly small = new Set<() => boolean>()
   readonly large = new Set<() => boolean>()
@@ -126,9 +130,9 @@ export class CallMemory {
     if (this.#isClosed) return false
     const total = this.#bytes + more
     if (more > 0 && total > this.#exemptBytes) {
-      const share = this.pool.shares.get(this.#user)
+      const holding = this.pool.holdings.get(this.#user)
       const isNew = this.#bytes <= SMALL_BYTES || more > this.#bytes
-      const mustQueue = isNew && share !== undefined && queueFor(share, total).size > 0
+      const mustQueue = isNew && holding !== undefined && queueFor(holding, total).size > 0
       if (mustQueue || !this.fits(more)) return false
     }
     this.charge(more)
@@ -150,7 +154,7 @@ export class CallMemory {
       throw new CordilleraError('BATCH_TOO_LARGE', { detail })
     }
     const waitingBytes = this.#bytes + WAITER_BYTES
-    if (this.#isFair('waitingBytes', waitingBytes, WAITING_SHARE)) return this.#wait(more, waitingBytes, deadlineMs)
+    if (this.#isFair('waitingBytes', waitingBytes, WAITING_FRACTION)) return this.#wait(more, waitingBytes, deadlineMs)
     pool.stats.refused++
     throw outOfMemory()
   }
@@ -215,8 +219,8 @@ export class CallMemory {
 
   #wait(more: number, waitingBytes: number, deadlineMs: number): Promise<void> {
     const { node, stats } = this.pool
-    const share = this.#add('waitingBytes', waitingBytes)
-    const queue = queueFor(share, this.#bytes + more)
+    const holding = this.#add('waitingBytes', waitingBytes)
+    const queue = queueFor(holding, this.#bytes + more)
     this.#waits ??= new Set()
     const waits = this.#waits
     stats.delayed++
@@ -226,7 +230,7 @@ export class CallMemory {
         queue.delete(tryStart)
         waits.delete(fail)
         this.#add('waitingBytes', -waitingBytes)
-        if (share.waitingBytes === 0) node.waiting.delete(share)
+        if (holding.waitingBytes === 0) node.waiting.delete(holding)
       }
       const tryStart = (): boolean => {
         if (!this.fits(more)) return false
@@ -247,7 +251,7 @@ export class CallMemory {
         : undefined
       queue.add(tryStart)
       waits.add(fail)
-      node.waiting.add(share)
+      node.waiting.add(holding)
     })
   }
 
@@ -258,36 +262,38 @@ export class CallMemory {
     }
   }
 
-  /** Whether the user's share has room for `more` bytes. Ignores the calls that wait. */
+  /** Whether the user's allowance has room for `more` bytes. Ignores the calls that wait. */
   fits(more: number): boolean {
     return this.#bytes + more <= this.pool.callBytesMax && this.#isFair('bytes', this.#counted(more), 1)
   }
 
-  /** Applies {@link isFairShare} to a count that may reach `part` of the pool and of the node. */
+  /**
+   * Applies {@link isWithinAllowance} to a count that may reach `part` of the pool and of the node.
+   */
   #isFair(count: keyof Level, more: number, part: number): boolean {
     const { pool } = this
     const free = Math.min(pool.bytesMax * part - pool[count], pool.node.bytesMax * part - pool.node[count])
-    return isFairShare((pool.shares.get(this.#user)?.[count] ?? 0) + more, free - more)
+    return isWithinAllowance((pool.holdings.get(this.#user)?.[count] ?? 0) + more, free - more)
   }
 
-  #add(count: keyof Level, more: number): Share {
+  #add(count: keyof Level, more: number): Holding {
     const { pool } = this
-    const share = pool.shares.get(this.#user) ?? new Share()
-    share[count] += more
+    const holding = pool.holdings.get(this.#user) ?? new Holding()
+    holding[count] += more
     pool[count] += more
     pool.node[count] += more
-    if (share.bytes + share.waitingBytes === 0) pool.shares.delete(this.#user)
-    else pool.shares.set(this.#user, share)
-    return share
+    if (holding.bytes + holding.waitingBytes === 0) pool.holdings.delete(this.#user)
+    else pool.holdings.set(this.#user, holding)
+    return holding
   }
 
-  /** How much the user's share grows if this call grows by `more`. */
+  /** How much the user's holding grows if this call grows by `more`. */
   #counted(more: number): number {
     const total = this.#bytes + more
     return (total > this.#exemptBytes ? total : 0) - (this.#bytes > this.#exemptBytes ? this.#bytes : 0)
   }
 }
 
-function queueFor(share: Share, callBytes: number): Set<() => boolean> {
-  return callBytes <= SMALL_BYTES ? share.small : share.large
+function queueFor(holding: Holding, callBytes: number): Set<() => boolean> {
+  return callBytes <= SMALL_BYTES ? holding.small : holding.large
 }

@@ -33,6 +33,6 @@ it.each([2, 10, 100])('outruns %i expiring writes per millisecond', async (write
   expect(await rowsChecked(writesPerMs)).toBeGreaterThan(2 * writesPerMs * 5_000)
 })
 
-it('keeps to its share of the time without such writes', async () => {
+it('keeps to its fraction of the time without such writes', async () => {
   expect(await rowsChecked(0)).toBeLessThan(10_000)
 })

@@ -11,8 +11,11 @@ interface RunCleaningDeps extends NodeContext {
 
 const MIB = 1 << 20
 const ALL_KEYS = { start: '', end: null }
-/** A run's share of time grows with its writes, faster than the time that removing them takes. */
-const SHARE = { msMin: 250, bytesPerMs: 2 << 10, msMax: 3_000 }
+/**
+ * The time that a run may spend on cleaning. It grows with the run's writes, faster than the time
+ * that removing them takes.
+ */
+const TIME_LIMIT = { msMin: 250, bytesPerMs: 2 << 10, msMax: 3_000 }
 /** Other processes and open snapshots can hold the safe point back for much longer. */
 const SAFE_POINT_WAIT_MS = 250
 /** Less is left to the flush that closes the store, which needs no further sync. */
@@ -41,20 +44,20 @@ export class RunCleaning {
   }
 
   beforeClose(): Promise<void> {
-    return this.#clean(SHARE.msMin)
+    return this.#clean(TIME_LIMIT.msMin)
   }
 
-  /** Begins no step after the run's share of time. Never rejects: a later run does the rest. */
+  /** Begins no step after the run's time limit. Never rejects: a later run does the rest. */
   async #clean(msMin: number): Promise<void> {
     const { clock, stateStore, logger } = this.#deps
     const writtenBytes = stateStore.stats.bytesFlushed + stateStore.flusher.unflushedBytes
-    const shareMs = Math.min(msMin + writtenBytes / SHARE.bytesPerMs, SHARE.msMax)
+    const limitMs = Math.min(msMin + writtenBytes / TIME_LIMIT.bytesPerMs, TIME_LIMIT.msMax)
     const startMs = clock.now()
     try {
       // The deletes get only half of the time, or a backlog of them would never be compacted.
-      await this.#delete(startMs + shareMs / 2)
-      await this.#dropOldVersions(startMs + shareMs)
-      await this.#compact(startMs + shareMs)
+      await this.#delete(startMs + limitMs / 2)
+      await this.#dropOldVersions(startMs + limitMs)
+      await this.#compact(startMs + limitMs)
     } catch (error) {
       logger.debug('run-not-cleaned', { error: String(error) })
     }

@@ -12,7 +12,7 @@ export {
   type ReplicasLimits,
 } from './replicas-options.js'
 export type { IntentReport } from './store/intent-budget.js'
-export { SESSIONS_SHARE } from './store/session-budget.js'
+export { SESSIONS_FRACTION } from './store/session-budget.js'
 export type { StoreCondition } from './store/store-health.js'
 export { defaultStoreLimits, type StoreMonitor, type StoreReport } from './store/store-monitor.js'
 export { defaultReserveBytes, type SpaceLevel } from './store/store-space.js'

@@ -3,8 +3,8 @@ import type { Clock, Timer } from '@cordillera/base'
 /** A learner's progress is judged over this many election timeouts, because it comes in bursts. */
 const ROUND_CHECKS = 10
 /**
- * A learner needs no help if it makes up this share of its lag in a round. A slower one would take
- * more than ten rounds to catch up.
+ * A learner needs no help if it makes up this fraction of its lag in a round. A slower one would
+ * take more than ten rounds to catch up.
  */
 const GAIN_MIN = 0.1
 /**

@@ -102,7 +102,7 @@ it('lets a write pass a long line of claims after 2.5 seconds', () => {
   expect(nowMs).toBe(2_500)
 })
 
-it('gives one client two places in a line, and a share of the memory', () => {
+it('gives one client two places in a line, and a fraction of the memory', () => {
   for (let ticket = 1; ticket < 10; ticket++) reserve(1, ticket)
   reserve(2)
   release(1, 1)

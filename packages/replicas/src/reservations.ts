@@ -37,10 +37,10 @@ const CLAIMS_MAX = 256
 /** One claim with long keys can take 2 MiB, so the number of claims alone would allow too much. */
 const CLAIM_BYTES_MAX = 8 << 20
 /**
- * One node or client gets at most this share of the two limits above. So it cannot keep the others
- * from reserving.
+ * One node or client gets at most this fraction of the two limits above. So it cannot keep the
+ * others from reserving.
  */
-const NODE_SHARE = 1 / 4
+const NODE_FRACTION = 1 / 4
 /** A node or client cannot fill the line for a key. */
 const OVERLAPPING_PER_NODE_MAX = 2
 /** An estimate of a span's objects, so that tiny spans count too. */
@@ -203,7 +203,7 @@ export class Reservations {
     const { spans, ticket } = step
     const bytes = spans.reduce((sum, { start, end }) => sum + SPAN_OVERHEAD_BYTES + start.length + end.length, 0)
     const ofNode = this.#claims.filter((claim) => claim.nodeId === nodeId)
-    if (!hasRoom(this.#claims, bytes, 1) || !hasRoom(ofNode, bytes, NODE_SHARE)) return OUTCOME_ABORTED
+    if (!hasRoom(this.#claims, bytes, 1) || !hasRoom(ofNode, bytes, NODE_FRACTION)) return OUTCOME_ABORTED
     if (ofNode.filter((claim) => overlap(claim.spans, spans)).length >= OVERLAPPING_PER_NODE_MAX) return OUTCOME_LOCKED
     const place = ++this.#lastPlace
     const claim = { id: idOf(session, ticket), nodeId, rangeId, spans, bytes, place, isHeld: false, untilMs: 0 }
@@ -250,9 +250,9 @@ function overlap(a: readonly KeySpan[], b: readonly KeySpan[]): boolean {
   return a.some((span) => clipSpans(b, span).length > 0)
 }
 
-function hasRoom(claims: readonly Claim[], bytes: number, share: number): boolean {
+function hasRoom(claims: readonly Claim[], bytes: number, fraction: number): boolean {
   const total = claims.reduce((sum, claim) => sum + claim.bytes, bytes)
-  return claims.length < CLAIMS_MAX * share && total <= CLAIM_BYTES_MAX * share
+  return claims.length < CLAIMS_MAX * fraction && total <= CLAIM_BYTES_MAX * fraction
 }
 
 function encode(header: WriteBlock, commands: readonly Command[], protocol: number): Uint8Array {

@@ -50,15 +50,17 @@ export function routerLimitsWithin(bytes: number): RouterLimits {
 
 /** Below this, the nodes have time to spare, so a small batch need not wait (decision 0001). */
 const CROWDED_OPERATIONS = 128
-/** A single busy range reaches this share and uses both slots. One of many busy ranges does not. */
-const CROWDED_SHARE = 0.25
+/**
+ * A single busy range reaches this fraction and uses both slots. One of many busy ranges does not.
+ */
+const CROWDED_FRACTION = 0.25
 
 /**
  * The operations that a batch needs to join another one in flight to its range. Without this
  * minimum, batches would shrink as ranges multiply. See decision 0001.
  */
 export function joiningCountMin(unanswered: number, { requestOperationsMax }: RouterLimits): number {
-  return unanswered > CROWDED_OPERATIONS ? Math.min(unanswered * CROWDED_SHARE, requestOperationsMax) : 0
+  return unanswered > CROWDED_OPERATIONS ? Math.min(unanswered * CROWDED_FRACTION, requestOperationsMax) : 0
 }
 
 /**

@@ -21,7 +21,7 @@ function setUp() {
     serve: (id: number, _: RangeRequest, memory?: CallMemory) => running.set(id, memory),
     refuse: (id: number) => refused.push(id),
   }
-  /** Fills the user's share. */
+  /** Fills the user's allowance. */
   const fill = (user: string): CallMemory => {
     const memory = budget.pool.open(user)
     memory.charge(86 * MIB)
@@ -54,7 +54,7 @@ test('requests wait for room and start in order, unless too many wait or they wa
   await wait()
   expect([...running.keys()]).toEqual([2, 3])
   for (const memory of running.values()) memory!.close()
-  expect(budget.pool.shares.size).toBe(0)
+  expect(budget.pool.holdings.size).toBe(0)
 })
 
 test('a request that gets its room just before its connection closes is not served', async () => {
@@ -64,7 +64,7 @@ test('a request that gets its room just before its connection closes is not serv
   full.close()
   budget.close(1)
   await wait()
-  expect([running.size, budget.pool.shares.size]).toEqual([0, 0])
+  expect([running.size, budget.pool.holdings.size]).toEqual([0, 0])
 })
 
 test('waiting reads reserve more if the replies have grown meanwhile', async () => {

@@ -229,7 +229,7 @@ it('a call without room is refused unread, and one whose answer has no room has 
   )
 })
 
-it('a client with a full share that answers pings stays only while it takes replies', async () => {
+it('a client with a full allowance that answers pings stays only while it takes replies', async () => {
   const account = budget.accountOf(CLIENT)!
   account.addUnsent(48 << 20)
   for (let i = 0; i < 4; i++) {

@@ -27,8 +27,8 @@ const PONG_INTERVAL_MS = 300
 const PAUSED_MS = 16_000
 /** More bytes than this in one tick are data. Pings and pongs alone take far less. */
 const DATA_BYTES_MIN = 1024
-/** Data may stall for this share of `silentMs` and still excuse a missing pong. */
-const DATA_GAP_SHARE = 0.8
+/** Data may stall for this fraction of `silentMs` and still excuse a missing pong. */
+const DATA_GAP_FRACTION = 0.8
 /** While data arrives, its sender may hear nothing but pings. So they come at least this often. */
 const RECEIVING_PING_MS = 300
 /**
@@ -104,8 +104,8 @@ export class Liveness {
     // If the bandwidth falls, pings and pongs wait behind a window that has become too large. One end
     // sees this data arrive. The other end only sees that its peer is alive. That is enough, because
     // a peer that received nothing would drop the link and fall silent.
-    if (input === 'read' && now - data <= DATA_GAP_SHARE * silentMs) return 'receiving'
-    if (input === 'read' && awaitsEcho && now - frame <= DATA_GAP_SHARE * silentMs) return 'sending'
+    if (input === 'read' && now - data <= DATA_GAP_FRACTION * silentMs) return 'receiving'
+    if (input === 'read' && awaitsEcho && now - frame <= DATA_GAP_FRACTION * silentMs) return 'sending'
     if (waitedMs < SILENT_ROUND_TRIPS * peakMs) return 'distant'
     // While a node's frames keep arriving, its pong may only be late.
     const isSlow = (isTrusted && now - frame <= silentMs / 2) || now < this.#slowUntilMs

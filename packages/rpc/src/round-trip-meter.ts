@@ -8,12 +8,12 @@ const PINGS_KEPT = 8
 const WINDOW_MS = 30_000
 /** A peer may be silent for a few peaks. Without a cap, one stall would hide its death for long. */
 const PEAK_MS_MAX = 1_000
-/** The share of the peak that is left after a pong. It halves in about five seconds. */
+/** The fraction of the peak that is left after a pong. It halves in about five seconds. */
 const PEAK_KEPT = 0.95
 
 /**
- * Estimates the network's share of a link's round trip, as the least time that a ping took in the
- * last 30 to 60 seconds. A mean would count the queues of busy processes as distance.
+ * Estimates the network's part of a link's round trip, as the least time that a ping took in
+ * the last 30 to 60 seconds. A mean would count the queues of busy processes as distance.
  */
 export class RoundTripMeter {
   readonly sampler = new LinkSampler()

@@ -28,7 +28,7 @@ function saturate({ bytesPerMs, roundTripMs, turnMs }: Path) {
     }
     queueMsMax = Math.max(queueMsMax, freeAtMs - nowMs)
   }
-  return { queueMsMax, share: carriedBytes / 30_000 / bytesPerMs }
+  return { queueMsMax, fraction: carriedBytes / 30_000 / bytesPerMs }
 }
 
 it.each([
@@ -39,14 +39,14 @@ it.each([
   [125_000, 1],
   [12_500, 250],
 ])('fills %i bytes per ms with a round trip of %i ms, and keeps the queue short', (bytesPerMs, roundTripMs) => {
-  const { queueMsMax, share } = saturate({ bytesPerMs, roundTripMs, turnMs: 1 })
-  expect(share).toBeGreaterThan(0.9)
+  const { queueMsMax, fraction } = saturate({ bytesPerMs, roundTripMs, turnMs: 1 })
+  expect(fraction).toBeGreaterThan(0.9)
   expect(queueMsMax).toBeLessThan(175 + 1.5 * roundTripMs)
 })
 
 it('does not mistake a peer with long turns for a slow link', () => {
-  const { share } = saturate({ bytesPerMs: 50_000, roundTripMs: 1, turnMs: 200 })
-  expect(share).toBeGreaterThan(0.9)
+  const { fraction } = saturate({ bytesPerMs: 50_000, roundTripMs: 1, turnMs: 200 })
+  expect(fraction).toBeGreaterThan(0.9)
 })
 
 it('marks a large write, even if it fills little of the window', () => {

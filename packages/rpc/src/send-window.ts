@@ -10,7 +10,7 @@ const MARKS_PER_WINDOW = 4
 const UNMARKED_BYTES_MAX = 256 * 1024
 /** Data waits about twice this long in the kernel and the network, plus one more round trip. */
 const QUEUE_MS = 25
-/** The share of a full window that is left after a period, and of any window after a tick. */
+/** The fraction of a full window that is left after a period, and of any window after a tick. */
 const KEPT_PER_PERIOD = 0.875
 /**
  * The window of an idle link halves in about 14 seconds, so it survives short gaps between bursts.

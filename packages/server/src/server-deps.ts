@@ -6,7 +6,7 @@ import { BalancerMonitor } from './balancer-monitor.js'
 import { AllowedHosts } from './connections/cross-site.js'
 import type { BuiltConsole } from './console-files.js'
 import { Entrance } from './entrance.js'
-import { defaultHttpLimits, type HttpLimits, STRANGERS_SHARE } from './limits.js'
+import { defaultHttpLimits, type HttpLimits, STRANGERS_FRACTION } from './limits.js'
 import { TimeSlices } from './load/time-slices.js'
 import { ServedLocks } from './locks/served-locks.js'
 import { RequestMeter } from './metrics/request-meter.js'
@@ -82,7 +82,7 @@ export function createServerDeps(options: HttpServerOptions): ServerDeps {
   const logins = options.authenticator && new Logins(options.authenticator, limits.connectionsMax)
   const entrance = new Entrance(logins)
   const budget = options.budget ?? new Budget(clock, 512 << 20)
-  const strangers = budget.pool('strangers', STRANGERS_SHARE)
+  const strangers = budget.pool('strangers', STRANGERS_FRACTION)
   for (const name of ['http', 'admin']) budget.pool(name)
   const memoryOf = (socket: Socket, pool = 'http', exemptBytes = SMALL_BYTES): CallMemory => {
     const user = logins?.userOf(socket)

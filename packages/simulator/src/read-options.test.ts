@@ -22,8 +22,8 @@ test.each([
   [JSON.stringify({ ...drawn, nodes: '3' }), /nodes: must be integer/],
   [JSON.stringify({ ...drawn, nodes: 0 }), /nodes: must be >= 1/],
   [JSON.stringify({ ...drawn, profile: 'storm' }), /profile/],
-  [JSON.stringify({ ...drawn, faults: { ...drawn.faults, shares: { storm: 1 } } }), /storm: unknown option/],
-  [JSON.stringify({ ...drawn, workload: { ...drawn.workload, hotShare: 2 } }), /hotShare: must be <= 1/],
+  [JSON.stringify({ ...drawn, faults: { ...drawn.faults, frequencies: { storm: 1 } } }), /storm: unknown option/],
+  [JSON.stringify({ ...drawn, workload: { ...drawn.workload, hotFraction: 2 } }), /hotFraction: must be <= 1/],
   [JSON.stringify({ ...drawn, bank: { clients: 1, accounts: 1 } }), /accounts: must be >= 3/],
 ])('refuses %s', (json, message) => {
   expect(() => readOptions(json)).toThrow(message)

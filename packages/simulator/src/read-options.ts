@@ -7,7 +7,7 @@ const count = (minimum: number, maximum: number) => Type.Integer({ minimum, maxi
 const ms = (minimum: number) => Type.Number({ minimum, maximum: 3_600_000 })
 const closed = <Properties extends TProperties>(fields: Properties) =>
   Type.Object(fields, { additionalProperties: false })
-const shares = closed(Object.fromEntries(FAULT_KINDS.map((kind) => [kind, Type.Optional(count(0, 1_000))])))
+const frequencies = closed(Object.fromEntries(FAULT_KINDS.map((kind) => [kind, Type.Optional(count(0, 1_000))])))
 const accounts = closed({ clients: count(0, 100), accounts: count(3, 1_000) })
 
 /** The full description of a run, as plain JSON. Equal options give identical runs. */
@@ -27,8 +27,8 @@ const SeedOptionsSchema = closed({
   /** Virtual time during which faults are injected. */
   faultsMs: ms(0),
   faults: closed({
-    /** Relative frequencies. Omitted kinds never occur. */
-    shares: Type.Unsafe<Partial<Record<FaultKind, number>>>(shares),
+    /** How often each kind of fault occurs, relative to the others. Omitted kinds never occur. */
+    frequencies: Type.Unsafe<Partial<Record<FaultKind, number>>>(frequencies),
     /** Longest time between the starts of two faults. */
     pauseMsMax: count(1, 3_600_000),
     durationMsMax: count(1, 3_600_000),
@@ -42,7 +42,7 @@ const SeedOptionsSchema = closed({
     /** Number of keys, spread over the ranges. Fewer keys mean more contention. */
     keys: count(1, 10_000),
     /** Fraction of the operations that are directed at the first key. */
-    hotShare: Type.Number({ minimum: 0, maximum: 1 }),
+    hotFraction: Type.Number({ minimum: 0, maximum: 1 }),
     thinkMsMax: ms(0.001),
     /** If set, half of the gets accept a random staleness up to this bound. */
     staleMsMax: Type.Optional(count(1, 60_000)),

@@ -102,9 +102,9 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
   const faults = new FaultSchedule(cluster, options.faults)
   const transactions = options.transactions && new TransactionClients(cluster, options.transactions)
   const watches = options.watches && new WatchClients(cluster, options.watches)
-  const trustsTime = !(['clock-jump', 'pause', 'stall'] as const).some((kind) => kind in options.faults.shares)
+  const trustsTime = !(['clock-jump', 'pause', 'stall'] as const).some((kind) => kind in options.faults.frequencies)
   const locks = options.locks && new LockClients(cluster, options.locks, trustsTime)
-  const clockRateMax = 'drift' in options.faults.shares ? CLOCK_RATE_MAX : 1
+  const clockRateMax = 'drift' in options.faults.frequencies ? CLOCK_RATE_MAX : 1
   const etcd = options.etcd && new EtcdClients(cluster, options.etcd, clockRateMax)
   const order = options.order && new OrderClients(cluster, options.order)
   const cutOff = options.hasCutOffClients ? new CutOffClients(cluster) : undefined

@@ -38,8 +38,8 @@ export function drawOptions(seed: number, profile: Profile): SeedOptions {
     profile === 'swarm'
       ? anywhere.filter(() => random.below(2) === 0)
       : FAULTS_BY_PROFILE[profile].filter((kind) => kind !== 'state-rot')
-  const shares: Partial<Record<FaultKind, number>> = {}
-  for (const kind of kinds) shares[kind] = between(1, 3)
+  const frequencies: Partial<Record<FaultKind, number>> = {}
+  for (const kind of kinds) frequencies[kind] = between(1, 3)
   const options: SeedOptions = {
     seed,
     profile,
@@ -47,14 +47,14 @@ export function drawOptions(seed: number, profile: Profile): SeedOptions {
     ranges: between(1, 6),
     faultsMs: between(8, 14) * 1_000,
     faults: {
-      shares,
+      frequencies,
       pauseMsMax: oneOf(random, [600, 1_200, 2_000]),
       durationMsMax: oneOf(random, [500, 1_500, 3_000]),
     },
     workload: {
       clients: between(6, 12),
       keys: between(3, 10),
-      hotShare: oneOf(random, [0, 0.5, 0.9]),
+      hotFraction: oneOf(random, [0, 0.5, 0.9]),
       thinkMsMax: oneOf(random, [40, 120, 240]),
       timeoutMsMax: oneOf(random, [300, 2_000]),
       ...(seed % 3 === 0 && { staleMsMax: 600 }),
@@ -71,22 +71,22 @@ export function drawOptions(seed: number, profile: Profile): SeedOptions {
   }
   // Decommissioning needs a spare node.
   const isSpare = profile === 'swarm' && options.nodes + (options.late ?? 0) > 3
-  if (isSpare && random.below(2) === 0) shares.decommission = between(1, 3)
+  if (isSpare && random.below(2) === 0) frequencies.decommission = between(1, 3)
   const bank = random.below(2) === 0 ? undefined : { clients: between(1, 4), accounts: between(3, 8) }
   if (profile === 'swarm') {
-    for (const kind of DRAWN_FOR_SWARM) if (random.below(2) === 0) shares[kind] = between(1, 3)
+    for (const kind of DRAWN_FOR_SWARM) if (random.below(2) === 0) frequencies[kind] = between(1, 3)
   }
   const transactions = random.below(2) === 0 ? undefined : { clients: between(1, 4), accounts: between(3, 8) }
   const state = { ...options.state, patienceMs: oneOf(random, [0, 500, 5_000]) }
-  if ((profile === 'disk' || profile === 'swarm') && random.below(3) === 0) shares['state-rot'] = between(1, 2)
+  if ((profile === 'disk' || profile === 'swarm') && random.below(3) === 0) frequencies['state-rot'] = between(1, 2)
   // Watches make a run almost half as expensive again.
   const watches = random.below(10) >= 3 ? undefined : { clients: between(1, 2) }
   const slowReadMsMax = random.below(3) === 0 ? oneOf(random, [2, 30, 300]) : undefined
-  const changesRanges = ['split', 'merge', 'move', 'decommission'].some((kind) => kind in shares)
+  const changesRanges = ['split', 'merge', 'move', 'decommission'].some((kind) => kind in frequencies)
   const sleepers = changesRanges ? FIRST_REQUESTS.filter(() => random.below(2) === 0) : undefined
   const order = random.below(2) === 0 ? undefined : { clients: between(1, 2) }
   if (profile === 'network' || profile === 'swarm')
-    for (const kind of SLOW_NETWORK_FAULTS) if (random.below(2) === 0) shares[kind] = between(1, 3)
+    for (const kind of SLOW_NETWORK_FAULTS) if (random.below(2) === 0) frequencies[kind] = between(1, 3)
   return {
     ...options,
     // Only distant nodes send extra requests without waiting for replies.
@@ -117,12 +117,12 @@ function drawZones(random: SeededRandom, machines: number): OptionsOf<'zones'> {
 function withUpgrade(swarm: SeedOptions): SeedOptions {
   const random = new SeededRandom(swarm.seed + 2 ** 39)
   const steps = { upgrade: 20, 'step-back': oneOf(random, [1, 4]), hold: 1, finalize: oneOf(random, [0, 6, 12]) }
-  const shares = { split: 2, merge: 2, ...swarm.faults.shares, ...steps }
+  const frequencies = { split: 2, merge: 2, ...swarm.faults.frequencies, ...steps }
   return {
     ...swarm,
     profile: 'upgrade',
     faultsMs: swarm.faultsMs + 6_000,
-    faults: { ...swarm.faults, shares, pauseMsMax: swarm.faults.pauseMsMax / 2 },
+    faults: { ...swarm.faults, frequencies, pauseMsMax: swarm.faults.pauseMsMax / 2 },
     late: swarm.late || Number(random.below(4) === 0),
     upgrade: { finalizeAfterMs: oneOf(random, [0, 2_000]) },
   }
@@ -132,16 +132,16 @@ function withUpgrade(swarm: SeedOptions): SeedOptions {
 function withLocks({ seed, delays, log, workload }: SeedOptions): SeedOptions {
   const random = new SeededRandom(seed + 2 ** 38)
   const kinds = [...NETWORK_FAULTS, ...PROCESS_FAULTS, 'stall', 'power-loss', 'move', 'split', 'merge', 'transfer']
-  const shares = Object.fromEntries(
+  const frequencies = Object.fromEntries(
     kinds.filter(() => random.below(2) === 0).map((kind) => [kind, 1 + random.below(3)]),
   )
   return {
     seed,
     profile: 'locks',
-    nodes: 'move' in shares ? 4 : 3,
+    nodes: 'move' in frequencies ? 4 : 3,
     ranges: 2,
     faultsMs: 20_000,
-    faults: { shares, pauseMsMax: oneOf(random, [2_000, 4_000]), durationMsMax: oneOf(random, [1_500, 4_000]) },
+    faults: { frequencies, pauseMsMax: oneOf(random, [2_000, 4_000]), durationMsMax: oneOf(random, [1_500, 4_000]) },
     workload: { ...workload, clients: 0 },
     locks: { clients: 3, mishapEvery: oneOf(random, [3, 10, 100]) },
     delays,
@@ -154,7 +154,14 @@ function withLocks({ seed, delays, log, workload }: SeedOptions): SeedOptions {
 function withEtcd({ seed, faults, delays, log, state, workload, slowReadMsMax }: SeedOptions): SeedOptions {
   const random = new SeededRandom(seed + 2 ** 37)
   const nodes = oneOf(random, [3, 4])
-  const shares = { ...faults.shares, decommission: 0, split: 16, merge: 4, transfer: 4, move: nodes > 3 ? 8 : 0 }
+  const frequencies = {
+    ...faults.frequencies,
+    decommission: 0,
+    split: 16,
+    merge: 4,
+    transfer: 4,
+    move: nodes > 3 ? 8 : 0,
+  }
   const splitKeys = [
     ...[...'abcd'].map((key) => ETCD_SPAN.start + key),
     ...['attached', 'lease', 'renewed'].map((rows) => ETCD_META_SPAN.start + rows),
@@ -165,7 +172,7 @@ function withEtcd({ seed, faults, delays, log, state, workload, slowReadMsMax }:
     nodes,
     ranges: 1,
     faultsMs: 20_000,
-    faults: { ...faults, shares, splitKeys },
+    faults: { ...faults, frequencies, splitKeys },
     workload: { ...workload, clients: 0 },
     etcd: { clients: 3 + random.below(3), keys: 4 + random.below(5) },
     delays,

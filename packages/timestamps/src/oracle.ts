@@ -63,11 +63,11 @@ const SPAN = 3_000 * TIMESTAMPS_PER_MS
 /** The span doubles while the oracle keeps missing its bounds, up to this factor. */
 const SPANS_MAX = 32
 /**
- * On a full disk, the span grows to a share of the time for which the disk has been full. So the
- * log's last file lasts for days. A crash skips the span, but that is at most this share of any TTL
- * that is still running, because no new value could be written meanwhile.
+ * On a full disk, the span grows to a fraction of the time for which the disk has been full. So the
+ * log's last file lasts for days. A crash skips the span, but that is at most this fraction of any
+ * TTL that is still running, because no new value could be written meanwhile.
  */
-const FULL_DISK_SPAN = { share: 1 / 10, msMax: 3_600_000 }
+const FULL_DISK_SPAN = { fraction: 1 / 10, msMax: 3_600_000 }
 /** Replaces the span during a leadership transfer, because the successor skips what is left. */
 const TRANSFER_SPAN = 50 * TIMESTAMPS_PER_MS
 /** The least that a new oracle reserves, even if it starts ahead of its clock. */
@@ -374,8 +374,8 @@ export class Oracle {
   #spanOnFullDisk(state: LeaderState): number {
     if (!state.range.isDiskFull || state.range.isTransferring) return 0
     state.fullSinceMs ??= state.atMs
-    const { share, msMax } = FULL_DISK_SPAN
-    return Math.floor(Math.min(share * (state.atMs - state.fullSinceMs), msMax)) * TIMESTAMPS_PER_MS
+    const { fraction, msMax } = FULL_DISK_SPAN
+    return Math.floor(Math.min(fraction * (state.atMs - state.fullSinceMs), msMax)) * TIMESTAMPS_PER_MS
   }
 
   /** Gives a long span back, so that a crash cannot end the TTLs of new values early. */

@@ -13,7 +13,7 @@ export interface TimestampWaiter {
 }
 
 /**
- * One waiter's share of one request. Ends with `grant` or `release`, unless the node closes. A
+ * One waiter's part of one request. Ends with `grant` or `release`, unless the node closes. A
  * waiter may have several, which end in order.
  */
 export interface TimestampClaim {

@@ -1,4 +1,4 @@
-/** A round visits every range, so a pause per range keeps its share of a core constant. */
+/** A round visits every range, so a pause per range keeps its fraction of a core constant. */
 export const PAUSE_MS_PER_RANGE = 0.5
 /** A change of the fingerprint ends this pause, so it can be long: 16 s for 1,000 ranges. */
 const IDLE_MS_PER_RANGE = 32 * PAUSE_MS_PER_RANGE

@@ -8,7 +8,7 @@ import type { DriverTerm } from './driver-term.js'
 import { inSlices } from './in-slices.js'
 import type { PlacementDriver } from './placement-driver.js'
 
-/** A report visits every range, so this keeps its share of a core constant. */
+/** A report visits every range, so this keeps its fraction of a core constant. */
 const BOTTLENECK_KEPT_MS_PER_RANGE = 2
 
 interface KeptReport {

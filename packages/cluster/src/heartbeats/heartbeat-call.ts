@@ -53,7 +53,7 @@ interface Witness {
 }
 
 const { amount } = schema
-const share = v.pipe(amount, v.maxValue(1))
+const fraction = v.pipe(amount, v.maxValue(1))
 const resources = v.pipe(v.array(v.picklist(RESOURCES)), v.readonly())
 const proven = v.object({ usage: v.object({ cpu: amount, written: amount, sent: amount }), lastLimits: resources })
 
@@ -99,7 +99,7 @@ export const HEARTBEAT = defineCall({
     isFull: v.boolean(),
     ranges: v.array(rangeReport),
     loadDrift: v.pipe(amount, v.finite()),
-    utilization: v.object({ cpu: share, link: share, disk: share }),
+    utilization: v.object({ cpu: fraction, link: fraction, disk: fraction }),
     limits: resources,
     isGateway: v.optional(v.boolean()),
     disk: v.optional(v.object({ capacityBytes: amount, freeBytes: amount })),

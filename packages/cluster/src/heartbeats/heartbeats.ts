@@ -49,8 +49,8 @@ const FULL_BEATS_PER_RANGE = 0.1
 /** Even on the largest store, the driver learns of small changes within five minutes. */
 const FULL_BEATS_MAX = 300
 /** Smaller changes wait for the next full heartbeat. */
-const CHANGE_SHARE_MIN = 0.1
-/** The load of a nearly idle range changes by a large share with every request. */
+const CHANGE_FRACTION_MIN = 0.1
+/** The load of a nearly idle range changes by a large fraction with every request. */
 const CHANGE_LOAD_MIN = 5
 /** Far below the default sizes for splits and merges, so smaller changes decide nothing. */
 const CHANGE_BYTES_MIN = 256 << 10
@@ -207,7 +207,7 @@ export class Heartbeats {
     let reported = 0
     let now = 0
     for (const [rangeId, { load }] of this.#reported) {
-      if (load * CHANGE_SHARE_MIN < CHANGE_LOAD_MIN) continue
+      if (load * CHANGE_FRACTION_MIN < CHANGE_LOAD_MIN) continue
       reported += load
       now += this.#loadOf(rangeId)
     }
@@ -262,7 +262,7 @@ function isLeading({ isClosed, isUsable }: Replica): boolean {
 function hasChanged(reported: Reported | undefined, now: Reported): boolean {
   if (reported === undefined || reported.fingerprint !== now.fingerprint) return true
   const differs = (before: number, after: number, min: number): boolean =>
-    Math.abs(after - before) > Math.max(min, CHANGE_SHARE_MIN * Math.max(before, after))
+    Math.abs(after - before) > Math.max(min, CHANGE_FRACTION_MIN * Math.max(before, after))
   const hasResized = (size: 'bytes' | 'tableBytes') => differs(reported[size], now[size], CHANGE_BYTES_MIN)
   return hasResized('bytes') || hasResized('tableBytes') || differs(reported.load, now.load, CHANGE_LOAD_MIN)
 }

@@ -16,7 +16,7 @@ const SHIFTING_SECONDS = 3
 /** A leader's first seconds say little about its future load. */
 const WARM_UP_SECONDS = 5
 /** With clients spread over all nodes, a leader that is worth relieving stays below two thirds. */
-const GATEWAY_SHARE_MIN = 0.8
+const GATEWAY_FRACTION_MIN = 0.8
 const UNMEASURED = { load: NO_RATES, steady: NO_RATES, ledSeconds: undefined }
 
 type Counts = Replica['counts']
@@ -67,7 +67,7 @@ export class LoadMeter {
 
   /** See `NodePicture.isGateway`. */
   get isGateway(): boolean {
-    return this.#acceptedPerSec > GATEWAY_SHARE_MIN * (this.#total.readsPerSec + this.#total.writesPerSec)
+    return this.#acceptedPerSec > GATEWAY_FRACTION_MIN * (this.#total.readsPerSec + this.#total.writesPerSec)
   }
 
   /** Call once a second, with the counters of this node's router. */

@@ -40,7 +40,7 @@ function user(i: number): Key {
 
 const users = { start: 'default\x00', end: 'default\x01' }
 
-function shareBelow(key: Key, draw: (random: SeededRandom) => Key, count = 20_000): number {
+function fractionBelow(key: Key, draw: (random: SeededRandom) => Key, count = 20_000): number {
   const random = new SeededRandom(99)
   let below = 0
   for (let i = 0; i < count; i++) if (draw(random) < key) below++
@@ -73,8 +73,8 @@ describe('the split key', () => {
           random.below(2) === 0 ? read(draw(random)) : write(draw(random), draw(random))
         const verdict = sample(600 * stride, requests, seed, load).verdict(users)
         expect(verdict?.kind).toBe('key')
-        const share = shareBelow(verdict!.key, draw)
-        expect(Math.min(share, 1 - share)).toBeGreaterThan(0.25)
+        const fraction = fractionBelow(verdict!.key, draw)
+        expect(Math.min(fraction, 1 - fraction)).toBeGreaterThan(0.25)
         expect(verdict!.key > users.start && verdict!.key < users.end).toBe(true)
       }),
       runs,
@@ -87,8 +87,8 @@ describe('the split key', () => {
       fc.property(seeds, (seed) => {
         const verdict = sample(600, (_, random) => read(draw(random)), seed).verdict(users)
         expect(verdict?.kind).toBe('key')
-        const share = shareBelow(verdict!.key, draw, 5_000)
-        expect(Math.min(share, 1 - share)).toBeGreaterThan(0.25)
+        const fraction = fractionBelow(verdict!.key, draw, 5_000)
+        expect(Math.min(fraction, 1 - fraction)).toBeGreaterThan(0.25)
       }),
       { numRuns: 30 },
     )

@@ -4,7 +4,7 @@ import type { RequestSampler } from '@cordillera/replicas'
 import type { RangeRequest } from '@cordillera/rpc'
 import type { LoadSplit } from '../rules/cluster-picture.js'
 
-/** Each half has 256, so chance moves the share of a side by only about three points. */
+/** Each half has 256, so chance moves the fraction of a side by only about three points. */
 const SAMPLES = 512
 /** Fills `SAMPLES` in under seven seconds, which is within `SETTLING_MS`. */
 export const SAMPLES_PER_SEC = 80
@@ -13,15 +13,15 @@ export const SAMPLES_PER_SEC = 80
  */
 export const SAMPLES_MIN = 64
 /** Leaves room for noise below one half. A more lopsided split would relieve little. */
-const SIDE_SHARE_MIN = 0.35
+const SIDE_FRACTION_MIN = 0.35
 /** If one key has most of the requests, no split can halve the load. */
-const HOT_SHARE_MIN = 0.5
+const HOT_FRACTION_MIN = 0.5
 
 /**
  * Finds keys that halve a range's load, from a uniform sample of recent requests. A request that is
  * not sampled costs one subtraction.
  *
- * Each side must get over `SIDE_SHARE_MIN` of both the older and the newer half of the samples.
+ * Each side must get over `SIDE_FRACTION_MIN` of both the older and the newer half of the samples.
  * This avoids useless splits under a moving load, such as ascending keys. A scan that crosses the
  * key counts for neither side.
  */
@@ -81,10 +81,10 @@ export class LoadSampler implements RequestSampler {
     const ends = inOrder(this.#ends, oldest)
     const older = smallerSide(starts.slice(0, half), ends.slice(0, half))
     const newer = smallerSide(starts.slice(half), ends.slice(half))
-    let best = { key: '', least: SIDE_SHARE_MIN * half }
+    let best = { key: '', least: SIDE_FRACTION_MIN * half }
     // Keys nearer to either end leave too little load on that side.
     const sorted = [...starts].sort()
-    const middle = sorted.slice(SIDE_SHARE_MIN * count, count - SIDE_SHARE_MIN * count + 1)
+    const middle = sorted.slice(SIDE_FRACTION_MIN * count, count - SIDE_FRACTION_MIN * count + 1)
     for (const key of new Set(middle)) {
       if (!maySplit(span, key)) continue
       const least = Math.min(older(key), newer(key))
@@ -141,7 +141,7 @@ function hotKey(starts: readonly Key[], ends: readonly (Key | null)[]): Key | un
   for (const [i, key] of starts.entries()) {
     if (ends[i] !== keyAfter(key)) continue
     const count = (counts.get(key) ?? 0) + 1
-    if (count > HOT_SHARE_MIN * starts.length) return key
+    if (count > HOT_FRACTION_MIN * starts.length) return key
     counts.set(key, count)
   }
   return undefined

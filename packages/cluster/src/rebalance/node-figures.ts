@@ -22,8 +22,8 @@ export function nodeFigures(
       state,
       locality: node.locality.map(({ key, value }) => `${key}=${value}`).join(','),
       weight: weightOf(node),
-      now: shareOf(now, at, loadUnit),
-      target: shareOf(end, at, loadUnit),
+      now: holdingsOf(now, at, loadUnit),
+      target: holdingsOf(end, at, loadUnit),
     }
   })
 }
@@ -49,7 +49,7 @@ function findLoadUnit({ nodes, picture }: Projection): number | undefined {
   return loads.reduce((sum, load) => sum + load, 0) / (staying.reduce((sum, { size }) => sum + size, 0) || 1)
 }
 
-function shareOf({ nodes, picture }: Projection, at: number, loadUnit: number | undefined): RebalanceNode['now'] {
+function holdingsOf({ nodes, picture }: Projection, at: number, loadUnit: number | undefined): RebalanceNode['now'] {
   const node = nodes[at]!
   const { replicas, leaders, load, held } = node
   const arrived = held.filter(({ voters }) => voters.includes(node))
@@ -58,12 +58,12 @@ function shareOf({ nodes, picture }: Projection, at: number, loadUnit: number | 
     replicas,
     leaders,
     bytes: arrived.reduce((sum, range) => sum + copiedBytes(range.picture), 0),
-    diskFill: disk === undefined || disk.capacityBytes <= 0 ? null : toShare(1 - disk.freeBytes / disk.capacityBytes),
-    load: loadUnit === undefined ? null : toShare(load / loadUnit),
+    diskFill: disk === undefined || disk.capacityBytes <= 0 ? null : toRatio(1 - disk.freeBytes / disk.capacityBytes),
+    load: loadUnit === undefined ? null : toRatio(load / loadUnit),
   }
 }
 
 /** Estimates and sums of fractions can end just below 0. */
-function toShare(value: number): number {
+function toRatio(value: number): number {
   return Math.max(0, Math.round(1_000 * value) / 1_000)
 }

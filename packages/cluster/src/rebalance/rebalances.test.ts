@@ -459,7 +459,7 @@ it('a cluster is not balanced while large ranges split, unless they never do', a
 /** Three nodes and one range, whose puts will fill its leader's link. */
 function withBusyRange() {
   const parts = setUp(3, 1)
-  Object.assign(parts.cluster, { capacity: { link: 1e6 }, writeShare: 1, valueBytes: 16 << 10 })
+  Object.assign(parts.cluster, { capacity: { link: 1e6 }, writeFraction: 1, valueBytes: 16 << 10 })
   parts.cluster.ranges[0]!.load = 1
   return parts
 }
@@ -510,7 +510,7 @@ it('a busy range that never finds a split key does not keep a cluster unbalanced
   expect(await rebalances.status()).toMatchObject({ balanced: true, bottleneck: { remedy: 'no-sample' } })
 })
 
-it('a plan gives each load as a share of one mean, so that a join shows its relief', async () => {
+it('a plan gives each load as a ratio to one mean, so that a join shows its relief', async () => {
   const { cluster, rebalances } = setUp(3, 30)
   expect((await rebalances.plan({ add: 1 })).nodes.map(({ now }) => now.load)).toEqual([null, null, null, null])
   for (const range of cluster.ranges) range.load = 200

@@ -28,9 +28,9 @@ export function bandAround(target: number, width: number, unit: number): Band {
 
 /** Both bands always include the integers on either side of the target. */
 export function countBand(target: number, tolerance: number): Band {
-  const around = (share: number): readonly [number, number] => [
-    Math.min(Math.floor(target + ROUNDING), target * (1 - share)),
-    Math.max(Math.ceil(target - ROUNDING), target * (1 + share)),
+  const around = (fraction: number): readonly [number, number] => [
+    Math.min(Math.floor(target + ROUNDING), target * (1 - fraction)),
+    Math.max(Math.ceil(target - ROUNDING), target * (1 + fraction)),
   ]
   const [low, high] = around(tolerance)
   const [innerLow, innerHigh] = around(tolerance / 2)

@@ -9,16 +9,16 @@ const bytesPerSecOf = (megabits: number): number => (megabits * 1e6) / 8
 /**
  * Three nodes with one range. Splits miss their aim by up to a tenth, and loads have some noise.
  */
-function founded(capacity: Capacity, writeShare: number, valueBytes: number, seed = 1): VirtualCluster {
+function founded(capacity: Capacity, writeFraction: number, valueBytes: number, seed = 1): VirtualCluster {
   const random = new SeededRandom(seed)
   const off = (percent: number): number => 1 + (random.below(2 * percent + 1) - percent) / 100
   const cluster = new VirtualCluster(['', '', ''])
   const system = cluster.addRange([1, 2, 3], { bytes: 1 << 10 })
   system.descriptor = { ...system.descriptor, rangeId: 1, start: '' }
   cluster.addRange([2, 1, 3], { load: 1, bytes: 16 << 20 })
-  cluster.splitShare = () => off(10) / 2
+  cluster.splitFraction = () => off(10) / 2
   cluster.observed = (load) => load * off(5)
-  return Object.assign(cluster, { capacity, writeShare, valueBytes })
+  return Object.assign(cluster, { capacity, writeFraction, valueBytes })
 }
 
 function run(cluster: VirtualCluster, seconds: number): Decision[] {
@@ -35,22 +35,32 @@ function grow(cluster: VirtualCluster, size: number): void {
 const splitsIn = (decisions: Decision[]): number => decisions.filter(({ kind }) => kind === 'split').length
 
 const LIMITS = [
-  { name: 'puts on links of 8 Mbit/s', capacity: { link: bytesPerSecOf(8) }, writeShare: 1, valueBytes: 16 << 10 },
-  { name: 'gets on links of 8 Mbit/s', capacity: { link: bytesPerSecOf(8) }, writeShare: 0, valueBytes: 2 << 10 },
-  { name: 'puts on links of 10 Gbit/s', capacity: { link: bytesPerSecOf(10_000) }, writeShare: 1, valueBytes: 1 << 20 },
-  { name: 'gets on links of 10 Gbit/s', capacity: { link: bytesPerSecOf(10_000) }, writeShare: 0, valueBytes: 1 << 20 },
-  { name: 'puts on disks of 125 MB/s', capacity: { disk: 125e6 }, writeShare: 1, valueBytes: 16 << 10 },
+  { name: 'puts on links of 8 Mbit/s', capacity: { link: bytesPerSecOf(8) }, writeFraction: 1, valueBytes: 16 << 10 },
+  { name: 'gets on links of 8 Mbit/s', capacity: { link: bytesPerSecOf(8) }, writeFraction: 0, valueBytes: 2 << 10 },
+  {
+    name: 'puts on links of 10 Gbit/s',
+    capacity: { link: bytesPerSecOf(10_000) },
+    writeFraction: 1,
+    valueBytes: 1 << 20,
+  },
+  {
+    name: 'gets on links of 10 Gbit/s',
+    capacity: { link: bytesPerSecOf(10_000) },
+    writeFraction: 0,
+    valueBytes: 1 << 20,
+  },
+  { name: 'puts on disks of 125 MB/s', capacity: { disk: 125e6 }, writeFraction: 1, valueBytes: 16 << 10 },
 ]
 
 test.each(LIMITS.flatMap((limit) => [4, 6, 9].map((nodes) => ({ nodes, ...limit }))))(
   '$name come near the limit of $nodes nodes, and then rest',
-  ({ capacity, writeShare, valueBytes, nodes }) => {
+  ({ capacity, writeFraction, valueBytes, nodes }) => {
     for (let seed = 1; seed <= 5; seed++) {
-      const cluster = founded(capacity, writeShare, valueBytes, seed)
+      const cluster = founded(capacity, writeFraction, valueBytes, seed)
       run(cluster, 30)
       grow(cluster, nodes)
       run(cluster, 180)
-      const limit = (nodes * Object.values(capacity)[0]!) / valueBytes / (writeShare === 1 ? 3 : 1)
+      const limit = (nodes * Object.values(capacity)[0]!) / valueBytes / (writeFraction === 1 ? 3 : 1)
       expect(cluster.saturate() / limit, `seed ${seed}`).toBeGreaterThan(0.85)
       expect(cluster.ranges.length, `seed ${seed}`).toBeLessThanOrEqual(6 * nodes)
       run(cluster, 120)
@@ -103,7 +113,7 @@ test.each([
 ])('noise of 30 percent in $ranges ranges on $nodes nodes moves little in half an hour', ({ nodes, ranges }) => {
   const random = new SeededRandom(1)
   const cluster = new VirtualCluster(Array(nodes).fill(''))
-  cluster.limit('cpu').writeShare = 0.2
+  cluster.limit('cpu').writeFraction = 0.2
   for (let i = 0; i < ranges; i++)
     cluster.addRange(
       [0, 1, 2].map((at) => 1 + ((i + at) % nodes)),

@@ -81,8 +81,8 @@ function compareUsage(cluster: Projection, from: ProjectedNode, to: ProjectedNod
   const parts = (['cpu', 'written', 'sent'] as const).filter((part) => from.usage[part] > 0)
   const part = parts.sort((a, b) => gap(b) - gap(a))[0] ?? 'cpu'
   const mean = nodes.reduce((sum, { usage, size }) => sum + size * usage[part], 0) / trustedSize
-  const share = ({ usage }: ProjectedNode): string => percent(usage[part] / (mean || 1))
-  return `the replicas on node ${from.nodeId} take ${share(from)} of the mean ${USAGE_NAMES[part]}${unit}, and those on node ${to.nodeId} take ${share(to)}`
+  const percentOfMean = ({ usage }: ProjectedNode): string => percent(usage[part] / (mean || 1))
+  return `the replicas on node ${from.nodeId} take ${percentOfMean(from)} of the mean ${USAGE_NAMES[part]}${unit}, and those on node ${to.nodeId} take ${percentOfMean(to)}`
 }
 
 function whyMoved(cluster: Projection, code: ActionCode, from: ProjectedNode, to: ProjectedNode): string {
@@ -120,8 +120,8 @@ export function describeReplicas(cluster: Projection, range: ProjectedRange): st
   return `has ${liveCount(range.voters)} of ${wanted} replicas${why}`
 }
 
-export function percent(share: number): string {
-  return `${Math.max(0, Math.floor(share * 100 + 1e-9))} %`
+export function percent(fraction: number): string {
+  return `${Math.max(0, Math.floor(fraction * 100 + 1e-9))} %`
 }
 
 export function byteRate(activity: number): string {

@@ -339,7 +339,7 @@ function leadershipLoad(range: ProjectedRange): number {
 
 /** The weight of the load's cost, against the costs of replica counts and data. */
 const LOAD_WEIGHT = 4
-/** How far the measured load of a range may be off, as a share. */
+/** How far the measured load of a range may be off, as a fraction. */
 const NOISE = 1 / 8
 
 /** The figure that a transfer evens out. */

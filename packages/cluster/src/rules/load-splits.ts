@@ -13,7 +13,10 @@ const COPYING_UTILIZATION = 0.95
 export const SAMPLING_UTILIZATION = 0.7
 /** A node has room if its utilization is this far below the busy node's. */
 export const ROOM_MIN = 0.15
-/** The share by which a split raises the CPU time of each operation, because it halves the batches. */
+/**
+ * The fraction by which a split raises the CPU time of each operation, because it halves the
+ * batches.
+ */
 export const SPLIT_COST = 0.3
 /**
  * The fewest small requests in a log entry for which {@link SPLIT_COST} holds. An entry by itself
@@ -88,7 +91,7 @@ function areSplitsFree(cluster: Projection, range: ProjectedRange): boolean {
 }
 
 interface SplitOutlook {
-  /** The share by which throughput would grow if the bottleneck's load fell to the mean. */
+  /** The fraction by which throughput would grow if the bottleneck's load fell to the mean. */
   readonly gain: number
   /** True if that gain is worth the cost of a split. */
   readonly pays: boolean

@@ -77,7 +77,7 @@ it('a node that joins the preferred zone gets its share of the leaderships', () 
 it('load is balanced among the preferred nodes, and that of followers among the others', () => {
   const cluster = clusterOf('abcabc', [1, 2, 3], 12, 'zone=a', 5_000).limit('cpu')
   for (let left = 12; left > 0; left--) cluster.addRange([4, 5, 6], { bytes: 1 << 10 })
-  Object.assign(cluster, { writeShare: 1 })
+  Object.assign(cluster, { writeFraction: 1 })
   cluster.settle()
   const { nodes, meanLoad } = new Projection(cluster.picture())
   expect(leadingZones(cluster)).toBe('a')

@@ -19,10 +19,10 @@ const SAMPLE_MS = 20_000
 /** Below this utilization, a resource has room to spare. A queue at times means that it has little. */
 export const ROOMY: Utilization = { cpu: FULL_UTILIZATION.cpu, link: 0.25, disk: 0.25 }
 /**
- * The share of an ordinary proof that counts. Otherwise noise would let each merge go a little
+ * The fraction of an ordinary proof that counts. Otherwise noise would let each merge go a little
  * beyond the last, until a node is full.
  */
-const SAFE_SHARE = 0.75
+const SAFE_FRACTION = 0.75
 
 /** The part of a driver's memory that the nodes keep for its successor. */
 export type Proven = Pick<ProvenUsage, 'usage' | 'lastLimits'>
@@ -82,7 +82,7 @@ export class ProvenUsage {
       this.#carried.set(node.nodeId, carried)
       most = combineUsage(most, combineUsage(carried, former.get(node.nodeId) ?? NO_USAGE, Math.min), Math.max)
     }
-    this.usage = combineUsage(this.usage, most, (proven, latest) => Math.max(proven, SAFE_SHARE * latest))
+    this.usage = combineUsage(this.usage, most, (proven, latest) => Math.max(proven, SAFE_FRACTION * latest))
     // A full resource slows the requests down, and so lowers the usage of the other resources too.
     if (nodes.some(({ utilization }) => RESOURCES.some((one) => utilization[one] >= FULL_UTILIZATION[one]))) return
     const calm = without(most, (resource) => nodes.some((node) => lacksRoom(node, resource)))

@@ -5,7 +5,7 @@
 export const RESOURCES = ['cpu', 'link', 'disk'] as const
 export type Resource = (typeof RESOURCES)[number]
 
-/** For each resource, the share of the last seconds in which it worked (CPU) or had a queue. */
+/** For each resource, the fraction of the last seconds in which it worked (CPU) or had a queue. */
 export type Utilization = Readonly<Record<Resource, number>>
 export const IDLE: Utilization = { cpu: 0, link: 0, disk: 0 }
 

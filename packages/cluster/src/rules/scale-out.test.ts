@@ -8,12 +8,12 @@ import { VirtualCluster } from './testing/virtual-cluster.js'
 const CAPACITY = 30_000
 
 /** Three nodes with one range. Node 1 runs the oracle. */
-function founded(writeShare: number, zones = 1): VirtualCluster {
+function founded(writeFraction: number, zones = 1): VirtualCluster {
   const cluster = new VirtualCluster([0, 1, 2].map((i) => `zone=${i % zones}`))
   const system = cluster.addRange([1, 2, 3], { bytes: 1 << 10 })
   system.descriptor = { ...system.descriptor, rangeId: 1, start: '' }
   cluster.addRange([2, 1, 3], { load: 1_000, bytes: 16 << 20 })
-  cluster.writeShare = writeShare
+  cluster.writeFraction = writeFraction
   cluster.capacity = { cpu: CAPACITY }
   return cluster
 }
@@ -39,13 +39,13 @@ test('three nodes keep one range for writes, and spread reads over a few', () =>
   expect(reads.ranges).toHaveLength(1 + 5)
 })
 
-const WORKLOADS = [1, 0.5, 0.05].flatMap((writeShare) => [1, 3].map((zones) => ({ writeShare, zones })))
+const WORKLOADS = [1, 0.5, 0.05].flatMap((writeFraction) => [1, 3].map((zones) => ({ writeFraction, zones })))
 const GROWTHS = [[6, 9], [9], [4, 5, 6, 7, 8, 9, 12], [24], [48]]
 
 test.each(WORKLOADS.flatMap((workload) => GROWTHS.map((sizes) => ({ sizes, ...workload }))))(
-  'growing to $sizes nodes in $zones zones pays at a write share of $writeShare, and then nothing moves',
-  ({ sizes, writeShare, zones }) => {
-    const cluster = founded(writeShare, zones)
+  'growing to $sizes nodes in $zones zones pays at a write fraction of $writeFraction, and then nothing moves',
+  ({ sizes, writeFraction, zones }) => {
+    const cluster = founded(writeFraction, zones)
     const first = run(cluster, 60).rate
     let before = first
     for (const size of sizes) {
@@ -58,7 +58,7 @@ test.each(WORKLOADS.flatMap((workload) => GROWTHS.map((sizes) => ({ sizes, ...wo
     const { length } = cluster.nodes
     // The oracle takes more than a node's share from about 15 nodes on, and then sets the limit.
     // Six ranges of reads stay whole on nine nodes, because a split would cost more than it gains.
-    const [efficiency, limit] = writeShare > 0.1 ? [length === 9 ? 0.7 : 0.6, 3] : [0.6, 8]
+    const [efficiency, limit] = writeFraction > 0.1 ? [length === 9 ? 0.7 : 0.6, 3] : [0.6, 8]
     expect(before / first).toBeGreaterThan(Math.min(efficiency * (length / 3), limit))
     expect(cluster.ranges.length).toBeLessThanOrEqual(2 * length + 1)
     const random = new SeededRandom(1)
@@ -89,7 +89,7 @@ test('splits stop when the only nodes of two zones limit the writes', () => {
 
 test('followers of busy ranges spread out, although leaders and replica counts are even', () => {
   const cluster = new VirtualCluster(Array.from({ length: 6 }, () => ''))
-  cluster.limit('cpu').writeShare = 1
+  cluster.limit('cpu').writeFraction = 1
   // Nodes 1 and 2 follow all busy ranges, and the others make up for it with idle ones.
   for (let i = 0; i < 24; i++) cluster.addRange([3 + (i % 4), 1, 2], { load: 500 })
   for (let i = 0; i < 24; i++) cluster.addRange([0, 1, 2].map((at) => 3 + ((i + at) % 4)))

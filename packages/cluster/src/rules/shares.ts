@@ -4,11 +4,11 @@ import type { ClusterPicture } from './cluster-picture.js'
 
 /** A disk takes its full share only up to this fill. The rest is for its log and compactions. */
 const FILL_MAX = 0.75
-/** Smaller differences in data do not matter, as a share of `rangeSplitBytes`. */
+/** Smaller differences in data do not matter, as a fraction of `rangeSplitBytes`. */
 const DATA_SLACK = 1 / 2
 /** The least unit of the data's cost, as a multiple of `rangeSplitBytes`. See `Band.unit`. */
 const DATA_UNIT_MIN = 5
-/** A smaller range is not worth a move for its data, as a share of `rangeSplitBytes`. */
+/** A smaller range is not worth a move for its data, as a fraction of `rangeSplitBytes`. */
 const DATA_MOVE_MIN = 1 / 64
 
 /** The part of a `ProjectedNode` that shares depend on. Its figures change with the projection. */

@@ -23,6 +23,6 @@ it('follows at once when all ranges speed up', () => {
   expect(afterCalm(1_500, 1_500)).toEqual([1_500, 1_500])
 })
 
-it('follows at once when a share falls to less than half', () => {
+it('follows at once when a fraction falls to less than half', () => {
   expect(afterCalm(200, 1_800)[0]).toBe(200)
 })

@@ -4,11 +4,13 @@ import type { ClusterPicture, RangePicture } from './cluster-picture.js'
 import { activityOf, leaderUsage, type Rates, scaleRates } from './resources.js'
 
 /**
- * A range's share of the requests is averaged over at most this long. That evens out noise, and
+ * A range's fraction of the requests is averaged over at most this long. That evens out noise, and
  * still follows a slow drift.
  */
 const WINDOW_MS = 60_000
-/** A share that has grown or shrunk by this factor has really changed, and its average restarts. */
+/**
+ * A fraction that has grown or shrunk by this factor has really changed, and its average restarts.
+ */
 const JUMP_FACTOR = 2
 /** A leader measures the load of a new range and samples its keys within this time. */
 export const SETTLING_MS = 9_000
@@ -18,26 +20,26 @@ export const SETTLING_MS = 9_000
  */
 const LASTING_MS = 100_000
 /**
- * The rules wait while more than this share of the load is new. So they follow a hot spot with four
- * fifths of the load after a minute and a half, and one with half of it after 40 seconds.
+ * The rules wait while more than this fraction of the load is new. So they follow a hot spot with
+ * four fifths of the load after a minute and a half, and one with half of it after 40 seconds.
  */
-const NEW_SHARE_MAX = 1 / 3
+const NEW_FRACTION_MAX = 1 / 3
 
 interface Average {
   /** The epoch's version. A split or merge restarts the average. */
   readonly version: number
   readonly sinceMs: number
-  readonly share: number
-  /** A slower average, which does not restart when the share jumps. */
-  readonly lastingShare: number
+  readonly fraction: number
+  /** A slower average, which does not restart when the fraction jumps. */
+  readonly lastingFraction: number
 }
 
 /**
  * Keeps noise and passing hot spots from moving leaders. A leader cannot do that: its average would
  * restart with every transfer, and so cause the next one.
  *
- * It averages each range's *share* of all requests. So nothing lags when the whole cluster speeds
- * up, as it does after a move that has helped.
+ * It averages each range's fraction of all requests. So nothing lags when the whole cluster
+ * speeds up, as it does after a move that has helped.
  */
 export class SteadyLoads {
   #averages = new Map<RangeId, Average>()
@@ -57,7 +59,7 @@ export class SteadyLoads {
     this.#limits = limits
     this.#averages = new Map()
     this.#atMs = nowMs
-    let newShare = 0
+    let newFraction = 0
     /** The lasting part of the load of the range that was split last. Its right half comes next. */
     let splitPart = 1
     const smoothed = ranges.map((range) => {
@@ -66,19 +68,22 @@ export class SteadyLoads {
       const { rangeId, epoch } = range.descriptor
       const { version } = epoch
       const isYoung = nowMs - range.lastChangedMs < SETTLING_MS
-      const known = former.get(rangeId) ?? { version, sinceMs: nowMs, share: 0, lastingShare: 0 }
-      const isReshaped = known.version !== version || (isYoung && known.share === 0)
-      if (known.version !== version) splitPart = Math.min(1, known.lastingShare / known.share)
-      const restarts = isReshaped || isYoung || latest > known.share * JUMP_FACTOR || latest < known.share / JUMP_FACTOR
+      const known = former.get(rangeId) ?? { version, sinceMs: nowMs, fraction: 0, lastingFraction: 0 }
+      const isReshaped = known.version !== version || (isYoung && known.fraction === 0)
+      if (known.version !== version) splitPart = Math.min(1, known.lastingFraction / known.fraction)
+      const restarts =
+        isReshaped || isYoung || latest > known.fraction * JUMP_FACTOR || latest < known.fraction / JUMP_FACTOR
       const sinceMs = restarts ? nowMs : known.sinceMs
-      const share = restarts ? latest : blend(known.share, latest, elapsedMs, Math.min(WINDOW_MS, nowMs - sinceMs))
-      const lastingBefore = isReshaped ? splitPart * latest : known.lastingShare
-      const lastingShare = isWatching ? blend(lastingBefore, latest, elapsedMs, LASTING_MS) : latest
-      this.#averages.set(rangeId, { version, sinceMs, share, lastingShare })
-      newShare += Math.max(0, share - lastingShare)
-      return share === latest ? range : { ...range, ...scaleRates(range, share / latest) }
+      const fraction = restarts
+        ? latest
+        : blend(known.fraction, latest, elapsedMs, Math.min(WINDOW_MS, nowMs - sinceMs))
+      const lastingBefore = isReshaped ? splitPart * latest : known.lastingFraction
+      const lastingFraction = isWatching ? blend(lastingBefore, latest, elapsedMs, LASTING_MS) : latest
+      this.#averages.set(rangeId, { version, sinceMs, fraction, lastingFraction })
+      newFraction += Math.max(0, fraction - lastingFraction)
+      return fraction === latest ? range : { ...range, ...scaleRates(range, fraction / latest) }
     })
-    this.isLoadNew = newShare > NEW_SHARE_MAX
+    this.isLoadNew = newFraction > NEW_FRACTION_MAX
     return smoothed
   }
 }

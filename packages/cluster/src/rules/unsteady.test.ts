@@ -19,7 +19,7 @@ function founded(ranges = 1): VirtualCluster {
 }
 
 function puts(perSec: number, from = 0, to = 1): Stream {
-  return { from, to, perSec, writeShare: 1, valueBytes: 1_000 }
+  return { from, to, perSec, writeFraction: 1, valueBytes: 1_000 }
 }
 
 function run(cluster: VirtualCluster, seconds: number, streams: (second: number) => Stream[]): Decision[] {
@@ -187,9 +187,9 @@ describe('a hot spot among 24 ranges', () => {
 
 it('leaders come to rest with full links, one hot key that is read, and ranges that are written', () => {
   const cluster = founded(37).limit('link')
-  const stream = (at: number, perSec: number, writeShare: number) => ({
+  const stream = (at: number, perSec: number, writeFraction: number) => ({
     ...puts(perSec, at, at + 1),
-    writeShare,
+    writeFraction,
     valueBytes: 16_384,
   })
   const streams = [

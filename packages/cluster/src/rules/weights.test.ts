@@ -70,9 +70,9 @@ test('a scatter follows the weights', () => {
 })
 
 test.each([
-  ['link', 1e6, { writeShare: 1, valueBytes: 16_384 }],
-  ['cpu', 60_000, { writeShare: 1, valueBytes: 100 }],
-  ['cpu', 60_000, { writeShare: 0, valueBytes: 100 }],
+  ['link', 1e6, { writeFraction: 1, valueBytes: 16_384 }],
+  ['cpu', 60_000, { writeFraction: 1, valueBytes: 100 }],
+  ['cpu', 60_000, { writeFraction: 0, valueBytes: 100 }],
 ])('a node with half the %s (of %i, %o) is named, and helps once it has its weight', (resource, most, mix) => {
   const cluster = Object.assign(clusterOf([1, 1, 1, 1, 1], 40, 100), mix, { capacity: { [resource]: most } })
   const five = rateAfter(cluster, 60)

@@ -141,16 +141,20 @@ export class ConfigRows {
   }
 
   /**
-   * The share of this store's watch history that each `follow` has yet to save, by age or by size.
-   * From 1 on, the store may drop changes that it needs.
+   * The fraction of this store's watch history that each `follow` has yet to save, by age or by
+   * size. From 1 on, the store may drop changes that it needs.
    */
-  followLags(): { keyspace: string | null; savedAtMs: number; share: number }[] {
+  followLags(): { keyspace: string | null; savedAtMs: number; fraction: number }[] {
     const { clock, stateStore } = this.#deps
     const { watchHistoryMs, watchHistoryBytesMax } = stateStore.changes.limits
     return this.#withoutRetired(this.#follows, clock.wallMs() * TIMESTAMPS_PER_MS).map(({ keyspace, upTo }) => {
       const savedAtMs = Math.floor(upTo / TIMESTAMPS_PER_MS)
       const byAge = (clock.wallMs() - savedAtMs) / watchHistoryMs
-      return { keyspace, savedAtMs, share: Math.max(byAge, stateStore.changes.bytesAfter(upTo) / watchHistoryBytesMax) }
+      return {
+        keyspace,
+        savedAtMs,
+        fraction: Math.max(byAge, stateStore.changes.bytesAfter(upTo) / watchHistoryBytesMax),
+      }
     })
   }
 

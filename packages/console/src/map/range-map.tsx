@@ -138,12 +138,12 @@ function Tiles({
     const startMs = performance.now()
     let frame = 0
     function paint(): void {
-      const share = isMoving ? 1 - (1 - Math.min(1, (performance.now() - startMs) / MOTION_MS)) ** 3 : 1
-      painted.current = share === 1 ? tiles : tiles.map((tile, i) => between(origins[i]!, tile, share))
+      const fraction = isMoving ? 1 - (1 - Math.min(1, (performance.now() - startMs) / MOTION_MS)) ** 3 : 1
+      painted.current = fraction === 1 ? tiles : tiles.map((tile, i) => between(origins[i]!, tile, fraction))
       const context = clearCanvas(canvas.current!, width, height)
       paintHead(context, columns, look)
       for (const tile of painted.current) paintTile(context, tile, look)
-      if (share < 1) frame = requestAnimationFrame(paint)
+      if (fraction < 1) frame = requestAnimationFrame(paint)
     }
     paint()
     return () => cancelAnimationFrame(frame)

@@ -34,7 +34,7 @@ export const formatCount = ifKnown(whole.format)
 export const formatRate = ifKnown((value) => (value < 10_000 ? short(value) : compact.format(value)))
 export const formatBytes = ifKnown((value) => scaled(value, BYTE_UNITS))
 export const formatMs = ifKnown((value) => scaled(value, TIME_UNITS))
-export const formatPercent = ifKnown((share) => `${short(100 * share)} %`)
+export const formatPercent = ifKnown((fraction) => `${short(100 * fraction)} %`)
 export const formatClock = ifKnown(clock.format)
 export const formatDate = ifKnown(calendar.format)
 

@@ -119,8 +119,8 @@ export function originsOf(before: readonly Tile[], after: readonly Tile[]): Tile
   })
 }
 
-/** The tile at `share` of its way, from 0 to 1. */
-export function between(origin: Tile, target: Tile, share: number): Tile {
-  const mix = (name: 'x' | 'width' | 'row'): number => origin[name] + (target[name] - origin[name]) * share
+/** The tile at `fraction` of its way, from 0 to 1. */
+export function between(origin: Tile, target: Tile, fraction: number): Tile {
+  const mix = (name: 'x' | 'width' | 'row'): number => origin[name] + (target[name] - origin[name]) * fraction
   return { ...target, x: mix('x'), width: mix('width'), row: mix('row') }
 }

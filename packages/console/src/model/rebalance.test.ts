@@ -92,8 +92,10 @@ test('one node is the bottleneck, and it is amber only while it is full', () => 
 })
 
 test('a copy that outgrows its estimate is not finished, and an unknown one is not at 0', () => {
-  expect(progressOf(copyOf(2))).toEqual({ share: 0.25, text: '16 MiB of 64 MiB' })
-  expect(progressOf(copyOf(2, { bytesSent: 70 << 20 }))).toEqual({ share: 0.99, text: '70 MiB so far' })
-  const shares = (['waiting', 'finishing', 'unknown'] as const).map((stage) => progressOf(copyOf(2, { stage })).share)
-  expect(shares).toEqual([0, 1, undefined])
+  expect(progressOf(copyOf(2))).toEqual({ fraction: 0.25, text: '16 MiB of 64 MiB' })
+  expect(progressOf(copyOf(2, { bytesSent: 70 << 20 }))).toEqual({ fraction: 0.99, text: '70 MiB so far' })
+  const fractions = (['waiting', 'finishing', 'unknown'] as const).map(
+    (stage) => progressOf(copyOf(2, { stage })).fraction,
+  )
+  expect(fractions).toEqual([0, 1, undefined])
 })

@@ -56,8 +56,8 @@ export function furthestFromTarget(nodes: readonly RebalanceNode[], count: numbe
 export type Figure = keyof RebalanceNode['now']
 export type BarFigure = 'bytes' | 'diskFill' | 'load'
 
-const formatWholePercent = (share: number | null): string =>
-  share === null ? UNKNOWN : `${formatCount(100 * share)} %`
+const formatWholePercent = (fraction: number | null): string =>
+  fraction === null ? UNKNOWN : `${formatCount(100 * fraction)} %`
 
 const FORMATS: Record<Figure, (value: number | null) => string> = {
   replicas: formatCount,
@@ -87,7 +87,7 @@ export function scalesOf(nodes: readonly RebalanceNode[]): Scales {
   return { bytes: largest('bytes') || 1, diskFill: 1, load: Math.max(1 / MEAN_LOAD_WIDTH_MAX, largest('load')) }
 }
 
-/** Positions are shares of the bar's width. */
+/** Positions are fractions of the bar's width. */
 export interface Bar {
   /** The part that the node has now, and keeps. */
   readonly kept: number
@@ -138,20 +138,23 @@ export function loadUnit({ nodes, loadResources }: Pick<RebalanceStatus, 'nodes'
 }
 
 /** Sizes are estimates, so a copy that is still sending must not look finished. */
-const SENDING_SHARE_MAX = 0.99
+const SENDING_FRACTION_MAX = 0.99
 
-/** The share is undefined if the range's leader has not said how far it is. */
-export function progressOf({ stage, bytes, bytesSent }: RebalanceCopy): { share: number | undefined; text: string } {
+/** The fraction is undefined if the range's leader has not said how far it is. */
+export function progressOf({ stage, bytes, bytesSent }: RebalanceCopy): { fraction: number | undefined; text: string } {
   switch (stage) {
     case 'unknown':
-      return { share: undefined, text: 'Progress unknown' }
+      return { fraction: undefined, text: 'Progress unknown' }
     case 'waiting':
-      return { share: 0, text: `Waiting to send ${formatBytes(bytes)}` }
+      return { fraction: 0, text: `Waiting to send ${formatBytes(bytes)}` }
     case 'finishing':
-      return { share: 1, text: 'Catching up' }
+      return { fraction: 1, text: 'Catching up' }
     case 'sending': {
-      const share = Math.min(SENDING_SHARE_MAX, bytesSent / Math.max(1, bytes))
-      return { share, text: `${formatBytes(bytesSent)} ${bytesSent < bytes ? `of ${formatBytes(bytes)}` : 'so far'}` }
+      const fraction = Math.min(SENDING_FRACTION_MAX, bytesSent / Math.max(1, bytes))
+      return {
+        fraction,
+        text: `${formatBytes(bytesSent)} ${bytesSent < bytes ? `of ${formatBytes(bytes)}` : 'so far'}`,
+      }
     }
   }
 }

@@ -46,8 +46,8 @@ export function RunningCopies({ copies, bytesPerSecMax, atMs }: CopiesProps) {
 
 function CopyRow({ copy, atMs }: { copy: RebalanceCopy; atMs: number }) {
   const { rangeId, from, to, startedAt } = copy
-  const { share, text } = progressOf(copy)
-  const percent = share === undefined ? undefined : Math.floor(100 * share)
+  const { fraction, text } = progressOf(copy)
+  const percent = fraction === undefined ? undefined : Math.floor(100 * fraction)
   return (
     <tr>
       <th scope="row">

@@ -112,7 +112,7 @@ function NodeRow(props: { node: RebalanceNode; scales: Scales; bottleneck: Rebal
   )
 }
 
-const percent = (share: number): string => `${100 * share}%`
+const percent = (fraction: number): string => `${100 * fraction}%`
 
 function BarCell(props: { node: RebalanceNode; figure: BarFigure; scales: Scales; isAlarming?: boolean }) {
   const { node, figure, scales, isAlarming } = props

@@ -57,7 +57,7 @@ function stateBytes(path: string): number {
   return sizes.reduce((sum, bytes) => sum + bytes)
 }
 
-/** A busy machine may use up a run's share of time, so the work can take a few runs. */
+/** A busy machine may use up a run's time for cleaning, so the work can take a few runs. */
 async function expectShortRunsToShrink(path: string, bytesMax: number): Promise<void> {
   for (let i = 0; i < 10 && stateBytes(path) >= bytesMax; i++) await run(path, async () => {})
   expect(stateBytes(path)).toBeLessThan(bytesMax)

@@ -77,8 +77,8 @@ export class RandomFaults {
   }
 
   #schedule(kinds: readonly FaultKind[], pauseMsMax: number): FaultSchedule {
-    const shares = Object.fromEntries(kinds.map((kind) => [kind, 1]))
-    const mix = { shares, pauseMsMax, durationMsMax: SHORT_MS_MAX }
+    const frequencies = Object.fromEntries(kinds.map((kind) => [kind, 1]))
+    const mix = { frequencies, pauseMsMax, durationMsMax: SHORT_MS_MAX }
     const schedule = new FaultSchedule(this.#deps.cluster, mix, this.#deps.onFault)
     this.#schedules.push(schedule)
     return schedule

@@ -4,7 +4,7 @@ import type { Facts } from './facts.js'
 /** A daily backup, and two hours to spare. The alert `CordilleraBackupOld` has the same limit. */
 const AGE_MS_MAX = 26 * 3_600_000
 /** Leaves the other half of the history to act. `CordilleraFollowBehind` has the same limit. */
-const LAG_SHARE_MAX = 0.5
+const LAG_FRACTION_MAX = 0.5
 
 /** Requests are not at risk, so the cluster stays healthy and rolling restarts go on. */
 export function* checkBackup({ view, wallMs }: Facts): Iterable<Finding> {
@@ -22,17 +22,17 @@ export function* checkBackup({ view, wallMs }: Facts): Iterable<Finding> {
 
 /** The cluster stays healthy here too. The store that is closest to a gap counts. */
 export function* checkFollows({ reports, wallMs }: Facts): Iterable<Finding> {
-  const lags = reports.flatMap(({ followLags = [] }) => followLags).sort((a, b) => a.share - b.share)
-  for (const { keyspace, savedAtMs, share } of new Map(lags.map((lag) => [lag.keyspace, lag])).values()) {
-    if (share <= LAG_SHARE_MAX) continue
+  const lags = reports.flatMap(({ followLags = [] }) => followLags).sort((a, b) => a.fraction - b.fraction)
+  for (const { keyspace, savedAtMs, fraction } of new Map(lags.map((lag) => [lag.keyspace, lag])).values()) {
+    if (fraction <= LAG_FRACTION_MAX) continue
     const command = keyspace === null ? 'backup follow' : `backup follow --keyspace ${keyspace}`
     yield finding({
       code: 'FOLLOW_BEHIND',
       severity: 'info',
       title: `${command} is ${roughDuration(Math.max(0, wallMs - savedAtMs))} behind`,
       cause:
-        share < 1
-          ? `It has yet to save ${Math.floor(100 * share)} % of the watch history. At 100 %, its log may get a gap.`
+        fraction < 1
+          ? `It has yet to save ${Math.floor(100 * fraction)} % of the watch history. At 100 %, its log may get a gap.`
           : 'It is further behind than the watch history reaches, so its log may get a gap.',
       next: `start cordillera ${command} again. To gain time, raise the settings watchHistoryMs and watchHistoryBytesMax`,
       since: isoTime(savedAtMs),

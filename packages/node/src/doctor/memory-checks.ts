@@ -3,9 +3,9 @@ import { KILL_ALERT_MS, type MemoryKills, type MemoryUse } from '../vitals/vital
 import type { Facts } from './facts.js'
 
 /** `deploy/alerts.yaml` has the same thresholds. */
-const MEMORY_SHARE_MAX = 0.9
+const MEMORY_FRACTION_MAX = 0.9
 /** V8 gives up before the heap is full, and its limit includes the young generation. */
-const HEAP_SHARE_MAX = 0.8
+const HEAP_FRACTION_MAX = 0.8
 
 const REMEDY = 'raise its memory limit and any --max-old-space-size, or lower --memory-mib or --processes'
 
@@ -30,9 +30,9 @@ export function* checkMemory(facts: Facts): Iterable<Finding> {
 
 /** A clause about the limit that is nearly reached. Undefined if there is room. */
 export function describeShortage(use: MemoryUse): string | undefined {
-  if (use.usedBytes >= MEMORY_SHARE_MAX * use.limitBytes)
+  if (use.usedBytes >= MEMORY_FRACTION_MAX * use.limitBytes)
     return `memory use is ${mebibytes(use.usedBytes)} of ${mebibytes(use.limitBytes)}, without the file cache`
-  if (use.heapUsedBytes >= HEAP_SHARE_MAX * use.heapLimitBytes)
+  if (use.heapUsedBytes >= HEAP_FRACTION_MAX * use.heapLimitBytes)
     return `the JavaScript heap holds ${mebibytes(use.heapUsedBytes)} of ${mebibytes(use.heapLimitBytes)}`
   return undefined
 }

@@ -153,7 +153,7 @@ export const NODE_METRICS = [
   ...RESOURCES.map((resource) =>
     gauge(
       `utilization_ratio{resource="${resource}"}`,
-      'Share of the last seconds in which the CPU worked (full from 0.8), or the link or disk had a queue (full from 0.5)',
+      'Fraction of the last seconds in which the CPU worked (full from 0.8), or the link or disk had a queue (full from 0.5)',
       ({ resources }) => resources.utilization[resource],
     ),
   ),
@@ -224,8 +224,8 @@ export const NODE_METRICS = [
   ),
   gauge(
     'follow_lag_ratio',
-    'The share of the watch history that backup follow has not saved; a gap may begin at 1',
-    ({ backups }) => Math.max(0, ...backups.followLags().map(({ share }) => share)),
+    'The fraction of the watch history that backup follow has not saved; a gap may begin at 1',
+    ({ backups }) => Math.max(0, ...backups.followLags().map(({ fraction }) => fraction)),
   ),
 
   gauge('rebalance_moves', 'Replica moves that are left', rebalanceStat('moves')),

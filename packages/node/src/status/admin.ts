@@ -28,7 +28,7 @@ export const nodeReportSchema = v.object({
   vitals: vitalsReportSchema,
   upgrade: v.optional(upgradeProgressSchema),
   followLags: v.optional(
-    v.array(v.object({ keyspace: v.nullable(v.string()), savedAtMs: v.number(), share: v.number() })),
+    v.array(v.object({ keyspace: v.nullable(v.string()), savedAtMs: v.number(), fraction: v.number() })),
   ),
   /** Only the leader of the system range knows these three. */
   timeAheadMs: v.optional(v.number()),

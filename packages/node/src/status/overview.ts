@@ -10,7 +10,7 @@ import type { NodeRangeReport } from './range-reports.js'
 
 /** Nodes measure their load once a second, so faster polls would show little that is new. */
 const REFRESH_MS_MIN = 1_000
-/** Keeps the share of a core that overviews take independent of the number of ranges. */
+/** Keeps the fraction of a core that overviews take independent of the number of ranges. */
 const REFRESH_MS_PER_RANGE = 1
 
 export function describeOverview(facts: Facts, cluster: ClusterInfo): Overview {

@@ -94,8 +94,8 @@ export class TrafficLog {
 }
 
 /** Interpolates within a bucket, and never exceeds the last bound, as Prometheus does. */
-function percentile(share: number, buckets: readonly number[], boundsMs: readonly number[]): number | null {
-  let rank = share * buckets.reduce((sum, count) => sum + count, 0)
+function percentile(fraction: number, buckets: readonly number[], boundsMs: readonly number[]): number | null {
+  let rank = fraction * buckets.reduce((sum, count) => sum + count, 0)
   for (const [i, count] of buckets.entries()) {
     const lowMs = boundsMs[i - 1] ?? 0
     if (rank < count) return roughly(lowMs + (((boundsMs[i] ?? lowMs) - lowMs) * rank) / count)

@@ -15,8 +15,8 @@ const INTENT_BUDGET = defineCall({
   reply: schema.nothing,
 })
 
-/** Usage is rounded to this share of the budget, so that small transactions cause no reports. */
-const STEP_SHARE = 1 / 32
+/** Usage is rounded to this fraction of the budget, so that small transactions cause no reports. */
+const STEP_FRACTION = 1 / 32
 
 /**
  * Tells each peer how much memory this node has for intents, and how much of it goes to ranges that
@@ -38,7 +38,7 @@ export class IntentGossip {
     const { bytesMax } = replicas.intents
     // A range with unfinished transactions does not quiesce.
     const holders = [...replicas.awake()].filter(({ state }) => !state.metadata.transactions.isEmpty)
-    const stepBytes = Math.ceil(bytesMax * STEP_SHARE)
+    const stepBytes = Math.ceil(bytesMax * STEP_FRACTION)
     for (const node of this.#deps.nodes()) {
       if (node === calls.self || !calls.canReach(node)) continue
       let bytes = 0

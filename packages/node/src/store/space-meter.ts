@@ -13,8 +13,10 @@ export interface SpaceMeterDeps {
   isClosed(): boolean
 }
 
-/** Writes can fill a small volume between two ticks, so using this share of the rest measures it. */
-const UNMEASURED_SHARE = 1 / 64
+/**
+ * Writes can fill a small volume between two ticks, so using this fraction of the rest measures it.
+ */
+const UNMEASURED_FRACTION = 1 / 64
 
 /** Measures free space, one call at a time so that calls do not pile up on a stalled disk. */
 export class SpaceMeter {
@@ -37,7 +39,7 @@ export class SpaceMeter {
 
   onLogWritten(bytes: number): void {
     this.#unmeasuredBytes += bytes
-    if (this.#unmeasuredBytes > this.#deps.storeMonitor.freeBytes * UNMEASURED_SHARE) this.measure()
+    if (this.#unmeasuredBytes > this.#deps.storeMonitor.freeBytes * UNMEASURED_FRACTION) this.measure()
   }
 
   measure(): void {

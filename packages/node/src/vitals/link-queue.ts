@@ -14,7 +14,7 @@ export interface PeerSecond {
 export const DATA_BYTES_MIN = 32_000
 /** Jitter stays below this, or below a quarter of a long round trip. At 1 Gbit/s, it is 250 kB. */
 const QUEUE_MS_MIN = 2
-const QUEUE_SHARE_MIN = 1 / 4
+const QUEUE_FRACTION_MIN = 1 / 4
 /** A longer wait, or a second without a pong, counts as this much. Such a lag explains any wait. */
 export const WAIT_MS_MAX = 1_000
 /** A lag is a mean, so a ping that arrives as a stall begins waits about twice as long. */
@@ -32,7 +32,8 @@ const WAIT_PER_LAG = 2
  */
 export function isLinkQueued(peers: readonly PeerSecond[], ownLagMs: number): boolean {
   const waitMs = ({ leastMs, idleMs }: PeerSecond): number => Math.min(WAIT_MS_MAX, leastMs - idleMs)
-  const isQueued = (peer: PeerSecond): boolean => waitMs(peer) >= Math.max(QUEUE_MS_MIN, QUEUE_SHARE_MIN * peer.idleMs)
+  const isQueued = (peer: PeerSecond): boolean =>
+    waitMs(peer) >= Math.max(QUEUE_MS_MIN, QUEUE_FRACTION_MIN * peer.idleMs)
   const isDueToLag = (peer: PeerSecond): boolean =>
     isQueued(peer) && waitMs(peer) <= WAIT_PER_LAG * Math.max(ownLagMs, peer.peerLagMs)
   const telling = peers.filter((peer) => !isDueToLag(peer))

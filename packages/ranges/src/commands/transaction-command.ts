@@ -114,14 +114,14 @@ export function detachValues(mutations: readonly Mutation[], willEdit = false): 
   const puts = mutations.filter((mutation) => mutation instanceof DecodedPut)
   let bytes = 0
   for (const put of puts) bytes += put.valueLength
-  if (puts.length === 0 || (!willEdit && bytes >= DENSE_SHARE * puts[0]!.source.buffer.byteLength)) return
+  if (puts.length === 0 || (!willEdit && bytes >= DENSE_FRACTION * puts[0]!.source.buffer.byteLength)) return
   const target = Buffer.allocUnsafeSlow(bytes)
   let offset = 0
   for (const put of puts) offset = put.moveTo(target, offset)
 }
 
 /** Values that fill this much of their buffer are not worth copying. */
-const DENSE_SHARE = 15 / 16
+const DENSE_FRACTION = 15 / 16
 
 /** True for a write that does not depend on the key's current value. */
 export function isBlind({ kind, guard }: Mutation): boolean {

@@ -9,7 +9,7 @@ class ThreeStores {
   readonly #stores = [1, 2, 3].map((node) => ({ node, unflushed: 0, flushed: 0, at: 0, times: [] as number[] }))
   #now = 0
 
-  /** Returns each store's flush times. `distinct` is the share of bytes not overwritten. */
+  /** Returns each store's flush times. `distinct` is the fraction of bytes not overwritten. */
   run(seconds: number, bytesPerTick: number, distinct = 1): number[][] {
     for (const store of this.#stores) store.times = []
     for (const end = this.#now + seconds * 1_000; this.#now < end; this.#now += TICK_MS) {
@@ -38,7 +38,7 @@ class ThreeStores {
   }
 }
 
-/** The smallest gap between two flushes, as a share of one store's flush period. */
+/** The smallest gap between two flushes, as a fraction of one store's flush period. */
 function leastGap(times: readonly number[][]): number {
   const all = times.flat().sort((a, b) => a - b)
   const period = ((all[all.length - 1]! - all[0]!) * times.length) / (all.length - 1)

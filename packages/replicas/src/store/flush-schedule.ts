@@ -27,8 +27,8 @@ const UNFLUSHED_MAX = 2
 export const WAITING_FLUSHES_MAX = 3
 /** The fractional parts of multiples of the golden ratio are evenly spread. */
 const SPREAD = (Math.sqrt(5) - 1) / 2
-/** A smaller share of `stateFlushBytes` is not worth a flush. */
-const LEAST_SHARE = 1 / 4
+/** A smaller fraction of `stateFlushBytes` is not worth a flush. */
+const LEAST_FRACTION = 1 / 4
 
 /**
  * Decides whether the memtable is large or old enough to flush.
@@ -44,10 +44,10 @@ export function isFlushDue(node: NodeId, { stateFlushBytes, stateFlushMs }: Flus
   if (unflushedBytes === 0) return false
   const phase = (node * SPREAD) % 1
   const passed = (flushedBytes / stateFlushBytes + phase) % 1
-  const share = 1 - passed < LEAST_SHARE ? 2 - passed : 1 - passed
+  const fraction = 1 - passed < LEAST_FRACTION ? 2 - passed : 1 - passed
   return (
-    bytesToFlush >= share * stateFlushBytes ||
-    unflushedBytes >= UNFLUSHED_MAX * share * stateFlushBytes ||
+    bytesToFlush >= fraction * stateFlushBytes ||
+    unflushedBytes >= UNFLUSHED_MAX * fraction * stateFlushBytes ||
     ageMs >= (1 - phase / 4) * stateFlushMs
   )
 }

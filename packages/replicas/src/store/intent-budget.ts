@@ -5,12 +5,12 @@ import type { ReplyTo } from '../proposals.js'
 
 /** Adding up the tables of thousands of ranges for each step would be slow. */
 const COUNT_MS = 100
-/** Other leaders cannot see the steps in flight, so these get only a share of the budget. */
-const IN_FLIGHT_SHARE = 1 / 4
-/** The last part of the budget is kept for users who hold less than {@link MODEST_SHARE}. */
-const RESERVE_SHARE = 1 / 8
+/** Other leaders cannot see the steps in flight, so these get only a fraction of the budget. */
+const IN_FLIGHT_FRACTION = 1 / 4
+/** The last part of the budget is kept for users who hold less than {@link MODEST_FRACTION}. */
+const RESERVE_FRACTION = 1 / 8
 /** The reserve has room for eight such users. */
-const MODEST_SHARE = 1 / 64
+const MODEST_FRACTION = 1 / 64
 
 export interface BudgetedReplica {
   readonly descriptor: Descriptor
@@ -78,14 +78,14 @@ export class IntentBudget {
     if (needed === undefined) return reply
     const { bytes, rows, coordinator } = needed
     const limitBytes = this.limitOf(descriptor)
-    const reserveBytes = Math.floor(limitBytes * RESERVE_SHARE)
+    const reserveBytes = Math.floor(limitBytes * RESERVE_FRACTION)
     const isTight = (): boolean => this.#freeBytes(descriptor) - bytes < reserveBytes
-    const isBusy = (): boolean => this.#inFlightBytes > limitBytes * IN_FLIGHT_SHARE
+    const isBusy = (): boolean => this.#inFlightBytes > limitBytes * IN_FLIGHT_FRACTION
     if (this.#deps.clock.now() - this.#countedAtMs >= COUNT_MS || isTight() || isBusy()) this.#count()
 
     const refusal = { kind: 'refused', leader: 0, descriptors: [] } as const
     const mayUseReserve = (): boolean =>
-      bytes <= this.#freeBytes(descriptor) && this.#usageOf(user ?? coordinator) + bytes <= limitBytes * MODEST_SHARE
+      bytes <= this.#freeBytes(descriptor) && this.#usageOf(user ?? coordinator) + bytes <= limitBytes * MODEST_FRACTION
     if (isTight() && !mayUseReserve()) {
       reply({ ...refusal, reason: 'memory-full', denied: rows, limitBytes: limitBytes - reserveBytes })
       return

@@ -44,7 +44,7 @@ export const defaultStoreHealthLimits: StoreHealthLimits = {
 
 /** Caps the time counted between two checks, so that a paused process does not report a stall. */
 const STEP_MS_MAX = 500
-/** The bucket fills only while slow syncs take more than this share of the time. */
+/** The bucket fills only while slow syncs take more than this fraction of the time. */
 const LEAK = 0.5
 /** Caps the level, in multiples of `slowLevelMs`, so that old trouble drains quickly. */
 const LEVELS_MAX = 2

@@ -62,10 +62,10 @@ const CRAMPED_MS = 60_000
  */
 const COMPACTION_SLACK_BYTES = 3 << 20
 /**
- * The share of a log segment that is admitted on an old figure of free space. The log has allocated
- * its next segment, so this much still fits if another program has just filled the disk.
+ * The fraction of a log segment that is admitted on an old figure of free space. The log has
+ * allocated its next segment, so this much still fits if another program has just filled the disk.
  */
-const UNCHECKED_SHARE = 1 / 4
+const UNCHECKED_FRACTION = 1 / 4
 
 /**
  * Tracks the local disk, and the other nodes' disks as they report them (decision 0003).
@@ -236,7 +236,7 @@ export class StoreMonitor {
     if (request.kind !== 'write' || core.role !== 'leader' || descriptor.rangeId === SYSTEM_RANGE_ID) return true
     const { block } = request
     this.#uncheckedBytes += block.length
-    if (this.#uncheckedBytes > UNCHECKED_SHARE * this.#deps.log.preparedBytes) this.checkFreeBytes()
+    if (this.#uncheckedBytes > UNCHECKED_FRACTION * this.#deps.log.preparedBytes) this.checkFreeBytes()
     const fits = this.#space.neededFor(block.length) <= this.freeBytes
     if (this.#isAnyShort || !fits) {
       const hasValue = holdsPut(block)

@@ -29,12 +29,12 @@ export interface SpaceMeasurement {
 }
 
 /**
- * Room for a few log segments of 64 MiB. A small volume gives up only a share, so that it stays
+ * Room for a few log segments of 64 MiB. A small volume gives up only a fraction, so that it stays
  * usable.
  */
-const RESERVE = { bytesMax: 256 << 20, share: 1 / 16 }
+const RESERVE = { bytesMax: 256 << 20, fraction: 1 / 16 }
 /** The rest of the reserve is for the deletes that free space after puts are refused. */
-const OUT_SHARE = 0.25
+const OUT_FRACTION = 0.25
 /**
  * The margin for leaving a level. Without it, each freed file would let in writes that fill it
  * again.
@@ -48,7 +48,7 @@ const WRITES_OF_VALUE = 4
 const FLUSH_LOG_BYTES_MAX = 80 << 20
 
 export function defaultReserveBytes(volumeBytes: number): number {
-  return Math.min(RESERVE.bytesMax, Math.floor(volumeBytes * RESERVE.share))
+  return Math.min(RESERVE.bytesMax, Math.floor(volumeBytes * RESERVE.fraction))
 }
 
 export class StoreSpace {
@@ -131,7 +131,7 @@ export class StoreSpace {
 
   #decide({ unflushedBytes, compactionBytes, segmentBytes }: SpaceNeeds): SpaceLevel {
     const { freeBytes, ballastBytes, isLogShort } = this.#measured
-    const floorBytes = this.#reserveBytes * OUT_SHARE
+    const floorBytes = this.#reserveBytes * OUT_FRACTION
     const flushBytes = unflushedBytes + Math.min(unflushedBytes, FLUSH_LOG_BYTES_MAX)
     this.#owedBytes = flushBytes + compactionBytes
     this.#canFlush = !isLogShort && freeBytes >= Math.max(floorBytes, flushBytes)

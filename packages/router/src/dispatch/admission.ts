@@ -3,14 +3,15 @@ import { type CallKeys, type CallKind, firstKeyOf, spansOverlap } from '@cordill
 import { RENEWAL_ROOM_FACTOR, type RouterLimits } from '../limits.js'
 import type { RouterStats } from '../router-stats.js'
 import type { AnyBatch, BatchRoute } from './batch.js'
-import { type Backlog, LATE_MS, type LaneLoad, QUEUE_MS, SILENT_SHARE, SLOW_SHARE } from './lane-load.js'
+import { type Backlog, LATE_MS, type LaneLoad, QUEUE_MS, SILENT_FRACTION, SLOW_FRACTION } from './lane-load.js'
 import { refuseKey, routerClosed } from './refusals.js'
 
 /**
- * Lost ranges refuse calls once this share of the clients' memory is in use. It is well below the
- * share that one user may take, or that user's waiting calls would block its other ones first.
+ * Lost ranges refuse calls once this fraction of the clients' memory is in use. It is well below
+ * the fraction that one user may take, or that user's waiting calls would block its other ones
+ * first.
  */
-const MEMORY_SHARE = 0.25
+const MEMORY_FRACTION = 0.25
 /**
  * The room for parts, such as the keys of a `getMany`, as a multiple of the room for calls. Parts
  * share requests, so they cost much less than calls.
@@ -76,14 +77,14 @@ export class Admission {
     const { lost } = this
     const isWide = typeof keys !== 'string' && keys.length > 1
     const partsMax = PARTS_PER_CALL * operationsMax
-    // Each of these is a share of its limit.
+    // Each of these is a fraction of its limit.
     const calls = stats.operationsWaiting / operationsMax
     const bytes = stats.operationBytesWaiting / operationBytesMax
     const parts = isWide ? (this.#parts + this.#expectedParts) / partsMax : 0
     const used = Math.max(calls, bytes, parts)
     const lacksMemory =
-      this.#lostAtMs.size > 0 && budget !== undefined && budget.bytes >= MEMORY_SHARE * budget.bytesMax
-    if (used < SLOW_SHARE && !lacksMemory) return undefined
+      this.#lostAtMs.size > 0 && budget !== undefined && budget.bytes >= MEMORY_FRACTION * budget.bytesMax
+    if (used < SLOW_FRACTION && !lacksMemory) return undefined
 
     // A range can fill the room before it counts as lost. The others then get as much again.
     const liveCalls = calls - Math.min(1, lost.operations / operationsMax)
@@ -94,7 +95,7 @@ export class Admission {
 
     // A refused renewal may end a lease, and a stale read rarely needs the leader.
     const hasLane = kind !== 'renewal' && kind !== 'stale'
-    const isCrowded = hasLane ? used >= SILENT_SHARE || lacksMemory : used >= 1
+    const isCrowded = hasLane ? used >= SILENT_FRACTION || lacksMemory : used >= 1
     const behind =
       (isCrowded ? this.lostRangeOf(keys, lacksMemory) : undefined) ??
       (hasLane ? this.#joinLanes(keys, kind, liveCalls) : undefined)
@@ -112,7 +113,7 @@ export class Admission {
       if (typeof item === 'string' || 'key' in item) {
         const route = routeOf(firstKeyOf(item))
         if (refuses(route)) return route.rangeId
-      } else if (lacksMemory || this.lost.scans >= SLOW_SHARE * limits.operationsMax) {
+      } else if (lacksMemory || this.lost.scans >= SLOW_FRACTION * limits.operationsMax) {
         // Most scans stop long before the end of their span, so they may try until many are stuck.
         for (const route of this.#lostAtMs.keys())
           if (route.descriptor && spansOverlap(route.descriptor, item) && refuses(route)) return route.rangeId

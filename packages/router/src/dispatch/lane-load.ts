@@ -16,15 +16,15 @@ export const QUEUE_MS = 1_000
  */
 const QUEUED_MIN = 64
 /**
- * A lane that is late but answers refuses calls once this share of the node's room is in use. So
+ * A lane that is late but answers refuses calls once this fraction of the node's room is in use. So
  * slow ranges leave most of the room to healthy ones.
  */
-export const SLOW_SHARE = 0.2
+export const SLOW_FRACTION = 0.2
 /**
  * The same for a lane that does not answer, and for a lost range. It is higher, because a short
  * pause or an election should refuse no calls.
  */
-export const SILENT_SHARE = 0.5
+export const SILENT_FRACTION = 0.5
 
 /** An unfinished request, as admission sees it. */
 export interface Backlog {
@@ -59,13 +59,13 @@ export class LaneLoad {
     this.operations -= operations
   }
 
-  /** `crowding` is the share of the node's room that is in use. */
+  /** `crowding` is the fraction of the node's room that is in use. */
   isFull(crowding: number, limits: RouterLimits, distanceMs: number, nowMs: number): boolean {
     if (nowMs - this.oldestMs < LATE_MS + distanceMs) return false
     const isSilent = nowMs - this.#answeredAtMs >= QUEUE_MS
-    if (isSilent && this.bytes >= SILENT_SHARE * limits.operationBytesMax) return true
+    if (isSilent && this.bytes >= SILENT_FRACTION * limits.operationBytesMax) return true
     const isFlowing = !isSilent && this.#answeredAtMs > this.oldestMs && nowMs - this.#resumedAtMs >= LATE_MS
-    if (crowding < (isFlowing ? SLOW_SHARE : SILENT_SHARE)) return false
+    if (crowding < (isFlowing ? SLOW_FRACTION : SILENT_FRACTION)) return false
     return this.operations >= Math.max(QUEUED_MIN, this.#answeredLately(nowMs) * (1 + distanceMs / QUEUE_MS))
   }
 

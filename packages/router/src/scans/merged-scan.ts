@@ -151,7 +151,10 @@ function firstOf(buckets: readonly Bucket[], reverse: boolean): Bucket | undefin
   return first
 }
 
-/** The mean share of a bucket plus three standard deviations, which is rarely exceeded. */
+/**
+ * The mean number of entries from one bucket plus three standard deviations, which is rarely
+ * exceeded.
+ */
 function firstChunk(limit: number, buckets: number): number {
   const mean = limit / buckets
   return Math.ceil(mean + 3 * Math.sqrt(mean)) + 1

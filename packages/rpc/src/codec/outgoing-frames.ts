@@ -164,7 +164,7 @@ export class OutgoingFrames {
     while (this.hasBacklog && (this.#window.roomBytes > 0 || this.#deps.isDeaf())) this.#sendNext()
   }
 
-  /** Small and large records get equal shares, so neither starves. */
+  /** Small and large records get equal parts, so neither starves. */
   #sendNext(): void {
     const small = this.backlog.peek('small')
     const large = this.backlog.peek('large')

@@ -1,5 +1,5 @@
 import type { Buffer } from 'node:buffer'
-import { type CallMemory, isFairShare, type NodeId } from '@cordillera/base'
+import { type CallMemory, isWithinAllowance, type NodeId } from '@cordillera/base'
 import type { Login } from '@cordillera/ranges'
 import type { ClientBudget } from '../client-budget.js'
 import type { RelayedClient } from '../transport.js'
@@ -70,7 +70,7 @@ export class ClientSockets {
     if (user === undefined) return free >= 0
     const direct = [...this.#logins.values()].filter((login) => login.user === user)
     const relayed = [...this.#relays.values()].filter((other) => other === user)
-    return isFairShare(direct.length + RELAY_SLOTS * relayed.length, free)
+    return isWithinAllowance(direct.length + RELAY_SLOTS * relayed.length, free)
   }
 
   onEstablished(socket: MessageSocket, hello: Hello, login: Login | undefined, { address, through }: Origin): void {

@@ -21,19 +21,19 @@ export interface DiskPlan {
 }
 
 /**
- * Upper limits for everything that takes space besides the data, as shares of the volume. From
+ * Upper limits for everything that takes space besides the data, as fractions of the volume. From
  * 16 GiB on, none of them binds. Stores that share a volume each pass their part of it.
  */
 export function planDisk(volumeBytes: number, reserveBytes = defaultReserveBytes(volumeBytes)): DiskPlan {
-  const share = (divisor: number, bytesMin: number): number =>
+  const fraction = (divisor: number, bytesMin: number): number =>
     Math.max(bytesMin, 2 ** Math.floor(Math.log2(volumeBytes / divisor)))
   return {
     reserveBytes,
-    flushBytes: share(256, PIECE_BYTES_MIN),
-    tableBytes: share(512, TABLE_BYTES_MIN),
+    flushBytes: fraction(256, PIECE_BYTES_MIN),
+    tableBytes: fraction(512, TABLE_BYTES_MIN),
     log: {
-      grownSegmentBytes: share(128, PIECE_BYTES_MIN),
-      logBytesMax: Math.min(share(8, 8 * PIECE_BYTES_MIN), 2048 * MIB),
+      grownSegmentBytes: fraction(128, PIECE_BYTES_MIN),
+      logBytesMax: Math.min(fraction(8, 8 * PIECE_BYTES_MIN), 2048 * MIB),
     },
   }
 }

@@ -1,6 +1,6 @@
 import { totalmem } from 'node:os'
 import { getHeapStatistics } from 'node:v8'
-import { SESSIONS_SHARE } from '@cordillera/replicas'
+import { SESSIONS_FRACTION } from '@cordillera/replicas'
 import { type RouterLimits, routerLimitsWithin } from '@cordillera/router'
 import { UNLIMITED_DISK } from './disk-plan.js'
 
@@ -14,7 +14,7 @@ export const EMBEDDED_MEMORY_MIB = 16
 /** With this much, the write buffers and the log cache reach their limits; see decision 0016. */
 const SERVER_MEMORY_MIB = 256
 /** The rest is for the JavaScript heap, requests, and garbage that is not collected yet. */
-const SERVER_SHARE = 1 / 8
+const SERVER_FRACTION = 1 / 8
 /** Measured for a table of 8 MiB with JSON documents. */
 const TABLE_INDEX_BYTES = 160 * 1024
 /** Beyond this, LevelDB would need a file descriptor for each table. */
@@ -50,7 +50,7 @@ export function memoryLimits(memoryMiB: number, { bytes, heapBytes }: ProcessMem
     /** An open table keeps its index in memory, outside the block cache. */
     tableIndexes: Math.min(Math.floor(bytes / (2 * MIB)), OPEN_TABLES_MAX) * TABLE_INDEX_BYTES,
     intents,
-    dedupTables: intents * SESSIONS_SHARE,
+    dedupTables: intents * SESSIONS_FRACTION,
     /** The `Budget` of all ports, and of scans. The floor fits a call with the largest value. */
     clients: Math.max(2 * caches, clamp(bytes / 4, 128 * MIB, 256 * MIB)),
     /** Operations that wait for their range. */
@@ -107,7 +107,7 @@ export function availableBytes(): number {
 }
 
 export function serverMemoryMiB(bytes = availableBytes()): number {
-  return clamp((bytes * SERVER_SHARE) / MIB, MEMORY_MIB_MIN, SERVER_MEMORY_MIB)
+  return clamp((bytes * SERVER_FRACTION) / MIB, MEMORY_MIB_MIN, SERVER_MEMORY_MIB)
 }
 
 function clamp(value: number, min: number, max: number): number {

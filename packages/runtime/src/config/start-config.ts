@@ -33,7 +33,7 @@ export interface StartConfig {
   readonly sibling?: NodeConfig['sibling']
   /** True if the library started the node. Errors then name its options instead of flags. */
   readonly isEmbedded?: boolean
-  /** By default, a share of the volume. */
+  /** By default, a fraction of the volume. */
   readonly diskReserveBytes: number | undefined
   readonly memoryMiB: number
   readonly compression: boolean

@@ -5,7 +5,7 @@ export interface DescriptorLimits {
   readonly openFilesMax: number
   readonly httpConnectionsMax: number
   readonly peerConnectionsMax: number
-  /** For `CompactionInputs`. They come out of HTTP's share. */
+  /** The tables that `CompactionInputs` may keep open. HTTP gets that many descriptors fewer. */
   readonly keptTablesMax: number
 }
 
@@ -22,13 +22,13 @@ const HTTP_CONNECTIONS_MAX = 20_000
 const PEER_CONNECTIONS_MAX = 4_096
 /** Even under a tiny limit, a node must reach its peers and answer an administrator. */
 const CONNECTIONS_MIN = 16
-/** Tables get this share of the descriptors above a minimum. */
-const KEPT_TABLES = { above: 2_048, share: 1 / 8, max: 65_536 }
+/** Tables get this fraction of the descriptors above a minimum. */
+const KEPT_TABLES = { above: 2_048, fraction: 1 / 8, max: 65_536 }
 
 export function descriptorLimits(openFilesMax = readOpenFilesMax()): DescriptorLimits {
   const free = openFilesMax - RESERVED
   const clamp = (count: number, min: number, max: number): number => Math.max(min, Math.min(max, Math.floor(count)))
-  const keptTablesMax = clamp((openFilesMax - KEPT_TABLES.above) * KEPT_TABLES.share, 0, KEPT_TABLES.max)
+  const keptTablesMax = clamp((openFilesMax - KEPT_TABLES.above) * KEPT_TABLES.fraction, 0, KEPT_TABLES.max)
   return {
     openFilesMax,
     httpConnectionsMax: clamp(0.75 * free - keptTablesMax, CONNECTIONS_MIN, HTTP_CONNECTIONS_MAX),

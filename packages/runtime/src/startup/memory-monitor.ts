@@ -29,8 +29,8 @@ const FATAL_ERROR_FILE = 'fatal-error'
 const SAMPLE_MS = 1_000
 /** The lowest of this many samples counts as the size of the heap. It has the least garbage. */
 const HEAP_SAMPLES = 10
-/** The file is rewritten when memory use has changed by this share of its limit. */
-const CHANGE_SHARE = 0.05
+/** The file is rewritten when memory use has changed by this fraction of its limit. */
+const CHANGE_FRACTION = 0.05
 /** Keeps the file small if the process is killed again and again. */
 const KILLS_MAX = 100
 /** A day, so that an administrator still sees in the morning what was killed at night. */
@@ -193,7 +193,7 @@ function hasChanged(saved: Sample | undefined, { use, counts }: Sample): boolean
     saved.counts?.machine !== counts?.machine ||
     saved.counts?.group?.kills !== counts?.group?.kills ||
     saved.use.limitBytes !== use.limitBytes ||
-    Math.abs(saved.use.usedBytes - use.usedBytes) > CHANGE_SHARE * use.limitBytes ||
-    Math.abs(saved.use.heapUsedBytes - use.heapUsedBytes) > CHANGE_SHARE * use.heapLimitBytes
+    Math.abs(saved.use.usedBytes - use.usedBytes) > CHANGE_FRACTION * use.limitBytes ||
+    Math.abs(saved.use.heapUsedBytes - use.heapUsedBytes) > CHANGE_FRACTION * use.heapLimitBytes
   )
 }

@@ -234,7 +234,7 @@ async function listen(
   return bound
 }
 
-/** Keeps a share of the connections for other nodes. */
+/** Keeps some of the connections for other nodes. */
 function peerPortLimits(connectionsMax: number, backlogBytesMax: number): Partial<TransportLimits> {
   const { clientsMax, handshakesMax, queueBytesMax } = defaultTransportLimits
   return {

@@ -1,6 +1,6 @@
 import type { Socket } from 'node:net'
-import { CordilleraError, isFairShare } from '@cordillera/base'
-import { STRANGERS_SHARE } from '../limits.js'
+import { CordilleraError, isWithinAllowance } from '@cordillera/base'
+import { STRANGERS_FRACTION } from '../limits.js'
 
 /**
  * Shares the connections of a port with logins. Requests can keep a connection busy for long, so
@@ -23,7 +23,7 @@ export class ConnectionSlots {
 
   /** A few strangers are probably just new. */
   get hasManyStrangers(): boolean {
-    return this.#strangers.size > this.#slotsMax * STRANGERS_SHARE
+    return this.#strangers.size > this.#slotsMax * STRANGERS_FRACTION
   }
 
   add(socket: Socket): void {
@@ -36,7 +36,7 @@ export class ConnectionSlots {
     if (this.#users.get(socket) === user || socket.destroyed) return
     const own = this.#byUser.get(user) ?? new Set()
     const free = Math.max(0, this.#slotsMax - this.#users.size - 1)
-    if (!isFairShare(own.size, free) && !this.dropIdle(own)) {
+    if (!isWithinAllowance(own.size, free) && !this.dropIdle(own)) {
       const detail = 'this user has too many busy connections to this node; try again later, or ask another node'
       throw new CordilleraError('OVERLOADED', { detail })
     }

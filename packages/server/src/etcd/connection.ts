@@ -5,7 +5,7 @@ import { EtcdError, Status } from '@cordillera/etcd'
 
 /** The calls of a connection share this. HTTP/2 writes only once per turn of the event loop. */
 const WRITING_BYTES_MAX = 4 * WRITE_BYTES_MAX
-/** The default frame size of HTTP/2. A smaller share would only make more frames. */
+/** The default frame size of HTTP/2. A smaller part would only make more frames. */
 const FRAME_BYTES = 16 * 1024
 
 interface OpenCall {

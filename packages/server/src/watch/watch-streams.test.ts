@@ -59,7 +59,7 @@ test('a stream that lags behind takes over the cost of a shared item, or is disc
   const all = ['quick', 'greedy', 'slow'].map((user) => send(user, shared))
   streams.release(all[0]!, [shared])
   expect(all.map(({ socket }) => socket.destroyed)).toEqual([false, true, false])
-  expect([...budget.pool('watch').shares.keys()]).toEqual(['greedy', 'slow'])
+  expect([...budget.pool('watch').holdings.keys()]).toEqual(['greedy', 'slow'])
   for (const stream of [...all, stalled]) streams.release(stream, [own, shared])
   expect(budget.bytes).toBe(0)
 })

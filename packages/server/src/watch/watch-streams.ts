@@ -4,7 +4,7 @@ import {
   type CallMemory,
   type Clock,
   CordilleraError,
-  isFairShare,
+  isWithinAllowance,
   Semaphore,
   SMALL_BYTES,
   waitAtMost,
@@ -15,7 +15,7 @@ import { ItemEncoder } from './item-encoder.js'
 /** One change can wake thousands of streams. Raft and other requests must run in between. */
 const WRITES_PER_TURN = 64
 /** Streams never become idle, so they must leave some connections to other requests. */
-const CONNECTIONS_SHARE = 0.75
+const CONNECTIONS_FRACTION = 0.75
 /** An estimate of the objects of an event, so that tiny events are not free. */
 const EVENT_OVERHEAD_BYTES = 256
 /** How many of a user's streams read existing entries at once. Pages of small values then fit. */
@@ -52,13 +52,13 @@ export class WatchStreams {
   constructor(clock: Clock, budget: BudgetPool, connectionsMax: number) {
     this.#clock = clock
     this.#budget = budget
-    this.#streamsMax = Math.ceil(connectionsMax * CONNECTIONS_SHARE)
+    this.#streamsMax = Math.ceil(connectionsMax * CONNECTIONS_FRACTION)
   }
 
   /** Counts the stream until {@link remove}. Throws OVERLOADED if its user has too many. */
   add(stream: OpenStream): void {
     const own = this.#byUser.get(stream.user) ?? { streams: 0, listings: new Semaphore(LISTINGS_MAX) }
-    if (!isFairShare(stream.user === undefined ? 0 : own.streams, this.#streamsMax - this.open.size - 1)) {
+    if (!isWithinAllowance(stream.user === undefined ? 0 : own.streams, this.#streamsMax - this.open.size - 1)) {
       throw new CordilleraError('OVERLOADED', { detail: 'this node has too many watch streams; ask another node' })
     }
     own.streams++

@@ -53,8 +53,8 @@ export class FaultSchedule {
     this.#cluster = cluster
     this.#random = cluster.fork()
     this.#mix = mix
-    this.#deck = Object.entries(mix.shares).flatMap(([kind, share]) =>
-      new Array<FaultKind>(share).fill(kind as FaultKind),
+    this.#deck = Object.entries(mix.frequencies).flatMap(([kind, frequency]) =>
+      new Array<FaultKind>(frequency).fill(kind as FaultKind),
     )
     this.#victim = oneOf(this.#random, cluster.machines)
     this.#commands = new Commands(cluster, this.#victim, mix.splitKeys)

@@ -99,9 +99,9 @@ test('a new driver counts from the same moment as the list of nodes, even after 
   await world.clock.run(40_000)
   expect(await world.replicasOn(dead)).toBe(0)
   await world.moveDriverTo(world.deputies[0]!)
-  const { blockers, nodes: shares } = await world.status()
+  const { blockers, nodes: figures } = await world.status()
   expect(blockers).toEqual([])
-  expect(shares.find(({ nodeId }) => nodeId === dead)!.target.replicas).toBe(0)
+  expect(figures.find(({ nodeId }) => nodeId === dead)!.target.replicas).toBe(0)
   world.expectSound()
 })
 

@@ -22,7 +22,13 @@ async function start(options: Partial<SimulatedClusterOptions>, load: Partial<Cp
   cluster.startAll()
   expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
   await cluster.clock.run(15_000)
-  clients = new CpuBoundClients(cluster, { inFlight: 1_200, writeShare: 0, pauseMs: 0, nextKey: ordinaryKey, ...load })
+  clients = new CpuBoundClients(cluster, {
+    inFlight: 1_200,
+    writeFraction: 0,
+    pauseMs: 0,
+    nextKey: ordinaryKey,
+    ...load,
+  })
 }
 
 async function rateOver(seconds: number): Promise<number> {
@@ -56,7 +62,7 @@ for (const { nodes, leaders, gain, tags } of [
 }
 
 test('with rangeSplitEagerly, writes on one machine spread over all leaders', { timeout: 60_000 }, async () => {
-  await start({ isOneHost: true }, { writeShare: 1, pauseMs: 300, isThroughLeader: true })
+  await start({ isOneHost: true }, { writeFraction: 1, pauseMs: 300, isThroughLeader: true })
   await settle(cluster.nodes()[0]!.placement.setSettings({ rangeSplitEagerly: true }))
   await cluster.clock.run(50_000)
   const ranges = await userRanges()
@@ -78,8 +84,8 @@ test('the halves merge once the load has long gone', { timeout: 60_000 }, async 
 test.each([
   { code: 'ONE_MACHINE', samples: false, options: { isOneHost: true }, load: {} },
   { code: 'LEADER_NOT_BUSY', samples: false, options: {}, load: { inFlight: 100, pauseMs: 50 } },
-  { code: 'WOULD_NOT_PAY', samples: true, options: {}, load: { writeShare: 1 } },
-  { code: 'SMALL_BATCHES', samples: true, options: {}, load: { writeShare: 1, inFlight: 256 } },
+  { code: 'WOULD_NOT_PAY', samples: true, options: {}, load: { writeFraction: 1 } },
+  { code: 'SMALL_BATCHES', samples: true, options: {}, load: { writeFraction: 1, inFlight: 256 } },
   { code: 'LEADER_IS_GATEWAY', samples: true, options: {}, load: { isThroughLeader: true } },
   { code: 'ONE_HOT_KEY', samples: true, options: {}, load: { nextKey: () => KEYS[0]! } },
   {

@@ -96,7 +96,7 @@ class World {
   constructor(nodes: number) {
     const sizes = { late: nodes - 3, ranges: 1, limits: defaultReplicasLimits, segmentBytes: 1 << 20 }
     this.cluster = new SimulatedCluster({ seed: nodes, runTurns: turnsOfNode, ...sizes })
-    this.workload = new Workload(this.cluster, { clients: 0, keys: 0, hotShare: 0, thinkMsMax: 0, timeoutMsMax: 0 })
+    this.workload = new Workload(this.cluster, { clients: 0, keys: 0, hotFraction: 0, thinkMsMax: 0, timeoutMsMax: 0 })
     this.#random = this.cluster.fork()
   }
 

@@ -14,7 +14,7 @@ export const COSTS = {
   exchange: 0.3,
 }
 
-/** Each node's share of a core. */
+/** Each node's fraction of a core. */
 export const CORES = 0.15
 /** A rested node runs at full speed until it has used the quota of one scheduler period. */
 export const BURST_MS = 15

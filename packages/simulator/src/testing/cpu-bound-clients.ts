@@ -11,7 +11,7 @@ export interface CpuBoundOptions {
   /** Operations in flight. */
   readonly inFlight: number
   /** From 0 to 1. The other operations are reads. */
-  readonly writeShare: number
+  readonly writeFraction: number
   /** Between the answer to a batch and the operations that follow it. */
   readonly pauseMs: number
   /** The operations count as accepted by the leader's router, as if they came over HTTP. */
@@ -106,7 +106,7 @@ export class CpuBoundClients {
   #route(key: Key): void {
     for (const [rangeId, { replica }] of this.#groups) {
       if (replica.isClosed || !spanContains(replica.descriptor, key)) continue
-      const isWrite = this.#random.below(1_000) < this.#options.writeShare * 1_000
+      const isWrite = this.#random.below(1_000) < this.#options.writeFraction * 1_000
       const id = 2 * rangeId + Number(isWrite)
       if (!this.#lanes.has(id)) this.#lanes.set(id, { rangeId, isWrite, waiting: [], inFlight: 0 })
       this.#lanes.get(id)!.waiting.push(key)

@@ -89,7 +89,7 @@ export class Workload extends ClientGroup {
     }
     const kinds = ['put', 'put', 'put-if', 'put-if', 'delete', 'get', 'get', 'get', 'get', 'get'] as const
     const kind = oneOf(random, kinds)
-    const isHot = random.below(1_000) < this.#options.hotShare * 1_000
+    const isHot = random.below(1_000) < this.#options.hotFraction * 1_000
     const key = this.#keys[isHot ? 0 : random.below(this.#keys.length)]!
     const { staleMsMax } = this.#options
     if (kind === 'get' && staleMsMax !== undefined && random.below(2) === 0) {

@@ -24,7 +24,7 @@ export interface CarryForwardOptions {
  */
 const SEGMENTS_KEPT = 3
 /** A fuller segment stays, or a lagging group would be copied over and over (decision 0017). */
-const LIVE_SHARE_MAX = 1 / 8
+const LIVE_FRACTION_MAX = 1 / 8
 /** Bytes carried per flush. Other groups wait for these batches, so they must be small. */
 const CHUNK_BYTES = 256 * 1024
 
@@ -54,7 +54,7 @@ export class CarryForward {
     const oldest = segments.find(segments.headSequence)
     const kept = pool.isOversized(oldest) ? 2 : SEGMENTS_KEPT
     if (segments.active.sequence - oldest.sequence + 1 < kept || oldest.sequence === this.#stuckSequence) return
-    if (oldest.liveBytes > Math.max(oldest.allocatedBytes, pool.targetBytes) * LIVE_SHARE_MAX) return
+    if (oldest.liveBytes > Math.max(oldest.allocatedBytes, pool.targetBytes) * LIVE_FRACTION_MAX) return
     this.#running = this.#carry(oldest).finally(() => {
       this.#running = undefined
     })

@@ -17,10 +17,10 @@ export interface DueExpiries {
 /** Each row costs a point read, possibly all in one turn. So large values end a page early. */
 const PAGE_BYTES_MAX = 16 << 20
 /**
- * On request, the index is compacted if its deleted rows make up this share. With less, the whole
- * index would be rewritten for little gain.
+ * On request, the index is compacted if its deleted rows make up this fraction. With less, the
+ * whole index would be rewritten for little gain.
  */
-const DEAD_SHARE_MIN = 1 / 8
+const DEAD_FRACTION_MIN = 1 / 8
 
 /**
  * Indexes the engine's expiring values by expiry. Every such value has an index row. A flush deletes
@@ -62,7 +62,7 @@ export class ExpiryIndex {
 
   /** The index is not in key order, so it can only be compacted as a whole. */
   async compact(): Promise<void> {
-    if (this.#deadBytes <= DEAD_SHARE_MIN * (await this.#engine.approximateBytes(EXPIRIES))) return
+    if (this.#deadBytes <= DEAD_FRACTION_MIN * (await this.#engine.approximateBytes(EXPIRIES))) return
     this.#deadBytes = 0
     await this.#engine.compact(EXPIRIES)
   }

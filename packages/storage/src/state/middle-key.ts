@@ -10,8 +10,8 @@ const ROWS_MAX = 512
 const SAMPLES_MAX = 512
 
 /**
- * An estimate may miss the middle by this share of the span. A split needs no more precision, and
- * each halving costs another probe.
+ * An estimate may miss the middle by this fraction of the span. A split needs no more precision,
+ * and each halving costs another probe.
  */
 const TOLERANCE = 1 / 32
 /**

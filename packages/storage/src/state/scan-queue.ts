@@ -1,7 +1,7 @@
 import type { Budget, BudgetPool, CallMemory } from '@cordillera/base'
 
 /** Scans may take this part of the budget. The rest stays for the calls that they answer. */
-const SCANS_SHARE = 1 / 2
+const SCANS_FRACTION = 1 / 2
 /**
  * The queue counts as backed up after this wait. A refused caller then has most of HTTP's default
  * timeout of 5 s left.
@@ -26,7 +26,7 @@ export class ScanQueue {
   #running = 0
 
   constructor(budget: Budget) {
-    this.#pool = budget.pool('scans', SCANS_SHARE)
+    this.#pool = budget.pool('scans', SCANS_FRACTION)
   }
 
   get hasBacklog(): boolean {

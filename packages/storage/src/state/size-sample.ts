@@ -1,8 +1,10 @@
 import { countWhile, type Key } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 
-/** A sampled key stands for this share of the bytes before it. A million rows leave 4,400 keys. */
-const STEP_SHARE = 1 / 512
+/**
+ * A sampled key stands for this fraction of the bytes before it. A million rows leave 4,400 keys.
+ */
+const STEP_FRACTION = 1 / 512
 
 /** Estimates how many bytes of some rows lie in a span. It is exact while the rows are few. */
 export class SizeSample {
@@ -16,7 +18,7 @@ export class SizeSample {
     this.#skippedBytes += bytes
     if (this.#skippedBytes < this.#stepBytes) return
     this.#samples.push({ key, bytes: this.#skippedBytes })
-    this.#stepBytes += this.#skippedBytes * STEP_SHARE
+    this.#stepBytes += this.#skippedBytes * STEP_FRACTION
     this.#skippedBytes = 0
   }
 

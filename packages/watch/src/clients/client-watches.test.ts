@@ -83,7 +83,7 @@ it('delivers nothing if the token ends, but lets the client log in again', async
 
 const REQUEST = { spans: [{ start: 'k\0!a!', end: 'k\0!a"' }], values: true, since: 1, wanted: 0 }
 
-it('lets 5,000 watches take turns if the share of their user has no room for all', async () => {
+it('lets 5,000 watches take turns if the allowance of their user has no room for all', async () => {
   const { clock, clientBudget, feed, remote } = connect(4 << 20)
   let peakBytes = 0
   feed.read.mockImplementation(async () => {

@@ -32,7 +32,7 @@ const LISTENED_SPANS_MAX = 64
  * Bounds a node's memory and its questions. It is room for four clients at their limit of watches.
  */
 const SPAN_FEEDS_MAX = 65_536
-/** No peer has this id, so the recent items take nobody's share. */
+/** No peer has this id, so the recent items take nobody's allowance. */
 const CACHE_USER = -1
 /**
  * Each round may fetch a full page from the history, so this bounds the memory of readers that lag.

@@ -17,14 +17,14 @@ export class ItemMemory {
     this.#bytesMax = Math.min(bytesMax, held.pool.node.bytesMax / 8)
   }
 
-  get fairShare(): number {
+  get allowanceBytes(): number {
     return Math.min(SPAN_BYTES_MAX, this.#bytesMax / Math.max(1, this.users.size))
   }
 
   /** Frees more than it must, so that it seldom has to. */
   makeRoom(grown: RecentItems): void {
     if (grown.bytes > SPAN_BYTES_MAX) grown.trim(SPAN_BYTES_MAX / 2)
-    if (this.held.bytes > this.#bytesMax) for (const user of this.users) user.trim(this.fairShare / 2)
+    if (this.held.bytes > this.#bytesMax) for (const user of this.users) user.trim(this.allowanceBytes / 2)
   }
 }
 

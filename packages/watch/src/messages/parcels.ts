@@ -22,7 +22,7 @@ const SLICE_BYTES = 2 << 20
 /** The most that the type, the version, the expiry and the lengths of one change take. */
 const HEADER_BYTES = 24
 /** A version can exceed any budget, and must still arrive. A user has room for one such parcel. */
-const CHARGED_SHARE_MAX = 3 / 8
+const CHARGED_FRACTION_MAX = 3 / 8
 
 type ChangeLists = readonly (readonly Change[])[]
 
@@ -55,7 +55,7 @@ export class Parcels {
     let capacity = HEADER_BYTES * (1 + lists.length)
     for (const list of lists) for (const { key, value } of list) capacity += HEADER_BYTES + key.length + value.length
     const memory = links.clientBudget.openWatch(isClientId(to) ? to : NONE)
-    const chargedBytes = Math.min(capacity, Math.floor(memory.pool.bytesMax * CHARGED_SHARE_MAX))
+    const chargedBytes = Math.min(capacity, Math.floor(memory.pool.bytesMax * CHARGED_FRACTION_MAX))
     if (capacity > SLICE_BYTES && !memory.fits(chargedBytes)) throw outOfMemory()
     const writer = new ByteWriter(capacity, links.protocolFor(to)).stamp()
     for (const list of lists) writeChanges(writer, list)

@@ -81,17 +81,17 @@ export class RandomCluster {
   }
 
   #drawMix(): Mix {
-    return { writeShare: this.#pick([0, 0.05, 0.5, 1]), valueBytes: this.#pick([100, 1_000, 16_384]) }
+    return { writeFraction: this.#pick([0, 0.05, 0.5, 1]), valueBytes: this.#pick([100, 1_000, 16_384]) }
   }
 
-  /** `demand` is the share of the cluster's capacity that the steady load would need at best. */
+  /** `demand` is the fraction of the cluster's capacity that the steady load would need at best. */
   #setCapacity(demand: number): void {
     let needed = 0
-    for (const { perSec, writeShare, valueBytes } of this.#streams) {
+    for (const { perSec, writeFraction, valueBytes } of this.#streams) {
       const cost = {
-        cpu: 1 + 6.5 * writeShare,
-        link: (1 + 2 * writeShare) * valueBytes,
-        disk: 3 * writeShare * valueBytes,
+        cpu: 1 + 6.5 * writeFraction,
+        link: (1 + 2 * writeFraction) * valueBytes,
+        disk: 3 * writeFraction * valueBytes,
       }
       needed += perSec * cost[this.resource]
     }

@@ -8,8 +8,8 @@ export interface Stretch {
 }
 
 export interface Mix {
-  /** The share of the requests that are writes. */
-  readonly writeShare: number
+  /** The fraction of the requests that are writes. */
+  readonly writeFraction: number
   /** The size of each request's value. */
   readonly valueBytes: number
 }
@@ -19,8 +19,8 @@ export interface Stream extends Stretch, Mix {
   readonly perSec: number
 }
 
-export function ratesOf(perSec: number, { writeShare, valueBytes }: Mix): Rates {
-  const writesPerSec = perSec * writeShare
+export function ratesOf(perSec: number, { writeFraction, valueBytes }: Mix): Rates {
+  const writesPerSec = perSec * writeFraction
   const readsPerSec = perSec - writesPerSec
   return {
     readsPerSec,
@@ -47,10 +47,10 @@ export function sampleWithin(streams: readonly Stream[], stretch: Stretch): Load
   return totalWithin(hotKeys, stretch) > totalWithin(streams, stretch) / 2 ? 'one-hot-key' : 'key'
 }
 
-/** The point that has this share of the stretch's requests before it. */
-export function cutWithin(streams: readonly Stream[], { from, to }: Stretch, share: number): number {
-  const wanted = share * totalWithin(streams, { from, to })
-  if (wanted === 0) return from + share * (to - from)
+/** The point that has this fraction of the stretch's requests before it. */
+export function cutWithin(streams: readonly Stream[], { from, to }: Stretch, fraction: number): number {
+  const wanted = fraction * totalWithin(streams, { from, to })
+  if (wanted === 0) return from + fraction * (to - from)
   let [low, high] = [from, to]
   for (let halvings = 0; halvings < 30; halvings++) {
     const middle = (low + high) / 2

@@ -73,7 +73,7 @@ export interface VirtualRange {
   compression: number
   /** Requests per second. */
   load: number
-  /** The shares of reads, writes and bytes in its load. Defaults to the mix of the cluster. */
+  /** The fractions of reads, writes and bytes in its load. Defaults to the mix of the cluster. */
   mix?: Rates
   /** The peak activity of each recent minute, newest first. */
   peaks: number[]
@@ -110,16 +110,16 @@ export class VirtualCluster {
   bytesPerSec = 32 << 20
   /** Maps true load to reported load, so that tests can add noise. */
   observed: (load: number, rangeId: RangeId) => number = (load) => load
-  /** The share of writes in the ranges without a mix of their own. */
-  writeShare = 0
+  /** The fraction of writes in the ranges without a mix of their own. */
+  writeFraction = 0
   /** The size of their values. */
   valueBytes = 0
   /** Of each node. See {@link saturate}. */
   capacity: Capacity = {}
-  /** Returns the share of a store's room that its flushes and compactions take right now. */
+  /** Returns the fraction of a store's room that its flushes and compactions take right now. */
   diskNoise = (): number => 0
-  /** Returns the share of the load that the left part of a split gets. */
-  splitShare = (): number => 1 / 2
+  /** Returns the fraction of the load that the left part of a split gets. */
+  splitFraction = (): number => 1 / 2
   nowMs = 1_000_000
   running: Running[] = []
   readonly done = new Map<Operator['kind'], number>()
@@ -250,7 +250,7 @@ export class VirtualCluster {
     return bytes
   }
 
-  /** The used share of the node's disk, which it must have. */
+  /** The used fraction of the node's disk, which it must have. */
   fillOf(nodeId: NodeId): number {
     const disk = this.#diskOf(this.node(nodeId))!
     let bytes = disk.foreignBytes
@@ -283,12 +283,12 @@ export class VirtualCluster {
   }
 
   #runLoad(factorMax: number): number {
-    const shares = this.#sharesOfCapacity()
-    const factor = Math.min(factorMax, 1 / Math.max(...shares.flatMap((share) => Object.values(share))))
+    const fractions = this.#fractionsOfCapacity()
+    const factor = Math.min(factorMax, 1 / Math.max(...fractions.flatMap((fraction) => Object.values(fraction))))
     for (const [i, node] of this.nodes.entries()) {
-      const { cpu, link, disk } = shares[i]!
+      const { cpu, link, disk } = fractions[i]!
       // Nodes measure a link or a disk by its queue, so they see nothing until it is nearly full.
-      const byQueue = (share: number): number => (share * factor > 0.95 ? 1 : 0)
+      const byQueue = (fraction: number): number => (fraction * factor > 0.95 ? 1 : 0)
       const hiccup = node.hiccup && { [node.hiccup]: 1 }
       node.utilization = { cpu: cpu * factor, link: byQueue(link), disk: byQueue(disk), ...hiccup }
     }
@@ -306,7 +306,7 @@ export class VirtualCluster {
     }
   }
 
-  #sharesOfCapacity(): Utilization[] {
+  #fractionsOfCapacity(): Utilization[] {
     const usages = this.nodes.map(() => NO_USAGE)
     const allRates = this.ranges.map((range) => this.#ratesOf(range))
     for (const [i, { descriptor, leader }] of this.ranges.entries()) {
@@ -421,18 +421,18 @@ export class VirtualCluster {
     const at = this.ranges.indexOf(range)
     const rangeId = this.#newId()
     const start = `${range.descriptor.start}m`
-    const leftShare = this.splitShare()
+    const leftFraction = this.splitFraction()
     const { from, to } = range.stretch
-    const cut = cutWithin(this.#streams, range.stretch, leftShare)
-    const part = (stretch: Stretch, loadShare: number) => ({
+    const cut = cutWithin(this.#streams, range.stretch, leftFraction)
+    const part = (stretch: Stretch, loadFraction: number) => ({
       stretch,
       bytes: (range.bytes * (stretch.to - stretch.from)) / (to - from),
-      load: range.load * loadShare,
+      load: range.load * loadFraction,
       lastChangedMs: this.nowMs,
     })
     const descriptor = { ...range.descriptor, rangeId, start }
-    const right = { ...range, ...part({ from: cut, to }, 1 - leftShare), descriptor, peaks: [], isPinned: false }
-    Object.assign(range, part({ from, to: cut }, leftShare))
+    const right = { ...range, ...part({ from: cut, to }, 1 - leftFraction), descriptor, peaks: [], isPinned: false }
+    Object.assign(range, part({ from, to: cut }, leftFraction))
     range.descriptor = withEnd(range.descriptor, start)
     this.ranges.splice(at + 1, 0, right)
   }

@@ -19,9 +19,9 @@ const TICK_MS = 20
 /** Requests must not pile up while a killed node's ranges elect new leaders. */
 const PENDING_MAX = 200
 /** Each write adds a key that the demo remembers and checks, so most operations read. */
-const WRITE_SHARE = 0.2
+const WRITE_FRACTION = 0.2
 /** With `HOT_SLOTS`, this makes a hot spot that stands out in the heatmap. */
-const HOT_SHARE = 0.8
+const HOT_FRACTION = 0.8
 const HOT_SLOTS = SLOTS / 8
 /** The time that the hot spot takes to cross all keys. */
 const DRIFT_MS = 120_000
@@ -126,7 +126,7 @@ export class DemoLoad {
     const prefix = `${slotName(pickSlot(performance.now()))}/${this.#run}`
     this.#pending++
     try {
-      if (Math.random() < WRITE_SHARE && this.#acknowledged.size < WRITES_MAX) {
+      if (Math.random() < WRITE_FRACTION && this.#acknowledged.size < WRITES_MAX) {
         const [key, body] = [`${prefix}-${++this.#sequence}`, randomText(64)]
         await this.#cluster.send(`/v1/kv/${key}?keyspace=${KEYSPACE}`, { method: 'PUT', body, node })
         this.#acknowledged.set(key, digest(body))
@@ -164,7 +164,7 @@ export async function persist<T>(signal: AbortSignal, attempt: () => Promise<T>)
 }
 
 function pickSlot(nowMs: number): number {
-  if (Math.random() >= HOT_SHARE) return Math.floor(Math.random() * SLOTS)
+  if (Math.random() >= HOT_FRACTION) return Math.floor(Math.random() * SLOTS)
   return Math.floor((nowMs / DRIFT_MS) * SLOTS + ((Math.random() + Math.random()) / 2) * HOT_SLOTS) % SLOTS
 }
 

@@ -89,9 +89,10 @@ async function supervise(lock: HttpLock, job: Job, { io }: CommandContext): Prom
   const done = new AbortController()
   lock.keepRenewing(done.signal).catch((error) => done.signal.aborted || stop(error))
   const look = (): void => {
-    const usedShare = lock.ageMs / safeMs(lock.ttlMs)
-    if (usedShare >= 2 / 3) stop(new CordilleraError('LOCK_LOST', { detail: 'the lock could not be renewed in time' }))
-    if (usedShare >= 1) job.kill('SIGKILL')
+    const usedFraction = lock.ageMs / safeMs(lock.ttlMs)
+    if (usedFraction >= 2 / 3)
+      stop(new CordilleraError('LOCK_LOST', { detail: 'the lock could not be renewed in time' }))
+    if (usedFraction >= 1) job.kill('SIGKILL')
   }
   const timer = every(lock.clock, TICK_MS, look)
   const explainWait = async (): Promise<void> => {

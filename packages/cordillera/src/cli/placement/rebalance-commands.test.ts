@@ -10,14 +10,14 @@ afterAll(() => node.close())
 beforeEach(() => node.forget())
 
 const MIB = 2 ** 20
-const share = (replicas: number) => ({ replicas, leaders: 2, bytes: replicas * MIB, diskFill: null, load: 0.4 })
+const holdings = (replicas: number) => ({ replicas, leaders: 2, bytes: replicas * MIB, diskFill: null, load: 0.4 })
 const busy: RebalanceStatus = {
   balanced: false,
   pause: null,
   bottleneck: null,
   nodes: [
-    { nodeId: 1, state: 'live', locality: '', weight: 1, now: share(6), target: share(9) },
-    { nodeId: 2, state: 'decommissioning', locality: '', weight: 1, now: share(3), target: share(0) },
+    { nodeId: 1, state: 'live', locality: '', weight: 1, now: holdings(6), target: holdings(9) },
+    { nodeId: 2, state: 'decommissioning', locality: '', weight: 1, now: holdings(3), target: holdings(0) },
   ],
   loadResources: ['link'],
   copies: [],

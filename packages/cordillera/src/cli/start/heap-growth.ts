@@ -5,38 +5,40 @@ import { availableBytes, busyMeter } from '@cordillera/runtime'
 /** A node allocates up to 50 MB of buffers a second, so this takes seconds to fill. */
 const TARGET_BYTES = 256 << 20
 /** In a small container, garbage must leave room for the caches and for requests. */
-const MEMORY_SHARE = 1 / 8
+const MEMORY_FRACTION = 1 / 8
 /** Larger heaps, as with thousands of Raft groups, keep V8's default. */
 const SMALL_BYTES = 80 << 20
 /** With `SAMPLES`, this spans 12 s, so a brief lull does not change the setting. */
 const SAMPLE_MS = 3_000
 /** A less busy node has time to collect garbage. */
-const BUSY_SHARE = 0.2
+const BUSY_FRACTION = 0.2
 /** The heap's size is judged by this many samples, and one busy sample among them is enough. */
 const SAMPLES = 5
 /** V8 starts a slow, incremental collection only after buffers have grown by this much. */
 const V8_BUFFER_BYTES = 64 << 20
 /** This is 21 MiB in a container of 512 MiB. From 1.5 GiB on, V8's own threshold is lower. */
-const BUFFER_SHARE = 1 / 24
+const BUFFER_FRACTION = 1 / 24
 /** A single large value leaves a dozen dead copies, so buffers pile up quickly. */
 const BUFFER_SAMPLE_MS = 20
-/** Forced collections take at most this share of the time. */
-const COLLECTING_SHARE = 0.1
-/** Once heap and buffers take this share of the memory, collections may take half of the time. */
-const URGENT_MEMORY_SHARE = 0.4
-const URGENT_COLLECTING_SHARE = 0.5
+/** Forced collections take at most this fraction of the time. */
+const COLLECTING_FRACTION = 0.1
+/**
+ * Once heap and buffers take this fraction of the memory, collections may take half of the time.
+ */
+const URGENT_MEMORY_FRACTION = 0.4
+const URGENT_COLLECTING_FRACTION = 0.5
 
 /**
  * Lets a busy node's heap grow further between full garbage collections, which otherwise take a
  * quarter of its CPU time; see decision 0007. This affects the whole process.
  */
 export function tuneHeapGrowth(processes = 1): void {
-  const targetBytes = Math.min(TARGET_BYTES, (availableBytes() / processes) * MEMORY_SHARE)
+  const targetBytes = Math.min(TARGET_BYTES, (availableBytes() / processes) * MEMORY_FRACTION)
   const busyMs = busyMeter()
   let samples: { busyMs: number; bytes: number }[] = []
   const sample = (): void => {
     samples = [{ busyMs: busyMs(), bytes: getHeapStatistics().used_heap_size }, ...samples].slice(0, SAMPLES)
-    const isBusy = samples.slice(1).some((older, i) => samples[i]!.busyMs - older.busyMs >= BUSY_SHARE * SAMPLE_MS)
+    const isBusy = samples.slice(1).some((older, i) => samples[i]!.busyMs - older.busyMs >= BUSY_FRACTION * SAMPLE_MS)
     // The smallest sample includes the least garbage.
     const leastBytes = Math.min(...samples.map(({ bytes }) => bytes))
     const percent = isBusy && samples.length === SAMPLES ? growingPercent(leastBytes, targetBytes) : 0
@@ -54,7 +56,7 @@ export function growingPercent(usedBytes: number, targetBytes: number): number {
 
 /** True if each process has less than 1.5 GiB. V8 would then leave too many dead buffers around. */
 export function isMemoryTight(processes: number): boolean {
-  return (availableBytes() / processes) * BUFFER_SHARE < V8_BUFFER_BYTES
+  return (availableBytes() / processes) * BUFFER_FRACTION < V8_BUFFER_BYTES
 }
 
 /**
@@ -70,10 +72,11 @@ export function releaseBuffersEarly(processes = 1): void {
   let last = { startMs: 0, tookMs: 0 }
   const sample = (): void => {
     const { external_memory: bytes, total_heap_size: heapBytes } = getHeapStatistics()
-    const share = bytes + heapBytes > bytesMax * URGENT_MEMORY_SHARE ? URGENT_COLLECTING_SHARE : COLLECTING_SHARE
+    const fraction =
+      bytes + heapBytes > bytesMax * URGENT_MEMORY_FRACTION ? URGENT_COLLECTING_FRACTION : COLLECTING_FRACTION
     leastBytes = Math.min(leastBytes, bytes)
     const startMs = performance.now()
-    if (bytes - leastBytes < bytesMax * BUFFER_SHARE || startMs < last.startMs + last.tookMs / share) return
+    if (bytes - leastBytes < bytesMax * BUFFER_FRACTION || startMs < last.startMs + last.tookMs / fraction) return
     if (process.memoryUsage.rss() < bytesMax / 3) return
     collect()
     leastBytes = Number.POSITIVE_INFINITY

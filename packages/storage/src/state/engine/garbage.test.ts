@@ -75,7 +75,7 @@ it('counts the old size of overwritten values', async () => {
   expect(await f.reclaim()).toEqual([[0, 999]])
 })
 
-it('leaves a small share alone, unless space is short', async () => {
+it('leaves a small fraction alone, unless space is short', async () => {
   const f = await Fixture.start()
   await f.write(rowsOf(0, ROWS, 10))
   expect(await f.reclaim()).toEqual([])

@@ -8,12 +8,12 @@ import { type BoundedSpan, type StateEngine, uncompressedBytes } from './state-e
 
 const MIB = 1 << 20
 /**
- * A span is compacted once its garbage has this size, and this share of the span, before
+ * A span is compacted once its garbage has this size, and this fraction of the span, before
  * compression. So a compaction rewrites at most about two live bytes for each one that it frees.
  */
-const AMPLE = { bytes: 4 * MIB, share: 1 / 3 }
+const AMPLE = { bytes: 4 * MIB, fraction: 1 / 3 }
 /** Replaces {@link AMPLE} while space is short. A small gain is then worth much more rewriting. */
-const SHORT = { bytes: MIB / 16, share: 1 / 32 }
+const SHORT = { bytes: MIB / 16, fraction: 1 / 32 }
 /** A compaction cannot be paused, so a step covers only about eight tables. */
 const STEP_BYTES = 64 * MIB
 /** The engine rewrites whole tables, so a step may as well include this much live data. */
@@ -29,8 +29,8 @@ const ALL_COLUMNS = { start: '', end: '\xff' }
 const SAMPLES_MAX = 512
 /** An estimate of what LevelDB stores for a deletion besides the key: its tag and its lengths. */
 const TOMBSTONE_BYTES = 16
-/** A read that passes this much garbage adds a share of it to the worth of a compaction. */
-const SKIPPED = { bytes: MIB / 16, share: 1 / 64 }
+/** A read that passes this much garbage adds a fraction of it to the worth of a compaction. */
+const SKIPPED = { bytes: MIB / 16, fraction: 1 / 64 }
 
 /** Stands for the garbage between the previous sample's key and its own. */
 interface Sample {
@@ -124,7 +124,7 @@ export class Garbage implements GarbageEstimate {
 
   async isPlentiful(): Promise<boolean> {
     const bytes = sumOf(this.#samples)
-    return bytes >= AMPLE.bytes && bytes >= AMPLE.share * (await uncompressedBytes(this.#engine, ALL_COLUMNS))
+    return bytes >= AMPLE.bytes && bytes >= AMPLE.fraction * (await uncompressedBytes(this.#engine, ALL_COLUMNS))
   }
 
   /** Looks up the rows that a batch replaces. Call it before the batch is written. */
@@ -164,14 +164,14 @@ export class Garbage implements GarbageEstimate {
   onIterated({ start, end }: Span): void {
     const passed = this.#samples.slice(this.#indexOf(start), this.#indexOf(end))
     if (sumOf(passed) < SKIPPED.bytes) return
-    for (const sample of passed) sample.skippedBytes += SKIPPED.share * sample.bytes
-    this.#new.skippedBytes += SKIPPED.share * sumOf(passed)
+    for (const sample of passed) sample.skippedBytes += SKIPPED.fraction * sample.bytes
+    this.#new.skippedBytes += SKIPPED.fraction * sumOf(passed)
   }
 
   /** A range of this size has arrived. A dead copy that no plan would free distorts its size. */
   onInstalled({ start, end }: BoundedSpan, bytes: number): void {
     const worth = sumOf(this.#samples.slice(this.#indexOf(start), this.#indexOf(end)))
-    if (worth < Math.max(SHORT.bytes, AMPLE.share * bytes) || worth >= AMPLE.bytes) return
+    if (worth < Math.max(SHORT.bytes, AMPLE.fraction * bytes) || worth >= AMPLE.bytes) return
     const step = { start, end, worth, bytes, batch: this.batches }
     this.#deadCopies.add(step)
     this.#steps.push(step)
@@ -201,14 +201,14 @@ export class Garbage implements GarbageEstimate {
   async plan(isShort: boolean): Promise<void> {
     this.#limits = isShort ? SHORT : AMPLE
     this.#new = { bytes: 0, skippedBytes: 0 }
-    const { bytes: worthMin, share } = this.#limits
+    const { bytes: worthMin, fraction } = this.#limits
     const steps: Step[] = []
     const begin = (start: Key) => steps.push({ start, end: start, worth: 0, bytes: 0, batch: 0 })
     let previous = ''
     for (const { key, bytes, skippedBytes, batch } of [...this.#samples]) {
       const worth = bytes + skippedBytes
       const gapBytes = await uncompressedBytes(this.#engine, { start: previous, end: key })
-      if (gapBytes > Math.max(TABLE_BYTES, Math.min(worth / share, GAP_BYTES_MAX))) begin(key)
+      if (gapBytes > Math.max(TABLE_BYTES, Math.min(worth / fraction, GAP_BYTES_MAX))) begin(key)
       else {
         if (steps.length === 0 || steps.at(-1)!.bytes + gapBytes > STEP_BYTES) begin(previous)
         const step = steps.at(-1)!
@@ -220,7 +220,7 @@ export class Garbage implements GarbageEstimate {
       previous = key
     }
     this.#steps = steps
-      .filter(({ worth, bytes }) => worth >= Math.max(worthMin, share * bytes))
+      .filter(({ worth, bytes }) => worth >= Math.max(worthMin, fraction * bytes))
       .sort((a, b) => b.worth / (b.bytes + TABLE_BYTES) - a.worth / (a.bytes + TABLE_BYTES))
       .concat(...this.#deadCopies)
   }
