@@ -26,13 +26,24 @@ export interface Progress {
  * node, so hours of work are not lost to one.
  */
 const STALL_MS = 300_000
-/** After a failure, the caller waits at most this long for calls that hang. They end unobserved. */
+/**
+ * How long a job that has failed waits for its calls that hang. It then rejects, and ignores how
+ * they end.
+ */
 const WIND_DOWN_MS = 2_000
-/** Well below an election timeout, so that a job resumes soon after a failover. */
+/**
+ * The pause before a failed call is repeated. It is well below an election timeout, so that a job
+ * resumes soon after a failover.
+ */
 const FAILED_CALL_PAUSE_MS = 200
-/** Small, so that the requests of users never wait long for a page of a background job. */
+/**
+ * The most bytes in a page. Pages are small, so that the requests of users never wait long for one.
+ */
 const PAGE_BYTES = 256 << 10
-/** Ends a page only if its entries average under 64 bytes. */
+/**
+ * The most entries in a page. A page of `PAGE_BYTES` reaches this limit first only if its entries
+ * average under 64 bytes.
+ */
 const PAGE_ENTRIES = 4_096
 
 /**
@@ -184,7 +195,7 @@ export class Job {
   }
 }
 
-/** A version above every acknowledged write. */
+/** Returns a version above that of every acknowledged write. */
 export async function freshVersion(job: Job, store: SourceStore): Promise<Version> {
   const snapshot = await job.retry(() => store.openSnapshot())
   snapshot.close()

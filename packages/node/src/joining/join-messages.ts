@@ -7,9 +7,12 @@ import { foundingDocumentSchema, hex128, isFoundingNode, locationSchema, shortTe
 // bounded and validated.
 
 const FORMAT = 1
-/** A request has only a few short texts. Larger input from a stranger is not even parsed. */
+/**
+ * The size of the largest request that is parsed. Anyone can send one, and a valid request has only
+ * a few short texts.
+ */
 const REQUEST_BYTES_MAX = 16 << 10
-/** As many as the node registry reads. */
+/** The most members that a message may list. The node registry has the same limit. */
 const MEMBERS_MAX = 10_000
 
 /** The address of one incarnation of a node. */

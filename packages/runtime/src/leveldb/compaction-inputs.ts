@@ -6,7 +6,10 @@ import { hasSpareDescriptors } from '../platform/spare-descriptors.js'
 import type { TableFile } from './leveldb-files.js'
 import { nameOf } from './verify-tables.js'
 
-/** A replaced table frees its space a few seconds late, which a nearly full disk cannot afford. */
+/**
+ * The free disk space that is needed to keep tables open. A kept table frees its space a few
+ * seconds late, which a nearly full disk cannot afford.
+ */
 const FREE_BYTES_MIN = 2 * 2 ** 30
 
 interface KeptTable {
@@ -15,7 +18,7 @@ interface KeptTable {
   readonly modifiedMs: number
 }
 
-/** All databases of a thread share one limit. */
+/** How many more tables may be kept open. All databases of a thread share this limit. */
 let descriptorsLeft: number | undefined
 
 /**

@@ -14,11 +14,17 @@ import { estimateSize } from './table-sizes.js'
 import { verifyAtStart } from './verify-at-start.js'
 import { damageWasCopied, nameOf, readTable, verifyTable } from './verify-tables.js'
 
-/** The pause between two passes. Under load, many tables are replaced in it, and are never read. */
+/**
+ * The pause between two passes. Under load, LevelDB replaces many new tables within this time, so
+ * they never have to be verified.
+ */
 const PASS_MS = 5_000
-/** The pause between two postponed tables. A process that is done can exit in it. */
+/** The pause between the checks of two postponed tables. It lets a process that is done exit. */
 const POSTPONED_PAUSE_MS = 100
-/** How long a check counts for `verify`, so that the pages of a backup can share one. */
+/**
+ * How long a table that has just passed need not be read again, so that the pages of a backup can
+ * share one check.
+ */
 const FRESH_MS = 10_000
 /** The least time between two warnings, because the same error can return in every pass. */
 const WARNING_INTERVAL_MS = 600_000
@@ -32,16 +38,24 @@ export interface VerifierOptions {
 /**
  * Decides when to verify each table of an open database. See decision 0010.
  *
- * A regular *pass* catches up with the tables that LevelDB has written or replaced, and then
- * repeats one old check. Callers can also ask for the tables of certain keys. All of this work goes
- * through one queue, so only one table is read at a time.
+ * To verify a table is to read its file and compare the checksums of all its blocks. There are five
+ * reasons to do so:
+ *
+ * - The table is *new*: LevelDB has written it, and it has no check yet.
+ * - It is *replaced*: a compaction has copied its rows, and would have copied any damage too.
+ * - It is *due*: its last check is a day old, or a read has met damage since then.
+ * - It is *postponed*: a read-only database has skipped it in order to start sooner.
+ * - A caller asks for the tables of certain keys, through {@link verify} or {@link suspect}.
+ *
+ * A regular *pass* verifies all new and replaced tables, and then one that is postponed or due. All
+ * work goes through one queue, so only one table is read at a time.
  */
 export class TableVerifier {
-  /** Set once a table of the open database is found damaged. */
+  /** The error about the first damage that could not be repaired. No table is verified after it. */
   failure: CordilleraError | undefined
-  /** Without an owner, the tables of the open database are never repaired. */
+  /** The store that uses this database. Until it is set, damaged tables are not repaired. */
   owner: EngineOwner | undefined
-  /** Replaced by each pass that finds new tables. */
+  /** The live tables with the sizes of their blocks, as of the last pass that found a change. */
   verified: VerifiedTables = { tables: [], logNumber: 0 }
   readonly #directory: string
   readonly #clock: Clock
@@ -50,14 +64,20 @@ export class TableVerifier {
   readonly #checks: TableChecks
   readonly #manifest: OpenManifest
   readonly #inputs: CompactionInputs
-  /** See {@link beforeOpen}. A table stays here even if a compaction replaces it. */
+  /**
+   * The postponed tables, each with the directory to read it from (see {@link beforeOpen}). A table
+   * stays here even if a compaction replaces it.
+   */
   readonly #postponed = new Map<TableFile, { readonly source: string }>()
-  /** Equals the manifest's tables while none of them is new. */
+  /**
+   * The manifest's list of tables when all of them last had a check. It lets an idle pass end
+   * early.
+   */
   #caughtUpWith: readonly TableFile[] | undefined
   #queue: Promise<void> = Promise.resolve()
   #timer: Timer | undefined
   #warnedAtMs = Number.NEGATIVE_INFINITY
-  /** True until the tables of the last failed read are verified. */
+  /** True while {@link suspect} verifies the tables of a failed read. */
   #isInvestigating = false
   #isClosed = false
 
@@ -102,7 +122,10 @@ export class TableVerifier {
     return estimateSize(this.#checks.values(), span, diskBytes).bytes
   }
 
-  /** Call for each write. The database is not idle then, so it may save its checks too. */
+  /**
+   * Call for each write. An idle database leaves its files alone, so repeated checks are saved only
+   * after a write, or on closing.
+   */
   onWrite(): void {
     this.#checks.allowSave()
   }
@@ -153,7 +176,10 @@ export class TableVerifier {
     return this.#queue.then(() => this.#inputs.close())
   }
 
-  /** Never rejects. If a file cannot be read, the tables wait for a later pass or start. */
+  /**
+   * Runs the step after all earlier ones, and never rejects. If a file cannot be read, its table
+   * waits for a later pass or start.
+   */
   #enqueue(step: () => Promise<void>): Promise<void> {
     const run = async (): Promise<void> => {
       if (this.failure === undefined) await step().finally(() => this.#checks.saveIfAllowed())
@@ -201,7 +227,10 @@ export class TableVerifier {
     if (table !== undefined) await this.#checkLiveTable(table)
   }
 
-  /** Returns false if a table could not be read, or if the work was cancelled. */
+  /**
+   * Verifies the tables that hold keys of these spans. Returns false if one could not be read, or
+   * if the work was cancelled.
+   */
   async #checkSpans(spans: readonly Span[], isCancelled = () => false): Promise<boolean> {
     await this.#manifest.refresh()
     let isComplete = true
@@ -224,9 +253,9 @@ export class TableVerifier {
   }
 
   /**
-   * Verifies the tables that compactions have copied, and closes them. The store can go on after a
-   * wrong value, which fails its row's checksum in the copy too. A compaction does not read the
-   * Bloom filter.
+   * Verifies the tables that compactions have copied, and closes them. Only damage that may have
+   * changed a key is fatal. A wrong value fails its row's checksum in the copy too, and a damaged
+   * Bloom filter does no harm, because a compaction does not read it.
    */
   async #releaseReplaced(): Promise<void> {
     const replaced = this.#inputs.takeReplaced(this.#manifest.tables, (table) => this.#hasJustPassed(table))
@@ -240,7 +269,10 @@ export class TableVerifier {
     }
   }
 
-  /** Returns false if the table could not be read. */
+  /**
+   * Verifies a table in the manifest, and repairs it if possible. Returns false if it could not be
+   * read.
+   */
   async #checkLiveTable(table: TableFile): Promise<boolean> {
     try {
       await this.#readAndMarkPassed(table, readOpenTable).catch((error) => this.#repair(table, error))
@@ -252,7 +284,10 @@ export class TableVerifier {
     }
   }
 
-  /** Returns false if the table could not be read. It then waits for the other postponed tables. */
+  /**
+   * Verifies a postponed table. Returns false if it could not be read, and puts it behind the
+   * others.
+   */
   async #checkPostponedTable(table: TableFile): Promise<boolean> {
     const { source } = this.#postponed.get(table)!
     this.#postponed.delete(table)
@@ -309,7 +344,11 @@ export class TableVerifier {
   }
 }
 
-/** Other errors only postpone the check. A backup program may have locked the file, for example. */
+/**
+ * Returns undefined if the file is missing or the disk cannot read it, which counts as damage.
+ * Other errors are thrown and only delay the check, because a backup program may have locked the
+ * file, for example.
+ */
 function readOpenTable(directory: string, { number }: TableFile): Promise<Buffer | undefined> {
   return readFile(join(directory, nameOf(number))).catch((error) => {
     if (error.code !== 'ENOENT' && error.code !== 'EIO') throw error
@@ -317,7 +356,10 @@ function readOpenTable(directory: string, { number }: TableFile): Promise<Buffer
   })
 }
 
-/** A reader cannot record damage, so its next start would postpone the table again. */
+/**
+ * Adds advice to the error of a read-only database. It cannot record the damage, so its next start
+ * would postpone the table again.
+ */
 function withRemedy({ message, details }: CordilleraError): CordilleraError {
   const detail = `${message}. Copy the directory again, or open it with "verifyTables" to read what is left`
   return new CordilleraError('STATE_DAMAGED', { detail, ...(details && { details }) })

@@ -5,9 +5,12 @@ import { damageWasCopied, listTables, readTable, verifyTable } from './verify-ta
 
 /** The age at which a start repeats a check whatever that costs, so this must be rare. */
 const EXPIRED_MS = 30 * DUE_MS
-/** Bounds the delay of a start. Many short runs still get through all tables. */
+/**
+ * How many bytes of due tables one start verifies. This bounds its delay, and many short runs still
+ * get through all tables.
+ */
 const DUE_BYTES_PER_START = 64 << 20
-/** Two changes of a file within this time may leave the same change time. */
+/** The coarsest resolution of file times. Two changes within it may leave the same change time. */
 const FILE_TIME_MS = 2_000
 
 /**
