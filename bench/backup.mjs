@@ -5,6 +5,7 @@ import { waitUntilIdle } from './support/compare.mjs'
 import { readFlags } from './support/flags.mjs'
 import { JobProcess } from './support/job-process.mjs'
 import { KEY_KINDS } from './support/keys.mjs'
+import { ROUND_OPTIONS, steadyMedians } from './support/rounds.mjs'
 import { makeRunDirectory } from './support/run-directory.mjs'
 import { anonymousMiB } from './support/usage.mjs'
 
@@ -18,6 +19,7 @@ const flags = readFlags('backup', {
   seconds: { help: 'length of each measurement of gets or puts', default: 10, quick: 0.3 },
   after: { help: 'seconds of puts after a backup', default: 60, quick: 0.3 },
   values: { help: 'hex compresses to half', oneOf: ['random', 'hex'], default: 'random' },
+  ...ROUND_OPTIONS,
 })
 const { seconds, after, values } = flags
 const entries = Math.round(flags.millions * 1e6)
@@ -58,7 +60,10 @@ function measure(cluster, job) {
 
 /** Measures a baseline, after a warm-up and after the compactions that earlier jobs have left. */
 async function atRest(cluster, client, job) {
-  await client.do({ ...job, seconds: seconds / 3 })
+  // The gets of a measurement are too few to warm their code up.
+  const kind = job.kind === 'gets' ? 'getsInFlight' : job.kind
+  const warmUp = await steadyMedians(async () => ({ perSec: await client.do({ kind, seconds: seconds / 5 }) }), flags)
+  if (warmUp.note !== undefined) console.log(`${warmUp.note}: the warm-up for the next figure`)
   await waitUntilIdle(cluster.nodes, SETTLE_MS_MAX)
   return client.do(job)
 }

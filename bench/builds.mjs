@@ -4,7 +4,8 @@ import { pathToFileURL } from 'node:url'
 import { bin, LocalCluster } from '../tools/local-cluster.mjs'
 import { compare } from './support/compare.mjs'
 import { readFlags } from './support/flags.mjs'
-import { clientLoad, dataSet, fillOverHttp, httpLoad, openConnectClient } from './support/loads.mjs'
+import { clientLoad, dataSet, fillOverHttp, httpLoad, openConnectClient, startHttpClient } from './support/loads.mjs'
+import { ROUND_OPTIONS } from './support/rounds.mjs'
 import { makeRunDirectory } from './support/run-directory.mjs'
 import { formatRows } from './support/summary.mjs'
 
@@ -14,7 +15,8 @@ import { formatRows } from './support/summary.mjs'
  * directory in the same argument: `"../old --max-semi-space-size=48"`.
  */
 const flags = readFlags('builds BUILT_CHECKOUT…', {
-  rounds: { help: 'number of rounds', default: 7, quick: 1 },
+  ...ROUND_OPTIONS,
+  rounds: { ...ROUND_OPTIONS.rounds, default: 7 },
   seconds: { help: 'length of each measurement', default: 3, quick: 0.5 },
   warmup: { help: 'seconds of each load before the first round', default: 5, quick: 0.5 },
   connections: { help: 'list of connection counts', default: '1,64,256', quick: '16' },
@@ -25,7 +27,7 @@ const flags = readFlags('builds BUILT_CHECKOUT…', {
   ranges: { help: 'number of initial ranges', default: 1 },
   keys: { help: 'number of keys', default: 20_000, quick: 1_000 },
 })
-const { rounds, seconds, warmup: warmupSeconds } = flags
+const { rounds, seconds } = flags
 
 const COLUMNS = [
   ['', 'name'],
@@ -39,15 +41,19 @@ const COLUMNS = [
   ['max', 'ratioMax', 2],
   ['p50', 'p50Ratio', 2],
   ['CPU', 'cpuRatio', 2],
+  ['', 'note'],
 ]
 
 const data = dataSet(flags.keys)
+const httpClient = startHttpClient()
 const loads = [
   ...flags.methods.flatMap((method) =>
     flags.connections
       .split(',')
       .flatMap((count) =>
-        flags.targets.map((target) => httpLoad({ method, connections: Number(count), target, data })),
+        flags.targets.map((target) =>
+          httpLoad({ client: httpClient, method, connections: Number(count), target, data }),
+        ),
       ),
   ),
   ...flags.connect.map((operation) =>
@@ -67,10 +73,11 @@ try {
     if (flags.connect.length === 0) await fillOverHttp(subject, data)
     else subject.client = await openConnectClient(cluster.nodes, data, new URL('index.js', pathToFileURL(bin)).href)
   }
-  const rows = await compare({ subjects, loads, rounds, seconds, warmupSeconds })
+  const rows = await compare({ subjects, loads, flags })
   console.log(`\nMedians of ${rounds} rounds of ${seconds} s; ratios to ${flags.positionals[0]}\n`)
   console.log(formatRows(rows, COLUMNS))
 } finally {
+  httpClient.stop()
   for (const { client } of subjects) client?.stop()
   await Promise.all(subjects.map(({ cluster }) => cluster.close()))
 }

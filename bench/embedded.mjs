@@ -8,6 +8,7 @@ import { cpuSecondsOf } from '../tools/local-cluster.mjs'
 import { compare } from './support/compare.mjs'
 import { readFlags } from './support/flags.mjs'
 import { anyOf, KEY_KINDS } from './support/keys.mjs'
+import { ROUND_OPTIONS } from './support/rounds.mjs'
 import { makeRunDirectory } from './support/run-directory.mjs'
 import { formatRows, median } from './support/summary.mjs'
 import { diskBytes } from './support/usage.mjs'
@@ -19,8 +20,9 @@ import { VALUE_KINDS, valuePool } from './support/values.mjs'
  * sets our `sync: false` against the default of `classic-level`.
  */
 const flags = readFlags('embedded', {
-  rounds: { help: 'number of rounds', default: 3, quick: 1 },
+  ...ROUND_OPTIONS,
   seconds: { help: 'length of each measurement', default: 1, quick: 0.2 },
+  warmup: { help: 'seconds of each load before the first round', default: 2, quick: 0.2 },
   keys: { help: 'number of keys', default: 100_000, quick: 2_000 },
   entries: { help: 'number of entries for measuring memory', default: 3_000_000, quick: 10_000 },
   stored: { help: 'number of entries for measuring the disk', default: 1_000_000, quick: 5_000 },
@@ -66,6 +68,7 @@ const RATE_COLUMNS = [
   ['max', 'ratioMax', 2],
   ['CPU µs', 'cpuMicros', 1],
   ['of classic-level', 'cpuRatio', 2],
+  ['', 'note'],
 ]
 const COST_COLUMNS = [
   ['', 'name'],
@@ -105,13 +108,7 @@ async function measureRates(directory, scenarios, sync) {
   }))
   try {
     for (const { db } of subjects) await fill(db, keys)
-    return await compare({
-      subjects,
-      loads,
-      rounds: flags.rounds,
-      seconds: flags.seconds,
-      warmupSeconds: flags.seconds,
-    })
+    return await compare({ subjects, loads, flags })
   } finally {
     await Promise.all(subjects.map(({ db }) => db.close()))
   }

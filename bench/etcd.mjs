@@ -4,7 +4,8 @@ import { EtcdCluster, etcdVersion } from './etcd/etcd-cluster.mjs'
 import { openGoClient } from './etcd/go-client.mjs'
 import { compare } from './support/compare.mjs'
 import { readFlags } from './support/flags.mjs'
-import { clientLoad, dataSet, fillOverHttp, httpLoad, openConnectClient } from './support/loads.mjs'
+import { clientLoad, dataSet, fillOverHttp, httpLoad, openConnectClient, startHttpClient } from './support/loads.mjs'
+import { ROUND_OPTIONS } from './support/rounds.mjs'
 import { makeRunDirectory } from './support/run-directory.mjs'
 import { formatRows } from './support/summary.mjs'
 
@@ -17,8 +18,8 @@ const GRPC_OPERATIONS = ['compare-and-put', 'put', 'put-one-key', 'get', BULK]
  * linearizable reads. With `grpc`, the Go client also loads Cordillera's etcd port.
  */
 const flags = readFlags('etcd', {
-  rounds: { help: 'number of rounds', default: 3, quick: 1 },
-  seconds: { help: 'length of each measurement', default: 3, quick: 0.5 },
+  ...ROUND_OPTIONS,
+  seconds: { help: 'length of each measurement', default: 2, quick: 0.5 },
   warmup: { help: 'seconds of each load before the first round', default: 5, quick: 0.5 },
   // With 64 in flight, a transaction of 100 puts can take longer than a quick measurement.
   'in-flight': { help: 'calls in flight, or HTTP connections', default: 64, quick: 4 },
@@ -27,7 +28,7 @@ const flags = readFlags('etcd', {
   target: { help: 'nodes that get those loads', oneOf: ['one', 'all'], default: 'all' },
   keys: { help: 'number of keys', default: 20_000, quick: 1_000 },
 })
-const { rounds, seconds, warmup: warmupSeconds, 'in-flight': inFlight, via } = flags
+const { rounds, seconds, 'in-flight': inFlight, via } = flags
 
 const COLUMNS = [
   ['', 'name'],
@@ -40,12 +41,14 @@ const COLUMNS = [
   ['min', 'ratioMin', 2],
   ['max', 'ratioMax', 2],
 ]
+const NOTE_COLUMN = ['', 'note']
 
 const data = dataSet(flags.keys)
+const httpClient = startHttpClient()
 const LOADS = {
   client: ['put', 'get'].map((operation) => clientLoad({ operation, inFlight })),
   http: ['one', 'all'].flatMap((target) =>
-    ['PUT', 'GET'].map((method) => httpLoad({ method, connections: inFlight, target, data })),
+    ['PUT', 'GET'].map((method) => httpLoad({ client: httpClient, method, connections: inFlight, target, data })),
   ),
 }
 
@@ -66,10 +69,11 @@ const GROUPS = [
 ]
 
 const title = `Medians of ${rounds} rounds of ${seconds} s${version === undefined ? '' : `, beside etcd ${version}`}`
-const columns = version === undefined ? COLUMNS.slice(0, -3) : COLUMNS
+const columns = [...(version === undefined ? COLUMNS.slice(0, -3) : COLUMNS), NOTE_COLUMN]
 for (const group of GROUPS) {
   if (group.loads.length > 0) console.log(`\n${title}\n\n${formatRows(await measure(group), columns)}\n`)
 }
+httpClient.stop()
 
 async function measure({ name, isGrpc, loads }) {
   const place = { directory: join(directory, name) }
@@ -95,7 +99,7 @@ async function measure({ name, isGrpc, loads }) {
     await prepare({ name: 'cordillera', nodes }, () =>
       isGrpc ? goClient(nodes.map(({ etcdUrl }) => etcdUrl)) : openConnectClient(nodes, data),
     )
-    const measured = await compare({ subjects, loads, rounds, seconds, warmupSeconds })
+    const measured = await compare({ subjects, loads, flags })
     await etcd?.checkLeader()
     return measured
   } finally {

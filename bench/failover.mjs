@@ -3,6 +3,7 @@ import { keyAtFraction } from '@cordillera/ranges'
 import { LocalCluster } from '../tools/local-cluster.mjs'
 import { readFlags } from './support/flags.mjs'
 import { httpSender } from './support/http-sender.mjs'
+import { ROUND_OPTIONS, steadyMedians } from './support/rounds.mjs'
 import { makeRunDirectory } from './support/run-directory.mjs'
 import { formatRows, median } from './support/summary.mjs'
 
@@ -11,22 +12,27 @@ import { formatRows, median } from './support/summary.mjs'
  * every range through the other nodes.
  * - After a kill, the outage lasts until every range has acknowledged a new write.
  * - During a graceful stop, the slowest write counts. No write may fail.
+ *
+ * A restarted node is cold, so each outage waits until the rate of the writes is steady again.
  */
 const flags = readFlags('failover', {
   kills: { help: 'number of kills (SIGKILL)', default: 20, quick: 1 },
   stops: { help: 'number of graceful stops (SIGTERM)', default: 5, quick: 1 },
   chains: { help: 'writes in flight per range', default: 4 },
+  ...ROUND_OPTIONS,
 })
 
 const RANGES = 16
-/** Time for leaderships to return to a restarted node. */
+/** Time for leaderships to return to a restarted node. It passes during the warm-up. */
 const SETTLE_MS = 3_000
+const ROUND_MS = 1_000
 const VALUE = Buffer.alloc(256, 'v')
 
 /** Writes to every range in a closed loop. */
 class Writers {
   /** For each range, the start time of the latest acknowledged write. */
   #begunAt = new Array(RANGES).fill(0)
+  #written = 0
   #slowestMs = 0
   #failure
   #http
@@ -51,6 +57,12 @@ class Writers {
     return worst
   }
 
+  async measureRate(ms) {
+    const [before, startMs] = [this.#written, performance.now()]
+    await pause(ms)
+    return { perSec: ((this.#written - before) * 1_000) / (performance.now() - startMs) }
+  }
+
   async untilAllWrittenSince(ms) {
     while (this.#begunAt.some((begun) => begun < ms)) await pause(1)
   }
@@ -70,6 +82,7 @@ class Writers {
         this.#failure ??= error
         continue
       }
+      this.#written++
       this.#begunAt[range] = Math.max(this.#begunAt[range], begunAt)
       this.#slowestMs = Math.max(this.#slowestMs, performance.now() - begunAt)
     }
@@ -83,7 +96,6 @@ async function main() {
   try {
     await cluster.start()
     writers = new Writers(cluster.nodes, flags.chains)
-    await pause(SETTLE_MS)
     const kills = []
     for (let i = 0; i < flags.kills; i++) kills.push(await measureOutage(cluster, writers, 'kill'))
     const stops = []
@@ -95,8 +107,9 @@ async function main() {
   }
 }
 
-/** Takes one node down and restarts it. Returns how long writes stalled, in milliseconds. */
+/** Takes one node down and restarts it. Returns how long writes stalled, and the warm-up's note. */
 async function measureOutage(cluster, writers, how) {
+  const [{ note }] = await Promise.all([steadyMedians(() => writers.measureRate(ROUND_MS), flags), pause(SETTLE_MS)])
   const { node, leads } = await busiestLeader(cluster.nodes)
   writers.useGateways(cluster.nodes.filter((other) => other !== node))
   await pause(500)
@@ -109,12 +122,11 @@ async function measureOutage(cluster, writers, how) {
   const { slowestMs, failure } = writers.takeWorst()
   if (how === 'stop' && failure !== undefined) throw failure
   const ms = how === 'kill' ? outageMs : slowestMs
-  console.log(`${how}  ${node.name}, which led ${leads} ranges: ${ms.toFixed(0)} ms`)
+  console.log(`${how}  ${node.name}, which led ${leads} ranges: ${ms.toFixed(0)} ms  ${note ?? ''}`.trimEnd())
   node.start()
   await cluster.waitUntilReady()
   writers.useGateways(cluster.nodes)
-  await pause(SETTLE_MS)
-  return ms
+  return { ms, note }
 }
 
 async function busiestLeader(nodes) {
@@ -128,7 +140,12 @@ async function busiestLeader(nodes) {
 function report(outages) {
   const rows = Object.entries(outages)
     .filter(([, all]) => all.length > 0)
-    .map(([name, all]) => ({ name, count: all.length, median: median(all), most: Math.max(...all) }))
+    .map(([name, all]) => {
+      const times = all.map(({ ms }) => ms)
+      const marked = all.filter(({ note }) => note !== undefined)
+      const note = marked.length > 0 ? `${marked[0].note} before ${marked.length} of them` : undefined
+      return { name, count: all.length, median: median(times), most: Math.max(...times), note }
+    })
   console.log(`\n${formatRows(rows, COLUMNS)}`)
 }
 
@@ -137,6 +154,7 @@ const COLUMNS = [
   ['times', 'count', 0],
   ['median ms', 'median', 0],
   ['max ms', 'most', 0],
+  ['', 'note'],
 ]
 
 await main()

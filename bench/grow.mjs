@@ -4,6 +4,7 @@ import { cpuSecondsOf, LocalCluster } from '../tools/local-cluster.mjs'
 import { KEY_BYTES, KEY_ORDERS } from './grow/keys.mjs'
 import { readFlags } from './support/flags.mjs'
 import { JobProcess } from './support/job-process.mjs'
+import { NOT_STEADY, ROUND_OPTIONS, steadyMedians } from './support/rounds.mjs'
 import { makeRunDirectory } from './support/run-directory.mjs'
 import { formatRows } from './support/summary.mjs'
 import { anonymousMiB, diskBytes, readBytes, requestedBytes, writtenBytes } from './support/usage.mjs'
@@ -12,12 +13,15 @@ import { VALUE_KINDS, valuePool } from './support/values.mjs'
 /**
  * Fills one store after the other, and measures it at each size. It needs about 25 GB of disk.
  * - `CPU µs` and `written` are per entry and copy. `written` is a multiple of the entry's size.
+ * - `gets/s` is one measurement right after the load. Its code has been warmed up before the load.
+ * - `puts/s`, `scan/s` and `gets rest` are medians of rounds that go on until the rate is steady.
  * - `gets rest` are gets per second after the disk has come to rest, which took `settle s`.
  * - `p99 load` and `p99 rest` are milliseconds, for 100 gets a second during and after the load.
  * - `anon MiB` is the peak anonymous memory of the largest process.
  *
  * At the last size, it restarts the store. `start s` and `MB read` count until the first get has
- * returned. The page cache stays warm, and `MB read` is that of the process that read most.
+ * returned. The page cache stays warm, and `MB read` is that of the process that read most. The
+ * gets that follow show the cold process on purpose.
  */
 const flags = readFlags('grow', {
   millions: { help: 'sizes, in millions of entries', default: '0.3,1,3,6', quick: '0.01,0.02' },
@@ -29,7 +33,9 @@ const flags = readFlags('grow', {
     default: 'cluster,classic-level',
   },
   ranges: { help: 'spread random keys over this many ranges, without placement', default: 0 },
-  seconds: { help: 'length of each measurement', default: 5, quick: 0.2 },
+  seconds: { help: 'length of a single measurement', default: 5, quick: 0.2 },
+  round: { help: 'seconds of each round of a repeated one', default: 2, quick: 0.2 },
+  ...ROUND_OPTIONS,
   rate: { help: 'limit the load to this many entries a second', default: 0 },
   rest: { help: 'most seconds to wait for the disk to come to rest', default: 240, quick: 0 },
 })
@@ -39,6 +45,8 @@ const ENTRY_BYTES = KEY_BYTES + valuePool(flags.values).meanBytes
 const NODE_COUNTS = { cluster: 3, node: 1 }
 /** A slow start is a result, so the benchmark waits for it. */
 const RESTART_MS_MAX = 3_600_000
+/** The gets warm up on this many entries, or on a tenth of the first size if that is less. */
+const WARM_UP_ENTRIES = 20_000
 const SAMPLE_MS = 250
 /** The stores are at rest once they read and write less than this in `REST_SECONDS` of gets. */
 const REST_BYTES_MAX = 8 << 20
@@ -61,6 +69,7 @@ const COLUMNS = [
   ['raw GB', 'rawGB', 2],
   ['disk GB', 'diskGB', 2],
   ['of raw', 'diskRatio', 2],
+  ['', 'note'],
 ]
 const RESTART_COLUMNS = [
   ['', 'name'],
@@ -93,10 +102,13 @@ async function grow(store, path) {
     if (cluster !== undefined && ranges > 0) await stopPlacement(cluster.nodes[0])
     await client.do({ kind: 'open', entries: 0, ...place })
     const pids = holdersOf(cluster, client)
+    const warmEntries = Math.min(WARM_UP_ENTRIES, Math.ceil(sizes[0] / 10))
+    await client.do({ kind: 'load', entries: warmEntries, rate })
+    const warmUp = await steadyRate(client, 'get')
     console.log(`\n${store}, ${order} keys, ${values} values\n${formatRows([], COLUMNS)}`)
     for (const [i, entries] of sizes.entries()) {
-      const loading = await measureLoad(client, pids, sizes[i - 1] ?? 0, entries)
-      const serving = await measureOperations(client, pids)
+      const loading = await measureLoad(client, pids, sizes[i - 1] ?? warmEntries, entries)
+      const serving = await measureOperations(client, pids, warmUp)
       const [bytes, rawBytes] = [diskBytes(path), entries * ENTRY_BYTES]
       const disk = { rawGB: rawBytes / 1e9, diskGB: bytes / 1e9, diskRatio: bytes / (rawBytes * pids.length) }
       const row = { millions: entries / 1e6, ...loading, ...serving, ...disk }
@@ -171,13 +183,19 @@ async function measureLoad(client, pids, from, entries) {
   return { ...figures, cpuMicros, writtenRatio }
 }
 
-/** Starts right after the load, so the compactions that it has left over count. */
-async function measureOperations(client, pids) {
+function steadyRate(client, kind) {
+  return steadyMedians(() => client.do({ kind, seconds: flags.round }), flags)
+}
+
+/** Starts right after the load, so the compactions that it has left over slow the first gets. */
+async function measureOperations(client, pids, warmUp) {
   const gets = await client.do({ kind: 'get', seconds })
-  const puts = await client.do({ kind: 'put', seconds })
-  const scans = await client.do({ kind: 'scan', seconds })
+  const puts = await steadyRate(client, 'put')
+  const scans = await steadyRate(client, 'scan')
   const settleSec = await settle(client, pids)
-  const rested = await client.do({ kind: 'get', seconds })
+  const rested = await steadyRate(client, 'get')
+  const repeated = { 'warm-up': warmUp, 'puts/s': puts, 'scan/s': scans, 'gets rest': rested }
+  const marked = Object.keys(repeated).filter((name) => repeated[name].note !== undefined)
   return {
     getsPerSec: gets.perSec,
     settleSec,
@@ -187,6 +205,7 @@ async function measureOperations(client, pids) {
     putP99Ms: puts.p99Ms,
     scanPerSec: scans.perSec,
     restP99Ms: await client.do({ kind: 'rest', seconds }),
+    note: marked.length > 0 ? `${NOT_STEADY}: ${marked.join(', ')}` : undefined,
   }
 }
 

@@ -3,6 +3,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { LocalCluster } from '../tools/local-cluster.mjs'
 import { SteadyLoad } from './overload/steady-load.mjs'
 import { readFlags } from './support/flags.mjs'
+import { ROUND_OPTIONS, steadyMedians } from './support/rounds.mjs'
 import { makeRunDirectory } from './support/run-directory.mjs'
 import { formatRows } from './support/summary.mjs'
 
@@ -18,9 +19,10 @@ const flags = readFlags('overload', {
   seconds: { help: 'length of the overload', default: 20, quick: 1 },
   connections: { help: 'connections in the closed loop', default: 256 },
   clients: { help: 'connections in the open loop', default: 15_000, quick: 256 },
+  ...ROUND_OPTIONS,
 })
 
-const WARMUP_MS = flags.quick ? 500 : 10_000
+const ROUND_MS = flags.quick ? 500 : 4_000
 const CALM_MS = flags.quick ? 500 : 10_000
 const COLUMNS = [
   ['', 'name'],
@@ -31,6 +33,7 @@ const COLUMNS = [
   ['max ms', 'maxMs', 0],
   ['refused', 'refused', 0],
   ['otherwise failed', 'failed', 0],
+  ['', 'note'],
 ]
 
 async function main() {
@@ -54,12 +57,9 @@ async function main() {
 async function measureAll(nodes) {
   const addresses = nodes.map(({ url }) => new URL(url)).map(({ hostname, port }) => ({ host: hostname, port }))
   const place = { addresses, connections: flags.connections, keys: 100_000 }
-  const closed = await SteadyLoad.open(place)
-  closed.begin('warm-up')
-  await pause(WARMUP_MS)
-  closed.begin('base')
-  await pause(CALM_MS)
-  const base = (await closed.finish()).get('base')
+  // A base rate from cold nodes would make the overload smaller than it claims to be.
+  const { note } = await steadyMedians(() => closedLoopRate(place), flags)
+  const base = { ...(await runClosedLoop(place, CALM_MS)), note }
   const perSec = base.writes / base.seconds
 
   const open = await SteadyLoad.open({ ...place, connections: flags.clients })
@@ -79,10 +79,24 @@ async function measureAll(nodes) {
   return new Map(Object.entries({ base, ...Object.fromEntries(measured) }))
 }
 
-function rowOf(name, { due, seconds, writes, p50Ms, p99Ms, maxMs, failures }) {
+async function closedLoopRate(place) {
+  const { writes, seconds } = await runClosedLoop(place, ROUND_MS)
+  return { perSec: writes / seconds }
+}
+
+async function runClosedLoop(place, ms) {
+  const closed = await SteadyLoad.open(place)
+  closed.begin('lead-in')
+  await pause(ROUND_MS / 4)
+  closed.begin('measured')
+  await pause(ms)
+  return (await closed.finish()).get('measured')
+}
+
+function rowOf(name, { due, seconds, writes, p50Ms, p99Ms, maxMs, failures, note }) {
   const refused = (failures[429] ?? 0) + (failures[503] ?? 0)
   const failed = Object.values(failures).reduce((sum, count) => sum + count, 0) - refused
-  return { name, due, perSec: writes / seconds, p50Ms, p99Ms, maxMs, refused, failed, failures }
+  return { name, due, perSec: writes / seconds, p50Ms, p99Ms, maxMs, refused, failed, failures, note }
 }
 
 process.exitCode = await main()

@@ -3,7 +3,7 @@ import { openGoClient } from './etcd/go-client.mjs'
 import { Profiler } from './profile/profiler.mjs'
 import { selfTimes } from './profile/self-times.mjs'
 import { readFlags } from './support/flags.mjs'
-import { clientLoad, dataSet, fillOverHttp, httpLoad, openConnectClient } from './support/loads.mjs'
+import { clientLoad, dataSet, fillOverHttp, httpLoad, openConnectClient, startHttpClient } from './support/loads.mjs'
 import { makeRunDirectory } from './support/run-directory.mjs'
 
 /**
@@ -39,10 +39,11 @@ async function main() {
   })
   const { nodes } = cluster
   const data = dataSet(flags.keys)
+  const httpClient = startHttpClient()
   const load =
     flags.connect || flags.grpc
       ? clientLoad({ operation: method, inFlight: connections })
-      : httpLoad({ method: method.toUpperCase(), connections, target, data })
+      : httpLoad({ client: httpClient, method: method.toUpperCase(), connections, target, data })
   let client
   try {
     await cluster.start()
@@ -58,6 +59,7 @@ async function main() {
     report(figures, await profiles)
     for (const one of profilers) one.close()
   } finally {
+    httpClient.stop()
     client?.stop()
     await cluster.close()
   }

@@ -7,7 +7,7 @@ import { readFlags } from './support/flags.mjs'
 /** Runs every command whose figures the documents cite. It goes on after a failure. */
 const flags = readFlags('results', {
   minutes: { help: 'time limit of the whole run', default: 200 },
-  each: { help: 'time limit of one command, in minutes', default: 20 },
+  each: { help: 'time limit of one command, in minutes', default: 30 },
 })
 
 const RUN = fileURLToPath(new URL('run.mjs', import.meta.url))

@@ -3,6 +3,7 @@ import { parseMetrics } from '../tools/local-cluster.mjs'
 import { concurrencyOf, fill, HTTP_REQUESTS, openStore, WORKLOADS } from './scale/workloads.mjs'
 import { readFlags } from './support/flags.mjs'
 import { Latencies } from './support/latencies.mjs'
+import { ROUND_OPTIONS, steadyMedians } from './support/rounds.mjs'
 import { formatRows } from './support/summary.mjs'
 
 /**
@@ -15,8 +16,8 @@ const OPTIONS = {
   via: { help: 'how to send', listOf: ['connect', 'http'], default: 'connect,http' },
   calls: { help: 'calls in flight; a quarter as many transactions', default: 1_200, quick: 24 },
   keys: { help: 'number of keys', default: 50_000, quick: 500 },
-  warmup: { help: 'seconds of each load before it is measured', default: 20, quick: 1 },
-  seconds: { help: 'length of each measurement', default: 30, quick: 1 },
+  ...ROUND_OPTIONS,
+  seconds: { help: 'length of each round', default: 10, quick: 1 },
 }
 /** Autocannon builds its requests ahead of time, and each connection cycles through its own. */
 const REQUESTS_PER_CONNECTION = 200
@@ -27,6 +28,7 @@ const COLUMNS = [
   ['CPU µs/op', 'cpuMicros', 0],
   ['% of a core: client', 'client', 0],
   ['each node', 'nodes'],
+  ['', 'note'],
 ]
 
 await loadEndpoints(readFlags('scale', OPTIONS))
@@ -42,8 +44,12 @@ async function loadEndpoints(flags) {
     for (const via of flags.via) {
       const load = { urls, store, keys, call: WORKLOADS[workload], inFlight: concurrencyOf(workload, flags.calls) }
       const send = via === 'http' ? sendRequests : sendCalls
-      if (flags.warmup > 0) await send(load, flags.warmup)
-      rows.push({ name: `${workload} ${via}`, ...(await measure(urls, () => send(load, flags.seconds))) })
+      const medians = await steadyMedians(() => measure(urls, () => send(load, flags.seconds)), flags)
+      rows.push({
+        name: `${workload} ${via}`,
+        ...medians,
+        nodes: urls.map((url) => Math.round(medians[url])).join(' '),
+      })
       console.log(`measured ${workload} ${via}`)
     }
   }
@@ -51,6 +57,7 @@ async function loadEndpoints(flags) {
   console.log(`\n${formatRows(rows, COLUMNS)}`)
 }
 
+/** Besides its figures, returns the percent of a core that each node used, under the node's URL. */
 async function measure(urls, send) {
   const cpuSecondsAt = async (url) => parseMetrics(await textAt(`${url}/metrics`)).get('process_cpu_seconds_total')
   const before = await Promise.all(urls.map(cpuSecondsAt))
@@ -63,7 +70,7 @@ async function measure(urls, send) {
     p99Ms: latencies.percentile(99),
     cpuMicros: (used.reduce((a, b) => a + b) / latencies.count) * 1e6,
     client: (user + system) / 1e4 / seconds,
-    nodes: used.map((cpuSeconds) => Math.round((100 * cpuSeconds) / seconds)).join(' '),
+    ...Object.fromEntries(urls.map((url, i) => [url, (100 * used[i]) / seconds])),
   }
 }
 

@@ -9,7 +9,7 @@ import { Latencies } from '../support/latencies.mjs'
 /** A process of the `backup` benchmark. It loads as the `grow` benchmark does. */
 const BATCH = 500
 const BATCHES_IN_FLIGHT = 8
-const PUTS_IN_FLIGHT = 64
+const IN_FLIGHT = 64
 const PROBE_MS = 5
 const keyOf = KEY_KINDS.user
 
@@ -95,18 +95,19 @@ serveJobs({
   },
 
   /** Overwrites random entries, and returns the puts per second. */
-  async puts({ seconds }) {
-    const endMs = performance.now() + seconds * 1_000
-    let count = 0
-    await inParallel(PUTS_IN_FLIGHT, async () => {
-      for (; performance.now() < endMs; count++) {
-        const i = Math.floor(Math.random() * entries)
-        await db.put(keyOf(i), valueAt(i))
-      }
-    })
-    return count / seconds
-  },
+  puts: ({ seconds }) => rateOf(seconds, (i) => db.put(keyOf(i), valueAt(i))),
+  getsInFlight: ({ seconds }) => rateOf(seconds, (i) => db.get(keyOf(i))),
 })
+
+/** Keeps calls for random entries in flight, and returns the calls per second. */
+async function rateOf(seconds, call) {
+  const endMs = performance.now() + seconds * 1_000
+  let count = 0
+  await inParallel(IN_FLIGHT, async () => {
+    for (; performance.now() < endMs; count++) await call(Math.floor(Math.random() * entries))
+  })
+  return count / seconds
+}
 
 function inParallel(count, run) {
   return Promise.all(Array.from({ length: count }, run))

@@ -1,44 +1,48 @@
 import { setTimeout as pause } from 'node:timers/promises'
+import { mediansOf, repeatUntilSteady } from './rounds.mjs'
 import { median, summariseRatios } from './summary.mjs'
 
+/** Nodes that together use less than this many cores count as idle. */
+const IDLE_CORES = 0.2
+
 /**
- * Runs each load on all subjects back to back, and reverses their order every round. Before the
- * first round, every subject gets every load once, as a warm-up. So a load that does lasting harm
- * to a subject needs subjects of its own.
+ * Runs each load on all subjects back to back, until their rates are steady, and reverses their
+ * order every round. Before that, every subject gets every load for `flags.warmup` seconds. So a
+ * load that does lasting harm to a subject needs subjects of its own.
  *
  * Returns a row of medians for each load and subject. Its ratios compare with the first subject in
  * the same round. Loads throw if a request fails, so such a run has no results.
  */
-export async function compare({ subjects, loads, rounds, seconds, warmupSeconds, log = console.log }) {
+export async function compare({ subjects, loads, flags, idleCores = IDLE_CORES, log = console.log }) {
   for (const load of loads) {
     log(`warm-up  ${load.name}`)
-    for (const subject of subjects) await load.run(subject, { leadInSeconds: 0, seconds: warmupSeconds })
+    for (const subject of subjects) await load.run(subject, { leadInSeconds: 0, seconds: flags.warmup })
   }
-  const results = loads.map(() => new Map(subjects.map((subject) => [subject, []])))
-  const leadInSeconds = Math.min(1, seconds / 2)
-  for (let round = 1; round <= rounds; round++) {
-    for (const [i, load] of loads.entries()) {
+  const nodes = subjects.flatMap((subject) => subject.nodes)
+  const timing = { leadInSeconds: flags.seconds / 4, seconds: flags.seconds }
+  const rows = []
+  for (const load of loads) {
+    const { counted, note } = await repeatUntilSteady(async (round) => {
+      const turns = []
       for (const subject of round % 2 === 1 ? subjects : [...subjects].reverse()) {
-        await waitUntilIdle(subjects.flatMap(({ nodes }) => nodes))
-        results[i].get(subject).push(await load.run(subject, { leadInSeconds, seconds }))
+        await waitUntilIdle(nodes, undefined, idleCores)
+        turns[subjects.indexOf(subject)] = await load.run(subject, timing)
       }
-      log(`round ${round}  ${load.name}`)
+      log(`round ${round}  ${load.name}  ${turns.map(({ perSec }) => perSec.toFixed(0)).join('  ')}`)
+      return turns
+    }, flags)
+    for (const [i, { name }] of subjects.entries()) {
+      rows.push({ name: `${load.name} ${name}`, ...summarise(counted[i], counted[0]), note })
     }
   }
-  return loads.flatMap((load, i) =>
-    subjects.map((subject) => ({
-      name: `${load.name} ${subject.name}`,
-      ...summarise(results[i].get(subject), results[i].get(subjects[0])),
-    })),
-  )
+  return rows
 }
 
 function summarise(rounds, baseline) {
-  const medians = Object.keys(rounds[0]).map((figure) => [figure, median(rounds.map((round) => round[figure]))])
-  if (rounds === baseline) return Object.fromEntries(medians)
+  if (rounds === baseline) return mediansOf(rounds)
   const ratios = (figure) => rounds.map((round, i) => round[figure] / baseline[i][figure])
   return {
-    ...Object.fromEntries(medians),
+    ...mediansOf(rounds),
     ...summariseRatios(ratios('perSec')),
     p50Ratio: median(ratios('p50Ms')),
     cpuRatio: median(ratios('cpuMicros')),
@@ -46,13 +50,12 @@ function summarise(rounds, baseline) {
 }
 
 /** Keeps one subject's flushes and compactions from slowing the next measurement. */
-export async function waitUntilIdle(nodes, waitMsMax = 5_000) {
+export async function waitUntilIdle(nodes, waitMsMax = 5_000, idleCores = IDLE_CORES) {
   const STEP_MS = 200
-  const IDLE_CORES = 0.2
   for (let waitedMs = 0; nodes.length > 0 && waitedMs < waitMsMax; waitedMs += STEP_MS) {
     const before = cpuSecondsOfAll(nodes)
     await pause(STEP_MS)
-    if (cpuSecondsOfAll(nodes) - before <= (IDLE_CORES * STEP_MS) / 1_000) return
+    if (cpuSecondsOfAll(nodes) - before <= (idleCores * STEP_MS) / 1_000) return
   }
 }
 

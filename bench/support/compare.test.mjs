@@ -5,7 +5,8 @@ import { expect, onTestFinished, test } from 'vitest'
 import { compare } from './compare.mjs'
 import { dealRequests, KEY_KINDS } from './keys.mjs'
 import { Latencies } from './latencies.mjs'
-import { dataSet, httpLoad } from './loads.mjs'
+import { dataSet, httpLoad, startHttpClient } from './loads.mjs'
+import { NOT_STEADY } from './rounds.mjs'
 import { median } from './summary.mjs'
 
 test('computes the median of an odd or even number of values', () => {
@@ -22,20 +23,30 @@ test('percentiles are in milliseconds', () => {
   expect(new Latencies().percentile(50)).toBe(0)
 })
 
-const timing = { rounds: 3, seconds: 0.1, warmupSeconds: 0.1, log: () => {} }
+const timing = { flags: { rounds: 3, 'extra-rounds': 2, seconds: 0.1, warmup: 0.1 }, log: () => {} }
+const subjects = ['a', 'b'].map((name) => ({ name, nodes: [] }))
 
 test('subjects take turns, the warm-up does not count, and a ratio compares within a round', async () => {
-  const rates = { a: [1, 1_000, 100, 1_000], b: [1e6, 500, 90, 100] }
+  const rates = { a: [1, 2, 1_000, 1_000, 100, 1_000], b: [1e6, 3, 500, 500, 90, 100] }
   let order = ''
   const run = ({ name }) => {
     order += name
     return { perSec: rates[name].shift() }
   }
-  const subjects = ['a', 'b'].map((name) => ({ name, nodes: [] }))
   const rows = await compare({ subjects, loads: [{ name: 'put', run }], ...timing })
-  expect(order).toBe('ababbaab')
+  expect(order).toBe('ababbaabbaab')
   expect(rows[0]).toEqual({ name: 'put a', perSec: 1_000 })
   expect(rows[1]).toMatchObject({ name: 'put b', perSec: 100, ratio: 0.5, ratioMin: 0.1, ratioMax: 0.9 })
+})
+
+test('a control that is still warming up marks all rows of its load, and no others', async () => {
+  let rate = 1
+  const loads = [
+    { name: 'put', run: ({ name }) => ({ perSec: name === 'a' ? rate++ : 100 }) },
+    { name: 'get', run: () => ({ perSec: 100 }) },
+  ]
+  const rows = await compare({ subjects, loads, ...timing })
+  expect(rows.map(({ note }) => note)).toEqual([NOT_STEADY, NOT_STEADY, undefined, undefined])
 })
 
 test('one failed request leaves a load without figures', async () => {
@@ -45,7 +56,9 @@ test('one failed request leaves a load without figures', async () => {
   onTestFinished(() => void server.close())
   const { port } = /** @type {import('node:net').AddressInfo} */ (server.address())
   const nodes = [{ url: `http://127.0.0.1:${port}`, cpuSeconds: () => 0 }]
-  const load = httpLoad({ method: 'GET', connections: 1, target: 'one', data: dataSet(1) })
+  const client = startHttpClient()
+  onTestFinished(() => client.stop())
+  const load = httpLoad({ client, method: 'GET', connections: 1, target: 'one', data: dataSet(1) })
   await expect(load.run({ nodes }, { leadInSeconds: 0.5, seconds: 0.1 })).rejects.toThrow(/Requests failed.*503/)
 }, 30_000)
 

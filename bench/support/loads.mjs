@@ -19,13 +19,18 @@ export function dataSet(count) {
   return { keys: Array.from({ length: count }, (_, i) => KEY_KINDS.even(i)), values: VALUES }
 }
 
-/** `target` is `one` for the first node, or `all`. */
-export function httpLoad({ method, connections, target, data }) {
+/** Starts the process for autocannon. One serves all subjects for a whole run, so it stays warm. */
+export function startHttpClient() {
+  return JobProcess.fork(HTTP_CLIENT)
+}
+
+/** `client` comes from {@link startHttpClient}. `target` is `one` for the first node, or `all`. */
+export function httpLoad({ client, method, connections, target, data }) {
   return {
     name: `${method.toLowerCase()}-${connections}-${target}`,
     run({ nodes, api = undefined }, timing) {
       const urls = (target === 'one' ? nodes.slice(0, 1) : nodes).map(({ url }) => url)
-      return withHttpClient((client) => measure(client, { ...data, api, method, connections, urls }, nodes, timing))
+      return measure(client, { ...data, api, method, connections, urls }, nodes, timing)
     },
   }
 }
@@ -40,7 +45,8 @@ export function clientLoad({ operation, inFlight, via = 'client' }) {
 /** Writes every key once. */
 export function fillOverHttp({ nodes, api = undefined }, data) {
   const job = { ...data, api, method: 'PUT', connections: 64, urls: nodes.map(({ url }) => url) }
-  return withHttpClient((client) => client.do({ kind: 'fill', ...job }))
+  const client = startHttpClient()
+  return client.do({ kind: 'fill', ...job }).finally(() => client.stop())
 }
 
 /** Starts a `connect()` client, which writes every key once. `library` may name another build. */
@@ -48,12 +54,6 @@ export async function openConnectClient(nodes, data, library = 'cordillera') {
   const client = JobProcess.fork(new URL('connect-client.mjs', import.meta.url))
   await client.do({ kind: 'open', library, addresses: nodes.map((node) => node.peerAddress), ...data })
   return client
-}
-
-/** Each measurement gets a new autocannon, so that it is equally warm for every subject. */
-function withHttpClient(use) {
-  const client = JobProcess.fork(HTTP_CLIENT)
-  return use(client).finally(() => client.stop())
 }
 
 async function measure(client, job, nodes, { onWindow = (_edge) => {}, ...timing }) {

@@ -1,3 +1,4 @@
+import { hasStoppedRising } from '../../support/rounds.mjs'
 import { FIRST_NODES } from '../cases.mjs'
 
 /**
@@ -15,8 +16,6 @@ import { FIRST_NODES } from '../cases.mjs'
 
 /** Only the last rounds count. They are added up, because flushes fall into only some. */
 const COUNTED_ROUNDS = 4
-/** A cluster is still warming up if its last rounds are this much faster than all earlier ones. */
-const WARMING_MAX = 1.1
 const CONTROL_SCALING_MIN = 0.8
 const CLIENT_BUSY_MAX = 0.8
 const FULL_QUOTA = 0.8
@@ -35,11 +34,8 @@ const rateOf = (rounds, turn) => mean(rounds.map((round) => round[turn].perSec))
 
 /** @param {Round[]} rounds */
 export function isWarm(rounds) {
-  if (rounds.length < COUNTED_ROUNDS) return false
-  const [earlier, later] = [rounds.slice(0, -COUNTED_ROUNDS / 2), rounds.slice(-COUNTED_ROUNDS / 2)]
-  // A flush can halve the rate of a turn, so the best turns show the speed of the code.
-  const bestOf = (some, turn) => Math.max(...some.map((round) => round[turn].perSec))
-  return ['grown', 'control'].every((turn) => bestOf(later, turn) <= WARMING_MAX * bestOf(earlier, turn))
+  const ratesOf = (turn) => rounds.map((round) => round[turn].perSec)
+  return ['grown', 'control'].every((turn) => hasStoppedRising(ratesOf(turn), COUNTED_ROUNDS / 2))
 }
 
 /** Returns only ratios. The rates flatter us, because network, disk and clients are not slowed. */
