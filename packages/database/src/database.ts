@@ -58,6 +58,7 @@ import {
   traced,
 } from './level/guarded-level.js'
 import { LevelError, notInTransaction } from './level/level-error.js'
+import { MSGPACK, withMsgpack } from './level/msgpack.js'
 import { checkOnlyOptions, checkOptions, OPTIONS } from './options/call-options.js'
 import { isEmptySpan, type RangeBounds, spanOf } from './options/key-span.js'
 import { checkOpenOptions } from './options/known-options.js'
@@ -158,7 +159,8 @@ export interface PrefixOptions<K> extends SpanOptions<K> {
 
 /**
  * The options of `classic-level`, except those that tune LevelDB's files. `keyEncoding` and
- * `valueEncoding` default to `'utf8'`.
+ * `valueEncoding` default to `'utf8'`. Besides Level's encodings there is `'msgpack'`, for values
+ * with dates, maps, sets, big integers or bytes. See `docs/modelling.md`.
  */
 export interface DatabaseOptions<K, V> extends AbstractDatabaseOptions<K, V> {
   /** Bytes. Only `open()` takes this; see `memoryMiB`. */
@@ -239,7 +241,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
 
   /** Use `open()` or `connect()`. */
   protected constructor(sealed: SealedDeps, options?: DatabaseOptions<KDefault, VDefault>) {
-    super(manifestOf(sealed?.deps), options)
+    super(manifestOf(sealed?.deps), withMsgpack(options))
     const { deps } = sealed
     this.#deps = deps
     this[SCOPE] = deps.scope
@@ -281,7 +283,8 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
    * Adds the integer `by` (default 1) to a counter, and returns the sum. An absent key counts as 0.
    * The call takes effect once, and never conflicts with another. A counter is stored as decimal
    * text, whatever the value encoding, and lies strictly between -2^52 and 2^52. Otherwise this
-   * fails with `NOT_AN_INTEGER`.
+   * fails with `NOT_AN_INTEGER`. The encoding `'msgpack'` would misread that text, so with it the
+   * call fails with `BAD_REQUEST`.
    *
    * It runs no hooks and emits no `write` event. Inside a transaction, it fails with
    * `LEVEL_NOT_SUPPORTED`.
@@ -323,6 +326,8 @@ export class Cordillera<KDefault = string, VDefault = string> extends GuardedLev
       const step = stepOf()
       // A new sublevel defers its other calls, and this one must not overtake them.
       const level = this.#levelOf(options.sublevel)
+      if (method === 'add' && level.valueEncoding().commonName === MSGPACK.name)
+        throw badRequest('msgpack cannot read a counter; call add() on a sublevel with the encoding json')
       return startWrite(this, method, key, options.signal, () => afterOpening(level, () => send(step)))
     })
   }

@@ -14,6 +14,7 @@ import type { ObserveOptions, Observer, Session, SessionOptions } from './coordi
 import type { EntryIterator } from './iterators/database-iterator.js'
 import type { Formatted } from './level/formats.js'
 import { guarded, type Level, RESOLVE, SCOPE } from './level/guarded-level.js'
+import { withMsgpack } from './level/msgpack.js'
 import { checkOptions, OPTIONS } from './options/call-options.js'
 import type { DatabaseEntry } from './options/read-options.js'
 import type { AddOptions, CheckOperation, TouchOptions } from './options/write-options.js'
@@ -78,7 +79,7 @@ export class Sublevel<KDefault = string, VDefault = string> extends GuardedSuble
 
   /** @internal */
   constructor(parent: Root | AnySublevel, name: string | string[], options: Options) {
-    super(parent, name as string, options)
+    super(parent, name as string, withMsgpack(options))
     this.#root = parent instanceof Sublevel ? parent.#root : parent
     this.#options = options
     this[SCOPE] = this.#root[SCOPE]

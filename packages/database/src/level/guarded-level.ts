@@ -5,7 +5,8 @@ import { isCheck } from '../options/write-options.js'
 import { isTraced, trace } from '../tracing.js'
 import type { TransactionScope } from '../transactions/transaction-scope.js'
 import { afterOpening, type Lifecycle, untilAborted } from '../waiting.js'
-import { type Encodings, encodePrefix } from './formats.js'
+import { type Encoding, type Encodings, encodePrefix } from './formats.js'
+import { findMsgpack, MSGPACK } from './msgpack.js'
 
 /** The transaction that a database or sublevel belongs to, if any. */
 export const SCOPE = Symbol('scope')
@@ -80,6 +81,14 @@ export function guarded<Base extends new (...args: any[]) => Inherited>(base: Ba
     declare readonly [SCOPE]: Level[typeof SCOPE]
     declare readonly [RESOLVE]: Level[typeof RESOLVE]
     declare readonly _batch: Level['_batch']
+
+    override keyEncoding<K>(encoding?: unknown): Encoding<K> {
+      return encoding === MSGPACK.name ? findMsgpack(this, super.keyEncoding<K>) : super.keyEncoding(encoding)
+    }
+
+    override valueEncoding<V>(encoding?: unknown): Encoding<V> {
+      return encoding === MSGPACK.name ? findMsgpack(this, super.valueEncoding<V>) : super.valueEncoding(encoding)
+    }
 
     override get(key: unknown, options?: Options): Promise<unknown> {
       if (isPlain(this, options)) return super.get(key)

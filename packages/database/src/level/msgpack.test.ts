@@ -1,0 +1,112 @@
+import { inspect } from 'node:util'
+import { runInNewContext } from 'node:vm'
+import fc from 'fast-check'
+import { addExtension } from 'msgpackr'
+import { expect, it, vi } from 'vitest'
+import { MSGPACK } from './msgpack.js'
+
+const { encode, decode } = MSGPACK
+const copyOf = (value: unknown) => decode(encode(value))
+const fromHex = (hex: string) => decode(Buffer.from(hex.replaceAll(' ', ''), 'hex'))
+
+it('returns nested values as they went in', () => {
+  const name = fc.oneof(fc.string(), fc.constantFrom('constructor', 'toJSON', 'hasOwnProperty'))
+  const { value } = fc.letrec((tie) => ({
+    value: fc.oneof(
+      { maxDepth: 3 },
+      fc.constantFrom(null, undefined, true, false),
+      fc.oneof(fc.integer(), fc.maxSafeInteger(), fc.double()).filter((n) => !Object.is(n, -0)),
+      fc.oneof(fc.bigInt(), fc.bigInt(-1000n, 1000n), fc.date()),
+      fc.string({ unit: 'grapheme', size: 'medium' }).filter((text) => !text.startsWith('\ufeff')),
+      fc.uint8Array(),
+      fc.uint8Array().map((bytes) => Buffer.from(bytes)),
+      fc.array(tie('value')),
+      fc.array(tie('value')).map((members) => new Set(members)),
+      fc.array(fc.tuple(tie('value'), tie('value'))).map((entries) => new Map(entries)),
+      fc
+        .array(fc.tuple(name, tie('value')))
+        .map((entries) => Object.fromEntries(entries.filter(([name]) => name !== '__proto__'))),
+    ),
+  }))
+  // Unlike a deep comparison, the printed form also shows the order of entries.
+  const print = (value: unknown) => inspect(value, { depth: null, maxArrayLength: null, maxStringLength: null })
+  fc.assert(
+    fc.property(value, (value) => void expect(print(copyOf(value))).toBe(print(value))),
+    { numRuns: 500 },
+  )
+})
+
+it.each<[unknown, string]>([
+  [{ a: [100, null] }, '81 a161 92 64 c0'],
+  [Buffer.from([7]), 'c4 01 07'],
+  [new Date(1000), 'd6ff 00000001'],
+  [2 ** 32, 'cb 41f0000000000000'],
+  [1n, 'd3 0000000000000001'],
+  [new Map([[1, 2]]), 'd64d 91 92 01 02'],
+  [new Set([1]), 'd553 91 01'],
+  [new Uint8Array([7]), 'c70274 01 07'],
+  [2n ** 64n, 'd842 0000000000000001 0000000000000000'],
+  [[undefined], '91 d400 00'],
+])('stores %o in the documented format', (value, hex) => {
+  expect(encode(value).toString('hex')).toBe(hex.replaceAll(' ', ''))
+  expect(fromHex(hex)).toStrictEqual(value)
+})
+
+it('changes only what the guide lists', () => {
+  class Point {
+    x = 1
+  }
+  expect(copyOf([new Point(), new URL('http://a/'), -0])).toStrictEqual([{ x: 1 }, 'http://a/', 0])
+  expect(copyOf(`\ufeff${'a'.repeat(99)}`)).toBe('a'.repeat(99))
+  expect(copyOf('a\ud800')).toMatch(/^a\ufffd+$/)
+})
+
+it.each([() => {}, Symbol(), /a/, new Error(), new Float32Array(1), JSON.parse('{"__proto__":{}}')])(
+  'refuses %o, which would not come back',
+  (member) => {
+    for (const value of [{ member }, new Set([member])])
+      expect(() => encode(value)).toThrow(expect.objectContaining({ code: 'BAD_REQUEST' }))
+  },
+)
+
+it('lets no stored value change a prototype', () => {
+  const value = fromHex(`81 a9${Buffer.from('__proto__').toString('hex')} 81 a161 01`)
+  expect(Object.getPrototypeOf(value)).toBe(Object.prototype)
+})
+
+it.each(['', '92 01', '01 01', 'dd ffffffff', 'd401 00', 'd44d 01', 'd54d 9101', 'd553 a161', 'd669 00000001 90'])(
+  'fails on the damaged value "%s", and then reads the next one',
+  (hex) => {
+    expect(() => fromHex(hex)).toThrow()
+    expect(copyOf(new Set([1]))).toEqual(new Set([1]))
+  },
+)
+
+it('shares no memory between values', () => {
+  const values = [10, 2 << 20, 10, 9000, 10].map((length, i) => Buffer.alloc(length, i))
+  const encoded = values.map(encode)
+  const decoded = encoded.map(decode) as Buffer[]
+  for (const bytes of encoded) bytes.fill(255)
+  expect(decoded.map((bytes, i) => bytes.equals(values[i]!))).not.toContain(false)
+})
+
+it('takes the classes of another context, as under Jest', () => {
+  const source = '[new Date(5), new Map([[1, { a: new Set([2]) }]]), new Uint8Array([3])]'
+  expect(copyOf(runInNewContext(source))).toStrictEqual([
+    new Date(5),
+    new Map([[1, { a: new Set([2]) }]]),
+    new Uint8Array([3]),
+  ])
+})
+
+it("is not disturbed by the application's extensions, or by another copy of the package", async () => {
+  class Point {
+    x = 1
+  }
+  addExtension({ Class: Point, type: 77, pack: () => Buffer.alloc(1), unpack: () => 'a point' })
+  vi.resetModules()
+  const other = (await import('./msgpack.js')).MSGPACK
+  const value = new Map([[1, new Point()]])
+  for (const codec of [MSGPACK, other, MSGPACK])
+    expect(codec.decode(codec.encode(value))).toStrictEqual(new Map([[1, { x: 1 }]]))
+})

@@ -1,0 +1,123 @@
+import { Buffer } from 'node:buffer'
+import { badRequest } from '@cordillera/base'
+import { addExtension, Packr } from 'msgpackr/index-no-eval'
+
+/**
+ * The encoding `'msgpack'`. Each value is standard MessagePack, and can be decoded by itself.
+ * Objects are stored as maps, so a `Map` and a `Set` are extension types, whose data is an array of
+ * their entries. Applications store these bytes, so the format must not change. See decision 0008.
+ */
+export const MSGPACK = { name: 'msgpack', format: 'buffer', encode, decode } as const
+
+const MAP_TYPE = 0x4d
+const SET_TYPE = 0x53
+const ZERO_TIMESTAMP = Uint8Array.of(0xd6, 0xff, 0, 0, 0, 0)
+/** msgpackr never shrinks its output buffer, so we replace the buffer after a larger value. */
+const KEPT_BYTES_MAX = 1024 * 1024
+
+/** Replaces the name in the options of a constructor, because `abstract-level` does not know it. */
+export function withMsgpack<Options extends object | undefined>(options: Options): Options {
+  let result = options
+  for (const name of ['keyEncoding', 'valueEncoding'])
+    if (options && Reflect.get(options, name) === MSGPACK.name) result = { ...result, [name]: MSGPACK }
+  return result
+}
+
+/**
+ * Resolves the name in the options of a call. `find` is the method of `abstract-level`, which
+ * remembers each encoding by its name. So an application's own encoding of that name comes first.
+ */
+export function findMsgpack<Found>(level: object, find: (encoding: unknown) => Found): Found {
+  try {
+    return find.call(level, MSGPACK.name)
+  } catch {
+    return find.call(level, MSGPACK)
+  }
+}
+
+/** A collection whose entries are packed already. msgpackr picks an extension by its class. */
+class Packed {
+  readonly bytes: Uint8Array
+
+  constructor(entries: Iterable<unknown>) {
+    this.bytes = encode([...entries])
+  }
+}
+class PackedMap extends Packed {}
+class PackedSet extends Packed {}
+
+let packr: Packr | undefined
+
+/** Extensions are global. These two match only our own classes, and the wire refuses them all. */
+function createPackr(): Packr {
+  const pack = ({ bytes }: Packed): Uint8Array => bytes
+  addExtension({ Class: PackedMap, type: MAP_TYPE, pack })
+  addExtension({ Class: PackedSet, type: SET_TYPE, pack })
+  const packing = { useRecords: false, variableMapSize: true, moreTypes: true, useToJSON: false }
+  return new Packr({ ...packing, mapsAsObjects: true, copyBuffers: true, structuredClone: false })
+}
+
+function encode(value: unknown): Buffer {
+  packr ??= createPackr()
+  const bytes = packr.pack(prepare(value))
+  if (bytes.length > KEPT_BYTES_MAX) packr.useBuffer(Buffer.allocUnsafeSlow(8192))
+  return bytes
+}
+
+/**
+ * Returns a copy of `value` that msgpackr packs without loss, or throws `BAD_REQUEST`. It compares
+ * tags instead of using `instanceof`, because Jest runs its tests with another set of classes.
+ */
+function prepare(value: unknown): unknown {
+  if (typeof value === 'function' || typeof value === 'symbol') throw cannotStore(`a ${typeof value}`)
+  if (typeof value !== 'object' || value === null || Buffer.isBuffer(value)) return value
+  if (Array.isArray(value)) return value.map(prepare)
+  const type = Object.prototype.toString.call(value).slice('[object '.length, -1)
+  if (type === 'Date') return packableDate(Number(value))
+  if (type === 'Uint8Array') return new Uint8Array(value as Uint8Array)
+  if (type === 'Map') return new PackedMap(value as Map<unknown, unknown>)
+  if (type === 'Set') return new PackedSet(value as Set<unknown>)
+  const json = 'toJSON' in value && typeof value.toJSON === 'function' ? value.toJSON() : value
+  if (json !== value) return prepare(json)
+  if (type !== 'Object') throw cannotStore(`an object of type ${type}`)
+  const copy: Record<string, unknown> = {}
+  for (const [name, member] of Object.entries(value)) {
+    // msgpackr would read it back under another name.
+    if (name === '__proto__') throw cannotStore('a property named __proto__')
+    copy[name] = prepare(member)
+  }
+  return copy
+}
+
+/** msgpackr would pack a date of another class as `{}`, so we let it create the copy. */
+function packableDate(timeMs: number): object {
+  const date = packr!.unpack(ZERO_TIMESTAMP)
+  date.setTime(timeMs)
+  return date
+}
+
+function cannotStore(what: string): Error {
+  return badRequest(`msgpack cannot store ${what}; remove it from the value, or convert it`)
+}
+
+/** Fills collections afterwards, because msgpackr copies its whole input for each nested call. */
+function decode(bytes: Buffer): unknown {
+  packr ??= createPackr()
+  const unfilled: [Map<unknown, unknown> | Set<unknown>, Uint8Array][] = []
+  const fillLater = (collection: Map<unknown, unknown> | Set<unknown>, data: Uint8Array) => {
+    unfilled.push([collection, data])
+    return collection
+  }
+  // This replaces the readers of the last call, which may come from another copy of this package.
+  addExtension({ type: MAP_TYPE, unpack: (data) => fillLater(new Map(), data) })
+  addExtension({ type: SET_TYPE, unpack: (data) => fillLater(new Set(), data) })
+  const value = packr.unpack(bytes)
+  // Nested collections join the list while the loop runs.
+  for (const [collection, data] of unfilled) {
+    const entries = packr.unpack(data)
+    if (!Array.isArray(entries)) throw new TypeError('The entries of a Map or Set must be an array')
+    if (collection instanceof Set) for (const entry of entries) collection.add(entry)
+    else for (const [key, member] of entries) collection.set(key, member)
+  }
+  return value
+}
