@@ -72,6 +72,103 @@ test('"Counters, locks and elections" prints what it says', async () => {
   expect(election).toBe('10.0.0.5\nno longer leading\nnobody leads\n')
 })
 
+const modelling = readFileSync(join(repository, 'packages/cordillera/docs/modelling.md'), 'utf8')
+const recipes = [...modelling.matchAll(/^```js\n([\s\S]*?)^```$/gm)].map(([, code]) => code!)
+
+/** Runs the recipe that contains `marker`, and then `checks` before it closes the database. */
+async function extendRecipe(marker: string, checks: string): Promise<void> {
+  const recipe = recipes.find((code) => code.includes(marker))!
+  const code = `import assert from 'node:assert/strict'\n${recipe.replace(/await db.close\(\)\n$/, '')}`
+  const { stdout } = await run(
+    process.execPath,
+    ['--input-type=module', '-e', `${code}${checks}\nawait db.close()\nconsole.log('checked')`],
+    { cwd: repository },
+  )
+  expect(stdout).toMatch(/checked\n$/)
+}
+
+test('"Model your data" prints what its comments say', async () => {
+  const said = recipes.map((code) => code.match(/(?<=^\/\/ ).*\n/gm)!.join(''))
+  expect(said).toHaveLength(5)
+  expect(await follow('modelling.md')).toEqual(said)
+})
+
+test('the compound keys of "Model your data" sort by their parts, with the listed quirks', () =>
+  extendRecipe(
+    "under('ada')",
+    `const names = ['', '\\0', '!', '"', 'a', 'a\\0', 'a b', 'ab', 'é', '😀']
+    const numbers = [-(2 ** 53), -10, -2, -0.5, 0, 0.1, 2, 10, 2 ** 53]
+    const keys = names.flatMap((name) => numbers.flatMap((n) => [[name, n], [name, n, false], [name, n, 'x']]))
+    const [level, sibling] = ['s', 's2'].map((name) => db.sublevel(name, { keyEncoding: tuple }))
+    for (const one of [level, sibling]) await one.batch(keys.map((key) => ({ type: 'put', key, value: '' })))
+    assert.deepEqual(await level.keys().all(), keys)
+    for (const name of names) {
+      assert.deepEqual(await level.keys({ prefix: under(name) }).all(), keys.filter((key) => key[0] === name))
+      for (const n of numbers)
+        assert.deepEqual(await level.keys({ prefix: under(name, n) }).all(), [[name, n, false], [name, n, 'x']])
+    }
+
+    assert.equal((await orders.keys({ prefix: ['ada'] }).all()).length, 4)
+    assert.equal((await orders.mirror({ prefix })).size, 3)
+    const watch = orders.watch({ prefix })
+    await orders.put(['adam', 2], '')
+    await orders.put(['ada', 3], '')
+    assert.deepEqual((await watch.next()).value.events.map(({ key }) => key), [['ada', 3]])
+    await orders.clear({ prefix })
+    assert.deepEqual(await orders.keys().all(), [['adam', 1], ['adam', 2]])
+
+    for (const [keyEncoding, first] of [['utf8', 'ada,10'], ['json', ['ada', 10]]]) {
+      const plain = db.sublevel(keyEncoding, { keyEncoding })
+      for (const n of [2, 10]) await plain.put(['ada', n], '')
+      assert.deepEqual((await plain.keys().all())[0], first)
+    }
+    const back = (key) => tuple.decode(tuple.encode(key))
+    const long = 'x'.repeat(62)
+    assert.deepEqual([['a'], ['a', ['b', 1]], long + '\\0y'].map(back), ['a', ['a', 'b', 1], [long, 'y']])
+    assert.notEqual(typeof back(['a', -0])[1], 'number')`,
+  ))
+
+test('the index of "Model your data" stays right under concurrent moves and deletes', () =>
+  extendRecipe(
+    'function setUser',
+    `const cities = ['London', 'York', 'Yorkshire']
+    let attempts = 0
+    const transaction = db.transaction.bind(db)
+    db.transaction = (run) => transaction((tx) => (attempts++, run(tx)))
+    await Promise.all(Array.from({ length: 8 }, async (_, caller) => {
+      for (let i = 0; i < 25; i++) {
+        const city = cities[(caller + i) % 4]
+        await setUser('u' + (i % 3), city && { city })
+        for (const user of await usersIn(cities[i % 3])) assert.equal(user?.city, cities[i % 3])
+      }
+    }))
+    assert.ok(attempts > 400, 'some callers have conflicted')
+    const expected = (await users.iterator().all()).map(([id, { city }]) => [city, id])
+    assert.deepEqual((await byCity.keys().all()).sort(), expected.sort())
+
+    const byEmail = db.sublevel('by-email')
+    const claims = await Promise.allSettled(['a', 'b', 'c'].map((id) => byEmail.transaction(async (tx) => {
+      if (await tx.has('ada@example.com')) throw new Error('taken')
+      await tx.put('ada@example.com', id)
+    })))
+    assert.deepEqual(claims.map(({ reason }) => reason?.message).sort(), ['taken', 'taken', undefined])`,
+  ))
+
+test('the spread total of "Model your data" matches the orders in every snapshot', () =>
+  extendRecipe(
+    'function placeOrder',
+    `await Promise.all(Array.from({ length: 20 }, async (_, caller) => {
+      for (let i = 0; i < 10; i++) {
+        await placeOrder('new-' + (caller >> 1) + '-' + i, 250) // two callers place each order
+        const snapshot = db.snapshot()
+        const [sums, placed] = await Promise.all([revenue, orders].map((level) => level.values({ snapshot }).all()))
+        await snapshot.close()
+        assert.equal(sums.reduce((a, b) => a + b), placed.length * 250)
+      }
+    }))
+    assert.equal(await totalRevenue(), 120 * 250)`,
+  ))
+
 test("the README's example runs, and its commands work beside the demo", async () => {
   const cwd = scratchDirectory()
   symlinkSync(join(repository, 'node_modules'), join(cwd, 'node_modules'))
